@@ -21,8 +21,8 @@ func NodeConninfo(host string, port int, user string) Conninfo {
 
 // VerifyServer requires the server to present a certificate that matches the host name and is signed by a CA in the
 // given file (sslmode=verify-full). It disables GSSAPI encryption, which would otherwise replace TLS.
-func (c Conninfo) VerifyServer(authorities string) {
-	c["sslmode"], c["sslrootcert"], c["gssencmode"] = "verify-full", authorities, "disable"
+func (c Conninfo) VerifyServer(caFile string) {
+	c["sslmode"], c["sslrootcert"], c["gssencmode"] = "verify-full", caFile, "disable"
 }
 
 // RequireAuth is the parameter that restricts the authentication methods that a server may request. libpq supports it

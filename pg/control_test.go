@@ -89,7 +89,7 @@ func (s *scratch) checkControlDump(t *testing.T, want ControlData) {
 	}
 }
 
-func TestADumpOfTheControlFileMustBeWhole(t *testing.T) {
+func TestControlDumpMustBeComplete(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                 `pg_controldata did not print "pg_control version number"`,
 		"pg_control version number: new\n": `pg_controldata: pg_control version number "new" is not a number`,

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestWhereHistoriesPart(t *testing.T) {
+func TestFork(t *testing.T) {
 	one := TimelineHistory{Timeline: 1}
 	two := TimelineHistory{Timeline: 2, Ancestors: []Switchpoint{{1, 100}}}
 	otherTwo := TimelineHistory{Timeline: 2, Ancestors: []Switchpoint{{1, 70}}}

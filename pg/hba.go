@@ -40,7 +40,7 @@ func parseHBA(line string, major int) (hbaRule, error) {
 	}
 	rule := hbaRule{fields: fields, major: major}
 	for _, check := range []func() error{
-		rule.checkType, rule.checkLists, rule.checkAddress, rule.checkMethod, rule.checkOptions, rule.checkTogether,
+		rule.checkType, rule.checkLists, rule.checkAddress, rule.checkMethod, rule.checkOptions, rule.checkOptionCombination,
 	} {
 		if err := check(); err != nil {
 			return rule, err

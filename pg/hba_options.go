@@ -116,8 +116,8 @@ func hbaList(value string) []string {
 	return items
 }
 
-// checkTogether checks for missing and mutually exclusive options.
-func (r *hbaRule) checkTogether() error {
+// checkOptionCombination checks for missing and mutually exclusive options.
+func (r *hbaRule) checkOptionCombination() error {
 	switch r.method {
 	case "ldap":
 		return r.checkLDAP()

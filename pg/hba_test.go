@@ -109,7 +109,7 @@ var hbaCases = []struct {
 	{line: `local all all peer map="x`, want: "a quoted name has no closing quote; add the double quote", stricter: true},
 }
 
-func TestCheckHBASaysWhatIsWrong(t *testing.T) {
+func TestCheckHBAErrors(t *testing.T) {
 	for _, c := range hbaCases {
 		t.Run(c.line, func(t *testing.T) {
 			got := ""
@@ -186,7 +186,7 @@ func (s *scratch) checkHBA(t *testing.T) {
 	for len(lines) < 3000 {
 		lines = append(lines, hbaMutation(random, hbaCases[random.IntN(exact)].line))
 	}
-	refusals := s.hbaRefusals(t, lines)
+	refusals := s.hbaErrors(t, lines)
 	for i, line := range lines {
 		err := CheckHBA(line, s.major)
 		refusal, refused := refusals[i+1]
@@ -214,8 +214,8 @@ func hbaMutation(random *rand.Rand, line string) string {
 	return string(slices.Insert(b, random.IntN(len(b)+1), alphabet[random.IntN(len(alphabet))]))
 }
 
-// hbaRefusals returns the server's errors by line number.
-func (s *scratch) hbaRefusals(t *testing.T, lines []string) map[int]string {
+// hbaErrors returns the server's errors by line number.
+func (s *scratch) hbaErrors(t *testing.T, lines []string) map[int]string {
 	file := filepath.Join(s.data(), "pg_hba.conf")
 	if err := os.WriteFile(file, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
 		t.Fatal(err)

@@ -214,7 +214,7 @@ func TestSettingsFollowTheMajorVersion(t *testing.T) {
 	}
 }
 
-func TestNearestSettingIsWhatWasMeant(t *testing.T) {
+func TestNearestSetting(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		major int
@@ -239,7 +239,7 @@ func TestNearestSettingIsWhatWasMeant(t *testing.T) {
 	}
 }
 
-func TestCheckSaysWhatToWriteInstead(t *testing.T) {
+func TestCheckSuggestsCorrection(t *testing.T) {
 	for _, c := range []struct{ name, value, want string }{
 		{"max_connections", "200", ""},
 		{"max_connections", "0", `max_connections = "0" is out of range; use 1 to 262143`},

@@ -31,7 +31,7 @@ func TestTimelineHistoryIsReadAsPostgreSQLWritesIt(t *testing.T) {
 	}
 }
 
-func TestTimelineHistoryContainsWhatItDescendsFrom(t *testing.T) {
+func TestTimelineHistoryContainsAncestors(t *testing.T) {
 	h := TimelineHistory{Timeline: 4, Ancestors: []Switchpoint{{1, 0x3800000}, {2, 0x6000000}}}
 	if begin := h.Begin(); begin != 0x6000000 {
 		t.Errorf("timeline 4 begins at %s", begin)

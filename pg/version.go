@@ -59,8 +59,8 @@ type Programs struct {
 	Replaced []string `json:"replaced,omitempty"`
 }
 
-// CompareProgramsEvery is the interval at which a node refreshes Programs.
-const CompareProgramsEvery = 10 * time.Second
+// CompareProgramsInterval is the interval at which a node refreshes Programs.
+const CompareProgramsInterval = 10 * time.Second
 
 // Outdated reports whether a restart would load different files. It returns false for a nil receiver.
 func (p *Programs) Outdated() bool { return p != nil && len(p.Replaced) > 0 }

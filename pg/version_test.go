@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestVersionIsReadFromWhatProgramsPrint(t *testing.T) {
+func TestParseVersion(t *testing.T) {
 	const wrong = " is not the --version output of a PostgreSQL program; check bin_dir"
 	for text, want := range map[string]string{
 		"postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)\n": "15 18 15.18",
@@ -48,7 +48,7 @@ func FuzzParseVersionNeverPanics(f *testing.F) {
 	})
 }
 
-func TestProgramsSayWhatARestartWouldChange(t *testing.T) {
+func TestProgramsString(t *testing.T) {
 	const running, rebuilt = "15.18 (Debian 15.18-0+deb12u1)", "15.18 (Debian 15.18-0+deb12u2)"
 	for want, p := range map[string]*Programs{
 		"":                               {Running: running, Installed: running},

@@ -28,40 +28,40 @@ type storedSnapshot struct {
 // acknowledged.
 func checkDirectory(
 	d *directory, snapshots *raft.FileSnapshotStore, logs raft.LogStore, codec snapshotCodec, logger zerolog.Logger,
-) (whole storedSnapshot, committed uint64, err error) {
+) (intact storedSnapshot, committed uint64, err error) {
 	stored, err := listSnapshots(d.file(snapshotsDir))
 	if err != nil {
-		return whole, 0, fmt.Errorf("raft directory: %w", err)
+		return intact, 0, fmt.Errorf("raft directory: %w", err)
 	}
 	var damaged []storedSnapshot
 	var damage error
 	for _, snapshot := range stored {
 		err := checkSnapshot(snapshots, snapshot.name, codec)
 		if err == nil {
-			whole = snapshot
+			intact = snapshot
 			break
 		}
 		if errors.Is(err, ErrIncompatible) || errors.Is(err, ErrForeign) {
-			return whole, 0, fmt.Errorf("raft directory %s: snapshot %s: %w", d.path, snapshot.name, err)
+			return intact, 0, fmt.Errorf("raft directory %s: snapshot %s: %w", d.path, snapshot.name, err)
 		}
 		damaged = append(damaged, snapshot)
 		committed = max(committed, snapshot.index)
 		damage = fmt.Errorf("snapshot %s cannot be read (%w)", snapshot.name, err)
 	}
-	if err := checkLogCovers(logs, whole.index, committed); err != nil {
-		return whole, 0, fmt.Errorf("raft directory %s: %w: %w; %s", d.path, errors.Join(damage, err), ErrDamaged, rejoinAdvice(d.path))
+	if err := checkLogCovers(logs, intact.index, committed); err != nil {
+		return intact, 0, fmt.Errorf("raft directory %s: %w: %w; %s", d.path, errors.Join(damage, err), ErrDamaged, rejoinAdvice(d.path))
 	}
 	for _, snapshot := range damaged {
 		if err := os.Rename(filepath.Join(d.file(snapshotsDir), snapshot.name), d.file("damaged-"+snapshot.name)); err != nil {
-			return whole, 0, fmt.Errorf("raft directory: rename a damaged snapshot: %w", err)
+			return intact, 0, fmt.Errorf("raft directory: rename a damaged snapshot: %w", err)
 		}
 	}
 	if damage != nil {
-		logger.Warn().Err(damage).Uint64("using", whole.index).
+		logger.Warn().Err(damage).Uint64("using", intact.index).
 			Msg("a raft snapshot is damaged and was renamed to damaged-...; nothing is lost, " +
 				"an older snapshot and the log replace it")
 	}
-	return whole, committed, nil
+	return intact, committed, nil
 }
 
 // listSnapshots returns the complete snapshots, newest first. It removes unfinished snapshots left by an earlier

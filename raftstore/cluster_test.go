@@ -35,7 +35,7 @@ type appliedCommand struct {
 type commandLog struct {
 	newVersion bool
 	// restoreErr makes Restore fail.
-	refuse error
+	restoreErr error
 
 	mu      sync.Mutex
 	applied []appliedCommand
@@ -64,8 +64,8 @@ func (l *commandLog) Snapshot() ([]byte, error) {
 func (l *commandLog) Restore(snapshot []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.refuse != nil {
-		return l.refuse
+	if l.restoreErr != nil {
+		return l.restoreErr
 	}
 	l.applied = nil
 	return json.Unmarshal(snapshot, &l.applied)

@@ -23,19 +23,19 @@ type followerContacts struct {
 
 // record records a member's response to a request. Responses from a different term are ignored.
 func (f *followerContacts) record(
-	id raft.ServerID, asked *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse, sent time.Duration,
+	id raft.ServerID, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse, sent time.Duration,
 ) {
-	if answer.Term != asked.Term {
+	if resp.Term != req.Term {
 		return
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.term != asked.Term {
-		f.term, f.contact, f.entry = asked.Term, map[raft.ServerID]time.Duration{}, map[raft.ServerID]uint64{}
+	if f.term != req.Term {
+		f.term, f.contact, f.entry = req.Term, map[raft.ServerID]time.Duration{}, map[raft.ServerID]uint64{}
 	}
 	f.contact[id] = max(f.contact[id], sent)
-	if answer.Success { // a heartbeat carries no entries and leaves the index unchanged
-		f.entry[id] = max(f.entry[id], asked.PrevLogEntry+uint64(len(asked.Entries)))
+	if resp.Success { // a heartbeat carries no entries and leaves the index unchanged
+		f.entry[id] = max(f.entry[id], req.PrevLogEntry+uint64(len(req.Entries)))
 	}
 }
 

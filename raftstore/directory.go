@@ -205,7 +205,7 @@ func (d *directory) checkLog() error {
 // RenameRemoved renames the raft directory of a removed member to dir.removed-N and returns the new path, or "" if dir
 // does not exist. The next Open creates a new directory with a new incarnation. RenameRemoved returns ErrLocked if a
 // store has the directory open.
-func RenameRemoved(dir string) (aside string, err error) {
+func RenameRemoved(dir string) (newPath string, err error) {
 	if _, err := os.Lstat(dir); errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
@@ -215,8 +215,8 @@ func RenameRemoved(dir string) (aside string, err error) {
 	}
 	defer func() { _ = lock.Close() }()
 	for n := 1; ; n++ {
-		aside = dir + ".removed-" + strconv.Itoa(n)
-		_, err := os.Lstat(aside)
+		newPath = dir + ".removed-" + strconv.Itoa(n)
+		_, err := os.Lstat(newPath)
 		if errors.Is(err, fs.ErrNotExist) {
 			break
 		}
@@ -224,11 +224,11 @@ func RenameRemoved(dir string) (aside string, err error) {
 			return "", fmt.Errorf("rename raft directory: %w", err)
 		}
 	}
-	if err := os.Rename(dir, aside); err != nil {
+	if err := os.Rename(dir, newPath); err != nil {
 		return "", fmt.Errorf("rename raft directory: %w", err)
 	}
 	if err := syncDirectory(filepath.Dir(dir)); err != nil {
 		return "", fmt.Errorf("rename raft directory: %w", err)
 	}
-	return aside, nil
+	return newPath, nil
 }

@@ -7,15 +7,15 @@ import (
 )
 
 // untrustedConn is a connection on which an unauthenticated peer has sent bytes without waiting for a response.
-type stranger struct {
+type untrustedConn struct {
 	io.Reader
 	answer bytes.Buffer
 }
 
-func (s *stranger) Write(b []byte) (int, error) { return s.answer.Write(b) }
+func (s *untrustedConn) Write(b []byte) (int, error) { return s.answer.Write(b) }
 
-// FuzzStrangersGetNoConnection sends arbitrary client input to the Raft port.
-func FuzzStrangersGetNoConnection(f *testing.F) {
+// FuzzServerHandshake sends arbitrary client input to the Raft port.
+func FuzzServerHandshake(f *testing.F) {
 	b := endpoint{cluster: "demo", id: "b#1", secret: secret("0123456789abcdef")}
 	hello := func(h clientHello) []byte {
 		var text bytes.Buffer
@@ -28,7 +28,7 @@ func FuzzStrangersGetNoConnection(f *testing.F) {
 	f.Add(hello(clientHello{cluster: "demo", from: "a#1", to: "b#1"}))
 	f.Add(hello(clientHello{cluster: "orders", from: "a#1", to: "b#2"}))
 	f.Fuzz(func(t *testing.T, sent []byte) {
-		conn := &stranger{Reader: bytes.NewReader(sent)}
+		conn := &untrustedConn{Reader: bytes.NewReader(sent)}
 		if _, err := b.serverHandshake(conn); err == nil {
 			t.Errorf("%q is let in", sent)
 		}
@@ -38,13 +38,13 @@ func FuzzStrangersGetNoConnection(f *testing.F) {
 	})
 }
 
-// FuzzStrangersGetNoProof sends arbitrary server responses to a connecting member.
-func FuzzStrangersGetNoProof(f *testing.F) {
+// FuzzClientHandshake sends arbitrary server responses to a connecting member.
+func FuzzClientHandshake(f *testing.F) {
 	a := endpoint{cluster: "demo", id: "a#1", secret: secret("0123456789abcdef"), otherSecret: secret("fedcba9876543210")}
 	f.Add([]byte{handshakeVersion, byte(otherMember)})
 	f.Add(append([]byte{handshakeVersion, byte(accepted)}, make([]byte, nonceSize+proofSize+1)...))
 	f.Fuzz(func(t *testing.T, sent []byte) {
-		conn := &stranger{Reader: bytes.NewReader(sent)}
+		conn := &untrustedConn{Reader: bytes.NewReader(sent)}
 		if err := a.clientHandshake(conn, "b#1", a.usableSecret()); err == nil {
 			t.Errorf("%q is taken for a member", sent)
 		}

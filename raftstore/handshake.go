@@ -67,17 +67,17 @@ func (v handshakeStatus) err() error {
 	}
 }
 
-// refusedError reports a connection that failed during the handshake, as opposed to a failed dial.
-type refusedError struct {
+// rejectedError reports a connection that failed during the handshake, as opposed to a failed dial.
+type rejectedError struct {
 	peer string
 	err  error
 }
 
-func (e *refusedError) Error() string {
+func (e *rejectedError) Error() string {
 	return fmt.Sprintf("raft connection with %s rejected: %v", e.peer, e.err)
 }
 
-func (e *refusedError) Unwrap() error { return e.err }
+func (e *rejectedError) Unwrap() error { return e.err }
 
 // clientHello is the first message of a handshake. The from and to fields are member IDs.
 type clientHello struct {
@@ -159,9 +159,9 @@ const (
 )
 
 // prove computes this side's proof of possession of the secret.
-func (s side) prove(secret []byte, h clientHello, answer [nonceSize]byte) (proof [proofSize]byte) {
+func (s side) prove(secret []byte, h clientHello, resp [nonceSize]byte) (proof [proofSize]byte) {
 	mac := hmac.New(sha256.New, secret)
-	for _, field := range []string{handshakeMagic, string(s), h.cluster, h.from, h.to, string(h.nonce[:]), string(answer[:])} {
+	for _, field := range []string{handshakeMagic, string(s), h.cluster, h.from, h.to, string(h.nonce[:]), string(resp[:])} {
 		// Length-prefix each field, so that different handshakes never hash the same bytes.
 		mac.Write([]byte{byte(len(field))})
 		mac.Write([]byte(field))
@@ -193,17 +193,17 @@ func (e endpoint) clientHandshake(conn io.ReadWriter, to string, secret []byte) 
 	if err := h.write(conn); err != nil {
 		return err
 	}
-	answer, err := readServerHello(conn)
+	resp, err := readServerHello(conn)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNotHandshake, err)
 	}
-	if err := answer.status.err(); err != nil {
+	if err := resp.status.err(); err != nil {
 		return err
 	}
-	if secret = e.provenSecret(secret, h, answer); secret == nil {
+	if secret = e.verifiedSecret(secret, h, resp); secret == nil {
 		return errWrongSecret
 	}
-	proof := clientSide.prove(secret, h, answer.nonce)
+	proof := clientSide.prove(secret, h, resp.nonce)
 	if _, err := conn.Write(proof[:]); err != nil {
 		return err
 	}
@@ -219,15 +219,15 @@ func (e endpoint) accepts(secret []byte) bool {
 	return hmac.Equal(secret, e.secret()) || e.otherSecret != nil && hmac.Equal(secret, e.otherSecret())
 }
 
-// provenSecret returns the valid secret that matches the server's proof, or nil if none does. During a secret rotation,
+// verifiedSecret returns the valid secret that matches the server's proof, or nil if none does. During a secret rotation,
 // it may differ from the secret that this node would use as a server.
-func (e endpoint) provenSecret(secret []byte, h clientHello, answer serverHello) []byte {
+func (e endpoint) verifiedSecret(secret []byte, h clientHello, resp serverHello) []byte {
 	valid := [][]byte{secret}
 	if e.otherSecret != nil {
 		valid = append(valid, e.otherSecret())
 	}
 	for _, secret := range valid {
-		if want := serverSide.prove(secret, h, answer.nonce); len(secret) >= minSecret && hmac.Equal(want[:], answer.proof[:]) {
+		if want := serverSide.prove(secret, h, resp.nonce); len(secret) >= minSecret && hmac.Equal(want[:], resp.proof[:]) {
 			return secret
 		}
 	}
@@ -242,14 +242,14 @@ func (e endpoint) serverHandshake(conn io.ReadWriter) (from string, err error) {
 		return h.from, err
 	}
 	secret := e.usableSecret()
-	answer := serverHello{version: handshakeVersion, status: e.answer(h, version, secret)}
-	if answer.status != accepted {
-		_ = answer.write(conn)
-		return h.from, refusalReason(answer.status, h, e)
+	resp := serverHello{version: handshakeVersion, status: e.helloStatus(h, version, secret)}
+	if resp.status != accepted {
+		_ = resp.write(conn)
+		return h.from, rejectionReason(resp.status, h, e)
 	}
-	_, _ = rand.Read(answer.nonce[:]) // never fails
-	answer.proof = serverSide.prove(secret, h, answer.nonce)
-	if err := answer.write(conn); err != nil {
+	_, _ = rand.Read(resp.nonce[:]) // never fails
+	resp.proof = serverSide.prove(secret, h, resp.nonce)
+	if err := resp.write(conn); err != nil {
 		return h.from, err
 	}
 	var proof [proofSize]byte
@@ -257,18 +257,18 @@ func (e endpoint) serverHandshake(conn io.ReadWriter) (from string, err error) {
 		// The client closes the connection at this point if it rejects the server's proof.
 		return h.from, fmt.Errorf("%w: %w", errWrongSecret, err)
 	}
-	if want := clientSide.prove(secret, h, answer.nonce); !hmac.Equal(want[:], proof[:]) {
+	if want := clientSide.prove(secret, h, resp.nonce); !hmac.Equal(want[:], proof[:]) {
 		_, _ = conn.Write([]byte{byte(wrongSecret)})
 		return h.from, errWrongSecret
 	}
 	if tracked, ok := conn.(*trackedConn); ok {
-		tracked.provenBy = secret
+		tracked.clientSecret = secret
 	}
 	_, err = conn.Write([]byte{byte(accepted)})
 	return h.from, err
 }
 
-func (e endpoint) answer(h clientHello, version byte, secret []byte) handshakeStatus {
+func (e endpoint) helloStatus(h clientHello, version byte, secret []byte) handshakeStatus {
 	switch {
 	case version != handshakeVersion:
 		return otherVersion
@@ -283,13 +283,13 @@ func (e endpoint) answer(h clientHello, version byte, secret []byte) handshakeSt
 	}
 }
 
-// refusalReason returns the reason for rejecting a client, for the local log.
-func refusalReason(v handshakeStatus, h clientHello, e endpoint) error {
+// rejectionReason returns the reason for rejecting a client, for the local log.
+func rejectionReason(v handshakeStatus, h clientHello, e endpoint) error {
 	switch v {
 	case otherCluster:
-		return &strangerError{v, fmt.Sprintf("it belongs to cluster %q, and this node to cluster %q", h.cluster, e.cluster)}
+		return &untrustedInputError{v, fmt.Sprintf("it belongs to cluster %q, and this node to cluster %q", h.cluster, e.cluster)}
 	case otherMember:
-		return &strangerError{v, fmt.Sprintf("it expects member %q at this address, and this node is %s", h.to, e.id)}
+		return &untrustedInputError{v, fmt.Sprintf("it expects member %q at this address, and this node is %s", h.to, e.id)}
 	case noSecretYet:
 		return errNoSecret
 	default:
@@ -297,10 +297,10 @@ func refusalReason(v handshakeStatus, h clientHello, e endpoint) error {
 	}
 }
 
-// strangerError is a rejection whose message includes input from an unauthenticated client.
-type strangerError struct {
+// untrustedInputError is a rejection whose message includes input from an unauthenticated client.
+type untrustedInputError struct {
 	status handshakeStatus
 	text   string
 }
 
-func (e *strangerError) Error() string { return e.text }
+func (e *untrustedInputError) Error() string { return e.text }

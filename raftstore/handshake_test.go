@@ -86,7 +86,7 @@ type script struct {
 
 func (s *script) Read(p []byte) (int, error) { return s.Reader.Read(p) }
 
-func TestOverheardHandshakeCannotBeReplayed(t *testing.T) {
+func TestRecordedHandshakeCannotBeReplayed(t *testing.T) {
 	a := endpoint{cluster: "demo", id: "a#1", secret: secret("0123456789abcdef")}
 	b := endpoint{cluster: "demo", id: "b#1", secret: secret("0123456789abcdef")}
 	near, far := net.Pipe()
@@ -111,29 +111,29 @@ func TestOverheardHandshakeCannotBeReplayed(t *testing.T) {
 }
 
 func TestProofOfOneSideIsInvalidForTheOther(t *testing.T) {
-	h, answer := clientHello{cluster: "demo", from: "a#1", to: "b#1"}, [nonceSize]byte{1}
+	h, resp := clientHello{cluster: "demo", from: "a#1", to: "b#1"}, [nonceSize]byte{1}
 	key := []byte("0123456789abcdef")
-	if clientSide.prove(key, h, answer) == serverSide.prove(key, h, answer) {
+	if clientSide.prove(key, h, resp) == serverSide.prove(key, h, resp) {
 		t.Error("a server's proof can be reflected")
 	}
 	shifted := clientHello{cluster: "dem", from: "oa#1", to: "b#1"}
-	if clientSide.prove(key, h, answer) == clientSide.prove(key, shifted, answer) {
+	if clientSide.prove(key, h, resp) == clientSide.prove(key, shifted, resp) {
 		t.Error("a proof does not tell where the cluster's name ends")
 	}
 }
 
-func TestHandshakeOfAnotherVersionIsRefused(t *testing.T) {
+func TestHandshakeOfAnotherVersionIsRejected(t *testing.T) {
 	b := endpoint{cluster: "demo", id: "b#1", secret: secret("0123456789abcdef")}
 	future := &script{Reader: bytes.NewReader(append([]byte(handshakeMagic), handshakeVersion+1))}
 	_, err := b.serverHandshake(future)
 	wantText(t, "server", err, "run the same version of ramd")
-	answer, err := readServerHello(&future.Buffer)
+	resp, err := readServerHello(&future.Buffer)
 	must(t, err)
-	if answer.status != otherVersion || answer.version != handshakeVersion {
-		t.Errorf("answer is %+v", answer)
+	if resp.status != otherVersion || resp.version != handshakeVersion {
+		t.Errorf("answer is %+v", resp)
 	}
-	stranger := &script{Reader: bytes.NewReader([]byte("GET / HTTP/1.1\r\n\r\n"))}
-	if _, err := b.serverHandshake(stranger); !errors.Is(err, errNotHandshake) {
+	untrusted := &script{Reader: bytes.NewReader([]byte("GET / HTTP/1.1\r\n\r\n"))}
+	if _, err := b.serverHandshake(untrusted); !errors.Is(err, errNotHandshake) {
 		t.Errorf("a browser gets %v", err)
 	}
 }
@@ -141,9 +141,9 @@ func TestHandshakeOfAnotherVersionIsRefused(t *testing.T) {
 func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
-		stranger := c.add("s")
-		stranger.config.Secret = secret("a secret of somebody else's tests")
-		c.reopen(stranger)
+		untrusted := c.add("s")
+		untrusted.config.Secret = secret("a secret of somebody else's tests")
+		c.reopen(untrusted)
 		a := c.nodes["a"]
 		dial := func(from, to *node) error {
 			conn, err := from.stream.Dial(targetOf(to.id, raft.ServerAddress(to.Address())), testTimeout)
@@ -153,10 +153,10 @@ func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 			return err
 		}
 		for range 3 {
-			if err := dial(stranger, a); !errors.Is(err, errWrongSecret) {
+			if err := dial(untrusted, a); !errors.Is(err, errWrongSecret) {
 				t.Errorf("a stranger reaches a member: %v", err)
 			}
-			if err := dial(a, stranger); !errors.Is(err, errWrongSecret) {
+			if err := dial(a, untrusted); !errors.Is(err, errWrongSecret) {
 				t.Errorf("a member reaches a stranger: %v", err)
 			}
 		}
@@ -165,9 +165,9 @@ func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 			t.Errorf("%d refusals are logged for two pairs with two ends each", n)
 		}
 		// It cannot participate, even if it is listed as a member.
-		must(t, a.AddNonvoter(t.Context(), stranger.Self()))
+		must(t, a.AddNonvoter(t.Context(), untrusted.Self()))
 		c.propose("one")
-		if has, err := stranger.HasState(); has || err != nil {
+		if has, err := untrusted.HasState(); has || err != nil {
 			t.Errorf("the stranger has state (%v)", err)
 		}
 	})
@@ -199,7 +199,7 @@ func TestMemberWithoutSecretJoinsWhenItReceivesIt(t *testing.T) {
 	})
 }
 
-func TestConnectionOfSilentStrangerIsClosed(t *testing.T) {
+func TestIdleUnauthenticatedConnectionIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a")
 		a := c.nodes["a"]
@@ -215,7 +215,7 @@ func TestConnectionOfSilentStrangerIsClosed(t *testing.T) {
 	})
 }
 
-func TestMemberSpeaksForItselfOnly(t *testing.T) {
+func TestMemberCannotImpersonateAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a, b := c.nodes["a"], c.add("b")

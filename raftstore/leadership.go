@@ -61,7 +61,7 @@ func (s *Store) runHeartbeats() {
 		}
 		select {
 		case <-changed:
-		case <-s.ended:
+		case <-s.done:
 			closing = true
 		}
 		cancel()
@@ -155,7 +155,7 @@ func (s *Store) leadOnce(ctx context.Context, now leadership, lead func(ctx cont
 	defer cancel()
 	watching.Go(func() {
 		defer cancel()
-		s.waitLeadershipEnds(ctx, now)
+		s.waitLeadershipLost(ctx, now)
 	})
 	if err := s.Barrier(ctx); err != nil {
 		return err
@@ -163,7 +163,7 @@ func (s *Store) leadOnce(ctx context.Context, now leadership, lead func(ctx cont
 	return lead(ctx)
 }
 
-func (s *Store) waitLeadershipEnds(ctx context.Context, now leadership) {
+func (s *Store) waitLeadershipLost(ctx context.Context, now leadership) {
 	for {
 		changed := s.leadershipChanges.changed()
 		if s.currentLeadership() != now {
@@ -221,7 +221,7 @@ func (s *Store) HasQuorum() bool {
 // catch up within one election timeout, or does not start its election within a second one.
 func (s *Store) TransferLeadership(ctx context.Context, to string) error {
 	if !s.IsLeader() {
-		return s.whyNotLeader()
+		return s.notLeaderError()
 	}
 	if to == s.name {
 		return nil
@@ -261,16 +261,16 @@ func (s *Store) transferTo(ctx context.Context, term uint64, to raft.Server) err
 		return fmt.Errorf("transfer raft leadership to node %s: %w", memberOf(to).Name, context.Cause(ctx))
 	}
 	defer s.appending.Release(allEntries)
-	answer := make(chan error, 1) // buffered: the request cannot be canceled and may outlive this call
+	resp := make(chan error, 1) // buffered: the request cannot be canceled and may outlive this call
 	for sent := false; s.IsLeader() && s.raft.CurrentTerm() == term; {
 		// A node that lacks log entries would not be elected.
 		if !sent && s.transport.contacts.lastEntry(term, to.ID) >= s.raft.LastIndex() && timeout.Stop() {
 			sent = true
 			timeout.Reset(s.timeouts.Election) // keep blocking new entries until the target starts its election
-			go func() { answer <- s.sendTimeoutNow(to) }()
+			go func() { resp <- s.sendTimeoutNow(to) }()
 		}
 		select {
-		case err := <-answer:
+		case err := <-resp:
 			if err != nil {
 				return fmt.Errorf("transfer raft leadership to node %s: %w", memberOf(to).Name, err)
 			}
@@ -303,9 +303,9 @@ func (s *Store) StartElection() error {
 	return s.sendTimeoutNow(s.Self().server())
 }
 
-// whyNotLeader returns the error for a call that requires leadership: the store's error if it has stopped, and
+// notLeaderError returns the error for a call that requires leadership: the store's error if it has stopped, and
 // otherwise a *NotLeaderError.
-func (s *Store) whyNotLeader() error {
+func (s *Store) notLeaderError() error {
 	if err := s.Err(); err != nil {
 		return err
 	}

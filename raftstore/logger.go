@@ -43,7 +43,7 @@ func (r *repeatFilter) isRepeat(what string, now time.Time) bool {
 	if last, ok := r.lastLogged[what]; ok && now.Sub(last) < repeatInterval {
 		return true
 	}
-	if len(r.lastLogged) >= maxRefusals {
+	if len(r.lastLogged) >= maxRejections {
 		clear(r.lastLogged)
 	}
 	r.lastLogged[what] = now
@@ -75,8 +75,8 @@ func (l *raftLogger) level(level hclog.Level, msg string, args []any) zerolog.Le
 func (l *raftLogger) isRepeat(msg string, args []any) bool {
 	what := msg
 	for i := 0; i+1 < len(args); i += 2 {
-		var refused *refusedError
-		if err, ok := args[i+1].(error); ok && (errors.As(err, &refused) || errors.Is(err, net.ErrClosed)) {
+		var rejected *rejectedError
+		if err, ok := args[i+1].(error); ok && (errors.As(err, &rejected) || errors.Is(err, net.ErrClosed)) {
 			return true
 		}
 		if key := args[i]; key == "peer" || key == "target" || key == "remote" {

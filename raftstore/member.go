@@ -26,8 +26,8 @@ type Member struct {
 // votes and log, is therefore a new member.
 func (m Member) ID() string { return m.Name + idSeparator + m.Incarnation }
 
-// nameIn returns the name part of a member ID.
-func nameIn(id string) string {
+// nameFromID returns the name part of a member ID.
+func nameFromID(id string) string {
 	name, _, _ := strings.Cut(id, idSeparator)
 	return name
 }

@@ -142,7 +142,7 @@ func (s *Store) change(ctx context.Context, name string, change func(*Member)) e
 		}
 	}
 	if !s.IsLeader() {
-		return s.whyNotLeader()
+		return s.notLeaderError()
 	}
 	return fmt.Errorf("node %s is not a raft member; add it first", name)
 }
@@ -150,7 +150,7 @@ func (s *Store) change(ctx context.Context, name string, change func(*Member)) e
 // ensureMember adds or updates a member and waits until the configuration is committed.
 func (s *Store) ensureMember(ctx context.Context, member Member) error {
 	if !s.IsLeader() {
-		return s.whyNotLeader()
+		return s.notLeaderError()
 	}
 	servers := s.configuration().Servers
 	known := slices.IndexFunc(servers, func(server raft.Server) bool { return string(server.ID) == member.ID() })
@@ -192,7 +192,7 @@ func (s *Store) RemoveMember(ctx context.Context, name string) error {
 
 func (s *Store) removeMembers(ctx context.Context, which func(Member) bool) error {
 	if !s.IsLeader() {
-		return s.whyNotLeader()
+		return s.notLeaderError()
 	}
 	for _, member := range s.Members() {
 		if !which(member) {

@@ -204,10 +204,10 @@ func TestRemovedMemberRejoinsAfterItsDirectoryWasRenamed(t *testing.T) {
 		wantError(t, err, ErrLocked)
 		must(t, removed.Close())
 		for n, want := range []string{".removed-1", ".removed-2"} {
-			aside, err := RenameRemoved(removed.config.Dir)
+			newPath, err := RenameRemoved(removed.config.Dir)
 			must(t, err)
-			if aside != removed.config.Dir+want {
-				t.Errorf("directory number %d was set aside as %s", n, aside)
+			if newPath != removed.config.Dir+want {
+				t.Errorf("directory number %d was set aside as %s", n, newPath)
 			}
 			c.open(removed)
 			if removed.ID() == before {
@@ -218,8 +218,8 @@ func TestRemovedMemberRejoinsAfterItsDirectoryWasRenamed(t *testing.T) {
 		c.open(removed)
 		c.change(func(leader *node) error { return leader.AddVoter(t.Context(), removed.Self()) })
 		c.converge("one", "two")
-		if aside, err := RenameRemoved(removed.config.Dir + "-that-never-was"); aside != "" || err != nil {
-			t.Errorf("forgetting nothing gives %q, %v", aside, err)
+		if newPath, err := RenameRemoved(removed.config.Dir + "-that-never-was"); newPath != "" || err != nil {
+			t.Errorf("forgetting nothing gives %q, %v", newPath, err)
 		}
 	})
 }

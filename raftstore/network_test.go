@@ -109,7 +109,7 @@ func (l *pipeListener) Close() error {
 }
 
 // hang makes a node receive requests without responding until the returned function is called.
-func (n *network) hang(node string) (goOn func()) {
+func (n *network) hang(node string) (resume func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	over := make(chan struct{})

@@ -11,63 +11,63 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// maxUnproven limits the number of incoming connections with an incomplete handshake.
-const maxUnproven = 64
+// maxPendingHandshakes limits the number of incoming connections with an incomplete handshake.
+const maxPendingHandshakes = 64
 
-// errCrowded reports that a connection was evicted before its handshake completed.
-var errCrowded = errors.New("too many connections do not complete the raft handshake; check that only ramd nodes can reach this port")
+// errEvicted reports that a connection was evicted before its handshake completed.
+var errEvicted = errors.New("too many connections do not complete the raft handshake; check that only ramd nodes can reach this port")
 
 // pendingHandshakes tracks incoming connections with an incomplete handshake. Unauthenticated clients can open them, so
 // their number is limited. At the limit, a new connection evicts an existing one instead of waiting.
-type unproven struct {
+type pendingHandshakes struct {
 	mu    sync.Mutex // guards the following fields
-	conns []unprovenConn
+	conns []pendingConn
 	// memberHosts returns the members' hosts. It is nil until Raft has started.
 	memberHosts func() []string
 }
 
-type unprovenConn struct {
+type pendingConn struct {
 	io.Closer
 	host string
 }
 
-func (u *unproven) setMemberHosts(memberHosts func() []string) {
+func (u *pendingHandshakes) setMemberHosts(memberHosts func() []string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.memberHosts = memberHosts
 }
 
 // add registers a connection. If that exceeds the limit, it evicts and closes one.
-func (u *unproven) add(conn io.Closer, host string) {
+func (u *pendingHandshakes) add(conn io.Closer, host string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.conns = append(u.conns, unprovenConn{Closer: conn, host: host})
-	if len(u.conns) <= maxUnproven {
+	u.conns = append(u.conns, pendingConn{Closer: conn, host: host})
+	if len(u.conns) <= maxPendingHandshakes {
 		return
 	}
 	var members []string
 	if u.memberHosts != nil {
 		members = u.memberHosts()
 	}
-	i := toClose(u.conns, members)
+	i := connToEvict(u.conns, members)
 	_ = u.conns[i].Close()
 	u.conns = slices.Delete(u.conns, i, i+1)
 }
 
 // remove unregisters a connection after its handshake. It returns false if the connection was evicted.
-func (u *unproven) remove(conn io.Closer) bool {
+func (u *pendingHandshakes) remove(conn io.Closer) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	i := slices.IndexFunc(u.conns, func(c unprovenConn) bool { return c.Closer == conn })
+	i := slices.IndexFunc(u.conns, func(c pendingConn) bool { return c.Closer == conn })
 	if i >= 0 {
 		u.conns = slices.Delete(u.conns, i, i+1)
 	}
 	return i >= 0
 }
 
-// toClose returns the index of the connection to evict: the oldest one from the host with the most connections.
+// connToEvict returns the index of the connection to evict: the oldest one from the host with the most connections.
 // Connections from member hosts are chosen only if there are no others. The conns slice is in arrival order.
-func toClose(conns []unprovenConn, memberHosts []string) int {
+func connToEvict(conns []pendingConn, memberHosts []string) int {
 	count := map[string]int{}
 	for _, c := range conns {
 		count[c.host]++
@@ -86,7 +86,7 @@ func toClose(conns []unprovenConn, memberHosts []string) int {
 
 // rejectionLog logs rejected connections. Each kind of reason is logged once per peer until a connection succeeds. The
 // total is also rate-limited, because unauthenticated clients control their addresses and parts of the reasons.
-type refusals struct {
+type rejectionLog struct {
 	logger zerolog.Logger
 
 	mu     sync.Mutex        // guards the following fields
@@ -96,18 +96,18 @@ type refusals struct {
 }
 
 const (
-	maxRefusals       = 1024 // number of peers whose last rejection is stored
-	maxRefusalsLogged = 30   // lines per minute
+	maxRejections       = 1024 // number of peers whose last rejection is stored
+	maxRejectionsLogged = 30   // lines per minute
 )
 
-func (r *refusals) failed(peer, id string, reason error) {
+func (r *rejectionLog) failed(peer, id string, reason error) {
 	kind := kindOf(reason)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.kinds[peer] == kind {
 		return
 	}
-	if len(r.kinds) >= maxRefusals {
+	if len(r.kinds) >= maxRejections {
 		clear(r.kinds)
 	}
 	r.kinds[peer] = kind
@@ -116,14 +116,14 @@ func (r *refusals) failed(peer, id string, reason error) {
 	}
 	r.lines++
 	switch {
-	case r.lines < maxRefusalsLogged:
+	case r.lines < maxRejectionsLogged:
 		r.logger.Warn().Str("peer", peer).Str("id", id).Err(reason).Msg("raft connection rejected")
-	case r.lines == maxRefusalsLogged:
+	case r.lines == maxRejectionsLogged:
 		r.logger.Warn().Msg("too many rejected raft connections; suppressing further messages for this minute")
 	}
 }
 
-func (r *refusals) succeeded(peer string) {
+func (r *rejectionLog) succeeded(peer string) {
 	r.mu.Lock()
 	_, known := r.kinds[peer]
 	delete(r.kinds, peer)
@@ -137,10 +137,10 @@ func (r *refusals) succeeded(peer string) {
 // numbers in network errors.
 func kindOf(reason error) string {
 	var network *net.OpError
-	var stranger *strangerError
+	var untrusted *untrustedInputError
 	switch {
-	case errors.As(reason, &stranger):
-		return stranger.status.err().Error()
+	case errors.As(reason, &untrusted):
+		return untrusted.status.err().Error()
 	case errors.As(reason, &network), errors.Is(reason, io.EOF), errors.Is(reason, io.ErrUnexpectedEOF):
 		return "network"
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // holdIdleConnections keeps idle connections to a node open, reopening each one when it is closed.
-func besiege(t *testing.T, n *node, connections int) {
+func holdIdleConnections(t *testing.T, n *node, connections int) {
 	address := n.Address()
 	ctx, stop := context.WithCancel(t.Context())
 	var strangers sync.WaitGroup
@@ -35,7 +35,7 @@ func besiege(t *testing.T, n *node, connections int) {
 	t.Cleanup(func() { stop(); strangers.Wait() })
 }
 
-func TestSilentStrangersDoNotKeepAClusterFromALeader(t *testing.T) {
+func TestIdleUnauthenticatedClientsDoNotPreventAnElection(t *testing.T) {
 	c := bootstrappedOn(t, newTCPNetwork(), "a", "b", "c")
 	c.propose("one")
 	for _, n := range c.nodes {
@@ -44,7 +44,7 @@ func TestSilentStrangersDoNotKeepAClusterFromALeader(t *testing.T) {
 	}
 	c.propose("two")
 	for _, n := range c.nodes {
-		besiege(t, n, 100)
+		holdIdleConnections(t, n, 100)
 	}
 	for _, n := range c.nodes { // a rolling restart
 		c.reopen(n)
@@ -53,7 +53,7 @@ func TestSilentStrangersDoNotKeepAClusterFromALeader(t *testing.T) {
 	c.converge("one", "two", "three")
 }
 
-func TestWhoLosesAPlaceAmongUnprovenConnections(t *testing.T) {
+func TestEvictionOfPendingHandshakes(t *testing.T) {
 	for _, test := range []struct{ hosts, members, want string }{
 		{"x y z", "", "0"},
 		{"x y z y", "", "1"},  // the host with the most connections
@@ -62,22 +62,22 @@ func TestWhoLosesAPlaceAmongUnprovenConnections(t *testing.T) {
 		{"m m n", "m n", "0"}, // unless there are none
 		{"m x y y x y", "m", "2"},
 	} {
-		var conns []unprovenConn
+		var conns []pendingConn
 		for _, host := range strings.Fields(test.hosts) {
-			conns = append(conns, unprovenConn{host: host})
+			conns = append(conns, pendingConn{host: host})
 		}
-		if got := fmt.Sprint(toClose(conns, strings.Fields(test.members))); got != test.want {
+		if got := fmt.Sprint(connToEvict(conns, strings.Fields(test.members))); got != test.want {
 			t.Errorf("%s: %s, want %s", test.hosts, got, test.want)
 		}
 	}
 }
 
-func TestStrangersDoNotFillTheLog(t *testing.T) {
+func TestUnauthenticatedClientsDoNotFloodTheLog(t *testing.T) {
 	sink := &logSink{}
-	r := refusals{logger: zerolog.New(sink), kinds: map[string]string{}}
-	stranger := func(i int) error { return &strangerError{otherCluster, fmt.Sprint("it belongs to cluster ", i)} }
+	r := rejectionLog{logger: zerolog.New(sink), kinds: map[string]string{}}
+	untrusted := func(i int) error { return &untrustedInputError{otherCluster, fmt.Sprint("it belongs to cluster ", i)} }
 	for i := range 1000 {
-		r.failed("from one host", "", stranger(i))
+		r.failed("from one host", "", untrusted(i))
 		r.failed("from one host with errors", "", &net.OpError{Op: "read", Err: errors.New(fmt.Sprint("port ", i))})
 	}
 	if n := sink.count("rejected"); n != 2 {
@@ -86,7 +86,7 @@ func TestStrangersDoNotFillTheLog(t *testing.T) {
 	for i := range 1000 {
 		r.failed(fmt.Sprint("from host ", i), "", io.EOF)
 	}
-	if n := sink.count("\n"); n > maxRefusalsLogged {
+	if n := sink.count("\n"); n > maxRejectionsLogged {
 		t.Errorf("%d lines in a minute", n)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // before submission, it returns the error of ctx or of the store. Any other error comes from Machine.Apply.
 func (s *Store) Propose(ctx context.Context, command []byte) (result any, err error) {
 	if !s.IsLeader() {
-		return nil, s.whyNotLeader()
+		return nil, s.notLeaderError()
 	}
 	began := time.Now()
 	var future raft.ApplyFuture
@@ -34,35 +34,35 @@ func (s *Store) Propose(ctx context.Context, command []byte) (result any, err er
 		case s.proposed <- struct{}{}:
 		default:
 		}
-		answer := future.Response().(applyResult)
-		return answer.result, answer.err
+		resp := future.Response().(applyResult)
+		return resp.result, resp.err
 	}
-	refused := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
-	if !begun || refused {
+	rejected := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress)
+	if !begun || rejected {
 		return nil, s.translate(err)
 	}
 	return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, s.translate(err))
 }
 
-// commitNotice is the idle time after which followers are notified of the last commit.
-const commitNotice = 100 * time.Millisecond
+// commitAnnounceDelay is the idle time after which followers are notified of the last commit.
+const commitAnnounceDelay = 100 * time.Millisecond
 
 // announceCommits makes followers apply the last command of a burst promptly. hashicorp/raft sends the commit index
 // only with the next entry, or after up to twice Timeouts.Commit. announceCommits therefore appends an empty entry once
-// no command has been committed for commitNotice.
+// no command has been committed for commitAnnounceDelay.
 func (s *Store) announceCommits() {
 	for {
 		select {
 		case <-s.proposed:
-		case <-s.ended:
+		case <-s.done:
 			return
 		}
 		for quiet := false; !quiet; {
 			select {
 			case <-s.proposed:
-			case <-time.After(commitNotice):
+			case <-time.After(commitAnnounceDelay):
 				quiet = true
-			case <-s.ended:
+			case <-s.done:
 				return
 			}
 		}

@@ -62,7 +62,7 @@ func OpenForRecovery(dir, version string, machine Machine, logger zerolog.Logger
 		return nil, err
 	}
 	s := &Store{
-		name: id.Node, logger: logger, ended: make(chan struct{}), stopped: make(chan struct{}),
+		name: id.Node, logger: logger, done: make(chan struct{}), stopped: make(chan struct{}),
 		raftLog: newRaftLogger(logger),
 	}
 	s.stop = sync.OnceValue(s.shutdown)
@@ -175,8 +175,8 @@ func (r *Recovery) Others() []Member {
 // NewGroup is a new Raft group with this node as its only voter. It takes effect when Activate is called.
 type NewGroup struct {
 	// Self is this node with its new incarnation.
-	Self    Member
-	remains *Recovery
+	Self     Member
+	recovery *Recovery
 }
 
 // CreateGroup creates a new group in a directory next to the old one. Its only voter is this node, with a new
@@ -199,7 +199,7 @@ func (r *Recovery) CreateGroup(address string, content func(self Member) ([]byte
 		return nil, err
 	}
 	defer d.close()
-	next := &NewGroup{Self: Member{Name: d.Node, Incarnation: d.Incarnation, Address: address, Voter: true}, remains: r}
+	next := &NewGroup{Self: Member{Name: d.Node, Incarnation: d.Incarnation, Address: address, Voter: true}, recovery: r}
 	if err := next.Self.check(); err != nil {
 		return nil, fmt.Errorf("recover: %w", err)
 	}
@@ -216,7 +216,7 @@ func (r *Recovery) CreateGroup(address string, content func(self Member) ([]byte
 // write creates the new log and its first snapshot. The index and term exceed those of the old group, so that no state
 // of the old group can be considered newer.
 func (n *NewGroup) write(d *directory, payload []byte) error {
-	index, term := n.remains.Last+1, max(n.remains.Term, n.remains.LastTerm)+1
+	index, term := n.recovery.Last+1, max(n.recovery.Term, n.recovery.LastTerm)+1
 	j, err := openDurableLog(d)
 	if err != nil {
 		return err
@@ -224,11 +224,11 @@ func (n *NewGroup) write(d *directory, payload []byte) error {
 	if err := errors.Join(j.stable.SetUint64(currentTermKey, term), j.close()); err != nil {
 		return err
 	}
-	snapshots, err := raft.NewFileSnapshotStoreWithLogger(d.path, keptSnapshots, n.remains.store.raftLog)
+	snapshots, err := raft.NewFileSnapshotStoreWithLogger(d.path, keptSnapshots, n.recovery.store.raftLog)
 	if err != nil {
 		return err
 	}
-	content, err := snapshotCodec{cluster: d.Cluster, writer: n.remains.version}.encode(index, payload)
+	content, err := snapshotCodec{cluster: d.Cluster, writer: n.recovery.version}.encode(index, payload)
 	if err != nil {
 		return err
 	}
@@ -246,18 +246,18 @@ func (n *NewGroup) write(d *directory, payload []byte) error {
 
 // Activate replaces the old directory with the new one. It renames the old directory to dir.lost-N and returns that
 // path. If the process is killed during the call, one of the two directories remains in use and intact.
-func (n *NewGroup) Activate() (aside string, err error) {
-	dir := n.remains.dir
-	if aside, err = freeName(dir + ".lost-"); err != nil {
+func (n *NewGroup) Activate() (newPath string, err error) {
+	dir := n.recovery.dir
+	if newPath, err = freeName(dir + ".lost-"); err != nil {
 		return "", fmt.Errorf("recover: %w", err)
 	}
-	if err := n.remains.exchange(aside); err != nil {
+	if err := n.recovery.exchange(newPath); err != nil {
 		return "", fmt.Errorf("recover: install the new raft directory: %w", err)
 	}
-	return aside, nil
+	return newPath, nil
 }
 
-func (r *Recovery) exchange(aside string) error {
+func (r *Recovery) exchange(newPath string) error {
 	next, parent := r.dir+recoveringSuffix, filepath.Dir(r.dir)
 	err := unix.Renameat2(unix.AT_FDCWD, next, unix.AT_FDCWD, r.dir, unix.RENAME_EXCHANGE)
 	switch {
@@ -265,10 +265,10 @@ func (r *Recovery) exchange(aside string) error {
 		if err := syncDirectory(parent); err != nil {
 			return err
 		}
-		err = os.Rename(next, aside)
+		err = os.Rename(next, newPath)
 	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EOPNOTSUPP):
 		// The file system does not support an atomic exchange, so the directory is briefly absent.
-		if err = os.Rename(r.dir, aside); err == nil {
+		if err = os.Rename(r.dir, newPath); err == nil {
 			err = os.Rename(next, r.dir)
 		}
 	}
@@ -308,9 +308,9 @@ func finishRecovery(dir string) error {
 	case here.absent && there.id != "" && there.from != "":
 		err = os.Rename(next, dir)
 	case there.id != "" && here.from == there.id:
-		var aside string
-		if aside, err = freeName(dir + ".lost-"); err == nil {
-			err = os.Rename(next, aside)
+		var newPath string
+		if newPath, err = freeName(dir + ".lost-"); err == nil {
+			err = os.Rename(next, newPath)
 		}
 	case there.from != "" && there.from == here.id, here.id != "" && there.empty:
 		err = os.RemoveAll(next)

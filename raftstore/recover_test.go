@@ -33,7 +33,7 @@ func lostMajority(t *testing.T, compacting bool) (c *cluster, left *node, want [
 }
 
 // openRecovery opens the directory of a stopped node for recovery.
-func remains(t *testing.T, n *node) (*Recovery, *commandLog) {
+func openRecovery(t *testing.T, n *node) (*Recovery, *commandLog) {
 	t.Helper()
 	machine := &commandLog{}
 	r, err := OpenForRecovery(n.config.Dir, "0.1", machine, zerolog.Nop())
@@ -43,7 +43,7 @@ func remains(t *testing.T, n *node) (*Recovery, *commandLog) {
 }
 
 // createGroup creates the new group. Its state has one more command than the machine.
-func refound(t *testing.T, r *Recovery, machine *commandLog, more string) *NewGroup {
+func createGroup(t *testing.T, r *Recovery, machine *commandLog, more string) *NewGroup {
 	t.Helper()
 	next, err := r.CreateGroup(r.Self.Address, func(Member) ([]byte, error) {
 		lines := append(machine.applied, appliedCommand{r.Last + 1, more})
@@ -53,8 +53,8 @@ func refound(t *testing.T, r *Recovery, machine *commandLog, more string) *NewGr
 	return next
 }
 
-// carriesOn starts the node and checks that it leads and replicates, first alone and then with a new node.
-func (c *cluster) carriesOn(n *node, want ...string) {
+// wantWorkingGroup starts the node and checks that it leads and replicates, first alone and then with a new node.
+func (c *cluster) wantWorkingGroup(n *node, want ...string) {
 	c.t.Helper()
 	c.open(n)
 	c.leader()
@@ -70,7 +70,7 @@ func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
 	for name, compacting := range map[string]bool{"with a log from the beginning": false, "with snapshots": true} {
 		runInBubble(t, name, func(t *testing.T) {
 			c, n, want := lostMajority(t, compacting)
-			r, machine := remains(t, n)
+			r, machine := openRecovery(t, n)
 			if diff := cmp.Diff(want, machine.commands()); diff != "" {
 				t.Errorf("what it has (-want +got):\n%s", diff)
 			}
@@ -84,18 +84,18 @@ func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
 			if r.Committed == 0 || r.Committed > r.Last || r.Term == 0 || r.LastTerm == 0 {
 				t.Errorf("knows of %d committed, %d in all, term %d, last of term %d", r.Committed, r.Last, r.Term, r.LastTerm)
 			}
-			next := refound(t, r, machine, "recovered")
-			aside, err := next.Activate()
+			next := createGroup(t, r, machine, "recovered")
+			newPath, err := next.Activate()
 			must(t, err)
 			must(t, r.Close())
 
 			if next.Self.ID() == before.ID() || next.Self.Name != before.Name {
 				t.Errorf("was %s, is %s: want another incarnation of the same node", before.ID(), next.Self.ID())
 			}
-			if o := readOrigin(aside); o.id != before.ID() {
-				t.Errorf("%s is what remains of %q, want of %s", aside, o.id, before.ID())
+			if o := readOrigin(newPath); o.id != before.ID() {
+				t.Errorf("%s is what remains of %q, want of %s", newPath, o.id, before.ID())
 			}
-			c.carriesOn(n, append(want, "recovered")...)
+			c.wantWorkingGroup(n, append(want, "recovered")...)
 			if diff := cmp.Diff([]string{n.name, "d"}, roles(n.Members())); diff != "" {
 				t.Errorf("members (-want +got):\n%s", diff)
 			}
@@ -109,7 +109,7 @@ func TestRecoveryKeepsEntriesThatMayBeCommittedWithoutMarkingThemCommitted(t *te
 		// After a power failure the saved index may be too small.
 		must(t, os.Remove(filepath.Join(n.config.Dir, appliedFile)))
 		for range 2 { // reading changes nothing
-			r, machine := remains(t, n)
+			r, machine := openRecovery(t, n)
 			if r.Committed != 0 || r.Last < uint64(len(want)) {
 				t.Errorf("knows of %d committed of %d", r.Committed, r.Last)
 			}
@@ -149,14 +149,14 @@ func TestNodeThatOnceReceivedASnapshotIsRecovered(t *testing.T) {
 		}
 		c.nodes = map[string]*node{left.name: left}
 
-		r, machine := remains(t, left)
+		r, machine := openRecovery(t, left)
 		if diff := cmp.Diff(want, machine.commands()); diff != "" {
 			t.Errorf("what it has (-want +got):\n%s", diff)
 		}
-		_, err := refound(t, r, machine, "recovered").Activate()
+		_, err := createGroup(t, r, machine, "recovered").Activate()
 		must(t, err)
 		must(t, r.Close())
-		c.carriesOn(left, append(want, "recovered")...)
+		c.wantWorkingGroup(left, append(want, "recovered")...)
 	})
 }
 
@@ -164,8 +164,8 @@ func TestOldMembersAndTheNewGroupCannotConnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, n, want := lostMajority(t, false)
 		made := c.made
-		r, machine := remains(t, n)
-		_, err := refound(t, r, machine, "recovered").Activate()
+		r, machine := openRecovery(t, n)
+		_, err := createGroup(t, r, machine, "recovered").Activate()
 		must(t, err)
 		must(t, r.Close())
 		c.open(n)
@@ -202,7 +202,7 @@ func TestOldMembersAndTheNewGroupCannotConnect(t *testing.T) {
 	})
 }
 
-func TestKilledRecoveryIsFinishedOrStartsAnew(t *testing.T) {
+func TestKilledRecoveryIsCompletedOrRolledBack(t *testing.T) {
 	for _, killed := range []struct {
 		name string
 		// at leaves the directories as a process killed at that point would.
@@ -224,33 +224,33 @@ func TestKilledRecoveryIsFinishedOrStartsAnew(t *testing.T) {
 			}
 		}, false},
 		{"before the directories are exchanged", func(t *testing.T, r *Recovery, m *commandLog) {
-			refound(t, r, m, "recovered")
+			createGroup(t, r, m, "recovered")
 		}, false},
 		{"after the exchange, before the old directory has its name", func(t *testing.T, r *Recovery, m *commandLog) {
-			refound(t, r, m, "recovered")
+			createGroup(t, r, m, "recovered")
 			between := r.dir + ".between"
 			must(t, os.Rename(r.dir, between))
 			must(t, os.Rename(r.dir+recoveringSuffix, r.dir))
 			must(t, os.Rename(between, r.dir+recoveringSuffix))
 		}, true},
 		{"between the two renames of a file system without exchange", func(t *testing.T, r *Recovery, m *commandLog) {
-			refound(t, r, m, "recovered")
+			createGroup(t, r, m, "recovered")
 			must(t, os.Rename(r.dir, r.dir+".lost-1"))
 		}, true},
 	} {
 		runInBubble(t, killed.name, func(t *testing.T) {
 			c, n, want := lostMajority(t, false)
-			r, machine := remains(t, n)
+			r, machine := openRecovery(t, n)
 			before := r.Self.ID()
 			killed.at(t, r, machine)
 			must(t, r.Close())
 
-			r, machine = remains(t, n)
+			r, machine = openRecovery(t, n)
 			if r.OnlyVoter() != killed.inForce {
 				t.Fatalf("the new group is in force: %v, want %v", r.OnlyVoter(), killed.inForce)
 			}
 			if !killed.inForce {
-				_, err := refound(t, r, machine, "recovered").Activate()
+				_, err := createGroup(t, r, machine, "recovered").Activate()
 				must(t, err)
 			}
 			must(t, r.Close())
@@ -260,7 +260,7 @@ func TestKilledRecoveryIsFinishedOrStartsAnew(t *testing.T) {
 			if _, err := os.Lstat(n.config.Dir + recoveringSuffix); !errors.Is(err, os.ErrNotExist) {
 				t.Errorf("%s is left: %v", n.config.Dir+recoveringSuffix, err)
 			}
-			c.carriesOn(n, append(want, "recovered")...)
+			c.wantWorkingGroup(n, append(want, "recovered")...)
 		})
 	}
 }
@@ -269,16 +269,16 @@ func TestNodeIsRecoveredASecondTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, n, want := lostMajority(t, false)
 		for _, command := range []string{"first", "second"} {
-			r, machine := remains(t, n)
-			refound(t, r, machine, "not this one") // killed before activation
+			r, machine := openRecovery(t, n)
+			createGroup(t, r, machine, "not this one") // killed before activation
 			must(t, r.Close())
-			r, machine = remains(t, n)
-			_, err := refound(t, r, machine, command).Activate()
+			r, machine = openRecovery(t, n)
+			_, err := createGroup(t, r, machine, command).Activate()
 			must(t, err)
 			must(t, r.Close())
 			want = append(want, command)
 		}
-		c.carriesOn(n, want...)
+		c.wantWorkingGroup(n, want...)
 	})
 }
 

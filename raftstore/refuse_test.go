@@ -32,7 +32,7 @@ func closed(t *testing.T) (*cluster, *node) {
 	return c, c.nodes["a"]
 }
 
-func TestDirectoryIsRefused(t *testing.T) {
+func TestUnusableDirectoryIsRejected(t *testing.T) {
 	cases := []struct {
 		name    string
 		prepare func(t *testing.T, n *node)
@@ -94,7 +94,7 @@ func TestOnlyTheOwnerCanReadTheDirectory(t *testing.T) {
 	}
 }
 
-func TestConfigIsRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	good := Config{Dir: t.TempDir(), Cluster: "demo", Name: "a", Bind: "127.0.0.1:0", Machine: &commandLog{}, Secret: func() []byte { return testSecret }, Listen: listenTCP, Dial: dialTCP}
 	cases := map[string]func(*Config){
 		"no directory":       func(c *Config) { c.Dir = "" },
@@ -175,7 +175,7 @@ func TestCommandOfANewerVersionStopsTheStore(t *testing.T) {
 	})
 }
 
-func TestSnapshotOfANewerFormatIsRefused(t *testing.T) {
+func TestSnapshotOfANewerFormatIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a := c.nodes["a"]
@@ -189,7 +189,7 @@ func TestSnapshotOfANewerFormatIsRefused(t *testing.T) {
 	})
 }
 
-func TestSnapshotThatTheMachineRefusesStopsTheStart(t *testing.T) {
+func TestSnapshotThatTheMachineRejectsStopsTheStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a := c.nodes["a"]
@@ -197,7 +197,7 @@ func TestSnapshotThatTheMachineRefusesStopsTheStart(t *testing.T) {
 		must(t, a.Snapshot(t.Context()))
 		must(t, a.Close())
 		for _, reason := range []error{errors.New("record of version 9"), ErrIncompatible} {
-			a.config.Machine = &commandLog{refuse: reason}
+			a.config.Machine = &commandLog{restoreErr: reason}
 			_, err := Open(t.Context(), a.config)
 			wantError(t, err, reason)
 		}

@@ -44,7 +44,7 @@ func TestRejectedCommandIsANormalResult(t *testing.T) {
 	})
 }
 
-func TestFollowerRefusesAndNamesTheLeader(t *testing.T) {
+func TestFollowerRejectsProposalsAndReportsTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		leader, follower := c.leader(), c.follower()
@@ -205,7 +205,7 @@ func TestLeaderWorksAfterFailedTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		leader, target := c.leader(), c.follower()
-		goOn := c.network.hang(target.name)
+		resume := c.network.hang(target.name)
 		c.propose("one")
 		for range 3 {
 			if err := leader.TransferLeadership(t.Context(), target.name); err == nil {
@@ -213,7 +213,7 @@ func TestLeaderWorksAfterFailedTransfers(t *testing.T) {
 			}
 		}
 		c.propose("two")
-		goOn()
+		resume()
 		c.eventually("leadership to move", func() bool {
 			return target.IsLeader() || c.leader().TransferLeadership(t.Context(), target.name) == nil
 		})
@@ -349,7 +349,7 @@ func TestChangedIsNeverMissed(t *testing.T) {
 	})
 }
 
-func TestClosedStoreRefuses(t *testing.T) {
+func TestClosedStoreRejectsCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a := c.nodes["a"]

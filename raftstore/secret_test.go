@@ -27,9 +27,9 @@ func TestMembersChangeToAnotherSecret(t *testing.T) {
 			known[name] = current
 			c.reopen(n)
 		}
-		former := c.add("former") // has the first secret and is no longer a member
+		removed := c.add("former") // has the first secret and is no longer a member
 		a := c.nodes["a"]
-		conn, err := former.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout)
+		conn, err := removed.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout)
 		must(t, err)
 		defer conn.Close()
 
@@ -52,7 +52,7 @@ func TestMembersChangeToAnotherSecret(t *testing.T) {
 		if _, err := io.ReadAll(conn); err != nil {
 			t.Errorf("the old connection ends with %v", err)
 		}
-		if _, err := former.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout); !errors.Is(err, errWrongSecret) {
+		if _, err := removed.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout); !errors.Is(err, errWrongSecret) {
 			t.Errorf("the old secret gets a new one: %v", err)
 		}
 	})

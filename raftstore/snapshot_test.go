@@ -12,7 +12,7 @@ import (
 
 func TestDamagedSnapshotIsNotDecoded(t *testing.T) {
 	ours := snapshotCodec{cluster: "demo", writer: "0.1"}
-	whole, err := ours.encode(42, []byte("the record\nof the cluster"))
+	intact, err := ours.encode(42, []byte("the record\nof the cluster"))
 	must(t, err)
 	replace := func(old, new string) func([]byte) []byte {
 		return func(b []byte) []byte { return bytes.Replace(b, []byte(old), []byte(new), 1) }
@@ -35,7 +35,7 @@ func TestDamagedSnapshotIsNotDecoded(t *testing.T) {
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
-			index, payload, err := ours.decode(bytes.NewReader(tc.change(bytes.Clone(whole))))
+			index, payload, err := ours.decode(bytes.NewReader(tc.change(bytes.Clone(intact))))
 			if !errors.Is(err, tc.is) {
 				t.Fatalf("error is %v, want %v", err, tc.is)
 			}
@@ -82,8 +82,8 @@ func TestFailedFSMDoesNothingMore(t *testing.T) {
 	before, err := a.Snapshot()
 	must(t, err)
 	for i, command := range []string{"newer", "after"} {
-		answer := a.Apply(entry(uint64(i+2), command)).(applyResult)
-		wantError(t, answer.err, ErrIncompatible, "entry 2")
+		resp := a.Apply(entry(uint64(i+2), command)).(applyResult)
+		wantError(t, resp.err, ErrIncompatible, "entry 2")
 	}
 	a.StoreConfiguration(4, raft.Configuration{})
 	_, err = a.Snapshot()

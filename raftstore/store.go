@@ -38,7 +38,7 @@ type Store struct {
 	proposed    chan struct{}         // signaled after a command is committed; see announceCommits
 	raftLeading chan bool             // receives leadership changes of this node from hashicorp/raft
 	raftLeader  chan raft.Observation // receives leader observations from hashicorp/raft
-	ended       chan struct{}         // closed to stop the background goroutines
+	done        chan struct{}         // closed to stop the background goroutines
 	background  sync.WaitGroup
 
 	// appending makes log appends and leadership transfers mutually exclusive. Each entry holds a weight of one until
@@ -70,7 +70,7 @@ func Open(ctx context.Context, cfg Config) (_ *Store, err error) {
 	s := &Store{
 		name: cfg.Name, logger: cfg.Logger, timeouts: cfg.Timeouts, tick: cfg.tick, onCommit: cfg.OnCommit,
 		proposed: make(chan struct{}, 1), raftLeading: make(chan bool, 1), raftLeader: make(chan raft.Observation, 1),
-		ended: make(chan struct{}), stopped: make(chan struct{}), appending: semaphore.NewWeighted(allEntries),
+		done: make(chan struct{}), stopped: make(chan struct{}), appending: semaphore.NewWeighted(allEntries),
 	}
 	s.stop = sync.OnceValue(s.shutdown)
 	defer func() {
@@ -108,12 +108,12 @@ func (s *Store) openDirectory(cfg Config) (err error) {
 	}
 	s.snapshots = &snapshotStore{FileSnapshotStore: files}
 	codec := snapshotCodec{cluster: cfg.Cluster, writer: cfg.Version}
-	s.fsm = newFSM(cfg.Machine, codec, s.noteApplied)
-	whole, committed, err := checkDirectory(s.directory, files, s.log, codec, s.logger)
+	s.fsm = newFSM(cfg.Machine, codec, s.recordApplied)
+	intact, committed, err := checkDirectory(s.directory, files, s.log, codec, s.logger)
 	if err != nil {
 		return err
 	}
-	return s.restoreCommitted(whole, max(committed, s.log.knownCommitted()))
+	return s.restoreCommitted(intact, max(committed, s.log.knownCommitted()))
 }
 
 // restoreCommitted restores the Machine from a snapshot and applies the log up to the index committed.
@@ -143,14 +143,14 @@ func (s *Store) start(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("raft: %w", err), s.transport.Close())
 	}
-	s.stream.unproven.setMemberHosts(s.memberHosts)
+	s.stream.pending.setMemberHosts(s.memberHosts)
 	s.raft.RegisterObserver(raft.NewObserver(s.raftLeader, false, func(o *raft.Observation) bool {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	}))
 	s.background.Go(s.watchRaft)
 	s.background.Go(s.runHeartbeats)
-	if cfg.Timeouts.Commit > commitNotice {
+	if cfg.Timeouts.Commit > commitAnnounceDelay {
 		s.background.Go(s.announceCommits)
 	}
 	return nil
@@ -174,8 +174,8 @@ func (s *Store) raftConfig(cfg Config) *raft.Config {
 	return conf
 }
 
-// noteApplied is called after each applied entry, on goroutines of hashicorp/raft and before Open returns.
-func (s *Store) noteApplied(index uint64) {
+// recordApplied is called after each applied entry, on goroutines of hashicorp/raft and before Open returns.
+func (s *Store) recordApplied(index uint64) {
 	if err := s.log.saveApplied(index); err != nil {
 		s.logger.Debug().Err(err).
 			Msg("could not save the index of the last applied raft entry; the next start applies fewer entries before " +
@@ -199,7 +199,7 @@ func (s *Store) watchRaft() {
 			s.logger.Error().Err(s.fsm.failure()).Msg("raft has stopped on this node, because ramd cannot apply the cluster's log")
 			// stop waits for this goroutine, so it must run on another one.
 			go func() { _ = s.stop() }()
-		case <-s.ended:
+		case <-s.done:
 			return
 		}
 	}
@@ -258,7 +258,7 @@ func (s *Store) shutdown() error {
 	s.raftLog.close()
 	close(s.stopped)
 	s.setLeading(false)
-	close(s.ended)
+	close(s.done)
 	s.background.Wait()
 	s.waitCalls(time.Second)
 	if s.log != nil {

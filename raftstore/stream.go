@@ -23,8 +23,8 @@ type stream struct {
 	nodeOf        func(net.Conn) string
 	listener      net.Listener
 	authenticated chan net.Conn
-	unproven      unproven
-	refusals      refusals
+	pending       pendingHandshakes
+	rejections    rejectionLog
 
 	done       context.Context
 	close      context.CancelFunc
@@ -49,8 +49,8 @@ func newStream(listener net.Listener, endpoint endpoint, cfg Config) *stream {
 	s := &stream{
 		endpoint: endpoint, advertised: advertised, timeout: cfg.Timeouts.Handshake, dial: cfg.Dial, nodeOf: cfg.NodeOf,
 		listener: listener, authenticated: make(chan net.Conn),
-		refusals: refusals{logger: cfg.Logger, kinds: make(map[string]string)},
-		done:     done, close: cancel, conns: make(map[net.Conn]struct{}),
+		rejections: rejectionLog{logger: cfg.Logger, kinds: make(map[string]string)},
+		done:       done, close: cancel, conns: make(map[net.Conn]struct{}),
 	}
 	s.background.Go(s.accept)
 	return s
@@ -71,7 +71,7 @@ func (s *stream) accept() {
 		}
 		if tracked := s.track(conn); tracked != nil {
 			host, _, _ := net.SplitHostPort(conn.RemoteAddr().String())
-			s.unproven.add(tracked, host)
+			s.pending.add(tracked, host)
 			s.background.Go(func() { s.authenticate(tracked, conn, host) })
 		}
 	}
@@ -83,20 +83,20 @@ func (s *stream) authenticate(conn, raw net.Conn, host string) {
 	_ = conn.SetDeadline(time.Now().Add(s.timeout))
 	from, err := s.serverHandshake(conn)
 	if err == nil && s.nodeOf != nil {
-		if node := s.nodeOf(raw); node != "" && node != nameIn(from) {
+		if node := s.nodeOf(raw); node != "" && node != nameFromID(from) {
 			err = errOtherNode
 		}
 	}
-	if !s.unproven.remove(conn) {
-		err = errCrowded
+	if !s.pending.remove(conn) {
+		err = errEvicted
 	}
 	if err != nil {
-		s.logRefused("from "+host, from, err)
+		s.logRejected("from "+host, from, err)
 		_ = conn.Close()
 		return
 	}
 	_ = conn.SetDeadline(time.Time{})
-	s.refusals.succeeded("from " + host)
+	s.rejections.succeeded("from " + host)
 	select {
 	case s.authenticated <- conn:
 	case <-s.done.Done():
@@ -124,12 +124,12 @@ func (s *stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Con
 		return nil, fmt.Errorf("raft target %q names no member", target)
 	}
 	conn, err := s.dialMember(id, addr, min(timeout, s.timeout))
-	var refused *refusedError
+	var rejected *rejectedError
 	switch {
 	case err == nil:
-		s.refusals.succeeded("to " + string(target))
-	case errors.As(err, &refused):
-		s.logRefused("to "+string(target), id, refused.err)
+		s.rejections.succeeded("to " + string(target))
+	case errors.As(err, &rejected):
+		s.logRejected("to "+string(target), id, rejected.err)
 	}
 	return conn, err
 }
@@ -137,11 +137,11 @@ func (s *stream) Dial(target raft.ServerAddress, timeout time.Duration) (net.Con
 func (s *stream) dialMember(id, addr string, timeout time.Duration) (net.Conn, error) {
 	secret := s.usableSecret()
 	if secret == nil {
-		return nil, &refusedError{peer: id, err: errNoSecret}
+		return nil, &rejectedError{peer: id, err: errNoSecret}
 	}
 	ctx, cancel := context.WithTimeout(s.done, timeout)
 	defer cancel()
-	raw, err := s.dial(ctx, addr, nameIn(id))
+	raw, err := s.dial(ctx, addr, nameFromID(id))
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func (s *stream) dialMember(id, addr string, timeout time.Duration) (net.Conn, e
 	_ = conn.SetDeadline(time.Now().Add(timeout))
 	if err := s.clientHandshake(conn, id, secret); err != nil {
 		_ = conn.Close()
-		return nil, &refusedError{peer: id, err: err}
+		return nil, &rejectedError{peer: id, err: err}
 	}
 	_ = conn.SetDeadline(time.Time{})
 	return conn, nil
@@ -180,14 +180,14 @@ func (s *stream) Close() error {
 type trackedConn struct {
 	net.Conn
 	stream *stream
-	// provenBy is the secret that the client authenticated with. It is nil for outgoing connections.
-	provenBy []byte
+	// clientSecret is the secret that the client authenticated with. It is nil for outgoing connections.
+	clientSecret []byte
 }
 
 // Read implements net.Conn. It closes the connection if the client's secret has since been rotated out.
 func (c *trackedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if err == nil && c.provenBy != nil && !c.stream.accepts(c.provenBy) {
+	if err == nil && c.clientSecret != nil && !c.stream.accepts(c.clientSecret) {
 		_ = c.Close()
 		return 0, io.EOF
 	}
@@ -214,9 +214,9 @@ func (s *stream) track(raw net.Conn) net.Conn {
 	return conn
 }
 
-// logRefused logs why the connection from or to a peer failed.
-func (s *stream) logRefused(peer, id string, reason error) {
+// logRejected logs why the connection from or to a peer failed.
+func (s *stream) logRejected(peer, id string, reason error) {
 	if s.done.Err() == nil {
-		s.refusals.failed(peer, id, reason)
+		s.rejections.failed(peer, id, reason)
 	}
 }

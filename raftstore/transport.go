@@ -34,12 +34,12 @@ type heartbeatGate struct {
 	closed bool
 }
 
-func (h *heartbeatGate) wrap(answer func(raft.RPC)) func(raft.RPC) {
+func (h *heartbeatGate) wrap(resp func(raft.RPC)) func(raft.RPC) {
 	return func(rpc raft.RPC) {
 		h.mu.RLock()
 		defer h.mu.RUnlock()
 		if !h.closed {
-			answer(rpc)
+			resp(rpc)
 		}
 	}
 }
@@ -62,8 +62,8 @@ func newTransport(stream *stream, cfg Config, logger *raftLogger) transport {
 }
 
 // SetHeartbeatHandler implements raft.Transport.
-func (t transport) SetHeartbeatHandler(answer func(raft.RPC)) {
-	t.NetworkTransport.SetHeartbeatHandler(t.gate.wrap(answer))
+func (t transport) SetHeartbeatHandler(resp func(raft.RPC)) {
+	t.NetworkTransport.SetHeartbeatHandler(t.gate.wrap(resp))
 }
 
 // Close implements raft.WithClose. After it returns, no connection is open or using the log. It is idempotent.

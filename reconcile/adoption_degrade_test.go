@@ -14,7 +14,7 @@ import (
 func TestDegradingPrimaryStaysSynchronousWhileItHasStandbys(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		c := newAdoption(t)
-		c.rec.Spec.Replication.WhenShort = spec.WhenShortDegrade
+		c.rec.Spec.Replication.OnStandbyLoss = spec.OnStandbyLossDegrade
 		a := c.obs.Nodes["a"]
 		a.Report.Server.Settings["synchronous_standby_names"] = "b"
 		c.obs.Nodes["a"] = a

@@ -70,14 +70,14 @@ func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
 		}
 	}
 	run()
-	if ofB, ofC := c.rec.Assignments["b"], c.rec.Assignments["c"]; ofB.FollowsAsBefore() || !ofC.FollowsAsBefore() {
-		t.Fatalf("follows as before: b %v, c %v", ofB.FollowsAsBefore(), ofC.FollowsAsBefore())
+	if ofB, ofC := c.rec.Assignments["b"], c.rec.Assignments["c"]; ofB.KeepsOriginalUpstream() || !ofC.KeepsOriginalUpstream() {
+		t.Fatalf("follows as before: b %v, c %v", ofB.KeepsOriginalUpstream(), ofC.KeepsOriginalUpstream())
 	}
 	view = c.obs.Nodes["c"]
 	view.Report.Server.LSN = 2000
 	c.obs.Nodes["c"] = view
 	run()
-	if c.rec.Assignments["c"].FollowsAsBefore() {
+	if c.rec.Assignments["c"].KeepsOriginalUpstream() {
 		t.Error("c has caught up, and does not follow the primary")
 	}
 }
@@ -95,7 +95,7 @@ func TestFormerSlotOfAStandbyThatReconnectsIsKnown(t *testing.T) {
 
 func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
 	refused := func(plan reconcile.Plan) bool {
-		return slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.Refused && strings.Contains(o.Reason, "raise it to 4") })
+		return slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Refused && strings.Contains(o.Reason, "raise it to 4") })
 	}
 	for limit, want := range map[string]bool{"3": true, "4": false} {
 		c := newAdoption(t)
@@ -123,7 +123,7 @@ func TestDelayedStandbyIsNotWaitedFor(t *testing.T) {
 		desired.Nodes[2].Parameters = map[string]string{"recovery_min_apply_delay": delay}
 		c.obs.HostChecks = map[string]state.HostCheck{}
 		plan := reconcile.Diff(&desired, c.rec, c.obs)
-		if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.Refused && strings.Contains(o.Reason, "c replays WAL") }); got != want {
+		if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Refused && strings.Contains(o.Reason, "c replays WAL") }); got != want {
 			t.Errorf("with a delay of %s: %+v", delay, plan.Blocked)
 		}
 	}

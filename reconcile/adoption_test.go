@@ -111,7 +111,7 @@ func (c *adopted) act() {
 			}
 		}
 		slices.SortFunc(r.Server.Slots, func(a, b pg.Slot) int { return strings.Compare(a.Name, b.Name) })
-		if a.Role == state.RoleStandby && !a.FollowsAsBefore() {
+		if a.Role == state.RoleStandby && !a.KeepsOriginalUpstream() {
 			r.Server.Receiver = &pg.WALReceiver{Status: "streaming", Timeline: 1, Host: a.Upstream.Host, Port: a.Upstream.Port, Slot: a.Upstream.Slot}
 			if a.Release != nil {
 				r.Server.Receiver.Slot = pg.ReleasedName(name)
@@ -249,7 +249,7 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 	if other, certain := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "b" || certain {
 		t.Errorf("a may start although b does not answer")
 	}
-	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return strings.Contains(o.Reason, "remove node b from the spec") }) {
+	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "remove node b from the spec") }) {
 		t.Errorf("nobody says why a does not start: %+v", plan.Blocked)
 	}
 	without := *c.rec
@@ -375,7 +375,7 @@ func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
 				HBA:      []string{"host all all 10.0.0.0/8 md5"},
 			}}}
 			plan := reconcile.Diff(&desired, c.rec, c.obs)
-			if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.Refused && strings.Contains(o.Reason, refused) }); got != rule.want {
+			if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Refused && strings.Contains(o.Reason, refused) }); got != rule.want {
 				t.Errorf("refused: %v, %+v", got, plan.Blocked)
 			}
 			losesRule := func(s reconcile.Step) bool {

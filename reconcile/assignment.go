@@ -101,8 +101,8 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 		pgconf.KeepForSlots(target.Settings, current.Settings)
 	}
 	d.targets.setTLS(&target, d.targets.tls.Now)
-	if d.targets.tls.KeepsAuthority && current.Role != "" {
-		tlsrollout.KeepAuthority(&target, current)
+	if d.targets.tls.KeepsCA && current.Role != "" {
+		tlsrollout.KeepCA(&target, current)
 	}
 	next := target
 	if n.Name == d.primary.Name {
@@ -284,16 +284,16 @@ func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 	for _, name := range d.slotsToDrop(current) {
 		add(name)
 	}
-	for _, name := range d.formerSlots(current.Node) {
+	for _, name := range d.preAdoptionSlots(current.Node) {
 		add(name)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// formerSlots returns the slots on a node that standbys used before their adoption and no longer need. They are on the
+// preAdoptionSlots returns the slots on a node that standbys used before their adoption and no longer need. They are on the
 // node that was the primary at that time.
-func (d *assigner) formerSlots(node string) (names []string) {
+func (d *assigner) preAdoptionSlots(node string) (names []string) {
 	for _, n := range d.nodes {
 		taken, r := d.rec.Assignments[n.Name].Adoption, d.obs.Nodes[n.Name].Report.Server.Receiver
 		hasOwn := n.Name == d.primary.Name || r.Streaming() && r.Slot == pg.SlotName(n.Name)
@@ -337,7 +337,7 @@ func (d *cluster) awaitsSlots(current, target state.Assignment) bool {
 // that the primary retains for it. Switching it to the primary now would require a re-clone.
 func (d *assigner) catchesUpInCascade(name string) bool {
 	current, s := d.rec.Assignments[name], d.obs.Nodes[name].Report.Server
-	if !current.FollowsAsBefore() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream.Host &&
+	if !current.KeepsOriginalUpstream() || !s.Receiver.Streaming() || s.Receiver.Host == current.Upstream.Host &&
 		s.Receiver.Port == current.Upstream.Port {
 		return false
 	}

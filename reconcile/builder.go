@@ -28,7 +28,7 @@ func newBuilder(c *cluster) *builder {
 		Base:     Base{Revision: c.rec.Revision},
 		Revision: c.rec.Revision,
 		Spec:     c.desired.Digest(),
-		Changes:  []Change{}, Steps: []Step{}, Blocked: []Obstacle{}, Warnings: []string{},
+		Changes:  []Change{}, Steps: []Step{}, Blocked: []Blocker{}, Warnings: []string{},
 	}
 	if applied := c.rec.Spec; applied == nil || applied != c.desired && applied.Digest() != plan.Spec {
 		plan.Revision++
@@ -43,7 +43,7 @@ func newBuilder(c *cluster) *builder {
 func (d *builder) isPreview() bool { return d.plan.Revision > d.rec.Revision }
 
 func (d *builder) block(code state.Code, node, format string, args ...any) {
-	d.plan.Blocked = append(d.plan.Blocked, Obstacle{Code: code, Node: node, Reason: fmt.Sprintf(format, args...)})
+	d.plan.Blocked = append(d.plan.Blocked, Blocker{Code: code, Node: node, Reason: fmt.Sprintf(format, args...)})
 }
 
 func (d *builder) addStep(s Step) {
@@ -54,7 +54,7 @@ func (d *builder) addStep(s Step) {
 	}
 	switch s.Kind {
 	case state.StepRestart, state.StepAdopt, state.StepRelease:
-		s.Details = append(s.Details, d.endedTransaction(s.Node)...)
+		s.Details = append(s.Details, d.longTransactionNote(s.Node)...)
 	}
 	d.plan.Steps = append(d.plan.Steps, s)
 	d.ids[s.ID] = true

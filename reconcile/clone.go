@@ -24,28 +24,28 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 	switch {
 	case current.Role == "" && d.awaitsApply(n):
 		return
-	case current.Role == "" && d.isOutsideStandby(view.Report), d.isAdopting(view, current):
+	case current.Role == "" && d.isExternalStandby(view.Report), d.isAdopting(view, current):
 		d.planLateAdoption(n, view, current)
 		return
 	case current.Role == "" && view.Report.Data.State == pg.DirCluster:
-		d.planUseOfCopy(n, view, current)
+		d.planPreseeded(n, view, current)
 		return
 	}
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
 		d.out.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
 		return
 	}
-	if written := d.writtenByHand(n, view, current); written != nil {
+	if written := d.manualPromotionWrites(n, view, current); written != nil {
 		d.out.block(state.CodeManuallyPromoted, n.Name, "node %s: %s",
-			n.Name, state.DescribePromotedByHand(n.Name, d.primary.Name, *written))
+			n.Name, state.DescribeManualPromotion(n.Name, d.primary.Name, *written))
 		return
 	}
-	if d.isPutThere(n, view, current) {
-		if reason := d.unusableCopy(view.Report.Data); reason != "" {
+	if d.isPreseeded(n, view, current) {
+		if reason := d.preseedBlocker(view.Report.Data); reason != "" {
 			d.planClone(n, view, current, "its pre-seeded data directory cannot be used: "+reason)
 			return
 		}
-		d.planUseOfCopy(n, view, current)
+		d.planPreseeded(n, view, current)
 		return
 	}
 	if reason := d.cloneReason(n, view, current); reason != "" {
@@ -55,9 +55,9 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 	d.servers.planExisting(n)
 }
 
-// writtenByHand returns the writes of a manually promoted standby, until an operator discards them. Nothing is planned
+// manualPromotionWrites returns the writes of a manually promoted standby, until an operator discards them. Nothing is planned
 // for such a node.
-func (d *dataPlanner) writtenByHand(n spec.Node, view state.NodeView, current state.Assignment) *pg.DivergedWAL {
+func (d *dataPlanner) manualPromotionWrites(n spec.Node, view state.NodeView, current state.Assignment) *pg.DivergedWAL {
 	data := view.Report.Data
 	if d.rec.Requests[n.Name].Reinit || data.Generation < current.Generation || d.rec.PredatesRestore(data) {
 		return nil
@@ -81,7 +81,7 @@ func (d *dataPlanner) cloneReason(n spec.Node, view state.NodeView, current stat
 		return "" // the agent does not replace a directory that it cannot identify
 	case data.State == pg.DirAbsent:
 		return "it has no data directory"
-	case data.Generation < current.Generation && !copyReplaced(d.rec.Requests[n.Name], current):
+	case data.Generation < current.Generation && !cloneSourceChanged(d.rec.Requests[n.Name], current):
 		return inProgress
 	case d.rec.PredatesRestore(data):
 		return state.DataPredateRestore
@@ -177,7 +177,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	}
 	a.Server.DataDir, a.Adoption = target.Server.DataDir, nil
 	a.ReplacesCopy = data.Copied
-	d.setCopySource(n, view, current, &a, &s)
+	d.setCloneSource(n, view, current, &a, &s)
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:
@@ -194,7 +194,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	default:
 		a.Serial = d.nextSerial(n.Name)
 		complete := current.Generation <= data.Generation || data.Copied && !current.ReplacesCopy
-		if complete || copyReplaced(d.rec.Requests[n.Name], current) {
+		if complete || cloneSourceChanged(d.rec.Requests[n.Name], current) {
 			a.Generation = max(current.Generation, data.Generation, d.rec.MinGeneration) + 1
 			if complete && a.Server.DataDir == current.Server.DataDir {
 				a.MovedFrom = nil // that move is complete
@@ -221,11 +221,11 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	}
 }
 
-// setCopySource sets the source of a clone: the primary or, if an operator requested it, a backup.
-func (d *dataPlanner) setCopySource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
+// setCloneSource sets the source of a clone: the primary or, if an operator requested it, a backup.
+func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current state.Assignment, a *state.Assignment, s *Step) {
 	a.KeepOldCopy = current.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
 	switch request := d.rec.Requests[n.Name]; {
-	case current.Generation > view.Report.Data.Generation && !copyReplaced(request, current):
+	case current.Generation > view.Report.Data.Generation && !cloneSourceChanged(request, current):
 		a.Restore = current.Restore // the clone is in progress
 	case request.Reinit:
 		a.Restore = request.Restore
@@ -239,9 +239,9 @@ func (d *dataPlanner) setCopySource(n spec.Node, view state.NodeView, current st
 	}
 }
 
-// copyReplaced reports whether an operator has requested a different source than that of the clone in progress. That
+// cloneSourceChanged reports whether an operator has requested a different source than that of the clone in progress. That
 // clone may never succeed, for example because the repository's key is lost.
-func copyReplaced(request state.Request, current state.Assignment) bool {
+func cloneSourceChanged(request state.Request, current state.Assignment) bool {
 	if !request.Reinit || request.Restore == nil || current.Restore == nil {
 		return request.Reinit && request.Restore != current.Restore
 	}

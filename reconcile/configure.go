@@ -105,8 +105,8 @@ func (d *assigner) setTLS(a *state.Assignment, phase state.TLSPhase) {
 // differsInTLS reports whether next differs from target only in the TLS phase.
 func (d *assigner) differsInTLS(next, target state.Assignment) bool {
 	d.setTLS(&target, d.tls.Now)
-	if d.tls.KeepsAuthority {
-		tlsrollout.KeepAuthority(&target, next)
+	if d.tls.KeepsCA {
+		tlsrollout.KeepCA(&target, next)
 	}
 	return next.Equal(target)
 }

@@ -129,7 +129,7 @@ func TestACopyWithWritesOfItsOwnIsLeftToItsOwner(t *testing.T) {
 	b.Report.Problem = &state.Problem{Text: "it has writes", Impossible: true}
 	obs.Nodes["b"] = b
 	p := reconcile.Diff(w.Record.Spec, w.Record, obs)
-	if _, cloned := stepOf(p, "clone/b"); cloned || !slices.ContainsFunc(p.Blocked, func(o reconcile.Obstacle) bool {
+	if _, cloned := stepOf(p, "clone/b"); cloned || !slices.ContainsFunc(p.Blocked, func(o reconcile.Blocker) bool {
 		return strings.Contains(o.Reason, "it has writes") && strings.Contains(o.Reason, "ramctrl reinit b")
 	}) {
 		t.Errorf("steps %+v, blocked %+v", p.Steps, p.Blocked)

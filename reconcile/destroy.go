@@ -68,7 +68,7 @@ func (d *reviewer) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Prima
 
 // destroyedBackups describes the expired backups that the current spec would keep. It is empty if there are none.
 func (d *cluster) destroyedBackups(b spec.Backup, expired []string) string {
-	kept := d.keptBySpecInForce(b, expired)
+	kept := d.keptByCurrentSpec(b, expired)
 	if len(kept) == 0 {
 		return ""
 	}

@@ -19,10 +19,10 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	c := &cluster{desired: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes)}
 	out := newBuilder(c)
 	review := &reviewer{cluster: c, out: out}
-	refused := append(Refusals(rec, desired), review.refusedByHosts()...)
-	refused = slices.Concat(refused, review.refusedRelease(), out.refusedObjects())
+	refused := append(Rejections(rec, desired), review.hostRejections()...)
+	refused = slices.Concat(refused, review.releaseRejections(), out.refusedObjects())
 	if out.isPreview() {
-		refused = append(refused, startRefusals(rec.Spec, desired, obs)...)
+		refused = append(refused, startRejections(rec.Spec, desired, obs)...)
 	}
 	switch {
 	case len(refused) > 0 && refused[0].Code == state.CodeWrongCluster:

@@ -38,7 +38,7 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if from.Upstream != nil && to.Upstream != nil && *from.Upstream != *to.Upstream {
 		parts = append(parts, "upstream node "+to.Upstream.Node)
 	}
-	if from.FollowsAsBefore() && !to.FollowsAsBefore() {
+	if from.KeepsOriginalUpstream() && !to.KeepsOriginalUpstream() {
 		parts = append(parts, "ram's replication role and slot")
 	}
 	if to.CatchingUp && !from.CatchingUp {

@@ -20,8 +20,8 @@ func hasNoData(rec *state.Record, node string) bool {
 // was when the spec was applied. Moving those files away is not a request for a new server on the same port, so an
 // operator must apply the spec again.
 func (d *dataPlanner) awaitsApply(n spec.Node) bool {
-	if reason := d.inTheWay(n); reason != "" {
-		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{
+	if reason := d.dataDirBlocker(n); reason != "" {
+		d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
 			Code: state.CodeDataDirUnusable, Node: n.Name,
 			Reason: reason, AwaitsApply: true,
 		})
@@ -35,9 +35,9 @@ func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	return true
 }
 
-// inTheWay returns why a node's data directory cannot be created at its path (S6), with the remedy. It is empty if the
+// dataDirBlocker returns why a node's data directory cannot be created at its path (S6), with the remedy. It is empty if the
 // path is free or holds usable data.
-func (d *cluster) inTheWay(n spec.Node) string {
+func (d *cluster) dataDirBlocker(n spec.Node) string {
 	data := d.obs.Nodes[n.Name].Report.Data
 	if data.State == "" || data.State == pg.DirAbsent {
 		return ""
@@ -48,8 +48,8 @@ func (d *cluster) inTheWay(n spec.Node) string {
 	if d.rec.SystemID == 0 || data.SystemID != d.rec.SystemID {
 		return foreignData(n, d.obs.Nodes[n.Name].Report)
 	}
-	switch reason := d.unusableCopy(data); {
-	case reason == "", d.isOutsideStandby(d.obs.Nodes[n.Name].Report):
+	switch reason := d.preseedBlocker(data); {
+	case reason == "", d.isExternalStandby(d.obs.Nodes[n.Name].Report):
 	case reason == noMarker && state.ExistingData(d.desired) != nil:
 		return fmt.Sprintf("%s on node %s belongs to a standby that ramd did not create and that is not replicating "+
 			"from this cluster: to have it adopted without cloning, start it as before, with the spec's host and "+
@@ -65,10 +65,10 @@ func (d *cluster) inTheWay(n spec.Node) string {
 // noMarker is why a directory is unusable that was neither created by ramd nor copied from one of its servers.
 const noMarker = "it has neither ram.json nor backup_label, so it may be incomplete"
 
-// unusableCopy returns why a node cannot replicate with a pre-seeded data directory, or an empty string. Such a
+// preseedBlocker returns why a node cannot replicate with a pre-seeded data directory, or an empty string. Such a
 // directory is never rewound, because it may have writes that its owner needs. If it was copied from a primary, the
 // agent checks for such writes.
-func (d *cluster) unusableCopy(data pg.DataDirectory) string {
+func (d *cluster) preseedBlocker(data pg.DataDirectory) string {
 	primary := d.obs.Nodes[d.rec.Primary].Report.Server
 	switch {
 	case data.Version != d.major():
@@ -90,19 +90,19 @@ func (d *cluster) unusableCopy(data pg.DataDirectory) string {
 	return ""
 }
 
-// isPutThere reports whether a standby's data directory was replaced by a pre-seeded one. If a server is running on it,
+// isPreseeded reports whether a standby's data directory was replaced by a pre-seeded one. If a server is running on it,
 // the agent stops that server.
-func (d *dataPlanner) isPutThere(n spec.Node, view state.NodeView, current state.Assignment) bool {
+func (d *dataPlanner) isPreseeded(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	r := view.Report
 	there := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
 	return there && current.Role == state.RoleStandby && current.Release == nil && current.Server.DataDir == n.DataDir &&
 		!current.ReplacesCopy && !d.rec.Requests[n.Name].Reinit
 }
 
-// isOutsideStandby reports whether a node of a managed cluster runs an externally created standby that can be adopted
+// isExternalStandby reports whether a node of a managed cluster runs an externally created standby that can be adopted
 // in place. Replicating from a node of the cluster shows that its data is complete and that it has no writes of its
 // own.
-func (d *cluster) isOutsideStandby(r state.Report) bool {
+func (d *cluster) isExternalStandby(r state.Report) bool {
 	s, primary := r.Server, d.obs.Nodes[d.rec.Primary].Report.Server
 	isCopy := d.rec.SystemID != 0 && r.Data.SystemID == d.rec.SystemID && r.Data.Version == d.major() && r.Data.Standby
 	replicates := s.State == pg.ServerRunning && s.Recovery && s.Receiver.Streaming() && s.Receiver.Timeline == primary.Timeline
@@ -117,14 +117,14 @@ func (d *cluster) isOutsideStandby(r state.Report) bool {
 	return slices.ContainsFunc(primary.Slots, func(slot pg.Slot) bool { return slot.Active && slot.Name == s.Receiver.Slot })
 }
 
-// isAdopting reports whether a node has yet to restart an external standby; see isOutsideStandby.
+// isAdopting reports whether a node has yet to restart an external standby; see isExternalStandby.
 func (d *dataPlanner) isAdopting(view state.NodeView, current state.Assignment) bool {
 	data := view.Report.Data
 	return current.Adoption != nil && current.Role == state.RoleStandby && !d.rec.Requests[current.Node].Reinit &&
 		data.SystemID == d.rec.SystemID && data.Generation < current.Generation && !view.Report.Server.Guarded
 }
 
-// planLateAdoption plans to restart an external standby in place; see isOutsideStandby.
+// planLateAdoption plans to restart an external standby in place; see isExternalStandby.
 func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current state.Assignment) {
 	s := Step{
 		ID: state.StepAdopt.ID(n.Name), Kind: state.StepAdopt, Node: n.Name,
@@ -148,15 +148,15 @@ func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current
 	}
 }
 
-// planUseOfCopy plans to start a standby on a pre-seeded data directory, such as one from pg_basebackup or a disk
+// planPreseeded plans to start a standby on a pre-seeded data directory, such as one from pg_basebackup or a disk
 // snapshot. That directory may lack commits that the node has acknowledged before.
-func (d *dataPlanner) planUseOfCopy(n spec.Node, view state.NodeView, current state.Assignment) {
+func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current state.Assignment) {
 	data := view.Report.Data
 	s := Step{
 		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
 		Summary: fmt.Sprintf("start PostgreSQL on node %s with its pre-seeded data directory", n.Name),
 		Reason:  "it already has a copy of this cluster's data",
-		Details: d.describeCopy(data),
+		Details: d.describePreseeded(data),
 		After:   d.out.planned(state.StepStart.ID(d.primary.Name)),
 	}
 	a := d.restarts.nextAssignment(n, d.targets.targetAssignment(n))
@@ -189,8 +189,8 @@ func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 	d.out.addStep(s)
 }
 
-// describeCopy describes how far a pre-seeded data directory is behind, and which checks remain.
-func (d *dataPlanner) describeCopy(data pg.DataDirectory) (details []string) {
+// describePreseeded describes how far a pre-seeded data directory is behind, and which checks remain.
+func (d *dataPlanner) describePreseeded(data pg.DataDirectory) (details []string) {
 	primary := d.obs.Nodes[d.primary.Name].Report.Server
 	if primary.LSN > data.Checkpoint && data.Checkpoint != 0 {
 		details = append(details, fmt.Sprintf("nothing is copied: its latest checkpoint is %s of WAL behind "+

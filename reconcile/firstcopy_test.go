@@ -58,7 +58,7 @@ func stepsOf(p reconcile.Plan) string {
 }
 
 func blocks(p reconcile.Plan, text string) bool {
-	return slices.ContainsFunc(p.Blocked, func(o reconcile.Obstacle) bool { return o.Node == "d" && strings.Contains(o.Reason, text) })
+	return slices.ContainsFunc(p.Blocked, func(o reconcile.Blocker) bool { return o.Node == "d" && strings.Contains(o.Reason, text) })
 }
 
 func TestANodeGetsNoDataWhereSomethingElseWasUntilTheNextApply(t *testing.T) {
@@ -118,7 +118,7 @@ func TestHostAndDataDirectoryMayChange(t *testing.T) {
 	desired := *rec.Spec
 	desired.Nodes = slices.Clone(desired.Nodes)
 	desired.Nodes[1].Host, desired.Nodes[2].DataDir = "10.9.9.9", "/elsewhere"
-	if got := reconcile.Refusals(rec, &desired); len(got) > 0 {
+	if got := reconcile.Rejections(rec, &desired); len(got) > 0 {
 		t.Errorf("%+v", got)
 	}
 }

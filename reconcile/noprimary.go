@@ -25,7 +25,7 @@ func (d *builder) planFailover() {
 	d.addStep(s)
 	for _, n := range d.nodes {
 		if written := d.obs.Nodes[n.Name].Report.PromotedByHand; written != nil && n.Name != f.Target {
-			d.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name, state.DescribePromotedByHand(n.Name, f.OldPrimary, *written))
+			d.block(state.CodeManuallyPromoted, n.Name, "node %s: %s", n.Name, state.DescribeManualPromotion(n.Name, f.OldPrimary, *written))
 		}
 	}
 }

@@ -116,14 +116,14 @@ func awaitsObjects(rec *state.Record) bool {
 }
 
 // refusedObjects rejects a spec with a new declaration that the primary cannot bring about.
-func (d *builder) refusedObjects() (refused []Obstacle) {
+func (d *builder) refusedObjects() (refused []Blocker) {
 	r := d.objectReport()
 	if r == nil || !d.isPreview() {
 		return nil
 	}
 	for _, c := range r.Conflicts {
 		if slices.Contains(d.pendingObjects(), c.Path) {
-			refused = append(refused, Obstacle{Code: state.CodeUnsupportedChange, Refused: true, Reason: c.Path + ": " + c.Text})
+			refused = append(refused, Blocker{Code: state.CodeUnsupportedChange, Refused: true, Reason: c.Path + ": " + c.Text})
 		}
 	}
 	return refused

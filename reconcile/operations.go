@@ -78,7 +78,7 @@ func (d *assigner) operationInput() operation.Input {
 		Planner: operation.Planner{
 			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost,
 			StandbyLost:  d.standbyLost,
-			SettingValue: d.settingValue, NoRoomForSlots: d.noRoomForSlots, ArchivesByOther: d.archivesByOther,
+			SettingValue: d.settingValue, NoRoomForSlots: d.noRoomForSlots, HasExternalArchiver: d.hasExternalArchiver,
 		},
 	}
 }
@@ -111,7 +111,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 		})
 	}
 	for _, b := range r.Blocked {
-		d.out.plan.Blocked = append(d.out.plan.Blocked, Obstacle{
+		d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
 			Code: state.CodeOperationBlocked, Node: b.Node,
 			Reason: b.Reason, Refused: b.Refused,
 		})

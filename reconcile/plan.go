@@ -27,8 +27,8 @@ type Plan struct {
 	Changes []Change `json:"changes"`
 	Steps   []Step   `json:"steps"`
 	// Blocked lists the problems that prevent progress, with reasons for the operator.
-	Blocked  []Obstacle `json:"blocked"`
-	Warnings []string   `json:"warnings"`
+	Blocked  []Blocker `json:"blocked"`
+	Warnings []string  `json:"warnings"`
 	// Undeclared has the paths of the roles and databases without a block, and of such objects in declared databases.
 	Undeclared []string `json:"undeclared,omitempty"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
@@ -54,7 +54,7 @@ func (p Plan) Empty() bool { return len(p.Changes) == 0 && len(p.Steps) == 0 }
 
 // Refused reports whether the plan's spec cannot be accepted.
 func (p Plan) Refused() bool {
-	return slices.ContainsFunc(p.Blocked, func(b Obstacle) bool { return b.Refused })
+	return slices.ContainsFunc(p.Blocked, func(b Blocker) bool { return b.Refused })
 }
 
 // Destroyed returns descriptions of everything that the plan's changes and steps destroy.
@@ -162,8 +162,8 @@ type Step struct {
 // returns nil if the leader has nothing to do, because an agent is executing the step or the step is waiting.
 func (s Step) Change() *state.StateChange { return s.change }
 
-// Obstacle is a problem that blocks a plan. Reason includes the operator's next action.
-type Obstacle struct {
+// Blocker is a problem that blocks a plan. Reason includes the operator's next action.
+type Blocker struct {
 	Code   state.Code `json:"code"`
 	Node   string     `json:"node,omitempty"`
 	Reason string     `json:"reason"`

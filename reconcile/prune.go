@@ -67,8 +67,8 @@ func repositoryURL(c *spec.Cluster, name string) string {
 	return ""
 }
 
-// keptBySpecInForce returns the expired backups that the current spec would keep.
-func (d *cluster) keptBySpecInForce(b spec.Backup, expired []string) []string {
+// keptByCurrentSpec returns the expired backups that the current spec would keep.
+func (d *cluster) keptByCurrentSpec(b spec.Backup, expired []string) []string {
 	if d.rec.Spec == nil || d.rec.Spec == d.desired {
 		return nil
 	}

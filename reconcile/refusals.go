@@ -22,12 +22,12 @@ type reviewer struct {
 	out *builder
 }
 
-// Refusals returns the reasons why this cluster cannot accept a spec, in the order of the spec.
+// Rejections returns the reasons why this cluster cannot accept a spec, in the order of the spec.
 // It is empty when the spec can be accepted.
-func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
-	var refused []Obstacle
+func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
+	var refused []Blocker
 	refuse := func(code state.Code, node, format string, args ...any) {
-		refused = append(refused, Obstacle{Code: code, Node: node, Refused: true, Reason: fmt.Sprintf(format, args...)})
+		refused = append(refused, Blocker{Code: code, Node: node, Refused: true, Reason: fmt.Sprintf(format, args...)})
 	}
 	if rec.Formed() && desired.Name != rec.Cluster {
 		refuse(state.CodeWrongCluster, "", "the spec is for cluster %q, but this cluster is %q: "+
@@ -46,7 +46,7 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 		}
 	}
 	if rec.Spec != nil {
-		if reason := refuseSlots(rec.Spec.Slots, desired.Slots); reason != "" {
+		if reason := checkSlotChanges(rec.Spec.Slots, desired.Slots); reason != "" {
 			refuse(state.CodeUnsupportedChange, "", "%s", reason)
 		}
 	}
@@ -67,15 +67,15 @@ func Refusals(rec *state.Record, desired *spec.Cluster) []Obstacle {
 	}
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		was, had := before[n.Name]
-		for _, reason := range refuseNode(rec, was, had, n, n.Name != rec.Primary || hasSuccessor(desired, n.Name)) {
+		for _, reason := range checkNodeChange(rec, was, had, n, n.Name != rec.Primary || hasSuccessor(desired, n.Name)) {
 			refuse(state.CodeUnsupportedChange, n.Name, "%s", reason)
 		}
 	}
 	return refused
 }
 
-// refuseSlots returns why the slots cannot change from before to after, or an empty string.
-func refuseSlots(before, after []spec.Slot) string {
+// checkSlotChanges returns why the slots cannot change from before to after, or an empty string.
+func checkSlotChanges(before, after []spec.Slot) string {
 	for _, was := range before {
 		for _, is := range after {
 			if is.Name == was.Name && is != was {
@@ -136,9 +136,9 @@ func hasSuccessor(desired *spec.Cluster, primary string) bool {
 	return slices.ContainsFunc(desired.Nodes, func(n spec.Node) bool { return n.Promotable() && n.Name != primary })
 }
 
-// refuseNode returns the reasons why a node cannot change from before to n. had is false for a
+// checkNodeChange returns the reasons why a node cannot change from before to n. had is false for a
 // node that the spec did not have before, replaceable if another node can be the primary instead.
-func refuseNode(rec *state.Record, before spec.Node, had bool, n spec.Node, replaceable bool) []string {
+func checkNodeChange(rec *state.Record, before spec.Node, had bool, n spec.Node, replaceable bool) []string {
 	var reasons []string
 	const again = "remove the node, apply, then add it again"
 	if !had || rec.Assignments[n.Name].Role == "" {
@@ -170,9 +170,9 @@ func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 	return obs
 }
 
-// refusedByHosts returns the failed host checks, in the order of the spec. A finding that concerns neither a change nor
+// hostRejections returns the failed host checks, in the order of the spec. A finding that concerns neither a change nor
 // a node without data is only a warning: a broken repository must not prevent unrelated changes.
-func (d *reviewer) refusedByHosts() (refused []Obstacle) {
+func (d *reviewer) hostRejections() (refused []Blocker) {
 	nodesOf := map[string][]string{} // by text
 	var texts []string
 	serious := map[string]bool{}
@@ -206,7 +206,7 @@ func (d *reviewer) refusedByHosts() (refused []Obstacle) {
 					}))
 			}
 		}
-		if o := d.placeRefused(n, check); o.Refused {
+		if o := d.dataDirRejection(n, check); o.Refused {
 			refused = append(refused, o)
 		}
 	}
@@ -217,7 +217,7 @@ func (d *reviewer) refusedByHosts() (refused []Obstacle) {
 			reason = fmt.Sprintf("nodes %s: %s", strings.Join(nodes, ", "), text)
 		}
 		if serious[text] {
-			refused = append(refused, Obstacle{Code: state.CodeHostCheckFailed, Node: nodes[0], Refused: true, Reason: reason})
+			refused = append(refused, Blocker{Code: state.CodeHostCheckFailed, Node: nodes[0], Refused: true, Reason: reason})
 		} else {
 			d.out.plan.Warnings = append(d.out.plan.Warnings, reason)
 		}
@@ -248,29 +248,29 @@ func (d *reviewer) changes(f state.HostFinding) bool {
 	})
 }
 
-// placeRefused returns why a node cannot be cloned to the data directory in the spec, or the zero Obstacle. It applies
+// dataDirRejection returns why a node cannot be cloned to the data directory in the spec, or the zero Obstacle. It applies
 // to nodes without data and to those whose data directory changes.
-func (d *reviewer) placeRefused(n spec.Node, check state.HostCheck) Obstacle {
+func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker {
 	current := d.rec.Assignments[n.Name]
 	moves := current.Role != "" && current.Server.DataDir != n.DataDir
 	if check.Data.State == "" || current.Role != "" && !moves {
-		return Obstacle{}
+		return Blocker{}
 	}
 	if moves && check.Data.State != pg.DirAbsent {
-		return Obstacle{
+		return Blocker{
 			Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true,
 			Reason: fmt.Sprintf("the data of node %s cannot move to %s, which is not empty: "+
 				"empty it, or choose another data_dir", n.Name, check.DataDir),
 		}
 	}
-	if reason := d.inTheWay(n); !moves && reason != "" {
-		return Obstacle{Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true, Reason: reason}
+	if reason := d.dataDirBlocker(n); !moves && reason != "" {
+		return Blocker{Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true, Reason: reason}
 	}
 	size := d.obs.Nodes[d.rec.Primary].Report.Server.Size
 	if check.Data.State != pg.DirAbsent || check.FreeSpace == 0 || check.FreeSpace >= size {
-		return Obstacle{}
+		return Blocker{}
 	}
-	return Obstacle{
+	return Blocker{
 		Code: state.CodeInsufficientSpace, Node: n.Name, Refused: true,
 		Reason: fmt.Sprintf("node %s has %s of free space at %s, and a clone needs %s: "+
 			"free some space, or choose another data_dir",
@@ -327,9 +327,9 @@ func (d *reviewer) addWarnings() {
 	}
 }
 
-// archivesByOther reports whether the spec configures an external WAL archiver for a node.
-func (d *cluster) archivesByOther(n spec.Node) bool {
-	return pgconf.ArchivedByOther(state.Assignment{Server: state.ServerOf(d.desired, n), Settings: pgconf.SettingsFor(d.desired, n)})
+// hasExternalArchiver reports whether the spec configures an external WAL archiver for a node.
+func (d *cluster) hasExternalArchiver(n spec.Node) bool {
+	return pgconf.HasExternalArchiver(state.Assignment{Server: state.ServerOf(d.desired, n), Settings: pgconf.SettingsFor(d.desired, n)})
 }
 
 // endsArchiving returns an error text if adopting a server with this spec would leave a gap in an external WAL archive,
@@ -340,7 +340,7 @@ func (d *reviewer) endsArchiving(n spec.Node) string {
 		return ""
 	}
 	known, _ := pg.LookupSetting("archive_mode", d.major())
-	if known.Normalize(d.desired.Parameter(n, "archive_mode")) == "off" || d.archivesByOther(n) {
+	if known.Normalize(d.desired.Parameter(n, "archive_mode")) == "off" || d.hasExternalArchiver(n) {
 		return ""
 	}
 	return "this spec would stop WAL archiving and leave a gap in the archive: add the current archive_mode and " +

@@ -12,10 +12,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// startRefusals returns the reasons why PostgreSQL would not start with a new spec, as far as the nodes' reports show.
+// startRejections returns the reasons why PostgreSQL would not start with a new spec, as far as the nodes' reports show.
 // Slots that the spec no longer declares are dropped before a server is restarted.
-func startRefusals(before, desired *spec.Cluster, obs state.Observed) []Obstacle {
-	var refused []Obstacle
+func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocker {
+	var refused []Blocker
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		view := obs.Nodes[n.Name]
 		if n.Witness || !view.Reachable {
@@ -27,8 +27,8 @@ func startRefusals(before, desired *spec.Cluster, obs state.Observed) []Obstacle
 				return slices.ContainsFunc(before.Slots, func(s spec.Slot) bool { return s.Name == have.Name })
 			})
 		}
-		for _, reason := range pgconf.StartObstacles(pgconf.SettingsFor(desired, n), server, desired.Postgres.Version) {
-			refused = append(refused, Obstacle{
+		for _, reason := range pgconf.StartBlockers(pgconf.SettingsFor(desired, n), server, desired.Postgres.Version) {
+			refused = append(refused, Blocker{
 				Code: state.CodeSettingsRejected, Node: n.Name, Refused: true,
 				Reason: fmt.Sprintf("node %s: %s", n.Name, reason),
 			})
@@ -65,9 +65,9 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 	}
 }
 
-// StartTrials returns, by node, the assignments whose settings should be tested in a dry run before a new spec is
+// StartDryRuns returns, by node, the assignments whose settings should be tested in a dry run before a new spec is
 // accepted: those of running servers that would have to restart.
-func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) map[string]state.Assignment {
+func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) map[string]state.Assignment {
 	d := &cluster{desired: desired, rec: rec, obs: obs}
 	trials := map[string]state.Assignment{}
 	for _, n := range desired.Nodes {
@@ -84,12 +84,12 @@ func StartTrials(desired *spec.Cluster, rec *state.Record, obs state.Observed) m
 	return trials
 }
 
-// Refuse returns p as the plan of a spec that is rejected because PostgreSQL does not start with it. reasons is keyed
+// Reject returns p as the plan of a spec that is rejected because PostgreSQL does not start with it. reasons is keyed
 // by node.
-func Refuse(p Plan, reasons map[string]string) Plan {
+func Reject(p Plan, reasons map[string]string) Plan {
 	p.Steps = []Step{}
 	for _, node := range slices.Sorted(maps.Keys(reasons)) {
-		p.Blocked = append(p.Blocked, Obstacle{
+		p.Blocked = append(p.Blocked, Blocker{
 			Code: state.CodeSettingsRejected, Node: node, Refused: true,
 			StartFails: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host",
 				node, reasons[node]),

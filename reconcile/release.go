@@ -12,13 +12,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// refusedRelease returns why the servers cannot be released now, or why a release cannot be rolled back.
-func (d *reviewer) refusedRelease() []Obstacle {
+// releaseRejections returns why the servers cannot be released now, or why a release cannot be rolled back.
+func (d *reviewer) releaseRejections() []Blocker {
 	if !d.out.isPreview() || d.rec.Spec == nil && d.desired.ReleaseTo == "" {
 		return nil
 	}
-	refuse := func(format string, args ...any) []Obstacle {
-		return []Obstacle{{Code: state.CodeOperationBlocked, Refused: true, Reason: fmt.Sprintf(format, args...)}}
+	refuse := func(format string, args ...any) []Blocker {
+		return []Blocker{{Code: state.CodeOperationBlocked, Refused: true, Reason: fmt.Sprintf(format, args...)}}
 	}
 	if given := d.rec.ToRelease(); len(given) > 0 {
 		released := slices.DeleteFunc(slices.Clone(given), func(name string) bool { return d.obs.Nodes[name].Report.ReleasedTo == "" })
@@ -43,14 +43,14 @@ func (d *reviewer) refusedRelease() []Obstacle {
 	}
 	unchanged := *d.desired
 	unchanged.ReleaseTo = ""
-	inForce := *d.rec.Spec
-	inForce.ReleaseTo = ""
-	if unchanged.Digest() != inForce.Digest() {
+	current := *d.rec.Spec
+	current.ReleaseTo = ""
+	if unchanged.Digest() != current.Digest() {
 		return refuse("release_to cannot be combined with other changes to the spec: apply those first")
 	}
 	before := d.obs
 	before.HostChecks = nil
-	now := Diff(&inForce, withSpec(d.rec, &inForce), before)
+	now := Diff(&current, withSpec(d.rec, &current), before)
 	switch {
 	case len(now.Blocked) > 0:
 		return refuse("the cluster must be healthy first: %s", now.Blocked[0].Reason)

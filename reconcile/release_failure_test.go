@@ -182,16 +182,16 @@ func TestReleaseGoesOnWithoutALostStandby(t *testing.T) {
 func TestReleaseKeepsCommitsGoingIfTheSpecDegrades(t *testing.T) {
 	both := `ANY 1 ("standby_b","standby_c")`
 	for _, rule := range []struct {
-		whenShort        spec.WhenShort
+		whenShort        spec.OnStandbyLoss
 		lost             []string
 		during, released string
 	}{
-		{spec.WhenShortDegrade, []string{"b"}, `ANY 1 ("ram_b","ram_c","standby_b","standby_c")`, both},
-		{spec.WhenShortDegrade, []string{"b", "c"}, "", ""},
-		{spec.WhenShortWait, []string{"b", "c"}, `ANY 1 ("ram_b","ram_c","standby_b","standby_c")`, both},
+		{spec.OnStandbyLossDegrade, []string{"b"}, `ANY 1 ("ram_b","ram_c","standby_b","standby_c")`, both},
+		{spec.OnStandbyLossDegrade, []string{"b", "c"}, "", ""},
+		{spec.OnStandbyLossWait, []string{"b", "c"}, `ANY 1 ("ram_b","ram_c","standby_b","standby_c")`, both},
 	} {
 		c, before := newReleased(t)
-		before.Replication.WhenShort, c.rec.Spec.Replication.WhenShort = rule.whenShort, rule.whenShort
+		before.Replication.OnStandbyLoss, c.rec.Spec.Replication.OnStandbyLoss = rule.whenShort, rule.whenShort
 		c.releaseUntil("release/b")
 		waits := func() string { return c.rec.Assignments["a"].Settings[pgconf.SyncNamesSetting] }
 		for _, name := range rule.lost {
@@ -213,14 +213,14 @@ func TestReleaseKeepsCommitsGoingIfTheSpecDegrades(t *testing.T) {
 }
 
 func TestPlanOfAReleaseSaysThatPostgreSQLDoesNotDegrade(t *testing.T) {
-	for _, whenShort := range []spec.WhenShort{spec.WhenShortWait, spec.WhenShortDegrade} {
+	for _, whenShort := range []spec.OnStandbyLoss{spec.OnStandbyLossWait, spec.OnStandbyLossDegrade} {
 		c, before := newReleased(t)
-		before.Replication.WhenShort = whenShort
+		before.Replication.OnStandbyLoss = whenShort
 		next, rec := *before, *c.rec
 		next.ReleaseTo, rec.Spec = spec.ReleaseToService, before
 		plan := reconcile.Diff(&next, &rec, c.obs)
 		warned := slices.ContainsFunc(plan.Warnings, func(text string) bool { return strings.Contains(text, "synchronous_standby_names") })
-		if plan.Refused() || warned != (whenShort == spec.WhenShortDegrade) {
+		if plan.Refused() || warned != (whenShort == spec.OnStandbyLossDegrade) {
 			t.Errorf("%s: %q, %q", whenShort, plan.Warnings, sim.PlanLines(plan))
 		}
 	}

@@ -107,7 +107,7 @@ func (d *memberPlanner) planRetire(name string) {
 	if !view.Reported || view.Report.Data.State == pg.DirCluster {
 		s.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
 	}
-	s.After = append(s.After, d.copiesBeforeRetiring(name)...)
+	s.After = append(s.After, d.clonesBeforeRetiring(name)...)
 	switch {
 	case d.inSyncSet(name):
 		if len(s.After) == 0 {
@@ -124,9 +124,9 @@ func (d *memberPlanner) planRetire(name string) {
 	d.out.addStep(s)
 }
 
-// copiesBeforeRetiring returns the IDs of the steps that give new nodes their first copy of the data. A removed standby
+// clonesBeforeRetiring returns the IDs of the steps that give new nodes their first copy of the data. A removed standby
 // that works keeps running until then, so that a replacement never reduces the number of copies.
-func (d *memberPlanner) copiesBeforeRetiring(name string) (ids []string) {
+func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 	view := d.obs.Nodes[name]
 	// If the primary needs a restart to get the new slots, that restart waits for the removal.
 	maxSlots, _ := strconv.Atoi(d.rec.Assignments[d.primary.Name].Settings["max_replication_slots"])
@@ -136,15 +136,15 @@ func (d *memberPlanner) copiesBeforeRetiring(name string) (ids []string) {
 	}
 	for _, n := range d.nodes {
 		hasCopy := d.rec.Assignments[n.Name].Role != "" && d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
-		if !hasCopy && !d.needsPlaceOf(n, name) {
+		if !hasCopy && !d.conflictsWith(n, name) {
 			ids = append(ids, d.out.planned(state.StepClone.ID(n.Name), state.StepAdopt.ID(n.Name))...)
 		}
 	}
 	return ids
 }
 
-// needsPlaceOf reports whether n cannot run before a removed node has released one of its ports or its data directory.
-func (d *memberPlanner) needsPlaceOf(n spec.Node, removed string) bool {
+// conflictsWith reports whether n cannot run before a removed node has released one of its ports or its data directory.
+func (d *memberPlanner) conflictsWith(n spec.Node, removed string) bool {
 	m, server := d.rec.Members[removed], d.rec.Assignments[removed].Server
 	return m.Host == n.Host && (m.APIPort == n.Ports.API || m.RaftPort == n.Ports.Raft ||
 		server.Port == n.Ports.Postgres || n.DataDir != "" && server.DataDir == n.DataDir)

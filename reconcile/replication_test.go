@@ -96,7 +96,7 @@ func TestWhoseReplicationMayBeStopped(t *testing.T) {
 		{"a b c; k=2", "", "c", "commits would wait forever"},
 	} {
 		w := reconciletest.SettledWorld(t, c.spec)
-		got := reconcile.WhyReplicationGoesOn(w.Record, reconciletest.Observe(t, w, c.seen), c.node)
+		got := reconcile.StopReplicationBlocker(w.Record, reconciletest.Observe(t, w, c.seen), c.node)
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s in %s, %s: %q, want %q", c.node, c.spec, c.seen, got, c.want)
 		}
@@ -110,7 +110,7 @@ func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := reconcile.WhyReplicationGoesOn(rec, reconciletest.Observe(t, w, ""), "c"); !strings.Contains(got, "commits would wait forever") {
+	if got := reconcile.StopReplicationBlocker(rec, reconciletest.Observe(t, w, ""), "c"); !strings.Contains(got, "commits would wait forever") {
 		t.Errorf("the replication to c may be stopped right after that to b: %q", got)
 	}
 }

@@ -212,9 +212,9 @@ func (d *cluster) interruptionBy(n spec.Node) string {
 	return ""
 }
 
-// endedTransaction returns a note on the oldest transaction of a server, which a restart rolls back, if it is
+// longTransactionNote returns a note on the oldest transaction of a server, which a restart rolls back, if it is
 // long-running.
-func (d *cluster) endedTransaction(node string) []string {
+func (d *cluster) longTransactionNote(node string) []string {
 	t := d.obs.Nodes[node].Report.Server.Transactions
 	if t.PID == 0 || t.Age < failover.LongTransaction {
 		return nil

@@ -105,7 +105,7 @@ func (d *restartPlanner) anotherUnhealthy(node string) string {
 	if d.unhealthyNodes == nil {
 		d.unhealthyNodes = []string{}
 		for _, n := range d.nodes {
-			if _, assigned := d.rec.Assignments[n.Name]; assigned && !n.Witness && !d.healthy(n) && !d.cannotGetFirstCopy(n) {
+			if _, assigned := d.rec.Assignments[n.Name]; assigned && !n.Witness && !d.healthy(n) && !d.firstCloneFails(n) {
 				d.unhealthyNodes = append(d.unhealthyNodes, n.Name)
 			}
 		}
@@ -113,9 +113,9 @@ func (d *restartPlanner) anotherUnhealthy(node string) string {
 	return d.firstToAwait(d.unhealthyNodes, node)
 }
 
-// cannotGetFirstCopy reports whether a node's first clone is failing. Nothing depends on such a node, so restarts do
+// firstCloneFails reports whether a node's first clone is failing. Nothing depends on such a node, so restarts do
 // not wait for it.
-func (d *restartPlanner) cannotGetFirstCopy(n spec.Node) bool {
+func (d *restartPlanner) firstCloneFails(n spec.Node) bool {
 	view := d.obs.Nodes[n.Name]
 	return view.Reachable && view.Report.Problem != nil && view.Report.Data.State == pg.DirAbsent && !d.inSyncSet(n.Name)
 }

@@ -172,7 +172,7 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 	case state.StepObjects:
 		return s.Node == rec.Primary && currentObjects(rec, obs) != nil
 	case state.StepSync:
-		return s.Node == rec.Primary && rec.Sync.InForceAlone()
+		return s.Node == rec.Primary && rec.Sync.Settled()
 	case state.StepRetire:
 		return view.Reachable && view.Report.Retired
 	case state.StepFailover:

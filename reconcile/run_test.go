@@ -159,7 +159,7 @@ func TestAStepIsNotIncompleteIfTheClusterHasConvergedWithoutIt(t *testing.T) {
 	if progressLine(got) != "dropped sync/b; finish" || len(got.Incomplete) > 0 {
 		t.Errorf("converged: %+v", got)
 	}
-	blocked := reconcile.Plan{Blocked: []reconcile.Obstacle{{Node: "b", Reason: "no space left"}}}
+	blocked := reconcile.Plan{Blocked: []reconcile.Blocker{{Node: "b", Reason: "no space left"}}}
 	if got := reconcile.UpdateRun(&rec, w.Observed(), blocked); got.Incomplete["sync/b"] == "" {
 		t.Errorf("blocked: %+v", got)
 	}

@@ -43,10 +43,10 @@ func TestASpecMustHaveStandbysForAPrimaryThatItNoLongerHas(t *testing.T) {
 		return &next
 	}
 	rec.Spec = without("a")
-	if refused := reconcile.Refusals(&rec, rec.Spec); len(refused) > 0 {
+	if refused := reconcile.Rejections(&rec, rec.Spec); len(refused) > 0 {
 		t.Errorf("b and c: %v", refused)
 	}
-	if refused := reconcile.Refusals(&rec, without("c")); len(refused) != 1 || !strings.Contains(refused[0].Reason, "0 standbys can become primary") {
+	if refused := reconcile.Rejections(&rec, without("c")); len(refused) != 1 || !strings.Contains(refused[0].Reason, "0 standbys can become primary") {
 		t.Errorf("b alone: %v", refused)
 	}
 }
@@ -279,7 +279,7 @@ func TestWhatWasPromotedByHandWaitsForTheOperator(t *testing.T) {
 				steps = append(steps, s.ID)
 			}
 		}
-		says := slices.ContainsFunc(plan.Blocked, func(o reconcile.Obstacle) bool {
+		says := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool {
 			return o.Node == "b" && strings.Contains(o.Reason, "500 transactions") && strings.Contains(o.Reason, "ramctrl failover --to b --accept-data-loss")
 		})
 		if slices.Contains(steps, "clone/b") != asked || says == asked || !asked && len(steps) > 0 {

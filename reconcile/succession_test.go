@@ -23,7 +23,7 @@ func newSuccession(t *testing.T) *adopted {
 	for c.lead(); c.rec.Primary == ""; c.lead() {
 		c.act()
 	}
-	if now := c.rec.Assignments["a"]; !now.MakesWay() || c.rec.SystemID != 0 {
+	if now := c.rec.Assignments["a"]; !now.StepsDown() || c.rec.SystemID != 0 {
 		t.Fatalf("the assignment of a is %+v", now)
 	}
 	c.change("a", func(v *state.NodeView) {
@@ -108,7 +108,7 @@ func TestStandbyTakesThePlaceOfAPrimaryThatIsTakenOver(t *testing.T) {
 			if diff := cmp.Diff(rule.want, got); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
-			if now := c.rec.Assignments[c.rec.Primary]; now.MakesWay() || !now.MayStart(0) {
+			if now := c.rec.Assignments[c.rec.Primary]; now.StepsDown() || !now.MayStart(0) {
 				t.Errorf("%s is not told to be the primary: %+v", c.rec.Primary, now)
 			}
 		})
@@ -155,7 +155,7 @@ func TestASuccessionGoesOnWithTheNextLeader(t *testing.T) {
 	if got := c.decide(); got != "ramd on node a has yet to report whether PostgreSQL has stopped" {
 		t.Errorf("before a has its assignment again: %q", got)
 	}
-	if c.lead(); !c.rec.Assignments["a"].MakesWay() {
+	if c.lead(); !c.rec.Assignments["a"].StepsDown() {
 		t.Error("the plan has a started again meanwhile")
 	}
 	c.change("a", func(v *state.NodeView) { v.Report.Serial = c.rec.Assignments["a"].Serial })
@@ -180,7 +180,7 @@ func TestASuccessionThatHasEndedIsNotRepeated(t *testing.T) {
 	c.lead()
 	c.change("a", func(v *state.NodeView) { v.Report.Server = pg.Server{State: pg.ServerRunning, Guarded: true} })
 	c.lead()
-	if now := c.rec.Assignments["a"]; now.MakesWay() {
+	if now := c.rec.Assignments["a"]; now.StepsDown() {
 		t.Errorf("the assignment of a is still %+v", now)
 	}
 }

@@ -23,13 +23,13 @@ type syncPlanner struct {
 // set when it streams, and leaves when it is lost and enough others remain.
 //
 // During a change both the old and the new set apply, as in Raft's joint consensus (section 6 of
-// https://raft.github.io/raft.pdf): a failover needs standbys of each. Only the new set applies once syncSetInForce is
+// https://raft.github.io/raft.pdf): a failover needs standbys of each. Only the new set applies once syncSetEffective is
 // true.
 func (d *syncPlanner) planSync() {
 	full := d.fullSyncSet()
 	sets := d.rec.Sync
 	next, ready := d.nextSyncSet(full)
-	if sets.InForceAlone() && state.EqualSyncSets(sets.Current, full) && (!ready || state.EqualSyncSets(next, full)) {
+	if sets.Settled() && state.EqualSyncSets(sets.Current, full) && (!ready || state.EqualSyncSets(next, full)) {
 		return
 	}
 	primary := d.primary.Name
@@ -41,7 +41,7 @@ func (d *syncPlanner) planSync() {
 	}
 	newest := sets.Target()
 	switch {
-	case !sets.InForceAlone() && d.syncSetInForce(current, newest):
+	case !sets.Settled() && d.syncSetEffective(current, newest):
 		s.change = &state.StateChange{Sync: &newest, SyncActivated: true}
 	case ready && !state.EqualSyncSets(newest, next) && d.primaryTakesWrites() && current.Role == state.RolePrimary:
 		current.Serial++
@@ -54,7 +54,7 @@ func (d *syncPlanner) planSync() {
 		}
 		s.Summary = "make " + describeSyncSet(next)
 		s.change = &state.StateChange{Sync: &next, Assignments: []state.NodeAssignment{{Node: primary, Assignment: current}}}
-	case !sets.InForceAlone():
+	case !sets.Settled():
 	default:
 		s.After = d.out.planned(d.standbyStepIDs()...)
 		s.WaitingFor = d.whySyncWaits(full, next, s.After)
@@ -83,7 +83,7 @@ func (d *syncPlanner) fullSyncSet() state.SyncSet {
 		_, stopped := d.rec.StoppedReplication[name]
 		return stopped
 	})
-	if len(set.Members) < all && d.desired.Replication.WhenShort == spec.WhenShortDegrade {
+	if len(set.Members) < all && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		set.K = min(set.K, len(set.Members))
 	}
 	return set
@@ -128,7 +128,7 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 		}
 	}
 	if len(next.Members) < next.K {
-		next, ready = d.syncSetWhenShort(next, remaining, connecting)
+		next, ready = d.syncSetOnStandbyLoss(next, remaining, connecting)
 		return next, ready && !unreported
 	}
 	memberRemoved, commitsWait := len(remaining) < len(members), confirming < d.rec.Sync.Current.K
@@ -149,10 +149,10 @@ func (d *syncPlanner) isNamed(name string) bool {
 	return d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
 }
 
-// syncSetWhenShort returns the sync set while there are fewer standbys than commits have to
+// syncSetOnStandbyLoss returns the sync set while there are fewer standbys than commits have to
 // wait for. connecting is set if another one runs and may stream in a moment.
-func (d *syncPlanner) syncSetWhenShort(next state.SyncSet, remaining []string, connecting bool) (state.SyncSet, bool) {
-	if d.desired.Replication.WhenShort == spec.WhenShortDegrade {
+func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []string, connecting bool) (state.SyncSet, bool) {
+	if d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		next.K = len(next.Members)
 		return next, !connecting
 	}
@@ -204,12 +204,12 @@ func (d *syncPlanner) standbyStepIDs() []string {
 	return ids
 }
 
-// syncSetInForce reports whether earlier sync sets no longer count. That takes two things: a
+// syncSetEffective reports whether earlier sync sets no longer count. That takes two things: a
 // new session on the primary has shown this set in synchronous_standby_names, and enough
 // members of the set have flushed all WAL up to that moment (SyncEffectiveLSN). Only this set
 // acknowledges what is written later, because a walsender reads its new configuration before it
 // processes replies to WAL that it sent after the reload.
-func (d *syncPlanner) syncSetInForce(current state.Assignment, set state.SyncSet) bool {
+func (d *syncPlanner) syncSetEffective(current state.Assignment, set state.SyncSet) bool {
 	view := d.obs.Nodes[d.primary.Name]
 	r, names := view.Report, pgconf.SyncNames(set)
 	runs := view.HasApplied(current) && !r.Server.Recovery && r.SyncEffectiveLSN != 0 &&
@@ -232,9 +232,9 @@ func describeSyncSet(s state.SyncSet) string {
 	return fmt.Sprintf("commits wait for any %d of the standbys %s", s.K, strings.Join(s.Members, ", "))
 }
 
-// WhyReplicationGoesOn returns why an operator may not stop replication to a node, or an empty string. Stopping is
+// StopReplicationBlocker returns why an operator may not stop replication to a node, or an empty string. Stopping is
 // rejected if commits would wait indefinitely, unless the spec lets them wait for fewer standbys.
-func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) string {
+func StopReplicationBlocker(rec *state.Record, obs state.Observed, node string) string {
 	if op := rec.PlanningBlocker(); op != nil {
 		return op.Conflict().Error()
 	}
@@ -248,7 +248,7 @@ func WhyReplicationGoesOn(rec *state.Record, obs state.Observed, node string) st
 		return fmt.Sprintf("node %s is a witness, which has no data", node)
 	}
 	r := rec.Spec.Replication
-	if r.Mode != spec.ModeQuorum || r.WhenShort == spec.WhenShortDegrade {
+	if r.Mode != spec.ModeQuorum || r.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		return ""
 	}
 	left := 0

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestClientsThatTheListsLetIn(t *testing.T) {
+func TestAPIPermits(t *testing.T) {
 	list := func(networks ...string) []string { return networks }
 	for _, c := range []struct {
 		rule         string

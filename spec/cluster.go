@@ -198,14 +198,14 @@ const (
 	ModeAsync Mode = "async"
 )
 
-// WhenShort determines the behavior of commits in quorum mode while fewer than SyncStandbys standbys are available.
-type WhenShort string
+// OnStandbyLoss determines the behavior of commits in quorum mode while fewer than SyncStandbys standbys are available.
+type OnStandbyLoss string
 
 const (
-	// WhenShortWait blocks commits until enough standbys are available.
-	WhenShortWait WhenShort = "wait"
-	// WhenShortDegrade makes commits wait only for the remaining standbys.
-	WhenShortDegrade WhenShort = "degrade"
+	// OnStandbyLossWait blocks commits until enough standbys are available.
+	OnStandbyLossWait OnStandbyLoss = "wait"
+	// OnStandbyLossDegrade makes commits wait only for the remaining standbys.
+	OnStandbyLossDegrade OnStandbyLoss = "degrade"
 )
 
 // Replication controls when a commit is acknowledged and how much data a failover may lose.
@@ -221,11 +221,11 @@ type Replication struct {
 	//
 	// Default: 1; 0 in async mode or if no standby is promotable
 	SyncStandbys int `json:"sync_standbys"`
-	// WhenShort is the behavior in quorum mode while fewer than SyncStandbys standbys are available: "wait" blocks
+	// OnStandbyLoss is the behavior in quorum mode while fewer than SyncStandbys standbys are available: "wait" blocks
 	// commits; "degrade" continues with fewer standbys, in which case a failover may lose acknowledged writes.
 	//
 	// Allowed: "wait", "degrade"
-	WhenShort WhenShort `json:"on_standby_loss"`
+	OnStandbyLoss OnStandbyLoss `json:"on_standby_loss"`
 	// MaxLag is the maximum replication lag at which a standby is promoted automatically in async mode. It bounds the
 	// data loss of a failover; "0" permits no loss.
 	MaxLag pg.Bytes `json:"max_lag"`

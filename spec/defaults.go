@@ -21,9 +21,9 @@ func NewCluster(name string) *Cluster {
 		Name:     name,
 		Postgres: Postgres{User: DefaultUser},
 		Replication: Replication{
-			Mode:      ModeQuorum,
-			WhenShort: WhenShortWait,
-			MaxLag:    16 * pg.MB,
+			Mode:          ModeQuorum,
+			OnStandbyLoss: OnStandbyLossWait,
+			MaxLag:        16 * pg.MB,
 		},
 		Failover: DefaultFailover(),
 		Protect:  []string{ProtectData, ProtectBackups},

@@ -46,7 +46,7 @@ func (d *Drift) Action(attribute string, major int) DriftAction {
 	}
 	report, ignore := longestMatch(d.Report, attribute), longestMatch(d.Ignore, attribute)
 	switch {
-	case max(report, ignore) == 0 || whyAlwaysReverted(attribute, major) != "":
+	case max(report, ignore) == 0 || alwaysRevertedReason(attribute, major) != "":
 		return DriftRevert
 	case ignore > report:
 		return DriftIgnore
@@ -103,9 +103,9 @@ var criticalParameters = []struct {
 	},
 }
 
-// whyAlwaysReverted returns why no policy can keep a manual change of an attribute, or an empty string if one can.
+// alwaysRevertedReason returns why no policy can keep a manual change of an attribute, or an empty string if one can.
 // A new kind of attribute is always reverted until it has a case here.
-func whyAlwaysReverted(attribute string, major int) string {
+func alwaysRevertedReason(attribute string, major int) string {
 	name, isParameter := strings.CutPrefix(strings.ToLower(attribute), ParametersPath)
 	switch {
 	case attribute == HBAPath, attribute == IdentPath, strings.HasPrefix(attribute, DatabasePath("")):
@@ -184,8 +184,8 @@ func (c *Cluster) validateDriftPattern(p *problems, at, pattern string, attribut
 			detail = `did you mean "` + ParametersPath + nearest + `"?`
 		}
 		p.errorf(at, detail, "%q matches no attribute", pattern)
-	case !slices.ContainsFunc(matched, func(a string) bool { return whyAlwaysReverted(a, major) == "" }):
+	case !slices.ContainsFunc(matched, func(a string) bool { return alwaysRevertedReason(a, major) == "" }):
 		p.errorf(at, "remove the pattern; ramctrl pause suspends all repairs",
-			"manual changes to %s are always reverted: %s", matched[0], whyAlwaysReverted(matched[0], major))
+			"manual changes to %s are always reverted: %s", matched[0], alwaysRevertedReason(matched[0], major))
 	}
 }

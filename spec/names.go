@@ -51,9 +51,9 @@ func SuggestName(name string) string {
 	return mapped
 }
 
-// aboutPasswords are prefixes of the parameters of PostgreSQL and of its password policy modules that configure how
+// passwordPolicyPrefixes are prefixes of the parameters of PostgreSQL and of its password policy modules that configure how
 // passwords are handled, and hold none.
-var aboutPasswords = []string{
+var passwordPolicyPrefixes = []string{
 	"credcheck.", "md5_password_warnings", "password_encryption", "password_expiration_warning_threshold",
 	"passwordcheck.", "ssl_passphrase_command",
 }
@@ -63,7 +63,7 @@ var aboutPasswords = []string{
 func IsSecretName(name string) bool {
 	lower := strings.ToLower(name)
 	hasPrefix := func(prefix string) bool { return strings.HasPrefix(lower, prefix) }
-	if strings.HasSuffix(lower, "_file") || slices.ContainsFunc(aboutPasswords, hasPrefix) {
+	if strings.HasSuffix(lower, "_file") || slices.ContainsFunc(passwordPolicyPrefixes, hasPrefix) {
 		return false
 	}
 	for _, word := range []string{

@@ -156,7 +156,7 @@ func validateCommand(p *problems, at string, command []string) {
 			"%q is not an absolute path", command[0])
 	}
 	for i, argument := range command {
-		if u, err := ParseWebAddress(argument); err == nil && (urlHoldsSecret(u) || pathHoldsSecret(u.Path)) {
+		if u, err := ParseHTTPURL(argument); err == nil && (urlHoldsSecret(u) || pathHoldsSecret(u.Path)) {
 			p.secretf(indexPath(at, i), "make the command read it from a file",
 				"this URL appears to contain a secret, and viewers can read the spec")
 		}
@@ -180,21 +180,21 @@ func (n Notify) validateEvents(p *problems, at string) {
 	}
 }
 
-var errWebAddress = errors.New("not an HTTP or HTTPS URL")
+var errHTTPURL = errors.New("not an HTTP or HTTPS URL")
 
-// ParseWebAddress parses an HTTP or HTTPS URL, and returns an error for anything else. The error does not quote the
+// ParseHTTPURL parses an HTTP or HTTPS URL, and returns an error for anything else. The error does not quote the
 // text, which may be a secret.
-func ParseWebAddress(text string) (*url.URL, error) {
+func ParseHTTPURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
-		return nil, errWebAddress
+		return nil, errHTTPURL
 	}
 	return u, nil
 }
 
 // validateNotifyURL never quotes the URL, which may be a secret.
 func validateNotifyURL(p *problems, at, text string) {
-	u, err := ParseWebAddress(text)
+	u, err := ParseHTTPURL(text)
 	switch {
 	case err != nil:
 		p.secretf(at, `write a URL such as "https://alertmanager.example.org/api/v2/alerts"`, "this is not an HTTP or HTTPS URL")

@@ -13,9 +13,9 @@ var libraryParameters = []string{
 	"local_preload_libraries", "session_preload_libraries", "shared_preload_libraries",
 }
 
-// markCode warns about parameters that let the spec's author run arbitrary code as PostgreSQL's user, or write files
+// warnCodeExecution warns about parameters that let the spec's author run arbitrary code as PostgreSQL's user, or write files
 // outside PostgreSQL's directories. They are allowed, but the operator should review them.
-func markCode(p *problems, at, name, value string) {
+func warnCodeExecution(p *problems, at, name, value string) {
 	const detail = "apply the spec only if you trust its author"
 	switch {
 	case value == "":

@@ -10,8 +10,8 @@ import (
 
 // Managed describes a parameter of postgresql.conf that ramd sets itself, so that a spec cannot change it.
 type Managed struct {
-	Reason  string // why ramd sets it
-	Instead string // the alternative for the operator
+	Reason string // why ramd sets it
+	Hint   string // the alternative for the operator
 }
 
 // managedParameters are the parameters that ramd sets, by lower-case name. A trailing * matches any suffix.

@@ -14,7 +14,7 @@ type unsafeValue struct {
 	values    []string              // the rejected values, as SHOW prints them
 	only      func(c *Cluster) bool // the specs to which the rule applies; nil means all
 	reason    string
-	instead   string // how to fix it
+	hint      string // how to fix it
 }
 
 var unsafeValues = []unsafeValue{
@@ -75,21 +75,21 @@ var minimums = []minimum{
 	},
 }
 
-// sameEverywhere are the parameters that must be at least as high on a standby as on the primary. Since any node may be
+// clusterWideParameters are the parameters that must be at least as high on a standby as on the primary. Since any node may be
 // promoted, they must be equal on all nodes.
 //
 // See https://www.postgresql.org/docs/current/hot-standby.html.
-var sameEverywhere = []string{
+var clusterWideParameters = []string{
 	"max_connections", "max_worker_processes", "max_wal_senders",
 	"max_prepared_transactions", "max_locks_per_transaction", "wal_level",
 }
 
 // SameOnAllNodes reports whether a parameter cannot be set per node. The name must be in lower case.
-func SameOnAllNodes(name string) bool { return slices.Contains(sameEverywhere, name) }
+func SameOnAllNodes(name string) bool { return slices.Contains(clusterWideParameters, name) }
 
-// WhyUnsafe returns how a value of a parameter could lose or damage data in this cluster, or an empty string. The name
+// UnsafeReason returns how a value of a parameter could lose or damage data in this cluster, or an empty string. The name
 // is in lower case; the value may have any spelling that PostgreSQL accepts.
-func (c *Cluster) WhyUnsafe(name, value string) string {
+func (c *Cluster) UnsafeReason(name, value string) string {
 	setting, known := pg.LookupSetting(name, c.Postgres.Version)
 	for _, rule := range unsafeValues {
 		if known && rule.matches(c, name, setting.Normalize(value)) {
@@ -108,7 +108,7 @@ func (rule unsafeValue) matches(c *Cluster, name, value string) bool {
 func (c *Cluster) validateSafety(p *problems, at, name, value string) {
 	for _, rule := range unsafeValues {
 		if rule.matches(c, name, value) {
-			p.errorf(at, rule.instead, "%s = %s is not allowed: %s", name, value, rule.reason)
+			p.errorf(at, rule.hint, "%s = %s is not allowed: %s", name, value, rule.reason)
 		}
 	}
 	for _, rule := range minimums {

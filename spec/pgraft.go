@@ -38,8 +38,8 @@ func WithoutPgraft(libraries string) string {
 	return strings.TrimSpace(strings.Join(others, ","))
 }
 
-// markPgraft warns about settings for the older extension, which have no effect.
-func (c *Cluster) markPgraft(p *problems, at, name, value string) {
+// warnPgraft warns about settings for the older extension, which have no effect.
+func (c *Cluster) warnPgraft(p *problems, at, name, value string) {
 	if name == LibrariesParameter && WithoutPgraft(value) != value {
 		p.warnf(at, "you can remove the name; ramd does not pass it to PostgreSQL", "the extension pgraft needs no preloading")
 	}

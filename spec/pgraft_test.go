@@ -18,7 +18,7 @@ func TestPgraftIsLeftOutOfTheLibraries(t *testing.T) {
 	}
 }
 
-func TestWhatWasWrittenForAnotherPgraftIsWarnedOf(t *testing.T) {
+func TestLegacyPgraftSettingsWarn(t *testing.T) {
 	c := build("a", "b", "c")
 	c.Postgres.Parameters = map[string]string{"shared_preload_libraries": "pgraft", "pgraft.node_id": "7", "pgraft.other": "x"}
 	var found []string

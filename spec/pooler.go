@@ -80,8 +80,8 @@ type HoldTimeoutAction string
 const (
 	// HoldTerminate aborts the transactions.
 	HoldTerminate HoldTimeoutAction = "terminate"
-	// HoldGiveUp cancels the planned change.
-	HoldGiveUp HoldTimeoutAction = "fail"
+	// HoldFail cancels the planned change.
+	HoldFail HoldTimeoutAction = "fail"
 )
 
 // PoolMode determines how long a client keeps its server connection.
@@ -139,9 +139,9 @@ func (c *Cluster) validatePooler(p *problems) {
 		p.errorf("pooler.hold_timeout", `write "100ms" to "1m"; the default is "2s"`, "hold_timeout is %s", hold)
 	}
 	switch action := pooler.HoldTimeoutAction; {
-	case action != "" && action != HoldTerminate && action != HoldGiveUp:
+	case action != "" && action != HoldTerminate && action != HoldFail:
 		p.errorf("pooler.hold_timeout_action", `write "terminate" or "fail"`, "invalid hold_timeout_action %q", string(action))
-	case action == HoldGiveUp && pooler.Mode == PoolSessions:
+	case action == HoldFail && pooler.Mode == PoolSessions:
 		p.errorf("pooler.hold_timeout_action", `remove it, or write mode = "transaction"`,
 			"in session mode, planned changes close client connections without waiting for transactions")
 	}

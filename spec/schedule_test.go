@@ -104,7 +104,7 @@ func TestDailyScheduleFiresOnceADay(t *testing.T) {
 	}
 }
 
-func TestScheduleRefuses(t *testing.T) {
+func TestParseScheduleErrors(t *testing.T) {
 	for line, want := range map[string]string{
 		"":                  "not have five fields",
 		"0 2 * * * *":       "not have five fields",

@@ -26,7 +26,7 @@ func (c *Cluster) ManagesTLS() bool {
 func (c *Cluster) tlsParameters() (paths []string) {
 	add := func(at string, parameters map[string]string) {
 		for _, name := range []string{"ssl", certificateParameter, keyParameter} {
-			if spelled := spelledIn(parameters, name); spelled != "" {
+			if spelled := findKeyFold(parameters, name); spelled != "" {
 				paths = append(paths, at+"."+spelled)
 			}
 		}
@@ -38,8 +38,8 @@ func (c *Cluster) tlsParameters() (paths []string) {
 	return paths
 }
 
-// spelledIn returns the key of parameters that equals name ignoring case, or "".
-func spelledIn(parameters map[string]string, name string) string {
+// findKeyFold returns the key of parameters that equals name ignoring case, or "".
+func findKeyFold(parameters map[string]string, name string) string {
 	for spelled := range parameters {
 		if strings.EqualFold(spelled, name) {
 			return spelled
@@ -55,7 +55,7 @@ func (c *Cluster) validateTLS(p *problems) {
 		p.errorf("postgres.tls", `write "on" or "off"`, "tls is %q", c.Postgres.TLS)
 	}
 	if c.Postgres.TLSCAFile != "" {
-		c.validateOwnCertificates(p)
+		c.validateCustomCertificates(p)
 		return
 	}
 	for _, at := range c.tlsParameters() {
@@ -71,7 +71,7 @@ func (c *Cluster) validateTLS(p *problems) {
 	}
 }
 
-func (c *Cluster) validateOwnCertificates(p *problems) {
+func (c *Cluster) validateCustomCertificates(p *problems) {
 	const at = "postgres.tls_ca_file"
 	if c.Postgres.TLS == TLSOff {
 		p.errorf(at, "remove one of them", "tls_ca_file has no effect with tls = %q", TLSOff)
@@ -87,7 +87,7 @@ func (c *Cluster) validateOwnCertificates(p *problems) {
 	}
 	for _, n := range c.Nodes {
 		for _, name := range []string{certificateParameter, keyParameter} {
-			if !n.Witness && spelledIn(n.Parameters, name) == "" && spelledIn(c.Postgres.Parameters, name) == "" {
+			if !n.Witness && findKeyFold(n.Parameters, name) == "" && findKeyFold(c.Postgres.Parameters, name) == "" {
 				p.errorf(at, "write "+name+" in the parameters of the postgres block, or of the node, "+
 					"or remove tls_ca_file so that ramd issues the certificates",
 					"node %s has no %s, which is required with tls_ca_file", n.Name, name)

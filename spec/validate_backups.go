@@ -108,7 +108,7 @@ func (c *Cluster) validateReference(p *problems, at, repository string) bool {
 
 func (c *Cluster) validateArchive(p *problems) {
 	if c.Archive == nil {
-		c.validateOtherArchive(p)
+		c.validateExternalArchive(p)
 		return
 	}
 	at, repository := "archive.repository", c.Archive.Repository
@@ -122,9 +122,9 @@ func (c *Cluster) validateArchive(p *problems) {
 	}
 }
 
-// validateOtherArchive checks that archive_mode comes with an archive command or library. Otherwise PostgreSQL retains
+// validateExternalArchive checks that archive_mode comes with an archive command or library. Otherwise PostgreSQL retains
 // all WAL until the disk is full.
-func (c *Cluster) validateOtherArchive(p *problems) {
+func (c *Cluster) validateExternalArchive(p *problems) {
 	checked := map[string]bool{}
 	for _, n := range c.Nodes {
 		at, mode := c.parameter(n, "archive_mode")

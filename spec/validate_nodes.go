@@ -106,7 +106,7 @@ func (c *Cluster) AdviceForTwoVoters() string {
 	switch r := c.Replication; {
 	case slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Witness }):
 		return "add a node that holds data, on a third host"
-	case r.Mode == ModeAsync || r.WhenShort == WhenShortDegrade:
+	case r.Mode == ModeAsync || r.OnStandbyLoss == OnStandbyLossDegrade:
 		return witness + ". Then writes continue when one host is lost"
 	}
 	return witness + `. Then writes continue when one host is lost, if the replication block has on_standby_loss = "degrade"`

@@ -197,8 +197,8 @@ func (v objectRules) parameters(block string, parameters map[string]string) {
 			v.errorf(at, "move it to postgres.parameters", "%s cannot be set for a role or a database", name)
 		case setting.Check(value) != nil:
 			v.errorf(at, "correct the value", "%s: %v", name, setting.Check(value))
-		case v.c.WhyUnsafe(name, value) != "":
-			v.warnf(at, "remove it, unless these sessions can accept that", "%s = %s: %s", name, value, v.c.WhyUnsafe(name, value))
+		case v.c.UnsafeReason(name, value) != "":
+			v.warnf(at, "remove it, unless these sessions can accept that", "%s = %s: %s", name, value, v.c.UnsafeReason(name, value))
 		}
 		seen[name] = true
 	}

@@ -33,11 +33,11 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 			nodes = []Node{*node}
 		}
 		if !c.repeatsManaged(name, value, nodes) {
-			p.errorf(at, managed.Instead, "%s cannot be set here: %s", name, managed.Reason)
+			p.errorf(at, managed.Hint, "%s cannot be set here: %s", name, managed.Reason)
 		}
 		return
 	}
-	if node != nil && slices.Contains(sameEverywhere, strings.ToLower(name)) {
+	if node != nil && slices.Contains(clusterWideParameters, strings.ToLower(name)) {
 		p.errorf(at, "write it in postgres { parameters = { ... } }",
 			"%s cannot differ between nodes: a standby stops if its value is smaller than the primary's", name)
 	}
@@ -58,13 +58,13 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 		if !found {
 			detail = fmt.Sprintf("write a value of type %s", setting.Type)
 		}
-		c.doubt(p)(at, detail, "%s", summary)
+		c.settingReporter(p)(at, detail, "%s", summary)
 		return
 	}
 	validateAddresses(p, at, strings.ToLower(name), value)
 	c.validateSafety(p, at, strings.ToLower(name), setting.Normalize(value))
-	markCode(p, at, strings.ToLower(name), value)
-	c.markPgraft(p, at, strings.ToLower(name), value)
+	warnCodeExecution(p, at, strings.ToLower(name), value)
+	c.warnPgraft(p, at, strings.ToLower(name), value)
 }
 
 // validateAddresses checks listen_addresses and unix_socket_directories. PostgreSQL skips a nonexistent address, and
@@ -93,12 +93,12 @@ func (c *Cluster) unknownParameter(p *problems, at, name string) {
 	} else if since := versionsOf(name); since != "" {
 		detail = since
 	}
-	c.doubt(p)(at, detail, "PostgreSQL %d has no parameter %s", min(c.Postgres.Version, MaxVersion), name)
+	c.settingReporter(p)(at, detail, "PostgreSQL %d has no parameter %s", min(c.Postgres.Version, MaxVersion), name)
 }
 
-// doubt returns the function that reports a parameter rejected by the settings table: errorf, or warnf for a version
+// settingReporter returns the function that reports a parameter rejected by the settings table: errorf, or warnf for a version
 // newer than the table, which may accept the parameter.
-func (c *Cluster) doubt(p *problems) func(at, detail, format string, args ...any) {
+func (c *Cluster) settingReporter(p *problems) func(at, detail, format string, args ...any) {
 	if c.versionNew() {
 		return p.warnf
 	}

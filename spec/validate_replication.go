@@ -12,9 +12,9 @@ func (c *Cluster) validateReplication(p *problems) {
 		p.errorf("replication.mode", `write "quorum" to lose no acknowledged write, or "async" to be faster and lose up to max_lag`,
 			"%q is not a replication mode", r.Mode)
 	}
-	if !slices.Contains([]WhenShort{WhenShortWait, WhenShortDegrade}, r.WhenShort) {
+	if !slices.Contains([]OnStandbyLoss{OnStandbyLossWait, OnStandbyLossDegrade}, r.OnStandbyLoss) {
 		p.errorf("replication.on_standby_loss", `write "wait" to block commits until enough standbys are back, or "degrade" to continue with fewer`,
-			"%q is not a value of on_standby_loss", r.WhenShort)
+			"%q is not a value of on_standby_loss", r.OnStandbyLoss)
 	}
 	if r.MaxLag < 0 {
 		p.errorf("replication.max_lag", `write "0" to forbid loss`, "max_lag is negative")

@@ -89,7 +89,7 @@ func TestProblemsComeInTheSameOrder(t *testing.T) {
 	}
 }
 
-func TestEveryProblemHasAPlaceAndSaysWhatToWrite(t *testing.T) {
+func TestEveryProblemHasAPathAndAHint(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	text := func() string { return []string{"", "x", "UPPER", "10.0.0.1", "/abs", "5", "é"}[r.IntN(7)] }
 	for range 500 {
@@ -98,7 +98,7 @@ func TestEveryProblemHasAPlaceAndSaysWhatToWrite(t *testing.T) {
 		for range r.IntN(4) {
 			c.Nodes = append(c.Nodes, spec.Node{Name: text(), ID: r.IntN(3) - 1, Host: text(), Priority: r.IntN(3) - 1, DataDir: text(), Witness: r.IntN(2) == 0})
 		}
-		c.Replication = spec.Replication{Mode: spec.Mode(text()), SyncStandbys: r.IntN(4) - 1, WhenShort: spec.WhenShort(text())}
+		c.Replication = spec.Replication{Mode: spec.Mode(text()), SyncStandbys: r.IntN(4) - 1, OnStandbyLoss: spec.OnStandbyLoss(text())}
 		c.Repositories = []spec.Repository{{Name: text(), URL: text(), Compression: text()}}
 		c.Archive = &spec.Archive{Repository: text()}
 		c.Backups = []spec.Backup{{Name: text(), Repository: text(), Schedule: text(), Timezone: text(), From: text()}}
@@ -121,7 +121,7 @@ func TestBlocksWithTheSameNameHaveDifferentPaths(t *testing.T) {
 	}
 }
 
-func TestUnsafeSettingsAreRefusedInEverySpelling(t *testing.T) {
+func TestUnsafeSettingsAreRejectedInEverySpelling(t *testing.T) {
 	for _, tt := range []struct {
 		parameter, value string
 		refused          bool

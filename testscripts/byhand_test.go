@@ -78,7 +78,7 @@ func promotedByHand(c *cluster.Cluster) func(t *testing.T) {
 			}
 			c.CtlOK("resume", "--primary", "a")
 			c.Await("b is stopped, and says what there is to choose", func(s status.Status) error {
-				n, says := node(s, "b"), func(o reconcile.Obstacle) bool { return strings.Contains(o.Reason, "ramctrl reinit b") }
+				n, says := node(s, "b"), func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "ramctrl reinit b") }
 				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") || !slices.ContainsFunc(s.Blocked, says) {
 					return fmt.Errorf("node b is %s: %s; %+v", n.State, n.Reason, s.Blocked)
 				}

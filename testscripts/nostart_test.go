@@ -48,7 +48,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 	refused := func(t *testing.T, spec string, parts ...string) {
 		t.Helper()
 		plan := c.Plan(spec)
-		says := slices.ContainsFunc(plan.Blocked, func(b reconcile.Obstacle) bool { return strings.Contains(b.Reason, parts[0]) })
+		says := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool { return strings.Contains(b.Reason, parts[0]) })
 		if !plan.Refused() || !says {
 			t.Errorf("the plan does not say it: %+v", plan.Blocked)
 		}

@@ -318,7 +318,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 			put("a")
 			before := fingerprint(t, c.DataDir("a"))
 			c.Until("the plan is blocked by it", cluster.Patience, func() bool {
-				return slices.ContainsFunc(c.Plan("").Blocked, func(b reconcile.Obstacle) bool {
+				return slices.ContainsFunc(c.Plan("").Blocked, func(b reconcile.Blocker) bool {
 					return b.Node == "a" && strings.Contains(b.Reason, c.DataDir("a")) || strings.Contains(b.Reason, "data directory")
 				})
 			})

@@ -58,8 +58,8 @@ func (w *watched) withstandHostileFiles(spec string) {
 		revision := w.revision()
 		for reason, text := range map[string]string{
 			"expressions cannot be evaluated": doubling() + spec,
-			"this node belongs to cluster":   strings.Replace(spec, `cluster "test"`, `cluster "other"`, 1),
-			"makes node c a witness":         strings.Replace(spec, "    host = \"@c\"\n", "    host = \"@c\"\n    witness = true\n", 1),
+			"this node belongs to cluster":    strings.Replace(spec, `cluster "test"`, `cluster "other"`, 1),
+			"makes node c a witness":          strings.Replace(spec, "    host = \"@c\"\n", "    host = \"@c\"\n    witness = true\n", 1),
 		} {
 			w.Stop("c")
 			w.write(t, text, "c")

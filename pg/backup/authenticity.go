@@ -25,11 +25,11 @@ import (
 // In a JSON record, the second-to-last member holds the MAC of the preceding text.
 
 const (
-	// codeStanza is the type of the header stanza that holds the MAC. The age command ignores it.
-	codeStanza = "ram-hmac-sha256"
+	// macStanza is the type of the header stanza that holds the MAC. The age command ignores it.
+	macStanza = "ram-hmac-sha256"
 
-	codeOfFileKey = "file key"
-	codeOfRecord  = "record"
+	macKindFileKey = "file key"
+	macKindRecord  = "record"
 )
 
 // origin is the context that a MAC binds to an object's content.
@@ -39,7 +39,7 @@ type origin struct {
 }
 
 // mac returns the MAC of content.
-func (o origin) code(key []byte, kind string, content []byte) []byte {
+func (o origin) mac(key []byte, kind string, content []byte) []byte {
 	mac := hmac.New(sha256.New, key)
 	for _, field := range []string{kind, o.system.String(), o.object} {
 		fmt.Fprintf(mac, "%d:%s,", len(field), field)
@@ -96,16 +96,16 @@ func (r authenticRecipient) WrapWithLabels(fileKey []byte) (stanzas []*age.Stanz
 	if err != nil {
 		return nil, nil, err
 	}
-	code := r.origin.code(r.key, codeOfFileKey, fileKey)
-	return append(stanzas, &age.Stanza{Type: codeStanza, Body: code}), labels, nil
+	code := r.origin.mac(r.key, macKindFileKey, fileKey)
+	return append(stanzas, &age.Stanza{Type: macStanza, Body: code}), labels, nil
 }
 
 // authenticIdentity is an age.Identity that decrypts an object only if its MAC is valid.
 type authenticIdentity struct {
 	keys   keyring
 	origin origin
-	// orNone also accepts objects without a MAC.
-	orNone bool
+	// allowUnauthenticated also accepts objects without a MAC.
+	allowUnauthenticated bool
 }
 
 // Unwrap implements age.Identity.
@@ -118,7 +118,7 @@ func (i authenticIdentity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		return fileKey, i.check(stanzas, i.origin.code(i.keys.codeKeys[n], codeOfFileKey, fileKey))
+		return fileKey, i.check(stanzas, i.origin.mac(i.keys.macKeys[n], macKindFileKey, fileKey))
 	}
 	return nil, age.ErrIncorrectIdentity
 }
@@ -126,26 +126,26 @@ func (i authenticIdentity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 func (i authenticIdentity) check(stanzas []*age.Stanza, code []byte) error {
 	for _, s := range stanzas {
 		switch {
-		case s.Type != codeStanza:
+		case s.Type != macStanza:
 		case hmac.Equal(s.Body, code):
 			return nil
 		default:
-			return errWrongCode
+			return errWrongMAC
 		}
 	}
-	if i.orNone {
+	if i.allowUnauthenticated {
 		return nil
 	}
-	return errNoCode
+	return errNoMAC
 }
 
-// asidePrefix is the prefix of the copies made by SetAside.
-const asidePrefix = "refused/"
+// quarantinePrefix is the prefix of the copies made by Quarantine.
+const quarantinePrefix = "refused/"
 
-// SetAside saves a copy of a damaged or unauthenticated object under "refused/", before the caller replaces the object.
-// ram never reads the copy. The name has no encoding extensions. SetAside returns ErrNotFound if there is no such
+// Quarantine saves a copy of a damaged or unauthenticated object under "refused/", before the caller replaces the object.
+// ram never reads the copy. The name has no encoding extensions. Quarantine returns ErrNotFound if there is no such
 // object.
-func (r *Repository) SetAside(ctx context.Context, name string) error {
+func (r *Repository) Quarantine(ctx context.Context, name string) error {
 	object, err := r.Stat(ctx, name)
 	if err != nil {
 		return err
@@ -155,7 +155,7 @@ func (r *Repository) SetAside(ctx context.Context, name string) error {
 		return err
 	}
 	defer from.Close()
-	to, err := r.store.create(ctx, asidePrefix+object.Stored, false)
+	to, err := r.store.create(ctx, quarantinePrefix+object.Stored, false)
 	if err != nil {
 		return err
 	}
@@ -168,10 +168,10 @@ func (r *Repository) SetAside(ctx context.Context, name string) error {
 
 // Authentication failures. Each message includes the remedy.
 var (
-	errNoCode = fmt.Errorf("%w: it was written by an earlier version of ram, or without the key; "+
+	errNoMAC = fmt.Errorf("%w: it was written by an earlier version of ram, or without the key; "+
 		"to restore from it anyway, set allow_unauthenticated = true in the encryption block and name the backup", ErrUnauthenticated)
 	errNotEncrypted = fmt.Errorf("%w: it is not encrypted, so it was written before the repository had a key, or without the key; "+
 		"to restore from it anyway, set allow_unauthenticated = true in the encryption block and name the backup", ErrUnauthenticated)
-	errWrongCode = fmt.Errorf("%w: its authentication code is wrong: it was damaged, or written without the key; "+
+	errWrongMAC = fmt.Errorf("%w: its authentication code is wrong: it was damaged, or written without the key; "+
 		"delete it, and review write access to the repository", ErrUnauthenticated)
 )

@@ -52,8 +52,8 @@ func writeFile(t *testing.T, path string, text []byte) {
 	}
 }
 
-// asBefore writes an object without a MAC, as an earlier version of ram or an attacker with the public key would.
-func asBefore(t *testing.T, c Config, name string, content []byte) {
+// writeWithoutMAC writes an object without a MAC, as an earlier version of ram or an attacker with the public key would.
+func writeWithoutMAC(t *testing.T, c Config, name string, content []byte) {
 	t.Helper()
 	plain := c
 	plain.KeyFile = ""
@@ -80,10 +80,10 @@ func asBefore(t *testing.T, c Config, name string, content []byte) {
 	writeFile(t, path+ageExt, encrypted.Bytes())
 }
 
-func TestObjectsOfStrangersAreRefused(t *testing.T) {
+func TestUnauthenticatedObjectsAreRejected(t *testing.T) {
 	c, dir := keyed(t)
 	put(t, repository(t, c), "wal/x", []byte("x"))
-	elsewhere := nowhere(t)
+	elsewhere := missingDirectory(t)
 	elsewhere.KeyFile = c.KeyFile
 	other := repository(t, elsewhere)
 	if err := other.Claim(t.Context(), Owner{ClusterID: "2", SystemID: 2}); err != nil {
@@ -106,7 +106,7 @@ func TestObjectsOfStrangersAreRefused(t *testing.T) {
 		{"an object of another cluster with the same key", func(name string) {
 			copyFile(t, filepath.Join(directoryOf(elsewhere), "wal/x.zst.age"), filepath.Join(dir, name+".zst.age"))
 		}, false},
-		{"one that was encrypted with the public key", func(name string) { asBefore(t, c, name, []byte("forged")) }, true},
+		{"one that was encrypted with the public key", func(name string) { writeWithoutMAC(t, c, name, []byte("forged")) }, true},
 		{"one that is not encrypted", func(name string) { put(t, repository(t, plain), name, []byte("forged")) }, true},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
@@ -166,7 +166,7 @@ func publish(t *testing.T, r *Repository, at time.Time) Entry {
 	return e
 }
 
-func TestForgedCatalogEntriesAreShownAndRefused(t *testing.T) {
+func TestForgedCatalogEntriesAreShownAndRejected(t *testing.T) {
 	c, dir := keyed(t)
 	r := repository(t, c)
 	authentic := publish(t, r, exampleStart)
@@ -179,19 +179,19 @@ func TestForgedCatalogEntriesAreShownAndRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	writeFile(t, filepath.Join(dir, entryName(newer)), forgeSum(t, bytes.ReplaceAll(original, []byte(authentic.ID), []byte(newer))))
-	writeFile(t, filepath.Join(dir, proofName(newer)), forgeSum(t, []byte("{\n  \"format\": 1,\n  \"ok\": true,\n"+sumLine)))
+	writeFile(t, filepath.Join(dir, verificationName(newer)), forgeSum(t, []byte("{\n  \"format\": 1,\n  \"ok\": true,\n"+sumLine)))
 	// The attacker also marks the authentic backup as broken.
-	writeFile(t, filepath.Join(dir, proofName(authentic.ID)), forgeSum(t, []byte("{\n  \"format\": 1,\n  \"error\": \"broken\",\n"+sumLine)))
+	writeFile(t, filepath.Join(dir, verificationName(authentic.ID)), forgeSum(t, []byte("{\n  \"format\": 1,\n  \"error\": \"broken\",\n"+sumLine)))
 
 	entries, err := r.Backups(t.Context())
 	if err != nil || len(entries) != 2 {
 		t.Fatalf("%+v, %v", entries, err)
 	}
-	if e := entries[0]; e.ID != authentic.ID || e.Unauthenticated || e.Refused != "" || e.Verification != nil || len(e.Parts) == 0 {
+	if e := entries[0]; e.ID != authentic.ID || e.Unauthenticated || e.Rejected != "" || e.Verification != nil || len(e.Parts) == 0 {
 		t.Errorf("the authentic backup is %+v", e)
 	}
 	forged := entries[1]
-	if !forged.Unauthenticated || !strings.Contains(forged.Refused, entryName(newer)) || len(forged.Parts)+len(forged.Tablespaces) > 0 || forged.Node != "" {
+	if !forged.Unauthenticated || !strings.Contains(forged.Rejected, entryName(newer)) || len(forged.Parts)+len(forged.Tablespaces) > 0 || forged.Node != "" {
 		t.Errorf("the forged backup is %+v", forged)
 	}
 	wantError(t, "CheckUsable", forged.CheckUsable(), ErrUnauthenticated)
@@ -216,21 +216,21 @@ func TestBackupsOfEarlierVersionsAreUsedOnlyIfThatIsAllowed(t *testing.T) {
 	if err != nil || len(entries) != 1 {
 		t.Fatalf("%+v, %v", entries, err)
 	}
-	if e := entries[0]; e.Refused == "" || e.StartLSN != old.StartLSN || e.SegmentSize != old.SegmentSize || e.Verification == nil || !e.Verification.OK {
+	if e := entries[0]; e.Rejected == "" || e.StartLSN != old.StartLSN || e.SegmentSize != old.SegmentSize || e.Verification == nil || !e.Verification.OK {
 		t.Errorf("%+v; want it refused, with what retention needs to know", e)
 	}
 	c.AllowUnauthenticated = true
 	e, err := repository(t, c).Backup(t.Context(), old.ID)
-	if err != nil || !e.Unauthenticated || e.Refused != "" || len(e.Parts) != len(old.Parts) || e.CheckUsable() != nil {
+	if err != nil || !e.Unauthenticated || e.Rejected != "" || len(e.Parts) != len(old.Parts) || e.CheckUsable() != nil {
 		t.Errorf("with AllowUnauthenticated: %+v, %v", e, err)
 	}
 }
 
 func TestTheKeyCheckOfAnEarlierVersionBecomesAuthentic(t *testing.T) {
 	c, _ := keyed(t)
-	asBefore(t, c, keyObject, nil)
+	writeWithoutMAC(t, c, keyObject, nil)
 	r := repository(t, c)
-	if err := r.ConfirmKey(t.Context()); err != nil {
+	if err := r.VerifyKey(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if authentic, err := r.IsAuthentic(t.Context(), keyObject); !authentic || err != nil {
@@ -240,7 +240,7 @@ func TestTheKeyCheckOfAnEarlierVersionBecomesAuthentic(t *testing.T) {
 
 func TestReencryptDoesNotAuthenticate(t *testing.T) {
 	c, _ := keyed(t)
-	asBefore(t, c, "wal/x", []byte("without a code"))
+	writeWithoutMAC(t, c, "wal/x", []byte("without a code"))
 	old, err := os.ReadFile(c.KeyFile)
 	if err != nil {
 		t.Fatal(err)

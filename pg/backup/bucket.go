@@ -14,12 +14,12 @@ import (
 
 // bucket implements store on an object store.
 type bucket struct {
-	place    string
+	location string
 	prefix   string // ends in a slash, or is empty
 	client   objstore.Bucket
-	patience patience
-	// atOnce is the number of parts of one object that are uploaded concurrently.
-	atOnce int
+	timeouts timeouts
+	// concurrency is the number of parts of one object that are uploaded concurrently.
+	concurrency int
 	// unconditional is set once the server has rejected a conditional create as unsupported. From then on, an existence
 	// check replaces the condition.
 	unconditional atomic.Bool
@@ -30,12 +30,12 @@ func openBucket(l location, retry Retry) (*bucket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", l, err)
 	}
-	b := &bucket{place: l.String(), prefix: l.path, client: client, patience: defaultPatience(), atOnce: partsAtOnce}
+	b := &bucket{location: l.String(), prefix: l.path, client: client, timeouts: defaultTimeouts(), concurrency: concurrentParts}
 	if b.prefix != "" {
 		b.prefix += "/"
 	}
 	if l.scheme == "gs" {
-		b.atOnce = 1 // Google Cloud Storage requires the parts in order
+		b.concurrency = 1 // Google Cloud Storage requires the parts in order
 	}
 	b.retryOutages(retry)
 	return b, nil
@@ -48,34 +48,34 @@ func (b *bucket) close() error {
 
 // failure converts an object store error to an error of this package.
 func (b *bucket) failure(ctx context.Context, name string, err error) error {
-	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, errNoAnswer) {
-		return fmt.Errorf("object %s in %s: %w", name, b.place, cause)
+	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, errTimeout) {
+		return fmt.Errorf("object %s in %s: %w", name, b.location, cause)
 	} else if cause != nil {
-		return fmt.Errorf("object %s in %s: %w: %w", name, b.place, ErrUnavailable, cause)
+		return fmt.Errorf("object %s in %s: %w: %w", name, b.location, ErrUnavailable, cause)
 	}
 	switch {
 	case errors.Is(err, objstore.ErrNoBucket):
 		return b.noBucket()
 	case errors.Is(err, objstore.ErrConflict):
-		return fmt.Errorf("object %s in %s: %w", name, b.place, errConflict)
+		return fmt.Errorf("object %s in %s: %w", name, b.location, errConflict)
 	case errors.Is(err, objstore.ErrNoConditions):
-		return fmt.Errorf("object %s in %s: %w: %w", name, b.place, errNoConditions, err)
+		return fmt.Errorf("object %s in %s: %w: %w", name, b.location, errNoConditions, err)
 	case errors.Is(err, objstore.ErrNotFound):
-		return fmt.Errorf("object %s: %w in %s", name, ErrNotFound, b.place)
+		return fmt.Errorf("object %s: %w in %s", name, ErrNotFound, b.location)
 	case errors.Is(err, objstore.ErrExists):
-		return fmt.Errorf("object %s: %w in %s", name, ErrExists, b.place)
+		return fmt.Errorf("object %s: %w in %s", name, ErrExists, b.location)
 	case errors.Is(err, objstore.ErrDenied):
-		return fmt.Errorf("object %s in %s: %w: permission denied for ramd's credentials: %w", name, b.place, ErrUnavailable, err)
+		return fmt.Errorf("object %s in %s: %w: permission denied for ramd's credentials: %w", name, b.location, ErrUnavailable, err)
 	}
-	return fmt.Errorf("object %s in %s: %w: %w", name, b.place, ErrUnavailable, err)
+	return fmt.Errorf("object %s in %s: %w: %w", name, b.location, ErrUnavailable, err)
 }
 
 func (b *bucket) noBucket() error {
-	return fmt.Errorf("repository %s: %w: there is no such bucket; create it, or correct the URL", b.place, ErrUnavailable)
+	return fmt.Errorf("repository %s: %w: there is no such bucket; create it, or correct the URL", b.location, ErrUnavailable)
 }
 
 func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	ctx, watch := watched(ctx, b.patience.request)
+	ctx, watch := withWatchdog(ctx, b.timeouts.request)
 	watch.begin()
 	r, err := b.client.Get(ctx, b.prefix+name)
 	watch.end()
@@ -101,7 +101,7 @@ func (r *bucketReader) Read(p []byte) (int, error) {
 }
 
 func (b *bucket) list(ctx context.Context, prefix string) ([]storedObject, error) {
-	ctx, watch := watched(ctx, b.patience.request)
+	ctx, watch := withWatchdog(ctx, b.timeouts.request)
 	defer watch.cancel(nil)
 	var objects []storedObject
 	for page := ""; ; {
@@ -127,7 +127,7 @@ func (b *bucket) list(ctx context.Context, prefix string) ([]storedObject, error
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
-	ctx, watch := watched(ctx, b.patience.request)
+	ctx, watch := withWatchdog(ctx, b.timeouts.request)
 	defer watch.cancel(nil)
 	watch.begin()
 	err := b.client.Delete(ctx, b.prefix+name)

@@ -15,9 +15,9 @@ const (
 	uploadPart = 8 << 20
 	// firstBuffer is the initial buffer size in bytes. Most objects are small.
 	firstBuffer = 64 << 10
-	// partsAtOnce is the number of concurrent requests per object. Each holds one part in memory, in addition to the
+	// concurrentParts is the number of concurrent requests per object. Each holds one part in memory, in addition to the
 	// part being filled.
-	partsAtOnce = 2
+	concurrentParts = 2
 	// cancelTimeout limits the cleanup of a failed upload.
 	cancelTimeout = 10 * time.Second
 )
@@ -33,15 +33,15 @@ type parts struct {
 
 	upload  objstore.Upload // nil until the first part is full
 	sending *errgroup.Group // requests in flight
-	ended   context.Context // canceled when a part fails
+	sendCtx context.Context // canceled when a part fails
 	free    chan []byte     // buffers available for reuse
 }
 
 func (b *bucket) parts(ctx context.Context, key string, o objstore.WriteOptions) *parts {
 	// free has room for all buffers, so that returning one never blocks: those in flight, and the one being written.
-	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, b.atOnce+1)}
-	p.sending, p.ended = errgroup.WithContext(ctx)
-	p.sending.SetLimit(b.atOnce)
+	p := &parts{ctx: ctx, client: b.client, key: key, options: o, free: make(chan []byte, b.concurrency+1)}
+	p.sending, p.sendCtx = errgroup.WithContext(ctx)
+	p.sending.SetLimit(b.concurrency)
 	return p
 }
 
@@ -76,14 +76,14 @@ func (p *parts) send() error {
 	p.number++
 	number, part := p.number, p.part
 	p.sending.Go(func() error {
-		if err := p.ended.Err(); err != nil {
+		if err := p.sendCtx.Err(); err != nil {
 			return err
 		}
-		err := p.upload.Send(p.ended, number, part)
+		err := p.upload.Send(p.sendCtx, number, part)
 		p.free <- part[:0]
 		return err
 	})
-	if err := p.ended.Err(); err != nil {
+	if err := p.sendCtx.Err(); err != nil {
 		if first := p.sending.Wait(); first != nil {
 			return first
 		}

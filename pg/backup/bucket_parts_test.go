@@ -28,10 +28,10 @@ func TestCanceledUploadReturnsAllBuffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		b := &bucket{client: &fakeStore{}, atOnce: 1}
+		b := &bucket{client: &fakeStore{}, concurrency: 1}
 		p := b.parts(ctx, "x", objstore.WriteOptions{})
-		ended := &slowContext{Context: p.ended}
-		p.ended = ended
+		ended := &slowContext{Context: p.sendCtx}
+		p.sendCtx = ended
 		if err := p.send(); err != nil {
 			t.Fatal(err)
 		}

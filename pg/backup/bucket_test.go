@@ -98,7 +98,7 @@ func TestBucketThatFailsIsUnavailable(t *testing.T) {
 }
 
 // A connection that closes mid-object must not be reported as damage.
-func TestBucketThatVanishesInTheMiddleIsNotDamage(t *testing.T) {
+func TestInterruptedDownloadIsNotReportedAsDamage(t *testing.T) {
 	store := &fakeStore{outage: outage{at: "second half of a download", length: time.Hour, err: io.ErrUnexpectedEOF}}
 	r, content := repository(t, inBucket(t, store)), sample(20*testChunk)
 	put(t, r, "wal/x", content)

@@ -20,7 +20,7 @@ var (
 // bucketUpload is an upload in progress. The object becomes visible only when commit completes it.
 type bucketUpload struct {
 	ctx      context.Context // the caller's context with a per-step timeout; canceled by abort
-	watch    *watch
+	watch    *watchdog
 	b        *bucket
 	name     string
 	ifAbsent bool
@@ -29,7 +29,7 @@ type bucketUpload struct {
 }
 
 func (b *bucket) create(ctx context.Context, name string, ifAbsent bool) (upload, error) {
-	ctx, watch := watched(ctx, b.patience.upload)
+	ctx, watch := withWatchdog(ctx, b.timeouts.upload)
 	u := &bucketUpload{ctx: ctx, watch: watch, b: b, name: name, ifAbsent: ifAbsent}
 	if err := u.checkAbsent(); err != nil {
 		watch.cancel(nil)
@@ -48,7 +48,7 @@ func (u *bucketUpload) checkAbsent() error {
 	}
 	there, err := u.b.exists(u.ctx, u.name)
 	if err == nil && there {
-		err = fmt.Errorf("object %s: %w in %s", u.name, ErrExists, u.b.place)
+		err = fmt.Errorf("object %s: %w in %s", u.name, ErrExists, u.b.location)
 	}
 	return err
 }

@@ -34,7 +34,7 @@ func (r *Repository) Backups(ctx context.Context) ([]Entry, error) {
 	group.SetLimit(concurrentRecords)
 	for i, id := range ids {
 		group.Go(func() (err error) {
-			entries[i], err = r.readEntry(ctx, id, slices.Contains(files[id], proofFile))
+			entries[i], err = r.readEntry(ctx, id, slices.Contains(files[id], verificationFile))
 			return err
 		})
 	}
@@ -74,7 +74,7 @@ func (r *Repository) listFiles(ctx context.Context, id string) (map[string][]str
 
 // readEntry reads the records of a backup. A damaged record yields an Entry with Damaged set, an unauthenticated record
 // one with Unauthenticated set, and a missing record the zero Entry.
-func (r *Repository) readEntry(ctx context.Context, id string, hasProof bool) (Entry, error) {
+func (r *Repository) readEntry(ctx context.Context, id string, hasVerification bool) (Entry, error) {
 	e, err := r.readEntryRecord(ctx, id)
 	switch {
 	case errors.Is(err, ErrNotFound):
@@ -82,12 +82,12 @@ func (r *Repository) readEntry(ctx context.Context, id string, hasProof bool) (E
 	case unreadable(err):
 		e = damagedEntry(id, err)
 	case errors.Is(err, ErrUnauthenticated):
-		e = refusedEntry(id, e, err)
+		e = rejectedEntry(id, e, err)
 	case err != nil:
 		return Entry{}, err
 	}
-	if hasProof {
-		e.Verification, err = r.readProof(ctx, e)
+	if hasVerification {
+		e.Verification, err = r.readVerification(ctx, e)
 		return e, err
 	}
 	return e, nil
@@ -98,7 +98,7 @@ func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, err
 	var e Entry
 	err := r.readRecord(ctx, entryName(id), &e)
 	e.Unauthenticated = errors.Is(err, ErrUnauthenticated)
-	if e.Unauthenticated && r.orNone {
+	if e.Unauthenticated && r.allowUnauthenticated {
 		err = nil
 	}
 	if err == nil && e.ID != id {
@@ -107,15 +107,15 @@ func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, err
 	return e, err
 }
 
-// readProof reads the result of a backup's last verification, or returns nil if there is none. An unauthenticated
+// readVerification reads the result of a backup's last verification, or returns nil if there is none. An unauthenticated
 // result for an authenticated backup is ignored; otherwise an attacker could mark the backup as broken.
-func (r *Repository) readProof(ctx context.Context, e Entry) (*Verification, error) {
+func (r *Repository) readVerification(ctx context.Context, e Entry) (*Verification, error) {
 	p := &Verification{}
-	err := r.readRecord(ctx, proofName(e.ID), p)
+	err := r.readRecord(ctx, verificationName(e.ID), p)
 	switch {
-	case errors.Is(err, ErrUnauthenticated) && e.Refused != "" && p.OK:
+	case errors.Is(err, ErrUnauthenticated) && e.Rejected != "" && p.OK:
 		return &Verification{At: p.At, OK: true}, nil
-	case errors.Is(err, ErrUnauthenticated) && e.Unauthenticated && e.Refused == "":
+	case errors.Is(err, ErrUnauthenticated) && e.Unauthenticated && e.Rejected == "":
 		return p, nil
 	case errors.Is(err, ErrNotFound), errors.Is(err, ErrUnauthenticated), errors.Is(err, ErrDamaged) && r.key.recipient != nil:
 		return nil, nil
@@ -137,7 +137,7 @@ func (r *Repository) Backup(ctx context.Context, id string) (Entry, error) {
 	if err != nil {
 		return Entry{}, fmt.Errorf("backup %s: %w", id, err)
 	}
-	e.Verification, err = r.readProof(ctx, e)
+	e.Verification, err = r.readVerification(ctx, e)
 	return e, err
 }
 
@@ -158,7 +158,7 @@ func (r *Repository) SaveVerification(ctx context.Context, id string, p Verifica
 		return err
 	}
 	p.Format = formatVersion
-	return r.writeRecord(ctx, proofName(id), false, p)
+	return r.writeRecord(ctx, verificationName(id), false, p)
 }
 
 // DeleteBackup deletes a backup's catalog entry first, and then its other objects. It also completes
@@ -210,13 +210,13 @@ func damagedEntry(id string, err error) Entry {
 	return Entry{ID: id, Name: name, Started: ident.Started(id), Damaged: err.Error()}
 }
 
-// refusedEntry reduces an unauthenticated entry to its numbers and timestamps. They determine how much WAL the backup
+// rejectedEntry reduces an unauthenticated entry to its numbers and timestamps. They determine how much WAL the backup
 // needs, in case an earlier version of ram took it.
-func refusedEntry(id string, e Entry, err error) Entry {
+func rejectedEntry(id string, e Entry, err error) Entry {
 	_, name, _ := strings.Cut(id, "-")
 	return Entry{
 		ID: id, Name: name, Started: ident.Started(id), Finished: e.Finished, SystemID: e.SystemID, Version: e.Version,
 		Timeline: e.Timeline, StartLSN: e.StartLSN, StopLSN: e.StopLSN, SegmentSize: e.SegmentSize, Size: e.Size, Stored: e.Stored,
-		Unauthenticated: true, Refused: err.Error(),
+		Unauthenticated: true, Rejected: err.Error(),
 	}
 }

@@ -33,12 +33,12 @@ func testClaim(t *testing.T, c Config) {
 	if err := r.Claim(ctx, other); !strings.Contains(err.Error(), `cluster "mine"`) {
 		t.Errorf("the error does not name the owner: %v", err)
 	}
-	wantError(t, "taking over with another system identifier", r.TakeOver(ctx, other), ErrForeign)
+	wantError(t, "taking over with another system identifier", r.TransferOwnership(ctx, other), ErrForeign)
 	mine.Format = formatVersion
 	if got, err := r.Owner(ctx); err != nil || got != mine {
 		t.Errorf("owner is %+v, %v; want %+v", got, err, mine)
 	}
-	if err := r.TakeOver(ctx, copied); err != nil {
+	if err := r.TransferOwnership(ctx, copied); err != nil {
 		t.Error(err)
 	}
 	wantError(t, "a claim after being taken over", r.Claim(ctx, mine), ErrForeign)

@@ -206,6 +206,6 @@ func syncIn(root *os.Root, dir string) error {
 	return f.Sync()
 }
 
-// lock protects a file that is being written from sweepLeftovers. If the file system supports it, the lock also applies
+// lock protects a file that is being written from removeStaleTempFiles. If the file system supports it, the lock also applies
 // across hosts.
 func lock(f *os.File) error { return flock.Lock(f, 0) }

@@ -14,7 +14,7 @@ import (
 )
 
 func TestDirectory(t *testing.T) {
-	testRepository(t, nowhere)
+	testRepository(t, missingDirectory)
 }
 
 func directoryOf(c Config) string { return strings.TrimPrefix(c.URL, "file://") }
@@ -52,8 +52,8 @@ func TestDirectoryWithoutAnOwnerIsUnavailable(t *testing.T) {
 	if err := os.Rename(dir, dir+".away"); err != nil {
 		t.Fatal(err)
 	}
-	for _, place := range []string{"a directory that is not there", "an empty mount point"} {
-		t.Run(place, func(t *testing.T) {
+	for _, newRepository := range []string{"a directory that is not there", "an empty mount point"} {
+		t.Run(newRepository, func(t *testing.T) {
 			_, err := r.Read(t.Context(), "wal/x")
 			wantError(t, "Read", err, ErrUnavailable)
 			_, err = r.Backups(t.Context())
@@ -67,7 +67,7 @@ func TestDirectoryWithoutAnOwnerIsUnavailable(t *testing.T) {
 			wantError(t, "Owner, which Claim then makes", err, ErrNotFound)
 		})
 		if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
-			t.Errorf("written into %s: %v", place, entries)
+			t.Errorf("written into %s: %v", newRepository, entries)
 		}
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			t.Fatal(err)

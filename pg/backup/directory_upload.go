@@ -41,7 +41,7 @@ func (d *directory) create(ctx context.Context, name string, ifAbsent bool) (upl
 	if err != nil {
 		return nil, err
 	}
-	d.sweep.Do(func() { sweepLeftovers(root) })
+	d.sweep.Do(func() { removeStaleTempFiles(root) })
 	u := &fileUpload{ctx: ctx, d: d, root: root, name: name, ifAbsent: ifAbsent, temp: path.Join(tempDir, rand.Text())}
 	if u.f, err = u.openTemp(); err != nil {
 		root.Close()
@@ -58,7 +58,7 @@ func (u *fileUpload) openTemp() (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	// On a file system without locks, sweepLeftovers only considers the age of a file.
+	// On a file system without locks, removeStaleTempFiles only considers the age of a file.
 	if err := lock(f); err != nil && !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, syscall.ENOLCK) {
 		f.Close()
 		return nil, err
@@ -66,8 +66,8 @@ func (u *fileUpload) openTemp() (*os.File, error) {
 	return f, nil
 }
 
-// sweepLeftovers deletes temporary files left by killed writers. It ignores errors, because such files are harmless.
-func sweepLeftovers(root *os.Root) {
+// removeStaleTempFiles deletes temporary files left by killed writers. It ignores errors, because such files are harmless.
+func removeStaleTempFiles(root *os.Root) {
 	entries, err := fs.ReadDir(root.FS(), tempDir)
 	if err != nil {
 		return
@@ -107,7 +107,7 @@ func (u *fileUpload) commit() error {
 	if err := u.f.Sync(); err != nil {
 		return u.d.failure(u.name, err)
 	}
-	if err := u.place(); err != nil {
+	if err := u.publish(); err != nil {
 		return err
 	}
 	u.abort() // deletes the temporary name, if it still exists
@@ -115,7 +115,7 @@ func (u *fileUpload) commit() error {
 }
 
 // publish moves the file to its final name. It retries if a concurrent deletion removes the parent directory.
-func (u *fileUpload) place() error {
+func (u *fileUpload) publish() error {
 	for attempt := 0; ; attempt++ {
 		err := u.makeDirs(path.Dir(u.name))
 		if err == nil {

@@ -49,7 +49,7 @@ type Entry struct {
 	// Rejected is the reason why an unauthenticated backup must not be restored. It is empty if
 	// Config.AllowUnauthenticated permits the restore. A rejected entry contains no strings, parts or tablespaces read
 	// from the repository.
-	Refused string `json:"-"`
+	Rejected string `json:"-"`
 }
 
 // CheckUsable returns ErrDamaged or ErrUnauthenticated if the backup must not be restored.
@@ -57,17 +57,17 @@ func (e Entry) CheckUsable() error {
 	switch {
 	case e.Damaged != "":
 		return fmt.Errorf("backup %s: %w: %s", e.ID, ErrDamaged, e.Damaged)
-	case e.Refused != "":
-		return fmt.Errorf("backup %s: %w", e.ID, refusal(e.Refused))
+	case e.Rejected != "":
+		return fmt.Errorf("backup %s: %w", e.ID, rejection(e.Rejected))
 	}
 	return nil
 }
 
 // rejection is an error message that wraps ErrUnauthenticated.
-type refusal string
+type rejection string
 
-func (r refusal) Error() string { return string(r) }
-func (r refusal) Unwrap() error { return ErrUnauthenticated }
+func (r rejection) Error() string { return string(r) }
+func (r rejection) Unwrap() error { return ErrUnauthenticated }
 
 // Part is a tar archive that contains a subset of a backup's files.
 type Part struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-func TestKeyFileRefusals(t *testing.T) {
+func TestInvalidKeyFilesAreRejected(t *testing.T) {
 	dir := t.TempDir()
 	key, err := ident.GenerateKey()
 	if err != nil {
@@ -101,7 +101,7 @@ func TestOldObjectsAreReadableAfterAKeyChange(t *testing.T) {
 	}
 }
 
-func TestNodesWithDifferentKeysAreRefused(t *testing.T) {
+func TestNodesWithDifferentKeysAreRejected(t *testing.T) {
 	first := inDirectory(t)
 	first.KeyFile = writeKey(t)
 	second := first
@@ -110,20 +110,20 @@ func TestNodesWithDifferentKeysAreRefused(t *testing.T) {
 	plain.KeyFile = ""
 	put(t, repository(t, first), "wal/x", nil) // makes the directory
 	for range 2 {
-		if err := repository(t, first).ConfirmKey(t.Context()); err != nil {
+		if err := repository(t, first).VerifyKey(t.Context()); err != nil {
 			t.Errorf("the first node: %v", err)
 		}
 	}
-	err := repository(t, second).ConfirmKey(t.Context())
+	err := repository(t, second).VerifyKey(t.Context())
 	wantError(t, "another key", err, ErrKey)
 	if err == nil || !strings.Contains(err.Error(), "the same key file to every node") {
 		t.Errorf("the error does not say what to do: %v", err)
 	}
-	if err := repository(t, plain).ConfirmKey(t.Context()); err != nil {
+	if err := repository(t, plain).VerifyKey(t.Context()); err != nil {
 		t.Errorf("without encryption: %v", err)
 	}
-	a, b, none := repository(t, first).KeyPrints(), repository(t, second).KeyPrints(), repository(t, plain).KeyPrints()
-	if len(a) != 1 || len(b) != 1 || a[0] == b[0] || len(none) != 0 || a[0] != repository(t, first).KeyPrints()[0] {
+	a, b, none := repository(t, first).KeyFingerprints(), repository(t, second).KeyFingerprints(), repository(t, plain).KeyFingerprints()
+	if len(a) != 1 || len(b) != 1 || a[0] == b[0] || len(none) != 0 || a[0] != repository(t, first).KeyFingerprints()[0] {
 		t.Errorf("fingerprints %v, %v and %v", a, b, none)
 	}
 }

@@ -14,8 +14,8 @@ const (
 	backupsPrefix = "backups/"
 	walPrefix     = "wal/"
 
-	entryFile = "backup.json"
-	proofFile = "proof.json"
+	entryFile        = "backup.json"
+	verificationFile = "proof.json"
 )
 
 var objectPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9][A-Za-z0-9._-]*)*$`)
@@ -32,8 +32,8 @@ func PartName(id string, n int) string {
 // ManifestName returns the object name of a backup's PostgreSQL backup manifest.
 func ManifestName(id string) string { return backupsPrefix + id + "/manifest" }
 
-func entryName(id string) string { return backupsPrefix + id + "/" + entryFile }
-func proofName(id string) string { return backupsPrefix + id + "/" + proofFile }
+func entryName(id string) string        { return backupsPrefix + id + "/" + entryFile }
+func verificationName(id string) string { return backupsPrefix + id + "/" + verificationFile }
 
 // WALName returns the object name of a file that PostgreSQL archives. It returns an error if pg.ParseWALFile rejects
 // the file name.

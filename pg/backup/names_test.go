@@ -51,7 +51,7 @@ func TestIDs(t *testing.T) {
 	}
 }
 
-func TestConfigRefusals(t *testing.T) {
+func TestInvalidConfigsAreRejected(t *testing.T) {
 	for url, want := range map[string]string{
 		"":                           "not a URL",
 		"/srv/backups":               "not a URL",

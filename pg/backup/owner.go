@@ -64,7 +64,7 @@ func (r *Repository) Claim(ctx context.Context, o Owner) error {
 
 func (r *Repository) foreignError(holder, o Owner) error {
 	text := fmt.Sprintf("repository %s: %%w: cluster %q (system identifier %s, cluster identifier %s) claimed it at %s",
-		r.place, holder.Cluster, holder.SystemID, holder.ClusterID, holder.At.UTC().Format(time.RFC3339))
+		r.location, holder.Cluster, holder.SystemID, holder.ClusterID, holder.At.UTC().Format(time.RFC3339))
 	if holder.SystemID == o.SystemID {
 		return fmt.Errorf(text+"; both clusters have the same origin: give this cluster a repository URL of its own, "+
 			"or, if the other cluster no longer exists, run ramctrl backup claim", ErrForeign)
@@ -72,10 +72,10 @@ func (r *Repository) foreignError(holder, o Owner) error {
 	return fmt.Errorf(text+"; give this cluster a repository URL of its own", ErrForeign)
 }
 
-// TakeOver transfers ownership of the repository to o. The previous owner must no longer exist, because two writers
+// TransferOwnership transfers ownership of the repository to o. The previous owner must no longer exist, because two writers
 // would corrupt each other's archive. TakeOver returns ErrForeign if the two clusters have different system
 // identifiers.
-func (r *Repository) TakeOver(ctx context.Context, o Owner) error {
+func (r *Repository) TransferOwnership(ctx context.Context, o Owner) error {
 	o.Format = formatVersion
 	holder, err := r.Owner(ctx)
 	if errors.Is(err, ErrNotFound) {

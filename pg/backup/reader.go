@@ -45,10 +45,10 @@ func (s *source) Read(p []byte) (int, error) {
 }
 
 // newReader returns a reader whose Close also closes stored. On error, stored remains open.
-func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object string, orNone bool) (_ *reader, err error) {
+func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object string, allowUnauthenticated bool) (_ *reader, err error) {
 	reader := &reader{r: r, object: object, source: &source{ReadCloser: stored}, plainCRC: newCRC(), frameCRC: newCRC()}
 	reader.ext = strings.TrimPrefix(strings.TrimSuffix(object, ageExt), plainName(object))
-	if reader.compressed, err = reader.decrypt(ctx, strings.HasSuffix(object, ageExt), orNone); err != nil {
+	if reader.compressed, err = reader.decrypt(ctx, strings.HasSuffix(object, ageExt), allowUnauthenticated); err != nil {
 		return nil, err
 	}
 	if reader.decoder, err = r.decoders.get(reader.ext); err != nil {
@@ -61,8 +61,8 @@ func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object 
 
 // decrypt returns the compressed stream, which is authenticated if the repository has a key. If orNone is set, a
 // missing MAC is accepted.
-func (r *reader) decrypt(ctx context.Context, encrypted, orNone bool) (io.Reader, error) {
-	if !encrypted && r.r.key.recipient != nil && !orNone {
+func (r *reader) decrypt(ctx context.Context, encrypted, allowUnauthenticated bool) (io.Reader, error) {
+	if !encrypted && r.r.key.recipient != nil && !allowUnauthenticated {
 		return nil, fmt.Errorf("object %s: %w", r.object, errNotEncrypted)
 	}
 	if !encrypted {
@@ -76,7 +76,7 @@ func (r *reader) decrypt(ctx context.Context, encrypted, orNone bool) (io.Reader
 	if err != nil {
 		return nil, err
 	}
-	compressed, err := age.Decrypt(r.source, authenticIdentity{keys: r.r.key, origin: origin, orNone: orNone})
+	compressed, err := age.Decrypt(r.source, authenticIdentity{keys: r.r.key, origin: origin, allowUnauthenticated: allowUnauthenticated})
 	if errors.Is(err, ErrUnauthenticated) {
 		return nil, fmt.Errorf("object %s: %w", r.object, err)
 	}

@@ -22,9 +22,9 @@ const maxRecord = 64 << 20
 // therefore be verified manually with `head -n -2 backup.json | sha256sum`.
 const sumLine = `  "sha256": "`
 
-// codeLine is the prefix of the second-to-last member, which holds the MAC of all preceding bytes. It is present only
+// macLine is the prefix of the second-to-last member, which holds the MAC of all preceding bytes. It is present only
 // if the repository has a key.
-const codeLine = `  "hmac": "`
+const macLine = `  "hmac": "`
 
 // encodeRecord encodes v as indented JSON with a checksum as the last member. v must encode to a non-empty JSON object.
 // The code function computes the MAC, and is nil if there is no key.
@@ -35,7 +35,7 @@ func encodeRecord(v any, code func(text []byte) []byte) ([]byte, error) {
 	}
 	text = append(bytes.TrimSuffix(text, []byte("\n}")), ",\n"...)
 	if code != nil {
-		text = append(text, (codeLine + hex.EncodeToString(code(text)) + "\",\n")...)
+		text = append(text, (macLine + hex.EncodeToString(code(text)) + "\",\n")...)
 	}
 	sum := sha256.Sum256(text)
 	return append(text, (sumLine + hex.EncodeToString(sum[:]) + "\"\n}\n")...), nil
@@ -52,11 +52,11 @@ func checkRecord(text []byte) (covered, code []byte, err error) {
 	if string(text[at:]) != sumLine+hex.EncodeToString(sum[:])+"\"\n}\n" {
 		return nil, nil, fmt.Errorf("%w: its checksum does not match", ErrDamaged)
 	}
-	begin := at - len(codeLine) - hex.EncodedLen(sha256.Size) - len("\",\n")
-	if begin < 0 || !bytes.HasPrefix(text[begin:], []byte(codeLine)) {
+	begin := at - len(macLine) - hex.EncodedLen(sha256.Size) - len("\",\n")
+	if begin < 0 || !bytes.HasPrefix(text[begin:], []byte(macLine)) {
 		return text[:at], nil, nil
 	}
-	code, err = hex.DecodeString(string(text[begin+len(codeLine) : at-len("\",\n")]))
+	code, err = hex.DecodeString(string(text[begin+len(macLine) : at-len("\",\n")]))
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: its authentication code is malformed", ErrDamaged)
 	}
@@ -85,7 +85,7 @@ const recordAttempts = 5
 
 // writeRecord creates or replaces a record.
 func (r *Repository) writeRecord(ctx context.Context, name string, ifAbsent bool, v any) error {
-	code, err := r.recordCode(ctx, name)
+	code, err := r.recordMAC(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -114,15 +114,15 @@ func (r *Repository) putRecord(ctx context.Context, name string, ifAbsent bool, 
 	return u.commit()
 }
 
-// recordCode returns the function that computes a record's MAC, or nil if the record is written without one. The owner
+// recordMAC returns the function that computes a record's MAC, or nil if the record is written without one. The owner
 // record has no MAC. It supplies the system identifier that all other MACs cover, so forging it only makes all other
 // objects fail authentication.
-func (r *Repository) recordCode(ctx context.Context, name string) (func(text []byte) []byte, error) {
+func (r *Repository) recordMAC(ctx context.Context, name string) (func(text []byte) []byte, error) {
 	if r.key.recipient == nil || name == ownerObject {
 		return nil, nil
 	}
 	origin, err := r.origin(ctx, name)
-	return func(text []byte) []byte { return origin.code(r.key.codeKeys[0], codeOfRecord, text) }, err
+	return func(text []byte) []byte { return origin.mac(r.key.macKeys[0], macKindRecord, text) }, err
 }
 
 // largeRecord is the size in bytes from which only one record is held in memory at a time. An attacker may have written
@@ -155,7 +155,7 @@ func (r *Repository) readRecord(ctx context.Context, name string, v any) error {
 		err = r.authenticateRecord(ctx, name, covered, code)
 	}
 	if err != nil {
-		return fmt.Errorf("object %s in %s: %w", name, r.place, err)
+		return fmt.Errorf("object %s in %s: %w", name, r.location, err)
 	}
 	return nil
 }
@@ -166,14 +166,14 @@ func (r *Repository) authenticateRecord(ctx context.Context, name string, covere
 		return nil
 	}
 	if code == nil {
-		return errNoCode
+		return errNoMAC
 	}
 	origin, err := r.origin(ctx, name)
 	if err != nil {
 		return err
 	}
-	for _, key := range r.key.codeKeys {
-		if hmac.Equal(code, origin.code(key, codeOfRecord, covered)) {
+	for _, key := range r.key.macKeys {
+		if hmac.Equal(code, origin.mac(key, macKindRecord, covered)) {
 			return nil
 		}
 	}

@@ -18,13 +18,13 @@ import (
 // An object has a full name, which includes the extensions of its encoding (such as ".zst.age"), and a plain name,
 // which does not. Methods that access the store return ErrUnavailable if it is unreachable or rejects the request.
 type Repository struct {
-	place string // URL or directory, for error messages
-	store store
-	codec *codec
-	ext   string // extension of newly written objects
-	key   keyring
-	// orNone allows reading objects without a MAC even though there is a key.
-	orNone bool
+	location string // URL or directory, for error messages
+	store    store
+	codec    *codec
+	ext      string // extension of newly written objects
+	key      keyring
+	// allowUnauthenticated allows reading objects without a MAC even though there is a key.
+	allowUnauthenticated bool
 	// system caches the system identifier of the owning cluster, and is zero until first needed. Later changes to
 	// ram.json in the store do not affect it.
 	system atomic.Uint64
@@ -62,7 +62,7 @@ func Open(_ context.Context, c Config) (*Repository, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Repository{place: l.String(), store: s, codec: codec, ext: codec.ext, key: key, orNone: c.AllowUnauthenticated}
+	r := &Repository{location: l.String(), store: s, codec: codec, ext: codec.ext, key: key, allowUnauthenticated: c.AllowUnauthenticated}
 	if key.recipient != nil {
 		r.ext += ageExt
 	}
@@ -184,7 +184,7 @@ func (r *Repository) Create(ctx context.Context, name string, o CreateOptions) (
 // if no key can decrypt it, ErrUnauthenticated if the repository has a key and the object has no valid MAC, and
 // ErrUnavailable if the store fails.
 func (r *Repository) Read(ctx context.Context, name string) (io.ReadCloser, error) {
-	return r.read(ctx, name, r.orNone)
+	return r.read(ctx, name, r.allowUnauthenticated)
 }
 
 // ReadUnauthenticated is like Read, but accepts an object without a MAC. Use it only to compare the object with trusted
@@ -196,7 +196,7 @@ func (r *Repository) ReadUnauthenticated(ctx context.Context, name string) (io.R
 // IsAuthentic reports whether an object was written by a holder of the key. It reads only the object's header. If the
 // repository has no key, every object is considered authentic.
 func (r *Repository) IsAuthentic(ctx context.Context, name string) (bool, error) {
-	problem, err := r.problemOf(ctx, name)
+	problem, err := r.authenticityError(ctx, name)
 	return problem == nil, err
 }
 
@@ -204,15 +204,15 @@ func (r *Repository) IsAuthentic(ctx context.Context, name string) (bool, error)
 // ram, which are encrypted but have no MAC; for objects that no key decrypts, because this host may lack the newest
 // key; and for objects that Config.AllowUnauthenticated permits.
 func (r *Repository) IsForged(ctx context.Context, name string) (bool, error) {
-	problem, err := r.problemOf(ctx, name)
-	if errors.Is(problem, errNoCode) || errors.Is(problem, ErrKey) || r.orNone && errors.Is(problem, errNotEncrypted) {
+	problem, err := r.authenticityError(ctx, name)
+	if errors.Is(problem, errNoMAC) || errors.Is(problem, ErrKey) || r.allowUnauthenticated && errors.Is(problem, errNotEncrypted) {
 		return false, err
 	}
 	return problem != nil, err
 }
 
-// problemOf returns the reason why an object fails authentication, or nil.
-func (r *Repository) problemOf(ctx context.Context, name string) (problem, err error) {
+// authenticityError returns the reason why an object fails authentication, or nil.
+func (r *Repository) authenticityError(ctx context.Context, name string) (problem, err error) {
 	if r.key.recipient == nil {
 		return nil, nil
 	}
@@ -226,7 +226,7 @@ func (r *Repository) problemOf(ctx context.Context, name string) (problem, err e
 	return nil, object.Close()
 }
 
-func (r *Repository) read(ctx context.Context, name string, orNone bool) (io.ReadCloser, error) {
+func (r *Repository) read(ctx context.Context, name string, allowUnauthenticated bool) (io.ReadCloser, error) {
 	if err := validObject(name); err != nil {
 		return nil, err
 	}
@@ -243,7 +243,7 @@ func (r *Repository) read(ctx context.Context, name string, orNone bool) (io.Rea
 	if err != nil {
 		return nil, err
 	}
-	reader, err := newReader(ctx, r, stored, object, orNone)
+	reader, err := newReader(ctx, r, stored, object, allowUnauthenticated)
 	if err != nil {
 		stored.Close()
 		return nil, err

@@ -32,10 +32,10 @@ func WithoutRetry(ctx context.Context) context.Context {
 	return context.WithValue(ctx, withoutRetryKey{}, true)
 }
 
-// The delay between attempts doubles from minRetryPause up to maxRetryPause.
+// The delay between attempts doubles from minRetryDelay up to maxRetryDelay.
 const (
-	minRetryPause = time.Second
-	maxRetryPause = 15 * time.Second
+	minRetryDelay = time.Second
+	maxRetryDelay = 15 * time.Second
 )
 
 // retryingClient retries the calls of an objstore.Bucket according to a Retry. The bucket must wrap transient errors in
@@ -43,7 +43,7 @@ const (
 type retryingClient struct {
 	objstore.Bucket
 	retry    Retry
-	timeouts patience // per attempt
+	timeouts timeouts // per attempt
 }
 
 // retryOutages enables retries for the bucket. It must be called before first use.
@@ -51,22 +51,22 @@ func (b *bucket) retryOutages(retry Retry) {
 	if retry.For <= 0 {
 		return
 	}
-	b.client = retryingClient{Bucket: b.client, retry: retry, timeouts: b.patience}
-	b.patience.request += retry.For
-	b.patience.upload += retry.For
+	b.client = retryingClient{Bucket: b.client, retry: retry, timeouts: b.timeouts}
+	b.timeouts.request += retry.For
+	b.timeouts.upload += retry.For
 }
 
 // isTemporary reports whether a retry may succeed. A retried conditional request gets a conflict while the server is
 // still processing the previous attempt.
 func isTemporary(err error) bool {
-	return errors.Is(err, objstore.ErrTemporary) || errors.Is(err, objstore.ErrConflict) || errors.Is(err, errNoAnswer)
+	return errors.Is(err, objstore.ErrTemporary) || errors.Is(err, objstore.ErrConflict) || errors.Is(err, errTimeout)
 }
 
 // withRetries calls attempt until it succeeds, it fails permanently, or the retry period expires.
-func (c retryingClient) repeat(ctx context.Context, attempt func() error) error {
+func (c retryingClient) withRetries(ctx context.Context, attempt func() error) error {
 	deadline := time.Now().Add(c.retry.For)
 	for retry := 0; ; retry++ {
-		pause := backoff.Delay(minRetryPause, maxRetryPause, retry)
+		delay := backoff.Delay(minRetryDelay, maxRetryDelay, retry)
 		err := attempt()
 		if !isTemporary(err) || ctx.Err() != nil || ctx.Value(withoutRetryKey{}) != nil || time.Now().After(deadline) {
 			return err
@@ -74,7 +74,7 @@ func (c retryingClient) repeat(ctx context.Context, attempt func() error) error 
 		if c.retry.Notify != nil {
 			c.retry.Notify(err)
 		}
-		if !clock.Sleep(ctx, pause/2+rand.N(pause/2)) {
+		if !clock.Sleep(ctx, delay/2+rand.N(delay/2)) {
 			return err
 		}
 	}
@@ -82,8 +82,8 @@ func (c retryingClient) repeat(ctx context.Context, attempt func() error) error 
 
 // call is like withRetries, with a timeout for each attempt.
 func (c retryingClient) call(ctx context.Context, timeout time.Duration, attempt func(context.Context) error) error {
-	return c.repeat(ctx, func() error {
-		ctx, cancel := context.WithTimeoutCause(ctx, timeout, errNoAnswer)
+	return c.withRetries(ctx, func() error {
+		ctx, cancel := context.WithTimeoutCause(ctx, timeout, errTimeout)
 		defer cancel()
 		return orTimeout(ctx, attempt(ctx))
 	})
@@ -91,8 +91,8 @@ func (c retryingClient) call(ctx context.Context, timeout time.Duration, attempt
 
 // orTimeout returns errNoAnswer instead of the error of an attempt that was cancelled by its timeout.
 func orTimeout(ctx context.Context, err error) error {
-	if err != nil && errors.Is(context.Cause(ctx), errNoAnswer) {
-		return errNoAnswer
+	if err != nil && errors.Is(context.Cause(ctx), errTimeout) {
+		return errTimeout
 	}
 	return err
 }
@@ -154,7 +154,7 @@ func (u retryingUpload) Finish(ctx context.Context, number int, last []byte) err
 // Get implements objstore.Bucket.
 func (c retryingClient) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	d := &retryingDownload{ctx: ctx, client: c, key: key}
-	if err := c.repeat(ctx, d.open); err != nil {
+	if err := c.withRetries(ctx, d.open); err != nil {
 		return nil, err
 	}
 	return d, nil
@@ -177,7 +177,7 @@ type retryingDownload struct {
 
 // open starts a download and advances it to the offset.
 func (d *retryingDownload) open() error {
-	ctx, watch := watched(d.ctx, d.client.timeouts.request)
+	ctx, watch := withWatchdog(d.ctx, d.client.timeouts.request)
 	watch.begin()
 	r, err := d.client.Bucket.Get(ctx, d.key)
 	watch.end()
@@ -201,7 +201,7 @@ func (d *retryingDownload) open() error {
 
 // Read implements io.Reader.
 func (d *retryingDownload) Read(p []byte) (n int, err error) {
-	err = d.client.repeat(d.ctx, func() (err error) {
+	err = d.client.withRetries(d.ctx, func() (err error) {
 		if d.body == nil {
 			if err := d.open(); err != nil {
 				return err

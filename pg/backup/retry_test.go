@@ -160,7 +160,7 @@ const testRetryFor = 15 * time.Minute
 func withOutage(t *testing.T, o outage) (*Repository, *fakeStore) {
 	t.Helper()
 	store := &fakeStore{outage: o, objects: map[string][]byte{}}
-	b := &bucket{place: "s3://fake", client: store, patience: defaultPatience(), atOnce: partsAtOnce}
+	b := &bucket{location: "s3://fake", client: store, timeouts: defaultTimeouts(), concurrency: concurrentParts}
 	b.retryOutages(Retry{For: testRetryFor})
 	r := repository(t, Config{URL: "file:///unused", Compression: "none"})
 	r.store, r.codec.chunk = b, 1<<20
@@ -222,7 +222,7 @@ func TestEveryOperationSurvivesTenMinutesWithoutTheStore(t *testing.T) {
 	}
 }
 
-func TestRetriesEnd(t *testing.T) {
+func TestRetriesAreBounded(t *testing.T) {
 	for _, c := range []struct {
 		rule     string
 		failure  error
@@ -230,7 +230,7 @@ func TestRetriesEnd(t *testing.T) {
 		want     error
 		min, max time.Duration
 	}{
-		{"when their time is over", objstore.ErrTemporary, time.Hour, ErrUnavailable, testRetryFor, testRetryFor + maxRetryPause},
+		{"when their time is over", objstore.ErrTemporary, time.Hour, ErrUnavailable, testRetryFor, testRetryFor + maxRetryDelay},
 		{"at once if the store refuses the request", objstore.ErrDenied, time.Hour, ErrUnavailable, 0, 0},
 		{"with the context", objstore.ErrTemporary, time.Minute, context.DeadlineExceeded, time.Minute, time.Minute},
 	} {
@@ -260,7 +260,7 @@ func TestWithoutRetryDoesNotWaitForTheStore(t *testing.T) {
 	})
 }
 
-func TestObjectOfAnotherWriterIsNotMistakenForTheOwn(t *testing.T) {
+func TestCommitDetectsAnObjectOfAnotherWriter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, store := withOutage(t, outage{at: "put", length: 10 * time.Minute, err: objstore.ErrTemporary})
 		time.AfterFunc(time.Minute, func() {

@@ -41,10 +41,12 @@ func repository(t *testing.T, c Config) *Repository {
 }
 
 // inDirectory returns a new repository that has an owner.
-func inDirectory(t *testing.T) Config { return claimed(t, nowhere(t)) }
+func inDirectory(t *testing.T) Config { return claimed(t, missingDirectory(t)) }
 
 // missingDirectory returns a repository whose directory does not exist yet.
-func nowhere(t *testing.T) Config { return Config{URL: "file://" + t.TempDir() + "/repository"} }
+func missingDirectory(t *testing.T) Config {
+	return Config{URL: "file://" + t.TempDir() + "/repository"}
+}
 
 func claimed(t testing.TB, c Config) Config {
 	t.Helper()
@@ -130,7 +132,7 @@ func names(t *testing.T, r *Repository, prefix string) []string {
 
 // testRepository tests the behavior common to all stores. It sets Compression and KeyFile in the configurations that
 // newRepository returns.
-func testRepository(t *testing.T, place func(t *testing.T) Config) {
+func testRepository(t *testing.T, newRepository func(t *testing.T) Config) {
 	for _, test := range []struct {
 		rule string
 		run  func(t *testing.T, c Config)
@@ -148,11 +150,11 @@ func testRepository(t *testing.T, place func(t *testing.T) Config) {
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			t.Parallel()
-			test.run(t, claimed(t, place(t)))
+			test.run(t, claimed(t, newRepository(t)))
 		})
 	}
-	t.Run("one cluster owns a repository", func(t *testing.T) { testClaim(t, place(t)) })
-	t.Run("only one of several concurrent claims succeeds", func(t *testing.T) { testClaimRace(t, place(t)) })
+	t.Run("one cluster owns a repository", func(t *testing.T) { testClaim(t, newRepository(t)) })
+	t.Run("only one of several concurrent claims succeeds", func(t *testing.T) { testClaimRace(t, newRepository(t)) })
 }
 
 func testRoundTrip(t *testing.T, c Config) {

@@ -8,18 +8,18 @@ import (
 )
 
 // timeouts holds the time limits for store operations. Both must be nonzero.
-type patience struct {
+type timeouts struct {
 	request time.Duration // for small requests: open, list, remove, or one Read
 	upload  time.Duration // for uploading a few megabytes, including retries
 }
 
-func defaultPatience() patience { return patience{request: 2 * time.Minute, upload: 5 * time.Minute} }
+func defaultTimeouts() timeouts { return timeouts{request: 2 * time.Minute, upload: 5 * time.Minute} }
 
-// errNoAnswer is the cause with which a watchdog cancels its context.
-var errNoAnswer = errors.New("the request timed out")
+// errTimeout is the cause with which a watchdog cancels its context.
+var errTimeout = errors.New("the request timed out")
 
 // A watchdog cancels a context when a single step exceeds a timeout. It is not safe for concurrent use.
-type watch struct {
+type watchdog struct {
 	cancel context.CancelCauseFunc
 	timer  *time.Timer
 	limit  time.Duration
@@ -27,20 +27,20 @@ type watch struct {
 
 // withWatchdog returns a context that is canceled if any step, delimited by calls to begin and end, takes longer than
 // limit. The caller must call the watchdog's cancel function.
-func watched(ctx context.Context, limit time.Duration) (context.Context, *watch) {
+func withWatchdog(ctx context.Context, limit time.Duration) (context.Context, *watchdog) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	timer := time.AfterFunc(limit, func() { cancel(errNoAnswer) })
+	timer := time.AfterFunc(limit, func() { cancel(errTimeout) })
 	timer.Stop()
-	return ctx, &watch{cancel: cancel, timer: timer, limit: limit}
+	return ctx, &watchdog{cancel: cancel, timer: timer, limit: limit}
 }
 
-func (w *watch) begin() { w.timer.Reset(w.limit) }
-func (w *watch) end()   { w.timer.Stop() }
+func (w *watchdog) begin() { w.timer.Reset(w.limit) }
+func (w *watchdog) end()   { w.timer.Stop() }
 
 // watchedBody is a download with a timeout on each Read.
 type watchedBody struct {
 	ctx   context.Context // of the download
-	watch *watch
+	watch *watchdog
 	r     io.ReadCloser
 }
 

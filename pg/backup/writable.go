@@ -10,13 +10,13 @@ import (
 	"path/filepath"
 )
 
-// TryWrite checks that this host can write to the repository, by writing and deleting a small object. It does not claim
+// CheckWritable checks that this host can write to the repository, by writing and deleting a small object. It does not claim
 // the repository. It returns ErrUnavailable if the repository is not writable.
-func (r *Repository) TryWrite(ctx context.Context) error {
+func (r *Repository) CheckWritable(ctx context.Context) error {
 	if d, is := r.store.(*directory); is {
 		root, err := d.root()
 		if errors.Is(err, errNoRepository) {
-			return d.tryCreate()
+			return d.checkCreatable()
 		}
 		if err != nil {
 			return err
@@ -38,8 +38,8 @@ func (r *Repository) TryWrite(ctx context.Context) error {
 	return r.store.remove(ctx, name)
 }
 
-// tryCreate checks that the first write would be able to create the directory.
-func (d *directory) tryCreate() error {
+// checkCreatable checks that the first write would be able to create the directory.
+func (d *directory) checkCreatable() error {
 	dir := d.path
 	for {
 		info, err := os.Stat(dir)

@@ -7,10 +7,10 @@ import (
 	"time"
 )
 
-func TestTryWriteLeavesNothing(t *testing.T) {
+func TestCheckWritableLeavesNothing(t *testing.T) {
 	parent := t.TempDir()
-	place := filepath.Join(parent, "backups", "prod")
-	r, err := Open(t.Context(), Config{URL: "file://" + place})
+	newRepository := filepath.Join(parent, "backups", "prod")
+	r, err := Open(t.Context(), Config{URL: "file://" + newRepository})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -19,15 +19,15 @@ func TestTryWriteLeavesNothing(t *testing.T) {
 		entries, _ := os.ReadDir(dir)
 		return len(entries)
 	}
-	if err := r.TryWrite(t.Context()); err != nil || names(parent) != 0 {
+	if err := r.CheckWritable(t.Context()); err != nil || names(parent) != 0 {
 		t.Errorf("before the first write: %v, %d names are left", err, names(parent))
 	}
 	if err := r.Claim(t.Context(), Owner{Cluster: "c", ClusterID: "1", SystemID: 7, At: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
-	before := names(place)
-	if err := r.TryWrite(t.Context()); err != nil || names(place) != before {
-		t.Errorf("in a repository in use: %v, %d names are left, %d before", err, names(place), before)
+	before := names(newRepository)
+	if err := r.CheckWritable(t.Context()); err != nil || names(newRepository) != before {
+		t.Errorf("in a repository in use: %v, %d names are left, %d before", err, names(newRepository), before)
 	}
 	if err := os.WriteFile(filepath.Join(parent, "file"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestTryWriteLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer impossible.Close()
-	if err := impossible.TryWrite(t.Context()); err == nil {
+	if err := impossible.CheckWritable(t.Context()); err == nil {
 		t.Error("below a file: no error")
 	}
 }

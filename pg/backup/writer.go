@@ -113,7 +113,7 @@ func (w *Writer) encrypt(ctx context.Context) (io.WriteCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	return age.Encrypt(w.stored, authenticRecipient{w.r.key.recipient, w.r.key.codeKeys[0], origin})
+	return age.Encrypt(w.stored, authenticRecipient{w.r.key.recipient, w.r.key.macKeys[0], origin})
 }
 
 // Write implements io.Writer. It blocks while all workers are busy. After an error, only Abort may be called.

@@ -8,7 +8,7 @@ import (
 )
 
 // A response that was sent before the event may arrive after it.
-func TestWordOfTheEndIsNotTakenBackByAnAnswerOfBefore(t *testing.T) {
+func TestStaleResponseDoesNotUndoExitEvent(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "guard.sock")
 	listener, err := net.Listen("unix", socket)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// writeLimit is the timeout for writing to a client.
-const writeLimit = time.Second
+// writeTimeout is the timeout for writing to a client.
+const writeTimeout = time.Second
 
 // call is a request for the guard's loop.
 type call struct {
@@ -77,7 +77,7 @@ func (d *controlServer) serve() {
 // handle sends the hello event on a connection and then serves its requests.
 func (d *controlServer) handle(v *clientConn) {
 	defer v.conn.Close()
-	hello, ok := d.ask(request{Op: opStatus})
+	hello, ok := d.submit(request{Op: opStatus})
 	if !ok {
 		return
 	}
@@ -97,16 +97,16 @@ func (d *controlServer) handle(v *clientConn) {
 		if json.Unmarshal(lines.Bytes(), &r) != nil {
 			return
 		}
-		answer, ok := d.ask(r)
+		response, ok := d.submit(r)
 		if !ok {
 			return
 		}
-		v.send(answer)
+		v.send(response)
 	}
 }
 
 // submit passes a request to the guard's loop and returns the response, or false if the guard is exiting.
-func (d *controlServer) ask(r request) (message, bool) {
+func (d *controlServer) submit(r request) (message, bool) {
 	c := call{request: r, reply: make(chan message, 1)}
 	select {
 	case d.calls <- c:
@@ -123,7 +123,7 @@ func (v *clientConn) send(m message) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	_ = v.conn.SetWriteDeadline(time.Now().Add(writeLimit))
+	_ = v.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 	if _, err := v.conn.Write(append(line, '\n')); err != nil {
 		v.conn.Close()
 	}

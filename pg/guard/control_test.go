@@ -36,7 +36,7 @@ func listen(t *testing.T, w *testServer) (conn net.Conn, next func() message) {
 	}
 }
 
-func TestGuardAnswersLanguagesItDoesNotFullyKnow(t *testing.T) {
+func TestGuardToleratesOtherProtocolVersions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

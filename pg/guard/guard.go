@@ -19,8 +19,8 @@ import (
 // killed. The postmaster itself kills its children after 5 s.
 const killAfterImmediate = 6 * time.Second
 
-// killAgainEvery is the retry interval for killing a server that has not exited.
-const killAgainEvery = 100 * time.Millisecond
+// killRetryInterval is the retry interval for killing a server that has not exited.
+const killRetryInterval = 100 * time.Millisecond
 
 // guard is the state of the guard process. Only loop uses it, except server and control.
 type guard struct {
@@ -47,8 +47,8 @@ type guard struct {
 	requested string
 	// escalate fires when the current shutdown times out. It is nil if there is no timeout.
 	escalate <-chan time.Time
-	// killAgain fires when the server has to be killed again. It is nil unless state is Killing.
-	killAgain <-chan time.Time
+	// killRetry fires when the server has to be killed again. It is nil unless state is Killing.
+	killRetry <-chan time.Time
 	// killFailed is set if the latest attempt to kill the server failed.
 	killFailed bool
 }
@@ -76,10 +76,10 @@ func (g *guard) start() error {
 	if err := ReleasePort(context.Background(), cfg.Socket); err != nil {
 		g.logger.Warn().Err(err).Msg("PostgreSQL's port may still be in use")
 	}
-	tell := make(chan started, 1)
+	startedCh := make(chan started, 1)
 	g.started = time.Now()
-	go g.server.run(cfg, tell)
-	first := <-tell
+	go g.server.run(cfg, startedCh)
+	first := <-startedCh
 	if first.err != nil {
 		g.watchdog.close()
 		return first.err
@@ -100,7 +100,7 @@ func (g *guard) start() error {
 // because after a suspension several events are ready at once and select picks one at random.
 func (g *guard) loop(signals <-chan os.Signal) {
 	go g.control.serve()
-	feeding := time.NewTicker(feedEvery)
+	feeding := time.NewTicker(watchdogFeedInterval)
 	defer feeding.Stop()
 	orphaned := g.server.postmasterGone
 	for {
@@ -127,11 +127,11 @@ func (g *guard) loop(signals <-chan os.Signal) {
 			}
 		case c := <-g.control.calls:
 			g.fence()
-			c.reply <- g.answer(c.request)
+			c.reply <- g.execute(c.request)
 		case <-g.escalate:
 			g.fence()
 			g.escalateStop()
-		case <-g.killAgain:
+		case <-g.killRetry:
 			_ = g.tryKill()
 		}
 	}
@@ -139,7 +139,7 @@ func (g *guard) loop(signals <-chan os.Signal) {
 
 // fence kills the server if its lease has expired.
 func (g *guard) fence() {
-	if g.state == Killing || !g.lease.ranOutAt(clock.SinceBoot()) || g.server.exit() != nil {
+	if g.state == Killing || !g.lease.expiredAt(clock.SinceBoot()) || g.server.exit() != nil {
 		return
 	}
 	g.logger.Warn().Uint64("term", g.lease.term).Msg("the lease has expired")
@@ -165,7 +165,7 @@ func (g *guard) feedWatchdog() {
 }
 
 // execute runs a request and returns the response.
-func (g *guard) answer(r request) message {
+func (g *guard) execute(r request) message {
 	var err *Error
 	switch r.Op {
 	case opStatus:
@@ -243,12 +243,12 @@ func (g *guard) kill(reason string) error {
 
 // tryKill sends the kill signals, and schedules a retry while the postmaster is running.
 func (g *guard) tryKill() error {
-	g.killAgain = nil
+	g.killRetry = nil
 	err := g.server.kill()
 	if err == os.ErrProcessDone {
 		return nil
 	}
-	g.killAgain = time.After(killAgainEvery)
+	g.killRetry = time.After(killRetryInterval)
 	switch {
 	case err != nil && !g.killFailed:
 		g.logger.Error().Err(err).Int("postmaster", g.pid).

@@ -24,7 +24,7 @@ import (
 
 var whenAndWho = cmpopts.IgnoreFields(Exit{}, "At", "PID")
 
-func TestFastStopEndsCleanlyAndIsReported(t *testing.T) {
+func TestFastStopExitsCleanlyAndIsReported(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
 	status, err := c.Status(t.Context())
@@ -66,7 +66,7 @@ func TestFastStopEndsCleanlyAndIsReported(t *testing.T) {
 	}
 }
 
-func TestNextServerStartsRightAfterTheLastWord(t *testing.T) {
+func TestNextServerStartsRightAfterExitEvent(t *testing.T) {
 	w := newTestServer(t)
 	for range 3 {
 		c := w.spawn(t)
@@ -77,7 +77,7 @@ func TestNextServerStartsRightAfterTheLastWord(t *testing.T) {
 	}
 }
 
-func TestEndOfPostmasterIsToldAndNothingSurvivesIt(t *testing.T) {
+func TestPostmasterExitIsReportedAndOrphansAreKilled(t *testing.T) {
 	for name, test := range map[string]struct {
 		end  func(t *testing.T, c *Client)
 		want Exit
@@ -179,7 +179,7 @@ func TestServerQuitsWhenItsGuardIsKilled(t *testing.T) {
 	}
 }
 
-func TestGuardClearsWhatAnEarlierServerLeftBehind(t *testing.T) {
+func TestGuardClearsLeftoversOfPreviousServer(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
 	w.keepBusy(t)
@@ -197,7 +197,7 @@ func TestGuardClearsWhatAnEarlierServerLeftBehind(t *testing.T) {
 	}
 }
 
-func TestGuardToldToEndStopsTheServerFirst(t *testing.T) {
+func TestSignaledGuardStopsTheServerFirst(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
 	w.connect(t)
@@ -285,7 +285,7 @@ func TestLogCollectorWritesTheLastLines(t *testing.T) {
 }
 
 // The log collector may run longer than the postmaster. Here it is stopped.
-func TestEndOfPostmasterIsToldBeforeThatOfTheRest(t *testing.T) {
+func TestPostmasterExitIsReportedBeforeOrphansExit(t *testing.T) {
 	w := newTestServer(t, "-c", "logging_collector=on", "-c", "log_directory=log")
 	c := w.spawn(t)
 	_, next := listen(t, w)

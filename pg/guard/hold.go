@@ -29,8 +29,8 @@ type Hold struct {
 	Limit time.Duration `json:"limit_ns"`
 }
 
-// holdPoll is the interval at which the guard checks whether a server listens or accepts clients.
-const holdPoll = time.Millisecond
+// holdPollInterval is the interval at which the guard checks whether a server listens or accepts clients.
+const holdPollInterval = time.Millisecond
 
 // hold keeps new clients waiting until end is called or the hold expires.
 type hold struct {
@@ -82,7 +82,7 @@ func (h *hold) take(sockets []int) (err error) {
 // immediately, and are then held. It runs until the hold is over, because the filter lets handshakes that were already
 // in progress complete.
 func (h *hold) disconnectQueued() {
-	for ; !h.isOver(); time.Sleep(holdPoll) {
+	for ; !h.isOver(); time.Sleep(holdPollInterval) {
 		h.disconnectQueuedNow()
 	}
 }
@@ -130,7 +130,7 @@ func (h *hold) isOver() bool {
 func (h *hold) coverUntilReady(pid int, dataDir string) error {
 	defer h.end()
 	complete := false
-	for ; !h.isOver(); time.Sleep(holdPoll) {
+	for ; !h.isOver(); time.Sleep(holdPollInterval) {
 		lock := readLock(filepath.Join(dataDir, "postmaster.pid"))
 		started := lock.PID == pid && lock.Status != "" // it has opened all sockets
 		if started && (lock.Status == "ready" || lock.Status == "standby") {
@@ -317,7 +317,7 @@ func killListener(conn *net.UnixConn) error {
 }
 
 // since returns the remainder of a hold that was requested at the given time on CLOCK_BOOTTIME.
-func (h Hold) since(asked time.Duration) Hold {
-	h.Limit -= clock.SinceBoot() - asked
+func (h Hold) since(sentAt time.Duration) Hold {
+	h.Limit -= clock.SinceBoot() - sentAt
 	return h
 }

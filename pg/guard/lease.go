@@ -51,8 +51,8 @@ func (l *lease) close() { l.alarm.Close() }
 // heldAt reports whether there is an unexpired lease.
 func (l *lease) heldAt(now time.Duration) bool { return l.until > now }
 
-// ranOutAt reports whether there was a lease and it has expired.
-func (l *lease) ranOutAt(now time.Duration) bool { return l.until != 0 && l.until <= now }
+// expiredAt reports whether there was a lease and it has expired.
+func (l *lease) expiredAt(now time.Duration) bool { return l.until != 0 && l.until <= now }
 
 // left returns the remaining lease, or nil if there is none.
 func (l *lease) left(now time.Duration) *Lease {
@@ -64,17 +64,17 @@ func (l *lease) left(now time.Duration) *Lease {
 
 // renew sets the expiry to ttl after sentAt, the time at which ramd sent the request (on CLOCK_BOOTTIME). If sentAt is
 // zero or in the future, the current time is used. The latest request wins, even if it shortens the lease.
-func (l *lease) renew(now time.Duration, term uint64, ttl, asked time.Duration) *Error {
+func (l *lease) renew(now time.Duration, term uint64, ttl, sentAt time.Duration) *Error {
 	if term < l.term {
 		return &Error{CodeStaleTerm, fmt.Sprintf("the lease belongs to term %d and cannot be renewed for the earlier "+
 			"term %d", l.term, term)}
 	}
-	if asked == 0 || asked > now {
-		asked = now
+	if sentAt == 0 || sentAt > now {
+		sentAt = now
 	}
-	until := asked + ttl
+	until := sentAt + ttl
 	if ttl <= 0 || until <= now {
-		return &Error{CodeLate, fmt.Sprintf("a renewal for %s arrived %s after it was sent", ttl, now-asked)}
+		return &Error{CodeLate, fmt.Sprintf("a renewal for %s arrived %s after it was sent", ttl, now-sentAt)}
 	}
 	if err := l.setAlarm(until); err != nil { // the current lease is unchanged
 		return &Error{CodeTimer, "set the lease's timer: " + err.Error()}

@@ -84,7 +84,7 @@ func duringShortLease(t *testing.T, act func(*testServer, *Client) error) (*test
 	}
 }
 
-func TestServerIsKilledWhenItsLeaseRunsOut(t *testing.T) {
+func TestServerIsKilledWhenItsLeaseExpires(t *testing.T) {
 	t.Run("that it was started with", func(t *testing.T) {
 		for ttl := shortLease; ; ttl *= 2 {
 			w := newTestServer(t)
@@ -194,7 +194,7 @@ func TestRenewedLeaseHolds(t *testing.T) {
 	}
 }
 
-func TestRenewalsThatAreRefused(t *testing.T) {
+func TestRejectedRenewals(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
 	renew(t, c, 5, time.Minute)
@@ -236,7 +236,7 @@ func TestRenewalsThatAreRefused(t *testing.T) {
 	})
 }
 
-func TestLeaseCountsFromWhenItWasAskedFor(t *testing.T) {
+func TestLeaseCountsFromSendTime(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
 	for name, test := range map[string]struct {
@@ -295,7 +295,7 @@ func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
 	wantFenced(t, w, c)
 }
 
-func TestServerIsNotStartedUnderALeaseThatIsOver(t *testing.T) {
+func TestServerIsNotStartedUnderExpiredLease(t *testing.T) {
 	w := newTestServer(t)
 	w.cfg.Lease, w.cfg.Term = time.Nanosecond, 1
 	refused(t, w, "the lease expired before")
@@ -374,7 +374,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 			t.Fatal(err)
 		}
 		written(t, f) // drains the pipe
-		time.Sleep(3 * feedEvery)
+		time.Sleep(3 * watchdogFeedInterval)
 		if got := written(t, f); got != "" {
 			t.Errorf("wrote %q", got)
 		}
@@ -393,7 +393,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 	})
 }
 
-func TestOlderGuardIsToldFromARefusal(t *testing.T) {
+func TestOlderGuardIsDistinguishedFromRejection(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
 	_, err := c.call(t.Context(), request{Op: "what a later ramd wants"})

@@ -36,7 +36,7 @@ func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal)
 	logger := zerolog.New(logs).With().Str("component", "guard").Int("guard", os.Getpid()).Logger().Hook(timestamp{})
 	cfg, err := readConfig(in)
 	if err != nil {
-		return refuse(out, logger, err)
+		return failStartup(out, logger, err)
 	}
 	syscall.Umask(0o077)
 	signals := make(chan os.Signal, 4)
@@ -45,19 +45,19 @@ func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal)
 
 	lock, err := lockDataDir(cfg.user(), cfg.DataDir)
 	if err != nil {
-		return refuse(out, logger, err)
+		return failStartup(out, logger, err)
 	}
 	if err := clearLeftovers(cfg.user(), cfg.DataDir, logger); err != nil {
-		return refuse(out, logger, err)
+		return failStartup(out, logger, err)
 	}
 	control, err := listenControl(cfg.Socket)
 	if err != nil {
-		return refuse(out, logger, err)
+		return failStartup(out, logger, err)
 	}
 	lease, err := newLease()
 	if err != nil {
 		control.close()
-		return refuse(out, logger, err)
+		return failStartup(out, logger, err)
 	}
 	defer lease.close()
 	g := &guard{
@@ -66,7 +66,7 @@ func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal)
 	}
 	if err := g.start(); err != nil {
 		control.close()
-		return refuse(out, logger, err)
+		return failStartup(out, logger, err)
 	}
 	writeLine(out, report{Status: g.snapshot()})
 	g.loop(signals)
@@ -81,7 +81,7 @@ func (timestamp) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
 	e.Str("timestamp", time.Now().Format("2006-01-02T15:04:05.000Z07:00"))
 }
 
-func refuse(out io.Writer, logger zerolog.Logger, err error) int {
+func failStartup(out io.Writer, logger zerolog.Logger, err error) int {
 	logger.Error().Err(err).Msg("the guard did not start")
 	writeLine(out, report{Error: err.Error(), Busy: errors.Is(err, ErrBusy)})
 	return 1
@@ -98,8 +98,8 @@ func writeLine(w io.Writer, v any) {
 // ErrBusy is returned when another guard has locked the data directory.
 var ErrBusy = errors.New("another guard holds the data directory")
 
-// lockWait is how long a guard waits for the lock of a previous guard that is about to exit.
-const lockWait = 2 * time.Second
+// lockTimeout is how long a guard waits for the lock of a previous guard that is about to exit.
+const lockTimeout = 2 * time.Second
 
 // lockDataDir takes the lock that allows only one guard per data directory. The lock is on the directory itself: it
 // needs no file, is released when its holder exits, and follows the directory through a rename.
@@ -108,7 +108,7 @@ func lockDataDir(as sysuser.User, path string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the data directory: %w", err)
 	}
-	if err := flock.Lock(dir, lockWait); err != nil {
+	if err := flock.Lock(dir, lockTimeout); err != nil {
 		dir.Close()
 		if errors.Is(err, flock.ErrLocked) {
 			return nil, fmt.Errorf("%w %s", ErrBusy, path)
@@ -118,14 +118,14 @@ func lockDataDir(as sysuser.User, path string) (*os.File, error) {
 	return dir, nil
 }
 
-// dyingWait is longer than a postmaster needs to exit after its guard was killed: it kills its own children after 5 s.
-const dyingWait = 8 * time.Second
+// orphanExitTimeout is longer than a postmaster needs to exit after its guard was killed: it kills its own children after 5 s.
+const orphanExitTimeout = 8 * time.Second
 
 // clearLeftovers ensures that no process of a previous server uses the data directory. If a guard was killed, its
 // postmaster is shutting down, and clearLeftovers waits for it. Orphaned processes are killed, because they could
 // continue to commit and would keep the shared memory in use.
 func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) error {
-	for deadline := time.Now().Add(dyingWait); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(orphanExitTimeout); ; time.Sleep(5 * time.Millisecond) {
 		pid := Postmaster(dataDir)
 		if pid == 0 {
 			break
@@ -141,7 +141,7 @@ func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) erro
 	if len(found) > 0 {
 		logger.Warn().Int("processes", len(found)).Msg("killing the orphaned processes of a dead postmaster")
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), dyingWait)
+	ctx, cancel := context.WithTimeout(context.Background(), orphanExitTimeout)
 	defer cancel()
 	if err := KillLeftovers(ctx, dataDir); err != nil {
 		return err

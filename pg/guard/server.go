@@ -23,11 +23,11 @@ type server struct {
 	// sendSignal is syscall.Kill, except in tests.
 	sendSignal func(pid int, sig syscall.Signal) error
 
-	mu      sync.Mutex
-	pid     int // zero once the postmaster has been reaped
-	status  syscall.WaitStatus
-	endedAt time.Time
-	cleared int
+	mu       sync.Mutex
+	pid      int // zero once the postmaster has been reaped
+	status   syscall.WaitStatus
+	exitedAt time.Time
+	cleared  int
 }
 
 // started is the result of starting the postmaster.
@@ -44,11 +44,11 @@ func newServer(sendSignal func(int, syscall.Signal) error) *server {
 //
 // The kernel sends the parent-death signal when the forking thread exits, so run stays locked to its thread until the
 // last child has exited. See PR_SET_PDEATHSIG in https://man7.org/linux/man-pages/man2/prctl.2.html.
-func (s *server) run(cfg Config, tell chan<- started) {
+func (s *server) run(cfg Config, startedCh chan<- started) {
 	runtime.LockOSThread()
 	defer close(s.gone)
 	pid, err := s.start(cfg)
-	tell <- started{pid, err}
+	startedCh <- started{pid, err}
 	if err != nil {
 		return
 	}
@@ -117,7 +117,7 @@ func (s *server) reap() {
 		}
 		switch {
 		case pid == s.pid:
-			s.pid, s.status, s.endedAt = 0, status, time.Now()
+			s.pid, s.status, s.exitedAt = 0, status, time.Now()
 			close(s.postmasterGone)
 			time.AfterFunc(logGrace, s.killRest)
 		case s.pid == 0:
@@ -135,7 +135,7 @@ func (s *server) killRest() {
 	defer s.mu.Unlock()
 	if rest := childrenOf(os.Getpid()); len(rest) > 0 {
 		killAll(rest)
-		time.AfterFunc(killAgainEvery, s.killRest)
+		time.AfterFunc(killRetryInterval, s.killRest)
 	}
 }
 
@@ -168,10 +168,10 @@ func (s *server) kill() error {
 func (s *server) exit() *Exit {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.endedAt.IsZero() {
+	if s.exitedAt.IsZero() {
 		return nil
 	}
-	e := &Exit{At: s.endedAt, Cleared: s.cleared}
+	e := &Exit{At: s.exitedAt, Cleared: s.cleared}
 	if s.status.Signaled() {
 		e.Signal, e.Core = s.status.Signal().String(), s.status.CoreDump()
 	} else {

@@ -28,15 +28,15 @@ func Spawn(ctx context.Context, command []string, cfg Config) (*Client, error) {
 		return nil, errors.New("guard: no command to start it with")
 	}
 	cfg.SpawnedNS = int64(clock.SinceBoot())
-	said, err := launch(ctx, command, cfg)
+	startup, err := launch(ctx, command, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("start the guard: %w", err)
 	}
 	switch {
-	case said.Busy:
+	case startup.Busy:
 		return nil, fmt.Errorf("%w %s", ErrBusy, cfg.DataDir)
-	case said.Error != "":
-		return nil, fmt.Errorf("start PostgreSQL: %s", said.Error)
+	case startup.Error != "":
+		return nil, fmt.Errorf("start PostgreSQL: %s", startup.Error)
 	}
 	return Connect(ctx, cfg.Socket)
 }
@@ -78,9 +78,9 @@ func launch(ctx context.Context, command []string, cfg Config) (report, error) {
 	if err != nil {
 		return report{}, errors.Join(ctx.Err(), fmt.Errorf("it exited without a response; see %s", cfg.GuardLog))
 	}
-	var said report
-	if err := json.Unmarshal(line, &said); err != nil {
+	var startup report
+	if err := json.Unmarshal(line, &startup); err != nil {
 		return report{}, fmt.Errorf("invalid response %q", line)
 	}
-	return said, nil
+	return startup, nil
 }

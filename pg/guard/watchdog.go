@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// feedEvery is the interval between writes to the watchdog. Kernel watchdogs have a timeout of 15 to 60 s by default,
+// watchdogFeedInterval is the interval between writes to the watchdog. Kernel watchdogs have a timeout of 15 to 60 s by default,
 // and of at least one second.
-const feedEvery = 500 * time.Millisecond
+const watchdogFeedInterval = 500 * time.Millisecond
 
 // watchdog is a kernel watchdog (Documentation/watchdog/watchdog-api.rst). Once it is open, the
 // kernel resets the machine if nothing is written to it in time. Only the guard's loop uses it.

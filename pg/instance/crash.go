@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// crashMemory is the time after the last crash at which pg.Server.Crashes is reset to zero.
-const crashMemory = 10 * time.Minute
+// crashResetAfter is the time after the last crash at which pg.Server.Crashes is reset to zero.
+const crashResetAfter = 10 * time.Minute
 
 // crashDetector detects that the postmaster has reinitialized the server after the crash of a child process
 // (restart_after_crash). The postmaster survives, so the guard reports nothing. Two effects are visible (see
@@ -33,11 +33,11 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 	if pid != c.pid {
 		*c = crashDetector{pid: pid}
 	}
-	var refusal *pgconn.PgError
-	refused := errors.As(err, &refusal)
+	var pgErr *pgconn.PgError
+	refused := errors.As(err, &pgErr)
 	crashed := false
 	switch {
-	case refused && refusal.Code == sqlStateCannotConnectNow:
+	case refused && pgErr.Code == sqlStateCannotConnectNow:
 		if lock.PID == pid && lock.Status == "ready" {
 			crashed = !c.recovering
 			c.recovering, c.sharedMemory = true, ""
@@ -56,7 +56,7 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 
 // recent returns the value for pg.Server.Crashes.
 func (c *crashDetector) recent(now time.Time) int {
-	if now.Sub(c.lastCrash) > crashMemory {
+	if now.Sub(c.lastCrash) > crashResetAfter {
 		return 0
 	}
 	return c.crashes

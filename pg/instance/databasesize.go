@@ -13,7 +13,7 @@ import (
 )
 
 // databaseSize caches the total size of all databases. Computing it requires a stat of every file, so it is refreshed
-// only after sizeEvery, or when enough WAL has been written for the databases to have grown by more than one part in
+// only after sizeInterval, or when enough WAL has been written for the databases to have grown by more than one part in
 // sizeAccuracy.
 type databaseSize struct {
 	// bytes is zero if the size is unknown.
@@ -31,12 +31,12 @@ const (
 	// The size is NULL for a database without files: it is being dropped, or a crash interrupted the drop.
 	sizeQuery = `SELECT datname, coalesce(pg_database_size(oid), 0) FROM pg_database`
 
-	sizeEvery    = time.Minute
-	sizePause    = 2 * time.Second // minimum interval between attempts, regardless of WAL volume
-	sizeAccuracy = 20
-	// sizeLimit is the statement timeout of the query. The server may merely be busy, so a failed query is retried with
+	sizeInterval    = time.Minute
+	sizeMinInterval = 2 * time.Second // minimum interval between attempts, regardless of WAL volume
+	sizeAccuracy    = 20
+	// sizeTimeout is the statement timeout of the query. The server may merely be busy, so a failed query is retried with
 	// exponential backoff from firstSizeRetry to lastSizeRetry.
-	sizeLimit      = "200ms"
+	sizeTimeout    = "200ms"
 	firstSizeRetry = 10 * time.Second
 	lastSizeRetry  = 10 * time.Minute
 )
@@ -44,7 +44,7 @@ const (
 // refresh reads the size if a refresh is due. end is the current end of WAL.
 func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) {
 	outdated := s.readAt.Behind(end) > s.bytes/sizeAccuracy
-	pause := sizeEvery
+	pause := sizeInterval
 	switch {
 	case s.failures > 0:
 		pause = backoff.Delay(firstSizeRetry, lastSizeRetry, s.failures-1)
@@ -52,14 +52,14 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 			s.bytes, s.each = 0, nil
 		}
 	case outdated:
-		pause = sizePause
+		pause = sizeMinInterval
 	}
 	if time.Since(s.attempted) < pause {
 		return
 	}
 	s.attempted = time.Now()
 	batch := &pgx.Batch{}
-	batch.Queue("SET statement_timeout = '" + sizeLimit + "'")
+	batch.Queue("SET statement_timeout = '" + sizeTimeout + "'")
 	var total pg.Bytes
 	each := map[string]pg.Bytes{}
 	batch.Queue(sizeQuery).Query(func(rows pgx.Rows) error {
@@ -73,9 +73,9 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 		return err
 	})
 	err := conn.SendBatch(ctx, batch).Close()
-	var refusal *pgconn.PgError
+	var pgErr *pgconn.PgError
 	switch {
-	case errors.As(err, &refusal):
+	case errors.As(err, &pgErr):
 		s.failures++
 	case err == nil:
 		s.bytes, s.each, s.readAt, s.failures = total, each, end, 0

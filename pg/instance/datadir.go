@@ -9,7 +9,7 @@ import (
 
 // Init creates a new cluster with initdb; see datadir.Dir.Init.
 func (i *Instance) Init(ctx context.Context, o datadir.InitOptions) error {
-	i.Sessions.entrance.ExpectNew()
+	i.Sessions.loginCache.ExpectNew()
 	return i.dir.Init(ctx, o)
 }
 
@@ -23,7 +23,7 @@ func (i *Instance) Rewind(ctx context.Context, o standby.RewindOptions) error {
 	return standby.Rewind(ctx, i.dir, o)
 }
 
-// UseCopy turns a pre-seeded data directory into this node's standby; see standby.UseCopy.
-func (i *Instance) UseCopy(ctx context.Context, o standby.RewindOptions) error {
-	return standby.UseCopy(ctx, i.dir, o)
+// UsePreseeded turns a pre-seeded data directory into this node's standby; see standby.UseCopy.
+func (i *Instance) UsePreseeded(ctx context.Context, o standby.RewindOptions) error {
+	return standby.UsePreseeded(ctx, i.dir, o)
 }

@@ -78,7 +78,7 @@ func reading(t *testing.T, n *pgtest.Node) instance.Reading {
 	return r
 }
 
-func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
+func TestDetachedStandbyAcknowledgesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -146,7 +146,7 @@ func TestFrozenStandbyAcknowledgesNothingMore(t *testing.T) {
 	}
 }
 
-func TestFrozenStandbyFollowsAgainWhenTold(t *testing.T) {
+func TestDetachedStandbyFollowsWhenReconfigured(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func TestFrozenStandbyFollowsAgainWhenTold(t *testing.T) {
 	}
 }
 
-func TestStandbyThatWasRestartedKnowsItsEndOnceItHasReadAll(t *testing.T) {
+func TestRestartedStandbyReportsEndAfterReadingAllWAL(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	b.SQL(t, "SELECT pg_wal_replay_pause()")
 	a.SQL(t, "INSERT INTO public.t SELECT generate_series(1, 1000)")
@@ -206,7 +206,7 @@ func TestDetachingDoesNotWaitForThePostmaster(t *testing.T) {
 	}
 }
 
-func TestAFrozenStandbyFollowsAgain(t *testing.T) {
+func TestDetachedStandbyReconnects(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	b.Write(t, pgtest.DetachedFiles())
 	pgtest.Detach(t, b)
@@ -220,7 +220,7 @@ func TestAFrozenStandbyFollowsAgain(t *testing.T) {
 	pgtest.WantError(t, a.Replication.ReconnectUpstream(t.Context()), instance.ErrNotStandby)
 }
 
-func TestWhatCannotBeFrozen(t *testing.T) {
+func TestDetachErrors(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -231,7 +231,7 @@ func TestWhatCannotBeFrozen(t *testing.T) {
 	pgtest.WantError(t, err, instance.ErrStillConfigured)
 }
 
-func TestDetachingThatIsGivenUpLeavesReplayAsItWas(t *testing.T) {
+func TestCanceledDetachRestoresPauseState(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -11,7 +11,7 @@ import (
 
 // The standby already has the history of the new primary's timeline when it is killed. Left to itself, PostgreSQL would
 // replay all of the standby's WAL and then stream on the new timeline, missing the writes in between.
-func TestStandbyThatHasDivergedNoticesItAfterACrashToo(t *testing.T) {
+func TestStandbyDetectsDivergenceAfterCrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -23,12 +23,12 @@ const (
 	shortestGrace = 50 * time.Millisecond
 	longestGrace  = 300 * time.Millisecond
 	// readersGrace is how long poolers may take to redirect read-only clients to another server. A server that does not
-	// respond within watchersLimit is assumed to have no poolers.
-	readersGrace  = 2 * time.Second
-	watchersLimit = time.Second
-	// checkpointLimit bounds the wait for the checkpoint that precedes a restart. A server with a hung disk may never
+	// respond within watchersTimeout is assumed to have no poolers.
+	readersGrace    = 2 * time.Second
+	watchersTimeout = time.Second
+	// restartCheckpointTimeout bounds the wait for the checkpoint that precedes a restart. A server with a hung disk may never
 	// complete one, which may be the very reason for the restart.
-	checkpointLimit = time.Minute
+	restartCheckpointTimeout = time.Minute
 )
 
 // HoldClients prepares for an imminent restart: it makes new connections wait and gives short transactions time to
@@ -38,7 +38,7 @@ const (
 // It returns guard.ErrNoGuard if the server has no guard. After any error, new connections are refused during the
 // restart.
 func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
-	limited, stop := context.WithTimeout(ctx, checkpointLimit)
+	limited, stop := context.WithTimeout(ctx, restartCheckpointTimeout)
 	err := c.checkpointFirst(limited)
 	stop()
 	if err != nil {
@@ -58,16 +58,16 @@ func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
 	return nil
 }
 
-// SendReadersAway makes poolers redirect their read-only clients to other servers before this one stops, and gives
+// DrainReaders makes poolers redirect their read-only clients to other servers before this one stops, and gives
 // short transactions time to finish. It does nothing on a primary.
 //
-// Poolers monitor the server through sessions of the role watcher with the application_name "ramd". SendReadersAway
+// Poolers monitor the server through sessions of the role watcher with the application_name "ramd". DrainReaders
 // terminates these sessions, which the poolers treat as the loss of the server. Each pooler reconnects once its clients
 // have moved.
-func (c *Clients) SendReadersAway(ctx context.Context, watcher string) error {
+func (c *Clients) DrainReaders(ctx context.Context, watcher string) error {
 	const sessions = "FROM pg_stat_activity WHERE usename = $1 AND application_name = 'ramd' AND "
 	var ended []int32
-	limited, stop := context.WithTimeout(ctx, watchersLimit)
+	limited, stop := context.WithTimeout(ctx, watchersTimeout)
 	defer stop()
 	err := c.sessions.withSession(limited, func(conn *pgx.Conn) error {
 		return conn.QueryRow(limited,

@@ -14,7 +14,7 @@ import (
 )
 
 // In a container network, a reverse DNS lookup of a container's address does not return the name that its peers use.
-func TestAStandbyMayConnectWhoseAddressHasAnotherName(t *testing.T) {
+func TestStandbyConnectsDespiteReverseDNSMismatch(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version = pgtest.Major(t)
 	standby := spec.NewNode("b", 1)

@@ -107,7 +107,7 @@ func Open(cfg Config) (*Instance, error) {
 	if programs.User, err = program.LookUpUser(cfg.User); err != nil {
 		return nil, err
 	}
-	if programs.User.Decides(named) { // that user could have planted a symlink to a directory owned by root
+	if programs.User.CanRedirect(named) { // that user could have planted a symlink to a directory owned by root
 		programs.User = programs.User.WithoutRoot()
 	}
 	if programs.Binaries, err = program.Find(cfg.BinDir, cfg.Major, programs.User); err != nil {
@@ -120,7 +120,7 @@ func Open(cfg Config) (*Instance, error) {
 func assemble(cfg Config, programs program.Runner) *Instance {
 	base := &installation{
 		cfg: cfg, logger: cfg.Logger, peers: programs.User.PeerAuthUsers(),
-		requiresSCRAM: sync.OnceValue(programs.KnowsRequireAuth), supportsTLS: sync.OnceValue(programs.SupportsTLS),
+		requiresSCRAM: sync.OnceValue(programs.SupportsRequireAuth), supportsTLS: sync.OnceValue(programs.SupportsTLS),
 	}
 	i := &Instance{installation: base}
 	i.Process = &Process{installation: base}

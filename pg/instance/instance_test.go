@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestOpenRefusesWhatCannotWork(t *testing.T) {
+func TestOpenRejectsInvalidConfig(t *testing.T) {
 	good := pgtest.New(t, "a").Plain()
 	for name, test := range map[string]struct {
 		change func(*instance.Config)
@@ -43,7 +43,7 @@ func TestOpenRefusesWhatCannotWork(t *testing.T) {
 	})
 }
 
-func TestDataDirectoryBehindALinkIsTheDirectoryItself(t *testing.T) {
+func TestDataDirectorySymlinkIsResolved(t *testing.T) {
 	n := pgtest.New(t, "a", func(c *instance.Config) {
 		dir := filepath.Dir(c.DataDir)
 		if err := os.Mkdir(filepath.Join(dir, "disk"), 0o755); err != nil {

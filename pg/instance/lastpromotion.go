@@ -57,9 +57,9 @@ func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	return hist.dir.WriteState(launchFile, l)
 }
 
-// PromotedByHand reports whether the server was promoted manually rather than by ramd. If so, it also returns the
+// PromotedManually reports whether the server was promoted manually rather than by ramd. If so, it also returns the
 // history of the resulting timeline.
-func (hist *History) PromotedByHand(ctx context.Context) (pg.TimelineHistory, bool, error) {
+func (hist *History) PromotedManually(ctx context.Context) (pg.TimelineHistory, bool, error) {
 	var l launch
 	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == 0 {
 		return pg.TimelineHistory{}, false, err

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestReplacedProgramsAndLibrariesAreNoticed(t *testing.T) {
+func TestReplacedBinariesAndLibrariesAreDetected(t *testing.T) {
 	installed := pgtest.CopyInstallation(t)
 	a := pgtest.NewPrimary(t).MustStart(t)
 	library := filepath.Join(a.SQL(t, "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'"), "auto_explain.so")
@@ -31,10 +31,10 @@ func TestReplacedProgramsAndLibrariesAreNoticed(t *testing.T) {
 	a.MustStart(t)
 
 	before := installed.Version
-	compare := func(what, says string, want pg.Programs) {
+	compare := func(what, status string, want pg.Programs) {
 		t.Helper()
 		got := a.Compared(t)
-		if diff := cmp.Diff(&want, got); diff != "" || got.String() != says {
+		if diff := cmp.Diff(&want, got); diff != "" || got.String() != status {
 			t.Errorf("%s: it says %q\n%s", what, got, diff)
 		}
 	}

@@ -156,9 +156,9 @@ func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done [
 	}
 	return now, r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, fmt.Sprintf(removePoolerLogin, login.Function, login.Role.Name))
-		var refusal *pgconn.PgError
-		if errors.As(err, &refusal) && refusal.Detail != "" {
-			return fmt.Errorf("drop role %s: %w: %s", login.Role.Name, err, strings.ReplaceAll(refusal.Detail, "\n", "; "))
+		var pgErr *pgconn.PgError
+		if errors.As(err, &pgErr) && pgErr.Detail != "" {
+			return fmt.Errorf("drop role %s: %w: %s", login.Role.Name, err, strings.ReplaceAll(pgErr.Detail, "\n", "; "))
 		}
 		if err != nil {
 			return fmt.Errorf("drop role %s: %w", login.Role.Name, err)

@@ -59,11 +59,11 @@ func checkPort(host string, port int) error {
 	if !errors.Is(err, syscall.EADDRINUSE) {
 		return nil
 	}
-	who := PortHolder(host, port)
-	if who != "" {
-		who = " (" + who + ")"
+	holder := PortHolder(host, port)
+	if holder != "" {
+		holder = " (" + holder + ")"
 	}
-	return fmt.Errorf("%w: %s%s; stop it or change ports.postgres", serverlog.ErrPortInUse, address, who)
+	return fmt.Errorf("%w: %s%s; stop it or change ports.postgres", serverlog.ErrPortInUse, address, holder)
 }
 
 // PortHolder describes the process that listens on an address, for example "process 4711, postgres". It returns an

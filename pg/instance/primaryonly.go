@@ -72,9 +72,9 @@ func (mon *Monitor) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err 
 	}
 	objects := make([]pg.PrimaryOnlyObjects, len(databases))
 	free := make(chan struct{}, primaryOnlySessions)
-	var asked sync.WaitGroup
+	var wg sync.WaitGroup
 	for n, database := range databases {
-		asked.Go(func() {
+		wg.Go(func() {
 			free <- struct{}{}
 			defer func() { <-free }()
 			inDatabase, err := mon.primaryOnlyObjects(ctx, role, database)
@@ -85,7 +85,7 @@ func (mon *Monitor) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err 
 			objects[n] = inDatabase
 		})
 	}
-	asked.Wait()
+	wg.Wait()
 	found.Databases = slices.DeleteFunc(objects, func(o pg.PrimaryOnlyObjects) bool {
 		return len(o.UnloggedTables) == 0 && o.TemporaryObjects == 0 && o.Problem == ""
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestWhatOnlyThePrimaryHas(t *testing.T) {
+func TestPrimaryOnly(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -98,7 +98,7 @@ func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error
 		}
 		// The postmaster may have just died. If it has not, report only a second refusal.
 		select {
-		case <-time.After(refusedAgain):
+		case <-time.After(refusedRetryDelay):
 		case <-ctx.Done():
 			return server, err
 		}
@@ -130,9 +130,9 @@ func (mon *Monitor) Ping(ctx context.Context) pg.ServerState {
 // errRefused is returned when a postmaster reports that it is ready but refuses connections.
 var errRefused = errors.New("PostgreSQL reports that it is ready but refuses connections on its socket")
 
-// refusedAgain is the delay before a refused connection is retried. It exceeds the time that a killed postmaster takes
+// refusedRetryDelay is the delay before a refused connection is retried. It exceeds the time that a killed postmaster takes
 // to exit.
-const refusedAgain = 50 * time.Millisecond
+const refusedRetryDelay = 50 * time.Millisecond
 
 func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, error) {
 	var server pg.Server
@@ -151,7 +151,7 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 		server.State = pg.ServerStopping // a new session would delay the shutdown
 		return server, nil
 	}
-	answer, err := mon.queryServer(ctx, server.PID, names)
+	result, err := mon.queryServer(ctx, server.PID, names)
 	mon.sessions.cached.sessionPID.Store(0)
 	if conn := mon.sessions.cached.conn; conn != nil {
 		mon.sessions.cached.sessionPID.Store(conn.PgConn().PID())
@@ -164,12 +164,12 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 		mon.sessions.cached.crashes.describe(&server, time.Now())
 		return server, err
 	}
-	answer.State, answer.PID, answer.Guarded = pg.ServerRunning, server.PID, server.Guarded
+	result.State, result.PID, result.Guarded = pg.ServerRunning, server.PID, server.Guarded
 	if client := mon.process.runningGuard(); client != nil && client.Last().State != guard.Running {
-		answer.State = pg.ServerStopping
+		result.State = pg.ServerStopping
 	}
-	mon.sessions.cached.crashes.describe(&answer, time.Now())
-	return answer, nil
+	mon.sessions.cached.crashes.describe(&result, time.Now())
+	return result, nil
 }
 
 // probeStopped handles a server without a postmaster. A leftover lock file means that the postmaster did not shut down
@@ -187,7 +187,7 @@ func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 	}
 	stopping := pg.Server{State: pg.ServerStopping, PID: left[0].PID}
 	lock := mon.readPostmasterPID()
-	if lock.PID == 0 || !mon.process.BelongsToRam() || slices.ContainsFunc(left, func(p guard.Process) bool { return p.PID == lock.PID }) {
+	if lock.PID == 0 || !mon.process.IsManaged() || slices.ContainsFunc(left, func(p guard.Process) bool { return p.PID == lock.PID }) {
 		return stopping, nil
 	}
 	mon.logger.Warn().Int("processes", len(left)).Msg("killing the orphaned processes of a dead postmaster")
@@ -197,13 +197,13 @@ func (mon *Monitor) probeStopped(ctx context.Context) (pg.Server, error) {
 // queryServer runs query in the cached session. If that fails, it retries once in a new session.
 func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []string) (pg.Server, error) {
 	m := &mon.sessions.cached
-	if m.conn != nil && !mon.sessions.entrance.IsLasting(m.conn) {
+	if m.conn != nil && !mon.sessions.loginCache.IsReusable(m.conn) {
 		m.drop()
 	}
 	if m.conn != nil {
-		answer, err := mon.query(ctx, names)
+		result, err := mon.query(ctx, names)
 		if err == nil {
-			return answer, nil
+			return result, nil
 		}
 		m.drop()
 		if ctx.Err() != nil {
@@ -217,11 +217,11 @@ func (mon *Monitor) queryServer(ctx context.Context, postmaster int, names []str
 		return pg.Server{}, err
 	}
 	m.conn = conn
-	answer, err := mon.query(ctx, names)
-	if err != nil || !mon.sessions.entrance.IsLasting(conn) {
+	result, err := mon.query(ctx, names)
+	if err != nil || !mon.sessions.loginCache.IsReusable(conn) {
 		m.drop()
 	}
-	return answer, err
+	return result, err
 }
 
 const (
@@ -233,14 +233,14 @@ const (
 // classifyFailure derives the state of a server from a failed query and the status in postmaster.pid. It returns an
 // error only for problems that an operator must correct, not for a server that is starting, stopping or hung.
 func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.ServerState, error) {
-	says := mon.readPostmasterPID().Status
-	if client := mon.process.runningGuard(); says == "stopping" || client != nil && client.Last().State != guard.Running {
+	status := mon.readPostmasterPID().Status
+	if client := mon.process.runningGuard(); status == "stopping" || client != nil && client.Last().State != guard.Running {
 		return pg.ServerStopping, nil
 	}
-	var refusal *pgconn.PgError
-	if errors.As(failure, &refusal) {
+	var pgErr *pgconn.PgError
+	if errors.As(failure, &pgErr) {
 		refusals := []string{sqlStateCannotConnectNow, sqlStateAdminShutdown, sqlStateCrashShutdown}
-		if slices.Contains(refusals, refusal.Code) {
+		if slices.Contains(refusals, pgErr.Code) {
 			// The status is also "ready" while the server recovers from a backend crash.
 			return pg.ServerStarting, nil
 		}
@@ -249,7 +249,7 @@ func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.Serv
 	if ctx.Err() != nil || errors.Is(failure, os.ErrDeadlineExceeded) || isTimeout(failure) {
 		return pg.ServerUnresponsive, nil
 	}
-	if says == "ready" || says == "standby" {
+	if status == "ready" || status == "standby" {
 		return pg.ServerUnresponsive, fmt.Errorf("%w: %w", errRefused, failure)
 	}
 	return pg.ServerStarting, nil

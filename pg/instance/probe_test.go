@@ -231,7 +231,7 @@ func serverProcesses(t *testing.T, n *pgtest.Node) (pids []int) {
 	return pids
 }
 
-func TestRefusedProbeSaysWhy(t *testing.T) {
+func TestRejectedProbeReportsCause(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	cfg := n.Config
 	cfg.SuperuserPassword = "another"

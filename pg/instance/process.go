@@ -18,7 +18,7 @@ import (
 type Process struct {
 	*installation
 
-	trying sync.Mutex // serializes TryStart, whose calls share one directory
+	dryRunMu sync.Mutex // serializes TryStart, whose calls share one directory
 
 	mu     sync.Mutex
 	server *guard.Client // nil while no guard is known
@@ -145,10 +145,10 @@ func (p *Process) Stop(ctx context.Context, mode guard.Mode, timeout time.Durati
 		}
 		return guard.StopUnguarded(ctx, p.cfg.DataDir, mode, timeout)
 	}
-	if err := client.Stop(ctx, mode, timeout); err != nil && !ended(err) && !errors.Is(err, guard.ErrLost) {
+	if err := client.Stop(ctx, mode, timeout); err != nil && !isExited(err) && !errors.Is(err, guard.ErrLost) {
 		return fmt.Errorf("stop PostgreSQL: %w", err)
 	}
-	return p.awaitEnd(ctx, client)
+	return p.awaitExit(ctx, client)
 }
 
 // KillTree kills all processes of the server and waits until they have exited. The server acknowledges nothing to
@@ -161,8 +161,8 @@ func (p *Process) KillTree(ctx context.Context) error {
 	if client := p.runningGuard(); err == nil && client != nil {
 		err = client.KillTree(attaching)
 		cancel()
-		if err == nil || ended(err) {
-			return p.awaitEnd(ctx, client)
+		if err == nil || isExited(err) {
+			return p.awaitExit(ctx, client)
 		}
 	}
 	cancel()
@@ -177,7 +177,7 @@ var ErrNotAdopted = errors.New("ram does not stop a PostgreSQL server that it ha
 
 // checkStoppable returns ErrNotAdopted if a server runs that does not belong to ram.
 func (p *Process) checkStoppable() error {
-	if p.BelongsToRam() {
+	if p.IsManaged() {
 		return nil
 	}
 	running, err := guard.Processes(p.cfg.DataDir)
@@ -187,10 +187,10 @@ func (p *Process) checkStoppable() error {
 	return fmt.Errorf("%w (process %d on %s)", ErrNotAdopted, running[0].PID, p.cfg.DataDir)
 }
 
-// BelongsToRam reports whether ramd may stop the server: it runs under ramd's guard, or ram has created or adopted its
+// IsManaged reports whether ramd may stop the server: it runs under ramd's guard, or ram has created or adopted its
 // data directory. If ownership cannot be determined, for example because the files were deleted, the result is true, so
 // that a primary can always be fenced.
-func (p *Process) BelongsToRam() bool {
+func (p *Process) IsManaged() bool {
 	if p.runningGuard() != nil {
 		return true
 	}
@@ -201,14 +201,14 @@ func (p *Process) BelongsToRam() bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-func ended(err error) bool {
-	var refusal *guard.Error
-	return errors.As(err, &refusal) && refusal.Code == guard.CodeEnded
+func isExited(err error) bool {
+	var pgErr *guard.Error
+	return errors.As(err, &pgErr) && pgErr.Code == guard.CodeEnded
 }
 
-// awaitEnd waits until the guard reports that the server has exited. If the guard was killed, awaitEnd kills the
+// awaitExit waits until the guard reports that the server has exited. If the guard was killed, awaitEnd kills the
 // remaining processes.
-func (p *Process) awaitEnd(ctx context.Context, client *guard.Client) error {
+func (p *Process) awaitExit(ctx context.Context, client *guard.Client) error {
 	select {
 	case <-client.Done():
 	case <-ctx.Done():

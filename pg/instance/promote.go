@@ -103,8 +103,8 @@ func (p *promotion) trigger(ctx context.Context, r walReaders) error {
 // failure.
 func (p *promotion) inRecovery(ctx context.Context, statement string) error {
 	_, err := p.conn.Exec(ctx, statement)
-	var refusal *pgconn.PgError
-	if errors.As(err, &refusal) && refusal.Code == sqlStateNotInRecovery {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) && pgErr.Code == sqlStateNotInRecovery {
 		return nil // the promotion may have finished; check detects that
 	}
 	return err

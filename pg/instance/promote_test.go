@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestPromotedStandbyTakesWritesAndHasAllThatItReceived(t *testing.T) {
+func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -74,7 +74,7 @@ func TestPromotedStandbyTakesWritesAndHasAllThatItReceived(t *testing.T) {
 	}
 }
 
-func TestPromotionThatWasCutShortIsRepeated(t *testing.T) {
+func TestInterruptedPromotionIsRepeated(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -109,7 +109,7 @@ func TestPromotionThatWasCutShortIsRepeated(t *testing.T) {
 
 // The promotion is killed after PostgreSQL has removed standby.signal and before the new
 // timeline begins. In between PostgreSQL runs the restore_command, which kills it.
-func TestPromotionThatEndedBeforeItsTimelineBegan(t *testing.T) {
+func TestPromotionKilledBeforeTimelineSwitch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -191,7 +191,7 @@ func TestPromotionOfAServerThatDoesNotRun(t *testing.T) {
 
 // When two primaries fail shortly after each other, the standby must not appear to have
 // diverged: it may be the only one that can be promoted.
-func TestStandbyWhosePrimaryIsGoneKnowsTheTimelineThatItFollowed(t *testing.T) {
+func TestStandbyReportsTimelineAfterLosingPrimary(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -34,7 +34,7 @@ type cachedFacts struct {
 	switchPointOf pg.Timeline
 }
 
-const settingsEvery = 10 * time.Second
+const settingsInterval = 10 * time.Second
 
 // These queries work in all versions since 13. serverQuery must check whether a standby has read all WAL before it
 // reads the position.
@@ -138,7 +138,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	if !urgent {
 		m.size.refresh(ctx, m.conn, server.LSN)
 	}
-	if !urgent || m.programs.IsLongAgo(pid) {
+	if !urgent || m.programs.IsOverdue(pid) {
 		m.programs.Refresh(ctx, mon.Runner(), pid, m.conn.PgConn().ParameterStatus("server_version"))
 	}
 	server.Settings, server.PendingRestart = m.slow.settings, m.slow.pending
@@ -233,7 +233,7 @@ func (m *cachedSession) refreshSettings(ctx context.Context, names []string, loa
 		if err := m.readPending(ctx); err != nil {
 			return err
 		}
-		s.pendingOf, s.settingsDue = loadedAt, time.Now().Add(settingsEvery)
+		s.pendingOf, s.settingsDue = loadedAt, time.Now().Add(settingsInterval)
 	}
 	return nil
 }

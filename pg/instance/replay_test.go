@@ -71,7 +71,7 @@ func replayAll(t *testing.T, n *pgtest.Node) (s pg.Server) {
 	return s
 }
 
-func TestProbeTellsDamagedWALFromItsEnd(t *testing.T) {
+func TestProbeDistinguishesDamagedWALFromEndOfWAL(t *testing.T) {
 	t.Run("intact", func(t *testing.T) {
 		b, _ := pausedWithBacklog(t)
 		if s := replayAll(t, b); s.ReplayLSN != s.LSN || s.DamagedUpTo != 0 {

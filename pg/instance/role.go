@@ -16,7 +16,7 @@ type Roles struct {
 	*installation
 	sessions *Sessions
 
-	passwords session.Comparisons
+	passwords session.VerifierCache
 }
 
 // OwnSuperuser returns the role with which ramd logs in.
@@ -34,7 +34,7 @@ func (r *Roles) EnsureRole(ctx context.Context, role session.Role) error {
 	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		changed, err := role.Ensure(ctx, conn)
 		if changed && role.Name == pg.OwnSuperuser {
-			r.sessions.entrance.Forget()
+			r.sessions.loginCache.Reset()
 		}
 		if changed {
 			r.logger.Info().Str("role", role.Name).Msg("created or corrected a role that ramd needs")
@@ -105,7 +105,7 @@ func (r *Roles) EnsureDatabase(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("make database %s usable again: %w", pg.Database, err)
 		}
-		r.sessions.entrance.Forget()
+		r.sessions.loginCache.Reset()
 		r.logger.Warn().Str("database", pg.Database).Str("was", string(state)).
 			Msg("made the database usable again, because ramd and other clients connect to it")
 		return nil

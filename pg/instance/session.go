@@ -17,19 +17,19 @@ type Sessions struct {
 	*installation
 	process *Process
 
-	password    atomic.Pointer[string] // of the superuser; never nil
-	outsideRole atomic.Pointer[string] // see SetOutsideRole; nil for none
-	entrance    session.Entrance
-	cached      cachedSession
+	password     atomic.Pointer[string] // of the superuser; never nil
+	externalRole atomic.Pointer[string] // see SetExternalRole; nil for none
+	loginCache   session.LoginCache
+	cached       cachedSession
 }
 
-// SetOutsideRole sets the superuser with which ramd logs in to an externally managed server that is to be adopted. If
+// SetExternalRole sets the superuser with which ramd logs in to an externally managed server that is to be adopted. If
 // no role is set, ramd does not log in to such a server.
-func (ss *Sessions) SetOutsideRole(role string) { ss.outsideRole.Store(&role) }
+func (ss *Sessions) SetExternalRole(role string) { ss.externalRole.Store(&role) }
 
 // ExternalServer returns the server that is running on the data directory if it was not started by ramd and uses another
 // socket directory. The boolean reports whether there is such a server.
-func (ss *Sessions) Outside() (outside.Server, bool) {
+func (ss *Sessions) ExternalServer() (outside.Server, bool) {
 	if ss.process.runningGuard() != nil {
 		return outside.Server{}, false
 	}
@@ -39,17 +39,17 @@ func (ss *Sessions) Outside() (outside.Server, bool) {
 
 // login returns the connection parameters for the server.
 func (ss *Sessions) login() session.Config {
-	former := ""
-	if role := ss.outsideRole.Load(); role != nil && *role != "" {
-		if s, is := ss.Outside(); is {
+	originalRole := ""
+	if role := ss.externalRole.Load(); role != nil && *role != "" {
+		if s, is := ss.ExternalServer(); is {
 			login := s.Login(ss.dir.User, *role, ss.cfg.Major)
-			login.Entrance = &ss.entrance
+			login.LoginCache = &ss.loginCache
 			return login
 		}
-		former = *role
+		originalRole = *role
 	}
 	return session.Config{
-		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Host: ss.cfg.Host, Password: ss.superuserPassword(), Major: ss.cfg.Major, Entrance: &ss.entrance, Former: former, As: ss.dir.User,
+		SocketDir: ss.SocketDir(), Port: ss.cfg.Port, Host: ss.cfg.Host, Password: ss.superuserPassword(), Major: ss.cfg.Major, LoginCache: &ss.loginCache, OriginalRole: originalRole, As: ss.dir.User,
 	}
 }
 
@@ -110,7 +110,7 @@ func (ss *Sessions) releaseSession(conn *pgx.Conn) {
 	m.busy <- struct{}{}
 	defer m.unlock()
 	// A probe may have opened another session, or a canceled context may have closed this one.
-	if m.conn != nil || conn.IsClosed() || !ss.entrance.IsLasting(conn) {
+	if m.conn != nil || conn.IsClosed() || !ss.loginCache.IsReusable(conn) {
 		session.Close(conn)
 		return
 	}

@@ -32,9 +32,9 @@ type StartOptions struct {
 	// server without a lease, as for a standby. Term is the term of the lease.
 	Lease time.Duration
 	Term  uint64
-	// LeaveWaiting makes Start return ErrStillStarting as soon as the server is waiting for WAL, which may never become
+	// ReturnOnWALWait makes Start return ErrStillStarting as soon as the server is waiting for WAL, which may never become
 	// available.
-	LeaveWaiting bool
+	ReturnOnWALWait bool
 	// Hold makes new connections wait until the server accepts them. If it is nil, they are refused.
 	Hold *guard.Hold
 	// Watchdog is the kernel watchdog, such as /dev/watchdog, that the guard uses while there
@@ -44,8 +44,8 @@ type StartOptions struct {
 
 const defaultStartTimeout = time.Minute
 
-// pollEvery is the interval at which postmaster.pid is polled during startup.
-const pollEvery = 5 * time.Millisecond
+// startPollInterval is the interval at which postmaster.pid is polled during startup.
+const startPollInterval = 5 * time.Millisecond
 
 // Start starts the server under a guard and waits until it accepts connections.
 //
@@ -80,7 +80,7 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	if err != nil {
 		return err
 	}
-	return p.awaitReady(ctx, p.keepGuard(client), logged, o.LeaveWaiting)
+	return p.awaitReady(ctx, p.keepGuard(client), logged, o.ReturnOnWALWait)
 }
 
 // checkStartable returns an error if the server must not be started: it runs already, its port
@@ -143,16 +143,16 @@ func (p *Process) guardConfig(o StartOptions) guard.Config {
 var ErrStillStarting = errors.New("PostgreSQL does not accept connections yet")
 
 // awaitReady waits until postmaster.pid shows that the server accepts connections.
-func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged int64, leaveWaiting bool) error {
-	wait := walWait{looked: time.Now()}
-	tick := time.NewTicker(pollEvery)
+func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged int64, returnOnWALWait bool) error {
+	wait := walWait{scannedAt: time.Now()}
+	tick := time.NewTicker(startPollInterval)
 	defer tick.Stop()
 	for {
 		file := p.readPostmasterPID()
 		if file.PID == client.Last().PID && (file.Status == "ready" || file.Status == "standby") {
 			return nil
 		}
-		if leaveWaiting && wait.lasts(p.cfg.DataDir) {
+		if returnOnWALWait && wait.isWaiting(p.cfg.DataDir) {
 			return fmt.Errorf("%w: it is waiting for WAL; see %s", ErrStillStarting, p.LogFile())
 		}
 		select {
@@ -215,7 +215,7 @@ func (p *Process) startError(since int64) error {
 	e := &StartError{Log: p.LogFile()}
 	e.Exit, _ = guard.ReadExit(p.exitFile())
 	lines := serverlog.Read(p.LogFile(), since)
-	e.Lines = serverlog.Complaints(lines)
+	e.Lines = serverlog.ErrorLines(lines)
 	e.Parameter, e.Reason = serverlog.Diagnose(strings.Join(lines, "\n"))
 	return e
 }

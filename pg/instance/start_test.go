@@ -22,7 +22,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestServerThatCannotStartSaysWhy(t *testing.T) {
+func TestStartErrorReportsCause(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -122,11 +122,11 @@ func TestOccupiedPortIsFoundBeforeTheStart(t *testing.T) {
 	pgtest.WantError(t, err, serverlog.ErrPortInUse, l.Addr().String(), "process "+strconv.Itoa(os.Getpid())+", ", "ports.postgres")
 }
 
-func TestPlaceWithoutAServerToStart(t *testing.T) {
+func TestStartWithoutDataDirectory(t *testing.T) {
 	pgtest.WantError(t, pgtest.New(t, "a").Process.Start(t.Context(), instance.StartOptions{}), nil, "there is no data directory")
 }
 
-func TestServerThatTakesLongIsLeftToStart(t *testing.T) {
+func TestSlowStartContinuesAfterTimeout(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -161,12 +161,12 @@ func TestServerThatTakesLongIsLeftToStart(t *testing.T) {
 		return awaited != 0 && awaited <= checkpoint && checkpoint-awaited < 16<<20
 	})
 	b.MustStop(t)
-	err = b.Process.Start(t.Context(), instance.StartOptions{Timeout: 10 * time.Minute, LeaveWaiting: true})
+	err = b.Process.Start(t.Context(), instance.StartOptions{Timeout: 10 * time.Minute, ReturnOnWALWait: true})
 	pgtest.WantError(t, err, instance.ErrStillStarting, "it is waiting for WAL")
 	b.MustStop(t)
 }
 
-func TestStoppingAndWhatIsKnownAfterwards(t *testing.T) {
+func TestStopAndExitStatus(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	exited := n.Process.Exited()
 	pgtest.WantError(t, n.Process.Start(t.Context(), instance.StartOptions{}), datadir.ErrRunning)
@@ -209,7 +209,7 @@ func TestStoppingAndWhatIsKnownAfterwards(t *testing.T) {
 
 // A server that stops writes its control file several times within the resolution of file
 // timestamps.
-func TestControlFileIsNotTakenForUnchangedByItsTime(t *testing.T) {
+func TestControlFileIsNotCachedByModTime(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	path := filepath.Join(n.DataDir(), "global", "pg_control")
 	before := pgtest.Inspect(t, n)
@@ -269,7 +269,7 @@ func TestLostGuard(t *testing.T) {
 	n.MustStart(t)
 }
 
-func TestRemainsOfADeadPostmasterAreCleared(t *testing.T) {
+func TestOrphansOfDeadPostmasterAreKilled(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	n.SQL(t, "CREATE TABLE public.marks (n int)")
 	busy := make(chan struct{})
@@ -360,7 +360,7 @@ func TestStopEscalates(t *testing.T) {
 
 // Clients of an adopted server expect its socket in the usual directory. The server must also start without that
 // directory, because /run is cleared at boot.
-func TestServerHasSocketsWhereClientsLook(t *testing.T) {
+func TestAdditionalSocketDirs(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	dir := filepath.Join(n.Dir, "for, clients")
 	if err := errors.Join(os.Mkdir(dir, 0o755), os.Chown(dir, int(n.Programs.User.UID), int(n.Programs.User.GID))); err != nil {

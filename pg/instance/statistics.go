@@ -56,10 +56,10 @@ UNION ALL SELECT 'pg_stat_checkpointer', '', '', jsonb_build_object('num_timed',
 const (
 	// statisticsTimeout is the statement timeout of the statistics query.
 	statisticsTimeout = 500 * time.Millisecond
-	// statisticsAge is how long a result is cached.
-	statisticsAge = time.Second
-	// statisticsIdle is how long the session stays open after the last query.
-	statisticsIdle = time.Minute
+	// statisticsCacheTTL is how long a result is cached.
+	statisticsCacheTTL = time.Second
+	// statisticsIdleTimeout is how long the session stays open after the last query.
+	statisticsIdleTimeout = time.Minute
 )
 
 // statistics reads the statistics in a dedicated session, so that probes are never delayed. The session stays open
@@ -78,7 +78,7 @@ func (mon *Monitor) Statistics(ctx context.Context) ([]Statistic, error) {
 	s := &mon.statistics
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.at) < statisticsAge {
+	if time.Since(s.at) < statisticsCacheTTL {
 		return s.rows, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*statisticsTimeout)
@@ -96,15 +96,15 @@ func (mon *Monitor) Statistics(ctx context.Context) ([]Statistic, error) {
 			rows, err = s.read(ctx, query)
 		}
 	}
-	if err != nil || !mon.sessions.entrance.IsLasting(s.conn) {
+	if err != nil || !mon.sessions.loginCache.IsReusable(s.conn) {
 		s.drop()
 		return rows, err
 	}
 	s.at, s.rows = time.Now(), rows
 	if s.idle == nil {
-		s.idle = time.AfterFunc(statisticsIdle, s.close)
+		s.idle = time.AfterFunc(statisticsIdleTimeout, s.close)
 	}
-	s.idle.Reset(statisticsIdle)
+	s.idle.Reset(statisticsIdleTimeout)
 	return rows, nil
 }
 

@@ -29,7 +29,7 @@ func (repl *Replication) ShutDownForSwitchover(ctx context.Context, timeout time
 		}
 		select {
 		case <-client.Done():
-			return repl.process.awaitEnd(ctx, client)
+			return repl.process.awaitExit(ctx, client)
 		case <-ctx.Done():
 			return fmt.Errorf("PostgreSQL has not shut down yet: %w", ctx.Err())
 		case <-time.After(shutdownPoll):

@@ -16,7 +16,7 @@ import (
 
 // If a standby receives the last WAL slowly, the primary's WAL sender keeps running. The
 // switchover need not wait for it.
-func TestAPrimaryHasHandedOverBeforeItsLastProcessEnds(t *testing.T) {
+func TestSwitchoverShutdownReturnsBeforeWALSenderExits(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	writing(t, a)
 	receiver := reading(t, b).Receiver
@@ -50,7 +50,7 @@ func TestAPrimaryHasHandedOverBeforeItsLastProcessEnds(t *testing.T) {
 	}
 }
 
-func TestAServerThatDoesNotRunHasHandedOver(t *testing.T) {
+func TestSwitchoverShutdownOfStoppedServer(t *testing.T) {
 	if err := pgtest.NewPrimary(t).Replication.ShutDownForSwitchover(t.Context(), time.Minute); err != nil {
 		t.Error(err)
 	}

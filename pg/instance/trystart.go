@@ -19,46 +19,46 @@ import (
 var (
 	// ErrWouldNotStart is returned by TryStart if PostgreSQL would certainly fail to start.
 	ErrWouldNotStart = errors.New("PostgreSQL would not start")
-	// ErrTrialFailed is returned by TryStart if the dry run failed for an unknown reason, which may be specific to dry
+	// ErrDryRunFailed is returned by TryStart if the dry run failed for an unknown reason, which may be specific to dry
 	// runs. If a dry run with other settings succeeds, the settings are the cause.
-	ErrTrialFailed = errors.New("a dry run of PostgreSQL's startup failed")
+	ErrDryRunFailed = errors.New("a dry run of PostgreSQL's startup failed")
 )
 
 // TryStart performs a dry run to check whether the server would start with the given configuration files. It affects
 // neither the data directory nor the server, which may be running. Any error other than ErrWouldNotStart and
-// ErrTrialFailed means that the check was inconclusive.
+// ErrDryRunFailed means that the check was inconclusive.
 //
 // TryStart runs the postmaster on an empty directory until it has read its configuration, loaded its libraries and
 // certificates, and computed its shared memory size. It does not check that enough memory is available, because the
 // running server occupies it.
 func (p *Process) TryStart(ctx context.Context, files pg.ConfigFiles) error {
-	p.trying.Lock()
-	defer p.trying.Unlock()
+	p.dryRunMu.Lock()
+	defer p.dryRunMu.Unlock()
 	dir := filepath.Join(p.SocketDir(), "trial")
-	if err := p.prepareTrial(dir, files); err != nil {
+	if err := p.prepareDryRun(dir, files); err != nil {
 		return fmt.Errorf("prepare a dry run of the new configuration: %w", errors.Join(err, p.dir.User.RemoveAll(dir)))
 	}
 	defer p.dir.User.RemoveAll(dir)
 	var output bytes.Buffer
 	var lines []string
 	err := p.dir.Run(ctx, program.Command{
-		Program: "postgres", Args: p.trialArgs(dir), Stdout: &output,
+		Program: "postgres", Args: p.dryRunArgs(dir), Stdout: &output,
 		Line: func(text string) bool { lines = append(lines, text); return true },
 	})
-	said := strings.Join(serverlog.Complaints(lines), "; ")
-	if p.cfg.Major < earlyMemorySize && strings.Contains(said, trialEnd) {
+	messages := strings.Join(serverlog.ErrorLines(lines), "; ")
+	if p.cfg.Major < earlyMemorySize && strings.Contains(messages, dryRunEnd) {
 		err = nil
 	}
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case err != nil && said == "":
+	case err != nil && messages == "":
 		return fmt.Errorf("test the new configuration: %w", err)
 	case err != nil:
-		if _, reason := serverlog.Diagnose(said); reason != nil {
-			return fmt.Errorf("%w: %w: %s", ErrWouldNotStart, reason, said)
+		if _, reason := serverlog.Diagnose(messages); reason != nil {
+			return fmt.Errorf("%w: %w: %s", ErrWouldNotStart, reason, messages)
 		}
-		return fmt.Errorf("%w: %s", ErrTrialFailed, said)
+		return fmt.Errorf("%w: %s", ErrDryRunFailed, messages)
 	}
 	return p.checkHugePages(files, strings.TrimSpace(output.String()))
 }
@@ -67,12 +67,12 @@ const (
 	// earlyMemorySize is the first major version that computes and prints the size of its shared
 	// memory (postgres -C) after it has loaded its libraries.
 	earlyMemorySize = 15
-	// trialEnd is the error with which a successful dry run exits on older versions: pg_notify is the first directory
+	// dryRunEnd is the error with which a successful dry run exits on older versions: pg_notify is the first directory
 	// that the postmaster opens after it has read its configuration and created shared memory.
-	trialEnd = `could not open directory "pg_notify"`
+	dryRunEnd = `could not open directory "pg_notify"`
 )
 
-func (p *Process) trialArgs(dir string) []string {
+func (p *Process) dryRunArgs(dir string) []string {
 	args := []string{
 		"-D", dir, "-c", "log_destination=stderr", "-c", "logging_collector=off", "-c", "lc_messages=C",
 		"-c", "log_line_prefix=", "-c", "listen_addresses=",
@@ -83,8 +83,8 @@ func (p *Process) trialArgs(dir string) []string {
 	return append(args, "-c", "unix_socket_directories=", "-c", "shared_buffers=1MB", "-c", "huge_pages=off")
 }
 
-// prepareTrial creates a minimal data directory that is sufficient for the postmaster to read its configuration.
-func (p *Process) prepareTrial(dir string, files pg.ConfigFiles) error {
+// prepareDryRun creates a minimal data directory that is sufficient for the postmaster to read its configuration.
+func (p *Process) prepareDryRun(dir string, files pg.ConfigFiles) error {
 	if err := p.dir.PrepareState(); err != nil {
 		return err
 	}
@@ -154,18 +154,18 @@ func (p *Process) checkHugePages(files pg.ConfigFiles, needed string) error {
 	if hugePages.Normalize(settings["huge_pages"]) != "on" || settings["huge_page_size"] != "" {
 		return nil
 	}
-	there, known := hugePagesOfKernel()
+	available, known := kernelHugePages()
 	count, _ := strconv.Atoi(needed)
-	if !known || there > 0 && count <= there {
+	if !known || available > 0 && count <= available {
 		return nil
 	}
 	return fmt.Errorf("%w: with huge_pages = on it needs %d huge pages, and the kernel has %d: "+
-		"raise vm.nr_hugepages, or set huge_pages = try", ErrWouldNotStart, max(count, 1), there)
+		"raise vm.nr_hugepages, or set huge_pages = try", ErrWouldNotStart, max(count, 1), available)
 }
 
-// hugePagesOfKernel returns the maximum number of huge pages of the default size. It returns false if the kernel does
+// kernelHugePages returns the maximum number of huge pages of the default size. It returns false if the kernel does
 // not report it.
-func hugePagesOfKernel() (number int, known bool) {
+func kernelHugePages() (number int, known bool) {
 	text, err := os.ReadFile("/proc/sys/vm/nr_hugepages")
 	if err != nil {
 		return 0, false

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestTrialOfSettingsBesideARunningServer(t *testing.T) {
+func TestDryRunWhileServerIsRunning(t *testing.T) {
 	n := pgtest.StartPrimary(t)
 	before := pgtest.Probe(t, n)
 	for name, test := range map[string]struct {
@@ -51,7 +51,7 @@ func TestTrialOfSettingsBesideARunningServer(t *testing.T) {
 }
 
 // Files that the configuration names without a path are in the data directory.
-func TestTrialFindsFilesOfTheDataDirectory(t *testing.T) {
+func TestDryRunFindsFilesInDataDirectory(t *testing.T) {
 	n := pgtest.StartPrimary(t)
 	for _, name := range []string{"server.crt", "server.key"} {
 		if err := n.Programs.User.WriteFile(filepath.Join(n.DataDir(), name), []byte("no certificate")); err != nil {

@@ -27,18 +27,18 @@ type walWait struct {
 	since time.Time // when the process was first seen sleeping at this segment; zero while it is active
 	// awake is set if the process was active at the last scan. It wakes periodically to retry, so a single such
 	// observation is inconclusive.
-	awake  bool
-	looked time.Time
+	awake     bool
+	scannedAt time.Time
 	// waited is the process ID of the last startup process that waited for WAL. It may need more WAL before the server
 	// is consistent.
 	waited int
 }
 
 // isWaiting scans the server's processes if a scan is due, and reports whether the server is waiting for WAL.
-func (w *walWait) lasts(dataDir string) bool {
+func (w *walWait) isWaiting(dataDir string) bool {
 	now := time.Now()
-	if now.Sub(w.looked) >= walWaitInterval {
-		w.looked = now
+	if now.Sub(w.scannedAt) >= walWaitInterval {
+		w.scannedAt = now
 		reads, sleeping := findStartupProcess(dataDir)
 		if reads != w.reads || !sleeping && w.awake {
 			w.reads, w.since = reads, time.Time{}
@@ -84,7 +84,7 @@ func findStartupProcess(dataDir string) (found startupProcess, sleeping bool) {
 // server has yet to reach. The caller must hold the lock of the cached session.
 func (mon *Monitor) awaitedWAL(ctx context.Context) pg.LSN {
 	w := &mon.sessions.cached.walWait
-	if w.lasts(mon.cfg.DataDir) {
+	if w.isWaiting(mon.cfg.DataDir) {
 		w.waited = w.reads.pid
 	}
 	if w.reads.pid == 0 || w.reads.pid != w.waited {

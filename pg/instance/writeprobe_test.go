@@ -124,7 +124,7 @@ func TestLeasedServer(t *testing.T) {
 	}
 }
 
-func TestLaunchNote(t *testing.T) {
+func TestRecordStart(t *testing.T) {
 	n := pgtest.New(t, "a")
 	if got, _, err := n.History.LastStart(); got != 0 || err != nil {
 		t.Errorf("before the first: %d, %v", got, err)

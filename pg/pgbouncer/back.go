@@ -8,13 +8,13 @@ import (
 	"github.com/ramhq/ram/reconcile/pooling"
 )
 
-// backInterval is the retry interval for logging in to an unavailable server.
-const backInterval = 100 * time.Millisecond
+// reconnectInterval is the retry interval for logging in to an unavailable server.
+const reconnectInterval = 100 * time.Millisecond
 
-// noticeReturn makes PgBouncer reconnect as soon as an unresponsive server is available again. PgBouncer does not see
+// reconnectWhenAvailable makes PgBouncer reconnect as soon as an unresponsive server is available again. PgBouncer does not see
 // that a port is closed (see sockets.go), and the kernel retransmits its SYN with a backoff of up to 8 s. ctx is the
 // context of the process.
-func (p *process) noticeReturn(ctx context.Context, load Load) {
+func (p *process) reconnectWhenAvailable(ctx context.Context, load Load) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	onlyLogsIn := load.Waiting > 0 && load.loggingIn > 0 && load.loggingIn == load.Connections
@@ -32,7 +32,7 @@ func (p *process) noticeReturn(ctx context.Context, load Load) {
 				break
 			}
 			wasAway = true
-			clock.Sleep(ctx, backInterval)
+			clock.Sleep(ctx, reconnectInterval)
 		}
 		if wasAway && p.awaits(server) {
 			if _, err := command(ctx, settings.Config, "RECONNECT"); err != nil {

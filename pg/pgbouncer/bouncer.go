@@ -31,17 +31,17 @@ type bouncer struct {
 	mu      sync.Mutex // guards the following fields
 	child   *exec.Cmd  // nil while PgBouncer does not run
 	problem string     // the latest error that PgBouncer has logged since its start
-	// listens is set when PgBouncer has logged that it listens on a TCP port. whyNotListen is its latest failure to
+	// listens is set when PgBouncer has logged that it listens on a TCP port. listenError is its latest failure to
 	// listen.
-	listens      bool
-	whyNotListen string
+	listens     bool
+	listenError string
 }
 
 const (
 	// A PgBouncer that exits soon after starting is restarted with exponential backoff.
-	restartPause    = 100 * time.Millisecond
-	maxRestartPause = 5 * time.Second
-	soon            = 10 * time.Second
+	restartDelay      = 100 * time.Millisecond
+	maxRestartDelay   = 5 * time.Second
+	backoffResetAfter = 10 * time.Second
 )
 
 // run starts PgBouncer and restarts it whenever it exits, until ctx is done. command returns its command line.
@@ -51,7 +51,7 @@ const (
 func (b *bouncer) run(ctx context.Context, command func(context.Context) ([]string, error)) {
 	runtime.LockOSThread()
 	if made, err := makeSockets(b.log); err != nil {
-		b.log.Info().Err(err).Msg(refusalsAreHeard)
+		b.log.Info().Err(err).Msg(noSocketFilterMessage)
 	} else {
 		defer made.close()
 		go made.serve()
@@ -63,10 +63,10 @@ func (b *bouncer) run(ctx context.Context, command func(context.Context) ([]stri
 			b.problem = cmp.Or(b.problem, err.Error())
 			b.mu.Unlock()
 		}
-		if time.Since(began) > soon {
+		if time.Since(began) > backoffResetAfter {
 			retry = 0
 		}
-		clock.Sleep(ctx, backoff.Delay(restartPause, maxRestartPause, retry))
+		clock.Sleep(ctx, backoff.Delay(restartDelay, maxRestartDelay, retry))
 	}
 }
 
@@ -82,7 +82,7 @@ func (b *bouncer) runOnce(ctx context.Context, command func(context.Context) ([]
 	b.mu.Lock()
 	err = child.Start()
 	if err == nil {
-		b.child, b.problem, b.listens, b.whyNotListen = child, "", false, ""
+		b.child, b.problem, b.listens, b.listenError = child, "", false, ""
 	}
 	b.mu.Unlock()
 	if err != nil {
@@ -150,11 +150,11 @@ func (b *bouncer) note(line string) (useless bool) {
 	case level == "FATAL", level == "ERROR":
 		b.problem = message
 	case strings.HasPrefix(message, "cannot listen on "):
-		b.whyNotListen = message
+		b.listenError = message
 	case strings.HasPrefix(message, "listening on ") && !strings.HasPrefix(message, "listening on unix:"):
 		b.listens = true
-	case strings.HasPrefix(message, "process up:") && !b.listens && b.whyNotListen != "":
-		b.problem = b.whyNotListen + "; choose another port in the pooler block"
+	case strings.HasPrefix(message, "process up:") && !b.listens && b.listenError != "":
+		b.problem = b.listenError + "; choose another port in the pooler block"
 		return true
 	}
 	return false

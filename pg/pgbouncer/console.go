@@ -63,20 +63,20 @@ func pause(ctx context.Context, c pooling.Config) error {
 	defer context.AfterFunc(ctx, func() { conn.Conn().Close() })()
 	// Canceling the context would send PgBouncer a cancel request, which ends every hold.
 	_, err = conn.Exec(context.WithoutCancel(ctx), "PAUSE").ReadAll()
-	return unlessRefused(err)
+	return ignoreServerError(err)
 }
 
 // resume resumes clients. It is not an error if they are not held, as after a restart of PgBouncer.
 func resume(ctx context.Context, c pooling.Config) error {
 	_, err := command(ctx, c, "RESUME")
-	return unlessRefused(err)
+	return ignoreServerError(err)
 }
 
-// unlessRefused returns nil for PgBouncer's error responses to PAUSE and RESUME: "already suspended/paused" and "pooler
+// ignoreServerError returns nil for PgBouncer's error responses to PAUSE and RESUME: "already suspended/paused" and "pooler
 // is not paused/suspended".
-func unlessRefused(err error) error {
-	var refusal *pgconn.PgError
-	if errors.As(err, &refusal) {
+func ignoreServerError(err error) error {
+	var pgErr *pgconn.PgError
+	if errors.As(err, &pgErr) {
 		return nil
 	}
 	return err

@@ -17,9 +17,9 @@ type hold struct {
 	idle, ended chan struct{}
 	idleOnce    sync.Once
 	// cancel is closed when the change is canceled.
-	cancel     chan struct{}
-	cancelOnce sync.Once
-	asked      time.Time // when the hold was requested
+	cancel      chan struct{}
+	cancelOnce  sync.Once
+	requestedAt time.Time // when the hold was requested
 
 	// The following fields are guarded by process.mu.
 
@@ -43,7 +43,7 @@ var errNotHeld = errors.New("clients could not be held")
 // Clients are resumed after at most twice limit, even if ramd or the primary fails. A repeated call restarts that
 // timeout. Clients that read from a standby are not held.
 func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bool, err error) {
-	asked, timeout := time.Now(), time.After(limit)
+	requestedAt, timeout := time.Now(), time.After(limit)
 	p.mu.Lock()
 	for p.hold != nil && p.hold.ending { // clients are about to be resumed and must be held again
 		before := p.hold
@@ -53,7 +53,7 @@ func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bo
 		case <-timeout:
 			return false, nil
 		}
-		asked = time.Now()
+		requestedAt = time.Now()
 		p.mu.Lock()
 	}
 	if p.settings.Config.Reads && p.target.Node != p.settings.Primary {
@@ -62,7 +62,7 @@ func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bo
 	}
 	h := p.hold
 	if h == nil {
-		h = p.newHold(ctx, asked, limit)
+		h = p.newHold(ctx, requestedAt, limit)
 	}
 	h.deadline = time.Now().Add(2 * limit)
 	if p.settings.Config.Pooler.Mode == spec.PoolSessions {
@@ -77,16 +77,16 @@ func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bo
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	neverBegun := !h.begun && time.Since(h.asked) >= limit
-	if !h.resumed && (neverBegun || ended(h.ended)) {
+	neverBegun := !h.begun && time.Since(h.requestedAt) >= limit
+	if !h.resumed && (neverBegun || isClosed(h.ended)) {
 		return false, errNotHeld
 	}
 	return false, nil
 }
 
 // newHold begins a hold. The caller holds mu.
-func (p *process) newHold(ctx context.Context, asked time.Time, limit time.Duration) *hold {
-	h := &hold{idle: make(chan struct{}), ended: make(chan struct{}), cancel: make(chan struct{}), asked: asked}
+func (p *process) newHold(ctx context.Context, requestedAt time.Time, limit time.Duration) *hold {
+	h := &hold{idle: make(chan struct{}), ended: make(chan struct{}), cancel: make(chan struct{}), requestedAt: requestedAt}
 	p.hold = h
 	if p.stopFollowing != nil {
 		p.stopFollowing()
@@ -118,11 +118,11 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 	w := watchServers(ctx, settings, whileClientsWait, settings.Servers...)
 	defer w.close()
 	to := had
-	if p.awaitFirstSight(h, w, had, limit) {
+	if p.awaitFirstObservation(h, w, had, limit) {
 		p.mu.Lock()
 		h.begun = true
 		p.mu.Unlock()
-		before := pooling.NewHold(w.sights())
+		before := pooling.NewHold(w.observations())
 		p.log.Info().Msg("holding clients for a planned change of the primary")
 		pausing, stopPausing := context.WithCancel(ctx)
 		var paused sync.WaitGroup
@@ -140,15 +140,15 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 	p.endHold(ctx, h, to)
 }
 
-// awaitFirstSight waits for a first observation of the current primary, which is needed to distinguish it from the next
+// awaitFirstObservation waits for a first observation of the current primary, which is needed to distinguish it from the next
 // one. It returns false if that takes longer than limit, or if another server has become the primary.
-func (p *process) awaitFirstSight(h *hold, w *watch, had pooling.Server, limit time.Duration) bool {
+func (p *process) awaitFirstObservation(h *hold, w *watch, had pooling.Server, limit time.Duration) bool {
 	timeout := time.After(limit)
 	for {
-		if w.sight(had.Node).Primary {
+		if w.observation(had.Node).Primary {
 			return true
 		}
-		if pooling.Replaced(w.sights(), had) {
+		if pooling.Replaced(w.observations(), had) {
 			return false
 		}
 		select {
@@ -173,7 +173,7 @@ func (p *process) keepPaused(ctx context.Context, h *hold) {
 		p.mu.Unlock()
 		err := pause(ctx, config)
 		if err != nil && p.bouncer.running() {
-			clock.Sleep(ctx, lookEvery)
+			clock.Sleep(ctx, pollInterval)
 			continue
 		}
 		h.idleOnce.Do(func() { close(h.idle) }) // a PgBouncer that does not run has no clients
@@ -188,14 +188,14 @@ func (p *process) keepPaused(ctx context.Context, h *hold) {
 // to which clients should be routed.
 func (p *process) awaitPrimary(ctx context.Context, h *hold, w *watch, before pooling.Hold, had pooling.Server) pooling.Server {
 	for {
-		if to, ok := before.NewPrimary(w.sights()); ok {
+		if to, ok := before.NewPrimary(w.observations()); ok {
 			return to
 		}
 		p.mu.Lock()
 		left := time.Until(h.deadline)
 		p.mu.Unlock()
 		if left <= 0 {
-			to := pooling.LastResort(w.sights(), had)
+			to := pooling.Fallback(w.observations(), had)
 			p.log.Warn().Str("server", to.Node).Msg("the hold timed out; resuming clients without a new primary")
 			return to
 		}
@@ -229,7 +229,7 @@ func (p *process) endHold(ctx context.Context, h *hold, to pooling.Server) {
 		if err == nil || ctx.Err() != nil {
 			break
 		}
-		time.Sleep(lookEvery)
+		time.Sleep(pollInterval)
 	}
 	if err != nil && ctx.Err() == nil {
 		p.log.Warn().Err(err).Msg("restarting PgBouncer, because it did not resume clients")

@@ -26,7 +26,7 @@ import (
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // testTimeout is the timeout for any expected event, and allows for a loaded machine.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 const loginPassword = "pooler-secret"
 
@@ -63,7 +63,7 @@ func (h *host) newTestProcess(t *testing.T, change func(*Settings)) *process {
 		Config:  pooling.Config{Host: "127.0.0.1", Pooler: spec.NewPooler(), Dir: newDir(t)},
 		Servers: []pooling.Server{{Node: "a", Host: "127.0.0.1", Port: h.server.Config.Port}},
 	}
-	s.Config.Pooler.Port, s.Config.Pooler.HoldTimeout = pgtest.FreePort(t), spec.Duration(patience)
+	s.Config.Pooler.Port, s.Config.Pooler.HoldTimeout = pgtest.FreePort(t), spec.Duration(testTimeout)
 	if change != nil {
 		change(&s)
 	}
@@ -105,7 +105,7 @@ func TestHoldOfAProcess(t *testing.T) {
 	h := newHost(t)
 	t.Run("nobody waits for a PgBouncer that does not run", func(t *testing.T) {
 		p := h.newTestProcess(t, nil)
-		if idle, err := p.holdClients(t.Context(), patience); !idle || err != nil {
+		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
 			t.Errorf("idle %t, %v", idle, err)
 		}
 	})
@@ -113,14 +113,14 @@ func TestHoldOfAProcess(t *testing.T) {
 		p := h.newTestProcess(t, func(s *Settings) { s.Config.Reads = true })
 		runInstead(t, p)
 		p.target = pooling.Server{Node: "b"}
-		if idle, err := p.holdClients(t.Context(), patience); !idle || err != nil || p.hold != nil {
+		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil || p.hold != nil {
 			t.Errorf("idle %t, %v, hold %v", idle, err, p.hold)
 		}
 	})
 	t.Run("it ends when the primary has died and another has taken over", func(t *testing.T) {
 		lost := pooling.Server{Node: "lost", Host: "127.0.0.1", Port: pgtest.FreePort(t)}
 		p := h.newTestProcess(t, func(s *Settings) { s.Servers, s.Primary = append(s.Servers, lost), lost.Node })
-		if _, err := p.holdClients(t.Context(), patience); err == nil {
+		if _, err := p.holdClients(t.Context(), testTimeout); err == nil {
 			t.Error("clients wait although nothing tells when to let them go on")
 		}
 		s := p.settings
@@ -144,7 +144,7 @@ func TestHoldOfAProcess(t *testing.T) {
 		held := make(chan struct{})
 		go func() {
 			defer close(held)
-			if idle, err := p.holdClients(t.Context(), patience); idle || err != nil {
+			if idle, err := p.holdClients(t.Context(), testTimeout); idle || err != nil {
 				t.Errorf("idle %t, %v: another change has let clients go on, and their transactions may still run", idle, err)
 			}
 		}()
@@ -159,7 +159,7 @@ func TestHoldOfAProcess(t *testing.T) {
 	t.Run("clients in sessions are not waited for, but the primary is", func(t *testing.T) {
 		h.server.MustStop(t)
 		p := h.newTestProcess(t, func(s *Settings) { s.Config.Pooler.Mode = spec.PoolSessions })
-		if idle, err := p.holdClients(t.Context(), patience); idle || err != nil {
+		if idle, err := p.holdClients(t.Context(), testTimeout); idle || err != nil {
 			t.Fatalf("idle %t, %v", idle, err)
 		}
 		p.mu.Lock()

@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// resumeLimit is the timeout of the operator's resume command.
-	resumeLimit = 10 * time.Second
-	// holdLimit is longer than any hold.
-	holdLimit = time.Hour
-	// resumePause is the retry interval of a failed resume command.
-	resumePause = 5 * time.Second
+	// resumeCommandTimeout is the timeout of the operator's resume command.
+	resumeCommandTimeout = 10 * time.Second
+	// holdCommandTimeout is longer than any hold.
+	holdCommandTimeout = time.Hour
+	// resumeRetryInterval is the retry interval of a failed resume command.
+	resumeRetryInterval = 5 * time.Second
 )
 
 // hook runs the operator's commands that hold the clients of external poolers.
@@ -53,14 +53,14 @@ func (p *process) keepHeld(ctx context.Context, h *hold) {
 	p.mu.Lock()
 	command, primary := p.settings.Hook.Hold, p.target
 	p.mu.Unlock()
-	err := p.hook.run(ctx, "hold", command, holdLimit, primary)
+	err := p.hook.run(ctx, "hold", command, holdCommandTimeout, primary)
 	switch {
 	case err == nil:
 		h.idleOnce.Do(func() { close(h.idle) })
 	case ctx.Err() != nil:
 		err = errors.New("the hold command was still running when clients had to be resumed")
 	}
-	if !ended(h.cancel) { // otherwise it was canceled, perhaps because of a long transaction
+	if !isClosed(h.cancel) { // otherwise it was canceled, perhaps because of a long transaction
 		p.hook.noteHold(err)
 	}
 	if err != nil {
@@ -68,7 +68,7 @@ func (p *process) keepHeld(ctx context.Context, h *hold) {
 	}
 }
 
-func ended(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true
@@ -89,7 +89,7 @@ func (p *process) endHookHold(ctx context.Context, h *hold, to pooling.Server) {
 		if err = p.resumeAt(context.WithoutCancel(ctx), to); err == nil {
 			break
 		}
-		time.Sleep(lookEvery)
+		time.Sleep(pollInterval)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -104,7 +104,7 @@ func (p *process) resumeAt(ctx context.Context, to pooling.Server) error {
 	p.mu.Lock()
 	command := p.settings.Hook.Resume
 	p.mu.Unlock()
-	err := p.hook.run(ctx, "resume", command, resumeLimit, to)
+	err := p.hook.run(ctx, "resume", command, resumeCommandTimeout, to)
 	if ctx.Err() == nil {
 		p.hook.noteResume(err)
 	}
@@ -114,7 +114,7 @@ func (p *process) resumeAt(ctx context.Context, to pooling.Server) error {
 // resumeAtPrimary is the equivalent of connectTo for external poolers.
 func (p *process) resumeAtPrimary(ctx context.Context, to pooling.Server) error {
 	if err := p.resumeAt(ctx, to); err != nil {
-		clock.Sleep(ctx, resumePause)
+		clock.Sleep(ctx, resumeRetryInterval)
 		return err
 	}
 	p.mu.Lock()

@@ -44,7 +44,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 			t.Fatal(err)
 		}
 		pgtest.WaitFor(t, "the first command, for clients that an earlier process has left waiting", func() bool { return called() == "resume a a" })
-		if idle, err := p.holdClients(t.Context(), patience); !idle || err != nil {
+		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
 			t.Errorf("idle %t, %v", idle, err)
 		}
 		if got := called(); got != "resume a a, hold a a" {
@@ -59,7 +59,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 	})
 	t.Run("not if the command fails", func(t *testing.T) {
 		p, called := hooked(t, h, "exit 3", "")
-		if idle, err := p.holdClients(t.Context(), patience); idle || err == nil {
+		if idle, err := p.holdClients(t.Context(), testTimeout); idle || err == nil {
 			t.Errorf("idle %t, %v", idle, err)
 		}
 		if got := called(); got != "hold a a, resume a a" {
@@ -77,7 +77,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 			began := time.Now()
 			idle, err := p.holdClients(t.Context(), limit)
 			pgtest.WaitFor(t, "clients go on", func() bool { return strings.HasSuffix(called(), "resume a a") })
-			if (errors.Is(err, errNotHeld) || called() == "resume a a") && limit < patience/2 {
+			if (errors.Is(err, errNotHeld) || called() == "resume a a") && limit < testTimeout/2 {
 				t.Logf("the hold did not begin within %s", limit)
 				continue
 			}
@@ -93,12 +93,12 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 	})
 	t.Run("once more for a change that begins while they go on", func(t *testing.T) {
 		p, called := hooked(t, h, "", "sleep 0.5")
-		if idle, err := p.holdClients(t.Context(), patience); !idle || err != nil {
+		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
 			t.Fatalf("idle %t, %v", idle, err)
 		}
 		go p.resumeClients()
 		pgtest.WaitFor(t, "clients begin to go on", func() bool { return called() == "hold a a, resume a a" })
-		if idle, err := p.holdClients(t.Context(), patience); !idle || err != nil {
+		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
 			t.Errorf("idle %t, %v", idle, err)
 		}
 		if got := called(); got != "hold a a, resume a a, hold a a" {
@@ -107,7 +107,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 	})
 }
 
-func TestPeopleAreToldOnceOfACommandThatKeepsFailing(t *testing.T) {
+func TestRepeatedCommandFailureIsReportedOnce(t *testing.T) {
 	p, _ := hooked(t, newHost(t), "", "exit 4")
 	var problems []string
 	for i := range 2 {

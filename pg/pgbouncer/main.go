@@ -67,7 +67,7 @@ func run(in io.Reader, out, logs io.Writer, log zerolog.Logger) error {
 			work.Wait()
 			return Response{}
 		}
-		return p.answer(ctx, r)
+		return p.execute(ctx, r)
 	})
 	writeLine(out, Response{})
 	log.Info().Str("server", p.target.Node).Bool("hook", p.hook != nil).Msg("holding clients for planned changes")
@@ -111,14 +111,14 @@ func listen(path string) (net.Listener, error) {
 }
 
 // serve handles one request per connection until the listener is closed.
-func serve(ctx context.Context, listener net.Listener, answerTo func(request) Response) {
+func serve(ctx context.Context, listener net.Listener, handle func(request) Response) {
 	for {
 		conn, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) || ctx.Err() != nil {
 			return
 		}
 		if err != nil { // a temporary error, such as too many open files
-			time.Sleep(restartPause)
+			time.Sleep(restartDelay)
 			continue
 		}
 		go func() {
@@ -132,7 +132,7 @@ func serve(ctx context.Context, listener net.Listener, answerTo func(request) Re
 				writeLine(conn, Response{Error: err.Error()})
 				return
 			}
-			writeLine(conn, answerTo(r))
+			writeLine(conn, handle(r))
 		}()
 	}
 }

@@ -42,7 +42,7 @@ type process struct {
 	// progress that it has observed.
 	watched  Settings
 	progress pooling.Progress
-	// awaitsReturn is set while noticeReturn waits for a server.
+	// awaitsReturn is set while reconnectWhenAvailable waits for a server.
 	awaitsReturn bool
 	background   sync.WaitGroup
 }
@@ -120,7 +120,7 @@ func identify(c pooling.Config) (text string) {
 }
 
 // execute runs a request from ramd.
-func (p *process) answer(ctx context.Context, r request) (a Response) {
+func (p *process) execute(ctx context.Context, r request) (a Response) {
 	var err error
 	switch {
 	case r.Op == opStatus:
@@ -139,7 +139,7 @@ func (p *process) answer(ctx context.Context, r request) (a Response) {
 		a.Error = err.Error()
 	}
 	a.Status = p.status(ctx)
-	p.noticeReturn(ctx, a.Status.Load)
+	p.reconnectWhenAvailable(ctx, a.Status.Load)
 	return a
 }
 
@@ -236,13 +236,13 @@ func (p *process) followPrimary(ctx context.Context) {
 	to, ok := p.settings.server(p.settings.Primary)
 	next := awaited{to, p.settings.Config, p.settings.Password}
 	if p.stopFollowing != nil {
-		if ok && !p.leadsTo(to) && next == p.awaited {
+		if ok && !p.routesTo(to) && next == p.awaited {
 			return // settings arrive every second; a login to a busy server may take longer
 		}
 		p.stopFollowing()
 		p.stopFollowing = nil
 	}
-	if !ok || p.leadsTo(to) {
+	if !ok || p.routesTo(to) {
 		return
 	}
 	p.awaited = next
@@ -252,11 +252,11 @@ func (p *process) followPrimary(ctx context.Context) {
 		w := watchServers(ctx, settings, whileClientsWait, to)
 		defer w.close()
 		for {
-			if w.sight(to.Node).Primary {
+			if w.observation(to.Node).Primary {
 				if err := p.connectTo(ctx, to); err == nil || ctx.Err() != nil {
 					return
 				}
-				clock.Sleep(ctx, restartPause)
+				clock.Sleep(ctx, restartDelay)
 			}
 			select {
 			case <-ctx.Done():
@@ -268,8 +268,8 @@ func (p *process) followPrimary(ctx context.Context) {
 	})
 }
 
-// leadsTo reports whether clients are already routed to a server.
-func (p *process) leadsTo(to pooling.Server) bool {
+// routesTo reports whether clients are already routed to a server.
+func (p *process) routesTo(to pooling.Server) bool {
 	return to == p.target && (p.hook == nil || !p.outdated)
 }
 

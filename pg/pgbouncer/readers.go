@@ -20,7 +20,7 @@ func (p *process) followStandbys(ctx context.Context) {
 	p.watched = settings
 	ctx, p.stopFollowing = context.WithCancel(ctx)
 	w := newWatch(forReaders)
-	w.lead = func(ctx context.Context) error { return p.leadReaders(ctx, settings, w) }
+	w.lead = func(ctx context.Context) error { return p.routeReaders(ctx, settings, w) }
 	p.background.Go(func() {
 		w.start(ctx, settings, settings.Servers)
 		defer w.close()
@@ -35,18 +35,18 @@ func (p *process) followStandbys(ctx context.Context) {
 	})
 }
 
-var errNotAsked = errors.New("not all servers have been polled yet")
+var errNotPolled = errors.New("not all servers have been polled yet")
 
-// leadReaders routes clients to the server selected for reads, based on the latest observations.
-func (p *process) leadReaders(ctx context.Context, s Settings, answers *watch) error {
+// routeReaders routes clients to the server selected for reads, based on the latest observations.
+func (p *process) routeReaders(ctx context.Context, s Settings, watcher *watch) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if ctx.Err() != nil || p.hold != nil {
 		return errHeld
 	}
-	seen := answers.sights()
+	seen := watcher.observations()
 	if len(seen) < len(s.Servers) {
-		return errNotAsked
+		return errNotPolled
 	}
 	p.progress.Add(seen, time.Now())
 	to := s.Readers.Server(seen, p.progress, p.target)

@@ -33,7 +33,7 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 	leave := func() time.Duration {
 		began := time.Now()
 		pgtest.WaitFor(t, "the standby answers in time", func() bool {
-			return b.Clients.SendReadersAway(t.Context(), pooling.LoginRole) == nil
+			return b.Clients.DrainReaders(t.Context(), pooling.LoginRole) == nil
 		})
 		return time.Since(began)
 	}

@@ -21,8 +21,8 @@ type sockets struct {
 	log   zerolog.Logger
 }
 
-// refusalsAreHeard is logged if the host does not allow the filter.
-const refusalsAreHeard = "could not filter PgBouncer's sockets: if PostgreSQL crashes, clients are rejected until there is a primary again"
+// noSocketFilterMessage is logged if the host does not allow the filter.
+const noSocketFilterMessage = "could not filter PgBouncer's sockets: if PostgreSQL crashes, clients are rejected until there is a primary again"
 
 // architectures maps each supported GOARCH to the kernel's audit architecture.
 var architectures = map[string]uint32{"amd64": unix.AUDIT_ARCH_X86_64, "arm64": unix.AUDIT_ARCH_AARCH64}
@@ -122,10 +122,10 @@ func (s *sockets) serve() {
 			continue
 		}
 		var failed error
-		err = calls.Control(func(listener uintptr) { failed = call.answer(listener) })
+		err = calls.Control(func(listener uintptr) { failed = call.respond(listener) })
 		if failed != nil && !explained {
 			explained = true
-			s.log.Info().Err(failed).Msg(refusalsAreHeard)
+			s.log.Info().Err(failed).Msg(noSocketFilterMessage)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func (s *sockets) close() { _ = s.calls.Close() }
 
 // respond gives the caller of socket(2) a socket that ignores refusals. If that fails, the system call continues
 // normally.
-func (c systemCall) answer(listener uintptr) error {
+func (c systemCall) respond(listener uintptr) error {
 	result := callResult{id: c.id}
 	number, err := c.addSocket(listener)
 	if err == nil {

@@ -34,7 +34,7 @@ func needFilters(t *testing.T) {
 	}
 }
 
-func TestAProgramWaitsForAPortWhereNobodyListens(t *testing.T) {
+func TestChildWaitsForClosedPort(t *testing.T) {
 	needFilters(t)
 	port := strconv.Itoa(pgtest.FreePort(t))
 	connected := make(chan error, 1)
@@ -65,7 +65,7 @@ func TestAProgramWaitsForAPortWhereNobodyListens(t *testing.T) {
 }
 
 // PgBouncer would detect it by itself, but only after several seconds.
-func TestPgBouncerHearsThatAServerIsBack(t *testing.T) {
+func TestPgBouncerReconnectsWhenServerReturns(t *testing.T) {
 	h := newHost(t)
 	p := h.newTestProcess(t, nil)
 	runInstead(t, p)
@@ -75,9 +75,9 @@ func TestPgBouncerHearsThatAServerIsBack(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel) // before the process closes
 	for _, load := range []Load{{}, {Waiting: 1, Connections: 2, loggingIn: 1}, {Waiting: 1, Connections: 1, loggingIn: 1}} {
-		p.noticeReturn(ctx, load)
+		p.reconnectWhenAvailable(ctx, load)
 	}
-	time.Sleep(2 * backInterval)
+	time.Sleep(2 * reconnectInterval)
 	if got := c.received(); len(got) > 0 {
 		t.Errorf("PgBouncer was told %q while the server is away", got)
 	}

@@ -19,30 +19,30 @@ import (
 )
 
 const (
-	// lookEvery is the polling interval while clients wait.
-	lookEvery = 10 * time.Millisecond
+	// pollInterval is the polling interval while clients wait.
+	pollInterval = 10 * time.Millisecond
 	// A server that has not responded for this long is polled only once per second: it may have run out of connections.
-	unansweredFor = 5 * time.Second
-	// answerLimit is the timeout of a login or query. Each server is polled independently.
-	answerLimit = 2 * time.Second
+	slowPollAfter = 5 * time.Second
+	// pollTimeout is the timeout of a login or query. Each server is polled independently.
+	pollTimeout = 2 * time.Second
 )
 
 // pace holds the polling interval of a watch, and its delay before reconnecting.
-type pace struct{ ask, reconnect time.Duration }
+type pace struct{ poll, reconnect time.Duration }
 
 var (
 	// Reconnect slowly: a server that is shutting down forks a process and performs a TLS handshake for each login that
 	// it rejects, which delays the shutdown.
-	whileClientsWait = pace{lookEvery, 50 * time.Millisecond}
+	whileClientsWait = pace{pollInterval, 50 * time.Millisecond}
 	forReaders       = pace{500 * time.Millisecond, time.Second}
 )
 
-// stayAway is how long readers avoid a server that has terminated the pooler's session but accepts a new one. Such a
-// server is about to stop. See instance.Clients.SendReadersAway, which may wait almost as long.
-const stayAway = 3 * time.Second
+// readerAvoidPeriod is how long readers avoid a server that has terminated the pooler's session but accepts a new one. Such a
+// server is about to stop. See instance.Clients.DrainReaders, which may wait almost as long.
+const readerAvoidPeriod = 3 * time.Second
 
-// sightQuery needs no privileges. The name of a WAL file begins with the timeline.
-const sightQuery = `SELECT NOT pg_is_in_recovery(), (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint,
+// observeQuery needs no privileges. The name of a WAL file begins with the timeline.
+const observeQuery = `SELECT NOT pg_is_in_recovery(), (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint,
   CASE WHEN pg_is_in_recovery() THEN '0' ELSE left(pg_walfile_name(pg_current_wal_lsn()), 8) END,
   CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END`
 
@@ -57,7 +57,7 @@ type watch struct {
 	lead func(context.Context) error
 
 	mu   sync.Mutex
-	seen map[string]pooling.Sight // by node; only servers that have been polled
+	seen map[string]pooling.Observation // by node; only servers that have been polled
 }
 
 // watchServers starts polling each server. The caller must close the watch.
@@ -68,13 +68,13 @@ func watchServers(ctx context.Context, s Settings, pace pace, servers ...pooling
 }
 
 func newWatch(pace pace) *watch {
-	return &watch{pace: pace, changed: make(chan struct{}, 1), seen: map[string]pooling.Sight{}}
+	return &watch{pace: pace, changed: make(chan struct{}, 1), seen: map[string]pooling.Observation{}}
 }
 
 func (w *watch) start(ctx context.Context, s Settings, servers []pooling.Server) {
 	ctx, w.cancel = context.WithCancel(ctx)
 	for _, server := range servers {
-		w.loops.Go(func() { w.ask(ctx, s, server) })
+		w.loops.Go(func() { w.poll(ctx, s, server) })
 	}
 }
 
@@ -84,23 +84,23 @@ func (w *watch) close() {
 }
 
 // observations returns the latest observations of the servers that have been polled.
-func (w *watch) sights() []pooling.Sight {
+func (w *watch) observations() []pooling.Observation {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Collect(maps.Values(w.seen))
 }
 
 // observation returns the latest observation of a server, or the zero value before the first one.
-func (w *watch) sight(node string) pooling.Sight {
+func (w *watch) observation(node string) pooling.Observation {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.seen[node]
 }
 
-func (w *watch) set(s pooling.Sight) {
+func (w *watch) set(s pooling.Observation) {
 	w.mu.Lock()
 	before := w.seen[s.Node]
-	s.FormerLSN = cmp.Or(before.LSN, s.LSN)
+	s.PreviousLSN = cmp.Or(before.LSN, s.LSN)
 	changed := before != s
 	w.seen[s.Node] = s
 	w.mu.Unlock()
@@ -112,21 +112,21 @@ func (w *watch) set(s pooling.Sight) {
 	}
 }
 
-func (w *watch) ask(ctx context.Context, s Settings, server pooling.Server) {
-	answered := time.Now()
+func (w *watch) poll(ctx context.Context, s Settings, server pooling.Server) {
+	respondedAt := time.Now()
 	left := false // readers have just left the server because it closed the session
 	for ctx.Err() == nil {
 		conn, err := s.connect(ctx, server)
 		if left && err == nil {
-			err = w.pause(ctx, conn, stayAway) // the server sees this session and may then stop
+			err = w.pause(ctx, conn, readerAvoidPeriod) // the server sees this session and may then stop
 			left = err != nil
 		}
 		for err == nil {
-			var sight pooling.Sight
-			if sight, err = look(ctx, conn, server); err == nil {
+			var sight pooling.Observation
+			if sight, err = observe(ctx, conn, server); err == nil {
 				w.set(sight)
-				answered = time.Now()
-				err = w.pause(ctx, conn, w.pace.ask)
+				respondedAt = time.Now()
+				err = w.pause(ctx, conn, w.pace.poll)
 			}
 		}
 		if conn != nil {
@@ -135,12 +135,12 @@ func (w *watch) ask(ctx context.Context, s Settings, server pooling.Server) {
 		if ctx.Err() != nil {
 			return
 		}
-		w.set(pooling.Sight{Server: server})
+		w.set(pooling.Observation{Server: server})
 		if left = !left && conn != nil && w.lead != nil && w.lead(ctx) == nil; left {
 			continue
 		}
 		pause := w.pace.reconnect
-		if time.Since(answered) > unansweredFor {
+		if time.Since(respondedAt) > slowPollAfter {
 			pause = time.Second
 		}
 		clock.Sleep(ctx, pause)
@@ -162,7 +162,7 @@ func (w *watch) pause(ctx context.Context, conn *pgconn.PgConn, d time.Duration)
 
 // connect logs in to a server as poolers do.
 func (s Settings) connect(ctx context.Context, server pooling.Server) (*pgconn.PgConn, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	info := pg.NodeConninfo(server.Host, server.Port, pooling.LoginRole)
 	info["dbname"], info["sslmode"], info["application_name"] = pg.Database, "prefer", "ramd"
@@ -180,18 +180,18 @@ func (s Settings) connect(ctx context.Context, server pooling.Server) (*pgconn.P
 	return pgconn.ConnectConfig(ctx, config)
 }
 
-func look(ctx context.Context, conn *pgconn.PgConn, server pooling.Server) (pooling.Sight, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+func observe(ctx context.Context, conn *pgconn.PgConn, server pooling.Server) (pooling.Observation, error) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	results, err := conn.Exec(ctx, sightQuery).ReadAll()
+	results, err := conn.Exec(ctx, observeQuery).ReadAll()
 	if err != nil {
-		return pooling.Sight{}, err
+		return pooling.Observation{}, err
 	}
 	if len(results) != 1 || len(results[0].Rows) != 1 {
-		return pooling.Sight{}, fmt.Errorf("node %s returned an unexpected result", server.Node)
+		return pooling.Observation{}, fmt.Errorf("node %s returned an unexpected result", server.Node)
 	}
 	row := results[0].Rows[0]
-	s := pooling.Sight{Server: server, Primary: string(row[0]) == "t"}
+	s := pooling.Observation{Server: server, Primary: string(row[0]) == "t"}
 	if s.Started, err = strconv.ParseInt(string(row[1]), 10, 64); err != nil {
 		return s, err
 	}

@@ -41,7 +41,7 @@ func Install(ctx context.Context, postgres program.Runner) error {
 		if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, text) {
 			continue
 		}
-		if postgres.User.Decides(path) {
+		if postgres.User.CanRedirect(path) {
 			return fmt.Errorf("%s is unsafe for root to write, because system user %s can modify a directory in its path",
 				path, postgres.User.Name)
 		}

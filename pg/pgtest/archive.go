@@ -122,10 +122,10 @@ func Rows(t *testing.T, n *Node) string {
 // WithTablespace creates a tablespace and returns its directory.
 func (w *ArchivedPrimary) WithTablespace(t *testing.T, name string) string {
 	t.Helper()
-	place := filepath.Join(filepath.Dir(w.Archive), name)
-	if err := w.Programs.User.MakeDir(place); err != nil {
+	location := filepath.Join(filepath.Dir(w.Archive), name)
+	if err := w.Programs.User.MakeDir(location); err != nil {
 		t.Fatal(err)
 	}
-	w.SQL(t, "CREATE TABLESPACE "+name+" LOCATION '"+place+"'")
-	return place
+	w.SQL(t, "CREATE TABLESPACE "+name+" LOCATION '"+location+"'")
+	return location
 }

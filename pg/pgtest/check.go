@@ -95,13 +95,13 @@ func WaitClosed(t *testing.T, what string, c <-chan struct{}) {
 }
 
 // WantError checks that err is not nil, that it wraps is unless that is nil, and that it contains each substring.
-func WantError(t *testing.T, err, is error, says ...string) {
+func WantError(t *testing.T, err, is error, substrings ...string) {
 	t.Helper()
 	if err == nil || is != nil && !errors.Is(err, is) {
 		t.Errorf("got %v, want %v", err, is)
 		return
 	}
-	for _, words := range says {
+	for _, words := range substrings {
 		if !strings.Contains(err.Error(), words) {
 			t.Errorf("%q does not contain %q", err, words)
 		}

@@ -19,10 +19,10 @@ import (
 // Impostor listens in place of a server and requests a cleartext password from every client. It has a self-signed
 // certificate for the host.
 type Impostor struct {
-	cert    tls.Certificate
-	mu      sync.Mutex
-	clients map[string]int
-	told    map[string]int
+	cert      tls.Certificate
+	mu        sync.Mutex
+	clients   map[string]int
+	passwords map[string]int
 }
 
 // Impersonate starts an impostor, which listens until stop is called or the test ends.
@@ -32,7 +32,7 @@ func Impersonate(t *testing.T, address string) (i *Impostor, stop func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i = &Impostor{cert: selfSigned(t, address), clients: map[string]int{}, told: map[string]int{}}
+	i = &Impostor{cert: selfSigned(t, address), clients: map[string]int{}, passwords: map[string]int{}}
 	var running sync.WaitGroup
 	running.Go(func() {
 		for {
@@ -56,17 +56,17 @@ func Impersonate(t *testing.T, address string) (i *Impostor, stop func()) {
 }
 
 // Clients returns, by application name, the number of connections and the number of passwords received.
-func (i *Impostor) Clients() (connected, told map[string]int) {
+func (i *Impostor) Clients() (connected, passwords map[string]int) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	connected, told = map[string]int{}, map[string]int{}
+	connected, passwords = map[string]int{}, map[string]int{}
 	for name, n := range i.clients {
 		connected[name] = n
 	}
-	for name, n := range i.told {
-		told[name] = n
+	for name, n := range i.passwords {
+		passwords[name] = n
 	}
-	return connected, told
+	return connected, passwords
 }
 
 // Distrusted is the key in Clients for clients that rejected the impostor's certificate.
@@ -123,9 +123,9 @@ func (i *Impostor) serve(conn net.Conn) {
 	if _, err := conn.Write(binary.BigEndian.AppendUint32([]byte{'R', 0, 0, 0, 8}, clearText)); err != nil {
 		return
 	}
-	var answer [6]byte // type, length and the first byte of the password
-	if _, err := io.ReadFull(conn, answer[:]); err == nil && answer[0] == 'p' && answer[5] != 0 {
-		i.count(i.told, name)
+	var response [6]byte // type, length and the first byte of the password
+	if _, err := io.ReadFull(conn, response[:]); err == nil && response[0] == 'p' && response[5] != 0 {
+		i.count(i.passwords, name)
 	}
 }
 

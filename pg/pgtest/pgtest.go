@@ -63,10 +63,10 @@ type Node struct {
 
 // Session returns how to log in to the node as superuser.
 func (n *Node) Session() session.Config {
-	entrance := new(session.Entrance)
+	entrance := new(session.LoginCache)
 	entrance.ExpectNew() // most of these servers have no pg.OwnSuperuser
 	return session.Config{
-		SocketDir: n.SocketDir(), Port: n.Config.Port, Password: n.Config.SuperuserPassword, Major: n.Config.Major, Entrance: entrance,
+		SocketDir: n.SocketDir(), Port: n.Config.Port, Password: n.Config.SuperuserPassword, Major: n.Config.Major, LoginCache: entrance,
 	}
 }
 

@@ -79,7 +79,7 @@ func (u User) ReadDir(path string) (entries []fs.DirEntry, err error) {
 
 // PathsWithPrefix returns the paths that start with prefix, whose last element is a partial file name. A missing parent
 // directory is not an error.
-func (u User) Beginning(prefix string) ([]string, error) {
+func (u User) PathsWithPrefix(prefix string) ([]string, error) {
 	parent, begin := filepath.Split(prefix)
 	entries, err := u.ReadDir(filepath.Clean(parent))
 	if errors.Is(err, fs.ErrNotExist) {

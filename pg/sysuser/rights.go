@@ -80,7 +80,7 @@ const maxLinks = 40
 // outOfReach reports whether the user cannot change how a path resolves: the user neither owns nor can write any
 // directory in it, and root owns every link. It returns the directory with symbolic links resolved.
 func (u User) outOfReach(dir string) (real string, ok bool) {
-	if info, err := os.Lstat(dir); err == nil && !u.leavesAlone(info, true) {
+	if info, err := os.Lstat(dir); err == nil && !u.cannotModify(info, true) {
 		return "", false // the usual case
 	}
 	return u.follow(dir, true)
@@ -88,7 +88,7 @@ func (u User) outOfReach(dir string) (real string, ok bool) {
 
 // CanRedirect reports whether the user could make path resolve to a different location. The target of such a path must be
 // accessed WithoutRoot.
-func (u User) Decides(path string) bool {
+func (u User) CanRedirect(path string) bool {
 	_, ok := u.follow(path, false)
 	return u.Other && !ok
 }
@@ -109,12 +109,12 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 		isLink := err == nil && info.Mode().Type() == fs.ModeSymlink
 		if !whole && (errors.Is(err, fs.ErrNotExist) || !isLink && len(rest) == 0) {
 			info, err = os.Lstat(at) // the directory in which a link could replace it
-			return next, err == nil && u.leavesAlone(info, true)
+			return next, err == nil && u.cannotModify(info, true)
 		}
 		if err != nil {
 			return "", false
 		}
-		if !u.leavesAlone(info, len(rest) == 0) {
+		if !u.cannotModify(info, len(rest) == 0) {
 			return "", false
 		}
 		if !isLink {
@@ -133,10 +133,10 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 	return at, true
 }
 
-// leavesAlone reports whether the user cannot modify an element of a path. For all but the last element, it is enough
+// cannotModify reports whether the user cannot modify an element of a path. For all but the last element, it is enough
 // that the user cannot replace the entries of others (the sticky bit, as in /tmp). Directories may belong to a third
 // user, such as /home/ann: ann could move ramd's own directory anyway.
-func (u User) leavesAlone(info fs.FileInfo, last bool) bool {
+func (u User) cannotModify(info fs.FileInfo, last bool) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || stat.Uid == u.UID {
 		return false

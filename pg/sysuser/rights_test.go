@@ -119,7 +119,7 @@ func TestRootFollowsNoLinkInADirectoryOfTheUser(t *testing.T) {
 	}
 }
 
-func TestWhoDecidesWhereAPathLeads(t *testing.T) {
+func TestCanRedirect(t *testing.T) {
 	u, dir := nobody(t), openTempDir(t)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	must(t, u.MakeDir(at("users")), u.MakeDir(at("users/data")), os.Mkdir(at("roots"), 0o755), u.MakeDir(at("roots/data")))
@@ -128,7 +128,7 @@ func TestWhoDecidesWhereAPathLeads(t *testing.T) {
 		"users": false, "users/data": true, "users/link": true, "users/new": true, "twice": true, "end": true,
 		"roots/data": false, "roots/new/data": false, "short/data": false, "../new": true,
 	} {
-		if u.Decides(at(name)) != want {
+		if u.CanRedirect(at(name)) != want {
 			t.Errorf("%s: want %t", name, want)
 		}
 	}

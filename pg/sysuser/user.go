@@ -111,8 +111,8 @@ func (u User) own(f *os.File) error {
 	return f.Chown(int(u.UID), int(u.GID))
 }
 
-// CheckReach returns an error if the user cannot enter a directory, or any directory above it.
-func (u User) CheckReach(path string) error {
+// CheckTraversal returns an error if the user cannot enter a directory, or any directory above it.
+func (u User) CheckTraversal(path string) error {
 	if !u.Other {
 		return nil
 	}
@@ -146,9 +146,9 @@ func (u User) mayEnter(info fs.FileInfo) bool {
 	return info.Mode()&0o001 != 0
 }
 
-// LetThrough allows the user's group to enter a directory of ramd's, unless the user can enter
+// GrantTraversal allows the user's group to enter a directory of ramd's, unless the user can enter
 // it already.
-func (u User) LetThrough(path string) error {
+func (u User) GrantTraversal(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
 		return err

@@ -93,10 +93,10 @@ func (ts Tokens) Holder(secret string, now time.Time) (Holder, error) {
 func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
 
 // SecretOf returns the secret with the given CA ID, even if it is no longer valid, or the zero Secret if there is none.
-func (ts Tokens) SecretOf(authority string) Secret {
+func (ts Tokens) SecretOf(caID string) Secret {
 	for _, t := range ts {
 		for _, s := range []Secret{t.Secret, t.Previous} {
-			if s.Authority == authority && authority != "" {
+			if s.Authority == caID && caID != "" {
 				return s
 			}
 		}
@@ -136,13 +136,13 @@ type Rotate struct {
 
 // Errors of Tokens.Changed.
 var (
-	ErrNoToken = errors.New("there is no token with this name")
-	ErrTaken   = errors.New("a token with this name already exists")
-	ErrInvalid = errors.New("invalid token")
+	ErrNoToken   = errors.New("there is no token with this name")
+	ErrNameTaken = errors.New("a token with this name already exists")
+	ErrInvalid   = errors.New("invalid token")
 )
 
 // Changed returns the tokens with a change applied. The error wraps ErrNoToken if the named token does not exist,
-// ErrTaken if the name of a new token is in use, and ErrInvalid for invalid attributes or too many tokens.
+// ErrNameTaken if the name of a new token is in use, and ErrInvalid for invalid attributes or too many tokens.
 func (ts Tokens) Changed(c Change, at time.Time, by string) (Tokens, error) {
 	switch {
 	case c.Create != nil:
@@ -191,7 +191,7 @@ func (ts Tokens) created(c Create, at time.Time, by string) (Tokens, error) {
 	case c.ValidFor < 0 || c.Secret.Hash == "":
 		return ts, fmt.Errorf("%w: a secret is required, and the duration must not be negative", ErrInvalid)
 	case ts.Find(c.Name) >= 0:
-		return ts, fmt.Errorf("%w: %s. Use another name, or replace its secret with ramctrl token rotate %[2]s", ErrTaken, c.Name)
+		return ts, fmt.Errorf("%w: %s. Use another name, or replace its secret with ramctrl token rotate %[2]s", ErrNameTaken, c.Name)
 	case valid >= maxTokens:
 		return ts, fmt.Errorf("%w: a cluster has at most %d tokens: revoke unused ones", ErrInvalid, maxTokens)
 	}

@@ -32,7 +32,7 @@ func rotate(name, secret string, keepOld time.Duration) Change {
 	return Change{Rotate: &Rotate{Name: name, Secret: secretOf(secret), KeepOld: keepOld}}
 }
 
-func TestWhoHoldsAToken(t *testing.T) {
+func TestHolder(t *testing.T) {
 	made := create("ci", Operator, "s1", 0)
 	brief := create("ci", Operator, "s1", time.Hour)
 	for _, c := range []struct {
@@ -76,14 +76,14 @@ func TestWhoHoldsAToken(t *testing.T) {
 	}
 }
 
-func TestChangesOfTokensAreRefused(t *testing.T) {
+func TestInvalidTokenChangesAreRejected(t *testing.T) {
 	ts := changed(t, nil, create("ci", Viewer, "s1", 0))
 	for _, c := range []struct {
 		rule   string
 		change Change
 		want   error
 	}{
-		{"two of a name", create("ci", Admin, "s2", 0), ErrTaken},
+		{"two of a name", create("ci", Admin, "s2", 0), ErrNameTaken},
 		{"no name", create("", Admin, "s2", 0), ErrInvalid},
 		{"the name of ramd's token", create(AdminToken, Viewer, "s2", 0), ErrInvalid},
 		{"a name that looks like another line of the log", create("ci\nann", Viewer, "s2", 0), ErrInvalid},

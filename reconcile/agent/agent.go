@@ -121,9 +121,9 @@ type Agent struct {
 	lastReport      time.Time
 	// observingSince is when the running call of Host.Observe began; zero if none runs.
 	observingSince time.Time
-	// lastAnswer is when Host.Probe last succeeded, and lastQuery when Host.Observe last queried the server
+	// lastResponse is when Host.Probe last succeeded, and lastQuery when Host.Observe last queried the server
 	// successfully.
-	lastAnswer, lastQuery time.Time
+	lastResponse, lastQuery time.Time
 	// lastKnown is when the state of the server was last known, in active time.
 	lastKnown time.Duration
 	// lastStreaming is when the local server was last observed in any state other than a standby that receives no WAL.

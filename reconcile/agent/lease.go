@@ -140,7 +140,7 @@ var errNoLease = errors.New("no lease: neither the leader nor a majority of the 
 // the requests were sent (rule S5).
 func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error) {
 	timeouts := a.cfg.Timeouts()
-	asked := time.Now()
+	requested := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, max(timeouts.Detect, 250*time.Millisecond))
 	request := failover.LeaseRequest{Node: a.cfg.Name, Incarnation: a.cfg.Incarnation, Term: term, LSN: a.primaryLSN()}
 	voters := a.cfg.Voters.Names()
@@ -168,7 +168,7 @@ func (a *Agent) requestLease(ctx context.Context, term uint64) (time.Time, error
 			break
 		}
 	}
-	until := asked.Add(timeouts.Lease - age)
+	until := requested.Add(timeouts.Lease - age)
 	if !granted || !time.Now().Before(until) {
 		return time.Time{}, errNoLease
 	}

@@ -21,7 +21,7 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 			cancel()
 			hangs := err != nil && !errors.Is(err, ErrNoConnection)
 			if err == nil {
-				a.recordAnswer()
+				a.recordResponse()
 			}
 			if hangs && ctx.Err() == nil {
 				a.cfg.Logger.Warn().Err(err).Msg("the local PostgreSQL does not respond to a new session, or cannot " +
@@ -51,11 +51,11 @@ func (a *Agent) hasRunningPrimary() bool {
 	return a.confirmed && a.assignment.Role == state.RolePrimary && (observed || a.startedPrimary || a.promoted)
 }
 
-// recordAnswer records a successful write probe.
-func (a *Agent) recordAnswer() {
+// recordResponse records a successful write probe.
+func (a *Agent) recordResponse() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.lastAnswer, a.lastKnown = time.Now(), a.activeTime()
+	a.lastResponse, a.lastKnown = time.Now(), a.activeTime()
 }
 
 // recordProbe stores the result of a probe. A failure is reported to the leader at once.

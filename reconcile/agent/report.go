@@ -80,7 +80,7 @@ func (a *Agent) CurrentReport() state.Report {
 		Data: l.Data, Server: l.Server, UsedStartPermit: l.UsedStartPermit, SyncEffectiveLSN: l.SyncEffectiveLSN,
 		UnresponsiveFor: a.unresponsiveFor(), NotStreamingFor: a.notStreamingFor(time.Now()),
 		WrittenSerial: l.WrittenSerial, LoadedSerial: l.LoadedSerial, StartedSerial: l.StartedSerial,
-		Drift: l.Drift, KeptDrift: l.KeptDrift, Rejected: l.Rejected, PromotedByHand: l.PromotedByHand,
+		Drift: l.Drift, KeptDrift: l.KeptDrift, Rejected: l.Rejected, PromotedByHand: l.ManuallyPromoted,
 		SpecFileProblem: a.specFileProblem, ReleasedTo: l.ReleasedTo,
 		Retired: a.hasObserved && a.assignment.Role == state.RoleRetired && l.Data.State == pg.DirAbsent &&
 			l.Server.State == pg.ServerStopped,
@@ -119,7 +119,7 @@ func (a *Agent) observationOverdue() bool {
 	if a.observingSince.IsZero() {
 		return false
 	}
-	return min(time.Since(a.observingSince), time.Since(a.lastAnswer)) > a.maxObservationAge()
+	return min(time.Since(a.observingSince), time.Since(a.lastResponse)) > a.maxObservationAge()
 }
 
 var stableHosts = state.StableEqual[nodeplan.HostState]()

@@ -180,9 +180,9 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 	case host.Refusal == "":
 		a.lastQuery = time.Now()
 	case time.Since(a.lastQuery) > a.maxObservationAge():
-		host = withLastAnswer(host, nodeplan.HostState{})
+		host = withLastObservation(host, nodeplan.HostState{})
 	default:
-		host = withLastAnswer(host, before)
+		host = withLastObservation(host, before)
 	}
 	if host.Failure != "" {
 		host.ReleasedTo = before.ReleasedTo // a released server must never appear to be managed again
@@ -202,9 +202,9 @@ func (a *Agent) recordHostState(host nodeplan.HostState) {
 	}
 }
 
-// withLastAnswer returns the state of a host whose server rejects ramd's queries, completed with the last successful
+// withLastObservation returns the state of a host whose server rejects ramd's queries, completed with the last successful
 // observation of the same server. If there is none, the control file shows whether it is a primary.
-func withLastAnswer(host, last nodeplan.HostState) nodeplan.HostState {
+func withLastObservation(host, last nodeplan.HostState) nodeplan.HostState {
 	if last.Server.State == pg.ServerRunning && last.Server.PID == host.Server.PID {
 		host.Server, host.SyncEffectiveLSN = last.Server, last.SyncEffectiveLSN
 		host.LoadedSerial, host.AppliedSerial = last.LoadedSerial, last.AppliedSerial

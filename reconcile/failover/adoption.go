@@ -7,28 +7,28 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// HasMadeWay reports whether an adopted primary has stopped and stays down so that a standby can replace it. Until the
+// HasSteppedDown reports whether an adopted primary has stopped and stays down so that a standby can replace it. Until the
 // cluster has a system identifier, its agent must confirm this. Afterwards the agent does not start the server without
 // a permit, and may itself have been restarted.
-func HasMadeWay(rec *state.Record, obs state.Observed) bool {
+func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	r := view.Report
 	confirmed := rec.SystemID != 0 || r.AppliedSerial >= assigned.Serial
-	return assigned.MakesWay() && view.Reachable && r.Serial == assigned.Serial && confirmed &&
+	return assigned.StepsDown() && view.Reachable && r.Serial == assigned.Serial && confirmed &&
 		r.Activity == nil && r.Server.State == pg.ServerStopped
 }
 
-// succeedAdopted begins the second half of a switchover, once the primary of a newly adopted cluster has stepped down.
+// replaceAdoptedPrimary begins the second half of a switchover, once the primary of a newly adopted cluster has stepped down.
 // It does nothing if the standby named in the spec is not running, or if the primary was not shut down cleanly. The
 // primary is then restarted.
-func succeedAdopted(rec *state.Record, obs state.Observed) NextAction {
+func replaceAdoptedPrimary(rec *state.Record, obs state.Observed) NextAction {
 	primary := rec.Primary
-	if assigned := rec.Assignments[primary]; assigned.MakesWay() && rec.SystemID != 0 {
+	if assigned := rec.Assignments[primary]; assigned.StepsDown() && rec.SystemID != 0 {
 		if view := obs.Nodes[primary]; awaitingFirstReport(rec, obs, primary) || view.Reachable && view.Report.Serial != assigned.Serial {
 			return NextAction{WaitingFor: fmt.Sprintf("ramd on node %s has yet to report whether PostgreSQL has stopped", primary)}
 		}
 	}
-	if !HasMadeWay(rec, obs) {
+	if !HasSteppedDown(rec, obs) {
 		return NextAction{}
 	}
 	stopped := obs.Nodes[primary].Report.Data

@@ -14,7 +14,7 @@ import (
 // therefore be fenced first, and max_lag bounds the loss.
 func (c *chooser) chooseByLease() {
 	old, mayCommit := c.in.OldPrimary, c.mayCommitWithoutLease()
-	strict := c.in.Mode == spec.ModeQuorum && c.in.WhenShort != spec.WhenShortDegrade && !c.in.AcceptLoss
+	strict := c.in.Mode == spec.ModeQuorum && c.in.OnStandbyLoss != spec.OnStandbyLossDegrade && !c.in.AcceptLoss
 	switch {
 	case !c.oldPrimaryIsFenced():
 		c.wait("the lease of node %s must expire, or its PostgreSQL must be confirmed stopped", old.Node)
@@ -37,12 +37,12 @@ func (c *chooser) chooseByLease() {
 	case c.expectsPromises():
 		c.wait("the reachable standbys must disconnect from node %s first", old.Node)
 	case len(c.promised) == 0 || !c.promised[0].CanBeChosen():
-		c.restartOldOrPromoteFormer("no standby can be promoted")
+		c.restartOldOrPromotePrevious("no standby can be promoted")
 	case c.in.Kind == state.KindSwitchover && c.canRestartOldPrimary() && c.mayLackLastWAL(c.promised[0]):
 		c.choose(old.Node, fmt.Sprintf("a switchover must lose nothing, and node %s, the standby with the most WAL, "+
 			"may lack the last writes", c.promised[0].Node))
 	case !c.in.AcceptLoss && c.exceedsMaxLag(c.promised[0]) != "":
-		c.restartOldOrAskForLoss(c.exceedsMaxLag(c.promised[0]))
+		c.restartOldOrRequireLoss(c.exceedsMaxLag(c.promised[0]))
 	case c.canRestartOldPrimary() && !old.RestartedBefore && c.in.Kind == state.KindFailover && c.in.Target == "" &&
 		c.lag(c.promised[0]) > 0:
 		c.choose(old.Node, "it has every acknowledged write and can be restarted")
@@ -72,7 +72,7 @@ func (c *chooser) mayCommitWithoutLease() string {
 	if i := slices.IndexFunc(sets, func(s state.SyncSet) bool { return s.K == 0 }); i >= 0 {
 		sets = sets[:i]
 	}
-	if c.in.OldPrimary.Dead || len(c.in.PreviousSyncSets) > 0 && !syncQuorumInForce(c.in.PreviousSyncSets) {
+	if c.in.OldPrimary.Dead || len(c.in.PreviousSyncSets) > 0 && !syncQuorumActive(c.in.PreviousSyncSets) {
 		return ""
 	}
 	return c.missingFrom(sets, func(state.Candidate) bool { return true })
@@ -112,8 +112,8 @@ func (c *chooser) exceedsMaxLag(n state.Candidate) string {
 func (c *chooser) chooseDespiteLoss(circumstance string) {
 	switch {
 	case len(c.promised) > 0 && c.promised[0].CanBeChosen():
-	case c.intactFormerPrimary() != "":
-		c.restartOldOrPromoteFormer("no standby can be promoted")
+	case c.intactPreviousPrimary() != "":
+		c.restartOldOrPromotePrevious("no standby can be promoted")
 		return
 	default:
 		c.wait("no standby can be promoted; start a standby or node %s", c.in.OldPrimary.Node)

@@ -28,7 +28,7 @@ import (
 //  13. a node in the zone of the old primary
 //  14. the name that sorts first
 //
-// An operator can also choose a manually promoted server: see continuePromotedByHand.
+// An operator can also choose a manually promoted server: see chooseManuallyPromoted.
 //
 // Whether the preferred node may be chosen at all depends on synchronous replication: see chooseByPromises and
 // chooseByLease. A standby is chosen only after it has replayed its WAL.
@@ -45,11 +45,11 @@ func chooseIfIntact(in state.FailoverInput) *chooser {
 	c.decision = state.Decision{Format: state.FailoverFormat, Term: in.Term}
 	awaited := c.whyAwaitBetterStorage()
 	switch {
-	case c.wantsPromotedByHand():
-		c.continuePromotedByHand()
+	case c.targetIsManuallyPromoted():
+		c.chooseManuallyPromoted()
 	case awaited != "":
 		c.wait("%s", awaited)
-	case c.syncQuorumInForce():
+	case c.syncQuorumActive():
 		c.chooseByPromises()
 	default:
 		c.chooseByLease()
@@ -76,7 +76,7 @@ func (c *chooser) compare(a, b state.Candidate) int {
 	old := c.in.OldPrimary
 	inOldZone := func(n state.Candidate) bool { return n.Zone != "" && n.Zone == old.Zone }
 	// The intact WAL of a damaged node may end on an earlier timeline than the one that it reports.
-	unfit := func(n state.Candidate) bool { return n.Damaged() && !c.in.AcceptLoss && c.syncQuorumInForce() }
+	unfit := func(n state.Candidate) bool { return n.Damaged() && !c.in.AcceptLoss && c.syncQuorumActive() }
 	return cmp.Or(
 		trueFirst(a.CanBeChosen(), b.CanBeChosen()),
 		trueFirst(!unfit(a), !unfit(b)),
@@ -108,12 +108,12 @@ func trueFirst(a, b bool) int {
 	return 1
 }
 
-// syncQuorumInForce reports whether every acknowledged write is on members of the sync sets.
-func (c *chooser) syncQuorumInForce() bool {
-	return syncQuorumInForce(slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets))
+// syncQuorumActive reports whether every acknowledged write is on members of the sync sets.
+func (c *chooser) syncQuorumActive() bool {
+	return syncQuorumActive(slices.Concat(c.in.SyncSets, c.in.PreviousSyncSets))
 }
 
-func syncQuorumInForce(sets []state.SyncSet) bool {
+func syncQuorumActive(sets []state.SyncSet) bool {
 	return len(sets) > 0 && !slices.ContainsFunc(sets, func(s state.SyncSet) bool { return s.K == 0 })
 }
 
@@ -132,7 +132,7 @@ func (c *chooser) promisedTarget() (state.Candidate, bool) {
 	return c.promised[i], true
 }
 
-func (c *chooser) answers(node string) bool {
+func (c *chooser) isReachable(node string) bool {
 	return slices.ContainsFunc(c.in.Nodes, func(n state.Candidate) bool { return n.Node == node && (n.Reachable || n.Promised) })
 }
 

@@ -167,7 +167,7 @@ func parseRequest(in *state.FailoverInput, text string) (err error) {
 		case "async":
 			in.Mode = spec.ModeAsync
 		case "degrade":
-			in.WhenShort = spec.WhenShortDegrade
+			in.OnStandbyLoss = spec.OnStandbyLossDegrade
 		case "accept-loss":
 			in.AcceptLoss = true
 		case "target":

@@ -11,7 +11,7 @@ import (
 
 // While b was down, its data directory was replaced with a clone of the old primary. It may lack commits that b has
 // acknowledged.
-func TestACopyThatSomebodyHasMadeConfirmsNothing(t *testing.T) {
+func TestAPreseededStandbyConfirmsNothing(t *testing.T) {
 	s := newCluster(t, "a b c", "a silent 1m")
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
 	s.runAgents()
@@ -29,7 +29,7 @@ func TestACopyThatSomebodyHasMadeConfirmsNothing(t *testing.T) {
 }
 
 // The old primary's data directory was replaced with a clone of b. The next primary may still need the WAL that a had.
-func TestACopyIsNotTheDataOfTheOldPrimary(t *testing.T) {
+func TestAPreseededDirectoryIsNotTheOldPrimarysData(t *testing.T) {
 	s := newCluster(t, "a b c", "")
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
 	s.runAgents()

@@ -46,9 +46,9 @@ func Decide(rec *state.Record, obs state.Observed) NextAction {
 	}
 	in := GatherInput(rec, obs)
 	decision := ChoosePrimary(in)
-	former := decision.PromoteDiverged
+	previous := decision.PromoteDiverged
 	switch {
-	case former != "" && !rec.Assignments[former].PromoteDiverged:
+	case previous != "" && !rec.Assignments[previous].PromoteDiverged:
 		return NextAction{Begin: promoteDiverged(rec, decision)}
 	case decision.AwaitReplay != "" && !rec.Assignments[decision.AwaitReplay].FinishReplay:
 		return NextAction{Begin: requestReplay(rec, decision.AwaitReplay)}
@@ -73,7 +73,7 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 	if rec.Releasing() {
 		return whileReleasing(rec, obs, failure, canRestart)
 	}
-	if next := succeedAdopted(rec, obs); next != (NextAction{}) {
+	if next := replaceAdoptedPrimary(rec, obs); next != (NextAction{}) {
 		return next
 	}
 	if failure == "" {
@@ -89,12 +89,12 @@ func checkPrimary(rec *state.Record, obs state.Observed) NextAction {
 		}
 		return NextAction{WaitingFor: failure + "; failover.automatic is false: ramctrl failover makes a standby the primary"}
 	}
-	unheard := func(n spec.Node) bool { return awaitingFirstReport(rec, obs, n.Name) }
-	noSuccessor := whyNoSuccessor(rec, obs)
+	unreported := func(n spec.Node) bool { return awaitingFirstReport(rec, obs, n.Name) }
+	noSuccessor := successorBlocker(rec, obs)
 	// Without a sync quorum a failover may lose writes, so a restart is tried first.
-	restartFirst := !assigned.RestartedInPlace && !syncQuorumInForce(rec.Sync.All())
+	restartFirst := !assigned.RestartedInPlace && !syncQuorumActive(rec.Sync.All())
 	switch {
-	case dead && noSuccessor != "" && slices.ContainsFunc(dataNodes(rec), unheard):
+	case dead && noSuccessor != "" && slices.ContainsFunc(dataNodes(rec), unreported):
 		return NextAction{WaitingFor: failure + "; not every node has reported to this leader yet"}
 	case canRestart && (noSuccessor != "" || restartFirst):
 		return NextAction{Restart: restartPrimary(rec)}
@@ -132,14 +132,14 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 	})
 }
 
-// whyNoSuccessor returns the reason why a failover would probably find no new primary, or an empty string. In that case
+// successorBlocker returns the reason why a failover would probably find no new primary, or an empty string. In that case
 // it is better to keep the failed primary, which may recover. Every reachable standby is expected to promise.
-func whyNoSuccessor(rec *state.Record, obs state.Observed) string {
+func successorBlocker(rec *state.Record, obs state.Observed) string {
 	if cannotBePromoted(rec, obs) {
 		return "" // it will never recover, and its own promise may be needed
 	}
 	in := state.FailoverInput{
-		SyncSets: rec.Sync.OfThisTerm(), PreviousSyncSets: rec.Sync.Previous, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
+		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
 		OldPrimary: lastKnown(rec, obs, rec.Primary),
 	}
 	neverPromoted := promotionNotStarted(rec, obs, rec.Primary) && undoUnusedGrant(rec, rec.Term, &in)
@@ -166,11 +166,11 @@ func whyNoSuccessor(rec *state.Record, obs state.Observed) string {
 	}
 	c := newChooser(in)
 	best := c.promised[0]
-	strict := rec.Spec.Replication.Mode == spec.ModeQuorum && rec.Spec.Replication.WhenShort != spec.WhenShortDegrade
+	strict := rec.Spec.Replication.Mode == spec.ModeQuorum && rec.Spec.Replication.OnStandbyLoss != spec.OnStandbyLossDegrade
 	switch {
 	case neverPromoted && best.Node == rec.Primary:
 		return "the other standbys lack WAL that it has"
-	case c.syncQuorumInForce():
+	case c.syncQuorumActive():
 		if missing := c.missingPromises(); missing != "" {
 			return "to lose no acknowledged write, " + missing
 		}

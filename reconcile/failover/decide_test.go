@@ -165,7 +165,7 @@ func TestAFailoverBeginsAsSoonAsThePostmasterHasExited(t *testing.T) {
 
 // PostgreSQL marks itself as shut down while it still sends WAL. Standbys promise when they have the
 // last record. In async mode the failover also waits for the last process.
-func TestASwitchoverGoesOnAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
+func TestASwitchoverContinuesAsSoonAsTheOldPrimaryHasShutDown(t *testing.T) {
 	for spec, want := range map[string]string{"a b c": "choose b: ", "a b c; async": "wait: the lease of node a must expire"} {
 		s := newCluster(t, spec, "b lsn 0/500; c lsn 0/480")
 		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindSwitchover, "", false)})

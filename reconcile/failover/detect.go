@@ -61,7 +61,7 @@ func detectFailure(rec *state.Record, obs state.Observed) (reason string, dead b
 		return crash, false
 	case upToDate && !restarting && r.UnresponsiveFor >= limits.Lease.Std():
 		return fmt.Sprintf("PostgreSQL on node %s has not responded for %s", name, limits.Lease), false
-	case starting && r.Activity.For >= limits.Lease.Std() && syncQuorumInForce(rec.Sync.All()) && !restartedInTerm(rec, rec.Term):
+	case starting && r.Activity.For >= limits.Lease.Std() && syncQuorumActive(rec.Sync.All()) && !restartedInTerm(rec, rec.Term):
 		return fmt.Sprintf("PostgreSQL on node %s has been starting for more than %s", name, limits.Lease), false
 	case idle && stopped && startFailed:
 		return fmt.Sprintf("PostgreSQL on node %s cannot be started: %s", name, r.Problem.Text), true

@@ -13,9 +13,9 @@ func (c *chooser) canRestartOldPrimary() bool {
 	return c.in.OldPrimary.Dead && c.in.OldPrimary.DataIntact
 }
 
-// restartOldOrAskForLoss restarts the old primary if possible. Otherwise it reports that promoting a standby requires
+// restartOldOrRequireLoss restarts the old primary if possible. Otherwise it reports that promoting a standby requires
 // accepting data loss.
-func (c *chooser) restartOldOrAskForLoss(problem string) {
+func (c *chooser) restartOldOrRequireLoss(problem string) {
 	if c.canRestartOldPrimary() {
 		c.choose(c.in.OldPrimary.Node, problem)
 		return
@@ -23,41 +23,41 @@ func (c *chooser) restartOldOrAskForLoss(problem string) {
 	c.wait("%s; start node %s, or accept data loss (ramctrl failover --accept-data-loss)", problem, c.in.OldPrimary.Node)
 }
 
-// restartOldOrPromoteFormer restarts the old primary if possible. Otherwise an earlier primary can continue with its
+// restartOldOrPromotePrevious restarts the old primary if possible. Otherwise an earlier primary can continue with its
 // own data. An operator must name it, because all writes made since it was the primary are lost.
-func (c *chooser) restartOldOrPromoteFormer(problem string) {
-	former, old := c.intactFormerPrimary(), c.in.OldPrimary.Node
+func (c *chooser) restartOldOrPromotePrevious(problem string) {
+	previous, old := c.intactPreviousPrimary(), c.in.OldPrimary.Node
 	switch {
 	case c.canRestartOldPrimary():
 		c.choose(old, problem)
-	case former == "":
+	case previous == "":
 		c.wait("%s; start node %s, or give another node a priority above 0", problem, old)
 	case c.expectsPromises():
 		c.wait("the reachable nodes must disconnect from the old primary first; %s", problem)
-	case c.in.AcceptLoss && c.in.Target == former:
-		c.decision.PromoteDiverged = former
-		c.decision.Reason = fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, former)
+	case c.in.AcceptLoss && c.in.Target == previous:
+		c.decision.PromoteDiverged = previous
+		c.decision.Reason = fmt.Sprintf("%s: node %s, a previous primary, continues with its own data", problem, previous)
 	default:
 		better := "start node " + old
 		if i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return !n.NeedsRewind && !n.Removed }); i >= 0 {
 			better = fmt.Sprintf("%s, give node %s a priority above 0", better, c.promised[i].Node)
 		}
 		c.wait("%s; %s, or lose everything that was written since node %[3]s was the primary (ramctrl failover "+
-			"--accept-data-loss --to %[3]s)", problem, better, former)
+			"--accept-data-loss --to %[3]s)", problem, better, previous)
 	}
 }
 
-// wantsPromotedByHand reports whether an operator has chosen a manually promoted node, and accepted the loss of the
+// targetIsManuallyPromoted reports whether an operator has chosen a manually promoted node, and accepted the loss of the
 // writes made elsewhere since.
-func (c *chooser) wantsPromotedByHand() bool {
+func (c *chooser) targetIsManuallyPromoted() bool {
 	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && slices.ContainsFunc(c.promised, func(n state.Candidate) bool {
 		return n.Node == c.in.Target && n.PromotedByHand && n.IntactOldPrimary && n.Priority > 0
 	})
 }
 
-// continuePromotedByHand lets such a node take part with its own history, once the old primary can no longer commit
+// chooseManuallyPromoted lets such a node take part with its own history, once the old primary can no longer commit
 // (S1).
-func (c *chooser) continuePromotedByHand() {
+func (c *chooser) chooseManuallyPromoted() {
 	old, target := c.in.OldPrimary.Node, c.in.Target
 	switch {
 	case !c.oldPrimaryIsFenced():
@@ -70,9 +70,9 @@ func (c *chooser) continuePromotedByHand() {
 	}
 }
 
-// intactFormerPrimary returns a previous primary with intact data: the operator's target, or else the one with the
+// intactPreviousPrimary returns a previous primary with intact data: the operator's target, or else the one with the
 // highest timeline. It returns an empty string if there is none.
-func (c *chooser) intactFormerPrimary() string {
+func (c *chooser) intactPreviousPrimary() string {
 	var latest state.Candidate
 	for _, n := range c.promised {
 		switch {

@@ -16,7 +16,7 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 		return nil
 	}
 	next := PreviewOf(rec, obs, state.KindSwitchover, "", Consent{})
-	if next.Refused() || !hasRoom(obs.Nodes[next.To]) || !commitsContinue(rec, obs, next.To) {
+	if next.Rejected() || !hasRoom(obs.Nodes[next.To]) || !commitsContinue(rec, obs, next.To) {
 		return nil
 	}
 	return begin(rec, state.Failover{
@@ -33,7 +33,7 @@ func hasRoom(view state.NodeView) bool {
 // writes would block there too.
 func commitsContinue(rec *state.Record, obs state.Observed, primary string) bool {
 	r := rec.Spec.Replication
-	if r.Mode != spec.ModeQuorum || r.WhenShort == spec.WhenShortDegrade {
+	if r.Mode != spec.ModeQuorum || r.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		return true
 	}
 	standbys := 0

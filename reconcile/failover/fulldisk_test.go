@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestAPrimaryWithAFullDiskHandsOver(t *testing.T) {
+func TestAPrimaryWithAFullDiskStepsDown(t *testing.T) {
 	const toB = "leave: node a has only 1.0 GB free of 100 GB on the disk with data, WAL, ramd, and node b has enough space"
 	for _, rule := range []struct {
 		name, spec, seen string
@@ -72,7 +72,7 @@ func (s *cluster) followPrimary() {
 
 // The disks fill up one after another. Each node steps down once, and none becomes the primary again until it has free
 // space.
-func TestFullDisksAreNotLeftInCircles(t *testing.T) {
+func TestFullDisksCauseNoSwitchoverLoop(t *testing.T) {
 	s := newCluster(t, "a b c d", "")
 	left := map[string]int{}
 	for range 12 {

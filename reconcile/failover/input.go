@@ -17,8 +17,8 @@ func GatherInput(rec *state.Record, obs state.Observed) state.FailoverInput {
 	f := rec.Failover
 	in := state.FailoverInput{
 		Format: state.FailoverFormat, Term: rec.Term, Kind: f.Kind, Target: f.Target, AcceptLoss: f.AcceptLoss,
-		Mode: rec.Spec.Replication.Mode, WhenShort: rec.Spec.Replication.WhenShort, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
-		SyncSets: rec.Sync.OfThisTerm(), PreviousSyncSets: rec.Sync.Previous,
+		Mode: rec.Spec.Replication.Mode, OnStandbyLoss: rec.Spec.Replication.OnStandbyLoss, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),
+		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous,
 		WaitedFor: obs.Primary.PromisesRequestedFor, WaitLimit: promiseTimeout,
 	}
 	in.OldPrimary = oldPrimaryOf(rec, obs)
@@ -39,7 +39,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	c := state.Candidate{
 		Node: n.Name, Zone: n.Zone, Priority: n.Priority, Removed: n.ID == 0,
 		CatchingUp: assigned.CatchingUp, ShortOfSpace: r.ShortOfSpace(),
-		CertificateRefused: certificateRefused(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
+		CertificateRefused: certificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}
 	if fault, certain := r.StorageFault(); certain {
 		c.StorageFault = fault
@@ -48,9 +48,9 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	}
 	setReplay(&c, rec, r.Server)
 	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding &&
-		!rec.PredatesRestore(r.Data) && !isPutThere(r)
-	unheard := awaitingFirstReport(rec, obs, n.Name)
-	c.Reachable = assigned.Detached() && (unheard || view.Reachable && usable && r.Problem == nil)
+		!rec.PredatesRestore(r.Data) && !isPreseeded(r)
+	unreported := awaitingFirstReport(rec, obs, n.Name)
+	c.Reachable = assigned.Detached() && (unreported || view.Reachable && usable && r.Problem == nil)
 	detached := assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial
 	if detached && needsRewind(rec, view) && r.Activity == nil {
 		c.Promised, c.NeedsRewind, c.IntactOldPrimary = true, true, !r.Data.Rewinding
@@ -61,13 +61,13 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	switch {
 	case assigned.Role == "":
 		c.NotPromisedReason = "it has no data yet"
-	case unheard:
+	case unreported:
 		c.NotPromisedReason = "it has not reported to this leader yet"
 	case !view.Reachable:
 		c.NotPromisedReason = "its ramd does not respond"
 	case rec.PredatesRestore(r.Data):
 		c.NotPromisedReason = state.DataPredateRestore
-	case isPutThere(r):
+	case isPreseeded(r):
 		c.NotPromisedReason = "it has a pre-seeded data directory that it has not used yet"
 	case !usable:
 		c.NotPromisedReason = "it has no usable data directory"
@@ -87,8 +87,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	return c
 }
 
-// certificateRefused reports whether other nodes would reject the certificate of a node's server.
-func certificateRefused(assigned state.Assignment, r state.Report) bool {
+// certificateRejected reports whether other nodes would reject the certificate of a node's server.
+func certificateRejected(assigned state.Assignment, r state.Report) bool {
 	return assigned.TLS >= state.TLSVerified && r.TLSProblem != ""
 }
 
@@ -100,8 +100,8 @@ func needsRewind(rec *state.Record, view state.NodeView) bool {
 		d.SystemID == rec.SystemID && (d.WasPrimary() && !d.Copied || d.Rewinding)
 }
 
-// isPutThere reports whether a node's data directory has been replaced with a pre-seeded one, which may lack writes
+// isPreseeded reports whether a node's data directory has been replaced with a pre-seeded one, which may lack writes
 // that the node has acknowledged.
-func isPutThere(r state.Report) bool {
+func isPreseeded(r state.Report) bool {
 	return r.Data.Copied && !r.Data.Rewinding && r.Server.State == pg.ServerStopped
 }

@@ -75,9 +75,9 @@ func CampaignDelayOf(voters []string, own, leader string, detect time.Duration) 
 	return delay, true
 }
 
-// SurelyExpiredAfter returns how long to wait until a lease has certainly expired. It adds 5% to the lease, to allow
+// LeaseExpiryWait returns how long to wait until a lease has certainly expired. It adds 5% to the lease, to allow
 // for clock drift between hosts.
-func SurelyExpiredAfter(lease time.Duration) time.Duration { return lease + lease/20 }
+func LeaseExpiryWait(lease time.Duration) time.Duration { return lease + lease/20 }
 
 // MayRunWithoutLease reports whether PostgreSQL on a node may keep running without a lease while its ramd is stopped,
 // according to that ramd's latest cluster state. In quorum mode it may: no standby is promoted until enough standbys

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestVotersStandForElectionByTurns(t *testing.T) {
+func TestVotersStaggerTheirElections(t *testing.T) {
 	const detect = 600 * time.Millisecond
 	voters := []string{"c", "a", "d", "b"}
 	for _, test := range []struct {
@@ -33,7 +33,7 @@ func TestVotersStandForElectionByTurns(t *testing.T) {
 	}
 }
 
-func TestPostgreSQLThatRunsOnWithoutALeaseWhenRamdStops(t *testing.T) {
+func TestMayRunWithoutLease(t *testing.T) {
 	quorum := state.SyncState{Current: state.SyncSet{K: 1, Members: []string{"b"}}}
 	for _, test := range []struct {
 		rule    string

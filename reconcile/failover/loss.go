@@ -11,7 +11,7 @@ import (
 func MayHaveLost(rec *state.Record, node string) bool {
 	for _, d := range slices.Backward(rec.Decisions) {
 		switch in, decision := d.Input, d.Decision; {
-		case in.AcceptLoss, decision.PossibleLoss != "", !syncQuorumInForce(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
+		case in.AcceptLoss, decision.PossibleLoss != "", !syncQuorumActive(slices.Concat(in.SyncSets, in.PreviousSyncSets)):
 			return true
 		case in.OldPrimary.Node == node && decision.Chosen != node:
 			return false // it was the primary until then

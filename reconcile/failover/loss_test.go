@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestWhetherANodeHasWritesThatWereLost(t *testing.T) {
+func TestMayHaveLost(t *testing.T) {
 	quorum := []state.SyncSet{{K: 1, Members: []string{"b", "c"}}}
 	replaced := func(old, chosen string, sets []state.SyncSet) state.DecisionRecord {
 		return state.DecisionRecord{

@@ -55,7 +55,7 @@ func TestNotSurviving(t *testing.T) {
 	}
 }
 
-func TestManyDatabasesThatDoNotAnswerTakeOneLine(t *testing.T) {
+func TestManyUnresponsiveDatabasesAreSummarized(t *testing.T) {
 	var found pg.PrimaryOnly
 	for _, name := range []string{"d1", "d2", "d3", "d4"} {
 		found.Databases = append(found.Databases, pg.PrimaryOnlyObjects{Database: name, Problem: "no answer within 2s"})

@@ -16,7 +16,7 @@ func oldPrimaryOf(rec *state.Record, obs state.Observed) state.OldPrimary {
 	old := lastKnown(rec, obs, name)
 	old.Zone = n.Zone
 	old.Dead = confirmedDead(rec, obs)
-	old.LeaseExpired = obs.Primary.LeasesRevokedFor > SurelyExpiredAfter(longestLease(rec))
+	old.LeaseExpired = obs.Primary.LeasesRevokedFor > LeaseExpiryWait(longestLease(rec))
 	old.RestartedBefore = restartedInTerm(rec, rec.Term-1)
 	switch {
 	case neverPromoted(rec, obs):

@@ -21,18 +21,18 @@ func (p *previewer) predict() {
 	chosen := decision.Chosen
 	p.To, p.Reason = chosen, decision.Reason
 	p.describeNodes(in, decision)
-	switch former := decision.PromoteDiverged; {
-	case former != "":
-		p.To = former
+	switch previous := decision.PromoteDiverged; {
+	case previous != "":
+		p.To = previous
 		p.Loss = &Loss{
 			Unknown: true,
 			Text: fmt.Sprintf("everything that was written since node %s was the primary: no reachable node has it",
-				former),
+				previous),
 		}
-		if p.obs.Nodes[former].Report.PromotedByHand != nil {
-			p.Loss.Text = fmt.Sprintf("everything that was written to node %s since node %s was promoted manually", p.Primary, former)
+		if p.obs.Nodes[previous].Report.PromotedByHand != nil {
+			p.Loss.Text = fmt.Sprintf("everything that was written to node %s since node %s was promoted manually", p.Primary, previous)
 		}
-		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", former)
+		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", previous)
 		p.checkOldPrimary(in)
 		return
 	case chosen == "":
@@ -80,7 +80,7 @@ func (p *previewer) expectedInput() state.FailoverInput {
 	end := old.LSN + 1
 	for i, n := range in.Nodes {
 		view := p.obs.Nodes[n.Node]
-		n.NotPromisedReason = p.whyCannotPromise(view, p.rec.Assignments[n.Node])
+		n.NotPromisedReason = p.promiseBlocker(view, p.rec.Assignments[n.Node])
 		n.Promised = n.NotPromisedReason == ""
 		n.Reachable = n.Promised
 		if s := view.Report.Server; s.ReplayLSN != 0 && !n.Damaged() && s.ReplayLSN.Behind(s.LSN) > maxSwitchoverLag {
@@ -136,7 +136,7 @@ func (p *previewer) ifLossAccepted() string {
 		return ""
 	}
 	other := PreviewOf(p.rec, p.obs, p.Kind, p.target, Consent{Loss: true, OldPrimaryStopped: true})
-	if other.Refused() || other.Loss == nil {
+	if other.Rejected() || other.Loss == nil {
 		return ""
 	}
 	return fmt.Sprintf("; with --accept-data-loss, node %s would become the primary, and this may be lost: %s", other.To, other.Loss.Text)
@@ -145,7 +145,7 @@ func (p *previewer) ifLossAccepted() string {
 // whyOldPrimaryAgain returns the reason why the old primary would be chosen. The decision's own reason may assume that
 // its server has stopped, which is true only in this prediction.
 func whyOldPrimaryAgain(in state.FailoverInput, decision state.Decision) string {
-	if c := newChooser(in); c.syncQuorumInForce() {
+	if c := newChooser(in); c.syncQuorumActive() {
 		return cmp.Or(c.missingPromises(), decision.Reason)
 	}
 	return decision.Reason
@@ -155,7 +155,7 @@ func whyOldPrimaryAgain(in state.FailoverInput, decision state.Decision) string 
 // no longer commit.
 func enoughPromises(in state.FailoverInput) bool {
 	c := newChooser(in)
-	return c.syncQuorumInForce() && c.missingPromises() == ""
+	return c.syncQuorumActive() && c.missingPromises() == ""
 }
 
 // possibleLoss quantifies the possible data loss of a decision in bytes.
@@ -205,7 +205,7 @@ func (p *previewer) possibleLoss(in state.FailoverInput, decision state.Decision
 // cleanly leaves its server running without a lease.
 func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 	c := newChooser(in)
-	mayCommit := c.syncQuorumInForce() && !enoughPromises(in) || c.mayCommitWithoutLease() != ""
+	mayCommit := c.syncQuorumActive() && !enoughPromises(in) || c.mayCommitWithoutLease() != ""
 	if !p.oldPrimaryStopped && p.Loss != nil && !p.obs.Nodes[p.Primary].Reachable && mayCommit {
 		p.Refusals.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %[1]s may still run and accept writes, and "+
 			"then there would be two primaries: stop it there, or switch the host off, and then add "+
@@ -222,7 +222,7 @@ func (p *previewer) checkChosen(node string) {
 				maxSwitchoverLag.Human())
 		}
 	}
-	if certificateRefused(p.rec.Assignments[node], p.obs.Nodes[node].Report) {
+	if certificateRejected(p.rec.Assignments[node], p.obs.Nodes[node].Report) {
 		p.warn("other nodes do not accept the certificate of node %s, so they cannot replicate from it: replace it "+
 			"first (ramctrl status)", node)
 	}
@@ -248,7 +248,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 		if !n.Promotable() || n.Name == primary {
 			continue
 		}
-		if p.whyCannotPromise(view, p.rec.Assignments[n.Name]) == "" ||
+		if p.promiseBlocker(view, p.rec.Assignments[n.Name]) == "" ||
 			n.Name == p.Primary && view.Running() && p.Kind == state.KindSwitchover {
 			standbys++
 		}
@@ -257,7 +257,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 		return
 	}
 	effect := "writes will wait until more do"
-	if r.WhenShort == spec.WhenShortDegrade {
+	if r.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		effect = "writes will be acknowledged without them (on_standby_loss is degrade), and may be lost in another failover"
 	}
 	available := "no standby"
@@ -270,7 +270,7 @@ func (p *previewer) checkSyncStandbys(primary string) {
 // checkOngoingWork warns of work on the primary that its shutdown would abort or leave unfinished.
 func (p *previewer) checkOngoingWork() {
 	primary := p.obs.Nodes[p.Primary]
-	if p.InProgress || p.Refused() || !primary.Running() {
+	if p.InProgress || p.Rejected() || !primary.Running() {
 		return
 	}
 	archive := primary.Report.Archive

@@ -50,7 +50,7 @@ type Preview struct {
 }
 
 // Rejected reports whether the failover or switchover would be rejected.
-func (p Preview) Refused() bool { return len(p.Refusals) > 0 }
+func (p Preview) Rejected() bool { return len(p.Refusals) > 0 }
 
 // PreviewNode is one data node other than the primary.
 type PreviewNode struct {
@@ -96,7 +96,7 @@ func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, t
 		p.Primary = rec.Failover.OldPrimary
 	}
 	for _, check := range []func(){p.checkCluster, p.checkKind, p.checkTarget} {
-		if check(); p.Refused() {
+		if check(); p.Rejected() {
 			return p.Preview
 		}
 	}
@@ -125,7 +125,7 @@ func (p *previewer) checkCluster() {
 	case p.rec.Spec == nil || p.rec.SystemID == 0 || p.Primary == "":
 		p.Refusals.Add(state.CodeNoPrimary, "the cluster has no primary yet: ramctrl plan shows what it waits for")
 	case p.rec.Releasing():
-		p.Refusals.Add(state.CodeReleased, "%s", promoteByHand(p.rec, p.obs))
+		p.Refusals.Add(state.CodeReleased, "%s", manualPromotionHint(p.rec, p.obs))
 	case p.rec.FailoverBlocker() != nil:
 		p.Refusals.Add(state.CodeOperationInProgress, "%s", p.rec.FailoverBlocker().Conflict())
 	case p.rec.Pause != nil:
@@ -179,16 +179,16 @@ func (p *previewer) checkTarget() {
 		return
 	}
 	view := p.obs.Nodes[p.target]
-	if refusal := p.wrongTarget(); refusal != "" {
-		p.Refusals.Add(state.CodeTargetIneligible, "%s", refusal)
-	} else if why := p.whyCannotPromise(view, p.rec.Assignments[p.target]); why != "" && !p.isUsableFormerPrimary(view) {
+	if rejection := p.invalidTarget(); rejection != "" {
+		p.Refusals.Add(state.CodeTargetIneligible, "%s", rejection)
+	} else if why := p.promiseBlocker(view, p.rec.Assignments[p.target]); why != "" && !p.isUsablePreviousPrimary(view) {
 		p.Refusals.Add(state.CodeTargetIneligible, "node %s cannot become the primary: %s; see ramctrl status", p.target, why)
 	}
 }
 
-// isUsableFormerPrimary reports whether a node is a previous primary that can continue with its own data, because the
+// isUsablePreviousPrimary reports whether a node is a previous primary that can continue with its own data, because the
 // operator accepts the loss of later writes.
-func (p *previewer) isUsableFormerPrimary(view state.NodeView) bool {
+func (p *previewer) isUsablePreviousPrimary(view state.NodeView) bool {
 	return p.acceptLoss && p.Kind == state.KindFailover && willNeedRewind(p.rec, view) && !view.Report.Data.Rewinding
 }
 
@@ -197,14 +197,14 @@ func willNeedRewind(rec *state.Record, view state.NodeView) bool {
 	return needsRewind(rec, view) || view.Reachable && view.Report.PromotedByHand != nil
 }
 
-// WrongTarget returns why a node can never be the target of a switchover from the current primary, or an empty string.
-func WrongTarget(rec *state.Record, target string) string {
-	return (&previewer{rec: rec, target: target, Preview: Preview{Primary: rec.Primary}}).wrongTarget()
+// InvalidTarget returns why a node can never be the target of a switchover from the current primary, or an empty string.
+func InvalidTarget(rec *state.Record, target string) string {
+	return (&previewer{rec: rec, target: target, Preview: Preview{Primary: rec.Primary}}).invalidTarget()
 }
 
-// wrongTarget returns the reason why the target is invalid regardless of its server's state. It returns an empty string
+// invalidTarget returns the reason why the target is invalid regardless of its server's state. It returns an empty string
 // if the target is valid or unset.
-func (p *previewer) wrongTarget() string {
+func (p *previewer) invalidTarget() string {
 	if p.target == "" || p.rec.Spec == nil {
 		return ""
 	}
@@ -238,8 +238,8 @@ func (p *previewer) possibleTargets() []string {
 	return names
 }
 
-// whyCannotPromise returns the reason why a node could not take part now, or an empty string.
-func (p *previewer) whyCannotPromise(view state.NodeView, assigned state.Assignment) string {
+// promiseBlocker returns the reason why a node could not take part now, or an empty string.
+func (p *previewer) promiseBlocker(view state.NodeView, assigned state.Assignment) string {
 	r := view.Report
 	switch {
 	case assigned.Role == "":

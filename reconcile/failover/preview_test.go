@@ -47,7 +47,7 @@ func previewOf(t *testing.T, c previewCase) failover.Preview {
 // previewLines returns the new primary, then the data loss, the rejections and the warnings.
 func previewLines(p failover.Preview) []string {
 	var parts []string
-	if !p.Refused() {
+	if !p.Rejected() {
 		parts = append(parts, p.Primary+" -> "+p.To)
 	}
 	if p.Loss != nil {
@@ -62,7 +62,7 @@ func previewLines(p failover.Preview) []string {
 	return parts
 }
 
-func TestPreviewRefuses(t *testing.T) {
+func TestPreviewRejects(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
 			name: "a node that does not exist is refused", spec: "a b w(witness)", ask: "switchover to x",

@@ -108,14 +108,14 @@ func (c *chooser) chooseBest() {
 	target, targetReady := c.promisedTarget()
 	switch {
 	case !best.CanBeChosen():
-		c.restartOldOrPromoteFormer("no standby that has disconnected from the old primary can be promoted")
+		c.restartOldOrPromotePrevious("no standby that has disconnected from the old primary can be promoted")
 	case best.Damaged() && !c.in.AcceptLoss && !c.in.HasShutdownCheckpoint(best):
-		c.restartOldOrAskForLoss(fmt.Sprintf("the WAL of node %s is damaged after %s", best.Node, best.LSN))
+		c.restartOldOrRequireLoss(fmt.Sprintf("the WAL of node %s is damaged after %s", best.Node, best.LSN))
 	case c.in.AcceptLoss && targetReady:
 		c.chooseBehind(target, furthest, "requested by an operator")
 	case furthest.IsAheadOf(best):
 		c.chooseWithoutFurthest(best, furthest)
-	case c.in.Target != "" && best.Node != c.in.Target && c.in.WaitedFor < c.in.WaitLimit && c.answers(c.in.Target):
+	case c.in.Target != "" && best.Node != c.in.Target && c.in.WaitedFor < c.in.WaitLimit && c.isReachable(c.in.Target):
 		c.wait("node %s, which an operator requested, must first receive all WAL that node %s has", c.in.Target, best.Node)
 	case c.lacksShutdownCheckpoint(best) && !old.Dead:
 		c.wait("node %s must stop first: no standby has received the last WAL record of its shutdown (at %s)", old.Node, old.LSN)
@@ -153,7 +153,7 @@ func (c *chooser) chooseWithoutFurthest(best, furthest state.Candidate) {
 	case c.in.AcceptLoss && !c.canRestartOldPrimary():
 		c.chooseBehind(best, furthest, mostWAL+", and an operator accepted data loss")
 	default:
-		c.restartOldOrAskForLoss(fmt.Sprintf("node %s may have acknowledged writes that node %s lacks, but cannot be "+
+		c.restartOldOrRequireLoss(fmt.Sprintf("node %s may have acknowledged writes that node %s lacks, but cannot be "+
 			"chosen: %s", furthest.Node, best.Node, furthest.WhyNeverChosen()))
 	}
 }

@@ -16,7 +16,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 	case failure == "":
 		return NextAction{ProbePrimary: shouldProbe(rec, obs)}
 	case !canRestart:
-		return NextAction{WaitingFor: failure + "; " + promoteByHand(rec, obs)}
+		return NextAction{WaitingFor: failure + "; " + manualPromotionHint(rec, obs)}
 	}
 	if other := otherPrimary(rec, obs); other != "" {
 		return NextAction{
@@ -30,7 +30,7 @@ func whileReleasing(rec *state.Record, obs state.Observed, failure string, canRe
 // RestartDuringRelease returns the change that restarts a stopped primary on an operator's request during a release, or
 // the reason why that is not possible. The request is not stored, because it could otherwise start the primary after an
 // operator has promoted another server.
-func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, whyNot string) {
+func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string) (change *state.StateChange, blocker string) {
 	if assigned := rec.Assignments[rec.Primary]; assigned.Role != state.RolePrimary ||
 		assigned.Release != nil && obs.Nodes[rec.Primary].Report.ReleasedTo != "" {
 		return nil, "the servers are no longer managed by ram: restart them on their hosts"
@@ -46,12 +46,12 @@ func RestartDuringRelease(rec *state.Record, obs state.Observed, nodes []string)
 // if there is none.
 func otherPrimary(rec *state.Record, obs state.Observed) string {
 	for _, n := range dataNodes(rec) {
-		view, given := obs.Nodes[n.Name], rec.Assignments[n.Name].Release != nil
+		view, released := obs.Nodes[n.Name], rec.Assignments[n.Name].Release != nil
 		switch {
 		case n.Name == rec.Primary:
 		case view.Reachable && view.Report.Data.State == pg.DirCluster && !view.Report.Data.Standby:
 			return fmt.Sprintf("it is not started, because PostgreSQL on node %s is a primary now", n.Name)
-		case given && !view.Reachable:
+		case released && !view.Reachable:
 			return fmt.Sprintf("it is not started, because PostgreSQL on node %s may be a primary now, and its ramd "+
 				"does not respond", n.Name)
 		}
@@ -70,8 +70,8 @@ func PromotedDuringRelease(rec *state.Record, obs state.Observed) string {
 	return ""
 }
 
-// promoteByHand returns instructions for obtaining a primary during a release.
-func promoteByHand(rec *state.Record, obs state.Observed) string {
+// manualPromotionHint returns instructions for obtaining a primary during a release.
+func manualPromotionHint(rec *state.Record, obs state.Observed) string {
 	if len(rec.ToRelease()) == 0 {
 		return "ram is releasing the servers, so there is no failover: to enable failover again, return to the " +
 			"previous revision with ramctrl rollback"

@@ -19,7 +19,7 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	if f := rec.Failover; f != nil {
 		primary, target = f.OldPrimary, f.Target
 	}
-	promoted := promotedByHand(rec, obs)
+	promoted := manuallyPromoted(rec, obs)
 	switch {
 	case keep == "" && (len(promoted) == 0 || rec.Pause == nil), keep != "" && (keep == primary || keep == target):
 		return &state.SetPause{}, nil
@@ -33,15 +33,15 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 	resumed := *rec
 	resumed.Pause = nil
 	p := PreviewOf(&resumed, obs, state.KindFailover, keep, Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped})
-	if p.Refused() {
+	if p.Rejected() {
 		return nil, errors.New("the cluster stays paused: " + p.Refusals.String())
 	}
 	return &state.SetPause{Failover: BeginRequested(&resumed, state.KindFailover, keep, true)}, nil
 }
 
-// promotedByHand returns the standbys with commits from a manual promotion that no operator has discarded. The last
+// manuallyPromoted returns the standbys with commits from a manual promotion that no operator has discarded. The last
 // report of an unreachable node counts too.
-func promotedByHand(rec *state.Record, obs state.Observed) (names []string) {
+func manuallyPromoted(rec *state.Record, obs state.Observed) (names []string) {
 	for _, n := range dataNodes(rec) {
 		r := obs.Nodes[n.Name].Report
 		replaced := rec.Requests[n.Name].Reinit || r.Data.Generation < rec.Assignments[n.Name].Generation

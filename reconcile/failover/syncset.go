@@ -53,7 +53,7 @@ func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 		if in.HasShutdownCheckpoint(candidateNamed(in, primary)) {
 			return false
 		}
-		return len(in.PreviousSyncSets) > 0 || !syncQuorumInForce(in.SyncSets)
+		return len(in.PreviousSyncSets) > 0 || !syncQuorumActive(in.SyncSets)
 	}
 	return !in.Nodes[i].NeedsRewind && !canFollow(in.Nodes[i], in, primary)
 }

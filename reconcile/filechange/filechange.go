@@ -17,7 +17,7 @@ type Decision string
 
 // The decisions.
 const (
-	InForce Decision = "current" // it is the current spec
+	Current Decision = "current" // it is the current spec
 	Edited  Decision = "edited"  // it has changed since the Baseline, and is proposed
 	Stale   Decision = "stale"   // a later revision has replaced it, so it is not proposed
 )
@@ -37,7 +37,7 @@ func Decide(rec *state.Record, base Baseline, now string) (Decision, Baseline) {
 	case rec.Spec == nil:
 		return Edited, base
 	case now == rec.Spec.Digest():
-		return InForce, Baseline{now, rec.Revision}
+		return Current, Baseline{now, rec.Revision}
 	case base.Digest == "":
 		return Stale, Baseline{now, rec.Revision}
 	}

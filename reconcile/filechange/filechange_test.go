@@ -26,8 +26,8 @@ func TestAWatchedFileIsProposedWhenItWasEdited(t *testing.T) {
 		name, before, now string
 		want              filechange.Decision
 	}{
-		{"the version in force", "", "in force", filechange.InForce},
-		{"the version in force after an older one", "older", "in force", filechange.InForce},
+		{"the version in force", "", "in force", filechange.Current},
+		{"the version in force after an older one", "older", "in force", filechange.Current},
 		{"an edit", "in force", "new", filechange.Edited},
 		{"an edit back to an older version", "in force", "older", filechange.Edited},
 		{"an old copy at start-up", "", "older", filechange.Stale},

@@ -84,7 +84,7 @@ func (s *story) decide() *state.UpdateSource {
 		s.plans++
 		plan := reconcile.Diff(c, s.w.Record, s.w.Observed())
 		if s.startFails {
-			return reconcile.Refuse(plan, map[string]string{"b": "PostgreSQL would not start"})
+			return reconcile.Reject(plan, map[string]string{"b": "PostgreSQL would not start"})
 		}
 		return plan
 	}, s.now)

@@ -34,15 +34,15 @@ func (l *Leader) PrepareChange(ctx context.Context) (done func()) {
 
 // HoldClients holds all clients for the change that PrepareChange has prepared. If transactions remain open and the
 // spec requires an abort in that case, it resumes the clients and returns the reason.
-func (l *Leader) HoldClients(ctx context.Context) (whyNot string) {
+func (l *Leader) HoldClients(ctx context.Context) (blocker string) {
 	rec := l.cfg.Store.Record()
 	if !l.hasPoolers(rec) {
 		return ""
 	}
-	if whyNot = pooling.WhyGiveUp(*rec.Spec.Pooler, rec.Primary, l.cfg.Poolers.Hold(ctx)); whyNot != "" {
+	if blocker = pooling.AbortReason(*rec.Spec.Pooler, rec.Primary, l.cfg.Poolers.Hold(ctx)); blocker != "" {
 		l.ResumeClients(context.WithoutCancel(ctx))
 	}
-	return whyNot
+	return blocker
 }
 
 // ResumeClients resumes clients after a change was aborted. If another change has begun meanwhile, they stay held.
@@ -70,8 +70,8 @@ func (l *leadership) clientsHeld(ctx context.Context, rec *state.Record, urgent 
 	}
 	if l.held == nil && ended(l.checkpoint) {
 		l.held = l.callPoolers(func() {
-			l.tellClients.Lock()
-			defer l.tellClients.Unlock()
+			l.holdMu.Lock()
+			defer l.holdMu.Unlock()
 			l.open = l.cfg.Poolers.Hold(ctx)
 		})
 	}
@@ -79,9 +79,9 @@ func (l *leadership) clientsHeld(ctx context.Context, rec *state.Record, urgent 
 		return false
 	}
 	l.checkpoint, l.held = nil, nil
-	if whyNot := pooling.WhyGiveUp(*rec.Spec.Pooler, rec.Primary, l.open); whyNot != "" && !urgent {
+	if blocker := pooling.AbortReason(*rec.Spec.Pooler, rec.Primary, l.open); blocker != "" && !urgent {
 		l.resumeClients(ctx)
-		l.postpone(ctx, rec, whyNot)
+		l.postpone(ctx, rec, blocker)
 		return false
 	}
 	l.postponed.Store(nil)
@@ -122,9 +122,9 @@ func (l *leadership) endUnusedHold(ctx context.Context) {
 	}
 }
 
-// endForgottenHold resumes clients that are held although no change is pending: the leader that held them was lost, or
+// endOrphanedHold resumes clients that are held although no change is pending: the leader that held them was lost, or
 // their ramd missed the abort. If a change has begun, they resume automatically when it completes.
-func (l *leadership) endForgottenHold(ctx context.Context, rec *state.Record, obs state.Observed) {
+func (l *leadership) endOrphanedHold(ctx context.Context, rec *state.Record, obs state.Observed) {
 	held := false
 	for _, v := range obs.Nodes {
 		for _, p := range []*state.PoolerReport{v.Report.Pooler, v.Report.ReadPooler} {
@@ -152,8 +152,8 @@ func changingPrimary(rec *state.Record, obs state.Observed) bool {
 
 func (l *leadership) resumeClients(ctx context.Context) {
 	l.calls.Go(func() {
-		l.tellClients.Lock()
-		defer l.tellClients.Unlock()
+		l.holdMu.Lock()
+		defer l.holdMu.Unlock()
 		l.cfg.Poolers.Resume(ctx)
 	})
 }

@@ -180,7 +180,7 @@ func TestAChangeThatIsGivenUpForTransactionsIsTriedAgainNowAndThen(t *testing.T)
 	p := &slowPoolers{need: time.Second}
 	p.busy.Store(true)
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
-		removePrimary(s, spec.HoldGiveUp)
+		removePrimary(s, spec.HoldFail)
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if held := p.held.Load(); s.Record().Failover != nil || held < 6 || held > 12 || p.resumed.Load() < held {
@@ -232,7 +232,7 @@ func TestAChangeDoesNotWaitForWhatHeldUpAnother(t *testing.T) {
 			p := &slowPoolers{need: time.Second}
 			p.busy.Store(true)
 			leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
-				removePrimary(s, spec.HoldGiveUp)
+				removePrimary(s, spec.HoldFail)
 				time.Sleep(20 * time.Minute)
 				p.busy.Store(false)
 				change(s)
@@ -251,7 +251,7 @@ func TestPeopleAreToldOfEachChangeThatIsGivenUp(t *testing.T) {
 	p.busy.Store(true)
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		pooler := spec.NewPooler()
-		pooler.HoldTimeoutAction = spec.HoldGiveUp
+		pooler.HoldTimeoutAction = spec.HoldFail
 		setPooler(s, &pooler)
 		for want := 1; want <= 2; want++ {
 			schedule(t, s, "b", 10*time.Second)

@@ -93,8 +93,8 @@ func (l *Leader) Wake() {
 	}
 }
 
-// Runs reports whether Run is running, that is, whether this node is the leader and collects reports.
-func (l *Leader) Runs() bool { return l.reports.Load() != nil }
+// IsRunning reports whether Run is running, that is, whether this node is the leader and collects reports.
+func (l *Leader) IsRunning() bool { return l.reports.Load() != nil }
 
 // Observed returns the latest state of all members. It is empty if this node does not lead.
 func (l *Leader) Observed() state.Observed {

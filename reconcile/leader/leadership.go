@@ -38,10 +38,10 @@ type leadership struct {
 	// nil until it is started.
 	checkpoint, held <-chan struct{}
 	// open lists the transactions that were still open when held was closed.
-	open        []pooling.OpenTransaction
-	resumedAt   time.Time      // when the clients of an orphaned hold were last resumed
-	calls       sync.WaitGroup // of Poolers
-	tellClients sync.Mutex     // orders the calls that hold and resume clients
+	open      []pooling.OpenTransaction
+	resumedAt time.Time      // when the clients of an orphaned hold were last resumed
+	calls     sync.WaitGroup // of Poolers
+	holdMu    sync.Mutex     // orders the calls that hold and resume clients
 }
 
 // quietAfterDecision is the pause after a decision about the primary, in which no step begins
@@ -107,7 +107,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 		return
 	}
 	obs := l.Observed()
-	l.endForgottenHold(ctx, rec, obs)
+	l.endOrphanedHold(ctx, rec, obs)
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	progress := reconcile.UpdateRun(rec, obs, plan)
 	progress.Events = append(progress.Events, status.EventsOf(rec, obs)...)

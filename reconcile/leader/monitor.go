@@ -42,13 +42,13 @@ type primaryMonitor struct {
 	probesFailedAt time.Time
 
 	// The following fields describe the failover of failoverTerm, which is zero while there is none.
-	failoverTerm       uint64
-	failoverSince      time.Time // when this leader first saw it
-	promisesAskedSince time.Time // when this leader first saw promises being requested; zero before
-	revoking           bool
-	lastRevocation     time.Time
-	revokedVoters      map[string]bool
-	leasesRevokedAt    time.Time // when a majority of the voters had confirmed; zero before
+	failoverTerm           uint64
+	failoverSince          time.Time // when this leader first saw it
+	promisesRequestedSince time.Time // when this leader first saw promises being requested; zero before
+	revoking               bool
+	lastRevocation         time.Time
+	revokedVoters          map[string]bool
+	leasesRevokedAt        time.Time // when a majority of the voters had confirmed; zero before
 }
 
 // health returns the health of the primary, or of the old primary during a failover, for failover.Decide.
@@ -69,15 +69,15 @@ func (m *primaryMonitor) health(rec *state.Record, now time.Time) state.PrimaryH
 		return h
 	}
 	if m.failoverTerm != rec.Term {
-		m.failoverTerm, m.failoverSince, m.promisesAskedSince = rec.Term, now, time.Time{}
+		m.failoverTerm, m.failoverSince, m.promisesRequestedSince = rec.Term, now, time.Time{}
 		m.leasesRevokedAt, m.revokedVoters = time.Time{}, map[string]bool{}
 	}
 	h.FailoverFor = now.Sub(m.failoverSince)
-	if m.promisesAskedSince.IsZero() && !rec.Failover.StoppingOldPrimary {
-		m.promisesAskedSince = now
+	if m.promisesRequestedSince.IsZero() && !rec.Failover.StoppingOldPrimary {
+		m.promisesRequestedSince = now
 	}
-	if !m.promisesAskedSince.IsZero() {
-		h.PromisesRequestedFor = now.Sub(m.promisesAskedSince)
+	if !m.promisesRequestedSince.IsZero() {
+		h.PromisesRequestedFor = now.Sub(m.promisesRequestedSince)
 	}
 	if !m.leasesRevokedAt.IsZero() {
 		h.LeasesRevokedFor = now.Sub(m.leasesRevokedAt)

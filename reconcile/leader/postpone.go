@@ -28,7 +28,7 @@ func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 	if p == nil || p.revision != rec.Revision || p.term != rec.Term || time.Since(p.Until) > maxPostponement {
 		return nil
 	}
-	if !l.hasPoolers(rec) || rec.Spec.Pooler.HoldTimeoutAction != spec.HoldGiveUp {
+	if !l.hasPoolers(rec) || rec.Spec.Pooler.HoldTimeoutAction != spec.HoldFail {
 		return nil
 	}
 	return &p.Postponed

@@ -36,13 +36,13 @@ type HostState struct {
 	Promoting bool
 	// NoSpace names the disk on which PostgreSQL has no space left. It is empty if there is none.
 	NoSpace string
-	// PromotedByHand is as in state.Report.
-	PromotedByHand *pg.DivergedWAL
+	// ManuallyPromoted is as in state.Report.
+	ManuallyPromoted *pg.DivergedWAL
 	// AdoptionFailed is why the server did not start during its adoption. It is empty if it did, or if an operator has
 	// requested a retry.
 	AdoptionFailed string
-	// GivenBack is set once that server has run again with its previous configuration.
-	GivenBack bool
+	// RolledBack is set once that server has run again with its previous configuration.
+	RolledBack bool
 	// Unarchived is set if a primary that steps down for a standby stopped before archiving all its WAL. No other
 	// server would archive that WAL.
 	Unarchived bool
@@ -55,8 +55,8 @@ type HostState struct {
 	ReleasePrepared bool
 	// ManagerReturns is set if the Manager has exited but may start again at the next boot.
 	ManagerReturns bool
-	// HasReplacedCopy is set while a data directory that a clone replaced is still on disk.
-	HasReplacedCopy bool
+	// HasReplacedDataDir is set while a data directory that a clone replaced is still on disk.
+	HasReplacedDataDir bool
 }
 
 // mustWrite reports whether the configuration files have yet to be written for an assignment.
@@ -71,12 +71,12 @@ const (
 	ActNone           ActionKind = ""
 	ActInit           ActionKind = "init"            // initdb
 	ActAdopt          ActionKind = "adopt"           // restart an externally started server with ramd's configuration
-	ActGiveBack       ActionKind = "give-back"       // roll back a failed adoption
-	ActMakeWay        ActionKind = "make-way"        // leave an adopted primary stopped, so that a standby is promoted
-	ActEndManager     ActionKind = "end-manager"     // stop the Patroni or repmgrd that managed the server
+	ActRollBack       ActionKind = "give-back"       // roll back a failed adoption
+	ActStepDown       ActionKind = "make-way"        // leave an adopted primary stopped, so that a standby is promoted
+	ActStopManager    ActionKind = "end-manager"     // stop the Patroni or repmgrd that managed the server
 	ActRelease        ActionKind = "release"         // restart the server without a guard, and stop managing it
 	ActClone          ActionKind = "clone"           // copy the upstream's data directory
-	ActUseCopy        ActionKind = "use-copy"        // accept a pre-seeded data directory
+	ActUsePreseeded   ActionKind = "use-copy"        // accept a pre-seeded data directory
 	ActRestore        ActionKind = "restore"         // restore the data directory from a backup
 	ActWrite          ActionKind = "write"           // write the configuration files, and have a running server load them
 	ActStart          ActionKind = "start"           // start PostgreSQL
@@ -127,7 +127,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 	if a.Release != nil {
 		return release(a, host)
 	}
-	late := isLatecomer(a, host)
+	late := isLateAdoption(a, host)
 	if late && a.Detached() {
 		return Action{} // it does not take part in a failover
 	}
@@ -136,8 +136,8 @@ func NextAction(a state.Assignment, host HostState) Action {
 			return action
 		}
 	}
-	if isCopied(a, host) {
-		return useCopy(a)
+	if isPreseeded(a, host) {
+		return usePreseeded(a)
 	}
 	if action := provideData(a, host); action.Kind != ActNone {
 		return action
@@ -156,7 +156,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 		return startServer(a, host)
 	case pg.ServerRunning:
 		if host.Refusal != "" {
-			return adjustUnseen(a, host)
+			return adjustUnqueryable(a, host)
 		}
 		return adjustServer(a, host)
 	case pg.ServerUnresponsive:
@@ -244,9 +244,9 @@ func startServer(a state.Assignment, host HostState) Action {
 	switch {
 	case host.Data.State != pg.DirCluster:
 		return Action{}
-	case a.MakesWay() && !host.Unarchived && host.AppliedSerial < a.Serial:
-		return Action{Kind: ActMakeWay, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
-	case a.MakesWay() && !host.Unarchived:
+	case a.StepsDown() && !host.Unarchived && host.AppliedSerial < a.Serial:
+		return Action{Kind: ActStepDown, Step: state.StepAdopt, Reason: "a standby becomes the primary"}
+	case a.StepsDown() && !host.Unarchived:
 		return Action{}
 	case a.Role == state.RolePrimary && !a.MayStart(host.UsedStartPermit) && a.SystemID != 0:
 		// The server was already started as a primary with this permit, and has exited. Only the leader decides whether
@@ -266,10 +266,10 @@ func startServer(a state.Assignment, host HostState) Action {
 		}
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && a.Upstream == nil:
 		return Action{} // there is no new primary yet from which it could replicate
-	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.PromotedByHand != nil:
+	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data) && host.ManuallyPromoted != nil:
 		return Action{
 			Kind: ActFail, Step: state.StepRewind,
-			Reason: state.DescribePromotedByHand(a.Node, a.Upstream.Node, *host.PromotedByHand),
+			Reason: state.DescribeManualPromotion(a.Node, a.Upstream.Node, *host.ManuallyPromoted),
 		}
 	case a.Role == state.RoleStandby && state.NeedsRewind(a, host.Data):
 		return Action{
@@ -293,9 +293,9 @@ func adjustServer(a state.Assignment, host HostState) Action {
 		return Action{Kind: ActKill, Step: state.StepFailover, Reason: "the server is being promoted, but this node is a standby now"}
 	case !host.Server.Guarded:
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
-	case host.Manager && !a.FollowsAsBefore() && !a.Detached() && !awaitsPromotion(a, host) && !connectsToNext(a, host):
+	case host.Manager && !a.KeepsOriginalUpstream() && !a.Detached() && !awaitsPromotion(a, host) && !connectsToNext(a, host):
 		// From here on the standbys use other names, so Patroni would disable synchronous replication.
-		return Action{Kind: ActEndManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
+		return Action{Kind: ActStopManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
 	case a.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that node " + a.Upstream.Node + " does not have"}
 	case awaitsPromotion(a, host) && a.MissesPromoteLSN(host.Server):
@@ -325,7 +325,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case a.CatchingUp && a.Upstream != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:
 		// After the restart the server no longer reports how much it had acknowledged, so CatchingUp comes first.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
-	case host.HasReplacedCopy && (a.Role == state.RolePrimary || host.Server.Receiver.Streaming()):
+	case host.HasReplacedDataDir && (a.Role == state.RolePrimary || host.Server.Receiver.Streaming()):
 		return Action{
 			Kind: ActDeleteReplaced, Step: state.StepClone,
 			Reason: "the new data directory works, so the old one is no longer needed",
@@ -334,19 +334,19 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	if action := dropUndeclared(a, host); action.Kind != ActNone {
 		return action
 	}
-	if host.ManagerReturns && !a.FollowsAsBefore() && !a.Detached() {
+	if host.ManagerReturns && !a.KeepsOriginalUpstream() && !a.Detached() {
 		return Action{
-			Kind: ActEndManager, Step: state.StepAdopt,
+			Kind: ActStopManager, Step: state.StepAdopt,
 			Reason: "the server's previous manager has exited, but may start again at the next boot",
 		}
 	}
 	return Action{}
 }
 
-// adjustUnseen returns the next action for a running server that rejects ramd's queries. The usual cause is its
+// adjustUnqueryable returns the next action for a running server that rejects ramd's queries. The usual cause is its
 // configuration, so the assigned one is written and reloaded unconditionally. The control file shows whether the server
 // is a primary.
-func adjustUnseen(a state.Assignment, host HostState) Action {
+func adjustUnqueryable(a state.Assignment, host HostState) Action {
 	switch {
 	case a.Role == state.RoleStandby && host.Data.WasPrimary() && a.ShutDownCleanly:
 		return Action{Kind: ActShutDown, Step: state.StepFailover, Reason: "a switchover to another node has begun"}

@@ -90,7 +90,7 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 	case "unarchived":
 		l.Unarchived = true
 	case "given-back":
-		l.AdoptionFailed, l.GivenBack = "no memory", true
+		l.AdoptionFailed, l.RolledBack = "no memory", true
 	case "manager-ended":
 		l.ManagerReturns = true
 	case "older-copy":
@@ -121,7 +121,7 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 	case "was-primary":
 		l.Data.ControlState = "in production"
 	case "by-hand":
-		l.PromotedByHand = &pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1}
+		l.ManuallyPromoted = &pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1}
 	case "rewound":
 		l.Data.RewoundForTerm = 2
 	case "rewinding":
@@ -139,7 +139,7 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 	case "no-space":
 		l.NoSpace = "the disk with WAL"
 	case "aside":
-		l.HasReplacedCopy = true
+		l.HasReplacedDataDir = true
 	case "idle":
 		l.Server.Receiver = nil
 	case "no-slots":
@@ -227,7 +227,7 @@ func TestNextAction(t *testing.T) {
 
 		{"to rewind a former primary's data before they follow", "standby", "was-primary stopped", "rewind"},
 		{"to kill what was promoted by hand too", "standby", "writable was-primary by-hand", "kill"},
-		{"not to rewind by itself what was written there", "standby", "was-primary by-hand stopped", "fail: " + state.DescribePromotedByHand("a", "b", pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1})},
+		{"not to rewind by itself what was written there", "standby", "was-primary by-hand stopped", "fail: " + state.DescribeManualPromotion("a", "b", pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1})},
 		{"to copy it anew when an operator has given that up", "standby", "was-primary by-hand older-copy stopped", "clone"},
 		{"nothing with it while nobody is primary", "frozen", "was-primary by-hand stopped", ""},
 		{"to start former primary's data that are rewound", "standby", "was-primary rewound stopped", "start"},
@@ -344,7 +344,7 @@ func after(a state.Assignment, l nodeplan.HostState, act nodeplan.Action) nodepl
 	switch act.Kind {
 	case nodeplan.ActClone:
 		l.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: a.SystemID, Generation: a.Generation}
-		l.WrittenSerial, l.HasReplacedCopy = 1, true
+		l.WrittenSerial, l.HasReplacedDataDir = 1, true
 	case nodeplan.ActWrite:
 		l.WrittenSerial, l.Drift = a.Serial, nil
 		l.Data.Standby = l.Data.Standby || a.Role == state.RoleStandby
@@ -377,7 +377,7 @@ func after(a state.Assignment, l nodeplan.HostState, act nodeplan.Action) nodepl
 	case nodeplan.ActRetireData:
 		l.Data = pg.DataDirectory{State: pg.DirAbsent}
 	case nodeplan.ActDeleteReplaced:
-		l.HasReplacedCopy = false
+		l.HasReplacedDataDir = false
 	}
 	return l
 }

@@ -12,9 +12,9 @@ import (
 // rolled back to its previous configuration, with which it would run without a lease.
 func isBeingAdopted(a state.Assignment) bool { return a.Adoption != nil && a.SystemID == 0 }
 
-// isLatecomer reports whether a node of an already managed cluster has an externally created standby that ramd has yet
+// isLateAdoption reports whether a node of an already managed cluster has an externally created standby that ramd has yet
 // to restart. An assignment for a clone has no Adoption.
-func isLatecomer(a state.Assignment, host HostState) bool {
+func isLateAdoption(a state.Assignment, host HostState) bool {
 	return a.Adoption != nil && a.SystemID != 0 && a.Role == state.RoleStandby &&
 		host.Data.State == pg.DirCluster && host.Data.Generation < a.Generation && !host.Server.Guarded
 }
@@ -31,8 +31,8 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	switch {
 	case host.Data.State != pg.DirCluster:
 		return fail("the data directory that bootstrap.existing describes is missing: restore it, or correct data_dir")
-	case host.AdoptionFailed != "" && !host.GivenBack:
-		return Action{Kind: ActGiveBack, Step: state.StepAdopt, Reason: host.AdoptionFailed}, false
+	case host.AdoptionFailed != "" && !host.RolledBack:
+		return Action{Kind: ActRollBack, Step: state.StepAdopt, Reason: host.AdoptionFailed}, false
 	case host.AdoptionFailed != "" && stopped:
 		return fail("PostgreSQL has its previous configuration and is not running: start it as you did before. " +
 			"It did not start with the configuration of the spec: " + host.AdoptionFailed)

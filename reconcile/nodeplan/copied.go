@@ -5,17 +5,17 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// isCopied reports whether a standby has a pre-seeded data directory that the leader has not decided to replace.
-func isCopied(a state.Assignment, host HostState) bool {
+// isPreseeded reports whether a standby has a pre-seeded data directory that the leader has not decided to replace.
+func isPreseeded(a state.Assignment, host HostState) bool {
 	return a.Role == state.RoleStandby && host.Data.Copied && !host.Data.Rewinding &&
 		host.Server.State == pg.ServerStopped && a.Restore == nil && !a.ReplacesCopy
 }
 
-// useCopy returns the next action for a pre-seeded data directory. The directory may lack commits that this node has
+// usePreseeded returns the next action for a pre-seeded data directory. The directory may lack commits that this node has
 // acknowledged, so it is used only after the leader has set CatchingUp, and never during a failover.
-func useCopy(a state.Assignment) Action {
+func usePreseeded(a state.Assignment) Action {
 	if !a.CatchingUp || a.Detached() {
 		return Action{}
 	}
-	return Action{Kind: ActUseCopy, Step: state.StepStart, Reason: "the data directory is pre-seeded with this cluster's data"}
+	return Action{Kind: ActUsePreseeded, Step: state.StepStart, Reason: "the data directory is pre-seeded with this cluster's data"}
 }

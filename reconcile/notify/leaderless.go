@@ -30,30 +30,30 @@ func Leaderless(rec *state.Record, n spec.Notify, node string, since time.Time) 
 		Message: fmt.Sprintf("node %s has had no Raft leader for %s: there is no quorum, or this node is cut off", node, LeaderlessLimit),
 		Reason:  "without a quorum, writes stop and no failover is possible until a majority of the voters is running and connected",
 	}
-	return alone(rec, n, e, leaderlessID(rec)), e.Concerns(n)
+	return nodeMessage(rec, n, e, leaderlessID(rec)), e.Concerns(n)
 }
 
-// LeaderKnown returns the follow-up to Leaderless, for a voter that has had a Raft leader again since the given time.
+// LeaderRestored returns the follow-up to Leaderless, for a voter that has had a Raft leader again since the given time.
 // The argument before is the cluster state that was passed to Leaderless.
 //
 // It returns false if the receiver is no longer in the spec, or will be notified by the leader: after the loss of a
 // majority, the next leader logs an event about the outage. Alertmanager always receives the message, which resolves
 // its alert.
-func LeaderKnown(before, rec *state.Record, n spec.Notify, node string, since time.Time) (m Message, ok bool) {
+func LeaderRestored(before, rec *state.Record, n spec.Notify, node string, since time.Time) (m Message, ok bool) {
 	if rec.Spec == nil || !slices.ContainsFunc(rec.Spec.Notify, func(other spec.Notify) bool { return reflect.DeepEqual(n, other) }) {
 		return m, false
 	}
-	leaderTells := slices.ContainsFunc(rec.Events, func(e state.Event) bool {
+	leaderNotifies := slices.ContainsFunc(rec.Events, func(e state.Event) bool {
 		return e.Kind == state.EventLeader && e.Seq > before.LastEvent
 	})
-	if leaderTells && n.Format != spec.NotifyAlertmanager {
+	if leaderNotifies && n.Format != spec.NotifyAlertmanager {
 		return m, false
 	}
 	e := state.Event{
 		At: since.UTC(), Kind: state.EventLeader, Severity: state.Info, Node: node,
 		Message: fmt.Sprintf("node %s has a Raft leader again", node),
 	}
-	m = alone(rec, n, e, leaderlessID(before)+"-ended")
+	m = nodeMessage(rec, n, e, leaderlessID(before)+"-ended")
 	m.Ends = leaderlessID(before)
 	return m, true
 }
@@ -63,7 +63,7 @@ func leaderlessID(rec *state.Record) string {
 }
 
 // nodeMessage returns a message sent by a node that is not the leader.
-func alone(rec *state.Record, n spec.Notify, e state.Event, id string) Message {
+func nodeMessage(rec *state.Record, n spec.Notify, e state.Event, id string) Message {
 	m := Message{Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, Events: []state.Event{e}, From: e.Node, ID: id}
 	m.Text = strings.Join(m.lines(), "\n")
 	return m

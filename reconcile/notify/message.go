@@ -50,8 +50,8 @@ const (
 
 // Next returns the next message for a receiver at the given delivery position, and the position to record once the
 // receiver has accepted it (see state.SetNotified). It returns false if there is nothing to deliver.
-func Next(rec *state.Record, n spec.Notify, told state.Notified) (m Message, after state.Notified, ok bool) {
-	from, _ := slices.BinarySearchFunc(rec.Events, told.Event+1, func(e state.Event, seq uint64) int {
+func Next(rec *state.Record, n spec.Notify, position state.Notified) (m Message, after state.Notified, ok bool) {
+	from, _ := slices.BinarySearchFunc(rec.Events, position.Event+1, func(e state.Event, seq uint64) int {
 		return int(int64(e.Seq) - int64(seq))
 	})
 	var events []state.Event
@@ -60,19 +60,19 @@ func Next(rec *state.Record, n spec.Notify, told state.Notified) (m Message, aft
 			events = append(events, e)
 		}
 	}
-	if len(events) == 0 && told.LeftOut == 0 {
-		return m, told, false
+	if len(events) == 0 && position.LeftOut == 0 {
+		return m, position, false
 	}
 	tooMany := max(0, len(events)-maxEvents)
 	m = Message{
-		Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, LeftOut: told.LeftOut + tooMany,
+		Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, LeftOut: position.LeftOut + tooMany,
 		Events: append([]state.Event{}, events[tooMany:]...),
 	}
 	m.Text = strings.Join(m.lines(), "\n")
 	if n.SetsCommitStatus() && len(m.Events) > 0 {
 		m.Statuses = commitStatuses(rec.Events, m.Events[0].Seq)
 	}
-	return m, state.Notified{Event: rec.LastEvent, LeftOut: told.LeftOut}, true
+	return m, state.Notified{Event: rec.LastEvent, LeftOut: position.LeftOut}, true
 }
 
 // WithAlerts returns a message that also repeats the alerts of open problems, and resolves those in fired that are no
@@ -99,7 +99,7 @@ func without(events, others []state.Event) []state.Event {
 
 // EffectivePosition returns a receiver's delivery position, given the recorded position and the deliveries that have not
 // been recorded yet.
-func Ahead(recorded, unsaved state.Notified) state.Notified {
+func EffectivePosition(recorded, unsaved state.Notified) state.Notified {
 	if unsaved.Event <= recorded.Event {
 		return recorded
 	}

@@ -54,7 +54,7 @@ func messages(m notify.Message) string {
 	return strings.Join(list, ", ")
 }
 
-func TestAReceiverIsToldWhatIsForItAndOnce(t *testing.T) {
+func TestSubscribedEventsAreDeliveredOnce(t *testing.T) {
 	oncall := spec.NewNotify("oncall")
 	rec := record(t, oncall)
 	if m, _, ok := notify.Next(rec, oncall, rec.Notified["oncall"]); ok {
@@ -80,7 +80,7 @@ func TestAReceiverIsToldWhatIsForItAndOnce(t *testing.T) {
 }
 
 // Events from before the block subscribed to them are not sent later, and do not count as undelivered.
-func TestAReceiverThatIsToHearMoreIsNotToldOfThePast(t *testing.T) {
+func TestANewSubscriptionSkipsPastEvents(t *testing.T) {
 	for _, rule := range []struct {
 		name   string
 		events []state.Event
@@ -105,7 +105,7 @@ func TestAReceiverThatIsToHearMoreIsNotToldOfThePast(t *testing.T) {
 	}
 }
 
-func TestPlannedChangesOfThePrimaryAreForThoseWhoAsk(t *testing.T) {
+func TestSwitchoversAreSentOnlyToSubscribers(t *testing.T) {
 	for _, planned := range []bool{false, true} {
 		for name, want := range map[string]bool{spec.NotifyFailover: !planned, spec.NotifySwitchover: planned} {
 			e := state.Event{Kind: state.EventPrimary, Planned: planned}
@@ -137,7 +137,7 @@ func TestALongBacklogIsCut(t *testing.T) {
 	}
 }
 
-func TestBodiesAreWhatReceiversUnderstand(t *testing.T) {
+func TestBodyFormats(t *testing.T) {
 	oncall := spec.NewNotify("oncall")
 	rec := happen(t, record(t, oncall), state.Event{Kind: state.EventArchive, Severity: state.Failure, Node: "a", Message: "<!channel> & more", Reason: "why"})
 	m, _, _ := notify.Next(rec, oncall, rec.Notified["oncall"])
@@ -171,7 +171,7 @@ func TestBodiesAreWhatReceiversUnderstand(t *testing.T) {
 }
 
 // Alertmanager deduplicates the alerts of all nodes, because their labels are identical.
-func TestNodesWithoutALeaderSayTheSame(t *testing.T) {
+func TestLeaderlessNodesSendTheSameAlert(t *testing.T) {
 	rec := record(t, spec.NewNotify("oncall"))
 	if _, ok := notify.Leaderless(rec, spec.Notify{Events: []string{spec.NotifyDisk}}, "a", noon); ok {
 		t.Error("who did not ask for it is told")
@@ -207,7 +207,7 @@ func TestAnAlertEndsWhenThereIsALeaderAgain(t *testing.T) {
 	before := record(t, alerts)
 	after := happen(t, before, state.Event{Kind: state.EventLeader, Severity: state.Warning, Message: "there was no Raft leader"})
 	begin, _ := notify.Leaderless(before, alerts, "a", noon)
-	end, ok := notify.LeaderKnown(before, after, alerts, "a", noon.Add(time.Hour))
+	end, ok := notify.LeaderRestored(before, after, alerts, "a", noon.Add(time.Hour))
 	if !ok || end.Ends != begin.ID || end.ID == begin.ID {
 		t.Errorf("the end is %+v", end)
 	}
@@ -216,12 +216,12 @@ func TestAnAlertEndsWhenThereIsALeaderAgain(t *testing.T) {
 	if text, err := end.Body(alerts.Format); err != nil || string(text) != want {
 		t.Errorf("%s, %v\nwant %s", text, err, want)
 	}
-	if _, ok := notify.LeaderKnown(before, after, spec.NewNotify("alerts"), "a", noon); ok {
+	if _, ok := notify.LeaderRestored(before, after, spec.NewNotify("alerts"), "a", noon); ok {
 		t.Error("a receiver is told that is not in the spec any more")
 	}
 }
 
-func TestRetriesGetRarer(t *testing.T) {
+func TestRetriesBackOff(t *testing.T) {
 	var delays []string
 	for _, failures := range []int{1, 2, 3, 7, 100000} {
 		delays = append(delays, fmt.Sprint(notify.RetryDelay(failures)))

@@ -63,15 +63,15 @@ type Planner struct {
 	SettingValue func(value, name string) int64
 	// NoRoomForSlots returns why a primary cannot have a second slot for each standby, or an empty string.
 	NoRoomForSlots func(primary spec.Node) string
-	// ArchivesByOther reports whether the spec configures an external WAL archiver for a node.
-	ArchivesByOther func(spec.Node) bool
+	// HasExternalArchiver reports whether the spec configures an external WAL archiver for a node.
+	HasExternalArchiver func(spec.Node) bool
 }
 
 // Result is the contribution of an operation to a plan. The zero Result waits.
 type Result struct {
 	Steps []Step
 	// Blocked lists problems that need an operator.
-	Blocked  []Obstacle
+	Blocked  []Blocker
 	Warnings []string
 	// Change is committed without a step, typically to enter the next phase. It has an Operation, and no assignments.
 	Change *state.StateChange
@@ -92,8 +92,8 @@ type Step struct {
 	Change *state.StateChange
 }
 
-// Obstacle is a problem that needs an operator. The fields are those of reconcile.Obstacle.
-type Obstacle struct {
+// Blocker is a problem that needs an operator. The fields are those of reconcile.Obstacle.
+type Blocker struct {
 	Node, Reason string
 	Refused      bool
 }
@@ -103,7 +103,7 @@ func (r *Result) Add(s Step) { r.Steps = append(r.Steps, s) }
 
 // Block appends a blocker. The node may be empty.
 func (r *Result) Block(node, format string, args ...any) {
-	r.Blocked = append(r.Blocked, Obstacle{Node: node, Reason: fmt.Sprintf(format, args...)})
+	r.Blocked = append(r.Blocked, Blocker{Node: node, Reason: fmt.Sprintf(format, args...)})
 }
 
 // Update sets the change that is committed without a step. A nil update is ignored.

@@ -60,9 +60,9 @@ func KeepSynchronous(settings map[string]string, standbys int) {
 	settings[SyncNamesSetting] = pg.SyncNames{K: standbys, Members: []string{anyName}}.String()
 }
 
-// AroundServer describes the effects of an adoption other than on settings, such as on authentication rules and the log
+// AdoptionEffects describes the effects of an adoption other than on settings, such as on authentication rules and the log
 // location.
-func AroundServer(a state.Assignment, found pg.ExistingServer) (lines []string) {
+func AdoptionEffects(a state.Assignment, found pg.ExistingServer) (lines []string) {
 	if lost := LostRules(a, found.HBA); len(lost) > 0 {
 		lines = append(lines, "pg_hba.conf loses rules that the spec does not have in hba: "+strings.Join(lost, "; "))
 	}

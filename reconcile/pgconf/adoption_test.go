@@ -59,7 +59,7 @@ func TestPlanSaysWhoIsLetInAndWhereTheLogIs(t *testing.T) {
 		"adds a Unix socket for ramd to the existing ones",
 	}
 	found := pg.ExistingServer{HBA: []string{"local all all peer"}, Log: "/var/log/15.log", NextLog: "/s/postgresql.log"}
-	if diff := cmp.Diff(want, pgconf.AroundServer(a, found)); diff != "" {
+	if diff := cmp.Diff(want, pgconf.AdoptionEffects(a, found)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
@@ -71,7 +71,7 @@ func TestPlanSaysWhichVariablesTheArchiveCommandLoses(t *testing.T) {
 		Environment: []string{"HOME", "LC_ALL", "PATH", "PG_OOM_ADJUST_FILE", "WALG_S3_PREFIX"},
 	}
 	want := "archive_command loses the environment variables HOME, WALG_S3_PREFIX: set those that it needs in the command itself"
-	if got := pgconf.AroundServer(a, found); got[0] != want {
+	if got := pgconf.AdoptionEffects(a, found); got[0] != want {
 		t.Errorf("%q", got)
 	}
 }

@@ -17,7 +17,7 @@ type HostValues struct {
 	Passfile string
 	// Certificate is the file with the server's certificate and key. Authorities is the file with the CAs that verify
 	// other servers.
-	Certificate, Authorities string
+	Certificate, CAFile string
 	// RequireSCRAM makes the standby accept only SCRAM authentication, so that it never sends the password. It requires
 	// libpq 16; older versions reject the parameter.
 	RequireSCRAM bool
@@ -32,8 +32,8 @@ type HostValues struct {
 	// PostgreSQL could not create a socket at its last start.
 	SocketDir          string
 	UnusableSocketDirs []string
-	// FormerConninfo and FormerSlot are a standby's primary_conninfo and primary_slot_name from before its adoption.
-	FormerConninfo, FormerSlot string
+	// OriginalConninfo and FormerSlot are a standby's primary_conninfo and primary_slot_name from before its adoption.
+	OriginalConninfo, OriginalSlot string
 	// AwaitingPromotion is set for a primary that has yet to be promoted. It keeps
 	// standby.signal until then: if the server crashed and started without that file, it would
 	// continue the old timeline.
@@ -114,15 +114,15 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	}
 	switch {
 	case a.Upstream == nil, a.StopReceiver:
-	case a.FollowsAsBefore():
-		settings["primary_conninfo"], settings["primary_slot_name"] = host.FormerConninfo, host.FormerSlot
+	case a.KeepsOriginalUpstream():
+		settings["primary_conninfo"], settings["primary_slot_name"] = host.OriginalConninfo, host.OriginalSlot
 	default:
 		settings["primary_conninfo"] = upstreamConninfo(a, host)
 		settings["primary_slot_name"] = a.Upstream.Slot
 	}
 	hba, ident := hbaHeader, identHeader
 	peerRoles, former := []string{pg.Superuser, pg.OwnSuperuser}, ""
-	if a.FollowsAsBefore() { // the standby receives ramd's own role only from an adopted primary
+	if a.KeepsOriginalUpstream() { // the standby receives ramd's own role only from an adopted primary
 		former = a.Adoption.Superuser
 		if !slices.Contains(peerRoles, former) {
 			peerRoles = append(peerRoles, former)
@@ -171,7 +171,7 @@ func UpstreamConninfo(a state.Assignment, role, authorities string) pg.Conninfo 
 // upstreamConninfo returns the value of primary_conninfo. synchronous_standby_names refers to
 // the standby by its application_name.
 func upstreamConninfo(a state.Assignment, host HostValues) string {
-	info := UpstreamConninfo(a, state.ReplicationRole, host.Authorities)
+	info := UpstreamConninfo(a, state.ReplicationRole, host.CAFile)
 	info["application_name"] = pg.ApplicationName(a.Node)
 	info["passfile"] = host.Passfile
 	if host.RequireSCRAM {
@@ -206,8 +206,8 @@ func archivesWAL(a state.Assignment) bool {
 	return a.Settings[archiveModeSetting] == archiveAlways && !byOther
 }
 
-// ArchivedByOther reports whether a server uses a WAL archiver other than ramd.
-func ArchivedByOther(a state.Assignment) bool {
+// HasExternalArchiver reports whether a server uses a WAL archiver other than ramd.
+func HasExternalArchiver(a state.Assignment) bool {
 	mode := a.Settings[archiveModeSetting]
 	return mode != "" && !sameValue(archiveModeSetting, mode, "off", a.Server.Version) &&
 		a.Settings[archiveCommandSetting]+a.Settings["archive_library"] != ""

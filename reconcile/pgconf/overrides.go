@@ -85,7 +85,7 @@ func overrideOf(c *spec.Cluster, s pg.RoleSetting) (o Override, matters bool) {
 		}
 	}
 	if slices.Contains(GuardedSettings(), name) {
-		o.Unsafe = c.WhyUnsafe(name, s.Value)
+		o.Unsafe = c.UnsafeReason(name, s.Value)
 	}
 	conflicts := o.Want != "" || o.Unsafe != ""
 	action := c.Drift.Action(spec.ParametersPath+name, major)

@@ -122,7 +122,7 @@ func addReplication(dcs map[string]any, c *spec.Cluster) {
 		return
 	}
 	dcs["synchronous_mode"], dcs["synchronous_node_count"] = true, standbys
-	// Otherwise commits would be asynchronous while the standbys join. For WhenShortDegrade, the operator turns it off
+	// Otherwise commits would be asynchronous while the standbys join. For OnStandbyLossDegrade, the operator turns it off
 	// afterwards.
 	dcs["synchronous_mode_strict"] = true
 }

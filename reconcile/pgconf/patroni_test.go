@@ -16,7 +16,7 @@ import (
 func TestConfigurationForPatroni(t *testing.T) {
 	c := spec.NewCluster("shop")
 	c.Postgres.Version, c.ReleaseTo = 15, spec.ReleaseToPatroni
-	c.Replication = spec.Replication{Mode: spec.ModeQuorum, SyncStandbys: 1, WhenShort: spec.WhenShortDegrade}
+	c.Replication = spec.Replication{Mode: spec.ModeQuorum, SyncStandbys: 1, OnStandbyLoss: spec.OnStandbyLossDegrade}
 	c.Slots = []spec.Slot{{Name: "cdc", Plugin: "pgoutput", Database: "shop"}}
 	c.Nodes = []spec.Node{{Name: "a", Host: "10.0.0.1", Priority: 100, Ports: spec.Ports{Postgres: 5433}, Parameters: map[string]string{"Work_Mem": "8MB"}}, {Name: "b", Priority: 100}}
 	a := state.Assignment{

@@ -92,7 +92,7 @@ func TestStartObstacles(t *testing.T) {
 		{"nothing is known of a stopped server", stopped, map[string]string{"wal_level": "replica"}, 15, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			if got := pgconf.StartObstacles(test.settings, test.server, test.major); len(got) != test.want {
+			if got := pgconf.StartBlockers(test.settings, test.server, test.major); len(got) != test.want {
 				t.Errorf("%q", got)
 			}
 		})

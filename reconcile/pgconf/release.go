@@ -14,8 +14,8 @@ import (
 type ReleasedHost struct {
 	// Running are the settings of the server while ram manages it.
 	Running []pg.RunningSetting
-	// Former is set for an adopted server, whose original files apply again.
-	Former *FormerFiles
+	// Original is set for an adopted server, whose original files apply again.
+	Original *OriginalFiles
 	// OwnCertificate is ramd's certificate file, which the server stops using. Certificate is a copy of it.
 	OwnCertificate, Certificate string
 	// Passfile has the password of state.StandbyRole.
@@ -25,8 +25,8 @@ type ReleasedHost struct {
 	Patroni    PatroniHost
 }
 
-// FormerFiles is the configuration that a server had before its adoption.
-type FormerFiles struct {
+// OriginalFiles is the configuration that a server had before its adoption.
+type OriginalFiles struct {
 	// Values are the settings in its files, by name. Numbers may lack their unit.
 	Values map[string]string
 	// Auto are the settings in its postgresql.auto.conf, which Values omits.
@@ -37,8 +37,8 @@ type FormerFiles struct {
 
 // ReleasedFiles is the configuration of a released server.
 type ReleasedFiles struct {
-	// InForce has all effective settings of the server, in configuration file format.
-	InForce string
+	// Effective has all effective settings of the server, in configuration file format.
+	Effective string
 	// Main is the text of postgresql.conf. It is empty if the server has an original one, which is left unchanged.
 	Main string
 	// Auto is the text of postgresql.auto.conf, as ALTER SYSTEM would have written it.
@@ -64,8 +64,8 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 		// With PostgreSQL's default, commits could wait for 5 s after the restart of the primary.
 		settings["wal_retrieve_retry_interval"] = "100ms"
 	}
-	files.InForce = pg.RenderConf(releasedHeader, settings)
-	if host.Former == nil {
+	files.Effective = pg.RenderConf(releasedHeader, settings)
+	if host.Original == nil {
 		if settings["logging_collector"] == "" { // its output went to a file of ramd
 			settings["logging_collector"] = "on"
 		}
@@ -75,17 +75,17 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 		}
 	} else {
 		for name, value := range settings {
-			if former, set := host.Former.Values[name]; !set || !sameValue(name, former, value, a.Server.Version) {
+			if former, set := host.Original.Values[name]; !set || !sameValue(name, former, value, a.Server.Version) {
 				auto[name] = value
 			}
 		}
-		host.Former.giveBack(a, auto)
+		host.Original.restoreSettings(a, auto)
 	}
 	if a.Upstream != nil {
 		info := pg.NodeConninfo(a.Upstream.Host, a.Upstream.Port, state.StandbyRole)
 		info["application_name"], auto["primary_slot_name"] = ReleasedNames(c, a.Node)
 		info["passfile"] = host.Passfile
-		proveUpstream(info, a)
+		authenticateUpstream(info, a)
 		if settings[syncSlotsSetting] == "on" {
 			info["dbname"] = pg.Database
 		}
@@ -96,8 +96,8 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 	return files
 }
 
-// giveBack adds to auto the original settings that a spec cannot express.
-func (f *FormerFiles) giveBack(a state.Assignment, auto map[string]string) {
+// restoreSettings adds to auto the original settings that a spec cannot express.
+func (f *OriginalFiles) restoreSettings(a state.Assignment, auto map[string]string) {
 	for name, value := range f.Auto {
 		if name == "cluster_name" || name == "restore_command" || archivesWAL(a) && strings.HasPrefix(name, "archive_") {
 			auto[name] = value
@@ -118,9 +118,9 @@ func ReleasedNames(c *spec.Cluster, node string) (application, slot string) {
 	return pg.ReleasedName(node), pg.ReleasedName(node)
 }
 
-// proveUpstream keeps TLS on a standby's connection. ramd's certificates are no longer renewed, so a standby that
+// authenticateUpstream keeps TLS on a standby's connection. ramd's certificates are no longer renewed, so a standby that
 // verified them would stop replicating when they expire. The server is authenticated by SCRAM channel binding instead.
-func proveUpstream(info pg.Conninfo, a state.Assignment) {
+func authenticateUpstream(info pg.Conninfo, a state.Assignment) {
 	switch {
 	case a.TLS < state.TLSVerified:
 	case a.TLSCAFile != "":
@@ -140,7 +140,7 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	settings := map[string]string{}
 	for _, s := range withAssigned(host.Running, a) {
 		name := strings.ToLower(s.Name)
-		_, inFormer := host.formerValue(name)
+		_, inFormer := host.originalValue(name)
 		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || archivesWAL(a) &&
 			strings.HasPrefix(name, "archive_")
 		unset := s.Value == "" && strings.HasPrefix(name, "lc_") // the default, which is not valid in a file
@@ -150,7 +150,7 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	}
 	if names := a.Settings[SyncNamesSetting]; names != "" {
 		settings[SyncNamesSetting] = names
-	} else if _, set := host.formerValue(SyncNamesSetting); set {
+	} else if _, set := host.originalValue(SyncNamesSetting); set {
 		settings[SyncNamesSetting] = ""
 	}
 	if dirs := a.Settings[SocketDirsSetting]; dirs != "" {
@@ -183,11 +183,11 @@ func (h ReleasedHost) HasOwnCertificate() bool {
 	})
 }
 
-func (h ReleasedHost) formerValue(name string) (value string, set bool) {
-	if h.Former == nil {
+func (h ReleasedHost) originalValue(name string) (value string, set bool) {
+	if h.Original == nil {
 		return "", false
 	}
-	value, set = h.Former.Values[name]
+	value, set = h.Original.Values[name]
 	return value, set
 }
 
@@ -200,11 +200,11 @@ func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba
 	}
 	hba = releasedRole + joinLines(lines) + "\n"
 	ident = joinLines(a.Ident)
-	if host.Former != nil && hasLines(host.Former.Ident, c.Postgres.Ident) {
-		ident = host.Former.Ident
+	if host.Original != nil && hasLines(host.Original.Ident, c.Postgres.Ident) {
+		ident = host.Original.Ident
 	}
-	if host.Former != nil && hasLines(host.Former.HBA, c.Postgres.HBA) {
-		return hba + host.Former.HBA, ident
+	if host.Original != nil && hasLines(host.Original.HBA, c.Postgres.HBA) {
+		return hba + host.Original.HBA, ident
 	}
 	peer := "local all " + a.Release.Superuser + " peer"
 	if host.SystemUser != a.Release.Superuser {

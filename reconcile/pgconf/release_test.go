@@ -34,7 +34,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 			{Name: "synchronized_standby_slots", Value: "ram_b", Configured: true}, // consumers of logical slots would wait for it for ever
 		},
 		OwnCertificate: "/run/server.pem", Passfile: "/data/standby.pgpass", SystemUser: "postgres",
-		Former: &pgconf.FormerFiles{Values: map[string]string{"shared_buffers": "16384", "work_mem": "4096", "jit": "off"}, HBA: formerHBA},
+		Original: &pgconf.OriginalFiles{Values: map[string]string{"shared_buffers": "16384", "work_mem": "4096", "jit": "off"}, HBA: formerHBA},
 	}
 	settings := func(text string) map[string]string {
 		entries, err := pg.ParseConf(text)
@@ -57,7 +57,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 		t.Errorf("the former files do not count again: %q, %q", files.Main, files.HBA)
 	}
 
-	host.Former = nil
+	host.Original = nil
 	files = pgconf.ReleasedFilesFor(a, c, host)
 	if diff := cmp.Diff(map[string]string{"shared_buffers": "128MB", "work_mem": "8MB", "logging_collector": "on", "wal_retrieve_retry_interval": "100ms"}, settings(files.Main)); diff != "" {
 		t.Errorf("a server without former files has all settings in postgresql.conf (-want +got):\n%s", diff)
@@ -110,7 +110,7 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 }
 
 func TestReleasedServerGetsBackWhatASpecCannotHave(t *testing.T) {
-	former := &pgconf.FormerFiles{
+	former := &pgconf.OriginalFiles{
 		Values: map[string]string{"recovery_target_timeline": "2"},
 		Auto:   map[string]string{"restore_command": "fetch", "archive_mode": "on", "archive_command": "push", "recovery_target_name": "then", "jit": "off"},
 	}
@@ -131,7 +131,7 @@ func TestReleasedServerGetsBackWhatASpecCannotHave(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			a := state.Assignment{Node: "a", Role: state.RolePrimary, Settings: rule.assigned, Release: &state.Release{Superuser: "postgres"}}
-			entries, err := pg.ParseConf(pgconf.ReleasedFilesFor(a, spec.NewCluster("shop"), pgconf.ReleasedHost{Former: former}).Auto)
+			entries, err := pg.ParseConf(pgconf.ReleasedFilesFor(a, spec.NewCluster("shop"), pgconf.ReleasedHost{Original: former}).Auto)
 			if diff := cmp.Diff(rule.want, pg.EffectiveConf(entries)); err != nil || diff != "" {
 				t.Errorf("%v (-want +got):\n%s", err, diff)
 			}

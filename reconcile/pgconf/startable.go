@@ -12,9 +12,9 @@ import (
 // replication slots.
 const dynamicWALLevel = 19
 
-// StartObstacles returns the reasons why a server would fail to restart with the given settings, as far as its observed
+// StartBlockers returns the reasons why a server would fail to restart with the given settings, as far as its observed
 // state shows. Each includes the remedy. It returns nil if the server is not running.
-func StartObstacles(settings map[string]string, s pg.Server, major int) []string {
+func StartBlockers(settings map[string]string, s pg.Server, major int) []string {
 	if s.State != pg.ServerRunning {
 		return nil
 	}

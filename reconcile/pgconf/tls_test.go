@@ -17,7 +17,7 @@ func TestNeighbouringPhasesOfTLSUnderstandEachOther(t *testing.T) {
 	cluster.Postgres.Version = 17
 	cluster.Nodes = []spec.Node{spec.NewNode("a", 1), spec.NewNode("b", 2)}
 	cluster.Nodes[0].Host, cluster.Nodes[1].Host = "10.0.0.1", "10.0.0.2"
-	host := pgconf.HostValues{Certificate: "/run/server.pem", Authorities: "/ca.crt"}
+	host := pgconf.HostValues{Certificate: "/run/server.pem", CAFile: "/ca.crt"}
 	settings := func(a state.Assignment) map[string]string {
 		entries, err := pg.ParseConf(pgconf.FilesFor(a, host).Managed)
 		if err != nil {

@@ -45,7 +45,7 @@ type Config struct {
 	// Certificate and Key are PgBouncer's server certificate and key files. They are empty without TLS.
 	Certificate string `json:"certificate,omitempty"`
 	Key         string `json:"key,omitempty"`
-	// RequireTLS rejects clients without TLS. See InsistsOnTLS.
+	// RequireTLS rejects clients without TLS. See RequiresTLS.
 	RequireTLS bool `json:"require_tls,omitempty"`
 	// Authorities is the file with the CAs that verify the servers. If it is empty, servers are not verified.
 	Authorities string `json:"authorities,omitempty"`
@@ -150,9 +150,9 @@ func (c Config) Text(to Server, v Version) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// InsistsOnTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that
+// RequiresTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that
 // for pooled clients, because it sees only the pooler's connection.
-func InsistsOnTLS(hba []string) bool {
+func RequiresTLS(hba []string) bool {
 	insists := false
 	for _, line := range hba {
 		fields := strings.Fields(line)

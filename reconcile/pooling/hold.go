@@ -10,16 +10,16 @@ import "github.com/ramhq/ram/pg"
 //
 // No pooler therefore depends on the leader or on its ramd to resume. If no primary appears, the hold times out.
 
-// Sight is the result of the latest probe of a server.
-type Sight struct {
+// Observation is the result of the latest probe of a server.
+type Observation struct {
 	Server
 	// Primary is set if the server responded and accepts writes.
 	Primary bool
 	// Started is the server's start time, in microseconds since the Unix epoch. Timeline is the timeline of a primary.
 	Started  int64
 	Timeline pg.Timeline
-	// LSN is the end of a primary's WAL, or a standby's replay position. FormerLSN is the LSN of the previous probe.
-	LSN, FormerLSN pg.LSN
+	// LSN is the end of a primary's WAL, or a standby's replay position. PreviousLSN is the LSN of the previous probe.
+	LSN, PreviousLSN pg.LSN
 }
 
 // Hold is the state of the servers at the time when a process began to hold clients.
@@ -30,7 +30,7 @@ type Hold struct {
 }
 
 // NewHold returns the Hold for the probe results at its beginning.
-func NewHold(seen []Sight) Hold {
+func NewHold(seen []Observation) Hold {
 	h := Hold{Before: map[string]int64{}}
 	for _, s := range seen {
 		if s.Primary {
@@ -42,7 +42,7 @@ func NewHold(seen []Sight) Hold {
 
 // Replaced reports whether another server is the primary while the clients' current server, had, is a standby or does
 // not respond. There is then no change left to wait for. seen contains only servers that have been probed.
-func Replaced(seen []Sight, had Server) bool {
+func Replaced(seen []Observation, had Server) bool {
 	lost, other := false, false
 	for _, s := range seen {
 		if s.Node == had.Node {
@@ -56,24 +56,24 @@ func Replaced(seen []Sight, had Server) bool {
 
 // NewPrimary returns the server that has become the primary since the hold began, or that was restarted and is the primary
 // again; false if there is none yet.
-func (h Hold) NewPrimary(seen []Sight) (Server, bool) {
-	return newest(seen, func(s Sight) bool {
+func (h Hold) NewPrimary(seen []Observation) (Server, bool) {
+	return newest(seen, func(s Observation) bool {
 		started, known := h.Before[s.Node]
 		return !known || started != s.Started
 	})
 }
 
-// LastResort returns the server for clients when a hold ends without a new primary: the current primary if there is
+// Fallback returns the server for clients when a hold ends without a new primary: the current primary if there is
 // one, and otherwise had.
-func LastResort(seen []Sight, had Server) Server {
-	if to, ok := newest(seen, func(Sight) bool { return true }); ok {
+func Fallback(seen []Observation, had Server) Server {
+	if to, ok := newest(seen, func(Observation) bool { return true }); ok {
 		return to
 	}
 	return had
 }
 
 // newest returns the matching primary with the highest timeline, which is the one promoted last.
-func newest(seen []Sight, suits func(Sight) bool) (to Server, ok bool) {
+func newest(seen []Observation, suits func(Observation) bool) (to Server, ok bool) {
 	var highest pg.Timeline
 	for _, s := range seen {
 		if s.Primary && suits(s) && (!ok || s.Timeline > highest) {

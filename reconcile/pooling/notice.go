@@ -15,7 +15,7 @@ func ClientsNotice(c *spec.Cluster) string {
 		return ""
 	}
 	late := "are terminated"
-	if c.Pooler.HoldTimeoutAction == spec.HoldGiveUp {
+	if c.Pooler.HoldTimeoutAction == spec.HoldFail {
 		late = "continue, and the change is aborted"
 	}
 	notice := fmt.Sprintf("clients of the poolers wait, usually for less than a second, and at most for %s; "+

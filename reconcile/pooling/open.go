@@ -23,10 +23,10 @@ type OpenTransaction struct {
 // maxNamed limits the transactions that a message lists.
 const maxNamed = 3
 
-// WhyGiveUp returns why open transactions abort a planned change of the primary. It is empty if there are none, or if
+// AbortReason returns why open transactions abort a planned change of the primary. It is empty if there are none, or if
 // the change may terminate them.
-func WhyGiveUp(p spec.Pooler, primary string, open []OpenTransaction) string {
-	if p.HoldTimeoutAction != spec.HoldGiveUp || len(open) == 0 {
+func AbortReason(p spec.Pooler, primary string, open []OpenTransaction) string {
+	if p.HoldTimeoutAction != spec.HoldFail || len(open) == 0 {
 		return ""
 	}
 	named := make([]string, 0, maxNamed)

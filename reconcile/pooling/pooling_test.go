@@ -13,11 +13,11 @@ import (
 
 // parseSights reads what servers have said, such as "a primary 100 1, b standby 90, c -": the node, its role, the time of its start,
 // and the timeline of a primary. A minus stands for a server that does not answer.
-func parseSights(t *testing.T, text string) []pooling.Sight {
+func parseSights(t *testing.T, text string) []pooling.Observation {
 	t.Helper()
-	var list []pooling.Sight
+	var list []pooling.Observation
 	for part := range strings.SplitSeq(text, ", ") {
-		var s pooling.Sight
+		var s pooling.Observation
 		var role string
 		var timeline uint32
 		n, _ := fmt.Sscan(part, &s.Node, &role, &s.Started, &timeline)
@@ -47,7 +47,7 @@ func TestWhereClientsGo(t *testing.T) {
 			if next.Node != c.next || found != (c.next != "") {
 				t.Errorf("to %q, want %q", next.Node, c.next)
 			}
-			if last := pooling.LastResort(seen, pooling.Server{Node: "a"}); last.Node != c.lastResort {
+			if last := pooling.Fallback(seen, pooling.Server{Node: "a"}); last.Node != c.lastResort {
 				t.Errorf("at the end of the time to %q, want %q", last.Node, c.lastResort)
 			}
 		})
@@ -111,7 +111,7 @@ func TestPoolersInsistOnTLSWhenPostgreSQLDoes(t *testing.T) {
 		{"hostssl all app all scram-sha-256; host all ann 10.0.0.1/32 scram-sha-256", false},
 		{"host all all all scram-sha-256", false},
 	} {
-		if got := pooling.InsistsOnTLS(strings.Split(test.hba, "; ")); got != test.want {
+		if got := pooling.RequiresTLS(strings.Split(test.hba, "; ")); got != test.want {
 			t.Errorf("%q: %v", test.hba, got)
 		}
 	}
@@ -123,10 +123,10 @@ func TestPoolersInsistOnTLSWhenPostgreSQLDoes(t *testing.T) {
 
 func TestAPlannedChangeIsGivenUpForTransactionsIfTheSpecSaysSo(t *testing.T) {
 	p, app := spec.NewPooler(), pooling.OpenTransaction{Pooler: "b", Client: "10.0.0.9", User: "app", Database: "shop", PID: 7, Since: time.Unix(0, 0)}
-	if got := pooling.WhyGiveUp(p, "a", []pooling.OpenTransaction{app}); got != "" {
+	if got := pooling.AbortReason(p, "a", []pooling.OpenTransaction{app}); got != "" {
 		t.Errorf("by default: %s", got)
 	}
-	p.HoldTimeoutAction = spec.HoldGiveUp
+	p.HoldTimeoutAction = spec.HoldFail
 	unknown := pooling.OpenTransaction{Pooler: "c"}
 	const one = "user app in database shop on node a (pid 7) since 1970-01-01T00:00:00Z, from 10.0.0.9 through the pooler of node b"
 	for _, c := range []struct {
@@ -138,7 +138,7 @@ func TestAPlannedChangeIsGivenUpForTransactionsIfTheSpecSaysSo(t *testing.T) {
 		{[]pooling.OpenTransaction{unknown, app}, "(2s): at the pooler of node c; " + one},
 		{[]pooling.OpenTransaction{app, app, app, app, app}, one + "; and 2 more; let them finish"},
 	} {
-		if got := pooling.WhyGiveUp(p, "a", c.open); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		if got := pooling.AbortReason(p, "a", c.open); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%d transactions: %q does not say %q", len(c.open), got, c.want)
 		}
 	}

@@ -10,9 +10,9 @@ import (
 // use.
 type Progress struct {
 	// primary is the last successful probe of a primary, and answered is its time.
-	primary  Sight
-	answered time.Time
-	standbys map[string]position // by node
+	primary     Observation
+	respondedAt time.Time
+	standbys    map[string]position // by node
 }
 
 // position is the replay progress of a standby.
@@ -23,11 +23,11 @@ type position struct {
 }
 
 // Add records the latest probe results.
-func (p *Progress) Add(seen []Sight, now time.Time) {
-	primary, found := newest(seen, func(Sight) bool { return true })
+func (p *Progress) Add(seen []Observation, now time.Time) {
+	primary, found := newest(seen, func(Observation) bool { return true })
 	for _, s := range seen {
 		if found && s.Node == primary.Node {
-			p.primary, p.answered = s, now
+			p.primary, p.respondedAt = s, now
 		}
 	}
 	if p.standbys == nil {
@@ -39,7 +39,7 @@ func (p *Progress) Add(seen []Sight, now time.Time) {
 		}
 		at, known := p.standbys[s.Node]
 		// A restarted standby resumes slightly before its previous position.
-		if known && s.LSN > at.lsn || found && s.LSN >= p.primary.FormerLSN {
+		if known && s.LSN > at.lsn || found && s.LSN >= p.primary.PreviousLSN {
 			at.current = now
 		}
 		at.lsn = max(at.lsn, s.LSN)
@@ -50,8 +50,8 @@ func (p *Progress) Add(seen []Sight, now time.Time) {
 // written returns the LSN that standbys should have replayed: the primary's at its previous probe. The standbys were
 // probed later than that, so WAL written between two probes does not count as lag. While there is no primary, a standby
 // may be ahead of the last primary's reported position.
-func (p *Progress) written(seen []Sight, hasPrimary bool) pg.LSN {
-	lsn := p.primary.FormerLSN
+func (p *Progress) written(seen []Observation, hasPrimary bool) pg.LSN {
+	lsn := p.primary.PreviousLSN
 	for _, s := range seen {
 		if !hasPrimary && s.isStandby() {
 			lsn = max(lsn, s.LSN)
@@ -60,8 +60,8 @@ func (p *Progress) written(seen []Sight, hasPrimary bool) pg.LSN {
 	return lsn
 }
 
-// still returns how long a lagging standby had made no progress when a primary last responded. Without a primary, there
+// stalledFor returns how long a lagging standby had made no progress when a primary last responded. Without a primary, there
 // is nothing to replay.
-func (p *Progress) still(node string) time.Duration {
-	return p.answered.Sub(p.standbys[node].current)
+func (p *Progress) stalledFor(node string) time.Duration {
+	return p.respondedAt.Sub(p.standbys[node].current)
 }

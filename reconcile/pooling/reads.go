@@ -51,24 +51,24 @@ func delayed(c *spec.Cluster, n spec.Node) bool {
 	return delay != "" && (!known || !setting.Equal(delay, "0"))
 }
 
-// maxStill is how long a lagging standby may make no progress. Its replication may have stopped, and with few writes
+// maxStall is how long a lagging standby may make no progress. Its replication may have stopped, and with few writes
 // max_lag alone would allow stale reads for days. It is twice the default of max_standby_streaming_delay.
-const maxStill = time.Minute
+const maxStall = time.Minute
 
 // Server returns the server for read-only clients: the first standby that is not too far behind, or else the primary.
 // While there is no primary, clients stay on had, unless it is unusable and another standby is usable. p must already
 // include seen.
-func (r Readers) Server(seen []Sight, p Progress, had Server) Server {
-	sights := map[string]Sight{}
+func (r Readers) Server(seen []Observation, p Progress, had Server) Server {
+	sights := map[string]Observation{}
 	for _, s := range seen {
 		sights[s.Node] = s
 	}
-	otherwise, found := newest(seen, func(Sight) bool { return true })
+	otherwise, found := newest(seen, func(Observation) bool { return true })
 	written := p.written(seen, found)
 	usable := func(node string) bool {
 		s := sights[node]
 		lag := s.LSN.Behind(written)
-		return s.isStandby() && r.permits(lag, node == had.Node) && (lag == 0 || p.still(node) < maxStill)
+		return s.isStandby() && r.permits(lag, node == had.Node) && (lag == 0 || p.stalledFor(node) < maxStall)
 	}
 	if !found {
 		otherwise = had
@@ -91,4 +91,4 @@ func (r Readers) permits(lag pg.Bytes, has bool) bool {
 }
 
 // isStandby reports whether the server responded and is a standby.
-func (s Sight) isStandby() bool { return s.Started != 0 && !s.Primary }
+func (s Observation) isStandby() bool { return s.Started != 0 && !s.Primary }

@@ -14,11 +14,11 @@ import (
 
 // parsePositions reads what servers have said, such as "a primary 30, b standby 28, c -": the node, its role, and how many MB of WAL it
 // has. A minus stands for a server that does not answer.
-func parsePositions(t *testing.T, text string) []pooling.Sight {
+func parsePositions(t *testing.T, text string) []pooling.Observation {
 	t.Helper()
-	var list []pooling.Sight
+	var list []pooling.Observation
 	for part := range strings.SplitSeq(text, ", ") {
-		var s pooling.Sight
+		var s pooling.Observation
 		var role string
 		var position pg.Bytes
 		if n, _ := fmt.Sscan(part, &s.Node, &role, &position); n < 3 && role != "-" {
@@ -27,7 +27,7 @@ func parsePositions(t *testing.T, text string) []pooling.Sight {
 		if role != "-" {
 			s.Started, s.Primary = 1, role == "primary"
 			s.LSN = pg.LSN(position * pg.MB)
-			s.FormerLSN = s.LSN
+			s.PreviousLSN = s.LSN
 		}
 		list = append(list, s)
 	}
@@ -35,7 +35,7 @@ func parsePositions(t *testing.T, text string) []pooling.Sight {
 }
 
 // progressing returns a Progress in which each of some standbys has just replayed something.
-func progressing(seen []pooling.Sight, now time.Time) (p pooling.Progress) {
+func progressing(seen []pooling.Observation, now time.Time) (p pooling.Progress) {
 	before := slices.Clone(seen)
 	for i := range before {
 		before[i].LSN--

@@ -28,7 +28,7 @@ func WithoutSyncQuorum(rec *state.Record) { rec.Sync = state.SyncState{} }
 // AllowDegraded sets on_standby_loss to degrade and removes the sync sets.
 func AllowDegraded(rec *state.Record) {
 	c := *rec.Spec
-	c.Replication.WhenShort = spec.WhenShortDegrade
+	c.Replication.OnStandbyLoss = spec.OnStandbyLossDegrade
 	rec.Spec = &c
 	WithoutSyncQuorum(rec)
 }

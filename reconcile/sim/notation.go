@@ -107,7 +107,7 @@ func parseClause(c *spec.Cluster, clause string) error {
 	case key == "version":
 		c.Postgres.Version, _ = strconv.Atoi(value)
 	case key == "on_standby_loss":
-		c.Replication.WhenShort = spec.WhenShort(value)
+		c.Replication.OnStandbyLoss = spec.OnStandbyLoss(value)
 	case key == "k":
 		k, err := strconv.Atoi(value)
 		c.Replication.SyncStandbys = k

@@ -101,9 +101,9 @@ func (w *World) changeReplication(h *host) {
 	default:
 		r.Mode, r.SyncStandbys = spec.ModeQuorum, 1+w.random.IntN(2)
 	}
-	r.WhenShort = spec.WhenShortWait
+	r.OnStandbyLoss = spec.OnStandbyLossWait
 	if w.chance(20) {
-		r.WhenShort = spec.WhenShortDegrade
+		r.OnStandbyLoss = spec.OnStandbyLossDegrade
 	}
 	limitSyncStandbys(&next)
 	w.acceptFrom(h, &next, "new spec, mode "+string(r.Mode))
@@ -170,7 +170,7 @@ func (w *World) changeSettings(*host) {
 // refused.
 func (w *World) acceptFrom(h *host, next *spec.Cluster, what string) {
 	rec := h.appliedRecord()
-	if len(reconcile.Refusals(rec, next)) > 0 || next.Replication.Mode == spec.ModeQuorum && next.Replication.SyncStandbys < 1 {
+	if len(reconcile.Rejections(rec, next)) > 0 || next.Replication.Mode == spec.ModeQuorum && next.Replication.SyncStandbys < 1 {
 		return
 	}
 	for _, n := range next.Nodes {

@@ -74,8 +74,8 @@ type parsedFiles struct {
 // configValues returns the parts of the configuration that only the host knows.
 func (h *host) configValues() pgconf.HostValues {
 	return pgconf.HostValues{
-		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, Authorities: "/etc/ca.crt", Found: h.disk.files,
-		FormerConninfo: h.formerConninfo, FormerSlot: h.formerSlot(),
+		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, CAFile: "/etc/ca.crt", Found: h.disk.files,
+		OriginalConninfo: h.formerConninfo, OriginalSlot: h.formerSlot(),
 		AwaitingPromotion: h.ramd.assignment.Role == state.RolePrimary && h.disk.files.Standby,
 	}
 }
@@ -83,7 +83,7 @@ func (h *host) configValues() pgconf.HostValues {
 // observe returns what the agent sees on its host.
 func (h *host) observe() nodeplan.HostState {
 	l := nodeplan.HostState{
-		Data: h.disk.dataDirectory(), Server: h.probeServer(), Files: h.disk.files, HasReplacedCopy: h.hasReplacedCopy,
+		Data: h.disk.dataDirectory(), Server: h.probeServer(), Files: h.disk.files, HasReplacedDataDir: h.hasReplacedCopy,
 		AppliedSerial: h.ramd.appliedSerial, UsedStartPermit: h.usedStartPermit, SyncEffectiveLSN: h.syncEffectiveLSN(),
 		ReleasedTo: h.releasedTo(), ReleasePrepared: h.releasePrepared,
 		Promoting: h.server != nil && h.server.promotedAt != 0,

@@ -154,14 +154,14 @@ type Release struct {
 // StandbyRole is the database role with which released standbys replicate.
 const StandbyRole = "standby_replication"
 
-// FollowsAsBefore reports whether an adopted standby replicates with its original primary_conninfo and slot.
-func (a Assignment) FollowsAsBefore() bool {
+// KeepsOriginalUpstream reports whether an adopted standby replicates with its original primary_conninfo and slot.
+func (a Assignment) KeepsOriginalUpstream() bool {
 	return a.Adoption != nil && a.Adoption.FollowsAsBefore == a.Term && a.Upstream != nil
 }
 
-// MakesWay reports whether an adopted primary must stop and stay down so that a standby can replace it. If no standby
+// StepsDown reports whether an adopted primary must stop and stay down so that a standby can replace it. If no standby
 // can, the leader permits it to start.
-func (a Assignment) MakesWay() bool {
+func (a Assignment) StepsDown() bool {
 	return a.Role == RolePrimary && a.Adoption != nil && a.Adoption.SwitchoverTo != "" && a.StartPermit == 0
 }
 

@@ -23,9 +23,9 @@ type FailoverInput struct {
 	// AcceptLoss is set if an operator accepts that acknowledged writes may be lost.
 	AcceptLoss bool `json:"accept_data_loss,omitempty"`
 
-	Mode      spec.Mode      `json:"mode"`
-	WhenShort spec.WhenShort `json:"on_standby_loss"`
-	MaxLag    pg.Bytes       `json:"max_lag"`
+	Mode          spec.Mode          `json:"mode"`
+	OnStandbyLoss spec.OnStandbyLoss `json:"on_standby_loss"`
+	MaxLag        pg.Bytes           `json:"max_lag"`
 	// SyncSets are the sync sets that apply to the old primary's term.
 	SyncSets []SyncSet `json:"sync_sets"`
 	// PreviousSyncSets are the sync sets of earlier terms. They apply unless a standby has reached the timeline that

@@ -70,7 +70,7 @@ func (r *Record) addEvent(at time.Time, e Event) {
 		e.Run = r.Run.ID
 	}
 	if len(r.Events) == maxEvents {
-		r.countForgotten(r.Events[0])
+		r.countDropped(r.Events[0])
 	}
 	r.Events = appendBounded(r.Events, maxEvents, e)
 }
@@ -146,29 +146,29 @@ type SetNotified struct {
 
 func (r *Record) setNotified(cmd SetNotified) {
 	r.Notified = maps.Clone(r.Notified)
-	for name, told := range cmd.Receivers {
-		if before, known := r.Notified[name]; known && told.Event > before.Event {
-			r.Notified[name] = Notified{Event: told.Event, LeftOut: max(0, before.LeftOut-told.LeftOut)}
+	for name, position := range cmd.Receivers {
+		if before, known := r.Notified[name]; known && position.Event > before.Event {
+			r.Notified[name] = Notified{Event: position.Event, LeftOut: max(0, before.LeftOut-position.LeftOut)}
 		}
 	}
 }
 
-// passOverOthers advances each notify block to just before its next undelivered event. If the next spec subscribes the
+// skipUnsubscribed advances each notify block to just before its next undelivered event. If the next spec subscribes the
 // block to more kinds of events, it then does not receive old events of those kinds.
-func (r *Record) passOverOthers() {
+func (r *Record) skipUnsubscribed() {
 	if r.Spec == nil {
 		return
 	}
 	for _, n := range r.Spec.Notify {
-		told, known := r.Notified[n.Name]
-		if !known || told.LeftOut > 0 {
+		position, known := r.Notified[n.Name]
+		if !known || position.LeftOut > 0 {
 			continue
 		}
 		last := r.LastEvent
-		if next := slices.IndexFunc(r.Events, func(e Event) bool { return e.Seq > told.Event && e.Concerns(n) }); next >= 0 {
+		if next := slices.IndexFunc(r.Events, func(e Event) bool { return e.Seq > position.Event && e.Concerns(n) }); next >= 0 {
 			last = r.Events[next].Seq - 1
 		}
-		if last > told.Event {
+		if last > position.Event {
 			r.Notified = withEntry(r.Notified, n.Name, Notified{Event: last})
 		}
 	}
@@ -178,24 +178,24 @@ func (r *Record) passOverOthers() {
 func (r *Record) beginNotified() {
 	var next map[string]Notified
 	for _, n := range r.Spec.Notify {
-		told, known := r.Notified[n.Name]
+		position, known := r.Notified[n.Name]
 		if !known {
-			told.Event = r.LastEvent
+			position.Event = r.LastEvent
 		}
-		next = withEntry(next, n.Name, told)
+		next = withEntry(next, n.Name, position)
 	}
 	r.Notified = next
 }
 
-// countForgotten counts an event that is dropped from the log for each subscriber that has not received it.
-func (r *Record) countForgotten(e Event) {
+// countDropped counts an event that is dropped from the log for each subscriber that has not received it.
+func (r *Record) countDropped(e Event) {
 	if r.Spec == nil {
 		return
 	}
 	for _, n := range r.Spec.Notify {
-		if told, known := r.Notified[n.Name]; known && told.Event < e.Seq && e.Concerns(n) {
-			told.LeftOut++
-			r.Notified = withEntry(r.Notified, n.Name, told)
+		if position, known := r.Notified[n.Name]; known && position.Event < e.Seq && e.Concerns(n) {
+			position.LeftOut++
+			r.Notified = withEntry(r.Notified, n.Name, position)
 		}
 	}
 }

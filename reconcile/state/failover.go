@@ -72,12 +72,12 @@ type DecisionRecord struct {
 // checkRelease rejects a spec that starts a release during a failover, or that changes a release that has begun. The
 // plan that the operator reviewed may predate either.
 func (r *Record) checkRelease(next *spec.Cluster) error {
-	given := r.ToRelease()
+	released := r.ToRelease()
 	switch {
 	case next.ReleaseTo != "" && r.Failover != nil:
 		return fmt.Errorf("%w: a %s is in progress", ErrStale, r.Failover.Kind)
-	case len(given) > 0 && next.ReleaseTo != r.Spec.ReleaseTo:
-		return fmt.Errorf("%w: ram has begun to release PostgreSQL on %s", ErrStale, strings.Join(given, ", "))
+	case len(released) > 0 && next.ReleaseTo != r.Spec.ReleaseTo:
+		return fmt.Errorf("%w: ram has begun to release PostgreSQL on %s", ErrStale, strings.Join(released, ", "))
 	}
 	return nil
 }

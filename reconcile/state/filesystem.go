@@ -42,12 +42,12 @@ type FileSystem struct {
 const (
 	minReserve = 64 * pg.MB
 	maxReserve = pg.GB
-	// smallestPart is the divisor that caps the reserve on a small file system.
-	smallestPart = 16
+	// reserveDivisor is the divisor that caps the reserve on a small file system.
+	reserveDivisor = 16
 )
 
 func (f FileSystem) reserveSize() pg.Bytes {
-	return min(max(f.Size/100, minReserve), maxReserve, f.Size/smallestPart)
+	return min(max(f.Size/100, minReserve), maxReserve, f.Size/reserveDivisor)
 }
 
 // IsFull reports whether PostgreSQL is about to run out of space. The reserve is then deleted.

@@ -32,7 +32,7 @@ func TestLimitsOfDiskSpace(t *testing.T) {
 	}
 }
 
-func TestTheReserveIsMadeInTimeAndGivenUpOnce(t *testing.T) {
+func TestTheReserveIsCreatedInTimeAndDeletedOnce(t *testing.T) {
 	const size, reserve = 100 * pg.GB, pg.GB
 	have := pg.Bytes(0)
 	for _, step := range []struct{ free, want pg.Bytes }{

@@ -122,8 +122,8 @@ func (c Catalog) Newest() (newest CatalogBackup, ok bool) {
 	return newest, ok
 }
 
-// forgetCatalogs drops the catalogs of repositories that the next spec removes or moves to another URL.
-func (r *Record) forgetCatalogs(next *spec.Cluster) {
+// pruneCatalogs drops the catalogs of repositories that the next spec removes or moves to another URL.
+func (r *Record) pruneCatalogs(next *spec.Cluster) {
 	urlOf := func(c *spec.Cluster, name string) string {
 		if c != nil {
 			for _, repository := range c.Repositories {

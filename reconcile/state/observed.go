@@ -152,8 +152,8 @@ type Certificate struct {
 }
 
 // NewCertificate returns the report entry for a certificate with the given expiry time.
-func NewCertificate(use CertificateUse, file string, ends, now time.Time) Certificate {
-	return Certificate{Use: use, File: file, NotAfter: ends.UTC(), Expired: !ends.After(now)}
+func NewCertificate(use CertificateUse, file string, expires, now time.Time) Certificate {
+	return Certificate{Use: use, File: file, NotAfter: expires.UTC(), Expired: !expires.After(now)}
 }
 
 // PoolerReport is the state of PgBouncer on a node.
@@ -441,8 +441,8 @@ func (v NodeView) Follows(a Assignment) bool {
 	return v.StreamingFrom(a.Upstream)
 }
 
-// DescribePromotedByHand describes the diverged writes of a manually promoted node, and the operator's choices.
-func DescribePromotedByHand(node, primary string, written pg.DivergedWAL) string {
+// DescribeManualPromotion describes the diverged writes of a manually promoted node, and the operator's choices.
+func DescribeManualPromotion(node, primary string, written pg.DivergedWAL) string {
 	return fmt.Sprintf("it was promoted manually, and primary %[2]s lacks the writes made on it since: %[3]s. "+
 		"To keep these writes and discard those made on node %[2]s since: ramctrl failover --to %[1]s --accept-data-loss. "+
 		"To continue with node %[2]s and move the data directory of node %[1]s aside: ramctrl reinit %[1]s", node, primary, written)

@@ -168,8 +168,8 @@ type Revision struct {
 	Inputs Inputs  `json:"inputs,omitzero"`
 }
 
-// forgetOldSources clears the oldest source texts in place, so that their total size stays within maxSources.
-func forgetOldSources(history []Revision) []Revision {
+// pruneSources clears the oldest source texts in place, so that their total size stays within maxSources.
+func pruneSources(history []Revision) []Revision {
 	size := 0
 	for i := len(history) - 1; i >= 0; i-- {
 		size += len(history[i].Source)
@@ -256,11 +256,11 @@ type SyncState struct {
 
 // All returns all sync sets that apply, including those of earlier terms.
 func (s SyncState) All() []SyncSet {
-	return slices.Concat(s.Previous, s.OfThisTerm())
+	return slices.Concat(s.Previous, s.CurrentTerm())
 }
 
-// OfThisTerm returns the sync sets that apply to commits in the current term.
-func (s SyncState) OfThisTerm() []SyncSet {
+// CurrentTerm returns the sync sets that apply to commits in the current term.
+func (s SyncState) CurrentTerm() []SyncSet {
 	sets := append([]SyncSet{s.Current}, s.Superseded...)
 	if s.Next != nil {
 		sets = append(sets, *s.Next)
@@ -268,8 +268,8 @@ func (s SyncState) OfThisTerm() []SyncSet {
 	return sets
 }
 
-// InForceAlone reports whether Current is the only sync set that applies.
-func (s SyncState) InForceAlone() bool { return s.Next == nil && len(s.Previous) == 0 }
+// Settled reports whether Current is the only sync set that applies.
+func (s SyncState) Settled() bool { return s.Next == nil && len(s.Previous) == 0 }
 
 // Target returns the sync set with which PostgreSQL should be configured.
 func (s SyncState) Target() SyncSet {

@@ -15,7 +15,7 @@ func generation(n string) Secrets {
 
 // At each step of a rotation, members with the previous state and members with the next must accept each other's
 // secrets.
-func TestNoMemberMeetsASecretThatItRefuses(t *testing.T) {
+func TestMembersAcceptEachOthersSecretsDuringRotation(t *testing.T) {
 	rec := &Record{Format: RecordFormat, Revision: 1, Secrets: generation("1")}
 	next := func(cmd Command) *Record {
 		t.Helper()
@@ -57,7 +57,7 @@ func TestNoMemberMeetsASecretThatItRefuses(t *testing.T) {
 	}
 }
 
-func TestTokensAreThoseOfRamdAndOfOperators(t *testing.T) {
+func TestHolderOfAcceptsAdminAndOperatorTokens(t *testing.T) {
 	next := generation("2")
 	rec := &Record{Format: RecordFormat, Secrets: generation("1"), Rotation: Rotation{Version: 1, Next: &next}}
 	create := Command{At: time.Unix(1, 0), By: "ann", ChangeTokens: &access.Change{

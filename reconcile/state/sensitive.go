@@ -13,7 +13,7 @@ import (
 // SensitiveValues are the sensitive values of all stored revisions. A mark follows its value: a value that one revision
 // marks is also hidden in earlier revisions and in assignments. SensitiveValues is immutable.
 type SensitiveValues struct {
-	inForce *spec.Cluster
+	current *spec.Cluster
 	// values has the name and text of each sensitive value, and whether a revision has marked it.
 	values   map[namedValue]bool
 	redactor *spec.Redactor
@@ -24,7 +24,7 @@ type namedValue struct{ name, text string }
 // SensitiveValues returns the sensitive values of the stored revisions. A value that is unmarked in the current spec is
 // public, even if earlier revisions marked it. The cost grows with the size of the history.
 func (r *Record) SensitiveValues() *SensitiveValues {
-	s := &SensitiveValues{inForce: r.Spec, values: map[namedValue]bool{}}
+	s := &SensitiveValues{current: r.Spec, values: map[namedValue]bool{}}
 	marked := map[namedValue]bool{}
 	for _, revision := range r.History {
 		for _, v := range revision.Spec.Values() {
@@ -61,7 +61,7 @@ func (s *SensitiveValues) Mark(c *spec.Cluster) *spec.Cluster {
 		v.Marked = v.Marked || s.values[namedValue{v.Name, v.Text}]
 		return v
 	})
-	if marked != c && s.inForce != nil && c.Digest() == s.inForce.Digest() {
+	if marked != c && s.current != nil && c.Digest() == s.current.Digest() {
 		return c
 	}
 	return marked

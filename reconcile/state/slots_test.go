@@ -22,7 +22,7 @@ func slotsAssignment(role state.Role) state.Assignment {
 	}
 }
 
-func TestWhatBecomesOfEachSlot(t *testing.T) {
+func TestSlotClassification(t *testing.T) {
 	for _, c := range []struct {
 		rule, slot           string // the slot's name and attributes
 		onPrimary, onStandby string // "undeclared", "unwanted", or empty if the slot stays

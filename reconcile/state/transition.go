@@ -83,7 +83,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 		return rec, err
 	}
 	if _, stopped := next.StoppedReplication[next.Primary]; stopped {
-		next.forgetStopped(next.Primary) // a primary has no upstream
+		next.clearStoppedReplication(next.Primary) // a primary has no upstream
 	}
 	return &next, nil
 }
@@ -125,11 +125,11 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	digest := cmd.Spec.Digest()
 	if r.Spec == nil || r.Spec.Digest() != digest {
 		r.Revision++
-		r.passOverOthers()
-		r.forgetCatalogs(cmd.Spec)
+		r.skipUnsubscribed()
+		r.pruneCatalogs(cmd.Spec)
 		before := r.Spec
 		r.Spec, r.PendingObjects = cmd.Spec, spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
-		r.History = forgetOldSources(appendBounded(r.History, maxHistory, Revision{
+		r.History = pruneSources(appendBounded(r.History, maxHistory, Revision{
 			Number: r.Revision, Digest: digest, Spec: cmd.Spec, Source: cmd.Source,
 			By: by, At: at, Message: cmd.Message, Origin: cmd.Origin, Inputs: cmd.Inputs,
 		}))
@@ -340,7 +340,7 @@ func (r *Record) setRequest(node string, request Request) {
 
 func (r *Record) changeSync(at time.Time, change StateChange) error {
 	switch {
-	case change.SyncActivated && (r.Sync.InForceAlone() || change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())):
+	case change.SyncActivated && (r.Sync.Settled() || change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())):
 		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
 	case change.Sync != nil && !change.SyncActivated:
 		if before := r.Sync.Next; before != nil &&
@@ -387,7 +387,7 @@ func (r *Record) removeMember(at time.Time, node, remains string) {
 	r.Assignments = maps.Clone(r.Assignments)
 	delete(r.Assignments, node)
 	r.setRequest(node, Request{})
-	r.forgetStopped(node)
+	r.clearStoppedReplication(node)
 	r.addEvent(at, Event{
 		Kind: EventMember, Severity: Info, Node: node,
 		Message: fmt.Sprintf("node %s left the cluster", node), Reason: remains,

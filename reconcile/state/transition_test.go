@@ -15,7 +15,7 @@ func change(c state.StateChange) state.Command {
 	return state.Command{BeginStep: &state.BeginStep{Step: "x", Change: c}}
 }
 
-func TestCommandsAreRefused(t *testing.T) {
+func TestInvalidCommandsAreRejected(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c w(witness)")
 	rec := w.Record
 	serial := rec.Assignments["b"].Serial
@@ -84,7 +84,7 @@ func TestAcceptingTheSameSpecMakesNoRevision(t *testing.T) {
 	}
 }
 
-func TestGoingBackMakesARevisionOfItsOwn(t *testing.T) {
+func TestRollbackCreatesANewRevision(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	for _, text := range []string{"a b; work_mem=1MB", "a b"} {
 		if err := w.Accept(reconciletest.MustSpec(t, text)); err != nil {
@@ -132,7 +132,7 @@ func TestRequestsEndWhenTheyAreFulfilled(t *testing.T) {
 	}
 }
 
-func TestTheRecordIsBounded(t *testing.T) {
+func TestClusterStateIsBounded(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	rec := w.Record
 	for i := range 1200 {
@@ -147,7 +147,7 @@ func TestTheRecordIsBounded(t *testing.T) {
 	}
 }
 
-func TestASyncSetThatIsReplacedBeforeItIsInForceStillCounts(t *testing.T) {
+func TestASupersededSyncSetStillApplies(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c w(witness)")
 	fresh := *w.Record
 	fresh.Sync = state.SyncState{}

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-func TestStatusBeforeATakeOverSaysThatItIsYetToCome(t *testing.T) {
+func TestStatusReportsAPendingAdoption(t *testing.T) {
 	s := statusOf(t, "a b", "", func(rec *state.Record) { rec.Assignments = nil })
 	for _, n := range s.Nodes {
 		if want := "it is not managed by ram until ramctrl apply adopts it"; n.Reason != want {
@@ -18,7 +18,7 @@ func TestStatusBeforeATakeOverSaysThatItIsYetToCome(t *testing.T) {
 	}
 }
 
-func TestAReleasedStandbyIsNotMissedUnderItsFormerName(t *testing.T) {
+func TestAReleasedStandbyIsNotMissedUnderItsOldName(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "a without-sender c")
 	for _, released := range []string{"", "pg_ctl"} {

@@ -139,20 +139,20 @@ func backupWarnings(rec *state.Record, obs state.Observed) []string {
 		list = append(list, fmt.Sprintf("the latest scheduled job failed (%s): %s", s.Failed.Title(), s.Failed.Error))
 	}
 	for _, r := range rec.Spec.Repositories {
-		strange := 0
+		unauthenticated := 0
 		for _, b := range rec.Catalogs[r.Name].Backups {
 			if b.Unauthenticated {
-				strange++
+				unauthenticated++
 				continue
 			}
 			if b.Invalid != "" {
 				list = append(list, fmt.Sprintf("backup %s cannot be restored: %s. Delete it with ramctrl backup delete", b.ID, b.Invalid))
 			}
 		}
-		if strange > 0 {
+		if unauthenticated > 0 {
 			list = append(list, fmt.Sprintf("backups in repository %s that are not authenticated and will not be restored: %d. "+
 				"They were taken by an earlier version of ram, without the key, or with a different key; ramctrl "+
-				"backup list shows them", r.Name, strange))
+				"backup list shows them", r.Name, unauthenticated))
 		}
 	}
 	if p, restoring := restore.InProgress(rec); restoring {

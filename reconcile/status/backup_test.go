@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestStatusSaysThatTheNewestBackupCannotBeRestored(t *testing.T) {
+func TestStatusReportsAnUnusableBackup(t *testing.T) {
 	const advice = ". If the key was changed, add the old key after the new one in the key file, or take a new backup with ramctrl backup create"
 	for _, rule := range []struct {
 		name  string

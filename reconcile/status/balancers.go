@@ -32,8 +32,8 @@ func SlowInterval(checks []time.Time, now time.Time) time.Duration {
 		gaps = append(gaps, checks[i].Sub(checks[i-1]))
 	}
 	interval := slices.Min(gaps)
-	regular, stillAsks := slices.Max(gaps) <= interval*3/2, now.Sub(checks[len(checks)-1]) < 3*interval
-	if !regular || !stillAsks || interval < minSlowInterval || interval > MaxSlowInterval {
+	regular, active := slices.Max(gaps) <= interval*3/2, now.Sub(checks[len(checks)-1]) < 3*interval
+	if !regular || !active || interval < minSlowInterval || interval > MaxSlowInterval {
 		return 0
 	}
 	return interval.Round(time.Second)

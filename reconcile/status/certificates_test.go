@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-func TestStatusNamesCertificatesThatEnd(t *testing.T) {
+func TestStatusReportsExpiringCertificates(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	now := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)

@@ -18,7 +18,7 @@ func diskWarnings(node string, v state.NodeView) []string {
 			continue
 		}
 		text := fmt.Sprintf("node %s: %s", node, f)
-		if used := spaceTaken(f, v.Report); len(used) > 0 {
+		if used := spaceConsumers(f, v.Report); len(used) > 0 {
 			text += ": " + strings.Join(used, "; ")
 		}
 		list = append(list, text)
@@ -37,7 +37,7 @@ func diskFinding(r state.Report) (severity state.Severity, reason string) {
 	fullest := slices.MinFunc(r.FileSystems, func(a, b state.FileSystem) int {
 		return cmp.Compare(float64(a.Free)/float64(a.WarnBelow()), float64(b.Free)/float64(b.WarnBelow()))
 	})
-	reason = strings.Join(append([]string{fullest.String()}, spaceTaken(fullest, r)...), "; ")
+	reason = strings.Join(append([]string{fullest.String()}, spaceConsumers(fullest, r)...), "; ")
 	switch {
 	case fullest.IsFull():
 		return state.Failure, reason
@@ -49,17 +49,17 @@ func diskFinding(r state.Report) (severity state.Severity, reason string) {
 	return "", ""
 }
 
-// worthNaming sets the threshold for listing a consumer of space: 1/worthNaming of the file system.
-const worthNaming = 20
+// consumerDivisor sets the threshold for listing a consumer of space: 1/consumerDivisor of the file system.
+const consumerDivisor = 20
 
-// spaceTaken lists the main consumers of space on a file system, according to the node's report.
-func spaceTaken(f state.FileSystem, r state.Report) []string {
+// spaceConsumers lists the main consumers of space on a file system, according to the node's report.
+func spaceConsumers(f state.FileSystem, r state.Report) []string {
 	var list []string
-	if slices.Contains(f.Holds, state.UseData) && r.Server.Size > f.Size/worthNaming {
+	if slices.Contains(f.Holds, state.UseData) && r.Server.Size > f.Size/consumerDivisor {
 		list = append(list, fmt.Sprintf("the databases take %s", r.Server.Size.Human()))
 	}
 	if wal := r.Server.OldestWAL.Behind(r.Server.LSN); slices.Contains(f.Holds, state.UseWAL) &&
-		r.Server.OldestWAL != 0 && wal > f.Size/worthNaming {
+		r.Server.OldestWAL != 0 && wal > f.Size/consumerDivisor {
 		list = append(list, fmt.Sprintf("WAL takes %s%s", wal.Human(), whyWALIsKept(r, wal)))
 	}
 	if len(f.Copies) > 0 {

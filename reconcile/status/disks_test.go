@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-func TestStatusSaysWhatFillsADisk(t *testing.T) {
+func TestStatusReportsDiskConsumers(t *testing.T) {
 	const gb = pg.LSN(pg.GB)
 	data := state.FileSystem{Holds: []state.DiskUse{state.UseData}, Size: 100 * pg.GB, Free: 10 * pg.GB}
 	wal := state.FileSystem{Holds: []state.DiskUse{state.UseWAL}, Size: 50 * pg.GB, Free: 3 * pg.GB}

@@ -23,7 +23,7 @@ func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 		v := obs.Nodes[name]
 		for _, finding := range slices.Concat(findings(name, v), keptDriftFindings(name, rec, v), conditionFindings(rec.Spec, name, v)) {
 			last, known := reported[finding.topicOf]
-			if known && isNews(last, finding.event) || !known && finding.isFirstNews(rec) {
+			if known && isChange(last, finding.event) || !known && finding.isInitialChange(rec) {
 				events = append(events, finding.event)
 			}
 		}
@@ -85,7 +85,7 @@ func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) 
 			e.Reason += "; an operator " + stopped
 		}
 		return []state.Event{e}
-	case why != "" || !reported || !obs.Nodes[rec.Primary].Running() || !rec.Sync.InForceAlone():
+	case why != "" || !reported || !obs.Nodes[rec.Primary].Running() || !rec.Sync.Settled():
 		return nil
 	}
 	e := state.Event{Kind: state.EventSync, Severity: state.Info, Message: "writes no longer wait", Reason: state.EnoughStandbys}
@@ -160,17 +160,17 @@ func acceptsWrites(rec *state.Record, obs state.Observed) []state.Event {
 type topic string
 
 const (
-	topicRamd     topic = "ramd"
-	topicServer   topic = "server"
-	topicProblem  topic = "problem"
-	topicSettings topic = "settings"
-	topicSpecFile topic = "spec file"
-	topicArchive  topic = "archive"
-	topicDrift    topic = "drift"
-	topicKept     topic = "kept drift"
-	topicDisk     topic = "disk"
-	topicCrash    topic = "crash"
-	topicByHand   topic = "promoted by hand"
+	topicRamd            topic = "ramd"
+	topicServer          topic = "server"
+	topicProblem         topic = "problem"
+	topicSettings        topic = "settings"
+	topicSpecFile        topic = "spec file"
+	topicArchive         topic = "archive"
+	topicDrift           topic = "drift"
+	topicKept            topic = "kept drift"
+	topicDisk            topic = "disk"
+	topicCrash           topic = "crash"
+	topicManualPromotion topic = "promoted by hand"
 )
 
 // topicOf is a topic of one node.
@@ -193,8 +193,8 @@ const (
 	rejectedSuffix = " keeps the settings that last worked"
 	assignedSuffix = " has its assigned settings again"
 	// A manually promoted standby has diverged writes, or an operator has resolved that.
-	byHandSuffix    = " was promoted manually"
-	notByHandSuffix = " no longer has diverged writes"
+	promotedSuffix    = " was promoted manually"
+	notPromotedSuffix = " no longer has diverged writes"
 	// A process of a running postmaster has crashed, or none has for some time.
 	crashSuffix   = " had a crash of a PostgreSQL process"
 	noCrashSuffix = " has had no further crash"
@@ -234,8 +234,8 @@ func topicOfEvent(e state.Event) topic {
 			return topicProblem
 		case strings.HasSuffix(e.Message, rejectedSuffix), strings.HasSuffix(e.Message, assignedSuffix):
 			return topicSettings
-		case strings.HasSuffix(e.Message, byHandSuffix), strings.HasSuffix(e.Message, notByHandSuffix):
-			return topicByHand
+		case strings.HasSuffix(e.Message, promotedSuffix), strings.HasSuffix(e.Message, notPromotedSuffix):
+			return topicManualPromotion
 		case strings.HasSuffix(e.Message, crashSuffix), strings.HasSuffix(e.Message, noCrashSuffix):
 			return topicCrash
 		case strings.HasSuffix(e.Message, writesSuffix), strings.Contains(e.Message, keptInfix):
@@ -246,14 +246,14 @@ func topicOfEvent(e state.Event) topic {
 	return ""
 }
 
-// isNews reports whether an event differs significantly from the last one on the same topic. A server that is first
+// isChange reports whether an event differs significantly from the last one on the same topic. A server that is first
 // stopping and then stopped is reported once.
-func isNews(last, now state.Event) bool {
-	inOrder := now.Severity == state.Info
+func isChange(last, now state.Event) bool {
+	healthy := now.Severity == state.Info
 	if last.Severity == state.Warning && now.Severity == state.Failure {
 		return true // for example, the disk was filling up and is full now
 	}
-	return (last.Severity == state.Info) != inOrder || !inOrder && last.Reason != now.Reason && topicOfEvent(now).hasReasons()
+	return (last.Severity == state.Info) != healthy || !healthy && last.Reason != now.Reason && topicOfEvent(now).hasReasons()
 }
 
 // hasReasons reports whether a new reason for the same kind of problem causes a new event.
@@ -261,16 +261,16 @@ func (t topic) hasReasons() bool {
 	return t == topicProblem || t == topicSettings || t == topicSpecFile || t == topicDrift || t == topicKept || t == topicCrash
 }
 
-// isFirstNews reports whether a finding causes an event when no event on its topic is stored. A new node is assumed to
+// isInitialChange reports whether a finding causes an event when no event on its topic is stored. A new node is assumed to
 // be healthy, with its server not yet running. Only the latest events are stored, however, so on a node that is older
 // than all of them the server is assumed to have been running.
-func (f finding) isFirstNews(rec *state.Record) bool {
-	inOrder := f.event.Severity == state.Info
+func (f finding) isInitialChange(rec *state.Record) bool {
+	healthy := f.event.Severity == state.Info
 	if f.topic != topicServer {
-		return !inOrder
+		return !healthy
 	}
 	complete := len(rec.Events) == 0 || rec.Events[0].Seq == 1 || rec.Members[f.node].JoinedAt.After(rec.Events[0].At)
-	return inOrder == complete
+	return healthy == complete
 }
 
 // findings returns the state of a node, by topic. Topics whose state is unknown are omitted.
@@ -319,10 +319,10 @@ func findings(name string, v state.NodeView) []finding {
 		add(topicSettings, state.EventNode, state.Info, "node "+name+assignedSuffix, "")
 	}
 	if r.PromotedByHand != nil {
-		add(topicByHand, state.EventNode, state.Failure, "node "+name+byHandSuffix,
+		add(topicManualPromotion, state.EventNode, state.Failure, "node "+name+promotedSuffix,
 			"the primary lacks the writes made on it since: "+r.PromotedByHand.String())
 	} else if settled {
-		add(topicByHand, state.EventNode, state.Info, "node "+name+notByHandSuffix, "")
+		add(topicManualPromotion, state.EventNode, state.Info, "node "+name+notPromotedSuffix, "")
 	}
 	if r.SpecFileProblem != "" {
 		add(topicSpecFile, state.EventSpecFile, state.Warning,

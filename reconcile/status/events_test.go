@@ -118,7 +118,7 @@ func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 }
 
 // Only the latest events are stored.
-func TestForgottenEventsAreNotRepeated(t *testing.T) {
+func TestDroppedEventsAreNotRepeated(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	rec := *w.Record
 	rec.Events = []state.Event{{Seq: 5000, At: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), Kind: state.EventJob, Message: "a backup"}}
@@ -130,7 +130,7 @@ func TestForgottenEventsAreNotRepeated(t *testing.T) {
 	}
 }
 
-func TestWhatANodeHasForItselfIsReportedOnce(t *testing.T) {
+func TestDivergedWritesAreReportedOnce(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	at := time.Date(2026, 12, 23, 19, 1, 41, 0, time.UTC)
 	written := &pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3010000, Transactions: 500, First: at, Last: at.Add(time.Minute)}

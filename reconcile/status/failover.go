@@ -110,7 +110,7 @@ func syncQuorumReduced(rec *state.Record) string {
 	case k > 0:
 		return fmt.Sprintf("SYNCHRONOUS REPLICATION IS REDUCED: commits wait for %s, but sync_standbys is %d",
 			state.Count(k, "standby"), r.SyncStandbys)
-	case r.WhenShort == spec.WhenShortDegrade:
+	case r.OnStandbyLoss == spec.OnStandbyLossDegrade:
 		return "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade), so a failover " +
 			"may lose acknowledged writes. It is on again when enough standbys have caught up"
 	}

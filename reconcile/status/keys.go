@@ -13,7 +13,7 @@ import (
 // and the nodes that still have the previous key.
 func keyWarnings(rec *state.Record, obs state.Observed) []string {
 	var without, behind, keeping []string
-	ids, former, silent := map[string]bool{}, map[string]bool{}, false
+	ids, previous, silent := map[string]bool{}, map[string]bool{}, false
 	members := slices.Sorted(maps.Keys(rec.Members))
 	for _, name := range members {
 		v := obs.Nodes[name]
@@ -25,13 +25,13 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 		default:
 			ids[v.Report.KeyID] = true
 			if v.Report.PreviousKeyID != "" {
-				former[v.Report.PreviousKeyID] = true
+				previous[v.Report.PreviousKeyID] = true
 				keeping = append(keeping, name)
 			}
 		}
 	}
 	for _, name := range members {
-		if v := obs.Nodes[name]; v.Reachable && former[v.Report.KeyID] {
+		if v := obs.Nodes[name]; v.Reachable && previous[v.Report.KeyID] {
 			behind = append(behind, name)
 		}
 	}

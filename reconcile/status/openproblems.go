@@ -19,7 +19,7 @@ func OpenProblems(rec *state.Record) (open []state.Event) {
 	for about, e := range latestByTopic(rec.Events) {
 		// No event resolves the problems of a node that has left, or of an archive that was removed.
 		_, isMember := rec.Members[about.node]
-		archives := rec.Spec.Archive != nil || pgconf.ArchivedByOther(rec.Assignments[about.node])
+		archives := rec.Spec.Archive != nil || pgconf.HasExternalArchiver(rec.Assignments[about.node])
 		if e.Severity != state.Info && isMember && (about.topic != topicArchive || archives) {
 			open = append(open, e)
 		}

@@ -27,7 +27,7 @@ func TestStatusNamesAPoolerThatIsFull(t *testing.T) {
 	}
 }
 
-func TestPoolersThatDoNotListenAsTheSpecSaysAreMissing(t *testing.T) {
+func TestPoolersMissing(t *testing.T) {
 	for _, test := range []struct {
 		rule     string
 		state    status.NodeState

@@ -8,7 +8,7 @@ import (
 )
 
 // ReceiverStatus is the delivery status of one notify block.
-type Receiver struct {
+type ReceiverStatus struct {
 	// Name is the name of the notify block.
 	Name string `json:"name"`
 	// Waiting is the number of undelivered events.
@@ -20,7 +20,7 @@ type Receiver struct {
 }
 
 // ReceiverWarnings returns a warning for each receiver whose deliveries fail.
-func ReceiverWarnings(receivers []Receiver) (warnings []string) {
+func ReceiverWarnings(receivers []ReceiverStatus) (warnings []string) {
 	for _, r := range receivers {
 		if r.Failure != "" {
 			warnings = append(warnings, fmt.Sprintf("notify %s could not deliver %s since %s: %s; test it with ramctrl notify test %s",

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-func TestReplicationSays(t *testing.T) {
+func TestReplicationOf(t *testing.T) {
 	describe := func(r status.Replication) string {
 		lines := []string{fmt.Sprintf("%s, any %d of %v", r.Primary, r.SyncStandbys, r.Synchronous)}
 		for _, s := range r.Standbys {

@@ -44,9 +44,9 @@ type Status struct {
 	Window *state.WindowWait `json:"awaiting_window,omitempty"`
 	// Blocked lists the blockers that prevent convergence, Drift the manual changes, and Watch the reasons why a
 	// changed spec file is not applied.
-	Blocked []reconcile.Obstacle `json:"blocked,omitempty"`
-	Drift   []reconcile.Change   `json:"drift,omitempty"`
-	Watch   []string             `json:"watch,omitempty"`
+	Blocked []reconcile.Blocker `json:"blocked,omitempty"`
+	Drift   []reconcile.Change  `json:"drift,omitempty"`
+	Watch   []string            `json:"watch,omitempty"`
 	// ReportedDrift lists the manual changes that the drift policy keeps and reports. They do not affect Converged.
 	ReportedDrift []NodeDrift `json:"reported_drift,omitempty"`
 	// Disks lists the disks that are low on space, and their main consumers.
@@ -54,7 +54,7 @@ type Status struct {
 	// Certificates lists the certificates that must be replaced soon, with reasons.
 	Certificates []string `json:"certificates,omitempty"`
 	// Notify is the delivery status of the spec's notify blocks. Only the Raft leader reports it.
-	Notify []Receiver `json:"notify,omitempty"`
+	Notify []ReceiverStatus `json:"notify,omitempty"`
 	// WritesWait is why commits wait: too few standbys replicate, or they do not confirm. It is empty if commits succeed.
 	WritesWait string `json:"writes_wait,omitempty"`
 	// Warnings are other conditions that need an operator's attention.

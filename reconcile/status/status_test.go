@@ -39,7 +39,7 @@ func describe(n status.NodeStatus) string {
 	return line
 }
 
-func TestStatusSays(t *testing.T) {
+func TestStatusDescribesNodes(t *testing.T) {
 	for _, rule := range []struct {
 		name, spec, seen string
 		converged        bool
@@ -136,7 +136,7 @@ func TestStatusDuringAFailover(t *testing.T) {
 	}
 }
 
-func TestAStoppedFormerPrimaryIsDemoted(t *testing.T) {
+func TestAStoppedOldPrimaryIsDemoted(t *testing.T) {
 	for _, rule := range []struct {
 		name, seen string
 		prepare    func(*state.Record)
@@ -221,7 +221,7 @@ func TestStatusWarns(t *testing.T) {
 	}
 }
 
-func TestStatusNamesSlotsThatNobodyUses(t *testing.T) {
+func TestStatusReportsUnusedSlots(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	for name, view := range obs.Nodes {
@@ -265,7 +265,7 @@ func TestStatusNamesLogicalSlotsThatAFailoverWouldLose(t *testing.T) {
 	}
 }
 
-func TestStatusSaysWhyAFailedPrimaryIsNotReplaced(t *testing.T) {
+func TestStatusExplainsWhyAFailedPrimaryIsNotReplaced(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	rec, c := *w.Record, *w.Record.Spec
 	c.Failover.Automatic = false
@@ -330,7 +330,7 @@ func TestAnUnhealthyNodeIsNeverOnlyRunning(t *testing.T) {
 }
 
 // For a few seconds after its host is lost, the old primary's last report still shows it as running.
-func TestAFormerPrimaryWasOneWhenItLastReported(t *testing.T) {
+func TestAnOldPrimarysLastReportIsMarkedStale(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "")
 	a := obs.Nodes["a"]
@@ -377,7 +377,7 @@ func TestAnOldReportDoesNotShowThatANodeIsHealthy(t *testing.T) {
 	}
 }
 
-func TestStatusSaysWhyAClusterDoesWithoutTLS(t *testing.T) {
+func TestStatusExplainsWhyTLSIsOff(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b")
 	rec, obs := *w.Record, w.Observed()
 	rec.Assignments = maps.Clone(rec.Assignments)

@@ -82,7 +82,7 @@ func (b *block) one(kind string, read func(*block)) bool {
 			b.r.errorAt(inner.LabelRanges[0], fmt.Sprintf("write %s { }", kind), "a %s block has no label", kind)
 		}
 		if first != nil {
-			b.r.errorAt(headerOf(inner), "move its content into the first one, at "+placeOf(headerOf(first)),
+			b.r.errorAt(headerOf(inner), "move its content into the first one, at "+formatPosition(headerOf(first)),
 				"%s has a second %s block", b.what, kind)
 			continue
 		}
@@ -166,7 +166,7 @@ func (b *block) unknownAttribute(attr *hclsyntax.Attribute) (meant string) {
 		return attr.Name
 	}
 	meant = nearest(attr.Name, slices.Concat(b.knownAttrs, b.knownBlocks))
-	b.r.errorAt(attr.NameRange, b.advice(meant, rightPlace(attr.Name, false), b.knownAttrs), "%s has no attribute %q", b.what, attr.Name)
+	b.r.errorAt(attr.NameRange, b.advice(meant, misplacedHint(attr.Name, false), b.knownAttrs), "%s has no attribute %q", b.what, attr.Name)
 	return meant
 }
 
@@ -179,7 +179,7 @@ func (b *block) unknownBlock(inner *hclsyntax.Block) (meant string) {
 	if !slices.Contains(b.knownBlocks, meant) {
 		meant = nearest(inner.Type, b.knownBlocks)
 	}
-	advice := b.advice(meant, rightPlace(inner.Type, len(inner.Labels) > 0), b.knownBlocks)
+	advice := b.advice(meant, misplacedHint(inner.Type, len(inner.Labels) > 0), b.knownBlocks)
 	if attr := nearest(inner.Type, b.knownAttrs); meant == "" && attr != "" && len(inner.Labels) == 0 {
 		meant, advice = attr, fmt.Sprintf("write %s = ...", attr)
 	}

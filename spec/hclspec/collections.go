@@ -116,7 +116,7 @@ func (b *block) keyRanges(name string, expr hclsyntax.Expression) map[string]hcl
 			continue
 		}
 		if first, twice := ranges[key.AsString()]; twice {
-			b.r.errorAt(item.KeyExpr.Range(), "remove one of them; the first is at "+placeOf(first), "%s has %q twice",
+			b.r.errorAt(item.KeyExpr.Range(), "remove one of them; the first is at "+formatPosition(first), "%s has %q twice",
 				name, key.AsString())
 			continue
 		}

@@ -241,7 +241,7 @@ func encodeNode(w writer, n, defaults spec.Node) {
 func encodeReplication(w writer, r, defaults spec.Replication) {
 	w.textUnlessDefault("mode", string(r.Mode), string(defaults.Mode))
 	w.integerUnlessDefault("sync_standbys", r.SyncStandbys, defaults.SyncStandbys)
-	w.textUnlessDefault("on_standby_loss", string(r.WhenShort), string(defaults.WhenShort))
+	w.textUnlessDefault("on_standby_loss", string(r.OnStandbyLoss), string(defaults.OnStandbyLoss))
 	w.textUnlessDefault("max_lag", r.MaxLag.String(), defaults.MaxLag.String())
 	w.booleanUnlessDefault("drop_undeclared_slots", r.DropUndeclaredSlots, defaults.DropUndeclaredSlots)
 }

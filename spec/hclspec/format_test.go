@@ -40,7 +40,7 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-func TestFormatRefusesBrokenSyntax(t *testing.T) {
+func TestFormatRejectsBrokenSyntax(t *testing.T) {
 	_, err := hclspec.Format("x.hcl", []byte("a {\n"))
 	found, ok := errors.AsType[hclspec.Diagnostics](err)
 	if !ok || !found.HasErrors() || found[0].File != "x.hcl" {

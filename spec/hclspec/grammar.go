@@ -36,10 +36,10 @@ func (b *block) withInner() []*block {
 	return all
 }
 
-// rightPlace returns a hint that names the block in which a misplaced name belongs, or "" if no block has the name.
+// misplacedHint returns a hint that names the block in which a misplaced name belongs, or "" if no block has the name.
 //
 // With onlyBlocks, attributes are ignored: a block with a label cannot be a misplaced attribute.
-func rightPlace(name string, onlyBlocks bool) string {
+func misplacedHint(name string, onlyBlocks bool) string {
 	if slices.Contains(topLevelBlocks, name) {
 		return fmt.Sprintf("%s belongs at the top of the file", name)
 	}

@@ -106,9 +106,9 @@ func readPostgres(b *block, p *spec.Postgres) {
 	b.text("user", &p.User)
 	b.text("tls", &p.TLS)
 	b.text("tls_ca_file", &p.TLSCAFile)
-	b.table("parameters", &p.Parameters, `parameters = { work_mem = "64MB" }`, parameterText, b.refuseSpelledSecret)
+	b.table("parameters", &p.Parameters, `parameters = { work_mem = "64MB" }`, parameterText, b.rejectLiteralSecret)
 	b.strings("hba", &p.HBA, `hba = ["host all all 10.0.0.0/8 scram-sha-256"]`, func(path string, at hcl.Range, line string, v cty.Value) {
-		b.refuseHBASecret(path, at, line, v)
+		b.rejectHBASecret(path, at, line, v)
 	})
 	if len(p.HBA) == 0 {
 		p.HBA = nil // an empty list is equivalent to none
@@ -137,8 +137,8 @@ func readNode(b *block, n *spec.Node) {
 		b.integer("sql", &n.Ports.SQL)
 		b.integer("health", &n.Ports.Health)
 	})
-	b.table("parameters", &n.Parameters, `parameters = { work_mem = "64MB" }`, parameterText, b.refuseSpelledSecret)
-	b.table("tags", &n.Tags, `tags = { rack = "r1" }`, plainText, b.refusePublicSecret)
+	b.table("parameters", &n.Parameters, `parameters = { work_mem = "64MB" }`, parameterText, b.rejectLiteralSecret)
+	b.table("tags", &n.Tags, `tags = { rack = "r1" }`, plainText, b.rejectPublicSecret)
 	// Validate cannot distinguish an explicit default from an omitted attribute.
 	if attr := b.attrs["priority"]; attr != nil && n.Witness && n.Priority == spec.DefaultPriority {
 		b.wrong("priority", attr, "remove it, or remove witness = true", "%s is a witness and never primary, so it has no priority", b.what)
@@ -146,13 +146,13 @@ func readNode(b *block, n *spec.Node) {
 }
 
 func readReplication(b *block, r *spec.Replication) (syncWritten bool) {
-	mode, whenShort := string(r.Mode), string(r.WhenShort)
+	mode, whenShort := string(r.Mode), string(r.OnStandbyLoss)
 	b.text("mode", &mode)
 	syncWritten = b.integer("sync_standbys", &r.SyncStandbys)
 	b.text("on_standby_loss", &whenShort)
 	b.size("max_lag", &r.MaxLag)
 	b.boolean("drop_undeclared_slots", &r.DropUndeclaredSlots)
-	r.Mode, r.WhenShort = spec.Mode(mode), spec.WhenShort(whenShort)
+	r.Mode, r.OnStandbyLoss = spec.Mode(mode), spec.OnStandbyLoss(whenShort)
 	return syncWritten
 }
 
@@ -262,7 +262,7 @@ func readNotify(b *block, n *spec.Notify) {
 	b.text("url", &n.URL)
 	if attr := b.attrs["url"]; attr != nil && n.URL != "" {
 		v, _ := b.r.eval(attr.Expr)
-		b.refuseReadableSecret(b.at("url"), attr.Expr.Range(), "url", "write the address into a file on every voter and name it with url_file", v)
+		b.rejectReadableSecret(b.at("url"), attr.Expr.Range(), "url", "write the address into a file on every voter and name it with url_file", v)
 	}
 	b.text("url_file", &n.URLFile)
 	b.text("format", &n.Format)
@@ -274,7 +274,7 @@ func readNotify(b *block, n *spec.Notify) {
 // command reads an executable and its arguments.
 func (b *block) command(name string, to *[]string, example string) {
 	b.strings(name, to, example, func(path string, at hcl.Range, _ string, v cty.Value) {
-		b.refuseReadableSecret(path, at, "this argument", "have the command read its secrets itself", v)
+		b.rejectReadableSecret(path, at, "this argument", "have the command read its secrets itself", v)
 	})
 	if len(*to) == 0 {
 		*to = nil // an empty list is equivalent to none

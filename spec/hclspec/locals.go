@@ -23,7 +23,7 @@ type visit int
 
 const (
 	unvisited visit = iota
-	underWay
+	visiting
 	done
 )
 
@@ -60,7 +60,7 @@ func (l localValues) declareModule(b *hclsyntax.Block) {
 	}
 	name := b.Labels[0]
 	if first, twice := l.calls[name]; twice {
-		l.r.errorAt(headerOf(b), "rename it; the first is at "+placeOf(headerOf(first)), "module %q is declared twice", name)
+		l.r.errorAt(headerOf(b), "rename it; the first is at "+formatPosition(headerOf(first)), "module %q is declared twice", name)
 		l.r.incomplete = true
 		return
 	}
@@ -73,7 +73,7 @@ func (l localValues) call(name string) {
 	if l.state["module."+name] != unvisited || b == nil {
 		return
 	}
-	l.state["module."+name] = underWay
+	l.state["module."+name] = visiting
 	outputs := cty.DynamicVal
 	if slices.ContainsFunc(inTextOrder(b.Body.Attributes), func(a *hclsyntax.Attribute) bool { return !l.computeNeeds(a) }) {
 		l.r.incomplete = true
@@ -88,7 +88,7 @@ func (l localValues) call(name string) {
 func (l localValues) declare(attrs hclsyntax.Attributes) {
 	for _, attr := range inTextOrder(attrs) {
 		if first, twice := l.attrs[attr.Name]; twice {
-			l.r.errorAt(attr.NameRange, "remove one of them; the first is at "+placeOf(first.NameRange),
+			l.r.errorAt(attr.NameRange, "remove one of them; the first is at "+formatPosition(first.NameRange),
 				"local value %q is declared twice", attr.Name)
 			continue
 		}
@@ -102,13 +102,13 @@ func (l localValues) compute(name string) {
 	if l.state["local."+name] != unvisited || attr == nil {
 		return
 	}
-	l.state["local."+name] = underWay
+	l.state["local."+name] = visiting
 	value := cty.DynamicVal
 	if l.computeNeeds(attr) {
 		if v, ok := l.r.eval(attr.Expr); ok {
 			value = v
-			if spec.IsSecretName(name) && spelledText(v) {
-				l.r.spelledSecret(attr.Range(), name, v)
+			if spec.IsSecretName(name) && isLiteralString(v) {
+				l.r.reportLiteralSecret(attr.Range(), name, v)
 			}
 		}
 	}
@@ -117,8 +117,8 @@ func (l localValues) compute(name string) {
 	l.state["local."+name] = done
 }
 
-// spelledText reports whether v is a string written literally in the spec.
-func spelledText(v cty.Value) bool {
+// isLiteralString reports whether v is a string written literally in the spec.
+func isLiteralString(v cty.Value) bool {
 	bare, _ := v.Unmark()
 	return !hasMark(v, outside) && !hasMark(v, sensitive) && textOf(bare) != ""
 }
@@ -137,7 +137,7 @@ func (l localValues) computeNeeds(attr *hclsyntax.Attribute) bool {
 		if !named {
 			continue
 		}
-		if l.state[reference.RootName()+"."+needed] == underWay {
+		if l.state[reference.RootName()+"."+needed] == visiting {
 			l.r.errorAt(reference.SourceRange(), "remove one of the references",
 				"%s %q refers to itself, directly or through others", kind, needed)
 			return false
@@ -153,12 +153,12 @@ func inTextOrder(attrs hclsyntax.Attributes) []*hclsyntax.Attribute {
 		list = append(list, attr)
 	}
 	slices.SortFunc(list, func(a, b *hclsyntax.Attribute) int {
-		return comparePlaces(a.NameRange, b.NameRange)
+		return compareRanges(a.NameRange, b.NameRange)
 	})
 	return list
 }
 
-func comparePlaces(a, b hcl.Range) int {
+func compareRanges(a, b hcl.Range) int {
 	return cmp.Or(
 		cmp.Compare(a.Filename, b.Filename),
 		cmp.Compare(a.Start.Byte, b.Start.Byte),

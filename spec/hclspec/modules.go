@@ -141,8 +141,8 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 			continue
 		}
 		// The text of a spec is stored and displayed, so a literal cannot become secret by being passed on.
-		if v.sensitive && containsSpelledText(a.value) || spec.IsSecretName(name) && spelledText(a.value) {
-			r.spelledSecret(a.attr.Range(), name, a.value)
+		if v.sensitive && containsLiteralString(a.value) || spec.IsSecretName(name) && isLiteralString(a.value) {
+			r.reportLiteralSecret(a.attr.Range(), name, a.value)
 		}
 		values[name] = &given{value: a.value, at: a.attr.Expr.Range(), from: "the module block"}
 	}
@@ -150,7 +150,7 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 		if v := declared[name]; values[name] == nil && v.fallback == cty.NilVal && !v.broken {
 			v.broken = true
 			if !misspelled[name] {
-				r.errorAt(headerOf(call), fmt.Sprintf("write %s = ...; it is declared at %s", name, placeOf(v.declared)),
+				r.errorAt(headerOf(call), fmt.Sprintf("write %s = ...; it is declared at %s", name, formatPosition(v.declared)),
 					"module %q needs a value for variable %q", call.Labels[0], name)
 			}
 		}
@@ -158,15 +158,15 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 	return values
 }
 
-// containsSpelledText reports whether v, or one of its elements, is a string written literally in the spec.
-func containsSpelledText(v cty.Value) bool {
+// containsLiteralString reports whether v, or one of its elements, is a string written literally in the spec.
+func containsLiteralString(v cty.Value) bool {
 	if v.HasMark(outside) || v.HasMark(sensitive) {
 		return false
 	}
 	if v, _ = v.Unmark(); v.IsKnown() && !v.IsNull() && v.CanIterateElements() {
-		return slices.ContainsFunc(elements(v), containsSpelledText)
+		return slices.ContainsFunc(elements(v), containsLiteralString)
 	}
-	return spelledText(v)
+	return isLiteralString(v)
 }
 
 // bindScope records that the expressions of a body belong to the current scope. They are evaluated later, together
@@ -199,8 +199,8 @@ func (r *reader) readOutputs(blocks []*hclsyntax.Block) cty.Value {
 		if attr := body.take("value"); attr != nil {
 			if v, ok := r.eval(attr.Expr); ok {
 				outputs[name] = v
-				if spec.IsSecretName(name) && spelledText(v) {
-					r.spelledSecret(attr.Range(), name, v)
+				if spec.IsSecretName(name) && isLiteralString(v) {
+					r.reportLiteralSecret(attr.Range(), name, v)
 				}
 			}
 		}

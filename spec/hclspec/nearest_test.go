@@ -13,10 +13,10 @@ func TestNearestAcceptsMisspellingsButNotOtherWords(t *testing.T) {
 }
 
 func TestLabelledBlockIsNotAMisplacedAttribute(t *testing.T) {
-	if got := rightPlace("zone", true); got != "" {
+	if got := misplacedHint("zone", true); got != "" {
 		t.Errorf("hint for a labelled zone block: %q", got)
 	}
-	if rightPlace("zone", false) == "" {
+	if misplacedHint("zone", false) == "" {
 		t.Error("no hint for a misplaced zone attribute")
 	}
 }

@@ -77,7 +77,7 @@ func TestDefaults(t *testing.T) {
 		{Name: "b", ID: 2, Host: "10.0.0.12", Priority: 100, Ports: ports},
 		{Name: "c", ID: 3, Host: "10.0.0.13", Priority: 100, Ports: ports},
 	}
-	want.Replication = spec.Replication{Mode: spec.ModeQuorum, SyncStandbys: 1, WhenShort: spec.WhenShortWait, MaxLag: 16 * pg.MB}
+	want.Replication = spec.Replication{Mode: spec.ModeQuorum, SyncStandbys: 1, OnStandbyLoss: spec.OnStandbyLossWait, MaxLag: 16 * pg.MB}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
@@ -237,7 +237,7 @@ func TestFunctions(t *testing.T) {
 	}
 }
 
-func TestHostileTextIsRefused(t *testing.T) {
+func TestHostileTextIsRejected(t *testing.T) {
 	for name, text := range map[string]string{
 		"deep lists":      "x = " + strings.Repeat("[", 20_000),
 		"deep parens":     "x = " + strings.Repeat("(", 20_000),

@@ -81,7 +81,7 @@ func (r *reader) secretAt(at hcl.Range, detail, format string, args ...any) {
 func (r *reader) addHCL(diags hcl.Diagnostics) {
 	for _, diag := range diags {
 		d := Diagnostic{Severity: spec.SeverityError}
-		d.Summary, d.Detail = inOurWords(diag)
+		d.Summary, d.Detail = translateDiagnostic(diag)
 		if diag.Severity == hcl.DiagWarning {
 			d.Severity = spec.SeverityWarning
 		}
@@ -92,16 +92,16 @@ func (r *reader) addHCL(diags hcl.Diagnostics) {
 	}
 }
 
-// inOurWords converts a diagnostic of the HCL library into a summary and a suggested fix.
-func inOurWords(diag *hcl.Diagnostic) (summary, detail string) {
+// translateDiagnostic converts a diagnostic of the HCL library into a summary and a suggested fix.
+func translateDiagnostic(diag *hcl.Diagnostic) (summary, detail string) {
 	if diag.Summary == "Invalid function argument" {
-		if _, said, ok := strings.Cut(diag.Detail, " parameter: "); ok {
-			summary, detail, _ = strings.Cut(strings.TrimSuffix(said, "."), "; ")
+		if _, message, ok := strings.Cut(diag.Detail, " parameter: "); ok {
+			summary, detail, _ = strings.Cut(strings.TrimSuffix(message, "."), "; ")
 			return summary, detail
 		}
 	}
-	if said, meant, ok := strings.Cut(diag.Detail, " Did you mean "); ok {
-		return sentence(strings.TrimSuffix(said, ".")), "write " + strings.Trim(meant, `"?`)
+	if message, meant, ok := strings.Cut(diag.Detail, " Did you mean "); ok {
+		return sentence(strings.TrimSuffix(message, ".")), "write " + strings.Trim(meant, `"?`)
 	}
 	return sentence(diag.Summary), strings.TrimSuffix(diag.Detail, ".")
 }

@@ -48,7 +48,7 @@ func (d dice) cluster() *spec.Cluster {
 	if possible := c.MaxSyncStandbys(); c.Replication.Mode == spec.ModeQuorum && possible > 0 {
 		c.Replication.SyncStandbys = 1 + d.IntN(possible)
 	}
-	c.Replication.WhenShort = pick(d, spec.WhenShortWait, spec.WhenShortDegrade)
+	c.Replication.OnStandbyLoss = pick(d, spec.OnStandbyLossWait, spec.OnStandbyLossDegrade)
 	c.Replication.MaxLag = pick(d, 0, 1, 16*pg.MB, 3*pg.GB)
 	c.Replication.DropUndeclaredSlots = d.chance()
 	if d.chance() {
@@ -76,7 +76,7 @@ func (d dice) cluster() *spec.Cluster {
 			ReadPort: pick(d, 0, 6434), MaxLag: pick(d, 0, 64*pg.MB), PoolSize: pick(d, 20, 50), HoldTimeout: pick(d, spec.NewPooler().HoldTimeout, spec.Duration(30*time.Second)),
 		}
 		if c.Pooler.Mode == spec.PoolTransactions {
-			c.Pooler.HoldTimeoutAction = pick(d, "", spec.HoldGiveUp)
+			c.Pooler.HoldTimeoutAction = pick(d, "", spec.HoldFail)
 		}
 		if d.chance() {
 			c.Pooler.Hook = &spec.PoolerHook{Hold: []string{"/usr/local/bin/hold", d.text()}, Resume: []string{"/usr/local/bin/resume"}}

@@ -61,20 +61,20 @@ func hasMark(v cty.Value, m mark) bool {
 	return has(marks, m)
 }
 
-// refuseSpelledSecret reports a probable secret that is written literally in the spec.
-func (b *block) refuseSpelledSecret(path string, at hcl.Range, name string, v cty.Value) {
+// rejectLiteralSecret reports a probable secret that is written literally in the spec.
+func (b *block) rejectLiteralSecret(path string, at hcl.Range, name string, v cty.Value) {
 	if !spec.IsSecretName(name) || hasMark(v, outside) || hasMark(v, sensitive) {
 		return
 	}
 	b.r.places.failed[path] = true
-	b.r.spelledSecret(at, name, v)
+	b.r.reportLiteralSecret(at, name, v)
 }
 
-// refusePublicSecret is like refuseSpelledSecret for a value that ramd shows to unauthenticated clients. It also
+// rejectPublicSecret is like rejectLiteralSecret for a value that ramd shows to unauthenticated clients. It also
 // rejects possible secrets from files and variables.
-func (b *block) refusePublicSecret(path string, at hcl.Range, name string, v cty.Value) {
+func (b *block) rejectPublicSecret(path string, at hcl.Range, name string, v cty.Value) {
 	if !hasMark(v, private) && !hasMark(v, sensitive) {
-		b.refuseSpelledSecret(path, at, name, v)
+		b.rejectLiteralSecret(path, at, name, v)
 		return
 	}
 	b.r.secret.hide(v)
@@ -84,9 +84,9 @@ func (b *block) refusePublicSecret(path string, at hcl.Range, name string, v cty
 		name)
 }
 
-// refuseReadableSecret rejects a possible secret in a URL or command. Viewers can read the spec, and unlike a
+// rejectReadableSecret rejects a possible secret in a URL or command. Viewers can read the spec, and unlike a
 // parameter, such a secret can be kept in a file instead.
-func (b *block) refuseReadableSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
+func (b *block) rejectReadableSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
 	if !hasMark(v, private) && !hasMark(v, sensitive) {
 		return
 	}
@@ -97,14 +97,14 @@ func (b *block) refuseReadableSecret(path string, at hcl.Range, name, hint strin
 			"sensitive or has the name of a secret", name)
 }
 
-func (r *reader) spelledSecret(at hcl.Range, name string, v cty.Value) {
+func (r *reader) reportLiteralSecret(at hcl.Range, name string, v cty.Value) {
 	r.secret.hide(v)
 	r.secretAt(at, `use env("NAME"), file("path") or a variable with sensitive = true`,
 		"%s looks like a secret, and a spec must not contain secrets", name)
 }
 
-// refuseHBASecret is like refuseSpelledSecret for the options in a line of pg_hba.conf.
-func (b *block) refuseHBASecret(path string, at hcl.Range, line string, v cty.Value) {
+// rejectHBASecret is like rejectLiteralSecret for the options in a line of pg_hba.conf.
+func (b *block) rejectHBASecret(path string, at hcl.Range, line string, v cty.Value) {
 	words := strings.Fields(line)
 	holds := slices.ContainsFunc(words, func(word string) bool {
 		option, _, isOption := strings.Cut(word, "=")

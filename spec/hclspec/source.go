@@ -53,7 +53,7 @@ func (f *file) parse() hcl.Diagnostics {
 
 func (f *file) checkBounds() hcl.Diagnostics {
 	if len(f.Text) > maxSourceBytes {
-		return refuse(hcl.Range{Filename: f.Name, Start: hcl.InitialPos, End: hcl.InitialPos},
+		return errorDiagnostics(hcl.Range{Filename: f.Name, Start: hcl.InitialPos, End: hcl.InitialPos},
 			fmt.Sprintf("the file has %d bytes, which is too large for a spec", len(f.Text)), "split it into several files in a directory")
 	}
 	brackets := bytes.Count(f.Text, []byte("{")) + bytes.Count(f.Text, []byte("[")) + bytes.Count(f.Text, []byte("("))
@@ -74,12 +74,12 @@ func (f *file) checkBounds() hcl.Diagnostics {
 			operators++
 		}
 		if depth > maxNesting || operators > maxOperators {
-			return refuse(token.Range, "the file is nested too deeply or has too many operators", "simplify its expressions")
+			return errorDiagnostics(token.Range, "the file is nested too deeply or has too many operators", "simplify its expressions")
 		}
 	}
 	return nil
 }
 
-func refuse(at hcl.Range, summary, detail string) hcl.Diagnostics {
+func errorDiagnostics(at hcl.Range, summary, detail string) hcl.Diagnostics {
 	return hcl.Diagnostics{{Severity: hcl.DiagError, Subject: &at, Summary: summary, Detail: detail}}
 }

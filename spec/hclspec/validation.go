@@ -54,7 +54,7 @@ func (r *reader) validate(v *variable) bool {
 			if hasMark(r.scope.variables[v.name], sensitive) {
 				report = r.secretAt
 			}
-			report(v.givenAt, fmt.Sprintf("correct the value; the rule is at %s", placeOf(rule.condition.Range())),
+			report(v.givenAt, fmt.Sprintf("correct the value; the rule is at %s", formatPosition(rule.condition.Range())),
 				"invalid value for variable %q: %s", v.name, r.ruleMessage(rule))
 			valid = false
 		}

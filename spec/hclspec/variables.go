@@ -40,7 +40,7 @@ func (r *reader) readVariables(blocks []*hclsyntax.Block, assign func(map[string
 			continue
 		}
 		if first, twice := variables[v.name]; twice {
-			r.errorAt(v.declared, fmt.Sprintf("remove it; the first is at %s", placeOf(first.declared)),
+			r.errorAt(v.declared, fmt.Sprintf("remove it; the first is at %s", formatPosition(first.declared)),
 				"variable %q is declared twice", v.name)
 			continue
 		}
@@ -134,8 +134,8 @@ func (r *reader) readDefault(v *variable, attr *hclsyntax.Attribute) {
 	if v.sensitive {
 		r.secret.hide(value)
 	}
-	if spelledText(value) {
-		r.judgeSpelledDefault(v, attr, value)
+	if isLiteralString(value) {
+		r.checkLiteralDefault(v, attr, value)
 	}
 	converted, err := v.convert(value)
 	if err != nil {
@@ -146,11 +146,11 @@ func (r *reader) readDefault(v *variable, attr *hclsyntax.Attribute) {
 	v.fallback = converted
 }
 
-// judgeSpelledDefault reports a literal default: as an error if the variable's name suggests a secret, and as a warning
+// checkLiteralDefault reports a literal default: as an error if the variable's name suggests a secret, and as a warning
 // if the variable is only declared sensitive.
-func (r *reader) judgeSpelledDefault(v *variable, attr *hclsyntax.Attribute, value cty.Value) {
+func (r *reader) checkLiteralDefault(v *variable, attr *hclsyntax.Attribute, value cty.Value) {
 	if spec.IsSecretName(v.name) {
-		r.spelledSecret(attr.Expr.Range(), fmt.Sprintf("the default of variable %q", v.name), value)
+		r.reportLiteralSecret(attr.Expr.Range(), fmt.Sprintf("the default of variable %q", v.name), value)
 		return
 	}
 	if v.sensitive {
@@ -301,6 +301,6 @@ func describeType(kind cty.Type) string {
 	return "a value of type " + typeexpr.TypeString(kind)
 }
 
-func placeOf(at hcl.Range) string {
+func formatPosition(at hcl.Range) string {
 	return fmt.Sprintf("%s:%d:%d", at.Filename, at.Start.Line, at.Start.Column)
 }

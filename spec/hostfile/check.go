@@ -14,28 +14,28 @@ import (
 // CheckUser returns an error if PostgreSQL may not run as the named system user. A user that is already inUse is
 // allowed.
 func (h Host) CheckUser(name string, inUse bool) error {
-	if h.Unrestricted || inUse || name == "" || name == usualUser {
+	if h.Unrestricted || inUse || name == "" || name == defaultUser {
 		return nil
 	}
-	return h.refuse(name, "users", "is not an allowed system user for PostgreSQL on this host", func(a additions) []string { return a.Users })
+	return h.requireListed(name, "users", "is not an allowed system user for PostgreSQL on this host", func(a additions) []string { return a.Users })
 }
 
-// CheckPrograms returns an error if users other than root and PostgreSQL's user can replace the binaries in dir, unless
+// CheckBinDir returns an error if users other than root and PostgreSQL's user can replace the binaries in dir, unless
 // the policy allows dir or it is already inUse. An empty dir means the distribution's default location.
-func (h Host) CheckPrograms(dir string, user uint32, inUse bool) error {
+func (h Host) CheckBinDir(dir string, user uint32, inUse bool) error {
 	if h.Unrestricted || inUse || dir == "" {
 		return nil
 	}
-	why := WhoElseChanges(filepath.Join(dir, "postgres"), user)
+	why := ReplaceableReason(filepath.Join(dir, "postgres"), user)
 	if why == "" {
 		return nil // also if there is no binary, which program.Find reports
 	}
-	return h.refuse(dir, "bin_dirs", "is not an allowed location for binaries, because "+why, func(a additions) []string { return a.BinDirs })
+	return h.requireListed(dir, "bin_dirs", "is not an allowed location for binaries, because "+why, func(a additions) []string { return a.BinDirs })
 }
 
-// WhoElseChanges describes how users other than root and user could replace the executable program. It returns "" if
+// ReplaceableReason describes how users other than root and user could replace the executable program. It returns "" if
 // they cannot, or if the executable does not exist.
-func WhoElseChanges(program string, user uint32) string {
+func ReplaceableReason(program string, user uint32) string {
 	real, err := filepath.EvalSymlinks(program)
 	if err != nil {
 		return ""
@@ -74,10 +74,10 @@ func writableBy(name string, user uint32) string {
 // CheckDataDir returns an error if root may not create dir as a data directory owned by PostgreSQL's user. The path
 // must not contain symbolic links. InUse means that this user already has a directory there, which is allowed.
 func (h Host) CheckDataDir(dir string, inUse bool) error {
-	if h.Unrestricted || inUse || isBelow(dir, append([]string{h.StateDir}, usualDataDirs...)) {
+	if h.Unrestricted || inUse || isBelow(dir, append([]string{h.StateDir}, defaultDataDirs...)) {
 		return nil
 	}
-	return h.refuse(dir, "data_dirs", "is not an allowed location for a data directory", func(a additions) []string { return a.DataDirs })
+	return h.requireListed(dir, "data_dirs", "is not an allowed location for a data directory", func(a additions) []string { return a.DataDirs })
 }
 
 // CheckRepository returns an error if the policy does not allow the location or the key file of a new backup
@@ -88,18 +88,18 @@ func (h Host) CheckRepository(r spec.Repository) error {
 			return err
 		}
 	}
-	place, err := url.Parse(r.URL)
-	if err != nil || place.Scheme != "file" {
+	location, err := url.Parse(r.URL)
+	if err != nil || location.Scheme != "file" {
 		return nil
 	}
-	real, err := resolve(filepath.Clean(place.Path))
+	real, err := resolve(filepath.Clean(location.Path))
 	if err != nil {
 		return err
 	}
-	if h.Unrestricted || isBelow(real, append([]string{h.StateDir}, usualBackupDirs...)) {
+	if h.Unrestricted || isBelow(real, append([]string{h.StateDir}, defaultBackupDirs...)) {
 		return nil
 	}
-	return h.refuse(real, "backup_dirs", "is not an allowed location for a backup repository", func(a additions) []string { return a.BackupDirs })
+	return h.requireListed(real, "backup_dirs", "is not an allowed location for a backup repository", func(a additions) []string { return a.BackupDirs })
 }
 
 // CheckRegular returns an error if a key file exists but is unsafe to read: it is not a regular file, or exceeds 1 MB.
@@ -116,10 +116,10 @@ func (h Host) CheckKeyFile(name string) error {
 	if err != nil {
 		return err
 	}
-	if h.Unrestricted || isBelow(real, append([]string{h.StateDir}, usualKeyFiles...)) {
+	if h.Unrestricted || isBelow(real, append([]string{h.StateDir}, defaultKeyFiles...)) {
 		return nil
 	}
-	return h.refuse(real, "key_files", "is not an allowed location for key files", func(a additions) []string { return a.KeyFiles })
+	return h.requireListed(real, "key_files", "is not an allowed location for key files", func(a additions) []string { return a.KeyFiles })
 }
 
 // ReadKeyFile returns the content of a secret file that a spec refers to. It returns an error if CheckKeyFile does, or
@@ -170,7 +170,7 @@ func (h Host) CheckCommand(program string, witness bool) error {
 	if h.Unrestricted && !witness {
 		return nil
 	}
-	return h.refuse(program, "commands", "is not an allowed command on this host", func(a additions) []string { return a.Commands })
+	return h.requireListed(program, "commands", "is not an allowed command on this host", func(a additions) []string { return a.Commands })
 }
 
 // resolve evaluates the symbolic links in the part of a path that exists.

@@ -62,12 +62,12 @@ commands    = ["/"]
 
 // Locations allowed by default. They contain nothing that root executes or trusts.
 var (
-	usualDataDirs   = []string{"/var/lib/postgresql", "/var/lib/pgsql", "/var/lib/ram", "/srv", "/mnt", "/media", "/data"}
-	usualBackupDirs = append([]string{"/var/backups", "/backup", "/backups"}, usualDataDirs...)
-	usualKeyFiles   = []string{"/etc/ram", "/etc/postgresql", "/run/secrets", "/var/lib/ram"}
+	defaultDataDirs   = []string{"/var/lib/postgresql", "/var/lib/pgsql", "/var/lib/ram", "/srv", "/mnt", "/media", "/data"}
+	defaultBackupDirs = append([]string{"/var/backups", "/backup", "/backups"}, defaultDataDirs...)
+	defaultKeyFiles   = []string{"/etc/ram", "/etc/postgresql", "/run/secrets", "/var/lib/ram"}
 )
 
-const usualUser = "postgres"
+const defaultUser = "postgres"
 
 // maxFileBytes limits the size of the policy file and of key files.
 const maxFileBytes = 1 << 20
@@ -108,8 +108,8 @@ func (h Host) read() (a additions, err error) {
 	return a, nil
 }
 
-// refuse returns nil if the policy file allows value, and otherwise an error that includes the line to add.
-func (h Host) refuse(value, attribute, why string, listed func(additions) []string) error {
+// requireListed returns nil if the policy file allows value, and otherwise an error that includes the line to add.
+func (h Host) requireListed(value, attribute, why string, listed func(additions) []string) error {
 	a, err := h.read()
 	if err != nil {
 		return fmt.Errorf("%s %s, and the file that could allow it cannot be used: %w", value, why, err)

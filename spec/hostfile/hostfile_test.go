@@ -50,7 +50,7 @@ func TestDirectoriesAreAllowedByTheHost(t *testing.T) {
 	}
 }
 
-func TestProgramsAreAllowedThatNobodyElseCanChange(t *testing.T) {
+func TestBinDirMustNotBeWritableByOthers(t *testing.T) {
 	h := host(t, "")
 	dir := t.TempDir() // below a directory with the sticky bit
 	bin := filepath.Join(dir, "opt", "bin")
@@ -64,7 +64,7 @@ func TestProgramsAreAllowedThatNobodyElseCanChange(t *testing.T) {
 		if err := change(); err != nil {
 			t.Fatal(err)
 		}
-		if err := h.CheckPrograms(bin, postgres, false); (err == nil) != allowed {
+		if err := h.CheckBinDir(bin, postgres, false); (err == nil) != allowed {
 			t.Errorf("%s: %v", claim, err)
 		}
 	}
@@ -78,7 +78,7 @@ func TestProgramsAreAllowedThatNobodyElseCanChange(t *testing.T) {
 	if err := os.Symlink(bin, link); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.CheckPrograms(link, postgres, false); err == nil {
+	if err := h.CheckBinDir(link, postgres, false); err == nil {
 		t.Error("a link to such a directory is allowed")
 	}
 	other := filepath.Join(dir, "other")
@@ -89,7 +89,7 @@ func TestProgramsAreAllowedThatNobodyElseCanChange(t *testing.T) {
 		if err := os.Lchown(other, owner, 0); err != nil {
 			t.Fatal(err)
 		}
-		if who := hostfile.WhoElseChanges(filepath.Join(other, "bin", "env"), postgres); (who == "") != allowed {
+		if who := hostfile.ReplaceableReason(filepath.Join(other, "bin", "env"), postgres); (who == "") != allowed {
 			t.Errorf("through a link of user %d: %s", owner, who)
 		}
 	}
@@ -166,7 +166,7 @@ func TestAFileThatOthersCanWriteAllowsNothing(t *testing.T) {
 	}
 }
 
-func TestARamdThatIsNotRootHasNoMorePowerToLend(t *testing.T) {
+func TestNonRootRamdIsUnrestricted(t *testing.T) {
 	h := hostfile.Host{Path: "/nowhere", Unrestricted: true}
 	if err := h.CheckDataDir("/home/alice/pg", false); err != nil {
 		t.Error(err)

@@ -64,7 +64,7 @@ func TestFilesOfTheOlderRamd(t *testing.T) {
 	}
 }
 
-func TestWhatAFileSaysOfItsHost(t *testing.T) {
+func TestHostSettings(t *testing.T) {
 	for _, test := range []struct {
 		text string
 		want Import // without the spec
@@ -93,7 +93,7 @@ func TestWhatAFileSaysOfItsHost(t *testing.T) {
 	}
 }
 
-func TestSettingsThatNothingHasNow(t *testing.T) {
+func TestSettingsWithoutEquivalent(t *testing.T) {
 	got, err := Read([]byte("[cluster]\ncluster_size = 1\nmystery = 1\n[security]\nblocked_ips = 10.0.0.5, office\nrate_limit = 100\n"), 15, nil)
 	if err != nil {
 		t.Fatal(err)

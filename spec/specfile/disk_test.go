@@ -49,7 +49,7 @@ func TestASpecReadsOnlyFilesBesideIt(t *testing.T) {
 	}
 }
 
-func TestAGuardedSpecDoesNotGetWhatOnlyRootMayRead(t *testing.T) {
+func TestGuardedSpecCannotReadRootOnlyFiles(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}

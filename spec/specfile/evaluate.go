@@ -14,8 +14,8 @@ import (
 const (
 	maxMemory   = 256 << 20
 	maxDuration = 10 * time.Second
-	// lookInterval is how often memory use is sampled. The heap can grow by a few megabytes in that time.
-	lookInterval = 5 * time.Millisecond
+	// sampleInterval is how often memory use is sampled. The heap can grow by a few megabytes in that time.
+	sampleInterval = 5 * time.Millisecond
 )
 
 // ErrTooExpensive is returned for a spec whose expressions need too much memory or time.
@@ -35,19 +35,19 @@ func Evaluate(ctx context.Context, sources []hclspec.Source, opts hclspec.Option
 	computed := make(chan hclspec.Result, 1)
 	before := heapBytes()
 	go func() { computed <- hclspec.Evaluate(sources, opts) }()
-	tooLate := time.NewTimer(maxDuration)
-	defer tooLate.Stop()
-	look := time.NewTicker(lookInterval)
-	defer look.Stop()
+	deadline := time.NewTimer(maxDuration)
+	defer deadline.Stop()
+	sample := time.NewTicker(sampleInterval)
+	defer sample.Stop()
 	for {
 		select {
 		case r := <-computed:
 			return r, nil
 		case <-ctx.Done():
 			return hclspec.Result{}, ctx.Err()
-		case <-tooLate.C:
+		case <-deadline.C:
 			return hclspec.Result{}, errTooSlow
-		case <-look.C:
+		case <-sample.C:
 			if heapBytes() > before+maxMemory {
 				return hclspec.Result{}, errTooBig
 			}

@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	// maxTalkBytes limits the output of the evaluator subprocess. It equals the API's limit on the size of a spec.
-	maxTalkBytes = 16 << 20
-	// maxQuestions limits the number of files and environment variables that a spec may read.
-	maxQuestions = 10_000
+	// maxOutputBytes limits the output of the evaluator subprocess. It equals the API's limit on the size of a spec.
+	maxOutputBytes = 16 << 20
+	// maxInputs limits the number of files and environment variables that a spec may read.
+	maxInputs = 10_000
 )
 
 // Evaluator evaluates specs in a subprocess, which isolates this process from their expressions. The subprocess has no
@@ -40,18 +40,18 @@ type Evaluator struct {
 // evaluation is a cached result, with the digests of its inputs.
 type evaluation struct {
 	request  [sha256.Size]byte              // the digest of the request
-	answers  map[question][sha256.Size]byte // the digest of each input
+	inputs   map[inputKey][sha256.Size]byte // the digest of each input
 	response message
-	// err is nil or wraps ErrTooExpensive. It is cached only until tryAgain, because the host may have been overloaded.
-	err      error
-	tryAgain time.Time
+	// err is nil or wraps ErrTooExpensive. It is cached only until retryAt, because the host may have been overloaded.
+	err     error
+	retryAt time.Time
 }
 
-// question identifies an input that the subprocess requests.
-type question struct{ file, variable, module string }
+// inputKey identifies an input that the subprocess requests.
+type inputKey struct{ file, variable, module string }
 
-// failurePause is the delay before a spec that was too expensive is evaluated again.
-const failurePause = 5 * time.Minute
+// retryDelay is the delay before a spec that was too expensive is evaluated again.
+const retryDelay = 5 * time.Minute
 
 // message is the unit of the protocol between the two processes, encoded as JSON.
 type message struct {
@@ -89,46 +89,46 @@ func (e *Evaluator) Evaluate(ctx context.Context, sources []hclspec.Source, opts
 	if err != nil {
 		return hclspec.Result{}, err
 	}
-	if e.last == nil || !e.last.holds(sha256.Sum256(request), opts) {
+	if e.last == nil || !e.last.validFor(sha256.Sum256(request), opts) {
 		e.last = nil
-		next := &evaluation{request: sha256.Sum256(request), answers: map[question][sha256.Size]byte{}}
+		next := &evaluation{request: sha256.Sum256(request), inputs: map[inputKey][sha256.Size]byte{}}
 		next.err = next.run(ctx, e.Command, request, opts)
 		if next.err != nil && !errors.Is(next.err, ErrTooExpensive) {
 			return hclspec.Result{}, next.err
 		}
-		next.tryAgain = time.Now().Add(failurePause)
+		next.retryAt = time.Now().Add(retryDelay)
 		e.last = next
 	}
 	return e.last.response.Result, e.last.err
 }
 
-// holds reports whether the cached result is valid for request, that is, whether all inputs are unchanged. A watched
+// validFor reports whether the cached result is valid for request, that is, whether all inputs are unchanged. A watched
 // file is read every few seconds and rarely changes.
-func (e *evaluation) holds(request [sha256.Size]byte, opts hclspec.Options) bool {
-	if e.request != request || e.err != nil && time.Now().After(e.tryAgain) {
+func (e *evaluation) validFor(request [sha256.Size]byte, opts hclspec.Options) bool {
+	if e.request != request || e.err != nil && time.Now().After(e.retryAt) {
 		return false
 	}
-	for asked, digest := range e.answers {
-		if answer(asked, opts).digest() != digest {
+	for key, digest := range e.inputs {
+		if readInput(key, opts).digest() != digest {
 			return false
 		}
 	}
 	return true
 }
 
-func answer(asked question, opts hclspec.Options) (a message) {
-	if asked.module != "" {
-		sources, err := opts.ReadModule(asked.module)
+func readInput(key inputKey, opts hclspec.Options) (a message) {
+	if key.module != "" {
+		sources, err := opts.ReadModule(key.module)
 		if err != nil {
 			return message{Error: err.Error()}
 		}
 		return message{Sources: sources, Found: true}
 	}
-	if asked.file == "" {
-		value, found := opts.Env(asked.variable)
+	if key.file == "" {
+		value, found := opts.Env(key.variable)
 		return message{Text: []byte(value), Found: found}
 	}
-	text, err := opts.ReadFile(asked.file)
+	text, err := opts.ReadFile(key.file)
 	if err != nil {
 		return message{Error: err.Error()}
 	}
@@ -148,20 +148,20 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 	cmd.Env = []string{"GOTRACEBACK=none", fmt.Sprintf("GOMEMLIMIT=%d", maxMemory)}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.WaitDelay = time.Second
-	var complaints bytes.Buffer
-	cmd.Stderr = &complaints
-	questions, err := cmd.StdoutPipe()
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
-	answers, err := cmd.StdinPipe()
+	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return err
 	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start the spec evaluator subprocess: %w", err)
 	}
-	err = e.talk(request, questions, answers, opts)
+	err = e.exchange(request, stdout, stdin, opts)
 	late := ctx.Err()
 	cancel() // no further output is expected
 	_ = cmd.Wait()
@@ -177,16 +177,16 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 	case late != nil:
 		return late
 	}
-	said, _, _ := strings.Cut(complaints.String(), "\n")
+	firstLine, _, _ := strings.Cut(stderr.String(), "\n")
 	return fmt.Errorf("%w: the evaluator subprocess exited (%s)", ErrTooExpensive,
-		cmp.Or(said, fmt.Sprintf("%v, %s", err, cmd.ProcessState)))
+		cmp.Or(firstLine, fmt.Sprintf("%v, %s", err, cmd.ProcessState)))
 }
 
-func (e *evaluation) talk(request []byte, questions io.Reader, answers io.Writer, opts hclspec.Options) error {
-	if _, err := answers.Write(request); err != nil {
+func (e *evaluation) exchange(request []byte, stdout io.Reader, stdin io.Writer, opts hclspec.Options) error {
+	if _, err := stdin.Write(request); err != nil {
 		return err
 	}
-	in, out := json.NewDecoder(io.LimitReader(questions, maxTalkBytes)), json.NewEncoder(answers)
+	in, out := json.NewDecoder(io.LimitReader(stdout, maxOutputBytes)), json.NewEncoder(stdin)
 	for {
 		var m message
 		if err := in.Decode(&m); err != nil {
@@ -196,10 +196,10 @@ func (e *evaluation) talk(request []byte, questions io.Reader, answers io.Writer
 			e.response = m
 			return nil
 		}
-		asked := question{m.ReadFile, m.Env, m.Module}
-		a := answer(asked, opts)
-		if e.answers[asked] = a.digest(); len(e.answers) > maxQuestions {
-			return fmt.Errorf("%w: they read more than %d files and variables", ErrTooExpensive, maxQuestions)
+		key := inputKey{m.ReadFile, m.Env, m.Module}
+		a := readInput(key, opts)
+		if e.inputs[key] = a.digest(); len(e.inputs) > maxInputs {
+			return fmt.Errorf("%w: they read more than %d files and variables", ErrTooExpensive, maxInputs)
 		}
 		if err := out.Encode(a); err != nil {
 			return err
@@ -219,28 +219,28 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 	if err := in.Decode(&request); err != nil {
 		return 1
 	}
-	ask := func(question message) message {
-		var answer message
-		if out.Encode(question) != nil || in.Decode(&answer) != nil {
+	fetch := func(query message) message {
+		var reply message
+		if out.Encode(query) != nil || in.Decode(&reply) != nil {
 			os.Exit(1) // the parent has exited
 		}
-		return answer
+		return reply
 	}
 	result, err := Evaluate(context.Background(), request.Sources, hclspec.Options{
 		Vars: request.Vars, VarFiles: request.VarFiles, IgnoreUndeclared: request.IgnoreUndeclared,
 		Env: func(name string) (string, bool) {
-			a := ask(message{Env: name})
+			a := fetch(message{Env: name})
 			return string(a.Text), a.Found
 		},
 		ReadFile: func(name string) ([]byte, error) {
-			a := ask(message{ReadFile: name})
+			a := fetch(message{ReadFile: name})
 			if !a.Found {
 				return nil, errors.New(a.Error)
 			}
 			return a.Text, nil
 		},
 		ReadModule: func(dir string) ([]hclspec.Source, error) {
-			a := ask(message{Module: dir})
+			a := fetch(message{Module: dir})
 			if !a.Found {
 				return nil, errors.New(a.Error)
 			}

@@ -55,7 +55,7 @@ func doubled(expression string, times int) string {
 	return text.String()
 }
 
-func TestAnExplodingSpecEndsWithAnErrorInAProcessOfItsOwn(t *testing.T) {
+func TestExpensiveSpecFailsInSubprocess(t *testing.T) {
 	for name, text := range explosions {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -83,7 +83,7 @@ func TestAnExplodingSpecEndsWithAnErrorInAProcessOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestAnotherProcessComputesTheSameSpec(t *testing.T) {
+func TestSubprocessEvaluatesTheSameSpec(t *testing.T) {
 	examples, err := filepath.Glob("../../examples/*.hcl")
 	if err != nil || len(examples) < 3 {
 		t.Fatal(err, examples)
@@ -114,7 +114,7 @@ func TestAnotherProcessComputesTheSameSpec(t *testing.T) {
 	}
 }
 
-func TestANamedPipeKeepsNobodyWaiting(t *testing.T) {
+func TestNamedPipeDoesNotBlockLoad(t *testing.T) {
 	dir := inDir(t, "-- cluster.hcl --\n"+clusterIn(`file("pipe")`))
 	pipe := filepath.Join(dir, "pipe")
 	if out, err := exec.Command("mkfifo", pipe).CombinedOutput(); err != nil {

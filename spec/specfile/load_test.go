@@ -149,7 +149,7 @@ func TestLoadVariablesAndEnvironment(t *testing.T) {
 	}
 }
 
-func TestLoadSaysWhatCannotBeRead(t *testing.T) {
+func TestLoadReportsUnreadableFiles(t *testing.T) {
 	dir := inDir(t, "-- empty/notes.txt --\n-- cluster.hcl --\n"+clusterIn(`"x"`))
 	spec := filepath.Join(dir, "cluster.hcl")
 	for _, tt := range []struct {

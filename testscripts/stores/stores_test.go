@@ -195,7 +195,7 @@ func testRoundTrip(t *testing.T, p place) {
 			t.Errorf("Stat: %+v, %v; want %d bytes, written now", o, err, stored.Size)
 		}
 	}
-	if err := r.TryWrite(t.Context()); err != nil {
+	if err := r.CheckWritable(t.Context()); err != nil {
 		t.Error(err)
 	}
 }
@@ -295,7 +295,7 @@ func testWrongSignature(t *testing.T, p place) {
 	r := p.open(t, backup.Retry{For: time.Second, Notify: func(err error) { t.Errorf("retried after %v", err) }})
 	_, readErr := r.Read(t.Context(), "wal/x")
 	for call, err := range map[string]error{
-		"Read": readErr, "TryWrite": r.TryWrite(t.Context()), "Delete": r.Delete(t.Context(), "wal/x.gz"),
+		"Read": readErr, "TryWrite": r.CheckWritable(t.Context()), "Delete": r.Delete(t.Context(), "wal/x.gz"),
 	} {
 		wantError(t, call, err, backup.ErrUnavailable)
 		wantError(t, call, err, objstore.ErrDenied)

@@ -26,8 +26,8 @@ type PlanRequest struct {
 	Now bool `json:"now,omitempty"`
 }
 
-// PlanAnswer is a plan and its target spec.
-type PlanAnswer struct {
+// PlanResponse is a plan and its target spec.
+type PlanResponse struct {
 	Plan reconcile.Plan `json:"plan"`
 	Spec *spec.Cluster  `json:"spec"`
 	// Override is the warning that applying the spec would override the cluster's Git source.
@@ -54,8 +54,8 @@ type ApplyRequest struct {
 	Cause        state.Trigger `json:"cause,omitempty"`
 }
 
-// ApplyAnswer identifies the revision and the run that an apply started.
-type ApplyAnswer struct {
+// ApplyResponse identifies the revision and the run that an apply started.
+type ApplyResponse struct {
 	Revision uint64 `json:"revision"`
 	// Run is zero if there was nothing to do.
 	Run  uint64         `json:"run"`
@@ -64,8 +64,8 @@ type ApplyAnswer struct {
 	Override string `json:"override,omitempty"`
 }
 
-// RunAnswer is a run with the current activity of its nodes.
-type RunAnswer struct {
+// RunResponse is a run with the current activity of its nodes.
+type RunResponse struct {
 	Run state.Run `json:"run"`
 	// Elapsed is the duration of the run so far, by the leader's clock.
 	Elapsed time.Duration `json:"elapsed_ns"`
@@ -78,8 +78,8 @@ type RunAnswer struct {
 	Activities map[string]state.Activity `json:"activities,omitempty"`
 	Problems   map[string]state.Problem  `json:"problems,omitempty"`
 	// Waits describes the condition that each step is waiting for, keyed by step ID.
-	Waits   map[string]string    `json:"waits,omitempty"`
-	Blocked []reconcile.Obstacle `json:"blocked,omitempty"`
+	Waits   map[string]string   `json:"waits,omitempty"`
+	Blocked []reconcile.Blocker `json:"blocked,omitempty"`
 	// Remains describes the files that removed nodes left on their hosts, and the commands that delete them.
 	Remains []string `json:"remains,omitempty"`
 	// Failovers describes each failover and switchover that was completed during a run that has ended, oldest first.
@@ -97,8 +97,8 @@ type ObservedFile struct {
 // ObservedFormat is the Format that this version of ram writes.
 const ObservedFormat = 1
 
-// SpecAnswer is the current spec.
-type SpecAnswer struct {
+// SpecResponse is the current spec.
+type SpecResponse struct {
 	Revision uint64        `json:"revision"`
 	Source   string        `json:"source,omitempty"`
 	Spec     *spec.Cluster `json:"spec"`
@@ -110,8 +110,8 @@ type SpecAnswer struct {
 	PublicKey string `json:"public_key,omitempty"`
 }
 
-// EventsAnswer lists events, oldest first.
-type EventsAnswer struct {
+// EventsResponse lists events, oldest first.
+type EventsResponse struct {
 	Events []state.Event `json:"events"`
 	// Last is the number to send as the parameter after in the next request.
 	Last uint64 `json:"last"`
@@ -134,8 +134,8 @@ type CleanRequest struct {
 	By    string   `json:"by,omitempty"`
 }
 
-// CleanAnswer is the result of a CleanRequest.
-type CleanAnswer struct {
+// CleanResponse is the result of a CleanRequest.
+type CleanResponse struct {
 	// InProgress is set if the node is still deleting, which can take minutes.
 	InProgress bool `json:"in_progress,omitempty"`
 }
@@ -235,8 +235,8 @@ type LogLevelRequest struct {
 	Level string `json:"level"`
 }
 
-// LogLevelAnswer lists the nodes whose log level was set.
-type LogLevelAnswer struct {
+// LogLevelResponse lists the nodes whose log level was set.
+type LogLevelResponse struct {
 	Nodes []string `json:"nodes"`
 	// Missing maps each node whose level was not set to the reason.
 	Missing map[string]string `json:"missing,omitempty"`

@@ -42,12 +42,12 @@ type AuditRequest struct {
 	Limit int `json:"limit"`
 	// Node is the node whose log to read; empty for all nodes.
 	Node string `json:"node,omitempty"`
-	// After replaces Since for some nodes: only entries after the given times are returned. See AuditAnswer.Latest.
+	// After replaces Since for some nodes: only entries after the given times are returned. See AuditResponse.Latest.
 	After map[string]time.Time `json:"after,omitempty"`
 }
 
-// AuditAnswer holds the merged audit logs of the nodes.
-type AuditAnswer struct {
+// AuditResponse holds the merged audit logs of the nodes.
+type AuditResponse struct {
 	// Entries are in chronological order.
 	Entries []AuditEntry `json:"entries"`
 	// More is set if older entries were omitted because of the limit.
@@ -64,13 +64,13 @@ const (
 	maxAuditEntries     = 5000
 )
 
-func auditLog(b Backend, r *http.Request) (AuditAnswer, error) {
+func auditLog(b Backend, r *http.Request) (AuditResponse, error) {
 	q := r.URL.Query()
 	request := AuditRequest{Node: q.Get("node"), Limit: defaultAuditEntries}
 	if text := q.Get("since"); text != "" {
 		since, err := time.Parse(time.RFC3339, text)
 		if err != nil {
-			return AuditAnswer{}, Errorf(http.StatusBadRequest,
+			return AuditResponse{}, Errorf(http.StatusBadRequest,
 				"since must be an RFC 3339 time, such as 2026-01-31T03:00:00Z, not %q", text)
 		}
 		request.Since = since
@@ -79,7 +79,7 @@ func auditLog(b Backend, r *http.Request) (AuditAnswer, error) {
 		node, at, _ := strings.Cut(text, "=")
 		after, err := time.Parse(time.RFC3339, at)
 		if err != nil {
-			return AuditAnswer{}, Errorf(http.StatusBadRequest,
+			return AuditResponse{}, Errorf(http.StatusBadRequest,
 				"latest must be a node and a time, such as a=2026-01-31T03:00:00Z, not %q", text)
 		}
 		if request.After == nil {
@@ -90,7 +90,7 @@ func auditLog(b Backend, r *http.Request) (AuditAnswer, error) {
 	if text := q.Get("limit"); text != "" {
 		limit, err := strconv.Atoi(text)
 		if err != nil || limit < 1 || limit > maxAuditEntries {
-			return AuditAnswer{}, Errorf(http.StatusBadRequest, "limit must be a number from 1 to %d, not %q", maxAuditEntries, text)
+			return AuditResponse{}, Errorf(http.StatusBadRequest, "limit must be a number from 1 to %d, not %q", maxAuditEntries, text)
 		}
 		request.Limit = limit
 	}

@@ -49,8 +49,8 @@ func (c *client) sign(request any) {
 	by.SetString(fmt.Sprintf("%s (%s)", c.Token, c.claim))
 }
 
-// ShowsToken reports whether a request carries a token, valid or not.
-func ShowsToken(r *http.Request) bool {
+// HasToken reports whether a request carries a token, valid or not.
+func HasToken(r *http.Request) bool {
 	_, err := r.Cookie(TokenCookie)
 	return r.Header.Get("Authorization") != "" || err == nil && WantsStream(r)
 }

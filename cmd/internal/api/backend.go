@@ -18,33 +18,33 @@ type Backend interface {
 	// Overview returns the content of the live page, with times in zone.
 	Overview(ctx context.Context, zone *time.Location) (Overview, error)
 	// Preview describes the effect of an action. node is empty if the action applies to no node or to all nodes.
-	Preview(ctx context.Context, action Action, node string) (PreviewAnswer, error)
+	Preview(ctx context.Context, action Action, node string) (PreviewResponse, error)
 	Replication(ctx context.Context) (status.Replication, error)
 	SetReplication(ctx context.Context, stopped bool, r ReplicationRequest) error
 	// AddNode and RemoveNode edit the current spec and apply it.
 	AddNode(ctx context.Context, r AddNodeRequest) (NodesChanged, error)
 	RemoveNode(ctx context.Context, r RemoveNodeRequest) (NodesChanged, error)
-	Plan(ctx context.Context, r PlanRequest) (PlanAnswer, error)
-	Apply(ctx context.Context, r ApplyRequest) (ApplyAnswer, error)
+	Plan(ctx context.Context, r PlanRequest) (PlanResponse, error)
+	Apply(ctx context.Context, r ApplyRequest) (ApplyResponse, error)
 	Observed(ctx context.Context) (ObservedFile, error)
-	Spec(ctx context.Context) (SpecAnswer, error)
+	Spec(ctx context.Context) (SpecResponse, error)
 	// Drift returns the manual changes that are in effect or were recently reverted.
 	Drift(ctx context.Context) ([]status.NodeDrift, error)
 	History(ctx context.Context) ([]state.Revision, error)
 	Revision(ctx context.Context, number uint64) (state.Revision, error)
 	// Events returns at most limit events that follow number after, or the latest ones if after
 	// is zero. If there are none, it waits up to wait for one.
-	Events(ctx context.Context, after uint64, limit int, wait time.Duration) (EventsAnswer, error)
+	Events(ctx context.Context, after uint64, limit int, wait time.Duration) (EventsResponse, error)
 	Operations(ctx context.Context) ([]state.Operation, error)
 	Operation(ctx context.Context, id uint64) (OperationResponse, error)
 	CancelOperation(ctx context.Context, r CancelOperationRequest) (state.Operation, error)
 	UpgradeMinor(ctx context.Context, r MinorUpgradeRequest) (MinorUpgradeResponse, error)
 	Runs(ctx context.Context) ([]state.Run, error)
-	Run(ctx context.Context, id uint64) (RunAnswer, error)
-	// Ask restarts, reloads or reinitialises nodes.
-	Ask(ctx context.Context, cause state.Trigger, r NodesRequest) (RunStarted, error)
+	Run(ctx context.Context, id uint64) (RunResponse, error)
+	// StartNodeAction restarts, reloads or reinitialises nodes.
+	StartNodeAction(ctx context.Context, cause state.Trigger, r NodesRequest) (RunStarted, error)
 	// Clean deletes unused files that a node has retained.
-	Clean(ctx context.Context, r CleanRequest) (CleanAnswer, error)
+	Clean(ctx context.Context, r CleanRequest) (CleanResponse, error)
 	// RotateSecrets starts rotating the cluster's tokens and passwords.
 	RotateSecrets(ctx context.Context, r RotateSecretsRequest) (RotationStarted, error)
 	Pause(ctx context.Context, r PauseRequest) error
@@ -63,36 +63,36 @@ type Backend interface {
 
 	// Preflight is a dry run of Failover.
 	Preflight(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (failover.Preview, error)
-	Failover(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (FailoverAnswer, error)
-	CancelSwitchover(ctx context.Context, r CancelSwitchoverRequest) (CancelSwitchoverAnswer, error)
+	Failover(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (FailoverResponse, error)
+	CancelSwitchover(ctx context.Context, r CancelSwitchoverRequest) (CancelSwitchoverResponse, error)
 	// Decision returns the choice of a primary that an event reports. Event zero selects the latest choice, or the one
 	// in progress.
-	Decision(ctx context.Context, event uint64) (DecisionAnswer, error)
+	Decision(ctx context.Context, event uint64) (DecisionResponse, error)
 
 	Backups(ctx context.Context, repository string) ([]BackupInfo, error)
 	Backup(ctx context.Context, repository, id string) (BackupDetail, error)
-	CreateBackup(ctx context.Context, r CreateBackupRequest) (JobAnswer, error)
-	VerifyBackup(ctx context.Context, r VerifyBackupRequest) (JobAnswer, error)
-	DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (JobAnswer, error)
-	RestorePoint(ctx context.Context, r RestorePointRequest) (JobAnswer, error)
-	CancelJob(ctx context.Context, r CancelJobRequest) (JobAnswer, error)
-	Restore(ctx context.Context, r RestoreRequest) (RestoreAnswer, error)
-	TakeOver(ctx context.Context, r TakeoverRequest) (TakeoverAnswer, error)
-	Jobs(ctx context.Context) ([]JobAnswer, error)
-	Job(ctx context.Context, id uint64) (JobAnswer, error)
+	CreateBackup(ctx context.Context, r CreateBackupRequest) (JobResponse, error)
+	VerifyBackup(ctx context.Context, r VerifyBackupRequest) (JobResponse, error)
+	DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (JobResponse, error)
+	RestorePoint(ctx context.Context, r RestorePointRequest) (JobResponse, error)
+	CancelJob(ctx context.Context, r CancelJobRequest) (JobResponse, error)
+	Restore(ctx context.Context, r RestoreRequest) (RestoreResponse, error)
+	ClaimRepository(ctx context.Context, r TakeoverRequest) (TakeoverResponse, error)
+	Jobs(ctx context.Context) ([]JobResponse, error)
+	Job(ctx context.Context, id uint64) (JobResponse, error)
 
 	Tokens(ctx context.Context) ([]TokenInfo, error)
-	CreateToken(ctx context.Context, r CreateTokenRequest) (TokenMade, error)
-	RotateToken(ctx context.Context, r RotateTokenRequest) (TokenMade, error)
+	CreateToken(ctx context.Context, r CreateTokenRequest) (TokenResponse, error)
+	RotateToken(ctx context.Context, r RotateTokenRequest) (TokenResponse, error)
 	RevokeToken(ctx context.Context, r RevokeTokenRequest) error
 	// AuditLog returns the merged audit logs of the nodes.
-	AuditLog(ctx context.Context, r AuditRequest) (AuditAnswer, error)
+	AuditLog(ctx context.Context, r AuditRequest) (AuditResponse, error)
 
 	// TestNotify sends a test message to the receivers of notify blocks.
-	TestNotify(ctx context.Context, r TestNotifyRequest) ([]NotifyTested, error)
+	TestNotify(ctx context.Context, r TestNotifyRequest) ([]NotifyTestResult, error)
 
 	// SetLogLevel sets the log level of one ramd or of all.
-	SetLogLevel(ctx context.Context, r LogLevelRequest) (LogLevelAnswer, error)
+	SetLogLevel(ctx context.Context, r LogLevelRequest) (LogLevelResponse, error)
 
 	// Info, Stop, Health and RamdHealth apply to the ramd that receives the request.
 	Info(ctx context.Context) (Info, error)

@@ -56,8 +56,8 @@ type CancelJobRequest struct {
 	By  string `json:"by,omitempty"`
 }
 
-// JobAnswer is a job with its progress.
-type JobAnswer struct {
+// JobResponse is a job with its progress.
+type JobResponse struct {
 	Job state.Job `json:"job"`
 	// Progress is the latest report from the job's node.
 	Progress *state.JobReport `json:"progress,omitempty"`
@@ -136,8 +136,8 @@ type TakeoverRequest struct {
 	By     string `json:"by,omitempty"`
 }
 
-// TakeoverAnswer identifies the cluster that owns a repository, or owned it before the takeover.
-type TakeoverAnswer struct {
+// TakeoverResponse identifies the cluster that owns a repository, or owned it before the takeover.
+type TakeoverResponse struct {
 	Repository string    `json:"repository"`
 	Cluster    string    `json:"cluster"`
 	ClusterID  string    `json:"cluster_id"`
@@ -163,8 +163,8 @@ type RestoreRequest struct {
 	By     string `json:"by,omitempty"`
 }
 
-// RestoreAnswer is the plan of a restore.
-type RestoreAnswer struct {
+// RestoreResponse is the plan of a restore.
+type RestoreResponse struct {
 	// Operation is the ID of the restore. It is zero in a dry run.
 	Operation uint64               `json:"operation,omitempty"`
 	Backup    BackupInfo           `json:"backup"`

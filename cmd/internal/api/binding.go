@@ -26,17 +26,17 @@ type binding struct {
 	Request reflect.Type
 	// Query lists the permitted query parameters.
 	Query []string
-	// Answer is the type of the data in the envelope.
-	Answer reflect.Type
-	// Repeatable is set if a POST is idempotent.
-	Repeatable bool
+	// Response is the type of the data in the envelope.
+	Response reflect.Type
+	// Idempotent is set if a POST is idempotent.
+	Idempotent bool
 
 	// Call decodes the request and calls the backend. It returns an *Error with status 4xx for a malformed request.
 	Call func(Backend, *http.Request) (any, error)
 }
 
-func (o binding) repeatable() binding {
-	o.Repeatable = true
+func (o binding) idempotent() binding {
+	o.Idempotent = true
 	return o
 }
 
@@ -67,7 +67,7 @@ func (o binding) withBody(of reflect.Type) binding {
 // query makes a binding without a body from a function that parses the URL itself.
 func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...string) binding {
 	return binding{
-		Query: parameters, Answer: reflect.TypeFor[Out](),
+		Query: parameters, Response: reflect.TypeFor[Out](),
 		Call: func(b Backend, r *http.Request) (any, error) {
 			out, err := f(b, r)
 			// Encode an empty list as [], not null, so that clients need no special case.
@@ -149,13 +149,15 @@ func command[In any](f func(Backend, context.Context, In) error) binding {
 }
 
 func onNodes(cause state.Trigger) func(Backend, context.Context, NodesRequest) (RunStarted, error) {
-	return func(b Backend, ctx context.Context, r NodesRequest) (RunStarted, error) { return b.Ask(ctx, cause, r) }
+	return func(b Backend, ctx context.Context, r NodesRequest) (RunStarted, error) {
+		return b.StartNodeAction(ctx, cause, r)
+	}
 }
 
-func changePrimary(kind state.FailoverKind) func(Backend, context.Context, FailoverRequest) (FailoverAnswer, error) {
-	return func(b Backend, ctx context.Context, r FailoverRequest) (FailoverAnswer, error) {
+func changePrimary(kind state.FailoverKind) func(Backend, context.Context, FailoverRequest) (FailoverResponse, error) {
+	return func(b Backend, ctx context.Context, r FailoverRequest) (FailoverResponse, error) {
 		if err := r.check(kind); err != nil {
-			return FailoverAnswer{}, err
+			return FailoverResponse{}, err
 		}
 		return b.Failover(ctx, kind, r)
 	}
@@ -197,14 +199,14 @@ func preflight(b Backend, r *http.Request) (failover.Preview, error) {
 // progress.
 const latestDecision = "latest"
 
-func decision(b Backend, r *http.Request) (DecisionAnswer, error) {
+func decision(b Backend, r *http.Request) (DecisionResponse, error) {
 	text := r.PathValue("event")
 	if text == latestDecision {
 		return b.Decision(r.Context(), 0)
 	}
 	event, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || event == 0 {
-		return DecisionAnswer{}, Errorf(http.StatusBadRequest,
+		return DecisionResponse{}, Errorf(http.StatusBadRequest,
 			"%q is not an event number: use one from ramctrl events -o json, or latest", text)
 	}
 	return b.Decision(r.Context(), event)

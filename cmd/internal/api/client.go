@@ -18,9 +18,9 @@ import (
 const DefaultPort = "8080"
 
 const (
-	defaultAttempt = 15 * time.Second
-	retryPause     = 200 * time.Millisecond
-	maxAnswer      = 256 << 20 // bytes
+	defaultAttempt   = 15 * time.Second
+	retryPause       = 200 * time.Millisecond
+	maxResponseBytes = 256 << 20 // bytes
 )
 
 // ClientConfig configures a Client.
@@ -52,13 +52,13 @@ type Client struct {
 	config ClientConfig
 	addrs  []string // host:port of each
 
-	mu    sync.Mutex // guards the fields below
-	last  int        // index of the address that responded last
-	proof proof
+	mu   sync.Mutex // guards the fields below
+	last int        // index of the address that responded last
+	auth tokenAuth
 }
 
-// proof is a token and the HTTP client that may send it.
-type proof struct {
+// tokenAuth is a token and the HTTP client that may send it.
+type tokenAuth struct {
 	token  string
 	scheme string // "http" or "https"
 	http   *http.Client
@@ -80,13 +80,13 @@ func NewClient(config ClientConfig) (*Client, error) {
 	if c.config.AttemptTimeout == 0 {
 		c.config.AttemptTimeout = defaultAttempt
 	}
-	c.proof = c.proofWith(config.Token)
+	c.auth = c.authFor(config.Token)
 	return c, nil
 }
 
-func (c *Client) proofWith(token string) proof {
+func (c *Client) authFor(token string) tokenAuth {
 	scheme, connections := transport.ForToken(token)
-	p := proof{token, scheme, &http.Client{
+	p := tokenAuth{token, scheme, &http.Client{
 		Transport:     connections,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
@@ -98,18 +98,18 @@ func (c *Client) proofWith(token string) proof {
 
 // renewToken reloads the token if err is an authentication failure, and reports whether the token changed.
 func (c *Client) renewToken(err error) bool {
-	var Public *unreachableError
-	if c.config.CurrentToken == nil || !errors.Is(err, ErrUnauthorized) && !(errors.As(err, &Public) && Public.unproven()) {
+	var unreachable *unreachableError
+	if c.config.CurrentToken == nil || !errors.Is(err, ErrUnauthorized) && !(errors.As(err, &unreachable) && unreachable.unverified()) {
 		return false
 	}
 	token, err := c.config.CurrentToken()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err != nil || token == c.proof.token {
+	if err != nil || token == c.auth.token {
 		return false
 	}
-	c.proof.http.CloseIdleConnections()
-	c.proof = c.proofWith(token)
+	c.auth.http.CloseIdleConnections()
+	c.auth = c.authFor(token)
 	return true
 }
 
@@ -131,7 +131,7 @@ func (c *Client) do(ctx context.Context, call call, out any) error {
 	if err != nil {
 		return err
 	}
-	repeat := mayRepeat(call.method, call.path)
+	repeat := isIdempotent(call.method, call.path)
 	until := time.Now().Add(c.config.RetryFor)
 	for {
 		err := c.tryAll(ctx, call, repeat, body, out)
@@ -211,9 +211,9 @@ func (c *Client) try(ctx context.Context, addr string, call call, body []byte, o
 	ctx, cancel := context.WithTimeout(ctx, c.config.AttemptTimeout+call.wait)
 	defer cancel()
 	c.mu.Lock()
-	proof := c.proof
+	auth := c.auth
 	c.mu.Unlock()
-	url := proof.scheme + "://" + addr + Prefix + call.path
+	url := auth.scheme + "://" + addr + Prefix + call.path
 	if call.query != "" {
 		url += "?" + call.query
 	}
@@ -225,22 +225,22 @@ func (c *Client) try(ctx context.Context, addr string, call call, body []byte, o
 	if body != nil {
 		request.Header.Set("Content-Type", "application/json")
 	}
-	if proof.token != "" {
-		request.Header.Set("Authorization", "Bearer "+proof.token)
+	if auth.token != "" {
+		request.Header.Set("Authorization", "Bearer "+auth.token)
 	}
-	response, err := proof.http.Do(request)
+	response, err := auth.http.Do(request)
 	if err != nil {
 		return newAttemptError(addr, err)
 	}
 	defer response.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
+	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	if err != nil {
 		return newAttemptError(addr, err)
 	}
-	return decodeAnswer(addr, response.StatusCode, text, out)
+	return decodeResponse(addr, response.StatusCode, text, out)
 }
 
-func decodeAnswer(addr string, status int, text []byte, out any) error {
+func decodeResponse(addr string, status int, text []byte, out any) error {
 	var envelope Envelope
 	if err := json.Unmarshal(text, &envelope); err != nil || envelope.Timestamp.IsZero() {
 		return fmt.Errorf("the response from %s is not from ramd (HTTP %d): check --addr", addr, status)

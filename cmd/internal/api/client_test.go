@@ -123,7 +123,7 @@ func TestClientTriesAnotherAddressOnlyIfThatIsSafe(t *testing.T) {
 	}
 }
 
-func TestClientTakesUpAReplacedToken(t *testing.T) {
+func TestClientReloadsARotatedToken(t *testing.T) {
 	h, token := twoHosts(answers(401, nil, "who?"), answers(200, nil, "")), "t"
 	c := h.client(t, 0)
 	c.config.CurrentToken = func() (string, error) { return token, nil }
@@ -131,7 +131,7 @@ func TestClientTakesUpAReplacedToken(t *testing.T) {
 		t.Errorf("with a wrong token: %v", err)
 	}
 	token, h.answers[hostA] = "new", func() (*http.Response, error) {
-		if c.proof.token == "new" {
+		if c.auth.token == "new" {
 			return answers(200, nil, "")()
 		}
 		return answers(401, nil, "who?")()
@@ -142,7 +142,7 @@ func TestClientTakesUpAReplacedToken(t *testing.T) {
 }
 
 func TestAddressesWithTheSameReasonAreNamedTogether(t *testing.T) {
-	stranger := fails(&transport.UnprovenError{Wanted: "a ramd of the cluster", Err: errors.New("it has no certificate")})
+	stranger := fails(&transport.AuthenticationError{Wanted: "a ramd of the cluster", Err: errors.New("it has no certificate")})
 	_, err := twoHosts(stranger, stranger).client(t, 0).Status(t.Context())
 	want := "could not reach any ramd of this cluster (10.0.0.11:8080, 10.0.0.12:8080: could not verify that the server is a ramd of the cluster: it has no certificate)"
 	if err == nil || err.Error() != want {
@@ -150,7 +150,7 @@ func TestAddressesWithTheSameReasonAreNamedTogether(t *testing.T) {
 	}
 }
 
-func TestClientStaysWithTheAddressThatAnswered(t *testing.T) {
+func TestClientPrefersTheAddressThatResponded(t *testing.T) {
 	h := twoHosts(fails(connectionRefused), answers(200, nil, ""))
 	c := h.client(t, 0)
 	for range 3 {
@@ -163,7 +163,7 @@ func TestClientStaysWithTheAddressThatAnswered(t *testing.T) {
 	}
 }
 
-func TestClientRepeatsAWriteWhileLeadershipChanges(t *testing.T) {
+func TestClientRetriesAWriteWhileLeadershipChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
 		moving := func() (*http.Response, error) {
@@ -210,7 +210,7 @@ func TestClientWaitsForAnElectionOnly(t *testing.T) {
 	})
 }
 
-func TestClientRefusesAnswersOfOtherServers(t *testing.T) {
+func TestClientRejectsResponsesFromOtherServers(t *testing.T) {
 	page := func() (*http.Response, error) {
 		return &http.Response{StatusCode: 200, Body: io.NopCloser(strings.NewReader("<html>hello</html>"))}, nil
 	}

@@ -22,7 +22,7 @@ func TestTheCodeOfAnErrorReachesTheClient(t *testing.T) {
 	} {
 		w := httptest.NewRecorder()
 		WriteError(w, sent)
-		got, ok := errors.AsType[*Error](decodeAnswer(hostA, w.Code, w.Body.Bytes(), nil))
+		got, ok := errors.AsType[*Error](decodeResponse(hostA, w.Code, w.Body.Bytes(), nil))
 		if !ok || got.Code != want || got.Message != sent.Error() {
 			t.Errorf("%v: got %+v, want code %s", sent, got, want)
 		}

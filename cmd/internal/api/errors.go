@@ -84,17 +84,17 @@ type attemptError struct {
 
 func newAttemptError(addr string, err error) *attemptError {
 	var op *net.OpError
-	var unproven *transport.UnprovenError
-	dialing := errors.As(err, &op) && op.Op == "dial" || errors.As(err, &unproven)
+	var unverified *transport.AuthenticationError
+	dialing := errors.As(err, &op) && op.Op == "dial" || errors.As(err, &unverified)
 	return &attemptError{addr: addr, err: err, sent: !dialing}
 }
 
 func (e *attemptError) Error() string { return e.addr + ": " + e.reason() }
 
-// unproven reports whether the server could not be verified as a ramd of this cluster.
-func (e *attemptError) unproven() bool {
-	var unproven *transport.UnprovenError
-	return errors.As(e.err, &unproven)
+// unverified reports whether the server could not be verified as a ramd of this cluster.
+func (e *attemptError) unverified() bool {
+	var unverified *transport.AuthenticationError
+	return errors.As(e.err, &unverified)
 }
 
 // reason returns the innermost cause, such as "connection refused".
@@ -105,9 +105,9 @@ func (e *attemptError) reason() string {
 	if isOp && op.Timeout() || errors.As(e.err, &timeout) && timeout.Timeout() {
 		return "timed out"
 	}
-	var unproven *transport.UnprovenError
-	if errors.As(e.err, &unproven) {
-		return fmt.Sprintf("could not verify that the server is %s: %s", unproven.Wanted, unproven.Err)
+	var unverified *transport.AuthenticationError
+	if errors.As(e.err, &unverified) {
+		return fmt.Sprintf("could not verify that the server is %s: %s", unverified.Wanted, unverified.Err)
 	}
 	if isOp {
 		return strings.TrimPrefix(op.Err.Error(), "connect: ")
@@ -142,15 +142,15 @@ func (e *unreachableError) Error() string {
 	for i, reason := range reasons {
 		reasons[i] = strings.Join(addrs[reason], ", ") + ": " + reason
 	}
-	if e.unproven() {
+	if e.unverified() {
 		return "could not reach any ramd of this cluster (" + strings.Join(reasons, "; ") + ")"
 	}
 	return "could not reach ramd (" + strings.Join(reasons, "; ") + "): check that ramd is running, or specify other nodes with --addr"
 }
 
-// unproven reports whether every address failed verification.
-func (e *unreachableError) unproven() bool {
-	return !slices.ContainsFunc(e.attempts, func(a *attemptError) bool { return !a.unproven() })
+// unverified reports whether every address failed verification.
+func (e *unreachableError) unverified() bool {
+	return !slices.ContainsFunc(e.attempts, func(a *attemptError) bool { return !a.unverified() })
 }
 
 func (e *unreachableError) Is(target error) bool { return target == ErrUnreachable }

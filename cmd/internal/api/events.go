@@ -48,16 +48,16 @@ func EventRange(q url.Values) (after uint64, limit int, err error) {
 	return after, int(most), err
 }
 
-func events(b Backend, r *http.Request) (EventsAnswer, error) {
+func events(b Backend, r *http.Request) (EventsResponse, error) {
 	q := r.URL.Query()
 	after, limit, err := EventRange(q)
 	if err != nil {
-		return EventsAnswer{}, err
+		return EventsResponse{}, err
 	}
 	var wait time.Duration
 	if text := q.Get("wait"); text != "" {
 		if wait, err = time.ParseDuration(text); err != nil {
-			return EventsAnswer{}, Errorf(http.StatusBadRequest, "wait: %q is not a duration", text)
+			return EventsResponse{}, Errorf(http.StatusBadRequest, "wait: %q is not a duration", text)
 		}
 	}
 	return b.Events(r.Context(), after, limit, min(wait, maxWait))

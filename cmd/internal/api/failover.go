@@ -25,8 +25,8 @@ type FailoverRequest struct {
 	Term *uint64 `json:"term,omitempty"`
 }
 
-// FailoverAnswer describes the failover or switchover that was started or scheduled.
-type FailoverAnswer struct {
+// FailoverResponse describes the failover or switchover that was started or scheduled.
+type FailoverResponse struct {
 	// Operation is the ID of the operation that was started.
 	Operation uint64 `json:"operation"`
 	// Term is the term of the new primary, or the current one if the switchover begins later.
@@ -47,13 +47,13 @@ type CancelSwitchoverRequest struct {
 	By string `json:"by,omitempty"`
 }
 
-// CancelSwitchoverAnswer is the switchover that was cancelled.
-type CancelSwitchoverAnswer struct {
+// CancelSwitchoverResponse is the switchover that was cancelled.
+type CancelSwitchoverResponse struct {
 	Scheduled state.ScheduledSwitchover `json:"scheduled_switchover"`
 }
 
-// DecisionAnswer explains the choice of a primary.
-type DecisionAnswer struct {
+// DecisionResponse explains the choice of a primary.
+type DecisionResponse struct {
 	state.DecisionRecord
 	// Began is the event that reports why the failover began. It is omitted if it is no longer retained.
 	Began *state.Event `json:"began,omitempty"`

@@ -16,8 +16,8 @@ type Forwarder interface {
 // ClientHeader contains the client's address in a request that one ramd forwards to another.
 const ClientHeader = "X-Ram-Client"
 
-// ErrLeaderLeft rejects a request that had no effect because the leader changed. Clients retry it.
-var ErrLeaderLeft = Errorf(http.StatusMisdirectedRequest, "the Raft leader changed and the request had no effect: retry it")
+// ErrLeaderChanged rejects a request that had no effect because the leader changed. Clients retry it.
+var ErrLeaderChanged = Errorf(http.StatusMisdirectedRequest, "the Raft leader changed and the request had no effect: retry it")
 
 // ForwardToLeader forwards requests to the leader, or passes them to next if this node is or becomes the leader.
 // Without a leader it responds with status 503. A request that another node forwarded to a previous leader gets 421,
@@ -31,7 +31,7 @@ func ForwardToLeader(f Forwarder, next http.Handler) http.Handler {
 		case f.Leads():
 			next.ServeHTTP(w, r)
 		case r.Header.Get(ClientHeader) != "":
-			WriteError(w, ErrLeaderLeft)
+			WriteError(w, ErrLeaderChanged)
 		default:
 			WriteError(w, Errorf(http.StatusServiceUnavailable,
 				"the cluster has no leader: a majority of the voters must be up; retry in a few seconds"))

@@ -12,8 +12,8 @@ type TestNotifyRequest struct {
 	By     string `json:"by,omitempty"`
 }
 
-// NotifyTested is the result of a test notification.
-type NotifyTested struct {
+// NotifyTestResult is the result of a test notification.
+type NotifyTestResult struct {
 	Notify string `json:"notify"`
 	// Node is the Raft leader, which sent the message.
 	Node      string `json:"node"`
@@ -28,7 +28,7 @@ type NotifyTested struct {
 const notifyTestTime = 35 * time.Second
 
 // TestNotify sends a test notification to the receivers in the current spec.
-func (c *Client) TestNotify(ctx context.Context, r TestNotifyRequest) (out []NotifyTested, err error) {
+func (c *Client) TestNotify(ctx context.Context, r TestNotifyRequest) (out []NotifyTestResult, err error) {
 	err = c.do(ctx, call{method: "POST", path: "/notify/test", in: r, wait: notifyTestTime}, &out)
 	return out, err
 }

@@ -17,7 +17,7 @@ type OperationResponse struct {
 	Elapsed time.Duration `json:"elapsed_ns"`
 	// Progress has the steps that the cluster has taken during the operation, and those that remain. They may belong to
 	// several runs, so only the steps of Progress.Run are set, and its Window while the operation waits for one.
-	Progress RunAnswer `json:"progress"`
+	Progress RunResponse `json:"progress"`
 }
 
 // CancelOperationRequest cancels an operation.

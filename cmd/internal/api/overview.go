@@ -62,8 +62,8 @@ const (
 	ActionBackup     Action = "backup"
 )
 
-// PreviewAnswer is the preview that ramctrl shows before an action. The text may contain ANSI colour escape sequences.
-type PreviewAnswer struct {
+// PreviewResponse is the preview that ramctrl shows before an action. The text may contain ANSI colour escape sequences.
+type PreviewResponse struct {
 	// Text is preformatted.
 	Text string `json:"text"`
 	// Question is the confirmation prompt; empty if the action would be rejected.
@@ -93,6 +93,6 @@ func zoneIn(r *http.Request) (*time.Location, error) {
 	return time.FixedZone("", minutes*60), nil
 }
 
-func preview(b Backend, r *http.Request) (PreviewAnswer, error) {
+func preview(b Backend, r *http.Request) (PreviewResponse, error) {
 	return b.Preview(r.Context(), Action(r.PathValue("action")), r.URL.Query().Get("node"))
 }

@@ -71,8 +71,8 @@ func (c *Client) Overview(ctx context.Context, zone int) (Overview, error) {
 }
 
 // Preview describes the effect of an action without performing it.
-func (c *Client) Preview(ctx context.Context, action Action, node string) (PreviewAnswer, error) {
-	return getQuery[PreviewAnswer](ctx, c, "/preview/"+url.PathEscape(string(action)), url.Values{"node": {node}})
+func (c *Client) Preview(ctx context.Context, action Action, node string) (PreviewResponse, error) {
+	return getQuery[PreviewResponse](ctx, c, "/preview/"+url.PathEscape(string(action)), url.Values{"node": {node}})
 }
 
 // ClusterHealth returns the health of the cluster.
@@ -118,13 +118,13 @@ func (c *Client) RemoveNode(ctx context.Context, request RemoveNodeRequest) (Nod
 }
 
 // LatestEvents returns the last limit events, oldest first.
-func (c *Client) LatestEvents(ctx context.Context, limit int) (EventsAnswer, error) {
-	return getQuery[EventsAnswer](ctx, c, "/events", url.Values{"limit": {strconv.Itoa(limit)}})
+func (c *Client) LatestEvents(ctx context.Context, limit int) (EventsResponse, error) {
+	return getQuery[EventsResponse](ctx, c, "/events", url.Values{"limit": {strconv.Itoa(limit)}})
 }
 
 // EventsAfter returns the events that follow the one numbered after. If there are none, the
 // server waits up to wait for one.
-func (c *Client) EventsAfter(ctx context.Context, after uint64, limit int, wait time.Duration) (out EventsAnswer, err error) {
+func (c *Client) EventsAfter(ctx context.Context, after uint64, limit int, wait time.Duration) (out EventsResponse, err error) {
 	query := url.Values{"after": {strconv.FormatUint(after, 10)}, "limit": {strconv.Itoa(limit)}, "wait": {wait.String()}}
 	err = c.do(ctx, call{method: http.MethodGet, path: "/events", query: query.Encode(), wait: wait}, &out)
 	return out, err
@@ -136,8 +136,8 @@ func (c *Client) Info(ctx context.Context) (Info, error) {
 }
 
 // SetLogLevel sets the log level of one ramd or of all.
-func (c *Client) SetLogLevel(ctx context.Context, request LogLevelRequest) (LogLevelAnswer, error) {
-	return post[LogLevelAnswer](ctx, c, "/log-level", request)
+func (c *Client) SetLogLevel(ctx context.Context, request LogLevelRequest) (LogLevelResponse, error) {
+	return post[LogLevelResponse](ctx, c, "/log-level", request)
 }
 
 // Stop stops the ramd that receives the request.
@@ -147,8 +147,8 @@ func (c *Client) Stop(ctx context.Context, request StopRequest) error {
 }
 
 // Spec returns the current spec.
-func (c *Client) Spec(ctx context.Context) (SpecAnswer, error) {
-	return get[SpecAnswer](ctx, c, "/spec")
+func (c *Client) Spec(ctx context.Context) (SpecResponse, error) {
+	return get[SpecResponse](ctx, c, "/spec")
 }
 
 // History returns the accepted revisions, oldest first, without their specs.
@@ -162,14 +162,14 @@ func (c *Client) Revision(ctx context.Context, number uint64) (state.Revision, e
 }
 
 // Plan returns the plan for a spec without applying it.
-func (c *Client) Plan(ctx context.Context, request PlanRequest) (PlanAnswer, error) {
-	return post[PlanAnswer](ctx, c, "/plan", request)
+func (c *Client) Plan(ctx context.Context, request PlanRequest) (PlanResponse, error) {
+	return post[PlanResponse](ctx, c, "/plan", request)
 }
 
 // Apply starts applying a spec. The error matches ErrStalePlan if the cluster has changed since request.Base, and
 // ErrConflict if the spec or its plan is rejected.
-func (c *Client) Apply(ctx context.Context, request ApplyRequest) (ApplyAnswer, error) {
-	return post[ApplyAnswer](ctx, c, "/apply", request)
+func (c *Client) Apply(ctx context.Context, request ApplyRequest) (ApplyResponse, error) {
+	return post[ApplyResponse](ctx, c, "/apply", request)
 }
 
 // Observed returns all inputs of the planner.
@@ -188,13 +188,13 @@ func (c *Client) Tokens(ctx context.Context) ([]TokenInfo, error) {
 }
 
 // CreateToken creates a token with a role.
-func (c *Client) CreateToken(ctx context.Context, request CreateTokenRequest) (TokenMade, error) {
-	return post[TokenMade](ctx, c, "/tokens/create", request)
+func (c *Client) CreateToken(ctx context.Context, request CreateTokenRequest) (TokenResponse, error) {
+	return post[TokenResponse](ctx, c, "/tokens/create", request)
 }
 
 // RotateToken replaces a token.
-func (c *Client) RotateToken(ctx context.Context, request RotateTokenRequest) (TokenMade, error) {
-	return post[TokenMade](ctx, c, "/tokens/rotate", request)
+func (c *Client) RotateToken(ctx context.Context, request RotateTokenRequest) (TokenResponse, error) {
+	return post[TokenResponse](ctx, c, "/tokens/rotate", request)
 }
 
 // RevokeToken revokes a token.
@@ -204,7 +204,7 @@ func (c *Client) RevokeToken(ctx context.Context, request RevokeTokenRequest) er
 }
 
 // AuditLog returns the merged audit logs of the nodes.
-func (c *Client) AuditLog(ctx context.Context, request AuditRequest) (AuditAnswer, error) {
+func (c *Client) AuditLog(ctx context.Context, request AuditRequest) (AuditResponse, error) {
 	query := url.Values{"limit": {strconv.Itoa(request.Limit)}}
 	if request.Node != "" {
 		query.Set("node", request.Node)
@@ -215,7 +215,7 @@ func (c *Client) AuditLog(ctx context.Context, request AuditRequest) (AuditAnswe
 	for node, after := range request.After {
 		query.Add("latest", node+"="+after.UTC().Format(time.RFC3339Nano))
 	}
-	return getQuery[AuditAnswer](ctx, c, "/audit", query)
+	return getQuery[AuditResponse](ctx, c, "/audit", query)
 }
 
 // Runs returns the latest runs, oldest first.
@@ -224,8 +224,8 @@ func (c *Client) Runs(ctx context.Context) ([]state.Run, error) {
 }
 
 // Run returns one run with its progress.
-func (c *Client) Run(ctx context.Context, id uint64) (RunAnswer, error) {
-	return get[RunAnswer](ctx, c, fmt.Sprintf("/runs/%d", id))
+func (c *Client) Run(ctx context.Context, id uint64) (RunResponse, error) {
+	return get[RunResponse](ctx, c, fmt.Sprintf("/runs/%d", id))
 }
 
 // Restart restarts PostgreSQL on nodes, one at a time.
@@ -249,8 +249,8 @@ func (c *Client) RotateSecrets(ctx context.Context, request RotateSecretsRequest
 }
 
 // Clean deletes unused files that a node has retained.
-func (c *Client) Clean(ctx context.Context, request CleanRequest) (CleanAnswer, error) {
-	return post[CleanAnswer](ctx, c, "/clean", request)
+func (c *Client) Clean(ctx context.Context, request CleanRequest) (CleanResponse, error) {
+	return post[CleanResponse](ctx, c, "/clean", request)
 }
 
 // Pause suspends automatic cluster management until Resume is called.
@@ -278,7 +278,7 @@ func (c *Client) Preflight(ctx context.Context, cause state.FailoverKind, reques
 }
 
 // Failover begins a failover or a switchover.
-func (c *Client) Failover(ctx context.Context, cause state.FailoverKind, request FailoverRequest) (out FailoverAnswer, err error) {
+func (c *Client) Failover(ctx context.Context, cause state.FailoverKind, request FailoverRequest) (out FailoverResponse, err error) {
 	begin := call{method: http.MethodPost, path: "/" + string(cause), in: request}
 	if cause == state.KindSwitchover {
 		// With poolers, the primary first runs a checkpoint, for up to 45 seconds, and clients then get up to a minute
@@ -290,18 +290,18 @@ func (c *Client) Failover(ctx context.Context, cause state.FailoverKind, request
 }
 
 // CancelSwitchover cancels the scheduled switchover.
-func (c *Client) CancelSwitchover(ctx context.Context, request CancelSwitchoverRequest) (CancelSwitchoverAnswer, error) {
-	return post[CancelSwitchoverAnswer](ctx, c, "/switchover/cancel", request)
+func (c *Client) CancelSwitchover(ctx context.Context, request CancelSwitchoverRequest) (CancelSwitchoverResponse, error) {
+	return post[CancelSwitchoverResponse](ctx, c, "/switchover/cancel", request)
 }
 
 // Decision returns the choice of a primary that an event reports. Event zero selects the latest choice, or the one in
 // progress.
-func (c *Client) Decision(ctx context.Context, event uint64) (DecisionAnswer, error) {
+func (c *Client) Decision(ctx context.Context, event uint64) (DecisionResponse, error) {
 	which := latestDecision
 	if event > 0 {
 		which = strconv.FormatUint(event, 10)
 	}
-	return get[DecisionAnswer](ctx, c, "/decisions/"+which)
+	return get[DecisionResponse](ctx, c, "/decisions/"+which)
 }
 
 // Backups lists the backups in a repository. An empty name means all repositories in the spec.
@@ -315,50 +315,50 @@ func (c *Client) Backup(ctx context.Context, repository, id string) (BackupDetai
 }
 
 // CreateBackup starts a backup.
-func (c *Client) CreateBackup(ctx context.Context, r CreateBackupRequest) (JobAnswer, error) {
-	return post[JobAnswer](ctx, c, "/backup", r)
+func (c *Client) CreateBackup(ctx context.Context, r CreateBackupRequest) (JobResponse, error) {
+	return post[JobResponse](ctx, c, "/backup", r)
 }
 
 // VerifyBackup starts the verification of a backup.
-func (c *Client) VerifyBackup(ctx context.Context, r VerifyBackupRequest) (JobAnswer, error) {
-	return post[JobAnswer](ctx, c, "/backup/verify", r)
+func (c *Client) VerifyBackup(ctx context.Context, r VerifyBackupRequest) (JobResponse, error) {
+	return post[JobResponse](ctx, c, "/backup/verify", r)
 }
 
 // DeleteBackups starts the deletion of backups.
-func (c *Client) DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (JobAnswer, error) {
-	return post[JobAnswer](ctx, c, "/backup/delete", r)
+func (c *Client) DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (JobResponse, error) {
+	return post[JobResponse](ctx, c, "/backup/delete", r)
 }
 
 // RestorePoint starts a job that creates a named restore point.
-func (c *Client) RestorePoint(ctx context.Context, r RestorePointRequest) (JobAnswer, error) {
-	return post[JobAnswer](ctx, c, "/backup/point", r)
+func (c *Client) RestorePoint(ctx context.Context, r RestorePointRequest) (JobResponse, error) {
+	return post[JobResponse](ctx, c, "/backup/point", r)
 }
 
 // CancelJob cancels a job.
-func (c *Client) CancelJob(ctx context.Context, r CancelJobRequest) (JobAnswer, error) {
-	return post[JobAnswer](ctx, c, "/backup/cancel", r)
+func (c *Client) CancelJob(ctx context.Context, r CancelJobRequest) (JobResponse, error) {
+	return post[JobResponse](ctx, c, "/backup/cancel", r)
 }
 
 // Restore starts a restore of the whole cluster or, in a dry run, returns its plan.
-func (c *Client) Restore(ctx context.Context, r RestoreRequest) (out RestoreAnswer, err error) {
+func (c *Client) Restore(ctx context.Context, r RestoreRequest) (out RestoreResponse, err error) {
 	// The leader reads the archived WAL before it responds.
 	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/restore", in: r, wait: time.Minute}, &out)
 	return out, err
 }
 
-// TakeOver claims a repository for this cluster.
-func (c *Client) TakeOver(ctx context.Context, r TakeoverRequest) (TakeoverAnswer, error) {
-	return post[TakeoverAnswer](ctx, c, "/backup/takeover", r)
+// ClaimRepository claims a repository for this cluster.
+func (c *Client) ClaimRepository(ctx context.Context, r TakeoverRequest) (TakeoverResponse, error) {
+	return post[TakeoverResponse](ctx, c, "/backup/takeover", r)
 }
 
 // Jobs returns the latest jobs, oldest first. A job in progress is the last one.
-func (c *Client) Jobs(ctx context.Context) ([]JobAnswer, error) {
-	return get[[]JobAnswer](ctx, c, "/jobs")
+func (c *Client) Jobs(ctx context.Context) ([]JobResponse, error) {
+	return get[[]JobResponse](ctx, c, "/jobs")
 }
 
 // Job returns one job.
-func (c *Client) Job(ctx context.Context, id uint64) (JobAnswer, error) {
-	return get[JobAnswer](ctx, c, fmt.Sprintf("/jobs/%d", id))
+func (c *Client) Job(ctx context.Context, id uint64) (JobResponse, error) {
+	return get[JobResponse](ctx, c, fmt.Sprintf("/jobs/%d", id))
 }
 
 // Drift returns the manual changes that are in effect or were recently reverted.

@@ -19,17 +19,17 @@ const (
 	Public = access.Role("")
 )
 
-// AnsweredBy identifies the node that handles a request. Any node accepts it.
-type AnsweredBy string
+// ServedBy identifies the node that handles a request. Any node accepts it.
+type ServedBy string
 
 const (
 	// Leader: other nodes forward the request. Without a leader it fails with status 503.
-	Leader AnsweredBy = "leader"
+	Leader ServedBy = "leader"
 	// PreferLeader: without a leader, the receiving node responds from its local state. PostgreSQL keeps running in
 	// that case, and clients still have to find it.
-	PreferLeader AnsweredBy = "leader if there is one"
+	PreferLeader ServedBy = "leader if there is one"
 	// ThisNode: the request is about the node that receives it.
-	ThisNode AnsweredBy = "this node"
+	ThisNode ServedBy = "this node"
 )
 
 // Route is one endpoint of the API.
@@ -37,9 +37,9 @@ type Route struct {
 	// Method is GET if the request changes nothing, except for POST /plan, which needs a body.
 	Method string
 	// Path follows Prefix. It is a pattern of http.ServeMux.
-	Path       string
-	Role       access.Role // minimum role
-	AnsweredBy AnsweredBy
+	Path     string
+	Role     access.Role // minimum role
+	ServedBy ServedBy
 	binding
 	// Summary is a one-sentence description for the reference (README.md) and the audit log.
 	Summary string
@@ -61,7 +61,7 @@ var Routes = []Route{
 	},
 	{"GET", "/info", Viewer, ThisNode, read(Backend.Info), "Return the version, process and state of the ramd that receives the request."},
 	{
-		"POST", "/log-level", Operator, ThisNode, body(Backend.SetLogLevel).repeatable(),
+		"POST", "/log-level", Operator, ThisNode, body(Backend.SetLogLevel).idempotent(),
 		"Set the log level of one ramd or of all, until it is restarted.",
 	},
 	{"GET", "/cluster/health", Viewer, PreferLeader, read(clusterHealth), "Check the health of the cluster and list its problems."},
@@ -76,10 +76,10 @@ var Routes = []Route{
 		"Return the WAL positions of the standbys and the WAL retained by slots.",
 	},
 	{
-		"POST", "/replication/stop", Operator, Leader, command(setReplication(true)).repeatable(),
+		"POST", "/replication/stop", Operator, Leader, command(setReplication(true)).idempotent(),
 		"Stop replication to a standby until it is started again.",
 	},
-	{"POST", "/replication/start", Operator, Leader, command(setReplication(false)).repeatable(), "Resume replication to a standby."},
+	{"POST", "/replication/start", Operator, Leader, command(setReplication(false)).idempotent(), "Resume replication to a standby."},
 	{"GET", "/health", Public, ThisNode, read(Backend.RamdHealth), "Check the health of the ramd that receives the request."},
 	{"GET", "/node/health", Public, ThisNode, read(nodeHealth), "Check the health of PostgreSQL on the node that receives the request."},
 	{"POST", "/stop", Admin, ThisNode, command(Backend.Stop), "Stop the ramd that receives the request."},
@@ -91,7 +91,7 @@ var Routes = []Route{
 		"GET", "/history/{number}/diff", Viewer, PreferLeader, query(revisionDiff, "from"),
 		"Return the difference between a revision and another one, by default the one before it.",
 	},
-	{"POST", "/plan", Viewer, Leader, body(Backend.Plan).repeatable(), "Return the plan for a spec without applying it."},
+	{"POST", "/plan", Viewer, Leader, body(Backend.Plan).idempotent(), "Return the plan for a spec without applying it."},
 	{"POST", "/apply", Admin, Leader, body(Backend.Apply), "Apply a spec."},
 	{"GET", "/observed", Viewer, Leader, read(Backend.Observed), "Export the inputs of the planner, for offline planning."},
 	{"GET", "/tokens", Admin, Leader, read(Backend.Tokens), "List the tokens, without their secrets."},
@@ -118,10 +118,10 @@ var Routes = []Route{
 		"Return the state of the Git source, and the plan of a commit that is not applied.",
 	},
 	{"GET", "/source/commits/{id}", Viewer, Leader, query(commitStatus), "Return whether a commit is applied, pending or has failed."},
-	{"POST", "/source/sync", Operator, Leader, command(Backend.SyncSource).repeatable(), "Start a fetch of the Git source."},
-	{"POST", "/source/suspend", Operator, Leader, command(Backend.SuspendSource).repeatable(), "Stop applying new commits."},
+	{"POST", "/source/sync", Operator, Leader, command(Backend.SyncSource).idempotent(), "Start a fetch of the Git source."},
+	{"POST", "/source/suspend", Operator, Leader, command(Backend.SuspendSource).idempotent(), "Stop applying new commits."},
 	{
-		"POST", "/source/resume", Operator, Leader, command(Backend.ResumeSource).repeatable(),
+		"POST", "/source/resume", Operator, Leader, command(Backend.ResumeSource).idempotent(),
 		"End a suspension of the Git source, and an override.",
 	},
 	{"POST", "/source/approve", Admin, Leader, command(Backend.ApproveCommit), "Approve the commit that awaits approval."},
@@ -133,9 +133,9 @@ var Routes = []Route{
 	{"POST", "/reinit", Operator, Leader, body(onNodes(state.TriggerReinit)), "Re-clone a standby."},
 	{"POST", "/secrets/rotate", Admin, Leader, body(Backend.RotateSecrets), "Rotate the cluster's tokens and passwords."},
 	{"POST", "/clean", Admin, Leader, body(Backend.Clean), "Delete unused files that a node has retained."},
-	{"POST", "/pause", Operator, Leader, command(Backend.Pause).repeatable(), "Pause automatic cluster management."},
+	{"POST", "/pause", Operator, Leader, command(Backend.Pause).idempotent(), "Pause automatic cluster management."},
 	{
-		"POST", "/resume", Operator, Leader, command(Backend.Resume).repeatable(),
+		"POST", "/resume", Operator, Leader, command(Backend.Resume).idempotent(),
 		"Resume cluster management; the request may have to specify the primary.",
 	},
 
@@ -167,14 +167,14 @@ var Routes = []Route{
 	{"POST", "/backup/point", Operator, Leader, body(Backend.RestorePoint), "Create a named restore point."},
 	{"POST", "/backup/cancel", Operator, Leader, body(Backend.CancelJob), "Cancel a job."},
 	{"POST", "/backup/restore", Admin, Leader, body(Backend.Restore), "Restore the whole cluster to a point in time."},
-	{"POST", "/backup/takeover", Admin, Leader, body(Backend.TakeOver), "Claim a repository for this cluster."},
+	{"POST", "/backup/takeover", Admin, Leader, body(Backend.ClaimRepository), "Claim a repository for this cluster."},
 	{"GET", "/jobs", Viewer, Leader, read(Backend.Jobs), "List the latest jobs."},
 	{"GET", "/jobs/{number}", Viewer, Leader, numbered(Backend.Job), "Return one job with its progress."},
 }
 
-// mayRepeat reports whether a request is idempotent, so that the client can retry it when the outcome is unknown.
-func mayRepeat(method, path string) bool {
+// isIdempotent reports whether a request is idempotent, so that the client can retry it when the outcome is unknown.
+func isIdempotent(method, path string) bool {
 	return method == http.MethodGet || slices.ContainsFunc(Routes, func(r Route) bool {
-		return r.Method == method && r.Path == path && r.Repeatable
+		return r.Method == method && r.Path == path && r.Idempotent
 	})
 }

@@ -46,8 +46,8 @@ func TestClientFitsTheRoutes(t *testing.T) {
 		if r.Request != nil && r.Request != body {
 			t.Errorf("Client.%s sends %v, the route takes %v", method.Name, body, r.Request)
 		}
-		if answer := method.Type.Out(0); method.Type.NumOut() == 2 && answer != r.Answer {
-			t.Errorf("Client.%s returns %v, the route %v", method.Name, answer, r.Answer)
+		if answer := method.Type.Out(0); method.Type.NumOut() == 2 && answer != r.Response {
+			t.Errorf("Client.%s returns %v, the route %v", method.Name, answer, r.Response)
 		}
 		for _, name := range sent.query {
 			if !slices.Contains(r.Query, name) {
@@ -103,10 +103,10 @@ func TestRoutesAreComplete(t *testing.T) {
 		if r.Role != Public && !slices.Contains(access.Roles(), r.Role) {
 			t.Errorf("%s has no role", name)
 		}
-		if !slices.Contains([]AnsweredBy{Leader, PreferLeader, ThisNode}, r.AnsweredBy) {
+		if !slices.Contains([]ServedBy{Leader, PreferLeader, ThisNode}, r.ServedBy) {
 			t.Errorf("%s does not say which node answers", name)
 		}
-		if r.Answer == nil || r.Call == nil || (r.Request != nil) != (r.Method == http.MethodPost) {
+		if r.Response == nil || r.Call == nil || (r.Request != nil) != (r.Method == http.MethodPost) {
 			t.Errorf("%s: a route has the type of its answer, and a POST that of its body", name)
 		}
 		if !strings.HasSuffix(r.Summary, ".") || strings.Count(r.Summary, ". ") > 0 {
@@ -122,7 +122,7 @@ func TestRolesOfRoutes(t *testing.T) {
 		if changes && (r.Role == Viewer || r.Role == Public) {
 			t.Errorf("%s changes something: a viewer must not use it", r.Path)
 		}
-		secret := slices.Contains([]reflect.Type{reflect.TypeFor[Credentials](), reflect.TypeFor[TokenMade](), reflect.TypeFor[RotationStarted]()}, r.Answer)
+		secret := slices.Contains([]reflect.Type{reflect.TypeFor[Credentials](), reflect.TypeFor[TokenResponse](), reflect.TypeFor[RotationStarted]()}, r.Response)
 		if secret && r.Role != Admin {
 			t.Errorf("%s returns a password or a token: it needs the role admin", r.Path)
 		}

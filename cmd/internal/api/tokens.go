@@ -40,8 +40,8 @@ type RotateTokenRequest struct {
 	By      string        `json:"by,omitempty"`
 }
 
-// TokenMade holds a new token. The cluster stores only its hash, so it cannot be retrieved again.
-type TokenMade struct {
+// TokenResponse holds a new token. The cluster stores only its hash, so it cannot be retrieved again.
+type TokenResponse struct {
 	TokenInfo
 	Token string `json:"token"`
 }

@@ -57,9 +57,9 @@ func showVersions(ctx context.Context, a *cli.App, clientOnly bool) error {
 	if a.JSON() {
 		return a.PrintJSON(out)
 	}
-	a.Say("ramctrl %s", buildinfo.String())
+	a.Info("ramctrl %s", buildinfo.String())
 	for _, n := range out.Nodes {
-		a.Say("ramd on %s: %s", n.Node, n.Ramd)
+		a.Info("ramd on %s: %s", n.Node, n.Ramd)
 	}
 	if out.Unreached != "" {
 		a.Warn("Could not get the ramd versions: %s", out.Unreached)
@@ -79,7 +79,7 @@ func ramdVersions(ctx context.Context, a *cli.App) ([]nodeVersion, error) {
 	defer cancel()
 	nodes, err := client.Nodes(ctx)
 	if err != nil {
-		return nil, cli.Explained(err)
+		return nil, cli.ExplainError(err)
 	}
 	return versionsOf(nodes), nil
 }

@@ -65,7 +65,7 @@ func specFile(t *testing.T, text string) string {
 	return path
 }
 
-func TestConfigValidateSaysWhatStartWouldUse(t *testing.T) {
+func TestConfigValidateReportsTheStartupConfiguration(t *testing.T) {
 	spec := specFile(t, twoNodes)
 	for _, test := range []struct {
 		args []string
@@ -105,7 +105,7 @@ func TestConfigValidateSaysWhatStartWouldUse(t *testing.T) {
 	}
 }
 
-func TestExitCodesTellWhatIsWrong(t *testing.T) {
+func TestExitCodes(t *testing.T) {
 	nowhere := t.TempDir()
 	for _, test := range []struct {
 		args string
@@ -183,7 +183,7 @@ func TestOthersDoNotChooseTheLogFile(t *testing.T) {
 		}
 		var f startFlags
 		f.SpecPath = path
-		if refused := f.useOlderFile(startCommand()); f.log.File != want || (refused == "") != (want != "") {
+		if refused := f.useLegacyFile(startCommand()); f.log.File != want || (refused == "") != (want != "") {
 			t.Errorf("with mode %o the log file is %q: %s", mode, f.log.File, refused)
 		}
 	}

@@ -246,10 +246,10 @@ func confirm(in io.Reader, out io.Writer, cluster string, yes bool) error {
 	if file, ok := in.(*os.File); !ok || !term.IsTerminal(int(file.Fd())) {
 		return errors.New("nothing was changed: run this on a terminal, or with --yes")
 	}
-	return askForName(in, out, cluster)
+	return promptForName(in, out, cluster)
 }
 
-func askForName(in io.Reader, out io.Writer, cluster string) error {
+func promptForName(in io.Reader, out io.Writer, cluster string) error {
 	fmt.Fprintf(out, "\nType the name of the cluster (%s) to continue: ", cluster)
 	answer, err := bufio.NewReader(in).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {

@@ -129,7 +129,7 @@ func TestOperatorHasToTypeTheClustersName(t *testing.T) {
 		"": "not the cluster's name", "yes\n": "not the cluster's name", "Demo\n": "not the cluster's name",
 	} {
 		var out bytes.Buffer
-		err := askForName(strings.NewReader(answer), &out, "demo")
+		err := promptForName(strings.NewReader(answer), &out, "demo")
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("answer %q: %v, want %q", answer, err, want)
 		}

@@ -44,10 +44,10 @@ func untilRestart(ctx context.Context) (until context.Context, restarts func() b
 	return until, func() bool { return restart.Load() && ctx.Err() == nil }
 }
 
-// startAgain executes a new ramd in this process, with the same arguments and environment, so that it remains the child
+// reexec executes a new ramd in this process, with the same arguments and environment, so that it remains the child
 // of its supervisor, such as a container runtime. Under systemd it returns an error instead; systemd then starts a new
 // process and passes it the stored sockets.
-func startAgain(program string, environ []string, ofSystemd bool) error {
+func reexec(program string, environ []string, ofSystemd bool) error {
 	if ofSystemd {
 		return errors.New("exiting to be restarted by systemd")
 	}

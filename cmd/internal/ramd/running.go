@@ -39,8 +39,8 @@ const (
 	outputJSON = "json"
 )
 
-func (l *localRamd) addOutput(cmd *cobra.Command, usual string) {
-	cmd.Flags().StringVarP(&l.output, "output", "o", usual, "text or json")
+func (l *localRamd) addOutput(cmd *cobra.Command, fallback string) {
+	cmd.Flags().StringVarP(&l.output, "output", "o", fallback, "text or json")
 }
 
 func checkOutput(format string) error {
@@ -97,13 +97,13 @@ func (l *localRamd) findDataDir() (string, error) {
 // directory.
 func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 	if l.DataDir == "" && l.SpecPath == "" {
-		usual, err := statedir.Default()
+		fallback, err := statedir.Default()
 		if err != nil {
 			return "", r, err
 		}
-		switch running := runningIn(usual); len(running) {
+		switch running := runningIn(fallback); len(running) {
 		case 0:
-			return "", r, errNotRunning{fmt.Errorf("no ramd runs in %s: if it uses another directory, give its --data-dir", usual)}
+			return "", r, errNotRunning{fmt.Errorf("no ramd runs in %s: if it uses another directory, give its --data-dir", fallback)}
 		case 1:
 			l.DataDir = running[0]
 		}

@@ -70,10 +70,10 @@ func TestRunningRamdIsFoundByItsLock(t *testing.T) {
 	}
 }
 
-func TestOnlyRamdInTheDefaultPlaceNeedsNoFlags(t *testing.T) {
-	usual := t.TempDir()
+func TestOnlyRamdInTheDefaultDirectoryNeedsNoFlags(t *testing.T) {
+	fallback := t.TempDir()
 	place := func(node string) string {
-		dir := filepath.Join(usual, "demo", node)
+		dir := filepath.Join(fallback, "demo", node)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(dir), 0o755), os.Rename(dataDirOf(t, os.Getpid()), dir)); err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func TestOnlyRamdInTheDefaultPlaceNeedsNoFlags(t *testing.T) {
 			}
 			defer lock.Close()
 		}
-		if got := strings.Join(runningIn(usual), " "); got != test.want {
+		if got := strings.Join(runningIn(fallback), " "); got != test.want {
 			t.Errorf("of %q: %q, want %q", test.run, got, test.want)
 		}
 	}
@@ -110,7 +110,7 @@ func TestEmptyEnvironmentVariablesAreIgnored(t *testing.T) {
 	}
 }
 
-func TestStopSaysWhatHappensToPostgreSQL(t *testing.T) {
+func TestStopReportsTheEffectOnPostgreSQL(t *testing.T) {
 	report := &state.Report{Server: pg.Server{State: pg.ServerRunning, PID: 7, Guarded: true}, Data: pg.DataDirectory{State: pg.DirCluster}}
 	outside := &state.Report{Server: pg.Server{State: pg.ServerRunning, PID: 7}, Data: pg.DataDirectory{State: pg.DirCluster}}
 	for _, test := range []struct {
@@ -132,7 +132,7 @@ func TestStopSaysWhatHappensToPostgreSQL(t *testing.T) {
 	}
 }
 
-func TestRequestToARamdWithoutAClusterSaysWhatItWaitsFor(t *testing.T) {
+func TestRequestToANonMemberReportsTheBlocker(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		api.WriteData(w, peer.NodeInfo{Node: "a", WaitsFor: "waiting for ramd on c"})
 	}))
@@ -144,7 +144,7 @@ func TestRequestToARamdWithoutAClusterSaysWhatItWaitsFor(t *testing.T) {
 	}
 }
 
-func TestStatusSaysWhatIsMissing(t *testing.T) {
+func TestStatusReportsMissingParts(t *testing.T) {
 	for _, test := range []struct {
 		info api.Info
 		want string

@@ -118,7 +118,7 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 		f.SpecPath, f.Watch = "", false
 	}
 	useDefaultFile(&f.Options)
-	refused := f.useOlderFile(cmd)
+	refused := f.useLegacyFile(cmd)
 	log, err := logs.Open(os.Stderr, f.log)
 	if err != nil {
 		return errUsage{err}
@@ -155,7 +155,7 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 	reapInherited()
 	err = daemon.Run(ctx, f.Options, log)
 	if err == nil && restarts() {
-		return startAgain(program, environ, f.Service != nil)
+		return reexec(program, environ, f.Service != nil)
 	}
 	return err
 }
@@ -170,10 +170,10 @@ func useDefaultFile(o *daemon.Options) {
 	}
 }
 
-// useOlderFile applies the logging settings of a legacy ramd.conf, which are not part of a spec. Errors in the file are
+// useLegacyFile applies the logging settings of a legacy ramd.conf, which are not part of a spec. Errors in the file are
 // reported later, when the spec is read. Permission to edit a spec must not allow making root write to arbitrary files,
 // so log_file is ignored if another user can modify the file; refused then describes that user.
-func (f *startFlags) useOlderFile(cmd *cobra.Command) (refused string) {
+func (f *startFlags) useLegacyFile(cmd *cobra.Command) (refused string) {
 	text, err := os.ReadFile(f.SpecPath)
 	if err != nil || !ramdconf.Is(f.SpecPath, text) {
 		return ""
@@ -189,7 +189,7 @@ func (f *startFlags) useOlderFile(cmd *cobra.Command) (refused string) {
 	if older.LogFile == "" || isSet("log-file") {
 		return ""
 	}
-	if refused = hostfile.WhoElseChanges(f.SpecPath, uint32(os.Geteuid())); refused == "" {
+	if refused = hostfile.ReplaceableReason(f.SpecPath, uint32(os.Geteuid())); refused == "" {
 		f.log.File = older.LogFile
 	}
 	return refused

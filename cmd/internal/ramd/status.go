@@ -26,7 +26,7 @@ func statusCommand() *cobra.Command {
 }
 
 // infoLike returns a command that shows api.Info, with the given default format.
-func infoLike(usual, name, short string) *cobra.Command {
+func infoLike(fallback, name, short string) *cobra.Command {
 	var l localRamd
 	cmd := &cobra.Command{
 		Use: name, Short: short, Args: noArgs,
@@ -42,14 +42,14 @@ func infoLike(usual, name, short string) *cobra.Command {
 				return printStatus(cmd.OutOrStdout(), info)
 			}
 			encoder := json.NewEncoder(cmd.OutOrStdout())
-			if usual == outputJSON { // meant to be read by humans
+			if fallback == outputJSON { // meant to be read by humans
 				encoder.SetIndent("", "  ")
 			}
 			return encoder.Encode(info)
 		},
 	}
 	l.addFlags(cmd)
-	l.addOutput(cmd, usual)
+	l.addOutput(cmd, fallback)
 	return cmd
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-func TestARamdThatReplacesItsProgramHasNotEnded(t *testing.T) {
+func TestReexecutingRamdIsNotAZombie(t *testing.T) {
 	for _, test := range []struct {
 		rule  string
 		stat  procfs.ProcStat

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/access"
 )
 
-// MadeToken describes the role and expiry of a new token.
-func MadeToken(made api.TokenMade, style Style) string {
+// CreatedToken describes the role and expiry of a new token.
+func CreatedToken(made api.TokenResponse, style Style) string {
 	text := fmt.Sprintf("Token %s has the role %s", made.Name, made.Role)
 	if !made.Expires.IsZero() {
 		text += " and expires at " + style.stamp(made.Expires)
@@ -94,9 +94,9 @@ func hostOf(addr string) string {
 	return addr
 }
 
-// NotifyTested writes the results of test notifications.
-func NotifyTested(w io.Writer, tested []api.NotifyTested, style Style) error {
-	type test = api.NotifyTested
+// NotifyTestResult writes the results of test notifications.
+func NotifyTested(w io.Writer, tested []api.NotifyTestResult, style Style) error {
+	type test = api.NotifyTestResult
 	t := table[test]{style: style, columns: []column[test]{
 		{title: "NOTIFY", cell: func(t test) cell { return plain(t.Notify) }},
 		{title: "SENT BY", cell: func(t test) cell { return plain(dash(t.Node)) }},

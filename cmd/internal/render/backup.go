@@ -171,15 +171,15 @@ func reachLines(r *api.RecoveryRange, style Style) []namedLine {
 	if r == nil {
 		return []namedLine{{"restorable", style.Notice("unknown: the WAL in the repository could not be read")}}
 	}
-	lines := []namedLine{{"restorable", Reach(*r, style)}}
+	lines := []namedLine{{"restorable", RecoveryRange(*r, style)}}
 	if r.Gap != "" {
 		lines = append(lines, namedLine{"", style.Bad(gapText(r.Gap))})
 	}
 	return lines
 }
 
-// Reach describes a recoverable time range.
-func Reach(r api.RecoveryRange, style Style) string {
+// RecoveryRange describes a recoverable time range.
+func RecoveryRange(r api.RecoveryRange, style Style) string {
 	if r.UntilNow {
 		return fmt.Sprintf("from %s (%s) to the present; archived so far: to about %s (%s), timeline %s",
 			style.stamp(r.Since), lsnText(r.From), style.stamp(r.Until), lsnText(r.To), timelineText(r.Timeline))

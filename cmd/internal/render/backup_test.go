@@ -104,7 +104,7 @@ func TestBackupShowsVerificationAndRestorableTimes(t *testing.T) {
 	}
 }
 
-func TestBackupSaysWhatIsMissing(t *testing.T) {
+func TestBackupReportsMissingData(t *testing.T) {
 	for rule, c := range map[string]struct {
 		change func(*api.BackupDetail)
 		says   string
@@ -140,22 +140,22 @@ func TestBackupSaysWhatIsMissing(t *testing.T) {
 }
 
 func TestJobs(t *testing.T) {
-	job := func(id uint64, kind state.JobKind, current state.JobState, change func(*api.JobAnswer)) api.JobAnswer {
-		a := api.JobAnswer{Job: state.Job{ID: id, Kind: kind, Name: "daily", Backup: "ID-7", Node: "b", By: "ann@desk", Started: noon, State: current}, Elapsed: 42 * time.Second}
+	job := func(id uint64, kind state.JobKind, current state.JobState, change func(*api.JobResponse)) api.JobResponse {
+		a := api.JobResponse{Job: state.Job{ID: id, Kind: kind, Name: "daily", Backup: "ID-7", Node: "b", By: "ann@desk", Started: noon, State: current}, Elapsed: 42 * time.Second}
 		change(&a)
 		return a
 	}
-	jobs := []api.JobAnswer{
-		job(7, state.JobBackup, state.JobFailed, func(a *api.JobAnswer) {
+	jobs := []api.JobResponse{
+		job(7, state.JobBackup, state.JobFailed, func(a *api.JobResponse) {
 			a.Job.Schedule, a.Job.Attempt, a.Job.Error = "daily", 2, "the repository does not answer"
 		}),
-		job(8, state.JobBackup, state.JobDone, func(a *api.JobAnswer) {
+		job(8, state.JobBackup, state.JobDone, func(a *api.JobResponse) {
 			a.Job.Result = state.JobResult{Backup: "ID-8", Size: 1200 * pg.MB, Stored: 400 * pg.MB, Text: "in short"}
 			a.Job.Note = "no standby is streaming, so the backup is taken from the primary"
 		}),
-		job(9, state.JobVerify, state.JobCancelled, func(a *api.JobAnswer) { a.Job.Quick, a.Job.Cancelled = true, "bob@desk" }),
-		job(10, state.JobPrune, state.JobRunning, func(a *api.JobAnswer) { a.Job.Delete = []string{"x", "y"} }),
-		job(11, state.JobBackup, state.JobRunning, func(a *api.JobAnswer) {
+		job(9, state.JobVerify, state.JobCancelled, func(a *api.JobResponse) { a.Job.Quick, a.Job.Cancelled = true, "bob@desk" }),
+		job(10, state.JobPrune, state.JobRunning, func(a *api.JobResponse) { a.Job.Delete = []string{"x", "y"} }),
+		job(11, state.JobBackup, state.JobRunning, func(a *api.JobResponse) {
 			a.Progress = &state.JobReport{Phase: "backing up", Done: 400 * pg.MB, Total: 1200 * pg.MB, For: 8 * time.Second}
 		}),
 	}
@@ -172,7 +172,7 @@ func TestJobs(t *testing.T) {
 }
 
 func TestRestoreShowsWhatIsLost(t *testing.T) {
-	answer := api.RestoreAnswer{
+	resp := api.RestoreResponse{
 		Backup: daily(func(*api.BackupInfo) {}), Target: state.RecoveryTarget{Time: noon.Add(time.Hour)}, Node: "a",
 		Range: &api.RecoveryRange{From: 0x5000100, To: 0x7000000, Timeline: 2, Since: noon, Until: noon.Add(100 * time.Minute)},
 		Steps: []string{"stop PostgreSQL on a", "restore it"}, DataLoss: "everything that was written after 13:00",
@@ -196,7 +196,7 @@ THIS DATA IS LOST:
   ! everything that was written after 13:00
 `
 	style := Style{Now: atTwo.Now, Zone: time.FixedZone("CET", 3600)}
-	if diff := cmp.Diff(want, rendered(t, func(w io.Writer) error { return Restore(w, "demo", answer, style) })); diff != "" {
+	if diff := cmp.Diff(want, rendered(t, func(w io.Writer) error { return Restore(w, "demo", resp, style) })); diff != "" {
 		t.Error(diff)
 	}
 }

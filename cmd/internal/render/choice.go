@@ -14,7 +14,7 @@ import (
 
 // Choice writes how a primary was chosen: why a new one was needed, which node was chosen, and
 // why each node was chosen or not.
-func Choice(w io.Writer, c api.DecisionAnswer, style Style) error {
+func Choice(w io.Writer, c api.DecisionResponse, style Style) error {
 	var out strings.Builder
 	choiceHeading(&out, c.DecisionRecord, style)
 	choiceInput(&out, c.Input, c.Decision.Chosen, c.Began, style)

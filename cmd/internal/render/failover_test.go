@@ -116,7 +116,7 @@ func TestChoiceRuleAfterACleanShutdown(t *testing.T) {
 }
 
 // The primary was lost before a standby followed it.
-func TestChoiceRuleWhenNobodyCouldConfirmACommit(t *testing.T) {
+func TestChoiceRuleWhenNoStandbyCouldConfirmACommit(t *testing.T) {
 	in := state.FailoverInput{SyncSets: []state.SyncSet{{K: 2, Members: []string{"b"}}}, OldPrimary: state.OldPrimary{Node: "a"}}
 	if got, want := choiceRule(in, "b"), "too few standbys followed a to confirm a commit, so nothing that it wrote was acknowledged"; got != want {
 		t.Errorf("%s, want %s", got, want)
@@ -129,7 +129,7 @@ func TestChoiceWhoseRuleWasNotMet(t *testing.T) {
 		SyncSets: []state.SyncSet{{K: 1, Members: []string{"b", "c"}}}, OldPrimary: state.OldPrimary{Node: "a"},
 		Nodes: []state.Candidate{{Node: "b", Priority: 100, Promised: true, Timeline: 1, LSN: 0x60}},
 	}
-	answer := api.DecisionAnswer{
+	resp := api.DecisionResponse{
 		DecisionRecord: state.DecisionRecord{Event: 41, Input: in, Decision: state.Decision{Term: 5, Chosen: "b", Reason: "it is there", PossibleLoss: "writes after 0/60", Nodes: []state.NodeDecision{{Node: "b", Chosen: true, Reason: "it is there"}}}},
 		Began:          &state.Event{Seq: 40, Reason: "nothing was heard of a"},
 	}
@@ -144,7 +144,7 @@ func TestChoiceWhoseRuleWasNotMet(t *testing.T) {
   b     yes                  1  0/60       100  -     it is there
 `
 	var out bytes.Buffer
-	if err := Choice(&out, answer, Style{}); err != nil {
+	if err := Choice(&out, resp, Style{}); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, out.String()); diff != "" {

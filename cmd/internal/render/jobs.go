@@ -12,8 +12,8 @@ import (
 )
 
 // Jobs writes a table of jobs in the given order.
-func Jobs(w io.Writer, jobs []api.JobAnswer, style Style) error {
-	type job = api.JobAnswer
+func Jobs(w io.Writer, jobs []api.JobResponse, style Style) error {
+	type job = api.JobResponse
 	t := table[job]{style: style, columns: []column[job]{
 		{title: "JOB", right: true, cell: func(j job) cell { return plain(strconv.FormatUint(j.Job.ID, 10)) }},
 		{title: "WHAT", cell: func(j job) cell { return plain(JobTitle(j.Job)) }},
@@ -59,7 +59,7 @@ func JobOnNode(j state.Job) string {
 	return JobTitle(j) + " on " + j.Node
 }
 
-func jobNote(a api.JobAnswer) string {
+func jobNote(a api.JobResponse) string {
 	j := a.Job
 	var notes []string
 	if j.Attempt > 1 {

@@ -25,8 +25,8 @@ func Preflight(w io.Writer, p failover.Preview, style Style) error {
 	}
 	if p.Loss != nil {
 		fmt.Fprintf(&out, "\n%s\n  ! %s\n", style.Bad("ACKNOWLEDGED WRITES MAY BE LOST:"), oneLine(p.Loss.Text))
-	} else if !p.Refused() {
-		fmt.Fprintf(&out, "%s\n", style.Good(promiseOf(p)))
+	} else if !p.Rejected() {
+		fmt.Fprintf(&out, "%s\n", style.Good(durabilityOf(p)))
 	}
 	list(&out, style.Notice("Does not survive:"), notSurviving(p.NotSurviving))
 	list(&out, style.Notice("Warnings:"), p.Warnings)
@@ -41,7 +41,7 @@ func preflightHeading(out *strings.Builder, p failover.Preview, style Style) {
 	if p.InProgress {
 		what = fmt.Sprintf("no primary, and a failover from %s is in progress (term %d)", p.Primary, p.Term)
 	}
-	if p.To != "" && !p.Refused() {
+	if p.To != "" && !p.Rejected() {
 		what += " -> " + p.To
 	}
 	if !p.At.IsZero() {
@@ -75,8 +75,8 @@ func chosen(node string, is bool) cell {
 	return plain(node)
 }
 
-// promiseOf describes the durability guarantee of a failover or switchover that has no Loss.
-func promiseOf(p failover.Preview) string {
+// durabilityOf describes the durability guarantee of a failover or switchover that has no Loss.
+func durabilityOf(p failover.Preview) string {
 	mayBeUnlogged := func(x failover.NotSurviving) bool {
 		return x.Kind == failover.UnloggedTable || x.Kind == failover.NotKnown
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func cloning(done pg.Bytes, current state.StepState) api.RunAnswer {
-	return api.RunAnswer{
+func cloning(done pg.Bytes, current state.StepState) api.RunResponse {
+	return api.RunResponse{
 		Run: state.Run{ID: 7, Steps: []state.RunStep{
 			{ID: "clone/b", From: "a", Kind: state.StepClone, Node: "b", Summary: "clone b from a", State: current},
 			{ID: "sync/a", Kind: state.StepSync, Node: "a", Summary: "commits wait for any 1 of b", State: state.StepPending},
@@ -41,7 +41,7 @@ func TestProgressInALog(t *testing.T) {
 	p.Lost(now, errors.New("there is no leader"))
 	failing := cloning(0, state.StepRunning)
 	failing.Problems = map[string]state.Problem{"b": {Text: "disk full", Attempts: 2}}
-	failing.Blocked = []reconcile.Obstacle{{Node: "b", Reason: "node b: disk full"}}
+	failing.Blocked = []reconcile.Blocker{{Node: "b", Reason: "node b: disk full"}}
 	p.Update(now, Run(failing))
 	p.Update(now.Add(3*time.Second), Run(failing))
 	p.Update(now.Add(4*time.Second), Run(failing))
@@ -75,7 +75,7 @@ func TestLogHasOneLinePerStep(t *testing.T) {
 			steps[i].State = states[i]
 		}
 		now = now.Add(time.Second)
-		p.Update(now, Run(api.RunAnswer{Run: state.Run{Steps: steps}, Waits: map[string]string{planned.ID: waits}}))
+		p.Update(now, Run(api.RunResponse{Run: state.Run{Steps: steps}, Waits: map[string]string{planned.ID: waits}}))
 	}
 	update("", state.StepRunning)
 	update("another step", state.StepRunning)
@@ -123,14 +123,14 @@ func TestProgressOnATerminal(t *testing.T) {
 }
 
 func TestProgressStaysWithinTheTerminal(t *testing.T) {
-	answer := api.RunAnswer{Run: state.Run{ID: 1}}
+	resp := api.RunResponse{Run: state.Run{ID: 1}}
 	for i := range 100 {
 		node := fmt.Sprintf("n%d", i)
-		answer.Run.Steps = append(answer.Run.Steps, state.RunStep{ID: "clone/" + node, Kind: state.StepClone, Node: node, State: state.StepRunning})
+		resp.Run.Steps = append(resp.Run.Steps, state.RunStep{ID: "clone/" + node, Kind: state.StepClone, Node: node, State: state.StepRunning})
 	}
 	var out bytes.Buffer
 	p := NewProgress(&out, ProgressConfig{Live: true, Size: func() (int, int) { return 80, 10 }})
-	p.Update(time.Unix(0, 0), Run(answer))
+	p.Update(time.Unix(0, 0), Run(resp))
 	if lines := strings.Count(out.String(), "\n"); lines > 9 || !strings.Contains(out.String(), "and 94 more") {
 		t.Errorf("%d lines:\n%s", lines, out.String())
 	}

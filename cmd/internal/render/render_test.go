@@ -88,7 +88,7 @@ func TestStatusListsProblems(t *testing.T) {
 			{Name: "d", Role: state.RoleUnknown, State: status.NodeUnreachable, Host: "10.0.0.14", Port: 5432, LastSeen: -1, Reason: "its ramd has not reported yet"},
 			{Name: "w", Role: state.RoleWitness, State: status.NodeAbsent, Host: "10.0.0.15", Healthy: true, LastSeen: 33},
 		},
-		Blocked: []reconcile.Obstacle{{Node: "d", Reason: "node d: its ramd has not reported yet"}, {Reason: "the disk of b is full"}},
+		Blocked: []reconcile.Blocker{{Node: "d", Reason: "node d: its ramd has not reported yet"}, {Reason: "the disk of b is full"}},
 		Drift: []reconcile.Change{{Object: "node b", Attributes: []reconcile.Attribute{
 			{Name: "work_mem (ALTER SYSTEM)", Old: "1GB"},
 		}}},
@@ -228,7 +228,7 @@ func TestEscapeSequencesAreRemoved(t *testing.T) {
 	p := reconcile.Plan{
 		Cluster: "demo",
 		Steps:   []reconcile.Step{{ID: "x", Summary: "go\x1b[2J\n", Reason: "\x9b1A", WaitingFor: "a\tb", Interrupts: "\x07", Destroys: "\r"}},
-		Blocked: []reconcile.Obstacle{{Reason: "x\x1b]0;title\x07"}},
+		Blocked: []reconcile.Blocker{{Reason: "x\x1b]0;title\x07"}},
 	}
 	var out bytes.Buffer
 	if err := Plan(&out, p, Style{}); err != nil {

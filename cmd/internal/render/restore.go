@@ -9,7 +9,7 @@ import (
 )
 
 // Restore writes the plan of a cluster restore, including the data that would be lost.
-func Restore(w io.Writer, cluster string, r api.RestoreAnswer, style Style) error {
+func Restore(w io.Writer, cluster string, r api.RestoreResponse, style Style) error {
 	var out strings.Builder
 	fmt.Fprintf(&out, "Restore the whole cluster %s\n", style.Bold(cluster))
 	line := func(name, text string) { fmt.Fprintf(&out, "  %-10s  %s\n", name, text) }

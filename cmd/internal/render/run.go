@@ -11,23 +11,23 @@ import (
 )
 
 // Run converts a run for display by a Progress. Each step has the number and the summary that it has in the plan.
-func Run(answer api.RunAnswer) Work {
-	run := answer.Run
-	work := Work{Title: fmt.Sprintf("run %d", run.ID), Counted: true, Elapsed: answer.Elapsed, Problems: Problems(answer)}
+func Run(resp api.RunResponse) Work {
+	run := resp.Run
+	work := Work{Title: fmt.Sprintf("run %d", run.ID), Counted: true, Elapsed: resp.Elapsed, Problems: Problems(resp)}
 	width := len(fmt.Sprint(len(run.Steps)))
 	for i, s := range run.Steps {
 		number := i + 1
-		if i < len(answer.StepNumbers) {
-			number = answer.StepNumbers[i]
+		if i < len(resp.StepNumbers) {
+			number = resp.StepNumbers[i]
 		}
 		t := Task{
 			ID: fmt.Sprint(run.ID, " ", s.ID), IsStep: true, State: s.State, Unfinished: isUnfinished(s),
 			Text: fmt.Sprintf("%*d. %s", width, number, oneLine(s.Summary)), Note: addedNote(s),
 		}
-		if i < len(answer.StepElapsed) {
-			t.Elapsed = answer.StepElapsed[i]
+		if i < len(resp.StepElapsed) {
+			t.Elapsed = resp.StepElapsed[i]
 		}
-		waits, activity := oneLine(answer.Waits[s.ID]), answer.Activities[s.Node]
+		waits, activity := oneLine(resp.Waits[s.ID]), resp.Activities[s.Node]
 		switch {
 		case s.State == state.StepDone || s.State == state.StepDropped:
 		case waits != "":
@@ -55,15 +55,15 @@ func addedNote(s state.RunStep) string {
 }
 
 // Problems returns the failures reported by nodes, followed by other blockers and incomplete steps.
-func Problems(answer api.RunAnswer) []Problem {
+func Problems(resp api.RunResponse) []Problem {
 	var list []Problem
 	reported := map[string]bool{}
-	for _, node := range slices.Sorted(maps.Keys(answer.Problems)) {
-		text := fmt.Sprintf("node %s: %s", node, oneLine(answer.Problems[node].Text))
+	for _, node := range slices.Sorted(maps.Keys(resp.Problems)) {
+		text := fmt.Sprintf("node %s: %s", node, oneLine(resp.Problems[node].Text))
 		reported[text] = true
 		list = append(list, Problem{"problem " + node, text})
 	}
-	return slices.Concat(list, Blocked(answer.Blocked, reported), Unfinished(answer.Run))
+	return slices.Concat(list, Blocked(resp.Blocked, reported), Unfinished(resp.Run))
 }
 
 // Unfinished returns the steps that a run needed but did not complete.
@@ -84,7 +84,7 @@ func Unfinished(run state.Run) []Problem {
 func isUnfinished(s state.RunStep) bool { return s.Incomplete != "" }
 
 // Blocked converts blockers to problems, omitting those already reported.
-func Blocked(blocked []reconcile.Obstacle, reported map[string]bool) []Problem {
+func Blocked(blocked []reconcile.Blocker, reported map[string]bool) []Problem {
 	var list []Problem
 	for _, b := range blocked {
 		if text := oneLine(b.Reason); !reported[text] {

@@ -22,7 +22,7 @@ func TestASilentNodeThatWasRemovedLeavesNothingUnfinished(t *testing.T) {
 
 func TestStepsOfAnOperationKeepTheirNumbers(t *testing.T) {
 	steps := []state.RunStep{{Kind: state.StepAdopt, Node: "b", Summary: "adopt b", State: state.StepDone}}
-	work := OperationWork(api.OperationResponse{Progress: api.RunAnswer{Run: state.Run{Steps: steps}, StepNumbers: []int{4}}})
+	work := OperationWork(api.OperationResponse{Progress: api.RunResponse{Run: state.Run{Steps: steps}, StepNumbers: []int{4}}})
 	if got := work.Tasks[0].Text; got != "4. adopt b" {
 		t.Error(got)
 	}

@@ -65,7 +65,7 @@ func (p *Parameters) Choice(key string, values ...string) string {
 }
 
 // Reject consumes a parameter that is no longer supported, and records an error unless its value is empty or "false".
-func (p *Parameters) Refuse(key, reason string) {
+func (p *Parameters) Reject(key, reason string) {
 	if text := p.Text(key); text != "" && text != "false" {
 		p.fail("parameter %s of the URL is no longer supported: %s", key, reason)
 	}

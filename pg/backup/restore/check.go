@@ -26,9 +26,9 @@ func Check(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 	return nil
 }
 
-// TryKey verifies that this host has the key of a backup and that the backup passes authentication. It reads only the
+// CheckKey verifies that this host has the key of a backup and that the backup passes authentication. It reads only the
 // start of the manifest and the catalog entry. It returns the same errors as Fetch.
-func TryKey(ctx context.Context, r *backup.Repository, id string) error {
+func CheckKey(ctx context.Context, r *backup.Repository, id string) error {
 	list, err := r.Read(ctx, backup.ManifestName(id))
 	if err == nil {
 		defer list.Close()

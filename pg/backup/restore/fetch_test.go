@@ -101,7 +101,7 @@ func TestFilesAreReadableByTheirOwnerOnly(t *testing.T) {
 }
 
 // Tablespace locations and contents come from the repository, and an attacker could use them to escalate to root.
-func TestTablespacesLendNoRightsOfRoot(t *testing.T) {
+func TestTablespacesAreRestoredWithoutRootPrivileges(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root has rights to lend")
 	}
@@ -128,7 +128,7 @@ func TestTablespacesLendNoRightsOfRoot(t *testing.T) {
 	}
 }
 
-func TestTablespacesHoldOnlyWhatPostgreSQLPutsThere(t *testing.T) {
+func TestForeignPathsInTablespacesAreRejected(t *testing.T) {
 	parts := sample()
 	parts[1].items = append(parts[1].items, item{name: "10-own.conf", content: "[Service]\n"})
 	r, e, _ := store(t, backup.Config{}, parts)
@@ -160,7 +160,7 @@ func TestTablespacesReturnToTheirOriginalLocation(t *testing.T) {
 	}
 }
 
-func TestInvalidTablespaceLocationsAreRefused(t *testing.T) {
+func TestInvalidTablespaceLocationsAreRejected(t *testing.T) {
 	r, e, _ := store(t, backup.Config{}, sample())
 	for name, location := range map[string]func(o Options) string{
 		"inside the data directory": func(o Options) string { return filepath.Join(o.Dir, "x") },
@@ -180,7 +180,7 @@ func TestInvalidTablespaceLocationsAreRefused(t *testing.T) {
 	}
 }
 
-func TestInvalidArchivesAreRefused(t *testing.T) {
+func TestInvalidArchivesAreRejected(t *testing.T) {
 	for name, test := range map[string]struct {
 		item item
 		says string
@@ -309,7 +309,7 @@ func change(path string, f func([]byte) []byte) error {
 	return os.WriteFile(path, f(b), 0o600)
 }
 
-func TestInvalidManifestsAreRefused(t *testing.T) {
+func TestInvalidManifestsAreRejected(t *testing.T) {
 	for name, test := range map[string]struct {
 		from, to string
 		says     string
@@ -362,7 +362,7 @@ func TestWrongKeyIsReported(t *testing.T) {
 	}
 }
 
-func TestInvalidCatalogEntriesAreRefused(t *testing.T) {
+func TestInvalidCatalogEntriesAreRejected(t *testing.T) {
 	r, good, _ := store(t, backup.Config{}, sample())
 	for name, spoil := range map[string]func(e *backup.Entry){
 		"identifier with a path":     func(e *backup.Entry) { e.ID = "../" + e.ID },

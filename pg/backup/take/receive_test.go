@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
-func TestAnswerIsCheckedInBothProtocols(t *testing.T) {
+func TestResponseIsVerifiedInBothProtocols(t *testing.T) {
 	file := func(s *script, n int) *scriptFile { return &s.archives[1].files[n] }
 	// afterManifest changes a file after the manifest was made.
 	afterManifest := func(change func(s *script)) func(s *script) {
@@ -148,7 +148,7 @@ func TestAnswerIsCheckedInBothProtocols(t *testing.T) {
 				if test.change != nil {
 					test.change(&s)
 				}
-				messages := messageQueue(s.answer(protocol == "one COPY"))
+				messages := messageQueue(s.response(protocol == "one COPY"))
 				repository, _ := newRepository(t, "zstd", false)
 				r, err := receiveMessages(t, &messages, protocol == "one COPY", &source{systemID: 7, segmentSize: scriptSegment}, repository)
 				if test.says != "" {

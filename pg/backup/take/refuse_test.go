@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-func TestRefusedBeforeAnythingIsStored(t *testing.T) {
+func TestRejectedBeforeAnythingIsStored(t *testing.T) {
 	// A walsender briefly outlives its closed session, so the limit is higher than needed.
 	s := startPrimary(t, "max_wal_senders=4", "max_replication_slots=1")
 	s.sql(t, "CREATE ROLE guarded LOGIN REPLICATION PASSWORD 'right'", "CREATE ROLE plain LOGIN")

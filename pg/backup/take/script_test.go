@@ -113,7 +113,7 @@ func manifestFile(path, content string) manifest.File {
 }
 
 // response returns the server's messages, in the protocol with one COPY or in the older one.
-func (s script) answer(singleCopy bool) []pgproto3.BackendMessage {
+func (s script) response(singleCopy bool) []pgproto3.BackendMessage {
 	result := func(rows ...[][]byte) []pgproto3.BackendMessage {
 		m := []pgproto3.BackendMessage{&pgproto3.RowDescription{}}
 		for _, row := range rows {

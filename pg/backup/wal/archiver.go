@@ -34,14 +34,14 @@ const (
 var (
 	// ErrStopping is returned while the server shuts down. It makes PostgreSQL's archiver exit immediately.
 	ErrStopping = errors.New("the server is shutting down; the file is archived after the next start")
-	// ErrNotYet is returned on a standby while the primary has not archived the file.
-	ErrNotYet = errors.New("the primary has not archived this file yet; PostgreSQL will try again")
+	// ErrNotYetArchived is returned on a standby while the primary has not archived the file.
+	ErrNotYetArchived = errors.New("the primary has not archived this file yet; PostgreSQL will try again")
 	// ErrNoRole is returned while the node's role is NoRole.
 	ErrNoRole = errors.New("the role of this node in the cluster is not confirmed at the moment; PostgreSQL will try again")
-	// ErrDifferent is returned if the repository has a file with the same name but different content.
-	ErrDifferent = errors.New("the repository has a file of this name with other content")
-	// ErrEnded is returned once Run has stopped.
-	ErrEnded = errors.New("ramd is shutting down; PostgreSQL will try again")
+	// ErrContentMismatch is returned if the repository has a file with the same name but different content.
+	ErrContentMismatch = errors.New("the repository has a file of this name with other content")
+	// ErrClosed is returned once Run has stopped.
+	ErrClosed = errors.New("ramd is shutting down; PostgreSQL will try again")
 )
 
 // ArchiverConfig configures an Archiver.
@@ -61,7 +61,7 @@ type ArchiverConfig struct {
 	User sysuser.User
 	// Workers is the number of concurrent uploads. Zero means 4.
 	Workers int
-	// Wait is how long a standby waits for the primary before Push returns ErrNotYet. Zero means
+	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means
 	// five seconds.
 	Wait   time.Duration
 	Logger zerolog.Logger
@@ -75,7 +75,7 @@ type Archiver struct {
 	cfg        ArchiverConfig
 	repository *repositoryCache
 	requests   chan pushRequest
-	ended      chan struct{} // closed by Run
+	done       chan struct{} // closed by Run
 
 	mu     sync.Mutex
 	status archiveStatus
@@ -105,7 +105,7 @@ func NewArchiver(cfg ArchiverConfig) (*Archiver, error) {
 	if err := clearMarkers(cfg.User, cfg.MarkerDir); err != nil {
 		return nil, fmt.Errorf("marker files of archived WAL: %w", err)
 	}
-	return &Archiver{cfg: cfg, repository: newRepositoryCache(cfg.Open), requests: make(chan pushRequest), ended: make(chan struct{})}, nil
+	return &Archiver{cfg: cfg, repository: newRepositoryCache(cfg.Open), requests: make(chan pushRequest), done: make(chan struct{})}, nil
 }
 
 // clearMarkers recreates the marker directory. Markers from a previous run may refer to another server or repository.
@@ -123,7 +123,7 @@ func clearMarkers(as sysuser.User, dir string) error {
 // Before uploading, it verifies that the file belongs to this system and that its content matches its name. Backup
 // history files are accepted but not stored.
 //
-// Depending on the node's role, Push may return ErrNotYet, ErrNoRole or ErrStopping. It returns ErrDifferent if the
+// Depending on the node's role, Push may return ErrNotYetArchived, ErrNoRole or ErrStopping. It returns ErrContentMismatch if the
 // repository has a conflicting file, and ErrEnded once Run has stopped. After an error the upload may continue in the
 // background, and the next Push of the file uses its result.
 func (a *Archiver) Push(ctx context.Context, file string) error {
@@ -167,8 +167,8 @@ func (a *Archiver) requestUpload(ctx context.Context, file string) error {
 	request := pushRequest{file: file, reply: make(chan error, 1)}
 	select {
 	case a.requests <- request:
-	case <-a.ended:
-		return ErrEnded
+	case <-a.done:
+		return ErrClosed
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -178,8 +178,8 @@ func (a *Archiver) requestUpload(ctx context.Context, file string) error {
 		select {
 		case err := <-request.reply:
 			return err
-		case <-a.ended:
-			return ErrEnded
+		case <-a.done:
+			return ErrClosed
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick.C:

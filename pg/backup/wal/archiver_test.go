@@ -45,7 +45,7 @@ func TestPushAcceptsAStoredSegmentOnlyWithTheSameContent(t *testing.T) {
 	}
 	b.put(t, segmentFile(3), 2)
 	err := b.Push(t.Context(), segmentFile(3))
-	wantError(t, err, ErrDifferent, "move wal/", "out of the repository")
+	wantError(t, err, ErrContentMismatch, "move wal/", "out of the repository")
 	if s := b.State(); s.Error != err.Error() || s.ErrorSince.IsZero() {
 		t.Errorf("%+v", s)
 	}
@@ -89,7 +89,7 @@ func TestSecondSegmentInWhichATimelineWasLeftIsNotStored(t *testing.T) {
 		t.Error(err)
 	}
 	b.put(t, segmentFile(2), 2)
-	wantError(t, b.Push(t.Context(), segmentFile(2)), ErrDifferent)
+	wantError(t, b.Push(t.Context(), segmentFile(2)), ErrContentMismatch)
 }
 
 func TestOnlyOneOfTwoPrimariesStoresASegment(t *testing.T) {
@@ -104,14 +104,14 @@ func TestOnlyOneOfTwoPrimariesStoresASegment(t *testing.T) {
 		both.Go(func() { errs[0] = a.Push(t.Context(), segmentFile(round)) })
 		both.Go(func() { errs[1] = b.Push(t.Context(), segmentFile(round)) })
 		both.Wait()
-		refused := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrDifferent) })
+		refused := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrContentMismatch) })
 		if refused < 0 || errs[1-refused] != nil {
 			t.Fatalf("%v", errs)
 		}
 	}
 }
 
-func TestFileWithAWrongNameIsRefused(t *testing.T) {
+func TestFileWithAWrongNameIsRejected(t *testing.T) {
 	good := segment(t, segmentFile(3), systemID, 1)
 	for _, c := range []struct {
 		rule, file string
@@ -165,7 +165,7 @@ func TestPushDoesNotFollowLinks(t *testing.T) {
 	wantError(t, b.Push(t.Context(), segmentFile(3)), nil)
 }
 
-func TestBacklogIsUploadedBeforePostgreSQLAsks(t *testing.T) {
+func TestBacklogIsUploadedBeforePostgreSQLRequestsIt(t *testing.T) {
 	b := newTestArchiver(t, Primary)
 	for n := range 20 {
 		b.put(t, segmentFile(n), uint64(n))
@@ -227,7 +227,7 @@ func TestStandbyConfirmsOnlyStoredFiles(t *testing.T) {
 	b.put(t, segmentFile(3), 1)
 	primary.put(t, segmentFile(3), 1)
 	began := time.Now()
-	wantError(t, b.Push(t.Context(), segmentFile(3)), ErrNotYet)
+	wantError(t, b.Push(t.Context(), segmentFile(3)), ErrNotYetArchived)
 	if took := time.Since(began); took < b.cfg.Wait {
 		t.Errorf("gave up after %s", took)
 	}
@@ -260,7 +260,7 @@ func TestPromotedStandbyUploadsAtOnce(t *testing.T) {
 	}
 }
 
-func TestStoppingEndsEveryWait(t *testing.T) {
+func TestStoppingInterruptsEveryWait(t *testing.T) {
 	for _, s := range []Role{Primary, Standby} {
 		b := newTestArchiver(t, s, func(c *ArchiverConfig) {
 			c.Wait = time.Hour

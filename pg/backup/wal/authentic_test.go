@@ -66,7 +66,7 @@ func TestForgedWALDoesNotStopTheArchiving(t *testing.T) {
 	}
 	// An authenticated object is never replaced.
 	b.put(t, segmentFile(3), 2)
-	wantError(t, b.Push(t.Context(), segmentFile(3)), ErrDifferent)
+	wantError(t, b.Push(t.Context(), segmentFile(3)), ErrContentMismatch)
 }
 
 func TestForgedWALAtTheEndIsNotInTheRecoveryWindow(t *testing.T) {

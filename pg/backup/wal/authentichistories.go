@@ -56,7 +56,7 @@ func authenticateHistory(ctx context.Context, r *backup.Repository, name string,
 		return nil // leave an unreadable file unchanged
 	}
 	stored, err := pg.ParseTimelineHistory(t, text)
-	if err != nil || !agrees(stored, local) {
+	if err != nil || !isConsistent(stored, local) {
 		return nil // leave the file unauthenticated
 	}
 	w, err := r.Create(ctx, name, backup.CreateOptions{})
@@ -72,7 +72,7 @@ func authenticateHistory(ctx context.Context, r *backup.Repository, name string,
 }
 
 // isConsistent reports whether h equals one of the known histories or is a prefix of one.
-func agrees(h pg.TimelineHistory, known []pg.TimelineHistory) bool {
+func isConsistent(h pg.TimelineHistory, known []pg.TimelineHistory) bool {
 	for _, k := range known {
 		before := k.Ancestors
 		if k.Timeline != h.Timeline {

@@ -74,7 +74,7 @@ func benchRamd(b *testing.B) string {
 // archiverCommand returns a command that runs this test binary like PostgreSQL's archiver.
 func archiverCommand(b *testing.B, args ...string) *exec.Cmd {
 	b.Helper()
-	return exec.Command(program(b), append([]string{"play"}, args...)...)
+	return exec.Command(testBinary(b), append([]string{"play"}, args...)...)
 }
 
 // play archives the backlog of a directory with a command. For ram it also runs the service that the

@@ -29,7 +29,7 @@ const (
 // the exit code: 0 on success, 255 if the server is shutting down, and 1 otherwise. An error is written to stderr as
 // one line, which appears in the PostgreSQL log.
 func PushVia(socket, file string, stderr io.Writer) int {
-	a, err := client{socket, silenceTimeout}.exchange(request{V: protocolVersion, Op: opPush, File: file}, nil)
+	a, err := client{socket, responseTimeout}.exchange(request{V: protocolVersion, Op: opPush, File: file}, nil)
 	switch {
 	case err != nil:
 		printError(stderr, "push", file, err.Error()+"; PostgreSQL keeps the file and will try again")
@@ -53,7 +53,7 @@ func PushVia(socket, file string, stderr io.Writer) int {
 func FetchVia(socket, file, to string, mustKnow bool, stderr io.Writer) int {
 	printed := ""
 	for end := time.Now().Add(retryTimeout); ; time.Sleep(retryInterval) {
-		a, err := client{socket, silenceTimeout}.exchange(request{V: protocolVersion, Op: opFetch, File: file},
+		a, err := client{socket, responseTimeout}.exchange(request{V: protocolVersion, Op: opFetch, File: file},
 			func(content io.Reader) error {
 				return writeFile(to, content)
 			})
@@ -89,32 +89,32 @@ func printError(stderr io.Writer, op, file, reason string) {
 // client sends requests to ramd. It fails if it receives nothing within its timeout.
 type client struct {
 	socket  string
-	silence time.Duration
+	timeout time.Duration
 }
 
 // exchange sends a request and waits for the final response. On success it calls content, if not nil, with the bytes
 // that follow the response.
-func (c client) exchange(r request, content func(io.Reader) error) (answer, error) {
+func (c client) exchange(r request, content func(io.Reader) error) (response, error) {
 	conn, err := net.DialTimeout("unix", c.socket, dialTimeout)
 	if err != nil {
-		return answer{}, fmt.Errorf("cannot connect to ramd, is it running? (%w)", err)
+		return response{}, fmt.Errorf("cannot connect to ramd, is it running? (%w)", err)
 	}
 	defer conn.Close()
 	if err := send(conn, r); err != nil {
-		return answer{}, fmt.Errorf("send the request to ramd: %w", err)
+		return response{}, fmt.Errorf("send the request to ramd: %w", err)
 	}
 	lines := bufio.NewReader(conn)
 	for {
 		a, err := c.receive(conn, lines)
 		if err != nil {
-			return answer{}, fmt.Errorf("no response from ramd, which was stopped or is unresponsive: %w", err)
+			return response{}, fmt.Errorf("no response from ramd, which was stopped or is unresponsive: %w", err)
 		}
 		if a.Code == codeWait {
 			continue
 		}
 		if a.Code == codeOK && content != nil {
 			if err := conn.SetReadDeadline(time.Now().Add(3 * sendTimeout)); err != nil {
-				return answer{}, err
+				return response{}, err
 			}
 			return a, content(&exactReader{lines, a.Size})
 		}
@@ -122,15 +122,15 @@ func (c client) exchange(r request, content func(io.Reader) error) (answer, erro
 	}
 }
 
-func (c client) receive(conn net.Conn, lines *bufio.Reader) (answer, error) {
-	if err := conn.SetReadDeadline(time.Now().Add(c.silence)); err != nil {
-		return answer{}, err
+func (c client) receive(conn net.Conn, lines *bufio.Reader) (response, error) {
+	if err := conn.SetReadDeadline(time.Now().Add(c.timeout)); err != nil {
+		return response{}, err
 	}
 	line, err := lines.ReadBytes('\n')
 	if err != nil {
-		return answer{}, err
+		return response{}, err
 	}
-	var a answer
+	var a response
 	return a, json.Unmarshal(line, &a)
 }
 

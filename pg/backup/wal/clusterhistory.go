@@ -20,7 +20,7 @@ type ClusterHistory struct {
 	history pg.TimelineHistory
 	// superseded is set if the cluster has also left the history's last timeline, so that later timelines are not part of
 	// this history.
-	ended bool
+	superseded bool
 }
 
 // ParseClusterHistory parses the history file of timeline t, and returns an error if it is malformed. The known result
@@ -59,14 +59,14 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 	if err := known.check(latest, t == 0); err != nil {
 		return ClusterHistory{}, fmt.Errorf("timelines of the repository: %w", err)
 	}
-	return ClusterHistory{history: known.of(latest), ended: t != 0}, nil
+	return ClusterHistory{history: known.of(latest), superseded: t != 0}, nil
 }
 
 // ReachableFrom reports whether a server at the given position on timeline t can recover to the end of the history. A
 // timeline beyond the history is assumed to qualify, unless the cluster has left the history.
 func (l ClusterHistory) ReachableFrom(t pg.Timeline, at pg.LSN) bool {
 	if t > l.history.Timeline {
-		return !l.ended
+		return !l.superseded
 	}
 	return l.history.Contains(t, at)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-func TestLineageStrays(t *testing.T) {
+func TestIsAbandoned(t *testing.T) {
 	// The switchpoints are in the middle of segment 3 and at the end of segment 5.
 	l, known, err := ParseClusterHistory(4, "1\t0/3800000\tno recovery target specified\n2\t0/6000000\tbefore 2026-11-22\n")
 	if err != nil || !known {
@@ -46,7 +46,7 @@ func TestLineageStrays(t *testing.T) {
 			t.Errorf("it continues LSN %s of timeline %d: %t, want %t", at.lsn, at.timeline, got, at.want)
 		}
 	}
-	if l.ended = true; l.ReachableFrom(5, 0x9000000) || !l.ReachableFrom(4, 0x9000000) {
+	if l.superseded = true; l.ReachableFrom(5, 0x9000000) || !l.ReachableFrom(4, 0x9000000) {
 		t.Error("an ended history continues on later timelines, or not on its own")
 	}
 	if !(ClusterHistory{}).ReachableFrom(1, 0x100) {

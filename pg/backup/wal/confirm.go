@@ -51,7 +51,7 @@ func (a *Archiver) isStored(ctx context.Context, object string) (stored bool, er
 }
 
 // checkExpired returns nil for a file that no backup needs, which the primary archived long ago and which has since
-// expired. Otherwise it returns ErrNotYet.
+// expired. Otherwise it returns ErrNotYetArchived.
 func (a *Archiver) checkExpired(ctx context.Context, file string) error {
 	return a.repository.use(ctx, func(r *cachedRepository) error {
 		backups, err := r.Backups(ctx)
@@ -63,7 +63,7 @@ func (a *Archiver) checkExpired(ctx context.Context, file string) error {
 			return err
 		}
 		if required.Contains(file) {
-			return fileError{ErrNotYet}
+			return fileError{ErrNotYetArchived}
 		}
 		return nil
 	})

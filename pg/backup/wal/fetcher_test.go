@@ -161,7 +161,7 @@ func TestPrefetchingIsLimitedInBytes(t *testing.T) {
 	}
 }
 
-func TestFetchRefusesFilesWithAWrongName(t *testing.T) {
+func TestFetchRejectsFilesWithAWrongName(t *testing.T) {
 	for _, c := range []struct {
 		rule, file string
 		content    []byte
@@ -189,7 +189,7 @@ func TestFetchRefusesFilesWithAWrongName(t *testing.T) {
 	}
 }
 
-func TestFetchRefusesADamagedSegment(t *testing.T) {
+func TestFetchRejectsADamagedSegment(t *testing.T) {
 	f, repo := newTestFetcher(t, 4)
 	path := filepath.Join(repo, "wal", "00000001", "0000000100000000", segmentFile(2)+".zst")
 	content, err := os.ReadFile(path)

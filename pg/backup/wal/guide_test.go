@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// TestRestoreByHandChoosesABackupThatLeadsToTheLastTimeline runs the commands of the guide.
-func TestRestoreByHandChoosesABackupThatLeadsToTheLastTimeline(t *testing.T) {
+// TestManualRestoreChoosesABackupThatLeadsToTheLastTimeline runs the commands of the guide.
+func TestManualRestoreChoosesABackupThatLeadsToTheLastTimeline(t *testing.T) {
 	for _, tool := range []string{"jq", "zstd"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skip(err)

@@ -296,7 +296,7 @@ func wantError(t testing.TB, err, is error, says ...string) {
 }
 
 // testBinary returns the path of a copy of the test binary that PostgreSQL's user may run.
-func program(t testing.TB) string {
+func testBinary(t testing.TB) string {
 	t.Helper()
 	shared.Lock()
 	defer shared.Unlock()

@@ -73,7 +73,7 @@ func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 	s.signal(t, syscall.SIGINT)
 }
 
-func TestStandbyConfirmsWhatItsPrimaryHasArchived(t *testing.T) {
+func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -90,7 +90,7 @@ func TestStandbyConfirmsWhatItsPrimaryHasArchived(t *testing.T) {
 	d.role.set(NoRole) // the primary does not archive for a while
 	before := d.stored(t)
 	s.switches(t, 2)
-	waitFor(t, "the standby to ask", func() bool { return strings.Contains(standby.log(), ErrNotYet.Error()) })
+	waitFor(t, "the standby to ask", func() bool { return strings.Contains(standby.log(), ErrNotYetArchived.Error()) })
 	if n := f.stored(t); n != before {
 		t.Errorf("%d segments were archived", n-before)
 	}
@@ -169,7 +169,7 @@ func TestRecoveryUsesPrefetchedWAL(t *testing.T) {
 		t.Fatal(err)
 	}
 	copied.account.own(t, copied.data())
-	copied.start(t, "restore_command="+RecoveryCommand(program(t), f.socket), "recovery_target_action=promote")
+	copied.start(t, "restore_command="+RecoveryCommand(testBinary(t), f.socket), "recovery_target_action=promote")
 	waitFor(t, "the end of recovery", func() bool { return copied.sql(t, "SELECT pg_is_in_recovery()::text") == "false" })
 	if n := copied.sql(t, "SELECT count(*)::text FROM t"); n != "25" {
 		t.Errorf("%s rows of 25", n)
@@ -204,7 +204,7 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	copied.account.own(t, copied.data())
-	restore := "restore_command=" + RecoveryCommand(program(t), f.socket)
+	restore := "restore_command=" + RecoveryCommand(testBinary(t), f.socket)
 	// retries runs act and waits until restore_command reports one more failure that it will retry.
 	retries := func(failure string, act func()) {
 		t.Helper()
@@ -277,7 +277,7 @@ func TestKilledServiceLosesNothing(t *testing.T) {
 // startService archives a server's WAL in a subprocess until kill is called.
 func startService(t *testing.T, s *server, d *daemon) (kill func()) {
 	t.Helper()
-	cmd := exec.Command(program(t), "serve", d.home, d.repo, s.wal(), strconv.Itoa(s.account.uid))
+	cmd := exec.Command(testBinary(t), "serve", d.home, d.repo, s.wal(), strconv.Itoa(s.account.uid))
 	cmd.Stderr = os.Stderr
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ type request struct {
 
 // response is a JSON line from the service. Any number of codeWait responses may precede the final one. A
 // successful fetch response is followed by Size bytes of content.
-type answer struct {
+type response struct {
 	Code  code   `json:"code"`
 	Error string `json:"error,omitempty"`
 	Size  int64  `json:"size,omitempty"`
@@ -37,8 +37,8 @@ const (
 	codeFailed code = "failed"
 	// codeStopping means that PostgreSQL's archiver should exit.
 	codeStopping code = "stopping"
-	// codeRefused means that the request is invalid or not allowed.
-	codeRefused code = "refused"
+	// codeRejected means that the request is invalid or not allowed.
+	codeRejected code = "refused"
 )
 
 const (
@@ -48,9 +48,9 @@ const (
 	requestLimit   = 4096
 	requestTimeout = 5 * time.Second
 	// The service sends codeWait every keepaliveInterval while it processes a request. A client times out if it
-	// receives nothing for silenceTimeout.
+	// receives nothing for responseTimeout.
 	keepaliveInterval = 3 * time.Second
-	silenceTimeout    = 20 * time.Second
+	responseTimeout   = 20 * time.Second
 	// sendTimeout is the write timeout.
 	sendTimeout = 20 * time.Second
 	// maxSocketPath is the maximum length in bytes of a Unix socket path on Linux. See

@@ -244,7 +244,7 @@ func TestStandbyNeedNotArchiveExpiredWAL(t *testing.T) {
 	if err := b.Push(t.Context(), segmentFile(11)); err != nil {
 		t.Error("a segment that no backup needs:", err)
 	}
-	if err := b.Push(t.Context(), segmentFile(12)); !errors.Is(err, ErrNotYet) {
+	if err := b.Push(t.Context(), segmentFile(12)); !errors.Is(err, ErrNotYetArchived) {
 		t.Error("a segment that a backup needs:", err)
 	}
 }
@@ -299,7 +299,7 @@ func windowNotation(r RecoveryWindow) string {
 	return text
 }
 
-func TestReachReadsTheRepository(t *testing.T) {
+func TestFindRecoveryWindowReadsTheRepository(t *testing.T) {
 	repo := newRepository(t, systemID)
 	for _, name := range segments(t, "1:4-6 2:6-8") {
 		storeFile(t, repo, name, []byte("WAL"))

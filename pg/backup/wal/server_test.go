@@ -88,10 +88,10 @@ func newServer(t testing.TB) *server {
 	s := newEmptyServer(t)
 	template.Do(func() {
 		s.run(t, "initdb", "-D", s.data(), "-U", "postgres", "-A", "trust", "--no-sync", "--wal-segsize=1", "--locale=C")
-		copyDir(t, s.data(), filepath.Join(filepath.Dir(program(t)), "template"))
+		copyDir(t, s.data(), filepath.Join(filepath.Dir(testBinary(t)), "template"))
 	})
 	if _, err := os.Stat(s.data()); err != nil {
-		copyDir(t, filepath.Join(filepath.Dir(program(t)), "template"), s.data())
+		copyDir(t, filepath.Join(filepath.Dir(testBinary(t)), "template"), s.data())
 	}
 	return s
 }
@@ -302,7 +302,7 @@ func (d *daemon) begin(t testing.TB, s *server) {
 
 // archiving returns the settings with which a server archives through the daemon.
 func (d *daemon) archiving(t testing.TB) []string {
-	return []string{"archive_mode=always", "archive_command=" + ArchiveCommand(program(t), d.socket, filepath.Join(d.home, "ahead"))}
+	return []string{"archive_mode=always", "archive_command=" + ArchiveCommand(testBinary(t), d.socket, filepath.Join(d.home, "ahead"))}
 }
 
 // stored returns the number of segments in the repository.

@@ -95,7 +95,7 @@ func (s *Service) Serve(ctx context.Context) error {
 func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	if err := s.authorize(conn); err != nil {
 		s.cfg.Logger.Warn().Err(err).Msg("rejected a connection to the WAL socket")
-		_ = send(conn, answer{Code: codeRefused, Error: err.Error()})
+		_ = send(conn, response{Code: codeRejected, Error: err.Error()})
 		return
 	}
 	lines := bufio.NewReader(io.LimitReader(conn, requestLimit))
@@ -103,7 +103,7 @@ func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 	line, err := lines.ReadBytes('\n')
 	var r request
 	if err != nil || json.Unmarshal(line, &r) != nil || r.V != protocolVersion {
-		_ = send(conn, answer{Code: codeRefused, Error: "invalid request; make sure that archive_command and " +
+		_ = send(conn, response{Code: codeRejected, Error: "invalid request; make sure that archive_command and " +
 			"restore_command start the same version of ramd"})
 		return
 	}
@@ -161,7 +161,7 @@ func sendKeepalives(conn net.Conn) (stop func()) {
 			case <-done:
 				return
 			case <-tick.C:
-				if send(conn, answer{Code: codeWait}) != nil {
+				if send(conn, response{Code: codeWait}) != nil {
 					return
 				}
 			}
@@ -173,39 +173,39 @@ func sendKeepalives(conn net.Conn) (stop func()) {
 	}
 }
 
-func (s *Service) handle(ctx context.Context, r request) (answer, *os.File) {
+func (s *Service) handle(ctx context.Context, r request) (response, *os.File) {
 	switch r.Op {
 	case opPush:
-		return pushAnswer(s.cfg.Push(ctx, r.File)), nil
+		return pushResponse(s.cfg.Push(ctx, r.File)), nil
 	case opFetch:
 		return s.fetch(ctx, r.File)
 	}
-	return answer{Code: codeRefused, Error: fmt.Sprintf("unknown request %q; make sure that archive_command and "+
+	return response{Code: codeRejected, Error: fmt.Sprintf("unknown request %q; make sure that archive_command and "+
 		"restore_command start the same version of ramd", r.Op)}, nil
 }
 
-func pushAnswer(err error) answer {
+func pushResponse(err error) response {
 	switch {
 	case err == nil:
-		return answer{Code: codeOK}
+		return response{Code: codeOK}
 	case errors.Is(err, ErrStopping):
-		return answer{Code: codeStopping, Error: err.Error()}
+		return response{Code: codeStopping, Error: err.Error()}
 	}
-	return answer{Code: codeFailed, Error: err.Error()}
+	return response{Code: codeFailed, Error: err.Error()}
 }
 
-func (s *Service) fetch(ctx context.Context, file string) (answer, *os.File) {
+func (s *Service) fetch(ctx context.Context, file string) (response, *os.File) {
 	content, err := s.cfg.Fetch(ctx, file)
 	if errors.Is(err, ErrNotFound) {
-		return answer{Code: codeMissing, Error: err.Error()}, nil
+		return response{Code: codeMissing, Error: err.Error()}, nil
 	}
 	if err != nil {
-		return answer{Code: codeFailed, Error: err.Error()}, nil
+		return response{Code: codeFailed, Error: err.Error()}, nil
 	}
 	info, err := content.Stat()
 	if err != nil {
 		content.Close()
-		return answer{Code: codeFailed, Error: err.Error()}, nil
+		return response{Code: codeFailed, Error: err.Error()}, nil
 	}
-	return answer{Code: codeOK, Size: info.Size()}, content
+	return response{Code: codeOK, Size: info.Size()}, content
 }

@@ -39,7 +39,7 @@ func TestExitCodesOfPush(t *testing.T) {
 	}{
 		{"archived", nil, 0, ""},
 		{"failed", errors.New("the disk is full"), 1, "ramd wal push: " + segmentFile(1) + ": the disk is full\n"},
-		{"not yet", ErrNotYet, 1, "the primary has not archived this file yet"},
+		{"not yet", ErrNotYetArchived, 1, "the primary has not archived this file yet"},
 		{"stopping", ErrStopping, 255, "the server is shutting down"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestClientWaitsForALongPush(t *testing.T) {
 	}
 }
 
-func TestDisconnectedClientEndsItsPush(t *testing.T) {
+func TestClientDisconnectCancelsPush(t *testing.T) {
 	ended := make(chan struct{})
 	socket := newTestService(t, func(ctx context.Context, _ string) error {
 		<-ctx.Done()
@@ -139,7 +139,7 @@ func TestDisconnectedClientEndsItsPush(t *testing.T) {
 	}
 }
 
-func TestInvalidRequestsAreRefused(t *testing.T) {
+func TestInvalidRequestsAreRejected(t *testing.T) {
 	socket := newTestService(t, func(context.Context, string) error { return nil }, nil)
 	for _, text := range []string{"\n", "GET / HTTP/1.1\n", `{"v":2,"op":"push"}` + "\n", `{"v":1,"op":"delete"}` + "\n", strings.Repeat("x", 5000)} {
 		conn, err := net.Dial("unix", socket)
@@ -169,7 +169,7 @@ func TestOnlyRamdAndPostgreSQLMayUseTheSocket(t *testing.T) {
 	}
 	run(t, s.Serve)
 	push := func(uid int) int {
-		cmd := account{uid, uid}.command(program(t), "wal", "push", "--socket", socket, segmentFile(1))
+		cmd := account{uid, uid}.command(testBinary(t), "wal", "push", "--socket", socket, segmentFile(1))
 		_ = cmd.Run()
 		return cmd.ProcessState.ExitCode()
 	}
@@ -273,7 +273,7 @@ func TestCommandsAreQuotedForPostgreSQLAndTheShell(t *testing.T) {
 	check(ArchiveCommand(ramd, socket, dir), "", 0)
 }
 
-func TestClientGivesUpWhenRamdHangs(t *testing.T) {
+func TestClientTimesOutWhenRamdHangs(t *testing.T) {
 	socket := filepath.Join(tempDir(t), "s")
 	l, err := net.Listen("unix", socket)
 	if err != nil {

@@ -142,7 +142,7 @@ func readyFiles(as sysuser.User, dir string) ([]string, error) {
 // recordPush records the result for a file that PostgreSQL requested.
 func (a *Archiver) recordPush(file string, err error) {
 	switch {
-	case errors.Is(err, ErrStopping) || errors.Is(err, ErrNotYet) || errors.Is(err, ErrNoRole) || errors.Is(err, ErrEnded):
+	case errors.Is(err, ErrStopping) || errors.Is(err, ErrNotYetArchived) || errors.Is(err, ErrNoRole) || errors.Is(err, ErrClosed):
 	case err != nil:
 		a.recordFailure(file, err)
 	default:

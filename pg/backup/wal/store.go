@@ -58,7 +58,7 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 var errNotAuthentic = errors.New("the stored object is not authentic")
 
 // checkExisting returns nil if the existing object for a file makes an upload unnecessary. It returns errNotAuthentic
-// or backup.ErrDamaged if the object is unusable. It returns ErrDifferent if the content differs, even if the object is
+// or backup.ErrDamaged if the object is unusable. It returns ErrContentMismatch if the content differs, even if the object is
 // also damaged after the first difference.
 func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, file, object string, f *os.File) error {
 	authentic, err := r.IsAuthentic(ctx, object)
@@ -70,7 +70,7 @@ func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, fi
 	}
 	err = compare(ctx, r, object, f)
 	switch {
-	case !errors.Is(err, ErrDifferent):
+	case !errors.Is(err, ErrContentMismatch):
 		return err
 	case name.Kind == pg.PartialWALSegment:
 		// Two servers can leave a timeline at different points in the same segment, and each then has a partial
@@ -81,7 +81,7 @@ func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, fi
 	return acceptAbandoned(ctx, r, file, f, err)
 }
 
-// acceptAbandoned returns nil instead of ErrDifferent for the segment in which the cluster left a timeline. Every
+// acceptAbandoned returns nil instead of ErrContentMismatch for the segment in which the cluster left a timeline. Every
 // standby that was receiving that segment has a copy. With archive_mode = always, PostgreSQL archives it under its full
 // name even though it is incomplete, and the bytes after the end of WAL differ between servers. As with partial
 // segments, storing one copy is enough.
@@ -134,7 +134,7 @@ func checkHistory(f io.ReaderAt, size int64, t pg.Timeline) error {
 // replace overwrites a damaged or unauthenticated object, which would otherwise block archiving permanently. It keeps a
 // copy of the old object.
 func replace(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, workers int) error {
-	if err := r.SetAside(ctx, object); err != nil {
+	if err := r.Quarantine(ctx, object); err != nil {
 		return err
 	}
 	return create(ctx, r, object, f, backup.CreateOptions{Workers: workers})
@@ -154,7 +154,7 @@ func create(ctx context.Context, r *cachedRepository, object string, f io.Reader
 	return err
 }
 
-// compare returns ErrDifferent if the content of an object differs from that of f.
+// compare returns ErrContentMismatch if the content of an object differs from that of f.
 func compare(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt) error {
 	stored, err := r.Read(ctx, object)
 	if err != nil {
@@ -167,7 +167,7 @@ func compare(ctx context.Context, r *cachedRepository, object string, f io.Reade
 	}
 	if !same {
 		return fileError{fmt.Errorf("%w: another server archives to this repository, or this server was restored without ram; "+
-			"find out which content is correct, and if it is this server's, move %s out of the repository", ErrDifferent, object)}
+			"find out which content is correct, and if it is this server's, move %s out of the repository", ErrContentMismatch, object)}
 	}
 	return nil
 }

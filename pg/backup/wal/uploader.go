@@ -57,7 +57,7 @@ func (a *Archiver) Run(ctx context.Context) error {
 	}
 	defer a.repository.close()
 	defer u.awaitUploads()
-	defer close(a.ended)
+	defer close(a.done)
 	for {
 		select {
 		case <-ctx.Done():

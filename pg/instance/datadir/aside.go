@@ -63,7 +63,7 @@ func (d *Dir) HasReplaced() bool {
 // transactions that the cluster lacks.
 type KeepWAL struct {
 	// Reason is recorded with the WAL. If it is empty, no WAL is preserved.
-	Why string
+	Reason string
 	// Timeline is the cluster's current timeline.
 	Timeline pg.Timeline
 	// MinGeneration is the lowest generation whose WAL is preserved. Older generations were discarded by an operator.
@@ -98,7 +98,7 @@ func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
 // is not taken from the current control file, which may come from an old backup.
 func (d *Dir) keepWALOf(ctx context.Context, path string, keep KeepWAL) error {
 	mark, _, err := ReadMarker(d.User, path)
-	if err != nil || keep.Why == "" || mark.Generation < keep.MinGeneration {
+	if err != nil || keep.Reason == "" || mark.Generation < keep.MinGeneration {
 		return err
 	}
 	var wal pg.DivergedWAL
@@ -114,29 +114,29 @@ func (d *Dir) keepWALOf(ctx context.Context, path string, keep KeepWAL) error {
 	if wal.Transactions == 0 {
 		return nil
 	}
-	return d.KeepWAL(ctx, path, wal, keep.Why)
+	return d.KeepWAL(ctx, path, wal, keep.Reason)
 }
 
-// RemoveFormer removes this node's previous data directory at path, after the data has moved to Path. It leaves a
+// RemovePrevious removes this node's previous data directory at path, after the data has moved to Path. It leaves a
 // directory that belongs to another node untouched, and returns ErrRunning if a server is running there.
-func (d *Dir) RemoveFormer(path string) error {
+func (d *Dir) RemovePrevious(path string) error {
 	d.changing.Lock()
 	defer d.changing.Unlock()
 	m, marked, err := ReadMarker(d.User, path)
 	if err != nil || !marked || path == d.Path {
 		return err
 	}
-	if !d.made(m) {
+	if !d.isOwn(m) {
 		d.Logger.Warn().Str("path", path).Msg("kept the previous data directory, which is marked as another node's; " +
 			"remove it manually if it is not needed")
 		return nil
 	}
-	former := Dir{Config: d.Config}
-	former.Path = path
-	if err := errors.Join(former.CheckStopped(), d.removeTablespaces(path)); err != nil {
+	previous := Dir{Config: d.Config}
+	previous.Path = path
+	if err := errors.Join(previous.CheckStopped(), d.removeTablespaces(path)); err != nil {
 		return err
 	}
-	if err := errors.Join(d.giveUpReserves(path), d.User.RemoveAll(path)); err != nil {
+	if err := errors.Join(d.freeReserves(path), d.User.RemoveAll(path)); err != nil {
 		return fmt.Errorf("remove the previous data directory: %w", err)
 	}
 	d.Logger.Info().Str("path", path).Str("now", d.Path).Msg("removed the previous data directory")
@@ -147,7 +147,7 @@ func (d *Dir) RemoveFormer(path string) error {
 // is no data directory. ram never removes a retired directory automatically.
 //
 // Retire returns ErrRunning if a server is running on the directory, ErrForeign if it is not a data directory, and
-// ErrPlace if it cannot be renamed.
+// ErrNotReplaceable if it cannot be renamed.
 func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, error) {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -158,10 +158,10 @@ func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, 
 	if state == pg.DirForeign {
 		return "", fmt.Errorf("%s %w; move it away yourself", d.Path, ErrForeign)
 	}
-	if err := errors.Join(d.CheckStopped(), d.checkPlace()); err != nil {
+	if err := errors.Join(d.CheckStopped(), d.checkRenamable()); err != nil {
 		return "", err
 	}
-	if err := errors.Join(d.giveUpReserves(d.Path), d.markRemoved(at, reason, nil)); err != nil {
+	if err := errors.Join(d.freeReserves(d.Path), d.markRemoved(at, reason, nil)); err != nil {
 		return "", err
 	}
 	path, err := d.freeName(d.Path+removedData, at)
@@ -176,12 +176,12 @@ func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, 
 }
 
 // markRemoved records in the marker when and why the data directory is retired.
-func (d *Dir) markRemoved(at time.Time, why string, diverged *pg.DivergedWAL) error {
+func (d *Dir) markRemoved(at time.Time, reason string, diverged *pg.DivergedWAL) error {
 	m, _, err := ReadMarker(d.User, d.Path)
 	if err != nil {
 		return err
 	}
-	m.Removed, m.Diverged = removedText(at, why), diverged
+	m.Removed, m.Diverged = removedText(at, reason), diverged
 	return d.WriteMarker(d.Path, m)
 }
 

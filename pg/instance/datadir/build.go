@@ -35,10 +35,10 @@ type Build struct {
 // Replace builds a new data directory next to the old one and then swaps the two. The old one is kept until
 // RemoveReplaced, or permanently if b.Retain is set. Replace must be called within Change.
 //
-// It returns ErrRunning if a server is running on the old directory, ErrPlace if that directory cannot be renamed, and
+// It returns ErrRunning if a server is running on the old directory, ErrNotReplaceable if that directory cannot be renamed, and
 // ErrBuilding if another process is building one.
 func (d *Dir) Replace(b Build) error {
-	defer d.endBuild()
+	defer d.unlockBuild()
 	if err := d.prepareBuild(*b.Marker); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (d *Dir) prepareBuild(m Marker) error {
 	if err := d.User.MakeParents(d.Path); err != nil {
 		return fmt.Errorf("create the parent of the data directory: %w; create it manually or change data_dir", err)
 	}
-	if err := d.checkPlace(); err != nil {
+	if err := d.checkRenamable(); err != nil {
 		return err
 	}
 	if err := d.PrepareState(); err != nil {
@@ -97,8 +97,8 @@ func (d *Dir) prepareBuild(m Marker) error {
 	return d.User.MakeDir(d.buildData())
 }
 
-// endBuild releases the build lock.
-func (d *Dir) endBuild() {
+// unlockBuild releases the build lock.
+func (d *Dir) unlockBuild() {
 	if d.buildLock != nil {
 		d.buildLock.Close()
 		d.buildLock = nil
@@ -120,10 +120,10 @@ func (d *Dir) install(m Marker, files pg.ConfigFiles) error {
 	if err := d.WriteMarker(d.buildData(), m); err != nil {
 		return err
 	}
-	if err := d.KeepingLog(files, func() error { return d.swapIn(m) }); err != nil {
+	if err := d.WithLogPreserved(files, func() error { return d.swapIn(m) }); err != nil {
 		return err
 	}
-	return errors.Join(d.finishWAL(), d.forgetCertificate())
+	return errors.Join(d.finishWAL(), d.removeSavedCertificate())
 }
 
 // discardBuild removes buildDir. The marker is removed last, so that the remaining files can always be identified as
@@ -159,7 +159,7 @@ func (d *Dir) checkOwnBuild() error {
 	if err != nil {
 		return err
 	}
-	if marked && d.made(m) {
+	if marked && d.isOwn(m) {
 		return nil
 	}
 	for _, entry := range entries {
@@ -171,10 +171,10 @@ func (d *Dir) checkOwnBuild() error {
 	return nil
 }
 
-// endOrphans kills processes that a previous ramd started and that are still writing to buildDir. When ramd is killed,
+// killOrphans kills processes that a previous ramd started and that are still writing to buildDir. When ramd is killed,
 // the kernel kills its direct children but not the child of pg_basebackup, which would hold the replication slot
 // forever.
-func (d *Dir) endOrphans() {
+func (d *Dir) killOrphans() {
 	processes, _ := procfs.AllProcs()
 	found := false
 	for _, p := range processes {
@@ -187,7 +187,7 @@ func (d *Dir) endOrphans() {
 		d.Logger.Warn().Int("pid", p.PID).Str("program", filepath.Base(args[0])).Msg("killed a process that a previous ramd had started")
 	}
 	if found {
-		time.Sleep(sourceNotices)
+		time.Sleep(slotReleaseDelay)
 	}
 	// A temporary server of a restore has child processes without the directory in their
 	// command line.
@@ -198,6 +198,6 @@ func (d *Dir) endOrphans() {
 	}
 }
 
-// sourceNotices is how long the source of a clone may need to release the replication slot
+// slotReleaseDelay is how long the source of a clone may need to release the replication slot
 // after its client was killed.
-const sourceNotices = 300 * time.Millisecond
+const slotReleaseDelay = 300 * time.Millisecond

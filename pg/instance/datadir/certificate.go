@@ -50,7 +50,7 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	if _, rewinding, _ := d.Rewinding(mark); rewinding && d.User.Owns(saved) {
 		return nil
 	}
-	err = d.forgetCertificate()
+	err = d.removeSavedCertificate()
 	for name, relative := range d.certificateFiles(files) {
 		target := d.followInside(relative)
 		path, copied := filepath.Join(d.Path, target), filepath.Join(saved, name)
@@ -107,11 +107,11 @@ func (d *Dir) relative(path string) (relative string, inside bool) {
 // read-only files and on symlinks.
 func (d *Dir) RemoveCertificate(files pg.ConfigFiles) error {
 	return d.withSavedCertificate(d.Path, files, func(_, path, target string) error {
-		return errors.Join(d.removeIfThere(path), d.removeIfThere(target))
+		return errors.Join(d.removeIfExists(path), d.removeIfExists(target))
 	})
 }
 
-func (d *Dir) removeIfThere(path string) error {
+func (d *Dir) removeIfExists(path string) error {
 	if err := d.User.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -129,7 +129,7 @@ func (d *Dir) restoreCertificateTo(dir string, files pg.ConfigFiles) error {
 			return err
 		}
 		link, err := filepath.Rel(filepath.Dir(path), target)
-		return errors.Join(err, d.User.MakeParents(path), d.removeIfThere(path), d.User.Symlink(link, path))
+		return errors.Join(err, d.User.MakeParents(path), d.removeIfExists(path), d.User.Symlink(link, path))
 	})
 }
 
@@ -155,7 +155,9 @@ func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(sav
 	return nil
 }
 
-func (d *Dir) forgetCertificate() error { return d.User.WithRoot().RemoveAll(d.savedCertificateDir()) }
+func (d *Dir) removeSavedCertificate() error {
+	return d.User.WithRoot().RemoveAll(d.savedCertificateDir())
+}
 
 // copyPrivately copies a symlink as is, or a regular file with access for PostgreSQL's user only. PostgreSQL accepts a
 // group-readable key only if it is owned by root.

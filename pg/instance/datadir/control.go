@@ -57,13 +57,13 @@ const controlTries = 10
 
 // dumpControl reads a control file with pg_controldata, for formats that package pg does not support.
 func (d *Dir) dumpControl(ctx context.Context, dir string) (pg.ControlData, error) {
-	var out, complaints bytes.Buffer
+	var out, stderr bytes.Buffer
 	err := d.Run(ctx, program.Command{Program: "pg_controldata", Args: []string{"-D", dir}, Stdout: &out, Line: func(text string) bool {
-		complaints.WriteString(text + "\n")
+		stderr.WriteString(text + "\n")
 		return true
 	}})
 	if err != nil {
 		return pg.ControlData{}, err
 	}
-	return pg.ParseControlDump(complaints.String() + out.String())
+	return pg.ParseControlDump(stderr.String() + out.String())
 }

@@ -12,7 +12,7 @@ import (
 
 // The test cannot create a valid file of an unknown format. pg_controldata also prints the values of a damaged file,
 // with a warning; they must not be used.
-func TestADamagedControlFileOfAnUnknownFormatIsNotBelieved(t *testing.T) {
+func TestDamagedControlFileOfUnknownFormatIsRejected(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	path := filepath.Join(n.DataDir(), "global", "pg_control")
 	file, err := os.ReadFile(path)

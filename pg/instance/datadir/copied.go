@@ -76,9 +76,9 @@ func (d *Dir) beginsAt(name string, at pg.LSN) bool {
 // errIncomplete is returned for a data directory that lacks files, or shares them with another server.
 var errIncomplete = errors.New("the data directory is incomplete")
 
-// CheckCopied returns an error if the WAL directory or a tablespace of a pre-seeded data directory is missing, or is in
+// CheckPreseeded returns an error if the WAL directory or a tablespace of a pre-seeded data directory is missing, or is in
 // use by another server on this host.
-func (d *Dir) CheckCopied() error {
+func (d *Dir) CheckPreseeded() error {
 	if _, err := d.User.ReadDir(filepath.Join(d.Path, "pg_wal")); err != nil {
 		return fmt.Errorf("%w: %w", errIncomplete, err)
 	}
@@ -87,20 +87,20 @@ func (d *Dir) CheckCopied() error {
 			return err
 		}
 	}
-	places, err := d.copiedTablespaces()
-	if err != nil || len(places) == 0 {
+	tsDirs, err := d.preseededTablespaces()
+	if err != nil || len(tsDirs) == 0 {
 		return err
 	}
 	used, err := d.usedOnHost(d.Path)
 	if err != nil {
 		return err
 	}
-	for _, place := range places {
-		if used[place] {
-			return fmt.Errorf("%w: another server on this host uses its tablespace %s", errIncomplete, place)
+	for _, tsDir := range tsDirs {
+		if used[tsDir] {
+			return fmt.Errorf("%w: another server on this host uses its tablespace %s", errIncomplete, tsDir)
 		}
-		if empty, err := d.User.WithoutRoot().IsEmptyOrAbsent(place); err != nil || empty {
-			return fmt.Errorf("%w: its tablespace %s is empty", errIncomplete, place)
+		if empty, err := d.User.WithoutRoot().IsEmptyOrAbsent(tsDir); err != nil || empty {
+			return fmt.Errorf("%w: its tablespace %s is empty", errIncomplete, tsDir)
 		}
 	}
 	return nil
@@ -120,32 +120,32 @@ func (d *Dir) checkWAL(wal string) error {
 	return nil
 }
 
-// copiedTablespaces returns the tablespace directories. If tablespace_map exists, it takes precedence, because
+// preseededTablespaces returns the tablespace directories. If tablespace_map exists, it takes precedence, because
 // PostgreSQL recreates the symlinks from it.
-func (d *Dir) copiedTablespaces() (places []string, err error) {
+func (d *Dir) preseededTablespaces() (tsDirs []string, err error) {
 	text, exists, err := d.User.ReadFile(filepath.Join(d.Path, "tablespace_map"))
 	if err != nil {
 		return nil, err
 	}
 	if exists {
 		for line := range strings.Lines(string(text)) {
-			if _, place, ok := strings.Cut(strings.TrimRight(line, "\n"), " "); ok {
-				places = append(places, place)
+			if _, tsDir, ok := strings.Cut(strings.TrimRight(line, "\n"), " "); ok {
+				tsDirs = append(tsDirs, tsDir)
 			}
 		}
-		return places, nil
+		return tsDirs, nil
 	}
 	links, err := TablespaceLinks(d.User, d.Path)
-	for _, place := range links {
-		places = append(places, place)
+	for _, tsDir := range links {
+		tsDirs = append(tsDirs, tsDir)
 	}
-	return places, err
+	return tsDirs, err
 }
 
-// UseCopied turns a stopped, pre-seeded data directory into this node's standby. The marker is written last, so an
+// UsePreseeded turns a stopped, pre-seeded data directory into this node's standby. The marker is written last, so an
 // interrupted call must be repeated. term is nonzero for a primary's directory that can follow the primary of that term
 // without a rewind.
-func (d *Dir) UseCopied(generation, term uint64, control pg.ControlData) error {
+func (d *Dir) UsePreseeded(generation, term uint64, control pg.ControlData) error {
 	if err := d.SetSignalFile(filepath.Join(d.Path, StandbySignal), true); err != nil {
 		return err
 	}

@@ -90,8 +90,8 @@ var (
 	ErrWrongSystem = errors.New("belongs to another cluster")
 	// ErrRunning is returned when a server runs on a data directory that must not be in use.
 	ErrRunning = errors.New("a server is running on the data directory")
-	// ErrPlace is returned when the data directory cannot be renamed, and therefore cannot be replaced.
-	ErrPlace = errors.New("cannot be used as a data directory, which ram must be able to rename")
+	// ErrNotReplaceable is returned when the data directory cannot be renamed, and therefore cannot be replaced.
+	ErrNotReplaceable = errors.New("cannot be used as a data directory, which ram must be able to rename")
 )
 
 // Resolve returns an absolute path in which the symbolic links of all existing elements are resolved. A data directory
@@ -153,9 +153,9 @@ func (d *Dir) CheckStopped() error {
 	return nil
 }
 
-// checkPlace returns an error if the data directory cannot be renamed, or PostgreSQL's user
+// checkRenamable returns an error if the data directory cannot be renamed, or PostgreSQL's user
 // cannot reach it.
-func (d *Dir) checkPlace() error {
+func (d *Dir) checkRenamable() error {
 	path, parent := d.Path, filepath.Dir(d.Path)
 	mounted, err := isMountPoint(path)
 	if err != nil {
@@ -163,17 +163,17 @@ func (d *Dir) checkPlace() error {
 	}
 	if mounted {
 		return fmt.Errorf("%s %w: it is a mount point; set data_dir to a directory inside, such as %s",
-			path, ErrPlace, filepath.Join(path, "data"))
+			path, ErrNotReplaceable, filepath.Join(path, "data"))
 	}
 	if err := d.User.CheckWritable(parent); err != nil {
 		return fmt.Errorf("%s %w: its parent directory is not writable: %w; make %s writable for system user %s or change data_dir",
-			path, ErrPlace, err, parent, d.User.Name)
+			path, ErrNotReplaceable, err, parent, d.User.Name)
 	}
-	return d.User.CheckReach(parent)
+	return d.User.CheckTraversal(parent)
 }
 
-// TryPlace returns an error if a data directory cannot be created at Path. It leaves no files behind.
-func (d *Dir) TryPlace() error {
+// CheckCreatable returns an error if a data directory cannot be created at Path. It leaves no files behind.
+func (d *Dir) CheckCreatable() error {
 	parent := filepath.Dir(d.Path)
 	for {
 		if _, err := os.Lstat(parent); !errors.Is(err, fs.ErrNotExist) {
@@ -190,9 +190,9 @@ func (d *Dir) TryPlace() error {
 		return fmt.Errorf("data directory %s cannot be created: %w; correct that, or change data_dir", d.Path, err)
 	}
 	if parent == filepath.Dir(d.Path) {
-		return d.checkPlace()
+		return d.checkRenamable()
 	}
-	return d.User.CheckReach(parent)
+	return d.User.CheckTraversal(parent)
 }
 
 // isMountPoint reads the kernel's table of mounts, which also contains bind mounts within one

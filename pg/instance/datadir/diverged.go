@@ -46,8 +46,8 @@ func (d *Dir) Diverged(ctx context.Context, dir string, other pg.TimelineHistory
 	if err != nil {
 		return pg.DivergedWAL{}, err
 	}
-	fork, parted := own.Fork(other)
-	if !parted {
+	fork, diverged := own.Fork(other)
+	if !diverged {
 		return pg.DivergedWAL{}, nil
 	}
 	dump := pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: own.Timeline, From: fork.LSN}}
@@ -86,7 +86,7 @@ func (d *Dir) DumpWAL(ctx context.Context, dir string, from pg.Switchpoint, dump
 
 // KeepWAL copies diverged WAL and the timeline history files from the data directory dir to a new directory next to
 // Path, which ram never removes automatically. It does nothing if that WAL has already been preserved.
-func (d *Dir) KeepWAL(ctx context.Context, dir string, wal pg.DivergedWAL, why string) error {
+func (d *Dir) KeepWAL(ctx context.Context, dir string, wal pg.DivergedWAL, reason string) error {
 	kept, err := d.Kept()
 	if err != nil || slices.ContainsFunc(kept, func(k pg.KeptFiles) bool {
 		return k.WAL != nil && k.WAL.Timeline == wal.Timeline && k.WAL.From == wal.From
@@ -112,7 +112,7 @@ func (d *Dir) KeepWAL(ctx context.Context, dir string, wal pg.DivergedWAL, why s
 			"previously kept files)", wal, err, d.Node)
 	}
 	if err := d.WriteMarker(unfinished, Marker{
-		Cluster: d.Cluster, Node: d.Node, Removed: removedText(at, why),
+		Cluster: d.Cluster, Node: d.Node, Removed: removedText(at, reason),
 		Diverged: &wal,
 	}); err != nil {
 		return err
@@ -121,7 +121,7 @@ func (d *Dir) KeepWAL(ctx context.Context, dir string, wal pg.DivergedWAL, why s
 		return err
 	}
 	d.Logger.Warn().Str("path", path).Stringer("wal", wal).Uint32("timeline", uint32(wal.Timeline)).
-		Stringer("from", wal.From).Stringer("to", wal.To).Str("reason", why).Msg("kept WAL that only this node has")
+		Stringer("from", wal.From).Stringer("to", wal.To).Str("reason", reason).Msg("kept WAL that only this node has")
 	return d.User.SyncDir(filepath.Dir(path))
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// FormerConfigDir returns the directory that holds the server's configuration files from before its adoption. It is in
+// OriginalConfigDir returns the directory that holds the server's configuration files from before its adoption. It is in
 // StateDir, because a clone would overwrite anything in the data directory.
-func (d *Dir) FormerConfigDir() string { return filepath.Join(d.StateDir, "before-ram") }
+func (d *Dir) OriginalConfigDir() string { return filepath.Join(d.StateDir, "before-ram") }
 
 // ConfigNames returns the names of the existing configuration files in the data directory that ramd would overwrite.
 func (d *Dir) ConfigNames() (names []string, err error) {
@@ -32,23 +32,23 @@ func (d *Dir) ConfigNames() (names []string, err error) {
 }
 
 // Adopt places an existing data directory under ram's management: it saves the named configuration files in
-// FormerConfigDir and then writes the marker. The server may be running.
+// OriginalConfigDir and then writes the marker. The server may be running.
 func (d *Dir) Adopt(names []string, generation uint64) error {
 	return d.Locked(func() error {
-		if err := d.keepFormer(names); err != nil {
+		if err := d.saveOriginalConfig(names); err != nil {
 			return fmt.Errorf("save the original configuration files: %w", err)
 		}
 		return d.WriteMarker(d.Path, Marker{Cluster: d.Cluster, Node: d.Node, Generation: generation})
 	})
 }
 
-// keepFormer atomically copies the named files from the data directory to FormerConfigDir.
-func (d *Dir) keepFormer(names []string) error {
+// saveOriginalConfig atomically copies the named files from the data directory to OriginalConfigDir.
+func (d *Dir) saveOriginalConfig(names []string) error {
 	if err := d.PrepareState(); err != nil {
 		return err
 	}
 	own := d.User.WithRoot() // the directory is ramd's, even if root privileges are not used for the data directory
-	dir := d.FormerConfigDir() + ".new"
+	dir := d.OriginalConfigDir() + ".new"
 	if err := errors.Join(own.RemoveAll(dir), own.MakeDir(dir)); err != nil {
 		return err
 	}
@@ -57,29 +57,29 @@ func (d *Dir) keepFormer(names []string) error {
 			return err
 		}
 	}
-	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.FormerConfigDir())); err != nil { // left by a failed attempt
+	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.OriginalConfigDir())); err != nil { // left by a failed attempt
 		return err
 	}
-	if err := own.Rename(dir, d.FormerConfigDir()); err != nil {
+	if err := own.Rename(dir, d.OriginalConfigDir()); err != nil {
 		return err
 	}
 	return program.User{}.SyncDir(d.StateDir)
 }
 
-// FormerConfig returns the current location of the configuration file that was at path before the adoption. replaced
-// reports whether ramd overwrites path, in which case the original is in FormerConfigDir.
-func (d *Dir) FormerConfig(path string) (former string, replaced bool) {
+// OriginalConfig returns the current location of the configuration file that was at path before the adoption. replaced
+// reports whether ramd overwrites path, in which case the original is in OriginalConfigDir.
+func (d *Dir) OriginalConfig(path string) (previous string, replaced bool) {
 	dir, err := Resolve(filepath.Dir(path))
 	isAt := func(file configText) bool { return file.name == filepath.Base(path) }
 	if err != nil || dir != d.Path || !slices.ContainsFunc(configTexts(&pg.ConfigFiles{}), isAt) {
 		return path, false
 	}
-	return filepath.Join(d.FormerConfigDir(), filepath.Base(path)), true
+	return filepath.Join(d.OriginalConfigDir(), filepath.Base(path)), true
 }
 
-// GiveBack rolls back Adopt and all later configuration changes. names lists the configuration files that existed
+// RollBackAdoption rolls back Adopt and all later configuration changes. names lists the configuration files that existed
 // before the adoption. It does nothing if the directory has no marker.
-func (d *Dir) GiveBack(names []string) error {
+func (d *Dir) RollBackAdoption(names []string) error {
 	return d.Locked(func() error {
 		if _, marked, err := ReadMarker(d.User, d.Path); err != nil || !marked {
 			return err // an earlier call completed the rollback, and the files may have been edited since
@@ -88,7 +88,7 @@ func (d *Dir) GiveBack(names []string) error {
 			path := filepath.Join(d.Path, file.name)
 			err := error(nil)
 			if slices.Contains(names, file.name) {
-				err = d.User.Copy(filepath.Join(d.FormerConfigDir(), file.name), path)
+				err = d.User.Copy(filepath.Join(d.OriginalConfigDir(), file.name), path)
 			} else if err = d.User.Remove(path); errors.Is(err, fs.ErrNotExist) {
 				err = nil
 			}

@@ -48,7 +48,7 @@ func existingServer(t *testing.T) *datadir.Dir {
 	return d
 }
 
-func TestServerThatIsGivenBackHasItsFormerConfiguration(t *testing.T) {
+func TestAdoptionRollbackRestoresConfiguration(t *testing.T) {
 	d := existingServer(t)
 	before := configOf(t, d.Path)
 	names, err := d.ConfigNames()
@@ -61,10 +61,10 @@ func TestServerThatIsGivenBackHasItsFormerConfiguration(t *testing.T) {
 	if err := d.WriteConfig(pg.ConfigFiles{Main: "include 'ram.conf'", Managed: "work_mem = 4MB", HBA: "local all all peer"}); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(before, configOf(t, d.FormerConfigDir())); diff != "" {
+	if diff := cmp.Diff(before, configOf(t, d.OriginalConfigDir())); diff != "" {
 		t.Errorf("kept (-before +now):\n%s", diff)
 	}
-	if err := d.GiveBack(names); err != nil {
+	if err := d.RollBackAdoption(names); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(before, configOf(t, d.Path)); diff != "" {
@@ -73,7 +73,7 @@ func TestServerThatIsGivenBackHasItsFormerConfiguration(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(d.Path, "postgresql.conf"), []byte("port = 5433"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := d.GiveBack(names); err != nil || configOf(t, d.Path)["postgresql.conf"] != "-rw-r----- port = 5433" {
+	if err := d.RollBackAdoption(names); err != nil || configOf(t, d.Path)["postgresql.conf"] != "-rw-r----- port = 5433" {
 		t.Errorf("it is given back once more, over what somebody has corrected: %v", err)
 	}
 }

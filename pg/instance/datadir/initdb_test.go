@@ -20,7 +20,7 @@ import (
 
 // ramd may have been killed before the marker was complete, or after it was removed and before
 // the directory was.
-func TestWhatHasNoMarkerYetOrNoMoreIsRemoved(t *testing.T) {
+func TestUnmarkedBuildDirectoryIsRemoved(t *testing.T) {
 	n := pgtest.New(t, "a")
 	for file, removed := range map[string]bool{"": true, datadir.MarkerFile + sysuser.TempSuffix: true, "strange": false} {
 		if err := os.MkdirAll(n.BuildDir(), 0o700); err != nil {
@@ -41,7 +41,7 @@ func TestWhatHasNoMarkerYetOrNoMoreIsRemoved(t *testing.T) {
 	}
 }
 
-func TestFirstServerFromNothing(t *testing.T) {
+func TestInit(t *testing.T) {
 	n := pgtest.New(t, "a")
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {
 		t.Errorf("before: %s", got)
@@ -86,7 +86,7 @@ func TestFirstServerFromNothing(t *testing.T) {
 	})
 }
 
-func TestInitSaysWhatInitdbSays(t *testing.T) {
+func TestInitReportsInitdbError(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -126,7 +126,7 @@ func TestForeignDirectoryIsNeverTouched(t *testing.T) {
 	}
 }
 
-func TestWhatIsInTheWayOfANewDirectoryIsNotRemoved(t *testing.T) {
+func TestForeignBuildDirectoryIsNotRemoved(t *testing.T) {
 	n := pgtest.New(t, "a")
 	precious := filepath.Join(n.BuildDir(), "precious")
 	if err := os.MkdirAll(precious, 0o755); err != nil {
@@ -138,11 +138,11 @@ func TestWhatIsInTheWayOfANewDirectoryIsNotRemoved(t *testing.T) {
 	}
 }
 
-func TestPlacesThatCannotHoldADataDirectory(t *testing.T) {
+func TestUnusableDataDirectoryPaths(t *testing.T) {
 	t.Run("mount point", func(t *testing.T) {
 		n := pgtest.New(t, "a")
 		mount(t, n.DataDir(), 0)
-		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrPlace, "is a mount point", filepath.Join(n.DataDir(), "data"))
+		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrNotReplaceable, "is a mount point", filepath.Join(n.DataDir(), "data"))
 	})
 	t.Run("parent that cannot be written", func(t *testing.T) {
 		parent := ""
@@ -151,7 +151,7 @@ func TestPlacesThatCannotHoldADataDirectory(t *testing.T) {
 			c.DataDir = filepath.Join(parent, "data")
 		})
 		mount(t, parent, syscall.MS_RDONLY)
-		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrPlace, "is not writable", "change data_dir")
+		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrNotReplaceable, "is not writable", "change data_dir")
 	})
 	t.Run("behind a directory that PostgreSQL's user cannot enter", func(t *testing.T) {
 		n := pgtest.New(t, "a", func(c *instance.Config) { c.DataDir = filepath.Join(filepath.Dir(c.DataDir), "closed", "data") })
@@ -186,7 +186,7 @@ func mount(t *testing.T, path string, flags uintptr) {
 }
 
 // Debian's data directories are in one that belongs to PostgreSQL's user.
-func TestNoDataDirectoryIsMadeWhereALinkOfPostgreSQLsUserLeads(t *testing.T) {
+func TestInitDoesNotFollowUntrustedSymlinkAsRoot(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("there are no rights of root's")
 	}

@@ -80,7 +80,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	if err != nil {
 		return pg.DataDirectory{}, err
 	}
-	found.Generation, found.RewoundForTerm, found.Copied = mark.Generation, mark.RewoundForTerm, !d.made(mark)
+	found.Generation, found.RewoundForTerm, found.Copied = mark.Generation, mark.RewoundForTerm, !d.isOwn(mark)
 	if dir == d.Path {
 		note, is, err := d.Rewinding(mark)
 		if err != nil {

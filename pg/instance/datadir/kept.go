@@ -22,14 +22,16 @@ const (
 )
 
 // removedText formats the value of Marker.Removed.
-func removedText(at time.Time, why string) string { return at.UTC().Format(time.RFC3339) + ": " + why }
+func removedText(at time.Time, reason string) string {
+	return at.UTC().Format(time.RFC3339) + ": " + reason
+}
 
 // Kept lists the unused files that this node retains on disk: retired data directories, diverged WAL and leftover
 // tablespaces, oldest first, followed by the directories that await RemoveReplaced. Sizes are not set; see KeptSize.
 func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 	var kept []pg.KeptFiles
 	for _, kind := range []string{removedData, keptWAL} {
-		paths, err := d.User.Beginning(d.Path + kind)
+		paths, err := d.User.PathsWithPrefix(d.Path + kind)
 		if err != nil {
 			return nil, err
 		}
@@ -42,8 +44,8 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 				return nil, err
 			}
 			k := pg.KeptFiles{Path: path, WAL: mark.Diverged, Reason: "it was replaced"}
-			if at, why, ok := strings.Cut(mark.Removed, ": "); ok {
-				k.Reason = why
+			if at, reason, ok := strings.Cut(mark.Removed, ": "); ok {
+				k.Reason = reason
 				k.At, _ = time.Parse(time.RFC3339, at)
 			}
 			kept = append(kept, k)
@@ -53,12 +55,12 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 	if err != nil {
 		return nil, err
 	}
-	for place, at := range left {
+	for tsDir, at := range left {
 		what := "a tablespace"
-		if d.holdsWAL(place) {
+		if d.holdsWAL(tsDir) {
 			what = "the WAL"
 		}
-		kept = append(kept, pg.KeptFiles{Path: place, At: at, Reason: what + " of a data directory that was replaced"})
+		kept = append(kept, pg.KeptFiles{Path: tsDir, At: at, Reason: what + " of a data directory that was replaced"})
 	}
 	slices.SortFunc(kept, func(a, b pg.KeptFiles) int { return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Path, b.Path)) })
 	asides, _, err := d.asides()
@@ -92,12 +94,12 @@ func (d *Dir) RemoveKept(paths []string) error {
 }
 
 func (d *Dir) removeKept(path string) error {
-	places, err := d.placesOf(path)
+	tsDirs, err := d.externalDirsOf(path)
 	if err != nil {
 		return err
 	}
 	var used map[string]bool
-	if len(places) > 0 {
+	if len(tsDirs) > 0 {
 		if used, err = d.usedOnHost(path); err != nil {
 			return err
 		}
@@ -105,41 +107,41 @@ func (d *Dir) removeKept(path string) error {
 	if used[path] {
 		return errors.New("a server on this host has a tablespace or its WAL there")
 	}
-	for _, place := range places {
-		if used[place] {
+	for _, tsDir := range tsDirs {
+		if used[tsDir] {
 			continue
 		}
-		if err := d.removeTablespace(place); err != nil {
+		if err := d.removeTablespace(tsDir); err != nil {
 			return err
 		}
 	}
-	if err := d.Locked(func() error { return d.noteLeft(nil, places) }); err != nil || !d.isBeside(path) {
+	if err := d.Locked(func() error { return d.updateLeftTablespaces(nil, tsDirs) }); err != nil || !d.isSibling(path) {
 		return err
 	}
 	return d.User.RemoveAll(path)
 }
 
-// isBeside reports whether path is one of the directories that ram creates next to the data directory, as opposed to a
+// isSibling reports whether path is one of the directories that ram creates next to the data directory, as opposed to a
 // tablespace.
-func (d *Dir) isBeside(path string) bool { return strings.HasPrefix(path, d.Path+".ram-") }
+func (d *Dir) isSibling(path string) bool { return strings.HasPrefix(path, d.Path+".ram-") }
 
-// placesOf returns the tablespace and WAL directories of an entry of Kept, or the entry itself if it is one.
-func (d *Dir) placesOf(path string) ([]string, error) {
-	if !d.isBeside(path) {
+// externalDirsOf returns the tablespace and WAL directories of an entry of Kept, or the entry itself if it is one.
+func (d *Dir) externalDirsOf(path string) ([]string, error) {
+	if !d.isSibling(path) {
 		return []string{path}, nil
 	}
-	return placesOutside(d.User, path)
+	return externalDirs(d.User, path)
 }
 
 // KeptSize returns the size of an entry of Kept, including its tablespaces. It walks the directory trees, so it can be
 // slow.
 func (d *Dir) KeptSize(ctx context.Context, path string) (pg.Bytes, error) {
-	places, err := d.placesOf(path)
+	tsDirs, err := d.externalDirsOf(path)
 	if err != nil {
 		return 0, err
 	}
-	if d.isBeside(path) {
-		places = append(places, path)
+	if d.isSibling(path) {
+		tsDirs = append(tsDirs, path)
 	}
 	var size pg.Bytes
 	add := func(_ string, entry fs.DirEntry, err error) error {
@@ -154,8 +156,8 @@ func (d *Dir) KeptSize(ctx context.Context, path string) (pg.Bytes, error) {
 		}
 		return nil
 	}
-	for _, place := range places {
-		if err := d.User.Do(func() error { return filepath.WalkDir(place, add) }); err != nil {
+	for _, tsDir := range tsDirs {
+		if err := d.User.Do(func() error { return filepath.WalkDir(tsDir, add) }); err != nil {
 			return 0, err
 		}
 	}

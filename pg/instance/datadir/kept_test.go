@@ -23,8 +23,8 @@ func needReadableServers(t *testing.T) {
 	}
 }
 
-// madeByHand creates a data directory without running PostgreSQL, with a tablespace at each of the given paths.
-func madeByHand(t *testing.T, d *datadir.Dir, path string, mark datadir.Marker, places ...string) {
+// fakeDataDir creates a data directory without running PostgreSQL, with a tablespace at each of the given paths.
+func fakeDataDir(t *testing.T, d *datadir.Dir, path string, mark datadir.Marker, tsDirs ...string) {
 	t.Helper()
 	must := func(err error) {
 		t.Helper()
@@ -36,10 +36,10 @@ func madeByHand(t *testing.T, d *datadir.Dir, path string, mark datadir.Marker, 
 	must(os.WriteFile(filepath.Join(path, "PG_VERSION"), []byte("15\n"), 0o600))
 	mark.Cluster, mark.Node = d.Cluster, d.Node
 	must(d.WriteMarker(path, mark))
-	for _, place := range places {
-		must(os.MkdirAll(filepath.Join(place, "PG_15_202209061"), 0o700))
-		must(os.WriteFile(filepath.Join(place, "PG_15_202209061", "16385"), make([]byte, 8192), 0o600))
-		must(os.Symlink(place, filepath.Join(path, "pg_tblspc", filepath.Base(place))))
+	for _, tsDir := range tsDirs {
+		must(os.MkdirAll(filepath.Join(tsDir, "PG_15_202209061"), 0o700))
+		must(os.WriteFile(filepath.Join(tsDir, "PG_15_202209061", "16385"), make([]byte, 8192), 0o600))
+		must(os.Symlink(tsDir, filepath.Join(path, "pg_tblspc", filepath.Base(tsDir))))
 	}
 }
 
@@ -55,8 +55,8 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 	dir := t.TempDir()
 	d := datadir.New(datadir.Config{Cluster: "x", Node: "b", Path: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "state"), Major: 15, Logger: zerolog.Nop()})
 	filled, made, other := filepath.Join(dir, "filled"), filepath.Join(dir, "fast.ram-b-2"), filepath.Join(dir, "other")
-	madeByHand(t, d, d.Path, datadir.Marker{Generation: 3})
-	madeByHand(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2, Tablespaces: []string{filled}}, filled, made, other)
+	fakeDataDir(t, d, d.Path, datadir.Marker{Generation: 3})
+	fakeDataDir(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2, Tablespaces: []string{filled}}, filled, made, other)
 	if err := os.MkdirAll(filepath.Join(filled, "PG_13_202007201"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -89,20 +89,20 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatIsKeptIsRemovedOnRequest(t *testing.T) {
+func TestRemoveKeptRemovesOnlyKeptFiles(t *testing.T) {
 	needReadableServers(t)
 	dir := t.TempDir()
 	d := datadir.New(datadir.Config{Cluster: "x", Node: "b", Path: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "state"), Major: 15, Logger: zerolog.Nop()})
-	former, place := d.Path+".ram-removed-20261223T190141Z", filepath.Join(dir, "fast")
-	madeByHand(t, d, former, datadir.Marker{Generation: 1, Removed: "2026-12-23T19:01:41Z: it is old"}, place)
-	all := []string{former, d.Path, dir, d.Path + ".ram-aside-1"}
+	previous, tsDir := d.Path+".ram-removed-20261223T190141Z", filepath.Join(dir, "fast")
+	fakeDataDir(t, d, previous, datadir.Marker{Generation: 1, Removed: "2026-12-23T19:01:41Z: it is old"}, tsDir)
+	all := []string{previous, d.Path, dir, d.Path + ".ram-aside-1"}
 	if err := d.RemoveKept(all); err == nil {
 		t.Error("the only copy can be removed")
 	}
-	madeByHand(t, d, d.Path, datadir.Marker{Generation: 2})
-	madeByHand(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2})
+	fakeDataDir(t, d, d.Path, datadir.Marker{Generation: 2})
+	fakeDataDir(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2})
 	kept, err := d.Kept()
-	if err != nil || !slices.Equal(paths(kept), []string{filepath.Base(former), "data.ram-aside-1"}) || kept[0].Reason != "it is old" || !kept[1].Temporary {
+	if err != nil || !slices.Equal(paths(kept), []string{filepath.Base(previous), "data.ram-aside-1"}) || kept[0].Reason != "it is old" || !kept[1].Temporary {
 		t.Errorf("kept: %+v, %v", kept, err)
 	}
 	if err := d.RemoveKept(all); err != nil {

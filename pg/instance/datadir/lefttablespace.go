@@ -24,21 +24,21 @@ func (d *Dir) leftTablespaces() (map[string]time.Time, error) {
 	if _, err := d.ReadState(leftFile, &left); err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(left, func(place string, _ time.Time) bool { return d.isFree(place) })
+	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return d.isFree(tsDir) })
 	return left, nil
 }
 
-// noteLeft adds and removes entries in leftFile. The caller must hold changing.
-func (d *Dir) noteLeft(add, remove []string) error {
+// updateLeftTablespaces adds and removes entries in leftFile. The caller must hold changing.
+func (d *Dir) updateLeftTablespaces(add, remove []string) error {
 	left, err := d.leftTablespaces()
 	if err != nil {
 		return err
 	}
 	before := maps.Clone(left)
-	for _, place := range add {
-		left[place] = time.Now().UTC().Truncate(time.Second)
+	for _, tsDir := range add {
+		left[tsDir] = time.Now().UTC().Truncate(time.Second)
 	}
-	maps.DeleteFunc(left, func(place string, _ time.Time) bool { return slices.Contains(remove, place) })
+	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return slices.Contains(remove, tsDir) })
 	if maps.Equal(before, left) {
 		return nil
 	}
@@ -48,7 +48,7 @@ func (d *Dir) noteLeft(add, remove []string) error {
 // removeTablespaces removes those tablespaces of a replaced data directory whose directories this node created or found
 // empty. The others may be in use by another server on this host, and are recorded in leftFile.
 func (d *Dir) removeTablespaces(dir string) error {
-	links, err := placesOutside(d.User, dir)
+	links, err := externalDirs(d.User, dir)
 	if err != nil || len(links) == 0 {
 		return err
 	}
@@ -61,38 +61,38 @@ func (d *Dir) removeTablespaces(dir string) error {
 		return err
 	}
 	own := regexp.MustCompile(`[./]ram-` + regexp.QuoteMeta(d.Node) + `-[0-9.]+$`)
-	filled := d.made(mark)
+	filled := d.isOwn(mark)
 	var left []string
-	for _, place := range links {
+	for _, tsDir := range links {
 		switch {
-		case used[place]:
-		case own.MatchString(place), filled && slices.Contains(mark.Tablespaces, place):
-			if err := d.removeTablespace(place); err != nil {
+		case used[tsDir]:
+		case own.MatchString(tsDir), filled && slices.Contains(mark.Tablespaces, tsDir):
+			if err := d.removeTablespace(tsDir); err != nil {
 				return fmt.Errorf("remove a tablespace of a replaced data directory: %w", err)
 			}
 		default:
-			left = append(left, place)
+			left = append(left, tsDir)
 		}
 	}
-	return d.noteLeft(left, nil)
+	return d.updateLeftTablespaces(left, nil)
 }
 
 // removeTablespace removes the files of this major version from a tablespace or WAL directory. It also removes the
 // directory if that leaves it empty, unless it is a mount point.
-func (d *Dir) removeTablespace(place string) error {
+func (d *Dir) removeTablespace(tsDir string) error {
 	version := fmt.Sprintf("PG_%d_", d.Major)
-	wal := d.holdsWAL(place)
+	wal := d.holdsWAL(tsDir)
 	if wal {
-		if r, taken := ReserveOf(d.User, place); taken > 0 {
-			_ = r.GiveUp() // a failure only wastes space
+		if r, taken := ReserveOf(d.User, tsDir); taken > 0 {
+			_ = r.Free() // a failure only wastes space
 		}
 	}
-	if err := d.clearTablespace(place, func(name string) bool {
+	if err := d.clearTablespace(tsDir, func(name string) bool {
 		return strings.HasPrefix(name, version) || wal && isWAL(name)
 	}); err != nil {
 		return err
 	}
-	err := d.User.RemoveOwnDir(place)
+	err := d.User.RemoveOwnDir(tsDir)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EBUSY) {
 		return nil
 	}
@@ -111,12 +111,12 @@ func (d *Dir) usedOnHost(except string) (map[string]bool, error) {
 		return nil, err
 	}
 	for _, dir := range dirs {
-		links, err := placesOutside(d.User, dir)
+		links, err := externalDirs(d.User, dir)
 		if err != nil {
 			return nil, err
 		}
-		for _, place := range links {
-			used[place] = true
+		for _, tsDir := range links {
+			used[tsDir] = true
 		}
 	}
 	return used, nil

@@ -39,13 +39,13 @@ type Marker struct {
 }
 
 // isOwn reports whether m marks a data directory of this node.
-func (d *Dir) made(m Marker) bool { return m.Cluster == d.Cluster && m.Node == d.Node }
+func (d *Dir) isOwn(m Marker) bool { return m.Cluster == d.Cluster && m.Node == d.Node }
 
 // OwnGeneration returns the generation in the marker of the data directory, or zero if the marker is unreadable or
 // belongs to another node. It identifies a directory whose control file is damaged.
 func (d *Dir) OwnGeneration() uint64 {
 	m, _, err := ReadMarker(d.User, d.Path)
-	if err != nil || !d.made(m) {
+	if err != nil || !d.isOwn(m) {
 		return 0
 	}
 	return m.Generation

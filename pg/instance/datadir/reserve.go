@@ -41,32 +41,32 @@ func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 
 // Allocate reserves size bytes with fallocate(2). If that fails, for example because the file system does not support
 // it, Allocate removes the file and returns an error.
-func (r Reserve) Make(size int64) error {
+func (r Reserve) Allocate(size int64) error {
 	file, err := r.as.OpenOrCreate(r.Path)
 	if err != nil {
 		return fmt.Errorf("reserve disk space: %w", err)
 	}
 	err = unix.Fallocate(int(file.Fd()), 0, 0, size)
 	if err = errors.Join(err, file.Close()); err != nil {
-		return fmt.Errorf("reserve disk space: %w", errors.Join(err, r.GiveUp()))
+		return fmt.Errorf("reserve disk space: %w", errors.Join(err, r.Free()))
 	}
 	return nil
 }
 
-// GiveUp frees the reserved space. It does nothing if the file does not exist.
-func (r Reserve) GiveUp() error {
+// Free frees the reserved space. It does nothing if the file does not exist.
+func (r Reserve) Free() error {
 	if err := r.as.Remove(r.Path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("free reserved disk space: %w", err)
 	}
 	return nil
 }
 
-// giveUpReserves removes the reserves of a data directory that is no longer used.
-func (d *Dir) giveUpReserves(dataDir string) error {
+// freeReserves removes the reserves of a data directory that is no longer used.
+func (d *Dir) freeReserves(dataDir string) error {
 	var problems []error
 	for _, dir := range []string{dataDir, filepath.Join(dataDir, "pg_wal")} {
 		if r, taken := ReserveOf(d.User, dir); taken > 0 {
-			problems = append(problems, r.GiveUp())
+			problems = append(problems, r.Free())
 		}
 	}
 	return errors.Join(problems...)

@@ -23,14 +23,14 @@ func TestReserveTakesSpaceBesideTheData(t *testing.T) {
 	if want := data + ".ram-reserve"; r.Path != want || taken != 0 {
 		t.Fatalf("%s with %s, want %s with nothing", r.Path, taken, want)
 	}
-	if err := r.Make(int64(pg.MB)); err != nil {
+	if err := r.Allocate(int64(pg.MB)); err != nil {
 		t.Skip(err) // not every file system supports fallocate
 	}
 	if _, taken = datadir.ReserveOf(sysuser.User{}, data); taken < pg.MB {
 		t.Errorf("it takes %s, not 1MB", taken)
 	}
 	for range 2 {
-		if err := r.GiveUp(); err != nil {
+		if err := r.Free(); err != nil {
 			t.Error(err)
 		}
 	}

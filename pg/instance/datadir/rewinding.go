@@ -9,10 +9,10 @@ import (
 
 const rewindFile = "rewinding.json"
 
-// RewindNote is the content of a state file that exists while pg_rewind may have modified the directory. Before and
+// RewindState is the content of a state file that exists while pg_rewind may have modified the directory. Before and
 // After are the generations of the directory before and after the rewind, and Term is the term of the source primary.
 // SystemID is common to both servers.
-type RewindNote struct {
+type RewindState struct {
 	Before   uint64      `json:"before"`
 	After    uint64      `json:"after"`
 	Term     uint64      `json:"term"`
@@ -21,15 +21,15 @@ type RewindNote struct {
 
 // Rewinding reports whether a rewind of the data directory was interrupted. A note about an
 // earlier directory does not count, nor does one whose rewind is finished.
-func (d *Dir) Rewinding(mark Marker) (note RewindNote, is bool, err error) {
+func (d *Dir) Rewinding(mark Marker) (note RewindState, is bool, err error) {
 	is, err = d.ReadState(rewindFile, &note)
 	if err != nil {
 		return note, true, err
 	}
-	if is && note == (RewindNote{}) {
+	if is && note == (RewindState{}) {
 		return note, true, nil // the file is damaged, but it exists only during a rewind
 	}
-	own := d.made(mark)
+	own := d.isOwn(mark)
 	replaced := own && mark.Generation != note.Before && mark.Generation != note.After
 	finished := own && note.Term != 0 && mark.RewoundForTerm == note.Term
 	return note, is && !replaced && !finished, nil
@@ -48,15 +48,15 @@ func (d *Dir) BeginRewind(generation, term uint64, system pg.SystemID) error {
 			return err
 		}
 	}
-	return d.WriteState(rewindFile, RewindNote{Before: mark.Generation, After: generation, Term: term, SystemID: system})
+	return d.WriteState(rewindFile, RewindState{Before: mark.Generation, After: generation, Term: term, SystemID: system})
 }
 
-// CancelRewind removes the RewindNote of a rewind that has modified nothing.
+// CancelRewind removes the RewindState of a rewind that has modified nothing.
 func (d *Dir) CancelRewind() error { return d.removeState(rewindFile) }
 
 // EndRewind turns the rewound directory into this node's standby. pg_rewind has copied the primary's configuration,
 // certificate and marker, so EndRewind restores this node's own, with the given tablespaces in the marker. The
-// RewindNote is removed last.
+// RewindState is removed last.
 func (d *Dir) EndRewind(ctx context.Context, generation, term uint64, files pg.ConfigFiles, tablespaces []string) error {
 	files.Standby = true
 	if err := errors.Join(d.writeConfigTo(d.Path, files), d.RestoreCertificate(files)); err != nil {
@@ -78,7 +78,7 @@ func (d *Dir) EndRewind(ctx context.Context, generation, term uint64, files pg.C
 		return err
 	}
 	d.Logger.Info().Uint64("term", term).Msg("data directory rewound")
-	return d.forgetCertificate()
+	return d.removeSavedCertificate()
 }
 
 // ErrRewinding is returned for a data directory whose rewind was interrupted.

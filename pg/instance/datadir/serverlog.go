@@ -36,10 +36,10 @@ func (d *Dir) logDir(files pg.ConfigFiles) (path string, inside bool) {
 // isLogName reports whether a name that begins with pg_ is a customary one for logs. pg_logical is PostgreSQL's own.
 func isLogName(name string) bool { return name == "pg_log" || name == "pg_logs" }
 
-// KeepingLog calls replace, which may overwrite or replace the data directory of the stopped server, and preserves the
+// WithLogPreserved calls replace, which may overwrite or replace the data directory of the stopped server, and preserves the
 // log directory. Failing to preserve it is logged and does not keep the node from rejoining. If the process is killed in
-// between, the next call or RestoreLog moves the log back. Call KeepingLog within Change.
-func (d *Dir) KeepingLog(files pg.ConfigFiles, replace func() error) error {
+// between, the next call or RestoreLog moves the log back. Call WithLogPreserved within Change.
+func (d *Dir) WithLogPreserved(files pg.ConfigFiles, replace func() error) error {
 	path, inside := d.logDir(files)
 	if _, err := d.User.Lstat(d.savedLog()); inside && errors.Is(err, fs.ErrNotExist) {
 		if err := d.User.Rename(path, d.savedLog()); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -50,7 +50,7 @@ func (d *Dir) KeepingLog(files pg.ConfigFiles, replace func() error) error {
 	return replace()
 }
 
-// RestoreLog moves back a log directory that KeepingLog has set aside, replacing the one copied from the primary. It
+// RestoreLog moves back a log directory that WithLogPreserved has set aside, replacing the one copied from the primary. It
 // does nothing if there is none. The server must be stopped.
 func (d *Dir) RestoreLog() {
 	if _, err := d.User.Lstat(d.savedLog()); err != nil {

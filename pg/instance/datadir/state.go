@@ -27,20 +27,20 @@ func (d *Dir) PrepareState() error {
 		return fmt.Errorf("create ramd's directory: %w", err)
 	}
 	if d.User.Other {
-		if err := d.User.LetThrough(d.StateDir); err != nil {
+		if err := d.User.GrantTraversal(d.StateDir); err != nil {
 			return fmt.Errorf("allow system user %s to enter ramd's directory: %w", d.User.Name, err)
 		}
 	}
 	if err := d.User.WithRoot().MakeDir(d.SocketDir()); err != nil {
 		return fmt.Errorf("create the directory for PostgreSQL's socket: %w", err)
 	}
-	return d.User.CheckReach(d.SocketDir())
+	return d.User.CheckTraversal(d.SocketDir())
 }
 
-// CheckStatePlace returns an error if PostgreSQL's user could replace StateDir or its contents. The directory holds the
+// CheckStateDirOwnership returns an error if PostgreSQL's user could replace StateDir or its contents. The directory holds the
 // cluster's secrets, and ramd does not use root privileges in a location that this user controls.
-func (d *Dir) CheckStatePlace() error {
-	if !d.User.Decides(d.SocketDir()) {
+func (d *Dir) CheckStateDirOwnership() error {
+	if !d.User.CanRedirect(d.SocketDir()) {
 		return nil
 	}
 	return fmt.Errorf("ramd's directory %s is in a location that system user %s can modify, or belongs to that user: "+

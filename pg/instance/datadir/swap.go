@@ -86,7 +86,7 @@ func (d *Dir) finishSwap() error {
 		return d.discardBuild() // ramd was killed right after creating or before removing it
 	}
 	if !m.Complete {
-		d.endOrphans()
+		d.killOrphans()
 		return nil
 	}
 	built, err := StateOf(d.User, d.buildData())

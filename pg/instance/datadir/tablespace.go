@@ -14,26 +14,26 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// PlaceTablespaces returns a function that chooses the directory for each tablespace of a new data directory: the same
+// TablespaceLocator returns a function that chooses the directory for each tablespace of a new data directory: the same
 // location as on the source or, if that is in use on this host, a new directory next to it.
-func (d *Dir) PlaceTablespaces(generation uint64) func(location string) string {
+func (d *Dir) TablespaceLocator(generation uint64) func(location string) string {
 	taken := map[string]bool{}
 	return func(location string) string {
-		place := location
-		for n := 1; n < 100 && (taken[place] || !d.isFree(place) && !d.isUnknown(place)); n++ {
-			place = fmt.Sprintf("%s%s-%d", d.besideTablespace(location), d.Node, generation)
+		tsDir := location
+		for n := 1; n < 100 && (taken[tsDir] || !d.isFree(tsDir) && !d.isInaccessible(tsDir)); n++ {
+			tsDir = fmt.Sprintf("%s%s-%d", d.siblingPrefix(location), d.Node, generation)
 			if n > 1 {
-				place += fmt.Sprintf(".%d", n)
+				tsDir += fmt.Sprintf(".%d", n)
 			}
 		}
-		taken[place] = true
-		return place
+		taken[tsDir] = true
+		return tsDir
 	}
 }
 
-// isUnknown reports whether PostgreSQL's user lacks permission to stat path. The error is reported later, when the path
+// isInaccessible reports whether PostgreSQL's user lacks permission to stat path. The error is reported later, when the path
 // is used.
-func (d *Dir) isUnknown(path string) bool {
+func (d *Dir) isInaccessible(path string) bool {
 	_, err := d.User.WithoutRoot().Lstat(path)
 	return errors.Is(err, fs.ErrPermission)
 }
@@ -43,13 +43,13 @@ func (d *Dir) isFree(path string) bool {
 	return free && err == nil
 }
 
-// chosenPlace matches the end of the paths that PlaceTablespaces creates.
-var chosenPlace = regexp.MustCompile(`[./]ram-[^/.]+-[0-9.]+$`)
+// siblingSuffix matches the end of the paths that TablespaceLocator creates.
+var siblingSuffix = regexp.MustCompile(`[./]ram-[^/.]+-[0-9.]+$`)
 
-// besideTablespace returns the prefix for a path next to a tablespace. If the tablespace is a mount point, the path is
+// siblingPrefix returns the prefix for a path next to a tablespace. If the tablespace is a mount point, the path is
 // inside it, to stay on the same file system.
-func (d *Dir) besideTablespace(location string) string {
-	location = chosenPlace.ReplaceAllString(location, "")
+func (d *Dir) siblingPrefix(location string) string {
+	location = siblingSuffix.ReplaceAllString(location, "")
 	if mounted, err := isMountPoint(location); mounted && err == nil {
 		return location + "/ram-"
 	}
@@ -58,10 +58,10 @@ func (d *Dir) besideTablespace(location string) string {
 
 // MakeTablespaces creates the tablespace directories for a clone. tsDirs maps source locations to local ones. It
 // returns the corresponding arguments for pg_basebackup.
-func (d *Dir) MakeTablespaces(places map[string]string) (args []string, err error) {
+func (d *Dir) MakeTablespaces(tsDirs map[string]string) (args []string, err error) {
 	escape := strings.NewReplacer("=", `\=`)
-	for _, from := range slices.Sorted(maps.Keys(places)) {
-		to := places[from]
+	for _, from := range slices.Sorted(maps.Keys(tsDirs)) {
+		to := tsDirs[from]
 		if err := d.MakeTablespace(to); err != nil {
 			return nil, err
 		}
@@ -75,26 +75,26 @@ func (d *Dir) MakeTablespaces(places map[string]string) (args []string, err erro
 // MakeTablespace creates a tablespace directory. The path comes from the source of the clone, where a database
 // superuser can choose it freely. Root privileges are therefore used only for a sibling of a tablespace that
 // PostgreSQL's user already owns.
-func (d *Dir) MakeTablespace(place string) error {
+func (d *Dir) MakeTablespace(tsDir string) error {
 	as := d.User.WithoutRoot()
-	if d.hasCopyBeside(place) {
+	if d.ownsSibling(tsDir) {
 		as = d.User
 	}
-	if err := errors.Join(as.MakeParents(place), as.MakeDir(place)); err != nil {
+	if err := errors.Join(as.MakeParents(tsDir), as.MakeDir(tsDir)); err != nil {
 		return fmt.Errorf("create the directory of a tablespace: %w; create it manually (install -d -m 700 -o %s '%s')",
-			err, d.User.Name, place)
+			err, d.User.Name, tsDir)
 	}
 	return nil
 }
 
-// hasCopyBeside reports whether tsDir is a sibling path chosen by PlaceTablespaces, and PostgreSQL's user owns the
+// ownsSibling reports whether tsDir is a sibling path chosen by TablespaceLocator, and PostgreSQL's user owns the
 // original tablespace or another such sibling.
-func (d *Dir) hasCopyBeside(place string) bool {
-	original := chosenPlace.ReplaceAllString(place, "")
-	if original == place {
+func (d *Dir) ownsSibling(tsDir string) bool {
+	original := siblingSuffix.ReplaceAllString(tsDir, "")
+	if original == tsDir {
 		return false
 	}
-	copies, _ := d.User.Beginning(original + ".ram-")
+	copies, _ := d.User.PathsWithPrefix(original + ".ram-")
 	return slices.ContainsFunc(append(copies, original), d.User.Owns)
 }
 
@@ -135,7 +135,7 @@ func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 // TablespacesInUse returns the tablespace directories of the current and all replaced data directories, other than
 // except. The target of a symlinked pg_wal counts as a tablespace.
 func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
-	dirs, err := d.User.Beginning(d.Path + ".ram-")
+	dirs, err := d.User.PathsWithPrefix(d.Path + ".ram-")
 	if err != nil {
 		return nil, err
 	}
@@ -144,11 +144,11 @@ func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 		if dir == d.buildDir() || dir == d.Path+reserveSuffix || dir == except {
 			continue
 		}
-		places, err := placesOutside(d.User, dir)
+		tsDirs, err := externalDirs(d.User, dir)
 		if err != nil {
 			return nil, err
 		}
-		for _, target := range places {
+		for _, target := range tsDirs {
 			used[target] = true
 		}
 	}
@@ -162,27 +162,27 @@ var versionDir = regexp.MustCompile(`^PG_\d+_\d+$`)
 // beforehand. It skips directories that another data directory uses.
 func (d *Dir) ClearTablespaces() error {
 	m, marked, err := ReadMarker(d.User, d.buildDir())
-	if err != nil || !marked || m.Restored == nil && len(m.Tablespaces) == 0 || !d.made(m) {
+	if err != nil || !marked || m.Restored == nil && len(m.Tablespaces) == 0 || !d.isOwn(m) {
 		return err
 	}
-	places := m.Tablespaces
+	tsDirs := m.Tablespaces
 	if m.Restored != nil {
 		_ = AllowTablespaces(d.User, d.buildData(), true) // otherwise its content cannot be removed
 		links, err := TablespaceLinks(d.User, d.buildData())
 		if err != nil {
 			return err
 		}
-		places = slices.Collect(maps.Values(links))
+		tsDirs = slices.Collect(maps.Values(links))
 	}
 	used, err := d.TablespacesInUse("")
 	if err != nil {
 		return err
 	}
-	for _, place := range places {
-		if used[place] {
+	for _, tsDir := range tsDirs {
+		if used[tsDir] {
 			continue
 		}
-		if err := d.clearTablespace(place, versionDir.MatchString); err != nil {
+		if err := d.clearTablespace(tsDir, versionDir.MatchString); err != nil {
 			return fmt.Errorf("remove the files of an earlier attempt: %w", err)
 		}
 	}
@@ -190,9 +190,9 @@ func (d *Dir) ClearTablespaces() error {
 }
 
 // clearTablespace removes the entries of a tablespace directory whose names match.
-func (d *Dir) clearTablespace(place string, matches func(name string) bool) error {
+func (d *Dir) clearTablespace(tsDir string, matches func(name string) bool) error {
 	as := d.User.WithoutRoot()
-	entries, err := as.ReadDir(place)
+	entries, err := as.ReadDir(tsDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -201,7 +201,7 @@ func (d *Dir) clearTablespace(place string, matches func(name string) bool) erro
 	}
 	for _, entry := range entries {
 		if matches(entry.Name()) {
-			if err := as.RemoveAll(filepath.Join(place, entry.Name())); err != nil {
+			if err := as.RemoveAll(filepath.Join(tsDir, entry.Name())); err != nil {
 				return err
 			}
 		}

@@ -16,54 +16,54 @@ import (
 const walDir = "pg_wal"
 
 // linkedWAL returns the target of pg_wal if it is a symlink that points outside the data directory, or an empty string.
-func linkedWAL(as sysuser.User, dir string) (place string) {
+func linkedWAL(as sysuser.User, dir string) (tsDir string) {
 	link := filepath.Join(dir, walDir)
 	if _, err := as.Readlink(link); err != nil {
 		return ""
 	}
-	if as.Do(func() (err error) { place, err = filepath.EvalSymlinks(link); return err }) != nil {
+	if as.Do(func() (err error) { tsDir, err = filepath.EvalSymlinks(link); return err }) != nil {
 		return ""
 	}
-	if relative, err := filepath.Rel(dir, place); err == nil && filepath.IsLocal(relative) {
+	if relative, err := filepath.Rel(dir, tsDir); err == nil && filepath.IsLocal(relative) {
 		return ""
 	}
-	return place
+	return tsDir
 }
 
-// placesOutside returns the directories of a data directory's tablespaces, and that of its WAL if pg_wal is a link.
-func placesOutside(as sysuser.User, dir string) (places []string, err error) {
+// externalDirs returns the directories of a data directory's tablespaces, and that of its WAL if pg_wal is a link.
+func externalDirs(as sysuser.User, dir string) (tsDirs []string, err error) {
 	links, err := TablespaceLinks(as, dir)
-	for _, place := range links {
-		places = append(places, place)
+	for _, tsDir := range links {
+		tsDirs = append(tsDirs, tsDir)
 	}
 	if wal := linkedWAL(as, dir); wal != "" {
-		places = append(places, wal)
+		tsDirs = append(tsDirs, wal)
 	}
-	slices.Sort(places)
-	return places, err
+	slices.Sort(tsDirs)
+	return tsDirs, err
 }
 
 // linkWAL moves the WAL of a new data directory to the disk that holds the WAL of the current one. If the copy fails,
 // the WAL stays in the data directory, so that the node can still start.
 func (d *Dir) linkWAL(generation uint64) error {
-	former := linkedWAL(d.User, d.Path)
-	if former == "" {
+	previous := linkedWAL(d.User, d.Path)
+	if previous == "" {
 		return nil
 	}
-	if err := d.clearUnfinishedWAL(former); err != nil {
+	if err := d.clearUnfinishedWAL(previous); err != nil {
 		return err
 	}
-	inside, place := filepath.Join(d.buildData(), walDir), d.PlaceTablespaces(generation)(former)
-	if err := d.copyWALTo(inside, place); err != nil {
-		d.Logger.Warn().Err(errors.Join(err, d.clearUnfinishedWAL(former))).Str("path", place).
+	inside, tsDir := filepath.Join(d.buildData(), walDir), d.TablespaceLocator(generation)(previous)
+	if err := d.copyWALTo(inside, tsDir); err != nil {
+		d.Logger.Warn().Err(errors.Join(err, d.clearUnfinishedWAL(previous))).Str("path", tsDir).
 			Msg("pg_wal of the new data directory is not a symbolic link: could not move its WAL next to the " +
 				"previous WAL directory")
 		return nil
 	}
-	if err := errors.Join(d.User.SyncDir(filepath.Dir(place)), d.User.RemoveAll(inside)); err != nil {
+	if err := errors.Join(d.User.SyncDir(filepath.Dir(tsDir)), d.User.RemoveAll(inside)); err != nil {
 		return err
 	}
-	if err := d.User.Symlink(place, inside); err != nil {
+	if err := d.User.Symlink(tsDir, inside); err != nil {
 		return err
 	}
 	return d.User.SyncDir(d.buildData())
@@ -75,17 +75,17 @@ func (d *Dir) linkWAL(generation uint64) error {
 const unfinishedMark = "unfinished-copy"
 
 // copyWALTo copies a pg_wal directory to tsDir, which must be empty or absent.
-func (d *Dir) copyWALTo(from, place string) error {
-	if err := d.MakeTablespace(place); err != nil {
+func (d *Dir) copyWALTo(from, tsDir string) error {
+	if err := d.MakeTablespace(tsDir); err != nil {
 		return err
 	}
-	if !d.isFree(place) {
+	if !d.isFree(tsDir) {
 		return errors.New("the directory is not empty")
 	}
-	if err := d.User.WithoutRoot().WriteFile(filepath.Join(place, unfinishedMark), []byte(d.Path)); err != nil {
+	if err := d.User.WithoutRoot().WriteFile(filepath.Join(tsDir, unfinishedMark), []byte(d.Path)); err != nil {
 		return err
 	}
-	return d.copyTree(from, place)
+	return d.copyTree(from, tsDir)
 }
 
 // finishWAL removes unfinishedMark once the new data directory is in place.
@@ -102,12 +102,12 @@ func (d *Dir) clearUnfinishedWAL(beside string) error {
 	if err != nil {
 		return err
 	}
-	places, _ := d.User.Beginning(d.besideTablespace(beside) + d.Node + "-") // if listing fails, nothing is removed
-	for _, place := range places {
-		if mark, _, _ := d.User.WithoutRoot().ReadFile(filepath.Join(place, unfinishedMark)); string(mark) != d.Path || used[place] {
+	tsDirs, _ := d.User.PathsWithPrefix(d.siblingPrefix(beside) + d.Node + "-") // if listing fails, nothing is removed
+	for _, tsDir := range tsDirs {
+		if mark, _, _ := d.User.WithoutRoot().ReadFile(filepath.Join(tsDir, unfinishedMark)); string(mark) != d.Path || used[tsDir] {
 			continue
 		}
-		if err := d.clearTablespace(place, isWAL); err != nil {
+		if err := d.clearTablespace(tsDir, isWAL); err != nil {
 			return err
 		}
 	}
@@ -140,8 +140,8 @@ func (d *Dir) copyTree(from, to string) error {
 const archiveStatus = "archive_status"
 
 // holdsWAL reports whether a directory is or was the pg_wal of a server.
-func (d *Dir) holdsWAL(place string) bool {
-	_, err := d.User.WithoutRoot().Lstat(filepath.Join(place, archiveStatus))
+func (d *Dir) holdsWAL(tsDir string) bool {
+	_, err := d.User.WithoutRoot().Lstat(filepath.Join(tsDir, archiveStatus))
 	return err == nil
 }
 

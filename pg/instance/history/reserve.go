@@ -75,7 +75,7 @@ func RemoveUnfollowed(user program.User, dataDir string, followed pg.Timeline) e
 // Remove removes the files of a timeline that PostgreSQL has prepared but not switched to: a copy of the last WAL
 // segment, and possibly the history file. A standby would otherwise try to follow that timeline.
 func Remove(user program.User, dataDir string, timeline pg.Timeline) error {
-	made, err := user.Beginning(filepath.Join(dataDir, "pg_wal", fmt.Sprintf("%08X", uint32(timeline))))
+	made, err := user.PathsWithPrefix(filepath.Join(dataDir, "pg_wal", fmt.Sprintf("%08X", uint32(timeline))))
 	if err != nil {
 		return err
 	}

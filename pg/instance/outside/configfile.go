@@ -27,16 +27,16 @@ func (f ConfigFile) Write(as sysuser.User) error {
 	return writeWithMode(as, f.Path, f.Text, f.Mode)
 }
 
-// PutBack undoes Write by restoring Replaced. It does nothing if Replaced is nil.
-func (f ConfigFile) PutBack(as sysuser.User) error {
+// Restore undoes Write by restoring Replaced. It does nothing if Replaced is nil.
+func (f ConfigFile) Restore(as sysuser.User) error {
 	if f.Replaced == nil {
 		return nil
 	}
 	return writeWithMode(as, f.Path, f.Replaced, f.Mode)
 }
 
-// KeepReplaced saves Replaced next to the file with the suffix ".before-ram", unless Text contains it.
-func (f ConfigFile) KeepReplaced(as sysuser.User) error {
+// SaveReplaced saves Replaced next to the file with the suffix ".before-ram", unless Text contains it.
+func (f ConfigFile) SaveReplaced(as sysuser.User) error {
 	if bytes.Contains(f.Text, f.Replaced) {
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-func TestFilesOfTheUsersAreNeverLost(t *testing.T) {
+func TestUserConfigFilesAreNeverLost(t *testing.T) {
 	const users = "# gr\xfc\xdfe\nhost all all all md5\n"
 	for _, c := range []struct {
 		name, before, next, beside string
@@ -33,10 +33,10 @@ func TestFilesOfTheUsersAreNeverLost(t *testing.T) {
 			if err := f.Write(sysuser.User{}); err != nil || read(path) != c.next {
 				t.Errorf("written: %q, %v", read(path), err)
 			}
-			if err := f.PutBack(sysuser.User{}); err != nil || read(path) != c.before {
+			if err := f.Restore(sysuser.User{}); err != nil || read(path) != c.before {
 				t.Errorf("put back: %q, %v", read(path), err)
 			}
-			if err := f.KeepReplaced(sysuser.User{}); err != nil || read(path+".before-ram") != c.beside {
+			if err := f.SaveReplaced(sysuser.User{}); err != nil || read(path+".before-ram") != c.beside {
 				t.Errorf("beside: %q, %v", read(path+".before-ram"), err)
 			}
 			if info, err := os.Stat(path); err != nil || info.Mode() != 0o640 {

@@ -71,7 +71,7 @@ func (m Manager) String() string { return fmt.Sprintf("%s (process %d)", m.Name,
 // blocker returns the reason why the manager blocks an adoption, or an empty string. A paused manager allows ramd to
 // restart the server. While paused, Patroni still serves load balancer health checks and leaves synchronous replication
 // unchanged.
-func (m Manager) obstacle() string {
+func (m Manager) blocker() string {
 	if m.Paused {
 		return ""
 	}
@@ -82,9 +82,9 @@ func (m Manager) obstacle() string {
 	return fmt.Sprintf("%s manages this server and is not paused, so it would %s: run %s, and plan again", m, does, m.pauseCommand)
 }
 
-// comesBack returns the adoption blocker for a unit that would restart a manager at boot, or an empty string if unit is
+// enabledUnitBlocker returns the adoption blocker for a unit that would restart a manager at boot, or an empty string if unit is
 // empty.
-func comesBack(name, unit string) string {
+func enabledUnitBlocker(name, unit string) string {
 	if unit == "" {
 		return ""
 	}
@@ -105,10 +105,10 @@ func enabledUnit(ctx context.Context, pattern string) string {
 // Suspend stops a paused manager with SIGSTOP while the primary is restarted. With no standby connected, Patroni would
 // otherwise disable synchronous replication and overwrite the new configuration. Its responses to load balancers are
 // delayed in the meantime.
-func (m Manager) Hold() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGSTOP)) }
+func (m Manager) Suspend() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGSTOP)) }
 
-// GoOn resumes a manager after Suspend.
-func (m Manager) GoOn() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGCONT)) }
+// Resume resumes a manager after Suspend.
+func (m Manager) Resume() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGCONT)) }
 
 func ignoreGone(err error) error {
 	if errors.Is(err, syscall.ESRCH) {
@@ -117,13 +117,13 @@ func ignoreGone(err error) error {
 	return err
 }
 
-// endTimeout is how long a manager may take to exit after a signal.
-const endTimeout = 5 * time.Second
+// exitTimeout is how long a manager may take to exit after a signal.
+const exitTimeout = 5 * time.Second
 
 // Terminate stops a manager and prevents it from starting at the next boot. PostgreSQL keeps running. An error
 // describes the remaining manual steps.
-func (m Manager) End(ctx context.Context) error {
-	problem := m.KeepAway(ctx)
+func (m Manager) Terminate(ctx context.Context) error {
+	problem := m.Disable(ctx)
 	// On SIGTERM, a Patroni that is no longer paused would stop PostgreSQL.
 	signal := syscall.SIGKILL
 	if m.Paused {
@@ -132,7 +132,7 @@ func (m Manager) End(ctx context.Context) error {
 	return errors.Join(problem, m.signal(signal))
 }
 
-// signal sends a signal to a manager and waits for it to exit. After endTimeout, it sends SIGKILL.
+// signal sends a signal to a manager and waits for it to exit. After exitTimeout, it sends SIGKILL.
 func (m Manager) signal(signal syscall.Signal) error {
 	process, err := unix.PidfdOpen(m.PID, 0)
 	if errors.Is(err, unix.ESRCH) {
@@ -146,19 +146,19 @@ func (m Manager) signal(signal syscall.Signal) error {
 		if err := unix.PidfdSendSignal(process, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("terminate %s: %w: terminate it manually", m, err)
 		}
-		if err := m.GoOn(); err != nil { // a suspended process handles the signal only once it is resumed
+		if err := m.Resume(); err != nil { // a suspended process handles the signal only once it is resumed
 			return fmt.Errorf("terminate %s: %w", m, err)
 		}
 		ended := []unix.PollFd{{Fd: int32(process), Events: unix.POLLIN}}
-		if n, err := unix.Poll(ended, int(endTimeout.Milliseconds())); n > 0 && err == nil {
+		if n, err := unix.Poll(ended, int(exitTimeout.Milliseconds())); n > 0 && err == nil {
 			return nil
 		}
 	}
 	return fmt.Errorf("%s did not exit", m)
 }
 
-// KeepAway disables the manager's service, so that it is not started again. It does not stop the running process.
-func (m Manager) KeepAway(ctx context.Context) error {
+// Disable disables the manager's service, so that it is not started again. It does not stop the running process.
+func (m Manager) Disable(ctx context.Context) error {
 	if m.Name == repmgrd {
 		if err := disableInDebian(m.ConfigFile); err != nil {
 			return err

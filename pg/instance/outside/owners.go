@@ -18,7 +18,7 @@ import (
 
 // Blockers returns the adoption blockers caused by other software that would start or stop the server, or promote another
 // one. Each message includes the action that the operator must take. settings are the server's current settings.
-func Owners(ctx context.Context, as sysuser.User, s Server, dataDir string, settings pg.ExistingServer) []string {
+func Blockers(ctx context.Context, as sysuser.User, s Server, dataDir string, settings pg.ExistingServer) []string {
 	var found []string
 	add := func(text string) {
 		if text != "" {
@@ -28,13 +28,13 @@ func Owners(ctx context.Context, as sysuser.User, s Server, dataDir string, sett
 	manager, unknown := findManager(as, dataDir)
 	switch {
 	case manager.PID != 0:
-		add(manager.obstacle())
-	case unknown.PID != 0 && (unknown.Name != repmgrd || letsRepmgrdRun(settings)):
+		add(manager.blocker())
+	case unknown.PID != 0 && (unknown.Name != repmgrd || preloadsRepmgr(settings)):
 		add(fmt.Sprintf("%s may manage this server, and ramd cannot read its configuration: pause it, "+
 			"stop it on every host, disable it at boot, and plan again", unknown))
 	default:
-		add(formerPatroni(ctx, as, dataDir))
-		add(formerRepmgrd(ctx, as, dataDir, settings))
+		add(stoppedPatroniBlocker(ctx, as, dataDir))
+		add(stoppedRepmgrdBlocker(ctx, as, dataDir, settings))
 	}
 	all := processes()
 	parent := 0
@@ -42,11 +42,11 @@ func Owners(ctx context.Context, as sysuser.User, s Server, dataDir string, sett
 		parent = all[i].parent
 	}
 	for _, p := range all {
-		add(p.owns(parent == p.pid))
+		add(p.blocker(parent == p.pid))
 	}
 	// The manager's own service does not act on the server unless the manager does.
 	if unit := unitOf(s.PID); unit != "" && unit != manager.Unit {
-		add(unitObstacle(unit, showUnit(ctx, unit)))
+		add(unitBlocker(unit, showUnit(ctx, unit)))
 	}
 	return found
 }
@@ -87,7 +87,7 @@ func scriptOf(proc procfs.Proc) string {
 
 // blocker returns the reason why a process blocks an adoption, or an empty string. isParent is set if it is the parent of
 // the postmaster.
-func (p process) owns(isParent bool) string {
+func (p process) blocker(isParent bool) string {
 	switch p.name {
 	case "pg_autoctl", "supervisord", "runsv", "s6-supervise":
 		if isParent {
@@ -153,10 +153,10 @@ func showUnit(ctx context.Context, unit string) map[string]string {
 	return properties
 }
 
-// unitObstacle returns the reason why the server's systemd service blocks an adoption, or an empty string. When the
+// unitBlocker returns the reason why the server's systemd service blocks an adoption, or an empty string. When the
 // server exits, systemd runs ExecStop, which typically locates the server by its data directory and would stop the new
 // one.
-func unitObstacle(unit string, properties map[string]string) string {
+func unitBlocker(unit string, properties map[string]string) string {
 	restarts := properties["Restart"] != "" && properties["Restart"] != "no"
 	switch {
 	case properties["UnitFileState"] == "enabled":

@@ -5,17 +5,17 @@ import (
 	"testing"
 )
 
-func TestWhoWouldStartTheServerAgain(t *testing.T) {
+func TestSupervisorsBlockAdoption(t *testing.T) {
 	for _, c := range []struct{ name, got, want string }{
-		{"a service that an administrator has enabled", unitObstacle("pg.service", map[string]string{"UnitFileState": "enabled", "Restart": "no"}), "systemctl disable pg.service"},
-		{"a service that restarts it", unitObstacle("pg.service", map[string]string{"Restart": "on-failure"}), "/run/systemd/system/pg.service.d/ram.conf"},
-		{"a service whose ExecStop finds the next server", unitObstacle("pg.service", map[string]string{"Restart": "no", "ExecStop": "{ path=/usr/bin/pg_ctlcluster }"}), "ExecStop="},
-		{"a Patroni that is not paused", Manager{Name: patroni, PID: 7, pauseCommand: "patronictl pause --wait"}.obstacle(), "patronictl pause --wait"},
-		{"a Patroni that was stopped, but comes back at the next boot", comesBack(patroni, "patroni.service"), "systemctl disable patroni.service"},
-		{"not without one", comesBack(patroni, ""), ""},
-		{"not one that is", Manager{Name: patroni, PID: 7, Paused: true}.obstacle(), ""},
-		{"not a service that does nothing", unitObstacle("pg.service", map[string]string{"Restart": "no", "UnitFileState": "disabled"}), ""},
-		{"nor an unknown one", unitObstacle("pg.service", nil), ""},
+		{"a service that an administrator has enabled", unitBlocker("pg.service", map[string]string{"UnitFileState": "enabled", "Restart": "no"}), "systemctl disable pg.service"},
+		{"a service that restarts it", unitBlocker("pg.service", map[string]string{"Restart": "on-failure"}), "/run/systemd/system/pg.service.d/ram.conf"},
+		{"a service whose ExecStop finds the next server", unitBlocker("pg.service", map[string]string{"Restart": "no", "ExecStop": "{ path=/usr/bin/pg_ctlcluster }"}), "ExecStop="},
+		{"a Patroni that is not paused", Manager{Name: patroni, PID: 7, pauseCommand: "patronictl pause --wait"}.blocker(), "patronictl pause --wait"},
+		{"a Patroni that was stopped, but comes back at the next boot", enabledUnitBlocker(patroni, "patroni.service"), "systemctl disable patroni.service"},
+		{"not without one", enabledUnitBlocker(patroni, ""), ""},
+		{"not one that is", Manager{Name: patroni, PID: 7, Paused: true}.blocker(), ""},
+		{"not a service that does nothing", unitBlocker("pg.service", map[string]string{"Restart": "no", "UnitFileState": "disabled"}), ""},
+		{"nor an unknown one", unitBlocker("pg.service", nil), ""},
 	} {
 		if c.want == "" && c.got != "" || !strings.Contains(c.got, c.want) {
 			t.Errorf("%s: %q does not have %q", c.name, c.got, c.want)

@@ -96,7 +96,7 @@ func configFiles(as sysuser.User, path string) []string {
 }
 
 // dataDirIn returns the data directory set in a Patroni configuration file. If there is none, it returns fallback.
-func dataDirIn(as sysuser.User, file, otherwise string) string {
+func dataDirIn(as sysuser.User, file, fallback string) string {
 	text, _, err := as.ReadFile(file)
 	var config struct {
 		PostgreSQL struct {
@@ -104,16 +104,16 @@ func dataDirIn(as sysuser.User, file, otherwise string) string {
 		} `yaml:"postgresql"`
 	}
 	if err != nil || yaml.Unmarshal(text, &config) != nil || config.PostgreSQL.DataDir == "" {
-		return otherwise
+		return fallback
 	}
 	return config.PostgreSQL.DataDir
 }
 
-// formerPatroni returns the adoption blocker for a Patroni that is not running but would start at the next boot, or an
+// stoppedPatroniBlocker returns the adoption blocker for a Patroni that is not running but would start at the next boot, or an
 // empty string.
-func formerPatroni(ctx context.Context, as sysuser.User, dataDir string) string {
+func stoppedPatroniBlocker(ctx context.Context, as sysuser.User, dataDir string) string {
 	if _, err := as.Lstat(filepath.Join(dataDir, patroniDynamic)); err != nil {
 		return ""
 	}
-	return comesBack(patroni, enabledUnit(ctx, "patroni*.service"))
+	return enabledUnitBlocker(patroni, enabledUnit(ctx, "patroni*.service"))
 }

@@ -122,8 +122,8 @@ func isRepmgrdPaused(as sysuser.User, dataDir, nodeID string) bool {
 }
 
 const (
-	noticeTimeout  = 20 * time.Second
-	noticeInterval = 50 * time.Millisecond
+	reconnectTimeout      = 20 * time.Second
+	reconnectPollInterval = 50 * time.Millisecond
 )
 
 // AwaitPaused waits until a paused repmgrd has reconnected after the restart of a standby. Until then, repmgrd behaves
@@ -133,7 +133,7 @@ func (m Manager) AwaitPaused(ctx context.Context, connect func(ctx context.Conte
 	if m.Name != repmgrd || !m.Paused {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, noticeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
 	defer cancel()
 	conn, err := connect(ctx, m.Database)
 	if err != nil {
@@ -145,7 +145,7 @@ func (m Manager) AwaitPaused(ctx context.Context, connect func(ctx context.Conte
 		if err := conn.QueryRow(ctx, "SELECT coalesce(repmgr.repmgrd_is_paused(), false)").Scan(&paused); err != nil || paused {
 			return err
 		}
-		if !clock.Sleep(ctx, noticeInterval) {
+		if !clock.Sleep(ctx, reconnectPollInterval) {
 			return fmt.Errorf("%s has not yet detected that PostgreSQL was restarted, "+
 				"and might promote this standby: see its log, or stop it", m)
 		}
@@ -190,20 +190,20 @@ func disableInDebian(configFile string) error {
 	return nil
 }
 
-// letsRepmgrdRun reports whether a server preloads the repmgr library, without which repmgrd exits.
-func letsRepmgrdRun(found pg.ExistingServer) bool {
+// preloadsRepmgr reports whether a server preloads the repmgr library, without which repmgrd exits.
+func preloadsRepmgr(found pg.ExistingServer) bool {
 	return slices.Contains(pg.SplitList(found.Setting("shared_preload_libraries")), "repmgr")
 }
 
-// formerRepmgrd returns the adoption blocker for a repmgrd that is not running but would start at the next boot, or an
+// stoppedRepmgrdBlocker returns the adoption blocker for a repmgrd that is not running but would start at the next boot, or an
 // empty string.
-func formerRepmgrd(ctx context.Context, as sysuser.User, dataDir string, found pg.ExistingServer) string {
-	if !letsRepmgrdRun(found) {
+func stoppedRepmgrdBlocker(ctx context.Context, as sysuser.User, dataDir string, found pg.ExistingServer) string {
+	if !preloadsRepmgr(found) {
 		return ""
 	}
 	if file := startedByDebian(readRepmgrdDefaults()); file != "" && isSameDir(as, readRepmgrConf(as, file)["data_directory"], dataDir) {
 		return fmt.Sprintf("%s would start repmgrd again at the next boot, which would promote another server: "+
 			"run %s, and plan again", repmgrdDefaults, disableRepmgrd)
 	}
-	return comesBack(repmgrd, enabledUnit(ctx, "repmgr*.service"))
+	return enabledUnitBlocker(repmgrd, enabledUnit(ctx, "repmgr*.service"))
 }

@@ -44,7 +44,7 @@ func TestPauseOfRepmgrdIsThatOfTheNode(t *testing.T) {
 	}
 }
 
-func TestDebianStartsNoRepmgrdAnyMore(t *testing.T) {
+func TestDebianRepmgrdIsDisabled(t *testing.T) {
 	const enabled = "# yes/no\n#REPMGRD_ENABLED=no\nREPMGRD_ENABLED=yes\nREPMGRD_CONF=\"/etc/repmgr.conf\"\n"
 	if got := startedByDebian(enabled); got != "/etc/repmgr.conf" {
 		t.Errorf("it is started with %q", got)

@@ -166,9 +166,9 @@ func (s *Server) Start(ctx context.Context, as sysuser.User, dataDir string) err
 	return nil
 }
 
-// endedAfter is how long the server must be absent to count as exited. It cannot be found while it is writing its lock
+// exitedAfter is how long the server must be absent to count as exited. It cannot be found while it is writing its lock
 // file.
-const endedAfter = time.Second
+const exitedAfter = time.Second
 
 // AwaitReady waits until a server started by Start is ready, and returns it. find must return the server while it is
 // running. AwaitReady returns an error if the server exits or the timeout expires.
@@ -183,7 +183,7 @@ func (s *Server) AwaitReady(ctx context.Context, as sysuser.User, dataDir string
 			return server, nil
 		case runs:
 			seen = time.Now()
-		case time.Since(seen) > endedAfter:
+		case time.Since(seen) > exitedAfter:
 			return server, fmt.Errorf("PostgreSQL exited during startup%s", s.reason(as, dataDir))
 		}
 		if !clock.Sleep(ctx, 20*time.Millisecond) {
@@ -234,8 +234,8 @@ func (s *Server) reason(as sysuser.User, dataDir string) (text string) {
 		}
 	}
 	for path, since := range logs {
-		if said := loggedSince(as, path, since); said != "" {
-			text += ": " + said + "; see " + path
+		if messages := loggedSince(as, path, since); messages != "" {
+			text += ": " + messages + "; see " + path
 		}
 	}
 	return cmp.Or(text, ": see its log")
@@ -256,5 +256,5 @@ func loggedSince(as sysuser.User, path string, size int64) string {
 	}
 	text := make([]byte, maxLogged)
 	n, _ := log.ReadAt(text, size)
-	return strings.Join(serverlog.Complaints(strings.Split(strings.TrimSpace(string(text[:n])), "\n")), "; ")
+	return strings.Join(serverlog.ErrorLines(strings.Split(strings.TrimSpace(string(text[:n])), "\n")), "; ")
 }

@@ -37,7 +37,7 @@ func TestCommandOfAServerWorksInAnyDirectory(t *testing.T) {
 }
 
 // PostgreSQL locks its data directory before it binds its port, which another process may have taken by then.
-func TestServerThatEndsWhileItStartsIsNotReady(t *testing.T) {
+func TestServerThatExitsDuringStartupIsNotReady(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		found []Server // 20 ms apart; afterwards it has exited
@@ -64,20 +64,20 @@ func TestServerThatEndsWhileItStartsIsNotReady(t *testing.T) {
 	}
 }
 
-func TestServiceOfPatroniIsKeptAwayOrNamed(t *testing.T) {
-	for said, want := range map[string]string{
+func TestPatroniServiceIsDisabledOrReported(t *testing.T) {
+	for messages, want := range map[string]string{
 		"Failed to disable unit: Connection timed out":                           "run systemctl disable patroni.service",
 		"Failed to disable unit: Unit file patroni.service does not exist.":      "",
 		"Failed to mask unit: File /etc/systemd/system/x.service already exists": "",
 	} {
 		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, "systemctl"), []byte("#!/bin/sh\necho '"+said+"'\nexit 1\n"), 0o700); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, "systemctl"), []byte("#!/bin/sh\necho '"+messages+"'\nexit 1\n"), 0o700); err != nil {
 			t.Fatal(err)
 		}
 		t.Setenv("PATH", dir)
-		err := Manager{Name: patroni, Unit: "patroni.service"}.KeepAway(t.Context())
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), said)) {
-			t.Errorf("systemctl says %q: %v", said, err)
+		err := Manager{Name: patroni, Unit: "patroni.service"}.Disable(t.Context())
+		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), messages)) {
+			t.Errorf("systemctl says %q: %v", messages, err)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func (c DebianCluster) Start(ctx context.Context, as sysuser.User) error {
 	if err := c.Enable(as); err != nil {
 		return err
 	}
-	if err := c.letSystemdStop(ctx); err != nil {
+	if err := c.removeDropIn(ctx); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, pgCtlClusterTimeout)
@@ -95,8 +95,8 @@ func (c DebianCluster) changeStartConf(as sysuser.User, from, to string) error {
 	return as.Chmod(conf, 0o644) // Debian's tools read it as any user
 }
 
-// letSystemdStop removes the drop-in file that prevented systemd from stopping the server while ram managed it.
-func (c DebianCluster) letSystemdStop(ctx context.Context) error {
+// removeDropIn removes the drop-in file that prevented systemd from stopping the server while ram managed it.
+func (c DebianCluster) removeDropIn(ctx context.Context) error {
 	err := os.Remove(dropIn(c.Unit()))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -7,10 +7,10 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// PassOnSlot makes the replication slot named to retain the WAL of the slot named from, by replacing it with a copy. It
+// TransferSlot makes the replication slot named to retain the WAL of the slot named from, by replacing it with a copy. It
 // does nothing if the target is active or already retains WAL, or if the source retains none. The standby that uses the
 // slots may be offline, and would have to be re-cloned without that WAL.
-func PassOnSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
+func TransferSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 	var needed bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND restart_lsn IS NOT NULL)
 		AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $2 AND (restart_lsn IS NOT NULL OR active))`, from, to).Scan(&needed)

@@ -9,7 +9,7 @@ import (
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-func TestSlotsOfStandbysThatAreAway(t *testing.T) {
+func TestSlotsOfOfflineStandbys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -32,7 +32,7 @@ func TestSlotsOfStandbysThatAreAway(t *testing.T) {
 	}
 	defer conn.Close(t.Context())
 	for _, name := range []string{"b", "c", "b"} {
-		if err := outside.PassOnSlot(t.Context(), conn, "ram_"+name, "standby_"+name); err != nil {
+		if err := outside.TransferSlot(t.Context(), conn, "ram_"+name, "standby_"+name); err != nil {
 			t.Fatal(err)
 		}
 	}

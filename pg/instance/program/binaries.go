@@ -64,17 +64,17 @@ func searchPath(binDir string, major int) []string {
 func find(dirs []string, major int, as User) (Binaries, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	var looked []string
+	var searched []string
 	for _, dir := range dirs {
 		found, err := check(ctx, dir, major, as)
 		if err == nil {
 			return found, nil
 		}
-		looked = append(looked, fmt.Sprintf("%s (%v)", dir, err))
+		searched = append(searched, fmt.Sprintf("%s (%v)", dir, err))
 	}
 	return Binaries{}, fmt.Errorf("%w, version %d; searched %s; install them (apt-get install postgresql-%d, "+
 		"or dnf install postgresql%d-server) or set bin_dir",
-		ErrNoBinaries, major, strings.Join(looked, ", "), major, major)
+		ErrNoBinaries, major, strings.Join(searched, ", "), major, major)
 }
 
 // check returns the installation in one directory.

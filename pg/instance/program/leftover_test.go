@@ -70,7 +70,7 @@ func TestAProcessInAnotherSessionIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-func TestAProcessInAnotherSessionIsNotWaitedForWhenTheContextEnds(t *testing.T) {
+func TestProcessInAnotherSessionIsNotWaitedForOnCancel(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	script := "#!/bin/sh\nsetsid sleep 60 &\necho $! > \"$1\"\nwait\n"
@@ -102,7 +102,7 @@ func TestAProcessInAnotherSessionIsNotWaitedForWhenTheContextEnds(t *testing.T) 
 	}
 }
 
-func TestProcessesGoOnOnlyIfTheyMay(t *testing.T) {
+func TestBackgroundProcessesSurviveOnlyIfAllowed(t *testing.T) {
 	t.Parallel()
 	for _, may := range []bool{false, true} {
 		t.Run(strconv.FormatBool(may), func(t *testing.T) {

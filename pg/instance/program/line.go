@@ -21,7 +21,7 @@ const maxOutput = 2000
 func (l Line) Run(ctx context.Context, as User, limit time.Duration, stdin io.Reader, env ...string) (output string, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("%s timed out after %s", l[0], limit))
 	defer cancel()
-	var stdout, stderr beginning
+	var stdout, stderr prefixBuffer
 	err = Runner{Binaries: Binaries{Dir: filepath.Dir(l[0])}, User: as}.Run(ctx, Command{
 		Program: filepath.Base(l[0]), Args: l[1:], Env: env, Stdin: stdin, Stdout: &stdout,
 		Line: func(text string) bool {
@@ -37,10 +37,10 @@ func (l Line) Run(ctx context.Context, as User, limit time.Duration, stdin io.Re
 }
 
 // prefixBuffer is a buffer that discards writes beyond maxOutput bytes.
-type beginning []byte
+type prefixBuffer []byte
 
 // Write implements io.Writer.
-func (b *beginning) Write(text []byte) (int, error) {
+func (b *prefixBuffer) Write(text []byte) (int, error) {
 	*b = append(*b, text[:min(len(text), maxOutput-len(*b))]...)
 	return len(text), nil
 }

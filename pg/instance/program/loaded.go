@@ -38,23 +38,23 @@ func (c *Comparison) Of(pid int) *pg.Programs {
 }
 
 const (
-	// compareUrgentEvery is the interval between comparisons for a server that may be about to be promoted.
-	compareUrgentEvery = time.Minute
+	// urgentCompareInterval is the interval between comparisons for a server that may be about to be promoted.
+	urgentCompareInterval = time.Minute
 	// versionTimeout is how long a program may take to print its version. The probe blocks for that time.
 	versionTimeout = 500 * time.Millisecond
 )
 
-// IsLongAgo reports whether a comparison is due even for a server that may be about to be promoted; a standby whose
+// IsOverdue reports whether a comparison is due even for a server that may be about to be promoted; a standby whose
 // replication was stopped stays in that state indefinitely. A postmaster pid that has not been compared yet is always
 // due, because a minor upgrade continues only once the restarted standby is known to run the new version.
-func (c *Comparison) IsLongAgo(pid int) bool {
-	return pid != c.pid || time.Since(c.compared) >= compareUrgentEvery
+func (c *Comparison) IsOverdue(pid int) bool {
+	return pid != c.pid || time.Since(c.compared) >= urgentCompareInterval
 }
 
 // Refresh repeats the comparison if it is due. pid is the postmaster's process ID, running is its server_version
 // setting, and r is the runner with which it was started.
 func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running string) {
-	if pid == c.pid && time.Since(c.compared) < pg.CompareProgramsEvery {
+	if pid == c.pid && time.Since(c.compared) < pg.CompareProgramsInterval {
 		return
 	}
 	c.pid, c.compared = pid, time.Now()
@@ -69,7 +69,7 @@ func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running str
 	if err == nil && isScript(r.User, path) {
 		onDisk = nil
 	}
-	if err != nil || loaded.isOther(onDisk) {
+	if err != nil || loaded.differsFrom(onDisk) {
 		found.Replaced = append(found.Replaced, "postgres")
 		if found.Installed, err = c.versionOf(ctx, r, onDisk); err != nil {
 			c.found = nil
@@ -106,9 +106,9 @@ type loadedFiles struct {
 	deletedLibraries []string
 }
 
-// isOther reports whether the running executable differs from the one on disk. onDisk is nil if postgres is a wrapper
+// differsFrom reports whether the running executable differs from the one on disk. onDisk is nil if postgres is a wrapper
 // script, in which case only the deletion of the executable can be detected.
-func (l loadedFiles) isOther(onDisk fs.FileInfo) bool {
+func (l loadedFiles) differsFrom(onDisk fs.FileInfo) bool {
 	path, deleted := strings.CutSuffix(l.path, deletedMark)
 	return deleted || onDisk != nil && filepath.Base(path) == "postgres" && !os.SameFile(l.program, onDisk)
 }

@@ -73,10 +73,10 @@ func TestAServerThatMayBePromotedIsComparedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c program.Comparison
 		for _, want := range []bool{true, false, false, true} {
-			if got := c.IsLongAgo(pid); got != want {
+			if got := c.IsOverdue(pid); got != want {
 				t.Errorf("it is long ago: %t, want %t", got, want)
 			}
-			if !c.IsLongAgo(pid + 1) {
+			if !c.IsOverdue(pid + 1) {
 				t.Error("a server that has just started was looked at long ago")
 			}
 			if want {

@@ -72,11 +72,11 @@ func (r Runner) Environment(more ...string) []string {
 // fails, the error includes the last lines of its standard error. The error wraps ErrStalled if the program was killed
 // for inactivity, and ctx.Err() if ctx is done.
 func (r Runner) Run(ctx context.Context, c Command) error {
-	complaints, writer, err := os.Pipe()
+	stderrPipe, writer, err := os.Pipe()
 	if err != nil {
 		return err
 	}
-	defer complaints.Close()
+	defer stderrPipe.Close()
 	running, kill := context.WithCancelCause(ctx)
 	defer kill(nil)
 	cmd := exec.CommandContext(running, r.Binaries.Path(c.Program), c.Args...)
@@ -99,8 +99,8 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 		writer.Close()
 		if err == nil {
 			go r.watchProgress(running, c, cmd.Process.Pid, kill)
-			awaitEnd(cmd.Process.Pid)
-			_ = complaints.SetReadDeadline(time.Now().Add(outputDelay))
+			awaitExit(cmd.Process.Pid)
+			_ = stderrPipe.SetReadDeadline(time.Now().Add(outputDelay))
 			if !c.LeavesProcesses {
 				killGroup(cmd.Process.Pid)
 			}
@@ -111,17 +111,17 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 		}
 		ended <- err
 	}()
-	last := collect(complaints, c.Line)
+	last := collect(stderrPipe, c.Line)
 	if err := <-ended; err != nil {
 		return fmt.Errorf("%s: %w%s", c.Program, cmp.Or(ctx.Err(), context.Cause(running), err), last)
 	}
 	return nil
 }
 
-// KnowsRequireAuth reports whether the installation's libpq supports pg.RequireAuth. This does not follow from the
+// SupportsRequireAuth reports whether the installation's libpq supports pg.RequireAuth. This does not follow from the
 // server version, because distributions ship the newest libpq for all servers. It therefore runs pg_basebackup against
 // a nonexistent socket and examines the error.
-func (r Runner) KnowsRequireAuth() bool {
+func (r Runner) SupportsRequireAuth() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	nowhere := pg.Conninfo{"host": "/nonexistent", pg.RequireAuth: pg.SCRAM}
@@ -138,8 +138,8 @@ func (r Runner) SupportsTLS() bool {
 	return err == nil || !strings.Contains(err.Error(), "SSL is not supported")
 }
 
-// awaitEnd waits for a process to exit, without reaping it.
-func awaitEnd(pid int) {
+// awaitExit waits for a process to exit, without reaping it.
+func awaitExit(pid int) {
 	for unix.Waitid(unix.P_PID, pid, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
 	}
 }

@@ -31,7 +31,7 @@ type indexOf struct {
 // session opens a superuser session on the temporary server, in a default database if database is empty. It leaves
 // search_path unchanged, because index expressions may depend on it. Event triggers do not fire.
 func (s *tempServer) session(ctx context.Context, database string) (*pgx.Conn, error) {
-	conn, err := s.entrance.Connect(ctx, func(ctx context.Context, role, fallback string) (*pgx.Conn, error) {
+	conn, err := s.loginCache.Connect(ctx, func(ctx context.Context, role, fallback string) (*pgx.Conn, error) {
 		config, err := s.r.login().ConnConfig(role, cmp.Or(database, fallback))
 		if err != nil {
 			return nil, err
@@ -116,14 +116,14 @@ func (s *tempServer) checkDatabase(ctx context.Context, database string, progres
 	}
 	for n, index := range indexes {
 		err := checkIndex(ctx, conn, function, index)
-		var refusal *pgconn.PgError
+		var pgErr *pgconn.PgError
 		switch {
 		case err == nil:
 			checked.Indexes++
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case errors.As(err, &refusal):
-			damaged = append(damaged, fmt.Sprintf("database %s, index %s: %s", database, index.name, describeRefusal(refusal)))
+		case errors.As(err, &pgErr):
+			damaged = append(damaged, fmt.Sprintf("database %s, index %s: %s", database, index.name, describePgError(pgErr)))
 		default:
 			return nil, fmt.Errorf("database %s, index %s: %w", database, index.name, err)
 		}
@@ -170,8 +170,8 @@ func checkIndex(ctx context.Context, conn *pgx.Conn, function string, index inde
 
 // isCorrupt reports whether an error is data_corrupted or index_corrupted.
 func isCorrupt(err error) bool {
-	var refusal *pgconn.PgError
-	return errors.As(err, &refusal) && (refusal.Code == "XX001" || refusal.Code == "XX002")
+	var pgErr *pgconn.PgError
+	return errors.As(err, &pgErr) && (pgErr.Code == "XX001" || pgErr.Code == "XX002")
 }
 
 func asCorrupt(err error) error {
@@ -181,7 +181,7 @@ func asCorrupt(err error) error {
 	return err
 }
 
-func describeRefusal(e *pgconn.PgError) string {
+func describePgError(e *pgconn.PgError) string {
 	if e.Detail == "" {
 		return e.Message
 	}

@@ -99,7 +99,7 @@ func TestTablespaceOfAnotherDirectoryIsNotWrittenTo(t *testing.T) {
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
 	w.BackUp(t)
-	place := w.WithTablespace(t, "later")
+	location := w.WithTablespace(t, "later")
 	w.SQL(t, "CREATE TABLE public.u TABLESPACE later AS SELECT 1")
 	w.SQL(t, "INSERT INTO public.t VALUES (2)")
 	w.AwaitArchive(t)
@@ -111,11 +111,11 @@ func TestTablespaceOfAnotherDirectoryIsNotWrittenTo(t *testing.T) {
 	})
 	t.Run("nor a restore that keeps the old directory", func(t *testing.T) {
 		w.MustStop(t)
-		files := listFiles(t, place)
+		files := listFiles(t, location)
 		o := w.RestoreOptions(recovery.Target{})
 		_, err := w.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "pg_tblspc", "take a new backup")
-		if got := listFiles(t, place); got != files {
+		if got := listFiles(t, location); got != files {
 			t.Errorf("its files were %s and are %s", files, got)
 		}
 		w.MustStart(t)
@@ -159,22 +159,22 @@ func TestKilledRestoreDoesNotLeaveItsTablespacesInTheWay(t *testing.T) {
 	b := pgtest.New(t, "b")
 	o := w.RestoreOptions(recovery.Target{Kind: recovery.TargetImmediate})
 	pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Restore: &o, Backup: w.Backup, DieAt: "fetched"})
-	place := filepath.Join(b.Dir, "tablespace")
-	if err := b.Programs.User.MakeDir(place); err != nil {
+	location := filepath.Join(b.Dir, "tablespace")
+	if err := b.Programs.User.MakeDir(location); err != nil {
 		t.Fatal(err)
 	}
 	link := filepath.Join(b.BuildData(), "pg_tblspc", oid)
 	if err := os.Remove(link); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(place, link); err != nil {
+	if err := os.Symlink(location, link); err != nil {
 		t.Fatal(err)
 	}
-	half := filepath.Join(place, "PG_15_202209061", "5")
+	half := filepath.Join(location, "PG_15_202209061", "5")
 	if err := os.MkdirAll(half, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	mine := filepath.Join(place, "keep")
+	mine := filepath.Join(location, "keep")
 	if err := os.WriteFile(mine, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -95,10 +95,10 @@ func (l *recoveryLog) targetError(t Target) error {
 }
 
 // errorLines returns the lines that explain a failure.
-func (l *recoveryLog) complaints() []string {
+func (l *recoveryLog) errorLines() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return serverlog.Complaints(l.lines)
+	return serverlog.ErrorLines(l.lines)
 }
 
 // contains reports whether the retained lines contain the given text.

@@ -98,15 +98,15 @@ func (r *Recoverer) replace(ctx context.Context, o RestoreOptions) (datadir.Reco
 	return *m.Restored, err
 }
 
-// inPlace describes the existing data directory.
-type inPlace struct {
+// existingDir describes the existing data directory.
+type existingDir struct {
 	system    pg.SystemID // zero if there is no data directory
 	recovered datadir.Recovered
 }
 
 // checkRestorable reports whether the data directory was restored already. It returns an error
 // if the directory must not be replaced.
-func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (found inPlace, done bool, err error) {
+func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (found existingDir, done bool, err error) {
 	state, err := datadir.StateOf(r.dir.User, r.dir.Path)
 	if err != nil || state == pg.DirAbsent {
 		return found, false, err
@@ -224,12 +224,12 @@ func (r *Recoverer) checkFetched(ctx context.Context, dir string, wanted ...pg.S
 	return nil
 }
 
-// tablespaceRefused matches PostgreSQL's message when datadir.AllowTablespaces has forbidden
+// tablespaceDenied matches PostgreSQL's message when datadir.AllowTablespaces has forbidden
 // new tablespaces.
-var tablespaceRefused = regexp.MustCompile(`could not (?:create|remove) symbolic link "pg_tblspc/`)
+var tablespaceDenied = regexp.MustCompile(`could not (?:create|remove) symbolic link "pg_tblspc/`)
 
 func (r *Recoverer) explainTablespaces(err error, dir string) error {
-	if !tablespaceRefused.MatchString(err.Error()) {
+	if !tablespaceDenied.MatchString(err.Error()) {
 		return err
 	}
 	return fmt.Errorf("%w; a tablespace was created after the backup began, and another data directory beside %s may use its location; "+

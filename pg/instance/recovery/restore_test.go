@@ -204,7 +204,7 @@ func absent(t *testing.T, n *pgtest.Node) {
 	}
 }
 
-func TestRestoreRefusals(t *testing.T) {
+func TestRestoreErrors(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -305,7 +305,7 @@ func TestRestoreRefusals(t *testing.T) {
 	})
 }
 
-func TestRestoreKeepsWhatItReplaces(t *testing.T) {
+func TestRestoreKeepsReplacedDirectory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -40,7 +40,7 @@ func (r *Recoverer) scratchPath(path string) (string, error) {
 		return r.dir.Path + ".ram-verify", nil
 	}
 	real, err := datadir.Resolve(path)
-	if err == nil && real != filepath.Clean(path) && r.dir.User.Decides(path) {
+	if err == nil && real != filepath.Clean(path) && r.dir.User.CanRedirect(path) {
 		err = fmt.Errorf("%s is reached through a symbolic link that system user %s can modify; "+
 			"specify the directory itself: %s", path, r.dir.User.Name, real)
 	}
@@ -56,7 +56,7 @@ func (r *Recoverer) openScratch(ctx context.Context, path string) (*scratchDir, 
 	if err := r.dir.User.MakeParents(path); err != nil {
 		return nil, fmt.Errorf("create the parent of the scratch directory: %w", err)
 	}
-	if err := r.dir.User.CheckReach(filepath.Dir(path)); err != nil {
+	if err := r.dir.User.CheckTraversal(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
 	s := &scratchDir{r: r, path: path}

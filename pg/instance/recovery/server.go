@@ -38,10 +38,10 @@ type tempServer struct {
 	// cluster.
 	setPassword bool
 
-	entrance *session.Entrance // set by start
-	log      *recoveryLog
-	ended    chan struct{} // closed when the server has exited
-	err      error         // the exit error; valid once exited is closed
+	loginCache *session.LoginCache // set by start
+	log        *recoveryLog
+	exited     chan struct{} // closed when the server has exited
+	err        error         // the exit error; valid once exited is closed
 }
 
 // Port numbers of temporary servers. They are only part of the names of their sockets, which
@@ -84,11 +84,11 @@ func (s *tempServer) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.entrance = new(session.Entrance)
-	s.entrance.ExpectNew() // a backup may be older than pg.OwnSuperuser
-	s.log, s.ended, s.err = &recoveryLog{file: file, progress: s.progress}, make(chan struct{}), nil
+	s.loginCache = new(session.LoginCache)
+	s.loginCache.ExpectNew() // a backup may be older than pg.OwnSuperuser
+	s.log, s.exited, s.err = &recoveryLog{file: file, progress: s.progress}, make(chan struct{}), nil
 	go func() {
-		defer close(s.ended)
+		defer close(s.exited)
 		defer file.Close()
 		s.err = s.r.dir.Run(context.WithoutCancel(ctx), program.Command{
 			Program: "postgres", Args: []string{"-D", s.dir, "-c", "config_file=" + s.configFile()},
@@ -130,11 +130,11 @@ func (s *tempServer) socket() string {
 	return filepath.Join(s.r.dir.SocketDir(), ".s.PGSQL."+strconv.Itoa(s.port))
 }
 
-// tempPollEvery is the interval at which the status of a recovering server is polled.
-const tempPollEvery = 10 * time.Millisecond
+// tempPollInterval is the interval at which the status of a recovering server is polled.
+const tempPollInterval = 10 * time.Millisecond
 
 func (s *tempServer) awaitReady(ctx context.Context) error {
-	tick := time.NewTicker(tempPollEvery)
+	tick := time.NewTicker(tempPollInterval)
 	defer tick.Stop()
 	for {
 		text, _, _ := s.r.dir.User.ReadFile(filepath.Join(s.dir, "postmaster.pid"))
@@ -143,7 +143,7 @@ func (s *tempServer) awaitReady(ctx context.Context) error {
 		}
 		select {
 		case <-tick.C:
-		case <-s.ended:
+		case <-s.exited:
 			return s.failure()
 		case <-ctx.Done():
 			s.kill()
@@ -154,14 +154,14 @@ func (s *tempServer) awaitReady(ctx context.Context) error {
 
 // failure returns an error that explains why the server exited unexpectedly.
 func (s *tempServer) failure() error {
-	said := s.log.complaints()
-	if len(said) == 0 && s.err == nil {
+	messages := s.log.errorLines()
+	if len(messages) == 0 && s.err == nil {
 		return fmt.Errorf("the temporary server was stopped by another process; see %s", s.logFile())
 	}
-	if len(said) == 0 {
+	if len(messages) == 0 {
 		return fmt.Errorf("the temporary server exited: %w; see %s", s.err, s.logFile())
 	}
-	err := fmt.Errorf("the temporary server exited: %s; see %s", strings.Join(said, "; "), s.logFile())
+	err := fmt.Errorf("the temporary server exited: %s; see %s", strings.Join(messages, "; "), s.logFile())
 	if s.log.contains("invalid page in block") || s.log.contains("page verification failed") {
 		err = fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
@@ -175,7 +175,7 @@ func (s *tempServer) failure() error {
 func (s *tempServer) stop(ctx context.Context) error {
 	guard.Signal(s.dir, guard.Postmaster(s.dir), syscall.SIGINT)
 	select {
-	case <-s.ended:
+	case <-s.exited:
 	case <-ctx.Done():
 		s.kill()
 		return ctx.Err()
@@ -198,11 +198,11 @@ func (s *tempServer) kill() {
 			s.r.dir.Logger.Error().Err(err).Str("directory", s.dir).Msg("could not kill a temporary server")
 		}
 		select {
-		case <-s.ended:
+		case <-s.exited:
 			_ = s.r.dir.User.Remove(s.socket())
 			_ = s.r.dir.User.Remove(s.socket() + ".lock")
 			return
-		case <-time.After(tempPollEvery):
+		case <-time.After(tempPollInterval):
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestRestoreFollowsTheTimelineThatItIsTold(t *testing.T) {
+func TestRestoreFollowsTargetTimeline(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -115,13 +115,13 @@ func (s *scratchDir) checkTablespaces() error {
 	if err != nil {
 		return err
 	}
-	for name, place := range links {
-		real, err := filepath.EvalSymlinks(place)
+	for name, location := range links {
+		real, err := filepath.EvalSymlinks(location)
 		if err != nil {
 			return fmt.Errorf("tablespace %s: %w", name, err)
 		}
 		if !strings.HasPrefix(real, s.path+string(filepath.Separator)) {
-			return fmt.Errorf("tablespace %s of the scratch directory is at %s, outside %s; nothing was started on it", name, place, s.path)
+			return fmt.Errorf("tablespace %s of the scratch directory is at %s, outside %s; nothing was started on it", name, location, s.path)
 		}
 	}
 	return datadir.AllowTablespaces(s.r.dir.User, s.data(), false)

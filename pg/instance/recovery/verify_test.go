@@ -37,7 +37,7 @@ func noScratch(t *testing.T, n *pgtest.Node) {
 	noTempServer(t, n.DataDir()+".ram-verify/data")
 }
 
-func TestVerifyLooksAtEveryPageAndIndexBesideARunningServer(t *testing.T) {
+func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -201,7 +201,7 @@ func TestVerifyNamesDamagedIndexes(t *testing.T) {
 	noScratch(t, b)
 }
 
-func TestVerifyWithoutChecksumsSaysSo(t *testing.T) {
+func TestVerifyReportsDisabledChecksums(t *testing.T) {
 	w := pgtest.NewArchivedPrimary(t)
 	w.MustStop(t)
 	if err := w.Programs.Run(t.Context(), program.Command{Program: "pg_checksums", Args: []string{"--disable", "--no-sync", "-D", w.DataDir()}}); err != nil {
@@ -209,14 +209,14 @@ func TestVerifyWithoutChecksumsSaysSo(t *testing.T) {
 	}
 	w.MustStart(t)
 	w.BackUp(t)
-	var said strings.Builder
-	b := pgtest.New(t, "b", func(c *instance.Config) { c.Logger = zerolog.New(&said) })
+	var messages strings.Builder
+	b := pgtest.New(t, "b", func(c *instance.Config) { c.Logger = zerolog.New(&messages) })
 	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true})
 	if err != nil || checked.Checksums || checked.Pages != 0 {
 		t.Errorf("%+v, %v", checked, err)
 	}
-	if !strings.Contains(said.String(), "data checksums are off") {
-		t.Errorf("it says %q", said.String())
+	if !strings.Contains(messages.String(), "data checksums are off") {
+		t.Errorf("it says %q", messages.String())
 	}
 }
 
@@ -229,7 +229,7 @@ func beginVerify(t *testing.T, n *pgtest.Node) error {
 	return err
 }
 
-func TestKilledVerificationIsClearedAway(t *testing.T) {
+func TestKilledVerificationIsCleanedUp(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -269,7 +269,7 @@ func TestKilledVerificationIsClearedAway(t *testing.T) {
 	})
 }
 
-func TestPrivateServerIsReachedByNobody(t *testing.T) {
+func TestTemporaryServerIsIsolated(t *testing.T) {
 	w := pgtest.NewArchivedPrimary(t)
 	w.SQL(t, "ALTER SYSTEM SET listen_addresses = '127.0.0.1'")
 	w.SQL(t, "ALTER SYSTEM SET archive_command = 'touch "+w.Archive+"/mine'")

@@ -54,12 +54,12 @@ var severity = regexp.MustCompile(`\b(PANIC|FATAL|ERROR|LOG|WARNING|HINT|DETAIL|
 // earlyPrefix begins the errors that the postmaster writes before it can log.
 const earlyPrefix = "postgres: "
 
-// maxComplaints limits the number of lines that ErrorLines returns. The last ones are the most useful.
-const maxComplaints = 4
+// maxErrorLines limits the number of lines that ErrorLines returns. The last ones are the most useful.
+const maxErrorLines = 4
 
 // ErrorLines returns the lines that explain a failure: errors with their hints and details, and
 // messages about configuration files, which PostgreSQL logs with a lower severity.
-func Complaints(lines []string) []string {
+func ErrorLines(lines []string) []string {
 	var picked []string
 	follows := false
 	for _, line := range lines {
@@ -73,7 +73,7 @@ func Complaints(lines []string) []string {
 		level, text := match[1], match[2]
 		switch level {
 		case "PANIC", "FATAL", "ERROR":
-			follows = !isRefusedClient(text)
+			follows = !isRejectedClient(text)
 		case "HINT", "DETAIL":
 		default:
 			follows = aboutConfiguration(text)
@@ -82,11 +82,11 @@ func Complaints(lines []string) []string {
 			picked = append(picked, level+": "+text)
 		}
 	}
-	return picked[max(0, len(picked)-maxComplaints):]
+	return picked[max(0, len(picked)-maxErrorLines):]
 }
 
-// isRefusedClient reports whether an error merely rejects a client that connected too early.
-func isRefusedClient(text string) bool {
+// isRejectedClient reports whether an error merely rejects a client that connected too early.
+func isRejectedClient(text string) bool {
 	return strings.HasPrefix(text, "the database system is ")
 }
 

@@ -29,37 +29,37 @@ const retryAfter = time.Minute
 
 // LoginCache caches the role and database with which ramd last logged in to a server, so that later sessions need only
 // one attempt. The zero value is ready to use. Its methods are safe for concurrent use.
-type Entrance struct {
+type LoginCache struct {
 	mu             sync.Mutex
 	role, database int // indexes in roles and databases
 	since          time.Time
-	outside        string // the role on an externally created server; empty otherwise
+	externalRole   string // the role on an externally created server; empty otherwise
 }
 
 // Connect calls connect with each candidate role and database in turn until the server accepts both. If all are
 // rejected, it returns the joined errors. Any other error is returned immediately.
-func (e *Entrance) Connect(ctx context.Context, connect func(ctx context.Context, role, database string) (*pgx.Conn, error)) (*pgx.Conn, error) {
+func (e *LoginCache) Connect(ctx context.Context, connect func(ctx context.Context, role, database string) (*pgx.Conn, error)) (*pgx.Conn, error) {
 	role, database := e.last()
 	rolesLeft, databasesLeft := len(roles)-1, len(databases)-1
-	var refusals []error
+	var rejections []error
 	for {
 		conn, err := connect(ctx, roles[role], databases[database])
 		switch {
 		case err == nil:
 			e.remember(role, database)
 			return conn, nil
-		case refusedWith(err, roleRefused) && rolesLeft > 0:
+		case rejectedWith(err, roleRejected) && rolesLeft > 0:
 			rolesLeft--
 			role = (role + 1) % len(roles)
-		case refusedWith(err, databaseRefused) && databasesLeft > 0:
+		case rejectedWith(err, databaseRejected) && databasesLeft > 0:
 			databasesLeft--
 			database = (database + 1) % len(databases)
-		case refusedWith(err, roleRefused), refusedWith(err, databaseRefused):
-			return nil, errors.Join(append(refusals, err)...)
+		case rejectedWith(err, roleRejected), rejectedWith(err, databaseRejected):
+			return nil, errors.Join(append(rejections, err)...)
 		default:
 			return nil, err
 		}
-		refusals = append(refusals, err)
+		rejections = append(rejections, err)
 	}
 }
 
@@ -67,17 +67,17 @@ func (e *Entrance) Connect(ctx context.Context, connect func(ctx context.Context
 var (
 	// The role does not exist, cannot log in, has another password, has no entry in pg_hba.conf, or is not a superuser
 	// and so cannot set ramd's session settings.
-	roleRefused = []string{"28000", "28P01", "42501"}
+	roleRejected = []string{"28000", "28P01", "42501"}
 	// The database does not exist, or accepts no connections.
-	databaseRefused = []string{"3D000", "55000"}
+	databaseRejected = []string{"3D000", "55000"}
 )
 
-func refusedWith(err error, codes []string) bool {
-	var refusal *pgconn.PgError
-	return errors.As(err, &refusal) && slices.Contains(codes, refusal.Code)
+func rejectedWith(err error, codes []string) bool {
+	var pgErr *pgconn.PgError
+	return errors.As(err, &pgErr) && slices.Contains(codes, pgErr.Code)
 }
 
-func (e *Entrance) last() (role, database int) {
+func (e *LoginCache) last() (role, database int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if time.Since(e.since) > retryAfter {
@@ -86,40 +86,40 @@ func (e *Entrance) last() (role, database int) {
 	return e.role, e.database
 }
 
-func (e *Entrance) remember(role, database int) {
+func (e *LoginCache) remember(role, database int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.outside = ""
+	e.externalRole = ""
 	if role != e.role || database != e.database || time.Since(e.since) > retryAfter {
 		e.role, e.database, e.since = role, database, time.Now()
 	}
 }
 
 // ExpectNew makes the next sessions begin with pg.Superuser, because pg.OwnSuperuser may not exist yet.
-func (e *Entrance) ExpectNew() { e.remember(slices.Index(roles, pg.Superuser), 0) }
+func (e *LoginCache) ExpectNew() { e.remember(slices.Index(roles, pg.Superuser), 0) }
 
-// rememberOutside records the role with which ramd logged in to an externally created server.
-func (e *Entrance) rememberOutside(role string) {
+// rememberExternal records the role with which ramd logged in to an externally created server.
+func (e *LoginCache) rememberExternal(role string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.outside = role
+	e.externalRole = role
 }
 
 // Reset makes the next session start with the preferred role and database. Call it after repairing them.
-func (e *Entrance) Forget() {
+func (e *LoginCache) Reset() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.since = time.Time{}
 }
 
-// IsLasting reports whether a session may stay open. A session with the fallback role is replaced periodically, and one
+// IsReusable reports whether a session may stay open. A session with the fallback role is replaced periodically, and one
 // in the template database must be closed promptly.
-func (e *Entrance) IsLasting(conn *pgx.Conn) bool {
+func (e *LoginCache) IsReusable(conn *pgx.Conn) bool {
 	used := conn.Config()
 	if used.Database == templateDatabase {
 		return false
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return used.User == roles[0] || used.User == e.outside || time.Since(e.since) <= retryAfter
+	return used.User == roles[0] || used.User == e.externalRole || time.Since(e.since) <= retryAfter
 }

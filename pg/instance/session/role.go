@@ -35,14 +35,14 @@ const (
 	RoleChanged RoleState = "changed"
 )
 
-// initialSuperuser is the current name of the bootstrap superuser, or "none" if that role is no longer a superuser.
-const initialSuperuser = `(SELECT CASE WHEN rolsuper THEN rolname ELSE 'none' END FROM pg_authid WHERE oid = 10)`
+// bootstrapSuperuser is the current name of the bootstrap superuser, or "none" if that role is no longer a superuser.
+const bootstrapSuperuser = `(SELECT CASE WHEN rolsuper THEN rolname ELSE 'none' END FROM pg_authid WHERE oid = 10)`
 
 const roleQuery = `SELECT r.rolpassword,
   r.rolcanlogin AND (r.rolvaliduntil IS NULL OR r.rolvaliduntil = 'infinity')
   AND CASE WHEN $2 THEN r.rolsuper ELSE (r.rolreplication OR $3) AND r.rolconnlimit = -1 END
   AND (r.rolname <> '` + pg.OwnSuperuser + `' OR EXISTS (SELECT FROM pg_db_role_setting s
-    WHERE s.setrole = r.oid AND s.setdatabase = 0 AND 'role=' || ` + initialSuperuser + ` = ANY(s.setconfig)))
+    WHERE s.setrole = r.oid AND s.setdatabase = 0 AND 'role=' || ` + bootstrapSuperuser + ` = ANY(s.setconfig)))
 FROM pg_authid r WHERE r.rolname = $1`
 
 // State reads the state of the role on a server. verifies is either Verifies or VerifierCache.Verifies.
@@ -99,7 +99,7 @@ func (r Role) Ensure(ctx context.Context, conn *pgx.Conn) (changed bool, err err
 
 func describeOwnSuperuser(ctx context.Context, conn *pgx.Conn) error {
 	var initial string
-	err := conn.QueryRow(ctx, "SELECT quote_literal("+initialSuperuser+")").Scan(&initial)
+	err := conn.QueryRow(ctx, "SELECT quote_literal("+bootstrapSuperuser+")").Scan(&initial)
 	if err == nil {
 		_, err = conn.Exec(ctx, "ALTER ROLE "+pg.OwnSuperuser+" SET role = "+initial)
 	}

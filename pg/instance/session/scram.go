@@ -89,7 +89,7 @@ func Verifies(verifier, password string) bool {
 
 // VerifierCache caches the results of Verifies, which takes about a millisecond. The zero value is ready to use, and is
 // safe for concurrent use.
-type Comparisons struct {
+type VerifierCache struct {
 	mu      sync.Mutex
 	results map[comparison]bool
 }
@@ -97,7 +97,7 @@ type Comparisons struct {
 type comparison struct{ verifier, password string }
 
 // Verifies is like the function Verifies, but caches the result.
-func (c *Comparisons) Verifies(verifier, password string) bool {
+func (c *VerifierCache) Verifies(verifier, password string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	result, known := c.results[comparison{verifier, password}]

@@ -28,7 +28,7 @@ type Config struct {
 	// Major is PostgreSQL's major version.
 	Major int
 	// LoginCache caches the role and database that this server last accepted.
-	Entrance *Entrance
+	LoginCache *LoginCache
 	// Role is the superuser of an externally created server. It is empty for a server managed by ramd.
 	Role string
 	// As is PostgreSQL's system user. ramd connects as this user for peer authentication if Role is set, or if the
@@ -36,7 +36,7 @@ type Config struct {
 	As sysuser.User
 	// OriginalRole is the superuser that an adopted server had before its adoption. Until the primary has been adopted,
 	// its standbys have no other role for ramd. It may be empty.
-	Former string
+	OriginalRole string
 	// Plain omits pg.SessionSettings, so that the session shows the server's own settings.
 	Plain bool
 }
@@ -66,29 +66,29 @@ var conninfoEscape = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
 // the error joins all rejections.
 func (c Config) Connect(ctx context.Context) (*pgx.Conn, error) {
 	if c.Role != "" {
-		return c.connectOutside(ctx)
+		return c.connectExternal(ctx)
 	}
-	conn, err := c.Entrance.Connect(ctx, c.open)
-	if c.Former == "" || !refusedWith(err, roleRefused) {
+	conn, err := c.LoginCache.Connect(ctx, c.open)
+	if c.OriginalRole == "" || !rejectedWith(err, roleRejected) {
 		return conn, err
 	}
-	conn, formerErr := c.open(ctx, c.Former, pg.Database)
-	if formerErr != nil {
-		return nil, errors.Join(err, formerErr)
+	conn, originalErr := c.open(ctx, c.OriginalRole, pg.Database)
+	if originalErr != nil {
+		return nil, errors.Join(err, originalErr)
 	}
-	c.Entrance.rememberOutside(c.Former)
+	c.LoginCache.rememberExternal(c.OriginalRole)
 	return conn, nil
 }
 
-// connectOutside opens a session on an externally created server.
-func (c Config) connectOutside(ctx context.Context) (conn *pgx.Conn, err error) {
+// connectExternal opens a session on an externally created server.
+func (c Config) connectExternal(ctx context.Context) (conn *pgx.Conn, err error) {
 	for _, database := range databases {
-		if conn, err = c.openAsPeer(ctx, c.Role, database); !refusedWith(err, databaseRefused) {
+		if conn, err = c.openAsPeer(ctx, c.Role, database); !rejectedWith(err, databaseRejected) {
 			break
 		}
 	}
-	if err == nil && c.Entrance != nil {
-		c.Entrance.rememberOutside(c.Role)
+	if err == nil && c.LoginCache != nil {
+		c.LoginCache.rememberExternal(c.Role)
 	}
 	return conn, err
 }
@@ -119,7 +119,7 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 		return nil, err
 	}
 	conn, err := pgx.ConnectConfig(ctx, config)
-	if role != pg.OwnSuperuser && c.As.Name != "" && refusedWith(err, roleRefused) {
+	if role != pg.OwnSuperuser && c.As.Name != "" && rejectedWith(err, roleRejected) {
 		// The spec's pg_hba.conf rules may allow only PostgreSQL's system user to log in as the bootstrap superuser.
 		if conn, peerErr := c.openAsPeer(ctx, role, database); peerErr == nil {
 			return conn, nil

@@ -9,7 +9,7 @@ import (
 
 // Timeouts that an operator has set for all sessions must not apply to ramd's. However, every version rejects a session
 // with an unrecognized setting.
-func TestOwnSessionIsNotCutOffByAnyVersion(t *testing.T) {
+func TestSessionDisablesTimeoutsInEveryVersion(t *testing.T) {
 	for major := pg.OldestKnownMajor; major <= pg.NewestKnownMajor; major++ {
 		config, err := session.Config{SocketDir: "/state/run", Port: 5432, Major: major}.ConnConfig(pg.OwnSuperuser, pg.Database)
 		if err != nil {

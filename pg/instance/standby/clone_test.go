@@ -53,7 +53,7 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 	}
 }
 
-func TestCloneKeepsTheOldDirectoryUntilToldOtherwise(t *testing.T) {
+func TestCloneKeepsOldDirectoryUntilRemoved(t *testing.T) {
 	a := pgtest.StartPrimary(t)
 	b := pgtest.New(t, "b").MustClone(t, a)
 	options := pgtest.CloneOptions(t, a)
@@ -87,7 +87,7 @@ func TestCloneKeepsTheOldDirectoryUntilToldOtherwise(t *testing.T) {
 	}
 }
 
-func TestCloneRefusals(t *testing.T) {
+func TestCloneErrors(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -187,7 +187,7 @@ func TestCloneReportsProgressAndHidesItsPassword(t *testing.T) {
 
 // For PostgreSQL, any client that receives WAL and reports what it has flushed is a synchronous
 // standby if it has the right name.
-func TestCopyAcknowledgesNoCommit(t *testing.T) {
+func TestCloneAcknowledgesNoCommit(t *testing.T) {
 	a := pgtest.StartPrimary(t, "synchronous_standby_names = 'ANY 1 (b)'")
 	b := pgtest.New(t, "b")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -224,7 +224,7 @@ func copiers(t *testing.T, n *pgtest.Node) (pids []int) {
 	return pids
 }
 
-func TestKilledCopyIsMadeAgain(t *testing.T) {
+func TestKilledCloneIsRepeated(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -274,7 +274,7 @@ var swapSteps = []struct {
 	{"new directory in place", true},
 }
 
-func TestKilledAtAnyStepNothingIsLostAndTheNextCallGetsThere(t *testing.T) {
+func TestReplacementSurvivesKillAtAnyStep(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

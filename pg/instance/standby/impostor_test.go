@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestWhoeverListensOnThePortOfTheSourceGetsNoPassword(t *testing.T) {
+func TestImpostorSourceGetsNoPassword(t *testing.T) {
 	n := pgtest.StartPrimary(t)
 	system := pgtest.Inspect(t, n).SystemID
 	port := pgtest.FreePort(t)

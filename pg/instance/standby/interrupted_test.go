@@ -74,7 +74,7 @@ func pgRewind(n *pgtest.Node) (pid int) {
 	return 0
 }
 
-func TestHalfRewoundDirectoryNeedsACopy(t *testing.T) {
+func TestPartiallyRewoundDirectoryNeedsClone(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); pgtest.Crash(t, a) })
 	o := rewindOptions(t, a, b)

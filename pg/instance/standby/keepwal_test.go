@@ -65,7 +65,7 @@ func TestNothingIsKeptWithoutTransactions(t *testing.T) {
 	pgtest.NoLeftovers(t, a)
 }
 
-func TestTransactionsOfAReplacedCopyAreKept(t *testing.T) {
+func TestTransactionsOfReplacedDirectoryAreKept(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	failOver(t, a, b, func() {
 		a.SQL(t, "INSERT INTO public.t VALUES (66)")
@@ -76,7 +76,7 @@ func TestTransactionsOfAReplacedCopyAreKept(t *testing.T) {
 	if err := a.Clone(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
-	keep := datadir.KeepWAL{Why: "b was promoted without them", Timeline: pgtest.Probe(t, b).Timeline, MinGeneration: 1}
+	keep := datadir.KeepWAL{Reason: "b was promoted without them", Timeline: pgtest.Probe(t, b).Timeline, MinGeneration: 1}
 	if err := a.Data.RemoveReplaced(t.Context(), keep); err != nil {
 		t.Fatal(err)
 	}

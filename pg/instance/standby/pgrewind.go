@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// runRewind runs pg_rewind. If it fails before modifying anything, the datadir.RewindNote is removed.
+// runRewind runs pg_rewind. If it fails before modifying anything, the datadir.RewindState is removed.
 func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFiles) error {
 	line, err := pg.PassfileEntry{Password: o.Password}.Line()
 	if err != nil {
@@ -38,7 +38,7 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 				begun = true // pg_rewind prints this right before its first change
 				d.Step("rewinding")
 			}
-			return !copied && isComplaint(text)
+			return !copied && isDiagnostic(text)
 		},
 	})
 	switch {
@@ -63,9 +63,9 @@ func (d dir) cancelRewind(files pg.ConfigFiles) error {
 	return d.CancelRewind()
 }
 
-// isComplaint reports whether a line of pg_rewind's output is an error, a warning or a detail
+// isDiagnostic reports whether a line of pg_rewind's output is an error, a warning or a detail
 // of one.
-func isComplaint(text string) bool {
+func isDiagnostic(text string) bool {
 	rest, tagged := strings.CutPrefix(text, "pg_rewind: ")
 	if !tagged {
 		return true

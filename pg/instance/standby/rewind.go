@@ -74,7 +74,7 @@ func (d dir) rewind(ctx context.Context, o RewindOptions) error {
 	if err := d.SaveCertificate(files); err != nil {
 		return err
 	}
-	return d.KeepingLog(files, func() error {
+	return d.WithLogPreserved(files, func() error {
 		if err := d.rewindTo(ctx, o, source, files); err != nil {
 			return fmt.Errorf("rewind to %s: %w", o.Source.Redacted(), err)
 		}
@@ -112,7 +112,7 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if timeline == source.timeline {
 		return d.checkSameTimeline(ctx, o, control, source)
 	}
-	if complete, err := hasAllOf(source, control); complete || err != nil {
+	if complete, err := sourceHasAllWAL(source, control); complete || err != nil {
 		return err
 	}
 	if err := d.keepDiverged(ctx, o, source); err != nil {
@@ -134,10 +134,10 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 // maxCheckpointRecord is an upper bound on the length of a checkpoint record in bytes, including all headers.
 const maxCheckpointRecord = 256
 
-// hasAllOf reports whether the primary left the directory's timeline immediately after the directory's shutdown
+// sourceHasAllWAL reports whether the primary left the directory's timeline immediately after the directory's shutdown
 // checkpoint, as in a switchover. There is nothing to rewind in that case. pg_rewind would reach the same conclusion,
 // but rejects servers that have neither data checksums nor wal_log_hints.
-func hasAllOf(source rewindSource, control pg.ControlData) (bool, error) {
+func sourceHasAllWAL(source rewindSource, control pg.ControlData) (bool, error) {
 	if control.State != "shut down" {
 		return false, nil
 	}
@@ -210,7 +210,7 @@ func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.
 	case "shut down in recovery", "in archive recovery":
 		return nil
 	}
-	if err := d.checkFollows(ctx, o, control); !errors.Is(err, ErrCopyUnusable) {
+	if err := d.checkFollows(ctx, o, control); !errors.Is(err, ErrPreseededUnusable) {
 		return err // nil for a clone of the primary that was killed during its first start
 	}
 	return fmt.Errorf("%w: it has diverged WAL on the primary's timeline %d", ErrRewindImpossible, source.timeline)

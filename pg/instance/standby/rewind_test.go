@@ -74,7 +74,7 @@ func rewind(t *testing.T, n, to *pgtest.Node) {
 	}
 }
 
-func TestFormerPrimaryIsRewound(t *testing.T) {
+func TestOldPrimaryIsRewound(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, a *pgtest.Node){
 		"crashed": func(t *testing.T, a *pgtest.Node) {
 			a.SQL(t, "INSERT INTO public.t VALUES (66)")
@@ -131,7 +131,7 @@ func TestFormerPrimaryIsRewound(t *testing.T) {
 	}
 }
 
-func TestFormerPrimaryWhoseLastRecordIsOnTheNewOneNeedsNoRewind(t *testing.T) {
+func TestFullyReplicatedOldPrimaryNeedsNoRewind(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	a.MustStop(t)
 	failOver(t, a, b, func() {})
@@ -235,7 +235,7 @@ func TestStandbyOfThePrimarysTimelineIsLeftAsItIs(t *testing.T) {
 	wantFollows(t, b, a, 2)
 }
 
-func TestRewindsThatAreImpossible(t *testing.T) {
+func TestPermanentRewindErrors(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -322,7 +322,7 @@ func TestRewindsThatAreImpossible(t *testing.T) {
 	}
 }
 
-func TestRewindsThatMayWorkLater(t *testing.T) {
+func TestRetryableRewindErrors(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	stranger := pgtest.New(t, "x")
 	if err := stranger.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: pgtest.Files()}); err != nil {

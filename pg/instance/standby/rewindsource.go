@@ -49,12 +49,12 @@ func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (found rewin
 	}
 	defer session.Close(conn)
 	defer func() { found.role, found.database = conn.Config().User, conn.Config().Database }()
-	source, upToDate, err := askRewindSource(ctx, conn)
+	source, upToDate, err := queryRewindSource(ctx, conn)
 	if err == nil && !upToDate {
 		if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
 			return rewindSource{}, fmt.Errorf("checkpoint on the primary: %w", err)
 		}
-		source, upToDate, err = askRewindSource(ctx, conn)
+		source, upToDate, err = queryRewindSource(ctx, conn)
 		if err == nil && !upToDate {
 			err = errors.New("the timeline in the primary's control file still differs from that of its WAL after a checkpoint")
 		}
@@ -71,7 +71,7 @@ func (o RewindOptions) connect(ctx context.Context, major int) (*pgx.Conn, error
 		}
 	}
 	c["password"], c[pg.RequireAuth] = o.Password, pg.SCRAM
-	return new(session.Entrance).Connect(ctx, func(ctx context.Context, role, database string) (*pgx.Conn, error) {
+	return new(session.LoginCache).Connect(ctx, func(ctx context.Context, role, database string) (*pgx.Conn, error) {
 		c["user"], c["dbname"] = role, database
 		return pgx.Connect(ctx, c.String())
 	})
@@ -90,7 +90,7 @@ func CheckpointPrimary(ctx context.Context, major int, primary pg.Conninfo, pass
 	return nil
 }
 
-func askRewindSource(ctx context.Context, conn *pgx.Conn) (source rewindSource, upToDate bool, err error) {
+func queryRewindSource(ctx context.Context, conn *pgx.Conn) (source rewindSource, upToDate bool, err error) {
 	var recovery bool
 	var id, inControl, inWAL int64
 	err = conn.QueryRow(ctx, `SELECT s.r, (SELECT system_identifier FROM pg_control_system()),

@@ -64,9 +64,9 @@ func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 // error if the connection fails for any reason other than a wrong password.
 func AcceptsPassword(ctx context.Context, source pg.Conninfo, password string) (bool, error) {
 	conn, err := connectToReplicate(ctx, source, password)
-	var refusal *pgconn.PgError
+	var pgErr *pgconn.PgError
 	switch {
-	case errors.As(err, &refusal) && refusal.Code == invalidPassword:
+	case errors.As(err, &pgErr) && pgErr.Code == invalidPassword:
 		return false, nil
 	case err != nil:
 		return false, err
@@ -97,7 +97,7 @@ func (d dir) mapTablespaces(ctx context.Context, o CloneOptions) map[string]stri
 		d.Logger.Warn().Err(err).Msg("could not query the tablespaces of the source; they keep their paths")
 		return nil
 	}
-	find, places := d.PlaceTablespaces(o.Generation), make(map[string]string)
+	find, places := d.TablespaceLocator(o.Generation), make(map[string]string)
 	for _, location := range locations {
 		places[location] = find(location)
 	}

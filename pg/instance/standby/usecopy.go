@@ -17,16 +17,16 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// ErrCopyUnusable is returned for a pre-seeded data directory that cannot become a standby of the primary.
-var ErrCopyUnusable = errors.New("the pre-seeded data directory cannot be used")
+// ErrPreseededUnusable is returned for a pre-seeded data directory that cannot become a standby of the primary.
+var ErrPreseededUnusable = errors.New("the pre-seeded data directory cannot be used")
 
-// UseCopy turns a pre-seeded data directory, one that was not created by ramd, into this node's standby. PostgreSQL
+// UsePreseeded turns a pre-seeded data directory, one that was not created by ramd, into this node's standby. PostgreSQL
 // itself checks whether a base backup or a copy of a standby can follow the primary. It would not detect that a copy of
 // a primary, such as a disk snapshot, has been started and has writes of its own, so UseCopy compares its WAL with the
 // primary's.
 //
-// It returns ErrCopyUnusable if a retry would fail too. The directory is unchanged in that case.
-func UseCopy(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
+// It returns ErrPreseededUnusable if a retry would fail too. The directory is unchanged in that case.
+func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 	return d.Change(func() error {
 		if err := errors.Join(d.CheckStopped(), d.PrepareState()); err != nil {
 			return err
@@ -40,8 +40,8 @@ func UseCopy(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 		if err != nil {
 			return err
 		}
-		if err := d.CheckCopied(); err != nil {
-			return fmt.Errorf("%w: %w", ErrCopyUnusable, err)
+		if err := d.CheckPreseeded(); err != nil {
+			return fmt.Errorf("%w: %w", ErrPreseededUnusable, err)
 		}
 		control, err := d.ReadControl(ctx)
 		if err != nil {
@@ -54,11 +54,11 @@ func UseCopy(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 				return err
 			}
 		}
-		return d.UseCopied(o.Generation, term, control)
+		return d.UsePreseeded(o.Generation, term, control)
 	})
 }
 
-// checkFollows returns ErrCopyUnusable if a directory on which a primary ran has WAL that the current primary lacks.
+// checkFollows returns ErrPreseededUnusable if a directory on which a primary ran has WAL that the current primary lacks.
 func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.ControlData) error {
 	source, err := d.readRewindSource(ctx, o)
 	if err != nil {
@@ -77,7 +77,7 @@ func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.Contr
 	}
 	if !history.Contains(control.Timeline, end) {
 		return fmt.Errorf("%w: it has WAL up to %s on timeline %d, which the primary left at an earlier position",
-			ErrCopyUnusable, end, control.Timeline)
+			ErrPreseededUnusable, end, control.Timeline)
 	}
 	conn, err := o.connect(ctx, d.Major)
 	if err != nil {
@@ -95,7 +95,7 @@ func (d dir) endOfWAL(ctx context.Context, control pg.ControlData) (pg.LSN, erro
 	}
 	if dump.To < control.Checkpoint {
 		return 0, fmt.Errorf("%w: it lacks the WAL of its latest checkpoint at %s, from which it would have to recover",
-			ErrCopyUnusable, control.Checkpoint)
+			ErrPreseededUnusable, control.Checkpoint)
 	}
 	var length [4]byte // xl_tot_len, which never crosses a page
 	if err := d.readWAL(control, dump.To, length[:]); err != nil {
@@ -116,15 +116,15 @@ func (d dir) readWAL(control pg.ControlData, at pg.LSN, into []byte) error {
 	return err
 }
 
-// comparedAtOnce is the maximum number of bytes of WAL compared in one query.
-const comparedAtOnce = 16 << 20
+// compareChunkSize is the maximum number of bytes of WAL compared in one query.
+const compareChunkSize = 16 << 20
 
 // compareWAL compares the directory's WAL, from its latest checkpoint to end, with the primary's. Servers that have
 // diverged have either different checkpoints or different WAL after their last common one.
 func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlData, history pg.TimelineHistory, end pg.LSN) error {
 	size := pg.LSN(control.SegmentSize)
 	for at := control.Checkpoint; at < end; {
-		next := min(end, at-at%size+size, at+comparedAtOnce)
+		next := min(end, at-at%size+size, at+compareChunkSize)
 		own := make([]byte, next-at)
 		if err := d.readWAL(control, at, own); err != nil {
 			return err
@@ -134,14 +134,14 @@ func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlD
 		var sum []byte
 		err := conn.QueryRow(ctx, "SELECT sha256(pg_read_binary_file($1, $2, $3))", "pg_wal/"+name, int64(at%size),
 			int64(next-at)).Scan(&sum)
-		if refusal := (*pgconn.PgError)(nil); errors.As(err, &refusal) && refusal.Code == undefinedFile {
-			return fmt.Errorf("%w: the primary does not have its WAL from %s on, so it may have writes of its own", ErrCopyUnusable, at)
+		if pgErr := (*pgconn.PgError)(nil); errors.As(err, &pgErr) && pgErr.Code == undefinedFile {
+			return fmt.Errorf("%w: the primary does not have its WAL from %s on, so it may have writes of its own", ErrPreseededUnusable, at)
 		}
 		if err != nil {
 			return fmt.Errorf("read WAL of the primary: %w", err)
 		}
 		if sha256.Sum256(own) != [sha256.Size]byte(sum) {
-			return fmt.Errorf("%w: it has WAL that the primary lacks, because a server was started on it", ErrCopyUnusable)
+			return fmt.Errorf("%w: it has WAL that the primary lacks, because a server was started on it", ErrPreseededUnusable)
 		}
 		at = next
 	}

@@ -36,7 +36,7 @@ func copyOf(t *testing.T, n *pgtest.Node) *pgtest.Node {
 	return c
 }
 
-func TestCopyOfAPrimaryBecomesItsStandby(t *testing.T) {
+func TestPreseededSnapshotBecomesStandby(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -76,7 +76,7 @@ func TestCopyOfAPrimaryBecomesItsStandby(t *testing.T) {
 			if primary == a {
 				b.MustStop(t) // the copy uses its slot
 			}
-			if err := c.UseCopy(t.Context(), rewindOptions(t, c, primary)); err != nil {
+			if err := c.UsePreseeded(t.Context(), rewindOptions(t, c, primary)); err != nil {
 				t.Fatal(err)
 			}
 			wantFollows(t, c, primary, 1)
@@ -87,7 +87,7 @@ func TestCopyOfAPrimaryBecomesItsStandby(t *testing.T) {
 	}
 }
 
-func TestCopyOnWhichSomebodyHasStartedAServerIsNotUsed(t *testing.T) {
+func TestDivergedPreseededDirectoryIsRejected(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -139,7 +139,7 @@ func TestCopyOnWhichSomebodyHasStartedAServerIsNotUsed(t *testing.T) {
 			c := test.copy(t, a)
 			a.SQL(t, "INSERT INTO public.t VALUES (100)")
 			before := pgtest.Inspect(t, c)
-			pgtest.WantError(t, c.UseCopy(t.Context(), rewindOptions(t, c, a)), standby.ErrCopyUnusable, test.says)
+			pgtest.WantError(t, c.UsePreseeded(t.Context(), rewindOptions(t, c, a)), standby.ErrPreseededUnusable, test.says)
 			if after := pgtest.Inspect(t, c); after != before || !after.Copied || after.Standby {
 				t.Errorf("it was touched: %+v, %+v", before, after)
 			}
@@ -147,7 +147,7 @@ func TestCopyOnWhichSomebodyHasStartedAServerIsNotUsed(t *testing.T) {
 	}
 }
 
-func TestCopyWithoutWritesOfItsOwnBecomesAStandby(t *testing.T) {
+func TestPreseededDirectoryWithoutWritesBecomesStandby(t *testing.T) {
 	for name, copy := range map[string]func(t *testing.T, a, b *pgtest.Node) *pgtest.Node{
 		"a snapshot of a standby": func(t *testing.T, _, b *pgtest.Node) *pgtest.Node { return copyOf(t, b) },
 		"a base backup that would start as a second primary": func(t *testing.T, a, _ *pgtest.Node) *pgtest.Node {
@@ -174,7 +174,7 @@ func TestCopyWithoutWritesOfItsOwnBecomesAStandby(t *testing.T) {
 			b.MustStop(t) // the copy uses its slot
 			o := rewindOptions(t, c, a)
 			o.Source, o.Generation = pg.Conninfo{"host": "127.0.0.1", "port": "1"}, 4 // no connection is needed
-			if err := c.UseCopy(t.Context(), o); err != nil {
+			if err := c.UsePreseeded(t.Context(), o); err != nil {
 				t.Fatal(err)
 			}
 			if found := pgtest.Inspect(t, c); found.Copied || !found.Standby || found.Generation != 4 {

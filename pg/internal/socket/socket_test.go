@@ -35,7 +35,7 @@ func TestListen(t *testing.T) {
 	}
 }
 
-func TestListenLeavesWhatIsNoSocket(t *testing.T) {
+func TestListenKeepsNonSocketFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
 	if err := os.WriteFile(path, []byte("mine"), 0o600); err != nil {
 		t.Fatal(err)

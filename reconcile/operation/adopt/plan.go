@@ -16,8 +16,8 @@ import (
 )
 
 func (d *planner) planAdoption(existing state.Adoption) {
-	if reason := d.obstacle(existing); reason != "" {
-		d.Blocked = append(d.Blocked, operation.Obstacle{
+	if reason := d.blocker(existing); reason != "" {
+		d.Blocked = append(d.Blocked, operation.Blocker{
 			Node:   d.primary.Name,
 			Reason: reason, Refused: d.obs.HostChecks != nil && d.unreported() == "",
 		})
@@ -34,8 +34,8 @@ func (d *planner) planAdoption(existing state.Adoption) {
 	d.planPrimary(existing, before)
 }
 
-// obstacle returns why the existing cluster cannot be adopted, or an empty string.
-func (d *planner) obstacle(existing state.Adoption) string {
+// blocker returns why the existing cluster cannot be adopted, or an empty string.
+func (d *planner) blocker(existing state.Adoption) string {
 	n := d.primary
 	if _, stays := d.desired.Node(d.rec.Primary); !stays && !d.isExistingPrimary(n) {
 		if missing := d.unreported(); missing != "" {
@@ -84,9 +84,9 @@ func Mismatch(n spec.Node, data pg.DataDirectory, existing state.Adoption) strin
 	return ""
 }
 
-// belongsToRam reports whether an adopted server runs as assigned. By then its agent has recorded that the adoption is
+// isManaged reports whether an adopted server runs as assigned. By then its agent has recorded that the adoption is
 // never rolled back, which may not be so just after the start.
-func belongsToRam(view state.NodeView, current state.Assignment) bool {
+func isManaged(view state.NodeView, current state.Assignment) bool {
 	return view.Report.Server.Guarded && view.HasApplied(current) && view.Report.AppliedSerial >= current.Serial
 }
 
@@ -96,7 +96,7 @@ func (d *planner) isAdoptedStandby(n spec.Node) bool {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	s := view.Report.Server
 	lostUpstream := current.Upstream != nil && current.Upstream.Node != d.primary.Name
-	return current.Role == state.RoleStandby && belongsToRam(view, current) && s.Recovery && (s.Receiver.Streaming() || lostUpstream)
+	return current.Role == state.RoleStandby && isManaged(view, current) && s.Recovery && (s.Receiver.Streaming() || lostUpstream)
 }
 
 // planStandby plans to restart a standby in place. It returns the ID of the step.
@@ -156,7 +156,7 @@ func (d *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) 
 // place: by default, if an operator has already promoted that standby, or if its promotion failed.
 func (d *planner) successor() string {
 	current := d.rec.Assignments[d.primary.Name]
-	if to := d.desired.Bootstrap.Existing.SwitchoverTo; to != d.primary.Name && (current.Role == "" || current.MakesWay()) {
+	if to := d.desired.Bootstrap.Existing.SwitchoverTo; to != d.primary.Name && (current.Role == "" || current.StepsDown()) {
 		return to
 	}
 	return ""
@@ -185,7 +185,7 @@ func (d *planner) planPrimary(existing state.Adoption, before []string) {
 	}
 	a.Adoption = &existing
 	s.Details, s.Settings = Describe(d.obs, a)
-	s.Details = append(d.whyThisWay(existing.SwitchoverTo), s.Details...)
+	s.Details = append(d.explainMethod(existing.SwitchoverTo), s.Details...)
 	switch {
 	case !d.isMember(name):
 	case !view.Reachable:
@@ -218,9 +218,9 @@ func (d *planner) planPrimary(existing state.Adoption, before []string) {
 	}
 }
 
-// whyThisWay explains why the primary is restarted in place or replaced by a standby, and how to choose the
+// explainMethod explains why the primary is restarted in place or replaced by a standby, and how to choose the
 // alternative.
-func (d *planner) whyThisWay(successor string) []string {
+func (d *planner) explainMethod(successor string) []string {
 	standby := slices.IndexFunc(d.nodes, func(n spec.Node) bool { return n.Name != d.primary.Name && n.Promotable() && d.isExisting(n) })
 	switch {
 	case successor != "":
@@ -258,7 +258,7 @@ func (d *planner) standbysToWaitFor(current state.Assignment) int {
 	switch {
 	case r.Mode != spec.ModeQuorum:
 		return 0
-	case current.Role == state.RolePrimary && current.Adoption != nil && r.WhenShort == spec.WhenShortDegrade:
+	case current.Role == state.RolePrimary && current.Adoption != nil && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
 		return min(current.Adoption.SyncStandbys, r.SyncStandbys, d.standbysLeft())
 	case current.Role == state.RolePrimary && current.Adoption != nil:
 		return min(current.Adoption.SyncStandbys, r.SyncStandbys)
@@ -307,8 +307,8 @@ func (d *planner) continueAdoption(view state.NodeView, current, target state.As
 	switch {
 	case !current.Equal(target):
 		return operation.Reissue(target.Node, target)
-	case data.State == pg.DirCluster && data.Generation >= current.Generation && (belongsToRam(view, current) ||
-		failover.HasMadeWay(d.rec, d.obs)):
+	case data.State == pg.DirCluster && data.Generation >= current.Generation && (isManaged(view, current) ||
+		failover.HasSteppedDown(d.rec, d.obs)):
 		return d.complete(data.SystemID)
 	}
 	return nil
@@ -319,7 +319,7 @@ func (d *planner) continueAdoption(view state.NodeView, current, target state.As
 func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlot bool) *state.Adoption {
 	d := newPlanner(in)
 	next := *current.Adoption
-	if !current.MakesWay() || d.obs.Nodes[d.primary.Name].Running() { // no switchover is pending
+	if !current.StepsDown() || d.obs.Nodes[d.primary.Name].Running() { // no switchover is pending
 		next.SwitchoverTo = ""
 	}
 	if n.Name != d.primary.Name {
@@ -345,7 +345,7 @@ func Describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.Change
 		lines = append(lines, fmt.Sprintf("replaces in the data directory: %s; the originals are kept in %s",
 			strings.Join(found.Files, ", "), found.KeptIn))
 	}
-	lines = append(lines, pgconf.AroundServer(a, *found)...)
+	lines = append(lines, pgconf.AdoptionEffects(a, *found)...)
 	if found.Unarchived > 0 {
 		lines = append(lines, fmt.Sprintf("first waits until archive_command has archived %s",
 			state.Count(found.Unarchived, "WAL segment")))
@@ -405,11 +405,11 @@ func (d *planner) warnOfOtherStandbys() {
 // warnOfStandbysWithoutArchive warns of standbys that would leave a gap in an external WAL archive if they were
 // promoted.
 func (d *planner) warnOfStandbysWithoutArchive() {
-	if !d.in.Planner.ArchivesByOther(d.primary) {
+	if !d.in.Planner.HasExternalArchiver(d.primary) {
 		return
 	}
 	for _, n := range d.nodes {
-		if n.Promotable() && !d.in.Planner.ArchivesByOther(n) {
+		if n.Promotable() && !d.in.Planner.HasExternalArchiver(n) {
 			d.Warnings = append(d.Warnings, fmt.Sprintf("node %s archives its WAL, but node %s would not after a "+
 				"failover: give both the same archive_mode and archive_command in parameters", d.primary.Name, n.Name))
 		}

@@ -116,7 +116,7 @@ func planSwitchover(in operation.Input, p params, ready bool, r *operation.Resul
 	}
 	preview := failover.PreviewOf(rec, in.Observed, state.KindSwitchover, "", failover.Consent{})
 	switch postponed := in.Observed.Postponed; {
-	case preview.Refused():
+	case preview.Rejected():
 		s.WaitingFor = "a standby that can be promoted"
 		r.Block(rec.Primary, "the switchover cannot begin: %s", preview.Refusals.String())
 	case postponed.Waits(in.Observed.Now):

@@ -76,7 +76,7 @@ func (d *planner) planRelease() {
 		d.Block("", "the cluster has no primary: see ramctrl status")
 		return
 	}
-	if d.in.Preview && d.desired.Replication.WhenShort == spec.WhenShortDegrade && d.rec.Sync.Target().K > 0 {
+	if d.in.Preview && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade && d.rec.Sync.Target().K > 0 {
 		d.Warnings = append(d.Warnings, `replication.on_standby_loss = "degrade" ends with the release: if too few standbys replicate afterwards, commits wait until synchronous_standby_names is changed manually`)
 	}
 	var standbys []spec.Node
@@ -170,7 +170,7 @@ func (d *planner) syncNames(of string, standbys []spec.Node, both bool) string {
 	names := pg.SyncNames{K: set.K}
 	members := slices.Clone(set.Members)
 	switch {
-	case of == d.primary.Name && d.desired.Replication.WhenShort == spec.WhenShortDegrade:
+	case of == d.primary.Name && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade:
 		names.K = min(set.K, len(slices.DeleteFunc(slices.Clone(members), d.confirmsNothing)))
 	case of != d.primary.Name: // for the time after its promotion
 		members = slices.DeleteFunc(members, func(name string) bool { return name == of })

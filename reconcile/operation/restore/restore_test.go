@@ -63,7 +63,7 @@ func TestOnlyTheRestoredNodeIsThePrimaryDuringARestore(t *testing.T) {
 func TestNoFailoverBeginsDuringARestore(t *testing.T) {
 	_, after, obs := restoring(t, "b")
 	for _, cause := range []state.FailoverKind{state.KindFailover, state.KindSwitchover} {
-		if p := failover.PreviewOf(after, obs, cause, "", failover.Consent{}); !p.Refused() {
+		if p := failover.PreviewOf(after, obs, cause, "", failover.Consent{}); !p.Rejected() {
 			t.Errorf("%s is not refused", cause)
 		}
 		reconciletest.WantRefused(t, after, state.Command{BeginFailover: failover.BeginRequested(after, cause, "", false)}, "(restore) is in progress")

@@ -72,7 +72,7 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 		return r
 	}
 	preview := failover.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})
-	if preview.Refused() {
+	if preview.Rejected() {
 		return drop(preview.Refusals.String())
 	}
 	reason := "it was scheduled for " + s.TimeText()
@@ -102,7 +102,7 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 // CheckScheduled returns an error if a switchover cannot be scheduled for a reason that waiting
 // cannot remove.
 func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
-	switch refusal := failover.WrongTarget(rec, to); {
+	switch refusal := failover.InvalidTarget(rec, to); {
 	case !at.After(now):
 		return fmt.Errorf("%s is in the past: specify a time in the future", at.UTC().Format(time.RFC3339))
 	case at.Sub(now) > maxAhead:

@@ -168,16 +168,16 @@ func primaryIsB(rec *state.Record) {
 func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	p := switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, "b silent"), "b", ten, nine)
-	if p.Refused() || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "it would be rejected if it began now: node b cannot become the primary") {
+	if p.Rejected() || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "it would be rejected if it began now: node b cannot become the primary") {
 		t.Errorf("%+v", p)
 	}
 	p = switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, ""), "x", ten, nine)
-	if !p.Refused() || len(p.Warnings) != 0 || !strings.HasPrefix(p.Refusals[0].Message, "there is no node") {
+	if !p.Rejected() || len(p.Warnings) != 0 || !strings.HasPrefix(p.Refusals[0].Message, "there is no node") {
 		t.Errorf("%+v", p)
 	}
 	rec, obs := scheduled(t, "b")
 	p = switchover.PreviewScheduled(rec, obs, "c", ten, nine)
-	if p.Refused() || p.To != "c" || !p.At.Equal(ten) || len(p.Warnings) != 1 || p.Warnings[0] != "the switchover to node b scheduled for 2026-01-31T10:00:00Z is replaced" {
+	if p.Rejected() || p.To != "c" || !p.At.Equal(ten) || len(p.Warnings) != 1 || p.Warnings[0] != "the switchover to node b scheduled for 2026-01-31T10:00:00Z is replaced" {
 		t.Errorf("%+v", p)
 	}
 }

@@ -15,8 +15,8 @@ type Rollout struct {
 	// in WaitingFor is unmet.
 	Now, Next  state.TLSPhase
 	WaitingFor string
-	// KeepsAuthority is set while nodes keep certificates from a CA other than the spec's.
-	KeepsAuthority bool
+	// KeepsCA is set while nodes keep certificates from a CA other than the spec's.
+	KeepsCA bool
 }
 
 // node holds the inputs of choose for one node with data.
@@ -25,17 +25,17 @@ type node struct {
 	// Assigned is the phase in the node's assignment. HasAssignment is false for a node that has yet to get one.
 	Assigned      state.TLSPhase
 	HasAssignment bool
-	// OtherAuthority is set if the assignment has another TLSCAFile than the spec.
-	OtherAuthority bool
+	// OtherCA is set if the assignment has another TLSCAFile than the spec.
+	OtherCA bool
 	// Applied is set if the server runs with its assignment.
 	Applied bool
 	// Problem and Proves are as in state.Report.
-	Problem string
-	Proves  bool
+	Problem  string
+	Verified bool
 }
 
-// KeepAuthority copies the CA and the certificate of the current assignment to a.
-func KeepAuthority(a *state.Assignment, current state.Assignment) {
+// KeepCA copies the CA and the certificate of the current assignment to a.
+func KeepCA(a *state.Assignment, current state.Assignment) {
 	a.TLSCAFile, a.Settings = current.TLSCAFile, maps.Clone(a.Settings)
 	for _, name := range []string{"ssl_cert_file", "ssl_key_file"} {
 		if v, set := current.Settings[name]; set {
@@ -64,36 +64,36 @@ func choose(wanted state.TLSPhase, nodes []node) Rollout {
 	if high == state.TLSOff && slices.ContainsFunc(nodes, func(n node) bool { return n.Problem != "" }) {
 		wanted = state.TLSOff // the cluster continues without TLS until the problem is fixed
 	}
-	otherAuthority := slices.ContainsFunc(assigned, func(n node) bool { return n.OtherAuthority })
-	if otherAuthority {
+	otherCA := slices.ContainsFunc(assigned, func(n node) bool { return n.OtherCA })
+	if otherCA {
 		wanted = min(wanted, state.TLSOffered)
 	}
 	switch {
 	case len(assigned) == 0:
 		return Rollout{Now: wanted, Next: wanted}
 	case low != high && wanted > low:
-		return Rollout{Now: high, Next: high, KeepsAuthority: otherAuthority && high > state.TLSOffered}
+		return Rollout{Now: high, Next: high, KeepsCA: otherCA && high > state.TLSOffered}
 	case low != high:
-		return Rollout{Now: low, Next: low, KeepsAuthority: otherAuthority && high > state.TLSOffered}
+		return Rollout{Now: low, Next: low, KeepsCA: otherCA && high > state.TLSOffered}
 	}
 	next := low.Towards(wanted)
 	for _, n := range assigned {
-		if waits := n.holdsUp(low, next, otherAuthority); waits != "" {
-			return Rollout{Now: low, Next: next, WaitingFor: waits, KeepsAuthority: otherAuthority && high >= state.TLSOffered}
+		if waits := n.holdsUp(low, next, otherCA); waits != "" {
+			return Rollout{Now: low, Next: next, WaitingFor: waits, KeepsCA: otherCA && high >= state.TLSOffered}
 		}
 	}
-	return Rollout{Now: next, Next: next, KeepsAuthority: otherAuthority && high > state.TLSOffered}
+	return Rollout{Now: next, Next: next, KeepsCA: otherCA && high > state.TLSOffered}
 }
 
 // holdsUp returns the condition that a node must meet before the cluster advances to the next phase or CA, or an empty
 // string.
-func (n node) holdsUp(now, next state.TLSPhase, otherAuthority bool) string {
+func (n node) holdsUp(now, next state.TLSPhase, otherCA bool) string {
 	switch {
-	case now == next && !otherAuthority:
+	case now == next && !otherCA:
 		return ""
 	case !n.Applied:
 		return fmt.Sprintf("PostgreSQL on node %s to run with its configuration", n.Name)
-	case next == state.TLSVerified && now == state.TLSOffered && !n.Proves:
+	case next == state.TLSVerified && now == state.TLSOffered && !n.Verified:
 		return fmt.Sprintf("PostgreSQL on node %s to present a valid certificate", n.Name)
 	}
 	return ""

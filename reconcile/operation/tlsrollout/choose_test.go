@@ -13,11 +13,11 @@ func tlsNodes(t *testing.T, text string) (nodes []node) {
 	t.Helper()
 	for i, word := range strings.Fields(text) {
 		phase, but, _ := strings.Cut(word, "-")
-		n := node{Name: string(rune('a' + i)), HasAssignment: phase != "new", Applied: !strings.HasPrefix(but, "late"), Proves: but != "silent"}
+		n := node{Name: string(rune('a' + i)), HasAssignment: phase != "new", Applied: !strings.HasPrefix(but, "late"), Verified: but != "silent"}
 		if but == "unable" {
-			n.Problem, n.Proves = "PostgreSQL is built without OpenSSL", false
+			n.Problem, n.Verified = "PostgreSQL is built without OpenSSL", false
 		}
-		n.OtherAuthority = strings.HasSuffix(but, "old")
+		n.OtherCA = strings.HasSuffix(but, "old")
 		if n.HasAssignment {
 			if _, err := fmt.Sscan(phase, &n.Assigned); err != nil {
 				t.Fatal(err)
@@ -65,8 +65,8 @@ func TestTLSIsIntroducedOnePhaseAtATime(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			got := choose(c.wanted, tlsNodes(t, c.nodes))
-			if text := strings.TrimSpace(fmt.Sprintln(got.Now, got.Next, got.WaitingFor)); text != strings.TrimPrefix(c.want, "keep ") || got.KeepsAuthority != strings.HasPrefix(c.want, "keep ") {
-				t.Errorf("%s: got %q, keep %t, want %q", c.nodes, text, got.KeepsAuthority, c.want)
+			if text := strings.TrimSpace(fmt.Sprintln(got.Now, got.Next, got.WaitingFor)); text != strings.TrimPrefix(c.want, "keep ") || got.KeepsCA != strings.HasPrefix(c.want, "keep ") {
+				t.Errorf("%s: got %q, keep %t, want %q", c.nodes, text, got.KeepsCA, c.want)
 			}
 		})
 	}

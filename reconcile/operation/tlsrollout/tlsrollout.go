@@ -47,8 +47,8 @@ func nodesOf(desired *spec.Cluster, rec *state.Record, obs state.Observed) (node
 		if !n.Witness {
 			nodes = append(nodes, node{
 				Name: n.Name, Assigned: a.TLS, HasAssignment: a.Role == state.RolePrimary || a.Role == state.RoleStandby,
-				OtherAuthority: a.TLSCAFile != CAFile(desired),
-				Applied:        view.HasApplied(a), Problem: view.Report.TLSProblem, Proves: view.Report.TLSVerified,
+				OtherCA: a.TLSCAFile != CAFile(desired),
+				Applied: view.HasApplied(a), Problem: view.Report.TLSProblem, Verified: view.Report.TLSVerified,
 			})
 		}
 	}

@@ -2,7 +2,7 @@ package buildinfo
 
 import "testing"
 
-func TestDescribeLeavesOutWhatIsUnknown(t *testing.T) {
+func TestDescribeOmitsUnknownParts(t *testing.T) {
 	cases := []struct{ name, version, commit, date, want string }{
 		{"plain go build", "dev", "", "", "dev"},
 		{"no date", "dev", "0123456789ab", "", "dev (commit 0123456789ab)"},
@@ -21,7 +21,7 @@ func TestDescribeLeavesOutWhatIsUnknown(t *testing.T) {
 	}
 }
 
-func TestBuildsFromSourceAreToldApart(t *testing.T) {
+func TestDevBuildsIncludeTheCommit(t *testing.T) {
 	for _, c := range []struct{ version, commit, want string }{
 		{"v1.2.0", "0123456789ab", "v1.2.0"}, {"dev", "0123456789ab", "dev-0123456789ab"}, {"dev", "", "dev"},
 	} {

@@ -64,7 +64,7 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 	}
 }
 
-func TestFilesThatAreNoKey(t *testing.T) {
+func TestInvalidKeyFiles(t *testing.T) {
 	key := strings.Repeat("ab", 32)
 	for _, c := range []struct {
 		text string

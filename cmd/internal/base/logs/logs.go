@@ -71,7 +71,7 @@ func Open(w *os.File, o Options) (*Log, error) {
 	case "json":
 	case "text", "auto":
 		if o.Format == "text" || onTerminal {
-			l.out = forPeople(w, onTerminal && os.Getenv("NO_COLOR") == "")
+			l.out = textWriter(w, onTerminal && os.Getenv("NO_COLOR") == "")
 		}
 	default:
 		return nil, fmt.Errorf("unknown log format %q: use auto, json or text", o.Format)
@@ -85,8 +85,8 @@ func Open(w *os.File, o Options) (*Log, error) {
 	return l, nil
 }
 
-// forPeople returns a writer that converts JSON lines to human-readable text.
-func forPeople(w io.Writer, colour bool) io.Writer {
+// textWriter returns a writer that converts JSON lines to human-readable text.
+func textWriter(w io.Writer, colour bool) io.Writer {
 	return zerolog.ConsoleWriter{
 		Out: w, TimeFormat: "2006-01-02 15:04:05.000", NoColor: !colour,
 		FormatPrepare: func(line map[string]any) error {

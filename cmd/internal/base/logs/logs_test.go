@@ -34,7 +34,7 @@ func lines(t *testing.T, path string) []string {
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 
-func TestLinesSayWhenHowUrgentWhoAndWhat(t *testing.T) {
+func TestLinesHaveTimestampLevelComponentAndMessage(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "ramd.log")
 	l, written := open(t, Options{Format: "json", Level: "info", File: file})
 	raft := l.OfNode("a").Component(Raft)
@@ -102,7 +102,7 @@ func TestLevelsOfComponents(t *testing.T) {
 	}
 }
 
-func TestLogFileIsOpenedAnewUnderItsName(t *testing.T) {
+func TestLogFileIsReopened(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "ramd.log")
 	l, _ := open(t, Options{Format: "json", Level: "info", File: file})
 	daemon := l.Component(Daemon)

@@ -29,9 +29,9 @@ func IsLoopback(host string) bool {
 // URL returns the URL of path on the ramd at addr (host:port). The path must begin with a slash.
 func URL(addr, path string) string { return Scheme + "://" + addr + path }
 
-// OutsideURL returns the URL of path on an external service, using https if encrypted is set. The path must begin with
+// ExternalURL returns the URL of path on an external service, using https if encrypted is set. The path must begin with
 // a slash.
-func OutsideURL(addr, path string, encrypted bool) string {
+func ExternalURL(addr, path string, encrypted bool) string {
 	if encrypted {
 		return "https://" + addr + path
 	}

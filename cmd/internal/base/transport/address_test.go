@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestAddressesThatPeopleWrite(t *testing.T) {
+func TestParseAddress(t *testing.T) {
 	cases := map[string]string{
 		"10.0.0.11":             "http://10.0.0.11:8080/",
 		"10.0.0.11:9000":        "http://10.0.0.11:9000/",

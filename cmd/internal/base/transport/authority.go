@@ -21,17 +21,17 @@ type Member struct{ Cluster, Node string }
 
 // CA is the certificate authority of a cluster. Every ramd derives the same CA from a cluster secret and
 // issues its own certificate, so nothing has to be distributed.
-type Authority struct {
+type CA struct {
 	id   string
 	key  *ecdsa.PrivateKey
 	cert *x509.Certificate
 }
 
-// authorityInfo is the HKDF context that separates the CA key from other keys derived from the same secret.
-const authorityInfo = "ram certificate authority 1"
+// caKeyInfo is the HKDF context that separates the CA key from other keys derived from the same secret.
+const caKeyInfo = "ram certificate authority 1"
 
-// NewAuthority derives the CA from a random secret. It returns an error if the secret is shorter than 32 bytes.
-func NewAuthority(secret []byte) (*Authority, error) {
+// NewCA derives the CA from a random secret. It returns an error if the secret is shorter than 32 bytes.
+func NewCA(secret []byte) (*CA, error) {
 	if len(secret) < sha256.Size {
 		return nil, errors.New("the cluster's secret is too short for a certificate authority")
 	}
@@ -43,13 +43,13 @@ func NewAuthority(secret []byte) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := &Authority{id: authorityID(public), key: key}
+	a := &CA{id: caID(public), key: key}
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), SubjectKeyId: []byte(a.id),
 		Subject:   pkix.Name{Organization: []string{"ram"}, CommonName: "ram " + a.id},
 		NotBefore: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC),
 		NotAfter:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // no expiration; see RFC 5280, section 4.1.2.5
-		IsCA:      true, BasicConstraintsValid: true, MaxPathLen: 1, // see vouchFor
+		IsCA:      true, BasicConstraintsValid: true, MaxPathLen: 1, // see crossSign
 		KeyUsage: x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key) // deterministic, so identical on every host
@@ -60,20 +60,20 @@ func NewAuthority(secret []byte) (*Authority, error) {
 	return a, err
 }
 
-// authorityDigits is the length of a CA's ID.
-const authorityDigits = 32
+// caIDDigits is the length of a CA's ID.
+const caIDDigits = 32
 
-// authorityID returns the hexadecimal fingerprint of a CA's public key.
-func authorityID(publicKey []byte) string {
+// caID returns the hexadecimal fingerprint of a CA's public key.
+func caID(publicKey []byte) string {
 	sum := sha256.Sum256(publicKey)
-	return hex.EncodeToString(sum[:authorityDigits/2])
+	return hex.EncodeToString(sum[:caIDDigits/2])
 }
 
 // deriveKey derives the private key from a secret. Almost every 32-byte value is a valid P-256 key; the counter handles
 // the rest.
 func deriveKey(secret []byte) (*ecdsa.PrivateKey, error) {
 	for n := range 100 {
-		raw, err := hkdf.Key(sha256.New, secret, nil, fmt.Sprintf("%s.%d", authorityInfo, n), 32)
+		raw, err := hkdf.Key(sha256.New, secret, nil, fmt.Sprintf("%s.%d", caKeyInfo, n), 32)
 		if err != nil {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ const (
 )
 
 // issue returns a new certificate for a member, with a new key.
-func (a *Authority) issue(m Member, now time.Time) (*tls.Certificate, error) {
+func (a *CA) issue(m Member, now time.Time) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
@@ -112,7 +112,7 @@ func (a *Authority) issue(m Member, now time.Time) (*tls.Certificate, error) {
 }
 
 // verify returns the member that a certificate was issued to.
-func (a *Authority) verify(cert *x509.Certificate, now time.Time) (Member, error) {
+func (a *CA) verify(cert *x509.Certificate, now time.Time) (Member, error) {
 	return verify(cert, a.cert, now)
 }
 

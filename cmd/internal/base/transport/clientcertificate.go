@@ -18,7 +18,7 @@ type CertificateFiles struct{ Certificate, Key string }
 
 // ServeClients lets clients that verify host names, such as curl and browsers, authenticate this ramd. They are shown
 // the operator-supplied certificate that files returns, or else a certificate for names that verifies against
-// AuthoritiesPEM. ServeClients must be called before the first connection.
+// CABundlePEM. ServeClients must be called before the first connection.
 func (c *Credentials) ServeClients(names []string, files func() CertificateFiles) {
 	c.names, c.files = names, files
 }
@@ -84,10 +84,10 @@ func (c *Credentials) EncryptForClient(conn net.Conn) (net.Conn, error) {
 	return encrypted, encrypted.Handshake()
 }
 
-// isAuthority reports whether an SNI name is the ID of a CA rather than a host name.
-func isAuthority(serverName string) bool {
+// isCAID reports whether an SNI name is the ID of a CA rather than a host name.
+func isCAID(serverName string) bool {
 	id := strings.TrimSuffix(serverName, joinSuffix)
-	return len(id) == authorityDigits && strings.Trim(id, "0123456789abcdef") == ""
+	return len(id) == caIDDigits && strings.Trim(id, "0123456789abcdef") == ""
 }
 
 // loadedCertificate caches the certificate in CertificateFiles. It is safe for concurrent use.
@@ -146,7 +146,7 @@ func (l *loadedCertificate) load(files CertificateFiles, now time.Time) (*tls.Ce
 	if l.problem != nil {
 		return l.cert, l.problem
 	}
-	if err := endsSoon(l.cert.Leaf.NotAfter, now); err != nil {
+	if err := checkExpiry(l.cert.Leaf.NotAfter, now); err != nil {
 		return l.cert, fmt.Errorf("%s: %w", files.Certificate, err)
 	}
 	return l.cert, nil

@@ -23,7 +23,7 @@ type Credentials struct {
 	secrets func() []string
 	// suffix follows the CA's ID in the SNI name; see joinSuffix.
 	suffix string
-	// tokenHash returns the token hash from which a CA is derived; see ProveToTokens. It may be nil.
+	// tokenHash returns the token hash from which a CA is derived; see ServeTokenCAs. It may be nil.
 	tokenHash func(authority string) string
 
 	names     []string // see ServeClients, also for the next two fields
@@ -36,7 +36,7 @@ type Credentials struct {
 
 // issuer is a CA with the latest certificates that it issued to this ramd.
 type issuer struct {
-	*Authority
+	*CA
 	secret string
 	own    *tls.Certificate
 	// forClients is for clients that verify host names. It is nil unless ServeClients was given names.
@@ -83,11 +83,11 @@ func (c *Credentials) issuers() ([]issuer, error) {
 		if at := slices.IndexFunc(c.known, func(k issuer) bool { return k.secret == secret }); at >= 0 {
 			i = c.known[at]
 		} else {
-			authority, err := NewAuthority([]byte(secret))
+			authority, err := NewCA([]byte(secret))
 			if err != nil {
 				return nil, err
 			}
-			i = issuer{Authority: authority, secret: secret}
+			i = issuer{CA: authority, secret: secret}
 		}
 		if !i.isFresh(now) {
 			cert, err := i.issue(c.self, now)
@@ -120,9 +120,9 @@ func (c *Credentials) issueForClients(i issuer, now time.Time) *tls.Certificate 
 	return &pair
 }
 
-// AuthorityOf returns the ID of the CA derived from secret. It returns the errors of NewAuthority.
-func AuthorityOf(secret string) (string, error) {
-	a, err := NewAuthority([]byte(secret))
+// CAIDOf returns the ID of the CA derived from secret. It returns the errors of NewCA.
+func CAIDOf(secret string) (string, error) {
+	a, err := NewCA([]byte(secret))
 	if err != nil {
 		return "", err
 	}
@@ -131,7 +131,7 @@ func AuthorityOf(secret string) (string, error) {
 
 // CAID returns the ID of the cluster's CA, which is the fingerprint of its public key. It returns an error until
 // the ramd belongs to a cluster.
-func (c *Credentials) Authority() (string, error) {
+func (c *Credentials) CAID() (string, error) {
 	issuers, err := c.issuers()
 	if err != nil {
 		return "", err
@@ -156,7 +156,7 @@ func (c *Credentials) verify(issuers []issuer, certs []*x509.Certificate) (m Mem
 }
 
 // DialMember connects to the ramd of a node and authenticates it before any data is sent: while a ramd is stopped, any
-// user of its host can listen on its port. A failed handshake returns an *UnprovenError.
+// user of its host can listen on its port. A failed handshake returns an *AuthenticationError.
 func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Conn, error) {
 	issuers, err := c.issuers()
 	if err != nil {
@@ -192,24 +192,24 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 	})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
-		return nil, &UnprovenError{addr, "the ramd of node " + node, err}
+		return nil, &AuthenticationError{addr, "the ramd of node " + node, err}
 	}
 	return conn, nil
 }
 
-// UnprovenError reports that the server at an address could not be authenticated. No application data was sent to it.
-type UnprovenError struct {
+// AuthenticationError reports that the server at an address could not be authenticated. No application data was sent to it.
+type AuthenticationError struct {
 	Addr, Wanted string
 	Err          error
 }
 
 // Error implements error.
-func (e *UnprovenError) Error() string {
+func (e *AuthenticationError) Error() string {
 	return fmt.Sprintf("could not authenticate the server at %s as %s: %s", e.Addr, e.Wanted, e.Err)
 }
 
 // Unwrap returns the handshake error.
-func (e *UnprovenError) Unwrap() error { return e.Err }
+func (e *AuthenticationError) Unwrap() error { return e.Err }
 
 // MemberTransport returns an HTTP transport for https URLs that connects to one node with DialMember. The caller must
 // call CloseIdleConnections when done.
@@ -247,10 +247,10 @@ func (c *Credentials) serverConfig(verified func(m Member, authority string)) (*
 					return i.own, nil
 				}
 			}
-			if own := c.provenToToken(hello.ServerName); own != nil {
+			if own := c.tokenCertificate(hello.ServerName); own != nil {
 				return own, nil
 			}
-			if !isAuthority(hello.ServerName) {
+			if !isCAID(hello.ServerName) {
 				return c.forClients(issuers[0]), nil
 			}
 			return issuers[0].own, nil

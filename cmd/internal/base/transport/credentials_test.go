@@ -57,19 +57,19 @@ func serveWithin(t *testing.T, timeout time.Duration, c *Credentials, joining ..
 func ask(t *testing.T, transport *http.Transport, url string) string {
 	t.Helper()
 	defer transport.CloseIdleConnections()
-	answer, err := (&http.Client{Transport: transport}).Get(url)
+	response, err := (&http.Client{Transport: transport}).Get(url)
 	if err != nil {
 		return err.Error()
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
 	if err != nil {
 		return err.Error()
 	}
 	return string(text)
 }
 
-func TestMembersProveWhoTheyAre(t *testing.T) {
+func TestMembersAuthenticateEachOther(t *testing.T) {
 	cases := []struct {
 		rule           string
 		server, client *Credentials
@@ -95,7 +95,7 @@ func TestMembersProveWhoTheyAre(t *testing.T) {
 	}
 }
 
-func TestHostsWithTheClusterKeyKnowEachOther(t *testing.T) {
+func TestClusterKeyAuthenticatesHosts(t *testing.T) {
 	joining := func(node string, keys ...string) *Credentials {
 		return NewJoining(Member{"demo", node}, func() []string { return keys })
 	}
@@ -122,7 +122,7 @@ func TestHostsWithTheClusterKeyKnowEachOther(t *testing.T) {
 	}
 }
 
-func TestOthersAreServedAsNobody(t *testing.T) {
+func TestNonMembersAreServedUnauthenticated(t *testing.T) {
 	addr := serve(t, credentials("demo", "b", secretA))
 	if got := ask(t, New(), "http://"+addr); got != "nobody in clear text" {
 		t.Errorf("in clear text: %q", got)
@@ -148,7 +148,7 @@ func TestOthersAreServedAsNobody(t *testing.T) {
 
 func expired(t *testing.T, secret string) *tls.Certificate {
 	t.Helper()
-	authority, err := NewAuthority([]byte(secret))
+	authority, err := NewCA([]byte(secret))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func expired(t *testing.T, secret string) *tls.Certificate {
 }
 
 func TestClocksMayDifferByDays(t *testing.T) {
-	authority, err := NewAuthority([]byte(secretA))
+	authority, err := NewCA([]byte(secretA))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +207,7 @@ func TestSilentConnectionsAreClosed(t *testing.T) {
 	}
 }
 
-func TestNobodyWaitsForASilentServer(t *testing.T) {
+func TestDialTimesOutOnASilentServer(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections but never responds
 	if err != nil {
 		t.Fatal(err)
@@ -239,12 +239,12 @@ func TestPortOfMembersRejectsClearText(t *testing.T) {
 		}
 	}()
 	echo := func(conn net.Conn) bool {
-		answer := make([]byte, 5)
+		response := make([]byte, 5)
 		_, err := io.WriteString(conn, "hello")
 		if err == nil {
-			_, err = io.ReadFull(conn, answer)
+			_, err = io.ReadFull(conn, response)
 		}
-		return err == nil && string(answer) == "hello"
+		return err == nil && string(response) == "hello"
 	}
 	dial := func() net.Conn {
 		conn, err := Dial(t.Context(), l.Addr().String())
@@ -276,13 +276,13 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 	c.ServeClients([]string{"127.0.0.1", "db-1.example.org"}, func() CertificateFiles { return inUse })
 	addr := serve(t, c)
 	asks := func(secret, name string) string {
-		authorities, err := AuthoritiesPEM([]string{secret})
+		cas, err := CABundlePEM([]string{secret})
 		if err != nil {
 			t.Fatal(err)
 		}
 		client := New()
 		client.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool(), ServerName: name}
-		client.TLSClientConfig.RootCAs.AppendCertsFromPEM(authorities)
+		client.TLSClientConfig.RootCAs.AppendCertsFromPEM(cas)
 		return ask(t, client, "https://"+addr)
 	}
 	for name, want := range map[string]string{"": "nobody", "db-1.example.org": "nobody", "db-2.example.org": "db-2.example.org"} {
@@ -298,7 +298,7 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 		t.Errorf("its own certificates: %+v, %v", e, err)
 	}
 
-	other, err := NewAuthority([]byte(secretB))
+	other, err := NewCA([]byte(secretB))
 	if err != nil {
 		t.Fatal(err)
 	}

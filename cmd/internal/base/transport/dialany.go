@@ -18,13 +18,13 @@ func DialAny(ctx context.Context, addrs []string, dial func(ctx context.Context,
 	if len(addrs) == 1 {
 		return dial(ctx, addrs[0])
 	}
-	type answer struct {
+	type response struct {
 		conn net.Conn
 		err  error
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan answer, len(addrs))
+	results := make(chan response, len(addrs))
 	var connected atomic.Bool
 	try := func(addr string) {
 		conn, err := dial(ctx, addr)
@@ -32,7 +32,7 @@ func DialAny(ctx context.Context, addrs []string, dial func(ctx context.Context,
 			_ = conn.Close() // another address was faster
 			return
 		}
-		answers <- answer{conn, err}
+		results <- response{conn, err}
 	}
 	var failed error
 	for tried, failures := 0, 0; failures < len(addrs); {
@@ -43,7 +43,7 @@ func DialAny(ctx context.Context, addrs []string, dial func(ctx context.Context,
 			next = time.After(nextAddressDelay)
 		}
 		select {
-		case a := <-answers:
+		case a := <-results:
 			if a.err == nil {
 				return a.conn, nil
 			}

@@ -32,21 +32,21 @@ type ServerCertificate struct {
 	PEM  []byte
 	leaf *x509.Certificate
 	// expiry is the earliest expiration time in the chain. Zero means that of leaf.
-	ends time.Time
+	expiry time.Time
 	// crossCerts are cross-certificates in which previous CAs sign the CA of leaf.
-	vouchers []*x509.Certificate
+	crossCerts []*x509.Certificate
 }
 
 // Replaced describes the predecessors of a new certificate. The zero value means none.
 type Replaced struct {
 	Certificate ServerCertificate
-	// Authority is the previous CA during a rotation, and otherwise nil.
-	Authority *Authority
+	// CA is the previous CA during a rotation, and otherwise nil.
+	Authority *CA
 }
 
 // IssueServer returns a new server certificate for names, which are host names or IP addresses and must not be empty.
 // Clients that trust only the replaced CA accept it too.
-func (a *Authority) IssueServer(names []string, now time.Time, before Replaced) (ServerCertificate, error) {
+func (a *CA) IssueServer(names []string, now time.Time, before Replaced) (ServerCertificate, error) {
 	// SCRAM in libpq 15 to 19 cannot use certificates with Ed25519.
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -76,11 +76,11 @@ func (a *Authority) IssueServer(names []string, now time.Time, before Replaced) 
 	}
 	text := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})
 	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
-	vouchers := slices.DeleteFunc(slices.Clone(before.Certificate.vouchers), func(v *x509.Certificate) bool {
+	vouchers := slices.DeleteFunc(slices.Clone(before.Certificate.crossCerts), func(v *x509.Certificate) bool {
 		return now.After(v.NotAfter) || !a.key.PublicKey.Equal(v.PublicKey)
 	})
 	if before.Authority != nil && len(vouchers) == 0 {
-		voucher, err := before.Authority.vouchFor(a, now)
+		voucher, err := before.Authority.crossSign(a, now)
 		if err != nil {
 			return ServerCertificate{}, err
 		}
@@ -92,8 +92,8 @@ func (a *Authority) IssueServer(names []string, now time.Time, before Replaced) 
 	return ParseServerCertificate(text)
 }
 
-// vouchFor returns a cross-certificate for the key of the CA that replaces this one.
-func (a *Authority) vouchFor(next *Authority, now time.Time) (*x509.Certificate, error) {
+// crossSign returns a cross-certificate for the key of the CA that replaces this one.
+func (a *CA) crossSign(next *CA, now time.Time) (*x509.Certificate, error) {
 	template := &x509.Certificate{
 		Subject: next.cert.Subject, SubjectKeyId: next.cert.SubjectKeyId, NotBefore: now.Add(-clockTolerance),
 		NotAfter: now.Add(serverLifetime),
@@ -118,14 +118,14 @@ func ParseServerCertificate(text []byte) (ServerCertificate, error) {
 		if err != nil {
 			return ServerCertificate{}, err
 		}
-		c.vouchers = append(c.vouchers, voucher)
+		c.crossCerts = append(c.crossCerts, voucher)
 	}
 	return c, nil
 }
 
-// OwnCertificate parses an operator-supplied server certificate. It returns an error if clients that trust the given CAs
+// ParseOperatorCertificate parses an operator-supplied server certificate. It returns an error if clients that trust the given CAs
 // (PEM) and connect to host would reject it.
-func OwnCertificate(text, authorities []byte, host string) (ServerCertificate, error) {
+func ParseOperatorCertificate(text, cas []byte, host string) (ServerCertificate, error) {
 	var chain []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if block.Type != "CERTIFICATE" {
@@ -145,21 +145,21 @@ func OwnCertificate(text, authorities []byte, host string) (ServerCertificate, e
 		return own, errEd25519
 	}
 	roots, between := x509.NewCertPool(), x509.NewCertPool()
-	roots.AppendCertsFromPEM(authorities)
+	roots.AppendCertsFromPEM(cas)
 	for _, cert := range chain[1:] {
 		between.AddCert(cert)
 	}
 	ways, err := own.leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, DNSName: host})
 	for _, way := range ways {
-		if ends := endOf(way); ends.After(own.ends) {
-			own.ends = ends
+		if ends := chainExpiry(way); ends.After(own.expiry) {
+			own.expiry = ends
 		}
 	}
 	return own, err
 }
 
-// endOf returns the earliest expiration time in a chain.
-func endOf(chain []*x509.Certificate) time.Time {
+// chainExpiry returns the earliest expiration time in a chain.
+func chainExpiry(chain []*x509.Certificate) time.Time {
 	ends := chain[0].NotAfter
 	for _, c := range chain[1:] {
 		if c.NotAfter.Before(ends) {
@@ -170,20 +170,20 @@ func endOf(chain []*x509.Certificate) time.Time {
 }
 
 // Expiry returns when the certificate or its chain expires, or the zero time if there is no certificate.
-func (c ServerCertificate) Ends() time.Time {
-	if c.ends.IsZero() && c.leaf != nil {
+func (c ServerCertificate) Expiry() time.Time {
+	if c.expiry.IsZero() && c.leaf != nil {
 		return c.leaf.NotAfter
 	}
-	return c.ends
+	return c.expiry
 }
 
-// EndsSoon returns an error if the certificate has expired or expires within ten days.
-func (c ServerCertificate) EndsSoon(now time.Time) error { return endsSoon(c.Ends(), now) }
+// CheckExpiry returns an error if the certificate has expired or expires within ten days.
+func (c ServerCertificate) CheckExpiry(now time.Time) error { return checkExpiry(c.Expiry(), now) }
 
 // expiryNotice is how long before expiration a certificate is reported as a problem. Renewal tools act earlier.
 const expiryNotice = 10 * 24 * time.Hour
 
-func endsSoon(ends, now time.Time) error {
+func checkExpiry(ends, now time.Time) error {
 	if ends.IsZero() || now.Add(expiryNotice).Before(ends) {
 		return nil
 	}
@@ -191,7 +191,7 @@ func endsSoon(ends, now time.Time) error {
 }
 
 // Serves reports whether the certificate is signed by a, covers all names, and is not due for renewal.
-func (c ServerCertificate) Serves(a *Authority, names []string, now time.Time) bool {
+func (c ServerCertificate) Serves(a *CA, names []string, now time.Time) bool {
 	if c.leaf == nil || now.Sub(c.leaf.NotBefore) > clockTolerance+renewServerAfter || now.Before(c.leaf.NotBefore) {
 		return false
 	}
@@ -201,8 +201,8 @@ func (c ServerCertificate) Serves(a *Authority, names []string, now time.Time) b
 
 // NamesSignedBy returns the names in the certificate if one of the given CAs signed it, and otherwise nil. Nil CAs are
 // ignored.
-func (c ServerCertificate) NamesSignedBy(authorities ...*Authority) []string {
-	for _, a := range authorities {
+func (c ServerCertificate) NamesSignedBy(cas ...*CA) []string {
+	for _, a := range cas {
 		if a != nil && c.leaf != nil && c.leaf.CheckSignatureFrom(a.cert) == nil {
 			return c.leaf.DNSNames
 		}
@@ -210,15 +210,15 @@ func (c ServerCertificate) NamesSignedBy(authorities ...*Authority) []string {
 	return nil
 }
 
-// AuthoritiesFile is the name of the world-readable file in ramd's directory that holds AuthoritiesPEM.
-const AuthoritiesFile = "ca.crt"
+// CABundleFile is the name of the world-readable file in ramd's directory that holds CABundlePEM.
+const CABundleFile = "ca.crt"
 
-// AuthoritiesPEM returns the certificates of the CAs derived from secrets, for clients that verify servers. The result
-// is deterministic. It returns the errors of NewAuthority.
-func AuthoritiesPEM(secrets []string) ([]byte, error) {
+// CABundlePEM returns the certificates of the CAs derived from secrets, for clients that verify servers. The result
+// is deterministic. It returns the errors of NewCA.
+func CABundlePEM(secrets []string) ([]byte, error) {
 	var text []byte
 	for _, secret := range secrets {
-		a, err := NewAuthority([]byte(secret))
+		a, err := NewCA([]byte(secret))
 		if err != nil {
 			return nil, err
 		}
@@ -240,7 +240,7 @@ var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, " +
 // VerifyPostgres checks that the PostgreSQL server at host and port presents want, and that clients that trust
 // the given CAs (PEM) accept it. It does not log in. It returns ErrNoTLS, ErrOtherCertificate, or a connection or
 // verification error.
-func VerifyPostgres(ctx context.Context, host string, port int, want ServerCertificate, authorities []byte) error {
+func VerifyPostgres(ctx context.Context, host string, port int, want ServerCertificate, cas []byte) error {
 	conn, err := DialPostgres(ctx, Address(host, port))
 	if err != nil {
 		return err
@@ -255,15 +255,15 @@ func VerifyPostgres(ctx context.Context, host string, port int, want ServerCerti
 	if _, err := conn.Write([]byte{0, 0, 0, 8, 4, 210, 22, 47}); err != nil {
 		return err
 	}
-	var answer [1]byte
-	if _, err := io.ReadFull(conn, answer[:]); err != nil {
+	var response [1]byte
+	if _, err := io.ReadFull(conn, response[:]); err != nil {
 		return err
 	}
-	if answer[0] != 'S' {
+	if response[0] != 'S' {
 		return ErrNoTLS
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(authorities)
+	roots.AppendCertsFromPEM(cas)
 	encrypted := tls.Client(conn, &tls.Config{RootCAs: roots, ServerName: host, MinVersion: tls.VersionTLS12})
 	if err := encrypted.HandshakeContext(ctx); err != nil {
 		return err

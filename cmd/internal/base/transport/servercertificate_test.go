@@ -18,9 +18,9 @@ import (
 	"time"
 )
 
-func issued(t *testing.T, secret string, names ...string) (*Authority, ServerCertificate) {
+func issued(t *testing.T, secret string, names ...string) (*CA, ServerCertificate) {
 	t.Helper()
-	a, err := NewAuthority([]byte(secret))
+	a, err := NewCA([]byte(secret))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,15 +31,15 @@ func issued(t *testing.T, secret string, names ...string) (*Authority, ServerCer
 	return a, c
 }
 
-func TestServersProveTheirAddresses(t *testing.T) {
-	authorities, err := AuthoritiesPEM([]string{secretA, secretB})
+func TestServerCertificateCoversItsAddresses(t *testing.T) {
+	cas, err := CABundlePEM([]string{secretA, secretB})
 	if err != nil {
 		t.Fatal(err)
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(authorities)
-	again, err := AuthoritiesPEM([]string{secretA, secretB})
-	if err != nil || !slices.Equal(authorities, again) {
+	roots.AppendCertsFromPEM(cas)
+	again, err := CABundlePEM([]string{secretA, secretB})
+	if err != nil || !slices.Equal(cas, again) {
 		t.Errorf("every host has other authorities, %v", err)
 	}
 	for _, secret := range []string{secretA, secretB} {
@@ -60,7 +60,7 @@ func TestServersProveTheirAddresses(t *testing.T) {
 }
 
 // PostgreSQL's user can read the key of the server's certificate, and must not become a member of the cluster with it.
-func TestAServersCertificateMakesNoMember(t *testing.T) {
+func TestServerCertificateDoesNotAuthenticateAMember(t *testing.T) {
 	a, c := issued(t, secretA, "10.0.0.1", "b")
 	if m, err := a.verify(c.leaf, time.Now()); err == nil {
 		t.Errorf("it speaks for %+v", m)
@@ -70,7 +70,7 @@ func TestAServersCertificateMakesNoMember(t *testing.T) {
 	}
 }
 
-func TestClientsKnowServersWhoseAuthorityWasReplaced(t *testing.T) {
+func TestClientsTrustServersAfterCARotation(t *testing.T) {
 	old, first := issued(t, secretA, "db1")
 	next, _ := issued(t, secretB, "x")
 	last, _ := issued(t, strings.Repeat("c", 64), "x")
@@ -95,14 +95,14 @@ func TestClientsKnowServersWhoseAuthorityWasReplaced(t *testing.T) {
 		valid bool
 	}{{"during the replacement", during, true}, {"after it", renewed, true}, {"not after the next one", again, false}} {
 		between := x509.NewCertPool()
-		for _, v := range test.cert.vouchers {
+		for _, v := range test.cert.crossCerts {
 			between.AddCert(v)
 		}
 		if _, err := test.cert.leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, DNSName: "db1"}); (err == nil) != test.valid {
 			t.Errorf("%s: %v", test.rule, err)
 		}
 	}
-	if _, err := old.verify(during.vouchers[0], now); err == nil {
+	if _, err := old.verify(during.crossCerts[0], now); err == nil {
 		t.Error("the certificate of an authority makes a member")
 	}
 }
@@ -114,7 +114,7 @@ func TestAServersCertificateIsReplacedInTime(t *testing.T) {
 	for _, test := range []struct {
 		rule  string
 		cert  ServerCertificate
-		by    *Authority
+		by    *CA
 		names []string
 		at    time.Time
 		want  bool
@@ -168,32 +168,32 @@ func TestOwnCertificatesAreCheckedBeforehand(t *testing.T) {
 		{"not for another host", ecdsaKey, "db2", "not db2"},
 		{"not with Ed25519, which breaks SCRAM", edKey, "db1", "SCRAM"},
 	} {
-		authorities := signed(test.key.Public(), test.key, nil)
-		block, _ := pem.Decode(authorities)
+		cas := signed(test.key.Public(), test.key, nil)
+		block, _ := pem.Decode(cas)
 		authority, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			t.Fatal(err)
 		}
 		ends = ends.Add(time.Minute)
-		own, err := OwnCertificate(signed(ecdsaKey.Public(), test.key, authority, "db1"), authorities, test.host)
-		if err == nil && !own.Ends().Equal(authority.NotAfter) {
-			t.Errorf("%s: it ends on %s, and its authority on %s", test.rule, own.Ends(), authority.NotAfter)
+		own, err := ParseOperatorCertificate(signed(ecdsaKey.Public(), test.key, authority, "db1"), cas, test.host)
+		if err == nil && !own.Expiry().Equal(authority.NotAfter) {
+			t.Errorf("%s: it ends on %s, and its authority on %s", test.rule, own.Expiry(), authority.NotAfter)
 		}
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s: %v", test.rule, err)
 		}
 	}
-	if _, err := OwnCertificate([]byte("x"), nil, "db1"); err == nil {
+	if _, err := ParseOperatorCertificate([]byte("x"), nil, "db1"); err == nil {
 		t.Error("a file without a certificate is accepted")
 	}
 }
 
-func TestAServerHasToShowItsCertificate(t *testing.T) {
+func TestServerMustPresentItsCertificate(t *testing.T) {
 	_, c := issued(t, secretA, "127.0.0.1")
 	_, newer := issued(t, secretA, "127.0.0.1")
 	_, elsewhere := issued(t, secretA, "10.0.0.1")
 	_, foreign := issued(t, secretB, "127.0.0.1")
-	authorities, err := AuthoritiesPEM([]string{secretA})
+	cas, err := CABundlePEM([]string{secretA})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -229,7 +229,7 @@ func TestAServerHasToShowItsCertificate(t *testing.T) {
 				pair, _ := tls.X509KeyPair(test.shown.PEM, test.shown.PEM)
 				_ = tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}}).Handshake()
 			}()
-			err = VerifyPostgres(t.Context(), "127.0.0.1", listener.Addr().(*net.TCPAddr).Port, c, authorities)
+			err = VerifyPostgres(t.Context(), "127.0.0.1", listener.Addr().(*net.TCPAddr).Port, c, cas)
 			if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 				t.Errorf("got %v, want %q", err, test.want)
 			}

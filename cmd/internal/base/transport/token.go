@@ -25,7 +25,7 @@ func SplitToken(token string) (secret, authority string) {
 }
 
 // ForToken returns the URL scheme and an HTTP transport for requests with a token. If the token names a CA, the
-// transport sends data only to an authenticated ramd of the cluster, and otherwise fails with an *UnprovenError. The
+// transport sends data only to an authenticated ramd of the cluster, and otherwise fails with an *AuthenticationError. The
 // caller must call CloseIdleConnections when done.
 func ForToken(token string) (scheme string, t *http.Transport) {
 	t = New()
@@ -52,7 +52,7 @@ func dialCluster(ctx context.Context, addr, authority string) (net.Conn, error) 
 	})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
-		return nil, &UnprovenError{addr, "a ramd of the cluster that the token is for", err}
+		return nil, &AuthenticationError{addr, "a ramd of the cluster that the token is for", err}
 	}
 	return conn, nil
 }
@@ -60,7 +60,7 @@ func dialCluster(ctx context.Context, addr, authority string) (net.Conn, error) 
 // verifyByID verifies a chain against the CA certificate in it that has the given ID.
 func verifyByID(certs []*x509.Certificate, authority string) error {
 	for _, c := range certs {
-		if c.IsCA && authorityID(c.RawSubjectPublicKeyInfo) == authority {
+		if c.IsCA && caID(c.RawSubjectPublicKeyInfo) == authority {
 			_, err := verify(certs[0], c, time.Now())
 			return err
 		}
@@ -69,16 +69,16 @@ func verifyByID(certs []*x509.Certificate, authority string) error {
 		"copy admin.token from the data directory of a ramd again")
 }
 
-// ProveToTokens lets this ramd authenticate itself to clients whose tokens name their own CA. The hashOf function
-// returns the hash of the token that belongs to a CA, or "" if there is none. ProveToTokens must be called before the
+// ServeTokenCAs lets this ramd authenticate itself to clients whose tokens name their own CA. The hashOf function
+// returns the hash of the token that belongs to a CA, or "" if there is none. ServeTokenCAs must be called before the
 // first connection.
 //
 // Members do not trust such a CA. A holder of the token can derive it too, but could deceive only other holders of the
 // same token.
-func (c *Credentials) ProveToTokens(hashOf func(authority string) string) { c.tokenHash = hashOf }
+func (c *Credentials) ServeTokenCAs(hashOf func(authority string) string) { c.tokenHash = hashOf }
 
-// provenToToken returns a certificate issued by the CA of a token, or nil if there is no such token.
-func (c *Credentials) provenToToken(authority string) *tls.Certificate {
+// tokenCertificate returns a certificate issued by the CA of a token, or nil if there is no such token.
+func (c *Credentials) tokenCertificate(authority string) *tls.Certificate {
 	if c.tokenHash == nil || authority == "" {
 		return nil
 	}
@@ -86,7 +86,7 @@ func (c *Credentials) provenToToken(authority string) *tls.Certificate {
 	if hash == "" {
 		return nil
 	}
-	a, err := NewAuthority([]byte(hash))
+	a, err := NewCA([]byte(hash))
 	if err != nil {
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 
 func TestATokenIsShownToItsClusterOnly(t *testing.T) {
 	b := credentials("demo", "b", secretA)
-	authority, err := b.Authority()
+	authority, err := b.CAID()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,21 +39,21 @@ func TestATokenIsShownToItsClusterOnly(t *testing.T) {
 	}
 	_, transport := ForToken(token)
 	_, err = (&http.Client{Transport: transport}).Get(strings.Replace(impostor.URL, "http", "https", 1))
-	var unproven *UnprovenError
+	var unproven *AuthenticationError
 	if !errors.As(err, &unproven) {
 		t.Errorf("the error does not say that nothing was sent: %v", err)
 	}
 }
 
 // Only the holders of a token trust its CA, which does not change with the cluster secret.
-func TestATokenHasAnAuthorityOfItsOwn(t *testing.T) {
+func TestTokenHasItsOwnCA(t *testing.T) {
 	const hash = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
-	authority, err := AuthorityOf(hash)
+	authority, err := CAIDOf(hash)
 	if err != nil {
 		t.Fatal(err)
 	}
 	knows := func(c *Credentials) *Credentials {
-		c.ProveToTokens(func(id string) string { return map[string]string{authority: hash}[id] })
+		c.ServeTokenCAs(func(id string) string { return map[string]string{authority: hash}[id] })
 		return c
 	}
 	for _, c := range []struct {

@@ -54,15 +54,15 @@ func New() *http.Transport {
 	}
 }
 
-// outsideTimeout limits the time to connect to an external service.
-const outsideTimeout = 10 * time.Second
+// externalTimeout limits the time to connect to an external service.
+const externalTimeout = 10 * time.Second
 
-// NewOutside returns an HTTP transport for external services. It verifies them against the host's trusted CAs, and uses
+// NewExternal returns an HTTP transport for external services. It verifies them against the host's trusted CAs, and uses
 // the proxy named in the environment.
-func NewOutside() *http.Transport {
-	d := net.Dialer{Timeout: outsideTimeout}
+func NewExternal() *http.Transport {
+	d := net.Dialer{Timeout: externalTimeout}
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext, TLSHandshakeTimeout: outsideTimeout,
+		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext, TLSHandshakeTimeout: externalTimeout,
 		ForceAttemptHTTP2: true, DisableKeepAlives: true, // requests are rare
 	}
 }

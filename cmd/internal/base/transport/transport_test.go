@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestWhatListensCanBeDialed(t *testing.T) {
+func TestListenAndDial(t *testing.T) {
 	l, err := Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func TestWhatListensCanBeDialed(t *testing.T) {
 	}
 }
 
-func TestWhyAnAddressCannotBeListenedOn(t *testing.T) {
+func TestListenErrors(t *testing.T) {
 	l, err := Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func TestWhyAnAddressCannotBeListenedOn(t *testing.T) {
 	}
 }
 
-func TestARefusedConnectionIsToldAsSuch(t *testing.T) {
+func TestDialReportsConnectionRefused(t *testing.T) {
 	if _, err := Dial(t.Context(), "127.0.0.1:1"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Error(err)
 	}

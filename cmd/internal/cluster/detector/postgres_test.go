@@ -17,16 +17,16 @@ import (
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
 // The server has a certificate that libpq accepts, and ramd's repeated probes do not appear in its log.
-func TestARealServerWithTLSIsProbedInSilence(t *testing.T) {
+func TestProbesAreNotLoggedByARealServerWithTLS(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
 	secret := strings.Repeat("s", 64)
-	replaced, err := transport.NewAuthority([]byte(secret))
+	replaced, err := transport.NewCA([]byte(secret))
 	if err != nil {
 		t.Fatal(err)
 	}
-	authority, err := transport.NewAuthority([]byte(strings.Repeat("t", 64)))
+	authority, err := transport.NewCA([]byte(strings.Repeat("t", 64)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func TestARealServerWithTLSIsProbedInSilence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	authorities, err := transport.AuthoritiesPEM([]string{secret}) // those of a client that does not trust the new CA yet
+	authorities, err := transport.CABundlePEM([]string{secret}) // those of a client that does not trust the new CA yet
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestARealServerWithTLSIsProbedInSilence(t *testing.T) {
 		return string(text)
 	}
 	before := logged()
-	if !detector.PostgresAnswers(t.Context(), transport.Address("127.0.0.1", n.Config.Port)) {
+	if !detector.PostgresResponds(t.Context(), transport.Address("127.0.0.1", n.Config.Port)) {
 		t.Error("it does not answer")
 	}
 	if err := transport.VerifyPostgres(t.Context(), "127.0.0.1", n.Config.Port, cert, authorities); err != nil {

@@ -14,8 +14,8 @@ import (
 // then gets the result immediately. Prober is safe for concurrent use.
 type Prober struct {
 	// responds reports whether the server at address responds before ctx is done.
-	answers func(ctx context.Context, address string) bool
-	running sync.WaitGroup // goroutines of probes
+	responds func(ctx context.Context, address string) bool
+	running  sync.WaitGroup // goroutines of probes
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
@@ -28,14 +28,14 @@ type probe struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 	// responded and ended are written before done is closed.
-	answered bool
-	ended    time.Time
+	responded bool
+	ended     time.Time
 }
 
-// NewProber returns a Prober. Its argument, usually PostgresAnswers, reports whether the server at address responds
+// NewProber returns a Prober. Its argument, usually PostgresResponds, reports whether the server at address responds
 // before ctx is done.
-func NewProber(answers func(ctx context.Context, address string) bool) *Prober {
-	return &Prober{answers: answers}
+func NewProber(responds func(ctx context.Context, address string) bool) *Prober {
+	return &Prober{responds: responds}
 }
 
 // Close cancels the running probe and waits for it. Afterwards Probe always returns false.
@@ -61,7 +61,7 @@ func (p *Prober) Probe(ctx context.Context, address string, timeout time.Duratio
 	p.mu.Unlock()
 	select {
 	case <-current.done:
-		return current.answered
+		return current.responded
 	case <-ctx.Done():
 		return false
 	}
@@ -95,17 +95,17 @@ func (p *Prober) start(address string, timeout time.Duration) *probe {
 	p.current = started
 	p.running.Go(func() {
 		defer cancel()
-		answered := p.answers(ctx, address)
-		p.finish(started, answered, !answered && !time.Now().Before(deadline))
+		responded := p.responds(ctx, address)
+		p.finish(started, responded, !responded && !time.Now().Before(deadline))
 	})
 	return started
 }
 
 // finish records the result of a probe. A refused connection is not cached, because retrying it is fast.
-func (p *Prober) finish(ended *probe, answered, timedOut bool) {
+func (p *Prober) finish(ended *probe, responded, timedOut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	ended.answered, ended.ended = answered, time.Now()
+	ended.responded, ended.ended = responded, time.Now()
 	close(ended.done)
 	if p.current == ended {
 		p.current = nil
@@ -113,7 +113,7 @@ func (p *Prober) finish(ended *probe, answered, timedOut bool) {
 	switch {
 	case timedOut:
 		p.timedOut = ended
-	case answered && p.timedOut != nil && p.timedOut.address == ended.address:
+	case responded && p.timedOut != nil && p.timedOut.address == ended.address:
 		p.timedOut = nil
 	}
 }
@@ -125,8 +125,8 @@ func (p *Prober) finish(ended *probe, answered, timedOut bool) {
 // See https://www.postgresql.org/docs/current/protocol-message-formats.html.
 var encryptionRequest = [...]byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30}
 
-// PostgresAnswers reports whether the PostgreSQL server at addr responds before ctx is done.
-func PostgresAnswers(ctx context.Context, addr string) bool {
+// PostgresResponds reports whether the PostgreSQL server at addr responds before ctx is done.
+func PostgresResponds(ctx context.Context, addr string) bool {
 	conn, err := transport.DialPostgres(ctx, addr)
 	if err != nil {
 		return false
@@ -137,7 +137,7 @@ func PostgresAnswers(ctx context.Context, addr string) bool {
 	if _, err := conn.Write(encryptionRequest[:]); err != nil {
 		return false
 	}
-	var answer [1]byte
-	_, err = io.ReadFull(conn, answer[:])
+	var response [1]byte
+	_, err = io.ReadFull(conn, response[:])
 	return err == nil
 }

@@ -26,10 +26,10 @@ func (s *server) answers(ctx context.Context, _ string) bool {
 const timeout = 500 * time.Millisecond
 
 // ask returns the result and the duration of a probe.
-func ask(p *Prober) (answered bool, took time.Duration) {
+func ask(p *Prober) (responded bool, took time.Duration) {
 	start := time.Now()
-	answered = p.Probe(context.Background(), "a:5432", timeout)
-	return answered, time.Since(start)
+	responded = p.Probe(context.Background(), "a:5432", timeout)
+	return responded, time.Since(start)
 }
 
 func TestResultOfAnEarlierProbeIsUsed(t *testing.T) {
@@ -39,23 +39,23 @@ func TestResultOfAnEarlierProbeIsUsed(t *testing.T) {
 		defer p.Close()
 		p.StartProbe("a:5432", timeout)
 		time.Sleep(300 * time.Millisecond)
-		if answered, took := ask(p); answered || took != 200*time.Millisecond {
-			t.Errorf("during a probe: %t after %s, want false when the probe ends", answered, took)
+		if responded, took := ask(p); responded || took != 200*time.Millisecond {
+			t.Errorf("during a probe: %t after %s, want false when the probe ends", responded, took)
 		}
-		if answered, took := ask(p); answered || took != 0 {
-			t.Errorf("after a probe that timed out: %t after %s, want false at once", answered, took)
+		if responded, took := ask(p); responded || took != 0 {
+			t.Errorf("after a probe that timed out: %t after %s, want false at once", responded, took)
 		}
 		if probes := s.probes.Load(); probes != 1 {
 			t.Errorf("there were %d probes, want 1", probes)
 		}
 		time.Sleep(timeout)
-		if answered, took := ask(p); answered || took != timeout {
-			t.Errorf("%s after a probe that timed out: %t after %s, want a new probe", timeout, answered, took)
+		if responded, took := ask(p); responded || took != timeout {
+			t.Errorf("%s after a probe that timed out: %t after %s, want a new probe", timeout, responded, took)
 		}
 	})
 }
 
-func TestServerThatAnswersAgainIsNoticed(t *testing.T) {
+func TestRecoveredServerIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &server{}
 		p := NewProber(s.answers)
@@ -66,8 +66,8 @@ func TestServerThatAnswersAgainIsNoticed(t *testing.T) {
 		time.Sleep(timeout / 2)
 		p.StartProbe("a:5432", timeout)
 		synctest.Wait()
-		if answered, took := ask(p); !answered || took != 0 {
-			t.Errorf("%t after %s, want true at once", answered, took)
+		if responded, took := ask(p); !responded || took != 0 {
+			t.Errorf("%t after %s, want true at once", responded, took)
 		}
 	})
 }
@@ -78,8 +78,8 @@ func TestCloseCancelsProbes(t *testing.T) {
 		p.StartProbe("a:5432", time.Hour)
 		start := time.Now()
 		p.Close()
-		if answered, took := ask(p); answered || took != 0 || time.Since(start) != 0 {
-			t.Errorf("%t after %s, and %s since Close was called; want false at once", answered, took, time.Since(start))
+		if responded, took := ask(p); responded || took != 0 || time.Since(start) != 0 {
+			t.Errorf("%t after %s, and %s since Close was called; want false at once", responded, took, time.Since(start))
 		}
 	})
 }

@@ -36,8 +36,8 @@ func SetForwarded(out *http.Request, node string, in *http.Request) {
 	}
 }
 
-// RemoveClaims removes the forwarding headers from a request, unless it comes from a member.
-func RemoveClaims(r *http.Request) {
+// StripForwardingHeaders removes the forwarding headers from a request, unless it comes from a member.
+func StripForwardingHeaders(r *http.Request) {
 	if _, isMember := transport.CallerOf(r.Context()); isMember {
 		return
 	}

@@ -10,11 +10,11 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 )
 
-func TestOnlyRamdsSayWhereARequestComesFrom(t *testing.T) {
+func TestOnlyMembersMaySetForwardingHeaders(t *testing.T) {
 	id := Identity{PeerToken: secret}
 	r := startRamd(t, id, func(http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			RemoveClaims(r)
+			StripForwardingHeaders(r)
 			_, _ = io.WriteString(w, callerOf(r).Node+" "+cmp.Or(r.Header.Get(api.ClientHeader), "-")+" "+cmp.Or(r.Header.Get(ForwardedHeader), "-"))
 		})
 	})

@@ -105,7 +105,7 @@ func readEnvelope(addr string, answer *http.Response) (e api.Envelope, err error
 }
 
 // CallNode is like Call, but sends a POST to a member after authenticating it. If that fails, the error wraps a
-// *transport.UnprovenError.
+// *transport.AuthenticationError.
 func (c Client) CallNode(ctx context.Context, to Node, path string, in, out any) error {
 	return call(ctx, &http.Client{Transport: c.Transport(to)}, to.url(path), http.MethodPost, in, out)
 }
@@ -134,9 +134,9 @@ func (c Client) NodeInfo(ctx context.Context, addr string) (NodeInfo, error) {
 	return info, err
 }
 
-// ProvenNodeInfo is like Client.NodeInfo, but first authenticates the ramd with credentials from transport.NewJoining.
-// If that fails, the error wraps a *transport.UnprovenError.
-func ProvenNodeInfo(ctx context.Context, to Node, joining *transport.Credentials) (NodeInfo, error) {
+// AuthenticatedNodeInfo is like Client.NodeInfo, but first authenticates the ramd with credentials from transport.NewJoining.
+// If that fails, the error wraps a *transport.AuthenticationError.
+func AuthenticatedNodeInfo(ctx context.Context, to Node, joining *transport.Credentials) (NodeInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeInfoTimeout)
 	defer cancel()
 	t := joining.MemberTransport(to.Name)

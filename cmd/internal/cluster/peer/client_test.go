@@ -26,7 +26,7 @@ func TestCallToALostRamdTimesOut(t *testing.T) {
 	})
 }
 
-func TestACallMayTakeAsLongAsItsCallerSays(t *testing.T) {
+func TestCallUsesTheCallersDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := Client{HTTP: &http.Client{Transport: silent{}}}
 		ctx, cancel := context.WithTimeout(t.Context(), 2*callTimeout)

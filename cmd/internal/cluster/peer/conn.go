@@ -122,9 +122,9 @@ func (p *pool) call(ctx context.Context, to Node, path string, in, out any) erro
 // release returns a connection to the pool after a call that returned err, and reports whether the call got a valid
 // response. If not, it closes the connection, which is either broken, no longer authenticated because the cluster
 // secret was rotated, or connected to another incarnation of the node (see CheckReceiver).
-func (p *pool) release(to Node, c *conn, err error) (answered bool) {
-	var refusal *StatusError
-	if err != nil && !errors.As(err, &refusal) || HasStatus(err, http.StatusUnauthorized) || HasStatus(err, http.StatusPreconditionFailed) {
+func (p *pool) release(to Node, c *conn, err error) (responded bool) {
+	var rejection *StatusError
+	if err != nil && !errors.As(err, &rejection) || HasStatus(err, http.StatusUnauthorized) || HasStatus(err, http.StatusPreconditionFailed) {
 		c.close()
 		return false
 	}

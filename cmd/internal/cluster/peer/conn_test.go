@@ -20,7 +20,7 @@ import (
 type ramd struct {
 	*httptest.Server
 	identity    *IdentityFile
-	term        atomic.Uint64 // of the last RefuseLeases
+	term        atomic.Uint64 // of the last RevokeLeasesRequest
 	connections atomic.Int32
 }
 
@@ -55,7 +55,7 @@ func startRamd(t *testing.T, id Identity, wrap func(http.Handler) http.Handler) 
 	t.Helper()
 	r := &ramd{identity: identityOf(t, id)}
 	s := NewServer(follower{})
-	s.Handle(PathRefuseLeases, Members, Decoded(func(_ context.Context, in RefuseLeases) (uint64, error) {
+	s.Handle(PathRevokeLeases, Members, Decoded(func(_ context.Context, in RevokeLeasesRequest) (uint64, error) {
 		if err := CheckReceiver(in.Receiver, incarnation); err != nil {
 			return 0, err
 		}
@@ -96,7 +96,7 @@ func TestOneConnectionCarriesManyCalls(t *testing.T) {
 	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
 	for term := range uint64(20) {
 		var got uint64
-		if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: term}, &got); err != nil || got != term {
+		if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: term}, &got); err != nil || got != term {
 			t.Fatalf("the answer for term %d is %d, %v", term, got, err)
 		}
 	}
@@ -108,7 +108,7 @@ func TestOneConnectionCarriesManyCalls(t *testing.T) {
 		all.Go(func() {
 			err := context.DeadlineExceeded // 2 s are not always enough for twenty connections on a busy machine
 			for errors.Is(err, context.DeadlineExceeded) {
-				err = c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil)
+				err = c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{}, nil)
 			}
 			if err != nil {
 				t.Error(err)
@@ -129,17 +129,17 @@ func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
 	refused := func(err error) bool { // the server rejects a wrong token, and the client a wrong certificate
 		return HasStatus(err, http.StatusUnauthorized) || err != nil && strings.Contains(err.Error(), "could not authenticate")
 	}
-	if err := newTestClient(t, another).CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 9}, nil); !refused(err) {
+	if err := newTestClient(t, another).CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: 9}, nil); !refused(err) {
 		t.Errorf("a call with a wrong token gets %v", err)
 	}
 	c := newTestClient(t, id)
-	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
+	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{}, nil); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.identity.Set(another); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 9}, nil); !refused(err) {
+	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: 9}, nil); !refused(err) {
 		t.Errorf("a connection of an earlier membership gets %v", err)
 	}
 	if r.term.Load() != 0 {
@@ -150,13 +150,13 @@ func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
 func TestCallIsRepeatedWhenItsConnectionIsBroken(t *testing.T) {
 	id := Identity{PeerToken: secret}
 	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
-	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
+	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{}, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, idle := range c.members.conns.idle[r.node()] {
 		idle.stream.Close()
 	}
-	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Term: 3}, nil); err != nil || r.term.Load() != 3 {
+	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: 3}, nil); err != nil || r.term.Load() != 3 {
 		t.Errorf("the other ramd has term %d, %v", r.term.Load(), err)
 	}
 }
@@ -164,10 +164,10 @@ func TestCallIsRepeatedWhenItsConnectionIsBroken(t *testing.T) {
 func TestAConnectionToAnotherIncarnationIsNotKept(t *testing.T) {
 	id := Identity{PeerToken: secret}
 	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
-	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Receiver: incarnation}, nil); err != nil {
+	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Receiver: incarnation}, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{Receiver: "another"}, nil); !HasStatus(err, http.StatusPreconditionFailed) {
+	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Receiver: "another"}, nil); !HasStatus(err, http.StatusPreconditionFailed) {
 		t.Errorf("a call for another incarnation: %v", err)
 	}
 	if idle := len(c.members.conns.idle[r.node()]); idle != 0 {
@@ -175,7 +175,7 @@ func TestAConnectionToAnotherIncarnationIsNotKept(t *testing.T) {
 	}
 }
 
-func TestCallWithoutAnAnswerEndsWithItsContext(t *testing.T) {
+func TestCallWithoutAResponseIsCanceledWithItsContext(t *testing.T) {
 	id := Identity{PeerToken: secret}
 	c := newTestClient(t, id)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -184,7 +184,7 @@ func TestCallWithoutAnAnswerEndsWithItsContext(t *testing.T) {
 	}
 	defer listener.Close() // accepts connections but never responds
 	r := startRamd(t, id, unchanged)
-	if err := c.CallMember(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
+	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{}, nil); err != nil {
 		t.Fatal(err)
 	}
 	// The idle connection now leads to a server that reads once and never responds.
@@ -196,7 +196,7 @@ func TestCallWithoutAnAnswerEndsWithItsContext(t *testing.T) {
 	idle.stream, idle.in = here, json.NewDecoder(here)
 	for _, to := range []Node{{"b", listener.Addr().String()}, r.node()} {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		if err := c.CallMember(ctx, to, PathRefuseLeases, RefuseLeases{}, nil); !errors.Is(err, context.DeadlineExceeded) {
+		if err := c.CallMember(ctx, to, PathRevokeLeases, RevokeLeasesRequest{}, nil); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%s: %v", to, err)
 		}
 		cancel()
@@ -227,7 +227,7 @@ func TestCallsFallBackToHTTP(t *testing.T) {
 	})
 }
 
-func TestRamdWithoutAMembershipSaysThatItStarts(t *testing.T) {
+func TestRamdWithoutAMembershipReturnsErrStarting(t *testing.T) {
 	s := httptest.NewServer(Handler(func() *Server { return nil }))
 	defer s.Close()
 	if _, err := newTestClient(t, Identity{}).NodeInfo(t.Context(), s.Listener.Addr().String()); !HasStatus(err, http.StatusServiceUnavailable) {
@@ -235,7 +235,7 @@ func TestRamdWithoutAMembershipSaysThatItStarts(t *testing.T) {
 	}
 }
 
-func TestWhoTakesAPortIsShownNoToken(t *testing.T) {
+func TestImpostorReceivesNoToken(t *testing.T) {
 	var shown atomic.Int32
 	impostor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		shown.Add(1)
@@ -245,7 +245,7 @@ func TestWhoTakesAPortIsShownNoToken(t *testing.T) {
 	c := newTestClient(t, Identity{PeerToken: secret})
 	to := Node{"b", impostor.Listener.Addr().String()}
 	for range 3 {
-		if err := c.CallMember(t.Context(), to, PathRefuseLeases, RefuseLeases{}, nil); err == nil {
+		if err := c.CallMember(t.Context(), to, PathRevokeLeases, RevokeLeasesRequest{}, nil); err == nil {
 			t.Error("it is taken for node b")
 		}
 		if err := c.CallNode(t.Context(), to, PathCheckHost, struct{}{}, nil); err == nil {
@@ -257,12 +257,12 @@ func TestWhoTakesAPortIsShownNoToken(t *testing.T) {
 	}
 }
 
-func TestCallsGoOnWhenTheSecretIsReplaced(t *testing.T) {
+func TestCallsContinueDuringSecretRotation(t *testing.T) {
 	id := Identity{PeerToken: secret}
 	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
 	call := func() {
 		t.Helper()
-		if err := c.CallNode(t.Context(), r.node(), PathRefuseLeases, RefuseLeases{}, nil); err != nil {
+		if err := c.CallNode(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{}, nil); err != nil {
 			t.Error(err)
 		}
 	}

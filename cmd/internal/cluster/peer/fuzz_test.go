@@ -41,7 +41,7 @@ func (e *endless) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func TestAnEndlessAnswerIsNotReadToItsEnd(t *testing.T) {
+func TestResponseSizeIsLimited(t *testing.T) {
 	body := &endless{}
 	client := Client{HTTP: &http.Client{Transport: answering(func(*http.Request) *http.Response {
 		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(io.LimitReader(body, 1<<30))}

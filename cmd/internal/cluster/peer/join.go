@@ -7,7 +7,7 @@ import (
 	"errors"
 )
 
-// JoinRequest is a request to the leader to add a node to the cluster. The response is a JoinAnswer.
+// JoinRequest is a request to the leader to add a node to the cluster. The response is a JoinResponse.
 type JoinRequest struct {
 	Cluster     string `json:"cluster"`
 	Node        string `json:"node"`
@@ -17,9 +17,9 @@ type JoinRequest struct {
 	Nonce string `json:"nonce"`
 }
 
-// JoinAnswer contains the cluster's identity, encrypted with the JoinKey in the node's NodeInfo, because the request
+// JoinResponse contains the cluster's identity, encrypted with the JoinKey in the node's NodeInfo, because the request
 // may have passed through a process that took the port of another ramd.
-type JoinAnswer struct {
+type JoinResponse struct {
 	Sealed []byte `json:"sealed"`
 }
 
@@ -38,21 +38,21 @@ func (k JoinKey) Public() []byte { return k.private.PublicKey().Bytes() }
 const sealInfo = "ram identity 1"
 
 // SealIdentity encrypts id for the owner of a public key, using HPKE (RFC 9180). It fails if the key is invalid.
-func SealIdentity(id Identity, public []byte) (JoinAnswer, error) {
+func SealIdentity(id Identity, public []byte) (JoinResponse, error) {
 	key, err := hpke.DHKEM(ecdh.X25519()).NewPublicKey(public)
 	if err != nil {
-		return JoinAnswer{}, err
+		return JoinResponse{}, err
 	}
 	text, err := json.Marshal(id)
 	if err != nil {
-		return JoinAnswer{}, err
+		return JoinResponse{}, err
 	}
 	sealed, err := hpke.Seal(key, hpke.HKDFSHA256(), hpke.AES256GCM(), []byte(sealInfo), text)
-	return JoinAnswer{Sealed: sealed}, err
+	return JoinResponse{Sealed: sealed}, err
 }
 
 // Open decrypts the identity in a response. It fails if the response was sealed for another key.
-func (k JoinKey) Open(a JoinAnswer) (Identity, error) {
+func (k JoinKey) Open(a JoinResponse) (Identity, error) {
 	text, err := hpke.Open(k.private, hpke.HKDFSHA256(), hpke.AES256GCM(), []byte(sealInfo), a.Sealed)
 	if err != nil {
 		return Identity{}, errors.New("the identity of the cluster was sealed for another ramd")

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestOnlyWhoAsksCanReadTheIdentity(t *testing.T) {
+func TestOnlyTheJoiningNodeCanOpenTheIdentity(t *testing.T) {
 	key, err := NewJoinKey()
 	if err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ const (
 	PathSpecFile     = "/internal/v1/spec-file"
 	PathLease        = "/internal/v1/lease" // failover.LeaseRequest; returns failover.LeaseReply
 	PathProbe        = "/internal/v1/probe"
-	PathRefuseLeases = "/internal/v1/refuse-leases"
+	PathRevokeLeases = "/internal/v1/refuse-leases"
 	PathTryStart     = "/internal/v1/try-start"     // state.Assignment; returns why PostgreSQL would not start
 	PathCheckHost    = "/internal/v1/check-host"    // spec.Cluster; returns state.HostCheck
 	PathPrimaryOnly  = "/internal/v1/primary-only"  // returns pg.PrimaryOnly
@@ -41,8 +41,8 @@ const (
 	pathConnect = "/internal/v1/connect"
 )
 
-// IsForAnybody reports whether non-members may call path.
-func IsForAnybody(path string) bool {
+// IsPublic reports whether non-members may call path.
+func IsPublic(path string) bool {
 	return path == PathNodeInfo || path == PathBootstrap || path == PathJoin
 }
 
@@ -79,7 +79,7 @@ type BootstrapRequest struct {
 	Cluster string   `json:"cluster"`
 	Founder string   `json:"founder"` // the node that bootstraps the cluster
 	Voters  []string `json:"voters"`
-	Sealed  []byte   `json:"sealed"` // as in JoinAnswer
+	Sealed  []byte   `json:"sealed"` // as in JoinResponse
 }
 
 // SpecFileChange notifies the leader that a watched spec file was edited. The response is a string that describes what
@@ -97,8 +97,8 @@ type ProbeRequest struct {
 	WithinMS int64  `json:"within_ms"`
 }
 
-// RefuseLeases instructs a voter to stop granting leases for terms below Term.
-type RefuseLeases struct {
+// RevokeLeasesRequest instructs a voter to stop granting leases for terms below Term.
+type RevokeLeasesRequest struct {
 	Term uint64 `json:"term"`
 	// Receiver is the incarnation of the voter; see CheckReceiver.
 	Receiver string `json:"receiver,omitempty"`

@@ -27,10 +27,10 @@ func CheckReceiver(meant, own string) error {
 }
 
 // HandlerFunc handles a call with a JSON body, and returns the response data.
-type Answer func(ctx context.Context, body []byte) (any, error)
+type HandlerFunc func(ctx context.Context, body []byte) (any, error)
 
 // Decoded returns a HandlerFunc that decodes the body and calls f. An invalid body results in HTTP status 400.
-func Decoded[In, Out any](f func(context.Context, In) (Out, error)) Answer {
+func Decoded[In, Out any](f func(context.Context, In) (Out, error)) HandlerFunc {
 	return func(ctx context.Context, body []byte) (any, error) {
 		var in In
 		if err := json.Unmarshal(body, &in); err != nil {
@@ -45,7 +45,7 @@ type Access int
 
 const (
 	Members Access = iota // authenticated members of the cluster
-	Anybody               // also unauthenticated clients; HTTP only
+	Public                // also unauthenticated clients; HTTP only
 )
 
 // Server handles the calls of other ramds for one membership. All handlers must be added before the first call.
@@ -57,7 +57,7 @@ type Server struct {
 
 // memberCall is a call that is also accepted over a persistent connection.
 type memberCall struct {
-	answer   Answer
+	handler  HandlerFunc
 	atLeader bool
 }
 
@@ -67,19 +67,19 @@ func NewServer(leader api.Forwarder) *Server {
 }
 
 // Handle registers a call that is handled by the receiving ramd.
-func (s *Server) Handle(path string, who Access, answer Answer) {
-	if who == Members {
-		s.calls[path] = memberCall{answer: answer}
+func (s *Server) Handle(path string, level Access, answer HandlerFunc) {
+	if level == Members {
+		s.calls[path] = memberCall{handler: answer}
 	}
-	s.http.Handle("POST "+path, s.admit(who, byHTTP(answer)))
+	s.http.Handle("POST "+path, s.admit(level, byHTTP(answer)))
 }
 
 // HandleAtLeader registers a call that is handled by the Raft leader. Other ramds forward it.
-func (s *Server) HandleAtLeader(path string, who Access, answer Answer) {
-	if who == Members {
-		s.calls[path] = memberCall{answer: answer, atLeader: true}
+func (s *Server) HandleAtLeader(path string, level Access, answer HandlerFunc) {
+	if level == Members {
+		s.calls[path] = memberCall{handler: answer, atLeader: true}
 	}
-	s.http.Handle("POST "+path, s.admit(who, api.ForwardToLeader(s.leader, byHTTP(answer))))
+	s.http.Handle("POST "+path, s.admit(level, api.ForwardToLeader(s.leader, byHTTP(answer))))
 }
 
 // HandleNodeInfo registers the unauthenticated handler for PathNodeInfo.
@@ -94,12 +94,12 @@ const (
 )
 
 // admit enforces the access rule and the size limit of a call, before its body is read or forwarded.
-func (s *Server) admit(who Access, next http.Handler) http.Handler {
+func (s *Server) admit(level Access, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		limit := int64(maxOpenRequest)
-		if who == Members {
-			if err := authorise(r); err != nil {
-				refuse(w, err)
+		if level == Members {
+			if err := authorize(r); err != nil {
+				reject(w, err)
 				return
 			}
 			limit = maxRequest
@@ -111,12 +111,12 @@ func (s *Server) admit(who Access, next http.Handler) http.Handler {
 }
 
 // reject responds to an unauthenticated call. It closes the connection, because authentication is per connection.
-func refuse(w http.ResponseWriter, err error) {
+func reject(w http.ResponseWriter, err error) {
 	w.Header().Set("Connection", "close")
 	api.WriteError(w, err)
 }
 
-func byHTTP(answer Answer) http.Handler {
+func byHTTP(answer HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -133,7 +133,7 @@ func byHTTP(answer Answer) http.Handler {
 }
 
 // authorize returns an error unless the request comes from a member that TLS has authenticated.
-func authorise(r *http.Request) error {
+func authorize(r *http.Request) error {
 	if _, ok := transport.CallerOf(r.Context()); ok {
 		return nil
 	}
@@ -149,8 +149,8 @@ func Handler(current func() *Server) http.Handler {
 		case s == nil:
 			api.WriteError(w, ErrStarting)
 		case r.Method == http.MethodGet && r.URL.Path == pathConnect:
-			if err := authorise(r); err != nil {
-				refuse(w, err)
+			if err := authorize(r); err != nil {
+				reject(w, err)
 				return
 			}
 			serveConn(w, r.WithContext(withCaller(r)), current)
@@ -187,24 +187,24 @@ func serveConn(w http.ResponseWriter, r *http.Request, current func() *Server) {
 		if in.Decode(&path) != nil || in.Decode(&body) != nil {
 			return
 		}
-		data, err := answerCall(r, current(), path, body)
+		data, err := handleCall(r, current(), path, body)
 		if writeValues(stream, resultOf(err), data) != nil {
 			return
 		}
 	}
 }
 
-// answerCall handles one call on the persistent connection that r opened.
-func answerCall(r *http.Request, s *Server, path string, body []byte) (any, error) {
+// handleCall handles one call on the persistent connection that r opened.
+func handleCall(r *http.Request, s *Server, path string, body []byte) (any, error) {
 	if s == nil {
 		return nil, ErrStarting
 	}
-	if err := authorise(r); err != nil {
+	if err := authorize(r); err != nil {
 		return nil, err
 	}
 	call, ok := s.calls[path]
 	if !ok || call.atLeader && !s.leader.Leads() {
 		return nil, api.Errorf(http.StatusMisdirectedRequest, "this ramd does not serve %s over a persistent connection: use HTTP", path)
 	}
-	return call.answer(r.Context(), body)
+	return call.handler(r.Context(), body)
 }

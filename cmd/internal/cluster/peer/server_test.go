@@ -21,13 +21,13 @@ func (l *reader) Forward(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-func TestStrangersCanSendLittle(t *testing.T) {
+func TestUnauthenticatedRequestSizeIsLimited(t *testing.T) {
 	leader := &reader{}
 	s := NewServer(leader)
 	ignore := Decoded(func(context.Context, struct{}) (struct{}, error) { return struct{}{}, nil })
-	s.HandleAtLeader(PathJoin, Anybody, ignore)
+	s.HandleAtLeader(PathJoin, Public, ignore)
 	s.HandleAtLeader(PathReport, Members, ignore)
-	s.Handle(PathBootstrap, Anybody, ignore)
+	s.Handle(PathBootstrap, Public, ignore)
 	for _, test := range []struct {
 		path, token string
 		status      int
@@ -53,7 +53,7 @@ func TestStrangersCanSendLittle(t *testing.T) {
 func TestReadingAnOversizedBodyDoesNotModifyTheResponse(t *testing.T) {
 	s := NewServer(&reader{})
 	modified := make(chan http.Header, 1)
-	server := httptest.NewServer(s.admit(Anybody, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(s.admit(Public, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, err := io.Copy(io.Discard, r.Body); err == nil {
 			t.Error("the body is not limited")
 		}

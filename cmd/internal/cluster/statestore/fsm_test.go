@@ -23,7 +23,7 @@ func apply(t *testing.T, m *FSM, leader *state.Record, cmd state.Command) {
 	}
 }
 
-func TestAMachineThatTookASnapshotGoesOnLikeTheOthers(t *testing.T) {
+func TestRestoredMachineMatchesTheOthers(t *testing.T) {
 	leader, late := NewFSM(), NewFSM()
 	changed := leader.Changed()
 	apply(t, leader, leader.Record(), state.Command{Bootstrap: &state.Bootstrap{Cluster: "orders", Members: []state.Member{{Name: "a"}}}})
@@ -47,7 +47,7 @@ func TestAMachineThatTookASnapshotGoesOnLikeTheOthers(t *testing.T) {
 	}
 }
 
-func TestWhatANewerRamdHasWrittenStopsTheMachine(t *testing.T) {
+func TestNewerFormatStopsTheMachine(t *testing.T) {
 	m := NewFSM()
 	newer := []byte(fmt.Sprintf(`{"format":%d}`, state.RecordFormat+1))
 	if _, err := m.Apply(1, newer); !errors.Is(err, raftstore.ErrIncompatible) {

@@ -43,5 +43,5 @@ deleted by ID. If the spec has several repositories, select one with
 
 type app struct{ *cli.App }
 
-// jobCalled formats a job's ID and title for use in a sentence.
-func jobCalled(j state.Job) string { return fmt.Sprintf("job %d (%s)", j.ID, j.Title()) }
+// jobLabel formats a job's ID and title for use in a sentence.
+func jobLabel(j state.Job) string { return fmt.Sprintf("job %d (%s)", j.ID, j.Title()) }

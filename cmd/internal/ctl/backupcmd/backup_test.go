@@ -93,7 +93,7 @@ func TestDeleteNeedsConfirmation(t *testing.T) {
 				f := runningJob(t, end)
 				f.Always("GET /backups", twoBackups())
 				f.Always("POST /backup/delete", job12(state.JobPrune, state.JobRunning, 0, nil))
-				got := ctltest.Operator{Cluster: f, Answers: rule.typed}.Run(context.Background(), append([]string{"backup", "delete"}, rule.args...)...)
+				got := ctltest.Operator{Cluster: f, Input: rule.typed}.Run(context.Background(), append([]string{"backup", "delete"}, rule.args...)...)
 				if f.Made("POST /backup/delete") != rule.made || !strings.Contains(got.Stdout+got.Stderr, rule.says) || (got.Code == 0) != (rule.made == 1) {
 					t.Errorf("%+v", got)
 				}
@@ -114,7 +114,7 @@ func TestJobsListsByKindAndFollows(t *testing.T) {
 		f := runningJob(t, backupDone())
 		verify := job12(state.JobVerify, state.JobDone, 3, nil)
 		verify.Job.ID = 11
-		f.Always("GET /jobs", []api.JobAnswer{verify, backupDone()})
+		f.Always("GET /jobs", []api.JobResponse{verify, backupDone()})
 		for _, c := range []struct {
 			args []string
 			want []uint64
@@ -217,8 +217,8 @@ func TestCompletionOfBackupsJobsAndSpecNames(t *testing.T) {
 	c.Backups = []spec.Backup{{Name: "daily"}}
 	f := newCluster(t)
 	f.Always("GET /backups", twoBackups())
-	f.Always("GET /spec", api.SpecAnswer{Revision: 3, Spec: c})
-	f.Always("GET /jobs", []api.JobAnswer{backupDone(), func() api.JobAnswer {
+	f.Always("GET /spec", api.SpecResponse{Revision: 3, Spec: c})
+	f.Always("GET /jobs", []api.JobResponse{backupDone(), func() api.JobResponse {
 		j := job12(state.JobVerify, state.JobRunning, 1, nil)
 		j.Job.ID = 13
 		return j
@@ -255,18 +255,18 @@ func TestCompletionOfBackupsJobsAndSpecNames(t *testing.T) {
 	}
 }
 
-func TestTakeoverNeedsConfirmation(t *testing.T) {
+func TestClaimNeedsConfirmation(t *testing.T) {
 	for _, rule := range []struct {
 		name   string
-		found  api.TakeoverAnswer
+		found  api.TakeoverResponse
 		args   []string
 		code   int
 		asked  bool // the cluster was asked to do it
 		output string
 	}{
-		{"it is this cluster's", api.TakeoverAnswer{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},
-		{"nobody can be asked", api.TakeoverAnswer{Repository: "main", ClusterID: "x"}, nil, 1, false, "--auto-approve"},
-		{"with the word", api.TakeoverAnswer{Repository: "main", ClusterID: "x"}, []string{"--auto-approve"}, 0, true, "now belongs to this cluster"},
+		{"it is this cluster's", api.TakeoverResponse{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},
+		{"nobody can be asked", api.TakeoverResponse{Repository: "main", ClusterID: "x"}, nil, 1, false, "--auto-approve"},
+		{"with the word", api.TakeoverResponse{Repository: "main", ClusterID: "x"}, []string{"--auto-approve"}, 0, true, "now belongs to this cluster"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			f := newCluster(t)

@@ -35,7 +35,7 @@ you emptied it intentionally, run this command to use it again.`,
 			return err
 		}
 		r := api.TakeoverRequest{Repository: repository, By: a.Sys.User, DryRun: true}
-		found, err := client.TakeOver(ctx, r)
+		found, err := client.ClaimRepository(ctx, r)
 		if err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ you emptied it intentionally, run this command to use it again.`,
 			return err
 		}
 		r.DryRun = false
-		if found, err = client.TakeOver(ctx, r); err != nil {
+		if found, err = client.ClaimRepository(ctx, r); err != nil {
 			return err
 		}
 		return a.showOwner(found, "now belongs to this cluster")
@@ -60,7 +60,7 @@ you emptied it intentionally, run this command to use it again.`,
 	return cmd
 }
 
-func (a app) showOwner(found api.TakeoverAnswer, words string) error {
+func (a app) showOwner(found api.TakeoverResponse, words string) error {
 	if a.JSON() {
 		return a.PrintJSON(found)
 	}

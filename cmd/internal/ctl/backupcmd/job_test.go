@@ -30,8 +30,8 @@ const (
 )
 
 // job12 returns the response for job 12 on node b in the given state.
-func job12(kind state.JobKind, current state.JobState, seconds int, report *state.JobReport) api.JobAnswer {
-	a := api.JobAnswer{
+func job12(kind state.JobKind, current state.JobState, seconds int, report *state.JobReport) api.JobResponse {
+	a := api.JobResponse{
 		Job:      state.Job{ID: 12, Kind: kind, Repository: "main", Name: "daily", Backup: dailyID, Node: "b", By: "ann@desk", State: current},
 		Progress: report, Elapsed: time.Duration(seconds) * time.Second,
 	}
@@ -59,7 +59,7 @@ func runningJob(t *testing.T, scenes ...any) *ctltest.Cluster {
 	return f
 }
 
-func backupDone() api.JobAnswer {
+func backupDone() api.JobResponse {
 	a := job12(state.JobBackup, state.JobDone, 24, nil)
 	a.Job.Result = state.JobResult{Backup: dailyID, Size: 1200 * pg.MB, Stored: 400 * pg.MB, Text: "in short"}
 	return a
@@ -115,13 +115,13 @@ func TestBackupCreateShowsRateAndRemainingTime(t *testing.T) {
 }
 
 func TestBackupCreateOutcomes(t *testing.T) {
-	ended := func(current state.JobState, change func(*state.Job)) api.JobAnswer {
+	ended := func(current state.JobState, change func(*state.Job)) api.JobResponse {
 		a := job12(state.JobBackup, current, 3, nil)
 		change(&a.Job)
 		return a
 	}
 	running := job12(state.JobBackup, state.JobRunning, 1, copying(pg.MB))
-	unknown := ctltest.Refusal{Status: http.StatusNotFound, Message: "there is no job 12"}
+	unknown := ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no job 12"}
 	for _, rule := range []struct {
 		name    string
 		scenes  []any

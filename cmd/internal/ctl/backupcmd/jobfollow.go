@@ -24,25 +24,25 @@ type jobResult struct {
 }
 
 // startJob starts a job and, unless --detach is set, follows it.
-func (a app) startJob(ctx context.Context, f follow.Flags, begin func(*api.Client) (api.JobAnswer, error)) error {
+func (a app) startJob(ctx context.Context, f follow.Flags, begin func(*api.Client) (api.JobResponse, error)) error {
 	client, err := a.Client()
 	if err != nil {
 		return err
 	}
-	answer, err := begin(client)
+	resp, err := begin(client)
 	if err != nil {
 		return err
 	}
 	if f.Detach {
-		a.Say("Job %d has started: %s. %s", answer.Job.ID, render.JobOnNode(answer.Job), followJobHint(answer.Job.ID))
-		return a.printJob(answer, follow.End{Outcome: follow.Detached})
+		a.Info("Job %d has started: %s. %s", resp.Job.ID, render.JobOnNode(resp.Job), followJobHint(resp.Job.ID))
+		return a.printJob(resp, follow.Result{Outcome: follow.Detached})
 	}
-	a.Say("Job %d: %s.", answer.Job.ID, render.JobOnNode(answer.Job))
-	if answer.Job.Note != "" {
-		a.Say("Note: %s.", strings.TrimSuffix(answer.Job.Note, "."))
+	a.Info("Job %d: %s.", resp.Job.ID, render.JobOnNode(resp.Job))
+	if resp.Job.Note != "" {
+		a.Info("Note: %s.", strings.TrimSuffix(resp.Job.Note, "."))
 	}
-	last, end := a.followJob(ctx, client, answer, f.Timeout)
-	return a.tellJob(last, end)
+	last, end := a.followJob(ctx, client, resp, f.Timeout)
+	return a.reportJob(last, end)
 }
 
 func followJobHint(id uint64) string {
@@ -50,12 +50,12 @@ func followJobHint(id uint64) string {
 }
 
 // followJob displays a job's progress until it finishes, the timeout expires or ctx is cancelled.
-func (a app) followJob(ctx context.Context, client *api.Client, answer api.JobAnswer, timeout time.Duration) (api.JobAnswer, follow.End) {
-	w := jobWatcher{last: answer, view: follow.NewProgress(a.App)}
-	poller := follow.Poller[api.JobAnswer]{
+func (a app) followJob(ctx context.Context, client *api.Client, resp api.JobResponse, timeout time.Duration) (api.JobResponse, follow.Result) {
+	w := jobWatcher{last: resp, view: follow.NewProgress(a.App)}
+	poller := follow.Poller[api.JobResponse]{
 		View: w.view, Every: a.Timing.Poll, Timeout: timeout, UnknownFor: a.Timing.Election,
-		Ask:  func(ctx context.Context) (api.JobAnswer, error) { return client.Job(ctx, answer.Job.ID) },
-		Read: w.read,
+		Fetch: func(ctx context.Context) (api.JobResponse, error) { return client.Job(ctx, resp.Job.ID) },
+		Read:  w.read,
 	}
 	end := poller.Run(ctx)
 	w.view.End()
@@ -63,42 +63,42 @@ func (a app) followJob(ctx context.Context, client *api.Client, answer api.JobAn
 }
 
 // printJob prints the job's outcome if JSON output was requested.
-func (a app) printJob(answer api.JobAnswer, end follow.End) error {
+func (a app) printJob(resp api.JobResponse, end follow.Result) error {
 	if !a.JSON() {
 		return nil
 	}
-	return a.PrintJSON(jobResult{cli.OutputFormat, end.Outcome, end.Reason, answer.Job, answer.Elapsed.Milliseconds()})
+	return a.PrintJSON(jobResult{cli.OutputFormat, end.Outcome, end.Reason, resp.Job, resp.Elapsed.Milliseconds()})
 }
 
-// tellJob prints the job's outcome. It returns an error unless the job succeeded.
-func (a app) tellJob(answer api.JobAnswer, end follow.End) error {
-	if err := a.printJob(answer, end); err != nil {
+// reportJob prints the job's outcome. It returns an error unless the job succeeded.
+func (a app) reportJob(resp api.JobResponse, end follow.Result) error {
+	if err := a.printJob(resp, end); err != nil {
 		return err
 	}
-	j := answer.Job
+	j := resp.Job
 	again := followJobHint(j.ID)
 	switch end.Outcome {
 	case follow.Done:
-		a.Say("Done: %s, took %s.", jobSummary(j), render.Elapsed(answer.Elapsed))
+		a.Info("Done: %s, took %s.", jobSummary(j), render.Elapsed(resp.Elapsed))
 		if j.Result.Warning != "" {
 			a.Warn("Warning: %s.", strings.TrimSuffix(j.Result.Warning, "."))
 		} else if j.Kind == state.JobRestorePoint {
-			a.Say("Restore the cluster to it with: ramctrl backup restore --to-point %s", j.Name)
+			a.Info("Restore the cluster to it with: ramctrl backup restore --to-point %s", j.Name)
 		}
 		return nil
 	case follow.Failed:
-		return fmt.Errorf("%s failed on %s after %s: %s\n%s", jobCalled(j), j.Node, render.Elapsed(answer.Elapsed),
+		return fmt.Errorf("%s failed on %s after %s: %s\n%s", jobLabel(j), j.Node, render.Elapsed(resp.Elapsed),
 			j.Error, afterFailure(j))
 	case follow.Cancelled:
 		by := ""
 		if j.Cancelled != "" {
 			by = " by " + j.Cancelled
 		}
-		return fmt.Errorf("%s was cancelled%s after %s: %s", jobCalled(j), by, render.Elapsed(answer.Elapsed), afterCancel(j))
+		return fmt.Errorf("%s was cancelled%s after %s: %s", jobLabel(j), by, render.Elapsed(resp.Elapsed), afterCancel(j))
 	case follow.Detached:
-		return fmt.Errorf("stopped following; %s continues. %s", jobCalled(j), again)
+		return fmt.Errorf("stopped following; %s continues. %s", jobLabel(j), again)
 	case follow.TimedOut:
-		return fmt.Errorf("%s did not finish before --timeout, and continues. %s", jobCalled(j), again)
+		return fmt.Errorf("%s did not finish before --timeout, and continues. %s", jobLabel(j), again)
 	}
 	if errors.Is(end.Err, api.ErrNotFound) {
 		return fmt.Errorf("%w: see ramctrl backup jobs", end.Err)

@@ -66,15 +66,15 @@ With --follow, show the progress of one job until it finishes.`,
 }
 
 func (a app) followJobAgain(ctx context.Context, client *api.Client, f jobsFlags) error {
-	answer := api.JobAnswer{Job: state.Job{ID: f.follow}}
-	last, end := a.followJob(ctx, client, answer, f.Timeout)
-	return a.tellJob(last, end)
+	resp := api.JobResponse{Job: state.Job{ID: f.follow}}
+	last, end := a.followJob(ctx, client, resp, f.Timeout)
+	return a.reportJob(last, end)
 }
 
 // jobsOutput is the JSON output of backup jobs.
 type jobsOutput struct {
-	Format int             `json:"format"`
-	Jobs   []api.JobAnswer `json:"jobs"`
+	Format int               `json:"format"`
+	Jobs   []api.JobResponse `json:"jobs"`
 }
 
 func (a app) jobs(ctx context.Context, client *api.Client, f jobsFlags) error {
@@ -83,16 +83,16 @@ func (a app) jobs(ctx context.Context, client *api.Client, f jobsFlags) error {
 		return err
 	}
 	if f.kind != "" {
-		jobs = slices.DeleteFunc(jobs, func(j api.JobAnswer) bool { return string(j.Job.Kind) != f.kind })
+		jobs = slices.DeleteFunc(jobs, func(j api.JobResponse) bool { return string(j.Job.Kind) != f.kind })
 	}
 	if f.limit > 0 && len(jobs) > f.limit {
 		jobs = jobs[len(jobs)-f.limit:]
 	}
 	if a.JSON() {
-		return a.PrintJSON(jobsOutput{cli.OutputFormat, append([]api.JobAnswer{}, jobs...)})
+		return a.PrintJSON(jobsOutput{cli.OutputFormat, append([]api.JobResponse{}, jobs...)})
 	}
 	if len(jobs) == 0 {
-		a.Say("No matching jobs. Take a backup with: ramctrl backup create")
+		a.Info("No matching jobs. Take a backup with: ramctrl backup create")
 		return nil
 	}
 	return render.Jobs(a.Sys.Stdout, jobs, a.Style())
@@ -131,25 +131,25 @@ func (a app) cancelJob(ctx context.Context, r api.CancelJobRequest, f follow.Fla
 	if err != nil {
 		return err
 	}
-	answer, err := client.CancelJob(ctx, r)
+	resp, err := client.CancelJob(ctx, r)
 	if err != nil {
 		return err
 	}
 	if f.Detach {
-		a.Say("%s is being cancelled.", render.Capital(jobCalled(answer.Job)))
-		return a.printJob(answer, follow.End{Outcome: follow.Detached})
+		a.Info("%s is being cancelled.", render.Capital(jobLabel(resp.Job)))
+		return a.printJob(resp, follow.Result{Outcome: follow.Detached})
 	}
-	last, end := a.followJob(ctx, client, answer, f.Timeout)
+	last, end := a.followJob(ctx, client, resp, f.Timeout)
 	switch end.Outcome {
 	case follow.Cancelled:
-		a.Say("%s was cancelled: %s.", render.Capital(jobCalled(last.Job)), afterCancel(last.Job))
+		a.Info("%s was cancelled: %s.", render.Capital(jobLabel(last.Job)), afterCancel(last.Job))
 		return a.printJob(last, end)
 	case follow.Done, follow.Failed:
 		if err := a.printJob(last, end); err != nil {
 			return err
 		}
 		return fmt.Errorf("%s finished before it could be cancelled; its state is %s: see ramctrl backup jobs",
-			jobCalled(last.Job), last.Job.State)
+			jobLabel(last.Job), last.Job.State)
 	}
-	return a.tellJob(last, end)
+	return a.reportJob(last, end)
 }

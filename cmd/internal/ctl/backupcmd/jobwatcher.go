@@ -13,7 +13,7 @@ import (
 // jobWatcher displays the phases of a polled job as tasks.
 type jobWatcher struct {
 	view *render.Progress
-	last api.JobAnswer
+	last api.JobResponse
 
 	phases []jobPhase
 	rate   rateMeter // rate of the current phase
@@ -26,45 +26,45 @@ type jobPhase struct {
 	task  render.Task
 }
 
-func (w *jobWatcher) read(now time.Time, answer api.JobAnswer) follow.End {
-	w.last = answer
-	w.readPhase(answer)
-	w.view.Update(now, w.work(answer))
-	j := answer.Job
+func (w *jobWatcher) read(now time.Time, resp api.JobResponse) follow.Result {
+	w.last = resp
+	w.readPhase(resp)
+	w.view.Update(now, w.work(resp))
+	j := resp.Job
 	switch j.State {
 	case state.JobDone:
-		return follow.End{Outcome: follow.Done}
+		return follow.Result{Outcome: follow.Done}
 	case state.JobFailed:
-		return follow.End{Outcome: follow.Failed, Reason: j.Error}
+		return follow.Result{Outcome: follow.Failed, Reason: j.Error}
 	case state.JobCancelled:
-		return follow.End{Outcome: follow.Cancelled, Reason: "by " + j.Cancelled}
+		return follow.Result{Outcome: follow.Cancelled, Reason: "by " + j.Cancelled}
 	}
-	return follow.End{}
+	return follow.Result{}
 }
 
 // readPhase records the job's current phase. A phase finishes when the next one starts.
-func (w *jobWatcher) readPhase(answer api.JobAnswer) {
-	report := answer.Progress
-	if answer.Job.State != state.JobRunning {
-		if answer.Job.State == state.JobDone {
-			w.endPhase(answer.Elapsed)
+func (w *jobWatcher) readPhase(resp api.JobResponse) {
+	report := resp.Progress
+	if resp.Job.State != state.JobRunning {
+		if resp.Job.State == state.JobDone {
+			w.endPhase(resp.Elapsed)
 		}
 		return
 	}
-	if report == nil || report.ID != answer.Job.ID || report.State != state.JobRunning || report.Phase == "" {
+	if report == nil || report.ID != resp.Job.ID || report.State != state.JobRunning || report.Phase == "" {
 		return
 	}
 	if n := len(w.phases); n == 0 || w.phases[n-1].name != report.Phase {
-		w.endPhase(answer.Elapsed)
+		w.endPhase(resp.Elapsed)
 		w.rate = rateMeter{}
 		w.phases = append(w.phases, jobPhase{
-			name: report.Phase, start: answer.Elapsed, task: render.Task{ID: fmt.Sprint(n), State: state.StepRunning},
+			name: report.Phase, start: resp.Elapsed, task: render.Task{ID: fmt.Sprint(n), State: state.StepRunning},
 		})
 	}
 	w.rate.read(*report)
 	p := &w.phases[len(w.phases)-1]
-	p.task.Elapsed, p.task.Text = answer.Elapsed-p.start, render.JobPhase(report, w.rate.recent())
-	if answer.Job.Cancelled != "" {
+	p.task.Elapsed, p.task.Text = resp.Elapsed-p.start, render.JobPhase(report, w.rate.recent())
+	if resp.Job.Cancelled != "" {
 		p.task.Text += ", cancelling"
 	}
 }
@@ -86,12 +86,12 @@ func (w *jobWatcher) endPhase(at time.Duration) {
 // beginDelay is how long a node may take to start a job before a waiting line is shown.
 const beginDelay = 3 * time.Second
 
-func (w *jobWatcher) work(answer api.JobAnswer) render.Work {
-	out := render.Work{Title: fmt.Sprintf("job %d", w.last.Job.ID), Elapsed: answer.Elapsed}
+func (w *jobWatcher) work(resp api.JobResponse) render.Work {
+	out := render.Work{Title: fmt.Sprintf("job %d", w.last.Job.ID), Elapsed: resp.Elapsed}
 	for _, p := range w.phases {
 		out.Tasks = append(out.Tasks, p.task)
 	}
-	if j := answer.Job; len(w.phases) == 0 && j.State == state.JobRunning && answer.Elapsed >= beginDelay {
+	if j := resp.Job; len(w.phases) == 0 && j.State == state.JobRunning && resp.Elapsed >= beginDelay {
 		waiting := "waiting for ramd to start the job"
 		if j.Node != "" {
 			waiting = "node " + j.Node + ": " + waiting

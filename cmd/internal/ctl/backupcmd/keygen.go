@@ -76,7 +76,7 @@ func (a app) writeKey(path string) error {
 	if a.JSON() {
 		return a.PrintJSON(keyOutput{Format: cli.OutputFormat, File: path})
 	}
-	a.Say("The key is in %s.", path)
+	a.Info("The key is in %s.", path)
 	a.adviseKey()
 	return nil
 }

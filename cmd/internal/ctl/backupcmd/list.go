@@ -51,7 +51,7 @@ func (a app) backups(ctx context.Context, client *api.Client, repository string)
 		return a.PrintJSON(backupsOutput{cli.OutputFormat, append([]api.BackupInfo{}, list...)})
 	}
 	if len(list) == 0 {
-		a.Say("There are no backups yet. Take one with: ramctrl backup create")
+		a.Info("There are no backups yet. Take one with: ramctrl backup create")
 		return nil
 	}
 	return render.Backups(a.Sys.Stdout, list, a.Style())

@@ -18,7 +18,7 @@ import (
 func restoring(t *testing.T) *ctltest.Cluster {
 	f := newCluster(t)
 	f.On("POST /backup/restore", func(int, *http.Request) (any, error) {
-		return api.RestoreAnswer{
+		return api.RestoreResponse{
 			Operation: 7, Backup: twoBackups()[1], Target: state.RecoveryTarget{RestorePoint: "before-migration"}, Node: "a",
 			Steps: []string{"stop PostgreSQL on a", "restore it"}, DataLoss: "everything after the restore point",
 		}, nil
@@ -86,7 +86,7 @@ func TestRestoreNeedsTheNameOfTheCluster(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			f := restoring(t)
-			got := ctltest.Operator{Cluster: f, Answers: rule.typed}.Run(t.Context(), append([]string{"backup", "restore"}, rule.args...)...)
+			got := ctltest.Operator{Cluster: f, Input: rule.typed}.Run(t.Context(), append([]string{"backup", "restore"}, rule.args...)...)
 			if f.Made("POST /backup/restore") != rule.made || (got.Code == 0) != (rule.made == 2) || !strings.Contains(got.Stdout+got.Stderr, rule.says) {
 				t.Errorf("%+v", got)
 			}
@@ -94,11 +94,11 @@ func TestRestoreNeedsTheNameOfTheCluster(t *testing.T) {
 	}
 }
 
-func TestRestoreRefusesAnUnreachableTargetBeforeItAsks(t *testing.T) {
+func TestRestoreRejectsUnreachableTargetBeforePrompt(t *testing.T) {
 	f := restoring(t)
 	f.Always("POST /backup/restore", nil)
 	f.On("POST /backup/restore", func(int, *http.Request) (any, error) {
-		return nil, ctltest.Refusal{Status: http.StatusConflict, Message: "LSN 0/9000000 cannot be reached: what can be restored is LSN 0/5000100 to 0/7000000"}
+		return nil, ctltest.HTTPError{Status: http.StatusConflict, Message: "LSN 0/9000000 cannot be reached: what can be restored is LSN 0/5000100 to 0/7000000"}
 	})
 	got := ctltest.Typing(f, "demo\n").Run(t.Context(), "backup", "restore", "--to-lsn", "0/9000000")
 	if got.Code != 1 || got.Stdout != "" || !strings.Contains(got.Stderr, "0/5000100 to 0/7000000") || f.Made("POST /backup/restore") != 1 {

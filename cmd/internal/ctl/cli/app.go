@@ -24,8 +24,8 @@ type App struct {
 	tokenFile string
 	output    string
 
-	// answers buffers standard input for prompts. It is nil until the first prompt.
-	answers *bufio.Reader
+	// input buffers standard input for prompts. It is nil until the first prompt.
+	input *bufio.Reader
 	// ran is set once a command's action has started. Earlier errors are usage errors from cobra.
 	ran bool
 }
@@ -81,7 +81,7 @@ func (a *App) finish(cmd *cobra.Command, err error) int {
 	case errors.As(err, &code):
 		return int(code)
 	}
-	fmt.Fprintf(a.Sys.Stderr, "ramctrl: %s\n", Explained(err))
+	fmt.Fprintf(a.Sys.Stderr, "ramctrl: %s\n", ExplainError(err))
 	var usage UsageError
 	if !a.ran || errors.As(err, &usage) {
 		fmt.Fprintf(a.Sys.Stderr, "See %s --help.\n", cmd.CommandPath())

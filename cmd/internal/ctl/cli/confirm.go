@@ -26,10 +26,10 @@ func (a *App) ConfirmWord(ctx context.Context, question, word string, autoApprov
 			"add --auto-approve to skip the prompt")
 	}
 	fmt.Fprint(a.HumanOut(), question)
-	if a.answers == nil {
-		a.answers = bufio.NewReader(a.Sys.Stdin)
+	if a.input == nil {
+		a.input = bufio.NewReader(a.Sys.Stdin)
 	}
-	in, answer := a.answers, make(chan string, 1)
+	in, answer := a.input, make(chan string, 1)
 	go func() { // blocks until the process exits if there is no input
 		line, _ := in.ReadString('\n')
 		answer <- strings.TrimSpace(line)

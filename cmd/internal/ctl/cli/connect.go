@@ -28,27 +28,27 @@ func (a *App) Client() (*api.Client, error) {
 	return a.client(api.ClientConfig{Addrs: a.addrs(), Token: token, CurrentToken: a.token})
 }
 
-// ClientOfAll is like [App.Client], but the client also tries the addresses in nodes, moving on when an attempt times
+// ClientWithFallback is like [App.Client], but the client also tries the addresses in nodes, moving on when an attempt times
 // out. A token that does not identify the CA would be sent in clear text, so only loopback addresses are added for it.
-func (a *App) ClientOfAll(nodes []string, patience time.Duration) (*api.Client, error) {
+func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Client, error) {
 	token, err := a.token()
 	if err != nil {
 		return nil, err
 	}
-	_, authority := transport.SplitToken(token)
+	_, ca := transport.SplitToken(token)
 	addrs := a.addrs()
 	for _, addr := range nodes {
 		host, _, err := net.SplitHostPort(addr)
-		if err == nil && (authority != "" || transport.IsLoopback(host)) && !slices.Contains(addrs, addr) {
+		if err == nil && (ca != "" || transport.IsLoopback(host)) && !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)
 		}
 	}
-	return a.client(api.ClientConfig{Addrs: addrs, Token: token, CurrentToken: a.token, AttemptTimeout: patience})
+	return a.client(api.ClientConfig{Addrs: addrs, Token: token, CurrentToken: a.token, AttemptTimeout: timeout})
 }
 
 // warnOfClearText warns if the token would cross the network unencrypted.
 func (a *App) warnOfClearText(token string) {
-	if _, authority := transport.SplitToken(token); authority != "" {
+	if _, ca := transport.SplitToken(token); ca != "" {
 		return
 	}
 	for _, addr := range a.addrs() {
@@ -65,7 +65,7 @@ func (a *App) warnOfClearText(token string) {
 // can change them, so ClientAt returns an error unless the token identifies the cluster's CA or all addresses are
 // loopback addresses.
 func (a *App) ClientAt(addrs []string, token string) (*api.Client, error) {
-	if _, authority := transport.SplitToken(token); authority == "" {
+	if _, ca := transport.SplitToken(token); ca == "" {
 		for _, addr := range addrs {
 			if host, _, err := net.SplitHostPort(addr); err != nil || !transport.IsLoopback(host) {
 				return nil, errors.New("the token lacks the part after the dot, so it would be sent in clear text: copy all of it")
@@ -133,14 +133,14 @@ func (a *App) tokenPath() (path, token string) {
 	return "", ""
 }
 
-// AuthoritiesFile returns the absolute path of ca.crt in the directory of the token file, or "" if no token file is
+// CAFile returns the absolute path of ca.crt in the directory of the token file, or "" if no token file is
 // used. It does not check that ca.crt exists.
-func (a *App) AuthoritiesFile() string {
+func (a *App) CAFile() string {
 	path, _ := a.tokenPath()
 	if path == "" {
 		return ""
 	}
-	path, err := filepath.Abs(filepath.Join(filepath.Dir(path), transport.AuthoritiesFile))
+	path, err := filepath.Abs(filepath.Join(filepath.Dir(path), transport.CABundleFile))
 	if err != nil {
 		return ""
 	}
@@ -171,8 +171,8 @@ func (a *App) token() (string, error) {
 	return token, nil
 }
 
-// Explained adds client-side context to an [api.ErrUnauthorized] error, and returns other errors unchanged.
-func Explained(err error) error {
+// ExplainError adds client-side context to an [api.ErrUnauthorized] error, and returns other errors unchanged.
+func ExplainError(err error) error {
 	if errors.Is(err, api.ErrUnauthorized) {
 		return fmt.Errorf("the cluster rejected the token: %w", err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/statedir"
 )
 
-func TestOnTheHostOfANodeNothingHasToBeNamed(t *testing.T) {
+func TestLocalRamdIsDiscovered(t *testing.T) {
 	parent := t.TempDir()
 	run := func(node, running string) string {
 		dir := filepath.Join(parent, "orders", node)

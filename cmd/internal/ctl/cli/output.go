@@ -70,8 +70,8 @@ func (a *App) Style() render.Style {
 	return render.Style{Color: a.Sys.colors() && !a.JSON(), Zone: a.Sys.Zone, Now: time.Now()}
 }
 
-// Say writes a line to [App.HumanOut].
-func (a *App) Say(format string, args ...any) {
+// Info writes a line to [App.HumanOut].
+func (a *App) Info(format string, args ...any) {
 	fmt.Fprintf(a.HumanOut(), format+"\n", args...)
 }
 

@@ -62,29 +62,29 @@ func (a app) audit(ctx context.Context, request api.AuditRequest, follow bool) e
 	if err != nil {
 		return err
 	}
-	answer, err := client.AuditLog(ctx, request)
+	resp, err := client.AuditLog(ctx, request)
 	if err != nil {
 		return err
 	}
-	if answer.More {
+	if resp.More {
 		a.Warn("There are older entries: increase --limit to see them.")
 	}
-	if err := a.showAudit(answer.Entries, false); err != nil {
+	if err := a.showAudit(resp.Entries, false); err != nil {
 		return err
 	}
-	a.warnMissing(answer.Missing, nil)
+	a.warnMissing(resp.Missing, nil)
 	if !follow {
 		return nil
 	}
-	return a.followAudit(ctx, client, request, answer)
+	return a.followAudit(ctx, client, request, resp)
 }
 
 // followAudit streams new entries, retrying while the cluster is unavailable.
-func (a app) followAudit(ctx context.Context, client *api.Client, request api.AuditRequest, shown api.AuditAnswer) error {
+func (a app) followAudit(ctx context.Context, client *api.Client, request api.AuditRequest, shown api.AuditResponse) error {
 	request.Limit, request.After = maxAuditEntries, shown.Latest
 	for {
 		wait(ctx, a.Timing.Redraw)
-		answer, err := client.AuditLog(ctx, request)
+		resp, err := client.AuditLog(ctx, request)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -93,11 +93,11 @@ func (a app) followAudit(ctx context.Context, client *api.Client, request api.Au
 		case err != nil:
 			return err
 		}
-		if err := a.showAudit(answer.Entries, true); err != nil {
+		if err := a.showAudit(resp.Entries, true); err != nil {
 			return err
 		}
-		a.warnMissing(answer.Missing, shown.Missing)
-		request.After, shown = answer.Latest, answer
+		a.warnMissing(resp.Missing, shown.Missing)
+		request.After, shown = resp.Latest, resp
 	}
 }
 

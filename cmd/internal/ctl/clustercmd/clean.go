@@ -61,21 +61,21 @@ func (a app) clean(ctx context.Context, name string, approve bool) error {
 		if err := a.Confirm(ctx, question, approve); err != nil {
 			return err
 		}
-		answer, err := client.Clean(ctx, request)
+		resp, err := client.Clean(ctx, request)
 		if err != nil {
 			return err
 		}
-		result.InProgress = answer.InProgress
+		result.InProgress = resp.InProgress
 	}
 	switch {
 	case a.JSON():
 		return a.PrintJSON(result)
 	case len(lines) == 0:
-		a.Say("Node %s has no unused data.", name)
+		a.Info("Node %s has no unused data.", name)
 	case result.InProgress:
-		a.Say("Node %s is deleting %s. ramctrl status shows what is left.", name, size.Human())
+		a.Info("Node %s is deleting %s. ramctrl status shows what is left.", name, size.Human())
 	default:
-		a.Say("Deleted %s on node %s.", size.Human(), name)
+		a.Info("Deleted %s on node %s.", size.Human(), name)
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func TestDSNNamesEveryNodeWithData(t *testing.T) {
 				pooler := spec.NewPooler()
 				pooler.ReadPort = 6433
 				s.Pooler = &pooler
-				f.Always("GET /spec", api.SpecAnswer{Revision: 1, Spec: s})
+				f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
 				got := ctltest.Operator{Cluster: f}.Run(t.Context(), append([]string{"dsn"}, c.args...)...)
 				if got.Code != 0 || got.Stdout != c.want {
 					t.Errorf("%+v\nwant %s", got, c.want)
@@ -64,7 +64,7 @@ func TestDSNThroughPoolersThatTheSpecDoesNotHave(t *testing.T) {
 	} {
 		f, s := newCluster(t), ctltest.Spec()
 		s.Pooler = c.pooler
-		f.Always("GET /spec", api.SpecAnswer{Revision: 1, Spec: s})
+		f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), append([]string{"dsn"}, c.args...)...)
 		if got.Code != 1 || !strings.Contains(got.Stderr, c.advice) {
 			t.Errorf("%q with pooler %v: %+v", c.args, c.pooler, got)
@@ -97,7 +97,7 @@ func TestPsqlGetsThePasswordOnlyInItsEnvironment(t *testing.T) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			f := newCluster(t)
-			f.Always("GET /spec", api.SpecAnswer{Revision: 1, Spec: ctltest.Spec()})
+			f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec()})
 			f.Always("GET /credentials", api.Credentials{User: "postgres", Password: "s3cret word"})
 			var argv, environ []string
 			o := ctltest.Operator{Cluster: f, Env: map[string]string{"PGHOST": "elsewhere", "PGSERVICE": "other", "HOME": "/home/ann"}}
@@ -130,7 +130,7 @@ func TestPsqlGetsThePasswordOnlyInItsEnvironment(t *testing.T) {
 
 func TestPsqlRefusesANodeWithoutData(t *testing.T) {
 	f := newCluster(t)
-	f.Always("GET /spec", api.SpecAnswer{Revision: 1, Spec: ctltest.Spec()})
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec()})
 	for _, node := range []string{"w", "z"} {
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "psql", "--node", node)
 		if got.Code != 2 || f.Made("GET /credentials") != 0 {
@@ -146,7 +146,7 @@ func TestPsqlThatCannotRunIsAnError(t *testing.T) {
 	}
 	t.Setenv("PATH", bin)
 	f := newCluster(t)
-	f.Always("GET /spec", api.SpecAnswer{Revision: 1, Spec: ctltest.Spec()})
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec()})
 	f.Always("GET /credentials", api.Credentials{User: "postgres", Password: "s3cret"})
 	o := ctltest.Operator{Cluster: f, Exec: func(string, []string, []string) error { return errors.New("exec format error") }}
 	if got := o.Run(t.Context(), "psql"); got.Code != 1 || !strings.Contains(got.Stderr, "exec format error") || strings.Contains(got.Stderr, "s3cret") {
@@ -161,20 +161,20 @@ func TestClientsCheckServersThatHaveCertificates(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	authorities := filepath.Join(copied, "ca.crt")
+	caFile := filepath.Join(copied, "ca.crt")
 	for _, c := range []struct {
 		rule, token string
 		tls         bool
 		uri         string
 		environ     []string
 	}{
-		{"with the authorities beside the token", copied, true, "&sslmode=verify-full&sslrootcert=" + authorities + "&", []string{"PGSSLMODE=verify-full", "PGSSLROOTCERT=" + authorities}},
+		{"with the authorities beside the token", copied, true, "&sslmode=verify-full&sslrootcert=" + caFile + "&", []string{"PGSSLMODE=verify-full", "PGSSLROOTCERT=" + caFile}},
 		{"not without them, which the operator is told", alone, true, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
 		{"not when ramd leaves TLS to operators", copied, false, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			f := newCluster(t)
-			f.Always("GET /spec", api.SpecAnswer{Revision: 1, Spec: ctltest.Spec(), TLS: c.tls})
+			f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec(), TLS: c.tls})
 			f.Always("GET /credentials", api.Credentials{User: "postgres", Password: "s3cret"})
 			var environ []string
 			o := ctltest.Operator{

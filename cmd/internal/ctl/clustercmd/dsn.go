@@ -78,18 +78,18 @@ type dsnOutput struct {
 }
 
 func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
-	answer, err := names.Applied(ctx, client)
+	resp, err := names.Applied(ctx, client)
 	if err != nil {
 		return err
 	}
-	info := conninfo(answer.Spec, dataNodes(answer.Spec), f.readOnly)
+	info := conninfo(resp.Spec, dataNodes(resp.Spec), f.readOnly)
 	if f.pooled {
-		if answer.Spec.Pooler == nil {
+		if resp.Spec.Pooler == nil {
 			return errors.New("the spec has no poolers: add the block pooler {} and apply it, or omit --pooled")
 		}
-		port := answer.Spec.Pooler.Port
+		port := resp.Spec.Pooler.Port
 		if f.readOnly {
-			port = answer.Spec.Pooler.ReadPort
+			port = resp.Spec.Pooler.ReadPort
 		}
 		if port == 0 {
 			return errors.New("the poolers have no read port: add read_port to the pooler block of the spec and apply it, or omit --pooled")
@@ -98,10 +98,10 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		delete(info, "target_session_attrs")
 	}
 	info["tcp_user_timeout"] = tcpUserTimeout
-	checked := a.checkServers(info, answer)
+	checked := a.enableVerifyFull(info, resp)
 	onNetwork := func(n spec.Node) bool { return !transport.IsLoopback(n.Host) }
-	if answer.TLS && !checked && slices.ContainsFunc(answer.Spec.Nodes, onNetwork) {
-		missing := cmp.Or(answer.Spec.Postgres.TLSCAFile, "ca.crt from a ramd data directory to the directory of admin.token")
+	if resp.TLS && !checked && slices.ContainsFunc(resp.Spec.Nodes, onNetwork) {
+		missing := cmp.Or(resp.Spec.Postgres.TLSCAFile, "ca.crt from a ramd data directory to the directory of admin.token")
 		a.Warn("With this connection string, clients do not verify the server's identity. Copy %s, and run this again.", missing)
 	}
 	info["dbname"] = f.dbname
@@ -115,14 +115,14 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	return err
 }
 
-// checkServers enables sslmode=verify-full if the servers use TLS and the CA file exists locally. It reports whether it
+// enableVerifyFull enables sslmode=verify-full if the servers use TLS and the CA file exists locally. It reports whether it
 // did.
-func (a app) checkServers(info pg.Conninfo, answer api.SpecAnswer) bool {
-	authorities := cmp.Or(answer.Spec.Postgres.TLSCAFile, a.AuthoritiesFile())
-	if _, err := os.Stat(authorities); err != nil || !answer.TLS {
+func (a app) enableVerifyFull(info pg.Conninfo, resp api.SpecResponse) bool {
+	caFile := cmp.Or(resp.Spec.Postgres.TLSCAFile, a.CAFile())
+	if _, err := os.Stat(caFile); err != nil || !resp.TLS {
 		return false
 	}
-	info["sslmode"], info["sslrootcert"] = "verify-full", authorities
+	info["sslmode"], info["sslrootcert"] = "verify-full", caFile
 	return true
 }
 

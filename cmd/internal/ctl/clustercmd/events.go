@@ -60,11 +60,11 @@ func (a app) events(ctx context.Context, client *api.Client, f eventsFlags) erro
 	if f.node != "" {
 		ask = allEvents // the latest events about one node may be old
 	}
-	answer, err := client.LatestEvents(ctx, ask)
+	resp, err := client.LatestEvents(ctx, ask)
 	if err != nil {
 		return err
 	}
-	events := about(answer.Events, f.node)
+	events := about(resp.Events, f.node)
 	if len(events) > f.limit {
 		events = events[len(events)-f.limit:]
 	}
@@ -74,13 +74,13 @@ func (a app) events(ctx context.Context, client *api.Client, f eventsFlags) erro
 	if !f.follow {
 		return nil
 	}
-	return a.followEvents(ctx, client, answer.Last, f.node)
+	return a.followEvents(ctx, client, resp.Last, f.node)
 }
 
 // followEvents streams new events, retrying while the cluster is unavailable.
 func (a app) followEvents(ctx context.Context, client *api.Client, after uint64, node string) error {
 	for ctx.Err() == nil {
-		answer, err := client.EventsAfter(ctx, after, allEvents, a.Timing.LongPoll)
+		resp, err := client.EventsAfter(ctx, after, allEvents, a.Timing.LongPoll)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -90,13 +90,13 @@ func (a app) followEvents(ctx context.Context, client *api.Client, after uint64,
 		case err != nil:
 			return err
 		}
-		if err := a.showEvents(about(answer.Events, node)); err != nil {
+		if err := a.showEvents(about(resp.Events, node)); err != nil {
 			return err
 		}
-		if answer.Last <= after && len(answer.Events) == 0 {
+		if resp.Last <= after && len(resp.Events) == 0 {
 			wait(ctx, a.Timing.Poll) // in case the server did not wait
 		}
-		after = max(after, answer.Last)
+		after = max(after, resp.Last)
 	}
 	return nil
 }

@@ -46,11 +46,11 @@ cluster's nodes change.`,
 		if err != nil {
 			return err
 		}
-		answer, err := names.Applied(ctx, client)
+		resp, err := names.Applied(ctx, client)
 		if err != nil {
 			return err
 		}
-		text, err := p.configFor(answer.Spec)
+		text, err := p.configFor(resp.Spec)
 		if err != nil {
 			return err
 		}

@@ -30,7 +30,7 @@ var update = flag.Bool("update", false, "rewrite the configuration of HAProxy in
 func exampleHAProxy(t *testing.T, s *spec.Cluster, args ...string) string {
 	t.Helper()
 	f := newCluster(t)
-	f.Always("GET /spec", api.SpecAnswer{Revision: 1, Spec: s})
+	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s})
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), append([]string{"example", "haproxy"}, args...)...)
 	if got.Code != 0 {
 		t.Fatalf("%+v", got)

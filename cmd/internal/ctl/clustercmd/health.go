@@ -71,22 +71,22 @@ func (a app) health(ctx context.Context, client *api.Client) error {
 	case a.JSON():
 		err = a.PrintJSON(out)
 	case out.Healthy:
-		a.Say("Cluster %s is healthy: primary %s, %d nodes, revision %d.", status.Cluster, status.Primary,
+		a.Info("Cluster %s is healthy: primary %s, %d nodes, revision %d.", status.Cluster, status.Primary,
 			len(status.Nodes), status.Revision)
 	default:
-		a.Say("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(out.Reasons))
+		a.Info("Cluster %s is not healthy:\n%s", status.Cluster, render.Alerts(out.Reasons))
 	}
 	if len(out.Disks) > 0 {
-		a.Say("Low disk space:\n%s", render.Alerts(out.Disks))
+		a.Info("Low disk space:\n%s", render.Alerts(out.Disks))
 	}
 	if len(out.Certificates) > 0 {
-		a.Say("Certificates to replace:\n%s", render.Alerts(out.Certificates))
+		a.Info("Certificates to replace:\n%s", render.Alerts(out.Certificates))
 	}
 	if len(out.Warnings) > 0 {
-		a.Say("Warnings:\n%s", render.Alerts(out.Warnings))
+		a.Info("Warnings:\n%s", render.Alerts(out.Warnings))
 	}
 	if out.Paused {
-		a.Say("The cluster is paused: reconciliation and automatic failover are suspended until ramctrl resume.")
+		a.Info("The cluster is paused: reconciliation and automatic failover are suspended until ramctrl resume.")
 	}
 	if err == nil && !out.Healthy {
 		err = cli.ExitError

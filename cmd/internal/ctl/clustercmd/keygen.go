@@ -71,6 +71,6 @@ func (a app) keygen(path string, write func(string) error, done string) error {
 	if a.JSON() {
 		return a.PrintJSON(keygenOutput{Format: cli.OutputFormat, File: path})
 	}
-	a.Say(done, path)
+	a.Info(done, path)
 	return nil
 }

@@ -59,7 +59,7 @@ archive, console or pooler.`,
 // logLevelOutput is the JSON output of log-level.
 type logLevelOutput struct {
 	Format int `json:"format"`
-	api.LogLevelAnswer
+	api.LogLevelResponse
 }
 
 func (a app) setLogLevel(ctx context.Context, request api.LogLevelRequest) error {
@@ -67,17 +67,17 @@ func (a app) setLogLevel(ctx context.Context, request api.LogLevelRequest) error
 	if err != nil {
 		return err
 	}
-	answer, err := client.SetLogLevel(ctx, request)
+	resp, err := client.SetLogLevel(ctx, request)
 	if err != nil {
 		return err
 	}
 	if a.JSON() {
-		err = a.PrintJSON(logLevelOutput{cli.OutputFormat, answer})
-	} else if len(answer.Nodes) > 0 {
-		a.Say("The log level has changed on %s.", strings.Join(answer.Nodes, ", "))
+		err = a.PrintJSON(logLevelOutput{cli.OutputFormat, resp})
+	} else if len(resp.Nodes) > 0 {
+		a.Info("The log level has changed on %s.", strings.Join(resp.Nodes, ", "))
 	}
-	for _, node := range slices.Sorted(maps.Keys(answer.Missing)) {
-		a.Warn("Could not change the log level on node %s: %s", node, answer.Missing[node])
+	for _, node := range slices.Sorted(maps.Keys(resp.Missing)) {
+		a.Warn("Could not change the log level on node %s: %s", node, resp.Missing[node])
 		err = errors.New("the log level was not changed on all nodes: retry, or run ramd log-level on those hosts")
 	}
 	return err

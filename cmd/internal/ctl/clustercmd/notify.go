@@ -64,16 +64,16 @@ message is sent by the Raft leader. Requires the operator role.`,
 
 // notifyTestOutput is the JSON output of notify test.
 type notifyTestOutput struct {
-	Format int                `json:"format"`
-	Tested []api.NotifyTested `json:"tested"`
+	Format int                    `json:"format"`
+	Tested []api.NotifyTestResult `json:"tested"`
 }
 
 func notifyNames(ctx context.Context, client *api.Client) (list []string, err error) {
-	answer, err := client.Spec(ctx)
-	if err != nil || answer.Spec == nil {
+	resp, err := client.Spec(ctx)
+	if err != nil || resp.Spec == nil {
 		return nil, err
 	}
-	for _, n := range answer.Spec.Notify {
+	for _, n := range resp.Spec.Notify {
 		list = append(list, n.Name)
 	}
 	return list, nil

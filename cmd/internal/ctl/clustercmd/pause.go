@@ -81,6 +81,6 @@ func (a app) printPause(paused bool, message string) error {
 	if a.JSON() {
 		return a.PrintJSON(pauseOutput{cli.OutputFormat, paused})
 	}
-	a.Say("%s", message)
+	a.Info("%s", message)
 	return nil
 }

@@ -61,16 +61,16 @@ Arguments after -- are passed to psql unchanged.`,
 }
 
 func (a app) psql(ctx context.Context, client *api.Client, f psqlFlags, args []string) error {
-	answer, err := names.Applied(ctx, client)
+	resp, err := names.Applied(ctx, client)
 	if err != nil {
 		return err
 	}
-	cluster := answer.Spec
+	cluster := resp.Spec
 	info, err := psqlConninfo(cluster, f)
 	if err != nil {
 		return err
 	}
-	a.checkServers(info, answer)
+	a.enableVerifyFull(info, resp)
 	path, err := findPsql(cluster)
 	if err != nil {
 		return err
@@ -154,7 +154,7 @@ func findPsql(c *spec.Cluster) (string, error) {
 	}
 	for _, dir := range dirs {
 		path := filepath.Join(dir, "psql")
-		if info, err := os.Stat(path); dir != "" && err == nil && info.Mode()&0o111 != 0 && hostfile.WhoElseChanges(path, uint32(os.Geteuid())) == "" {
+		if info, err := os.Stat(path); dir != "" && err == nil && info.Mode()&0o111 != 0 && hostfile.ReplaceableReason(path, uint32(os.Geteuid())) == "" {
 			return path, nil
 		}
 	}

@@ -103,7 +103,7 @@ func (a app) setReplicationCommand(change replicationChange) *cobra.Command {
 			if a.JSON() {
 				return a.PrintJSON(replicationChanged{cli.OutputFormat, node.Name, change.stopped})
 			}
-			a.Say(change.done, node.Name)
+			a.Info(change.done, node.Name)
 			return nil
 		}),
 	}

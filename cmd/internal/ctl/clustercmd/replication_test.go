@@ -44,7 +44,7 @@ func TestReplicationIsStoppedAndStarted(t *testing.T) {
 	f.Always("GET /status", ctltest.Status())
 	f.Always("POST /replication/stop", nil)
 	f.On("POST /replication/start", func(int, *http.Request) (any, error) {
-		return nil, ctltest.Refusal{Status: http.StatusConflict, Message: "try again later"}
+		return nil, ctltest.HTTPError{Status: http.StatusConflict, Message: "try again later"}
 	})
 	for _, test := range []struct {
 		args []string

@@ -20,7 +20,7 @@ func TestARotationIsFollowedWithTheNewToken(t *testing.T) {
 			f.Always("POST /secrets/rotate", api.RotationStarted{Operation: 7, AdminToken: "new"})
 			f.On("GET /operations/7", func(before int, r *http.Request) (any, error) {
 				if before < 3 || api.SecretIn(r) != "new" {
-					return nil, ctltest.Refusal{Status: http.StatusUnauthorized, Message: "old token"}
+					return nil, ctltest.HTTPError{Status: http.StatusUnauthorized, Message: "old token"}
 				}
 				return ctltest.Operation7(state.OutcomeDone), nil
 			})

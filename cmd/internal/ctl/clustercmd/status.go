@@ -81,9 +81,9 @@ func (a app) currentStatus(ctx context.Context, client *api.Client) (status.Stat
 }
 
 // awaitMajority returns the status from a node that has a quorum. The first node may be partitioned, and no node has a
-// quorum during an election. If none is found within quorumPatience, it returns known.
+// quorum during an election. If none is found within quorumTimeout, it returns known.
 func (a app) awaitMajority(ctx context.Context, client *api.Client, known status.Status) status.Status {
-	ctx, cancel := context.WithTimeout(ctx, quorumPatience)
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	for {
 		if s, ok := client.StatusWithQuorum(ctx); ok {

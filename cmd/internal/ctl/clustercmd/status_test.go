@@ -46,7 +46,7 @@ func TestStatusJSONIsTheContract(t *testing.T) {
 	})
 }
 
-func TestStatusWatchContinuesWhenTheClusterDoesNotAnswer(t *testing.T) {
+func TestStatusWatchContinuesWhileUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newCluster(t)
 		f.On("GET /status", func(before int, _ *http.Request) (any, error) {
@@ -64,7 +64,7 @@ func TestStatusWatchContinuesWhenTheClusterDoesNotAnswer(t *testing.T) {
 	})
 }
 
-func TestStatusWatchWritesOneDocumentForEachAnswer(t *testing.T) {
+func TestStatusWatchWritesOneDocumentPerResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newCluster(t)
 		f.On("GET /status", func(before int, _ *http.Request) (any, error) {
@@ -251,7 +251,7 @@ func TestCleanDeletesWhatStatusShows(t *testing.T) {
 		{Path: "/data.ram-aside-1", Reason: "it was replaced by a new copy", Size: 300 * pg.MB, Temporary: true},
 	}
 	f.Always("GET /status", s)
-	f.Always("POST /clean", api.CleanAnswer{})
+	f.Always("POST /clean", api.CleanResponse{})
 	shown := ctltest.Operator{Cluster: f}.Run(t.Context(), "status")
 	for _, want := range []string{"until you run ramctrl nodes clean b:", "node b: /data.ram-wal-1, 45 MB: node a lacks these transactions", "deleted once the new clone is replicating"} {
 		if !strings.Contains(shown.Stdout, want) {
@@ -287,7 +287,7 @@ func someEvents(from, to uint64) []state.Event {
 	return events
 }
 
-func TestEventsFollowAsksForNewerEvents(t *testing.T) {
+func TestEventsFollowRequestsNewerEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newCluster(t)
 		var asked []string
@@ -295,14 +295,14 @@ func TestEventsFollowAsksForNewerEvents(t *testing.T) {
 			asked = append(asked, r.URL.Query().Get("after"))
 			switch before {
 			case 0:
-				return api.EventsAnswer{Events: someEvents(1, 4), Last: 4}, nil
+				return api.EventsResponse{Events: someEvents(1, 4), Last: 4}, nil
 			case 1:
 				return nil, ctltest.ErrDown
 			case 2:
-				return api.EventsAnswer{Events: someEvents(5, 6), Last: 6}, nil
+				return api.EventsResponse{Events: someEvents(5, 6), Last: 6}, nil
 			}
 			time.Sleep(20 * time.Second)
-			return api.EventsAnswer{Last: 6}, nil
+			return api.EventsResponse{Last: 6}, nil
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(30*time.Second, cancel)
@@ -319,7 +319,7 @@ func TestEventsFollowAsksForNewerEvents(t *testing.T) {
 
 func TestEventsJSONHasOneEventPerLine(t *testing.T) {
 	f := newCluster(t)
-	f.Always("GET /events", api.EventsAnswer{Events: someEvents(1, 3), Last: 3})
+	f.Always("GET /events", api.EventsResponse{Events: someEvents(1, 3), Last: 3})
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "events", "-o", "json")
 	if lines := strings.Split(strings.TrimSpace(got.Stdout), "\n"); len(lines) != 3 || !strings.HasPrefix(lines[0], `{"seq":1,`) {
 		t.Errorf("%+v", got)

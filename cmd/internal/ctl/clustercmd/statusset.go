@@ -35,7 +35,7 @@ func (a app) statusRecursive(ctx context.Context, f fleet.Flags, opts specfile.O
 			current, err = a.currentStatus(ctx, client)
 		}
 		if err != nil {
-			c.Problem, _, _ = strings.Cut(cli.Explained(err).Error(), "\n")
+			c.Problem, _, _ = strings.Cut(cli.ExplainError(err).Error(), "\n")
 		} else {
 			c.Status, c.Problem = &current, problemOf(c.Cluster, current)
 		}

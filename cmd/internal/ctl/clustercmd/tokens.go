@@ -110,12 +110,12 @@ user and application. These tokens are not affected by "ramctrl secrets rotate".
 // tokenOutput is the JSON output of token create and token rotate.
 type tokenOutput struct {
 	Format int `json:"format"`
-	api.TokenMade
+	api.TokenResponse
 }
 
 // printToken writes only the token to standard output, which may be a file.
-func (a app) printToken(made api.TokenMade) error {
-	a.Warn("%s", render.MadeToken(made, a.Style()))
+func (a app) printToken(made api.TokenResponse) error {
+	a.Warn("%s", render.CreatedToken(made, a.Style()))
 	if a.JSON() {
 		return a.PrintJSON(tokenOutput{cli.OutputFormat, made})
 	}
@@ -211,7 +211,7 @@ func (a app) tokenRevokeCommand() *cobra.Command {
 		if err := client.RevokeToken(ctx, api.RevokeTokenRequest{Name: args[0], By: a.Sys.User}); err != nil {
 			return err
 		}
-		a.Say("Token %s is no longer valid.", args[0])
+		a.Info("Token %s is no longer valid.", args[0])
 		return a.PrintResult(revokedOutput{cli.OutputFormat, args[0]})
 	})
 	return cmd

@@ -26,7 +26,7 @@ func tokenCluster(t *testing.T) *ctltest.Cluster {
 // Standard output can be redirected to create a token file.
 func TestOnlyTheTokenIsOnStandardOutput(t *testing.T) {
 	f := tokenCluster(t)
-	made := api.TokenMade{Token: "5ec4e7.a07", TokenInfo: api.TokenInfo{Name: "ci", Role: access.Viewer, Expires: time.Date(2027, 3, 24, 1, 2, 3, 0, time.UTC)}}
+	made := api.TokenResponse{Token: "5ec4e7.a07", TokenInfo: api.TokenInfo{Name: "ci", Role: access.Viewer, Expires: time.Date(2027, 3, 24, 1, 2, 3, 0, time.UTC)}}
 	f.Always("POST /tokens/create", made)
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "token", "create", "ci", "--role", "viewer", "--expires", "90d")
 	if got.Code != 0 || got.Stdout != "5ec4e7.a07\n" || !strings.Contains(got.Stderr, "expires at 2027-03-24") || strings.Contains(got.Stderr, "5ec4e7") {
@@ -45,11 +45,11 @@ func TestOnlyTheTokenIsOnStandardOutput(t *testing.T) {
 	}
 }
 
-func TestARoleThatIsNotEnoughIsNamed(t *testing.T) {
+func TestInsufficientRoleIsReported(t *testing.T) {
 	f := tokenCluster(t)
 	const refusal = "this needs a token with the role admin, and token ann has the role viewer"
 	f.On("GET /tokens", func(int, *http.Request) (any, error) {
-		return nil, ctltest.Refusal{Status: http.StatusForbidden, Message: refusal}
+		return nil, ctltest.HTTPError{Status: http.StatusForbidden, Message: refusal}
 	})
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "token", "list")
 	if got.Code != 1 || got.Stderr != "ramctrl: "+refusal+"\n" {
@@ -57,7 +57,7 @@ func TestARoleThatIsNotEnoughIsNamed(t *testing.T) {
 	}
 }
 
-func TestWhatIsWrongWithATokensFlagsIsSaid(t *testing.T) {
+func TestTokenFlagErrors(t *testing.T) {
 	for args, want := range map[string]string{
 		"create ci":                           `required flag(s) "role" not set`,
 		"create ci --role viewer --expires x": `"x" is not a duration such as 90d`,
@@ -71,14 +71,14 @@ func TestWhatIsWrongWithATokensFlagsIsSaid(t *testing.T) {
 	}
 }
 
-func TestAuditNamesNodesThatDoNotAnswer(t *testing.T) {
+func TestAuditWarnsOfUnreachableNodes(t *testing.T) {
 	f := tokenCluster(t)
 	f.On("GET /audit", func(_ int, r *http.Request) (any, error) {
 		since, err := time.Parse(time.RFC3339, r.URL.Query().Get("since"))
 		if age := time.Since(since); err != nil || age < time.Hour || age > 2*time.Hour {
 			t.Errorf("since %s, %v", since, err)
 		}
-		return api.AuditAnswer{
+		return api.AuditResponse{
 			Entries: []api.AuditEntry{{At: time.Date(2026, 12, 24, 1, 2, 3, 0, time.UTC), Node: "a", Who: "ann", Remote: "10.0.0.12:8080", Client: "10.0.0.99:5123", Action: "Make a token with a role.", Status: 403, Result: "needs\x1b[2J more"}},
 			Missing: map[string]string{"c": "connection refused"},
 		}, nil
@@ -104,13 +104,13 @@ func TestAuditFollowsTheLogOfEachNode(t *testing.T) {
 			asked = append(asked, after)
 			switch before {
 			case 0:
-				return api.AuditAnswer{Entries: entry("a", "ann"), Latest: map[string]time.Time{"a": at}, Missing: map[string]string{"c": "no answer"}}, nil
+				return api.AuditResponse{Entries: entry("a", "ann"), Latest: map[string]time.Time{"a": at}, Missing: map[string]string{"c": "no answer"}}, nil
 			case 1:
 				return nil, ctltest.ErrDown
 			case 2:
-				return api.AuditAnswer{Entries: entry("b", "root"), Latest: map[string]time.Time{"a": at, "b": at.Add(time.Hour)}, Missing: map[string]string{"c": "no answer"}}, nil
+				return api.AuditResponse{Entries: entry("b", "root"), Latest: map[string]time.Time{"a": at, "b": at.Add(time.Hour)}, Missing: map[string]string{"c": "no answer"}}, nil
 			}
-			return api.AuditAnswer{Latest: map[string]time.Time{"a": at, "b": at.Add(time.Hour)}}, nil
+			return api.AuditResponse{Latest: map[string]time.Time{"a": at, "b": at.Add(time.Hour)}}, nil
 		})
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(10*time.Second, cancel)

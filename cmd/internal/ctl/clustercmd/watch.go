@@ -20,22 +20,22 @@ type statusWatch struct {
 	app
 	client *api.Client
 	// nodes holds the addresses of all nodes, and learned is when they were last fetched.
-	nodes   []string
-	learned time.Time
+	nodes        []string
+	nodesFetched time.Time
 
 	last     status.Status
-	answered time.Time // when last was received; zero before the first response
+	received time.Time // when last was received; zero before the first response
 	problem  error     // error of the latest request, if any
 }
 
 const (
-	// watchPatience is the timeout for one node before the next is tried. A node may spend up to 5s finding a new
+	// watchAttemptTimeout is the timeout for one node before the next is tried. A node may spend up to 5s finding a new
 	// leader.
-	watchPatience = 6 * time.Second
-	// quorumPatience limits the search for a node with a quorum when the first node has none.
-	quorumPatience = time.Second
-	// learnInterval is the interval at which the node addresses are refreshed.
-	learnInterval = time.Minute
+	watchAttemptTimeout = 6 * time.Second
+	// quorumTimeout limits the search for a node with a quorum when the first node has none.
+	quorumTimeout = time.Second
+	// nodeRefreshInterval is the interval at which the node addresses are refreshed.
+	nodeRefreshInterval = time.Minute
 )
 
 // watchStatus displays the status until Ctrl-C or, on a terminal, until q is pressed.
@@ -47,17 +47,17 @@ func (a app) watchStatus(ctx context.Context, client *api.Client) error {
 	return w.asLog(ctx)
 }
 
-// ask fetches the status. It also refreshes the list of nodes to fall back to if the current one is lost or
+// fetch fetches the status. It also refreshes the list of nodes to fall back to if the current one is lost or
 // partitioned.
-func (w *statusWatch) ask(ctx context.Context) (status.Status, error) {
+func (w *statusWatch) fetch(ctx context.Context) (status.Status, error) {
 	s, err := w.client.Status(ctx)
 	if err == nil && !s.Raft.HasQuorum {
-		return w.askOthers(ctx, s), nil
+		return w.fetchWithQuorum(ctx, s), nil
 	}
-	if err != nil || time.Since(w.learned) < learnInterval {
+	if err != nil || time.Since(w.nodesFetched) < nodeRefreshInterval {
 		return s, err
 	}
-	w.learned = time.Now()
+	w.nodesFetched = time.Now()
 	nodes, err := w.client.Nodes(ctx)
 	if err != nil {
 		return s, nil // keep the current addresses
@@ -71,15 +71,15 @@ func (w *statusWatch) ask(ctx context.Context) (status.Status, error) {
 	if slices.Equal(addrs, w.nodes) {
 		return s, nil
 	}
-	if client, err := w.ClientOfAll(addrs, watchPatience); err == nil {
+	if client, err := w.ClientWithFallback(addrs, watchAttemptTimeout); err == nil {
 		w.client, w.nodes = client, addrs
 	}
 	return s, nil
 }
 
-// askOthers returns the status from a node that has a quorum, or known if there is none.
-func (w *statusWatch) askOthers(ctx context.Context, known status.Status) status.Status {
-	ctx, cancel := context.WithTimeout(ctx, quorumPatience)
+// fetchWithQuorum returns the status from a node that has a quorum, or known if there is none.
+func (w *statusWatch) fetchWithQuorum(ctx context.Context, known status.Status) status.Status {
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	if s, ok := w.client.StatusWithQuorum(ctx); ok {
 		return s
@@ -87,8 +87,8 @@ func (w *statusWatch) askOthers(ctx context.Context, known status.Status) status
 	return known
 }
 
-// mayAnswerLater reports whether err is transient.
-func mayAnswerLater(err error) bool {
+// isTransient reports whether err is transient.
+func isTransient(err error) bool {
 	return errors.Is(err, api.ErrUnreachable) || errors.Is(err, api.ErrUnavailable)
 }
 
@@ -97,14 +97,14 @@ func (w *statusWatch) asLog(ctx context.Context) error {
 	tick := time.NewTicker(w.Timing.Redraw)
 	defer tick.Stop()
 	for {
-		s, err := w.ask(ctx)
+		s, err := w.fetch(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case mayAnswerLater(err) && w.JSON():
+		case isTransient(err) && w.JSON():
 			w.Warn("%v", err)
-		case mayAnswerLater(err):
-			w.Say("%v\n", err)
+		case isTransient(err):
+			w.Info("%v\n", err)
 		case err != nil:
 			return err
 		default:
@@ -151,14 +151,14 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 	}
 	defer func() { _, _ = io.WriteString(w.Sys.Stdout, render.ScreenEnd) }()
 
-	type answer struct {
+	type resp struct {
 		status status.Status
 		err    error
 	}
-	answers := make(chan answer, 1)
+	answers := make(chan resp, 1)
 	ask := func() {
-		s, err := w.ask(ctx)
-		answers <- answer{s, err}
+		s, err := w.fetch(ctx)
+		answers <- resp{s, err}
 	}
 	go ask()
 	asking := true
@@ -170,11 +170,11 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 			return nil
 		case got := <-answers:
 			asking = false
-			if got.err != nil && ctx.Err() == nil && !mayAnswerLater(got.err) {
+			if got.err != nil && ctx.Err() == nil && !isTransient(got.err) {
 				return got.err
 			}
 			if w.problem = got.err; got.err == nil {
-				w.last, w.answered = got.status, time.Now()
+				w.last, w.received = got.status, time.Now()
 			}
 		case <-tick.C:
 			if !asking {
@@ -204,18 +204,18 @@ func untilQuit(keys io.Reader) {
 
 func (w *statusWatch) draw() error {
 	var text strings.Builder
-	silence := time.Since(w.answered)
+	silence := time.Since(w.received)
 	switch {
-	case w.answered.IsZero() && w.problem == nil:
+	case w.received.IsZero() && w.problem == nil:
 		text.WriteString("Connecting to the cluster.\n")
-	case w.answered.IsZero():
+	case w.received.IsZero():
 		fmt.Fprintf(&text, "%s\n", w.Style().Bad(w.problem.Error()))
 	case w.problem != nil:
 		fmt.Fprintf(&text, "%s\nThis was the state %s ago:\n\n", w.Style().Bad(w.problem.Error()), render.Elapsed(silence))
 	case silence > 2*w.Timing.Redraw:
 		fmt.Fprintf(&text, "%s\n\n", w.Style().Notice("No response yet. This was the state "+render.Elapsed(silence)+" ago:"))
 	}
-	if !w.answered.IsZero() {
+	if !w.received.IsZero() {
 		if err := render.Status(&text, w.last, w.Style()); err != nil {
 			return err
 		}

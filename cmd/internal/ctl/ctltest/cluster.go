@@ -32,33 +32,33 @@ type Cluster struct {
 	// OtherToken is accepted as well as Token, unless it is empty.
 	OtherToken string
 
-	mu      sync.Mutex
-	answers map[string]Answerer
-	calls   []string          // "POST /apply", in order
-	bodies  map[string][]byte // latest request body of each call
+	mu       sync.Mutex
+	handlers map[string]Handler
+	calls    []string          // "POST /apply", in order
+	bodies   map[string][]byte // latest request body of each call
 }
 
-// Answerer produces a response. before is the number of earlier requests for the same call.
-type Answerer func(before int, r *http.Request) (data any, err error)
+// Handler produces a response. before is the number of earlier requests for the same call.
+type Handler func(before int, r *http.Request) (data any, err error)
 
-// Refusal is an HTTP error response.
-type Refusal struct {
+// HTTPError is an HTTP error response.
+type HTTPError struct {
 	Status  int
 	Message string
 }
 
-func (r Refusal) Error() string { return r.Message }
+func (r HTTPError) Error() string { return r.Message }
 
 // ErrDown is the error of a request to a ramd that is not running.
 var ErrDown = &net.OpError{Op: "dial", Net: "tcp", Err: &net.AddrError{Err: syscall.ECONNREFUSED.Error()}}
 
 // NewCluster returns a Cluster with no scripted responses, for testing the given commands.
 func NewCluster(t *testing.T, commands func(*cli.App) []*cobra.Command) *Cluster {
-	return &Cluster{t: t, commands: commands, answers: map[string]Answerer{}, bodies: map[string][]byte{}}
+	return &Cluster{t: t, commands: commands, handlers: map[string]Handler{}, bodies: map[string][]byte{}}
 }
 
 // On sets the handler for a call such as "GET /status".
-func (f *Cluster) On(call string, answer Answerer) { f.answers[call] = answer }
+func (f *Cluster) On(call string, answer Handler) { f.handlers[call] = answer }
 
 // Always sets a fixed response for a call.
 func (f *Cluster) Always(call string, data any) {
@@ -83,11 +83,11 @@ func (f *Cluster) RoundTrip(r *http.Request) (*http.Response, error) {
 		f.bodies[call] = body
 	}
 	if got := api.SecretIn(r); got == "" || got != Token && got != f.OtherToken {
-		return respond(nil, Refusal{http.StatusUnauthorized, "the token is wrong"})
+		return respond(nil, HTTPError{http.StatusUnauthorized, "the token is wrong"})
 	}
-	answer, known := f.answers[call]
+	answer, known := f.handlers[call]
 	if !known {
-		return respond(nil, Refusal{http.StatusNotFound, "there is no " + call})
+		return respond(nil, HTTPError{http.StatusNotFound, "there is no " + call})
 	}
 	return respond(answer(before, r))
 }
@@ -95,7 +95,7 @@ func (f *Cluster) RoundTrip(r *http.Request) (*http.Response, error) {
 func respond(data any, err error) (*http.Response, error) {
 	envelope := api.Envelope{Success: err == nil, Timestamp: time.Now()}
 	status := http.StatusOK
-	var refused Refusal
+	var refused HTTPError
 	switch {
 	case errors.As(err, &refused):
 		status, envelope.Message = refused.Status, refused.Message

@@ -22,14 +22,14 @@ type Outcome struct {
 // Operator runs ramctrl against a cluster.
 type Operator struct {
 	Cluster *Cluster
-	// Answers is the terminal input. If nil, there is no terminal.
-	Answers *string
-	Env     map[string]string
-	Exec    func(path string, argv, environ []string) error
+	// Input is the terminal input. If nil, there is no terminal.
+	Input *string
+	Env   map[string]string
+	Exec  func(path string, argv, environ []string) error
 }
 
 // Typing returns an Operator that enters answers at a terminal.
-func Typing(f *Cluster, answers string) Operator { return Operator{Cluster: f, Answers: &answers} }
+func Typing(f *Cluster, answers string) Operator { return Operator{Cluster: f, Input: &answers} }
 
 // Run runs ramctrl with arguments.
 func (o Operator) Run(ctx context.Context, args ...string) Outcome {
@@ -43,13 +43,13 @@ func (o Operator) Run(ctx context.Context, args ...string) Outcome {
 		pairs = append(pairs, name+"="+value)
 	}
 	typed := ""
-	if o.Answers != nil {
-		typed = *o.Answers
+	if o.Input != nil {
+		typed = *o.Input
 	}
 	code := Run(ctx, o.Cluster, cli.System{
 		Args: args, Stdin: strings.NewReader(typed), Stdout: &stdout, Stderr: &stderr, Environ: pairs,
 		LookupEnv: func(name string) (string, bool) { v, ok := environ[name]; return v, ok },
-		User:      "ann@desk", InteractiveIn: o.Answers != nil, Exec: o.Exec,
+		User:      "ann@desk", InteractiveIn: o.Input != nil, Exec: o.Exec,
 	})
 	return Outcome{code, stdout.String(), stderr.String()}
 }

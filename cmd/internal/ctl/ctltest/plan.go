@@ -24,8 +24,8 @@ func Spec() *spec.Cluster {
 }
 
 // Run7 is a run of one step on node b, in a state.
-func Run7(current state.RunState, step state.StepState) api.RunAnswer {
-	return api.RunAnswer{
+func Run7(current state.RunState, step state.StepState) api.RunResponse {
+	return api.RunResponse{
 		Run: state.Run{ID: 7, Trigger: state.TriggerApply, Revision: 4, State: current, Steps: []state.RunStep{
 			{ID: "configure/b", Kind: state.StepConfigure, Node: "b", Summary: "write and load the configuration of b", State: step},
 		}},

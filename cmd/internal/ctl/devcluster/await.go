@@ -27,7 +27,7 @@ const quietTime = 4 * time.Second
 // await waits until the cluster has a leader and every started ramd has reported to it. It returns, without waiting for
 // them, the nodes that join only on the next apply.
 func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*started, fresh bool) (waiting []string, err error) {
-	told, quiet := "", time.Now().Add(quietTime)
+	lastReason, quiet := "", time.Now().Add(quietTime)
 	for {
 		for _, s := range run {
 			if !s.alive() {
@@ -38,9 +38,9 @@ func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*
 		if err != nil || why == "" {
 			return waiting, err
 		}
-		if why != told && time.Now().After(quiet) {
-			d.say("  ... %s", why)
-			told = why
+		if why != lastReason && time.Now().After(quiet) {
+			d.printf("  ... %s", why)
+			lastReason = why
 		}
 		select {
 		case <-ctx.Done():
@@ -115,11 +115,11 @@ func expected(ctx context.Context, client *api.Client, c *spec.Cluster, status s
 	if status.Revision == 0 {
 		return names, nil
 	}
-	answer, err := client.Spec(ctx)
+	resp, err := client.Spec(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, n := range answer.Spec.Nodes {
+	for _, n := range resp.Spec.Nodes {
 		names = append(names, n.Name)
 	}
 	return names, nil
@@ -127,8 +127,8 @@ func expected(ctx context.Context, client *api.Client, c *spec.Cluster, status s
 
 // hasReported reports whether a node has reported to the leader, so that a plan does not have
 // to wait for it.
-func hasReported(answer status.Status, node string) bool {
-	return slices.ContainsFunc(answer.Nodes, func(n status.NodeStatus) bool { return n.Name == node && n.LastSeen >= 0 })
+func hasReported(resp status.Status, node string) bool {
+	return slices.ContainsFunc(resp.Nodes, func(n status.NodeStatus) bool { return n.Name == node && n.LastSeen >= 0 })
 }
 
 // listens reports whether the ramd of a node accepts connections. Its port was free before it

@@ -141,8 +141,8 @@ affected. SPEC is optional if there is only one dev cluster.`,
 	return cmd
 }
 
-// say writes a human-readable line to standard output, or to standard error with -o json.
-func (d *dev) say(format string, args ...any) {
+// printf writes a human-readable line to standard output, or to standard error with -o json.
+func (d *dev) printf(format string, args ...any) {
 	out := d.Stdout
 	if d.JSON() {
 		out = d.Stderr

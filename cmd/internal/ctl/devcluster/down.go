@@ -37,16 +37,16 @@ func (d *dev) down(ctx context.Context, args []string, keep bool) error {
 		return fmt.Errorf("%w\nNothing was removed. Try again with: %s", err, d.command("dev", "down", relativePath(p.Spec)))
 	}
 	if keep {
-		d.say("Dev cluster %s has stopped (%s). Its data is kept in %s. Start it again with: %s", p.Cluster, stopped,
+		d.printf("Dev cluster %s has stopped (%s). Its data is kept in %s. Start it again with: %s", p.Cluster, stopped,
 			p.dir, d.command("dev", "up", relativePath(p.Spec)))
 		return nil
 	}
 	if err := d.remove(p); err != nil {
 		return err
 	}
-	d.say("Dev cluster %s has stopped (%s), and %s was deleted.", p.Cluster, stopped, p.dir)
+	d.printf("Dev cluster %s has stopped (%s), and %s was deleted.", p.Cluster, stopped, p.dir)
 	for _, dir := range stopped.outside {
-		d.say("Not deleted: %s, a data directory that the spec has outside the dev directory.", dir)
+		d.printf("Not deleted: %s, a data directory that the spec has outside the dev directory.", dir)
 	}
 	return nil
 }
@@ -181,9 +181,9 @@ func (p *clusterDir) stopServer(ctx context.Context, node string, mode guard.Mod
 	}
 	defer client.Close()
 	dataDir = client.Last().DataDir
-	var refusal *guard.Error
+	var guardErr *guard.Error
 	err = client.Stop(ctx, mode, postgresTimeout)
-	if err != nil && !errors.Is(err, guard.ErrLost) && !(errors.As(err, &refusal) && refusal.Code == guard.CodeEnded) {
+	if err != nil && !errors.Is(err, guard.ErrLost) && !(errors.As(err, &guardErr) && guardErr.Code == guard.CodeEnded) {
 		return dataDir, fmt.Errorf("stop PostgreSQL of node %s: %w", node, err)
 	}
 	select {

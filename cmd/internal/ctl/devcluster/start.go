@@ -22,13 +22,13 @@ type started struct {
 	pid  int
 	// from is the offset in bytes at which its part of the log begins.
 	from int64
-	// ended is closed when the process has exited, after err is set.
-	ended chan struct{}
-	err   error
+	// exited is closed when the process has exited, after err is set.
+	exited chan struct{}
+	err    error
 }
 
-// ramdProgram returns the path of the ramd binary next to ramctrl, or else the first one in PATH.
-func ramdProgram(own, path string) (string, error) {
+// findRamd returns the path of the ramd binary next to ramctrl, or else the first one in PATH.
+func findRamd(own, path string) (string, error) {
 	if real, err := filepath.EvalSymlinks(own); err == nil {
 		own = real
 	}
@@ -81,10 +81,10 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start ramd of node %s: %w", node, err)
 	}
-	s := &started{node: node, pid: cmd.Process.Pid, from: from, ended: make(chan struct{})}
+	s := &started{node: node, pid: cmd.Process.Pid, from: from, exited: make(chan struct{})}
 	go func() {
 		s.err = cmd.Wait()
-		close(s.ended)
+		close(s.exited)
 	}()
 	return s, nil
 }
@@ -128,7 +128,7 @@ func ramdEnviron(environ []string) []string {
 // alive reports whether the process is still running.
 func (s *started) alive() bool {
 	select {
-	case <-s.ended:
+	case <-s.exited:
 		return false
 	default:
 		return true

@@ -32,13 +32,13 @@ func TestRamdProgramIsBesideRamctrlOrInPath(t *testing.T) {
 		{"what is not executable does not count", "alone/ramctrl", at("plain") + ":" + at("folder") + ":" + at("path"), "path/ramd"},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
-			got, err := ramdProgram(at(test.ramctrl), test.path)
+			got, err := findRamd(at(test.ramctrl), test.path)
 			if err != nil || got != at(test.want) {
 				t.Errorf("got %s, %v; want %s", got, err, at(test.want))
 			}
 		})
 	}
-	_, err := ramdProgram(at("alone", "ramctrl"), ".:relative:"+at("plain"))
+	_, err := findRamd(at("alone", "ramctrl"), ".:relative:"+at("plain"))
 	if err == nil || !strings.Contains(err.Error(), at("alone")) || !strings.Contains(err.Error(), "make build") {
 		t.Errorf("no ramd anywhere: %v", err)
 	}

@@ -49,7 +49,7 @@ func (d *dev) status(ctx context.Context, args []string) error {
 			err = encoder.Encode(r)
 		} else {
 			if i > 0 {
-				d.say("")
+				d.printf("")
 			}
 			err = d.show(r)
 		}
@@ -101,8 +101,8 @@ func (p *clusterDir) report(ctx context.Context) report {
 
 func (d *dev) show(r report) error {
 	style := d.Style()
-	d.say("Dev cluster %s  %s", style.Bold(r.Cluster), r.Dir)
-	d.say("  of %s\n", relativePath(r.Spec))
+	d.printf("Dev cluster %s  %s", style.Bold(r.Cluster), r.Dir)
+	d.printf("  of %s\n", relativePath(r.Spec))
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "  NODE\tPID\tUP\tADDRESS\tLOG")
@@ -118,12 +118,12 @@ func (d *dev) show(r report) error {
 	if err := table.Flush(); err != nil {
 		return err
 	}
-	d.say("%s", text.String())
+	d.printf("%s", text.String())
 	if stopped {
-		d.say("%s\n", style.Notice("Some ramds are not running. Start them with: "+d.command("dev", "up", relativePath(r.Spec))))
+		d.printf("%s\n", style.Notice("Some ramds are not running. Start them with: "+d.command("dev", "up", relativePath(r.Spec))))
 	}
 	if r.Status == nil {
-		d.say("%s", style.Notice("The cluster is not responding: "+r.Reason))
+		d.printf("%s", style.Notice("The cluster is not responding: "+r.Reason))
 		return nil
 	}
 	return render.Status(d.Stdout, *r.Status, style)

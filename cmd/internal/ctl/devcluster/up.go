@@ -58,7 +58,7 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	if err != nil {
 		return err
 	}
-	program, err := ramdProgram(own, d.getenv("PATH"))
+	program, err := findRamd(own, d.getenv("PATH"))
 	if err != nil {
 		return err
 	}
@@ -85,14 +85,14 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	}
 	switch took := render.Elapsed(time.Since(began)); {
 	case len(run) == 0:
-		d.say("%s", d.Style().Good("All ramds are already running."))
+		d.printf("%s", d.Style().Good("All ramds are already running."))
 	case fresh:
-		d.say("%s", d.Style().Good("The cluster has formed, after "+took+"."))
+		d.printf("%s", d.Style().Good("The cluster has formed, after "+took+"."))
 	default:
-		d.say("%s", d.Style().Good(fmt.Sprintf("%s started after %s.", count(len(run), "ramd"), took)))
+		d.printf("%s", d.Style().Good(fmt.Sprintf("%s started after %s.", count(len(run), "ramd"), took)))
 	}
 	if len(waiting) > 0 {
-		d.say("Node %s becomes a member when you apply a spec that contains it.", strings.Join(waiting, ", "))
+		d.printf("Node %s becomes a member when you apply a spec that contains it.", strings.Join(waiting, ", "))
 	}
 	d.printNextSteps(p)
 	return nil
@@ -150,11 +150,11 @@ func (d *dev) startMissing(p *clusterDir, c *spec.Cluster, program string) ([]*s
 	if err := p.save(); err != nil {
 		return nil, err
 	}
-	d.say("Dev cluster %s in %s:", d.Style().Bold(c.Name), p.dir)
+	d.printf("Dev cluster %s in %s:", d.Style().Bold(c.Name), p.dir)
 	var run []*started
 	for _, n := range c.Nodes {
 		if q, runs := running[n.Name]; runs {
-			d.say("  node %s  is already running at %s (pid %d)%s", n.Name, apiAddress(n), q.pid, p.watchHint(q))
+			d.printf("  node %s  is already running at %s (pid %d)%s", n.Name, apiAddress(n), q.pid, p.watchHint(q))
 			continue
 		}
 		s, err := p.start(program, n.Name, d.Environ)
@@ -162,11 +162,11 @@ func (d *dev) startMissing(p *clusterDir, c *spec.Cluster, program string) ([]*s
 			return run, err
 		}
 		run = append(run, s)
-		d.say("  node %s  started at %s (pid %d)", n.Name, apiAddress(n), s.pid)
+		d.printf("  node %s  started at %s (pid %d)", n.Name, apiAddress(n), s.pid)
 	}
 	for _, name := range slices.Sorted(maps.Keys(running)) {
 		if _, wanted := c.Node(name); !wanted {
-			d.say("  node %s  is no longer in the spec; its ramd (pid %d) runs until dev down", name, running[name].pid)
+			d.printf("  node %s  is no longer in the spec; its ramd (pid %d) runs until dev down", name, running[name].pid)
 		}
 	}
 	return run, nil
@@ -221,9 +221,9 @@ func (d *dev) printNextSteps(p *clusterDir) {
 	for _, line := range lines {
 		width = max(width, len(line[0]))
 	}
-	d.say("\nNext:")
+	d.printf("\nNext:")
 	for _, line := range lines {
-		d.say("  %-*s  %s", width, line[0], d.Style().Faint("# "+line[1]))
+		d.printf("  %-*s  %s", width, line[0], d.Style().Faint("# "+line[1]))
 	}
 }
 

@@ -106,7 +106,7 @@ func (a app) explainFile(path string) error {
 		return fmt.Errorf("the result differs from the one in the file, which is: %s. The file was edited, "+
 			"or was written by another version of ram", verdictLine(saved))
 	case hasDecision && !a.JSON():
-		a.Say("\nThe result is the same as in the file.")
+		a.Info("\nThe result is the same as in the file.")
 	}
 	return nil
 }
@@ -120,7 +120,7 @@ func verdictLine(v state.Decision) string {
 
 // readChoice reads the output of explain -o json, or only its input. hasDecision reports whether the file includes a
 // decision.
-func (a app) readChoice(path string) (choice api.DecisionAnswer, hasDecision bool, err error) {
+func (a app) readChoice(path string) (choice api.DecisionResponse, hasDecision bool, err error) {
 	var text []byte
 	if path == "-" {
 		text, err = io.ReadAll(a.Sys.Stdin)

@@ -120,7 +120,7 @@ primary resumes its role.`,
 		}
 		if f.at != "" {
 			var err error
-			if f.when, err = a.moment(f.at, time.Now()); err != nil {
+			if f.when, err = a.parseTime(f.at, time.Now()); err != nil {
 				return err
 			}
 		}
@@ -143,8 +143,8 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 	if err := render.Preflight(a.HumanOut(), p, a.Style()); err != nil {
 		return err
 	}
-	if p.Refused() {
-		result := follow.OperationResult{Outcome: follow.Refused, Reason: p.Refusals.String(), Plan: p}
+	if p.Rejected() {
+		result := follow.OperationResult{Outcome: follow.Rejected, Reason: p.Refusals.String(), Plan: p}
 		return result.Print(a.App, fmt.Errorf("the cluster rejected this %s for the reasons above; nothing was changed", cause))
 	}
 	if err := a.Confirm(ctx, "\n"+render.FailoverQuestion(p, a.Style()), f.AutoApprove); err != nil {
@@ -153,12 +153,12 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 	if f.when.IsZero() {
 		request.Term = &p.Term // the request is rejected if the primary has changed since
 	}
-	answer, err := client.Failover(ctx, cause, request)
+	resp, err := client.Failover(ctx, cause, request)
 	if err != nil {
 		return err
 	}
-	if answer.Scheduled != nil {
-		return a.tellScheduled(*answer.Scheduled)
+	if resp.Scheduled != nil {
+		return a.printScheduled(*resp.Scheduled)
 	}
-	return follow.Operation{Flags: f.Flags, ID: answer.Operation, Plan: p}.Run(ctx, a.App, client)
+	return follow.Operation{Flags: f.Flags, ID: resp.Operation, Plan: p}.Run(ctx, a.App, client)
 }

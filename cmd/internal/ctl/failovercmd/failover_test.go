@@ -25,7 +25,7 @@ func failingOver(t *testing.T, cause state.FailoverKind, to string) *ctltest.Clu
 		Nodes: []failover.PreviewNode{{Node: to, LSN: 0x5000060, Chosen: true, Note: "it is the furthest"}},
 	}
 	f.Always("GET /preflight/"+string(cause), p)
-	f.Always("POST /"+string(cause), api.FailoverAnswer{Operation: 7, Term: 5, OldPrimary: "a", Target: to, Event: 40, Preview: p})
+	f.Always("POST /"+string(cause), api.FailoverResponse{Operation: 7, Term: 5, OldPrimary: "a", Target: to, Event: 40, Preview: p})
 	f.Always("GET /operations/7", ctltest.Operation7(state.OutcomeDone))
 	return f
 }
@@ -84,7 +84,7 @@ func TestFailoverNeedsConfirmation(t *testing.T) {
 			if rule.prepare != nil {
 				rule.prepare(f)
 			}
-			got := ctltest.Operator{Cluster: f, Answers: rule.typed}.Run(context.Background(), append([]string{"switchover"}, rule.args...)...)
+			got := ctltest.Operator{Cluster: f, Input: rule.typed}.Run(context.Background(), append([]string{"switchover"}, rule.args...)...)
 			if got.Code != 1 || !strings.Contains(got.Stderr, rule.says) || f.Made("POST /switchover") != 0 {
 				t.Errorf("exit code %d, %s", got.Code, got.Stderr)
 			}
@@ -92,7 +92,7 @@ func TestFailoverNeedsConfirmation(t *testing.T) {
 	}
 }
 
-func TestFailoverShowsDataLossBeforeItAsks(t *testing.T) {
+func TestFailoverShowsDataLossBeforePrompt(t *testing.T) {
 	f := failingOver(t, state.KindFailover, "b")
 	f.On("GET /preflight/failover", func(_ int, r *http.Request) (any, error) {
 		if r.URL.Query().Get("accept_data_loss") != "true" || r.URL.Query().Get("to") != "b" {

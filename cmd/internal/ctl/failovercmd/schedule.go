@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// moment parses the value of --at. A time without a date means its next occurrence in the operator's time zone.
-func (a app) moment(text string, now time.Time) (time.Time, error) {
+// parseTime parses the value of --at. A time without a date means its next occurrence in the operator's time zone.
+func (a app) parseTime(text string, now time.Time) (time.Time, error) {
 	zone := a.Sys.Zone
 	if zone == nil {
 		zone = time.UTC
@@ -37,11 +37,11 @@ func (a app) moment(text string, now time.Time) (time.Time, error) {
 // scheduled is the outcome of a command whose switchover begins later.
 const scheduled = "planned"
 
-// tellScheduled prints the confirmation of a scheduled switchover.
-func (a app) tellScheduled(p state.ScheduledSwitchover) error {
-	a.Say("Scheduled: %s, in %s. The cluster repeats its checks at that time, "+
+// printScheduled prints the confirmation of a scheduled switchover.
+func (a app) printScheduled(p state.ScheduledSwitchover) error {
+	a.Info("Scheduled: %s, in %s. The cluster repeats its checks at that time, "+
 		"and reports any failure in ramctrl events.", render.Planned(p, a.Style()), render.Elapsed(time.Until(p.At)))
-	a.Say("ramctrl status shows it. Cancel it with: ramctrl switchover --cancel")
+	a.Info("ramctrl status shows it. Cancel it with: ramctrl switchover --cancel")
 	return follow.OperationResult{Outcome: scheduled, Operation: &state.Operation{ID: p.ID}, Plan: p}.Print(a.App, nil)
 }
 
@@ -50,10 +50,10 @@ func (a app) cancelSwitchover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	answer, err := client.CancelSwitchover(ctx, api.CancelSwitchoverRequest{By: a.Sys.User})
+	resp, err := client.CancelSwitchover(ctx, api.CancelSwitchoverRequest{By: a.Sys.User})
 	if err != nil {
 		return err
 	}
-	a.Say("Cancelled: %s.", render.Planned(answer.Scheduled, a.Style()))
-	return follow.OperationResult{Outcome: follow.Cancelled, Plan: answer.Scheduled}.Print(a.App, nil)
+	a.Info("Cancelled: %s.", render.Planned(resp.Scheduled, a.Style()))
+	return follow.OperationResult{Outcome: follow.Cancelled, Plan: resp.Scheduled}.Print(a.App, nil)
 }

@@ -39,14 +39,14 @@ func TestMoment(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			a := app{cli.New(cli.System{Zone: rule.zone})}
-			if got, err := a.moment(rule.text, now); err != nil || !got.Equal(rule.want) {
+			if got, err := a.parseTime(rule.text, now); err != nil || !got.Equal(rule.want) {
 				t.Errorf("%s, %v, want %s", got, err, rule.want)
 			}
 		})
 	}
 	for _, text := range []string{"", "soon", "25:00", "3", "2026-03-01"} {
 		var usage cli.UsageError
-		if got, err := (app{cli.New(cli.System{})}).moment(text, now); !errors.As(err, &usage) {
+		if got, err := (app{cli.New(cli.System{})}).parseTime(text, now); !errors.As(err, &usage) {
 			t.Errorf("%q: %s, %v", text, got, err)
 		}
 	}
@@ -62,8 +62,8 @@ func scheduling(t *testing.T) *ctltest.Cluster {
 		}
 		return failover.Preview{Kind: state.KindSwitchover, Term: 4, At: at, Primary: "a", To: "b", Clients: "sessions on a end"}, nil
 	})
-	f.Always("POST /switchover", api.FailoverAnswer{Term: 4, OldPrimary: "a", Target: "b", Scheduled: &state.ScheduledSwitchover{To: "b", From: "a", At: at, By: "ann@desk"}})
-	f.Always("POST /switchover/cancel", api.CancelSwitchoverAnswer{Scheduled: state.ScheduledSwitchover{From: "a", At: at, By: "bob"}})
+	f.Always("POST /switchover", api.FailoverResponse{Term: 4, OldPrimary: "a", Target: "b", Scheduled: &state.ScheduledSwitchover{To: "b", From: "a", At: at, By: "ann@desk"}})
+	f.Always("POST /switchover/cancel", api.CancelSwitchoverResponse{Scheduled: state.ScheduledSwitchover{From: "a", At: at, By: "bob"}})
 	return f
 }
 

@@ -84,10 +84,10 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 	}
 	switch plan := preview.Plan; {
 	case len(plan.Refusals) > 0:
-		result := follow.OperationResult{Outcome: follow.Refused, Reason: plan.Refusals.String(), Plan: preview}
+		result := follow.OperationResult{Outcome: follow.Rejected, Reason: plan.Refusals.String(), Plan: preview}
 		return result.Print(a.App, errors.New("the upgrade cannot begin for the reasons above; nothing was changed"))
 	case plan.Empty():
-		a.Say("\nNothing to do: every server runs the installed version.")
+		a.Info("\nNothing to do: every server runs the installed version.")
 		return follow.OperationResult{Outcome: follow.Nothing, Plan: preview}.Print(a.App, nil)
 	}
 	question := "\nUpgrade now?"
@@ -114,7 +114,7 @@ func (a app) expediteUpgrade(ctx context.Context, client *api.Client, id uint64,
 }
 
 // comparisonDelay is the time that the leader needs to detect newly installed packages.
-const comparisonDelay = pg.CompareProgramsEvery + 2*time.Second
+const comparisonDelay = pg.CompareProgramsInterval + 2*time.Second
 
 // previewUpgrade returns the upgrade in progress, or a plan that can start. After comparisonDelay it returns any plan.
 func (a app) previewUpgrade(ctx context.Context, client *api.Client) (api.MinorUpgradeResponse, error) {
@@ -125,7 +125,7 @@ func (a app) previewUpgrade(ctx context.Context, client *api.Client) (api.MinorU
 			return r, err
 		}
 		if first {
-			a.Say("Waiting up to %s for every node to check its installed files.", render.Elapsed(comparisonDelay))
+			a.Info("Waiting up to %s for every node to check its installed files.", render.Elapsed(comparisonDelay))
 		}
 		if !clock.Sleep(ctx, time.Second) {
 			return r, errors.New("interrupted: nothing was changed")

@@ -92,7 +92,7 @@ func TestUpgradeOutcomes(t *testing.T) {
 		outcome, stderr string
 	}{
 		{"every server is current", previews{{}}, false, 0, follow.Nothing, "Nothing to do"},
-		{"the plan is refused", previews{refused}, false, 1, follow.Refused, "b is too far behind"},
+		{"the plan is refused", previews{refused}, false, 1, follow.Rejected, "b is too far behind"},
 		{"packages were just installed", previews{{}, refused, outdated}, true, 0, follow.Done, "Waiting up to"},
 		{"an upgrade is in progress", previews{{Operation: 7}}, false, 0, follow.Done, "Operation 7:"},
 	} {

@@ -48,17 +48,17 @@ type Operation struct {
 // unless the operation has the wanted outcome, waits for a maintenance window, or Detach is set.
 func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) error {
 	if o.Detach {
-		a.Say("Operation %d is in progress. Follow it with: ramctrl operation follow %[1]d", o.ID)
+		a.Info("Operation %d is in progress. Follow it with: ramctrl operation follow %[1]d", o.ID)
 		return OperationResult{Outcome: Detached, Operation: &state.Operation{ID: o.ID}, Plan: o.Plan}.Print(a, nil)
 	}
-	a.Say("Operation %d:", o.ID)
+	a.Info("Operation %d:", o.ID)
 	w := operationWatcher{timing: a.Timing, view: NewProgress(a)}
 	w.last.Operation.ID = o.ID
 	poller := Poller[api.OperationResponse]{
 		View: w.view, Every: a.Timing.Poll, Timeout: o.Timeout, UnknownFor: a.Timing.Election,
-		Ask:      func(ctx context.Context) (api.OperationResponse, error) { return client.Operation(ctx, o.ID) },
-		Read:     w.read,
-		NoAnswer: func() { w.stuck = Obstacle{} },
+		Fetch:         func(ctx context.Context) (api.OperationResponse, error) { return client.Operation(ctx, o.ID) },
+		Read:          w.read,
+		OnUnavailable: func() { w.stuck = BlockerTimer{} },
 	}
 	end := poller.Run(ctx)
 	w.view.End()
@@ -68,7 +68,7 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 	}
 	if final := op.Phase.Outcome; final != "" && (end.Outcome == Blocked || end.Outcome == TimedOut) {
 		a.Warn("Not all nodes are back yet: %s. The cluster keeps retrying.", end.Reason)
-		end = End{Outcome: string(final), Reason: op.Message}
+		end = Result{Outcome: string(final), Reason: op.Message}
 	}
 	result := OperationResult{
 		Outcome: end.Outcome, Reason: end.Reason, ElapsedMS: w.last.Elapsed.Milliseconds(),
@@ -76,13 +76,13 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 	}
 	if end.Outcome == Waiting {
 		result.Window = w.last.Progress.Run.Window
-		a.Say("Waiting: %s.\nTo continue immediately, repeat the command that started it with --now.", end.Reason)
+		a.Info("Waiting: %s.\nTo continue immediately, repeat the command that started it with --now.", end.Reason)
 		return result.Print(a, nil)
 	}
 	if end.Outcome != string(cmp.Or(o.Want, state.OutcomeDone)) {
 		return result.Print(a, operationError(op, end))
 	}
-	a.Say("%s after %s: %s.", render.Capital(end.Outcome), render.Elapsed(w.last.Elapsed), end.Reason)
+	a.Info("%s after %s: %s.", render.Capital(end.Outcome), render.Elapsed(w.last.Elapsed), end.Reason)
 	return result.Print(a, nil)
 }
 
@@ -105,7 +105,7 @@ func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) e
 }
 
 // operationError describes why an operation was not followed to the wanted outcome, with the next action.
-func operationError(op state.Operation, end End) error {
+func operationError(op state.Operation, end Result) error {
 	next := fmt.Sprintf("Follow it with: ramctrl operation follow %d", op.ID)
 	if op.Phase.Cancel {
 		next += fmt.Sprintf(". Cancel it with: ramctrl operation cancel %d", op.ID)
@@ -128,18 +128,18 @@ type operationWatcher struct {
 	view   *render.Progress
 
 	last  api.OperationResponse
-	stuck Obstacle
+	stuck BlockerTimer
 }
 
-func (w *operationWatcher) read(now time.Time, r api.OperationResponse) End {
+func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 	w.last = r
 	w.view.Update(now, render.OperationWork(r))
 	op, progress := r.Operation, r.Progress
 	if !op.InProgress() {
-		return End{Outcome: string(op.Outcome), Reason: op.Message}
+		return Result{Outcome: string(op.Outcome), Reason: op.Message}
 	}
 	if progress.Run.Window != nil && len(progress.Blocked) == 0 {
-		return End{Outcome: Waiting, Reason: fmt.Sprintf("%s waits for %s", op.Title(), progress.Run.Window)}
+		return Result{Outcome: Waiting, Reason: fmt.Sprintf("%s waits for %s", op.Title(), progress.Run.Window)}
 	}
 	stuck, limit := isStuck(progress), w.timing.Stuck
 	if op.Phase.Outcome != "" { // it has taken effect, so wait only for nodes that are making progress
@@ -149,9 +149,9 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) End {
 		}
 	}
 	if !stuck {
-		w.stuck = Obstacle{}
+		w.stuck = BlockerTimer{}
 	} else if w.stuck.Lasts(now, fmt.Sprint(op.Phase.Name, limit), limit) {
-		return End{Outcome: Blocked, Reason: cmp.Or(endWithProblems(Blocked, progress).Reason, "still "+op.Phase.Summary)}
+		return Result{Outcome: Blocked, Reason: cmp.Or(endWithProblems(Blocked, progress).Reason, "still "+op.Phase.Summary)}
 	}
-	return End{}
+	return Result{}
 }

@@ -16,7 +16,7 @@ import (
 // Outcomes of a command, as they appear in JSON output.
 const (
 	Nothing    = "nothing"    // there was nothing to do
-	Refused    = "refused"    // rejected; nothing was started
+	Rejected   = "refused"    // rejected; nothing was started
 	Done       = "done"       // succeeded
 	Detached   = "detached"   // still running, but no longer followed
 	TimedOut   = "timeout"    // still running after --timeout
@@ -31,8 +31,8 @@ const (
 // StatusCommand is the command for watching a failover or restore that ramctrl no longer follows.
 const StatusCommand = "ramctrl status --watch"
 
-// End is the result of following. The zero value means that the work is still in progress.
-type End struct {
+// Result is the result of following. The zero value means that the work is still in progress.
+type Result struct {
 	Outcome string
 	Reason  string
 	// Err is the error of the cluster when the outcome is Unknown.
@@ -44,11 +44,11 @@ type Poller[T any] struct {
 	View *render.Progress
 	// Every is the polling interval. Timeout limits the total time; zero means no limit.
 	Every, Timeout time.Duration
-	Ask            func(context.Context) (T, error)
+	Fetch          func(context.Context) (T, error)
 	// Read displays a response. It returns the zero End to continue polling.
-	Read func(now time.Time, answer T) End
-	// NoAnswer, if not nil, is called when the cluster does not respond.
-	NoAnswer func()
+	Read func(now time.Time, resp T) Result
+	// OnUnavailable, if not nil, is called when the cluster does not respond.
+	OnUnavailable func()
 	// UnknownFor is how long [api.ErrNotFound] is retried, because a newly elected leader may not have applied the
 	// whole log yet.
 	UnknownFor time.Duration
@@ -57,7 +57,7 @@ type Poller[T any] struct {
 }
 
 // Run polls until there is an outcome, and returns it.
-func (p *Poller[T]) Run(ctx context.Context) End {
+func (p *Poller[T]) Run(ctx context.Context) Result {
 	var timeout <-chan time.Time
 	if p.Timeout > 0 {
 		timer := time.NewTimer(p.Timeout)
@@ -72,33 +72,33 @@ func (p *Poller[T]) Run(ctx context.Context) End {
 		}
 		select {
 		case <-ctx.Done():
-			return End{Outcome: Detached}
+			return Result{Outcome: Detached}
 		case <-timeout:
-			return End{Outcome: TimedOut, Reason: "not done in time"}
+			return Result{Outcome: TimedOut, Reason: "not done in time"}
 		case <-tick.C:
 		}
 	}
 }
 
-func (p *Poller[T]) once(ctx context.Context) End {
-	answer, err := p.Ask(ctx)
+func (p *Poller[T]) once(ctx context.Context) Result {
+	resp, err := p.Fetch(ctx)
 	now := time.Now()
 	switch {
 	case ctx.Err() != nil:
-		return End{}
+		return Result{}
 	case errors.Is(err, api.ErrUnreachable), errors.Is(err, api.ErrUnavailable):
 		p.View.Lost(now, err)
-		if p.NoAnswer != nil {
-			p.NoAnswer()
+		if p.OnUnavailable != nil {
+			p.OnUnavailable()
 		}
-		return End{}
+		return Result{}
 	case errors.Is(err, api.ErrNotFound) && p.mayAppear(now):
-		return End{}
+		return Result{}
 	case err != nil:
-		return End{Outcome: Unknown, Reason: err.Error(), Err: err}
+		return Result{Outcome: Unknown, Reason: err.Error(), Err: err}
 	}
 	p.notFound = time.Time{}
-	return p.Read(now, answer)
+	return p.Read(now, resp)
 }
 
 // mayAppear reports whether ErrNotFound should still be retried.
@@ -109,14 +109,14 @@ func (p *Poller[T]) mayAppear(now time.Time) bool {
 	return now.Sub(p.notFound) < p.UnknownFor
 }
 
-// Obstacle tracks how long the same blocker has persisted. The zero value is ready to use.
-type Obstacle struct {
+// BlockerTimer tracks how long the same blocker has persisted. The zero value is ready to use.
+type BlockerTimer struct {
 	since time.Time
 	what  string
 }
 
 // Lasts records the blocker what, and reports whether it has persisted for atLeast.
-func (o *Obstacle) Lasts(now time.Time, what string, atLeast time.Duration) bool {
+func (o *BlockerTimer) Lasts(now time.Time, what string, atLeast time.Duration) bool {
 	if o.what != what {
 		o.since, o.what = now, what
 	}

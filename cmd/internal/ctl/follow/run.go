@@ -51,11 +51,11 @@ func Run(ctx context.Context, a *cli.App, client *api.Client, result RunResult, 
 // Watch is like [Run], but returns the result instead of printing it as JSON.
 func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult, timeout time.Duration) (RunResult, error) {
 	w := runWatcher{run: result.Run, stuckAfter: a.Timing.Stuck, view: NewProgress(a)}
-	poller := Poller[api.RunAnswer]{
+	poller := Poller[api.RunResponse]{
 		View: w.view, Every: a.Timing.Poll, Timeout: timeout, UnknownFor: a.Timing.Election,
-		Ask:      func(ctx context.Context) (api.RunAnswer, error) { return client.Run(ctx, w.run) },
-		Read:     w.read,
-		NoAnswer: func() { w.stuck = time.Time{} },
+		Fetch:         func(ctx context.Context) (api.RunResponse, error) { return client.Run(ctx, w.run) },
+		Read:          w.read,
+		OnUnavailable: func() { w.stuck = time.Time{} },
 	}
 	end := poller.Run(ctx)
 	w.view.End()
@@ -63,24 +63,24 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 		result.Revision = w.last.Run.Revision
 	}
 	if now := w.last.Run.Revision; (end.Outcome == Done || end.Outcome == Waiting) && now != result.Revision {
-		end = End{Outcome: Superseded, Reason: fmt.Sprintf("revision %d was replaced by revision %d before "+
+		end = Result{Outcome: Superseded, Reason: fmt.Sprintf("revision %d was replaced by revision %d before "+
 			"it was complete", result.Revision, now)}
 	}
 	result.Run, result.Outcome, result.Reason = w.run, end.Outcome, end.Reason
 	result.Steps, result.ElapsedMS, result.Remains = w.last.Run.Steps, w.last.Elapsed.Milliseconds(), w.last.Remains
 	result.Failovers = w.last.Failovers
 	for _, failover := range result.Failovers {
-		a.Say("During this run, %s.", failover)
+		a.Info("During this run, %s.", failover)
 	}
 	if end.Outcome == Waiting {
 		result.Window = w.last.Run.Window
-		a.Say("Waiting: %s.\nTo continue immediately: ramctrl apply --now", end.Reason)
+		a.Info("Waiting: %s.\nTo continue immediately: ramctrl apply --now", end.Reason)
 		return result, nil
 	}
 	if end.Outcome == Done {
-		a.Say("Done: run %d of revision %d took %s.", result.Run, result.Revision, render.Elapsed(w.last.Elapsed))
+		a.Info("Done: run %d of revision %d took %s.", result.Run, result.Revision, render.Elapsed(w.last.Elapsed))
 		for _, left := range result.Remains {
-			a.Say("\n%s", left)
+			a.Info("\n%s", left)
 		}
 		return result, nil
 	}
@@ -88,7 +88,7 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 }
 
 // runError returns the error for an unsuccessful outcome, with the next action.
-func runError(run uint64, end End) error {
+func runError(run uint64, end Result) error {
 	again := fmt.Sprintf("Follow it again with: ramctrl apply --follow %d", run)
 	switch end.Outcome {
 	case Detached:
@@ -112,67 +112,67 @@ type runWatcher struct {
 	stuckAfter time.Duration
 	view       *render.Progress
 
-	last api.RunAnswer
+	last api.RunResponse
 	// stuck is when the run was first seen to be stuck, or zero while it makes progress.
 	stuck time.Time
 }
 
-func (w *runWatcher) read(now time.Time, answer api.RunAnswer) End {
-	w.last = answer
-	w.view.Update(now, render.Run(answer))
-	switch answer.Run.State {
+func (w *runWatcher) read(now time.Time, resp api.RunResponse) Result {
+	w.last = resp
+	w.view.Update(now, render.Run(resp))
+	switch resp.Run.State {
 	case state.RunSuperseded:
 		w.view.Note(fmt.Sprintf("run %d was superseded; following run %d, which has a new plan", w.run, w.run+1))
 		w.run++ // the next run continues the remaining steps
 		w.stuck = time.Time{}
-		return End{}
+		return Result{}
 	case state.RunDone:
 		switch {
-		case len(answer.Blocked) > 0:
-			return endWithProblems(Blocked, answer)
-		case len(render.Unfinished(answer.Run)) > 0:
-			return endWithProblems(Failed, answer)
+		case len(resp.Blocked) > 0:
+			return endWithProblems(Blocked, resp)
+		case len(render.Unfinished(resp.Run)) > 0:
+			return endWithProblems(Failed, resp)
 		}
-		return End{Outcome: Done}
+		return Result{Outcome: Done}
 	}
-	if window := answer.Run.Window; window != nil && len(answer.Blocked) == 0 {
-		return End{Outcome: Waiting, Reason: fmt.Sprintf("the remaining steps of run %d wait for %s", w.run, window)}
+	if window := resp.Run.Window; window != nil && len(resp.Blocked) == 0 {
+		return Result{Outcome: Waiting, Reason: fmt.Sprintf("the remaining steps of run %d wait for %s", w.run, window)}
 	}
-	if !isStuck(answer) {
+	if !isStuck(resp) {
 		w.stuck = time.Time{}
-		return End{}
+		return Result{}
 	}
 	if w.stuck.IsZero() {
 		w.stuck = now
 	}
 	if now.Sub(w.stuck) < w.stuckAfter {
-		return End{}
+		return Result{}
 	}
-	return endWithProblems(Blocked, answer)
+	return endWithProblems(Blocked, resp)
 }
 
 // manyAttempts is the number of failed attempts after which a step counts as stuck.
 const manyAttempts = 3
 
 // isStuck reports whether a step keeps failing, or no step is making progress and the rest is blocked.
-func isStuck(answer api.RunAnswer) bool {
-	for _, problem := range answer.Problems {
+func isStuck(resp api.RunResponse) bool {
+	for _, problem := range resp.Problems {
 		if problem.Attempts >= manyAttempts {
 			return true
 		}
 	}
-	for _, s := range answer.Run.Steps {
-		if s.State == state.StepRunning && answer.Waits[s.ID] == "" {
+	for _, s := range resp.Run.Steps {
+		if s.State == state.StepRunning && resp.Waits[s.ID] == "" {
 			return false
 		}
 	}
-	return len(answer.Blocked) > 0
+	return len(resp.Blocked) > 0
 }
 
-func endWithProblems(outcome string, answer api.RunAnswer) End {
+func endWithProblems(outcome string, resp api.RunResponse) Result {
 	var reasons []string
-	for _, p := range render.Problems(answer) {
+	for _, p := range render.Problems(resp) {
 		reasons = append(reasons, p.Text)
 	}
-	return End{Outcome: outcome, Reason: strings.Join(reasons, "; ")}
+	return Result{Outcome: outcome, Reason: strings.Join(reasons, "; ")}
 }

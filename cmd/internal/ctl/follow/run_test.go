@@ -8,16 +8,16 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestRunIsStuckWhenWhatHasBegunCannotGoOn(t *testing.T) {
-	answer := api.RunAnswer{
+func TestRunIsStuckWhenRunningStepIsBlocked(t *testing.T) {
+	resp := api.RunResponse{
 		Run:     state.Run{Steps: []state.RunStep{{ID: "restart/b", State: state.StepRunning}, {ID: "restart/c", State: state.StepPending}}},
-		Blocked: []reconcile.Obstacle{{Node: "b", Reason: "it does not answer"}},
+		Blocked: []reconcile.Blocker{{Node: "b", Reason: "it does not answer"}},
 	}
-	if isStuck(answer) {
+	if isStuck(resp) {
 		t.Error("a run counts as stuck while a step runs")
 	}
-	answer.Waits = map[string]string{"restart/b": "ramd on b to answer"}
-	if !isStuck(answer) {
+	resp.Waits = map[string]string{"restart/b": "ramd on b to answer"}
+	if !isStuck(resp) {
 		t.Error("a run goes on although its only running step waits for a node that does not answer")
 	}
 }

@@ -80,17 +80,17 @@ func complete(a *cli.App, cmd *cobra.Command, from Source, present []string) ([]
 
 // AppliedSpec returns the current spec. It returns an error if the request fails or no spec has been applied.
 func AppliedSpec(ctx context.Context, client *api.Client) (*spec.Cluster, error) {
-	answer, err := Applied(ctx, client)
-	return answer.Spec, err
+	resp, err := Applied(ctx, client)
+	return resp.Spec, err
 }
 
 // Applied is like [AppliedSpec], but returns the whole response.
-func Applied(ctx context.Context, client *api.Client) (api.SpecAnswer, error) {
-	answer, err := client.Spec(ctx)
-	if err == nil && (answer.Spec == nil || answer.Revision == 0) {
+func Applied(ctx context.Context, client *api.Client) (api.SpecResponse, error) {
+	resp, err := client.Spec(ctx)
+	if err == nil && (resp.Spec == nil || resp.Revision == 0) {
 		err = errors.New("no spec has been applied yet: apply one with ramctrl apply")
 	}
-	return answer, err
+	return resp, err
 }
 
 // Repositories returns the names of the repositories of a spec.

@@ -103,11 +103,11 @@ func (a app) onNodes(ctx context.Context, nodes []string, f follow.Flags, act no
 	}
 	result := follow.RunResult{Run: started.Run}
 	if f.Detach || started.Run == 0 {
-		a.Say("Run %d has started. Follow it with: ramctrl apply --follow %d", started.Run, started.Run)
+		a.Info("Run %d has started. Follow it with: ramctrl apply --follow %d", started.Run, started.Run)
 		result.Outcome = follow.Detached
 		return result.Print(a.App)
 	}
-	a.Say("Run %d:", started.Run)
+	a.Info("Run %d:", started.Run)
 	return follow.Run(ctx, a.App, client, result, f.Timeout)
 }
 

@@ -40,7 +40,7 @@ func TestReinitFromABackup(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) {
 			f := newCluster(t)
 			f.Always("GET /status", ctltest.Status())
-			f.Always("GET /spec", api.SpecAnswer{Revision: 3, Spec: rule.spec})
+			f.Always("GET /spec", api.SpecResponse{Revision: 3, Spec: rule.spec})
 			f.Always("POST /reinit", api.RunStarted{Run: 7})
 			got := ctltest.Typing(f, "yes\n").Run(t.Context(), append([]string{"reinit", "b", "--detach"}, rule.args...)...)
 			if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.says) {

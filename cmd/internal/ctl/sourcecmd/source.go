@@ -203,7 +203,7 @@ commit or an additional effect requires a new approval.`,
 		if err := render.Source(a.HumanOut(), response, a.Style()); err != nil {
 			return err
 		}
-		a.Say("")
+		a.Info("")
 		question := fmt.Sprintf("Commit %s %s. Approve it?", s.HeadInfo.Short(), strings.Join(s.Effects, "; it "))
 		if err := a.Confirm(ctx, question, autoApprove); err != nil {
 			return err

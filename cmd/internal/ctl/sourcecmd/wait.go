@@ -61,13 +61,13 @@ func (a app) wait(ctx context.Context, client *api.Client, commit string, timeou
 	last := gitsync.CommitStatus{Commit: commit, State: state.CommitPending, Reason: "the cluster has not responded"}
 	poller := follow.Poller[gitsync.CommitStatus]{
 		View: follow.NewProgress(a.App), Every: a.Timing.Poll, Timeout: timeout,
-		Ask: func(ctx context.Context) (gitsync.CommitStatus, error) { return client.CommitStatus(ctx, commit) },
-		Read: func(_ time.Time, s gitsync.CommitStatus) follow.End {
+		Fetch: func(ctx context.Context) (gitsync.CommitStatus, error) { return client.CommitStatus(ctx, commit) },
+		Read: func(_ time.Time, s gitsync.CommitStatus) follow.Result {
 			if s.State == state.CommitPending && s.Reason != last.Reason {
-				a.Say("Waiting: %s", s.Reason)
+				a.Info("Waiting: %s", s.Reason)
 			}
 			last = s
-			return follow.End{Outcome: map[state.CommitState]string{
+			return follow.Result{Outcome: map[state.CommitState]string{
 				state.CommitSuccess: follow.Done,
 				state.CommitFailure: follow.Failed,
 			}[s.State]}
@@ -79,7 +79,7 @@ func (a app) wait(ctx context.Context, client *api.Client, commit string, timeou
 	}
 	switch end.Outcome {
 	case follow.Done:
-		a.Say("Commit %s is applied on all nodes (revision %d).", state.ShortID(commit), last.Revision)
+		a.Info("Commit %s is applied on all nodes (revision %d).", state.ShortID(commit), last.Revision)
 		return nil
 	case follow.Unknown:
 		return end.Err

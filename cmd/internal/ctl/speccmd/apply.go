@@ -129,12 +129,12 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		if err != nil || plan == nil {
 			return err
 		}
-		answer, err := client.Apply(ctx, api.ApplyRequest{
+		resp, err := client.Apply(ctx, api.ApplyRequest{
 			Spec: p.spec, Source: p.source, Inputs: p.inputs, Message: p.message, By: a.Sys.User,
 			Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause, Now: f.now,
 		})
 		if err == nil {
-			if err := a.followApplied(ctx, client, answer, f.Flags); err != nil || f.Detach || !concernsPoolers(answer.Plan, planned.Spec) {
+			if err := a.followApplied(ctx, client, resp, f.Flags); err != nil || f.Detach || !concernsPoolers(resp.Plan, planned.Spec) {
 				return err
 			}
 			return a.awaitPoolers(ctx, client, planned.Spec, f.Timeout)
@@ -145,19 +145,19 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		if p.plan != nil {
 			return fmt.Errorf("the saved plan is stale, because the cluster has changed since: plan again (%w)", err)
 		}
-		a.Say("The cluster has changed since this plan was made. This is the new plan:\n")
+		a.Info("The cluster has changed since this plan was made. This is the new plan:\n")
 	}
 	return errors.New("nothing was applied, because the cluster keeps changing while ramctrl plans: see ramctrl events, and try again")
 }
 
 // waitingSpec returns a proposal for the watched spec that awaits --allow-destroy, or p if there is none.
 func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (proposal, error) {
-	answer, err := client.Spec(ctx)
-	if err != nil || answer.Waiting == nil {
+	resp, err := client.Spec(ctx)
+	if err != nil || resp.Waiting == nil {
 		return p, err
 	}
-	p.spec, p.source = answer.Waiting.Spec, answer.Waiting.Source
-	a.Say("No spec was given. Using the change to the watched spec that awaits approval: %s.\n", answer.Waiting.Reason)
+	p.spec, p.source = resp.Waiting.Spec, resp.Waiting.Source
+	a.Info("No spec was given. Using the change to the watched spec that awaits approval: %s.\n", resp.Waiting.Reason)
 	return p, nil
 }
 
@@ -174,14 +174,14 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 	}
 	switch {
 	case plan.Refused():
-		return nil, a.notApplied(plan, follow.Refused, "the cluster rejected this spec for the reasons above; nothing was changed")
+		return nil, a.notApplied(plan, follow.Rejected, "the cluster rejected this spec for the reasons above; nothing was changed")
 	case plan.Empty() && len(plan.Blocked) > 0:
 		return nil, a.notApplied(plan, follow.Blocked, "nothing can be changed now for the reasons above. "+
 			"The cluster continues automatically once they are resolved")
 	case plan.Empty():
 		return nil, follow.RunResult{Outcome: follow.Nothing, Revision: plan.Revision, Plan: plan}.Print(a.App)
 	case plan.Summary.Destructive && !f.allowDestroy:
-		return nil, a.notApplied(plan, follow.Refused, "nothing was changed, because the plan is destructive: "+
+		return nil, a.notApplied(plan, follow.Rejected, "nothing was changed, because the plan is destructive: "+
 			"review it, and add --allow-destroy to proceed")
 	}
 	return plan, a.Confirm(ctx, "\nApply this plan?", f.AutoApprove)
@@ -197,11 +197,11 @@ func (a app) notApplied(plan *reconcile.Plan, outcome, why string) error {
 }
 
 // isStale reports whether the spec was rejected because the cluster has changed since the plan was made.
-func (a app) isStale(ctx context.Context, client *api.Client, refusal error, p proposal, base reconcile.Base) bool {
-	if errors.Is(refusal, api.ErrStalePlan) {
+func (a app) isStale(ctx context.Context, client *api.Client, applyErr error, p proposal, base reconcile.Base) bool {
+	if errors.Is(applyErr, api.ErrStalePlan) {
 		return true // even if the cluster has since changed back
 	}
-	if !errors.Is(refusal, api.ErrConflict) {
+	if !errors.Is(applyErr, api.ErrConflict) {
 		return false
 	}
 	now, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec})
@@ -209,25 +209,25 @@ func (a app) isStale(ctx context.Context, client *api.Client, refusal error, p p
 }
 
 // followApplied follows the run that an apply has started.
-func (a app) followApplied(ctx context.Context, client *api.Client, answer api.ApplyAnswer, f follow.Flags) error {
-	result := follow.RunResult{Revision: answer.Revision, Run: answer.Run, Plan: &answer.Plan}
+func (a app) followApplied(ctx context.Context, client *api.Client, resp api.ApplyResponse, f follow.Flags) error {
+	result := follow.RunResult{Revision: resp.Revision, Run: resp.Run, Plan: &resp.Plan}
 	switch {
-	case answer.Run == 0 && len(answer.Plan.Blocked) > 0:
-		result.Outcome, result.Reason = follow.Blocked, answer.Plan.Blocked[0].Reason
+	case resp.Run == 0 && len(resp.Plan.Blocked) > 0:
+		result.Outcome, result.Reason = follow.Blocked, resp.Plan.Blocked[0].Reason
 		if err := result.Print(a.App); err != nil {
 			return err
 		}
 		return fmt.Errorf("applied revision %d, but nothing can be changed now: %s. "+
-			"The cluster continues automatically once this is resolved", answer.Revision, result.Reason)
-	case answer.Run == 0:
-		a.Say("Applied revision %d. No node had to change.", answer.Revision)
+			"The cluster continues automatically once this is resolved", resp.Revision, result.Reason)
+	case resp.Run == 0:
+		a.Info("Applied revision %d. No node had to change.", resp.Revision)
 		result.Outcome = follow.Done
 		return result.Print(a.App)
 	case f.Detach:
-		a.Say("Applied revision %d. Run %d has started; follow it with: ramctrl apply --follow %d", answer.Revision, answer.Run, answer.Run)
+		a.Info("Applied revision %d. Run %d has started; follow it with: ramctrl apply --follow %d", resp.Revision, resp.Run, resp.Run)
 		result.Outcome = follow.Detached
 		return result.Print(a.App)
 	}
-	a.Say("Applied revision %d. Run %d:", answer.Revision, answer.Run)
+	a.Info("Applied revision %d. Run %d:", resp.Revision, resp.Run)
 	return follow.Run(ctx, a.App, client, result, f.Timeout)
 }

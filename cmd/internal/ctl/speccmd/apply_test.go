@@ -82,9 +82,9 @@ func TestApplySendsTheSpecWithItsText(t *testing.T) {
 func TestApplyNeedsConfirmation(t *testing.T) {
 	destructive := onePlan("x")
 	destructive.Summary.Destructive = true
-	blocked := reconcile.Plan{Cluster: "demo", Blocked: []reconcile.Obstacle{{Reason: "node b is away"}}}
+	blocked := reconcile.Plan{Cluster: "demo", Blocked: []reconcile.Blocker{{Reason: "node b is away"}}}
 	refused := onePlan("x")
-	refused.Blocked = []reconcile.Obstacle{{Reason: "no major upgrades", Refused: true}}
+	refused.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Refused: true}}
 	no, short := "no\n", "y\n"
 	cases := map[string]struct {
 		plan    reconcile.Plan
@@ -105,8 +105,8 @@ func TestApplyNeedsConfirmation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := planning(t)
-				f.Always("POST /plan", api.PlanAnswer{Plan: c.plan, Spec: ctltest.Spec()})
-				got := ctltest.Operator{Cluster: f, Answers: c.answers}.Run(t.Context(), append([]string{"apply"}, c.args...)...)
+				f.Always("POST /plan", api.PlanResponse{Plan: c.plan, Spec: ctltest.Spec()})
+				got := ctltest.Operator{Cluster: f, Input: c.answers}.Run(t.Context(), append([]string{"apply"}, c.args...)...)
 				if got.Code != c.code || !strings.Contains(got.Stderr, c.says) {
 					t.Errorf("%+v, want code %d and %q", got, c.code, c.says)
 				}
@@ -133,8 +133,8 @@ func TestApplyDestroysOnlyWithAllowDestroy(t *testing.T) {
 		f := planning(t)
 		plan := onePlan("x")
 		plan.Summary.Destructive = true
-		f.Always("POST /plan", api.PlanAnswer{Plan: plan})
-		f.Always("GET /spec", api.SpecAnswer{Revision: 3, Spec: ctltest.Spec()})
+		f.Always("POST /plan", api.PlanResponse{Plan: plan})
+		f.Always("GET /spec", api.SpecResponse{Revision: 3, Spec: ctltest.Spec()})
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "apply", "--auto-approve", "--allow-destroy")
 		var request api.ApplyRequest
 		f.Sent("POST /apply", &request)
@@ -149,7 +149,7 @@ func TestAllowDestroyAppliesAWaitingWatchedSpec(t *testing.T) {
 		f := planning(t)
 		waiting := ctltest.Spec()
 		waiting.Name = "waiting"
-		f.Always("GET /spec", api.SpecAnswer{
+		f.Always("GET /spec", api.SpecResponse{
 			Revision: 3, Spec: ctltest.Spec(),
 			Waiting: &state.ProposedSpec{Spec: waiting, Source: "as written", Reason: "watch on a: it destroys data"},
 		})
@@ -175,13 +175,13 @@ func TestApplyPlansAgainWhenThePlanIsStale(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := planning(t)
 				f.On("POST /plan", func(before int, _ *http.Request) (any, error) {
-					return api.PlanAnswer{Plan: onePlan([]string{"old", "new"}[before])}, nil
+					return api.PlanResponse{Plan: onePlan([]string{"old", "new"}[before])}, nil
 				})
 				f.On("POST /apply", func(before int, _ *http.Request) (any, error) {
 					if before == 0 {
-						return nil, ctltest.Refusal{Status: http.StatusPreconditionFailed, Message: "the plan is stale"}
+						return nil, ctltest.HTTPError{Status: http.StatusPreconditionFailed, Message: "the plan is stale"}
 					}
-					return api.ApplyAnswer{Revision: 4, Run: 7}, nil
+					return api.ApplyResponse{Revision: 4, Run: 7}, nil
 				})
 				args := []string{"apply"}
 				if name == "approved beforehand" {
@@ -202,7 +202,7 @@ func TestApplyReportsOtherConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := planning(t)
 		f.On("POST /apply", func(int, *http.Request) (any, error) {
-			return nil, ctltest.Refusal{Status: http.StatusConflict, Message: "the cluster is paused: ramctrl resume"}
+			return nil, ctltest.HTTPError{Status: http.StatusConflict, Message: "the cluster is paused: ramctrl resume"}
 		})
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "apply", "--auto-approve")
 		if got.Code != 1 || got.Stderr != "ramctrl: the cluster is paused: ramctrl resume\n" || f.Made("POST /apply") != 1 {
@@ -221,7 +221,7 @@ func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 	}{
 		"nothing has changed":                    {now: onePlan("x"), applies: 1},
 		"the cluster has changed":                {now: onePlan("later"), want: "the saved plan is stale"},
-		"the cluster changes at the last moment": {onePlan("x"), ctltest.Refusal{Status: http.StatusConflict, Message: "made from another observation"}, 1, "made from another observation"},
+		"the cluster changes at the last moment": {onePlan("x"), ctltest.HTTPError{Status: http.StatusConflict, Message: "made from another observation"}, 1, "made from another observation"},
 		"a maintenance window has closed": {now: func() reconcile.Plan {
 			p := onePlan("x")
 			p.Steps[0].Deferred, p.Steps[0].WaitingFor = true, "a maintenance window"
@@ -245,7 +245,7 @@ func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 				if got := (ctltest.Operator{Cluster: f}).Run(t.Context(), "plan", "--out", path); got.Code != 0 {
 					t.Fatalf("%+v", got)
 				}
-				f.Always("POST /plan", api.PlanAnswer{Plan: test.now})
+				f.Always("POST /plan", api.PlanResponse{Plan: test.now})
 				if test.refusal != nil {
 					f.On("POST /apply", func(int, *http.Request) (any, error) { return nil, test.refusal })
 				}
@@ -282,18 +282,18 @@ func TestApplyJSONIsOneDocumentOnStandardOutput(t *testing.T) {
 	})
 }
 
-func TestApplyJSONSaysWhyNothingWasApplied(t *testing.T) {
+func TestApplyJSONReportsWhyNothingWasApplied(t *testing.T) {
 	destructive, refused := onePlan("x"), onePlan("x")
 	destructive.Summary.Destructive = true
-	refused.Blocked = []reconcile.Obstacle{{Reason: "no major upgrades", Refused: true}}
-	blocked := reconcile.Plan{Cluster: "demo", Base: reconcile.Base{Revision: 3}, Blocked: []reconcile.Obstacle{{Reason: "node b is away"}}}
+	refused.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Refused: true}}
+	blocked := reconcile.Plan{Cluster: "demo", Base: reconcile.Base{Revision: 3}, Blocked: []reconcile.Blocker{{Reason: "node b is away"}}}
 	for _, test := range []struct {
 		plan reconcile.Plan
 		want string
-	}{{destructive, follow.Refused}, {refused, follow.Refused}, {blocked, follow.Blocked}} {
+	}{{destructive, follow.Rejected}, {refused, follow.Rejected}, {blocked, follow.Blocked}} {
 		synctest.Test(t, func(t *testing.T) {
 			f := planning(t)
-			f.Always("POST /plan", api.PlanAnswer{Plan: test.plan, Spec: ctltest.Spec()})
+			f.Always("POST /plan", api.PlanResponse{Plan: test.plan, Spec: ctltest.Spec()})
 			got := ctltest.Operator{Cluster: f}.Run(t.Context(), "apply", "--auto-approve", "-o", "json")
 			var result follow.RunResult
 			ctltest.DecodeOnly(t, got.Stdout, &result)
@@ -352,13 +352,13 @@ func TestApplyRefusesFlagsThatItWouldIgnore(t *testing.T) {
 	})
 }
 
-func TestCtrlCBeforeTheAnswerChangesNothing(t *testing.T) {
+func TestCtrlCAtPromptChangesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := planning(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		f.On("POST /plan", func(int, *http.Request) (any, error) {
 			time.AfterFunc(time.Second, cancel)
-			return api.PlanAnswer{Plan: onePlan("x")}, nil
+			return api.PlanResponse{Plan: onePlan("x")}, nil
 		})
 		sys, stdin := silentOperator()
 		code := ctltest.Run(ctx, f, sys)

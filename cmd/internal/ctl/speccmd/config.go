@@ -81,7 +81,7 @@ func (a app) importConfig(path string, version int) error {
 	if err != nil {
 		return fmt.Errorf("could not write output: %w", err)
 	}
-	return a.checkMade(made)
+	return a.validateGenerated(made)
 }
 
 func (a app) readConfig(path string) ([]byte, error) {

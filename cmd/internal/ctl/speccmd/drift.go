@@ -80,7 +80,7 @@ func (a app) drift(ctx context.Context, f driftFlags) error {
 	case f.patch:
 		_, err = fmt.Fprint(a.Sys.Stdout, out.Patch)
 	case len(out.Drift) == 0:
-		a.Say("No drift.")
+		a.Info("No drift.")
 	default:
 		err = render.Drift(a.Sys.Stdout, out.Drift, a.Style())
 	}

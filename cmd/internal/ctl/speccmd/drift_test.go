@@ -30,7 +30,7 @@ func TestDrift(t *testing.T) {
 
 		c := spec.NewCluster("demo")
 		c.Postgres.Version, c.Nodes = 17, []spec.Node{spec.NewNode("a", 1)}
-		f.Always("GET /spec", api.SpecAnswer{Revision: 3, Spec: c})
+		f.Always("GET /spec", api.SpecResponse{Revision: 3, Spec: c})
 		f.Always("GET /drift", append(reverted, change(status.DriftReported, 0, "work_mem", "9MB")))
 		got = ctltest.Operator{Cluster: f}.Run(t.Context(), "drift", "--detailed-exitcode", "--patch")
 		if got.Code != 2 || !strings.Contains(got.Stdout, `+      work_mem = "9MB"`) || !strings.Contains(got.Stderr, "fsync = off is not allowed") {

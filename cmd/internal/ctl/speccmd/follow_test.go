@@ -18,18 +18,18 @@ import (
 )
 
 // trying is a run whose step on node b keeps failing.
-func trying(attempts int) api.RunAnswer {
-	answer := ctltest.Run7(state.RunRunning, state.StepRunning)
-	answer.Problems = map[string]state.Problem{"b": {Text: "disk full", Attempts: attempts}}
-	answer.Blocked = []reconcile.Obstacle{{Node: "b", Reason: "node b: disk full"}}
-	return answer
+func trying(attempts int) api.RunResponse {
+	resp := ctltest.Run7(state.RunRunning, state.StepRunning)
+	resp.Problems = map[string]state.Problem{"b": {Text: "disk full", Attempts: attempts}}
+	resp.Blocked = []reconcile.Blocker{{Node: "b", Reason: "node b: disk full"}}
+	return resp
 }
 
 // waiting is a run with no running step.
-func waiting() api.RunAnswer {
-	answer := ctltest.Run7(state.RunRunning, state.StepPending)
-	answer.Blocked = []reconcile.Obstacle{{Node: "b", Reason: "ramd on node b does not answer"}}
-	return answer
+func waiting() api.RunResponse {
+	resp := ctltest.Run7(state.RunRunning, state.StepPending)
+	resp.Blocked = []reconcile.Blocker{{Node: "b", Reason: "ramd on node b does not answer"}}
+	return resp
 }
 
 // follows scripts the responses for a run, by the second from which each applies.
@@ -53,10 +53,10 @@ func (s follows) at(second int) (any, error) {
 
 func TestFollowOutcomes(t *testing.T) {
 	running, done := ctltest.Run7(state.RunRunning, state.StepRunning), ctltest.Run7(state.RunDone, state.StepDone)
-	noLeader := ctltest.Refusal{Status: http.StatusServiceUnavailable, Message: "there is no leader"}
+	noLeader := ctltest.HTTPError{Status: http.StatusServiceUnavailable, Message: "there is no leader"}
 	superseded := ctltest.Run7(state.RunSuperseded, state.StepPending)
 	doneBlocked := done
-	doneBlocked.Blocked = []reconcile.Obstacle{{Reason: "node c: occupied"}}
+	doneBlocked.Blocked = []reconcile.Blocker{{Reason: "node c: occupied"}}
 	unfinished := ctltest.Run7(state.RunDone, state.StepDropped)
 	unfinished.Run.Steps[0].Started = time.Unix(1, 0)
 	unfinished.Run.Steps[0].Incomplete = "node b does not answer"
@@ -119,11 +119,11 @@ func TestFollowOutcomes(t *testing.T) {
 			stderr: "run 7 did not finish before --timeout, and continues. Follow it again with: ramctrl apply --follow 7",
 		},
 		"a run that is not known yet is asked for again": {
-			script: follows{{0, ctltest.Refusal{Status: http.StatusNotFound, Message: "there is no run 7"}}, {2, done}},
+			script: follows{{0, ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no run 7"}}, {2, done}},
 			stdout: "Done",
 		},
 		"a run that stays unknown is an error": {
-			script: follows{{0, ctltest.Refusal{Status: http.StatusNotFound, Message: "there is no run 7"}}},
+			script: follows{{0, ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no run 7"}}},
 			code:   1,
 			stderr: "ramctrl: there is no run 7\n",
 		},

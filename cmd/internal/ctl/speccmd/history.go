@@ -73,7 +73,7 @@ func (a app) history(ctx context.Context, client *api.Client, limit int) error {
 		return a.PrintJSON(historyOutput{cli.OutputFormat, append([]state.Revision{}, revisions...)})
 	}
 	if len(revisions) == 0 {
-		a.Say("No spec has been applied yet. Plan one with: ramctrl plan")
+		a.Info("No spec has been applied yet. Plan one with: ramctrl plan")
 		return nil
 	}
 	return render.History(a.Sys.Stdout, revisions, a.Style())

@@ -109,7 +109,7 @@ func (a app) importObjects(ctx context.Context, conninfo string) error {
 
 // importFiles generates a spec from Patroni configuration files or a legacy ramd.conf.
 func (a app) importFiles(ctx context.Context, paths []string, f importFlags) error {
-	p := specimport.Patroni{ReadFile: os.ReadFile, Transport: transport.NewOutside()}
+	p := specimport.Patroni{ReadFile: os.ReadFile, Transport: transport.NewExternal()}
 	for _, path := range paths {
 		text, err := a.readConfig(path)
 		if err != nil {
@@ -163,11 +163,11 @@ func (a app) showDraft(draft specimport.Draft) error {
 	if len(draft.LeftOut) > 0 {
 		a.Warn("Some of the configuration was not imported: see the \"Left out\" comments in the spec.")
 	}
-	return a.checkMade(text)
+	return a.validateGenerated(text)
 }
 
-// checkMade validates a generated spec and prints its diagnostics.
-func (a app) checkMade(text []byte) error {
+// validateGenerated validates a generated spec and prints its diagnostics.
+func (a app) validateGenerated(text []byte) error {
 	_, findings := hclspec.Parse([]hclspec.Source{{Name: "the spec", Text: text}}, hclspec.Options{})
 	if len(findings) > 0 {
 		fmt.Fprintln(a.Sys.Stderr)

@@ -16,9 +16,9 @@ import (
 // patroniFile is the configuration file of Debian's Patroni service.
 const patroniFile = "/etc/patroni/config.yml"
 
-// showWayToPatroni prints the commands that hand the released servers to Patroni. With onlyIfDone, it prints nothing
+// showPatroniHandover prints the commands that hand the released servers to Patroni. With onlyIfDone, it prints nothing
 // while any reachable node has yet to release its server.
-func (a app) showWayToPatroni(ctx context.Context, client *api.Client, c *spec.Cluster, onlyIfDone bool) (shown bool, err error) {
+func (a app) showPatroniHandover(ctx context.Context, client *api.Client, c *spec.Cluster, onlyIfDone bool) (shown bool, err error) {
 	nodes, err := client.Nodes(ctx)
 	if err != nil {
 		return false, err
@@ -30,7 +30,7 @@ func (a app) showWayToPatroni(ctx context.Context, client *api.Client, c *spec.C
 	if err != nil {
 		return false, err
 	}
-	a.Say("%s", wayToPatroni(c, nodes, primary))
+	a.Info("%s", patroniHandover(c, nodes, primary))
 	return true, nil
 }
 
@@ -61,9 +61,9 @@ func releasedPrimary(nodes []api.NodeInfo) (string, error) {
 		"and run ramctrl release --to patroni again", strings.Join(primaries, " and "))
 }
 
-// wayToPatroni returns the commands in a safe order: Patroni must start on the primary first, and must stay paused
+// patroniHandover returns the commands in a safe order: Patroni must start on the primary first, and must stay paused
 // until it runs on all nodes.
-func wayToPatroni(c *spec.Cluster, nodes []api.NodeInfo, primary string) string {
+func patroniHandover(c *spec.Cluster, nodes []api.NodeInfo, primary string) string {
 	var files, starts, missing []string
 	stop := "systemctl disable --now ramd@" + c.Name
 	for _, n := range nodes {
@@ -105,7 +105,7 @@ func wayToPatroni(c *spec.Cluster, nodes []api.NodeInfo, primary string) string 
 	}
 	text = append(text, "\n4. When the list shows "+ready+", resume Patroni.", on(primary, patronictl+" list"),
 		on(primary, patronictl+" resume"))
-	if synchronous && c.Replication.WhenShort == spec.WhenShortDegrade {
+	if synchronous && c.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		text = append(text, "\n5. Commits still block if no standby is left. To match on_standby_loss = \"degrade\", disable strict mode:",
 			on(primary, patronictl+" edit-config --force -s synchronous_mode_strict=false"))
 	}

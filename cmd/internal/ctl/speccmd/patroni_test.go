@@ -15,13 +15,13 @@ import (
 
 func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 	c := spec.NewCluster("shop")
-	c.Replication = spec.Replication{Mode: spec.ModeQuorum, WhenShort: spec.WhenShortDegrade}
+	c.Replication = spec.Replication{Mode: spec.ModeQuorum, OnStandbyLoss: spec.OnStandbyLossDegrade}
 	c.Nodes = []spec.Node{{Name: "a", Priority: 100}, {Name: "b", Priority: 100}, {Name: "w", Witness: true}, {Name: "c"}}
 	node := func(name, releasedTo string) api.NodeInfo {
 		return api.NodeInfo{NodeStatus: status.NodeStatus{Name: name}, Report: state.Report{ReleasedTo: releasedTo}}
 	}
 	nodes := []api.NodeInfo{node("a", "/a/patroni.yml"), node("b", "/b/patroni.yml"), node("w", ""), node("c", "")}
-	text := wayToPatroni(c, nodes, "b")
+	text := patroniHandover(c, nodes, "b")
 	var commands []string
 	for line := range strings.Lines(text) {
 		if command, is := strings.CutPrefix(line, "   on "); is {
@@ -46,7 +46,7 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 	}
 }
 
-func TestTheReleasedPrimaryIsTheOneOfNow(t *testing.T) {
+func TestReleasedPrimaryIsTheCurrentOne(t *testing.T) {
 	node := func(name string, standby bool, is status.NodeState) api.NodeInfo {
 		n := api.NodeInfo{NodeStatus: status.NodeStatus{Name: name, State: is}, Report: state.Report{ReleasedTo: "/" + name + "/patroni.yml"}}
 		n.Report.Data = pg.DataDirectory{State: pg.DirCluster, Standby: standby}

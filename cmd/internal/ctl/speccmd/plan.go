@@ -99,33 +99,33 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	if err != nil {
 		return err
 	}
-	answer, err := a.planOf(ctx, f, p)
+	resp, err := a.planOf(ctx, f, p)
 	if err != nil {
 		return err
 	}
 	if f.undeclared {
-		for _, path := range answer.Plan.Undeclared {
-			answer.Plan.Warnings = append(answer.Plan.Warnings, path+" is not declared, and is left as it is")
+		for _, path := range resp.Plan.Undeclared {
+			resp.Plan.Warnings = append(resp.Plan.Warnings, path+" is not declared, and is left as it is")
 		}
 	}
-	if err := a.showPlan(answer.Plan); err != nil {
+	if err := a.showPlan(resp.Plan); err != nil {
 		return err
 	}
-	if answer.Plan.Refused() {
+	if resp.Plan.Refused() {
 		return errors.New("the cluster rejected this spec for the reasons above")
 	}
-	if f.out != "" && f.observed != "" && answer.Spec.HasSensitive() {
+	if f.out != "" && f.observed != "" && resp.Spec.HasSensitive() {
 		return errors.New("the plan was not saved, because only the cluster can encrypt its sensitive values: plan without --observed")
 	}
 	if f.out != "" {
-		if err := a.savePlan(f.out, answer, p.source); err != nil {
+		if err := a.savePlan(f.out, resp, p.source); err != nil {
 			return err
 		}
 	}
 	if !f.detailed {
 		return nil
 	}
-	return detailedExit(answer.Plan)
+	return detailedExit(resp.Plan)
 }
 
 func detailedExit(p reconcile.Plan) error {
@@ -138,49 +138,49 @@ func detailedExit(p reconcile.Plan) error {
 	return nil
 }
 
-func (a app) planOf(ctx context.Context, f planFlags, p proposal) (api.PlanAnswer, error) {
+func (a app) planOf(ctx context.Context, f planFlags, p proposal) (api.PlanResponse, error) {
 	if f.observed != "" {
 		return planOffline(f.observed, p)
 	}
 	client, err := a.Client()
 	if err != nil {
-		return api.PlanAnswer{}, err
+		return api.PlanResponse{}, err
 	}
 	if f.saveObserved != "" {
 		if err := a.saveObserved(ctx, client, f.saveObserved); err != nil {
-			return api.PlanAnswer{}, err
+			return api.PlanResponse{}, err
 		}
 	}
 	return client.Plan(ctx, api.PlanRequest{Spec: p.spec})
 }
 
 // planOffline plans in this process from a file.
-func planOffline(path string, p proposal) (api.PlanAnswer, error) {
+func planOffline(path string, p proposal) (api.PlanResponse, error) {
 	var file api.ObservedFile
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return api.PlanAnswer{}, fmt.Errorf("read the saved state of the cluster: %w", err)
+		return api.PlanResponse{}, fmt.Errorf("read the saved state of the cluster: %w", err)
 	}
 	if err := json.Unmarshal(text, &file); err != nil || file.Format == 0 || file.Record == nil {
-		return api.PlanAnswer{}, fmt.Errorf("%s was not written by ramctrl plan --save-observed: "+
+		return api.PlanResponse{}, fmt.Errorf("%s was not written by ramctrl plan --save-observed: "+
 			"specify a file written by that command", path)
 	}
 	if file.Format > api.ObservedFormat || file.Record.Format > state.RecordFormat {
-		return api.PlanAnswer{}, fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
+		return api.PlanResponse{}, fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
 	}
 	want := p.spec
 	if want == nil {
 		want = file.Record.Spec
 	}
 	if want == nil {
-		return api.PlanAnswer{}, cli.Usagef("%s has no applied spec: specify the spec to plan", path)
+		return api.PlanResponse{}, cli.Usagef("%s has no applied spec: specify the spec to plan", path)
 	}
 	want = want.Redacted() // the saved cluster state is redacted too
 	plan := reconcile.Diff(want, file.Record, file.Observed)
 	if want.HasSensitive() && file.Record.Spec.HasSensitive() {
 		plan.Warnings = append(plan.Warnings, "sensitive values were not compared, because the saved state does not contain them")
 	}
-	return api.PlanAnswer{Plan: plan, Spec: want}, nil
+	return api.PlanResponse{Plan: plan, Spec: want}, nil
 }
 
 func (a app) saveObserved(ctx context.Context, client *api.Client, path string) error {
@@ -209,8 +209,8 @@ func (a app) showPlan(p reconcile.Plan) error {
 	return render.Plan(a.Sys.Stdout, p, a.Style())
 }
 
-func (a app) savePlan(path string, answer api.PlanAnswer, source string) error {
-	saved := savedPlan{Kind: savedPlanKind, Format: savedPlanFormat, Plan: answer.Plan, Spec: answer.Spec, Source: source}
+func (a app) savePlan(path string, resp api.PlanResponse, source string) error {
+	saved := savedPlan{Kind: savedPlanKind, Format: savedPlanFormat, Plan: resp.Plan, Spec: resp.Spec, Source: source}
 	if err := saved.save(path); err != nil {
 		return err
 	}

@@ -26,8 +26,8 @@ func onePlan(observed string) reconcile.Plan {
 // planning is a cluster that has onePlan to do and does it as run 7.
 func planning(t *testing.T) *ctltest.Cluster {
 	f := newCluster(t)
-	f.Always("POST /plan", api.PlanAnswer{Plan: onePlan("x"), Spec: ctltest.Spec()})
-	f.Always("POST /apply", api.ApplyAnswer{Revision: 4, Run: 7, Plan: onePlan("x")})
+	f.Always("POST /plan", api.PlanResponse{Plan: onePlan("x"), Spec: ctltest.Spec()})
+	f.Always("POST /apply", api.ApplyResponse{Revision: 4, Run: 7, Plan: onePlan("x")})
 	f.On("GET /runs/7", func(before int, _ *http.Request) (any, error) {
 		switch before {
 		case 0:

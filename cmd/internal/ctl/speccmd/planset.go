@@ -16,11 +16,11 @@ func (a app) planRecursive(ctx context.Context, f planFlags) error {
 			if err != nil {
 				return unplanned(s, render.OutcomeFailed, err)
 			}
-			answer, err := client.Plan(ctx, api.PlanRequest{Spec: s.Cluster})
+			resp, err := client.Plan(ctx, api.PlanRequest{Spec: s.Cluster})
 			if err != nil {
-				return unplanned(s, render.OutcomeFailed, cli.Explained(err))
+				return unplanned(s, render.OutcomeFailed, cli.ExplainError(err))
 			}
-			return render.NewClusterPlan(s.Path, answer.Plan)
+			return render.NewClusterPlan(s.Path, resp.Plan)
 		})
 	if err != nil {
 		return err

@@ -44,9 +44,9 @@ func TestARecursivePlanReportsEveryCluster(t *testing.T) {
 	f.On("POST /plan", func(_ int, r *http.Request) (any, error) {
 		name, up := map[string]string{"127.0.0.1": "byname", "127.0.0.2": "bypath"}[r.URL.Hostname()]
 		if !up {
-			return nil, ctltest.Refusal{Status: http.StatusInternalServerError, Message: "failure on " + r.URL.Hostname()}
+			return nil, ctltest.HTTPError{Status: http.StatusInternalServerError, Message: "failure on " + r.URL.Hostname()}
 		}
-		return api.PlanAnswer{Plan: reconcile.Plan{Cluster: name}}, nil
+		return api.PlanResponse{Plan: reconcile.Plan{Cluster: name}}, nil
 	})
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "plan", "-r", "all", "--tokens-file", "secrets/tokens", "-o", "json")
 	var set render.PlanSet

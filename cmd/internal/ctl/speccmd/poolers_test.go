@@ -26,8 +26,8 @@ func TestApplyDoesNotWaitForPoolersForEver(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f, plan, c, pooler := planning(t), onePlan("x"), ctltest.Spec(), spec.NewPooler()
 			c.Pooler, plan.Changes = &pooler, []reconcile.Change{{Action: reconcile.ActionCreate, Object: "pooler"}}
-			f.Always("POST /plan", api.PlanAnswer{Plan: plan, Spec: c})
-			f.Always("POST /apply", api.ApplyAnswer{Revision: 4, Run: 7, Plan: plan})
+			f.Always("POST /plan", api.PlanResponse{Plan: plan, Spec: c})
+			f.Always("POST /apply", api.ApplyResponse{Revision: 4, Run: 7, Plan: plan})
 			f.Always("GET /status", ctltest.Status())
 			ctx, cancel := context.WithTimeout(t.Context(), test.ctrlC)
 			defer cancel()

@@ -74,11 +74,11 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	if err != nil {
 		return err
 	}
-	inForce, err := client.Spec(ctx)
+	current, err := client.Spec(ctx)
 	if err != nil {
 		return err
 	}
-	if inForce.Revision == 0 {
+	if current.Revision == 0 {
 		return errors.New("no spec has been applied yet, so there is none to pull: ramctrl apply")
 	}
 	loaded, err := a.load(ctx, path, f)
@@ -89,8 +89,8 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 		return fmt.Errorf("%s is a legacy ramd.conf, so nothing was changed: convert it with ramctrl config import", path)
 	}
 	digest := loaded.Spec.PublicDigest()
-	if digest == inForce.Spec.PublicDigest() {
-		a.Say("%s already matches the current revision %d.", path, inForce.Revision)
+	if digest == current.Spec.PublicDigest() {
+		a.Info("%s already matches the current revision %d.", path, current.Revision)
 		return nil
 	}
 	history, err := client.History(ctx)
@@ -101,11 +101,11 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 		return fmt.Errorf("%s has changes that were never applied, so nothing was changed: ramctrl plan shows them; "+
 			"--force replaces them", path)
 	}
-	return a.write(ctx, path, f, loaded, inForce)
+	return a.write(ctx, path, f, loaded, current)
 }
 
 // write puts the current spec into the files, and changes as little of their text as possible.
-func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, current api.SpecAnswer) error {
+func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, current api.SpecResponse) error {
 	evaluate := func(sources []hclspec.Source) (*spec.Cluster, error) {
 		opts := a.specOptions(path, f)
 		opts.Overlay = map[string][]byte{}
@@ -139,7 +139,7 @@ func (a app) write(ctx context.Context, path string, f specFlags, loaded specfil
 			return err
 		}
 		if file.Changed() {
-			a.Say("Wrote revision %d into %s.", current.Revision, source.Name)
+			a.Info("Wrote revision %d into %s.", current.Revision, source.Name)
 		}
 	}
 	return nil

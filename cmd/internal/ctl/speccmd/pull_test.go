@@ -65,7 +65,7 @@ variable "version" { default = 15 }
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newCluster(t)
-			f.Always("GET /spec", api.SpecAnswer{Revision: 2, Spec: c.inForce, Source: c.source})
+			f.Always("GET /spec", api.SpecResponse{Revision: 2, Spec: c.inForce, Source: c.source})
 			f.Always("GET /history", []state.Revision{{Number: 1, Digest: first.Digest()}, {Number: 2, Digest: c.inForce.Digest()}})
 			path := filepath.Join(t.TempDir(), "cluster.hcl")
 			if err := os.WriteFile(path, []byte(c.file), 0o640); err != nil {
@@ -105,16 +105,16 @@ func TestPullKeepsTheSensitiveValuesOfTheFile(t *testing.T) {
 				"    parameters = { work_mem = \"4MB\", ssl_passphrase_command = " + c.value + " }\n" +
 				"  }\n  node \"a\" { host = \"10.0.0.1\" }\n}\n"
 			applied := []byte(strings.Replace(file, "4MB", "8MB", 1))
-			inForce, findings := hclspec.Parse([]hclspec.Source{{Name: "x", Text: applied}}, hclspec.Options{})
+			current, findings := hclspec.Parse([]hclspec.Source{{Name: "x", Text: applied}}, hclspec.Options{})
 			if findings.HasErrors() {
 				t.Fatal(findings)
 			}
-			answer := api.SpecAnswer{Revision: 2, Spec: inForce.Redacted()}
+			resp := api.SpecResponse{Revision: 2, Spec: current.Redacted()}
 			if c.withSource {
-				answer.Source = string(hclspec.WithoutSensitiveDefaults(applied))
+				resp.Source = string(hclspec.WithoutSensitiveDefaults(applied))
 			}
 			f := newCluster(t)
-			f.Always("GET /spec", answer)
+			f.Always("GET /spec", resp)
 			f.Always("GET /history", []state.Revision{})
 			path := filepath.Join(t.TempDir(), "cluster.hcl")
 			if err := os.WriteFile(path, []byte(file), 0o640); err != nil {
@@ -132,7 +132,7 @@ func TestPullKeepsTheSensitiveValuesOfTheFile(t *testing.T) {
 func TestPullLeavesAFileOfTheOlderRamd(t *testing.T) {
 	const file = "[cluster]\ncluster_name = demo\n\n[postgresql]\nhost = 10.0.0.1\nbin_dir = /usr/lib/postgresql/15/bin\n"
 	f := newCluster(t)
-	f.Always("GET /spec", api.SpecAnswer{Revision: 2, Spec: spec.NewCluster("demo")})
+	f.Always("GET /spec", api.SpecResponse{Revision: 2, Spec: spec.NewCluster("demo")})
 	path := filepath.Join(t.TempDir(), "ramd.conf")
 	if err := os.WriteFile(path, []byte(file), 0o640); err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func TestPullEditsTheFilesOfADirectoryButNoModule(t *testing.T) {
 	check := func(code int, says string) {
 		t.Helper()
 		f := newCluster(t)
-		f.Always("GET /spec", api.SpecAnswer{Revision: 2, Spec: loaded.Spec})
+		f.Always("GET /spec", api.SpecResponse{Revision: 2, Spec: loaded.Spec})
 		f.Always("GET /history", []state.Revision{})
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "spec", "pull", "db", "--force")
 		if got.Code != code || !strings.Contains(got.Stdout+got.Stderr, says) {

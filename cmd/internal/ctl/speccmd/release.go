@@ -55,19 +55,19 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 	if err != nil {
 		return err
 	}
-	inForce, err := client.Spec(ctx)
+	current, err := client.Spec(ctx)
 	if err != nil {
 		return err
 	}
-	if inForce.Spec == nil || inForce.Revision == 0 {
+	if current.Spec == nil || current.Revision == 0 {
 		return errors.New("there is nothing to release: no spec has been applied yet")
 	}
-	if to != spec.ReleaseToService && inForce.Spec.ReleaseTo == spec.ReleaseToPatroni {
-		if shown, err := a.showWayToPatroni(ctx, client, inForce.Spec, true); shown || err != nil {
+	if to != spec.ReleaseToService && current.Spec.ReleaseTo == spec.ReleaseToPatroni {
+		if shown, err := a.showPatroniHandover(ctx, client, current.Spec, true); shown || err != nil {
 			return err // applying again would wait for a lost node
 		}
 	}
-	next := *inForce.Spec
+	next := *current.Spec
 	to = cmp.Or(to, next.ReleaseTo, spec.ReleaseToService)
 	next.ReleaseTo = to
 	p := proposal{spec: &next, source: string(hclspec.Encode(&next)), cause: state.TriggerRelease, message: "release"}
@@ -75,22 +75,22 @@ func (a app) release(ctx context.Context, to string, f applyFlags) error {
 		return err
 	}
 	if f.Detach {
-		a.Say("\nThe release continues in the background. ramctrl status shows its progress, " +
+		a.Info("\nThe release continues in the background. ramctrl status shows its progress, " +
 			"and ramctrl events shows how each server is started at boot.")
 	}
 	switch {
 	case to == spec.ReleaseToPatroni && f.Detach:
-		a.Say("\nOnce all servers are released, run ramctrl release --to patroni again to print the commands that " +
+		a.Info("\nOnce all servers are released, run ramctrl release --to patroni again to print the commands that " +
 			"hand them over to Patroni.")
 	case to == spec.ReleaseToPatroni:
-		if _, err := a.showWayToPatroni(ctx, client, &next, false); err != nil {
+		if _, err := a.showPatroniHandover(ctx, client, &next, false); err != nil {
 			return err
 		}
 	default:
-		a.Say("\nOnce all servers are released: on every host, run systemctl disable --now ramd@%s, and remove the package ram. "+
+		a.Info("\nOnce all servers are released: on every host, run systemctl disable --now ramd@%s, and remove the package ram. "+
 			"Keep /var/lib/ram as long as a data directory is in it.", next.Name)
 	}
-	a.Say("\nServers keep any certificate issued by ram as server.pem in the data directory. " +
+	a.Info("\nServers keep any certificate issued by ram as server.pem in the data directory. " +
 		"It is valid for at most two years and is no longer renewed: " +
 		"openssl x509 -enddate -noout -in server.pem prints its expiry date. " +
 		"Replace it before then if clients verify it (sslmode=verify-full).")

@@ -140,13 +140,13 @@ func (a app) showValidation(result validation, summary bool) error {
 		case !v.Valid && v.Error == "":
 			a.Warn("\n%s is not valid: %s.", v.Path, counted(v.Diagnostics))
 		case v.Valid && len(v.Diagnostics) > 0:
-			a.Say("%s is valid, with %s: cluster %s.", v.Path, counted(v.Diagnostics), v.Cluster)
+			a.Info("%s is valid, with %s: cluster %s.", v.Path, counted(v.Diagnostics), v.Cluster)
 		case v.Valid && !summary:
-			a.Say("%s is valid: cluster %s.", v.Path, v.Cluster)
+			a.Info("%s is valid: cluster %s.", v.Path, v.Cluster)
 		}
 	}
 	if summary {
-		a.Say("%s: %d valid, %d not valid.", state.Count(len(result.Specs), "spec"), len(result.Specs)-invalid, invalid)
+		a.Info("%s: %d valid, %d not valid.", state.Count(len(result.Specs), "spec"), len(result.Specs)-invalid, invalid)
 	}
 	return nil
 }

@@ -47,7 +47,7 @@ func (f found) draft(name string) (Draft, error) {
 	d.Spec.Bootstrap = &spec.Bootstrap{Existing: &spec.Existing{SystemIdentifier: d.primary.systemID, Superuser: d.primary.superuser}}
 	d.addParameters()
 	d.addHBA()
-	if err := d.removeWhatIsRefused(); err != nil {
+	if err := d.removeRejected(); err != nil {
 		return Draft{}, err
 	}
 	if len(d.Spec.Voters()) == 2 {

@@ -84,7 +84,7 @@ func find(ctx context.Context, conninfo string, guesses ...address) (found, erro
 		at := f.next[0]
 		f.next = f.next[1:]
 		if err := f.visit(ctx, at); err != nil && at.cluster == "" {
-			f.missing = append(f.missing, missing{at, at.why + err.Error(), at.isReceiver, errors.As(err, new(refusedError))})
+			f.missing = append(f.missing, missing{at, at.why + err.Error(), at.isReceiver, errors.As(err, new(authError))})
 		}
 	}
 	f.findRepmgrReceivers()
@@ -240,7 +240,7 @@ func cause(err error, at address) error {
 	var failed *net.OpError
 	switch {
 	case errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28"): // invalid authorization
-		return refusedError{at, refused.Message}
+		return authError{at, refused.Message}
 	case errors.As(err, &refused):
 		return errors.New(refused.Message)
 	case errors.As(err, &failed):

@@ -36,7 +36,7 @@ func (s *server) readHBA(ctx context.Context, conn *pgx.Conn) error {
 			}
 			files[r.File] = strings.Split(text, "\n")
 		}
-		line := hbaLine{source: place(r.File, r.Line)}
+		line := hbaLine{source: fileLine(r.File, r.Line)}
 		if r.Error != "" {
 			line.text, line.unreadable = unreadableRule(files[r.File], r.Line, r.Error)
 		} else {
@@ -105,7 +105,7 @@ func isMethod(word, method string) bool { return word == method || word == "iden
 func linesOf(text, file string) (lines []hbaLine) {
 	for i, line := range strings.Split(text, "\n") {
 		if line = strings.Join(strings.Fields(pg.WithoutComment(line)), " "); line != "" {
-			lines = append(lines, hbaLine{text: line, source: place(file, i+1)})
+			lines = append(lines, hbaLine{text: line, source: fileLine(file, i+1)})
 		}
 	}
 	return lines

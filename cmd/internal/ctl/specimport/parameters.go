@@ -36,10 +36,10 @@ func (d *drafting) addParameters() {
 		}
 		known, _ := pg.LookupSetting(name, d.primary.major)
 		common := d.primary.effective(known, name)
-		if !known.Equal(common, ramsValue(usual[0], d.primary, name)) {
+		if !known.Equal(common, ramDefault(usual[0], d.primary, name)) {
 			d.addParameter("postgres", &d.Spec.Postgres.Parameters, known, common, d.primary, usual[0])
 		} else {
-			common = ramsValue(usual[0], d.primary, name)
+			common = ramDefault(usual[0], d.primary, name)
 		}
 		for i, s := range d.servers[1:] {
 			if own := s.effective(known, name); !known.Equal(own, common) {
@@ -70,8 +70,8 @@ func (s *server) effective(known pg.Setting, name string) string {
 	return is.value
 }
 
-// ramsValue returns the value that a parameter has if the spec does not mention it.
-func ramsValue(usual map[string]string, s *server, name string) string {
+// ramDefault returns the value that a parameter has if the spec does not mention it.
+func ramDefault(usual map[string]string, s *server, name string) string {
 	if value, set := usual[strings.ToLower(name)]; set {
 		return value
 	}
@@ -82,7 +82,7 @@ func ramsValue(usual map[string]string, s *server, name string) string {
 func (d *drafting) addParameter(block string, parameters *map[string]string, known pg.Setting, value string, s *server, usual map[string]string) {
 	at := block + ".parameters." + known.Name
 	is := s.settings[known.Name]
-	if why := d.whyLeftOut(known.Name, value); why != "" {
+	if why := d.omitReason(known.Name, value); why != "" {
 		if s != d.primary && !is.set {
 			return // the standby merely lacks the primary's value, which is already reported
 		}
@@ -107,9 +107,9 @@ func (d *drafting) addParameter(block string, parameters *map[string]string, kno
 	d.after(at, remark)
 }
 
-// whyLeftOut returns the reason why a parameter must be omitted from the spec, or "". Validation errors are handled
+// omitReason returns the reason why a parameter must be omitted from the spec, or "". Validation errors are handled
 // later.
-func (d *drafting) whyLeftOut(name, value string) string {
+func (d *drafting) omitReason(name, value string) string {
 	managed, is := d.Spec.ManagedParameter(name)
 	switch {
 	case is:

@@ -100,7 +100,7 @@ func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draf
 	if err != nil {
 		return Draft{}, err
 	}
-	api := p.askAPI(ctx, members)
+	api := p.queryAPI(ctx, members)
 	shared, file, err := p.shared(members, api)
 	if err != nil {
 		return Draft{}, err
@@ -150,7 +150,7 @@ func (p Patroni) parse() ([]memberConfig, error) {
 }
 
 // shared returns the dynamic configuration and the name of its source file.
-func (p Patroni) shared(members []memberConfig, api apiAnswers) (shared dynamicConfig, file string, err error) {
+func (p Patroni) shared(members []memberConfig, api apiResponses) (shared dynamicConfig, file string, err error) {
 	from := p.Dynamic
 	if from == nil {
 		from = api.config
@@ -202,10 +202,10 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 		s.settings[name] = setting{value: value, byDefault: s.settings[name].byDefault, set: true, source: source}
 	}
 	set("max_locks_per_transaction", "64", "Patroni's default")
-	eachPair(shared.PostgreSQL.Parameters, func(name, value string, line int) { set(name, value, place(sharedName, line)) })
+	eachPair(shared.PostgreSQL.Parameters, func(name, value string, line int) { set(name, value, fileLine(sharedName, line)) })
 	eachPair(local.Parameters, func(name, value string, line int) {
 		if !slices.Contains(sharedOnly, name) { // Patroni ignores them here
-			set(name, value, place(file.Name, line))
+			set(name, value, fileLine(file.Name, line))
 		}
 	})
 	addresses, _ := c.listens()
@@ -273,7 +273,7 @@ func firstList(lists ...namedNode) (lines []hbaLine) {
 	for _, from := range lists {
 		for _, line := range from.list.Content {
 			if line.Kind == yaml.ScalarNode {
-				lines = append(lines, hbaLine{text: strings.Join(strings.Fields(line.Value), " "), source: place(from.file, line.Line)})
+				lines = append(lines, hbaLine{text: strings.Join(strings.Fields(line.Value), " "), source: fileLine(from.file, line.Line)})
 			}
 		}
 		if len(lines) > 0 {
@@ -325,9 +325,9 @@ func (c dynamicConfig) replication() (*spec.Replication, string) {
 		return &r, "Replication is currently asynchronous, because synchronous_mode is off. " +
 			"Without this block it would be synchronous, and a failover would lose no acknowledged write."
 	}
-	r.SyncStandbys, r.WhenShort = max(1, c.SynchronousNodes), spec.WhenShortDegrade
+	r.SyncStandbys, r.OnStandbyLoss = max(1, c.SynchronousNodes), spec.OnStandbyLossDegrade
 	if c.Strict {
-		r.WhenShort = spec.WhenShortWait
+		r.OnStandbyLoss = spec.OnStandbyLossWait
 	}
 	return &r, fmt.Sprintf("From synchronous_mode and synchronous_mode_strict = %t.", c.Strict)
 }

@@ -42,8 +42,8 @@ type (
 	}
 )
 
-// apiAnswers holds the responses of a member's REST API. It is empty if no member responds.
-type apiAnswers struct {
+// apiResponses holds the responses of a member's REST API. It is empty if no member responds.
+type apiResponses struct {
 	// config is the dynamic configuration, and members lists the running members.
 	config  *File
 	members []apiMember
@@ -58,8 +58,8 @@ type apiMember struct {
 	Tags map[string]yaml.Node `yaml:"tags"`
 }
 
-// askAPI queries each member in turn until one responds.
-func (p Patroni) askAPI(ctx context.Context, members []memberConfig) (a apiAnswers) {
+// queryAPI queries each member in turn until one responds.
+func (p Patroni) queryAPI(ctx context.Context, members []memberConfig) (a apiResponses) {
 	for _, c := range members {
 		if p.Transport == nil || a.config != nil {
 			break
@@ -90,7 +90,7 @@ func (p Patroni) get(ctx context.Context, c memberConfig, resource string, into 
 	if encrypted {
 		connections.TLSClientConfig = p.tlsConfig(c)
 	}
-	url := transport.OutsideURL(cmp.Or(c.REST.ConnectAddress, c.REST.Listen), resource, encrypted)
+	url := transport.ExternalURL(cmp.Or(c.REST.ConnectAddress, c.REST.Listen), resource, encrypted)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (p Patroni) tlsConfig(c memberConfig) *tls.Config {
 }
 
 // findServers connects to the members' servers as Patroni does. The result has no servers if none responds.
-func (p Patroni) findServers(ctx context.Context, members []memberConfig, api apiAnswers) (found, error) {
+func (p Patroni) findServers(ctx context.Context, members []memberConfig, api apiResponses) (found, error) {
 	if p.Transport == nil {
 		return found{}, nil
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // addPatroni adds Patroni-specific information to the servers, and records the settings that a spec cannot express.
-func (f *found) addPatroni(members []memberConfig, api apiAnswers, shared dynamicConfig, sharedFile string) {
+func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dynamicConfig, sharedFile string) {
 	known := api.members
 	for _, c := range members {
 		at := c.address()
@@ -52,7 +52,7 @@ func (f *found) addPatroni(members []memberConfig, api apiAnswers, shared dynami
 		}
 	}
 	for _, c := range members {
-		for _, part := range c.withoutPlace() {
+		for _, part := range c.unsupported() {
 			f.note(part.what, part.node, c.file.Name, part.why)
 		}
 	}
@@ -109,8 +109,8 @@ type part struct {
 	why  string
 }
 
-// withoutPlace returns the settings that ram handles differently or does not support.
-func (c memberConfig) withoutPlace() []part {
+// unsupported returns the settings that ram handles differently or does not support.
+func (c memberConfig) unsupported() []part {
 	local := c.PostgreSQL
 	return []part{
 		{"callbacks", local.Callbacks, "ram has no role change callbacks: use a notify block with a command, " +
@@ -128,7 +128,7 @@ func (f *found) note(what string, node yaml.Node, file, why string) {
 	if node.IsZero() || node.Kind == yaml.ScalarNode && isOff(node) || slices.ContainsFunc(f.leftOut, func(l LeftOut) bool { return l.What == what }) {
 		return
 	}
-	f.leftOut = append(f.leftOut, LeftOut{What: what, Source: place(file, node.Line), Why: why})
+	f.leftOut = append(f.leftOut, LeftOut{What: what, Source: fileLine(file, node.Line), Why: why})
 }
 
 // knownTags maps Patroni's built-in tags to the reason why a spec has no equivalent, or to "" if it has one.

@@ -100,7 +100,7 @@ func TestArchiveWithASecretHasToBeCompleted(t *testing.T) {
 }
 
 // The REST API takes precedence over bootstrap.dcs.
-func TestPatroniIsAskedForWhatAllMembersShare(t *testing.T) {
+func TestDynamicConfigComesFromPatroniAPI(t *testing.T) {
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/config":

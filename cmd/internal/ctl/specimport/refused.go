@@ -13,8 +13,8 @@ import (
 // atSystemID is the spec path of the system identifier, which Patroni's files do not contain.
 const atSystemID = "bootstrap.existing.system_identifier"
 
-// removeWhatIsRefused removes the settings that validation rejects, such as fsync = off, and records the reasons.
-func (d *drafting) removeWhatIsRefused() error {
+// removeRejected removes the settings that validation rejects, such as fsync = off, and records the reasons.
+func (d *drafting) removeRejected() error {
 	for {
 		problems := slices.DeleteFunc(d.Spec.Validate(), func(p spec.Problem) bool {
 			return p.Severity != spec.SeverityError || p.Path == atSystemID && d.primary.systemID == "" || d.needsSecret(p)

@@ -9,7 +9,7 @@ import (
 )
 
 // importFromRepmgr has a table as repmgr makes it, and no repmgr.
-func (b *byHand) importFromRepmgr(t *testing.T) {
+func (b *unmanagedCluster) importFromRepmgr(t *testing.T) {
 	b.sql(atPrimary, "CREATE DATABASE repmgr")
 	conn, err := pgx.Connect(t.Context(), strings.Replace(b.conninfo(atPrimary), "dbname=postgres", "dbname=repmgr", 1))
 	if err != nil {

@@ -132,13 +132,13 @@ func (s *server) readSettings(ctx context.Context, conn *pgx.Conn) error {
 		}
 		switch source {
 		case "configuration file":
-			is.set, is.source = true, place(file, line)
+			is.set, is.source = true, fileLine(file, line)
 		case "command line":
 			is.set, is.source = true, source
 		case "environment variable":
 			is.set, is.source = name != "max_stack_depth", "environment of the server" // max_stack_depth derives from the kernel's limit
 		case "database", "user", "database user", "client", "session":
-			is.set, is.source, is.value = writtenIn != "", place(writtenIn, writtenAt), written
+			is.set, is.source, is.value = writtenIn != "", fileLine(writtenIn, writtenAt), written
 		}
 		if pending && writtenIn != "" {
 			is.awaits = written
@@ -148,7 +148,7 @@ func (s *server) readSettings(ctx context.Context, conn *pgx.Conn) error {
 	return rows.Err()
 }
 
-func place(file string, line int) string {
+func fileLine(file string, line int) string {
 	if file == "" {
 		return ""
 	}

@@ -25,8 +25,8 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// byHand is a primary and a standby that were set up without ram, each with its own address.
-type byHand struct {
+// unmanagedCluster is a primary and a standby that were set up without ram, each with its own address.
+type unmanagedCluster struct {
 	t    *testing.T
 	dir  string
 	bin  string
@@ -40,7 +40,7 @@ const (
 	secret    = "h1dden" // in whatever an import must not show
 )
 
-func newByHand(t *testing.T) *byHand {
+func newByHand(t *testing.T) *unmanagedCluster {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "ram-import-") // t.TempDir is too long for sockets, and closed to other users
 	if err != nil {
@@ -55,15 +55,15 @@ func newByHand(t *testing.T) *byHand {
 		t.Fatal(err)
 	}
 	node := pgtest.New(t, "x") // finds the programs
-	return &byHand{t: t, dir: dir, bin: node.Programs.Binaries.Dir, port: strconv.Itoa(pgtest.FreePort(t)), as: as}
+	return &unmanagedCluster{t: t, dir: dir, bin: node.Programs.Binaries.Dir, port: strconv.Itoa(pgtest.FreePort(t)), as: as}
 }
 
-func (b *byHand) path(names ...string) string {
+func (b *unmanagedCluster) path(names ...string) string {
 	return filepath.Join(append([]string{b.dir}, names...)...)
 }
 
 // run runs a program of PostgreSQL as its user.
-func (b *byHand) run(program string, args ...string) {
+func (b *unmanagedCluster) run(program string, args ...string) {
 	b.t.Helper()
 	cmd := exec.Command(filepath.Join(b.bin, program), args...)
 	cmd.Dir, cmd.SysProcAttr = b.dir, &syscall.SysProcAttr{Credential: b.as.Credential()}
@@ -73,7 +73,7 @@ func (b *byHand) run(program string, args ...string) {
 	}
 }
 
-func (b *byHand) write(name, text string) {
+func (b *unmanagedCluster) write(name, text string) {
 	b.t.Helper()
 	if err := os.MkdirAll(filepath.Dir(b.path(name)), 0o755); err != nil {
 		b.t.Fatal(err)
@@ -84,7 +84,7 @@ func (b *byHand) write(name, text string) {
 }
 
 // start starts a server until the end of the test.
-func (b *byHand) start(data, host string, args ...string) {
+func (b *unmanagedCluster) start(data, host string, args ...string) {
 	b.t.Helper()
 	log := b.path(data + ".log")
 	options := strings.Join(append([]string{"-c listen_addresses=" + host, "-c port=" + b.port, "-c unix_socket_directories=" + b.path(data+".run")}, args...), " ")
@@ -100,11 +100,11 @@ func (b *byHand) start(data, host string, args ...string) {
 	b.t.Cleanup(func() { b.run("pg_ctl", "stop", "-m", "immediate", "-D", b.path(data)) })
 }
 
-func (b *byHand) conninfo(hosts string) string {
+func (b *unmanagedCluster) conninfo(hosts string) string {
 	return fmt.Sprintf("host=%s port=%s user=postgres password=%s dbname=postgres", hosts, b.port, secret)
 }
 
-func (b *byHand) sql(host string, statements ...string) {
+func (b *unmanagedCluster) sql(host string, statements ...string) {
 	b.t.Helper()
 	conn, err := pgx.Connect(b.t.Context(), b.conninfo(host))
 	if err != nil {
@@ -119,7 +119,7 @@ func (b *byHand) sql(host string, statements ...string) {
 }
 
 // setUp creates a primary with settings from several sources, and a standby as pg_basebackup -R does.
-func (b *byHand) setUp() {
+func (b *unmanagedCluster) setUp() {
 	b.write("password", secret+"\n")
 	b.run("initdb", "-D", b.path("a"), "-U", "postgres", "--pwfile="+b.path("password"), "-N", "--locale=C", "--encoding=UTF8")
 	b.write("conf.d/10-app.conf", `
@@ -175,7 +175,7 @@ host all all 10.9.9.9/32 ldap ldapserver=x ldapbasedn=dc=x ldapbindpasswd=`+secr
 	}
 }
 
-func TestServersThatSomebodyHasSetUp(t *testing.T) {
+func TestImportUnmanagedServers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -279,7 +279,7 @@ func TestServersThatSomebodyHasSetUp(t *testing.T) {
 }
 
 // wantSettings checks that the servers would keep their settings under ram, except for those that ram needs.
-func (b *byHand) wantSettings(t *testing.T, c *spec.Cluster) {
+func (b *unmanagedCluster) wantSettings(t *testing.T, c *spec.Cluster) {
 	needed := map[string]bool{"cluster_name": true, "wal_log_hints": true, "fsync": true, "restore_command": true, "ssl_passphrase_command": true, "password_encryption": true}
 	for _, n := range c.Nodes {
 		conn, err := pgx.Connect(t.Context(), b.conninfo(n.Host))
@@ -315,7 +315,7 @@ func isElsewhere(name string) bool {
 	return false
 }
 
-func TestErrorsSayWhatToDo(t *testing.T) {
+func TestErrorsNameTheNextAction(t *testing.T) {
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

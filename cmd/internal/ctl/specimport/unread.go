@@ -11,13 +11,13 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// refusedError is an authentication failure reported by a server.
-type refusedError struct {
+// authError is an authentication failure reported by a server.
+type authError struct {
 	at      address
 	message string
 }
 
-func (e refusedError) Error() string {
+func (e authError) Error() string {
 	if strings.HasPrefix(e.at.host, "/") {
 		return e.message + "; run ramctrl as root or as PostgreSQL's system user, or set PGPASSWORD"
 	}

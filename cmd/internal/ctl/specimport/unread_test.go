@@ -9,7 +9,7 @@ import (
 )
 
 // importThroughSockets imports without a password, which only the Unix sockets allow.
-func (b *byHand) importThroughSockets(t *testing.T) {
+func (b *unmanagedCluster) importThroughSockets(t *testing.T) {
 	conninfo := func(hosts string) string { return fmt.Sprintf("host=%s port=%s user=postgres", hosts, b.port) }
 	if _, err := FromServers(t.Context(), conninfo(atPrimary), ""); err == nil || !strings.Contains(err.Error(), `run ramctrl as root on the server's host and connect through the Unix socket: "host=/var/run/postgresql port=`+b.port) {
 		t.Errorf("%v", err)

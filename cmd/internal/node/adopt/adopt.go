@@ -51,14 +51,14 @@ func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan
 	switch action.Kind {
 	case nodeplan.ActAdopt:
 		return s.adopt(ctx, a)
-	case nodeplan.ActGiveBack:
-		return s.giveBack(ctx)
-	case nodeplan.ActEndManager:
-		return s.endManager(ctx)
-	case nodeplan.ActMakeWay:
-		wakeManager(s.Instance)
+	case nodeplan.ActRollBack:
+		return s.rollBack(ctx)
+	case nodeplan.ActStopManager:
+		return s.stopManager(ctx)
+	case nodeplan.ActStepDown:
+		resumeManager(s.Instance)
 	case nodeplan.ActWrite:
-		return s.giveBackIfStopped(ctx, a, ordinary())
+		return s.rollBackIfStopped(ctx, a, ordinary())
 	case nodeplan.ActStart:
 		return s.start(ctx, a, true)
 	case nodeplan.ActStop:
@@ -71,8 +71,8 @@ func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan
 	return ordinary()
 }
 
-// Former describes a server before its adoption. It is stored on disk for a rollback or a later release.
-type Former struct {
+// Original describes a server before its adoption. It is stored on disk for a rollback or a later release.
+type Original struct {
 	// Server describes the original process. Files are the names of its configuration files in the data directory.
 	Server outside.Server `json:"server"`
 	Files  []string       `json:"files"`
@@ -100,25 +100,25 @@ type Former struct {
 	ManagerEnded bool             `json:"manager_ended,omitempty"`
 }
 
-// FormerFile is the name of the state file that holds Former.
-const FormerFile = "former-server.json"
+// OriginalFile is the name of the state file that holds Former.
+const OriginalFile = "former-server.json"
 
-// ReadFormer reads FormerFile. known is false if ram has never tried to adopt the server. It returns an error if the
+// ReadOriginal reads OriginalFile. known is false if ram has never tried to adopt the server. It returns an error if the
 // file cannot be read or decoded.
-func ReadFormer(inst *instance.Instance) (former Former, known bool, err error) {
-	known, err = inst.Data.ReadState(FormerFile, &former)
-	return former, known, err
+func ReadOriginal(inst *instance.Instance) (original Original, known bool, err error) {
+	known, err = inst.Data.ReadState(OriginalFile, &original)
+	return original, known, err
 }
 
 // Observe adds the state of the adoption to an observation. The assignment must have an adoption.
 func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.HostState) error {
-	former, _, err := ReadFormer(inst)
+	original, _, err := ReadOriginal(inst)
 	if err != nil {
 		return err
 	}
-	observed.AdoptionFailed, observed.GivenBack = former.failureFor(*a.Adoption)
+	observed.AdoptionFailed, observed.RolledBack = original.failureFor(*a.Adoption)
 	observed.Manager, observed.ManagerReturns = observeManager(inst)
-	if a.MakesWay() && observed.Server.State == pg.ServerStopped {
+	if a.StepsDown() && observed.Server.State == pg.ServerStopped {
 		unarchived, err := inst.Data.Unarchived()
 		observed.Unarchived = unarchived > 0
 		return err
@@ -128,7 +128,7 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 
 // failureFor returns the reason why the server did not start, unless a new attempt supersedes it. That requires a
 // completed rollback and an assignment of a later run, which arrives shortly after the run begins.
-func (f Former) failureFor(wanted state.Adoption) (reason string, givenBack bool) {
+func (f Original) failureFor(wanted state.Adoption) (reason string, givenBack bool) {
 	if f.GivenBack && wanted.Run > f.Run {
 		return "", false
 	}
@@ -139,7 +139,7 @@ func (f Former) failureFor(wanted state.Adoption) (reason string, givenBack bool
 // preparation is done before clients are affected. If ramd is killed midway, the regular actions resume the work: once
 // the data directory has ramd's marker, the server counts as one that was started without a guard.
 func (s Server) adopt(ctx context.Context, a state.Assignment) error {
-	former, found, err := s.inspectOutside(ctx, a)
+	original, found, err := s.inspectOutside(ctx, a)
 	if err != nil {
 		return err
 	}
@@ -173,17 +173,17 @@ func (s Server) adopt(ctx context.Context, a state.Assignment) error {
 	if err := s.checkRole(ctx, a); err != nil {
 		return err
 	}
-	if err := s.Instance.Data.WriteState(FormerFile, former); err != nil {
+	if err := s.Instance.Data.WriteState(OriginalFile, original); err != nil {
 		return err
 	}
-	if err := former.StartedBy.Disable(s.Instance.SystemUser()); err != nil {
+	if err := original.StartedBy.Disable(s.Instance.SystemUser()); err != nil {
 		return fmt.Errorf("PostgreSQL was not stopped, because the host would start it at boot, outside of ram: %w", err)
 	}
 	// From here on the server will be restarted, by the next ramd if necessary.
-	if err := s.Instance.Data.Adopt(former.Files, a.Generation); err != nil {
-		return errors.Join(err, former.StartedBy.Enable(s.Instance.SystemUser()))
+	if err := s.Instance.Data.Adopt(original.Files, a.Generation); err != nil {
+		return errors.Join(err, original.StartedBy.Enable(s.Instance.SystemUser()))
 	}
-	s.Log.Info().Int("pid", former.Server.PID).Msg("adopting PostgreSQL: stopping the server that ramd did not start")
+	s.Log.Info().Int("pid", original.Server.PID).Msg("adopting PostgreSQL: stopping the server that ramd did not start")
 	return s.restart(agent.Committed(ctx), a)
 }
 
@@ -196,12 +196,12 @@ func (s Server) restart(ctx context.Context, a state.Assignment) error {
 	if err := withoutManager(s.Instance, replacesPrimary(a), stop); err != nil {
 		return err
 	}
-	if a.MakesWay() {
-		wakeManager(s.Instance)
+	if a.StepsDown() {
+		resumeManager(s.Instance)
 		return nil // the next step depends on the WAL that the server left unarchived
 	}
 	if err := s.Host.WriteConfig(a); err != nil {
-		return s.giveBackIfStopped(ctx, a, err)
+		return s.rollBackIfStopped(ctx, a, err)
 	}
 	return s.start(ctx, a, false) // connections have been refused since the stop, and clients retry at once
 }
@@ -209,17 +209,17 @@ func (s Server) restart(ctx context.Context, a state.Assignment) error {
 // start starts the server. If that fails during the adoption, it rolls back to the previous configuration.
 func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool) error {
 	if !replacesPrimary(a) {
-		return s.giveBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
+		return s.rollBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
 	}
-	defer wakeManager(s.Instance)
-	err := holdManager(s.Instance) // a ramd that was killed may not have suspended it
+	defer resumeManager(s.Instance)
+	err := suspendManager(s.Instance) // a ramd that was killed may not have suspended it
 	if err == nil {
 		err = s.Host.Start(ctx, a, holdsClients)
 	}
 	if err != nil {
-		return s.giveBackIfStopped(ctx, a, err)
+		return s.rollBackIfStopped(ctx, a, err)
 	}
-	return s.endManager(ctx)
+	return s.stopManager(ctx)
 }
 
 // replacesPrimary reports whether a adopts the primary of an existing cluster that ram does not manage yet.
@@ -245,92 +245,92 @@ func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
 
 // inspectOutside collects the facts about a running server that are needed later. It returns an error if another tool
 // would start or stop the server.
-func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (former Former, found pg.ExistingServer, err error) {
-	server, is := s.Instance.Sessions.Outside()
+func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (original Original, found pg.ExistingServer, err error) {
+	server, is := s.Instance.Sessions.ExternalServer()
 	if !is {
-		return former, found, errors.New("PostgreSQL has exited: start it as you did before")
+		return original, found, errors.New("PostgreSQL has exited: start it as you did before")
 	}
 	if found, err = ReadSettings(ctx, server, s.Instance.SystemUser(), a.Adoption.Superuser, a.Server.Version); err != nil {
-		return former, found, err
+		return original, found, err
 	}
 	if err := server.ReadCommand(s.Instance.DataDir(), found.Setting("config_file")); err != nil {
-		return former, found, err
+		return original, found, err
 	}
-	if owners := outside.Owners(ctx, s.Instance.SystemUser(), server, s.Instance.DataDir(), found); len(owners) > 0 {
-		return former, found, errors.New(owners[0])
+	if owners := outside.Blockers(ctx, s.Instance.SystemUser(), server, s.Instance.DataDir(), found); len(owners) > 0 {
+		return original, found, errors.New(owners[0])
 	}
-	former = Former{
+	original = Original{
 		Server: server, ConfigFile: found.Setting("config_file"),
 		PIDFile: found.Setting("external_pid_file"), Slot: found.Setting("primary_slot_name"),
 	}
 	for _, setting := range found.Settings {
 		if setting.Configured {
-			former.Configured = append(former.Configured, setting.Name)
+			original.Configured = append(original.Configured, setting.Name)
 		}
 	}
-	if debian := outside.DebianClusterOf(former.ConfigFile); debian.StartsAtBoot(s.Instance.SystemUser()) {
-		former.StartedBy = debian
-	} else if before, _, err := ReadFormer(s.Instance); err == nil && !before.GivenBack {
-		former.StartedBy = before.StartedBy // ramd was killed after it had disabled the start at boot
+	if debian := outside.DebianClusterOf(original.ConfigFile); debian.StartsAtBoot(s.Instance.SystemUser()) {
+		original.StartedBy = debian
+	} else if before, _, err := ReadOriginal(s.Instance); err == nil && !before.GivenBack {
+		original.StartedBy = before.StartedBy // ramd was killed after it had disabled the start at boot
 	}
 	if manager, manages := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); manages {
-		former.Manager = &manager
+		original.Manager = &manager
 	}
 	if a.Role == state.RoleStandby {
-		former.Conninfo = outside.ConninfoWithName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
+		original.Conninfo = outside.ConninfoWithName(found.Setting("primary_conninfo"), found.Setting("cluster_name"))
 	}
-	former.Files, err = s.Instance.Data.ConfigNames()
-	return former, found, err
+	original.Files, err = s.Instance.Data.ConfigNames()
+	return original, found, err
 }
 
-// giveBackIfStopped handles the result of an attempt to start a server. After any failure during the adoption, it
+// rollBackIfStopped handles the result of an attempt to start a server. After any failure during the adoption, it
 // restores the previous configuration and restarts the server with it. It returns the failure.
-func (s Server) giveBackIfStopped(ctx context.Context, a state.Assignment, failure error) error {
+func (s Server) rollBackIfStopped(ctx context.Context, a state.Assignment, failure error) error {
 	if failure == nil || ctx.Err() != nil || a.Adoption == nil || a.SystemID != 0 || guard.Postmaster(s.Instance.DataDir()) != 0 {
 		return failure
 	}
-	former, known, err := ReadFormer(s.Instance)
-	if err != nil || !known || former.Adopted {
+	original, known, err := ReadOriginal(s.Instance)
+	if err != nil || !known || original.Adopted {
 		return errors.Join(failure, err)
 	}
-	former.Failed, former.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Adoption.Run
-	if err := s.Instance.Data.WriteState(FormerFile, former); err != nil {
+	original.Failed, original.Run = strings.Join(strings.Fields(failure.Error()), " "), a.Adoption.Run
+	if err := s.Instance.Data.WriteState(OriginalFile, original); err != nil {
 		return errors.Join(failure, err)
 	}
-	return errors.Join(failure, s.giveBack(context.WithoutCancel(ctx)))
+	return errors.Join(failure, s.rollBack(context.WithoutCancel(ctx)))
 }
 
-// giveBackTimeout is how long a server may take to start with its previous configuration before the agent reports the
+// rollbackTimeout is how long a server may take to start with its previous configuration before the agent reports the
 // delay.
-const giveBackTimeout = 10 * time.Second
+const rollbackTimeout = 10 * time.Second
 
-// giveBack rolls back an adoption and starts the server as it ran before. After an error the server is not running yet,
+// rollBack rolls back an adoption and starts the server as it ran before. After an error the server is not running yet,
 // and the call must be retried.
-func (s Server) giveBack(ctx context.Context) error {
-	former, _, err := ReadFormer(s.Instance)
+func (s Server) rollBack(ctx context.Context) error {
+	original, _, err := ReadOriginal(s.Instance)
 	if err != nil {
 		return err
 	}
-	if _, runs := s.Instance.Sessions.Outside(); !runs { // an interrupted call may have started it
-		if err := s.Instance.Data.GiveBack(former.Files); err != nil {
+	if _, runs := s.Instance.Sessions.ExternalServer(); !runs { // an interrupted call may have started it
+		if err := s.Instance.Data.RollBackAdoption(original.Files); err != nil {
 			return fmt.Errorf("restore the configuration files of PostgreSQL: %w", err)
 		}
-		s.Log.Warn().Str("reason", former.Failed).
+		s.Log.Warn().Str("reason", original.Failed).
 			Msg("PostgreSQL did not start with the configuration of the spec: rolling back to its previous configuration")
-		if err := former.Server.Start(ctx, s.Instance.SystemUser(), s.Instance.DataDir()); err != nil {
+		if err := original.Server.Start(ctx, s.Instance.SystemUser(), s.Instance.DataDir()); err != nil {
 			return err
 		}
 	}
-	if err := former.StartedBy.Enable(s.Instance.SystemUser()); err != nil {
+	if err := original.StartedBy.Enable(s.Instance.SystemUser()); err != nil {
 		s.Log.Error().Err(err).Msg("the host will not start PostgreSQL at the next boot: set start.conf to auto")
 	}
-	wakeManager(s.Instance)
-	if _, err := former.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(),
-		s.Instance.Sessions.Outside, giveBackTimeout); err != nil {
+	resumeManager(s.Instance)
+	if _, err := original.Server.AwaitReady(ctx, s.Instance.SystemUser(), s.Instance.DataDir(),
+		s.Instance.Sessions.ExternalServer, rollbackTimeout); err != nil {
 		return fmt.Errorf("with its previous configuration: %w", err)
 	}
-	former.GivenBack = true
-	return s.Instance.Data.WriteState(FormerFile, former)
+	original.GivenBack = true
+	return s.Instance.Data.WriteState(OriginalFile, original)
 }
 
 // Confirm records that a server runs as assigned, after which its adoption is never rolled back. It must succeed before
@@ -339,8 +339,8 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 	if a.Adoption == nil {
 		return nil
 	}
-	former, known, err := ReadFormer(inst)
-	if err != nil || !known || former.Adopted {
+	original, known, err := ReadOriginal(inst)
+	if err != nil || !known || original.Adopted {
 		return err
 	}
 	if manager, runs := outside.FindManager(inst.SystemUser(), inst.DataDir()); runs && a.Role == state.RoleStandby {
@@ -348,8 +348,8 @@ func Confirm(ctx context.Context, inst *instance.Instance, a state.Assignment) e
 			return err
 		}
 	}
-	former.Adopted = true
-	return inst.Data.WriteState(FormerFile, former)
+	original.Adopted = true
+	return inst.Data.WriteState(OriginalFile, original)
 }
 
 // ReadSettings reads the settings and the valid pg_hba.conf rules of a running server. It returns an error if it cannot

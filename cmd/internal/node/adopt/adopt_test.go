@@ -6,17 +6,17 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestServerThatDidNotStartIsTakenOverAgainInALaterRun(t *testing.T) {
+func TestFailedAdoptionIsRetriedInALaterRun(t *testing.T) {
 	const reason = "no memory"
 	for _, c := range []struct {
 		name       string
-		former     Former
+		former     Original
 		assignedIn uint64
 		want       string
 	}{
-		{"not with the assignment that has failed", Former{Failed: reason, GivenBack: true, Run: 3}, 3, reason},
-		{"with one of a later run", Former{Failed: reason, GivenBack: true, Run: 3}, 4, ""},
-		{"not before it has run as it did", Former{Failed: reason, Run: 3}, 4, reason},
+		{"not with the assignment that has failed", Original{Failed: reason, GivenBack: true, Run: 3}, 3, reason},
+		{"with one of a later run", Original{Failed: reason, GivenBack: true, Run: 3}, 4, ""},
+		{"not before it has run as it did", Original{Failed: reason, Run: 3}, 4, reason},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got, _ := c.former.failureFor(state.Adoption{Run: c.assignedIn}); got != c.want {

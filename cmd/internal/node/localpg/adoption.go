@@ -24,7 +24,7 @@ type adoptionHost struct {
 }
 
 func (h adoptionHost) CheckRestart(ctx context.Context, a state.Assignment) string {
-	return h.m.control.whyNotRestart(ctx, h.inst, a)
+	return h.m.control.restartBlocker(ctx, h.inst, a)
 }
 
 func (h adoptionHost) CheckLease(term uint64) error {
@@ -54,8 +54,8 @@ func (h adoptionHost) Start(ctx context.Context, a state.Assignment, holdsClient
 	return h.m.control.start(ctx, h.inst, a, holdsClients)
 }
 
-// tryAdoption checks whether a running server can be adopted, and collects the facts that show what would change.
-func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluster, as program.User, dir *datadir.Dir) {
+// checkAdoption checks whether a running server can be adopted, and collects the facts that show what would change.
+func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Cluster, as program.User, dir *datadir.Dir) {
 	existing := state.ExistingData(c)
 	if existing == nil || h.Data.State != pg.DirCluster || h.Data.SystemID != existing.SystemID {
 		return
@@ -84,7 +84,7 @@ func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluste
 			existing.Superuser, server.SocketDir, as.Name, err), object, "existing.superuser")
 		return
 	}
-	for _, text := range outside.Owners(ctx, as, server, dir.Path, found) {
+	for _, text := range outside.Blockers(ctx, as, server, dir.Path, found) {
 		h.add(errors.New(text), object, attribute)
 	}
 	if found.Files, err = dir.ConfigNames(); err == nil && found.Archives() {
@@ -104,7 +104,7 @@ func (h *hostCheck) tryAdoption(ctx context.Context, ck *Checker, c *spec.Cluste
 	if debian := outside.DebianClusterOf(found.Setting("config_file")); debian.StartsAtBoot(as) {
 		found.StartConf = debian.StartConf()
 	}
-	found.KeptIn = dir.FormerConfigDir()
+	found.KeptIn = dir.OriginalConfigDir()
 	found.Settings = slices.DeleteFunc(found.Settings,
 		func(s pg.RunningSetting) bool { return s.Name == "primary_conninfo" }) // it may contain a password
 	h.Existing = &found

@@ -17,10 +17,10 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// refusals holds an error for each attribute of a server that this host does not allow.
-type refusals struct{ user, programs, dataDir error }
+// policyErrors holds an error for each attribute of a server that this host does not allow.
+type policyErrors struct{ user, programs, dataDir error }
 
-func (r refusals) any() error {
+func (r policyErrors) any() error {
 	if err := errors.Join(r.user, r.programs, r.dataDir); err != nil {
 		return notAllowedError{err}
 	}
@@ -64,9 +64,9 @@ func (p *hostPolicy) rememberUsed(server state.Server) {
 	}
 }
 
-// refusedOf checks server against the host's policy. Attributes that PostgreSQL already uses stay allowed, because the
+// check checks server against the host's policy. Attributes that PostgreSQL already uses stay allowed, because the
 // administrator set them up before the host file existed.
-func (p *hostPolicy) refusedOf(server state.Server) (r refusals) {
+func (p *hostPolicy) check(server state.Server) (r policyErrors) {
 	if p.allowed.Unrestricted {
 		return r
 	}
@@ -81,7 +81,7 @@ func (p *hostPolicy) refusedOf(server state.Server) (r refusals) {
 	before, owned := p.used(), isOwned(path, as.UID)
 	r.user = p.allowed.CheckUser(server.User, server.User == before.User || owned && p.isOwn(as, path))
 	if r.user == nil {
-		r.programs = p.allowed.CheckPrograms(server.BinDir, as.UID,
+		r.programs = p.allowed.CheckBinDir(server.BinDir, as.UID,
 			server.BinDir == before.BinDir || owned && ranFrom(as, path, server.BinDir))
 		r.dataDir = p.allowed.CheckDataDir(path, server.DataDir == before.DataDir || owned)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-func TestWhatPostgresUsesStaysAllowed(t *testing.T) {
+func TestAttributesInUseStayAllowed(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
@@ -26,7 +26,7 @@ func TestWhatPostgresUsesStaysAllowed(t *testing.T) {
 	server := state.Server{DataDir: filepath.Join(dir, "data"), BinDir: filepath.Join(dir, "bin")}
 	check := func(claim string, programs, dataDir bool) {
 		t.Helper()
-		r := m.refusedOf(server)
+		r := m.check(server)
 		if (r.programs == nil) != programs || (r.dataDir == nil) != dataDir {
 			t.Errorf("%s: programs %v, data directory %v", claim, r.programs, r.dataDir)
 		}

@@ -103,7 +103,7 @@ func (ar *Archive) role() wal.Role {
 	restoring := a.KeepOldCopy
 	hasLease := ar.lease.holds(a.Term)
 	switch {
-	case pgconf.ArchivedByOther(a): // another tool archives the files in pg_wal
+	case pgconf.HasExternalArchiver(a): // another tool archives the files in pg_wal
 		return wal.NoRole
 	case stopping && !restoring, a.Role == state.RoleRetired, a.Detached() && !restoring:
 		return wal.Stopping
@@ -166,13 +166,13 @@ type recoverySource struct {
 	restoreCommand string
 	cancel         context.CancelFunc
 	done           chan struct{} // closed when its goroutine has exited
-	// refused is the error for a required file that could not be served, or nil.
-	refused atomic.Pointer[error]
+	// fetchErr is the error for a required file that could not be served, or nil.
+	fetchErr atomic.Pointer[error]
 }
 
 // explain adds to a recovery error the reason why a file could not be served. PostgreSQL only reports the file's name.
 func (s *recoverySource) explain(err error) error {
-	if refused := s.refused.Load(); err != nil && refused != nil {
+	if refused := s.fetchErr.Load(); err != nil && refused != nil {
 		return fmt.Errorf("%w: %w", *refused, err)
 	}
 	return err
@@ -194,7 +194,7 @@ func (pr *provisioner) newRecoverySource(ctx context.Context, repository string,
 	if err != nil {
 		return nil, err
 	}
-	s := &recoverySource{restoreCommand: wal.RecoveryCommand(pr.program(), socket), done: make(chan struct{})}
+	s := &recoverySource{restoreCommand: wal.RecoveryCommand(pr.executable(), socket), done: make(chan struct{})}
 	fetch := func(ctx context.Context, name string) (*os.File, error) {
 		file, err := fetcher.Open(ctx, name)
 		if !errors.Is(err, backup.ErrUnauthenticated) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, backup.ErrDamaged) {
@@ -204,7 +204,7 @@ func (pr *provisioner) newRecoverySource(ctx context.Context, repository string,
 			pr.log.Warn().Err(err).Msg("skipping an unusable archive file that the recovery does not need")
 			return nil, wal.ErrNotFound
 		}
-		s.refused.Store(&err)
+		s.fetchErr.Store(&err)
 		return nil, err
 	}
 	service, err := wal.Listen(wal.ServiceConfig{

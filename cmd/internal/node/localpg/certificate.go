@@ -25,34 +25,34 @@ type certificateFile struct {
 	// current is the certificate. At the last check it was valid for purpose.
 	current transport.ServerCertificate
 	// names are the names in current if a CA of the cluster has signed it. Otherwise they cannot be trusted.
-	names    []string
-	purpose  string
-	lookedAt time.Time
+	names     []string
+	purpose   string
+	checkedAt time.Time
 	// problem is the reason why other nodes reject an operator-provided certificate, or empty.
 	problem string
-	// endsSoon is a warning if the certificate expires soon.
-	endsSoon string
-	own      string // path of an operator-provided certificate; empty for ramd's
-	logged   string // the most recently logged renewal error
+	// expiryWarning is a warning if the certificate expires soon.
+	expiryWarning string
+	own           string // path of an operator-provided certificate; empty for ramd's
+	logged        string // the most recently logged renewal error
 }
 
 // certificate is the verification state of the server's certificate.
 type certificate struct {
 	// version is the version of the secrets whose CA signed the certificate.
 	version uint64
-	// provedBy is the postmaster and certificate that this ramd verified. proved and problem are as in state.Report.
-	provedBy shownCertificate
-	proved   bool
-	problem  string
-	endsSoon string // as in certificateFile
-	inUse    []state.Certificate
-	checking bool
-	failures int // consecutive failed checks
-	checkAt  time.Time
+	// verifiedFor is the postmaster and certificate that this ramd verified. proved and problem are as in state.Report.
+	verifiedFor   presentedCertificate
+	verified      bool
+	problem       string
+	expiryWarning string // as in certificateFile
+	inUse         []state.Certificate
+	checking      bool
+	failures      int // consecutive failed checks
+	checkAt       time.Time
 }
 
-// shownCertificate is a postmaster with its certificate.
-type shownCertificate struct {
+// presentedCertificate is a postmaster with its certificate.
+type presentedCertificate struct {
 	pid  int
 	text string
 }
@@ -85,7 +85,7 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		c := &k.certificate
-		c.version, c.proved, c.inUse = rec.Rotation.Version, false, nil
+		c.version, c.verified, c.inUse = rec.Rotation.Version, false, nil
 		if unable {
 			c.problem = withoutOpenSSL
 		} else if a.TLS == state.TLSOff || c.problem != withoutOpenSSL {
@@ -110,23 +110,23 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	c := &k.certificate
-	shown := shownCertificate{observed.Server.PID, string(current.PEM)}
+	shown := presentedCertificate{observed.Server.PID, string(current.PEM)}
 	if a.TLSCAFile != "" { // the certificate does not depend on the cluster's secrets
 		c.version = rec.Rotation.Version
 	}
-	c.endsSoon = k.certificateFile.endsSoon
-	if ends := current.Ends(); !ends.IsZero() {
+	c.expiryWarning = k.certificateFile.expiryWarning
+	if ends := current.Expiry(); !ends.IsZero() {
 		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.own, ends, time.Now())}
 	}
 	if k.certificateFile.problem != "" { // it may have expired since it was verified
-		c.problem, c.proved, c.provedBy = k.certificateFile.problem, false, shownCertificate{}
+		c.problem, c.verified, c.verifiedFor = k.certificateFile.problem, false, presentedCertificate{}
 		return
 	}
-	if c.provedBy == shown {
-		c.version, c.proved = rec.Rotation.Version, true
+	if c.verifiedFor == shown {
+		c.version, c.verified = rec.Rotation.Version, true
 		return
 	}
-	c.proved = false
+	c.verified = false
 	if !c.checking && time.Now().After(c.checkAt) {
 		c.checking = true
 		go k.checkCertificate(inst, a, current, shown)
@@ -143,20 +143,20 @@ func (k *certificateKeeper) version() uint64 {
 func (k *certificateKeeper) addToReport(r *state.Report) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	r.TLSVerified, r.TLSProblem = k.certificate.proved, k.certificate.problem
-	r.CertificateProblem = cmp.Or(r.CertificateProblem, k.certificate.endsSoon)
+	r.TLSVerified, r.TLSProblem = k.certificate.verified, k.certificate.problem
+	r.CertificateProblem = cmp.Or(r.CertificateProblem, k.certificate.expiryWarning)
 	r.Certificates = slices.Concat(r.Certificates, k.certificate.inUse)
 }
 
 // checkCertificate connects to the local server as another node would.
 func (k *certificateKeeper) checkCertificate(
-	inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, shown shownCertificate,
+	inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, shown presentedCertificate,
 ) {
 	ctx, cancel := k.untilClosed(certificateTimeout)
 	defer cancel()
-	authorities, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.authoritiesFile()))
+	caCerts, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.caFile()))
 	if err == nil {
-		err = transport.VerifyPostgres(ctx, a.Server.Host, a.Server.Port, want, authorities)
+		err = transport.VerifyPostgres(ctx, a.Server.Host, a.Server.Port, want, caCerts)
 	}
 	if errors.Is(err, transport.ErrOtherCertificate) {
 		err = errors.Join(err, inst.Process.Reload())
@@ -166,7 +166,7 @@ func (k *certificateKeeper) checkCertificate(
 	c := &k.certificate
 	c.checking = false
 	if err == nil {
-		c.provedBy, c.proved, c.problem, c.failures = shown, true, "", 0
+		c.verifiedFor, c.verified, c.problem, c.failures = shown, true, "", 0
 		return
 	}
 	c.failures++
@@ -179,15 +179,15 @@ func (k *certificateKeeper) checkCertificate(
 // ensureCertificate ensures that the server has a certificate for its addresses from the cluster's CA. It returns the
 // certificate and whether it was replaced. If look is set, it reads the file even if the cache is fresh.
 func (k *certificateKeeper) ensureCertificate(
-	inst *instance.Instance, a state.Assignment, look bool,
+	inst *instance.Instance, a state.Assignment, reread bool,
 ) (current transport.ServerCertificate, replaced bool, err error) {
 	if a.TLSCAFile != "" {
 		return k.ownCertificate(inst, a)
 	}
 	now, rec, f := time.Now(), k.repositories.Record(), &k.certificateFile
 	purpose := func() string { return strings.Join(append(k.certificateNames(a), rec.Secrets.PeerToken), "\n") }
-	known := f.purpose == purpose() && now.Sub(f.lookedAt) < certificateInterval
-	if known && !look {
+	known := f.purpose == purpose() && now.Sub(f.checkedAt) < certificateInterval
+	if known && !reread {
 		return f.current, false, nil
 	}
 	text, _, err := inst.SystemUser().ReadFile(inst.CertificateFile())
@@ -199,20 +199,20 @@ func (k *certificateKeeper) ensureCertificate(
 	case known:
 		return f.current, false, nil
 	}
-	authority, err := transport.NewAuthority([]byte(rec.Secrets.PeerToken))
+	ca, err := transport.NewCA([]byte(rec.Secrets.PeerToken))
 	if err != nil {
 		return f.current, false, err
 	}
 	before := transport.Replaced{Certificate: f.current}
 	if previous := rec.Rotation.Previous; previous != nil {
-		if before.Authority, err = transport.NewAuthority([]byte(previous.PeerToken)); err != nil {
+		if before.Authority, err = transport.NewCA([]byte(previous.PeerToken)); err != nil {
 			return f.current, false, err
 		}
 	}
-	f.names = f.current.NamesSignedBy(authority, before.Authority)
+	f.names = f.current.NamesSignedBy(ca, before.Authority)
 	names := k.certificateNames(a)
-	if !f.current.Serves(authority, names, now) {
-		next, err := authority.IssueServer(names, now, before)
+	if !f.current.Serves(ca, names, now) {
+		next, err := ca.IssueServer(names, now, before)
 		if err != nil {
 			return f.current, false, err
 		}
@@ -221,7 +221,7 @@ func (k *certificateKeeper) ensureCertificate(
 		}
 		f.current, f.names, replaced = next, names, true
 	}
-	f.purpose, f.lookedAt, f.problem, f.endsSoon, f.own = purpose(), now, "", "", ""
+	f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.own = purpose(), now, "", "", ""
 	return f.current, replaced, nil
 }
 
@@ -234,7 +234,7 @@ func (k *certificateKeeper) ownCertificate(
 		path = filepath.Join(inst.DataDir(), path)
 	}
 	f, purpose, now := &k.certificateFile, path+"\n"+a.TLSCAFile, time.Now()
-	if f.purpose == purpose && now.Sub(f.lookedAt) < certificateInterval {
+	if f.purpose == purpose && now.Sub(f.checkedAt) < certificateInterval {
 		return f.current, false, nil
 	}
 	current, err = readOwnCertificate(inst.SystemUser(), path, a.TLSCAFile, a.Server.Host)
@@ -246,25 +246,25 @@ func (k *certificateKeeper) ownCertificate(
 		k.log.Warn().Err(err).Msg("other nodes cannot replicate from PostgreSQL on this node with its certificate")
 	}
 	replaced = f.purpose == purpose && !bytes.Equal(current.PEM, f.current.PEM)
-	f.current, f.purpose, f.lookedAt, f.problem, f.endsSoon, f.own = current, purpose, now, problem, "", path
-	if err := current.EndsSoon(now); err != nil {
-		f.endsSoon = fmt.Sprintf("%s: %v", path, err)
+	f.current, f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.own = current, purpose, now, problem, "", path
+	if err := current.CheckExpiry(now); err != nil {
+		f.expiryWarning = fmt.Sprintf("%s: %v", path, err)
 	}
 	return current, replaced, nil
 }
 
 // readOwnCertificate reads an operator-provided certificate. It returns an error if other nodes could not verify it for
 // host.
-func readOwnCertificate(as sysuser.User, path, authoritiesPath, host string) (transport.ServerCertificate, error) {
+func readOwnCertificate(as sysuser.User, path, caPath, host string) (transport.ServerCertificate, error) {
 	text, err := readLinked(as, path)
 	if err != nil {
 		return transport.ServerCertificate{}, err
 	}
-	authorities, err := readLinked(as, authoritiesPath)
+	caCerts, err := readLinked(as, caPath)
 	if err != nil {
 		return transport.ServerCertificate{}, err
 	}
-	own, err := transport.OwnCertificate(text, authorities, host)
+	own, err := transport.ParseOperatorCertificate(text, caCerts, host)
 	if err != nil {
 		err = fmt.Errorf("%s: %w", path, err)
 	}

@@ -16,18 +16,18 @@ import (
 
 // A SQL superuser controls both the server's reported listen address and its certificate file.
 func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
-	authority := func(letter string) *transport.Authority {
-		a, err := transport.NewAuthority([]byte(strings.Repeat(letter, 64)))
+	ca := func(letter string) *transport.CA {
+		a, err := transport.NewCA([]byte(strings.Repeat(letter, 64)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return a
 	}
-	ours, before, theirs := authority("a"), authority("b"), authority("c")
+	ours, before, theirs := ca("a"), ca("b"), ca("c")
 	for _, c := range []struct {
 		rule     string
 		listens  string
-		signer   *transport.Authority // of the certificate that the server has
+		signer   *transport.CA // of the certificate that the server has
 		contains []string
 		want     []string
 	}{

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// controller writes the server's configuration, and starts and stops it. Except for whyNotRestart, only the agent's
+// controller writes the server's configuration, and starts and stops it. Except for restartBlocker, only the agent's
 // goroutine calls it.
 type controller struct {
 	environment
@@ -40,12 +40,12 @@ func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, ob
 	paths.Found = observed.Files
 	known := c.settings.startSettings()
 	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
-	if a.FollowsAsBefore() {
-		former, _, err := adopt.ReadFormer(inst)
+	if a.KeepsOriginalUpstream() {
+		former, _, err := adopt.ReadOriginal(inst)
 		if err != nil {
 			c.log.Warn().Err(err).Msg("could not read the replication settings that this standby had before its adoption")
 		}
-		paths.FormerConninfo, paths.FormerSlot = former.Conninfo, former.Slot
+		paths.OriginalConninfo, paths.OriginalSlot = former.Conninfo, former.Slot
 	}
 	paths.AwaitingPromotion = a.Role == state.RolePrimary && observed.Data.Standby && !wasPromoted
 	return paths
@@ -135,12 +135,12 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 		Watchdog: c.watchdog,
 		// The agent must observe a standby that waits for WAL: the WAL may be in the archive, or another node may
 		// become the primary.
-		LeaveWaiting: a.Role == state.RoleStandby,
+		ReturnOnWALWait: a.Role == state.RoleStandby,
 	}
 	if cluster := c.repositories.Record().Spec; cluster != nil {
 		options.Timeout += cluster.Failover.RestartLimit() // the leader times a start only while this action lasts
 	}
-	if former, _, err := adopt.ReadFormer(inst); err == nil && former.PIDFile != "" {
+	if former, _, err := adopt.ReadOriginal(inst); err == nil && former.PIDFile != "" {
 		options.Args["external_pid_file"] = former.PIDFile
 	}
 	start := func() (err error) {
@@ -182,7 +182,7 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 
 // stopWithoutReaders stops a server after the poolers have moved their read-only clients to other servers.
 func (c *controller) stopWithoutReaders(ctx context.Context, inst *instance.Instance) error {
-	if err := inst.Clients.SendReadersAway(ctx, pooling.LoginRole); err != nil {
+	if err := inst.Clients.DrainReaders(ctx, pooling.LoginRole); err != nil {
 		c.log.Debug().Err(err).Msg("clients that read through poolers may notice that PostgreSQL stops")
 	}
 	return inst.Process.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)

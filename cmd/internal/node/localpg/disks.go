@@ -84,14 +84,14 @@ func (d *Disks) keepReserve(f *fileSystem) {
 	switch {
 	case f.reserve.Path == "" || want == f.Reserve:
 	case want == 0:
-		if err := f.reserve.GiveUp(); err != nil {
+		if err := f.reserve.Free(); err != nil {
 			log.Error().Err(err).Msg("the disk is full, and its reserve could not be freed")
 			return
 		}
 		f.Reserve = 0
 		log.Warn().Msg("the disk is full: freed the reserved space for PostgreSQL")
 	default:
-		if err := f.reserve.Make(int64(want)); err != nil {
+		if err := f.reserve.Allocate(int64(want)); err != nil {
 			log.Debug().Err(err).Msg("no disk space could be reserved")
 			return
 		}
@@ -100,28 +100,28 @@ func (d *Disks) keepReserve(f *fileSystem) {
 	}
 }
 
-// diskPlace is a directory that the node uses.
-type diskPlace struct {
+// diskDir is a directory that the node uses.
+type diskDir struct {
 	use  state.DiskUse
 	path string
 }
 
-// diskPlaces returns the directories that the node uses, in the order of state.DiskUse. They need not exist.
-func (d *Disks) diskPlaces(as sysuser.User) []diskPlace {
+// diskDirs returns the directories that the node uses, in the order of state.DiskUse. They need not exist.
+func (d *Disks) diskDirs(as sysuser.User) []diskDir {
 	data := d.server.dataDir()
-	places := []diskPlace{{state.UseData, data}, {state.UseWAL, d.server.walDir()}}
+	places := []diskDir{{state.UseData, data}, {state.UseWAL, d.server.walDir()}}
 	tablespaces, _ := datadir.TablespaceLinks(as, data)
 	for _, path := range slices.Sorted(maps.Values(tablespaces)) {
-		places = append(places, diskPlace{state.UseTablespaces, path})
+		places = append(places, diskDir{state.UseTablespaces, path})
 	}
 	if c := d.repositories.Record().Spec; c != nil {
 		for _, r := range c.Repositories {
 			if u, err := url.Parse(r.URL); err == nil && u.Scheme == "file" {
-				places = append(places, diskPlace{state.UseBackups, u.Path})
+				places = append(places, diskDir{state.UseBackups, u.Path})
 			}
 		}
 	}
-	return append(places, diskPlace{state.UseRamd, d.stateDir})
+	return append(places, diskDir{state.UseRamd, d.stateDir})
 }
 
 // fileSystem is a file system and its reserve, whose path is empty if it has none.
@@ -138,7 +138,7 @@ func (d *Disks) fileSystems() []fileSystem {
 	if err != nil {
 		return nil // there is no PostgreSQL without its user
 	}
-	for _, place := range d.diskPlaces(as) {
+	for _, place := range d.diskDirs(as) {
 		var stat unix.Stat_t
 		if unix.Stat(place.path, &stat) != nil {
 			continue

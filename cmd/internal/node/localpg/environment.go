@@ -39,9 +39,9 @@ func (env *environment) dataDirOf(server state.Server) string {
 // runDir is the directory for sockets. Only ramd and PostgreSQL's user may enter it.
 func (env *environment) runDir() string { return filepath.Join(env.stateDir, "run") }
 
-// program returns the path of this ramd, which PostgreSQL calls in its archive_command and
+// executable returns the path of this ramd, which PostgreSQL calls in its archive_command and
 // restore_command.
-func (env *environment) program() string {
+func (env *environment) executable() string {
 	if len(env.guardCommand) > 0 {
 		return env.guardCommand[0]
 	}
@@ -52,8 +52,8 @@ func (env *environment) program() string {
 	return path
 }
 
-func (env *environment) authoritiesFile() string {
-	return filepath.Join(env.stateDir, transport.AuthoritiesFile)
+func (env *environment) caFile() string {
+	return filepath.Join(env.stateDir, transport.CABundleFile)
 }
 
 // fixedConfigPaths returns the part of configPaths that does not depend on the state of the server.
@@ -63,11 +63,11 @@ func (env *environment) fixedConfigPaths(inst *instance.Instance) pgconf.HostVal
 		SocketDir:      inst.SocketDir(),
 		Passfile:       inst.PasswordFile(),
 		Certificate:    inst.CertificateFile(),
-		Authorities:    env.authoritiesFile(),
+		CAFile:         env.caFile(),
 		RequireSCRAM:   inst.RequiresSCRAM(),
 		PeerAuthUsers:  inst.PeerAuthUsers(),
-		ArchiveCommand: wal.ArchiveCommand(env.program(), socket, filepath.Join(env.runDir(), archivedMarkers)),
-		RestoreCommand: wal.RestoreCommand(env.program(), socket, filepath.Join(env.runDir(), restoreSwitch)),
+		ArchiveCommand: wal.ArchiveCommand(env.executable(), socket, filepath.Join(env.runDir(), archivedMarkers)),
+		RestoreCommand: wal.RestoreCommand(env.executable(), socket, filepath.Join(env.runDir(), restoreSwitch)),
 	}
 }
 
@@ -78,7 +78,7 @@ func (env *environment) initialConfig(inst *instance.Instance, a state.Assignmen
 
 // primaryConninfo returns the parameters with which a standby's ramd connects to the primary as superuser.
 func (env *environment) primaryConninfo(a state.Assignment) pg.Conninfo {
-	c := pgconf.UpstreamConninfo(a, pg.OwnSuperuser, env.authoritiesFile())
+	c := pgconf.UpstreamConninfo(a, pg.OwnSuperuser, env.caFile())
 	c["application_name"], c["connect_timeout"] = "ramd", "5"
 	return c
 }

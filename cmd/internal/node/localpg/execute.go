@@ -33,7 +33,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	defer m.latest.setStopping(false)
 	switch action.Kind {
 	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced:
-		defer m.keptFiles.forget()
+		defer m.keptFiles.invalidate()
 	}
 	if a.KeepOldCopy && (action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown) {
 		m.commitBeforeRestore(ctx, inst)
@@ -51,13 +51,13 @@ func (m *Manager) execute(
 	switch action.Kind {
 	case nodeplan.ActInit:
 		return inst.Init(ctx, datadir.InitOptions{Generation: a.Generation, Files: m.initialConfig(inst, a)})
-	case nodeplan.ActMakeWay:
+	case nodeplan.ActStepDown:
 		return m.applied.setApplied(ctx, inst, a)
 	case nodeplan.ActRelease:
 		return m.releaser.release(ctx, inst, a)
 	case nodeplan.ActClone:
 		return m.data.clone(ctx, inst, a, progress)
-	case nodeplan.ActUseCopy:
+	case nodeplan.ActUsePreseeded:
 		return m.data.useCopy(ctx, inst, a)
 	case nodeplan.ActRestore:
 		return m.data.restore(ctx, inst, a, progress)
@@ -95,7 +95,7 @@ func (m *Manager) execute(
 		}
 		return err
 	case nodeplan.ActDeleteReplaced:
-		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.walToKeep(ctx, a)), m.data.removeFormerData(inst, a))
+		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.walToKeep(ctx, a)), m.data.removePreviousData(inst, a))
 	}
 	return fmt.Errorf("this version of ramd does not support the action %q: upgrade ramd on this node", action.Kind)
 }
@@ -187,8 +187,8 @@ func (m *Manager) StopServer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_, isOutside := inst.Sessions.Outside()
-	if !inst.Process.BelongsToRam() || isOutside && known && released.Failed == "" {
+	_, isOutside := inst.Sessions.ExternalServer()
+	if !inst.Process.IsManaged() || isOutside && known && released.Failed == "" {
 		m.log.Info().Msg("leaving PostgreSQL running, because ram does not manage it")
 		return nil
 	}

@@ -20,8 +20,8 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-// repositoryTrialTimeout limits the check of one repository in a host check.
-const repositoryTrialTimeout = 4 * time.Second
+// repositoryCheckTimeout limits the check of one repository in a host check.
+const repositoryCheckTimeout = 4 * time.Second
 
 // Checker tests whether a spec or a restore would work on this host. It is safe for concurrent use.
 type Checker struct {
@@ -39,16 +39,16 @@ func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostChe
 		return state.HostCheck{}
 	}
 	repositories, keys := make([][]state.HostFinding, len(c.Repositories)), make([][]string, len(c.Repositories))
-	var trials sync.WaitGroup
+	var checks sync.WaitGroup
 	for i, r := range c.Repositories {
-		trials.Go(func() { repositories[i], keys[i] = ck.tryRepository(ctx, c, r) })
+		checks.Go(func() { repositories[i], keys[i] = ck.checkRepository(ctx, c, r) })
 	}
 	var found hostCheck
 	var objects *state.ObjectReport
-	trials.Go(func() { objects = ck.objects.plan(ctx, c) })
-	found.tryServer(ctx, ck, c, n)
+	checks.Go(func() { objects = ck.objects.plan(ctx, c) })
+	found.checkServer(ctx, ck, c, n)
 	found.tryPasswords(ck.objects, c)
-	trials.Wait()
+	checks.Wait()
 	found.Objects = objects
 	found.Findings = append(found.Findings, slices.Concat(repositories...)...)
 	found.Keys = map[string][]string{}
@@ -70,7 +70,7 @@ func (h *hostCheck) add(err error, object string, attributes ...string) {
 	}
 }
 
-func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster, n spec.Node) {
+func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluster, n spec.Node) {
 	node := "node " + n.Name
 	var programs program.Runner
 	var err error
@@ -78,7 +78,7 @@ func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster,
 		h.add(err, "postgres", "user")
 		return
 	}
-	refused := ck.policy.refusedOf(state.ServerOf(c, n))
+	refused := ck.policy.check(state.ServerOf(c, n))
 	h.add(refused.user, "postgres", "user")
 	h.add(refused.programs, "postgres", "bin_dir")
 	h.add(refused.dataDir, node, "data_dir")
@@ -90,9 +90,9 @@ func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster,
 	if err == nil {
 		h.tryExtensions(ctx, c, n, programs)
 	}
-	h.add(tryFiles(c, n, programs.User), "postgres", fileAttributes()...)
-	if authorities := c.Postgres.TLSCAFile; authorities != "" && c.ManagesTLS() {
-		_, err := readOwnCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), authorities, n.Host)
+	h.add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)
+	if caCerts := c.Postgres.TLSCAFile; caCerts != "" && c.ManagesTLS() {
+		_, err := readOwnCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), caCerts, n.Host)
 		h.add(err, "postgres", "tls_ca_file", "parameters.ssl_cert_file")
 	}
 
@@ -106,17 +106,17 @@ func (h *hostCheck) tryServer(ctx context.Context, ck *Checker, c *spec.Cluster,
 		Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.stateDir,
 		Major: c.Postgres.Version, Runner: programs,
 	})
-	h.add(dir.CheckStatePlace(), "postgres", "user")
+	h.add(dir.CheckStateDirOwnership(), "postgres", "user")
 	if h.Data, err = dir.Read(ctx); err != nil {
 		h.add(err, node, "data_dir")
 		return
 	}
 	h.FreeSpace = freeSpace(path)
 	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" { // later the server is adopted, although the spec may still list it as existing
-		h.tryAdoption(ctx, ck, c, programs.User, dir)
+		h.checkAdoption(ctx, ck, c, programs.User, dir)
 	}
 	if h.Data.State == pg.DirAbsent {
-		h.add(dir.TryPlace(), node, "data_dir")
+		h.add(dir.CheckCreatable(), node, "data_dir")
 	}
 	if !instance.KeepsPort(ck.stateDir) {
 		h.add(instance.CheckPort(n.Host, n.Ports.Postgres, ck.server.dataDir(), path), node, "ports.postgres", "host")
@@ -142,9 +142,9 @@ func fileAttributes() []string {
 	return attributes
 }
 
-// tryFiles checks that the files named by fileSettings exist. It skips relative paths: those files are in the data
+// checkFiles checks that the files named by fileSettings exist. It skips relative paths: those files are in the data
 // directory and arrive with a clone.
-func tryFiles(c *spec.Cluster, n spec.Node, as program.User) error {
+func checkFiles(c *spec.Cluster, n spec.Node, as program.User) error {
 	var problems []error
 	for _, name := range fileSettings {
 		path := c.Parameter(n, name)
@@ -155,17 +155,17 @@ func tryFiles(c *spec.Cluster, n spec.Node, as program.User) error {
 			problems = append(problems, fmt.Errorf("%s: %w; put the file there, or correct the parameter", name, err))
 			continue
 		}
-		if err := as.CheckReach(filepath.Dir(path)); err != nil {
+		if err := as.CheckTraversal(filepath.Dir(path)); err != nil {
 			problems = append(problems, fmt.Errorf("%s: %w", name, err))
 		}
 	}
 	return errors.Join(problems...)
 }
 
-// tryRepository reads the key file of a repository, and tests writing to the repository unless it belongs to another
+// checkRepository reads the key file of a repository, and tests writing to the repository unless it belongs to another
 // cluster. keys is the repository's entry in HostCheck.Keys.
-func (ck *Checker) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (findings []state.HostFinding, keys []string) {
-	ctx, cancel := context.WithTimeoutCause(ctx, repositoryTrialTimeout, fmt.Errorf("timed out after %s", repositoryTrialTimeout))
+func (ck *Checker) checkRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (findings []state.HostFinding, keys []string) {
+	ctx, cancel := context.WithTimeoutCause(ctx, repositoryCheckTimeout, fmt.Errorf("timed out after %s", repositoryCheckTimeout))
 	defer cancel()
 	var h hostCheck
 	object := "repository " + r.Name
@@ -183,7 +183,7 @@ func (ck *Checker) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Re
 		return h.Findings, nil
 	}
 	defer repository.Close()
-	keys = repository.KeyPrints()
+	keys = repository.KeyFingerprints()
 	if !isWritten(c, r.Name) {
 		return h.Findings, keys
 	}
@@ -193,7 +193,7 @@ func (ck *Checker) tryRepository(ctx context.Context, c *spec.Cluster, r spec.Re
 	case err != nil && !errors.Is(err, backup.ErrNotFound):
 		h.add(err, object, "url", "encryption.key_file")
 	case err != nil || owner.ClusterID == ck.repositories.Owner().ClusterID:
-		h.add(repository.TryWrite(ctx), object, "url")
+		h.add(repository.CheckWritable(ctx), object, "url")
 	}
 	return h.Findings, keys
 }

@@ -23,9 +23,9 @@ const (
 
 // keptFiles caches the unused files that this host retains, and their sizes.
 type keptFiles struct {
-	mu       sync.Mutex // guards what follows
-	files    []pg.KeptFiles
-	lookedAt time.Time
+	mu        sync.Mutex // guards what follows
+	files     []pg.KeptFiles
+	scannedAt time.Time
 	// measured is the time of the last attempt to measure each path.
 	measured  map[string]time.Time
 	measuring bool
@@ -36,7 +36,7 @@ func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.K
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := time.Now()
-	if now.Sub(k.lookedAt) < keptInterval {
+	if now.Sub(k.scannedAt) < keptInterval {
 		return k.files
 	}
 	found, err := inst.Data.Kept()
@@ -60,7 +60,7 @@ func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.K
 		}
 		measured[file.Path] = at
 	}
-	k.files, k.lookedAt, k.measured = found, now, measured
+	k.files, k.scannedAt, k.measured = found, now, measured
 	if len(due) > 0 {
 		k.measuring = true
 		go k.measure(inst, due, closed)
@@ -94,11 +94,11 @@ func (k *keptFiles) measure(inst *instance.Instance, paths []string, closed <-ch
 	}
 }
 
-// forget makes the next call of list scan again.
-func (k *keptFiles) forget() {
+// invalidate makes the next call of list scan again.
+func (k *keptFiles) invalidate() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.lookedAt = time.Time{}
+	k.scannedAt = time.Time{}
 }
 
 // kept returns the unused PostgreSQL data that this host retains.
@@ -117,7 +117,7 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 	if err != nil {
 		return err
 	}
-	defer m.keptFiles.forget()
+	defer m.keptFiles.invalidate()
 	return inst.Data.RemoveKept(paths)
 }
 

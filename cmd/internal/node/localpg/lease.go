@@ -92,8 +92,8 @@ func (l *Lease) remaining(term uint64) (time.Duration, error) {
 	return remaining, nil
 }
 
-// Left returns the remaining time of the confirmed lease; zero if there is none.
-func (l *Lease) Left() time.Duration {
+// Remaining returns the remaining time of the confirmed lease; zero if there is none.
+func (l *Lease) Remaining() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return max(time.Until(l.confirmedLease.expires), 0)

@@ -33,7 +33,7 @@ func TestTimeSpentWaitingCountsAgainstTheLease(t *testing.T) {
 	})
 }
 
-func TestGuardIsOnlyToldOfLeasesThatChangeMuch(t *testing.T) {
+func TestOnlySignificantLeaseChangesAreSentToTheGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		known := lease{3, time.Now().Add(5 * time.Second)}
 		time.Sleep(time.Second)

@@ -126,8 +126,8 @@ func New(c Config) *Manager {
 
 // existing returns the spec's description of a server that is to be adopted, or nil.
 func (c Config) existing() *state.Adoption {
-	if inForce := c.Record().Spec; inForce != nil {
-		return state.ExistingData(inForce)
+	if applied := c.Record().Spec; applied != nil {
+		return state.ExistingData(applied)
 	}
 	return state.ExistingData(c.Spec)
 }
@@ -140,9 +140,9 @@ func (c Config) server() state.Server {
 		return a.Server
 	}
 	// The applied spec may have been corrected since ramd was started.
-	if inForce := rec.Spec; inForce != nil {
-		if n, ok := inForce.Node(c.Node.Name); ok && !n.Witness {
-			return state.ServerOf(inForce, n)
+	if applied := rec.Spec; applied != nil {
+		if n, ok := applied.Node(c.Node.Name); ok && !n.Witness {
+			return state.ServerOf(applied, n)
 		}
 	}
 	return state.ServerOf(c.Spec, c.Node)

@@ -17,12 +17,12 @@ import (
 
 // Time limits for reading the WAL of a manually promoted server.
 const (
-	byHandTimeout  = 5 * time.Second
-	byHandInterval = 5 * time.Second // while the server runs
+	promotionWALTimeout  = 5 * time.Second
+	promotionWALInterval = 5 * time.Second // while the server runs
 )
 
-// writtenByHand summarizes the WAL read so far from a manually promoted server.
-type writtenByHand struct {
+// promotionWAL summarizes the WAL read so far from a manually promoted server.
+type promotionWAL struct {
 	dump pg.WALDump
 	// at is the time of the last read, and pid the postmaster at that time; zero if it was stopped.
 	at  time.Time
@@ -31,13 +31,13 @@ type writtenByHand struct {
 
 // promotionWatcher detects a manual promotion. Only Observe calls it.
 type promotionWatcher struct {
-	log           zerolog.Logger
-	writtenByHand writtenByHand
+	log     zerolog.Logger
+	written promotionWAL
 }
 
-// promotedByHand returns the WAL that the server has written since a manual promotion. It returns nil if there was no
+// detect returns the WAL that the server has written since a manual promotion. It returns nil if there was no
 // such promotion or no commit after it. Only Observe calls it.
-func (pw *promotionWatcher) promotedByHand(
+func (pw *promotionWatcher) detect(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, observed nodeplan.HostState,
 ) *pg.DivergedWAL {
 	server := observed.Server
@@ -55,18 +55,18 @@ func (pw *promotionWatcher) promotedByHand(
 	case isStandby, !observed.Data.WasPrimary():
 		return nil
 	}
-	history, byHand, err := inst.History.PromotedByHand(ctx)
-	if err != nil || !byHand {
+	history, manual, err := inst.History.PromotedManually(ctx)
+	if err != nil || !manual {
 		return nil
 	}
-	w := &pw.writtenByHand
+	w := &pw.written
 	if w.dump.Timeline != history.Timeline || w.dump.From != history.Begin() {
-		*w = writtenByHand{dump: pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: history.Timeline, From: history.Begin()}}}
+		*w = promotionWAL{dump: pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: history.Timeline, From: history.Begin()}}}
 	}
 	// The first commit must be detected at once, because ramctrl resume depends on it.
-	due := w.dump.Transactions == 0 || time.Since(w.at) > byHandInterval
+	due := w.dump.Transactions == 0 || time.Since(w.at) > promotionWALInterval
 	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && due {
-		ctx, cancel := context.WithTimeout(ctx, byHandTimeout)
+		ctx, cancel := context.WithTimeout(ctx, promotionWALTimeout)
 		defer cancel()
 		from := pg.Switchpoint{Timeline: history.Timeline, LSN: max(w.dump.From, w.dump.To)}
 		if err = inst.History.DumpWAL(ctx, from, &w.dump); err == nil {
@@ -80,11 +80,11 @@ func (pw *promotionWatcher) promotedByHand(
 	return &written
 }
 
-// whyRetain returns the reason to retain the data directory permanently when it is replaced, and its WAL that the
+// retainReason returns the reason to retain the data directory permanently when it is replaced, and its WAL that the
 // cluster lacks. The reason is empty if the directory need not be retained.
-func (pr *provisioner) whyRetain(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
+func (pr *provisioner) retainReason(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
 	observed := pr.latest.observation()
-	diverged = observed.PromotedByHand
+	diverged = observed.ManuallyPromoted
 	unreadable := observed.Failure != ""   // it may have writes that no other node has
 	halfRewound := observed.Data.Rewinding // it has the primary's ram.json, so it resembles a pre-seeded standby
 	switch {
@@ -104,20 +104,20 @@ func (pr *provisioner) whyRetain(a state.Assignment) (why string, diverged *pg.D
 // cluster is not kept.
 func (pr *provisioner) walToKeep(ctx context.Context, a state.Assignment) datadir.KeepWAL {
 	server := pr.latest.observation().Server
-	keep := datadir.KeepWAL{Why: pr.whyKeepWAL(ctx, a), Timeline: server.Timeline, MinGeneration: pr.repositories.Record().MinGeneration}
+	keep := datadir.KeepWAL{Reason: pr.keepWALReason(ctx, a), Timeline: server.Timeline, MinGeneration: pr.repositories.Record().MinGeneration}
 	if server.Receiver != nil {
 		keep.Timeline = max(keep.Timeline, server.Receiver.Timeline)
 	}
 	return keep
 }
 
-// recordTimeout is how long whyKeepWAL waits for the cluster state. A returning node receives its assignment before the
+// recordTimeout is how long keepWALReason waits for the cluster state. A returning node receives its assignment before the
 // Raft log.
 const recordTimeout = 10 * time.Second
 
-// whyKeepWAL returns the reason to keep transactions that this node has and its new primary lacks. It is empty if none
+// keepWALReason returns the reason to keep transactions that this node has and its new primary lacks. It is empty if none
 // of them was acknowledged to a client, which the cluster state shows once it includes the choice of that primary.
-func (pr *provisioner) whyKeepWAL(ctx context.Context, a state.Assignment) string {
+func (pr *provisioner) keepWALReason(ctx context.Context, a state.Assignment) string {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	rec := pr.repositories.Record()

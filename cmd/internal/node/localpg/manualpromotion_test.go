@@ -43,7 +43,7 @@ func TestAReturningNodeKeepsWALByTheLatestFailover(t *testing.T) {
 					return c.then
 				}, "")}}
 				a := state.Assignment{Role: state.RoleStandby, Term: 3, Serial: 9, Upstream: &state.Upstream{Node: "b"}}
-				if got := m.whyKeepWAL(t.Context(), a); got != c.want {
+				if got := m.keepWALReason(t.Context(), a); got != c.want {
 					t.Errorf("the reason to keep WAL is %q, want %q", got, c.want)
 				}
 			})

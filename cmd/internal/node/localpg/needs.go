@@ -18,8 +18,8 @@ import (
 type needs struct {
 	checkedAt time.Time
 	drift     []state.Drift
-	// peoplesRole is the superuser role for operators' sessions.
-	peoplesRole string
+	// operatorRole is the superuser role for operators' sessions.
+	operatorRole string
 }
 
 // needsInterval is how often a primary checks the required roles and database.
@@ -45,7 +45,7 @@ func ensureNeeds(ctx context.Context, inst *instance.Instance, rec *state.Record
 			return err
 		}
 	}
-	if err := replaceFormerPassword(ctx, inst, rec); err != nil {
+	if err := replaceRetiredPassword(ctx, inst, rec); err != nil {
 		return err
 	}
 	return inst.Roles.EnsureDatabase(ctx)
@@ -90,7 +90,7 @@ func (nc *needsChecker) drift(
 }
 
 func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secrets) (needs, error) {
-	seen := needs{checkedAt: time.Now(), peoplesRole: pg.Superuser}
+	seen := needs{checkedAt: time.Now(), operatorRole: pg.Superuser}
 	for _, role := range neededRoles(inst, secrets) {
 		have, err := inst.Roles.RoleState(ctx, role)
 		if err != nil {
@@ -115,7 +115,7 @@ func checkNeeds(ctx context.Context, inst *instance.Instance, secrets state.Secr
 	}
 	superuser, err := inst.Roles.RoleState(ctx, session.Role{Name: pg.Superuser, Password: secrets.Superuser, Superuser: true})
 	if err == nil && superuser != session.RoleValid {
-		seen.peoplesRole = pg.OwnSuperuser
+		seen.operatorRole = pg.OwnSuperuser
 	}
 	return seen, err
 }
@@ -137,5 +137,5 @@ func (nc *needsChecker) invalidate() {
 func (nc *needsChecker) superuserRole() string {
 	nc.mu.Lock()
 	defer nc.mu.Unlock()
-	return nc.needs.peoplesRole
+	return nc.needs.operatorRole
 }

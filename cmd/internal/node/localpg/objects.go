@@ -48,7 +48,7 @@ type Objects struct {
 	latest *latest
 	policy *hostPolicy
 
-	comparisons session.Comparisons
+	comparisons session.VerifierCache
 	decrypted   sync.Map // passwords by their ciphertext
 
 	mu sync.Mutex // guards what follows

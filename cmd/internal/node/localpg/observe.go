@@ -65,9 +65,9 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	// The PID alone proves nothing: after a reboot another server may have the same one.
 	observed.Promoting = observed.Server.Recovery && observed.Server.PID == promotedPID &&
 		observed.StartedSerial <= observed.UsedStartPermit
-	observed.PromotedByHand = m.promotions.promotedByHand(ctx, inst, a, observed)
+	observed.ManuallyPromoted = m.promotions.detect(ctx, inst, a, observed)
 	m.applied.restoreAppliedSerial(observed)
-	observed.HasReplacedCopy = inst.Data.HasReplaced() || m.data.hasFormerData(a)
+	observed.HasReplacedDataDir = inst.Data.HasReplaced() || m.data.hasPreviousData(a)
 	observed.AppliedSerial, observed.NoSpace = m.applied.serial(), m.Disks.full()
 	m.PrimaryWAL.advanceSlots(ctx, inst, a, observed)
 	rec := m.repositories.Record()

@@ -18,14 +18,14 @@ import (
 	"github.com/ramhq/ram/reconcile/pgconf"
 )
 
-// useFormer sets up r to start the server as it ran before its adoption, and returns the saved description. It returns
+// useOriginal sets up r to start the server as it ran before its adoption, and returns the saved description. It returns
 // nil if ram created the server or the original postgresql.conf is gone; such a server gets a complete new one.
-func (r *released) useFormer(inst *instance.Instance) (*adopt.Former, error) {
-	former, was, err := adopt.ReadFormer(inst)
+func (r *released) useOriginal(inst *instance.Instance) (*adopt.Original, error) {
+	former, was, err := adopt.ReadOriginal(inst)
 	if err != nil || !was || !former.Adopted || former.ConfigFile == "" {
 		return nil, err
 	}
-	conf, replaced := inst.Data.FormerConfig(former.ConfigFile)
+	conf, replaced := inst.Data.OriginalConfig(former.ConfigFile)
 	if _, err := inst.SystemUser().Lstat(conf); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {
@@ -42,9 +42,9 @@ func (r *released) useFormer(inst *instance.Instance) (*adopt.Former, error) {
 }
 
 // addFiles adds the files that ramd writes.
-func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, former *pgconf.FormerFiles) error {
+func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, former *pgconf.OriginalFiles) error {
 	add := func(path, text string, replaced []byte) error {
-		had, _ := inst.Data.FormerConfig(path)
+		had, _ := inst.Data.OriginalConfig(path)
 		file := outside.ConfigFile{Path: path, Text: []byte(text), Mode: 0o600, Replaced: replaced}
 		info, err := inst.SystemUser().Lstat(had)
 		if err == nil && info.Mode().IsRegular() {
@@ -78,12 +78,12 @@ func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles,
 // accessFiles are the paths of pg_hba.conf and pg_ident.conf.
 type accessFiles struct{ hba, ident string }
 
-// readFormer reads the configuration that a server had before its adoption, and sets the paths in f from it.
-func (f *accessFiles) readFormer(
-	ctx context.Context, inst *instance.Instance, former adopt.Former, running []pg.RunningSetting,
-) (*pgconf.FormerFiles, error) {
-	as, found := inst.SystemUser(), &pgconf.FormerFiles{Values: map[string]string{}}
-	conf, replaced := inst.Data.FormerConfig(former.ConfigFile)
+// readOriginal reads the configuration that a server had before its adoption, and sets the paths in f from it.
+func (f *accessFiles) readOriginal(
+	ctx context.Context, inst *instance.Instance, former adopt.Original, running []pg.RunningSetting,
+) (*pgconf.OriginalFiles, error) {
+	as, found := inst.SystemUser(), &pgconf.OriginalFiles{Values: map[string]string{}}
+	conf, replaced := inst.Data.OriginalConfig(former.ConfigFile)
 	if replaced { // it may include other files in the data directory
 		beside := filepath.Join(inst.DataDir(), "ram.former.conf")
 		if err := as.Copy(conf, beside); err != nil {
@@ -105,7 +105,7 @@ func (f *accessFiles) readFormer(
 			}
 		}
 	}
-	auto, _ := inst.Data.FormerConfig(filepath.Join(inst.DataDir(), "postgresql.auto.conf"))
+	auto, _ := inst.Data.OriginalConfig(filepath.Join(inst.DataDir(), "postgresql.auto.conf"))
 	text, _, err := as.ReadFile(auto)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (f *accessFiles) readFormer(
 		if err != nil {
 			return nil, fmt.Errorf("could not read the configuration from before the adoption: %w", err)
 		}
-		kept, replaced := inst.Data.FormerConfig(path)
+		kept, replaced := inst.Data.OriginalConfig(path)
 		if replaced {
 			*file.path = filepath.Join(inst.DataDir(), filepath.Base(path))
 		} else if err := as.Do(func() (err error) { kept, err = filepath.EvalSymlinks(path); return err }); err != nil {

@@ -27,8 +27,8 @@ type passwords struct {
 	// version is the version of the secrets that the server has applied.
 	version uint64
 	// old is set while the upstream still has the passwords that precede the version in looked.
-	old    bool
-	looked uint64
+	old            bool
+	checkedVersion uint64
 }
 
 // passwordKeeper takes the server through a rotation of the cluster's passwords. It is safe for concurrent use.
@@ -132,8 +132,8 @@ func (k *passwordKeeper) replicatedPasswords(
 	k.mu.Lock()
 	before := k.passwords
 	k.mu.Unlock()
-	next := passwords{version: before.version, old: true, looked: rec.Rotation.Version}
-	first, streaming := before.looked != next.looked, observed.Server.Receiver.Streaming()
+	next := passwords{version: before.version, old: true, checkedVersion: rec.Rotation.Version}
+	first, streaming := before.checkedVersion != next.checkedVersion, observed.Server.Receiver.Streaming()
 	switch {
 	case a.Upstream == nil, first && streaming:
 		return next, nil // the change will probably be replicated soon
@@ -142,7 +142,7 @@ func (k *passwordKeeper) replicatedPasswords(
 	}
 	ctx, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	source := pgconf.UpstreamConninfo(a, state.ReplicationRole, k.authoritiesFile())
+	source := pgconf.UpstreamConninfo(a, state.ReplicationRole, k.caFile())
 	source["application_name"] = "ramd"
 	accepted, err := standby.AcceptsPassword(ctx, source, rec.Secrets.Replication)
 	next.old = !accepted
@@ -166,9 +166,9 @@ func replacePasswords(ctx context.Context, inst *instance.Instance, previous, la
 	return nil
 }
 
-// replaceFormerPassword sets the current password of pg.Superuser if it has a retired one, as after a restore of an
+// replaceRetiredPassword sets the current password of pg.Superuser if it has a retired one, as after a restore of an
 // older backup. A manually set password is kept.
-func replaceFormerPassword(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
+func replaceRetiredPassword(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
 	latest := rolesOf(rec.Secrets)[0]
 	have, err := inst.Roles.RoleState(ctx, latest)
 	for _, former := range rec.Rotation.Retired {

@@ -9,7 +9,7 @@ import (
 )
 
 // After all nodes were killed, the cluster would otherwise forget the old passwords before a primary has replaced them.
-func TestAStoppedServerHasNotTakenOverNewPasswords(t *testing.T) {
+func TestStoppedServerHasNotAppliedNewPasswords(t *testing.T) {
 	m, stopped := &passwordKeeper{}, nodeplan.HostState{Server: pg.Server{State: pg.ServerStopped}}
 	rec := &state.Record{SystemID: 7, Rotation: state.Rotation{Version: 2, Previous: &state.Secrets{}}}
 	for _, role := range []state.Role{state.RolePrimary, state.RoleStandby, ""} {

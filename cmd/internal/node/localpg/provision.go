@@ -34,10 +34,10 @@ func (pr *provisioner) clone(ctx context.Context, inst *instance.Instance, a sta
 	if err := pr.control.writeSecretFiles(inst, a); err != nil {
 		return err
 	}
-	retain, diverged := pr.whyRetain(a)
+	retain, diverged := pr.retainReason(a)
 	return inst.Clone(ctx, standby.CloneOptions{
 		Generation: a.Generation, SystemID: a.SystemID,
-		Source:   pgconf.UpstreamConninfo(a, state.ReplicationRole, pr.authoritiesFile()),
+		Source:   pgconf.UpstreamConninfo(a, state.ReplicationRole, pr.caFile()),
 		Password: secrets.Replication, Slot: a.Upstream.Slot, Files: pr.initialConfig(inst, a), Progress: progress,
 		Retain: retain, Diverged: diverged,
 	})
@@ -51,7 +51,7 @@ func (pr *provisioner) rewind(ctx context.Context, inst *instance.Instance, a st
 	restoreWAL, disableRestore := pr.archive.enableRestoreCommand()
 	defer disableRestore()
 	o := pr.rewindOptions(a, secrets)
-	o.KeepWAL, o.RestoreWAL, o.Progress = pr.whyKeepWAL(ctx, a), restoreWAL, progress
+	o.KeepWAL, o.RestoreWAL, o.Progress = pr.keepWALReason(ctx, a), restoreWAL, progress
 	err := inst.Rewind(ctx, o)
 	if errors.Is(err, standby.ErrRewindImpossible) {
 		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
@@ -68,8 +68,8 @@ func (pr *provisioner) useCopy(ctx context.Context, inst *instance.Instance, a s
 	if err := pr.control.writeSecretFiles(inst, a); err != nil {
 		return err
 	}
-	err := inst.UseCopy(ctx, pr.rewindOptions(a, secrets))
-	if errors.Is(err, standby.ErrCopyUnusable) {
+	err := inst.UsePreseeded(ctx, pr.rewindOptions(a, secrets))
+	if errors.Is(err, standby.ErrPreseededUnusable) {
 		return fmt.Errorf("%w: %w", agent.ErrImpossible, err)
 	}
 	return err
@@ -79,8 +79,8 @@ func (pr *provisioner) rewindOptions(a state.Assignment, secrets state.Secrets) 
 	return standby.RewindOptions{Source: pr.primaryConninfo(a), Password: secrets.Superuser, Generation: a.Generation, Term: a.Term}
 }
 
-// hasFormerData reports whether the previous data directory still exists after this node's data has moved.
-func (pr *provisioner) hasFormerData(a state.Assignment) bool {
+// hasPreviousData reports whether the previous data directory still exists after this node's data has moved.
+func (pr *provisioner) hasPreviousData(a state.Assignment) bool {
 	if a.MovedFrom == nil {
 		return false
 	}
@@ -88,17 +88,17 @@ func (pr *provisioner) hasFormerData(a state.Assignment) bool {
 	if err != nil {
 		return false
 	}
-	found, err := datadir.StateOf(as, pr.formerDataDir(a))
+	found, err := datadir.StateOf(as, pr.previousDataDir(a))
 	return err == nil && found == pg.DirCluster
 }
 
-func (pr *provisioner) formerDataDir(a state.Assignment) string {
+func (pr *provisioner) previousDataDir(a state.Assignment) string {
 	return pr.dataDirOf(state.Server{DataDir: *a.MovedFrom})
 }
 
-func (pr *provisioner) removeFormerData(inst *instance.Instance, a state.Assignment) error {
+func (pr *provisioner) removePreviousData(inst *instance.Instance, a state.Assignment) error {
 	if a.MovedFrom == nil {
 		return nil
 	}
-	return inst.Data.RemoveFormer(pr.formerDataDir(a))
+	return inst.Data.RemovePrevious(pr.previousDataDir(a))
 }

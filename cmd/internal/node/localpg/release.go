@@ -147,7 +147,7 @@ const releasedStartTimeout = time.Minute
 func (rl *releaser) startReleased(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, r *released,
 ) (conn *pgx.Conn, err error) {
-	if _, is := inst.Sessions.Outside(); !is {
+	if _, is := inst.Sessions.ExternalServer(); !is {
 		if a.Role == state.RolePrimary {
 			if _, err := rl.lease.remaining(a.Term); err != nil {
 				return nil, err
@@ -165,7 +165,7 @@ func (rl *releaser) startReleased(
 	}
 	var server outside.Server
 	if err == nil {
-		server, err = r.Server.AwaitReady(ctx, inst.SystemUser(), inst.DataDir(), inst.Sessions.Outside, releasedStartTimeout)
+		server, err = r.Server.AwaitReady(ctx, inst.SystemUser(), inst.DataDir(), inst.Sessions.ExternalServer, releasedStartTimeout)
 	}
 	if err == nil {
 		conn, err = server.Login(inst.SystemUser(), a.Release.Superuser, a.Server.Version).Connect(ctx)
@@ -174,8 +174,8 @@ func (rl *releaser) startReleased(
 		return conn, nil
 	}
 	refused := new(pgconn.PgError)
-	if _, runs := inst.Sessions.Outside(); !runs {
-		return nil, errors.Join(err, rl.keepUnreleased(ctx, inst, a, *r, err))
+	if _, runs := inst.Sessions.ExternalServer(); !runs {
+		return nil, errors.Join(err, rl.rollBack(ctx, inst, a, *r, err))
 	} else if errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28") { // invalid authorization
 		return nil, fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w",
 			a.Release.Superuser, err)
@@ -197,8 +197,8 @@ func (r *released) start(ctx context.Context, inst *instance.Instance) error {
 	return r.Server.Start(ctx, as, inst.DataDir())
 }
 
-// keepUnreleased restarts the server with ramd's configuration after it failed to start without ram.
-func (rl *releaser) keepUnreleased(ctx context.Context, inst *instance.Instance, a state.Assignment, r released, failure error) error {
+// rollBack restarts the server with ramd's configuration after it failed to start without ram.
+func (rl *releaser) rollBack(ctx context.Context, inst *instance.Instance, a state.Assignment, r released, failure error) error {
 	if ctx.Err() != nil {
 		return nil // ramd is exiting or the cluster was paused; the release resumes later
 	}
@@ -209,7 +209,7 @@ func (rl *releaser) keepUnreleased(ctx context.Context, inst *instance.Instance,
 		}
 	}
 	for _, file := range r.Files { // those in the data directory are written again below
-		if err := file.PutBack(inst.SystemUser()); err != nil {
+		if err := file.Restore(inst.SystemUser()); err != nil {
 			rl.log.Error().Err(err).Str("path", file.Path).Msg("could not restore the original configuration file")
 		}
 	}
@@ -227,7 +227,7 @@ func (rl *releaser) keepUnreleased(ctx context.Context, inst *instance.Instance,
 func (r released) removeOthers(inst *instance.Instance) error {
 	as := inst.SystemUser()
 	for _, file := range r.Files {
-		if err := file.KeepReplaced(as); err != nil {
+		if err := file.SaveReplaced(as); err != nil {
 			return err
 		}
 	}
@@ -235,13 +235,13 @@ func (r released) removeOthers(inst *instance.Instance) error {
 	if err != nil {
 		return err
 	}
-	paths, err := as.Beginning(filepath.Join(inst.DataDir(), "ram."))
+	paths, err := as.PathsWithPrefix(filepath.Join(inst.DataDir(), "ram."))
 	for _, name := range names {
 		path := filepath.Join(inst.DataDir(), name)
 		if slices.ContainsFunc(r.Files, func(f outside.ConfigFile) bool { return f.Path == path }) {
 			continue
 		}
-		former, _ := inst.Data.FormerConfig(path) // the user may have left a file there without using it
+		former, _ := inst.Data.OriginalConfig(path) // the user may have left a file there without using it
 		if restored := as.Copy(former, path); errors.Is(restored, fs.ErrNotExist) {
 			paths = append(paths, path)
 		} else {
@@ -283,18 +283,18 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 		return r, err
 	}
 	r.Server.Args, r.Server.Log = []string{r.Server.Args[0], "-D", inst.DataDir()}, inst.LogFile() // for output before logging_collector starts
-	var former *adopt.Former
+	var former *adopt.Original
 	if c.ReleaseTo == spec.ReleaseToPatroni { // Patroni has all settings in its own configuration
 		host.Patroni, err = rl.patroniHost(ctx, inst, a, secrets.Replication)
 	} else {
-		former, err = r.useFormer(inst)
+		former, err = r.useOriginal(inst)
 	}
 	if err != nil {
 		return r, err
 	}
 	access := accessFiles{hba: filepath.Join(inst.DataDir(), "pg_hba.conf"), ident: filepath.Join(inst.DataDir(), "pg_ident.conf")}
 	if former != nil {
-		if host.Former, err = access.readFormer(ctx, inst, *former, host.Running); err != nil {
+		if host.Original, err = access.readOriginal(ctx, inst, *former, host.Running); err != nil {
 			return r, err
 		}
 	}
@@ -304,11 +304,11 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 			return r, err
 		}
 	}
-	err = inst.Process.TryStart(ctx, pg.ConfigFiles{Managed: files.InForce})
-	if errors.Is(err, instance.ErrWouldNotStart) || errors.Is(err, instance.ErrTrialFailed) {
+	err = inst.Process.TryStart(ctx, pg.ConfigFiles{Managed: files.Effective})
+	if errors.Is(err, instance.ErrWouldNotStart) || errors.Is(err, instance.ErrDryRunFailed) {
 		return r, err
 	}
-	if err := r.addFiles(inst, files, access, host.Former); err != nil {
+	if err := r.addFiles(inst, files, access, host.Original); err != nil {
 		return r, err
 	}
 	line, err := pg.PassfileEntry{User: state.StandbyRole, Password: secrets.Replication}.Line()
@@ -380,7 +380,7 @@ func removeOwn(ctx context.Context, conn *pgx.Conn, a state.Assignment, c *spec.
 		_, slot := pgconf.ReleasedNames(c, n.Name)
 		released = append(released, slot)
 		if a.Role == state.RolePrimary {
-			if err := outside.PassOnSlot(ctx, conn, pg.SlotName(n.Name), slot); err != nil {
+			if err := outside.TransferSlot(ctx, conn, pg.SlotName(n.Name), slot); err != nil {
 				return err
 			}
 		}

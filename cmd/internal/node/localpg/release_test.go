@@ -45,8 +45,8 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer inst.Close()
-			former := adopt.Former{Adopted: true, ConfigFile: filepath.Join(data, c.configFile)}
-			if err := inst.Data.WriteState(adopt.FormerFile, former); err != nil {
+			former := adopt.Original{Adopted: true, ConfigFile: filepath.Join(data, c.configFile)}
+			if err := inst.Data.WriteState(adopt.OriginalFile, former); err != nil {
 				t.Fatal(err)
 			}
 			files := []string{filepath.Join(data, "postgresql.conf"), filepath.Join(data, "custom.conf")}
@@ -62,7 +62,7 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 				}
 			}
 			r := released{Server: outside.Server{Args: []string{"postgres"}}}
-			got, err := r.useFormer(inst)
+			got, err := r.useOriginal(inst)
 			if err != nil || (got != nil) != c.wantFormer {
 				t.Fatalf("former server: %+v, %v", got, err)
 			}

@@ -64,7 +64,7 @@ func (pr *provisioner) restore(
 		return err
 	}
 	defer source.close()
-	retain, diverged := pr.whyRetain(a)
+	retain, diverged := pr.retainReason(a)
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
 		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby, Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged,
 		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), progress),
@@ -229,14 +229,14 @@ func targetOf(t state.RecoveryTarget) recovery.Target {
 	return recovery.Target{Kind: recovery.TargetLatest}
 }
 
-// placeTablespaces returns, for a new data directory, a function that maps each tablespace to its directory.
-type placeTablespaces func(dataDir string) func(backup.Tablespace) string
+// tablespaceMapper returns, for a new data directory, a function that maps each tablespace to its directory.
+type tablespaceMapper func(dataDir string) func(backup.Tablespace) string
 
 // tablespacesFor puts tablespaces in their original locations, or next to them if a retained data directory still uses
 // them.
-func tablespacesFor(inst *instance.Instance, generation uint64) placeTablespaces {
+func tablespacesFor(inst *instance.Instance, generation uint64) tablespaceMapper {
 	return func(string) func(backup.Tablespace) string {
-		place := inst.Data.PlaceTablespaces(generation)
+		place := inst.Data.TablespaceLocator(generation)
 		return func(t backup.Tablespace) string { return place(t.Location) }
 	}
 }
@@ -250,7 +250,7 @@ func scratchTablespaces(dataDir string) func(backup.Tablespace) string {
 
 // fetchBackup returns a function that writes the files of a backup into a directory.
 func (env *environment) fetchBackup(
-	inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces placeTablespaces,
+	inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces tablespaceMapper,
 	progress func(done, total pg.Bytes),
 ) func(context.Context, string, int, int) error {
 	return func(ctx context.Context, dir string, _, _ int) error {
@@ -263,7 +263,7 @@ func (env *environment) fetchBackup(
 
 // CheckRestore returns the reason why this node could not restore the backup that an assignment names, or an empty
 // string. It changes nothing, and serves to avoid stopping a server for an unusable backup.
-func (ck *Checker) CheckRestore(ctx context.Context, a state.Assignment) (whyNot string) {
+func (ck *Checker) CheckRestore(ctx context.Context, a state.Assignment) (reason string) {
 	err := ck.checkRestore(ctx, a)
 	if err == nil || ctx.Err() != nil {
 		return "" // a canceled check does not show that the restore would fail

@@ -100,7 +100,7 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 	secrets, _ := s.passwords.secrets()
 	if s.inst != nil {
 		s.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
-		s.inst.Sessions.SetOutsideRole(s.outsideRole())
+		s.inst.Sessions.SetExternalRole(s.outsideRole())
 	}
 	if s.inst != nil && s.instServer == want {
 		return s.inst, nil
@@ -110,7 +110,7 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 			return s.inst, nil
 		}
 	}
-	if err := s.policy.refusedOf(want).any(); err != nil {
+	if err := s.policy.check(want).any(); err != nil {
 		return nil, err
 	}
 	inst, err := instance.Open(instance.Config{
@@ -121,7 +121,7 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 	if err != nil {
 		return nil, err
 	}
-	inst.Sessions.SetOutsideRole(s.outsideRole())
+	inst.Sessions.SetExternalRole(s.outsideRole())
 	s.policy.rememberUsed(want)
 	if s.inst != nil {
 		s.inst.Close()
@@ -149,7 +149,7 @@ func (s *Server) Instance(ctx context.Context) (*instance.Instance, error) {
 // does not allow it.
 func (s *Server) User() (sysuser.User, error) {
 	server := s.address()
-	if err := s.policy.refusedOf(server).user; err != nil {
+	if err := s.policy.check(server).user; err != nil {
 		return sysuser.User{}, err
 	}
 	return sysuser.LookUp(server.User)

@@ -133,13 +133,13 @@ func (c *controller) socketDirs(inst *instance.Instance, a state.Assignment) ([]
 	return pgconf.SocketDirs(a, host), inst.Data.WriteConfig(pgconf.FilesFor(a, host))
 }
 
-// trialTimeout limits the dry run of new settings. After a timeout the server is restarted with the settings unchecked.
-const trialTimeout = 10 * time.Second
+// dryRunTimeout limits the dry run of new settings. After a timeout the server is restarted with the settings unchecked.
+const dryRunTimeout = 10 * time.Second
 
 // stopToRestart stops the server for a restart that an assignment requests, unless PostgreSQL would not start again. In
 // that case the server keeps running with its current settings.
 func (c *controller) stopToRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
-	reason := c.whyNotRestart(ctx, inst, a)
+	reason := c.restartBlocker(ctx, inst, a)
 	if reason == "" {
 		if a.Role != state.RolePrimary {
 			return c.stopWithoutReaders(ctx, inst)
@@ -157,23 +157,23 @@ func (c *controller) stopToRestart(ctx context.Context, inst *instance.Instance,
 
 // TryStart returns the reason why the server, which may be running, would not start with the
 // settings of an assignment, or an empty string. It may be called at any time.
-func (m *Manager) TryStart(ctx context.Context, a state.Assignment) (whyNot string) {
+func (m *Manager) TryStart(ctx context.Context, a state.Assignment) (reason string) {
 	inst := m.Server.opened()
 	if inst == nil {
 		return ""
 	}
-	return m.control.whyNotRestart(ctx, inst, a)
+	return m.control.restartBlocker(ctx, inst, a)
 }
 
-// whyNotRestart returns the reason why the server would not start with the assigned settings,
+// restartBlocker returns the reason why the server would not start with the assigned settings,
 // or an empty string.
-func (c *controller) whyNotRestart(ctx context.Context, inst *instance.Instance, a state.Assignment) string {
+func (c *controller) restartBlocker(ctx context.Context, inst *instance.Instance, a state.Assignment) string {
 	observed, current := c.latest.observation(), c.latest.currentAssignment()
 	server := observed.Server
 	// A declared slot is dropped before a server gets settings with which it cannot have the slot.
 	server.LogicalSlots = slices.DeleteFunc(slices.Clone(server.LogicalSlots), func(s pg.Slot) bool { return current.Declares(s.Name) })
-	if obstacles := pgconf.StartObstacles(a.Settings, server, a.Server.Version); len(obstacles) > 0 {
-		return obstacles[0]
+	if blockers := pgconf.StartBlockers(a.Settings, server, a.Server.Version); len(blockers) > 0 {
+		return blockers[0]
 	}
 	if port, known := observed.Server.Settings[pgconf.PortSetting]; known && port != a.Settings[pgconf.PortSetting] {
 		if err := instance.CheckPort(a.Server.Host, a.Server.Port); err != nil {
@@ -185,10 +185,10 @@ func (c *controller) whyNotRestart(ctx context.Context, inst *instance.Instance,
 	}
 	paths := c.configPaths(inst, a, observed)
 	paths.Rejected = nil
-	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dryRunTimeout)
 	defer cancel()
 	err := inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths))
-	if errors.Is(err, instance.ErrTrialFailed) {
+	if errors.Is(err, instance.ErrDryRunFailed) {
 		paths.Rejected = pgconf.RejectSettings(a, c.settings.startSettings().LastStarted, "")
 		if inst.Process.TryStart(ctx, pgconf.FilesFor(a, paths)) == nil {
 			return err.Error()
@@ -216,11 +216,11 @@ func (st *startSettingsStore) rejectSettings(a state.Assignment, reason string) 
 func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
 	found, kept := c.latest.observation().Files, c.latest.observation().KeptDrift
 	failure := start()
-	if ended := failedStart(failure); len(kept) > 0 && ended != nil && ended.Reason == nil {
+	if startErr := failedStart(failure); len(kept) > 0 && startErr != nil && startErr.Reason == nil {
 		failure = start() // the postmaster may have been killed
 	}
-	ended := failedStart(failure)
-	if len(kept) == 0 || ended == nil || ended.Reason != nil && !errors.Is(ended.Reason, serverlog.ErrConfiguration) {
+	startErr := failedStart(failure)
+	if len(kept) == 0 || startErr == nil || startErr.Reason != nil && !errors.Is(startErr.Reason, serverlog.ErrConfiguration) {
 		return failure
 	}
 	writeWithDriftOf := func(files pg.ConfigFiles) error {
@@ -248,11 +248,11 @@ func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Ins
 func (c *controller) startAgain(ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error) error {
 	before := c.settings.startSettings()
 	rejected := pgconf.RejectSettings(a, before.LastStarted, "")
-	ended := failedStart(failure)
-	if ended == nil || before.Rejected.AppliesTo(a) || len(rejected.Names(a.Server.Version)) == 0 {
+	startErr := failedStart(failure)
+	if startErr == nil || before.Rejected.AppliesTo(a) || len(rejected.Names(a.Server.Version)) == 0 {
 		return failure
 	}
-	if ended.Reason == nil {
+	if startErr.Reason == nil {
 		c.log.Warn().Err(failure).Msg("PostgreSQL exited during startup for an unknown reason; retrying once")
 		if failure = start(); failedStart(failure) == nil {
 			return failure
@@ -279,9 +279,9 @@ func (c *controller) startAgain(ctx context.Context, inst *instance.Instance, a 
 
 // failedStart returns the StartError in err if the server's settings may have caused it, or nil.
 func failedStart(err error) *instance.StartError {
-	var ended *instance.StartError
-	if !errors.As(err, &ended) || errors.Is(err, serverlog.ErrHistory) || errors.Is(err, serverlog.ErrPortInUse) {
+	var startErr *instance.StartError
+	if !errors.As(err, &startErr) || errors.Is(err, serverlog.ErrHistory) || errors.Is(err, serverlog.ErrPortInUse) {
 		return nil
 	}
-	return ended
+	return startErr
 }

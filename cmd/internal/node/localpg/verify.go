@@ -114,15 +114,15 @@ func describeChecks(c recovery.Checked) string {
 }
 
 const (
-	// tryBackupInterval is how often an unchanged backup is checked again. tryBackupTimeout limits one check.
-	tryBackupInterval = time.Hour
-	tryBackupTimeout  = time.Minute
+	// backupCheckInterval is how often an unchanged backup is checked again. backupCheckTimeout limits one check.
+	backupCheckInterval = time.Hour
+	backupCheckTimeout  = time.Minute
 	// retryBackupAfter is the delay before a check is retried if the repository was unavailable.
 	retryBackupAfter = time.Minute
 )
 
-// triedBackup is the result of this node's attempt to read the newest backup in a repository.
-type triedBackup struct {
+// backupCheck is the result of this node's attempt to read the newest backup in a repository.
+type backupCheck struct {
 	what    string // the backup, the repository and its key
 	problem state.UnusableBackup
 	next    time.Time // time of the next check
@@ -140,7 +140,7 @@ type Backups struct {
 // would otherwise go unnoticed until a restore. It reads a few kilobytes after each change and every hour. It always
 // returns nil.
 func (b *Backups) Watch(ctx context.Context) error {
-	tried := map[string]triedBackup{}
+	tried := map[string]backupCheck{}
 	for clock.Sleep(ctx, specCheckInterval) {
 		rec := b.repositories.Record()
 		if rec.Spec == nil || rec.Job != nil {
@@ -152,7 +152,7 @@ func (b *Backups) Watch(ctx context.Context) error {
 			if !ok {
 				continue
 			}
-			now := b.tryBackup(ctx, r, newest.ID, tried[r.Name])
+			now := b.checkBackup(ctx, r, newest.ID, tried[r.Name])
 			tried[r.Name] = now
 			if now.problem.Reason != "" {
 				problems[r.Name] = now.problem
@@ -172,13 +172,13 @@ func (b *Backups) unusable() map[string]state.UnusableBackup {
 	return b.unusableBackups
 }
 
-// tryBackup checks a backup, unless the previous result is still valid.
-func (b *Backups) tryBackup(ctx context.Context, r spec.Repository, id string, before triedBackup) triedBackup {
-	now := triedBackup{what: fmt.Sprint(id, r.URL, r.Encryption != nil, keyFileVersion(r)), next: time.Now().Add(tryBackupInterval)}
+// checkBackup checks a backup, unless the previous result is still valid.
+func (b *Backups) checkBackup(ctx context.Context, r spec.Repository, id string, before backupCheck) backupCheck {
+	now := backupCheck{what: fmt.Sprint(id, r.URL, r.Encryption != nil, keyFileVersion(r)), next: time.Now().Add(backupCheckInterval)}
 	if now.what == before.what && time.Now().Before(before.next) {
 		return before
 	}
-	ctx, cancel := context.WithTimeout(ctx, tryBackupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, backupCheckTimeout)
 	defer cancel()
 	err := b.readBackup(ctx, r.Name, id)
 	switch {
@@ -202,5 +202,5 @@ func (b *Backups) readBackup(ctx context.Context, repository, id string) error {
 		return err
 	}
 	defer from.Close()
-	return restore.TryKey(ctx, from, id)
+	return restore.CheckKey(ctx, from, id)
 }

@@ -218,7 +218,7 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 		return nil
 	}
 	if s.repository() == "" {
-		return s.reportOfOther()
+		return s.externalReport()
 	}
 	archived := s.archiver.State()
 	report := &state.ArchiveReport{
@@ -231,9 +231,9 @@ func (s *walService) report(r *state.Report) *state.ArchiveReport {
 	return report
 }
 
-// reportOfOther returns the backlog of an external archiving tool, or nil if the spec configures none.
-func (s *walService) reportOfOther() *state.ArchiveReport {
-	if !pgconf.ArchivedByOther(s.repositories.Record().Assignments[s.archive.node]) {
+// externalReport returns the backlog of an external archiving tool, or nil if the spec configures none.
+func (s *walService) externalReport() *state.ArchiveReport {
+	if !pgconf.HasExternalArchiver(s.repositories.Record().Assignments[s.archive.node]) {
 		return nil
 	}
 	waiting := s.archiver.State()

@@ -46,10 +46,10 @@ func (h *host) restart(conn *pgx.Conn) {
 	h.waits(query)
 	h.server.MustStop(h.T)
 	h.server.MustStart(h.T)
-	h.goesOn(query)
+	h.wantCompleted(query)
 }
 
-func TestWhatClientsDoInTransactionMode(t *testing.T) {
+func TestTransactionMode(t *testing.T) {
 	h := newHost(t)
 	conn := h.mustConnect(h.pooler.Port)
 	t.Run("a hold waits for a COPY", func(t *testing.T) {
@@ -71,8 +71,8 @@ func TestWhatClientsDoInTransactionMode(t *testing.T) {
 		h.waits(held)
 		fmt.Fprintln(rows, 2)
 		rows.Close()
-		h.goesOn(copied)
-		h.goesOn(held)
+		h.wantCompleted(copied)
+		h.wantCompleted(held)
 		h.restart(conn)
 		if got := h.server.SQL(t, "SELECT sum(n) FROM public.copied"); got != "3" {
 			t.Errorf("the sum of the rows is %s", got)
@@ -96,7 +96,7 @@ func TestWhatClientsDoInTransactionMode(t *testing.T) {
 		if _, err := conn.PgConn().Prepare(t.Context(), "one", "SELECT 1", nil); err != nil {
 			t.Fatal(err)
 		}
-		h.hold(patience)
+		h.hold(waitTimeout)
 		h.restart(conn)
 		_, err := conn.PgConn().ExecPrepared(t.Context(), "one", nil, nil, nil).Close()
 		if found := CheckHost(t.Context(), h.rec.Load().Spec); found.Problem != "" || found.KeepsPreparedStatements != (err == nil) {
@@ -108,7 +108,7 @@ func TestWhatClientsDoInTransactionMode(t *testing.T) {
 		if _, err := h.connect(h.pooler.Port, "app", "secret"); err == nil || !strings.Contains(err.Error(), "max_client_conn") {
 			t.Errorf("one client too many: %v", err)
 		}
-		if !h.hold(patience) {
+		if !h.hold(waitTimeout) {
 			t.Error("a transaction runs")
 		}
 		h.restart(conn)
@@ -138,17 +138,17 @@ func TestSessionModeKeepsWhatASessionHasAndHoldsOnlyNewOnes(t *testing.T) {
 	if err := other.QueryRow(t.Context(), "SELECT pg_try_advisory_lock(7) FROM pg_notify('news', '')").Scan(&locked); err != nil || locked {
 		t.Errorf("another client gets the advisory lock: %t, %v", locked, err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	if _, err := listener.WaitForNotification(ctx); err != nil {
 		t.Error(err)
 	}
 
 	began := time.Now()
-	if h.hold(patience) || time.Since(began) >= patience {
+	if h.hold(waitTimeout) || time.Since(began) >= waitTimeout {
 		t.Error("the hold has waited for the end of the sessions")
 	}
-	h.goesOn(h.query(listener))
+	h.wantCompleted(h.query(listener))
 	newcomer := make(chan error, 1)
 	go func() {
 		conn, err := h.connect(h.pooler.Port, "app", "secret")
@@ -160,13 +160,13 @@ func TestSessionModeKeepsWhatASessionHasAndHoldsOnlyNewOnes(t *testing.T) {
 	h.waits(newcomer)
 	h.server.MustStop(t)
 	h.server.MustStart(t)
-	h.goesOn(newcomer)
+	h.wantCompleted(newcomer)
 	if err := <-h.query(listener); err == nil {
 		t.Error("a session goes on although it has lost its lock")
 	}
 }
 
-func TestAPoolerThatCannotHaveItsNewPortSaysSoAndTriesAgain(t *testing.T) {
+func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	h := newHost(t)
 	port := pgtest.FreePort(t)
 	stranger, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
@@ -204,7 +204,7 @@ func TestClientsWaitWhilePostgreSQLIsDown(t *testing.T) {
 	}
 	h := newHost(t)
 	first, second := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)
-	h.goesOn(h.query(first))
+	h.wantCompleted(h.query(first))
 	h.server.MustStop(t)
 	queries := []<-chan error{h.query(first)}
 	time.Sleep(100 * time.Millisecond) // PgBouncer would be refused by now, and turn the next client away
@@ -212,7 +212,7 @@ func TestClientsWaitWhilePostgreSQLIsDown(t *testing.T) {
 	h.waits(queries[1])
 	h.server.MustStart(t)
 	for _, query := range queries {
-		h.goesOn(query)
+		h.wantCompleted(query)
 	}
 }
 

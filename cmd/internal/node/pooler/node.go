@@ -126,7 +126,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	}
 	status, err := n.keepRunning(ctx, rec, s)
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		s.note(rec.Spec.Pooler, status, err)
+		s.recordStatus(rec.Spec.Pooler, status, err)
 	}
 	return true
 }

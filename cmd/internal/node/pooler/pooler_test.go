@@ -34,8 +34,8 @@ func TestMain(m *testing.M) {
 	pgtest.Main(m)
 }
 
-// patience is the timeout for expected events. It allows for a heavily loaded machine.
-const patience = time.Minute
+// waitTimeout is the timeout for expected events. It allows for a heavily loaded machine.
+const waitTimeout = time.Minute
 
 // messages collects the warnings that a Node has logged.
 type messages struct {
@@ -85,7 +85,7 @@ func newHost(t *testing.T) *host {
 	h.server.SQL(t, "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	h.server.SQL(t, "CREATE DATABASE broken")
 	h.server.SQL(t, "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'broken'") // as an interrupted DROP DATABASE leaves it
-	h.pooler.Port, h.pooler.ReadPort, h.pooler.HoldTimeout = pgtest.FreePort(t), pgtest.FreePort(t), spec.Duration(patience)
+	h.pooler.Port, h.pooler.ReadPort, h.pooler.HoldTimeout = pgtest.FreePort(t), pgtest.FreePort(t), spec.Duration(waitTimeout)
 	desired := spec.NewCluster("test")
 	desired.Nodes, desired.Pooler = []spec.Node{spec.NewNode("a", 1)}, &h.pooler
 	rec := &state.Record{
@@ -140,7 +140,7 @@ func (h *host) connect(port int, role, password string) (*pgx.Conn, error) {
 		return nil, err
 	}
 	config.User, config.Password, config.DefaultQueryExecMode = role, password, pgx.QueryExecModeExec
-	ctx, cancel := context.WithTimeout(h.Context(), patience)
+	ctx, cancel := context.WithTimeout(h.Context(), waitTimeout)
 	defer cancel()
 	return pgx.ConnectConfig(ctx, config)
 }
@@ -177,7 +177,7 @@ func (h *host) holdFor(limit time.Duration) pgbouncer.Response {
 func (h *host) query(conn *pgx.Conn) <-chan error {
 	done := make(chan error, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		_, err := conn.Exec(ctx, "SELECT 1")
 		done <- err
@@ -194,14 +194,14 @@ func (h *host) waits(query <-chan error) {
 	}
 }
 
-func (h *host) goesOn(query <-chan error) {
+func (h *host) wantCompleted(query <-chan error) {
 	h.Helper()
 	if err := <-query; err != nil {
 		h.Error(err)
 	}
 }
 
-func TestWhoMayLogIn(t *testing.T) {
+func TestClientAuthentication(t *testing.T) {
 	h := newHost(t)
 	for _, c := range []struct {
 		rule, role, password string
@@ -253,7 +253,7 @@ func TestClientsThatWaitForAConnectionAreReported(t *testing.T) {
 	if err := tx.Commit(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	h.goesOn(query)
+	h.wantCompleted(query)
 	pgtest.WaitFor(t, "no client waits", func() bool {
 		h.node.AddToReport(&r)
 		return r.Pooler.Waiting == 0 && r.Pooler.LongestWait == 0
@@ -264,19 +264,19 @@ func TestAHoldEnds(t *testing.T) {
 	h := newHost(t)
 	conn := h.mustConnect(h.pooler.Port)
 	t.Run("when the primary was restarted", func(t *testing.T) {
-		if !h.hold(patience) {
+		if !h.hold(waitTimeout) {
 			t.Error("a transaction runs")
 		}
 		h.restart(conn)
 	})
 	t.Run("when the change does not take place", func(t *testing.T) {
-		h.hold(patience)
+		h.hold(waitTimeout)
 		query := h.query(conn)
 		h.waits(query)
 		if err := h.node.Resume(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		h.goesOn(query)
+		h.wantCompleted(query)
 	})
 	t.Run("by itself after some time, and a transaction that runs on is not disturbed", func(t *testing.T) {
 		slow := h.mustConnect(h.pooler.Port)
@@ -296,7 +296,7 @@ func TestAHoldEnds(t *testing.T) {
 			if err == nil && a.Status.Held && len(a.Open) > 0 {
 				break
 			}
-			if limit > patience/4 {
+			if limit > waitTimeout/4 {
 				t.Fatalf("clients are not held, or no transaction is open: %+v, %v", a, err)
 			}
 			t.Logf("a hold of %s is too short for this machine: %+v, %v", limit, a, err)
@@ -315,7 +315,7 @@ func TestAHoldEnds(t *testing.T) {
 		if since := time.Since(starts[a.Open[0].PID]); err != nil || len(starts) != 1 || since < limit || since > time.Hour {
 			t.Errorf("transactions began at %v, %v", starts, err)
 		}
-		h.goesOn(h.query(conn))
+		h.wantCompleted(h.query(conn))
 		if took := time.Since(began); took < 2*limit {
 			t.Errorf("a client went on after %s, before the end of the hold", took)
 		}
@@ -385,7 +385,7 @@ func TestAPoolersRoleThatOwnsSomethingStays(t *testing.T) {
 }
 
 // Stop cannot reach a process that does not listen yet.
-func TestAProcessIsNotLeftBehindWhenRamdEndsDuringItsStart(t *testing.T) {
+func TestNoProcessLeaksWhenRamdExitsDuringItsStart(t *testing.T) {
 	h := newHost(t)
 	settings, err := h.node.settings(t.Context(), h.rec.Load(), h.server.Instance)
 	if err != nil {
@@ -400,7 +400,7 @@ func TestAProcessIsNotLeftBehindWhenRamdEndsDuringItsStart(t *testing.T) {
 		t.Error("the start was not interrupted")
 	}
 	for range 30 {
-		if _, err := (pgbouncer.Client{Dir: dir}).Status(t.Context()); !refused(err) {
+		if _, err := (pgbouncer.Client{Dir: dir}).Status(t.Context()); !isDialError(err) {
 			t.Fatalf("a process is left: %v", errors.Join(err, s.stop(t.Context())))
 		}
 		time.Sleep(100 * time.Millisecond)

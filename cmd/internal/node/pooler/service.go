@@ -54,8 +54,8 @@ func (s *service) setReport(r *state.PoolerReport) {
 	s.report = r
 }
 
-// note stores the status for the next report, and logs a new problem.
-func (s *service) note(p *spec.Pooler, status pgbouncer.Status, err error) {
+// recordStatus stores the status for the next report, and logs a new problem.
+func (s *service) recordStatus(p *spec.Pooler, status pgbouncer.Status, err error) {
 	report := state.PoolerReport{
 		Problem: status.Problem, Port: p.Port, Version: status.Version, Server: status.Server, Held: status.Held,
 		Clients: status.Clients, Waiting: status.Waiting, LongestWait: status.LongestWait, Connections: status.Connections,
@@ -82,7 +82,7 @@ func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, 
 	case err == nil && (hook || a.Status.Version != ""):
 		return a.Status, nil
 	}
-	notRunning := refused(err)
+	notRunning := isDialError(err)
 	if err != nil && !notRunning {
 		return pgbouncer.Status{}, err
 	}
@@ -143,13 +143,13 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 	}
 	go func() { _ = cmd.Wait() }() // reaps the process if it exits before ramd
 	defer context.AfterFunc(ctx, func() { _ = out.SetReadDeadline(time.Unix(1, 0)) })()
-	var said pgbouncer.Response
-	if err := json.NewDecoder(io.LimitReader(out, pgbouncer.MaxResponse)).Decode(&said); err != nil {
+	var resp pgbouncer.Response
+	if err := json.NewDecoder(io.LimitReader(out, pgbouncer.MaxResponse)).Decode(&resp); err != nil {
 		_ = cmd.Process.Kill() // ramd may be about to exit, and cannot send a stop request yet
 		return fmt.Errorf("the pooler exited without a response; see %s", logs.Name())
 	}
-	if said.Error != "" {
-		return errors.New(said.Error)
+	if resp.Error != "" {
+		return errors.New(resp.Error)
 	}
 	return nil
 }
@@ -157,14 +157,14 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 // stop stops PgBouncer and its supervisor.
 func (s *service) stop(ctx context.Context) error {
 	_, err := (pgbouncer.Client{Dir: s.dir}).Stop(ctx)
-	if refused(err) || errors.Is(err, io.EOF) {
+	if isDialError(err) || errors.Is(err, io.EOF) {
 		return nil
 	}
 	return err
 }
 
-// refused reports whether no process listens on the socket.
-func refused(err error) bool {
+// isDialError reports whether no process listens on the socket.
+func isDialError(err error) bool {
 	var failed *net.OpError
 	return errors.As(err, &failed) && failed.Op == "dial"
 }
@@ -179,7 +179,7 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 	if err != nil || a.Idle || notRunning || p.Mode != spec.PoolTransactions {
 		return nil, err
 	}
-	if p.HoldTimeoutAction != spec.HoldGiveUp {
+	if p.HoldTimeoutAction != spec.HoldFail {
 		s.cfg.Logger.Warn().Dur("waited", limit).
 			Msg("starting a planned change of the primary although transactions are open; they will be aborted")
 	}

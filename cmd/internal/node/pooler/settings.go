@@ -41,7 +41,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 		return s, errors.New("this node has no PostgreSQL yet")
 	}
 	if own.TLS >= state.TLSOffered {
-		s.Config.RequireTLS = pooling.InsistsOnTLS(rec.Spec.Postgres.HBA)
+		s.Config.RequireTLS = pooling.RequiresTLS(rec.Spec.Postgres.HBA)
 		s.Config.Certificate, s.Config.Key = inst.CertificateFile(), inst.CertificateFile()
 		if own.TLSCAFile != "" {
 			s.Config.Certificate = inDir(inst.DataDir(), own.Settings["ssl_cert_file"])
@@ -49,7 +49,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 		}
 	}
 	if own.TLS >= state.TLSVerified {
-		s.Config.Authorities = cmp.Or(own.TLSCAFile, filepath.Join(n.cfg.DataDir, transport.AuthoritiesFile))
+		s.Config.Authorities = cmp.Or(own.TLSCAFile, filepath.Join(n.cfg.DataDir, transport.CABundleFile))
 	}
 	return s, nil
 }

@@ -19,7 +19,7 @@ func CatalogOf(ctx context.Context, r *backup.Repository) (*state.Catalog, error
 	}
 	history := HistoryOf(ctx, r)
 	c := &state.Catalog{At: time.Now().UTC(), Backups: []state.CatalogBackup{}}
-	for _, e := range withoutMany(entries) {
+	for _, e := range limitUnauthenticated(entries) {
 		c.Backups = append(c.Backups, CatalogEntry(e, history))
 	}
 	return c, nil
@@ -28,20 +28,20 @@ func CatalogOf(ctx context.Context, r *backup.Repository) (*state.Catalog, error
 // maxUnauthenticated limits the unauthenticated backups in the cluster state. An attacker could create any number.
 const maxUnauthenticated = 100
 
-// withoutMany drops all but the newest maxUnauthenticated unauthenticated backups.
-func withoutMany(entries []backup.Entry) []backup.Entry {
-	strange := 0
+// limitUnauthenticated drops all but the newest maxUnauthenticated unauthenticated backups.
+func limitUnauthenticated(entries []backup.Entry) []backup.Entry {
+	unauthenticated := 0
 	for _, e := range entries {
 		if e.Unauthenticated {
-			strange++
+			unauthenticated++
 		}
 	}
 	return slices.DeleteFunc(entries, func(e backup.Entry) bool {
 		if !e.Unauthenticated {
 			return false
 		}
-		strange--
-		return strange >= maxUnauthenticated
+		unauthenticated--
+		return unauthenticated >= maxUnauthenticated
 	})
 }
 

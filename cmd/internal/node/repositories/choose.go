@@ -61,14 +61,14 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 		if !ok {
 			return backup.Entry{}, fmt.Errorf("there is no backup %q: see ramctrl backup list", id)
 		}
-		if reason := whyUnsuitable(named, target); reason != "" {
+		if reason := unsuitableReason(named, target); reason != "" {
 			return backup.Entry{}, fmt.Errorf("backup %s %s: choose another one from ramctrl backup list", named.ID, reason)
 		}
 		return named, nil
 	}
 	explanation := "there is none; make one with ramctrl backup create"
 	for _, e := range slices.Backward(entries) {
-		reason := whyUnsuitable(e, target)
+		reason := unsuitableReason(e, target)
 		if reason == "" && e.Unauthenticated {
 			reason = "is not authentic, so it is only used if you name it"
 		}
@@ -87,12 +87,12 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 // "latest" or empty.
 func IsBackupID(id string) bool { return id != "" && id != state.BackupLatest }
 
-// whyUnsuitable returns the reason why recovery from a backup cannot end at the target, or an
+// unsuitableReason returns the reason why recovery from a backup cannot end at the target, or an
 // empty string.
-func whyUnsuitable(e backup.Entry, t state.RecoveryTarget) string {
+func unsuitableReason(e backup.Entry, t state.RecoveryTarget) string {
 	switch {
-	case e.Refused != "":
-		return "is rejected: " + e.Refused
+	case e.Rejected != "":
+		return "is rejected: " + e.Rejected
 	case e.Damaged != "":
 		return "is damaged: " + e.Damaged
 	case e.Verification != nil && !e.Verification.OK:

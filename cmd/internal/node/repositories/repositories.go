@@ -115,7 +115,7 @@ func (s Set) claim(ctx context.Context, name string, repository *backup.Reposito
 	if err := repository.Claim(ctx, owner); err != nil {
 		return err
 	}
-	if err := repository.ConfirmKey(ctx); err != nil {
+	if err := repository.VerifyKey(ctx); err != nil {
 		return err
 	}
 	if used, err := s.usedBefore(block); used || err != nil {

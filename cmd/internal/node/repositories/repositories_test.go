@@ -23,7 +23,7 @@ func TestChoose(t *testing.T) {
 	entries := []backup.Entry{backupOf("old", 1, 1, 0x100), backupOf("abandoned", 2, 1, 0x500)}
 	later := append(entries[:2:2], backupOf("new", 13, 2, 0x400))
 	forged := append(later[:3:3], backupOf("forged", 14, 2, 0x410), backupOf("allowed", 15, 2, 0x420))
-	forged[3].Unauthenticated, forged[3].Refused, forged[4].Unauthenticated = true, "not authenticated", true
+	forged[3].Unauthenticated, forged[3].Rejected, forged[4].Unauthenticated = true, "not authenticated", true
 	named := append(forged[:5:5], backupOf("first", 16, 2, 0x430), backupOf("second", 17, 2, 0x440), backupOf("strange", 18, 2, 0x450))
 	named[5].Name, named[6].Name, named[7].Name, named[7].Unauthenticated = "before-migration", "before-migration", "before-migration", true
 	history, _, err := wal.ParseClusterHistory(2, "1\t0/300\tno recovery target specified\n")

@@ -24,17 +24,17 @@ type auditLog struct {
 	file *os.File
 	// unauthenticated counts requests without a valid token, and forbidden those whose token has an insufficient role. They
 	// are limited separately, so that unauthenticated clients cannot crowd out the other entries.
-	strangers, forbidden refusals
+	unauthenticated, forbidden rejections
 }
 
 // rejections counts the requests rejected since minute.
-type refusals struct {
-	refused int
-	minute  time.Time
+type rejections struct {
+	count  int
+	minute time.Time
 }
 
-// maxRefusedPerMinute limits the logged rejections of each kind, so that unprivileged clients cannot fill the disk.
-const maxRefusedPerMinute = 10
+// maxRejectedPerMinute limits the logged rejections of each kind, so that unprivileged clients cannot fill the disk.
+const maxRejectedPerMinute = 10
 
 func openAudit(path string) (*auditLog, error) {
 	a := &auditLog{path: path}
@@ -80,7 +80,7 @@ func (a *auditLog) Audit(entry api.AuditEntry) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
-	case entry.Status == http.StatusUnauthorized && !a.strangers.allow(&entry):
+	case entry.Status == http.StatusUnauthorized && !a.unauthenticated.allow(&entry):
 		return
 	case entry.Status == http.StatusForbidden && !a.forbidden.allow(&entry):
 		return
@@ -95,16 +95,16 @@ func (a *auditLog) Audit(entry api.AuditEntry) {
 }
 
 // allow reports whether to log a rejection. The first entry of a minute includes the number omitted before it.
-func (r *refusals) allow(entry *api.AuditEntry) bool {
+func (r *rejections) allow(entry *api.AuditEntry) bool {
 	if entry.At.Sub(r.minute) >= time.Minute {
-		if omitted := r.refused - maxRefusedPerMinute; omitted > 0 {
+		if omitted := r.count - maxRejectedPerMinute; omitted > 0 {
 			before := fmt.Sprintf("%d more were rejected since %s", omitted, r.minute.Format(time.RFC3339))
 			entry.Result = strings.TrimPrefix(entry.Result+"; "+before, "; ")
 		}
-		r.minute, r.refused = entry.At, 0
+		r.minute, r.count = entry.At, 0
 	}
-	r.refused++
-	return r.refused <= maxRefusedPerMinute
+	r.count++
+	return r.count <= maxRejectedPerMinute
 }
 
 // Close closes the file.

@@ -30,7 +30,7 @@ func TestRequestsWithoutATokenDoNotFillTheAuditLog(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := strings.Count(string(text), "unauthenticated"); n != maxRefusedPerMinute+1 {
+	if n := strings.Count(string(text), "unauthenticated"); n != maxRejectedPerMinute+1 {
 		t.Errorf("%d requests without a token were logged", n)
 	}
 	if n := strings.Count(string(text), "admin"); n != 20 {

@@ -32,15 +32,15 @@ const (
 )
 
 // auditLogs collects the audit logs of the members. It does not require a leader.
-func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.AuditAnswer, error) {
+func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.AuditResponse, error) {
 	members := m.store.Record().Members
 	if _, ok := members[r.Node]; !ok && r.Node != "" {
-		return api.AuditAnswer{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
+		return api.AuditResponse{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards answer
-	answer := api.AuditAnswer{Entries: []api.AuditEntry{}, Missing: map[string]string{}, Latest: map[string]time.Time{}}
+	resp := api.AuditResponse{Entries: []api.AuditEntry{}, Missing: map[string]string{}, Latest: map[string]time.Time{}}
 	var reading sync.WaitGroup
 	for name, member := range members {
 		if r.Node != "" && r.Node != name {
@@ -56,30 +56,30 @@ func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.Aud
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				answer.Missing[name] = err.Error()
+				resp.Missing[name] = err.Error()
 			}
 			switch {
 			case len(entries) > 0:
-				answer.Latest[name] = entries[len(entries)-1].At
+				resp.Latest[name] = entries[len(entries)-1].At
 			case known:
-				answer.Latest[name] = after
+				resp.Latest[name] = after
 			case err != nil:
-				answer.Latest[name] = time.Now().UTC() // its earlier entries are skipped, also in later requests
+				resp.Latest[name] = time.Now().UTC() // its earlier entries are skipped, also in later requests
 			}
 			for _, e := range entries {
 				e.Node = name
-				answer.Entries = append(answer.Entries, e)
+				resp.Entries = append(resp.Entries, e)
 			}
 		})
 	}
 	reading.Wait()
-	slices.SortStableFunc(answer.Entries, func(a, b api.AuditEntry) int {
+	slices.SortStableFunc(resp.Entries, func(a, b api.AuditEntry) int {
 		return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Node, b.Node))
 	})
-	if more := len(answer.Entries) - r.Limit; more > 0 {
-		answer.Entries, answer.More = answer.Entries[more:], true
+	if more := len(resp.Entries) - r.Limit; more > 0 {
+		resp.Entries, resp.More = resp.Entries[more:], true
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // auditLogOf returns up to r.Limit+1 entries, so that the caller can detect truncation.
@@ -87,12 +87,12 @@ func (m *membership) auditLogOf(ctx context.Context, member state.Member, r api.
 	if member.Name == m.start.Node.Name {
 		return m.readAudit(ctx, r)
 	}
-	err = m.askOther(ctx, member, peer.PathAudit, r, &entries)
+	err = m.callMember(ctx, member, peer.PathAudit, r, &entries)
 	return entries, err
 }
 
-// askOther calls another member on an operator's behalf, and shortens errors for display.
-func (m *membership) askOther(ctx context.Context, member state.Member, path string, in, out any) error {
+// callMember calls another member on an operator's behalf, and shortens errors for display.
+func (m *membership) callMember(ctx context.Context, member state.Member, path string, in, out any) error {
 	err := m.client.CallNode(ctx, ramdOf(member), path, in, out)
 	var request *url.Error
 	switch {

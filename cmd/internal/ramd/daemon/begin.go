@@ -50,13 +50,13 @@ func (o Options) chooseSpec(ctx context.Context) (Start, error) {
 	if why == nil || ctx.Err() != nil || o.SpecPath == "" {
 		return s, err
 	}
-	inForce, revision, readErr := o.readRecord()
+	applied, revision, readErr := o.readRecord()
 	if readErr != nil {
 		return s, err
 	}
-	inForce.problem = fmt.Sprintf("spec file %s on node %s could not be used, so ramd has started with revision %d: %s",
-		o.SpecPath, inForce.Node.Name, revision, firstLine(why))
-	return inForce, nil
+	applied.problem = fmt.Sprintf("spec file %s on node %s could not be used, so ramd has started with revision %d: %s",
+		o.SpecPath, applied.Node.Name, revision, firstLine(why))
+	return applied, nil
 }
 
 // contradiction returns an error if a valid spec would take this node out of its cluster. A plan rejects such a spec,
@@ -72,7 +72,7 @@ func (o Options) contradiction(s Start) error {
 	if !s.Node.Witness {
 		return nil
 	}
-	if inForce, _, err := o.readRecord(); err == nil && !inForce.Node.Witness {
+	if applied, _, err := o.readRecord(); err == nil && !applied.Node.Witness {
 		return fmt.Errorf("it makes node %s a witness, and the node holds data", s.Node.Name)
 	}
 	return nil
@@ -100,7 +100,7 @@ func firstLine(err error) string {
 	return err.Error()
 }
 
-var errNoSpecInForce = errors.New("this node has no applied spec")
+var errNoAppliedSpec = errors.New("this node has no applied spec")
 
 // readRecord returns the applied spec according to this node's Raft log.
 func (o Options) readRecord() (s Start, revision uint64, err error) {
@@ -116,7 +116,7 @@ func (o Options) readRecord() (s Start, revision uint64, err error) {
 	defer log.Close()
 	rec := machine.Record()
 	if o.Node != "" && log.Self.Name != o.Node || rec.Spec == nil {
-		return s, 0, errNoSpecInForce
+		return s, 0, errNoAppliedSpec
 	}
 	o.Node = log.Self.Name
 	source := hclspec.Source{Name: o.SpecPath, Text: hclspec.Encode(rec.Spec)}
@@ -144,7 +144,7 @@ func (o Options) existingDataDirIn(usual string) (string, error) {
 		return err == nil && string(path) != o.absoluteSpecPath() // earlier versions of ramd did not write the file
 	})
 	if len(found) != 1 {
-		return "", errNoSpecInForce
+		return "", errNoAppliedSpec
 	}
 	return filepath.Dir(found[0]), nil
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 )
 
-// removeKeptPatience is how long a request waits for a node to delete retained files. The deletion continues in the
+// removeKeptTimeout is how long a request waits for a node to delete retained files. The deletion continues in the
 // background afterwards.
-const removeKeptPatience = 15 * time.Second
+const removeKeptTimeout = 15 * time.Second
 
 // removeKept handles PathRemoveKept.
 func (m *membership) removeKept(ctx context.Context, paths []string) (done bool, err error) {
@@ -29,7 +29,7 @@ func (m *membership) removeKept(ctx context.Context, paths []string) (done bool,
 	select {
 	case err := <-ended:
 		return true, err
-	case <-time.After(removeKeptPatience):
+	case <-time.After(removeKeptTimeout):
 		return false, nil
 	}
 }

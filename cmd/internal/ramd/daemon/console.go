@@ -35,7 +35,7 @@ func (d *Daemon) serveConsole(ctx context.Context) error {
 		log.Warn().Err(err).Msg("could not start the SQL console; the functions of the pgraft extension will fail on this node")
 		return nil
 	}
-	cluster, err := d.clusterFor(ownRequests{handler: d.requestHandler(), token: d.adminToken, from: "console"})
+	cluster, err := d.clusterFor(localTransport{handler: d.requestHandler(), token: d.adminToken, from: "console"})
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (d *Daemon) serveConsole(ctx context.Context) error {
 }
 
 // clusterFor returns a console's view of the cluster through the given transport.
-func (d *Daemon) clusterFor(requests ownRequests) (consoleCluster, error) {
+func (d *Daemon) clusterFor(requests localTransport) (consoleCluster, error) {
 	client, err := api.NewClient(api.ClientConfig{
 		Addrs: []string{transport.Address(d.start.Node.Host, d.start.Node.Ports.API)}, AttemptTimeout: consoleTimeout,
 		RetryFor: leaderTimeout, Transport: requests,
@@ -96,8 +96,8 @@ func (d *Daemon) serveSQLPort(ctx context.Context) error {
 
 // sqlPort returns the SQL port in the applied spec, or zero if there is none.
 func (d *Daemon) sqlPort() int {
-	if inForce := d.record().Spec; inForce != nil {
-		n, _ := inForce.Node(d.start.Node.Name)
+	if applied := d.record().Spec; applied != nil {
+		n, _ := applied.Node(d.start.Node.Name)
 		return n.Ports.SQL
 	}
 	return 0 // no tokens exist yet
@@ -106,7 +106,7 @@ func (d *Daemon) sqlPort() int {
 // clusterOf returns the view of the cluster for the holder of a token. Each statement makes the requests that ramctrl
 // would make with this token from the same address, so the same limits apply and a revocation takes effect immediately.
 func (d *Daemon) clusterOf(ctx context.Context, conn net.Conn, token string) (console.Cluster, error) {
-	cluster, err := d.clusterFor(ownRequests{
+	cluster, err := d.clusterFor(localTransport{
 		handler: d.limits.Handler(d.requestHandler()), token: func() string { return token },
 		from: conn.RemoteAddr().String(), to: conn.LocalAddr(),
 	})
@@ -128,17 +128,17 @@ func (c consoleCluster) Metrics(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	answer := &ownAnswer{header: http.Header{}}
-	c.metrics.ServeHTTP(answer, request)
-	return answer.body.String(), nil
+	resp := &localResponse{header: http.Header{}}
+	c.metrics.ServeHTTP(resp, request)
+	return resp.body.String(), nil
 }
 
 // adminToken returns the current admin token, or "" while this node belongs to no cluster.
 func (d *Daemon) adminToken() string { return d.record().Secrets.AdminToken }
 
-// ownRequests is an in-process transport to ramd's own API. Its requests are handled like those of ramctrl: they are
+// localTransport is an in-process transport to ramd's own API. Its requests are handled like those of ramctrl: they are
 // audited, and forwarded to the leader if necessary. Only forwarding uses the network.
-type ownRequests struct {
+type localTransport struct {
 	handler http.Handler
 	token   func() string
 	// from identifies the client in the audit log. to is the local address of its connection; nil for a Unix socket.
@@ -147,7 +147,7 @@ type ownRequests struct {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (r ownRequests) RoundTrip(request *http.Request) (*http.Response, error) {
+func (r localTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	ctx := request.Context()
 	if r.to != nil {
 		ctx = context.WithValue(ctx, http.LocalAddrContextKey, r.to)
@@ -155,26 +155,26 @@ func (r ownRequests) RoundTrip(request *http.Request) (*http.Response, error) {
 	own := request.Clone(ctx)
 	own.RemoteAddr, own.RequestURI = r.from, request.URL.RequestURI()
 	own.Header.Set("Authorization", "Bearer "+r.token())
-	answer := &ownAnswer{header: http.Header{}, status: http.StatusOK}
-	r.handler.ServeHTTP(answer, own)
+	resp := &localResponse{header: http.Header{}, status: http.StatusOK}
+	r.handler.ServeHTTP(resp, own)
 	if err := request.Context().Err(); err != nil {
 		return nil, err
 	}
 	return &http.Response{
-		StatusCode: answer.status, Header: answer.header, Body: io.NopCloser(&answer.body), Request: request,
+		StatusCode: resp.status, Header: resp.header, Body: io.NopCloser(&resp.body), Request: request,
 		Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 	}, nil
 }
 
-// ownAnswer buffers the response to an in-process request. It implements http.ResponseWriter.
-type ownAnswer struct {
+// localResponse buffers the response to an in-process request. It implements http.ResponseWriter.
+type localResponse struct {
 	header http.Header
 	status int
 	body   bytes.Buffer
 }
 
-func (a *ownAnswer) Header() http.Header { return a.header }
+func (a *localResponse) Header() http.Header { return a.header }
 
-func (a *ownAnswer) WriteHeader(status int) { a.status = status }
+func (a *localResponse) WriteHeader(status int) { a.status = status }
 
-func (a *ownAnswer) Write(p []byte) (int, error) { return a.body.Write(p) }
+func (a *localResponse) Write(p []byte) (int, error) { return a.body.Write(p) }

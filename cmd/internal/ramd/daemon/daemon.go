@@ -121,7 +121,7 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 	}
 	self := transport.Member{Cluster: s.Spec.Name, Node: s.Node.Name}
 	d.credentials = transport.NewCredentials(self, d.secrets)
-	d.credentials.ProveToTokens(d.tokenHash)
+	d.credentials.ServeTokenCAs(d.tokenHash)
 	d.credentials.ServeClients(clientNames(s.Node), func() transport.CertificateFiles {
 		rules := d.clientRules()
 		return transport.CertificateFiles{Certificate: rules.TLSCertFile, Key: rules.TLSKeyFile}

@@ -18,9 +18,9 @@ func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFile
 	defer cancel()
 	if m.leader.Leads() {
 		waitsFor, err = m.applyFileChange(ctx, change)
-		var refusal *api.Error
-		if errors.As(err, &refusal) {
-			err = &peer.StatusError{Status: refusal.Status, Message: refusal.Message}
+		var rejection *api.Error
+		if errors.As(err, &rejection) {
+			err = &peer.StatusError{Status: rejection.Status, Message: rejection.Message}
 		}
 		return waitsFor, err
 	}

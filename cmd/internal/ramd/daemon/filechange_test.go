@@ -72,7 +72,7 @@ func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
 	}
 }
 
-func TestMembersSpeakInTheirOwnNameOnly(t *testing.T) {
+func TestMembersCannotActForOtherNodes(t *testing.T) {
 	a, b := formWithTwo(t)
 	to := ramdIn(a.start.Node)
 	for path, call := range map[string]any{peer.PathReport: state.Report{Node: "c"}, peer.PathLease: failover.LeaseRequest{Node: "c"}} {

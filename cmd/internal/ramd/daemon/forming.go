@@ -41,8 +41,8 @@ type joiner struct {
 	credentials *transport.Credentials
 	// joining are the credentials of this host's cluster key; nil if it has none.
 	joining *transport.Credentials
-	// joinRequests counts the join requests; see askEachMember.
-	asked int
+	// joinRequests counts the join requests; see attemptsPerMember.
+	joinRequests int
 	// otherHasKey reports whether another member has reported a cluster key. It is meaningful only on the leader.
 	otherHasKey func() bool
 	// bootstrapFingerprint is the fingerprint of the peer token with which this node bootstraps the
@@ -57,7 +57,7 @@ type joiner struct {
 // nodeInfo returns the public description of this ramd.
 func (j *joiner) nodeInfo() peer.NodeInfo {
 	hasState, _ := j.raft.HasState()
-	authority, _ := j.credentials.Authority()
+	authority, _ := j.credentials.CAID()
 	var replaced []string
 	if j.raft.HasQuorum() { // a node that sees its token here retires its data, so require a quorum
 		replaced = j.store.Record().Rotation.Replaced
@@ -73,11 +73,11 @@ func (j *joiner) nodeInfo() peer.NodeInfo {
 
 const (
 	joinInterval = 300 * time.Millisecond
-	// askEachMember is the number of join requests sent to one member before trying the next, since an impostor may be
+	// attemptsPerMember is the number of join requests sent to one member before trying the next, since an impostor may be
 	// listening on its port.
-	askEachMember = 10
-	// askAnyTimeout limits a request to a node that is likely to be down.
-	askAnyTimeout = time.Second
+	attemptsPerMember = 10
+	// discoveryTimeout limits a request to a node that is likely to be down.
+	discoveryTimeout = time.Second
 )
 
 // run returns when this node is a member.
@@ -127,24 +127,24 @@ func (j *joiner) setWaitsFor(reason string) {
 // none does and all initial voters respond, the first voter bootstraps a new cluster. The reason describes what still
 // blocks the membership.
 func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error) {
-	answers, silent := j.askAll(ctx)
-	if reason := j.missingKey(answers); reason != "" {
+	responses, silent := j.queryAll(ctx)
+	if reason := j.missingKey(responses); reason != "" {
 		return reason, nil
 	}
-	members := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return !answers[n.Name].HasState })
+	members := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return !responses[n.Name].HasState })
 	if len(members) > 0 {
-		n := members[j.asked/askEachMember%len(members)]
-		j.asked++
-		if cluster := answers[n.Name].Cluster; cluster != j.start.Spec.Name {
+		n := members[j.joinRequests/attemptsPerMember%len(members)]
+		j.joinRequests++
+		if cluster := responses[n.Name].Cluster; cluster != j.start.Spec.Name {
 			return fmt.Sprintf("node %s at %s belongs to cluster %q: correct the spec", n.Name, n.Host, cluster), nil
 		}
-		return j.join(ctx, n, answers), nil
+		return j.join(ctx, n, responses), nil
 	}
 	voters := j.start.Spec.Voters()
 	if reason := j.awaited(silent); reason != "" {
 		return reason, nil
 	}
-	for name, info := range answers {
+	for name, info := range responses {
 		if slices.Contains(voters, name) && !slices.Equal(info.Voters, voters) {
 			return fmt.Sprintf("node %s was started with a spec whose voters are %s, here they are %s: start all nodes with the same spec",
 				name, strings.Join(info.Voters, ", "), strings.Join(voters, ", ")), nil
@@ -153,44 +153,44 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 	if founder := voters[0]; founder != j.start.Node.Name {
 		return fmt.Sprintf("waiting for node %s to form the cluster", founder), nil
 	}
-	return j.bootstrap(ctx, answers)
+	return j.bootstrap(ctx, responses)
 }
 
-// askAll fetches the NodeInfo of all other nodes in the spec concurrently. The silent map holds an error for each node
+// queryAll fetches the NodeInfo of all other nodes in the spec concurrently. The silent map holds an error for each node
 // that did not respond, or responded under another name.
-func (j *joiner) askAll(ctx context.Context) (answers map[string]peer.NodeInfo, silent map[string]error) {
-	ctx, cancel := context.WithTimeout(ctx, askAnyTimeout)
+func (j *joiner) queryAll(ctx context.Context) (responses map[string]peer.NodeInfo, silent map[string]error) {
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	type answer struct {
+	type resp struct {
 		name string
 		info peer.NodeInfo
 		err  error
 	}
 	others := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return n.Name == j.start.Node.Name })
-	results := make(chan answer, len(others))
+	results := make(chan resp, len(others))
 	for _, n := range others {
 		go func() {
-			info, err := j.askNode(ctx, n)
+			info, err := j.queryNode(ctx, n)
 			if err == nil && info.Node != n.Name {
 				err = fmt.Errorf("it is node %s", info.Node)
 			}
-			results <- answer{n.Name, info, err}
+			results <- resp{n.Name, info, err}
 		}()
 	}
-	answers, silent = map[string]peer.NodeInfo{}, map[string]error{}
+	responses, silent = map[string]peer.NodeInfo{}, map[string]error{}
 	for range others {
 		if a := <-results; a.err == nil {
-			answers[a.name] = a.info
+			responses[a.name] = a.info
 		} else {
 			silent[a.name] = a.err
 		}
 	}
-	return answers, silent
+	return responses, silent
 }
 
 // bootstrap creates a Raft group of all initial voters, after sending each of them the cluster's identity. A voter
 // rejects it if it already belongs to a cluster or was started with a different spec.
-func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo) (reason string, err error) {
+func (j *joiner) bootstrap(ctx context.Context, responses map[string]peer.NodeInfo) (reason string, err error) {
 	id := j.identity.Get()
 	if id.ClusterID == "" {
 		id = peer.Identity{ClusterID: peer.NewSecret()[:16], PeerToken: peer.NewSecret()}
@@ -201,14 +201,14 @@ func (j *joiner) bootstrap(ctx context.Context, answers map[string]peer.NodeInfo
 	for _, name := range voters {
 		n, _ := j.start.Spec.Node(name)
 		m := raftstore.Member{
-			Name: name, Incarnation: answers[name].Incarnation,
+			Name: name, Incarnation: responses[name].Incarnation,
 			Address: transport.Address(n.Host, n.Ports.Raft), Voter: true,
 		}
 		if name == j.start.Node.Name {
 			m = j.raft.Self()
 			m.Voter = true
 		} else {
-			given, err := peer.SealIdentity(id, answers[name].JoinKey)
+			given, err := peer.SealIdentity(id, responses[name].JoinKey)
 			if err != nil {
 				return fmt.Sprintf("node %s presented an invalid key: %s", name, err), nil
 			}
@@ -243,12 +243,12 @@ func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (
 	case r.Cluster != j.start.Spec.Name || r.Founder != voters[0] || !slices.Equal(r.Voters, voters):
 		return none, api.Errorf(http.StatusConflict, "node %s was started with a different spec", j.start.Node.Name)
 	}
-	id, err := j.key.Open(peer.JoinAnswer{Sealed: r.Sealed})
+	id, err := j.key.Open(peer.JoinResponse{Sealed: r.Sealed})
 	if err != nil {
 		return none, api.Errorf(http.StatusConflict, "%s", err)
 	}
 	founder, _ := j.start.Spec.Node(r.Founder)
-	info, err := j.askNode(ctx, founder)
+	info, err := j.queryNode(ctx, founder)
 	if err != nil || info.Node != r.Founder || info.BootstrapFingerprint != peer.Fingerprint(id.PeerToken) {
 		return none, api.Errorf(http.StatusForbidden, "node %s does not confirm that it forms the cluster", r.Founder)
 	}
@@ -257,12 +257,12 @@ func (j *joiner) acceptBootstrap(ctx context.Context, r peer.BootstrapRequest) (
 
 // join sends a join request to a member. With a cluster key, the returned identity must match the member's
 // authenticated NodeInfo.
-func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]peer.NodeInfo) (reason string) {
+func (j *joiner) join(ctx context.Context, member spec.Node, responses map[string]peer.NodeInfo) (reason string) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	var answer peer.JoinAnswer
+	var resp peer.JoinResponse
 	r := peer.JoinRequest{Cluster: j.start.Spec.Name, Node: j.start.Node.Name, Incarnation: j.raft.Incarnation(), Nonce: j.nonce}
-	err := j.client.Call(ctx, transport.Address(member.Host, member.Ports.API), http.MethodPost, peer.PathJoin, r, &answer)
+	err := j.client.Call(ctx, transport.Address(member.Host, member.Ports.API), http.MethodPost, peer.PathJoin, r, &resp)
 	if peer.HasStatus(err, http.StatusServiceUnavailable) || peer.HasStatus(err, http.StatusMisdirectedRequest) {
 		return "the cluster has no leader yet"
 	}
@@ -272,12 +272,12 @@ func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]
 	if err != nil {
 		return fmt.Sprintf("waiting to be admitted: %s", err)
 	}
-	id, err := j.key.Open(answer)
+	id, err := j.key.Open(resp)
 	if err != nil {
 		return err.Error()
 	}
-	authority, err := transport.AuthorityOf(id.PeerToken)
-	if err != nil || j.joining != nil && authority != answers[member.Name].Authority {
+	authority, err := transport.CAIDOf(id.PeerToken)
+	if err != nil || j.joining != nil && authority != responses[member.Name].Authority {
 		return fmt.Sprintf("node %s at %s returned a cluster identity that does not match its CA: "+
 			"check that ramd listens on ports.api of each node", member.Name, member.Host)
 	}
@@ -290,46 +290,46 @@ func (j *joiner) join(ctx context.Context, member spec.Node, answers map[string]
 
 // addMember handles a JoinRequest on the leader. The node must be in the spec, and the ramd at the node's address must
 // confirm that it made the request.
-func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (answer peer.JoinAnswer, err error) {
+func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (resp peer.JoinResponse, err error) {
 	rec := j.store.Record()
 	if !rec.Formed() {
-		return answer, peer.ErrStarting
+		return resp, peer.ErrStarting
 	}
-	n, ok := j.specInForce().Node(r.Node)
+	n, ok := j.currentSpec().Node(r.Node)
 	if !ok || r.Cluster != rec.Cluster {
-		return answer, api.Errorf(http.StatusForbidden,
+		return resp, api.Errorf(http.StatusForbidden,
 			"node %s is not in revision %d of the spec of cluster %q: apply a spec that contains it", r.Node,
 			rec.Revision, rec.Cluster)
 	}
 	if err := j.checkKeyless(n); err != nil {
-		return answer, err
+		return resp, err
 	}
 	addr := transport.Address(n.Host, n.Ports.API)
-	info, err := j.askNode(ctx, n)
-	if isUnproven(err) {
-		return answer, api.Errorf(http.StatusForbidden, "%s", refusedKey(j.start.Node.Name, r.Node, rec.Cluster))
+	info, err := j.queryNode(ctx, n)
+	if isAuthenticationError(err) {
+		return resp, api.Errorf(http.StatusForbidden, "%s", keyRejectedMessage(j.start.Node.Name, r.Node, rec.Cluster))
 	}
 	if err != nil {
-		return answer, api.Errorf(http.StatusForbidden, "the leader gets no response from %s, "+
+		return resp, api.Errorf(http.StatusForbidden, "the leader gets no response from %s, "+
 			"the address of node %s in the spec (%s): if this persists, check host and ports.api of the node, "+
 			"and the firewall", addr, r.Node, err)
 	}
 	if info.Node != r.Node || info.Incarnation != r.Incarnation || info.HasState || info.JoinFingerprint != peer.Fingerprint(r.Nonce) {
-		return answer, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, "+
+		return resp, api.Errorf(http.StatusForbidden, "the ramd at %s, the address of node %s in the spec, "+
 			"does not confirm the join request: if this persists, check host and ports.api of the node", addr, r.Node)
 	}
 	if info.RecordFormat < rec.Format {
-		return answer, api.Errorf(http.StatusConflict,
+		return resp, api.Errorf(http.StatusConflict,
 			"the ramd of node %s is too old for this cluster: install version %s on it", r.Node, buildinfo.Short())
 	}
 	m := raftstore.Member{Name: n.Name, Incarnation: r.Incarnation, Address: transport.Address(n.Host, n.Ports.Raft)}
 	if err := j.raft.AddNonvoter(ctx, m); err != nil {
-		return answer, err
+		return resp, err
 	}
 	now := time.Now().UTC()
 	cmd := state.Command{At: now, By: j.start.Node.Name, AddMember: &state.AddMember{Member: MemberOf(n, r.Incarnation, now)}}
 	if err := j.store.Propose(ctx, cmd); err != nil {
-		return answer, err
+		return resp, err
 	}
 	return peer.SealIdentity(j.identity.Get(), info.JoinKey)
 }
@@ -364,8 +364,8 @@ func (j *joiner) createRecord(ctx context.Context) error {
 	return j.store.Propose(ctx, state.Command{At: now, By: j.start.Node.Name, Bootstrap: &first})
 }
 
-// specInForce returns the applied spec, or the startup spec until there is one.
-func (j *joiner) specInForce() *spec.Cluster {
+// currentSpec returns the applied spec, or the startup spec until there is one.
+func (j *joiner) currentSpec() *spec.Cluster {
 	if c := j.store.Record().Spec; c != nil {
 		return c
 	}

@@ -97,7 +97,7 @@ func form(t testing.TB, m *membership) {
 	m.leader.active.Store(true)
 }
 
-func TestOnlyTheNodeThatAskedToJoinIsGivenThePeerToken(t *testing.T) {
+func TestOnlyTheJoiningNodeReceivesThePeerToken(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
 	for name, nonce := range map[string]string{"without a nonce": "", "with a nonce of its own": peer.NewSecret(), "with the fingerprint that b shows": peer.Fingerprint(b.joiner.nonce)} {
@@ -106,7 +106,7 @@ func TestOnlyTheNodeThatAskedToJoinIsGivenThePeerToken(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			var response peer.JoinAnswer
+			var response peer.JoinResponse
 			r := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: shown.Incarnation, Nonce: nonce}
 			if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &response); !peer.HasStatus(err, http.StatusForbidden) || response.Sealed != nil {
 				t.Errorf("somebody who asks in the name of b gets %v, %v", response.Sealed, err)
@@ -177,7 +177,7 @@ func TestPeerTokenOfANewClusterIsSealed(t *testing.T) {
 	}
 }
 
-func TestForwardedRequestSaysWhereItCameFrom(t *testing.T) {
+func TestForwardedRequestIncludesItsOrigin(t *testing.T) {
 	a, _ := openTwo(t)
 	form(t, a)
 	var client string
@@ -196,7 +196,7 @@ func TestForwardedRequestSaysWhereItCameFrom(t *testing.T) {
 }
 
 // The leader's host is lost, and its connections stay open without a response.
-func TestAReadThatALostLeaderHasGoesToTheNextOne(t *testing.T) {
+func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
 	b.joiner.join(t.Context(), a.start.Node, nil)
@@ -225,12 +225,12 @@ func TestAReadThatALostLeaderHasGoesToTheNextOne(t *testing.T) {
 	}
 	b.store.Set(&rec)
 	b.leader.active.Store(true) // as soon as it is elected
-	answer := httptest.NewRecorder()
+	resp := httptest.NewRecorder()
 	done := make(chan bool)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	go func() {
-		done <- b.link.Forward(answer, httptest.NewRequestWithContext(ctx, http.MethodGet, "/api/v1/status", nil))
+		done <- b.link.Forward(resp, httptest.NewRequestWithContext(ctx, http.MethodGet, "/api/v1/status", nil))
 	}()
 	<-asked
 	for !b.raft.IsLeader() { // a may be elected again, on a busy machine
@@ -239,8 +239,8 @@ func TestAReadThatALostLeaderHasGoesToTheNextOne(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	if !<-done || answer.Body.String() != "from the next one" {
-		t.Errorf("HTTP %d: %s", answer.Code, answer.Body)
+	if !<-done || resp.Body.String() != "from the next one" {
+		t.Errorf("HTTP %d: %s", resp.Code, resp.Body)
 	}
 }
 
@@ -298,7 +298,7 @@ func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
 		}
 	}
 	_, err := b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
-	if !isUnproven(err) {
+	if !isAuthenticationError(err) {
 		t.Errorf("its report gets %v", err)
 	}
 	if a.identity.Token() != next.PeerToken || len(a.identity.Accepted()) != 1 {
@@ -309,7 +309,7 @@ func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
 	}
 }
 
-func TestNodeWithoutAMembershipAnswersHealthChecksOnly(t *testing.T) {
+func TestNodeWithoutAMembershipServesHealthChecksOnly(t *testing.T) {
 	d := &Daemon{log: zerolog.Nop()}
 	d.start.Node.Name, d.start.Spec = "a", spec.NewCluster("shop")
 	for path, want := range map[string]int{"/liveness": http.StatusOK, "/api/v1/health": http.StatusOK, "/api/v1/node/health": http.StatusOK, "/health": http.StatusServiceUnavailable, "/api/v1/status": http.StatusServiceUnavailable, peer.PathNodeInfo: http.StatusServiceUnavailable} {

@@ -52,18 +52,18 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 		before := size(t, audit.path)
 		w := httptest.NewRecorder()
 		handler.ServeHTTP(w, r)
-		answer := w.Body.String()
+		resp := w.Body.String()
 		isPublic := r.URL.Path == peer.PathNodeInfo || !strings.HasPrefix(r.URL.Path, api.Prefix) && !strings.HasPrefix(r.URL.Path, peer.Prefix)
 		if w.Code == http.StatusOK && !isPublic {
-			t.Errorf("%s %q succeeds: %s", method, target, answer)
+			t.Errorf("%s %q succeeds: %s", method, target, resp)
 		}
 		for _, secret := range []string{rec.Secrets.AdminToken, rec.Secrets.PeerToken, rec.Secrets.Superuser, rec.Secrets.Replication} {
-			if strings.Contains(answer, secret) {
+			if strings.Contains(resp, secret) {
 				t.Errorf("%s %q is told a secret", method, target)
 			}
 		}
-		if sent := len(method) + len(target) + len(body); len(answer) > 6*sent+4000 {
-			t.Errorf("%s %q: %d bytes are answered", method, target, len(answer))
+		if sent := len(method) + len(target) + len(body); len(resp) > 6*sent+4000 {
+			t.Errorf("%s %q: %d bytes are answered", method, target, len(resp))
 		}
 		if grown := size(t, audit.path) - before; grown > 4096 {
 			t.Errorf("%s %q: audit.log grows by %d bytes", method, target, grown)

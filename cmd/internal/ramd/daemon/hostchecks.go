@@ -138,41 +138,41 @@ func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error
 // checkRestoreTimeout limits a node's check of a backup. A repository may contain many backups.
 const checkRestoreTimeout = 8 * time.Second
 
-// askToCheckRestore runs checkRestore on the node of an assignment. It returns "" if the node does not respond or is
+// checkRestoreOn runs checkRestore on the node of an assignment. It returns "" if the node does not respond or is
 // too old.
-func (m *membership) askToCheckRestore(ctx context.Context, a state.Assignment) (whyNot string) {
+func (m *membership) checkRestoreOn(ctx context.Context, a state.Assignment) (blocker string) {
 	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
 	defer cancel()
 	if a.Node == m.start.Node.Name {
-		whyNot, _ = m.checkRestore(ctx, a)
-		return whyNot
+		blocker, _ = m.checkRestore(ctx, a)
+		return blocker
 	}
-	err := m.client.CallNode(ctx, ramdOf(m.store.Record().Members[a.Node]), peer.PathCheckRestore, a, &whyNot)
+	err := m.client.CallNode(ctx, ramdOf(m.store.Record().Members[a.Node]), peer.PathCheckRestore, a, &blocker)
 	if err != nil {
 		m.log.Debug().Err(err).Str("of", a.Node).
 			Msg("could not check whether a node can restore a backup; any problem will be reported by the restore")
 	}
-	return whyNot
+	return blocker
 }
 
 // checkRestore handles PathCheckRestore.
-func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (whyNot string, err error) {
+func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (blocker string, err error) {
 	if m.host == nil || a.Restore == nil {
 		return "", nil
 	}
 	return m.host.Checker.CheckRestore(ctx, a), nil
 }
 
-// askPrimaryTimeout is slightly longer than the timeout on the primary's side.
-const askPrimaryTimeout = 3 * time.Second
+// primaryOnlyTimeout is slightly longer than the timeout on the primary's side.
+const primaryOnlyTimeout = 3 * time.Second
 
-// askPrimary returns the state that only the primary has, such as unlogged tables.
-func (m *membership) askPrimary(ctx context.Context, primary string) (found pg.PrimaryOnly) {
+// fetchPrimaryOnly returns the state that only the primary has, such as unlogged tables.
+func (m *membership) fetchPrimaryOnly(ctx context.Context, primary string) (found pg.PrimaryOnly) {
 	if primary == m.start.Node.Name {
 		found, _ = m.primaryOnly(ctx)
 		return found
 	}
-	ctx, cancel := context.WithTimeout(ctx, askPrimaryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, primaryOnlyTimeout)
 	defer cancel()
 	member := m.store.Record().Members[primary]
 	err := m.client.CallNode(ctx, ramdOf(member), peer.PathPrimaryOnly, struct{}{}, &found)
@@ -180,7 +180,7 @@ func (m *membership) askPrimary(ctx context.Context, primary string) (found pg.P
 	case peer.HasStatus(err, http.StatusNotFound):
 		found.Problem = fmt.Sprintf("ramd on node %s is too old for this check", primary)
 	case ctx.Err() != nil:
-		found.Problem = fmt.Sprintf("ramd on node %s did not respond within %s", primary, askPrimaryTimeout)
+		found.Problem = fmt.Sprintf("ramd on node %s did not respond within %s", primary, primaryOnlyTimeout)
 	case err != nil:
 		found.Problem = err.Error()
 	}

@@ -74,7 +74,7 @@ func (d *Daemon) keys() []string {
 // determine that.
 func acceptedKeys(keys []string, everyMemberHas func(id string) bool) []string {
 	if len(keys) > 1 {
-		if latest, err := transport.AuthorityOf(keys[0]); err == nil && everyMemberHas(latest) {
+		if latest, err := transport.CAIDOf(keys[0]); err == nil && everyMemberHas(latest) {
 			return keys[:1]
 		}
 	}
@@ -93,18 +93,18 @@ func (d *Daemon) keyIDs() func() [2]string {
 		}
 		known, ids = keys, [2]string{}
 		for i, key := range keys[:min(len(keys), len(ids))] {
-			ids[i], _ = transport.AuthorityOf(key)
+			ids[i], _ = transport.CAIDOf(key)
 		}
 		return ids
 	}
 }
 
-// askNode fetches the NodeInfo of a node. If this host has a cluster key, the node is authenticated with it.
-func (j *joiner) askNode(ctx context.Context, n spec.Node) (peer.NodeInfo, error) {
+// queryNode fetches the NodeInfo of a node. If this host has a cluster key, the node is authenticated with it.
+func (j *joiner) queryNode(ctx context.Context, n spec.Node) (peer.NodeInfo, error) {
 	if j.joining == nil {
 		return j.client.NodeInfo(ctx, ramdIn(n).Addr)
 	}
-	return peer.ProvenNodeInfo(ctx, ramdIn(n), j.joining)
+	return peer.AuthenticatedNodeInfo(ctx, ramdIn(n), j.joining)
 }
 
 // checkKeyless returns an error if this leader has no cluster key, and needs one to admit n.
@@ -123,9 +123,9 @@ func (j *joiner) checkKeyless(n spec.Node) error {
 }
 
 // missingKey returns a message if other hosts have a cluster key and this one does not, and otherwise "".
-func (j *joiner) missingKey(answers map[string]peer.NodeInfo) string {
+func (j *joiner) missingKey(responses map[string]peer.NodeInfo) string {
 	for _, n := range j.start.Spec.Nodes {
-		if j.joining == nil && answers[n.Name].HasKey {
+		if j.joining == nil && responses[n.Name].HasKey {
 			return fmt.Sprintf("this host has no cluster key, but the host of node %s has one: "+
 				"copy the file from there, usually %s, and start ramd again", n.Name,
 				clusterkey.DefaultPath(j.start.Spec.Name))
@@ -142,8 +142,8 @@ func (j *joiner) awaited(silent map[string]error) string {
 			continue
 		}
 		missing = append(missing, name)
-		if isUnproven(silent[name]) {
-			return unprovenKey(name, j.start.Spec.Name)
+		if isAuthenticationError(silent[name]) {
+			return keyMismatchMessage(name, j.start.Spec.Name)
 		}
 	}
 	if len(missing) == 0 {
@@ -152,21 +152,21 @@ func (j *joiner) awaited(silent map[string]error) string {
 	return "waiting for ramd on " + strings.Join(missing, ", ")
 }
 
-func isUnproven(err error) bool {
-	_, is := errors.AsType[*transport.UnprovenError](err)
+func isAuthenticationError(err error) bool {
+	_, is := errors.AsType[*transport.AuthenticationError](err)
 	return is
 }
 
-// unprovenKey returns the message for a non-member whose key does not match that of node, which may be a member.
-func unprovenKey(node, cluster string) string {
+// keyMismatchMessage returns the message for a non-member whose key does not match that of node, which may be a member.
+func keyMismatchMessage(node, cluster string) string {
 	return fmt.Sprintf("the ramd of node %s could not be authenticated with this cluster key: copy the key file, "+
 		"usually %s, from the host that is a member to the other host (in either direction if the cluster is new), "+
 		"and restart ramd there",
 		node, clusterkey.DefaultPath(cluster))
 }
 
-// refusedKey returns the message with which a member rejects a joining node that has a different key, or none.
-func refusedKey(member, node, cluster string) string {
+// keyRejectedMessage returns the message with which a member rejects a joining node that has a different key, or none.
+func keyRejectedMessage(member, node, cluster string) string {
 	return fmt.Sprintf("the ramd of node %[1]s could not be authenticated with the cluster key of the members: "+
 		"copy the key file of node %[2]s, usually %[3]s, to the host of node %[1]s, and restart ramd there",
 		node, member, clusterkey.DefaultPath(cluster))

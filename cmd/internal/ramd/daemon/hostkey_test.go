@@ -76,7 +76,7 @@ func contains(text, want string) bool {
 	return want != "" && strings.Contains(text, want) || want == "" && !strings.Contains(text, "key")
 }
 
-func TestAMemberTellsWhoseKeyIsWrong(t *testing.T) {
+func TestMemberReportsWhichKeyIsWrong(t *testing.T) {
 	a, b := openTwo(t, newKeyFile(t), newKeyFile(t))
 	form(t, a)
 	_, err := a.joiner.addMember(t.Context(), peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce})
@@ -127,7 +127,7 @@ func TestAMemberStartsWithoutItsKey(t *testing.T) {
 	if err != nil || s.key == nil {
 		t.Fatalf("it does not start: %v", err)
 	}
-	if _, err := transport.NewJoining(transport.Member{Cluster: "demo", Node: "a"}, s.key.Keys).Authority(); err == nil {
+	if _, err := transport.NewJoining(transport.Member{Cluster: "demo", Node: "a"}, s.key.Keys).CAID(); err == nil {
 		t.Error("it proves itself without the key")
 	}
 	if err := clusterkey.Create(o.KeyFile); err != nil {
@@ -138,9 +138,9 @@ func TestAMemberStartsWithoutItsKey(t *testing.T) {
 	}
 }
 
-func TestAnOldKeyIsRefusedOnceEveryMemberHasTheLatest(t *testing.T) {
+func TestOldKeyIsRejectedOnceEveryMemberHasTheLatest(t *testing.T) {
 	latest, old := strings.Repeat("a", 64), strings.Repeat("b", 64)
-	id, err := transport.AuthorityOf(latest)
+	id, err := transport.CAIDOf(latest)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,13 +158,13 @@ func TestAJoiningNodeRejectsAnIdentityOfAnotherCluster(t *testing.T) {
 	key := newKeyFile(t)
 	a, b := openTwo(t, key, key)
 	form(t, a)
-	answers := map[string]peer.NodeInfo{"a": {HasState: true, Authority: "of another cluster"}}
-	reason := b.joiner.join(t.Context(), a.start.Node, answers)
+	responses := map[string]peer.NodeInfo{"a": {HasState: true, Authority: "of another cluster"}}
+	reason := b.joiner.join(t.Context(), a.start.Node, responses)
 	if b.identity.Token() != "" || !strings.Contains(reason, "identity that does not match") {
 		t.Errorf("b joins: %s", reason)
 	}
-	answers["a"] = a.joiner.nodeInfo()
-	if reason := b.joiner.join(t.Context(), a.start.Node, answers); b.identity.Get() != a.identity.Get() {
+	responses["a"] = a.joiner.nodeInfo()
+	if reason := b.joiner.join(t.Context(), a.start.Node, responses); b.identity.Get() != a.identity.Get() {
 		t.Errorf("b does not join: %s", reason)
 	}
 }

@@ -28,19 +28,19 @@ func (d *Daemon) requestHandler() http.Handler {
 	})
 	none := noMembership{cluster: d.start.Spec.Name, node: d.start.Node.Name, isMember: func() bool { return d.interrupted.Load() != nil }}
 	starting := (&httpapi.Server{
-		Backend: none, Access: none, Forward: none, Audit: d.audit, Local: none.localState, Metrics: d.answerMetrics,
+		Backend: none, Access: none, Forward: none, Audit: d.audit, Local: none.localState, Metrics: d.serveMetrics,
 	}).Handler()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		peer.RemoveClaims(r)
+		peer.StripForwardingHeaders(r)
 		if strings.HasPrefix(r.URL.Path, peer.Prefix) {
 			peers.ServeHTTP(w, r)
 			return
 		}
 		if r.URL.Path == clients.MetricsPath {
-			d.answerMetrics(w, r)
+			d.serveMetrics(w, r)
 			return
 		}
-		d.awaitMembership(r.Context(), (*membership).knowsPostgres)
+		d.awaitMembership(r.Context(), (*membership).hasObservedPostgres)
 		handler := starting
 		if m := d.membership.Load(); m != nil {
 			handler = m.apiHandler
@@ -58,8 +58,8 @@ func (d *Daemon) requestRules(ctx context.Context) spec.API {
 
 // clientRules is like requestRules but does not wait.
 func (d *Daemon) clientRules() spec.API {
-	if inForce := d.record().Spec; inForce != nil {
-		return inForce.ClientRules()
+	if applied := d.record().Spec; applied != nil {
+		return applied.ClientRules()
 	}
 	return d.start.Spec.ClientRules()
 }
@@ -129,7 +129,7 @@ const maxHeader = 16 << 10
 
 // serve serves requests until ctx is done. connState is as in http.Server, and may be nil.
 func serve(ctx context.Context, listener net.Listener, handler http.Handler, connState func(net.Conn, http.ConnState)) error {
-	var open unanswered
+	var open activeConns
 	server := &http.Server{
 		Handler:           handler,
 		ReadHeaderTimeout: 5 * time.Second,
@@ -162,9 +162,9 @@ func serve(ctx context.Context, listener net.Listener, handler http.Handler, con
 }
 
 // activeConns is the set of new and active connections. It is safe for concurrent use.
-type unanswered struct{ conns sync.Map }
+type activeConns struct{ conns sync.Map }
 
-func (u *unanswered) changed(conn net.Conn, state http.ConnState) {
+func (u *activeConns) changed(conn net.Conn, state http.ConnState) {
 	if state == http.StateNew || state == http.StateActive {
 		u.conns.Store(conn, nil)
 		return
@@ -173,7 +173,7 @@ func (u *unanswered) changed(conn net.Conn, state http.ConnState) {
 }
 
 // await waits until the set is empty or limit has elapsed.
-func (u *unanswered) await(limit time.Duration) {
+func (u *activeConns) await(limit time.Duration) {
 	for deadline := time.Now().Add(limit); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
 		none := true
 		u.conns.Range(func(any, any) bool {

@@ -41,7 +41,7 @@ func (p pipes) Close() error {
 }
 
 // A restarted Patroni, as after a reboot, exits if its port is in use, and may leave PostgreSQL stopped.
-func TestHealthPortIsPatronisUntilTheClusterIsRams(t *testing.T) {
+func TestHealthPortIsLeftToPatroniUntilAdoption(t *testing.T) {
 	plain := spec.NewCluster("demo")
 	plain.Nodes = []spec.Node{{Name: "a", Ports: spec.Ports{Health: 8008}}}
 	existing := *plain
@@ -64,7 +64,7 @@ func TestHealthPortIsPatronisUntilTheClusterIsRams(t *testing.T) {
 }
 
 // A pipe has no buffer, so writing a response blocks until it is read.
-func TestConnectionThatReadsNoAnswerIsEnded(t *testing.T) {
+func TestConnectionThatReadsNoResponseIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		listener, served := make(pipes), make(chan error)
@@ -92,7 +92,7 @@ func TestConnectionThatReadsNoAnswerIsEnded(t *testing.T) {
 	})
 }
 
-func TestConnectionThatSaysNothingMoreIsEnded(t *testing.T) {
+func TestIdleConnectionIsClosed(t *testing.T) {
 	for name, text := range map[string]string{
 		"in the middle of a request": "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhalf",
 		"after one":                  "GET / HTTP/1.1\r\nHost: a\r\n\r\n",
@@ -123,7 +123,7 @@ func TestConnectionThatSaysNothingMoreIsEnded(t *testing.T) {
 	}
 }
 
-func TestRequestThatHasArrivedIsAnsweredWhenRamdEnds(t *testing.T) {
+func TestPendingRequestIsServedAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		listener, served := make(pipes), make(chan error, 1)
@@ -146,8 +146,8 @@ func TestRequestThatHasArrivedIsAnsweredWhenRamdEnds(t *testing.T) {
 			t.Errorf("ramd ends before it has answered: %v", err)
 		default:
 		}
-		if answer, _ := io.ReadAll(ours); !strings.Contains(string(answer), "answer") {
-			t.Errorf("it is answered with %q", answer)
+		if resp, _ := io.ReadAll(ours); !strings.Contains(string(resp), "answer") {
+			t.Errorf("it is answered with %q", resp)
 		}
 		if err := <-served; err != nil {
 			t.Error(err)
@@ -155,7 +155,7 @@ func TestRequestThatHasArrivedIsAnsweredWhenRamdEnds(t *testing.T) {
 	})
 }
 
-func TestRequestThatArrivesWhileRamdEndsIsAnswered(t *testing.T) {
+func TestRequestDuringShutdownIsServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		listener, served := make(pipes), make(chan error, 1)
@@ -170,8 +170,8 @@ func TestRequestThatArrivesWhileRamdEndsIsAnswered(t *testing.T) {
 		if _, err := io.WriteString(ours, "GET / HTTP/1.1\r\nHost: a\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		if answer, _ := io.ReadAll(ours); !strings.Contains(string(answer), "answer") {
-			t.Errorf("it is answered with %q", answer)
+		if resp, _ := io.ReadAll(ours); !strings.Contains(string(resp), "answer") {
+			t.Errorf("it is answered with %q", resp)
 		}
 		if err := <-served; err != nil || time.Since(begin) >= shutdownGrace {
 			t.Errorf("ramd ends after %v: %v", time.Since(begin), err)
@@ -180,16 +180,16 @@ func TestRequestThatArrivesWhileRamdEndsIsAnswered(t *testing.T) {
 }
 
 // The HTTP server gives pending requests a grace period after the membership has ended.
-func TestHealthCheckThatHasArrivedIsAnsweredRightlyWhenRamdEnds(t *testing.T) {
+func TestPendingHealthCheckIsCorrectAtShutdown(t *testing.T) {
 	c, d := spec.NewCluster("demo"), &Daemon{dataDir: t.TempDir(), log: zerolog.Nop(), transport: transport.New()}
 	c.Nodes = []spec.Node{{Name: "a", Host: "127.0.0.1", Witness: true, Ports: spec.Ports{API: pgtest.FreePort(t), Raft: pgtest.FreePort(t)}}}
 	d.start = Start{Spec: c, Node: c.Nodes[0]}
 	d.credentials = transport.NewCredentials(transport.Member{Cluster: "demo", Node: "a"}, d.secrets)
 	defer d.transport.CloseIdleConnections()
 	check := func() int {
-		answer := httptest.NewRecorder()
-		d.requestHandler().ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/health", nil))
-		return answer.Code
+		resp := httptest.NewRecorder()
+		d.requestHandler().ServeHTTP(resp, httptest.NewRequest(http.MethodGet, "/health", nil))
+		return resp.Code
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -210,7 +210,7 @@ func TestHealthCheckThatHasArrivedIsAnsweredRightlyWhenRamdEnds(t *testing.T) {
 	}
 }
 
-func TestMetricsCountRefusedRequests(t *testing.T) {
+func TestMetricsCountRejectedRequests(t *testing.T) {
 	d := &Daemon{}
 	d.start.Spec, d.start.Node.Name = spec.NewCluster("demo"), "a"
 	d.start.Spec.API = &spec.API{Block: []string{"192.0.2.0/24"}}

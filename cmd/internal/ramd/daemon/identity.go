@@ -54,7 +54,7 @@ func (m *membership) saveIdentity(rec *state.Record) error {
 		return nil // this node has just started and is replaying the Raft log
 	}
 	// Save the CAs first: reporting a secrets version implies that this node already trusts its CAs.
-	if err := m.saveAuthorities(rec); err != nil {
+	if err := m.saveCABundle(rec); err != nil {
 		return err
 	}
 	changed := identityIn(rec, id) != id
@@ -112,17 +112,17 @@ func identityIn(rec *state.Record, id peer.Identity) peer.Identity {
 	return id
 }
 
-// saveAuthorities writes the CA certificates with which clients and standbys verify the cluster's servers.
-func (m *membership) saveAuthorities(rec *state.Record) error {
+// saveCABundle writes the CA certificates with which clients and standbys verify the cluster's servers.
+func (m *membership) saveCABundle(rec *state.Record) error {
 	var secrets []string
 	for _, s := range rec.AcceptedSecrets() {
 		secrets = append(secrets, s.PeerToken)
 	}
-	text, err := transport.AuthoritiesPEM(secrets)
+	text, err := transport.CABundlePEM(secrets)
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(m.dataDir, transport.AuthoritiesFile)
+	path := filepath.Join(m.dataDir, transport.CABundleFile)
 	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, text) {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (m *membership) saveAuthorities(rec *state.Record) error {
 // saveAdminToken writes the admin token, including the ID of the cluster's CA.
 func (m *membership) saveAdminToken(rec *state.Record) error {
 	token := rec.Secrets.AdminToken
-	if authority, err := m.credentials.Authority(); err == nil {
+	if authority, err := m.credentials.CAID(); err == nil {
 		token = transport.JoinToken(token, authority)
 	}
 	return writeSecret(filepath.Join(m.dataDir, statedir.AdminToken), token)

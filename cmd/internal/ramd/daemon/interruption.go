@@ -20,11 +20,11 @@ type interruption struct {
 
 // endMembership stops routing requests to a membership that has ended with err.
 func (d *Daemon) endMembership(m *membership, err error) {
-	var goesOn *interruption
+	var gap *interruption
 	if !errors.Is(err, errRemoved) {
-		goesOn = &interruption{began: time.Now(), record: m.store.Record()}
+		gap = &interruption{began: time.Now(), record: m.store.Record()}
 	}
-	d.interrupted.Store(goesOn)
+	d.interrupted.Store(gap)
 	d.membership.Store(nil)
 	close(m.ended)
 }
@@ -57,9 +57,9 @@ func (d *Daemon) awaitMembership(ctx context.Context, ready func(*membership) bo
 	}
 }
 
-// knowsPostgres reports whether this ramd has observed its PostgreSQL server and, for a standby, its lag. Responding to
+// hasObservedPostgres reports whether this ramd has observed its PostgreSQL server and, for a standby, its lag. Responding to
 // health checks earlier would make load balancers take a healthy server out of service.
-func (m *membership) knowsPostgres() bool {
+func (m *membership) hasObservedPostgres() bool {
 	if m.host == nil {
 		return true
 	}

@@ -29,7 +29,7 @@ func inForce() *membership {
 	}
 }
 
-func TestRequestsAfterARestartWaitForTheRulesInForce(t *testing.T) {
+func TestRequestsAfterARestartWaitForTheAppliedRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &Daemon{}
 		d.start.Spec = spec.NewCluster("demo") // an older file, without an api block
@@ -78,10 +78,10 @@ func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
 				if hasRules := len(d.clientRules().Allow) == 1; hasRules != test.knowsRules {
 					t.Errorf("the rules in force are known: %v", hasRules)
 				}
-				answer := httptest.NewRecorder()
-				d.requestHandler().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodGet, test.path, nil))
-				if answer.Code != test.want || !strings.Contains(answer.Body.String(), test.text) {
-					t.Errorf("%s is answered with %d, %s", test.path, answer.Code, answer.Body)
+				resp := httptest.NewRecorder()
+				d.requestHandler().ServeHTTP(resp, httptest.NewRequestWithContext(t.Context(), http.MethodGet, test.path, nil))
+				if resp.Code != test.want || !strings.Contains(resp.Body.String(), test.text) {
+					t.Errorf("%s is answered with %d, %s", test.path, resp.Code, resp.Body)
 				}
 				if took := time.Since(begin).Round(100 * time.Millisecond); took != test.after {
 					t.Errorf("the answer comes after %v, want %v", took, test.after)

@@ -18,7 +18,7 @@ type lastLeader struct {
 	name string
 	// began is when this node first observed the latest leader, and seen is when it last observed any leader. previous is
 	// the value of seen before the current leader. Each is zero if unknown.
-	began, seen, former time.Time
+	began, seen, previous time.Time
 	// latest is the name of the latest leader, and changes counts the leader changes.
 	latest  string
 	changes uint64
@@ -44,8 +44,8 @@ func (l *lastLeader) update(name string, now time.Time) {
 		l.seen = now
 	}
 	if name != "" && name != l.name {
-		if l.former.IsZero() || l.seen.Sub(l.began) >= briefLeadership {
-			l.former = l.seen
+		if l.previous.IsZero() || l.seen.Sub(l.began) >= briefLeadership {
+			l.previous = l.seen
 		}
 		l.began = now
 		if l.latest != "" && l.latest != name {
@@ -63,15 +63,15 @@ func (l *lastLeader) changed() uint64 {
 	return l.changes
 }
 
-// sinceFormer returns the time since this node last observed the previous leader, ignoring those that led only briefly.
+// sincePrevious returns the time since this node last observed the previous leader, ignoring those that led only briefly.
 // It returns zero if that is unknown or there is no leader.
-func (l *lastLeader) sinceFormer(now time.Time) time.Duration {
+func (l *lastLeader) sincePrevious(now time.Time) time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.name == "" || l.former.IsZero() {
+	if l.name == "" || l.previous.IsZero() {
 		return 0
 	}
-	return max(now.Sub(l.former), 1)
+	return max(now.Sub(l.previous), 1)
 }
 
 // lastSeen returns when this node last observed a leader, or the zero time if unknown.

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestANodeKnowsHowLongItHadNoLeader(t *testing.T) {
+func TestNodeMeasuresTimeWithoutALeader(t *testing.T) {
 	dir, start := t.TempDir(), time.Now()
 	if err := os.Mkdir(filepath.Join(dir, "raft"), 0o700); err != nil {
 		t.Fatal(err)
@@ -30,7 +30,7 @@ func TestANodeKnowsHowLongItHadNoLeader(t *testing.T) {
 		{60, "c", 40 * time.Second},
 	} {
 		l.update(step.leader, at(step.second))
-		if got := l.sinceFormer(at(step.second)); got != step.want {
+		if got := l.sincePrevious(at(step.second)); got != step.want {
 			t.Errorf("second %d: %s, want %s", step.second, got, step.want)
 		}
 	}
@@ -44,7 +44,7 @@ func TestANodeKnowsHowLongItHadNoLeader(t *testing.T) {
 	}
 	next := openLastLeader(dir)
 	next.update("a", now)
-	if got := next.sinceFormer(now).Round(time.Second); got != time.Minute {
+	if got := next.sincePrevious(now).Round(time.Second); got != time.Minute {
 		t.Errorf("after a restart: %s", got)
 	}
 }

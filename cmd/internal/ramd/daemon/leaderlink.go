@@ -38,14 +38,14 @@ type leaderLink struct {
 	client   peer.Client
 	identity *peer.IdentityFile
 
-	asked atomic.Uint32 // counts the calls of otherNode
+	rotation atomic.Uint32 // counts the calls of otherNode
 }
 
 // Leads implements api.Forwarder.
 func (l *leaderLink) Leads() bool { return l.leader.Leads() }
 
 // StillLeads implements api.Forwarder.
-func (l *leaderLink) StillLeads() bool { return l.leader.Leads() && l.leader.Runs() }
+func (l *leaderLink) StillLeads() bool { return l.leader.Leads() && l.leader.IsRunning() }
 
 // ramdOf returns the ramd of a member, for calls.
 func ramdOf(m state.Member) peer.Node {
@@ -117,7 +117,7 @@ func (l *leaderLink) otherNode() (peer.Node, bool) {
 	if len(others) == 0 {
 		return peer.Node{}, false
 	}
-	return others[int(l.asked.Add(1))%len(others)], true
+	return others[int(l.rotation.Add(1))%len(others)], true
 }
 
 // whileLeader returns a context that is canceled when a node other than name becomes the leader, so that calls to a

@@ -43,28 +43,28 @@ func (b localBackend) HolderOf(secret string) (access.Holder, error) {
 }
 
 // Plan implements api.Backend.
-func (b localBackend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, error) {
-	answer, err := b.Backend.Plan(ctx, r)
+func (b localBackend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error) {
+	resp, err := b.Backend.Plan(ctx, r)
 	if err == nil {
-		if warning := clients.Warning(ctx, answer.Spec); warning != "" {
-			answer.Plan.Warnings = append(answer.Plan.Warnings, warning)
+		if warning := clients.Warning(ctx, resp.Spec); warning != "" {
+			resp.Plan.Warnings = append(resp.Plan.Warnings, warning)
 		}
 	}
-	return answer, err
+	return resp, err
 }
 
 // AuditLog implements api.Backend.
-func (b localBackend) AuditLog(ctx context.Context, r api.AuditRequest) (api.AuditAnswer, error) {
+func (b localBackend) AuditLog(ctx context.Context, r api.AuditRequest) (api.AuditResponse, error) {
 	return b.membership.auditLogs(ctx, r)
 }
 
 // SetLogLevel implements api.Backend.
-func (b localBackend) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelAnswer, error) {
+func (b localBackend) SetLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelResponse, error) {
 	return b.membership.setLogLevel(ctx, r)
 }
 
 // Events implements api.Backend. It stops waiting when the membership ends.
-func (b localBackend) Events(ctx context.Context, after uint64, limit int, wait time.Duration) (api.EventsAnswer, error) {
+func (b localBackend) Events(ctx context.Context, after uint64, limit int, wait time.Duration) (api.EventsResponse, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -74,14 +74,14 @@ func (b localBackend) Events(ctx context.Context, after uint64, limit int, wait 
 		case <-ctx.Done():
 		}
 	}()
-	answer, err := b.Backend.Events(ctx, after, limit, wait)
+	resp, err := b.Backend.Events(ctx, after, limit, wait)
 	switch {
-	case err != nil || len(answer.Events) > 0 || b.daemon.membership.Load() == b.membership:
-		return answer, err
+	case err != nil || len(resp.Events) > 0 || b.daemon.membership.Load() == b.membership:
+		return resp, err
 	case b.daemon.interrupted.Load() != nil:
-		return answer, peer.ErrStarting
+		return resp, peer.ErrStarting
 	}
-	return answer, api.Errorf(http.StatusServiceUnavailable, "this node has been removed from the cluster: use another node")
+	return resp, api.Errorf(http.StatusServiceUnavailable, "this node has been removed from the cluster: use another node")
 }
 
 // Info implements api.Backend.
@@ -232,18 +232,18 @@ func (noMembership) StillLeads() bool { return false }
 func (noMembership) Forward(http.ResponseWriter, *http.Request) bool { return false }
 
 // setLogLevel sets the log level on the requested nodes. It does not require a leader.
-func (m *membership) setLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelAnswer, error) {
+func (m *membership) setLogLevel(ctx context.Context, r api.LogLevelRequest) (api.LogLevelResponse, error) {
 	if err := logs.Check(r.Component, r.Level); err != nil {
-		return api.LogLevelAnswer{}, api.Errorf(http.StatusBadRequest, "%s", err)
+		return api.LogLevelResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
 	}
 	members := m.store.Record().Members
 	if _, ok := members[r.Node]; !ok && r.Node != "" {
-		return api.LogLevelAnswer{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
+		return api.LogLevelResponse{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
 	var mu sync.Mutex // guards answer
-	answer := api.LogLevelAnswer{Nodes: []string{}, Missing: map[string]string{}}
+	resp := api.LogLevelResponse{Nodes: []string{}, Missing: map[string]string{}}
 	var setting sync.WaitGroup
 	for name, member := range members {
 		if r.Node != "" && r.Node != name {
@@ -254,15 +254,15 @@ func (m *membership) setLogLevel(ctx context.Context, r api.LogLevelRequest) (ap
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				answer.Missing[name] = err.Error()
+				resp.Missing[name] = err.Error()
 				return
 			}
-			answer.Nodes = append(answer.Nodes, name)
+			resp.Nodes = append(resp.Nodes, name)
 		})
 	}
 	setting.Wait()
-	slices.Sort(answer.Nodes)
-	return answer, nil
+	slices.Sort(resp.Nodes)
+	return resp, nil
 }
 
 func (m *membership) setLogLevelOf(ctx context.Context, member state.Member, r api.LogLevelRequest) error {
@@ -270,7 +270,7 @@ func (m *membership) setLogLevelOf(ctx context.Context, member state.Member, r a
 		_, err := m.setOwnLogLevel(ctx, r)
 		return err
 	}
-	return m.askOther(ctx, member, peer.PathLogLevel, r, nil)
+	return m.callMember(ctx, member, peer.PathLogLevel, r, nil)
 }
 
 // setOwnLogLevel sets the log level of this ramd.

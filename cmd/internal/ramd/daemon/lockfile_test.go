@@ -33,7 +33,7 @@ func TestClaimWaitsForTheLockOfARamdThatWasKilled(t *testing.T) {
 	})
 }
 
-func TestARunningRamdIsFoundOrItIsSaidWhyNot(t *testing.T) {
+func TestFindRunning(t *testing.T) {
 	dir := t.TempDir()
 	says := func(want string) {
 		t.Helper()

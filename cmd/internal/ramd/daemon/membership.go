@@ -268,7 +268,7 @@ func (m *membership) addToReport(r *state.Report) {
 	}
 	leader, _, _ := m.raft.Leader()
 	m.lastLeader.update(leader, time.Now())
-	r.SincePreviousLeader = m.lastLeader.sinceFormer(time.Now())
+	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
 	r.SlowBalancers = m.balancers.Slow(time.Now())
 	if m.host != nil {
 		m.host.AddToReport(r)

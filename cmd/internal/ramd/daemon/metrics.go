@@ -17,11 +17,11 @@ import (
 // those of the cluster, so that nothing is counted twice.
 func (d *Daemon) metricsHandler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+clients.MetricsPath, d.answerMetrics)
+	mux.HandleFunc("GET "+clients.MetricsPath, d.serveMetrics)
 	return mux
 }
 
-func (d *Daemon) answerMetrics(w http.ResponseWriter, r *http.Request) {
+func (d *Daemon) serveMetrics(w http.ResponseWriter, r *http.Request) {
 	d.metricsPage(r.Context()).Handler(metricsErrorLog{d.log}).ServeHTTP(w, r)
 }
 
@@ -52,7 +52,7 @@ func (d *Daemon) metricsPage(ctx context.Context) *metrics.Page {
 		}
 	}
 	d.instruments.AddTo(own)
-	for reason, count := range d.limits.Refused() {
+	for reason, count := range d.limits.Rejected() {
 		own.With("reason", clients.Reason(reason).String()).
 			Counter("ramd_requests_refused_total", "Requests that were rejected before being processed, by reason.", float64(count))
 	}
@@ -67,7 +67,7 @@ func (m *membership) metrics() metrics.Node {
 	}
 	if m.host != nil {
 		report := m.agent.CurrentReport().Current()
-		n.Report, n.Lease, n.Certificates = &report, m.host.Lease.Left(), report.Certificates
+		n.Report, n.Lease, n.Certificates = &report, m.host.Lease.Remaining(), report.Certificates
 	}
 	return n
 }

@@ -17,9 +17,9 @@ import (
 // addressInterval is how often ramd checks that this machine still has the address on which it listens.
 const addressInterval = 2 * time.Second
 
-// addressLooks is the number of consecutive checks that must find a new address. An interface can lose an address
+// addressChecks is the number of consecutive checks that must find a new address. An interface can lose an address
 // briefly when it is reconfigured or its cable is unplugged.
-const addressLooks = 4
+const addressChecks = 4
 
 // awaitNewAddress returns an error when this machine has lost the address on which ramd listens, and the node's host
 // name resolves to another local address. This happens when a container is reconnected to its network. Both ramd and
@@ -34,17 +34,17 @@ func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error 
 		ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host)
 		return ips
 	}
-	for looks := 0; clock.Sleep(ctx, addressInterval); {
+	for checks := 0; clock.Sleep(ctx, addressInterval); {
 		own, err := net.InterfaceAddrs()
 		if err != nil {
 			continue
 		}
 		now := newAddress(at.IP, own, lookup)
 		if now == nil {
-			looks = 0
+			checks = 0
 			continue
 		}
-		if looks++; looks == addressLooks {
+		if checks++; checks == addressChecks {
 			d.stopPostgres.Store(true)
 			return fmt.Errorf("host %s of node %s now has the address %s instead of %s: "+
 				"ramd and PostgreSQL must be restarted, which systemd and Docker do automatically", host,

@@ -28,7 +28,7 @@ func TestAReceiverNeverKeepsRaftOpen(t *testing.T) {
 	}
 	m := &membership{
 		log: zerolog.Nop(), raft: store, client: peer.NewClient(&http.Client{}, nil, nil),
-		voter: &voter{prober: detector.NewProber(detector.PostgresAnswers)},
+		voter: &voter{prober: detector.NewProber(detector.PostgresResponds)},
 	}
 	told, closed := make(chan struct{}), make(chan struct{})
 	defer close(told)

@@ -79,7 +79,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m.link = &leaderLink{start: d.start, store: m.store, raft: m.raft, leader: m.leader, client: m.client, identity: m.identity}
 	m.voter = &voter{
 		name: name, limits: m.limits, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: d.log,
-		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(detector.PostgresAnswers),
+		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(detector.PostgresResponds),
 	}
 	push := func(node string, a state.Assignment) {
 		m.assignments.Go(func() {
@@ -95,14 +95,14 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	repos := repositories.New(m.store.Record, d.dataDir)
 	repos.Allow = host.CheckRepository
 	m.openAgent(repos, host)
-	m.sender = notifier.Sender{Transport: transport.NewOutside(), Host: host, Witness: m.host == nil, User: m.commandUser(host)}
+	m.sender = notifier.Sender{Transport: transport.NewExternal(), Host: host, Witness: m.host == nil, User: m.commandUser(host)}
 	m.notifier = notifier.New(notifier.Config{Node: name, Store: m.store, Send: m.sender.Send, Logger: m.logs.Component(logs.Leader)})
 	m.operator = &operator.Backend{
 		Store: m.store, Leader: m.leader, Repositories: repos,
 		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Notifier: m.notifier,
 		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause,
-		TryStart: m.askToTryStart, CheckHosts: m.checkHosts, AskPrimary: m.askPrimary,
-		RemoveKept: m.removeKeptOn, CheckRestore: m.askToCheckRestore,
+		TryStart: m.tryStartOn, CheckHosts: m.checkHosts, FetchPrimaryOnly: m.fetchPrimaryOnly,
+		RemoveKept: m.removeKeptOn, CheckRestore: m.checkRestoreOn,
 	}
 	m.gitSource = gitsource.New(gitsource.Config{
 		Node: name, Reader: d.opts.gitReader(d.dataDir), Bootstrap: d.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
@@ -114,11 +114,11 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m.operator.GitSource = m.gitSource
 	requests := localBackend{Backend: m.operator, membership: m, daemon: d}
 	m.apiHandler = (&httpapi.Server{
-		Backend: requests, Access: requests, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.answerMetrics,
-		Local:           requests.localState,
-		Nodes:           m.addresses,
-		Webhook:         m.gitSource.Webhook,
-		AskedForPrimary: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
+		Backend: requests, Access: requests, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.serveMetrics,
+		Local:          requests.localState,
+		Nodes:          m.addresses,
+		Webhook:        m.gitSource.Webhook,
+		OnPrimaryCheck: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
 		InClearText: func(r *http.Request) bool {
 			return transport.InClearText(r.Context()) && !clients.IsLocal(r)
 		},
@@ -224,13 +224,13 @@ func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 func (m *membership) newPeerServer() *peer.Server {
 	s := peer.NewServer(m.link)
 	s.HandleNodeInfo(m.joiner.nodeInfo)
-	s.Handle(peer.PathBootstrap, peer.Anybody, peer.Decoded(m.joiner.acceptBootstrap))
-	s.HandleAtLeader(peer.PathJoin, peer.Anybody, peer.Decoded(m.joiner.addMember))
-	s.HandleAtLeader(peer.PathReport, peer.Members, peer.Decoded(m.takeReport))
-	s.Handle(peer.PathAssign, peer.Members, peer.Decoded(m.takeAssignment))
+	s.Handle(peer.PathBootstrap, peer.Public, peer.Decoded(m.joiner.acceptBootstrap))
+	s.HandleAtLeader(peer.PathJoin, peer.Public, peer.Decoded(m.joiner.addMember))
+	s.HandleAtLeader(peer.PathReport, peer.Members, peer.Decoded(m.handleReport))
+	s.Handle(peer.PathAssign, peer.Members, peer.Decoded(m.handleAssignment))
 	s.Handle(peer.PathLease, peer.Members, peer.Decoded(m.voter.grantLease))
 	s.Handle(peer.PathProbe, peer.Members, peer.Decoded(m.voter.probe))
-	s.Handle(peer.PathRefuseLeases, peer.Members, peer.Decoded(m.voter.revokeLeases))
+	s.Handle(peer.PathRevokeLeases, peer.Members, peer.Decoded(m.voter.revokeLeases))
 	s.Handle(peer.PathTryStart, peer.Members, peer.Decoded(m.tryStart))
 	s.Handle(peer.PathCheckHost, peer.Members, peer.Decoded(func(ctx context.Context, c spec.Cluster) (state.HostCheck, error) {
 		return m.checkHost(ctx, &c)
@@ -250,18 +250,18 @@ func (m *membership) newPeerServer() *peer.Server {
 }
 
 // tryStart checks whether the local server would start with the settings of an assignment.
-func (m *membership) tryStart(ctx context.Context, a state.Assignment) (whyNot string, err error) {
+func (m *membership) tryStart(ctx context.Context, a state.Assignment) (blocker string, err error) {
 	if m.host == nil {
 		return "", nil
 	}
 	return m.host.TryStart(ctx, a), nil
 }
 
-// askToTryStart runs tryStart on the node of an assignment.
-func (m *membership) askToTryStart(ctx context.Context, a state.Assignment) (whyNot string, err error) {
+// tryStartOn runs tryStart on the node of an assignment.
+func (m *membership) tryStartOn(ctx context.Context, a state.Assignment) (blocker string, err error) {
 	member := m.store.Record().Members[a.Node]
-	err = m.client.CallNode(ctx, ramdOf(member), peer.PathTryStart, a, &whyNot)
-	return whyNot, err
+	err = m.client.CallNode(ctx, ramdOf(member), peer.PathTryStart, a, &blocker)
+	return blocker, err
 }
 
 func (m *membership) specWatch() specwatch.Config {

@@ -139,7 +139,7 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 		if !ok {
 			return n, fmt.Errorf("the spec has no node %q; it has %s", o.Node, NodeNames(c))
 		}
-		return n, o.contradictionOf(n)
+		return n, o.checkMatches(n)
 	}
 	if o.NodeID != 0 || o.Address != "" || o.Port != 0 {
 		return o.nodeDescribed(c)
@@ -151,8 +151,8 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 	return nodeWithAddress(c, func(host string) bool { return isOwnAddress(host, addresses) })
 }
 
-// contradictionOf returns an error if n does not match the flags.
-func (o Options) contradictionOf(n spec.Node) error {
+// checkMatches returns an error if n does not match the flags.
+func (o Options) checkMatches(n spec.Node) error {
 	switch {
 	case o.NodeID != 0 && o.NodeID != n.ID:
 		return fmt.Errorf("node %s has the number %d in the spec, not %d (--node-id, RAMD_NODE_ID)", n.Name, n.ID, o.NodeID)
@@ -169,7 +169,7 @@ func (o Options) nodeDescribed(c *spec.Cluster) (spec.Node, error) {
 	var found []spec.Node
 	var problem error
 	for _, n := range c.Nodes {
-		err := o.contradictionOf(n)
+		err := o.checkMatches(n)
 		if err == nil {
 			found = append(found, n)
 		}

@@ -18,7 +18,7 @@ import (
 
 // A machine that was replaced during a partition is unaware of it. If it is the only voter that the primary can reach,
 // it must not give the primary a majority while the new machine gives one to another primary.
-func TestAReplacedMachineDoesNotSpeakForItsNode(t *testing.T) {
+func TestReplacedMachineDoesNotRepresentItsNode(t *testing.T) {
 	a, b := formWithTwo(t)
 	lease := failover.LeaseRequest{Node: "a", Incarnation: a.raft.Incarnation(), Term: 3}
 	if _, err := a.voter.RequestLease(t.Context(), "b", lease); err != nil {

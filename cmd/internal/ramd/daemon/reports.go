@@ -26,17 +26,17 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	r.WatchesSpec = m.opts.Watch
 	r.SpecFileEdit, _ = m.specFileEdit.Load().(string)
 	r.Listens = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
-	answer, err := m.sendReport(ctx, r)
+	resp, err := m.sendReport(ctx, r)
 	if err == nil && m.host != nil {
-		m.host.PrimaryWAL.Set(answer.PrimarySlots, answer.PrimaryLSN)
-		m.host.Objects.SetLeaderRevision(answer.Revision)
+		m.host.PrimaryWAL.Set(resp.PrimarySlots, resp.PrimaryLSN)
+		m.host.Objects.SetLeaderRevision(resp.Revision)
 	}
-	return answer, err
+	return resp, err
 }
 
 func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	if m.leader.Leads() {
-		return m.takeReport(ctx, r)
+		return m.handleReport(ctx, r)
 	}
 	name, _, _ := m.raft.Leader()
 	to, known := m.link.ramd()
@@ -49,8 +49,8 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 	}
 	ctx, cancel := m.link.whileLeader(ctx, name)
 	defer cancel()
-	var answer agent.Instructions
-	err := m.client.CallMember(ctx, to, peer.PathReport, r, &answer)
+	var resp agent.Instructions
+	err := m.client.CallMember(ctx, to, peer.PathReport, r, &resp)
 	if peer.HasStatus(err, http.StatusGone) && m.joiner.wasMember.Load() {
 		m.log.Warn().Str("reason", err.Error()).Msg("this node was removed from the cluster")
 		m.remove(errRemoved)
@@ -59,7 +59,7 @@ func (m *membership) sendReport(ctx context.Context, r state.Report) (agent.Inst
 		m.log.Warn().Msg("this node was removed from the cluster, which has since rotated its tokens")
 		m.remove(errRemoved)
 	}
-	return answer, err
+	return resp, err
 }
 
 // checkSender returns an error if a member made a call on behalf of another node.
@@ -73,14 +73,14 @@ func checkSender(ctx context.Context, node string) error {
 // missedRotation reports whether the node at addr lists this node's peer token as replaced. A token is listed only
 // after all members have the new one.
 func (m *membership) missedRotation(ctx context.Context, addr string) bool {
-	ctx, cancel := context.WithTimeout(ctx, askAnyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
 	info, err := m.client.NodeInfo(ctx, addr)
 	return err == nil && slices.Contains(info.Replaced, state.ReplacedMark(m.identity.Token()))
 }
 
-// takeReport handles an agent's report on the leader.
-func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
+// handleReport handles an agent's report on the leader.
+func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	if err := checkSender(ctx, r.Node); err != nil {
 		return agent.Instructions{}, err
 	}
@@ -100,26 +100,26 @@ func (m *membership) takeReport(ctx context.Context, r state.Report) (agent.Inst
 		return agent.Instructions{}, errNoLeader
 	}
 	rec = m.store.Record()
-	answer := m.answerFor(rec, r.Node, r.Serial > 0)
+	resp := m.instructionsFor(rec, r.Node, r.Serial > 0)
 	if rec.Job != nil && rec.Job.Node == r.Node {
-		answer.Job = rec.Job
+		resp.Job = rec.Job
 	}
 	if r.Server.Recovery {
-		answer.PrimarySlots, answer.PrimaryLSN = m.leader.PrimarySlots(), m.leader.PrimaryLSN()
+		resp.PrimarySlots, resp.PrimaryLSN = m.leader.PrimarySlots(), m.leader.PrimaryLSN()
 	}
-	if r.Serial == answer.Assignment.Serial && r.Serial > 0 {
-		return answer, nil // The agent has this assignment already.
+	if r.Serial == resp.Assignment.Serial && r.Serial > 0 {
+		return resp, nil // The agent has this assignment already.
 	}
 	// An agent acts on a new assignment only if a majority follows the leader (S4).
 	if err := m.raft.VerifyLeader(ctx); err != nil {
 		return agent.Instructions{}, errNoLeader
 	}
-	return answer, nil
+	return resp, nil
 }
 
-// answerFor returns the instructions for a node. isAssigned is set if its agent has received an assignment since it
+// instructionsFor returns the instructions for a node. isAssigned is set if its agent has received an assignment since it
 // started.
-func (m *membership) answerFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
+func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
 	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
 	in.Paused, in.LatestRun, in.Revision = in.Paused || rec.Pause != nil, rec.LastRun, rec.Revision
 	return in
@@ -143,7 +143,7 @@ func (m *membership) pushPause(ctx context.Context) {
 	rec := m.store.Record()
 	var calls sync.WaitGroup
 	for node := range rec.Members {
-		calls.Go(func() { m.sendAssignment(ctx, node, m.answerFor(rec, node, true)) })
+		calls.Go(func() { m.sendAssignment(ctx, node, m.instructionsFor(rec, node, true)) })
 	}
 	calls.Wait()
 }
@@ -193,8 +193,8 @@ func (p poolers) Hold(ctx context.Context) []pooling.OpenTransaction {
 		return nil
 	}
 	rec := p.store.Record()
-	open := p.tellAll(ctx, rec, true)
-	if len(open) > 0 && pooling.WhyGiveUp(*rec.Spec.Pooler, rec.Primary, open) != "" {
+	open := p.setHold(ctx, rec, true)
+	if len(open) > 0 && pooling.AbortReason(*rec.Spec.Pooler, rec.Primary, open) != "" {
 		p.addStarts(ctx, rec, open)
 	}
 	return open
@@ -239,10 +239,10 @@ func (m *membership) transactionStarts(ctx context.Context, pids []int) (map[int
 }
 
 // Resume implements leader.Poolers.
-func (p poolers) Resume(ctx context.Context) { p.tellAll(ctx, p.store.Record(), false) }
+func (p poolers) Resume(ctx context.Context) { p.setHold(ctx, p.store.Record(), false) }
 
-// holdAnswer is the response to PathHoldClients.
-type holdAnswer struct {
+// holdResponse is the response to PathHoldClients.
+type holdResponse struct {
 	// Open lists the transactions that did not finish in time.
 	Open []pooling.OpenTransaction `json:"open,omitempty"`
 }
@@ -251,18 +251,18 @@ type holdAnswer struct {
 // change. Without its response they would be terminated.
 const openTimeout = 5 * time.Second
 
-// tellAll makes every pooler hold or resume its clients, and returns the transactions that did not finish in time. A
+// setHold makes every pooler hold or resume its clients, and returns the transactions that did not finish in time. A
 // node that does not respond is skipped, and its clients notice the change. No hold request is sent to an unreachable
 // node, because the clients of the others would have to wait for its response.
-func (p poolers) tellAll(ctx context.Context, rec *state.Record, hold bool) (open []pooling.OpenTransaction) {
+func (p poolers) setHold(ctx context.Context, rec *state.Record, hold bool) (open []pooling.OpenTransaction) {
 	if rec.Spec == nil || rec.Spec.Pooler == nil {
 		return nil
 	}
-	answerTimeout := time.Second
-	if hold && rec.Spec.Pooler.HoldTimeoutAction == spec.HoldGiveUp {
-		answerTimeout = openTimeout
+	responseTimeout := time.Second
+	if hold && rec.Spec.Pooler.HoldTimeoutAction == spec.HoldFail {
+		responseTimeout = openTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, rec.Spec.Pooler.HoldTimeout.Std()+answerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rec.Spec.Pooler.HoldTimeout.Std()+responseTimeout)
 	defer cancel()
 	var calls sync.WaitGroup
 	var mu sync.Mutex // guards open
@@ -272,16 +272,16 @@ func (p poolers) tellAll(ctx context.Context, rec *state.Record, hold bool) (ope
 			continue
 		}
 		calls.Go(func() {
-			var said holdAnswer
+			var held holdResponse
 			var err error
 			if node == p.start.Node.Name {
-				said, err = p.holdClients(ctx, hold)
+				held, err = p.holdClients(ctx, hold)
 			} else {
-				err = p.client.CallNode(ctx, ramdOf(member), peer.PathHoldClients, hold, &said)
+				err = p.client.CallNode(ctx, ramdOf(member), peer.PathHoldClients, hold, &held)
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			open = append(open, said.Open...)
+			open = append(open, held.Open...)
 			if err != nil {
 				p.log.Warn().Err(err).Str("pooler", node).Bool("hold", hold).
 					Msg("a pooler does not take part in a planned change of the primary, and its clients may notice it")
@@ -293,18 +293,18 @@ func (p poolers) tellAll(ctx context.Context, rec *state.Record, hold bool) (ope
 }
 
 // holdClients holds or resumes the clients of this node's pooler.
-func (m *membership) holdClients(ctx context.Context, hold bool) (holdAnswer, error) {
+func (m *membership) holdClients(ctx context.Context, hold bool) (holdResponse, error) {
 	switch {
 	case m.pooler == nil:
-		return holdAnswer{}, nil
+		return holdResponse{}, nil
 	case hold:
 		open, err := m.pooler.Hold(ctx)
 		if ctx.Err() != nil { // the leader was lost before it began the change
-			return holdAnswer{}, m.pooler.Resume(context.WithoutCancel(ctx))
+			return holdResponse{}, m.pooler.Resume(context.WithoutCancel(ctx))
 		}
-		return holdAnswer{open}, err
+		return holdResponse{open}, err
 	}
-	return holdAnswer{}, m.pooler.Resume(ctx)
+	return holdResponse{}, m.pooler.Resume(ctx)
 }
 
 // stopPooler stops PgBouncer before PostgreSQL is stopped together with ramd.
@@ -333,8 +333,8 @@ func (m *membership) sendAssignment(ctx context.Context, node string, a agent.In
 	}
 }
 
-// takeAssignment handles PathAssign.
-func (m *membership) takeAssignment(_ context.Context, a agent.Instructions) (struct{}, error) {
+// handleAssignment handles PathAssign.
+func (m *membership) handleAssignment(_ context.Context, a agent.Instructions) (struct{}, error) {
 	if err := peer.CheckReceiver(a.Receiver, m.raft.Incarnation()); err != nil {
 		return struct{}{}, err
 	}

@@ -40,7 +40,7 @@ func recordOf(p *spec.Pooler) *state.Record {
 
 func TestTransactionsThatPoolersNameLate(t *testing.T) {
 	patient := spec.NewPooler()
-	patient.HoldTimeout, patient.HoldTimeoutAction = spec.Duration(100*time.Millisecond), spec.HoldGiveUp
+	patient.HoldTimeout, patient.HoldTimeoutAction = spec.Duration(100*time.Millisecond), spec.HoldFail
 	fsm := statestore.NewFSM()
 	fsm.Set(recordOf(&patient))
 
@@ -84,7 +84,7 @@ func TestTransactionsThatPoolersNameLate(t *testing.T) {
 }
 
 // There are no leases between the servers of a cluster that is being adopted.
-func TestTakenOverPrimaryWaitsForNewsOfTheOthers(t *testing.T) {
+func TestAdoptedPrimaryWaitsForReportsOfOtherNodes(t *testing.T) {
 	c := spec.NewCluster("demo")
 	c.Nodes = []spec.Node{{Name: "a"}, {Name: "b"}}
 	c.Bootstrap = &spec.Bootstrap{Existing: &spec.Existing{SystemIdentifier: "7"}}
@@ -103,18 +103,18 @@ func TestTakenOverPrimaryWaitsForNewsOfTheOthers(t *testing.T) {
 		cancel()
 		<-ended
 	}()
-	for !m.leader.Runs() {
+	for !m.leader.IsRunning() {
 		time.Sleep(time.Millisecond)
 	}
-	if !m.answerFor(rec, "a", true).Paused {
+	if !m.instructionsFor(rec, "a", true).Paused {
 		t.Error("a may start its primary, and nobody knows whether b has been promoted")
 	}
 	m.leader.Report(state.Report{Node: "a", Server: pg.Server{State: pg.ServerRunning}})
-	if goesOn, begins := m.answerFor(rec, "a", true), m.answerFor(rec, "a", false); goesOn.Paused || !begins.Paused {
-		t.Errorf("while the primary runs and b has yet to report, a ramd that goes on is paused: %v, and one that begins: %v", goesOn.Paused, begins.Paused)
+	if gap, begins := m.instructionsFor(rec, "a", true), m.instructionsFor(rec, "a", false); gap.Paused || !begins.Paused {
+		t.Errorf("while the primary runs and b has yet to report, a ramd that goes on is paused: %v, and one that begins: %v", gap.Paused, begins.Paused)
 	}
 	m.leader.Report(state.Report{Node: "b", Data: pg.DataDirectory{State: pg.DirCluster, SystemID: 7}})
-	if !m.answerFor(rec, "a", true).Paused {
+	if !m.instructionsFor(rec, "a", true).Paused {
 		t.Error("a may start its primary, and b has been promoted")
 	}
 }

@@ -21,21 +21,21 @@ type hourly struct{ noMembership }
 
 func (hourly) HolderOf(string) (access.Holder, error) { return access.Holder{Role: api.Viewer}, nil }
 
-func (hourly) Events(ctx context.Context, after uint64, _ int, wait time.Duration) (api.EventsAnswer, error) {
+func (hourly) Events(ctx context.Context, after uint64, _ int, wait time.Duration) (api.EventsResponse, error) {
 	next := time.Until(time.Now().Truncate(time.Hour).Add(time.Hour))
 	select {
 	case <-time.After(min(wait, next)):
 	case <-ctx.Done():
 	}
 	if wait < next {
-		return api.EventsAnswer{Last: after}, nil
+		return api.EventsResponse{Last: after}, nil
 	}
-	return api.EventsAnswer{Events: []state.Event{{Seq: after + 1}}, Last: after + 1}, nil
+	return api.EventsResponse{Events: []state.Event{{Seq: after + 1}}, Last: after + 1}, nil
 }
 
 // The stream outlasts the timeout of other requests. A client that stops reading is disconnected, and does not delay
 // shutdown.
-func TestStreamOfEventsGoesOnUntilRamdEnds(t *testing.T) {
+func TestEventStreamContinuesUntilShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		listener, served := make(pipes), make(chan error, 1)

@@ -158,7 +158,7 @@ func (v *voter) grantLease(ctx context.Context, r failover.LeaseRequest) (failov
 	if r.Term < reply.Term || rec.Term == r.Term && rec.Primary != r.Node {
 		return reply, nil
 	}
-	reply.Voter = v.heartbeats.Age() > failover.SurelyExpiredAfter(v.limits().Lease)
+	reply.Voter = v.heartbeats.Age() > failover.LeaseExpiryWait(v.limits().Lease)
 	if v.leader.Leads() && rec.Term == r.Term {
 		reply.Leader, reply.Age = v.verifyLeadership(ctx)
 	}
@@ -229,9 +229,9 @@ func (v *voter) ProbePrimary(ctx context.Context, node string, server state.Upst
 	if node == v.name {
 		return v.probe(ctx, probe)
 	}
-	var answers bool
-	err := v.call(ctx, node, peer.PathProbe, probe, &answers)
-	return answers, err
+	var responses bool
+	err := v.call(ctx, node, peer.PathProbe, probe, &responses)
+	return responses, err
 }
 
 // probe reports whether a PostgreSQL server responds to this node.
@@ -241,7 +241,7 @@ func (v *voter) probe(ctx context.Context, r peer.ProbeRequest) (bool, error) {
 
 // RevokeLeases implements leader.Peers.
 func (v *voter) RevokeLeases(ctx context.Context, node string, term uint64) error {
-	r := peer.RefuseLeases{Term: term}
+	r := peer.RevokeLeasesRequest{Term: term}
 	if node == v.name {
 		_, err := v.revokeLeases(ctx, r)
 		return err
@@ -250,11 +250,11 @@ func (v *voter) RevokeLeases(ctx context.Context, node string, term uint64) erro
 	if r.Receiver, err = v.incarnationOf(node); err != nil {
 		return err
 	}
-	return v.call(ctx, node, peer.PathRefuseLeases, r, nil)
+	return v.call(ctx, node, peer.PathRevokeLeases, r, nil)
 }
 
 // revokeLeases stops this voter from granting leases for earlier terms.
-func (v *voter) revokeLeases(_ context.Context, r peer.RefuseLeases) (struct{}, error) {
+func (v *voter) revokeLeases(_ context.Context, r peer.RevokeLeasesRequest) (struct{}, error) {
 	if err := peer.CheckReceiver(r.Receiver, v.raft.Incarnation()); err != nil {
 		return struct{}{}, err
 	}
@@ -274,7 +274,7 @@ func (v *voter) call(ctx context.Context, node, path string, in, out any) error 
 
 // noteImpostor logs, once per occurrence, that the server on a node's port could not be authenticated.
 func (v *voter) noteImpostor(node string, err error) {
-	var unproven *transport.UnprovenError
+	var unproven *transport.AuthenticationError
 	if !errors.As(err, &unproven) {
 		v.impostors.Delete(node)
 	} else if _, known := v.impostors.Swap(node, true); !known {

@@ -25,80 +25,80 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 	began := time.Now() // time before this node started does not count
 	seen := func() time.Time { return latest(began, leaderSeen()) }
 	hasLeader := func() bool { return time.Since(seen()) < notify.LeaderlessLimit }
-	var told []spec.Notify // the receivers notified of the last outage
+	var delivered []spec.Notify // the receivers notified of the last outage
 	var before *state.Record
 	for {
-		n.tellWhile(ctx, hasLeader, told, func(ctx context.Context, block spec.Notify) bool { return n.tellEnd(ctx, before, block) })
+		n.notifyWhile(ctx, hasLeader, delivered, func(ctx context.Context, block spec.Notify) bool { return n.notifyRecovery(ctx, before, block) })
 		if ctx.Err() != nil {
 			return
 		}
-		before, told = n.cfg.Store.Record(), nil
+		before, delivered = n.cfg.Store.Record(), nil
 		if before.Spec == nil {
 			continue
 		}
 		since := seen()
-		told = n.tellWhile(ctx, func() bool { return !hasLeader() }, before.Spec.Notify, func(ctx context.Context, block spec.Notify) bool {
-			return n.tellLeaderless(ctx, before, block, since)
+		delivered = n.notifyWhile(ctx, func() bool { return !hasLeader() }, before.Spec.Notify, func(ctx context.Context, block spec.Notify) bool {
+			return n.notifyLeaderless(ctx, before, block, since)
 		})
 	}
 }
 
-// tellWhile calls deliver concurrently for each block and waits while the condition holds. It then cancels the calls, and
+// notifyWhile calls deliver concurrently for each block and waits while the condition holds. It then cancels the calls, and
 // returns the blocks for which deliver returned true.
-func (n *Notifier) tellWhile(
-	ctx context.Context, holds func() bool, blocks []spec.Notify, tell func(context.Context, spec.Notify) bool,
-) (told []spec.Notify) {
+func (n *Notifier) notifyWhile(
+	ctx context.Context, holds func() bool, blocks []spec.Notify, deliver func(context.Context, spec.Notify) bool,
+) (delivered []spec.Notify) {
 	ctx, end := context.WithCancel(ctx)
 	defer end()
-	var telling sync.WaitGroup
-	knows := make([]bool, len(blocks))
+	var calls sync.WaitGroup
+	succeeded := make([]bool, len(blocks))
 	for i, block := range blocks {
-		telling.Go(func() { knows[i] = tell(ctx, block) })
+		calls.Go(func() { succeeded[i] = deliver(ctx, block) })
 	}
 	for clock.Sleep(ctx, leaderlessInterval) && holds() {
 	}
 	end()
-	telling.Wait()
+	calls.Wait()
 	for i, block := range blocks {
-		if knows[i] {
-			told = append(told, block)
+		if succeeded[i] {
+			delivered = append(delivered, block)
 		}
 	}
-	return told
+	return delivered
 }
 
-// tellLeaderless notifies a receiver that there is no Raft leader, repeatedly in the case of Alertmanager. It reports
+// notifyLeaderless notifies a receiver that there is no Raft leader, repeatedly in the case of Alertmanager. It reports
 // whether a notification was delivered.
-func (n *Notifier) tellLeaderless(ctx context.Context, before *state.Record, block spec.Notify, since time.Time) (told bool) {
+func (n *Notifier) notifyLeaderless(ctx context.Context, before *state.Record, block spec.Notify, since time.Time) (delivered bool) {
 	m, ok := notify.Leaderless(before, block, n.cfg.Node, since)
-	for ok && n.tellUntilItWorks(ctx, block, func() (notify.Message, bool) { return m, true }) {
-		if !told {
+	for ok && n.sendWithRetries(ctx, block, func() (notify.Message, bool) { return m, true }) {
+		if !delivered {
 			n.cfg.Logger.Info().Str("notify", block.Name).Msg("notified a receiver that there is no Raft leader")
 		}
-		told = true
+		delivered = true
 		ok = block.Format == spec.NotifyAlertmanager && clock.Sleep(ctx, notify.AlertInterval)
 	}
-	return told
+	return delivered
 }
 
-// tellEnd notifies a receiver that this node has a Raft leader again, unless that leader does so.
-func (n *Notifier) tellEnd(ctx context.Context, before *state.Record, block spec.Notify) (told bool) {
+// notifyRecovery notifies a receiver that this node has a Raft leader again, unless that leader does so.
+func (n *Notifier) notifyRecovery(ctx context.Context, before *state.Record, block spec.Notify) (delivered bool) {
 	since := time.Now()
 	if !clock.Sleep(ctx, leaderTime) {
 		return false
 	}
-	told = n.tellUntilItWorks(ctx, block, func() (notify.Message, bool) {
-		return notify.LeaderKnown(before, n.cfg.Store.Record(), block, n.cfg.Node, since)
+	delivered = n.sendWithRetries(ctx, block, func() (notify.Message, bool) {
+		return notify.LeaderRestored(before, n.cfg.Store.Record(), block, n.cfg.Node, since)
 	})
-	if told {
+	if delivered {
 		n.cfg.Logger.Info().Str("notify", block.Name).Msg("notified a receiver that this node has a Raft leader again")
 	}
-	return told
+	return delivered
 }
 
-// tellUntilItWorks sends a message with retries, and reports whether it was delivered. It gives up when ctx is done or
+// sendWithRetries sends a message with retries, and reports whether it was delivered. It gives up when ctx is done or
 // message returns false.
-func (n *Notifier) tellUntilItWorks(ctx context.Context, block spec.Notify, message func() (notify.Message, bool)) bool {
+func (n *Notifier) sendWithRetries(ctx context.Context, block spec.Notify, message func() (notify.Message, bool)) bool {
 	for failures := 1; ; failures++ {
 		m, ok := message()
 		if !ok {

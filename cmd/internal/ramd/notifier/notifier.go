@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// gatherTime is how long events are batched into one message. The start and end of a typical failover then share a
+	// batchDelay is how long events are batched into one message. The start and end of a typical failover then share a
 	// message, and nothing is sent while clients wait for the new primary.
-	gatherTime = 2 * time.Second
+	batchDelay = 2 * time.Second
 	// saveInterval is the minimum time between two saves of the delivery state. If the leader is lost, its successor
 	// repeats the notifications sent since the last save.
 	saveInterval = 5 * time.Second
@@ -43,7 +43,7 @@ type Config struct {
 	Node  string // the name of this node
 	Store Store
 	// Send delivers a message and returns the receiver's response. It must return promptly once ctx is done.
-	Send   func(ctx context.Context, n spec.Notify, m notify.Message) (answer string, err error)
+	Send   func(ctx context.Context, n spec.Notify, m notify.Message) (reply string, err error)
 	Logger zerolog.Logger
 }
 
@@ -62,8 +62,8 @@ type Notifier struct {
 type receiver struct {
 	block spec.Notify
 	// unsaved is the delivery progress since the last save. See notify.Ahead.
-	unsaved state.Notified
-	toldAt  time.Time
+	unsaved     state.Notified
+	deliveredAt time.Time
 	// fired are the firing alerts in the last message that Alertmanager accepted from this leader.
 	fired []state.Event
 	// since is when the current batch began. It is zero while nothing is pending.
@@ -92,7 +92,7 @@ func (n *Notifier) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := n.cfg.Store.Changed()
 		rec := n.cfg.Store.Record()
-		next := min(n.sendWhatIsDue(ctx, &sending, rec), n.save(ctx, rec))
+		next := min(n.sendDue(ctx, &sending, rec), n.save(ctx, rec))
 		timer := time.NewTimer(next)
 		select {
 		case <-ctx.Done():
@@ -114,8 +114,8 @@ func (n *Notifier) forget() {
 // idle is how long Run waits if there is nothing to do.
 const idle = time.Hour
 
-// sendWhatIsDue starts sending all messages that are due, and returns the time until the next one is.
-func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, rec *state.Record) time.Duration {
+// sendDue starts sending all messages that are due, and returns the time until the next one is.
+func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *state.Record) time.Duration {
 	if rec.Spec == nil {
 		return idle
 	}
@@ -136,10 +136,10 @@ func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, r
 		if !reflect.DeepEqual(r.block, block) {
 			r.block, r.retryAt = block, time.Time{} // the change may have fixed the failure
 		}
-		m, after, ok := notify.Next(rec, block, notify.Ahead(recorded, r.unsaved))
+		m, after, ok := notify.Next(rec, block, notify.EffectivePosition(recorded, r.unsaved))
 		if block.Format == spec.NotifyAlertmanager {
 			m = m.WithAlerts(rec.Cluster, block, open(), r.fired, now)
-			repeatIn := r.toldAt.Add(notify.AlertInterval).Sub(now)
+			repeatIn := r.deliveredAt.Add(notify.AlertInterval).Sub(now)
 			ok = ok || len(m.Resolved) > 0 || len(m.Firing) > 0 && repeatIn <= 0
 			if !ok && len(m.Firing) > 0 {
 				next = min(next, repeatIn)
@@ -149,12 +149,12 @@ func (n *Notifier) sendWhatIsDue(ctx context.Context, sending *sync.WaitGroup, r
 		case r.sending:
 			continue
 		case !ok: // also after a failure, if the block no longer subscribes to those events
-			*r = receiver{block: block, unsaved: r.unsaved, toldAt: r.toldAt, fired: r.fired}
+			*r = receiver{block: block, unsaved: r.unsaved, deliveredAt: r.deliveredAt, fired: r.fired}
 			continue
 		case r.since.IsZero():
 			r.since = now
 		}
-		if wait := max(r.since.Add(gatherTime).Sub(now), r.retryAt.Sub(now)); wait > 0 {
+		if wait := max(r.since.Add(batchDelay).Sub(now), r.retryAt.Sub(now)); wait > 0 {
 			next = min(next, wait)
 			continue
 		}
@@ -186,7 +186,7 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 		if recorded := n.cfg.Store.Record().Notified[block.Name]; r.unsaved.Event > recorded.Event {
 			after.LeftOut += r.unsaved.LeftOut
 		}
-		*r = receiver{block: block, unsaved: after, toldAt: now, fired: m.Firing}
+		*r = receiver{block: block, unsaved: after, deliveredAt: now, fired: m.Firing}
 	}
 	select {
 	case n.wake <- struct{}{}:
@@ -197,30 +197,30 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 // save writes the delivery progress to the cluster state, and returns the time until it should be called again.
 func (n *Notifier) save(ctx context.Context, rec *state.Record) time.Duration {
 	n.mu.Lock()
-	told, last, now := map[string]state.Notified{}, time.Time{}, time.Now()
+	delivered, last, now := map[string]state.Notified{}, time.Time{}, time.Now()
 	for name, r := range n.receivers {
 		if recorded, known := rec.Notified[name]; known && r.unsaved.Event > recorded.Event {
-			told[name] = r.unsaved
-			last = latest(last, r.toldAt)
+			delivered[name] = r.unsaved
+			last = latest(last, r.deliveredAt)
 		}
 	}
 	wait := n.savedAt.Add(saveInterval).Sub(now)
 	if rec.Failover != nil {
 		wait = max(wait, last.Add(failoverPause).Sub(now))
 	}
-	if len(told) > 0 && wait <= 0 {
+	if len(delivered) > 0 && wait <= 0 {
 		n.savedAt = now
 	}
 	n.mu.Unlock()
 	switch {
-	case len(told) == 0:
+	case len(delivered) == 0:
 		return idle
 	case wait > 0:
 		return wait
 	}
 	ctx, cancel := context.WithTimeout(ctx, saveTimeout)
 	defer cancel()
-	cmd := state.Command{At: now.UTC(), By: n.cfg.Node, Notified: &state.SetNotified{Receivers: told}}
+	cmd := state.Command{At: now.UTC(), By: n.cfg.Node, Notified: &state.SetNotified{Receivers: delivered}}
 	if err := n.cfg.Store.Propose(ctx, cmd); err != nil && ctx.Err() == nil {
 		n.cfg.Logger.Warn().Err(err).Msg("could not record delivered notifications; they will be repeated if the leader changes")
 	}
@@ -235,12 +235,12 @@ func latest(a, b time.Time) time.Time {
 }
 
 // Try sends a message immediately, without retries, and returns the receiver's response.
-func (n *Notifier) Try(ctx context.Context, block spec.Notify, m notify.Message) (answer string, err error) {
+func (n *Notifier) Try(ctx context.Context, block spec.Notify, m notify.Message) (reply string, err error) {
 	return n.cfg.Send(ctx, block, m)
 }
 
 // Status returns the delivery status of each receiver. It is empty unless this node is the leader.
-func (n *Notifier) Status(rec *state.Record) (list []status.Receiver) {
+func (n *Notifier) Status(rec *state.Record) (list []status.ReceiverStatus) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if rec.Spec == nil {
@@ -251,13 +251,13 @@ func (n *Notifier) Status(rec *state.Record) (list []status.Receiver) {
 		if r == nil {
 			continue
 		}
-		m, _, _ := notify.Next(rec, block, notify.Ahead(rec.Notified[block.Name], r.unsaved))
+		m, _, _ := notify.Next(rec, block, notify.EffectivePosition(rec.Notified[block.Name], r.unsaved))
 		waiting := len(m.Events) + m.LeftOut
 		if waiting == 0 && r.failure != "" { // alerts could not be repeated or resolved
 			m = m.WithAlerts(rec.Cluster, block, status.OpenProblems(rec), r.fired, time.Now())
 			waiting = len(m.Firing) + len(m.Resolved)
 		}
-		list = append(list, status.Receiver{Name: block.Name, Waiting: waiting, Failure: r.failure, FailingSince: r.failingSince.UTC()})
+		list = append(list, status.ReceiverStatus{Name: block.Name, Waiting: waiting, Failure: r.failure, FailingSince: r.failingSince.UTC()})
 	}
 	return list
 }

@@ -122,7 +122,7 @@ func lead(t *testing.T, s *store, i *inbox) (n *Notifier, end func()) {
 	return n, func() { cancel(); <-done }
 }
 
-func TestTheNextLeaderGoesOnWhereTheLastOneStopped(t *testing.T) {
+func TestNextLeaderResumesDelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat")), &inbox{}
 		_, end := lead(t, s, box)
@@ -143,7 +143,7 @@ func TestTheNextLeaderGoesOnWhereTheLastOneStopped(t *testing.T) {
 	})
 }
 
-func TestAReceiverThatIsDownIsTriedAgainAndShown(t *testing.T) {
+func TestFailingReceiverIsRetriedAndReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat")), &inbox{down: true}
 		n, end := lead(t, s, box)
@@ -190,7 +190,7 @@ func TestAReceiverThatWaitsForNothingDoesNotFail(t *testing.T) {
 }
 
 // Every change of the cluster state is a disk write on all nodes.
-func TestTheRecordIsChangedRarely(t *testing.T) {
+func TestProgressIsSavedRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat"), spec.NewNotify("page")), &inbox{}
 		_, end := lead(t, s, box)
@@ -206,8 +206,8 @@ func TestTheRecordIsChangedRarely(t *testing.T) {
 		if _, got := box.counts(); got != 120 || saves > 13 {
 			t.Errorf("%d events were told, and %d changes made", got, saves)
 		}
-		if told := s.Record().Notified["page"]; told.Event < s.Record().LastEvent {
-			t.Errorf("the record says %+v, and the last event is %d", told, s.Record().LastEvent)
+		if delivered := s.Record().Notified["page"]; delivered.Event < s.Record().LastEvent {
+			t.Errorf("the record says %+v, and the last event is %d", delivered, s.Record().LastEvent)
 		}
 	})
 }
@@ -243,7 +243,7 @@ const (
 	leaderFound = "chat node a has a Raft leader again"
 )
 
-func TestANodeWithoutALeaderSaysSoOnceAndWhenItIsOver(t *testing.T) {
+func TestLeaderlessNodeReportsOutageAndRecoveryOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat")), &inbox{down: true}
 		setLeader, end := voter(t, s, box)
@@ -281,7 +281,7 @@ func TestANodeWithoutALeaderSaysSoOnceAndWhenItIsOver(t *testing.T) {
 	})
 }
 
-func TestAfterALostMajorityOnlyTheNextLeaderSaysThatItIsOver(t *testing.T) {
+func TestOnlyTheNextLeaderReportsRecoveryOfTheQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat")), &inbox{}
 		setLeader, end := voter(t, s, box)
@@ -300,7 +300,7 @@ func TestAfterALostMajorityOnlyTheNextLeaderSaysThatItIsOver(t *testing.T) {
 }
 
 // Alertmanager ends an alert that is not repeated.
-func TestAlertmanagerIsToldAgainUntilThereIsALeader(t *testing.T) {
+func TestAlertIsRepeatedUntilThereIsALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		chat := spec.NewNotify("chat")
 		chat.Format = spec.NotifyAlertmanager

@@ -27,8 +27,8 @@ import (
 const (
 	requestTimeout = 10 * time.Second
 	commandTimeout = 30 * time.Second
-	// maxAnswer limits the bytes read from a response.
-	maxAnswer = 2000
+	// maxResponseBytes limits the bytes read from a response.
+	maxResponseBytes = 2000
 	// maxLine limits the bytes of a response that are shown. The spec's author chooses the URL, which may be one that
 	// only this host can reach.
 	maxLine = 200
@@ -48,7 +48,7 @@ type Sender struct {
 // Send delivers a message and returns the response: a command's output, or the HTTP status, or the first line of the
 // body if the status is an error. The error is visible to viewers, so it contains no part of a secret URL and no
 // command output. The response is shown only to users who may send test messages.
-func (s Sender) Send(ctx context.Context, n spec.Notify, m notify.Message) (answer string, err error) {
+func (s Sender) Send(ctx context.Context, n spec.Notify, m notify.Message) (reply string, err error) {
 	if len(n.Command) > 0 {
 		return s.run(ctx, n, m)
 	}
@@ -140,7 +140,7 @@ func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath stri
 	case response.StatusCode < 400:
 		return "", fmt.Errorf("%s returned %s: ramd does not follow redirects; configure the new URL", to.Host, status)
 	}
-	text, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
+	text, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	return firstLine(hide(string(text))), statusError{fmt.Errorf("%s returned %s", to.Host, status), response.StatusCode}
 }
 
@@ -166,7 +166,7 @@ func (s Sender) address(n spec.Notify) (*url.URL, error) {
 		}
 		text = strings.TrimSpace(string(content))
 	}
-	to, err := spec.ParseWebAddress(text)
+	to, err := spec.ParseHTTPURL(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s does not contain a valid URL: write one line that begins with https://", n.URLFile)
 	}

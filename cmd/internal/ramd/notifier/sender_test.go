@@ -29,7 +29,7 @@ func sender(t *testing.T, commands string) (s Sender, dir string) {
 	if err := os.WriteFile(file, []byte("commands = ["+commands+"]"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	return Sender{Transport: transport.NewOutside(), Host: hostfile.New(file, dir), User: func() (sysuser.User, error) { return sysuser.LookUp("") }}, dir
+	return Sender{Transport: transport.NewExternal(), Host: hostfile.New(file, dir), User: func() (sysuser.User, error) { return sysuser.LookUp("") }}, dir
 }
 
 func send(t *testing.T, s Sender, n spec.Notify) (string, error) {
@@ -40,7 +40,7 @@ func send(t *testing.T, s Sender, n spec.Notify) (string, error) {
 const secretPath = "/services/T0AAAAAAA/B0AAAAAAA/x1x2x3x4x5x6x7x8x9x0x1x2"
 
 // Viewers see the error in the status, and operators see the response. Neither may learn the URL.
-func TestASecretAddressIsShownToNobody(t *testing.T) {
+func TestSecretURLIsRedacted(t *testing.T) {
 	s, dir := sender(t, "")
 	elsewhere := 0
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -74,9 +74,9 @@ func TestASecretAddressIsShownToNobody(t *testing.T) {
 		if err := os.WriteFile(n.URLFile, []byte(c.address+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		answer, err := send(t, s, n)
-		said := fmt.Sprint(answer, " ", err)
-		if answer != c.answer || (err == nil) != (c.err == "") || !strings.Contains(said, c.err) || strings.Contains(said, "x1x2x3") || strings.Contains(said, "T0AAAAAAA") {
+		reply, err := send(t, s, n)
+		said := fmt.Sprint(reply, " ", err)
+		if reply != c.answer || (err == nil) != (c.err == "") || !strings.Contains(said, c.err) || strings.Contains(said, "x1x2x3") || strings.Contains(said, "T0AAAAAAA") {
 			t.Errorf("%s: %s", c.address, said)
 		}
 	}
@@ -91,7 +91,7 @@ func TestASecretAddressIsShownToNobody(t *testing.T) {
 	}
 }
 
-func TestAServerHasToProveWhoItIs(t *testing.T) {
+func TestServerCertificateIsVerified(t *testing.T) {
 	s, _ := sender(t, "")
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was told something") }))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -126,10 +126,10 @@ func TestACommandGetsTheMessageAndIsNeverRoot(t *testing.T) {
 	s, _ := sender(t, strconv.Quote(program))
 	n := spec.NewNotify("page")
 	n.Command = []string{program, "with space", "0"}
-	answer, err := send(t, s, n)
-	lines := strings.Split(answer, "\n")
+	reply, err := send(t, s, n)
+	lines := strings.Split(reply, "\n")
 	if err != nil || len(lines) != 4 || !strings.Contains(lines[0], `"text":"orders: this is a test by ann.`) || lines[1] == "0" || lines[2] != "with space" {
-		t.Errorf("%q, %v", answer, err)
+		t.Errorf("%q, %v", reply, err)
 	}
 	n.Command[2] = "3"
 	if _, err := send(t, s, n); err == nil || err.Error() != "page: exit status 3" {
@@ -144,7 +144,7 @@ func TestACommandGetsTheMessageAndIsNeverRoot(t *testing.T) {
 }
 
 // Some mail commands return immediately and send the mail from a background process.
-func TestWhatACommandDoesInTheBackgroundIsNotEnded(t *testing.T) {
+func TestBackgroundProcessesOfACommandSurvive(t *testing.T) {
 	program := script(t, `(sleep 1; echo sent > "$0.sent") > /dev/null 2>&1 &`)
 	s, _ := sender(t, strconv.Quote(program))
 	n := spec.NewNotify("mail")
@@ -158,7 +158,7 @@ func TestWhatACommandDoesInTheBackgroundIsNotEnded(t *testing.T) {
 	})
 }
 
-func TestACommandIsEndedWithItsChildren(t *testing.T) {
+func TestCommandIsKilledWithItsChildren(t *testing.T) {
 	program := script(t, `sleep 1000 & echo $! > "$0.child"; wait`)
 	s, _ := sender(t, strconv.Quote(program))
 	n := spec.NewNotify("page")

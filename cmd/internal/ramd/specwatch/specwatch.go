@@ -205,12 +205,12 @@ func (w *watcher) decide(ctx context.Context, loaded specfile.Loaded) time.Durat
 	w.setBaseline(baseline)
 	if decision != filechange.Edited {
 		w.setEdit(nil)
-		if pending := rec.PendingSpec; decision == filechange.InForce && pending != nil && pending.By == w.by() {
+		if pending := rec.PendingSpec; decision == filechange.Current && pending != nil && pending.By == w.by() {
 			return w.propose(ctx, loaded, digest) // withdraws the edit that waits for approval
 		}
 	}
 	switch decision {
-	case filechange.InForce:
+	case filechange.Current:
 		w.applied(digest)
 		return 0
 	case filechange.Stale:

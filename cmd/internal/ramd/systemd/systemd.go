@@ -130,10 +130,10 @@ func sameAddress(has net.Addr, wanted string) bool {
 }
 
 // Ready notifies systemd that the service has started, which lets systemctl start return.
-func (s *Service) Ready() { s.say("READY=1") }
+func (s *Service) Ready() { s.sendStatus("READY=1") }
 
 // Stopping notifies systemd that the service is shutting down.
-func (s *Service) Stopping() { s.say("STOPPING=1") }
+func (s *Service) Stopping() { s.sendStatus("STOPPING=1") }
 
 // KeepAlive feeds systemd's watchdog. It calls works several times per WatchdogSec; if works blocks for that long,
 // systemd kills and restarts the process. KeepAlive returns when ctx is done, or immediately if the unit has no
@@ -146,7 +146,7 @@ func (s *Service) KeepAlive(ctx context.Context, works func()) {
 	defer tick.Stop()
 	for {
 		works()
-		s.say("WATCHDOG=1")
+		s.sendStatus("WATCHDOG=1")
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -156,7 +156,7 @@ func (s *Service) KeepAlive(ctx context.Context, works func()) {
 }
 
 // sendStatus sends a notification. Errors are ignored, because systemd detects a failed service by itself.
-func (s *Service) say(message string) {
+func (s *Service) sendStatus(message string) {
 	if s != nil {
 		_ = s.send(message, nil)
 	}

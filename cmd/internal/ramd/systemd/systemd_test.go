@@ -56,7 +56,7 @@ func next(t *testing.T, conn *net.UnixConn) (string, *os.File) {
 	return string(text[:n]), os.NewFile(uintptr(fds[0]), "kept")
 }
 
-func TestWithoutSystemdNobodyIsTold(t *testing.T) {
+func TestNoNotificationsWithoutSystemd(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "")
 	s, err := FromEnvironment()
 	if s != nil || err != nil {
@@ -71,7 +71,7 @@ func TestWithoutSystemdNobodyIsTold(t *testing.T) {
 	l.Close()
 }
 
-func TestSystemdIsTold(t *testing.T) {
+func TestSystemdIsNotified(t *testing.T) {
 	conn := manager(t)
 	t.Setenv("WATCHDOG_USEC", "40000")
 	t.Setenv("WATCHDOG_PID", strconv.Itoa(os.Getpid()))

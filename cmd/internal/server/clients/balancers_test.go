@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestLoadBalancersThatAskSeldomAreFound(t *testing.T) {
+func TestSlowLoadBalancersAreDetected(t *testing.T) {
 	for _, test := range []struct {
 		rule string
 		// gaps are the intervals between the checks, followed by the time since the last one.
@@ -43,7 +43,7 @@ func TestLoadBalancersThatAskSeldomAreFound(t *testing.T) {
 	}
 }
 
-func TestStrangersDoNotFillTheListOfLoadBalancers(t *testing.T) {
+func TestTrackedLoadBalancersAreLimited(t *testing.T) {
 	var b Balancers
 	now := time.Unix(0, 0)
 	for i := range 1000 {

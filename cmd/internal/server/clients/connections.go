@@ -23,16 +23,18 @@ type Connections struct {
 
 type connection struct {
 	net.Conn
-	client netip.Prefix
-	asked  bool // a request has arrived
-	opened time.Time
+	client    netip.Prefix
+	requested bool // a request has arrived
+	opened    time.Time
 }
 
-// patience is how long a client may take to send its first request, including the TLS handshake, before its connection
+// firstRequestTimeout is how long a client may take to send its first request, including the TLS handshake, before its connection
 // counts as silent.
-const patience = time.Second
+const firstRequestTimeout = time.Second
 
-func (c connection) isSilent(now time.Time) bool { return !c.asked && now.Sub(c.opened) >= patience }
+func (c connection) isSilent(now time.Time) bool {
+	return !c.requested && now.Sub(c.opened) >= firstRequestTimeout
+}
 
 // NewConnections returns a limiter that calls rules for each new connection.
 func NewConnections(rules func() spec.API) *Connections { return &Connections{rules: rules} }
@@ -62,7 +64,7 @@ func (c *Connections) Changed(conn net.Conn, state http.ConnState) {
 		return
 	}
 	if _, isMember := transport.MemberOf(conn); state == http.StateActive && !isMember {
-		c.open[i].asked = true
+		c.open[i].requested = true
 		return
 	}
 	c.open = slices.Delete(c.open, i, i+1) // closed, or from a member

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestConnectionThatLosesItsPlace(t *testing.T) {
+func TestConnectionEviction(t *testing.T) {
 	for rule, c := range map[string]struct {
 		open string // the client of each connection; upper case has sent a request, and ! follows a new one
 		want int
@@ -36,7 +36,7 @@ func TestConnectionThatLosesItsPlace(t *testing.T) {
 				continue
 			}
 			lower := strings.ToLower(name)
-			open = append(open, connection{client: network(addressOf("10.0.0." + map[string]string{"a": "1", "b": "2", "c": "3"}[lower] + ":1")), asked: lower != name})
+			open = append(open, connection{client: network(addressOf("10.0.0." + map[string]string{"a": "1", "b": "2", "c": "3"}[lower] + ":1")), requested: lower != name})
 		}
 		if got := toClose(open); got != c.want {
 			t.Errorf("%s: of %s it is number %d", rule, c.open, got)
@@ -45,7 +45,7 @@ func TestConnectionThatLosesItsPlace(t *testing.T) {
 }
 
 // An attacker keeps opening idle connections. A client that sends a request is served and keeps its connection.
-func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
+func TestIdleConnectionsDoNotLockOutClients(t *testing.T) {
 	rules := spec.NewAPI()
 	rules.MaxConnections = 20
 	connections := NewConnections(func() spec.API { return rules })

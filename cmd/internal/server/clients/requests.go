@@ -38,8 +38,8 @@ const maxClients = 4096
 // Limits filters and rate-limits requests. It is safe for concurrent use.
 type Limits struct {
 	rules func(context.Context) spec.API // returns the current rules
-	// refused counts rejected requests by reason.
-	refused [reasons]atomic.Uint64
+	// rejected counts rejected requests by reason.
+	rejected [reasons]atomic.Uint64
 
 	mu      sync.Mutex // guards clients
 	clients map[netip.Prefix]*client
@@ -68,11 +68,11 @@ func NewLimits(rules func(context.Context) spec.API) *Limits {
 	return &Limits{rules: rules, clients: map[netip.Prefix]*client{}}
 }
 
-// Refused returns the number of requests rejected since ramd started, indexed by Reason.
-func (l *Limits) Refused() []uint64 {
+// Rejected returns the number of requests rejected since ramd started, indexed by Reason.
+func (l *Limits) Rejected() []uint64 {
 	counts := make([]uint64, reasons)
 	for i := range counts {
-		counts[i] = l.refused[i].Load()
+		counts[i] = l.rejected[i].Load()
 	}
 	return counts
 }
@@ -88,17 +88,17 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 			return
 		}
 		r = r.WithContext(withAddress(r.Context(), from))
-		if strings.HasPrefix(r.URL.Path, peer.Prefix) && !peer.IsForAnybody(r.URL.Path) || IsLocal(r) {
+		if strings.HasPrefix(r.URL.Path, peer.Prefix) && !peer.IsPublic(r.URL.Path) || IsLocal(r) {
 			next.ServeHTTP(w, r)
 			return
 		}
 		rules := l.rules(r.Context())
-		if peer.IsForAnybody(r.URL.Path) {
+		if peer.IsPublic(r.URL.Path) {
 			l.serveLimited(w, r, l.client(from, rules.RateLimit), next)
 			return
 		}
 		if !rules.Permits(from) {
-			l.refuse(w, ByAddress, 0, api.Errorf(http.StatusForbidden,
+			l.reject(w, ByAddress, 0, api.Errorf(http.StatusForbidden,
 				"the spec does not allow the address %s (api.allow and api.block): use another one, or connect from a node's host", from))
 			return
 		}
@@ -113,17 +113,17 @@ func (l *Limits) Handler(next http.Handler) http.Handler {
 // serveLimited passes a request to next unless its client is over a limit.
 func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client, next http.Handler) {
 	if !c.requests.Allow() {
-		l.refuse(w, ByRate, time.Second, api.Errorf(http.StatusTooManyRequests,
+		l.reject(w, ByRate, time.Second, api.Errorf(http.StatusTooManyRequests,
 			"your address exceeds %v requests per second (api.rate_limit)", c.requests.Limit()))
 		return
 	}
-	if !api.ShowsToken(r) {
+	if !api.HasToken(r) {
 		next.ServeHTTP(w, r)
 		return
 	}
 	if left := c.wrongTokens.Tokens(); left < 1 {
 		wait := time.Duration((1 - left) * float64(wrongTokenInterval))
-		l.refuse(w, ByWrongTokens, wait, api.Errorf(http.StatusTooManyRequests,
+		l.reject(w, ByWrongTokens, wait, api.Errorf(http.StatusTooManyRequests,
 			"too many invalid tokens from your address: wait %d s, or connect from a node's host", seconds(wait)))
 		return
 	}
@@ -133,8 +133,8 @@ func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client,
 	}}, r)
 }
 
-func (l *Limits) refuse(w http.ResponseWriter, why Reason, wait time.Duration, err error) {
-	l.refused[why].Add(1)
+func (l *Limits) reject(w http.ResponseWriter, why Reason, wait time.Duration, err error) {
+	l.rejected[why].Add(1)
 	if wait > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(seconds(wait)))
 	} else {
@@ -152,7 +152,7 @@ func (l *Limits) client(addr netip.Addr, requests int) *client {
 	key := network(addr)
 	c, known := l.clients[key]
 	if !known {
-		l.forgetSome()
+		l.evictClients()
 		c = &client{
 			requests:    rate.NewLimiter(rate.Limit(requests), requests),
 			wrongTokens: rate.NewLimiter(rate.Every(wrongTokenInterval), wrongTokens),
@@ -166,8 +166,8 @@ func (l *Limits) client(addr netip.Addr, requests int) *client {
 	return c
 }
 
-// forgetSome makes room for another client. It first drops clients with full buckets, which loses no state.
-func (l *Limits) forgetSome() {
+// evictClients makes room for another client. It first drops clients with full buckets, which loses no state.
+func (l *Limits) evictClients() {
 	if len(l.clients) < maxClients {
 		return
 	}

@@ -51,7 +51,7 @@ func (s *site) ask(from, path, token string) *http.Response {
 
 const anyRequest = "/api/v1/status"
 
-func TestOnlyAllowedAddressesAreAnswered(t *testing.T) {
+func TestOnlyAllowedAddressesAreServed(t *testing.T) {
 	rules := spec.NewAPI()
 	rules.Allow, rules.Block = []string{"10.1.0.0/16"}, []string{"10.1.66.0/24"}
 	s := newSite(rules)
@@ -83,7 +83,7 @@ func TestOnlyAllowedAddressesAreAnswered(t *testing.T) {
 	if got := s.ask("10.2.0.1", anyRequest, ""); got.StatusCode != 200 {
 		t.Errorf("another spec is in force, and the old one decides: %d", got.StatusCode)
 	}
-	if got := s.limits.Refused()[ByAddress]; got != 6 {
+	if got := s.limits.Rejected()[ByAddress]; got != 6 {
 		t.Errorf("%d requests are counted", got)
 	}
 }
@@ -97,7 +97,7 @@ func (s *site) count(requests int, from, path, token string) map[int]int {
 	return statuses
 }
 
-func TestTooManyRequestsOfAnAddressAreRefused(t *testing.T) {
+func TestRequestsAreRateLimitedByAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rules := spec.NewAPI()
 		rules.RateLimit = 50
@@ -173,7 +173,7 @@ func TestTokensCannotBeGuessed(t *testing.T) {
 	})
 }
 
-func TestLimitsRememberNoMoreThanSoManyAddresses(t *testing.T) {
+func TestTrackedAddressesAreLimited(t *testing.T) {
 	s := newSite(spec.NewAPI())
 	for i := range 3 * maxClients {
 		s.ask(fmt.Sprintf("10.%d.%d.1", i/256, i%256), anyRequest, "wrong")
@@ -183,7 +183,7 @@ func TestLimitsRememberNoMoreThanSoManyAddresses(t *testing.T) {
 	}
 }
 
-func TestOperatorIsWarnedOfASpecThatRefusesThem(t *testing.T) {
+func TestOperatorIsWarnedOfASpecThatBlocksThem(t *testing.T) {
 	next := spec.NewCluster("demo")
 	node := spec.NewNode("a", 1)
 	node.Host = "10.0.0.11"

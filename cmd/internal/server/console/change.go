@@ -81,17 +81,17 @@ func (ch change) apply(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 type forPostgres struct{ Cluster }
 
 // Apply implements Cluster.
-func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
+func (f forPostgres) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
 	nodes, err := f.Nodes(ctx)
 	if err != nil {
-		return api.ApplyAnswer{}, err
+		return api.ApplyResponse{}, err
 	}
 	isKnown := func(wanted spec.Node) bool {
 		return slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Name == wanted.Name && n.Host == wanted.Host })
 	}
 	isWithoutKey := func(n api.NodeInfo) bool { return n.Incarnation != "" && n.Report.KeyID == "" }
 	if without := slices.IndexFunc(nodes, isWithoutKey); without >= 0 && !all(r.Spec.Nodes, isKnown) {
-		return api.ApplyAnswer{}, &sqlError{
+		return api.ApplyResponse{}, &sqlError{
 			"42501", fmt.Sprintf("superusers in SQL can add nodes only when every host has the cluster's key, and "+
 				"node %s has reported none", nodes[without].Name),
 			"See ramctrl keygen, or use ramctrl apply.",

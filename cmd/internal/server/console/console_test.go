@@ -37,20 +37,20 @@ type two struct {
 	destroys   string            // what a plan destroys besides the data directory of a removed node
 }
 
-func (c two) Plan(_ context.Context, r api.PlanRequest) (api.PlanAnswer, error) {
+func (c two) Plan(_ context.Context, r api.PlanRequest) (api.PlanResponse, error) {
 	steps := []reconcile.Step{{Node: "b", Destroys: c.destroys}}
 	if _, stays := r.Spec.Node("a"); !stays {
 		steps = append(steps, reconcile.Step{Node: "a", Destroys: "the copy of the data on a"})
 	}
-	return api.PlanAnswer{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: steps}}, nil
+	return api.PlanResponse{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: steps}}, nil
 }
 
-func (c two) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
+func (c two) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
 	if *c.applied = r; c.stale != nil && !*c.stale {
 		*c.stale = true
-		return api.ApplyAnswer{}, &api.Error{Status: http.StatusPreconditionFailed, Message: "the plan is stale"}
+		return api.ApplyResponse{}, &api.Error{Status: http.StatusPreconditionFailed, Message: "the plan is stale"}
 	}
-	return api.ApplyAnswer{Revision: 5, Run: 9}, nil
+	return api.ApplyResponse{Revision: 5, Run: 9}, nil
 }
 
 func (c two) Status(context.Context) (status.Status, error) {
@@ -63,18 +63,18 @@ func (c two) Status(context.Context) (status.Status, error) {
 	}, c.err
 }
 
-func (c two) Spec(context.Context) (api.SpecAnswer, error) {
-	inForce := spec.NewCluster("shop")
+func (c two) Spec(context.Context) (api.SpecResponse, error) {
+	current := spec.NewCluster("shop")
 	for i, host := range []string{"10.0.0.1", "10.0.0.2"} {
 		n := spec.NewNode(string(rune('a'+i)), i+1)
 		n.Host = host
-		inForce.Nodes = append(inForce.Nodes, n)
+		current.Nodes = append(current.Nodes, n)
 	}
-	inForce.SetDefaultSyncStandbys()
-	inForce.Postgres.Version = 15
-	inForce.Repositories = []spec.Repository{spec.NewRepository("disk")}
-	inForce.Repositories[0].URL = "file:///srv/backups"
-	return api.SpecAnswer{Revision: 4, Spec: inForce}, nil
+	current.SetDefaultSyncStandbys()
+	current.Postgres.Version = 15
+	current.Repositories = []spec.Repository{spec.NewRepository("disk")}
+	current.Repositories[0].URL = "file:///srv/backups"
+	return api.SpecResponse{Revision: 4, Spec: current}, nil
 }
 
 func (c two) Nodes(ctx context.Context) (nodes []api.NodeInfo, err error) {
@@ -91,7 +91,7 @@ func (c two) Nodes(ctx context.Context) (nodes []api.NodeInfo, err error) {
 
 var noon = time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
 
-func (c two) LatestEvents(_ context.Context, limit int) (answer api.EventsAnswer, err error) {
+func (c two) LatestEvents(_ context.Context, limit int) (answer api.EventsResponse, err error) {
 	for i := range min(limit, 3) {
 		answer.Events = append(answer.Events, state.Event{Seq: uint64(i + 1), At: noon, Severity: state.Info, Message: "Zürich ist da"})
 	}
@@ -152,7 +152,7 @@ func connect(t *testing.T, dir, options string) *pgx.Conn {
 
 func me() uint32 { return uint32(os.Geteuid()) }
 
-func TestEveryTableAnswersInEveryProtocol(t *testing.T) {
+func TestEveryTableWorksInEveryProtocol(t *testing.T) {
 	dir := serve(t, two{})
 	want := map[string]string{
 		"SHOW STATUS":         "shop a 1 standby b 2 3 0 4 2 true true false a true",
@@ -222,7 +222,7 @@ func ask(t *testing.T, conn *pgx.Conn, query string, mode pgx.QueryExecMode) str
 	return strings.Join(all, "|")
 }
 
-func TestErrorsSayWhatToDo(t *testing.T) {
+func TestErrorMessages(t *testing.T) {
 	conn := connect(t, serve(t, two{}), "")
 	for query, want := range map[string]string{
 		"SELECT 1":                  "42601 ramd's console does not support SELECT",
@@ -254,7 +254,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	}
 }
 
-func TestNodesComeAndGo(t *testing.T) {
+func TestAddAndRemoveNode(t *testing.T) {
 	var applied api.ApplyRequest
 	conn := connect(t, serve(t, two{applied: &applied, withoutKey: true}), "")
 	if got := ask(t, conn, "ADD NODE 3 '10.0.0.3' 5433", pgx.QueryExecModeExec); !strings.HasPrefix(got, "5 9 ") {
@@ -299,7 +299,7 @@ func TestSuperusersInSQLAddOnlyHostsWithTheKey(t *testing.T) {
 }
 
 // Drivers for Java prepare statements with a name, fetch a few rows at a time, in binary, and begin transactions.
-func TestWhatDriversDo(t *testing.T) {
+func TestDriverCompatibility(t *testing.T) {
 	conn := connect(t, serve(t, two{}), "client_encoding=LATIN1 application_name=test")
 	for _, query := range []string{"SET extra_float_digits = 3", "SET SESSION application_name TO 'x y'", "-- ping", "/* ; */ ;", "BEGIN", "DISCARD ALL"} {
 		if _, err := conn.Exec(t.Context(), query); err != nil {
@@ -328,7 +328,7 @@ func TestWhatDriversDo(t *testing.T) {
 	}
 }
 
-func TestOtherSystemUsersAreRefused(t *testing.T) {
+func TestOtherSystemUsersAreRejected(t *testing.T) {
 	dir := serveTo(t, console.Server{Cluster: two{}, Admins: []uint32{me() + 1}, Postgres: me() + 2})
 	_, err := pgx.Connect(t.Context(), "host="+dir+" port="+console.Port+" user=me dbname=ram")
 	if err == nil || !strings.Contains(err.Error(), "this system user may not use ramd's console") {

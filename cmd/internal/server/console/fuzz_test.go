@@ -83,7 +83,7 @@ func FuzzLogIn(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		conn := &loopback{clientOf{Reader: bytes.NewReader(sent)}}
-		(&Server{}).logIn(context.Background(), conn, n.Encrypt, n.check)
+		(&Server{}).logIn(context.Background(), conn, n.Encrypt, n.authenticate)
 		if answers := conn.answers.Bytes(); bytes.Contains(answers, []byte("server_version")) || len(answers) > 1000 {
 			t.Fatalf("a stranger is told %q", answers)
 		}
@@ -119,7 +119,7 @@ var errNobody = errors.New("nobody is there")
 
 func (nobody) Status(context.Context) (s status.Status, err error) { return s, errNobody }
 
-func (nobody) Spec(context.Context) (s api.SpecAnswer, err error) { return s, errNobody }
+func (nobody) Spec(context.Context) (s api.SpecResponse, err error) { return s, errNobody }
 
 func (nobody) Nodes(context.Context) ([]api.NodeInfo, error) { return nil, errNobody }
 
@@ -127,17 +127,17 @@ func (nobody) Backups(context.Context, string) ([]api.BackupInfo, error) { retur
 
 func (nobody) Info(context.Context) (i api.Info, err error) { return i, errNobody }
 
-func (nobody) Plan(context.Context, api.PlanRequest) (p api.PlanAnswer, err error) {
+func (nobody) Plan(context.Context, api.PlanRequest) (p api.PlanResponse, err error) {
 	return p, errNobody
 }
 
-func (nobody) Apply(context.Context, api.ApplyRequest) (a api.ApplyAnswer, err error) {
+func (nobody) Apply(context.Context, api.ApplyRequest) (a api.ApplyResponse, err error) {
 	return a, errNobody
 }
 func (nobody) Metrics(context.Context) (string, error) { return "", errNobody }
 
-func (nobody) LatestEvents(context.Context, int) (a api.EventsAnswer, err error) {
-	return api.EventsAnswer{Events: make([]state.Event, 3)}, nil
+func (nobody) LatestEvents(context.Context, int) (a api.EventsResponse, err error) {
+	return api.EventsResponse{Events: make([]state.Event, 3)}, nil
 }
 
 func FuzzParse(f *testing.F) {

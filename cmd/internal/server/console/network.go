@@ -45,7 +45,7 @@ func (s *Server) ServeNetwork(ctx context.Context, l net.Listener, n Network) er
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
 			s.logIn(ctx, conn, n.Encrypt, func(ctx context.Context, client *pgproto3.Backend, on net.Conn) (Cluster, error) {
-				cluster, err := n.check(ctx, client, on)
+				cluster, err := n.authenticate(ctx, client, on)
 				if err == nil {
 					n.Changed(conn, http.StateActive)
 				}
@@ -55,8 +55,8 @@ func (s *Server) ServeNetwork(ctx context.Context, l net.Listener, n Network) er
 	}
 }
 
-// check authenticates a client by its token.
-func (n Network) check(ctx context.Context, client *pgproto3.Backend, conn net.Conn) (Cluster, error) {
+// authenticate authenticates a client by its token.
+func (n Network) authenticate(ctx context.Context, client *pgproto3.Backend, conn net.Conn) (Cluster, error) {
 	if _, encrypted := conn.(*tls.Conn); !encrypted && !isLoopback(conn.LocalAddr()) {
 		return nil, &sqlError{
 			"28000", "ramd's console accepts only encrypted connections at this address",

@@ -66,7 +66,7 @@ func serveNetwork(t *testing.T, ip string) (host, port string) {
 	return host, port
 }
 
-func TestClientsOfTheNetworkShowAToken(t *testing.T) {
+func TestNetworkClientsNeedAToken(t *testing.T) {
 	host, port := serveNetwork(t, "127.0.0.1")
 	for _, test := range []struct {
 		options string

@@ -33,13 +33,13 @@ import (
 // Cluster is the API that the console uses. *api.Client implements all methods except Metrics.
 type Cluster interface {
 	Status(ctx context.Context) (status.Status, error)
-	Spec(ctx context.Context) (api.SpecAnswer, error)
+	Spec(ctx context.Context) (api.SpecResponse, error)
 	Nodes(ctx context.Context) ([]api.NodeInfo, error)
-	LatestEvents(ctx context.Context, limit int) (api.EventsAnswer, error)
+	LatestEvents(ctx context.Context, limit int) (api.EventsResponse, error)
 	Backups(ctx context.Context, repository string) ([]api.BackupInfo, error)
 	Info(ctx context.Context) (api.Info, error)
-	Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, error)
-	Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error)
+	Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error)
+	Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyResponse, error)
 	// Metrics returns this node's metrics, in the text format of Prometheus.
 	Metrics(ctx context.Context) (string, error)
 }
@@ -64,9 +64,9 @@ const (
 
 	// maxSessions limits the concurrent sessions on the socket.
 	maxSessions = 64
-	// maxRefusals limits the rejected clients that are concurrently sent an error. Others are just disconnected.
-	maxRefusals    = 16
-	refusalTimeout = time.Second
+	// maxRejections limits the rejected clients that are concurrently sent an error. Others are just disconnected.
+	maxRejections    = 16
+	rejectionTimeout = time.Second
 	// startupTimeout bounds the startup phase, idleTimeout the wait for the next message, and writeTimeout the sending
 	// of a response.
 	startupTimeout = 5 * time.Second
@@ -111,7 +111,7 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 	defer sessions.Wait()
 	defer context.AfterFunc(ctx, func() { l.Close() })()
 	defer l.Close()
-	admitted, refused := make(chan struct{}, maxSessions), make(chan struct{}, maxRefusals)
+	admitted, refused := make(chan struct{}, maxSessions), make(chan struct{}, maxRejections)
 	for {
 		conn, err := l.AcceptUnix()
 		if ctx.Err() != nil {
@@ -126,25 +126,25 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 				continue
 			}
 		}
-		places, answer := admitted, func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, s.Cluster) }
+		slots, answer := admitted, func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, s.Cluster) }
 		user, err := userOf(conn)
 		switch {
 		case err != nil || !slices.Contains(s.Admins, user) && user != s.Postgres:
-			places, answer = refused, refusal("28000", "this system user may not use ramd's console",
+			slots, answer = refused, rejectWith("28000", "this system user may not use ramd's console",
 				"Use root, ramd's own user or that of PostgreSQL.")
 		case len(admitted) == maxSessions:
-			places, answer = refused, refusal("53300", "ramd's console has too many sessions", "Close some, or try again later.")
+			slots, answer = refused, rejectWith("53300", "ramd's console has too many sessions", "Close some, or try again later.")
 		case !slices.Contains(s.Admins, user):
 			answer = func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, forPostgres{s.Cluster}) }
 		}
 		select {
-		case places <- struct{}{}:
+		case slots <- struct{}{}:
 		default:
 			conn.Close()
 			continue
 		}
 		sessions.Go(func() {
-			defer func() { <-places }()
+			defer func() { <-slots }()
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
 			answer(ctx, conn)
@@ -169,20 +169,20 @@ func userOf(conn *net.UnixConn) (uid uint32, err error) {
 	return peer.Uid, nil
 }
 
-// refusal returns a handler that rejects a client. It reads the startup message first, because clients send it before
+// rejectWith returns a handler that rejects a client. It reads the startup message first, because clients send it before
 // they read.
-func refusal(code, message, hint string) func(context.Context, net.Conn) {
+func rejectWith(code, message, hint string) func(context.Context, net.Conn) {
 	return func(_ context.Context, conn net.Conn) {
-		_ = conn.SetDeadline(time.Now().Add(refusalTimeout))
+		_ = conn.SetDeadline(time.Now().Add(rejectionTimeout))
 		if _, _, err := readStartup(conn, nil); !errors.Is(err, errNoSession) {
-			end(conn, code, message, hint)
+			sendFatal(conn, code, message, hint)
 		}
 	}
 }
 
-// end sends a FATAL error.
-func end(conn net.Conn, code, message, hint string) {
-	_ = conn.SetDeadline(time.Now().Add(refusalTimeout))
+// sendFatal sends a FATAL error.
+func sendFatal(conn net.Conn, code, message, hint string) {
+	_ = conn.SetDeadline(time.Now().Add(rejectionTimeout))
 	client := pgproto3.NewBackend(conn, conn)
 	client.Send(&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: code, Message: message, Hint: hint})
 	_ = client.Flush()

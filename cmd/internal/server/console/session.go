@@ -68,7 +68,7 @@ func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt, clus
 		return
 	}
 	if err != nil {
-		end(conn, protocolError, err.Error(), "")
+		sendFatal(conn, protocolError, err.Error(), "")
 		return
 	}
 	c := &session{
@@ -78,16 +78,16 @@ func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt, clus
 	c.client.SetMaxBodyLen(maxMessage)
 	if c.cluster, err = cluster(ctx, c.client, conn); err != nil {
 		if refusal := sqlErrorOf(err); !errors.Is(err, errNoSession) {
-			end(conn, refusal.code, refusal.message, refusal.hint)
+			sendFatal(conn, refusal.code, refusal.message, refusal.hint)
 		}
 		return
 	}
 	c.greet(begin, s.Version)
-	c.converse(ctx)
+	c.serveMessages(ctx)
 }
 
-// converse handles messages until the client disconnects.
-func (c *session) converse(ctx context.Context) {
+// serveMessages handles messages until the client disconnects.
+func (c *session) serveMessages(ctx context.Context) {
 	for {
 		if c.flush() != nil {
 			return
@@ -97,14 +97,14 @@ func (c *session) converse(ctx context.Context) {
 		if err != nil {
 			var network net.Error
 			if !errors.As(err, &network) && !errors.Is(err, io.ErrUnexpectedEOF) {
-				end(c.conn, protocolError, err.Error(), "")
+				sendFatal(c.conn, protocolError, err.Error(), "")
 			}
 			return
 		}
 		if _, over := message.(*pgproto3.Terminate); over {
 			return
 		}
-		c.answer(ctx, message)
+		c.handle(ctx, message)
 	}
 }
 
@@ -150,7 +150,7 @@ func (c *session) setEncoding(name string) {
 	c.client.Send(&pgproto3.ParameterStatus{Name: "client_encoding", Value: name})
 }
 
-func (c *session) answer(ctx context.Context, message pgproto3.FrontendMessage) {
+func (c *session) handle(ctx context.Context, message pgproto3.FrontendMessage) {
 	switch message := message.(type) {
 	case *pgproto3.Sync:
 		c.skip = false

@@ -124,7 +124,7 @@ func clusterRow(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	inForce, err := c.Spec(ctx)
+	current, err := c.Spec(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func clusterRow(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 		}
 	}
 	return [][]any{{
-		s.Cluster, info.Node, idOf(inForce.Spec, info.Node), string(role), known(s.Primary), idOf(inForce.Spec, s.Primary), int64(s.Term),
+		s.Cluster, info.Node, idOf(current.Spec, info.Node), string(role), known(s.Primary), idOf(current.Spec, s.Primary), int64(s.Term),
 		int64(s.Timeline), int64(s.Revision), int64(len(s.Nodes)), len(s.Problems()) == 0, s.Converged, s.Paused,
 		known(s.Raft.Leader), s.Raft.HasQuorum,
 	}}, nil
@@ -160,13 +160,13 @@ func nodeRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error) {
 	if err != nil {
 		return nil, err
 	}
-	inForce, err := c.Spec(ctx)
+	current, err := c.Spec(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, n := range s.Nodes {
 		rows = append(rows, []any{
-			idOf(inForce.Spec, n.Name), n.Name, string(n.Role), string(n.State), n.Healthy, n.Host, known(int64(n.Port)), known(int64(n.Timeline)),
+			idOf(current.Spec, n.Name), n.Name, string(n.Role), string(n.State), n.Healthy, n.Host, known(int64(n.Port)), known(int64(n.Timeline)),
 			known(n.LSN), lagOf(n, n.LagBytes), lagOf(n, n.ReplayLagBytes), known(n.Sync), known(n.Zone),
 			notNegative(n.LastSeen), n.PendingRestart, known(n.Reason),
 		})

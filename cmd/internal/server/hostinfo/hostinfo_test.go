@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestWhatAHostHas(t *testing.T) {
+func TestRead(t *testing.T) {
 	files := fstest.MapFS{
 		"loadavg": {Data: []byte("0.52 1.25 3.00 2/431 9912\n")},
 		"meminfo": {Data: []byte("MemTotal:       16384 kB\nMemFree:            1 kB\nMemAvailable:    4096 kB\nHugePages_Total:       0\n")},

@@ -20,8 +20,8 @@ type Access interface {
 	HolderOf(secret string) (access.Holder, error)
 }
 
-// stranger is the audit log's name for a client without a known token.
-const stranger = "unauthenticated"
+// unauthenticated is the audit log's name for a client without a known token.
+const unauthenticated = "unauthenticated"
 
 // authorised rejects requests whose token lacks the route's role. A forwarded request keeps its token, so the leader
 // authenticates it again.
@@ -52,7 +52,7 @@ func (s *Server) authorised(route api.Route, next http.Handler) http.Handler {
 				route.Role, holder.Token, holder.Role)
 		}
 		if err != nil {
-			s.audit(route, r, cmp.Or(holder.Token, stranger), err)
+			s.audit(route, r, cmp.Or(holder.Token, unauthenticated), err)
 			api.WriteError(w, err)
 			return
 		}

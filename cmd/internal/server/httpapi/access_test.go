@@ -39,7 +39,7 @@ func askBy(t *testing.T, server string, r api.Route, token string) (called []str
 // inClearText selects the requests that may have been intercepted.
 func inClearText(r *http.Request) bool { return r.URL.Scheme == "http" }
 
-func TestTokensInClearTextAreRefused(t *testing.T) {
+func TestTokensInClearTextAreRejected(t *testing.T) {
 	for _, r := range api.Routes {
 		if r.Role == api.Public {
 			continue
@@ -56,7 +56,7 @@ func TestTokensInClearTextAreRefused(t *testing.T) {
 	}
 }
 
-func TestEachRouteAsksForItsRole(t *testing.T) {
+func TestEachRouteRequiresItsRole(t *testing.T) {
 	for _, r := range api.Routes {
 		if r.Role == api.Public {
 			if called, audit, status, _ := ask(t, r, ""); status != http.StatusOK || len(called) != 1 || len(audit) > 0 {
@@ -79,7 +79,7 @@ func TestEachRouteAsksForItsRole(t *testing.T) {
 				t.Errorf("%s %s as %s: the audit log has %+v", r.Method, r.Path, role, audit)
 			}
 		}
-		for token, who := range map[string]string{"": stranger, "wrong": stranger, "expired": "ci"} {
+		for token, who := range map[string]string{"": unauthenticated, "wrong": unauthenticated, "expired": "ci"} {
 			called, audit, status, _ := ask(t, r, token)
 			if status != http.StatusUnauthorized || len(called) > 0 || len(audit) != 1 || audit[0].Who != who {
 				t.Errorf("%s %s with the token %q: HTTP %d, and it called %q; the audit log has %+v", r.Method, r.Path, token, status, called, audit)

@@ -35,22 +35,22 @@ func (r *recorder) Preflight(_ context.Context, cause state.FailoverKind, f api.
 	return failover.Preview{Kind: cause, Term: 4, To: "b", At: f.At}, nil
 }
 
-func (r *recorder) Failover(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (api.FailoverAnswer, error) {
+func (r *recorder) Failover(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (api.FailoverResponse, error) {
 	r.asked = append(r.asked, fmt.Sprintf("%s %s %t %s", cause, f.To, f.AcceptLoss, f.By))
 	if f.Term != nil && *f.Term != 4 {
-		return api.FailoverAnswer{}, api.Errorf(http.StatusConflict, "term %d is over", *f.Term)
+		return api.FailoverResponse{}, api.Errorf(http.StatusConflict, "term %d is over", *f.Term)
 	}
-	return api.FailoverAnswer{Term: 5, OldPrimary: "a", Target: "b", Event: 40}, nil
+	return api.FailoverResponse{Term: 5, OldPrimary: "a", Target: "b", Event: 40}, nil
 }
 
-func (r *recorder) CancelSwitchover(_ context.Context, c api.CancelSwitchoverRequest) (api.CancelSwitchoverAnswer, error) {
+func (r *recorder) CancelSwitchover(_ context.Context, c api.CancelSwitchoverRequest) (api.CancelSwitchoverResponse, error) {
 	r.asked = append(r.asked, "cancel "+c.By)
-	return api.CancelSwitchoverAnswer{Scheduled: state.ScheduledSwitchover{By: "bob"}}, nil
+	return api.CancelSwitchoverResponse{Scheduled: state.ScheduledSwitchover{By: "bob"}}, nil
 }
 
-func (r *recorder) Decision(_ context.Context, event uint64) (api.DecisionAnswer, error) {
+func (r *recorder) Decision(_ context.Context, event uint64) (api.DecisionResponse, error) {
 	r.asked = append(r.asked, fmt.Sprintf("verdict %d", event))
-	return api.DecisionAnswer{DecisionRecord: state.DecisionRecord{Event: 41, Decision: state.Decision{Chosen: "b"}}, Began: &state.Event{Seq: 40}}, nil
+	return api.DecisionResponse{DecisionRecord: state.DecisionRecord{Event: 41, Decision: state.Decision{Chosen: "b"}}, Began: &state.Event{Seq: 40}}, nil
 }
 
 func (r *recorder) HolderOf(secret string) (access.Holder, error) {
@@ -120,7 +120,7 @@ func TestFailoverOverTheNetwork(t *testing.T) {
 	}
 }
 
-func TestNewLeaderAnswersByItself(t *testing.T) {
+func TestNewLeaderServesTheRequestItself(t *testing.T) {
 	r, _, client := serve(t)
 	r.follows = true
 	if _, err := client.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); err != nil || len(r.asked) != 1 {
@@ -128,7 +128,7 @@ func TestNewLeaderAnswersByItself(t *testing.T) {
 	}
 }
 
-func TestWrongFailoverRequestsAreRefused(t *testing.T) {
+func TestInvalidFailoverRequestsAreRejected(t *testing.T) {
 	for _, rule := range []struct {
 		name, method, path, body string
 		status                   int
@@ -206,7 +206,7 @@ func TestFailoverNeedsAToken(t *testing.T) {
 	}
 }
 
-func TestEveryAnswerIsAWholeEnvelope(t *testing.T) {
+func TestEveryResponseIsACompleteEnvelope(t *testing.T) {
 	_, s, _ := serve(t)
 	for _, path := range []string{"/decisions/latest", "/decisions/none", "/nowhere"} {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, s.URL+api.Prefix+path, nil)

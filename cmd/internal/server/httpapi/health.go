@@ -70,15 +70,15 @@ func (s *Server) addHealthChecks(mux *http.ServeMux) {
 	for _, check := range healthChecks {
 		for path := range strings.FieldsSeq(check.paths) {
 			for _, method := range []string{http.MethodGet, http.MethodOptions} {
-				mux.HandleFunc(method+" "+path, s.orPage(func(w http.ResponseWriter, r *http.Request) { s.answerHealth(w, r, check) }))
+				mux.HandleFunc(method+" "+path, s.orPage(func(w http.ResponseWriter, r *http.Request) { s.serveHealth(w, r, check) }))
 			}
 		}
 	}
 }
 
-func (s *Server) answerHealth(w http.ResponseWriter, r *http.Request, check healthCheck) {
-	if check.paths == primaryPaths && s.AskedForPrimary != nil {
-		s.AskedForPrimary(r)
+func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request, check healthCheck) {
+	if check.paths == primaryPaths && s.OnPrimaryCheck != nil {
+		s.OnPrimaryCheck(r)
 	}
 	h := s.Local()
 	passes := check.passes(h)

@@ -70,7 +70,7 @@ func TestAFullDiskIsUnhealthyAndLeavesAPrimaryItsSessions(t *testing.T) {
 	}
 }
 
-func TestAStandbyWithoutNewsOfThePrimaryMeetsNoLimitOfLag(t *testing.T) {
+func TestUnknownLagFailsTheLagCondition(t *testing.T) {
 	for path, want := range map[string]int{"/replica": http.StatusOK, "/replica?lag=16MB": http.StatusServiceUnavailable} {
 		w := httptest.NewRecorder()
 		cutOff := LocalState{Health: api.Health{Role: state.RoleStandby, Running: true, LagUnknown: true}}

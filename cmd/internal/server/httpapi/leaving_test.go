@@ -41,25 +41,25 @@ func (l *leaving) Nodes(context.Context) ([]api.NodeInfo, error) {
 	return nil, nil
 }
 
-func (l *leaving) Events(context.Context, uint64, int, time.Duration) (api.EventsAnswer, error) {
+func (l *leaving) Events(context.Context, uint64, int, time.Duration) (api.EventsResponse, error) {
 	l.leads = false
-	return api.EventsAnswer{}, nil
+	return api.EventsResponse{}, nil
 }
 
-func (l *leaving) Plan(context.Context, api.PlanRequest) (api.PlanAnswer, error) {
+func (l *leaving) Plan(context.Context, api.PlanRequest) (api.PlanResponse, error) {
 	l.leads = false
-	return api.PlanAnswer{}, nil
+	return api.PlanResponse{}, nil
 }
 
-func (l *leaving) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
+func (l *leaving) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
 	l.leads = false
 	if r.Base == nil {
-		return api.ApplyAnswer{}, nil
+		return api.ApplyResponse{}, nil
 	}
-	return api.ApplyAnswer{}, api.Errorf(http.StatusPreconditionFailed, "the plan is stale")
+	return api.ApplyResponse{}, api.Errorf(http.StatusPreconditionFailed, "the plan is stale")
 }
 
-func TestAFormerLeaderSaysNothingThatItDoesNotKnow(t *testing.T) {
+func TestAPreviousLeaderReturnsNoStaleResults(t *testing.T) {
 	for _, rule := range []struct {
 		name, method, path, body string
 		hasLeader                bool
@@ -89,7 +89,7 @@ func TestAFormerLeaderSaysNothingThatItDoesNotKnow(t *testing.T) {
 	}
 }
 
-func TestARequestForwardedToAFormerLeaderIsSentAgain(t *testing.T) {
+func TestARequestForwardedToAPreviousLeaderIsRetried(t *testing.T) {
 	for client, want := range map[string]int{"": http.StatusServiceUnavailable, "10.0.0.9:4711": http.StatusMisdirectedRequest} {
 		l := &leaving{recorder: &recorder{}}
 		request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, api.Prefix+"/apply", strings.NewReader("{}"))

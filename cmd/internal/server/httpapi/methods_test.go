@@ -31,8 +31,8 @@ func (m *methods) Overview(_ context.Context, _ *time.Location) (api.Overview, e
 	return noted[api.Overview](m, "Overview")
 }
 
-func (m *methods) Preview(_ context.Context, _ api.Action, _ string) (api.PreviewAnswer, error) {
-	return noted[api.PreviewAnswer](m, "Preview")
+func (m *methods) Preview(_ context.Context, _ api.Action, _ string) (api.PreviewResponse, error) {
+	return noted[api.PreviewResponse](m, "Preview")
 }
 
 func (m *methods) Replication(_ context.Context) (status.Replication, error) {
@@ -52,20 +52,20 @@ func (m *methods) RemoveNode(_ context.Context, _ api.RemoveNodeRequest) (api.No
 	return noted[api.NodesChanged](m, "RemoveNode")
 }
 
-func (m *methods) Plan(_ context.Context, _ api.PlanRequest) (api.PlanAnswer, error) {
-	return noted[api.PlanAnswer](m, "Plan")
+func (m *methods) Plan(_ context.Context, _ api.PlanRequest) (api.PlanResponse, error) {
+	return noted[api.PlanResponse](m, "Plan")
 }
 
-func (m *methods) Apply(_ context.Context, _ api.ApplyRequest) (api.ApplyAnswer, error) {
-	return noted[api.ApplyAnswer](m, "Apply")
+func (m *methods) Apply(_ context.Context, _ api.ApplyRequest) (api.ApplyResponse, error) {
+	return noted[api.ApplyResponse](m, "Apply")
 }
 
 func (m *methods) Observed(_ context.Context) (api.ObservedFile, error) {
 	return noted[api.ObservedFile](m, "Observed")
 }
 
-func (m *methods) Spec(_ context.Context) (api.SpecAnswer, error) {
-	return noted[api.SpecAnswer](m, "Spec")
+func (m *methods) Spec(_ context.Context) (api.SpecResponse, error) {
+	return noted[api.SpecResponse](m, "Spec")
 }
 
 func (m *methods) History(_ context.Context) ([]state.Revision, error) {
@@ -76,8 +76,8 @@ func (m *methods) Revision(_ context.Context, _ uint64) (state.Revision, error) 
 	return noted[state.Revision](m, "Revision")
 }
 
-func (m *methods) Events(_ context.Context, _ uint64, _ int, _ time.Duration) (api.EventsAnswer, error) {
-	return noted[api.EventsAnswer](m, "Events")
+func (m *methods) Events(_ context.Context, _ uint64, _ int, _ time.Duration) (api.EventsResponse, error) {
+	return noted[api.EventsResponse](m, "Events")
 }
 
 func (m *methods) Drift(_ context.Context) ([]status.NodeDrift, error) {
@@ -104,16 +104,16 @@ func (m *methods) Runs(_ context.Context) ([]state.Run, error) {
 	return noted[[]state.Run](m, "Runs")
 }
 
-func (m *methods) Run(_ context.Context, _ uint64) (api.RunAnswer, error) {
-	return noted[api.RunAnswer](m, "Run")
+func (m *methods) Run(_ context.Context, _ uint64) (api.RunResponse, error) {
+	return noted[api.RunResponse](m, "Run")
 }
 
-func (m *methods) Ask(_ context.Context, _ state.Trigger, _ api.NodesRequest) (api.RunStarted, error) {
-	return noted[api.RunStarted](m, "Ask")
+func (m *methods) StartNodeAction(_ context.Context, _ state.Trigger, _ api.NodesRequest) (api.RunStarted, error) {
+	return noted[api.RunStarted](m, "StartNodeAction")
 }
 
-func (m *methods) Clean(_ context.Context, _ api.CleanRequest) (api.CleanAnswer, error) {
-	return noted[api.CleanAnswer](m, "Clean")
+func (m *methods) Clean(_ context.Context, _ api.CleanRequest) (api.CleanResponse, error) {
+	return noted[api.CleanResponse](m, "Clean")
 }
 
 func (m *methods) RotateSecrets(_ context.Context, _ api.RotateSecretsRequest) (api.RotationStarted, error) {
@@ -138,16 +138,16 @@ func (m *methods) Preflight(_ context.Context, _ state.FailoverKind, _ api.Failo
 	return noted[failover.Preview](m, "Preflight")
 }
 
-func (m *methods) Failover(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (api.FailoverAnswer, error) {
-	return noted[api.FailoverAnswer](m, "Failover")
+func (m *methods) Failover(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (api.FailoverResponse, error) {
+	return noted[api.FailoverResponse](m, "Failover")
 }
 
-func (m *methods) CancelSwitchover(_ context.Context, _ api.CancelSwitchoverRequest) (api.CancelSwitchoverAnswer, error) {
-	return noted[api.CancelSwitchoverAnswer](m, "CancelSwitchover")
+func (m *methods) CancelSwitchover(_ context.Context, _ api.CancelSwitchoverRequest) (api.CancelSwitchoverResponse, error) {
+	return noted[api.CancelSwitchoverResponse](m, "CancelSwitchover")
 }
 
-func (m *methods) Decision(_ context.Context, _ uint64) (api.DecisionAnswer, error) {
-	return noted[api.DecisionAnswer](m, "Decision")
+func (m *methods) Decision(_ context.Context, _ uint64) (api.DecisionResponse, error) {
+	return noted[api.DecisionResponse](m, "Decision")
 }
 
 func (m *methods) Backups(_ context.Context, _ string) ([]api.BackupInfo, error) {
@@ -158,52 +158,52 @@ func (m *methods) Backup(_ context.Context, _, _ string) (api.BackupDetail, erro
 	return noted[api.BackupDetail](m, "Backup")
 }
 
-func (m *methods) CreateBackup(_ context.Context, _ api.CreateBackupRequest) (api.JobAnswer, error) {
-	return noted[api.JobAnswer](m, "CreateBackup")
+func (m *methods) CreateBackup(_ context.Context, _ api.CreateBackupRequest) (api.JobResponse, error) {
+	return noted[api.JobResponse](m, "CreateBackup")
 }
 
-func (m *methods) VerifyBackup(_ context.Context, _ api.VerifyBackupRequest) (api.JobAnswer, error) {
-	return noted[api.JobAnswer](m, "VerifyBackup")
+func (m *methods) VerifyBackup(_ context.Context, _ api.VerifyBackupRequest) (api.JobResponse, error) {
+	return noted[api.JobResponse](m, "VerifyBackup")
 }
 
-func (m *methods) DeleteBackups(_ context.Context, _ api.DeleteBackupsRequest) (api.JobAnswer, error) {
-	return noted[api.JobAnswer](m, "DeleteBackups")
+func (m *methods) DeleteBackups(_ context.Context, _ api.DeleteBackupsRequest) (api.JobResponse, error) {
+	return noted[api.JobResponse](m, "DeleteBackups")
 }
 
-func (m *methods) RestorePoint(_ context.Context, _ api.RestorePointRequest) (api.JobAnswer, error) {
-	return noted[api.JobAnswer](m, "RestorePoint")
+func (m *methods) RestorePoint(_ context.Context, _ api.RestorePointRequest) (api.JobResponse, error) {
+	return noted[api.JobResponse](m, "RestorePoint")
 }
 
-func (m *methods) CancelJob(_ context.Context, _ api.CancelJobRequest) (api.JobAnswer, error) {
-	return noted[api.JobAnswer](m, "CancelJob")
+func (m *methods) CancelJob(_ context.Context, _ api.CancelJobRequest) (api.JobResponse, error) {
+	return noted[api.JobResponse](m, "CancelJob")
 }
 
-func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreAnswer, error) {
-	return noted[api.RestoreAnswer](m, "Restore")
+func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreResponse, error) {
+	return noted[api.RestoreResponse](m, "Restore")
 }
 
-func (m *methods) TakeOver(_ context.Context, _ api.TakeoverRequest) (api.TakeoverAnswer, error) {
-	return noted[api.TakeoverAnswer](m, "TakeOver")
+func (m *methods) ClaimRepository(_ context.Context, _ api.TakeoverRequest) (api.TakeoverResponse, error) {
+	return noted[api.TakeoverResponse](m, "ClaimRepository")
 }
 
-func (m *methods) Jobs(_ context.Context) ([]api.JobAnswer, error) {
-	return noted[[]api.JobAnswer](m, "Jobs")
+func (m *methods) Jobs(_ context.Context) ([]api.JobResponse, error) {
+	return noted[[]api.JobResponse](m, "Jobs")
 }
 
-func (m *methods) Job(_ context.Context, _ uint64) (api.JobAnswer, error) {
-	return noted[api.JobAnswer](m, "Job")
+func (m *methods) Job(_ context.Context, _ uint64) (api.JobResponse, error) {
+	return noted[api.JobResponse](m, "Job")
 }
 
 func (m *methods) Tokens(_ context.Context) ([]api.TokenInfo, error) {
 	return noted[[]api.TokenInfo](m, "Tokens")
 }
 
-func (m *methods) CreateToken(_ context.Context, _ api.CreateTokenRequest) (api.TokenMade, error) {
-	return noted[api.TokenMade](m, "CreateToken")
+func (m *methods) CreateToken(_ context.Context, _ api.CreateTokenRequest) (api.TokenResponse, error) {
+	return noted[api.TokenResponse](m, "CreateToken")
 }
 
-func (m *methods) RotateToken(_ context.Context, _ api.RotateTokenRequest) (api.TokenMade, error) {
-	return noted[api.TokenMade](m, "RotateToken")
+func (m *methods) RotateToken(_ context.Context, _ api.RotateTokenRequest) (api.TokenResponse, error) {
+	return noted[api.TokenResponse](m, "RotateToken")
 }
 
 func (m *methods) RevokeToken(_ context.Context, _ api.RevokeTokenRequest) error {
@@ -211,16 +211,16 @@ func (m *methods) RevokeToken(_ context.Context, _ api.RevokeTokenRequest) error
 	return err
 }
 
-func (m *methods) AuditLog(_ context.Context, _ api.AuditRequest) (api.AuditAnswer, error) {
-	return noted[api.AuditAnswer](m, "AuditLog")
+func (m *methods) AuditLog(_ context.Context, _ api.AuditRequest) (api.AuditResponse, error) {
+	return noted[api.AuditResponse](m, "AuditLog")
 }
 
-func (m *methods) TestNotify(_ context.Context, _ api.TestNotifyRequest) ([]api.NotifyTested, error) {
-	return noted[[]api.NotifyTested](m, "TestNotify")
+func (m *methods) TestNotify(_ context.Context, _ api.TestNotifyRequest) ([]api.NotifyTestResult, error) {
+	return noted[[]api.NotifyTestResult](m, "TestNotify")
 }
 
-func (m *methods) SetLogLevel(_ context.Context, _ api.LogLevelRequest) (api.LogLevelAnswer, error) {
-	return noted[api.LogLevelAnswer](m, "SetLogLevel")
+func (m *methods) SetLogLevel(_ context.Context, _ api.LogLevelRequest) (api.LogLevelResponse, error) {
+	return noted[api.LogLevelResponse](m, "SetLogLevel")
 }
 
 func (m *methods) Info(_ context.Context) (api.Info, error) {

@@ -15,7 +15,7 @@ const openAPIPath = api.Prefix + "/openapi.json"
 //go:embed openapi.json
 var openAPI []byte
 
-func answerOpenAPI(w http.ResponseWriter, _ *http.Request) {
+func serveOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	_, _ = w.Write(openAPI)
 }

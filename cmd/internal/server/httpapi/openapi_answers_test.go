@@ -12,7 +12,7 @@ import (
 )
 
 // Every documented request is sent to the server, once valid and in several invalid forms.
-func TestAnswersAreAsOpenAPIDescribesThem(t *testing.T) {
+func TestResponsesMatchOpenAPI(t *testing.T) {
 	r := &recorder{}
 	metrics := func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Type", "text/plain") }
 	handler := (&Server{Backend: &methods{}, Access: r, Forward: r, Audit: r, Metrics: metrics, Local: fixed(LocalState{})}).Handler()

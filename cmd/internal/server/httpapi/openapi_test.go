@@ -100,7 +100,7 @@ func openAPIDocument(t *testing.T) object {
 		}
 	}
 	for _, p := range patroniPaths {
-		add("GET", p.path, withoutToken(operationID("read", p.path), "patroni", p.what, "application/json", w.of(reflect.TypeOf(p.answer)), http.StatusServiceUnavailable))
+		add("GET", p.path, withoutToken(operationID("read", p.path), "patroni", p.summary, "application/json", w.of(reflect.TypeOf(p.response)), http.StatusServiceUnavailable))
 	}
 	for i := range paths {
 		paths[i].value = operations[paths[i].name]
@@ -207,7 +207,7 @@ func (w *schemaWriter) operation(r api.Route, method, path string) object {
 		{"operationId", operationID(method, strings.Replace(path, api.Prefix, "", 1))},
 		{"tags", []string{topicOf(w.t, r.Path)}},
 		{"summary", r.Summary},
-		{"description", needs + fmt.Sprintf(" Served by: %s.", r.AnsweredBy)},
+		{"description", needs + fmt.Sprintf(" Served by: %s.", r.ServedBy)},
 	}
 	if r.Role == api.Public {
 		o = append(o, member{"security", []object{}})
@@ -230,7 +230,7 @@ func (w *schemaWriter) operation(r api.Route, method, path string) object {
 	}
 	answer := object{{"allOf", []object{
 		{{"$ref", "#/components/schemas/Success"}},
-		{{"type", "object"}, {"required", []string{"data"}}, {"properties", object{{"data", w.of(r.Answer)}}}},
+		{{"type", "object"}, {"required", []string{"data"}}, {"properties", object{{"data", w.of(r.Response)}}}},
 	}}}
 	responses := object{{"200", content("The request succeeded.", answer)}}
 	return append(o, member{"responses", append(responses, errorResponses(errorStatuses(r, hasBody, len(list) > 0))...)})
@@ -262,7 +262,7 @@ func errorStatuses(r api.Route, hasBody, hasParameters bool) []int {
 		http.StatusBadRequest: true, http.StatusUnauthorized: r.Role != api.Public, http.StatusForbidden: true,
 		http.StatusNotFound: hasBody || hasParameters, http.StatusConflict: conflicts, http.StatusPreconditionFailed: r.Path == "/apply",
 		http.StatusRequestEntityTooLarge: hasBody, http.StatusUnsupportedMediaType: hasBody,
-		http.StatusMisdirectedRequest: r.AnsweredBy == api.Leader, http.StatusTooManyRequests: true, http.StatusServiceUnavailable: r.Role != api.Public,
+		http.StatusMisdirectedRequest: r.ServedBy == api.Leader, http.StatusTooManyRequests: true, http.StatusServiceUnavailable: r.Role != api.Public,
 	}
 	maps.DeleteFunc(can, func(_ int, is bool) bool { return !is })
 	return slices.Sorted(maps.Keys(can))

@@ -17,7 +17,7 @@ func (s *Server) addPage(mux *http.ServeMux) { mux.HandleFunc("GET "+page.Prefix
 func (s *Server) orPage(health http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case s.Nodes == nil || !page.IsAskedFor(r):
+		case s.Nodes == nil || !page.IsRequested(r):
 			health(w, r)
 		case s.InClearText != nil && s.InClearText(r):
 			http.Redirect(w, r, "https://"+r.Host+"/", http.StatusTemporaryRedirect)
@@ -27,10 +27,10 @@ func (s *Server) orPage(health http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// shareWithNodes adds CORS headers that let the live page of one node, and no other origin, read the responses of
+// withCORS adds CORS headers that let the live page of one node, and no other origin, read the responses of
 // another. Every request still needs a token, which the page sends in a header that browsers never add automatically.
 // Clear-text requests get no CORS headers, so that browsers do not send the token.
-func (s *Server) shareWithNodes(next http.Handler) http.Handler {
+func (s *Server) withCORS(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		origin := r.Header.Get("Origin")
 		_, addr, _ := strings.Cut(origin, "://")

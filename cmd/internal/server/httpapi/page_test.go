@@ -54,7 +54,7 @@ func TestBrowsersGetThePageAndLoadBalancersTheHealth(t *testing.T) {
 	}
 }
 
-func TestNobodyTypesATokenIntoAPageThatCameInClearText(t *testing.T) {
+func TestThePageIsNotServedInClearText(t *testing.T) {
 	w := askPage(true, http.MethodGet, "/", browser)
 	if w.Code != http.StatusTemporaryRedirect || w.Header().Get("Location") != "https://10.0.0.11:8080/" {
 		t.Errorf("HTTP %d, %v", w.Code, w.Header())
@@ -121,7 +121,7 @@ func TestFilesOfThePage(t *testing.T) {
 }
 
 // The page of one node switches to another when its own fails. No other site can read a response.
-func TestOnlyPagesOfNodesMayReadAnswers(t *testing.T) {
+func TestCORSAllowsOnlyNodes(t *testing.T) {
 	for origin, may := range map[string]bool{"https://10.0.0.12:8080": true, "http://10.0.0.12:8080": true, "https://10.0.0.12": false, "https://example.com": false, "null": false} {
 		asked := http.Header{"Origin": {origin}, "Access-Control-Request-Method": {"GET"}, "Authorization": {"Bearer viewer"}}
 		for _, method := range []string{http.MethodGet, http.MethodOptions} {

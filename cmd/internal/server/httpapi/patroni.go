@@ -13,13 +13,13 @@ import (
 
 // patroniPath is a read-only endpoint of Patroni's REST API. It needs no token.
 type patroniPath struct {
-	path       string
-	answeredBy api.AnsweredBy
-	document   func(context.Context, *Server) (any, error)
-	// answer is a value of the document's type.
-	answer any
-	// what describes the response, for the reference.
-	what string
+	path     string
+	servedBy api.ServedBy
+	document func(context.Context, *Server) (any, error)
+	// response is a value of the document's type.
+	response any
+	// summary describes the response, for the reference.
+	summary string
 }
 
 // patroniPaths lists the endpoints other than health checks.
@@ -50,7 +50,7 @@ func (s *Server) addPatroniPaths(mux *http.ServeMux) {
 			}
 			writePlain(w, http.StatusOK, document)
 		})
-		if p.answeredBy == api.Leader {
+		if p.servedBy == api.Leader {
 			handler = api.ForwardToLeader(s.Forward, handler)
 		}
 		mux.Handle("GET "+p.path, handler)

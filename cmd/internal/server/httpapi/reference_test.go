@@ -107,7 +107,7 @@ func reference(t *testing.T) string {
 		if r.Role == api.Public {
 			role = "no token"
 		}
-		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s | %s |\n", r.Method, r.Path, role, r.AnsweredBy, request, w.name(r.Answer), r.Summary)
+		fmt.Fprintf(&b, "| `%s %s` | %s | %s | %s | %s | %s |\n", r.Method, r.Path, role, r.ServedBy, request, w.name(r.Response), r.Summary)
 	}
 	b.WriteString("\n`POST " + api.WebhookPath + "` starts a fetch of the Git source. It is authenticated by the secret of the " +
 		"[webhook](../../../examples/guides/gitops.md#webhook) instead of a token.\n")
@@ -124,7 +124,7 @@ func reference(t *testing.T) string {
 	}
 	b.WriteString("\n## Patroni's other paths\n\nClients written for Patroni can GET these paths without a token. The responses have no envelope. [patroni](../server/patroni/doc.go) builds them.\n\n| path | served by | response |\n|---|---|---|\n")
 	for _, p := range patroniPaths {
-		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", p.path, p.answeredBy, p.what)
+		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", p.path, p.servedBy, p.summary)
 	}
 	b.WriteString("\n## Types\n\nQualified types are documented in their Go packages. Fields marked with * may be omitted.\n")
 	for i := 0; i < len(w.types); i++ { // describe adds types

@@ -64,7 +64,7 @@ func TestRequestsWithoutARoute(t *testing.T) {
 	}
 }
 
-func TestAuditSaysWhatWasDone(t *testing.T) {
+func TestAuditRecordsTheAction(t *testing.T) {
 	r, _, client := serve(t)
 	if _, err := client.CancelSwitchover(t.Context(), api.CancelSwitchoverRequest{}); err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestAuditSaysWhatWasDone(t *testing.T) {
 }
 
 // A client such as curl reads the response only after it has sent the whole body.
-func TestTheReasonArrivesWhenABodyIsRefused(t *testing.T) {
+func TestTheErrorArrivesWhenABodyIsRejected(t *testing.T) {
 	_, server, _ := serve(t)
 	conn, err := net.Dial("tcp", server.Listener.Addr().String())
 	if err != nil {

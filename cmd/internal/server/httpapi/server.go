@@ -28,8 +28,8 @@ type Server struct {
 	Metrics http.HandlerFunc
 	// Webhook authenticates the push event of a Git forge and starts a fetch. It is called on the leader, and may be nil.
 	Webhook func(*http.Request) error
-	// AskedForPrimary is called for each health check of the primary role. It may be nil.
-	AskedForPrimary func(*http.Request)
+	// OnPrimaryCheck is called for each health check of the primary role. It may be nil.
+	OnPrimaryCheck func(*http.Request)
 }
 
 // metricsPath serves the metrics below the API root, for clients that expect them there.
@@ -53,7 +53,7 @@ func (s *Server) Handler() http.Handler {
 			mux.ServeHTTP(w, r)
 		})
 	}
-	mux.HandleFunc("GET "+openAPIPath, answerOpenAPI)
+	mux.HandleFunc("GET "+openAPIPath, serveOpenAPI)
 	mux.HandleFunc("GET "+metricsPath, func(w http.ResponseWriter, r *http.Request) { s.Metrics(w, r) })
 	if s.Webhook != nil {
 		mux.Handle("POST "+api.WebhookPath, api.ForwardToLeader(s.Forward, http.HandlerFunc(s.serveWebhook)))
@@ -71,14 +71,14 @@ func (s *Server) Handler() http.Handler {
 		w.Header().Set("Allow", list)
 		api.WriteError(w, api.Errorf(http.StatusMethodNotAllowed, "%s does not support %s: use %s", r.URL.Path, r.Method, list))
 	})
-	return s.shareWithNodes(mux)
+	return s.withCORS(mux)
 }
 
 // serveWebhook handles and audits the push event of a Git forge.
 func (s *Server) serveWebhook(w http.ResponseWriter, r *http.Request) {
 	route := api.Route{Role: api.Operator, Summary: "Start a fetch of the Git source."}
 	if err := s.Webhook(r); err != nil {
-		s.audit(route, r, stranger, err)
+		s.audit(route, r, unauthenticated, err)
 		api.WriteError(w, err)
 		return
 	}
@@ -99,8 +99,8 @@ func allowedMethods(mux *http.ServeMux, r *http.Request) []string {
 
 // handler authorizes a request and routes it to the node that must serve it.
 func (s *Server) handler(r api.Route) http.Handler {
-	h := s.answer(r)
-	switch r.AnsweredBy {
+	h := s.execute(r)
+	switch r.ServedBy {
 	case api.Leader:
 		h = api.ForwardToLeader(s.Forward, h)
 	case api.PreferLeader:
@@ -110,15 +110,15 @@ func (s *Server) handler(r api.Route) http.Handler {
 	return s.authorised(r, h)
 }
 
-// answer executes a request and writes the envelope.
-func (s *Server) answer(route api.Route) http.Handler {
+// execute executes a request and writes the envelope.
+func (s *Server) execute(route api.Route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var data any
 		var err error
 		if route.Role != api.Public { // monitors add parameters of their own to health checks
 			err = route.CheckQuery(r)
 		}
-		led := route.AnsweredBy == api.Leader && route.Path != api.EventsPath || route.AnsweredBy == api.PreferLeader && s.Forward.StillLeads()
+		led := route.ServedBy == api.Leader && route.Path != api.EventsPath || route.ServedBy == api.PreferLeader && s.Forward.StillLeads()
 		if err == nil {
 			data, err = route.Call(s.Backend, r)
 		}
@@ -126,7 +126,7 @@ func (s *Server) answer(route api.Route) http.Handler {
 			if r.Method == http.MethodGet && s.Forward.Forward(w, r) {
 				return
 			}
-			err = endedWithoutLead(route, err)
+			err = resultAfterLeadershipLoss(route, err)
 		}
 		s.audit(route, r, api.HolderIn(r.Context()).Token, err)
 		if err != nil {
@@ -137,14 +137,14 @@ func (s *Server) answer(route api.Route) http.Handler {
 	})
 }
 
-// endedWithoutLead returns the result of a request during which this node lost leadership; err is nil if the request
+// resultAfterLeadershipLoss returns the result of a request during which this node lost leadership; err is nil if the request
 // succeeded. A previous leader has no observations, so its reads and rejections may be wrong. Only events are available
 // on every node.
-func endedWithoutLead(r api.Route, err error) error {
+func resultAfterLeadershipLoss(r api.Route, err error) error {
 	status := api.HTTPStatus(err)
-	isReading := r.AnsweredBy == api.Leader && r.Role == api.Viewer
+	isReading := r.ServedBy == api.Leader && r.Role == api.Viewer
 	if isReading && err == nil || status >= 400 && status < 500 {
-		return api.ErrLeaderLeft
+		return api.ErrLeaderChanged
 	}
 	return err
 }

@@ -24,16 +24,16 @@ type feed struct {
 	revoked time.Duration
 }
 
-func (f *feed) Events(ctx context.Context, after uint64, _ int, wait time.Duration) (api.EventsAnswer, error) {
+func (f *feed) Events(ctx context.Context, after uint64, _ int, wait time.Duration) (api.EventsResponse, error) {
 	next := f.began.Add(time.Duration(after) * time.Minute)
 	select {
 	case <-time.After(min(wait, time.Until(next))):
 	case <-ctx.Done():
 	}
 	if time.Now().Before(next) {
-		return api.EventsAnswer{Last: after}, nil
+		return api.EventsResponse{Last: after}, nil
 	}
-	return api.EventsAnswer{Events: []state.Event{{Seq: after + 1, Message: "hello\nworld"}}, Last: after + 1}, nil
+	return api.EventsResponse{Events: []state.Event{{Seq: after + 1, Message: "hello\nworld"}}, Last: after + 1}, nil
 }
 
 func (f *feed) HolderOf(secret string) (access.Holder, error) {

@@ -21,9 +21,9 @@ import (
 
 // Cluster is the cluster to change.
 type Cluster interface {
-	Spec(ctx context.Context) (api.SpecAnswer, error)
-	Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, error)
-	Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error)
+	Spec(ctx context.Context) (api.SpecResponse, error)
+	Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error)
+	Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyResponse, error)
 }
 
 // Add adds a node to the spec and applies it. It does nothing if the node is already in the spec. It returns an
@@ -41,8 +41,8 @@ func Add(ctx context.Context, c Cluster, r api.AddNodeRequest) (api.NodesChanged
 		name, id = nameFrom(r.Hostname), number
 	}
 	message := cmp.Or(r.Message, "add node "+string(r.Node))
-	return change{by: r.By, message: message, edit: func(inForce *spec.Cluster) (*spec.Cluster, string, error) {
-		next, err := inForce.AddNode(name, id, host, r.Port)
+	return change{by: r.By, message: message, edit: func(current *spec.Cluster) (*spec.Cluster, string, error) {
+		next, err := current.AddNode(name, id, host, r.Port)
 		if err != nil {
 			return nil, "", err
 		}
@@ -64,12 +64,12 @@ func nameFrom(hostname string) string {
 // 409 if the change is rejected.
 func Remove(ctx context.Context, c Cluster, r api.RemoveNodeRequest) (api.NodesChanged, error) {
 	message := cmp.Or(r.Message, "remove node "+string(r.Node))
-	return change{by: r.By, message: message, removes: true, edit: func(inForce *spec.Cluster) (*spec.Cluster, string, error) {
-		n, ok := inForce.FindNode(string(r.Node))
+	return change{by: r.By, message: message, removes: true, edit: func(current *spec.Cluster) (*spec.Cluster, string, error) {
+		n, ok := current.FindNode(string(r.Node))
 		if !ok {
 			return nil, "", api.Errorf(http.StatusNotFound, "the spec has no node %s", cmp.Or(string(r.Node), `""`))
 		}
-		return inForce.RemoveNode(n.ID)
+		return current.RemoveNode(n.ID)
 	}}.apply(ctx, c)
 }
 
@@ -97,22 +97,22 @@ func (ch change) apply(ctx context.Context, c Cluster) (api.NodesChanged, error)
 // step.
 func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 	var none api.NodesChanged
-	inForce, err := c.Spec(ctx)
+	current, err := c.Spec(ctx)
 	if err != nil {
 		return none, err
 	}
-	if inForce.Revision == 0 {
+	if current.Revision == 0 {
 		return none, api.Conflictf(state.CodeNoSpec, "no spec has been applied yet: run ramctrl apply")
 	}
-	next, node, err := ch.edit(inForce.Spec)
+	next, node, err := ch.edit(current.Spec)
 	var known *api.Error
 	switch {
 	case errors.As(err, &known):
 		return none, err
 	case err != nil:
 		return none, api.Errorf(http.StatusConflict, "%s", err)
-	case next == inForce.Spec:
-		return api.NodesChanged{Revision: inForce.Revision, Node: node, Note: "the node is already in the spec"}, nil
+	case next == current.Spec:
+		return api.NodesChanged{Revision: current.Revision, Node: node, Note: "the node is already in the spec"}, nil
 	}
 	planned, err := c.Plan(ctx, api.PlanRequest{Spec: next})
 	if err != nil {

@@ -22,11 +22,11 @@ type cluster struct {
 	empty   bool
 }
 
-func (c *cluster) Spec(context.Context) (api.SpecAnswer, error) {
+func (c *cluster) Spec(context.Context) (api.SpecResponse, error) {
 	if c.empty {
-		return api.SpecAnswer{Spec: spec.NewCluster("shop")}, nil
+		return api.SpecResponse{Spec: spec.NewCluster("shop")}, nil
 	}
-	inForce, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "x", Text: []byte(`cluster "shop" {
+	current, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "x", Text: []byte(`cluster "shop" {
   postgres {
     version = 15
   }
@@ -38,25 +38,25 @@ func (c *cluster) Spec(context.Context) (api.SpecAnswer, error) {
   }
 }`)}}, hclspec.Options{})
 	if diagnostics.HasErrors() {
-		return api.SpecAnswer{}, diagnostics
+		return api.SpecResponse{}, diagnostics
 	}
-	return api.SpecAnswer{Revision: 4, Spec: inForce}, nil
+	return api.SpecResponse{Revision: 4, Spec: current}, nil
 }
 
-func (c *cluster) Plan(context.Context, api.PlanRequest) (api.PlanAnswer, error) {
-	return api.PlanAnswer{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: c.steps}}, nil
+func (c *cluster) Plan(context.Context, api.PlanRequest) (api.PlanResponse, error) {
+	return api.PlanResponse{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: c.steps}}, nil
 }
 
-func (c *cluster) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
+func (c *cluster) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
 	if c.stale > 0 {
 		c.stale--
-		return api.ApplyAnswer{}, api.Errorf(http.StatusPreconditionFailed, "the plan is stale")
+		return api.ApplyResponse{}, api.Errorf(http.StatusPreconditionFailed, "the plan is stale")
 	}
 	c.applied = &r
-	return api.ApplyAnswer{Revision: 5, Run: 9}, nil
+	return api.ApplyResponse{Revision: 5, Run: 9}, nil
 }
 
-func TestWhatIsKnownOfANewNode(t *testing.T) {
+func TestDefaultsOfANewNode(t *testing.T) {
 	for name, c := range map[string]struct {
 		request api.AddNodeRequest
 		want    string // the new node: its number, name, host and port; or an error

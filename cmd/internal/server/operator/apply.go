@@ -41,26 +41,26 @@ func (b *Backend) desired(given *spec.Cluster) (desired *spec.Cluster, source st
 }
 
 // Plan implements api.Backend.
-func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanAnswer, error) {
+func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse, error) {
 	given, err := b.received(ctx, r.Spec)
 	if err != nil {
-		return api.PlanAnswer{}, err
+		return api.PlanResponse{}, err
 	}
 	desired, _ := b.desired(given)
 	if r.Spec != nil && !api.HolderIn(ctx).Role.Includes(access.Admin) {
-		if text, err := json.Marshal(desired); err != nil || len(text) > maxUntried {
-			return api.PlanAnswer{}, api.Errorf(http.StatusForbidden,
+		if text, err := json.Marshal(desired); err != nil || len(text) > maxUncheckedBytes {
+			return api.PlanResponse{}, api.Errorf(http.StatusForbidden,
 				"planning a spec of this size needs a token with the role %s", access.Admin)
 		}
-		return b.answerPlan(b.planUntried(desired, r.Now), desired), nil
+		return b.planResponse(b.planUnchecked(desired, r.Now), desired), nil
 	}
-	return b.answerPlan(b.plan(ctx, desired, r.Now), desired), nil
+	return b.planResponse(b.plan(ctx, desired, r.Now), desired), nil
 }
 
-// answerPlan adds warnings to a plan. One is for a spec that equals an earlier revision, as when nodes were added
+// planResponse adds warnings to a plan. One is for a spec that equals an earlier revision, as when nodes were added
 // through REST or SQL and the spec file was not updated. Another names the servers that await ramctrl upgrade, which no
 // plan restarts.
-func (b *Backend) answerPlan(plan reconcile.Plan, desired *spec.Cluster) api.PlanAnswer {
+func (b *Backend) planResponse(plan reconcile.Plan, desired *spec.Cluster) api.PlanResponse {
 	rec := b.Store.Record()
 	if earlier := earlierRevision(rec.History, desired.Digest()); earlier != 0 {
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the spec is that of revision %d, but the current revision "+
@@ -69,7 +69,7 @@ func (b *Backend) answerPlan(plan reconcile.Plan, desired *spec.Cluster) api.Pla
 	}
 	plan.Warnings = append(plan.Warnings, status.ProgramWarnings(b.Leader.Observed())...)
 	plan.Spec = desired.PublicDigest()
-	return api.PlanAnswer{Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired)}
+	return api.PlanResponse{Plan: plan, Spec: newSealer(rec).seal(desired), Override: overrideWarning(rec, desired)}
 }
 
 // earlierRevision returns the latest revision with a digest; zero if there is none, or if it is the current one.
@@ -85,15 +85,15 @@ func earlierRevision(history []state.Revision, digest string) uint64 {
 	return 0
 }
 
-// maxUntried limits the JSON size of a spec for planUntried, in bytes. A plan's memory use is quadratic in the number
+// maxUncheckedBytes limits the JSON size of a spec for planUnchecked, in bytes. A plan's memory use is quadratic in the number
 // of nodes, and a read-only client must not be able to crash the leader.
-const maxUntried = 256 << 10
+const maxUncheckedBytes = 256 << 10
 
-// planUntried plans a spec for a client that may not apply it. Nothing is checked on the hosts, because starting
+// planUnchecked plans a spec for a client that may not apply it. Nothing is checked on the hosts, because starting
 // PostgreSQL with the client's settings would allow it to run arbitrary code.
-func (b *Backend) planUntried(desired *spec.Cluster, now bool) reconcile.Plan {
-	b.untried.Lock()
-	defer b.untried.Unlock()
+func (b *Backend) planUnchecked(desired *spec.Cluster, now bool) reconcile.Plan {
+	b.unchecked.Lock()
+	defer b.unchecked.Unlock()
 	rec, obs := b.Store.Record(), b.Leader.Observed()
 	obs.HostChecks, obs.IgnoreWindows = map[string]state.HostCheck{}, now
 	for _, n := range desired.Nodes {
@@ -122,7 +122,7 @@ func (b *Backend) primaryOnly(ctx context.Context, rec *state.Record) pg.Primary
 	case !b.Leader.Observed().Nodes[rec.Primary].Running():
 		return pg.PrimaryOnly{Problem: fmt.Sprintf("PostgreSQL on node %s is not responding", rec.Primary)}
 	}
-	return b.AskPrimary(ctx, rec.Primary)
+	return b.FetchPrimaryOnly(ctx, rec.Primary)
 }
 
 // PlanOnHosts returns the plan for a spec, including the host checks. Each server that would have to restart first
@@ -141,18 +141,18 @@ func (b *Backend) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 	var mu sync.Mutex // guards reasons
 	reasons := map[string]string{}
 	var trials sync.WaitGroup
-	for node, a := range reconcile.StartTrials(desired, rec, obs) {
+	for node, a := range reconcile.StartDryRuns(desired, rec, obs) {
 		trials.Go(func() {
-			if whyNot, err := b.TryStart(ctx, a); err == nil && whyNot != "" {
+			if blocker, err := b.TryStart(ctx, a); err == nil && blocker != "" {
 				mu.Lock()
 				defer mu.Unlock()
-				reasons[node] = spec.NewRedactor(desired.Values()).Redact(whyNot)
+				reasons[node] = spec.NewRedactor(desired.Values()).Redact(blocker)
 			}
 		})
 	}
 	trials.Wait()
 	if len(reasons) > 0 {
-		return reconcile.Refuse(plan, reasons)
+		return reconcile.Reject(plan, reasons)
 	}
 	return plan
 }
@@ -172,10 +172,10 @@ func validate(c *spec.Cluster) error {
 
 // Apply implements api.Backend. It plans again, and accepts the spec if the plan is still the one that the operator
 // reviewed and destroys nothing without permission.
-func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswer, error) {
+func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
 	given, err := b.received(ctx, r.Spec)
 	if err != nil {
-		return api.ApplyAnswer{}, err
+		return api.ApplyResponse{}, err
 	}
 	desired, source := b.desired(given)
 	if r.Source == "" {
@@ -186,8 +186,8 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyAnswe
 	}
 	plan := b.plan(ctx, desired, r.Now)
 	plan.Spec = desired.PublicDigest()
-	answer := api.ApplyAnswer{Revision: plan.Revision, Plan: plan, Override: overrideWarning(b.Store.Record(), desired)}
-	if err := refuseApply(b.Store.Record(), plan, r); err != nil {
+	answer := api.ApplyResponse{Revision: plan.Revision, Plan: plan, Override: overrideWarning(b.Store.Record(), desired)}
+	if err := checkApply(b.Store.Record(), plan, r); err != nil {
 		return answer, err
 	}
 	if plan.Empty() {
@@ -213,7 +213,7 @@ func storedSource(r api.ApplyRequest) string {
 	return string(hclspec.WithoutSensitiveDefaults([]byte(r.Source)))
 }
 
-func refuseApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) error {
+func checkApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) error {
 	switch {
 	case rec.Pause != nil:
 		return errPaused(rec)

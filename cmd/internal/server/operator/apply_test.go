@@ -48,12 +48,12 @@ func (everybody) Stop(context.Context, api.StopRequest) error        { return ni
 func (everybody) Health(context.Context) api.Health                  { return api.Health{} }
 func (everybody) RamdHealth(context.Context) (api.RamdHealth, error) { return api.RamdHealth{}, nil }
 
-func (everybody) SetLogLevel(context.Context, api.LogLevelRequest) (api.LogLevelAnswer, error) {
-	return api.LogLevelAnswer{}, nil
+func (everybody) SetLogLevel(context.Context, api.LogLevelRequest) (api.LogLevelResponse, error) {
+	return api.LogLevelResponse{}, nil
 }
 
-func (everybody) AuditLog(context.Context, api.AuditRequest) (api.AuditAnswer, error) {
-	return api.AuditAnswer{}, nil
+func (everybody) AuditLog(context.Context, api.AuditRequest) (api.AuditResponse, error) {
+	return api.AuditResponse{}, nil
 }
 
 // A spec can name executables and libraries. A client that may not apply it must not be able to run them through a
@@ -83,7 +83,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 			try("start")
 			return "", nil
 		},
-		AskPrimary: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
+		FetchPrimaryOnly: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
 	}}
 	server := httptest.NewServer((&httpapi.Server{Backend: b, Access: b, Forward: b, Audit: b}).Handler())
 	defer server.Close()
@@ -112,7 +112,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 	}
 }
 
-func TestAPlanSaysThatItsSpecIsAnEarlierOne(t *testing.T) {
+func TestAPlanWarnsOfAnEarlierRevision(t *testing.T) {
 	history := []state.Revision{{Number: 4, Digest: "x"}, {Number: 5, Digest: "y"}, {Number: 6, Digest: "x"}, {Number: 7, Digest: "z"}}
 	for digest, want := range map[string]uint64{"x": 6, "y": 5, "z": 0, "new": 0} {
 		if got := earlierRevision(history, digest); got != want {

@@ -151,9 +151,9 @@ func backupInfo(repository string, e backup.Entry, history wal.ClusterHistory) a
 	return info
 }
 
-// TakeOver implements api.Backend: it makes this cluster the owner of a repository.
-func (b *Backend) TakeOver(ctx context.Context, r api.TakeoverRequest) (api.TakeoverAnswer, error) {
-	var answer api.TakeoverAnswer
+// ClaimRepository implements api.Backend: it makes this cluster the owner of a repository.
+func (b *Backend) ClaimRepository(ctx context.Context, r api.TakeoverRequest) (api.TakeoverResponse, error) {
+	var answer api.TakeoverResponse
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
 		return answer, err
@@ -167,13 +167,13 @@ func (b *Backend) TakeOver(ctx context.Context, r api.TakeoverRequest) (api.Take
 	owner, err := repository.Owner(ctx)
 	switch {
 	case errors.Is(err, backup.ErrNotFound) && r.DryRun:
-		return api.TakeoverAnswer{Repository: found.Name}, nil
+		return api.TakeoverResponse{Repository: found.Name}, nil
 	case errors.Is(err, backup.ErrNotFound):
-		return api.TakeoverAnswer{Repository: found.Name}, repository.Claim(ctx, self)
+		return api.TakeoverResponse{Repository: found.Name}, repository.Claim(ctx, self)
 	case err != nil:
 		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)
 	}
-	answer = api.TakeoverAnswer{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
+	answer = api.TakeoverResponse{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
 	if owner.SystemID != self.SystemID {
 		return answer, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster "+
 			"(system identifier %s, this cluster has %s): give this cluster a URL of its own",
@@ -182,5 +182,5 @@ func (b *Backend) TakeOver(ctx context.Context, r api.TakeoverRequest) (api.Take
 	if r.DryRun || answer.Own {
 		return answer, nil
 	}
-	return answer, repository.TakeOver(ctx, self)
+	return answer, repository.TransferOwnership(ctx, self)
 }

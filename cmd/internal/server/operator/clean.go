@@ -8,13 +8,13 @@ import (
 )
 
 // Clean implements api.Backend. The node itself checks that the paths are among its retained files.
-func (b *Backend) Clean(ctx context.Context, r api.CleanRequest) (api.CleanAnswer, error) {
+func (b *Backend) Clean(ctx context.Context, r api.CleanRequest) (api.CleanResponse, error) {
 	if _, ok := b.Store.Record().Members[r.Node]; !ok {
-		return api.CleanAnswer{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
+		return api.CleanResponse{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
 	}
 	done, err := b.RemoveKept(ctx, r.Node, r.Paths)
 	if err != nil {
-		return api.CleanAnswer{}, api.Errorf(http.StatusConflict, "node %s: %s", r.Node, err)
+		return api.CleanResponse{}, api.Errorf(http.StatusConflict, "node %s: %s", r.Node, err)
 	}
-	return api.CleanAnswer{InProgress: !done}, nil
+	return api.CleanResponse{InProgress: !done}, nil
 }

@@ -78,11 +78,11 @@ func (b *Backend) Observed(context.Context) (api.ObservedFile, error) {
 }
 
 // Spec implements api.Backend.
-func (b *Backend) Spec(context.Context) (api.SpecAnswer, error) {
+func (b *Backend) Spec(context.Context) (api.SpecResponse, error) {
 	desired, source := b.desired(nil)
 	rec := b.Store.Record()
 	sensitive, seal := rec.SensitiveValues(), newSealer(rec).seal
-	return api.SpecAnswer{
+	return api.SpecResponse{
 		Revision: rec.Revision, Source: sensitive.Source(desired, source), Spec: seal(desired),
 		Waiting: sensitive.Proposal(rec.PendingSpec, seal), TLS: rec.VerifiesServers(),
 		PublicKey: password.PublicKey(rec.Secrets.PasswordKey),
@@ -118,7 +118,7 @@ func (b *Backend) Revision(_ context.Context, number uint64) (state.Revision, er
 const defaultEvents = 200
 
 // Events implements api.Backend. If there is no event after the given one yet, it waits for one.
-func (b *Backend) Events(ctx context.Context, after uint64, limit int, wait time.Duration) (api.EventsAnswer, error) {
+func (b *Backend) Events(ctx context.Context, after uint64, limit int, wait time.Duration) (api.EventsResponse, error) {
 	if limit <= 0 {
 		limit = defaultEvents
 	}
@@ -128,7 +128,7 @@ func (b *Backend) Events(ctx context.Context, after uint64, limit int, wait time
 		changed := b.Store.Changed()
 		events := eventsAfter(b.Store.Record(), after, limit)
 		if len(events) > 0 || wait == 0 {
-			answer := api.EventsAnswer{Events: append([]state.Event{}, events...), Last: after}
+			answer := api.EventsResponse{Events: append([]state.Event{}, events...), Last: after}
 			if len(events) > 0 {
 				answer.Last = events[len(events)-1].Seq
 			}
@@ -136,7 +136,7 @@ func (b *Backend) Events(ctx context.Context, after uint64, limit int, wait time
 		}
 		select {
 		case <-ctx.Done():
-			return api.EventsAnswer{Events: []state.Event{}, Last: after}, nil
+			return api.EventsResponse{Events: []state.Event{}, Last: after}, nil
 		case <-changed:
 		}
 	}
@@ -157,7 +157,7 @@ func eventsAfter(rec *state.Record, after uint64, limit int) []state.Event {
 // Pause implements api.Backend. It returns once the agents have received the pause, so that the operator can start
 // manual work.
 func (b *Backend) Pause(ctx context.Context, r api.PauseRequest) error {
-	if rec := b.Store.Record(); rec.Assignments[rec.Primary].MakesWay() { // there would be no primary until the pause ends
+	if rec := b.Store.Record(); rec.Assignments[rec.Primary].StepsDown() { // there would be no primary until the pause ends
 		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to replace primary %s: pause when "+
 			"ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
 	}

@@ -14,18 +14,18 @@ import (
 )
 
 // Decision implements api.Backend. During a failover it shows the decision as it would be now.
-func (b *Backend) Decision(_ context.Context, event uint64) (api.DecisionAnswer, error) {
+func (b *Backend) Decision(_ context.Context, event uint64) (api.DecisionResponse, error) {
 	rec := b.Store.Record()
 	begun := failoverBefore(rec, rec.LastEvent)
 	if rec.Failover != nil && (event == 0 || begun != nil && begun.Seq == event) {
 		in := failover.GatherInput(rec, b.Leader.Observed())
 		d := state.DecisionRecord{At: time.Now().UTC(), Input: in, Decision: failover.ChoosePrimary(in)}
-		return api.DecisionAnswer{DecisionRecord: d, Began: begun}, nil
+		return api.DecisionResponse{DecisionRecord: d, Began: begun}, nil
 	}
 	if d, ok := decisionOf(rec, event); ok {
-		return api.DecisionAnswer{DecisionRecord: d, Began: failoverBefore(rec, d.Event)}, nil
+		return api.DecisionResponse{DecisionRecord: d, Began: failoverBefore(rec, d.Event)}, nil
 	}
-	return api.DecisionAnswer{}, api.Errorf(http.StatusNotFound, "%s", noDecision(rec, event))
+	return api.DecisionResponse{}, api.Errorf(http.StatusNotFound, "%s", noDecision(rec, event))
 }
 
 // decisionOf returns the choice of a primary that an event reports, or that ended the failover

@@ -18,7 +18,7 @@ func (b *Backend) Preflight(ctx context.Context, kind state.FailoverKind, r api.
 	b.awaitReconnect(ctx, kind, r)
 	rec := b.Store.Record()
 	p, err := b.preview(rec, kind, r)
-	if err == nil && !p.Refused() {
+	if err == nil && !p.Rejected() {
 		p.NotSurviving = failover.LostWithPrimary(b.primaryOnly(ctx, rec))
 	}
 	return p, err
@@ -38,7 +38,7 @@ func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.Fail
 	if !b.Leader.ReadyToDecide() { // also after losing leadership; ramctrl retries on this status
 		return failover.Preview{}, errNewLeader
 	}
-	if err := refuseUnknownNode(rec, r.To); err != nil {
+	if err := checkNodeExists(rec, r.To); err != nil {
 		return failover.Preview{}, err
 	}
 	if !r.At.IsZero() {
@@ -49,11 +49,11 @@ func (b *Backend) preview(rec *state.Record, kind state.FailoverKind, r api.Fail
 
 // Failover implements api.Backend. It starts a failover or a switchover, or schedules a switchover, unless the preview
 // rejects it. The leader's loop does the rest.
-func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) (api.FailoverAnswer, error) {
+func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.FailoverRequest) (api.FailoverResponse, error) {
 	b.awaitReconnect(ctx, kind, r)
 	rec, p, err := b.permit(kind, r)
 	if err != nil {
-		return api.FailoverAnswer{}, err
+		return api.FailoverResponse{}, err
 	}
 	if !r.At.IsZero() {
 		return b.scheduleSwitchover(ctx, rec, r, p)
@@ -63,18 +63,18 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 		defer b.Leader.PrepareChange(ctx)()
 		r.Term = &rec.Term
 		if rec, p, err = b.permit(kind, r); err != nil { // the cluster may have changed since
-			return api.FailoverAnswer{}, err
+			return api.FailoverResponse{}, err
 		}
 	}
 	change := switchover.Start(rec, kind, r.To, r.AcceptLoss)
 	if planned {
-		if whyNot := b.Leader.HoldClients(ctx); whyNot != "" {
-			return api.FailoverAnswer{}, api.Conflictf(state.CodeSwitchoverAborted,
-				"the switchover was aborted, nothing has changed, and clients have resumed: %s", whyNot)
+		if blocker := b.Leader.HoldClients(ctx); blocker != "" {
+			return api.FailoverResponse{}, api.Conflictf(state.CodeSwitchoverAborted,
+				"the switchover was aborted, nothing has changed, and clients have resumed: %s", blocker)
 		}
 		if ctx.Err() != nil { // the requester disconnected, and some clients have already resumed
 			b.Leader.ResumeClients(context.WithoutCancel(ctx))
-			return api.FailoverAnswer{}, ctx.Err()
+			return api.FailoverResponse{}, ctx.Err()
 		}
 	}
 	after, err := b.operate(ctx, r.By, change)
@@ -82,9 +82,9 @@ func (b *Backend) Failover(ctx context.Context, kind state.FailoverKind, r api.F
 		if planned && !errors.Is(err, raftstore.ErrOutcomeUnknown) { // otherwise it is left to the next leader
 			b.Leader.ResumeClients(context.WithoutCancel(ctx))
 		}
-		return api.FailoverAnswer{}, err
+		return api.FailoverResponse{}, err
 	}
-	return api.FailoverAnswer{
+	return api.FailoverResponse{
 		Operation: after.LastOperation, Term: after.Term, OldPrimary: p.Primary, Target: p.To, Event: after.LastEvent, Preview: p,
 	}, nil
 }
@@ -98,32 +98,32 @@ func (b *Backend) permit(kind state.FailoverKind, r api.FailoverRequest) (*state
 			*r.Term, rec.Term)
 	}
 	p, err := b.preview(rec, kind, r)
-	if err == nil && p.Refused() {
+	if err == nil && p.Rejected() {
 		err = api.Conflictf(p.Refusals[0].Code, "%s", p.Refusals.String())
 	}
 	return rec, p, err
 }
 
-func (b *Backend) scheduleSwitchover(ctx context.Context, rec *state.Record, r api.FailoverRequest, p failover.Preview) (api.FailoverAnswer, error) {
+func (b *Backend) scheduleSwitchover(ctx context.Context, rec *state.Record, r api.FailoverRequest, p failover.Preview) (api.FailoverResponse, error) {
 	after, err := b.operate(ctx, r.By, switchover.Schedule(rec, r.To, r.At, requestedBy(ctx, r.By)))
 	if err != nil {
-		return api.FailoverAnswer{}, err
+		return api.FailoverResponse{}, err
 	}
-	return api.FailoverAnswer{
+	return api.FailoverResponse{
 		Operation: after.LastOperation, Term: after.Term, OldPrimary: after.Primary, Target: p.To, Event: after.LastEvent, Preview: p,
 		Scheduled: switchover.Scheduled(after),
 	}, nil
 }
 
 // CancelSwitchover implements api.Backend.
-func (b *Backend) CancelSwitchover(ctx context.Context, r api.CancelSwitchoverRequest) (api.CancelSwitchoverAnswer, error) {
+func (b *Backend) CancelSwitchover(ctx context.Context, r api.CancelSwitchoverRequest) (api.CancelSwitchoverResponse, error) {
 	scheduled := switchover.Scheduled(b.Store.Record())
 	if scheduled == nil {
-		return api.CancelSwitchoverAnswer{}, api.Errorf(http.StatusConflict,
+		return api.CancelSwitchoverResponse{}, api.Errorf(http.StatusConflict,
 			"no switchover is scheduled, so nothing was changed: see ramctrl events")
 	}
 	if _, err := b.CancelOperation(ctx, api.CancelOperationRequest{ID: scheduled.ID, By: r.By}); err != nil {
-		return api.CancelSwitchoverAnswer{}, err
+		return api.CancelSwitchoverResponse{}, err
 	}
-	return api.CancelSwitchoverAnswer{Scheduled: *scheduled}, nil
+	return api.CancelSwitchoverResponse{Scheduled: *scheduled}, nil
 }

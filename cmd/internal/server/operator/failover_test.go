@@ -50,7 +50,7 @@ func TestASwitchoverIsNotBegunIfThePrimaryHasChangedMeanwhile(t *testing.T) {
 	}
 }
 
-func TestASwitchoverThatIsGivenUpChangesNothing(t *testing.T) {
+func TestAnAbortedSwitchoverChangesNothing(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
@@ -109,10 +109,10 @@ func TestASwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
 		Leader: &changingLeader{next: []state.Observed{
 			reconciletest.Observe(t, w, "b idle"), reconciletest.Observe(t, w, "a without-sender b"), w.Observed(),
 		}},
-		AskPrimary: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
+		FetchPrimaryOnly: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
 	}
 	p, err := b.Preflight(t.Context(), state.KindSwitchover, api.FailoverRequest{To: "b"})
-	if err != nil || p.Refused() || p.To != "b" {
+	if err != nil || p.Rejected() || p.To != "b" {
 		t.Errorf("%+v, %v", p, err)
 	}
 }

@@ -17,10 +17,10 @@ import (
 )
 
 // CreateBackup implements api.Backend.
-func (b *Backend) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.JobAnswer, error) {
+func (b *Backend) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (api.JobResponse, error) {
 	job, err := b.newBackup(ctx, r)
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
 	return b.beginJob(ctx, job)
 }
@@ -28,7 +28,7 @@ func (b *Backend) CreateBackup(ctx context.Context, r api.CreateBackupRequest) (
 // newBackup returns the job for a request, or an error if it cannot start now.
 func (b *Backend) newBackup(ctx context.Context, r api.CreateBackupRequest) (state.Job, error) {
 	rec := b.Store.Record()
-	if err := refuseJob(rec); err != nil {
+	if err := checkJobCanStart(rec); err != nil {
 		return state.Job{}, err
 	}
 	named, err := nodeNamed(rec, r.Node)
@@ -36,7 +36,7 @@ func (b *Backend) newBackup(ctx context.Context, r api.CreateBackupRequest) (sta
 		return state.Job{}, err
 	}
 	if r.From != spec.FromStandby && r.From != spec.FromPrimary {
-		if err := refuseUnknownNode(rec, r.From); err != nil {
+		if err := checkNodeExists(rec, r.From); err != nil {
 			return state.Job{}, err
 		}
 	}
@@ -92,35 +92,35 @@ func backupBlock(rec *state.Record, name string) (spec.Backup, error) {
 }
 
 // VerifyBackup implements api.Backend.
-func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.JobAnswer, error) {
+func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (api.JobResponse, error) {
 	rec, obs := b.Store.Record(), b.Leader.Observed()
-	if err := refuseJob(rec); err != nil {
-		return api.JobAnswer{}, err
+	if err := checkJobCanStart(rec); err != nil {
+		return api.JobResponse{}, err
 	}
-	if err := refuseUnknownNode(rec, r.Node); err != nil {
-		return api.JobAnswer{}, err
+	if err := checkNodeExists(rec, r.Node); err != nil {
+		return api.JobResponse{}, err
 	}
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
 	defer repository.Close()
 	entry, err := b.findBackup(ctx, r.Repository, repository, r.Backup)
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
 	found, err := b.Repositories.Find(r.Repository)
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
 	job := state.Job{Kind: state.JobVerify, Repository: found.Name, Backup: entry.ID, Name: entry.Name, Quick: r.Quick, Node: r.Node, By: r.By, Attempt: 1}
 	if job.Node == "" {
 		if job.Node, err = backups.VerifyNode(rec, obs, repositories.CatalogEntry(entry, wal.ClusterHistory{})); err != nil {
-			return api.JobAnswer{}, api.Errorf(http.StatusConflict, "%s", err)
+			return api.JobResponse{}, api.Errorf(http.StatusConflict, "%s", err)
 		}
 	}
 	if n, known := rec.Spec.Node(job.Node); !known || n.Witness || !obs.Nodes[job.Node].Reachable {
-		return api.JobAnswer{}, api.Conflictf(state.CodeNodeUnreachable,
+		return api.JobResponse{}, api.Conflictf(state.CodeNodeUnreachable,
 			"node %q holds no data, or its ramd is unreachable: choose another node", job.Node)
 	}
 	return b.beginJob(ctx, job)
@@ -128,22 +128,22 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 
 // DeleteBackups implements api.Backend. It refuses to delete the newest backup that was restored
 // successfully in a test, and the last backup of all (S7).
-func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.JobAnswer, error) {
+func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.JobResponse, error) {
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
 	defer repository.Close()
 	entries, err := b.Repositories.Backups(ctx, r.Repository, repository)
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
 	found, err := b.Repositories.Find(r.Repository)
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
 	if len(r.Backups) == 0 {
-		return api.JobAnswer{}, api.Errorf(http.StatusBadRequest, "specify the backups to delete: see ramctrl backup list")
+		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "specify the backups to delete: see ramctrl backup list")
 	}
 	catalog, history := make([]state.CatalogBackup, len(entries)), repositories.HistoryOf(ctx, repository)
 	for i, e := range entries {
@@ -151,11 +151,11 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 	}
 	for _, id := range r.Backups {
 		if !slices.ContainsFunc(catalog, func(b state.CatalogBackup) bool { return b.ID == id }) {
-			return api.JobAnswer{}, errNoBackup(id)
+			return api.JobResponse{}, errNoBackup(id)
 		}
 	}
 	if reason := backups.DeletionForbidden(catalog, r.Backups); reason != "" {
-		return api.JobAnswer{}, api.Conflictf(state.CodeBackupProtected, "%s", reason)
+		return api.JobResponse{}, api.Conflictf(state.CodeBackupProtected, "%s", reason)
 	}
 	return b.beginJob(ctx, state.Job{
 		Kind: state.JobPrune, Repository: found.Name, Delete: r.Backups, Node: b.Store.Record().Primary, By: r.By, Attempt: 1,
@@ -163,13 +163,13 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 }
 
 // RestorePoint implements api.Backend.
-func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (api.JobAnswer, error) {
+func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (api.JobResponse, error) {
 	if err := ident.ValidName(r.Name); err != nil {
-		return api.JobAnswer{}, api.Errorf(http.StatusBadRequest, "%s", err)
+		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
 	}
 	rec := b.Store.Record()
 	if rec.Spec == nil || rec.Spec.Archive == nil {
-		return api.JobAnswer{}, api.Errorf(http.StatusConflict,
+		return api.JobResponse{}, api.Errorf(http.StatusConflict,
 			"a restore point requires archived WAL: add archive { repository = \"...\" } to the spec")
 	}
 	return b.beginJob(ctx, state.Job{
@@ -178,20 +178,20 @@ func (b *Backend) RestorePoint(ctx context.Context, r api.RestorePointRequest) (
 }
 
 // CancelJob implements api.Backend.
-func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.JobAnswer, error) {
+func (b *Backend) CancelJob(ctx context.Context, r api.CancelJobRequest) (api.JobResponse, error) {
 	job := b.Store.Record().Job
 	if job == nil || r.Job != 0 && job.ID != r.Job {
-		return api.JobAnswer{}, api.Errorf(http.StatusConflict, "no such job is in progress: see ramctrl backup jobs")
+		return api.JobResponse{}, api.Errorf(http.StatusConflict, "no such job is in progress: see ramctrl backup jobs")
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, CancelJob: &state.CancelJob{ID: job.ID}})
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
-	return b.jobAnswer(after, job.ID)
+	return b.jobResponse(after, job.ID)
 }
 
-// refuseJob returns an error if no job can start now.
-func refuseJob(rec *state.Record) error {
+// checkJobCanStart returns an error if no job can start now.
+func checkJobCanStart(rec *state.Record) error {
 	switch {
 	case rec.Job != nil:
 		return api.Conflictf(state.CodeJobInProgress, "job %d (%s) is in progress: wait for it to finish, or run "+
@@ -204,47 +204,47 @@ func refuseJob(rec *state.Record) error {
 	return nil
 }
 
-func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobAnswer, error) {
-	if err := refuseJob(b.Store.Record()); err != nil {
-		return api.JobAnswer{}, err
+func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobResponse, error) {
+	if err := checkJobCanStart(b.Store.Record()); err != nil {
+		return api.JobResponse{}, err
 	}
 	if job.Node == "" {
-		return api.JobAnswer{}, api.Conflictf(state.CodeNoPrimary, "the cluster has no primary: retry when ramctrl status shows one")
+		return api.JobResponse{}, api.Conflictf(state.CodeNoPrimary, "the cluster has no primary: retry when ramctrl status shows one")
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: job.By, BeginJob: &state.BeginJob{Job: job}})
 	if err != nil {
-		return api.JobAnswer{}, err
+		return api.JobResponse{}, err
 	}
-	return b.jobAnswer(after, after.LastJob)
+	return b.jobResponse(after, after.LastJob)
 }
 
 // Jobs implements api.Backend.
-func (b *Backend) Jobs(context.Context) ([]api.JobAnswer, error) {
+func (b *Backend) Jobs(context.Context) ([]api.JobResponse, error) {
 	return b.jobs(b.Store.Record()), nil
 }
 
 // Job implements api.Backend.
-func (b *Backend) Job(_ context.Context, id uint64) (api.JobAnswer, error) {
-	return b.jobAnswer(b.Store.Record(), id)
+func (b *Backend) Job(_ context.Context, id uint64) (api.JobResponse, error) {
+	return b.jobResponse(b.Store.Record(), id)
 }
 
-func (b *Backend) jobAnswer(rec *state.Record, id uint64) (api.JobAnswer, error) {
+func (b *Backend) jobResponse(rec *state.Record, id uint64) (api.JobResponse, error) {
 	for _, answer := range b.jobs(rec) {
 		if answer.Job.ID == id {
 			return answer, nil
 		}
 	}
-	return api.JobAnswer{}, api.Errorf(http.StatusNotFound, "there is no job %d: see ramctrl backup jobs", id)
+	return api.JobResponse{}, api.Errorf(http.StatusNotFound, "there is no job %d: see ramctrl backup jobs", id)
 }
 
 // jobs returns the jobs in the cluster state. A job in progress is last and includes its progress.
-func (b *Backend) jobs(rec *state.Record) []api.JobAnswer {
-	answers := []api.JobAnswer{}
+func (b *Backend) jobs(rec *state.Record) []api.JobResponse {
+	answers := []api.JobResponse{}
 	for _, j := range rec.Jobs {
-		answers = append(answers, api.JobAnswer{Job: j, Elapsed: j.Finished.Sub(j.Started)})
+		answers = append(answers, api.JobResponse{Job: j, Elapsed: j.Finished.Sub(j.Started)})
 	}
 	if j := rec.Job; j != nil {
-		answer := api.JobAnswer{Job: *j, Elapsed: time.Since(j.Started)}
+		answer := api.JobResponse{Job: *j, Elapsed: time.Since(j.Started)}
 		if report := b.Leader.Observed().Nodes[j.Node].Report.Job; report != nil && report.ID == j.ID {
 			answer.Progress = report
 		}

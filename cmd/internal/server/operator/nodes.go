@@ -66,7 +66,7 @@ func (b *Backend) SetReplication(ctx context.Context, stopped bool, r api.Replic
 		return err
 	}
 	if stopped {
-		if reason := reconcile.WhyReplicationGoesOn(rec, b.Leader.Observed(), node); reason != "" {
+		if reason := reconcile.StopReplicationBlocker(rec, b.Leader.Observed(), node); reason != "" {
 			return api.Errorf(http.StatusConflict, "%s", reason)
 		}
 	}

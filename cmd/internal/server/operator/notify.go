@@ -12,7 +12,7 @@ import (
 )
 
 // TestNotify implements api.Backend.
-func (b *Backend) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]api.NotifyTested, error) {
+func (b *Backend) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]api.NotifyTestResult, error) {
 	rec := b.Store.Record()
 	if rec.Spec == nil {
 		return nil, errNoSpec
@@ -27,12 +27,12 @@ func (b *Backend) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]ap
 	case len(blocks) == 0:
 		return nil, api.Errorf(http.StatusNotFound, "the current spec has no notify block %q", r.Notify)
 	}
-	results := make([]api.NotifyTested, len(blocks))
+	results := make([]api.NotifyTestResult, len(blocks))
 	var tests sync.WaitGroup
 	for i, n := range blocks {
 		tests.Go(func() {
 			answer, err := b.Notifier.Try(ctx, n, notify.Test(rec.Cluster, n, r.By))
-			results[i] = api.NotifyTested{Notify: n.Name, Node: b.Raft().Leader, Delivered: err == nil, Response: answer}
+			results[i] = api.NotifyTestResult{Notify: n.Name, Node: b.Raft().Leader, Delivered: err == nil, Response: answer}
 			if err != nil {
 				results[i].Error = err.Error()
 			}

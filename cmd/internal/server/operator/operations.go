@@ -55,7 +55,7 @@ func (b *Backend) Operation(_ context.Context, id uint64) (api.OperationResponse
 	}
 	steps, numbers := stepsDuring(rec, op)
 	run, end := state.Run{Steps: steps}, cmp.Or(op.Finished, now)
-	progress := api.RunAnswer{Run: run, StepElapsed: stepTimes(run, end)}
+	progress := api.RunResponse{Run: run, StepElapsed: stepTimes(run, end)}
 	if op.Elective() && rec.Run != nil {
 		run.Window = rec.Run.Window
 	}

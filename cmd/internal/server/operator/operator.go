@@ -34,14 +34,14 @@ type Leader interface {
 	// node does not transfer leadership until done is called. HoldClients then pauses the poolers' clients, or returns
 	// the reason why the switchover must be aborted. ResumeClients resumes them if the switchover does not take place.
 	PrepareChange(ctx context.Context) (done func())
-	HoldClients(ctx context.Context) (whyNot string)
+	HoldClients(ctx context.Context) (blocker string)
 	ResumeClients(ctx context.Context)
 }
 
 // Notifier delivers events to the receivers in the spec's notify blocks.
 type Notifier interface {
 	// Status returns the delivery status of each receiver, if this node is the leader.
-	Status(rec *state.Record) []status.Receiver
+	Status(rec *state.Record) []status.ReceiverStatus
 	// Try sends a message to a receiver and returns its response.
 	Try(ctx context.Context, n spec.Notify, m notify.Message) (answer string, err error)
 }
@@ -67,25 +67,25 @@ type Backend struct {
 	Push func(node string, a state.Assignment)
 	// TryStart returns the reason why PostgreSQL on the node of an assignment would not start with
 	// its settings, or an empty string.
-	TryStart func(ctx context.Context, a state.Assignment) (whyNot string, err error)
+	TryStart func(ctx context.Context, a state.Assignment) (blocker string, err error)
 	// CheckRestore returns the reason why the node of an assignment could not restore the assigned backup. It returns
 	// "" if there is none or the node cannot check.
-	CheckRestore func(ctx context.Context, a state.Assignment) (whyNot string)
+	CheckRestore func(ctx context.Context, a state.Assignment) (blocker string)
 	// PushPause sends the pause state to all agents and waits for their acknowledgement.
 	PushPause func(ctx context.Context)
 	// RemoveKept makes a member delete retained files. done is false if the deletion is still in progress.
 	RemoveKept func(ctx context.Context, node string, paths []string) (done bool, err error)
 	// CheckHosts makes the nodes check a spec against their hosts. The result is never nil.
 	CheckHosts func(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck
-	// AskPrimary fetches the state that only the primary has, such as unlogged tables.
-	AskPrimary func(ctx context.Context, primary string) pg.PrimaryOnly
+	// FetchPrimaryOnly fetches the state that only the primary has, such as unlogged tables.
+	FetchPrimaryOnly func(ctx context.Context, primary string) pg.PrimaryOnly
 
-	untried     sync.Mutex // held by planUntried
+	unchecked   sync.Mutex // held by planUnchecked
 	replication sync.Mutex // held by SetReplication
 }
 
-// refuseUnknownNode returns an error if name is neither empty nor a node in the spec.
-func refuseUnknownNode(rec *state.Record, name string) error {
+// checkNodeExists returns an error if name is neither empty nor a node in the spec.
+func checkNodeExists(rec *state.Record, name string) error {
 	if name == "" || rec.Spec == nil {
 		return nil
 	}

@@ -54,9 +54,9 @@ func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overvi
 }
 
 // Preview implements api.Backend.
-func (b *Backend) Preview(ctx context.Context, action api.Action, node string) (api.PreviewAnswer, error) {
+func (b *Backend) Preview(ctx context.Context, action api.Action, node string) (api.PreviewResponse, error) {
 	if node != "" && !slices.ContainsFunc(b.statusNow().Nodes, func(n status.NodeStatus) bool { return n.Name == node }) {
-		return api.PreviewAnswer{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", node)
+		return api.PreviewResponse{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", node)
 	}
 	switch action {
 	case api.ActionSwitchover:
@@ -66,15 +66,15 @@ func (b *Backend) Preview(ctx context.Context, action api.Action, node string) (
 		if node != "" {
 			nodes = []string{node}
 		}
-		return api.PreviewAnswer{Question: render.RestartQuestion(b.statusNow(), nodes)}, nil
+		return api.PreviewResponse{Question: render.RestartQuestion(b.statusNow(), nodes)}, nil
 	case api.ActionPause:
-		return api.PreviewAnswer{Question: strings.ReplaceAll(render.PauseEffects, "\n", " ")}, nil
+		return api.PreviewResponse{Question: strings.ReplaceAll(render.PauseEffects, "\n", " ")}, nil
 	case api.ActionResume:
 		return b.previewResume()
 	case api.ActionBackup:
 		return b.previewBackup(ctx, node)
 	}
-	return api.PreviewAnswer{}, api.Errorf(http.StatusNotFound, "there is no preview of %q", action)
+	return api.PreviewResponse{}, api.Errorf(http.StatusNotFound, "there is no preview of %q", action)
 }
 
 func (b *Backend) statusNow() status.Status {
@@ -83,14 +83,14 @@ func (b *Backend) statusNow() status.Status {
 
 var previewStyle = render.Style{Color: true}
 
-func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.PreviewAnswer, error) {
+func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.PreviewResponse, error) {
 	p, err := b.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{To: to})
 	if err != nil {
-		return api.PreviewAnswer{}, err
+		return api.PreviewResponse{}, err
 	}
 	var text strings.Builder
-	answer := api.PreviewAnswer{Term: p.Term}
-	if !p.Refused() {
+	answer := api.PreviewResponse{Term: p.Term}
+	if !p.Rejected() {
 		answer.Question = render.FailoverQuestion(p, previewStyle)
 	}
 	err = render.Preflight(&text, p, previewStyle)
@@ -99,24 +99,24 @@ func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.Preview
 }
 
 // previewResume shows the plan that takes effect when the pause ends.
-func (b *Backend) previewResume() (api.PreviewAnswer, error) {
+func (b *Backend) previewResume() (api.PreviewResponse, error) {
 	if _, err := failover.Resume(b.Store.Record(), b.Leader.Observed(), "", false); err != nil {
-		return api.PreviewAnswer{Text: render.Capital(err.Error())}, nil
+		return api.PreviewResponse{Text: render.Capital(err.Error())}, nil
 	}
 	desired, _ := b.desired(nil)
 	var text strings.Builder
 	err := render.Plan(&text, reconcile.Diff(desired, b.Store.Record(), b.Leader.Observed()), previewStyle)
-	return api.PreviewAnswer{Text: text.String(), Question: "Resume the cluster?"}, err
+	return api.PreviewResponse{Text: text.String(), Question: "Resume the cluster?"}, err
 }
 
-func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewAnswer, error) {
+func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewResponse, error) {
 	job, err := b.newBackup(ctx, api.CreateBackupRequest{From: from})
 	if err != nil {
-		return api.PreviewAnswer{}, err
+		return api.PreviewResponse{}, err
 	}
 	question := fmt.Sprintf("%s, in the repository %s?", render.Capital(render.JobOnNode(job)), job.Repository)
 	if job.Note != "" {
 		question += "\nNote: " + strings.TrimSuffix(job.Note, ".") + "."
 	}
-	return api.PreviewAnswer{Question: question}, nil
+	return api.PreviewResponse{Question: question}, nil
 }

@@ -23,7 +23,7 @@ import (
 
 type noNotifier struct{ Notifier }
 
-func (noNotifier) Status(*state.Record) []status.Receiver { return nil }
+func (noNotifier) Status(*state.Record) []status.ReceiverStatus { return nil }
 
 // settled is a healthy cluster of three nodes, and its API. change may change its record before.
 func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Server) {
@@ -38,7 +38,7 @@ func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Serv
 		Raft: func() status.RaftStatus {
 			return status.RaftStatus{Leader: "a", Voters: []string{"a", "b", "c"}, HasQuorum: true}
 		},
-		AskPrimary: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
+		FetchPrimaryOnly: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
 	}
 	e := everybody{b}
 	server := httptest.NewServer((&httpapi.Server{Backend: e, Access: e, Forward: e, Audit: e}).Handler())
@@ -55,7 +55,7 @@ func clientOf(t *testing.T, server *httptest.Server, role access.Role) *api.Clie
 	return client
 }
 
-func TestOverviewSaysWhoStreamsFromWhom(t *testing.T) {
+func TestOverviewShowsTheTopology(t *testing.T) {
 	_, server := settled(t, func(*state.Record) {})
 	o, err := clientOf(t, server, access.Viewer).Overview(t.Context(), 60)
 	if err != nil {
@@ -88,7 +88,7 @@ func TestOnlyOperatorsAreOfferedActions(t *testing.T) {
 	}
 }
 
-func TestResumeShowsEveryServerThatWasPromotedByHand(t *testing.T) {
+func TestResumeShowsEveryManuallyPromotedServer(t *testing.T) {
 	b, server := settled(t, func(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} })
 	obs := b.Leader.Observed()
 	for _, name := range []string{"b", "c"} {

@@ -19,17 +19,17 @@ import (
 )
 
 // Restore implements api.Backend. An unreachable target is rejected before anything is changed.
-func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.RestoreAnswer, error) {
+func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.RestoreResponse, error) {
 	rec := b.Store.Record()
 	if rec.Spec == nil {
-		return api.RestoreAnswer{}, errNoSpec
+		return api.RestoreResponse{}, errNoSpec
 	}
 	named, err := nodeNamed(rec, r.TargetNode)
 	if err != nil {
-		return api.RestoreAnswer{}, err
+		return api.RestoreResponse{}, err
 	}
-	if err := refuseUnknownNode(rec, r.Node); err != nil {
-		return api.RestoreAnswer{}, err
+	if err := checkNodeExists(rec, r.Node); err != nil {
+		return api.RestoreResponse{}, err
 	}
 	r.Backup, r.Node, r.By = cmp.Or(r.Backup, r.BackupName), cmp.Or(r.Node, named), requestedBy(ctx, r.By)
 	change, answer, err := b.prepareRestore(ctx, rec, r)
@@ -43,7 +43,7 @@ func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.Restor
 }
 
 // prepareRestore returns the change that restores the cluster, and its description.
-func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.RestoreRequest) (change state.StateChange, answer api.RestoreAnswer, err error) {
+func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.RestoreRequest) (change state.StateChange, answer api.RestoreResponse, err error) {
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
 		return change, answer, err
@@ -73,7 +73,7 @@ func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.R
 			return change, answer, err
 		}
 	}
-	return change, api.RestoreAnswer{
+	return change, api.RestoreResponse{
 		Backup: backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: change.Reset.Primary,
 		Warnings: chosen.warnings,
 		Steps:    restoreSteps(rec, restore.Params{Source: source, Node: change.Reset.Primary}),
@@ -87,8 +87,8 @@ func (b *Backend) checkRestore(ctx context.Context, a state.Assignment) error {
 	if a.Restore == nil {
 		return nil
 	}
-	if whyNot := b.CheckRestore(ctx, a); whyNot != "" {
-		return api.Conflictf(state.CodeBackupUnusable, "node %s cannot be restored, so nothing was changed: %s", a.Node, whyNot)
+	if blocker := b.CheckRestore(ctx, a); blocker != "" {
+		return api.Conflictf(state.CodeBackupUnusable, "node %s cannot be restored, so nothing was changed: %s", a.Node, blocker)
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		if err != nil {
 			return chosenBackup{}, api.Errorf(http.StatusServiceUnavailable, "%s", err)
 		}
-		reason = whyChainFails(r.Target, chain, window.UntilNow)
+		reason = chainProblem(r.Target, chain, window.UntilNow)
 		if chain.Unread > 0 {
 			chosen.warnings = append(chosen.warnings, unverifiedWarning(chain))
 		}
@@ -229,9 +229,9 @@ func unverifiedWarning(chain wal.Chain) string {
 	return fmt.Sprintf("the WAL was verified only up to LSN %s; %s", chain.To, why)
 }
 
-// whyChainFails returns the reason why the WAL that was read does not lead to a target, or an empty string. untilNow
+// chainProblem returns the reason why the WAL that was read does not lead to a target, or an empty string. untilNow
 // means that the primary will add the rest of its WAL.
-func whyChainFails(t state.RecoveryTarget, chain wal.Chain, untilNow bool) string {
+func chainProblem(t state.RecoveryTarget, chain wal.Chain, untilNow bool) string {
 	instead := "no transaction ends before that: restore to the end of the backup (--to-backup-end)"
 	if last := chain.LastTransaction; last.LSN != 0 {
 		instead = fmt.Sprintf("the last transaction before that ends at LSN %s, at %s: choose that LSN, or an earlier time",

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestARestoreAcceptsWhatItSays(t *testing.T) {
+func TestARestoreAcceptsItsReportedRange(t *testing.T) {
 	now := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 	at := func(ago time.Duration) state.RecoveryTarget { return state.RecoveryTarget{Time: now.Add(-ago)} }
 	archived := api.RecoveryRange{From: 0x100, To: 0x200, Since: now.Add(-time.Hour), Until: now.Add(-10 * time.Minute)}
@@ -39,7 +39,7 @@ func TestARestoreAcceptsWhatItSays(t *testing.T) {
 	}
 }
 
-func TestRestoreIsRefusedUnlessTheWALLeadsToItsTarget(t *testing.T) {
+func TestRestoreIsRejectedUnlessTheWALLeadsToItsTarget(t *testing.T) {
 	noon := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 	byTime := state.RecoveryTarget{Time: noon}
 	damaged := wal.Chain{Damage: errors.New("cut off"), To: 0x300}
@@ -60,7 +60,7 @@ func TestRestoreIsRefusedUnlessTheWALLeadsToItsTarget(t *testing.T) {
 		{"an LSN after damage", state.RecoveryTarget{LSN: 0x400}, damaged, true, "--to-backup-end"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
-			got := whyChainFails(c.target, c.chain, c.untilNow)
+			got := chainProblem(c.target, c.chain, c.untilNow)
 			if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}

@@ -26,14 +26,14 @@ func (b *Backend) Runs(context.Context) ([]state.Run, error) {
 }
 
 // Run implements api.Backend.
-func (b *Backend) Run(_ context.Context, id uint64) (api.RunAnswer, error) {
+func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
 	rec := b.Store.Record()
 	if rec.Run != nil && rec.Run.ID == id {
 		return b.progressOf(rec, *rec.Run, time.Now()), nil
 	}
 	for _, r := range rec.Runs {
 		if r.ID == id {
-			answer := api.RunAnswer{Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished), Remains: remainsOf(rec, id)}
+			answer := api.RunResponse{Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished), Remains: remainsOf(rec, id)}
 			answer.Failovers = failoversDuring(rec, r)
 			if id == rec.LastRun && rec.Spec != nil {
 				// The run has no steps left, but some differences may need an operator.
@@ -42,7 +42,7 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunAnswer, error) {
 			return answer, nil
 		}
 	}
-	return api.RunAnswer{}, api.Errorf(http.StatusNotFound, "there is no run %d, or it is no longer retained", id)
+	return api.RunResponse{}, api.Errorf(http.StatusNotFound, "there is no run %d, or it is no longer retained", id)
 }
 
 // remainsOf describes the files left on the hosts of the nodes that a run removed.
@@ -73,13 +73,13 @@ func failoversDuring(rec *state.Record, run state.Run) (list []string) {
 }
 
 // progressOf returns the progress of a running run.
-func (b *Backend) progressOf(rec *state.Record, run state.Run, now time.Time) api.RunAnswer {
+func (b *Backend) progressOf(rec *state.Record, run state.Run, now time.Time) api.RunResponse {
 	obs := b.Leader.Observed()
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	if !b.Leader.ReadyToDecide() {
 		plan.Blocked = nil // a new leader has no reports yet
 	}
-	answer := api.RunAnswer{
+	answer := api.RunResponse{
 		Run: run, Elapsed: now.Sub(run.Started), StepElapsed: stepTimes(run, now),
 		Activities: map[string]state.Activity{}, Problems: map[string]state.Problem{}, Waits: waitsOf(run, plan, obs),
 		Blocked: plan.Blocked,
@@ -138,8 +138,8 @@ func stepTimes(run state.Run, now time.Time) []time.Duration {
 	return times
 }
 
-// Ask implements api.Backend: it begins a run that restarts, reloads or reinitialises nodes.
-func (b *Backend) Ask(ctx context.Context, action state.Trigger, r api.NodesRequest) (api.RunStarted, error) {
+// StartNodeAction implements api.Backend: it begins a run that restarts, reloads or reinitialises nodes.
+func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r api.NodesRequest) (api.RunStarted, error) {
 	rec := b.Store.Record()
 	if rec.Spec == nil {
 		return api.RunStarted{}, errNoSpec
@@ -163,7 +163,7 @@ func (b *Backend) Ask(ctx context.Context, action state.Trigger, r api.NodesRequ
 	}
 	if action == state.TriggerReinit {
 		for _, node := range nodes {
-			if err := b.checkNewCopy(ctx, rec, node, r.Restore); err != nil {
+			if err := b.checkReclone(ctx, rec, node, r.Restore); err != nil {
 				return api.RunStarted{}, err
 			}
 		}
@@ -182,9 +182,9 @@ func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, a
 	if action != state.TriggerRestart {
 		return api.RunStarted{}, api.Conflictf(state.CodeReleased, "%s is not available while ram is releasing the servers", action)
 	}
-	change, whyNot := failover.RestartDuringRelease(rec, b.Leader.Observed(), nodes)
-	if whyNot != "" {
-		return api.RunStarted{}, api.Errorf(http.StatusConflict, "%s", whyNot)
+	change, blocker := failover.RestartDuringRelease(rec, b.Leader.Observed(), nodes)
+	if blocker != "" {
+		return api.RunStarted{}, api.Errorf(http.StatusConflict, "%s", blocker)
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: by, BeginStep: &state.BeginStep{Change: *change}})
 	if err != nil {
@@ -196,16 +196,16 @@ func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, a
 	return api.RunStarted{Run: after.LastRun}, nil
 }
 
-// checkNewCopy returns an error if a node cannot be re-cloned now, from a backup or, if source is nil, from the
+// checkReclone returns an error if a node cannot be re-cloned now, from a backup or, if source is nil, from the
 // primary. This avoids stopping its server needlessly.
-func (b *Backend) checkNewCopy(ctx context.Context, rec *state.Record, node string, source *state.RestoreSource) error {
+func (b *Backend) checkReclone(ctx context.Context, rec *state.Record, node string, source *state.RestoreSource) error {
 	if r := b.Leader.Observed().Nodes[node].Report; r.Problem != nil && r.Data == (pg.DataDirectory{}) {
 		return api.Conflictf(state.CodeDataDirUnusable,
 			"ramd on node %s cannot identify its data directory, so it does not replace it: %s", node, r.Problem.Text)
 	}
 	if source == nil {
-		if whyNot := reconcile.NoRoomToClone(rec, b.Leader.Observed(), node); whyNot != "" {
-			return api.Errorf(http.StatusConflict, "%s", whyNot)
+		if blocker := reconcile.NoRoomToClone(rec, b.Leader.Observed(), node); blocker != "" {
+			return api.Errorf(http.StatusConflict, "%s", blocker)
 		}
 		return nil
 	}

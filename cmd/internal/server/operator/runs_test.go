@@ -52,7 +52,7 @@ func TestNoRequestIsKeptDuringARelease(t *testing.T) {
 		state.TriggerRestart: {"a", "b", "c"}, state.TriggerReload: {"a"}, state.TriggerReinit: {"c"},
 	} {
 		for _, node := range nodes {
-			if _, err := b.Ask(ctx, action, api.NodesRequest{Nodes: []string{node}}); api.HTTPStatus(err) != http.StatusConflict {
+			if _, err := b.StartNodeAction(ctx, action, api.NodesRequest{Nodes: []string{node}}); api.HTTPStatus(err) != http.StatusConflict {
 				t.Errorf("%s of %s: %v", action, node, err)
 			}
 		}

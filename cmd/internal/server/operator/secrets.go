@@ -27,7 +27,7 @@ func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest)
 	}
 	next := state.Secrets{AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(), Replication: peer.NewSecret()}
 	next.PasswordKey = b.Store.Record().Secrets.PasswordKey
-	authority, err := transport.AuthorityOf(next.PeerToken)
+	authority, err := transport.CAIDOf(next.PeerToken)
 	if err != nil {
 		return api.RotationStarted{}, err
 	}

@@ -28,7 +28,7 @@ func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChang
 	}
 	rec := b.Store.Record()
 	switch decision, _ := filechange.Decide(rec, change.Baseline, change.Apply.Spec.Digest()); decision {
-	case filechange.InForce:
+	case filechange.Current:
 		return "", b.withdraw(ctx, change.Apply.By)
 	case filechange.Stale:
 		return "", api.Conflictf(state.CodeStateChanged, "revision %d has replaced this version: run ramctrl spec pull", rec.Revision)
@@ -51,7 +51,7 @@ func (b *Backend) withdraw(ctx context.Context, by string) error {
 
 func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest) (waitsFor string, err error) {
 	plan := b.plan(ctx, r.Spec, false)
-	if i := slices.IndexFunc(plan.Blocked, func(o reconcile.Obstacle) bool { return o.AwaitsApply }); i >= 0 {
+	if i := slices.IndexFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.AwaitsApply }); i >= 0 {
 		return b.hold(ctx, r, plan.Blocked[i].Reason)
 	}
 	if plan.Summary.Destructive && !plan.Refused() {

@@ -33,14 +33,14 @@ func infoOf(t access.Token, now time.Time) api.TokenInfo {
 }
 
 // CreateToken implements api.Backend.
-func (b *Backend) CreateToken(ctx context.Context, r api.CreateTokenRequest) (api.TokenMade, error) {
+func (b *Backend) CreateToken(ctx context.Context, r api.CreateTokenRequest) (api.TokenResponse, error) {
 	return b.makeToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
 		return access.Change{Create: &access.Create{Name: r.Name, Role: r.Role, Secret: s, ValidFor: r.ValidFor.Std()}}
 	})
 }
 
 // RotateToken implements api.Backend.
-func (b *Backend) RotateToken(ctx context.Context, r api.RotateTokenRequest) (api.TokenMade, error) {
+func (b *Backend) RotateToken(ctx context.Context, r api.RotateTokenRequest) (api.TokenResponse, error) {
 	return b.makeToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
 		return access.Change{Rotate: &access.Rotate{Name: r.Name, Secret: s, KeepOld: r.KeepOld.Std()}}
 	})
@@ -53,18 +53,18 @@ func (b *Backend) RevokeToken(ctx context.Context, r api.RevokeTokenRequest) err
 }
 
 // makeToken generates a secret and commits the change that assigns it to a token.
-func (b *Backend) makeToken(ctx context.Context, name, by string, change func(access.Secret) access.Change) (api.TokenMade, error) {
+func (b *Backend) makeToken(ctx context.Context, name, by string, change func(access.Secret) access.Change) (api.TokenResponse, error) {
 	secret := peer.NewSecret()
 	hash := access.HashOf(secret)
-	authority, err := transport.AuthorityOf(hash)
+	authority, err := transport.CAIDOf(hash)
 	if err != nil {
-		return api.TokenMade{}, err
+		return api.TokenResponse{}, err
 	}
 	after, err := b.changeTokens(ctx, name, by, change(access.Secret{Hash: hash, Authority: authority}))
 	if err != nil {
-		return api.TokenMade{}, err
+		return api.TokenResponse{}, err
 	}
-	made := api.TokenMade{Token: transport.JoinToken(secret, authority)}
+	made := api.TokenResponse{Token: transport.JoinToken(secret, authority)}
 	if i := after.Find(name); i >= 0 {
 		made.TokenInfo = infoOf(after[i], time.Now())
 	}
@@ -83,7 +83,7 @@ func (b *Backend) changeTokens(ctx context.Context, name, by string, change acce
 	switch {
 	case errors.Is(err, access.ErrNoToken):
 		return nil, api.Errorf(http.StatusNotFound, "%s: see ramctrl token list", err)
-	case errors.Is(err, access.ErrTaken):
+	case errors.Is(err, access.ErrNameTaken):
 		return nil, api.Errorf(http.StatusConflict, "%s", err)
 	case errors.Is(err, access.ErrInvalid):
 		return nil, api.Errorf(http.StatusBadRequest, "%s", err)

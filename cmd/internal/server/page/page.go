@@ -21,7 +21,7 @@ const Prefix = "/page/"
 //go:embed files
 var embedded embed.FS
 
-const first = "index.html"
+const indexFile = "index.html"
 
 // types maps extensions to media types. Package mime is not used because its table depends on the host.
 var types = map[string]string{
@@ -29,10 +29,10 @@ var types = map[string]string{
 	".js": "text/javascript; charset=utf-8", ".svg": "image/svg+xml",
 }
 
-// IsAskedFor reports whether r is a browser's request for the page. Load balancers and monitors use the same path as a
+// IsRequested reports whether r is a browser's request for the page. Load balancers and monitors use the same path as a
 // health check. Some of them accept HTML, such as Uptime Kuma and Java's HttpURLConnection, but only browsers identify
 // themselves as Mozilla.
-func IsAskedFor(r *http.Request) bool {
+func IsRequested(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.URL.Path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html") &&
 		strings.HasPrefix(r.UserAgent(), "Mozilla/")
 }
@@ -42,7 +42,7 @@ func IsAskedFor(r *http.Request) bool {
 func Serve(w http.ResponseWriter, r *http.Request, nodes []string) {
 	w.Header().Set("Vary", "Accept, User-Agent")
 	w.Header().Set("Content-Security-Policy", policy(nodes))
-	serve(w, r, first)
+	serve(w, r, indexFile)
 }
 
 // ServeFile serves a file below Prefix.

@@ -89,7 +89,7 @@ func logIn(p *browser.Page, url string) {
 }
 
 // The page's node drops one request, and the next node hangs: it accepts connections but never responds.
-func TestThePageStaysWithTheNodeThatAnswers(t *testing.T) {
+func TestThePageStaysWithTheNodeThatResponds(t *testing.T) {
 	lost, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -131,7 +131,7 @@ func TestATokenGoesToOtherHostsOverTLSOnly(t *testing.T) {
 	}
 }
 
-func TestAHiddenPageDoesNotLookAtEachEvent(t *testing.T) {
+func TestAHiddenPageDoesNotPollOnEachEvent(t *testing.T) {
 	p := open(t)
 	d := &ramd{events: make(chan state.Event)}
 	logIn(p, d.start(t).URL)

@@ -49,7 +49,7 @@ func clusterOf(t *testing.T, spec, seen string, prepare func(*state.Record)) pat
 	return patroni.Facts{Node: "a", Record: &rec}.DescribeCluster(nodes, reports)
 }
 
-func TestClusterSays(t *testing.T) {
+func TestDescribeCluster(t *testing.T) {
 	for _, rule := range []struct {
 		name, spec, seen string
 		prepare          func(*state.Record)
@@ -76,7 +76,7 @@ func TestClusterSays(t *testing.T) {
 	}
 }
 
-func TestClusterSaysWhatOperatorsHavePlanned(t *testing.T) {
+func TestClusterShowsPlannedWork(t *testing.T) {
 	at := time.Date(2026, 1, 31, 3, 0, 0, 0, time.UTC)
 	c := clusterOf(t, "a b", "", func(rec *state.Record) {
 		reconciletest.PauseRecord(rec)
@@ -155,7 +155,7 @@ func TestHistoryHasEachNewPrimary(t *testing.T) {
 }
 
 // The endpoint is unauthenticated, and parameters of extensions may contain passwords.
-func TestConfigTellsStrangersNoMoreThanItMay(t *testing.T) {
+func TestConfigExposesOnlyPublicSettings(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	c := *w.Record.Spec
 	c.Postgres.Parameters = map[string]string{"max_connections": "200", "archive_command": "s3cret", "some.password": "s3cret", "work_mem": "4MB"}

@@ -42,7 +42,7 @@ func TestReadIsTheSameInPiecesOfAnySize(t *testing.T) {
 	}
 }
 
-func TestReadRefuses(t *testing.T) {
+func TestReadRejectsInvalidManifests(t *testing.T) {
 	for _, c := range []struct{ rule, text, says string }{
 		{"a changed file name", strings.Replace(signed(content), "backup_label", "backup_lapel", 1), "does not match its own checksum"},
 		{"a manifest that is cut off", signed(content)[:200], "unexpected EOF"},

@@ -26,7 +26,7 @@ type account struct {
 }
 
 // endpoint holds the components of the service address.
-type place struct {
+type endpoint struct {
 	account, domain, protocol string
 	cdn, emulator             bool
 }
@@ -35,13 +35,13 @@ type place struct {
 // account key, shared access signature, connection string, token.
 func findAccount(p *objstore.Parameters) (account, error) {
 	connection := cmp.Or(os.Getenv("AZURE_STORAGE_CONNECTION_STRING"), os.Getenv("AZURE_STORAGEBLOB_CONNECTIONSTRING"))
-	environment := place{
+	environment := endpoint{
 		account:  cmp.Or(os.Getenv("AZURE_STORAGE_ACCOUNT"), setting(connection, "AccountName")),
 		domain:   os.Getenv("AZURE_STORAGE_DOMAIN"),
 		protocol: cmp.Or(os.Getenv("AZURE_STORAGE_PROTOCOL"), setting(connection, "DefaultEndpointsProtocol")),
 		cdn:      isSet("AZURE_STORAGE_IS_CDN"), emulator: isSet("AZURE_STORAGE_IS_LOCAL_EMULATOR"),
 	}
-	chosen := place{
+	chosen := endpoint{
 		account: cmp.Or(p.Text("storage_account"), environment.account), domain: cmp.Or(p.Text("domain"), environment.domain),
 		protocol: cmp.Or(p.Choice("protocol", "http", "https"), environment.protocol),
 		cdn:      environment.cdn, emulator: environment.emulator,
@@ -85,7 +85,7 @@ func isSet(variable string) bool {
 	return err == nil && set
 }
 
-func (p place) address() (*url.URL, error) {
+func (p endpoint) address() (*url.URL, error) {
 	if p.account == "" {
 		return nil, errors.New("no storage account: set AZURE_STORAGE_ACCOUNT, or add it to the URL (?storage_account=name)")
 	}

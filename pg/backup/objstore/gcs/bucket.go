@@ -59,7 +59,7 @@ func open(name string, query url.Values) (objstore.Bucket, error) {
 	b.anonymous = p.Text("access_id") == "-" || b.anonymous || b.emulator != ""
 	p.Text("private_key_path") // accepted but ignored; it is only for signed URLs, which ram does not use
 	for _, key := range []string{"grpc", "zonal"} {
-		p.Refuse(key, "ram uses the JSON API of Google Cloud Storage")
+		p.Reject(key, "ram uses the JSON API of Google Cloud Storage")
 	}
 	if err := p.Err(); err != nil {
 		return nil, err

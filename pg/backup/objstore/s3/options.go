@@ -62,7 +62,7 @@ func parseOptions(bucket string, query url.Values) (options, error) {
 	// Accepted but ignored: every repository object has its own checksum, which is always verified.
 	p.Choice("response_checksum_validation", "when_supported", "when_required")
 	p.Text("awssdk")
-	p.Refuse("rate_limiter_capacity", "set AWS_MAX_ATTEMPTS to limit retries")
+	p.Reject("rate_limiter_capacity", "set AWS_MAX_ATTEMPTS to limit retries")
 	if err := p.Err(); err != nil {
 		return options{}, err
 	}
