@@ -228,8 +228,8 @@ func (d *builder) planLogicalSlots(sql []state.ObjectChange) {
 	}
 	d.addStep(Step{
 		ID: state.StepSlots.ID(node), Kind: state.StepSlots, Node: node, SQL: sql,
-		Summary: fmt.Sprintf("create %s on %s: %s", state.Count(len(names), "logical slot"), node, strings.Join(names, ", ")),
-		Reason:  "the spec declares them, and every primary has them",
+		Summary: fmt.Sprintf("create %s on node %s: %s", state.Count(len(names), "logical slot"), node, strings.Join(names, ", ")),
+		Reason:  "they are declared in the spec and missing on the primary",
 		After:   d.planned(state.StepConfigure.ID(node), state.StepRestart.ID(node), state.StepObjects.ID(node)),
 	})
 }

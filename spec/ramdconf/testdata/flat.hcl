@@ -49,23 +49,23 @@ cluster "orders" {
 
 # node_id: the number of this host's node: --node-id or RAMD_NODE_ID
 # hostname: host of the node, if the file names no other servers
-# cluster_name: the name of the cluster block, with hyphens for what names do not have
+# cluster_name: the name of the cluster block, with invalid characters replaced by hyphens
 # cluster_size: not needed: the node blocks are counted
 # postgresql_port: ports.postgres of the node, if the file names no other servers
-# postgresql_data_dir: data_dir of the nodes, unless several are on one host. ram makes a new cluster there, and touches no data of another
+# postgresql_data_dir: data_dir of the nodes, unless several are on one host. ram initializes a new cluster there, and does not modify existing data
 # postgresql_bin_dir: postgres.bin_dir
-# database_name: not needed: ramd has roles of its own
-# database_user: not needed: ramd has roles of its own
-# postgresql_user: not needed: ramd has roles of its own
-# replication_user: not needed: ramd has roles of its own
-# postgresql_password: left out, because a spec has no secrets: ramd makes its passwords itself
+# database_name: not needed: ramd uses its own roles
+# database_user: not needed: ramd uses its own roles
+# postgresql_user: not needed: ramd uses its own roles
+# replication_user: not needed: ramd uses its own roles
+# postgresql_password: left out, because a spec has no secrets: ramd generates its passwords
 # http_bind_address: not needed: ramd listens on the host of its node
 # http_port: ports.api of the nodes
 # http_auth_enabled: not needed: every request needs a token, except health checks
-# http_auth_token: left out, because a spec has no secrets: ramd makes tokens, see ramctrl token create
-# monitor_interval_ms: left out: failover.detect decides how soon a node counts as lost, 1 s by default
-# health_check_timeout_ms: left out: failover.detect decides how soon a node counts as lost, 1 s by default
-# failover_timeout_ms: left out: failover.detect decides how soon a node counts as lost, 1 s by default
+# http_auth_token: left out, because a spec has no secrets: ramd issues tokens, see ramctrl token create
+# monitor_interval_ms: left out: failover.detect sets the failure detection time, 1 s by default
+# health_check_timeout_ms: left out: failover.detect sets the failure detection time, 1 s by default
+# failover_timeout_ms: left out: failover.detect sets the failure detection time, 1 s by default
 # auto_failover_enabled: failover.automatic
 # synchronous_replication: replication.mode
 # num_sync_standbys: replication.sync_standbys, if replication is synchronous
@@ -77,12 +77,12 @@ cluster "orders" {
 # log_rotation_count: not needed: logrotate does it, with SIGHUP for ramd
 # rale_port: left out: ports.raft is another protocol's port, 7400 by default
 # dstore_port: left out: ports.raft is another protocol's port, 7400 by default
-# ssl_enabled: not needed: ramd always encrypts for clients that want it
-# rate_limit_requests_per_minute: api.rate_limit, in requests a second
+# ssl_enabled: not needed: ramd always offers TLS
+# rate_limit_requests_per_minute: api.rate_limit, in requests per second
 # backup_tool: left out: write a repository and a backup block, see the guide backups.md
 # backup_repository: left out: write a repository and a backup block, see the guide backups.md
 # maintenance_mode_enabled: not needed: see ramctrl pause and ramctrl switchover
-# prometheus_enabled: not needed: ramd always has metrics
+# prometheus_enabled: not needed: ramd always serves metrics
 # prometheus_port: ports.metrics of the nodes
 # daemonize: not needed: systemd or ramd start --daemonize does it
 # pid_file: not needed: systemd or ramd start --daemonize does it

@@ -31,13 +31,13 @@ cluster "trial" {
 }
 
 # [cluster] node_id: the number of this host's node: --node-id or RAMD_NODE_ID
-# [cluster] cluster_name: the name of the cluster block, with hyphens for what names do not have
+# [cluster] cluster_name: the name of the cluster block, with invalid characters replaced by hyphens
 # [cluster] primary_host: host of node1
 # [cluster] primary_port: ports.postgres of node1
 # [cluster] replica_hosts: host and ports.postgres of the other nodes
-# [cluster] data_directory: data_dir of the nodes, unless several are on one host. ram makes a new cluster there, and touches no data of another
+# [cluster] data_directory: data_dir of the nodes, unless several are on one host. ram initializes a new cluster there, and does not modify existing data
 # [cluster] log_level: --log-level or RAMD_LOG_LEVEL of ramd start
 # [api] port: ports.api of the nodes
 # [monitoring] prometheus_port: ports.metrics of the nodes
-# [security] rate_limit: left out: it has to be a number from 10 to 1073741824
-# [security] blocked_ips: empty, and left out
+# [security] rate_limit: left out: it must be a number from 10 to 1073741824
+# [security] blocked_ips: empty, left out

@@ -44,26 +44,26 @@ cluster "shop-db" {
 }
 
 # [cluster] node_id: the number of this host's node: --node-id or RAMD_NODE_ID
-# [cluster] cluster_name: the name of the cluster block, with hyphens for what names do not have
+# [cluster] cluster_name: the name of the cluster block, with invalid characters replaced by hyphens
 # [cluster] primary_host: host of node1
 # [cluster] primary_port: ports.postgres of node1
 # [cluster] replica_hosts: host and ports.postgres of the other nodes
-# [cluster] data_directory: data_dir of the nodes, unless several are on one host. ram makes a new cluster there, and touches no data of another
+# [cluster] data_directory: data_dir of the nodes, unless several are on one host. ram initializes a new cluster there, and does not modify existing data
 # [cluster] log_level: --log-level or RAMD_LOG_LEVEL of ramd start
 # [api] host: not needed: ramd listens on the host of its node
 # [api] port: ports.api of the nodes
-# [api] ssl_enabled: not needed: ramd always encrypts for clients that want it
-# [api] auth_token: left out, because a spec has no secrets: ramd makes tokens, see ramctrl token create
+# [api] ssl_enabled: not needed: ramd always offers TLS
+# [api] auth_token: left out, because a spec has no secrets: ramd issues tokens, see ramctrl token create
 # [postgresql] host: host of the node, if the file names no other servers
 # [postgresql] port: ports.postgres of the node, if the file names no other servers
-# [postgresql] user: not needed: ramd has roles of its own
-# [postgresql] password: left out, because a spec has no secrets: ramd makes its passwords itself
-# [postgresql] database: not needed: ramd has roles of its own
-# [postgresql] ssl_mode: not needed: ramd has roles of its own
-# [monitoring] prometheus_enabled: not needed: ramd always has metrics
+# [postgresql] user: not needed: ramd uses its own roles
+# [postgresql] password: left out, because a spec has no secrets: ramd generates its passwords
+# [postgresql] database: not needed: ramd uses its own roles
+# [postgresql] ssl_mode: not needed: ramd uses its own roles
+# [monitoring] prometheus_enabled: not needed: ramd always serves metrics
 # [monitoring] prometheus_port: ports.metrics of the nodes
-# [monitoring] metrics_interval: not needed: Prometheus decides how often it asks
-# [security] rate_limit: api.rate_limit, in requests a second
+# [monitoring] metrics_interval: not needed: Prometheus sets the scrape interval
+# [security] rate_limit: api.rate_limit, in requests per second
 # [security] max_connections: api.max_connections
 # [security] blocked_ips: api.block
 # [security] ssl_cert: api.tls_cert_file, if there is a key too

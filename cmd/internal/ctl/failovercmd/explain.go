@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"reflect"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -86,7 +85,7 @@ func (a app) explainFile(path string) error {
 	}
 	saved := choice.Decision
 	choice.Decision = failover.ChoosePrimary(choice.Input)
-	same := reflect.DeepEqual(saved, choice.Decision)
+	same := sameOutcome(saved, choice.Decision)
 	if a.JSON() {
 		r := repeatedChoice{Format: cli.OutputFormat, Input: choice.Input, Decision: choice.Decision}
 		if hasDecision {
@@ -109,6 +108,12 @@ func (a app) explainFile(path string) error {
 		a.Info("\nThe result is the same as in the file.")
 	}
 	return nil
+}
+
+// sameOutcome compares two decisions without their explanations, whose wording may differ between versions.
+func sameOutcome(a, b state.Decision) bool {
+	return a.Term == b.Term && a.Chosen == b.Chosen && a.PromoteDiverged == b.PromoteDiverged &&
+		a.AwaitReplay == b.AwaitReplay && (a.PossibleLoss == "") == (b.PossibleLoss == "")
 }
 
 func verdictLine(v state.Decision) string {

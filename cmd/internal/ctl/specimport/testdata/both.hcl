@@ -1,32 +1,32 @@
-# With two nodes, the loss of either host stops writes, also if it only has the standby. To prevent that, add a node on a third host with witness = true: it votes, and needs about 40 MB of memory and no PostgreSQL. Then writes go on when one host is lost.
-# Made from files of Patroni: no server answered.
-# Left out: tag clonefrom of db-a: ramd chooses where a copy comes from
-# Left out: callbacks (a.yml:39): ram runs no program on the host whose role changes: a notify block has a command for events, and load balancers ask GET /primary
-# Left out: watchdog (a.yml:42): ramd's guard stops PostgreSQL when its lease ends; the kernel's watchdog is set when ramd starts, with --watchdog
+# With two nodes, the loss of either host stops writes, even the standby's host. To prevent that, add a node on a third host with witness = true: it votes, and needs about 40 MB of memory and no PostgreSQL. Then writes continue when one host is lost.
+# Generated from Patroni's files, because no server responded.
+# Left out: tag clonefrom of db-a: ramd chooses the source of a clone
+# Left out: callbacks (a.yml:39): ram has no role change callbacks: use a notify block with a command, or GET /primary for load balancers
+# Left out: watchdog (a.yml:42): ramd's guard stops PostgreSQL when its lease expires; enable the kernel watchdog with ramd start --watchdog
 cluster "orders-db" {
   postgres {
     version = 15
     bin_dir = "/opt/pgsql/bin"
-    tls     = "off" # as now; without this line ram gives the servers certificates
+    tls     = "off" # unchanged; without this line ram gives the servers certificates
 
     parameters = {
       archive_command             = "pgbackrest --stanza=orders archive-push %p" # dynamic.yml:5
       archive_mode                = "on"                                         # dynamic.yml:6
-      authentication_timeout      = "1min"                                       # PostgreSQL's default; ram's is 10s
+      authentication_timeout      = "1min"                                       # PostgreSQL's default; ram's default is 10s
       listen_addresses            = "127.0.0.1"                                  # a.yml
       log_connections             = "on"                                         # a.yml:37
       max_connections             = 130                                          # dynamic.yml:7
-      max_replication_slots       = 10                                           # PostgreSQL's default; ram's is 32
-      max_wal_senders             = 10                                           # PostgreSQL's default; ram's is 32
-      tcp_keepalives_count        = 0                                            # PostgreSQL's default; ram's is 3
-      tcp_keepalives_idle         = 0                                            # PostgreSQL's default; ram's is 10
-      tcp_keepalives_interval     = 0                                            # PostgreSQL's default; ram's is 5
-      tcp_user_timeout            = 0                                            # PostgreSQL's default; ram's is 20000
+      max_replication_slots       = 10                                           # PostgreSQL's default; ram's default is 32
+      max_wal_senders             = 10                                           # PostgreSQL's default; ram's default is 32
+      tcp_keepalives_count        = 0                                            # PostgreSQL's default; ram's default is 3
+      tcp_keepalives_idle         = 0                                            # PostgreSQL's default; ram's default is 10
+      tcp_keepalives_interval     = 0                                            # PostgreSQL's default; ram's default is 5
+      tcp_user_timeout            = 0                                            # PostgreSQL's default; ram's default is 20000
       unix_socket_directories     = "/var/run/postgresql"                        # a.yml:34
-      wal_buffers                 = -1                                           # PostgreSQL's default; ram's is 16MB
-      wal_receiver_timeout        = "1min"                                       # PostgreSQL's default; ram's is 10s
-      wal_retrieve_retry_interval = "5s"                                         # PostgreSQL's default; ram's is 100ms
-      wal_sender_timeout          = "1min"                                       # PostgreSQL's default; ram's is 10s
+      wal_buffers                 = -1                                           # PostgreSQL's default; ram's default is 16MB
+      wal_receiver_timeout        = "1min"                                       # PostgreSQL's default; ram's default is 10s
+      wal_retrieve_retry_interval = "5s"                                         # PostgreSQL's default; ram's default is 100ms
+      wal_sender_timeout          = "1min"                                       # PostgreSQL's default; ram's default is 10s
       work_mem                    = "8MB"                                        # a.yml:36
     }
 
@@ -35,7 +35,7 @@ cluster "orders-db" {
       "host replication replicator 10.0.0.0/24 md5", # dynamic.yml:11
       "host all all 10.0.0.0/24 md5",                # dynamic.yml:12
     ]
-    hba_first = true # as now: ram's own lines for people and programs come after these
+    hba_first = true # unchanged: these rules precede ram's own client rules
   }
 
   node "db-a" {
@@ -67,7 +67,7 @@ cluster "orders-db" {
     }
   }
 
-  # Commits wait for no standby now, as synchronous_mode is off. Without this block they would, and a failover would lose no acknowledged write.
+  # Replication is currently asynchronous, because synchronous_mode is off. Without this block it would be synchronous, and a failover would lose no acknowledged write.
   replication {
     mode    = "async"
     max_lag = "1MB"
