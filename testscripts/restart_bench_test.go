@@ -20,7 +20,7 @@ import (
 // ratio, whose target is 1.3 or less.
 //
 // The client shares the standbys' loopback address, so the guard does not hold it. A client that is held waits for
-// TCP's retransmission after one second instead of getting errors; see pg/guard/DESIGN.md.
+// TCP's retransmission after one second instead of getting errors; see pg/DESIGN.md.
 func BenchmarkRestartPrimary(b *testing.B) {
 	const turns = 9
 	for b.Loop() {

@@ -15,5 +15,5 @@
 // A partitioned host gets no confirmation, so its primary is killed when the current lease expires, even if ramd has
 // stopped or was killed.
 //
-// The package works only on Linux: it needs parent-death signals, child subreapers and /proc. DESIGN.md explains why.
+// The package works only on Linux: it needs parent-death signals, child subreapers and /proc. See pg/DESIGN.md.
 package guard

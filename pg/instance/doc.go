@@ -3,5 +3,5 @@
 //
 // The package provides mechanisms only and has no notion of a cluster. Other packages decide which server is the
 // primary, how to configure it and when to clone. Every method may be interrupted at any point and called again. Start
-// reading at Instance, then DESIGN.md. Like package guard, it supports only Linux.
+// reading at Instance, then pg/DESIGN.md. Like package guard, it supports only Linux.
 package instance

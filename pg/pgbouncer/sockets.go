@@ -12,7 +12,7 @@ import (
 
 // When a server refuses a connection, as the port of a crashed primary does, PgBouncer rejects every client that begins
 // a transaction until a login succeeds. When it gets no response, as from a lost host, clients wait. The supervisor
-// therefore creates PgBouncer's TCP sockets itself, with a filter that ignores refusals. See DESIGN.md.
+// therefore creates PgBouncer's TCP sockets itself, with a filter that ignores refusals. See pg/DESIGN.md.
 
 // sockets creates the TCP sockets of the child processes that a thread starts.
 type sockets struct {

@@ -237,7 +237,7 @@ func (s *shop) awaitSales() {
 // and those that it began during the crash, but no other, unless the failover took so long that PgBouncer gave up.
 //
 // PgBouncer also rejects clients from when it loads the address of the new primary, which was chosen at granted, until
-// its first login there succeeds (see the pooler's DESIGN.md). The number of these rejections depends only on the
+// its first login there succeeds (see pg/DESIGN.md). The number of these rejections depends only on the
 // speed of the machine, so they are not counted.
 func (s *shop) check(failover time.Duration, granted time.Time) {
 	t := s.c.T()

@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// swapIn renames the old data directory and moves the new one into place. ramd may be killed after any step; DESIGN.md
-// explains why the order is safe.
+// swapIn renames the old data directory and moves the new one into place. ramd may be killed after any step;
+// pg/DESIGN.md explains why the order is safe.
 func (d *Dir) swapIn(m Marker) error {
 	m.Complete = true
 	d.Step("new directory built")
