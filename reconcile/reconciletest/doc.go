@@ -1,3 +1,3 @@
-// Package reconciletest helps to test the packages below reconcile: it makes specs and records from
-// short texts, applies commands, and checks that the JSON names of a type stay the same.
+// Package reconciletest provides test helpers for the packages below reconcile. It builds specs and cluster states from
+// a compact notation, applies commands, and checks that JSON field names are stable.
 package reconciletest

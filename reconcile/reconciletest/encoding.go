@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// CheckEncoding compares the JSON of a T in which every field is set with a file, and checks that
-// nothing is lost when the file is decoded and encoded again. With update it writes the file first.
+// CheckEncoding compares the JSON encoding of a fully populated T with a golden file, and checks that the file survives
+// a round trip. If update is set, it rewrites the file first.
 func CheckEncoding[T any](t *testing.T, file string, update bool) {
 	t.Helper()
 	encode := func(v T) string {
@@ -46,9 +46,8 @@ func CheckEncoding[T any](t *testing.T, file string, update bool) {
 	}
 }
 
-// filled returns a T in which every exported field, at any depth, has a value other than its
-// zero value. Its JSON therefore shows the name of every encoded field. Specs below the first
-// one are left out, because they all look the same.
+// filled returns a T in which every exported field, at any depth, is nonzero, so that its JSON contains every field
+// name. Only the first spec is populated, because the others would repeat it.
 func filled[T any]() T {
 	var v T
 	specs := 0

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// CountingFields changes each field below base, a struct, on its own, and returns by the
-// field's path, such as "Server.Receiver.Host", whether differ then finds a difference. Missing
-// pointers, lists and maps are filled before. Of a list, the first element is changed.
+// CountingFields changes each leaf field of the struct base in turn, and reports whether differ detects the change. The
+// result is keyed by field path, such as "Server.Receiver.Host". Nil pointers and empty slices and maps are populated
+// first. In a slice, only the first element is changed.
 func CountingFields[T any](base T, differ func(before, after T) bool) map[string]bool {
 	all := fieldWalk{change: -1}
 	all.walk(reflect.ValueOf(&base).Elem(), "")
@@ -25,10 +25,9 @@ func CountingFields[T any](base T, differ func(before, after T) bool) map[string
 	return counts
 }
 
-// CheckFieldList fails the test for every field that a hand-written comparison forgets. Fields
-// that do not count on purpose are exceptions: the path of a field, or of a struct with all its
-// fields, and the reason. An exception that does count, or that no longer exists, fails the
-// test as well.
+// CheckFieldList fails the test for every field that a hand-written comparison omits. counts is the result of
+// CountingFields. exceptions maps the path of a deliberately ignored field or struct to the reason. An exception that
+// is compared after all, or that no longer exists, also fails the test.
 func CheckFieldList(t *testing.T, counts map[string]bool, exceptions map[string]string) {
 	t.Helper()
 	used := map[string]bool{}
@@ -54,8 +53,8 @@ func CheckFieldList(t *testing.T, counts map[string]bool, exceptions map[string]
 	}
 }
 
-// fieldWalk goes through the fields of a value, copies what they share with other values, and
-// changes the field with the number change.
+// fieldWalk visits the leaf fields of a value and changes the one whose index is change. It copies pointers, slices and
+// maps along the way, so that the original value is unaffected.
 type fieldWalk struct {
 	change, visited int
 	path            string // of the changed field
@@ -118,7 +117,7 @@ func (w *fieldWalk) leaf(path string, change func()) {
 	w.visited++
 }
 
-// changeLeaf makes a value that is zero different from zero, and a number that is not zero zero.
+// changeLeaf appends to a string, and toggles any other value between zero and nonzero.
 func changeLeaf(v reflect.Value) {
 	switch {
 	case v.Kind() == reflect.String:

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Apply returns the record after a command that must be accepted.
+// Apply returns the cluster state after cmd. It fails the test if cmd is rejected.
 func Apply(t *testing.T, rec *state.Record, cmd state.Command) *state.Record {
 	t.Helper()
 	next, err := state.Transition(rec, cmd)
@@ -19,7 +19,7 @@ func Apply(t *testing.T, rec *state.Record, cmd state.Command) *state.Record {
 	return next
 }
 
-// PauseRecord pauses the cluster, as an operator called ann.
+// PauseRecord pauses the cluster on behalf of the operator "ann".
 func PauseRecord(rec *state.Record) { rec.Pause = &state.Pause{By: "ann"} }
 
 // WithoutSyncQuorum removes the sync sets, so that commits wait for no standby.
@@ -49,8 +49,7 @@ func JSON(t *testing.T, v any) string {
 	return string(b)
 }
 
-// WantRefused checks that a command is refused with an error that contains because, and that it changes
-// nothing.
+// WantRefused checks that cmd is rejected with an error that contains the substring because, and that rec is unchanged.
 func WantRefused(t *testing.T, rec *state.Record, cmd state.Command, because string) {
 	t.Helper()
 	before := JSON(t, rec)

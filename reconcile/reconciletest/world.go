@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// MustSpec returns the spec that a line of package sim's notation describes.
+// MustSpec parses text with sim.ParseSpec, and fails the test on error.
 func MustSpec(t testing.TB, text string) *spec.Cluster {
 	t.Helper()
 	c, err := sim.ParseSpec(text)
@@ -19,7 +19,7 @@ func MustSpec(t testing.TB, text string) *spec.Cluster {
 	return c
 }
 
-// SettledWorld returns a simulated cluster that has reached the state that the spec describes.
+// SettledWorld returns a simulated cluster that has converged to the spec in text; see sim.ParseSpec.
 func SettledWorld(t testing.TB, text string) *sim.World {
 	t.Helper()
 	c := MustSpec(t, text)
@@ -33,7 +33,7 @@ func SettledWorld(t testing.TB, text string) *sim.World {
 	return w
 }
 
-// Observe returns what the leader of w sees, changed as a line of package sim's notation says.
+// Observe returns the observations of the leader of w, modified by text; see sim.World.ObservedWith.
 func Observe(t testing.TB, w *sim.World, text string) state.Observed {
 	t.Helper()
 	obs, err := w.ObservedWith(text)
@@ -53,7 +53,7 @@ func ParseTime(t *testing.T, text string) time.Time {
 	return at
 }
 
-// NightlyBackup returns a backup block that is scheduled for two o'clock every night.
+// NightlyBackup returns a backup block that is scheduled daily at 02:00.
 func NightlyBackup() spec.Backup {
 	b := spec.NewBackup("nightly")
 	b.Schedule = "0 2 * * *"

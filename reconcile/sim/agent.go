@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// runRamd lets the ramd of a host do some of the things that it could do now.
+// runRamd advances the ramd of a host by a random subset of its pending work.
 func (w *World) runRamd(h *host) {
 	r := h.ramd
 	if now := h.clock(); now-r.lastReport >= 100*time.Millisecond || w.chance(10) {
@@ -24,7 +24,7 @@ func (w *World) runRamd(h *host) {
 	}
 }
 
-// look lets the agent observe its host.
+// refreshObservation updates the agent's observation of its host.
 func (h *host) look() {
 	r := h.ramd
 	r.observed, r.hasObserved, r.lastStep = h.observe(), true, ""
@@ -33,7 +33,7 @@ func (h *host) look() {
 	}
 }
 
-// sendReport sends a report to a random node that believes to be the leader.
+// sendReport sends a report to a random node that considers itself the leader.
 func (h *host) sendReport() {
 	var leaders []string
 	for _, o := range h.w.hosts {
@@ -79,8 +79,8 @@ func (h *host) report() state.Report {
 	return r
 }
 
-// receiveInstructions takes an assignment, as agent.Agent does. One that a leader has pushed counts
-// only after a leader with a quorum has replied to a report of this process.
+// receiveInstructions accepts an assignment, as agent.Agent does. A pushed assignment is ignored until a leader with a
+// quorum has replied to a report from this process.
 func (h *host) receiveInstructions(m message) {
 	a, r := m.instructions.assignment, h.ramd
 	pushed := m.asked == 0
@@ -88,7 +88,7 @@ func (h *host) receiveInstructions(m message) {
 	case pushed && !r.confirmed && !h.w.mutation.TrustPushes:
 		return
 	case !pushed && m.asked < r.started:
-		return // an earlier process has asked for it
+		return // the reply is for a previous process
 	case r.confirmed && a.Serial < r.assignment.Serial:
 		return
 	}
@@ -105,8 +105,7 @@ func (h *host) receiveInstructions(m message) {
 	}
 }
 
-// runAgent lets the agent execute its next action, or a part of a long one. It reports whether
-// there was anything to do.
+// runAgent executes the agent's next action, or part of a long one. It reports whether the agent acted.
 func (h *host) runAgent() (acted bool) {
 	r, w := h.ramd, h.w
 	if r.running != nil && r.confirmed && !r.paused {
@@ -133,7 +132,7 @@ func (h *host) runAgent() (acted bool) {
 		return false
 	}
 	if needsLease(r.assignment, action) && !h.hasLease(r.assignment.Term) {
-		return false // the next reply of a leader or of the voters may bring one
+		return false // the next reply from a leader or the voters may grant one
 	}
 	if problem := h.begin(r.assignment, action); problem != "" {
 		r.recordFailure(action, problem)
@@ -148,7 +147,7 @@ func (h *host) runAgent() (acted bool) {
 	return true
 }
 
-// recordFailure stores that an action failed, and counts the attempts.
+// recordFailure records a failed action and counts the attempts.
 func (r *ramd) recordFailure(action nodeplan.Action, problem string) {
 	attempts := 1
 	if r.problem != nil && r.problem.Step == action.Step {

@@ -8,8 +8,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// changesByHand has what operators change in the spec, and what somebody changes on a host behind ramd's
-// back. Run injects them if AllowChanges is set.
+// changesByHand returns the faults that AllowChanges enables: spec changes, and manual changes that bypass ramd.
 func changesByHand() []faultKind {
 	return []faultKind{
 		{"settings are changed", 8, (*World).changeSettings},
@@ -24,10 +23,10 @@ func changesByHand() []faultKind {
 	}
 }
 
-// AllowChanges sets that specs are changed in all ways, and hosts by hand, while faults happen.
+// AllowChanges makes Run also inject arbitrary spec changes and manual changes to hosts.
 func (w *World) AllowChanges() { w.menu = append(w.menu, changesByHand()...) }
 
-// wipeRamd deletes the data directory of ramd, if Raft can do without it. PostgreSQL continues.
+// wipeRamd deletes ramd's data directory, provided that Raft keeps its majority. PostgreSQL keeps running.
 func (w *World) wipeRamd(h *host) {
 	enough := func(o *host) bool {
 		return o != h && w.majority(func(v *host) bool { return v != h && v.responsive() && w.connected(v.name, o.name) })
@@ -40,8 +39,8 @@ func (w *World) wipeRamd(h *host) {
 	h.forget()
 }
 
-// loseData deletes a data directory and ends its server. That happens to one host at most, and only
-// while another one has data: every further loss could hit the last complete copy.
+// loseData deletes a data directory and kills its server. It affects at most one host, and only while another host has
+// data, because any further loss could destroy the last complete copy.
 func (w *World) loseData(h *host) {
 	another := slices.ContainsFunc(w.hosts, func(o *host) bool {
 		n, known := w.Record.Spec.Node(o.name)
@@ -56,7 +55,7 @@ func (w *World) loseData(h *host) {
 	h.disk = disk{}
 }
 
-// dropSlots is an operator who drops replication slots. The walsender of a slot ends with it.
+// dropSlots drops a random subset of the replication slots and terminates their walsenders.
 func (w *World) dropSlots(h *host) {
 	for _, name := range slices.Sorted(maps.Keys(h.disk.slots)) {
 		if h.server != nil && w.chance(30) {
@@ -66,20 +65,20 @@ func (w *World) dropSlots(h *host) {
 	}
 }
 
-// dropSlot drops one of the replication slots.
+// dropSlot drops a random replication slot.
 func (w *World) dropSlot(h *host) {
 	if name := w.anySlot(h); name != "" {
 		w.DropSlot(h.name, name)
 	}
 }
 
-// DropSlot drops a replication slot on a node whose server runs.
+// DropSlot drops a replication slot. The node's server must be running.
 func (w *World) DropSlot(node, slot string) {
 	w.endSlot(w.byName[node], slot)
 	delete(w.byName[node].disk.slots, slot)
 }
 
-// loseSlot lets one of the replication slots lose its WAL.
+// loseSlot invalidates a random replication slot and removes the WAL that it retained.
 func (w *World) loseSlot(h *host) {
 	if name := w.anySlot(h); name != "" {
 		w.endSlot(h, name)
@@ -96,7 +95,7 @@ func (w *World) anySlot(h *host) string {
 	return names[w.random.IntN(len(names))]
 }
 
-// endSlot ends the walsender that uses a slot.
+// endSlot terminates the walsender that uses a slot.
 func (w *World) endSlot(h *host, name string) {
 	w.logf("FAULT %s: slot %s is dropped or lost", h.name, name)
 	w.tampered = true
@@ -137,7 +136,7 @@ func (w *World) editFiles(h *host) {
 	}
 }
 
-// promoteByHand runs pg_promote on a standby. Then clients write there.
+// promoteByHand runs pg_promote on a standby, which then receives client writes.
 func (w *World) promoteByHand(h *host) {
 	if h.server == nil || !h.server.recovery {
 		return
@@ -147,15 +146,15 @@ func (w *World) promoteByHand(h *host) {
 	w.promote(h)
 }
 
-// PlaceForeignData replaces the data directory of a host by one of another cluster, or by a
-// directory that is not PostgreSQL's.
+// PlaceForeignData replaces a host's data directory with that of another cluster, or with a directory that is not a
+// PostgreSQL data directory.
 func (w *World) PlaceForeignData(name string, state pg.DirState, systemID pg.SystemID) {
 	h := w.byName[name]
 	h.endServer()
 	h.disk = disk{state: state, systemID: systemID, history: []timelineStart{{1, 0}}, oldest: 5}
 }
 
-// HasForeignData reports whether a host still has, unchanged, what PlaceForeignData put there.
+// HasForeignData reports whether the directory created by PlaceForeignData is unchanged.
 func (w *World) HasForeignData(name string, state pg.DirState, systemID pg.SystemID) bool {
 	d := w.byName[name].disk
 	return d.state == state && d.systemID == systemID && d.oldest == 5 && d.files == pg.ConfigFiles{}

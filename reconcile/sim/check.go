@@ -10,20 +10,20 @@ import (
 // ackLog holds the writes that were acknowledged to clients.
 type ackLog struct {
 	all []ack
-	// chosenByLease is set if the primary was chosen because all leases of earlier terms had ended,
-	// and not because enough standbys had promised.
+	// chosenByLease is set if the primary was chosen after all leases of earlier terms had expired, rather than on a
+	// quorum of promises.
 	chosenByLease bool
 }
 
 type ack struct {
 	id uint64
 	at int
-	// guaranteed is set if the sync sets of the time of the write, or later ones, guarantee that no
-	// failover loses it.
+	// guaranteed is set if the sync sets at the time of the write, or later ones, guarantee that it survives any
+	// failover.
 	guaranteed bool
 }
 
-// allSynchronous reports whether commits have to wait for a standby in every one of the sync sets.
+// allSynchronous reports whether every sync set makes commits wait for at least one standby.
 func allSynchronous(sets []state.SyncSet) bool {
 	return len(sets) > 0 && !slices.ContainsFunc(sets, func(s state.SyncSet) bool { return s.K == 0 })
 }
@@ -33,7 +33,7 @@ func (h *host) has(a ack) bool {
 	return a.at <= len(h.disk.wal) && h.disk.wal[a.at-1].id == a.id
 }
 
-// acknowledge tells a client that its write, the WAL record at the given position, is committed.
+// acknowledge confirms to a client that its write, the WAL record at position at, is committed.
 func (w *World) acknowledge(h *host, at int) {
 	rec := w.Record
 	if h.disk.generation < rec.MinGeneration {
@@ -57,7 +57,7 @@ func (w *World) acknowledge(h *host, at int) {
 	w.acks.all = append(w.acks.all, a)
 }
 
-// checkCommand checks what a command has changed in the record.
+// checkCommand checks the effect of a command on the cluster state.
 func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	w.checkOperations(before, after, cmd)
 	if cmd.BeginStep != nil {
@@ -79,9 +79,8 @@ func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	}
 }
 
-// updateGuarantees is called when a sync set comes into force. All writes that the primary has are
-// guaranteed then, because enough members have them too, whatever was in force when they were
-// acknowledged.
+// updateGuarantees is called when a sync set takes effect. If the set is synchronous, every write on the primary is now
+// on enough members too, and so is guaranteed regardless of the sync set under which it was acknowledged.
 func (w *World) updateGuarantees(after *state.Record) {
 	p := w.byName[after.Primary]
 	synchronous := allSynchronous(after.Sync.All())
@@ -91,15 +90,15 @@ func (w *World) updateGuarantees(after *state.Record) {
 	w.logf("only sync set %+v is in force", after.Sync.Current)
 }
 
-// checkNewPrimary checks that the primary of a new term has every write that is guaranteed. Writes
-// that were lost because an operator accepted it, or in async mode, are forgotten.
+// checkNewPrimary checks that the primary of a new term has every guaranteed write. Writes lost in async mode or with
+// an operator's consent are removed from the log.
 func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) {
 	p := w.byName[e.Node]
 	in, decision := e.Decision.Input, e.Decision.Decision
 	w.acks.chosenByLease = !allSynchronous(before.Sync.All()) || decision.PossibleLoss != "" && in.Target != e.Node
 	strict := !w.acks.chosenByLease && !in.AcceptLoss
 	if (p.disk.state != pg.DirCluster || p.disk.beyondDamage != 0) && strict {
-		return // it has lost data since its report, so that the next primary is checked instead
+		return // it has lost data since its report; the next primary is checked instead
 	}
 	w.acks.all = slices.DeleteFunc(w.acks.all, func(a ack) bool {
 		if p.has(a) {
@@ -113,10 +112,10 @@ func (w *World) checkNewPrimary(before *state.Record, e state.CompleteFailover) 
 }
 
 // checkPromotion checks that a primary begins its timeline with every guaranteed write that any node still has. Unlike
-// checkNewPrimary, it sees what replay has made of the WAL for which the node was chosen.
+// checkNewPrimary, it runs after the WAL for which the node was chosen has been replayed.
 func (w *World) checkPromotion(p *host) {
 	if p.name != w.Record.Primary {
-		return // a later failover has replaced it, or it was promoted by hand
+		return // replaced by a later failover, or promoted manually
 	}
 	for _, a := range w.acks.all {
 		if !a.guaranteed || p.has(a) {
@@ -130,7 +129,7 @@ func (w *World) checkPromotion(p *host) {
 	}
 }
 
-// check checks what must hold after every event.
+// check verifies the invariants that must hold after every event.
 func (w *World) check() {
 	rec := w.Record
 	w.checkLeases(rec)
@@ -149,10 +148,9 @@ func (w *World) check() {
 	}
 }
 
-// checkLeases checks that no lease of an earlier term is left, if the primary was chosen because
-// all had ended. A server whose commits still wait for standbys is no danger, even with a lease:
-// the standbys have promised, so that it acknowledges nothing. That is possible after the mode was
-// changed.
+// checkLeases checks that no lease of an earlier term remains if the primary was chosen by lease expiry. A server whose
+// commits still wait for standbys, which can happen after a mode change, is exempt: the standbys have promised, so it
+// cannot acknowledge anything.
 func (w *World) checkLeases(rec *state.Record) {
 	if !w.acks.chosenByLease || w.guardFaults || rec.Primary == "" {
 		return
@@ -165,7 +163,7 @@ func (w *World) checkLeases(rec *state.Record) {
 	}
 }
 
-// checkConnection checks that a standby which streams has no WAL that its upstream lacks.
+// checkConnection checks that a streaming standby has no WAL that its upstream lacks.
 func (w *World) checkConnection(h, up *host) {
 	n := len(h.disk.wal)
 	if n > 0 && (n > len(up.disk.wal) || h.disk.wal[n-1] != up.disk.wal[n-1]) {
@@ -173,7 +171,7 @@ func (w *World) checkConnection(h, up *host) {
 	}
 }
 
-// checkConfirmation checks that a standby which has diverged does not confirm commits that it lacks.
+// checkConfirmation checks that a diverged standby does not confirm commits that it lacks.
 func (w *World) checkConfirmation(h *host, x *sender) {
 	if s := h.server; slices.Contains(x.syncNames.Members, x.application) && len(s.waiting) > 0 && s.waiting[0] <= x.flush {
 		w.violation("S2: %s confirms commits up to %s of %s, but its WAL has diverged", x.standby, lsn(x.flush), h.name)

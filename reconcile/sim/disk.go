@@ -11,34 +11,34 @@ import (
 // major is the PostgreSQL version of every simulated server.
 const major = 15
 
-// walRecord is one record of WAL. Each has another id.
+// walRecord is a WAL record with a unique id.
 type walRecord struct {
 	timeline pg.Timeline
 	id       uint64
 }
 
-// timelineStart says that a timeline began after the given number of records.
+// timelineStart is a timeline and the number of records that precede it.
 type timelineStart struct {
 	timeline pg.Timeline
 	at       int
 }
 
-// disk is a data directory. The zero value is one that does not exist.
+// disk is a data directory. The zero value is an absent directory.
 type disk struct {
 	state      pg.DirState
 	systemID   pg.SystemID
 	generation uint64
 	wal        []walRecord
 	flushed    int
-	oldest     int // how many of the records were removed
+	oldest     int // the number of removed records
 	history    []timelineStart
 	files      pg.ConfigFiles
 	slots      map[string]*slot
-	// hasReplicationRole is set once the role exists with which standbys connect.
+	// hasReplicationRole is set once the role that standbys connect as exists.
 	hasReplicationRole bool
 
-	// damaged is the position of a record that cannot be read any more; zero for none. beyondDamage is the former end
-	// of WAL after a start has cut it off there, until the standby has that much again.
+	// damaged is the position of an unreadable record, or zero. If a start has truncated the WAL at that record,
+	// beyondDamage is the previous end of WAL until the standby reaches it again.
 	damaged, beyondDamage int
 	page                  pageDamage
 
@@ -50,14 +50,14 @@ type disk struct {
 	rewinding      bool
 }
 
-// fileSystemWith returns a file system of 100 GB that holds everything.
+// fileSystemWith returns a 100 GB file system that holds the data, the WAL and ramd's directory.
 func fileSystemWith(free pg.Bytes) state.FileSystem {
 	return state.FileSystem{Holds: []state.DiskUse{state.UseData, state.UseWAL, state.UseRamd}, Size: 100 * pg.GB, Free: free}
 }
 
 // slot is a replication slot.
 type slot struct {
-	keeps int // the number of records before those that it keeps
+	keeps int // the number of records before the oldest retained one
 	lost  bool
 }
 
@@ -71,14 +71,14 @@ func (d *disk) timeline() pg.Timeline {
 	return d.history[len(d.history)-1].timeline
 }
 
-// canConnect reports whether a walsender of PostgreSQL with up serves a standby with d, which may have diverged.
+// canConnect reports whether a walsender on up would serve a standby on d, even a diverged one.
 func canConnect(d, up *disk) bool {
 	knows := slices.ContainsFunc(up.history, func(b timelineStart) bool { return b.timeline == d.timeline() })
 	return d.systemID == up.systemID && len(d.wal) >= up.oldest && knows && (d.timeline() != up.timeline() || len(d.wal) <= up.flushed)
 }
 
-// canFollow reports whether a standby with d that may connect to up can continue with its WAL. Like PostgreSQL,
-// it compares timelines and positions, and not the WAL itself.
+// canFollow reports whether a connected standby on d can continue with the WAL of up. Like PostgreSQL, it compares
+// timelines and positions, not WAL contents.
 func canFollow(d, up *disk) bool {
 	if d.timeline() == up.timeline() {
 		return len(d.wal) <= up.flushed
@@ -91,7 +91,7 @@ func canFollow(d, up *disk) bool {
 	return false
 }
 
-// receive adds the records up to a position of another server's WAL.
+// receive appends the upstream's WAL records up to position upTo.
 func (d *disk) receive(up *disk, upTo int) {
 	d.wal = append(d.wal, up.wal[len(d.wal):upTo]...)
 	history := slices.Clone(up.history)
@@ -104,7 +104,7 @@ func (d *disk) receive(up *disk, upTo int) {
 	d.history = history
 }
 
-// copyFrom replaces the WAL and the configuration files by those of another server.
+// copyFrom replaces the WAL and the configuration files with those of another server.
 func (d *disk) copyFrom(up *disk) {
 	d.state, d.systemID, d.controlState = pg.DirCluster, up.systemID, "in archive recovery"
 	d.wal, d.flushed, d.oldest, d.history = slices.Clip(up.wal[:up.flushed]), up.flushed, up.oldest, slices.Clip(up.history)
@@ -112,7 +112,7 @@ func (d *disk) copyFrom(up *disk) {
 	d.files, d.hasReplicationRole = up.files, up.hasReplicationRole
 }
 
-// removeOldWAL removes the WAL that no slot keeps, as a checkpoint does.
+// removeOldWAL removes the WAL that no slot retains, as a checkpoint does.
 func (d *disk) removeOldWAL() {
 	keep := d.flushed
 	for _, s := range d.slots {
@@ -136,7 +136,7 @@ func (d *disk) changeSlots(drop, create []string) {
 	}
 }
 
-// reportedSlots returns the replication slots as a query shows them.
+// reportedSlots returns the replication slots as pg_replication_slots would show them.
 func (d *disk) reportedSlots() []pg.Slot {
 	var slots []pg.Slot
 	for _, name := range slices.Sorted(maps.Keys(d.slots)) {
@@ -149,7 +149,7 @@ func (d *disk) reportedSlots() []pg.Slot {
 	return slots
 }
 
-// dataDirectory returns what an agent finds out about the data directory.
+// dataDirectory returns the data directory as an agent observes it.
 func (d *disk) dataDirectory() pg.DataDirectory {
 	switch d.state {
 	case "":

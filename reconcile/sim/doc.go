@@ -1,23 +1,20 @@
-// Package sim is a deterministic simulation of a cluster, in which everything can go wrong that the
-// decisions rely on. Do all changes of a spec converge, and does a failover lose nothing, whatever
-// happens on the way?
+// Package sim is a deterministic cluster simulation with fault injection. It checks that every spec change converges
+// and that failovers lose no guaranteed write, whatever fails along the way.
 //
-// A World has hosts with data directories and PostgreSQL servers, the network between them, a Raft
-// group, and clients that write. WAL is a list of writes, so that a lost write can be seen. Messages are
-// lost, late, duplicated and out of order. Processes and hosts stop and continue, and their clocks run at
-// different rates. Hosts lose what they had not flushed. Nodes half work: replay lags, WAL and data pages are damaged,
-// I/O and probes fail, backends die and servers start slowly. Operators change the spec and ask for failovers,
-// and somebody edits configuration files.
+// A World consists of hosts with data directories and PostgreSQL servers, a network, a Raft group, and writing clients.
+// WAL is modeled as a list of writes, so that lost writes are detectable. Messages are lost, delayed, duplicated and
+// reordered. Processes and hosts are suspended and resumed, and clocks run at different rates. A host crash loses
+// unflushed data. Nodes also fail partially: replay lags, WAL and data pages are damaged, I/O and probes fail, backends
+// crash and servers start slowly. Operators change the spec, request failovers and edit configuration files.
 //
-// The decisions are the real ones: failover.Decide, Diff, UpdateRun, Transition, NextAction, FilesFor and
-// FindDrift. Two drivers call them:
+// The simulation calls the production decision functions: failover.Decide, Diff, UpdateRun, Transition, NextAction,
+// FilesFor and FindDrift. There are two drivers. The first simulates the agents and the leader (agent.go and leader.go)
+// and is fast: Run and Recover schedule all components in a random order determined by a seed, while Rounds and
+// Converge schedule them sequentially, without faults. The second, in loops_test.go, runs the real loops of packages
+// agent and leader in virtual time.
 //
-//   - Run and Recover let all parts act in random order (agent.go and leader.go), which is fast and which a
-//     seed determines. Rounds and Converge let them act one after the other, without faults.
-//   - The tests also run the real loops of packages agent and leader, in virtual time; see loops_test.go.
+// The safety rules in reconcile's DESIGN.md are checked after every event; see check.go and invariant.go. A Mutation
+// deliberately breaks one rule, to show that the checks detect it.
 //
-// After every event the rules of reconcile's DESIGN.md are checked; see check.go and invariant.go. A
-// Mutation bends one rule on purpose, to show that the checks find it.
-//
-// A World is for one goroutine.
+// A World is not safe for concurrent use.
 package sim

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// copiesData reports whether an action takes a while and replaces the data directory in the end.
+// copiesData reports whether an action is long-running and replaces the data directory on completion.
 func copiesData(action nodeplan.Action) bool {
 	switch action.Kind {
 	case nodeplan.ActInit, nodeplan.ActClone, nodeplan.ActRewind, nodeplan.ActRestore:
@@ -19,8 +19,7 @@ func copiesData(action nodeplan.Action) bool {
 	return false
 }
 
-// begin checks an action that an agent is about to execute. It returns a text if the action is not
-// possible now.
+// begin checks an action that an agent is about to execute. It returns an error message if the action cannot run now.
 func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string) {
 	h.w.checkAction(h, a, action)
 	switch {
@@ -56,7 +55,7 @@ func (h *host) hasLease(term uint64) bool {
 	return l.term == term && h.clock() < l.until
 }
 
-// execute carries out an action that ends at once, or that continues without the agent.
+// execute performs an action that completes immediately or continues without the agent.
 func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	r, w, s := h.ramd, h.w, h.server
 	switch action.Kind {
@@ -67,8 +66,8 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		if a.Role == state.RolePrimary {
 			h.usedStartPermit, h.guard.lease = a.Serial, r.lease
 		}
-		// A server that starts reads and flushes all WAL in its directory, even what a walreceiver
-		// had written and not flushed when it was killed.
+		// A starting server reads and flushes all WAL in its directory, including WAL that a killed walreceiver had
+		// written but not flushed.
 		h.disk.flushed = len(h.disk.wal)
 		h.startServer(a)
 	case nodeplan.ActStop:
@@ -78,7 +77,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	case nodeplan.ActRelease:
 		h.release(a)
 	case nodeplan.ActKill:
-		// Killed sessions acknowledge nothing, but exist for another moment.
+		// Killed sessions acknowledge nothing, but linger briefly.
 		s.stoppedAt, s.senders, s.waiting = w.now+w.delay(1, 3), nil, nil
 	case nodeplan.ActShutDown:
 		s.shuttingDown = true
@@ -100,7 +99,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		if s.promotedAt == 0 {
 			s.nextTimeline = a.Timeline
 			s.promotedAt = w.now + w.delay(1, 5)
-			if !w.calm && w.chance(10) { // it has much WAL to replay
+			if !w.calm && w.chance(10) { // a large replay backlog
 				s.promotedAt += tick * time.Duration(w.random.IntN(100))
 			}
 		}
@@ -116,7 +115,7 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 	}
 }
 
-// copyData ends initdb, pg_rewind, a restore or a clone. It returns a text if that has failed.
+// copyData completes initdb, pg_rewind, a restore or a clone. It returns an error message on failure.
 func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem string) {
 	w, d := h.w, &h.disk
 	if action.Kind == nodeplan.ActInit {
@@ -159,7 +158,7 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 	return ""
 }
 
-// copySource returns the upstream from which a host can be cloned or rewound now, or a text.
+// copySource returns the upstream from which a host can be cloned or rewound now, or an error message.
 func (w *World) copySource(h *host, a state.Assignment) (up *host, problem string) {
 	up = w.byAddress[a.Upstream.Host]
 	switch {

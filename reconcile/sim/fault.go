@@ -7,10 +7,10 @@ import (
 	"github.com/ramhq/ram/reconcile/failover"
 )
 
-// Fault is something that goes wrong, that ends an earlier fault, or that somebody does by hand.
+// Fault names an injectable event: a failure, the repair of an earlier failure, or a manual intervention.
 type Fault string
 
-// Tests name these faults; see InjectFault and OnlyFaults.
+// Faults that tests can select with InjectFault and OnlyFaults.
 const (
 	RamdDies      Fault = "ramd dies"
 	RamdEnds      Fault = "ramd ends in an orderly way"
@@ -45,7 +45,7 @@ type faultKind struct {
 	inject func(*World, *host)
 }
 
-// faults has what can go wrong with hosts, processes and the network, and operators who ask for failovers.
+// faults returns the default faults: host, process and network failures, and operator commands.
 func faults() []faultKind {
 	return []faultKind{
 		{HostDies, 1, (*World).crashHost},
@@ -77,12 +77,12 @@ func faults() []faultKind {
 	}
 }
 
-// guardFaults has what happens if AllowGuardFaults is set.
+// guardFaults returns the faults that AllowGuardFaults enables.
 func guardFaults() []faultKind {
 	return []faultKind{{"guard dies", 1, (*World).killGuard}, {"guard stops", 1, (*World).stopGuard}}
 }
 
-// OnlyFaults limits what Run injects to some faults.
+// OnlyFaults restricts Run to the given faults.
 func (w *World) OnlyFaults(only ...Fault) {
 	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults())
 	w.menu = slices.DeleteFunc(kinds, func(f faultKind) bool { return !slices.Contains(only, f.fault) })
@@ -107,7 +107,8 @@ func (w *World) injectFault() {
 	}
 }
 
-// InjectFault makes a fault happen on a host. One that is not possible there does nothing.
+// InjectFault injects a fault on the named host. It does nothing if the fault does not apply to that host, and panics
+// if the fault is unknown.
 func (w *World) InjectFault(f Fault, name string) {
 	kinds := slices.Concat(faults(), partialFaults(), changesByHand(), replayFaults(), storageFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
@@ -150,7 +151,7 @@ func (w *World) killRamd(h *host) {
 	h.ramd = nil
 }
 
-// endRamd ends ramd as ramd stop does.
+// endRamd shuts ramd down gracefully, as "ramd stop" does.
 func (w *World) endRamd(h *host) {
 	if h.ramd == nil || h.ramd.stopped || !h.isRunning() {
 		return
@@ -190,7 +191,7 @@ func (w *World) killServer(h *host) {
 	}
 }
 
-// killPostmaster leaves the backends, which finish what they were asked to do.
+// killPostmaster kills only the postmaster. The backends finish their current commands.
 func (w *World) killPostmaster(h *host) {
 	if h.server != nil && h.server.postmaster {
 		w.logf("FAULT %s: the postmaster alone is killed", h.name)
@@ -211,7 +212,7 @@ func (w *World) resumeServer(h *host) {
 	}
 }
 
-// killGuard kills the guard and with it the postmaster, unless that is dead already.
+// killGuard kills the guard, and with it the server unless the postmaster is already dead.
 func (w *World) killGuard(h *host) {
 	if h.guard == nil {
 		return
@@ -269,7 +270,7 @@ func (w *World) loseMessages(*host) {
 	w.logf("FAULT %d %% of the messages are lost", w.lossPercent)
 }
 
-// moveLeader makes another node the leader. The old leader does not know of it.
+// moveLeader makes h the leader without notifying the old leader.
 func (w *World) moveLeader(h *host) {
 	if w.electable(h) {
 		h.becomeLeader()
@@ -284,13 +285,13 @@ func (w *World) slowDown(h *host) {
 
 func (w *World) speedUp(h *host) { h.slow = false }
 
-// fillDisk fills the disk of ramd, or frees it again.
+// fillDisk toggles whether ramd's disk is full.
 func (w *World) fillDisk(h *host) {
 	h.diskFull = !h.diskFull
 	w.logf("FAULT %s: ramd's disk is full: %v", h.name, h.diskFull)
 }
 
-// endFaults ends all faults.
+// endFaults repairs all faults.
 func (w *World) endFaults() {
 	w.logf("all faults end")
 	clear(w.blocked)

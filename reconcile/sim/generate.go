@@ -11,13 +11,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Generator makes random specs, and random changes to them.
+// Generator generates random specs and random changes to them.
 type Generator struct {
 	random *rand.Rand
-	nodes  int // how many were made, so that names and addresses are not used twice
+	nodes  int // the number generated so far, which keeps names and addresses unique
 }
 
-// NewGenerator returns a Generator. The same seed makes the same specs.
+// NewGenerator returns a Generator whose output is determined by seed.
 func NewGenerator(seed uint64) *Generator {
 	return &Generator{random: rand.New(rand.NewPCG(seed, 2))}
 }
@@ -48,8 +48,7 @@ func (g *Generator) addNode(c *spec.Cluster) {
 	c.Nodes = append(c.Nodes, n)
 }
 
-// Change returns c with a few random changes. The node that is named by keep can still become the
-// primary afterwards.
+// Change returns a copy of c with a few random changes. The node named keep remains promotable.
 func (g *Generator) Change(c *spec.Cluster, keep string) *spec.Cluster {
 	next := *c
 	next.Nodes = slices.Clone(c.Nodes)
@@ -136,7 +135,7 @@ func (g *Generator) replication(c *spec.Cluster) {
 	limitSyncStandbys(c)
 }
 
-// limitSyncStandbys lowers sync_standbys to what the nodes of the spec can fulfil.
+// limitSyncStandbys lowers sync_standbys to the number of promotable standbys in the spec.
 func limitSyncStandbys(c *spec.Cluster) {
 	electable := 0
 	for _, n := range c.Nodes {

@@ -15,32 +15,33 @@ import (
 type host struct {
 	w          *World
 	name, addr string
-	node       spec.Node // in the spec that added it last
-	// memberships counts how often the host has been a member. id identifies the present one, as in
-	// state.Member.Incarnation. mayJoin is set while the host is no member and may become one.
+	node       spec.Node // from the last spec that contained it
+	// memberships counts the host's past memberships. id identifies the current one, as in state.Member.Incarnation.
+	// mayJoin is set while the host is not a member but may become one.
 	memberships int
 	id          string
 	mayJoin     bool
 	group       groupMember
-	// rate is how many milliseconds its clock advances in a second. skew is where the clock began.
+	// rate is the clock's speed in milliseconds per second, and skew is its initial value.
 	rate, skew  time.Duration
 	up          bool
-	stopped     bool // all its processes are stopped, and may continue
+	stopped     bool // all its processes are suspended
 	slow        bool // it receives and flushes WAL slowly
 	slowReplay  bool // it replays WAL slowly
-	diskFull    bool // ramd cannot store a start permit, so that no primary can start
+	diskFull    bool // ramd cannot store a start permit, so no primary can start
 	probeFault  probeFault
-	ioErrors    bool   // I/O in its data directory fails now and then
+	ioErrors    bool   // I/O in its data directory fails intermittently
 	slowStart   bool   // PostgreSQL takes up to 15 s to start
 	loggedFault string // as in pg.Diagnostics
-	// noticedAt is when a leader or the primary last noticed it, and lostAt when it was last lost; see noteLost.
+	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when it last counted as
+	// lost; see noteLost.
 	noticedAt, lostAt time.Duration
 
-	// What follows is on its disk: the state of Raft, of PostgreSQL and of the agent.
+	// The following fields are the durable state of Raft, PostgreSQL and the agent.
 	raftTerm        uint64
 	acked, snapshot int
 	disk            disk
-	hasReplacedCopy bool // the data directory that the latest copy has replaced is still there
+	hasReplacedCopy bool // the data directory replaced by the latest clone still exists
 	usedStartPermit uint64
 	// unmanaged is set before an adoption and after a release. formerConninfo is from before the adoption.
 	unmanaged, releasePrepared bool
@@ -48,8 +49,8 @@ type host struct {
 	secretsVersion             uint64
 	lastAssignment             state.Assignment
 
-	// planned is the first assignment of a term that a plan has made, and not a failover, which leaves the
-	// settings as they are.
+	// planned identifies the first assignment of a term that came from a plan. Assignments from a failover do not
+	// count, because they leave the settings unchanged.
 	planned struct{ term, serial uint64 }
 	parsed  parsedFiles
 	ramd    *ramd
@@ -57,19 +58,19 @@ type host struct {
 	server  *server
 }
 
-// guard is the parent process of a postmaster. A zero lease has no end.
+// guard is the parent process of a postmaster. A zero lease never expires.
 type guard struct {
 	stopped bool
 	lease   lease
 }
 
-// suspendedLease is the end of a lease that is suspended while ramd is stopped.
+// suspendedLease is the expiry time of a lease that is suspended while ramd is stopped.
 const suspendedLease = time.Duration(math.MaxInt64)
 
 // restartGrace is added to the first lease after a suspension, as in package localpg.
 const restartGrace = 15 * time.Second
 
-// addHost returns the host of a node, which is created if there is none. ramd is started there.
+// addHost returns the host of a node, creating it if necessary, and starts ramd on it.
 func (w *World) addHost(n spec.Node) *host {
 	h := w.byName[n.Name]
 	if h == nil {
@@ -105,11 +106,10 @@ func (h *host) startRamd() {
 	}
 }
 
-// appliedRecord returns the record as far as ramd on this host has applied it.
+// appliedRecord returns the cluster state that this host's ramd has applied.
 func (h *host) appliedRecord() *state.Record { return h.w.records[h.ramd.applied] }
 
-// failoverSpec returns the failover settings of the spec that the host knows, or those of the first
-// spec while it knows none.
+// failoverSpec returns the failover settings of the host's applied spec, or of the initial spec if it has none.
 func (h *host) failoverSpec() spec.Failover {
 	if rec := h.appliedRecord(); rec.Spec != nil {
 		return rec.Spec.Failover
@@ -117,8 +117,7 @@ func (h *host) failoverSpec() spec.Failover {
 	return h.w.first.Failover
 }
 
-// runGuard kills a server whose lease has ended, and what is left of a server whose postmaster is
-// dead.
+// runGuard kills the server if its lease has expired, and kills the orphans of a dead postmaster.
 func (h *host) runGuard() {
 	g := h.guard
 	if g == nil || g.stopped || !h.isRunning() || h.server == nil {
@@ -135,12 +134,12 @@ func (h *host) runGuard() {
 	}
 }
 
-// endServer ends all processes of the server.
+// endServer terminates all processes of the server.
 func (h *host) endServer() {
 	h.server, h.guard = nil, nil
 }
 
-// crash ends all processes of the host. Everything that was not flushed is lost.
+// crash terminates all processes of the host and discards unflushed WAL.
 func (h *host) crash() {
 	h.ramd, h.up, h.stopped = nil, false, false
 	h.endServer()

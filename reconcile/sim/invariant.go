@@ -53,8 +53,8 @@ func (w *World) checkClone(h *host, a state.Assignment) {
 	}
 }
 
-// checkStop checks that ramd does not stop a second server while another has yet to come back. One that
-// does not serve anyway may need its restart, and waits for no other.
+// checkStop checks that ramd does not stop a server while another is still restarting. A server that is not serving is
+// exempt, because it may need the restart to recover.
 func (w *World) checkStop(h *host, step state.StepKind) {
 	if step != state.StepRestart && step != state.StepClone || !w.isServing(h) {
 		return
@@ -67,8 +67,8 @@ func (w *World) checkStop(h *host, step state.StepKind) {
 	w.restarting[h.name] = step
 }
 
-// isServing reports whether a server is back after a restart. A standby has to stream again, unless
-// there is no primary to stream from.
+// isServing reports whether a server is back in service after a restart. A standby must be streaming, unless there is
+// no primary.
 func (w *World) isServing(h *host) bool {
 	if h.server == nil || !h.server.running {
 		return false
@@ -88,15 +88,15 @@ func (w *World) checkRemoval(name string) {
 	}
 }
 
-// checkRefusal checks why a command of a leader was not committed: only because there was no majority, or
-// because the record had changed since. A spec may be refused for other reasons.
+// checkRefusal checks that a leader's command failed only for lack of a majority or because the cluster state had
+// changed. A spec may be rejected for other reasons.
 func (w *World) checkRefusal(cmd state.Command, err error) {
 	if err != nil && !errors.Is(err, errNotCommitted) && !errors.Is(err, state.ErrStale) && cmd.AcceptSpec == nil {
 		w.violation("a command of the leader was refused: %v: %s", err, encode(cmd))
 	}
 }
 
-// checkStep checks what the command of a step has changed in the record.
+// checkStep checks the effect of a step's command on the cluster state.
 func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 	change := step.Change
 	if before.Pause != nil {
@@ -124,8 +124,7 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 	}
 }
 
-// checkNewSyncMembers checks the sync set of a step that a leader has decided about: its new members have
-// to stream on the primary's timeline.
+// checkNewSyncMembers checks that every node that a step adds to the sync set streams on the primary's timeline.
 func (w *World) checkNewSyncMembers(rec *state.Record, change state.StateChange, report func(node string) state.Report) {
 	if change.Sync == nil || change.SyncActivated {
 		return
@@ -138,7 +137,7 @@ func (w *World) checkNewSyncMembers(rec *state.Record, change state.StateChange,
 	}
 }
 
-// checkSyncInForce checks that the primary runs the sync set that the record calls current.
+// checkSyncInForce checks that the primary runs with the current sync set of the cluster state.
 func (w *World) checkSyncInForce(after *state.Record) {
 	p := w.byName[after.Primary]
 	if !p.server.writable() {
@@ -149,8 +148,8 @@ func (w *World) checkSyncInForce(after *state.Record) {
 	}
 }
 
-// checkGroup checks that a change of the Raft group does not cost it its majority, as far as the reports to
-// the leader could tell. A group without a majority could never change its members again.
+// checkGroup checks that a membership change leaves the Raft group a majority, judging by the leader's reports. A group
+// without a majority could never change its membership again.
 func (w *World) checkGroup(leader *host, change string) {
 	heard := func(v *host) bool {
 		return v == leader || leader.clock()-leader.ramd.leadership.reports[v.name].at <= w.unreachableAfter
@@ -160,9 +159,8 @@ func (w *World) checkGroup(leader *host, change string) {
 	}
 }
 
-// noteLost notes which standbys have lately been lost for so long that the primary may have got higher settings
-// without them: no leader heard of them, and no server sent them WAL. Replay on such a standby pauses until ramd
-// has restarted it.
+// noteLost marks the standbys that were recently out of contact with both the leader and any walsender for so long that
+// the primary's settings may have been raised without them. Replay on such a standby pauses until ramd restarts it.
 func (w *World) noteLost() {
 	const untilLost, restartOfPrimary = 14 * time.Second, 10 * time.Second
 	for _, h := range w.hosts {
@@ -178,8 +176,8 @@ func (w *World) noteLost() {
 	}
 }
 
-// isSentWAL reports whether another server sends WAL to the one on this host. That server notices first when the connection
-// is broken, and the walreceiver may go on waiting.
+// isSentWAL reports whether another server has a walsender for this host. The sender detects a broken connection first,
+// while the walreceiver may keep waiting.
 func (h *host) isSentWAL() bool {
 	if h.server == nil || h.server.receiver == nil {
 		return false
@@ -188,7 +186,7 @@ func (h *host) isSentWAL() bool {
 	return from != nil && slices.Contains(from.senders, h.server.receiver.sender)
 }
 
-// isHeard reports whether a leader can get reports from a host.
+// isHeard reports whether a leader can receive reports from a host.
 func (w *World) isHeard(h *host) bool {
 	return h.responsive() && slices.ContainsFunc(w.hosts, func(l *host) bool {
 		return l.ramd != nil && l.ramd.leadership != nil && w.connected(h.name, l.name)
@@ -215,8 +213,8 @@ func (w *World) checkServers() {
 				w.violation("%s and %s both accept writes", p.name, h.name)
 			}
 		case s.follows < w.Record.Term, s.mayLag, !w.inSpec(h):
-			// It was not started for this primary, or not for its settings. Its replay pauses until it has restarted
-			// or, if it is no longer in the spec, until it is removed.
+			// The standby was not started for this primary or its settings. Its replay pauses until it is restarted or,
+			// if it is no longer in the spec, removed.
 		default:
 			for i, name := range pgconf.HotStandbyMinimums {
 				if s.minimums[i] < p.server.minimums[i] {
@@ -232,8 +230,8 @@ func (w *World) inSpec(h *host) bool {
 	return is
 }
 
-// checkPlan checks now and then that the same input gives the same plan, and that the order of nodes
-// does not matter.
+// checkPlan checks the sync members of every plan. For a sample of plans it also checks that planning is deterministic
+// and independent of the order of nodes.
 func (w *World) checkPlan(plan reconcile.Plan, rec *state.Record, obs state.Observed) {
 	for _, s := range reconcile.ReadySteps(plan) {
 		w.checkNewSyncMembers(rec, *s.Change(), func(node string) state.Report { return obs.Nodes[node].Report })
@@ -252,15 +250,15 @@ func (w *World) checkPlan(plan reconcile.Plan, rec *state.Record, obs state.Obse
 	})
 	w.random.Shuffle(len(obs.Raft), func(i, j int) { obs.Raft[i], obs.Raft[j] = obs.Raft[j], obs.Raft[i] })
 	again := reconcile.Diff(&permuted, rec, obs)
-	// The digest of the spec depends on the order, and with it the number of the revision.
+	// The spec's digest, and hence the revision number, depends on the order.
 	again.Spec, again.Revision = plan.Spec, plan.Revision
 	if got := encode(again); string(got) != string(want) {
 		w.violation("S10: permuted nodes gave another plan:\n%s\n%s", want, got)
 	}
 }
 
-// transition applies a command to a record by way of an entry in Raft's log. Now and then it checks that
-// the record before does not change.
+// transition applies a command to rec through an encoded Raft log entry. For a sample of commands it checks that rec is
+// not modified.
 func (w *World) transition(rec *state.Record, cmd state.Command) (*state.Record, error) {
 	if w.skipChecks {
 		return state.Transition(rec, cmd)
@@ -282,8 +280,9 @@ func (w *World) transition(rec *state.Record, cmd state.Command) (*state.Record,
 	return next, err
 }
 
-// CheckReplay applies the whole log again to an empty record and checks that the result is the same,
-// byte for byte. It also checks that a record survives encoding and decoding, as in a snapshot.
+// CheckReplay checks that replaying the whole log from an empty cluster state gives a byte-identical result, and that
+// the state survives encoding and decoding, as in a snapshot. It returns an error if an entry is rejected or any rule
+// has been violated.
 func (w *World) CheckReplay() error {
 	rec := &state.Record{}
 	for _, entry := range w.log {

@@ -9,9 +9,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// NewConverged returns a World in which a spec has converged. It is for clusters that are too large
-// to be simulated round by round: when the first standby has its assignment, all others get a
-// copy of that at once. It returns nil if the plan does not become empty.
+// NewConverged returns a World that has converged to desired. It is meant for clusters too large to simulate round by
+// round: once the first standby has its assignment, all others receive a copy of it. It returns nil if the plan does
+// not become empty.
 func NewConverged(desired *spec.Cluster) *World {
 	w := New(1, desired)
 	w.skipChecks = true
@@ -28,7 +28,7 @@ func NewConverged(desired *spec.Cluster) *World {
 	return nil
 }
 
-// assignAll gives each standby without an assignment a copy of that of the first standby.
+// assignAll copies the first standby's assignment to every unassigned node.
 func (w *World) assignAll() {
 	primary := w.Record.Assignments[w.Record.Primary]
 	var model state.Assignment

@@ -21,20 +21,19 @@ func (h *host) receiveReport(m message) {
 		return
 	}
 	l.add(*m.report, h.clock())
-	if h.w.hasQuorum(h) { // a majority confirms that it still leads
+	if h.w.hasQuorum(h) { // a majority confirms its leadership
 		h.sendInstructions(m.from, m.asked)
 	}
 }
 
-// sendInstructions sends a node its assignment, as the reply to a report or unasked. A leader that was
-// deposed sends an old one unasked.
+// sendInstructions sends a node its assignment, either in reply to a report or as a push. A deposed leader may push a
+// stale one.
 func (h *host) sendInstructions(node string, asked time.Duration) {
 	rec := h.appliedRecord()
 	h.w.send(message{from: h.name, to: node, asked: asked, instructions: &instructions{assignment: rec.Assignments[node], paused: rec.Pause != nil}})
 }
 
-// runLeader runs one round of the leader, as leader.Leader.Run does. It reports whether there was
-// nothing to do.
+// runLeader runs one iteration of the leader, as leader.Leader.Run does. It reports whether the leader was idle.
 func (w *World) runLeader(h *host) (idle bool) {
 	if h.appliedRecord().Spec == nil || w.decideAboutPrimary(h) || h.ramd.leadership == nil {
 		return false
@@ -70,8 +69,7 @@ func (w *World) runLeader(h *host) (idle bool) {
 	return len(plan.Blocked) == 0 && (plan.AwaitsWindow() || len(plan.Steps) == 0 && w.Record.Run == nil)
 }
 
-// readyToDecide is Leader.ReadyToDecide. Safety must not depend on it, so that some leaders do not
-// wait.
+// readyToDecide mirrors Leader.ReadyToDecide. Safety must not depend on it, so some simulated leaders do not wait.
 func (h *host) readyToDecide(obs state.Observed) bool {
 	l := h.ramd.leadership
 	if !l.waits || h.clock()-l.since > h.w.unreachableAfter {
@@ -85,8 +83,7 @@ func (h *host) readyToDecide(obs state.Observed) bool {
 	return true
 }
 
-// decideAboutPrimary commits the next decision of a failover, if there is one. It reports whether there
-// was one.
+// decideAboutPrimary commits the next failover decision, and reports whether there was one.
 func (w *World) decideAboutPrimary(h *host) bool {
 	rec, obs := h.appliedRecord(), h.observed()
 	if w.mutation.Record != nil {
@@ -119,8 +116,8 @@ func (w *World) decideAboutPrimary(h *host) bool {
 	return true
 }
 
-// beginStep commits the change of a step, as the leader does: members of the Raft group first. It
-// reports whether the next step may begin.
+// beginStep commits the change of a step. Like the real leader, it changes the Raft membership first. It reports
+// whether the next step may begin.
 func (w *World) beginStep(h *host, s reconcile.Step) bool {
 	change := *s.Change()
 	var err error
@@ -155,7 +152,7 @@ func (w *World) decide(h *host, cmd state.Command, what string) error {
 	return nil
 }
 
-// revokeLeases asks the voters to refuse the leases of earlier terms.
+// revokeLeases requests that the voters reject leases of earlier terms.
 func (h *host) revokeLeases(term uint64) {
 	l := h.ramd.leadership
 	if l.revokingTerm != term {
@@ -168,7 +165,7 @@ func (h *host) revokeLeases(term uint64) {
 	}
 }
 
-// probesFailed reports whether the other nodes have lately failed to reach the primary.
+// probesFailed reports whether the other nodes have recently failed to reach the primary.
 func (h *host) probesFailed() bool {
 	l, detect := h.ramd.leadership, h.failoverSpec().Detect.Std()
 	if end := l.lastProbe + failover.ProbeTimeout(detect); l.lastAnsweredProbe < l.lastProbe && end <= h.clock() {
@@ -177,7 +174,7 @@ func (h *host) probesFailed() bool {
 	return l.probesFailedAt > l.lastAnsweredProbe && h.clock()-l.probesFailedAt < detect
 }
 
-// probePrimary asks the other nodes to probe the primary, unless an earlier probe is still running.
+// probePrimary requests a probe of the primary from the other nodes, unless one is in progress.
 func (h *host) probePrimary(primary string) {
 	l := h.ramd.leadership
 	h.probesFailed()
@@ -190,7 +187,7 @@ func (h *host) probePrimary(primary string) {
 	}
 }
 
-// receiveProbe probes PostgreSQL on the primary, or takes the result of such a probe.
+// receiveProbe handles a probe request by probing the primary's server, or records a probe result.
 func (h *host) receiveProbe(m message) {
 	q := *m.probe
 	if q.reply {
@@ -206,7 +203,7 @@ func (h *host) receiveProbe(m message) {
 	h.w.send(message{from: h.name, to: m.from, asked: m.asked, probe: &q})
 }
 
-// reachesServer reports whether the host gets an answer from PostgreSQL on the primary.
+// reachesServer reports whether the primary's server responds to this host.
 func (h *host) reachesServer(primary string) bool {
 	s := h.w.byName[primary].server
 	return h.w.connected(h.name, primary) && s != nil && s.running && s.postmaster && !s.hung && s.stoppedAt == 0

@@ -6,8 +6,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// extendLease stores a lease, which counts from before it was requested, and passes it to the guard
-// of a server of the same term.
+// extendLease stores a lease, measured from the time of the request, and passes it to the guard if the terms match.
 func (h *host) extendLease(term uint64, asked time.Duration) {
 	from := asked
 	if h.w.mutation.LeaseFromReply {
@@ -16,7 +15,7 @@ func (h *host) extendLease(term uint64, asked time.Duration) {
 	h.extendLeaseTo(term, from+h.failoverSpec().Lease.Std())
 }
 
-// extendLeaseTo is extendLease with the end of the lease.
+// extendLeaseTo is like extendLease, but takes the expiry time.
 func (h *host) extendLeaseTo(term uint64, until time.Duration) {
 	l := &h.ramd.lease
 	if term > l.term {
@@ -29,7 +28,7 @@ func (h *host) extendLeaseTo(term uint64, until time.Duration) {
 	}
 }
 
-// requestLease lets the agent of a primary ask all voters to renew its lease.
+// requestLease sends the primary's lease renewal request to all voters.
 func (h *host) requestLease() {
 	r := h.ramd
 	if r.assignment.Role != state.RolePrimary || !r.confirmed || h.clock()-r.lastLeaseRequest < h.failoverSpec().Detect.Std()/4 {
@@ -49,18 +48,17 @@ func (h *host) requestLease() {
 	}
 }
 
-// knownTerm returns the highest term that a voter knows.
+// knownTerm returns the highest term that a voter has seen.
 func (h *host) knownTerm() uint64 { return max(h.appliedRecord().Term, h.ramd.highestTerm) }
 
-// receiveLeaseRequest answers a primary, as a voter. One that refuses the lease does not answer.
+// receiveLeaseRequest handles a primary's lease request on a voter. A rejected request gets no reply.
 func (h *host) receiveLeaseRequest(m message) {
 	if granted, byLeader := h.grantLease(*m.lease); granted {
 		h.w.send(message{from: h.name, to: m.from, asked: m.asked, lease: &leaseMessage{node: m.lease.node, term: m.lease.term, granted: true, byLeader: byLeader}})
 	}
 }
 
-// grantLease decides about the lease request of a primary. The grant of a leader with a quorum
-// suffices by itself.
+// grantLease decides whether to grant a lease request. A grant from a leader with a quorum is sufficient on its own.
 func (h *host) grantLease(request leaseMessage) (granted, byLeader bool) {
 	r, w := h.ramd, h.w
 	lease := h.failoverSpec().Lease.Std()
@@ -71,7 +69,7 @@ func (h *host) grantLease(request leaseMessage) (granted, byLeader bool) {
 	r.heartbeatLSN[request.node] = max(r.heartbeatLSN[request.node], request.lsn)
 	byLeader = r.leadership != nil && w.hasQuorum(h)
 	if !byLeader && h.clock()-r.started <= lease+lease/20 && !w.mutation.GrantAnyTerm {
-		return false, false // it may have known a higher term before it was restarted
+		return false, false // it may have seen a higher term before its restart
 	}
 	r.highestTerm = max(r.highestTerm, request.term)
 	return true, byLeader
@@ -89,8 +87,7 @@ func (h *host) receiveLeaseReply(m message) {
 	}
 }
 
-// receiveRevocation makes a voter refuse leases of earlier terms, or lets the leader count a voter
-// that does.
+// receiveRevocation makes a voter reject leases of earlier terms, or records a voter's confirmation on the leader.
 func (h *host) receiveRevocation(m message) {
 	r := h.ramd
 	if !m.revocation.reply {

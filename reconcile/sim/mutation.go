@@ -2,31 +2,28 @@ package sim
 
 import "github.com/ramhq/ram/reconcile/state"
 
-// Mutation bends one rule where the decisions meet the simulation, to show that the checks find it.
-// The zero value bends none.
+// Mutation deliberately breaks a rule at the boundary between the decision functions and the simulation, to show that
+// the checks detect it. The zero value breaks none.
 type Mutation struct {
-	// Observed and Record change what the leader decides from, and Transition changes the result of a
-	// command.
+	// Observed and Record modify the inputs of the leader's decisions. Transition modifies the result of a command.
 	Observed   func(*state.Record, *state.Observed)
 	Record     func(*state.Record)
 	Transition func(*state.Record)
 
-	// TrustPushes makes an agent follow what a leader has pushed before one has replied to a report.
+	// TrustPushes makes an agent follow a pushed assignment before any leader has replied to its report.
 	TrustPushes bool
-	// TrustOldAssignment makes an agent act on its last assignment after a restart, before it has
-	// heard of a leader.
+	// TrustOldAssignment makes an agent act on its last assignment after a restart, before any contact with a leader.
 	TrustOldAssignment bool
 	// AnyTimeline lets a promotion begin the timeline that PostgreSQL would choose.
 	AnyTimeline bool
-	// NoCheckpoint makes an agent report a sync set as in force before the checkpointer has read
-	// it.
+	// NoCheckpoint makes an agent report a sync set as effective before the checkpointer has read it.
 	NoCheckpoint bool
 	// PositionBeforeDetach makes an agent report the end of WAL from before it detached.
 	PositionBeforeDetach bool
 	// ReportStoppedEarly makes an agent report a server as stopped while it still has processes.
 	ReportStoppedEarly bool
-	// LeaseFromReply counts a lease from the time of the reply.
+	// LeaseFromReply measures a lease from the time of the reply.
 	LeaseFromReply bool
-	// GrantAnyTerm makes voters grant leases of all terms.
+	// GrantAnyTerm makes voters grant leases for any term.
 	GrantAnyTerm bool
 }

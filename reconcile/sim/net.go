@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// message is a message from one ramd to another. One of the pointers is set, or removed.
+// message is a message between two ramd processes. Either one of the pointers or removed is set.
 type message struct {
 	from, to string
 	due      time.Duration
@@ -20,19 +20,19 @@ type message struct {
 	probe        *probe
 	removed      bool // the receiver is no longer a member
 	membership   int  // of the receiver, when this was sent
-	// asked is when the request was sent, on the clock of its sender. The reply has the same time. It is
-	// zero for instructions that a leader pushes unasked.
+	// requestedAt is when the request was sent, on the sender's clock; the reply echoes it. It is zero for pushed
+	// instructions.
 	asked time.Duration
 }
 
-// instructions are what a leader tells an agent. In the reply to a report, a majority has confirmed that
-// the sender leads.
+// instructions are sent from a leader to an agent. If they are the reply to a report, a majority has confirmed the
+// sender's leadership.
 type instructions struct {
 	assignment state.Assignment
 	paused     bool
 }
 
-// leaseMessage is a heartbeat, which asks a voter for a lease, or the reply that grants it.
+// leaseMessage is a heartbeat, which requests a lease from a voter, or the reply that grants it.
 type leaseMessage struct {
 	node    string
 	term    uint64
@@ -43,28 +43,28 @@ type leaseMessage struct {
 	byLeader bool
 }
 
-// revocation asks a voter to refuse the leases of terms before this one, or is the reply.
+// revocation is a request that a voter reject leases of earlier terms, or its reply.
 type revocation struct {
 	term  uint64
 	reply bool
 }
 
-// probe asks a node whether PostgreSQL on the primary answers it, or is the reply.
+// probe is a request that a node probe the primary's server, or its reply.
 type probe struct {
 	primary string
 	answers bool
 	reply   bool
 }
 
-// reaches reports whether packets get from one host to the other.
+// reaches reports whether packets can travel from one host to the other.
 func (w *World) reaches(from, to string) bool {
 	return from == to || !w.blocked[[2]string{from, to}] && w.byName[from].isRunning() && w.byName[to].isRunning()
 }
 
-// connected reports whether packets get from one host to the other and back.
+// connected reports whether packets can travel between two hosts in both directions.
 func (w *World) connected(a, b string) bool { return w.reaches(a, b) && w.reaches(b, a) }
 
-// send sends a message. It may be lost, late or duplicated. In a calm World it arrives at once.
+// send sends a message, which may be lost, delayed or duplicated. During Rounds it arrives immediately.
 func (w *World) send(m message) {
 	if m.from != m.to && (!w.reaches(m.from, m.to) || w.random.IntN(100) < w.lossPercent) {
 		return
@@ -103,7 +103,7 @@ func (w *World) deliver() {
 		switch {
 		case !to.up:
 		case !to.isRunning() || to.ramd != nil && to.ramd.stopped:
-			m.due = w.now + tick // the kernel of the receiver keeps it
+			m.due = w.now + tick // buffered by the receiver's kernel
 			w.messages = append(w.messages, m)
 		case to.ramd != nil && to.memberships == m.membership:
 			w.receive(to, m)

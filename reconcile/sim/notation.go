@@ -15,13 +15,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// ParseSpec parses a spec that is written in one line: nodes, and then clauses after semicolons.
+// ParseSpec parses a one-line spec: a list of nodes, followed by clauses separated by semicolons.
 //
 //	a b(priority=0,port=5433,work_mem=1MB) w(witness); k=2; max_connections=300; hba host all all 10.0.0.0/8 md5
 //	a b c; async; window=0 2 * * * for 2h
 //
-// Nodes have the IDs 1, 2, ... in their order, unless id=N says otherwise. Their addresses are
-// 10.0.1.ID for the first 249 IDs, and then 10.0.2.0 and so on.
+// Nodes are numbered from 1 unless id=N is given. The address is 10.0.1.ID for the first 249 IDs, then 10.0.2.0 and so
+// on. ParseSpec returns an error for a malformed node or clause, but does not validate the spec.
 func ParseSpec(text string) (*spec.Cluster, error) {
 	c := spec.NewCluster("sim")
 	c.Postgres.Version = major
@@ -121,10 +121,12 @@ func parseClause(c *spec.Cluster, clause string) error {
 	return nil
 }
 
-// ObservedWith returns what the leader knows, changed as a text says. The text names nodes and what
-// is different there, such as
+// ObservedWith returns the leader's observations with the modifications in text, which lists nodes and their
+// deviations:
 //
 //	a runs max_connections=300; b stopped, problem no space left; c silent 1m
+//
+// It returns an error for an unknown or malformed phrase.
 func (w *World) ObservedWith(text string) (state.Observed, error) {
 	obs := w.Observed()
 	for name, v := range obs.Nodes {
@@ -149,7 +151,7 @@ func (w *World) ObservedWith(text string) (state.Observed, error) {
 	return obs, nil
 }
 
-// applyPhrase changes the state of one node as a phrase says.
+// applyPhrase modifies the view of one node according to a phrase.
 func applyPhrase(v *state.NodeView, phrase string) error {
 	verb, rest, _ := strings.Cut(phrase, " ")
 	r := &v.Report
@@ -191,9 +193,9 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 		return err
 	case "drift":
 		r.Drift = append(r.Drift, state.Drift{Where: "ALTER SYSTEM", Name: rest, Have: "by hand"})
-	case "problem", "impossible": // an impossible one is not solved by another attempt
+	case "problem", "impossible": // "impossible" means that a retry cannot succeed
 		r.Problem = &state.Problem{Code: state.CodeActionFailed, Text: rest, Attempts: 1, Impossible: verb == "impossible"}
-	case "free": // of a disk with 100 GB, which holds everything
+	case "free": // free space on a 100 GB file system
 		free, err := pg.ParseBytes(rest)
 		r.FileSystems = []state.FileSystem{fileSystemWith(free)}
 		return err
@@ -203,12 +205,12 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 			r.Server.ReplayLSN = lsn
 		}
 		return err
-	case "awaits": // a standby that is not consistent yet waits for WAL from there on
+	case "awaits": // a standby that is not yet consistent waits for WAL from this LSN
 		lsn, err := pg.ParseLSN(rest)
 		r.Server, r.LoadedSerial, r.StartedSerial = pg.Server{State: pg.ServerStarting, AwaitedWAL: lsn}, 0, 0
 		r.NotStreamingFor = 10 * time.Second
 		return err
-	case "apart", "fetched": // how long it has not streamed, and since when it has got no WAL from the archive
+	case "apart", "fetched": // the time since it last streamed, or last fetched WAL from the archive
 		d, err := time.ParseDuration(rest)
 		if verb == "apart" {
 			r.NotStreamingFor = d
@@ -226,8 +228,8 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 	return nil
 }
 
-// applyStatePhrase applies a phrase of one word about the server, its data or what it has applied. It returns false if it
-// knows no such phrase.
+// applyStatePhrase applies a one-word phrase about the server, its data or its applied assignment. It returns false for
+// an unknown phrase.
 func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 	switch phrase {
 	case "stopped", "starting", "hung", "stopping", "unknown":
@@ -245,7 +247,7 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 		r.Server, r.Data = pg.Server{State: pg.ServerStopped}, pg.DataDirectory{State: pg.DirForeign}
 	case "other-system":
 		r.Data.State, r.Data.SystemID = pg.DirCluster, 999
-	case "outside": // the primary of a cluster that somebody else has set up
+	case "outside": // the primary of a cluster that ram did not create
 		r.Data = pg.DataDirectory{State: pg.DirCluster, Version: major, SystemID: 999, Timeline: 1, ControlState: "in production"}
 		r.Server = pg.Server{State: pg.ServerRunning, PID: 1, Timeline: 1}
 	case "idle":
@@ -254,14 +256,14 @@ func applyStatePhrase(r *state.Report, phrase string) (known bool) {
 		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, true
 	case "replaying": // it was started, and has later WAL on its disk
 		r.Server.Receiver, r.Server.LSN, r.Server.AllWALRead = nil, 1, false
-	case "paused": // its replay, and it has lost its connection
+	case "paused": // replay is paused and the connection is lost
 		r.Server.Receiver, r.Server.ReplayPaused, r.NotStreamingFor = nil, true, 10*time.Second
-	case "damaged": // the last record that it has received
+	case "damaged": // the last received record is damaged
 		r.Server.Receiver, r.Server.ReplayLSN, r.Server.DamagedUpTo = nil, r.Server.LSN-0x40, r.Server.LSN
 		r.NotStreamingFor = 10 * time.Second
 	case "branched":
 		r.Server.Receiver, r.Server.Timeline = nil, 9
-	case "own-timeline": // it streams, and is about to find out that it has diverged
+	case "own-timeline": // it streams, but has diverged
 		receiver := *r.Server.Receiver
 		receiver.Timeline = 9
 		r.Server.Receiver = &receiver
@@ -292,9 +294,8 @@ func applySlotPhrase(r *state.Report, how, slot string) error {
 	return nil
 }
 
-// PlanLines writes a plan, with one line for each step and for each node that is blocked. A step
-// that may begin now has a "!". The steps that it depends on follow a "<", and what it waits for
-// stands in brackets.
+// PlanLines formats a plan with one line per step and per blocked node. "!" marks a step that may begin now, "<"
+// precedes its dependencies, and the condition that it waits for is in brackets.
 func PlanLines(p reconcile.Plan) []string {
 	var lines []string
 	ready := reconcile.ReadySteps(p)

@@ -8,25 +8,22 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// leadership is the memory of a node that believes to be the leader. All times are of its host's
-// clock.
+// leadership is the in-memory state of a node that considers itself the leader. All times are on its host's clock.
 type leadership struct {
 	raftTerm uint64
 	since    time.Duration
 	waits    bool // for the reports of all nodes before it decides
 	reports  map[string]receivedReport
 	senders  state.WALSenders
-	// failoverSince is when this leader first saw the failover of failoverTerm, and
-	// promisesAskedSince when it first saw that promises are asked for. revokedAt is when each
-	// voter began to refuse terms below revokingTerm.
+	// failoverSince is when this leader first saw the failover of failoverTerm, and promisesAskedSince is when it first
+	// saw promises being requested. revokedAt is when each voter began to reject terms below revokingTerm.
 	failoverSince      time.Duration
 	promisesAskedSince time.Duration
 	failoverTerm       uint64
 	revokingTerm       uint64
 	revokedAt          map[string]time.Duration
-	// lastProbe is when the other nodes were last asked to probe the primary, lastAnsweredProbe
-	// when a probe was sent that succeeded, and probesFailedAt when the last one ended without
-	// success.
+	// lastProbe is when the last probe of the primary was requested, lastAnsweredProbe is when the last successful one
+	// was, and probesFailedAt is when the last failed one timed out.
 	lastProbe, lastAnsweredProbe, probesFailedAt time.Duration
 	// fetched is the result of the last fetch of the Git source; nil if there is none.
 	fetched *gitsync.Candidate
@@ -37,13 +34,12 @@ type receivedReport struct {
 	at     time.Duration
 }
 
-// add stores a report.
 func (l *leadership) add(r state.Report, at time.Duration) {
 	l.reports[r.Node] = receivedReport{r, at}
 	l.senders.Add(r, at)
 }
 
-// observed returns what the leader knows.
+// observed returns the leader's observations.
 func (h *host) observed() state.Observed {
 	l, rec := h.ramd.leadership, h.appliedRecord()
 	obs := state.Observed{Nodes: map[string]state.NodeView{}, Raft: h.w.raftMembers(), Primary: h.primaryHealth(), Now: h.w.time()}
@@ -63,7 +59,7 @@ func (h *host) observed() state.Observed {
 	return obs
 }
 
-// primaryHealth returns what the leader knows about the primary besides its reports.
+// primaryHealth returns the leader's evidence about the primary, other than its reports.
 func (h *host) primaryHealth() state.PrimaryHealth {
 	l, rec := h.ramd.leadership, h.appliedRecord()
 	silent := h.clock() - h.ramd.lastHeartbeat

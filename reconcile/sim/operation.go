@@ -38,7 +38,7 @@ func Cancel(kind state.OperationKind) Starter {
 	}
 }
 
-// InstallRelease installs the next minor release of PostgreSQL on all hosts. Running servers keep theirs.
+// InstallRelease installs the next minor release of PostgreSQL on all hosts. Running servers are unaffected.
 func (w *World) InstallRelease() { w.release++ }
 
 // OutdatedServers returns the hosts whose servers run an older release than the installed one.
@@ -66,7 +66,7 @@ func (h *host) programs() *pg.Programs {
 // TakeBackup copies the data of the primary to the repository, which holds one backup.
 func (w *World) TakeBackup() { w.backup.copyFrom(&w.byName[w.Record.Primary].disk) }
 
-// restoreBackup replaces the data directory by the backup, recovered to its end on the assigned timeline.
+// restoreBackup replaces the data directory with the backup, recovered to its end on the assigned timeline.
 func (h *host) restoreBackup(a state.Assignment) {
 	d := &h.disk
 	*d = disk{generation: a.Generation}
@@ -76,7 +76,7 @@ func (h *host) restoreBackup(a state.Assignment) {
 	h.w.logf("%s: restored to %s, timeline %d", h.name, lsn(d.flushed), d.timeline())
 }
 
-// IsRestored reports whether the history of the primary leaves that of the backup at the end of the backup.
+// IsRestored reports whether the primary's history branches off at the end of the backup.
 func (w *World) IsRestored() bool {
 	d, n := w.byName[w.Record.Primary].disk, len(w.backup.wal)
 	return len(d.wal) > n && slices.Equal(d.wal[:n], w.backup.wal) && d.wal[n].timeline > w.backup.timeline()
@@ -95,7 +95,7 @@ func (w *World) checkOperations(before, after *state.Record, cmd state.Command) 
 			}
 		}
 	}
-	if cmd.Operate != nil && cmd.Operate.Reset != nil { // the operator has given up the acknowledged writes
+	if cmd.Operate != nil && cmd.Operate.Reset != nil { // the operator has accepted the loss of acknowledged writes
 		w.acks.chosenByLease = false
 		for i := range w.acks.all {
 			w.acks.all[i].guaranteed = false

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// runOperator is an operator who gives a random command to a leader.
+// runOperator sends a random operator command to a leader.
 func (w *World) runOperator(*host) {
 	h := w.anyLeader()
 	if h == nil {
@@ -42,13 +42,13 @@ func (w *World) runOperator(*host) {
 	}
 }
 
-// requestFailover is an operator who asks for a failover or a switchover.
+// requestFailover requests a failover or a switchover on behalf of an operator.
 func (w *World) requestFailover(h *host, kind state.FailoverKind, target string, acceptLoss bool) {
 	begin := failover.BeginRequested(h.appliedRecord(), kind, target, acceptLoss)
 	_ = w.decide(h, state.Command{BeginFailover: begin}, fmt.Sprintf("OPERATOR %s to %q, accept loss: %v", kind, target, acceptLoss))
 }
 
-// anyLeader returns a host that believes to be the leader, or nil.
+// anyLeader returns a host that considers itself the leader, or nil.
 func (w *World) anyLeader() *host {
 	for _, h := range w.hosts {
 		if h.responsive() && h.ramd.leadership != nil && h.appliedRecord().Spec != nil {
@@ -58,8 +58,8 @@ func (w *World) anyLeader() *host {
 	return nil
 }
 
-// forceFailover is what an operator does after a data directory was lost: if no other node is known
-// to have every acknowledged write, the failover waits until somebody accepts a loss.
+// forceFailover simulates an operator's response to a lost data directory: if no other node is known to have every
+// acknowledged write, the failover waits until an operator accepts data loss.
 func (w *World) forceFailover() {
 	rec := w.Record
 	p := w.byName[rec.Primary]
@@ -109,7 +109,7 @@ func (w *World) changeReplication(h *host) {
 	w.acceptFrom(h, &next, "new spec, mode "+string(r.Mode))
 }
 
-// changeNodes is an operator who removes a node from the spec, or adds it again.
+// changeNodes removes a node from the spec, or adds it back.
 func (w *World) changeNodes(o *host) {
 	h := w.anyLeader()
 	if h == nil {
@@ -133,7 +133,7 @@ func (w *World) changeNodes(o *host) {
 	}
 }
 
-// changeSettings is an operator who changes parameters, ports or pg_hba.conf, or adds a new node.
+// changeSettings changes parameters, ports, TLS or pg_hba.conf in the spec, or adds a new node.
 func (w *World) changeSettings(*host) {
 	h := w.anyLeader()
 	if h == nil {
@@ -166,8 +166,8 @@ func (w *World) changeSettings(*host) {
 	w.acceptFrom(h, &next, "changes settings")
 }
 
-// acceptFrom puts a spec in force through a node that believes to be the leader, unless the spec is
-// refused.
+// acceptFrom applies a spec through h, which considers itself the leader. It does nothing if the spec would be
+// rejected.
 func (w *World) acceptFrom(h *host, next *spec.Cluster, what string) {
 	rec := h.appliedRecord()
 	if len(reconcile.Rejections(rec, next)) > 0 || next.Replication.Mode == spec.ModeQuorum && next.Replication.SyncStandbys < 1 {
@@ -179,7 +179,7 @@ func (w *World) acceptFrom(h *host, next *spec.Cluster, what string) {
 	_ = w.decide(h, state.Command{AcceptSpec: &state.AcceptSpec{Spec: next, Base: rec.Revision, Trigger: state.TriggerApply}}, "OPERATOR "+what)
 }
 
-// Ask makes an operator's request, such as a restart, for some nodes.
+// RequestAction commits an operator's request for an action, such as a restart, on the given nodes.
 func (w *World) Ask(cause state.Trigger, nodes ...string) error {
 	w.SeenSteps = nil
 	return w.propose(w.electedLeader(), state.Command{RequestAction: &state.RequestAction{Trigger: cause, Nodes: nodes}})
@@ -193,7 +193,7 @@ func (w *World) Pause(paused bool) {
 	w.mustPropose(state.Command{Pause: &state.SetPause{Paused: paused}})
 }
 
-// resumeCluster ends a pause that nobody else would end.
+// resumeCluster resumes a paused cluster, which would otherwise never converge.
 func (w *World) resumeCluster() {
 	if w.uncommitted != nil && w.uncommitted.cmd.Pause != nil {
 		w.uncommitted = nil

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/nodeplan"
 )
 
-// partialFaults has the faults that leave a server or its agent half working.
+// partialFaults returns the faults that leave a server or its agent partially working.
 func partialFaults() []faultKind {
 	return []faultKind{
 		{BackendDies, 3, (*World).killBackend},
@@ -46,7 +46,7 @@ func (w *World) repairProbes(h *host) {
 	}
 }
 
-// withProbeFault returns what the agent can observe of a host's state.
+// withProbeFault returns the part of a host's state that the agent can observe.
 func (h *host) withProbeFault(l nodeplan.HostState) nodeplan.HostState {
 	switch h.probeFault {
 	case filesUnreadable:
@@ -58,8 +58,8 @@ func (h *host) withProbeFault(l nodeplan.HostState) nodeplan.HostState {
 	return l
 }
 
-// killBackend kills one process of a running server. The postmaster ends the others and runs crash recovery, which
-// takes up to ten seconds.
+// killBackend kills one process of a running server. The postmaster terminates the others and runs crash recovery,
+// which takes up to ten seconds.
 func (w *World) killBackend(h *host) {
 	s := h.server
 	if s == nil || !s.running || !s.postmaster || s.stoppedAt != 0 || s.shuttingDown || s.promotedAt != 0 {

@@ -11,11 +11,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// errNotCommitted means that the proposer does not know whether the command will be committed.
+// errNotCommitted means that the outcome of a proposal is unknown: the command may still be committed.
 var errNotCommitted = errors.New("no majority")
 
-// groupMember is what the configuration of the Raft group says about a host. The zero value is a host
-// that is no member.
+// groupMember is a host's entry in the Raft configuration. The zero value is a non-member.
 type groupMember struct {
 	id    string // host.id when it became a member
 	voter bool
@@ -42,10 +41,10 @@ func (w *World) majority(ok func(*host) bool) bool {
 	return 2*yes > voters
 }
 
-// responsive reports whether ramd on the host can answer at once.
+// responsive reports whether ramd on the host can respond immediately.
 func (h *host) responsive() bool { return h.isRunning() && h.ramd != nil && !h.ramd.stopped }
 
-// accepts reports whether a member accepts what the leader of a Raft term sends.
+// accepts reports whether a member accepts messages from the leader of a Raft term.
 func (w *World) accepts(member, leader *host, term uint64) bool {
 	return member.inGroup() && member.responsive() && w.connected(member.name, leader.name) && member.raftTerm <= term
 }
@@ -55,7 +54,7 @@ func (w *World) hasQuorum(h *host) bool {
 	return h.ramd.leadership != nil && w.majority(func(v *host) bool { return w.accepts(v, h, h.ramd.leadership.raftTerm) })
 }
 
-// propose replicates a command through h, which believes to be the leader.
+// propose replicates a command through h, which considers itself the leader.
 func (w *World) propose(h *host, cmd state.Command) error {
 	l := h.ramd.leadership
 	cmd.At, cmd.By = w.time(), cmp.Or(cmd.By, "operator")
@@ -83,18 +82,18 @@ func (w *World) propose(h *host, cmd state.Command) error {
 	}
 	h.ramd.applied = len(w.records) - 1
 	if w.lossPercent > 0 && w.chance(1) {
-		h.ramd.leadership = nil // deposed before it learns that the command was committed
+		h.ramd.leadership = nil // deposed before learning that the command was committed
 		return errNotCommitted
 	}
 	return err
 }
 
-// time returns the time of day.
+// time returns the wall-clock time.
 func (w *World) time() time.Time {
 	return time.Date(2026, 11, 22, 0, 0, 0, 0, time.UTC).Add(w.now + w.clockShift)
 }
 
-// commit applies a command to the record.
+// commit applies a command to the cluster state.
 func (w *World) commit(cmd state.Command) error {
 	before := w.Record
 	next, err := w.transition(before, cmd)
@@ -115,10 +114,10 @@ func (w *World) mustPropose(cmd state.Command) {
 	}
 }
 
-// errTransferred means that a leader has made another node the leader, so that it can be removed.
+// errTransferred means that the leader has transferred leadership so that it can be removed or demoted.
 var errTransferred = errors.New("another node leads now")
 
-// setVoter gives a member of the Raft group its vote, or takes it away.
+// setVoter makes a member of the Raft group a voter or a non-voter.
 func (w *World) setVoter(leader *host, node string, voter bool) error {
 	h := w.byName[node]
 	return w.changeGroup(leader, h, groupMember{h.group.id, voter && h.group.id != ""})
@@ -177,7 +176,7 @@ func (h *host) becomeLeader() {
 	if p := w.uncommitted; p != nil {
 		if p.index == len(w.records) && slices.Contains(p.holders, h.name) {
 			w.logf("%s finds a command in its log that was not committed yet", h.name)
-			_ = w.commit(p.cmd) // a command that is rejected is rejected on every node
+			_ = w.commit(p.cmd) // a rejected command is rejected on every node
 			for _, v := range w.hosts {
 				if v.inGroup() && v.responsive() && w.connected(v.name, h.name) {
 					v.acked = len(w.records) - 1
@@ -195,8 +194,8 @@ func (h *host) becomeLeader() {
 	w.logf("%s is the leader", h.name)
 }
 
-// electedLeader returns the leader with a quorum. If there is none, it holds an election, and returns
-// nil when nobody can win it.
+// electedLeader returns the leader with a quorum, holding an election if there is none. It returns nil if no node can
+// win.
 func (w *World) electedLeader() *host {
 	for _, h := range w.hosts {
 		if h.responsive() && w.hasQuorum(h) {
@@ -212,7 +211,7 @@ func (w *World) electedLeader() *host {
 	return nil
 }
 
-// replicateLog lets followers learn what was committed.
+// replicateLog replicates committed entries to the followers.
 func (w *World) replicateLog(leader *host) {
 	l := leader.ramd.leadership
 	for _, v := range w.hosts {
@@ -227,8 +226,7 @@ func (w *World) replicateLog(leader *host) {
 	}
 }
 
-// runElections lets deposed leaders step down, followers learn what was committed, and the voters
-// elect a leader if there is none.
+// runElections makes deposed leaders step down, replicates the log, and elects a leader if there is none.
 func (w *World) runElections() {
 	led := false
 	for _, h := range w.hosts {
@@ -260,17 +258,17 @@ func (w *World) runElections() {
 	}
 }
 
-// member returns what ramd on this host says about itself when it joins.
+// member returns the entry with which this host's ramd joins the cluster.
 func (h *host) member() state.Member {
 	n := h.node
 	return state.Member{Name: h.name, Incarnation: h.id, Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft, JoinedAt: h.w.time()}
 }
 
-// isMember reports whether a record contains the host in its present incarnation.
+// isMember reports whether rec contains the host's current incarnation.
 func (h *host) isMember(rec *state.Record) bool { return rec.Members[h.name].Incarnation == h.id }
 
-// answerNonMember is the reply of a leader to a node that is no member. The node joins if the spec
-// contains it and it may join; otherwise it is told that it was removed.
+// answerNonMember handles a report from a non-member on the leader. The node joins if it is in the spec and may join;
+// otherwise it is notified of its removal.
 func (h *host) answerNonMember(node string) {
 	w, from := h.w, h.w.byName[node]
 	rec := h.appliedRecord()
@@ -285,9 +283,8 @@ func (h *host) answerNonMember(node string) {
 	w.send(message{from: h.name, to: node, removed: true})
 }
 
-// endMembership is what a node does when it learns that it was removed: it stops PostgreSQL and
-// archives the data directory, unless that belongs to somebody else. Its next ramd remembers only the
-// last start permit.
+// endMembership handles a node's removal: it stops PostgreSQL and archives the data directory, unless that belongs to
+// another cluster. The next ramd retains only the last start permit.
 func (h *host) endMembership() {
 	if h.mayJoin {
 		return
@@ -300,7 +297,7 @@ func (h *host) endMembership() {
 	h.forget()
 }
 
-// forget deletes the data directory of ramd. The next ramd on the host is another member.
+// forget deletes ramd's data directory. The next ramd on the host is a new incarnation.
 func (h *host) forget() {
 	h.ramd, h.lastAssignment, h.parsed = nil, state.Assignment{}, parsedFiles{}
 	h.raftTerm, h.acked, h.snapshot = 0, 0, 0

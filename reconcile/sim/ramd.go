@@ -9,23 +9,23 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// ramd is the memory of a daemon.
+// ramd is the in-memory state of a daemon.
 type ramd struct {
 	stopped bool
 	started time.Duration
-	applied int // how many commands it has applied to the record
+	applied int // the number of applied commands
 
-	// What the agent knows.
+	// Agent state.
 	confirmed, paused bool
 	heardLeader       bool // since ramd has started
 	assignment        state.Assignment
 	appliedSerial     uint64
 	sync              observedSync
-	lsnBeforeDetach   pg.LSN // where the agent would have seen the end of WAL before it detached
+	lsnBeforeDetach   pg.LSN // the end of WAL before the agent detached
 	problem           *state.Problem
 	running           *runningAction
 	lease             lease
-	// observed is the latest observation. lastStep is the step of the action that has ended since.
+	// observed is the latest observation. lastStep is the step of the action that has completed since then.
 	observed                     nodeplan.HostState
 	hasObserved                  bool
 	lastStep                     state.StepKind
@@ -33,8 +33,8 @@ type ramd struct {
 	leaseReplies                 map[time.Duration]map[string]bool
 	lastLeaseRequest, lastReport time.Duration
 
-	// What the voter knows: the highest term that it was told, the time of the last heartbeat, and
-	// the end of WAL in the heartbeats of each node.
+	// Voter state: the highest term received, the time of the last heartbeat, and the end of WAL in each node's
+	// heartbeats.
 	highestTerm   uint64
 	lastHeartbeat time.Duration
 	heartbeatLSN  map[string]pg.LSN
@@ -48,20 +48,20 @@ type lease struct {
 	until time.Duration
 }
 
-// observedSync is what an agent knows about the sync set that its primary runs.
+// observedSync is an agent's observation of the sync set that its primary runs with.
 type observedSync struct {
 	server       *server
 	names        string
 	effectiveLSN pg.LSN
 }
 
-// runningAction is an action that takes a while.
+// runningAction is a long-running action in progress.
 type runningAction struct {
 	action    nodeplan.Action
 	remaining int
 }
 
-// parsedFiles is what an agent reads in the configuration files, kept until they change.
+// parsedFiles caches the result of parsing the configuration files.
 type parsedFiles struct {
 	files   pg.ConfigFiles
 	serial  uint64
@@ -71,7 +71,7 @@ type parsedFiles struct {
 	kept    []state.Drift
 }
 
-// configValues returns the parts of the configuration that only the host knows.
+// configValues returns the host-specific parts of the configuration.
 func (h *host) configValues() pgconf.HostValues {
 	return pgconf.HostValues{
 		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, CAFile: "/etc/ca.crt", Found: h.disk.files,
@@ -80,7 +80,7 @@ func (h *host) configValues() pgconf.HostValues {
 	}
 }
 
-// observe returns what the agent sees on its host.
+// observe returns the agent's view of its host.
 func (h *host) observe() nodeplan.HostState {
 	l := nodeplan.HostState{
 		Data: h.disk.dataDirectory(), Server: h.probeServer(), Files: h.disk.files, HasReplacedDataDir: h.hasReplacedCopy,
@@ -111,9 +111,8 @@ func (h *host) parseFiles() {
 	}
 }
 
-// syncEffectiveLSN returns a WAL position from which on the current sync set surely applies: the
-// end of WAL at a later observation than the first one of that set, and after the checkpointer has
-// read it.
+// syncEffectiveLSN returns a WAL position from which the current sync set is certain to apply, or zero. It is the end
+// of WAL at an observation that follows both the first observation of that set and the checkpointer's reload.
 func (h *host) syncEffectiveLSN() pg.LSN {
 	s, seen := h.server, &h.ramd.sync
 	if !s.writable() || s.hung {

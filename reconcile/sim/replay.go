@@ -6,7 +6,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// replayFaults has the faults that separate received WAL from replayed WAL.
+// replayFaults returns the faults that make replayed WAL fall behind received WAL.
 func replayFaults() []faultKind {
 	return []faultKind{
 		{ReplayLags, 2, (*World).toggleSlowReplay},
@@ -30,8 +30,9 @@ func (w *World) togglePause(h *host) {
 	}
 }
 
-// damageWAL makes one record on a standby's latest timeline unreadable: one that is not replayed yet or, less often, a
-// recent one, which matters only after a restart. Like loseData it happens once, and excludes that fault.
+// damageWAL makes one record on a standby's latest timeline unreadable. Usually the record has not been replayed; less
+// often it is a recently replayed one, which matters only after a restart. At most one of damageWAL and loseData takes
+// effect, once.
 func (w *World) damageWAL(h *host) {
 	s, d := h.server, &h.disk
 	if w.dataLost || s == nil || !s.running || !s.recovery || s.promotedAt != 0 {
@@ -49,7 +50,7 @@ func (w *World) damageWAL(h *host) {
 	w.logf("FAULT %s: the WAL record before %s is damaged; replay is at %s", h.name, lsn(d.damaged), lsn(s.replayed))
 }
 
-// cutAtDamage ends the WAL before its damaged record.
+// cutAtDamage truncates the WAL before its damaged record.
 func (d *disk) cutAtDamage() {
 	d.wal, d.flushed, d.damaged = slices.Clip(d.wal[:d.damaged-1]), d.damaged-1, 0
 	for len(d.history) > 1 && d.history[len(d.history)-1].at >= d.flushed {
@@ -57,7 +58,7 @@ func (d *disk) cutAtDamage() {
 	}
 }
 
-// replay lets the startup process of a standby replay WAL.
+// replay advances WAL replay on a standby.
 func (h *host) replay() {
 	s, limit := h.server, h.disk.flushed
 	if h.disk.damaged > s.replayed {

@@ -8,14 +8,14 @@ import (
 	"github.com/ramhq/ram/reconcile/pgconf"
 )
 
-// sender is a walsender. Each reads synchronous_standby_names by itself.
+// sender is a walsender. Each one reads synchronous_standby_names independently.
 type sender struct {
 	standby       string
 	application   string
 	slot          *slot
 	syncNames     pg.SyncNames
 	reloadPending bool
-	checkedConfig bool // it has read its configuration, and comes to the replies next
+	checkedConfig bool // it has read its configuration and processes replies next
 	sent          int
 	flush         int
 	replies       []reply
@@ -25,7 +25,7 @@ type sender struct {
 type reply struct {
 	flush int
 	due   time.Duration
-	// diverged is set if the standby has other WAL than the primary before that position.
+	// diverged is set if the standby's WAL differs from the primary's before that position.
 	diverged bool
 }
 
@@ -39,7 +39,7 @@ type receiver struct {
 	diverged bool
 }
 
-// runStandby lets the startup process and the walreceiver of a standby do some of their work.
+// runStandby advances the startup process and the walreceiver of a standby.
 func (w *World) runStandby(h *host) {
 	s := h.server
 	r := s.receiver
@@ -49,7 +49,7 @@ func (w *World) runStandby(h *host) {
 	}
 	switch {
 	case s.upstream.host == "" || s.promotedAt != 0:
-	case r == nil && (s.paused || s.replayed < h.disk.flushed): // the startup process first replays what it has
+	case r == nil && (s.paused || s.replayed < h.disk.flushed): // the startup process replays local WAL first
 	case r != nil && h.atDamage():
 		h.endReceiver()
 	case r == nil:
@@ -63,7 +63,7 @@ func (w *World) runStandby(h *host) {
 	}
 }
 
-// endReceiver ends a walreceiver, which flushes first what it has written.
+// endReceiver terminates a walreceiver, which first flushes the WAL that it has written.
 func (h *host) endReceiver() {
 	h.disk.flushed, h.server.receiver = len(h.disk.wal), nil
 	h.replay()
@@ -94,15 +94,15 @@ func (w *World) connectReceiver(h *host) {
 	}
 }
 
-// receiveWAL writes what has arrived, may flush it, and may reply.
+// receiveWAL writes the WAL that has arrived, and randomly flushes it and replies.
 func (w *World) receiveWAL(h *host, r *receiver) {
 	if h.slow && !w.chance(2) {
 		return
 	}
 	d, up := &h.disk, &r.from.disk
 	if r.diverged {
-		// PostgreSQL begins at the start of a WAL segment, which both have. It reports everything that the
-		// standby has replayed as flushed, and then finds that it cannot go on.
+		// PostgreSQL starts streaming at the beginning of a WAL segment, which both servers have. The standby reports
+		// everything that it has replayed as flushed before it detects that it cannot continue.
 		r.sender.replies = append(r.sender.replies, reply{len(d.wal), w.now + w.delay(0, 2), true})
 		if w.soon(50) {
 			h.endReceiver()
@@ -125,8 +125,8 @@ func (w *World) receiveWAL(h *host, r *receiver) {
 	}
 }
 
-// runWALSender runs one half of a walsender's loop: it reads its configuration if that has changed,
-// and in the next call it takes replies and sends new WAL.
+// runWALSender runs half of a walsender's loop: one call reloads the configuration if it has changed, and the next
+// processes replies and sends new WAL.
 func (w *World) runWALSender(h *host, x *sender) {
 	s := h.server
 	peer := w.byName[x.standby]

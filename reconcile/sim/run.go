@@ -13,7 +13,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Accept puts a spec in force, as ramctrl apply does, and starts ramd on the hosts that are new.
+// Accept applies a spec, as "ramctrl apply" does, and starts ramd on new hosts. It returns an error if there is no
+// leader, the spec is rejected, or the commit fails.
 func (w *World) Accept(desired *spec.Cluster) error { return w.accept(desired, false) }
 
 // AcceptNow is Accept with --now.
@@ -46,8 +47,8 @@ func (w *World) accept(desired *spec.Cluster, immediate bool) error {
 	}}, fmt.Sprintf("OPERATOR revision %d", plan.Revision))
 }
 
-// step lets one tick pass. Guards come first, because their timers are the kernel's. Everything
-// else happens in random order.
+// step advances the simulation by one tick. Guards run first, because they use kernel timers. Everything else runs in
+// random order.
 func (w *World) step() {
 	w.now += tick
 	if w.ramds != nil {
@@ -72,8 +73,8 @@ func (w *World) step() {
 	w.runElections()
 }
 
-// Run lets n ticks pass. In each thousand of them it injects as many faults as faults says. It
-// stops at the first violation of a rule.
+// Run advances the simulation by n ticks of 10 ms, injecting on average the given number of faults per 1,000 ticks. It
+// stops with an error at the first rule violation.
 func (w *World) Run(n, faults int) error {
 	for range n {
 		w.step()
@@ -88,8 +89,8 @@ func (w *World) Run(n, faults int) error {
 	return nil
 }
 
-// Recover ends all faults and waits until there is a primary, all other nodes stream from it, and
-// the plan is empty. It returns an error if that takes more than n ticks.
+// Recover repairs all faults and runs until there is a primary, all standbys stream from it, and the plan is empty. It
+// returns an error if a rule is violated or that takes more than n ticks.
 func (w *World) Recover(n int) error {
 	w.endFaults()
 	for i := range n {
@@ -108,19 +109,18 @@ func (w *World) Recover(n int) error {
 	return fmt.Errorf("the cluster does not converge: %s\n%s", w.PendingWork(), w.Transcript(150))
 }
 
-// roundLength is the time that a round takes.
+// roundLength is the simulated duration of a round.
 const roundLength = 100 * time.Millisecond
 
-// Rounds lets n rounds pass in which everything happens in order: the servers replicate, then every
-// agent acts and reports, and then the leader decides.
+// Rounds runs n sequential rounds: the servers replicate, every agent acts and reports, and then the leader decides.
 func (w *World) Rounds(n int) {
 	for range n {
 		w.round()
 	}
 }
 
-// Converge ends all faults and runs rounds until the plan has been empty for a while. It returns an error
-// if that takes more than limit rounds.
+// Converge repairs all faults and runs rounds until the plan stays empty. It returns an error if a rule is violated or
+// that takes more than limit rounds.
 func (w *World) Converge(limit int) error {
 	w.endFaults()
 	quiet := 0
@@ -139,7 +139,7 @@ func (w *World) Converge(limit int) error {
 	return fmt.Errorf("the cluster does not converge in %d rounds: %s\n%s", limit, w.PendingWork(), w.Transcript(60))
 }
 
-// round is one of Rounds. It reports whether there was nothing to do.
+// round runs one sequential round, and reports whether the leader and all agents were idle.
 func (w *World) round() (idle bool) {
 	w.calm = true
 	defer func() { w.calm = false }()
@@ -181,7 +181,7 @@ func (w *World) ActWithoutReports() {
 	}
 }
 
-// runAgentInOrder lets an agent execute one action, and its server carry that out.
+// runAgentInOrder executes one action of an agent and then advances its server.
 func (w *World) runAgentInOrder(h *host) (acted bool) {
 	if !h.responsive() {
 		return false
@@ -192,7 +192,7 @@ func (w *World) runAgentInOrder(h *host) (acted bool) {
 	return acted
 }
 
-// reportInOrder lets every agent report what it sees now.
+// reportInOrder makes every agent report a fresh observation.
 func (w *World) reportInOrder() {
 	for _, h := range w.hosts {
 		if !h.responsive() {
@@ -206,7 +206,7 @@ func (w *World) reportInOrder() {
 	}
 }
 
-// Observed returns what the leader knows.
+// Observed returns the leader's observations.
 func (w *World) Observed() state.Observed { return w.electedLeader().observed() }
 
 // converged reports whether there is a primary, all other nodes stream from it, and a leader with a
@@ -229,8 +229,8 @@ func (w *World) converged() bool {
 	return (rec.Run == nil || rec.Run.Window != nil) && w.PendingWork() == ""
 }
 
-// PendingWork describes what a leader with a quorum still has to do outside of maintenance windows. It is
-// empty if there is nothing.
+// PendingWork describes the leader's remaining work, other than steps that await a maintenance window. It returns "" if
+// there is none.
 func (w *World) PendingWork() string {
 	i := slices.IndexFunc(w.hosts, func(h *host) bool { return h.responsive() && w.hasQuorum(h) })
 	if i < 0 {
@@ -277,7 +277,7 @@ func (w *World) SystemIDs() map[string]pg.SystemID {
 	return ids
 }
 
-// AssignmentsIssued returns how many assignments the members have been given altogether.
+// AssignmentsIssued returns the total number of assignments issued to the current members.
 func (w *World) AssignmentsIssued() (sum uint64) {
 	for _, a := range w.Record.Assignments {
 		sum += a.Serial
@@ -285,10 +285,10 @@ func (w *World) AssignmentsIssued() (sum uint64) {
 	return sum
 }
 
-// Failovers returns how many failovers and switchovers there were.
+// Failovers returns the number of completed failovers and switchovers.
 func (w *World) Failovers() int { return w.failovers }
 
-// Summary returns how much has happened, to show that the simulation did something.
+// Summary returns activity counts, as evidence that the simulation made progress.
 func (w *World) Summary() string {
 	removed := 0
 	for _, h := range w.hosts {

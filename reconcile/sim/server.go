@@ -12,24 +12,24 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// server is a postmaster and its processes, or the processes that a dead postmaster has left.
+// server is a postmaster and its child processes, or the orphans of a dead postmaster.
 type server struct {
-	postmaster   bool   // it is alive
+	postmaster   bool   // the postmaster is alive
 	release      int    // the minor release that it runs
-	hung         bool   // it accepts connections and answers no query, while its backends may continue
+	hung         bool   // it accepts connections but responds to no query; backends may continue
 	follows      uint64 // the term of the primary whose settings it was started to match; zero for none
 	startedAt    time.Duration
-	mayLag       bool // it was lost when the primary may have got higher settings; see noteLost
+	mayLag       bool // it was out of contact when the primary's settings may have been raised; see noteLost
 	running      bool
 	recovery     bool
 	walComplete  bool // a standby has read all WAL that it has
 	replayed     int  // the number of records that a standby has replayed
-	paused       bool // its replay
+	paused       bool // replay is paused
 	promotedAt   time.Duration
 	nextTimeline pg.Timeline   // for the promotion
-	stoppedAt    time.Duration // when its last process ends; zero while nothing stops it
+	stoppedAt    time.Duration // when its last process exits; zero unless it is stopping
 	shuttingDown bool
-	crashes      int // of its backends
+	crashes      int // the number of backend crashes
 	crashedAt    time.Duration
 	// checksumFailures counts the reads of a damaged page since the latest crash.
 	checksumFailures int64
@@ -40,15 +40,15 @@ type server struct {
 	minimums       []int // the values of pgconf.HotStandbyMinimums
 	upstream       upstream
 
-	// syncDefined is the checkpointer's flag that commits have to wait for standbys. reloadPending
-	// is set while the checkpointer has yet to read its configuration again.
+	// syncDefined is the checkpointer's flag that makes commits wait for standbys. reloadPending is set until the
+	// checkpointer has reloaded its configuration.
 	syncDefined, reloadPending bool
 	senders                    []*sender
 	waiting                    []int // positions of commits that clients wait for
 	receiver                   *receiver
 }
 
-// upstream is what a standby's configuration says about its upstream.
+// upstream is a standby's configured upstream.
 type upstream struct {
 	host, port, slot string
 	tls              bool
@@ -60,14 +60,14 @@ func (s *server) writable() bool {
 	return s != nil && s.running && !s.recovery && !s.shuttingDown && (s.stoppedAt == 0 || !s.postmaster)
 }
 
-// configured returns the settings that the configuration files ask for.
+// configured returns the settings in the configuration files, with defaults.
 func configured(f pg.ConfigFiles) map[string]string {
 	values := map[string]string{
 		"max_connections": "100", "max_locks_per_transaction": "64", "max_prepared_transactions": "0",
 		"max_wal_senders": "10", "max_worker_processes": "8", pgconf.SyncNamesSetting: "", pgconf.PortSetting: "5432",
 	}
 	for _, text := range []string{f.Managed, f.Auto} {
-		entries, _ := pg.ParseConf(text) // as in PostgreSQL, the lines that can be read count
+		entries, _ := pg.ParseConf(text) // lines that parse still apply
 		maps.Copy(values, pg.EffectiveConf(entries))
 	}
 	return values
@@ -104,10 +104,10 @@ func (h *host) startServer(a state.Assignment) {
 	h.server = s
 }
 
-// reload reads the configuration files again. Settings that need a restart stay as they are.
+// reload rereads the configuration files. Settings that require a restart keep their values.
 func (s *server) reload(f pg.ConfigFiles) {
 	next := configured(f)
-	for _, name := range []string{pgconf.PortSetting, pgconf.StartedSetting} { // the command line wins
+	for _, name := range []string{pgconf.PortSetting, pgconf.StartedSetting} { // the command line takes precedence
 		next[name] = s.settings[name]
 	}
 	s.pendingRestart = nil
@@ -131,8 +131,7 @@ func (s *server) reload(f pg.ConfigFiles) {
 	s.apply(f)
 }
 
-// apply lets the processes of the server use its settings. The checkpointer and the walsenders read
-// them some time later.
+// apply makes the server's settings effective. The checkpointer and the walsenders pick them up later.
 func (s *server) apply(f pg.ConfigFiles) {
 	s.hba = f.HBA
 	s.minimums = s.minimums[:0]
@@ -170,7 +169,7 @@ func (s *server) accepts(addr string, tls bool) bool {
 		(strings.Contains(s.hba, "host"+rule) || tls && strings.Contains(s.hba, "hostssl"+rule))
 }
 
-// runServer lets the processes of a server do some of their work.
+// runServer advances the processes of a server.
 func (w *World) runServer(h *host) {
 	w.runStorage(h)
 	h.runService()
@@ -234,7 +233,7 @@ func (w *World) append(h *host) int {
 	return h.disk.flushed
 }
 
-// runClient commits a write now and then. The commit waits for standbys if syncDefined is set.
+// runClient randomly commits a write. The commit waits for standbys if syncDefined is set.
 func (w *World) runClient(h *host) {
 	s := h.server
 	if !s.writable() || !w.soon(40) {
@@ -248,8 +247,7 @@ func (w *World) runClient(h *host) {
 	w.acknowledge(h, at)
 }
 
-// runCheckpointer lets the checkpointer read its configuration, unless it is waiting for a slow
-// disk.
+// runCheckpointer reloads the checkpointer's configuration, unless it is waiting for a slow disk.
 func (w *World) runCheckpointer(h *host) {
 	s := h.server
 	if !s.reloadPending || !w.soon(15) || h.slow && !w.chance(10) {
@@ -261,14 +259,13 @@ func (w *World) runCheckpointer(h *host) {
 	}
 }
 
-// promote ends recovery on a new timeline. Its number is the one in the assignment, because ramd
-// reserves all numbers before it. Otherwise PostgreSQL would take the next one that it knows to be
-// free.
+// promote ends recovery and starts the timeline in the assignment, because ramd reserves all lower numbers. Otherwise
+// PostgreSQL would choose the next number that is unused locally.
 func (w *World) promote(h *host) {
 	s, d := h.server, &h.disk
 	s.promotedAt, s.recovery, s.receiver = 0, false, nil
 	if d.damaged > s.replayed {
-		d.cutAtDamage() // PostgreSQL takes an invalid record for the end of WAL
+		d.cutAtDamage() // PostgreSQL treats an invalid record as the end of WAL
 	}
 	d.flushed, d.damaged, d.beyondDamage = len(d.wal), 0, 0
 	w.checkPromotion(h)
@@ -282,15 +279,15 @@ func (w *World) promote(h *host) {
 	w.logf("%s: promoted, timeline %d from %s", h.name, d.timeline(), lsn(d.history[len(d.history)-1].at))
 }
 
-// shutDown is a clean shutdown: the server writes a shutdown checkpoint, and ends when its standbys
-// have received it.
+// shutDown performs a clean shutdown: the server writes a shutdown checkpoint, and exits once its standbys have
+// received it.
 func (w *World) shutDown(h *host) {
 	s, d := h.server, &h.disk
 	if d.controlState != "shut down" {
 		d.controlState = "shut down"
 		d.checkpoint = lsn(len(d.wal))
 		w.append(h)
-		s.waiting = nil // the clients get a warning, or no answer
+		s.waiting = nil // the clients get a warning, or no response
 	}
 	for _, x := range s.senders {
 		if !x.gone && x.flush < d.flushed && !w.chance(2) {
@@ -300,7 +297,7 @@ func (w *World) shutDown(h *host) {
 	h.endServer()
 }
 
-// probeServer returns what a query to the server would show.
+// probeServer returns the result of probing the server.
 func (h *host) probeServer() pg.Server {
 	s, d := h.server, &h.disk
 	early := h.w.mutation.ReportStoppedEarly

@@ -82,7 +82,7 @@ func (w *World) pushCommit(*host) {
 	w.logf("GIT commit %s on top of %s", w.git.head.id, parent.id)
 }
 
-// controlSource is an operator who approves, suspends, resumes or overrides.
+// controlSource randomly approves a commit, or suspends, resumes or overrides the source.
 func (w *World) controlSource(*host) {
 	h := w.anyLeader()
 	if h == nil {
@@ -136,11 +136,11 @@ func (w *World) followSource(h *host) {
 	}
 }
 
-// SyncGit ends all faults, and lets an operator commit a valid spec, resume the source and approve. It returns an error
+// SyncGit repairs all faults, commits a valid spec, resumes the source and approves the commit. It returns an error
 // unless the cluster then reaches that spec and reports that it is synced.
 func (w *World) SyncGit(rounds int) error {
 	w.git.unreachable = false
-	if err := w.Recover(rounds * int(roundLength/tick)); err != nil { // rounds in order require a single primary
+	if err := w.Recover(rounds * int(roundLength/tick)); err != nil { // sequential rounds require a single primary
 		return err
 	}
 	w.git.push(w.git.head, w.git.head.lastSpec())

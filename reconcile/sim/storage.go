@@ -6,7 +6,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// storageFaults has the faults of a disk that is failing or slow.
+// storageFaults returns the faults of a failing or slow disk.
 func storageFaults() []faultKind {
 	return []faultKind{
 		{PageDamaged, 1, (*World).damagePage},
@@ -24,7 +24,7 @@ type pageDamage int
 
 const (
 	pagesIntact pageDamage = iota
-	// pageFailsQueries is a page that clients read now and then. Base backups of its node fail.
+	// pageFailsQueries is a page that clients read occasionally. Base backups of its node fail.
 	pageFailsQueries
 	// pageFailsReplay is also modified by WAL records, so that the startup process exits when it reaches one.
 	pageFailsReplay
@@ -53,7 +53,7 @@ func (w *World) slowDownStarts(h *host) {
 	h.slowStart = true
 }
 
-// repairStorage ends the storage faults of a host. ram does not repair pages; this stands for an operator who does.
+// repairStorage clears the storage faults of a host. ram does not repair pages; this simulates an operator's repair.
 func (w *World) repairStorage(h *host) {
 	if h.ioErrors || h.slowStart || h.disk.page != pagesIntact {
 		w.logf("%s: the storage works again", h.name)
@@ -61,7 +61,7 @@ func (w *World) repairStorage(h *host) {
 	}
 }
 
-// runStorage lets a server run into the faults of its storage. It may end the server.
+// runStorage applies storage faults to a server, which may terminate it.
 func (w *World) runStorage(h *host) {
 	s, d := h.server, &h.disk
 	if s == nil || !s.postmaster {
@@ -97,7 +97,7 @@ func (h *host) storageProblem(source *host, clone bool) string {
 	return ""
 }
 
-// diagnostics returns what the periodic checks of a running server find, or nil.
+// diagnostics returns the findings of a running server's periodic checks, or nil.
 func (h *host) diagnostics() *pg.Diagnostics {
 	s := h.server
 	if s == nil || !s.running || s.checksumFailures == 0 && h.loggedFault == "" {

@@ -89,7 +89,7 @@ func (h *host) application() string {
 	return pg.ApplicationName(h.name)
 }
 
-// checkUnmanaged checks that an agent leaves a server alone that ram does not manage, except to adopt it.
+// checkUnmanaged checks that an agent does not touch an unmanaged server, except to adopt it.
 func (w *World) checkUnmanaged(h *host, action nodeplan.Action) {
 	if h.unmanaged && (action.Kind != nodeplan.ActAdopt || h.releasePrepared) {
 		w.violation("%s: %s on a server that ram does not manage", h.name, action.Kind)

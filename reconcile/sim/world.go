@@ -11,15 +11,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// tick is the smallest step of time.
+// tick is the resolution of simulated time.
 const tick = 10 * time.Millisecond
 
 // World is a simulated cluster with its hosts, the network between them, and clients.
 type World struct {
-	// Record is the record after all committed commands.
+	// Record is the cluster state after all committed commands.
 	Record *state.Record
-	// SeenSteps are the steps that leaders have planned since the last Accept, in the order in which
-	// they first had no other step to wait for.
+	// SeenSteps lists the steps planned since the last Accept, in the order in which they first became ready.
 	SeenSteps []string
 
 	random *rand.Rand
@@ -27,23 +26,22 @@ type World struct {
 	// clockShift is how far SetClock has moved the wall clock. Monotonic clocks do not move with it.
 	clockShift time.Duration
 	mutation   Mutation
-	first      *spec.Cluster // with which the cluster was formed
-	// calm is set while everything happens in order and takes no time; see Rounds.
+	first      *spec.Cluster // the spec that formed the cluster
+	// sequential is set while events are ordered and instantaneous; see Rounds.
 	calm bool
 
 	hosts             []*host
 	byName, byAddress map[string]*host
-	// unreachableAfter is the time without a report after which a leader takes a node for
-	// unreachable.
+	// unreachableAfter is the time without a report after which a leader considers a node unreachable.
 	unreachableAfter time.Duration
 	blocked          map[[2]string]bool
-	lossPercent      int // per cent of the messages
+	lossPercent      int // the percentage of messages that are lost
 	messages         []message
 
 	git *gitRemote // nil unless FollowGit was called
 
-	records     []*state.Record // records[i] is the record after i commands
-	raftTerm    uint64          // Raft's own, not that of the primary
+	records     []*state.Record // records[i] is the cluster state after i commands
+	raftTerm    uint64          // distinct from the primary's term
 	uncommitted *uncommitted
 	writes      uint64
 	acks        ackLog
@@ -52,22 +50,21 @@ type World struct {
 	failovers   int
 	release     int // the installed minor release of PostgreSQL
 	backup      disk
-	initdbs     int // how often initdb has run
-	plans       int // that leaders have made
+	initdbs     int // the number of initdb runs
+	plans       int // the number of plans computed
 	restarting  map[string]state.StepKind
 	log         [][]byte // all entries, as in Raft's log
-	// ramds run the real agents and leaders; nil if runRamd simulates them.
+	// ramds runs the real agents and leaders. It is nil if runRamd simulates them.
 	ramds ramdRunner
 	menu  []faultKind // the faults that Run injects
 	// guardFaults is set when guards may be stopped, or killed together with their postmaster. No
 	// lease is enforced then.
 	guardFaults bool
 	dataLost    bool // a data directory was deleted, or its WAL was damaged
-	// tampered is set after somebody has changed a server by hand in a way that the leader cannot
-	// foresee. Some invariants are not checked any more then.
+	// tampered is set after a manual change to a server that the leader cannot foresee. It disables some invariant
+	// checks.
 	tampered bool
-	// skipChecks omits the checks that take much time: of encoding, of replays and of the order of
-	// nodes.
+	// skipChecks disables the expensive checks: encoding, log replay and node order.
 	skipChecks bool
 }
 
@@ -83,12 +80,12 @@ type uncommitted struct {
 type ramdRunner interface {
 	// wait lets them run for one tick.
 	wait()
-	// assign takes instructions that a leader has pushed to a host.
+	// assign delivers instructions that a leader has pushed to a host.
 	assign(h *host, in instructions)
 }
 
-// New returns a World in which the nodes of a spec have just formed a cluster. The spec is not in
-// force yet; see Accept.
+// New returns a World in which the nodes of desired have just formed a cluster. The spec is not applied yet; see
+// Accept.
 func New(seed uint64, desired *spec.Cluster) *World {
 	w := &World{
 		Record: &state.Record{}, first: desired, random: rand.New(rand.NewPCG(seed, 3)),
@@ -108,10 +105,10 @@ func New(seed uint64, desired *spec.Cluster) *World {
 	return w
 }
 
-// Bend bends a rule from now on.
+// Mutate enables a mutation from now on.
 func (w *World) Bend(m Mutation) { w.mutation = m }
 
-// AllowGuardFaults sets that guards may be stopped and killed. No lease is enforced then.
+// AllowGuardFaults makes Run also suspend and kill guards. Leases are then not enforced.
 func (w *World) AllowGuardFaults() {
 	w.guardFaults = true
 	w.menu = append(w.menu, guardFaults()...)
@@ -119,7 +116,7 @@ func (w *World) AllowGuardFaults() {
 
 func (w *World) chance(percent int) bool { return w.random.IntN(100) < percent }
 
-// soon reports whether something that takes a while has happened by now.
+// soon reports whether a delayed event happens now. It is always true during Rounds.
 func (w *World) soon(percent int) bool { return w.calm || w.chance(percent) }
 
 // delay returns a random number of ticks.
@@ -134,14 +131,14 @@ func (w *World) logf(format string, args ...any) {
 	w.events = append(w.events, fmt.Sprintf("%8.2f ", w.now.Seconds())+fmt.Sprintf(format, args...))
 }
 
-// violation records that a rule was broken.
+// violation records a rule violation.
 func (w *World) violation(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	w.logf("VIOLATION: %s", text)
 	w.violations = append(w.violations, text)
 }
 
-// Err returns the first violation of a rule with the events before it, or nil.
+// Err returns the first rule violation together with the recent events, or nil.
 func (w *World) Err() error {
 	if len(w.violations) == 0 {
 		return nil
