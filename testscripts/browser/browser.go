@@ -22,16 +22,16 @@ import (
 // Page is one tab. Its methods fail the test if the browser returns an error.
 type Page struct {
 	t   testing.TB
-	ctx context.Context // of the tab
+	ctx context.Context // the tab's context
 
-	mu         sync.Mutex // guards complaints
+	mu         sync.Mutex // guards the following field
 	complaints []string
 }
 
 // timeout limits one command, and the wait for a condition.
 const timeout = time.Minute
 
-// Find returns the path of the browser; false if there is none.
+// Find returns the path of an installed Chromium or Chrome, or false if there is none.
 func Find() (string, bool) {
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
@@ -41,7 +41,7 @@ func Find() (string, bool) {
 	return "", false
 }
 
-// Open starts a browser with an empty page. It ends with the test.
+// Open starts a browser with an empty page. The browser exits when the test ends.
 func Open(t testing.TB, program string) *Page {
 	t.Helper()
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.StartTimeout(timeout),
@@ -70,14 +70,14 @@ func (p *Page) record(event any) {
 	}
 }
 
-// Complaints returns the uncaught errors of the page, and the violations of its content security policy.
+// Errors returns the page's uncaught exceptions and content security policy violations.
 func (p *Page) Complaints() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.complaints)
 }
 
-// run carries out an action. name describes it in a failure.
+// run executes an action. name identifies it in failure messages.
 func run[T any](p *Page, name string, action chromedp.Action[T]) T {
 	p.t.Helper()
 	ctx, cancel := context.WithTimeout(p.ctx, timeout)
@@ -120,7 +120,7 @@ func (p *Page) Await(claim, expression string) {
 	}
 }
 
-// Type types a text where the focus is.
+// Type inserts text into the focused element.
 func (p *Page) Type(text string) {
 	p.t.Helper()
 	call(p, input.InsertText, input.InsertTextParams{Text: text})
@@ -132,13 +132,13 @@ func (p *Page) Press(key string) {
 	run(p, "press "+key, chromedp.KeyEvent(map[string]string{"Tab": kb.Tab, "Enter": kb.Enter, "Escape": kb.Escape}[key]))
 }
 
-// Screen is what a page is looked at with.
+// Screen describes an emulated display. Width and Height are in CSS pixels.
 type Screen struct {
 	Width, Height int
 	Phone, Dark   bool
 }
 
-// Use lays the page out for a screen.
+// Use emulates the given screen.
 func (p *Page) Use(s Screen) {
 	p.t.Helper()
 	scheme := map[bool]string{true: "dark", false: "light"}[s.Dark]
@@ -152,7 +152,7 @@ func (p *Page) Use(s Screen) {
 	})
 }
 
-// Save writes a picture of the whole page into a file.
+// Save writes a PNG screenshot of the whole page to path.
 func (p *Page) Save(path string) {
 	p.t.Helper()
 	const png = 100 // any other quality selects JPEG

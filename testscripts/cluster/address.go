@@ -7,17 +7,17 @@ import (
 	"strconv"
 )
 
-// block is the addresses 127.50.N.1 to 127.50.N.99, which nobody else uses while
-// lock is open: whoever listens there has the block, and loses it with its life.
+// block is the address range 127.50.N.1 to 127.50.N.99. The process that listens on lock owns the block, so ownership
+// ends when it exits.
 type block struct {
 	n    int
 	lock net.Listener
 }
 
-// lockPort is the port of 127.50.N.254 that stands for the block.
+// lockPort is the port on 127.50.N.254 that locks the block.
 const lockPort = 7399
 
-// nodePorts are the ports that nodes have by default.
+// nodePorts are the default ports of a node.
 var nodePorts = [...]int{5432, 8080, 7400, 9090}
 
 func claimBlock() (block, error) {
@@ -30,15 +30,15 @@ func claimBlock() (block, error) {
 		if b.free() {
 			return b, nil
 		}
-		lock.Close() // a server of a test run that was killed is still there
+		lock.Close() // a server from a killed test run is still listening
 	}
 	return block{}, fmt.Errorf("every block of addresses in 127.50.0.0/16 is in use")
 }
 
-// addr is the address of the i-th node, counted from zero.
+// addr returns the address of the node with zero-based index i.
 func (b block) addr(i int) string { return fmt.Sprintf("127.50.%d.%d", b.n, i+1) }
 
-// free reports whether nobody listens on the addresses of the first nodes.
+// free reports whether the default ports are unused on the block's first addresses.
 func (b block) free() bool {
 	for i := range 8 {
 		for _, port := range nodePorts {

@@ -20,13 +20,13 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Result is what a command did.
+// Result is the exit code and output of a command. Code is -1 if the command could not start or was killed.
 type Result struct {
 	Code           int
 	Stdout, Stderr string
 }
 
-// String is the result for messages.
+// String formats the result for failure messages.
 func (r Result) String() string {
 	return fmt.Sprintf("exit code %d\n%s%s", r.Code, r.Stdout, r.Stderr)
 }
@@ -53,31 +53,30 @@ func run(cmd *exec.Cmd, start func(*exec.Cmd) error, timeout time.Duration) Resu
 	return r
 }
 
-// Ctl runs ramctrl as an operator of the cluster, with the addresses of the nodes
-// whose ramd runs, or of all when none does.
+// Ctl runs ramctrl with the admin token and the addresses of the running nodes, or of all nodes if none is running.
 func (c *Cluster) Ctl(args ...string) Result {
 	c.t.Helper()
 	return c.CtlAt(c.Running(), args...)
 }
 
-// CtlAt runs ramctrl with the addresses of some nodes.
+// CtlAt is like Ctl, but uses the addresses of the given nodes.
 func (c *Cluster) CtlAt(nodes []string, args ...string) Result {
 	c.t.Helper()
 	return c.ctl(nodes, c.Token(), args)
 }
 
-// CtlAs runs ramctrl with another token.
+// CtlAs is like Ctl, but uses the given token.
 func (c *Cluster) CtlAs(token string, args ...string) Result {
 	c.t.Helper()
 	return c.ctl(c.Running(), token, args)
 }
 
-// CtlFor is Ctl for a command that is killed after a timeout.
+// CtlFor is like Ctl, but kills the command after timeout.
 func (c *Cluster) CtlFor(timeout time.Duration, args ...string) Result {
 	return run(c.ctlCommand(c.Running(), c.Token(), args), c.network.StartClient, timeout)
 }
 
-// CtlEnv is the environment in which Ctl runs ramctrl.
+// CtlEnv returns the environment in which Ctl runs ramctrl.
 func (c *Cluster) CtlEnv() []string { return c.ctlCommand(c.Running(), c.Token(), nil).Env }
 
 func (c *Cluster) ctl(nodes []string, token string, args []string) Result {
@@ -102,7 +101,7 @@ func (c *Cluster) ctlCommand(nodes []string, token string, args []string) *exec.
 	return cmd
 }
 
-// Token is the admin token of whichever node has it; empty when none has.
+// Token returns the admin token from the first node that has one, or "" if none does.
 func (c *Cluster) Token() string {
 	for _, name := range c.hosts {
 		if b, err := os.ReadFile(c.TokenFile(name)); err == nil {
@@ -112,7 +111,7 @@ func (c *Cluster) Token() string {
 	return ""
 }
 
-// ApplyFile writes a spec for ramctrl and returns its path; the empty one is that of SetSpec.
+// ApplyFile writes spec to a file for ramctrl and returns its path. An empty spec means the one last set.
 func (c *Cluster) ApplyFile(spec string) string {
 	c.t.Helper()
 	if spec != "" {
@@ -123,8 +122,8 @@ func (c *Cluster) ApplyFile(spec string) string {
 	return path
 }
 
-// Apply applies a spec (the empty one is that of New, or the last one) and follows
-// the run until it is done; it waits for the cluster to be formed.
+// Apply waits for the cluster to form, applies spec, and follows the run to completion. An empty spec means the one
+// last set.
 func (c *Cluster) Apply(spec string, flags ...string) Result {
 	c.t.Helper()
 	c.AwaitFormed()
@@ -135,13 +134,13 @@ func (c *Cluster) Apply(spec string, flags ...string) Result {
 	return r
 }
 
-// TryApply is one ramctrl apply, whatever comes of it.
+// TryApply runs "ramctrl apply" once and returns the result without checking it.
 func (c *Cluster) TryApply(spec string, flags ...string) Result {
 	c.t.Helper()
 	return c.Ctl(append([]string{"apply", c.ApplyFile(spec), "--auto-approve"}, flags...)...)
 }
 
-// Plan is the plan to a spec; the empty one is that of New, or the last one.
+// Plan returns the plan for spec. An empty spec means the one last set.
 func (c *Cluster) Plan(spec string) reconcile.Plan {
 	c.t.Helper()
 	r := c.Ctl("plan", c.ApplyFile(spec), "-o", "json")
@@ -152,15 +151,14 @@ func (c *Cluster) Plan(spec string) reconcile.Plan {
 	return p
 }
 
-// Ask gets a path of the API, such as "/status", from one node, with the admin
-// token.
+// Get requests an API path, such as "/status", from one node with the admin token. See AskAs.
 func (c *Cluster) Ask(node, path string, out any) error {
 	return c.AskAs(c.Token(), node, http.MethodGet, path, nil, out)
 }
 
-// AskAs sends a request with any token and a body in JSON. The error is the
-// answer's HTTP status and message when it is no success. Like ramctrl, it sends the
-// request again if nothing was done because the Raft leader was changing.
+// AskAs sends an API request with the given token and a JSON body. If the request is unsuccessful, the error contains
+// the HTTP status and message. Like ramctrl, it retries a request that had no effect because the Raft leader was
+// changing.
 func (c *Cluster) AskAs(token, node, method, path string, in, out any) error {
 	ctx, cancel := c.context(15 * time.Second)
 	defer cancel()
@@ -179,7 +177,7 @@ func (c *Cluster) apiURL(node, path string) string {
 	return "http://" + c.Addr(node) + "/api/v1" + path
 }
 
-// askAny is Ask for the first running node that responds successfully.
+// askAny is like Get, but tries the running nodes until one succeeds.
 func (c *Cluster) askAny(path string, out any) error {
 	nodes := c.Running()
 	if c.remote {
@@ -197,7 +195,8 @@ func (c *Cluster) askAny(path string, out any) error {
 	return err
 }
 
-// Request sends a request to a ramd's API and reads the answer's data.
+// Request sends in as JSON to a ramd's API, and decodes the response's data into out unless out is nil. It returns an
+// error if the request fails or the response does not report success.
 func Request(ctx context.Context, client *http.Client, token, method, url string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -220,7 +219,7 @@ func Request(ctx context.Context, client *http.Client, token, method, url string
 		Data    json.RawMessage `json:"data"`
 		Message string          `json:"message"`
 	}
-	text, err := io.ReadAll(w.Body) // to the end, so that the connection is used again
+	text, err := io.ReadAll(w.Body) // read to EOF, so that the connection is reused
 	if err != nil {
 		return err
 	}
@@ -236,8 +235,8 @@ func Request(ctx context.Context, client *http.Client, token, method, url string
 	return json.Unmarshal(envelope.Data, out)
 }
 
-// Status is the cluster's state as some node that runs tells it; false when none
-// answers. A cluster of NewOn prefers a node that has a quorum.
+// Status returns the cluster status from a running node, or false if none responds. A cluster created by NewOn prefers
+// a node that has a quorum.
 func (c *Cluster) Status() (status.Status, bool) {
 	if c.remote {
 		s, node := c.bestStatus()
@@ -285,14 +284,14 @@ func (c *Cluster) bestStatus() (s status.Status, node string) {
 	return s, node
 }
 
-// StatusOf asks one node.
+// StatusOf returns the cluster status reported by one node.
 func (c *Cluster) StatusOf(node string) (status.Status, error) {
 	var s status.Status
 	err := c.Ask(node, "/status", &s)
 	return s, err
 }
 
-// Events are all that the record still holds, oldest first.
+// Events returns the events retained in the cluster state, oldest first, or nil if no node responds.
 func (c *Cluster) Events() []state.Event {
 	var answer struct {
 		Events []state.Event `json:"events"`
@@ -301,14 +300,14 @@ func (c *Cluster) Events() []state.Event {
 	return answer.Events
 }
 
-// Runs are the executions of plans, oldest first.
+// Runs returns the runs, oldest first, or nil if no node responds.
 func (c *Cluster) Runs() []state.Run {
 	var runs []state.Run
 	_ = c.askAny("/runs", &runs)
 	return runs
 }
 
-// Jobs are the backups and what else is done with repositories, oldest first.
+// Jobs returns the backups and other repository jobs, oldest first.
 func (c *Cluster) Jobs() []state.Job {
 	c.t.Helper()
 	var answer []struct {
@@ -336,8 +335,8 @@ func (c *Cluster) Leader() string {
 	return leader
 }
 
-// MoveLeader makes a node the Raft leader, by killing the ramd of whoever leads until
-// the others elect that one. All are running again when it returns.
+// MoveLeader makes a node the Raft leader by killing the current leader's ramd until that node is elected. All killed
+// ramds are running again when it returns.
 func (c *Cluster) MoveLeader(to string) {
 	c.t.Helper()
 	for range 30 {

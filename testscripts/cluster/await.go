@@ -12,17 +12,17 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Condition says what a status still lacks; nil is nothing.
+// A Condition returns nil if a status satisfies it, and otherwise an error that describes what is missing.
 type Condition func(s status.Status) error
 
-// Await waits until some node's status meets a condition, and fails the test with
-// a picture of the cluster when that takes longer than Patience.
+// Await waits until the cluster status satisfies condition, and returns that status. After Timeout it fails the test
+// with a dump of the cluster.
 func (c *Cluster) Await(claim string, condition Condition) status.Status {
 	c.t.Helper()
 	return c.AwaitFor(claim, Patience, condition)
 }
 
-// AwaitFor is Await with a time of its own.
+// AwaitFor is like Await, with an explicit timeout.
 func (c *Cluster) AwaitFor(claim string, timeout time.Duration, condition Condition) status.Status {
 	c.t.Helper()
 	deadline := time.Now().Add(timeout)
@@ -53,8 +53,7 @@ func (c *Cluster) AwaitFormed() {
 	})
 }
 
-// AwaitToken waits until a node is a member that has the cluster's record, and with
-// it the admin token.
+// AwaitToken waits until a node has joined and received the cluster state, which includes the admin token.
 func (c *Cluster) AwaitToken(node string) {
 	c.t.Helper()
 	c.Until("node "+node+" has the admin token", Patience, func() bool {
@@ -63,8 +62,8 @@ func (c *Cluster) AwaitToken(node string) {
 	})
 }
 
-// AwaitConverged waits until the cluster is as its spec says and nothing is left
-// to do. What the status tells was seen after the call.
+// AwaitConverged waits until the cluster matches its spec and no work remains. The returned status is based on reports
+// received after the call.
 func (c *Cluster) AwaitConverged() status.Status {
 	c.t.Helper()
 	begun := time.Now()
@@ -73,7 +72,7 @@ func (c *Cluster) AwaitConverged() status.Status {
 	})
 }
 
-// ReportedSince returns an error unless the Raft leader has received a report from every node since a time.
+// ReportedSince returns an error unless the Raft leader has received a report from every node after since.
 func ReportedSince(s status.Status, since time.Time) error {
 	for _, n := range s.Nodes {
 		if n.LastSeen < 0 || n.LastSeen >= time.Since(since).Milliseconds() {
@@ -96,8 +95,7 @@ func Converged(s status.Status) error {
 	return nil
 }
 
-// Blocked is the condition that the plan is blocked by a reason with all the
-// parts in it.
+// Blocked returns a Condition that holds if the plan is blocked for a reason that contains all of parts.
 func Blocked(parts ...string) Condition {
 	return func(s status.Status) error {
 		var reasons []string
@@ -120,8 +118,7 @@ func containsAll(s string, parts []string) bool {
 	return true
 }
 
-// Picture is all that helps to see why a test fails: status, events, the last
-// lines of every log and what runs.
+// Dump returns diagnostics for a failed test: the status, the spec, recent events, log tails and the process list.
 func (c *Cluster) Picture() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "--- status\n%s", c.Ctl("status"))
@@ -135,7 +132,7 @@ func (c *Cluster) Picture() string {
 	return b.String()
 }
 
-// tails are the last lines of the logs of nodes.
+// tails returns the last lines of the nodes' logs.
 func (c *Cluster) tails(names ...string) string {
 	var b strings.Builder
 	for _, name := range names {
@@ -149,7 +146,7 @@ func (c *Cluster) tails(names ...string) string {
 	return b.String()
 }
 
-// Log is all that the ramd of a node has written so far.
+// Log returns the log of a node's ramd.
 func (c *Cluster) Log(node string) string {
 	c.t.Helper()
 	text, err := os.ReadFile(c.LogFile(node))
@@ -157,7 +154,7 @@ func (c *Cluster) Log(node string) string {
 	return string(text)
 }
 
-// AwaitLog waits until the ramd of a node has written something.
+// AwaitLog waits until the log of a node's ramd contains text.
 func (c *Cluster) AwaitLog(node, text string) {
 	c.t.Helper()
 	c.Until(fmt.Sprintf("ramd of node %s logs %q", node, text), Patience, func() bool {
@@ -165,10 +162,8 @@ func (c *Cluster) AwaitLog(node, text string) {
 	})
 }
 
-// Logged waits until the ramd of some node has written a line that matches, and
-// returns the node and what the pattern's first group matched. Lines before the
-// mark of MarkLogs do not count. It looks more often than other methods, for tests
-// that strike at that very moment.
+// Logged waits until any ramd logs a line that matches pattern after mark, a result of MarkLogs. It returns the node
+// and the last submatch. It polls every 2 ms, for tests that inject a fault at that exact moment.
 func (c *Cluster) Logged(mark map[string]int, pattern *regexp.Regexp) (node, group string) {
 	c.t.Helper()
 	deadline := time.Now().Add(Patience)
@@ -185,7 +180,7 @@ func (c *Cluster) Logged(mark map[string]int, pattern *regexp.Regexp) (node, gro
 	return "", ""
 }
 
-// MarkLogs is how far the logs of all nodes have come.
+// MarkLogs returns the current log size of each node, in bytes.
 func (c *Cluster) MarkLogs() map[string]int {
 	mark := map[string]int{}
 	for _, name := range c.hosts {

@@ -8,12 +8,12 @@ import (
 	"strings"
 )
 
-// What tests of backups need.
+// This file contains helpers for backup tests.
 
-// Setenv gives a variable to every ramd that is started from now on, and to nobody else.
+// Setenv sets an environment variable for every ramd started from now on. Other processes are unaffected.
 func (c *Cluster) Setenv(name, value string) { c.env = append(c.env, name+"="+value) }
 
-// CtlJSON is CtlOK for a command that answers in JSON.
+// CtlJSON is like CtlOK, but adds "-o json" and decodes the output into out.
 func (c *Cluster) CtlJSON(out any, args ...string) {
 	c.t.Helper()
 	text := c.CtlOK(append(args, "-o", "json")...)
@@ -22,8 +22,7 @@ func (c *Cluster) CtlJSON(out any, args ...string) {
 	}
 }
 
-// CtlFails is Ctl for a command that has to fail, in words that have all the parts in
-// them.
+// CtlFails runs ramctrl and checks that it exits with code 1 and an error message that contains all of parts.
 func (c *Cluster) CtlFails(parts []string, args ...string) {
 	c.t.Helper()
 	if r := c.Ctl(args...); r.Code != 1 || !containsAll(r.Stderr, parts) {
@@ -31,8 +30,7 @@ func (c *Cluster) CtlFails(parts []string, args ...string) {
 	}
 }
 
-// WentBack takes what the primary has for all that Write has written: the cluster was
-// restored to a point before the rest.
+// WentBack resets the rows that CheckHealthy expects to those on the primary. Call it after a point-in-time restore.
 func (c *Cluster) WentBack() {
 	c.t.Helper()
 	s, _ := c.Status()
@@ -47,8 +45,7 @@ func (c *Cluster) WentBack() {
 	c.rows = got[0]
 }
 
-// Contents is every table of a node's database by its name, with how many rows it has
-// and a checksum of them all, whatever their order.
+// Contents returns a row count and an order-independent checksum for each public table on a node, keyed by table name.
 func (c *Cluster) Contents(node string) map[string]string {
 	c.t.Helper()
 	contents := map[string]string{}
@@ -61,8 +58,8 @@ func (c *Cluster) Contents(node string) map[string]string {
 	return contents
 }
 
-// Beside is what ram has made beside a node's data directory and left there, such as
-// the one of before, by the ends of the names.
+// SiblingDirs returns the sorted name suffixes of the directories that ram has left next to a node's data directory,
+// such as a replaced one.
 func (c *Cluster) Beside(node string) []string {
 	c.t.Helper()
 	paths, err := filepath.Glob(c.DataDir(node) + ".ram-*")
@@ -71,7 +68,7 @@ func (c *Cluster) Beside(node string) []string {
 	for _, path := range paths {
 		names = append(names, strings.TrimPrefix(path, c.DataDir(node)))
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return name == ".ram-reserve" }) // the disk is rather full
+	names = slices.DeleteFunc(names, func(name string) bool { return name == ".ram-reserve" }) // depends on free disk space
 	slices.Sort(names)
 	return names
 }

@@ -18,14 +18,14 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// What somebody does to a cluster by hand, and how to see what came of it.
+// This file contains manual interventions in a cluster, and helpers that observe their effects.
 
-// PgCtl runs pg_ctl on the data directory of a node as the user whom it belongs to.
+// PgCtl runs pg_ctl on a node's data directory as the directory's owner.
 func (c *Cluster) PgCtl(node string, args ...string) {
 	c.t.Helper()
 	cmd := c.asOwner(node, "pg_ctl", append([]string{"-D", c.DataDir(node)}, args...)...)
-	// A server that it starts keeps what it writes to open: a file, so that nobody
-	// waits for the end of a pipe.
+	// A server started by pg_ctl inherits its output. With a pipe instead of a file, Run would block until the server
+	// exits.
 	out, err := os.CreateTemp(c.dir, "pg_ctl-")
 	c.must(err)
 	defer os.Remove(out.Name())
@@ -37,8 +37,7 @@ func (c *Cluster) PgCtl(node string, args ...string) {
 	}
 }
 
-// Psql runs a statement as the user whom a node's data belong to, on the server's own
-// socket and without a password.
+// Psql runs a statement as the owner of a node's data directory, over the Unix socket and without a password.
 func (c *Cluster) Psql(node, sql string) string {
 	c.t.Helper()
 	cmd := c.asOwner(node, "psql", "-XAtw", "-h", filepath.Join(c.StateDir(node), "run"), "-U", "postgres", "-c", sql, "postgres")
@@ -49,7 +48,7 @@ func (c *Cluster) Psql(node, sql string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Console runs a command in a node's SQL console, with psql as the user whom the node's data belong to.
+// Console runs a command in a node's SQL console, using psql as the owner of the data directory.
 func (c *Cluster) Console(node, command string) string {
 	c.t.Helper()
 	cmd := c.asOwner(node, "psql", "-XAtw", "-h", filepath.Join(c.StateDir(node), "sql"), "-p", "5432", "-U", "me", "-c", command, "ram")
@@ -72,8 +71,8 @@ func (c *Cluster) AdvanceXID(node string, next uint32) {
 	}
 }
 
-// SingleUser runs a statement on a data directory beside that of a node, without a server, and returns what
-// PostgreSQL prints.
+// SingleUser runs a statement in single-user mode on dir, as the owner of a node's data directory, and returns the
+// output.
 func (c *Cluster) SingleUser(node, dir, sql string) string {
 	c.t.Helper()
 	cmd := c.asOwner(node, "postgres", "--single", "-D", dir, "postgres")
@@ -85,7 +84,7 @@ func (c *Cluster) SingleUser(node, dir, sql string) string {
 	return string(out)
 }
 
-// asOwner is a run of one of PostgreSQL's programs as the user whom a node's data belong to.
+// asOwner returns a command that runs a PostgreSQL program as the owner of a node's data directory.
 func (c *Cluster) asOwner(node, program string, args ...string) *exec.Cmd {
 	c.t.Helper()
 	info, err := os.Stat(c.DataDir(node))
@@ -93,7 +92,7 @@ func (c *Cluster) asOwner(node, program string, args ...string) *exec.Cmd {
 	owner := info.Sys().(*syscall.Stat_t)
 	cmd := exec.Command(c.program(program), args...)
 	cmd.Dir = "/"
-	cmd.Env = append(Environment(), "HOME=/") // that of root is closed to others, and libpq looks for certificates there
+	cmd.Env = append(Environment(), "HOME=/") // libpq searches HOME for certificates, and root's is unreadable
 	if os.Geteuid() == 0 {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
 	}
@@ -107,7 +106,7 @@ func (c *Cluster) program(name string) string {
 	return path
 }
 
-// Program is the path of one of PostgreSQL's programs.
+// Program returns the path of a PostgreSQL program, or an error if it is not installed.
 func Program(name string) (string, error) {
 	major, err := postgres()
 	if err != nil {
@@ -123,8 +122,7 @@ func Program(name string) (string, error) {
 	return exec.LookPath(name)
 }
 
-// ReceiveWAL has somebody's pg_receivewal of an application name stream from a node, and
-// flush and confirm what it gets, until stop is called.
+// ReceiveWAL runs "pg_receivewal --synchronous" against a node with the given application name, until stop is called.
 func (c *Cluster) ReceiveWAL(node, application string) (stop func()) {
 	c.t.Helper()
 	config := c.Connect(node).Config()
@@ -144,15 +142,15 @@ func (c *Cluster) ReceiveWAL(node, application string) (stop func()) {
 	return stop
 }
 
-// RamdStart runs ramd start on a node's directory where it is expected to end by
-// itself, and returns what it left. It is killed when it does not end.
+// RamdStart runs "ramd start" on a node when it is expected to exit, and returns the result. The process is killed
+// after Timeout.
 func (c *Cluster) RamdStart(node string, flags ...string) Result {
 	c.t.Helper()
 	cmd := c.ramd(node, append([]string{"start", "--data-dir", c.StateDir(node)}, flags...)...)
 	return run(cmd, c.starter(node), Patience)
 }
 
-// Postmaster is the number of a node's postmaster; zero when none runs.
+// Postmaster returns the PID of a node's postmaster, or zero if it is not running.
 func (c *Cluster) Postmaster(node string) int {
 	text, err := os.ReadFile(filepath.Join(c.DataDir(node), "postmaster.pid"))
 	if err != nil {
@@ -166,7 +164,7 @@ func (c *Cluster) Postmaster(node string) int {
 	return pid
 }
 
-// SystemID is the system identifier of a node's data.
+// SystemID returns the system identifier of a node's data directory.
 func (c *Cluster) SystemID(node string) string {
 	c.t.Helper()
 	out, err := c.asOwner(node, "pg_controldata", c.DataDir(node)).Output()
@@ -194,7 +192,7 @@ func (c *Cluster) PutFirst(node, file, text string) {
 	c.Edit(node, file, text+before)
 }
 
-// ReadData reads a file of a node's data directory; empty when it is not there.
+// ReadData returns the contents of a file in a node's data directory, or "" if it does not exist.
 func (c *Cluster) ReadData(node, file string) string {
 	c.t.Helper()
 	text, err := os.ReadFile(filepath.Join(c.DataDir(node), file))
@@ -204,7 +202,7 @@ func (c *Cluster) ReadData(node, file string) string {
 	return string(text)
 }
 
-// CtlOK is Ctl for a command that has to succeed. It returns what was printed.
+// CtlOK is like Ctl, but fails the test unless the command succeeds. It returns the standard output.
 func (c *Cluster) CtlOK(args ...string) string {
 	c.t.Helper()
 	r := c.Ctl(args...)
@@ -214,8 +212,7 @@ func (c *Cluster) CtlOK(args ...string) string {
 	return r.Stdout
 }
 
-// Begin starts a statement on a node in a session of its own and does not wait for
-// it. What it ends with comes from the channel.
+// Begin starts a statement in a new session on a node, without waiting. The channel receives its result.
 func (c *Cluster) Begin(node, sql string) <-chan error {
 	c.t.Helper()
 	conn := c.Connect(node)
@@ -229,7 +226,7 @@ func (c *Cluster) Begin(node, sql string) <-chan error {
 	return ended
 }
 
-// StartedAt is when each node's server was started, by its own word.
+// StartedAt returns pg_postmaster_start_time() of each node.
 func (c *Cluster) StartedAt(nodes ...string) map[string]time.Time {
 	c.t.Helper()
 	started := make(map[string]time.Time, len(nodes))
@@ -243,7 +240,7 @@ func (c *Cluster) StartedAt(nodes ...string) map[string]time.Time {
 	return started
 }
 
-// Serials are the assignments of all nodes, by the leader's record.
+// Serials returns the assignment serial of each node, from the leader's cluster state.
 func (c *Cluster) Serials() map[string]uint64 {
 	c.t.Helper()
 	var file struct {
@@ -257,13 +254,13 @@ func (c *Cluster) Serials() map[string]uint64 {
 	return serials
 }
 
-// Since are the events after one that was numbered seq.
+// Since returns the events with a sequence number greater than seq.
 func (c *Cluster) Since(seq uint64) []state.Event {
 	events := c.Events()
 	return slices.DeleteFunc(events, func(e state.Event) bool { return e.Seq <= seq })
 }
 
-// LastEvent is the number of the latest event; zero when there is none.
+// LastEvent returns the sequence number of the latest event, or zero if there is none.
 func (c *Cluster) LastEvent() uint64 {
 	events := c.Events()
 	if len(events) == 0 {
@@ -272,8 +269,8 @@ func (c *Cluster) LastEvent() uint64 {
 	return events[len(events)-1].Seq
 }
 
-// AwaitEvent waits for an event after seq that has a reason and, in its node, message
-// or reason, all of the parts.
+// AwaitEvent waits for an event after seq that has a reason, and whose node, message and reason together contain all of
+// parts.
 func (c *Cluster) AwaitEvent(seq uint64, parts ...string) state.Event {
 	c.t.Helper()
 	var found state.Event
@@ -290,8 +287,7 @@ func (c *Cluster) AwaitEvent(seq uint64, parts ...string) state.Event {
 	return found
 }
 
-// CopyByHand makes a standby's data directory of one node from another one, as somebody does who does not
-// know ram.
+// CopyByHand clones one node's data directory to another with pg_basebackup, bypassing ram.
 func (c *Cluster) CopyByHand(from, to string) {
 	c.t.Helper()
 	c.copyByHand(from, to, pg.Conninfo{"user": state.ReplicationRole, "passfile": filepath.Join(c.StateDir(from), "run", "password")})
@@ -312,18 +308,18 @@ func (c *Cluster) copyByHand(from, to string, source pg.Conninfo, args ...string
 	}
 }
 
-// Snapshot copies the data directory of one node to another one, as a snapshot of its disk has it: the server runs, and knows
-// nothing of it.
+// Snapshot copies the data directory of a running server to another node, as a disk snapshot would. The server's
+// processes are suspended during the copy.
 func (c *Cluster) Snapshot(from, to string) {
 	c.t.Helper()
 	c.must(os.MkdirAll(c.StateDir(to), 0o755))
 	postmaster := c.Postmaster(from)
-	c.must(syscall.Kill(postmaster, syscall.SIGSTOP)) // from now on it starts no others
+	c.must(syscall.Kill(postmaster, syscall.SIGSTOP)) // prevents it from forking
 	defer func() { _ = syscall.Kill(postmaster, syscall.SIGCONT) }()
 	running, err := guard.Processes(c.DataDir(from))
 	c.must(err)
 	for _, p := range running {
-		_ = syscall.Kill(p.PID, syscall.SIGSTOP) // it may have ended
+		_ = syscall.Kill(p.PID, syscall.SIGSTOP) // it may have exited
 		defer func() { _ = syscall.Kill(p.PID, syscall.SIGCONT) }()
 	}
 	if out, err := exec.Command("cp", "-a", c.DataDir(from), c.DataDir(to)).CombinedOutput(); err != nil {
@@ -333,7 +329,7 @@ func (c *Cluster) Snapshot(from, to string) {
 
 const madeByHand = "made-by-hand"
 
-// Mark puts a file into the data directory of a node, which no copy of another node's data has.
+// Mark creates a marker file in a node's data directory. A clone from another node does not contain it.
 func (c *Cluster) Mark(node string) {
 	c.t.Helper()
 	mark := filepath.Join(c.DataDir(node), madeByHand)
@@ -341,7 +337,7 @@ func (c *Cluster) Mark(node string) {
 	c.GiveToOwner(node, mark)
 }
 
-// CheckMark checks that a node still has the data directory that Mark has marked.
+// CheckMark checks that a node still has the data directory marked by Mark.
 func (c *Cluster) CheckMark(node string) {
 	c.t.Helper()
 	if _, err := os.Stat(filepath.Join(c.DataDir(node), madeByHand)); err != nil {

@@ -17,44 +17,44 @@ import (
 	"time"
 )
 
-// Patience is how long the helpers wait for what must happen. It says nothing
-// about how fast things are: the machine may be busy with anything.
+// Timeout limits how long the helpers wait for a condition. It is not a performance target: the machine may be heavily
+// loaded.
 const Patience = 3 * time.Minute
 
-// Cluster is the ramd processes of one test, their PostgreSQL servers and their
-// files. Its methods are called from the test's goroutine, and fail the test.
+// Cluster is the ramd processes, PostgreSQL servers and files of one test. Its methods must be called from the test's
+// goroutine, and fail the test on error.
 type Cluster struct {
 	t     testing.TB
 	dir   string
 	block block
-	hosts []string // names of nodes in the order of their addresses
-	spec  string   // what Start gives to nodes that have no file yet
+	hosts []string // node names, in address order
+	spec  string   // written by Start for nodes without a spec file
 	nodes map[string]*node
 	http  *http.Client
-	rows  int      // written by Write
-	env   []string // of every ramd, beside that of the tests
+	rows  int      // the number of rows inserted by Write
+	env   []string // additional environment of every ramd
 	// inherited replaces the placeholders in specs.
 	inherited *strings.Replacer
 	// programs is the directory of ramd and ramctrl.
 	programs string
-	// release gives up the lock on dir.
+	// release unlocks dir.
 	release func()
 
 	network     Network
-	remote      bool                // network is that of NewOn
+	remote      bool                // created by NewOn
 	credentials *Credentials        // cached if remote
-	dataDirs    map[string]string   // of SetDataDir
-	flags       map[string][]string // of SetFlags
+	dataDirs    map[string]string   // set by SetDataDir
+	flags       map[string][]string // set by SetFlags
 }
 
-// node is one host: what is there of it stays when its ramd is gone.
+// node is the most recent ramd process of a host. It remains after the process has exited.
 type node struct {
 	name string
 	cmd  *exec.Cmd // nil before the first start
-	// ended is closed when cmd has been waited for; err is set before.
+	// ended is closed after cmd has exited and err is set.
 	ended chan struct{}
 	err   error
-	// meant is set when the end of the process was asked for.
+	// exitExpected is set once the test expects the process to exit.
 	meant bool
 }
 
@@ -70,8 +70,8 @@ func (n *node) runs() bool {
 	}
 }
 
-// New makes a cluster that starts with the spec; no process runs yet. It waits
-// for its turn.
+// New returns a cluster with an initial spec and no running processes. It blocks while the maximum number of clusters
+// is in use.
 func New(t testing.TB, spec string) *Cluster {
 	t.Helper()
 	needs(t)
@@ -80,8 +80,7 @@ func New(t testing.TB, spec string) *Cluster {
 	return start(t, spec)
 }
 
-// NewIdle is New for a test that mostly waits for the time to pass, beside those whose
-// turn it is.
+// NewIdle is like New, but does not count against the maximum number of clusters. It is for tests that mostly wait.
 func NewIdle(t testing.TB, spec string) *Cluster {
 	t.Helper()
 	needs(t)
@@ -128,19 +127,19 @@ func start(t testing.TB, spec string) *Cluster {
 	return c
 }
 
-// HostFile is the file in a directory that AllowFiles writes.
+// HostFile returns the path of the host file that AllowFiles writes in dir.
 func HostFile(dir string) string { return filepath.Join(dir, "host.hcl") }
 
-// AllowFiles writes what a spec may ask of the hosts: the files of tests are in no usual place.
+// AllowFiles writes a host file that permits specs to use the nonstandard paths of tests.
 func AllowFiles(dir string) error {
 	const text = "bin_dirs = [%q]\ndata_dirs = [%q]\nbackup_dirs = [%[2]q]\nkey_files = [%[2]q]\ncommands = [%[2]q]\n"
 	return os.WriteFile(HostFile(dir), fmt.Appendf(nil, text, cmp.Or(binDir(), "/usr"), os.TempDir()), 0o644)
 }
 
-// Dir is everything of a node: ramd's data directory, with its PostgreSQL in it.
+// Dir returns the directory that holds all files of a node.
 func (c *Cluster) Dir(node string) string { return filepath.Join(c.dir, node) }
 
-// DataDir is PostgreSQL's data directory: the default one, or that of SetDataDir.
+// DataDir returns a node's PostgreSQL data directory: the default, or the one set by SetDataDir.
 func (c *Cluster) DataDir(node string) string {
 	return cmp.Or(c.dataDirs[node], filepath.Join(c.StateDir(node), "postgres"))
 }
@@ -148,21 +147,21 @@ func (c *Cluster) DataDir(node string) string {
 // SetDataDir records that the spec gives a node another data_dir.
 func (c *Cluster) SetDataDir(node, dir string) { c.dataDirs[node] = dir }
 
-// StateDir is ramd's --data-dir.
+// StateDir returns ramd's --data-dir.
 func (c *Cluster) StateDir(node string) string { return filepath.Join(c.Dir(node), "state") }
 
-// SpecFile is the spec that the node's ramd is started with.
+// SpecFile returns the path of the spec with which a node's ramd starts.
 func (c *Cluster) SpecFile(node string) string { return filepath.Join(c.Dir(node), "cluster.hcl") }
 
-// LogFile is what the node's ramd has written.
+// LogFile returns the path of the log of a node's ramd.
 func (c *Cluster) LogFile(node string) string { return filepath.Join(c.Dir(node), "ramd.log") }
 
-// TokenFile is the admin token as a node has it.
+// TokenFile returns the path of a node's admin token.
 func (c *Cluster) TokenFile(node string) string {
 	return filepath.Join(c.StateDir(node), "admin.token")
 }
 
-// Host is the address of a node, Addr that of its API.
+// Host returns the IP address of a node, allocating one on first use.
 func (c *Cluster) Host(node string) string {
 	if !slices.Contains(c.hosts, node) {
 		c.hosts = append(c.hosts, node)
@@ -170,18 +169,18 @@ func (c *Cluster) Host(node string) string {
 	return c.network.Addr(node)
 }
 
-// MoveHost gives a node another address from now on.
+// MoveHost assigns a new address to a node.
 func (c *Cluster) MoveHost(node string) {
 	c.hosts[slices.Index(c.hosts, node)] += " (former address)"
 	c.hosts = append(c.hosts, node)
 }
 
-// Addr is the host:port of a node's API.
+// Addr returns the host:port of a node's API.
 func (c *Cluster) Addr(node string) string { return c.Host(node) + ":8080" }
 
 var hostName = regexp.MustCompile(`"@([a-z0-9_-]+)"`)
 
-// Text is a spec with addresses in the place of "@name".
+// Text returns spec with each "@name" replaced by that node's address.
 func (c *Cluster) Text(spec string) string {
 	spec = c.inherited.Replace(spec)
 	return hostName.ReplaceAllStringFunc(spec, func(s string) string {
@@ -189,7 +188,7 @@ func (c *Cluster) Text(spec string) string {
 	})
 }
 
-// SetSpec makes a spec the one that Start writes for nodes without a file.
+// SetSpec sets the spec that Start writes for nodes without a spec file.
 func (c *Cluster) SetSpec(spec string) { c.spec = c.Text(spec) }
 
 // WriteSpec writes the spec file of one node.
@@ -199,7 +198,6 @@ func (c *Cluster) WriteSpec(node, spec string) {
 	c.must(os.WriteFile(c.SpecFile(node), []byte(c.Text(spec)), 0o644))
 }
 
-// must fails the test on an error.
 func (c *Cluster) must(err error) {
 	c.t.Helper()
 	if err != nil {
@@ -207,8 +205,7 @@ func (c *Cluster) must(err error) {
 	}
 }
 
-// Start starts the ramd of each node with its spec file; it does not wait for
-// anything.
+// Start starts the ramd of each node with its spec file. It does not wait for readiness.
 func (c *Cluster) Start(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
@@ -216,10 +213,10 @@ func (c *Cluster) Start(names ...string) {
 	}
 }
 
-// SetFlags sets further flags with which Start starts the ramd of a node from now on.
+// SetFlags sets additional flags for subsequent starts of a node's ramd.
 func (c *Cluster) SetFlags(node string, flags ...string) { c.flags[node] = flags }
 
-// StartWith starts the ramd of one node with further flags. With --config, its spec file is not used.
+// StartWith starts a node's ramd with additional flags. With --config or --git-url, the spec file is not used.
 func (c *Cluster) StartWith(name string, flags ...string) {
 	c.t.Helper()
 	if c.nodes[name].runs() {
@@ -249,8 +246,8 @@ func (c *Cluster) StartWith(name string, flags ...string) {
 	}()
 }
 
-// ramd is a command of a node's own ramd: a name of the program in the node's
-// directory, so that the guards that it starts can be told from those of others.
+// ramd returns a command that runs a hard link to ramd in the node's directory, so that the guards of different nodes
+// can be distinguished.
 func (c *Cluster) ramd(name string, args ...string) *exec.Cmd {
 	c.t.Helper()
 	program := filepath.Join(c.Dir(name), "ramd")
@@ -264,7 +261,7 @@ func (c *Cluster) ramd(name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Environment is that of the tests without what would change how ram behaves.
+// Environment returns the test's environment without the variables that affect ram or PostgreSQL, plus add.
 func Environment(add ...string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "RAM_") || strings.HasPrefix(v, "RAMD_") || strings.HasPrefix(v, "PG") || strings.HasPrefix(v, "GOGC=")
@@ -272,8 +269,7 @@ func Environment(add ...string) []string {
 	return append(env, add...)
 }
 
-// Ramd runs another command of a node's ramd, such as "info", on its data
-// directory, and returns what it printed.
+// Ramd runs a ramd subcommand, such as "info", on a node's state directory.
 func (c *Cluster) Ramd(name string, args ...string) Result {
 	c.t.Helper()
 	return run(c.ramd(name, append(args, "--data-dir", c.StateDir(name))...), c.starter(name), 0)
@@ -284,7 +280,7 @@ func (c *Cluster) starter(node string) func(*exec.Cmd) error {
 	return func(cmd *exec.Cmd) error { return c.network.Start(node, cmd) }
 }
 
-// Running are the nodes whose ramd runs, sorted.
+// Running returns the sorted names of the nodes whose ramd is running.
 func (c *Cluster) Running() []string {
 	var names []string
 	for name, n := range c.nodes {
@@ -296,13 +292,13 @@ func (c *Cluster) Running() []string {
 	return names
 }
 
-// Kill9 kills the ramd of each node with SIGKILL. PostgreSQL goes on.
+// Kill9 kills the ramd of each node with SIGKILL. PostgreSQL keeps running.
 func (c *Cluster) Kill9(names ...string) {
 	c.t.Helper()
 	c.signal(syscall.SIGKILL, names...)
 }
 
-// Stop ends the ramd of each node with SIGTERM. PostgreSQL goes on.
+// Stop stops the ramd of each node with SIGTERM. PostgreSQL keeps running.
 func (c *Cluster) Stop(names ...string) {
 	c.t.Helper()
 	c.signal(syscall.SIGTERM, names...)
@@ -339,7 +335,7 @@ func (c *Cluster) StopPostgres(name string) Result {
 	return r
 }
 
-// AwaitEnd waits until the ramd of a node has ended, and returns its exit code.
+// AwaitEnd waits for a node's ramd to exit, and returns its exit code.
 func (c *Cluster) AwaitEnd(name string) int {
 	c.t.Helper()
 	n := c.nodes[name]
@@ -352,7 +348,7 @@ func (c *Cluster) AwaitEnd(name string) int {
 	return n.cmd.ProcessState.ExitCode()
 }
 
-// goroutines has a ramd that hangs write where it hangs, and ends it.
+// goroutines aborts a hung ramd and returns its goroutine dump.
 func (c *Cluster) goroutines(n *node) string {
 	_ = n.cmd.Process.Signal(syscall.SIGABRT)
 	select {
@@ -364,8 +360,7 @@ func (c *Cluster) goroutines(n *node) string {
 	return Tail(c.LogFile(n.name), 200)
 }
 
-// Until waits for a claim to become true, and fails the test with a picture of
-// the cluster when it does not.
+// Until polls holds until it returns true. After timeout it fails the test with claim and a dump of the cluster.
 func (c *Cluster) Until(claim string, timeout time.Duration, holds func() bool) {
 	c.t.Helper()
 	deadline := time.Now().Add(timeout)

@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dirPrefix begins the names of all directories that this package makes. It is
-// short, for the paths of sockets are.
+// dirPrefix is the name prefix of this package's directories. It is short because Unix socket paths are limited in
+// length.
 const dirPrefix = "ramt-"
 
-// MakeDir makes a directory with a name that begins with a prefix. It is locked until release
-// is called or this process ends, and PostgreSQL's user can pass through it.
+// MakeDir creates a temporary directory with the given name prefix that the PostgreSQL user can traverse. It stays
+// locked until release is called or the process exits.
 func MakeDir(prefix string) (dir string, release func(), err error) {
 	if dir, err = os.MkdirTemp("", prefix); err != nil {
 		return "", nil, err
@@ -32,14 +32,14 @@ func MakeDir(prefix string) (dir string, release func(), err error) {
 	return dir, func() { lock.Close() }, nil
 }
 
-// ClearLeftovers calls end with the directories that test runs which were killed have left: those
-// of MakeDir with a prefix, without the ones that are kept.
+// ClearLeftovers calls end for each directory with the given prefix that MakeDir created in a killed test run.
+// Directories marked by Keep are skipped.
 func ClearLeftovers(prefix string, end func(dir string)) {
 	dirs, _ := filepath.Glob(filepath.Join(os.TempDir(), prefix+"*"))
 	for _, dir := range dirs {
 		lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR, 0)
 		if err != nil {
-			continue // somebody else's, or just being made
+			continue // not ours, or still being created
 		}
 		_, err = os.Stat(filepath.Join(dir, keptFile))
 		if err != nil && unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
@@ -49,11 +49,11 @@ func ClearLeftovers(prefix string, end func(dir string)) {
 	}
 }
 
-// keptFile marks directories that are kept for somebody to look at.
+// keptFile marks a directory that is kept for inspection.
 const keptFile = "kept"
 
-// Keep preserves the logs and specs in a directory of MakeDir, and removes the other files unless
-// RAM_TEST_KEEP is set.
+// Keep preserves the logs and specs in a directory created by MakeDir, and removes the other files unless RAM_TEST_KEEP
+// is set.
 func Keep(dir string) {
 	if os.Getenv("RAM_TEST_KEEP") == "" {
 		UnmountBelow(dir)
@@ -76,7 +76,7 @@ func prune(dir string) {
 	_ = os.Remove(dir) // fails unless it is empty
 }
 
-// Tail is the last lines of a file.
+// Tail returns the last n lines of a file, or the text of the read error.
 func Tail(path string, n int) string {
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -15,10 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What happens to the disks of nodes.
+// This file contains disk faults.
 
-// WipeRamd removes what a stopped ramd keeps for itself, but for a data directory
-// of PostgreSQL inside.
+// WipeRamd removes the state of a stopped ramd, except for a PostgreSQL data directory within it.
 func (c *Cluster) WipeRamd(name string) {
 	c.t.Helper()
 	if c.nodes[name].runs() {
@@ -33,14 +32,13 @@ func (c *Cluster) WipeRamd(name string) {
 	}
 }
 
-// WipeData removes a data directory of PostgreSQL that no process works in.
+// WipeData removes a node's PostgreSQL data directory, which must not be in use.
 func (c *Cluster) WipeData(name string) {
 	c.t.Helper()
 	c.must(os.RemoveAll(c.DataDir(name)))
 }
 
-// InitForeign makes a data directory of another PostgreSQL cluster in the place of
-// a node's own, where there must be none.
+// InitForeign runs initdb to create an unrelated cluster at a node's data directory path, which must not exist.
 func (c *Cluster) InitForeign(name string) {
 	c.t.Helper()
 	cmd := exec.Command(c.program("initdb"), "-D", c.DataDir(name), "-N", "-A", "trust", "--locale=C", "-U", "postgres")
@@ -62,15 +60,14 @@ func (c *Cluster) InitForeign(name string) {
 	}
 }
 
-// GiveSmallDisk gives a node that was never started a disk of its own, in memory, for everything that it has. Only root
-// can do that.
+// GiveSmallDisk mounts a 256 MB tmpfs on the state directory of a node that has never started. It requires root.
 func (c *Cluster) GiveSmallDisk(name string) {
 	c.t.Helper()
 	c.must(os.MkdirAll(c.StateDir(name), 0o755))
 	c.must(unix.Mount("ram-test", c.StateDir(name), "tmpfs", 0, "size=256m,mode=0755"))
 }
 
-// FillDisk writes a file until its disk has no room left.
+// FillDisk writes to path until its file system is full. It returns any error other than ENOSPC.
 func FillDisk(path string) error {
 	file, err := os.Create(path)
 	if err != nil {
@@ -89,7 +86,7 @@ func FillDisk(path string) error {
 	return err
 }
 
-// UnmountBelow takes away what is mounted below a directory.
+// UnmountBelow unmounts all file systems below dir.
 func UnmountBelow(dir string) {
 	mounts, _ := procfs.GetMounts()
 	for _, mount := range slices.Backward(mounts) {

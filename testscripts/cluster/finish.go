@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// KillTree kills everything of the nodes at one moment, as a power cut does: ramd,
-// guard, PostgreSQL, and whatever they were running.
+// KillTree simulates a power failure: it kills all processes of the nodes at once, including ramd, the guard and
+// PostgreSQL.
 func (c *Cluster) KillTree(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
@@ -28,7 +28,7 @@ func (c *Cluster) KillTree(names ...string) {
 	c.CheckNoProcess(names...)
 }
 
-// finish ends everything and looks at what is left.
+// finish stops the cluster, checks for leftovers, and removes its files.
 func (c *Cluster) finish() {
 	defer c.release()
 	if !c.t.Failed() {
@@ -50,8 +50,8 @@ func (c *Cluster) finish() {
 	}
 }
 
-// endInOrder stops every node that runs with ramd stop --postgres, after which no
-// process of it may be left. What runs without ramd is killed.
+// endInOrder runs "ramd stop --postgres" on every running node, and checks that no process remains. The processes of
+// nodes without a running ramd are killed.
 func (c *Cluster) endInOrder() {
 	var stopping sync.WaitGroup
 	for _, name := range c.Running() {
@@ -84,7 +84,7 @@ func (c *Cluster) endInOrder() {
 
 var crashed = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE)`)
 
-// checkLogs looks for ramds that crashed, raced, or ended without being asked.
+// checkLogs fails the test if a ramd crashed, reported a data race, or exited unexpectedly.
 func (c *Cluster) checkLogs() {
 	for name, n := range c.nodes {
 		if !n.meant && !n.runs() {

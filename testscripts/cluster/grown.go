@@ -15,9 +15,9 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Servers that have been in use for years have more than initdb gives them. These need GiveHomes.
+// This file creates customized servers, like those that have been in production for years. It requires GiveHomes.
 
-// InitGrown is InitOutside for a server with a tablespace named disk, pg_wal as a link, a certificate, and more lines in
+// InitGrown is like InitOutside, but adds a tablespace named disk, a symlinked pg_wal, a certificate, and settings in
 // postgresql.conf.
 func (c *Cluster) InitGrown(node, settings string) {
 	c.t.Helper()
@@ -35,8 +35,8 @@ func (c *Cluster) InitGrown(node, settings string) {
 	c.SQLOutside(node, "postgres", "CREATE TABLESPACE disk OWNER app LOCATION '"+c.inHome(node, "disk")+"'")
 }
 
-// CopyGrown is CopyOutside for a server of InitGrown, or for a copy of one. Its upstream knows it by the name of its node. The
-// settings are for postgresql.auto.conf.
+// CopyGrown is like CopyOutside for a server created by InitGrown or CopyGrown. The standby's application_name is its
+// node name. settings is appended to postgresql.auto.conf.
 func (c *Cluster) CopyGrown(from, to, settings string) {
 	c.t.Helper()
 	c.copyByHand(from, to, pg.Conninfo{"user": "postgres", "application_name": to}, "-C", "-S", "hand_"+to, "--no-sync",
@@ -48,7 +48,7 @@ func (c *Cluster) CopyGrown(from, to, settings string) {
 
 func (c *Cluster) inHome(node, name string) string { return filepath.Join(c.Home(node), name) }
 
-// giveCertificate writes a certificate for the address of a node and its key to where PostgreSQL looks for them. They are read-only.
+// giveCertificate writes a read-only certificate and key for a node's address to PostgreSQL's default paths.
 func (c *Cluster) giveCertificate(node string) {
 	c.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -66,8 +66,8 @@ func (c *Cluster) giveCertificate(node string) {
 	}
 }
 
-// ReceiveOutside has somebody's pg_receivewal stream from a server of InitGrown through a slot, until stop is called. It connects
-// again after a restart.
+// ReceiveOutside runs pg_receivewal with a slot against a server created by InitGrown, until stop is called. It
+// reconnects after a server restart.
 func (c *Cluster) ReceiveOutside(node, slot string) (stop func()) {
 	c.t.Helper()
 	c.SQLOutside(node, "postgres", "SELECT pg_create_physical_replication_slot('"+slot+"', true)")

@@ -34,10 +34,10 @@ type Network interface {
 	Kill(nodes ...string) error
 }
 
-// NewOn is NewIdle for a cluster on the hosts of a network, which must outlive the cluster's cleanup.
+// NewOn is like NewIdle, but runs the cluster on the hosts of network, which must outlive the cluster's cleanup.
 //
 // Such hosts may be partitioned or frozen, so Status queries all nodes concurrently, Credentials are fetched only once,
-// and ramctrl is killed after Patience. The API is reached over TLS, because ramd rejects a token in clear text unless
+// and ramctrl is killed after Timeout. The API is reached over TLS, because ramd rejects a token in clear text unless
 // it comes from a loopback address.
 func NewOn(t testing.TB, network Network, spec string) *Cluster {
 	t.Helper()

@@ -14,10 +14,10 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// What runs on the hosts before somebody uses ram.
+// This file creates unmanaged servers, which exist before ram is deployed.
 
-// GiveHomes has the data of nodes be in a directory of PostgreSQL's user, as they are in /var/lib/postgresql. Root does less there than
-// in ramd's own directory. Only root can call it.
+// GiveHomes puts the data directories of nodes in a directory owned by the PostgreSQL user, like /var/lib/postgresql.
+// It requires root.
 func (c *Cluster) GiveHomes(nodes ...string) {
 	c.t.Helper()
 	as, err := sysuser.LookUp("postgres")
@@ -29,11 +29,11 @@ func (c *Cluster) GiveHomes(nodes ...string) {
 	}
 }
 
-// Home is the directory of GiveHomes.
+// Home returns the directory that GiveHomes creates for a node.
 func (c *Cluster) Home(node string) string { return filepath.Join(c.Dir(node), "home") }
 
-// Import returns the spec that ramctrl import prints for servers, which it finds in the order of nodes. The nodes get these names,
-// and as much patience as those of a Spec.
+// Import returns the spec that "ramctrl import" generates, with the nodes renamed to nodes in order of discovery, and
+// with the failover timeouts of a Spec.
 func (c *Cluster) Import(conninfo string, nodes ...string) string {
 	c.t.Helper()
 	imported := c.CtlOK("import", conninfo, "--name", Name)
@@ -43,8 +43,8 @@ func (c *Cluster) Import(conninfo string, nodes ...string) string {
 	return strings.Replace(imported, "  bootstrap {", failoverBlock("")+"  bootstrap {", 1)
 }
 
-// InitOutside makes the data of a node with initdb and starts its server, as somebody does who does not know ram. Everybody may
-// log in on the hosts.
+// InitOutside creates a node's data directory with initdb and starts its server, without ram. Loopback connections use
+// trust authentication.
 func (c *Cluster) InitOutside(node string) {
 	c.t.Helper()
 	c.InitForeign(node)
@@ -56,20 +56,20 @@ func (c *Cluster) InitOutside(node string) {
 
 const trustHosts = "host all all 127.0.0.0/8 trust\nhost replication all 127.0.0.0/8 trust\n"
 
-// CopyOutside makes a standby with a slot from a server that is not ram's, and starts it.
+// CopyOutside clones a standby with a replication slot from an unmanaged server, and starts it.
 func (c *Cluster) CopyOutside(from, to string) {
 	c.t.Helper()
 	c.copyByHand(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "hand_"+to)
 	c.StartOutside(to)
 }
 
-// StartOutside starts the server on a node's data without ram.
+// StartOutside starts a server on a node's data directory, without ram.
 func (c *Cluster) StartOutside(node string) {
 	c.t.Helper()
 	c.startOutsideAt(node, c.Host(node))
 }
 
-// LeaveNetwork restarts a server that is not ram's so that it listens on its socket only.
+// LeaveNetwork restarts an unmanaged server so that it listens only on its Unix socket.
 func (c *Cluster) LeaveNetwork(node string) {
 	c.t.Helper()
 	c.PgCtl(node, "stop", "-w", "-m", "fast")
@@ -82,7 +82,7 @@ func (c *Cluster) startOutsideAt(node, addresses string) {
 	c.PgCtl(node, "start", "-w", "-l", filepath.Join(dir, "log"), "-o", "-c listen_addresses="+addresses+" -c unix_socket_directories="+dir)
 }
 
-// outsideDir is the directory for the socket and the log of a server that is not ram's.
+// outsideDir returns the directory for the socket and log of an unmanaged server.
 func (c *Cluster) outsideDir(node string) string {
 	c.t.Helper()
 	dir := filepath.Join(c.Dir(node), "outside")
@@ -91,7 +91,7 @@ func (c *Cluster) outsideDir(node string) string {
 	return dir
 }
 
-// GiveToOwner gives a file to the user whom a node's data belong to.
+// GiveToOwner changes the owner of path to that of a node's data directory.
 func (c *Cluster) GiveToOwner(node, path string) {
 	c.t.Helper()
 	info, err := os.Stat(c.DataDir(node))
@@ -100,13 +100,13 @@ func (c *Cluster) GiveToOwner(node, path string) {
 	c.must(os.Chown(path, int(owner.Uid), int(owner.Gid)))
 }
 
-// createApp creates the role app, as which applications log in.
+// createApp creates the login role app.
 func (c *Cluster) createApp(node string) {
 	c.t.Helper()
 	c.SQLOutside(node, "postgres", "CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app")
 }
 
-// SQLOutside runs statements as a role of a server that is not ram's, and returns the lines that come of them.
+// SQLOutside runs statements as role on an unmanaged server, and returns the output split at white space.
 func (c *Cluster) SQLOutside(node, role, sql string) []string {
 	c.t.Helper()
 	out, err := c.asOwner(node, "psql", "-XAtqw", "-v", "ON_ERROR_STOP=1", "-h", c.outsideDir(node), "-U", role, "-c", sql, "postgres").CombinedOutput()
@@ -116,14 +116,14 @@ func (c *Cluster) SQLOutside(node, role, sql string) []string {
 	return strings.Fields(string(out))
 }
 
-// Where systemd runs, Debian's tools would start a server as a service, which ram refuses to take over while it is active.
+// Under systemd, Debian's tools would start the server as a service, and ram does not adopt an active service.
 const (
 	skipSystemd    = "_SYSTEMCTL_SKIP_REDIRECT"
 	outsideSystemd = skipSystemd + "=1"
 )
 
-// CreateDebian makes and starts the server of a node with Debian's tools, which only root can do. It returns the directory of its
-// configuration.
+// CreateDebian creates and starts a node's server with Debian's tools, and returns its configuration directory. It
+// requires root.
 func (c *Cluster) CreateDebian(node string) string {
 	c.t.Helper()
 	etc := c.configureDebian(node)
@@ -132,7 +132,7 @@ func (c *Cluster) CreateDebian(node string) string {
 	return etc
 }
 
-// CopyDebian is CreateDebian for a standby with a slot. Its data are replaced by those of pg_basebackup.
+// CopyDebian is like CreateDebian, but replaces the data directory with a pg_basebackup clone that uses a slot.
 func (c *Cluster) CopyDebian(from, to string) string {
 	c.t.Helper()
 	etc := c.configureDebian(to)
@@ -159,7 +159,7 @@ func (c *Cluster) configureDebian(node string) (etc string) {
 	hba := filepath.Join(etc, "pg_hba.conf")
 	debians, err := os.ReadFile(hba)
 	c.must(err)
-	c.must(os.WriteFile(hba, append([]byte(trustHosts), debians...), 0o640)) // the owner stays
+	c.must(os.WriteFile(hba, append([]byte(trustHosts), debians...), 0o640)) // preserves the owner
 	c.must(appendTo(filepath.Join(etc, "postgresql.conf"), "listen_addresses = '"+c.Host(node)+"'\nexternal_pid_file = '"+pidFile+"'\n"))
 	c.must(os.WriteFile(filepath.Join(etc, "conf.d", "memory.conf"), []byte("shared_buffers = '16MB'\nwork_mem = '7MB'\n"), 0o644))
 	return etc

@@ -5,8 +5,8 @@ import "testing"
 // T returns the test that the cluster reports failures to: the subtest while a Part runs.
 func (c *Cluster) T() testing.TB { return c.t }
 
-// Part runs one part of a test on a cluster that several parts share, as a subtest.
-// A part that fails ends the test: the next ones count on a cluster in order.
+// Part runs part as a subtest on the shared cluster. A failure stops the whole test, because later parts depend on a
+// healthy cluster.
 func (c *Cluster) Part(name string, part func(t *testing.T)) {
 	c.t.Helper()
 	whole, ok := c.t.(*testing.T)

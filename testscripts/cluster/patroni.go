@@ -19,18 +19,18 @@ import (
 	"time"
 )
 
-// Patroni is a cluster that Patroni runs on the hosts of a test, with an etcd of its own. Nobody has heard of ram there.
+// Patroni is a Patroni cluster with its own etcd, running on the hosts of a test without ram.
 type Patroni struct {
 	c      *Cluster
 	etcd   string // host:port
 	dir    string
-	leader string // the first one
-	// processes are those of Patroni, by node.
+	leader string // the initial leader
+	// processes holds the Patroni process of each node.
 	processes map[string]*exec.Cmd
 }
 
-// patroniConfig is the configuration of one member. Its places are the name, the host, etcd's address, the directories of the data,
-// of the programs and of everything else.
+// patroniConfig is the configuration of one member. Its arguments are the name, the host, etcd's address, and the data,
+// binary, working and socket directories.
 const patroniConfig = `scope: test
 name: %[1]s
 restapi: {listen: "%[2]s:8008", connect_address: "%[2]s:8008"}
@@ -79,7 +79,7 @@ func NeedRoot(t testing.TB) {
 	}
 }
 
-// StartPatroni makes a cluster under Patroni. The first node is its leader.
+// StartPatroni creates a Patroni cluster whose leader is the first node.
 func (c *Cluster) StartPatroni(nodes ...string) *Patroni {
 	c.t.Helper()
 	NeedPrograms(c.t, "etcd", "patroni", "patronictl", "haproxy")
@@ -111,7 +111,7 @@ func (p *Patroni) startMember(node string) {
 	p.processes[node] = p.start(node, "patroni", p.File(node))
 }
 
-// proxyConfig is that of Patroni's documentation, with a place for the address.
+// proxyConfig is the HAProxy configuration from Patroni's documentation. Its argument is the bind address.
 const proxyConfig = `global
   maxconn 100
 defaults
@@ -128,7 +128,8 @@ listen primary
   default-server inter 3s fall 3 rise 2 on-marked-down shutdown-sessions
 `
 
-// StartProxy starts an HAProxy that leads clients to the primary, by the answers of Patroni's port. It returns its host and port.
+// StartProxy starts an HAProxy that routes clients to the primary, using health checks on Patroni's port. It returns
+// the proxy's host and port.
 func (p *Patroni) StartProxy(nodes ...string) (host, port string) {
 	p.c.t.Helper()
 	host, port = p.c.Host("proxy"), "5000"
@@ -146,10 +147,10 @@ func (p *Patroni) StartProxy(nodes ...string) (host, port string) {
 	return host, port
 }
 
-// File is the configuration of a member.
+// File returns the path of a member's configuration file.
 func (p *Patroni) File(node string) string { return filepath.Join(p.dir, node+".yml") }
 
-// makeDir makes a directory that belongs to PostgreSQL's system user.
+// makeDir creates a directory owned by the PostgreSQL system user.
 func (p *Patroni) makeDir(path string) {
 	p.c.t.Helper()
 	owner := p.owner()
@@ -167,7 +168,7 @@ func (p *Patroni) owner() *syscall.Credential {
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 }
 
-// start starts a program as PostgreSQL's system user. It ends with the test.
+// start starts a process as the PostgreSQL system user. It is killed when the test ends.
 func (p *Patroni) start(name, program string, args ...string) *exec.Cmd {
 	p.c.t.Helper()
 	log, err := os.Create(p.log(name))
@@ -195,7 +196,7 @@ func (p *Patroni) start(name, program string, args ...string) *exec.Cmd {
 
 func (p *Patroni) log(name string) string { return filepath.Join(p.dir, name+".log") }
 
-// Answers reports whether a health check on Patroni's port of a node succeeds.
+// Healthy reports whether a health check on Patroni's port of a node succeeds.
 func (p *Patroni) Answers(node, path string) bool {
 	code, _ := p.check(node, path)
 	return code == http.StatusOK
@@ -212,7 +213,7 @@ func (p *Patroni) check(node, path string) (int, error) {
 	return response.StatusCode, nil
 }
 
-// HealthHistory is what a load balancer has observed on Patroni's port of one node.
+// HealthHistory summarizes the health checks on Patroni's port of one node.
 type HealthHistory struct {
 	// Outages counts the runs of failed checks, and Longest is the longest time without a successful one.
 	Outages int
@@ -259,7 +260,7 @@ func (p *Patroni) WatchHealth(paths map[string]string) (end func() map[string]*H
 	return end
 }
 
-// Ctl runs patronictl, and returns what it printed.
+// Ctl runs patronictl and returns its output.
 func (p *Patroni) Ctl(node string, args ...string) string {
 	p.c.t.Helper()
 	cmd := exec.Command("patronictl", append([]string{"-c", p.File(node)}, args...)...)
@@ -271,7 +272,7 @@ func (p *Patroni) Ctl(node string, args ...string) string {
 	return string(out)
 }
 
-// Pause pauses Patroni, and waits until every member acts on it: patronictl gives up waiting after 3 s.
+// Pause pauses Patroni and waits until every member is paused, because patronictl waits for only 3 s.
 func (p *Patroni) Pause(node string) {
 	p.c.t.Helper()
 	p.Ctl(node, "pause", "--wait", "test")
@@ -283,16 +284,16 @@ func (p *Patroni) Pause(node string) {
 	}
 }
 
-// Runs reports whether the Patroni of a node runs.
+// Runs reports whether a node's Patroni is running.
 func (p *Patroni) Runs(node string) bool {
 	return syscall.Kill(p.processes[node].Process.Pid, 0) == nil
 }
 
-// printedCommand is a command that ramctrl release --to patroni prints, with its host.
+// printedCommand matches a host and a command in the output of "ramctrl release --to patroni".
 var printedCommand = regexp.MustCompile(`(?m)^   on (\S+):  (.+)$`)
 
-// TakeOver has Patroni take over the servers with the commands that ramctrl has printed, one after the other. What Debian's service
-// does is done without systemd, and each host has another file in the place of /etc/patroni/config.yml.
+// TakeOver hands the servers to Patroni by running the commands that ramctrl printed, in order. It emulates Debian's
+// service without systemd, and substitutes each node's file for /etc/patroni/config.yml.
 func (p *Patroni) TakeOver(printed string) {
 	p.c.t.Helper()
 	for _, found := range printedCommand.FindAllStringSubmatch(printed, -1) {
@@ -305,7 +306,7 @@ func (p *Patroni) TakeOver(printed string) {
 		run := func() string {
 			cmd := exec.Command("sh", "-c", command)
 			cmd.Env = append(Environment(), "LC_ALL=C.UTF-8", "HOME="+p.dir)
-			cmd.Stdin = strings.NewReader(Name + "\nYes I am aware\n" + p.leader + "\n") // the key of the former leader is there for a minute
+			cmd.Stdin = strings.NewReader(Name + "\nYes I am aware\n" + p.leader + "\n") // the old leader's key persists for a minute
 			out, err := cmd.CombinedOutput()
 			if err != nil {
 				p.c.t.Fatalf("%s: %v\n%s", command, err, out)

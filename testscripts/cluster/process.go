@@ -24,14 +24,13 @@ type Process struct {
 	Command string
 }
 
-// String is the process for messages.
+// String formats the process for failure messages.
 func (p Process) String() string {
 	return fmt.Sprintf("%d (child of %d, %s) %s", p.PID, p.Parent, p.State, p.Command)
 }
 
-// processesBelow finds every process that belongs to a directory: its program or
-// an argument is below it, it works in a data directory below it, or it descends
-// from one of those.
+// processesBelow returns the processes that belong to dir: those whose command line contains a path below it, those
+// that run in a data directory below it, and their descendants.
 func processesBelow(dir string) []Process {
 	all := processTable()
 	ours := map[int]bool{}
@@ -57,7 +56,7 @@ func processesBelow(dir string) []Process {
 	return slices.DeleteFunc(all, func(p Process) bool { return !ours[p.PID] || p.PID == os.Getpid() })
 }
 
-// dataDirs are the data directories below dir, those that are being built included.
+// dataDirs returns the data directories below dir, including incomplete ones.
 func dataDirs(dir string) []string {
 	var found []string
 	for depth := range 4 {
@@ -70,7 +69,7 @@ func dataDirs(dir string) []string {
 	return found
 }
 
-// processTable is all processes but zombies, by number.
+// processTable returns all processes except zombies.
 func processTable() []Process {
 	procs, _ := procfs.AllProcs()
 	var all []Process
@@ -100,9 +99,8 @@ func describe(proc procfs.Proc) (Process, bool) {
 	return Process{stat.PID, stat.PPID, stat.State, strings.TrimSpace(strings.Join(args, " "))}, true
 }
 
-// killBelow kills the processes of directories at one moment: they are all
-// stopped first, so that none reacts to the death of another. Their shared memory
-// goes with them, as it does when a host goes down.
+// killBelow kills the processes that belong to dirs. It suspends them all first, so that none reacts to another's exit,
+// and removes their shared memory, as a host crash would.
 func killBelow(dirs ...string) {
 	defer func() {
 		for _, dir := range dirs {
@@ -128,10 +126,10 @@ func killBelow(dirs ...string) {
 	}
 }
 
-// Processes are those of one node.
+// Processes returns the processes of a node.
 func (c *Cluster) Processes(node string) []Process { return c.network.Processes(node) }
 
-// FindProcess waits for a process of a node whose command line has all the parts.
+// FindProcess waits for a process of a node whose command line contains all of parts.
 func (c *Cluster) FindProcess(node string, parts ...string) Process {
 	c.t.Helper()
 	var found Process
@@ -147,7 +145,7 @@ func (c *Cluster) FindProcess(node string, parts ...string) Process {
 	return found
 }
 
-// CheckNoProcess fails the test when a node still has processes after a while.
+// CheckNoProcess fails the test if a node still has processes after Timeout.
 func (c *Cluster) CheckNoProcess(nodes ...string) {
 	c.t.Helper()
 	for _, node := range nodes {

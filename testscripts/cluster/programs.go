@@ -14,8 +14,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Main runs a package's tests and removes what they shared. TestMain exits with
-// what it returns.
+// Main runs a package's tests, removes their shared files, and returns the exit code for TestMain.
 func Main(m *testing.M) int {
 	defer func() {
 		if shared.dir != "" {
@@ -26,14 +25,13 @@ func Main(m *testing.M) int {
 	return m.Run()
 }
 
-// shared is what all clusters of a test binary have in common, made when the
-// first one asks for it.
+// shared is the state common to all clusters of a test binary. It is initialized on first use.
 var shared struct {
 	once    sync.Once
 	err     error
 	dir     string // holds ramd and ramctrl; empty before they are built
-	binDir  string // of linkTemplateBinDir
-	release func() // gives up the lock on dir
+	binDir  string // created by linkTemplateBinDir
+	release func() // unlocks dir
 	turn    chan struct{}
 }
 
@@ -56,15 +54,14 @@ func prepare() error {
 	return shared.err
 }
 
-// Programs is the directory of ramd and ramctrl, which are built when it is first asked for.
-// Main removes it.
+// Programs returns the directory of ramd and ramctrl, which are built on first use. It returns an error if the build
+// fails. Main removes the directory.
 func Programs() (dir string, err error) {
 	err = prepare()
 	return shared.dir, err
 }
 
-// build makes ramd and ramctrl with the go command of the tests, or takes those that
-// somebody has made.
+// build builds ramd and ramctrl, or copies them from RAM_TEST_PROGRAMS.
 func build() error {
 	dir, release, err := MakeDir(dirPrefix + "bin-")
 	if err != nil {
@@ -74,7 +71,7 @@ func build() error {
 	if made := os.Getenv("RAM_TEST_PROGRAMS"); made != "" {
 		return os.CopyFS(dir, os.DirFS(made))
 	}
-	args := []string{"build", "-buildvcs=false", "-ldflags=-w", "-o", dir + "/"} // it links faster without debugging information
+	args := []string{"build", "-buildvcs=false", "-ldflags=-w", "-o", dir + "/"} // -w speeds up linking
 	if raceEnabled {
 		args = append(args, "-race")
 	}
@@ -87,10 +84,10 @@ func build() error {
 
 const modulePath = "github.com/ramhq/ram"
 
-// binDir is where the tests find PostgreSQL's programs instead of the usual places; empty when RAM_TEST_BINDIR is not set.
+// binDir returns RAM_TEST_BINDIR, which overrides the location of PostgreSQL's programs.
 func binDir() string { return os.Getenv("RAM_TEST_BINDIR") }
 
-// postgres finds the PostgreSQL in binDir, or the newest that is installed.
+// postgres returns the major version of the PostgreSQL in binDir, or of the newest installed one.
 func postgres() (major int, err error) {
 	if binDir() != "" {
 		return versionOf(filepath.Join(binDir(), "postgres"))

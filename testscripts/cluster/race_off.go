@@ -2,5 +2,5 @@
 
 package cluster
 
-// raceEnabled says that the tests, and so ramd, have the race detector.
+// raceEnabled reports whether the tests, and hence ramd, are built with the race detector.
 const raceEnabled = false

@@ -9,17 +9,18 @@ import (
 	"syscall"
 )
 
-// Repmgr is a cluster that repmgr manages on the hosts of a test. Nobody has heard of ram there.
+// Repmgr is a repmgr cluster running on the hosts of a test without ram.
 type Repmgr struct {
 	c *Cluster
-	// dir has the configuration files and the logs. Its processes survive the loss of a node, as ramd has to end them.
+	// dir holds the configuration files and logs. It is outside the node directories, so killing a node does not kill
+	// repmgrd; ramd has to stop it.
 	dir     string
 	daemons map[string]*exec.Cmd
 }
 
-// repmgrConfig is the configuration of one node. Its places are the number, the name, the host, the directories of the data, of the
-// programs and of everything else. A primary that does not answer for two seconds is replaced. repmgrd notices a restart of its own
-// server after three seconds at most, unlike everything that ram does meanwhile.
+// repmgrConfig is the configuration of one node. Its arguments are the node ID, the name, the host, and the data,
+// binary and working directories. A primary that is unresponsive for two seconds is replaced. repmgrd checks its own
+// server every three seconds.
 const repmgrConfig = `node_id=%[1]d
 node_name='%[2]s'
 conninfo='host=%[3]s user=repmgr dbname=repmgr connect_timeout=2'
@@ -35,7 +36,8 @@ reconnect_interval=1
 repmgrd_pid_file='%[6]s/%[2]s.pid'
 `
 
-// StartRepmgr makes a cluster under repmgr. The first node is its primary. The test is skipped if repmgr is not installed.
+// StartRepmgr creates a repmgr cluster whose primary is the first node. It skips the test unless repmgr is installed
+// and the test runs as root.
 func (c *Cluster) StartRepmgr(nodes ...string) *Repmgr {
 	c.t.Helper()
 	if _, err := os.Stat(filepath.Join(filepath.Dir(c.program("postgres")), "repmgrd")); err != nil || os.Geteuid() != 0 {
@@ -70,7 +72,7 @@ func (c *Cluster) StartRepmgr(nodes ...string) *Repmgr {
 	return r
 }
 
-// startDaemon starts the repmgrd of a node. It ends with the test.
+// startDaemon starts a node's repmgrd. It is killed when the test ends.
 func (r *Repmgr) startDaemon(node string) {
 	r.c.t.Helper()
 	log, err := os.Create(filepath.Join(r.dir, node+".log"))
@@ -94,10 +96,10 @@ func (r *Repmgr) startDaemon(node string) {
 	})
 }
 
-// File is the configuration of a node.
+// File returns the path of a node's configuration file.
 func (r *Repmgr) File(node string) string { return filepath.Join(r.dir, node+".conf") }
 
-// Log is what the repmgrd of a node has written last.
+// Log returns the tail of the log of a node's repmgrd.
 func (r *Repmgr) Log(node string) string { return Tail(filepath.Join(r.dir, node+".log"), 60) }
 
 // Run runs repmgr with the configuration of a node.
@@ -108,10 +110,10 @@ func (r *Repmgr) Run(node string, args ...string) {
 	}
 }
 
-// Runs reports whether the repmgrd of a node runs.
+// Runs reports whether a node's repmgrd is running.
 func (r *Repmgr) Runs(node string) bool {
 	return syscall.Kill(r.daemons[node].Process.Pid, 0) == nil
 }
 
-// PID is the process of the repmgrd of a node.
+// PID returns the process ID of a node's repmgrd.
 func (r *Repmgr) PID(node string) int { return r.daemons[node].Process.Pid }

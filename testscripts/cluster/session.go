@@ -10,23 +10,22 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Session runs several statements of the superuser on one node's PostgreSQL. A server
-// process for each of them would cost more than most statements. It connects when it is
-// first used, and again when its connection was lost.
+// Session is a reusable superuser connection to one node's PostgreSQL, which avoids the cost of a backend per
+// statement. It connects on first use, and reconnects after the connection is lost.
 type Session struct {
 	c    *Cluster
 	node string
 	conn *pgx.Conn
 }
 
-// Session returns a session with a node. Close it before somebody counts the sessions.
+// Session returns a session with a node. Close it before any check that counts sessions.
 func (c *Cluster) Session(node string) *Session {
 	s := &Session{c: c, node: node}
 	c.t.Cleanup(s.Close)
 	return s
 }
 
-// Close ends the session; another statement begins a new one.
+// Close closes the connection. The next statement opens a new one.
 func (s *Session) Close() {
 	if s.conn != nil {
 		ctx, cancel := s.c.context(5 * time.Second)
@@ -36,7 +35,7 @@ func (s *Session) Close() {
 	}
 }
 
-// Query returns the one column of a query as text.
+// Query runs a single-column query and returns the values as text.
 func (s *Session) Query(sql string, args ...any) []string {
 	s.c.t.Helper()
 	got, err := column[string](s, sql, args...)
@@ -46,7 +45,7 @@ func (s *Session) Query(sql string, args ...any) []string {
 	return got
 }
 
-// column runs a query with one column.
+// column runs a single-column query.
 func column[T any](s *Session, sql string, args ...any) ([]T, error) {
 	if s.conn == nil || s.conn.IsClosed() {
 		conn, err := s.c.connect(s.node, pg.Database)
@@ -64,21 +63,20 @@ func column[T any](s *Session, sql string, args ...any) ([]T, error) {
 	return pgx.CollectRows(rows, pgx.RowTo[T])
 }
 
-// Column runs a query with one column on a node, in a session of its own. It does not fail the test.
+// Column runs a single-column query on a node in a new session. It returns an error instead of failing the test.
 func Column[T any](c *Cluster, node, sql string, args ...any) ([]T, error) {
 	s := &Session{c: c, node: node}
 	defer s.Close()
 	return column[T](s, sql, args...)
 }
 
-// Connect opens a session of the superuser on a node's PostgreSQL; the end of the
-// test closes it.
+// Connect opens a superuser connection to a node's PostgreSQL. It is closed when the test ends.
 func (c *Cluster) Connect(node string) *pgx.Conn {
 	c.t.Helper()
 	return c.ConnectTo(node, pg.Database)
 }
 
-// ConnectTo is Connect with another database.
+// ConnectTo is like Connect, but connects to the given database.
 func (c *Cluster) ConnectTo(node, database string) *pgx.Conn {
 	c.t.Helper()
 	conn, err := c.connect(node, database)
@@ -89,14 +87,14 @@ func (c *Cluster) ConnectTo(node, database string) *pgx.Conn {
 	return conn
 }
 
-// Credentials are those of PostgreSQL's superuser.
+// Credentials are the name and password of the PostgreSQL superuser.
 type Credentials struct {
 	User     string `json:"user"`
 	Password string `json:"password"`
 }
 
-// Credentials fetches the superuser's credentials from a running ramd. A cluster of NewOn caches them, so that its
-// servers can be queried while all ramds are frozen or stopped.
+// Credentials fetches the superuser's credentials, and returns an error if no ramd responds. A cluster created by NewOn
+// caches them, so that its servers can be queried while all ramds are frozen or stopped.
 func (c *Cluster) Credentials() (Credentials, error) {
 	if c.credentials != nil {
 		return *c.credentials, nil
@@ -129,7 +127,7 @@ func (c *Cluster) connect(node, database string) (*pgx.Conn, error) {
 	return pgx.ConnectConfig(ctx, config)
 }
 
-// ownSettings keep what a test has the cluster set for everybody's sessions out of its own.
+// ownSettings shield the harness's sessions from cluster-wide settings that a test has made.
 var ownSettings = map[string]string{
 	"role": "none", "default_transaction_isolation": "read committed", "default_transaction_read_only": "off", "search_path": "public",
 	"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0", "exit_on_error": "off",

@@ -7,29 +7,28 @@ import (
 	"strings"
 )
 
-// Spec writes a spec for tests. If the first spec of a cluster sets Initdb or AutoFailover, its later specs
-// inherit them.
+// Spec builds a spec for tests. If the first spec of a cluster sets Initdb or AutoFailover, later specs inherit them.
 type Spec struct {
-	// Nodes in the order of the file.
+	// Nodes lists the node names in file order.
 	Nodes []string
-	// Witnesses are those of Nodes that hold no data.
+	// Witnesses lists the members of Nodes that hold no data.
 	Witnesses []string
-	// Node are further lines in the blocks of nodes.
+	// Node holds additional lines for node blocks, by node name.
 	Node map[string]string
-	// Postgres, Parameters and Cluster are further lines in the block postgres,
-	// its parameters and the cluster itself.
+	// Postgres, Parameters and Cluster are additional lines for the postgres block, its parameters and the cluster
+	// block.
 	Postgres, Parameters, Cluster string
-	// BinDir is the directory of PostgreSQL's programs; empty for those of all tests.
+	// BinDir is the directory of PostgreSQL's programs. Empty means the default for all tests.
 	BinDir string
-	// Version is PostgreSQL's; zero means the newest that is installed.
+	// Version is the PostgreSQL major version. Zero means the newest installed one.
 	Version int
 	// Initdb creates the first data directory with the real initdb instead of copying a template.
 	Initdb bool
-	// AutoFailover enables automatic failover. Only tests about failover set it: on a busy machine,
-	// a primary that gets no CPU for a while looks like a failed one.
+	// AutoFailover enables automatic failover. Only failover tests set it: on a busy machine, a CPU-starved primary is
+	// indistinguishable from a failed one.
 	AutoFailover bool
-	// Swift omits the failover block, so that ram's defaults apply, and implies Initdb. It is for
-	// benchmarks, and for tests that write their own block.
+	// UseDefaults omits the failover block, so that ram's defaults apply, and implies Initdb. It is for benchmarks, and
+	// for tests that write their own block.
 	Swift bool
 }
 
@@ -51,7 +50,7 @@ func inherit(first string) *strings.Replacer {
 	return strings.NewReplacer(inheritedBinDir, binDirLine(dir), inheritedFailover, automatic)
 }
 
-// failoverBlock returns a block with more lines, and with timeouts that a busy machine meets.
+// failoverBlock returns a failover block with additional lines, and with timeouts long enough for a busy machine.
 func failoverBlock(more string) string {
 	return "  failover {\n" + more + "    detect = \"3s\"\n    lease  = \"9s\"\n  }\n"
 }
@@ -63,26 +62,26 @@ func binDirLine(dir string) string {
 	return fmt.Sprintf("    bin_dir = %q\n", dir)
 }
 
-// Name is that of every cluster of a Spec.
+// Name is the cluster name in every Spec.
 const Name = "test"
 
-// Without is the spec with some nodes gone.
+// Without returns a copy of s without the named nodes.
 func (s Spec) Without(names ...string) Spec {
 	s.Nodes = slices.DeleteFunc(slices.Clone(s.Nodes), func(n string) bool { return slices.Contains(names, n) })
 	return s
 }
 
-// With is the spec with more nodes at the end.
+// With returns a copy of s with the named nodes appended.
 func (s Spec) With(names ...string) Spec {
 	s.Nodes = slices.Concat(s.Nodes, names)
 	return s
 }
 
-// String is the spec as HCL, with "@a" for the address of node a.
+// String returns the spec as HCL, with "@a" for the address of node a.
 func (s Spec) String() string {
 	version := s.Version
 	if version == 0 {
-		version, _ = postgres() // New has said what is wrong
+		version, _ = postgres() // New reports the error
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster %q {\n  postgres {\n    version = %d\n%s", Name, version, s.Postgres)
@@ -103,7 +102,7 @@ func (s Spec) String() string {
 	if !s.Swift {
 		automatic := inheritedFailover
 		if s.AutoFailover {
-			automatic = "" // the default of ram
+			automatic = "" // ram's default
 		}
 		b.WriteString(failoverBlock(automatic))
 	}

@@ -16,8 +16,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Query runs a query on a node, in a session of its own, and returns its one column as
-// text.
+// Query runs a single-column query on a node in a new session, and returns the values as text.
 func (c *Cluster) Query(node, sql string, args ...any) []string {
 	c.t.Helper()
 	got, err := Column[string](c, node, sql, args...)
@@ -27,14 +26,13 @@ func (c *Cluster) Query(node, sql string, args ...any) []string {
 	return got
 }
 
-// Exec runs a statement on a node, in a session of its own.
+// Exec runs a statement on a node in a new session.
 func (c *Cluster) Exec(node, sql string, args ...any) {
 	c.t.Helper()
 	c.Query(node, sql, args...)
 }
 
-// Write commits one more row on the primary. CheckHealthy looks for all of them
-// on every node.
+// Write commits a new row on the primary. CheckHealthy verifies that every node has all such rows.
 func (c *Cluster) Write() {
 	c.t.Helper()
 	s, _ := c.Status()
@@ -50,15 +48,14 @@ func (c *Cluster) write(primary *Session) {
 	c.rows++
 }
 
-// CheckHealthy waits for convergence and then proves it: one primary, the other
-// nodes with data stream from it, ram has exactly the slots and the sync set that
-// the spec means, the plan is empty, and a row written now is read on every
-// standby, with all rows that were written before.
+// CheckHealthy waits for convergence and then verifies it: the plan is empty, there is one primary from which all
+// standbys stream, the replication slots match the spec, and every standby has a newly written row as well as all
+// earlier ones.
 func (c *Cluster) CheckHealthy() {
 	c.t.Helper()
 	var s status.Status
-	// What was struck a moment ago may be reported as whole once more, but not along
-	// with a plan.
+	// A node may be reported as healthy just after a fault, but the status must not stay converged while the plan has
+	// steps.
 	c.Until("the cluster is converged and its plan is empty", Patience, func() bool {
 		s = c.AwaitConverged()
 		plan, err := c.PlanInForce()
@@ -73,11 +70,11 @@ func (c *Cluster) CheckHealthy() {
 		return empty
 	})
 	roles := map[state.Role]int{}
-	sessions := map[string]*Session{} // with the nodes that hold data
+	sessions := map[string]*Session{} // by data node
 	for _, n := range s.Nodes {
 		roles[n.Role]++
 		if n.Role != state.RoleWitness {
-			// A new copy from an old backup has the present password once it has replayed it.
+			// A clone from an old backup accepts the current password only after replaying the change.
 			c.Until("node "+n.Name+" accepts the superuser's password", Patience, func() bool {
 				conn, err := c.connect(n.Name, pg.Database)
 				if err == nil {
@@ -104,7 +101,7 @@ func (c *Cluster) CheckHealthy() {
 	}
 }
 
-// PlanInForce is the plan to the spec in force, from the API.
+// PlanInForce returns the plan for the current spec. It returns an error if no node responds successfully.
 func (c *Cluster) PlanInForce() (reconcile.Plan, error) {
 	var answer struct {
 		Plan reconcile.Plan `json:"plan"`
@@ -118,12 +115,12 @@ func (c *Cluster) PlanInForce() (reconcile.Plan, error) {
 	return answer.Plan, err
 }
 
-// checkServers asks PostgreSQL itself.
+// checkServers verifies roles, replication and slots by querying PostgreSQL directly.
 func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 	c.t.Helper()
 	for name, session := range sessions {
 		role := "standby"
-		var slots, standbys []string // as they must be
+		var slots, standbys []string // expected values
 		for other := range sessions {
 			if other != name {
 				slots = append(slots, pg.SlotName(other))
@@ -134,7 +131,7 @@ func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 		slices.Sort(standbys)
 		if name == s.Primary {
 			role = "primary"
-			// The standbys' own word came with the status; this is the primary's.
+			// The status reflects the standbys' view; this checks the primary's.
 			c.Until("the primary streams to every standby", Patience, func() bool {
 				got := session.Query("SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 				return slices.Equal(got, standbys)
@@ -152,7 +149,7 @@ func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 	}
 }
 
-// electable reports whether a node can become primary, so that it keeps slots.
+// electable reports whether a node can be promoted, and therefore keeps slots.
 func (c *Cluster) electable(name string) bool {
 	c.t.Helper()
 	type node struct {

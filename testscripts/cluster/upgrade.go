@@ -27,8 +27,8 @@ func (c *Cluster) UsePrograms(dir string) {
 	c.must(os.CopyFS(c.programs, os.DirFS(dir)))
 }
 
-// Install makes a program the ramd of a node, from its next start on. An empty one is that of the
-// other nodes.
+// Install sets the ramd binary that a node uses from its next start. An empty program means the cluster's default
+// binary.
 func (c *Cluster) Install(node, program string) {
 	c.t.Helper()
 	if program == "" {
@@ -40,7 +40,7 @@ func (c *Cluster) Install(node, program string) {
 	c.must(os.Rename(place+".new", place))
 }
 
-// Upgrade replaces the program of a node's ramd while PostgreSQL goes on, as its operator would.
+// Upgrade restarts a node's ramd with the cluster's default binary while PostgreSQL keeps running.
 func (c *Cluster) Upgrade(node string) {
 	c.t.Helper()
 	c.Stop(node)

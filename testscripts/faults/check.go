@@ -9,9 +9,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Watch is a writer as a client has it, one beside every server, and two clients with
-// a register: all that has to be known to say afterwards that nothing was lost and
-// that there was never more than one primary.
+// Watch is a workload of one ordinary writer, one writer local to each server, and two register clients. Their
+// histories show whether any write was lost and whether there was ever more than one primary.
 type Watch struct {
 	c         *Cluster
 	Writer    *Writer
@@ -19,16 +18,15 @@ type Watch struct {
 	registers []*RegisterClient
 }
 
-// Watch starts to watch.
+// Watch starts the workload.
 func (c *Cluster) Watch(p Pace) *Watch {
 	c.T().Helper()
 	return &Watch{c, c.StartWriter(p), c.StartProbes(), c.startRegister(2)}
 }
 
-// Check ends the watch, waits for the cluster to be whole and fails the test when a
-// write that was acknowledged is not on every server, when two servers accepted writes
-// at once, or when the register's history is not that of one register. It returns the
-// ledger of the client.
+// Check stops the workload and waits for the cluster to recover. It fails the test if an acknowledged write is missing
+// on any server, if two servers accepted writes at the same time, or if the register's history is not linearizable. It
+// returns the ordinary writer's ledger.
 func (w *Watch) Check() *Ledger {
 	w.c.T().Helper()
 	ledgers, histories := w.stop()
@@ -46,8 +44,8 @@ func (w *Watch) Check() *Ledger {
 	return ledgers[0]
 }
 
-// CheckOnePrimary is Check for a cluster that may lose acknowledged writes: they are not
-// looked for.
+// CheckOnePrimary is like Check for a cluster that may lose acknowledged writes. It checks only that primaries did not
+// overlap.
 func (w *Watch) CheckOnePrimary() {
 	w.c.T().Helper()
 	ledgers, _ := w.stop()
@@ -58,7 +56,7 @@ func (w *Watch) CheckOnePrimary() {
 	w.c.T().Logf("%s", ledgers[0])
 }
 
-// stop ends the watch. The first ledger is that of the client.
+// stop stops the workload. The first ledger is the ordinary writer's.
 func (w *Watch) stop() ([]*Ledger, []Operation) {
 	ledgers := []*Ledger{w.Writer.Stop()}
 	for _, p := range w.probes {
@@ -71,8 +69,8 @@ func (w *Watch) stop() ([]*Ledger, []Operation) {
 	return ledgers, histories
 }
 
-// CheckLedger fails the test when the table of a ledger is not as it says: on the
-// primary now, on every standby after a while.
+// CheckLedger fails the test unless the ledger's table matches the ledger immediately on the primary, and eventually on
+// every standby.
 func (c *Cluster) CheckLedger(primary string, l *Ledger) {
 	c.T().Helper()
 	present := c.numbers(primary, l.Table)
@@ -86,9 +84,9 @@ func (c *Cluster) CheckLedger(primary string, l *Ledger) {
 	}
 }
 
-// CheckWhole waits until the cluster has converged, its plan is empty, and PostgreSQL
-// itself says that there is one primary from which all others stream. All of it has to
-// hold at once: a connection that a fault has harmed may die when all seems well.
+// CheckWhole waits until the cluster has converged, its plan is empty, and PostgreSQL reports one primary from which
+// all standbys stream. These must hold together, because a connection harmed by a fault may fail after the cluster
+// appears healthy.
 func (c *Cluster) CheckWhole() status.Status {
 	c.T().Helper()
 	var s status.Status
@@ -106,7 +104,7 @@ func (c *Cluster) CheckWhole() status.Status {
 	return s
 }
 
-// notWhole says what a cluster that has converged lacks.
+// notWhole returns an error if a converged cluster is not fully healthy.
 func (c *Cluster) notWhole(primary string) error {
 	c.T().Helper()
 	if r := c.Ctl("plan", "--detailed-exitcode"); r.Code != 0 {
@@ -128,7 +126,7 @@ func (c *Cluster) notWhole(primary string) error {
 	return nil
 }
 
-// numbers are those that a node has in a table of newTable.
+// numbers returns a node's contents of a table created by newTable.
 func (c *Cluster) numbers(node, table string) []int64 {
 	c.T().Helper()
 	numbers, err := cluster.Column[int64](c.Cluster, node, "SELECT number FROM "+table+" ORDER BY number")

@@ -13,7 +13,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Cluster is a cluster.Cluster whose hosts can fail. Its methods fail the test, and are called from its goroutine.
+// Cluster is a cluster.Cluster whose hosts can fail. Its methods must be called from the test's goroutine, and fail the
+// test on error.
 type Cluster struct {
 	*cluster.Cluster
 	// Net is the switch between the hosts.
@@ -22,16 +23,16 @@ type Cluster struct {
 	Client *Host
 
 	network *network
-	base    cluster.Spec // of New
-	timing  Timing       // of New
-	names   []string     // of nodes, in the order of their addresses
-	left    []string     // those of names that are no longer in the spec
+	base    cluster.Spec // passed to New
+	timing  Timing       // passed to New
+	names   []string     // node names, in address order
+	left    []string     // nodes that were removed from the spec
 	tables  int          // created by newTable
 	// superuser caches the result of Superuser until the spec changes.
 	superuser *pgx.ConnConfig
 
 	// The state of the faults in partial.go.
-	repairs       []func()    // each ends one fault
+	repairs       []func()    // each repairs one fault
 	repairQueries []nodeQuery // likewise
 	walDamaged    bool        // in the current Round
 }
@@ -73,7 +74,8 @@ func New(t testing.TB, s cluster.Spec, timing Timing) *Cluster {
 	return c
 }
 
-// UseSpec is SetSpec with automatic failover at the Timing of New, and with the hba line that clients need.
+// UseSpec is like SetSpec, but adds automatic failover with the Timing passed to New, and the hba line that clients
+// need.
 func (c *Cluster) UseSpec(s cluster.Spec) {
 	c.superuser = nil
 	s.Swift, s.Cluster = true, c.timing.block()+s.Cluster
@@ -107,20 +109,20 @@ func (c *Cluster) clientFile(name string) string {
 // HostOf returns the host of a node.
 func (c *Cluster) HostOf(node string) *Host { return c.network.host(node) }
 
-// Nodes are the names of all nodes, in the order of the spec.
+// Nodes returns the names of all nodes, in spec order.
 func (c *Cluster) Nodes() []string { return slices.Clone(c.names) }
 
-// Others are the names of all nodes but some.
+// Others returns the names of all nodes except the given ones.
 func (c *Cluster) Others(but ...string) []string {
 	return slices.DeleteFunc(c.Nodes(), func(name string) bool { return slices.Contains(but, name) })
 }
 
-// standbys are the names of all nodes that should follow a primary.
+// standbys returns the names of the nodes that should follow primary.
 func (c *Cluster) standbys(primary string) []string {
 	return c.Others(slices.Concat([]string{primary}, c.left, c.base.Witnesses)...)
 }
 
-// runs reports whether the ramd of a node runs, even if it is frozen or cut off.
+// runs reports whether a node's ramd is running, even if it is frozen or partitioned.
 func (c *Cluster) runs(node string) bool { return slices.Contains(c.Running(), node) }
 
 // Form starts ramd on all hosts, applies the spec and waits for convergence.
@@ -137,7 +139,6 @@ func (c *Cluster) Primary() string {
 	return c.AwaitNewPrimary("")
 }
 
-// must fails the test on an error.
 func (c *Cluster) must(err error) {
 	c.T().Helper()
 	if err != nil {

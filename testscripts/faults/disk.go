@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Disk is one of the two that each node has after GiveDisks.
+// Disk identifies one of the two disks that GiveDisks creates for each node.
 type Disk string
 
 const (
@@ -24,8 +24,8 @@ const (
 // filler is the file that fills a disk.
 const filler = "filler"
 
-// GiveDisks gives every node two disks, in memory, that can be filled. It is called
-// before the first ramd starts, and changes the spec of UseSpec.
+// GiveDisks mounts two 1 GB tmpfs disks for every node, and updates the spec to use them. It must be called before the
+// first ramd starts.
 func (c *Cluster) GiveDisks() {
 	c.T().Helper()
 	c.base.Node = maps.Clone(c.base.Node)
@@ -44,7 +44,7 @@ func (c *Cluster) GiveDisks() {
 	c.UseSpec(c.base)
 }
 
-// LeaveSpace fills a disk of a node until so many bytes are free.
+// LeaveSpace fills a node's disk until size bytes are free.
 func (c *Cluster) LeaveSpace(node string, disk Disk, size int64) {
 	c.T().Helper()
 	dir := filepath.Join(c.Dir(node), string(disk))
@@ -56,13 +56,13 @@ func (c *Cluster) LeaveSpace(node string, disk Disk, size int64) {
 	c.must(unix.Fallocate(int(file.Fd()), 0, 0, int64(s.Bavail)*s.Bsize-size))
 }
 
-// FillDisk leaves no room on a disk of a node.
+// FillDisk fills a node's disk completely.
 func (c *Cluster) FillDisk(node string, disk Disk) {
 	c.T().Helper()
 	c.must(cluster.FillDisk(filepath.Join(c.Dir(node), string(disk), filler)))
 }
 
-// FreeDisks gives the room back that FillDisk has taken.
+// FreeDisks frees the space used by FillDisk and LeaveSpace.
 func (c *Cluster) FreeDisks() {
 	for _, name := range c.names {
 		for _, disk := range []Disk{StateDisk, DataDisk} {

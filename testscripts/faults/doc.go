@@ -1,7 +1,5 @@
-// Package faults runs the clusters of package cluster on hosts that can fail,
-// for tests only. A host is a network namespace;
-// the network between the hosts is a switch inside the test, which drops, loses
-// and delays packets as it is told.
+// Package faults runs the test clusters of package cluster on hosts that can fail. Each host is a network namespace.
+// The hosts are connected by a switch inside the test process, which can drop and delay packets.
 //
 //	c := faults.New(t, cluster.Spec{Nodes: []string{"a", "b", "c"}}, faults.Relaxed)
 //	c.Form()
@@ -9,37 +7,32 @@
 //	c.Net.Cut("a")
 //	...
 //	c.Net.Heal()
-//	c.CheckLedger(w.Stop())
+//	c.CheckLedger(c.Primary(), w.Stop())
 //
-// It needs root and /dev/net/tun; New skips the test when they are missing, but for
-// CI=true as root. Under -short, only the tests without hosts run.
+// The package requires root and /dev/net/tun. If they are missing, New skips the test, or fails it when running as root
+// with CI=true. With -short, only the tests without hosts run.
 //
-// # What runs when
+// # Test selection
 //
-// A plain go test plays what breaks most often, on clusters that run in parallel: the primary lost
-// in the usual ways, two failovers in a row, what is no reason for a failover, and a
-// few rounds of random faults.
-// RAM_FAULTS_ALL=1 adds the rest: every way to lose the primary; standbys that lag, do not
-// replay or have lost their WAL; failover during changes; hosts that come back in every
-// order; async mode and witnesses; half-broken nodes, for which it needs strace.
-// Random rounds go on for RAM_FAULTS_HOURS. make faults
-// sets both. In half of the random rounds somebody without any secret disturbs all
-// ports of all nodes meanwhile.
+// By default, go test runs the most common failures on parallel clusters: the usual ways to lose a primary, two
+// consecutive failovers, events that must not cause a failover, and a few rounds of random faults. RAM_FAULTS_ALL=1
+// adds the rest: every way to lose the primary; standbys that lag, do not replay or have lost their WAL; failover
+// during changes; hosts that return in every order; async mode and witnesses; and partial failures, which require
+// strace. Random rounds run for RAM_FAULTS_HOURS. "make faults" sets both variables. In half of the random rounds, an
+// unauthenticated client also floods all ports of all nodes.
 //
 // # Timing
 //
-// Tests must pass on a busy machine. They wait for conditions and assert order and counts; a sleep is the duration
-// or offset of a fault. Each cluster has a Timing that suits its assertions. Benchmarks use ram's defaults.
+// Tests must pass on a busy machine. They wait for conditions and assert order and counts; a sleep is the duration or
+// offset of a fault. Each cluster has a Timing that suits its assertions. Benchmarks use ram's defaults.
 //
-// # Why a switch of our own
+// # The user-space switch
 //
-// Every host has a TUN device whose other end the test holds. That needs nothing of
-// the kernel but TUN: tc's netem, its drop action, nft and iptables are missing on
-// many machines, and each silently changes what a test means when it is. It drops
-// without a word to either side, one way or both, which a blackhole route (an error
-// for local senders) or a link that is down (seen by its host) does not. There is no
-// ARP, so no host learns from a neighbour's silence. Namespaces have no names: they
-// end with their last process, so a test that was killed leaves none.
+// Every host has a TUN device whose other end is held by the test. TUN is the only kernel feature required: tc's netem
+// and drop action, nft and iptables are missing on many machines, and their absence would silently change the meaning
+// of a test. The switch drops packets silently, in one or both directions, whereas a blackhole route returns an error
+// to local senders and a link that is down is visible to its host. There is no ARP, so a host cannot detect a silent
+// neighbor. The namespaces are anonymous and disappear with their last process, so a killed test leaves none behind.
 //
-// A round trip through the switch costs some 0.1 ms more than a pair of veth devices.
+// A round trip through the switch takes about 0.1 ms longer than through a veth pair.
 package faults

@@ -19,8 +19,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Host is one machine of a test: a network namespace with an address, and every
-// process in it. Its methods may be called from several goroutines.
+// Host is a test machine: a network namespace with an address, and all processes in it. It is safe for concurrent use.
 type Host struct {
 	Name string
 	Addr netip.Addr
@@ -29,7 +28,7 @@ type Host struct {
 	tun   *os.File
 }
 
-// NewHost makes a host that is connected to a network.
+// NewHost creates a host attached to n. It returns an error if the namespace or its TUN device cannot be created.
 func NewHost(n *Net, name string, addr netip.Addr) (*Host, error) {
 	space, err := newNamespace()
 	if err != nil {
@@ -48,7 +47,7 @@ func NewHost(n *Net, name string, addr netip.Addr) (*Host, error) {
 	return h, nil
 }
 
-// Close kills everything on the host and gives it up.
+// Close kills all processes on the host and releases its namespace.
 func (h *Host) Close() error {
 	err := h.KillAll()
 	h.tun.Close()
@@ -59,8 +58,7 @@ func (h *Host) Close() error {
 // Start starts a command on the host.
 func (h *Host) Start(cmd *exec.Cmd) error { return h.space.do(cmd.Start) }
 
-// Dial connects from the host. The address has to be a number, for names are looked
-// up elsewhere.
+// Dial connects from the host. addr must be numeric, because names are resolved outside the namespace.
 func (h *Host) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	var conn net.Conn
 	err := h.space.do(func() error {
@@ -71,21 +69,20 @@ func (h *Host) Dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return conn, err
 }
 
-// PIDs are the processes on the host that live; zombies and the test itself are not
-// among them.
+// PIDs returns the live processes on the host, excluding zombies and the test process.
 func (h *Host) PIDs() []int { return pidsIn(map[string]bool{h.space.id: true}) }
 
-// pidsIn are the processes in namespaces, by their ids.
+// pidsIn returns the processes in the namespaces with the given IDs.
 func pidsIn(spaces map[string]bool) []int {
 	links, _ := filepath.Glob("/proc/[0-9]*/ns/net")
 	var pids []int
 	for _, link := range links {
 		id, err := os.Readlink(link)
 		if err != nil || !spaces[id] {
-			continue // gone, or elsewhere
+			continue // exited, or in another namespace
 		}
 		pid, err := strconv.Atoi(strings.Split(link, "/")[2])
-		// A thread of the test visits namespaces, and may be its first.
+		// Threads of the test, possibly including the main thread, enter namespaces temporarily.
 		if err == nil && pid != os.Getpid() {
 			pids = append(pids, pid)
 		}
@@ -113,25 +110,24 @@ func (h *Host) signalAll(sig syscall.Signal) {
 	}
 }
 
-// StopAll freezes every process on the host. The kernel still answers for them: it
-// accepts connections and acknowledges packets.
+// StopAll freezes every process on the host. The kernel still accepts connections and acknowledges packets for them.
 func (h *Host) StopAll() {
-	// What is started while the others are being stopped is found by the next look.
+	// Repeat to catch processes that were forked in the meantime.
 	for range 3 {
 		h.signalAll(unix.SIGSTOP)
 	}
 }
 
-// ContAll lets every process on the host go on.
+// ContAll resumes every process on the host.
 func (h *Host) ContAll() { h.signalAll(unix.SIGCONT) }
 
-// KillAll kills every process on the host at one moment, and waits until none is
-// left. Peers are told by the kernel, which closes the sockets; cut the host off
-// before to spare them that, as a loss of power does.
+// KillAll kills all processes on the host at once, and waits for them to exit. It returns an error if any survives for
+// 20 s. The kernel closes their sockets, which notifies the peers; to simulate a power failure, disconnect the host
+// first.
 func (h *Host) KillAll() error { return killIn(h.PIDs) }
 
-// killIn kills what find finds, and takes away the memory that it shared. All are
-// stopped first, so that none reacts to the death of another.
+// killIn kills the processes that find returns, and removes their shared memory. It suspends them all first, so that
+// none reacts to another's exit.
 func killIn(find func() []int) error {
 	shared := sharedBy()
 	deadline := time.Now().Add(20 * time.Second)
@@ -154,8 +150,7 @@ func killIn(find func() []int) error {
 	return errors.New("processes outlive SIGKILL")
 }
 
-// Signal sends a signal to every process on the host whose command line has a text,
-// and returns how many there were.
+// Signal sends sig to every process on the host whose command line contains text, and returns their number.
 func (h *Host) Signal(sig syscall.Signal, text string) int {
 	count := 0
 	for _, p := range h.Processes() {

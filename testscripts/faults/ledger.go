@@ -8,27 +8,26 @@ import (
 	"time"
 )
 
-// Outcome is what a client knows of its write. The zero Outcome is Maybe.
+// Outcome is the result of a write as seen by its client. The zero value is Maybe.
 type Outcome int
 
 const (
-	// Maybe is a write whose answer did not come, or came with a WARNING: PostgreSQL
-	// says by one that a commit is not on the standbys that it was to wait for.
+	// Maybe is a write that got no response, or a WARNING, with which PostgreSQL reports that a commit may not have
+	// reached its synchronous standbys.
 	Maybe Outcome = iota
 	// Acknowledged is a write that must never be lost.
 	Acknowledged
-	// Refused is a write that must never appear.
+	// Rejected is a write that must never appear.
 	Refused
 )
 
-// Write is one write of a client: one transaction that inserts one number.
+// Write is a transaction that inserts one number.
 type Write struct {
 	Number      int64
 	Sent, Ended time.Time
 	Outcome     Outcome
-	// Reign names the server that acknowledged the write, the start of its process
-	// and its timeline. A server is primary without a break between any two writes of
-	// one reign, for it has to be started again to be anything else.
+	// Tenure identifies the server that acknowledged the write by its address, start time and timeline. A server is
+	// continuously primary between any two writes of one tenure, because demotion requires a restart.
 	Reign string
 	// Lacked is the number of the client's previous acknowledged write, if the server that acknowledged this one did
 	// not have it; otherwise zero. So each promoted primary is checked at its first commit, even if it is replaced
@@ -38,16 +37,15 @@ type Write struct {
 	Reason string
 }
 
-// Ledger is what one client knows of its writes, in the order of their ends, and
-// when it began and ended to write.
+// Ledger is one client's writes in order of completion, and the times at which the client started and stopped.
 type Ledger struct {
-	// Table is where the numbers are, in a column of that name.
+	// Table is the table into which the numbers are inserted.
 	Table      string
 	Writes     []Write
 	Begun, End time.Time
 }
 
-// Acknowledged are the numbers of acknowledged writes.
+// Acknowledged returns the numbers of the acknowledged writes.
 func (l *Ledger) Acknowledged() []int64 { return l.numbers(Acknowledged) }
 
 func (l *Ledger) numbers(o Outcome) []int64 {
@@ -60,8 +58,8 @@ func (l *Ledger) numbers(o Outcome) []int64 {
 	return numbers
 }
 
-// Reigns are the servers that acknowledged writes, in the order of their first one; a
-// server that was started again counts anew.
+// Tenures returns the servers that acknowledged writes, in order of their first write. A restarted server appears
+// again.
 func (l *Ledger) Reigns() []string {
 	var reigns []string
 	for _, w := range l.Writes {
@@ -72,9 +70,8 @@ func (l *Ledger) Reigns() []string {
 	return reigns
 }
 
-// Check compares the ledger with the numbers that a server has. The error names
-// acknowledged writes that are lost, refused ones that are there, and numbers that
-// nobody wrote.
+// Check compares the ledger with the numbers present on a server. The error lists lost acknowledged writes, rejected
+// writes that are present, duplicates, and numbers that were never written.
 func (l *Ledger) Check(present []int64) error {
 	there := make(map[int64]int, len(present))
 	for _, n := range present {
@@ -103,7 +100,7 @@ func (l *Ledger) Check(present []int64) error {
 	return complaint(l.Table, wrong)
 }
 
-// complaint is an error with the first of many faults; nil when there is none.
+// summarizeErrors returns an error that lists up to 20 of the problems, or nil if there are none.
 func complaint(of string, wrong []string) error {
 	const most = 20
 	if len(wrong) == 0 {
@@ -115,17 +112,16 @@ func complaint(of string, wrong []string) error {
 
 func clock(t time.Time) string { return t.Format("15:04:05.000000") }
 
-// Outage is a time without an acknowledgement.
+// Outage is an interval without an acknowledgement.
 type Outage struct{ From, To time.Time }
 
-// Length of the outage.
+// Length returns the duration of the outage.
 func (o Outage) Length() time.Duration { return o.To.Sub(o.From) }
 
-// LongestOutage is the longest time between two acknowledgements that follow one
-// another, or between one and the ledger's begin or end.
+// LongestOutage returns the longest interval without an acknowledgement between the start and end of the ledger.
 func (l *Ledger) LongestOutage() Outage { return l.LongestOutageSince(l.Begun) }
 
-// LongestOutageSince is the longest outage that ended after a time.
+// LongestOutageSince returns the longest outage that ended after begin.
 func (l *Ledger) LongestOutageSince(begin time.Time) Outage {
 	longest, last := Outage{}, l.Begun
 	look := func(t time.Time) {
@@ -143,22 +139,21 @@ func (l *Ledger) LongestOutageSince(begin time.Time) Outage {
 	return longest
 }
 
-// String is a ledger in one line.
+// String returns a one-line summary of the ledger.
 func (l *Ledger) String() string {
 	return fmt.Sprintf("%s: %d acknowledged, %d refused, %d maybe, longest outage %s",
 		l.Table, len(l.Acknowledged()), len(l.numbers(Refused)), len(l.numbers(Maybe)),
 		l.LongestOutage().Length().Round(time.Millisecond))
 }
 
-// reign is when a server has surely been accepting writes: from before first to after
-// last. Each is a time between a write's being sent and acknowledged.
+// tenure is an interval during which a server certainly accepted writes: it began no later than first and ended no
+// earlier than last.
 type reign struct {
 	name        string
 	first, last time.Time
 }
 
-// CheckOnePrimary looks for two servers that accepted writes at the same time, by
-// what any number of clients know.
+// CheckOnePrimary returns an error if the ledgers show that two servers accepted writes at the same time.
 func CheckOnePrimary(ledgers ...*Ledger) error {
 	var writes []Write
 	for _, l := range ledgers {
@@ -187,7 +182,7 @@ func CheckOnePrimary(ledgers ...*Ledger) error {
 	return complaint("two primaries at once", wrong)
 }
 
-// reignsOf are the reigns that writes prove, the earliest first.
+// reignsOf returns the tenures implied by writes, earliest first.
 func reignsOf(writes []Write) []reign {
 	found := map[string]reign{}
 	for _, w := range writes {

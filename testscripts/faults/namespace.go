@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// namespace is a network namespace without a name. It ends when close was called
-// and no process is left in it.
+// namespace is an anonymous network namespace. It is destroyed once close has been called and its last process has
+// exited.
 type namespace struct {
 	file *os.File
-	// id is what /proc/PID/ns/net of the processes in it reads.
+	// id is the target of /proc/PID/ns/net for processes in the namespace.
 	id string
 }
 
-// newNamespace makes a namespace with nothing in it but the loopback device.
+// newNamespace creates a namespace that contains only the loopback device.
 func newNamespace() (*namespace, error) {
 	var n *namespace
 	err := visit(func() error { return unix.Unshare(unix.CLONE_NEWNET) }, func() error {
@@ -38,15 +38,15 @@ func newNamespace() (*namespace, error) {
 	return n, nil
 }
 
-// do calls f on a thread that is in the namespace: sockets that f opens and processes
-// that it starts are there, goroutines that it starts are not.
+// do calls f on a thread inside the namespace. Sockets and processes that f creates belong to the namespace; goroutines
+// do not.
 func (n *namespace) do(f func() error) error {
 	return visit(func() error { return unix.Setns(int(n.file.Fd()), unix.CLONE_NEWNET) }, f)
 }
 
 func (n *namespace) close() { n.file.Close() }
 
-// visit enters another namespace with this thread, calls f and comes back.
+// visit moves the current thread into another namespace, calls f, and moves it back.
 func visit(enter, f func() error) error {
 	runtime.LockOSThread()
 	home, err := os.Open("/proc/thread-self/ns/net")
@@ -60,7 +60,7 @@ func visit(enter, f func() error) error {
 		return err
 	}
 	defer func() {
-		// A thread that cannot come back stays locked, so that it serves nobody else.
+		// A thread that cannot move back stays locked, so that no other goroutine runs on it.
 		if unix.Setns(int(home.Fd()), unix.CLONE_NEWNET) == nil {
 			runtime.UnlockOSThread()
 		}

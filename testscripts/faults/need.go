@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Need skips a test under -short, and where hosts cannot be made. On CI (CI=true) root has to be able to make them:
-// the test fails instead.
+// Need skips the test with -short, or if hosts cannot be created. When running as root with CI=true, the latter fails
+// the test instead.
 func Need(t testing.TB) {
 	t.Helper()
 	skipIfShort(t)
@@ -28,8 +28,7 @@ func skipIfShort(t testing.TB) {
 	}
 }
 
-// thorough skips a test that runs only when all are asked for: with RAM_FAULTS_ALL=1,
-// which make faults sets.
+// thorough skips the test unless RAM_FAULTS_ALL=1, which "make faults" sets.
 func thorough(t testing.TB) {
 	t.Helper()
 	skipIfShort(t)
@@ -40,7 +39,7 @@ func thorough(t testing.TB) {
 
 func isThorough() bool { return os.Getenv("RAM_FAULTS_ALL") == "1" }
 
-// possible says why there cannot be hosts; nil when there can.
+// possible returns an error if hosts cannot be created.
 func possible() error {
 	if os.Geteuid() != 0 {
 		return fmt.Errorf("hosts are network namespaces, which only root can make: run these tests as root")

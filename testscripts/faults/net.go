@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// Net is the network between hosts. It begins without faults; each fault stays until
-// Heal or Mend. Its methods may be called from several goroutines. Close ends it.
+// Net is the network between hosts. It starts without faults, and each fault lasts until Heal or Repair. It is safe for
+// concurrent use, and must be closed with Close.
 type Net struct {
-	mu     sync.RWMutex // guards what follows
+	mu     sync.RWMutex // guards the following fields
 	ports  map[netip.Addr]*port
 	faults map[string]*hostFaults
 	cut    map[way]bool
@@ -22,17 +22,17 @@ type Net struct {
 	moving sync.WaitGroup
 }
 
-// way is the direction from one host to another.
+// way is a directed link between two hosts.
 type way struct{ from, to string }
 
-// hostFaults are those of everything that one host sends and receives.
+// hostFaults are the faults that affect all traffic of one host.
 type hostFaults struct {
 	cut     bool
-	loss    float64       // of its packets, 0 to 1, in either direction
-	latency time.Duration // of what it sends
+	loss    float64       // loss probability in each direction, 0 to 1
+	latency time.Duration // added to outgoing packets
 }
 
-// port is where a host is connected.
+// port is a host's connection to the switch.
 type port struct {
 	host string
 	tun  *os.File
@@ -45,12 +45,12 @@ type latePacket struct {
 	data []byte
 }
 
-// NewNet makes a network without hosts.
+// NewNet returns a network without hosts.
 func NewNet() *Net {
 	return &Net{ports: map[netip.Addr]*port{}, faults: map[string]*hostFaults{}, cut: map[way]bool{}}
 }
 
-// attach connects a host and moves its packets until its device is closed.
+// attach connects a host and forwards its packets until its device is closed.
 func (n *Net) attach(host string, addr netip.Addr, tun *os.File) {
 	p := &port{host, tun, make(chan latePacket, 4096)}
 	n.mu.Lock()
@@ -72,7 +72,7 @@ func (n *Net) Close() {
 	n.moving.Wait()
 }
 
-// read takes what a host sends, until its device is closed.
+// read forwards a host's outgoing packets until its device is closed.
 func (n *Net) read(p *port) {
 	defer close(p.late)
 	packet := make([]byte, mtu+100)
@@ -87,7 +87,7 @@ func (n *Net) read(p *port) {
 		case delay > 0:
 			select {
 			case p.late <- latePacket{time.Now().Add(delay), to, slices.Clone(packet[:size])}:
-			default: // the queue is full, as those of switches get
+			default: // the queue is full; drop the packet
 			}
 		default:
 			_, _ = to.tun.Write(packet[:size])
@@ -95,8 +95,7 @@ func (n *Net) read(p *port) {
 	}
 }
 
-// deliverLate sends what waits for its time, in the order in which it was sent. A cut
-// that has come meanwhile drops it.
+// deliverLate delivers delayed packets in order. It drops a packet whose link was cut in the meantime.
 func (n *Net) deliverLate(p *port) {
 	for packet := range p.late {
 		time.Sleep(time.Until(packet.due))
@@ -109,7 +108,7 @@ func (n *Net) deliverLate(p *port) {
 	}
 }
 
-// route is where a packet goes, nil for nowhere, and how long it takes.
+// route returns the destination and delay of a packet. The destination is nil if the packet is dropped.
 func (n *Net) route(p *port, packet []byte) (to *port, delay time.Duration) {
 	const version, destination, header = 4, 16, 20
 	if len(packet) < header || packet[0]>>4 != version {
@@ -129,22 +128,22 @@ func (n *Net) route(p *port, packet []byte) (to *port, delay time.Duration) {
 	return to, from.latency
 }
 
-// open reports whether nothing is cut between two hosts. The caller holds mu.
+// open reports whether the link from one host to another is intact. The caller must hold mu.
 func (n *Net) open(from, to *port) bool {
 	return !n.cut[way{from.host, to.host}] && !n.faults[from.host].cut && !n.faults[to.host].cut
 }
 
-// lost throws the dice for one packet.
+// lost randomly decides whether to drop a packet.
 func lost(probability float64) bool { return probability > 0 && rand.Float64() < probability }
 
-// change changes faults.
+// change calls f with mu held.
 func (n *Net) change(f func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f()
 }
 
-// of is a host's faults; a name that is no host's is a mistake in the test.
+// of returns a host's faults. It panics if the host is unknown.
 func (n *Net) of(host string) *hostFaults {
 	f, ok := n.faults[host]
 	if !ok {
@@ -153,7 +152,7 @@ func (n *Net) of(host string) *hostFaults {
 	return f
 }
 
-// Cut drops everything that hosts send or receive.
+// Cut drops all packets to and from the hosts.
 func (n *Net) Cut(hosts ...string) {
 	n.change(func() {
 		for _, host := range hosts {
@@ -162,12 +161,12 @@ func (n *Net) Cut(hosts ...string) {
 	})
 }
 
-// CutOneWay drops what one host sends to another; the way back stays open.
+// CutOneWay drops the packets from one host to another. The reverse direction is unaffected.
 func (n *Net) CutOneWay(from, to string) {
 	n.change(func() { n.cut[way{from, to}] = true })
 }
 
-// Split drops everything between two groups of hosts. Hosts in neither reach both.
+// Split drops all packets between two groups of hosts. Hosts in neither group can reach both.
 func (n *Net) Split(one, other []string) {
 	n.change(func() {
 		for _, a := range one {
@@ -178,17 +177,17 @@ func (n *Net) Split(one, other []string) {
 	})
 }
 
-// Loss drops a share of a host's packets, 0 to 100 per cent, in each direction.
+// Loss drops a percentage, 0 to 100, of a host's packets in each direction.
 func (n *Net) Loss(host string, percent float64) {
 	n.change(func() { n.of(host).loss = percent / 100 })
 }
 
-// Latency delays everything that a host sends, and so each of its round trips.
+// Latency delays a host's outgoing packets, and hence each of its round trips.
 func (n *Net) Latency(host string, delay time.Duration) {
 	n.change(func() { n.of(host).latency = delay })
 }
 
-// Mend ends all faults of one host.
+// Repair clears all faults of one host.
 func (n *Net) Mend(host string) {
 	n.change(func() {
 		*n.of(host) = hostFaults{}
@@ -196,7 +195,7 @@ func (n *Net) Mend(host string) {
 	})
 }
 
-// Heal ends all faults.
+// Heal clears all faults.
 func (n *Net) Heal() {
 	n.change(func() {
 		for _, f := range n.faults {

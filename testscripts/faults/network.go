@@ -32,7 +32,7 @@ type network struct {
 // leftovers are cleared once, before the first network.
 var leftovers sync.Once
 
-// newNetwork creates the hosts. The end of the test kills their processes and removes them.
+// newNetwork creates the hosts. Their processes are killed and the hosts are removed when the test ends.
 func newNetwork(t testing.TB, nodes []string) *network {
 	t.Helper()
 	leftovers.Do(clearLeftovers)
@@ -107,7 +107,7 @@ func (n *network) pids(nodes []string) []int {
 	return pidsIn(spaces)
 }
 
-// dirPrefix begins the names of the directories of networks.
+// dirPrefix is the name prefix of network directories.
 const dirPrefix = "ramf-"
 
 // clearLeftovers kills the processes on the hosts of test runs that were killed, and removes their directories.
@@ -119,8 +119,8 @@ func clearLeftovers() {
 	})
 }
 
-// leftIn are the processes of test runs whose files are in dir: those that run a
-// program of it or work in it, and whoever shares a namespace with one of them.
+// leftIn returns the processes of the test run whose files are in dir: those whose executable or working directory is
+// in it, and all others in their namespaces.
 func leftIn(dir string) []int {
 	home, err := os.Readlink("/proc/self/ns/net")
 	if err != nil {

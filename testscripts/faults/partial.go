@@ -20,13 +20,13 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// This file has the faults that leave a node half working. Mend ends them. Each returns an error if the node's state
-// does not allow it, which is normal among the overlapping faults of a Round.
+// This file contains partial failures, which Repair clears. Each returns an error if the node's state does not allow
+// the fault, which is normal among the overlapping faults of a Round.
 
 // pageSize is the size of PostgreSQL's data pages and WAL pages, in bytes.
 const pageSize = 8192
 
-// queryTimeout limits each query that injects or ends a fault.
+// queryTimeout limits each query that injects or repairs a fault.
 const queryTimeout = 10 * time.Second
 
 // tryQuery runs statements on a node, and returns the first value of the last one. Commits wait for no standby.
@@ -69,7 +69,7 @@ func (c *Cluster) pauseReplay(standby string) error {
 // nodeQuery is a statement for the server of one node.
 type nodeQuery struct{ node, sql string }
 
-// runRepairQueries ends the faults that need a running server to end, and waits for those servers.
+// runRepairQueries repairs the faults that require a running server, waiting for each server as necessary.
 func (c *Cluster) runRepairQueries() {
 	c.T().Helper()
 	for _, q := range c.repairQueries {
@@ -142,9 +142,8 @@ func overwrite(path string, offset int64, data []byte) error {
 // createDamageable creates the table for damagePage. It stays empty, so that none of its pages is cached.
 const createDamageable = "CREATE TABLE IF NOT EXISTS damageable (n int)"
 
-// damagePage gives the table of createDamageable a page with a wrong checksum on one node, and reads it. ram does not
-// repair pages, so Mend removes it, also from the nodes to which a rewind has copied it, and resets the count of
-// checksum failures.
+// damagePage writes a page with a bad checksum to the table of createDamageable on one node, and reads it. ram does not
+// repair pages, so Repair removes the page, including copies made by a rewind, and resets the checksum failure count.
 func (c *Cluster) damagePage(node string) error {
 	path, err := c.tryQuery(node, "SELECT pg_relation_filepath('damageable')")
 	if err != nil {
@@ -188,14 +187,14 @@ func (c *Cluster) failIO(node, calls string) error {
 	strace := exec.Command("strace", args...)
 	c.must(c.network.Start(node, strace))
 	c.repairs = append(c.repairs, func() {
-		_ = strace.Process.Kill() // it exits by itself with the server
+		_ = strace.Process.Kill() // it also exits with the server
 		_ = strace.Wait()
 	})
 	return nil
 }
 
-// blockFile blocks every open of a file in a node's data directory, or fails it if it is nonblocking. The kernel ends
-// that after fs.lease-break-time, 45 s by default. See "Leases" in fcntl(2).
+// blockFile blocks every open of a file in a node's data directory, or fails it if it is nonblocking. The kernel breaks
+// the lease after fs.lease-break-time, 45 s by default. See "Leases" in fcntl(2).
 func (c *Cluster) blockFile(node, path string) error {
 	file, err := os.OpenFile(filepath.Join(c.DataDir(node), path), os.O_RDONLY|syscall.O_NONBLOCK, 0) // it may be blocked
 	if err != nil {
@@ -213,8 +212,8 @@ func (c *Cluster) blockFile(node, path string) error {
 // failInspection keeps ramd from reading a node's data directory. A running PostgreSQL is not affected.
 func (c *Cluster) failInspection(node string) error { return c.blockFile(node, "PG_VERSION") }
 
-// failSessions ends ramd's sessions with a node's PostgreSQL, and replaces the Unix socket through which it connects
-// by one that never responds. Clients are not affected.
+// failSessions terminates ramd's sessions with a node's PostgreSQL, and replaces ramd's Unix socket with one that never
+// responds. Clients are not affected.
 func (c *Cluster) failSessions(node string) error {
 	socket := filepath.Join(c.StateDir(node), "run", ".s.PGSQL.5432")
 	hidden := fmt.Sprintf("%s.%d", socket, len(c.repairs))

@@ -11,9 +11,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Operation is one read or write of a register by a client. A read is a transaction
-// that also changes something, so that its commit waits for standbys: a primary that
-// has been replaced and does not know it yet answers plain reads until its lease ends.
+// Operation is a client's read or write of a register. A read also modifies a row, so that its commit waits for
+// standbys: a deposed primary serves plain reads until its lease expires.
 type Operation struct {
 	Client   int
 	Write    bool
@@ -24,7 +23,7 @@ type Operation struct {
 	Unknown bool
 }
 
-// register is what porcupine checks a history against. A state is the value.
+// register is the model against which porcupine checks a history. Its state is the value.
 var register = porcupine.Model{
 	Init: func() any { return int64(0) },
 	Step: func(state, input, output any) (bool, any) {
@@ -41,18 +40,16 @@ var register = porcupine.Model{
 	},
 }
 
-// patience is how long porcupine may search. A history that it cannot decide in
-// that time is an error too: the test has to make shorter ones.
+// checkTimeout limits porcupine's search. An undecided history is an error; the test must produce shorter ones.
 const patience = 2 * time.Minute
 
-// CheckRegister looks for an order of operations that each begins to end in turn
-// explains, as one register that begins with 0 would have it. Every write has to have
-// a value of its own.
+// CheckRegister returns an error unless history is linearizable for a register with the initial value 0. Every write
+// must have a distinct value.
 func CheckRegister(history []Operation) error {
 	settled := settle(history)
 	operations := make([]porcupine.Operation, len(settled))
 	for i, o := range settled {
-		// Times since one of them, so that they stay monotonic.
+		// Use relative times to preserve the monotonic clock readings.
 		begun, ended := o.From.Sub(settled[0].From), o.To.Sub(settled[0].From)
 		operations[i] = porcupine.Operation{ClientId: o.Client, Input: o, Output: o.Value, Call: int64(begun), Return: int64(ended)}
 	}
@@ -66,9 +63,8 @@ func CheckRegister(history []Operation) error {
 	}
 }
 
-// settle gives an unknown write its end. One that somebody read took effect before
-// that read ended; one that nobody read changes no answer, and is left out. So the
-// search is not slowed down by operations that never end.
+// settle bounds the writes with an unknown outcome, because open-ended operations slow down the search. A write that
+// was read took effect before that read ended; one that was never read is omitted.
 func settle(history []Operation) []Operation {
 	seen := map[int64]time.Time{}
 	for _, o := range history {
@@ -83,10 +79,10 @@ func settle(history []Operation) []Operation {
 			if !ok {
 				continue
 			}
-			// Its client went on meanwhile; to porcupine that is somebody else.
+			// Its client has continued meanwhile, so porcupine needs a separate client ID.
 			o.To, o.Client = end, -1-i
 			if o.To.Before(o.From) {
-				o.To = o.From // read before it was written: left for porcupine to find
+				o.To = o.From // read before it was written; porcupine reports this
 			}
 		}
 		settled = append(settled, o)
@@ -94,8 +90,7 @@ func settle(history []Operation) []Operation {
 	return settled
 }
 
-// staleReads names the reads of values that had been overwritten before they began,
-// which is what most histories that are wrong have.
+// staleReads lists the reads of values that were overwritten before the read began, the most common violation.
 func staleReads(history []porcupine.Operation) string {
 	written := map[int64]porcupine.Operation{}
 	for _, o := range history {
@@ -124,7 +119,7 @@ func staleReads(history []porcupine.Operation) string {
 	return fmt.Sprint(stale)
 }
 
-// RegisterClient reads and writes the register in turn until Stop.
+// RegisterClient alternately reads and writes the register until Stop is called.
 type RegisterClient struct {
 	session
 	id      int
@@ -146,7 +141,7 @@ func (c *Cluster) startRegister(clients int) []*RegisterClient {
 	return all
 }
 
-// Stop ends the client and returns what it knows. It may be called again.
+// Stop stops the client and returns its history. It is idempotent.
 func (r *RegisterClient) Stop() []Operation {
 	r.end()
 	return r.history

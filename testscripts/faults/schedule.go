@@ -12,26 +12,25 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Round is faults that overlap, one begun after the other, and all ended together.
-// The same seed makes the same round. Whom a fault strikes is said by role, and found
-// when its time has come.
+// Round is a sequence of overlapping faults, determined by a seed, which are all repaired at the end. Each fault
+// selects its node by role at the time of injection.
 type Round struct {
 	Seed   uint64
 	Faults []Fault
-	// Stranger is set if somebody without any secret disturbs all nodes in the meantime.
+	// Flood is set if an unauthenticated client floods all nodes during the round.
 	Stranger bool
 }
 
-// Fault is one thing that happens to one node.
+// Fault is one fault of a Round.
 type Fault struct {
 	kind kind
 	role role
-	pick uint64        // which of several
-	then time.Duration // until the next fault, or the end of all
-	mend bool          // whether what was done before ends first
+	pick uint64        // selects among several candidates
+	then time.Duration // delay until the next fault, or the final repair
+	mend bool          // whether to repair earlier faults first
 }
 
-// String is the fault as a round shows it.
+// String describes the fault.
 func (f Fault) String() string {
 	text := f.kind.name
 	if !f.kind.everywhere {
@@ -43,7 +42,7 @@ func (f Fault) String() string {
 	return fmt.Sprintf("%s; %s pass", text, f.then)
 }
 
-// role is how a fault finds its node.
+// role selects the node that a fault affects.
 type role int
 
 const (
@@ -53,25 +52,25 @@ const (
 	ofAny
 )
 
-// String is the role in a round's text.
+// String describes the role.
 func (r role) String() string { return [...]string{"primary", "leader", "a standby", "any node"}[r] }
 
-// kind is a sort of fault.
+// kind is a type of fault.
 type kind struct {
 	name string
-	// everywhere says that it does not matter which node it is.
+	// everywhere is set if the fault does not depend on the selected node.
 	everywhere bool
 	strike     func(c *Cluster, node string, pick uint64)
 }
 
-// NewRound makes the round of a seed.
+// NewRound generates the round for a seed.
 func NewRound(seed uint64) Round {
 	random := rand.New(rand.NewPCG(seed, 0x666c74))
 	r := Round{Seed: seed}
 	for i := range 1 + random.IntN(4) {
 		r.Faults = append(r.Faults, Fault{
 			kind: kinds[random.IntN(len(kinds))],
-			// The primary is struck most, for there is most to break.
+			// Favor the primary, where faults have the most impact.
 			role: []role{ofPrimary, ofPrimary, ofPrimary, ofLeader, ofStandby, ofAny}[random.IntN(6)],
 			pick: random.Uint64(),
 			then: time.Duration(100+random.IntN(5000)) * time.Millisecond,
@@ -82,7 +81,7 @@ func NewRound(seed uint64) Round {
 	return r
 }
 
-// String is the round in one line for each fault.
+// String describes the round, with one line per fault.
 func (r Round) String() string {
 	lines := []string{fmt.Sprintf("seed %d", r.Seed)}
 	if r.Stranger {
@@ -94,8 +93,8 @@ func (r Round) String() string {
 	return strings.Join(lines, "\n")
 }
 
-// Play does what a round says, mends everything and checks the cluster, which has to
-// have disks. The ledger is that of a client that wrote all the time.
+// Play injects the faults of r, repairs them all, and checks the cluster. It requires GiveDisks. It returns the ledger
+// of a client that wrote throughout.
 func (c *Cluster) Play(r Round) *Ledger {
 	c.T().Helper()
 	c.walDamaged = false
@@ -119,8 +118,8 @@ func (c *Cluster) Play(r Round) *Ledger {
 	return watch.Check()
 }
 
-// find is the node of a role, by the best status that there is; any node when that is
-// not known.
+// find returns the node that has a role according to the best available status, or an arbitrary node if the role is
+// unknown.
 func (c *Cluster) find(r role, pick uint64) string {
 	s, _ := c.Status()
 	name := ""
@@ -137,7 +136,7 @@ func (c *Cluster) find(r role, pick uint64) string {
 	return cmp.Or(name, c.names[pick%uint64(len(c.names))])
 }
 
-// kinds are all sorts of faults, in an order that seeds count on.
+// kinds lists all types of fault. Reordering it changes the meaning of seeds.
 var kinds = []kind{
 	{"postmaster killed", false, func(c *Cluster, n string, _ uint64) { c.signalPostmaster(n, syscall.SIGKILL) }},
 	{"postmaster frozen", false, func(c *Cluster, n string, _ uint64) { c.signalPostmaster(n, syscall.SIGSTOP) }},
@@ -240,8 +239,7 @@ func (c *Cluster) signalPostmaster(node string, sig syscall.Signal) {
 	}
 }
 
-// signalOne sends a signal to one of a node's processes with a text in their command
-// line.
+// signalOne sends sig to one of a node's processes whose command line contains text.
 func (c *Cluster) signalOne(node string, sig syscall.Signal, text string, pick uint64) {
 	found := slices.DeleteFunc(c.HostOf(node).Processes(), func(p cluster.Process) bool { return !strings.Contains(p.Command, text) })
 	if len(found) > 0 {
@@ -249,8 +247,7 @@ func (c *Cluster) signalOne(node string, sig syscall.Signal, text string, pick u
 	}
 }
 
-// ctlFor runs ramctrl for a while. What it cannot do, or not in that time, is told and
-// is no failure: there may be no majority.
+// ctlFor runs ramctrl with a time limit. A failure or timeout is only logged, because the cluster may have no majority.
 func (c *Cluster) ctlFor(limit time.Duration, args ...string) {
 	c.T().Helper()
 	if r := c.CtlFor(limit, args...); r.Code != 0 {

@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Pace is how a client works. The zero Pace is that of one that writes every 5 ms
-// and gives an answer, or a connection, half a second.
+// Pace is a client's write interval and its timeout for statements and connections. The defaults for zero fields are 5
+// ms and 500 ms.
 type Pace struct {
 	Every, Timeout time.Duration
 }
@@ -30,20 +30,19 @@ func (p Pace) orDefault() Pace {
 	return p
 }
 
-// session is a client that does one transaction after the other, on one connection as
-// long as it lasts.
+// session is a client that runs transactions sequentially, reusing its connection until it fails.
 //
-// It connects as libpq does with several hosts: to one after the other, until it finds
-// one that takes writes. The host that has failed it last comes last.
+// Like libpq with multiple hosts, it tries each host until one accepts writes. The most recently failed host is tried
+// last.
 type session struct {
 	table string
-	// keep says to stay with a server that refuses writes.
+	// keep makes the session stay connected to a server that rejects writes.
 	keep   bool
 	pace   Pace
 	hosts  []*pgconn.Config
 	stop   context.CancelFunc
 	ended  sync.WaitGroup
-	warned string // by the server, during the statement that runs
+	warned string // the server's warning for the current statement
 }
 
 // start runs a client until end is called, or the test ends.
@@ -66,7 +65,7 @@ func (s *session) end() {
 	s.ended.Wait()
 }
 
-// oneByOne is the hosts of a DSN, each as a DSN of its own.
+// oneByOne splits a multi-host configuration into one configuration per host.
 func oneByOne(config *pgx.ConnConfig) []*pgconn.Config {
 	first := config.Config.Copy()
 	first.Fallbacks = nil
@@ -79,8 +78,7 @@ func oneByOne(config *pgx.ConnConfig) []*pgconn.Config {
 	return hosts
 }
 
-// each calls do at the client's pace, with a connection whenever there is one. do says
-// whether the connection is good for another call.
+// each calls do at the client's pace whenever it has a connection. do reports whether the connection can be reused.
 func (s *session) each(ctx context.Context, do func(*pgconn.PgConn) (again bool)) {
 	var conn *pgconn.PgConn
 	for ctx.Err() == nil {
@@ -100,7 +98,7 @@ func (s *session) each(ctx context.Context, do func(*pgconn.PgConn) (again bool)
 	}
 }
 
-// connect tries each host once; nil when none takes writes.
+// connect tries each host once. It returns nil if none accepts writes.
 func (s *session) connect(ctx context.Context) *pgconn.PgConn {
 	for range s.hosts {
 		attempt, cancel := context.WithTimeout(ctx, s.pace.Timeout)
@@ -114,21 +112,21 @@ func (s *session) connect(ctx context.Context) *pgconn.PgConn {
 	return nil
 }
 
-// failed puts the host in use behind all others.
+// failed moves the current host to the end of the list.
 func (s *session) failed() { s.hosts = append(s.hosts[1:], s.hosts[0]) }
 
-// answer is what came of a statement.
+// result is the outcome of a statement.
 type answer struct {
 	sent, ended time.Time
 	value       string // the first column of the first row
-	// reason is why the statement does not count as done; empty when it does.
+	// reason is the error or warning of an unacknowledged statement, and empty otherwise.
 	reason  string
-	refused bool // it has surely not been done
-	again   bool // the session is good for another one
+	refused bool // it certainly had no effect
+	again   bool // the connection can be reused
 }
 
-// do runs one statement as a transaction. It is not interrupted by the client's end:
-// an answer that may still come is waited for.
+// do runs one statement as a transaction. Stopping the client does not interrupt it, so that a pending response is not
+// lost.
 func (s *session) do(conn *pgconn.PgConn, sql string) answer {
 	ctx, cancel := context.WithTimeout(context.Background(), s.pace.Timeout)
 	defer cancel()
@@ -136,8 +134,8 @@ func (s *session) do(conn *pgconn.PgConn, sql string) answer {
 	a := answer{sent: time.Now()}
 	results, err := conn.Exec(ctx, sql).ReadAll()
 	a.ended = time.Now()
-	// pgconn.SafeToRetry is not asked: it says yes to a statement that was sent on a
-	// connection that has ended since.
+	// pgconn.SafeToRetry is not used, because it returns true for a statement that was sent on a connection that has
+	// since closed.
 	var refusal *pgconn.PgError
 	switch {
 	case err == nil:
@@ -153,14 +151,14 @@ func (s *session) do(conn *pgconn.PgConn, sql string) answer {
 	return a
 }
 
-// closeNow gives a connection up without waiting for a server that may be silent.
+// closeNow closes a connection without waiting for a possibly unresponsive server.
 func closeNow(conn *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Millisecond)
 	defer cancel()
 	_ = conn.Close(ctx)
 }
 
-// sleep waits, but not beyond the end of the context.
+// sleep waits for d or until ctx is done.
 func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
@@ -208,7 +206,7 @@ func (c *Cluster) ExecPrimary(sql string) {
 	c.exec(c.Superuser(), sql)
 }
 
-// exec runs statements one after the other in one session.
+// exec runs statements sequentially in one session.
 func (c *Cluster) exec(config *pgx.ConnConfig, statements ...string) {
 	c.T().Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), cluster.Patience)

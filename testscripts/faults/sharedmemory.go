@@ -9,14 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sharedMemory is what processes share by name or number: POSIX files by their paths,
-// System V segments by their ids. It outlives them, though no host that goes down.
+// sharedMemory is a set of POSIX shared memory files and System V segments. These outlive their processes, but would
+// not survive a host crash.
 type sharedMemory struct {
 	files    map[string]bool
 	segments map[int]bool
 }
 
-// sharedBy is the memory that processes share.
+// sharedBy returns the shared memory that the processes have mapped.
 func sharedBy(pids ...int) sharedMemory {
 	m := sharedMemory{map[string]bool{}, map[int]bool{}}
 	for _, pid := range pids {
@@ -25,7 +25,7 @@ func sharedBy(pids ...int) sharedMemory {
 	return m
 }
 
-// add adds what a process has mapped.
+// add adds the shared memory that a process has mapped.
 func (m *sharedMemory) add(pid int) {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
@@ -42,7 +42,7 @@ func (m *sharedMemory) add(pid int) {
 	}
 }
 
-// remove gives the memory back.
+// remove frees the shared memory.
 func (m *sharedMemory) remove() {
 	for path := range m.files {
 		_ = os.Remove(path)
@@ -52,7 +52,7 @@ func (m *sharedMemory) remove() {
 	}
 }
 
-// left is what of the memory is still there.
+// left returns the files and segments that still exist.
 func (m *sharedMemory) left() []string {
 	var left []string
 	for path := range m.files {

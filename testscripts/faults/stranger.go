@@ -11,24 +11,24 @@ import (
 	"time"
 )
 
-// strangerName is a host that no node is called.
+// strangerName is the name of the flooding host, which no node may have.
 const strangerName = "stranger"
 
-// Connections that a stranger keeps to each port of each node. PostgreSQL has room for some hundred sessions, and its
-// own time limit for those that say nothing. More, or faster ones, would only keep the switch of the test busy.
+// The number of flooding connections to each port of each node. PostgreSQL allows a few hundred sessions and has its
+// own timeout for silent ones. More or faster connections would only load the test's switch.
 const (
 	strangersAtRamd     = 60
 	strangersAtPostgres = 10
 )
 
-// StartStranger begins to disturb all nodes from a host of its own, without knowing any secret: with connections that
-// say nothing, that say something very slowly, and that say too much. It returns the function that ends it.
+// StartStranger floods all nodes from a separate host with unauthenticated connections that send nothing, send very
+// slowly, or send too much. The flood lasts until stop is called.
 func (c *Cluster) StartStranger() (stop func()) {
 	c.T().Helper()
 	return c.startStranger(map[string]int{"7400": strangersAtRamd, "8080": strangersAtRamd, "9090": strangersAtRamd, "5432": strangersAtPostgres}, manners)
 }
 
-// startStranger is StartStranger with so many connections to each port of each node, which have these manners.
+// startStranger is like StartStranger, with the given behaviors and number of connections per port.
 func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop func()) {
 	c.T().Helper()
 	host, err := NewHost(c.Net, strangerName, netip.AddrFrom4([4]byte{10, 77, 1, 200}))
@@ -55,14 +55,14 @@ func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop f
 	return stop
 }
 
-// beginnings are the first bytes of what each port expects.
+// prefixes holds the first bytes of a valid request for each port.
 var beginnings = map[string]string{
 	"7400": "ram-raft\x01\x04test", "8080": joinRequest, "9090": "GET /metrics HTTP/1.1\r\nX: ", "5432": "\x00\x00\x20\x00\x00\x03\x00\x00user\x00",
 }
 
 const joinRequest = "POST /internal/v1/join HTTP/1.1\r\nHost: a\r\nContent-Length: 16000000\r\n\r\n{\"node\":\""
 
-// disturb keeps one connection to an address, and opens another when that one was closed.
+// flood keeps one connection open to addr, reconnecting whenever it is closed.
 func disturb(ctx context.Context, from *Host, addr string, behave manner, begin string, made *atomic.Int64) {
 	for ctx.Err() == nil {
 		dial, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -79,7 +79,7 @@ func disturb(ctx context.Context, from *Host, addr string, behave manner, begin 
 	}
 }
 
-// manner is what a stranger does with a connection until it is closed.
+// A behavior uses a flooding connection until it is closed.
 type manner func(ctx context.Context, conn net.Conn, begin string)
 
 func saysNothing(_ context.Context, conn net.Conn, _ string) { _, _ = io.Copy(io.Discard, conn) }

@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// What happens to nodes, and how it ends.
+// This file injects and repairs node faults.
 
-// KillPostmaster kills the postmaster of a node, and nothing else.
+// KillPostmaster kills only the postmaster of a node.
 func (c *Cluster) KillPostmaster(node string) {
 	c.T().Helper()
 	pid := c.Postmaster(node)
@@ -38,7 +38,7 @@ func (c *Cluster) stopRamd(node string, flags ...string) {
 	c.AwaitEnd(node)
 }
 
-// Mend ends all faults, and starts ramd where it does not run.
+// Repair clears all faults, and starts ramd wherever it is not running.
 func (c *Cluster) Mend() {
 	c.T().Helper()
 	c.endFaults()
@@ -59,8 +59,7 @@ func (c *Cluster) endFaults() {
 	}
 }
 
-// AwaitNewPrimary waits until a node other than old is primary, by the word of a
-// majority, and returns it.
+// AwaitNewPrimary waits until the status shows a primary other than old, and returns it.
 func (c *Cluster) AwaitNewPrimary(old string) string {
 	c.T().Helper()
 	return c.Await(fmt.Sprintf("there is a primary other than %q", old), func(s status.Status) error {
@@ -74,18 +73,16 @@ func (c *Cluster) AwaitNewPrimary(old string) string {
 	}).Primary
 }
 
-// AwaitAcknowledged waits until a writer has had some more writes acknowledged.
+// AwaitAcknowledged waits until the given number of additional writes of w have been acknowledged.
 func (c *Cluster) AwaitAcknowledged(w *Writer, more int64) {
 	c.T().Helper()
 	goal := w.Acknowledged() + more
 	c.until(fmt.Sprintf("%d more writes are acknowledged", more), func() bool { return w.Acknowledged() >= goal })
 }
 
-// PutLeaderBesidePrimary has the Raft group elect the primary's ramd as leader, by
-// killing the ramd of whoever leads until it does, and returns that node with every node
-// whole. The cluster is paused meanwhile: otherwise the leader leaves the primary's host
-// within a second, before the others are whole. After the pause it leaves too, so that the
-// caller has to strike at once.
+// PutLeaderBesidePrimary kills the Raft leader's ramd until the primary's ramd is elected, and returns that node once
+// all nodes are reporting. The cluster is paused meanwhile, because otherwise leadership moves off the primary's host
+// within a second. It also moves after the pause, so the caller must inject its fault immediately.
 func (c *Cluster) PutLeaderBesidePrimary() string {
 	c.T().Helper()
 	for range 20 {
@@ -103,7 +100,7 @@ func (c *Cluster) PutLeaderBesidePrimary() string {
 	return ""
 }
 
-// awaitHeard waits until the Raft leader has heard from every node lately, and returns it.
+// awaitHeard waits until the Raft leader has received a new report from every node, and returns the leader.
 func (c *Cluster) awaitHeard() string {
 	c.T().Helper()
 	begun := time.Now()

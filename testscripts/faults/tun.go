@@ -11,14 +11,12 @@ import (
 
 const (
 	deviceName = "ram0"
-	// mtu is that of networks with jumbo frames: a copy of a data directory is not
-	// to cost more packets than it must.
+	// mtu is the jumbo frame size, which reduces the number of packets in a clone.
 	mtu = 9000
 )
 
-// openTUN makes the only network device of the namespace that the calling thread is
-// in, with an address in a network of 256. What is read from the file has been sent
-// there, what is written to it arrives there: one IP packet at a time.
+// openTUN creates a TUN device with a /24 address in the calling thread's namespace. Each read from the file returns
+// one IP packet sent by the host, and each write delivers one to it.
 func openTUN(addr netip.Addr) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -58,7 +56,7 @@ func bringUp(device string) error {
 	})
 }
 
-// configure does one request on a device of the calling thread's namespace.
+// configure performs one ioctl on a device in the calling thread's namespace.
 func configure(device string, request uint, fill func(*unix.Ifreq) error) error {
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

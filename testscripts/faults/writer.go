@@ -11,29 +11,26 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Writer is a client that inserts growing numbers into a table of its own, one in
-// each transaction, never one twice, until Stop.
+// Writer is a client that inserts increasing numbers into its own table, one per transaction and without retries, until
+// Stop is called.
 type Writer struct {
 	session
-	ledger       Ledger // the writing goroutine's until it has ended
-	last         int64  // the latest acknowledged number; also that goroutine's
+	ledger       Ledger // owned by the writing goroutine until it exits
+	last         int64  // the latest acknowledged number; same owner
 	acknowledged atomic.Int64
 	uncertain    atomic.Int64 // writes whose outcome is Maybe
 }
 
-// Acknowledged is how many writes have been acknowledged so far. It may be called
-// while the writer runs.
+// Acknowledged returns the number of writes acknowledged so far. It may be called while the writer runs.
 func (w *Writer) Acknowledged() int64 { return w.acknowledged.Load() }
 
-// StartWriter starts a writer on the client's host, with the DSN that ramctrl prints.
-// Its table is made first.
+// StartWriter creates a table and starts a writer on the client host, using the DSN that ramctrl prints.
 func (c *Cluster) StartWriter(p Pace) *Writer {
 	c.T().Helper()
 	return c.startWriter(p, c.newTable("ledger"), c.Superuser(), false)
 }
 
-// StartProbes starts a writer on the host of each node that writes to that node alone,
-// whether or not it is cut off: what clients beside a server see.
+// StartProbes starts a writer on each node's host that writes only to that node, even if it is partitioned.
 func (c *Cluster) StartProbes() []*Writer {
 	c.T().Helper()
 	var probes []*Writer
@@ -46,7 +43,7 @@ func (c *Cluster) StartProbes() []*Writer {
 	return probes
 }
 
-// newTable makes a table for numbers, with a name that begins with prefix.
+// newTable creates a table of numbers whose name begins with prefix.
 func (c *Cluster) newTable(prefix string) string {
 	c.T().Helper()
 	c.tables++
@@ -61,7 +58,7 @@ func (c *Cluster) startWriter(p Pace, table string, config *pgx.ConnConfig, keep
 	return w
 }
 
-// Stop ends the writer and returns its ledger. It may be called again.
+// Stop stops the writer and returns its ledger. It is idempotent.
 func (w *Writer) Stop() *Ledger {
 	w.end()
 	return &w.ledger
@@ -78,7 +75,7 @@ func (w *Writer) run(ctx context.Context) {
 	w.ledger.End = time.Now()
 }
 
-// insert inserts a number and returns whether the table has an earlier one, and the server's reign.
+// insert inserts a number, and returns whether the previous one is present and the server's tenure.
 const insert = `INSERT INTO %s VALUES (%d) RETURNING EXISTS (SELECT FROM %[1]s WHERE number = %[3]d) ||
 	' started ' || pg_postmaster_start_time() ||
 	', timeline ' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)`

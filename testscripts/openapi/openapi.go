@@ -1,4 +1,4 @@
-// Package openapi helps tests to compare what a server answers with the document that describes it.
+// Package openapi validates a server's responses against its OpenAPI document in tests.
 package openapi
 
 import (
@@ -12,13 +12,14 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 )
 
-// Request is one that a document describes.
+// Request is an operation in an OpenAPI document.
 type Request struct {
 	Method, Path string
 	*openapi3.Operation
 }
 
-// Requests returns all requests that a document describes, sorted. The document must be valid.
+// Requests returns all operations in document, sorted by path and method. It returns an error if the document is
+// invalid.
 func Requests(document []byte) ([]Request, error) {
 	loader := openapi3.NewLoader()
 	loaded, err := loader.LoadFromData(document)
@@ -38,7 +39,7 @@ func Requests(document []byte) ([]Request, error) {
 	return all, nil
 }
 
-// URL returns the path, and with it the examples that the document has of the parameters.
+// URL returns the path and query, filled in with the document's parameter examples.
 func (r Request) URL() string {
 	path, query := r.Path, ""
 	for _, p := range r.Parameters {
@@ -61,7 +62,7 @@ func (r Request) URL() string {
 	return path + "?" + query[1:]
 }
 
-// Check returns an error if the document describes no such answer.
+// Check returns an error if the response's status, content type or body does not match the document.
 func (r Request) Check(status int, header http.Header, body []byte) error {
 	described := r.Responses.Status(status)
 	if described == nil {

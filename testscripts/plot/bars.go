@@ -5,28 +5,28 @@ import (
 	"strconv"
 )
 
-// chart compares figures of benchmarks as horizontal bars.
+// chart is a horizontal bar chart of benchmark results.
 type chart struct {
 	file, title, note string
-	// logarithmic gives all groups one scale, on which each step is ten times the one
-	// before. Otherwise each group has its own, from zero to its largest figure.
+	// logarithmic puts all groups on one logarithmic scale. Otherwise each group has a linear scale from zero to its
+	// largest value.
 	logarithmic bool
 	groups      []group
 }
 
 type group struct {
 	name string
-	// unit follows each figure, which is a benchmark's divided by per.
+	// unit is printed after each value. Benchmark results are divided by per.
 	unit string
 	per  float64
 	rows []row
 }
 
-// row is one bar. Each key is the name of a benchmark and the unit of one of its figures.
+// row is one bar. Each key is a benchmark name and a unit, separated by a space.
 type row struct {
 	label  string
 	keys   []string
-	colour int // of style
+	colour int // the number of a color class in style
 }
 
 const (
@@ -36,7 +36,7 @@ const (
 	rowHeight  = 21.0
 )
 
-// draw returns an empty string when nothing of the chart was measured.
+// draw returns the chart as SVG, or "" if there are no results for it.
 func (c chart) draw(measured results) string {
 	var to canvas
 	to.text("title", "start", 20, 30, c.title)
@@ -81,7 +81,7 @@ func (g group) measured(measured results) []row {
 	return rows
 }
 
-// linear returns where a figure is between zero (0) and the largest of the rows (1).
+// linear returns a scale that maps zero to 0 and the rows' largest value to 1.
 func (g group) linear(measured results, rows []row) func(float64) float64 {
 	largest := 0.0
 	for _, r := range rows {
@@ -91,12 +91,12 @@ func (g group) linear(measured results, rows []row) func(float64) float64 {
 	return func(value float64) float64 { return value / largest }
 }
 
-// logarithmic returns where a figure is between 0.05 (0) and 100 (1).
+// logarithmic maps 0.05 to about 0 and 100 to 1.
 func logarithmic(value float64) float64 {
 	return max(0.005, math.Log(value/0.05)/math.Log(100/0.05))
 }
 
-// figure writes one number, or two that are not the same as a range.
+// figure formats a range, or a single number if both ends round to the same value.
 func figure(lowest, highest float64) string {
 	if low, high := short(lowest), short(highest); low != high {
 		return low + " to " + high
@@ -104,7 +104,7 @@ func figure(lowest, highest float64) string {
 	return short(highest)
 }
 
-// short has two digits after the point below ten, and fewer for larger numbers.
+// short formats a value with up to two decimals, and fewer for larger values.
 func short(value float64) string {
 	digits := 2
 	switch {

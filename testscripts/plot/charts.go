@@ -2,8 +2,8 @@ package main
 
 import "fmt"
 
-// charts are drawn from the figures of these benchmarks. Peers are measured by hand:
-// their lines are in examples/images/measured.txt.
+// charts lists the charts and their benchmarks. Other products are measured manually; their results are in
+// examples/images/measured.txt.
 var charts = []chart{
 	{
 		file: "outages.svg", title: "How long clients cannot write",
@@ -32,8 +32,7 @@ var charts = []chart{
 	},
 }
 
-// outage compares the median outages of one event. ram's detect and the peers' settings
-// are in the labels.
+// outage compares the median outages for one event. The labels show each product's settings.
 func outage(name, event string) group {
 	of := func(label, benchmark string, colour int) row {
 		return row{label, []string{benchmark + "/" + event + " ns/op"}, colour}
@@ -48,7 +47,7 @@ func outage(name, event string) group {
 	}}
 }
 
-// idle compares nodes of ram with one of Patroni and etcd.
+// idle compares ram nodes with a node that runs Patroni and etcd.
 func idle(name, unit, prefix string, ramd ...row) group {
 	patroni := row{"Patroni with etcd", []string{"Idle " + prefix + "-patroni-etcd"}, 3}
 	return group{name: name, unit: unit, per: 1, rows: append(ramd, patroni)}

@@ -11,24 +11,23 @@ import (
 	"strings"
 )
 
-// failover is what make picture records: failovers as a client sees them that writes
-// every 5 ms.
+// failover is the recording made by "make picture": failovers as seen by a client that writes every 5 ms.
 type failover struct {
-	Note string        `json:"note"` // where and when it was
+	Note string        `json:"note"` // where and when it was recorded
 	Runs []recordedRun `json:"runs"`
 }
 
 type recordedRun struct {
 	Event   string `json:"event"`
-	Primary string `json:"primary"` // the node that it happened to, at time zero
+	Primary string `json:"primary"` // the node that failed at time zero
 	// Writes has the times of acknowledged writes, in milliseconds, by the node that
 	// acknowledged them.
 	Writes map[string][]float64 `json:"writes"`
 }
 
 const (
-	from, until = -500.0, 2000.0 // ms that are drawn
-	bin         = 25.0           // ms that one bar counts writes of
+	from, until = -500.0, 2000.0 // the plotted interval, in ms
+	bin         = 25.0           // the width of one bar, in ms
 	plotLeft    = 40.0
 	plotWidth   = 790.0
 	plotHeight  = 90.0
@@ -36,8 +35,7 @@ const (
 
 func across(ms float64) float64 { return plotLeft + plotWidth*(ms-from)/(until-from) }
 
-// drawFailover draws, for each run, the writes that were acknowledged in each moment, and
-// which node was the primary.
+// drawFailover plots the acknowledged writes and the primary over time, for each run.
 func drawFailover(record []byte) (string, error) {
 	var f failover
 	if err := json.Unmarshal(record, &f); err != nil {
@@ -62,7 +60,7 @@ func drawFailover(record []byte) (string, error) {
 	return to.picture(chartWidth, y+8, "Acknowledged writes while a primary is lost. Without a write: "+strings.Join(outages, "; ")), nil
 }
 
-// draw returns how long no write was acknowledged, in seconds.
+// draw plots one run and returns its outage in seconds.
 func (r recordedRun) draw(to *canvas, top float64) (outage string, err error) {
 	begin, end := r.gap()
 	if math.IsInf(end, 0) || math.IsInf(begin, 0) {
@@ -101,8 +99,7 @@ func (r recordedRun) draw(to *canvas, top float64) (outage string, err error) {
 	return outage, nil
 }
 
-// gap returns the longest time without an acknowledged write, in milliseconds: it began
-// with the last write before it.
+// gap returns the longest interval between acknowledged writes that ends after time zero, in milliseconds.
 func (r recordedRun) gap() (begin, end float64) {
 	var all []float64
 	for _, writes := range r.Writes {

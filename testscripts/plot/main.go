@@ -1,11 +1,11 @@
-// Plot draws the pictures of README.md and BENCHMARKS.md as SVG, from what tests and
-// benchmarks have measured:
+// Plot generates the SVG charts of README.md and BENCHMARKS.md from test and benchmark results.
+//
+// Usage:
 //
 //	go run ./testscripts/plot -out DIR FILE...
 //
-// A FILE that ends in .json is the record of a failover, which make picture writes; any
-// other is the output of go test -bench. A chart that the files have no figures for is not
-// drawn. make bench and make images run it.
+// A FILE that ends in .json is a failover recording from "make picture"; any other is the output of go test -bench.
+// Charts without results are omitted. "make bench" and "make images" run this command.
 package main
 
 import (
@@ -49,7 +49,7 @@ func run(out string, files []string) error {
 // picture is one SVG file.
 type picture struct{ name, svg string }
 
-// draw returns every picture that the files have figures for.
+// draw returns every chart for which the files contain results.
 func draw(files []string) ([]picture, error) {
 	var pictures []picture
 	measured := results{}

@@ -7,14 +7,13 @@ import (
 	"strings"
 )
 
-// results has the figures of benchmarks by name and unit, one for each time that a
-// benchmark was run.
+// results holds benchmark values by name and unit, one value per run.
 type results map[string][]float64
 
-// processors is what go test appends to the name of a benchmark.
+// processors matches the GOMAXPROCS suffix of a benchmark name.
 var processors = regexp.MustCompile(`-\d+$`)
 
-// add reads the output of go test -bench and leaves out all other lines.
+// add parses the output of go test -bench, ignoring other lines.
 func (r results) add(output string) {
 	for line := range strings.Lines(output) {
 		fields := strings.Fields(line)
@@ -31,7 +30,7 @@ func (r results) add(output string) {
 	}
 }
 
-// span returns the lowest and the highest figure that some keys have.
+// span returns the minimum and maximum of the values for keys.
 func (r results) span(keys []string) (lowest, highest float64, measured bool) {
 	var all []float64
 	for _, key := range keys {

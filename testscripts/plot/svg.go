@@ -9,8 +9,8 @@ import (
 // canvas collects the elements of an SVG picture. Coordinates are pixels from the top left.
 type canvas struct{ strings.Builder }
 
-// style has the colours for light and for dark pages. The picture has a background of its
-// own, since a page may be dark where the system is light.
+// style defines the colors for light and dark themes. The image has its own background, because the page's theme may
+// differ from the system's.
 const style = `<style>
 text { font: 13px system-ui, -apple-system, "Segoe UI", sans-serif; fill: #1f2328 }
 .title { font-weight: 600; font-size: 15px }
@@ -35,12 +35,12 @@ func (c *canvas) line(class string, x1, y1, x2, y2 float64) {
 	fmt.Fprintf(c, `<line class="%s" x1="%.1f" y1="%.1f" x2="%.1f" y2="%.1f"/>`+"\n", class, x1, y1, x2, y2)
 }
 
-// text writes from x on; with anchor "end" up to x, with "middle" around it.
+// text draws text at x. anchor is "start", "middle" or "end".
 func (c *canvas) text(class, anchor string, x, y float64, text string) {
 	fmt.Fprintf(c, `<text class="%s" text-anchor="%s" x="%.1f" y="%.1f">%s</text>`+"\n", class, anchor, x, y, html.EscapeString(text))
 }
 
-// picture returns the whole SVG. The description is for people who cannot see it.
+// picture returns the complete SVG. description is its accessible title.
 func (c *canvas) picture(width, height float64, description string) string {
 	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %.0f %.0f" width="%.0f" height="%.0f" role="img">`+"\n<title>%s</title>\n",
 		width, height, width, height, html.EscapeString(description)) + style +

@@ -118,8 +118,8 @@ func (s *sandbox) run(ctx context.Context, command []string, read func(stdout io
 	return r, errors.Join(<-readErr, ctx.Err())
 }
 
-// reap waits for children until there are none, and sends the status of the one with pid to exited. Orphans have
-// to be reaped at once, because PostgreSQL takes a zombie postmaster for a running one.
+// reap waits for children until there are none, and sends the status of pid to exited. Orphans must be reaped
+// immediately, because PostgreSQL treats a zombie postmaster as running.
 func reap(pid int, exited chan<- unix.WaitStatus) {
 	for {
 		var status unix.WaitStatus
@@ -157,7 +157,7 @@ func children() procfs.Procs {
 	})
 }
 
-// release frees what killed processes leave in the kernel: the shared memory of PostgreSQL, and mounts.
+// release frees the kernel resources that killed processes leave behind: PostgreSQL's shared memory, and mounts.
 func (s *sandbox) release() {
 	_ = filepath.WalkDir(s.dir, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.Name() == "postmaster.pid" {

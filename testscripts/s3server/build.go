@@ -14,13 +14,13 @@ import (
 const (
 	module  = "github.com/versity/versitygw"
 	version = "v1.8.0"
-	// sum is the module's checksum, which the program carries.
+	// sum is the module checksum embedded in the binary.
 	sum = "h1:au+wI+aybno/STsQiSm35Uu6Q6iK5MWReQxgO6SEMFc="
 
 	buildTimeout = 15 * time.Minute
 )
 
-// program is the path of the server's program, which it builds when it is not there.
+// program returns the path of the server binary, building it if necessary.
 func program(ctx context.Context) (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -30,7 +30,7 @@ func program(ctx context.Context) (string, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	// Several packages' tests may come here at once: one builds, the others wait.
+	// Tests of several packages may get here concurrently; only one builds.
 	unlock, err := lock(filepath.Join(dir, "lock"))
 	if err != nil {
 		return "", err
@@ -58,7 +58,7 @@ func lock(path string) (unlock func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// build installs the program into a directory, as a whole or not at all.
+// build atomically installs the binary in dir.
 func build(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, buildTimeout)
 	defer cancel()
@@ -76,7 +76,7 @@ func build(ctx context.Context, dir string) error {
 	return os.Rename(filepath.Join(temp, "versitygw"), filepath.Join(dir, "versitygw"))
 }
 
-// check makes sure that a program is the module at its version.
+// check verifies that a binary was built from the pinned module version.
 func check(ctx context.Context, path string) error {
 	out, err := exec.CommandContext(ctx, "go", "version", "-m", path).Output()
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// Bucket is the bucket that a new server has.
+// Bucket is the name of the bucket that every new server has.
 const Bucket = "ram"
 
 // The credentials of every server. Their format is the one that Garage requires.
@@ -40,13 +40,13 @@ func Env() map[string]string {
 
 // Server is a running S3 server with one empty bucket.
 type Server struct {
-	// Endpoint is where it listens, such as http://127.0.0.1:40123.
+	// Endpoint is the server's URL, such as http://127.0.0.1:40123.
 	Endpoint string
-	// Dir is where it keeps its objects, as files: Dir/Bucket/key.
+	// Dir holds the objects, as files named Dir/Bucket/key.
 	Dir string
 }
 
-// URL is a repository under a prefix of the bucket, as a spec writes it.
+// URL returns the repository URL for a prefix of the bucket, for use in a spec.
 func (s Server) URL(prefix string) string {
 	return fmt.Sprintf("s3://%s/%s?region=us-east-1&endpoint=%s&use_path_style=true", Bucket, prefix, s.Endpoint)
 }
@@ -59,8 +59,8 @@ func Setenv(t testing.TB) {
 	}
 }
 
-// Start starts a server, which ends with the test. It skips the test under
-// -short, and fails it when the server cannot be built or started.
+// Start starts a server that runs until the test ends. It skips the test with -short, and fails it if the server cannot
+// be built or started.
 func Start(t testing.TB) Server {
 	t.Helper()
 	if testing.Short() {
@@ -76,7 +76,7 @@ func Start(t testing.TB) Server {
 	}
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(pgtest.FreePort(t)))
 	s.Endpoint = "http://" + address
-	// Metadata in files beside the objects: not every file system has attributes.
+	// Store metadata in sidecar files, because not every file system has extended attributes.
 	gateway := exec.Command(path, "--port", address, "--quiet", "posix", "--sidecar", t.TempDir(), s.Dir)
 	gateway.Env = append(os.Environ(), "ROOT_ACCESS_KEY="+AccessKey, "ROOT_SECRET_KEY="+SecretKey)
 	Run(t, gateway)
@@ -90,8 +90,8 @@ func Start(t testing.TB) Server {
 	return s
 }
 
-// Run starts a process that ends with the test, or, should the test be killed, with
-// the thread that started it; so that thread is kept.
+// Run starts a process that is killed when the test ends, even if the test binary is killed. Pdeathsig is tied to the
+// thread that started the process, so that thread stays locked.
 func Run(t testing.TB, command *exec.Cmd) {
 	t.Helper()
 	output := &lockedBuffer{}
@@ -123,7 +123,7 @@ func Run(t testing.TB, command *exec.Cmd) {
 	})
 }
 
-// Await calls a step of a server's setup until it succeeds.
+// Await retries a step of a server's setup until it succeeds. It fails the test after two minutes.
 func Await(t testing.TB, step func() error) {
 	t.Helper()
 	for deadline := time.Now().Add(startTimeout); ; time.Sleep(100 * time.Millisecond) {

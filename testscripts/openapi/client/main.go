@@ -1,5 +1,5 @@
-// Command client operates a cluster through a client that oapi-codegen has generated from the cluster's OpenAPI document.
-// .ci/openapi.sh generates that part of this program, and starts a cluster for it.
+// Command client operates a cluster through a client that oapi-codegen generates from the OpenAPI document.
+// .ci/openapi.sh generates that code and starts the cluster.
 package main
 
 import (
@@ -49,7 +49,7 @@ func run(ctx context.Context, server, token string) error {
 	return isRefused(ctx, c)
 }
 
-// stopAndStart stops the replication to a standby for a moment.
+// stopAndStart stops and restarts replication to a standby.
 func stopAndStart(ctx context.Context, c *ClientWithResponses, standby string) error {
 	var request ReplicationRequest
 	if err := request.NodeId.FromReplicationRequestNodeId1(standby); err != nil {
@@ -85,7 +85,7 @@ func stopAndStart(ctx context.Context, c *ClientWithResponses, standby string) e
 	return nil
 }
 
-// isRefused expects a message for a node that is not there.
+// isRefused checks that a request for an unknown node is rejected with status 404.
 func isRefused(ctx context.Context, c *ClientWithResponses) error {
 	var request ReplicationRequest
 	if err := request.NodeId.FromReplicationRequestNodeId0(99); err != nil {
