@@ -21,7 +21,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// monitoring has the alerts and the dashboard that users get.
+// monitoring is the directory of the example alerts and dashboard.
 const monitoring = "../examples/monitoring/"
 
 func TestEveryAlertHasARunbook(t *testing.T) {
@@ -43,7 +43,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 	}
 }
 
-// TestAlertsAndDashboard has a real Prometheus watch a cluster through a failover.
+// TestAlertsAndDashboard monitors a cluster with a real Prometheus through a failover.
 func TestAlertsAndDashboard(t *testing.T) {
 	t.Parallel()
 	cluster.NeedPrograms(t, "prometheus", "pgbouncer")
@@ -77,7 +77,7 @@ func TestAlertsAndDashboard(t *testing.T) {
 	c.CheckHealthy()
 	c.Until("only the failover is left when all is well", cluster.Patience, func() bool {
 		firing := p.firing()
-		delete(firing, "RamDiskFillsUp") // the disk of the tests
+		delete(firing, "RamDiskFillsUp") // depends on the test machine's disk
 		return len(firing) == 1 && firing["RamFailover"] != ""
 	})
 	queries := append(p.metricsOfAlerts(), queriesOfDashboard(t)...)
@@ -101,7 +101,7 @@ func readExample(t *testing.T, name string) string {
 	return string(text)
 }
 
-// prometheusAccepts has the tools of Prometheus check the files, and each alert fire.
+// prometheusAccepts validates the example files with promtool, and checks that each alert fires.
 func prometheusAccepts(t *testing.T) {
 	t.Helper()
 	for _, args := range [][]string{
@@ -115,7 +115,7 @@ func prometheusAccepts(t *testing.T) {
 	}
 }
 
-// checkNames has promtool look at the metrics of a node. It may only dislike names that others have given.
+// checkNames lints a node's metrics with promtool. Only names inherited from other projects may be flagged.
 func checkNames(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	answer, err := http.Get("http://" + c.Host(node) + ":9090/metrics")
@@ -133,7 +133,7 @@ func checkNames(t *testing.T, c *cluster.Cluster, node string) {
 	}
 }
 
-// prometheus is one that watches a cluster with the alerts of the examples, which fire without delay.
+// prometheus is a Prometheus server that monitors a cluster. It uses the example alerts, without their delays.
 type prometheus struct {
 	t       *testing.T
 	address string
@@ -171,7 +171,7 @@ func startPrometheus(t *testing.T, c *cluster.Cluster) prometheus {
 	return p
 }
 
-// get asks the API of Prometheus, and reads the data of its answer.
+// get queries the Prometheus API and decodes the response's data.
 func (p prometheus) get(path string, data any) error {
 	answer, err := http.Get("http://" + p.address + "/api/v1/" + path)
 	if err != nil {
@@ -188,7 +188,7 @@ func (p prometheus) get(path string, data any) error {
 	return json.Unmarshal(text, &struct{ Data any }{data})
 }
 
-// firing returns the summaries of the alerts that fire, by name.
+// firing returns the summaries of the firing alerts, by name.
 func (p prometheus) firing() map[string]string {
 	var all struct {
 		Alerts []struct {
@@ -208,7 +208,7 @@ func (p prometheus) firing() map[string]string {
 	return firing
 }
 
-// hasData reports whether there are data for a query. One that is not valid fails the test.
+// hasData reports whether a query returns data. An invalid query fails the test.
 func (p prometheus) hasData(query string) bool {
 	var found struct{ Result []any }
 	if err := p.get("query?query="+url.QueryEscape(query), &found); err != nil {
@@ -218,8 +218,8 @@ func (p prometheus) hasData(query string) bool {
 	return len(found.Result) > 0
 }
 
-// metricsOfAlerts checks that Prometheus could evaluate each alert, and returns the metrics that they are about: the alerts
-// themselves have no data when all is well.
+// metricsOfAlerts checks that Prometheus could evaluate each alert, and returns the metrics that the alerts use. The
+// alert expressions themselves return no data for a healthy cluster.
 func (p prometheus) metricsOfAlerts() (names []string) {
 	p.t.Helper()
 	var all struct {

@@ -12,13 +12,13 @@ import (
 	"testing"
 )
 
-// quoted is what a Markdown page shows as code.
+// quoted matches inline code in Markdown.
 var quoted = regexp.MustCompile("`([^`\n]+)`")
 
 // goName is a qualified Go name, such as state.Record or leader.Leader.Run.
 var goName = regexp.MustCompile(`^[a-z]+(\.[A-Z][A-Za-z0-9]*)+$`)
 
-// TestArchitectureNamesExist fails when ARCHITECTURE.md speaks of a package, a file or a Go name that the code no longer has.
+// TestArchitectureNamesExist fails if ARCHITECTURE.md mentions a package, file or Go name that no longer exists.
 func TestArchitectureNamesExist(t *testing.T) {
 	page, err := os.ReadFile("../ARCHITECTURE.md")
 	if err != nil {
@@ -102,10 +102,10 @@ func declaredNames(declaration ast.Decl) []string {
 	return nil
 }
 
-// inComment is a qualified Go name in running text: its package, and the name in it.
+// inComment matches a qualified Go name in running text, and captures the package and the name.
 var inComment = regexp.MustCompile(`\b([a-z]+)\.([A-Z][A-Za-z0-9]*)\b`)
 
-// TestArchitectureOfComments fails when a comment names something of another package that no longer exists.
+// TestArchitectureOfComments fails if a comment mentions a qualified name that no longer exists.
 func TestArchitectureOfComments(t *testing.T) {
 	names := exportedNames(t)
 	packages := map[string]bool{}

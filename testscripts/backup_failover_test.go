@@ -98,14 +98,15 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 	})
 }
 
-// becomesConsistentFromArchive has a standby start without WAL, while the primary no longer has what it needs to become consistent.
+// becomesConsistentFromArchive starts a standby that needs WAL to become consistent, after the primary has removed that
+// WAL.
 func becomesConsistentFromArchive(t *testing.T, c *cluster.Cluster) {
 	s, seq := c.AwaitConverged(), c.LastEvent()
 	standby := "a"
 	if s.Primary == standby {
 		standby = "b"
 	}
-	primary := c.Session(s.Primary) // nobody tells the password while the Raft leader is gone
+	primary := c.Session(s.Primary) // the password cannot be fetched while there is no Raft leader
 	defer primary.Close()
 	needed := primary.Query("SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
 	for range 3 {
@@ -137,7 +138,7 @@ func becomesConsistentFromArchive(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// away has a repository be gone while something is done.
+// withoutRepository makes a repository unavailable while do runs.
 func away(t *testing.T, dir string, do func()) {
 	t.Helper()
 	if err := os.Rename(dir, dir+".away"); err != nil {

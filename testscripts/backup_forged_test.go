@@ -22,11 +22,11 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// forger publishes backups as somebody can who may write to a repository: all checksums are right.
+// forger publishes backups with valid checksums, as an attacker with write access to the repository could.
 type forger struct {
 	t    *testing.T
 	from *backup.Repository
-	to   *backup.Repository // the same one, without a key
+	to   *backup.Repository // the same repository, without a key
 }
 
 func newForger(t *testing.T, url, key string) forger {
@@ -71,8 +71,8 @@ func (f forger) write(name string, text []byte) backup.Stored {
 	return stored
 }
 
-// publish publishes a copy of a backup, as one of now. With a place, the copy also has a tablespace there, with a file
-// of that name.
+// publish publishes a copy of a backup with the current time. If a location is given, the copy also has a tablespace
+// there that contains file.
 func (f forger) publish(original, name, place, file string) (id string) {
 	f.t.Helper()
 	e, err := f.from.Backup(context.Background(), original)
@@ -103,7 +103,7 @@ func (f forger) publish(original, name, place, file string) (id string) {
 	return id
 }
 
-// addToManifest adds a file to PostgreSQL's manifest of a backup, and makes its checksum anew.
+// addToManifest adds a file to a PostgreSQL backup manifest and recomputes the manifest's checksum.
 func addToManifest(manifest []byte, path string, content []byte) []byte {
 	sum := binary.LittleEndian.AppendUint32(nil, crc32.Checksum(content, crc32.MakeTable(crc32.Castagnoli)))
 	line := fmt.Sprintf("\"Files\": [\n{ \"Path\": %q, \"Size\": %d, \"Last-Modified\": \"2026-01-02 02:00:00 GMT\", \"Checksum-Algorithm\": \"CRC32C\", \"Checksum\": \"%x\" },\n",
@@ -113,7 +113,7 @@ func addToManifest(manifest []byte, path string, content []byte) []byte {
 	return fmt.Appendf(nil, "%s\"Manifest-Checksum\": \"%x\"}\n", text, sha256.Sum256([]byte(text)))
 }
 
-// forgedBackupsAreRefused publishes forged backups in the encrypted repository of a cluster with one node.
+// forgedBackupsAreRefused publishes forged backups in the encrypted repository of a single-node cluster.
 func forgedBackupsAreRefused(c *cluster.Cluster, url, key string) func(t *testing.T) {
 	return func(t *testing.T) {
 		roots := filepath.Join(c.Dir("a"), "system")
@@ -129,9 +129,9 @@ func forgedBackupsAreRefused(c *cluster.Cluster, url, key string) func(t *testin
 		}
 		c.CtlFails([]string{forged, "not authenticated", "allow_unauthenticated"}, "backup", "restore", "--backup", forged, "--to-backup-end", "--auto-approve")
 		c.CtlFails([]string{forged, "not authenticated"}, "backup", "verify", forged)
-		// WAL that seems to come next neither stops the archiving nor the recovery.
+		// A forged next WAL segment stops neither archiving nor recovery.
 		f := newForger(t, url, key)
-		c.Exec("a", "SELECT pg_create_restore_point('forged')::text") // a new segment has begun for sure
+		c.Exec("a", "SELECT pg_create_restore_point('forged')::text") // ensures that a new segment has begun
 		next, err := pg.ParseWALFile(c.Query("a", "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")[0])
 		f.must(err)
 		segmentSize, err := strconv.ParseInt(c.Query("a", "SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'")[0], 10, 64)
@@ -160,8 +160,8 @@ func forgedBackupsAreRefused(c *cluster.Cluster, url, key string) func(t *testin
 	}
 }
 
-// forgedBackupIsNotRoot has standby b restored from a forged backup in a repository without a key, where ram cannot
-// know that it is forged.
+// forgedBackupIsNotRoot restores standby b from a forged backup in an unencrypted repository, where ram cannot detect
+// the forgery.
 func forgedBackupIsNotRoot(c *cluster.Cluster, url string) func(t *testing.T) {
 	return func(t *testing.T) {
 		if os.Geteuid() != 0 {
@@ -183,7 +183,7 @@ func forgedBackupIsNotRoot(c *cluster.Cluster, url string) func(t *testing.T) {
 }
 
 // unauthenticatedBackups checks the use of a backup without an authentication code in an encrypted repository. It
-// replaces the backup original, which must be the only one, by such a copy. spec is the active spec.
+// replaces the backup original, which must be the only one, with such a copy. spec is the current spec.
 func unauthenticatedBackups(c *cluster.Cluster, url, key, original, spec string) func(t *testing.T) {
 	return func(t *testing.T) {
 		old := newForger(t, url, key).publish(original, "old", "", "")

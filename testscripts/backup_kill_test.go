@@ -18,13 +18,13 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// ofJob matches what the agent logs when it has begun a job; the group is its node.
+// ofJob matches the agent's log line for the start of a job, and captures the node.
 func ofJob(kind state.JobKind) *regexp.Regexp {
 	return regexp.MustCompile(`"node":"(\w+)","component":"agent","job":\d+,"kind":"` + string(kind) + `","what"`)
 }
 
-// jobEnded waits for the end of the job that is under way, and returns it. A node that has
-// just lost its leader may not have heard of the job, so it is the leader who is asked.
+// jobEnded waits for the current job to finish, and returns it. It queries the leader, because a node that has just
+// lost its leader may not have received the job.
 func jobEnded(c *cluster.Cluster) (job state.Job) {
 	c.Await("the job ends", func(status.Status) error {
 		jobs := c.Jobs()
@@ -44,7 +44,7 @@ func sleepRandomly(t *testing.T, limit time.Duration) {
 	time.Sleep(delay)
 }
 
-// struckJob begins a job and strikes when its node is at it.
+// struckJob starts a job and injects a fault while its node is running it.
 func struckJob(t *testing.T, c *cluster.Cluster, s strike, kind state.JobKind, command ...string) {
 	t.Helper()
 	logs, before := c.MarkLogs(), len(backups(c))
@@ -70,8 +70,7 @@ func struckJob(t *testing.T, c *cluster.Cluster, s strike, kind state.JobKind, c
 	}
 }
 
-// wholeRepository checks that a repository holds the backups that are seen, and no
-// remains of others.
+// wholeRepository checks that a repository contains the listed backups and no remains of others.
 func wholeRepository(t *testing.T, c *cluster.Cluster, dir string) {
 	t.Helper()
 	var seen, there []string
@@ -96,13 +95,13 @@ func TestBackupsAreStruck(t *testing.T) {
 	t.Parallel()
 	dir, url := emptyRepository(t)
 	spec := backedUp(threeNodes, repositoryAt(url))
-	// A backup takes more than two seconds, so that it is struck before its end.
+	// Make a backup take more than two seconds, so that the fault interrupts it.
 	spec.Cluster = strings.Replace(spec.Cluster, "schedule =", "max_rate = \"16MB\"\nschedule =", 1)
 	c := applied(t, withFailover(spec))
 	fill(c, primaryOf(c), 6)
 	first := backUp(c, "--name", "first")
 
-	// Some here, and all, again and again, when seeds are asked for.
+	// Run a subset of the faults by default, and all of them repeatedly if RAM_TEST_SEEDS is set.
 	backupStrikes, proofStrikes := []strike{strikes[0], strikes[2]}, []strike{strikes[1]}
 	if os.Getenv("RAM_TEST_SEEDS") != "" {
 		backupStrikes, proofStrikes = strikes, strikes
@@ -118,7 +117,7 @@ func TestBackupsAreStruck(t *testing.T) {
 	c.Part("a backup that is cancelled is never seen", func(t *testing.T) {
 		var before int
 		cancelled := false
-		for n := 0; !cancelled; n++ { // one that was over too soon is followed by a longer one
+		for n := 0; !cancelled; n++ { // if the backup finished too soon, retry with more data
 			c.Exec(primaryOf(c), fmt.Sprintf("CREATE TABLE more_%d AS SELECT a.* FROM accounts AS a, generate_series(1, 3)", n))
 			logs := c.MarkLogs()
 			before = len(backups(c))

@@ -15,11 +15,11 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// history is what a cluster has left in its repository.
+// history describes the contents of a cluster's repository.
 type history struct {
 	backup string // ID
-	left   string // the ID of one that a restore of the cluster has left behind
-	// inBetween was there at the time target, last at the end of the archive.
+	left   string // the ID of a backup on a timeline that a restore abandoned
+	// inBetween is the database contents at the time target, and last at the end of the archive.
 	target          string
 	inBetween, last map[string]string
 }
@@ -41,7 +41,7 @@ func TestBackupAndRestore(t *testing.T) {
 		{"as a new cluster that goes on in the repository", func(t *testing.T) { restoreInPlace(t, dir, url, was) }},
 	} {
 		if !t.Run(part.name, part.do) {
-			return // the next ones begin with what it left
+			return // later parts depend on this one
 		}
 	}
 }
@@ -119,7 +119,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 	})
 	c.Part("and to a point on the new timeline, on another node", func(t *testing.T) {
 		fore := primaryOf(c)
-		c.CtlOK("backup", "point", "after-all") // the latest of a name counts
+		c.CtlOK("backup", "point", "after-all") // the latest restore point with this name wins
 		mark(t, c, fore, "three")
 		atPoint := c.Contents(fore)
 		c.CtlOK("backup", "point", "after-all")
@@ -222,7 +222,7 @@ func refusesUnreachable(t *testing.T, c *cluster.Cluster, first string) {
 	}
 }
 
-// stepsSince are the steps that were done in runs since an event, in the words of events.
+// stepsSince returns the event messages of the steps completed after event seq.
 func stepsSince(c *cluster.Cluster, seq uint64) string {
 	var steps []string
 	for _, e := range c.Since(seq) {
@@ -246,7 +246,7 @@ func catchesUpFromArchive(t *testing.T, c *cluster.Cluster) {
 	c.Until("the primary has removed "+needed, cluster.Patience, func() bool {
 		mark(t, c, primary, "")
 		c.Query(primary, "SELECT pg_switch_wal()::text")
-		// ram makes the slot anew before long, and keeps WAL with it from then on.
+		// ram soon recreates the slot, which retains WAL from then on.
 		c.Exec(primary, fmt.Sprintf(`DO $$ BEGIN
 			PERFORM pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '%s';
 			EXCEPTION WHEN object_in_use OR undefined_object THEN NULL; END $$`, pg.SlotName(node)))
@@ -273,7 +273,7 @@ func ownerOf(t *testing.T, dir string) string {
 	return string(text)
 }
 
-// begun is a new cluster to which nothing was written yet.
+// begun returns a new cluster to which nothing has been written.
 func begun(t *testing.T, s cluster.Spec) *cluster.Cluster {
 	t.Helper()
 	c := cluster.New(t, s.String())
@@ -282,8 +282,7 @@ func begun(t *testing.T, s cluster.Spec) *cluster.Cluster {
 	return c
 }
 
-// restoredFrom is a node that begins with another cluster's data, and archives into its own
-// repository.
+// restoredFrom returns a single-node spec that bootstraps from another cluster's repository and archives to its own.
 func restoredFrom(own, theirs, targetTime string) cluster.Spec {
 	return backedUp(alone, repositoryAt(own)+fmt.Sprintf(`
 repository "theirs" {
@@ -298,8 +297,7 @@ bootstrap {
 `, theirs, targetTime))
 }
 
-// restoreElsewhere makes a cluster from the repository of another, and has an archive
-// of its own.
+// restoreElsewhere creates a cluster with its own archive from another cluster's repository.
 func restoreElsewhere(t *testing.T, dir, url string, was history) {
 	t.Helper()
 	owner := ownerOf(t, dir)
@@ -318,7 +316,7 @@ func restoreElsewhere(t *testing.T, dir, url string, was history) {
 		c.Apply(strings.Replace(spec.String(), "archive {\n  repository = \"main\"", "archive {\n  repository = \"theirs\"", 1))
 		c.Await("status tells whose the repository is", func(s status.Status) error {
 			if a := s.Backups.Archive; a == nil || a.Backlog == 0 || !strings.Contains(a.Failure, "belongs to another cluster") {
-				if a != nil && a.Backlog == 0 { // what was written so far went to the old one
+				if a != nil && a.Backlog == 0 { // all WAL so far went to the old repository
 					c.Exec("a", "SELECT pg_create_restore_point('more')::text")
 					c.Exec("a", "SELECT pg_switch_wal()::text")
 				}
@@ -326,14 +324,14 @@ func restoreElsewhere(t *testing.T, dir, url string, was history) {
 			}
 			return nil
 		})
-		c.Write() // all the same
+		c.Write() // writes still succeed
 	})
 	if now := ownerOf(t, dir); now != owner {
 		t.Errorf("the other's repository has another owner:\n%s", now)
 	}
 }
 
-// restoreTooLate fetches the backup once, and not at each further try.
+// restoreTooLate checks that the backup is fetched once, not on every retry.
 func restoreTooLate(t *testing.T, url string) {
 	t.Helper()
 	_, own := emptyRepository(t)
@@ -351,8 +349,7 @@ func restoreTooLate(t *testing.T, url string) {
 	}
 }
 
-// restoreInPlace makes a cluster from the end of the archive of one that is gone, in the
-// repository of which it goes on.
+// restoreInPlace creates a cluster from the end of a lost cluster's archive, and continues in the same repository.
 func restoreInPlace(t *testing.T, dir, url string, was history) {
 	t.Helper()
 	owner := ownerOf(t, dir)

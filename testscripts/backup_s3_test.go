@@ -37,7 +37,7 @@ func TestBackupInAnObjectStore(t *testing.T) {
 	keepsSecret(t, c, s3server.SecretKey)
 }
 
-// keepsSecret looks for a secret where it must not be.
+// keepsSecret checks that a secret has not leaked.
 func keepsSecret(t *testing.T, c *cluster.Cluster, secret string) {
 	t.Helper()
 	for _, command := range []string{"status", "backup list", "backup show -v", "backup jobs", "events", "history", "plan"} {

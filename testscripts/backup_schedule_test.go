@@ -14,10 +14,10 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// eachMinute is the schedule that comes up most often.
+// eachMinute is the most frequent schedule.
 const eachMinute = "* * * * *"
 
-// scheduled is a spec with one backup block, of these lines.
+// scheduled returns a spec with one backup block that contains lines.
 func scheduled(url string, lines ...string) string {
 	s := threeNodes
 	s.Cluster = repositoryAt(url) + "archive {\n  repository = \"main\"\n}\nbackup \"often\" {\n  repository = \"main\"\n"
@@ -34,12 +34,12 @@ func verified(line string) string { return fmt.Sprintf("verify {\n  schedule = %
 
 func keepLast(n int) string { return fmt.Sprintf("keep {\n  last = %d\n}", n) }
 
-// bySchedule are the jobs of a kind that a schedule began, oldest first.
+// bySchedule returns the scheduled jobs of a kind, oldest first.
 func bySchedule(c *cluster.Cluster, kind state.JobKind) []state.Job {
 	return slices.DeleteFunc(c.Jobs(), func(j state.Job) bool { return j.Kind != kind || j.By != "schedule" })
 }
 
-// scheduledJob waits until the nth job of a kind that a schedule began is done.
+// scheduledJob waits until the nth scheduled job of a kind is done.
 func scheduledJob(c *cluster.Cluster, kind state.JobKind, n int) state.Job {
 	var job state.Job
 	c.Until(fmt.Sprintf("%s number %d by the schedule is done", kind, n), cluster.Patience+time.Minute, func() bool {
@@ -65,7 +65,7 @@ func onceAMoment(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// kept waits until the repository holds these backups and no others.
+// kept waits until the repository contains exactly the given backups.
 func kept(c *cluster.Cluster, want ...string) {
 	var diff string
 	c.Until("retention has done its work", cluster.Patience, func() bool {
@@ -140,9 +140,9 @@ func TestBackupsOfASchedule(t *testing.T) {
 		c.Apply(fewer, "--allow-destroy")
 		kept(c, newest[1])
 	})
-	// Several missed times: see TestSeveralMissedRunsAreMadeUpByOne in reconcile/backups.
+	// For several missed runs, see the tests of reconcile/backups.
 	c.Part("a time that passes while the cluster is down is made up for once", func(t *testing.T) {
-		// The schedule names one time of the day, so a later backup can only be the missed one.
+		// The schedule fires once a day, so a later backup can only be the missed one.
 		var at time.Time
 		var before int
 		for lead := 10 * time.Second; !time.Now().Before(at); lead *= 2 {

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// newTablespace makes a tablespace on a node and moves a table there.
+// newTablespace creates a tablespace on a node and moves a table into it.
 func newTablespace(t *testing.T, c *cluster.Cluster, node string) (place string) {
 	t.Helper()
 	place = filepath.Join(c.Dir(node), "fast disk")
@@ -72,8 +72,8 @@ func TestTablespacesAreBackedUpAndCopied(t *testing.T) {
 	c.Part("a forged backup, where there is no key, does not act as root", forgedBackupIsNotRoot(c, url))
 	c.Part("a standby is made from the backup", func(t *testing.T) {
 		c.CtlOK("reinit", "b", "--from", "backup", "--auto-approve")
-		// The restore before has left larger settings in the WAL, which b needs until it has
-		// replayed that they are smaller again: each is a restart.
+		// The previous restore left higher settings in the WAL. b needs them until it has replayed their reduction, and
+		// each change requires a restart.
 		c.Until("b restarts no more", cluster.Patience, func() bool {
 			last := c.LastEvent()
 			awaitReports(c)
@@ -83,7 +83,7 @@ func TestTablespacesAreBackedUpAndCopied(t *testing.T) {
 		sameContents(t, c)
 	})
 	c.Part("what was replaced is deleted on request", func(t *testing.T) {
-		tablespaces(t, place, 3) // those that were replaced on a, and one for each node
+		tablespaces(t, place, 3) // the replaced ones on a, plus one per node
 		cleansUp(t, c, "a")
 		tablespaces(t, place, 2)
 	})
@@ -91,7 +91,7 @@ func TestTablespacesAreBackedUpAndCopied(t *testing.T) {
 	tablespaces(t, place, 2)
 }
 
-// tablespaces checks in how many directories the tablespace of a place is on this host.
+// tablespaces checks the number of directories that exist for a tablespace location on this host.
 func tablespaces(t *testing.T, place string, want int) {
 	t.Helper()
 	places, err := filepath.Glob(strings.ReplaceAll(place, "[", "?") + "*")

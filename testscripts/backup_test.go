@@ -19,20 +19,20 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// never is a schedule that does not come up while tests run.
+// never is a schedule that does not fire during tests.
 const never = "0 0 29 2 *"
 
-// repositoryAt are the blocks of a repository without what uses it.
+// repositoryAt returns a repository block.
 func repositoryAt(url string) string {
 	return fmt.Sprintf("repository \"main\" {\n  url = %q\n}\n", url)
 }
 
-// encryptedRepository is the block of a repository with a key.
+// encryptedRepository returns a repository block with an encryption key.
 func encryptedRepository(url, key string) string {
 	return fmt.Sprintf("repository \"main\" {\n  url = %q\n  encryption {\n    key_file = %q\n  }\n}\n", url, key)
 }
 
-// backedUp is a spec whose cluster archives and is backed up to a repository.
+// backedUp adds WAL archiving and backups to a spec.
 func backedUp(s cluster.Spec, repository string) cluster.Spec {
 	s.Parameters += "track_commit_timestamp = \"on\"\n"
 	s.Cluster += repository + fmt.Sprintf(
@@ -40,7 +40,7 @@ func backedUp(s cluster.Spec, repository string) cluster.Spec {
 	return s
 }
 
-// emptyRepository is a new directory and its URL.
+// emptyRepository returns a new repository directory and its URL.
 func emptyRepository(t *testing.T) (dir, url string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "repository")
@@ -50,10 +50,10 @@ func emptyRepository(t *testing.T) (dir, url string) {
 	return dir, "file://" + dir
 }
 
-// alone is the smallest cluster.
+// alone is the spec of a single-node cluster.
 var alone = cluster.Spec{Nodes: []string{"a"}, Cluster: "replication {\n  sync_standbys = 0\n}\n"}
 
-// fill makes tables as pgbench has them, of some megabytes that do not compress.
+// fill creates pgbench-like tables with the given amount of incompressible data.
 func fill(c *cluster.Cluster, node string, megabytes int) {
 	session := c.Session(node)
 	defer session.Close()
@@ -63,11 +63,11 @@ func fill(c *cluster.Cluster, node string, megabytes int) {
 		FROM generate_series(1, $1::int) AS i`, megabytes*900)
 }
 
-// writer commits transactions on a node, one after the other, until it is stopped.
+// writer commits transactions on a node until it is stopped.
 type writer struct {
 	stop  chan struct{}
 	ended sync.WaitGroup
-	done  int // transactions; read after ended
+	done  int // the number of transactions; read after ended
 }
 
 func startWriter(t *testing.T, c *cluster.Cluster, node string) *writer {
@@ -108,7 +108,7 @@ func (w *writer) end() int {
 	return w.done
 }
 
-// mark commits a transaction on a node and returns when that was, by the server.
+// mark commits a transaction on a node and returns its time on the server's clock.
 func mark(t *testing.T, c *cluster.Cluster, node, name string) time.Time {
 	t.Helper()
 	session := c.Session(node)
@@ -123,16 +123,15 @@ func mark(t *testing.T, c *cluster.Cluster, node, name string) time.Time {
 	return at
 }
 
-// between is the middle of two times, as ramctrl takes it.
+// between returns the midpoint of two times, formatted for ramctrl.
 func between(a, b time.Time) string { return a.Add(b.Sub(a) / 2).Format(time.RFC3339Nano) }
 
-// primaryOf is the node that takes writes.
 func primaryOf(c *cluster.Cluster) string {
 	s, _ := c.Status()
 	return s.Primary
 }
 
-// stored is a backup as ramctrl shows it.
+// stored is a backup in ramctrl's JSON output.
 type stored struct {
 	state.CatalogBackup
 	Role      string `json:"role"`
@@ -154,7 +153,7 @@ type stored struct {
 	} `json:"range"`
 }
 
-// backups are those in the repository, oldest first.
+// backups returns the backups in the repository, oldest first.
 func backups(c *cluster.Cluster) []stored {
 	var list struct {
 		Backups []stored `json:"backups"`
@@ -163,7 +162,7 @@ func backups(c *cluster.Cluster) []stored {
 	return list.Backups
 }
 
-// backupOf is all that is known of a backup.
+// backupOf returns the details of a backup.
 func backupOf(c *cluster.Cluster, id string) stored {
 	var detail stored
 	c.CtlJSON(&detail, "backup", "show", id)
@@ -179,7 +178,7 @@ func backUp(c *cluster.Cluster, flags ...string) string {
 	return done.Job.Result.Backup
 }
 
-// restore takes the cluster back and checks that it is in order then, on a new timeline.
+// restore restores the cluster, and checks that it is then healthy and on a new timeline.
 func restore(t *testing.T, c *cluster.Cluster, flags ...string) {
 	t.Helper()
 	before := c.AwaitConverged()
@@ -200,7 +199,7 @@ func isRestored(t *testing.T, c *cluster.Cluster, before status.Status) {
 	}
 }
 
-// holds checks the contents of all nodes, and then that the cluster is in order.
+// holds checks the contents of all nodes, and then that the cluster is healthy.
 func holds(t *testing.T, c *cluster.Cluster, want map[string]string) {
 	t.Helper()
 	s, _ := c.Status()
@@ -226,11 +225,11 @@ func archived(c *cluster.Cluster) {
 		if s.Backups == nil || s.Backups.Archive == nil {
 			return fmt.Errorf("nothing is reported of it")
 		}
-		if strings.HasSuffix(s.Backups.Archive.Last, ".history") { // it came after the segment, or before
+		if strings.HasSuffix(s.Backups.Archive.Last, ".history") { // archived before or after the segment
 			c.Query(node, "SELECT pg_create_restore_point('next')::text")
 			c.Query(node, "SELECT pg_switch_wal()::text")
 		}
-		// Of this timeline, with those before it: a later one may be done first.
+		// Require this timeline and an empty backlog, because a later segment may be archived first.
 		if a := s.Backups.Archive; len(a.Last) < len(segment) || a.Last < segment || a.Backlog > 0 {
 			return fmt.Errorf("archive %+v", s.Backups.Archive)
 		}
@@ -238,7 +237,7 @@ func archived(c *cluster.Cluster) {
 	})
 }
 
-// betweenMarks is what is there between two transactions, and that time.
+// betweenMarks returns a time between two transactions, and the contents at that time.
 func betweenMarks(t *testing.T, c *cluster.Cluster) (contents map[string]string, at string) {
 	t.Helper()
 	primary := primaryOf(c)

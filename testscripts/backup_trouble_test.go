@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// newKey makes a key with ramctrl and returns its file.
+// newKey generates a key with ramctrl and returns its path.
 func newKey(t *testing.T, c *cluster.Cluster) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "backup.key")
@@ -103,7 +103,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 		if err := os.Rename(newKey(t, c), key); err != nil {
 			t.Fatal(err)
 		}
-		// Nobody has asked for a backup or a restore since.
+		// No backup or restore has been requested since.
 		const told = "the newest backup in repository main cannot be restored on a"
 		c.Until("ramctrl health says that nothing can be restored", cluster.Patience, func() bool {
 			health := c.Ctl("health")
@@ -249,7 +249,7 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	holds(t, c, want)
 }
 
-// flip changes one bit in the middle of a file.
+// flip flips one bit in the middle of a file.
 func flip(t *testing.T, path string) {
 	t.Helper()
 	text, err := os.ReadFile(path)

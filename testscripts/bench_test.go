@@ -28,15 +28,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkApplyThreeEmptyNodes compares, in one run, ramctrl apply on three empty
-// nodes until the cluster has converged with the same done by hand: initdb,
-// start, two pg_basebackup at once, start, until both stream: three pairs, and
-// their medians with the ratio of these.
+// BenchmarkApplyThreeEmptyNodes compares the time that "ramctrl apply" takes to converge on three empty nodes with a
+// manual setup: initdb, start, two concurrent runs of pg_basebackup, and start, until both standbys stream. It measures
+// three pairs, and reports the medians and their ratio.
 func BenchmarkApplyThreeEmptyNodes(b *testing.B) {
 	const pairs = 3
 	var applied, byHand []time.Duration
 	for i := range pairs {
-		// A benchmark of its own, so that what it started has ended before the next.
+		// Use a sub-benchmark, so that its processes exit before the next pair.
 		b.Run(fmt.Sprintf("pair=%d", i+1), func(b *testing.B) {
 			for b.Loop() {
 				byHand = append(byHand, threeByHand(b))
@@ -74,7 +73,7 @@ func threeApplied(b *testing.B) time.Duration {
 	return time.Since(begun)
 }
 
-// byHand is a server that somebody sets up with PostgreSQL's own programs.
+// byHand is a server that is set up manually with PostgreSQL's programs.
 type byHand struct {
 	b        *testing.B
 	bin, dir string
@@ -104,8 +103,7 @@ func (h byHand) configure(name, text string) {
 	}
 }
 
-// threeByHand is the floor: what it takes when somebody types it as fast as the
-// programs end.
+// threeByHand measures the lower bound: the manual setup with no delay between commands.
 func threeByHand(b *testing.B) time.Duration {
 	h := newByHand(b)
 	ports := freePorts(b, 3)
@@ -190,11 +188,9 @@ func freePorts(b *testing.B, n int) []int {
 	return ports
 }
 
-// BenchmarkIdle measures what a converged cluster of three costs while nothing
-// happens: CPU (in percent of a core, over half a minute) and resident memory of
-// the ramd that leads, of the primary's, of another standby's and of a guard, and beside them
-// a bare Raft store, which is the part of a ramd that never rests, and what Patroni and etcd
-// take on a node, when they are installed.
+// BenchmarkIdle measures the CPU use (percent of a core, over 30 s) and resident memory of an idle three-node cluster:
+// the ramd of the leader, the primary and a standby, and a guard. For comparison it measures a bare Raft store, which
+// is the part of ramd that is never idle, and Patroni with etcd if they are installed.
 func BenchmarkIdle(b *testing.B) {
 	const rest = 30 * time.Second
 	for b.Loop() {
@@ -226,13 +222,13 @@ func BenchmarkIdle(b *testing.B) {
 	}
 }
 
-// ramdsOf returns the ramds of three nodes by what they do.
+// ramdsOf returns the PIDs of the three ramds by role.
 func ramdsOf(c *cluster.Cluster) map[string]int {
 	leader, primary, pids := c.Leader(), c.AwaitConverged().Primary, map[string]int{}
 	for _, node := range abc {
 		role := "standby"
 		switch node {
-		case leader: // not on the primary's host by now
+		case leader: // no longer on the primary's host
 			role = "leader"
 		case primary:
 			role = "primary"
@@ -242,8 +238,8 @@ func ramdsOf(c *cluster.Cluster) map[string]int {
 	return pids
 }
 
-// BenchmarkScrape measures how much more processor time each ramd of a cluster at rest takes, in percent of a core, when its metrics are
-// read every second as Prometheus does. Times with and without that follow each other.
+// BenchmarkScrape measures the additional CPU use of each idle ramd, in percent of a core, when its metrics are scraped
+// every second. Intervals with and without scraping alternate.
 func BenchmarkScrape(b *testing.B) {
 	const turns, turn = 10, 10 * time.Second
 	for b.Loop() {
@@ -302,7 +298,7 @@ func scrapeEverySecond(b *testing.B, c *cluster.Cluster) (stop func()) {
 	}
 }
 
-// sum is what several processes take.
+// sum adds up a measurement over several processes.
 func sum[T time.Duration | float64](b *testing.B, pids []int, of func(*testing.B, int) T) (all T) {
 	for _, pid := range pids {
 		all += of(b, pid)
@@ -310,7 +306,7 @@ func sum[T time.Duration | float64](b *testing.B, pids []int, of func(*testing.B
 	return all
 }
 
-// cpuOf is the processor time that a process has used.
+// cpuOf returns the CPU time that a process has used.
 func cpuOf(b *testing.B, pid int) time.Duration {
 	var used unix.Timespec
 	if err := unix.ClockGettime(int32(^pid<<3|2), &used); err != nil { // the clock that clock_getcpuclockid(3) returns
@@ -329,15 +325,14 @@ func residentMB(b *testing.B, pid int) float64 {
 	return float64(kb) / 1024
 }
 
-// silent is a machine that nothing is proposed to.
+// silent is a Raft state machine that does nothing.
 type silent struct{}
 
 func (silent) Apply(uint64, []byte) (any, error) { return nil, nil }
 func (silent) Snapshot() ([]byte, error)         { return []byte("{}"), nil }
 func (silent) Restore([]byte) error              { return nil }
 
-// bareRaft runs three Raft stores in this process; the returned function is the
-// processor time that the process has used since.
+// bareRaft runs three Raft stores in this process. The returned function reports the CPU time used since then.
 func bareRaft(b *testing.B) func() time.Duration {
 	var members []raftstore.Member
 	var stores []*raftstore.Store

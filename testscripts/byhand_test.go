@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// keptBy returns what a node has on disk and does not use, once there is something and all sizes are known.
+// keptBy waits until a node reports retained files with known sizes, and returns them.
 func keptBy(c *cluster.Cluster, name string) []pg.KeptFiles {
 	return node(c.Await("node "+name+" says what it keeps", func(s status.Status) error {
 		kept := node(s, name).Kept
@@ -25,7 +25,7 @@ func keptBy(c *cluster.Cluster, name string) []pg.KeptFiles {
 	}), name).Kept
 }
 
-// cleansUp has ramctrl delete what a node keeps, and checks that it is gone.
+// cleansUp deletes a node's retained files with ramctrl, and checks that they are gone.
 func cleansUp(t *testing.T, c *cluster.Cluster, name string) {
 	t.Helper()
 	kept := keptBy(c, name)
@@ -49,8 +49,8 @@ func cleansUp(t *testing.T, c *cluster.Cluster, name string) {
 	})
 }
 
-// promotedByHand has somebody promote b in a pause, and 500 rows written to it. No row may go without a
-// word: the operator chooses, and what he does not choose is kept. PostgreSQL adds transactions of its own.
+// promotedByHand manually promotes b during a pause and writes 500 rows to it. No row may be discarded silently: the
+// operator chooses one history, and the other is retained. PostgreSQL adds transactions of its own.
 func promotedByHand(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		c.Exec("a", "CREATE TABLE orders (id int PRIMARY KEY, taken_by text)")

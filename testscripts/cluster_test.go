@@ -36,13 +36,13 @@ func withFailover(s cluster.Spec) cluster.Spec {
 	return s
 }
 
-// withDefaults is withFailover, and also uses the installed programs, initdb among them.
+// withDefaults is like withFailover, but also uses the installed programs, including initdb.
 func withDefaults(s cluster.Spec) cluster.Spec {
 	s.Initdb = true
 	return withFailover(s)
 }
 
-// applied is a healthy cluster of a spec.
+// applied returns a healthy cluster with the given spec.
 func applied(t *testing.T, s cluster.Spec) *cluster.Cluster {
 	t.Helper()
 	c := cluster.New(t, s.String())
@@ -126,7 +126,7 @@ func TestClusterForms(t *testing.T) {
 	})
 }
 
-// Clusters of one, two, three and four nodes are those of other tests.
+// Other tests cover clusters of one to four nodes.
 func TestClusterOfSixNodes(t *testing.T) {
 	t.Parallel()
 	c := applied(t, cluster.Spec{Nodes: []string{"a", "b", "c", "d", "w", "e"}, Witnesses: []string{"w"}})
@@ -143,7 +143,7 @@ func TestClusterOfSixNodes(t *testing.T) {
 	}
 }
 
-// session is a connection that is open across what happens to ramd.
+// session is a connection that stays open across ramd failures.
 type session struct {
 	t    *testing.T
 	ask  func(sql string) (string, error)
@@ -173,7 +173,7 @@ func (s session) mustBeCut() {
 	}
 }
 
-// nodeState is the condition that a node is in a state.
+// nodeState returns a condition that holds if a node is in the given state.
 func nodeState(node string, want status.NodeState) cluster.Condition {
 	return func(s status.Status) error { return stateIs(s, node, want) }
 }
@@ -208,7 +208,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 	c.Part("a ramd that is alone after a stop says so, changes nothing, and ends its primary when the lease is over", func(t *testing.T) {
 		s := openSession(t, c, "a")
 		seq := c.LastEvent()
-		c.Stop("a", "b", "c") // which lets the primary go on without a lease
+		c.Stop("a", "b", "c") // the primary keeps running without a lease
 		stopped := time.Now()
 		s.mustWork()
 		c.Start("a")
@@ -230,7 +230,8 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 		}
 		c.Await("PostgreSQL on a is ended by its guard", nodeState("a", status.NodeStopped))
 		s.mustBeCut()
-		// Only 10 s without a leader are worth an event. Most of that has passed with the lease.
+		// An event is recorded only after 10 s without a leader. Most of that time has passed while waiting for the
+		// lease.
 		time.Sleep(11*time.Second - time.Since(stopped))
 		c.Start("b", "c")
 		c.SetSpec(threeNodes.String())

@@ -169,7 +169,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 	checkSaysWhyItCannot(t, c, base)
 }
 
-// checkAltered checks that a saved plan is refused if its spec does more than the plan shows.
+// checkAltered checks that a saved plan is rejected if its spec does more than the plan shows.
 func checkAltered(t *testing.T, c *cluster.Cluster, saved string) {
 	t.Helper()
 	text, err := os.ReadFile(saved)
@@ -191,7 +191,7 @@ func checkAltered(t *testing.T, c *cluster.Cluster, saved string) {
 	}
 }
 
-// checkNotSurviving has the primary a hold what no standby has.
+// checkNotSurviving creates state on primary a that is not replicated to any standby.
 func checkNotSurviving(t *testing.T, c *cluster.Cluster, newSpec string) {
 	t.Helper()
 	c.Exec("a", "CREATE UNLOGGED TABLE public.cache AS SELECT 1 AS x")
@@ -201,7 +201,7 @@ func checkNotSurviving(t *testing.T, c *cluster.Cluster, newSpec string) {
 
 	table := "content of unlogged table public.cache in database postgres (8.0 kB)"
 	others := []string{"1 temporary object in database postgres", "LISTEN of 1 session"}
-	asked := c.Ctl("switchover") // nobody confirms it
+	asked := c.Ctl("switchover") // not confirmed
 	says(t, asked.Stdout+asked.Stderr, append(others, "except those to unlogged tables", table)...)
 	var preview failover.Preview
 	if err := c.Ask("a", "/preflight/switchover", &preview); err != nil || len(preview.NotSurviving) != 3 || preview.NotSurviving[0].Name != "public.cache" {
@@ -220,7 +220,7 @@ func checkNotSurviving(t *testing.T, c *cluster.Cluster, newSpec string) {
 	c.Exec("a", "DROP TABLE public.cache")
 }
 
-// checkStale checks that a saved plan is refused and changes nothing.
+// checkStale checks that a stale saved plan is rejected and changes nothing.
 func checkStale(t *testing.T, c *cluster.Cluster, saved string) {
 	t.Helper()
 	before, _ := c.Status()
@@ -252,7 +252,7 @@ func (e *notYet) Error() string {
 	return "no node is " + string(e.want) + " that should be: " + string(b)
 }
 
-// checkReinit has a node cloned anew whose server cannot start at first.
+// checkReinit re-clones a node whose server initially fails to start.
 func checkReinit(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	c.CtlOK("pause")
@@ -283,7 +283,7 @@ func checkReinit(t *testing.T, c *cluster.Cluster) {
 	c.Until("the old data directory is gone", cluster.Patience, func() bool { return len(asides(c, "b")) == 0 })
 }
 
-// psql asks a server whether it is a standby.
+// psql queries whether a server is a standby.
 func psql(t *testing.T, c *cluster.Cluster, uri string) string {
 	t.Helper()
 	var role struct {

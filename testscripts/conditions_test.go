@@ -101,7 +101,8 @@ func damagedPage(t *testing.T, c *cluster.Cluster) {
 	c.Exec("a", "CREATE TABLE damaged WITH (autovacuum_enabled = off) AS SELECT 1 AS n")
 	path := filepath.Join(c.DataDir("a"), c.Query("a", "SELECT pg_relation_filepath('damaged')")[0])
 	c.Exec("a", "CHECKPOINT")
-	// A second page, which is not in shared buffers: a copy of the first has the checksum of another block number.
+	// Append a second page, which is not in shared buffers. As a copy of the first, it has the checksum of another
+	// block number.
 	page, err := os.ReadFile(path)
 	if err == nil {
 		err = os.WriteFile(path, slices.Concat(page, page), 0o600)

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// checkConsole asks the SQL console of each node, of which a is the primary, with psql and pgx.
+// checkConsole queries the SQL console of each node with psql and pgx. Node a is the primary.
 func checkConsole(t *testing.T, c *cluster.Cluster) {
 	for id, node := range abc {
 		c.Until("psql at node "+node+" shows three healthy nodes", cluster.Patience, func() bool {
@@ -45,7 +45,7 @@ func checkConsole(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// runsWhatHelpLists runs each SHOW of HELP.
+// runsWhatHelpLists runs each SHOW command that HELP lists.
 func runsWhatHelpLists(t *testing.T, conn *pgx.Conn) {
 	t.Helper()
 	rows, err := conn.Query(t.Context(), "HELP")
@@ -110,7 +110,7 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	}
 }
 
-// checkExtension makes the extension on the primary, and calls its functions on each node.
+// checkExtension creates the extension on the primary, and calls its functions on each node.
 func checkExtension(t *testing.T, c *cluster.Cluster) {
 	if os.Geteuid() != 0 && len(c.Query("a", "SELECT name FROM pg_available_extensions WHERE name = 'pgraft'")) == 0 {
 		t.Skip("only root can put the extension's files into this installation of PostgreSQL")
@@ -153,9 +153,9 @@ func checkExtension(t *testing.T, c *cluster.Cluster) {
 				t.Errorf("node %s (%d): %s: %s, want %s", node, id+1, query, got, want)
 			}
 		}
-		// A caller's settings must not decide what the functions do with the rights of their owner.
+		// A caller's settings must not affect functions that run with their owner's privileges.
 		ask("SELECT set_config('search_path', 'pg_temp, public', false)")
-		_, _ = conn.Exec(t.Context(), "SET standard_conforming_strings = off") // PostgreSQL 19 refuses it
+		_, _ = conn.Exec(t.Context(), "SET standard_conforming_strings = off") // PostgreSQL 19 rejects it
 		if got := ask("SELECT pgraft_get_leader()::text"); got != "1" {
 			t.Errorf("node %s: with other settings the leader is %s", node, got)
 		}
@@ -174,12 +174,12 @@ func checkExtension(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// changesNodesInSQL adds a node in the console and removes it by a function, on a standby.
+// changesNodesInSQL adds a node in the console and removes it with a function, both on a standby.
 func changesNodesInSQL(t *testing.T, c *cluster.Cluster) {
 	more := threeNodes.With("node4")
 	add := fmt.Sprintf("'%s'", c.Host("node4"))
 	c.Exec("a", "CREATE EXTENSION pgraft")
-	if os.Geteuid() == 0 { // otherwise PostgreSQL's user is ramd's own, and may read the admin token
+	if os.Geteuid() == 0 { // otherwise PostgreSQL runs as ramd's user and can read the admin token
 		_, err := c.Connect("a").Exec(t.Context(), "SELECT pgraft_add_node(4, "+add+", 5432)")
 		if err == nil || !strings.Contains(err.Error(), "only when every host has the cluster's key") {
 			t.Errorf("a superuser in SQL adds a host that proves nothing: %v", err)

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// crashOfOnlyServer kills the postmaster of node a. A client that connects then is not refused, and waits for the server
-// that ramd starts.
+// crashOfOnlyServer kills the postmaster of node a. A client that connects afterwards must wait for the restarted
+// server instead of being refused.
 func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 	config := c.Connect("a").Config()
 	postmaster := c.Postmaster("a")
@@ -38,7 +38,7 @@ func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 		}
 		return err
 	}
-	// Without ramd nobody starts the server again. While it starts, there is a moment at which clients are refused.
+	// Suspend ramd so that the server is not restarted: during startup, connections are briefly refused.
 	ramd := c.FindProcess("a", "ramd start").PID
 	if err := syscall.Kill(ramd, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		err := connects(ctx)
 		cancel()
-		if errors.Is(err, syscall.ECONNREFUSED) && time.Since(began) < 4*time.Second { // they wait for 5 s
+		if errors.Is(err, syscall.ECONNREFUSED) && time.Since(began) < 4*time.Second { // clients are held for 5 s
 			t.Errorf("a new client is refused: %v", err)
 		}
 	}
@@ -66,7 +66,7 @@ func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 	c.CheckHealthy()
 }
 
-// socketsOf returns the sockets that a process has open, as the kernel names them.
+// socketsOf returns the kernel's names of a process's open sockets.
 func socketsOf(pid int) []string {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {

@@ -42,7 +42,7 @@ func TestRaftFollowsAChangedDetect(t *testing.T) {
 	for _, h := range checks {
 		h.end()
 	}
-	c.Kill9("a") // from now on it begins with the timeouts of the record, and not with those of its old file
+	c.Kill9("a") // it must restart with the timeouts of the cluster state, not those of its old file
 	c.Start("a")
 	c.CheckHealthy()
 	if n := strings.Count(c.Log("a"), reopened); n != 1 {
@@ -58,7 +58,8 @@ func TestRaftFollowsAChangedDetect(t *testing.T) {
 	}
 }
 
-// leavesAProcess returns a program for a notify block. It leaves a process in a session of its own that has its output open.
+// leavesAProcess returns a command for a notify block. The command leaves behind a process in a new session that holds
+// its output open.
 func leavesAProcess(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "notify") // PostgreSQL's user cannot enter t.TempDir()
 	if err != nil {
@@ -72,15 +73,15 @@ func leavesAProcess(t *testing.T) string {
 	return program
 }
 
-// healthChecks are those of a load balancer, one after the other.
+// healthChecks polls a health check endpoint, as a load balancer does.
 type healthChecks struct {
 	t       *testing.T
 	of      string
 	stop    chan struct{}
-	answers chan map[string]int // by status; one value when the last check is done
+	answers chan map[string]int // counts by status; sent once, after the last check
 }
 
-// checkHealthOf asks a node until end is called, or the test ends.
+// checkHealthOf polls a node until end is called or the test ends.
 func checkHealthOf(t *testing.T, c *cluster.Cluster, node, path string) *healthChecks {
 	h := &healthChecks{t: t, of: node + path, stop: make(chan struct{}), answers: make(chan map[string]int, 1)}
 	url := "http://" + c.Addr(node) + path
@@ -107,7 +108,7 @@ func checkHealthOf(t *testing.T, c *cluster.Cluster, node, path string) *healthC
 	return h
 }
 
-// end ends the checks. All must have passed: a load balancer ends the sessions of a server when one fails.
+// end stops the checks. All must have passed, because a load balancer closes a server's sessions when one fails.
 func (h *healthChecks) end() {
 	h.t.Helper()
 	close(h.stop)

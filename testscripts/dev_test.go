@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// devCluster is a cluster of ramctrl dev, with the addresses of a test cluster.
+// devCluster is a "ramctrl dev" cluster on the addresses of a test cluster.
 type devCluster struct {
 	*cluster.Cluster
 	t    *testing.T
@@ -33,7 +33,7 @@ func newDev(t *testing.T, s cluster.Spec) *devCluster {
 	return &devCluster{Cluster: c, t: t, dir: c.Dir("dev"), spec: c.SpecFile("specs")}
 }
 
-// dev runs ramctrl dev VERB, which has to succeed, and returns what it printed.
+// dev runs "ramctrl dev VERB", which must succeed, and returns its output.
 func (d *devCluster) dev(verb string, args ...string) string {
 	d.t.Helper()
 	r := d.tryDev(verb, args...)
@@ -48,7 +48,7 @@ func (d *devCluster) tryDev(verb string, args ...string) cluster.Result {
 	return d.Ctl(append([]string{"dev", verb, "--dir", d.dir}, args...)...)
 }
 
-// ctl runs ramctrl with what dev env prints.
+// ctl runs ramctrl in the environment that "dev env" prints.
 func (d *devCluster) ctl(args ...string) string {
 	d.t.Helper()
 	values := map[string]string{}
@@ -63,7 +63,7 @@ func (d *devCluster) ctl(args ...string) string {
 	return strings.TrimSpace(r.Stdout)
 }
 
-// sql asks the primary, or another node.
+// sql runs a query on the primary, or on the given node.
 func (d *devCluster) sql(node, text string) string {
 	d.t.Helper()
 	at := []string{"psql"}
@@ -91,7 +91,7 @@ func (d *devCluster) report() devReport {
 	return r
 }
 
-// ramds are the process numbers by node; zero where none runs.
+// ramds returns the PID of each node's ramd, or zero if it is not running.
 func (d *devCluster) ramds() map[string]int {
 	d.t.Helper()
 	pids := map[string]int{}
@@ -101,8 +101,7 @@ func (d *devCluster) ramds() map[string]int {
 	return pids
 }
 
-// kill9 kills ramds of nodes, all of them when none is named, and waits until they are
-// gone.
+// kill9 kills the ramds of the given nodes, or of all nodes if none is given, and waits for them to exit.
 func (d *devCluster) kill9(nodes ...string) {
 	d.t.Helper()
 	for node, pid := range d.ramds() {

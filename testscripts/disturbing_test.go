@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// disturbing are settings that an operator may choose for everybody's sessions, and with which a session that does
-// not choose its own fails, or reads and writes values in another form.
+// disturbing lists settings that an operator may apply to all sessions. A session that does not override them fails, or
+// reads and writes values in another format.
 var disturbing = []string{
 	"default_transaction_isolation = 'serializable'", "default_transaction_read_only = 'on'", "default_transaction_deferrable = 'on'",
 	"statement_timeout = '1ms'", "lock_timeout = '1ms'", "idle_in_transaction_session_timeout = '1ms'",

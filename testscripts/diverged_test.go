@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// A standby received writes that nobody was told of, and then its ramd and the primary were down while another node was the
-// primary. When the first one is the primary again, the standby replicates from it by itself. PostgreSQL takes all WAL that
-// the standby has for the primary's.
+// A standby receives unacknowledged writes. Then its ramd and the primary are down while another node is the primary.
+// When the first node is the primary again, the standby reconnects to it on its own, and PostgreSQL assumes that all of
+// the standby's WAL matches the primary's.
 func TestAStandbyConfirmsNoCommitThatItLacks(t *testing.T) {
 	t.Parallel()
 	c := applied(t, cluster.Spec{
@@ -43,7 +43,7 @@ func TestAStandbyConfirmsNoCommitThatItLacks(t *testing.T) {
 	}
 	c.Exec(first, "CREATE TABLE copies (row text)")
 
-	onlySyncStandby(second, c.Stop, ahead)        // PostgreSQL of the stopped ramd goes on
+	onlySyncStandby(second, c.Stop, ahead)        // its PostgreSQL keeps running
 	c.Exec(first, "SELECT pg_switch_wal()::text") // from here on, all three servers write in the same segment
 	c.Exec(first, "INSERT INTO copies VALUES ('confirmed')")
 	c.KillTree(second)
@@ -68,7 +68,7 @@ func TestAStandbyConfirmsNoCommitThatItLacks(t *testing.T) {
 	select {
 	case err := <-acknowledged:
 		t.Fatalf("a commit has not waited for a standby that has it: %v", err)
-	case <-time.After(5 * time.Second): // in which the standby reports its position several times
+	case <-time.After(5 * time.Second): // the standby reports its position several times meanwhile
 	}
 	c.Start(second)
 	if err := <-acknowledged; err != nil {

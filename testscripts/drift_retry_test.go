@@ -10,15 +10,15 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// quiet is the time over which a cluster that cannot get on is watched.
+// quiet is how long a blocked cluster is observed.
 const quiet = 20 * time.Second
 
-// countQuiet counts what a cluster does in that time: events and assignments.
+// countQuiet counts the events and assignments during that time.
 func countQuiet(c *cluster.Cluster) (events, assigned int) {
 	leader, seq, before := c.Leader(), c.LastEvent(), c.Serials()
 	time.Sleep(quiet)
 	if c.Leader() != leader {
-		return countQuiet(c) // a new leader tries everything again at once
+		return countQuiet(c) // a new leader retries everything immediately
 	}
 	for node, serial := range c.Serials() {
 		assigned += int(serial - before[node])
@@ -81,7 +81,7 @@ func TestWhatCannotBePutRightIsNotTriedWithoutPause(t *testing.T) {
 	})
 }
 
-// reason is the condition that the status of a node gives a reason with all parts.
+// reason returns a condition that holds if a node's status has a reason that contains all of parts.
 func reason(node string, parts ...string) cluster.Condition {
 	return func(s status.Status) error {
 		for _, n := range s.Nodes {

@@ -14,20 +14,20 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// drift is something that somebody does to a node by hand, and how it shows.
+// drift is a manual change to a node, and its expected effects.
 type drift struct {
 	name string
 	do   func(t *testing.T, c *cluster.Cluster)
-	// shows are parts of one line of the plan, once it has been noticed.
+	// shows lists substrings of the plan line that reports the drift.
 	shows []string
-	// event are parts of an event that tells what was put right, and why.
+	// event lists substrings of the event that reports the correction.
 	event []string
-	// after checks that it has been put right.
+	// after checks that the drift was reverted.
 	after func(t *testing.T, c *cluster.Cluster)
 }
 
-// checkDrift does it while the cluster is paused, which shows it and leaves it
-// alone, and has it put right by resuming.
+// checkDrift makes the change while the cluster is paused, checks that it is reported but not reverted, and then
+// resumes the cluster to revert it.
 func checkDrift(t *testing.T, c *cluster.Cluster, d drift) {
 	t.Helper()
 	seq, serials := c.LastEvent(), fmt.Sprint(c.Serials())
@@ -36,7 +36,7 @@ func checkDrift(t *testing.T, c *cluster.Cluster, d drift) {
 	var plan cluster.Result
 	c.Until(fmt.Sprintf("the plan shows %q", d.shows), cluster.Patience, func() bool {
 		if p, err := c.PlanInForce(); err != nil || p.Empty() {
-			return false // asked over a kept connection, which costs less than ramctrl
+			return false // the API is cheaper to poll than ramctrl
 		}
 		plan = c.Ctl("plan", "--detailed-exitcode")
 		return plan.Code == 2 && lineWith(plan.Stdout, d.shows)
@@ -64,7 +64,7 @@ func lineWith(text string, parts []string) bool {
 	return false
 }
 
-// shown has the setting on a node be the one of the spec.
+// shown returns a check that a setting on a node has the given value.
 func shown(node, name, want string) func(*testing.T, *cluster.Cluster) {
 	return func(t *testing.T, c *cluster.Cluster) {
 		t.Helper()
@@ -74,7 +74,7 @@ func shown(node, name, want string) func(*testing.T, *cluster.Cluster) {
 	}
 }
 
-// restored has a file in a data directory be without a text that was added.
+// restored returns a check that added text is gone from a file in a data directory.
 func restored(node, file, added string) func(*testing.T, *cluster.Cluster) {
 	return func(t *testing.T, c *cluster.Cluster) {
 		t.Helper()
@@ -314,7 +314,7 @@ func TestDriftOfServers(t *testing.T) {
 	})
 }
 
-// forgetWAL has the primary write WAL until it has recycled all that was there.
+// forgetWAL writes WAL on the primary until all existing segments are recycled.
 func forgetWAL(c *cluster.Cluster) {
 	oldest := func() string {
 		return c.Query("a", "SELECT min(name) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")[0]
@@ -328,19 +328,19 @@ func forgetWAL(c *cluster.Cluster) {
 	})
 }
 
-// asides are the data directories of a node that are kept for a while.
+// asides returns the data directories of a node that were set aside.
 func asides(c *cluster.Cluster, node string) []string {
 	found, _ := filepath.Glob(c.DataDir(node) + ".ram-aside-*")
 	return found
 }
 
-// startByHand starts a server without a guard, and with nobody to wait for.
+// startByHand starts a server without a guard or synchronous standbys.
 func startByHand(c *cluster.Cluster, node string) {
 	c.PgCtl(node, "start", "-w", "-l", filepath.Join(c.DataDir(node), "byhand.log"), "-o",
 		"-c synchronous_standby_names= -c unix_socket_directories="+filepath.Join(c.StateDir(node), "run"))
 }
 
-// checkUnguarded has a server be run by hand, as somebody does who does not know ram.
+// checkUnguarded starts a server manually, bypassing ram.
 func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	c.CtlOK("pause")

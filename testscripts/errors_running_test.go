@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// checkSaysWhyItCannot asks a healthy cluster for what it cannot do, and leaves it healthy.
+// checkSaysWhyItCannot makes impossible requests to a healthy cluster, and leaves it healthy.
 func checkSaysWhyItCannot(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	t.Helper()
 	with := func(parameters string) string {
@@ -58,7 +58,7 @@ func checkSaysWhyItCannot(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		c.Await("the primary is ended when its lease is over", nodeState("a", status.NodeStopped))
 		c.Start("b", "c")
 		c.CheckHealthy()
-		if primaryOf(c) != "a" { // either may take writes again, whoever is heard first
+		if primaryOf(c) != "a" { // either node may become the primary, depending on which reports first
 			c.CtlOK("switchover", "--to", "a", "--auto-approve")
 			c.CheckHealthy()
 		}

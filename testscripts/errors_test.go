@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// oneNode is a spec of node a alone, with further lines in its block and in postgres.
+// oneNode returns a spec with only node a, and additional lines for its node and postgres blocks.
 func oneNode(node, postgres string) cluster.Spec {
 	return cluster.Spec{Nodes: []string{"a"}, Node: map[string]string{"a": node}, Postgres: postgres, Initdb: true}
 }
@@ -122,7 +122,7 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 			t.Skip("only root can give a node a small disk")
 		}
 		filler := filepath.Join(c.StateDir("a"), "filler")
-		for range 2 { // the second time, ramd has started with the full disk before
+		for range 2 { // the second time, ramd has already started once with a full disk
 			c.Stop("a")
 			if err := cluster.FillDisk(filler); err != nil {
 				t.Fatal(err)
@@ -149,7 +149,7 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 	})
 }
 
-// A first node that cannot be set up says why, and goes on when that is gone.
+// A first node that cannot be set up reports the cause, and continues once it is fixed.
 func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	noWay := []string{"system user postgres cannot enter", "/data", "choose another location"}
@@ -158,11 +158,11 @@ func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 	}
 	for _, test := range []struct {
 		name string
-		// bad makes what is in the way, and returns how to take it away.
+		// bad creates the problem and returns a function that removes it.
 		bad  func(t *testing.T, c *cluster.Cluster) (mend func())
 		want []string
 		root bool
-		// follow has apply tell it too; it waits a while for what may pass.
+		// follow also checks the error of apply, which first waits in case the problem is transient.
 		follow bool
 	}{
 		{
@@ -180,7 +180,7 @@ func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 			name: "the parent of the data directory cannot be entered or written",
 			bad: func(t *testing.T, c *cluster.Cluster) func() {
 				parent := filepath.Join(c.Dir("a"), "data")
-				mode := os.FileMode(0o700) // nobody but root
+				mode := os.FileMode(0o700) // accessible only to root
 				if os.Geteuid() != 0 {
 					mode = 0o500
 				}
@@ -268,8 +268,8 @@ func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// What only the start of ramd and the spec decide is shown in status too, and a
-// corrected spec is applied.
+// Problems that depend only on the spec and on how ramd was started also appear in the status, and a corrected spec can
+// be applied.
 func TestFirstNodeWithAWrongSpecSaysWhatToDo(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -277,7 +277,7 @@ func TestFirstNodeWithAWrongSpecSaysWhatToDo(t *testing.T) {
 		spec cluster.Spec
 		want []string
 		root bool
-		// follow has apply tell it too; it waits a while for what may pass.
+		// follow also checks the error of apply, which first waits in case the problem is transient.
 		follow bool
 	}{
 		{
@@ -328,8 +328,8 @@ func TestFirstNodeWithAWrongSpecSaysWhatToDo(t *testing.T) {
 	})
 }
 
-// tryUnusable applies what cannot be done, and checks what is said of it: by the plan if that refuses the spec, and
-// otherwise by status and, if follow is set, by apply at its end.
+// tryUnusable applies an unusable spec and checks the error: in the plan if it rejects the spec, and otherwise in the
+// status and, if follow is set, in the output of apply.
 func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 	t.Helper()
 	var flags []string
@@ -355,7 +355,7 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 	}
 }
 
-// explained is the condition that a node's reason, or what blocks the plan, has all parts.
+// explained returns a condition that holds if a node's reason or a plan blocker contains all of parts.
 func explained(parts []string) cluster.Condition {
 	return func(s status.Status) error {
 		err := reason("a", parts...)(s)

@@ -12,8 +12,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// staysAway checks that nobody makes a data directory on a node by itself. Agents and the leader look at
-// everything once a second.
+// staysAway checks that no data directory is created on a node. Agents and the leader check everything once a second.
 func staysAway(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	for range 25 {

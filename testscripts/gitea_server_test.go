@@ -65,8 +65,8 @@ type gitea struct {
 	deployKey, knownHosts, token string
 }
 
-// startGitea starts a server, and makes its empty repository the remote "origin" of repo. It skips the test if
-// RAM_TEST_GITEA does not name the program.
+// startGitea starts a server, and makes its empty repository the remote "origin" of repo. It skips the test unless
+// RAM_TEST_GITEA names the binary.
 func startGitea(t testing.TB, repo *gittest.Repo) *gitea {
 	cluster.NeedPrograms(t, "ssh", "ssh-keygen")
 	program := os.Getenv("RAM_TEST_GITEA")
@@ -106,7 +106,7 @@ func startGitea(t testing.TB, repo *gittest.Repo) *gitea {
 func (g *gitea) serve() {
 	var user *syscall.Credential
 	if os.Geteuid() == 0 {
-		const daemon = 1 // not nobody, as which ramd runs git
+		const daemon = 1 // not "nobody", because ramd runs git as that user
 		user = &syscall.Credential{Uid: daemon, Gid: daemon}
 		g.must(filepath.WalkDir(g.dir, func(path string, _ fs.DirEntry, _ error) error { return os.Chown(path, daemon, daemon) }))
 	}

@@ -30,7 +30,7 @@ type gitCluster struct {
 	*cluster.Cluster
 	repo *gittest.Repo
 	spec cluster.Spec
-	// source holds the attributes of the source block besides its path. Blocks follows it in the cluster.
+	// source holds the attributes of the source block other than its path. blocks holds the blocks that follow it.
 	source, blocks string
 }
 
@@ -413,7 +413,7 @@ func (g gitStory) signatures(t *testing.T) {
 	g.source += "allowed_signers = \"allowed_signers\"\n"
 	g.sync(g.commit("require signatures"))
 
-	// An admin gets past an unsigned commit on a branch that cannot be rewritten.
+	// An admin overrides an unsigned commit on a branch that cannot be rewritten.
 	unreviewed := g.repo.Commit("not signed")
 	g.syncTo(gitsync.Failed, "the commit is not signed")
 	g.source = unsigned

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// The spec that ramctrl import prints is applied as it is. The servers keep their settings, and clients find them where they were.
+// The spec that "ramctrl import" prints can be applied unchanged. The servers keep their settings and addresses.
 func TestImportedSpecIsApplied(t *testing.T) {
 	cluster.NeedRoot(t) // so that PostgreSQL has a user of its own
 	t.Parallel()
@@ -24,7 +24,7 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	for _, name := range []string{"b", "c"} {
 		c.CopyOutside("a", name)
 	}
-	// As on Debian, only PostgreSQL's own user gets in as superuser without a password.
+	// As on Debian, only the PostgreSQL system user can log in as superuser without a password.
 	for _, name := range threeNodes.Nodes {
 		c.PutFirst(name, "pg_hba.conf", "local all admin peer map=dba\nlocal all all peer\n")
 		c.PutFirst(name, "pg_ident.conf", "dba postgres admin\n")
@@ -35,7 +35,7 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
 	plan := c.CtlOK("plan", c.SpecFile("a"))
-	want := []string{"cluster_name", "wal_log_hints"}                       // the others are as import found them
+	want := []string{"cluster_name", "wal_log_hints"}                       // the other settings keep their imported values
 	if c.SQLOutside("a", "admin", "SHOW password_encryption")[0] == "md5" { // the default of PostgreSQL 13
 		want = slices.Insert(want, 1, "password_encryption")
 	}

@@ -24,17 +24,16 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// An impostor is a program of another user of a node's host. It listens on the port of the node's stopped ramd, and
-// asks the leader to join in the node's name.
+// An impostor is a process of another user on a node's host. It listens on the port of the node's stopped ramd, and
+// sends join requests to the leader in the node's name.
 type impostor struct {
 	Listen, Leader, Cluster, Node string
 }
 
-// impostorVariable has an impostor as JSON. With it, this test binary is that program.
+// impostorVariable holds an impostor as JSON. If it is set, the test binary acts as that impostor.
 const impostorVariable = "TEST_IMPOSTOR"
 
-// What an impostor prints: one line for each connection, for each secret that it is shown, and for each answer to its
-// request to join.
+// An impostor prints one line per connection, per secret received, and per response to its join request.
 const (
 	calledLine = "called"
 	shownLine  = "shown: "
@@ -77,7 +76,8 @@ func (i impostor) run() error {
 	return server.Serve(listener)
 }
 
-// impersonate has user nobody take the port of a stopped ramd for 20 requests to join, and returns what that user was told.
+// impersonate runs an impostor as the user "nobody" on the port of a stopped ramd for 20 join requests, and returns its
+// output.
 func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string) {
 	t.Helper()
 	leader := c.Leader()
@@ -161,7 +161,7 @@ func checkImpostor(t *testing.T, c *cluster.Cluster, node string) {
 	checkRaftIsEncrypted(t, c, node)
 }
 
-// checkRaftIsEncrypted checks that a member takes no part of Raft's protocol in clear text.
+// checkRaftIsEncrypted checks that a member rejects unencrypted Raft traffic.
 func checkRaftIsEncrypted(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", c.Host(node)+":7400")

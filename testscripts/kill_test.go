@@ -18,8 +18,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// seeds is how many times the tests with random moments are repeated, from the
-// environment variable RAM_TEST_SEEDS; at least 1.
+// seeds returns the number of repetitions of tests with random timing: RAM_TEST_SEEDS, but at least 1.
 func seeds() int {
 	n, err := strconv.Atoi(os.Getenv("RAM_TEST_SEEDS"))
 	if err != nil {
@@ -28,8 +27,7 @@ func seeds() int {
 	return max(1, n)
 }
 
-// strike kills something when a step has begun on a node, and starts again what it
-// has killed of ramd.
+// killFault kills processes after a step has begun on a node, and restarts any ramd that it killed.
 type strike struct {
 	name string
 	kill func(c *cluster.Cluster, node string)
@@ -63,19 +61,19 @@ var strikes = []strike{
 	}},
 }
 
-// postgresProgram is a program that ramd runs itself, not a backend.
+// postgresProgram matches a PostgreSQL program that ramd runs directly, as opposed to a backend.
 var postgresProgram = regexp.MustCompile(`^\S*/(initdb|pg_basebackup|postgres) `)
 
-// moment is when a step has begun, as a log tells it, and how long it may take until
-// the strike: some time within, or shortly after, the step.
+// moment identifies the start of a step by its log line, and limits the delay until the fault, which falls within or
+// shortly after the step.
 type moment struct {
 	step   string
 	logged *regexp.Regexp
 	within time.Duration
 }
 
-// ofAgent and ofLeader match what the agent logs when it acts, and what the leader
-// logs when it has a step begin; the group is the node at work.
+// ofAgent and ofLeader match the log lines for an agent's action and for the start of a step on the leader. They
+// capture the affected node.
 func ofAgent(act string) *regexp.Regexp {
 	return regexp.MustCompile(`"node":"(\w+)","component":"agent","act":"` + act + `"`)
 }
@@ -91,7 +89,7 @@ var settingUp = []moment{
 	{"sync", ofLeader("sync"), 50 * time.Millisecond},
 }
 
-// struckChange is an applied spec whose steps are struck.
+// struckChange is a spec change whose steps are interrupted by faults.
 type struckChange struct {
 	name    string
 	spec    cluster.Spec
@@ -100,7 +98,7 @@ type struckChange struct {
 	moments []moment
 	// left is a node that must be gone afterwards.
 	left string
-	// want are settings that every server must show afterwards.
+	// want holds the settings that every server must show afterwards.
 	want map[string]string
 }
 
@@ -164,8 +162,8 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// suffer applies the change, strikes in each of its moments, and sees that the change
-// is made all the same.
+// runWithFaults applies the change, injects the fault at each of its moments, and checks that the change still
+// completes.
 func (ch struckChange) suffer(t *testing.T, c *cluster.Cluster, s strike, random *rand.Rand) {
 	mark := c.MarkLogs()
 	if r := c.TryApply(ch.spec.String(), append(ch.flags, "--detach")...); r.Code != 0 {
@@ -198,7 +196,7 @@ func (ch struckChange) suffer(t *testing.T, c *cluster.Cluster, s strike, random
 	}
 }
 
-// mustHaveTidied looks for what an action that was cut off has left.
+// mustHaveTidied checks that interrupted actions have left no files behind.
 func mustHaveTidied(t *testing.T, c *cluster.Cluster, nodes []string) {
 	t.Helper()
 	for _, name := range nodes {
@@ -240,7 +238,7 @@ func TestKillAfterTheLogWasCompacted(t *testing.T) {
 	})
 }
 
-// floodLog makes the Raft log grow by n entries that change nothing.
+// floodLog appends n no-op entries to the Raft log.
 func floodLog(t *testing.T, c *cluster.Cluster, n int) {
 	t.Helper()
 	leader, token := c.Leader(), c.Token()
@@ -249,7 +247,7 @@ func floodLog(t *testing.T, c *cluster.Cluster, n int) {
 	for range 30 {
 		workers.Go(func() {
 			for done := 0; done < n/30; {
-				// The flood may cost the leader its leadership for a moment.
+				// The flood may briefly cost the leader its leadership.
 				if err := c.AskAs(token, leader, http.MethodPost, "/resume", struct{}{}, nil); err != nil {
 					if failed.Add(1) > int64(n/10) {
 						t.Errorf("resume: %v", err)

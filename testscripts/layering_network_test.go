@@ -14,13 +14,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// transportPackage makes the connections between the programs of ram, so that encryption is
-// added in one place.
+// transportPackage creates all connections between ram's processes, so that encryption is handled in one place.
 const transportPackage = "cmd/internal/base/transport"
 
-// ownConnections lists the packages that make connections themselves, and why. A name that ends
-// in "/..." includes everything below it. A package of the name that has no such connection any
-// more fails the test.
+// ownConnections lists the packages that create their own connections, with the reason. A name that ends in "/..."
+// includes all packages below it. A stale entry fails the test.
 var ownConnections = map[string]string{
 	"spec":                        "says which addresses of web services are valid, and connects to none",
 	"pg/instance":                 "checks that PostgreSQL's own port is free",
@@ -38,7 +36,7 @@ var ownConnections = map[string]string{
 	"pg/backup/objstore/azure": "object stores: validates endpoints",
 }
 
-// connecting lists the functions and types that open a connection or wait for one.
+// connecting lists the functions and types that open or accept connections.
 var connecting = map[string][]string{
 	"net": {
 		"Dial", "DialTimeout", "DialTCP", "DialUDP", "DialIP", "DialUnix", "Dialer",
@@ -81,8 +79,8 @@ func TestLayeringOnlyTransportMakesConnections(t *testing.T) {
 	}
 }
 
-// connections reads one file and lists where it makes connections. src is as for
-// parser.ParseFile; label is the file's name in the messages.
+// connections lists the locations in a file that create connections. src is as for parser.ParseFile; label is the file
+// name in messages.
 func connections(label, filename string, src any) ([]string, error) {
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, filename, src, parser.SkipObjectResolution)

@@ -55,7 +55,7 @@ const (
 	loops   = 13
 )
 
-// sameLevel lists the imports within one level that are meant.
+// sameLevel lists the permitted imports within one level.
 var sameLevel = map[string]string{
 	"pg/instance/... -> pg/instance/...":                 "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
 	"pg/backup/... -> pg/backup/...":                     "taking and restoring read and write the archive; Go forbids the cycles",
@@ -65,13 +65,12 @@ var sameLevel = map[string]string{
 	"cmd/internal/ctl/... -> cmd/internal/ctl/...":       "the commands share flags, output and progress display",
 }
 
-// testOnly packages and what is below them may import anything; nothing that
-// ships may import them. The simulation has a level too: it may reach the
-// decisions only.
+// testOnly packages and their subpackages may import anything, and production code must not import them. The simulation
+// also has a level: it may import only the decision packages.
 var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest", "spec/gitrepo/gittest", "testscripts", "examples"}
 
-// pure packages decide by their arguments alone. True: seeded randomness is
-// allowed, as the simulation's schedules need it.
+// pure lists the packages whose results depend only on their arguments. The value true permits seeded randomness, which
+// the simulation needs.
 var pure = map[string]bool{
 	"spec": false, "pg": false, "pg/backoff": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
 	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
@@ -80,7 +79,7 @@ var pure = map[string]bool{
 	"reconcile/operation/release": false, "reconcile/operation/adopt": false, "reconcile/operation/switchover": false,
 }
 
-// goPackage is what this test needs of `go list -json`.
+// goPackage is a subset of the output of `go list -json`.
 type goPackage struct {
 	Dir        string
 	ImportPath string
@@ -163,8 +162,7 @@ func trackedFiles(t *testing.T) []string {
 	return strings.Fields(string(files))
 }
 
-// listPackages returns the packages of the module that have files which ship.
-// A package that does not compile is listed too: its imports count.
+// listPackages returns the module's packages that have non-test files, including those that do not compile.
 func listPackages(t *testing.T) []goPackage {
 	t.Helper()
 	list := exec.Command("go", "list", "-e", "-json=Dir,ImportPath,GoFiles,Imports", "./...")
@@ -193,7 +191,7 @@ func listPackages(t *testing.T) []goPackage {
 	}
 }
 
-// importViolations says what is wrong with the imports of one package.
+// importViolations returns the forbidden imports of a package.
 func importViolations(p goPackage) []string {
 	from := p.name()
 	fromRule, fromLevel, known := levelOf(from)
@@ -236,8 +234,8 @@ func isTestOnly(name string) bool {
 	})
 }
 
-// levelOf returns the entry of levels that a package belongs to, and its level. A package's own name
-// comes before a "/..." that it is below of.
+// levelOf returns the entry of levels that matches a package, and its level. An exact match takes precedence over a
+// "/..." pattern.
 func levelOf(name string) (rule string, level int, known bool) {
 	for level, packages := range levels {
 		if slices.Contains(packages, name) {
@@ -254,8 +252,8 @@ func levelOf(name string) (rule string, level int, known bool) {
 	return "", 0, false
 }
 
-// ambient tells the imports by which a package could see or change something
-// other than its arguments. net/netip and net/url only parse.
+// ambient reports whether an import gives access to state other than a function's arguments. net/netip and net/url only
+// parse.
 func ambient(imported string) bool {
 	switch imported {
 	case "net/netip", "net/url":
@@ -273,21 +271,19 @@ func ambient(imported string) bool {
 
 func isRand(imported string) bool { return imported == "math/rand" || imported == "math/rand/v2" }
 
-// ambientNames are the functions by which an otherwise harmless import reads a
-// clock, the environment, or writes to the terminal.
+// ambientNames lists the functions of otherwise harmless packages that read the clock or the environment, or use the
+// terminal.
 var ambientNames = map[string][]string{
 	"time":          {"Now", "Since", "Until", "After", "AfterFunc", "NewTimer", "NewTicker", "Tick", "Sleep", "Local"},
 	"fmt":           {"Print", "Printf", "Println", "Scan", "Scanf", "Scanln"},
 	"path/filepath": {"Abs", "EvalSymlinks", "Glob", "Walk", "WalkDir"},
 }
 
-// seededNames are what seeded randomness needs of math/rand; everything else
-// there draws from the process's own source.
+// seededNames lists the parts of math/rand that seeded randomness needs. Everything else uses the global source.
 var seededNames = []string{"New", "NewPCG", "NewChaCha8", "NewSource", "NewZipf", "Rand", "Source", "PCG", "ChaCha8", "Zipf"}
 
-// impurities reads one file of a pure package and says where it starts a
-// goroutine or names something ambient. src is as for parser.ParseFile; label
-// is what the messages call the file.
+// impurities lists the locations where a file of a pure package starts a goroutine or uses ambient state. src is as for
+// parser.ParseFile; label is the file name in messages.
 func impurities(label, filename string, src any, seeded bool) ([]string, error) {
 	files := token.NewFileSet()
 	file, err := parser.ParseFile(files, filename, src, parser.SkipObjectResolution)
@@ -318,13 +314,13 @@ func impurities(label, filename string, src any, seeded bool) ([]string, error) 
 	return found, nil
 }
 
-// importNames maps the names by which a file knows its imports to their paths.
+// importNames maps a file's local import names to import paths.
 func importNames(file *ast.File) map[string]string {
 	names := make(map[string]string)
 	for _, spec := range file.Imports {
 		imported, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {
-			continue // the compiler's to report
+			continue // the compiler reports this
 		}
 		name := path.Base(strings.TrimSuffix(imported, "/v2"))
 		if spec.Name != nil {
@@ -346,7 +342,7 @@ func ambientName(imported, name string, seeded bool) bool {
 	}
 }
 
-// topLevelViolations names the entries that the design has no room for.
+// topLevelViolations returns the top-level entries that are not permitted.
 func topLevelViolations(files []string) []string {
 	house := []string{
 		"cmd", "reconcile", "spec", "raftstore", "pg", "examples", "testscripts",

@@ -23,7 +23,7 @@ func TestRollingRestartGoesOnWithoutALostHost(t *testing.T) {
 	before := c.StartedAt("a", "c", "d")
 	seq := c.LastEvent()
 	s.Parameters = "max_files_per_process = 900"
-	c.KillTree("b") // whose turn is first: a server restarts too quickly to be caught at it
+	c.KillTree("b") // the first to restart; a restart is too quick to interrupt
 	c.Apply(s.String(), "--detach")
 	c.Await("status says at once what the others wait for", cluster.Blocked("node b blocks the restart of node c and node d and node a", "remove it from the spec"))
 	c.AwaitEvent(seq, "done: restart PostgreSQL on node a")

@@ -9,9 +9,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// checkLowered lowers max_connections to that of a spec. A standby may have less of a setting
-// than the primary had only once it has replayed that the primary has less: restarted before
-// that, it never starts again.
+// checkLowered lowers max_connections. A standby may use the lower value only after it has replayed the primary's
+// change; if restarted earlier, it cannot start.
 func checkLowered(t *testing.T, c *cluster.Cluster, spec, before, after string) {
 	t.Helper()
 	c.Exec("b", "SELECT pg_wal_replay_pause()::text")

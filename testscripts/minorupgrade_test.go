@@ -111,7 +111,7 @@ func TestAMinorUpgrade(t *testing.T) {
 	})
 }
 
-// postmastersOf are the numbers of the postmasters of all nodes.
+// postmastersOf returns the postmaster PIDs of all nodes.
 func postmastersOf(c *cluster.Cluster) string {
 	return fmt.Sprint(c.Postmaster("a"), c.Postmaster("b"), c.Postmaster("c"))
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// fetch gets a path from the API port of a node, without a token, and reads the JSON of the answer.
+// fetch requests a path from a node's API port without a token, and decodes the JSON response.
 func fetch(t *testing.T, c *cluster.Cluster, node, path string, into any) {
 	t.Helper()
 	answer, err := http.Get("http://" + c.Addr(node) + path)
@@ -26,7 +26,7 @@ func fetch(t *testing.T, c *cluster.Cluster, node, path string, into any) {
 	}
 }
 
-// checkPatroni reads the cluster, of which a is the primary, as programs written for Patroni do. Any node answers.
+// checkPatroni queries every node as a Patroni client would. Node a is the primary.
 func checkPatroni(t *testing.T, c *cluster.Cluster) {
 	for _, node := range abc {
 		c.Until("node "+node+" lists all members", cluster.Patience, func() bool { // a report can be late
@@ -62,7 +62,7 @@ func checkPatroni(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// checkHistory reads the latest change of the primary, which was a switchover to b.
+// checkHistory checks the latest change of primary, which was a switchover to b.
 func checkHistory(t *testing.T, c *cluster.Cluster) {
 	var history [][]any
 	if fetch(t, c, "c", "/history", &history); len(history) == 0 || history[len(history)-1][4] != "b" {
@@ -70,8 +70,8 @@ func checkHistory(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// checkStream gets an event from each node at the moment when it happens, whoever leads, and goes on with the next one as a
-// browser does after a pause.
+// checkStream checks that every node streams an event as it happens, regardless of the leader, and that the stream can
+// be resumed as a browser does.
 func checkStream(t *testing.T, c *cluster.Cluster) {
 	ctx, cancel := context.WithTimeout(t.Context(), cluster.Patience)
 	defer cancel()
@@ -107,12 +107,12 @@ func checkStream(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// givenNames are metrics whose names are not as Prometheus recommends, because others have chosen them.
+// givenNames lists the metrics whose names come from other projects and do not follow Prometheus conventions.
 var givenNames = []string{
 	"ramd_cluster_nodes_total", "ramd_cluster_healthy_nodes_total", "ramd_postgresql_connections_total", "pg_stat_activity_count", "pg_locks_count",
 }
 
-// metricsOf returns the metrics at an address by name, each with one of its values, which is 0 only if all are.
+// metricsOf returns one value for each metric at an address. The value is 0 only if all of the metric's series are.
 func metricsOf(t *testing.T, address string) map[string]string {
 	t.Helper()
 	answer, err := http.Get("http://" + address + "/metrics")
@@ -148,13 +148,13 @@ func metricsOf(t *testing.T, address string) map[string]string {
 	return found
 }
 
-// checkMetrics reads the metrics of each node, of which a is the primary, at both ports.
+// checkMetrics reads each node's metrics on both ports. Node a is the primary.
 func checkMetrics(t *testing.T, c *cluster.Cluster) {
 	leader := c.Leader()
 	for _, node := range abc {
 		for _, address := range []string{c.Host(node) + ":9090", c.Addr(node)} {
 			var found map[string]string
-			// PostgreSQL has half a second to answer, which is not always enough on a busy machine.
+			// The statistics query has a 500 ms timeout, which a busy machine can exceed.
 			c.Until("node "+node+" has PostgreSQL's statistics", cluster.Patience, func() bool {
 				found = metricsOf(t, address)
 				return found["pg_settings_max_connections"] != "" && found["pg_database_size_bytes"] != "" && found["ramd_postgresql_replication_lag_seconds"] != ""
@@ -176,7 +176,7 @@ func checkMetrics(t *testing.T, c *cluster.Cluster) {
 					t.Errorf("%s: %s is %q", address, name, value)
 				}
 			}
-			for _, name := range []string{"pg_stat_bgwriter_buffers_checkpoint_total", "pg_stat_checkpointer_buffers_written_total"} { // one of them has moved
+			for _, name := range []string{"pg_stat_bgwriter_buffers_checkpoint_total", "pg_stat_checkpointer_buffers_written_total"} { // one of them has moved to another view
 				if found[name] == "" {
 					t.Errorf("%s: there is no %s", address, name)
 				}

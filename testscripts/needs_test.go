@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// sqlIn runs statements one after the other in a session of the superuser that initdb made, in any database.
+// sqlIn runs statements sequentially in the given database, as the superuser that initdb created.
 func sqlIn(t *testing.T, c *cluster.Cluster, node, database string, statements ...string) {
 	t.Helper()
 	conn := c.ConnectTo(node, database)
@@ -25,7 +25,7 @@ func sqlIn(t *testing.T, c *cluster.Cluster, node, database string, statements .
 	}
 }
 
-// endOwnSessions ends the sessions that ramd keeps, so that it has to log in again.
+// endOwnSessions terminates ramd's sessions, so that it must log in again.
 func endOwnSessions(c *cluster.Cluster, nodes ...string) {
 	for _, node := range nodes {
 		c.Exec(node, "SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'ramd'")
@@ -77,7 +77,7 @@ func requiredObjectsAreRepaired(c *cluster.Cluster) {
 			plan = c.Ctl("plan")
 			return strings.Contains(plan.Stdout, "postgres (database)")
 		})
-		sqlIn(t, c, "a", "template1", "CREATE DATABASE orders") // ramd is in template1, and not in its way
+		sqlIn(t, c, "a", "template1", "CREATE DATABASE orders") // ramd's use of template1 must not block this
 		s, _ := c.Status()
 		for _, n := range s.Nodes {
 			if n.Reason != "" {
@@ -154,7 +154,7 @@ func upgradedRamdCreatesItsRole(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// forgetNeeds leaves settled.json as an older ramd wrote it.
+// forgetNeeds rewrites settled.json in the format of an older ramd.
 func forgetNeeds(t *testing.T, path string) {
 	t.Helper()
 	text, err := os.ReadFile(path)

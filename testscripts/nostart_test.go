@@ -31,8 +31,8 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 	c := settled(t, withFailover(base))
 	term := c.AwaitConverged().Term
 	started := c.StartedAt(abc...)
-	// unharmed checks that every server still runs, that none was started except those of the
-	// given nodes, and that there was no failover.
+	// unharmed checks that every server is still running, that only the given nodes were restarted, and that there was
+	// no failover.
 	unharmed := func(t *testing.T, restartedToo ...string) {
 		t.Helper()
 		now := c.StartedAt(abc...)
@@ -102,7 +102,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 	c.Part("the rolling restart stops at a standby that does not start, which goes back", func(t *testing.T) {
 		seq := c.LastEvent()
 		s := base
-		s.Parameters += "\nwork_mem = \"9MB\"" // which the primary gets at once, before it waits for the others
+		s.Parameters += "\nwork_mem = \"9MB\"" // the primary applies this immediately, before waiting for the others
 		s.Node = map[string]string{}
 		for _, node := range abc {
 			s.Node[node] = tooMuchMemory

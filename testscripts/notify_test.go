@@ -16,16 +16,16 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// receiver is told everything by a notify block of a spec. It refuses all messages until it is up.
+// receiver is the target of a notify block for all events. It rejects messages until up is set.
 type receiver struct {
 	*httptest.Server
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the following fields
 	up      bool
 	refused int
-	told    map[uint64]bool  // events, by number
-	alone   []notify.Message // from nodes that know no Raft leader
-	leftOut uint64           // the events before this one were too many
+	told    map[uint64]bool  // received events, by sequence number
+	alone   []notify.Message // messages from nodes without a Raft leader
+	leftOut uint64           // earlier events were dropped because there were too many
 }
 
 func newReceiver(t *testing.T) *receiver {
@@ -35,7 +35,7 @@ func newReceiver(t *testing.T) *receiver {
 	return r
 }
 
-// block is the notify block.
+// block returns the notify block.
 func (r *receiver) block() string {
 	return fmt.Sprintf("notify \"tester\" {\n  url    = %q\n  events = [\"all\"]\n}\n", r.URL)
 }
@@ -61,7 +61,8 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	fmt.Fprint(w, "thank you")
 }
 
-// checkNotified has the receiver refuse what happened since an event, until another node leads. That one tells it everything.
+// checkNotified makes the receiver reject the events after since until the leader changes. The new leader must deliver
+// them all.
 func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) {
 	c.Await("the status says that the receiver refuses messages", func(s status.Status) error {
 		if !strings.Contains(strings.Join(s.Warnings, "\n"), "notify tester could not deliver ") {
@@ -98,7 +99,8 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 	})
 }
 
-// checkToldWithoutQuorum kills most of the ramds. The one that is left says so, and the next leader that it is over.
+// checkToldWithoutQuorum kills a majority of the ramds. The remaining one must report the loss of quorum, and the next
+// leader the recovery.
 func checkToldWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	seq, left := c.LastEvent(), others(abc, c.Leader())[0]
 	killed := others(abc, left)

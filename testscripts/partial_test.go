@@ -23,7 +23,7 @@ func TestPartialFailures(t *testing.T) {
 
 	c.Part("a killed backend causes a failover, and the log survives the rewind", func(t *testing.T) {
 		old, seq := primaryOf(c), c.LastEvent()
-		// The postmaster cannot finish recovery before all its children have ended, and waits for a stopped one.
+		// The postmaster cannot finish recovery until all its children have exited, so it waits for the suspended one.
 		signalProcess(t, c.FindProcess(old, "background writer").PID, syscall.SIGSTOP)
 		backend := int(c.Connect(old).PgConn().PID())
 		signalProcess(t, backend, syscall.SIGKILL)

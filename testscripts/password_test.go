@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// nobodyIsToldAPassword has somebody listen on the port of the primary while that is stopped, and ask for passwords.
+// nobodyIsToldAPassword runs a fake server that requests passwords on the port of the stopped primary.
 func nobodyIsToldAPassword(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		primary := c.AwaitConverged().Primary

@@ -15,9 +15,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// patroniConfig is that of a node with Patroni's own timings. Its places are the ports of the
-// API and of PostgreSQL, the node's name and the directories of its data and of PostgreSQL's
-// programs.
+// patroniConfig configures a node with Patroni's default timings. Its arguments are the API and PostgreSQL ports, the
+// node name, and the data and binary directories.
 const patroniConfig = `
 scope: bench
 name: %[3]s
@@ -37,9 +36,8 @@ postgresql:
   authentication: {replication: {username: replicator, password: bench}, superuser: {username: postgres, password: bench}}
 `
 
-// startPatroni starts a cluster of three as ram's users know it, Patroni and etcd on each
-// node, and returns the daemons; none when they are not installed (Debian has patroni and
-// etcd-server). They end with the benchmark.
+// startPatroni starts a three-node cluster with Patroni and etcd on each node, and returns their PIDs. It returns none
+// if they are not installed (Debian packages patroni and etcd-server). They are stopped when the benchmark ends.
 func startPatroni(b *testing.B) (pids []int) {
 	b.Helper()
 	etcd, noEtcd := exec.LookPath("etcd")
@@ -99,7 +97,7 @@ func startPatroni(b *testing.B) (pids []int) {
 
 var patroniState = regexp.MustCompile(`"state": "(running|streaming)"`)
 
-// patroniRunning is how many of its nodes run, as one of them says.
+// patroniRunning returns the number of running members, according to one of them.
 func patroniRunning(port int) int {
 	r, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/cluster", port))
 	if err != nil {

@@ -12,14 +12,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// nobody is the number of a user who owns nothing.
+// nobody is the UID of an unprivileged user.
 const nobody = 65534
 
-// checkHostDecides has somebody write specs who may not act as root: with programs of their own, and with directories that
-// only root could make. base is the spec of a cluster whose node a runs.
+// checkHostDecides checks that a spec author cannot gain root privileges through custom binaries, or through
+// directories that only root could create. base is the spec of a cluster whose node a is running.
 func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 	if os.Geteuid() != 0 {
-		return // then ramd has no more power than who writes the spec
+		return // ramd then has no more privileges than the spec's author
 	}
 	refused := func(t *testing.T, spec, attribute string, parts ...string) {
 		t.Helper()
@@ -69,7 +69,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 	s.Node = map[string]string{"a": base.Node["a"], "b": fmt.Sprintf("data_dir = %q", place)}
 	c.Part("directories of root's are not given to PostgreSQL", func(t *testing.T) {
 		c.WriteSpec("b", s.String())
-		if r := c.TryApply(s.String(), "--detach"); r.Code != 0 { // nobody can ask the host of b yet
+		if r := c.TryApply(s.String(), "--detach"); r.Code != 0 { // the host of b cannot be queried yet
 			t.Fatal(r)
 		}
 		c.Start("b")

@@ -140,7 +140,7 @@ func TestNodesMove(t *testing.T) {
 	})
 }
 
-// restartMoved restarts the ramds of nodes that have other addresses in a spec.
+// restartMoved restarts the ramds of nodes whose addresses have changed in a spec.
 func restartMoved(c *cluster.Cluster, s cluster.Spec, names ...string) {
 	c.Stop(names...)
 	for _, name := range names {
@@ -149,15 +149,15 @@ func restartMoved(c *cluster.Cluster, s cluster.Spec, names ...string) {
 	c.Start(names...)
 }
 
-// Both voters are needed for the leader that changes the address. The one that stays has entries in its log that the other lacks, so
-// that only it can lead, and it has to find the other at the new address.
+// Electing the leader that changes the address requires both voters. The voter that stays has log entries that the
+// other lacks, so only it can lead, and it must find the other at its new address.
 func TestOneOfTwoVotersMoves(t *testing.T) {
 	t.Parallel()
 	s := cluster.Spec{Nodes: []string{"a", "b"}}
 	c := applied(t, s)
 	formerly := c.Text(s.String())
 	c.MoveHost("b")
-	c.Apply(s.String(), "--detach") // from now on a keeps the leadership if it gets it, because the plan has a step left
+	c.Apply(s.String(), "--detach") // from now on a keeps the leadership once it has it, because the plan has a pending step
 	c.WriteSpec("b", formerly)
 	for c.Leader() != "a" {
 		c.Kill9("b")
@@ -176,7 +176,7 @@ func TestOneOfTwoVotersMoves(t *testing.T) {
 		return nil
 	})
 	c.Kill9("b")
-	// The answer comes when a leads no more, because nobody follows.
+	// The request returns when a steps down for lack of followers.
 	if err := c.AskAs(c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": "unconfirmed", "role": "viewer"}, nil); err == nil {
 		t.Fatal("one of two voters has agreed on something")
 	}

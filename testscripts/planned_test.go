@@ -15,7 +15,7 @@ import (
 // switchoverLead is the time that a test has to inject a fault before a scheduled switchover, also on a busy machine.
 const switchoverLead = 15 * time.Second
 
-// planIn plans a switchover, and returns its time.
+// planIn schedules a switchover, and returns its time.
 func planIn(t *testing.T, c *cluster.Cluster, in time.Duration, flags ...string) time.Time {
 	t.Helper()
 	at := time.Now().Add(in).UTC().Truncate(time.Second)
@@ -24,7 +24,7 @@ func planIn(t *testing.T, c *cluster.Cluster, in time.Duration, flags ...string)
 	return at
 }
 
-// handedOver waits until a node is the primary and all is well.
+// handedOver waits until a node is the primary and the cluster has converged.
 func handedOver(c *cluster.Cluster, to string) status.Status {
 	return c.Await("node "+to+" is the primary, and nothing is planned any more", func(s status.Status) error {
 		if s.Primary != to || s.Scheduled != nil {
@@ -123,7 +123,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 	clientsNoticeNoPlannedChange(t, c)
 }
 
-// failedWith is nil when a command ended with exit code 1 and said why.
+// failedWith returns nil if a command exited with code 1 and printed why.
 func failedWith(r cluster.Result, why string) error {
 	if r.Code != 1 || !strings.Contains(r.Stdout+r.Stderr, why) {
 		return errors.New("want " + why + " and exit code 1: " + r.String())

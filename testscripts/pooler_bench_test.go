@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// handmadePooler is the configuration of a PgBouncer as somebody writes it who follows PgBouncer's manual. Its places are the addresses of the
-// primary and of the pooler, the pooler's port, and the file of users.
+// handmadePooler is a PgBouncer configuration that follows PgBouncer's manual. Its arguments are the addresses of the
+// primary and the pooler, the pooler's port, and the auth file.
 const handmadePooler = `
 [databases]
 * = host=%[1]s port=5432
@@ -31,8 +31,8 @@ max_client_conn = 1000
 server_tls_sslmode = prefer
 `
 
-// BenchmarkPooledReads compares pgbench -S through a node's pooler with the same through a PgBouncer beside it that was set up by hand. They
-// take turns, each first as often as the other. Aim: 0.9 times as many transactions.
+// BenchmarkPooledReads compares "pgbench -S" through a node's pooler and through a manually configured PgBouncer on the
+// same host, in alternating order. Target: at least 0.9 times the throughput.
 func BenchmarkPooledReads(b *testing.B) {
 	const pairs = 10
 	c := cluster.New(b, cluster.Spec{Nodes: abc, Swift: true, Cluster: "  pooler {\n  }\n"}.String())
@@ -91,7 +91,7 @@ func BenchmarkPooledReads(b *testing.B) {
 	}
 }
 
-// startHandmadePooler runs a PgBouncer of its own until the benchmark ends.
+// startHandmadePooler runs a separate PgBouncer until the benchmark ends.
 func startHandmadePooler(b *testing.B, h byHand, host string, port int) {
 	users, config := filepath.Join(h.dir, "users"), filepath.Join(h.dir, "pgbouncer.ini")
 	for path, text := range map[string]string{users: `"app" "secret"`, config: fmt.Sprintf(handmadePooler, host, host, port, users)} {
@@ -105,7 +105,7 @@ func startHandmadePooler(b *testing.B, h byHand, host string, port int) {
 	}
 	var log bytes.Buffer
 	cmd := exec.Command(program, config)
-	attr := syscall.SysProcAttr{Setsid: true} // Linux shares the processor out among sessions, and ram's has one of its own
+	attr := syscall.SysProcAttr{Setsid: true} // Linux schedules CPU time by session, and ram's pooler has its own
 	if h.attr != nil {
 		attr.Credential = h.attr.Credential
 	}

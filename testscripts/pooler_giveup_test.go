@@ -8,7 +8,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// changesAreGivenUp has a transaction run at a pooler of a cluster whose planned changes end none.
+// changesAreGivenUp keeps a transaction open on a pooler, in a cluster whose planned changes must not terminate
+// transactions.
 func changesAreGivenUp(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		patient := pooled
@@ -25,7 +26,7 @@ func changesAreGivenUp(c *cluster.Cluster) func(t *testing.T) {
 			t.Fatal(err)
 		}
 		var r cluster.Result
-		c.Until("a switchover names the transaction", cluster.Patience, func() bool { // it does not know more if the primary answers late
+		c.Until("a switchover names the transaction", cluster.Patience, func() bool { // the details are missing if the primary responds late
 			r = c.Ctl("switchover", "--auto-approve")
 			return r.Code == 0 || strings.Contains(r.Stdout+r.Stderr, ") since 20")
 		})

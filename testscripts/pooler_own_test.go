@@ -15,10 +15,10 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// ownPoolers are PgBouncers that ramd does not run, one for each node, with the commands of the guide.
+// ownPoolers are external PgBouncers, one per node, managed with the commands from the guide.
 type ownPoolers struct {
 	dir string
-	as  sysuser.User // who runs PostgreSQL
+	as  sysuser.User // the PostgreSQL system user
 }
 
 func newOwnPoolers(t *testing.T) ownPoolers {
@@ -45,7 +45,7 @@ func newOwnPoolers(t *testing.T) ownPoolers {
 	return o
 }
 
-// fromGuide returns the command of the guide with a comment that begins with its name, for these PgBouncers.
+// fromGuide returns the guide's command whose comment begins with name, adapted to these PgBouncers.
 func (o ownPoolers) fromGuide(t *testing.T, guide, name string) string {
 	t.Helper()
 	for block := range strings.SplitSeq(guide, "```") {
@@ -72,7 +72,7 @@ func (o ownPoolers) write(t *testing.T, name, text string, mode os.FileMode) {
 	}
 }
 
-// start starts the PgBouncer of a node, which does not know the primary yet.
+// start starts a node's PgBouncer, without the primary's address.
 func (o ownPoolers) start(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	dir := filepath.Join(o.dir, node)
@@ -114,7 +114,7 @@ func (o ownPoolers) spec(timeout string) string {
 	}.String()
 }
 
-// warns waits until the status has a warning about a hook, or none if the text is empty.
+// hookWarns waits until the status has a hook warning that contains text, or has none if text is empty.
 func hookWarns(c *cluster.Cluster, text string) {
 	c.Await("the warning about the hook: "+text, func(s status.Status) error {
 		all := strings.Join(s.Warnings, "\n")

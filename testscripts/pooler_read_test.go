@@ -15,14 +15,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// readers are clients that each read all the time at the read_port of a node.
+// readers are clients that continuously read through the read_port of their nodes.
 type readers struct {
 	c       *cluster.Cluster
 	cancel  context.CancelFunc
 	clients sync.WaitGroup
 
-	mu       sync.Mutex        // guards what follows
-	at       map[string]string // the address of the server that the client of a node has read at last
+	mu       sync.Mutex        // guards the following fields
+	at       map[string]string // by node: the address of the server that served the last read
 	failures []string
 	longest  time.Duration
 }
@@ -53,7 +53,8 @@ func openReaders(t *testing.T, c *cluster.Cluster, nodes ...string) *readers {
 	return r
 }
 
-// read reads once. It reports whether the server has stopped meanwhile, and the query took longer than servers wait for.
+// read performs one read. It reports whether the server stopped during a query that outlasted the servers' grace
+// period.
 func (r *readers) read(conn *pgx.Conn, node string) (stopped bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), cluster.Patience)
 	defer cancel()
@@ -75,7 +76,7 @@ func (r *readers) read(conn *pgx.Conn, node string) (stopped bool) {
 	return false
 }
 
-// await waits until the clients of each node read at one of some servers.
+// await waits until each node's client reads from one of the wanted servers.
 func (r *readers) await(claim string, want map[string][]string) {
 	r.c.Until(claim, cluster.Patience, func() bool {
 		r.mu.Lock()
@@ -93,7 +94,7 @@ func (r *readers) await(claim string, want map[string][]string) {
 	})
 }
 
-// close ends the clients. None of them may have seen an error.
+// close stops the clients and checks that none saw an error.
 func (r *readers) close(t *testing.T) {
 	t.Helper()
 	r.cancel()
@@ -104,7 +105,7 @@ func (r *readers) close(t *testing.T) {
 	t.Logf("the longest transaction of a reader took %s", r.longest)
 }
 
-// clientsReadAtStandbys has standbys fall behind, change places with the primary, and fail.
+// clientsReadAtStandbys checks reads while standbys lag, are promoted, and fail.
 func clientsReadAtStandbys(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		primary := c.AwaitConverged().Primary
@@ -141,7 +142,7 @@ func readersOfLostStandbys(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		primary := c.AwaitConverged().Primary
 		lost, behind := others(abc, primary)[0], others(abc, primary)[1]
-		replay := c.Connect(behind) // the Raft leader, which knows the password, may be lost
+		replay := c.Connect(behind) // the Raft leader, which provides the password, may be lost
 		defer replay.Close(context.Background())
 		if _, err := replay.Exec(t.Context(), "SELECT pg_wal_replay_pause()"); err != nil {
 			t.Fatal(err)
@@ -159,7 +160,7 @@ func readersOfLostStandbys(c *cluster.Cluster) func(t *testing.T) {
 	}
 }
 
-// awaitReadersAt waits until new clients of the read_port of a node read at a server.
+// awaitReadersAt waits until a node's read_port routes new clients to server.
 func awaitReadersAt(t *testing.T, c *cluster.Cluster, node, server string) {
 	t.Helper()
 	began, said := time.Now(), ""

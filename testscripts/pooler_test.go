@@ -20,21 +20,21 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// pooled has applications connect through poolers. Clients may wait for long on a machine that has much to do.
+// pooled is a spec with poolers. Its hold_timeout is long enough for a busy machine.
 var pooled = cluster.Spec{Nodes: abc, Cluster: "  pooler {\n    read_port    = 6433\n    hold_timeout = \"30s\"\n  }\n"}
 
-// shop are clients that each write one row after the other through the pooler of a node.
+// shop is a set of clients that each write rows sequentially through a node's pooler.
 type shop struct {
 	cancel  context.CancelFunc
 	clients sync.WaitGroup
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the following fields
 	paid     []int64    // the rows whose commit was acknowledged
 	failures []string
 	longest  time.Duration
 }
 
-// openShop begins with a number of clients at each pooler.
+// openShop starts the given number of clients on each node's pooler.
 func openShop(t *testing.T, c *cluster.Cluster, clients int, nodes ...string) *shop {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -59,7 +59,7 @@ func openShop(t *testing.T, c *cluster.Cluster, clients int, nodes ...string) *s
 	return s
 }
 
-// connectPooled connects as an application does. PgBouncer before 1.21 knows no prepared statements.
+// connectPooled connects as an application does. PgBouncer before 1.21 does not support prepared statements.
 func connectPooled(t *testing.T, c *cluster.Cluster, node string) *pgx.Conn {
 	t.Helper()
 	return connectToPort(t, c, node, 6432)
@@ -72,7 +72,7 @@ func connectToPort(t *testing.T, c *cluster.Cluster, node string, port int) *pgx
 	c.Until("the pooler of node "+node+" lets the application in", cluster.Patience, func() bool {
 		var err error
 		conn, err = tryPort(t.Context(), c, node, port)
-		if err != nil && err.Error() != refusal { // the pooler may have yet to learn of the role
+		if err != nil && err.Error() != refusal { // the role may not have reached the pooler yet
 			refusal = err.Error()
 			t.Log(refusal)
 		}
@@ -114,7 +114,7 @@ func (s *shop) note(row int64, took time.Duration, node string, err error) {
 	s.paid = append(s.paid, row)
 }
 
-// close ends the clients. None of them may have seen an error, and each row has to be there once.
+// close stops the clients, and checks that none saw an error and that each row is present exactly once.
 func (s *shop) close(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	s.cancel()
@@ -145,7 +145,8 @@ func (s *shop) close(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// readyShop makes the role and the database of the clients. A database from template0 has nothing that ramd has added to others.
+// readyShop creates the clients' role and database. The database comes from template0, so it has none of the objects
+// that ramd adds.
 func readyShop(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	primary := c.AwaitConverged().Primary
@@ -156,7 +157,7 @@ func readyShop(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// clientsNoticeNoPlannedChange are parts of a test on a cluster with the spec pooled.
+// clientsNoticeNoPlannedChange runs subtests on a cluster with the spec pooled.
 func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 	cluster.NeedPrograms(t, "pgbouncer")
 	readyShop(t, c)
@@ -171,7 +172,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 	c.Part("clients of read_port read at a standby that is not far behind", clientsReadAtStandbys(c))
 	c.Part("they go to the primary when the standbys are lost, and come back", readersOfLostStandbys(c))
 	c.Part("the function that poolers ask gives nobody its rights", func(t *testing.T) {
-		connectPooled(t, c, "a").Close(t.Context()) // so the function is there
+		connectPooled(t, c, "a").Close(t.Context()) // ensures that the function exists
 		conn := c.ConnectTo(c.AwaitConverged().Primary, "shop")
 		defer conn.Close(context.Background())
 		if _, err := conn.Exec(t.Context(), `SET ROLE app;
@@ -220,7 +221,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 	c.Part("planned changes are given up for transactions if the spec says so", changesAreGivenUp(c))
 }
 
-// poolerStartsAgain kills the process that runs PgBouncer on a node, and takes its port for a while.
+// poolerStartsAgain kills a node's PgBouncer supervisor, and temporarily occupies its port.
 func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		const node = "b"
@@ -276,8 +277,8 @@ func applyAwaitsPoolers(c *cluster.Cluster) func(t *testing.T) {
 	}
 }
 
-// switchOverWithSlowCheckpoint makes a switchover from a primary whose checkpoint does not end for a while, as if it had many pages to
-// write. Clients must not wait for that.
+// switchOverWithSlowCheckpoint switches over from a primary whose checkpoint stalls, as if it had many dirty pages.
+// Clients must not wait for the checkpoint.
 func switchOverWithSlowCheckpoint(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	conn := c.Connect(c.AwaitConverged().Primary)
@@ -311,7 +312,7 @@ func switchOverWithSlowCheckpoint(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// holdsIn counts how often the poolers of some nodes have begun to hold their clients.
+// holdsIn counts how often the nodes' poolers have started holding their clients.
 func holdsIn(c *cluster.Cluster, nodes ...string) (holds int) {
 	for _, node := range nodes {
 		text, _ := os.ReadFile(filepath.Join(c.StateDir(node), "pgbouncer.log"))
@@ -320,8 +321,8 @@ func holdsIn(c *cluster.Cluster, nodes ...string) (holds int) {
 	return holds
 }
 
-// whileClientsWait begins a switchover that has to wait for a transaction at the pooler of a node, strikes meanwhile, and then ends the
-// transaction. The result is closed when ramctrl switchover has ended.
+// whileClientsWait starts a switchover that must wait for a transaction on a node's pooler, injects a fault, and then
+// ends the transaction. The returned channel is closed when "ramctrl switchover" exits.
 func whileClientsWait(t *testing.T, c *cluster.Cluster, busy string, strike func()) <-chan struct{} {
 	t.Helper()
 	before, conn := holdsIn(c, busy), connectPooled(t, c, busy)

@@ -15,14 +15,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// ramdInfo is a part of what ramd info prints.
+// ramdInfo is a subset of the output of "ramd info".
 type ramdInfo struct {
 	Node    string    `json:"node"`
 	PID     int       `json:"pid"`
 	Started time.Time `json:"started"`
 }
 
-// checkRamdCommands runs the commands of ramd on the host of a standby. Its PostgreSQL goes on all the time.
+// checkRamdCommands runs ramd's subcommands on a standby's host. PostgreSQL keeps running throughout.
 func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 	server := c.StartedAt("b")
 	log := filepath.Join(c.Dir("b"), "log", "ramd.log")
@@ -80,7 +80,7 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 	c.CheckHealthy()
 }
 
-// A file of the older ramd is enough for a first trial.
+// A configuration file of the older ramd is enough to start a node.
 func TestRamdStartsWithAFileOfTheOlderRamd(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Spec{Nodes: []string{"node1"}}.String())
@@ -98,7 +98,7 @@ auth_token = hidden
 [postgresql]
 user = app
 `, c.Host("node1")))
-	// Variables go before the file, and must not contradict it.
+	// Environment variables take precedence over the file, but must not contradict it.
 	c.Setenv("RAMD_LOG_LEVEL", "warn")
 	c.Setenv("RAMD_CLUSTER_NAME", "test")
 	c.Setenv("RAMD_API_PORT", "8080")
@@ -122,7 +122,7 @@ user = app
 	}
 }
 
-// checkLogLevel silences the leader's decisions, and has them logged again.
+// checkLogLevel turns logging of the leader's decisions off and on again.
 func checkLogLevel(t *testing.T, c *cluster.Cluster) {
 	decisions := func() int {
 		t.Helper()

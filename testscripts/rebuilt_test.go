@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// A standby that replays WAL from when the primary had higher settings needs them, too.
+// A standby needs the primary's earlier, higher settings while it replays WAL from that time.
 func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 	t.Parallel()
 	dir, url := emptyRepository(t)
@@ -48,7 +48,7 @@ func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 		c.Exec(primaryOf(c), "CREATE TABLE given_up (row int)")
 		archived(c)
 		restore(t, c, "--to-point", "here")
-		archived(c) // with the history of the new timeline: without it, a copy would follow the old one and be rewound
+		archived(c) // without the new timeline's history, a clone would follow the old timeline and be rewound
 		rebuild(t, 1)
 	})
 	c.Part("and from the primary, when the repository is lost meanwhile", func(t *testing.T) {
@@ -57,7 +57,7 @@ func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 		if err != nil || len(parts) == 0 {
 			t.Fatal(parts, err)
 		}
-		// The lists of files stay, which ramctrl reinit looks at first.
+		// Keep the file lists, which "ramctrl reinit" checks first.
 		move := func(from, to string) {
 			for _, part := range parts {
 				if err := os.Rename(part+from, part+to); err != nil {

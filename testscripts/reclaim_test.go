@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Of two copies the newer one is lost before the older one, a former primary's, was
-// made to follow it.
+// The newer of two data directories is lost before the older one, which belonged to the previous primary, has been
+// rewound.
 func TestTheLastCopyIsAFormerPrimary(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
@@ -64,7 +64,7 @@ func TestTheLastCopyIsAFormerPrimary(t *testing.T) {
 			t.Errorf("the primary is %s, want %s", now, former)
 		}
 	})
-	// The backup ends where a segment does, and nothing follows yet.
+	// The backup ends at a segment boundary, with no WAL after it yet.
 	c.Part("its WAL gets into the archive", func(t *testing.T) {
 		archived(c)
 		c.CtlOK("backup", "verify", backUp(c))

@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// wiped are hosts that were lost with all their disks.
+// wiped simulates the loss of hosts with all their disks.
 func wiped(t *testing.T, c *cluster.Cluster, names ...string) {
 	t.Helper()
 	c.KillTree(names...)
@@ -28,12 +28,12 @@ func wiped(t *testing.T, c *cluster.Cluster, names ...string) {
 	}
 }
 
-// others are the nodes but some.
+// others returns nodes without the given names.
 func others(nodes []string, but ...string) []string {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return slices.Contains(but, n) })
 }
 
-// refused runs ramd recover where it must change nothing.
+// recoveryRejected runs "ramd recover" and checks that it changes nothing.
 func refused(t *testing.T, c *cluster.Cluster, node, why string, flags ...string) {
 	t.Helper()
 	before := listing(t, c.StateDir(node))
@@ -46,8 +46,7 @@ func refused(t *testing.T, c *cluster.Cluster, node, why string, flags ...string
 	}
 }
 
-// listing is what a node's directories hold that a recovery changes: names, and who
-// the node is.
+// listing returns the parts of a node's directories that a recovery changes: the file names and the node's identity.
 func listing(t *testing.T, dir string) []string {
 	t.Helper()
 	var all []string
@@ -67,7 +66,7 @@ func listing(t *testing.T, dir string) []string {
 	return all
 }
 
-// recovered runs ramd recover where it must succeed, and returns what it printed.
+// recovered runs "ramd recover", which must succeed, and returns its output.
 func recovered(t *testing.T, c *cluster.Cluster, node string, flags ...string) string {
 	t.Helper()
 	r := c.Ramd(node, append([]string{"recover", "--force-new-cluster", "--yes"}, flags...)...)
@@ -77,7 +76,7 @@ func recovered(t *testing.T, c *cluster.Cluster, node string, flags ...string) s
 	return r.Stdout
 }
 
-// killedRecovery runs ramd recover and kills it at some moment.
+// killedRecovery runs "ramd recover" and kills it at a random moment.
 func killedRecovery(t *testing.T, c *cluster.Cluster, node string, flags ...string) {
 	t.Helper()
 	args := []string{"recover", "--force-new-cluster", "--yes", "--data-dir", c.StateDir(node)}
@@ -256,16 +255,15 @@ func TestStandbyIsLeftOfAMajorityThatIsLost(t *testing.T) {
 	})
 }
 
-// checkLossIsAccepted loses the majority once more. The standby that is left is not the node
-// of the first recovery.
+// checkLossIsAccepted loses the majority again. The surviving standby is not the node of the first recovery.
 func checkLossIsAccepted(t *testing.T, c *cluster.Cluster, first string) {
 	t.Helper()
 	s, _ := c.Status()
 	left := others(threeNodes.Nodes, s.Primary, first)[0]
 	lost := others(threeNodes.Nodes, left)
-	c.Stop(left) // PostgreSQL goes on under its guard
+	c.Stop(left) // PostgreSQL keeps running under its guard
 	c.KillTree(lost...)
-	// Their data directories are left, but not what made them members.
+	// Their data directories survive, but their membership state does not.
 	for _, name := range lost {
 		c.WipeRamd(name)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// The only server crashes, and needs longer than its lease to replay what it wrote.
+// The only server crashes, and its recovery takes longer than its lease.
 func TestARecoveryMayTakeLongerThanTheLease(t *testing.T) {
 	t.Parallel()
 	c := cluster.NewIdle(t, cluster.Spec{Nodes: []string{"a"}}.String())

@@ -72,7 +72,7 @@ func BenchmarkOfflinePlan(b *testing.B) {
 		}
 		return time.Since(begun)
 	}
-	timed(b, "is valid", "validate", path(0)) // builds the program
+	timed(b, "is valid", "validate", path(0)) // builds the binary
 	for _, changed := range []int{1, clusters} {
 		b.Run(fmt.Sprintf("changed=%d", changed), func(b *testing.B) {
 			for i := range changed {

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// withSockets gives each node a directory for a socket that is not ram's: several servers share the machine.
+// withSockets gives each node its own socket directory outside of ram's, because several servers share the machine.
 func withSockets(c *cluster.Cluster, s cluster.Spec) cluster.Spec {
 	s.Node = map[string]string{}
 	for _, name := range s.Nodes {
@@ -25,7 +25,7 @@ func withSockets(c *cluster.Cluster, s cluster.Spec) cluster.Spec {
 	return s
 }
 
-// checkNothingLeft checks that nothing of ram is left in a released server.
+// checkNothingLeft checks that a released server has no traces of ram.
 func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -49,7 +49,7 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 	}
 }
 
-// checkReleasedLedger checks that nodes that are not ram's any more have every row that was acknowledged.
+// checkReleasedLedger checks that released nodes have every acknowledged row.
 func (w *client) checkReleasedLedger(t *testing.T, c *cluster.Cluster, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -100,7 +100,7 @@ func TestServerThatWasTakenOverIsReleased(t *testing.T) {
 		return now != 0 && now != before
 	})
 	c.Until("it lets people in", cluster.Patience, func() bool { return asHelper("ALTER ROLE postgres LOGIN") == nil })
-	for pause := range 8 { // it is released although ramd is killed again and again
+	for pause := range 8 { // the release completes although ramd is killed repeatedly
 		time.Sleep(time.Duration(pause) * 40 * time.Millisecond)
 		c.Kill9("a")
 		c.Start("a")

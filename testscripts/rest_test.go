@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/testscripts/openapi"
 )
 
-// answersAsDescribed sends to each node whatever reads something in its OpenAPI document, and compares the answers with it.
+// answersAsDescribed sends every read request in the OpenAPI document to each node, and validates the responses.
 func answersAsDescribed(t *testing.T, c *cluster.Cluster) {
 	get := func(node, path string) (int, http.Header, []byte) {
 		t.Helper()
@@ -63,7 +63,7 @@ func answersAsDescribed(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// saysHowItIs waits until each node gives the right verdicts on a healthy cluster, whose primary is a.
+// saysHowItIs waits until every node correctly reports a healthy cluster with primary a.
 func saysHowItIs(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	c.Await("every node says how the cluster is", func(status.Status) error {
@@ -78,7 +78,7 @@ func saysHowItIs(t *testing.T, c *cluster.Cluster) {
 	})
 }
 
-// isHealthy asks a node for its verdicts, two of them without a token.
+// isHealthy queries a node's health endpoints, two of them without a token.
 func isHealthy(c *cluster.Cluster, node string) error {
 	var ramd, own, whole verdict
 	if err := c.AskAs("", node, http.MethodGet, "/health", nil, &ramd); err != nil || !ramd.Healthy || !slices.Contains(abc, ramd.Leader) {
@@ -127,7 +127,7 @@ func replicatesFromA(c *cluster.Cluster, node string) error {
 	return nil
 }
 
-// verdict has what the answers about health have in common.
+// verdict holds the fields common to all health responses.
 type verdict struct {
 	Healthy      bool
 	Node, Leader string
@@ -135,13 +135,13 @@ type verdict struct {
 	Reasons      []string
 }
 
-// nodesChanged is the answer to a request that adds or removes a node.
+// nodesChanged is the response to a request that adds or removes a node.
 type nodesChanged struct {
 	Revision, Run uint64
 	Node          string
 }
 
-// changesNodesOverREST adds a node that has no ramd yet, and removes it. Any node takes the requests.
+// changesNodesOverREST adds a node that has no ramd yet, and removes it. Any node accepts the requests.
 func changesNodesOverREST(t *testing.T, c *cluster.Cluster) {
 	send := func(method, path string, in any) (nodesChanged, error) {
 		var done nodesChanged
@@ -178,7 +178,7 @@ func changesNodesOverREST(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// backUpOverREST takes a backup with a name from a node, and waits for it.
+// backUpOverREST takes a named backup from a node, and waits for it.
 func backUpOverREST(t *testing.T, c *cluster.Cluster, name, from string) {
 	t.Helper()
 	var begun, now struct{ Job state.Job }
@@ -193,7 +193,7 @@ func backUpOverREST(t *testing.T, c *cluster.Cluster, name, from string) {
 	}
 }
 
-// restoreOverREST restores the cluster from the backup with a name, on the node with a number.
+// restoreOverREST restores the cluster from the named backup, on the node with the given ID.
 func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 	t.Helper()
 	before := c.AwaitConverged()
@@ -218,7 +218,7 @@ func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 	}
 }
 
-// followREST adds a node that no spec file has, brings the files up to date, and does the same with its removal.
+// followREST adds a node through the API and then updates the spec files to match. It removes the node in the same way.
 func (w *watched) followREST(t *testing.T) {
 	change := func(method, path string, in any) {
 		s, _ := w.Status() // it has not converged while the new node has no ramd
@@ -254,7 +254,7 @@ func (w *watched) followREST(t *testing.T) {
 	}
 }
 
-// stopsReplication stops the replication to c, also across a restart of its host, while a writes and b receives.
+// stopsReplication stops replication to c, including across a restart of its host, while a writes and b receives.
 func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	set := func(what, node string) error {
 		return c.AskAs(c.Token(), "b", http.MethodPost, "/replication/"+what, map[string]any{"node_id": node}, nil)

@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// asPostgres does something to files as the user of a node's PostgreSQL, as a superuser in SQL can.
+// asPostgres calls do with the file permissions of a node's PostgreSQL user, which a SQL superuser also has.
 func asPostgres(c *cluster.Cluster, t *testing.T, name string, do func() error) {
 	t.Helper()
 	info, err := os.Stat(c.DataDir(name))
@@ -29,7 +29,7 @@ func asPostgres(c *cluster.Cluster, t *testing.T, name string, do func() error) 
 	}
 }
 
-// rootsDirectory makes a directory like /etc/systemd/system, and returns a function that lists it.
+// rootsDirectory creates a root-owned directory like /etc/systemd/system, and returns a function that lists it.
 func rootsDirectory(t *testing.T, c *cluster.Cluster) (dir string, list func() string) {
 	t.Helper()
 	dir = filepath.Join(c.Dir("a"), "system")
@@ -62,8 +62,8 @@ func rootsDirectory(t *testing.T, c *cluster.Cluster) (dir string, list func() s
 	}
 }
 
-// superuserIsNotRoot does what a superuser in SQL can do to make ramd use root's rights for them. Node a is the
-// primary, and has a tablespace.
+// superuserIsNotRoot checks that a SQL superuser cannot exploit ramd's root privileges. Node a is the primary and has a
+// tablespace.
 func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		if os.Geteuid() != 0 {
@@ -72,7 +72,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 		roots, list := rootsDirectory(t, c)
 		before := list()
 
-		// Links in the place of ramd's own files, while it does not run.
+		// Replace ramd's files with symbolic links while it is stopped.
 		c.Stop("b")
 		run := filepath.Join(c.StateDir("b"), "run")
 		asPostgres(c, t, "b", func() error {
@@ -93,7 +93,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 			t.Errorf("ramd followed links (-before +after):\n%s", diff)
 		}
 
-		// A tablespace that seems to be where root's configuration is, on the way to another host.
+		// Point a tablespace at root's configuration, for cloning to another host.
 		link, target := "", ""
 		asPostgres(c, t, "a", func() (err error) {
 			links, err := filepath.Glob(filepath.Join(c.DataDir("a"), "pg_tblspc", "*"))
@@ -113,7 +113,8 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 		}
 		asPostgres(c, t, "a", func() error { return replaceLink(target, link) })
 		c.CheckHealthy()
-		// The leadership goes back to the node without the primary. A command of an operator could fail meanwhile.
+		// Wait for leadership to leave the primary's node, because an operator's command could fail during the
+		// transfer.
 		c.Until("ramd of b leads again", cluster.Patience, func() bool { return c.Leader() == "b" })
 	}
 }

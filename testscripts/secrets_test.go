@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// secrets are what the disk of a node has of its cluster's secrets.
+// secrets holds the cluster secrets stored on a node's disk.
 type secrets struct{ admin, peer, superuser, replication string }
 
 func secretsOf(t *testing.T, c *cluster.Cluster) secrets {
@@ -47,7 +47,7 @@ func secretsOf(t *testing.T, c *cluster.Cluster) secrets {
 	return secrets{c.Token(), identity.PeerToken, superuser.Password, fields[len(fields)-1]}
 }
 
-// opens returns the names of those secrets with which a, the primary, lets somebody in.
+// opens returns the names of the secrets that primary a accepts.
 func (s secrets) opens(t *testing.T, c *cluster.Cluster) (valid []string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.Addr("a")+"/api/v1/status", nil)
@@ -63,7 +63,7 @@ func (s secrets) opens(t *testing.T, c *cluster.Cluster) (valid []string) {
 	if answer.StatusCode != http.StatusUnauthorized {
 		valid = append(valid, "admin token")
 	}
-	// A peer token is never sent. Members accept certificates of the CAs that the tokens in this file derive.
+	// A peer token is never sent. Members accept certificates from the CAs derived from the tokens in this file.
 	identity, err := os.ReadFile(filepath.Join(c.StateDir("a"), "identity.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -86,9 +86,9 @@ func (s secrets) opens(t *testing.T, c *cluster.Cluster) (valid []string) {
 	return valid
 }
 
-// writeWhileStandbysReconnect has a client write to the primary all the time while its standbys are disconnected again and
-// again. stop ends that. It fails the test if a write has failed, a server was restarted, the term has changed, or a
-// standby cannot log in at its first attempt by then, so that commits would wait for it.
+// writeWhileStandbysReconnect writes to the primary continuously while its standbys are repeatedly disconnected, until
+// stop is called. stop fails the test if a write failed, a server was restarted, the term changed, or a standby cannot
+// log in on its first attempt, which would delay commits.
 func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary string) (stop func()) {
 	t.Helper()
 	const disconnect = "SELECT pid, pg_terminate_backend(pid) FROM pg_stat_replication"
@@ -141,8 +141,8 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 	}
 }
 
-// replacesSecrets replaces the cluster's secrets while clients write and standbys have to connect again, and checks
-// that who has the old ones gets in nowhere.
+// replacesSecrets rotates the cluster's secrets while clients write and standbys reconnect, and checks that the old
+// secrets are rejected everywhere.
 func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	old, seq := secretsOf(t, c), c.LastEvent()
@@ -190,7 +190,7 @@ func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 	c.CheckHealthy()
 }
 
-// rotationSuffers strikes after each change of the secrets, and sees that they are replaced all the same.
+// rotationSuffers injects a fault after each change of the secrets, and checks that the rotation still completes.
 func rotationSuffers(t *testing.T, c *cluster.Cluster, s strike, random *rand.Rand) {
 	t.Helper()
 	old, mark := secretsOf(t, c), c.MarkLogs()

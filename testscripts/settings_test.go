@@ -18,8 +18,7 @@ import (
 
 var abc = []string{"a", "b", "c"}
 
-// settled is a cluster of three that has been applied and is in order; node a is
-// the primary.
+// settled returns a healthy three-node cluster whose primary is a.
 func settled(t *testing.T, s cluster.Spec, flags ...string) *cluster.Cluster {
 	t.Helper()
 	c := cluster.New(t, s.String())
@@ -33,8 +32,7 @@ func settled(t *testing.T, s cluster.Spec, flags ...string) *cluster.Cluster {
 	return c
 }
 
-// planned is a plan as far as operators count on it: which servers restart, in
-// their order.
+// planned returns the nodes that a plan restarts, in order.
 func planned(p reconcile.Plan) []string {
 	nodes := []string{}
 	for _, s := range p.Steps {
@@ -45,8 +43,8 @@ func planned(p reconcile.Plan) []string {
 	return nodes
 }
 
-// restarted are the nodes whose servers were started since, the last one at the end and
-// the others by name: a standby that has just lost its connection lets the next one go first.
+// restarted returns the nodes whose start times differ. The last one restarted comes last. The others are sorted by
+// name, because a standby that has just lost its connection lets the next one go first.
 func restarted(before, after map[string]time.Time) []string {
 	nodes := []string{}
 	for node, at := range after {
@@ -59,8 +57,8 @@ func restarted(before, after map[string]time.Time) []string {
 	return nodes
 }
 
-// change applies a spec and checks that exactly those servers restart that the plan
-// names, in its order, and that the cluster is in order afterwards.
+// change applies a spec, and checks that exactly the planned servers restart, in the planned order, and that the
+// cluster is healthy afterwards.
 func change(t *testing.T, c *cluster.Cluster, spec string, wantRestarts ...string) {
 	t.Helper()
 	before := c.StartedAt(abc...)
@@ -78,7 +76,7 @@ func change(t *testing.T, c *cluster.Cluster, spec string, wantRestarts ...strin
 	c.CheckHealthy()
 }
 
-// show is a setting on every node.
+// show returns the value of a setting on every node.
 func show(c *cluster.Cluster, name string) map[string]string {
 	values := map[string]string{}
 	for _, node := range abc {
@@ -205,7 +203,7 @@ func serverStarts(t *testing.T, c *cluster.Cluster) map[string]int {
 	return starts
 }
 
-// checkPorts changes the ports of PostgreSQL and leaves them as they were.
+// checkPorts changes PostgreSQL's ports and then restores them.
 func checkPorts(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	t.Helper()
 	on := func(ports map[string]int) string {
@@ -241,7 +239,7 @@ func checkPorts(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 				if !changed {
 					continue
 				}
-				var r cluster.Result // psql gives up after 3 s, which may be too soon on a busy machine
+				var r cluster.Result // psql times out after 3 s, which may be too short on a busy machine
 				c.Until("psql reaches node "+n.Name, cluster.Patience, func() bool {
 					r = c.Ctl("psql", "--node", n.Name, "--", "-Atc", "SHOW port")
 					return r.Code == 0

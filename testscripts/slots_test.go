@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// declaredSlots are those of a backup program and of a consumer of changes.
+// declaredSlots declares slots for a backup tool and a logical replication consumer.
 const declaredSlots = `  slot "barman" {
   }
   slot "changes" {
@@ -20,7 +20,7 @@ const declaredSlots = `  slot "barman" {
   }
 `
 
-// slotsOf are the slots of a node that are not ram's own.
+// slotsOf returns a node's slots other than ram's own.
 func slotsOf(c *cluster.Cluster, node string) string {
 	return strings.Join(c.Query(node, `SELECT slot_name::text FROM pg_replication_slots WHERE slot_name NOT LIKE 'ram\_%' AND NOT temporary ORDER BY 1`), " ")
 }
@@ -38,8 +38,8 @@ func removeDeclaredSlot(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	c.Until("the slot is dropped", cluster.Patience, func() bool { return slotsOf(c, "a") == "" })
 }
 
-// switchoverWithSlots makes b the primary instead of a. The slots of declaredSlots go along, and one that is
-// not declared stays behind.
+// switchoverWithSlots switches over from a to b. The slots in declaredSlots move with the primary, and an undeclared
+// one does not.
 func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	if got := slotsOf(c, "a"); got != "barman changes" {
 		t.Errorf("the first primary has the slots %q", got)
@@ -51,7 +51,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	c.Exec("a", "SELECT pg_create_physical_replication_slot('forgotten', true)::text")
 	c.Exec("a", "CREATE TABLE changed (what text)")
 	if major >= 17 {
-		// PostgreSQL keeps a copy on a standby once the consumer has got something since.
+		// PostgreSQL persists the standby's copy only after the consumer has advanced.
 		c.Until("standby b has a copy of the logical slot", cluster.Patience, func() bool {
 			c.Exec("a", "INSERT INTO changed VALUES ('consumed')")
 			c.Exec("a", "SELECT pg_log_standby_snapshot()::text")
@@ -82,7 +82,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	})
 	says(t, c.CtlOK("status"), "physical slot forgotten on standby a holds", "pg_drop_replication_slot('forgotten')")
 
-	// The backup program has received everything from b, so a keeps no WAL for it.
+	// The backup tool has received everything from b, so a retains no WAL for it.
 	c.Exec("b", "SELECT pg_switch_wal()::text")
 	c.Exec("b", "SELECT pg_replication_slot_advance('barman', pg_current_wal_flush_lsn())::text")
 	received := c.Query("b", "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = 'barman'")[0]

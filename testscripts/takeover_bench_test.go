@@ -11,15 +11,15 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkTakeOver compares the pause that a client notices when a primary with a standby is taken over with that of a restart by
-// hand on the same servers. Aim: 1.2 times as long. It also reports how much data there is, and how much went over the network of the
-// hosts during the take-over.
+// BenchmarkTakeOver compares a client's write pause during the adoption of a primary and a standby with that of a
+// manual restart of the same servers. Target: at most 1.2 times. It also reports the data size and the network traffic
+// during the adoption.
 func BenchmarkTakeOver(b *testing.B) {
 	const pairs = 7
 	two := cluster.Spec{Nodes: []string{"a", "b"}, Cluster: "  replication {\n    mode = \"async\"\n  }\n"}
 	figures := map[string][]float64{}
 	for i := range pairs {
-		// A benchmark of its own, so that what it started has ended before the next.
+		// Use a sub-benchmark, so that its processes exit before the next pair.
 		b.Run(fmt.Sprintf("pair=%d", i+1), func(b *testing.B) {
 			for b.Loop() {
 				takeOverOnce(b, two, func(unit string, value float64) {
@@ -69,13 +69,13 @@ func takeOverOnce(b *testing.B, s cluster.Spec, report func(unit string, value f
 	report("ratio", writer.longestPause.Seconds()/byHand)
 }
 
-// networkMegabytes returns what has gone over the loopback interface, on which all hosts of the cluster are.
+// networkMegabytes returns the total traffic on the loopback interface, which connects all hosts of the cluster.
 func networkMegabytes(b *testing.B) float64 {
 	text, err := os.ReadFile("/sys/class/net/lo/statistics/rx_bytes")
 	return megabytes(b, strings.TrimSpace(string(text)), err)
 }
 
-// size returns how large the databases are that were taken over.
+// size returns the size of the adopted databases.
 func size(b *testing.B, c *cluster.Cluster) float64 {
 	return megabytes(b, c.Query("a", "SELECT sum(pg_database_size(oid))::text FROM pg_database")[0], nil)
 }

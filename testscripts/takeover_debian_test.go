@@ -12,8 +12,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Debian has the configuration outside of the data directory, lets the superuser in only from the account postgres, and starts the
-// server at boot. After its release, Debian's service has it again, with the files in /etc/postgresql.
+// Debian keeps the configuration outside the data directory, admits the superuser only from the postgres account, and
+// starts the server at boot. After the release, Debian's service manages the server again, with the files in
+// /etc/postgresql.
 func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
 	cluster.NeedRoot(t)
 	cluster.NeedPrograms(t, "pg_createcluster")
@@ -66,7 +67,7 @@ func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
 	}
 	c.Mark("b")
 	c.Part("the host starts it at boot as long as it is not ram's", func(t *testing.T) {
-		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach") // only the start itself shows that there is not so much memory
+		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach") // only starting the server reveals the lack of memory
 		c.Await("the reason is said", cluster.Blocked("node b", "runs as it did before", "memory"))
 		if after := files(ofStandby); !slices.Equal(standbyBefore, after) {
 			t.Errorf("Debian's files are %q, and were %q", after, standbyBefore)

@@ -18,8 +18,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// checkGoesOnWithoutRamd checks that a server that is not ram's goes on when a node is shut down, as when the package is removed. Then it
-// starts ramd again.
+// checkGoesOnWithoutRamd checks that an unmanaged server keeps running when its node is shut down, as on package
+// removal. It then restarts ramd.
 func checkGoesOnWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	before := c.Postmaster(node)
@@ -56,7 +56,7 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 		}
 	})
 	c.Part("it is started again as it was", func(t *testing.T) {
-		// Only the start itself shows that the host has not so much memory.
+		// Only starting the server reveals the lack of memory.
 		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach")
 		c.Await("the reason is said", cluster.Blocked("node a", "runs as it did before", "memory"))
 		if got := c.ReadData("a", "postgresql.auto.conf"); !strings.Contains(got, "7MB") || c.ReadData("a", "ram.conf") != "" {
@@ -78,7 +78,8 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 	writer.checkLedger(t, c, "a")
 }
 
-// startLikePatroni starts a program that ramd takes for the Patroni of a node. dynamic is the configuration that all members share.
+// startLikePatroni starts a process that ramd identifies as the node's Patroni. dynamic is Patroni's shared dynamic
+// configuration.
 func startLikePatroni(t *testing.T, c *cluster.Cluster, node, dynamic string) (process *exec.Cmd, end func()) {
 	t.Helper()
 	sleep, err := os.ReadFile("/bin/sleep")
@@ -98,7 +99,7 @@ func startLikePatroni(t *testing.T, c *cluster.Cluster, node, dynamic string) (p
 		t.Fatal(err)
 	}
 	return process, func() {
-		_ = process.Process.Kill() // ramd may have ended it
+		_ = process.Process.Kill() // ramd may have terminated it
 		_ = process.Wait()
 		if err := os.Remove(mark); err != nil {
 			t.Error(err)
@@ -112,7 +113,7 @@ func isOnHold(process *exec.Cmd) bool {
 	return p.State == "T"
 }
 
-// Another program takes the node's port at the moment at which PostgreSQL stops, which archives its last WAL then.
+// Another process binds the node's port just as PostgreSQL stops and archives its last WAL.
 func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
@@ -152,7 +153,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 	c.Apply(spec, "--detach")
 	awaitStop()
 	other = take()
-	// Another ramd goes on from here. Patroni must not act while the primary is down, nor stay on hold.
+	// A new ramd resumes from here. Patroni must neither act while the primary is down nor stay suspended.
 	c.Kill9("a")
 	if err := patroni.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
@@ -181,7 +182,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 		c.Apply(spec, "--detach")
 		awaitStop()
 		c.CtlOK("pause")
-		time.Sleep(200 * time.Millisecond) // the agent gives an action some time to end
+		time.Sleep(200 * time.Millisecond) // the agent gives an action some time to finish
 		if err := os.WriteFile(taken, nil, 0o644); err != nil {
 			t.Fatal(err)
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// A cluster that has grown over the years: c replicates from b, commits wait for x, which gets no node, and other programs have slots
-// and archive the WAL. The primary came from a point-in-time recovery.
+// A heavily customized cluster: c replicates from b, commits wait for x, which does not become a node, and other tools
+// use slots and archive WAL. The primary came from a point-in-time recovery.
 func TestGrownClusterIsTakenOverAndReleased(t *testing.T) {
 	cluster.NeedRoot(t) // so that PostgreSQL has a user of its own
 	t.Parallel()
@@ -79,7 +79,7 @@ archive_command = 'cp %%p %s/%%f'
 	c.PgCtl("x", "stop", "-w", "-m", "immediate")
 	var primary string
 	c.Part("the former primary is rewound after a failover", func(t *testing.T) {
-		awaitArchived(c, "a") // what waits when a primary is lost stays missing
+		awaitArchived(c, "a") // WAL that is unarchived when a primary is lost stays missing
 		c.KillTree("a")
 		primary = c.Await("another node is the primary", func(s status.Status) error {
 			if s.Primary == "" || s.Primary == "a" {
@@ -89,7 +89,7 @@ archive_command = 'cp %%p %s/%%f'
 		}).Primary
 		c.Start("a")
 		c.CheckHealthy()
-		checkTraits(t) // a new copy would have its WAL in another place
+		checkTraits(t) // a new clone would have its WAL in another location
 	})
 	c.Part("it is released with what it had", func(t *testing.T) {
 		c.CtlOK("release", "--auto-approve")
@@ -118,7 +118,7 @@ func receiversOf(c *cluster.Cluster, node string) []string {
 	return c.SQLOutside(node, "postgres", "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 }
 
-// traitsOf returns what a server of InitGrown has to keep.
+// traitsOf returns the properties that a server created by InitGrown must keep.
 func traitsOf(t *testing.T, c *cluster.Cluster, node string) []string {
 	t.Helper()
 	wal, _ := os.Readlink(filepath.Join(c.DataDir(node), "pg_wal"))
@@ -128,7 +128,7 @@ func traitsOf(t *testing.T, c *cluster.Cluster, node string) []string {
 		(SELECT string_agg(setting, ',' ORDER BY name) FROM pg_file_settings WHERE applied AND name IN ('app.region', 'tcp_keepalives_idle', 'work_mem'))`), wal)
 }
 
-// awaitArchived has a primary end its WAL segment, and returns the name of that one when it is in the archive.
+// awaitArchived switches the primary's WAL segment, waits until it is archived, and returns its name.
 func awaitArchived(c *cluster.Cluster, primary string) string {
 	segment := c.SQLOutside(primary, "postgres", "SELECT pg_walfile_name(pg_switch_wal())")[0]
 	c.Until("segment "+segment+" is archived", cluster.Patience, func() bool {
@@ -137,7 +137,7 @@ func awaitArchived(c *cluster.Cluster, primary string) string {
 	return segment
 }
 
-// checkNoGap checks that an archive has all segments from the first to the last, on whichever timeline.
+// checkNoGap checks that an archive has every segment from the first to the last, on any timeline.
 func checkNoGap(t *testing.T, archive, last string) {
 	t.Helper()
 	const timeline = 8

@@ -24,7 +24,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 	three := threeNodes
 	c := cluster.New(t, withDefaults(three).String())
 	patroni := c.StartPatroni(three.Nodes...)
-	// Other tests share the machine: a host that gets no CPU for a while is no failure.
+	// Other tests share the machine, so a CPU-starved host must not count as failed.
 	imported := c.CtlOK("import", patroni.File("b"), "--name", cluster.Name)
 	spec := strings.Replace(imported, "  bootstrap {\n", "  failover {\n    detect = \"3s\"\n    lease  = \"9s\"\n  }\n\n  bootstrap {\n", 1)
 	c.SetSpec(spec)
@@ -83,7 +83,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 		t.Errorf("Patroni is not paused any more, and would do something if it were started:\n%s", config)
 	}
 	c.Part("ram fails over", func(t *testing.T) {
-		writer.conninfo = direct // the proxy waits for 9 s before it takes another primary
+		writer.conninfo = direct // the proxy takes 9 s to switch to another primary
 		writer.start(t, "SELECT")
 		c.KillTree("a")
 		c.Await("another node is the primary", func(s status.Status) error {
@@ -108,7 +108,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 		writer.start(t, "SELECT")
 		primary, before := c.AwaitConverged().Primary, map[string]int{}
 		t.Log(c.CtlOK("release", "--to", "patroni", "--auto-approve"))
-		printed := c.CtlOK("release", "--auto-approve") // again, as messages tell people to do
+		printed := c.CtlOK("release", "--auto-approve") // repeated, as the messages instruct
 		for _, name := range three.Nodes {
 			before[name] = c.Postmaster(name)
 		}
@@ -128,7 +128,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 			}
 		}
 		writer.start(t, "SELECT")
-		c.Until("Patroni switches over", cluster.Patience, func() bool { // it refuses while it changes the synchronous standby
+		c.Until("Patroni switches over", cluster.Patience, func() bool { // Patroni rejects this while it changes the synchronous standby
 			return strings.Contains(patroni.Ctl(primary, "switchover", "--force", "--leader", primary, cluster.Name), "Successfully switched over")
 		})
 		c.Until("the former primary replicates", cluster.Patience, func() bool { return patroni.Answers(primary, "/replica") })
@@ -137,7 +137,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 	})
 }
 
-// settingChange is a line of a plan that changes a setting.
+// settingChange matches a plan line that changes a setting.
 var settingChange = regexp.MustCompile(`~ (\w+) += .* -> .*`)
 
 // changedSettings returns the names of the settings that a plan changes, sorted.
@@ -149,8 +149,8 @@ func changedSettings(plan string) (names []string) {
 	return slices.Compact(names)
 }
 
-// checkImported checks a spec that ramctrl import has printed. It changes the given settings and no others, and some texts have to be
-// in it.
+// checkImported checks that a spec from "ramctrl import" changes exactly the given settings and contains the given
+// strings.
 func checkImported(t *testing.T, c *cluster.Cluster, imported string, changes []string, texts ...string) {
 	t.Helper()
 	file := filepath.Join(c.Dir("a"), "imported.hcl")
@@ -174,11 +174,11 @@ func checkImported(t *testing.T, c *cluster.Cluster, imported string, changes []
 	}
 }
 
-// syncNames sees how long a primary had which synchronous_standby_names.
+// syncNames records how long a primary had each value of synchronous_standby_names.
 type syncNames struct {
 	stop  context.CancelFunc
 	ended sync.WaitGroup
-	// seen belongs to the goroutine until it has ended.
+	// seen is owned by the goroutine until it exits.
 	seen map[string]time.Duration
 }
 
@@ -196,7 +196,7 @@ func watchSyncNames(t *testing.T, c *cluster.Cluster, node string) *syncNames {
 	return s
 }
 
-// watch asks until the connection ends.
+// watch polls until the connection is closed.
 func (s *syncNames) watch(ctx context.Context, conninfo string) {
 	conn, err := pgx.Connect(ctx, conninfo)
 	if err != nil {

@@ -18,7 +18,7 @@ func TestClusterUnderRepmgrIsTakenOver(t *testing.T) {
 	repmgr := c.StartRepmgr("a", "b")
 	imported := c.CtlOK("import", fmt.Sprintf("host=%s user=repmgr dbname=postgres", c.Host("b")), "--name", cluster.Name)
 	witness := fmt.Sprintf("  node \"w\" {\n    host    = %q\n    witness = true\n  }\n\n", c.Host("w"))
-	// Other tests share the machine: a host that gets no CPU for a while is no failure.
+	// Other tests share the machine, so a CPU-starved host must not count as failed.
 	spec := strings.Replace(imported, "  bootstrap {\n", witness+"  failover {\n    detect = \"3s\"\n    lease  = \"9s\"\n  }\n\n  bootstrap {\n", 1)
 	c.SetSpec(spec)
 	c.Start("a", "b", "w")
@@ -49,7 +49,7 @@ func TestClusterUnderRepmgrIsTakenOver(t *testing.T) {
 			t.Errorf("repmgrd still runs on node %s", name)
 		}
 	}
-	// Until then it does not know any more that it is paused.
+	// Until it reconnects, repmgrd has lost its paused state.
 	if log := repmgr.Log("b"); !strings.Contains(log, `reconnected to node "b"`) {
 		t.Errorf("the primary was restarted before the repmgrd of its restarted standby was paused again:\n%s", log)
 	}
@@ -57,7 +57,7 @@ func TestClusterUnderRepmgrIsTakenOver(t *testing.T) {
 		t.Errorf("the former slots %s keep WAL", left)
 	}
 	c.Part("ram fails over", func(t *testing.T) {
-		c.KillTree("a") // while nobody writes: replication is asynchronous, as it was
+		c.KillTree("a") // without concurrent writes, because replication is still asynchronous
 		c.Await("the other node is the primary", func(s status.Status) error {
 			if s.Primary != "b" {
 				return fmt.Errorf("the primary is %q", s.Primary)

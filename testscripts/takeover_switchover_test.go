@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// The servers have neither checksums nor wal_log_hints, without which pg_rewind does nothing for the former primary.
+// The servers have neither checksums nor wal_log_hints, so pg_rewind cannot rewind the old primary.
 func TestStandbyTakesThePlaceOfThePrimaryThatIsTakenOver(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes).String())

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// client writes numbered rows without a pause. It connects again when it has to.
+// client continuously writes numbered rows, reconnecting as necessary.
 type client struct {
 	cluster  *cluster.Cluster
 	nodes    []string
@@ -30,7 +30,7 @@ type client struct {
 	ended    sync.WaitGroup
 	// The following fields belong to the client until it has stopped.
 	acknowledged  int
-	interruptions int // how often its connection ended
+	interruptions int // the number of lost connections
 	longestPause  time.Duration
 	failures      []error  // of writes whose connection stayed open
 	lineages      []string // the distinct results of lineageQuery, in order
@@ -69,7 +69,7 @@ func rejectedStandbys(c *cluster.Cluster, nodes ...string) (count int) {
 	return count
 }
 
-// writeTo starts a client that writes to whichever of some nodes takes writes.
+// writeTo starts a client that writes to whichever of the named nodes accepts writes.
 func writeTo(t testing.TB, c *cluster.Cluster, names ...string) *client {
 	t.Helper()
 	hosts := make([]string, len(names))
@@ -85,7 +85,7 @@ func conninfoOf(hosts, port string) string {
 	return fmt.Sprintf("host=%s port=%s user=app dbname=postgres target_session_attrs=read-write connect_timeout=2", hosts, port)
 }
 
-// start has the client write after a first statement. It may have written before, and counts on.
+// start runs the statement first and then starts writing. Row numbers continue from any earlier run.
 func (w *client) start(t testing.TB, first string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -136,7 +136,7 @@ func (w *client) write(ctx context.Context, conn *pgx.Conn) {
 			break
 		}
 	}
-	w.longestPause = max(w.longestPause, time.Since(last)) // one that has not ended counts too
+	w.longestPause = max(w.longestPause, time.Since(last)) // an unfinished pause counts too
 	conn.Close(context.Background())
 }
 
@@ -168,7 +168,7 @@ func (w *client) checkPause(t *testing.T) {
 	}
 }
 
-// checkLedger checks that nodes have every row that was acknowledged.
+// checkLedger checks that the nodes have every acknowledged row.
 func (w *client) checkLedger(t *testing.T, c *cluster.Cluster, names ...string) {
 	t.Helper()
 	for _, name := range names {
@@ -178,7 +178,7 @@ func (w *client) checkLedger(t *testing.T, c *cluster.Cluster, names ...string) 
 	}
 }
 
-// existing is a spec for servers that are there, with the lines of pg_hba.conf by which their clients come in.
+// existing returns a spec that adopts existing servers, with the pg_hba.conf lines that their clients need.
 func existing(c *cluster.Cluster, s cluster.Spec, from string) string {
 	s.Postgres += "    hba = [\"host all all 127.0.0.0/8 trust\", \"host replication all 127.0.0.0/8 trust\"]\n"
 	s.Cluster += fmt.Sprintf("  bootstrap {\n    existing {\n      system_identifier = %q\n    }\n  }\n", c.SystemID(from))
@@ -297,7 +297,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 	c.Apply(first)
 	c.CheckHealthy()
 
-	c.Snapshot("a", "c") // it has no standby.signal, and the postmaster.pid of a server that runs
+	c.Snapshot("a", "c") // it has no standby.signal, and has the postmaster.pid of a running server
 	c.Write()
 	for _, name := range []string{"b", "c"} {
 		c.Mark(name)

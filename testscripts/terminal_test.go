@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// terminal is a pseudo terminal in which somebody runs ramctrl.
+// terminal is a pseudoterminal that runs ramctrl.
 type terminal struct {
 	keyboard, line *os.File // the two ends
 	before         unix.Termios
@@ -82,7 +82,7 @@ func (term *terminal) resize(t *testing.T, width, height uint16) {
 	}
 }
 
-// mode is how the terminal treats what is typed.
+// mode returns the terminal's attributes.
 func (term *terminal) mode(t *testing.T) unix.Termios {
 	t.Helper()
 	mode, err := unix.IoctlGetTermios(int(term.line.Fd()), unix.TCGETS)
@@ -111,7 +111,7 @@ func (term *terminal) shows() string {
 	return ""
 }
 
-// quit presses a key, after which ramctrl has to leave the terminal as it was.
+// quit presses a key, and checks that ramctrl restores the terminal.
 func (term *terminal) quit(t *testing.T, key string) {
 	t.Helper()
 	if _, err := term.keyboard.WriteString(key); err != nil {
@@ -125,13 +125,13 @@ func (term *terminal) quit(t *testing.T, key string) {
 	}
 }
 
-// withoutFigures is the text of a status without what changes from one second to the next.
+// withoutFigures normalizes the numbers and white space in a status.
 func withoutFigures(text string) string {
 	text = regexp.MustCompile(`[0-9][0-9A-F/.]*`).ReplaceAllString(text, "0")
 	return strings.Join(strings.Fields(text), " ")
 }
 
-// statusIsWatched has a terminal show the status of a cluster, also after the loss of the node that was asked.
+// statusIsWatched watches the status in a terminal, including after the loss of the queried node.
 func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		asked := others(abc, c.Leader(), c.AwaitConverged().Primary)[0]

@@ -26,7 +26,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// changesTLS turns TLS off and on again while a client writes, and standbys have to connect again at any moment.
+// changesTLS turns TLS off and on again while a client writes and the standbys keep reconnecting.
 func changesTLS(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 	return func(t *testing.T) {
 		before := c.AwaitConverged()
@@ -51,8 +51,7 @@ func changesTLS(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 	}
 }
 
-// checkTLS checks that standbys replicate with TLS, and that nobody else can take the place of their primary; or that
-// they do so without TLS.
+// checkTLS checks whether the standbys replicate with TLS and, if they do, that their primary cannot be impersonated.
 func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 	t.Helper()
 	c.Until(fmt.Sprintf("the standbys replicate with TLS: %t", on), cluster.Patience, func() bool {
@@ -77,12 +76,12 @@ func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 	}
 }
 
-// insistsOnTLS reports whether a server lets the other nodes in only with TLS.
+// insistsOnTLS reports whether a server requires TLS from the other nodes.
 func insistsOnTLS(c *cluster.Cluster, node string) bool {
 	return c.Query(node, "SELECT bool_and(type = 'hostssl')::text FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method <> 'reject' AND user_name && '{ram_replication,ram_superuser}'")[0] == "true"
 }
 
-// ownCertificates gives the servers certificates of an operator's authority, and goes back.
+// ownCertificates switches the servers to certificates from an operator's CA, and back.
 func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 	return func(t *testing.T) {
 		primary := c.AwaitConverged().Primary
@@ -152,7 +151,7 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 	}
 }
 
-// signCertificates writes a certificate with its key for each node, and the one of their authority beside node a.
+// signCertificates writes a certificate and key for each node, and the CA certificate next to node a.
 func signCertificates(t *testing.T, c *cluster.Cluster, authority string, key crypto.Signer) {
 	t.Helper()
 	ca := &x509.Certificate{
@@ -176,7 +175,7 @@ func signCertificates(t *testing.T, c *cluster.Cluster, authority string, key cr
 		if err := os.WriteFile(path, text, mode); err != nil {
 			t.Fatal(err)
 		}
-		if info, err := os.Stat(c.DataDir("a")); err == nil { // of PostgreSQL's user
+		if info, err := os.Stat(c.DataDir("a")); err == nil { // owned by the PostgreSQL user
 			stat := info.Sys().(*syscall.Stat_t)
 			err = os.Chown(path, int(stat.Uid), int(stat.Gid))
 			if err != nil {

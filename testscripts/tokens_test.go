@@ -17,7 +17,7 @@ type auditLine struct {
 	Status                      int
 }
 
-// auditPart is what follows in the audit logs of the nodes after the latest entries that are known.
+// auditPart holds the nodes' audit entries after the last known ones.
 type auditPart struct {
 	Entries []auditLine
 	Latest  map[string]time.Time
@@ -35,7 +35,7 @@ func auditAfter(t *testing.T, c *cluster.Cluster, latest map[string]time.Time) (
 	return part
 }
 
-// audited returns what the audit logs of the running nodes say of a token since a time.
+// audited returns the audit entries for a token from the running nodes.
 func audited(t *testing.T, c *cluster.Cluster, who string) (lines []auditLine) {
 	t.Helper()
 	for line := range strings.Lines(c.CtlOK("audit", "--limit", "1000", "-o", "json")) {
@@ -50,7 +50,7 @@ func audited(t *testing.T, c *cluster.Cluster, who string) (lines []auditLine) {
 	return lines
 }
 
-// makeToken makes a token and waits until every node knows it. The slowest one hears of it a moment later.
+// makeToken creates a token and waits until it has replicated to every node.
 func makeToken(c *cluster.Cluster, args ...string) string {
 	token := strings.TrimSpace(c.CtlOK(append([]string{"token"}, args...)...))
 	for _, node := range c.Running() {
@@ -61,7 +61,7 @@ func makeToken(c *cluster.Cluster, args ...string) string {
 	return token
 }
 
-// tokensHaveRoles makes tokens and asks every node with them, also the leader through others.
+// tokensHaveRoles creates tokens and uses them on every node, including for requests forwarded to the leader.
 func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		viewer, operator := makeToken(c, "create", "eve", "--role", "viewer"), makeToken(c, "create", "oscar", "--role", "operator", "--expires", "90d")
@@ -96,7 +96,7 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		if got := auditAfter(t, c, before.Latest).Entries; len(got) != 2 || got[0].Path != "/api/v1/audit" || got[1].Path != "/api/v1/reload" || got[1].Who != "oscar" || got[1].By == "" {
 			t.Errorf("after one look at the audit logs and a reload they have %+v", got)
 		}
-		// The leader writes down who has asked, and from where, also if another node has forwarded the request.
+		// The leader records the caller and its address, even for a forwarded request.
 		for _, node := range []string{leader, others(c.Running(), leader)[0]} {
 			asFromElsewhere(t, c, node, operator)
 			lines := audited(t, c, "oscar")
@@ -138,7 +138,7 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 	}
 }
 
-// asFromElsewhere sends a request to a node and claims that another ramd has forwarded it.
+// asFromElsewhere sends a request that falsely claims to have been forwarded by another ramd.
 func asFromElsewhere(t *testing.T, c *cluster.Cluster, node, token string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.Addr(node)+"/api/v1/switchover/cancel", strings.NewReader("{}"))
@@ -154,7 +154,7 @@ func asFromElsewhere(t *testing.T, c *cluster.Cluster, node, token string) {
 	answer.Body.Close()
 }
 
-// hashIsSecret checks that no reader learns by what the cluster knows a token: with that, a ramd could be imitated.
+// hashIsSecret checks that no read request reveals a token's hash, which would allow a ramd to be impersonated.
 func hashIsSecret(t *testing.T, c *cluster.Cluster, token string) {
 	t.Helper()
 	_, authority, _ := strings.Cut(token, ".")

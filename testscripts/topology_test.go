@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// node is the line of one node in a status; the zero value when there is none.
+// node returns the status of one node, or the zero value if it is absent.
 func node(s status.Status, name string) status.NodeStatus {
 	for _, n := range s.Nodes {
 		if n.Name == name {
@@ -28,7 +28,7 @@ func node(s status.Status, name string) status.NodeStatus {
 	return status.NodeStatus{}
 }
 
-// keptData are the data directories that are kept beside a node's own.
+// keptData returns the retained data directories next to a node's own.
 func keptData(t *testing.T, c *cluster.Cluster, name string) []string {
 	t.Helper()
 	kept, err := filepath.Glob(c.DataDir(name) + ".ram-*/PG_VERSION")
@@ -38,7 +38,7 @@ func keptData(t *testing.T, c *cluster.Cluster, name string) []string {
 	return kept
 }
 
-// mustHaveLeft checks what is left of a node that was removed and whose ramd runs.
+// mustHaveLeft checks the state of a removed node whose ramd is running.
 func mustHaveLeft(t *testing.T, c *cluster.Cluster, name string) {
 	t.Helper()
 	c.Until("the data directory of "+name+" is set aside", cluster.Patience, func() bool {
@@ -126,7 +126,7 @@ func TestTopologyNodesComeAndGo(t *testing.T) {
 	})
 	c.Part("the primary does not leave", func(t *testing.T) {
 		s, _ := c.Status()
-		primary := s.Primary // a busy machine may have made it another one
+		primary := s.Primary // a busy machine may have caused a failover
 		r := c.TryApply(threeNodes.Without(primary).String(), "--allow-destroy")
 		if r.Code != 1 || !strings.Contains(r.String(), fmt.Sprintf("node %s is the primary and cannot be removed", primary)) {
 			t.Errorf("apply without the primary: %s", r)
@@ -136,7 +136,7 @@ func TestTopologyNodesComeAndGo(t *testing.T) {
 	})
 }
 
-// incarnations are those of the members, by name.
+// incarnations returns the incarnation of each member, by name.
 func incarnations(t *testing.T, c *cluster.Cluster) map[string]string {
 	t.Helper()
 	var nodes []struct {
@@ -265,7 +265,7 @@ func TestTopologyWipedDisks(t *testing.T) {
 	})
 }
 
-// fingerprint is of all files below a directory, with their owners and modes.
+// fingerprint returns a hash of all files below dir, including owners and modes.
 func fingerprint(t *testing.T, dir string) string {
 	t.Helper()
 	sum := sha256.New()

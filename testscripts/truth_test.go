@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// What ram says is what is so: each part compares its words and figures with the servers themselves.
+// Each part compares ram's output with the actual state of the servers.
 func TestWhatRamSaysIsSo(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc}
@@ -116,7 +116,7 @@ func checkLag(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// pastedTimes has PostgreSQL print the same moment in all its forms and in several time zones.
+// pastedTimes uses timestamps that PostgreSQL prints for one instant, in all its formats and in several time zones.
 func pastedTimes(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		for _, zone := range []string{"UTC", "Europe/Berlin", "America/New_York", "Asia/Kathmandu", "America/Sao_Paulo"} {

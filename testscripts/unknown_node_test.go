@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/testscripts/openapi"
 )
 
-// noSuchNode sends to one node whatever names a node in its OpenAPI document, with the name of a node that is not there.
+// noSuchNode sends every request in the OpenAPI document that takes a node name, with an unknown name.
 func noSuchNode(t *testing.T, c *cluster.Cluster) {
 	const nobody = "nobody"
 	document, err := os.ReadFile("../cmd/internal/server/httpapi/openapi.json")

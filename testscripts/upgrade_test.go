@@ -46,7 +46,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.Apply("")
 	c.CheckHealthy()
 	ofBefore := backUp(c)
-	c.Setenv("RAMD_HOST_FILE", "/nowhere/host.hcl") // what is in use needs no permission
+	c.Setenv("RAMD_HOST_FILE", "/nowhere/host.hcl") // paths already in use need no permission
 	primary := primaryOf(c)
 	started := c.StartedAt(threeNodes.Nodes...)
 	stop := writeAllTheTime(t, c, primary)
@@ -163,8 +163,8 @@ func plainCall(t *testing.T, c *cluster.Cluster, node string) int {
 	return answer.StatusCode
 }
 
-// writeAllTheTime inserts one row after the other on a node. stop ends that and returns the number of
-// acknowledged rows. A write that fails fails the test.
+// writeAllTheTime inserts rows on a node until stop is called, which returns the number of acknowledged rows. A failed
+// write fails the test.
 func writeAllTheTime(t *testing.T, c *cluster.Cluster, node string) (stop func() int64) {
 	t.Helper()
 	c.Exec(node, "CREATE TABLE upgrade (row int PRIMARY KEY)")
@@ -191,7 +191,7 @@ func writeAllTheTime(t *testing.T, c *cluster.Cluster, node string) (stop func()
 	}
 }
 
-// recordOf returns the record of a node whose ramd is stopped, one line for each part.
+// recordOf returns the cluster state of a node whose ramd is stopped, one line per part.
 func recordOf(t *testing.T, c *cluster.Cluster, node string) []string {
 	t.Helper()
 	m := &replay{rec: &state.Record{}}
@@ -207,7 +207,7 @@ func recordOf(t *testing.T, c *cluster.Cluster, node string) []string {
 	return strings.SplitAfter(string(text), "},")
 }
 
-// replay makes a record from Raft's log.
+// replay rebuilds the cluster state from the Raft log.
 type replay struct{ rec *state.Record }
 
 func (m *replay) Apply(_ uint64, entry []byte) (any, error) {

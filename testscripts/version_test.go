@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestOneVersion has what differs most between versions of PostgreSQL. CI also runs it with the oldest and the
-// newest version: see .ci/versions.sh.
+// TestOneVersion covers the behavior that differs most between PostgreSQL versions. CI also runs it with the oldest and
+// the newest version; see .ci/versions.sh.
 func TestOneVersion(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc}

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// doubling are local values of which the last has 16 TB.
+// doubling returns local values that double in size, up to 16 TB.
 func doubling() string {
 	var text strings.Builder
 	text.WriteString("locals {\n  n0 = \"0123456789abcdef\"\n")
@@ -22,7 +22,7 @@ func doubling() string {
 	return text.String() + "}\n"
 }
 
-// withstandHostileFiles has somebody write the copies who wants to harm the hosts.
+// withstandHostileFiles writes malicious spec files to the hosts.
 func (w *watched) withstandHostileFiles(spec string) {
 	tagged := func(value string) string {
 		return strings.Replace(spec, "    host = \"@a\"\n", "    host = \"@a\"\n    tags = { x = "+value+" }\n", 1)

@@ -15,9 +15,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// specCopy is the copy of a spec on one host, kept there as some tool does.
+// specCopy is one host's copy of a spec, maintained the way some deployment tool would.
 type specCopy interface {
-	// path is what ramd is started with.
+	// path returns the path that is passed to ramd.
 	path() string
 	write(t *testing.T, text string)
 }
@@ -42,7 +42,7 @@ func writeFile(t *testing.T, path, text string) {
 	}
 }
 
-// replace puts a file in place as editors do: with a rename.
+// replace replaces a file with a rename, as editors do.
 func replace(t *testing.T, path, text string) {
 	t.Helper()
 	writeFile(t, path+"~", text)
@@ -51,7 +51,7 @@ func replace(t *testing.T, path, text string) {
 	}
 }
 
-// swapLink points a link to another target with a rename.
+// swapLink retargets a symbolic link with a rename.
 func swapLink(t *testing.T, link, target string) {
 	t.Helper()
 	if err := os.Symlink(target, link+".tmp"); err != nil {
@@ -62,7 +62,7 @@ func swapLink(t *testing.T, link, target string) {
 	}
 }
 
-// gitSync keeps each version in a directory of its own and a link to the current one.
+// gitSync keeps each version in its own directory, with a link to the current one.
 type gitSync struct {
 	dir     string
 	version *int
@@ -82,7 +82,7 @@ func (g gitSync) write(t *testing.T, text string) {
 	}
 }
 
-// configMap is how Kubernetes mounts one: the file is a link through the link ..data.
+// configMap mimics a Kubernetes ConfigMap mount: the file is a link through the link ..data.
 type configMap struct {
 	dir     string
 	version *int
@@ -146,7 +146,7 @@ func (w *watched) revision() uint64 {
 	return s.Revision
 }
 
-// awaitRevision waits until a revision is in force and in effect.
+// awaitRevision waits until a revision is current and rolled out.
 func (w *watched) awaitRevision(want uint64) {
 	w.Await(fmt.Sprintf("revision %d is in effect", want), func(s status.Status) error {
 		if s.Revision != want {
@@ -156,7 +156,7 @@ func (w *watched) awaitRevision(want uint64) {
 	})
 }
 
-// awaitWatch waits until the status says of a node's copy, in one line, all the parts.
+// awaitWatch waits until one watch line of the status contains all of parts.
 func (w *watched) awaitWatch(parts ...string) {
 	w.Await(fmt.Sprintf("status says %q of the watch", parts), func(s status.Status) error {
 		if !lineWith(strings.Join(s.Watch, "\n"), parts) {
@@ -166,7 +166,7 @@ func (w *watched) awaitWatch(parts ...string) {
 	})
 }
 
-// awaitAgreement waits until no copy differs from what is in force.
+// awaitAgreement waits until all copies match the current spec.
 func (w *watched) awaitAgreement() {
 	w.Await("all copies are in force", func(s status.Status) error {
 		if len(s.Watch) > 0 {
@@ -176,7 +176,7 @@ func (w *watched) awaitAgreement() {
 	})
 }
 
-// steady checks that a revision stays the one in force while every watch looks again.
+// steady checks that the current revision does not change while every watcher polls again.
 func (w *watched) steady(t *testing.T, want uint64) {
 	t.Helper()
 	for range 10 {
@@ -187,7 +187,7 @@ func (w *watched) steady(t *testing.T, want uint64) {
 	}
 }
 
-// checkAuthor checks that one of several authors made the last revision.
+// checkAuthor checks that the last revision has one of the given authors.
 func (w *watched) checkAuthor(t *testing.T, want ...string) {
 	t.Helper()
 	var got struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// newConverged returns a World that has converged. Only the test injects faults in it.
+// newConverged returns a converged World without random faults.
 func newConverged(t *testing.T, seed uint64, text string) *World {
 	t.Helper()
 	c, err := ParseSpec(text)
@@ -27,7 +27,7 @@ func newConverged(t *testing.T, seed uint64, text string) *World {
 	return w
 }
 
-// runUntil lets time pass until a condition holds.
+// runUntil advances the simulation until a condition holds.
 func (w *World) runUntil(t *testing.T, condition string, holds func() bool) {
 	t.Helper()
 	for range 6000 {
@@ -76,8 +76,7 @@ func TestALatePromotionMakesNoSecondPrimary(t *testing.T) {
 	}
 }
 
-// A node is removed from the spec, and the primary is lost before its commits no longer wait for that
-// node.
+// A node is removed from the spec, and the primary is lost while its commits still wait for that node.
 func TestAFailoverWorksWhileANodeIsRemoved(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newConverged(t, seed, "a b c d")
@@ -100,7 +99,7 @@ func TestAFailoverWorksWhileANodeIsRemoved(t *testing.T) {
 	}
 }
 
-// The best standby cannot be promoted although its ramd runs, so that another one has to be chosen.
+// The best standby cannot be promoted although its ramd is running, so another must be chosen.
 func TestAStandbyThatCannotBePromotedIsReplaced(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newConverged(t, seed, []string{"a b c", "a b c; async", "a b c d; k=2"}[seed%3])
@@ -123,9 +122,9 @@ func TestAStandbyThatCannotBePromotedIsReplaced(t *testing.T) {
 	}
 }
 
-// The ramd of the primary ends in an orderly way, so that PostgreSQL runs on without a lease. Before it is
-// known to be gone, the mode changes to async, which only its ramd could carry out. Then the primary and one
-// standby are cut off from the others.
+// The primary's ramd shuts down gracefully, so PostgreSQL keeps running without a lease. Before this is detected, the
+// mode changes to async, which only that ramd could apply. Then the primary and one standby are partitioned from the
+// others.
 func TestASuspendedLeaseMakesNoSecondPrimary(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newConverged(t, seed, "a b c d e")
@@ -164,7 +163,7 @@ func TestASuspendedLeaseMakesNoSecondPrimary(t *testing.T) {
 	}
 }
 
-// After a power failure of all hosts, the primary has to recover, and its host dies again meanwhile.
+// After a power failure of all hosts, the primary's host crashes again during crash recovery.
 func TestAPrimaryThatIsKilledWhileItRecoversIsRewound(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newConverged(t, seed, "a b c")
@@ -191,8 +190,8 @@ func TestAPrimaryThatIsKilledWhileItRecoversIsRewound(t *testing.T) {
 	}
 }
 
-// The ramd of a standby is down before the standby has got a higher max_wal_senders, so that the primary waits for it. A
-// primary that has just been restarted sends no WAL to that standby, which only has yet to connect again.
+// A standby's ramd stops before the standby gets a higher max_wal_senders, so the primary must wait for it. A freshly
+// restarted primary sends no WAL to that standby, but only because it has not reconnected yet.
 func TestARestartedPrimaryDoesNotOutgrowAStandbyWhoseRamdIsDown(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newConverged(t, seed, "a b c d; async")

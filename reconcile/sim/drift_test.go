@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/sim"
 )
 
-// The policy exempts everything that it can, while files are edited, specs change and hosts fail.
+// The drift policy exempts as much as possible, while files are edited, specs change and hosts fail.
 func TestADriftPolicyBreaksNoRule(t *testing.T) {
 	for seed := range seeds(t, 32, 10) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {

@@ -28,7 +28,7 @@ func seeds(t *testing.T, standard, share uint64) uint64 {
 	return (n + share - 1) / share
 }
 
-// clusters are the specs that the seeds are tested with, one after the other.
+// clusters lists the specs that the seeds cycle through.
 var clusters = []string{
 	"a b c",
 	"a b c d; k=2",
@@ -54,7 +54,7 @@ func newWorld(t *testing.T, seed uint64, text string, m sim.Mutation) *sim.World
 // In ticks of 10 ms: how long faults are injected, and how long the cluster may then take to converge.
 const faultTicks, convergeTicks = 1200, 6000
 
-// simulate runs a cluster with one seed, and returns what went wrong.
+// simulate runs a cluster with one seed, and returns the first failure.
 func simulate(t *testing.T, seed uint64) error {
 	t.Helper()
 	w := newWorld(t, seed, clusters[seed%uint64(len(clusters))], sim.Mutation{})

@@ -17,10 +17,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// realLoops runs the loops of packages agent and leader in a World, within a synctest bubble.
-// Hosts, PostgreSQL, the network and Raft are those of the World, and so are the checks.
+// realLoops runs the loops of packages agent and leader in a World, within a synctest bubble. The World provides the
+// hosts, PostgreSQL, the network, Raft and the checks.
 //
-// The runtime schedules the goroutines, so that a seed does not determine all events here.
+// The Go runtime schedules the goroutines, so a seed does not determine all events.
 type realLoops struct {
 	w  *World
 	mu sync.Mutex // guards the World, which holds it except in wait
@@ -35,24 +35,23 @@ type realLoops struct {
 type process struct {
 	*realLoops
 	h      *host
-	ramd   *ramd // what the World keeps for it; another one has taken its place when it has ended
+	ramd   *ramd // the World's state for it; replaced when it exits
 	ctx    context.Context
 	cancel context.CancelFunc
 	agent  *agent.Agent
 	leader *leader.Leader
 
-	server        *server       // that ran at the last tick
+	server        *server       // as of the last tick
 	exited        chan struct{} // for agent.Host
-	applied       int           // commands at the last tick
-	changed       chan struct{} // for leader.Store; closed when the record changes
-	leading       *leadership   // that Leader.Run runs for
+	applied       int           // the number of applied commands at the last tick
+	changed       chan struct{} // for leader.Store; closed when the cluster state changes
+	leading       *leadership   // the leadership that Leader.Run is serving
 	stopLeading   context.CancelFunc
 	stopped       chan struct{} // closed when Leader.Run has returned
-	primaryFailed bool          // the leader was woken because there are no heartbeats
+	primaryFailed bool          // the leader was woken by missing heartbeats
 }
 
-// runRealLoops replaces the simulated agents and leaders of a World by the real ones. The caller has
-// to call stop in the end.
+// runRealLoops replaces the simulated agents and leaders of a World with the real ones. The caller must call stop.
 func runRealLoops(w *World) *realLoops {
 	l := &realLoops{w: w, processes: map[*host]*process{}}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -67,7 +66,7 @@ func (l *realLoops) stop() {
 	l.running.Wait()
 }
 
-// wait lets all loops run for one tick. Then it starts and stops them as the World says.
+// wait runs all loops for one tick, and then starts and stops them to match the World.
 func (l *realLoops) wait() {
 	l.mu.Unlock()
 	time.Sleep(tick)
@@ -102,7 +101,7 @@ func (l *realLoops) start(h *host) *process {
 	config := agent.Config{
 		Name: h.name, Incarnation: h.id, Leader: p, Voters: p, Timeouts: p.timeouts,
 		Logger: zerolog.Nop(), Interval: time.Second,
-		// A server shows its certificate as soon as it has loaded the configuration with it.
+		// A server presents its certificate as soon as it has loaded the configuration.
 		AddToReport: func(r *state.Report) {
 			r.TLSVerified = r.Server.State == pg.ServerRunning && r.LoadedSerial == r.Serial
 			p.mu.Lock()
@@ -123,8 +122,7 @@ func (l *realLoops) start(h *host) *process {
 	return p
 }
 
-// update tells the loops of a ramd what has happened in the last tick. It reports whether this ramd
-// has become the leader.
+// update notifies a ramd's loops of the events of the last tick. It reports whether the ramd has become the leader.
 func (p *process) update() (newLeader bool) {
 	if p.server != nil && p.h.server == nil {
 		select {
@@ -183,8 +181,7 @@ var (
 	errNoAnswer = errors.New("the node does not answer")
 )
 
-// pause lets time pass, and longer while the ramd is stopped. The caller holds mu before and
-// afterwards.
+// pause sleeps for d, and longer while the ramd is suspended. The caller holds mu before and after.
 func (p *process) pause(ctx context.Context, d time.Duration) error {
 	for {
 		p.mu.Unlock()
@@ -202,7 +199,7 @@ func (p *process) pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// lock locks the World for something that this ramd does. It holds mu also when it fails.
+// lock locks the World for an action of this ramd. It holds mu even if it returns an error.
 func (p *process) lock(ctx context.Context) error {
 	p.mu.Lock()
 	switch {
@@ -216,7 +213,7 @@ func (p *process) lock(ctx context.Context) error {
 	return p.pause(ctx, tick)
 }
 
-// call has another ramd, or this one, answer a request. The caller does not hold mu.
+// call sends a request to a ramd, possibly this one. The caller must not hold mu.
 func (p *process) call(ctx context.Context, node string, answer func(o *process) error) error {
 	err := p.lock(ctx)
 	defer p.mu.Unlock()
@@ -241,7 +238,7 @@ func (p *process) call(ctx context.Context, node string, answer func(o *process)
 	return p.transmit(ctx, node, p.h.name)
 }
 
-// transmit takes the time of a message. One that is lost takes until ctx ends.
+// transmit simulates the latency of a message. For a lost message it blocks until ctx is done.
 func (p *process) transmit(ctx context.Context, from, to string) error {
 	w := p.w
 	if from == to {

@@ -13,9 +13,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A process is agent.LeaderClient and agent.Voters, and leader.Store, leader.Group and leader.Peers.
+// process implements agent.LeaderClient, agent.Voters, leader.Store, leader.Group and leader.Peers.
 
-// Report sends a report to a node that believes to be the leader.
+// Report sends a report to a node that considers itself the leader.
 func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instructions, err error) {
 	p.mu.Lock()
 	var leaders []string
@@ -39,7 +39,7 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 		if o.ramd.leadership == nil || !o.leader.Report(r) || !o.w.hasQuorum(o.h) {
 			return errNoAnswer
 		}
-		o.ramd.leadership.add(r, o.h.clock()) // for World.pendingWork
+		o.ramd.leadership.add(r, o.h.clock()) // for World.PendingWork
 		reply = agent.Instructions{Assignment: rec.Assignments[r.Node], Paused: rec.Pause != nil, LatestRun: rec.LastRun}
 		return nil
 	})
@@ -103,8 +103,8 @@ func (p *process) Propose(ctx context.Context, cmd state.Command) error {
 	return err
 }
 
-// checkSyncMembers is World.checkNewSyncMembers for a leader that has just made its plan. A report that has just
-// come may be newer than the plan, which does not reach the record at once.
+// checkSyncMembers is World.checkNewSyncMembers for a real leader. Committing a plan takes time, so a recent report may
+// be newer than the plan.
 func (p *process) checkSyncMembers(change state.StateChange) {
 	p.w.checkNewSyncMembers(p.record(), change, func(node string) state.Report {
 		received := p.ramd.leadership.reports[node]
@@ -131,7 +131,7 @@ func (p *process) SetVoter(ctx context.Context, node string, voter bool) error {
 	return leaderError(p.w.setVoter(p.h, node, voter))
 }
 
-// leaderError translates the error of a change of the Raft group, as package statestore does.
+// leaderError translates the error of a Raft membership change, as package statestore does.
 func leaderError(err error) error {
 	if errors.Is(err, errTransferred) {
 		return leader.ErrLeadershipTransferred
@@ -184,14 +184,14 @@ func (p *process) RevokeLeases(ctx context.Context, voter string, term uint64) e
 	})
 }
 
-// push is Push of leader.Config.
+// push implements the Push field of leader.Config.
 func (p *process) push(node string, a state.Assignment) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.w.send(message{from: p.h.name, to: node, instructions: &instructions{assignment: a}})
 }
 
-// localHost is agent.Host.
+// localHost implements agent.Host.
 type localHost struct{ *process }
 
 func (l localHost) Exited() <-chan struct{} { return l.exited }
@@ -234,7 +234,7 @@ func (l localHost) Probe(ctx context.Context) error {
 // Ping is only displayed, so the simulation does not model it.
 func (localHost) Ping(context.Context) pg.ServerState { return pg.ServerUnknown }
 
-// Execute carries out an action and waits until it has had its effect.
+// Execute performs an action and waits for it to take effect.
 func (l localHost) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, _ func(done, total pg.Bytes)) error {
 	err := l.lock(ctx)
 	defer l.mu.Unlock()

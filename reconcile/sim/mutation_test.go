@@ -13,7 +13,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// allConfirmAtOnce lets a new primary wait for all its standbys from the beginning, also for those that may have diverged.
+// allConfirmAtOnce makes a new primary accept confirmations from all its standbys immediately, including those that may
+// have diverged.
 func allConfirmAtOnce(r *state.Record) {
 	if len(r.Sync.Previous) == 0 || r.Sync.Next != nil || r.Primary == "" {
 		return
@@ -26,7 +27,7 @@ func allConfirmAtOnce(r *state.Record) {
 	r.Assignments[r.Primary] = primary
 }
 
-// everybodyPromised shows all nodes as if they had promised.
+// everybodyPromised makes all nodes appear to have promised.
 func everybodyPromised(rec *state.Record, obs *state.Observed) {
 	for name, v := range obs.Nodes {
 		a := rec.Assignments[name]
@@ -37,7 +38,7 @@ func everybodyPromised(rec *state.Record, obs *state.Observed) {
 	}
 }
 
-// lostDataCounts shows nodes without a data directory as standbys that have promised.
+// lostDataCounts makes nodes without a data directory appear as standbys that have promised.
 func lostDataCounts(rec *state.Record, obs *state.Observed) {
 	for name, v := range obs.Nodes {
 		if rec.Failover != nil && rec.Assignments[name].Detached() && v.Report.Data.State == pg.DirAbsent {
@@ -59,17 +60,17 @@ func receivedCountsAsReplayed(_ *state.Record, obs *state.Observed) {
 
 var replayFaults = []sim.Fault{sim.ReplayLags, sim.ReplayPaused, sim.WALDamaged, sim.ServerDies}
 
-// mutationSeeds is the number of seeds among which one has to find each bent rule.
+// mutationSeeds is the number of seeds within which each mutation must be detected.
 const mutationSeeds = 300
 
 var mutations = []struct {
 	name     string
 	mutation sim.Mutation
 	spec     string
-	// violation is the beginning of the violation that has to be found, or a word in it.
+	// violation is a substring of the expected violation.
 	violation string
-	first     uint64      // the seed to begin with, which shows it at present
-	faults    []sim.Fault // that show it; all if there are none
+	first     uint64      // the first seed to try; currently it detects the mutation
+	faults    []sim.Fault // the faults that expose it; all if empty
 }{
 	{"the leader does not wait for promises", sim.Mutation{Observed: everybodyPromised}, "a b c d e; k=2", "S2", 18, nil},
 	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "is promoted without write", 0, replayFaults},
@@ -102,14 +103,14 @@ var mutations = []struct {
 	}}, "a b c; async", "S", 5, nil},
 }
 
-// findViolation is simulate with more faults. It does not demand that the cluster converges.
+// findViolation is like simulate with more faults, but does not require convergence.
 func findViolation(t *testing.T, seed uint64, text string, m sim.Mutation, only ...sim.Fault) error {
 	t.Helper()
 	w := newWorld(t, seed, text, m)
 	if len(only) > 0 {
 		w.OnlyFaults(only...)
 	}
-	_ = w.Recover(200) // with a bent rule it may not converge
+	_ = w.Recover(200) // a mutated cluster may not converge
 	for range 3 {
 		if err := w.Run(600, 60); err != nil {
 			return err
@@ -121,8 +122,7 @@ func findViolation(t *testing.T, seed uint64, text string, m sim.Mutation, only 
 	return nil
 }
 
-// A simulation that finds no violation proves something only if it would find one: when a rule is
-// bent, the checks have to notice it.
+// A passing simulation is meaningful only if the checks can fail, so every mutation must be detected.
 func TestEveryBentRuleIsFound(t *testing.T) {
 	for _, m := range mutations {
 		t.Run(m.name, func(t *testing.T) {
@@ -146,8 +146,8 @@ func TestEveryBentRuleIsFound(t *testing.T) {
 	}
 }
 
-// Without a mutation, the same simulation finds nothing. With some of these seeds, standbys that have diverged connect to a
-// primary whose commits wait.
+// Without a mutation, the same simulation finds no violation. With some of these seeds, diverged standbys connect to a
+// primary that has waiting commits.
 func TestNothingIsFoundWithoutAMutation(t *testing.T) {
 	for text, seeds := range map[string][]uint64{"a b c d": {60, 61, 62, 63, 64, 65, 66, 67, 68, 69}, "a b c d; k=2": {148, 217}} {
 		for _, seed := range seeds {
@@ -158,7 +158,7 @@ func TestNothingIsFoundWithoutAMutation(t *testing.T) {
 	}
 }
 
-// Half-broken nodes alone, which the other tests mix with many more faults, lose no write either.
+// Partial failures lose no write in isolation either. The other tests mix them with many more faults.
 func TestPartialFailuresLoseNoWrite(t *testing.T) {
 	faults := []sim.Fault{sim.BackendDies, sim.ProbesFail, sim.PageDamaged, sim.IOErrors, sim.StartsSlowly}
 	faults = append(faults, replayFaults...)

@@ -90,7 +90,7 @@ func operationCases() map[state.OperationKind]operationCase {
 
 const operationSpec = "a b c"
 
-// running returns the start of an operation that is requested in a converged cluster, shortly after prepare.
+// running returns a start function that calls prepare on a converged cluster and then requests the operation.
 func running(prepare func(*sim.World), starter sim.Starter) func(*testing.T, *sim.World) {
 	return func(t *testing.T, w *sim.World) {
 		accept(t, w, parse(t, operationSpec))
@@ -103,7 +103,7 @@ func running(prepare func(*sim.World), starter sim.Starter) func(*testing.T, *si
 	}
 }
 
-// respecified returns the start of an operation that a change of the spec implies.
+// respecified returns a start function for an operation that is implied by a spec change.
 func respecified(change func(*spec.Cluster)) func(*testing.T, *sim.World) {
 	return func(t *testing.T, w *sim.World) {
 		accept(t, w, parse(t, operationSpec))
@@ -129,7 +129,7 @@ func forOperations(t *testing.T, test func(*testing.T, *operation.Kind, operatio
 	}
 }
 
-// ended lets the cluster recover, and returns the latest operation of a kind, which must have ended.
+// ended recovers the cluster and returns the latest operation of a kind, which must have finished.
 func ended(t *testing.T, w *sim.World, kind *operation.Kind) state.Operation {
 	t.Helper()
 	if err := errors.Join(w.Recover(convergeTicks), w.CheckReplay()); err != nil {

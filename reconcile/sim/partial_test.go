@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// These faults never end by themselves, so the cluster accepts writes again only after a failover.
+// These faults are permanent, so only a failover restores writes.
 func TestTheRealLoopsReplaceAHalfBrokenPrimary(t *testing.T) {
 	for name, inject := range map[string]func(*World, *host){
 		"crash recovery hangs": func(w *World, h *host) {

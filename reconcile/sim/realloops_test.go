@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// realLoopsSeeds returns how many seeds the real loops are tested with: 100, 8 with -short, or half of RAM_SIM_SEEDS.
+// realLoopsSeeds returns the number of seeds for the real loops: 100, 8 with -short, or half of RAM_SIM_SEEDS.
 func realLoopsSeeds(t *testing.T) uint64 {
 	t.Helper()
 	text := os.Getenv("RAM_SIM_SEEDS")
@@ -28,7 +28,7 @@ func realLoopsSeeds(t *testing.T) uint64 {
 	return (n + 1) / 2
 }
 
-// newRealWorld returns a World that runs the real loops, with the timeouts that a spec has by default.
+// newRealWorld returns a World that runs the real loops with the default timeouts.
 func newRealWorld(t *testing.T, seed uint64, text string, m Mutation) *World {
 	t.Helper()
 	c, err := ParseSpec(text)
@@ -51,8 +51,7 @@ func runSpec(t *testing.T, seed uint64, c *spec.Cluster, m Mutation) *World {
 	return w
 }
 
-// The loops of the agents and of the leader, with their pauses and timeouts, obey the same rules as
-// the simulated ones.
+// The real agent and leader loops, with their delays and timeouts, obey the same rules as the simulated ones.
 func TestTheRealLoopsBreakNoRule(t *testing.T) {
 	texts := []string{"a b c", "a b c; async", "a b c d; k=2", "a b w(witness)"}
 	for seed := range realLoopsSeeds(t) {
@@ -118,7 +117,7 @@ func TestEveryChangeConvergesWithTheRealLoops(t *testing.T) {
 	}
 }
 
-// The checks find a bent rule with the real loops too.
+// The checks also detect a mutation with the real loops.
 func TestABentRuleIsFoundWithTheRealLoops(t *testing.T) {
 	for _, m := range []struct {
 		name, spec string
@@ -140,7 +139,7 @@ func TestABentRuleIsFoundWithTheRealLoops(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w := newRealWorld(t, seed, m.spec, m.mutation)
 					w.OnlyFaults(m.faults...)
-					_ = w.Recover(3000) // with a bent rule it may not converge
+					_ = w.Recover(3000) // a mutated cluster may not converge
 					if found = w.Run(4000, 30); found == nil {
 						_ = w.Recover(2000)
 						found = w.Err()

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// maxRounds is how many rounds a cluster may take to converge. A round is 100 ms of simulated time. A
-// rolling restart takes some four rounds per node.
+// maxRounds limits the rounds until convergence. A round is 100 ms of simulated time, and a rolling restart takes about
+// four rounds per node.
 const maxRounds = 400
 
 // forSeeds tests a property with every seed. Run a failing seed again with -run 'TestX/seed=N'.
@@ -74,8 +74,7 @@ func TestEveryChangeConverges(t *testing.T) {
 	})
 }
 
-// checkCompleted checks that the outcome of every step that a run has begun was seen. That is always
-// so without faults.
+// checkCompleted checks that the outcome of every started step was observed, as it always is without faults.
 func checkCompleted(t *testing.T, w *sim.World) {
 	t.Helper()
 	for _, run := range w.Record.Runs {
@@ -120,8 +119,7 @@ func stepIDs(steps []state.RunStep) []string {
 	return importantSteps(ids)
 }
 
-// importantSteps returns the steps that matter to an operator: restarts in their order, and then
-// copies and removals.
+// importantSteps returns the steps that matter to an operator: restarts in order, followed by clones and removals.
 func importantSteps(ids []string) []string {
 	var restarts, others []string
 	for _, id := range ids {
@@ -137,8 +135,8 @@ func importantSteps(ids []string) []string {
 	return slices.Concat(restarts, others)
 }
 
-// The number of assignments is limited by the number of changes and faults. A leader that keeps
-// replacing assignments without an end fails here.
+// The number of assignments is bounded by the number of changes and faults. This catches a leader that replaces
+// assignments endlessly.
 func TestEveryClusterConvergesAfterFaults(t *testing.T) {
 	const changes, faults = 4, 12
 	forSeeds(t, func(t *testing.T, seed uint64) {
@@ -166,8 +164,7 @@ func TestEveryClusterConvergesAfterFaults(t *testing.T) {
 	})
 }
 
-// Each fault happens on each host at different times of a rolling change, in which one node is added
-// and another one removed.
+// Each fault is injected on each host at different points of a rolling change that adds one node and removes another.
 func TestAFaultDuringAChangeDoesNotStopIt(t *testing.T) {
 	for _, f := range []sim.Fault{sim.RamdDies, sim.ServerDies, sim.HostDies, sim.LeaderMoves, sim.DataWiped, sim.SlotDropped} {
 		t.Run(string(f), func(t *testing.T) {
@@ -255,7 +252,7 @@ func TestDataOfAnotherClusterIsNeverTouched(t *testing.T) {
 
 func TestARemovedNodeCanBeAddedAgain(t *testing.T) {
 	w := start(t, "a b c")
-	for range 6 { // its agent has seen higher serials than those that it gets as a new member
+	for range 6 { // so that its agent sees higher serials than it will get as a new member
 		accept(t, w, parse(t, "a b c; work_mem=1MB"))
 		converge(t, w)
 		accept(t, w, parse(t, "a b c"))

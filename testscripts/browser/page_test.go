@@ -14,8 +14,8 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
 
-// TestLivePage looks at a real cluster through a switchover and a failover, with the node lost that the page came from. It
-// runs when RAM_BROWSER names a directory, and leaves pictures of the page there.
+// TestLivePage views a real cluster during a switchover and a failover, including the loss of the node that served the
+// page. It runs if RAM_BROWSER names a directory, and saves screenshots there.
 func TestLivePage(t *testing.T) {
 	pictures := os.Getenv("RAM_BROWSER")
 	if pictures == "" {
@@ -28,7 +28,7 @@ func TestLivePage(t *testing.T) {
 	spec := cluster.Spec{Nodes: []string{"a", "b", "c"}, AutoFailover: true, Cluster: fmt.Sprintf(
 		"repository \"main\" {\n  url = \"file://%s\"\n}\narchive {\n  repository = \"main\"\n}\nbackup \"nightly\" {\n  repository = \"main\"\n  schedule = \"0 3 * * *\"\n}\n", t.TempDir(),
 	)}.String()
-	c := cluster.New(t, strings.Replace(spec, cluster.Name, "orders", 1)) // the guide has one of the pictures
+	c := cluster.New(t, strings.Replace(spec, cluster.Name, "orders", 1)) // the guide uses one of the screenshots
 	c.Start("a", "b", "c")
 	c.Apply("")
 	c.CheckHealthy()
@@ -89,7 +89,7 @@ func TestLivePage(t *testing.T) {
 	page.Await("three nodes are healthy", "document.querySelectorAll('.node.healthy').length == 3")
 }
 
-// spectator looks at a cluster with a browser.
+// spectator views a cluster in a browser.
 type spectator struct {
 	t        *testing.T
 	c        *cluster.Cluster
@@ -118,7 +118,7 @@ func (s spectator) awaitPrimary(node string) {
 	s.page.Await("node "+node+" is the primary", fmt.Sprintf("!document.querySelector('#cluster').hidden && document.querySelector('.node.primary.healthy h2')?.textContent == %q", node))
 }
 
-// act uses the keyboard to do what a button with a label offers, after a question.
+// act activates the labeled button with the keyboard and confirms the prompt.
 func (s spectator) act(label, question string) {
 	s.t.Helper()
 	s.page.Await(label+" is offered", fmt.Sprintf("document.querySelector('button[aria-label=%q]')", label))
@@ -143,7 +143,7 @@ func (s spectator) save(name string, screen Screen) {
 	s.page.Use(Screen{Width: 1280, Height: 900})
 }
 
-// TestLivePageOfAGitSource looks at a cluster whose head commit awaits approval.
+// TestLivePageOfAGitSource views a cluster whose head commit awaits approval.
 func TestLivePageOfAGitSource(t *testing.T) {
 	pictures := os.Getenv("RAM_BROWSER")
 	if pictures == "" {

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// byHand are the outages that have a counterpart without ram.
+// byHand lists the outages that have a counterpart without ram.
 var byHand = []struct {
 	name   string
 	strike func(c *Cluster, primary string)
@@ -28,16 +28,15 @@ var byHand = []struct {
 	}},
 }
 
-// measureByHand is the outage of a client of the same servers when somebody sits
-// there with his finger on the key: one standby is promoted, and the other led to it, as
-// soon as a session on the primary breaks. Nobody asks whether the primary is dead, which
-// standby has more, or whether either still acknowledges to the old one. Less is hardly
-// possible with PostgreSQL, so it tells how fast the machine is.
+// measureByHand measures a client's outage with an instantaneous manual failover: as soon as a session on the primary
+// breaks, one standby is promoted and the other is pointed at it. Nothing checks whether the primary is dead, which
+// standby is ahead, or whether either still confirms the old primary's commits. This is close to PostgreSQL's lower
+// bound on this machine.
 func (c *Cluster) measureByHand(strike func(*Cluster, string)) time.Duration {
 	c.T().Helper()
 	primary := c.Primary()
 	next, other := c.standbys(primary)[0], c.standbys(primary)[1]
-	config := c.Superuser() // which asks a ramd
+	config := c.Superuser() // requires a running ramd
 	for _, name := range c.Nodes() {
 		c.stopRamd(name)
 	}
@@ -78,12 +77,12 @@ func (c *Cluster) measureByHand(strike func(*Cluster, string)) time.Duration {
 	c.AwaitAcknowledged(w, 100)
 	l := w.Stop()
 	for _, name := range c.Nodes() {
-		c.KillHost(name) // what was made here is nothing that a cluster can go on from
+		c.KillHost(name) // the cluster cannot recover from this state
 	}
 	return l.LongestOutageSince(begin).Length()
 }
 
-// BenchmarkOutageByHand measures what of BenchmarkOutage is PostgreSQL's and the client's own.
+// BenchmarkOutageByHand measures the part of BenchmarkOutage that is due to PostgreSQL and the client.
 func BenchmarkOutageByHand(b *testing.B) {
 	for _, o := range byHand {
 		b.Run(o.name, func(b *testing.B) {

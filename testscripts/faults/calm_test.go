@@ -12,9 +12,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkCalm counts failovers of a cluster that nothing happens to, for RAM_BENCH_CALM
-// (1m) at rest and as long under pgbench, which leaves no core idle, with each of the
-// times in RAM_BENCH_DETECT (1s). Aim: none.
+// BenchmarkCalm counts spurious failovers in a cluster without faults. It runs for RAM_BENCH_CALM (default 1m) when
+// idle and as long under pgbench, which saturates all cores, for each timeout in RAM_BENCH_DETECT (default 1s). Target:
+// none.
 func BenchmarkCalm(b *testing.B) {
 	lasting := time.Minute
 	if text := os.Getenv("RAM_BENCH_CALM"); text != "" {
@@ -46,8 +46,8 @@ func BenchmarkCalm(b *testing.B) {
 	}
 }
 
-// stayCalm watches the cluster for a while: how many primaries were replaced, how often
-// Raft had another leader, and how long a client that writes now and then had to wait.
+// stayCalm observes the cluster, and reports the number of failovers and Raft leader changes, and the longest wait of
+// an occasional writer.
 func (c *Cluster) stayCalm(b *testing.B, lasting time.Duration) {
 	before := c.AwaitConverged()
 	w := c.StartWriter(Pace{Every: 50 * time.Millisecond, Timeout: 10 * time.Second})
@@ -67,7 +67,7 @@ func (c *Cluster) stayCalm(b *testing.B, lasting time.Duration) {
 	b.ReportMetric(float64(l.LongestOutage().Length())/1e6, "longest-wait-ms")
 }
 
-// underPgbench does something while pgbench keeps both cores busy.
+// underPgbench calls do while pgbench saturates the CPU.
 func (c *Cluster) underPgbench(do func()) {
 	c.T().Helper()
 	ctx, stop := context.WithCancel(context.Background())
@@ -84,7 +84,7 @@ func (c *Cluster) underPgbench(do func()) {
 	go func() {
 		defer close(ended)
 		for {
-			_ = cmd.Wait() // with its primary, or with ctx
+			_ = cmd.Wait() // it exits when the primary fails or ctx is done
 			sleep(ctx, time.Second)
 			again := exec.CommandContext(ctx, cmd.Path, cmd.Args[1:]...)
 			again.Env = cmd.Env
@@ -96,8 +96,7 @@ func (c *Cluster) underPgbench(do func()) {
 	do()
 }
 
-// pgbench is a run of pgbench on the client's host with whichever node takes writes. It
-// is killed with ctx.
+// pgbench returns a command that runs pgbench on the client host against the primary. It is killed when ctx is done.
 func (c *Cluster) pgbench(ctx context.Context, args ...string) *exec.Cmd {
 	c.T().Helper()
 	path, err := cluster.Program("pgbench")

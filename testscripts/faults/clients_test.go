@@ -17,8 +17,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// clientsKeptOut has the cluster answer the test's own client and a monitoring system alone. A stranger gets nothing,
-// and none of the nodes has an allowed address: they go on as before.
+// clientsKeptOut restricts access to the test's client and a monitoring system. Other clients are rejected. The nodes'
+// own addresses are not listed, but the nodes keep working.
 func clientsKeptOut(c *Cluster) {
 	c.T().Helper()
 	monitoring, stranger := c.newClient("monitoring", 201), c.newClient("stranger", 202)
@@ -76,7 +76,8 @@ func clientsKeptOut(c *Cluster) {
 	stranger.await(c, primary, "8080/liveness", http.StatusOK)
 }
 
-// replaceClusterKey gives the hosts a new key, one after the other, as status says, until the old one is gone.
+// replaceClusterKey rotates the cluster key host by host, following the instructions in the status, until the old key
+// is gone.
 func replaceClusterKey(c *Cluster) {
 	c.T().Helper()
 	says := func(want string) {
@@ -114,13 +115,13 @@ func (c *Cluster) newClient(name string, number byte) client {
 	return client{host, &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: host.Dial, MaxIdleConnsPerHost: 8}}}
 }
 
-// Close gives the host up.
+// Close releases the host.
 func (cl client) Close() {
 	cl.http.CloseIdleConnections()
 	_ = cl.Host.Close()
 }
 
-// get returns the status of an answer. The path begins with the port.
+// get returns the HTTP status of a request. path begins with the port.
 func (cl client) get(c *Cluster, node, path string) (int, error) {
 	port, path, _ := strings.Cut(path, "/")
 	r, err := http.NewRequestWithContext(context.Background(), http.MethodGet, "http://"+net.JoinHostPort(c.Host(node), port)+"/"+path, nil)
@@ -139,7 +140,7 @@ func (cl client) get(c *Cluster, node, path string) (int, error) {
 	return answer.StatusCode, err
 }
 
-// await waits until the status of the answer changes to another one. Followers hear of a new spec a moment later.
+// await waits for a given HTTP status, because followers receive a new spec with a short delay.
 func (cl client) await(c *Cluster, node, path string, status int) {
 	c.T().Helper()
 	c.until(fmt.Sprintf("%s gets %d for %s of node %s", cl.Name, status, path, node), func() bool {
@@ -148,7 +149,7 @@ func (cl client) await(c *Cluster, node, path string, status int) {
 	})
 }
 
-// want waits for an answer, while the node's ramd may be starting, and checks its status.
+// want waits for any response, because the node's ramd may be starting, and checks its status.
 func (cl client) want(c *Cluster, node, path string, status int) {
 	c.T().Helper()
 	var got int
@@ -162,7 +163,7 @@ func (cl client) want(c *Cluster, node, path string, status int) {
 	}
 }
 
-// exceedLimit sends requests until they are refused. Health checks still are not, nor are the requests of others.
+// exceedLimit sends requests until they are rate-limited. Health checks and other clients must be unaffected.
 func (cl client) exceedLimit(c *Cluster, node string) {
 	c.T().Helper()
 	deadline := time.Now().Add(cluster.Patience)

@@ -34,8 +34,7 @@ func formed(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 // unhurried is the pace of a client that never abandons a slow server.
 var unhurried = Pace{Timeout: cluster.Patience}
 
-// TestFaultsWithoutFailover does what is no reason for another primary, or leaves none
-// that could become it.
+// TestFaultsWithoutFailover injects faults that either do not justify a failover or leave no candidate for one.
 func TestFaultsWithoutFailover(t *testing.T) {
 	c := formed(t, threeNodes, LongLease)
 	for _, p := range []struct {

@@ -11,9 +11,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsTwoPrimariesMadeByHandAreFound shows that what the other tests look for is
-// found: a standby is promoted behind the back of a cluster whose ramds and guards are
-// frozen, while the old primary goes on with the other standby.
+// TestFaultsTwoPrimariesMadeByHandAreFound shows that the checks detect a split brain. A standby is promoted manually
+// while all ramds and guards are frozen, and the old primary continues with the other standby.
 func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
 	c := formed(t, threeNodes, LongLease)
 	writer, probes := c.StartWriter(unhurried), c.StartProbes()
@@ -49,11 +48,11 @@ func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
 		t.Error("the other server lacks writes, and nothing is found")
 	}
 	for _, name := range c.Nodes() {
-		c.KillHost(name) // what was made here is nothing that a cluster can go on from
+		c.KillHost(name) // the cluster cannot recover from this state
 	}
 }
 
-// promoteByHand makes a standby a primary that waits for nobody.
+// promoteByHand promotes a standby, without synchronous replication.
 func (c *Cluster) promoteByHand(node string) {
 	c.T().Helper()
 	for _, sql := range []string{"ALTER SYSTEM SET synchronous_standby_names = ''", "SELECT pg_reload_conf()"} {

@@ -41,8 +41,8 @@ func TestFaultsDisksFill(t *testing.T) {
 	c.Part("the disk of the primary fills up", func(*testing.T) { primaryDiskFills(c) })
 }
 
-// primaryDiskFills fills the primary's disk, which has 1 GB. PostgreSQL gets the reserve, a node with
-// room takes over before writes fail, and status says what is wrong until there is space again.
+// primaryDiskFills gradually fills the primary's 1 GB disk. The reserve is released to PostgreSQL, a node with free
+// space is promoted before writes fail, and the status reports the problem until space is freed.
 func primaryDiskFills(c *Cluster) {
 	c.T().Helper()
 	watch := c.Watch(Pace{})
@@ -88,7 +88,7 @@ func primaryDiskFills(c *Cluster) {
 	c.must(c.hasEvent(state.EventDisk, "free of"))
 }
 
-// primaryDiskFull leaves PostgreSQL no space at all before ramd can look, and without a reserve.
+// primaryDiskFull fills the primary's disk completely, without a reserve, before ramd can react.
 func primaryDiskFull(c *Cluster) {
 	c.T().Helper()
 	watch := c.Watch(Pace{})

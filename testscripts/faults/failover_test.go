@@ -10,14 +10,13 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// TestFaultsFailover does one thing to the primary after the other. After each there
-// is another primary that takes writes, nothing that was acknowledged is lost, there
-// were never two primaries, and the old one follows the new one in the end.
+// TestFaultsFailover injects a series of faults on the primary. After each, a new primary accepts writes, no
+// acknowledged write is lost, primaries never overlapped, and the old primary eventually follows the new one.
 func TestFaultsFailover(t *testing.T) {
 	c := formed(t, threeNodes, Relaxed)
 	for _, f := range []struct {
 		rule   string
-		short  bool // it runs always
+		short  bool // it runs without RAM_FAULTS_ALL
 		strike func(primary string)
 	}{
 		{"postmaster killed", true, c.KillPostmaster},
@@ -57,7 +56,7 @@ func TestFaultsFailover(t *testing.T) {
 	c.Part("Raft leader and primary cut off together", func(*testing.T) { leaderAndPrimaryCutOff(c) })
 }
 
-// TestFaultsClients changes the primary under the clients of poolers and of the API.
+// TestFaultsClients changes the primary while clients use the poolers and the API.
 func TestFaultsClients(t *testing.T) {
 	c := formed(t, threeNodes, Relaxed)
 	c.Part("primary lost under clients of poolers", func(*testing.T) { primaryLostUnderPoolers(c) })
@@ -71,8 +70,7 @@ func TestFaultsClients(t *testing.T) {
 	})
 }
 
-// postgresHangs stops every process of the primary's server. Nobody lets them go on: what
-// hangs has to be ended by its guard.
+// postgresHangs suspends every process of the primary's server and never resumes them. The guard must kill them.
 func postgresHangs(c *Cluster) {
 	c.T().Helper()
 	old := c.settled()
@@ -101,9 +99,8 @@ func twoFailovers(c *Cluster) {
 	watch.Check()
 }
 
-// settled waits until the Raft leader has left the primary's host, and returns the
-// primary. One that is struck while leadership is handed over may be started again in
-// its place.
+// settled waits until the Raft leader has left the primary's host, and returns the primary. A primary that fails during
+// a leadership transfer might be restarted in place.
 func (c *Cluster) settled() string {
 	c.T().Helper()
 	c.AwaitConverged()
@@ -142,8 +139,8 @@ func switchovers(c *Cluster) {
 	watch.Check()
 }
 
-// commandsDuringTransfer makes the Raft leader's node the primary. Leadership then moves at a moment that no operator can
-// know, so every command has to succeed, and only once: a second token of the same name would be refused.
+// commandsDuringTransfer makes the Raft leader's node the primary. Leadership then moves at an unpredictable moment, so
+// every command must succeed exactly once: a second token with the same name would be rejected.
 func commandsDuringTransfer(c *Cluster) {
 	c.T().Helper()
 	c.settled()

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsFork is about servers that left the cluster's line of WAL behind ramd's
-// back, or were not made by ramd.
+// TestFaultsFork covers servers that diverged from the cluster's history without ramd's involvement, or that ramd did
+// not create.
 func TestFaultsFork(t *testing.T) {
 	thorough(t)
 	c := formed(t, threeNodes, Relaxed)
@@ -33,8 +33,7 @@ func TestFaultsFork(t *testing.T) {
 	}
 }
 
-// clonedByHand puts a copy of one standby in the place of the other: its configuration,
-// its name and its slot are those of the one that it was made from.
+// clonedByHand replaces one standby with a copy of the other, including the source's configuration, name and slot.
 func clonedByHand(c *Cluster) {
 	c.T().Helper()
 	primary := c.settled()
@@ -57,8 +56,8 @@ func clonedByHand(c *Cluster) {
 	watch.Check()
 }
 
-// promotedByHand writes on a standby that was promoted while its ramd could not look, but
-// does so soon. Writers that look for two primaries would find them.
+// promotedByHand writes to a standby that was promoted while its ramd was briefly unable to observe it. A check for
+// overlapping primaries would fail here.
 func promotedByHand(c *Cluster) {
 	c.T().Helper()
 	primary := c.settled()
@@ -73,8 +72,7 @@ func promotedByHand(c *Cluster) {
 	c.withoutFork(writer, own)
 }
 
-// forkOnThreeNodes has a standby promoted by hand while nobody looks, and the primary
-// fail over to the other standby meanwhile.
+// forkOnThreeNodes manually promotes a standby unobserved, while the primary fails over to the other standby.
 func forkOnThreeNodes(c *Cluster) {
 	c.T().Helper()
 	primary := c.settled()
@@ -107,7 +105,7 @@ func (c *Cluster) awaitSoleSyncStandby(seq uint64, node string) {
 	})
 }
 
-// strayHistory leaves a standby the history of a timeline that began before its data.
+// strayHistory gives a standby the history file of a timeline that branched off before its data.
 func strayHistory(c *Cluster) {
 	c.T().Helper()
 	stray := c.Others(c.settled())[0]
@@ -120,8 +118,8 @@ func strayHistory(c *Cluster) {
 	c.CheckWhole()
 }
 
-// forkOff promotes a standby by hand, and writes on it what nobody else has: a table,
-// whose name it returns, and rows in it.
+// forkOff manually promotes a standby and writes rows to a new table that no other node has. It returns the table's
+// name.
 func (c *Cluster) forkOff(node string) (own string) {
 	c.T().Helper()
 	c.tables++
@@ -131,7 +129,7 @@ func (c *Cluster) forkOff(node string) (own string) {
 	return own
 }
 
-// giveUp is an operator who is asked about the writes of a node that was promoted by hand, and gives them up.
+// discardFork waits until the status offers a choice about a manually promoted node, and discards that node's writes.
 func (c *Cluster) giveUp(fork string) {
 	c.T().Helper()
 	c.until("node "+fork+" says what there is to choose", func() bool {
@@ -143,8 +141,8 @@ func (c *Cluster) giveUp(fork string) {
 	c.CtlOK("reinit", fork, "--auto-approve")
 }
 
-// withoutFork checks that the cluster is whole, with all that a writer had acknowledged,
-// and that what was written on a fork is nowhere.
+// withoutFork checks that the cluster is healthy, has all acknowledged writes, and has none of the writes made on the
+// fork.
 func (c *Cluster) withoutFork(writer *Writer, own string) {
 	c.T().Helper()
 	ledger := writer.Stop()

@@ -10,8 +10,9 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// BenchmarkHAProxy compares the outage of a client behind HAProxy, configured by ramctrl example haproxy, with that of a client that
-// knows all hosts. Both write during the same outages. The first one waits for as long as HAProxy lets it. Aim: 1.5 times.
+// BenchmarkHAProxy compares the outage of a client behind HAProxy, configured by "ramctrl example haproxy", with that
+// of a multi-host client. Both write during the same outages, and the first waits as long as HAProxy allows. Target: at
+// most 1.5 times.
 func BenchmarkHAProxy(b *testing.B) {
 	patient := Pace{Timeout: 10 * time.Second}
 	for _, o := range []outage{outages[0], outages[2], outages[len(outages)-1]} {
@@ -36,7 +37,8 @@ func BenchmarkHAProxy(b *testing.B) {
 	}
 }
 
-// startHAProxy runs HAProxy on the client's host until the test ends, and returns how clients reach the primary through it.
+// startHAProxy runs HAProxy on the client host until the test ends, and returns the configuration for connecting
+// through it.
 func (c *Cluster) startHAProxy() *pgx.ConnConfig {
 	c.T().Helper()
 	file := c.clientFile("haproxy.cfg")
@@ -47,10 +49,10 @@ func (c *Cluster) startHAProxy() *pgx.ConnConfig {
 	return config
 }
 
-// startAtClient runs a program on the client's host until stop is called, or the test ends.
+// startAtClient runs a command on the client host until stop is called or the test ends.
 func (c *Cluster) startAtClient(cmd *exec.Cmd) (stop func()) {
 	c.T().Helper()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Linux shares the processor out among sessions, and each server has one of its own
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // Linux schedules CPU time by session, and each server has its own
 	c.must(c.Client.Start(cmd))
 	stop = func() {
 		_ = cmd.Process.Kill()

@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// TestFaultsFailoverDuringTheCopyOfANodeThatJoins loses the primary while a new node
-// copies its data from it: there is another primary, and the node is copied from that.
+// TestFaultsFailoverDuringTheCopyOfANodeThatJoins kills the primary while a new node is cloning from it. After the
+// failover, the node is cloned from the new primary.
 func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 	thorough(t)
 	t.Parallel()
@@ -32,7 +32,7 @@ func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 			c.bulk(primary)
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
-			c.Net.Latency("d", 50*time.Millisecond) // so that the copy takes a while
+			c.Net.Latency("d", 50*time.Millisecond) // slows down the clone
 			c.UseSpec(whole)
 			c.Start("d")
 			c.applyDetached(whole)
@@ -56,7 +56,7 @@ func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 	}
 }
 
-// AwaitCloned waits until a node streams, also when others are lost.
+// AwaitCloned waits until a node streams, even if other nodes are down.
 func (c *Cluster) AwaitCloned(node string) {
 	c.T().Helper()
 	c.Await("node "+node+" has been copied, and streams", func(s status.Status) error {
@@ -72,7 +72,7 @@ func (c *Cluster) AwaitCloned(node string) {
 // bulkRows is about 30 MB of WAL.
 const bulkRows = "SELECT i, repeat(md5(i::text), 30) FROM generate_series(1, 30000) i"
 
-// bulk writes a lot that no standby has to have for the writer to go on.
+// bulk writes a large amount of WAL without waiting for standbys.
 func (c *Cluster) bulk(primary string) {
 	c.T().Helper()
 	c.execOn(primary, "CREATE TABLE IF NOT EXISTS bulk (i int, t text); SET synchronous_commit = local; INSERT INTO bulk "+bulkRows)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// script is a ledger in short: "ack 1 a 10-12" is number 1, acknowledged by reign a,
-// sent at 10 ms and answered at 12 ms; "maybe" and "no" have no reign.
+// script parses a compact ledger. "ack 1 a 10-12" is number 1, sent at 10 ms and acknowledged at 12 ms in tenure a;
+// "maybe" and "no" have no tenure.
 func script(t *testing.T, lines ...string) *Ledger {
 	t.Helper()
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// leaver says that this process is a test run that will be killed.
+// leaver is the environment variable that marks this process as the test run to be killed.
 const leaver = "RAM_FAULTS_LEAVER"
 
 func TestLeftoversOfAKilledRunAreCleared(t *testing.T) {
@@ -57,8 +57,8 @@ func TestLeftoversOfAKilledRunAreCleared(t *testing.T) {
 	}
 }
 
-// leave starts two processes on a host, of which one shows nothing of the test's
-// directory, prints that directory and waits for its end.
+// leave starts two processes on a host, one of which has no visible link to the test's directory. It prints that
+// directory and waits to be killed.
 func leave(t *testing.T) {
 	dir, release, err := cluster.MakeDir(dirPrefix)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsAsync is about a cluster that acknowledges writes before a standby has them.
+// TestFaultsAsync covers a cluster that acknowledges writes before a standby has them.
 func TestFaultsAsync(t *testing.T) {
 	thorough(t)
 	s := threeNodes
@@ -38,7 +38,7 @@ func TestFaultsAsync(t *testing.T) {
 		cut := time.Now()
 		c.Net.Cut(old)
 		c.AwaitNewPrimary(old)
-		// The lease may have been confirmed up to half a detect before.
+		// The lease may have been confirmed up to half of failover.detect earlier.
 		if waited := time.Since(cut); waited < c.timing.Lease-c.timing.Detect/2 {
 			t.Errorf("another node was the primary %s after %s was cut off; the lease is %s", waited, old, c.timing.Lease)
 		}
@@ -63,15 +63,15 @@ func TestFaultsAsync(t *testing.T) {
 		c.applyDetached(threeNodes)
 		c.KillHost(old)
 		time.Sleep(c.timing.Detect + 2*time.Second) // the duration of the fault
-		// Whether or not a sync set was in force already: with quorum mode accepted,
-		// nobody becomes the primary who may lack an acknowledged write.
+		// Once quorum mode is accepted, a node that may lack an acknowledged write is never promoted, whether or not a
+		// sync set has taken effect.
 		c.Mend()
 		c.AwaitAcknowledged(watch.Writer, 20)
 		watch.Check()
 	})
 }
 
-// TestFaultsWitnesses is about a cluster of which some hosts hold no data.
+// TestFaultsWitnesses covers a cluster in which some hosts hold no data.
 func TestFaultsWitnesses(t *testing.T) {
 	thorough(t)
 	s := cluster.Spec{Nodes: []string{"a", "b", "c", "w", "x"}, Witnesses: []string{"w", "x"}}

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// three hosts with a server that answers each line on every one.
+// echoNet returns three hosts that each run an echo server.
 func echoNet(t *testing.T) (*Net, map[string]*Host) {
 	t.Helper()
 	Need(t)
@@ -59,7 +59,7 @@ func echo(l net.Listener) {
 	}
 }
 
-// reach asks for an answer of one byte over a new connection.
+// reach echoes one byte over a new connection.
 func reach(from, to *Host, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -160,7 +160,7 @@ func TestNetLatencyDelaysRoundTripsOfOneHost(t *testing.T) {
 	if err := reach(hosts["b"], hosts["a"], cluster.Patience); err != nil {
 		t.Fatal(err)
 	}
-	// The handshake and the byte: two answers of a.
+	// a sends two delayed packets: the handshake and the echo.
 	if took := time.Since(begun); took < 2*delay {
 		t.Errorf("a connection and an answer took %s, want at least %s", took, 2*delay)
 	}

@@ -13,16 +13,16 @@ import (
 // outage is one way in which clients lose their primary.
 type outage struct {
 	name string
-	// withLeader says that the Raft leader has to be on the primary's host.
+	// withLeader is set if the Raft leader must be on the primary's host.
 	withLeader bool
-	// silent says that nobody tells the client that its connection is of no use.
+	// silent is set if the client is not notified that its connection is dead.
 	silent bool
 	// inPlace is set if the same node may remain the primary.
 	inPlace bool
 	strike  func(c *Cluster, primary string)
 }
 
-// pace is that of a client whose outage is measured.
+// pace returns the pace of the client whose outage is measured.
 func (o outage) pace() Pace {
 	if o.silent {
 		return Pace{Timeout: 100 * time.Millisecond}
@@ -30,8 +30,7 @@ func (o outage) pace() Pace {
 	return Pace{}
 }
 
-// outages are what a client's outage is measured for. Each strike is on a whole
-// cluster, which is mended after it.
+// outages lists the measured faults. Each is injected into a healthy cluster, which is repaired afterwards.
 var outages = []outage{
 	{name: "postmaster killed", strike: (*Cluster).KillPostmaster},
 	{name: "host killed", silent: true, strike: (*Cluster).KillHost},
@@ -44,10 +43,9 @@ var outages = []outage{
 	}},
 }
 
-// BenchmarkOutage measures how long a client cannot write that does so every 5 ms, through
-// the DSN that ramctrl prints. It gives an answer 100 ms where the primary falls silent, and
-// 500 ms otherwise. Its time is the median of RAM_BENCH_RUNS runs (10), each checked for
-// writes that are lost.
+// BenchmarkOutage measures the write outage of a client that writes every 5 ms through the DSN that ramctrl prints. The
+// client's timeout is 100 ms if the primary fails silently, and 500 ms otherwise. The result is the median of
+// RAM_BENCH_RUNS runs (default 10), each of which is checked for lost writes.
 func BenchmarkOutage(b *testing.B) {
 	for _, detect := range []string{"1s", "300ms"} {
 		for _, o := range outages {
@@ -109,7 +107,7 @@ func BenchmarkTLS(b *testing.B) {
 	}
 }
 
-// benchRuns is how often benchmarks measure: RAM_BENCH_RUNS (10).
+// benchRuns returns the number of measurements: RAM_BENCH_RUNS, or 10.
 func benchRuns() int {
 	if runs, err := strconv.Atoi(os.Getenv("RAM_BENCH_RUNS")); err == nil && runs > 0 {
 		return runs
@@ -117,7 +115,7 @@ func benchRuns() int {
 	return 10
 }
 
-// reportPairs measures benchRuns times without a change and with it, by turns, and reports the medians and their ratio.
+// reportPairs alternates between measurements with and without a change, and reports the medians and their ratio.
 func reportPairs(b *testing.B, measure func(changed bool) time.Duration) {
 	var without, with []time.Duration
 	for b.Loop() {
@@ -149,16 +147,15 @@ func reportOutages(b *testing.B, measure func() time.Duration) {
 	b.ReportMetric(float64(measured[len(measured)-1])/1e6, "max-ms")
 }
 
-// measure is how long a client's outage is when the primary is struck.
+// measure returns a client's outage when the fault is injected on the primary.
 func (c *Cluster) measure(o outage) time.Duration {
 	c.T().Helper()
 	l, _, begin := c.recordOutage(o, 0)
 	return l.LongestOutageSince(begin).Length()
 }
 
-// recordOutage strikes the primary while a client writes, and returns the client's ledger,
-// the name of that primary, and when it was struck. The client goes on for at least the
-// given time after that.
+// recordOutage injects a fault on the primary while a client writes. It returns the client's ledger, that primary, and
+// the time of the fault. The client keeps writing for at least lasting afterwards.
 func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, primary string, begin time.Time) {
 	c.T().Helper()
 	w := c.StartWriter(o.pace())
@@ -180,7 +177,7 @@ func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, prim
 	return l, primary, begin
 }
 
-// quantile is the smallest of sorted values that at least a share of them do not exceed.
+// quantile returns the smallest of the sorted values that is at least as large as the given share of them.
 func quantile(sorted []time.Duration, share float64) time.Duration {
 	at := 0
 	for float64(at+1) < share*float64(len(sorted)) {

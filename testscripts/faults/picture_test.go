@@ -11,16 +11,16 @@ import (
 	"time"
 )
 
-// recordedRun is one failover as a client sees it: what happened to which primary, and when
-// each node acknowledged writes, in milliseconds from then on. testscripts/plot draws it.
+// recordedRun is one failover as seen by a client: the fault, the affected primary, and the times of each node's
+// acknowledged writes in milliseconds after the fault. testscripts/plot draws it.
 type recordedRun struct {
 	Event   string               `json:"event"`
 	Primary string               `json:"primary"`
 	Writes  map[string][]float64 `json:"writes"`
 }
 
-// TestRecordFailover writes failovers to the file that RAM_PICTURE names, for the picture
-// in README.md; make picture runs it. Of five runs it takes the one with the median outage.
+// TestRecordFailover records failovers for the chart in README.md, in the file named by RAM_PICTURE; "make picture"
+// runs it. It keeps the run with the median outage out of five.
 func TestRecordFailover(t *testing.T) {
 	skipIfShort(t)
 	path := os.Getenv("RAM_PICTURE")
@@ -62,8 +62,7 @@ func TestRecordFailover(t *testing.T) {
 	c.must(os.WriteFile(path, append(text, '\n'), 0o644))
 }
 
-// writesByNode returns when each node acknowledged writes, in milliseconds after begin, from
-// half a second before it on.
+// writesByNode returns the times of each node's acknowledged writes in milliseconds after begin, starting at -500.
 func (c *Cluster) writesByNode(l *Ledger, begin time.Time) map[string][]float64 {
 	writes := map[string][]float64{}
 	for _, w := range l.Writes {

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsMuchPlannedWorkUnderPoolers has pgx write through the pooler of each node, and psql through one of them.
+// TestFaultsMuchPlannedWorkUnderPoolers writes with pgx through each node's pooler, and with psql through one of them.
 func TestFaultsMuchPlannedWorkUnderPoolers(t *testing.T) {
 	thorough(t)
 	s := threeNodes
@@ -50,7 +50,7 @@ func TestFaultsMuchPlannedWorkUnderPoolers(t *testing.T) {
 	}
 }
 
-// startPooledWriter has the role clerk write through the pooler of a host.
+// startPooledWriter starts a writer that connects as clerk through a host's pooler.
 func (c *Cluster) startPooledWriter(pooler *Host) *Writer {
 	c.T().Helper()
 	table := c.newTable("pooled")
@@ -69,7 +69,7 @@ func (c *Cluster) startPooledWriter(pooler *Host) *Writer {
 	return w
 }
 
-// stopPooledWriter checks that no write has failed and that each is there. It returns how long the longest one took since a time.
+// stopPooledWriter checks that every write succeeded and is present. It returns the longest write latency after since.
 func (c *Cluster) stopPooledWriter(w *Writer, since time.Time) (longest time.Duration) {
 	c.T().Helper()
 	c.AwaitAcknowledged(w, 100)
@@ -86,8 +86,8 @@ func (c *Cluster) stopPooledWriter(w *Writer, since time.Time) (longest time.Dur
 	return longest
 }
 
-// startPsql has psql write with the string of ramctrl dsn --pooled, in transactions of several statements. stop checks that it had no
-// error, and that each row is there.
+// startPsql runs multi-statement transactions in psql, with the DSN from "ramctrl dsn --pooled". stop checks that there
+// were no errors and that every row is present.
 func (c *Cluster) startPsql() (stop func()) {
 	c.T().Helper()
 	table := c.newTable("psql")

@@ -14,7 +14,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// primaryLostUnderPoolers loses the primary while clients write through poolers. Only transactions that ran there may fail.
+// primaryLostUnderPoolers kills the primary while clients write through poolers. Only transactions that were running on
+// it may fail.
 func primaryLostUnderPoolers(c *Cluster) {
 	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
@@ -29,7 +30,7 @@ func primaryLostUnderPoolers(c *Cluster) {
 	c.ExecPrimary("CREATE ROLE clerk LOGIN PASSWORD 'secret'; CREATE TABLE sales (client int, row int); GRANT INSERT ON sales TO clerk")
 	for _, f := range []struct {
 		rule   string
-		short  bool // it runs always
+		short  bool // it runs without RAM_FAULTS_ALL
 		strike func(primary string)
 	}{
 		{"postmaster killed", true, c.KillPostmaster},
@@ -47,7 +48,7 @@ func primaryLostUnderPoolers(c *Cluster) {
 	}
 }
 
-// repetitions is how often a fault is repeated whose outcome depends on its moment.
+// repetitions returns how often to repeat a timing-dependent fault.
 func repetitions() int {
 	if isThorough() {
 		return 10
@@ -90,7 +91,7 @@ func (c *Cluster) awaitGrant(seq uint64) (grant state.Event) {
 	return grant
 }
 
-// usePoolers applies the spec of New with a pooler block or without one, and returns the primary.
+// usePoolers applies the initial spec with or without a pooler block, and returns the primary.
 func (c *Cluster) usePoolers(pooled bool) string {
 	c.T().Helper()
 	s := c.base
@@ -107,7 +108,7 @@ func withPoolers(s cluster.Spec) cluster.Spec {
 	return s
 }
 
-// shop are clients that write through the poolers of some nodes.
+// shop is a set of clients that write through the poolers of some nodes.
 type shop struct {
 	c       *Cluster
 	config  *pgx.ConnConfig
@@ -115,7 +116,7 @@ type shop struct {
 	stop    context.CancelFunc
 	clients sync.WaitGroup
 
-	mu       sync.Mutex     // guards what follows
+	mu       sync.Mutex     // guards the following fields
 	sales    map[string]int // successful transactions by node
 	attempts []attempt
 }
@@ -146,8 +147,8 @@ func (c *Cluster) openShop(nodes ...string) *shop {
 	return s
 }
 
-// fillPools has each client in a transaction at the same time, so that PgBouncer needs no more connections later. If it was logging in
-// when the primary is struck, that login would fail.
+// fillPools opens a transaction on all connections at once, so that PgBouncer needs no new server connections later. A
+// login in progress when the primary fails would fail too.
 func fillPools(conns []*pgx.Conn) error {
 	ctx := context.Background()
 	for _, statement := range []string{"BEGIN", "COMMIT"} {
@@ -160,14 +161,14 @@ func fillPools(conns []*pgx.Conn) error {
 	return nil
 }
 
-// configAt is how clients connect to the pooler of a node.
+// configAt returns the configuration for connecting to a node's pooler.
 func (s *shop) configAt(node string) *pgx.ConnConfig {
 	config := at(s.config, s.c.HostOf(node), s.c.Client)
 	config.Port, config.ConnectTimeout = 6432, 0
 	return config
 }
 
-// connect waits until the pooler of a node lets clients in, which may have yet to learn of the role.
+// connect waits until a node's pooler accepts the client. The role may not have reached it yet.
 func (s *shop) connect(node string) (conn *pgx.Conn) {
 	s.c.T().Helper()
 	config := s.configAt(node)
@@ -187,7 +188,7 @@ func sell(conn *pgx.Conn, client, row int) error {
 	})
 }
 
-// work writes rows until ctx ends. After an error, the client connects again.
+// work writes rows until ctx is done, reconnecting after an error.
 func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn) {
 	config := s.configAt(node)
 	for row := 0; ctx.Err() == nil; row++ {

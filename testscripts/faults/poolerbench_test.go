@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkPooledSwitchover compares the longest transaction of a client that writes every 5 ms through a pooler while the primary
-// changes as planned with the outage of the same client, and the same switchover, without poolers. Aim: 1.2 times.
+// BenchmarkPooledSwitchover compares the longest transaction of a client that writes every 5 ms through a pooler during
+// a switchover with the same client's outage without poolers. Target: at most 1.2 times.
 func BenchmarkPooledSwitchover(b *testing.B) {
 	c := New(b, threeNodes, Defaults)
 	c.Form()
@@ -28,8 +28,8 @@ func BenchmarkPooledSwitchover(b *testing.B) {
 	})
 }
 
-// scriptedPooler is the configuration of a PgBouncer on the client's host. Its places are its directory, and the addresses of the
-// primary and of the pooler.
+// scriptedPooler is the configuration of a PgBouncer on the client host. Its arguments are its directory and the
+// addresses of the primary and the pooler.
 const scriptedPooler = `
 [databases]
 * = host=%[2]s port=5432
@@ -56,8 +56,8 @@ console RELOAD
 console RESUME
 `
 
-// BenchmarkScriptedSwitchover compares the longest transaction during a switchover with that of a client of another PgBouncer, which
-// a shell script pauses and resumes. Aim: half as long.
+// BenchmarkScriptedSwitchover compares the longest transaction during a switchover with that through an external
+// PgBouncer, which a shell script pauses and resumes. Target: at most half.
 func BenchmarkScriptedSwitchover(b *testing.B) {
 	c := New(b, threeNodes, Defaults)
 	c.Form()
@@ -91,8 +91,8 @@ func (c *Cluster) startScriptedPooler(primary string) (dir string, stop func()) 
 	return dir, c.startAtClient(exec.Command("pgbouncer", "-u", "postgres", config))
 }
 
-// longestPooledWrite has a client write through the pooler of a host during a planned change, and returns how long its longest write
-// took. None may fail.
+// longestPooledWrite writes through a host's pooler during a planned change, and returns the longest write latency. No
+// write may fail.
 func (c *Cluster) longestPooledWrite(pooler *Host, change func()) time.Duration {
 	c.T().Helper()
 	w := c.startPooledWriter(pooler)

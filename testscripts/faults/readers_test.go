@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// readersLoseTheirHost cuts off the standby to which the pooler of the primary's node leads its readers. Every
-// reader must continue elsewhere while the host is still cut off: none may hang on a connection to it.
+// readersLoseTheirHost partitions the standby to which the primary's pooler routes readers. Every reader must continue
+// elsewhere during the partition instead of hanging.
 func readersLoseTheirHost(c *Cluster) {
 	c.T().Helper()
 	if _, err := exec.LookPath("pgbouncer"); err != nil {
@@ -71,7 +71,7 @@ func readersLoseTheirHost(c *Cluster) {
 	}
 	nodes := c.Nodes()
 	next := (slices.Index(nodes, c.Primary()) + 1) % len(nodes)
-	lost := nodes[next] // where readers are unless it is lost
+	lost := nodes[next] // the standby that readers normally use
 	awaitReads("all clients read at the standby that is next in the spec", lost)
 	c.Net.Cut(lost)
 	awaitReads("all clients read elsewhere", c.Others(lost)...)
@@ -79,7 +79,7 @@ func readersLoseTheirHost(c *Cluster) {
 	awaitReads("all clients return", lost)
 }
 
-// readOnce connects and returns the address of the server that has answered.
+// readOnce connects and returns the address of the server that responded.
 func readOnce(ctx context.Context, config *pgx.ConnConfig) (server string, err error) {
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {

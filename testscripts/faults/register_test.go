@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// operations is a history in short: "w 1 0-2" writes 1 between 0 and 2 ms, "r 1 3-4"
-// reads it, "? 2 3-4" is a write that was not answered. Each has a client of its own.
+// operations parses a compact history. "w 1 0-2" writes 1 between 0 and 2 ms, "r 1 3-4" reads it, and "? 2 3-4" is a
+// write without a response. Each operation has its own client.
 func operations(t *testing.T, lines ...string) []Operation {
 	t.Helper()
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

@@ -12,10 +12,9 @@ import (
 	"time"
 )
 
-// BenchmarkRequests measures how many requests the three nodes answer together, and how long these take, when eight clients of
-// each node ask again as soon as they have an answer. Its time is the median of the answers. Then it compares outages while
-// both paths are asked for with those of the same cluster without requests: for 200 requests a second of each, which is what an
-// address may send without an api block in the spec, and for as many as the nodes answer.
+// BenchmarkRequests measures the total throughput and median latency of the three nodes' APIs, with eight closed-loop
+// clients per node. It then compares outages with and without load on both paths, at 200 requests per second each (the
+// default limit per address) and at the maximum rate.
 func BenchmarkRequests(b *testing.B) {
 	const clients = 8
 	s := threeNodes
@@ -52,7 +51,7 @@ func BenchmarkRequests(b *testing.B) {
 	}
 }
 
-// BenchmarkScrape compares outages while the metrics of all nodes are read every second with those of the same cluster without that.
+// BenchmarkScrape compares outages with and without scraping the metrics of all nodes every second.
 func BenchmarkScrape(b *testing.B) {
 	c := New(b, threeNodes, Defaults)
 	c.Form()
@@ -68,18 +67,18 @@ func BenchmarkScrape(b *testing.B) {
 	}
 }
 
-// load is what clients on the client's host ask of the API.
+// load is a set of API clients on the client host.
 type load struct {
 	cancel context.CancelFunc
 	begun  time.Time
 	http   *http.Client
 	ended  sync.WaitGroup
 
-	mu       sync.Mutex // guards answered
+	mu       sync.Mutex // guards the following field
 	answered []time.Duration
 }
 
-// startLoad has several clients for each node and path. With an interval, each waits for so long between its requests.
+// startLoad starts the given number of clients for each node and path. Each waits for interval between requests.
 func (c *Cluster) startLoad(clients int, interval time.Duration, paths ...string) *load {
 	ctx, cancel := context.WithCancel(context.Background())
 	l := &load{cancel: cancel, begun: time.Now(), http: &http.Client{Timeout: time.Second, Transport: &http.Transport{
@@ -90,7 +89,7 @@ func (c *Cluster) startLoad(clients int, interval time.Duration, paths ...string
 		for _, node := range c.Nodes() {
 			for _, path := range paths {
 				l.ended.Go(func() {
-					time.Sleep(interval * time.Duration(i) / time.Duration(clients)) // so that they do not ask all at once
+					time.Sleep(interval * time.Duration(i) / time.Duration(clients)) // staggers the clients
 					l.ask(ctx, "https://"+c.Host(node)+":8080"+path, token, interval)
 				})
 			}
@@ -99,7 +98,7 @@ func (c *Cluster) startLoad(clients int, interval time.Duration, paths ...string
 	return l
 }
 
-// ask sends one request after the other. A node that does not answer is asked again.
+// run sends requests sequentially, and retries if the node does not respond.
 func (l *load) ask(ctx context.Context, url, token string, interval time.Duration) {
 	var answered []time.Duration
 	for ctx.Err() == nil {
@@ -116,7 +115,7 @@ func (l *load) ask(ctx context.Context, url, token string, interval time.Duratio
 	l.answered = append(l.answered, answered...)
 }
 
-// get reports whether there was an answer. A standby answers to /primary with 503.
+// get reports whether there was a response. A standby responds to /primary with 503.
 func (l *load) get(ctx context.Context, url, token string) bool {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
@@ -132,7 +131,7 @@ func (l *load) get(ctx context.Context, url, token string) bool {
 	return err == nil && (answer.StatusCode == http.StatusOK || answer.StatusCode == http.StatusServiceUnavailable)
 }
 
-// stop returns how long the answers took, sorted, and how long the load lasted.
+// stop returns the sorted latencies and the duration of the load.
 func (l *load) stop() ([]time.Duration, time.Duration) {
 	l.cancel()
 	lasted := time.Since(l.begun)

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsHostsComeBackInEveryOrder kills all hosts at once and starts them one after
-// the other: the server that has every write goes on, not the one that is there first.
+// TestFaultsHostsComeBackInEveryOrder kills all hosts at once and restarts them one by one. A server with every write
+// must become the primary, not simply the first to return.
 func TestFaultsHostsComeBackInEveryOrder(t *testing.T) {
 	thorough(t)
 	c := formed(t, threeNodes, Defaults)
@@ -39,8 +39,7 @@ func TestFaultsHostsComeBackInEveryOrder(t *testing.T) {
 	}
 }
 
-// TestFaultsTwoOfThreeHosts loses two of three hosts: nothing is written until one is
-// back, and everything with the two that there are then.
+// TestFaultsTwoOfThreeHosts loses two of three hosts. Writes stop until one returns, and then resume on the two.
 func TestFaultsTwoOfThreeHosts(t *testing.T) {
 	thorough(t)
 	c := formed(t, threeNodes, Relaxed)
@@ -88,7 +87,7 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 	}
 }
 
-// TestFaultsFailoverDuringChange strikes the primary while the cluster changes.
+// TestFaultsFailoverDuringChange injects a fault on the primary during a cluster change.
 func TestFaultsFailoverDuringChange(t *testing.T) {
 	thorough(t)
 	base := threeNodes.With("d")
@@ -143,13 +142,13 @@ func (c *Cluster) strikeDuring(begin func(), then time.Duration, strike func(pri
 	watch.Check()
 }
 
-// detached begins what a verb of ramctrl does.
+// detached runs a ramctrl command with --detach.
 func (c *Cluster) detached(args ...string) {
 	c.T().Helper()
 	c.CtlOK(append(args, "--auto-approve", "--detach")...)
 }
 
-// awaitWarning waits until status has a warning with a text, or none.
+// awaitWarning waits until a warning that contains text is present in the status, or absent from it.
 func (c *Cluster) awaitWarning(text string, there bool) {
 	c.T().Helper()
 	c.Await(fmt.Sprintf("status warns of %q: %t", text, there), func(s status.Status) error {
@@ -160,7 +159,7 @@ func (c *Cluster) awaitWarning(text string, there bool) {
 	})
 }
 
-// applyDetached begins to make the cluster what a spec says.
+// applyDetached applies a spec without waiting for the run.
 func (c *Cluster) applyDetached(s cluster.Spec, flags ...string) {
 	c.T().Helper()
 	c.UseSpec(s)

@@ -11,10 +11,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestSchedule plays rounds of random faults on RAM_FAULTS_NODES nodes (3): three
-// rounds, or as many as fit into RAM_FAULTS_HOURS.
-// Each round has a seed, counted up from RAM_FAULTS_SEED (1); a failure names the one to
-// begin with to see it again.
+// TestSchedule runs rounds of random faults on RAM_FAULTS_NODES nodes (default 3): three rounds, or as many as fit into
+// RAM_FAULTS_HOURS. Seeds count up from RAM_FAULTS_SEED (default 1). A failure reports the seed that reproduces it.
 func TestSchedule(t *testing.T) {
 	nodes := fromEnv(t, "RAM_FAULTS_NODES", 3, strconv.Atoi)
 	// Not in parallel with other clusters: with the default timeouts, starved nodes keep electing Raft leaders.

@@ -19,8 +19,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsStandbys is about standbys that lag, do not replay, or cannot go on, when
-// the primary is lost or not.
+// TestFaultsStandbys covers standbys that lag, do not replay, or cannot continue, with and without a loss of the
+// primary.
 func TestFaultsStandbys(t *testing.T) {
 	thorough(t)
 	s := threeNodes
@@ -86,8 +86,7 @@ func blockedReplay(c *Cluster, watch *Watch) {
 	}
 }
 
-// hold opens a transaction on a standby that reads a table, which no replay of its
-// removal may pass.
+// hold opens a transaction on a standby that reads a table, which blocks replay of the table's removal.
 func (c *Cluster) hold(standby, table string) {
 	c.T().Helper()
 	ctx := context.Background()
@@ -148,8 +147,7 @@ func lagThatStays(c *Cluster, watch *Watch) {
 	c.Mend()
 }
 
-// switchToOneThatLags begins a switchover to a standby that receives nothing any more,
-// since shortly before.
+// switchToOneThatLags starts a switchover to a standby that has just stopped receiving WAL.
 func (c *Cluster) switchToOneThatLags(watch *Watch) (old, to string) {
 	c.T().Helper()
 	old = c.Primary()
@@ -213,7 +211,7 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 	}
 }
 
-// copied is how many copies have taken the place of a data directory of the node.
+// cloneCount returns how often a clone has replaced the node's data directory.
 func (c *Cluster) copied(node string) int {
 	c.T().Helper()
 	return strings.Count(c.Log(node), "old data directory set aside")

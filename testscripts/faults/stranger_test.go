@@ -5,12 +5,13 @@ import (
 	"time"
 )
 
-// silentStrangers is how many connections BenchmarkStranger opens, to the Raft and API ports of all nodes together.
+// silentStrangers is the total number of connections that BenchmarkStranger opens to the Raft and API ports of all
+// nodes.
 const silentStrangers = 1000
 
-// BenchmarkStranger compares how long a failover and a rolling restart of all ramds take while a stranger keeps silent
-// connections to them, with how long they take without. It measures RAM_BENCH_RUNS pairs (10), one after the other on the
-// same cluster, and reports the medians and their ratio.
+// BenchmarkStranger compares the duration of a failover and of a rolling restart of all ramds with and without a flood
+// of idle, unauthenticated connections. It measures RAM_BENCH_RUNS pairs (default 10) on the same cluster, and reports
+// the medians and their ratio.
 func BenchmarkStranger(b *testing.B) {
 	for _, m := range []struct {
 		name    string
@@ -26,7 +27,7 @@ func BenchmarkStranger(b *testing.B) {
 				if disturbed {
 					count := silentStrangers / (2 * len(c.names))
 					defer c.startStranger(map[string]int{"7400": count, "8080": count}, []manner{saysNothing})()
-					time.Sleep(time.Second) // they are connected
+					time.Sleep(time.Second) // time to connect
 				}
 				return m.measure(c)
 			})
@@ -34,8 +35,8 @@ func BenchmarkStranger(b *testing.B) {
 	}
 }
 
-// restartRamds stops and starts one ramd after the other, each as soon as the cluster is in order again. PostgreSQL
-// goes on.
+// restartRamds restarts the ramds one at a time, each as soon as the cluster is healthy again. PostgreSQL keeps
+// running.
 func (c *Cluster) restartRamds() time.Duration {
 	c.T().Helper()
 	c.AwaitConverged()

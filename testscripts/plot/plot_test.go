@@ -14,7 +14,7 @@ var update = flag.Bool("update", false, "rewrite the pictures in examples/images
 
 const images = "../../examples/images"
 
-// The pictures in the repository are those of the figures beside them.
+// The committed charts match the committed measurements.
 func TestPicturesAreCurrent(t *testing.T) {
 	pictures, err := draw([]string{filepath.Join(images, "measured.txt"), filepath.Join(images, "failover.json")})
 	if err != nil {

@@ -48,7 +48,7 @@ var stores = []store{
 	{name: "fake-gcs-server", url: "gs://%s#%s", start: startFakeGCS, ignoresSignatures: true},
 }
 
-// program returns the path of a program that .ci/stores.sh installs.
+// program returns the path of a binary that .ci/stores.sh installs.
 func program(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
@@ -58,7 +58,7 @@ func program(t *testing.T, name string) string {
 	return path
 }
 
-// condaProgram is program for one that .ci/stores.sh can only install on a machine with micromamba.
+// condaProgram is like program, for a binary that .ci/stores.sh can install only with micromamba.
 func condaProgram(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
@@ -72,7 +72,7 @@ func freePort(t *testing.T) string { return strconv.Itoa(pgtest.FreePort(t)) }
 
 func loopback(port string) string { return net.JoinHostPort("127.0.0.1", port) }
 
-// serve runs a program until the test ends. env is added to the environment.
+// serve runs a server until the test ends. env is added to the environment.
 func serve(t *testing.T, env []string, path string, args ...string) {
 	t.Helper()
 	cmd := exec.Command(path, args...)

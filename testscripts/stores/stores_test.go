@@ -1,5 +1,5 @@
-// Package stores tests backup repositories with the drivers of pg/backup/objstore against object stores that others
-// have written. Run it with make test-integration AREA=stores.
+// Package stores tests backup repositories and the drivers of pg/backup/objstore against third-party object stores. Run
+// it with "make test-integration AREA=stores".
 package stores
 
 import (
@@ -104,7 +104,7 @@ func newProxy(t *testing.T) *proxy {
 
 func (p *proxy) inject(f fault) { p.fault.Store(&f) }
 
-// place is an empty prefix in a store.
+// location is an empty prefix in a store.
 type place struct {
 	store
 	*proxy
@@ -250,8 +250,8 @@ func testAbort(t *testing.T, p place) {
 	}
 }
 
-// A page of S3 and of Google has 1,000 objects. Azurite takes too long for Azure's 5,000; a test of the driver
-// covers its pages.
+// S3 and Google Cloud Storage list 1,000 objects per page. Azurite is too slow for Azure's 5,000; a driver test covers
+// that pagination.
 func testPages(t *testing.T, p place) {
 	count := 1005
 	if strings.HasPrefix(p.url, "azblob:") {
@@ -345,7 +345,7 @@ func testOutage(t *testing.T, p place) {
 	}
 }
 
-// isCompletion reports whether a request completes an upload in parts.
+// isCompletion reports whether a request completes a multipart upload.
 func isCompletion(r *http.Request) bool {
 	query, bytes := r.URL.Query(), r.Header.Get("Content-Range")
 	return r.Method == http.MethodPost && query.Has("uploadId") || query.Get("comp") == "blocklist" ||
