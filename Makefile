@@ -1,4 +1,4 @@
-# `make` prints what there is. Variables may be set on the command line:
+# `make` lists the targets. Variables may be set on the command line:
 #   make test PKG=./pg/... RUN=TestLSN      make test-integration AREA=clusters RUN='Patroni|Repmgr'
 #   make bench PKG=./reconcile BENCH=Diff BENCHTIME=2s
 #   make sim SEEDS=10000                    make faults HOURS=1 SEED=7 NODES=5
@@ -22,18 +22,18 @@ SEED         = 1
 NODES        = 3
 PREFIX       = /usr/local
 
-# The binaries are static; only the race detector needs C. Without the option every
-# program that it watches sleeps a second at its end.
+# The binaries are static; only the race detector needs cgo. By default, a race-enabled process sleeps for a second at
+# exit.
 export CGO_ENABLED := 0
 export GORACE      := atexit_sleep_ms=0 $(GORACE)
 
-# Without the checkout's path in them, compiled packages serve every clone, and both make build and make test.
-# VCS stamping fails in a checkout that belongs to another user.
+# -trimpath lets all checkouts, and both make build and make test, share the build cache. VCS stamping fails in a
+# checkout that belongs to another user.
 override GOFLAGS := -trimpath -buildvcs=false $(or $(GOFLAGS),$(shell go env GOFLAGS 2>/dev/null))
 export GOFLAGS
 
-# Stamps describe the commit, never the moment, so that a commit always gives
-# the same bytes. safe.directory: the checkout may belong to another user.
+# Version stamps depend only on the commit, so that builds are reproducible. safe.directory is needed because the
+# checkout may belong to another user.
 GIT     = git -c safe.directory='*'
 VERSION = $(shell $(GIT) describe --tags --dirty 2>/dev/null || echo dev)
 COMMIT  = $(shell $(GIT) describe --always --dirty --abbrev=12 --exclude='*' 2>/dev/null)
@@ -41,13 +41,13 @@ DATE    = $(shell TZ=UTC $(GIT) show -s --date=format-local:%Y-%m-%dT%H:%M:%SZ -
 STAMP   = github.com/ramhq/ram/cmd/internal/base/buildinfo
 LDFLAGS = -s -w -X $(STAMP).Version=$(VERSION) -X $(STAMP).Commit=$(COMMIT) -X $(STAMP).Date=$(DATE)
 
-# Go's test cache does not see PostgreSQL change, hence -count=1. make check runs all of go vet, not only the part that go test does.
+# Go's test cache does not detect changes to PostgreSQL, hence -count=1. make check runs the full go vet.
 TESTFLAGS = -count=1 -vet=off -timeout $(TEST_TIMEOUT) -p 3 -parallel 4
 # GOGC is for the compiler and the tests; the ramd processes of clusters run without it.
 RUNTESTS  = GOGC=400 go run ./testscripts/runtests
 
 .PHONY: help
-help: ## this list
+help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' Makefile
 
 .PHONY: build
@@ -56,7 +56,7 @@ build: ## static bin/ramd and bin/ramctrl
 	@go build -v -ldflags '$(LDFLAGS)' -o bin/ ./cmd/ramd ./cmd/ramctrl 2>&1 | awk "$$PROGRESS"
 	@echo 'built bin/ramd and bin/ramctrl'
 
-# Debian and RPM sort versions with a ~ before those without, so a release replaces every build before it.
+# Debian and RPM sort "~" before everything else, so a release supersedes all earlier development builds.
 PACKAGE_VERSION = $(or $(patsubst v%,%,$(filter v%,$(subst -,.,$(VERSION)))),0~$(subst :,,$(subst -,,$(DATE))).$(subst -,.,$(COMMIT)))
 ARCHITECTURES   = amd64 arm64
 
@@ -75,7 +75,7 @@ packages: ## deb and rpm for $(ARCHITECTURES), in bin/packages
 	done
 
 .PHONY: demo
-demo: prerequisites build ## a cluster on this machine, changed by git commit (KEEP=1 leaves it running)
+demo: prerequisites build ## run a local cluster that follows a Git repository (KEEP=1 leaves it running)
 	@bash examples/demo.sh
 
 # The cluster tests take longest, so they start first.
@@ -87,7 +87,7 @@ test: prerequisites ## unit tests, and the main paths on real PostgreSQL; run it
 test-integration: ## all other tests (root); AREA selects among clusters, race, stores, faults, versions and sim
 	@$(MAKE) --keep-going --jobs 2 $(addprefix integration-,$(AREA))
 
-# Packages without goroutines have no use for the race detector.
+# Packages without goroutines do not need the race detector.
 PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
 
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
@@ -102,11 +102,11 @@ integration-race: integration-prerequisites
 integration-stores:
 	@path=$$(.ci/stores.sh); PATH=$$path $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 6 -run '$(RUN)' ./testscripts/stores
 
-# It runs alone, because its random faults use the default timeouts, which a busy machine does not meet.
+# This runs alone, because its random faults use the default timeouts, which a busy machine exceeds.
 integration-faults: integration-prerequisites | $(addprefix integration-,$(filter-out faults,$(AREA)))
 	@CGO_ENABLED=1 $(RUNTESTS) -strict -tests -- -race $(TESTFLAGS) -run '$(RUN)' ./testscripts/faults
 
-# It runs alone, because ramd deletes no tablespace while the host has a server whose files it cannot read.
+# This runs alone, because ramd does not delete a tablespace while the host has a server whose files it cannot read.
 integration-versions: integration-prerequisites | $(addprefix integration-,$(filter-out versions faults,$(AREA)))
 	@.ci/versions.sh
 
@@ -139,8 +139,7 @@ check-workflows:
 	@echo 'check: actionlint'
 	@go tool -modfile=.ci/tools.mod actionlint
 
-# tidy wants even the modules that dependencies' tests import: without a
-# network they may be out of reach, which says nothing about go.mod.
+# go mod tidy also fetches the test dependencies of dependencies. A network failure does not mean that go.mod is wrong.
 check-mod:
 	@echo 'check: go.mod'
 	@errors=$$(mktemp); trap 'rm -f "$$errors"' EXIT; \
@@ -157,7 +156,7 @@ golden: prerequisites ## rewrite golden files; commit only differences that you 
 	  go test $(TESTFLAGS) $$packages -update
 
 .PHONY: bench
-bench: prerequisites ## benchmarks, clusters included; figures in bin/bench.txt, pictures in bin/images
+bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt, charts in bin/images
 	@.ci/prerequisites.sh --integration || echo 'bench: only some benchmarks need these programs; continuing'
 	@mkdir -p bin
 	@RAM_TEST_GITEA=$$(.ci/gitea.sh || true) \
@@ -165,20 +164,20 @@ bench: prerequisites ## benchmarks, clusters included; figures in bin/bench.txt,
 	@go run ./testscripts/plot -out bin/images bin/bench.txt
 
 .PHONY: images
-images: ## draw the pictures of README.md and BENCHMARKS.md from the figures in examples/images
+images: ## generate the charts of README.md and BENCHMARKS.md from the results in examples/images
 	@go run ./testscripts/plot -out examples/images examples/images/measured.txt examples/images/failover.json
 
 .PHONY: picture
-picture: prerequisites ## record real failovers for the picture in README.md, and draw it (root)
+picture: prerequisites ## record real failovers and generate the chart in README.md (root)
 	@RAM_PICTURE='$(CURDIR)/examples/images/failover.json' go test -count=1 -v -timeout $(TEST_TIMEOUT) -run TestRecordFailover ./testscripts/faults
 	@$(MAKE) images
 
 .PHONY: sim
-sim: ## failover and reconciliation on SEEDS simulated schedules of faults
+sim: ## simulate failover and reconciliation with SEEDS random fault schedules
 	GOGC=400 RAM_SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 0 ./reconcile/sim
 
 .PHONY: browser
-browser: prerequisites ## the live page in a headless Chromium, through a failover; pictures in bin/page
+browser: prerequisites ## test the live page in headless Chromium through a failover; screenshots in bin/page
 	@[ -n "$$(type -P chromium chromium-browser google-chrome)" ] || \
 	  { [ "$$(id -u)" = 0 ] && DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends chromium fonts-dejavu-core >/dev/null; } || \
 	  { echo 'browser: install the package chromium' >&2; exit 1; }
@@ -186,13 +185,13 @@ browser: prerequisites ## the live page in a headless Chromium, through a failov
 	RAM_BROWSER='$(CURDIR)/bin/page' go test -count=1 -v -timeout $(TEST_TIMEOUT) ./cmd/internal/server/page ./testscripts/browser
 
 .PHONY: fuzz
-fuzz: ## each fuzz target for FUZZTIME; those of PKG='./raftstore ./cmd/...' alone if given
+fuzz: ## run each fuzz target for FUZZTIME; PKG='./raftstore ./cmd/...' selects packages
 	@go list -f '{{.Dir}}' $(PKG) | while read -r dir; do \
 	  { grep -hoE '^func Fuzz[A-Za-z0-9]+' "$$dir"/*_test.go 2>/dev/null || true; } | while read -r _ target; do \
 	    go test "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1s; done; done
 
 .PHONY: faults
-faults: integration-prerequisites ## real faults on hosts made of network namespaces, for HOURS (root)
+faults: integration-prerequisites ## inject real faults into hosts in network namespaces for HOURS (root)
 	RAM_FAULTS_ALL=1 RAM_FAULTS_HOURS=$(HOURS) RAM_FAULTS_SEED=$(SEED) RAM_FAULTS_NODES=$(NODES) \
 	  go test -count=1 -v -timeout 0 -run 'TestFaults|TestSchedule' ./testscripts/faults
 
@@ -207,19 +206,19 @@ install: build ## ramd and ramctrl to $(DESTDIR)$(PREFIX)/bin
 	install -m 0755 bin/ramd bin/ramctrl '$(DESTDIR)$(PREFIX)/bin/'
 
 .PHONY: clean
-clean: ## remove what make has built
+clean: ## remove build output
 	rm -rf bin
 
 .PHONY: prerequisites
-prerequisites: ## PostgreSQL and git from Debian's packages if they are missing, without a cluster of Debian's own
+prerequisites: ## install PostgreSQL and git from Debian's packages if missing, without creating a default cluster
 	@.ci/prerequisites.sh
 
 .PHONY: integration-prerequisites
 integration-prerequisites:
 	@.ci/prerequisites.sh --integration
 
-# The first build downloads and compiles for a minute: one line on a terminal counts what is done, a log gets
-# a line now and then. Errors pass through.
+# The first build downloads and compiles for a minute. Show a progress line on a terminal, and an occasional line in a
+# log. Errors pass through.
 define PROGRESS
 function tell(line) { if (terminal) { printf "\r\033[K%s", line; shown = 1 } else if (n % 100 == 1) print line; fflush() }
 function clear() { if (shown) printf "\r\033[K"; shown = 0 }
@@ -231,8 +230,7 @@ END { clear() }
 endef
 export PROGRESS
 
-# One heading per package, times in the unit a person would choose; anything
-# unexpected (a failure, a log line) passes through.
+# Print one heading per package, and times in readable units. Unexpected lines, such as failures and logs, pass through.
 define READABLE
 /^(goos|goarch|PASS|ok |\?)/ { next }
 /^cpu:/ { if (!cpu++) print; next }

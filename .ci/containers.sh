@@ -1,17 +1,17 @@
 #!/bin/bash
-# Does with examples/docker what its README says, with a real Docker: start the cluster, write, kill the primary's
-# container, write again, and have the node back, at another address. Then it stops the primary's container, whose
-# PostgreSQL must shut down in order.
+# Tests the instructions in the README of examples/docker with a real Docker: start the cluster, write, kill the
+# primary's container, write again, and restart the node at another address. It then stops the primary's container,
+# whose PostgreSQL must shut down cleanly.
 #
-# Docker runs with a network, processes and mounts of its own, so that the machine's are not touched. Its base images
-# are made from Debian's packages and this machine's Go, because a machine for tests may reach no registry of images.
+# Docker runs in its own network, PID and mount namespaces, so the host is unaffected. The base images are built from
+# Debian's packages and the host's Go, because a test machine may have no access to an image registry.
 #
 #   .ci/containers.sh          needs root, and gets debootstrap from Debian's packages
 #   ROUNDS=10 .ci/containers.sh
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly rounds=${ROUNDS:-1} release=trixie patience=600 # seconds to get the packages
+readonly rounds=${ROUNDS:-1} release=trixie patience=600 # seconds to download the packages
 readonly control_groups=ram-containers-$$
 
 say() { echo "containers: $*"; }
@@ -22,7 +22,7 @@ fail() {
   exit 1
 }
 
-# prepare makes a root directory for Docker, and the image debian:13-slim as an archive.
+# prepare creates a root directory for Docker, and an archive of the image debian:13-slim.
 prepare() {
   local mirror
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sort -u | head -n1)
@@ -32,13 +32,13 @@ prepare() {
   chroot "$root" apt-get clean
   cp /etc/apt/apt.conf.d/* "$root/etc/apt/apt.conf.d/" 2>/dev/null || true
   tar -c -C "$root" -f "$work/debian.tar" .
-  printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d" # nothing starts by itself
+  printf '#!/bin/sh\nexit 101\n' >"$root/usr/sbin/policy-rc.d" # prevents services from starting
   chmod +x "$root/usr/sbin/policy-rc.d"
   DEBIAN_FRONTEND=noninteractive chroot "$root" apt-get -q install -y --no-install-recommends \
     docker.io docker-cli docker-compose iptables slirp4netns postgresql-client curl
 }
 
-# start_docker starts Docker in namespaces of its own, of which $init is the first process.
+# start_docker starts Docker in new namespaces, whose first process is $init.
 start_docker() {
   mkdir -p "$root/src" "$work/docker"
   cp /etc/resolv.conf "$root/etc/"
@@ -68,7 +68,7 @@ start_docker() {
     [[ ! $init ]] || break
     sleep 0.1
   done
-  # A way out of the new network that needs nothing of the one of this machine.
+  # Provide outbound connectivity without changing the host's network.
   unshare --mount bash -euc '
     mount -t proc proc "$0/proc"
     mount --rbind /dev "$0/dev"
@@ -83,19 +83,19 @@ start_docker() {
   return 1
 }
 
-# inside COMMAND...: runs it beside Docker.
+# inside COMMAND...: runs the command in Docker's namespaces.
 inside() { nsenter -t "$init" -m -n -p -i -- "$@"; }
 
 compose() { inside env BUILDX_GIT_INFO=false docker compose --progress quiet -f /src/examples/docker/compose.yaml "$@"; }
 
-# on NODE COMMAND...: runs it in the container of a node.
+# on NODE COMMAND...: runs the command in a node's container.
 on() {
   local node=$1
   shift
   inside docker exec "ram-$node-1" "$@"
 }
 
-# query PORT SQL: asks the load balancer, as a client outside of the containers does.
+# query PORT SQL: runs a query through the load balancer, from outside the containers.
 query() { inside env PGPASSWORD=secret PGCONNECT_TIMEOUT=3 timeout 10 psql -h 127.0.0.1 -p "$1" -U app -d app -qAtc "$2"; }
 
 # await SECONDS WHAT COMMAND...
@@ -112,7 +112,7 @@ primary() { on "$1" ramctrl status -o json | sed -nE 's/^ *"primary": *"([a-z]*)
 
 address() { inside docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "ram-$1-1"; }
 
-# take_address ADDRESS: has another container take the address that a node has lost. Docker gives the lowest that is free.
+# take_address ADDRESS: makes another container occupy a node's previous address. Docker assigns the lowest free one.
 take_address() {
   local n
   for n in 1 2 3; do
@@ -130,7 +130,7 @@ has_rows() { [[ $(on "$1" psql -h /var/lib/ram/run -U postgres -d app -Atc 'sele
 
 leaves_nothing() { [[ ! $(inside docker ps -aq)$(inside docker volume ls -q)$(inside docker network ls -q --filter name=ram_) ]]; }
 
-# story is what the README has people try.
+# story runs the scenario from the README.
 story() {
   local first second third other before began
   compose up -d >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the containers do not start"; }
@@ -180,8 +180,8 @@ story() {
 
 clean_up() {
   for pid in "${network:-}" "${init:-}"; do [[ ! $pid ]] || kill -9 "$pid" 2>/dev/null || true; done
-  wait 2>/dev/null # without a word on what was killed
-  # The kernel needs a moment for the last processes of a control group.
+  wait 2>/dev/null # suppresses the messages about killed jobs
+  # The last processes of a control group take a moment to exit.
   for _ in $(seq 50); do
     find /sys/fs/cgroup -depth -type d -path "*/$control_groups*" -exec rmdir {} + 2>/dev/null || true
     [[ $(find /sys/fs/cgroup -type d -name "$control_groups") ]] || break
@@ -190,7 +190,7 @@ clean_up() {
   rm -rf --one-file-system "$work"
 }
 
-# import_images makes the images that the Dockerfile begins with.
+# import_images creates the Dockerfile's base images.
 import_images() {
   inside docker import -c 'ENV PATH=/usr/sbin:/usr/bin:/sbin:/bin' - debian:13-slim <"$work/debian.tar"
   tar -r -f "$work/debian.tar" -C "$(go env GOROOT)" --transform 's,^\.,./usr/local/go,' .

@@ -1,8 +1,8 @@
 #!/bin/bash
-# Installs Gitea from conda-forge in the user's cache directory, unless it is there already, and prints the path of the
-# program. Debian does not package it. Without micromamba, mamba or conda the output is empty, and its tests are skipped.
+# Installs Gitea from conda-forge in the user's cache directory if necessary, and prints the path of the binary. Debian
+# does not package it. Without micromamba, mamba or conda the output is empty, and the Gitea tests are skipped.
 #
-# The output is not a PATH, because the package brings a git of its own, and the tests must use the system's.
+# The output is not a PATH, because the package includes its own git, and the tests must use the system's.
 set -euo pipefail
 
 readonly gitea=gitea=1.25.5

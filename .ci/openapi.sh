@@ -1,7 +1,6 @@
 #!/bin/bash
-# Checks the OpenAPI document with Redocly's linter, has oapi-codegen generate a
-# client from it, and operates a real cluster through that client. It needs npx,
-# and bin/ramd and bin/ramctrl (make build).
+# Lints the OpenAPI document with Redocly, generates a client with oapi-codegen, and operates a real cluster through
+# that client. It requires npx, bin/ramd and bin/ramctrl (make build).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -21,7 +20,7 @@ REDOCLY_TELEMETRY=off npx --yes @redocly/cli@2.77.0 lint "$document"
 echo 'openapi: generating a client'
 (cd "$client" && go tool oapi-codegen -generate types,client -package main -o generated.go "$document" && go build -o "$work/client" .)
 
-# Other addresses than those of the example, which may be in use.
+# Avoid the example's addresses, which may be in use.
 version=$( (ls -d /usr/lib/postgresql/*/bin /usr/pgsql-*/bin 2>/dev/null || true) | grep -oE '[0-9]+/bin' | cut -d/ -f1 | sort -n | tail -n1)
 sed -E "s/127\.0\.0\.1([123])\"/127.0.77.1\1\"/; s/^( *version *=) *[0-9]+/\1 $version/; s/cluster \"demo\"/cluster \"openapi\"/" examples/quickstart.hcl >"$work/cluster.hcl"
 ramctrl dev up --dir "$work/cluster" "$work/cluster.hcl"

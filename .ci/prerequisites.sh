@@ -1,17 +1,14 @@
 #!/bin/bash
-# Installs PostgreSQL from Debian's packages, unless a supported version (13 to
-# 19) is present, and git. With --integration it also installs the programs that
-# make test-integration runs. It prints nothing if nothing is missing. Run as an
-# ordinary user, it prints the command for root and fails.
+# Installs git and PostgreSQL from Debian's packages, unless a supported version (13 to 19) is present. With
+# --integration it also installs the tools that make test-integration needs. It prints nothing if nothing is missing.
+# Without root privileges, it prints the command to run as root and fails.
 #
-# ram makes its own data directories, so Debian is kept from creating its
-# "main" cluster, and from starting anything, while the package is installed.
-# Both files that tell it so are gone again afterwards, and neither replaces a
-# file of the administrator.
+# ram creates its own data directories, so two temporary files prevent Debian from creating its "main" cluster and from
+# starting services during the installation. Neither replaces an administrator's file.
 set -euo pipefail
 
 readonly oldest=13 newest=19
-# The other programs that tests run, and their packages.
+# The other executables that tests run, and their packages.
 declare -A others=([git]=git)
 if [[ ${1:-} == --integration ]]; then
   others=(
@@ -33,7 +30,7 @@ fail() {
   exit 1
 }
 
-# usable PATH: whether that is a postgres program of a version that ram runs.
+# usable PATH: succeeds if PATH is a postgres executable of a supported version.
 usable() {
   local version
   [[ -x $1 ]] || return 1
@@ -49,7 +46,7 @@ have_postgres() {
   return 1
 }
 
-# missing_others prints those of the other programs that are not installed.
+# missing_others prints the other executables that are not installed.
 missing_others() {
   local program
   for program in "${!others[@]}"; do
@@ -60,11 +57,10 @@ missing_others() {
 # missing prints everything that is not installed, on one line.
 missing() { { have_postgres || echo "PostgreSQL ($oldest to $newest)"; missing_others; } | paste -sd, | sed 's/,/, /g'; }
 
-# offered PACKAGE: whether the package sources have it.
+# offered PACKAGE: succeeds if the package is available.
 offered() { [[ $(apt-cache policy "$1" 2>/dev/null) =~ Candidate:\ [^\(] ]]; }
 
-# choose_package prints the distribution's own version, or else the newest one
-# that its sources offer.
+# choose_package prints the distribution's default PostgreSQL package, or else the newest available one.
 choose_package() {
   local version
   for version in $(apt-cache depends postgresql 2>/dev/null | sed -nE 's/.*Depends: postgresql-([0-9]+)$/\1/p') \
@@ -95,7 +91,7 @@ hold_debian_back() {
     made_directory=1
   fi
   printf '# %s\ncreate_main_cluster = false\n' "$mark" >"$no_cluster"
-  # An existing policy is the administrator's word on what may start.
+  # Respect an existing policy of the administrator.
   if [[ ! -e $no_start && ! -L $no_start ]]; then
     printf '#!/bin/sh\n# %s\nexit 101\n' "$mark" >"$no_start"
     chmod 0755 "$no_start"
@@ -104,7 +100,7 @@ hold_debian_back() {
 
 left_behind() { grep -lsF "$mark" "$no_cluster" "$no_start" || true; }
 
-# Also clears what a run that was killed has left behind.
+# This also cleans up after a killed run.
 let_debian_go() {
   local file
   for file in $(left_behind); do rm -f "$file"; done
@@ -124,7 +120,7 @@ install_missing() {
   for program in $(missing_others); do
     say "installing ${others[$program]}, without starting a service"
     apt_install "${others[$program]}"
-    systemctl disable "$program" >/dev/null 2>&1 || true # it would start with the machine
+    systemctl disable "$program" >/dev/null 2>&1 || true # it would otherwise start at boot
   done
 }
 
@@ -133,7 +129,7 @@ install_postgres() {
   package=$(choose_package) ||
     fail "no PostgreSQL $oldest to $newest in the package sources; add a source that has one, then run this again"
   apt_install postgresql-common
-  # The administrator's createcluster.conf may not read our file.
+  # The administrator's createcluster.conf may not include our file.
   if [[ $(pg_conftool /etc/postgresql-common/createcluster.conf show -bs create_main_cluster || true) != off ]]; then
     fail "/etc/postgresql-common/createcluster.conf would create a cluster; add the line" \
       "'create_main_cluster = false' to it, then run this again"
@@ -151,7 +147,7 @@ main() {
   ((EUID == 0)) ||
     fail "missing: $(missing); run once as root: $(realpath "$0") $*"
 
-  # One installation at a time; the second finds the work done.
+  # Serialize concurrent installations; the second finds nothing to do.
   exec 9<"$0"
   flock 9
   let_debian_go

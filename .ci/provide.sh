@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Sourced by the scripts that install programs for tests in the user's cache directory. The argument names a
-# subdirectory of that cache, which is locked until the script ends. $conda is a conda client; empty if there is none.
+# Sourced by the scripts that install test dependencies in the user's cache directory. The argument names a subdirectory
+# of the cache, which is locked until the script exits. $conda is the path of a conda client, or empty.
 
 readonly area=$1
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test/$area
@@ -11,8 +11,8 @@ find_conda() {
   PATH=$PATH:/usr/local/bin:$HOME/.local/bin:$HOME/bin:/opt/conda/bin type -P "${MAMBA_EXE:-micromamba}" mamba conda | head -n1
 }
 
-# provide NAME COMMAND...: adds the directory NAME of the cache to the PATH. Unless it is complete, it first runs
-# the command with that directory as its first argument.
+# provide NAME COMMAND...: adds the cache directory NAME to PATH. If its installation is incomplete, it first runs the
+# command with that directory as the first argument.
 provide() {
   local dir=$cache/$1 installer=$2
   shift 2

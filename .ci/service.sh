@@ -1,7 +1,7 @@
 #!/bin/bash
-# Installs a cluster as the README says, from the deb, on three machines with a real systemd and a network of their own.
-# Then it does on the primary's what administrators do: restart, upgrade, reboot, remove. PostgreSQL must keep running
-# through all but the last two, and a load balancer must never be refused.
+# Installs a cluster from the deb package, as described in the README, on three machines with systemd and a private
+# network. It then restarts, upgrades, reboots and removes ram on the primary's machine. PostgreSQL must keep running
+# through all but the last two, and a load balancer's connections must never be refused.
 #
 #   .ci/service.sh             needs root on a Debian with PostgreSQL, and gets systemd-container from its packages
 set -euo pipefail
@@ -19,8 +19,8 @@ fail() {
   exit 1
 }
 
-# make_root makes the root directory of the machines: that of this one, with everything that is installed, but with none of the
-# services that somebody has enabled. Nothing is written to this machine's own.
+# make_root creates the machines' root directory as an overlay of the host's, with all installed packages but no enabled
+# services. The host's own files are not modified.
 make_root() {
   mount -t tmpfs -o mode=755 tmpfs "$work"
   mkdir -p "$root" "$work"/base/{changed,overlay}
@@ -52,7 +52,7 @@ commit_spec() {
   printf 'RAMD_GIT_URL=file:///srv/databases\nRAMD_GIT_PATH=orders.hcl\n' >"$root/etc/ram/orders.env"
 }
 
-# make_machines gives each machine a root directory, which shares what it does not change, and a place in a network.
+# make_machines gives each machine a copy-on-write root directory, and creates their network.
 make_machines() {
   umount "$root"
   ip netns add "$network"
@@ -114,13 +114,13 @@ on() {
   nsenter -t "${init[$name]}" -a -- "$@"
 }
 
-# sql STATEMENT runs it as a superuser on machine a.
+# sql STATEMENT runs the statement as a superuser on machine a.
 sql() { on a runuser -u postgres -- psql -qXAt -h "$data/run" -U postgres -c "$1" postgres; }
 
 postmaster() { head -n1 "$work/a/root$data/postgres/postmaster.pid"; }
 
-# undisturbed WHAT COMMAND...: PostgreSQL keeps running while the command does its work, and every health check is
-# answered with 200. A ramd that dies can take one with it that it was just answering.
+# undisturbed WHAT COMMAND...: checks that PostgreSQL keeps running during the command, and that every health check
+# returns 200. If ramd is killed, one in-flight check may fail.
 undisturbed() {
   local what=$1 before answers
   before=$(postmaster)
@@ -143,7 +143,8 @@ undisturbed() {
 # answers PATH waits until the health check of machine a succeeds.
 answers() { on a curl -s --retry 30 --retry-all-errors --retry-delay 1 -f -o /dev/null "http://10.77.2.1:8080$1"; }
 
-# upgrade_postgres replaces the files of PostgreSQL with Debian's package and its scripts, and has needrestart restart what uses old files.
+# upgrade_postgres reinstalls Debian's PostgreSQL package, and runs needrestart to restart the services that use
+# replaced files.
 upgrade_postgres() {
   local ramd
   ramd=$(on a systemctl show -P MainPID ramd@orders)
@@ -153,7 +154,7 @@ upgrade_postgres() {
 
 kill_ramd() { on a systemctl kill --kill-who=main --signal="$1" ramd@orders; }
 
-# hang_ramd stops ramd for longer than the watchdog of the unit allows.
+# hang_ramd suspends ramd for longer than the unit's watchdog timeout.
 hang_ramd() {
   local pid
   pid=$(on a systemctl show -P MainPID ramd@orders)
@@ -215,14 +216,14 @@ SPEC
     { cat "$work/log" >&2; fail "the commit is not applied; does the unit let ramd run git?"; }
   answers /primary || fail "machine a is not the primary"
   on b curl -s -f -o /dev/null --cacert "${data%/a}/b/ca.crt" https://10.77.2.1:8080/primary || fail "curl does not accept the certificate of machine a"
-  # The token stays in a file of curl's, as it should not be an argument.
+  # Pass the token in a curl configuration file, to keep it off the command line.
   on b sh -c "printf 'header = \"Authorization: Bearer %s\"' \"\$(cat ${data%/a}/b/admin.token)\" >/root/curlrc"
   on b curl -s -f -o /dev/null -K /root/curlrc --cacert "${data%/a}/b/ca.crt" https://10.77.2.1:8080/api/v1/status || fail "curl is refused with a token and TLS"
   [[ $(on b curl -s -K /root/curlrc http://10.77.2.1:8080/api/v1/status) == *'in clear text'* ]] || fail "a token is accepted without TLS"
   say "three machines have formed a cluster"
 
-  # The unit cannot write below /usr, so these files come with the package. The hosts have the cluster's key, without which
-  # nobody could add a node in SQL.
+  # The unit cannot write below /usr, so the package installs the extension's files. Adding a node in SQL requires the
+  # cluster key, which the hosts have.
   sql 'CREATE EXTENSION pgraft' >/dev/null || fail "the extension cannot be installed"
   for _ in $(seq 10); do # on a busy machine, there may be no Raft leader for a moment
     worked=$(sql "SELECT pgraft_is_leader(), pgraft_add_node(4, '10.77.2.4', 5432), pgraft_remove_node(4)") && break
@@ -254,7 +255,7 @@ SPEC
   answers /replica || fail "the node does not come back after a reboot"
   say "the node came back after a reboot, as a standby"
 
-  # So many failures in a row would be too many for systemd's defaults.
+  # This many consecutive failures would exceed systemd's default start limit.
   on a systemctl stop ramd@orders
   on a timeout 5 systemd-socket-activate -l 10.77.2.1:8080 true >/dev/null 2>&1 &
   sleep 0.5

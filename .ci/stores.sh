@@ -1,6 +1,6 @@
 #!/bin/bash
-# Installs the object stores of `make test-integration AREA=stores` in the user's cache directory, unless they are
-# there already, and prints the PATH that finds them.
+# Installs the object stores for `make test-integration AREA=stores` in the user's cache directory if necessary, and
+# prints a PATH that includes them.
 #
 #   MinIO, SeaweedFS, Garage   conda-forge, with micromamba, mamba or conda
 #   Azurite                    npm; Node.js from conda-forge or Debian if it is missing
@@ -20,7 +20,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" stores
 
 from_npm() { npm install --global --ignore-scripts --no-audit --no-fund --before "$npm_before" --prefix "$@"; }
 
-# Optimization would double the time that the build takes.
+# Optimization would double the build time.
 from_go() {
   GOBIN=$1/bin CGO_ENABLED=0 GOFLAGS='' \
     go install -trimpath -tags disable_grpc_modules -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' "$2"

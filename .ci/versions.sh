@@ -1,12 +1,9 @@
 #!/bin/bash
-# Runs TestOneVersion, with whole clusters, on the oldest and on the newest
-# PostgreSQL that ram supports, beside the installed one that all other tests
-# use. It fails if a version cannot be installed.
+# Runs TestOneVersion on the oldest and the newest supported PostgreSQL, alongside the installed version that all other
+# tests use. It fails if a version cannot be installed.
 #
-# Each version comes from the Debian release that has it. Its packages are
-# unpacked in a directory of their own, which becomes the root directory of the
-# tests; they have a network, processes and shared memory of their own. The
-# directory is cached for a week.
+# Each version comes from the Debian release that ships it. Its packages are unpacked into a directory, which is cached
+# for a week. The tests run in a chroot of that directory, with their own network, PID and IPC namespaces.
 #
 #   .ci/versions.sh            both
 #   .ci/versions.sh 19         one
@@ -25,10 +22,10 @@ fail() {
   exit 1
 }
 
-# find_mirror prints the address of this machine's mirror of Debian.
+# find_mirror prints the URL of the configured Debian mirror.
 find_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | sort -u | head -n1; }
 
-# release_of VERSION: the Debian releases from which its packages come.
+# release_of VERSION: prints the Debian releases that provide the version.
 release_of() {
   case $1 in
     13) echo bullseye ;;
@@ -39,8 +36,7 @@ release_of() {
   esac
 }
 
-# download VERSION DIRECTORY RELEASE...: gets the packages with everything that they
-# need, for a machine on which nothing is installed.
+# download VERSION DIRECTORY RELEASE...: downloads the packages and all their dependencies.
 download() {
   local version=$1 dir=$2 options
   shift 2
@@ -59,7 +55,7 @@ download() {
   apt-get -q "${options[@]}" update && apt-get -q -y "${options[@]}" install --download-only "postgresql-$version" dash coreutils
 }
 
-# unpack DIRECTORY ROOT: unpacks downloaded packages. No script of theirs runs.
+# unpack DIRECTORY ROOT: unpacks the downloaded packages without running their scripts.
 unpack() {
   local name package
   mkdir -p "$2"/{proc,dev,tmp,etc,root,src,programs}
@@ -68,7 +64,7 @@ unpack() {
     ln -s "usr/$name" "$2/$name"
   done
   for package in "$1"/archives/*.deb; do
-    # Only the just-in-time compiler needs LLVM, which is half of everything.
+    # Only JIT compilation needs LLVM, which is half of the total size.
     [[ $package != */lib@(llvm|z3)* ]] || continue
     dpkg-deb --fsys-tarfile "$package" | tar -x --keep-directory-symlink -C "$2" \
       --exclude='./usr/share/doc' --exclude='./usr/share/man' --exclude='./usr/share/locale' --exclude='*llvmjit*'
@@ -80,13 +76,13 @@ unpack() {
   chroot "$2" /sbin/ldconfig
 }
 
-# fetch VERSION: makes the root directory of a version, unless a recent one is cached.
+# fetch VERSION: creates the root directory for a version, unless a recent one is cached.
 fetch() {
   local releases root=$cache/postgresql-$1 log=$work/$1.log
   [[ ! $(find "$root" -maxdepth 0 -mtime -7 2>/dev/null) ]] || return 0
   releases=$(release_of "$1") || fail "no Debian release is known for PostgreSQL $1"
   say "downloading PostgreSQL $1 from Debian $releases"
-  # timeout can only end another program: a shell with the exported function.
+  # timeout requires a separate process, so run the exported function in a new shell.
   # shellcheck disable=SC2086 # the releases are words
   if ! timeout --foreground "$download_timeout" bash -c 'download "$@"' - "$1" "$work/$1.apt" $releases >"$log" 2>&1 ||
     ! unpack "$work/$1.apt" "$work/$1" >>"$log" 2>&1; then
@@ -119,7 +115,7 @@ main() {
   ((EUID == 0)) || fail "only root can run other versions beside the installed one"
   type -P apt-get dpkg-deb unshare ip >/dev/null || fail "this needs apt-get, dpkg-deb, unshare and ip"
   mirror=$(find_mirror)
-  # apt knows whose packages a source has once it has read their lists.
+  # apt reports a source's origin only after it has read the package lists.
   if [[ ! $mirror ]] && apt-get -q update >/dev/null; then mirror=$(find_mirror); fi
   [[ $mirror ]] || fail "apt has no source of Debian's packages"
   shopt -s extglob

@@ -1,15 +1,14 @@
 #!/bin/bash
-# make demo: a cluster on this machine that follows a Git repository with a copy of
-# quickstart.hcl. The script removes both at its end, unless KEEP=1 is set. It needs
-# ramd and ramctrl in bin (make build), PostgreSQL and git.
+# make demo: runs a local cluster that follows a Git repository containing a copy of quickstart.hcl. Both are removed on
+# exit, unless KEEP=1 is set. It requires bin/ramd and bin/ramctrl (make build), PostgreSQL and git.
 set -euo pipefail
 
 readonly home=$(cd "$(dirname "$0")/.." && pwd)
 PATH=$home/bin:$PATH
 work=    # the Git repository
-cluster= # its name
-net=     # the first three numbers of its addresses
-trying=  # set while something may run
+cluster= # the cluster's name
+net=     # the first three octets of its addresses
+trying=  # set while the cluster may be running
 
 bold='' faint='' blue='' red='' plain=''
 if [[ -t 1 && -z ${NO_COLOR-} && ${TERM-dumb} != dumb ]]; then
@@ -32,7 +31,7 @@ run() {
   "$@"
 }
 
-# quoted WORD...: as a person would quote it for the shell.
+# quoted WORD...: prints the words with minimal shell quoting.
 quoted() {
   local word out=()
   for word; do
@@ -47,8 +46,7 @@ quoted() {
   printf '%s' "${out[*]}"
 }
 
-# apply shows the plan only when there is nothing else to show: it was shown just
-# before.
+# apply omits the plan, which was just shown, unless there is no other output.
 apply() {
   show 'ramctrl apply quickstart.hcl --auto-approve'
   ramctrl apply quickstart.hcl --auto-approve 2>&1 |
@@ -63,8 +61,7 @@ commit() {
   ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 2m
 }
 
-# sql runs psql on the primary, or with --node on another, without the blank lines
-# at the end.
+# sql runs psql on the primary, or on the node given with --node, and strips trailing blank lines.
 sql() {
   run ramctrl psql "$@" 2>&1 | awk '/^$/ { blank++; next } { for (; blank; blank--) print ""; print }'
 }
@@ -77,7 +74,7 @@ versions() {
   done | sort -rn | uniq
 }
 
-# free ADDRESS: nobody listens there on a port that a node uses.
+# free ADDRESS: succeeds if none of a node's ports is in use at the address.
 free() {
   local port
   for port in 5432 7400 8080; do
@@ -85,8 +82,7 @@ free() {
   done
 }
 
-# place finds a name and four addresses that nothing uses: another demo may have
-# been kept, or another cluster be tried out.
+# place finds an unused cluster name and four unused addresses. Another demo or test cluster may be running.
 place() {
   local i last
   for ((i = 0; i < 50; i++)); do
@@ -111,7 +107,7 @@ prepare() {
   version=$(sed -nE 's/^ *version *= *([0-9]+).*/\1/p' "$home/examples/quickstart.hcl")
   grep -qx "$version" <<<"$installed" || version=${installed%%$'\n'*}
   place
-  # A ramd that is root runs git as the user nobody, who must be able to read the repository.
+  # When ramd runs as root, it runs git as the user "nobody", which must be able to read the repository.
   if ((EUID == 0)); then parent=/tmp; fi
   work=$(mktemp -d "$parent/ram-demo.XXXXXX")
   if ((EUID == 0)); then chmod 755 "$work"; fi
@@ -138,7 +134,7 @@ SOURCE
   run git commit --message 'Create the cluster'
 }
 
-# cleanup runs however the demo ends.
+# cleanup runs on every exit.
 cleanup() {
   local code=$? log
   trap '' INT TERM HUP
@@ -175,11 +171,11 @@ kept() {
     "  ramctrl dev down $cluster && rm -r $work"
 }
 
-# primary and standby print the name of one.
+# primary and standby print the name of a node with that role.
 primary() { ramctrl status -o json | sed -nE 's/^  "primary": "(.*)",?$/\1/p'; }
 standby() { if [[ $(primary) == b ]]; then echo a; else echo b; fi; }
 
-# replaced NODE: waits until another one is the primary.
+# replaced NODE: waits until another node is the primary.
 replaced() {
   local i now
   for ((i = 0; i < 100; i++)); do
@@ -190,7 +186,7 @@ replaced() {
   fail "no other node has become the primary"
 }
 
-# settled waits until all is as the spec says.
+# settled waits until the cluster matches the spec.
 settled() {
   local i
   for ((i = 0; i < 300; i++)); do
@@ -200,8 +196,8 @@ settled() {
   fail "the cluster does not settle"
 }
 
-# arrived NODE [ROWS]: waits for the rows to be visible there; a commit waits until a
-# standby has it, not until it shows it.
+# arrived NODE [ROWS]: waits until the rows are visible on the node. A commit waits for a standby to flush it, not to
+# replay it.
 arrived() {
   local i
   for ((i = 0; i < 100; i++)); do

@@ -1,4 +1,4 @@
-# What "make packages" puts into the deb and the rpm.
+# The contents of the deb and rpm packages that "make packages" builds.
 name: ram
 arch: ${ARCH}
 platform: linux
@@ -49,7 +49,7 @@ contents:
   - { src: CHANGELOG.md, dst: /usr/share/doc/ram/CHANGELOG.md }
   - { src: cmd/packages/copyright, dst: /usr/share/doc/ram/copyright }
   - { src: cmd/packages/logrotate.conf, dst: /etc/logrotate.d/ram, type: config|noreplace }
-  # Until version 17, PostgreSQL looks for extensions in its own directory only.
+  # Up to version 17, PostgreSQL searches for extensions only in its own directory.
   - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/13/extension/, packager: deb }
   - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/14/extension/, packager: deb }
   - { src: "pg/pgraft/pgraft*", dst: /usr/share/postgresql/15/extension/, packager: deb }
@@ -65,7 +65,7 @@ contents:
   - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-18/share/extension/, packager: rpm }
   - { src: "pg/pgraft/pgraft*", dst: /usr/pgsql-19/share/extension/, packager: rpm }
   - { src: "pg/pgraft/pgraft*", dst: /usr/share/pgsql/extension/, packager: rpm }
-  # Debian makes a cluster of its own, on port 5432, whenever a version of PostgreSQL is installed.
+  # By default, Debian creates a cluster on port 5432 whenever a version of PostgreSQL is installed.
   - { src: cmd/packages/createcluster.conf, dst: /etc/postgresql-common/createcluster.d/ram.conf, type: config, packager: deb }
   - { src: cmd/packages/needrestart.conf, dst: /etc/needrestart/conf.d/ram.conf, type: config, packager: deb }
 overrides:

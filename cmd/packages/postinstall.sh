@@ -1,5 +1,5 @@
 #!/bin/sh
-# After an installation or upgrade. Running ramds continue with the new program; PostgreSQL keeps running.
+# Runs after an installation or upgrade. Running ramds restart with the new binary; PostgreSQL keeps running.
 set -e
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload

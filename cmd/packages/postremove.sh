@@ -1,5 +1,5 @@
 #!/bin/sh
-# After a removal. Specs, keys and data stay where they are, also when the package is purged.
+# Runs after a removal. Specs, keys and data are kept, even if the package is purged.
 set -e
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
