@@ -92,7 +92,7 @@ type Step struct {
 	Change *state.StateChange
 }
 
-// Blocker is a problem that needs an operator. The fields are those of reconcile.Obstacle.
+// Blocker is a problem that needs an operator. The fields are those of reconcile.Blocker.
 type Blocker struct {
 	Node, Reason string
 	Refused      bool

@@ -31,7 +31,7 @@ type Server struct {
 	Connect Connect
 	// Password returns the declared password of a role. Its errors must not contain it.
 	Password func(spec.Role) (string, error)
-	// Verifies is session.Verifies, or the method of session.Comparisons.
+	// Verifies is session.Verifies, or the method of session.VerifierCache.
 	Verifies func(verifier, password string) bool
 	// BeforeDrop is called before the first destructive statement of a Converge, which does not run if it fails. It may be nil.
 	BeforeDrop func(context.Context) error

@@ -63,8 +63,8 @@ func TestUpgradeStartsThePlanThatWasShown(t *testing.T) {
 
 Steps, in order:
 
-  1. restart PostgreSQL on b
-  2. restart PostgreSQL on c
+  1. restart PostgreSQL on node b
+  2. restart PostgreSQL on node c
   3. switch over from a to b, or to a standby that is further ahead by then; a then starts with the installed binaries, as a standby
 
 Clients during the switchover: clients of the poolers wait.

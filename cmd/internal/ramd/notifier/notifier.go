@@ -61,7 +61,7 @@ type Notifier struct {
 // receiver is this leader's delivery state for one notify block.
 type receiver struct {
 	block spec.Notify
-	// unsaved is the delivery progress since the last save. See notify.Ahead.
+	// unsaved is the delivery progress since the last save. See notify.EffectivePosition.
 	unsaved     state.Notified
 	deliveredAt time.Time
 	// fired are the firing alerts in the last message that Alertmanager accepted from this leader.
