@@ -71,7 +71,7 @@ func TestAlertsAndDashboard(t *testing.T) {
 	c.Until("alerts tell of the lost node", cluster.Patience, func() bool {
 		firing := p.firing()
 		return strings.Contains(firing["RamdUnreachable"], c.Host(lost)) &&
-			firing["RamNodeUnhealthy"] == "Node "+lost+" of cluster test does not do its job" && firing["RamFailover"] != ""
+			firing["RamNodeUnhealthy"] == "Node "+lost+" of cluster test is unhealthy" && firing["RamFailover"] != ""
 	})
 	c.Start(lost)
 	c.CheckHealthy()

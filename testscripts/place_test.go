@@ -53,7 +53,7 @@ func TestPlanTriesTheSpecOnTheHosts(t *testing.T) {
 		if err := os.Chown(c.Dir("a"), uid, -1); err != nil {
 			t.Fatal(err)
 		}
-		refused(base.String(), c.StateDir("a"), "system user postgres can change", "--data-dir")
+		refused(base.String(), c.StateDir("a"), "system user postgres can modify", "--data-dir")
 		if err := os.Chown(c.Dir("a"), 0, -1); err != nil {
 			t.Fatal(err)
 		}
