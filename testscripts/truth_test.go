@@ -60,7 +60,8 @@ func TestWhatRamSaysIsSo(t *testing.T) {
 		c.KillTree("a")
 		c.AwaitEvent(seq, "a", "does not respond")
 		for _, e := range c.Since(seq) {
-			claims := strings.HasPrefix(e.Message, "done: ") || strings.Contains(e.Message, "rewind") || strings.Contains(e.Message, "stream")
+			claims := strings.HasPrefix(e.Message, "done: ") || strings.Contains(e.Message, "rewind") ||
+				strings.Contains(e.Message, "connect standby")
 			if e.Node == "a" && e.Kind == state.EventStep && claims {
 				t.Errorf("while everything on a is dead: %s (%s)", e.Message, e.Reason)
 			}
