@@ -53,8 +53,7 @@ var optionalSettings = []string{
 	"allow_in_place_tablespaces", "composite_type_mismatch", "file_extend_method", "output_plugin_libraries", "restrict_nonsystem_relation_kind",
 }
 
-// asBuilt removes the differences that depend on how a server was compiled. The table has what any build
-// may offer.
+// asBuilt removes the differences that depend on how a server was compiled. The table covers all builds.
 func asBuilt(shown, known Setting) Setting {
 	switch shown.Name {
 	case "server_version_num":

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// adopted is a cluster of a, the primary, and two standbys that somebody else has set up, while ram takes it over.
+// adopted is an externally created cluster of primary a and two standbys, during its adoption.
 type adopted struct {
 	t   *testing.T
 	rec *state.Record
@@ -54,7 +54,7 @@ func newAdoptionWith(t *testing.T, nodes string) *adopted {
 	return c
 }
 
-// outsideView is what ramd reports of a server before it is taken over.
+// outsideView is ramd's report of a server before its adoption.
 func outsideView(name string) state.NodeView {
 	r := state.Report{
 		Node: name, Incarnation: name, RecordFormat: state.RecordFormat,
@@ -93,7 +93,7 @@ func (c *adopted) lead() (began []string) {
 	return began
 }
 
-// act lets the agent of every node do what it is assigned to.
+// act lets the agent of every node carry out its assignment.
 func (c *adopted) act() {
 	for name, a := range c.rec.Assignments {
 		v := c.obs.Nodes[name]
@@ -138,7 +138,7 @@ func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
 	for range 20 {
 		order = append(order, strings.Join(c.lead(), " "))
 		if c.rec.SystemID == 0 {
-			// Whatever happens to the primary while it does not belong to ram, nobody takes its place.
+			// There is no failover while the primary has not been adopted.
 			lost := state.Observed{Nodes: maps.Clone(c.obs.Nodes), Raft: c.obs.Raft, Primary: state.PrimaryHealth{SinceContact: time.Hour, ProbesFailed: true}}
 			lost.Nodes["a"] = state.NodeView{Report: c.obs.Nodes["a"].Report, Reported: true, SinceReport: time.Hour}
 			if next := failover.Decide(c.rec, lost); next.Begin != nil || next.Complete != nil {
@@ -152,7 +152,7 @@ func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
 		"adopt/b", "adopt/c", "adopt/a", // one after the other
 		"adopt/a",                 // records the system identifier
 		"configure/b configure/c", // replication by ram's own role and slots
-		"configure/a",             // drops the former slots
+		"configure/a",             // drops the previous slots
 		"configure/a",             // forgets them
 		"sync/a",
 		"sync/a", // records that commits wait for standbys
@@ -188,7 +188,7 @@ func TestStandbysReconnectQuicklyDuringATakeOver(t *testing.T) {
 	}
 }
 
-// The agent tries again with a new run. If that came before the corrected settings, it would try the former ones once more.
+// A new run makes the agent retry. If the run arrived before the corrected settings, it would retry with the old ones.
 func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 	c := newAdoption(t)
 	c.lead()
@@ -207,14 +207,14 @@ func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 	}
 }
 
-// A reload says nothing of a take-over that has failed. If it counted as another attempt, clients would notice the next failure.
+// A reload does not retry a failed adoption. If it did, clients would be affected by another failure.
 func TestOnlyAppliedSpecsRepeatATakeOver(t *testing.T) {
 	c := newAdoption(t)
 	steps := []state.RunStep{{ID: "adopt/b"}}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
 	c.lead()
 	applied := c.rec.Assignments["b"].Adoption.Run
-	for range 60 { // the record forgets the first runs
+	for range 60 { // the cluster state drops the oldest runs
 		c.propose(state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReload, Nodes: []string{"b"}}})
 		c.lead()
 	}
@@ -245,7 +245,7 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "" {
 		t.Errorf("a runs, and has to stop because of %s", other)
 	}
-	c.obs.Nodes["a"] = stopped // somebody may have promoted b since
+	c.obs.Nodes["a"] = stopped // b may have been promoted since
 	if other, certain := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "b" || certain {
 		t.Errorf("a may start although b does not answer")
 	}
@@ -278,7 +278,7 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 	}
 }
 
-// A ramd that has just been started reports what it finds. It may have died before it noted that the server keeps ram's configuration.
+// A restarted ramd reports the state that it finds. It may have died before it recorded that the adoption is final.
 func TestServerBelongsToRamWhenItsAgentHasNotedThat(t *testing.T) {
 	c := newAdoption(t)
 	for c.rec.Primary == "" {

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A server that is not consistent yet accepts no connections. Nobody would find out what it lacks, and it can neither
-// confirm commits nor take over.
+// A server that is not yet consistent accepts no connections. Its missing WAL would go undetected, and it can neither
+// confirm commits nor be promoted.
 func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 	const here, gone = "c awaits 0/F0000000", "a without-sender c; c awaits 0/1"
 	for _, rule := range []struct {
@@ -56,7 +56,7 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 	}
 }
 
-// A new copy would destroy what a delayed standby is for.
+// A new clone would defeat the purpose of a delayed standby.
 func TestAStandbyThatReplaysItsOwnWALLacksNone(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "a without-sender c; c replaying, apart 2h")

@@ -53,7 +53,7 @@ func manyNodes(n int, shape, clauses string) string {
 	return strings.Join(names, " ") + clauses
 }
 
-// stored is the record as it comes back from disk, where nothing is shared.
+// stored is the cluster state as read back from disk, with no shared memory.
 func stored(b *testing.B, rec *state.Record) *state.Record {
 	text, err := json.Marshal(rec)
 	if err != nil {

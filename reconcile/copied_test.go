@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// copies are data directories that somebody has put on a host. The primary is on timeline 3, which began at 0/5000000, and has WAL from
-// 0/6000000 to 0/9000000. Each begins as the copy of a standby that has been there.
+// copies are pre-seeded data directories. The primary is on timeline 3, which began at 0/5000000, and has WAL from
+// 0/6000000 to 0/9000000. Each starts as a copy of one of its standbys.
 var copies = map[string]struct {
 	change   func(*pg.DataDirectory)
 	says     string // of a copy that is used, in the details of its step
@@ -87,7 +87,7 @@ func TestWhichCopiesOfTheDataANewNodeUses(t *testing.T) {
 	}
 }
 
-// While ramd was off, somebody has put another directory in the place of a standby's.
+// A standby's data directory was replaced while ramd was stopped.
 func TestWhichCopiesOfTheDataANodeUsesThatHadItsOwn(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	for name, test := range copies {

@@ -25,7 +25,7 @@ var update = flag.Bool("update", false, "rewrite the expected plans in testdata"
 //	cluster SPEC     a converged cluster of that spec
 //	fresh SPEC       a cluster that has been formed and has no spec yet
 //	change SPEC      the spec that the plan is made for
-//	accept           makes the change the spec in force
+//	accept           makes the change the current spec
 //	accept now       the same with --now
 //	clock 2h30m      advances the wall clock to that time of day; it is midnight at first
 //	settle           runs until nothing more can be done
@@ -33,8 +33,8 @@ var update = flag.Bool("update", false, "rewrite the expected plans in testdata"
 //	alter NODE LINE  ALTER SYSTEM
 //	turns N          lets the leader and every agent act N times
 //	ask CAUSE NODE   an operator's request
-//	break NODE FAULT something goes wrong
-//	see TEXT         what the leader is told, as in World.ObservedWith
+//	break NODE FAULT injects a fault
+//	see TEXT         the leader's observations, as in World.ObservedWith
 func TestPlans(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

@@ -62,7 +62,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 	}
 }
 
-// An operator may take a node out of the spec again because its server cannot be taken over. That destroys nothing.
+// An operator may remove a node from the spec because its server cannot be adopted. That destroys nothing.
 func TestServerThatWasNotTakenOverStaysWhenItsNodeIsRemoved(t *testing.T) {
 	c := newAdoption(t)
 	for c.rec.SystemID == 0 {

@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/reconciletest"
 )
 
-// A version that ram does not know may have other defaults than the known ones. What a standby needs follows from
-// the default that its primary reports, and not from a guess that no restart can ever satisfy.
+// An unknown PostgreSQL version may have different defaults. A standby's minimum settings follow from the default that
+// its primary reports, not from a guess that no restart could satisfy.
 func TestDefaultsAreThoseOfTheServers(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")

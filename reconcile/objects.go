@@ -115,7 +115,7 @@ func awaitsObjects(rec *state.Record) bool {
 	})
 }
 
-// refusedObjects rejects a spec with a new declaration that the primary cannot bring about.
+// refusedObjects rejects a spec with a new declaration that the primary cannot apply.
 func (d *builder) refusedObjects() (refused []Blocker) {
 	r := d.objectReport()
 	if r == nil || !d.isPreview() {

@@ -248,8 +248,8 @@ func (d *reviewer) changes(f state.HostFinding) bool {
 	})
 }
 
-// dataDirRejection returns why a node cannot be cloned to the data directory in the spec, or the zero Obstacle. It applies
-// to nodes without data and to those whose data directory changes.
+// dataDirRejection returns why a node cannot be cloned to the data directory in the spec, or the zero Blocker. It
+// applies to nodes without data and to those whose data directory changes.
 func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker {
 	current := d.rec.Assignments[n.Name]
 	moves := current.Role != "" && current.Server.DataDir != n.DataDir

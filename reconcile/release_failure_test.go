@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// releaseUntil goes on until a step has begun and its node has done it.
+// releaseUntil runs until a step has begun and its node has completed it.
 func (c *adopted) releaseUntil(step string) {
 	c.t.Helper()
 	for range 10 {
@@ -80,7 +80,7 @@ func TestPrimaryStartsAgainDuringReleaseOnlyIfThereIsNoOther(t *testing.T) {
 	}
 }
 
-// An operator may have asked for a restart while a was healthy, lost its host later, and promoted b. Then a returns.
+// An operator may have requested a restart while a was healthy, lost its host later, and promoted b. Then a returns.
 func TestOldRequestStartsNoSecondPrimaryDuringRelease(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
@@ -118,7 +118,7 @@ func TestOperatorsAreToldWhomToPromoteDuringRelease(t *testing.T) {
 	}
 }
 
-// The host of a is lost after b was released, an operator promotes b as he is told, and resumes the cluster.
+// The host of a is lost after b was released. An operator promotes b as instructed, and resumes the cluster.
 func TestReleaseGoesOnAfterAPromotionByHand(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
@@ -253,7 +253,7 @@ func TestReleaseAndFailoverExcludeEachOther(t *testing.T) {
 		t.Errorf("a release begins during a switchover: %v", err)
 	}
 	during.Spec = release
-	reconcile.Diff(release, &during, c.obs) // a leader of a former version may have accepted it
+	reconcile.Diff(release, &during, c.obs) // a leader of an earlier version may have accepted it
 	c.releaseUntil("release/b")
 	if err := accept(c.rec, before); !errors.Is(err, state.ErrStale) {
 		t.Errorf("ram has servers back that were released: %v", err)

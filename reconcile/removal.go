@@ -128,7 +128,7 @@ func (d *memberPlanner) planRetire(name string) {
 // that works keeps running until then, so that a replacement never reduces the number of copies.
 func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 	view := d.obs.Nodes[name]
-	// If the primary needs a restart to get the new slots, that restart waits for the removal.
+	// Do not wait if the primary needs a restart for the new slots: that restart itself waits for the removal.
 	maxSlots, _ := strconv.Atoi(d.rec.Assignments[d.primary.Name].Settings["max_replication_slots"])
 	if d.rec.Assignments[name].Role != state.RoleStandby || !view.Running() || view.Report.Problem != nil ||
 		len(d.targets.slots) > maxSlots {

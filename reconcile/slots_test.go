@@ -38,7 +38,7 @@ func withSlots(t *testing.T, version int, slots ...spec.Slot) *sim.World {
 	return nil
 }
 
-// observedWithSlots returns what the leader sees when every node has applied its assignment.
+// observedWithSlots returns the leader's observations once every node has applied its assignment.
 func observedWithSlots(t *testing.T, w *sim.World) state.Observed {
 	t.Helper()
 	obs := reconciletest.Observe(t, w, "")

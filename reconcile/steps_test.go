@@ -160,7 +160,7 @@ func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
 		}
 		return rec.Assignments["b"]
 	}
-	lost := reinit(&state.RestoreSource{Repository: "main", Backup: "x"}) // of which nobody has the key any more
+	lost := reinit(&state.RestoreSource{Repository: "main", Backup: "x"}) // its key is lost
 	next := reinit(nil)
 	if lost.Restore == nil || next.Restore != nil || next.Generation != lost.Generation+1 {
 		t.Errorf("first %+v\nthen %+v", lost, next)
@@ -170,7 +170,7 @@ func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
 	}
 }
 
-// The last thing that the assignment asked for was a restart, which is long done.
+// The assignment's latest request was a restart, which completed long ago.
 func TestAServerThatHasEndedIsStartedAndNotRestarted(t *testing.T) {
 	w := reconciletest.SettledWorld(t, "a b c")
 	if err := w.Accept(reconciletest.MustSpec(t, "a b c; shared_buffers=1GB")); err != nil {

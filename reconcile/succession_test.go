@@ -15,7 +15,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// newSuccession is a cluster whose primary, a, has stopped after a shutdown checkpoint at 1000, because the spec wants b in its place.
+// newSuccession is a cluster whose primary, a, has stopped after a shutdown checkpoint at 1000, because the spec
+// requires a switchover to b.
 func newSuccession(t *testing.T) *adopted {
 	t.Helper()
 	c := newAdoption(t)
@@ -115,7 +116,7 @@ func TestStandbyTakesThePlaceOfAPrimaryThatIsTakenOver(t *testing.T) {
 	}
 }
 
-// The agent of a may be the first to confirm its assignment. Starting a again would be safe then, and nobody wants it.
+// The agent of a may be the first to confirm its assignment. Restarting a would then be safe, but is not wanted.
 func TestASuccessionWaitsForTheStandbyThatTheSpecNames(t *testing.T) {
 	c := newSuccession(t)
 	confirm := func(v *state.NodeView) {
@@ -143,7 +144,8 @@ func TestASuccessionWaitsForTheStandbyThatTheSpecNames(t *testing.T) {
 	}
 }
 
-// The leader is lost right after it has recorded the system identifier. The next one hears of the nodes one after the other.
+// The leader is lost right after it has recorded the system identifier. The next one receives the nodes' reports one at
+// a time.
 func TestASuccessionGoesOnWithTheNextLeader(t *testing.T) {
 	c := newSuccession(t)
 	c.change("a", func(v *state.NodeView) {

@@ -406,7 +406,7 @@ func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 	return paths
 }
 
-// DeclaresSetting reports whether a role or database block declares a setting, under its present or former name.
+// DeclaresSetting reports whether a role or database block declares a setting, under its current or previous name.
 func (c *Cluster) DeclaresSetting(s pg.RoleSetting) bool {
 	has := func(have, name, former string, parameters map[string]string) bool {
 		if have == "" || have != name && have != former {

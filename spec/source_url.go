@@ -9,8 +9,8 @@ import (
 )
 
 var (
-	// scpLikeURL matches user@host:path. A user is required, which tells it from a path and from the syntax of Git's
-	// remote helpers, transport::address.
+	// scpLikeURL matches user@host:path. A user is required, which distinguishes it from a path and from the syntax of
+	// Git's remote helpers, transport::address.
 	scpLikeURL = regexp.MustCompile(`^\w[\w.-]*@\w[\w.-]*:[\w/~][\w/~.+@-]*$`)
 	gitURLHost = regexp.MustCompile(`^(\w[\w.-]*|[0-9a-fA-F:]+)$`)
 	gitURLUser = regexp.MustCompile(`^(\w[\w.+-]*)?$`)

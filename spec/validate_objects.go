@@ -47,7 +47,7 @@ func (c *Cluster) validateObjects(p *problems) {
 	}
 }
 
-// header is what all named blocks of objects have in common.
+// header holds the fields common to all named blocks of objects.
 type header struct{ name, ensure, renamedFrom string }
 
 // checkBlocks validates the headers of the blocks of one kind, and returns their paths.

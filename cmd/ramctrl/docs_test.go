@@ -26,7 +26,7 @@ const top = "../.."
 // page is a Markdown file of the repository.
 type page struct {
 	path string // from the top
-	// blocks are what stands between ``` and ```; prose is the rest, without inline code.
+	// blocks are the fenced code blocks; prose is the rest, without inline code.
 	blocks []block
 	prose  string
 	code   []string // inline
@@ -90,7 +90,7 @@ func readPage(path, text string) page {
 var (
 	link    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading = regexp.MustCompile(`(?m)^#+ +(.+)$`)
-	// notInAnchor is what GitHub leaves out of the anchor of a heading.
+	// notInAnchor matches the characters that GitHub omits from the anchor of a heading.
 	notInAnchor = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
@@ -127,7 +127,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
-// A block of HCL is a spec, or a part of one: what every spec needs is added then.
+// An HCL block is a spec, or a fragment to which the required parts are added.
 func TestSpecsInPagesAreValid(t *testing.T) {
 	for _, p := range pages(t) {
 		for i, b := range p.blocks {
@@ -188,8 +188,8 @@ func runCtl(t *testing.T, args ...string) (code int, output string) {
 // command is a call of one of the programs, wherever a shell would begin one.
 var command = regexp.MustCompile(`(?m)(?:^|[|;&(] ?|until |then )(?:\$ )?(?:sudo )?(ramctrl|ramd) ([^|;&)>#\n]*)`)
 
-// commands are the calls that a page shows: in code within a line, and in blocks for a shell.
-// Of a console only what follows a prompt is typed.
+// commands are the command lines that a page shows, in inline code and in shell blocks. In a console block, only the
+// text after a prompt counts.
 func (p page) commands() [][]string {
 	texts := slices.Clone(p.code)
 	for _, b := range p.blocks {

@@ -26,8 +26,8 @@ func updating() bool {
 	return f != nil && f.Value.String() == "true"
 }
 
-// TestCtl runs ramctl against golden files. None of the scripts needs a cluster:
-// plans are made offline from what a model of a cluster shows.
+// TestCtl runs ramctrl against golden files. None of the scripts needs a cluster: plans are made offline against a
+// model.
 func TestCtl(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:                 filepath.Join("..", "..", "testscripts", "ctl"),
@@ -39,7 +39,7 @@ func TestCtl(t *testing.T) {
 				env.Setenv(name, "")
 			}
 			env.Setenv("TZ", "UTC")
-			// A binary with the race detector waits a second before it ends, unless told.
+			// By default, a binary built with the race detector sleeps for a second before it exits.
 			env.Setenv("GORACE", "atexit_sleep_ms=0")
 			return nil
 		},

@@ -30,8 +30,8 @@ func (w *world) leaves(node string) {
 	w.Observed.Nodes[w.Record.Primary] = view
 }
 
-// change makes the world differ from what it should be. Arguments are in the
-// notation of scripts, parts between colons.
+// change makes the simulated cluster deviate from its spec. The argument uses the scripts' notation, with fields
+// separated by colons.
 func (w *world) change(what string) error {
 	verb, rest, _ := strings.Cut(what, "=")
 	parts := strings.Split(rest, ":")
@@ -49,9 +49,9 @@ func (w *world) change(what string) error {
 		w.leaves(parts[0])
 	}
 	switch verb {
-	case "silent": // its ramd does not answer
+	case "silent": // its ramd does not respond
 		view.Reachable, view.SinceReport = false, 12*time.Second
-	case "gone": // its ramd has not answered for long
+	case "gone": // its ramd has not responded for a long time
 		view.Reachable, view.SinceReport = false, 2*reconcile.RemovalTimeout
 	case "unseen": // its ramd has never reported
 		view = state.NodeView{}
@@ -100,9 +100,8 @@ func (w *world) loseSlot(node string) error {
 	return fmt.Errorf("the primary has no slot for %q", node)
 }
 
-// observe writes what a cluster that has converged to a spec looks like, after
-// the changes. With fresh as the first of them no spec has been accepted; with
-// joined=FILE the nodes of another spec have joined.
+// observe writes the state of a cluster that has converged to a spec, with the changes applied. If the first change is
+// "fresh", no spec has been accepted; with "joined=FILE", the nodes of another spec have joined.
 func observe(out, path string, changes []string) error {
 	c, err := loadSpec(path)
 	if err != nil {

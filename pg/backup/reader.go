@@ -59,8 +59,8 @@ func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object 
 	return reader, nil
 }
 
-// decrypt returns the compressed stream, which is authenticated if the repository has a key. If orNone is set, a
-// missing MAC is accepted.
+// decrypt returns the compressed stream, which is authenticated if the repository has a key. If allowUnauthenticated is
+// set, a missing MAC is accepted.
 func (r *reader) decrypt(ctx context.Context, encrypted, allowUnauthenticated bool) (io.Reader, error) {
 	if !encrypted && r.r.key.recipient != nil && !allowUnauthenticated {
 		return nil, fmt.Errorf("object %s: %w", r.object, errNotEncrypted)

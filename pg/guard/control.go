@@ -51,7 +51,7 @@ func listenControl(path string) (*controlServer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open the guard's control socket: %w", err)
 	}
-	// stopListening removes the path itself, at the right moment.
+	// stopListening removes the path explicitly.
 	listener.SetUnlinkOnClose(false)
 	return &controlServer{
 		listener: listener, path: path,

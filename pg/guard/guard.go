@@ -36,8 +36,8 @@ type guard struct {
 	watchdog *watchdog
 	// hold keeps new clients waiting. It is nil unless the server restarts.
 	hold *hold
-	// crashHold is the hold to start if the server exits unexpectedly. It is nil unless spare holds duplicates of the
-	// postmaster's sockets.
+	// crashHold is the hold to start if the server exits unexpectedly. It is set only while spare contains duplicates
+	// of the postmaster's sockets.
 	crashHold *Hold
 	spare     []int
 	// holdDecided is set by decideHold.

@@ -96,7 +96,7 @@ func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error
 		if !errors.Is(err, errRefused) {
 			return server, err
 		}
-		// The postmaster may have just died. If it has not, report only a second refusal.
+		// The postmaster may have just died. Retry, and report the error only if the connection is refused again.
 		select {
 		case <-time.After(refusedRetryDelay):
 		case <-ctx.Done():

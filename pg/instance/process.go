@@ -206,7 +206,7 @@ func isExited(err error) bool {
 	return errors.As(err, &pgErr) && pgErr.Code == guard.CodeEnded
 }
 
-// awaitExit waits until the guard reports that the server has exited. If the guard was killed, awaitEnd kills the
+// awaitExit waits until the guard reports that the server has exited. If the guard was killed, awaitExit kills the
 // remaining processes.
 func (p *Process) awaitExit(ctx context.Context, client *guard.Client) error {
 	select {

@@ -51,7 +51,7 @@ func Major(t *testing.T) int {
 // Node is an instance in a directory of its own.
 type Node struct {
 	*instance.Instance
-	// Config is what the instance was opened with.
+	// Config is the configuration with which the instance was opened.
 	Config instance.Config
 	// Dir contains all files of the node.
 	Dir string

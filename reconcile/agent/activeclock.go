@@ -9,7 +9,7 @@ import (
 // host is frozen, because silence during that time is no evidence that the other side has failed. The zero value is a
 // clock that has not started.
 type activeClock struct {
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	last   time.Time
 	active time.Duration
 }

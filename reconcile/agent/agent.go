@@ -106,7 +106,7 @@ type Agent struct {
 	firstObservation     chan struct{}
 	firstObservationOnce sync.Once
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// confirmed is set once a live leader has given the assignment. Nothing is done on
 	// the host before (rule S4).
 	confirmed       bool

@@ -18,16 +18,16 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// host is a local PostgreSQL on which every action succeeds, unless a test says otherwise.
+// host is a local PostgreSQL on which every action succeeds by default.
 type host struct {
 	exited chan struct{}
 
 	mu       sync.Mutex
 	state    nodeplan.HostState
 	executed []nodeplan.ActionKind
-	// observeErr is what Observe returns.
+	// observeErr is returned by Observe.
 	observeErr error
-	// observeHangs makes Observe block until its context ends. probeErr is what Probe returns.
+	// observeHangs makes Observe block until its context is done. probeErr is returned by Probe.
 	observeHangs bool
 	probeErr     error
 	// errs are the errors that actions return. Actions in blocking run until their
@@ -35,7 +35,7 @@ type host struct {
 	errs      map[nodeplan.ActionKind]error
 	blocking  map[nodeplan.ActionKind]bool
 	durations map[nodeplan.ActionKind]time.Duration
-	// noLease has all voters but one refuse the lease.
+	// noLease makes all voters but one reject the lease.
 	noLease bool
 	// leaseEnd is when the lease ends; expired is set when that happened during an action.
 	leaseEnd time.Time

@@ -60,7 +60,7 @@ func (c *clock) do(cmd state.Command) {
 	c.rec = next
 }
 
-// look applies what NextJob returns, and returns it as text.
+// look applies the result of NextJob, and returns it as text.
 func (c *clock) look() string {
 	c.t.Helper()
 	begin, end := backups.NextJob(c.rec, c.obs)
@@ -211,9 +211,9 @@ func TestAScheduleIsNotRepeatedWhenTheSpecChangesElsewhere(t *testing.T) {
 	c.want("after the change", c.look(), "backup nightly on b, attempt 1")
 }
 
-// catalogOf reads backups such as "n3 n2+ n1- n1/ x0": the name, then the age in days, then +
-// for one that passed a restore test, - for one that failed it, / for one that passed it and is
-// on an abandoned timeline, ~ for one that is not authentic, * for one that says besides that it passed.
+// catalogOf parses backups such as "n3 n2+ n1- n1/ x0": the name, then the age in days, then + for one that passed a
+// restore test, - for one that failed it, / for one that passed it and is on an abandoned timeline, ~ for one that is
+// not authentic, * for one that is not authentic and claims to have passed.
 func catalogOf(words string, now time.Time) []state.CatalogBackup {
 	var list []state.CatalogBackup
 	for word := range strings.FieldsSeq(words) {
@@ -304,8 +304,8 @@ func TestExpired(t *testing.T) {
 	}
 }
 
-// A year of nightly backups and weekly restore tests, hour by hour. On each day the repository
-// holds what the retention rule says, and always the newest backup that passed a restore test.
+// A year of nightly backups and weekly restore tests, hour by hour. On each day the repository holds the backups that
+// the retention rule requires, and always the newest one that passed a restore test.
 func TestAYearOfSchedules(t *testing.T) {
 	b := reconciletest.NightlyBackup()
 	b.Timezone = "Europe/Stockholm"

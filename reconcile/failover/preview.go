@@ -238,7 +238,7 @@ func (p *previewer) possibleTargets() []string {
 	return names
 }
 
-// promiseBlocker returns the reason why a node could not take part now, or an empty string.
+// promiseBlocker returns the reason why a node could not give its promise in a failover now, or an empty string.
 func (p *previewer) promiseBlocker(view state.NodeView, assigned state.Assignment) string {
 	r := view.Report
 	switch {

@@ -10,8 +10,8 @@ import (
 const ReconnectTimeout = 10 * time.Second
 
 // AwaitsReconnect reports whether a switchover should be delayed because a restart has just interrupted replication to
-// a promotable standby. Not only the target counts, because the other members of the sync set have to take part. The
-// caller waits for at most ReconnectTimeout, and then lets PreviewOf decide.
+// a promotable standby. It checks other standbys as well as the target, because the switchover also needs the rest of
+// the sync set. The caller waits for at most ReconnectTimeout, and then lets PreviewOf decide.
 func AwaitsReconnect(rec *state.Record, obs state.Observed) bool {
 	if rec.Spec == nil || rec.Primary == "" || rec.Pause != nil {
 		return false

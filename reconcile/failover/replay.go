@@ -43,7 +43,7 @@ func (c *chooser) hasAcknowledged(n state.Candidate) bool {
 	return !n.Damaged() || covers(c.promised[0], n)
 }
 
-// setReplay adds to a candidate what its server reports about replay.
+// setReplay adds the replay state of its server to a candidate.
 func setReplay(c *state.Candidate, rec *state.Record, server pg.Server) {
 	if c.DamagedUpTo = rec.Assignments[c.Node].DamagedUpTo(server); c.Damaged() {
 		c.LSN = server.ReplayLSN

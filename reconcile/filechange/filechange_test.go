@@ -48,8 +48,7 @@ func TestAWatchedFileIsProposedWhenItWasEdited(t *testing.T) {
 	}
 }
 
-// Otherwise a host that was slow to tell of an edit, which others had told before, would
-// undo the revert of it.
+// Otherwise a host that reports an edit later than the other hosts would reapply it after it was reverted.
 func TestAnEditThatWasRevertedMeanwhileIsNoEdit(t *testing.T) {
 	one, two := reconciletest.MustSpec(t, "a b"), reconciletest.MustSpec(t, "a b; work_mem=1MB")
 	w := reconciletest.SettledWorld(t, "a b")

@@ -45,12 +45,12 @@ func Retry(rec *state.Record, by string) *state.UpdateSource {
 	return u.command()
 }
 
-// Track returns the update that follows from the passage of time and from the progress of a rollout, or nil. It needs no
-// fetch, so it works while the remote is unreachable. Every member must have had the time to report.
+// Track returns the update for an expired suspension or for the progress of a rollout, or nil if there is none. It
+// needs no fetch, so it works while the remote is unreachable. Call it only after every member has had time to report.
 //
-// A rollout fails when PostgreSQL does not start with the new settings on a node. That node's agent has then returned to
-// the last working settings, and the planner holds back all later restarts. The revision stays, because undoing the rest
-// of it could destroy data. The failure ends with a newer commit, or if the cluster converges after a repair.
+// A rollout fails when PostgreSQL does not start with the new settings on a node. That node's agent has then reverted
+// to the last working settings, and the planner blocks all later restarts. The revision is not rolled back, because
+// undoing its other changes could destroy data. A newer commit clears the failure, as does convergence after a repair.
 func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSource {
 	u := newUpdate(rec)
 	s := &u.Source

@@ -147,7 +147,7 @@ func (u *update) commitEvent(c state.Commit, outcome state.CommitState, severity
 	})
 }
 
-// setHead records the fetched commit. What was decided about the previous head does not apply to a new one.
+// setHead records the fetched commit. Decisions about the previous head do not apply to a new one.
 func (u *update) setHead(c Candidate) {
 	s := &u.Source
 	if c.Commit.ID != s.Head.ID {

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// story is a simulated cluster that follows a branch, with the leader's loop run by hand.
+// story is a simulated cluster that follows a branch. The test drives the leader's loop.
 type story struct {
 	*testing.T
 	w       *sim.World

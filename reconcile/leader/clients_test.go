@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// slowPoolers need a time until no transaction runs any more, and the primary needs one for its checkpoint.
+// slowPoolers take time to drain their transactions, and the primary takes time for its checkpoint.
 type slowPoolers struct {
 	checkpoint    time.Duration
 	need          time.Duration
@@ -46,7 +46,7 @@ func (p *slowPoolers) Hold(ctx context.Context) (open []pooling.OpenTransaction)
 
 func (p *slowPoolers) Resume(context.Context) { p.resumed.Add(1) }
 
-// withPooler gives the spec in force a pooler.
+// withPooler adds a pooler to the current spec.
 func withPooler(s *store) {
 	pooler := spec.NewPooler()
 	setPooler(s, &pooler)
@@ -165,7 +165,8 @@ func TestClientsThatWaitForNothingGoOn(t *testing.T) {
 	})
 }
 
-// removePrimary takes the primary out of the spec, so that the leader wants a switchover, and says what becomes of transactions then.
+// removePrimary removes the primary from the spec, so that the leader plans a switchover, and sets how running
+// transactions are handled.
 func removePrimary(s *store, action spec.HoldTimeoutAction) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,7 +205,7 @@ func TestAChangeThatIsGivenUpForTransactionsIsTriedAgainNowAndThen(t *testing.T)
 	})
 }
 
-// setPooler replaces the pooler in the spec in force.
+// setPooler replaces the pooler in the current spec.
 func setPooler(s *store, pooler *spec.Pooler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

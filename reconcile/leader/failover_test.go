@@ -26,9 +26,9 @@ type peers struct {
 	held          func() bool    // whether clients wait at the pooler of node c; may be nil
 	mu            sync.Mutex
 	lastHeartbeat func() time.Time
-	reachPrimary  bool              // what the nodes answer when they are asked to probe it
+	reachPrimary  bool              // the result of the other nodes' probes
 	asked         []string          // the nodes that were
-	revoked       map[string]uint64 // term before which a voter refuses leases
+	revoked       map[string]uint64 // a voter rejects leases of earlier terms
 	wake          func()
 }
 

@@ -72,7 +72,7 @@ func (group) TransferLeadership(context.Context, string) error { return nil }
 
 func (group) Remove(context.Context, string) error { return nil }
 
-// cluster is a leader with the nodes a and b and a spec in force.
+// cluster is a leader with the nodes a and b and an applied spec.
 type cluster struct {
 	*testing.T
 	store  *store

@@ -33,7 +33,7 @@ type primaryMonitor struct {
 	wake  func() // starts a round of the leader's loop
 	calls sync.WaitGroup
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	probing   bool
 	lastProbe time.Time // when the last probe began
 	// probedNode is the node whose server was probed last. probesFailedAt is when the last of

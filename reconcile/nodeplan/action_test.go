@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// The assignment of these tests has serial 5, system identifier 7, generation 2
-// and the slots ram_b and ram_c. Words describe what is different on a host.
+// The assignment of these tests has serial 5, system identifier 7, generation 2 and the slots ram_b and ram_c. Keywords
+// describe how a host deviates from it.
 func assigned(role state.Role) state.Assignment {
 	a := state.Assignment{
 		Serial: 5, Node: "a", Role: role, Term: 2, SystemID: 7, Generation: 2, Restart: 3, StartPermit: 5,
@@ -48,7 +48,7 @@ func assigned(role state.Role) state.Assignment {
 	return a
 }
 
-// hostWith returns a host on which everything is as assigned, except for what the words say.
+// hostWith returns a host that matches its assignment, except for the deviations that the keywords describe.
 func hostWith(t *testing.T, role state.Role, words string) nodeplan.HostState {
 	t.Helper()
 	primary := role == state.RolePrimary || role == state.RoleRetired || role == "existing" || role == "making-way" || role == "taken-over" || role == "taken-over-restored"
@@ -169,7 +169,7 @@ func actionLine(a nodeplan.Action) string {
 	return line
 }
 
-// actionRule says what the next action is on a host.
+// actionRule is the expected next action on a host.
 type actionRule struct{ name, role, host, act string }
 
 func TestNextAction(t *testing.T) {

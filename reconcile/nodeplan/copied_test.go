@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// What an agent does with a data directory that somebody else has put in its place.
+// The agent's actions on a pre-seeded data directory.
 func TestDataThatSomebodyHasCopied(t *testing.T) {
 	catchingUp := func(a *state.Assignment) { a.CatchingUp = true }
 	for _, rule := range []struct {

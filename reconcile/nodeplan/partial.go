@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Partial returns the state of a host whose observation failed with err, given what was found before the failure.
+// Partial returns the state of a host whose observation failed with err, given the state observed before the failure.
 // Only facts that do not depend on the data directory remain, and the generation from its marker. Data.State is
 // pg.DirUnknown, and Server.State is pg.ServerUnknown unless the probe of the server succeeded.
 func (h HostState) Partial(err error) HostState {

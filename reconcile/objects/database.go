@@ -136,7 +136,7 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 	}
 }
 
-// diffDatabase adds the transaction of one database.
+// diffDatabase adds the statements for one database and its contents.
 func (d *differ) diffDatabase(want spec.Database, have database, inside *contents) {
 	path, name := spec.DatabasePath(want.Name), ident(have.Name)
 	if inside.Error != "" {

@@ -165,8 +165,8 @@ type aclChange struct {
 	verb, privileges, after string
 }
 
-// changes returns what turns the privileges of a role in an ACL into the wanted ones. Wanted privileges always come
-// from the owner, so that they survive a cascading revocation.
+// changes returns the grants and revocations that give a role exactly the wanted privileges in an ACL. Wanted
+// privileges always come from the owner, so that they survive a cascading revocation.
 func (g aclGroup) changes(role string, want privileges) (changes []aclChange) {
 	grantee := ident(role)
 	if role == spec.Public {

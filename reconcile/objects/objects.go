@@ -80,7 +80,8 @@ type contents struct {
 	Tables       []tableName // those that publications may name
 }
 
-// Observe reads what Diff needs for a spec. A database that cannot be read is not an error; Diff reports it.
+// Observe reads the catalogs that Diff needs for a spec. A database that cannot be read is not an error; Diff reports
+// it.
 func Observe(c *spec.Cluster, read Reader) (*Catalog, error) {
 	catalog := &Catalog{Contents: map[string]*contents{}}
 	s := &scope{differ: &differ{Input: Input{Spec: c, Catalog: catalog}}}
@@ -326,7 +327,7 @@ func (d *differ) conflict(path, format string, args ...any) {
 // named is an observed object.
 type named interface{ objectName() string }
 
-// find returns the object with a name or, failing that, with the former name, which may be empty.
+// find returns the object with a name or, failing that, with the previous name, which may be empty.
 func find[T named](objects []T, name, former string) (found T, ok bool) {
 	for _, want := range []string{name, former} {
 		if i := slices.IndexFunc(objects, func(o T) bool { return o.objectName() == want }); i >= 0 {

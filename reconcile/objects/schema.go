@@ -20,7 +20,7 @@ type schema struct {
 
 func (s schema) objectName() string { return s.Name }
 
-// dependents describes what depends on a schema or extension that is declared absent.
+// dependents describes the objects that depend on a schema or extension that is declared absent.
 type dependents struct {
 	Kind, Name string
 	Size       int64

@@ -43,7 +43,7 @@ func TestServerListensAtItsHostAndWhereTheSpecSays(t *testing.T) {
 	}
 }
 
-// An archive of another program goes on, also if it gets the WAL of standbys.
+// Archiving by another tool continues, even if it includes the WAL of standbys.
 func TestAnotherProgramMayArchive(t *testing.T) {
 	host := pgconf.HostValues{ArchiveCommand: "ramd wal push", RestoreCommand: "ramd wal fetch"}
 	files := func(c *spec.Cluster) string {

@@ -59,8 +59,8 @@ func FindDrift(a state.Assignment, host HostValues, have pg.ConfigFiles) (revert
 	return revert, keep
 }
 
-// keepDrift returns files with those manual changes in found that a.DriftPolicy keeps. Applying it again to its result
-// changes nothing. ram.conf is always replaced: an edit there cannot be told from an earlier assignment.
+// keepDrift returns files with those manual changes in found that a.DriftPolicy keeps. It is idempotent. ram.conf is
+// always replaced, because an edit there is indistinguishable from an earlier assignment.
 func keepDrift(a state.Assignment, files, found pg.ConfigFiles) pg.ConfigFiles {
 	major := a.Server.Version
 	if a.DriftPolicy == nil {

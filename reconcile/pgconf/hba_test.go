@@ -48,7 +48,7 @@ func TestStandbysWithHostNamesMayConnectFromAnyAddressOfTheNetwork(t *testing.T)
 	}
 }
 
-// The first line that matches counts, so clients of a server that ram took over find the rules that they know.
+// The first matching line applies, so clients of an adopted server keep their previous rules.
 func TestLinesOfTheSpecCanComeBeforeTheGeneralOnes(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version = 15
@@ -100,7 +100,7 @@ func TestLinesOfTheSpecCanComeBeforeTheGeneralOnes(t *testing.T) {
 	}
 }
 
-// Whoever the spec lets in without a password must not become ramd.
+// A client that the spec admits without a password must not be able to log in as ramd.
 func TestLinesOfTheSpecDoNotApplyToRamsOwnRoles(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version = 15

@@ -67,7 +67,8 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 	}
 }
 
-// From PostgreSQL 17 on, a standby that copies logical slots asks for them in a database. Without one it logs an error again and again.
+// Since PostgreSQL 17, a standby needs a database name to synchronize logical slots. Without one it logs errors
+// repeatedly.
 func TestStandbysOfReleasedServersGoOnCopyingSlots(t *testing.T) {
 	a := state.Assignment{
 		Node: "b", Role: state.RoleStandby, Server: state.Server{Version: 17}, Release: &state.Release{Superuser: "postgres"},
@@ -92,7 +93,7 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 		HBA:      []string{"hostssl replication ram_replication 10.0.0.1/32 scram-sha-256"},
 	}
 	for authorities, want := range map[string][]string{
-		// Nobody renews the certificates that ramd has made.
+		// The certificates that ramd issued are not renewed after a release.
 		"":                {"sslmode=require", "channel_binding=require"},
 		"/etc/ssl/ca.pem": {"sslmode=verify-full", "sslrootcert=/etc/ssl/ca.pem"},
 	} {

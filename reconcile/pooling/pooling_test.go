@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// parseSights reads what servers have said, such as "a primary 100 1, b standby 90, c -": the node, its role, the time of its start,
-// and the timeline of a primary. A minus stands for a server that does not answer.
+// parseSights parses probe results such as "a primary 100 1, b standby 90, c -": the node, its role, its start time,
+// and the timeline of a primary. A minus stands for a server that does not respond.
 func parseSights(t *testing.T, text string) []pooling.Observation {
 	t.Helper()
 	var list []pooling.Observation

@@ -18,7 +18,7 @@ type Progress struct {
 // position is the replay progress of a standby.
 type position struct {
 	lsn pg.LSN
-	// current is when the standby last replayed something, or had nothing to replay. It is zero if neither was seen yet.
+	// current is when the standby last made progress or was caught up. It is zero until either has been observed.
 	current time.Time
 }
 
@@ -47,9 +47,9 @@ func (p *Progress) Add(seen []Observation, now time.Time) {
 	}
 }
 
-// written returns the LSN that standbys should have replayed: the primary's at its previous probe. The standbys were
-// probed later than that, so WAL written between two probes does not count as lag. While there is no primary, a standby
-// may be ahead of the last primary's reported position.
+// written returns the LSN that standbys should have replayed, which is the primary's LSN at its previous probe. The
+// standbys were probed after that, so WAL written between two probes does not count as lag. While there is no primary,
+// a standby may be ahead of the last primary's reported position.
 func (p *Progress) written(seen []Observation, hasPrimary bool) pg.LSN {
 	lsn := p.primary.PreviousLSN
 	for _, s := range seen {

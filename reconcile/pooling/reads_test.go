@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// parsePositions reads what servers have said, such as "a primary 30, b standby 28, c -": the node, its role, and how many MB of WAL it
-// has. A minus stands for a server that does not answer.
+// parsePositions parses probe results such as "a primary 30, b standby 28, c -": the node, its role, and its WAL
+// position in MB. A minus stands for a server that does not respond.
 func parsePositions(t *testing.T, text string) []pooling.Observation {
 	t.Helper()
 	var list []pooling.Observation
@@ -109,7 +109,7 @@ func TestClientsLeaveAStandbyThatReplaysNothing(t *testing.T) {
 	}
 }
 
-// What the primary has written since it was asked before the last time does not count: the standby was asked in between.
+// WAL written since the primary's previous probe does not count as lag, because the standby was probed in between.
 func TestABusyPrimaryDoesNotMakeStandbysLag(t *testing.T) {
 	seen := parsePositions(t, "a primary 30, b standby 30")
 	seen[0].LSN += pg.LSN(pg.GB)

@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// effects is what a reviewer relies on in a plan.
+// effects are the parts of a plan that a reviewer relies on.
 type effects struct {
 	Changes                                  []reconcile.Change
 	Restarts                                 []string

@@ -178,7 +178,7 @@ type Progress struct {
 	// Window sets Run.Window, and Resumed clears it.
 	Window  *WindowWait `json:"window,omitempty"`
 	Resumed bool        `json:"resumed,omitempty"`
-	// Objects is what the primary has done to the declared SQL objects; nil for nothing new.
+	// Objects is the primary's progress in applying the declared SQL objects; nil if unchanged.
 	Objects *ObjectProgress `json:"objects,omitempty"`
 	// RolledOut clears Record.Rollout if it is the current revision.
 	RolledOut uint64 `json:"rolled_out,omitempty"`

@@ -51,15 +51,16 @@ type ObjectConflict struct {
 // DropRestorePoint returns the name of the restore point that precedes the drops of a revision.
 func DropRestorePoint(revision uint64) string { return fmt.Sprintf("before-drop-%d", revision) }
 
-// ObjectProgress records what the primary has done to the declared objects.
+// ObjectProgress records the primary's progress in applying the declared objects.
 type ObjectProgress struct {
-	// Pending replaces Record.PendingObjects if the record is still at Revision.
+	// Pending replaces Record.PendingObjects if the cluster state is still at Revision.
 	Revision uint64          `json:"revision"`
 	Pending  []string        `json:"pending,omitempty"`
 	Reverted []RevertedDrift `json:"reverted,omitempty"`
 }
 
-// NewObjectProgress returns what a report of the primary, which may be nil, adds to the record, or nil for nothing.
+// NewObjectProgress returns the update that follows from the primary's report, or nil if there is none. The report may
+// be nil.
 func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
 	if report == nil || report.Revision != r.Revision {
 		return nil

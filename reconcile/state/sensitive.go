@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// SensitiveValues are the sensitive values of all stored revisions. A mark follows its value: a value that one revision
-// marks is also hidden in earlier revisions and in assignments. SensitiveValues is immutable.
+// SensitiveValues are the sensitive values of all stored revisions. A value that one revision marks as sensitive is
+// also hidden in earlier revisions and in assignments. SensitiveValues is immutable.
 type SensitiveValues struct {
 	current *spec.Cluster
 	// values has the name and text of each sensitive value, and whether a revision has marked it.
@@ -70,8 +70,9 @@ func (s *SensitiveValues) Mark(c *spec.Cluster) *spec.Cluster {
 // minSourceMatch is the length in bytes of the shortest value that Source looks for. Shorter ones occur by chance.
 const minSourceMatch = 4
 
-// Source returns the text from which c was read, or an empty string if a sensitive value may be written in it. Readers
-// then show c itself. Masking the value in place would reveal it wherever it is equal to an unrelated word.
+// Source returns the source text of c, or an empty string if the text may contain a sensitive value; callers then
+// display c instead. The value is not masked in place, because masking an unrelated word that equals it would reveal
+// it.
 func (s *SensitiveValues) Source(c *spec.Cluster, source string) string {
 	if s.Mark(c) != c {
 		return "" // the text is from before the mark, and may have any part of the value, such as a variable's default

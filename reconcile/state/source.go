@@ -65,7 +65,8 @@ func (in Inputs) masked() Inputs {
 // Source is the replicated state of the spec's Git source. Package gitsync decides how it changes. All fields but Version
 // are zero while the spec has no source block.
 type Source struct {
-	// Version grows with each change, also of the spec, so that a decision from an older state is rejected.
+	// Version increases with each change of the source or the spec, so that a decision based on an older state is
+	// rejected.
 	Version uint64 `json:"version,omitempty"`
 
 	// Applied is the last commit that was accepted, Digest the digest of its spec, and Signers the content of its

@@ -2,7 +2,7 @@ package hclspec
 
 import "github.com/ramhq/ram/spec"
 
-// BlockGrammar is what one kind of block may contain, in the order in which it is read.
+// BlockGrammar lists the permitted contents of one kind of block, in the order in which they are read.
 type BlockGrammar struct {
 	Path                         string // such as "node.ports"; empty for the cluster block
 	Attributes, Blocks, Required []string

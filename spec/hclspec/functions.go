@@ -64,8 +64,8 @@ var pureFunctions = sync.OnceValue(func() map[string]function.Function {
 	return all
 })
 
-// quantifier returns a function of a list of booleans. Its result is decisive if an element has that value, and the
-// opposite otherwise. Null counts as false.
+// quantifier returns a function over a list of booleans that behaves like anytrue if decisive is true, and like alltrue
+// otherwise. Null counts as false.
 func quantifier(decisive bool) function.Function {
 	return function.New(&function.Spec{
 		Params: []function.Parameter{{Name: "list", Type: cty.List(cty.Bool)}},

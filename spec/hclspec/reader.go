@@ -24,7 +24,7 @@ type reader struct {
 	// written are the paths of the blocks directly inside the cluster.
 	written []string
 
-	// scope is that of the spec or, while a module is being called, that of the module.
+	// scope is the module's scope during a module call, and the spec's scope otherwise.
 	scope *scope
 	// scopes has the scope of each attribute in the cluster blocks of modules.
 	scopes map[hclsyntax.Expression]*scope
@@ -35,7 +35,8 @@ type reader struct {
 	// parts are the contents of the cluster blocks of modules.
 	parts       []*hclsyntax.Body
 	moduleCalls int
-	// incomplete is set if a module could not be read. The cluster is then not read, because it lacks unknown parts.
+	// incomplete is set if a module could not be read. The cluster block is then skipped, because parts of it may be
+	// missing.
 	incomplete bool
 }
 

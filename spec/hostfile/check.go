@@ -28,7 +28,7 @@ func (h Host) CheckBinDir(dir string, user uint32, inUse bool) error {
 	}
 	why := ReplaceableReason(filepath.Join(dir, "postgres"), user)
 	if why == "" {
-		return nil // also if there is no binary, which program.Find reports
+		return nil // including when there is no binary, which program.Find reports
 	}
 	return h.requireListed(dir, "bin_dirs", "is not an allowed location for binaries, because "+why, func(a additions) []string { return a.BinDirs })
 }
@@ -72,7 +72,7 @@ func writableBy(name string, user uint32) string {
 }
 
 // CheckDataDir returns an error if root may not create dir as a data directory owned by PostgreSQL's user. The path
-// must not contain symbolic links. InUse means that this user already has a directory there, which is allowed.
+// must not contain symbolic links. If inUse is set, this user already has a directory there, which is allowed.
 func (h Host) CheckDataDir(dir string, inUse bool) error {
 	if h.Unrestricted || inUse || isBelow(dir, append([]string{h.StateDir}, defaultDataDirs...)) {
 		return nil

@@ -13,8 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Each method of Client is called with examples. What it sends must fit a route, and so must the
-// type that it returns.
+// Each method of Client is called with examples. Its request and its result type must match a route.
 func TestClientFitsTheRoutes(t *testing.T) {
 	used := make(map[string]bool)
 	client := reflect.TypeFor[*Client]()

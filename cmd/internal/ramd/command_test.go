@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// run runs ramd with some arguments, and returns its exit code and what it printed.
+// run runs ramd with the given arguments, and returns its exit code and output.
 func run(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	dir := t.TempDir()

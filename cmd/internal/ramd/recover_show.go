@@ -112,7 +112,7 @@ func latestEvent(rec *state.Record) string {
 	return fmt.Sprintf("%s: %s", e.At.Format(time.RFC3339), e.Message)
 }
 
-// losses lists what the new group may lack.
+// losses lists the state that the new Raft group may lack.
 func (r *recovery) losses() []string {
 	list := []string{"All changes that the lost nodes made after the end of this log: applied specs, pauses, members,\n" +
 		"and which node is the primary."}

@@ -54,8 +54,8 @@ func reexec(program string, environ []string, ofSystemd bool) error {
 	return fmt.Errorf("start %s again: %w", program, syscall.Exec(program, os.Args, environ))
 }
 
-// reapInherited reaps the children that this process had before startAgain, in particular the guard. They would
-// otherwise remain zombies after they exit.
+// reapInherited reaps the children that this process had before reexec, in particular the guard. They would otherwise
+// remain zombies after they exit.
 func reapInherited() {
 	files, _ := filepath.Glob("/proc/self/task/*/children")
 	for _, file := range files {

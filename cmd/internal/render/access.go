@@ -94,7 +94,7 @@ func hostOf(addr string) string {
 	return addr
 }
 
-// NotifyTestResult writes the results of test notifications.
+// NotifyTested writes the results of test notifications.
 func NotifyTested(w io.Writer, tested []api.NotifyTestResult, style Style) error {
 	type test = api.NotifyTestResult
 	t := table[test]{style: style, columns: []column[test]{

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// terminal is one of 10 columns and 4 rows, which understands what Screen writes.
+// terminal emulates a terminal of 10 columns and 4 rows, enough to interpret the output of Screen.
 type terminal struct {
 	rows        [4][10]rune
 	row, column int // column is 10 after the last character of a row, until something else follows
@@ -78,7 +78,7 @@ func TestAScreenShowsNothingButTheText(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			var screen terminal
-			screen.write("\x1b[H" + strings.Repeat("x", 40)) // what was there before
+			screen.write("\x1b[H" + strings.Repeat("x", 40)) // the previous content
 			screen.write(strings.ReplaceAll(Screen(c.text, 10, 4), "…", "~"))
 			if diff := cmp.Diff(c.want, screen.shows()); diff != "" {
 				t.Error(diff)

@@ -86,7 +86,7 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		if err != nil {
 			return pg.DataDirectory{}, err
 		}
-		if is { // the marker may be a copy of the primary's
+		if is { // pg_rewind may have overwritten the marker with the primary's
 			found.Rewinding, found.Generation, found.RewoundForTerm, found.SystemID = true, note.Before, 0, note.SystemID
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// RewindOptions are the options of Rewind and UseCopy.
+// RewindOptions are the options of Rewind and UsePreseeded.
 type RewindOptions struct {
 	// Source has the host and port of the primary, and any other libpq option except the password. The role and
 	// database are chosen automatically; see session.LoginCache.

@@ -20,10 +20,10 @@ import (
 // ErrPreseededUnusable is returned for a pre-seeded data directory that cannot become a standby of the primary.
 var ErrPreseededUnusable = errors.New("the pre-seeded data directory cannot be used")
 
-// UsePreseeded turns a pre-seeded data directory, one that was not created by ramd, into this node's standby. PostgreSQL
-// itself checks whether a base backup or a copy of a standby can follow the primary. It would not detect that a copy of
-// a primary, such as a disk snapshot, has been started and has writes of its own, so UseCopy compares its WAL with the
-// primary's.
+// UsePreseeded turns a pre-seeded data directory, one that was not created by ramd, into this node's standby.
+// PostgreSQL itself checks whether a base backup or a copy of a standby can follow the primary. It would not detect
+// that a copy of a primary, such as a disk snapshot, has been started and has writes of its own, so UsePreseeded
+// compares its WAL with the primary's.
 //
 // It returns ErrPreseededUnusable if a retry would fail too. The directory is unchanged in that case.
 func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {

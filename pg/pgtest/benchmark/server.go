@@ -57,8 +57,8 @@ func MustRun(b *testing.B, cmd *exec.Cmd) {
 	}
 }
 
-// Address is the address on which a Server listens for backups. Like a node it uses TCP, because a
-// backup over a Unix socket with its small buffer needs a fifth more time.
+// Address is the address on which a Server listens for backups. It uses TCP, as nodes do, because the small buffer of a
+// Unix socket makes a backup take 20% longer.
 const Address = "127.0.0.61"
 
 // Server is a PostgreSQL server with the tables of pgbench. It listens on a Unix socket in Dir and on
@@ -131,8 +131,8 @@ func (s *Server) SystemID(b *testing.B) string {
 	return strings.TrimSpace(id)
 }
 
-// hasWalsender reports whether the server has a walsender, or a process that has ended but whose CPU
-// time is not yet counted. Such a process has no title.
+// hasWalsender reports whether the server has a walsender, or a process that has exited but whose CPU time is not yet
+// counted. Such a process has no title.
 func (s *Server) hasWalsender() bool {
 	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", s.pid))
 	return slices.ContainsFunc(strings.Fields(string(children)), func(pid string) bool {
@@ -141,8 +141,7 @@ func (s *Server) hasWalsender() bool {
 	})
 }
 
-// CPU returns the CPU time that the server and its ended children have used. It waits until all
-// walsenders have ended.
+// CPU returns the CPU time used by the server and its exited children. It waits until all walsenders have exited.
 func (s *Server) CPU(b *testing.B) time.Duration {
 	b.Helper()
 	for s.hasWalsender() {

@@ -73,7 +73,8 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 	return p
 }
 
-// unknownRelease returns a refusal if the release that a node would run after a restart is unknown.
+// unknownRelease returns a reason to reject the upgrade if the release that a node would run after a restart is
+// unknown.
 func unknownRelease(node string, view state.NodeView) string {
 	switch programs := view.Report.Server.Programs; {
 	case !view.Reachable: // its server may run an old release, which could not follow a newer primary

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// restoring returns the record of a cluster before and after a restore has begun on a node.
+// restoring returns the cluster state before and after a restore has begun on a node.
 func restoring(t *testing.T, node string) (before, after *state.Record, obs state.Observed) {
 	t.Helper()
 	w := reconciletest.SettledWorld(t, "a b c")

@@ -44,8 +44,8 @@ func Schedule(rec *state.Record, to string, at time.Time, by string) state.State
 	return state.StateChange{Operation: u}
 }
 
-// planScheduled begins the switchover when it is due, or drops it for good: the operator who would supervise a later
-// attempt is absent. It reads the leader's wall clock, on which no safety rule depends.
+// planScheduled begins the switchover when it is due, or drops it permanently, because no operator would be present to
+// supervise a later attempt. It reads the leader's wall clock, on which no safety rule depends.
 func planScheduled(in operation.Input, p params) (r operation.Result) {
 	rec, s := in.Record, Scheduled(in.Record)
 	late, postponed := in.Observed.Now.Sub(p.At), in.Observed.Postponed
@@ -116,8 +116,8 @@ func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
 	return nil
 }
 
-// PreviewScheduled is failover.PreviewOf for a switchover at a later time. What would prevent it now may be
-// resolved by then, and is only a warning.
+// PreviewScheduled is failover.PreviewOf for a switchover at a later time. Current blockers may be resolved by then, so
+// they are only warnings.
 func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now time.Time) failover.Preview {
 	p := failover.PreviewOf(rec, obs, state.KindSwitchover, to, failover.Consent{})
 	p.At = at

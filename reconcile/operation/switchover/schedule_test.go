@@ -26,7 +26,7 @@ func schedule(t *testing.T, rec *state.Record, to string, at time.Time) *state.R
 	return reconciletest.Apply(t, rec, state.Command{At: nine, By: "ann", Operate: new(switchover.Schedule(rec, to, at, "ann"))})
 }
 
-// scheduled returns the record of "a b c" with a switchover at ten.
+// scheduled returns the cluster state of "a b c" with a switchover at 10:00.
 func scheduled(t *testing.T, to string) (*state.Record, state.Observed) {
 	t.Helper()
 	w := reconciletest.SettledWorld(t, "a b c")
@@ -35,7 +35,7 @@ func scheduled(t *testing.T, to string) (*state.Record, state.Observed) {
 	return schedule(t, w.Record, to, ten), obs
 }
 
-// decide plans at a given time. It returns the command that begins a switchover, if any, and the record with the
+// decide plans at a given time. It returns the command that begins a switchover, if any, and the cluster state with the
 // progress of the plan.
 func decide(t *testing.T, rec *state.Record, obs state.Observed, now time.Time) (begin *state.Command, next *state.Record) {
 	t.Helper()

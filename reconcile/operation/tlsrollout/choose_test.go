@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// tlsNodes reads nodes such as "2 3 new 1-late": the phases of their assignments, and what is the matter with them.
+// tlsNodes parses nodes such as "2 3 new 1-late": the phases of their assignments, and their conditions.
 func tlsNodes(t *testing.T, text string) (nodes []node) {
 	t.Helper()
 	for i, word := range strings.Fields(text) {

@@ -18,7 +18,7 @@ const tokenSeparator = "."
 // JoinToken returns the token made of a secret and a CA's ID.
 func JoinToken(secret, authority string) string { return secret + tokenSeparator + authority }
 
-// SplitToken returns the parts of a token. The authority is empty for tokens of earlier versions.
+// SplitToken returns the parts of a token. The CA ID is empty for tokens of earlier versions.
 func SplitToken(token string) (secret, authority string) {
 	secret, authority, _ = strings.Cut(token, tokenSeparator)
 	return secret, authority

@@ -261,7 +261,7 @@ func TestClaimNeedsConfirmation(t *testing.T) {
 		found  api.TakeoverResponse
 		args   []string
 		code   int
-		asked  bool // the cluster was asked to do it
+		asked  bool // whether the takeover was requested
 		output string
 	}{
 		{"it is this cluster's", api.TakeoverResponse{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},

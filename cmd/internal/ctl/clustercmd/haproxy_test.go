@@ -156,7 +156,7 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 		session, _ = net.Dial("tcp", transport.Address("127.0.0.1", port))
 	}
 	slow <- struct{}{}
-	slow <- struct{}{} // HAProxy has got the first answer, or has given up waiting for it
+	slow <- struct{}{} // HAProxy has received the first response, or has timed out
 	if !echoes(session, deadline) {
 		t.Error("the session ended because ramd took a second to answer a health check")
 	}

@@ -100,7 +100,7 @@ func TestStatusWaitsForAnElection(t *testing.T) {
 func TestStatusWatchLeavesANodeThatIsCutOff(t *testing.T) {
 	for _, rule := range []struct {
 		name          string
-		majority      bool // which the second node knows of
+		majority      bool // whether the second node reports a majority
 		alone, shared int  // how many statuses are shown of nodes without and with a majority
 	}{
 		{"for one that knows of a majority", true, 0, 3},

@@ -23,7 +23,7 @@ func Spec() *spec.Cluster {
 	return c
 }
 
-// Run7 is a run of one step on node b, in a state.
+// Run7 returns run 7, which has one step on node b, with the given states of the run and the step.
 func Run7(current state.RunState, step state.StepState) api.RunResponse {
 	return api.RunResponse{
 		Run: state.Run{ID: 7, Trigger: state.TriggerApply, Revision: 4, State: current, Steps: []state.RunStep{

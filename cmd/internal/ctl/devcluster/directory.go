@@ -171,8 +171,7 @@ func (p *clusterDir) claim() (release func(), err error) {
 	return func() { dir.Close() }, nil
 }
 
-// nodeDirs returns the names of the directories of all ramds that were ever started, also of
-// removed nodes.
+// nodeDirs returns the directory names of all ramds that were ever started, including those of removed nodes.
 func (p *clusterDir) nodeDirs() ([]string, error) {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil {
@@ -251,8 +250,8 @@ func (d *dev) find(args []string) (*clusterDir, error) {
 	return nil, fmt.Errorf("%w was started: start one with ramctrl dev up SPEC, or name its directory with --dir", errNone)
 }
 
-// all returns the dev clusters in the default directory: those that were started from the named
-// spec or have that name, or all of them.
+// all returns the dev clusters in the default directory. If args names a spec or a cluster, it returns only those that
+// match.
 func (d *dev) all(args []string) ([]*clusterDir, error) {
 	base, err := d.base()
 	if err != nil {

@@ -52,7 +52,7 @@ func TestMoment(t *testing.T) {
 	}
 }
 
-// planning for three at midnight, which is when virtual time begins.
+// scheduling returns a cluster that expects a switchover to be scheduled for 03:00. Virtual time begins at midnight.
 func scheduling(t *testing.T) *ctltest.Cluster {
 	f := newCluster(t)
 	at := time.Date(2000, 1, 1, 3, 0, 0, 0, time.UTC)

@@ -115,7 +115,7 @@ type BlockerTimer struct {
 	what  string
 }
 
-// Lasts records the blocker what, and reports whether it has persisted for atLeast.
+// Lasts records the current blocker, and reports whether it has persisted for atLeast.
 func (o *BlockerTimer) Lasts(now time.Time, what string, atLeast time.Duration) bool {
 	if o.what != what {
 		o.since, o.what = now, what

@@ -214,10 +214,10 @@ func TestApplyReportsOtherConflicts(t *testing.T) {
 // A saved plan is rejected if it differs from the cluster's plan for its spec.
 func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 	for name, test := range map[string]struct {
-		now     reconcile.Plan // what the cluster plans when the file is applied
+		now     reconcile.Plan // the plan that the cluster returns when the file is applied
 		refusal error          // of the apply
 		applies int
-		want    string // what the command says; empty if it succeeds
+		want    string // the command's error message; empty if it succeeds
 	}{
 		"nothing has changed":                    {now: onePlan("x"), applies: 1},
 		"the cluster has changed":                {now: onePlan("later"), want: "the saved plan is stale"},

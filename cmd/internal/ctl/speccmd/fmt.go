@@ -67,7 +67,7 @@ func (a app) format(f fmtFlags, args []string) error {
 	return nil
 }
 
-// formatted shows what changes in one file, and writes it unless --check or --diff is given.
+// formatted shows the changes to one file, and writes it unless --check or --diff is given.
 func (a app) formatted(f fmtFlags, file specfile.Formatted) error {
 	readOnly := f.check || f.diff
 	if file.Path == specfile.Stdin && !readOnly {

@@ -57,7 +57,7 @@ func TestReleasedPrimaryIsTheCurrentOne(t *testing.T) {
 	}
 	for _, test := range []struct{ nodes, want, refused string }{
 		{"a:primary b:standby", "a", ""},
-		{"a:standby b:primary", "b", ""}, // promoted by hand
+		{"a:standby b:primary", "b", ""}, // promoted manually
 		{"a:lost b:primary", "b", ""},
 		{"a:primary b:empty", "a", ""},
 		{"a:lost b:standby", "", "promote a standby"},

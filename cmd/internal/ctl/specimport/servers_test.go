@@ -163,7 +163,7 @@ host all all 10.9.9.9/32 ldap ldapserver=x ldapbasedn=dc=x ldapbindpasswd=`+secr
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	b.write("a/pg_hba.conf", string(hba)+"local all eve  rejct\n") // the server goes on with the lines from before
+	b.write("a/pg_hba.conf", string(hba)+"local all eve  rejct\n") // the server keeps its previous rules
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		f, err := find(b.t.Context(), b.conninfo(atPrimary))
 		if err == nil && len(f.servers[0].receivers) == 1 {

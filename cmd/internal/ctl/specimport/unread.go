@@ -25,7 +25,7 @@ func (e authError) Error() string {
 		`"host=/var/run/postgresql port=%d user=postgres" (for two servers on one host: "host=/var/run/postgresql,/var/run/postgresql port=5432,5433 user=postgres")`, e.message, e.at.port)
 }
 
-// isAt reports whether an address of this host is that of a server that was read through its Unix socket.
+// isAt reports whether s was read through its Unix socket and also listens at the given local address.
 func (s *server) isAt(at address) bool {
 	if !strings.HasPrefix(s.host, "/") || s.text("port") != strconv.Itoa(at.port) {
 		return false
@@ -73,7 +73,7 @@ func (f *found) addStandbys() {
 	}
 }
 
-// twin describes an unread standby by copying this server.
+// twin returns a copy of s with another address, as a stand-in for a standby that could not be read.
 func (s *server) twin(host string, port int) *server {
 	other := *s
 	other.host, other.port, other.standby, other.likeOther = host, port, true, s.host

@@ -45,8 +45,8 @@ type Server struct {
 	Log      zerolog.Logger
 }
 
-// Execute carries out an action. The function ordinary executes the action as on any other server, which suffices for
-// most actions.
+// Execute carries out an action. For most actions it only calls ordinary, which executes the action as on a server that
+// is not being adopted.
 func (s Server) Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, ordinary func() error) error {
 	switch action.Kind {
 	case nodeplan.ActAdopt:
@@ -100,7 +100,7 @@ type Original struct {
 	ManagerEnded bool             `json:"manager_ended,omitempty"`
 }
 
-// OriginalFile is the name of the state file that holds Former.
+// OriginalFile is the name of the state file that holds an [Original].
 const OriginalFile = "former-server.json"
 
 // ReadOriginal reads OriginalFile. known is false if ram has never tried to adopt the server. It returns an error if the
@@ -126,8 +126,8 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 	return nil
 }
 
-// failureFor returns the reason why the server did not start, unless a new attempt supersedes it. That requires a
-// completed rollback and an assignment of a later run, which arrives shortly after the run begins.
+// failureFor returns the reason why the server did not start, and whether the rollback is complete. It returns zero
+// values once the rollback is complete and the assignment belongs to a later run, which retries the adoption.
 func (f Original) failureFor(wanted state.Adoption) (reason string, givenBack bool) {
 	if f.GivenBack && wanted.Run > f.Run {
 		return "", false

@@ -32,7 +32,7 @@ const needsVersion = 1
 type appliedSerials struct {
 	environment
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// appliedSerial is the assignment for which the replication role and the slots are in place.
 	// appliedSerialRead is set once the file of an earlier ramd has been read.
 	appliedSerial     uint64

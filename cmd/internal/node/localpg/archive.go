@@ -39,7 +39,7 @@ type Archive struct {
 	latest     *latest
 	lease      *Lease
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// walService is nil until Serve has started one.
 	walService *walService
 	// lastStreaming is when the server was last observed to be streaming, or not to be a running standby.

@@ -24,7 +24,7 @@ import (
 type certificateFile struct {
 	// current is the certificate. At the last check it was valid for purpose.
 	current transport.ServerCertificate
-	// names are the names in current if a CA of the cluster has signed it. Otherwise they cannot be trusted.
+	// names are the names in current. They are trusted, and therefore set, only if a CA of the cluster signed it.
 	names     []string
 	purpose   string
 	checkedAt time.Time
@@ -40,7 +40,8 @@ type certificateFile struct {
 type certificate struct {
 	// version is the version of the secrets whose CA signed the certificate.
 	version uint64
-	// verifiedFor is the postmaster and certificate that this ramd verified. proved and problem are as in state.Report.
+	// verifiedFor identifies the postmaster and certificate that this ramd checked. verified and problem are the
+	// result.
 	verifiedFor   presentedCertificate
 	verified      bool
 	problem       string
@@ -73,7 +74,7 @@ type certificateKeeper struct {
 	latest          *latest
 	certificateFile certificateFile // used only by the agent's goroutine
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	certificate certificate
 }
 

@@ -26,7 +26,7 @@ const (
 type clientHolder struct {
 	environment
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// senderAddrs has, by application name, the address from which each replication client connected last.
 	senderAddrs map[string]netip.Addr
 	crashHold   crashHold // as last sent to the guard

@@ -47,7 +47,7 @@ type diagnostics struct {
 type diagnoser struct {
 	log zerolog.Logger
 
-	mu          sync.Mutex // guards what follows
+	mu          sync.Mutex // guards the fields below
 	diagnostics diagnostics
 	// writeError is pg.Diagnostics.WriteError, from the latest write probe.
 	writeError string

@@ -30,7 +30,7 @@ type Disks struct {
 	environment
 	server *Server
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	disks []state.FileSystem
 }
 

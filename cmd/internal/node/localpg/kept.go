@@ -23,7 +23,7 @@ const (
 
 // keptFiles caches the unused files that this host retains, and their sizes.
 type keptFiles struct {
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	files     []pg.KeptFiles
 	scannedAt time.Time
 	// measured is the time of the last attempt to measure each path.

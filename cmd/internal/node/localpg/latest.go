@@ -10,7 +10,7 @@ import (
 // latest publishes the agent's most recent assignment and observation to the other goroutines. Only the agent's
 // goroutine calls the setters.
 type latest struct {
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// assignment is the one that the agent acted on last. lastObserved is the observation from which its next action
 	// was decided.
 	assignment   state.Assignment

@@ -43,7 +43,7 @@ type Lease struct {
 	log           zerolog.Logger
 	leaseDuration time.Duration // as in the spec that ramd was started with
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// confirmedLease is the newest lease that the voters granted. A server that starts as the
 	// primary begins with it.
 	confirmedLease lease

@@ -59,7 +59,7 @@ func neededRoles(inst *instance.Instance, secrets state.Secrets) []session.Role 
 type needsChecker struct {
 	log zerolog.Logger
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	needs needs
 }
 

@@ -51,7 +51,7 @@ type Objects struct {
 	comparisons session.VerifierCache
 	decrypted   sync.Map // passwords by their ciphertext
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// leaderRevision is the revision in the leader's latest response.
 	leaderRevision uint64
 	report         *state.ObjectReport
@@ -87,7 +87,7 @@ func (t objectTask) continues(other objectTask) bool {
 	return t.revision == other.revision && t.paused == other.paused && t.pid == other.pid
 }
 
-// task returns the current task and the record that it is for.
+// task returns the current task and the cluster state that it is for.
 func (o *Objects) task() (objectTask, *state.Record) {
 	rec := o.repositories.Record()
 	a, observed, opened := o.latest.currentAssignment(), o.latest.observation(), o.server.opened() != nil

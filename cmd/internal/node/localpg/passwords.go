@@ -35,7 +35,7 @@ type passwords struct {
 type passwordKeeper struct {
 	environment
 
-	mu        sync.Mutex // guards what follows
+	mu        sync.Mutex // guards the fields below
 	passwords passwords
 }
 

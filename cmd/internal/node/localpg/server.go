@@ -29,8 +29,8 @@ type Server struct {
 	lease            *Lease
 	exited           chan struct{} // holds one signal at most; never closed
 
-	// mu guards what follows. It is held while an instance is opened, so no other goroutine uses the instance before
-	// its lease is restored. It is the only lock of a Manager under which others are taken.
+	// mu guards the fields below. It is held while an instance is opened, so no other goroutine uses the instance
+	// before its lease is restored. It is the only lock in a Manager that is held while other locks are acquired.
 	mu sync.Mutex
 	// inst is nil until the first call of instance. It was opened for instServer.
 	inst       *instance.Instance
@@ -233,8 +233,8 @@ func (s *Server) installExtension(inst *instance.Instance) {
 	}
 }
 
-// outsideRole returns the role with which ramd logs in to a server that it adopts or releases. If there is no such
-// server it is empty, and ramd does not connect to servers that it did not start.
+// outsideRole returns the role with which ramd logs in to a server that it adopts or releases. Otherwise it returns an
+// empty string, and ramd connects only to servers that it started.
 func (s *Server) outsideRole() string {
 	if given := s.repositories.Record().Assignments[s.node].Release; given != nil {
 		return given.Superuser

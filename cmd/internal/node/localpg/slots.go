@@ -58,7 +58,7 @@ func dropSlot(ctx context.Context, inst *instance.Instance, name string) error {
 type PrimaryWAL struct {
 	log zerolog.Logger
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// primarySlots holds the position from which each slot on the primary retains WAL. primaryLSN is the last known end
 	// of the primary's WAL, and primaryLSNAt is when this node received it.
 	primarySlots    map[string]pg.LSN

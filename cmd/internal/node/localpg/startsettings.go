@@ -38,7 +38,7 @@ type startSettings struct {
 type startSettingsStore struct {
 	environment
 
-	mu sync.Mutex // guards what follows
+	mu sync.Mutex // guards the fields below
 	// lastStartSettings is the content of the file, once startSettingsRead is set.
 	lastStartSettings startSettings
 	startSettingsRead bool

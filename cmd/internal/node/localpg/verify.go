@@ -132,7 +132,7 @@ type backupCheck struct {
 type Backups struct {
 	environment
 
-	mu              sync.Mutex // guards what follows
+	mu              sync.Mutex // guards the fields below
 	unusableBackups map[string]state.UnusableBackup
 }
 

@@ -34,7 +34,7 @@ func (h *host) change(line string, change func(*spec.Pooler)) {
 		text, err := os.ReadFile(pooling.Config{Dir: h.node.writes.dir}.File())
 		return err == nil && strings.Contains(string(text), line+"\n")
 	})
-	if _, err := (pgbouncer.Client{Dir: h.node.writes.dir}).Status(h.Context()); err != nil { // it is answered when PgBouncer has read the file
+	if _, err := (pgbouncer.Client{Dir: h.node.writes.dir}).Status(h.Context()); err != nil { // returns once PgBouncer has read the file
 		h.Fatal(err)
 	}
 }
@@ -207,7 +207,7 @@ func TestClientsWaitWhilePostgreSQLIsDown(t *testing.T) {
 	h.wantCompleted(h.query(first))
 	h.server.MustStop(t)
 	queries := []<-chan error{h.query(first)}
-	time.Sleep(100 * time.Millisecond) // PgBouncer would be refused by now, and turn the next client away
+	time.Sleep(100 * time.Millisecond) // by now PgBouncer's connection would be refused, and it would reject the next client
 	queries = append(queries, h.query(second))
 	h.waits(queries[1])
 	h.server.MustStart(t)

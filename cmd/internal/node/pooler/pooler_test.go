@@ -362,7 +362,7 @@ func TestAPoolersRoleThatOwnsSomethingStays(t *testing.T) {
 	h.server.SQL(t, "ALTER TABLE public.kept OWNER TO ram_pooler")
 	h.removePooler()
 	pgtest.WaitFor(t, "a warning with PostgreSQL's reason", func() bool { return len(h.log.about("owner of table")) == 1 })
-	time.Sleep(3 * interval) // in which the node looks at its pooler again
+	time.Sleep(3 * interval) // lets the node check its pooler again
 	if log, err := os.ReadFile(h.server.LogFile()); err != nil || strings.Count(string(log), "cannot be dropped") != 1 {
 		t.Errorf("PostgreSQL's log, %v:\n%s", err, log)
 	}

@@ -32,7 +32,7 @@ type service struct {
 	dir, logFile string
 	logged       string // the latest problem in the log; only Node.keep uses it
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	report *state.PoolerReport
 }
 

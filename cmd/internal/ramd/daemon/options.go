@@ -24,8 +24,8 @@ type Options struct {
 	SpecPath string
 	// Git is the source of the spec instead of SpecPath, if its URL is set. VarFiles are then paths in the repository.
 	Git spec.Source
-	// SpecRoot is the directory inside which the spec may read modules and files; empty for the spec's own. Unlike
-	// ramctrl, ramd does not assume the enclosing Git work tree, which can be all of /etc.
+	// SpecRoot is the directory inside which the spec may read modules and files; empty means the directory of the
+	// spec. Unlike ramctrl, ramd does not default to the enclosing Git work tree, which can be all of /etc.
 	SpecRoot string
 	Node     string
 	// NodeID, Address and Port select the node by its number, host and API port. A zero value matches any node.
@@ -95,7 +95,8 @@ func (o Options) Read(ctx context.Context) (Start, error) {
 	return o.find(Start{Spec: loaded.Spec, loaded: loaded})
 }
 
-// startAlone builds a single-node spec for evaluation from the flags, which must give an address and no other node.
+// startAlone builds a single-node spec from the flags, for trying out ram. The flags must include an address and select
+// no node other than node 1.
 func (o Options) startAlone() (Start, error) {
 	switch {
 	case o.Address == "" || o.Node != "" || o.Watch:

@@ -178,11 +178,11 @@ func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Sour
 }
 
 // verify checks the signature of each first-parent commit after the candidate's base against the signers file of the
-// commit before it, and sets the candidate's signer. Signers is the file of the base, if the record has it.
+// commit before it, and sets the candidate's signer. Signers is the file of the base, if the cluster state has it.
 //
 // Only the files of the base and its descendants count, so a merge or a force-push cannot bring an older one back.
 // Without a base the head is checked against its own file. After a force-push only the head is checked, because a new
-// leader cannot tell where the histories diverge; the commit needs approval in any case.
+// leader cannot determine where the histories diverge; the commit needs approval in any case.
 func verify(ctx context.Context, mirror *gitrepo.Mirror, file, signers string, c *gitsync.Candidate) (err error) {
 	if file == "" {
 		return nil

@@ -27,7 +27,7 @@ func (s Sender) setStatuses(ctx context.Context, n spec.Notify, m notify.Message
 		case err == nil:
 		case ok && strings.Contains(response, "Cannot transition status"): // GitLab has this status already
 		case ok && i < len(m.Statuses)-1 && (rejected.code == http.StatusNotFound || rejected.code == http.StatusUnprocessableEntity):
-			// The commit was force-pushed away. If the URL is wrong instead, the last one fails too.
+			// A force-push removed the commit. A wrong URL causes the same error, but is detected at the last status.
 		default:
 			return response, err
 		}

@@ -34,7 +34,7 @@ type two struct {
 	withoutKey bool
 	applied    *api.ApplyRequest // receives what is applied
 	stale      *bool             // if not nil, the first plan is stale, and this is set
-	destroys   string            // what a plan destroys besides the data directory of a removed node
+	destroys   string            // the data that a plan destroys, besides the data directory of a removed node
 }
 
 func (c two) Plan(_ context.Context, r api.PlanRequest) (api.PlanResponse, error) {

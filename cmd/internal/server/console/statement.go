@@ -105,7 +105,7 @@ func parseStatement(words []string) (statement, error) {
 	}
 }
 
-// parseShow parses the name of a table and what follows it.
+// parseShow parses the name of a table and its options.
 func parseShow(name string, words []string) (statement, error) {
 	i := slices.IndexFunc(tables, func(t table) bool { return t.name == name })
 	if i < 0 && name != "HELP" {

@@ -19,7 +19,7 @@ func ask(t *testing.T, r api.Route, token string) (called []string, audit []api.
 	return askBy(t, "", r, token)
 }
 
-// askBy is ask with the beginning of the URL.
+// askBy is like ask, with the given URL prefix.
 func askBy(t *testing.T, server string, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
 	t.Helper()
 	b, rest := &methods{}, &recorder{}

@@ -75,7 +75,8 @@ func AddCluster(set Set, rec *state.Record, s status.Status) {
 	}
 }
 
-// addConditions adds one series for each type of condition, so that alerts can tell its absence from missing data.
+// addConditions adds one series for each type of condition, so that alerts can distinguish its absence from missing
+// data.
 func addConditions(peer Set, conditions []status.Condition) {
 	levels := map[status.ConditionType]float64{}
 	for _, c := range conditions {

@@ -68,7 +68,7 @@ func TestWithoutADecisionTheErrorNamesTheEventsThatHaveOne(t *testing.T) {
 		t.Error(got)
 	}
 	old := twoFailovers()
-	old.Events = old.Events[5:] // the record keeps a limited number
+	old.Events = old.Events[5:] // the cluster state keeps a limited number
 	if e := failoverBefore(old, 12); e != nil {
 		t.Errorf("a failover that the record no longer has is %+v", e)
 	}

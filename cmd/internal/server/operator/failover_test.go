@@ -19,7 +19,7 @@ type preparingLeader struct {
 	fixedLeader
 	meanwhile func()
 	held      *bool
-	whyNot    string // what HoldClients returns
+	whyNot    string // returned by HoldClients
 }
 
 func (l preparingLeader) PrepareChange(context.Context) func() {

@@ -126,8 +126,8 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 	return b.beginJob(ctx, job)
 }
 
-// DeleteBackups implements api.Backend. It refuses to delete the newest backup that was restored
-// successfully in a test, and the last backup of all (S7).
+// DeleteBackups implements api.Backend. It never deletes the newest backup that passed a restore test, or the only
+// remaining backup (S7).
 func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest) (api.JobResponse, error) {
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {

@@ -121,7 +121,7 @@ func (b *Backend) CancelOperation(ctx context.Context, r api.CancelOperationRequ
 	return findOperation(rec, r.ID)
 }
 
-// errNewLeader has a status on which ramctrl retries.
+// errNewLeader uses an HTTP status that makes ramctrl retry.
 var errNewLeader = api.Errorf(http.StatusMisdirectedRequest,
 	"the leader was just elected and not every node has reported yet: retry in a few seconds")
 

@@ -268,7 +268,7 @@ func unreachable(t state.RecoveryTarget, window *api.RecoveryRange, now time.Tim
 	return ""
 }
 
-// restoreSteps describes in order what a restore of the cluster does.
+// restoreSteps describes the steps of a cluster restore, in order.
 func restoreSteps(rec *state.Record, r restore.Params) []string {
 	steps := []string{
 		fmt.Sprintf("stop PostgreSQL on node %s: writes are unavailable from this point", rec.Primary),

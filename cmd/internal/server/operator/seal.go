@@ -64,7 +64,7 @@ func (s sealer) open(c *spec.Cluster) (opened *spec.Cluster, err error) {
 			return v
 		}
 		var value sealedValue
-		sealed, _ := base64.RawURLEncoding.DecodeString(strings.TrimSuffix(encoded, ")")) // Open rejects what is damaged
+		sealed, _ := base64.RawURLEncoding.DecodeString(strings.TrimSuffix(encoded, ")")) // Open rejects damaged input
 		plain, failed := s.aead.Open(nil, nil, sealed, []byte(v.Name))
 		if failed != nil || json.Unmarshal(plain, &value) != nil {
 			err = api.Errorf(http.StatusBadRequest, "the sensitive value of %s cannot be decrypted, because it was altered, "+

@@ -18,7 +18,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// describe returns the role, state and lag of a member, then what is unusual.
+// describe returns the role, state and lag of a member, followed by any unusual attributes.
 func describe(m patroni.Member) string {
 	line := fmt.Sprintf("%s %s %s", m.Name, m.Role, m.State)
 	if m.Positions != nil {
