@@ -34,7 +34,7 @@ var direct = map[string]string{
 	"pg/guard/tree.go processes":                         "/proc",
 	"pg/guard/tree.go readStat":                          "/proc",
 	"pg/instance/datadir/dir.go Resolve":                 "only resolves links",
-	"pg/instance/datadir/dir.go TryPlace":                "only sees whether something is there",
+	"pg/instance/datadir/dir.go CheckCreatable":          "only sees whether something is there",
 	"pg/instance/datadir/kept.go KeptSize":               "within User.Do",
 	"pg/instance/datadir/reserve.go ReserveOf":           "only resolves links",
 	"pg/instance/datadir/state.go PrepareState":          "ramd's directory",
@@ -48,7 +48,7 @@ var direct = map[string]string{
 	"pg/instance/outside/server.go ReadCommand":          "/proc",
 	"pg/instance/diagnose.go NewLoggedFault":             "ramd's directory",
 	"pg/instance/outside/server.go openLog":              "within User.At, /dev/null",
-	"pg/instance/outside/service.go letSystemdStop":      "/run/systemd",
+	"pg/instance/outside/service.go removeDropIn":        "/run/systemd",
 	"pg/instance/outside/service.go runToFile":           "a temporary file of its own",
 	"pg/instance/port.go":                                "/proc",
 	"pg/instance/program/binaries.go CheckFiles":         "PostgreSQL's programs",
@@ -61,7 +61,7 @@ var direct = map[string]string{
 	"pg/instance/recovery/verify.go checkTablespaces":    "only resolves links",
 	"pg/instance/serverlog/serverlog.go Read":            "ramd's directory",
 	"pg/instance/serverlog/serverlog.go Size":            "ramd's directory",
-	"pg/instance/trystart.go hugePagesOfKernel":          "/proc",
+	"pg/instance/trystart.go kernelHugePages":            "/proc",
 }
 
 // usesFiles matches the functions that read or modify a path.
