@@ -31,20 +31,20 @@ const maxWait = time.Minute
 // EventRange parses the query parameters after and limit, which default to zero. It returns an *Error with status 400
 // if either is not a number.
 func EventRange(q url.Values) (after uint64, limit int, err error) {
-	number := func(name string) (uint64, error) {
+	number := func(name string, bits int) (uint64, error) {
 		if q.Get(name) == "" {
 			return 0, nil
 		}
-		n, err := strconv.ParseUint(q.Get(name), 10, 32)
+		n, err := strconv.ParseUint(q.Get(name), 10, bits)
 		if err != nil {
 			return 0, Errorf(http.StatusBadRequest, "%s: %q is not a number", name, q.Get(name))
 		}
 		return n, nil
 	}
-	if after, err = number("after"); err != nil {
+	if after, err = number("after", 64); err != nil {
 		return 0, 0, err
 	}
-	most, err := number("limit")
+	most, err := number("limit", 31)
 	return after, int(most), err
 }
 

@@ -1,0 +1,13 @@
+package api
+
+import (
+	"net/url"
+	"testing"
+)
+
+func TestEventRangeAcceptsEveryEventNumber(t *testing.T) {
+	after, limit, err := EventRange(url.Values{"after": {"4294967296"}, "limit": {"5"}})
+	if after != 1<<32 || limit != 5 || err != nil {
+		t.Errorf("got %d, %d, %v", after, limit, err)
+	}
+}
