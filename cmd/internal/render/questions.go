@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/status"
@@ -18,10 +17,12 @@ with the majority is still stopped.`
 
 // FailoverQuestion returns the confirmation prompt for a previewed failover or switchover.
 func FailoverQuestion(p failover.Preview, style Style) string {
-	if !p.At.IsZero() {
-		return fmt.Sprintf("Schedule it for %s, in %s?", style.Moment(p.At), Elapsed(time.Until(p.At)))
-	}
-	if p.Loss != nil {
+	switch {
+	case !p.At.IsZero() && style.Now.IsZero():
+		return fmt.Sprintf("Schedule it for %s?", style.Moment(p.At))
+	case !p.At.IsZero():
+		return fmt.Sprintf("Schedule it for %s, in %s?", style.Moment(p.At), Elapsed(p.At.Sub(style.Now)))
+	case p.Loss != nil:
 		return fmt.Sprintf("Make node %s the primary, and accept the data loss described above?", p.To)
 	}
 	return fmt.Sprintf("Make node %s the primary instead of %s?", p.To, p.Primary)
