@@ -189,3 +189,35 @@ func TestEveryOperationSurvivesFaults(t *testing.T) {
 		}
 	})
 }
+
+// A restore that began during a failover cannot be cancelled, so another restore must be able to replace it at any point.
+func TestARestoreSupersedesOneThatCannotBeCancelled(t *testing.T) {
+	restoreOn := func(node string) sim.Starter {
+		return func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
+		}
+	}
+	superseded := 0
+	for seed := range uint64(24) {
+		w, node := sim.New(seed, parse(t, operationSpec)), []string{"a", "b", "c"}[seed%3]
+		running((*sim.World).TakeBackup, func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
+			return switchover.Start(rec, state.KindFailover, "", false), nil
+		})(t, w)
+		if err := w.Operate(restoreOn("b")); err != nil {
+			t.Fatal(err)
+		}
+		w.Rounds(int(seed / 3))
+		if _, restoring := restore.InProgress(w.Record); restoring {
+			superseded++
+		}
+		if err := w.Operate(restoreOn(node)); err != nil {
+			t.Fatal(err)
+		}
+		if op := ended(t, w, &restore.Kind); op.Outcome != state.OutcomeDone || w.Record.Primary != node || !w.IsRestored() {
+			t.Fatalf("seed %d: %+v\n%s", seed, op, w.Transcript(150))
+		}
+	}
+	if superseded == 0 {
+		t.Error("the first restore had always finished")
+	}
+}

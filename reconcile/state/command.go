@@ -114,10 +114,9 @@ type StateChange struct {
 	Operation *OperationUpdate `json:"operation,omitempty"`
 	// BeginRun begins a run, unless one is in progress.
 	BeginRun Trigger `json:"begin_run,omitempty"`
-	// RequestRestart adds restarts of nodes to Record.Requests, and WithdrawRestart removes them.
-	// RequestRestart requires an Operation that has started.
-	RequestRestart  []string `json:"request_restart,omitempty"`
-	WithdrawRestart []string `json:"withdraw_restart,omitempty"`
+	// RequestRestart adds restarts of nodes to Record.Requests. It requires an Operation that has started, whose end
+	// withdraws the restarts that have not begun.
+	RequestRestart []string `json:"request_restart,omitempty"`
 	// BeginFailover begins a switchover or a failover.
 	BeginFailover *BeginFailover `json:"begin_failover,omitempty"`
 	// Reset begins a term with different data, and Restored records the history that a restore has abandoned.

@@ -158,7 +158,7 @@ func (r *Record) findActive(match func(*Operation) bool) *Operation {
 }
 
 // updateOperation applies an update. It fails with ErrStale if the operation has left the phase for which the update
-// was decided, or if another operation forbids a start.
+// was decided, or if an operation of another kind forbids a start.
 func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) error {
 	if u.ID == 0 {
 		return r.startOperation(at, by, u)
@@ -170,6 +170,9 @@ func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) err
 	r.Operations = slices.Clone(r.Operations)
 	o := &r.Operations[i]
 	o.apply(at, u)
+	if !o.InProgress() {
+		r.withdrawRestarts(o.ID)
+	}
 	switch {
 	case u.Event != nil:
 		r.addEvent(at, *u.Event)
@@ -184,7 +187,7 @@ func (r *Record) updateOperation(at time.Time, by string, u OperationUpdate) err
 }
 
 func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) error {
-	if blocker := r.PlanningBlocker(); blocker != nil {
+	if blocker := r.PlanningBlocker(); blocker != nil && blocker.Kind != u.Kind {
 		return fmt.Errorf("%w: %w", ErrStale, blocker.Conflict())
 	}
 	r.LastOperation++
@@ -196,6 +199,7 @@ func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) erro
 			Outcome: cmp.Or(old.Phase.Outcome, OutcomeSuperseded),
 			Message: cmp.Or(old.Message, o.Title()+" replaced it"),
 		})
+		r.withdrawRestarts(old.ID)
 	}
 	excess := len(r.Operations) - len(r.ActiveOperations()) - maxFinishedOperations
 	r.Operations = append(slices.DeleteFunc(r.Operations, func(old Operation) bool {
@@ -210,6 +214,17 @@ func (r *Record) startOperation(at time.Time, by string, u OperationUpdate) erro
 	}
 	r.addEvent(at, *cmp.Or(u.Event, started))
 	return nil
+}
+
+// withdrawRestarts removes the restarts that an operation has requested and that have not begun. If they outlived the
+// operation, they would no longer wait for a maintenance window.
+func (r *Record) withdrawRestarts(id uint64) {
+	for node, request := range r.Requests {
+		if request.RestartFor == id {
+			request.Restart, request.RestartFor = false, 0
+			r.setRequest(node, request)
+		}
+	}
 }
 
 func (o *Operation) apply(at time.Time, u OperationUpdate) {

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"testing"
+	"time"
 )
 
 func operate(t *testing.T, rec *Record, u OperationUpdate) *Record {
@@ -45,5 +46,18 @@ func TestTheHistoryOfOperationsIsBoundedAndKeepsActiveOnes(t *testing.T) {
 	if len(rec.Operations) != maxFinishedOperations+2 || rec.ActiveOperation("slow") == nil ||
 		rec.ActiveOperation("fast").ID != rec.LastOperation || rec.Operations[1].Outcome != OutcomeSuperseded {
 		t.Errorf("%d operations, active: %+v", len(rec.Operations), rec.ActiveOperations())
+	}
+}
+
+func TestTheLastStepOfAnOperationEndsWithIt(t *testing.T) {
+	running := &Record{Format: RecordFormat, Run: &Run{ID: 1, Steps: []RunStep{{ID: "last", State: StepPending}}}}
+	finish := StateChange{Operation: &OperationUpdate{ID: 1, From: "open", Outcome: OutcomeDone}}
+	rec, err := Transition(operate(t, running, OperationUpdate{Kind: "x", Phase: openPhase}),
+		Command{At: time.Unix(5, 0), BeginStep: &BeginStep{Step: "last", Change: finish}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s := rec.Run.Steps[0]; s.State != StepDone || !s.Finished.Equal(rec.Operations[0].Finished) {
+		t.Errorf("step %+v of %+v", s, rec.Operations[0])
 	}
 }

@@ -198,7 +198,11 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 		return fmt.Errorf("%w: the cluster is paused", ErrStale)
 	}
 	if r.Run != nil {
-		r.updateRun(at, Progress{Started: []string{cmd.Step}})
+		p := Progress{Started: []string{cmd.Step}}
+		if u := change.Operation; u != nil && u.Outcome == OutcomeDone {
+			p.Done = p.Started // the last step of an operation must not outlast it
+		}
+		r.updateRun(at, p)
 	}
 	return r.applyChange(at, "ramd", change)
 }
@@ -213,14 +217,11 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	if change.BeginRun != "" && r.Run == nil {
 		r.beginRun(at, by, change.BeginRun, nil)
 	}
-	for _, node := range slices.Concat(change.RequestRestart, change.WithdrawRestart) {
-		request := r.Requests[node]
-		if wanted := slices.Contains(change.RequestRestart, node); !wanted {
-			request.Restart, request.RestartFor = false, 0
-		} else if !request.Restart {
+	for _, node := range change.RequestRestart {
+		if request := r.Requests[node]; !request.Restart {
 			request.Restart, request.RestartFor = true, change.Operation.ID
+			r.setRequest(node, request)
 		}
-		r.setRequest(node, request)
 	}
 	if change.BeginFailover != nil {
 		if err := r.beginFailover(at, cmp.Or(change.BeginFailover.Failover.By, by), *change.BeginFailover); err != nil {

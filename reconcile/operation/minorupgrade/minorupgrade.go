@@ -150,9 +150,6 @@ func enter(in operation.Input, phase state.Phase, p params) *state.OperationUpda
 
 // cancel withdraws the restarts that have not begun. A restart or a switchover that has begun runs to its end.
 func cancel(in operation.Input, by string) (state.StateChange, error) {
-	p := operation.Params[params](in.Operation)
-	return state.StateChange{
-		Operation:       in.Finish(state.OutcomeCancelled, "cancelled by "+by+"; no further server is restarted"),
-		WithdrawRestart: slices.Concat(p.Standbys, p.Primaries),
-	}, nil
+	u := in.Finish(state.OutcomeCancelled, "cancelled by "+by+"; no further server is restarted")
+	return state.StateChange{Operation: u}, nil
 }

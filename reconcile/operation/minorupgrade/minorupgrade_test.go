@@ -190,3 +190,33 @@ func TestUpgradeWaitsForAMaintenanceWindow(t *testing.T) {
 		}
 	}
 }
+
+func TestCancelWithdrawsRestartsRequestedAfterItWasDecided(t *testing.T) {
+	rec, obs := servers(t, outdated)
+	start, err := minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec = reconciletest.Apply(t, rec, state.Command{Operate: &start})
+	cancel, err := sim.Cancel(minorupgrade.Name)(rec, obs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if rec = reconciletest.Apply(t, advance(t, rec, obs), state.Command{Operate: &cancel}); len(rec.Requests) > 0 {
+		t.Errorf("requests: %+v", rec.Requests)
+	}
+}
+
+func TestCancelKeepsTheRestartsOfAnOperator(t *testing.T) {
+	rec, obs := restartsRequested(t)
+	restart := state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"b"}}
+	rec = reconciletest.Apply(t, rec, state.Command{RequestAction: &restart})
+	cancel, err := sim.Cancel(minorupgrade.Name)(rec, obs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec = reconciletest.Apply(t, rec, state.Command{Operate: &cancel})
+	if diff := cmp.Diff(map[string]state.Request{"b": {Restart: true}}, rec.Requests); diff != "" {
+		t.Error(diff)
+	}
+}

@@ -53,6 +53,7 @@ type Params struct {
 
 // Previous is the state of the cluster before a restore.
 type Previous struct {
+	// Primary is empty if the restore began during a failover or another restore.
 	Primary       string            `json:"primary"`
 	Timeline      pg.Timeline       `json:"timeline,omitempty"`
 	MinGeneration uint64            `json:"min_generation,omitempty"`
@@ -69,7 +70,7 @@ func InProgress(rec *state.Record) (Params, bool) {
 }
 
 // Start returns the change that starts a restore on a node, or the reason why it cannot start. An empty node stands
-// for the primary.
+// for the primary. It supersedes a restore that can no longer be cancelled, because that one may never finish.
 func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, node, by string) (state.StateChange, error) {
 	node = cmp.Or(node, rec.Primary)
 	if err := check(rec, obs, node); err != nil {
@@ -80,12 +81,20 @@ func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, no
 	for _, generation := range p.Previous.Generations {
 		reset.MinGeneration = max(reset.MinGeneration, generation+1)
 	}
+	earlier, supersedes := InProgress(rec)
+	if supersedes {
+		p.Previous = earlier.Previous
+		p.Previous.Primary = ""
+	}
 	assignments := failover.DetachAll(rec)
 	for i := range assignments {
 		name, a := assignments[i].Node, &assignments[i].Assignment
+		if supersedes {
+			a.Restore, a.Generation = nil, p.Previous.Generations[name]
+		}
+		a.KeepOldCopy = name == rec.Primary || supersedes && a.KeepOldCopy
 		// The current primary shuts down cleanly, so that all its WAL is archived.
-		a.KeepOldCopy = name == rec.Primary
-		a.ShutDownCleanly = a.KeepOldCopy && node != rec.Primary
+		a.ShutDownCleanly = name == rec.Primary && node != rec.Primary
 		if name == node {
 			a.Role, a.Generation, a.Restore, a.KeepOldCopy = state.RolePrimary, reset.MinGeneration, &source, true
 			a.StartPermit, a.Timeline = a.Serial, reset.Timeline
@@ -106,7 +115,11 @@ func check(rec *state.Record, obs state.Observed, node string) error {
 	if rec.SystemID == 0 {
 		return errors.New("the cluster has no data yet: write bootstrap { restore { ... } } in the spec")
 	}
-	if err := operation.CheckStart(rec); err != nil {
+	others := *rec
+	if p, restoring := InProgress(rec); restoring && checkCancel(rec, obs, p) != nil {
+		others.Operations = nil // only one operation forbids planning at a time
+	}
+	if err := operation.CheckStart(&others); err != nil {
 		return err
 	}
 	n, inSpec := rec.Spec.Node(node)
@@ -206,17 +219,24 @@ func complete(in operation.Input, p Params, server pg.Server) *state.StateChange
 	}}
 }
 
+// checkCancel returns an error if a restore cannot return to the previous data.
+func checkCancel(rec *state.Record, obs state.Observed, p Params) error {
+	switch {
+	case obs.Nodes[p.Node].Report.Data.Generation >= rec.MinGeneration:
+		return fmt.Errorf("the restored data is already in place on node %s: "+
+			"use ramctrl backup restore to go to another point in time; the previous data is kept beside it", p.Node)
+	case p.Previous.Primary == "":
+		return errors.New("the restore began during a failover or another restore, so there is no primary to return " +
+			"to: use ramctrl backup restore to choose another point in time or another node")
+	}
+	return nil
+}
+
 // cancel returns to the previous data in another term. That data is kept until the restored data is in place.
 func cancel(in operation.Input, by string) (state.StateChange, error) {
 	rec, p := in.Record, operation.Params[Params](in.Operation)
-	switch {
-	case in.Observed.Nodes[p.Node].Report.Data.Generation >= rec.MinGeneration:
-		return state.StateChange{}, fmt.Errorf("the restored data is already in place on node %s: "+
-			"use ramctrl backup restore to go to another point in time; the previous data is kept beside it", p.Node)
-	case p.Previous.Primary == "":
-		return state.StateChange{},
-			errors.New("the restore began during a failover, so there is no primary to return to: " +
-				"let it finish, and use ramctrl backup restore to go to another point in time")
+	if err := checkCancel(rec, in.Observed, p); err != nil {
+		return state.StateChange{}, err
 	}
 	assignments := failover.DetachAll(rec)
 	for i := range assignments {

@@ -174,3 +174,32 @@ func TestARestoredPrimaryThatExitsIsStartedAgain(t *testing.T) {
 		t.Errorf("ready steps: %+v", steps)
 	}
 }
+
+func TestARestoreWhoseDataIsInPlaceCanBeSuperseded(t *testing.T) {
+	before, first, obs := restoring(t, "b")
+	v := obs.Nodes["b"]
+	v.Reachable, v.Report.Data.Generation = false, first.MinGeneration
+	obs.Nodes["b"] = v
+	change, err := restore.Start(first, obs, state.RestoreSource{Backup: "y"}, "c", "anna")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec := reconciletest.Apply(t, first, state.Command{Operate: &change})
+	if rec.Primary != "c" || rec.MinGeneration <= first.MinGeneration || rec.Timeline <= first.Timeline ||
+		rec.Operations[0].Outcome != state.OutcomeSuperseded {
+		t.Errorf("primary %s, generation %d, timeline %d, %+v", rec.Primary, rec.MinGeneration, rec.Timeline, rec.Operations)
+	}
+	for _, name := range []string{"a", "b"} {
+		a := rec.Assignments[name]
+		if !a.Detached() || !a.KeepOldCopy || a.Restore != nil || a.Generation != before.Assignments[name].Generation {
+			t.Errorf("node %s is assigned %+v", name, a)
+		}
+	}
+	if _, err := sim.Cancel(restore.Name)(rec, obs); err == nil {
+		t.Error("the second restore was cancelled, although the first could not be")
+	}
+	first.Pause = &state.Pause{By: "anna"}
+	if _, err := restore.Start(first, obs, state.RestoreSource{Backup: "y"}, "c", "anna"); err == nil {
+		t.Error("a restore started in a paused cluster")
+	}
+}

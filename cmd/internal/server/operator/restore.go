@@ -61,7 +61,9 @@ func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.R
 	}
 	source := state.RestoreSource{Repository: found.Name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
 	obs := b.Leader.Observed()
-	if v, a := obs.Nodes[rec.Primary], rec.Spec.Archive; v.Running() && source.Timeline == 0 && a != nil && a.Repository == found.Name {
+	_, restoring := restore.InProgress(rec) // the primary has no WAL of its own yet
+	if v, a := obs.Nodes[rec.Primary], rec.Spec.Archive; v.Running() && !restoring && source.Timeline == 0 &&
+		a != nil && a.Repository == found.Name {
 		source.ArchivedUpTo = v.Report.Server.LSN
 	}
 	change, err = restore.Start(rec, obs, source, r.Node, r.By)
