@@ -28,8 +28,9 @@ func (a *App) Client() (*api.Client, error) {
 	return a.client(api.ClientConfig{Addrs: a.addrs(), Token: token, CurrentToken: a.token})
 }
 
-// ClientWithFallback is like [App.Client], but the client also tries the addresses in nodes, moving on when an attempt times
-// out. A token that does not identify the CA would be sent in clear text, so only loopback addresses are added for it.
+// ClientWithFallback is like [App.Client], but the client also tries the addresses in nodes, moving on when an attempt
+// times out. If the token does not identify the CA, only loopback addresses are added, because such a token is sent in
+// clear text.
 func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Client, error) {
 	token, err := a.token()
 	if err != nil {

@@ -87,7 +87,7 @@ func (w *statusWatch) fetchWithQuorum(ctx context.Context, known status.Status) 
 	return known
 }
 
-// isTransient reports whether err is transient.
+// isTransient reports whether a request that failed with err may succeed if it is retried.
 func isTransient(err error) bool {
 	return errors.Is(err, api.ErrUnreachable) || errors.Is(err, api.ErrUnavailable)
 }

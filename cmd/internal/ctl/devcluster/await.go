@@ -102,8 +102,8 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 	return waiting, "", nil
 }
 
-// expected returns the nodes that become members without an apply: all nodes of a new cluster,
-// later the voters and the nodes of the applied spec.
+// expected returns the nodes that become members without an apply. In a new cluster, all nodes do. In an existing one,
+// only the voters and the nodes of the applied spec do.
 func expected(ctx context.Context, client *api.Client, c *spec.Cluster, status status.Status, fresh bool) ([]string, error) {
 	names := slices.Clone(status.Raft.Voters)
 	if fresh {
@@ -131,8 +131,8 @@ func hasReported(resp status.Status, node string) bool {
 	return slices.ContainsFunc(resp.Nodes, func(n status.NodeStatus) bool { return n.Name == node && n.LastSeen >= 0 })
 }
 
-// listens reports whether the ramd of a node accepts connections. Its port was free before it
-// was started.
+// listens reports whether the ramd of a node accepts connections. The port was free before that ramd was started, so
+// the listener is assumed to be that ramd.
 func (p *clusterDir) listens(ctx context.Context, node string) bool {
 	conn, err := transport.Dial(ctx, p.address(node))
 	if err != nil {

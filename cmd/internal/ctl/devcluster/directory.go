@@ -123,7 +123,7 @@ func open(dir string) (*clusterDir, error) {
 	return p, nil
 }
 
-// create makes the directory of a new dev cluster. The user of PostgreSQL has access to it.
+// create creates the directory of a new dev cluster, and makes it accessible to PostgreSQL's system user.
 func create(dir string, m savedState) (*clusterDir, error) {
 	if err := makeAll(dir); err != nil {
 		return nil, fmt.Errorf("could not create the dev directory: %w: choose another with --dir", err)
@@ -211,8 +211,7 @@ func checkAccess(dir, systemUser string) error {
 // maxSocketPath is the longest path that a unix socket can have.
 const maxSocketPath = 107
 
-// checkLength makes sure that the paths of the sockets below the directory of a ramd are not too
-// long.
+// checkLength returns an error if the path of a node's Unix socket would exceed maxSocketPath.
 func checkLength(dir string, node string, port int) error {
 	longest := len(filepath.Join(dir, node, "run", fmt.Sprintf(".s.PGSQL.%d", port)))
 	if longest <= maxSocketPath {

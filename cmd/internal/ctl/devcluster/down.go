@@ -167,8 +167,7 @@ func (p *clusterDir) stopServers(ctx context.Context, keep bool) (servers int, o
 	return servers, outside, err
 }
 
-// stopServer returns the data directory of the server that it has stopped, or
-// empty when the node has no guard.
+// stopServer stops a node's server and returns its data directory, or "" if the node has no guard.
 func (p *clusterDir) stopServer(ctx context.Context, node string, mode guard.Mode) (dataDir string, err error) {
 	hello, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

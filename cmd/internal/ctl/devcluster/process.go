@@ -26,9 +26,8 @@ const (
 	program kind = "program"
 )
 
-// process is a process of a dev cluster. It is found in /proc: a ramd has its data directory
-// among its arguments, a guard and a pooler write their logs into the directory, and a program of PostgreSQL
-// has a data directory there among its arguments.
+// process is a process of a dev cluster. It is identified through /proc: a ramd or a PostgreSQL program by a data
+// directory among its arguments, and a guard or a pooler by its log file in the cluster's directory.
 type process struct {
 	pid  int
 	kind kind
@@ -108,8 +107,8 @@ func after(args []string, flag string) string {
 
 func procPath(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
 
-// signal sends a signal only if the process is still the same. It opens the handle first, so that
-// it cannot hit another process with the same pid.
+// signal sends a signal to q unless its PID has been reused. It opens the process handle before checking, so that the
+// signal cannot reach another process with the same PID.
 func (p *clusterDir) signal(q process, sig syscall.Signal) error {
 	handle, err := os.FindProcess(q.pid)
 	if err != nil {
@@ -140,7 +139,7 @@ func age(pid int) time.Duration {
 	return max(0, time.Duration(uptime.Nano())-time.Duration(stat.Starttime)*tick)
 }
 
-// ramds are the running ramds by node.
+// ramds returns the running ramds, keyed by node name.
 func (p *clusterDir) ramds() map[string]process {
 	running := map[string]process{}
 	for _, q := range p.processes() {

@@ -20,7 +20,7 @@ import (
 type started struct {
 	node string
 	pid  int
-	// from is the offset in bytes at which its part of the log begins.
+	// from is the offset in the log file, in bytes, at which the output of this process begins.
 	from int64
 	// exited is closed when the process has exited, after err is set.
 	exited chan struct{}

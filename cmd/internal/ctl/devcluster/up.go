@@ -26,8 +26,8 @@ type upFlags struct {
 	given func(name string) bool
 }
 
-// withSavedFlags adds the flags with which the dev cluster of that spec was started before,
-// unless they are given now.
+// withSavedFlags fills in the flags that are missing from f with those saved when the spec's dev cluster was last
+// started.
 func (d *dev) withSavedFlags(path string, f upFlags) upFlags {
 	var args []string
 	if d.dir == "" {
@@ -98,7 +98,7 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	return nil
 }
 
-// prepareDir opens or creates the directory, once all checks have passed that do not need it.
+// prepareDir opens or creates the cluster's directory. It first runs the checks that do not need the directory.
 func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, error) {
 	dir, err := d.directory(c.Name)
 	if err != nil {

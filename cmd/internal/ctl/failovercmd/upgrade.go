@@ -116,7 +116,8 @@ func (a app) expediteUpgrade(ctx context.Context, client *api.Client, id uint64,
 // comparisonDelay is the time that the leader needs to detect newly installed packages.
 const comparisonDelay = pg.CompareProgramsInterval + 2*time.Second
 
-// previewUpgrade returns the upgrade in progress, or a plan that can start. After comparisonDelay it returns any plan.
+// previewUpgrade polls until an upgrade is in progress or its plan can start. After comparisonDelay it returns the
+// latest plan, even if that plan is empty or rejected.
 func (a app) previewUpgrade(ctx context.Context, client *api.Client) (api.MinorUpgradeResponse, error) {
 	deadline := time.Now().Add(comparisonDelay)
 	for first := true; ; first = false {

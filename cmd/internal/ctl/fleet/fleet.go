@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// Flags select the clusters. Dir is empty if the command is about one cluster.
+// Flags select the clusters. Dir is empty if the command applies to a single cluster.
 type Flags struct{ Dir, TokensFile string }
 
 // AddDir adds --recursive, for a command that contacts no cluster.
@@ -64,7 +64,8 @@ type Spec struct {
 	Err error
 }
 
-// Problem returns why Cluster is nil, or nil if it is not. The text can have several lines.
+// Problem returns the error that prevented loading the spec, or nil if Cluster is set. The message can have several
+// lines.
 func (s Spec) Problem() error {
 	if s.Err == nil && s.Cluster == nil {
 		return s.Diagnostics
@@ -72,8 +73,9 @@ func (s Spec) Problem() error {
 	return s.Err
 }
 
-// Load evaluates specs in parallel, and returns them in the order of paths. If opts has no Root, each spec gets its Git
-// work tree. An evaluation that exceeds its limits cannot be stopped, so those that are left then fail too.
+// Load evaluates specs in parallel, and returns them in the order of paths. If opts.Root is empty, the root of each
+// spec is its Git work tree. An evaluation that exceeds its limits cannot be stopped, so the remaining specs then fail
+// too.
 func Load(ctx context.Context, paths []string, opts specfile.Options) []Spec {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -86,7 +86,8 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 	return result.Print(a, nil)
 }
 
-// Cancel asks for confirmation, cancels the operation, and follows it until it has rolled back.
+// Cancel prompts for confirmation, cancels the operation, and follows it until it has rolled back. It returns an error
+// if a request fails or the operator declines, and otherwise the result of [Operation.Run].
 func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) error {
 	request := api.CancelOperationRequest{ID: o.ID, DryRun: true, By: a.Sys.User}
 	op, err := client.CancelOperation(ctx, request)
@@ -104,7 +105,8 @@ func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) e
 	return o.Run(ctx, a, client)
 }
 
-// operationError describes why an operation was not followed to the wanted outcome, with the next action.
+// operationError returns the error for an operation that did not reach the wanted outcome. The message includes the
+// next action.
 func operationError(op state.Operation, end Result) error {
 	next := fmt.Sprintf("Follow it with: ramctrl operation follow %d", op.ID)
 	if op.Phase.Cancel {
@@ -142,7 +144,7 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 		return Result{Outcome: Waiting, Reason: fmt.Sprintf("%s waits for %s", op.Title(), progress.Run.Window)}
 	}
 	stuck, limit := isStuck(progress), w.timing.Stuck
-	if op.Phase.Outcome != "" { // it has taken effect, so wait only for nodes that are making progress
+	if op.Phase.Outcome != "" { // the operation has taken effect, so wait only for nodes that are making progress
 		stuck = len(progress.Activities) == 0
 		if len(progress.Blocked) > 0 && len(progress.Problems) == 0 { // a host is down
 			limit = w.timing.Election

@@ -45,7 +45,7 @@ type Poller[T any] struct {
 	// Every is the polling interval. Timeout limits the total time; zero means no limit.
 	Every, Timeout time.Duration
 	Fetch          func(context.Context) (T, error)
-	// Read displays a response. It returns the zero End to continue polling.
+	// Read displays a response. It returns the zero Result to continue polling.
 	Read func(now time.Time, resp T) Result
 	// OnUnavailable, if not nil, is called when the cluster does not respond.
 	OnUnavailable func()

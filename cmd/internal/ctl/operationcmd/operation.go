@@ -18,7 +18,7 @@ import (
 
 type app struct{ *cli.App }
 
-// Command returns the command operation with its subcommands.
+// Command returns the operation command with its subcommands.
 func Command(of *cli.App) *cobra.Command {
 	a := app{of}
 	cmd := &cobra.Command{

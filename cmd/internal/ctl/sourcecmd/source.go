@@ -1,4 +1,4 @@
-// Package sourcecmd has the commands for a cluster that follows a Git source: ramctrl source and ramctrl wait.
+// Package sourcecmd implements ramctrl source and ramctrl wait, the commands for a cluster that follows a Git source.
 package sourcecmd
 
 import (

@@ -187,7 +187,7 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 	return plan, a.Confirm(ctx, "\nApply this plan?", f.AutoApprove)
 }
 
-// notApplied prints the result of a plan that cannot be applied, and returns why as an error.
+// notApplied prints the result for a plan that cannot be applied, and returns an error with the message why.
 func (a app) notApplied(plan *reconcile.Plan, outcome, why string) error {
 	result := follow.RunResult{Outcome: outcome, Revision: plan.Base.Revision, Reason: why, Plan: plan}
 	if err := result.Print(a.App); err != nil {

@@ -98,7 +98,7 @@ func (a app) driftPatch(ctx context.Context, client *api.Client, drift []status.
 		return "", err
 	}
 	accepted, notes := status.AcceptDrift(current.Spec, drift)
-	known := current.Spec.Validate() // sealed values are not valid
+	known := current.Spec.Validate() // ignore existing problems, such as sealed values
 	for _, p := range accepted.Validate() {
 		if p.Severity == spec.SeverityError && !slices.Contains(known, p) {
 			notes = append(notes, "the patched spec is not valid: "+p.Summary)

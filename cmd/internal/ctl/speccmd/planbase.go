@@ -121,8 +121,9 @@ func (b baseTree) locate(path string) string {
 	return ""
 }
 
-// load evaluates the specs that the commit has at target, and gives them their paths in the work tree. A variable file
-// is read from the commit if it is there; others, such as ignored files with secrets, are the same for both sides.
+// load evaluates the specs at target in the base commit, and reports them under their paths in the work tree. A
+// variable file is read from the commit if it exists there. Otherwise, as for an ignored file with secrets, both sides
+// of the comparison use the same file.
 func (b baseTree) load(ctx context.Context, target string, find finder, opts specfile.Options) ([]fleet.Spec, error) {
 	opts.Root, opts.IgnoreUndeclared, opts.VarFiles = b.dir, true, slices.Clone(opts.VarFiles)
 	for i, path := range opts.VarFiles {

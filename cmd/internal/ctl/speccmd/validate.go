@@ -122,8 +122,8 @@ func validated(s fleet.Spec) validatedSpec {
 	return v
 }
 
-// showValidation writes diagnostics to standard error, and the valid specs to standard output. With summary, one line
-// replaces those for specs without diagnostics.
+// showValidation writes diagnostics to standard error, and a line for each valid spec to standard output. If summary is
+// set, specs without diagnostics are covered by a single summary line.
 func (a app) showValidation(result validation, summary bool) error {
 	invalid := 0
 	for _, v := range result.Specs {

@@ -67,7 +67,8 @@ func ruleAt(lines []string, number int) (text string) {
 // mayBeSecret matches the first token of a rule that may contain or precede a secret.
 var mayBeSecret = regexp.MustCompile(`(?i)\S*(?:=|passw|secret)`)
 
-// unreadableRule returns a rule that PostgreSQL cannot read, up to its options, and why it is left out.
+// unreadableRule returns the text of a rule that PostgreSQL cannot parse, truncated before its options, and the reason
+// for omitting the rule.
 func unreadableRule(lines []string, number int, problem string) (text, why string) {
 	const unreadable = "PostgreSQL cannot parse this line, and keeps using its previous rules"
 	text = strings.Join(strings.Fields(ruleAt(lines, number)), " ")

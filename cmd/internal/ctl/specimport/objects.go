@@ -13,8 +13,9 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// Objects returns the role and database blocks for the server of a libpq connection string, which must name a
-// superuser. The notes describe what the blocks cannot express.
+// Objects returns the role and database blocks that describe a running server. conninfo is a libpq connection string
+// that must name a superuser. The notes describe anything that the blocks cannot express. Objects returns an error if
+// conninfo is invalid or the catalogs cannot be read.
 func Objects(ctx context.Context, conninfo string) (blocks []byte, notes []string, err error) {
 	config, err := pgx.ParseConfig(conninfo)
 	if err != nil {

@@ -131,7 +131,7 @@ func (d *drafting) addAddresses() {
 		addresses := slices.DeleteFunc(pg.SplitList(s.text("listen_addresses")), func(a string) bool { return a == n.Host })
 		for name, value := range map[string]string{"listen_addresses": strings.Join(addresses, ", "), "unix_socket_directories": s.text("unix_socket_directories")} {
 			switch {
-			case value == d.Spec.Postgres.Parameters[name]: // or there is none
+			case value == d.Spec.Postgres.Parameters[name]: // same as the shared value, or both are empty
 			case i == 0:
 				d.setShared(name, value, s)
 			default:

@@ -231,7 +231,8 @@ var sharedOnly = []string{
 	"max_wal_senders", "max_replication_slots", "wal_log_hints",
 }
 
-// defaults are PostgreSQL's defaults of the parameters for which ram or Patroni has a value. A test compares them with a server.
+// defaults returns PostgreSQL's defaults for the parameters that ram or Patroni sets. A test compares them with those
+// of a real server.
 func defaults(major int) map[string]string {
 	values := map[string]string{
 		"wal_buffers": "-1", "wal_retrieve_retry_interval": "5s", "wal_receiver_timeout": "60s",

@@ -97,7 +97,7 @@ func repmgrNodesIn(ctx context.Context, config *pgx.ConnConfig) []repmgrNode {
 	return nodes
 }
 
-// take gives a server the name and the priority that it has in repmgr.
+// take copies the name and priority of a repmgr node to the server.
 func (s *server) take(n *repmgrNode) {
 	if n != nil {
 		s.hostname, s.priority = n.name, n.priority
