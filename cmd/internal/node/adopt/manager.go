@@ -8,7 +8,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/outside"
 )
 
-// observeManager returns HostState.Manager and HostState.ManagerReturns.
+// observeManager reports whether the server's previous manager (Patroni or repmgrd) is running, or has exited but may
+// start again at the next boot. The results are for HostState.Manager and HostState.ManagerReturns.
 func observeManager(inst *instance.Instance) (runs, returns bool) {
 	original, _, err := ReadOriginal(inst)
 	if err != nil || original.Manager == nil || original.ManagerEnded {

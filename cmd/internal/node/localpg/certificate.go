@@ -24,7 +24,8 @@ import (
 type certificateFile struct {
 	// current is the certificate. At the last check it was valid for purpose.
 	current transport.ServerCertificate
-	// names are the names in current. They are trusted, and therefore set, only if a CA of the cluster signed it.
+	// names are the host names and addresses in current. They are set only if one of the cluster's CAs signed current,
+	// because they cannot be trusted otherwise.
 	names     []string
 	purpose   string
 	checkedAt time.Time
@@ -178,7 +179,7 @@ func (k *certificateKeeper) checkCertificate(
 }
 
 // ensureCertificate ensures that the server has a certificate for its addresses from the cluster's CA. It returns the
-// certificate and whether it was replaced. If look is set, it reads the file even if the cache is fresh.
+// certificate and whether it was replaced. If reread is set, it reads the file even if the cache is fresh.
 func (k *certificateKeeper) ensureCertificate(
 	inst *instance.Instance, a state.Assignment, reread bool,
 ) (current transport.ServerCertificate, replaced bool, err error) {

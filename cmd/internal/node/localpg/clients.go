@@ -27,14 +27,15 @@ type clientHolder struct {
 	environment
 
 	mu sync.Mutex // guards the fields below
-	// senderAddrs has, by application name, the address from which each replication client connected last.
+	// senderAddrs maps the application name of each replication client to the address of its latest connection.
 	senderAddrs map[string]netip.Addr
 	crashHold   crashHold // as last sent to the guard
 }
 
-// hold returns how the clients of a restarting primary wait. The other nodes do not: a standby has to be back
-// before the first commit, and TCP retransmits a dropped SYN only after a second. A standby need not connect from its
-// node's address (several interfaces, NAT, loopback), so the address of its latest connection is exempt as well.
+// hold returns the settings with which the guard delays new clients of a restarting primary. The other nodes are
+// exempt: a standby must reconnect before the first commit, and TCP retransmits a dropped SYN only after a second. A
+// standby need not connect from its node's address (several interfaces, NAT, loopback), so the address of its latest
+// connection is exempt as well.
 func (ch *clientHolder) hold(ctx context.Context) *guard.Hold {
 	h := &guard.Hold{Limit: holdLimit}
 	cluster := ch.repositories.Record().Spec

@@ -53,8 +53,8 @@ type diagnoser struct {
 	writeError string
 }
 
-// diagnose checks a running server if that is due. It skips a standby without an upstream, which may be about to be
-// promoted; that one keeps its previous results.
+// diagnose checks a running server if a check is due. It skips a standby without an upstream, which may be about to be
+// promoted, and keeps the previous results in that case.
 func (dg *diagnoser) diagnose(ctx context.Context, inst *instance.Instance, c *spec.Cluster, observed nodeplan.HostState) {
 	server, now := observed.Server, time.Now()
 	if c == nil || server.State != pg.ServerRunning || server.Recovery && !server.Receiver.Streaming() {
@@ -133,7 +133,7 @@ func (dg *diagnoser) report(server pg.Server) *pg.Diagnostics {
 	return &d
 }
 
-// overrides returns the role settings of the latest check that matter for a spec.
+// overrides returns the role settings from the latest check that are relevant to the spec c.
 func (dg *diagnoser) overrides(c *spec.Cluster) []pgconf.Override {
 	dg.mu.Lock()
 	latest := dg.diagnostics.latest
@@ -182,8 +182,8 @@ func (dg *diagnoser) recordWriteProbe(err error) {
 	dg.writeError = writeError(err)
 }
 
-// writeError returns PostgreSQL's message if it has rejected the transaction of a write probe. A rejected login and a
-// shutdown (FATAL) or a cancellation (class 57) do not show that writes fail.
+// writeError returns PostgreSQL's message if the server rejected the transaction of a write probe. A rejected login, a
+// shutdown (both FATAL) and a cancellation (class 57) are ignored, because they do not show that writes fail.
 func writeError(err error) string {
 	var rejected *pgconn.PgError
 	if !errors.As(err, &rejected) || rejected.SeverityUnlocalized != "ERROR" || strings.HasPrefix(rejected.Code, "57") {

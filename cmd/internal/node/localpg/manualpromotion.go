@@ -80,8 +80,8 @@ func (pw *promotionWatcher) detect(
 	return &written
 }
 
-// retainReason returns the reason to retain the data directory permanently when it is replaced, and its WAL that the
-// cluster lacks. The reason is empty if the directory need not be retained.
+// retainReason returns the reason to retain the data directory permanently when it is replaced, or "" if there is none.
+// diverged describes the WAL that exists only in this directory.
 func (pr *provisioner) retainReason(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
 	observed := pr.latest.observation()
 	diverged = observed.ManuallyPromoted

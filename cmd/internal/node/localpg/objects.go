@@ -36,7 +36,8 @@ const (
 	// objectPlanTimeout limits the comparison for an operator's plan, and is below the leader's timeout for a host check.
 	objectPlanTimeout = 5 * time.Second
 
-	// The number of statements in a report and in an operator's plan, and of reverted changes in a report.
+	// Limits on the number of statements in a report, statements in an operator's plan, and reverted changes in a
+	// report.
 	reportedStatements, plannedStatements, reportedReverts = 20, 2000, 20
 )
 
@@ -65,15 +66,16 @@ func (o *Objects) addToReport(r *state.Report) {
 	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
 }
 
-// SetLeaderRevision stores the revision of the spec that the leader has. The local record can be older, for example while
-// ramd replays its log, and SQL is never executed for such a spec.
+// SetLeaderRevision stores the leader's spec revision. The local cluster state can be older, for example while ramd
+// replays its log, and SQL is never executed for an outdated spec.
 func (o *Objects) SetLeaderRevision(revision uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.leaderRevision = revision
 }
 
-// objectTask has the inputs whose change requires a new comparison at once. The zero value means that there is no work.
+// objectTask holds the inputs of a comparison between the spec and the server's objects. A change to any of them
+// triggers a new comparison immediately. The zero value means that there is no work.
 type objectTask struct {
 	revision uint64
 	paused   bool
@@ -108,7 +110,7 @@ func (o *Objects) task() (objectTask, *state.Record) {
 	return task, rec
 }
 
-// Run compares and changes the objects whenever that is due, until ctx ends.
+// Run periodically reconciles the server's objects with the spec until ctx is done. It always returns nil.
 func (o *Objects) Run(ctx context.Context) error {
 	var last objectTask
 	var due, filesDue time.Time
@@ -143,7 +145,7 @@ func (o *Objects) setReport(r *state.ObjectReport, kept []state.Drift) {
 	o.report, o.kept = r, kept
 }
 
-// passwordFileStamps returns a text that changes when a password file does.
+// passwordFileStamps returns a string that changes whenever a password file changes.
 func passwordFileStamps(c *spec.Cluster) string {
 	var stamps strings.Builder
 	for _, r := range c.Roles {

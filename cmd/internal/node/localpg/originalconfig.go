@@ -18,8 +18,9 @@ import (
 	"github.com/ramhq/ram/reconcile/pgconf"
 )
 
-// useOriginal sets up r to start the server as it ran before its adoption, and returns the saved description. It returns
-// nil if ram created the server or the original postgresql.conf is gone; such a server gets a complete new one.
+// useOriginal sets up r to start the server as it ran before its adoption, and returns the saved description. It
+// returns nil if ram created the server or the original postgresql.conf is gone; such a server gets a complete new
+// postgresql.conf.
 func (r *released) useOriginal(inst *instance.Instance) (*adopt.Original, error) {
 	former, was, err := adopt.ReadOriginal(inst)
 	if err != nil || !was || !former.Adopted || former.ConfigFile == "" {

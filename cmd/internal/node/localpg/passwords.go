@@ -26,7 +26,7 @@ import (
 type passwords struct {
 	// version is the version of the secrets that the server has applied.
 	version uint64
-	// old is set while the upstream still has the passwords that precede the version in looked.
+	// old is set while the upstream still has the passwords that precede checkedVersion.
 	old            bool
 	checkedVersion uint64
 }

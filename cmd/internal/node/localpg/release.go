@@ -49,7 +49,8 @@ type released struct {
 
 const releasedName = "released.json"
 
-// runsAs returns the service that runs the server, the command with which it was started, or the file for Patroni.
+// runsAs describes how the released server is run: the path of its Patroni configuration, its systemd unit, or its
+// command line.
 func (r released) runsAs() string {
 	if r.Patroni != "" {
 		return r.Patroni

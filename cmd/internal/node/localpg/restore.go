@@ -108,8 +108,9 @@ func neededSegments(ctx context.Context, r *backup.Repository, e backup.Entry, w
 	}
 }
 
-// hasNoBackup reports whether a repository is known to have no backup, not even a damaged one. A directory that no cluster
-// has claimed cannot be listed, and has none. Any other failure gives false, so that the restore reports it.
+// hasNoBackup reports whether a repository is known to have no backup, not even a damaged one. A directory that no
+// cluster has claimed cannot be listed, and counts as empty. On any other error hasNoBackup returns false, so that the
+// restore reports the error.
 func hasNoBackup(ctx context.Context, repository *backup.Repository) bool {
 	entries, err := repository.Backups(ctx)
 	if err == nil {

@@ -170,7 +170,7 @@ func (m *Manager) TryStart(ctx context.Context, a state.Assignment) (reason stri
 func (c *controller) restartBlocker(ctx context.Context, inst *instance.Instance, a state.Assignment) string {
 	observed, current := c.latest.observation(), c.latest.currentAssignment()
 	server := observed.Server
-	// A declared slot is dropped before a server gets settings with which it cannot have the slot.
+	// Ignore declared logical slots: they are dropped before the server gets settings that do not support them.
 	server.LogicalSlots = slices.DeleteFunc(slices.Clone(server.LogicalSlots), func(s pg.Slot) bool { return current.Declares(s.Name) })
 	if blockers := pgconf.StartBlockers(a.Settings, server, a.Server.Version); len(blockers) > 0 {
 		return blockers[0]
@@ -210,9 +210,9 @@ func (st *startSettingsStore) rejectSettings(a state.Assignment, reason string) 
 	return st.setStartSettings(s)
 }
 
-// startOrDiscardDrift calls start. If the configuration may be why that fails, it tries again without the manual changes
-// that the drift policy keeps: only PostgreSQL can check a value such as a time zone. They are restored if that fails
-// too.
+// startOrDiscardDrift calls start. If the configuration may have caused a failure, it retries without the manual
+// changes that the drift policy keeps, because only PostgreSQL can validate a value such as a time zone. If the retry
+// fails too, the manual changes are restored.
 func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Instance, a state.Assignment, start func() error) error {
 	found, kept := c.latest.observation().Files, c.latest.observation().KeptDrift
 	failure := start()

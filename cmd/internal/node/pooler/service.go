@@ -134,7 +134,7 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), outWriter, logs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: as.Credential()}
 	if settings.Hook == nil {
-		cmd.SysProcAttr.AmbientCaps = pgbouncer.FilterCapability() // see sockets
+		cmd.SysProcAttr.AmbientCaps = pgbouncer.FilterCapability() // see pg/pgbouncer/sockets.go
 	}
 	err = cmd.Start()
 	outWriter.Close()

@@ -80,8 +80,8 @@ func (n *Node) password(ctx context.Context, rec *state.Record, inst *instance.I
 	return rec.Secrets.Pooler()
 }
 
-// programs returns the path of pgbouncer. With a hook the path is empty, and it returns an error if the host does not
-// allow the hook's commands.
+// programs returns the path of pgbouncer. If hook is not nil, it returns an empty path instead, and an error if the
+// host does not allow the hook's commands.
 func (n *Node) programs(hook *spec.PoolerHook) (pgbouncer string, err error) {
 	if hook == nil {
 		return findProgram()

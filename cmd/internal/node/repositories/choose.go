@@ -83,8 +83,7 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 	return backup.Entry{}, fmt.Errorf("no backup leads to %s: %s", target, explanation)
 }
 
-// IsBackupID reports whether the backup of a restore request is the ID or name of one, and not
-// "latest" or empty.
+// IsBackupID reports whether id selects a specific backup by ID or name, as opposed to being "latest" or empty.
 func IsBackupID(id string) bool { return id != "" && id != state.BackupLatest }
 
 // unsuitableReason returns the reason why recovery from a backup cannot end at the target, or an
