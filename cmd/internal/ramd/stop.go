@@ -138,6 +138,6 @@ func isRunning(pid int) bool {
 	return err != nil || !isZombie(stat)
 }
 
-// isZombie reports whether a process has exited. The state is that of the main thread, which is also a zombie while
-// another thread calls exec, as in startAgain.
+// isZombie reports whether a process has exited. The state alone is not enough: it describes the main thread, which is
+// also a zombie while another thread calls exec, as in reexec.
 func isZombie(stat procfs.ProcStat) bool { return stat.State == "Z" && stat.NumThreads == 1 }

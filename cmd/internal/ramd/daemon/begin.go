@@ -171,8 +171,8 @@ func (o Options) noteSpecPath(dataDir string) error {
 	return renameio.WriteFile(filepath.Join(dataDir, specPathFile), []byte(o.absoluteSpecPath()), 0o600)
 }
 
-// FindDataDir returns ramd's directory. It fails only if neither the flags and the spec nor an earlier start determine
-// the directory.
+// FindDataDir returns ramd's directory, from the flags, the spec or an earlier start. It returns an error if none of
+// them determines the directory.
 func (o Options) FindDataDir(ctx context.Context) (string, error) {
 	if o.DataDir != "" {
 		return filepath.Abs(o.DataDir)

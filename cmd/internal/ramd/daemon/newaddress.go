@@ -54,8 +54,8 @@ func (d *Daemon) awaitNewAddress(ctx context.Context, listening net.Addr) error 
 	return nil
 }
 
-// newAddress returns the address among own, the addresses of this machine, that has replaced listening. It returns nil
-// if listening is still among them, or if lookup returns none of them.
+// newAddress returns the local address that has replaced listening; own lists this machine's addresses. It returns nil
+// if listening is still in own, or if lookup returns no address in own.
 func newAddress(listening net.IP, own []net.Addr, lookup func() []net.IP) net.IP {
 	if isOneOf(listening, own) {
 		return nil
@@ -80,7 +80,7 @@ type memberDialer struct {
 func apiPort(p spec.Ports) int  { return p.API }
 func raftPort(p spec.Ports) int { return p.Raft }
 
-// to returns a function that connects to one of the ports of members with dial.
+// to wraps dial so that it tries every candidate address of a member. The port function selects the port to connect to.
 func (d memberDialer) to(port func(spec.Ports) int, dial transport.MemberDialer) transport.MemberDialer {
 	return func(ctx context.Context, addr, node string) (net.Conn, error) {
 		return transport.DialAny(ctx, addressesOf(node, addr, port, d.record().Spec, d.start),

@@ -247,8 +247,8 @@ type holdResponse struct {
 	Open []pooling.OpenTransaction `json:"open,omitempty"`
 }
 
-// openTimeout is how long after hold_timeout a node may take to report its open transactions, if these would abort the
-// change. Without its response they would be terminated.
+// openTimeout is how long after hold_timeout a node may take to report its open transactions. It applies if open
+// transactions abort the change, because without the node's response they would be terminated instead.
 const openTimeout = 5 * time.Second
 
 // setHold makes every pooler hold or resume its clients, and returns the transactions that did not finish in time. A

@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// sensitiveCache keeps the sensitive values of the latest revision, which every report and every log line needs. The
-// zero value is ready, and it is safe for concurrent use.
+// sensitiveCache caches the sensitive values of the latest revision, which are needed to redact every report and log
+// line. The zero value is ready to use, and it is safe for concurrent use.
 type sensitiveCache struct {
 	latest atomic.Pointer[cachedSensitive]
 }

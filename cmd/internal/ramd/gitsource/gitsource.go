@@ -80,7 +80,8 @@ func (l *Loop) Sync() {
 	}
 }
 
-// Status describes the source; nil if the cluster follows none. The plan is that for the current revision.
+// Status returns the status of the source, or nil if the cluster follows none. plan is the plan for the current
+// revision.
 func (l *Loop) Status(rec *state.Record, plan reconcile.Plan) *gitsync.Status {
 	s := gitsync.StatusOf(rec, gitsync.Rules(rec, l.cfg.Bootstrap), plan, time.Now())
 	if s != nil {
@@ -107,7 +108,7 @@ type result struct {
 	err       error
 }
 
-// nextFetch returns the time until the next fetch that is not requested.
+// nextFetch returns the time until the next periodic fetch.
 func (r result) nextFetch() time.Duration {
 	if errors.Is(r.err, gitrepo.ErrTooLarge) { // each attempt transfers as much as the limit allows
 		return max(r.rules.Interval.Std(), time.Hour)
@@ -134,13 +135,13 @@ type leadership struct {
 	cancel context.CancelFunc
 	// begun is Loop.requested when the last fetch began.
 	begun uint64
-	// latest is the last result under the current rules; nil if there is none. decided is the basis on which it was
-	// processed; nil if it has not been.
+	// latest is the last result under the current rules; nil if there is none. decided is the basis on which latest was
+	// processed; nil if it has not been processed yet.
 	latest  *result
 	decided *basis
 }
 
-// Run follows the source until ctx ends, which must be when this node ceases to be the leader.
+// Run follows the source until ctx is done. The caller must cancel ctx when this node loses the leadership.
 func (l *Loop) Run(ctx context.Context) {
 	l.running.Lock()
 	defer l.running.Unlock()
@@ -269,8 +270,8 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 	case r.err != nil:
 		update = gitsync.FetchFailed(rec, r.err.Error(), isUnreachable(r.err), time.Now().UTC())
 	case r.basis != basisOf(rec) && !r.candidate.Applied(rec):
-		// The branch may have moved before the cluster state changed, as when an operator pushes a revert and then
-		// resumes.
+		// The fetch predates a change of the cluster state, and the branch may have moved in between, as when an
+		// operator pushes a revert and then resumes. Fetch again.
 		l.latest = nil
 		l.Sync()
 		return rec, nil

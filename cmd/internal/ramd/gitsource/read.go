@@ -101,7 +101,8 @@ func (r Reader) fetch(ctx context.Context, s spec.Source) (*gitrepo.Mirror, stat
 }
 
 // First returns the spec at the head of a source, with which a ramd finds its node and the other members. It uses a
-// temporary mirror instead of Dir, and verifies no signature: the leader does that before it applies a commit.
+// temporary mirror instead of Dir, and verifies no signature: the leader does that before it applies a commit. It
+// returns an error if the fetch fails, or the spec is invalid or has no source block.
 func (r Reader) First(ctx context.Context, s spec.Source) (specfile.Loaded, error) {
 	tmp, err := os.MkdirTemp("", "ramd-git")
 	if err != nil {
@@ -123,8 +124,8 @@ func (r Reader) First(ctx context.Context, s spec.Source) (specfile.Loaded, erro
 	return loaded, nil
 }
 
-// read fetches the head of a source and inspects it, unless previous is that inspection. Defects of the commit are
-// returned in the candidate, and not as an error.
+// read fetches the head of a source and inspects it. It returns previous instead if that result is still valid for the
+// head. Defects of the commit are returned in the candidate, not as an error.
 func (r Reader) read(ctx context.Context, s spec.Source, from state.Source, previous gitsync.Candidate) (gitsync.Candidate, error) {
 	mirror, head, err := r.fetch(ctx, s)
 	if err != nil {
@@ -147,7 +148,7 @@ func (r Reader) read(ctx context.Context, s spec.Source, from state.Source, prev
 	return c, nil
 }
 
-// inspect completes a candidate. It evaluates no commit whose signatures are required and not valid.
+// inspect fills in a candidate. If signatures are required, it evaluates the commit only after verifying them.
 func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Source, from state.Source, c *gitsync.Candidate) error {
 	if c.Base != "" {
 		descends, err := mirror.IsAncestor(ctx, c.Base, c.Commit.ID)
@@ -171,18 +172,19 @@ func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Sour
 	if c.Signers, err = readSigners(ctx, mirror, c.Commit.ID, next.AllowedSigners); err != nil {
 		return err
 	}
-	if c.Base == "" && s.AllowedSigners == "" { // the first commit of a new cluster has no rules but its own
+	if c.Base == "" && s.AllowedSigners == "" { // the first commit of a new cluster is checked against its own signers
 		return verify(ctx, mirror, next.AllowedSigners, c.Signers, c)
 	}
 	return nil
 }
 
 // verify checks the signature of each first-parent commit after the candidate's base against the signers file of the
-// commit before it, and sets the candidate's signer. Signers is the file of the base, if the cluster state has it.
+// preceding commit, and sets the candidate's signer. signers is the content of the base's signers file, or "" if the
+// cluster state does not have it.
 //
-// Only the files of the base and its descendants count, so a merge or a force-push cannot bring an older one back.
-// Without a base the head is checked against its own file. After a force-push only the head is checked, because a new
-// leader cannot determine where the histories diverge; the commit needs approval in any case.
+// Only the signers files of the base and its descendants count, so a merge or a force-push cannot restore an older
+// file. Without a base, the head is checked against its own file. After a force-push only the head is checked, because
+// a new leader cannot determine where the histories diverge; the commit needs approval in any case.
 func verify(ctx context.Context, mirror *gitrepo.Mirror, file, signers string, c *gitsync.Candidate) (err error) {
 	if file == "" {
 		return nil
@@ -232,8 +234,8 @@ func readSigners(ctx context.Context, mirror *gitrepo.Mirror, commit, file strin
 	return string(content), err
 }
 
-// evaluate returns the spec of a commit. If the spec's own source block names another path or other var_files in the same
-// branch, the result is that of the new ones, as it would be after the next fetch.
+// evaluate returns the spec of a commit. If the spec's own source block names a different path or var_files in the same
+// branch, the commit is evaluated again with those values, as it would be after the next fetch.
 func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit string, s spec.Source) (specfile.Loaded, error) {
 	dir, err := mirror.TempDir()
 	if err != nil {

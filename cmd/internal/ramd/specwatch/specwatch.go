@@ -130,7 +130,8 @@ type watcher struct {
 	lastProblem string    // most recently logged
 	edit        string    // digest of the edit that is not applied yet; empty for none
 	editedAt    time.Time // when edit was first read
-	// awaiting is set if the current check has called await, and awaitingSince is when consecutive checks began to.
+	// awaiting is set if the current check has called await. awaitingSince is the time of the first of the consecutive
+	// checks that called it.
 	awaiting      bool
 	awaitingSince time.Time
 	held          string // digest of the content that awaits approval
@@ -228,7 +229,7 @@ func (w *watcher) decide(ctx context.Context, loaded specfile.Loaded) time.Durat
 	return w.propose(ctx, loaded, digest)
 }
 
-// setEdit records and reports the edit that the file has; nil for none.
+// setEdit records and reports the file's unapplied edit; nil means none.
 func (w *watcher) setEdit(edit *spec.Cluster) {
 	var digest, public string
 	if edit != nil {

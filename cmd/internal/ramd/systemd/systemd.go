@@ -135,9 +135,9 @@ func (s *Service) Ready() { s.sendStatus("READY=1") }
 // Stopping notifies systemd that the service is shutting down.
 func (s *Service) Stopping() { s.sendStatus("STOPPING=1") }
 
-// KeepAlive feeds systemd's watchdog. It calls works several times per WatchdogSec; if works blocks for that long,
-// systemd kills and restarts the process. KeepAlive returns when ctx is done, or immediately if the unit has no
-// watchdog.
+// KeepAlive feeds systemd's watchdog. It calls the works function several times per WatchdogSec; if a call blocks for
+// that long, systemd kills and restarts the process. KeepAlive returns when ctx is done, or immediately if the unit has
+// no watchdog.
 func (s *Service) KeepAlive(ctx context.Context, works func()) {
 	if s == nil || s.watchdog <= 0 {
 		return
