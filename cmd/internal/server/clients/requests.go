@@ -48,9 +48,9 @@ type Limits struct {
 // Reason is the reason for rejecting a request.
 type Reason int
 
-// The reasons. Their order is that of Limits.Refused.
+// Reasons for rejecting a request. They index the result of Limits.Rejected.
 const (
-	ByAddress Reason = iota // allow or block
+	ByAddress Reason = iota // the allow or block list
 	ByRate
 	ByWrongTokens
 
@@ -237,7 +237,8 @@ func withAddress(ctx context.Context, addr netip.Addr) context.Context {
 	return context.WithValue(ctx, addressKey{}, addr)
 }
 
-// Warning returns a warning if next would block the client of the request with this context, or "".
+// Warning returns a warning if applying the spec next would block the client that sent the request with this context.
+// Otherwise it returns "".
 func Warning(ctx context.Context, next *spec.Cluster) string {
 	addr, _ := ctx.Value(addressKey{}).(netip.Addr)
 	if !addr.IsValid() || addr.IsLoopback() || next.ClientRules().Permits(addr) {

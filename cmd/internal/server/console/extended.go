@@ -131,7 +131,7 @@ func (c *session) describe(s statement, formats []int16, extended bool) {
 // sizes are the sizes of the types of columns (pg_type.typlen).
 var sizes = map[uint32]int16{pgtype.TextOID: -1, pgtype.JSONOID: -1, pgtype.Int8OID: 8, pgtype.Float8OID: 8, pgtype.BoolOID: 1, pgtype.TimestamptzOID: 8}
 
-// execute sends the rows of a statement, limited to most unless that is zero.
+// execute sends the rows of a statement. If most is not zero, it limits the number of rows.
 func (c *session) execute(ctx context.Context, p *portal, most int) error {
 	if p.tag == "" {
 		c.client.Send(&pgproto3.EmptyQueryResponse{})

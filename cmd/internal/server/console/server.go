@@ -169,8 +169,8 @@ func userOf(conn *net.UnixConn) (uid uint32, err error) {
 	return peer.Uid, nil
 }
 
-// rejectWith returns a handler that rejects a client. It reads the startup message first, because clients send it before
-// they read.
+// rejectWith returns a handler that rejects a client. The handler reads the startup message first, because clients send
+// that message before they read anything.
 func rejectWith(code, message, hint string) func(context.Context, net.Conn) {
 	return func(_ context.Context, conn net.Conn) {
 		_ = conn.SetDeadline(time.Now().Add(rejectionTimeout))

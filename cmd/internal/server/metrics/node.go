@@ -10,7 +10,8 @@ import (
 // Node is the local state of a ramd and its host. The zero Node describes a ramd that belongs to no cluster.
 type Node struct {
 	Now time.Time
-	// Member, Leads and HasQuorum are about the Raft group, and Applied is the index of the last entry that this node has applied.
+	// Member, Leads and HasQuorum describe this node's place in the Raft group. Applied is the index of the last entry
+	// that this node has applied.
 	Member, Leads, HasQuorum bool
 	Applied                  uint64
 	// LeaderChanges counts the changes of Raft leader that this ramd has observed.

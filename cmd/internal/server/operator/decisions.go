@@ -28,8 +28,8 @@ func (b *Backend) Decision(_ context.Context, event uint64) (api.DecisionRespons
 	return api.DecisionResponse{}, api.Errorf(http.StatusNotFound, "%s", noDecision(rec, event))
 }
 
-// decisionOf returns the choice of a primary that an event reports, or that ended the failover
-// which the event began. Event zero means the latest choice.
+// decisionOf returns the choice of a primary that an event reports. For an event that began a failover, it returns the
+// choice that completed that failover. Event zero means the latest choice.
 func decisionOf(rec *state.Record, event uint64) (state.DecisionRecord, bool) {
 	if n := len(rec.Decisions); event == 0 && n > 0 {
 		return rec.Decisions[n-1], true

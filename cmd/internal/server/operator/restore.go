@@ -175,8 +175,8 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 }
 
 // writtenLSN returns the position up to which the primary has written WAL. Reports lag slightly, so it waits briefly
-// for one that has reached least. If the primary is not running, it may have written more than was reported, and the
-// result is no lower than least.
+// for a report whose position is not below least. A primary that is not running may have written more than it reported,
+// so the result is then never below least.
 func (b *Backend) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 	for range 30 {
 		v := b.Leader.Observed().Nodes[b.Store.Record().Primary]
@@ -190,9 +190,9 @@ func (b *Backend) writtenLSN(ctx context.Context, least pg.LSN) pg.LSN {
 	return b.Leader.Observed().Nodes[b.Store.Record().Primary].Report.Server.LSN
 }
 
-// archiveOf reports whether the primary runs and archives its WAL in a repository, and returns its report about that,
-// which may be nil. When it is stopped for a restore it commits a transaction and archives the rest, so that everything
-// up to that moment can be restored, unless there is an archiveProblem.
+// archiveOf reports whether the primary is running and archives its WAL to the repository, and returns its archive
+// report, which may be nil. When such a primary is stopped for a restore, it commits a transaction and archives its
+// remaining WAL. Everything up to that moment can then be restored, unless archiveProblem reports a problem.
 func (b *Backend) archiveOf(rec *state.Record, repository string) (report *state.ArchiveReport, archives bool) {
 	found, err := b.Repositories.Find(repository)
 	primary := b.Leader.Observed().Nodes[rec.Primary]
@@ -203,8 +203,8 @@ func (b *Backend) archiveOf(rec *state.Record, repository string) (report *state
 	return primary.Report.Archive, true
 }
 
-// archiveProblem returns why the primary cannot extend a recovery window to the present, or an empty string. The report
-// must be older than the window.
+// archiveProblem returns the reason why the primary cannot extend a recovery window to the present, or an empty string.
+// The report must have been obtained before the window was computed.
 func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSize int64) string {
 	if a == nil {
 		return ""

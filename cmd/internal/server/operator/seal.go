@@ -31,7 +31,7 @@ type sealedValue struct {
 	Marked bool   `json:"marked"`
 }
 
-// sealPadding is the multiple of bytes to which a plaintext is padded, to hide the length of a password.
+// sealPadding hides the length of a password: a plaintext is padded to a multiple of this many bytes.
 const sealPadding = 64
 
 func newSealer(rec *state.Record) sealer {
@@ -56,7 +56,8 @@ func (s sealer) seal(c *spec.Cluster) *spec.Cluster {
 	})
 }
 
-// open reverses seal. Each value gets back the mark that it had, even if the client has moved its line.
+// open reverses seal. It also restores each value's Marked flag, even if the client has moved the value to another
+// line.
 func (s sealer) open(c *spec.Cluster) (opened *spec.Cluster, err error) {
 	opened = c.MapValues(func(v spec.Value) spec.Value {
 		encoded, isSealed := strings.CutPrefix(v.Text, spec.SealedPrefix)

@@ -18,7 +18,8 @@ import (
 
 // GitSource is the loop that follows the spec's Git source on the leader.
 type GitSource interface {
-	// Status describes the source; nil if the cluster follows none. The plan is that for the current revision.
+	// Status returns the status of the source, or nil if the cluster follows none. plan is the plan for the current
+	// revision.
 	Status(rec *state.Record, plan reconcile.Plan) *gitsync.Status
 	// Head returns the spec of the head commit; nil if there is no valid one.
 	Head() *spec.Cluster
