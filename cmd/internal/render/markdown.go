@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxCommentBytes keeps a comment below the limit of GitHub, 65,536 characters, which is the lowest of the forges,
+	// maxCommentBytes keeps a comment below GitHub's limit of 65,536 characters, the lowest among the supported forges,
 	// and leaves room for a few lines that a pipeline adds.
 	maxCommentBytes = 60_000
 	// maxTableBytes and maxDetailsBytes limit the table, and the plan of one of several clusters.
@@ -100,7 +100,7 @@ func markdownDetails(c ClusterPlan, only bool) string {
 		sign := strings.TrimSpace(indented)
 		return strings.Replace(sign, "~", "!", 1) + strings.Repeat(" ", len(indented)-1)
 	})
-	// Only a line that begins with backticks can end the block, whatever their number elsewhere.
+	// Only a line that begins with backticks can close the code block, so backticks elsewhere need no escaping.
 	text = strings.ReplaceAll("\n"+text, "\r", " ")
 	text = fenceLike.ReplaceAllString(text, "\n.$1")[1:]
 	if len(text) > limit {

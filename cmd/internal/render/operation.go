@@ -83,7 +83,8 @@ func permits(p state.Phase) string {
 	return cmp.Or(strings.Join(names, ", "), "nothing else")
 }
 
-// OperationWork is an operation as a Progress shows it: the steps, and the phases that it has entered.
+// OperationWork converts an operation for display by a Progress. The tasks are its steps and the phases that it has
+// entered.
 func OperationWork(r api.OperationResponse) Work {
 	o, work := r.Operation, Run(r.Progress)
 	work.Title, work.Counted = o.Title(), false

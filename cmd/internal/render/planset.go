@@ -98,7 +98,7 @@ func NewPlanSet(base string, clusters []ClusterPlan) PlanSet {
 
 func (c ClusterPlan) destructive() bool { return c.Plan != nil && len(c.Plan.Destroyed()) > 0 }
 
-// notable reports whether there is more to show than that the cluster is unchanged.
+// notable reports whether the cluster has anything to show: an outcome other than unchanged, a moved spec, or warnings.
 func (c ClusterPlan) notable() bool {
 	return c.Outcome != OutcomeUnchanged || c.MovedFrom != "" || c.Plan != nil && len(c.Plan.Warnings) > 0
 }

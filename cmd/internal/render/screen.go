@@ -43,7 +43,7 @@ func Screen(text string, width, height int) string {
 			out.WriteString("\r\n")
 		}
 		out.WriteString(line)
-		// After the last column, the cursor is still on the last character, and would erase it.
+		// After a full row, the cursor is still on the last character, which the erase sequence would delete.
 		if full = width > 0 && visible(line) > 0 && visible(line)%width == 0; !full {
 			out.WriteString("\x1b[K")
 		}

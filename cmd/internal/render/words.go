@@ -32,7 +32,7 @@ func count(n int, noun string) string {
 
 var bareValue = regexp.MustCompile(`^(-?[0-9]+(\.[0-9]+)?|true|false|on|off|\(sensitive\))$`)
 
-// value writes the value of an attribute as a spec does.
+// value formats the value of an attribute as it is written in a spec.
 func value(v string) string {
 	if bareValue.MatchString(v) {
 		return v

@@ -25,7 +25,7 @@ func NewKey() string {
 	return key.String()
 }
 
-// PublicKey returns the public key of a private one, or an empty string if that is not valid.
+// PublicKey returns the public key for a private key, or "" if the private key is invalid.
 func PublicKey(private string) string {
 	key, err := age.ParseX25519Identity(private)
 	if err != nil {
@@ -34,7 +34,8 @@ func PublicKey(private string) string {
 	return key.Recipient().String()
 }
 
-// Parse returns the password in the content of a file, which is one line with or without its line end.
+// Parse returns the password in a password file. It returns an error unless text is a single non-empty line without NUL
+// bytes. A trailing newline is optional.
 func Parse(text []byte) (string, error) {
 	line := strings.TrimSuffix(strings.TrimSuffix(string(text), "\n"), "\r")
 	if line == "" || strings.ContainsAny(line, "\x00\r\n") {
@@ -43,10 +44,10 @@ func Parse(text []byte) (string, error) {
 	return line, nil
 }
 
-// padding is the multiple of bytes to which a password is padded with NUL bytes, to hide its length.
+// padding hides the length of a password, which is padded with NUL bytes to a multiple of this size.
 const padding = 32
 
-// Encrypt returns the value for the attribute password of a role.
+// Encrypt encrypts a password for use in a role's password attribute. It returns an error if the public key is invalid.
 func Encrypt(public, password string) (string, error) {
 	recipient, err := age.ParseX25519Recipient(public)
 	if err != nil {
@@ -67,7 +68,8 @@ func Encrypt(public, password string) (string, error) {
 // ErrDecrypt means that a value was damaged, or encrypted for another key.
 var ErrDecrypt = errors.New("the password cannot be decrypted with this cluster's key: run ramctrl encrypt again")
 
-// Decrypt reverses Encrypt.
+// Decrypt reverses Encrypt. The error wraps ErrDecrypt if the value is damaged, or the private key is invalid or does
+// not match.
 func Decrypt(private, value string) (string, error) {
 	key, err := age.ParseX25519Identity(private)
 	if err != nil {

@@ -52,7 +52,7 @@ func ParseAddress(addr, defaultPort string) (string, error) {
 		host, port = strings.Trim(rest, "[]"), defaultPort
 	}
 	joined := net.JoinHostPort(host, port)
-	// A host name that is invalid in a URL is invalid altogether.
+	// Validate the host name by parsing it as part of a URL.
 	parsed, err := url.Parse(URL(joined, "/"))
 	if _, portErr := strconv.ParseUint(port, 10, 16); host == "" || err != nil || portErr != nil ||
 		parsed.Host != joined || parsed.Path != "/" || strings.ContainsAny(host, "[]%") {

@@ -35,7 +35,8 @@ func (c *Credentials) ClientCertificateProblem() error {
 
 // Expiry holds the expiration times of a ramd's certificates.
 type Expiry struct {
-	// Members is for the certificate presented to members, and Clients for the one presented to other clients.
+	// Members is the expiration time of the certificate presented to members, and Clients that of the certificate
+	// presented to other clients.
 	Members, Clients time.Time
 	// File is the path of the certificate for clients if it is operator-supplied, and otherwise empty.
 	File string

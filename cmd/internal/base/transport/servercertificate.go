@@ -40,7 +40,7 @@ type ServerCertificate struct {
 // Replaced describes the predecessors of a new certificate. The zero value means none.
 type Replaced struct {
 	Certificate ServerCertificate
-	// CA is the previous CA during a rotation, and otherwise nil.
+	// Authority is the previous CA during a rotation, and otherwise nil.
 	Authority *CA
 }
 
@@ -53,7 +53,7 @@ func (a *CA) IssueServer(names []string, now time.Time, before Replaced) (Server
 		return ServerCertificate{}, err
 	}
 	template := &x509.Certificate{
-		// Without an organization, it is not valid as a member certificate; see verify.
+		// Without an organization, this certificate cannot be used as a member certificate; see verify.
 		Subject:   pkix.Name{CommonName: names[0]},
 		NotBefore: now.Add(-clockTolerance), NotAfter: now.Add(serverLifetime),
 		KeyUsage:    x509.KeyUsageDigitalSignature,
@@ -233,7 +233,8 @@ var (
 	ErrOtherCertificate = errors.New("it presents a certificate other than the configured one")
 )
 
-// errEd25519 exists because libpq 15 to 19 finds no digest for SCRAM channel binding in such a certificate.
+// errEd25519 rejects a certificate signed with Ed25519, for which libpq 15 to 19 finds no digest for SCRAM channel
+// binding.
 var errEd25519 = errors.New("the certificate is signed with an Ed25519 key, " +
 	"which prevents PostgreSQL clients from using SCRAM: have it signed with ECDSA or RSA")
 

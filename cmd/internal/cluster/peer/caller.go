@@ -25,7 +25,8 @@ type Caller struct {
 	Addr string
 }
 
-// SetForwarded marks out as forwarded by node, and adds the sender of the original request in.
+// SetForwarded marks the request out as forwarded by node. It adds headers that identify the sender of in, the original
+// request.
 func SetForwarded(out *http.Request, node string, in *http.Request) {
 	caller := callerOf(in)
 	out.Header.Set(ForwardedHeader, node)

@@ -18,7 +18,7 @@ var ErrStarting = api.Errorf(http.StatusServiceUnavailable,
 
 // CheckReceiver returns an error with HTTP status 412 if a call was meant for another incarnation of this node. A
 // replaced machine may still be running at its old address, with a valid certificate for the node's name, but it no
-// longer represents the node. An empty meant matches any incarnation.
+// longer represents the node. If meant is empty, any incarnation matches.
 func CheckReceiver(meant, own string) error {
 	if meant == "" || meant == own {
 		return nil
@@ -104,7 +104,8 @@ func (s *Server) admit(level Access, next http.Handler) http.Handler {
 			}
 			limit = maxRequest
 		}
-		// Given w, the reader would modify it at the limit, but a forwarded body is read by another goroutine.
+		// Pass nil instead of w: MaxBytesReader modifies w when the limit is reached, and a forwarded body is read by
+		// another goroutine.
 		r.Body = http.MaxBytesReader(nil, r.Body, limit)
 		next.ServeHTTP(w, r.WithContext(withCaller(r)))
 	})
