@@ -126,10 +126,10 @@ func (d *restartPlanner) nextAssignment(n spec.Node, target state.Assignment) st
 
 // nextSerial returns the serial of a node's next assignment: the current one plus one.
 //
-// A node without an assignment may have been a member before. Its agent, its files and its
-// server then still show serials of that time, and the agent would ignore an assignment with a
-// lower serial. So the next one is above all of them. For a node with an assignment the files
-// do not matter: a pg_rewind that was interrupted may have left its upstream's files there.
+// A node without an assignment may have been a member before. Its agent, files and server then still show serials from
+// that membership, and the agent would ignore an assignment with a lower serial, so the result exceeds all of them. For
+// a node with an assignment, the serial in the files is ignored: an interrupted pg_rewind may have left the upstream's
+// files there.
 func (d *cluster) nextSerial(node string) uint64 {
 	if current := d.rec.Assignments[node]; current.Serial > 0 {
 		return current.Serial + 1
@@ -140,8 +140,9 @@ func (d *cluster) nextSerial(node string) uint64 {
 
 func (d *cluster) major() int { return d.desired.Postgres.Version }
 
-// caughtUp reports whether a standby streams and has all WAL that it may have acknowledged before it began to. The
-// primary's latest position alone is a moving target: under constant writes a standby may never be seen to reach it.
+// caughtUp reports whether a standby is streaming and has all WAL that it may have acknowledged before this stream
+// began. The primary's latest position alone is a moving target: under constant writes a standby may never be seen to
+// reach it.
 func (d *cluster) caughtUp(node string) bool {
 	view, target := d.obs.Nodes[node], d.obs.Nodes[d.primary.Name].Report.Server.LSN
 	if view.CatchUpLSN != 0 && view.Report.Serial == d.rec.Assignments[node].Serial {

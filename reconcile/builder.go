@@ -60,8 +60,8 @@ func (d *builder) addStep(s Step) {
 	d.ids[s.ID] = true
 }
 
-// planned returns those of ids that are steps of the plan. Step.After is made with it, so
-// that it never names a step that is already done.
+// planned filters ids to the steps that are in the plan. Step.After is built with it, and so never names a step that is
+// already done.
 func (d *builder) planned(ids ...string) []string {
 	var found []string
 	for _, id := range ids {

@@ -46,7 +46,7 @@ func specChanges(before, after *spec.Cluster) []Change {
 		}
 		for i := range c.Attributes {
 			a := &c.Attributes[i]
-			if a.Action != ActionUpdate || a.Old != a.New { // otherwise only the mark changes
+			if a.Action != ActionUpdate || a.Old != a.New { // otherwise only its sensitivity changes
 				a.Forces = forces(*a, c.Action, before, after)
 			}
 			a.mask(oldMarks[name], newMarks[name])
@@ -228,7 +228,7 @@ func objectOrder(before, after *spec.Cluster, oldObjects, newObjects map[string]
 	})
 }
 
-// marks has the values of one object that are marked as sensitive, by the name of the attribute in lower case.
+// marks holds the sensitive values of one object, keyed by lower-case attribute name.
 type marks map[string]string
 
 func (m marks) has(attribute string) bool {
@@ -267,7 +267,7 @@ func (a *Attribute) mask(before, after marks) {
 	name := strings.TrimPrefix(a.Name, "parameters.")
 	isLine := strings.HasSuffix(a.Name, "]") && a.Old != a.New
 	hideOld := before.has(a.Name) || spec.IsPlaceholder(a.Old) || spec.LooksSecret(name, a.Old) ||
-		isLine && slices.Contains(slices.Collect(maps.Values(after)), a.Old) // it moves and gets a mark
+		isLine && slices.Contains(slices.Collect(maps.Values(after)), a.Old) // the line has moved and is now marked as sensitive
 	hideNew := after.has(a.Name) || spec.IsPlaceholder(a.New) || spec.LooksSecret(name, a.New)
 	a.Sensitive = hideOld || hideNew
 	if hideOld || a.Sensitive && !isLine {

@@ -11,10 +11,11 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// markDestructiveChanges sets Change.Destroys where accepting the spec destroys something, and no step shows it.
+// markDestructiveChanges sets Change.Destroys where accepting the spec destroys something that no step shows.
 //
-// Approval is checked once, when the spec is accepted, and the leader plans further steps later. So it must not depend
-// on which steps are possible now: a blocked node gets none, and none are planned during a failover or a restore.
+// Approval is checked once, when the spec is accepted, and the leader plans further steps later. The need for approval
+// must therefore not depend on which steps are possible now: a blocked node gets none, and none are planned during a
+// failover or a restore.
 func (d *reviewer) markDestructiveChanges() {
 	if d.rec.Spec == nil {
 		return
@@ -75,8 +76,8 @@ func (d *cluster) destroyedBackups(b spec.Backup, expired []string) string {
 	return fmt.Sprintf("%s that the current spec would keep: %s", state.Count(len(kept), "backup"), strings.Join(kept, ", "))
 }
 
-// protected reports whether the operator has to allow the destruction of backups, or else of data. A spec that removes
-// a protection is still subject to it: the removal counts from the next revision on.
+// protected reports whether destroying backups (if isBackup is set) or data requires the operator's permission. A spec
+// that removes a protection is still subject to it: the removal takes effect with the next revision.
 func (d *cluster) protected(isBackup bool) bool {
 	what := spec.ProtectData
 	if isBackup {

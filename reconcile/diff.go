@@ -130,9 +130,8 @@ func (d *cluster) firstPrimary() spec.Node {
 	return primaryNode(&state.Record{}, d.desired)
 }
 
-// primaryNode returns the current primary. For a cluster that never had one, it returns the
-// node that is to become the first: the one with the highest priority, and of several the
-// one with the lowest ID.
+// primaryNode returns the current primary. For a cluster that never had one, it returns the node that will be the first
+// primary: the one with the highest priority, with ties going to the lowest ID.
 func primaryNode(rec *state.Record, desired *spec.Cluster) spec.Node {
 	if rec.Primary != "" {
 		holder, _ := desired.Node(rec.Primary)

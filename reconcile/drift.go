@@ -110,9 +110,9 @@ func unusableSlots(current state.Assignment, r state.Report) []state.Drift {
 	return drift
 }
 
-// staysAbsent reports whether a physical slot of the spec was dropped on the primary, and the drift policy keeps that.
-// The slot then counts as undeclared until it exists on the primary again: its copies on the standbys are dropped,
-// because they would retain WAL indefinitely.
+// staysAbsent reports whether a physical slot of the spec was dropped on the primary, and the drift policy leaves it
+// dropped. The slot then counts as undeclared until it exists on the primary again: its copies on the standbys are
+// dropped, because they would retain WAL indefinitely.
 func (d *cluster) staysAbsent(slot string) bool {
 	current, r := d.rec.Assignments[d.primary.Name], d.obs.Nodes[d.primary.Name].Report
 	switch {

@@ -158,7 +158,7 @@ func (d *dataPlanner) highestSince(name string, since time.Time) int64 {
 	return highest
 }
 
-// awaitsReplay reports whether a standby cannot lower a setting only because it has yet to replay
+// awaitsReplay reports whether the only thing that keeps a standby from lowering a setting is that it has yet to replay
 // the WAL in which the primary lowered it.
 func (d *serverPlanner) awaitsReplay(n spec.Node, target state.Assignment) bool {
 	for _, name := range pgconf.HotStandbyMinimums {

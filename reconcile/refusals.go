@@ -136,8 +136,8 @@ func hasSuccessor(desired *spec.Cluster, primary string) bool {
 	return slices.ContainsFunc(desired.Nodes, func(n spec.Node) bool { return n.Promotable() && n.Name != primary })
 }
 
-// checkNodeChange returns the reasons why a node cannot change from before to n. had is false for a
-// node that the spec did not have before, replaceable if another node can be the primary instead.
+// checkNodeChange returns the reasons why a node cannot change from before to n. The argument had is false for a node
+// that is new in the spec, and replaceable is true if another node can be the primary instead.
 func checkNodeChange(rec *state.Record, before spec.Node, had bool, n spec.Node, replaceable bool) []string {
 	var reasons []string
 	const again = "remove the node, apply, then add it again"

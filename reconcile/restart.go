@@ -159,10 +159,9 @@ func pendingRestart(current state.Assignment, r state.Report) []string {
 	})
 }
 
-// awaitEarlierConfigs makes a standby's restart wait while a node before it loads its
-// configuration, or has yet to replay WAL before it can. Only afterwards is it known whether
-// that node needs a restart as well, and the restarts have to come in the order that the plan
-// has shown.
+// awaitEarlierConfigs delays a standby's restart while a node that precedes it is loading its configuration, or must
+// replay WAL before it can do so. Only afterwards is it known whether that node needs a restart as well, and the
+// restarts must happen in the order that the plan has shown.
 func (d *restartPlanner) awaitEarlierConfigs(n spec.Node, s *Step) {
 	if s.change == nil || n.Name == d.primary.Name {
 		return

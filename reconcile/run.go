@@ -106,9 +106,9 @@ func hasAssignment(s Step, rec *state.Record, obs state.Observed) bool {
 	return s.Kind == state.StepFailover || obs.Nodes[s.Node].Report.Serial == rec.Assignments[s.Node].Serial
 }
 
-// reportsAfterApply is how long after a spec was applied a report of an occupied data directory is trusted. An earlier
-// report may show files that an operator moved away just before ramctrl apply. A node that joined later has no such
-// reports.
+// reportsAfterApply is how long after a spec was applied reports of an occupied data directory begin to be trusted. An
+// earlier report may show files that an operator moved away just before ramctrl apply. A node that joined later has no
+// such reports.
 const reportsAfterApply = 3 * time.Second
 
 // newlyAwaitingApply returns the nodes that get no data until an operator applies a spec, and that are not yet marked

@@ -135,8 +135,8 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 	return next, (!starting || memberRemoved || commitsWait) && !unreported
 }
 
-// streamsOnTimeline reports whether a standby streams on the primary's timeline. Then it has no WAL that the primary
-// lacks. One that has diverged also streams for a moment, but on the timeline of its own.
+// streamsOnTimeline reports whether a standby streams on the primary's timeline, and so has no WAL that the primary
+// lacks. A diverged standby also streams for a moment, but on its own timeline.
 func (d *cluster) streamsOnTimeline(name string) bool {
 	view := d.obs.Nodes[name]
 	return view.StreamingFrom(d.rec.Assignments[name].Upstream) &&
@@ -204,11 +204,10 @@ func (d *syncPlanner) standbyStepIDs() []string {
 	return ids
 }
 
-// syncSetEffective reports whether earlier sync sets no longer count. That takes two things: a
-// new session on the primary has shown this set in synchronous_standby_names, and enough
-// members of the set have flushed all WAL up to that moment (SyncEffectiveLSN). Only this set
-// acknowledges what is written later, because a walsender reads its new configuration before it
-// processes replies to WAL that it sent after the reload.
+// syncSetEffective reports whether earlier sync sets no longer count. There are two conditions: a new session on the
+// primary has shown this set in synchronous_standby_names, and enough members of the set have flushed all WAL up to
+// that moment (SyncEffectiveLSN). Later WAL is acknowledged only by this set, because a walsender reads its new
+// configuration before it processes replies to WAL that it sent after the reload.
 func (d *syncPlanner) syncSetEffective(current state.Assignment, set state.SyncSet) bool {
 	view := d.obs.Nodes[d.primary.Name]
 	r, names := view.Report, pgconf.SyncNames(set)

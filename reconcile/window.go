@@ -76,7 +76,7 @@ func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state
 
 // restartIsRepair reports whether a running server does not work until it is restarted: it does not listen on its
 // node's address, or it is a standby that cannot replay WAL because one of its HotStandbyMinimums is below the
-// primary's. That follows a failover in the middle of a rolling restart.
+// primary's. The latter happens after a failover in the middle of a rolling restart.
 func (d *restartPlanner) restartIsRepair(n spec.Node) bool {
 	return d.listensElsewhere(n) || slices.ContainsFunc(pgconf.HotStandbyMinimums, func(name string) bool {
 		least, known := d.runningOnPrimary(name)

@@ -16,9 +16,9 @@ import (
 
 // Host is the local PostgreSQL: its data directory and its server.
 type Host interface {
-	// Observe returns the state of the data directory and of the server. It is called by
-	// one goroutine at a time, and never while Execute runs. With an error, the state has
-	// what was found before the failure; see nodeplan.HostState.Partial.
+	// Observe returns the state of the data directory and of the server. It is called by one goroutine at a time, and
+	// never while Execute runs. On error, the state holds the facts observed before the failure; see
+	// nodeplan.HostState.Partial.
 	Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error)
 	// Execute executes one action. When ctx is done, it returns promptly and leaves a state that Observe recognizes.
 	Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error
@@ -38,7 +38,8 @@ type Host interface {
 // ErrImpossible marks an error of Host.Execute that a retry cannot fix.
 var ErrImpossible = errors.New("retrying will not help")
 
-// ErrNoConnection marks an error of Host.Probe that shows neither a working server nor one that hangs.
+// ErrNoConnection marks an inconclusive error of Host.Probe: the connection failed, so the server may or may not be
+// hung.
 var ErrNoConnection = errors.New("no connection to the local PostgreSQL")
 
 // LeaderClient sends reports to the Raft leader.
@@ -88,7 +89,7 @@ type Config struct {
 	AddToReport func(*state.Report)
 	// Ticker sets the pace of the heartbeats. An ordinary timer is used when it is nil.
 	Ticker Ticker
-	// Timeouts is called whenever they are needed, since a new spec may change them.
+	// Timeouts returns the current timeouts. The result is not cached, since a new spec may change them.
 	Timeouts func() Timeouts
 	Logger   zerolog.Logger
 	// Interval is the time between two observations, and between two reports, when
@@ -107,8 +108,8 @@ type Agent struct {
 	firstObservationOnce sync.Once
 
 	mu sync.Mutex // guards the fields below
-	// confirmed is set once a live leader has given the assignment. Nothing is done on
-	// the host before (rule S4).
+	// confirmed is set once a live leader has sent the assignment. Until then the agent changes nothing on the host
+	// (rule S4).
 	confirmed       bool
 	assignment      state.Assignment
 	paused          bool
@@ -134,14 +135,15 @@ type Agent struct {
 	// cancelAction cancels the running action, except for the part that Committed protects; abortAction cancels that
 	// too. Both are nil if no action is running.
 	cancelAction, abortAction context.CancelFunc
-	// restarting is set from when the server was stopped for a restart until it runs or does not start. A pause waits for that.
+	// restarting is set from the stop of a restart until the server runs again or fails to start. A pause takes effect
+	// only after that.
 	restarting bool
 	// promoted is set from the end of a promotion until the next observation.
 	promoted bool
 	// startedPrimary is set from the end of a start as the primary until the next observation.
 	startedPrimary bool
 
-	// job is the backup job that the leader gave last; nil when there is none.
+	// job is the backup job that the leader assigned last; nil when there is none.
 	job *runningJob
 
 	// Only the sync loop uses these: the number of consecutive early observations, and the serial for which confirmStopped has reported.
@@ -160,9 +162,8 @@ type runningAction struct {
 	// server is the latest result of Host.Ping, and pingedAt its time. Both are zero before the first one.
 	server   pg.ServerState
 	pingedAt time.Time
-	// ended is set when the action has ended. The action stays in the reports until the
-	// next observation: without it, the leader would take the state from before the
-	// action for the current one.
+	// ended is set when the action has finished. The action stays in the reports until the next observation; otherwise
+	// the leader would mistake the state before the action for the current one.
 	ended bool
 }
 

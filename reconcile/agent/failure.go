@@ -20,7 +20,7 @@ type failure struct {
 	retryAt  time.Time
 	// impossible is set if a retry cannot help; see ErrImpossible.
 	impossible bool
-	// observing is set when the host could not be observed. The next successful observation ends it.
+	// observing is set when the host could not be observed. The next successful observation clears the failure.
 	observing bool
 }
 
@@ -47,8 +47,7 @@ func (f *failure) problem(now time.Time) *state.Problem {
 	}
 }
 
-// recordFailure stores that an action failed. The delay before the next attempt doubles each
-// time.
+// recordFailure records the failure of an action. The delay before the next attempt doubles each time.
 func (a *Agent) recordFailure(action nodeplan.Action, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -66,7 +65,7 @@ func (a *Agent) recordFailure(action nodeplan.Action, err error) {
 	}
 }
 
-// recordObserveFailure stores that the host could not be observed.
+// recordObserveFailure records that the host could not be observed.
 func (a *Agent) recordObserveFailure(err error) {
 	a.recordFailure(nodeplan.Action{Kind: nodeplan.ActFail}, err)
 	a.mu.Lock()
@@ -76,8 +75,8 @@ func (a *Agent) recordObserveFailure(err error) {
 	}
 }
 
-// clearObserveFailure removes the failure of an observation, because one has succeeded. On a node
-// without an assignment nothing else would.
+// clearObserveFailure clears a recorded observation failure after a successful observation. On a node without an
+// assignment, nothing else would clear it.
 func (a *Agent) clearObserveFailure() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

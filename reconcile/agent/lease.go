@@ -121,8 +121,8 @@ func (a *Agent) renewLease(ctx context.Context) {
 	}
 }
 
-// needsLease reports whether the server runs as the primary, or is starting or being
-// promoted. Both replay WAL first, which may take longer than a lease. The caller holds mu.
+// needsLease reports whether the server runs as the primary, or is starting or being promoted. Startup and promotion
+// replay WAL first, which may take longer than a lease. The caller holds mu.
 func (a *Agent) needsLease() bool {
 	if r := a.action; r != nil && (r.step == state.StepStart || r.step == state.StepAdopt ||
 		r.step == state.StepRelease || r.step == state.StepFailover) {

@@ -42,7 +42,7 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 func (a *Agent) probeInterval() time.Duration { return max(a.cfg.Timeouts().Lease/2, time.Second) }
 
 // hasRunningPrimary reports whether the local server is a primary that should respond. That includes a server that was
-// started or promoted since the last observation, because the next one may wait for a checkpoint.
+// started or promoted since the last observation, because the next observation may wait for a checkpoint.
 func (a *Agent) hasRunningPrimary() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -114,7 +114,8 @@ func (a *Agent) maxObservationAge() time.Duration {
 }
 
 // observationOverdue reports whether Host.Observe has run for so long that its previous result is no longer valid. On a
-// primary it may wait for a checkpoint, so a successful write probe keeps that result valid. The caller holds mu.
+// primary, Host.Observe may wait for a checkpoint, so a successful write probe keeps the previous result valid. The
+// caller holds mu.
 func (a *Agent) observationOverdue() bool {
 	if a.observingSince.IsZero() {
 		return false
@@ -124,7 +125,7 @@ func (a *Agent) observationOverdue() bool {
 
 var stableHosts = state.StableEqual[nodeplan.HostState]()
 
-// isSignificant reports whether two observations differ so that the leader needs a report at once.
+// isSignificant reports whether two observations differ enough that the leader needs a report at once.
 func isSignificant(a, b nodeplan.HostState) bool {
 	return !stableHosts(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN ||
 		state.ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN)

@@ -73,10 +73,9 @@ func jobEnd(rec *state.Record, obs state.Observed) *state.EndJob {
 	return nil
 }
 
-// due returns the number of the attempt that is to begin now, or zero when none is. A job is
-// due when a scheduled time has passed since the schedule was last handled
-// (Record.LastScheduled), or when its last attempt failed and the pause after it is over. If
-// several scheduled times have passed meanwhile, the job runs once.
+// due returns the number of the attempt that should begin now, or zero if there is none. A job is due when a scheduled
+// time has passed since the schedule was last handled (Record.LastScheduled), or when its last attempt failed and the
+// retry delay has elapsed. If several scheduled times have passed meanwhile, the job runs once.
 func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string, now time.Time) (attempt int) {
 	location, err := spec.LoadTimezone(b.Timezone)
 	if err != nil {

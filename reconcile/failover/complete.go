@@ -36,8 +36,9 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 	if node != in.OldPrimary.Node {
 		cmd.Timeline = nextTimeline(rec, obs)
 		if chosen := candidateNamed(in, node); primary.PromoteDiverged || chosen.Damaged() || chosen.Timeline+1 != cmd.Timeline {
-			// The new timeline is not a child of the preceding timeline ID. The planner checks every standby that is
-			// more than one timeline behind for divergence, so skipping an ID makes it check all of them.
+			// The new timeline does not branch from the timeline whose ID precedes it. The planner checks for
+			// divergence on every standby that is more than one timeline behind, so skipping an ID makes it check all
+			// standbys.
 			cmd.Timeline++
 		}
 		primary.Timeline = cmd.Timeline

@@ -19,10 +19,9 @@ const (
 )
 
 // crashFailure returns the reason to replace a primary whose postmaster is recovering from the crash of a child
-// process, or an empty string if it is not recovering or should be given more time.
-//
-// With an active sync quorum a failover loses nothing, and is faster unless the standbys have more WAL to replay than
-// the primary. Without one, only crash recovery is sure to keep every acknowledged write.
+// process, or an empty string if it is not recovering or should be given more time. With an active sync quorum a
+// failover loses nothing, and is faster unless the standbys have more WAL to replay than the primary. Without a sync
+// quorum, only crash recovery is sure to keep every acknowledged write.
 func crashFailure(rec *state.Record, obs state.Observed) string {
 	name := rec.Primary
 	server := obs.Nodes[name].Report.Server

@@ -136,7 +136,7 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 // it is better to keep the failed primary, which may recover. Every reachable standby is expected to promise.
 func successorBlocker(rec *state.Record, obs state.Observed) string {
 	if cannotBePromoted(rec, obs) {
-		return "" // it will never recover, and its own promise may be needed
+		return "" // the primary will never recover, and its own promise may be needed
 	}
 	in := state.FailoverInput{
 		SyncSets: rec.Sync.CurrentTerm(), PreviousSyncSets: rec.Sync.Previous, MaxLag: pg.Bytes(rec.Spec.Replication.MaxLag),

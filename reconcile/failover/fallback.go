@@ -55,8 +55,8 @@ func (c *chooser) targetIsManuallyPromoted() bool {
 	})
 }
 
-// chooseManuallyPromoted lets such a node take part with its own history, once the old primary can no longer commit
-// (S1).
+// chooseManuallyPromoted lets a manually promoted node take part in the failover with its own history, once the old
+// primary can no longer commit (S1).
 func (c *chooser) chooseManuallyPromoted() {
 	old, target := c.in.OldPrimary.Node, c.in.Target
 	switch {

@@ -34,7 +34,8 @@ type LeaseReply struct {
 }
 
 // LeaseGranted reports whether the replies renew a lease. This requires a majority of the voters, or the leader alone,
-// because the leader has every term that a majority has committed. The lease starts age before the request was sent.
+// because the leader has every term that a majority has committed. The start of the lease is the time at which the
+// request was sent, minus age.
 func LeaseGranted(replies []LeaseReply, voters int) (granted bool, age time.Duration) {
 	renewing := 0
 	for _, r := range replies {
@@ -80,9 +81,11 @@ func CampaignDelayOf(voters []string, own, leader string, detect time.Duration) 
 func LeaseExpiryWait(lease time.Duration) time.Duration { return lease + lease/20 }
 
 // MayRunWithoutLease reports whether PostgreSQL on a node may keep running without a lease while its ramd is stopped,
-// according to that ramd's latest cluster state. In quorum mode it may: no standby is promoted until enough standbys
-// have stopped replicating from it. In async mode only the lease prevents two primaries, so ramd must be back before
-// the lease expires. A single-member cluster is an exception, because no other ramd can promote a standby.
+// according to that ramd's latest cluster state.
+//
+// In quorum mode it may: no standby is promoted until enough standbys have stopped replicating from the primary. In
+// async mode only the lease prevents two primaries, so ramd must be running again before the lease expires. A
+// single-member cluster is an exception, because no other ramd can promote a standby.
 func MayRunWithoutLease(rec *state.Record, node string) bool {
 	if rec.Spec == nil || rec.Primary != node || rec.Failover != nil {
 		return false

@@ -62,8 +62,8 @@ func restartedInTerm(rec *state.Record, term uint64) bool {
 	return last.Input.Term == term && last.Decision.Chosen == last.Input.OldPrimary.Node
 }
 
-// longestLease returns the longest lease of all known specs. A primary that was cut off may not have
-// received a later spec with a shorter one.
+// longestLease returns the longest lease of all known specs. A partitioned primary may not have received a later spec
+// with a shorter lease.
 func longestLease(rec *state.Record) time.Duration {
 	longest := rec.Spec.Failover.Lease
 	for _, r := range rec.History {

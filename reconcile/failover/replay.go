@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// negligibleBacklog is unreplayed WAL that takes milliseconds to replay. It does not break a tie at first; otherwise the
-// timing of two reports would override the priorities in the spec.
+// negligibleBacklog is an amount of unreplayed WAL that takes milliseconds to replay. Until the wait limit, it does not
+// break a tie; otherwise the timing of two reports would override the priorities in the spec.
 const negligibleBacklog = pg.MB
 
 // backlog returns the unreplayed WAL of n as far as it counts in the order of preference.

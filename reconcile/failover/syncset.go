@@ -42,9 +42,9 @@ func firstSyncSet(c *spec.Cluster, in state.FailoverInput, primary string) state
 	return set
 }
 
-// mayHaveDiverged reports whether a node may have WAL that the new primary lacks when it connects. It cannot if it has
-// stopped replicating and is not ahead, if it is a previous primary, which is always rewound first, or if the new
-// primary has all the WAL that it wrote before its clean shutdown.
+// mayHaveDiverged reports whether a node, when it connects to the new primary, may have WAL that the new primary lacks.
+// That is impossible in three cases: the node has stopped replicating and is not ahead; it is a previous primary, which
+// is always rewound first; or it is the old primary, and the new one has all WAL up to its clean shutdown.
 func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 	i := slices.IndexFunc(in.Nodes, func(n state.Candidate) bool { return n.Node == node })
 	if i < 0 {
@@ -82,7 +82,7 @@ func latePromise(rec *state.Record, obs state.Observed, in state.FailoverInput, 
 		}
 	}
 	if following >= candidates.K {
-		return "" // they can confirm its commits
+		return "" // enough standbys follow the new primary to confirm its commits
 	}
 	return late
 }

@@ -50,8 +50,9 @@ func planEffects(rec *state.Record, plan reconcile.Plan) (effects []string) {
 	return effects
 }
 
-// ruleEffects returns how a spec weakens the rules for approval. If that needed no approval, two commits could do what one
-// may not. Current is nil before the first revision.
+// ruleEffects returns the ways in which next weakens the approval rules. Weakening them must itself need approval;
+// otherwise one commit could lift the rules for the following one. The argument current is nil before the first
+// revision.
 func ruleEffects(current, next *spec.Cluster) (effects []string) {
 	if current == nil {
 		return nil
@@ -104,9 +105,11 @@ func isSubset(some, all []string) bool {
 	return !slices.ContainsFunc(some, func(e string) bool { return !slices.Contains(all, e) })
 }
 
-// Approve returns the update that approves the commit that awaits approval. Commit is its ID or a prefix of it. Effects
-// are those that the operator has seen; nil stands for the recorded ones. If the commit has further effects when it is
-// planned again, it awaits another approval.
+// Approve returns the update that approves the pending commit, given by its ID or a prefix. The argument effects lists
+// the effects that the operator has reviewed; nil stands for the recorded ones. If the commit has further effects when
+// it is planned again, it awaits another approval.
+//
+// Approve returns an error if the commit does not await approval, or has effects that the operator has not reviewed.
 func Approve(rec *state.Record, commit string, effects []string, by string) (*state.UpdateSource, error) {
 	u := newUpdate(rec)
 	s := &u.Source

@@ -28,8 +28,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Rules returns the source block that applies to the next commit; nil if the cluster follows no source. Before the first
-// revision that is bootstrap, which comes from the flags of ramd start and may be nil.
+// Rules returns the source block that applies to the next commit, or nil if the cluster follows no source. Before the
+// first revision it returns bootstrap, which comes from the flags of ramd start and may be nil.
 func Rules(rec *state.Record, bootstrap *spec.Source) *spec.Source {
 	switch {
 	case rec.Spec == nil:
@@ -85,7 +85,7 @@ func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.
 	switch {
 	case Suspended(rec, now), rec.Pause != nil:
 	case c.Applied(rec):
-		u.Source.Rejection = "" // however this leader evaluates the commit
+		u.Source.Rejection = "" // the commit is already applied, even if this leader finds it invalid
 	case c.Invalid != "":
 		u.reject(c.Invalid)
 	default:
@@ -168,7 +168,7 @@ func (u *update) reject(reason string) {
 	u.Source.Rejection, u.Source.Unapproved = reason, nil
 }
 
-// consider decides about a commit with a valid spec.
+// consider applies, rejects or holds a commit that has a valid spec.
 func (u *update) consider(c Candidate, plan Planner) {
 	s, digest := &u.Source, c.Spec.Digest()
 	unchanged := u.rec.Spec != nil && u.rec.Spec.Digest() == digest
@@ -194,7 +194,7 @@ func (u *update) consider(c Candidate, plan Planner) {
 	}
 }
 
-// advance accepts a commit that needs no new revision. If current is false, an override continues.
+// advance accepts a commit that needs no new revision. If current is false, an existing override stays in effect.
 func (u *update) advance(c Candidate, current bool) {
 	s := &u.Source
 	isNew, endsOverride := c.Commit.ID != s.Applied.ID, current && s.Override != nil

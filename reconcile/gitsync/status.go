@@ -56,7 +56,8 @@ type Status struct {
 	Fetching  bool      `json:"fetching,omitempty"`
 }
 
-// StatusOf describes the source with the given Rules; nil if they are. The plan is that for the current revision.
+// StatusOf returns the status of the source, or nil if rules is nil. The argument rules is the result of Rules, and
+// plan is the plan for the current revision.
 func StatusOf(rec *state.Record, rules *spec.Source, plan reconcile.Plan, now time.Time) *Status {
 	if rules == nil {
 		return nil
@@ -146,7 +147,8 @@ type CommitStatus struct {
 // Ancestry locates a commit in the history of the source. A commit is its own ancestor.
 type Ancestry struct{ OfApplied, OfHead bool }
 
-// CommitStatusOf returns the outcome of a commit, given by its ID or a prefix. The plan is that for the current revision.
+// CommitStatusOf returns the outcome of a commit, given by its ID or a prefix. The argument plan is the plan for the
+// current revision.
 func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan reconcile.Plan, now time.Time) CommitStatus {
 	s := rec.Source
 	c := CommitStatus{Commit: commit, State: state.CommitPending, Revision: rec.Revision}
@@ -154,7 +156,7 @@ func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan reconcil
 	rollout, rolloutReason := rolloutState(rec, plan)
 	matches := rec.Spec != nil && rec.Spec.Digest() == s.Digest
 	switch last := lastOutcome(rec, commit); {
-	case last.CommitState == state.CommitFailure && !HasPrefix(s.Head.ID, commit): // even if its revert is applied
+	case last.CommitState == state.CommitFailure && !HasPrefix(s.Head.ID, commit): // even if a commit that reverts it is applied
 		c.State, c.Reason = state.CommitFailure, last.Message+": "+last.Reason
 	case in.OfApplied && matches && (!s.RollingOut || last.CommitState == state.CommitSuccess):
 		c.State = state.CommitSuccess

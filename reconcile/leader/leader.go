@@ -47,8 +47,8 @@ type Config struct {
 	Store  Store
 	Group  Group
 	Logger zerolog.Logger
-	// Push sends a new assignment to its node at once. It must not block. A node that it
-	// does not reach gets the assignment in the reply to its next report.
+	// Push sends a new assignment to its node at once. It must not block. If the push fails, the node gets the
+	// assignment in the response to its next report.
 	Push func(node string, a state.Assignment)
 	// Peers watches the primary through the other nodes. If it is nil, the failure of a
 	// primary is seen in its own reports only.

@@ -36,8 +36,8 @@ type primaryMonitor struct {
 	mu        sync.Mutex // guards the fields below
 	probing   bool
 	lastProbe time.Time // when the last probe began
-	// probedNode is the node whose server was probed last. probesFailedAt is when the last of
-	// the others had failed to reach it, or zero if one has reached it.
+	// probedNode is the node whose server was probed last. probesFailedAt is the time by which the probes of all other
+	// nodes had failed, or zero if one of them succeeded.
 	probedNode     string
 	probesFailedAt time.Time
 
@@ -93,8 +93,8 @@ func watchedPrimary(rec *state.Record) string {
 	return rec.Primary
 }
 
-// probePrimary has all other nodes probe the primary's PostgreSQL. It returns immediately, and wakes the leader when
-// the results are in.
+// probePrimary requests a probe of the primary's PostgreSQL from all other nodes. It returns immediately, and wakes the
+// leader when the results have arrived.
 func (m *primaryMonitor) probePrimary(ctx context.Context, rec *state.Record) {
 	primary := watchedPrimary(rec)
 	server := rec.Assignments[primary].Server

@@ -16,7 +16,7 @@ type nodeReports struct {
 
 	mu     sync.Mutex
 	latest map[string]receivedReport // by node; guarded by mu
-	// senders has times since the beginning of this leadership; guarded by mu.
+	// senders uses times relative to the start of this leadership; guarded by mu.
 	senders state.WALSenders
 }
 

@@ -294,7 +294,7 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case !host.Server.Guarded:
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "the server was not started by ramd's guard"}
 	case host.Manager && !a.KeepsOriginalUpstream() && !a.Detached() && !awaitsPromotion(a, host) && !connectsToNext(a, host):
-		// From here on the standbys use other names, so Patroni would disable synchronous replication.
+		// From now on the standbys connect under ram's names, which would make Patroni disable synchronous replication.
 		return Action{Kind: ActStopManager, Step: state.StepAdopt, Reason: "the cluster is now managed by ram"}
 	case a.Rewind && host.Data.RewoundForTerm != a.Term:
 		return Action{Kind: ActStop, Step: state.StepRewind, Reason: "it has received WAL that node " + a.Upstream.Node + " does not have"}
@@ -323,7 +323,8 @@ func adjustServer(a state.Assignment, host HostState) Action {
 	case a.FinishReplay && host.Server.Replaying():
 		return Action{Kind: ActReplay, Step: state.StepFailover, Reason: "the cluster needs this standby"}
 	case a.CatchingUp && a.Upstream != nil && host.Server.StuckAtDamage() && host.StartedSerial < a.Serial:
-		// After the restart the server no longer reports how much it had acknowledged, so CatchingUp comes first.
+		// After the restart the server no longer reports how much WAL it had acknowledged, so the leader must set
+		// CatchingUp first.
 		return Action{Kind: ActStop, Step: state.StepStart, Reason: "its WAL is damaged, and is received again after a restart"}
 	case host.HasReplacedDataDir && (a.Role == state.RolePrimary || host.Server.Receiver.Streaming()):
 		return Action{

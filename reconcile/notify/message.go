@@ -76,7 +76,8 @@ func Next(rec *state.Record, n spec.Notify, position state.Notified) (m Message,
 }
 
 // WithAlerts returns a message that also repeats the alerts of open problems, and resolves those in fired that are no
-// longer open. Fired is the Firing of the last message that the receiver accepted. For other formats it returns m.
+// longer open. The argument fired is the Firing field of the last message that the receiver accepted. For formats other
+// than Alertmanager, WithAlerts returns m unchanged.
 //
 // Alertmanager resolves an alert that is not sent again within its resolve_timeout, so such a message is due every
 // AlertInterval. See https://prometheus.io/docs/alerting/latest/alerts_api/.

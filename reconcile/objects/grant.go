@@ -268,8 +268,8 @@ func (a aclStatement) sql(database string) string {
 	return a.verb + " " + a.privileges + " ON " + objects + " " + a.after
 }
 
-// depth returns the number of grantors between the owner and the statement's grantee, at most. Revoking in the order
-// of decreasing depth lets each grantor act while it still has its grant option.
+// depth returns an upper bound on the number of grantors between the owner and the statement's grantee. Revoking in
+// order of decreasing depth lets each grantor act while it still has its grant option.
 func (a aclStatement) depth() (depth int) {
 	for _, g := range a.groups {
 		seen := map[string]bool{"": true, g.Owner: true}

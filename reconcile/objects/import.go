@@ -11,8 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Import returns role and database blocks for a server of a major version, in an otherwise default spec. Their plan is
-// empty: what the blocks cannot express is omitted, and described in notes. Passwords are never imported.
+// Import returns an otherwise default spec with role and database blocks for a server of the given major version. The
+// blocks match the server: anything that they cannot express is omitted, and described in notes. Passwords are never
+// imported. The errors are those of Observe.
 func Import(major int, read Reader) (c *spec.Cluster, notes []string, err error) {
 	im := importer{c: spec.NewCluster("")}
 	im.c.Postgres.Version = major
@@ -47,7 +48,7 @@ func (im *importer) reference(name string) string {
 	return ""
 }
 
-// unless returns a pointer to a value that is not the default, or nil.
+// unless returns a pointer to value, or nil if value equals the default.
 func unless[T comparable](value, byDefault T) *T {
 	if value == byDefault {
 		return nil
@@ -122,7 +123,7 @@ func (im *importer) contents() {
 			im.note("the contents of database %s could not be read: %s", db.Name, cmp.Or(have, &contents{}).Error)
 			continue
 		}
-		db.Grants = []spec.Grant{{On: spec.OnDatabase}} // grants replaces these, which only have the ACLs observed
+		db.Grants = []spec.Grant{{On: spec.OnDatabase}} // a placeholder, so that the ACLs are observed; importer.grants replaces it
 		declared := map[string]bool{}
 		for _, s := range have.Schemas {
 			if !s.OfExtension {

@@ -80,8 +80,8 @@ type contents struct {
 	Tables       []tableName // those that publications may name
 }
 
-// Observe reads the catalogs that Diff needs for a spec. A database that cannot be read is not an error; Diff reports
-// it.
+// Observe reads the catalogs that Diff needs for a spec. It returns an error if the cluster-wide catalogs cannot be
+// read. A database that cannot be read is not an error; Diff reports it.
 func Observe(c *spec.Cluster, read Reader) (*Catalog, error) {
 	catalog := &Catalog{Contents: map[string]*contents{}}
 	s := &scope{differ: &differ{Input: Input{Spec: c, Catalog: catalog}}}
@@ -91,7 +91,7 @@ func Observe(c *spec.Cluster, read Reader) (*Catalog, error) {
 		return nil, err
 	}
 	for i := range catalog.Dependencies {
-		// If this fails, so does the DROP OWNED that it explains.
+		// The error is ignored: if this database cannot be read, DROP OWNED fails there too.
 		_ = read(catalog.Dependencies[i].Database, catalog.Dependencies[i].observeGrantees())
 	}
 	var uncreated []spec.Extension
@@ -173,7 +173,7 @@ type Statement struct {
 // Plan is the result of Diff. Its messages are for operators.
 type Plan struct {
 	Statements []Statement
-	// Conflicts are declarations that no statement can bring about, and Problems are obstacles that may pass.
+	// Conflicts are declarations that no statement can satisfy. Problems are blockers that may be temporary.
 	Conflicts []state.ObjectConflict
 	Problems  []string
 	Warnings  []string
@@ -265,7 +265,8 @@ func (s *scope) statement(phase Phase, path, format string, args ...any) Stateme
 	}}
 }
 
-// admit reports whether a statement belongs in the plan, and otherwise records the drift that the policy keeps.
+// admit reports whether a statement belongs in the plan. If the drift policy keeps the manual change that the statement
+// would revert, admit records that drift instead.
 func (d *differ) admit(s Statement) bool {
 	if s.Drift && d.Spec.Drift.Keeps(s.Path, d.major()) {
 		if !slices.Contains(d.plan.Kept, s.ManualChange()) {
@@ -297,8 +298,8 @@ func (s *scope) addLast(statement Statement) {
 	}
 }
 
-// mayDrop reports whether an existing object that is declared absent is dropped. One that reappears after the approved
-// drop, manually or by a restore, is not.
+// mayDrop reports whether an existing object that is declared absent may be dropped. An object that reappears after the
+// approved drop, manually or by a restore, is not dropped again.
 func (d *differ) mayDrop(path string) bool {
 	if !d.pending[path] {
 		d.warn(`%s is declared absent but exists; to drop it, remove its block, apply, and declare it absent again`, path)

@@ -168,8 +168,9 @@ func roleOptions(want spec.Role, have role) (options string) {
 	return options
 }
 
-// dropRole removes the role's dependencies in every database, and then the role. It never drops an object of the role,
-// and has no default heir: a superuser would lend its rights to the role's views and SECURITY DEFINER functions.
+// dropRole removes the role's dependencies in every database, and then the role. It never drops an object that the role
+// owns, and there is no default for the new owner: if a superuser owned the role's views and SECURITY DEFINER
+// functions, they would run with superuser privileges.
 //
 // See https://www.postgresql.org/docs/current/role-removal.html.
 func (s *scope) dropRole(want spec.Role) {

@@ -6,8 +6,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// slots creates logical replication slots. They come last, because a consumer cannot read changes from before its
-// publication existed. Assignments drop them, since standbys have copies.
+// slots creates logical replication slots. They are created last, because a consumer cannot read changes made before
+// its publication existed. Slots are dropped through assignments instead, since standbys have copies of them.
 type slots struct{}
 
 func (slots) observe(s *scope) []Query {

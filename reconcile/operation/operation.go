@@ -118,7 +118,8 @@ func Start(kind state.OperationKind, phase state.Phase, summary string, params a
 	return &state.OperationUpdate{Kind: kind, Summary: summary, Phase: phase, Params: Encode(params)}
 }
 
-// CheckStart returns an error if the state of the cluster prevents the start of any operation.
+// CheckStart returns an error if no operation can start: the cluster is paused or released, or an operation in progress
+// forbids planning.
 func CheckStart(rec *state.Record) error {
 	switch blocker := rec.PlanningBlocker(); {
 	case blocker != nil:

@@ -108,7 +108,7 @@ func addedRules(a state.Assignment, running []string) (added []string) {
 	return added
 }
 
-// repeats reports whether a line has a rule, with or without options.
+// repeats reports whether a line of pg_hba.conf contains the given rule, with or without additional options.
 func repeats(line, rule string) bool {
 	words := strings.Fields(line)
 	if len(words) > 3 && words[0] == "local" && words[3] == "ident" {
@@ -117,7 +117,8 @@ func repeats(line, rule string) bool {
 	return strings.HasPrefix(strings.Join(words, " ")+" ", rule+" ")
 }
 
-// LostRules returns those rules of a running server's pg_hba.conf that no line of an assignment repeats. They have no options.
+// LostRules returns the rules of a running server's pg_hba.conf that the assignment does not contain. The rules in
+// running must not include options.
 func LostRules(a state.Assignment, running []string) (lost []string) {
 	for _, rule := range running {
 		if !slices.ContainsFunc(a.HBA, func(line string) bool { return repeats(line, rule) }) {

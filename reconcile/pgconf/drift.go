@@ -84,10 +84,11 @@ func keepDrift(a state.Assignment, files, found pg.ConfigFiles) pg.ConfigFiles {
 	return files
 }
 
-// keptSettings returns the lines of a configuration file that set a parameter which the policy keeps, each as it was
-// written. It omits invalid values, with which PostgreSQL would not start. It also omits values that equal the assigned
-// one: the spec has accepted them, and they would override its next change. If the effective value is such a one, the
-// lines that it overrides are omitted too, because they would take effect.
+// keptSettings returns, verbatim, the lines of a configuration file that set a parameter which the drift policy keeps.
+//
+// It omits invalid values, with which PostgreSQL would not start. It also omits values that equal the assigned one:
+// they are now part of the spec, and would override its next change of the parameter. If the effective value equals the
+// assigned one, all lines for that parameter are omitted, because an overridden line would otherwise take effect.
 func keptSettings(a state.Assignment, text string, effective map[string]string) string {
 	var kept strings.Builder
 	for line := range strings.Lines(text) {
@@ -108,7 +109,7 @@ func keptSettings(a state.Assignment, text string, effective map[string]string) 
 }
 
 // withKeptLines returns own, keptLinesMarker, and the valid lines that follow the marker in found. It omits rules that
-// own has too: the spec has accepted them, and they would remain when it drops them.
+// are also in own: they are now part of the spec, and a copy would outlive their removal from the spec.
 func withKeptLines(own, found string, check func(line string) error) string {
 	text, accepted := own+keptLinesMarker, rulesOf(own)
 	_, appended, _ := strings.Cut(found, keptLinesMarker)

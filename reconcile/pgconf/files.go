@@ -15,8 +15,8 @@ import (
 type HostValues struct {
 	// Passfile holds the replication role's password.
 	Passfile string
-	// Certificate is the file with the server's certificate and key. Authorities is the file with the CAs that verify
-	// other servers.
+	// Certificate is the file with the server's certificate and key. CAFile is the file with the CAs that verify other
+	// servers.
 	Certificate, CAFile string
 	// RequireSCRAM makes the standby accept only SCRAM authentication, so that it never sends the password. It requires
 	// libpq 16; older versions reject the parameter.
@@ -32,7 +32,8 @@ type HostValues struct {
 	// PostgreSQL could not create a socket at its last start.
 	SocketDir          string
 	UnusableSocketDirs []string
-	// OriginalConninfo and FormerSlot are a standby's primary_conninfo and primary_slot_name from before its adoption.
+	// OriginalConninfo and OriginalSlot are a standby's primary_conninfo and primary_slot_name from before its
+	// adoption.
 	OriginalConninfo, OriginalSlot string
 	// AwaitingPromotion is set for a primary that has yet to be promoted. It keeps
 	// standby.signal until then: if the server crashed and started without that file, it would

@@ -55,7 +55,7 @@ func WatchedSettings() []string {
 // host.
 func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 	s := map[string]string{
-		// A change of these needs a restart, so they have room for more nodes.
+		// Changing these requires a restart, so they leave room for more nodes.
 		"max_wal_senders":       strconv.Itoa(connectionLimit(len(c.Nodes), len(c.Slots))),
 		"max_replication_slots": strconv.Itoa(connectionLimit(len(c.Nodes), len(c.Slots))),
 		walLevelSetting:         "replica",
@@ -63,7 +63,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 		// pg_rewind requires it. Without pg_rewind, an old primary would have to be re-cloned.
 		"wal_log_hints":       "on",
 		"password_encryption": "scram-sha-256",
-		// PostgreSQL would choose one WAL segment at most, and ramd's segments are small.
+		// PostgreSQL's default is at most one WAL segment, and ramd's segments are small.
 		"wal_buffers": "16MB",
 		// The retry interval of a standby that is waiting for WAL or being promoted. The default is 5 s.
 		"wal_retrieve_retry_interval": "100ms",
@@ -78,7 +78,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 	}
 	if c.Archive != nil {
 		s[archiveModeSetting] = archiveAlways
-		// Also on a primary with few writes, WAL is in the repository within a minute.
+		// This gets WAL into the repository within a minute, even on a primary with few writes.
 		s["archive_timeout"] = "60s"
 	}
 	setForSlots(s, c)

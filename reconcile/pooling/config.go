@@ -103,7 +103,8 @@ func (c Config) Text(to Server, v Version) string {
 	// PgBouncer treats a login that a planned change interrupts as failed. By default it would retry after 15 s, and
 	// reject all clients until then.
 	set("server_login_retry", "0.1")
-	// By default, unauthenticated clients could lock out others for a minute. Logins wait while clients are held.
+	// With the default timeout, unauthenticated clients could lock out others for a minute. The timeout must still
+	// cover the time for which clients are held, because logins wait then too.
 	login := (20*time.Second + 2*c.Pooler.HoldTimeout.Std()).Seconds()
 	set("client_login_timeout", strconv.FormatFloat(login, 'f', -1, 64))
 	// A lost host does not respond. Readers can switch to another server immediately, but there may be no new primary

@@ -24,8 +24,8 @@ type Observation struct {
 
 // Hold is the state of the servers at the time when a process began to hold clients.
 type Hold struct {
-	// Before has the start times of the primaries at that time, by node. There is one, unless another server was
-	// promoted manually.
+	// Before maps each node that was a primary when the hold began to the start time of its server. It has one entry,
+	// unless another server was promoted manually.
 	Before map[string]int64
 }
 

@@ -47,8 +47,9 @@ func Plan(before, after *spec.Cluster) (reconcile.Plan, error) {
 	return plan, nil
 }
 
-// running returns a spec from which the model initializes the servers that before has once it runs. It omits how the
-// cluster began and ended and when it may restart, and prefers a primary that can remain one in after.
+// running returns the spec with which the model is initialized to stand for a running cluster with the spec before. It
+// clears Bootstrap, ReleaseTo and MaintenanceWindows, and adjusts the priorities to prefer a primary that is also
+// promotable in after.
 func running(before, after *spec.Cluster) *spec.Cluster {
 	c := *before
 	c.Bootstrap, c.ReleaseTo, c.MaintenanceWindows, c.Nodes = nil, "", nil, slices.Clone(before.Nodes)

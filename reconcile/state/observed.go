@@ -277,7 +277,8 @@ type writableRun struct {
 type stream struct {
 	pid    int
 	serial uint64
-	// primary is the node whose WAL ended at lsn in its first report during the series; empty before that.
+	// lsn is the primary's end of WAL in its first report during the series, and primary is that node's name. Both are
+	// zero until such a report arrives.
 	primary string
 	lsn     pg.LSN
 }

@@ -75,7 +75,7 @@ const minSourceMatch = 4
 // it.
 func (s *SensitiveValues) Source(c *spec.Cluster, source string) string {
 	if s.Mark(c) != c {
-		return "" // the text is from before the mark, and may have any part of the value, such as a variable's default
+		return "" // the text predates the mark, and may contain any part of the value, for example in a variable's default
 	}
 	for _, v := range c.Values() {
 		quoted := strconv.Quote(v.Text)
@@ -87,7 +87,7 @@ func (s *SensitiveValues) Source(c *spec.Cluster, source string) string {
 	return source
 }
 
-// Revision returns a revision for output. Hide replaces the sensitive values of its spec.
+// Revision prepares a revision for output. The function hide replaces the sensitive values of its spec.
 func (s *SensitiveValues) Revision(r Revision, hide func(*spec.Cluster) *spec.Cluster) Revision {
 	if marked := s.Mark(r.Spec); marked.HasSensitive() {
 		if marked != r.Spec { // a variable may have had the value before it was marked

@@ -170,7 +170,8 @@ func (r *Record) updateSource(at time.Time, by string, cmd UpdateSource) error {
 	return nil
 }
 
-// overrideSource records that the current revision, which replaced the spec before, did not come from the source.
+// overrideSource records that the current revision did not come from the source. The argument before is the spec that
+// the revision replaced.
 func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
 	had, has := before != nil && before.Source != nil, r.Spec.Source != nil
 	if !had || !has {
@@ -192,7 +193,7 @@ func (r *Record) overrideSource(at time.Time, by string, before *spec.Cluster) {
 		s.Signers = ""
 	}
 	if r.Spec.Digest() == s.Digest && s.HeadDigest == s.Digest {
-		return // back at the spec of the source
+		return // the spec matches the source again
 	}
 	s.Override = &Override{By: by, At: at, Revision: r.Revision, HeadDigest: s.HeadDigest}
 	r.addEvent(at, Event{

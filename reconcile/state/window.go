@@ -103,7 +103,8 @@ func (w WindowWait) String() string {
 // Expected durations of a restart.
 const (
 	minRestart = time.Minute
-	// maxRestart excludes restarts that an outage has interrupted. One of those would exceed every later window.
+	// maxRestart excludes restarts that an outage has prolonged. An estimate based on such a restart would not fit in
+	// any later window.
 	maxRestart = 30 * time.Minute
 	// restartMargin is the factor by which a restart may take longer than the last one.
 	restartMargin = 2

@@ -34,9 +34,9 @@ func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 // leaderlessLimit is the shortest period without a Raft leader that causes an event. An election takes a second or two.
 const leaderlessLimit = 10 * time.Second
 
-// Leaderless returns an event if a long period without a Raft leader preceded the current leader, which has held office
-// for the duration led, unless that event has already been logged. A leader needs a majority of the voters, so if a
-// majority had no leader, there was none.
+// Leaderless returns an event if a long period without a Raft leader preceded the current leader, unless that event has
+// already been logged. The argument led is the time since the current leader was elected. A leader needs a majority of
+// the voters, so there was no leader while a majority had none.
 func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []state.Event {
 	voters, known, since := 0, 0, time.Duration(math.MaxInt64)
 	for _, m := range obs.Raft {

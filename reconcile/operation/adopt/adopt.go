@@ -116,10 +116,10 @@ func (d *planner) isMember(node string) bool {
 	return ok
 }
 
-// OtherPrimary returns another node that has a primary of the existing cluster while the primary on node is being
-// adopted, or an empty string. An operator may have promoted it because node was lost. Until the operator chooses one,
-// no other primary may start, because no lease arbitrates between them. certain is false if the returned node is
-// unreachable, and so only may have a primary.
+// OtherPrimary returns another node on which a primary of the existing cluster runs while the primary on node is being
+// adopted, or an empty string. An operator may have promoted that server because node was lost. Until the operator
+// chooses between them, no other primary may start, because no lease arbitrates. The result certain is false if the
+// returned node is unreachable, so that its role is not confirmed.
 func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other string, certain bool) {
 	if rec.Assignments[node].Role != state.RolePrimary || !Pending(rec, rec.Spec) {
 		return "", false
@@ -141,8 +141,8 @@ func isPrimaryOf(existing *state.Adoption, data pg.DataDirectory) bool {
 	return data.State == pg.DirCluster && data.SystemID == existing.SystemID && !data.Standby
 }
 
-// slotOf returns the replication slot of a standby. One whose upstream was just restarted has no WAL receiver for some
-// seconds.
+// slotOf returns the replication slot of a standby. It falls back to primary_slot_name, because a standby has no WAL
+// receiver for some seconds after its upstream restarts.
 func slotOf(s pg.Server) string {
 	if s.Receiver != nil && s.Receiver.Slot != "" {
 		return s.Receiver.Slot

@@ -84,8 +84,8 @@ func Mismatch(n spec.Node, data pg.DataDirectory, existing state.Adoption) strin
 	return ""
 }
 
-// isManaged reports whether an adopted server runs as assigned. By then its agent has recorded that the adoption is
-// never rolled back, which may not be so just after the start.
+// isManaged reports whether an adopted server runs as assigned. By then its agent has recorded that the adoption can no
+// longer be rolled back; just after the server starts, that may not be recorded yet.
 func isManaged(view state.NodeView, current state.Assignment) bool {
 	return view.Report.Server.Guarded && view.HasApplied(current) && view.Report.AppliedSerial >= current.Serial
 }

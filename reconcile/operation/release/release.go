@@ -118,10 +118,12 @@ func (d *planner) lostDuringRelease(name string) bool {
 	return !v.Reachable && v.SinceReport >= lostStandbyLimit
 }
 
-// lostStandbyLimit is long enough for a host to be booted. While the others wait, there is no failover.
+// lostStandbyLimit is long enough for a host to reboot. It is not longer because failover is disabled while the other
+// servers wait.
 const lostStandbyLimit = 10 * time.Minute
 
-// streamsReleased reports whether a standby was released, and replicates. That counts until the primary is restarted.
+// streamsReleased reports whether a standby was released and is replicating. Once the primary has been assigned its own
+// release, which restarts it, the standby need not be replicating.
 func (d *planner) streamsReleased(name string) bool {
 	v := d.obs.Nodes[name]
 	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() ||

@@ -25,7 +25,8 @@ var (
 	wait = state.Phase{
 		Name: "wait", Summary: "waiting for the scheduled time", Failover: true, Planning: true, Cancel: true,
 	}
-	// replace lasts until the new primary accepts writes. It is one phase, so that clients wait for no other Raft entry.
+	// replace lasts until the new primary accepts writes. It is a single phase, so that clients do not wait for an
+	// additional Raft entry.
 	replace = state.Phase{
 		Name: "replace-primary", Summary: "replacing the primary",
 		Failover: true, Planning: true, Disruption: state.DisruptsWrites,
