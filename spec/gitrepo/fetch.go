@@ -85,7 +85,8 @@ func (m *Mirror) Fetch(ctx context.Context, remote Remote) (head Commit, tag str
 	return commits[0], tag, nil
 }
 
-// formatAfter returns the object format of a new mirror if a fetch has failed because of the old one, otherwise "".
+// formatAfter returns the object format with which to re-create the mirror if a fetch failed because the mirror is
+// damaged or has the wrong format. Otherwise it returns "".
 func formatAfter(err error) string {
 	exit, ok := errors.AsType[*exitError](err)
 	if !ok {
@@ -211,10 +212,10 @@ const systemCAFile = "/etc/ssl/certs/ca-certificates.crt"
 
 // caEnv returns the environment that makes git trust one file of CA certificates, or nil to keep its defaults.
 //
-// libcurl trusts a file and a directory, and setting one keeps the default of the other. Debian's default directory would
-// add the system's certificates to CA, and loading its three copies of each would be most of the cost of a fetch.
-//
-// See https://curl.se/libcurl/c/CURLOPT_CAPATH.html.
+// libcurl trusts both a file and a directory, and setting one leaves the other at its default, so both are set.
+// Debian's default directory would add the system's certificates to Remote.CA. It also holds three copies of each
+// certificate, and loading them would be most of the cost of a fetch. See
+// https://curl.se/libcurl/c/CURLOPT_CAPATH.html.
 func (r Remote) caEnv(home string) []string {
 	file := filepath.Join(home, "ca.pem")
 	if len(r.CA) == 0 {

@@ -39,7 +39,8 @@ type Repo struct {
 }
 
 // OpenLocal opens the repository that contains dir, and returns the top directory of its work tree. Git runs as the
-// calling user, with that user's configuration, and only reads.
+// calling user, with that user's configuration, and only reads. OpenLocal returns an error if dir is not in a work tree
+// or git cannot be run.
 func OpenLocal(ctx context.Context, dir string) (repo *Repo, top string, err error) {
 	repo = &Repo{dir: dir, env: append(os.Environ(), "LC_ALL=C", "GIT_NO_REPLACE_OBJECTS=1")}
 	out, err := repo.git(ctx, "rev-parse", "--show-toplevel")

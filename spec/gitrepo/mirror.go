@@ -90,7 +90,7 @@ func unprivileged(parent string) (*syscall.Credential, error) {
 // it; otherwise the next OpenMirror does.
 func (m *Mirror) TempDir() (string, error) { return os.MkdirTemp(m.tmp, "") }
 
-// own gives a file to the user of git.
+// own changes the owner of a file to the user that runs git.
 func (m *Mirror) own(path string) error {
 	if m.user == nil {
 		return nil
@@ -101,7 +101,7 @@ func (m *Mirror) own(path string) error {
 // emptyDir is the name of an empty directory in each home directory.
 const emptyDir = "empty"
 
-// home creates a home directory with the given files for one command. Only the user of git can read it.
+// home creates a home directory with the given files for one command. Only the user that runs git can read it.
 func (m *Mirror) home(files map[string][]byte) (dir string, err error) {
 	if dir, err = m.TempDir(); err != nil {
 		return "", err

@@ -16,12 +16,15 @@ import (
 // ErrGenerated is wrapped by the error of [Edit] for a block that a module or for_each declares.
 var ErrGenerated = errors.New("it comes from a module or from for_each")
 
-// Edit returns the sources of the spec have, changed so that they describe want. It compares the encodings of both
-// specs, and changes only the attributes, elements and blocks that differ; comments and other expressions are kept.
-// Sensitive values are neither compared nor written: it is an error if one is new.
+// Edit takes the sources of the spec have, and returns them changed so that they describe want. It compares the
+// encodings of both specs, and changes only the attributes, elements and blocks that differ; comments and other
+// expressions are kept. Sensitive values are neither compared nor written.
 //
-// The caller must evaluate the result. It can differ from want if a default depends on what was changed, in which case
-// a second Edit completes it, or if a changed value is set outside of the sources.
+// Edit returns an error if the sources cannot be parsed or have no cluster block, if want has a new sensitive value, or
+// if a changed block is generated (ErrGenerated).
+//
+// The caller must evaluate the result. It can differ from want if a default depends on a changed value, in which case a
+// second Edit completes the change, or if a changed value is set outside of the sources.
 func Edit(sources []Source, have, want *spec.Cluster) ([]Source, error) {
 	e := editor{files: map[string]*file{}, edits: map[string][]edit{}, expanded: map[*hclsyntax.Block]bool{}}
 	var cluster []*hclsyntax.Block
@@ -148,7 +151,8 @@ func (e *editor) body(written []*hclsyntax.Block, path string, have, want *hclsy
 	return nil
 }
 
-// block edits the inner block with the type and label of like. Have is nil for a new block, want for a removed one.
+// block edits the inner block with the type and label of like. The argument have is nil for a new block, and want is
+// nil for a removed one.
 func (e *editor) block(parents []*hclsyntax.Block, path string, like, have, want *hclsyntax.Block) error {
 	path += strings.Join(append([]string{like.Type}, like.Labels...), ".") + "."
 	var written []*hclsyntax.Block
@@ -182,7 +186,8 @@ func (e *editor) block(parents []*hclsyntax.Block, path string, like, have, want
 	return e.body(written, path, bodyOf(have), bodyOf(want))
 }
 
-// attribute edits one attribute. Have and want are nil where it has its default.
+// attribute edits one attribute. The arguments have and want are nil if the attribute has its default value in that
+// spec.
 func (e *editor) attribute(blocks []*hclsyntax.Block, path, name string, have, want *hclsyntax.Attribute) error {
 	if have != nil && want != nil && e.equal(have.Expr, want.Expr) {
 		return nil

@@ -54,7 +54,8 @@ type piece struct {
 	wanted  *element // nil if the written element stays as it is
 }
 
-// expression returns the new text of a value. Written and have are nil if the attribute is absent there.
+// expression returns the new text of a value. The argument written is nil if the source lacks the attribute, and have
+// is nil if the old encoding does.
 func (e *editor) expression(written, have, want *hclsyntax.Attribute) (string, error) {
 	wanted, isMap, isCollection := elementsOf(want.Expr)
 	if isCollection && written != nil && have != nil {

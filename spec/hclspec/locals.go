@@ -123,8 +123,8 @@ func isLiteralString(v cty.Value) bool {
 	return !hasMark(v, outside) && !hasMark(v, sensitive) && textOf(bare) != ""
 }
 
-// computeNeeds computes the local values and modules that an expression refers to. It returns false if one of them
-// refers back to it.
+// computeNeeds computes the local values and modules that an expression refers to. It returns false if the references
+// form a cycle.
 func (l localValues) computeNeeds(attr *hclsyntax.Attribute) bool {
 	for _, reference := range attr.Expr.Variables() {
 		needed, named := attributeOf(reference)

@@ -32,8 +32,8 @@ func (r *redactor) hide(v cty.Value) {
 const omittedDefault = "/* default = " + spec.Mask + " */"
 
 // WithoutSensitiveDefaults returns the text of a spec file with a comment in place of the default of each sensitive
-// variable. A default that only calls env or file with a name contains no value, and stays. It accepts untrusted text,
-// and returns nil for one that may have such a default and cannot be parsed.
+// variable. A default that only calls env or file contains no value, and is kept. The text may be untrusted. The result
+// is nil if the text cannot be parsed and might declare a sensitive variable.
 func WithoutSensitiveDefaults(text []byte) []byte {
 	if !bytes.Contains(text, []byte("sensitive")) {
 		return text

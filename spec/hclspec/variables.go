@@ -30,7 +30,8 @@ type variable struct {
 	broken    bool // an error was reported, so a missing value is not reported too
 }
 
-// readVariables adds the values of all variables to the scope. Assign returns the values that the caller gives.
+// readVariables adds the values of all variables to the scope. The function assign returns the values that the caller
+// supplies.
 func (r *reader) readVariables(blocks []*hclsyntax.Block, assign func(map[string]*variable) map[string]*given) {
 	variables := map[string]*variable{}
 	var inOrder []*variable

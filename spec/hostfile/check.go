@@ -40,7 +40,7 @@ func ReplaceableReason(program string, user uint32) string {
 	if err != nil {
 		return ""
 	}
-	// The first two are the same unless there are links.
+	// The first two paths are the same unless program is reached through a symbolic link.
 	for _, name := range []string{filepath.Dir(program), filepath.Dir(real), real} {
 		if why := writableBy(name, user); why != "" {
 			return why

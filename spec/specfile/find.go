@@ -16,9 +16,10 @@ import (
 // syntax errors, which must be reported and not skipped.
 var namedCluster = regexp.MustCompile(`(?m)^[ \t]*cluster[ \t]+"?([^\s"{=]+)`)
 
-// Find returns the paths of all specs in dir and below, sorted, each beginning with dir. A directory is one spec if its
-// *.hcl files have cluster blocks of one name. If the names differ, each file with a named cluster block is a spec.
-// Modules, hidden directories and links to directories are skipped.
+// Find returns the paths of all specs in dir and below, sorted, each beginning with dir. A directory is one spec if the
+// cluster blocks in its *.hcl files all have the same name. If the names differ, each file with a named cluster block
+// is a spec. Modules, hidden directories and links to directories are skipped. Find returns an error if a directory or
+// file cannot be read.
 func Find(dir string) ([]string, error) {
 	files, names := map[string][]string{}, map[string][]string{} // by directory
 	err := fs.WalkDir(os.DirFS(dir), ".", func(path string, entry fs.DirEntry, err error) error {
