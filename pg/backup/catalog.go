@@ -93,7 +93,7 @@ func (r *Repository) readEntry(ctx context.Context, id string, hasVerification b
 	return e, nil
 }
 
-// readEntryRecord reads the entry of a backup. The entry is also returned with ErrUnauthenticated.
+// readEntryRecord reads the catalog entry of a backup. If the error is ErrUnauthenticated, it still returns the entry.
 func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, error) {
 	var e Entry
 	err := r.readRecord(ctx, entryName(id), &e)
@@ -210,8 +210,8 @@ func damagedEntry(id string, err error) Entry {
 	return Entry{ID: id, Name: name, Started: ident.Started(id), Damaged: err.Error()}
 }
 
-// rejectedEntry reduces an unauthenticated entry to its numbers and timestamps. They determine how much WAL the backup
-// needs, in case an earlier version of ram took it.
+// rejectedEntry keeps only the numeric fields and timestamps of an unauthenticated entry. They determine which WAL the
+// backup needs. That WAL must be retained, because the backup may be a genuine one from an earlier version of ram.
 func rejectedEntry(id string, e Entry, err error) Entry {
 	_, name, _ := strings.Cut(id, "-")
 	return Entry{

@@ -72,8 +72,8 @@ func (r *Repository) foreignError(holder, o Owner) error {
 	return fmt.Errorf(text+"; give this cluster a repository URL of its own", ErrForeign)
 }
 
-// TransferOwnership transfers ownership of the repository to o. The previous owner must no longer exist, because two writers
-// would corrupt each other's archive. TakeOver returns ErrForeign if the two clusters have different system
+// TransferOwnership makes o the owner of the repository. The previous owner must no longer exist, because two writers
+// would corrupt each other's archive. TransferOwnership returns ErrForeign if the two clusters have different system
 // identifiers.
 func (r *Repository) TransferOwnership(ctx context.Context, o Owner) error {
 	o.Format = formatVersion

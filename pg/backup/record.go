@@ -125,11 +125,12 @@ func (r *Repository) recordMAC(ctx context.Context, name string) (func(text []by
 	return func(text []byte) []byte { return origin.mac(r.key.macKeys[0], macKindRecord, text) }, err
 }
 
-// largeRecord is the size in bytes from which only one record is held in memory at a time. An attacker may have written
-// many large records.
+// largeRecord is the size in bytes from which a record counts as large. Only one large record is held in memory at a
+// time, because an attacker may have written many.
 const largeRecord = 1 << 20
 
-// readRecord reads and decodes a record. With ErrUnauthenticated, v still holds the decoded, untrusted content.
+// readRecord reads a record and decodes it into v. If the error is ErrUnauthenticated, v still holds the decoded,
+// untrusted content.
 func (r *Repository) readRecord(ctx context.Context, name string, v any) error {
 	f, err := r.store.open(ctx, name)
 	if err != nil {

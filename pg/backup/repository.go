@@ -194,7 +194,8 @@ func (r *Repository) ReadUnauthenticated(ctx context.Context, name string) (io.R
 }
 
 // IsAuthentic reports whether an object was written by a holder of the key. It reads only the object's header. If the
-// repository has no key, every object is considered authentic.
+// repository has no key, every object is considered authentic. Otherwise it returns ErrNotFound if there is no such
+// object.
 func (r *Repository) IsAuthentic(ctx context.Context, name string) (bool, error) {
 	problem, err := r.authenticityError(ctx, name)
 	return problem == nil, err

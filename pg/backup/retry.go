@@ -89,7 +89,7 @@ func (c retryingClient) call(ctx context.Context, timeout time.Duration, attempt
 	})
 }
 
-// orTimeout returns errNoAnswer instead of the error of an attempt that was cancelled by its timeout.
+// orTimeout returns errTimeout if the attempt failed because it timed out, and err otherwise.
 func orTimeout(ctx context.Context, err error) error {
 	if err != nil && errors.Is(context.Cause(ctx), errTimeout) {
 		return errTimeout

@@ -21,8 +21,9 @@ type Content struct {
 	ContentRange string // the HTTP header; empty for a whole object
 }
 
-// Download returns the content of an object. fetch requests it from an offset, which is zero at first. If the
-// connection breaks, the reader fetches the rest, provided that the ETag shows that the object is unchanged.
+// Download returns a reader for an object. It calls fetch to request the object from an offset, starting at zero, and
+// returns the error of that first call. If the connection breaks, the reader fetches the rest, provided that the ETag
+// shows that the object is unchanged.
 func Download(ctx context.Context, fetch func(offset int64) (Content, error)) (io.ReadCloser, error) {
 	content, err := fetch(0)
 	if err != nil {

@@ -76,7 +76,7 @@ func RequestError(err error) *Error {
 // missing object.
 func CredentialsError(err error, status int) *Error {
 	temporary := isTemporaryStatus(status) || RequestError(err).Temporary
-	// A key that the service rejects may have been replaced in its file.
+	// If the service rejects a key, the key file may already contain a new one, so treat the key as expired.
 	return &Error{text: "credentials: " + err.Error(), Temporary: temporary, Expired: !temporary}
 }
 

@@ -38,7 +38,7 @@ func (o Options) receive(ctx context.Context, src *source) (result, error) {
 	if err == nil {
 		err = parts.wait()
 	} else if cause := context.Cause(parts.ctx); cause != nil {
-		// This cause is why receiveInto interrupted the connection.
+		// receiveInto failed because the context of parts was canceled, so report the cause.
 		err = cause
 	}
 	if err != nil {

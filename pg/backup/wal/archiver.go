@@ -124,7 +124,7 @@ func clearMarkers(as sysuser.User, dir string) error {
 // history files are accepted but not stored.
 //
 // Depending on the node's role, Push may return ErrNotYetArchived, ErrNoRole or ErrStopping. It returns ErrContentMismatch if the
-// repository has a conflicting file, and ErrEnded once Run has stopped. After an error the upload may continue in the
+// repository has a conflicting file, and ErrClosed once Run has stopped. After an error the upload may continue in the
 // background, and the next Push of the file uses its result.
 func (a *Archiver) Push(ctx context.Context, file string) error {
 	f, err := pg.ParseWALFile(file)

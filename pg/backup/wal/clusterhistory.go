@@ -43,8 +43,8 @@ func (l ClusterHistory) IsAbandoned(file string, size int64) bool {
 
 // ReadClusterHistory reads the cluster's timeline history from a repository. If t is zero, it returns the history of
 // the latest timeline that has a history file, or the zero value if there is none. Otherwise it returns the history of
-// t, which the cluster is assumed to have left. It returns an error if the repository is unavailable or a relevant
-// history file is unreadable.
+// timeline t, and assumes that the cluster has since switched away from t. It returns an error if the repository is
+// unavailable or a relevant history file is unreadable.
 func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline) (ClusterHistory, error) {
 	known, err := readHistories(ctx, r)
 	if err != nil {
@@ -62,8 +62,9 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 	return ClusterHistory{history: known.of(latest), superseded: t != 0}, nil
 }
 
-// ReachableFrom reports whether a server at the given position on timeline t can recover to the end of the history. A
-// timeline beyond the history is assumed to qualify, unless the cluster has left the history.
+// ReachableFrom reports whether a server at the given position on timeline t can recover to the end of the history. For
+// a timeline later than the history's last one, it reports true unless the cluster has switched away from that last
+// timeline.
 func (l ClusterHistory) ReachableFrom(t pg.Timeline, at pg.LSN) bool {
 	if t > l.history.Timeline {
 		return !l.superseded

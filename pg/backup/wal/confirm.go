@@ -15,8 +15,8 @@ const (
 	maxConfirmInterval = time.Second
 )
 
-// confirm waits until the primary has stored a file in the repository. It takes the time that Push has already waited
-// for the file and returns the new total.
+// confirm waits until the primary has stored a file in the repository. The waited argument is the time that Push has
+// already spent waiting for the file. If the wait is interrupted, confirm returns the updated total.
 func (a *Archiver) confirm(ctx context.Context, file string, waited time.Duration) (time.Duration, error) {
 	object, err := backup.WALName(file)
 	if err != nil {
@@ -50,8 +50,8 @@ func (a *Archiver) isStored(ctx context.Context, object string) (stored bool, er
 	return err == nil, err
 }
 
-// checkExpired returns nil for a file that no backup needs, which the primary archived long ago and which has since
-// expired. Otherwise it returns ErrNotYetArchived.
+// checkExpired returns nil if no backup needs the file, because the primary may have archived it long ago and it may
+// since have expired. Otherwise it returns ErrNotYetArchived.
 func (a *Archiver) checkExpired(ctx context.Context, file string) error {
 	return a.repository.use(ctx, func(r *cachedRepository) error {
 		backups, err := r.Backups(ctx)

@@ -46,9 +46,9 @@ type segmentSummary struct {
 	latest time.Time
 }
 
-// reaches reports whether an inclusive recovery stops in the segment or before it: after the first record that begins
-// at or after an LSN, or before the first commit or abort after a time. See recoveryStopsAfter and recoveryStopsBefore
-// in PostgreSQL's xlogrecovery.c.
+// reaches reports whether an inclusive recovery to t stops in or before this segment. With an LSN target, recovery
+// stops after the first record that begins at or after that LSN. With a time target, it stops before the first commit
+// or abort after that time. See recoveryStopsAfter and recoveryStopsBefore in PostgreSQL's xlogrecovery.c.
 func (s segmentSummary) reaches(t Target) bool {
 	return t.LSN != 0 && s.lastRecord >= t.LSN || !t.Time.IsZero() && s.latest.After(t.Time)
 }

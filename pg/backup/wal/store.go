@@ -73,9 +73,8 @@ func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, fi
 	case !errors.Is(err, ErrContentMismatch):
 		return err
 	case name.Kind == pg.PartialWALSegment:
-		// Two servers can leave a timeline at different points in the same segment, and each then has a partial
-		// segment. Its content is also in the first segment of that server's new timeline, so storing one of them is
-		// enough.
+		// Two servers can leave a timeline at different points in the same segment, so their partial segments differ.
+		// Storing one is enough, because each server's WAL is also in the first segment of its new timeline.
 		return nil
 	}
 	return acceptAbandoned(ctx, r, file, f, err)

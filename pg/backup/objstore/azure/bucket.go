@@ -144,7 +144,8 @@ var kinds = map[bloberror.Code]error{
 	bloberror.InvalidBlockList: objstore.ErrConflict,
 }
 
-// classify does not use the text of the SDK's error, which quotes the whole response, signatures included.
+// classify converts an SDK error to an objstore.Error. It omits the SDK's error text, which quotes the whole response,
+// including signatures.
 func classify(err error) *objstore.Error {
 	response, ok := errors.AsType[*azcore.ResponseError](err)
 	if !ok {

@@ -210,7 +210,8 @@ func (b *bucket) Delete(ctx context.Context, key string) error {
 // Close implements objstore.Bucket.
 func (b *bucket) Close() { b.http.CloseIdleConnections() }
 
-// classify follows https://cloud.google.com/storage/docs/json_api/v1/status-codes.
+// classify converts an SDK error to an objstore.Error. See
+// https://cloud.google.com/storage/docs/json_api/v1/status-codes.
 func classify(err error) *objstore.Error {
 	failure, ok := errors.AsType[*googleapi.Error](err)
 	if !ok {

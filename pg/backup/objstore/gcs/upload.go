@@ -23,9 +23,10 @@ const (
 
 // upload is a resumable upload; see https://cloud.google.com/storage/docs/resumable-uploads.
 //
-// The client reads the whole object from an io.Reader in one call, and cannot continue once that call has returned.
-// So the call runs in a goroutine, and retries until it is cancelled. After each objstore.UploadAttempts failures it
-// pauses until Send or Finish has returned the error. Their caller decides whether to call them again.
+// Google's client reads the whole object from an io.Reader in one call, and cannot resume once that call has returned.
+// The call therefore runs in a goroutine and retries until it is canceled. After every objstore.UploadAttempts
+// failures, the goroutine pauses until Send or Finish has returned the error to its caller, which decides whether to
+// retry.
 type upload struct {
 	buffers  chan []byte   // from Read, to be filled
 	filled   chan int      // to Read: the number of bytes in the buffer

@@ -86,7 +86,7 @@ func (o options) load(ctx context.Context) (aws.Config, error) {
 		config.WithHTTPClient(credentialsClient()), config.WithLogger(logging.Nop{}),
 		config.WithCredentialsCacheOptions(renewEarly),
 		config.WithRetryer(func() aws.Retryer {
-			// The default quota stops retries after an outage, until many requests have succeeded.
+			// Disable the SDK's retry quota. After an outage, it would block retries until many requests had succeeded.
 			return retry.NewStandard(func(r *retry.StandardOptions) {
 				r.MaxAttempts, r.RateLimiter = objstore.Attempts, ratelimit.None
 				r.BaseDelay, r.MaxBackoff = time.Second, 10*time.Second
@@ -104,7 +104,8 @@ func (o options) load(ctx context.Context) (aws.Config, error) {
 
 func renewEarly(c *aws.CredentialsCacheOptions) { c.ExpiryWindow = expiryWindow }
 
-// credentialsClient returns the client for credential services. The SDK adds the CA bundle to its system roots.
+// credentialsClient returns the HTTP client for credential services. It trusts the system's root CAs, to which the SDK
+// adds the configured CA bundle.
 func credentialsClient() *awshttp.BuildableClient {
 	roots, _ := x509.SystemCertPool() // nil if there are none
 	return awshttp.NewBuildableClient().WithTimeout(credentialsTimeout).WithTransportOptions(func(t *http.Transport) {
@@ -139,7 +140,7 @@ func (o options) credentials(cfg aws.Config) aws.CredentialsProvider {
 		if err == nil {
 			return found, nil
 		}
-		// The SDK quotes output that it cannot parse, secrets included.
+		// The SDK's error quotes any credential_process output that it cannot parse, which may include secrets.
 		if strings.Contains(err.Error(), "process output:") {
 			err = errors.New("the output of credential_process is not valid JSON")
 		}
