@@ -22,7 +22,8 @@ const killAfterImmediate = 6 * time.Second
 // killRetryInterval is the retry interval for killing a server that has not exited.
 const killRetryInterval = 100 * time.Millisecond
 
-// guard is the state of the guard process. Only loop uses it, except server and control.
+// guard is the state of the guard process. Only the goroutine that runs loop accesses it, except for the server and
+// control fields.
 type guard struct {
 	cfg     Config
 	logger  zerolog.Logger

@@ -53,7 +53,7 @@ func newHold(h Hold, keepPort bool) *hold {
 	return begun
 }
 
-// cover makes new clients of a process wait. It returns false if the process does not listen yet.
+// cover applies the hold to the listening sockets of a process. It returns false if the process is not listening yet.
 func (h *hold) cover(pid int) (listens bool, err error) {
 	sockets, err := copyListeners(pid)
 	if err != nil || len(sockets) == 0 {
@@ -62,7 +62,7 @@ func (h *hold) cover(pid int) (listens bool, err error) {
 	return true, h.take(sockets)
 }
 
-// take makes new clients of the postmaster's sockets wait. It takes ownership of the sockets.
+// take applies the hold to the given duplicates of the postmaster's sockets, and takes ownership of them.
 func (h *hold) take(sockets []int) (err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -126,7 +126,7 @@ func (h *hold) isOver() bool {
 	return h.over
 }
 
-// coverUntilReady makes the clients of a starting server wait until it accepts them, or until end is called.
+// coverUntilReady holds new clients of a starting server until the server accepts connections or end is called.
 func (h *hold) coverUntilReady(pid int, dataDir string) error {
 	defer h.end()
 	complete := false
@@ -147,9 +147,9 @@ func (h *hold) coverUntilReady(pid int, dataDir string) error {
 	return nil
 }
 
-// decideHold is called when the postmaster has exited, and is idempotent. New clients keep waiting during a requested
-// restart, or after a crash if crashHold is set. Otherwise another node may become the primary, so they are refused and
-// can try it without delay.
+// decideHold decides whether to hold clients after the postmaster has exited. It is idempotent. New clients keep
+// waiting during a requested restart, or after a crash if crashHold is set. Otherwise another node may become the
+// primary, so connections are refused and clients can try that node without delay.
 func (g *guard) decideHold() {
 	if g.holdDecided {
 		return
@@ -220,7 +220,7 @@ type portKeeper struct {
 	listener *net.UnixListener
 }
 
-// keepPort returns nil if the port is not to be kept.
+// keepPort returns a portKeeper for h. If the port does not have to stay open, it ends the hold and returns nil.
 func keepPort(h *hold, controlSocket string) (*portKeeper, error) {
 	if h == nil || !h.keepPort || h.isOver() {
 		h.end()
@@ -316,7 +316,7 @@ func killListener(conn *net.UnixConn) error {
 	return nil
 }
 
-// since returns the remainder of a hold that was requested at the given time on CLOCK_BOOTTIME.
+// since returns h with its Limit reduced by the time elapsed since sentAt, on CLOCK_BOOTTIME.
 func (h Hold) since(sentAt time.Duration) Hold {
 	h.Limit -= clock.SinceBoot() - sentAt
 	return h

@@ -78,9 +78,9 @@ func worksIn(pid int, dir os.FileInfo) (Process, bool) {
 	return Process{PID: pid, Parent: stat.parent, Sleeping: stat.state == 'S'}, true
 }
 
-// workingDir reads the link to the working directory of a process. In a container, root often lacks
-// CAP_SYS_PTRACE and may not read that of another user's process. Then workingDir reads it with
-// the file system identity of that user.
+// workingDir calls read with the /proc link to the working directory of a process. In a container, root often lacks
+// CAP_SYS_PTRACE and cannot read that link for another user's process. In that case workingDir uses the file system
+// identity of the process's owner.
 func workingDir[T any](pid int, read func(path string) (T, error)) (T, error) {
 	path := "/proc/" + strconv.Itoa(pid) + "/cwd"
 	found, err := read(path)
@@ -142,9 +142,10 @@ func readLock(path string) pg.PostmasterPID {
 	return lock
 }
 
-// RemoveStaleLocks removes the lock files of a dead postmaster if its process ID is in use. PostgreSQL checks only
-// whether such a process exists, but it may be an unreaped zombie, or an unrelated process after a reboot. The caller
-// must hold the lock of the data directory and have checked that no process uses it.
+// RemoveStaleLocks removes the lock files of a dead postmaster if its process ID is still in use. PostgreSQL checks
+// only whether a process with that ID exists, so it would mistake an unreaped zombie, or an unrelated process after a
+// reboot, for a running server. The caller must hold the lock of the data directory and have checked that no process
+// uses the directory.
 func RemoveStaleLocks(as sysuser.User, dataDir string) error {
 	path := filepath.Join(dataDir, "postmaster.pid")
 	lock := readLock(path)

@@ -55,7 +55,7 @@ func clearSharedMemory(dataDir string) error {
 		return err
 	}
 	if control != 0 {
-		// That user controls the list, and must not be able to make root remove other users' files.
+		// The block's owner controls the segment list, and must not be able to make root remove other users' files.
 		owner := sysuser.User{UID: info.Perm.Uid, GID: info.Perm.Gid, Other: os.Geteuid() == 0 && info.Perm.Uid != 0}
 		removeDynamic(owner.WithoutRoot(), control)
 	}
@@ -96,8 +96,8 @@ func readBlock(id int, dataDir string) (control uint32, ours bool, err error) {
 	return order.Uint32(block[atControl:]), ours, nil
 }
 
-// removeDynamic removes the segments in the list of a control segment, and the control segment.
-// Only POSIX shared memory has files there.
+// removeDynamic removes a dynamic shared memory control segment and the segments that it lists. It handles only POSIX
+// shared memory, whose segments are files in sharedMemoryDir.
 func removeDynamic(as sysuser.User, control uint32) {
 	path := func(handle uint32) string {
 		return filepath.Join(sharedMemoryDir, fmt.Sprintf("PostgreSQL.%d", handle))
