@@ -34,8 +34,9 @@ FROM pg_stat_database WHERE checksum_failures > 0`
 SELECT coalesce(array_agg(backend_xid::text), '{}') FROM pg_stat_activity
 WHERE wait_event = 'SyncRep' AND backend_xid IS NOT NULL`
 
-	// $1 and $2 are lower-case names of settings, and $3 names of roles. Other custom settings often hold secrets.
-	// Values are truncated, because any user can store one for their own role that would exceed the size of a report.
+	// $1 and $2 are lowercase setting names, and $3 are role names. Custom settings are selected only through these
+	// parameters, because they often hold secrets. Values are truncated, because any user could otherwise make a report
+	// too large by storing a long value for their own role.
 	roleSettingsQuery = `
 SELECT coalesce(rolname, ''), coalesce(datname, ''),
   CASE WHEN rolname IS NULL THEN coalesce('ALTER DATABASE ' || quote_ident(datname), 'ALTER ROLE ALL')

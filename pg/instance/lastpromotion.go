@@ -47,7 +47,7 @@ func (hist *History) RecordStart(serial uint64, timeline pg.Timeline) error {
 }
 
 // RecordStandby durably records that the server is running as a standby on timeline. Until the next RecordStart, a
-// later timeline indicates a manual promotion; see PromotedByHand.
+// later timeline indicates a manual promotion; see PromotedManually.
 func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	var l launch
 	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.StandbyTimeline == timeline {

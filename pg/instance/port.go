@@ -30,8 +30,8 @@ func CheckPort(host string, port int, dataDirs ...string) error {
 	return checkPort(host, port)
 }
 
-// mayListen reports whether a process listens on the address, or true if that cannot be determined. A server with the
-// same port might listen only on other addresses of this host.
+// mayListen reports whether a process listens on the address, and returns true if that cannot be determined. Comparing
+// ports is not enough, because a server may listen on the same port at another address of this host.
 func mayListen(pid int, host string, port int) bool {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {

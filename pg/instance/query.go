@@ -66,9 +66,8 @@ FROM pg_replication_slots s WHERE NOT temporary ORDER BY slot_name`
 
 	settingsQuery = `SELECT n, current_setting(n, true) FROM unnest($1::text[]) n`
 
-	// If a setting was added to a file and removed again before a restart, PostgreSQL reports
-	// it as pending. The server already runs with its default, so a restart would change
-	// nothing.
+	// If a setting was added to a file and removed again before a restart, PostgreSQL still reports it as pending. The
+	// query excludes such settings: the server already runs with the default, so a restart would change nothing.
 	pendingQuery = `
 SELECT coalesce(array_agg(name ORDER BY name), '{}') FROM pg_settings s WHERE pending_restart
   AND NOT (source = 'default' AND NOT EXISTS (SELECT FROM pg_file_settings f WHERE lower(f.name) = lower(s.name)))`

@@ -22,7 +22,8 @@ const minSegmentSize = 1 << 20
 // the usual case in a failover. The caller must hold the lock of the cached session.
 func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg.LSN) error {
 	behind := received > s.ReplayLSN
-	// After a start, PostgreSQL has no received position and reports the start of the segment that it requests.
+	// After a start, a standby has not received any WAL yet, and PostgreSQL reports the start of the requested segment
+	// as the receive position.
 	endUnknown := s.AllWALRead && (received < s.ReplayLSN || received%minSegmentSize == 0)
 	if !behind && !endUnknown {
 		return nil

@@ -65,12 +65,13 @@ func (repl *Replication) PrepareShutdown(ctx context.Context) error {
 // shutdownPoll is the polling interval during a shutdown and while a standby catches up.
 const shutdownPoll = 2 * time.Millisecond
 
-// catchUpTimeout is how long a standby may take to receive the last WAL. The leader waits a
-// little longer for the promises.
+// catchUpTimeout is how long a standby may take to receive the last WAL. It is slightly shorter than the time for which
+// the leader waits for the standbys' promises.
 const catchUpTimeout = 4 * time.Second
 
-// CatchUpTo waits until a standby has received its primary's shutdown checkpoint, which begins at last. It also returns
-// nil if the walreceiver has exited or the wait times out.
+// CatchUpTo waits until a standby has received its primary's shutdown checkpoint, which begins at the position last. It
+// also returns nil if the walreceiver has exited or the wait times out. It returns an error if the standby cannot be
+// queried or ctx is done.
 func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		for deadline := time.Now().Add(catchUpTimeout); time.Now().Before(deadline); {

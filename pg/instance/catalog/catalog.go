@@ -25,15 +25,16 @@ import (
 // Connect opens a superuser's session with pg.SessionSettings in a database. An empty name stands for any database.
 type Connect func(ctx context.Context, database string) (*pgx.Conn, error)
 
-// Server is a primary. Its methods may be called concurrently, and keep no session open, which would prevent dropping
-// or renaming a database.
+// Server manages the objects of a primary. Its methods are safe for concurrent use. They keep no session open between
+// calls, because that would prevent dropping or renaming a database.
 type Server struct {
 	Connect Connect
-	// Password returns the declared password of a role. Its errors must not contain it.
+	// Password returns the declared password of a role. Its errors must not contain the password.
 	Password func(spec.Role) (string, error)
 	// Verifies is session.Verifies, or the method of session.VerifierCache.
 	Verifies func(verifier, password string) bool
-	// BeforeDrop is called before the first destructive statement of a Converge, which does not run if it fails. It may be nil.
+	// BeforeDrop, if not nil, is called before the first destructive statement of a call to Converge. If it fails, the
+	// statement is not executed.
 	BeforeDrop func(context.Context) error
 }
 
@@ -99,13 +100,13 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 	return plan, nil
 }
 
-// maxPasses limits the plans that Converge executes. More than one are needed if a statement has effects that the plan
-// does not model, such as REASSIGN OWNED, or if clients change the catalog meanwhile.
+// maxPasses limits the number of plans that Converge executes. More than one is needed if a statement has effects that
+// the plan does not model, such as REASSIGN OWNED, or if clients change the catalog concurrently.
 const maxPasses = 4
 
-// Converge executes plans until one has no statement that can run. It returns that plan and the committed statements.
-// Failures of statements are among the plan's Problems; the error is for a server that cannot be observed.
-// It can be interrupted at any point and called again.
+// Converge plans and executes repeatedly until no runnable statements remain or a statement fails. It returns the last
+// plan and the committed statements. Failed statements are reported in the plan's Problems; an error means that the
+// server's catalogs could not be read. Converge can be interrupted at any point and called again.
 func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string) (rest objects.Plan, done []objects.Statement, err error) {
 	run := &execution{Server: s, spec: c}
 	for pass := 0; ; pass++ {
@@ -198,7 +199,8 @@ const hideStatements = `SET log_min_error_statement = panic; SET track_activitie
 // slotTimeout limits the creation of a logical slot, which waits for all running transactions without blocking any.
 const slotTimeout = `SET lock_timeout = '1min'`
 
-// run executes a batch, and sets *at to each statement that it begins.
+// run executes a batch. It stores each statement in *at before executing it, so that the caller can identify the one
+// that failed.
 func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Statement, at *objects.Statement) error {
 	var before []string
 	if slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.PasswordOf != "" }) {

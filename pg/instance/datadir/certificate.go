@@ -67,8 +67,8 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	return nil
 }
 
-// targetSuffix is the suffix of a companion to a saved file whose setting names a symlink. The companion holds the
-// target of the link, relative to the data directory.
+// targetSuffix marks an extra file that is saved when a certificate setting names a symlink. That file holds the target
+// of the link, relative to the data directory.
 const targetSuffix = ".target"
 
 // followInside resolves symlinks as long as their targets are inside the data directory, where they would not survive a

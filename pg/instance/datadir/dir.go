@@ -207,8 +207,8 @@ func unescapeMount(s string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(s)
 }
 
-// WrongSystem returns an error that wraps ErrWrongSystem and includes both system identifiers. The argument what names
-// the server or directory.
+// WrongSystem returns an error that wraps ErrWrongSystem and includes both system identifiers. The message begins with
+// what, the name of the server or directory.
 func WrongSystem(what string, have, want pg.SystemID) error {
 	return fmt.Errorf("%s %w: its system identifier is %s, not %s", what, ErrWrongSystem, have, want)
 }

@@ -125,7 +125,8 @@ func (d *Dir) removeKept(path string) error {
 // tablespace.
 func (d *Dir) isSibling(path string) bool { return strings.HasPrefix(path, d.Path+".ram-") }
 
-// externalDirsOf returns the tablespace and WAL directories of an entry of Kept, or the entry itself if it is one.
+// externalDirsOf returns the tablespace and WAL directories of an entry of Kept. For a leftover tablespace, it returns
+// path itself.
 func (d *Dir) externalDirsOf(path string) ([]string, error) {
 	if !d.isSibling(path) {
 		return []string{path}, nil

@@ -19,8 +19,9 @@ type RewindState struct {
 	SystemID pg.SystemID `json:"system_id,omitempty"`
 }
 
-// Rewinding reports whether a rewind of the data directory was interrupted. A note about an
-// earlier directory does not count, nor does one whose rewind is finished.
+// Rewinding returns the RewindState and reports whether a rewind of the data directory was interrupted. It reports
+// false if the state refers to an earlier directory or to a finished rewind. If the state file cannot be read, it
+// reports true along with the error.
 func (d *Dir) Rewinding(mark Marker) (note RewindState, is bool, err error) {
 	is, err = d.ReadState(rewindFile, &note)
 	if err != nil {

@@ -37,12 +37,12 @@ func Reserve(user program.User, dataDir string, next pg.Timeline) error {
 	return nil
 }
 
-// RemoveUnfollowed removes the history files of timelines that are later than followed and later than any WAL segment
-// in the data directory.
+// RemoveUnfollowed removes the history files of timelines that are later than both the timeline followed and every WAL
+// segment in the data directory.
 //
-// At startup, a standby would follow the newest of them. That fails for a timeline blocked by Reserve. Worse, if the
-// standby has WAL beyond the switchpoint of that timeline, PostgreSQL would replay it and then continue as if it
-// belonged to the new timeline. Without the file, the standby receives the history from its primary and detects the
+// At startup, a standby would follow the newest of these timelines, which fails if Reserve has blocked it. Worse, if
+// the standby has WAL beyond the switchpoint of that timeline, PostgreSQL would replay this WAL and then continue as if
+// it belonged to the new timeline. Without the file, the standby receives the history from its primary and detects the
 // divergence.
 func RemoveUnfollowed(user program.User, dataDir string, followed pg.Timeline) error {
 	dir := filepath.Join(dataDir, "pg_wal")

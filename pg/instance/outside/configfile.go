@@ -35,7 +35,8 @@ func (f ConfigFile) Restore(as sysuser.User) error {
 	return writeWithMode(as, f.Path, f.Replaced, f.Mode)
 }
 
-// SaveReplaced saves Replaced next to the file with the suffix ".before-ram", unless Text contains it.
+// SaveReplaced writes f.Replaced to f.Path with the suffix ".before-ram". It does nothing if f.Text already contains
+// that content.
 func (f ConfigFile) SaveReplaced(as sysuser.User) error {
 	if bytes.Contains(f.Text, f.Replaced) {
 		return nil

@@ -154,8 +154,8 @@ func showUnit(ctx context.Context, unit string) map[string]string {
 }
 
 // unitBlocker returns the reason why the server's systemd service blocks an adoption, or an empty string. When the
-// server exits, systemd runs ExecStop, which typically locates the server by its data directory and would stop the new
-// one.
+// server exits, systemd runs ExecStop, which typically locates the server by its data directory and would therefore
+// stop the server that ramd has just started.
 func unitBlocker(unit string, properties map[string]string) string {
 	restarts := properties["Restart"] != "" && properties["Restart"] != "no"
 	switch {

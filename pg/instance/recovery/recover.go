@@ -193,8 +193,9 @@ func (s *tempServer) setSuperuserPassword(ctx context.Context) error {
 	return err
 }
 
-// beginLaterTimeline promotes the directory again, onto timeline least or a later one. The lower numbers cannot be
-// reserved before the first recovery, because a recovery to the latest timeline would follow the reserved ones.
+// beginLaterTimeline promotes the directory again, so that its timeline number is not lower than least. The lower
+// numbers cannot be reserved before the first recovery, because a recovery to the latest timeline would follow the
+// reserved ones.
 func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, least pg.Timeline) (pg.ControlData, error) {
 	if err := history.Reserve(r.dir.User, s.dir, least); err != nil {
 		return pg.ControlData{}, err

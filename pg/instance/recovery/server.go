@@ -207,8 +207,8 @@ func (s *tempServer) kill() {
 	}
 }
 
-// killGroups also kills a running restore_command: each PostgreSQL process leads a process
-// group.
+// killGroups kills the process group of each server process. This includes a running restore_command, because each
+// PostgreSQL process leads its own group.
 func (s *tempServer) killGroups() {
 	found, _ := guard.Processes(s.dir)
 	for _, p := range found {

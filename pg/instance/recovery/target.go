@@ -65,8 +65,9 @@ func (t Target) Check() error {
 	return fmt.Errorf("recovery target %q is not latest, immediate, time, lsn or name", t.Kind)
 }
 
-// mayBeAtEnd returns missed as a *TargetError if the recovery may have reached the target after all, and nil otherwise.
-// PostgreSQL detects TargetImmediate and TargetLSN only at the next record, and there may be none.
+// mayBeAtEnd returns the *TargetError in missed if the recovery may have reached the target despite that error, and nil
+// otherwise. PostgreSQL detects that it has reached TargetImmediate or TargetLSN only when it reads the next record,
+// which may not exist.
 func (t Target) mayBeAtEnd(missed error) *TargetError {
 	var short *TargetError
 	if !errors.As(missed, &short) || short.Early || t.Kind != TargetImmediate && t.Kind != TargetLSN {

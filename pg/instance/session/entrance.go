@@ -17,8 +17,8 @@ import (
 // template to close, so ramd keeps its sessions there short.
 const templateDatabase = "template1"
 
-// These are tried in order. Operators may alter or drop any of them, but rarely all at once, and ramd on the primary
-// repairs them.
+// The roles and databases for logging in, in order of preference. Operators may alter or drop any of them, but rarely
+// all at once, and ramd on the primary repairs them.
 var (
 	roles     = []string{pg.OwnSuperuser, pg.Superuser}
 	databases = []string{pg.Database, templateDatabase}

@@ -14,14 +14,12 @@ import (
 	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
-// recoverSingleUser replays all WAL of a data directory in single-user mode and shuts down
-// cleanly, as pg_rewind requires.
+// recoverSingleUser replays all WAL of a data directory in single-user mode and shuts down cleanly, as pg_rewind
+// requires. pg_rewind does this itself after a crash, but not for a stopped standby. For such a standby, pg_rewind
+// would overlook WAL that was received but not replayed, and the next start would replay that WAL past the switchpoint
+// to the primary's timeline.
 //
-// pg_rewind does the same after a crash, but not for a standby that was stopped. It would then
-// overlook WAL that was received and not replayed, and the next start would replay it beyond
-// the switchpoint to the primary's timeline.
-//
-// The recovery writes a checkpoint of its own, so from then on the directory must be rewound.
+// The recovery writes a checkpoint of its own, so the directory must be rewound afterwards.
 func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) error {
 	if control.State == "shut down" {
 		return nil

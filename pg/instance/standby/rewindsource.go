@@ -37,9 +37,9 @@ func (o RewindOptions) conninfo(major int) pg.Conninfo {
 // errSourceStandby is returned if the source is not a primary.
 var errSourceStandby = errors.New("the source is in recovery; the source of a rewind must be a primary")
 
-// readRewindSource reads system identifier, timeline and history of the primary. After a
-// promotion the control file has the old timeline until the next checkpoint, and pg_rewind
-// before version 16 would then find nothing to do. So it requests a checkpoint if necessary.
+// readRewindSource reads the primary's system identifier, timeline and history, after requesting a checkpoint if
+// necessary. After a promotion, the control file has the old timeline until the next checkpoint, and pg_rewind before
+// version 16 would wrongly conclude that no rewind is needed.
 func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (found rewindSource, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()

@@ -36,8 +36,7 @@ func (o CloneOptions) conninfo() pg.Conninfo {
 	return c
 }
 
-// checkSource compares the system identifier of the source before gigabytes are copied from the
-// wrong server.
+// checkSource verifies the system identifier of the source, to avoid copying gigabytes from the wrong server.
 func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
