@@ -11,9 +11,9 @@ import (
 // reconnectInterval is the retry interval for logging in to an unavailable server.
 const reconnectInterval = 100 * time.Millisecond
 
-// reconnectWhenAvailable makes PgBouncer reconnect as soon as an unresponsive server is available again. PgBouncer does not see
-// that a port is closed (see sockets.go), and the kernel retransmits its SYN with a backoff of up to 8 s. ctx is the
-// context of the process.
+// reconnectWhenAvailable makes PgBouncer reconnect as soon as an unresponsive server is available again. Otherwise
+// reconnecting could take up to 8 s: PgBouncer's sockets ignore refusals (see sockets.go), so the kernel retransmits
+// the SYN with exponential backoff. ctx must be the supervisor's context, because the wait continues in the background.
 func (p *process) reconnectWhenAvailable(ctx context.Context, load Load) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -140,8 +140,9 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 	p.endHold(ctx, h, to)
 }
 
-// awaitFirstObservation waits for a first observation of the current primary, which is needed to distinguish it from the next
-// one. It returns false if that takes longer than limit, or if another server has become the primary.
+// awaitFirstObservation waits until the current primary has been observed once, so that it can be distinguished from
+// the next primary. It returns false if that takes longer than limit, the change is canceled, or another server has
+// become the primary.
 func (p *process) awaitFirstObservation(h *hold, w *watch, had pooling.Server, limit time.Duration) bool {
 	timeout := time.After(limit)
 	for {

@@ -77,8 +77,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// hookAttempts is the number of attempts of the resume command at the end of a hold. Later attempts are made as after a
-// failover.
+// hookAttempts is the number of times the resume command is tried at the end of a hold. If all attempts fail, the
+// command is retried in the background, as after a failover.
 const hookAttempts = 3
 
 // endHookHold is the equivalent of endHold for external poolers. It continues even if this process is shutting down,
@@ -150,8 +150,8 @@ func (h *hook) noteHold(err error) {
 	h.holdProblem = err
 }
 
-// noteResume keeps the time of the first failure while the error stays the same. The command is retried until it
-// succeeds, and each attempt would otherwise cause a notification.
+// noteResume records the result of the resume command. While the error stays the same, it keeps the first failure and
+// its time; otherwise every retry would cause a notification.
 func (h *hook) noteResume(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -126,8 +126,8 @@ func call(ctx context.Context, dir string, r request) (a Response, err error) {
 	return a, nil
 }
 
-// Client controls the supervisor that uses Dir. Each call makes a new connection, so calls may be concurrent. They
-// return the error of the connection if no supervisor runs.
+// Client controls the supervisor that uses Dir. Each call opens a new connection, so a Client is safe for concurrent
+// use. Its methods return an error if no supervisor is running or the supervisor reports a failure.
 type Client struct{ Dir string }
 
 // Status returns the state of PgBouncer.

@@ -202,8 +202,8 @@ func ignoreRefusals(socket int) error {
 		&unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
 }
 
-// FilterCapability returns the capability that Linux requires for attaching a filter to a TCP socket, or nil if this
-// process lacks it. Older kernels require none.
+// FilterCapability returns CAP_NET_ADMIN if this process has it, and nil otherwise. Recent Linux kernels require this
+// capability for attaching a filter to a TCP socket.
 func FilterCapability() []uintptr {
 	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
 	if err := unix.Capget(&header, &sets[0]); err != nil || sets[0].Permitted&(1<<unix.CAP_NET_ADMIN) == 0 {
