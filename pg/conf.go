@@ -25,9 +25,9 @@ func (e ConfEntry) Include() bool {
 	return false
 }
 
-// RenderConf returns the text of a configuration file: the header as comment lines, then the settings in
-// alphabetical order, with quoted values. Names and values must have passed LookupSetting and
-// Setting.Check, since a file cannot contain NUL bytes or names that are not those of parameters.
+// RenderConf returns the text of a configuration file: the header as comment lines, then the settings in alphabetical
+// order, with quoted values. Names and values must have passed LookupSetting and Setting.Check, because PostgreSQL
+// rejects a file with NUL bytes or unknown parameters.
 func RenderConf(header string, settings map[string]string) string {
 	var text strings.Builder
 	for line := range strings.Lines(header) {
@@ -112,7 +112,7 @@ func parseConfLine(line string) (name, value string, err error) {
 	case confEquals:
 		return "", "", fmt.Errorf("%s has two equals signs", name)
 	case confQualified:
-		// PostgreSQL's scanner reads a.b as a parameter's name, which cannot be a value.
+		// PostgreSQL's scanner reads a.b as a qualified parameter name, which is not valid as a value.
 		return "", "", fmt.Errorf("write the value %s in single quotes", rest[0].text)
 	}
 	if len(rest) > 1 {

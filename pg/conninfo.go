@@ -172,8 +172,8 @@ func (c Conninfo) URI() string {
 	return uri.String()
 }
 
-// authority returns the hosts and ports for a URI, with one port for each host or one for all. Ok is false for
-// socket directories and without hosts.
+// authority returns the hosts and ports as the authority component of a URI. The ok result is false if a host is empty
+// or a socket directory, or unless there is either one port per host or a single port for all.
 func (c Conninfo) authority() (text string, ok bool) {
 	hosts, ports := strings.Split(c["host"], ","), strings.Split(c["port"], ",")
 	if len(ports) != 1 && len(ports) != len(hosts) {

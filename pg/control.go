@@ -36,8 +36,8 @@ type ControlData struct {
 	Settings map[string]string
 }
 
-// StandbyMinimum returns those of Settings for which a standby needs at least the same value. A value that is
-// missing is zero.
+// StandbyMinimum returns the Settings that must be at least as high on a standby as on its primary. Missing values are
+// zero.
 func (c ControlData) StandbyMinimum() StandbyMinimum {
 	value := func(name string) int64 {
 		n, err := strconv.ParseInt(c.Settings[name], 10, 64)
@@ -97,7 +97,7 @@ type controlFile struct {
 type controlFormat struct {
 	// checksumAt is the offset of the checksum, which covers all bytes before it.
 	checksumAt int
-	// added are the ranges that controlFile does not have, as offsets in the file, in order.
+	// added lists the byte ranges of the file that are not part of controlFile, in ascending order.
 	added [][2]int
 }
 

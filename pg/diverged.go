@@ -35,8 +35,8 @@ func (h TimelineHistory) ranges() []Switchpoint {
 	return append(h.Ancestors[:len(h.Ancestors):len(h.Ancestors)], Switchpoint{Timeline: h.Timeline, LSN: endless})
 }
 
-// After returns the parts of a history that follow a position on one of its timelines: each timeline
-// with the position at which it begins, oldest first.
+// After returns the part of the history that follows fork, oldest first. Each element holds a timeline and the position
+// at which it begins, or fork.LSN if that is later.
 func (h TimelineHistory) After(fork Switchpoint) []Switchpoint {
 	var parts []Switchpoint
 	begin := LSN(0)
@@ -109,7 +109,7 @@ func (d *WALDump) Add(line string) {
 	case kind == "Transaction" && strings.HasPrefix(what, "ABORT"):
 		delete(d.writing, id)
 	case kind == "Transaction", kind == "LogicalMessage", kind == "Standby", kind == "XLOG", id == 0:
-		// These change no data. ramd itself commits logical messages to check that a primary is writable.
+		// These records change no data. ramd itself commits logical messages to check that a primary is writable.
 	default:
 		if d.writing == nil {
 			d.writing = map[uint64]bool{}

@@ -147,7 +147,7 @@ type hbaRule struct {
 	otherHosts bool
 }
 
-// next removes the next field, which must have a single token, and returns that.
+// next consumes the next field and returns its token. It returns an error if the field is missing or is a list.
 func (r *hbaRule) next(what string) (hbaToken, error) {
 	if len(r.fields) == 0 {
 		return hbaToken{}, fmt.Errorf("the line ends before its %s; %s", what, r.form())

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// hbaOptionMethods returns the methods that an option belongs to. No methods means all methods of hostssl lines.
+// hbaOptionMethods returns the authentication methods that accept an option. An empty list for a known option means
+// that it is valid with any method, but only on hostssl lines.
 func hbaOptionMethods(name string) (methods []string, known bool) {
 	switch name {
 	case "map":

@@ -23,7 +23,8 @@ type Timeline uint32
 // SystemID is unknown. In JSON it is a decimal string, because it exceeds the precision of JavaScript's numbers.
 type SystemID uint64
 
-// ParseSystemID reads the decimal form that PostgreSQL prints. The empty string is the zero SystemID.
+// ParseSystemID parses a system identifier in decimal form, as PostgreSQL prints it. The empty string yields the zero
+// SystemID. It returns an error for malformed text.
 func ParseSystemID(s string) (SystemID, error) {
 	if s == "" {
 		return 0, nil

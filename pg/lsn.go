@@ -10,7 +10,8 @@ import (
 // is not known. In text and in JSON it has PostgreSQL's form, such as 16/B374D848.
 type LSN uint64
 
-// ParseLSN reads PostgreSQL's textual form. The empty string is the zero LSN.
+// ParseLSN parses an LSN in PostgreSQL's text format, such as 16/B374D848. The empty string yields the zero LSN. It
+// returns an error for malformed text.
 func ParseLSN(s string) (LSN, error) {
 	if s == "" {
 		return 0, nil

@@ -185,8 +185,8 @@ type Server struct {
 	Transactions Transactions `json:"transactions,omitzero" compare:"-"`
 }
 
-// Replaying reports whether a running standby does not stream and has yet to reach the end of its local WAL, or is
-// paused. Until then PostgreSQL does not connect to an upstream.
+// Replaying reports whether a running standby is not streaming and either has local WAL left to replay or has replay
+// paused. PostgreSQL does not connect to an upstream in that state.
 func (s Server) Replaying() bool {
 	return s.State == ServerRunning && s.Recovery && !s.Receiver.Streaming() &&
 		(s.ReplayPending || s.ReplayPaused || !s.AllWALRead)

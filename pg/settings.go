@@ -58,8 +58,8 @@ type Setting struct {
 	synonyms map[string]string // values of an enum that the server accepts and prints differently
 }
 
-// The major versions whose settings are known. For another version, those of the nearest known one are used, so that a
-// newer server can be tried before this table has it.
+// The range of major versions in the settings table. Other versions use the settings of the nearest known one, so that
+// a newer server can be tried before it is added to the table.
 const (
 	OldestKnownMajor = 13
 	NewestKnownMajor = 19
@@ -158,8 +158,8 @@ func customName(name string) bool {
 	return class != "" && nameLength(class) == len(class) && parameter != "" && nameLength(parameter) == len(parameter)
 }
 
-// settingSuccessor returns the parameter that has replaced another one, for those whose names are too different for
-// NearestSetting to find by their spelling.
+// settingSuccessor returns the replacement of a removed parameter. It covers the names that differ too much for
+// NearestSetting to match them by spelling.
 func settingSuccessor(name string) string {
 	switch name {
 	case "checkpoint_segments":

@@ -41,9 +41,9 @@ func (s SyncNames) String() string {
 	return string(append(text, ')'))
 }
 
-// ParseSyncNames reads the form ANY k (...) of synchronous_standby_names, in any spelling, and returns the members
-// sorted and without repetition. PostgreSQL's other forms (FIRST k, a list alone, *) are errors, since ram does not
-// write them.
+// ParseSyncNames parses a synchronous_standby_names value of the form ANY k (...). The members are sorted and
+// deduplicated, and an empty value yields the zero SyncNames. It returns an error for malformed text and for
+// PostgreSQL's other forms (FIRST k, a bare list, *), which ram never writes.
 func ParseSyncNames(text string) (SyncNames, error) {
 	words, err := syncWords(text)
 	if err != nil || len(words) == 0 {

@@ -22,9 +22,9 @@ type TimelineHistory struct {
 	Ancestors []Switchpoint
 }
 
-// ParseTimelineHistory reads the content of a timeline's history file, as PostgreSQL does.
-// Each line holds an earlier timeline, its switchpoint and the reason for the switch. The
-// timelines must increase and be lower than t.
+// ParseTimelineHistory parses the history file of timeline t as PostgreSQL does. Each line holds an earlier timeline,
+// its switchpoint and the reason for the switch. It returns an error if a line is malformed, or unless the timelines
+// are in increasing order and lower than t.
 func ParseTimelineHistory(t Timeline, text string) (TimelineHistory, error) {
 	h := TimelineHistory{Timeline: t}
 	var previous Timeline
@@ -55,8 +55,7 @@ func ParseTimelineHistory(t Timeline, text string) (TimelineHistory, error) {
 	return h, nil
 }
 
-// Switchpoint returns the position at which the history leaves an earlier timeline. It is
-// false for a timeline that is not among the ancestors.
+// Switchpoint returns the position at which the history leaves timeline t. It returns false if t is not an ancestor.
 func (h TimelineHistory) Switchpoint(t Timeline) (LSN, bool) {
 	for _, a := range h.Ancestors {
 		if a.Timeline == t {

@@ -34,8 +34,8 @@ type WALFile struct {
 
 var walFileName = regexp.MustCompile(`^([0-9A-F]{8})(?:(\.history)|([0-9A-F]{8})([0-9A-F]{8})(\.partial|\.[0-9A-F]{8}\.backup)?)$`)
 
-// ParseWALFile reads a file name exactly as PostgreSQL writes it. Paths and lower-case
-// digits are errors.
+// ParseWALFile parses the name of a file that PostgreSQL archives. It returns an error for any name that PostgreSQL
+// would not generate, including paths and lowercase hexadecimal digits.
 func ParseWALFile(name string) (WALFile, error) {
 	m := walFileName.FindStringSubmatch(name)
 	if m == nil {
@@ -74,7 +74,7 @@ func (f WALFile) StartLSN(segmentSize int64) LSN {
 	return LSN(f.Number(segmentSize) * uint64(segmentSize))
 }
 
-// Fits reports whether a segment of this size, in bytes, can have the name.
+// Fits reports whether the file name is valid for the given segment size in bytes.
 func (f WALFile) Fits(segmentSize int64) bool {
 	return uint64(f.low) < segmentsPerID(segmentSize)
 }

@@ -52,8 +52,8 @@ func Install(ctx context.Context, postgres program.Runner) error {
 	return nil
 }
 
-// Directory returns the extension directory of an installation. It uses initdb, the only program that reports it on
-// every distribution.
+// Directory returns the extension directory of an installation. It runs initdb, the only program that reports the
+// directory on every distribution, and returns an error if initdb fails or does not report it.
 func Directory(ctx context.Context, postgres program.Runner) (string, error) {
 	share := ""
 	err := postgres.Run(ctx, program.Command{

@@ -33,7 +33,8 @@ const (
 	ReplicatorPassword = "streams:all day"
 )
 
-// binDir is where the tests find PostgreSQL's programs instead of the usual places; empty when RAM_TEST_BINDIR is not set.
+// binDir returns RAM_TEST_BINDIR, which overrides the search for PostgreSQL's programs. It is empty if the variable is
+// not set.
 func binDir() string { return os.Getenv("RAM_TEST_BINDIR") }
 
 // Major returns the newest installed major version of PostgreSQL, or that of RAM_TEST_BINDIR.
@@ -61,7 +62,7 @@ type Node struct {
 	OnStep func(name string)
 }
 
-// Session returns how to log in to the node as superuser.
+// Session returns the parameters for logging in to the node as a superuser.
 func (n *Node) Session() session.Config {
 	entrance := new(session.LoginCache)
 	entrance.ExpectNew() // most of these servers have no pg.OwnSuperuser

@@ -153,8 +153,8 @@ func (u User) rename(from, to string) error {
 	if !isRoots && !isRootsToo {
 		return u.Do(move)
 	}
-	// Root's privileges are needed if one of the directories is root's. The other one must then be owned by the user,
-	// so that root never moves anything that the user could not.
+	// Root privileges are needed if root owns one of the directories. The user must then own the other one, so that
+	// root never moves anything that the user could not.
 	if err := errors.Join(u.checkOwns(source, isRoots), u.checkOwns(target, isRootsToo)); err != nil {
 		return err
 	}

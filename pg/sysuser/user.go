@@ -146,8 +146,8 @@ func (u User) mayEnter(info fs.FileInfo) bool {
 	return info.Mode()&0o001 != 0
 }
 
-// GrantTraversal allows the user's group to enter a directory of ramd's, unless the user can enter
-// it already.
+// GrantTraversal gives the user's group search permission on a directory owned by ramd, unless the user can already
+// enter it.
 func (u User) GrantTraversal(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {

@@ -32,10 +32,9 @@ type Candidate struct {
 type Comparison struct {
 	// Size is the amount of data in bytes, before compression.
 	Size int64
-	// Reference is the name of a candidate, with which the rates of the others are compared. It
-	// may be missing among the candidates.
+	// Reference is the name of the candidate whose rate is the baseline for the others. That candidate may be absent.
 	Reference string
-	// ServerCPU returns the CPU time that a server has used so far. Nil means that there is none.
+	// ServerCPU returns the CPU time that the server has used so far. It is nil if no server is involved.
 	ServerCPU func(b *testing.B) time.Duration
 }
 

@@ -6,13 +6,13 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// memoryInterval is the time between two samples. A sample needs 10 ms of CPU time, which a candidate
-// that uses all processors would miss.
+// memoryInterval is the sampling interval. Each sample takes 10 ms of CPU time away from a candidate that uses all
+// processors.
 const memoryInterval = 250 * time.Millisecond
 
-// watchMemory samples the memory of a process group until the returned function is called, which
-// returns the highest value in kB. Shared memory counts once. (The value that the kernel reports at the
-// end of a process cannot be used: it includes this process, before the exec.)
+// watchMemory samples the memory use of a process group until peak is called, which returns the highest value in kB.
+// Shared memory is counted once. The peak that the kernel reports when a process exits cannot be used, because it
+// includes the memory inherited from this process before the exec.
 func watchMemory(group int) (peak func() int64) {
 	end, result := make(chan struct{}), make(chan int64)
 	go func() {

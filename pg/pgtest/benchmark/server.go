@@ -68,8 +68,8 @@ type Server struct {
 	pid int
 }
 
-// StartServer starts a server with page checksums and the tables of pgbench. Each unit of scale has
-// 15 MB. The data are on disk. The server is stopped after the benchmark.
+// StartServer starts a server with page checksums and the pgbench tables, which take 15 MB per unit of scale. The data
+// is stored on disk. The server is stopped after the benchmark.
 func StartServer(b *testing.B, scale int, settings ...string) *Server {
 	b.Helper()
 	s := &Server{Dir: TempDir(b)}
