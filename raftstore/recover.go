@@ -294,9 +294,9 @@ type recoveryMark struct {
 	From string `json:"from"`
 }
 
-// finishRecovery completes a recovery that was killed while exchanging the two directories, or removes the new
-// directory if it was killed earlier. The new directory is the one whose recoveryMarkFile contains the member ID of the
-// other.
+// finishRecovery cleans up after an interrupted recovery. If the recovery was interrupted while exchanging the two
+// directories, it completes the exchange. If it was interrupted earlier, it removes the new directory, which is the one
+// whose recoveryMarkFile contains the member ID of the other.
 func finishRecovery(dir string) error {
 	next := dir + recoveringSuffix
 	if _, err := os.Lstat(next); errors.Is(err, fs.ErrNotExist) {

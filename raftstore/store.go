@@ -197,7 +197,7 @@ func (s *Store) watchRaft() {
 		case <-failed:
 			failed = nil
 			s.logger.Error().Err(s.fsm.failure()).Msg("raft has stopped on this node, because ramd cannot apply the cluster's log")
-			// stop waits for this goroutine, so it must run on another one.
+			// Call stop on a new goroutine, because it waits for this one to exit.
 			go func() { _ = s.stop() }()
 		case <-s.done:
 			return
