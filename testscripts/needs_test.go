@@ -121,17 +121,6 @@ func upgradedRamdCreatesItsRole(t *testing.T, c *cluster.Cluster) {
 	c.Kill9(abc...)
 	c.Psql("a", "DROP ROLE ram_superuser")
 	for _, node := range abc {
-		for _, file := range []string{"pg_hba.conf", "pg_ident.conf"} {
-			var kept []string
-			for line := range strings.Lines(c.ReadData(node, file)) {
-				if !strings.HasPrefix(line, "local all ram_superuser") && !strings.HasSuffix(line, " ram_superuser\n") {
-					kept = append(kept, line)
-				}
-			}
-			if err := os.WriteFile(filepath.Join(c.DataDir(node), file), []byte(strings.Join(kept, "")), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
 		forgetNeeds(t, filepath.Join(c.StateDir(node), "settled.json"))
 	}
 	c.Start(abc...)
