@@ -188,51 +188,73 @@ func freePorts(b *testing.B, n int) []int {
 	return ports
 }
 
-// BenchmarkIdle measures the CPU use (percent of a core, over 30 s) and resident memory of an idle three-node cluster:
-// the ramd of the leader, the primary and a standby, and a guard. For comparison it measures a bare Raft store, which
-// is the part of ramd that is never idle, and Patroni with etcd if they are installed.
+// BenchmarkIdle measures the cost per node of an idle three-node cluster: CPU time over 30 s, in percent of a core, and
+// anonymous memory, PSS and RSS. A ram node is ramd and its guard, and is reported by role. If Patroni and etcd are
+// installed, it reports the mean of three such nodes. PostgreSQL is not counted. For reference, it also reports one
+// guard alone, and the CPU time of a bare Raft store.
+//
+// The nodes share one machine, so PSS charges each for a third of the binaries' pages.
 func BenchmarkIdle(b *testing.B) {
 	const rest = 30 * time.Second
 	for b.Loop() {
-		c := cluster.New(b, cluster.Spec{Nodes: []string{"a", "b", "c"}, Swift: true}.String())
-		c.Start("a", "b", "c")
+		c := cluster.New(b, cluster.Spec{Nodes: abc, Swift: true}.String())
+		c.Start(abc...)
 		c.Apply("")
 		c.AwaitConverged()
 		patroni := startPatroni(b)
 		time.Sleep(10 * time.Second)
-		pids := ramdsOf(c)
-		pids["guard"] = c.FindProcess(c.AwaitConverged().Primary, "ramd", "guard").PID
-		before := map[string]time.Duration{}
-		for name, pid := range pids {
-			before[name] = cpuOf(b, pid)
+		type subject struct {
+			pids  []int
+			nodes float64
 		}
-		patroniBefore := sum(b, patroni, cpuOf)
-		raftBefore := bareRaft(b)
-		time.Sleep(rest)
-		for name, pid := range pids {
-			b.ReportMetric((cpuOf(b, pid)-before[name]).Seconds()/rest.Seconds()*100, "%cpu-"+name)
-			b.ReportMetric(residentMB(b, pid), "MB-"+name)
+		guardOf := func(node string) int { return c.FindProcess(node, "ramd", "guard").PID }
+		subjects := map[string]subject{"guard": {[]int{guardOf(c.AwaitConverged().Primary)}, 1}}
+		for role, node := range nodesByRole(c) {
+			subjects["ram-"+role] = subject{[]int{c.FindProcess(node, "ramd", "start").PID, guardOf(node)}, 1}
 		}
 		if patroni != nil {
-			b.ReportMetric((sum(b, patroni, cpuOf)-patroniBefore).Seconds()/rest.Seconds()*100/3, "%cpu-patroni-etcd")
-			b.ReportMetric(sum(b, patroni, residentMB)/3, "MB-patroni-etcd")
+			subjects["patroni-etcd"] = subject{patroni, 3}
 		}
-		b.ReportMetric(raftBefore().Seconds()/rest.Seconds()*100/3, "%cpu-raft-alone")
+		raftUsed := bareRaft(b)
+		before := map[string]time.Duration{}
+		for name, s := range subjects {
+			before[name] = sum(b, s.pids, cpuOf)
+		}
+		time.Sleep(rest)
+		percent := func(used time.Duration) float64 { return used.Seconds() / rest.Seconds() * 100 }
+		b.ReportMetric(percent(raftUsed())/3, "%cpu-raft-alone")
+		for name, s := range subjects {
+			b.ReportMetric(percent(sum(b, s.pids, cpuOf)-before[name])/s.nodes, "%cpu-"+name)
+		}
+		for name, s := range subjects {
+			for unit, field := range map[string]string{"anon-MB-": "Anonymous", "pss-MB-": "Pss", "rss-MB-": "Rss"} {
+				b.ReportMetric(sum(b, s.pids, memoryMB(field))/s.nodes, unit+name)
+			}
+		}
 		b.ReportMetric(0, "ns/op")
 	}
 }
 
-// ramdsOf returns the PIDs of the three ramds by role.
-func ramdsOf(c *cluster.Cluster) map[string]int {
-	leader, primary, pids := c.Leader(), c.AwaitConverged().Primary, map[string]int{}
+// nodesByRole returns the names of the three nodes by role: leader, primary and standby.
+func nodesByRole(c *cluster.Cluster) map[string]string {
+	leader, primary, nodes := c.Leader(), c.AwaitConverged().Primary, map[string]string{}
 	for _, node := range abc {
 		role := "standby"
 		switch node {
-		case leader: // no longer on the primary's host
+		case leader: // leadership has moved off the primary's host by now
 			role = "leader"
 		case primary:
 			role = "primary"
 		}
+		nodes[role] = node
+	}
+	return nodes
+}
+
+// ramdsOf returns the PIDs of the three ramds by role.
+func ramdsOf(c *cluster.Cluster) map[string]int {
+	pids := map[string]int{}
+	for role, node := range nodesByRole(c) {
 		pids["ramd-"+role] = c.FindProcess(node, "ramd", "start").PID
 	}
 	return pids
@@ -315,14 +337,22 @@ func cpuOf(b *testing.B, pid int) time.Duration {
 	return time.Duration(used.Nano())
 }
 
-func residentMB(b *testing.B, pid int) float64 {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		b.Fatal(err)
+// memoryMB returns a function that reads one field of a process's smaps_rollup, in MB.
+//
+// See https://docs.kernel.org/filesystems/proc.html.
+func memoryMB(field string) func(*testing.B, int) float64 {
+	return func(b *testing.B, pid int) float64 {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
+		if err != nil {
+			b.Fatal(err)
+		}
+		_, after, _ := strings.Cut(string(text), "\n"+field+":")
+		var kb float64
+		if _, err := fmt.Sscan(after, &kb); err != nil {
+			b.Fatalf("reading %s of process %d: %v", field, pid, err)
+		}
+		return kb / 1024
 	}
-	_, after, _ := strings.Cut(string(text), "VmRSS:")
-	kb, _ := strconv.Atoi(strings.Fields(after)[0])
-	return float64(kb) / 1024
 }
 
 // silent is a Raft state machine that does nothing.

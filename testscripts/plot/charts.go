@@ -16,14 +16,12 @@ var charts = []chart{
 		},
 	},
 	{
-		file: "idle.svg", title: "What each node of an idle cluster costs", note: "Measured in the same half minute on the same machine; shorter is better",
+		file: "idle.svg", title: "Cost per node of an idle cluster, without PostgreSQL",
+		note: "A ram node is ramd and its guard. Measured in the same 30 s on the same machine; shorter is better",
 		groups: []group{
-			idle("Processor, of one core", "%", "%cpu",
-				row{"ramd of a standby", []string{"Idle %cpu-ramd-standby"}, 0},
-				row{"ramd of the primary", []string{"Idle %cpu-ramd-primary"}, 0},
-				row{"ramd with the Raft leader", []string{"Idle %cpu-ramd-leader"}, 0}),
-			idle("Memory", "MB", "MB",
-				row{"ramd", []string{"Idle MB-ramd", "Idle MB-ramd-standby", "Idle MB-ramd-primary", "Idle MB-ramd-leader"}, 0}),
+			idle("CPU, of one core", "%", "%cpu"),
+			idle("Anonymous memory", "MB", "anon-MB"),
+			idle("Proportional set size (PSS), with three nodes on one machine", "MB", "pss-MB"),
 		},
 	},
 	{
@@ -48,9 +46,16 @@ func outage(name, event string) group {
 }
 
 // idle compares ram nodes with a node that runs Patroni and etcd.
-func idle(name, unit, prefix string, ramd ...row) group {
-	patroni := row{"Patroni with etcd", []string{"Idle " + prefix + "-patroni-etcd"}, 3}
-	return group{name: name, unit: unit, per: 1, rows: append(ramd, patroni)}
+func idle(name, unit, metric string) group {
+	of := func(label, subject string, colour int) row {
+		return row{label, []string{"Idle " + metric + "-" + subject}, colour}
+	}
+	return group{name: name, unit: unit, per: 1, rows: []row{
+		of("ram, standby", "ram-standby", 0),
+		of("ram, primary", "ram-primary", 0),
+		of("ram, Raft leader", "ram-leader", 0),
+		of("Patroni with etcd", "patroni-etcd", 3),
+	}}
 }
 
 func plan(nodes int) row {
