@@ -10,8 +10,10 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"unicode"
 
 	"filippo.io/age"
+	"golang.org/x/text/unicode/norm"
 
 	"github.com/ramhq/ram/spec"
 )
@@ -35,13 +37,25 @@ func PublicKey(private string) string {
 }
 
 // Parse returns the password in a password file. It returns an error unless text is a single non-empty line without NUL
-// bytes. A trailing newline is optional.
+// bytes that SASLprep leaves unchanged. A trailing newline is optional.
 func Parse(text []byte) (string, error) {
 	line := strings.TrimSuffix(strings.TrimSuffix(string(text), "\n"), "\r")
 	if line == "" || strings.ContainsAny(line, "\x00\r\n") {
 		return "", errors.New("a password must be one line that is not empty")
 	}
+	if !norm.NFKC.IsNormalString(line) || strings.ContainsFunc(line, isMapped) {
+		return "", errors.New("the password contains characters that clients normalize differently, such as a byte order mark, " +
+			"a no-break space or a superscript: choose another password")
+	}
 	return line, nil
+}
+
+// isMapped reports whether SASLprep may remove or replace a character. libpq applies SASLprep and other drivers apply its
+// successor, so no verifier matches for all clients if the two differ.
+//
+// See https://www.rfc-editor.org/rfc/rfc4013.
+func isMapped(r rune) bool {
+	return r > unicode.MaxASCII && (r == 0x034F || r == 0x1806 || unicode.In(r, unicode.Cf, unicode.Zs, unicode.Variation_Selector))
 }
 
 // padding hides the length of a password, which is padded with NUL bytes to a multiple of this size.

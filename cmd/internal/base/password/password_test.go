@@ -1,0 +1,31 @@
+package password
+
+import (
+	"errors"
+	"testing"
+)
+
+func TestParseRejectsWhatClientsNormalizeDifferently(t *testing.T) {
+	for text, valid := range map[string]bool{
+		"two words\r\n": true, "Größe-пароль": true, "": false, "a\nb": false,
+		"\ufeffsecret": false, "m\u00b2": false, "10\u00b5s": false, "a\u00a0b": false, "soft\u00adhyphen": false,
+	} {
+		if _, err := Parse([]byte(text)); (err == nil) != valid {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func TestOnlyTheClusterKeyDecrypts(t *testing.T) {
+	key := NewKey()
+	value, err := Encrypt(PublicKey(key), "secret")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if plain, err := Decrypt(key, value); plain != "secret" || err != nil {
+		t.Errorf("%q, %v", plain, err)
+	}
+	if _, err := Decrypt(NewKey(), value); !errors.Is(err, ErrDecrypt) {
+		t.Error(err)
+	}
+}
