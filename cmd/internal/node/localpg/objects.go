@@ -51,6 +51,8 @@ type Objects struct {
 
 	comparisons session.VerifierCache
 	decrypted   sync.Map // passwords by their ciphertext
+	// restorePoint is the last one that was written. Only Run uses it.
+	restorePoint restorePoint
 
 	mu sync.Mutex // guards the fields below
 	// leaderRevision is the revision in the leader's latest response.
@@ -173,7 +175,11 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	c.Slots = slices.DeleteFunc(slices.Clone(c.Slots), func(s spec.Slot) bool {
 		return applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
 	})
-	server, began := o.catalogOf(o.server.opened(), rec), time.Now()
+	inst := o.server.opened()
+	server, began := o.catalogOf(inst), time.Now()
+	if c.Archive != nil {
+		server.BeforeDrop = o.writeRestorePoint(task, inst.Replication.RestorePoint)
+	}
 	var plan objects.Plan
 	var done []objects.Statement
 	var err error
@@ -214,15 +220,30 @@ func (o *Objects) recordStatements(done []objects.Statement) {
 	}
 }
 
-func (o *Objects) catalogOf(inst *instance.Instance, rec *state.Record) catalog.Server {
-	server := catalog.Server{Connect: inst.Sessions.ConnectTo, Password: o.rolePassword, Verifies: o.comparisons.Verifies}
-	if rec.Spec != nil && rec.Spec.Archive != nil {
-		server.BeforeDrop = func(ctx context.Context) error {
-			_, err := inst.Replication.RestorePoint(ctx, state.DropRestorePoint(rec.Revision))
-			return err
+func (o *Objects) catalogOf(inst *instance.Instance) catalog.Server {
+	return catalog.Server{Connect: inst.Sessions.ConnectTo, Password: o.rolePassword, Verifies: o.comparisons.Verifies}
+}
+
+// restorePoint identifies the restore point that a server process has written before the drops of a revision.
+type restorePoint struct {
+	revision uint64
+	pid      int
+}
+
+// writeRestorePoint returns a catalog.Server.BeforeDrop that calls write once for a revision and server process. Each
+// restore point switches to a new WAL segment, so a drop that keeps failing must not write one for every retry.
+func (o *Objects) writeRestorePoint(task objectTask, write func(context.Context, string) (pg.LSN, error)) func(context.Context) error {
+	return func(ctx context.Context) error {
+		point := restorePoint{task.revision, task.pid}
+		if o.restorePoint == point {
+			return nil
 		}
+		_, err := write(ctx, state.DropRestorePoint(task.revision))
+		if err == nil {
+			o.restorePoint = point
+		}
+		return err
 	}
-	return server
 }
 
 // rolePassword returns the declared password of a role.
@@ -260,7 +281,7 @@ func (o *Objects) plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport
 	}
 	ctx, cancel := context.WithTimeout(ctx, objectPlanTimeout)
 	defer cancel()
-	plan, err := o.catalogOf(inst, rec).Plan(ctx, c, spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
+	plan, err := o.catalogOf(inst).Plan(ctx, c, spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
 	if err != nil || ctx.Err() != nil {
 		o.log.Debug().Err(err).Msg("could not compare roles and databases with a planned spec")
 		return nil
