@@ -166,6 +166,9 @@ type Statement struct {
 	Phase Phase
 	// PasswordOf is the declared name of a role if SQL ends with VerifierPlaceholder, which the executor replaces.
 	PasswordOf string
+	// RequireNoObjectsOf is the role of a DROP OWNED. The executor fails the transaction if that role owns an object in the
+	// database, which it may have created since the catalog was observed.
+	RequireNoObjectsOf string
 	// Destructive statements are preceded by a restore point.
 	Destructive bool
 }
@@ -208,7 +211,7 @@ func (p Plan) Runnable() []Statement {
 	return slices.DeleteFunc(slices.Clone(p.Statements), func(s Statement) bool { return s.AfterRestart })
 }
 
-// Report returns the plan with at most limit statements, each shortened to about a thousand bytes.
+// Report returns the plan with at most limit statements, each shortened to about a thousand bytes and limit details.
 func (p Plan) Report(limit int) state.ObjectReport {
 	const maxSQL = 1000
 	r := state.ObjectReport{
@@ -218,6 +221,9 @@ func (p Plan) Report(limit int) state.ObjectReport {
 	for _, s := range p.Statements[:len(p.Statements)-r.Omitted] {
 		if extra := len(s.SQL) - maxSQL; extra > 0 {
 			s.SQL = strings.ToValidUTF8(fmt.Sprintf("%s /* %d more bytes */ %s", s.SQL[:maxSQL-200], extra, s.SQL[len(s.SQL)-200:]), "")
+		}
+		if extra := len(s.Details) - limit; extra > 0 {
+			s.Details = append(s.Details[:limit:limit], fmt.Sprintf("and %d more", extra))
 		}
 		r.Changes = append(r.Changes, s.ObjectChange)
 	}

@@ -86,8 +86,12 @@ func describe(p objects.Plan) string {
 func TestReportsAreBounded(t *testing.T) {
 	var statement objects.Statement
 	statement.SQL = "GRANT SELECT ON TABLE " + strings.Repeat("s.t, ", 10_000) + "s.u TO r"
+	statement.Details = make([]string, 1000)
 	r := objects.Plan{Statements: []objects.Statement{statement, statement, statement}}.Report(2)
 	if sql := r.Changes[1].SQL; len(r.Changes) != 2 || r.Omitted != 1 || len(sql) > 1100 || !strings.HasSuffix(sql, "s.u TO r") {
 		t.Errorf("%+v", r)
+	}
+	if details := r.Changes[1].Details; len(details) != 3 || details[2] != "and 998 more" {
+		t.Errorf("%d details", len(details))
 	}
 }

@@ -201,7 +201,9 @@ func (s *scope) dropRole(want spec.Role) {
 		for _, grantee := range dep.Grantees {
 			details = append(details, fmt.Sprintf("%s loses the privileges that the role has granted %s", grantee.Name, where))
 		}
-		disown = append(disown, in.statement(PhaseDisown, path, "DROP OWNED BY %s", name))
+		drop := in.statement(PhaseDisown, path, "DROP OWNED BY %s", name)
+		drop.RequireNoObjectsOf = want.Name
+		disown = append(disown, drop)
 	}
 	for _, m := range s.Catalog.Memberships {
 		if m.Role == want.Name || m.Grantor == want.Name && s.major() >= membershipOptionsVersion {

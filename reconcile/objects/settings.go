@@ -24,21 +24,41 @@ func parseSettings(config []string) map[string]string {
 	return settings
 }
 
-// settingChanges returns the SET and RESET clauses that turn a setconfig into the declared parameters.
+// settingChanges returns the SET and RESET clauses that turn a setconfig into the declared parameters. They name an
+// existing entry as it is stored, because PostgreSQL matches the entries of custom parameters case-sensitively.
 func settingChanges(want map[string]string, config []string) (clauses []string) {
-	have := parseSettings(config)
+	have := map[string]string{} // by stored name
+	for _, entry := range config {
+		if name, value, _ := strings.Cut(entry, "="); !spec.IsSecretName(name) {
+			have[name] = value
+		}
+	}
+	stored := slices.Sorted(maps.Keys(have))
 	for _, key := range slices.Sorted(maps.Keys(want)) {
-		name := strings.ToLower(key)
+		lower := strings.ToLower(key)
+		name := lower
+		if i := slices.IndexFunc(stored, func(s string) bool { return strings.ToLower(s) == lower }); i >= 0 {
+			name = stored[i]
+		}
 		old, exists := have[name]
 		delete(have, name)
-		if value := settingValue(name, want[key]); !exists || value != settingValue(name, old) {
-			clauses = append(clauses, "SET "+ident(name)+" = "+value)
+		if value := settingValue(lower, want[key]); !exists || value != settingValue(lower, old) {
+			clauses = append(clauses, "SET "+settingName(name)+" = "+value)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(have)) {
-		clauses = append(clauses, "RESET "+ident(name))
+		clauses = append(clauses, "RESET "+settingName(name))
 	}
 	return clauses
+}
+
+// settingName quotes the name of a parameter. A long one is quoted in parts, because PostgreSQL truncates identifiers.
+func settingName(name string) string {
+	const maxIdentifier = 63
+	if len(name) <= maxIdentifier {
+		return ident(name)
+	}
+	return strings.ReplaceAll(ident(name), ".", `"."`)
 }
 
 // settingValue returns the arguments of SET for a value in the notation of postgresql.conf.

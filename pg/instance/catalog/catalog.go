@@ -218,6 +218,9 @@ func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Sta
 		}
 	}
 	for _, *at = range batch {
+		if err := requireNoObjects(ctx, conn, at.RequireNoObjectsOf); err != nil {
+			return err
+		}
 		sql, err := e.withVerifier(*at)
 		if err == nil {
 			_, err = conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil).Close() // this protocol accepts only one statement
@@ -230,6 +233,22 @@ func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Sta
 		return nil
 	}
 	_, err := conn.Exec(ctx, "COMMIT")
+	return err
+}
+
+// requireNoObjects returns an error if a role owns objects in the session's database. It does nothing for an empty name.
+func requireNoObjects(ctx context.Context, conn *pgx.Conn, role string) error {
+	if role == "" {
+		return nil
+	}
+	// REASSIGN OWNED skips default privileges and user mappings, which hold no data.
+	var owns bool
+	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_shdepend JOIN pg_authid r ON r.oid = refobjid JOIN pg_database d ON d.oid = dbid
+		WHERE refclassid = 'pg_authid'::regclass AND rolname = $1 AND datname = current_database() AND deptype = 'o'
+		AND classid NOT IN ('pg_default_acl'::regclass, 'pg_user_mapping'::regclass))`, role).Scan(&owns)
+	if err == nil && owns {
+		return errors.New("the role still owns objects, which the statement would drop; name their new owner with reassign_to")
+	}
 	return err
 }
 

@@ -167,7 +167,9 @@ func TestObjectsOnARealServer(t *testing.T) {
 	s.part("grants settle", grantsSettle)
 	s.part("memberships of other grantors and automatic ones", membershipRows)
 	s.part("passwords leave no trace", passwordsLeaveNoTrace)
+	s.part("custom parameters converge in any spelling", customParameters)
 	s.part("drops", drops)
+	s.part("DROP OWNED keeps an object that is newer than the plan", objectCreatedBeforeDrop)
 	s.part("a new owner keeps its privileges", newOwner)
 	s.part("the owner of a database cannot redirect the session", pinnedSession)
 	s.part("unusual names, renames, publications and slots", unusualNames)
@@ -305,6 +307,30 @@ func passwordsLeaveNoTrace(t *testing.T, s *server) {
 	if outputs += rest.Problems[0]; strings.Contains(outputs, marker) || strings.Contains(outputs, "SCRAM-SHA-256$") {
 		t.Errorf("a password or verifier is in:\n%s", outputs)
 	}
+}
+
+func customParameters(_ *testing.T, s *server) {
+	long := strings.Repeat("a", 40) + "." + strings.Repeat("b", 40)
+	s.exec("", `CREATE ROLE tuned; ALTER ROLE tuned SET "app.tenantId" = 1; ALTER ROLE tuned SET "app.Region" = 1;
+		ALTER ROLE tuned SET `+long+` = 1`)
+	s.applyAsPlanned(s.parse(role("tuned", `parameters = { "app.region" = "2" }`)))
+	s.holds("", "(SELECT rolconfig = '{app.Region=2}' FROM pg_roles WHERE rolname = 'tuned')")
+}
+
+func objectCreatedBeforeDrop(t *testing.T, s *server) {
+	s.exec("d", "CREATE ROLE active; GRANT USAGE ON SCHEMA public TO active")
+	s.BeforeDrop = func(context.Context) error {
+		s.exec("d", "CREATE TABLE public.recent (); ALTER TABLE public.recent OWNER TO active")
+		return nil
+	}
+	c := s.parse(role("active", `ensure = "absent"`))
+	rest, _, err := s.Converge(t.Context(), c, spec.PendingObjects(s.spec, c, nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	contains(t, fmt.Sprint(rest.Problems), "owns 1 object in database d")
+	s.holds("d", "to_regclass('public.recent') IS NOT NULL")
+	s.exec("d", "DROP OWNED BY active; DROP ROLE active")
 }
 
 func drops(t *testing.T, s *server) {
