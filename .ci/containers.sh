@@ -41,6 +41,7 @@ prepare() {
 # start_docker starts Docker in new namespaces, whose first process is $init.
 start_docker() {
   mkdir -p "$root/src" "$work/docker"
+  cp -a examples/docker "$work/example" # the test edits the spec
   cp /etc/resolv.conf "$root/etc/"
   export root work control_groups
   unshare --mount --net --pid --ipc --fork --kill-child bash -euc '
@@ -52,6 +53,7 @@ start_docker() {
     mount --rbind /dev "$root/dev"
     mount -t tmpfs tmpfs "$root/run"
     mount --bind . "$root/src"
+    mount --bind "$work/example" "$root/src/examples/docker"
     mkdir -p "$root/var/lib/docker"
     mount --bind "$work/docker" "$root/var/lib/docker"
     # Not chroot: a command that is to run in a container would get the root directory of this machine.
@@ -130,14 +132,27 @@ has_rows() { [[ $(on "$1" psql -h /var/lib/ram/run -U postgres -d app -Atc 'sele
 
 leaves_nothing() { [[ ! $(inside docker ps -aq)$(inside docker volume ls -q)$(inside docker network ls -q --filter name=ram_) ]]; }
 
+# declare_application adds a role with an encrypted password and a database to the cluster block, which the nodes watch.
+declare_application() {
+  local password
+  password=$(echo secret | inside docker exec -i ram-b-1 ramctrl encrypt) || return
+  {
+    sed '$d' examples/docker/cluster.hcl
+    printf '  role "app" {\n    login    = true\n    password = "%s"\n  }\n  database "app" { owner = "app" }\n}\n' "$password"
+  } >"$work/next.hcl"
+  chmod 0644 "$work/next.hcl"
+  mv "$work/next.hcl" "$work/example/cluster.hcl"
+}
+
 # story runs the scenario from the README.
 story() {
   local first second third other before began
+  cp -p examples/docker/cluster.hcl "$work/example/" # each round has a new cluster, with another key
   compose up -d >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the containers do not start"; }
   await 120 "the cluster is not formed" on b ramctrl health
   first=$(primary b)
-  on "$first" ramctrl psql -- -q -c "create role app login password 'secret'" -c 'create database app owner app' || fail "no SQL on the primary"
-  await 10 "no writes through the load balancer" query 5000 'create table t (n int primary key)'
+  declare_application || fail "the role and the database cannot be added to the spec"
+  await 60 "no writes through the load balancer" query 5000 'create table t (n int primary key)'
   query 5000 'insert into t values (1) on conflict do nothing'
   await 10 "no reads through the load balancer" query 5001 'select 1 / (select count(*) from t where pg_is_in_recovery())'
   await 30 "Prometheus does not see the primary" eval "inside curl -s '127.0.0.1:9090/api/v1/query?query=sum(ramd_postgresql_primary)' | grep -q '\"1\"\]'"
