@@ -26,14 +26,19 @@ func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Chan
 		declared[o.Path] = true
 		c := Change{Action: ActionCreate, Object: o.Title, Attributes: []Attribute{}}
 		switch {
-		case reflect.DeepEqual(was.Declaration, o.Declaration), o.Absent && before == nil:
+		case o.Absent && before == nil:
 			continue
-		case o.Absent && !was.Absent:
+		case o.NewlyAbsent(was):
 			c.Action, c.Destroys = ActionDestroy, o.Title+", if it exists"
+			if o.DatabaseRenamedFrom != "" {
+				c.Destroys += ", in the database that is renamed from " + o.DatabaseRenamedFrom
+			}
 			if after.Archive != nil {
 				c.Destroys += " (after restore point " + state.DropRestorePoint(revision) + ")"
 			}
 			changes = append(changes, c)
+			continue
+		case reflect.DeepEqual(was.Declaration, o.Declaration):
 			continue
 		case existed && was.Absent == o.Absent:
 			c.Action = ActionUpdate
@@ -121,9 +126,12 @@ func (d *builder) refusedObjects() (refused []Blocker) {
 	if r == nil || !d.isPreview() {
 		return nil
 	}
+	declared, pending := d.desired.Objects(), d.pendingObjects()
 	for _, c := range r.Conflicts {
-		if slices.Contains(d.pendingObjects(), c.Path) {
-			refused = append(refused, Blocker{Code: state.CodeUnsupportedChange, Refused: true, Reason: c.Path + ": " + c.Text})
+		i := slices.IndexFunc(declared, func(o spec.Object) bool { return o.Path == c.Path })
+		if i >= 0 && slices.Contains(pending, c.Path) {
+			title := declared[i].Title
+			refused = append(refused, Blocker{Code: state.CodeUnsupportedChange, Object: title, Refused: true, Reason: title + ": " + c.Text})
 		}
 	}
 	return refused
@@ -137,12 +145,12 @@ func (d *builder) planObjects() {
 	node, r := d.primary.Name, d.objectReport()
 	step := Step{
 		ID: state.StepObjects.ID(node), Kind: state.StepObjects, Node: node,
-		Summary: "update roles and databases on " + node, Reason: "the spec declares them",
+		Summary: "update roles and databases on node " + node, Reason: "the spec declares them",
 		After: d.planned(state.StepInit.ID(node), state.StepAdopt.ID(node), state.StepRestore.ID(node), state.StepStart.ID(node)),
 	}
 	later := Step{
 		ID: step.ID + "/preloaded", Kind: state.StepObjects, Node: node,
-		Summary: "create extensions on " + node, Reason: "their libraries must be preloaded first",
+		Summary: "create extensions on node " + node, Reason: "their libraries must be preloaded first",
 		After: d.planned(state.StepConfigure.ID(node), state.StepRestart.ID(node)),
 	}
 	if r == nil {

@@ -68,3 +68,41 @@ func TestAnExtensionWaitsForTheWindowAndOtherObjectsDoNot(t *testing.T) {
 		t.Error("a conflict does not refuse the spec")
 	}
 }
+
+func TestAnApprovedDropDoesNotMoveToARenamedDatabase(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b")
+	rec, applied := *w.Record, *w.Record.Spec
+	absent := []spec.Schema{{Name: "public", Ensure: spec.Absent}}
+	applied.Databases = []spec.Database{{Name: "scratch", Schemas: absent}}
+	rec.Spec, rec.PendingObjects = &applied, []string{"database.scratch.schema.public"}
+	next := applied
+	next.Databases = []spec.Database{{Name: "scratch", RenamedFrom: "orders", Schemas: absent}}
+	if plan := reconcile.Diff(&next, &rec, w.Observed()); !plan.Summary.Destructive || !strings.Contains(fmt.Sprint(plan.Destroyed()), "renamed from orders") {
+		t.Errorf("destroys %q", plan.Destroyed())
+	}
+	if pending := spec.PendingObjects(&next, &applied, nil); slices.Contains(pending, rec.PendingObjects[0]) {
+		t.Errorf("removing renamed_from repeats the drop: %q", pending)
+	}
+}
+
+func TestObjectsCannotShareAPath(t *testing.T) {
+	c := *reconciletest.SettledWorld(t, "a b").Record.Spec
+	c.Databases = []spec.Database{{Name: "d", Schemas: []spec.Schema{{Name: "s"}}}, {Name: "d.schema.s", Ensure: spec.Absent}}
+	if problems := fmt.Sprint(c.Validate()); !strings.Contains(problems, "schema d.s and database d.schema.s have the same path") {
+		t.Error(problems)
+	}
+}
+
+func TestRejectionsNameTheirObject(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b")
+	next, obs := *w.Record.Spec, w.Observed()
+	next.Databases = []spec.Database{{Name: "orders", Encoding: "LATIN1", Extensions: []spec.Extension{{Name: "postgis"}}}}
+	obs.HostChecks = map[string]state.HostCheck{"a": {
+		Findings: []state.HostFinding{{Object: "extension orders.postgis", Text: "it is not installed"}},
+		Objects:  &state.ObjectReport{Conflicts: []state.ObjectConflict{{Path: "database.orders", Text: "encoding cannot change"}}},
+	}}
+	blocked := reconcile.Diff(&next, w.Record, obs).Blocked
+	if len(blocked) != 2 || blocked[0].Object != "extension orders.postgis" || blocked[1].Object != "database orders" {
+		t.Errorf("%+v", blocked)
+	}
+}

@@ -167,6 +167,9 @@ type Blocker struct {
 	Code   state.Code `json:"code"`
 	Node   string     `json:"node,omitempty"`
 	Reason string     `json:"reason"`
+	// Object is the role, database, or object in a database that causes a rejection, named as in Change.Object. It is
+	// empty for other blockers.
+	Object string `json:"object,omitempty"`
 	// Refused is set if the spec is rejected because of this problem.
 	Refused bool `json:"refused,omitempty"`
 	// AwaitsApply is set if the node gets no data until an operator applies a spec. Its data directory is occupied by

@@ -183,6 +183,7 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 		nodesOf[text] = append(nodesOf[text], node)
 		serious[text] = serious[text] || isSerious
 	}
+	objectOf := map[string]string{} // by text
 	for _, n := range d.nodes {
 		check := d.obs.HostChecks[n.Name]
 		if check.Unchecked != "" {
@@ -190,6 +191,9 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 		}
 		for _, f := range check.Findings {
 			add(n.Name, f.Text, !n.Witness && hasNoData(d.rec, n.Name) || d.changes(f))
+			if slices.ContainsFunc(d.desired.Objects(), func(o spec.Object) bool { return o.Title == f.Object }) {
+				objectOf[f.Text] = f.Object
+			}
 		}
 		if found := check.PgBouncer; found != nil && found.Problem != "" {
 			add(n.Name, found.Problem, false) // PgBouncer is started as soon as it is installed
@@ -217,7 +221,7 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 			reason = fmt.Sprintf("nodes %s: %s", strings.Join(nodes, ", "), text)
 		}
 		if serious[text] {
-			refused = append(refused, Blocker{Code: state.CodeHostCheckFailed, Node: nodes[0], Refused: true, Reason: reason})
+			refused = append(refused, Blocker{Code: state.CodeHostCheckFailed, Node: nodes[0], Object: objectOf[text], Refused: true, Reason: reason})
 		} else {
 			d.out.plan.Warnings = append(d.out.plan.Warnings, reason)
 		}

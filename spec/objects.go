@@ -317,6 +317,14 @@ type Object struct {
 	Absent bool
 	// Declaration is the block without the blocks that are objects themselves.
 	Declaration any
+	// DatabaseRenamedFrom is the RenamedFrom of the database that contains the object, or empty.
+	DatabaseRenamedFrom string
+}
+
+// NewlyAbsent reports whether the object's drop needs a new approval, given the object with the same path in the
+// previous revision or the zero Object. An approval does not extend to another database that is renamed to this path.
+func (o Object) NewlyAbsent(was Object) bool {
+	return o.Absent && (!was.Absent || o.DatabaseRenamedFrom != "" && o.DatabaseRenamedFrom != was.DatabaseRenamedFrom)
 }
 
 // HasObjects reports whether the spec has a role or database block. A nil spec has none.
@@ -329,12 +337,12 @@ func (c *Cluster) Objects() (objects []Object) {
 		return nil
 	}
 	for _, r := range c.Roles {
-		objects = append(objects, Object{RolePath(r.Name), "role " + r.Name, r.Ensure == Absent, r})
+		objects = append(objects, Object{RolePath(r.Name), "role " + r.Name, r.Ensure == Absent, r, ""})
 	}
 	for _, db := range c.Databases {
 		own := db
 		own.Schemas, own.Extensions, own.Grants, own.Publications = nil, nil, nil, nil
-		objects = append(objects, Object{DatabasePath(db.Name), "database " + db.Name, db.Ensure == Absent, own})
+		objects = append(objects, Object{DatabasePath(db.Name), "database " + db.Name, db.Ensure == Absent, own, ""})
 		if db.Ensure != Absent {
 			objects = append(objects, db.objects()...)
 		}
@@ -344,7 +352,8 @@ func (c *Cluster) Objects() (objects []Object) {
 
 func (d Database) objects() (objects []Object) {
 	add := func(kind, name, ensure string, declaration any) {
-		objects = append(objects, Object{d.Path(kind, name), kind + " " + d.Name + "." + name, ensure == Absent, declaration})
+		title := kind + " " + d.Name + "." + name
+		objects = append(objects, Object{d.Path(kind, name), title, ensure == Absent, declaration, d.RenamedFrom})
 	}
 	for _, s := range d.Schemas {
 		add("schema", s.Name, s.Ensure, s)
@@ -397,7 +406,7 @@ func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 	for _, o := range after.Objects() {
 		changed := !reflect.DeepEqual(old[o.Path].Declaration, o.Declaration)
 		if o.Absent {
-			changed = before != nil && !old[o.Path].Absent
+			changed = before != nil && o.NewlyAbsent(old[o.Path])
 		}
 		if changed || slices.Contains(pending, o.Path) {
 			paths = append(paths, o.Path)

@@ -45,6 +45,18 @@ func (c *Cluster) validateObjects(p *problems) {
 	for i, at := range checkBlocks(v, "", "database", c.Databases, func(d Database) header { return header{d.Name, d.Ensure, d.RenamedFrom} }) {
 		v.database(at, c.Databases[i])
 	}
+	v.distinctPaths()
+}
+
+// distinctPaths rejects names with dots that give two objects the same path, because they would share an approval.
+func (v objectRules) distinctPaths() {
+	titles := map[string]string{}
+	for _, o := range v.c.Objects() {
+		if other, taken := titles[o.Path]; taken && other != o.Title {
+			v.errorf(o.Path, "rename one of them", "%s and %s have the same path %q", other, o.Title, o.Path)
+		}
+		titles[o.Path] = o.Title
+	}
 }
 
 // header holds the fields common to all named blocks of objects.

@@ -29,6 +29,8 @@ type Result struct {
 	// SourceVarFiles are the var_files of the source block. They are set despite errors, such as variables that have no
 	// value without these files.
 	SourceVarFiles []string `json:"source_var_files,omitempty"`
+	// Positions has the file and line of each of [spec.Cluster.Objects], by its title. A grant has those of its database.
+	Positions map[string]string `json:"positions,omitempty"`
 }
 
 // Evaluate is like [Parse], and also returns the values of the variables.
@@ -58,6 +60,14 @@ func Evaluate(sources []Source, opts Options) Result {
 	}
 	c.NormalizeParameterNames()
 	result.Cluster, result.Variables = c, r.publicVariables()
+	if c.HasObjects() {
+		result.Positions = map[string]string{}
+	}
+	for _, o := range c.Objects() {
+		if at, found := r.places.find(o.Path); found {
+			result.Positions[o.Title] = formatPosition(at)
+		}
+	}
 	return result
 }
 

@@ -69,6 +69,8 @@ type Loaded struct {
 	Dirs []string
 	// Inputs are the values and files on which Spec depends, besides Sources. They are empty if Spec is nil.
 	Inputs Inputs
+	// Positions is [hclspec.Result.Positions].
+	Positions map[string]string
 	// Older is the result of converting an INI file of the older ramd. Its Spec is nil if there was no such file.
 	Older ramdconf.Import
 }
@@ -185,6 +187,7 @@ func load(ctx context.Context, paths []string, opts Options) (Loaded, hclspec.Di
 	loaded := disk.loaded(result.Cluster, sources)
 	if loaded.Spec != nil {
 		loaded.Inputs = Inputs{Variables: result.Variables, Files: disk.digests}
+		loaded.Positions = result.Positions
 	}
 	return loaded, result.Diagnostics, nil
 }

@@ -103,6 +103,7 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	if err != nil {
 		return err
 	}
+	p.locate(&resp.Plan)
 	if f.undeclared {
 		for _, path := range resp.Plan.Undeclared {
 			resp.Plan.Warnings = append(resp.Plan.Warnings, path+" is not declared, and is left as it is")

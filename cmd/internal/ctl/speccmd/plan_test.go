@@ -1,6 +1,7 @@
 package speccmd
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
+	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -65,4 +67,30 @@ func TestRollbackAppliesTheOldSpec(t *testing.T) {
 			t.Error(diff)
 		}
 	})
+}
+
+func TestARejectedObjectHasItsFileAndLine(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "orders.hcl")
+	const text = `cluster "demo" {
+  postgres { version = 15 }
+  node "a" { host = "10.0.0.11" }
+  database "orders" {
+    extension "postgis" {}
+  }
+}
+`
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f := newCluster(t)
+	f.Always("POST /plan", api.PlanResponse{Spec: ctltest.Spec(), Plan: reconcile.Plan{Blocked: []reconcile.Blocker{
+		{Object: "database orders", Refused: true, Reason: "encoding"},
+		{Object: "extension orders.postgis", Refused: true, Reason: "not installed"},
+	}}})
+	for _, command := range []string{"plan", "apply"} {
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), command, path)
+		if got.Code != 1 || !strings.Contains(got.Stdout, "orders.hcl:4:") || !strings.Contains(got.Stdout, "orders.hcl:5:") {
+			t.Errorf("%s: %+v", command, got)
+		}
+	}
 }

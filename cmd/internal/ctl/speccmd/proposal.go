@@ -28,6 +28,17 @@ type proposal struct {
 	plan    *reconcile.Plan
 	cause   state.Trigger
 	message string
+	// positions is specfile.Loaded.Positions.
+	positions map[string]string
+}
+
+// locate prefixes the reasons for rejecting a declared SQL object with the file and line of its block.
+func (p proposal) locate(plan *reconcile.Plan) {
+	for i, b := range plan.Blocked {
+		if at := p.positions[b.Object]; at != "" {
+			plan.Blocked[i].Reason = at + ": " + b.Reason
+		}
+	}
 }
 
 // savedPlan is the file format written by plan --out and read by apply.
@@ -152,5 +163,5 @@ func (a app) propose(ctx context.Context, f specFlags, args []string, plans bool
 	if err != nil {
 		return proposal{}, err
 	}
-	return proposal{spec: loaded.Spec, source: loaded.Text(), inputs: state.Inputs(loaded.Inputs)}, nil
+	return proposal{spec: loaded.Spec, source: loaded.Text(), inputs: state.Inputs(loaded.Inputs), positions: loaded.Positions}, nil
 }
