@@ -1,5 +1,5 @@
-# Five nodes, made from a list: two may be lost at once without losing a write,
-# since two standbys have each commit before it is acknowledged.
+# Five nodes with computed addresses. Two standbys confirm each commit, so two nodes
+# can fail at once without the loss of an acknowledged write.
 
 variable "version" {
   type        = number
@@ -10,7 +10,7 @@ variable "version" {
 variable "network" {
   type        = string
   default     = "10.1.0.0/24"
-  description = "where the nodes and the clients live"
+  description = "network of the nodes and the clients"
 }
 
 locals {
@@ -52,7 +52,7 @@ cluster "warehouse" {
     zone = "south"
   }
 
-  # Follows and votes, and never becomes primary.
+  # Replicates and votes, but is never promoted.
   node "n5" {
     host     = cidrhost(var.network, local.first + 4)
     zone     = "west"

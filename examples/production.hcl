@@ -1,4 +1,4 @@
-# A cluster on three hosts in two zones with everything that production needs.
+# A cluster on three hosts in two zones, with tuning and backups. See also guides/production.md.
 
 cluster "orders" {
   postgres {
@@ -12,7 +12,7 @@ cluster "orders" {
       work_mem                   = "32MB"
       checkpoint_timeout         = "15min"
       max_wal_size               = "16GB"
-      max_slot_wal_keep_size     = "64GB" # bounds what a lost standby can hold back
+      max_slot_wal_keep_size     = "64GB" # limits the WAL that a lost standby retains
       log_min_duration_statement = "500ms"
       log_lock_waits             = true
       shared_preload_libraries   = "pg_stat_statements"
@@ -41,7 +41,7 @@ cluster "orders" {
     tags     = { rack = "s1" }
   }
 
-  # Serves reports: larger sorts, and primary only when the others cannot be.
+  # Serves reports: it has more memory for sorts, and is the last choice for promotion.
   node "c" {
     host       = "10.0.0.13"
     zone       = "north"
@@ -56,14 +56,14 @@ cluster "orders" {
     sync_standbys = 1
   }
 
-  # The loss of the primary is answered without an operator. These are the defaults.
+  # A failed primary is replaced automatically. These are the defaults.
   failover {
     automatic = true
-    detect    = "1s" # silence after which the primary is suspected
-    lease     = "5s" # a primary that is cut off stops itself within this time
+    detect    = "1s" # the primary is suspected after being unreachable for this long
+    lease     = "5s" # an isolated primary stops within this time
   }
 
-  # Credentials come from the environment or from the platform, never from here.
+  # Credentials come from the environment or from the platform, never from the spec.
   repository "main" {
     url = "s3://backups-of-orders/pg?region=eu-north-1"
 
@@ -80,7 +80,7 @@ cluster "orders" {
     repository = "main"
     schedule   = "30 1 * * *"
     timezone   = "Europe/Stockholm"
-    max_rate   = "200MB" # a second: the host has other work
+    max_rate   = "200MB" # per second, to limit the load on the host
 
     keep {
       last = 7

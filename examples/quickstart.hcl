@@ -1,8 +1,8 @@
-# Three nodes on this machine, to try ram out:
+# Three nodes on this machine, for evaluating ram:
 #
 #   ramctrl dev up examples/quickstart.hcl
 #
-# Every block and attribute that is not here has a default; production.hcl
+# Every block and attribute that is omitted has a default; production.hcl
 # shows more of them.
 
 cluster "demo" {
@@ -16,13 +16,13 @@ cluster "demo" {
       work_mem        = "8MB"
     }
 
-    # Who may connect, as in pg_hba.conf.
+    # Client authentication, as in pg_hba.conf.
     hba = [
       "host all all 127.0.0.0/8 scram-sha-256",
     ]
   }
 
-  # One of them becomes the primary, the others stream from it.
+  # One node becomes the primary, and the others replicate from it.
   node "a" {
     host = "127.0.0.11"
   }

@@ -1,6 +1,5 @@
-# Two hosts with data and a small third one that only votes. The vote decides
-# which side goes on when the two lose sight of each other; without it neither
-# could.
+# Two data nodes and a witness. If the data nodes cannot reach each other, the witness's
+# vote decides which side has the majority. Without it, neither would.
 
 cluster "ledger" {
   postgres {
@@ -21,14 +20,14 @@ cluster "ledger" {
     zone = "south"
   }
 
-  # Needs no PostgreSQL and next to no disk; a third zone is the right place.
+  # Needs no PostgreSQL and very little disk space. Place it in a third zone.
   node "w" {
     host    = "192.0.2.13"
     zone    = "west"
     witness = true
   }
 
-  # With one standby, commits wait while it is away. mode = "async" would go on.
+  # With one standby, commits wait while it is down. With mode = "async" they would not.
   replication {
     mode          = "quorum"
     sync_standbys = 1
