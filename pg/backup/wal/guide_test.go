@@ -20,7 +20,7 @@ func TestManualRestoreChoosesABackupThatLeadsToTheLastTimeline(t *testing.T) {
 			t.Skip(err)
 		}
 	}
-	guide, err := os.ReadFile("../../../examples/guides/restore-by-hand.md")
+	guide, err := os.ReadFile("../../../examples/guides/manual-restore.md")
 	if err != nil {
 		t.Fatal(err)
 	}
