@@ -54,7 +54,7 @@ streaming. The primary cannot be reinitialized.`,
 			},
 			check: func(ctx context.Context, client *api.Client, s status.Status) error {
 				if args[0] == s.Primary {
-					return fmt.Errorf("node %s is the primary: it cannot be reinitialised; "+
+					return fmt.Errorf("node %s is the primary: it cannot be reinitialized; "+
 						"switch over to another node first (ramctrl switchover)", args[0])
 				}
 				return findRepository(ctx, client, order)

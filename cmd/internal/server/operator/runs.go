@@ -240,7 +240,7 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 			return nil, api.Errorf(http.StatusConflict, "node %s is a witness and has no PostgreSQL", name)
 		case action == state.TriggerReinit && name == rec.Primary:
 			return nil, api.Conflictf(state.CodeSwitchoverRequired,
-				"node %s is the primary and cannot be reinitialised: switch over to another node first", name)
+				"node %s is the primary and cannot be reinitialized: switch over to another node first", name)
 		}
 	}
 	return names, nil
