@@ -102,7 +102,7 @@ func (c *Cluster) validateVoters(p *problems, paths []string) {
 
 // AdviceForTwoVoters returns advice on how a cluster with two voters can stay writable after the loss of a host.
 func (c *Cluster) AdviceForTwoVoters() string {
-	const witness = "add a node on a third host with witness = true: it votes, and needs about 40 MB of memory and no PostgreSQL"
+	const witness = "add a node on a third host with witness = true: it votes, and needs about 50 MB of memory and no PostgreSQL"
 	switch r := c.Replication; {
 	case slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Witness }):
 		return "add a node that holds data, on a third host"

@@ -1,4 +1,4 @@
-# With two nodes, the loss of either host stops writes, even the standby's host. To prevent that, add a node on a third host with witness = true: it votes, and needs about 40 MB of memory and no PostgreSQL. Then writes continue when one host is lost.
+# With two nodes, the loss of either host stops writes, even the standby's host. To prevent that, add a node on a third host with witness = true: it votes, and needs about 50 MB of memory and no PostgreSQL. Then writes continue when one host is lost.
 # Generated from Patroni's files, because no server responded.
 # Left out: tag clonefrom of db-a: ramd chooses the source of a clone
 # Left out: callbacks (a.yml:39): ram has no role change callbacks: use a notify block with a command, or GET /primary for load balancers
