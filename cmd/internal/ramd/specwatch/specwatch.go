@@ -179,6 +179,10 @@ func (w *watcher) check(ctx context.Context) time.Duration {
 		w.awaitingSince = time.Time{}
 	}
 	w.awaiting = false
+	if rec := w.Store.Record(); w.edit != "" && rec.Spec != nil && w.edit == rec.Spec.Digest() {
+		// Another host's proposal has applied the edit. The file may have been reverted since, which is a new edit.
+		w.setBaseline(filechange.Baseline{Digest: w.edit, Revision: rec.Revision})
+	}
 	loaded, diagnostics, err := w.Load(ctx)
 	w.dirs = dirsOf(w.Path, loaded)
 	if lock := checkoutLock(w.Path); lock != "" {

@@ -96,3 +96,37 @@ func TestAHalfWrittenSpecIsNotProposed(t *testing.T) {
 		}
 	})
 }
+
+// storeOf is a Store whose cluster state the test replaces.
+type storeOf struct {
+	formed
+	rec *state.Record
+}
+
+func (s *storeOf) Record() *state.Record { return s.rec }
+
+func TestRevertOfAnEditThatAnotherHostAppliedIsAnEdit(t *testing.T) {
+	dir := t.TempDir()
+	before, after := spec.NewCluster("before"), spec.NewCluster("after")
+	store := &storeOf{rec: &state.Record{Format: state.RecordFormat, Spec: before, Revision: 1}}
+	file, reported := before, ""
+	w := watcher{Config: Config{
+		Path: filepath.Join(dir, "cluster.hcl"), DataDir: dir, Store: store, Logger: zerolog.Nop(),
+		IsMember: func() bool { return true },
+		Load: func(context.Context) (specfile.Loaded, hclspec.Diagnostics, error) {
+			return specfile.Loaded{Spec: file}, nil, nil
+		},
+		ShowProblem: func(string) {}, ReportEdit: func(edit string) { reported = edit },
+	}}
+	synctest.Test(t, func(t *testing.T) { // no time passes, so the edits are reported but not proposed
+		w.check(t.Context())
+		file = after
+		w.check(t.Context())
+		store.rec = &state.Record{Format: state.RecordFormat, Spec: after, Revision: 2}
+		file = before
+		w.check(t.Context())
+	})
+	if want := before.PublicDigest(); reported != want {
+		t.Errorf("the reported edit is %q, want %q", reported, want)
+	}
+}
