@@ -61,7 +61,8 @@ func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at 
 }
 
 // beginsFailover reports whether the new group begins with a failover. None is needed if this node is the last known
-// primary, and none is allowed while the cluster is paused.
+// primary, and none is allowed while the cluster is paused, during a release, or while an operation forbids it.
 func beginsFailover(rec *state.Record, self string) bool {
-	return rec.SystemID != 0 && rec.Pause == nil && rec.Primary != self && (rec.Primary != "" || rec.Failover != nil)
+	allowed := rec.Pause == nil && !rec.Releasing() && rec.FailoverBlocker() == nil
+	return rec.SystemID != 0 && allowed && rec.Primary != self && (rec.Primary != "" || rec.Failover != nil)
 }

@@ -183,6 +183,12 @@ func (r *recovery) effectOnPrimary() string {
 		return "There is no primary, and none is chosen."
 	case rec.Pause != nil:
 		return "The cluster stays paused. After ramctrl resume it chooses a primary."
+	case rec.Primary != r.oldGroup.Self.Name && rec.Releasing():
+		return "No failover begins, because ram is releasing the servers. ramctrl status shows how to obtain a primary."
+	case rec.Primary != r.oldGroup.Self.Name && rec.FailoverBlocker() != nil:
+		return fmt.Sprintf("No failover begins, because %s is in progress. It continues when node %s returns.\n"+
+			"A restore can be replaced by one on another node, with ramctrl backup restore --node.",
+			rec.FailoverBlocker().Title(), rec.Primary)
 	case !beginsFailover(rec, r.oldGroup.Self.Name):
 		return "This node stays the primary."
 	case r.acceptLoss:

@@ -76,6 +76,14 @@ func TestRecordOfARecovery(t *testing.T) {
 			change: func(r *state.Record) { r.Pause = &state.Pause{By: "somebody"} },
 		},
 		{
+			name: "a release permits no failover", self: "b", term: 3,
+			change: func(r *state.Record) { r.Spec = &spec.Cluster{ReleaseTo: spec.ReleaseToService} },
+		},
+		{
+			name: "the first phase of a restore permits no failover", self: "b", term: 3,
+			change: func(r *state.Record) { r.Operations = []state.Operation{{ID: 1, Kind: "restore"}} },
+		},
+		{
 			name: "a cluster without data has no primary to be replaced", self: "b", term: 0,
 			change: func(r *state.Record) { r.SystemID, r.Primary, r.Term, r.Timeline = 0, "", 0, 0 },
 		},
@@ -273,6 +281,12 @@ func TestRecoveryShowsWhatMayBeLost(t *testing.T) {
 		{"of a primary", func(rec *state.Record) {}, []string{"this node, of term 3", "This node stays the primary"}},
 		{"of a standby", func(rec *state.Record) { rec.Primary = "b" }, []string{"Acknowledged writes that were on b", "A failover begins"}},
 		{"of a paused cluster", func(rec *state.Record) { rec.Primary, rec.Pause = "b", &state.Pause{} }, []string{"The cluster stays paused"}},
+		{"during a release", func(rec *state.Record) {
+			rec.Primary, rec.Spec = "b", &spec.Cluster{ReleaseTo: spec.ReleaseToService}
+		}, []string{"No failover begins, because ram is releasing"}},
+		{"during a restore", func(rec *state.Record) {
+			rec.Primary, rec.Operations = "b", []state.Operation{{ID: 1, Kind: "restore"}}
+		}, []string{"No failover begins, because operation 1 (restore)"}},
 		{"of a witness", func(rec *state.Record) {
 			rec.Spec = &spec.Cluster{Nodes: []spec.Node{{Name: "a", Witness: true}}}
 		}, []string{"All PostgreSQL data"}},
