@@ -69,13 +69,17 @@ type DecisionRecord struct {
 	Decision Decision      `json:"decision"`
 }
 
-// checkRelease rejects a spec that starts a release during a failover, or that changes a release that has begun. The
-// plan that the operator reviewed may predate either.
+// checkRelease rejects a spec that starts a release during a failover, a rotation of the secrets or an operation that
+// forbids planning, or that changes a release that has begun. The plan that the operator reviewed may predate these.
 func (r *Record) checkRelease(next *spec.Cluster) error {
-	released := r.ToRelease()
+	released, starts := r.ToRelease(), next.ReleaseTo != "" && !r.Releasing()
 	switch {
 	case next.ReleaseTo != "" && r.Failover != nil:
 		return fmt.Errorf("%w: a %s is in progress", ErrStale, r.Failover.Kind)
+	case starts && r.PlanningBlocker() != nil:
+		return fmt.Errorf("%w: %w", ErrStale, r.PlanningBlocker().Conflict())
+	case starts && r.Rotation.InProgress():
+		return fmt.Errorf("%w: a rotation of the secrets is in progress", ErrStale)
 	case len(released) > 0 && next.ReleaseTo != r.Spec.ReleaseTo:
 		return fmt.Errorf("%w: ram has begun to release PostgreSQL on %s", ErrStale, strings.Join(released, ", "))
 	}

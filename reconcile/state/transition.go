@@ -209,6 +209,9 @@ func (r *Record) beginStep(at time.Time, cmd BeginStep) error {
 
 // applyOperationChange applies the parts of a change that only operations make.
 func (r *Record) applyOperationChange(at time.Time, by string, change StateChange) error {
+	if r.Releasing() && (change.Reset != nil || change.NextSecrets != nil) {
+		return fmt.Errorf("%w: the servers are no longer managed by ram", ErrStale)
+	}
 	if change.Operation != nil {
 		if err := r.updateOperation(at, by, *change.Operation); err != nil {
 			return err
