@@ -74,6 +74,11 @@ func (h *host) restoreBackup(a state.Assignment) {
 	d.history = append(d.history, timelineStart{a.Timeline, len(d.wal)})
 	d.files, d.controlState = pg.ConfigFiles{}, "shut down"
 	h.w.logf("%s: restored to %s, timeline %d", h.name, lsn(d.flushed), d.timeline())
+	if a.Role == state.RolePrimary { // the restore can no longer be cancelled, so its loss of writes is final
+		for i := range h.w.acks.all {
+			h.w.acks.all[i].guaranteed = false
+		}
+	}
 }
 
 // IsRestored reports whether the primary's history branches off at the end of the backup.
@@ -95,10 +100,13 @@ func (w *World) checkOperations(before, after *state.Record, cmd state.Command) 
 			}
 		}
 	}
-	if cmd.Operate != nil && cmd.Operate.Reset != nil { // the operator has accepted the loss of acknowledged writes
-		w.acks.chosenByLease = false
-		for i := range w.acks.all {
-			w.acks.all[i].guaranteed = false
-		}
+	if cmd.Operate == nil || cmd.Operate.Reset == nil {
+		return
+	}
+	w.acks.chosenByLease = false
+	if cmd.Operate.Operation.ID == 0 { // a restore begins
+		w.acks.synchronousBeforeRestore = allSynchronous(before.Sync.All())
+	} else if w.acks.synchronousBeforeRestore && !allSynchronous(after.Sync.All()) {
+		w.violation("S2: after a cancelled restore, the sync sets %+v do not protect earlier writes", after.Sync.All())
 	}
 }

@@ -221,3 +221,34 @@ func TestARestoreSupersedesOneThatCannotBeCancelled(t *testing.T) {
 		t.Error("the first restore had always finished")
 	}
 }
+
+// Only node c has the latest writes of the primary, which is lost just after a restore was cancelled.
+func TestACancelledRestoreLosesNoAcknowledgedWrite(t *testing.T) {
+	for _, node := range []string{"a", "c"} {
+		w, desired := sim.New(1, parse(t, operationSpec)), parse(t, operationSpec)
+		desired.Replication.OnStandbyLoss = spec.OnStandbyLossDegrade
+		accept(t, w, desired)
+		converge(t, w)
+		w.TakeBackup()
+		w.InjectFault(sim.Isolated, "b")
+		w.Rounds(3)
+		start := func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+			return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
+		}
+		if err := errors.Join(w.Operate(start), w.Operate(sim.Cancel(restore.Name))); err != nil {
+			t.Fatal(err)
+		}
+		w.InjectFault(sim.HostDies, "a")
+		w.InjectFault("server hangs", "c")
+		w.InjectFault(sim.NetworkWorks, "b")
+		if err := w.Run(1500, 0); err != nil {
+			t.Fatal(err)
+		}
+		if w.Record.Primary == "b" {
+			t.Fatalf("node b was chosen without the promise of node c\n%s", w.Transcript(100))
+		}
+		if op := ended(t, w, &restore.Kind); op.Outcome != state.OutcomeCancelled {
+			t.Errorf("%+v\n%s", op, w.Transcript(100))
+		}
+	}
+}

@@ -66,6 +66,8 @@ type ResetCluster struct {
 	MinGeneration uint64 `json:"min_generation,omitempty"`
 	// Timeline is the timeline that the primary begins; zero if it continues its own.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
+	// Sync replaces Record.Sync. It is zero if the writes that the current sets acknowledged are abandoned.
+	Sync SyncState `json:"sync,omitzero"`
 }
 
 func (r *Record) reset(cmd *ResetCluster) error {
@@ -77,7 +79,7 @@ func (r *Record) reset(cmd *ResetCluster) error {
 	}
 	r.Term, r.Primary, r.Failover = r.Term+1, cmd.Primary, nil
 	r.MinGeneration, r.Timeline = cmd.MinGeneration, max(r.Timeline, cmd.Timeline)
-	r.Sync = SyncState{} // the writes that these sets acknowledged are abandoned
+	r.Sync = cmd.Sync
 	return nil
 }
 

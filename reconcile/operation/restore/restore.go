@@ -58,6 +58,10 @@ type Previous struct {
 	Timeline      pg.Timeline       `json:"timeline,omitempty"`
 	MinGeneration uint64            `json:"min_generation,omitempty"`
 	Generations   map[string]uint64 `json:"generations"` // by node
+	// Sync has the sync sets that acknowledged the writes in the previous data.
+	Sync state.SyncState `json:"sync,omitzero"`
+	// AssignedTimeline is the Assignment.Timeline of Primary.
+	AssignedTimeline pg.Timeline `json:"assigned_timeline,omitempty"`
 }
 
 // InProgress returns the parameters of the restore for which writes have stopped. It reports false if there is none.
@@ -143,6 +147,7 @@ func previousOf(rec *state.Record, obs state.Observed) Previous {
 	p := Previous{
 		Primary: rec.Primary, Timeline: cmp.Or(max(report.Server.Timeline, report.Data.Timeline), rec.Timeline),
 		MinGeneration: rec.MinGeneration, Generations: map[string]uint64{},
+		Sync: rec.Sync, AssignedTimeline: rec.Assignments[rec.Primary].Timeline,
 	}
 	for name, a := range rec.Assignments {
 		p.Generations[name] = a.Generation
@@ -154,11 +159,33 @@ func next(in operation.Input) (r operation.Result) {
 	if in.In(restorePrimary) {
 		return planRestore(in)
 	}
+	if u := warnOfLateCancel(in); u != nil {
+		r.Update(u)
+		return r
+	}
 	lags := func(n spec.Node) bool { return !n.Witness && !in.Serves(n.Name) }
 	if !in.Busy && !slices.ContainsFunc(in.Record.Spec.Nodes, lags) {
 		r.Update(in.Finish(in.Operation.Phase.Outcome, ""))
 	}
 	return r
+}
+
+// warnOfLateCancel returns the update that reports that the primary put the restored data in place between its last
+// report and the cancellation. It returns nil if it did not, or if that has been reported.
+func warnOfLateCancel(in operation.Input) *state.OperationUpdate {
+	node := operation.Params[Params](in.Operation).Node
+	if !in.In(rollBack) || in.Operation.Warning != "" || node != in.Record.Primary ||
+		in.Observed.Nodes[node].Report.Data.Generation <= in.Record.Assignments[node].Generation {
+		return nil
+	}
+	u := in.Enter(rollBack)
+	u.Message = fmt.Sprintf("the restore was cancelled too late: node %s is the primary, with the restored data", node)
+	u.Warning = fmt.Sprintf("node %s had already replaced its data: use ramctrl backup restore to go to another "+
+		"point in time; the previous data is kept beside it", node)
+	u.Event = &state.Event{
+		Kind: state.EventRestore, Severity: state.Warning, Node: node, Message: u.Message, Reason: u.Warning,
+	}
+	return u
 }
 
 // planRestore is the whole plan until the restored primary accepts writes.
@@ -219,7 +246,7 @@ func complete(in operation.Input, p Params, server pg.Server) *state.StateChange
 	}}
 }
 
-// checkCancel returns an error if a restore cannot return to the previous data.
+// checkCancel returns an error if a restore cannot return to the previous data, or if that is unknown.
 func checkCancel(rec *state.Record, obs state.Observed, p Params) error {
 	switch {
 	case obs.Nodes[p.Node].Report.Data.Generation >= rec.MinGeneration:
@@ -228,6 +255,9 @@ func checkCancel(rec *state.Record, obs state.Observed, p Params) error {
 	case p.Previous.Primary == "":
 		return errors.New("the restore began during a failover or another restore, so there is no primary to return " +
 			"to: use ramctrl backup restore to choose another point in time or another node")
+	case !obs.Nodes[p.Node].Reachable:
+		return fmt.Errorf("ramd on node %s is unreachable, and the restored data may already be in place there: "+
+			"retry when it responds, or use ramctrl backup restore --node to restore another node", p.Node)
 	}
 	return nil
 }
@@ -243,7 +273,11 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 		name, a := assignments[i].Node, &assignments[i].Assignment
 		a.Restore, a.KeepOldCopy, a.Generation = nil, false, p.Previous.Generations[name]
 		if name == p.Previous.Primary {
-			a.Role, a.StartPermit = state.RolePrimary, a.Serial
+			a.Role, a.StartPermit, a.Timeline = state.RolePrimary, a.Serial, p.Previous.AssignedTimeline
+			if name == p.Node { // Start has cleared its sync set
+				a.Settings = maps.Clone(a.Settings)
+				pgconf.SetSyncSet(a.Settings, rec.Spec, p.Previous.Sync.Target())
+			}
 		}
 	}
 	u := in.Enter(rollBack)
@@ -253,6 +287,8 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 		Message: "the restore was aborted: the cluster continues with the data from before it",
 		Reason:  "requested by " + by,
 	}
-	reset := &state.ResetCluster{Term: rec.Term, Primary: p.Previous.Primary, MinGeneration: p.Previous.MinGeneration}
+	reset := &state.ResetCluster{
+		Term: rec.Term, Primary: p.Previous.Primary, MinGeneration: p.Previous.MinGeneration, Sync: p.Previous.Sync,
+	}
 	return state.StateChange{Operation: u, Reset: reset, Assignments: assignments}, nil
 }

@@ -1,6 +1,7 @@
 package restore_test
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"testing"
@@ -11,9 +12,11 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/restore"
+	"github.com/ramhq/ram/reconcile/operation/secrets"
 	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // restoring returns the cluster state before and after a restore has begun on a node.
@@ -201,5 +204,86 @@ func TestARestoreWhoseDataIsInPlaceCanBeSuperseded(t *testing.T) {
 	first.Pause = &state.Pause{By: "anna"}
 	if _, err := restore.Start(first, obs, state.RestoreSource{Backup: "y"}, "c", "anna"); err == nil {
 		t.Error("a restore started in a paused cluster")
+	}
+}
+
+// cancelled returns the cluster state after the restore in progress has been cancelled.
+func cancelled(t *testing.T, rec *state.Record, obs state.Observed) *state.Record {
+	t.Helper()
+	change, err := sim.Cancel(restore.Name)(rec, obs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return reconciletest.Apply(t, rec, state.Command{Operate: &change})
+}
+
+func TestACancelledRestoreReturnsToTheSyncSetAndTimeline(t *testing.T) {
+	for _, node := range []string{"a", "b"} {
+		before, after, obs := restoring(t, node)
+		back := cancelled(t, after, obs)
+		if diff := cmp.Diff(before.Sync, back.Sync); diff != "" || back.Sync.Current.K == 0 {
+			t.Errorf("restore on %s: sync sets (-before +after):\n%s", node, diff)
+		}
+		was, is := before.Assignments["a"], back.Assignments["a"]
+		if diff := cmp.Diff(was.Settings, is.Settings); diff != "" {
+			t.Errorf("restore on %s: settings of the primary (-before +after):\n%s", node, diff)
+		}
+		if is.Timeline != was.Timeline {
+			t.Errorf("restore on %s: the primary is assigned timeline %d, want %d", node, is.Timeline, was.Timeline)
+		}
+	}
+}
+
+func TestARestoreIsNotCancelledWithoutACurrentReport(t *testing.T) {
+	_, rec, obs := restoring(t, "b")
+	for name, view := range map[string]state.NodeView{
+		"overdue report": {Report: obs.Nodes["b"].Report, Reported: true},
+		"new leader":     {},
+	} {
+		obs.Nodes["b"] = view
+		if _, err := sim.Cancel(restore.Name)(rec, obs); err == nil {
+			t.Errorf("%s: the restore was cancelled", name)
+		}
+		if _, err := restore.Start(rec, obs, state.RestoreSource{Backup: "y"}, "c", "anna"); err != nil {
+			t.Errorf("%s: the restore cannot be superseded either: %v", name, err)
+		}
+	}
+}
+
+func TestACancellationThatWasTooLateHasAWarning(t *testing.T) {
+	for _, late := range []bool{false, true} {
+		_, after, obs := restoring(t, "a")
+		rec := cancelled(t, after, obs)
+		if v := obs.Nodes["a"]; late {
+			v.Report.Data.Generation = after.MinGeneration
+			obs.Nodes["a"] = v
+		}
+		p := reconcile.UpdateRun(rec, obs, reconcile.Diff(rec.Spec, rec, obs))
+		rec = reconciletest.Apply(t, rec, state.Command{Progress: &p})
+		if op := rec.Operations[0]; (op.Warning != "") != late {
+			t.Errorf("late: %t, but the warning is %q", late, op.Warning)
+		}
+	}
+}
+
+// Both commands are computed from the same cluster state, so only the transition can reject the second.
+func TestAReleaseExcludesARestoreAndARotation(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b c")
+	rec, next := w.Record, *w.Record.Spec
+	next.ReleaseTo = spec.ReleaseToService
+	release := state.Command{AcceptSpec: &state.AcceptSpec{Spec: &next, Base: rec.Revision}}
+	restoration, restoreErr := restore.Start(rec, w.Observed(), state.RestoreSource{Backup: "x"}, "b", "anna")
+	rotation, rotateErr := secrets.Start(rec, state.Secrets{AdminToken: "a", PeerToken: "p", Superuser: "s", Replication: "r"})
+	if err := errors.Join(restoreErr, rotateErr); err != nil {
+		t.Fatal(err)
+	}
+	for _, change := range []state.StateChange{restoration, rotation} {
+		start := state.Command{Operate: &change}
+		if _, err := state.Transition(reconciletest.Apply(t, rec, start), release); !errors.Is(err, state.ErrStale) {
+			t.Errorf("a release during %s: %v", change.Operation.Kind, err)
+		}
+		if _, err := state.Transition(reconciletest.Apply(t, rec, release), start); !errors.Is(err, state.ErrStale) {
+			t.Errorf("%s during a release: %v", change.Operation.Kind, err)
+		}
 	}
 }
