@@ -12,7 +12,7 @@ import (
 // Owner identifies the cluster that a repository belongs to, like a pgBackRest stanza. Other clusters may read the
 // repository but not write to it.
 type Owner struct {
-	Format    int         `json:"format"` // set by Claim and TakeOver
+	Format    int         `json:"format"` // set by Claim and TransferOwnership
 	Cluster   string      `json:"cluster"`
 	ClusterID string      `json:"cluster_id"`
 	SystemID  pg.SystemID `json:"system_id"`

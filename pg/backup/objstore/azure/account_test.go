@@ -84,6 +84,7 @@ func TestAccounts(t *testing.T) {
 					kind = "sig"
 				}
 				account := r.URL.Scheme + "://" + r.URL.Host + strings.TrimSuffix(r.URL.Path, "/c/x")
+				//lint:ignore SA1008 The SDK does not canonicalize the keys, and this request has not passed through a server.
 				got = account + " " + kind + " " + strings.Join(r.Header["x-ms-access-tier"], "")
 				w.WriteHeader(http.StatusCreated)
 			}))
