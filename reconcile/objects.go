@@ -53,8 +53,7 @@ func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Chan
 	}
 	for _, o := range before.Objects() {
 		if !declared[o.Path] && !o.Absent && !superseded(o, after) {
-			managed := Attribute{Action: ActionUpdate, Name: "managed", Old: "true", New: "false"}
-			changes = append(changes, Change{Action: ActionUpdate, Object: o.Title, Attributes: []Attribute{managed}})
+			changes = append(changes, unmanaged(o))
 			remedy := `to drop it, keep the block with ensure = "absent"`
 			if strings.HasPrefix(o.Title, "grant ") {
 				remedy = "to revoke it, keep the block with privileges = []"
@@ -71,6 +70,12 @@ func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Chan
 		}
 	}
 	return changes, warnings
+}
+
+// unmanaged returns the change for an object whose block is removed.
+func unmanaged(o spec.Object) Change {
+	managed := Attribute{Action: ActionUpdate, Name: "managed", Old: "true", New: "false"}
+	return Change{Action: ActionUpdate, Object: o.Title, Attributes: []Attribute{managed}}
 }
 
 // superseded reports whether an object has lost its block because it is renamed, or its database is renamed or dropped.
