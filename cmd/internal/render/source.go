@@ -61,7 +61,9 @@ func Source(w io.Writer, r api.SourceResponse, style Style) error {
 	}
 	if r.Pending != nil {
 		fmt.Fprintf(&out, "\nNot applied from commit %s:\n", s.HeadInfo.Short())
-		if err := Plan(&out, *r.Pending, style); err != nil {
+		plan := *r.Pending
+		plan.Summary.Destructive = false // omits "needs --allow-destroy": a commit is approved instead
+		if err := Plan(&out, plan, style); err != nil {
 			return err
 		}
 	}

@@ -31,7 +31,8 @@ func (b *Backend) Overview(ctx context.Context, zone *time.Location) (api.Overvi
 	o, err := render.Overview(s, plan, style)
 	var source, history strings.Builder
 	if s.Source != nil {
-		err = errors.Join(err, render.Source(&source, api.SourceResponse{Source: *s.Source, Pending: b.pendingPlan(rec, obs)}, style))
+		pending := pendingPlan(b.GitSource.Head(), rec, obs)
+		err = errors.Join(err, render.Source(&source, api.SourceResponse{Source: *s.Source, Pending: pending}, style))
 	}
 	if len(rec.History) > 0 {
 		err = errors.Join(err, render.RecentHistory(&history, rec.History, style))

@@ -47,18 +47,24 @@ func currentPlan(rec *state.Record, obs state.Observed) reconcile.Plan {
 }
 
 // Source implements api.Backend.
-func (b *Backend) Source(context.Context) (api.SourceResponse, error) {
+func (b *Backend) Source(ctx context.Context) (api.SourceResponse, error) {
 	rec, obs := b.Store.Record(), b.Leader.Observed()
 	s := b.sourceStatus(rec, currentPlan(rec, obs))
 	if s == nil {
 		return api.SourceResponse{}, errNoSource
 	}
-	return api.SourceResponse{Source: *s, Pending: b.pendingPlan(rec, obs)}, nil
+	head := b.GitSource.Head()
+	// An approver must see the SQL and what it affects, which only the hosts can determine. The leader has already
+	// checked a commit that awaits approval on them.
+	awaitsApproval := head != nil && len(s.Effects) > 0 && head.Digest() == rec.Source.HeadDigest
+	if awaitsApproval && api.HolderIn(ctx).Role.Includes(access.Admin) {
+		obs.HostChecks = b.CheckHosts(ctx, head)
+	}
+	return api.SourceResponse{Source: *s, Pending: pendingPlan(head, rec, obs)}, nil
 }
 
-// pendingPlan returns the plan that leads to the head commit, or nil. Viewers request it, so nothing is tried on the hosts.
-func (b *Backend) pendingPlan(rec *state.Record, obs state.Observed) *reconcile.Plan {
-	head := b.GitSource.Head()
+// pendingPlan returns the plan that leads to the spec of the head commit, or nil if head is nil or the current spec.
+func pendingPlan(head *spec.Cluster, rec *state.Record, obs state.Observed) *reconcile.Plan {
 	if head == nil || rec.Spec != nil && rec.Spec.Digest() == head.Digest() {
 		return nil
 	}

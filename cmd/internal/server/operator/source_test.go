@@ -1,0 +1,66 @@
+package operator
+
+import (
+	"context"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/cmd/internal/server/httpapi"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// heldCommit is a source whose head commit awaits approval.
+type heldCommit struct {
+	GitSource
+	head *spec.Cluster
+}
+
+func (h heldCommit) Head() *spec.Cluster { return h.head }
+
+func (heldCommit) Status(*state.Record, reconcile.Plan) *gitsync.Status {
+	return &gitsync.Status{State: gitsync.AwaitingApproval, Effects: []string{"destroys database orders, if it exists"}}
+}
+
+func TestOnlyAnApproverSeesTheSQLOfACommit(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b")
+	rec, head := *w.Record, *w.Record.Spec
+	head.Databases = []spec.Database{{Name: "orders", Ensure: spec.Absent}}
+	rec.Source.HeadDigest = head.Digest()
+	fsm := statestore.NewFSM()
+	fsm.Set(&rec)
+	drop := state.ObjectChange{Path: "database.orders", SQL: `DROP DATABASE "orders"`, Details: []string{"size 7 MB"}}
+	b := everybody{&Backend{
+		Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}, GitSource: heldCommit{head: &head},
+		CheckHosts: func(context.Context, *spec.Cluster) map[string]state.HostCheck {
+			return map[string]state.HostCheck{rec.Primary: {Objects: &state.ObjectReport{Changes: []state.ObjectChange{drop}}}}
+		},
+	}}
+	server := httptest.NewServer((&httpapi.Server{Backend: b, Access: b, Forward: b, Audit: b}).Handler())
+	defer server.Close()
+	for role, want := range map[string]bool{"admin": true, "operator": false, "viewer": false} {
+		client, err := api.NewClient(api.ClientConfig{Addrs: []string{server.URL}, Token: role})
+		if err != nil {
+			t.Fatal(err)
+		}
+		source, err := client.Source(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var out strings.Builder
+		if err := render.Source(&out, source, render.Style{}); err != nil {
+			t.Fatal(err)
+		}
+		has := func(text string) bool { return strings.Contains(out.String(), text) }
+		if has(drop.SQL) != want || has(drop.Details[0]) != want || !has("1 to destroy") || has("--allow-destroy") {
+			t.Errorf("%s:\n%s", role, &out)
+		}
+	}
+}
