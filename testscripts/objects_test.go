@@ -108,6 +108,7 @@ func TestDeclaredObjects(t *testing.T) {
 		seq := c.LastEvent()
 		c.CtlOK("resume")
 		c.AwaitEvent(seq, "reverted a manual change of role.app")
+		shows(t, c.Ctl("drift"), 0, `ALTER ROLE "app" LOGIN`)
 		setPassword(t, "33")
 		c.Until("the changed password file takes effect", cluster.Patience, func() bool { return logsIn("app", "33") })
 	})
@@ -125,7 +126,7 @@ func TestDeclaredObjects(t *testing.T) {
 		if got := c.Query("b", "SELECT rolname::text FROM pg_roles WHERE rolname = 'etl' OR rolname = 'readers' AND NOT rolcreatedb"); len(got) > 0 {
 			t.Errorf("etl is not dropped, or the drift of readers is not kept: %q", got)
 		}
-		shows(t, c.Ctl("drift", "--detailed-exitcode"), 2, "role.readers")
+		shows(t, c.Ctl("drift", "--detailed-exitcode"), 2, "role.readers", `ALTER ROLE "readers" NOCREATEDB`)
 	})
 	for _, text := range []string{c.Log("a"), c.Log("b"), c.CtlOK("events"), c.CtlOK("status", "-o", "json"), c.CtlOK("nodes", "-o", "json")} {
 		if hasNoMarker(t, "a log or response", text); strings.Contains(text, "SCRAM-SHA-256$") || strings.Contains(text, "AGE-SECRET-KEY") {

@@ -203,6 +203,7 @@ func Diff(in Input) Plan {
 			d.plan.Unfinished = append(d.plan.Unfinished, path)
 		}
 	}
+	d.plan.Kept = ManualChanges(d.kept)
 	return d.plan
 }
 
@@ -230,9 +231,33 @@ func (p Plan) Report(limit int) state.ObjectReport {
 	return r
 }
 
-// ManualChange returns the drift that the statement reverts.
-func (s Statement) ManualChange() state.Drift {
-	return state.Drift{Path: s.Path, Where: "SQL", Name: s.Path, Have: "changed", Want: "as declared"}
+// ManualChanges returns the drift that the statements revert, with one entry for each object. An entry has the first few
+// statements, each shortened, so that its size does not depend on the number of tables.
+func ManualChanges(statements []Statement) (drift []state.Drift) {
+	const maxStatements = 5
+	var paths []string
+	byPath := map[string][]Statement{}
+	for _, s := range statements {
+		if !s.Drift {
+			continue
+		}
+		if byPath[s.Path] == nil {
+			paths = append(paths, s.Path)
+		}
+		byPath[s.Path] = append(byPath[s.Path], s)
+	}
+	for _, path := range paths {
+		report := Plan{Statements: byPath[path]}.Report(maxStatements)
+		var sql []string
+		for _, c := range report.Changes {
+			sql = append(sql, c.SQL)
+		}
+		if report.Omitted > 0 {
+			sql = append(sql, "/* "+state.Count(report.Omitted, "further statement")+" */")
+		}
+		drift = append(drift, state.Drift{Path: path, Where: state.InSQL, Name: path, Have: "changed", Want: strings.Join(sql, "; ")})
+	}
+	return drift
 }
 
 // differ holds the state of one call of Diff.
@@ -240,6 +265,8 @@ type differ struct {
 	Input
 	plan                Plan
 	pending, unfinished map[string]bool
+	// kept has the statements that the drift policy withholds.
+	kept []Statement
 	// oldRoles has the observed names of the roles that are yet to be renamed, by their declared name.
 	oldRoles map[string]string
 }
@@ -275,9 +302,7 @@ func (s *scope) statement(phase Phase, path, format string, args ...any) Stateme
 // would revert, admit records that drift instead.
 func (d *differ) admit(s Statement) bool {
 	if s.Drift && d.Spec.Drift.Keeps(s.Path, d.major()) {
-		if !slices.Contains(d.plan.Kept, s.ManualChange()) {
-			d.plan.Kept = append(d.plan.Kept, s.ManualChange())
-		}
+		d.kept = append(d.kept, s)
 		return false
 	}
 	d.unfinished[s.Path] = true

@@ -73,7 +73,7 @@ func describe(p objects.Plan) string {
 		fmt.Fprintf(&out, "conflict: %s: %s\n", c.Path, c.Text)
 	}
 	for _, d := range p.Kept {
-		fmt.Fprintf(&out, "kept: %s\n", d.Path)
+		fmt.Fprintf(&out, "kept: %s: %s\n", d.Path, d.Want)
 	}
 	for i, list := range [][]string{p.Problems, p.Warnings, p.Undeclared} {
 		for _, text := range list {
@@ -93,5 +93,16 @@ func TestReportsAreBounded(t *testing.T) {
 	}
 	if details := r.Changes[1].Details; len(details) != 3 || details[2] != "and 998 more" {
 		t.Errorf("%d details", len(details))
+	}
+}
+
+func TestManualChangesHaveOneBoundedEntryForEachObject(t *testing.T) {
+	statements := make([]objects.Statement, 8)
+	for i := range statements {
+		statements[i].Path, statements[i].SQL, statements[i].Drift = "role.app", fmt.Sprint("S", i), i > 0
+	}
+	const want = "S1; S2; S3; S4; S5; /* 2 further statements */"
+	if got := objects.ManualChanges(statements); len(got) != 1 || got[0].Want != want {
+		t.Errorf("got %+v, want one change with %q", got, want)
 	}
 }

@@ -18,7 +18,7 @@ type Drift struct {
 	Where string `json:"where"`
 	Name  string `json:"name"`
 	// Have is the value that was found, and Want the assigned one. Either is empty for a parameter that is not set, or
-	// a line that is absent.
+	// a line that is absent. If Where is "SQL", Have is "changed" and Want holds the statements that revert the change.
 	Have string `json:"have"`
 	Want string `json:"want"`
 }
@@ -31,6 +31,9 @@ func DescribeDrift(drift []Drift) string {
 	}
 	return strings.Join(names, ", ")
 }
+
+// InSQL is Drift.Where for a declared SQL object, such as a role or a grant.
+const InSQL = "SQL"
 
 // SlotDropped is Drift.Have for a replication slot that no longer exists.
 const SlotDropped = "dropped"

@@ -146,6 +146,10 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		for i, text := range o.Problems {
 			o.Problems[i] = redact(text)
 		}
+		o.Reverted = slices.Clone(o.Reverted)
+		for i, e := range o.Reverted {
+			o.Reverted[i].Drift = s.RedactDrift(e.Drift)
+		}
 	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })

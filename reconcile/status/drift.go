@@ -84,6 +84,8 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 		_, managed := c.ManagedParameter(name)
 		why := ""
 		switch {
+		case x.Where == state.InSQL:
+			why = "the patch does not cover SQL objects; to keep the change, edit the object's block"
 		case strings.Contains(x.Have+x.Want, spec.Mask):
 			why = "its value is sensitive"
 		case isParameter && !managed && x.Where == pg.AllRolesScope: // only the primary reports it

@@ -75,3 +75,21 @@ func TestAcceptDrift(t *testing.T) {
 		t.Errorf("the argument was modified:\n%s", diff)
 	}
 }
+
+func TestDriftOfASQLObjectIsReportedLikeThatOfAParameter(t *testing.T) {
+	w := reconciletest.SettledWorld(t, "a b")
+	obs := w.Observed()
+	rec := reconciletest.Apply(t, w.Record, state.Command{Progress: &state.Progress{Events: status.EventsOf(w.Record, obs)}})
+	change := state.Drift{Path: "role.app", Where: state.InSQL, Name: "role.app", Have: "changed", Want: `ALTER ROLE "app" NOCREATEDB`}
+	progress := &state.ObjectProgress{Revision: rec.Revision, Reverted: []state.RevertedDrift{{Node: "a", Drift: change}}}
+	rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Objects: progress}})
+	if e := rec.Events[len(rec.Events)-1]; e.Kind != state.EventDrift || !strings.Contains(e.Reason, change.Want) {
+		t.Errorf("event: %+v", e)
+	}
+	if events := status.EventsOf(rec, obs); len(events) != 1 || events[0].Kind != state.EventDrift || events[0].Severity != state.Info {
+		t.Errorf("the warning is not resolved: %+v", events)
+	}
+	if _, notes := status.AcceptDrift(rec.Spec, status.DriftOf(rec, obs)); len(notes) != 1 || !strings.Contains(notes[0], "edit the object's block") {
+		t.Errorf("notes: %q", notes)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"io"
 
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
 
@@ -20,8 +21,16 @@ func Drift(w io.Writer, drift []status.NodeDrift, style Style) error {
 		}},
 		{title: "ATTRIBUTE", cell: func(d change) cell { return plain(oneLine(cmp.Or(d.Change.Path, d.Change.Name))) }},
 		{title: "CHANGED IN", cell: func(d change) cell { return plain(d.Change.Where) }},
-		{title: "SPEC", cell: func(d change) cell { return plain(driftSide(d.Change.Want)) }},
+		{title: "SPEC", cell: func(d change) cell { return plain(driftWant(d.Change)) }},
 		{title: "FOUND", cell: func(d change) cell { return plain(driftSide(d.Change.Have)) }},
 	}}
 	return t.write(w, drift)
+}
+
+// driftWant formats the spec's side of a manual change. SQL is not quoted, so that it can be copied.
+func driftWant(d state.Drift) string {
+	if d.Where == state.InSQL {
+		return oneLine(d.Want)
+	}
+	return driftSide(d.Want)
 }

@@ -206,6 +206,10 @@ func statusProblems(out *strings.Builder, s status.Status, style Style) {
 	var reported []string
 	for _, d := range s.ReportedDrift {
 		x := d.Change
+		if x.Where == state.InSQL {
+			reported = append(reported, fmt.Sprintf("node %s: %s was changed; to revert it: %s", d.Node, x.Name, x.Want))
+			continue
+		}
 		reported = append(reported, fmt.Sprintf("node %s: %s (%s) is %s; in the spec it is %s", d.Node, x.Name,
 			x.Where, driftSide(x.Have), driftSide(x.Want)))
 	}

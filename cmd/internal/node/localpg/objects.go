@@ -211,12 +211,10 @@ func (o *Objects) recordStatements(done []objects.Statement) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, s := range done {
-		if s.Drift {
-			list := slices.DeleteFunc(slices.Clone(o.reverted), func(e state.RevertedDrift) bool { return e.Drift.Path == s.Path })
-			list = append(list, state.RevertedDrift{Node: o.node, At: time.Now().UTC(), Drift: s.ManualChange()})
-			o.reverted = list[max(len(list)-reportedReverts, 0):]
-		}
+	for _, d := range objects.ManualChanges(done) {
+		list := slices.DeleteFunc(slices.Clone(o.reverted), func(e state.RevertedDrift) bool { return e.Drift.Path == d.Path })
+		list = append(list, state.RevertedDrift{Node: o.node, At: time.Now().UTC(), Drift: d})
+		o.reverted = list[max(len(list)-reportedReverts, 0):]
 	}
 }
 
