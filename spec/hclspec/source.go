@@ -44,6 +44,13 @@ func (f *file) parse() hcl.Diagnostics {
 		return diags
 	}
 	parsed, diags := hclsyntax.ParseConfig(f.Text, f.Name, hcl.InitialPos)
+	for _, diag := range diags {
+		// After a missing quote, the rest of the file is read with strings and code exchanged, so other errors are spurious.
+		if diag.Summary == "Invalid multi-line string" {
+			return errorDiagnostics(*diag.Subject, "unterminated string",
+				`add the closing quote; for a line break in a string, write \n or use a heredoc`)
+		}
+	}
 	if diags.HasErrors() {
 		return diags
 	}
