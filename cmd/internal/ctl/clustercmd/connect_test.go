@@ -174,7 +174,11 @@ func TestClientsCheckServersThatHaveCertificates(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			f := newCluster(t)
-			f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec(), TLS: c.tls})
+			s := ctltest.Spec()
+			for i := range s.Nodes {
+				s.Nodes[i].Host = "127.0.0.1" // the warning also applies to a cluster on this machine
+			}
+			f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: s, TLS: c.tls})
 			f.Always("GET /credentials", api.Credentials{User: "postgres", Password: "s3cret"})
 			var environ []string
 			o := ctltest.Operator{

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/names"
 	"github.com/ramhq/ram/pg"
@@ -98,9 +97,7 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 		delete(info, "target_session_attrs")
 	}
 	info["tcp_user_timeout"] = tcpUserTimeout
-	checked := a.enableVerifyFull(info, resp)
-	onNetwork := func(n spec.Node) bool { return !transport.IsLoopback(n.Host) }
-	if resp.TLS && !checked && slices.ContainsFunc(resp.Spec.Nodes, onNetwork) {
+	if verified := a.enableVerifyFull(info, resp); resp.TLS && !verified {
 		missing := cmp.Or(resp.Spec.Postgres.TLSCAFile, "ca.crt from a ramd data directory to the directory of admin.token")
 		a.Warn("With this connection string, clients do not verify the server's identity. Copy %s, and run this again.", missing)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/google/renameio/v2"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
@@ -163,15 +165,21 @@ func (p *clusterDir) keepToken() error {
 	if p.formed() {
 		return nil
 	}
+	return p.copyFromNode(statedir.AdminToken)
+}
+
+// copyFromNode copies a file from the first node that has it to the cluster's directory. It does nothing if no node has
+// the file.
+func (p *clusterDir) copyFromNode(name string) error {
 	for _, m := range p.Nodes {
-		text, err := os.ReadFile(p.token(m.Name))
+		text, err := os.ReadFile(filepath.Join(p.data(m.Name), name))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		return renameio.WriteFile(p.tokenFile(), text, 0o600, renameio.IgnoreUmask())
+		return renameio.WriteFile(filepath.Join(p.dir, name), text, 0o600, renameio.IgnoreUmask())
 	}
 	return nil
 }

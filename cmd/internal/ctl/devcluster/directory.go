@@ -51,7 +51,6 @@ func statePath(dir string) string           { return filepath.Join(dir, "dev.jso
 func (p *clusterDir) data(n string) string  { return filepath.Join(p.dir, n) }
 func (p *clusterDir) log(n string) string   { return filepath.Join(p.dir, n, "ramd.log") }
 func (p *clusterDir) tokenFile() string     { return filepath.Join(p.dir, "admin.token") }
-func (p *clusterDir) token(n string) string { return filepath.Join(p.dir, n, "admin.token") }
 func (p *clusterDir) guard(n string) string { return filepath.Join(p.dir, n, "guard.sock") }
 func (p *clusterDir) hostFile() string      { return filepath.Join(p.dir, "host.hcl") }
 func (p *clusterDir) keyFile() string       { return filepath.Join(p.dir, "cluster.key") }

@@ -103,3 +103,26 @@ func TestEnvUnsetsAnotherToken(t *testing.T) {
 		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }
+
+func TestEnvCopiesTheCACertificatesNextToTheToken(t *testing.T) {
+	dir, err := resolved(filepath.Join(t.TempDir(), "dev"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := create(dir, savedState{Nodes: []member{{"a", "127.0.0.11:8080"}, {"b", "127.0.0.12:8080"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.WriteFile(p.tokenFile(), []byte("t"), 0o600), os.MkdirAll(p.data("b"), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	d := &dev{dir: dir, Env: Env{Stdout: new(strings.Builder), LookupEnv: func(string) (string, bool) { return "", false }}}
+	for _, want := range []string{"first", "rotated"} {
+		if err := errors.Join(os.WriteFile(filepath.Join(p.data("b"), "ca.crt"), []byte(want), 0o600), d.env(nil)); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := os.ReadFile(filepath.Join(filepath.Dir(p.tokenFile()), "ca.crt")); err != nil || string(got) != want {
+			t.Errorf("got %q, %v; want %q", got, err, want)
+		}
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -138,6 +139,10 @@ func (d *dev) env(args []string) error {
 	if !p.formed() {
 		return fmt.Errorf("the ramds of dev cluster %s have not formed a cluster yet: run %s", p.Cluster,
 			d.command("dev", "up", relativePath(p.Spec)))
+	}
+	// ramctrl dsn and ramctrl psql look for the CA certificates next to the token.
+	if err := p.copyFromNode(transport.CABundleFile); err != nil {
+		return err
 	}
 	if d.getenv("RAM_TOKEN") != "" { // it would take precedence over the file
 		fmt.Fprintln(d.Stdout, "unset RAM_TOKEN")
