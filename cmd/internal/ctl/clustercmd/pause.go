@@ -60,15 +60,35 @@ node's disk.`,
 			return err
 		}
 		request.By = a.Sys.User
+		if request.Primary == "" {
+			return a.resume(ctx, client, request)
+		}
 		if err := client.Resume(ctx, request); err != nil {
 			return err
-		}
-		if request.Primary == "" {
-			return a.printPause(false, "Resumed.")
 		}
 		return a.printPause(false, fmt.Sprintf("Resumed with the data of node %s. Follow it with: ramctrl status --watch", request.Primary))
 	})
 	return cmd
+}
+
+// resume resumes the cluster with its current primary. The status only selects the message: it may come from a follower
+// and be outdated, so the request is sent in any case.
+func (a app) resume(ctx context.Context, client *api.Client, request api.ResumeRequest) error {
+	before, statusErr := client.Status(ctx)
+	if err := client.Resume(ctx, request); err != nil {
+		return err
+	}
+	message := "Resumed."
+	if statusErr == nil && !before.Paused {
+		message = "The cluster is not paused."
+	}
+	switch s := before.Source; {
+	case s != nil && s.Override != nil:
+		message += "\nA manual change overrides the Git source. To undo it, run: ramctrl source resume"
+	case s != nil && s.Suspension != nil:
+		message += "\nThe Git source is suspended. To apply commits again, run: ramctrl source resume"
+	}
+	return a.printPause(false, message)
 }
 
 // pauseOutput is the JSON output of pause and resume.

@@ -17,6 +17,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/ctltest"
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/gitsync"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -211,7 +212,9 @@ func TestHealth(t *testing.T) {
 
 func TestPauseAndResume(t *testing.T) {
 	f := newCluster(t)
-	f.Always("GET /status", ctltest.Status())
+	paused := ctltest.Status()
+	paused.Paused = true
+	f.Always("GET /status", paused)
 	f.Always("POST /pause", nil)
 	f.Always("POST /resume", nil)
 	o := ctltest.Operator{Cluster: f}
@@ -225,6 +228,23 @@ func TestPauseAndResume(t *testing.T) {
 	}
 	if got := o.Run(t.Context(), "resume"); got.Code != 0 || got.Stdout != "Resumed.\n" {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestResumeOfAClusterThatIsNotPaused(t *testing.T) {
+	for want, source := range map[string]*gitsync.Status{
+		"": nil,
+		"The Git source is suspended. To apply commits again, run: ramctrl source resume\n":  {Suspension: &state.Suspension{}},
+		"A manual change overrides the Git source. To undo it, run: ramctrl source resume\n": {Override: &state.Override{}},
+	} {
+		f, s := newCluster(t), ctltest.Status()
+		s.Source = source
+		f.Always("GET /status", s)
+		f.Always("POST /resume", nil)
+		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "resume")
+		if got.Code != 0 || got.Stdout != "The cluster is not paused.\n"+want {
+			t.Errorf("%+v, want %q", got, want)
+		}
 	}
 }
 
