@@ -55,7 +55,7 @@ superseded.`,
 		case a.JSON():
 			return a.PrintJSON(map[string]any{"format": cli.OutputFormat, "operations": operations})
 		case len(operations) == 0:
-			a.Info("There have been no operations yet.")
+			a.Info("There have been no operations yet. For other activity, such as failovers, see: ramctrl events")
 			return nil
 		}
 		return render.Operations(a.Sys.Stdout, operations, a.Style())
