@@ -316,7 +316,7 @@ func (g gitStory) override(t *testing.T) {
 	g.repo.Commit("a change for another cluster")
 	g.syncTo(gitsync.OutOfSync, "overridden by admin")
 	mustContain(t, g.CtlOK("source", "status"), "Not applied from commit", `"20MB" -> "7MB"`)
-	g.CtlOK("source", "resume")
+	g.CtlOK("source", "resume", "--auto-approve")
 	g.awaitSource(gitsync.Synced, "")
 	checkShown(t, g.Cluster, "work_mem", everywhere("7MB"))
 
@@ -419,7 +419,7 @@ func (g gitStory) signatures(t *testing.T) {
 	g.source = unsigned
 	g.write()
 	g.CtlOK("apply", filepath.Join(g.repo.Dir, gitSpecDir), "--auto-approve")
-	g.CtlOK("source", "resume")
+	g.CtlOK("source", "resume", "--auto-approve")
 	g.wait(unreviewed)
 
 	g.commit("stop requiring signatures")
@@ -510,7 +510,7 @@ func (g gitStory) suspended(t *testing.T) {
 
 	g.forge.hangs.Store(false)
 	g.forge.git.CloseClientConnections()
-	g.CtlOK("source", "resume")
+	g.CtlOK("source", "resume", "--auto-approve")
 	g.wait(commit)
 	checkShown(t, g.Cluster, "work_mem", everywhere("10MB"))
 }

@@ -110,7 +110,7 @@ func rolloutState(rec *state.Record, plan reconcile.Plan) (State, string) {
 	s := rec.Source
 	switch {
 	case s.Override != nil:
-		return OutOfSync, fmt.Sprintf("overridden by %s at %s with revision %d; commit that change (ramctrl spec pull), "+
+		return OutOfSync, fmt.Sprintf("overridden by %s at %s with revision %d; commit that change (ramctrl spec pull SPEC), "+
 			"or undo it with ramctrl source resume", s.Override.By, stamp(s.Override.At), s.Override.Revision)
 	case s.Failed != nil && s.Failed.Digest == s.HeadDigest:
 		return Failed, fmt.Sprintf("commit %s has failed: %s", state.ShortID(s.Failed.Commit), s.Failed.Reason)

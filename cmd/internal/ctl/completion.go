@@ -19,7 +19,7 @@ or install it in the shell's completion directory.`,
   ramctrl completion zsh > "${fpath[1]}/_ramctrl"
   ramctrl completion fish > ~/.config/fish/completions/ramctrl.fish`,
 		ValidArgs: []string{"bash", "zsh", "fish"},
-		Args:      cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
+		Args:      cobra.MatchAll(cli.OneArg, cobra.OnlyValidArgs),
 	}
 	cmd.RunE = a.Do(func(_ context.Context, cmd *cobra.Command, args []string) error {
 		switch args[0] {

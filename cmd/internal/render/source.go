@@ -33,10 +33,13 @@ func statusSource(out *strings.Builder, s *gitsync.Status, style Style) {
 	if s == nil {
 		return
 	}
-	fmt.Fprintf(out, "  source %s   commit %s\n", sourceState(s.State, style), commitLine(s.CommitInfo))
-	if s.Reason != "" {
-		fmt.Fprintf(out, "    %s\n", oneLine(s.Reason))
+	if s.Reason == "" {
+		fmt.Fprintf(out, "  source %s   commit %s\n", sourceState(s.State, style), commitLine(s.CommitInfo))
+		return
 	}
+	// The state often concerns another commit than the current one.
+	fmt.Fprintf(out, "  source %s   %s\n", sourceState(s.State, style), oneLine(s.Reason))
+	fmt.Fprintf(out, "    current commit %s\n", commitLine(s.CommitInfo))
 }
 
 // Source writes the state of the Git source, and the plan that leads to its head commit if that is not applied.
@@ -49,7 +52,7 @@ func Source(w io.Writer, r api.SourceResponse, style Style) error {
 		fmt.Fprintf(&out, "  %s\n\n", oneLine(s.Reason))
 	}
 	line("repository", oneLine(fmt.Sprintf("%s, %s, path %s", s.URL, s.Ref, s.Path)))
-	line("applied", commitLine(s.CommitInfo))
+	line("current", commitLine(s.CommitInfo))
 	if s.Head != s.Commit {
 		line("head", commitLine(s.HeadInfo))
 	}

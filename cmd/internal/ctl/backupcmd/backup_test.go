@@ -150,7 +150,7 @@ func TestBackupUsage(t *testing.T) {
 		{"backup create --name Daily", `backup name "Daily" cannot be used`},
 		{"backup create --name ../x", `backup name "../x" cannot be used`},
 		{"backup create now", "unknown command"},
-		{"backup point", "accepts 1 arg"},
+		{"backup point", "expected one argument"},
 		{"backup point Before", `"Before" cannot be used`},
 		{"backup verify Yesterday", `"Yesterday" is not the identifier of a backup`},
 		{"backup show a/../b", "is not the identifier of a backup"},

@@ -104,7 +104,7 @@ command waits for that, and warns if the WAL is not archived, if there is no
 backup, or if any WAL since the backup is missing or corrupt.`,
 		Example: `  ramctrl backup point before-migration
   ramctrl backup restore --to-point before-migration`,
-		Args:              cobra.ExactArgs(1),
+		Args:              cli.OneArg,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	f.Add(cmd)

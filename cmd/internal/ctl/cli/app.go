@@ -103,3 +103,11 @@ func (a *App) Do(act Action) func(*cobra.Command, []string) error {
 		return act(cmd.Context(), cmd, args)
 	}
 }
+
+// OneArg is a [cobra.PositionalArgs] that requires exactly one argument. Its error includes the command's synopsis.
+func OneArg(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 {
+		return fmt.Errorf("expected one argument, got %d; usage: %s", len(args), cmd.UseLine())
+	}
+	return nil
+}

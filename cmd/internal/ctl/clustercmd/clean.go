@@ -23,7 +23,7 @@ as a precaution and that PostgreSQL no longer uses. "ramctrl status" lists them.
 This cannot be undone.`,
 		Example: `  ramctrl status
   ramctrl nodes clean b`,
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg,
 	}
 	cmd.Flags().BoolVar(&approve, "auto-approve", false, "skip interactive approval")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {

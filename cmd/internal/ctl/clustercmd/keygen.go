@@ -34,7 +34,7 @@ used to join, and you can remove it with --drop-old on every host.
 		Example: `  ramctrl keygen /etc/ram/orders.key
   ramctrl keygen --rotate /etc/ram/orders.key
   ramctrl keygen --drop-old /etc/ram/orders.key`,
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg,
 	}
 	cmd.Flags().BoolVar(&rotate, "rotate", false, "add a new key to an existing file")
 	cmd.Flags().BoolVar(&dropOld, "drop-old", false, "remove the previous key from the file")

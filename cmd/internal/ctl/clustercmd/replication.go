@@ -84,7 +84,7 @@ type replicationChange struct {
 
 func (a app) setReplicationCommand(change replicationChange) *cobra.Command {
 	return &cobra.Command{
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, func(ctx context.Context, client *api.Client) ([]string, error) {
 			applied, err := names.AppliedSpec(ctx, client)
 			if err != nil {

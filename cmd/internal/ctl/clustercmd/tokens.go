@@ -83,7 +83,7 @@ The token name appears in the audit log, so create a separate token for each
 user and application. These tokens are not affected by "ramctrl secrets rotate".`,
 		Example: `  (umask 077; ramctrl token create grafana --role viewer > grafana.token)
   ramctrl token create ann --role operator --expires 90d`,
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg,
 	}
 	cmd.Flags().StringVar(&role, "role", "", "`ROLE` of the token: viewer, operator or admin")
 	cmd.Flags().Var(&expires, "expires", "`TIME` until the token expires, such as 90d (default: never)")
@@ -164,7 +164,7 @@ token may be compromised, use --keep-old 0s to revoke it immediately. The new
 token has the same lifetime as the original.`,
 		Example: `  ramctrl token rotate ann
   ramctrl token rotate grafana --keep-old 0s > grafana.token`,
-		Args:              cobra.ExactArgs(1),
+		Args:              cli.OneArg,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, tokenNames),
 	}
 	cmd.Flags().Var(&keepOld, "keep-old", "`TIME` for which the old token stays valid")
@@ -200,7 +200,7 @@ func (a app) tokenRevokeCommand() *cobra.Command {
 		Short:             "Revoke a token",
 		Long:              `Revoke a token immediately. If it was rotated, the old token is revoked too.`,
 		Example:           `  ramctrl token revoke ann`,
-		Args:              cobra.ExactArgs(1),
+		Args:              cli.OneArg,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, tokenNames),
 	}
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {

@@ -35,7 +35,7 @@ streaming. The primary cannot be reinitialized.`,
 		Example: `  ramctrl reinit b
   ramctrl reinit b --from backup
   ramctrl reinit b --from backup:20261122T030000Z-daily`,
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg,
 	}
 	f.Add(cmd)
 	f.AddApprove(cmd)

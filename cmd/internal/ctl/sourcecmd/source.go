@@ -52,7 +52,7 @@ func (a app) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show the sync status and any pending plan",
-		Long: `Show the state of the source, the applied commit, and the head of the branch. If the
+		Long: `Show the state of the source, the current commit, and the head of the branch. If the
 head is not applied, also show the reason and its plan.
 
 The state is synced, out_of_sync, awaiting_approval, awaiting_window, suspended, failed
@@ -152,23 +152,47 @@ drift repair and a rollout in progress continue; ramctrl pause stops those.`,
 }
 
 func (a app) resumeCommand() *cobra.Command {
-	return &cobra.Command{
+	var autoApprove bool
+	cmd := &cobra.Command{
 		Use:   "resume",
 		Short: "Resume applying commits and clear any override",
-		Long: `Clear any suspension or override, and apply the head of the branch. This reverts
-manual spec changes that were not committed; run "ramctrl source status" first
-to preview the plan. The usual approval rules apply. Clearing an override
-requires the admin role.`,
-		Example: `  ramctrl source status
-  ramctrl source resume`,
+		Long: `Clear any suspension or override, and apply the head of the branch. The usual
+approval rules apply.
+
+Clearing an override reverts manual spec changes that were not committed, so the
+command first shows the plan and prompts for confirmation. It requires the admin
+role.`,
+		Example: `  ramctrl source resume
+  ramctrl source resume --auto-approve`,
 		Args: cobra.NoArgs,
-		RunE: a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
-			if err := client.ResumeSource(ctx, api.ResumeSourceRequest{By: a.Sys.User}); err != nil {
+	}
+	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "skip interactive approval")
+	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, _ []string) error {
+		response, err := client.Source(ctx)
+		if err != nil {
+			return err
+		}
+		if o := response.Source.Override; o != nil {
+			question := fmt.Sprintf("This undoes the manual change of revision %d. Resume the source?", o.Revision)
+			if err := a.confirm(ctx, response, question, autoApprove); err != nil {
 				return err
 			}
-			return a.showAfterFetch(ctx, client)
-		}),
+		}
+		if err := client.ResumeSource(ctx, api.ResumeSourceRequest{By: a.Sys.User}); err != nil {
+			return err
+		}
+		return a.showAfterFetch(ctx, client)
+	})
+	return cmd
+}
+
+// confirm shows the state of the source with its pending plan, and prompts for confirmation.
+func (a app) confirm(ctx context.Context, response api.SourceResponse, question string, autoApprove bool) error {
+	if err := render.Source(a.HumanOut(), response, a.Style()); err != nil {
+		return err
 	}
+	a.Info("")
+	return a.Confirm(ctx, question, autoApprove)
 }
 
 func (a app) approveCommand() *cobra.Command {
@@ -181,7 +205,12 @@ approve it. The approval covers only that commit and the effects shown. A newer
 commit or an additional effect requires a new approval.`,
 		Example: `  ramctrl source approve 3f9c2a1
   ramctrl source approve 3f9c2a1 --auto-approve`,
-		Args: cobra.ExactArgs(1),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return errors.New("COMMIT is missing: ramctrl source status shows the commit that awaits approval")
+			}
+			return cli.OneArg(cmd, args)
+		},
 	}
 	cmd.Flags().BoolVar(&autoApprove, "auto-approve", false, "skip interactive approval")
 	cmd.RunE = a.withClient(func(ctx context.Context, client *api.Client, args []string) error {
@@ -200,12 +229,8 @@ commit or an additional effect requires a new approval.`,
 		case !gitsync.HasPrefix(s.Head, commit):
 			return fmt.Errorf("commit %s awaits approval, not %s; review it with ramctrl source status", s.HeadInfo.Short(), commit)
 		}
-		if err := render.Source(a.HumanOut(), response, a.Style()); err != nil {
-			return err
-		}
-		a.Info("")
 		question := fmt.Sprintf("Commit %s %s. Approve it?", s.HeadInfo.Short(), strings.Join(s.Effects, "; it "))
-		if err := a.Confirm(ctx, question, autoApprove); err != nil {
+		if err := a.confirm(ctx, response, question, autoApprove); err != nil {
 			return err
 		}
 		request := api.ApproveCommitRequest{Commit: commit, Effects: s.Effects, By: a.Sys.User}

@@ -2,7 +2,9 @@ package sourcecmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,7 +28,8 @@ approval or a maintenance window, and during leader elections. Requires only the
 viewer role.
 
 The exit code is 0 if the commit is applied, and 1 if it is rejected, it fails,
-or the timeout expires.`,
+or the timeout expires. A commit that was rejected or has failed still exits
+with 1 after a descendant is applied; wait for the descendant instead.`,
 		Example: `  ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 10m`,
 		Args:    cobra.NoArgs,
 	}
@@ -77,6 +80,7 @@ func (a app) wait(ctx context.Context, client *api.Client, commit string, timeou
 	if err := a.PrintResult(waitOutput{cli.OutputFormat, end.Outcome, last}); err != nil {
 		return err
 	}
+	named := strings.HasPrefix(last.Reason, "commit "+state.ShortID(commit))
 	switch end.Outcome {
 	case follow.Done:
 		a.Info("Commit %s is applied on all nodes (revision %d).", state.ShortID(commit), last.Revision)
@@ -84,7 +88,13 @@ func (a app) wait(ctx context.Context, client *api.Client, commit string, timeou
 	case follow.Unknown:
 		return end.Err
 	case follow.Failed:
+		if named {
+			return errors.New(last.Reason)
+		}
 		return fmt.Errorf("commit %s is not applied: %s", state.ShortID(commit), last.Reason)
+	}
+	if named {
+		return fmt.Errorf("stopped waiting: %s", last.Reason)
 	}
 	return fmt.Errorf("stopped waiting for commit %s: %s", state.ShortID(commit), last.Reason)
 }

@@ -60,9 +60,12 @@ values are neither compared nor written.`,
 		if err != nil {
 			return err
 		}
+		if path == "" {
+			return cli.Usagef("no spec was given, and there is no ./cluster.hcl: " +
+				"specify the file or directory to update with ramctrl spec pull SPEC")
+		}
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() && !info.IsDir() {
-			return cli.Usagef("ramctrl spec pull needs a spec file or directory, and %q is neither: "+
-				"ramctrl history shows the revisions", path)
+			return cli.Usagef("%q is not a file or directory: specify the existing spec to update", path)
 		}
 		return a.pull(ctx, path, f, force)
 	})

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -21,7 +22,7 @@ If ramd watches a spec file, revert that file as well. If the cluster follows a
 Git source, the rollback is an override; revert the commit as well.`,
 		Example: `  ramctrl history
   ramctrl rollback 3`,
-		Args: cobra.ExactArgs(1),
+		Args: cli.OneArg,
 	}
 	f.add(cmd)
 	f.addNow(cmd)

@@ -164,7 +164,8 @@ func overrideWarning(rec *state.Record, desired *spec.Cluster) string {
 		return fmt.Sprintf("this spec has no source block, so the cluster stops following %s", rec.Spec.Source.URL)
 	}
 	return fmt.Sprintf("the cluster follows %s, and this change overrides it until ramctrl source resume or the next commit "+
-		"that changes the spec; to keep it, run ramctrl spec pull in a checkout and commit the result", rec.Spec.Source.URL)
+		"that changes the spec; to keep it, run ramctrl spec pull %s at the root of a checkout and commit the result",
+		rec.Spec.Source.URL, rec.Spec.Source.Path)
 }
 
 // RevisionDiff implements api.Backend.

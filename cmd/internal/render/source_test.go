@@ -1,0 +1,20 @@
+package render
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/gitsync"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func TestAFailedSourceNamesTheRejectedCommitFirst(t *testing.T) {
+	var out strings.Builder
+	statusSource(&out, &gitsync.Status{
+		State: gitsync.Failed, Reason: "commit 50a5a57d28 is rejected: invalid", CommitInfo: state.Commit{ID: "8e3e4a4000"},
+	}, Style{})
+	want := "  source failed   commit 50a5a57d28 is rejected: invalid\n    current commit 8e3e4a4000"
+	if !strings.HasPrefix(out.String(), want) {
+		t.Errorf("got %q, want the prefix %q", out.String(), want)
+	}
+}
