@@ -120,7 +120,7 @@ func TestServerThatWasTakenOverIsReleased(t *testing.T) {
 		c.PgCtl("a", "stop", "-m", "fast")
 		c.Stop("a")
 		c.Start("a")
-		c.AwaitToken("a")
+		c.AwaitFormed() // ramd stop cannot find a ramd that is still starting
 		c.StartOutside("a")
 		before := c.Postmaster("a")
 		if r := c.StopPostgres("a"); r.Code != 0 || c.Postmaster("a") != before {
