@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/cmd/internal/cluster/statestore"
 	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile/state"
@@ -211,26 +211,25 @@ func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 	if err := a.raft.Promote(t.Context(), "b"); err != nil {
 		t.Fatal(err)
 	}
-	// Entries that b has not applied yet would replace the cluster state that is set here.
-	for deadline := time.Now().Add(time.Minute); !reflect.DeepEqual(a.store.Record(), b.store.Record()); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("b does not have the record")
-		}
-	}
 	rec := *b.store.Record()
 	rec.Members = map[string]state.Member{}
 	for name, server := range map[string]*httptest.Server{"a": lost, "b": next} {
 		at := netip.MustParseAddrPort(server.Listener.Addr().String())
 		rec.Members[name] = state.Member{Name: name, Host: at.Addr().String(), APIPort: int(at.Port())}
 	}
-	b.store.Set(&rec)
+	// The link gets a state of its own, which no late Raft entry can replace.
+	link := &leaderLink{
+		start: b.link.start, store: statestore.Store{FSM: statestore.NewFSM()},
+		raft: b.raft, leader: b.link.leader, client: b.link.client, identity: b.link.identity,
+	}
+	link.store.Set(&rec)
 	b.leader.active.Store(true) // as soon as it is elected
 	resp := httptest.NewRecorder()
 	done := make(chan bool)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	go func() {
-		done <- b.link.Forward(resp, httptest.NewRequestWithContext(ctx, http.MethodGet, "/api/v1/status", nil))
+		done <- link.Forward(resp, httptest.NewRequestWithContext(ctx, http.MethodGet, "/api/v1/status", nil))
 	}()
 	<-asked
 	for !b.raft.IsLeader() { // a may be elected again, on a busy machine
