@@ -106,7 +106,7 @@ func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
 		if plan := reconcile.Diff(&desired, c.rec, asked); refused(plan) != want {
 			t.Errorf("the take-over with %s slots: %+v", limit, plan.Blocked)
 		}
-		w := reconciletest.SettledWorld(t, "a b c; max_replication_slots="+limit)
+		w := reconciletest.ConvergedWorld(t, "a b c; max_replication_slots="+limit)
 		desired = *w.Record.Spec
 		desired.ReleaseTo = spec.ReleaseToService
 		if plan := reconcile.Diff(&desired, w.Record, w.Observed()); refused(plan) != want {

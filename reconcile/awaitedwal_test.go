@@ -32,7 +32,7 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 		{"the archive had only a part", gone + ", apart 1h, fetched 2m", true, true, "no longer has"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b c")
+			w := reconciletest.ConvergedWorld(t, "a b c")
 			rec := *w.Record
 			if rule.archive {
 				desired := *rec.Spec
@@ -58,7 +58,7 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 
 // A new clone would defeat the purpose of a delayed standby.
 func TestAStandbyThatReplaysItsOwnWALLacksNone(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "a without-sender c; c replaying, apart 2h")
 	plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
 	for _, s := range plan.Steps {

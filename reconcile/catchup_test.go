@@ -11,7 +11,7 @@ import (
 )
 
 func TestAStandbyCatchesUpWithAPrimaryThatIsAlwaysAhead(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, obs := *w.Record, w.Observed()
 	rec.Assignments = maps.Clone(rec.Assignments)
 	b := rec.Assignments["b"]

@@ -51,7 +51,7 @@ func TestChangesSayWhatTheyCost(t *testing.T) {
 		{"the encryption of passwords is no secret", "a b", "a b; password_encryption=md5", "~+ postgres parameters.password_encryption:  -> md5 # reload"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, rule.before)
+			w := reconciletest.ConvergedWorld(t, rule.before)
 			plan := reconcile.Diff(reconciletest.MustSpec(t, rule.after), w.Record, w.Observed())
 			if diff := cmp.Diff(rule.want, changeLines(plan.Changes)); diff != "" {
 				t.Error(diff)
@@ -98,7 +98,7 @@ func TestObjectsAreListedClusterFirstThenNodesByNumber(t *testing.T) {
 	if diff := cmp.Diff([]string{"cluster", "postgres", "replication", "failover", "node a", "node b"}, objects); diff != "" {
 		t.Error(diff)
 	}
-	w = reconciletest.SettledWorld(t, "a b c")
+	w = reconciletest.ConvergedWorld(t, "a b c")
 	plan = reconcile.Diff(reconciletest.MustSpec(t, "a b"), w.Record, w.Observed())
 	if len(plan.Changes) != 1 || plan.Changes[0].Object != "node c" || plan.Changes[0].Action != reconcile.ActionDestroy {
 		t.Errorf("a node that leaves: %+v", plan.Changes)
@@ -109,7 +109,7 @@ func TestObjectsAreListedClusterFirstThenNodesByNumber(t *testing.T) {
 }
 
 func TestANodeLessChangesNothingOfTheOthers(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c d")
+	w := reconciletest.ConvergedWorld(t, "a b c d")
 	next := *w.Record.Spec
 	next.Nodes = slices.Clone(next.Nodes)
 	next.Nodes = slices.Delete(next.Nodes, 2, 3)
@@ -126,7 +126,7 @@ func TestANodeLessChangesNothingOfTheOthers(t *testing.T) {
 }
 
 func TestLinesOfPgHBAKeepTheirOrder(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	desired := reconciletest.MustSpec(t, "a b")
 	for i := range 12 {
 		desired.Postgres.HBA = append(desired.Postgres.HBA, fmt.Sprintf("host all all 10.0.%d.0/24 md5", i))
@@ -155,7 +155,7 @@ func TestAPlanMasksMarkedValues(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b"+c.before)
+			w := reconciletest.ConvergedWorld(t, "a b"+c.before)
 			rec, before, after := *w.Record, *w.Record.Spec, reconciletest.MustSpec(t, "a b"+c.after)
 			rec.Spec, before.Sensitive, after.Sensitive = &before, strings.Fields(c.oldMark), strings.Fields(c.newMark)
 			plan := reconcile.Diff(after, &rec, w.Observed())

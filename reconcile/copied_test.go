@@ -89,7 +89,7 @@ func TestWhichCopiesOfTheDataANewNodeUses(t *testing.T) {
 
 // A standby's data directory was replaced while ramd was stopped.
 func TestWhichCopiesOfTheDataANodeUsesThatHadItsOwn(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	for name, test := range copies {
 		t.Run(name, func(t *testing.T) {
 			obs := withOldPrimary(w.Observed())
@@ -109,7 +109,7 @@ func TestWhichCopiesOfTheDataANodeUsesThatHadItsOwn(t *testing.T) {
 
 // PostgreSQL was started on that directory without ram. The agent stops it when it has a new assignment.
 func TestACopyIsFoundWhileAServerRunsOnIt(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	for guarded, want := range map[bool]bool{false: true, true: false} {
 		obs := withOldPrimary(w.Observed())
 		b := obs.Nodes["b"]
@@ -122,7 +122,7 @@ func TestACopyIsFoundWhileAServerRunsOnIt(t *testing.T) {
 }
 
 func TestACopyWithWritesOfItsOwnIsLeftToItsOwner(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := withOldPrimary(w.Observed())
 	b := obs.Nodes["b"]
 	b.Report.Data, b.Report.Server = copied(t, b.Report.Data, "a snapshot of the primary"), pg.Server{State: pg.ServerStopped}

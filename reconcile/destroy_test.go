@@ -58,7 +58,7 @@ func TestIrreversibleChangesNeedApprovalOrWarn(t *testing.T) {
 				c.Repositories = []spec.Repository{{Name: "main", URL: "file:///main"}, {Name: "other", URL: "file:///other"}}
 				return c
 			}
-			w := reconciletest.SettledWorld(t, "a b c d"+parameters)
+			w := reconciletest.ConvergedWorld(t, "a b c d"+parameters)
 			rec, obs, next := *w.Record, w.Observed(), newSpec()
 			obs.Now = reconciletest.ParseTime(t, "2026-11-22 12:00:00")
 			var catalog state.Catalog

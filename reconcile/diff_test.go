@@ -122,7 +122,7 @@ func (s *scene) do(line string) error {
 		return err
 	case "ask":
 		cause, node, _ := strings.Cut(rest, " ")
-		return s.world.Ask(state.Trigger(cause), strings.Fields(node)...)
+		return s.world.RequestAction(state.Trigger(cause), strings.Fields(node)...)
 	case "break":
 		node, fault, _ := strings.Cut(rest, " ")
 		s.world.InjectFault(sim.Fault(fault), node)

@@ -9,7 +9,7 @@ import (
 )
 
 func TestAPlanIsStaleWhenWhatItDependsOnHasMovedOn(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	digest := func(text string) string {
 		return reconcile.Diff(w.Record.Spec, w.Record, reconciletest.Observe(t, w, text)).Base.Observed
 	}

@@ -24,7 +24,7 @@ type newcomer struct {
 
 func addNode(t *testing.T) *newcomer {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	c := &newcomer{T: t, world: w, rec: w.Record, spec: reconciletest.MustSpec(t, "a b c d")}
 	c.accept()
 	d, _ := c.spec.Node("d")
@@ -93,7 +93,7 @@ func TestANodeGetsNoDataWhereSomethingElseWasUntilTheNextApply(t *testing.T) {
 }
 
 func TestWhatCannotWorkOnAHostIsRefusedOnlyIfItIsNew(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c w(witness)")
+	w := reconciletest.ConvergedWorld(t, "a b c w(witness)")
 	missing := state.HostFinding{Object: "repository main", Attributes: []string{"encryption.key_file"}, Text: "the key file is missing"}
 	obs := w.Observed()
 	obs.HostChecks = map[string]state.HostCheck{"a": {Findings: []state.HostFinding{missing}}, "c": {Findings: []state.HostFinding{missing}}, "w": {Findings: []state.HostFinding{missing}}}
@@ -114,7 +114,7 @@ func TestWhatCannotWorkOnAHostIsRefusedOnlyIfItIsNew(t *testing.T) {
 }
 
 func TestHostAndDataDirectoryMayChange(t *testing.T) {
-	rec := reconciletest.SettledWorld(t, "a b c").Record
+	rec := reconciletest.ConvergedWorld(t, "a b c").Record
 	desired := *rec.Spec
 	desired.Nodes = slices.Clone(desired.Nodes)
 	desired.Nodes[1].Host, desired.Nodes[2].DataDir = "10.9.9.9", "/elsewhere"
@@ -124,7 +124,7 @@ func TestHostAndDataDirectoryMayChange(t *testing.T) {
 }
 
 func TestEveryNodeCanReadWhatTheOthersEncrypt(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	with := *w.Record.Spec
 	with.Repositories = []spec.Repository{spec.NewRepository("main")}
 	with.Repositories[0].URL = "file:///srv/backups"

@@ -11,7 +11,7 @@ import (
 // An unknown PostgreSQL version may have different defaults. A standby's minimum settings follow from the default that
 // its primary reports, not from a guess that no restart could satisfy.
 func TestDefaultsAreThoseOfTheServers(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	for name, v := range obs.Nodes {
 		v.Report.Server.Settings["max_locks_per_transaction"] = "999"

@@ -13,7 +13,7 @@ import (
 )
 
 func TestOnlyAnAbsentBlockIsDestructive(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, applied := *w.Record, *w.Record.Spec
 	applied.Databases = []spec.Database{{Name: "orders", Schemas: []spec.Schema{{Name: "sales"}}}}
 	rec.Spec = &applied
@@ -40,7 +40,7 @@ func TestOnlyAnAbsentBlockIsDestructive(t *testing.T) {
 }
 
 func TestAnExtensionWaitsForTheWindowAndOtherObjectsDoNot(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b; window=0 2 * * * for 2h")
+	w := reconciletest.ConvergedWorld(t, "a b; window=0 2 * * * for 2h")
 	next, obs := *w.Record.Spec, w.Observed()
 	next.Databases = []spec.Database{{Name: "orders", Extensions: []spec.Extension{{Name: "pg_stat_statements"}}}}
 	report := &state.ObjectReport{Changes: []state.ObjectChange{
@@ -70,7 +70,7 @@ func TestAnExtensionWaitsForTheWindowAndOtherObjectsDoNot(t *testing.T) {
 }
 
 func TestAnApprovedDropDoesNotMoveToARenamedDatabase(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, applied := *w.Record, *w.Record.Spec
 	absent := []spec.Schema{{Name: "public", Ensure: spec.Absent}}
 	applied.Databases = []spec.Database{{Name: "scratch", Schemas: absent}}
@@ -86,7 +86,7 @@ func TestAnApprovedDropDoesNotMoveToARenamedDatabase(t *testing.T) {
 }
 
 func TestObjectsCannotShareAPath(t *testing.T) {
-	c := *reconciletest.SettledWorld(t, "a b").Record.Spec
+	c := *reconciletest.ConvergedWorld(t, "a b").Record.Spec
 	c.Databases = []spec.Database{{Name: "d", Schemas: []spec.Schema{{Name: "s"}}}, {Name: "d.schema.s", Ensure: spec.Absent}}
 	if problems := fmt.Sprint(c.Validate()); !strings.Contains(problems, "schema d.s and database d.schema.s have the same path") {
 		t.Error(problems)
@@ -94,7 +94,7 @@ func TestObjectsCannotShareAPath(t *testing.T) {
 }
 
 func TestRejectionsNameTheirObject(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	next, obs := *w.Record.Spec, w.Observed()
 	next.Databases = []spec.Database{{Name: "orders", Encoding: "LATIN1", Extensions: []spec.Extension{{Name: "postgis"}}}}
 	obs.HostChecks = map[string]state.HostCheck{"a": {

@@ -15,7 +15,7 @@ import (
 )
 
 func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, err := state.Transition(w.Record, state.Command{At: time.Unix(1, 0), By: "ann", SetReplication: &state.SetReplication{Node: "c", Stopped: true}})
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 }
 
 func TestNothingIsPlannedForCommitsWhenTheOnlyStandbyIsStopped(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b; on_standby_loss=degrade")
+	w := reconciletest.ConvergedWorld(t, "a b; on_standby_loss=degrade")
 	stopped, err := state.Transition(w.Record, state.Command{SetReplication: &state.SetReplication{Node: "b", Stopped: true}})
 	if err != nil {
 		t.Fatal(err)
@@ -95,7 +95,7 @@ func TestWhoseReplicationMayBeStopped(t *testing.T) {
 		{"a b; async", "", "b", ""},
 		{"a b c; k=2", "", "c", "commits would wait forever"},
 	} {
-		w := reconciletest.SettledWorld(t, c.spec)
+		w := reconciletest.ConvergedWorld(t, c.spec)
 		got := reconcile.StopReplicationBlocker(w.Record, reconciletest.Observe(t, w, c.seen), c.node)
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s in %s, %s: %q, want %q", c.node, c.spec, c.seen, got, c.want)
@@ -105,7 +105,7 @@ func TestWhoseReplicationMayBeStopped(t *testing.T) {
 
 // A script stops one after the other, faster than the nodes report.
 func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, err := state.Transition(w.Record, state.Command{At: time.Unix(1, 0), By: "ann", SetReplication: &state.SetReplication{Node: "b", Stopped: true}})
 	if err != nil {
 		t.Fatal(err)
@@ -117,7 +117,7 @@ func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 
 func TestWhatNeedsAStoppedReplicationSaysSo(t *testing.T) {
 	const want = `replication to node c, which an operator has stopped: ramctrl replication start c starts it again`
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	stopped, err := state.Transition(w.Record, state.Command{At: time.Unix(1, 0), By: "ann", SetReplication: &state.SetReplication{Node: "c", Stopped: true}})
 	if err != nil {
 		t.Fatal(err)

@@ -120,7 +120,7 @@ func TestAStepIsDoneOnlyWhenItsOutcomeWasSeen(t *testing.T) {
 		{"a node that is still a member", "leave/c:running", "", ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b c")
+			w := reconciletest.ConvergedWorld(t, "a b c")
 			rec := *w.Record
 			rec.Run = run(rule.run)
 			got := reconcile.UpdateRun(&rec, reconciletest.Observe(t, w, rule.seen), planOf("configure/b"))
@@ -133,7 +133,7 @@ func TestAStepIsDoneOnlyWhenItsOutcomeWasSeen(t *testing.T) {
 }
 
 func TestARunThatEndsSaysWhatItHasNotCompleted(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := *w.Record
 	rec.Run = run("rewind/c:running restart/b:pending")
 	got := reconcile.UpdateRun(&rec, reconciletest.Observe(t, w, "c silent"), reconcile.Plan{})
@@ -152,7 +152,7 @@ func TestARunThatEndsSaysWhatItHasNotCompleted(t *testing.T) {
 
 // The sync step of a primary that a failover has replaced can never be seen to complete.
 func TestAStepIsNotIncompleteIfTheClusterHasConvergedWithoutIt(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := *w.Record
 	rec.Run = run("sync/b:running")
 	got := reconcile.UpdateRun(&rec, w.Observed(), reconcile.Plan{})

@@ -18,7 +18,7 @@ import (
 // withSlots returns a cluster of a, b and the witness w that has reached a spec with these slots.
 func withSlots(t *testing.T, version int, slots ...spec.Slot) *sim.World {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, "a b w(witness)")
+	w := reconciletest.ConvergedWorld(t, "a b w(witness)")
 	changed := *w.Record.Spec
 	changed.Postgres.Version, changed.Slots = version, slots
 	w.Record.Spec = &changed

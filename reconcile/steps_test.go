@@ -15,7 +15,7 @@ import (
 )
 
 func TestAPrimaryThatTheSpecNoLongerHasIsNotRemovedYet(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := *w.Record
 	next := *rec.Spec
 	next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n spec.Node) bool { return n.Name == "a" })
@@ -36,7 +36,7 @@ func TestAPrimaryThatTheSpecNoLongerHasIsNotRemovedYet(t *testing.T) {
 
 // The primary was promoted although the spec no longer has it. A switchover to another node follows.
 func TestASpecMustHaveStandbysForAPrimaryThatItNoLongerHas(t *testing.T) {
-	rec := *reconciletest.SettledWorld(t, "a b c").Record
+	rec := *reconciletest.ConvergedWorld(t, "a b c").Record
 	without := func(name string) *spec.Cluster {
 		next := *rec.Spec
 		next.Nodes = slices.DeleteFunc(slices.Clone(next.Nodes), func(n spec.Node) bool { return n.Name == name })
@@ -53,7 +53,7 @@ func TestASpecMustHaveStandbysForAPrimaryThatItNoLongerHas(t *testing.T) {
 
 // pg_rewind copies the upstream's configuration, whose serial is not that of the node.
 func TestAnInterruptedRewindIsFollowedByANewCopy(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "c stopped")
 	c := obs.Nodes["c"]
 	c.Report.Data.Rewinding, c.Report.WrittenSerial = true, w.Record.Assignments["c"].Serial+5
@@ -68,7 +68,7 @@ func TestAnInterruptedRewindIsFollowedByANewCopy(t *testing.T) {
 }
 
 func TestPruningIsAStepOfThePlan(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, obs := *w.Record, w.Observed()
 	obs.Now = reconciletest.ParseTime(t, "2026-11-22 12:00:00")
 	rec.Catalogs = map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{
@@ -101,7 +101,7 @@ func TestPruningIsAStepOfThePlan(t *testing.T) {
 }
 
 func TestACopyFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	order := state.RestoreSource{Repository: "main", Backup: "x"}
 	rec := reconciletest.Apply(t, w.Record, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"b"}, Restore: &order}})
 	obs := reconciletest.Observe(t, w, "a lsn 0/500")
@@ -133,7 +133,7 @@ func TestACopyFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 }
 
 func TestAFirstKeyMakesTheBackupsUseless(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, plain, keyed := *w.Record, *w.Record.Spec, *w.Record.Spec
 	plain.Repositories = []spec.Repository{{Name: "main", URL: "file:///srv"}}
 	keyed.Repositories = []spec.Repository{{Name: "main", URL: "file:///srv", Encryption: &spec.Encryption{KeyFile: "/etc/ram/backup.key"}}}
@@ -148,7 +148,7 @@ func TestAFirstKeyMakesTheBackupsUseless(t *testing.T) {
 }
 
 func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "")
 	rec := w.Record
 	reinit := func(from *state.RestoreSource) state.Assignment {
@@ -172,7 +172,7 @@ func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
 
 // The assignment's latest request was a restart, which completed long ago.
 func TestAServerThatHasEndedIsStartedAndNotRestarted(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	if err := w.Accept(reconciletest.MustSpec(t, "a b c; shared_buffers=1GB")); err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +196,7 @@ func TestAServerThatHasEndedIsStartedAndNotRestarted(t *testing.T) {
 
 // After a failover the latest report of a lost host still shows it as a running primary.
 func TestNothingBeginsOnANodeThatDoesNotKnowItsAssignment(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	rec := *w.Record
 	rec.Assignments = maps.Clone(rec.Assignments)
@@ -224,7 +224,7 @@ func TestNothingBeginsOnANodeThatDoesNotKnowItsAssignment(t *testing.T) {
 }
 
 func TestACopyFromABackupCanReplayWhatFollowedTheBackup(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b; max_prepared_transactions=5")
+	w := reconciletest.ConvergedWorld(t, "a b; max_prepared_transactions=5")
 	if err := w.Accept(reconciletest.MustSpec(t, "a b")); err != nil {
 		t.Fatal(err)
 	}
@@ -261,7 +261,7 @@ func TestACopyFromABackupCanReplayWhatFollowedTheBackup(t *testing.T) {
 }
 
 func TestWhatWasPromotedByHandWaitsForTheOperator(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	v := obs.Nodes["b"]
 	v.Report.Server.Recovery, v.Report.Server.Receiver, v.Report.Server.Timeline = false, nil, 2
@@ -289,7 +289,7 @@ func TestWhatWasPromotedByHandWaitsForTheOperator(t *testing.T) {
 }
 
 func TestTLSChangesWhileReplicationGoesOn(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	for _, change := range []struct {
 		to   string
 		want state.TLSPhase
@@ -322,7 +322,7 @@ func TestTLSChangesWhileReplicationGoesOn(t *testing.T) {
 }
 
 func TestARestartOfThePrimaryWaitsAfterOneWasGivenUp(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := reconciletest.Apply(t, w.Record, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"a"}}})
 	obs := w.Observed()
 	obs.Now = reconciletest.ParseTime(t, "2026-11-22 12:00:00")
@@ -355,7 +355,7 @@ func TestAReplacedStandbyIsRetiredAfterTheNewCopyExists(t *testing.T) {
 		{"not if the new node needs its address", "", true, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b c")
+			w := reconciletest.ConvergedWorld(t, "a b c")
 			next := *w.Record.Spec
 			next.Nodes = slices.Clone(next.Nodes)
 			d := &next.Nodes[2]
@@ -373,7 +373,7 @@ func TestAReplacedStandbyIsRetiredAfterTheNewCopyExists(t *testing.T) {
 }
 
 func TestObstaclesHaveCodes(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	renamed := *w.Record.Spec
 	renamed.Name = "other"
 	for want, plan := range map[state.Code]reconcile.Plan{

@@ -13,7 +13,7 @@ import (
 
 // Both standbys had failed, so that commits waited for no standby.
 func TestADegradedSyncSetGrowsWithEachStandbyThatReturns(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c; k=2; on_standby_loss=degrade")
+	w := reconciletest.ConvergedWorld(t, "a b c; k=2; on_standby_loss=degrade")
 	rec := *w.Record
 	rec.Sync = state.SyncState{}
 	for seenText, want := range map[string]*state.SyncSet{
@@ -28,7 +28,7 @@ func TestADegradedSyncSetGrowsWithEachStandbyThatReturns(t *testing.T) {
 }
 
 func TestAStandbyWithUnreadableDataLeavesTheSyncSet(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	want := &state.SyncSet{K: 1, Members: []string{"b"}}
 	if diff := cmp.Diff(want, newSyncSet(w.Record, reconciletest.Observe(t, w, "c unreadable"))); diff != "" {
 		t.Error(diff)
@@ -84,7 +84,7 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 		},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, rule.spec)
+			w := reconciletest.ConvergedWorld(t, rule.spec)
 			rec := *w.Record
 			rec.Sync = state.SyncState{Current: rule.first}
 			if diff := cmp.Diff(rule.want, newSyncSet(&rec, reconciletest.Observe(t, w, rule.seen))); diff != "" {
@@ -96,7 +96,7 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 
 // A standby that has diverged has to be rewound, which may take long.
 func TestADegradedSyncSetWaitsForNoStandbyThatHasDiverged(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c d; k=2; on_standby_loss=degrade")
+	w := reconciletest.ConvergedWorld(t, "a b c d; k=2; on_standby_loss=degrade")
 	rec, obs := *w.Record, reconciletest.Observe(t, w, "b silent 1m; d idle")
 	rec.Sync = state.SyncState{Current: state.SyncSet{K: 2, Members: []string{"b", "c"}}}
 	a := obs.Nodes["a"]
@@ -109,7 +109,7 @@ func TestADegradedSyncSetWaitsForNoStandbyThatHasDiverged(t *testing.T) {
 
 // With a long detect, the standbys report that they receive nothing before the primary counts as lost.
 func TestTheSyncSetStaysWhileThePrimaryMayBeLost(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c; on_standby_loss=degrade")
+	w := reconciletest.ConvergedWorld(t, "a b c; on_standby_loss=degrade")
 	obs := reconciletest.Observe(t, w, "b idle, apart 4s; c idle, apart 4s")
 	a := obs.Nodes["a"]
 	for since, want := range map[time.Duration]*state.SyncSet{
@@ -126,7 +126,7 @@ func TestTheSyncSetStaysWhileThePrimaryMayBeLost(t *testing.T) {
 
 // The time for which the primary was down is not the fault of its standbys.
 func TestASlowRestartOfThePrimaryDoesNotDegradeTheSyncSet(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c; on_standby_loss=degrade")
+	w := reconciletest.ConvergedWorld(t, "a b c; on_standby_loss=degrade")
 	obs := reconciletest.Observe(t, w, "b idle, apart 30s; c idle, apart 30s")
 	a := obs.Nodes["a"]
 	var senders state.WALSenders

@@ -10,7 +10,7 @@ import (
 )
 
 func TestAnUnreadableDataDirectoryIsReplacedOnlyOnRequest(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "c stopped, unreadable")
 	for _, requested := range []bool{false, true} {
 		rec := *w.Record

@@ -17,7 +17,7 @@ const withWindow = "a b c; window=0 2 * * * for 2h"
 // waitingWorld returns a cluster at midnight whose restarts wait for two o'clock.
 func waitingWorld(t *testing.T) *sim.World {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, withWindow)
+	w := reconciletest.ConvergedWorld(t, withWindow)
 	if err := w.Accept(reconciletest.MustSpec(t, withWindow+"; shared_buffers=1GB")); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestASlowRestartNeedsMoreOfTheWindow(t *testing.T) {
 // The wait must not count as part of a restart that was requested earlier in the same run.
 func TestWaitingDoesNotInflateTheExpectedRestart(t *testing.T) {
 	w := waitingWorld(t)
-	if err := w.Ask(state.TriggerRestart, "b"); err != nil {
+	if err := w.RequestAction(state.TriggerRestart, "b"); err != nil {
 		t.Fatal(err)
 	}
 	w.Rounds(50)

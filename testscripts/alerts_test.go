@@ -68,14 +68,14 @@ func TestAlertsAndDashboard(t *testing.T) {
 
 	lost := c.AwaitConverged().Primary
 	c.KillTree(lost)
-	c.Until("alerts tell of the lost node", cluster.Patience, func() bool {
+	c.Until("alerts tell of the lost node", cluster.Timeout, func() bool {
 		firing := p.firing()
 		return strings.Contains(firing["RamdUnreachable"], c.Host(lost)) &&
 			firing["RamNodeUnhealthy"] == "Node "+lost+" of cluster test is unhealthy" && firing["RamFailover"] != ""
 	})
 	c.Start(lost)
 	c.CheckHealthy()
-	c.Until("only the failover is left when all is well", cluster.Patience, func() bool {
+	c.Until("only the failover is left when all is well", cluster.Timeout, func() bool {
 		firing := p.firing()
 		delete(firing, "RamDiskFillsUp") // depends on the test machine's disk
 		return len(firing) == 1 && firing["RamFailover"] != ""
@@ -86,7 +86,7 @@ func TestAlertsAndDashboard(t *testing.T) {
 			t.Errorf("there are no data for %q", queries)
 		}
 	}()
-	c.Until("there are data for every query", cluster.Patience, func() bool { // some are missing while the leader changes
+	c.Until("there are data for every query", cluster.Timeout, func() bool { // some are missing while the leader changes
 		queries = slices.DeleteFunc(queries, p.hasData)
 		return len(queries) == 0
 	})
@@ -118,16 +118,16 @@ func prometheusAccepts(t *testing.T) {
 // checkNames lints a node's metrics with promtool. Only names inherited from other projects may be flagged.
 func checkNames(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
-	answer, err := http.Get("http://" + c.Host(node) + ":9090/metrics")
+	response, err := http.Get("http://" + c.Host(node) + ":9090/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	cmd := exec.CommandContext(t.Context(), "promtool", "check", "metrics")
-	cmd.Stdin = answer.Body
+	cmd.Stdin = response.Body
 	out, _ := cmd.CombinedOutput()
 	for line := range strings.Lines(string(out)) {
-		if name, _, _ := strings.Cut(line, " "); !slices.Contains(givenNames, name) {
+		if name, _, _ := strings.Cut(line, " "); !slices.Contains(inheritedNames, name) {
 			t.Errorf("node %s: %s", node, line)
 		}
 	}
@@ -173,13 +173,13 @@ func startPrometheus(t *testing.T, c *cluster.Cluster) prometheus {
 
 // get queries the Prometheus API and decodes the response's data.
 func (p prometheus) get(path string, data any) error {
-	answer, err := http.Get("http://" + p.address + "/api/v1/" + path)
+	response, err := http.Get("http://" + p.address + "/api/v1/" + path)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode != http.StatusOK {
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
 		err = errors.New(string(text))
 	}
 	if err != nil {

@@ -30,7 +30,7 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 		c.Part(fmt.Sprintf("failover %d, of a primary whose WAL is not archived", round+1), func(t *testing.T) {
 			s, seq := c.AwaitConverged(), c.LastEvent()
 			lost := s.Primary
-			away(t, dir, func() {
+			withoutRepository(t, dir, func() {
 				w := startWriter(t, c, lost)
 				for range 3 {
 					c.Query(lost, "SELECT pg_switch_wal()::text")
@@ -50,7 +50,7 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 			if round == 0 {
 				checkNotified(t, c, told, seq)
 				c.CheckHealthy()
-				checkToldWithoutQuorum(t, c, told)
+				checkNotifiedWithoutQuorum(t, c, told)
 				c.CheckHealthy()
 			}
 			primary := primaryOf(c)
@@ -124,7 +124,7 @@ func becomesConsistentFromArchive(t *testing.T, c *cluster.Cluster) {
 			t.Fatal(err)
 		}
 	}
-	c.Until("the primary has removed "+needed, cluster.Patience, func() bool {
+	c.Until("the primary has removed "+needed, cluster.Timeout, func() bool {
 		primary.Query("SELECT pg_create_restore_point('next')::text")
 		primary.Query("CHECKPOINT")
 		return primary.Query("SELECT count(*)::text FROM pg_ls_waldir() WHERE name = $1", needed)[0] == "0"
@@ -139,7 +139,7 @@ func becomesConsistentFromArchive(t *testing.T, c *cluster.Cluster) {
 }
 
 // withoutRepository makes a repository unavailable while do runs.
-func away(t *testing.T, dir string, do func()) {
+func withoutRepository(t *testing.T, dir string, do func()) {
 	t.Helper()
 	if err := os.Rename(dir, dir+".away"); err != nil {
 		t.Fatal(err)

@@ -73,7 +73,7 @@ func (f forger) write(name string, text []byte) backup.Stored {
 
 // publish publishes a copy of a backup with the current time. If a location is given, the copy also has a tablespace
 // there that contains file.
-func (f forger) publish(original, name, place, file string) (id string) {
+func (f forger) publish(original, name, location, file string) (id string) {
 	f.t.Helper()
 	e, err := f.from.Backup(context.Background(), original)
 	f.must(err)
@@ -85,10 +85,10 @@ func (f forger) publish(original, name, place, file string) (id string) {
 		e.Parts[n].Stored = f.write(backup.PartName(id, n+1), f.read(backup.PartName(original, n+1)))
 	}
 	manifest := f.read(backup.ManifestName(original))
-	if place != "" {
+	if location != "" {
 		const oid = 99999
 		content := []byte("[Service]\nExecStartPre=/tmp/own\n")
-		e.Tablespaces = append(e.Tablespaces, backup.Tablespace{OID: oid, Location: place})
+		e.Tablespaces = append(e.Tablespaces, backup.Tablespace{OID: oid, Location: location})
 		var archive bytes.Buffer
 		w := tar.NewWriter(&archive)
 		f.must(w.WriteHeader(&tar.Header{Name: file, Typeflag: tar.TypeReg, Mode: 0o644, Size: int64(len(content))}))
@@ -113,8 +113,8 @@ func addToManifest(manifest []byte, path string, content []byte) []byte {
 	return fmt.Appendf(nil, "%s\"Manifest-Checksum\": \"%x\"}\n", text, sha256.Sum256([]byte(text)))
 }
 
-// forgedBackupsAreRefused publishes forged backups in the encrypted repository of a single-node cluster.
-func forgedBackupsAreRefused(c *cluster.Cluster, url, key string) func(t *testing.T) {
+// forgedBackupsAreRejected publishes forged backups in the encrypted repository of a single-node cluster.
+func forgedBackupsAreRejected(c *cluster.Cluster, url, key string) func(t *testing.T) {
 	return func(t *testing.T) {
 		roots := filepath.Join(c.Dir("a"), "system")
 		if err := os.Mkdir(roots, 0o755); err != nil {

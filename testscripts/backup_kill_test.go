@@ -44,8 +44,8 @@ func sleepRandomly(t *testing.T, limit time.Duration) {
 	time.Sleep(delay)
 }
 
-// struckJob starts a job and injects a fault while its node is running it.
-func struckJob(t *testing.T, c *cluster.Cluster, s strike, kind state.JobKind, command ...string) {
+// interruptJob starts a job and injects a fault while its node is running it.
+func interruptJob(t *testing.T, c *cluster.Cluster, s killFault, kind state.JobKind, command ...string) {
 	t.Helper()
 	logs, before := c.MarkLogs(), len(backups(c))
 	c.CtlOK(append(append([]string{"backup"}, command...), "--detach")...)
@@ -70,8 +70,8 @@ func struckJob(t *testing.T, c *cluster.Cluster, s strike, kind state.JobKind, c
 	}
 }
 
-// wholeRepository checks that a repository contains the listed backups and no remains of others.
-func wholeRepository(t *testing.T, c *cluster.Cluster, dir string) {
+// checkRepositoryClean checks that a repository contains the listed backups and no remains of others.
+func checkRepositoryClean(t *testing.T, c *cluster.Cluster, dir string) {
 	t.Helper()
 	var seen, there []string
 	for _, b := range backups(c) {
@@ -91,7 +91,7 @@ func wholeRepository(t *testing.T, c *cluster.Cluster, dir string) {
 	}
 }
 
-func TestBackupsAreStruck(t *testing.T) {
+func TestBackupsSurviveKills(t *testing.T) {
 	t.Parallel()
 	dir, url := emptyRepository(t)
 	spec := backedUp(threeNodes, repositoryAt(url))
@@ -102,16 +102,16 @@ func TestBackupsAreStruck(t *testing.T) {
 	first := backUp(c, "--name", "first")
 
 	// Run a subset of the faults by default, and all of them repeatedly if RAM_TEST_SEEDS is set.
-	backupStrikes, proofStrikes := []strike{strikes[0], strikes[2]}, []strike{strikes[1]}
+	backupStrikes, proofStrikes := []killFault{killFaults[0], killFaults[2]}, []killFault{killFaults[1]}
 	if os.Getenv("RAM_TEST_SEEDS") != "" {
-		backupStrikes, proofStrikes = strikes, strikes
+		backupStrikes, proofStrikes = killFaults, killFaults
 	}
 	for range seeds() {
 		for _, s := range backupStrikes {
-			c.Part("a backup, and "+s.name, func(t *testing.T) { struckJob(t, c, s, state.JobBackup, "create") })
+			c.Part("a backup, and "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobBackup, "create") })
 		}
 		for _, s := range proofStrikes {
-			c.Part("a proof, and "+s.name, func(t *testing.T) { struckJob(t, c, s, state.JobVerify, "verify", first) })
+			c.Part("a proof, and "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobVerify, "verify", first) })
 		}
 	}
 	c.Part("a backup that is cancelled is never seen", func(t *testing.T) {
@@ -135,8 +135,8 @@ func TestBackupsAreStruck(t *testing.T) {
 	})
 	c.Part("nothing of all that is left", func(t *testing.T) {
 		c.CtlOK("backup", "verify", backUp(c))
-		wholeRepository(t, c, dir)
-		nothingBeside(t, c)
+		checkRepositoryClean(t, c, dir)
+		checkNoSiblingDirs(t, c)
 	})
 	want, target := betweenMarks(t, c)
 	c.Part("a restore of the cluster goes on whatever is killed", func(t *testing.T) {
@@ -145,7 +145,7 @@ func TestBackupsAreStruck(t *testing.T) {
 		c.CtlOK("backup", "restore", "--to-time", target, "--auto-approve", "--detach")
 		c.CtlFails([]string{"(restore) is in progress", "operation cancel"}, "backup", "restore", "--auto-approve")
 		c.CtlFails([]string{"(restore) is in progress"}, "backup", "create")
-		for _, s := range []strike{strikes[0], strikes[2]} {
+		for _, s := range []killFault{killFaults[0], killFaults[2]} {
 			node, _ := c.Logged(logs, ofAgent("restore"))
 			sleepRandomly(t, time.Second/2)
 			logs = c.MarkLogs()

@@ -76,10 +76,10 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 		if s, _ := c.Status(); s.Backups.LastVerified.IsZero() {
 			t.Error("status knows nothing of the proof")
 		}
-		nothingBeside(t, c)
+		checkNoSiblingDirs(t, c)
 	})
 	c.Part("targets that cannot be reached are refused before anything is touched", func(t *testing.T) {
-		refusesUnreachable(t, c, was.backup)
+		rejectsUnreachable(t, c, was.backup)
 	})
 	c.Part("the whole cluster goes back to between two transactions", func(t *testing.T) {
 		w := startWriter(t, c, home)
@@ -113,7 +113,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 		if s, _ := c.Status(); s.Backups.Last.ID != was.backup {
 			t.Errorf("the last backup in the status is %s, want %s", s.Backups.Last.ID, was.backup)
 		}
-		if kept := c.Beside(home); len(kept) != 1 || !strings.HasPrefix(kept[0], ".ram-removed-") {
+		if kept := c.SiblingDirs(home); len(kept) != 1 || !strings.HasPrefix(kept[0], ".ram-removed-") {
 			t.Errorf("beside the data directory there is %q, want the one of before", kept)
 		}
 	})
@@ -164,7 +164,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 	c.Part("a standby goes on when the backup for its new copy cannot be used", func(t *testing.T) {
 		node := others(threeNodes.Nodes, primaryOf(c))[0]
 		started := c.Query(node, "SELECT pg_postmaster_start_time()::text")[0]
-		away(t, dir, func() {
+		withoutRepository(t, dir, func() {
 			c.CtlFails([]string{"node " + node + " cannot be restored", "is its file system mounted?"}, "reinit", node, "--from", "backup", "--auto-approve")
 		})
 		c.CheckHealthy()
@@ -193,16 +193,16 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 	return was
 }
 
-func nothingBeside(t *testing.T, c *cluster.Cluster) {
+func checkNoSiblingDirs(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	for _, node := range c.Running() {
-		if left := c.Beside(node); len(left) > 0 {
+		if left := c.SiblingDirs(node); len(left) > 0 {
 			t.Errorf("beside the data directory of node %s there is %q", node, left)
 		}
 	}
 }
 
-func refusesUnreachable(t *testing.T, c *cluster.Cluster, first string) {
+func rejectsUnreachable(t *testing.T, c *cluster.Cluster, first string) {
 	t.Helper()
 	seq, before := c.LastEvent(), c.AwaitConverged()
 	for _, unreachable := range []struct{ flags, parts []string }{
@@ -243,7 +243,7 @@ func catchesUpFromArchive(t *testing.T, c *cluster.Cluster) {
 	c.StopPostgres(node)
 	needed := c.Query(primary, "SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
 	mark(t, c, primary, "five")
-	c.Until("the primary has removed "+needed, cluster.Patience, func() bool {
+	c.Until("the primary has removed "+needed, cluster.Timeout, func() bool {
 		mark(t, c, primary, "")
 		c.Query(primary, "SELECT pg_switch_wal()::text")
 		// ram soon recreates the slot, which retains WAL from then on.
@@ -343,7 +343,7 @@ func restoreTooLate(t *testing.T, url string) {
 		t.Fatal(r)
 	}
 	c.AwaitEvent(0, "is stuck", "target was not reached")
-	c.Until("it is tried again", cluster.Patience, func() bool { return strings.Contains(c.Log("a"), "no more WAL than at the last attempt") })
+	c.Until("it is tried again", cluster.Timeout, func() bool { return strings.Contains(c.Log("a"), "no more WAL than at the last attempt") })
 	if n := strings.Count(c.Log("a"), "fetched a backup"); n != 1 {
 		t.Errorf("the backup was fetched %d times", n)
 	}

@@ -48,7 +48,7 @@ func keepsSecret(t *testing.T, c *cluster.Cluster, secret string) {
 		}
 	}
 	var observed any
-	if err := c.Ask("a", "/observed", &observed); err != nil || strings.Contains(fmt.Sprint(observed), secret) {
+	if err := c.Get("a", "/observed", &observed); err != nil || strings.Contains(fmt.Sprint(observed), secret) {
 		t.Errorf("what the leader has observed tells the secret, or nothing: %v", err)
 	}
 	for _, path := range []string{c.LogFile("a"), c.StateDir("a") + "/postgresql.log", c.StateDir("a") + "/audit.log"} {

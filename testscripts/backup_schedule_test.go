@@ -42,7 +42,7 @@ func bySchedule(c *cluster.Cluster, kind state.JobKind) []state.Job {
 // scheduledJob waits until the nth scheduled job of a kind is done.
 func scheduledJob(c *cluster.Cluster, kind state.JobKind, n int) state.Job {
 	var job state.Job
-	c.Until(fmt.Sprintf("%s number %d by the schedule is done", kind, n), cluster.Patience+time.Minute, func() bool {
+	c.Until(fmt.Sprintf("%s number %d by the schedule is done", kind, n), cluster.Timeout+time.Minute, func() bool {
 		jobs := bySchedule(c, kind)
 		if len(jobs) >= n {
 			job = jobs[n-1]
@@ -52,8 +52,8 @@ func scheduledJob(c *cluster.Cluster, kind state.JobKind, n int) state.Job {
 	return job
 }
 
-// onceAMoment checks that no minute has two backups.
-func onceAMoment(t *testing.T, c *cluster.Cluster) {
+// checkOneBackupPerMinute checks that no minute has two backups.
+func checkOneBackupPerMinute(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	at := map[time.Time]uint64{}
 	for _, job := range bySchedule(c, state.JobBackup) {
@@ -68,7 +68,7 @@ func onceAMoment(t *testing.T, c *cluster.Cluster) {
 // kept waits until the repository contains exactly the given backups.
 func kept(c *cluster.Cluster, want ...string) {
 	var diff string
-	c.Until("retention has done its work", cluster.Patience, func() bool {
+	c.Until("retention has done its work", cluster.Timeout, func() bool {
 		var ids []string
 		for _, b := range backups(c) {
 			ids = append(ids, b.ID)
@@ -89,7 +89,7 @@ func TestBackupsOfASchedule(t *testing.T) {
 	c.Part("the Raft leader is killed when a backup has begun: it is taken once, and proven", func(t *testing.T) {
 		logs := c.MarkLogs()
 		c.Apply(scheduled(url, schedule(eachMinute), verified(eachMinute), `from = "primary"`))
-		c.Until("the schedule comes up", cluster.Patience+time.Minute, func() bool { return len(c.Jobs()) > 0 })
+		c.Until("the schedule comes up", cluster.Timeout+time.Minute, func() bool { return len(c.Jobs()) > 0 })
 		leader, source := c.Leader(), primaryOf(c)
 		if node, _ := c.Logged(logs, ofJob(state.JobBackup)); node != source || node == leader {
 			t.Errorf("the backup is taken from node %s, want the primary, %s; %s leads", node, source, leader)
@@ -100,7 +100,7 @@ func TestBackupsOfASchedule(t *testing.T) {
 		if proof.Backup != backup.Result.Backup || backupOf(c, proof.Backup).Proof == nil {
 			t.Errorf("backup %+v, proof %+v", backup, proof)
 		}
-		onceAMoment(t, c)
+		checkOneBackupPerMinute(t, c)
 	})
 
 	rare := scheduled(url, schedule(never), keepLast(2))
@@ -154,7 +154,7 @@ func TestBackupsOfASchedule(t *testing.T) {
 		time.Sleep(time.Until(at.Add(time.Second)))
 		c.Start(threeNodes.Nodes...)
 		c.AwaitConverged()
-		c.Until("the missed backup is done", cluster.Patience+time.Minute, func() bool {
+		c.Until("the missed backup is done", cluster.Timeout+time.Minute, func() bool {
 			jobs := bySchedule(c, state.JobBackup)
 			return len(jobs) > before && jobs[len(jobs)-1].State == state.JobDone
 		})
@@ -163,8 +163,8 @@ func TestBackupsOfASchedule(t *testing.T) {
 		if jobs := slices.DeleteFunc(bySchedule(c, state.JobBackup)[before:], isRetry); len(jobs) != 1 {
 			t.Errorf("the missed time was made up for by %+v", jobs)
 		}
-		onceAMoment(t, c)
+		checkOneBackupPerMinute(t, c)
 		c.CheckHealthy()
 	})
-	wholeRepository(t, c, dir)
+	checkRepositoryClean(t, c, dir)
 }

@@ -13,23 +13,23 @@ import (
 )
 
 // newTablespace creates a tablespace on a node and moves a table into it.
-func newTablespace(t *testing.T, c *cluster.Cluster, node string) (place string) {
+func newTablespace(t *testing.T, c *cluster.Cluster, node string) (location string) {
 	t.Helper()
-	place = filepath.Join(c.Dir(node), "fast disk")
+	location = filepath.Join(c.Dir(node), "fast disk")
 	info, err := os.Stat(c.DataDir(node))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(place, 0o700); err != nil {
+	if err := os.Mkdir(location, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	owner := info.Sys().(*syscall.Stat_t)
-	if err := os.Chown(place, int(owner.Uid), int(owner.Gid)); err != nil {
+	if err := os.Chown(location, int(owner.Uid), int(owner.Gid)); err != nil {
 		t.Fatal(err)
 	}
-	c.Exec(node, "CREATE TABLESPACE fast LOCATION '"+place+"'")
+	c.Exec(node, "CREATE TABLESPACE fast LOCATION '"+location+"'")
 	c.Exec(node, "ALTER TABLE accounts SET TABLESPACE fast")
-	return place
+	return location
 }
 
 func sameContents(t *testing.T, c *cluster.Cluster) {
@@ -39,13 +39,13 @@ func sameContents(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-func TestTablespacesAreBackedUpAndCopied(t *testing.T) {
+func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	one := cluster.Spec{Nodes: []string{"a"}, Cluster: "replication {\n  mode = \"async\"\n}\n"}
 	c := applied(t, withFailover(backedUp(one, repositoryAt(url))))
 	fill(c, "a", 2)
-	place := newTablespace(t, c, "a")
+	location := newTablespace(t, c, "a")
 
 	c.Part("a standby gets a copy", func(t *testing.T) {
 		c.Apply(backedUp(one.With("b"), repositoryAt(url)).String(), "--detach")
@@ -74,7 +74,7 @@ func TestTablespacesAreBackedUpAndCopied(t *testing.T) {
 		c.CtlOK("reinit", "b", "--from", "backup", "--auto-approve")
 		// The previous restore left higher settings in the WAL. b needs them until it has replayed their reduction, and
 		// each change requires a restart.
-		c.Until("b restarts no more", cluster.Patience, func() bool {
+		c.Until("b restarts no more", cluster.Timeout, func() bool {
 			last := c.LastEvent()
 			awaitReports(c)
 			return c.LastEvent() == last
@@ -83,18 +83,18 @@ func TestTablespacesAreBackedUpAndCopied(t *testing.T) {
 		sameContents(t, c)
 	})
 	c.Part("what was replaced is deleted on request", func(t *testing.T) {
-		tablespaces(t, place, 3) // the replaced ones on a, plus one per node
+		tablespaces(t, location, 3) // the replaced ones on a, plus one per node
 		cleansUp(t, c, "a")
-		tablespaces(t, place, 2)
+		tablespaces(t, location, 2)
 	})
-	c.Part("what is written to a standby that was promoted by hand is not lost without a word", promotedByHand(c))
-	tablespaces(t, place, 2)
+	c.Part("what is written to a standby that was promoted by hand is not lost without a word", promotedManually(c))
+	tablespaces(t, location, 2)
 }
 
 // tablespaces checks the number of directories that exist for a tablespace location on this host.
-func tablespaces(t *testing.T, place string, want int) {
+func tablespaces(t *testing.T, location string, want int) {
 	t.Helper()
-	places, err := filepath.Glob(strings.ReplaceAll(place, "[", "?") + "*")
+	places, err := filepath.Glob(strings.ReplaceAll(location, "[", "?") + "*")
 	if err != nil || len(places) != want {
 		t.Errorf("tablespaces are in %q, want %d", places, want)
 	}

@@ -205,7 +205,7 @@ func holds(t *testing.T, c *cluster.Cluster, want map[string]string) {
 	s, _ := c.Status()
 	for _, n := range s.Nodes {
 		var diff string
-		c.Until("node "+n.Name+" has what was there then", cluster.Patience, func() bool {
+		c.Until("node "+n.Name+" has what was there then", cluster.Timeout, func() bool {
 			diff = cmp.Diff(want, c.Contents(n.Name))
 			return diff == "" || n.Role == state.RolePrimary
 		})
@@ -213,7 +213,7 @@ func holds(t *testing.T, c *cluster.Cluster, want map[string]string) {
 			t.Errorf("contents of node %s (-then +now):\n%s", n.Name, diff)
 		}
 	}
-	c.WentBack()
+	c.ResetExpectedRows()
 	c.CheckHealthy()
 }
 

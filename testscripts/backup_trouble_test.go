@@ -25,7 +25,7 @@ func newKey(t *testing.T, c *cluster.Cluster) string {
 	return path
 }
 
-func TestRepositoryInTrouble(t *testing.T) {
+func TestRepositoryFailures(t *testing.T) {
 	t.Parallel()
 	dir, url := emptyRepository(t)
 	c := cluster.New(t, alone.String())
@@ -38,7 +38,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 	good := backUp(c)
 
 	c.Part("one that is gone for a while: writes go on, status tells, and the backlog drains", func(t *testing.T) {
-		away(t, dir, func() {
+		withoutRepository(t, dir, func() {
 			for range 5 {
 				c.Write()
 				c.Query("a", "SELECT pg_switch_wal()::text")
@@ -105,7 +105,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 		}
 		// No backup or restore has been requested since.
 		const told = "the newest backup in repository main cannot be restored on a"
-		c.Until("ramctrl health says that nothing can be restored", cluster.Patience, func() bool {
+		c.Until("ramctrl health says that nothing can be restored", cluster.Timeout, func() bool {
 			health := c.Ctl("health")
 			return health.Code == 1 && lineWith(health.Stdout+health.Stderr, []string{told, good, "no matching key"})
 		})
@@ -122,7 +122,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.CtlOK("backup", "verify", good)
-		c.Until("ramctrl health is content again", cluster.Patience, func() bool { return c.Ctl("health").Code == 0 })
+		c.Until("ramctrl health is content again", cluster.Timeout, func() bool { return c.Ctl("health").Code == 0 })
 	})
 	c.Part("a byte that flipped is found, named, and remembered", func(t *testing.T) {
 		bad := backUp(c, "--name", "flipped")
@@ -145,7 +145,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 			t.Errorf("ramctrl status does not tell of the broken backup:\n%s", text)
 		}
 		c.CtlFails([]string{bad, object}, "backup", "restore", "--backup", bad, "--to-backup-end", "--auto-approve")
-		nothingBeside(t, c)
+		checkNoSiblingDirs(t, c)
 	})
 	c.Part("the cluster is restored from the other", func(t *testing.T) {
 		want := c.Contents("a")
@@ -155,7 +155,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 	c.Part("truncated WAL is replaced if possible, and stops a restore in time otherwise", func(t *testing.T) {
 		truncatedWAL(t, c, dir)
 	})
-	c.Part("a forged backup is shown and refused, and hides none", forgedBackupsAreRefused(c, url, key))
+	c.Part("a forged backup is shown and refused, and hides none", forgedBackupsAreRejected(c, url, key))
 	c.Part("the key is changed, and the old one is given up", func(t *testing.T) {
 		old, err := os.ReadFile(key)
 		if err != nil {
@@ -167,7 +167,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 		}
 		// ramd restarts its WAL service when the key file changes, and creates the socket again.
 		listening := func() (since time.Time) {
-			c.Until("the WAL service listens", cluster.Patience, func() bool {
+			c.Until("the WAL service listens", cluster.Timeout, func() bool {
 				info, err := os.Stat(filepath.Join(c.StateDir("a"), "run", "wal.sock"))
 				if err == nil {
 					since = info.ModTime()
@@ -180,7 +180,7 @@ func TestRepositoryInTrouble(t *testing.T) {
 		if err := os.WriteFile(key, slices.Concat(added, old), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.Until("ramd uses the new key", cluster.Patience, func() bool { return !listening().Equal(before) })
+		c.Until("ramd uses the new key", cluster.Timeout, func() bool { return !listening().Equal(before) })
 		backUp(c)
 		if err := os.WriteFile(key, added, 0o600); err != nil {
 			t.Fatal(err)
@@ -210,7 +210,7 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	segment := c.Query("a", "SELECT pg_walfile_name(pg_switch_wal())")[0]
 	statusFile := filepath.Join(c.DataDir("a"), "pg_wal", "archive_status", segment)
 	truncate := func() {
-		c.Until(segment+" is archived", cluster.Patience, func() bool {
+		c.Until(segment+" is archived", cluster.Timeout, func() bool {
 			_, err := os.Stat(statusFile + ".done")
 			// While ramd's marker file exists, archive_command succeeds without calling ramd.
 			_, markerErr := os.Stat(filepath.Join(c.StateDir("a"), "run", "wal-ahead", segment))

@@ -38,7 +38,7 @@ func BenchmarkApplyThreeEmptyNodes(b *testing.B) {
 		// Use a sub-benchmark, so that its processes exit before the next pair.
 		b.Run(fmt.Sprintf("pair=%d", i+1), func(b *testing.B) {
 			for b.Loop() {
-				byHand = append(byHand, threeByHand(b))
+				byHand = append(byHand, threeManual(b))
 				applied = append(applied, threeApplied(b))
 				reportPair(b, applied[len(applied)-1], byHand[len(byHand)-1])
 			}
@@ -64,7 +64,7 @@ func reportPair(b *testing.B, applied, byHand time.Duration) {
 }
 
 func threeApplied(b *testing.B) time.Duration {
-	c := cluster.New(b, cluster.Spec{Nodes: []string{"a", "b", "c"}, Swift: true}.String())
+	c := cluster.New(b, cluster.Spec{Nodes: []string{"a", "b", "c"}, UseDefaults: true}.String())
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
 	begun := time.Now()
@@ -73,14 +73,14 @@ func threeApplied(b *testing.B) time.Duration {
 	return time.Since(begun)
 }
 
-// byHand is a server that is set up manually with PostgreSQL's programs.
-type byHand struct {
+// manualServer is a server that is set up manually with PostgreSQL's programs.
+type manualServer struct {
 	b        *testing.B
 	bin, dir string
 	attr     *syscall.SysProcAttr
 }
 
-func (h byHand) run(program string, args ...string) {
+func (h manualServer) run(program string, args ...string) {
 	cmd := exec.Command(filepath.Join(h.bin, program), args...)
 	cmd.SysProcAttr, cmd.Dir = h.attr, h.dir
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -88,11 +88,11 @@ func (h byHand) run(program string, args ...string) {
 	}
 }
 
-func (h byHand) start(name string) {
+func (h manualServer) start(name string) {
 	h.run("pg_ctl", "-D", filepath.Join(h.dir, name), "-w", "-s", "-l", filepath.Join(h.dir, name+".log"), "start")
 }
 
-func (h byHand) configure(name, text string) {
+func (h manualServer) configure(name, text string) {
 	f, err := os.OpenFile(filepath.Join(h.dir, name, "postgresql.conf"), os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		h.b.Fatal(err)
@@ -103,9 +103,9 @@ func (h byHand) configure(name, text string) {
 	}
 }
 
-// threeByHand measures the lower bound: the manual setup with no delay between commands.
-func threeByHand(b *testing.B) time.Duration {
-	h := newByHand(b)
+// threeManual measures the lower bound: the manual setup with no delay between commands.
+func threeManual(b *testing.B) time.Duration {
+	h := newManualServer(b)
 	ports := freePorts(b, 3)
 	settings := func(port int) string {
 		return fmt.Sprintf("listen_addresses = '127.0.0.1'\nport = %d\nunix_socket_directories = ''\n", port)
@@ -137,20 +137,20 @@ func threeByHand(b *testing.B) time.Duration {
 		if err == nil && strings.TrimSpace(string(out)) == "2" {
 			return time.Since(begun)
 		}
-		if time.Since(begun) > cluster.Patience {
+		if time.Since(begun) > cluster.Timeout {
 			b.Fatal("the standbys do not stream")
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
 }
 
-func newByHand(b *testing.B) byHand {
+func newManualServer(b *testing.B) manualServer {
 	dir, err := os.MkdirTemp("", "ram-by-hand-")
 	if err != nil {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { os.RemoveAll(dir) })
-	h := byHand{b: b, dir: dir}
+	h := manualServer{b: b, dir: dir}
 	for major := spec.MaxVersion; major >= spec.MinVersion && h.bin == ""; major-- {
 		if found, err := program.Find("", major, program.User{}); err == nil {
 			h.bin = found.Dir
@@ -197,7 +197,7 @@ func freePorts(b *testing.B, n int) []int {
 func BenchmarkIdle(b *testing.B) {
 	const rest = 30 * time.Second
 	for b.Loop() {
-		c := cluster.New(b, cluster.Spec{Nodes: abc, Swift: true}.String())
+		c := cluster.New(b, cluster.Spec{Nodes: abc, UseDefaults: true}.String())
 		c.Start(abc...)
 		c.Apply("")
 		c.AwaitConverged()
@@ -265,7 +265,7 @@ func ramdsOf(c *cluster.Cluster) map[string]int {
 func BenchmarkScrape(b *testing.B) {
 	const turns, turn = 10, 10 * time.Second
 	for b.Loop() {
-		c := cluster.New(b, cluster.Spec{Nodes: abc, Swift: true}.String())
+		c := cluster.New(b, cluster.Spec{Nodes: abc, UseDefaults: true}.String())
 		c.Start(abc...)
 		c.Apply("")
 		c.AwaitConverged()
@@ -299,12 +299,12 @@ func scrapeEverySecond(b *testing.B, c *cluster.Cluster) (stop func()) {
 	for _, node := range abc {
 		group.Go(func() error {
 			for clock.Sleep(ctx, time.Second) {
-				answer, err := http.Get("http://" + c.Host(node) + ":9090/metrics")
+				response, err := http.Get("http://" + c.Host(node) + ":9090/metrics")
 				if err != nil {
 					return err
 				}
-				_, err = io.Copy(io.Discard, answer.Body)
-				answer.Body.Close()
+				_, err = io.Copy(io.Discard, response.Body)
+				response.Body.Close()
 				if err != nil {
 					return err
 				}

@@ -49,14 +49,14 @@ func cleansUp(t *testing.T, c *cluster.Cluster, name string) {
 	})
 }
 
-// promotedByHand manually promotes b during a pause and writes 500 rows to it. No row may be discarded silently: the
+// promotedManually manually promotes b during a pause and writes 500 rows to it. No row may be discarded silently: the
 // operator chooses one history, and the other is retained. PostgreSQL adds transactions of its own.
-func promotedByHand(c *cluster.Cluster) func(t *testing.T) {
+func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		c.Exec("a", "CREATE TABLE orders (id int PRIMARY KEY, taken_by text)")
 		byHand := func(first int) {
 			c.AwaitConverged()
-			c.Until("b has the table", cluster.Patience, func() bool {
+			c.Until("b has the table", cluster.Timeout, func() bool {
 				return c.Query("b", "SELECT (to_regclass('orders') IS NOT NULL)::text")[0] == "true"
 			})
 			c.CtlOK("pause")
@@ -113,7 +113,7 @@ func promotedByHand(c *cluster.Cluster) func(t *testing.T) {
 
 		c.CtlOK("switchover", "--to", "a", "--auto-approve")
 		c.CheckHealthy()
-		if kept := c.Beside("b"); len(kept) > 0 {
+		if kept := c.SiblingDirs("b"); len(kept) > 0 {
 			t.Errorf("nothing was lost, and b keeps %q", kept)
 		}
 		byHand(1000)

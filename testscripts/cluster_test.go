@@ -63,7 +63,7 @@ func TestClusterForms(t *testing.T) {
 		if _, err := os.Stat(c.TokenFile("a")); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("node a has an admin token although there is no cluster: %v", err)
 		}
-		if err := c.AskAs("", "a", http.MethodGet, "/status", nil, nil); err == nil {
+		if err := c.RequestAs("", "a", http.MethodGet, "/status", nil, nil); err == nil {
 			t.Error("a ramd without a cluster answers to anybody")
 		}
 	})
@@ -83,7 +83,7 @@ func TestClusterForms(t *testing.T) {
 				"/status": http.MethodGet, "/credentials": http.MethodGet, "/observed": http.MethodGet,
 				"/apply": http.MethodPost, "/stop": http.MethodPost,
 			} {
-				err := c.AskAs(token, "b", method, path, struct{}{}, nil)
+				err := c.RequestAs(token, "b", method, path, struct{}{}, nil)
 				if err == nil || !strings.Contains(err.Error(), "401") {
 					t.Errorf("%s %s with the token %q: %v, want 401", method, path, token, err)
 				}
@@ -118,7 +118,7 @@ func TestClusterForms(t *testing.T) {
 		}
 		c.CheckHealthy()
 		for _, name := range threeNodes.Nodes {
-			c.Until("node "+name+" says what the leader says", cluster.Patience, func() bool {
+			c.Until("node "+name+" says what the leader says", cluster.Timeout, func() bool {
 				s, err := c.StatusOf(name)
 				return err == nil && s.Primary != "" && s.Raft.Leader == c.Leader() && cluster.Converged(s) == nil
 			})
@@ -145,30 +145,30 @@ func TestClusterOfSixNodes(t *testing.T) {
 
 // session is a connection that stays open across ramd failures.
 type session struct {
-	t    *testing.T
-	ask  func(sql string) (string, error)
-	node string
+	t     *testing.T
+	query func(sql string) (string, error)
+	node  string
 }
 
 func openSession(t *testing.T, c *cluster.Cluster, node string) session {
 	t.Helper()
 	conn := c.Connect(node)
-	return session{t, func(sql string) (answer string, err error) {
-		err = conn.QueryRow(t.Context(), sql).Scan(&answer)
-		return answer, err
+	return session{t, func(sql string) (response string, err error) {
+		err = conn.QueryRow(t.Context(), sql).Scan(&response)
+		return response, err
 	}, node}
 }
 
 func (s session) mustWork() {
 	s.t.Helper()
-	if _, err := s.ask("SELECT 'works'"); err != nil {
+	if _, err := s.query("SELECT 'works'"); err != nil {
 		s.t.Errorf("the session with PostgreSQL on node %s was cut: %v", s.node, err)
 	}
 }
 
 func (s session) mustBeCut() {
 	s.t.Helper()
-	if _, err := s.ask("SELECT 'works'"); err == nil {
+	if _, err := s.query("SELECT 'works'"); err == nil {
 		s.t.Errorf("the session with PostgreSQL on node %s goes on", s.node)
 	}
 }
@@ -284,7 +284,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			c.KillTree("a", "b", "c")
 			for _, name := range order {
 				c.Start(name)
-				c.Until("ramd of node "+name+" listens for Raft", cluster.Patience, func() bool {
+				c.Until("ramd of node "+name+" listens for Raft", cluster.Timeout, func() bool {
 					conn, err := net.Dial("tcp", c.Host(name)+":7400")
 					return err == nil && conn.Close() == nil
 				})
@@ -294,7 +294,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 	}
 }
 
-func TestClusterRefusesStateItCannotRead(t *testing.T) {
+func TestClusterRejectsUnreadableState(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Spec{Nodes: []string{"a"}, Cluster: "  replication { sync_standbys = 0 }"}.String())
 	c.Start("a")
@@ -319,7 +319,7 @@ func TestClusterRefusesStateItCannotRead(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.Start("a")
-			if code := c.AwaitEnd("a"); code != 1 {
+			if code := c.AwaitExit("a"); code != 1 {
 				t.Errorf("exit code %d", code)
 			}
 			if log := c.Log("a"); !strings.Contains(log[strings.LastIndex(strings.TrimSpace(log), "\n")+1:], broken.want) {

@@ -166,7 +166,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 			}
 		}
 	})
-	checkSaysWhyItCannot(t, c, base)
+	checkErrorMessages(t, c, base)
 }
 
 // checkAltered checks that a saved plan is rejected if its spec does more than the plan shows.
@@ -202,14 +202,14 @@ func checkNotSurviving(t *testing.T, c *cluster.Cluster, newSpec string) {
 	table := "content of unlogged table public.cache in database postgres (8.0 kB)"
 	others := []string{"1 temporary object in database postgres", "LISTEN of 1 session"}
 	asked := c.Ctl("switchover") // not confirmed
-	says(t, asked.Stdout+asked.Stderr, append(others, "except those to unlogged tables", table)...)
+	checkContains(t, asked.Stdout+asked.Stderr, append(others, "except those to unlogged tables", table)...)
 	var preview failover.Preview
-	if err := c.Ask("a", "/preflight/switchover", &preview); err != nil || len(preview.NotSurviving) != 3 || preview.NotSurviving[0].Name != "public.cache" {
+	if err := c.Get("a", "/preflight/switchover", &preview); err != nil || len(preview.NotSurviving) != 3 || preview.NotSurviving[0].Name != "public.cache" {
 		t.Errorf("%v, the preview in JSON: %+v", err, preview.NotSurviving)
 	}
 
 	plan := c.CtlOK("plan", newSpec)
-	says(t, plan, append(others, "restart PostgreSQL on node a")...)
+	checkContains(t, plan, append(others, "restart PostgreSQL on node a")...)
 	if strings.Contains(plan, "cache") {
 		t.Errorf("a restart empties no unlogged table:\n%s", plan)
 	}
@@ -266,7 +266,7 @@ func checkReinit(t *testing.T, c *cluster.Cluster) {
 	writeFile(t, mark, "")
 	c.CtlOK("resume")
 	c.CtlOK("reinit", "b", "--auto-approve", "--detach")
-	c.Until("the new copy is in place", cluster.Patience, func() bool {
+	c.Until("the new copy is in place", cluster.Timeout, func() bool {
 		_, err := os.Stat(mark)
 		return err != nil && c.ReadData("b", "PG_VERSION") != ""
 	})
@@ -280,7 +280,7 @@ func checkReinit(t *testing.T, c *cluster.Cluster) {
 	}
 	port.Close()
 	c.CheckHealthy()
-	c.Until("the old data directory is gone", cluster.Patience, func() bool { return len(asides(c, "b")) == 0 })
+	c.Until("the old data directory is gone", cluster.Timeout, func() bool { return len(asides(c, "b")) == 0 })
 }
 
 // psql queries whether a server is a standby.
@@ -289,7 +289,7 @@ func psql(t *testing.T, c *cluster.Cluster, uri string) string {
 	var role struct {
 		Password string `json:"password"`
 	}
-	if err := c.Ask("a", "/credentials", &role); err != nil {
+	if err := c.Get("a", "/credentials", &role); err != nil {
 		t.Fatal(err)
 	}
 	program, err := exec.LookPath("psql")

@@ -29,7 +29,7 @@ func TestConditions(t *testing.T) {
 
 func healthFails(t *testing.T, c *cluster.Cluster, reason string) {
 	t.Helper()
-	c.Until("health fails with "+reason, cluster.Patience, func() bool {
+	c.Until("health fails with "+reason, cluster.Timeout, func() bool {
 		r := c.Ctl("health")
 		return r.Code == 1 && strings.Contains(r.Stdout, reason)
 	})
@@ -44,7 +44,7 @@ func roleSettings(t *testing.T, c *cluster.Cluster) {
 	c.AwaitEvent(seq, "work_mem (ALTER ROLE ALL)", "statement_timeout (ALTER ROLE ram_replication)")
 	c.AwaitEvent(seq, "unsafe role or database setting", "zero_damaged_pages")
 	c.AwaitEvent(seq, "node a rejects writes", "default_transaction_read_only")
-	c.Until("sessions get the spec's value", cluster.Patience, func() bool { return c.Psql("a", "SHOW work_mem") == "8MB" })
+	c.Until("sessions get the spec's value", cluster.Timeout, func() bool { return c.Psql("a", "SHOW work_mem") == "8MB" })
 	healthFails(t, c, "ALTER ROLE ALL RESET default_transaction_read_only")
 
 	c.Exec("a", "ALTER ROLE ALL RESET default_transaction_read_only")

@@ -19,7 +19,7 @@ import (
 // checkConsole queries the SQL console of each node with psql and pgx. Node a is the primary.
 func checkConsole(t *testing.T, c *cluster.Cluster) {
 	for id, node := range abc {
-		c.Until("psql at node "+node+" shows three healthy nodes", cluster.Patience, func() bool {
+		c.Until("psql at node "+node+" shows three healthy nodes", cluster.Timeout, func() bool {
 			var names []string
 			for row := range strings.Lines(c.Console(node, "SHOW NODES")) {
 				if columns := strings.Split(row, "|"); len(columns) > 4 {
@@ -78,7 +78,7 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	}
 	viewer := makeToken(c, "create", "dashboard", "--role", "viewer")
 	var conn *pgx.Conn
-	c.Until("ramd listens on the new port", cluster.Patience, func() bool {
+	c.Until("ramd listens on the new port", cluster.Timeout, func() bool {
 		var err error
 		conn, err = connect(viewer)
 		return err == nil
@@ -90,8 +90,8 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	}
 	refused := func(err error, code, want string) {
 		t.Helper()
-		var refusal *pgconn.PgError
-		if !errors.As(err, &refusal) || refusal.Code != code || !strings.Contains(refusal.Message, want) {
+		var rejection *pgconn.PgError
+		if !errors.As(err, &rejection) || rejection.Code != code || !strings.Contains(rejection.Message, want) {
 			t.Errorf("%v, want code %s and %q", err, code, want)
 		}
 	}
@@ -100,7 +100,7 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	_, err = connect("wrong")
 	refused(err, "28P01", "invalid token")
 	c.CtlOK("token", "revoke", "dashboard")
-	c.Until("a session ends to be of use when its token is revoked", cluster.Patience, func() bool {
+	c.Until("a session ends to be of use when its token is revoked", cluster.Timeout, func() bool {
 		_, err = conn.Exec(t.Context(), "SHOW NODES")
 		return err != nil
 	})
@@ -119,16 +119,16 @@ func checkExtension(t *testing.T, c *cluster.Cluster) {
 	c.Exec("a", "CREATE ROLE watcher IN ROLE pg_monitor")
 	c.Exec("a", "CREATE ROLE anybody")
 	for id, node := range abc {
-		c.Until("node "+node+" has replayed the extension", cluster.Patience, func() bool {
+		c.Until("node "+node+" has replayed the extension", cluster.Timeout, func() bool {
 			return slices.Equal(c.Query(node, "SELECT count(*)::text FROM pg_roles WHERE rolname = 'anybody'"), []string{"1"})
 		})
 		conn := c.Connect(node)
 		ask := func(query string) string {
-			var answer string
-			if err := conn.QueryRow(t.Context(), query).Scan(&answer); err != nil {
+			var response string
+			if err := conn.QueryRow(t.Context(), query).Scan(&response); err != nil {
 				t.Errorf("node %s: %s: %v", node, query, err)
 			}
-			return answer
+			return response
 		}
 		ask("SELECT set_config('role', 'watcher', false)")
 		isLeader := map[bool]string{true: "true", false: "false"}[node == "a"]

@@ -28,12 +28,12 @@ func TestRaftFollowsAChangedDetect(t *testing.T) {
 		}
 		checks = append(checks, checkHealthOf(t, c, node, path))
 	}
-	s.Swift, s.Cluster = true, "failover {\n  detect = \"1s\"\n  lease = \"9s\"\n}\n"+tells
+	s.UseDefaults, s.Cluster = true, "failover {\n  detect = \"1s\"\n  lease = \"9s\"\n}\n"+tells
 	c.Apply(s.String())
 
 	const reopened = "failover.detect has changed: reopening Raft with new timeouts"
 	for _, node := range s.Nodes {
-		c.Until("node "+node+" has opened Raft again", cluster.Patience, func() bool {
+		c.Until("node "+node+" has opened Raft again", cluster.Timeout, func() bool {
 			_, since, _ := strings.Cut(c.Log(node), reopened)
 			return strings.Contains(since, "is the raft leader now")
 		})
@@ -78,31 +78,31 @@ type healthChecks struct {
 	t       *testing.T
 	of      string
 	stop    chan struct{}
-	answers chan map[string]int // counts by status; sent once, after the last check
+	results chan map[string]int // counts by status; sent once, after the last check
 }
 
 // checkHealthOf polls a node until end is called or the test ends.
 func checkHealthOf(t *testing.T, c *cluster.Cluster, node, path string) *healthChecks {
-	h := &healthChecks{t: t, of: node + path, stop: make(chan struct{}), answers: make(chan map[string]int, 1)}
+	h := &healthChecks{t: t, of: node + path, stop: make(chan struct{}), results: make(chan map[string]int, 1)}
 	url := "http://" + c.Addr(node) + path
 	go func() {
 		answers := map[string]int{}
 		for {
 			select {
 			case <-h.stop:
-				h.answers <- answers
+				h.results <- answers
 				return
 			case <-t.Context().Done():
 				return
 			case <-time.After(10 * time.Millisecond):
 			}
-			answer, err := http.Get(url)
+			response, err := http.Get(url)
 			if err != nil {
 				answers[err.Error()]++
 				continue
 			}
-			answer.Body.Close()
-			answers[answer.Status]++
+			response.Body.Close()
+			answers[response.Status]++
 		}
 	}()
 	return h
@@ -112,7 +112,7 @@ func checkHealthOf(t *testing.T, c *cluster.Cluster, node, path string) *healthC
 func (h *healthChecks) end() {
 	h.t.Helper()
 	close(h.stop)
-	if answers := <-h.answers; len(answers) != 1 || answers["200 OK"] == 0 {
+	if answers := <-h.results; len(answers) != 1 || answers["200 OK"] == 0 {
 		h.t.Errorf("the health checks %s were answered with %v", h.of, answers)
 	}
 }

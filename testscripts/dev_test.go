@@ -111,7 +111,7 @@ func (d *devCluster) kill9(nodes ...string) {
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 			d.t.Fatal(err)
 		}
-		d.Until("ramd of "+node+" is gone", cluster.Patience, func() bool {
+		d.Until("ramd of "+node+" is gone", cluster.Timeout, func() bool {
 			return !slices.ContainsFunc(d.Processes("dev"), func(p cluster.Process) bool { return p.PID == pid })
 		})
 	}
@@ -119,12 +119,12 @@ func (d *devCluster) kill9(nodes ...string) {
 
 func (d *devCluster) converged() status.Status {
 	d.t.Helper()
-	var answer status.Status
-	d.Until("the dev cluster has converged", cluster.Patience, func() bool {
-		answer = status.Status{}
-		return json.Unmarshal([]byte(d.ctl("status", "-o", "json")), &answer) == nil && answer.Converged
+	var response status.Status
+	d.Until("the dev cluster has converged", cluster.Timeout, func() bool {
+		response = status.Status{}
+		return json.Unmarshal([]byte(d.ctl("status", "-o", "json")), &response) == nil && response.Converged
 	})
-	return answer
+	return response
 }
 
 func (d *devCluster) checkGone() {
@@ -233,11 +233,11 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 	})
 }
 
-func TestDevDownEndsAClusterThatIsBeingSetUp(t *testing.T) {
+func TestDevDownStopsAClusterDuringSetup(t *testing.T) {
 	t.Parallel()
 	d := newDev(t, threeNodes)
 	d.dev("up", "--watch", d.spec)
-	d.Until("a node is being set up", cluster.Patience, func() bool {
+	d.Until("a node is being set up", cluster.Timeout, func() bool {
 		files, _ := filepath.Glob(filepath.Join(d.dir, "*", "postgres*"))
 		return len(files) > 0
 	})
@@ -246,7 +246,7 @@ func TestDevDownEndsAClusterThatIsBeingSetUp(t *testing.T) {
 	d.checkGone()
 }
 
-func TestDevRefuses(t *testing.T) {
+func TestDevRejects(t *testing.T) {
 	t.Parallel()
 	d := newDev(t, threeNodes)
 	taken, err := net.Listen("tcp", d.Addr("b"))

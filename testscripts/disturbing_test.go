@@ -37,7 +37,7 @@ func lockoutIsReverted(t *testing.T, c *cluster.Cluster) {
 					t.Fatal(err)
 				}
 			}
-			c.Until("the setting is as in the spec", cluster.Patience, func() bool {
+			c.Until("the setting is as in the spec", cluster.Timeout, func() bool {
 				var value string
 				return conn.QueryRow(t.Context(), "SHOW db_user_namespace").Scan(&value) == nil && value == "off"
 			})
@@ -46,7 +46,7 @@ func lockoutIsReverted(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-func TestSettingsForEverybodyDoNotDisturbRamd(t *testing.T) {
+func TestGlobalSettingsDoNotAffectRamd(t *testing.T) {
 	t.Parallel()
 	spec := cluster.Spec{Nodes: abc, Parameters: strings.ReplaceAll(strings.Join(disturbing, "\n"), "'", `"`)}
 	c := settled(t, withFailover(spec))

@@ -26,7 +26,7 @@ func countQuiet(c *cluster.Cluster) (events, assigned int) {
 	return len(c.Since(seq)), assigned
 }
 
-func TestWhatCannotBePutRightIsNotTriedWithoutPause(t *testing.T) {
+func TestFailedRepairsBackOff(t *testing.T) {
 	t.Parallel()
 	c := cluster.NewIdle(t, cluster.Spec{Nodes: abc}.String())
 	c.Start(abc...)
@@ -45,7 +45,7 @@ func TestWhatCannotBePutRightIsNotTriedWithoutPause(t *testing.T) {
 		c.Await("status says that the port is taken", reason("b", "5432", "port"))
 		events, assigned := countQuiet(c)
 		if events > 5 || assigned > 2 {
-			t.Errorf("in %s there were %d events and %d assignments\n%s", quiet, events, assigned, c.Picture())
+			t.Errorf("in %s there were %d events and %d assignments\n%s", quiet, events, assigned, c.Dump())
 		}
 		l.Close()
 		c.CheckHealthy()
@@ -75,7 +75,7 @@ func TestWhatCannotBePutRightIsNotTriedWithoutPause(t *testing.T) {
 		close(stop)
 		<-stopped
 		if events > 60 || assigned > 10 {
-			t.Errorf("in %s there were %d events and %d assignments\n%s", quiet, events, assigned, c.Picture())
+			t.Errorf("in %s there were %d events and %d assignments\n%s", quiet, events, assigned, c.Dump())
 		}
 		c.CheckHealthy()
 	})

@@ -34,8 +34,8 @@ func checkDrift(t *testing.T, c *cluster.Cluster, d drift) {
 	c.CtlOK("pause", "--reason", d.name)
 	d.do(t, c)
 	var plan cluster.Result
-	c.Until(fmt.Sprintf("the plan shows %q", d.shows), cluster.Patience, func() bool {
-		if p, err := c.PlanInForce(); err != nil || p.Empty() {
+	c.Until(fmt.Sprintf("the plan shows %q", d.shows), cluster.Timeout, func() bool {
+		if p, err := c.CurrentPlan(); err != nil || p.Empty() {
 			return false // the API is cheaper to poll than ramctrl
 		}
 		plan = c.Ctl("plan", "--detailed-exitcode")
@@ -281,7 +281,7 @@ func TestDriftOfServers(t *testing.T) {
 			shows: []string{"ram_b (slot)", "dropped"},
 			event: []string{"clone node b", "the WAL that it needs was removed"},
 			after: func(_ *testing.T, c *cluster.Cluster) {
-				c.Until("the old data directory of b is gone", cluster.Patience, func() bool { return len(asides(c, "b")) == 0 })
+				c.Until("the old data directory of b is gone", cluster.Timeout, func() bool { return len(asides(c, "b")) == 0 })
 			},
 		},
 		{
@@ -291,7 +291,7 @@ func TestDriftOfServers(t *testing.T) {
 				if err := os.Remove(filepath.Join(c.DataDir("b"), "standby.signal")); err != nil {
 					t.Fatal(err)
 				}
-				startByHand(c, "b")
+				startManually(c, "b")
 				c.Exec("b", "CREATE TABLE only_here (x int)")
 			},
 			shows: []string{"rewind node b", "has run as a primary"},
@@ -320,7 +320,7 @@ func forgetWAL(c *cluster.Cluster) {
 		return c.Query("a", "SELECT min(name) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")[0]
 	}
 	last := c.Query("a", "SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
-	c.Until("the primary has forgotten old WAL", cluster.Patience, func() bool {
+	c.Until("the primary has forgotten old WAL", cluster.Timeout, func() bool {
 		c.Write()
 		c.Exec("a", "SELECT pg_switch_wal()::text")
 		c.Exec("a", "CHECKPOINT")
@@ -334,8 +334,8 @@ func asides(c *cluster.Cluster, node string) []string {
 	return found
 }
 
-// startByHand starts a server without a guard or synchronous standbys.
-func startByHand(c *cluster.Cluster, node string) {
+// startManually starts a server without a guard or synchronous standbys.
+func startManually(c *cluster.Cluster, node string) {
 	c.PgCtl(node, "start", "-w", "-l", filepath.Join(c.DataDir(node), "byhand.log"), "-o",
 		"-c synchronous_standby_names= -c unix_socket_directories="+filepath.Join(c.StateDir(node), "run"))
 }
@@ -345,10 +345,10 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	c.CtlOK("pause")
 	c.PgCtl(node, "stop", "-m", "fast")
-	c.Until("the guard has made sure that no process is left", cluster.Patience, func() bool {
+	c.Until("the guard has made sure that no process is left", cluster.Timeout, func() bool {
 		return !slices.ContainsFunc(c.Processes(node), func(p cluster.Process) bool { return strings.Contains(p.Command, "ramd guard") })
 	})
-	startByHand(c, node)
+	startManually(c, node)
 	byHand := c.Postmaster(node)
 	if byHand == 0 {
 		t.Fatal("the server that was started by hand does not run")
@@ -362,7 +362,7 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 		return fmt.Errorf("node %s does not run: %+v", node, s.Nodes)
 	})
 	c.CtlOK("resume")
-	c.Until("the server that was started by hand is replaced", cluster.Patience, func() bool {
+	c.Until("the server that was started by hand is replaced", cluster.Timeout, func() bool {
 		pid := c.Postmaster(node)
 		return pid != 0 && pid != byHand
 	})

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// checkSaysWhyItCannot makes impossible requests to a healthy cluster, and leaves it healthy.
-func checkSaysWhyItCannot(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
+// checkErrorMessages makes impossible requests to a healthy cluster, and leaves it healthy.
+func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	t.Helper()
 	with := func(parameters string) string {
 		s := base

@@ -18,7 +18,7 @@ func oneNode(node, postgres string) cluster.Spec {
 	return cluster.Spec{Nodes: []string{"a"}, Node: map[string]string{"a": node}, Postgres: postgres, Initdb: true}
 }
 
-func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
+func TestRamdStartErrorsAreActionable(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, oneNode("", "").String())
 	listen := func(port string) func(*testing.T) {
@@ -35,7 +35,7 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 	c.CtlOK("keygen", key)
 	good, root := oneNode("", "").String(), os.Geteuid() == 0
 	if root {
-		c.GiveSmallDisk("a")
+		c.MountSmallDisk("a")
 	}
 	for _, test := range []struct {
 		name  string
@@ -128,7 +128,7 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.Start("a")
-			c.Until("status says that the disk is full", cluster.Patience, func() bool {
+			c.Until("status says that the disk is full", cluster.Timeout, func() bool {
 				s, ok := c.Status()
 				return ok && s.Raft.HasQuorum && len(s.Nodes) == 1 && s.Nodes[0].DiskFull
 			})
@@ -150,7 +150,7 @@ func TestRamdThatCannotStartSaysWhatToDo(t *testing.T) {
 }
 
 // A first node that cannot be set up reports the cause, and continues once it is fixed.
-func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
+func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 	t.Parallel()
 	noWay := []string{"system user postgres cannot enter", "/data", "choose another location"}
 	if os.Geteuid() != 0 {
@@ -262,7 +262,7 @@ func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 			c.AwaitFormed()
 			tryUnusable(t, c, test.follow, test.want)
 			mend()
-			c.Until("apply gets on once it is mended", cluster.Patience, func() bool { return c.TryApply("").Code == 0 })
+			c.Until("apply gets on once it is mended", cluster.Timeout, func() bool { return c.TryApply("").Code == 0 })
 			c.CheckHealthy()
 		})
 	}
@@ -270,7 +270,7 @@ func TestFirstNodeThatCannotBeSetUpSaysWhatToDo(t *testing.T) {
 
 // Problems that depend only on the spec and on how ramd was started also appear in the status, and a corrected spec can
 // be applied.
-func TestFirstNodeWithAWrongSpecSaysWhatToDo(t *testing.T) {
+func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name string
@@ -315,7 +315,7 @@ func TestFirstNodeWithAWrongSpecSaysWhatToDo(t *testing.T) {
 		c := cluster.New(t, oneNode("", "").String())
 		long := filepath.Join(c.Dir("a"), strings.Repeat("long/", 20))
 		c.StartWith("a", "--data-dir", long)
-		if code := c.AwaitEnd("a"); code != 1 {
+		if code := c.AwaitExit("a"); code != 1 {
 			t.Errorf("exit code %d", code)
 		}
 		text, err := os.ReadFile(c.LogFile("a"))
@@ -346,7 +346,7 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 		return
 	}
 	if r.Code != 1 {
-		t.Errorf("apply: %s\n%s", r, c.Picture())
+		t.Errorf("apply: %s\n%s", r, c.Dump())
 	}
 	for _, part := range want {
 		if !strings.Contains(said, part) {

@@ -17,7 +17,7 @@ func staysAway(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	for range 25 {
 		if _, err := os.Stat(c.DataDir(node)); !errors.Is(err, os.ErrNotExist) {
-			t.Fatalf("node %s has a data directory that nobody asked for (%v)\n%s", node, err, c.Picture())
+			t.Fatalf("node %s has a data directory that nobody asked for (%v)\n%s", node, err, c.Dump())
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -30,7 +30,7 @@ func moveAway(t *testing.T, c *cluster.Cluster, node string) {
 	}
 }
 
-func TestNothingIsSetUpWhereSomebodysServerWas(t *testing.T) {
+func TestNothingIsInitializedWhereAnExistingServerWas(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes).String())
 	c.Start("a", "b", "c")
@@ -64,11 +64,11 @@ func TestNothingIsSetUpWhereSomebodysServerWas(t *testing.T) {
 	})
 }
 
-func TestStandbyMadeByHandIsUsed(t *testing.T) {
+func TestPreseededStandbyIsUsed(t *testing.T) {
 	t.Parallel()
 	c := applied(t, threeNodes)
 	c.Write()
-	c.CopyByHand("a", "d")
+	c.CloneManually("a", "d")
 	c.Mark("d")
 	c.PgCtl("d", "start", "-w", "-l", filepath.Join(c.DataDir("d"), "byhand.log"), "-o",
 		"-c listen_addresses="+c.Host("d")+" -c unix_socket_directories="+c.DataDir("d"))
@@ -85,7 +85,7 @@ func TestStandbyMadeByHandIsUsed(t *testing.T) {
 		c.Mark("d")
 		c.Start("d")
 		var plan string
-		c.Until("the plan says so", cluster.Patience, func() bool {
+		c.Until("the plan says so", cluster.Timeout, func() bool {
 			plan = c.Ctl("plan", c.SpecFile("d")).Stdout
 			return strings.Contains(plan, "start PostgreSQL on node d with its pre-seeded data directory") && strings.Contains(plan, "ramd first compares its WAL with that of node a")
 		})

@@ -19,7 +19,7 @@ import (
 // newUnpolledCluster returns a cluster whose interval is so long that only requests start a fetch.
 func newUnpolledCluster(b *testing.B, repo *gittest.Repo, source string) *gitCluster {
 	return &gitCluster{
-		Cluster: cluster.New(b, ""), repo: repo, spec: cluster.Spec{Nodes: abc, Swift: true},
+		Cluster: cluster.New(b, ""), repo: repo, spec: cluster.Spec{Nodes: abc, UseDefaults: true},
 		source: source + "branch = \"main\"\ninterval = \"1h\"\n",
 	}
 }
@@ -140,7 +140,7 @@ func reportPolling(b *testing.B, g *gitCluster) {
 	measure := func(fetch bool) time.Duration {
 		before, begun := used(), time.Now()
 		if fetch {
-			if err := g.AskAs(g.Token(), leader, http.MethodPost, "/source/sync", struct{}{}, &struct{}{}); err != nil {
+			if err := g.RequestAs(g.Token(), leader, http.MethodPost, "/source/sync", struct{}{}, &struct{}{}); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -65,7 +65,7 @@ func (g *gitCluster) sync(commit string) {
 
 func (g *gitCluster) wait(commit string) {
 	g.T().Helper()
-	g.CtlOK("wait", "--commit", commit, "--timeout", cluster.Patience.String())
+	g.CtlOK("wait", "--commit", commit, "--timeout", cluster.Timeout.String())
 }
 
 // awaitSource waits until the source has a state whose reason contains a text.
@@ -214,7 +214,7 @@ func (g gitStory) commitWorkMem(value string, args ...string) string {
 
 func (g gitStory) awaitCommitStatus(commit, want string) {
 	g.T().Helper()
-	g.Until("the forge has the status "+want, cluster.Patience, func() bool {
+	g.Until("the forge has the status "+want, cluster.Timeout, func() bool {
 		got, _ := g.forge.statuses.Load(commit)
 		return got == "ram/"+cluster.Name+" "+want
 	})
@@ -273,7 +273,7 @@ func (g gitStory) approval(t *testing.T) {
 	g.syncTo(gitsync.AwaitingApproval, "destroys replication slot cdc")
 	g.awaitCommitStatus(first, "pending")
 	var overview struct{ Source, History string }
-	if err := g.Ask("a", "/overview", &overview); err != nil {
+	if err := g.Get("a", "/overview", &overview); err != nil {
 		t.Fatal(err)
 	}
 	mustContain(t, overview.Source, "awaiting_approval", "slot cdc")
@@ -289,7 +289,7 @@ func (g gitStory) approval(t *testing.T) {
 	}
 	g.CtlOK("source", "approve", second[:7], "--auto-approve")
 	g.wait(second)
-	g.Until("the slot is dropped", cluster.Patience, func() bool { return len(slots()) == 0 })
+	g.Until("the slot is dropped", cluster.Timeout, func() bool { return len(slots()) == 0 })
 	g.awaitCommitStatus(first, "success")
 }
 
@@ -434,10 +434,10 @@ func (g gitStory) signatures(t *testing.T) {
 func (g gitStory) hang() {
 	before := g.forge.hanging.Load()
 	g.forge.hangs.Store(true)
-	if err := g.AskAs(g.Token(), g.Leader(), http.MethodPost, "/source/sync", struct{}{}, &struct{}{}); err != nil {
+	if err := g.RequestAs(g.Token(), g.Leader(), http.MethodPost, "/source/sync", struct{}{}, &struct{}{}); err != nil {
 		g.T().Fatal(err)
 	}
-	g.Until("a fetch hangs", cluster.Patience, func() bool { return g.forge.hanging.Load() > before })
+	g.Until("a fetch hangs", cluster.Timeout, func() bool { return g.forge.hanging.Load() > before })
 }
 
 func (g gitStory) killDuringFetch(t *testing.T) {
@@ -494,7 +494,7 @@ func (g gitStory) suspended(t *testing.T) {
 
 	before := g.AwaitConverged()
 	g.Exec(before.Primary, "ALTER SYSTEM SET work_mem = '99MB'")
-	g.Until("the drift is reverted", cluster.Patience, func() bool {
+	g.Until("the drift is reverted", cluster.Timeout, func() bool {
 		return !strings.Contains(g.ReadData(before.Primary, "postgresql.auto.conf"), "99MB")
 	})
 	g.KillTree(before.Primary)

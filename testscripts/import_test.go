@@ -16,13 +16,13 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	cluster.NeedRoot(t) // so that PostgreSQL has a user of its own
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes).String())
-	c.InitOutside("a")
+	c.InitUnmanaged("a")
 	// The superuser has another name, and postgres only replicates.
-	c.SQLOutside("a", "postgres", "CREATE ROLE helper SUPERUSER LOGIN")
-	c.SQLOutside("a", "helper", "ALTER ROLE postgres RENAME TO admin; CREATE ROLE postgres LOGIN REPLICATION")
-	c.SQLOutside("a", "admin", "DROP ROLE helper")
+	c.SQLUnmanaged("a", "postgres", "CREATE ROLE helper SUPERUSER LOGIN")
+	c.SQLUnmanaged("a", "helper", "ALTER ROLE postgres RENAME TO admin; CREATE ROLE postgres LOGIN REPLICATION")
+	c.SQLUnmanaged("a", "admin", "DROP ROLE helper")
 	for _, name := range []string{"b", "c"} {
-		c.CopyOutside("a", name)
+		c.CloneUnmanaged("a", name)
 	}
 	// As on Debian, only the PostgreSQL system user can log in as superuser without a password.
 	for _, name := range threeNodes.Nodes {
@@ -35,8 +35,8 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
 	plan := c.CtlOK("plan", c.SpecFile("a"))
-	want := []string{"cluster_name", "wal_log_hints"}                       // the other settings keep their imported values
-	if c.SQLOutside("a", "admin", "SHOW password_encryption")[0] == "md5" { // the default of PostgreSQL 13
+	want := []string{"cluster_name", "wal_log_hints"}                         // the other settings keep their imported values
+	if c.SQLUnmanaged("a", "admin", "SHOW password_encryption")[0] == "md5" { // the default of PostgreSQL 13
 		want = slices.Insert(want, 1, "password_encryption")
 	}
 	if changed := changedSettings(plan); !slices.Equal(changed, want) {

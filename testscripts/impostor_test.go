@@ -64,12 +64,12 @@ func (i impostor) run() error {
 	go func() {
 		request, _ := json.Marshal(map[string]string{"cluster": i.Cluster, "node": i.Node, "incarnation": "impostor", "nonce": nonce})
 		for ; ; time.Sleep(200 * time.Millisecond) {
-			answer, err := http.Post("http://"+i.Leader+"/internal/v1/join", "application/json", strings.NewReader(string(request)))
+			response, err := http.Post("http://"+i.Leader+"/internal/v1/join", "application/json", strings.NewReader(string(request)))
 			if err != nil {
 				continue
 			}
-			text, _ := io.ReadAll(answer.Body)
-			answer.Body.Close()
+			text, _ := io.ReadAll(response.Body)
+			response.Body.Close()
 			fmt.Println(joinLine + strings.TrimSpace(string(text)))
 		}
 	}()
@@ -113,14 +113,14 @@ func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	c.Until("the impostor listens", cluster.Patience, func() bool {
+	c.Until("the impostor listens", cluster.Timeout, func() bool {
 		conn, err := net.Dial("tcp", c.Addr(node))
 		if err == nil {
 			conn.Close()
 		}
 		return err == nil
 	})
-	defer time.AfterFunc(cluster.Patience, func() { _ = cmd.Process.Kill() }).Stop()
+	defer time.AfterFunc(cluster.Timeout, func() { _ = cmd.Process.Kill() }).Stop()
 	if r := c.CtlAt([]string{node}, "status"); r.Code == 0 || !strings.Contains(r.Stderr, "could not verify that the server is a ramd of the cluster") {
 		t.Errorf("ramctrl asks the impostor: %s", r)
 	}
@@ -172,7 +172,7 @@ func checkRaftIsEncrypted(t *testing.T, c *cluster.Cluster, node string) {
 	if _, err := io.WriteString(conn, "ram-raft\x01"); err != nil {
 		t.Fatal(err)
 	}
-	if answer, err := io.ReadAll(conn); len(answer) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("it is answered with %q, %v", answer, err)
+	if response, err := io.ReadAll(conn); len(response) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("it is answered with %q, %v", response, err)
 	}
 }

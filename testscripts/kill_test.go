@@ -28,12 +28,12 @@ func seeds() int {
 }
 
 // killFault kills processes after a step has begun on a node, and restarts any ramd that it killed.
-type strike struct {
+type killFault struct {
 	name string
 	kill func(c *cluster.Cluster, node string)
 }
 
-var strikes = []strike{
+var killFaults = []killFault{
 	{"ramd of the node at work", func(c *cluster.Cluster, node string) {
 		c.Kill9(node)
 		c.Start(node)
@@ -89,8 +89,8 @@ var settingUp = []moment{
 	{"sync", ofLeader("sync"), 50 * time.Millisecond},
 }
 
-// struckChange is a spec change whose steps are interrupted by faults.
-type struckChange struct {
+// interruptedChange is a spec change whose steps are interrupted by faults.
+type interruptedChange struct {
 	name    string
 	spec    cluster.Spec
 	flags   []string
@@ -104,7 +104,7 @@ type struckChange struct {
 
 var moreConnections = cluster.Spec{Nodes: threeNodes.Nodes, Parameters: `max_connections = 123`}
 
-var changes = []struckChange{
+var changes = []interruptedChange{
 	{
 		name:    "a setting that reloads",
 		spec:    cluster.Spec{Nodes: threeNodes.Nodes, Parameters: `work_mem = "5MB"`},
@@ -143,7 +143,7 @@ var changes = []struckChange{
 
 func TestKill(t *testing.T) {
 	for seed := range uint64(seeds()) {
-		for i, s := range strikes {
+		for i, s := range killFaults {
 			t.Run(fmt.Sprintf("%s, seed %d", s.name, seed), func(t *testing.T) {
 				t.Parallel()
 				random := rand.New(rand.NewPCG(seed, uint64(i)))
@@ -151,12 +151,12 @@ func TestKill(t *testing.T) {
 				c.Start(threeNodes.Nodes...)
 				c.AwaitFormed()
 				c.Part("while the first data is set up", func(t *testing.T) {
-					struckChange{spec: threeNodes, moments: settingUp}.suffer(t, c, s, random)
+					interruptedChange{spec: threeNodes, moments: settingUp}.runWithFaults(t, c, s, random)
 				})
 				for _, change := range changes {
-					c.Part("during "+change.name, func(t *testing.T) { change.suffer(t, c, s, random) })
+					c.Part("during "+change.name, func(t *testing.T) { change.runWithFaults(t, c, s, random) })
 				}
-				c.Part("while tokens and passwords are replaced", func(t *testing.T) { rotationSuffers(t, c, s, random) })
+				c.Part("while tokens and passwords are replaced", func(t *testing.T) { rotateWithFaults(t, c, s, random) })
 			})
 		}
 	}
@@ -164,7 +164,7 @@ func TestKill(t *testing.T) {
 
 // runWithFaults applies the change, injects the fault at each of its moments, and checks that the change still
 // completes.
-func (ch struckChange) suffer(t *testing.T, c *cluster.Cluster, s strike, random *rand.Rand) {
+func (ch interruptedChange) runWithFaults(t *testing.T, c *cluster.Cluster, s killFault, random *rand.Rand) {
 	mark := c.MarkLogs()
 	if r := c.TryApply(ch.spec.String(), append(ch.flags, "--detach")...); r.Code != 0 {
 		t.Fatalf("apply: %s", r)
@@ -201,7 +201,7 @@ func mustHaveTidied(t *testing.T, c *cluster.Cluster, nodes []string) {
 	t.Helper()
 	for _, name := range nodes {
 		var left []string
-		c.Until("nothing half made is left on "+name, cluster.Patience, func() bool {
+		c.Until("nothing half made is left on "+name, cluster.Timeout, func() bool {
 			left, _ = filepath.Glob(c.DataDir(name) + ".ram-[na]*")
 			return len(left) == 0
 		})
@@ -217,7 +217,7 @@ func TestKillAfterTheLogWasCompacted(t *testing.T) {
 		return found
 	}
 	for _, name := range threeNodes.Nodes {
-		c.Until("node "+name+" has a snapshot", cluster.Patience, func() bool { return len(snapshots(name)) > 0 })
+		c.Until("node "+name+" has a snapshot", cluster.Timeout, func() bool { return len(snapshots(name)) > 0 })
 	}
 	c.Part("the record survives a power cut", func(*testing.T) {
 		c.KillTree(threeNodes.Nodes...)
@@ -248,7 +248,7 @@ func floodLog(t *testing.T, c *cluster.Cluster, n int) {
 		workers.Go(func() {
 			for done := 0; done < n/30; {
 				// The flood may briefly cost the leader its leadership.
-				if err := c.AskAs(token, leader, http.MethodPost, "/resume", struct{}{}, nil); err != nil {
+				if err := c.RequestAs(token, leader, http.MethodPost, "/resume", struct{}{}, nil); err != nil {
 					if failed.Add(1) > int64(n/10) {
 						t.Errorf("resume: %v", err)
 						return

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestLayeringRulesRefuse(t *testing.T) {
+func TestLayeringRulesReject(t *testing.T) {
 	const ram = modulePath + "/"
 	cases := []struct{ rule, from, to, want string }{
 		{"going down is right", "reconcile", ram + "spec", ""},
@@ -55,7 +55,7 @@ func TestLayeringRulesRefuse(t *testing.T) {
 	}
 }
 
-func TestLayeringPurityRefuses(t *testing.T) {
+func TestLayeringPurityRejects(t *testing.T) {
 	const passIn = ": decisions are pure; pass the value in"
 	cases := []struct {
 		rule, source, want string
@@ -88,7 +88,7 @@ func TestLayeringPurityRefuses(t *testing.T) {
 	}
 }
 
-func TestLayeringTopLevelRefusesStrangers(t *testing.T) {
+func TestLayeringTopLevelRejectsUnknownEntries(t *testing.T) {
 	found := topLevelViolations([]string{".ci/run", "Makefile", "cmd/ramd/main.go", "internal/x.go", "docs.md"})
 	want := []string{"internal/x.go", "docs.md"}
 	for i := range found {

@@ -145,7 +145,7 @@ func TestLayeringOnlyRamdAndStorageTestsLinkTheCloudSDKs(t *testing.T) {
 	}
 }
 
-func TestLayeringTopLevelHoldsOnlyTheHouse(t *testing.T) {
+func TestLayeringTopLevelHasOnlyKnownEntries(t *testing.T) {
 	for _, violation := range topLevelViolations(trackedFiles(t)) {
 		t.Error(violation)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-func TestRollingRestartGoesOnWithoutALostHost(t *testing.T) {
+func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
 	t.Parallel()
 	nodes := []string{"a", "b", "c", "d"}
 	s := cluster.Spec{Nodes: nodes}
@@ -37,7 +37,7 @@ func TestRollingRestartGoesOnWithoutALostHost(t *testing.T) {
 	}
 }
 
-func TestEverybodyIsToldThatWritesWait(t *testing.T) {
+func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
 	var told strings.Builder // guarded by mu
@@ -70,11 +70,11 @@ func TestEverybodyIsToldThatWritesWait(t *testing.T) {
 		t.Errorf("the headline of ramctrl status is %q", heading)
 	}
 	c.AwaitEvent(seq, waits)
-	c.Until("a notify block with the default events tells of it", cluster.Patience, isTold(waits))
+	c.Until("a notify block with the default events tells of it", cluster.Timeout, isTold(waits))
 	c.MoveLeader("w")
 	c.Start("b")
 	c.AwaitEvent(seq, "writes no longer wait", "enough standbys are back")
-	c.Until("a notify block with the default events tells of the end", cluster.Patience, isTold("writes no longer wait"))
+	c.Until("a notify block with the default events tells of the end", cluster.Timeout, isTold("writes no longer wait"))
 	c.CheckHealthy()
 	var events int
 	for _, e := range c.Since(seq) {

@@ -54,8 +54,8 @@ func TestAMinorUpgrade(t *testing.T) {
 			t.Errorf("the servers were %s, and are %s", postmasters, now)
 		}
 		waits := fmt.Sprintf("PostgreSQL on a, b, c: %s runs, %s is installed", before, pg.ReleaseOf(installed.Version))
-		says(t, c.CtlOK("status"), "PostgreSQL "+before, waits, status.MinorUpgradeCommand)
-		says(t, c.CtlOK("plan"), waits, "nothing to do")
+		checkContains(t, c.CtlOK("status"), "PostgreSQL "+before, waits, status.MinorUpgradeCommand)
+		checkContains(t, c.CtlOK("plan"), waits, "nothing to do")
 		c.CtlOK("health")
 	})
 	c.Part("clients notice no upgrade", func(t *testing.T) {
@@ -87,16 +87,16 @@ func TestAMinorUpgrade(t *testing.T) {
 		}
 		shop.close(t, c)
 		readers.close(t)
-		says(t, c.CtlOK("upgrade", "--minor", "--auto-approve"), "Nothing to do")
+		checkContains(t, c.CtlOK("upgrade", "--minor", "--auto-approve"), "Nothing to do")
 	})
 	c.Part("it continues without its client", func(t *testing.T) {
 		upgradePackages(t)
 		shop := openShop(t, c, 2, abc...)
 		c.CtlOK("upgrade", "--minor", "--auto-approve", "--detach")
 		c.Await("every server runs the new version", runs(installed.Version))
-		says(t, c.CtlOK("operation", "follow"), "every server runs the installed release")
-		says(t, c.CtlOK("operation", "show"), "minor-upgrade", "restarting the standbys", "upgrading the primary")
-		says(t, c.CtlOK("operation", "list"), "minor-upgrade  done")
+		checkContains(t, c.CtlOK("operation", "follow"), "every server runs the installed release")
+		checkContains(t, c.CtlOK("operation", "show"), "minor-upgrade", "restarting the standbys", "upgrading the primary")
+		checkContains(t, c.CtlOK("operation", "list"), "minor-upgrade  done")
 		shop.close(t, c)
 	})
 	c.Part("it continues under a new leader", func(t *testing.T) {

@@ -16,20 +16,20 @@ import (
 // fetch requests a path from a node's API port without a token, and decodes the JSON response.
 func fetch(t *testing.T, c *cluster.Cluster, node, path string, into any) {
 	t.Helper()
-	answer, err := http.Get("http://" + c.Addr(node) + path)
+	response, err := http.Get("http://" + c.Addr(node) + path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	if err := json.NewDecoder(answer.Body).Decode(into); err != nil || answer.StatusCode != http.StatusOK {
-		t.Fatalf("node %s, %s: %s, %v", node, path, answer.Status, err)
+	defer response.Body.Close()
+	if err := json.NewDecoder(response.Body).Decode(into); err != nil || response.StatusCode != http.StatusOK {
+		t.Fatalf("node %s, %s: %s, %v", node, path, response.Status, err)
 	}
 }
 
 // checkPatroni queries every node as a Patroni client would. Node a is the primary.
 func checkPatroni(t *testing.T, c *cluster.Cluster) {
 	for _, node := range abc {
-		c.Until("node "+node+" lists all members", cluster.Patience, func() bool { // a report can be late
+		c.Until("node "+node+" lists all members", cluster.Timeout, func() bool { // a report can be late
 			var all struct {
 				Members []struct{ Name, Role, State string }
 			}
@@ -73,7 +73,7 @@ func checkHistory(t *testing.T, c *cluster.Cluster) {
 // checkStream checks that every node streams an event as it happens, regardless of the leader, and that the stream can
 // be resumed as a browser does.
 func checkStream(t *testing.T, c *cluster.Cluster) {
-	ctx, cancel := context.WithTimeout(t.Context(), cluster.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), cluster.Timeout)
 	defer cancel()
 	last := fmt.Sprint(c.LastEvent())
 	next := func(node, do string) (id string) {
@@ -83,13 +83,13 @@ func checkStream(t *testing.T, c *cluster.Cluster) {
 			t.Fatal(err)
 		}
 		r.Header = http.Header{"Accept": {"text/event-stream"}, "Authorization": {"Bearer " + c.Token()}, "Last-Event-Id": {last}}
-		answer, err := http.DefaultClient.Do(r)
+		response, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer answer.Body.Close()
+		defer response.Body.Close()
 		c.CtlOK(do)
-		lines := bufio.NewScanner(answer.Body)
+		lines := bufio.NewScanner(response.Body)
 		for lines.Scan() {
 			if number, ok := strings.CutPrefix(lines.Text(), "id: "); ok {
 				id = number
@@ -98,7 +98,7 @@ func checkStream(t *testing.T, c *cluster.Cluster) {
 				return id
 			}
 		}
-		t.Fatalf("node %s streams no event of ramctrl %s: %s, %v", node, do, answer.Status, lines.Err())
+		t.Fatalf("node %s streams no event of ramctrl %s: %s, %v", node, do, response.Status, lines.Err())
 		return ""
 	}
 	for _, node := range abc {
@@ -107,21 +107,21 @@ func checkStream(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// givenNames lists the metrics whose names come from other projects and do not follow Prometheus conventions.
-var givenNames = []string{
+// inheritedNames lists the metrics whose names come from other projects and do not follow Prometheus conventions.
+var inheritedNames = []string{
 	"ramd_cluster_nodes_total", "ramd_cluster_healthy_nodes_total", "ramd_postgresql_connections_total", "pg_stat_activity_count", "pg_locks_count",
 }
 
 // metricsOf returns one value for each metric at an address. The value is 0 only if all of the metric's series are.
 func metricsOf(t *testing.T, address string) map[string]string {
 	t.Helper()
-	answer, err := http.Get("http://" + address + "/metrics")
+	response, err := http.Get("http://" + address + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	found, kind, help := map[string]string{}, "", ""
-	for lines := bufio.NewScanner(answer.Body); lines.Scan(); {
+	for lines := bufio.NewScanner(response.Body); lines.Scan(); {
 		line := lines.Text()
 		name, rest, _ := strings.Cut(line, " ")
 		if name == "#" {
@@ -132,7 +132,7 @@ func metricsOf(t *testing.T, address string) map[string]string {
 				continue
 			}
 			kind = text
-			if isTotal := strings.HasSuffix(name, "_total"); help == "" || isTotal != (kind == "counter") && !slices.Contains(givenNames, name) {
+			if isTotal := strings.HasSuffix(name, "_total"); help == "" || isTotal != (kind == "counter") && !slices.Contains(inheritedNames, name) {
 				t.Errorf("%s is a %s, and its help is %q", name, kind, help)
 			}
 			continue
@@ -155,7 +155,7 @@ func checkMetrics(t *testing.T, c *cluster.Cluster) {
 		for _, address := range []string{c.Host(node) + ":9090", c.Addr(node)} {
 			var found map[string]string
 			// The statistics query has a 500 ms timeout, which a busy machine can exceed.
-			c.Until("node "+node+" has PostgreSQL's statistics", cluster.Patience, func() bool {
+			c.Until("node "+node+" has PostgreSQL's statistics", cluster.Timeout, func() bool {
 				found = metricsOf(t, address)
 				return found["pg_settings_max_connections"] != "" && found["pg_database_size_bytes"] != "" && found["ramd_postgresql_replication_lag_seconds"] != ""
 			})

@@ -37,7 +37,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		t.Helper()
 		now := c.StartedAt(abc...)
 		if diff := cmp.Diff(append([]string{}, restartedToo...), restarted(started, now)); diff != "" {
-			t.Errorf("servers that were started (-want +got):\n%s\n%s", diff, c.Picture())
+			t.Errorf("servers that were started (-want +got):\n%s\n%s", diff, c.Dump())
 		}
 		started = now
 		if s, _ := c.Status(); s.Term != term || s.Primary != "a" {
@@ -63,7 +63,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 
 	c.Part("a plan that lowers wal_level names the logical slots", func(t *testing.T) {
 		c.Exec("a", "SELECT slot_name::text FROM pg_create_logical_replication_slot('warehouse', 'pgoutput')")
-		c.Until("the leader knows the slot", cluster.Patience, func() bool { return c.Plan(with("")).Refused() })
+		c.Until("the leader knows the slot", cluster.Timeout, func() bool { return c.Plan(with("")).Refused() })
 		refused(t, with(""), "wal_level = replica", "pg_drop_replication_slot('warehouse')")
 		c.Exec("a", "SELECT pg_drop_replication_slot('warehouse')::text")
 	})

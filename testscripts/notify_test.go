@@ -20,16 +20,16 @@ import (
 type receiver struct {
 	*httptest.Server
 
-	mu      sync.Mutex // guards the following fields
-	up      bool
-	refused int
-	told    map[uint64]bool  // received events, by sequence number
-	alone   []notify.Message // messages from nodes without a Raft leader
-	leftOut uint64           // earlier events were dropped because there were too many
+	mu       sync.Mutex // guards the following fields
+	up       bool
+	rejected int
+	received map[uint64]bool  // received events, by sequence number
+	alone    []notify.Message // messages from nodes without a Raft leader
+	leftOut  uint64           // earlier events were dropped because there were too many
 }
 
 func newReceiver(t *testing.T) *receiver {
-	r := &receiver{told: map[uint64]bool{}}
+	r := &receiver{received: map[uint64]bool{}}
 	r.Server = httptest.NewServer(r)
 	t.Cleanup(r.Close)
 	return r
@@ -45,7 +45,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	defer r.mu.Unlock()
 	var m notify.Message
 	if err := json.NewDecoder(request.Body).Decode(&m); err != nil || !r.up {
-		r.refused++
+		r.rejected++
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
@@ -56,7 +56,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		r.alone = append(r.alone, m)
 	}
 	for _, e := range m.Events {
-		r.told[e.Seq] = true
+		r.received[e.Seq] = true
 	}
 	fmt.Fprint(w, "thank you")
 }
@@ -85,36 +85,36 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 	r.mu.Lock()
 	r.up = true
 	r.mu.Unlock()
-	says(t, c.CtlOK("notify", "test"), "tester", "yes", "HTTP 200 OK")
+	checkContains(t, c.CtlOK("notify", "test"), "tester", "yes", "HTTP 200 OK")
 	events := c.Since(since)
-	c.Until("the receiver knows all events", cluster.Patience, func() bool {
+	c.Until("the receiver knows all events", cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		for _, e := range events {
-			if !r.told[e.Seq] && e.Seq >= r.leftOut {
+			if !r.received[e.Seq] && e.Seq >= r.leftOut {
 				return false
 			}
 		}
-		return r.refused > 0
+		return r.rejected > 0
 	})
 }
 
-// checkToldWithoutQuorum kills a majority of the ramds. The remaining one must report the loss of quorum, and the next
+// checkNotifiedWithoutQuorum kills a majority of the ramds. The remaining one must report the loss of quorum, and the next
 // leader the recovery.
-func checkToldWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
+func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	seq, left := c.LastEvent(), others(abc, c.Leader())[0]
 	killed := others(abc, left)
 	c.Kill9(killed...)
-	c.Until("node "+left+" says that it knows no Raft leader", cluster.Patience, func() bool {
+	c.Until("node "+left+" says that it knows no Raft leader", cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return len(r.alone) > 0
 	})
 	c.Start(killed...)
-	c.Until("the next leader says that it is over", cluster.Patience, func() bool {
+	c.Until("the next leader says that it is over", cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool { return e.Kind == state.EventLeader && r.told[e.Seq] })
+		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool { return e.Kind == state.EventLeader && r.received[e.Seq] })
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -110,7 +110,7 @@ func TestDeclaredObjects(t *testing.T) {
 		c.AwaitEvent(seq, "reverted a manual change of role.app")
 		shows(t, c.Ctl("drift"), 0, `ALTER ROLE "app" LOGIN`)
 		setPassword(t, "33")
-		c.Until("the changed password file takes effect", cluster.Patience, func() bool { return logsIn("app", "33") })
+		c.Until("the changed password file takes effect", cluster.Timeout, func() bool { return logsIn("app", "33") })
 	})
 	c.Part("only an approved apply drops", func(t *testing.T) {
 		const keep = "extension \"pg_stat_statements\" {}\n"

@@ -10,14 +10,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// nobodyIsToldAPassword runs a fake server that requests passwords on the port of the stopped primary.
-func nobodyIsToldAPassword(c *cluster.Cluster) func(t *testing.T) {
+// passwordIsNotDisclosed runs a fake server that requests passwords on the port of the stopped primary.
+func passwordIsNotDisclosed(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		primary := c.AwaitConverged().Primary
 		c.CtlOK("pause")
 		c.PgCtl(primary, "stop", "-m", "fast")
 		impostor, stop := pgtest.Impersonate(t, net.JoinHostPort(c.Host(primary), "5432"))
-		c.Until("the standbys have connected 20 times", cluster.Patience, func() bool {
+		c.Until("the standbys have connected 20 times", cluster.Timeout, func() bool {
 			connected, _ := impostor.Clients()
 			total := 0
 			for _, n := range connected {

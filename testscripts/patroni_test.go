@@ -46,7 +46,7 @@ func startPatroni(b *testing.B) (pids []int) {
 		b.Log("without Patroni and etcd, which are not installed")
 		return nil
 	}
-	h := newByHand(b)
+	h := newManualServer(b)
 	start := func(name, program string, args ...string) {
 		log, err := os.Create(filepath.Join(h.dir, name+".log"))
 		if err != nil {
@@ -87,7 +87,7 @@ func startPatroni(b *testing.B) (pids []int) {
 		start(name, patroni, file)
 	}
 	for begun := time.Now(); patroniRunning(ports[2]) < 3; time.Sleep(100 * time.Millisecond) {
-		if time.Since(begun) > cluster.Patience {
+		if time.Since(begun) > cluster.Timeout {
 			text, _ := os.ReadFile(filepath.Join(h.dir, "p0.log"))
 			b.Fatalf("Patroni has no cluster of three:\n%s", text)
 		}

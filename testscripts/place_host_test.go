@@ -56,17 +56,17 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 		}
 	})
 
-	const place = "/etc/ram-test/ssh.service.d"
+	const location = "/etc/ram-test/ssh.service.d"
 	notMade := func(t *testing.T) {
 		t.Helper()
-		if _, err := os.Lstat(filepath.Dir(place)); err == nil {
-			os.RemoveAll(filepath.Dir(place))
-			t.Errorf("ramd has made %s", place)
+		if _, err := os.Lstat(filepath.Dir(location)); err == nil {
+			os.RemoveAll(filepath.Dir(location))
+			t.Errorf("ramd has made %s", location)
 		}
 	}
 	s := base.With("b")
 	s.Cluster = "  replication { mode = \"async\" }\n"
-	s.Node = map[string]string{"a": base.Node["a"], "b": fmt.Sprintf("data_dir = %q", place)}
+	s.Node = map[string]string{"a": base.Node["a"], "b": fmt.Sprintf("data_dir = %q", location)}
 	c.Part("directories of root's are not given to PostgreSQL", func(t *testing.T) {
 		c.WriteSpec("b", s.String())
 		if r := c.TryApply(s.String(), "--detach"); r.Code != 0 { // the host of b cannot be queried yet

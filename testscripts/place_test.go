@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-func TestPlanTriesTheSpecOnTheHosts(t *testing.T) {
+func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: []string{"a"}, Cluster: "  replication { sync_standbys = 0 }\n"}
 	c := cluster.New(t, base.String())
@@ -68,7 +68,7 @@ func TestPlanTriesTheSpecOnTheHosts(t *testing.T) {
 		}
 		c.Apply(in(filepath.Join(c.Dir("a"), "second")).String())
 		c.CheckHealthy()
-		c.Until("the first data directory is gone", cluster.Patience, func() bool {
+		c.Until("the first data directory is gone", cluster.Timeout, func() bool {
 			_, err := os.Stat(first)
 			return errors.Is(err, os.ErrNotExist)
 		})
@@ -89,7 +89,7 @@ func TestNodesMove(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(c.Dir("b"), "moved", "PG_VERSION")); err != nil {
 			t.Error(err)
 		}
-		c.Until("its former data directory is gone", cluster.Patience, func() bool {
+		c.Until("its former data directory is gone", cluster.Timeout, func() bool {
 			_, err := os.Stat(c.DataDir("b"))
 			return errors.Is(err, os.ErrNotExist)
 		})
@@ -177,7 +177,7 @@ func TestOneOfTwoVotersMoves(t *testing.T) {
 	})
 	c.Kill9("b")
 	// The request returns when a steps down for lack of followers.
-	if err := c.AskAs(c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": "unconfirmed", "role": "viewer"}, nil); err == nil {
+	if err := c.RequestAs(c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": "unconfirmed", "role": "viewer"}, nil); err == nil {
 		t.Fatal("one of two voters has agreed on something")
 	}
 	c.WriteSpec("b", s.String())

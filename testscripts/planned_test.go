@@ -20,7 +20,7 @@ func planIn(t *testing.T, c *cluster.Cluster, in time.Duration, flags ...string)
 	t.Helper()
 	at := time.Now().Add(in).UTC().Truncate(time.Second)
 	flags = append([]string{"switchover", "--at", at.Format(time.RFC3339), "--auto-approve"}, flags...)
-	says(t, c.CtlOK(flags...), "Scheduled: a switchover", at.Format("2006-01-02 15:04:05"), "ramctrl switchover --cancel")
+	checkContains(t, c.CtlOK(flags...), "Scheduled: a switchover", at.Format("2006-01-02 15:04:05"), "ramctrl switchover --cancel")
 	return at
 }
 
@@ -45,7 +45,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 		if s.Scheduled == nil || s.Scheduled.To != to || !s.Scheduled.At.Equal(at) {
 			t.Errorf("status has planned %+v", s.Scheduled)
 		}
-		says(t, c.CtlOK("status"), "scheduled: a switchover to "+to+" at "+at.Format("2006-01-02 15:04:05"))
+		checkContains(t, c.CtlOK("status"), "scheduled: a switchover to "+to+" at "+at.Format("2006-01-02 15:04:05"))
 		leader := c.Leader()
 		c.Kill9(leader)
 		c.Await("another node leads", func(s status.Status) error {
@@ -92,8 +92,8 @@ func TestASwitchoverAtATime(t *testing.T) {
 		before := c.AwaitConverged()
 		seq := c.LastEvent()
 		planIn(t, c, time.Hour)
-		says(t, c.CtlOK("switchover", "--at", time.Now().Add(2*time.Hour).Format(time.RFC3339), "--auto-approve"), "is replaced")
-		says(t, c.CtlOK("switchover", "--cancel"), "Cancelled: a switchover at ")
+		checkContains(t, c.CtlOK("switchover", "--at", time.Now().Add(2*time.Hour).Format(time.RFC3339), "--auto-approve"), "is replaced")
+		checkContains(t, c.CtlOK("switchover", "--cancel"), "Cancelled: a switchover at ")
 		c.AwaitEvent(seq, "is cancelled")
 		if s := c.AwaitConverged(); s.Scheduled != nil || s.Term != before.Term {
 			t.Errorf("planned %+v, term %d after %d", s.Scheduled, s.Term, before.Term)

@@ -22,7 +22,7 @@ const plannedLease = 6 * time.Second
 // plannedSpec returns a spec with automatic failover. Each number of connections needs a restart of all servers.
 func plannedSpec(nodes []string, connections int, restartTimeout time.Duration) cluster.Spec {
 	s := cluster.Spec{
-		Nodes: nodes, Swift: true, Node: map[string]string{}, Parameters: fmt.Sprintf("max_connections = %d", connections),
+		Nodes: nodes, UseDefaults: true, Node: map[string]string{}, Parameters: fmt.Sprintf("max_connections = %d", connections),
 		Cluster: fmt.Sprintf("failover {\ndetect = \"3s\"\nlease = %q\nrestart_timeout = %q\n}", plannedLease, restartTimeout),
 	}
 	for _, name := range nodes {
@@ -39,7 +39,7 @@ func blockStartup(t *testing.T, c *cluster.Cluster, name string) (release func()
 	if err := errors.Join(os.RemoveAll(path), syscall.Mkfifo(path, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	c.GiveToOwner(name, path)
+	c.ChownToOwner(name, path)
 	return func() {
 		t.Helper()
 		reader, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -167,7 +167,7 @@ func resumesAfterManualPromotion(t *testing.T, c *cluster.Cluster) {
 	c.PgCtl(stale, "stop", "-m", "fast")
 	c.PgCtl(promoted, "promote")
 	c.Exec(promoted, "DO $$ BEGIN SET synchronous_commit = local; CREATE TABLE after_promotion AS SELECT 1 AS n; END $$")
-	err := c.AskAs(c.Token(), stale, http.MethodPost, "/resume", struct{}{}, nil)
+	err := c.RequestAs(c.Token(), stale, http.MethodPost, "/resume", struct{}{}, nil)
 	if err == nil || !strings.Contains(err.Error(), "stays paused") {
 		t.Fatalf("POST /resume: %v", err)
 	}
@@ -202,7 +202,7 @@ func exceedsRestartTimeout(t *testing.T, c *cluster.Cluster) {
 func replacesHealthyNode(t *testing.T, c *cluster.Cluster) {
 	old, seq := others(abc, c.AwaitConverged().Primary)[0], c.LastEvent()
 	c.Apply(plannedSpec(append(others(abc, old), "d"), 40, time.Hour).String(), "--detach", "--allow-destroy")
-	c.Until("commits no longer wait for "+old, cluster.Patience, func() bool {
+	c.Until("commits no longer wait for "+old, cluster.Timeout, func() bool {
 		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool { return e.Kind == state.EventSync })
 	})
 	c.Start("d")

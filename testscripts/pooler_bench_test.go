@@ -15,9 +15,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// handmadePooler is a PgBouncer configuration that follows PgBouncer's manual. Its arguments are the addresses of the
+// manualPooler is a PgBouncer configuration that follows PgBouncer's manual. Its arguments are the addresses of the
 // primary and the pooler, the pooler's port, and the auth file.
-const handmadePooler = `
+const manualPooler = `
 [databases]
 * = host=%[1]s port=5432
 [pgbouncer]
@@ -35,13 +35,13 @@ server_tls_sslmode = prefer
 // same host, in alternating order. Target: at least 0.9 times the throughput.
 func BenchmarkPooledReads(b *testing.B) {
 	const pairs = 10
-	c := cluster.New(b, cluster.Spec{Nodes: abc, Swift: true, Cluster: "  pooler {\n  }\n"}.String())
+	c := cluster.New(b, cluster.Spec{Nodes: abc, UseDefaults: true, Cluster: "  pooler {\n  }\n"}.String())
 	c.Start(abc...)
 	c.Apply("")
 	primary := c.AwaitConverged().Primary
 	c.Exec(primary, "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	c.Exec(primary, "CREATE DATABASE shop OWNER app")
-	h := newByHand(b)
+	h := newManualServer(b)
 	pgbench := func(port int, args ...string) string {
 		cmd := exec.Command(filepath.Join(h.bin, "pgbench"), append(args, "shop")...)
 		cmd.Env = append(os.Environ(), "PGHOST="+c.Host(primary), "PGPORT="+strconv.Itoa(port), "PGUSER=app", "PGPASSWORD=secret", "PGSSLMODE=disable")
@@ -51,7 +51,7 @@ func BenchmarkPooledReads(b *testing.B) {
 		}
 		return string(out)
 	}
-	c.Until("the pooler lets the application in", cluster.Patience, func() bool {
+	c.Until("the pooler lets the application in", cluster.Timeout, func() bool {
 		conn, err := tryPort(b.Context(), c, primary, 6432)
 		if err == nil {
 			err = conn.Close(b.Context())
@@ -60,7 +60,7 @@ func BenchmarkPooledReads(b *testing.B) {
 	})
 	pgbench(6432, "-i", "-q", "-s", "10")
 	const byHandPort = 6500
-	startHandmadePooler(b, h, c.Host(primary), byHandPort)
+	startManualPooler(b, h, c.Host(primary), byHandPort)
 	rate := func(port int) float64 {
 		found := regexp.MustCompile(`tps = ([0-9.]+)`).FindStringSubmatch(pgbench(port, "-S", "-n", "-c", "16", "-j", "2", "-T", "4"))
 		if found == nil {
@@ -91,10 +91,10 @@ func BenchmarkPooledReads(b *testing.B) {
 	}
 }
 
-// startHandmadePooler runs a separate PgBouncer until the benchmark ends.
-func startHandmadePooler(b *testing.B, h byHand, host string, port int) {
+// startManualPooler runs a separate PgBouncer until the benchmark ends.
+func startManualPooler(b *testing.B, h manualServer, host string, port int) {
 	users, config := filepath.Join(h.dir, "users"), filepath.Join(h.dir, "pgbouncer.ini")
-	for path, text := range map[string]string{users: `"app" "secret"`, config: fmt.Sprintf(handmadePooler, host, host, port, users)} {
+	for path, text := range map[string]string{users: `"app" "secret"`, config: fmt.Sprintf(manualPooler, host, host, port, users)} {
 		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 			b.Fatal(err)
 		}

@@ -8,9 +8,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// changesAreGivenUp keeps a transaction open on a pooler, in a cluster whose planned changes must not terminate
+// changesAreAbandoned keeps a transaction open on a pooler, in a cluster whose planned changes must not terminate
 // transactions.
-func changesAreGivenUp(c *cluster.Cluster) func(t *testing.T) {
+func changesAreAbandoned(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		patient := pooled
 		patient.Cluster = "  pooler {\n    hold_timeout        = \"5s\"\n    hold_timeout_action = \"fail\"\n  }\n"
@@ -26,7 +26,7 @@ func changesAreGivenUp(c *cluster.Cluster) func(t *testing.T) {
 			t.Fatal(err)
 		}
 		var r cluster.Result
-		c.Until("a switchover names the transaction", cluster.Patience, func() bool { // the details are missing if the primary responds late
+		c.Until("a switchover names the transaction", cluster.Timeout, func() bool { // the details are missing if the primary responds late
 			r = c.Ctl("switchover", "--auto-approve")
 			return r.Code == 0 || strings.Contains(r.Stdout+r.Stderr, ") since 20")
 		})

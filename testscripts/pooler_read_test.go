@@ -56,7 +56,7 @@ func openReaders(t *testing.T, c *cluster.Cluster, nodes ...string) *readers {
 // read performs one read. It reports whether the server stopped during a query that outlasted the servers' grace
 // period.
 func (r *readers) read(conn *pgx.Conn, node string) (stopped bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), cluster.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
 	defer cancel()
 	began := time.Now()
 	var server string
@@ -65,7 +65,7 @@ func (r *readers) read(conn *pgx.Conn, node string) (stopped bool) {
 	defer r.mu.Unlock()
 	took := time.Since(began)
 	r.longest = max(r.longest, took)
-	if refusal := new(pgconn.PgError); errors.As(err, &refusal) && refusal.Code == "57P01" && took > 250*time.Millisecond {
+	if rejection := new(pgconn.PgError); errors.As(err, &rejection) && rejection.Code == "57P01" && took > 250*time.Millisecond {
 		return true
 	}
 	if err != nil {
@@ -78,7 +78,7 @@ func (r *readers) read(conn *pgx.Conn, node string) (stopped bool) {
 
 // await waits until each node's client reads from one of the wanted servers.
 func (r *readers) await(claim string, want map[string][]string) {
-	r.c.Until(claim, cluster.Patience, func() bool {
+	r.c.Until(claim, cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		for node, servers := range want {
@@ -164,8 +164,8 @@ func readersOfLostStandbys(c *cluster.Cluster) func(t *testing.T) {
 func awaitReadersAt(t *testing.T, c *cluster.Cluster, node, server string) {
 	t.Helper()
 	began, said := time.Now(), ""
-	c.Until("clients of node "+node+" read at "+server, cluster.Patience, func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), cluster.Patience)
+	c.Until("clients of node "+node+" read at "+server, cluster.Timeout, func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), cluster.Timeout)
 		defer cancel()
 		at := ""
 		conn, err := tryPort(ctx, c, node, 6433)

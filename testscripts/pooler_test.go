@@ -68,13 +68,13 @@ func connectPooled(t *testing.T, c *cluster.Cluster, node string) *pgx.Conn {
 func connectToPort(t *testing.T, c *cluster.Cluster, node string, port int) *pgx.Conn {
 	t.Helper()
 	var conn *pgx.Conn
-	refusal := ""
-	c.Until("the pooler of node "+node+" lets the application in", cluster.Patience, func() bool {
+	rejection := ""
+	c.Until("the pooler of node "+node+" lets the application in", cluster.Timeout, func() bool {
 		var err error
 		conn, err = tryPort(t.Context(), c, node, port)
-		if err != nil && err.Error() != refusal { // the role may not have reached the pooler yet
-			refusal = err.Error()
-			t.Log(refusal)
+		if err != nil && err.Error() != rejection { // the role may not have reached the pooler yet
+			rejection = err.Error()
+			t.Log(rejection)
 		}
 		return err == nil
 	})
@@ -92,7 +92,7 @@ func tryPort(ctx context.Context, c *cluster.Cluster, node string, port int) (*p
 
 // buy writes a row in a transaction with two statements.
 func buy(conn *pgx.Conn, row int64) error {
-	ctx, cancel := context.WithTimeout(context.Background(), cluster.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
 	defer cancel()
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, "INSERT INTO sales VALUES ($1)", row); err != nil {
@@ -218,7 +218,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 	})
 	c.Part("a pooler that was killed starts again, and a port that is taken is named", poolerStartsAgain(c))
 	c.Part("poolers listen on a new port when apply ends, or it says why not", applyAwaitsPoolers(c))
-	c.Part("planned changes are given up for transactions if the spec says so", changesAreGivenUp(c))
+	c.Part("planned changes are given up for transactions if the spec says so", changesAreAbandoned(c))
 }
 
 // poolerStartsAgain kills a node's PgBouncer supervisor, and temporarily occupies its port.
@@ -226,7 +226,7 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		const node = "b"
 		var stranger net.Listener
-		c.Until("the port of the pooler is free", cluster.Patience, func() (free bool) {
+		c.Until("the port of the pooler is free", cluster.Timeout, func() (free bool) {
 			if err := syscall.Kill(c.FindProcess(node, "ramd pooler write").PID, syscall.SIGKILL); err != nil {
 				return false
 			}
@@ -296,7 +296,7 @@ func switchOverWithSlowCheckpoint(t *testing.T, c *cluster.Cluster) {
 	defer goOn()
 	ended := make(chan cluster.Result, 1)
 	go func() { ended <- c.Ctl("switchover", "--auto-approve") }()
-	c.Until("the primary does a checkpoint for the switchover", cluster.Patience, func() (runs bool) {
+	c.Until("the primary does a checkpoint for the switchover", cluster.Timeout, func() (runs bool) {
 		err := conn.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND state = 'active' AND query_start > $1)", began).Scan(&runs)
 		if err != nil {
 			t.Fatal(err)
@@ -336,7 +336,7 @@ func whileClientsWait(t *testing.T, c *cluster.Cluster, busy string, strike func
 		defer close(ended)
 		t.Log(c.Ctl("switchover", "--auto-approve"))
 	}()
-	c.Until("clients wait at the pooler of node "+busy, cluster.Patience, func() bool { return holdsIn(c, busy) > before })
+	c.Until("clients wait at the pooler of node "+busy, cluster.Timeout, func() bool { return holdsIn(c, busy) > before })
 	strike()
 	if err := tx.Commit(t.Context()); err != nil {
 		t.Errorf("the transaction for which the switchover had to wait: %v", err)

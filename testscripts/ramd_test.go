@@ -32,7 +32,7 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 	if r := c.Ramd("b", "stop", "--force", "-o", "json"); r.Code != 0 || !strings.Contains(r.Stdout, "PostgreSQL keeps running") {
 		t.Fatalf("%s", r)
 	}
-	c.AwaitEnd("b")
+	c.AwaitExit("b")
 	for _, command := range []string{"status", "health", "info", "stop", "restart"} {
 		if r := c.Ramd("b", command, "-o", "json"); r.Code != 3 || r.Stdout != "" {
 			t.Errorf("ramd %s, while none runs: %s", command, r)
@@ -42,7 +42,7 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("%s", r)
 	}
 	c.StartWith("b", "--foreground", "--node-id", "2", "--log-file", log)
-	c.Until("ramd health ends with 0", cluster.Patience, func() bool { return c.Ramd("b", "health").Code == 0 })
+	c.Until("ramd health ends with 0", cluster.Timeout, func() bool { return c.Ramd("b", "health").Code == 0 })
 
 	info := func(command ...string) (i ramdInfo) {
 		t.Helper()
@@ -59,14 +59,14 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 	if err := syscall.Kill(before.PID, syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	c.Until("the log file is there again", cluster.Patience, func() bool {
+	c.Until("the log file is there again", cluster.Timeout, func() bool {
 		_, err := os.Stat(log)
 		return err == nil
 	})
 	if r := c.Ramd("b", "restart"); r.Code != 0 {
 		t.Fatalf("%s", r)
 	}
-	c.Until("ramd answers after its restart", cluster.Patience, func() bool { return c.Ramd("b", "status").Code == 0 })
+	c.Until("ramd answers after its restart", cluster.Timeout, func() bool { return c.Ramd("b", "status").Code == 0 })
 	if after := info("status"); after.PID != before.PID || !after.Started.After(before.Started) {
 		t.Errorf("process %d of %s became %d of %s", before.PID, before.Started, after.PID, after.Started)
 	}

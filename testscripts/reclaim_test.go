@@ -13,7 +13,7 @@ import (
 
 // The newer of two data directories is lost before the older one, which belonged to the previous primary, has been
 // rewound.
-func TestTheLastCopyIsAFormerPrimary(t *testing.T) {
+func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	spec := backedUp(cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}, repositoryAt(url))

@@ -34,7 +34,7 @@ func others(nodes []string, but ...string) []string {
 }
 
 // recoveryRejected runs "ramd recover" and checks that it changes nothing.
-func refused(t *testing.T, c *cluster.Cluster, node, why string, flags ...string) {
+func recoveryRejected(t *testing.T, c *cluster.Cluster, node, why string, flags ...string) {
 	t.Helper()
 	before := listing(t, c.StateDir(node))
 	r := c.Ramd(node, append([]string{"recover", "--force-new-cluster"}, flags...)...)
@@ -89,7 +89,7 @@ func killedRecovery(t *testing.T, c *cluster.Cluster, node string, flags ...stri
 	_ = cmd.Wait()
 }
 
-func says(t *testing.T, text string, parts ...string) {
+func checkContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
@@ -98,7 +98,7 @@ func says(t *testing.T, text string, parts ...string) {
 	}
 }
 
-func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
+func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 	t.Parallel()
 	c := applied(t, withFailover(threeNodes))
 	s, _ := c.Status()
@@ -107,11 +107,11 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 	before := c.Query(left, "SELECT count(*)::text FROM ledger")
 
 	c.Part("nothing is recovered while ramd runs", func(t *testing.T) {
-		refused(t, c, left, "already runs on "+c.StateDir(left), "--yes")
+		recoveryRejected(t, c, left, "already runs on "+c.StateDir(left), "--yes")
 	})
 	c.Part("nor while another member answers", func(t *testing.T) {
 		c.Stop(left)
-		refused(t, c, left, "is not lost: its ramd responds", "--yes")
+		recoveryRejected(t, c, left, "is not lost: its ramd responds", "--yes")
 	})
 	kept := filepath.Join(c.Dir(lost[0]), "kept")
 	c.Part("nor without the operator's word", func(t *testing.T) {
@@ -120,7 +120,7 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 			t.Fatal(err)
 		}
 		wiped(t, c, lost[1])
-		refused(t, c, left, "nothing was changed: run this on a terminal, or with --yes")
+		recoveryRejected(t, c, left, "nothing was changed: run this on a terminal, or with --yes")
 		if r := c.Ramd(left, "recover", "--yes"); r.Code != 2 {
 			t.Errorf("without --force-new-cluster: %s", r)
 		}
@@ -134,20 +134,20 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 			if err := os.WriteFile(path, []byte(c.Text(text)), 0o644); err != nil {
 				t.Fatal(err)
 			}
-			refused(t, c, left, why, "--yes", "--spec", path)
+			recoveryRejected(t, c, left, why, "--yes", "--spec", path)
 		}
-		refused(t, c, left, "belongs to node "+left, "--yes", "--node", lost[0])
+		recoveryRejected(t, c, left, "belongs to node "+left, "--yes", "--node", lost[0])
 	})
 	c.Part("nor from a directory without state", func(t *testing.T) {
-		refused(t, c, lost[1], "holds no state of a ramd", "--yes")
+		recoveryRejected(t, c, lost[1], "holds no state of a ramd", "--yes")
 	})
 	c.Part("what is known and what may be lost is said", func(t *testing.T) {
-		says(t, recovered(t, c, left),
+		checkContains(t, recovered(t, c, left),
 			"Node "+left+" of cluster test", "revision 1, nodes a, b, c", "this node, of term 1", left+" (this node)",
 			"commits       wait for 1 of "+strings.Join(lost, ", "), "ago", "Acknowledged writes, if the lost nodes promoted another node",
 			strings.Join(lost, " or ")+" started again", "is the only voter of cluster test now", "raft.lost-1", "identity-")
 		again := recovered(t, c, left)
-		says(t, again, "there is nothing to recover")
+		checkContains(t, again, "there is nothing to recover")
 	})
 	c.Part("it goes on as the primary, with its data", func(t *testing.T) {
 		c.Start(left)
@@ -167,7 +167,7 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 		}
 		c.Start(lost[0])
 		c.AwaitLog(lost[0], "ramd starts")
-		c.Until("the new group refuses the old member", cluster.Patience, func() bool {
+		c.Until("the new group refuses the old member", cluster.Timeout, func() bool {
 			return strings.Contains(c.Log(lost[0]), "its certificate does not belong to this cluster")
 		})
 		s, err := c.StatusOf(left)
@@ -205,7 +205,7 @@ func TestPrimaryIsLeftOfAMajorityThatIsLost(t *testing.T) {
 	})
 }
 
-func TestStandbyIsLeftOfAMajorityThatIsLost(t *testing.T) {
+func TestStandbySurvivesLossOfMajority(t *testing.T) {
 	t.Parallel()
 	c := applied(t, withFailover(threeNodes))
 	s, _ := c.Status()
@@ -215,7 +215,7 @@ func TestStandbyIsLeftOfAMajorityThatIsLost(t *testing.T) {
 	wiped(t, c, lost...)
 
 	c.Part("what may be lost is said", func(t *testing.T) {
-		says(t, recovered(t, c, left, "--spec", c.SpecFile(left)), s.Primary+", of term 1",
+		checkContains(t, recovered(t, c, left, "--spec", c.SpecFile(left)), s.Primary+", of term 1",
 			"Acknowledged writes that were on "+s.Primary, "If they never will, run ramctrl failover --accept-data-loss")
 	})
 	c.Part("it does not become the primary by itself, since acknowledged writes may be missing", func(t *testing.T) {
@@ -271,7 +271,7 @@ func checkLossIsAccepted(t *testing.T, c *cluster.Cluster, first string) {
 		killedRecovery(t, c, left, "--accept-data-loss")
 	}
 	if text := recovered(t, c, left, "--accept-data-loss"); !strings.Contains(text, "there is nothing to recover") {
-		says(t, text, "whatever it lacks (--accept-data-loss)")
+		checkContains(t, text, "whatever it lacks (--accept-data-loss)")
 	}
 	if found, err := filepath.Glob(filepath.Join(c.StateDir(left), "raft?*")); err != nil || len(found) != 1 || !strings.HasSuffix(found[0], "/raft.lost-1") {
 		t.Errorf("beside raft there is %v, want the old directory alone (%v)", found, err)

@@ -21,7 +21,7 @@ func TestARecoveryMayTakeLongerThanTheLease(t *testing.T) {
 		t.Fatal(err)
 	}
 	replaying := 0
-	c.Until("the server that was started again replays", cluster.Patience, func() bool {
+	c.Until("the server that was started again replays", cluster.Timeout, func() bool {
 		for _, p := range c.Processes("a") {
 			if strings.Contains(p.Command, "startup") {
 				replaying = p.PID

@@ -41,7 +41,7 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 				t.Errorf("%s of node %s has something of ram:\n%s", entry.Name(), name, c.ReadData(name, entry.Name()))
 			}
 		}
-		left := c.SQLOutside(name, "postgres", "SELECT rolname::text FROM pg_roles WHERE rolname LIKE 'ram%' UNION ALL SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'ram%' "+
+		left := c.SQLUnmanaged(name, "postgres", "SELECT rolname::text FROM pg_roles WHERE rolname LIKE 'ram%' UNION ALL SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'ram%' "+
 			"UNION ALL SELECT name FROM pg_settings WHERE name LIKE 'ram.%' OR setting LIKE '%ramd%' OR setting LIKE '%ram_%ram_%'")
 		if len(left) > 0 {
 			t.Errorf("%q are left in the server of node %s", left, name)
@@ -53,18 +53,18 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 func (w *client) checkReleasedLedger(t *testing.T, c *cluster.Cluster, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		c.Until("node "+name+" has every row", cluster.Patience, func() bool {
-			got := c.SQLOutside(name, "postgres", fmt.Sprintf("SELECT count(*) FROM acknowledged WHERE id <= %d", w.acknowledged))
+		c.Until("node "+name+" has every row", cluster.Timeout, func() bool {
+			got := c.SQLUnmanaged(name, "postgres", fmt.Sprintf("SELECT count(*) FROM acknowledged WHERE id <= %d", w.acknowledged))
 			return slices.Equal(got, []string{fmt.Sprint(w.acknowledged)})
 		})
 	}
 }
 
-func TestServerThatWasTakenOverIsReleased(t *testing.T) {
+func TestAdoptedServerIsReleased(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, withDefaults(one).String())
-	c.InitOutside("a")
+	c.InitUnmanaged("a")
 	spec := existing(c, withSockets(c, one), "a")
 	c.SetSpec(spec)
 	c.Start("a")
@@ -88,18 +88,18 @@ func TestServerThatWasTakenOverIsReleased(t *testing.T) {
 	if out := c.CtlOK("release", "--auto-approve", "--detach"); !strings.Contains(out, "disable --now ramd@") {
 		t.Errorf("release --detach does not say what is left to do:\n%s", out)
 	}
-	c.Until("ramctrl status says why the server is still ram's", cluster.Patience, func() bool {
+	c.Until("ramctrl status says why the server is still ram's", cluster.Timeout, func() bool {
 		return strings.Contains(c.Ctl("status").Stdout, "PostgreSQL was not stopped")
 	})
 	before := c.Postmaster("a")
 	if err := syscall.Kill(before, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	c.Until("a server that ends before its release runs again", cluster.Patience, func() bool {
+	c.Until("a server that ends before its release runs again", cluster.Timeout, func() bool {
 		now := c.Postmaster("a")
 		return now != 0 && now != before
 	})
-	c.Until("it lets people in", cluster.Patience, func() bool { return asHelper("ALTER ROLE postgres LOGIN") == nil })
+	c.Until("it lets people in", cluster.Timeout, func() bool { return asHelper("ALTER ROLE postgres LOGIN") == nil })
 	for pause := range 8 { // the release completes although ramd is killed repeatedly
 		time.Sleep(time.Duration(pause) * 40 * time.Millisecond)
 		c.Kill9("a")
@@ -110,7 +110,7 @@ func TestServerThatWasTakenOverIsReleased(t *testing.T) {
 	writer.end()
 	writer.checkReleasedLedger(t, c, "a")
 	checkNothingLeft(t, c, "a")
-	if got := c.SQLOutside("a", "postgres", "SHOW work_mem"); !slices.Equal(got, []string{"4MB"}) {
+	if got := c.SQLUnmanaged("a", "postgres", "SHOW work_mem"); !slices.Equal(got, []string{"4MB"}) {
 		t.Errorf("work_mem is %s, and was 4MB at last", got)
 	}
 	if had := c.ReadData("a", "pg_hba.conf.before-ram"); !strings.Contains(had, "# PostgreSQL Client Authentication") {
@@ -121,7 +121,7 @@ func TestServerThatWasTakenOverIsReleased(t *testing.T) {
 		c.Stop("a")
 		c.Start("a")
 		c.AwaitFormed() // ramd stop cannot find a ramd that is still starting
-		c.StartOutside("a")
+		c.StartUnmanaged("a")
 		before := c.Postmaster("a")
 		if r := c.StopPostgres("a"); r.Code != 0 || c.Postmaster("a") != before {
 			t.Errorf("ramd has stopped the server, which is not its own: %s", r.Stderr)
@@ -159,11 +159,11 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 		chmod(0o555)
 		defer chmod(0o777)
 		c.CtlOK("release", "--auto-approve", "--detach")
-		c.Until("ramctrl status has PostgreSQL's reason", cluster.Patience, func() bool {
+		c.Until("ramctrl status has PostgreSQL's reason", cluster.Timeout, func() bool {
 			status := c.Ctl("status").Stdout
 			return strings.Contains(status, "failed to start on its own") && strings.Contains(status, "Permission denied")
 		})
-		c.Until("each slot that keeps WAL is in use", cluster.Patience, func() bool {
+		c.Until("each slot that keeps WAL is in use", cluster.Timeout, func() bool {
 			return len(c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE restart_lsn IS NOT NULL AND NOT active")) == 0
 		})
 	})
@@ -172,16 +172,16 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 	writer.end()
 	writer.checkPause(t)
 	for _, name := range []string{"b", "c"} { // with the default, commits would wait for 5 s after the restart of the primary
-		if got := c.SQLOutside(name, "postgres", "SHOW wal_retrieve_retry_interval"); !slices.Equal(got, []string{"100ms"}) {
+		if got := c.SQLUnmanaged(name, "postgres", "SHOW wal_retrieve_retry_interval"); !slices.Equal(got, []string{"100ms"}) {
 			t.Errorf("node %s has wal_retrieve_retry_interval = %s", name, got)
 		}
 	}
 	writer.checkReleasedLedger(t, c, "a", "b", "c")
 	checkNothingLeft(t, c, "a", "b", "c")
-	if got := c.SQLOutside("a", "postgres", "SELECT application_name || '-' || state || '-' || sync_state FROM pg_stat_replication ORDER BY 1"); !slices.Equal(got, []string{"standby_b-streaming-quorum", "standby_c-streaming-quorum"}) {
+	if got := c.SQLUnmanaged("a", "postgres", "SELECT application_name || '-' || state || '-' || sync_state FROM pg_stat_replication ORDER BY 1"); !slices.Equal(got, []string{"standby_b-streaming-quorum", "standby_c-streaming-quorum"}) {
 		t.Errorf("the standbys are %q", got)
 	}
-	if got := c.SQLOutside("a", "postgres", "SELECT count(*) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE ssl"); !slices.Equal(got, []string{"2"}) {
+	if got := c.SQLUnmanaged("a", "postgres", "SELECT count(*) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE ssl"); !slices.Equal(got, []string{"2"}) {
 		t.Errorf("%s standbys of 2 replicate with TLS", got)
 	}
 	c.Stop("a", "b", "c")

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-func TestARemovedNodeSaysWhatItHasLeft(t *testing.T) {
+func TestARemovedNodeReportsRetainedFiles(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := applied(t, one.With("b"))
@@ -21,10 +21,10 @@ func TestARemovedNodeSaysWhatItHasLeft(t *testing.T) {
 	if !says(applied.Stdout) {
 		t.Errorf("apply does not say where the data is, and %q:\n%s", remove, applied)
 	}
-	c.Until("ramd status on b says it too", cluster.Patience, func() bool { return says(c.Ramd("b", "status").Stderr) })
+	c.Until("ramd status on b says it too", cluster.Timeout, func() bool { return says(c.Ramd("b", "status").Stderr) })
 	if r := c.Ramd("b", "stop"); r.Code != 0 {
 		t.Errorf("stop: %s", r)
 	}
-	c.AwaitEnd("b")
+	c.AwaitExit("b")
 	c.CheckHealthy()
 }

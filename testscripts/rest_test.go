@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/testscripts/openapi"
 )
 
-// answersAsDescribed sends every read request in the OpenAPI document to each node, and validates the responses.
-func answersAsDescribed(t *testing.T, c *cluster.Cluster) {
+// responsesMatchOpenAPI sends every read request in the OpenAPI document to each node, and validates the responses.
+func responsesMatchOpenAPI(t *testing.T, c *cluster.Cluster) {
 	get := func(node, path string) (int, http.Header, []byte) {
 		t.Helper()
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.Addr(node)+path, nil)
@@ -25,16 +25,16 @@ func answersAsDescribed(t *testing.T, c *cluster.Cluster) {
 			t.Fatal(err)
 		}
 		r.Header.Set("Authorization", "Bearer "+c.Token())
-		answer, err := http.DefaultClient.Do(r)
+		response, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer answer.Body.Close()
-		text, err := io.ReadAll(answer.Body)
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return answer.StatusCode, answer.Header, text
+		return response.StatusCode, response.Header, text
 	}
 	for _, node := range c.Running() {
 		_, _, document := get(node, "/api/v1/openapi.json")
@@ -63,8 +63,8 @@ func answersAsDescribed(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// saysHowItIs waits until every node correctly reports a healthy cluster with primary a.
-func saysHowItIs(t *testing.T, c *cluster.Cluster) {
+// reportsHealth waits until every node correctly reports a healthy cluster with primary a.
+func reportsHealth(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	c.Await("every node says how the cluster is", func(status.Status) error {
 		for id, node := range abc {
@@ -81,13 +81,13 @@ func saysHowItIs(t *testing.T, c *cluster.Cluster) {
 // isHealthy queries a node's health endpoints, two of them without a token.
 func isHealthy(c *cluster.Cluster, node string) error {
 	var ramd, own, whole verdict
-	if err := c.AskAs("", node, http.MethodGet, "/health", nil, &ramd); err != nil || !ramd.Healthy || !slices.Contains(abc, ramd.Leader) {
+	if err := c.RequestAs("", node, http.MethodGet, "/health", nil, &ramd); err != nil || !ramd.Healthy || !slices.Contains(abc, ramd.Leader) {
 		return fmt.Errorf("its ramd is not healthy: %+v, %v", ramd, err)
 	}
-	if err := c.AskAs("", node, http.MethodGet, "/node/health", nil, &own); err != nil || !own.Healthy || own.Node != node {
+	if err := c.RequestAs("", node, http.MethodGet, "/node/health", nil, &own); err != nil || !own.Healthy || own.Node != node {
 		return fmt.Errorf("its PostgreSQL is not healthy: %+v, %v", own, err)
 	}
-	if err := c.Ask(node, "/cluster/health", &whole); err != nil || !whole.Healthy || len(whole.Reasons) > 0 {
+	if err := c.Get(node, "/cluster/health", &whole); err != nil || !whole.Healthy || len(whole.Reasons) > 0 {
 		return fmt.Errorf("the cluster is not healthy: %+v, %v", whole, err)
 	}
 	return nil
@@ -105,7 +105,7 @@ func isDescribed(c *cluster.Cluster, node string) error {
 		}
 	}
 	role := map[bool]state.Role{true: state.RolePrimary, false: state.RoleStandby}[node == "a"]
-	err := c.Ask(node, "/node/info", &info)
+	err := c.Get(node, "/node/info", &info)
 	if h := info.Host; err != nil || info.Node != node || info.Role != role || info.Uptime <= 0 || h.CPUs == 0 || h.Memory == 0 || len(h.Disks) == 0 {
 		return fmt.Errorf("what it says of itself: %+v, %v", info, err)
 	}
@@ -114,7 +114,7 @@ func isDescribed(c *cluster.Cluster, node string) error {
 
 func replicatesFromA(c *cluster.Cluster, node string) error {
 	var replication status.Replication
-	err := c.Ask(node, "/replication/status", &replication)
+	err := c.Get(node, "/replication/status", &replication)
 	streaming := 0
 	for _, s := range replication.Standbys {
 		if s.Receiver == "streaming" && s.Upstream == "a" && s.LagBytes >= 0 && s.LagSeconds >= 0 && s.ID > 1 {
@@ -145,7 +145,7 @@ type nodesChanged struct {
 func changesNodesOverREST(t *testing.T, c *cluster.Cluster) {
 	send := func(method, path string, in any) (nodesChanged, error) {
 		var done nodesChanged
-		err := c.AskAs(c.Token(), "b", method, "/cluster/"+path, in, &done)
+		err := c.RequestAs(c.Token(), "b", method, "/cluster/"+path, in, &done)
 		return done, err
 	}
 	before := c.AwaitConverged().Revision
@@ -182,11 +182,11 @@ func changesNodesOverREST(t *testing.T, c *cluster.Cluster) {
 func backUpOverREST(t *testing.T, c *cluster.Cluster, name, from string) {
 	t.Helper()
 	var begun, now struct{ Job state.Job }
-	if err := c.AskAs(c.Token(), c.Leader(), http.MethodPost, "/backup/create", map[string]any{"backup_name": name, "node_id": from}, &begun); err != nil {
+	if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/create", map[string]any{"backup_name": name, "node_id": from}, &begun); err != nil {
 		t.Fatal(err)
 	}
-	c.Until("the backup is done", cluster.Patience, func() bool {
-		return c.Ask(c.Leader(), fmt.Sprintf("/jobs/%d", begun.Job.ID), &now) == nil && now.Job.State != state.JobRunning
+	c.Until("the backup is done", cluster.Timeout, func() bool {
+		return c.Get(c.Leader(), fmt.Sprintf("/jobs/%d", begun.Job.ID), &now) == nil && now.Job.State != state.JobRunning
 	})
 	if now.Job.State != state.JobDone || now.Job.Node != from || !strings.HasSuffix(now.Job.Result.Backup, "-"+name) {
 		t.Fatalf("the backup: %+v", now.Job)
@@ -198,7 +198,7 @@ func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 	t.Helper()
 	before := c.AwaitConverged()
 	for refused, want := range map[string]any{"404 Not Found: there is no node 9": map[string]any{"backup_name": name, "target_node": 9}, `there is no backup "other"`: map[string]any{"backup_name": "other"}} {
-		if err := c.AskAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", want, nil); err == nil || !strings.Contains(err.Error(), refused) {
+		if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", want, nil); err == nil || !strings.Contains(err.Error(), refused) {
 			t.Errorf("a restore of %v: %v, want %s", want, err, refused)
 		}
 	}
@@ -206,7 +206,7 @@ func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 		Node   string
 		Backup state.CatalogBackup
 	}
-	if err := c.AskAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", map[string]any{"backup_name": name, "target_node": node}, &begun); err != nil {
+	if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", map[string]any{"backup_name": name, "target_node": node}, &begun); err != nil {
 		t.Fatal(err)
 	}
 	if begun.Node != threeNodes.Nodes[node-1] || begun.Backup.Name != name {
@@ -223,7 +223,7 @@ func (w *watched) followREST(t *testing.T) {
 	change := func(method, path string, in any) {
 		s, _ := w.Status() // it has not converged while the new node has no ramd
 		revision, file := s.Revision, w.SpecFile("a")
-		if err := w.AskAs(w.Token(), "a", method, "/cluster/"+path, in, nil); err != nil {
+		if err := w.RequestAs(w.Token(), "a", method, "/cluster/"+path, in, nil); err != nil {
 			t.Fatal(err)
 		}
 		w.awaitWatch("node a", "stale copy", "ramctrl spec pull")
@@ -257,11 +257,11 @@ func (w *watched) followREST(t *testing.T) {
 // stopsReplication stops replication to c, including across a restart of its host, while a writes and b receives.
 func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	set := func(what, node string) error {
-		return c.AskAs(c.Token(), "b", http.MethodPost, "/replication/"+what, map[string]any{"node_id": node}, nil)
+		return c.RequestAs(c.Token(), "b", http.MethodPost, "/replication/"+what, map[string]any{"node_id": node}, nil)
 	}
 	receiver := func(node string) string {
 		var r status.Replication
-		if err := c.Ask(c.Leader(), "/replication/status", &r); err != nil {
+		if err := c.Get(c.Leader(), "/replication/status", &r); err != nil {
 			return err.Error()
 		}
 		for _, s := range r.Standbys {
@@ -280,8 +280,8 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	if r := c.Ctl("secrets", "rotate", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "replication to node c, which an operator has stopped") {
 		t.Errorf("secrets rotate, which c would not notice: %s", r)
 	}
-	c.Until("c has no WAL receiver", cluster.Patience, func() bool { return receiver("c") == "stopped true" })
-	c.Until("commits do not wait for c", cluster.Patience, func() bool {
+	c.Until("c has no WAL receiver", cluster.Timeout, func() bool { return receiver("c") == "stopped true" })
+	c.Until("commits do not wait for c", cluster.Timeout, func() bool {
 		return !strings.Contains(c.Query("a", "SHOW synchronous_standby_names")[0], "c")
 	})
 	if err := set("stop", "b"); err == nil || !strings.Contains(err.Error(), "409 Conflict: commits would wait forever") {
@@ -290,7 +290,7 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	if r := c.Ctl("replication", "stop", "b"); r.Code != 1 || !strings.Contains(r.Stderr, "commits would wait forever") {
 		t.Errorf("ramctrl stops the replication to the last standby: %s", r)
 	}
-	c.Until("ramctrl replication status says so", cluster.Patience, func() bool {
+	c.Until("ramctrl replication status says so", cluster.Timeout, func() bool {
 		shown := c.CtlOK("replication", "status")
 		return strings.Contains(shown, "commits wait for 1 of b.") && strings.Contains(shown, "stopped by an operator")
 	})
@@ -312,7 +312,7 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	if got := c.CtlOK("replication", "stop", "b", "-o", "json"); !strings.Contains(got, `"stopped": true`) {
 		t.Errorf("ramctrl replication stop b: %s", got)
 	}
-	c.Until("b has no WAL receiver", cluster.Patience, func() bool { return receiver("b") == "stopped true" })
+	c.Until("b has no WAL receiver", cluster.Timeout, func() bool { return receiver("b") == "stopped true" })
 	c.CtlOK("replication", "start", "b")
 	c.CheckHealthy()
 	c.Exec("a", "DROP TABLE while_c_waits")

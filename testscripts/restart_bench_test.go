@@ -24,12 +24,12 @@ import (
 func BenchmarkRestartPrimary(b *testing.B) {
 	const turns = 9
 	for b.Loop() {
-		c := cluster.New(b, cluster.Spec{Nodes: abc, Swift: true}.String())
+		c := cluster.New(b, cluster.Spec{Nodes: abc, UseDefaults: true}.String())
 		c.Start(abc...)
 		c.Apply("")
 		primary := c.AwaitConverged().Primary
 		managed := c.Connect(primary).Config()
-		h, plain := synchronousByHand(b)
+		h, plain := synchronousManual(b)
 		var ram, pgCtl []time.Duration
 		for range turns {
 			ram = append(ram, commitGap(b, managed, func() { c.CtlOK("restart", primary, "--auto-approve") }))
@@ -48,9 +48,9 @@ func BenchmarkRestartPrimary(b *testing.B) {
 	}
 }
 
-// synchronousByHand starts a primary "a" with two synchronous standbys, and returns how to connect to it.
-func synchronousByHand(b *testing.B) (byHand, *pgx.ConnConfig) {
-	h, ports := newByHand(b), freePorts(b, len(abc))
+// synchronousManual starts a primary "a" with two synchronous standbys, and returns how to connect to it.
+func synchronousManual(b *testing.B) (manualServer, *pgx.ConnConfig) {
+	h, ports := newManualServer(b), freePorts(b, len(abc))
 	conninfo := fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres", ports[0])
 	h.run("initdb", "-D", filepath.Join(h.dir, "a"), "--data-checksums", "-A", "trust", "-U", "postgres")
 	h.configure("a", "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nshared_buffers = '16MB'\n"+
@@ -74,7 +74,7 @@ func synchronousByHand(b *testing.B) (byHand, *pgx.ConnConfig) {
 // commitGap returns the longest time between two commits of a client that writes every 5 ms while restart runs.
 func commitGap(b *testing.B, config *pgx.ConnConfig, restart func()) (longest time.Duration) {
 	const pause, warmUp = 5 * time.Millisecond, 20
-	ctx, stop := context.WithTimeout(b.Context(), cluster.Patience)
+	ctx, stop := context.WithTimeout(b.Context(), cluster.Timeout)
 	var commits atomic.Int64
 	done := make(chan struct{})
 	go func() {

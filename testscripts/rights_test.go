@@ -115,7 +115,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 		c.CheckHealthy()
 		// Wait for leadership to leave the primary's node, because an operator's command could fail during the
 		// transfer.
-		c.Until("ramd of b leads again", cluster.Patience, func() bool { return c.Leader() == "b" })
+		c.Until("ramd of b leads again", cluster.Timeout, func() bool { return c.Leader() == "b" })
 	}
 }
 

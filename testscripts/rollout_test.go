@@ -41,7 +41,7 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 			}
 		}
 		patch := c.CtlOK("drift", "--patch", "--since", "0")
-		says(t, patch, line, "log_min_duration_statement = 5000")
+		checkContains(t, patch, line, "log_min_duration_statement = 5000")
 		t.Logf("%s\n%s\n%s", r.Stdout, patch, c.CtlOK("status"))
 	})
 
@@ -49,7 +49,7 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		started := c.StartedAt("a", "b")
 		s.Parameters = "max_connections = 120\neffective_cache_size = \"1GB\""
 		r := c.Apply(s.String())
-		says(t, r.Stdout, "waits for maintenance window far", "ramctrl apply --now")
+		checkContains(t, r.Stdout, "waits for maintenance window far", "ramctrl apply --now")
 		for _, node := range s.Nodes {
 			shown(node, "effective_cache_size", "1GB")(t, c)
 			shown(node, "max_connections", "100")(t, c)
@@ -57,7 +57,7 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		if now := c.StartedAt("a", "b"); !maps.EqualFunc(started, now, time.Time.Equal) {
 			t.Errorf("a server was restarted: %v, then %v", started, now)
 		}
-		c.Until("the waiting cluster is healthy", cluster.Patience, func() bool { return c.Ctl("health").Code == 0 })
+		c.Until("the waiting cluster is healthy", cluster.Timeout, func() bool { return c.Ctl("health").Code == 0 })
 		t.Logf("%s\n%s", r.Stdout, c.CtlOK("status"))
 	})
 
@@ -76,16 +76,16 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		shown("a", "max_connections", "120")(t, c)
 		shown("a", "work_mem", "9MB")(t, c)
 		shown("a", "log_min_duration_statement", "5s")(t, c)
-		says(t, c.ReadData("b", "pg_hba.conf"), line)
+		checkContains(t, c.ReadData("b", "pg_hba.conf"), line)
 	})
 
 	c.Part("kept drift that prevents a start is discarded", func(t *testing.T) {
 		c.Edit("b", "postgresql.conf", "log_timezone = 'Nowhere/Town'\n")
-		c.Until("the change is kept", cluster.Patience, func() bool {
+		c.Until("the change is kept", cluster.Timeout, func() bool {
 			return lineWith(c.CtlOK("drift"), []string{"reported", "log_timezone"})
 		})
 		c.PgCtl("b", "stop", "-m", "fast")
-		c.Until("the change is discarded", cluster.Patience, func() bool {
+		c.Until("the change is discarded", cluster.Timeout, func() bool {
 			return !strings.Contains(c.ReadData("b", "postgresql.conf"), "Nowhere")
 		})
 		c.CheckHealthy()

@@ -34,7 +34,7 @@ func secretsOf(t *testing.T, c *cluster.Cluster) secrets {
 		err = json.Unmarshal(text, &identity)
 	}
 	if err == nil {
-		err = c.Ask("a", "/credentials", &superuser)
+		err = c.Get("a", "/credentials", &superuser)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -55,12 +55,12 @@ func (s secrets) opens(t *testing.T, c *cluster.Cluster) (valid []string) {
 		t.Fatal(err)
 	}
 	r.Header.Set("Authorization", "Bearer "+s.admin)
-	answer, err := http.DefaultClient.Do(r)
+	response, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer.Body.Close()
-	if answer.StatusCode != http.StatusUnauthorized {
+	response.Body.Close()
+	if response.StatusCode != http.StatusUnauthorized {
 		valid = append(valid, "admin token")
 	}
 	// A peer token is never sent. Members accept certificates from the CAs derived from the tokens in this file.
@@ -121,7 +121,7 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 		nodes := slices.Collect(maps.Keys(postmasters))
 		rejected := rejectedStandbys(c, nodes...)
 		ended := c.Query(primary, "SELECT array(SELECT pid FROM ("+disconnect+") ended)::text")[0]
-		c.Until("all standbys stream", cluster.Patience, func() bool {
+		c.Until("all standbys stream", cluster.Timeout, func() bool {
 			const query = "SELECT pid::text FROM pg_stat_replication WHERE state = 'streaming' AND pid <> ALL($1::text::int[])"
 			return len(c.Query(primary, query, ended)) == len(nodes)-1
 		})
@@ -190,8 +190,8 @@ func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 	c.CheckHealthy()
 }
 
-// rotationSuffers injects a fault after each change of the secrets, and checks that the rotation still completes.
-func rotationSuffers(t *testing.T, c *cluster.Cluster, s strike, random *rand.Rand) {
+// rotateWithFaults injects a fault after each change of the secrets, and checks that the rotation still completes.
+func rotateWithFaults(t *testing.T, c *cluster.Cluster, s killFault, random *rand.Rand) {
 	t.Helper()
 	old, mark := secretsOf(t, c), c.MarkLogs()
 	c.CtlOK("secrets", "rotate", "--auto-approve", "--detach")

@@ -50,16 +50,16 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 		return r.Stdout
 	}
 	awaitValue := func(want string) {
-		c.Until("PostgreSQL has the value", cluster.Patience, func() bool {
+		c.Until("PostgreSQL has the value", cluster.Timeout, func() bool {
 			return c.Query("a", "SELECT coalesce(current_setting('myext.key', true), '')")[0] == want
 		})
 	}
 
 	c.Part("a saved plan delivers values that it does not contain", func(t *testing.T) {
-		says(t, ctl(t, "plan", specFile, first, "--out", planFile), "myext.key", "(sensitive)")
+		checkContains(t, ctl(t, "plan", specFile, first, "--out", planFile), "myext.key", "(sensitive)")
 		ctl(t, "apply", planFile, "--auto-approve")
 		awaitValue(plantedMarker + "1")
-		says(t, c.ReadData("a", "pg_hba.conf"), plantedMarker+"1")
+		checkContains(t, c.ReadData("a", "pg_hba.conf"), plantedMarker+"1")
 	})
 	c.Part("a new value is a change, and a rollback restores the old one", func(t *testing.T) {
 		ctl(t, "apply", specFile, second, "--auto-approve")
@@ -68,8 +68,8 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 		awaitValue(plantedMarker + "1")
 		c.AwaitConverged()
 		ctl(t, "plan", specFile, first, "--detailed-exitcode", "--save-observed", observedFile)
-		says(t, ctl(t, "plan", specFile, first, "--detailed-exitcode", "--observed", observedFile), "were not compared")
-		says(t, ctl(t, "spec", "pull", specFile, first), "already matches the current revision")
+		checkContains(t, ctl(t, "plan", specFile, first, "--detailed-exitcode", "--observed", observedFile), "were not compared")
+		checkContains(t, ctl(t, "spec", "pull", specFile, first), "already matches the current revision")
 	})
 	c.Part("errors of PostgreSQL are redacted", func(t *testing.T) {
 		broken := planted
@@ -83,7 +83,7 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 	c.Part("drift is redacted", func(t *testing.T) {
 		c.CtlOK("pause")
 		c.Edit("a", "postgresql.auto.conf", "myext.key = '"+plantedMarker+"-by-hand'\n")
-		c.Until("the plan shows the drift", cluster.Patience, func() bool {
+		c.Until("the plan shows the drift", cluster.Timeout, func() bool {
 			return strings.Contains(ctl(t, "plan"), "myext.key (ALTER SYSTEM)")
 		})
 		searchRoutes(t, c, c.Token(), http.MethodGet)
@@ -127,7 +127,7 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 			t.Errorf("PostgreSQL was restarted, or reads 0/0 as %q", rule)
 		}
 		var backups []any
-		if err := c.Ask("a", "/backup/list", &backups); err != nil || backups == nil {
+		if err := c.Get("a", "/backup/list", &backups); err != nil || backups == nil {
 			t.Errorf("backups without a repository: %v, %v", backups, err)
 		}
 	})

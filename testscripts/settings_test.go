@@ -71,7 +71,7 @@ func change(t *testing.T, c *cluster.Cluster, spec string, wantRestarts ...strin
 	}
 	c.Apply(spec)
 	if diff := cmp.Diff(append([]string{}, wantRestarts...), restarted(before, c.StartedAt(abc...))); diff != "" {
-		t.Errorf("servers that restarted, in order (-want +got):\n%s\n%s", diff, c.Picture())
+		t.Errorf("servers that restarted, in order (-want +got):\n%s\n%s", diff, c.Dump())
 	}
 	c.CheckHealthy()
 }
@@ -240,7 +240,7 @@ func checkPorts(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 					continue
 				}
 				var r cluster.Result // psql times out after 3 s, which may be too short on a busy machine
-				c.Until("psql reaches node "+n.Name, cluster.Patience, func() bool {
+				c.Until("psql reaches node "+n.Name, cluster.Timeout, func() bool {
 					r = c.Ctl("psql", "--node", n.Name, "--", "-Atc", "SHOW port")
 					return r.Code == 0
 				})
@@ -275,7 +275,7 @@ func TestSynchronousCommit(t *testing.T) {
 	hang := func(t *testing.T, row int) <-chan error {
 		t.Helper()
 		ended := c.Begin("a", fmt.Sprintf("INSERT INTO ledger VALUES (-%d)", row))
-		c.Until("a commit waits for a standby", cluster.Patience, func() bool {
+		c.Until("a commit waits for a standby", cluster.Timeout, func() bool {
 			return len(c.Query("a", "SELECT query FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) == 1
 		})
 		return ended
@@ -287,8 +287,8 @@ func TestSynchronousCommit(t *testing.T) {
 			if err != nil {
 				t.Errorf("the commit that waited: %v", err)
 			}
-		case <-time.After(cluster.Patience):
-			t.Errorf("the commit still waits\n%s", c.Picture())
+		case <-time.After(cluster.Timeout):
+			t.Errorf("the commit still waits\n%s", c.Dump())
 		}
 	}
 	down := func(nodes ...string) {

@@ -22,7 +22,7 @@ func BenchmarkTakeOver(b *testing.B) {
 		// Use a sub-benchmark, so that its processes exit before the next pair.
 		b.Run(fmt.Sprintf("pair=%d", i+1), func(b *testing.B) {
 			for b.Loop() {
-				takeOverOnce(b, two, func(unit string, value float64) {
+				adoptOnce(b, two, func(unit string, value float64) {
 					figures[unit] = append(figures[unit], value)
 					b.ReportMetric(value, unit)
 				})
@@ -41,19 +41,19 @@ func BenchmarkTakeOver(b *testing.B) {
 	})
 }
 
-func takeOverOnce(b *testing.B, s cluster.Spec, report func(unit string, value float64)) {
+func adoptOnce(b *testing.B, s cluster.Spec, report func(unit string, value float64)) {
 	c := cluster.New(b, s.String())
-	c.InitOutside("a")
-	c.SQLOutside("a", "postgres", "CREATE TABLE filler AS SELECT i, repeat('x', 1000) AS text FROM generate_series(1, 200000) i")
-	c.CopyOutside("a", "b")
+	c.InitUnmanaged("a")
+	c.SQLUnmanaged("a", "postgres", "CREATE TABLE filler AS SELECT i, repeat('x', 1000) AS text FROM generate_series(1, 200000) i")
+	c.CloneUnmanaged("a", "b")
 	spec := existing(c, s, "a")
 	c.SetSpec(spec)
 	c.Start(s.Nodes...)
 	c.AwaitFormed()
 	writer := writeTo(b, c, s.Nodes...)
-	c.SQLOutside("a", "postgres", "CHECKPOINT")
+	c.SQLUnmanaged("a", "postgres", "CHECKPOINT")
 	c.PgCtl("a", "restart", "-w", "-m", "fast")
-	c.SQLOutside("a", "postgres", "SELECT pg_sleep(1)") // the client writes again
+	c.SQLUnmanaged("a", "postgres", "SELECT pg_sleep(1)") // the client writes again
 	writer.end()
 	byHand := writer.longestPause.Seconds()
 

@@ -15,13 +15,13 @@ import (
 // Debian keeps the configuration outside the data directory, admits the superuser only from the postgres account, and
 // starts the server at boot. After the release, Debian's service manages the server again, with the files in
 // /etc/postgresql.
-func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
+func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	cluster.NeedRoot(t)
 	cluster.NeedPrograms(t, "pg_createcluster")
 	t.Parallel()
 	c := cluster.New(t, withDefaults(cluster.Spec{Nodes: []string{"a", "b"}}).String())
 	etc := c.CreateDebian("a")
-	ofStandby := c.CopyDebian("a", "b")
+	ofStandby := c.CloneDebian("a", "b")
 	files := func(etc string) (texts []string) {
 		for _, name := range []string{"postgresql.conf", "start.conf", "pg_hba.conf", "pg_ident.conf"} {
 			text, err := os.ReadFile(filepath.Join(etc, name))
@@ -34,11 +34,11 @@ func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
 	}
 	before, standbyBefore := files(etc), files(ofStandby)
 	const show = "SELECT setting FROM pg_settings WHERE name IN ('ssl', 'ssl_cert_file', 'work_mem') ORDER BY name"
-	settings := c.SQLOutside("a", "postgres", show)
+	settings := c.SQLUnmanaged("a", "postgres", show)
 	checkSettings := func() {
 		t.Helper()
 		for _, name := range []string{"a", "b"} {
-			if now := c.SQLOutside(name, "postgres", show); !slices.Equal(now, settings) {
+			if now := c.SQLUnmanaged(name, "postgres", show); !slices.Equal(now, settings) {
 				t.Errorf("node %s has %q, and had %q", name, now, settings)
 			}
 		}
@@ -94,7 +94,7 @@ func TestDebiansServersAreTakenOverAndReleased(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.CtlOK("release", "--auto-approve", "--detach")
-	c.Until("ramctrl status has the reason why the server is still ram's", cluster.Patience, func() bool {
+	c.Until("ramctrl status has the reason why the server is still ram's", cluster.Timeout, func() bool {
 		status := c.Ctl("status").Stdout
 		return strings.Contains(status, "failed to start on its own") && strings.Contains(status, `invalid value for parameter "work_mem"`)
 	})

@@ -18,9 +18,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// checkGoesOnWithoutRamd checks that an unmanaged server keeps running when its node is shut down, as on package
+// checkRunsWithoutRamd checks that an unmanaged server keeps running when its node is shut down, as on package
 // removal. It then restarts ramd.
-func checkGoesOnWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
+func checkRunsWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	before := c.Postmaster(node)
 	if r := c.StopPostgres(node); r.Code != 0 || c.Postmaster(node) != before || !strings.Contains(r.Stdout, "PostgreSQL keeps running") {
@@ -34,7 +34,7 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, withDefaults(one).String())
-	c.InitOutside("a")
+	c.InitUnmanaged("a")
 	spec := existing(c, one, "a")
 	c.SetSpec(spec)
 	c.Start("a")
@@ -62,7 +62,7 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 		if got := c.ReadData("a", "postgresql.auto.conf"); !strings.Contains(got, "7MB") || c.ReadData("a", "ram.conf") != "" {
 			t.Errorf("its configuration was not put back: %q", got)
 		}
-		checkGoesOnWithoutRamd(t, c, "a")
+		checkRunsWithoutRamd(t, c, "a")
 	})
 	c.Part("it is taken over although ramd is killed again and again", func(*testing.T) {
 		c.Apply(spec, "--detach")
@@ -90,7 +90,7 @@ func startLikePatroni(t *testing.T, c *cluster.Cluster, node, dynamic string) (p
 	if err := errors.Join(os.WriteFile(patroni, sleep, 0o700), os.WriteFile(mark, []byte(dynamic), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	c.GiveToOwner(node, mark)
+	c.ChownToOwner(node, mark)
 	process = exec.Command(patroni, "600")
 	if dynamic != "" {
 		process.Env = []string{"PATRONI_POSTGRESQL_DATA_DIR=" + c.DataDir(node)}
@@ -118,7 +118,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, withDefaults(one).String())
-	c.InitOutside("a")
+	c.InitUnmanaged("a")
 	stops, taken := filepath.Join(c.Dir("a"), "outside", "stops"), filepath.Join(c.Dir("a"), "outside", "taken")
 	archive := fmt.Sprintf("touch %s; until test -e %s; do sleep 0.01; done", stops, taken)
 	c.Edit("a", "postgresql.auto.conf", fmt.Sprintf("archive_mode = on\narchive_command = '%s'\n", archive))
@@ -164,7 +164,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 		t.Fatal(err)
 	}
 	for begun := time.Now(); !isOnHold(patroni); time.Sleep(time.Millisecond) {
-		if time.Since(begun) > cluster.Patience {
+		if time.Since(begun) > cluster.Timeout {
 			t.Fatal("Patroni was not on hold while PostgreSQL was started")
 		}
 	}
@@ -173,7 +173,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 		t.Error("Patroni is still on hold")
 	}
 	endPatroni()
-	c.SQLOutside("a", "postgres", "CREATE TABLE written ()")
+	c.SQLUnmanaged("a", "postgres", "CREATE TABLE written ()")
 	other.Close()
 	c.Part("a pause does not leave it down", func(t *testing.T) {
 		if err := errors.Join(os.Remove(stops), os.Remove(taken)); err != nil {
@@ -186,7 +186,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 		if err := os.WriteFile(taken, nil, 0o644); err != nil {
 			t.Fatal(err)
 		}
-		c.Until("it runs again", cluster.Patience, func() bool {
+		c.Until("it runs again", cluster.Timeout, func() bool {
 			conn, err := pgx.Connect(t.Context(), conninfoOf(c.Host("a"), "5432"))
 			if err == nil {
 				conn.Close(t.Context())

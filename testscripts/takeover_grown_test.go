@@ -14,14 +14,14 @@ import (
 
 // A heavily customized cluster: c replicates from b, commits wait for x, which does not become a node, and other tools
 // use slots and archive WAL. The primary came from a point-in-time recovery.
-func TestGrownClusterIsTakenOverAndReleased(t *testing.T) {
+func TestCustomizedClusterIsAdoptedAndReleased(t *testing.T) {
 	cluster.NeedRoot(t) // so that PostgreSQL has a user of its own
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes.With("x")).String())
 	nodes := threeNodes.Nodes
-	c.GiveHomes("a", "b", "c", "x")
+	c.CreateHomes("a", "b", "c", "x")
 	archive := c.Home("x")
-	c.InitGrown("a", fmt.Sprintf(`shared_buffers = 16MB
+	c.InitCustomized("a", fmt.Sprintf(`shared_buffers = 16MB
 wal_level = logical
 shared_preload_libraries = pg_stat_statements
 archive_mode = on
@@ -29,17 +29,17 @@ archive_command = 'cp %%p %s/%%f'
 `, archive))
 	c.Edit("a", "postgresql.auto.conf", "work_mem = '5MB'\nwork_mem = '7MB'\napp.region = 'north'\ntcp_keepalives_idle = 77\n")
 	restore := fmt.Sprintf("restore_command = 'cp %s/%%f %%p'\n", archive)
-	c.CopyGrown("a", "b", restore)
-	c.CopyGrown("b", "c", "")
-	c.CopyGrown("a", "x", "")
+	c.CloneCustomized("a", "b", restore)
+	c.CloneCustomized("b", "c", "")
+	c.CloneCustomized("a", "x", "")
 	c.Edit("a", "postgresql.conf", "recovery_target_name = 'before the mistake'\nrecovery_target_timeline = 'current'\n")
 	c.Edit("a", "postgresql.auto.conf", "recovery_target_action = 'promote'\nprimary_conninfo = 'host=gone'\nsynchronous_standby_names = 'x'\n")
 	c.PgCtl("a", "stop", "-w", "-m", "fast")
-	c.StartOutside("a")
-	c.SQLOutside("a", "postgres", "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
-	stopReceiving := c.ReceiveOutside("a", "barman")
-	c.Until("all receivers stream", cluster.Patience, func() bool { return len(receiversOf(c, "a")) == 3 })
-	c.SQLOutside("a", "postgres", "CREATE EXTENSION pg_stat_statements; ALTER ROLE app SET default_tablespace = disk")
+	c.StartUnmanaged("a")
+	c.SQLUnmanaged("a", "postgres", "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
+	stopReceiving := c.ReceiveWALUnmanaged("a", "barman")
+	c.Until("all receivers stream", cluster.Timeout, func() bool { return len(receiversOf(c, "a")) == 3 })
+	c.SQLUnmanaged("a", "postgres", "CREATE EXTENSION pg_stat_statements; ALTER ROLE app SET default_tablespace = disk")
 	before := map[string][]string{}
 	for _, name := range nodes {
 		before[name] = traitsOf(t, c, name)
@@ -67,10 +67,10 @@ archive_command = 'cp %%p %s/%%f'
 	c.Part("it is taken over, and the others go on", func(t *testing.T) {
 		c.Apply(spec)
 		c.AwaitConverged()
-		c.Until("all receivers stream", cluster.Patience, func() bool {
+		c.Until("all receivers stream", cluster.Timeout, func() bool {
 			return slices.Equal(receiversOf(c, "a"), []string{"pg_receivewal", "ram_b", "ram_c", "x"})
 		})
-		c.Until("b has dropped the former slot of c", cluster.Patience, func() bool {
+		c.Until("b has dropped the former slot of c", cluster.Timeout, func() bool {
 			return len(c.Query("b", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'hand_c'")) == 0
 		})
 		checkTraits(t)
@@ -100,10 +100,10 @@ archive_command = 'cp %%p %s/%%f'
 		if auto := c.ReadData("b", "postgresql.auto.conf"); !strings.Contains(auto, restore) {
 			t.Errorf("b does not have its restore_command again:\n%s", auto)
 		}
-		if got := c.SQLOutside("a", "postgres", "SELECT current_setting('recovery_target_timeline') || current_setting('recovery_target_name')"); got[0] != "latest" {
+		if got := c.SQLUnmanaged("a", "postgres", "SELECT current_setting('recovery_target_timeline') || current_setting('recovery_target_name')"); got[0] != "latest" {
 			t.Errorf("a recovers up to %q", got)
 		}
-		if got := c.SQLOutside(primary, "postgres", "SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'standby%' ORDER BY 1"); !slices.Equal(got, []string{"barman", "cdc"}) {
+		if got := c.SQLUnmanaged(primary, "postgres", "SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'standby%' ORDER BY 1"); !slices.Equal(got, []string{"barman", "cdc"}) {
 			t.Errorf("the slots of other programs are %q", got)
 		}
 		checkNoGap(t, archive, awaitArchived(c, primary))
@@ -115,14 +115,14 @@ archive_command = 'cp %%p %s/%%f'
 }
 
 func receiversOf(c *cluster.Cluster, node string) []string {
-	return c.SQLOutside(node, "postgres", "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
+	return c.SQLUnmanaged(node, "postgres", "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 }
 
-// traitsOf returns the properties that a server created by InitGrown must keep.
+// traitsOf returns the properties that a server created by InitCustomized must keep.
 func traitsOf(t *testing.T, c *cluster.Cluster, node string) []string {
 	t.Helper()
 	wal, _ := os.Readlink(filepath.Join(c.DataDir(node), "pg_wal"))
-	return append(c.SQLOutside(node, "postgres", `SELECT md5(pg_read_file('server.crt') || pg_read_file('server.key')),
+	return append(c.SQLUnmanaged(node, "postgres", `SELECT md5(pg_read_file('server.crt') || pg_read_file('server.key')),
 		(SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'disk'),
 		(SELECT string_agg(setting, ',' ORDER BY name) FROM pg_settings WHERE name IN ('archive_command', 'shared_preload_libraries', 'ssl')),
 		(SELECT string_agg(setting, ',' ORDER BY name) FROM pg_file_settings WHERE applied AND name IN ('app.region', 'tcp_keepalives_idle', 'work_mem'))`), wal)
@@ -130,9 +130,9 @@ func traitsOf(t *testing.T, c *cluster.Cluster, node string) []string {
 
 // awaitArchived switches the primary's WAL segment, waits until it is archived, and returns its name.
 func awaitArchived(c *cluster.Cluster, primary string) string {
-	segment := c.SQLOutside(primary, "postgres", "SELECT pg_walfile_name(pg_switch_wal())")[0]
-	c.Until("segment "+segment+" is archived", cluster.Patience, func() bool {
-		return c.SQLOutside(primary, "postgres", "SELECT coalesce(last_archived_wal >= '"+segment+"', false) FROM pg_stat_archiver")[0] == "t"
+	segment := c.SQLUnmanaged(primary, "postgres", "SELECT pg_walfile_name(pg_switch_wal())")[0]
+	c.Until("segment "+segment+" is archived", cluster.Timeout, func() bool {
+		return c.SQLUnmanaged(primary, "postgres", "SELECT coalesce(last_archived_wal >= '"+segment+"', false) FROM pg_stat_archiver")[0] == "t"
 	})
 	return segment
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
+func TestPatroniClusterIsAdopted(t *testing.T) {
 	t.Parallel()
 	three := threeNodes
 	c := cluster.New(t, withDefaults(three).String())
@@ -60,7 +60,7 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, h := range checks() {
-		if path := map[string]string{"a": "/primary"}[name]; !patroni.Answers(name, cmp.Or(path, "/replica")) {
+		if path := map[string]string{"a": "/primary"}[name]; !patroni.Healthy(name, cmp.Or(path, "/replica")) {
 			t.Errorf("ramd on node %s does not answer load balancers in Patroni's place", name)
 		}
 		t.Logf("health checks on port 8008 of node %s: %+v", name, *h)
@@ -116,8 +116,8 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 			t.Errorf("the postgresql.conf from before ram is not kept: %q", had)
 		}
 		names := watchSyncNames(t, c, primary)
-		patroni.TakeOver(printed)
-		c.Until("Patroni acts", cluster.Patience, func() bool { return !strings.Contains(patroni.Ctl(primary, "list"), "Maintenance") })
+		patroni.AdoptServers(printed)
+		c.Until("Patroni acts", cluster.Timeout, func() bool { return !strings.Contains(patroni.Ctl(primary, "list"), "Maintenance") })
 		writer.end()
 		names.end(t)
 		writer.checkPause(t)
@@ -128,10 +128,10 @@ func TestClusterUnderPatroniIsTakenOver(t *testing.T) {
 			}
 		}
 		writer.start(t, "SELECT")
-		c.Until("Patroni switches over", cluster.Patience, func() bool { // Patroni rejects this while it changes the synchronous standby
+		c.Until("Patroni switches over", cluster.Timeout, func() bool { // Patroni rejects this while it changes the synchronous standby
 			return strings.Contains(patroni.Ctl(primary, "switchover", "--force", "--leader", primary, cluster.Name), "Successfully switched over")
 		})
-		c.Until("the former primary replicates", cluster.Patience, func() bool { return patroni.Answers(primary, "/replica") })
+		c.Until("the former primary replicates", cluster.Timeout, func() bool { return patroni.Healthy(primary, "/replica") })
 		writer.end()
 		writer.checkReleasedLedger(t, c, three.Nodes...)
 	})

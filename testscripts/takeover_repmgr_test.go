@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-func TestClusterUnderRepmgrIsTakenOver(t *testing.T) {
+func TestRepmgrClusterIsAdopted(t *testing.T) {
 	t.Parallel()
 	all := cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}
 	c := cluster.New(t, withDefaults(all).String())

@@ -12,12 +12,12 @@ import (
 )
 
 // The servers have neither checksums nor wal_log_hints, so pg_rewind cannot rewind the old primary.
-func TestStandbyTakesThePlaceOfThePrimaryThatIsTakenOver(t *testing.T) {
+func TestAdoptionWithSwitchover(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes).String())
-	c.InitOutside("a")
+	c.InitUnmanaged("a")
 	for _, name := range []string{"b", "c"} {
-		c.CopyOutside("a", name)
+		c.CloneUnmanaged("a", name)
 	}
 	spec := strings.Replace(existing(c, threeNodes, "a"), "existing {\n", "existing {\n      switchover_to = \"b\"\n", 1)
 	c.SetSpec(spec)
@@ -27,11 +27,11 @@ func TestStandbyTakesThePlaceOfThePrimaryThatIsTakenOver(t *testing.T) {
 	if err := os.WriteFile(mark, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c.GiveToOwner("a", mark)
+	c.ChownToOwner("a", mark)
 
 	writer := writeTo(t, c, threeNodes.Nodes...)
 	c.Apply(spec, "--detach")
-	c.Until("PostgreSQL on a stops", cluster.Patience, func() bool {
+	c.Until("PostgreSQL on a stops", cluster.Timeout, func() bool {
 		_, err := os.Stat(filepath.Join(c.DataDir("a"), "postmaster.pid"))
 		return errors.Is(err, os.ErrNotExist)
 	})

@@ -143,7 +143,7 @@ func (w *client) write(ctx context.Context, conn *pgx.Conn) {
 // end stops the client after one more acknowledged write, so that it has noticed every earlier restart.
 func (w *client) end() {
 	w.ending.Store(true)
-	defer time.AfterFunc(cluster.Patience, w.stop).Stop()
+	defer time.AfterFunc(cluster.Timeout, w.stop).Stop()
 	w.ended.Wait()
 	w.stop()
 }
@@ -164,7 +164,7 @@ func (w *client) checkPause(t *testing.T) {
 		t.Errorf("%d writes failed, the first with: %v", len(w.failures), w.failures[0])
 	}
 	if n := rejectedStandbys(w.cluster, w.nodes...) - w.rejections; n > 0 {
-		t.Errorf("the primary rejected a standby %d times\n%s", n, w.cluster.Picture())
+		t.Errorf("the primary rejected a standby %d times\n%s", n, w.cluster.Dump())
 	}
 }
 
@@ -185,17 +185,17 @@ func existing(c *cluster.Cluster, s cluster.Spec, from string) string {
 	return s.String()
 }
 
-func TestRunningServerIsTakenOver(t *testing.T) {
+func TestRunningServerIsAdopted(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, withDefaults(one).String())
-	c.InitOutside("a")
+	c.InitUnmanaged("a")
 	spec := existing(c, one, "a")
 	c.SetSpec(spec)
 	c.Start("a")
 	c.AwaitFormed()
 
-	checkGoesOnWithoutRamd(t, c, "a")
+	checkRunsWithoutRamd(t, c, "a")
 	before := c.Postmaster("a")
 	plan := c.CtlOK("plan", c.SpecFile("a"))
 	for _, part := range []string{"adopt PostgreSQL on node a", "work_mem", `"7MB" -> "4MB"`, "postgresql.auto.conf", "before-ram", "interrupts: writes"} {
@@ -226,15 +226,15 @@ func TestRunningServerIsTakenOver(t *testing.T) {
 	})
 }
 
-func TestExistingClusterIsTakenOver(t *testing.T) {
+func TestExistingClusterIsAdopted(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes).String())
-	c.InitOutside("a")
+	c.InitUnmanaged("a")
 	for _, name := range []string{"b", "c"} {
-		c.CopyOutside("a", name)
+		c.CloneUnmanaged("a", name)
 	}
-	c.SQLOutside("a", "postgres", "ALTER SYSTEM SET synchronous_standby_names = 'walreceiver'")
-	c.SQLOutside("a", "postgres", "SELECT pg_reload_conf()")
+	c.SQLUnmanaged("a", "postgres", "ALTER SYSTEM SET synchronous_standby_names = 'walreceiver'")
+	c.SQLUnmanaged("a", "postgres", "SELECT pg_reload_conf()")
 	spec := existing(c, threeNodes, "a")
 	c.SetSpec(spec)
 	c.Start("a", "b", "c")
@@ -246,7 +246,7 @@ func TestExistingClusterIsTakenOver(t *testing.T) {
 		if err := os.WriteFile(mark, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		c.GiveToOwner(name, mark)
+		c.ChownToOwner(name, mark)
 	}
 	t.Log(c.CtlOK("plan", c.SpecFile("a")))
 
@@ -281,12 +281,12 @@ func TestExistingClusterIsTakenOver(t *testing.T) {
 	})
 }
 
-func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
+func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, withDefaults(one).String())
-	c.InitOutside("a")
-	c.CopyOutside("a", "b")
+	c.InitUnmanaged("a")
+	c.CloneUnmanaged("a", "b")
 	first, both, all := existing(c, one, "a"), existing(c, cluster.Spec{Nodes: []string{"a", "b"}}, "a"), existing(c, threeNodes, "a")
 	c.SetSpec(first)
 	c.Start("a")
@@ -307,10 +307,10 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 	c.WriteSpec("a", both)
 	c.Part("it stays as it is when its node is removed again", func(t *testing.T) {
 		follow := func(conninfo string) {
-			c.SQLOutside("b", "postgres", "ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(conninfo, "'", "''")+"'")
-			c.SQLOutside("b", "postgres", "SELECT pg_reload_conf()")
+			c.SQLUnmanaged("b", "postgres", "ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(conninfo, "'", "''")+"'")
+			c.SQLUnmanaged("b", "postgres", "SELECT pg_reload_conf()")
 		}
-		conninfo, before := c.SQLOutside("b", "postgres", "SHOW primary_conninfo"), c.Postmaster("b")
+		conninfo, before := c.SQLUnmanaged("b", "postgres", "SHOW primary_conninfo"), c.Postmaster("b")
 		follow("host=127.0.0.1 port=1")
 		c.Apply(both, "--detach")
 		c.Await("the reason is said", cluster.Blocked("node b", "is not replicating from this cluster"))

@@ -136,15 +136,15 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		asked := others(abc, c.Leader(), c.AwaitConverged().Primary)[0]
 		term := openTerminal(t, c, asked, "status", "--watch")
-		c.Until("the terminal shows what ramctrl status says", cluster.Patience, func() bool {
+		c.Until("the terminal shows what ramctrl status says", cluster.Timeout, func() bool {
 			return withoutFigures(term.shows()) == withoutFigures(c.CtlOK("status"))
 		})
 		c.Kill9(asked)
-		c.Until("another node says that the asked one is gone", cluster.Patience, func() bool {
+		c.Until("another node says that the asked one is gone", cluster.Timeout, func() bool {
 			return strings.Contains(term.shows(), "its ramd does not respond")
 		})
 		term.resize(t, 200, 4)
-		c.Until("the text fits the terminal", cluster.Patience, func() bool {
+		c.Until("the text fits the terminal", cluster.Timeout, func() bool {
 			lines := strings.Split(term.shows(), "\n")
 			return len(lines) == 4 && strings.HasSuffix(lines[3], "(the terminal is too small)")
 		})
@@ -155,7 +155,7 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 			t.Error("the terminal is cleared before it is written, and flickers")
 		}
 		term = openTerminal(t, c, asked, "status", "--watch")
-		c.Until("the terminal shows the cluster", cluster.Patience, func() bool { return strings.Contains(term.shows(), "converged") })
+		c.Until("the terminal shows the cluster", cluster.Timeout, func() bool { return strings.Contains(term.shows(), "converged") })
 		term.quit(t, "\x03") // Ctrl-C
 	}
 }

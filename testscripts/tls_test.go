@@ -54,11 +54,11 @@ func changesTLS(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 // checkTLS checks whether the standbys replicate with TLS and, if they do, that their primary cannot be impersonated.
 func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 	t.Helper()
-	c.Until(fmt.Sprintf("the standbys replicate with TLS: %t", on), cluster.Patience, func() bool {
+	c.Until(fmt.Sprintf("the standbys replicate with TLS: %t", on), cluster.Timeout, func() bool {
 		got := c.Query(primary, "SELECT concat(string_agg(DISTINCT s.ssl::text, ' '), count(*)) FROM pg_stat_replication r JOIN pg_stat_ssl s USING (pid) WHERE r.state = 'streaming'")
 		return got[0] == fmt.Sprintf("%t%d", on, len(abc)-1)
 	})
-	c.Until("all servers have done what that takes", cluster.Patience, func() bool {
+	c.Until("all servers have done what that takes", cluster.Timeout, func() bool {
 		return !slices.ContainsFunc(abc, func(node string) bool { return insistsOnTLS(c, node) != on })
 	})
 	for _, node := range abc {
@@ -132,7 +132,7 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 		if got := shown(); got != "theirs" {
 			t.Errorf("the certificate is of %q", got)
 		}
-		c.Until("health names the certificates, which end within an hour", cluster.Patience, func() bool {
+		c.Until("health names the certificates, which end within an hour", cluster.Timeout, func() bool {
 			text := c.Ctl("health", "-o", "json").Stdout
 			return !slices.ContainsFunc(abc, func(node string) bool {
 				return !strings.Contains(text, filepath.Join(c.Dir(node), "own.pem")+": it is valid until")

@@ -29,7 +29,7 @@ func auditAfter(t *testing.T, c *cluster.Cluster, latest map[string]time.Time) (
 	for node, at := range latest {
 		query.Add("latest", node+"="+at.Format(time.RFC3339Nano))
 	}
-	if err := c.Ask(c.Leader(), "/audit?"+query.Encode(), &part); err != nil {
+	if err := c.Get(c.Leader(), "/audit?"+query.Encode(), &part); err != nil {
 		t.Fatal(err)
 	}
 	return part
@@ -54,8 +54,8 @@ func audited(t *testing.T, c *cluster.Cluster, who string) (lines []auditLine) {
 func makeToken(c *cluster.Cluster, args ...string) string {
 	token := strings.TrimSpace(c.CtlOK(append([]string{"token"}, args...)...))
 	for _, node := range c.Running() {
-		c.Until("node "+node+" knows the new token", cluster.Patience, func() bool {
-			return c.AskAs(token, node, http.MethodGet, "/status", nil, nil) == nil
+		c.Until("node "+node+" knows the new token", cluster.Timeout, func() bool {
+			return c.RequestAs(token, node, http.MethodGet, "/status", nil, nil) == nil
 		})
 	}
 	return token
@@ -69,14 +69,14 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		for _, node := range c.Running() {
 			refused := func(token, method, path, want string) {
 				t.Helper()
-				if err := c.AskAs(token, node, method, path, struct{}{}, nil); err == nil || !strings.Contains(err.Error(), want) {
+				if err := c.RequestAs(token, node, method, path, struct{}{}, nil); err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("node %s, %s %s: %v, want %q", node, method, path, err, want)
 				}
 			}
 			refused(viewer, http.MethodPost, "/reload", "403 Forbidden: this needs a token with the role operator, and token eve has the role viewer")
 			refused(operator, http.MethodGet, "/credentials", "the role admin, and token oscar has the role operator")
 			refused(operator, http.MethodPost, "/tokens/create", "the role admin")
-			if err := c.AskAs(viewer, node, http.MethodGet, "/status", nil, nil); err != nil {
+			if err := c.RequestAs(viewer, node, http.MethodGet, "/status", nil, nil); err != nil {
 				t.Errorf("node %s does not let a viewer read: %v", node, err)
 			}
 		}
@@ -118,11 +118,11 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		c.CtlOK("token", "revoke", "eve")
 		for _, node := range c.Running() {
 			for name, token := range map[string]string{"old": operator, "new": next} {
-				if err := c.AskAs(token, node, http.MethodGet, "/status", nil, nil); err != nil {
+				if err := c.RequestAs(token, node, http.MethodGet, "/status", nil, nil); err != nil {
 					t.Errorf("node %s refuses the %s token after a rotation: %v", node, name, err)
 				}
 			}
-			if err := c.AskAs(viewer, node, http.MethodGet, "/status", nil, nil); err == nil || !strings.Contains(err.Error(), "token eve was revoked") {
+			if err := c.RequestAs(viewer, node, http.MethodGet, "/status", nil, nil); err == nil || !strings.Contains(err.Error(), "token eve was revoked") {
 				t.Errorf("node %s, asked with a revoked token: %v", node, err)
 			}
 		}
@@ -147,11 +147,11 @@ func asFromElsewhere(t *testing.T, c *cluster.Cluster, node, token string) {
 	}
 	r.Header.Set("Authorization", "Bearer "+token)
 	r.Header.Set("X-Ram-Client", "203.0.113.7:1")
-	answer, err := http.DefaultClient.Do(r)
+	response, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer.Body.Close()
+	response.Body.Close()
 }
 
 // hashIsSecret checks that no read request reveals a token's hash, which would allow a ramd to be impersonated.
@@ -160,7 +160,7 @@ func hashIsSecret(t *testing.T, c *cluster.Cluster, token string) {
 	_, authority, _ := strings.Cut(token, ".")
 	for _, path := range []string{"/observed", "/tokens", "/events", "/status", "/nodes"} {
 		var data json.RawMessage
-		if err := c.Ask(c.Leader(), path, &data); err != nil {
+		if err := c.Get(c.Leader(), path, &data); err != nil {
 			t.Fatal(err)
 		}
 		if strings.Contains(string(data), authority) || strings.Contains(string(data), `"hash"`) {

@@ -41,11 +41,11 @@ func keptData(t *testing.T, c *cluster.Cluster, name string) []string {
 // mustHaveLeft checks the state of a removed node whose ramd is running.
 func mustHaveLeft(t *testing.T, c *cluster.Cluster, name string) {
 	t.Helper()
-	c.Until("the data directory of "+name+" is set aside", cluster.Patience, func() bool {
+	c.Until("the data directory of "+name+" is set aside", cluster.Timeout, func() bool {
 		_, err := os.Stat(c.DataDir(name))
 		return errors.Is(err, os.ErrNotExist) && len(keptData(t, c, name)) > 0
 	})
-	c.Until("no PostgreSQL runs on "+name, cluster.Patience, func() bool {
+	c.Until("no PostgreSQL runs on "+name, cluster.Timeout, func() bool {
 		return !slices.ContainsFunc(c.Processes(name), func(p cluster.Process) bool {
 			return strings.Contains(p.Command, "postgres")
 		})
@@ -143,7 +143,7 @@ func incarnations(t *testing.T, c *cluster.Cluster) map[string]string {
 		Name        string `json:"name"`
 		Incarnation string `json:"incarnation"`
 	}
-	if err := c.Ask(c.Leader(), "/nodes", &nodes); err != nil {
+	if err := c.Get(c.Leader(), "/nodes", &nodes); err != nil {
 		t.Fatal(err)
 	}
 	all := map[string]string{}
@@ -317,7 +317,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 		c.Part(what+" in the place of the first data directory", func(t *testing.T) {
 			put("a")
 			before := fingerprint(t, c.DataDir("a"))
-			c.Until("the plan is blocked by it", cluster.Patience, func() bool {
+			c.Until("the plan is blocked by it", cluster.Timeout, func() bool {
 				return slices.ContainsFunc(c.Plan("").Blocked, func(b reconcile.Blocker) bool {
 					return b.Node == "a" && strings.Contains(b.Reason, c.DataDir("a")) || strings.Contains(b.Reason, "data directory")
 				})

@@ -14,7 +14,7 @@ import (
 )
 
 // Each part compares ram's output with the actual state of the servers.
-func TestWhatRamSaysIsSo(t *testing.T) {
+func TestOutputMatchesTheServers(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc}
 	c := settled(t, withFailover(base))
@@ -50,7 +50,7 @@ func TestWhatRamSaysIsSo(t *testing.T) {
 			t.Fatal(err)
 		}
 		var planned pg.Bytes
-		c.Until("the plan has the size of the databases", cluster.Patience, func() bool {
+		c.Until("the plan has the size of the databases", cluster.Timeout, func() bool {
 			planned = c.Plan(base.With("d").String()).Summary.Bytes
 			return planned > pg.Bytes(size)*9/10 && planned < pg.Bytes(size)*11/10
 		})

@@ -26,7 +26,7 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 	refuses := func(described openapi.Request, query string, in any) {
 		asked++
 		path := strings.TrimPrefix(strings.ReplaceAll(described.Path, "{cause}", "switchover"), "/api/v1") + query
-		if err := c.AskAs(c.Token(), c.Leader(), described.Method, path, in, nil); err == nil || !strings.HasPrefix(err.Error(), "404 ") || !strings.Contains(err.Error(), nobody) {
+		if err := c.RequestAs(c.Token(), c.Leader(), described.Method, path, in, nil); err == nil || !strings.HasPrefix(err.Error(), "404 ") || !strings.Contains(err.Error(), nobody) {
 			t.Errorf("%s %s with %v: %v", described.Method, path, in, err)
 		}
 	}

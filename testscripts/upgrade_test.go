@@ -53,7 +53,7 @@ func TestRollingUpgrade(t *testing.T) {
 	checkOutdated := func(t *testing.T, want ...string) {
 		t.Helper()
 		slices.Sort(want)
-		c.Until(fmt.Sprintf("exactly the nodes %v report the previous version", want), cluster.Patience, func() bool {
+		c.Until(fmt.Sprintf("exactly the nodes %v report the previous version", want), cluster.Timeout, func() bool {
 			versions := c.CtlOK("version")
 			got := slices.DeleteFunc(slices.Clone(threeNodes.Nodes), func(node string) bool {
 				return !strings.Contains(versions, "ramd on "+node+": "+previousVersion)
@@ -88,7 +88,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.Part("the lines of the spec do not apply to ram's own roles", func(t *testing.T) {
 		const first = "SELECT (array_agg(auth_method ORDER BY line_number))[1] FROM pg_hba_file_rules WHERE type <> 'local' AND address = 'all' AND user_name && '{all,ram_superuser}'"
 		for _, node := range threeNodes.Nodes {
-			c.Until("node "+node+" asks for their password", cluster.Patience, func() bool { return c.Query(node, first)[0] == "scram-sha-256" })
+			c.Until("node "+node+" asks for their password", cluster.Timeout, func() bool { return c.Query(node, first)[0] == "scram-sha-256" })
 		}
 	})
 	c.Part("replication uses TLS, and no server is restarted", func(t *testing.T) {
@@ -104,14 +104,14 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		for _, node := range threeNodes.Nodes {
 			want := fmt.Sprint(acknowledged)
-			c.Until("node "+node+" has all "+want+" writes", cluster.Patience, func() bool {
+			c.Until("node "+node+" has all "+want+" writes", cluster.Timeout, func() bool {
 				return c.Query(node, "SELECT count(*)::text FROM upgrade")[0] == want
 			})
 		}
 		c.CheckHealthy()
 	})
 	c.Part("the peer token opens nothing in clear text", func(*testing.T) {
-		c.Until("all nodes refuse it", cluster.Patience, func() bool {
+		c.Until("all nodes refuse it", cluster.Timeout, func() bool {
 			return !slices.ContainsFunc(threeNodes.Nodes, func(node string) bool { return plainCall(t, c, node) != http.StatusUnauthorized })
 		})
 	})
@@ -155,12 +155,12 @@ func plainCall(t *testing.T, c *cluster.Cluster, node string) int {
 		t.Fatal(err)
 	}
 	r.Header.Set("Authorization", "Bearer "+identity.Token)
-	answer, err := http.DefaultClient.Do(r)
+	response, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer.Body.Close()
-	return answer.StatusCode
+	response.Body.Close()
+	return response.StatusCode
 }
 
 // writeAllTheTime inserts rows on a node until stop is called, which returns the number of acknowledged rows. A failed

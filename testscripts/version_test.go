@@ -23,8 +23,8 @@ func TestOneVersion(t *testing.T) {
 	c.Part("TLS is turned off and on again while clients write", changesTLS(c, base))
 	c.Part("certificates of the operator's take their place", ownCertificates(c, base))
 	c.Part("programs ask ramd on every node, and get what is described", func(t *testing.T) {
-		saysHowItIs(t, c)
-		answersAsDescribed(t, c)
+		reportsHealth(t, c)
+		responsesMatchOpenAPI(t, c)
 	})
 	c.Part("SQL clients ask ramd on every node", func(t *testing.T) { checkConsole(t, c) })
 	c.Part("those of other hosts log in with a token", func(t *testing.T) { checkSQLPort(t, c, base) })
@@ -71,7 +71,7 @@ func TestOneVersion(t *testing.T) {
 		c.Apply(s.String(), "--allow-destroy")
 		c.CheckHealthy()
 		for _, node := range abc {
-			c.Until("node "+node+" has no slot of another program", cluster.Patience, func() bool { return slotsOf(c, node) == "" })
+			c.Until("node "+node+" has no slot of another program", cluster.Timeout, func() bool { return slotsOf(c, node) == "" })
 		}
 		checkShown(t, c, "wal_level", everywhere("replica"))
 		checkShown(t, c, "authentication_timeout", everywhere("10s"))
@@ -88,5 +88,5 @@ func TestOneVersion(t *testing.T) {
 		c.Start("b")
 		c.CheckHealthy()
 	})
-	c.Part("nobody is told a password who listens in the place of the primary", nobodyIsToldAPassword(c))
+	c.Part("nobody is told a password who listens in the place of the primary", passwordIsNotDisclosed(c))
 }

@@ -85,12 +85,12 @@ func (w *watched) withstandHostileFiles(spec string) {
 			w.awaitWatch("node a", reason)
 		}
 		harmless(t, revision)
-		answer, err := http.Get("http://" + w.Addr("a") + "/health")
+		response, err := http.Get("http://" + w.Addr("a") + "/health")
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer answer.Body.Close()
-		if text, err := io.ReadAll(answer.Body); err != nil || strings.Contains(string(text), "s3cret") {
+		defer response.Body.Close()
+		if text, err := io.ReadAll(response.Body); err != nil || strings.Contains(string(text), "s3cret") {
 			t.Errorf("/health says %s, %v", text, err)
 		}
 	})

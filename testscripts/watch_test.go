@@ -182,7 +182,7 @@ func (w *watched) steady(t *testing.T, want uint64) {
 	for range 10 {
 		time.Sleep(200 * time.Millisecond)
 		if s, ok := w.Status(); ok && s.Revision != want {
-			t.Fatalf("revision %d became revision %d by itself\n%s", want, s.Revision, w.Picture())
+			t.Fatalf("revision %d became revision %d by itself\n%s", want, s.Revision, w.Dump())
 		}
 	}
 }

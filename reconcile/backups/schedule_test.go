@@ -159,7 +159,7 @@ func TestAJobOfALostNodeEndsAndIsDoneElsewhere(t *testing.T) {
 func TestNoTwoJobsAtATime(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.at("2026-11-23 02:00:00")
-	reconciletest.WantRefused(t, c.rec, state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobPrune, Node: "a"}}}, "in progress")
+	reconciletest.WantRejected(t, c.rec, state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobPrune, Node: "a"}}}, "in progress")
 }
 
 func TestAPausedClusterBeginsNoScheduledJob(t *testing.T) {

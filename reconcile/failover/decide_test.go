@@ -29,7 +29,7 @@ type cluster struct {
 
 func newCluster(t *testing.T, text, seenText string, broken ...string) *cluster {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, text)
+	w := reconciletest.ConvergedWorld(t, text)
 	s := &cluster{t: t, rec: w.Record, obs: reconciletest.Observe(t, w, seenText), broken: broken}
 	s.runAgents()
 	return s

@@ -13,7 +13,7 @@ import (
 // firstDecision describes the leader's decision about primary a, after change was applied to its report.
 func firstDecision(t *testing.T, spec, seen string, change func(*state.Report)) string {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, spec)
+	w := reconciletest.ConvergedWorld(t, spec)
 	obs := reconciletest.Observe(t, w, seen)
 	a := obs.Nodes["a"]
 	obs.Primary.LSN = obs.Nodes["b"].Report.Server.LSN
@@ -109,7 +109,7 @@ func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
 		},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, rule.spec)
+			w := reconciletest.ConvergedWorld(t, rule.spec)
 			rec, obs := withRestart(w.Record, "a"), reconciletest.Observe(t, w, rule.seen)
 			assigned, view := rec.Assignments["a"], obs.Nodes["a"]
 			if rule.unplanned {

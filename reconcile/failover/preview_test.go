@@ -25,7 +25,7 @@ type previewCase struct {
 
 func previewOf(t *testing.T, c previewCase) failover.Preview {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, c.spec)
+	w := reconciletest.ConvergedWorld(t, c.spec)
 	rec := *w.Record
 	if c.prepare != nil {
 		c.prepare(&rec)

@@ -31,7 +31,7 @@ func sendersFor(rec *state.Record) (senders []pg.WALSender) {
 }
 
 func TestASwitchoverWaitsForReplicationAfterARestart(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	for _, rule := range []struct {
 		name, seen, restarts string
 		waits                bool

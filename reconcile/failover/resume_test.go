@@ -28,7 +28,7 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 		{name: "rejects a failover that cannot succeed", seen: "b silent", keep: "b", promoted: true, refusal: "does not respond"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b c")
+			w := reconciletest.ConvergedWorld(t, "a b c")
 			rec := reconciletest.Apply(t, w.Record, state.Command{Pause: &state.SetPause{Paused: true}})
 			obs := reconciletest.Observe(t, w, rule.seen)
 			if b := obs.Nodes["b"]; rule.promoted {

@@ -11,7 +11,7 @@ import (
 
 func TestAWatchedFileIsProposedWhenItWasEdited(t *testing.T) {
 	one, two, three := reconciletest.MustSpec(t, "a b"), reconciletest.MustSpec(t, "a b; work_mem=1MB"), reconciletest.MustSpec(t, "a b; work_mem=2MB")
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	if err := w.Accept(two); err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestAWatchedFileIsProposedWhenItWasEdited(t *testing.T) {
 // Otherwise a host that reports an edit later than the other hosts would reapply it after it was reverted.
 func TestAnEditThatWasRevertedMeanwhileIsNoEdit(t *testing.T) {
 	one, two := reconciletest.MustSpec(t, "a b"), reconciletest.MustSpec(t, "a b; work_mem=1MB")
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	agreed := filechange.Baseline{Digest: one.Digest(), Revision: w.Record.Revision}
 	if got, _ := filechange.Decide(w.Record, agreed, two.Digest()); got != filechange.Edited {
 		t.Fatalf("the edit: %s", got)
@@ -71,7 +71,7 @@ func TestAnEditThatWasRevertedMeanwhileIsNoEdit(t *testing.T) {
 }
 
 func TestAFileOfUnknownOriginIsProposedAfterItsNextEdit(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	var base filechange.Baseline
 	for _, step := range []struct {
 		digest string
@@ -85,7 +85,7 @@ func TestAFileOfUnknownOriginIsProposedAfterItsNextEdit(t *testing.T) {
 }
 
 func TestAnEditNeedsAMajorityOfTheWatchingNodes(t *testing.T) {
-	rec := reconciletest.SettledWorld(t, "a b c").Record
+	rec := reconciletest.ConvergedWorld(t, "a b c").Record
 	watching := func(edit string, reachable bool) state.NodeView {
 		return state.NodeView{Reported: true, Reachable: reachable, Report: state.Report{WatchesSpec: true, SpecFileEdit: edit}}
 	}

@@ -29,7 +29,7 @@ type story struct {
 
 // newStory returns a cluster that is synced with commit 1, whose spec is text in the notation of package sim.
 func newStory(t *testing.T, text, level string) *story {
-	s := &story{T: t, w: reconciletest.SettledWorld(t, text), now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), level: level}
+	s := &story{T: t, w: reconciletest.ConvergedWorld(t, text), now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), level: level}
 	s.apply(text)
 	s.want(gitsync.OutOfSync, 0, "no commit has been fetched")
 	s.push(text)

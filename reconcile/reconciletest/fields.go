@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// CountingFields changes each leaf field of the struct base in turn, and reports whether differ detects the change. The
+// ComparedFields changes each leaf field of the struct base in turn, and reports whether differ detects the change. The
 // result is keyed by field path, such as "Server.Receiver.Host". Nil pointers and empty slices and maps are populated
 // first. In a slice, only the first element is changed.
-func CountingFields[T any](base T, differ func(before, after T) bool) map[string]bool {
+func ComparedFields[T any](base T, differ func(before, after T) bool) map[string]bool {
 	all := fieldWalk{change: -1}
 	all.walk(reflect.ValueOf(&base).Elem(), "")
 	counts := map[string]bool{}
@@ -26,7 +26,7 @@ func CountingFields[T any](base T, differ func(before, after T) bool) map[string
 }
 
 // CheckFieldList fails the test for every field that a hand-written comparison omits. counts is the result of
-// CountingFields. exceptions maps the path of a deliberately ignored field or struct to the reason. An exception that
+// ComparedFields. exceptions maps the path of a deliberately ignored field or struct to the reason. An exception that
 // is compared after all, or that no longer exists, also fails the test.
 func CheckFieldList(t *testing.T, counts map[string]bool, exceptions map[string]string) {
 	t.Helper()

@@ -49,8 +49,8 @@ func JSON(t *testing.T, v any) string {
 	return string(b)
 }
 
-// WantRefused checks that cmd is rejected with an error that contains the substring because, and that rec is unchanged.
-func WantRefused(t *testing.T, rec *state.Record, cmd state.Command, because string) {
+// WantRejected checks that cmd is rejected with an error that contains the substring because, and that rec is unchanged.
+func WantRejected(t *testing.T, rec *state.Record, cmd state.Command, because string) {
 	t.Helper()
 	before := JSON(t, rec)
 	next, err := state.Transition(rec, cmd)

@@ -19,8 +19,8 @@ func MustSpec(t testing.TB, text string) *spec.Cluster {
 	return c
 }
 
-// SettledWorld returns a simulated cluster that has converged to the spec in text; see sim.ParseSpec.
-func SettledWorld(t testing.TB, text string) *sim.World {
+// ConvergedWorld returns a simulated cluster that has converged to the spec in text; see sim.ParseSpec.
+func ConvergedWorld(t testing.TB, text string) *sim.World {
 	t.Helper()
 	c := MustSpec(t, text)
 	w := sim.New(1, c)

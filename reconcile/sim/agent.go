@@ -25,7 +25,7 @@ func (w *World) runRamd(h *host) {
 }
 
 // refreshObservation updates the agent's observation of its host.
-func (h *host) look() {
+func (h *host) refreshObservation() {
 	r := h.ramd
 	r.observed, r.hasObserved, r.lastStep = h.observe(), true, ""
 	if !nodeplan.LacksStream(r.assignment, r.observed.Server) {
@@ -45,7 +45,7 @@ func (h *host) sendReport() {
 		return
 	}
 	r := h.report()
-	h.w.send(message{from: h.name, to: leaders[h.w.random.IntN(len(leaders))], report: &r, asked: h.clock()})
+	h.w.send(message{from: h.name, to: leaders[h.w.random.IntN(len(leaders))], report: &r, requestedAt: h.clock()})
 }
 
 func (h *host) report() state.Report {
@@ -83,16 +83,16 @@ func (h *host) report() state.Report {
 // quorum has replied to a report from this process.
 func (h *host) receiveInstructions(m message) {
 	a, r := m.instructions.assignment, h.ramd
-	pushed := m.asked == 0
+	pushed := m.requestedAt == 0
 	switch {
 	case pushed && !r.confirmed && !h.w.mutation.TrustPushes:
 		return
-	case !pushed && m.asked < r.started:
+	case !pushed && m.requestedAt < r.started:
 		return // the reply is for a previous process
 	case r.confirmed && a.Serial < r.assignment.Serial:
 		return
 	}
-	r.heardLeader = r.heardLeader || !pushed
+	r.leaderContacted = r.leaderContacted || !pushed
 	if a.Serial != r.assignment.Serial {
 		r.problem = nil
 		if r.running != nil && (a.Role != r.assignment.Role || a.Generation != r.assignment.Generation || a.Term != r.assignment.Term || a.Detached() != r.assignment.Detached()) {
@@ -101,7 +101,7 @@ func (h *host) receiveInstructions(m message) {
 	}
 	r.assignment, r.paused, r.confirmed, h.lastAssignment = a, m.instructions.paused, a.Serial > 0, a
 	if a.Role == state.RolePrimary && !pushed {
-		h.extendLease(a.Term, m.asked)
+		h.extendLease(a.Term, m.requestedAt)
 	}
 }
 
@@ -118,7 +118,7 @@ func (h *host) runAgent() (acted bool) {
 		}
 		return true
 	}
-	h.look()
+	h.refreshObservation()
 	if !r.confirmed || r.paused {
 		return false
 	}

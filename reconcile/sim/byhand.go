@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// changesByHand returns the faults that AllowChanges enables: spec changes, and manual changes that bypass ramd.
-func changesByHand() []faultKind {
+// manualChanges returns the faults that AllowChanges enables: spec changes, and manual changes that bypass ramd.
+func manualChanges() []faultKind {
 	return []faultKind{
 		{"settings are changed", 8, (*World).changeSettings},
 		{RamdWiped, 1, (*World).wipeRamd},
@@ -19,12 +19,12 @@ func changesByHand() []faultKind {
 		{"ALTER SYSTEM", 1, func(w *World, h *host) { w.alterSystem(h, "work_mem = '1GB'\n") }},
 		{"ALTER SYSTEM that needs a restart", 1, func(w *World, h *host) { w.alterSystem(h, "shared_buffers = '1GB'\n") }},
 		{"configuration files are edited", 2, (*World).editFiles},
-		{Promoted, 0, (*World).promoteByHand},
+		{Promoted, 0, (*World).promoteManually},
 	}
 }
 
 // AllowChanges makes Run also inject arbitrary spec changes and manual changes to hosts.
-func (w *World) AllowChanges() { w.menu = append(w.menu, changesByHand()...) }
+func (w *World) AllowChanges() { w.enabledFaults = append(w.enabledFaults, manualChanges()...) }
 
 // wipeRamd deletes ramd's data directory, provided that Raft keeps its majority. PostgreSQL keeps running.
 func (w *World) wipeRamd(h *host) {
@@ -51,7 +51,7 @@ func (w *World) loseData(h *host) {
 	}
 	w.logf("FAULT %s: the data directory is gone", h.name)
 	w.dataLost = true
-	h.endServer()
+	h.terminateServer()
 	h.disk = disk{}
 }
 
@@ -59,7 +59,7 @@ func (w *World) loseData(h *host) {
 func (w *World) dropSlots(h *host) {
 	for _, name := range slices.Sorted(maps.Keys(h.disk.slots)) {
 		if h.server != nil && w.chance(30) {
-			w.endSlot(h, name)
+			w.terminateSlotSender(h, name)
 			delete(h.disk.slots, name)
 		}
 	}
@@ -74,14 +74,14 @@ func (w *World) dropSlot(h *host) {
 
 // DropSlot drops a replication slot. The node's server must be running.
 func (w *World) DropSlot(node, slot string) {
-	w.endSlot(w.byName[node], slot)
+	w.terminateSlotSender(w.byName[node], slot)
 	delete(w.byName[node].disk.slots, slot)
 }
 
 // loseSlot invalidates a random replication slot and removes the WAL that it retained.
 func (w *World) loseSlot(h *host) {
 	if name := w.anySlot(h); name != "" {
-		w.endSlot(h, name)
+		w.terminateSlotSender(h, name)
 		h.disk.slots[name].lost = true
 		h.disk.removeOldWAL()
 	}
@@ -95,13 +95,13 @@ func (w *World) anySlot(h *host) string {
 	return names[w.random.IntN(len(names))]
 }
 
-// endSlot terminates the walsender that uses a slot.
-func (w *World) endSlot(h *host, name string) {
+// terminateSlotSender terminates the walsender that uses a slot.
+func (w *World) terminateSlotSender(h *host, name string) {
 	w.logf("FAULT %s: slot %s is dropped or lost", h.name, name)
 	w.tampered = true
 	for _, x := range h.server.senders {
 		if o := w.byName[x.standby]; x.slot == h.disk.slots[name] && o.server != nil && o.server.receiver != nil && o.server.receiver.sender == x {
-			o.endReceiver()
+			o.terminateReceiver()
 		}
 	}
 }
@@ -136,8 +136,8 @@ func (w *World) editFiles(h *host) {
 	}
 }
 
-// promoteByHand runs pg_promote on a standby, which then receives client writes.
-func (w *World) promoteByHand(h *host) {
+// promoteManually runs pg_promote on a standby, which then receives client writes.
+func (w *World) promoteManually(h *host) {
 	if h.server == nil || !h.server.recovery {
 		return
 	}
@@ -150,7 +150,7 @@ func (w *World) promoteByHand(h *host) {
 // PostgreSQL data directory.
 func (w *World) PlaceForeignData(name string, state pg.DirState, systemID pg.SystemID) {
 	h := w.byName[name]
-	h.endServer()
+	h.terminateServer()
 	h.disk = disk{state: state, systemID: systemID, history: []timelineStart{{1, 0}}, oldest: 5}
 }
 

@@ -141,7 +141,7 @@ func TestASuspendedLeaseMakesNoSecondPrimary(t *testing.T) {
 		if err := w.Accept(&async); err != nil {
 			t.Fatal(err)
 		}
-		w.endRamd(old)
+		w.shutDownRamd(old)
 		w.runUntil(t, "no standby has to acknowledge", func() bool { return !allSynchronous(w.Record.Sync.All()) })
 		with := w.hosts[(slices.Index(w.hosts, old)+2+int(seed)%3)%len(w.hosts)]
 		for _, a := range w.hosts {

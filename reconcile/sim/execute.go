@@ -92,14 +92,14 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		}
 		r.lsnBeforeDetach = lsn(h.disk.flushed / 2)
 		s.reload(h.disk.files)
-		h.endReceiver()
+		h.terminateReceiver()
 		r.appliedSerial = a.Serial
 	case nodeplan.ActPromote:
 		h.usedStartPermit, h.guard.lease = a.Serial, r.lease
 		if s.promotedAt == 0 {
 			s.nextTimeline = a.Timeline
 			s.promotedAt = w.now + w.delay(1, 5)
-			if !w.calm && w.chance(10) { // a large replay backlog
+			if !w.sequential && w.chance(10) { // a large replay backlog
 				s.promotedAt += tick * time.Duration(w.random.IntN(100))
 			}
 		}

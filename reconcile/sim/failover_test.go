@@ -46,7 +46,7 @@ func newWorld(t *testing.T, seed uint64, text string, m sim.Mutation) *sim.World
 	c := parse(t, text)
 	c.Failover.Detect, c.Failover.Lease = spec.Duration(300*time.Millisecond), spec.Duration(time.Second)
 	w := sim.New(seed, c)
-	w.Bend(m)
+	w.Mutate(m)
 	accept(t, w, c)
 	return w
 }

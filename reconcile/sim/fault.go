@@ -13,7 +13,7 @@ type Fault string
 // Faults that tests can select with InjectFault and OnlyFaults.
 const (
 	RamdDies      Fault = "ramd dies"
-	RamdEnds      Fault = "ramd ends in an orderly way"
+	RamdShutsDown Fault = "ramd ends in an orderly way"
 	RamdStarts    Fault = "ramd starts"
 	RamdWiped     Fault = "ramd is wiped"
 	ServerDies    Fault = "server dies"
@@ -53,7 +53,7 @@ func faults() []faultKind {
 		{"host stops", 1, (*World).stopHost},
 		{"host continues", 2, (*World).resumeHost},
 		{RamdDies, 2, (*World).killRamd},
-		{RamdEnds, 1, (*World).endRamd},
+		{RamdShutsDown, 1, (*World).shutDownRamd},
 		{RamdStarts, 3, (*World).startRamd},
 		{"ramd stops", 1, (*World).stopRamd},
 		{"ramd continues", 2, (*World).resumeRamd},
@@ -85,7 +85,7 @@ func guardFaults() []faultKind {
 // OnlyFaults restricts Run to the given faults.
 func (w *World) OnlyFaults(only ...Fault) {
 	kinds := slices.Concat(faults(), replayFaults(), partialFaults(), storageFaults())
-	w.menu = slices.DeleteFunc(kinds, func(f faultKind) bool { return !slices.Contains(only, f.fault) })
+	w.enabledFaults = slices.DeleteFunc(kinds, func(f faultKind) bool { return !slices.Contains(only, f.fault) })
 }
 
 // injectFault injects a random fault, often on the host of the primary.
@@ -95,11 +95,11 @@ func (w *World) injectFault() {
 		h = p
 	}
 	total := 0
-	for _, f := range w.menu {
+	for _, f := range w.enabledFaults {
 		total += f.weight
 	}
 	n := w.random.IntN(total)
-	for _, f := range w.menu {
+	for _, f := range w.enabledFaults {
 		if n -= f.weight; n < 0 {
 			f.inject(w, h)
 			return
@@ -110,7 +110,7 @@ func (w *World) injectFault() {
 // InjectFault injects a fault on the named host. It does nothing if the fault does not apply to that host, and panics
 // if the fault is unknown.
 func (w *World) InjectFault(f Fault, name string) {
-	kinds := slices.Concat(faults(), partialFaults(), changesByHand(), replayFaults(), storageFaults())
+	kinds := slices.Concat(faults(), partialFaults(), manualChanges(), replayFaults(), storageFaults())
 	i := slices.IndexFunc(kinds, func(k faultKind) bool { return k.fault == f })
 	if i < 0 {
 		panic(fmt.Sprintf("sim: there is no fault %q", f))
@@ -151,8 +151,8 @@ func (w *World) killRamd(h *host) {
 	h.ramd = nil
 }
 
-// endRamd shuts ramd down gracefully, as "ramd stop" does.
-func (w *World) endRamd(h *host) {
+// shutDownRamd shuts ramd down gracefully, as "ramd stop" does.
+func (w *World) shutDownRamd(h *host) {
 	if h.ramd == nil || h.ramd.stopped || !h.isRunning() {
 		return
 	}
@@ -187,7 +187,7 @@ func (w *World) resumeRamd(h *host) {
 func (w *World) killServer(h *host) {
 	if h.server != nil && h.guard != nil {
 		w.logf("FAULT %s: the postmaster dies, and its guard ends the other processes", h.name)
-		h.endServer()
+		h.terminateServer()
 	}
 }
 
@@ -220,7 +220,7 @@ func (w *World) killGuard(h *host) {
 	w.logf("FAULT %s: the guard is killed", h.name)
 	h.guard = nil
 	if h.server.postmaster {
-		h.endServer()
+		h.terminateServer()
 	}
 }
 
@@ -291,8 +291,8 @@ func (w *World) fillDisk(h *host) {
 	w.logf("FAULT %s: ramd's disk is full: %v", h.name, h.diskFull)
 }
 
-// endFaults repairs all faults.
-func (w *World) endFaults() {
+// repairFaults repairs all faults.
+func (w *World) repairFaults() {
 	w.logf("all faults end")
 	clear(w.blocked)
 	w.lossPercent = 0

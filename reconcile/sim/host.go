@@ -43,9 +43,9 @@ type host struct {
 	disk            disk
 	hasReplacedCopy bool // the data directory replaced by the latest clone still exists
 	usedStartPermit uint64
-	// unmanaged is set before an adoption and after a release. formerConninfo is from before the adoption.
+	// unmanaged is set before an adoption and after a release. previousConninfo is from before the adoption.
 	unmanaged, releasePrepared bool
-	formerConninfo             string
+	previousConninfo           string
 	secretsVersion             uint64
 	lastAssignment             state.Assignment
 
@@ -125,24 +125,24 @@ func (h *host) runGuard() {
 	}
 	if g.lease.until != 0 && h.clock() >= g.lease.until {
 		h.w.logf("%s: the lease of term %d has ended, and the guard kills the server", h.name, g.lease.term)
-		h.endServer()
+		h.terminateServer()
 		return
 	}
 	if !h.server.postmaster && h.w.soon(6) {
 		h.w.logf("%s: the guard has killed the orphaned processes of the server", h.name)
-		h.endServer()
+		h.terminateServer()
 	}
 }
 
-// endServer terminates all processes of the server.
-func (h *host) endServer() {
+// terminateServer terminates all processes of the server.
+func (h *host) terminateServer() {
 	h.server, h.guard = nil, nil
 }
 
 // crash terminates all processes of the host and discards unflushed WAL.
 func (h *host) crash() {
 	h.ramd, h.up, h.stopped = nil, false, false
-	h.endServer()
+	h.terminateServer()
 	d := &h.disk
 	d.wal = slices.Clip(d.wal[:d.flushed])
 }

@@ -17,7 +17,7 @@ import (
 // checkAction checks an action that an agent is about to execute.
 func (w *World) checkAction(h *host, a state.Assignment, action nodeplan.Action) {
 	rec, d := w.Record, &h.disk
-	if !h.ramd.heardLeader {
+	if !h.ramd.leaderContacted {
 		w.violation("S4: %s executes %s for assignment %d without having heard of a leader", h.name, action.Kind, a.Serial)
 	}
 	w.checkUnmanaged(h, action)
@@ -88,9 +88,9 @@ func (w *World) checkRemoval(name string) {
 	}
 }
 
-// checkRefusal checks that a leader's command failed only for lack of a majority or because the cluster state had
+// checkRejection checks that a leader's command failed only for lack of a majority or because the cluster state had
 // changed. A spec may be rejected for other reasons.
-func (w *World) checkRefusal(cmd state.Command, err error) {
+func (w *World) checkRejection(cmd state.Command, err error) {
 	if err != nil && !errors.Is(err, errNotCommitted) && !errors.Is(err, state.ErrStale) && cmd.AcceptSpec == nil {
 		w.violation("a command of the leader was refused: %v: %s", err, encode(cmd))
 	}
@@ -106,7 +106,7 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 		w.violation("sync set %+v has too few members", *change.Sync)
 	}
 	if change.SyncActivated {
-		w.checkSyncInForce(after)
+		w.checkSyncEffective(after)
 	}
 	if change.RemoveMember != "" {
 		w.checkRemoval(change.RemoveMember)
@@ -137,8 +137,8 @@ func (w *World) checkNewSyncMembers(rec *state.Record, change state.StateChange,
 	}
 }
 
-// checkSyncInForce checks that the primary runs with the current sync set of the cluster state.
-func (w *World) checkSyncInForce(after *state.Record) {
+// checkSyncEffective checks that the primary runs with the current sync set of the cluster state.
+func (w *World) checkSyncEffective(after *state.Record) {
 	p := w.byName[after.Primary]
 	if !p.server.writable() {
 		return
@@ -167,7 +167,7 @@ func (w *World) noteLost() {
 		if w.now-h.noticedAt >= untilLost {
 			h.lostAt = w.now
 		}
-		if h.isSentWAL() || w.isHeard(h) {
+		if h.isSentWAL() || w.canReport(h) {
 			h.noticedAt = w.now
 		}
 		if h.server != nil && h.lostAt > 0 && w.now-h.lostAt <= restartOfPrimary {
@@ -186,8 +186,8 @@ func (h *host) isSentWAL() bool {
 	return from != nil && slices.Contains(from.senders, h.server.receiver.sender)
 }
 
-// isHeard reports whether a leader can receive reports from a host.
-func (w *World) isHeard(h *host) bool {
+// canReport reports whether a leader can receive reports from a host.
+func (w *World) canReport(h *host) bool {
 	return h.responsive() && slices.ContainsFunc(w.hosts, func(l *host) bool {
 		return l.ramd != nil && l.ramd.leadership != nil && w.connected(h.name, l.name)
 	})
@@ -209,7 +209,7 @@ func (w *World) checkServers() {
 		switch s := h.server; {
 		case h == p, s == nil, !s.running, h.disk.systemID != p.disk.systemID:
 		case !s.recovery:
-			if w.calm && !w.tampered && s.writable() {
+			if w.sequential && !w.tampered && s.writable() {
 				w.violation("%s and %s both accept writes", p.name, h.name)
 			}
 		case s.follows < w.Record.Term, s.mayLag, !w.inSpec(h):

@@ -17,20 +17,20 @@ func (h *host) receiveReport(m message) {
 		return
 	}
 	if rec.Formed() && rec.Members[m.from].Incarnation != m.report.Incarnation {
-		h.answerNonMember(m.from)
+		h.handleNonMember(m.from)
 		return
 	}
 	l.add(*m.report, h.clock())
 	if h.w.hasQuorum(h) { // a majority confirms its leadership
-		h.sendInstructions(m.from, m.asked)
+		h.sendInstructions(m.from, m.requestedAt)
 	}
 }
 
 // sendInstructions sends a node its assignment, either in reply to a report or as a push. A deposed leader may push a
 // stale one.
-func (h *host) sendInstructions(node string, asked time.Duration) {
+func (h *host) sendInstructions(node string, requestedAt time.Duration) {
 	rec := h.appliedRecord()
-	h.w.send(message{from: h.name, to: node, asked: asked, instructions: &instructions{assignment: rec.Assignments[node], paused: rec.Pause != nil}})
+	h.w.send(message{from: h.name, to: node, requestedAt: requestedAt, instructions: &instructions{assignment: rec.Assignments[node], paused: rec.Pause != nil}})
 }
 
 // runLeader runs one iteration of the leader, as leader.Leader.Run does. It reports whether the leader was idle.
@@ -87,9 +87,9 @@ func (h *host) readyToDecide(obs state.Observed) bool {
 func (w *World) decideAboutPrimary(h *host) bool {
 	rec, obs := h.appliedRecord(), h.observed()
 	if w.mutation.Record != nil {
-		bent := *rec
-		w.mutation.Record(&bent)
-		rec = &bent
+		mutated := *rec
+		w.mutation.Record(&mutated)
+		rec = &mutated
 	}
 	next := failover.Decide(rec, obs)
 	if next.ProbePrimary {
@@ -140,7 +140,7 @@ func (w *World) decide(h *host, cmd state.Command, what string) error {
 	before := h.appliedRecord().Assignments
 	cmd.By = h.name
 	if err := w.propose(h, cmd); err != nil {
-		w.checkRefusal(cmd, err)
+		w.checkRejection(cmd, err)
 		return err
 	}
 	w.logf("%s: %s", h.name, what)
@@ -168,22 +168,22 @@ func (h *host) revokeLeases(term uint64) {
 // probesFailed reports whether the other nodes have recently failed to reach the primary.
 func (h *host) probesFailed() bool {
 	l, detect := h.ramd.leadership, h.failoverSpec().Detect.Std()
-	if end := l.lastProbe + failover.ProbeTimeout(detect); l.lastAnsweredProbe < l.lastProbe && end <= h.clock() {
+	if end := l.lastProbe + failover.ProbeTimeout(detect); l.lastSuccessfulProbe < l.lastProbe && end <= h.clock() {
 		l.probesFailedAt = end
 	}
-	return l.probesFailedAt > l.lastAnsweredProbe && h.clock()-l.probesFailedAt < detect
+	return l.probesFailedAt > l.lastSuccessfulProbe && h.clock()-l.probesFailedAt < detect
 }
 
 // probePrimary requests a probe of the primary from the other nodes, unless one is in progress.
 func (h *host) probePrimary(primary string) {
 	l := h.ramd.leadership
 	h.probesFailed()
-	if l.lastAnsweredProbe < l.lastProbe && l.probesFailedAt < l.lastProbe {
+	if l.lastSuccessfulProbe < l.lastProbe && l.probesFailedAt < l.lastProbe {
 		return
 	}
 	l.lastProbe = h.clock()
 	for _, o := range h.w.hosts {
-		h.w.send(message{from: h.name, to: o.name, asked: l.lastProbe, probe: &probe{primary: primary}})
+		h.w.send(message{from: h.name, to: o.name, requestedAt: l.lastProbe, probe: &probe{primary: primary}})
 	}
 }
 
@@ -191,16 +191,16 @@ func (h *host) probePrimary(primary string) {
 func (h *host) receiveProbe(m message) {
 	q := *m.probe
 	if q.reply {
-		if l := h.ramd.leadership; l != nil && q.answers && q.primary == h.appliedRecord().Primary {
-			l.lastAnsweredProbe = max(l.lastAnsweredProbe, m.asked)
+		if l := h.ramd.leadership; l != nil && q.responds && q.primary == h.appliedRecord().Primary {
+			l.lastSuccessfulProbe = max(l.lastSuccessfulProbe, m.requestedAt)
 		}
 		return
 	}
 	if p := h.w.byName[q.primary]; p == nil || p == h {
 		return
 	}
-	q.reply, q.answers = true, h.reachesServer(q.primary)
-	h.w.send(message{from: h.name, to: m.from, asked: m.asked, probe: &q})
+	q.reply, q.responds = true, h.reachesServer(q.primary)
+	h.w.send(message{from: h.name, to: m.from, requestedAt: m.requestedAt, probe: &q})
 }
 
 // reachesServer reports whether the primary's server responds to this host.

@@ -7,8 +7,8 @@ import (
 )
 
 // extendLease stores a lease, measured from the time of the request, and passes it to the guard if the terms match.
-func (h *host) extendLease(term uint64, asked time.Duration) {
-	from := asked
+func (h *host) extendLease(term uint64, requestedAt time.Duration) {
+	from := requestedAt
 	if h.w.mutation.LeaseFromReply {
 		from = h.clock()
 	}
@@ -36,14 +36,14 @@ func (h *host) requestLease() {
 	}
 	r.lastLeaseRequest = h.clock()
 	r.leaseReplies[r.lastLeaseRequest] = map[string]bool{}
-	for asked := range r.leaseReplies {
-		if r.lastLeaseRequest-asked > h.failoverSpec().Lease.Std() {
-			delete(r.leaseReplies, asked)
+	for requestedAt := range r.leaseReplies {
+		if r.lastLeaseRequest-requestedAt > h.failoverSpec().Lease.Std() {
+			delete(r.leaseReplies, requestedAt)
 		}
 	}
 	for _, v := range h.w.hosts {
 		if v.votes() {
-			h.w.send(message{from: h.name, to: v.name, lease: &leaseMessage{node: h.name, term: r.assignment.Term, lsn: r.observed.Server.LSN}, asked: r.lastLeaseRequest})
+			h.w.send(message{from: h.name, to: v.name, lease: &leaseMessage{node: h.name, term: r.assignment.Term, lsn: r.observed.Server.LSN}, requestedAt: r.lastLeaseRequest})
 		}
 	}
 }
@@ -54,7 +54,7 @@ func (h *host) knownTerm() uint64 { return max(h.appliedRecord().Term, h.ramd.hi
 // receiveLeaseRequest handles a primary's lease request on a voter. A rejected request gets no reply.
 func (h *host) receiveLeaseRequest(m message) {
 	if granted, byLeader := h.grantLease(*m.lease); granted {
-		h.w.send(message{from: h.name, to: m.from, asked: m.asked, lease: &leaseMessage{node: m.lease.node, term: m.lease.term, granted: true, byLeader: byLeader}})
+		h.w.send(message{from: h.name, to: m.from, requestedAt: m.requestedAt, lease: &leaseMessage{node: m.lease.node, term: m.lease.term, granted: true, byLeader: byLeader}})
 	}
 }
 
@@ -77,13 +77,13 @@ func (h *host) grantLease(request leaseMessage) (granted, byLeader bool) {
 
 // receiveLeaseReply counts the voters that grant the lease.
 func (h *host) receiveLeaseReply(m message) {
-	votes := h.ramd.leaseReplies[m.asked]
+	votes := h.ramd.leaseReplies[m.requestedAt]
 	if votes == nil || m.lease.term != h.ramd.assignment.Term {
 		return
 	}
 	votes[m.from] = true
 	if m.lease.byLeader || h.w.majority(func(v *host) bool { return votes[v.name] }) {
-		h.extendLease(m.lease.term, m.asked)
+		h.extendLease(m.lease.term, m.requestedAt)
 	}
 }
 

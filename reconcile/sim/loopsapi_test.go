@@ -33,7 +33,7 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 	err = p.call(ctx, to, func(o *process) error {
 		rec := o.record()
 		if rec.Formed() && rec.Members[r.Node].Incarnation != r.Incarnation {
-			o.h.answerNonMember(r.Node)
+			o.h.handleNonMember(r.Node)
 			return errNoAnswer
 		}
 		if o.ramd.leadership == nil || !o.leader.Report(r) || !o.w.hasQuorum(o.h) {
@@ -48,7 +48,7 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.ramd.heardLeader = true
+	p.ramd.leaderContacted = true
 	return reply, nil
 }
 
@@ -98,7 +98,7 @@ func (p *process) Propose(ctx context.Context, cmd state.Command) error {
 		p.checkSyncMembers(cmd.BeginStep.Change)
 	}
 	err = p.w.propose(p.h, cmd)
-	p.w.checkRefusal(cmd, err)
+	p.w.checkRejection(cmd, err)
 	p.recordChanged()
 	return err
 }

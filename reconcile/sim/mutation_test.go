@@ -27,8 +27,8 @@ func allConfirmAtOnce(r *state.Record) {
 	r.Assignments[r.Primary] = primary
 }
 
-// everybodyPromised makes all nodes appear to have promised.
-func everybodyPromised(rec *state.Record, obs *state.Observed) {
+// allPromised makes all nodes appear to have promised.
+func allPromised(rec *state.Record, obs *state.Observed) {
 	for name, v := range obs.Nodes {
 		a := rec.Assignments[name]
 		if rec.Failover != nil && a.Detached() && v.Report.Server.Recovery {
@@ -47,7 +47,7 @@ func lostDataCounts(rec *state.Record, obs *state.Observed) {
 			obs.Nodes[name] = v
 		}
 	}
-	everybodyPromised(rec, obs)
+	allPromised(rec, obs)
 }
 
 // receivedCountsAsReplayed hides replay lag and damage from the leader.
@@ -72,7 +72,7 @@ var mutations = []struct {
 	first     uint64      // the first seed to try; currently it detects the mutation
 	faults    []sim.Fault // the faults that expose it; all if empty
 }{
-	{"the leader does not wait for promises", sim.Mutation{Observed: everybodyPromised}, "a b c d e; k=2", "S2", 18, nil},
+	{"the leader does not wait for promises", sim.Mutation{Observed: allPromised}, "a b c d e; k=2", "S2", 18, nil},
 	{"received WAL counts as replayed", sim.Mutation{Observed: receivedCountsAsReplayed}, "a b c", "is promoted without write", 0, replayFaults},
 	{"a node without data counts as a standby", sim.Mutation{Observed: lostDataCounts}, "a b c d", "S2", 0, nil},
 	{"one promise is enough", sim.Mutation{Record: func(r *state.Record) {
@@ -123,7 +123,7 @@ func findViolation(t *testing.T, seed uint64, text string, m sim.Mutation, only 
 }
 
 // A passing simulation is meaningful only if the checks can fail, so every mutation must be detected.
-func TestEveryBentRuleIsFound(t *testing.T) {
+func TestEveryMutationIsDetected(t *testing.T) {
 	for _, m := range mutations {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()

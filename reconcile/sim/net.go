@@ -22,7 +22,7 @@ type message struct {
 	membership   int  // of the receiver, when this was sent
 	// requestedAt is when the request was sent, on the sender's clock; the reply echoes it. It is zero for pushed
 	// instructions.
-	asked time.Duration
+	requestedAt time.Duration
 }
 
 // instructions are sent from a leader to an agent. If they are the reply to a report, a majority has confirmed the
@@ -51,9 +51,9 @@ type revocation struct {
 
 // probe is a request that a node probe the primary's server, or its reply.
 type probe struct {
-	primary string
-	answers bool
-	reply   bool
+	primary  string
+	responds bool
+	reply    bool
 }
 
 // reaches reports whether packets can travel from one host to the other.
@@ -70,7 +70,7 @@ func (w *World) send(m message) {
 		return
 	}
 	m.due, m.membership = w.now, w.byName[m.to].memberships
-	if to := w.byName[m.to]; w.calm && to.responsive() {
+	if to := w.byName[m.to]; w.sequential && to.responsive() {
 		w.receive(to, m)
 		return
 	}

@@ -15,16 +15,16 @@ type leadership struct {
 	waits    bool // for the reports of all nodes before it decides
 	reports  map[string]receivedReport
 	senders  state.WALSenders
-	// failoverSince is when this leader first saw the failover of failoverTerm, and promisesAskedSince is when it first
+	// failoverSince is when this leader first saw the failover of failoverTerm, and promisesRequestedSince is when it first
 	// saw promises being requested. revokedAt is when each voter began to reject terms below revokingTerm.
-	failoverSince      time.Duration
-	promisesAskedSince time.Duration
-	failoverTerm       uint64
-	revokingTerm       uint64
-	revokedAt          map[string]time.Duration
-	// lastProbe is when the last probe of the primary was requested, lastAnsweredProbe is when the last successful one
+	failoverSince          time.Duration
+	promisesRequestedSince time.Duration
+	failoverTerm           uint64
+	revokingTerm           uint64
+	revokedAt              map[string]time.Duration
+	// lastProbe is when the last probe of the primary was requested, lastSuccessfulProbe is when the last successful one
 	// was, and probesFailedAt is when the last failed one timed out.
-	lastProbe, lastAnsweredProbe, probesFailedAt time.Duration
+	lastProbe, lastSuccessfulProbe, probesFailedAt time.Duration
 	// fetched is the result of the last fetch of the Git source; nil if there is none.
 	fetched *gitsync.Candidate
 }
@@ -69,12 +69,12 @@ func (h *host) primaryHealth() state.PrimaryHealth {
 	}
 	p.LSN = h.ramd.heartbeatLSN[rec.Failover.OldPrimary]
 	if l.failoverTerm != rec.Term {
-		l.failoverTerm, l.failoverSince, l.promisesAskedSince = rec.Term, h.clock(), h.clock()
+		l.failoverTerm, l.failoverSince, l.promisesRequestedSince = rec.Term, h.clock(), h.clock()
 	}
 	if rec.Failover.StoppingOldPrimary {
-		l.promisesAskedSince = h.clock()
+		l.promisesRequestedSince = h.clock()
 	}
-	p.FailoverFor, p.PromisesRequestedFor = h.clock()-l.failoverSince, h.clock()-l.promisesAskedSince
+	p.FailoverFor, p.PromisesRequestedFor = h.clock()-l.failoverSince, h.clock()-l.promisesRequestedSince
 	if l.revokingTerm != rec.Term {
 		return p
 	}

@@ -180,7 +180,7 @@ func (w *World) acceptFrom(h *host, next *spec.Cluster, what string) {
 }
 
 // RequestAction commits an operator's request for an action, such as a restart, on the given nodes.
-func (w *World) Ask(cause state.Trigger, nodes ...string) error {
+func (w *World) RequestAction(cause state.Trigger, nodes ...string) error {
 	w.SeenSteps = nil
 	return w.propose(w.electedLeader(), state.Command{RequestAction: &state.RequestAction{Trigger: cause, Nodes: nodes}})
 }

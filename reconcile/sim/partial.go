@@ -18,7 +18,7 @@ func partialFaults() []faultKind {
 }
 
 // AllowPartialFaults makes Run also kill backends and make the agents' probes fail.
-func (w *World) AllowPartialFaults() { w.menu = append(w.menu, partialFaults()...) }
+func (w *World) AllowPartialFaults() { w.enabledFaults = append(w.enabledFaults, partialFaults()...) }
 
 // probeFault is the part of a host that its agent cannot observe.
 type probeFault int
@@ -66,10 +66,10 @@ func (w *World) killBackend(h *host) {
 		return
 	}
 	w.logf("FAULT %s: a backend is killed, and PostgreSQL runs crash recovery", h.name)
-	h.endReceiver()
+	h.terminateReceiver()
 	for _, o := range w.hosts {
 		if o.server != nil && o.server.receiver != nil && o.server.receiver.server == s {
-			o.endReceiver()
+			o.terminateReceiver()
 		}
 	}
 	s.running, s.walComplete, s.senders, s.waiting, s.checksumFailures = false, false, nil, nil, 0

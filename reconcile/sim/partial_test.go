@@ -7,7 +7,7 @@ import (
 )
 
 // These faults are permanent, so only a failover restores writes.
-func TestTheRealLoopsReplaceAHalfBrokenPrimary(t *testing.T) {
+func TestTheRealLoopsReplaceAPartiallyFailedPrimary(t *testing.T) {
 	for name, inject := range map[string]func(*World, *host){
 		"crash recovery hangs": func(w *World, h *host) {
 			w.killBackend(h)

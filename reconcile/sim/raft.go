@@ -188,7 +188,7 @@ func (h *host) becomeLeader() {
 	h.acked = len(w.records) - 1
 	h.ramd.applied = h.acked
 	h.ramd.leadership = &leadership{
-		raftTerm: w.raftTerm, since: h.clock(), waits: w.calm || w.chance(50),
+		raftTerm: w.raftTerm, since: h.clock(), waits: w.sequential || w.chance(50),
 		reports: map[string]receivedReport{}, revokedAt: map[string]time.Duration{},
 	}
 	w.logf("%s is the leader", h.name)
@@ -267,9 +267,9 @@ func (h *host) member() state.Member {
 // isMember reports whether rec contains the host's current incarnation.
 func (h *host) isMember(rec *state.Record) bool { return rec.Members[h.name].Incarnation == h.id }
 
-// answerNonMember handles a report from a non-member on the leader. The node joins if it is in the spec and may join;
+// handleNonMember handles a report from a non-member on the leader. The node joins if it is in the spec and may join;
 // otherwise it is notified of its removal.
-func (h *host) answerNonMember(node string) {
+func (h *host) handleNonMember(node string) {
 	w, from := h.w, h.w.byName[node]
 	rec := h.appliedRecord()
 	if !w.hasQuorum(h) || rec.Spec == nil {
@@ -291,7 +291,7 @@ func (h *host) endMembership() {
 	}
 	h.w.logf("%s: was removed", h.name)
 	if h.disk.state == pg.DirCluster && h.disk.systemID == h.w.Record.SystemID {
-		h.endServer()
+		h.terminateServer()
 		h.disk = disk{}
 	}
 	h.forget()

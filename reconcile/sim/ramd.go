@@ -17,7 +17,7 @@ type ramd struct {
 
 	// Agent state.
 	confirmed, paused bool
-	heardLeader       bool // since ramd has started
+	leaderContacted   bool // since ramd has started
 	assignment        state.Assignment
 	appliedSerial     uint64
 	sync              observedSync
@@ -75,7 +75,7 @@ type parsedFiles struct {
 func (h *host) configValues() pgconf.HostValues {
 	return pgconf.HostValues{
 		Passfile: "/etc/" + h.name, Certificate: "/etc/" + h.name, CAFile: "/etc/ca.crt", Found: h.disk.files,
-		OriginalConninfo: h.formerConninfo, OriginalSlot: h.formerSlot(),
+		OriginalConninfo: h.previousConninfo, OriginalSlot: h.previousSlot(),
 		AwaitingPromotion: h.ramd.assignment.Role == state.RolePrimary && h.disk.files.Standby,
 	}
 }

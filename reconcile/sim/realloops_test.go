@@ -42,7 +42,7 @@ func newRealWorld(t *testing.T, seed uint64, text string, m Mutation) *World {
 func runSpec(t *testing.T, seed uint64, c *spec.Cluster, m Mutation) *World {
 	t.Helper()
 	w := New(seed, c)
-	w.Bend(m)
+	w.Mutate(m)
 	if err := w.Accept(c); err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +118,7 @@ func TestEveryChangeConvergesWithTheRealLoops(t *testing.T) {
 }
 
 // The checks also detect a mutation with the real loops.
-func TestABentRuleIsFoundWithTheRealLoops(t *testing.T) {
+func TestAMutationIsDetectedWithTheRealLoops(t *testing.T) {
 	for _, m := range []struct {
 		name, spec string
 		mutation   Mutation

@@ -16,7 +16,7 @@ func replayFaults() []faultKind {
 }
 
 // AllowReplayFaults makes Run inject slow and paused replay, and damaged WAL on one standby.
-func (w *World) AllowReplayFaults() { w.menu = append(w.menu, replayFaults()...) }
+func (w *World) AllowReplayFaults() { w.enabledFaults = append(w.enabledFaults, replayFaults()...) }
 
 func (w *World) toggleSlowReplay(h *host) {
 	h.slowReplay = !h.slowReplay

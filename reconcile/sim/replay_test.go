@@ -71,7 +71,7 @@ func TestPausedReplayDoesNotBlockCommitsAfterAFailover(t *testing.T) {
 func TestPausedReplayDoesNotBlockCommitsAfterALostConnection(t *testing.T) {
 	w := newConverged(t, 1, "a b w(witness)")
 	w.pauseWithBacklog(t, "b")
-	w.byName["b"].endReceiver()
+	w.byName["b"].terminateReceiver()
 	w.runUntil(t, "a commits", w.commitsOn("a"))
 }
 

@@ -44,27 +44,27 @@ func (w *World) runStandby(h *host) {
 	s := h.server
 	r := s.receiver
 	if r != nil && (r.upstream != s.upstream || r.from.server != r.server || !r.server.postmaster && w.soon(20)) {
-		h.endReceiver()
+		h.terminateReceiver()
 		return
 	}
 	switch {
 	case s.upstream.host == "" || s.promotedAt != 0:
 	case r == nil && (s.paused || s.replayed < h.disk.flushed): // the startup process replays local WAL first
 	case r != nil && h.atDamage():
-		h.endReceiver()
+		h.terminateReceiver()
 	case r == nil:
 		w.connectReceiver(h)
 	case !w.connected(h.name, r.from.name):
 		if w.chance(1) {
-			h.endReceiver()
+			h.terminateReceiver()
 		}
 	default:
 		w.receiveWAL(h, r)
 	}
 }
 
-// endReceiver terminates a walreceiver, which first flushes the WAL that it has written.
-func (h *host) endReceiver() {
+// terminateReceiver terminates a walreceiver, which first flushes the WAL that it has written.
+func (h *host) terminateReceiver() {
 	h.disk.flushed, h.server.receiver = len(h.disk.wal), nil
 	h.replay()
 }
@@ -81,7 +81,7 @@ func (w *World) connectReceiver(h *host) {
 	}
 	s := up.server
 	slot := up.disk.slots[want.slot]
-	admitted := s.accepts(h.addr, want.tls) || want.former && s.listens()
+	admitted := s.accepts(h.addr, want.tls) || want.previous && s.listens()
 	if !admitted || s.shuttingDown || s.settings[pgconf.PortSetting] != want.port || slot == nil || slot.lost || !canConnect(&h.disk, &up.disk) {
 		return
 	}
@@ -105,13 +105,13 @@ func (w *World) receiveWAL(h *host, r *receiver) {
 		// everything that it has replayed as flushed before it detects that it cannot continue.
 		r.sender.replies = append(r.sender.replies, reply{len(d.wal), w.now + w.delay(0, 2), true})
 		if w.soon(50) {
-			h.endReceiver()
+			h.terminateReceiver()
 		}
 		return
 	}
 	if sent := min(r.sender.sent, up.flushed); sent > len(d.wal) {
 		upTo := sent
-		if !w.calm {
+		if !w.sequential {
 			upTo = len(d.wal) + 1 + w.random.IntN(sent-len(d.wal))
 		}
 		w.checkConnection(h, r.from)
@@ -143,7 +143,7 @@ func (w *World) runWALSender(h *host, x *sender) {
 			x.syncNames, x.reloadPending = s.syncNames(), false
 		}
 		x.checkedConfig = true
-		if !w.calm {
+		if !w.sequential {
 			return
 		}
 	}

@@ -92,7 +92,7 @@ func (w *World) Run(n, faults int) error {
 // Recover repairs all faults and runs until there is a primary, all standbys stream from it, and the plan is empty. It
 // returns an error if a rule is violated or that takes more than n ticks.
 func (w *World) Recover(n int) error {
-	w.endFaults()
+	w.repairFaults()
 	for i := range n {
 		w.step()
 		if i >= n/2 && i%(n/8) == 0 {
@@ -122,7 +122,7 @@ func (w *World) Rounds(n int) {
 // Converge repairs all faults and runs rounds until the plan stays empty. It returns an error if a rule is violated or
 // that takes more than limit rounds.
 func (w *World) Converge(limit int) error {
-	w.endFaults()
+	w.repairFaults()
 	quiet := 0
 	for range limit {
 		idle := w.round()
@@ -141,8 +141,8 @@ func (w *World) Converge(limit int) error {
 
 // round runs one sequential round, and reports whether the leader and all agents were idle.
 func (w *World) round() (idle bool) {
-	w.calm = true
-	defer func() { w.calm = false }()
+	w.sequential = true
+	defer func() { w.sequential = false }()
 	w.now += roundLength
 	w.deliver()
 	for _, h := range w.hosts {
@@ -173,8 +173,8 @@ func (w *World) round() (idle bool) {
 
 // ActWithoutReports runs a round in which every agent acts and none of them reports.
 func (w *World) ActWithoutReports() {
-	w.calm = true
-	defer func() { w.calm = false }()
+	w.sequential = true
+	defer func() { w.sequential = false }()
 	w.now += roundLength
 	for _, h := range w.hosts {
 		w.runAgentInOrder(h)
@@ -199,7 +199,7 @@ func (w *World) reportInOrder() {
 			continue
 		}
 		if h.ramd.running == nil {
-			h.look()
+			h.refreshObservation()
 		}
 		h.requestLease()
 		h.sendReport()

@@ -52,7 +52,7 @@ type server struct {
 type upstream struct {
 	host, port, slot string
 	tls              bool
-	former           bool // it connects with formerRole
+	previous         bool // it connects with previousRole
 }
 
 // writable reports whether the server accepts writes.
@@ -139,7 +139,7 @@ func (s *server) apply(f pg.ConfigFiles) {
 		s.minimums = append(s.minimums, int(parseNumber(s.settings[name])))
 	}
 	info, _ := pg.ParseConninfo(s.settings["primary_conninfo"])
-	s.upstream = upstream{info["host"], info["port"], s.settings["primary_slot_name"], info["sslmode"] == "verify-full", info["user"] == formerRole}
+	s.upstream = upstream{info["host"], info["port"], s.settings["primary_slot_name"], info["sslmode"] == "verify-full", info["user"] == previousRole}
 	s.reloadPending = true
 	for _, x := range s.senders {
 		x.reloadPending = true
@@ -182,7 +182,7 @@ func (w *World) runServer(h *host) {
 		w.runOrphans(h)
 		return
 	case s.stoppedAt != 0 && w.now >= s.stoppedAt:
-		h.endServer()
+		h.terminateServer()
 		return
 	case s.shuttingDown:
 		if w.shutDown(h); h.server == nil {
@@ -205,7 +205,7 @@ func (w *World) runServer(h *host) {
 		w.runStandby(h)
 		h.replay()
 	}
-	if !w.calm { // see round
+	if !w.sequential { // see round
 		w.runClient(h)
 	}
 	w.runCheckpointer(h)
@@ -221,7 +221,7 @@ func (w *World) runOrphans(h *host) {
 		w.runWALSender(h, x)
 	}
 	if h.guard == nil && w.chance(3) {
-		h.endServer()
+		h.terminateServer()
 	}
 }
 
@@ -294,7 +294,7 @@ func (w *World) shutDown(h *host) {
 			return
 		}
 	}
-	h.endServer()
+	h.terminateServer()
 }
 
 // probeServer returns the result of probing the server.

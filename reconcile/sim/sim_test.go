@@ -283,7 +283,7 @@ func TestARamdThatLostItsDataKeepsItsPostgreSQL(t *testing.T) {
 	}
 }
 
-func TestAStandbyThatWasPromotedByHandIsClonedAgain(t *testing.T) {
+func TestAManuallyPromotedStandbyIsRecloned(t *testing.T) {
 	w := start(t, "a b c")
 	w.InjectFault(sim.Promoted, "b")
 	converge(t, w)
@@ -292,7 +292,7 @@ func TestAStandbyThatWasPromotedByHandIsClonedAgain(t *testing.T) {
 	}
 }
 
-func TestAHostThatIsLostForGoodIsRemovedAfterATimeout(t *testing.T) {
+func TestAPermanentlyLostHostIsRemovedAfterATimeout(t *testing.T) {
 	w := start(t, "a b c d")
 	w.InjectFault(sim.HostDies, "d")
 	accept(t, w, parse(t, "a b c"))

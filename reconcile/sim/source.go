@@ -51,7 +51,7 @@ func (w *World) FollowGit() error {
 	first.Source.URL = "file:///sim.git"
 	w.git = &gitRemote{commits: map[string]*gitCommit{}}
 	w.git.push(nil, &first)
-	w.menu = append(w.menu,
+	w.enabledFaults = append(w.enabledFaults,
 		faultKind{"a commit is pushed", 8, (*World).pushCommit},
 		faultKind{"the remote fails or recovers", 1, func(w *World, _ *host) { w.git.unreachable = !w.git.unreachable && w.chance(50) }},
 		faultKind{"operator controls the source", 5, (*World).controlSource},
@@ -120,7 +120,7 @@ func (w *World) followSource(h *host) {
 	w.updateSource(h, gitsync.Track(h.appliedRecord(), h.observed(), w.time()), "tracks the rollout")
 	rec := h.appliedRecord()
 	switch head, base := w.git.head, rec.Source.Applied.ID; {
-	case w.soon(70) && !w.calm:
+	case w.soon(70) && !w.sequential:
 	case w.git.unreachable:
 		l.fetched = nil
 		w.updateSource(h, gitsync.FetchFailed(rec, "connection refused", true, w.time()), "cannot fetch")
@@ -159,11 +159,11 @@ func (w *World) SyncGit(rounds int) error {
 			}
 			return w.Err()
 		}
-		w.calm = true
+		w.sequential = true
 		w.updateSource(h, gitsync.Resume(rec, "operator"), "OPERATOR resumes")
 		approval, _ := gitsync.Approve(h.appliedRecord(), w.git.head.id, nil, "operator")
 		w.updateSource(h, approval, "OPERATOR approves")
-		w.calm = false
+		w.sequential = false
 	}
 	return fmt.Errorf("the source is not synced: %+v; %s\n%s", s, w.PendingWork(), w.Transcript(80))
 }

@@ -17,7 +17,7 @@ func storageFaults() []faultKind {
 }
 
 // AllowStorageFaults makes Run inject I/O errors, slow starts, and damaged data pages on one node.
-func (w *World) AllowStorageFaults() { w.menu = append(w.menu, storageFaults()...) }
+func (w *World) AllowStorageFaults() { w.enabledFaults = append(w.enabledFaults, storageFaults()...) }
 
 // pageDamage is how a damaged data page affects a server.
 type pageDamage int
@@ -75,12 +75,12 @@ func (w *World) runStorage(h *host) {
 		d.wal, h.loggedFault = slices.Clip(d.wal[:d.flushed]), "an I/O error"
 		w.logf("%s: PostgreSQL panics after an I/O error", h.name)
 		if w.killBackend(h); s.crashedAt != w.now {
-			h.endServer() // it was starting, stopping or being promoted
+			h.terminateServer() // it was starting, stopping or being promoted
 		}
 	case d.page == pageFailsReplay && replays && w.chance(3):
 		w.logf("%s: replay reaches the damaged page, and PostgreSQL exits", h.name)
 		h.loggedFault = "an invalid page"
-		h.endServer()
+		h.terminateServer()
 	case d.page != pagesIntact && s.running && w.chance(2):
 		s.checksumFailures++
 	}

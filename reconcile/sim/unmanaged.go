@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// formerRole is the role with which standbys replicate before an adoption.
-const formerRole = "replicator"
+// previousRole is the role with which standbys replicate before an adoption.
+const previousRole = "replicator"
 
 // StartExistingCluster gives every host a running server that ram did not start. The first host has the primary.
 func (w *World) StartExistingCluster(id pg.SystemID) {
@@ -20,19 +20,19 @@ func (w *World) StartExistingCluster(id pg.SystemID) {
 	w.append(p)
 	for _, h := range w.hosts[1:] {
 		h.disk.copyFrom(&p.disk)
-		h.formerConninfo = fmt.Sprintf("host=%s port=%d user=%s", p.addr, p.node.Ports.Postgres, formerRole)
+		h.previousConninfo = fmt.Sprintf("host=%s port=%d user=%s", p.addr, p.node.Ports.Postgres, previousRole)
 		h.disk.files = pg.ConfigFiles{
 			Standby: true, Managed: fmt.Sprintf("primary_conninfo = '%s'\nprimary_slot_name = '%s'\n",
-				h.formerConninfo, h.formerSlot()),
+				h.previousConninfo, h.previousSlot()),
 		}
-		p.disk.changeSlots(nil, []string{h.formerSlot()})
+		p.disk.changeSlots(nil, []string{h.previousSlot()})
 	}
 	for _, h := range w.hosts {
 		h.unmanaged = true
 	}
 }
 
-func (h *host) formerSlot() string { return "former_" + h.name }
+func (h *host) previousSlot() string { return "former_" + h.name }
 
 // runService starts a server that ram does not manage, as the host's service manager does.
 func (h *host) runService() {
@@ -58,7 +58,7 @@ func (h *host) release(a state.Assignment) {
 		h.usedStartPermit = a.Serial
 	}
 	h.disk.flushed = len(h.disk.wal)
-	h.endServer()
+	h.terminateServer()
 	if !h.w.soon(70) {
 		return
 	}

@@ -28,7 +28,7 @@ type World struct {
 	mutation   Mutation
 	first      *spec.Cluster // the spec that formed the cluster
 	// sequential is set while events are ordered and instantaneous; see Rounds.
-	calm bool
+	sequential bool
 
 	hosts             []*host
 	byName, byAddress map[string]*host
@@ -55,8 +55,8 @@ type World struct {
 	restarting  map[string]state.StepKind
 	log         [][]byte // all entries, as in Raft's log
 	// ramds runs the real agents and leaders. It is nil if runRamd simulates them.
-	ramds ramdRunner
-	menu  []faultKind // the faults that Run injects
+	ramds         ramdRunner
+	enabledFaults []faultKind // the faults that Run injects
 	// guardFaults is set when guards may be stopped, or killed together with their postmaster. No
 	// lease is enforced then.
 	guardFaults bool
@@ -90,7 +90,7 @@ func New(seed uint64, desired *spec.Cluster) *World {
 	w := &World{
 		Record: &state.Record{}, first: desired, random: rand.New(rand.NewPCG(seed, 3)),
 		unreachableAfter: 500 * time.Millisecond, byName: map[string]*host{}, byAddress: map[string]*host{},
-		blocked: map[[2]string]bool{}, menu: faults(), restarting: map[string]state.StepKind{},
+		blocked: map[[2]string]bool{}, enabledFaults: faults(), restarting: map[string]state.StepKind{},
 	}
 	w.records = []*state.Record{w.Record}
 	bootstrap := state.Bootstrap{Cluster: desired.Name, ClusterID: "sim"}
@@ -106,22 +106,22 @@ func New(seed uint64, desired *spec.Cluster) *World {
 }
 
 // Mutate enables a mutation from now on.
-func (w *World) Bend(m Mutation) { w.mutation = m }
+func (w *World) Mutate(m Mutation) { w.mutation = m }
 
 // AllowGuardFaults makes Run also suspend and kill guards. Leases are then not enforced.
 func (w *World) AllowGuardFaults() {
 	w.guardFaults = true
-	w.menu = append(w.menu, guardFaults()...)
+	w.enabledFaults = append(w.enabledFaults, guardFaults()...)
 }
 
 func (w *World) chance(percent int) bool { return w.random.IntN(100) < percent }
 
 // soon reports whether a delayed event happens now. It is always true during Rounds.
-func (w *World) soon(percent int) bool { return w.calm || w.chance(percent) }
+func (w *World) soon(percent int) bool { return w.sequential || w.chance(percent) }
 
 // delay returns a random number of ticks.
 func (w *World) delay(least, most int) time.Duration {
-	if w.calm {
+	if w.sequential {
 		return 0
 	}
 	return tick * time.Duration(least+w.random.IntN(most-least+1))

@@ -14,7 +14,7 @@ import (
 func TestEveryFieldOfAnAssignmentIsRolledOut(t *testing.T) {
 	differ := func(a, b state.Assignment) bool { return !a.Equal(b) }
 	const decided = "changes only with a decision about the primary, which always sends a new assignment"
-	reconciletest.CheckFieldList(t, reconciletest.CountingFields(state.Assignment{}, differ), map[string]string{
+	reconciletest.CheckFieldList(t, reconciletest.ComparedFields(state.Assignment{}, differ), map[string]string{
 		"Serial":           "numbers the assignments, and says nothing about what they ask for",
 		"Node":             "is the same in all assignments of a node",
 		"Timeline":         decided,

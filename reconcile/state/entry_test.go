@@ -40,7 +40,7 @@ func event(message string) state.Command {
 
 // A follower of another version may have different messages or rules. Its state must be identical anyway.
 func TestFollowersGetWhatTheLeaderComputed(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	leader := w.Record
 	if leader.Format != state.RecordFormat {
 		t.Fatalf("the record has format %d", leader.Format)

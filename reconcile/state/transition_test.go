@@ -16,7 +16,7 @@ func change(c state.StateChange) state.Command {
 }
 
 func TestInvalidCommandsAreRejected(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c w(witness)")
+	w := reconciletest.ConvergedWorld(t, "a b c w(witness)")
 	rec := w.Record
 	serial := rec.Assignments["b"].Serial
 	next := func(serial uint64) []state.NodeAssignment {
@@ -47,29 +47,29 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		{"an unknown request", state.Command{RequestAction: &state.RequestAction{Trigger: "dance", Nodes: []string{"b"}}}, "dance"},
 		{"progress of another run", state.Command{Progress: &state.Progress{Run: 99}}, "has changed"},
 	} {
-		t.Run(rule.name, func(t *testing.T) { reconciletest.WantRefused(t, rec, rule.cmd, rule.because) })
+		t.Run(rule.name, func(t *testing.T) { reconciletest.WantRejected(t, rec, rule.cmd, rule.because) })
 	}
 	t.Run("anything before the cluster is formed", func(t *testing.T) {
-		reconciletest.WantRefused(t, &state.Record{}, state.Command{HoldSpec: &state.HoldSpec{}}, "not been formed")
+		reconciletest.WantRejected(t, &state.Record{}, state.Command{HoldSpec: &state.HoldSpec{}}, "not been formed")
 	})
 	t.Run("a sync set that is in force when another is coming", func(t *testing.T) {
 		coming, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &two}))
 		if err != nil {
 			t.Fatal(err)
 		}
-		reconciletest.WantRefused(t, coming, change(state.StateChange{Revision: 1, SyncActivated: true, Sync: &state.SyncSet{K: 1}}), "not the next")
+		reconciletest.WantRejected(t, coming, change(state.StateChange{Revision: 1, SyncActivated: true, Sync: &state.SyncSet{K: 1}}), "not the next")
 	})
 	t.Run("a step while paused", func(t *testing.T) {
 		paused, err := state.Transition(rec, state.Command{Pause: &state.SetPause{Paused: true}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		reconciletest.WantRefused(t, paused, change(state.StateChange{Revision: 1}), "paused")
+		reconciletest.WantRejected(t, paused, change(state.StateChange{Revision: 1}), "paused")
 	})
 }
 
 func TestAStaleCommandIsErrStale(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	_, err := state.Transition(w.Record, state.Command{AcceptSpec: &state.AcceptSpec{Base: 7, Spec: w.Record.Spec}})
 	if !errors.Is(err, state.ErrStale) {
 		t.Errorf("got %v", err)
@@ -77,7 +77,7 @@ func TestAStaleCommandIsErrStale(t *testing.T) {
 }
 
 func TestAcceptingTheSameSpecMakesNoRevision(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	next, err := state.Transition(w.Record, state.Command{AcceptSpec: &state.AcceptSpec{Base: 1, Spec: reconciletest.MustSpec(t, "a b")}})
 	if err != nil || next.Revision != 1 || len(next.History) != 1 {
 		t.Errorf("revision %d, %d in history, %v", next.Revision, len(next.History), err)
@@ -85,7 +85,7 @@ func TestAcceptingTheSameSpecMakesNoRevision(t *testing.T) {
 }
 
 func TestRollbackCreatesANewRevision(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	for _, text := range []string{"a b; work_mem=1MB", "a b"} {
 		if err := w.Accept(reconciletest.MustSpec(t, text)); err != nil {
 			t.Fatal(err)
@@ -101,7 +101,7 @@ func TestRollbackCreatesANewRevision(t *testing.T) {
 }
 
 func TestALaterRunSupersedesTheOneInProgress(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	for _, text := range []string{"a b; work_mem=1MB", "a b; work_mem=2MB"} {
 		if err := w.Accept(reconciletest.MustSpec(t, text)); err != nil {
 			t.Fatal(err)
@@ -114,9 +114,9 @@ func TestALaterRunSupersedesTheOneInProgress(t *testing.T) {
 }
 
 func TestRequestsEndWhenTheyAreFulfilled(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	for _, cause := range []state.Trigger{state.TriggerRestart, state.TriggerReload, state.TriggerReinit} {
-		if err := w.Ask(cause, "c"); err != nil {
+		if err := w.RequestAction(cause, "c"); err != nil {
 			t.Fatal(err)
 		}
 		if err := w.Converge(200); err != nil {
@@ -133,7 +133,7 @@ func TestRequestsEndWhenTheyAreFulfilled(t *testing.T) {
 }
 
 func TestClusterStateIsBounded(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := w.Record
 	for i := range 1200 {
 		var err error
@@ -148,7 +148,7 @@ func TestClusterStateIsBounded(t *testing.T) {
 }
 
 func TestASupersededSyncSetStillApplies(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c w(witness)")
+	w := reconciletest.ConvergedWorld(t, "a b c w(witness)")
 	fresh := *w.Record
 	fresh.Sync = state.SyncState{}
 	rec := &fresh

@@ -19,7 +19,7 @@ func TestStatusReportsAPendingAdoption(t *testing.T) {
 }
 
 func TestAReleasedStandbyIsNotMissedUnderItsOldName(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "a without-sender c")
 	for _, released := range []string{"", "pg_ctl"} {
 		c := obs.Nodes["c"]

@@ -30,7 +30,7 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 		{"not what a lost node said", map[string]string{"c": "no key opens it"}, nil},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b c")
+			w := reconciletest.ConvergedWorld(t, "a b c")
 			rec, obs := *w.Record, reconciletest.Observe(t, w, "c silent 1m")
 			next := *rec.Spec
 			next.Repositories = []spec.Repository{spec.NewRepository("main")}

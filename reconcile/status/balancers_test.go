@@ -11,7 +11,7 @@ import (
 )
 
 func TestStatusNamesEachSlowLoadBalancerOnce(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	for node, slow := range map[string]map[string]time.Duration{
 		"a": {"10.0.0.5": 2 * time.Second},

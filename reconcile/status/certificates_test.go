@@ -12,7 +12,7 @@ import (
 )
 
 func TestStatusReportsExpiringCertificates(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	now := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)
 	show := func(ends time.Time) status.Status {

@@ -30,7 +30,7 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 	setting := func(role, name, value string) pg.Diagnostics {
 		return pg.Diagnostics{RoleSettings: []pg.RoleSetting{{Role: role, Scope: "ALTER", Name: name, Value: value}}}
 	}
-	w := reconciletest.SettledWorld(t, "a b c; work_mem=8MB")
+	w := reconciletest.ConvergedWorld(t, "a b c; work_mem=8MB")
 	for _, c := range []struct {
 		node             string
 		found            pg.Diagnostics
@@ -66,7 +66,7 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 }
 
 func TestAConditionIsAnEventWhenItBeginsWorsensAndEnds(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := w.Record
 	var got []state.Severity
 	for _, age := range []int64{1e8, 11e8, 12e8, 21e8, 21e8, 1e8, 1e8} {
@@ -86,7 +86,7 @@ func TestAConditionIsAnEventWhenItBeginsWorsensAndEnds(t *testing.T) {
 }
 
 func TestASwitchoverAvoidsAStandbyWithAStorageFault(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	readOnly := w.Observed()
 	b := readOnly.Nodes["b"]
 	b.Report.FileSystems = []state.FileSystem{{Holds: []state.DiskUse{state.UseData}, Size: pg.GB, Free: pg.GB, ReadOnly: true}}
@@ -109,7 +109,7 @@ func TestASwitchoverAvoidsAStandbyWithAStorageFault(t *testing.T) {
 // Any database user can raise an error with the text of an I/O error.
 func TestALoggedFaultDoesNotOverridePriority(t *testing.T) {
 	for cluster, want := range map[string]string{"a b c": "c", "a(priority=9) b(priority=5) c(priority=1)": "b"} {
-		w := reconciletest.SettledWorld(t, cluster)
+		w := reconciletest.ConvergedWorld(t, cluster)
 		obs := diagnosed(w.Observed(), "b", pg.Diagnostics{LoggedFault: "an I/O error"})
 		if preview := failover.PreviewOf(w.Record, obs, state.KindSwitchover, "", failover.Consent{}); preview.To != want {
 			t.Errorf("%s: want %s, got %+v", cluster, want, preview)
@@ -124,7 +124,7 @@ func TestConditionsFromDisksAndKeptDrift(t *testing.T) {
 	noInodes := func(use state.DiskUse) []state.FileSystem {
 		return []state.FileSystem{{Holds: []state.DiskUse{use}, NoInodes: true}}
 	}
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	for name, c := range map[string]struct {
 		disks []state.FileSystem
 		kept  []state.Drift

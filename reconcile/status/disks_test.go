@@ -42,7 +42,7 @@ func TestStatusReportsDiskConsumers(t *testing.T) {
 		},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b")
+			w := reconciletest.ConvergedWorld(t, "a b")
 			obs := w.Observed()
 			v := obs.Nodes["a"]
 			v.Report.FileSystems = []state.FileSystem{rule.disk}

@@ -15,7 +15,7 @@ import (
 )
 
 func TestDriftIsRevertedReportedOrIgnored(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b; work_mem=8MB; report=postgres.parameters.work_mem; ignore=postgres.parameters.log_*")
+	w := reconciletest.ConvergedWorld(t, "a b; work_mem=8MB; report=postgres.parameters.work_mem; ignore=postgres.parameters.log_*")
 	for _, line := range []string{"work_mem = '9MB'", "log_statement = 'all'", "jit = 'off'"} {
 		w.AlterSystem("b", line)
 	}
@@ -77,7 +77,7 @@ func TestAcceptDrift(t *testing.T) {
 }
 
 func TestDriftOfASQLObjectIsReportedLikeThatOfAParameter(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := w.Observed()
 	rec := reconciletest.Apply(t, w.Record, state.Command{Progress: &state.Progress{Events: status.EventsOf(w.Record, obs)}})
 	change := state.Drift{Path: "role.app", Where: state.InSQL, Name: "role.app", Have: "changed", Want: `ALTER ROLE "app" NOCREATEDB`}

@@ -30,7 +30,7 @@ func eventLines(events []state.Event) string {
 // Each observation is compared with the stored events, not with the leader's memory, because any of them may be made by
 // a new leader.
 func TestEveryObservationIsReportedOnce(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := w.Record
 	for _, look := range []struct{ seen, want string }{
 		{"a stopped; b stopped", ""},
@@ -77,7 +77,7 @@ func TestEveryObservationIsReportedOnce(t *testing.T) {
 // Here, too, any observation may be made by a new leader.
 func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 	const waiting = "WRITES WAIT: commits need 1 of b, and 0 of them replicate (commits block until enough standbys replicate: start the others)"
-	w := reconciletest.SettledWorld(t, "a b w(witness)")
+	w := reconciletest.ConvergedWorld(t, "a b w(witness)")
 	rec := w.Record
 	byDefault := spec.NewNotify("x")
 	for _, look := range []struct {
@@ -119,7 +119,7 @@ func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 
 // Only the latest events are stored.
 func TestDroppedEventsAreNotRepeated(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := *w.Record
 	rec.Events = []state.Event{{Seq: 5000, At: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), Kind: state.EventJob, Message: "a backup"}}
 	if events := status.EventsOf(&rec, reconciletest.Observe(t, w, "")); len(events) > 0 {
@@ -131,7 +131,7 @@ func TestDroppedEventsAreNotRepeated(t *testing.T) {
 }
 
 func TestDivergedWritesAreReportedOnce(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	at := time.Date(2026, 12, 23, 19, 1, 41, 0, time.UTC)
 	written := &pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3010000, Transactions: 500, First: at, Last: at.Add(time.Minute)}
 	const since = "500 transactions (64 kB of WAL), committed from 2026-12-23 19:01:41 to 19:02:41 UTC"

@@ -48,7 +48,7 @@ func TestAProblemIsOpenUntilItEnds(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			rec := reconciletest.SettledWorld(t, "a b c").Record
+			rec := reconciletest.ConvergedWorld(t, "a b c").Record
 			rec.Events = []state.Event{c.event}
 			if c.begin != nil {
 				c.begin(rec)

@@ -12,7 +12,7 @@ import (
 )
 
 func TestStatusNamesAPoolerThatIsFull(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	pooler := spec.NewPooler()
 	w.Record.Spec.Pooler = &pooler

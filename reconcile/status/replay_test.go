@@ -11,7 +11,7 @@ import (
 )
 
 func TestReceiveLagAndReplayLagAreSeparate(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "a lsn 0/C00")
 	a := obs.Nodes["a"]
 	a.Report.Server.Senders = []pg.WALSender{{Application: pg.ApplicationName("b"), FlushLSN: 0xB00, ReplayLSN: 0x400}}
@@ -27,7 +27,7 @@ func TestReceiveLagAndReplayLagAreSeparate(t *testing.T) {
 
 func TestStatusNamesWhatStopsReplay(t *testing.T) {
 	for seen, want := range map[string]string{"b paused": "replay is paused", "b damaged": "its WAL is damaged"} {
-		w := reconciletest.SettledWorld(t, "a b")
+		w := reconciletest.ConvergedWorld(t, "a b")
 		obs := reconciletest.Observe(t, w, seen)
 		b := status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true}).Nodes[1]
 		if b.Healthy || !strings.Contains(b.Reason, want) {

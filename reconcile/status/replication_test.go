@@ -25,7 +25,7 @@ func TestReplicationOf(t *testing.T) {
 		}
 		return strings.Join(lines, "\n")
 	}
-	w := reconciletest.SettledWorld(t, "a b c w(witness)")
+	w := reconciletest.ConvergedWorld(t, "a b c w(witness)")
 	obs := reconciletest.Observe(t, w, "c idle")
 	primary := obs.Nodes["a"]
 	end := primary.Report.Server.LSN

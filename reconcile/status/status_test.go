@@ -64,7 +64,7 @@ func TestStatusDescribesNodes(t *testing.T) {
 		{"that a setting waits for a restart", "a b", "b pending shared_buffers", false, "a primary running; b standby running quorum pending-restart"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, rule.spec)
+			w := reconciletest.ConvergedWorld(t, rule.spec)
 			obs := reconciletest.Observe(t, w, rule.seen)
 			status := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{HasQuorum: true})
 			var lines []string
@@ -82,7 +82,7 @@ func TestStatusDescribesNodes(t *testing.T) {
 }
 
 func TestStatusBeforeTheFirstSpecNamesTheMembers(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := *w.Record
 	rec.Spec, rec.Revision = nil, 0
 	status := status.Of(&rec, state.Observed{}, reconcile.Plan{}, status.RaftStatus{})
@@ -92,7 +92,7 @@ func TestStatusBeforeTheFirstSpecNamesTheMembers(t *testing.T) {
 }
 
 func TestDriftShowsInStatus(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "b drift work_mem")
 	status := status.Of(w.Record, obs, reconcile.Diff(w.Record.Spec, w.Record, obs), status.RaftStatus{})
 	if len(status.Drift) != 1 || status.Drift[0].Object != "node b" || status.Converged {
@@ -102,7 +102,7 @@ func TestDriftShowsInStatus(t *testing.T) {
 
 func statusOf(t *testing.T, spec, seenText string, prepare func(*state.Record)) status.Status {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, spec)
+	w := reconciletest.ConvergedWorld(t, spec)
 	rec := *w.Record
 	prepare(&rec)
 	obs := reconciletest.Observe(t, w, seenText)
@@ -173,7 +173,7 @@ func TestStatusNamesNodesWithoutTheClusterKey(t *testing.T) {
 		{"2 2 2", ""},
 	} {
 		t.Run(rule.keys, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b c")
+			w := reconciletest.ConvergedWorld(t, "a b c")
 			obs := reconciletest.Observe(t, w, "")
 			for i, key := range strings.Fields(rule.keys) {
 				name := string(rune('a' + i))
@@ -222,7 +222,7 @@ func TestStatusWarns(t *testing.T) {
 }
 
 func TestStatusReportsUnusedSlots(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	for name, view := range obs.Nodes {
 		s := &view.Report.Server
@@ -244,7 +244,7 @@ func TestStatusReportsUnusedSlots(t *testing.T) {
 }
 
 func TestStatusNamesLogicalSlotsThatAFailoverWouldLose(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c(priority=0)")
+	w := reconciletest.ConvergedWorld(t, "a b c(priority=0)")
 	declared := *w.Record.Spec
 	declared.Postgres.Version, declared.Slots = 17, []spec.Slot{{Name: "barman"}, {Name: "changes", Plugin: "pgoutput", Database: "app"}}
 	w.Record.Spec = &declared
@@ -266,7 +266,7 @@ func TestStatusNamesLogicalSlotsThatAFailoverWouldLose(t *testing.T) {
 }
 
 func TestStatusExplainsWhyAFailedPrimaryIsNotReplaced(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, c := *w.Record, *w.Record.Spec
 	c.Failover.Automatic = false
 	rec.Spec = &c
@@ -300,7 +300,7 @@ func TestLagAndPositionAreOfOneMoment(t *testing.T) {
 		{"a primary that is stopped", "a stopped; b lsn 0/400", 0, "0/400", -1},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b")
+			w := reconciletest.ConvergedWorld(t, "a b")
 			obs := reconciletest.Observe(t, w, rule.seen)
 			a := obs.Nodes["a"]
 			a.Report.Server.Senders = []pg.WALSender{{Application: pg.ApplicationName("b"), FlushLSN: rule.flushed}}
@@ -331,7 +331,7 @@ func TestAnUnhealthyNodeIsNeverOnlyRunning(t *testing.T) {
 
 // For a few seconds after its host is lost, the old primary's last report still shows it as running.
 func TestAnOldPrimarysLastReportIsMarkedStale(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "")
 	a := obs.Nodes["a"]
 	a.SinceReport = 2 * time.Second
@@ -343,7 +343,7 @@ func TestAnOldPrimarysLastReportIsMarkedStale(t *testing.T) {
 }
 
 func TestAnOldReportDoesNotShowThatANodeIsHealthy(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	for _, rule := range []struct {
 		name, want string
 		change     func(*state.Observed)
@@ -378,7 +378,7 @@ func TestAnOldReportDoesNotShowThatANodeIsHealthy(t *testing.T) {
 }
 
 func TestStatusExplainsWhyTLSIsOff(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, obs := *w.Record, w.Observed()
 	rec.Assignments = maps.Clone(rec.Assignments)
 	for name, a := range rec.Assignments {

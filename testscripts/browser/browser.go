@@ -24,8 +24,8 @@ type Page struct {
 	t   testing.TB
 	ctx context.Context // the tab's context
 
-	mu         sync.Mutex // guards the following field
-	complaints []string
+	mu     sync.Mutex // guards the following field
+	errors []string
 }
 
 // timeout limits one command, and the wait for a condition.
@@ -62,19 +62,19 @@ func (p *Page) record(event any) {
 	defer p.mu.Unlock()
 	switch event := event.(type) {
 	case *runtime.EventExceptionThrown:
-		p.complaints = append(p.complaints, (&chromedp.ExceptionError{ExceptionDetails: event.ExceptionDetails}).Error())
+		p.errors = append(p.errors, (&chromedp.ExceptionError{ExceptionDetails: event.ExceptionDetails}).Error())
 	case *log.EventEntryAdded:
 		if event.Entry.Source == log.EntrySourceSecurity {
-			p.complaints = append(p.complaints, event.Entry.Text)
+			p.errors = append(p.errors, event.Entry.Text)
 		}
 	}
 }
 
 // Errors returns the page's uncaught exceptions and content security policy violations.
-func (p *Page) Complaints() []string {
+func (p *Page) Errors() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Clone(p.complaints)
+	return slices.Clone(p.errors)
 }
 
 // run executes an action. name identifies it in failure messages.

@@ -74,7 +74,7 @@ func TestLivePage(t *testing.T) {
 	s.act("Switch over to a", "Make node a the primary instead of b?")
 	s.awaitPrimary("a")
 	c.AwaitConverged()
-	if complaints := page.Complaints(); len(complaints) > 0 {
+	if complaints := page.Errors(); len(complaints) > 0 {
 		t.Errorf("the browser complains:\n%s", strings.Join(complaints, "\n"))
 	}
 
@@ -100,7 +100,7 @@ type spectator struct {
 func (s spectator) token(name, role string) string {
 	s.t.Helper()
 	var made struct{ Token string }
-	if err := s.c.AskAs(s.c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": name, "role": role}, &made); err != nil {
+	if err := s.c.RequestAs(s.c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": name, "role": role}, &made); err != nil {
 		s.t.Fatal(err)
 	}
 	return made.Token

@@ -82,7 +82,7 @@ func (c *Cluster) CtlEnv() []string { return c.ctlCommand(c.Running(), c.Token()
 func (c *Cluster) ctl(nodes []string, token string, args []string) Result {
 	var timeout time.Duration
 	if c.remote {
-		timeout = Patience
+		timeout = Timeout
 	}
 	return run(c.ctlCommand(nodes, token, args), c.network.StartClient, timeout)
 }
@@ -129,7 +129,7 @@ func (c *Cluster) Apply(spec string, flags ...string) Result {
 	c.AwaitFormed()
 	r := c.TryApply(spec, flags...)
 	if r.Code != 0 {
-		c.t.Fatalf("apply: %s\n%s", r, c.Picture())
+		c.t.Fatalf("apply: %s\n%s", r, c.Dump())
 	}
 	return r
 }
@@ -146,20 +146,20 @@ func (c *Cluster) Plan(spec string) reconcile.Plan {
 	r := c.Ctl("plan", c.ApplyFile(spec), "-o", "json")
 	var p reconcile.Plan
 	if err := json.Unmarshal([]byte(r.Stdout), &p); err != nil {
-		c.t.Fatalf("plan: %s\n%s", r, c.Picture())
+		c.t.Fatalf("plan: %s\n%s", r, c.Dump())
 	}
 	return p
 }
 
-// Get requests an API path, such as "/status", from one node with the admin token. See AskAs.
-func (c *Cluster) Ask(node, path string, out any) error {
-	return c.AskAs(c.Token(), node, http.MethodGet, path, nil, out)
+// Get requests an API path, such as "/status", from one node with the admin token. See RequestAs.
+func (c *Cluster) Get(node, path string, out any) error {
+	return c.RequestAs(c.Token(), node, http.MethodGet, path, nil, out)
 }
 
-// AskAs sends an API request with the given token and a JSON body. If the request is unsuccessful, the error contains
+// RequestAs sends an API request with the given token and a JSON body. If the request is unsuccessful, the error contains
 // the HTTP status and message. Like ramctrl, it retries a request that had no effect because the Raft leader was
 // changing.
-func (c *Cluster) AskAs(token, node, method, path string, in, out any) error {
+func (c *Cluster) RequestAs(token, node, method, path string, in, out any) error {
 	ctx, cancel := c.context(15 * time.Second)
 	defer cancel()
 	for {
@@ -177,8 +177,8 @@ func (c *Cluster) apiURL(node, path string) string {
 	return "http://" + c.Addr(node) + "/api/v1" + path
 }
 
-// askAny is like Get, but tries the running nodes until one succeeds.
-func (c *Cluster) askAny(path string, out any) error {
+// getAny is like Get, but tries the running nodes until one succeeds.
+func (c *Cluster) getAny(path string, out any) error {
 	nodes := c.Running()
 	if c.remote {
 		// Do not wait for the timeout of a node that is partitioned or frozen.
@@ -188,7 +188,7 @@ func (c *Cluster) askAny(path string, out any) error {
 	}
 	err := errors.New("no ramd runs")
 	for _, name := range nodes {
-		if err = c.Ask(name, path, out); err == nil {
+		if err = c.Get(name, path, out); err == nil {
 			break
 		}
 	}
@@ -287,35 +287,35 @@ func (c *Cluster) bestStatus() (s status.Status, node string) {
 // StatusOf returns the cluster status reported by one node.
 func (c *Cluster) StatusOf(node string) (status.Status, error) {
 	var s status.Status
-	err := c.Ask(node, "/status", &s)
+	err := c.Get(node, "/status", &s)
 	return s, err
 }
 
 // Events returns the events retained in the cluster state, oldest first, or nil if no node responds.
 func (c *Cluster) Events() []state.Event {
-	var answer struct {
+	var response struct {
 		Events []state.Event `json:"events"`
 	}
-	_ = c.askAny("/events?limit=1000", &answer)
-	return answer.Events
+	_ = c.getAny("/events?limit=1000", &response)
+	return response.Events
 }
 
 // Runs returns the runs, oldest first, or nil if no node responds.
 func (c *Cluster) Runs() []state.Run {
 	var runs []state.Run
-	_ = c.askAny("/runs", &runs)
+	_ = c.getAny("/runs", &runs)
 	return runs
 }
 
 // Jobs returns the backups and other repository jobs, oldest first.
 func (c *Cluster) Jobs() []state.Job {
 	c.t.Helper()
-	var answer []struct {
+	var response []struct {
 		Job state.Job `json:"job"`
 	}
-	c.Until("a node lists the jobs", Patience, func() bool { return c.askAny("/jobs", &answer) == nil })
+	c.Until("a node lists the jobs", Timeout, func() bool { return c.getAny("/jobs", &response) == nil })
 	var jobs []state.Job
-	for _, a := range answer {
+	for _, a := range response {
 		jobs = append(jobs, a.Job)
 	}
 	return jobs
@@ -347,7 +347,7 @@ func (c *Cluster) MoveLeader(to string) {
 		c.DeposeLeader(leader)
 		c.AwaitConverged()
 	}
-	c.t.Fatalf("node %s does not become the Raft leader\n%s", to, c.Picture())
+	c.t.Fatalf("node %s does not become the Raft leader\n%s", to, c.Dump())
 }
 
 // DeposeLeader kills the ramd of the Raft leader, waits until another node leads, and starts that ramd again.

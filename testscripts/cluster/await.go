@@ -19,7 +19,7 @@ type Condition func(s status.Status) error
 // with a dump of the cluster.
 func (c *Cluster) Await(claim string, condition Condition) status.Status {
 	c.t.Helper()
-	return c.AwaitFor(claim, Patience, condition)
+	return c.AwaitFor(claim, Timeout, condition)
 }
 
 // AwaitFor is like Await, with an explicit timeout.
@@ -36,7 +36,7 @@ func (c *Cluster) AwaitFor(claim string, timeout time.Duration, condition Condit
 			return s
 		}
 		if time.Now().After(deadline) {
-			c.t.Fatalf("not within %s: %s: %v\n%s", timeout, claim, missing, c.Picture())
+			c.t.Fatalf("not within %s: %s: %v\n%s", timeout, claim, missing, c.Dump())
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -56,7 +56,7 @@ func (c *Cluster) AwaitFormed() {
 // AwaitToken waits until a node has joined and received the cluster state, which includes the admin token.
 func (c *Cluster) AwaitToken(node string) {
 	c.t.Helper()
-	c.Until("node "+node+" has the admin token", Patience, func() bool {
+	c.Until("node "+node+" has the admin token", Timeout, func() bool {
 		_, err := os.Stat(c.TokenFile(node))
 		return err == nil
 	})
@@ -119,7 +119,7 @@ func containsAll(s string, parts []string) bool {
 }
 
 // Dump returns diagnostics for a failed test: the status, the spec, recent events, log tails and the process list.
-func (c *Cluster) Picture() string {
+func (c *Cluster) Dump() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "--- status\n%s", c.Ctl("status"))
 	fmt.Fprintf(&b, "--- spec\n%s--- events\n", c.spec)
@@ -157,7 +157,7 @@ func (c *Cluster) Log(node string) string {
 // AwaitLog waits until the log of a node's ramd contains text.
 func (c *Cluster) AwaitLog(node, text string) {
 	c.t.Helper()
-	c.Until(fmt.Sprintf("ramd of node %s logs %q", node, text), Patience, func() bool {
+	c.Until(fmt.Sprintf("ramd of node %s logs %q", node, text), Timeout, func() bool {
 		return strings.Contains(c.Log(node), text)
 	})
 }
@@ -166,7 +166,7 @@ func (c *Cluster) AwaitLog(node, text string) {
 // and the last submatch. It polls every 2 ms, for tests that inject a fault at that exact moment.
 func (c *Cluster) Logged(mark map[string]int, pattern *regexp.Regexp) (node, group string) {
 	c.t.Helper()
-	deadline := time.Now().Add(Patience)
+	deadline := time.Now().Add(Timeout)
 	for time.Now().Before(deadline) {
 		for _, name := range c.hosts {
 			text, _ := os.ReadFile(c.LogFile(name))
@@ -176,7 +176,7 @@ func (c *Cluster) Logged(mark map[string]int, pattern *regexp.Regexp) (node, gro
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
-	c.t.Fatalf("no ramd logs %s\n%s", pattern, c.Picture())
+	c.t.Fatalf("no ramd logs %s\n%s", pattern, c.Dump())
 	return "", ""
 }
 

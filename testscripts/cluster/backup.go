@@ -30,8 +30,8 @@ func (c *Cluster) CtlFails(parts []string, args ...string) {
 	}
 }
 
-// WentBack resets the rows that CheckHealthy expects to those on the primary. Call it after a point-in-time restore.
-func (c *Cluster) WentBack() {
+// ResetExpectedRows resets the rows that CheckHealthy expects to those on the primary. Call it after a point-in-time restore.
+func (c *Cluster) ResetExpectedRows() {
 	c.t.Helper()
 	s, _ := c.Status()
 	c.rows = 0
@@ -60,7 +60,7 @@ func (c *Cluster) Contents(node string) map[string]string {
 
 // SiblingDirs returns the sorted name suffixes of the directories that ram has left next to a node's data directory,
 // such as a replaced one.
-func (c *Cluster) Beside(node string) []string {
+func (c *Cluster) SiblingDirs(node string) []string {
 	c.t.Helper()
 	paths, err := filepath.Glob(c.DataDir(node) + ".ram-*")
 	c.must(err)

@@ -65,7 +65,7 @@ func (c *Cluster) AdvanceXID(node string, next uint32) {
 	const xidsPerSegment, segmentSize = 1 << 20, 256 << 10
 	segment := filepath.Join(c.DataDir(node), "pg_xact", fmt.Sprintf("%04X", next/xidsPerSegment))
 	c.must(os.WriteFile(segment, make([]byte, segmentSize), 0o600))
-	c.GiveToOwner(node, segment)
+	c.ChownToOwner(node, segment)
 	if out, err := c.asOwner(node, "pg_resetwal", "-x", fmt.Sprint(next), "-D", c.DataDir(node)).CombinedOutput(); err != nil {
 		c.t.Fatalf("pg_resetwal on node %s: %v\n%s", node, err, out)
 	}
@@ -136,7 +136,7 @@ func (c *Cluster) ReceiveWAL(node, application string) (stop func()) {
 		_ = receive.Wait()
 	})
 	c.t.Cleanup(stop)
-	c.Until(application+" streams from "+node, Patience, func() bool {
+	c.Until(application+" streams from "+node, Timeout, func() bool {
 		return len(c.Query(node, "SELECT pid::text FROM pg_stat_replication WHERE state = 'streaming' AND application_name = $1", application)) == 1
 	})
 	return stop
@@ -147,7 +147,7 @@ func (c *Cluster) ReceiveWAL(node, application string) (stop func()) {
 func (c *Cluster) RamdStart(node string, flags ...string) Result {
 	c.t.Helper()
 	cmd := c.ramd(node, append([]string{"start", "--data-dir", c.StateDir(node)}, flags...)...)
-	return run(cmd, c.starter(node), Patience)
+	return run(cmd, c.starter(node), Timeout)
 }
 
 // Postmaster returns the PID of a node's postmaster, or zero if it is not running.
@@ -207,7 +207,7 @@ func (c *Cluster) CtlOK(args ...string) string {
 	c.t.Helper()
 	r := c.Ctl(args...)
 	if r.Code != 0 {
-		c.t.Fatalf("ramctrl %s: %s\n%s", strings.Join(args, " "), r, c.Picture())
+		c.t.Fatalf("ramctrl %s: %s\n%s", strings.Join(args, " "), r, c.Dump())
 	}
 	return r.Stdout
 }
@@ -218,7 +218,7 @@ func (c *Cluster) Begin(node, sql string) <-chan error {
 	conn := c.Connect(node)
 	ended := make(chan error, 1)
 	go func() {
-		ctx, cancel := c.context(Patience)
+		ctx, cancel := c.context(Timeout)
 		defer cancel()
 		_, err := conn.Exec(ctx, sql)
 		ended <- err
@@ -233,7 +233,7 @@ func (c *Cluster) StartedAt(nodes ...string) map[string]time.Time {
 	for _, node := range nodes {
 		got, err := Column[time.Time](c, node, "SELECT pg_postmaster_start_time()")
 		if err != nil {
-			c.t.Fatalf("node %s: %v\n%s", node, err, c.Picture())
+			c.t.Fatalf("node %s: %v\n%s", node, err, c.Dump())
 		}
 		started[node] = got[0]
 	}
@@ -246,7 +246,7 @@ func (c *Cluster) Serials() map[string]uint64 {
 	var file struct {
 		Record state.Record `json:"record"`
 	}
-	c.must(c.Ask(c.Leader(), "/observed", &file))
+	c.must(c.Get(c.Leader(), "/observed", &file))
 	serials := map[string]uint64{}
 	for name, a := range file.Record.Assignments {
 		serials[name] = a.Serial
@@ -274,7 +274,7 @@ func (c *Cluster) LastEvent() uint64 {
 func (c *Cluster) AwaitEvent(seq uint64, parts ...string) state.Event {
 	c.t.Helper()
 	var found state.Event
-	c.Until(fmt.Sprintf("an event with %q", parts), Patience, func() bool {
+	c.Until(fmt.Sprintf("an event with %q", parts), Timeout, func() bool {
 		for _, e := range c.Since(seq) {
 			text := e.Node + " " + e.Message + ": " + e.Reason
 			if e.Reason != "" && containsAll(text, parts) {
@@ -287,13 +287,13 @@ func (c *Cluster) AwaitEvent(seq uint64, parts ...string) state.Event {
 	return found
 }
 
-// CopyByHand clones one node's data directory to another with pg_basebackup, bypassing ram.
-func (c *Cluster) CopyByHand(from, to string) {
+// CloneManually clones one node's data directory to another with pg_basebackup, bypassing ram.
+func (c *Cluster) CloneManually(from, to string) {
 	c.t.Helper()
-	c.copyByHand(from, to, pg.Conninfo{"user": state.ReplicationRole, "passfile": filepath.Join(c.StateDir(from), "run", "password")})
+	c.cloneManually(from, to, pg.Conninfo{"user": state.ReplicationRole, "passfile": filepath.Join(c.StateDir(from), "run", "password")})
 }
 
-func (c *Cluster) copyByHand(from, to string, source pg.Conninfo, args ...string) {
+func (c *Cluster) cloneManually(from, to string, source pg.Conninfo, args ...string) {
 	c.t.Helper()
 	info, err := os.Stat(c.DataDir(from))
 	c.must(err)
@@ -327,20 +327,20 @@ func (c *Cluster) Snapshot(from, to string) {
 	}
 }
 
-const madeByHand = "made-by-hand"
+const markerFile = "made-by-hand"
 
 // Mark creates a marker file in a node's data directory. A clone from another node does not contain it.
 func (c *Cluster) Mark(node string) {
 	c.t.Helper()
-	mark := filepath.Join(c.DataDir(node), madeByHand)
+	mark := filepath.Join(c.DataDir(node), markerFile)
 	c.must(os.WriteFile(mark, nil, 0o600))
-	c.GiveToOwner(node, mark)
+	c.ChownToOwner(node, mark)
 }
 
 // CheckMark checks that a node still has the data directory marked by Mark.
 func (c *Cluster) CheckMark(node string) {
 	c.t.Helper()
-	if _, err := os.Stat(filepath.Join(c.DataDir(node), madeByHand)); err != nil {
+	if _, err := os.Stat(filepath.Join(c.DataDir(node), markerFile)); err != nil {
 		c.t.Errorf("the data of node %s were copied anew: %v", node, err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 
 // Timeout limits how long the helpers wait for a condition. It is not a performance target: the machine may be heavily
 // loaded.
-const Patience = 3 * time.Minute
+const Timeout = 3 * time.Minute
 
 // Cluster is the ramd processes, PostgreSQL servers and files of one test. Its methods must be called from the test's
 // goroutine, and fail the test on error.
@@ -55,7 +55,7 @@ type node struct {
 	ended chan struct{}
 	err   error
 	// exitExpected is set once the test expects the process to exit.
-	meant bool
+	exitExpected bool
 }
 
 func (n *node) runs() bool {
@@ -316,33 +316,33 @@ func (c *Cluster) signal(sig syscall.Signal, names ...string) {
 		if !n.runs() {
 			c.t.Fatalf("ramd of node %s does not run\n%s", name, c.tails(name))
 		}
-		n.meant = true
+		n.exitExpected = true
 		_ = n.cmd.Process.Signal(sig)
 	}
 	for _, name := range names {
-		c.AwaitEnd(name)
+		c.AwaitExit(name)
 	}
 }
 
 // StopPostgres runs ramd stop --postgres on a node.
 func (c *Cluster) StopPostgres(name string) Result {
 	c.t.Helper()
-	c.nodes[name].meant = true
+	c.nodes[name].exitExpected = true
 	r := c.Ramd(name, "stop", "--postgres")
 	if r.Code == 0 {
-		c.AwaitEnd(name)
+		c.AwaitExit(name)
 	}
 	return r
 }
 
-// AwaitEnd waits for a node's ramd to exit, and returns its exit code.
-func (c *Cluster) AwaitEnd(name string) int {
+// AwaitExit waits for a node's ramd to exit, and returns its exit code.
+func (c *Cluster) AwaitExit(name string) int {
 	c.t.Helper()
 	n := c.nodes[name]
-	n.meant = true
+	n.exitExpected = true
 	select {
 	case <-n.ended:
-	case <-time.After(Patience):
+	case <-time.After(Timeout):
 		c.t.Fatalf("ramd of node %s does not end\n%s", name, c.goroutines(n))
 	}
 	return n.cmd.ProcessState.ExitCode()
@@ -366,7 +366,7 @@ func (c *Cluster) Until(claim string, timeout time.Duration, holds func() bool) 
 	deadline := time.Now().Add(timeout)
 	for !holds() {
 		if time.Now().After(deadline) {
-			c.t.Fatalf("not within %s: %s\n%s", timeout, claim, c.Picture())
+			c.t.Fatalf("not within %s: %s\n%s", timeout, claim, c.Dump())
 		}
 		time.Sleep(50 * time.Millisecond)
 	}

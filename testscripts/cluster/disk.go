@@ -60,8 +60,8 @@ func (c *Cluster) InitForeign(name string) {
 	}
 }
 
-// GiveSmallDisk mounts a 256 MB tmpfs on the state directory of a node that has never started. It requires root.
-func (c *Cluster) GiveSmallDisk(name string) {
+// MountSmallDisk mounts a 256 MB tmpfs on the state directory of a node that has never started. It requires root.
+func (c *Cluster) MountSmallDisk(name string) {
 	c.t.Helper()
 	c.must(os.MkdirAll(c.StateDir(name), 0o755))
 	c.must(unix.Mount("ram-test", c.StateDir(name), "tmpfs", 0, "size=256m,mode=0755"))

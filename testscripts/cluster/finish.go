@@ -14,7 +14,7 @@ func (c *Cluster) KillTree(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		if n := c.nodes[name]; n != nil {
-			n.meant = true
+			n.exitExpected = true
 		}
 	}
 	if err := c.network.Kill(names...); err != nil {
@@ -22,7 +22,7 @@ func (c *Cluster) KillTree(names ...string) {
 	}
 	for _, name := range names {
 		if c.nodes[name] != nil {
-			c.AwaitEnd(name)
+			c.AwaitExit(name)
 		}
 	}
 	c.CheckNoProcess(names...)
@@ -32,7 +32,7 @@ func (c *Cluster) KillTree(names ...string) {
 func (c *Cluster) finish() {
 	defer c.release()
 	if !c.t.Failed() {
-		c.endInOrder()
+		c.stopGracefully()
 		c.checkLogs()
 	}
 	killBelow(c.dir)
@@ -50,12 +50,12 @@ func (c *Cluster) finish() {
 	}
 }
 
-// endInOrder runs "ramd stop --postgres" on every running node, and checks that no process remains. The processes of
+// stopGracefully runs "ramd stop --postgres" on every running node, and checks that no process remains. The processes of
 // nodes without a running ramd are killed.
-func (c *Cluster) endInOrder() {
+func (c *Cluster) stopGracefully() {
 	var stopping sync.WaitGroup
 	for _, name := range c.Running() {
-		c.nodes[name].meant = true
+		c.nodes[name].exitExpected = true
 		stopping.Go(func() {
 			if r := c.Ramd(name, "stop", "--postgres"); r.Code != 0 {
 				c.t.Errorf("ramd stop --postgres on node %s:\n%s\n%s", name, r.Stderr, c.tails(name))
@@ -67,11 +67,11 @@ func (c *Cluster) endInOrder() {
 	for name, n := range c.nodes {
 		if !slices.Contains(stopped, name) {
 			_ = c.network.Kill(name) // survivors are reported below
-		} else if code := c.AwaitEnd(name); code != 0 {
+		} else if code := c.AwaitExit(name); code != 0 {
 			c.t.Errorf("ramd of node %s ended with exit code %d\n%s", n.name, code, c.tails(name))
 		}
 	}
-	deadline := time.Now().Add(Patience)
+	deadline := time.Now().Add(Timeout)
 	left := c.network.Processes()
 	for len(left) > 0 && time.Now().Before(deadline) {
 		time.Sleep(50 * time.Millisecond)
@@ -87,7 +87,7 @@ var crashed = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE
 // checkLogs fails the test if a ramd crashed, reported a data race, or exited unexpectedly.
 func (c *Cluster) checkLogs() {
 	for name, n := range c.nodes {
-		if !n.meant && !n.runs() {
+		if !n.exitExpected && !n.runs() {
 			c.t.Errorf("ramd of node %s has ended by itself: %v\n%s", name, n.err, Tail(c.LogFile(name), 30))
 		}
 		text, err := os.ReadFile(c.LogFile(name))

@@ -15,41 +15,41 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// This file creates customized servers, like those that have been in production for years. It requires GiveHomes.
+// This file creates customized servers, like those that have been in production for years. It requires CreateHomes.
 
-// InitGrown is like InitOutside, but adds a tablespace named disk, a symlinked pg_wal, a certificate, and settings in
+// InitCustomized is like InitUnmanaged, but adds a tablespace named disk, a symlinked pg_wal, a certificate, and settings in
 // postgresql.conf.
-func (c *Cluster) InitGrown(node, settings string) {
+func (c *Cluster) InitCustomized(node, settings string) {
 	c.t.Helper()
 	c.InitForeign(node)
 	wal := filepath.Join(c.DataDir(node), "pg_wal")
 	c.must(os.Rename(wal, c.inHome(node, "wal")))
 	c.must(os.Symlink(c.inHome(node, "wal"), wal))
 	c.must(os.Mkdir(c.inHome(node, "disk"), 0o700))
-	c.GiveToOwner(node, c.inHome(node, "disk"))
+	c.ChownToOwner(node, c.inHome(node, "disk"))
 	c.Edit(node, "pg_hba.conf", trustHosts)
 	c.Edit(node, "postgresql.conf", "ssl = on\n"+settings)
-	c.giveCertificate(node)
-	c.StartOutside(node)
+	c.writeCertificate(node)
+	c.StartUnmanaged(node)
 	c.createApp(node)
-	c.SQLOutside(node, "postgres", "CREATE TABLESPACE disk OWNER app LOCATION '"+c.inHome(node, "disk")+"'")
+	c.SQLUnmanaged(node, "postgres", "CREATE TABLESPACE disk OWNER app LOCATION '"+c.inHome(node, "disk")+"'")
 }
 
-// CopyGrown is like CopyOutside for a server created by InitGrown or CopyGrown. The standby's application_name is its
+// CloneCustomized is like CloneUnmanaged for a server created by InitCustomized or CloneCustomized. The standby's application_name is its
 // node name. settings is appended to postgresql.auto.conf.
-func (c *Cluster) CopyGrown(from, to, settings string) {
+func (c *Cluster) CloneCustomized(from, to, settings string) {
 	c.t.Helper()
-	c.copyByHand(from, to, pg.Conninfo{"user": "postgres", "application_name": to}, "-C", "-S", "hand_"+to, "--no-sync",
+	c.cloneManually(from, to, pg.Conninfo{"user": "postgres", "application_name": to}, "-C", "-S", "hand_"+to, "--no-sync",
 		"--waldir", c.inHome(to, "wal"), "-T", c.inHome(from, "disk")+"="+c.inHome(to, "disk"))
 	c.Edit(to, "postgresql.auto.conf", settings)
-	c.giveCertificate(to)
-	c.StartOutside(to)
+	c.writeCertificate(to)
+	c.StartUnmanaged(to)
 }
 
 func (c *Cluster) inHome(node, name string) string { return filepath.Join(c.Home(node), name) }
 
-// giveCertificate writes a read-only certificate and key for a node's address to PostgreSQL's default paths.
-func (c *Cluster) giveCertificate(node string) {
+// writeCertificate writes a read-only certificate and key for a node's address to PostgreSQL's default paths.
+func (c *Cluster) writeCertificate(node string) {
 	c.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	c.must(err)
@@ -62,18 +62,18 @@ func (c *Cluster) giveCertificate(node string) {
 		path := filepath.Join(c.DataDir(node), name)
 		c.must(os.WriteFile(path, pem.EncodeToMemory(block), 0o400))
 		c.must(os.Chmod(path, 0o400))
-		c.GiveToOwner(node, path)
+		c.ChownToOwner(node, path)
 	}
 }
 
-// ReceiveOutside runs pg_receivewal with a slot against a server created by InitGrown, until stop is called. It
+// ReceiveWALUnmanaged runs pg_receivewal with a slot against a server created by InitCustomized, until stop is called. It
 // reconnects after a server restart.
-func (c *Cluster) ReceiveOutside(node, slot string) (stop func()) {
+func (c *Cluster) ReceiveWALUnmanaged(node, slot string) (stop func()) {
 	c.t.Helper()
-	c.SQLOutside(node, "postgres", "SELECT pg_create_physical_replication_slot('"+slot+"', true)")
+	c.SQLUnmanaged(node, "postgres", "SELECT pg_create_physical_replication_slot('"+slot+"', true)")
 	dir := c.inHome(node, slot)
 	c.must(os.Mkdir(dir, 0o700))
-	c.GiveToOwner(node, dir)
+	c.ChownToOwner(node, dir)
 	receive := c.asOwner(node, "pg_receivewal", "-D", dir, "-S", slot, "-h", c.Host(node), "-U", "postgres")
 	c.must(receive.Start())
 	stop = sync.OnceFunc(func() {

@@ -16,9 +16,9 @@ import (
 
 // This file creates unmanaged servers, which exist before ram is deployed.
 
-// GiveHomes puts the data directories of nodes in a directory owned by the PostgreSQL user, like /var/lib/postgresql.
+// CreateHomes puts the data directories of nodes in a directory owned by the PostgreSQL user, like /var/lib/postgresql.
 // It requires root.
-func (c *Cluster) GiveHomes(nodes ...string) {
+func (c *Cluster) CreateHomes(nodes ...string) {
 	c.t.Helper()
 	as, err := sysuser.LookUp("postgres")
 	c.must(err)
@@ -29,7 +29,7 @@ func (c *Cluster) GiveHomes(nodes ...string) {
 	}
 }
 
-// Home returns the directory that GiveHomes creates for a node.
+// Home returns the directory that CreateHomes creates for a node.
 func (c *Cluster) Home(node string) string { return filepath.Join(c.Dir(node), "home") }
 
 // Import returns the spec that "ramctrl import" generates, with the nodes renamed to nodes in order of discovery, and
@@ -43,56 +43,56 @@ func (c *Cluster) Import(conninfo string, nodes ...string) string {
 	return strings.Replace(imported, "  bootstrap {", failoverBlock("")+"  bootstrap {", 1)
 }
 
-// InitOutside creates a node's data directory with initdb and starts its server, without ram. Loopback connections use
+// InitUnmanaged creates a node's data directory with initdb and starts its server, without ram. Loopback connections use
 // trust authentication.
-func (c *Cluster) InitOutside(node string) {
+func (c *Cluster) InitUnmanaged(node string) {
 	c.t.Helper()
 	c.InitForeign(node)
 	c.Edit(node, "pg_hba.conf", trustHosts)
 	c.Edit(node, "postgresql.auto.conf", "work_mem = '7MB'\n")
-	c.StartOutside(node)
+	c.StartUnmanaged(node)
 	c.createApp(node)
 }
 
 const trustHosts = "host all all 127.0.0.0/8 trust\nhost replication all 127.0.0.0/8 trust\n"
 
-// CopyOutside clones a standby with a replication slot from an unmanaged server, and starts it.
-func (c *Cluster) CopyOutside(from, to string) {
+// CloneUnmanaged clones a standby with a replication slot from an unmanaged server, and starts it.
+func (c *Cluster) CloneUnmanaged(from, to string) {
 	c.t.Helper()
-	c.copyByHand(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "hand_"+to)
-	c.StartOutside(to)
+	c.cloneManually(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "hand_"+to)
+	c.StartUnmanaged(to)
 }
 
-// StartOutside starts a server on a node's data directory, without ram.
-func (c *Cluster) StartOutside(node string) {
+// StartUnmanaged starts a server on a node's data directory, without ram.
+func (c *Cluster) StartUnmanaged(node string) {
 	c.t.Helper()
-	c.startOutsideAt(node, c.Host(node))
+	c.startUnmanagedAt(node, c.Host(node))
 }
 
 // LeaveNetwork restarts an unmanaged server so that it listens only on its Unix socket.
 func (c *Cluster) LeaveNetwork(node string) {
 	c.t.Helper()
 	c.PgCtl(node, "stop", "-w", "-m", "fast")
-	c.startOutsideAt(node, "")
+	c.startUnmanagedAt(node, "")
 }
 
-func (c *Cluster) startOutsideAt(node, addresses string) {
+func (c *Cluster) startUnmanagedAt(node, addresses string) {
 	c.t.Helper()
-	dir := c.outsideDir(node)
+	dir := c.unmanagedDir(node)
 	c.PgCtl(node, "start", "-w", "-l", filepath.Join(dir, "log"), "-o", "-c listen_addresses="+addresses+" -c unix_socket_directories="+dir)
 }
 
-// outsideDir returns the directory for the socket and log of an unmanaged server.
-func (c *Cluster) outsideDir(node string) string {
+// unmanagedDir returns the directory for the socket and log of an unmanaged server.
+func (c *Cluster) unmanagedDir(node string) string {
 	c.t.Helper()
 	dir := filepath.Join(c.Dir(node), "outside")
 	c.must(os.MkdirAll(dir, 0o755))
-	c.GiveToOwner(node, dir)
+	c.ChownToOwner(node, dir)
 	return dir
 }
 
-// GiveToOwner changes the owner of path to that of a node's data directory.
-func (c *Cluster) GiveToOwner(node, path string) {
+// ChownToOwner changes the owner of path to that of a node's data directory.
+func (c *Cluster) ChownToOwner(node, path string) {
 	c.t.Helper()
 	info, err := os.Stat(c.DataDir(node))
 	c.must(err)
@@ -103,13 +103,13 @@ func (c *Cluster) GiveToOwner(node, path string) {
 // createApp creates the login role app.
 func (c *Cluster) createApp(node string) {
 	c.t.Helper()
-	c.SQLOutside(node, "postgres", "CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app")
+	c.SQLUnmanaged(node, "postgres", "CREATE ROLE app LOGIN; GRANT ALL ON SCHEMA public TO app")
 }
 
-// SQLOutside runs statements as role on an unmanaged server, and returns the output split at white space.
-func (c *Cluster) SQLOutside(node, role, sql string) []string {
+// SQLUnmanaged runs statements as role on an unmanaged server, and returns the output split at white space.
+func (c *Cluster) SQLUnmanaged(node, role, sql string) []string {
 	c.t.Helper()
-	out, err := c.asOwner(node, "psql", "-XAtqw", "-v", "ON_ERROR_STOP=1", "-h", c.outsideDir(node), "-U", role, "-c", sql, "postgres").CombinedOutput()
+	out, err := c.asOwner(node, "psql", "-XAtqw", "-v", "ON_ERROR_STOP=1", "-h", c.unmanagedDir(node), "-U", role, "-c", sql, "postgres").CombinedOutput()
 	if err != nil {
 		c.t.Fatalf("psql: %v\n%s", err, out)
 	}
@@ -132,12 +132,12 @@ func (c *Cluster) CreateDebian(node string) string {
 	return etc
 }
 
-// CopyDebian is like CreateDebian, but replaces the data directory with a pg_basebackup clone that uses a slot.
-func (c *Cluster) CopyDebian(from, to string) string {
+// CloneDebian is like CreateDebian, but replaces the data directory with a pg_basebackup clone that uses a slot.
+func (c *Cluster) CloneDebian(from, to string) string {
 	c.t.Helper()
 	etc := c.configureDebian(to)
 	c.must(os.RemoveAll(c.DataDir(to)))
-	c.copyByHand(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "hand_"+to)
+	c.cloneManually(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "hand_"+to)
 	c.debian("pg_ctlcluster", filepath.Base(filepath.Dir(etc)), filepath.Base(etc), "start")
 	return etc
 }
@@ -151,7 +151,7 @@ func (c *Cluster) configureDebian(node string) (etc string) {
 	etc = filepath.Join("/etc/postgresql", major, name)
 	pidFile := "/var/run/postgresql/" + major + "-" + name + ".pid"
 	c.t.Cleanup(func() { os.RemoveAll(etc); os.Remove(pidFile) })
-	c.GiveHomes(node)
+	c.CreateHomes(node)
 	socket := filepath.Join(c.Dir(node), "outside")
 	c.must(os.Mkdir(socket, 0o777))
 	c.must(os.Chmod(socket, 0o777))

@@ -94,7 +94,7 @@ func (c *Cluster) StartPatroni(nodes ...string) *Patroni {
 		if i == 0 {
 			path = "/primary"
 		}
-		c.Until("Patroni's member "+node+" runs", Patience, func() bool { return p.Answers(node, path) })
+		c.Until("Patroni's member "+node+" runs", Timeout, func() bool { return p.Healthy(node, path) })
 	}
 	c.createApp(nodes[0])
 	return p
@@ -140,7 +140,7 @@ func (p *Patroni) StartProxy(nodes ...string) (host, port string) {
 	file := filepath.Join(p.dir, "haproxy.cfg")
 	p.c.must(os.WriteFile(file, []byte(text), 0o644))
 	p.start("haproxy", "haproxy", "-db", "-f", file)
-	p.c.Until("HAProxy knows the standbys", Patience, func() bool {
+	p.c.Until("HAProxy knows the standbys", Timeout, func() bool {
 		log, _ := os.ReadFile(p.log("haproxy"))
 		return strings.Count(string(log), "is DOWN") == len(nodes)-1
 	})
@@ -197,7 +197,7 @@ func (p *Patroni) start(name, program string, args ...string) *exec.Cmd {
 func (p *Patroni) log(name string) string { return filepath.Join(p.dir, name+".log") }
 
 // Healthy reports whether a health check on Patroni's port of a node succeeds.
-func (p *Patroni) Answers(node, path string) bool {
+func (p *Patroni) Healthy(node, path string) bool {
 	code, _ := p.check(node, path)
 	return code == http.StatusOK
 }
@@ -277,7 +277,7 @@ func (p *Patroni) Pause(node string) {
 	p.c.t.Helper()
 	p.Ctl(node, "pause", "--wait", "test")
 	for name := range p.processes {
-		p.c.Until("the Patroni of node "+name+" is paused", Patience, func() bool {
+		p.c.Until("the Patroni of node "+name+" is paused", Timeout, func() bool {
 			text, _ := os.ReadFile(filepath.Join(p.c.DataDir(name), "patroni.dynamic.json"))
 			return strings.Contains(string(text), `"pause": true`)
 		})
@@ -292,9 +292,9 @@ func (p *Patroni) Runs(node string) bool {
 // printedCommand matches a host and a command in the output of "ramctrl release --to patroni".
 var printedCommand = regexp.MustCompile(`(?m)^   on (\S+):  (.+)$`)
 
-// TakeOver hands the servers to Patroni by running the commands that ramctrl printed, in order. It emulates Debian's
+// AdoptServers hands the servers to Patroni by running the commands that ramctrl printed, in order. It emulates Debian's
 // service without systemd, and substitutes each node's file for /etc/patroni/config.yml.
-func (p *Patroni) TakeOver(printed string) {
+func (p *Patroni) AdoptServers(printed string) {
 	p.c.t.Helper()
 	for _, found := range printedCommand.FindAllStringSubmatch(printed, -1) {
 		node, command := found[1], strings.ReplaceAll(found[2], "/etc/patroni/config.yml", p.File(found[1]))
@@ -320,7 +320,7 @@ func (p *Patroni) TakeOver(printed string) {
 			text = []byte(strings.NewReplacer("hosts: ETCD", "hosts: "+p.etcd, "loop_wait: 10", "loop_wait: 2").Replace(string(text)))
 			p.c.must(os.WriteFile(p.File(node), text, 0o600))
 		case strings.HasSuffix(command, " list"):
-			p.c.Until("Patroni lists every member and a synchronous standby, and is on hold", Patience, func() bool {
+			p.c.Until("Patroni lists every member and a synchronous standby, and is on hold", Timeout, func() bool {
 				out = run()
 				return strings.Contains(out, "Maintenance mode: on") && strings.Contains(out, "Sync Standby") && strings.Count(out, "running")+strings.Count(out, "streaming") == len(p.processes)
 			})

@@ -133,7 +133,7 @@ func (c *Cluster) Processes(node string) []Process { return c.network.Processes(
 func (c *Cluster) FindProcess(node string, parts ...string) Process {
 	c.t.Helper()
 	var found Process
-	c.Until(fmt.Sprintf("a process of node %s with %q", node, parts), Patience, func() bool {
+	c.Until(fmt.Sprintf("a process of node %s with %q", node, parts), Timeout, func() bool {
 		for _, p := range c.Processes(node) {
 			if !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(p.Command, part) }) {
 				found = p
@@ -149,7 +149,7 @@ func (c *Cluster) FindProcess(node string, parts ...string) Process {
 func (c *Cluster) CheckNoProcess(nodes ...string) {
 	c.t.Helper()
 	for _, node := range nodes {
-		c.Until("no process of node "+node+" is left", Patience, func() bool { return len(c.Processes(node)) == 0 })
+		c.Until("no process of node "+node+" is left", Timeout, func() bool { return len(c.Processes(node)) == 0 })
 	}
 }
 

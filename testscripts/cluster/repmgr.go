@@ -47,13 +47,13 @@ func (c *Cluster) StartRepmgr(nodes ...string) *Repmgr {
 	c.must(os.MkdirAll(r.dir, 0o755))
 	primary := nodes[0]
 	c.InitForeign(primary)
-	c.GiveToOwner(primary, r.dir)
+	c.ChownToOwner(primary, r.dir)
 	c.Edit(primary, "pg_hba.conf", trustHosts)
 	c.Edit(primary, "postgresql.auto.conf", "cluster_name = 'test'\nwal_log_hints = on\nshared_preload_libraries = 'repmgr'\n")
-	c.StartOutside(primary)
+	c.StartUnmanaged(primary)
 	c.createApp(primary)
-	c.SQLOutside(primary, "postgres", "CREATE ROLE repmgr SUPERUSER LOGIN")
-	c.SQLOutside(primary, "postgres", "CREATE DATABASE repmgr OWNER repmgr")
+	c.SQLUnmanaged(primary, "postgres", "CREATE ROLE repmgr SUPERUSER LOGIN")
+	c.SQLUnmanaged(primary, "postgres", "CREATE DATABASE repmgr OWNER repmgr")
 	for i, node := range nodes {
 		text := fmt.Sprintf(repmgrConfig, i+1, node, c.Host(node), c.DataDir(node), filepath.Dir(c.program("postgres")), r.dir)
 		c.must(os.WriteFile(r.File(node), []byte(text), 0o644))
@@ -62,9 +62,9 @@ func (c *Cluster) StartRepmgr(nodes ...string) *Repmgr {
 		} else {
 			c.must(os.MkdirAll(c.StateDir(node), 0o755))
 			c.must(os.Mkdir(c.DataDir(node), 0o700))
-			c.GiveToOwner(primary, c.DataDir(node))
+			c.ChownToOwner(primary, c.DataDir(node))
 			r.Run(node, "-h", c.Host(primary), "-U", "repmgr", "-d", "repmgr", "standby", "clone", "--fast-checkpoint")
-			c.StartOutside(node)
+			c.StartUnmanaged(node)
 			r.Run(node, "standby", "register", "--wait-sync=20")
 		}
 		r.startDaemon(node)

@@ -40,7 +40,7 @@ func (s *Session) Query(sql string, args ...any) []string {
 	s.c.t.Helper()
 	got, err := column[string](s, sql, args...)
 	if err != nil {
-		s.c.t.Fatalf("node %s: %s: %v\n%s", s.node, sql, err, s.c.Picture())
+		s.c.t.Fatalf("node %s: %s: %v\n%s", s.node, sql, err, s.c.Dump())
 	}
 	return got
 }
@@ -81,7 +81,7 @@ func (c *Cluster) ConnectTo(node, database string) *pgx.Conn {
 	c.t.Helper()
 	conn, err := c.connect(node, database)
 	if err != nil {
-		c.t.Fatalf("connect to PostgreSQL of node %s: %v\n%s", node, err, c.Picture())
+		c.t.Fatalf("connect to PostgreSQL of node %s: %v\n%s", node, err, c.Dump())
 	}
 	c.t.Cleanup(func() { conn.Close(context.Background()) })
 	return conn
@@ -100,7 +100,7 @@ func (c *Cluster) Credentials() (Credentials, error) {
 		return *c.credentials, nil
 	}
 	var role Credentials
-	if err := c.askAny("/credentials", &role); err != nil {
+	if err := c.getAny("/credentials", &role); err != nil {
 		return Credentials{}, fmt.Errorf("credentials: %w", err)
 	}
 	if c.remote {

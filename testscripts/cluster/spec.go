@@ -29,7 +29,7 @@ type Spec struct {
 	AutoFailover bool
 	// UseDefaults omits the failover block, so that ram's defaults apply, and implies Initdb. It is for benchmarks, and
 	// for tests that write their own block.
-	Swift bool
+	UseDefaults bool
 }
 
 // Placeholders for lines of a spec, which Cluster.Text replaces.
@@ -85,7 +85,7 @@ func (s Spec) String() string {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "cluster %q {\n  postgres {\n    version = %d\n%s", Name, version, s.Postgres)
-	if s.BinDir != "" || s.Initdb || s.Swift {
+	if s.BinDir != "" || s.Initdb || s.UseDefaults {
 		b.WriteString(binDirLine(cmp.Or(s.BinDir, binDir())))
 	} else {
 		b.WriteString(inheritedBinDir)
@@ -99,7 +99,7 @@ func (s Spec) String() string {
 		}
 		b.WriteString(lines(s.Node[name]) + "  }\n")
 	}
-	if !s.Swift {
+	if !s.UseDefaults {
 		automatic := inheritedFailover
 		if s.AutoFailover {
 			automatic = "" // ram's default

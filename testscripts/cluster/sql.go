@@ -21,7 +21,7 @@ func (c *Cluster) Query(node, sql string, args ...any) []string {
 	c.t.Helper()
 	got, err := Column[string](c, node, sql, args...)
 	if err != nil {
-		c.t.Fatalf("node %s: %s: %v\n%s", node, sql, err, c.Picture())
+		c.t.Fatalf("node %s: %s: %v\n%s", node, sql, err, c.Dump())
 	}
 	return got
 }
@@ -56,9 +56,9 @@ func (c *Cluster) CheckHealthy() {
 	var s status.Status
 	// A node may be reported as healthy just after a fault, but the status must not stay converged while the plan has
 	// steps.
-	c.Until("the cluster is converged and its plan is empty", Patience, func() bool {
+	c.Until("the cluster is converged and its plan is empty", Timeout, func() bool {
 		s = c.AwaitConverged()
-		plan, err := c.PlanInForce()
+		plan, err := c.CurrentPlan()
 		if err != nil {
 			return false
 		}
@@ -75,7 +75,7 @@ func (c *Cluster) CheckHealthy() {
 		roles[n.Role]++
 		if n.Role != state.RoleWitness {
 			// A clone from an old backup accepts the current password only after replaying the change.
-			c.Until("node "+n.Name+" accepts the superuser's password", Patience, func() bool {
+			c.Until("node "+n.Name+" accepts the superuser's password", Timeout, func() bool {
 				conn, err := c.connect(n.Name, pg.Database)
 				if err == nil {
 					conn.Close(context.Background())
@@ -94,25 +94,25 @@ func (c *Cluster) CheckHealthy() {
 	c.write(sessions[s.Primary])
 	want := fmt.Sprintf("%d rows to %d", c.rows, c.rows)
 	for name, session := range sessions {
-		c.Until(fmt.Sprintf("node %s has %s", name, want), Patience, func() bool {
+		c.Until(fmt.Sprintf("node %s has %s", name, want), Timeout, func() bool {
 			found, err := column[string](session, "SELECT count(*) || ' rows to ' || max(row) FROM ledger")
 			return err == nil && slices.Equal(found, []string{want})
 		})
 	}
 }
 
-// PlanInForce returns the plan for the current spec. It returns an error if no node responds successfully.
-func (c *Cluster) PlanInForce() (reconcile.Plan, error) {
-	var answer struct {
+// CurrentPlan returns the plan for the current spec. It returns an error if no node responds successfully.
+func (c *Cluster) CurrentPlan() (reconcile.Plan, error) {
+	var response struct {
 		Plan reconcile.Plan `json:"plan"`
 	}
 	err := errors.New("no ramd runs")
 	for _, name := range c.Running() {
-		if err = c.AskAs(c.Token(), name, http.MethodPost, "/plan", struct{}{}, &answer); err == nil {
+		if err = c.RequestAs(c.Token(), name, http.MethodPost, "/plan", struct{}{}, &response); err == nil {
 			break
 		}
 	}
-	return answer.Plan, err
+	return response.Plan, err
 }
 
 // checkServers verifies roles, replication and slots by querying PostgreSQL directly.
@@ -132,7 +132,7 @@ func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 		if name == s.Primary {
 			role = "primary"
 			// The status reflects the standbys' view; this checks the primary's.
-			c.Until("the primary streams to every standby", Patience, func() bool {
+			c.Until("the primary streams to every standby", Timeout, func() bool {
 				got := session.Query("SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 				return slices.Equal(got, standbys)
 			})
@@ -157,7 +157,7 @@ func (c *Cluster) electable(name string) bool {
 		Priority int    `json:"priority"`
 	}
 	var nodes []node
-	c.must(c.Ask(c.Running()[0], "/nodes", &nodes))
+	c.must(c.Get(c.Running()[0], "/nodes", &nodes))
 	i := slices.IndexFunc(nodes, func(n node) bool { return n.Name == name })
 	return i >= 0 && nodes[i].Priority > 0
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// byHand lists the outages that have a counterpart without ram.
-var byHand = []struct {
+// manualOutages lists the outages that have a counterpart without ram.
+var manualOutages = []struct {
 	name   string
 	strike func(c *Cluster, primary string)
 }{
@@ -28,11 +28,11 @@ var byHand = []struct {
 	}},
 }
 
-// measureByHand measures a client's outage with an instantaneous manual failover: as soon as a session on the primary
+// measureManual measures a client's outage with an instantaneous manual failover: as soon as a session on the primary
 // breaks, one standby is promoted and the other is pointed at it. Nothing checks whether the primary is dead, which
 // standby is ahead, or whether either still confirms the old primary's commits. This is close to PostgreSQL's lower
 // bound on this machine.
-func (c *Cluster) measureByHand(strike func(*Cluster, string)) time.Duration {
+func (c *Cluster) measureManual(strike func(*Cluster, string)) time.Duration {
 	c.T().Helper()
 	primary := c.Primary()
 	next, other := c.standbys(primary)[0], c.standbys(primary)[1]
@@ -40,7 +40,7 @@ func (c *Cluster) measureByHand(strike func(*Cluster, string)) time.Duration {
 	for _, name := range c.Nodes() {
 		c.stopRamd(name)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), cluster.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
 	defer cancel()
 	sessions := map[string]*pgx.Conn{}
 	for _, name := range c.Nodes() {
@@ -84,12 +84,12 @@ func (c *Cluster) measureByHand(strike func(*Cluster, string)) time.Duration {
 
 // BenchmarkOutageByHand measures the part of BenchmarkOutage that is due to PostgreSQL and the client.
 func BenchmarkOutageByHand(b *testing.B) {
-	for _, o := range byHand {
+	for _, o := range manualOutages {
 		b.Run(o.name, func(b *testing.B) {
 			reportOutages(b, func() time.Duration {
 				c := New(b, threeNodes, Defaults)
 				c.Form()
-				return c.measureByHand(o.strike)
+				return c.measureManual(o.strike)
 			})
 		})
 	}

@@ -30,7 +30,7 @@ func (c *Cluster) Watch(p Pace) *Watch {
 func (w *Watch) Check() *Ledger {
 	w.c.T().Helper()
 	ledgers, histories := w.stop()
-	s := w.c.CheckWhole()
+	s := w.c.CheckRecovered()
 	for _, l := range ledgers {
 		w.c.CheckLedger(s.Primary, l)
 	}
@@ -49,7 +49,7 @@ func (w *Watch) Check() *Ledger {
 func (w *Watch) CheckOnePrimary() {
 	w.c.T().Helper()
 	ledgers, _ := w.stop()
-	w.c.CheckWhole()
+	w.c.CheckRecovered()
 	if err := CheckOnePrimary(ledgers...); err != nil {
 		w.c.T().Error(err)
 	}
@@ -75,7 +75,7 @@ func (c *Cluster) CheckLedger(primary string, l *Ledger) {
 	c.T().Helper()
 	present := c.numbers(primary, l.Table)
 	if err := l.Check(present); err != nil {
-		c.T().Errorf("node %s: %v\n%s", primary, err, c.Picture())
+		c.T().Errorf("node %s: %v\n%s", primary, err, c.Dump())
 	}
 	for _, name := range c.standbys(primary) {
 		c.until(fmt.Sprintf("node %s has the same rows in %s as the primary", name, l.Table), func() bool {
@@ -84,10 +84,10 @@ func (c *Cluster) CheckLedger(primary string, l *Ledger) {
 	}
 }
 
-// CheckWhole waits until the cluster has converged, its plan is empty, and PostgreSQL reports one primary from which
+// CheckRecovered waits until the cluster has converged, its plan is empty, and PostgreSQL reports one primary from which
 // all standbys stream. These must hold together, because a connection harmed by a fault may fail after the cluster
 // appears healthy.
-func (c *Cluster) CheckWhole() status.Status {
+func (c *Cluster) CheckRecovered() status.Status {
 	c.T().Helper()
 	var s status.Status
 	var missing error
@@ -98,14 +98,14 @@ func (c *Cluster) CheckWhole() status.Status {
 	}()
 	c.until("all standbys stream from one primary, and the plan is empty", func() bool {
 		s = c.AwaitConverged()
-		missing = c.notWhole(s.Primary)
+		missing = c.checkReplication(s.Primary)
 		return missing == nil
 	})
 	return s
 }
 
-// notWhole returns an error if a converged cluster is not fully healthy.
-func (c *Cluster) notWhole(primary string) error {
+// checkReplication returns an error if a converged cluster is not fully healthy.
+func (c *Cluster) checkReplication(primary string) error {
 	c.T().Helper()
 	if r := c.Ctl("plan", "--detailed-exitcode"); r.Code != 0 {
 		return fmt.Errorf("the plan is not empty: %s", r)
@@ -131,7 +131,7 @@ func (c *Cluster) numbers(node, table string) []int64 {
 	c.T().Helper()
 	numbers, err := cluster.Column[int64](c.Cluster, node, "SELECT number FROM "+table+" ORDER BY number")
 	if err != nil {
-		c.T().Fatalf("node %s: %v\n%s", node, err, c.Picture())
+		c.T().Fatalf("node %s: %v\n%s", node, err, c.Dump())
 	}
 	return numbers
 }

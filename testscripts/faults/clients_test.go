@@ -61,7 +61,7 @@ func clientsKeptOut(c *Cluster) {
 	c.Net.Cut(old)
 	c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Mend()
+	c.Repair()
 	watch.Check()
 
 	alone := c.Others(c.settled())[0]
@@ -69,7 +69,7 @@ func clientsKeptOut(c *Cluster) {
 	c.Net.Split([]string{alone}, c.Others(alone))
 	c.Start(alone) // with the file from before the change
 	stranger.want(c, alone, "8080/liveness", http.StatusForbidden)
-	c.Mend()
+	c.Repair()
 
 	c.UseSpec(c.base)
 	c.Apply("")
@@ -91,14 +91,14 @@ func replaceClusterKey(c *Cluster) {
 	c.settled()
 	says("")
 	c.CtlOK("keygen", "--rotate", c.clientFile(keyFile))
-	c.GiveKey("a")
+	c.InstallKey("a")
 	says("nodes b, c have the old cluster key")
-	c.GiveKey("b")
+	c.InstallKey("b")
 	says("node c has the old cluster key")
-	c.GiveKey("c")
+	c.InstallKey("c")
 	says("all nodes have the new cluster key, and nodes a, b, c have the old one too")
 	c.CtlOK("keygen", "--drop-old", c.clientFile(keyFile))
-	c.GiveKey(c.Nodes()...)
+	c.InstallKey(c.Nodes()...)
 	says("")
 }
 
@@ -153,7 +153,7 @@ func (cl client) await(c *Cluster, node, path string, status int) {
 func (cl client) want(c *Cluster, node, path string, status int) {
 	c.T().Helper()
 	var got int
-	c.until("node "+node+" answers "+cl.Name, func() (answered bool) {
+	c.until("node "+node+" answers "+cl.Name, func() (latencies bool) {
 		var err error
 		got, err = cl.get(c, node, path)
 		return err == nil
@@ -166,7 +166,7 @@ func (cl client) want(c *Cluster, node, path string, status int) {
 // exceedLimit sends requests until they are rate-limited. Health checks and other clients must be unaffected.
 func (cl client) exceedLimit(c *Cluster, node string) {
 	c.T().Helper()
-	deadline := time.Now().Add(cluster.Patience)
+	deadline := time.Now().Add(cluster.Timeout)
 	var refused atomic.Bool
 	var asking sync.WaitGroup
 	for range 4 {
@@ -185,7 +185,7 @@ func (cl client) exceedLimit(c *Cluster, node string) {
 	for range 200 {
 		cl.want(c, node, "8080/primary", http.StatusOK)
 	}
-	if err := c.Ask(node, "/status", &status.Status{}); err != nil {
+	if err := c.Get(node, "/status", &status.Status{}); err != nil {
 		c.T().Errorf("the limit of one client is also that of another: %v", err)
 	}
 }

@@ -70,7 +70,7 @@ func New(t testing.TB, s cluster.Spec, timing Timing) *Cluster {
 	t.Cleanup(c.endFaults) // runs before the nodes are stopped
 	c.UseSpec(s)
 	c.CtlOK("keygen", c.clientFile(keyFile))
-	c.GiveKey(c.names...)
+	c.InstallKey(c.names...)
 	return c
 }
 
@@ -78,7 +78,7 @@ func New(t testing.TB, s cluster.Spec, timing Timing) *Cluster {
 // need.
 func (c *Cluster) UseSpec(s cluster.Spec) {
 	c.superuser = nil
-	s.Swift, s.Cluster = true, c.timing.block()+s.Cluster
+	s.UseDefaults, s.Cluster = true, c.timing.block()+s.Cluster
 	s.Postgres += "    hba = [\"host all all 10.77.0.0/16 scram-sha-256\"]\n"
 	c.SetSpec(s.String())
 }
@@ -86,8 +86,8 @@ func (c *Cluster) UseSpec(s cluster.Spec) {
 // keyFile is the name of the cluster key in the directories of the client and the nodes.
 const keyFile = "cluster.key"
 
-// GiveKey copies the client's cluster key to nodes, whose ramds use it from their next start on.
-func (c *Cluster) GiveKey(names ...string) {
+// InstallKey copies the client's cluster key to nodes, whose ramds use it from their next start on.
+func (c *Cluster) InstallKey(names ...string) {
 	c.T().Helper()
 	key, err := os.ReadFile(c.clientFile(keyFile))
 	c.must(err)
@@ -149,5 +149,5 @@ func (c *Cluster) must(err error) {
 // until is Until with the default timeout.
 func (c *Cluster) until(claim string, holds func() bool) {
 	c.T().Helper()
-	c.Until(claim, cluster.Patience, holds)
+	c.Until(claim, cluster.Timeout, holds)
 }

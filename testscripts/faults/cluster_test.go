@@ -32,7 +32,7 @@ func formed(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 }
 
 // unhurried is the pace of a client that never abandons a slow server.
-var unhurried = Pace{Timeout: cluster.Patience}
+var unhurried = Pace{Timeout: cluster.Timeout}
 
 // TestFaultsWithoutFailover injects faults that either do not justify a failover or leave no candidate for one.
 func TestFaultsWithoutFailover(t *testing.T) {
@@ -76,7 +76,7 @@ func commitWithoutStandby(c *Cluster) {
 
 	for _, standby := range c.Others(primary) {
 		if c.HostOf(standby).Signal(syscall.SIGSTOP, "walreceiver") != 1 {
-			c.T().Fatalf("no walreceiver on %s\n%s", standby, c.Picture())
+			c.T().Fatalf("no walreceiver on %s\n%s", standby, c.Dump())
 		}
 	}
 	c.until("a commit returns because its wait for a standby was cancelled", func() bool {
@@ -96,7 +96,7 @@ func commitWithoutStandby(c *Cluster) {
 	if unsure < 0 {
 		c.T().Errorf("the ledger (%s) has no write that came back with PostgreSQL's warning", l)
 	}
-	c.CheckLedger(c.CheckWhole().Primary, l)
+	c.CheckLedger(c.CheckRecovered().Primary, l)
 }
 
 func ramdReplaced(c *Cluster) {
@@ -109,8 +109,8 @@ func ramdReplaced(c *Cluster) {
 	c.Start(primary)
 	c.AwaitConverged()
 	c.AwaitAcknowledged(watch.Writer, 20)
-	if reigns := watch.Check().Reigns(); len(reigns) != 1 {
-		c.T().Errorf("writes were acknowledged by %q, and one server goes on while its ramd is replaced", reigns)
+	if tenures := watch.Check().Tenures(); len(tenures) != 1 {
+		c.T().Errorf("writes were acknowledged by %q, and one server goes on while its ramd is replaced", tenures)
 	}
 }
 
@@ -121,10 +121,10 @@ func ramdFrozen(c *Cluster) {
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.HostOf(primary).Signal(syscall.SIGSTOP, "ramd start")
 	time.Sleep(c.timing.Detect + 2*time.Second) // the duration of the fault
-	c.Mend()
+	c.Repair()
 	c.AwaitAcknowledged(watch.Writer, 20)
-	if reigns := watch.Check().Reigns(); len(reigns) != 1 {
-		c.T().Errorf("writes were acknowledged by %q, and PostgreSQL goes on while its ramd is frozen", reigns)
+	if tenures := watch.Check().Tenures(); len(tenures) != 1 {
+		c.T().Errorf("writes were acknowledged by %q, and PostgreSQL goes on while its ramd is frozen", tenures)
 	}
 }
 
@@ -143,7 +143,7 @@ func allHostsLosePower(c *Cluster) {
 			c.T().Errorf("memory outlives the host of node %s: %q", name, left)
 		}
 	}
-	c.Mend()
+	c.Repair()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	watch.Check()
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsTwoPrimariesMadeByHandAreFound shows that the checks detect a split brain. A standby is promoted manually
+// TestFaultsManualSplitBrainIsDetected shows that the checks detect a split brain. A standby is promoted manually
 // while all ramds and guards are frozen, and the old primary continues with the other standby.
-func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
+func TestFaultsManualSplitBrainIsDetected(t *testing.T) {
 	c := formed(t, threeNodes, LongLease)
 	writer, probes := c.StartWriter(unhurried), c.StartProbes()
 	c.AwaitAcknowledged(writer, 20)
@@ -26,7 +26,7 @@ func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
 	for _, name := range c.Nodes() {
 		c.HostOf(name).Signal(syscall.SIGSTOP, "/ramd ")
 	}
-	c.promoteByHand(second)
+	c.promoteManually(second)
 	for i, name := range c.Nodes() {
 		if name == primary || name == second {
 			c.AwaitAcknowledged(probes[i], 20)
@@ -52,8 +52,8 @@ func TestFaultsTwoPrimariesMadeByHandAreFound(t *testing.T) {
 	}
 }
 
-// promoteByHand promotes a standby, without synchronous replication.
-func (c *Cluster) promoteByHand(node string) {
+// promoteManually promotes a standby, without synchronous replication.
+func (c *Cluster) promoteManually(node string) {
 	c.T().Helper()
 	for _, sql := range []string{"ALTER SYSTEM SET synchronous_standby_names = ''", "SELECT pg_reload_conf()"} {
 		if _, err := cluster.Column[any](c.Cluster, node, sql); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Disk identifies one of the two disks that GiveDisks creates for each node.
+// Disk identifies one of the two disks that MountDisks creates for each node.
 type Disk string
 
 const (
@@ -24,9 +24,9 @@ const (
 // filler is the file that fills a disk.
 const filler = "filler"
 
-// GiveDisks mounts two 1 GB tmpfs disks for every node, and updates the spec to use them. It must be called before the
+// MountDisks mounts two 1 GB tmpfs disks for every node, and updates the spec to use them. It must be called before the
 // first ramd starts.
-func (c *Cluster) GiveDisks() {
+func (c *Cluster) MountDisks() {
 	c.T().Helper()
 	c.base.Node = maps.Clone(c.base.Node)
 	if c.base.Node == nil {

@@ -20,7 +20,7 @@ import (
 // TestFaultsDisksFill checks that a disk can be filled and freed, and then fills that of the primary.
 func TestFaultsDisksFill(t *testing.T) {
 	c := parallel(t, threeNodes, Relaxed)
-	c.GiveDisks()
+	c.MountDisks()
 	room := func() int64 {
 		var s unix.Statfs_t
 		c.must(unix.Statfs(filepath.Join(c.Dir("b"), string(DataDisk)), &s))
@@ -56,7 +56,7 @@ func primaryDiskFills(c *Cluster) {
 	c.LeaveSpace(full, DataDisk, 40<<20)
 	c.AwaitNewPrimary(full)
 	if reserved() {
-		c.T().Errorf("the reserve was not given up\n%s", c.Picture())
+		c.T().Errorf("the reserve was not given up\n%s", c.Dump())
 	}
 	c.FillDisk(full, DataDisk)
 	c.AwaitAcknowledged(watch.Writer, 100)
@@ -77,12 +77,12 @@ func primaryDiskFills(c *Cluster) {
 		return answer.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(body), "is full")
 	})
 	if s.Converged || s.Primary == full {
-		c.T().Errorf("converged: %t, primary: %s\n%s", s.Converged, s.Primary, c.Picture())
+		c.T().Errorf("converged: %t, primary: %s\n%s", s.Converged, s.Primary, c.Dump())
 	}
-	c.Mend()
+	c.Repair()
 	c.AwaitConverged()
-	if reigns := watch.Check().Reigns(); len(reigns) != 2 {
-		c.T().Errorf("writes were acknowledged by %q, and one switchover was enough", reigns)
+	if tenures := watch.Check().Tenures(); len(tenures) != 2 {
+		c.T().Errorf("writes were acknowledged by %q, and one switchover was enough", tenures)
 	}
 	c.must(c.hasEvent(state.EventFailover, fmt.Sprintf("node %s has only", full)))
 	c.must(c.hasEvent(state.EventDisk, "free of"))
@@ -97,7 +97,7 @@ func primaryDiskFull(c *Cluster) {
 	c.FillDisk(full, DataDisk)
 	c.AwaitNewPrimary(full)
 	c.AwaitAcknowledged(watch.Writer, 100)
-	c.Mend()
+	c.Repair()
 	c.AwaitConverged()
 	watch.Check()
 }
@@ -105,7 +105,7 @@ func primaryDiskFull(c *Cluster) {
 // hasEvent returns an error if no event of a kind has a reason that contains text.
 func (c *Cluster) hasEvent(kind state.EventKind, text string) error {
 	if !slices.ContainsFunc(c.Events(), func(e state.Event) bool { return e.Kind == kind && strings.Contains(e.Reason, text) }) {
-		return fmt.Errorf("no %s event says %q\n%s", kind, text, c.Picture())
+		return fmt.Errorf("no %s event says %q\n%s", kind, text, c.Dump())
 	}
 	return nil
 }

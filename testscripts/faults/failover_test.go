@@ -47,7 +47,7 @@ func TestFaultsFailover(t *testing.T) {
 			f.strike(old)
 			c.AwaitNewPrimary(old)
 			c.AwaitAcknowledged(watch.Writer, 20)
-			c.Mend()
+			c.Repair()
 			watch.Check()
 		})
 	}
@@ -77,7 +77,7 @@ func postgresHangs(c *Cluster) {
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if c.HostOf(old).Signal(syscall.SIGSTOP, "postgres") < 5 {
-		c.T().Fatalf("PostgreSQL does not run\n%s", c.Picture())
+		c.T().Fatalf("PostgreSQL does not run\n%s", c.Dump())
 	}
 	c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -95,7 +95,7 @@ func twoFailovers(c *Cluster) {
 	c.KillHost(second)
 	c.AwaitNewPrimary(second)
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Mend()
+	c.Repair()
 	watch.Check()
 }
 
@@ -116,11 +116,11 @@ func leaderAndPrimaryCutOff(c *Cluster) {
 	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
-	old := c.PutLeaderBesidePrimary()
+	old := c.MoveLeaderToPrimary()
 	c.Net.Cut(old)
 	c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Mend()
+	c.Repair()
 	watch.Check()
 }
 
@@ -144,7 +144,7 @@ func switchovers(c *Cluster) {
 func commandsDuringTransfer(c *Cluster) {
 	c.T().Helper()
 	c.settled()
-	leader := c.awaitHeard()
+	leader := c.awaitReports()
 	c.CtlOK("switchover", "--to", leader, "--auto-approve")
 	var moved atomic.Bool
 	var operators sync.WaitGroup

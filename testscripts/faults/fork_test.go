@@ -24,8 +24,8 @@ func TestFaultsFork(t *testing.T) {
 		rule string
 		part func(c *Cluster)
 	}{
-		{"a standby that was cloned from a standby by hand follows, also after a failover", clonedByHand},
-		{"a standby that is promoted by hand, and writes, comes back when an operator gives these writes up", promotedByHand},
+		{"a standby that was cloned from a standby by hand follows, also after a failover", clonedManually},
+		{"a standby that is promoted by hand, and writes, comes back when an operator gives these writes up", promotedManually},
 		{"three nodes on three lines: the old primary and one that was promoted by hand come back", forkOnThreeNodes},
 		{"a standby whose WAL leads where its data do not gets a new copy", strayHistory},
 	} {
@@ -33,8 +33,8 @@ func TestFaultsFork(t *testing.T) {
 	}
 }
 
-// clonedByHand replaces one standby with a copy of the other, including the source's configuration, name and slot.
-func clonedByHand(c *Cluster) {
+// clonedManually replaces one standby with a copy of the other, including the source's configuration, name and slot.
+func clonedManually(c *Cluster) {
 	c.T().Helper()
 	primary := c.settled()
 	watch := c.Watch(Pace{})
@@ -48,17 +48,17 @@ func clonedByHand(c *Cluster) {
 	}
 	c.Start(to, from)
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.CheckWhole()
+	c.CheckRecovered()
 	c.KillHost(primary)
 	c.AwaitNewPrimary(primary)
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Mend()
+	c.Repair()
 	watch.Check()
 }
 
-// promotedByHand writes to a standby that was promoted while its ramd was briefly unable to observe it. A check for
+// promotedManually writes to a standby that was promoted while its ramd was briefly unable to observe it. A check for
 // overlapping primaries would fail here.
-func promotedByHand(c *Cluster) {
+func promotedManually(c *Cluster) {
 	c.T().Helper()
 	primary := c.settled()
 	writer := c.StartWriter(Pace{})
@@ -68,7 +68,7 @@ func promotedByHand(c *Cluster) {
 	own := c.forkOff(fork)
 	c.HostOf(fork).ContAll()
 	c.AwaitAcknowledged(writer, 20)
-	c.giveUp(fork)
+	c.discardFork(fork)
 	c.withoutFork(writer, own)
 }
 
@@ -87,11 +87,11 @@ func forkOnThreeNodes(c *Cluster) {
 	c.AwaitAcknowledged(writer, 20)
 	c.KillPostmaster(primary) // its ramd has to vote
 	if got := c.AwaitNewPrimary(primary); got != next {
-		c.T().Fatalf("the primary is %s, and only %s can be\n%s", got, next, c.Picture())
+		c.T().Fatalf("the primary is %s, and only %s can be\n%s", got, next, c.Dump())
 	}
 	c.AwaitAcknowledged(writer, 20)
-	c.Mend()
-	c.giveUp(fork)
+	c.Repair()
+	c.discardFork(fork)
 	c.withoutFork(writer, own)
 }
 
@@ -115,7 +115,7 @@ func strayHistory(c *Cluster) {
 	history := filepath.Join(c.DataDir(stray), "pg_wal", fmt.Sprintf("%08X.history", on[0]+1))
 	c.must(os.WriteFile(history, fmt.Appendf(nil, "%d\t0/100\tno recovery target specified\n", on[0]), 0o644))
 	c.Start(stray)
-	c.CheckWhole()
+	c.CheckRecovered()
 }
 
 // forkOff manually promotes a standby and writes rows to a new table that no other node has. It returns the table's
@@ -130,7 +130,7 @@ func (c *Cluster) forkOff(node string) (own string) {
 }
 
 // discardFork waits until the status offers a choice about a manually promoted node, and discards that node's writes.
-func (c *Cluster) giveUp(fork string) {
+func (c *Cluster) discardFork(fork string) {
 	c.T().Helper()
 	c.until("node "+fork+" says what there is to choose", func() bool {
 		s, _ := c.Status()
@@ -146,7 +146,7 @@ func (c *Cluster) giveUp(fork string) {
 func (c *Cluster) withoutFork(writer *Writer, own string) {
 	c.T().Helper()
 	ledger := writer.Stop()
-	s := c.CheckWhole()
+	s := c.CheckRecovered()
 	c.CheckLedger(s.Primary, ledger)
 	for _, name := range c.Nodes() {
 		there, err := cluster.Column[bool](c.Cluster, name, "SELECT to_regclass('"+own+"') IS NOT NULL")

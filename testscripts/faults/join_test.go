@@ -9,9 +9,9 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// TestFaultsFailoverDuringTheCopyOfANodeThatJoins kills the primary while a new node is cloning from it. After the
+// TestFaultsFailoverWhileANewNodeClones kills the primary while a new node is cloning from it. After the
 // failover, the node is cloned from the new primary.
-func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
+func TestFaultsFailoverWhileANewNodeClones(t *testing.T) {
 	thorough(t)
 	t.Parallel()
 	whole := threeNodes.With("d")
@@ -48,9 +48,9 @@ func TestFaultsFailoverDuringTheCopyOfANodeThatJoins(t *testing.T) {
 			c.AwaitNewPrimary(primary)
 			c.AwaitAcknowledged(watch.Writer, 20)
 			c.left = nil
-			c.Net.Mend("d")
+			c.Net.Repair("d")
 			c.AwaitCloned("d")
-			c.Mend()
+			c.Repair()
 			watch.Check()
 		})
 	}

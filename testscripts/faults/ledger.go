@@ -18,7 +18,7 @@ const (
 	// Acknowledged is a write that must never be lost.
 	Acknowledged
 	// Rejected is a write that must never appear.
-	Refused
+	Rejected
 )
 
 // Write is a transaction that inserts one number.
@@ -28,7 +28,7 @@ type Write struct {
 	Outcome     Outcome
 	// Tenure identifies the server that acknowledged the write by its address, start time and timeline. A server is
 	// continuously primary between any two writes of one tenure, because demotion requires a restart.
-	Reign string
+	Tenure string
 	// Lacked is the number of the client's previous acknowledged write, if the server that acknowledged this one did
 	// not have it; otherwise zero. So each promoted primary is checked at its first commit, even if it is replaced
 	// before the end of the test.
@@ -60,14 +60,14 @@ func (l *Ledger) numbers(o Outcome) []int64 {
 
 // Tenures returns the servers that acknowledged writes, in order of their first write. A restarted server appears
 // again.
-func (l *Ledger) Reigns() []string {
-	var reigns []string
+func (l *Ledger) Tenures() []string {
+	var tenures []string
 	for _, w := range l.Writes {
-		if w.Outcome == Acknowledged && !slices.Contains(reigns, w.Reign) {
-			reigns = append(reigns, w.Reign)
+		if w.Outcome == Acknowledged && !slices.Contains(tenures, w.Tenure) {
+			tenures = append(tenures, w.Tenure)
 		}
 	}
-	return reigns
+	return tenures
 }
 
 // Check compares the ledger with the numbers present on a server. The error lists lost acknowledged writes, rejected
@@ -83,12 +83,12 @@ func (l *Ledger) Check(present []int64) error {
 		delete(there, w.Number)
 		if w.Lacked != 0 {
 			wrong = append(wrong, fmt.Sprintf("%s accepted writes at %s without the acknowledged write %d",
-				w.Reign, clock(w.Ended), w.Lacked))
+				w.Tenure, clock(w.Ended), w.Lacked))
 		}
 		switch {
 		case w.Outcome == Acknowledged && times == 0:
-			wrong = append(wrong, fmt.Sprintf("write %d, acknowledged at %s by %s, is lost", w.Number, clock(w.Ended), w.Reign))
-		case w.Outcome == Refused && times > 0:
+			wrong = append(wrong, fmt.Sprintf("write %d, acknowledged at %s by %s, is lost", w.Number, clock(w.Ended), w.Tenure))
+		case w.Outcome == Rejected && times > 0:
 			wrong = append(wrong, fmt.Sprintf("write %d, refused at %s (%s), is there", w.Number, clock(w.Ended), w.Reason))
 		case times > 1:
 			wrong = append(wrong, fmt.Sprintf("write %d is there %d times", w.Number, times))
@@ -97,11 +97,11 @@ func (l *Ledger) Check(present []int64) error {
 	for n := range there {
 		wrong = append(wrong, fmt.Sprintf("number %d is there, and nobody wrote it", n))
 	}
-	return complaint(l.Table, wrong)
+	return summarizeErrors(l.Table, wrong)
 }
 
 // summarizeErrors returns an error that lists up to 20 of the problems, or nil if there are none.
-func complaint(of string, wrong []string) error {
+func summarizeErrors(of string, wrong []string) error {
 	const most = 20
 	if len(wrong) == 0 {
 		return nil
@@ -142,13 +142,13 @@ func (l *Ledger) LongestOutageSince(begin time.Time) Outage {
 // String returns a one-line summary of the ledger.
 func (l *Ledger) String() string {
 	return fmt.Sprintf("%s: %d acknowledged, %d refused, %d maybe, longest outage %s",
-		l.Table, len(l.Acknowledged()), len(l.numbers(Refused)), len(l.numbers(Maybe)),
+		l.Table, len(l.Acknowledged()), len(l.numbers(Rejected)), len(l.numbers(Maybe)),
 		l.LongestOutage().Length().Round(time.Millisecond))
 }
 
 // tenure is an interval during which a server certainly accepted writes: it began no later than first and ended no
 // earlier than last.
-type reign struct {
+type tenure struct {
 	name        string
 	first, last time.Time
 }
@@ -158,37 +158,37 @@ func CheckOnePrimary(ledgers ...*Ledger) error {
 	var writes []Write
 	for _, l := range ledgers {
 		for _, w := range l.Writes {
-			if w.Outcome == Acknowledged && w.Reign != "" {
+			if w.Outcome == Acknowledged && w.Tenure != "" {
 				writes = append(writes, w)
 			}
 		}
 	}
 	var wrong []string
-	reigns := reignsOf(writes)
-	for i, r := range reigns {
-		for _, other := range reigns[:i] {
+	tenures := tenuresOf(writes)
+	for i, r := range tenures {
+		for _, other := range tenures[:i] {
 			if other.last.After(r.first) && r.last.After(other.first) {
 				wrong = append(wrong, fmt.Sprintf("%s accepted writes from %s to %s, and %s from %s to %s",
 					other.name, clock(other.first), clock(other.last), r.name, clock(r.first), clock(r.last)))
 			}
 		}
 		for _, w := range writes {
-			if w.Reign != r.name && w.Sent.After(r.first) && w.Ended.Before(r.last) {
+			if w.Tenure != r.name && w.Sent.After(r.first) && w.Ended.Before(r.last) {
 				wrong = append(wrong, fmt.Sprintf("%s accepted writes from %s to %s, and %s accepted one at %s",
-					r.name, clock(r.first), clock(r.last), w.Reign, clock(w.Ended)))
+					r.name, clock(r.first), clock(r.last), w.Tenure, clock(w.Ended)))
 			}
 		}
 	}
-	return complaint("two primaries at once", wrong)
+	return summarizeErrors("two primaries at once", wrong)
 }
 
-// reignsOf returns the tenures implied by writes, earliest first.
-func reignsOf(writes []Write) []reign {
-	found := map[string]reign{}
+// tenuresOf returns the tenures implied by writes, earliest first.
+func tenuresOf(writes []Write) []tenure {
+	found := map[string]tenure{}
 	for _, w := range writes {
-		r, known := found[w.Reign]
+		r, known := found[w.Tenure]
 		if !known {
-			r = reign{w.Reign, w.Ended, w.Sent}
+			r = tenure{w.Tenure, w.Ended, w.Sent}
 		}
 		if w.Ended.Before(r.first) {
 			r.first = w.Ended
@@ -196,14 +196,14 @@ func reignsOf(writes []Write) []reign {
 		if w.Sent.After(r.last) {
 			r.last = w.Sent
 		}
-		found[w.Reign] = r
+		found[w.Tenure] = r
 	}
-	var reigns []reign
+	var tenures []tenure
 	for _, r := range found {
-		reigns = append(reigns, r)
+		tenures = append(tenures, r)
 	}
-	slices.SortFunc(reigns, func(a, b reign) int {
+	slices.SortFunc(tenures, func(a, b tenure) int {
 		return cmp.Or(a.first.Compare(b.first), cmp.Compare(a.name, b.name))
 	})
-	return reigns
+	return tenures
 }

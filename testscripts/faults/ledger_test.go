@@ -25,9 +25,9 @@ func script(t *testing.T, lines ...string) *Ledger {
 		w := Write{Number: int64(f[1][0] - '0'), Sent: ms(from), Ended: ms(to)}
 		switch f[0] {
 		case "ack":
-			w.Outcome, w.Reign = Acknowledged, f[2]
+			w.Outcome, w.Tenure = Acknowledged, f[2]
 		case "no":
-			w.Outcome, w.Reason = Refused, "read-only"
+			w.Outcome, w.Reason = Rejected, "read-only"
 		}
 		l.Writes = append(l.Writes, w)
 		l.End = w.Ended

@@ -43,7 +43,7 @@ func TestFaultsAsync(t *testing.T) {
 			t.Errorf("another node was the primary %s after %s was cut off; the lease is %s", waited, old, c.timing.Lease)
 		}
 		c.AwaitAcknowledged(watch.Writer, 20)
-		c.Mend()
+		c.Repair()
 		watch.CheckOnePrimary()
 	})
 	c.Part("switchover: nothing is lost", func(*testing.T) {
@@ -53,7 +53,7 @@ func TestFaultsAsync(t *testing.T) {
 		c.detached("switchover")
 		c.AwaitNewPrimary(old)
 		c.AwaitAcknowledged(watch.Writer, 20)
-		c.Mend()
+		c.Repair()
 		watch.Check()
 	})
 	c.Part("quorum mode is asked for, and the primary is lost", func(*testing.T) {
@@ -65,7 +65,7 @@ func TestFaultsAsync(t *testing.T) {
 		time.Sleep(c.timing.Detect + 2*time.Second) // the duration of the fault
 		// Once quorum mode is accepted, a node that may lack an acknowledged write is never promoted, whether or not a
 		// sync set has taken effect.
-		c.Mend()
+		c.Repair()
 		c.AwaitAcknowledged(watch.Writer, 20)
 		watch.Check()
 	})
@@ -93,7 +93,7 @@ func TestFaultsWitnesses(t *testing.T) {
 		c.KillHost(old)
 		c.AwaitNewPrimary(old)
 		c.AwaitAcknowledged(watch.Writer, 20)
-		c.Mend()
+		c.Repair()
 		watch.Check()
 	})
 	c.Part("degrade: both standbys lost, writes go on without the guarantee until they are back", func(*testing.T) {
@@ -115,7 +115,7 @@ func TestFaultsWitnesses(t *testing.T) {
 				return e.Severity == state.Warning && strings.Contains(e.Message, "SYNCHRONOUS REPLICATION IS OFF")
 			})
 		})
-		c.Mend()
+		c.Repair()
 		c.awaitWarning("SYNCHRONOUS REPLICATION IS OFF", false)
 		watch.Check()
 	})

@@ -188,7 +188,7 @@ func (n *Net) Latency(host string, delay time.Duration) {
 }
 
 // Repair clears all faults of one host.
-func (n *Net) Mend(host string) {
+func (n *Net) Repair(host string) {
 	n.change(func() {
 		*n.of(host) = hostFaults{}
 		maps.DeleteFunc(n.cut, func(w way, _ bool) bool { return w.from == host || w.to == host })

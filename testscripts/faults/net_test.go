@@ -60,15 +60,15 @@ func echo(l net.Listener) {
 }
 
 // reach echoes one byte over a new connection.
-func reach(from, to *Host, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func reach(from, to *Host, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	conn, err := from.Dial(ctx, "tcp", to.Addr.String()+":7")
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(timeout))
 	if _, err := conn.Write([]byte{'x'}); err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func TestNetFaults(t *testing.T) {
 		},
 		{
 			"mending one host leaves the faults of others",
-			func() { n.Cut("a", "b"); n.Mend("a") },
+			func() { n.Cut("a", "b"); n.Repair("a") },
 			map[way]bool{{"a", "b"}: true, {"c", "b"}: true, {"b", "a"}: true, {"b", "c"}: true},
 		},
 		{"loss of some packets is made up for", func() { n.Loss("a", 10) }, nil},
@@ -117,11 +117,11 @@ func TestNetFaults(t *testing.T) {
 			for _, from := range hosts {
 				for _, to := range hosts {
 					closed := c.closed[way{from.Name, to.Name}]
-					patience := cluster.Patience
+					timeout := cluster.Timeout
 					if closed {
-						patience = 100 * time.Millisecond
+						timeout = 100 * time.Millisecond
 					}
-					if err := reach(from, to, patience); (err != nil) != closed {
+					if err := reach(from, to, timeout); (err != nil) != closed {
 						t.Errorf("%s to %s: %v, want an error: %v", from.Name, to.Name, err, closed)
 					}
 				}
@@ -157,7 +157,7 @@ func TestNetLatencyDelaysRoundTripsOfOneHost(t *testing.T) {
 	const delay = 60 * time.Millisecond
 	n.Latency("a", delay)
 	begun := time.Now()
-	if err := reach(hosts["b"], hosts["a"], cluster.Patience); err != nil {
+	if err := reach(hosts["b"], hosts["a"], cluster.Timeout); err != nil {
 		t.Fatal(err)
 	}
 	// a sends two delayed packets: the handshake and the echo.

@@ -19,7 +19,7 @@ type outage struct {
 	silent bool
 	// inPlace is set if the same node may remain the primary.
 	inPlace bool
-	strike  func(c *Cluster, primary string)
+	inject  func(c *Cluster, primary string)
 }
 
 // pace returns the pace of the client whose outage is measured.
@@ -32,13 +32,13 @@ func (o outage) pace() Pace {
 
 // outages lists the measured faults. Each is injected into a healthy cluster, which is repaired afterwards.
 var outages = []outage{
-	{name: "postmaster killed", strike: (*Cluster).KillPostmaster},
-	{name: "host killed", silent: true, strike: (*Cluster).KillHost},
-	{name: "host cut off", silent: true, strike: func(c *Cluster, primary string) { c.Net.Cut(primary) }},
-	{name: "host with Raft leader cut off", withLeader: true, silent: true, strike: func(c *Cluster, primary string) {
+	{name: "postmaster killed", inject: (*Cluster).KillPostmaster},
+	{name: "host killed", silent: true, inject: (*Cluster).KillHost},
+	{name: "host cut off", silent: true, inject: func(c *Cluster, primary string) { c.Net.Cut(primary) }},
+	{name: "host with Raft leader cut off", withLeader: true, silent: true, inject: func(c *Cluster, primary string) {
 		c.Net.Cut(primary)
 	}},
-	{name: "switchover", strike: func(c *Cluster, _ string) {
+	{name: "switchover", inject: func(c *Cluster, _ string) {
 		c.CtlOK("switchover", "--auto-approve")
 	}},
 }
@@ -162,18 +162,18 @@ func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, prim
 	c.AwaitAcknowledged(w, 100)
 	primary = c.AwaitConverged().Primary
 	if o.withLeader {
-		primary = c.PutLeaderBesidePrimary()
+		primary = c.MoveLeaderToPrimary()
 	}
 	begin = time.Now()
-	o.strike(c, primary)
+	o.inject(c, primary)
 	c.AwaitAcknowledged(w, 100)
 	time.Sleep(time.Until(begin.Add(lasting)))
 	l = w.Stop()
 	if !o.inPlace {
 		c.AwaitNewPrimary(primary) // not before: status requests take CPU time from the failover
 	}
-	c.Mend()
-	c.CheckLedger(c.CheckWhole().Primary, l)
+	c.Repair()
+	c.CheckLedger(c.CheckRecovered().Primary, l)
 	return l, primary, begin
 }
 

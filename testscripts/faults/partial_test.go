@@ -64,7 +64,7 @@ func TestFaultsPartial(t *testing.T) {
 			c.AwaitAcknowledged(watch.Writer, 20)
 			p.part(c, watch.Writer, primary, c.Others(primary)[0])
 			c.AwaitAcknowledged(watch.Writer, 20)
-			c.Mend()
+			c.Repair()
 			watch.Check()
 		})
 	}

@@ -71,7 +71,7 @@ func (c *Cluster) writesByNode(l *Ledger, begin time.Time) map[string][]float64 
 			continue
 		}
 		for _, name := range c.Nodes() {
-			if strings.HasPrefix(w.Reign, c.Host(name)+":") {
+			if strings.HasPrefix(w.Tenure, c.Host(name)+":") {
 				writes[name] = append(writes[name], float64(at.Round(100*time.Microsecond).Microseconds())/1000)
 			}
 		}

@@ -82,7 +82,7 @@ func (c *Cluster) stopPooledWriter(w *Writer, since time.Time) (longest time.Dur
 			longest = max(longest, write.Ended.Sub(write.Sent))
 		}
 	}
-	c.CheckLedger(c.CheckWhole().Primary, l)
+	c.CheckLedger(c.CheckRecovered().Primary, l)
 	return longest
 }
 

@@ -42,7 +42,7 @@ func primaryLostUnderPoolers(c *Cluster) {
 				thorough(t)
 			}
 			for range repetitions() {
-				strikeUnderPoolers(c, f.strike)
+				injectUnderPoolers(c, f.strike)
 			}
 		})
 	}
@@ -56,7 +56,7 @@ func repetitions() int {
 	return 1
 }
 
-func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
+func injectUnderPoolers(c *Cluster, strike func(primary string)) {
 	c.T().Helper()
 	old := c.settled()
 	s := c.openShop(c.Others(old)...)
@@ -71,7 +71,7 @@ func strikeUnderPoolers(c *Cluster, strike func(primary string)) {
 	if err := sell(idle, -1, 0); err != nil {
 		c.T().Errorf("a client that was idle meanwhile: %v", err)
 	}
-	c.Mend()
+	c.Repair()
 	s.stop()
 	s.check(took, c.awaitGrant(before).At)
 	c.AwaitConverged()

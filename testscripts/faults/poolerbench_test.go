@@ -24,7 +24,7 @@ func BenchmarkPooledSwitchover(b *testing.B) {
 		if !pooled {
 			return c.measure(switchover)
 		}
-		return c.longestPooledWrite(c.HostOf(c.Others(primary)[0]), func() { switchover.strike(c, primary) })
+		return c.longestPooledWrite(c.HostOf(c.Others(primary)[0]), func() { switchover.inject(c, primary) })
 	})
 }
 

@@ -17,7 +17,7 @@ func withoutCheckpoints(nodes ...string) cluster.Spec {
 // BenchmarkKilledBackend measures the outage after a backend of the primary is killed, with 200 MB of WAL since the
 // last checkpoint. Target: at most 0.1 times that of a build which waits for crash recovery; see compareBuilds.
 func BenchmarkKilledBackend(b *testing.B) {
-	o := outage{name: "backend killed", inPlace: true, strike: func(c *Cluster, primary string) {
+	o := outage{name: "backend killed", inPlace: true, inject: func(c *Cluster, primary string) {
 		c.must(c.killBackend(primary))
 	}}
 	compareBuilds(b, withoutCheckpoints("a", "b", "c"), Defaults, func(c *Cluster) time.Duration {
@@ -69,8 +69,8 @@ func (c *Cluster) measureWithBacklog(o outage, size pg.Bytes, lagging bool) time
 			return c.Query(name, "SELECT ("+reached+" >= $1::text::pg_lsn)::text", end)[0] == "true"
 		})
 	}
-	strike := o.strike
-	o.strike = func(c *Cluster, struck string) {
+	strike := o.inject
+	o.inject = func(c *Cluster, struck string) {
 		if struck != primary {
 			c.T().Fatalf("the load has caused a failover from %s to %s; the machine is too busy", primary, struck)
 		}

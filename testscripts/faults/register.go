@@ -41,7 +41,7 @@ var register = porcupine.Model{
 }
 
 // checkTimeout limits porcupine's search. An undecided history is an error; the test must produce shorter ones.
-const patience = 2 * time.Minute
+const checkTimeout = 2 * time.Minute
 
 // CheckRegister returns an error unless history is linearizable for a register with the initial value 0. Every write
 // must have a distinct value.
@@ -53,11 +53,11 @@ func CheckRegister(history []Operation) error {
 		begun, ended := o.From.Sub(settled[0].From), o.To.Sub(settled[0].From)
 		operations[i] = porcupine.Operation{ClientId: o.Client, Input: o, Output: o.Value, Call: int64(begun), Return: int64(ended)}
 	}
-	switch porcupine.CheckOperationsTimeout(register, operations, patience) {
+	switch porcupine.CheckOperationsTimeout(register, operations, checkTimeout) {
 	case porcupine.Ok:
 		return nil
 	case porcupine.Unknown:
-		return fmt.Errorf("register: a history of %d operations was not decided within %s", len(operations), patience)
+		return fmt.Errorf("register: a history of %d operations was not decided within %s", len(operations), checkTimeout)
 	default:
 		return fmt.Errorf("register: a history of %d operations is not linearizable%s", len(operations), staleReads(operations))
 	}
@@ -160,7 +160,7 @@ func (r *RegisterClient) run(ctx context.Context) {
 
 func (r *RegisterClient) write(conn *pgconn.PgConn, value int64) (again bool) {
 	a := r.do(conn, fmt.Sprintf("UPDATE %s SET value = %d", r.table, value))
-	if !a.refused {
+	if !a.rejected {
 		r.history = append(r.history, Operation{r.id, true, value, a.sent, a.ended, a.reason != ""})
 	}
 	return a.again

@@ -26,10 +26,10 @@ func BenchmarkRequests(b *testing.B) {
 			for b.Loop() {
 				l := c.startLoad(clients, 0, path)
 				time.Sleep(10 * time.Second)
-				answered, lasted := l.stop()
-				b.ReportMetric(float64(len(answered))/lasted.Seconds(), "requests/s")
-				b.ReportMetric(float64(quantile(answered, 0.5)), "ns/op")
-				b.ReportMetric(float64(quantile(answered, 0.99))/1e6, "p99-ms")
+				latencies, lasted := l.stop()
+				b.ReportMetric(float64(len(latencies))/lasted.Seconds(), "requests/s")
+				b.ReportMetric(float64(quantile(latencies, 0.5)), "ns/op")
+				b.ReportMetric(float64(quantile(latencies, 0.99))/1e6, "p99-ms")
 			}
 		})
 	}
@@ -74,8 +74,8 @@ type load struct {
 	http   *http.Client
 	ended  sync.WaitGroup
 
-	mu       sync.Mutex // guards the following field
-	answered []time.Duration
+	mu        sync.Mutex // guards the following field
+	latencies []time.Duration
 }
 
 // startLoad starts the given number of clients for each node and path. Each waits for interval between requests.
@@ -90,7 +90,7 @@ func (c *Cluster) startLoad(clients int, interval time.Duration, paths ...string
 			for _, path := range paths {
 				l.ended.Go(func() {
 					time.Sleep(interval * time.Duration(i) / time.Duration(clients)) // staggers the clients
-					l.ask(ctx, "https://"+c.Host(node)+":8080"+path, token, interval)
+					l.run(ctx, "https://"+c.Host(node)+":8080"+path, token, interval)
 				})
 			}
 		}
@@ -99,12 +99,12 @@ func (c *Cluster) startLoad(clients int, interval time.Duration, paths ...string
 }
 
 // run sends requests sequentially, and retries if the node does not respond.
-func (l *load) ask(ctx context.Context, url, token string, interval time.Duration) {
-	var answered []time.Duration
+func (l *load) run(ctx context.Context, url, token string, interval time.Duration) {
+	var latencies []time.Duration
 	for ctx.Err() == nil {
 		begun := time.Now()
 		if l.get(ctx, url, token) {
-			answered = append(answered, time.Since(begun))
+			latencies = append(latencies, time.Since(begun))
 			time.Sleep(time.Until(begun.Add(interval)))
 			continue
 		}
@@ -112,7 +112,7 @@ func (l *load) ask(ctx context.Context, url, token string, interval time.Duratio
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.answered = append(l.answered, answered...)
+	l.latencies = append(l.latencies, latencies...)
 }
 
 // get reports whether there was a response. A standby responds to /primary with 503.
@@ -137,6 +137,6 @@ func (l *load) stop() ([]time.Duration, time.Duration) {
 	lasted := time.Since(l.begun)
 	l.ended.Wait()
 	l.http.CloseIdleConnections()
-	slices.Sort(l.answered)
-	return l.answered, lasted
+	slices.Sort(l.latencies)
+	return l.latencies, lasted
 }

@@ -77,10 +77,10 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 			back := time.Now()
 			c.Start(f.back(primary, standbys)...)
 			c.AwaitAcknowledged(watch.Writer, 20)
-			c.Mend()
+			c.Repair()
 			for _, w := range watch.Check().Writes {
 				if w.Outcome == Acknowledged && w.Sent.After(lost) && w.Ended.Before(back) {
-					c.T().Fatalf("write %d was acknowledged by one host of three: %s", w.Number, w.Reign)
+					c.T().Fatalf("write %d was acknowledged by one host of three: %s", w.Number, w.Tenure)
 				}
 			}
 		})
@@ -113,11 +113,11 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 		{"a standby is being cloned anew", func() { c.detached("reinit", c.Others(c.Primary())[0]) }, time.Second, c.KillHost},
 	} {
 		c.Part(f.rule, func(*testing.T) {
-			c.strikeDuring(f.begin, f.then, f.strike)
+			c.injectDuring(f.begin, f.then, f.strike)
 		})
 	}
 	c.Part("a node is removed, and comes back", func(*testing.T) {
-		c.strikeDuring(func() {
+		c.injectDuring(func() {
 			standbys := c.Others(c.Primary())
 			c.left = standbys[len(standbys)-1:]
 			c.applyDetached(base.Without(c.left...), "--allow-destroy")
@@ -125,11 +125,11 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 		c.left = nil
 		c.UseSpec(base)
 		c.Apply("")
-		c.CheckWhole()
+		c.CheckRecovered()
 	})
 }
 
-func (c *Cluster) strikeDuring(begin func(), then time.Duration, strike func(primary string)) {
+func (c *Cluster) injectDuring(begin func(), then time.Duration, strike func(primary string)) {
 	c.T().Helper()
 	primary := c.settled()
 	watch := c.Watch(Pace{})
@@ -138,7 +138,7 @@ func (c *Cluster) strikeDuring(begin func(), then time.Duration, strike func(pri
 	time.Sleep(then)
 	strike(primary)
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Mend()
+	c.Repair()
 	watch.Check()
 }
 

@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestRoundIsItsSeed(t *testing.T) {
+func TestRoundIsDeterministic(t *testing.T) {
 	different := map[string]bool{}
 	for seed := range uint64(200) {
 		round := NewRound(seed)

@@ -18,16 +18,16 @@ type Round struct {
 	Seed   uint64
 	Faults []Fault
 	// Flood is set if an unauthenticated client floods all nodes during the round.
-	Stranger bool
+	Flood bool
 }
 
 // Fault is one fault of a Round.
 type Fault struct {
-	kind kind
-	role role
-	pick uint64        // selects among several candidates
-	then time.Duration // delay until the next fault, or the final repair
-	mend bool          // whether to repair earlier faults first
+	kind        kind
+	role        role
+	pick        uint64        // selects among several candidates
+	then        time.Duration // delay until the next fault, or the final repair
+	repairFirst bool          // whether to repair earlier faults first
 }
 
 // String describes the fault.
@@ -36,7 +36,7 @@ func (f Fault) String() string {
 	if !f.kind.everywhere {
 		text += ", " + f.role.String()
 	}
-	if f.mend {
+	if f.repairFirst {
 		text = "all mended, then " + text
 	}
 	return fmt.Sprintf("%s; %s pass", text, f.then)
@@ -60,7 +60,7 @@ type kind struct {
 	name string
 	// everywhere is set if the fault does not depend on the selected node.
 	everywhere bool
-	strike     func(c *Cluster, node string, pick uint64)
+	inject     func(c *Cluster, node string, pick uint64)
 }
 
 // NewRound generates the round for a seed.
@@ -71,20 +71,20 @@ func NewRound(seed uint64) Round {
 		r.Faults = append(r.Faults, Fault{
 			kind: kinds[random.IntN(len(kinds))],
 			// Favor the primary, where faults have the most impact.
-			role: []role{ofPrimary, ofPrimary, ofPrimary, ofLeader, ofStandby, ofAny}[random.IntN(6)],
-			pick: random.Uint64(),
-			then: time.Duration(100+random.IntN(5000)) * time.Millisecond,
-			mend: i > 0 && random.IntN(3) == 0,
+			role:        []role{ofPrimary, ofPrimary, ofPrimary, ofLeader, ofStandby, ofAny}[random.IntN(6)],
+			pick:        random.Uint64(),
+			then:        time.Duration(100+random.IntN(5000)) * time.Millisecond,
+			repairFirst: i > 0 && random.IntN(3) == 0,
 		})
 	}
-	r.Stranger = random.IntN(2) == 0
+	r.Flood = random.IntN(2) == 0
 	return r
 }
 
 // String describes the round, with one line per fault.
 func (r Round) String() string {
 	lines := []string{fmt.Sprintf("seed %d", r.Seed)}
-	if r.Stranger {
+	if r.Flood {
 		lines[0] += ", with a stranger on all ports"
 	}
 	for _, f := range r.Faults {
@@ -93,7 +93,7 @@ func (r Round) String() string {
 	return strings.Join(lines, "\n")
 }
 
-// Play injects the faults of r, repairs them all, and checks the cluster. It requires GiveDisks. It returns the ledger
+// Play injects the faults of r, repairs them all, and checks the cluster. It requires MountDisks. It returns the ledger
 // of a client that wrote throughout.
 func (c *Cluster) Play(r Round) *Ledger {
 	c.T().Helper()
@@ -101,19 +101,19 @@ func (c *Cluster) Play(r Round) *Ledger {
 	c.ExecPrimary(createDamageable)
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
-	if r.Stranger {
-		defer c.StartStranger()()
+	if r.Flood {
+		defer c.StartFlood()()
 	}
 	for _, f := range r.Faults {
-		if f.mend {
-			c.Mend()
+		if f.repairFirst {
+			c.Repair()
 		}
 		node := c.find(f.role, f.pick)
 		c.T().Logf("%s  %s (%s)", time.Now().Format("15:04:05.000"), f, node)
-		f.kind.strike(c, node, f.pick)
+		f.kind.inject(c, node, f.pick)
 		time.Sleep(f.then)
 	}
-	c.Mend()
+	c.Repair()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	return watch.Check()
 }

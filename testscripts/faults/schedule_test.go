@@ -17,7 +17,7 @@ func TestSchedule(t *testing.T) {
 	nodes := fromEnv(t, "RAM_FAULTS_NODES", 3, strconv.Atoi)
 	// Not in parallel with other clusters: with the default timeouts, starved nodes keep electing Raft leaders.
 	c := New(t, cluster.Spec{Nodes: strings.Split("abcdefg", "")[:nodes]}, Defaults)
-	c.GiveDisks()
+	c.MountDisks()
 	c.Form()
 	seed := fromEnv(t, "RAM_FAULTS_SEED", uint64(1), func(s string) (uint64, error) { return strconv.ParseUint(s, 10, 64) })
 	hours := fromEnv(t, "RAM_FAULTS_HOURS", 0.0, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })

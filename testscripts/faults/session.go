@@ -116,27 +116,27 @@ func (s *session) connect(ctx context.Context) *pgconn.PgConn {
 func (s *session) failed() { s.hosts = append(s.hosts[1:], s.hosts[0]) }
 
 // result is the outcome of a statement.
-type answer struct {
+type result struct {
 	sent, ended time.Time
 	value       string // the first column of the first row
 	// reason is the error or warning of an unacknowledged statement, and empty otherwise.
-	reason  string
-	refused bool // it certainly had no effect
-	again   bool // the connection can be reused
+	reason   string
+	rejected bool // it certainly had no effect
+	again    bool // the connection can be reused
 }
 
 // do runs one statement as a transaction. Stopping the client does not interrupt it, so that a pending response is not
 // lost.
-func (s *session) do(conn *pgconn.PgConn, sql string) answer {
+func (s *session) do(conn *pgconn.PgConn, sql string) result {
 	ctx, cancel := context.WithTimeout(context.Background(), s.pace.Timeout)
 	defer cancel()
 	s.warned = ""
-	a := answer{sent: time.Now()}
+	a := result{sent: time.Now()}
 	results, err := conn.Exec(ctx, sql).ReadAll()
 	a.ended = time.Now()
 	// pgconn.SafeToRetry is not used, because it returns true for a statement that was sent on a connection that has
 	// since closed.
-	var refusal *pgconn.PgError
+	var pgErr *pgconn.PgError
 	switch {
 	case err == nil:
 		a.reason, a.again = s.warned, true
@@ -144,8 +144,8 @@ func (s *session) do(conn *pgconn.PgConn, sql string) answer {
 			a.value = string(results[0].Rows[0][0])
 		}
 		return a
-	case errors.As(err, &refusal) && refusal.SeverityUnlocalized == "ERROR":
-		a.refused, a.again = true, s.keep
+	case errors.As(err, &pgErr) && pgErr.SeverityUnlocalized == "ERROR":
+		a.rejected, a.again = true, s.keep
 	}
 	a.reason = err.Error()
 	return a
@@ -209,16 +209,16 @@ func (c *Cluster) ExecPrimary(sql string) {
 // exec runs statements sequentially in one session.
 func (c *Cluster) exec(config *pgx.ConnConfig, statements ...string) {
 	c.T().Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), cluster.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
 	defer cancel()
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
-		c.T().Fatalf("%q: %v\n%s", statements, err, c.Picture())
+		c.T().Fatalf("%q: %v\n%s", statements, err, c.Dump())
 	}
 	defer conn.Close(ctx)
 	for _, sql := range statements {
 		if _, err := conn.Exec(ctx, sql); err != nil {
-			c.T().Fatalf("%s: %v\n%s", sql, err, c.Picture())
+			c.T().Fatalf("%s: %v\n%s", sql, err, c.Dump())
 		}
 	}
 }

@@ -111,10 +111,10 @@ func onlyCaughtUpLost(c *Cluster, watch *Watch) {
 	time.Sleep(c.timing.Detect + time.Second) // the duration of the fault
 	c.Start(caughtUp)
 	if next := c.AwaitNewPrimary(primary); next != caughtUp {
-		c.T().Fatalf("the primary is %s, which was cut off when the last writes were acknowledged, not %s\n%s", next, caughtUp, c.Picture())
+		c.T().Fatalf("the primary is %s, which was cut off when the last writes were acknowledged, not %s\n%s", next, caughtUp, c.Dump())
 	}
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Mend()
+	c.Repair()
 }
 
 func lagThatIsMadeUp(c *Cluster, watch *Watch) {
@@ -124,7 +124,7 @@ func lagThatIsMadeUp(c *Cluster, watch *Watch) {
 		text, err := os.ReadFile(filepath.Join(c.DataDir(old), "postmaster.pid"))
 		return err != nil || strings.Contains(string(text), "\nstopping")
 	})
-	c.Mend()
+	c.Repair()
 	if got := c.AwaitNewPrimary(old); got != to {
 		c.T().Errorf("the primary is %s after a switchover to %s, which caught up in time", got, to)
 	}
@@ -144,7 +144,7 @@ func lagThatStays(c *Cluster, watch *Watch) {
 		c.T().Errorf("the primary is %s, which cannot have what was acknowledged", to)
 	}
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Mend()
+	c.Repair()
 }
 
 // switchToOneThatLags starts a switchover to a standby that has just stopped receiving WAL.
@@ -153,7 +153,7 @@ func (c *Cluster) switchToOneThatLags(watch *Watch) (old, to string) {
 	old = c.Primary()
 	to = c.Others(old)[0]
 	if c.HostOf(to).Signal(syscall.SIGSTOP, "walreceiver") != 1 {
-		c.T().Fatalf("no walreceiver on %s\n%s", to, c.Picture())
+		c.T().Fatalf("no walreceiver on %s\n%s", to, c.Dump())
 	}
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.detached("switchover", "--to", to)
@@ -164,7 +164,7 @@ func slotLost(c *Cluster, watch *Watch) {
 	c.T().Helper()
 	primary := c.Primary()
 	standby := c.Others(primary)[0]
-	before := c.copied(standby)
+	before := c.cloneCount(standby)
 	c.Net.Cut(standby)
 	for range 6 {
 		c.execOn(primary, "CREATE TABLE switched (); DROP TABLE switched; SELECT pg_switch_wal()")
@@ -175,9 +175,9 @@ func slotLost(c *Cluster, watch *Watch) {
 		return err == nil && slices.Equal(status, []string{"lost"})
 	})
 	c.AwaitAcknowledged(watch.Writer, 20)
-	c.Mend()
+	c.Repair()
 	c.AwaitConverged()
-	if c.copied(standby) == before {
+	if c.cloneCount(standby) == before {
 		c.T().Errorf("node %s was not cloned anew although the primary has no WAL for it", standby)
 	}
 }
@@ -187,7 +187,7 @@ var walFile = regexp.MustCompile(`^[0-9A-F]{24}$`)
 func rewindWithoutWAL(c *Cluster, watch *Watch) {
 	c.T().Helper()
 	old := c.Primary()
-	before := c.copied(old)
+	before := c.cloneCount(old)
 	c.KillHost(old)
 	next := c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -200,7 +200,7 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 		}
 	}
 	c.Start(old)
-	c.until("node "+old+" has been cloned anew", func() bool { return c.copied(old) > before })
+	c.until("node "+old+" has been cloned anew", func() bool { return c.cloneCount(old) > before })
 	c.until("the old copy is removed", func() bool {
 		aside, err := filepath.Glob(c.DataDir(old) + ".ram-aside-*")
 		return err == nil && len(aside) == 0
@@ -212,7 +212,7 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 }
 
 // cloneCount returns how often a clone has replaced the node's data directory.
-func (c *Cluster) copied(node string) int {
+func (c *Cluster) cloneCount(node string) int {
 	c.T().Helper()
 	return strings.Count(c.Log(node), "old data directory set aside")
 }

@@ -11,27 +11,27 @@ import (
 	"time"
 )
 
-// strangerName is the name of the flooding host, which no node may have.
-const strangerName = "stranger"
+// floodHostName is the name of the flooding host, which no node may have.
+const floodHostName = "stranger"
 
 // The number of flooding connections to each port of each node. PostgreSQL allows a few hundred sessions and has its
 // own timeout for silent ones. More or faster connections would only load the test's switch.
 const (
-	strangersAtRamd     = 60
-	strangersAtPostgres = 10
+	floodConnsPerRamdPort = 60
+	floodConnsPerPostgres = 10
 )
 
-// StartStranger floods all nodes from a separate host with unauthenticated connections that send nothing, send very
+// StartFlood floods all nodes from a separate host with unauthenticated connections that send nothing, send very
 // slowly, or send too much. The flood lasts until stop is called.
-func (c *Cluster) StartStranger() (stop func()) {
+func (c *Cluster) StartFlood() (stop func()) {
 	c.T().Helper()
-	return c.startStranger(map[string]int{"7400": strangersAtRamd, "8080": strangersAtRamd, "9090": strangersAtRamd, "5432": strangersAtPostgres}, manners)
+	return c.startFlood(map[string]int{"7400": floodConnsPerRamdPort, "8080": floodConnsPerRamdPort, "9090": floodConnsPerRamdPort, "5432": floodConnsPerPostgres}, behaviors)
 }
 
-// startStranger is like StartStranger, with the given behaviors and number of connections per port.
-func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop func()) {
+// startFlood is like StartFlood, with the given behaviors and number of connections per port.
+func (c *Cluster) startFlood(counts map[string]int, manners []behavior) (stop func()) {
 	c.T().Helper()
-	host, err := NewHost(c.Net, strangerName, netip.AddrFrom4([4]byte{10, 77, 1, 200}))
+	host, err := NewHost(c.Net, floodHostName, netip.AddrFrom4([4]byte{10, 77, 1, 200}))
 	c.must(err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var connections sync.WaitGroup
@@ -40,7 +40,7 @@ func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop f
 		for port, count := range counts {
 			addr := net.JoinHostPort(c.Host(node), port)
 			for i := range count {
-				connections.Go(func() { disturb(ctx, host, addr, manners[i%len(manners)], beginnings[port], &made) })
+				connections.Go(func() { flood(ctx, host, addr, manners[i%len(manners)], prefixes[port], &made) })
 			}
 		}
 	}
@@ -51,19 +51,19 @@ func (c *Cluster) startStranger(counts map[string]int, manners []manner) (stop f
 		c.T().Logf("a stranger has made %d connections", made.Load())
 	})
 	c.T().Cleanup(stop)
-	c.until("the stranger is connected", func() bool { return made.Load() >= strangersAtRamd })
+	c.until("the stranger is connected", func() bool { return made.Load() >= floodConnsPerRamdPort })
 	return stop
 }
 
 // prefixes holds the first bytes of a valid request for each port.
-var beginnings = map[string]string{
+var prefixes = map[string]string{
 	"7400": "ram-raft\x01\x04test", "8080": joinRequest, "9090": "GET /metrics HTTP/1.1\r\nX: ", "5432": "\x00\x00\x20\x00\x00\x03\x00\x00user\x00",
 }
 
 const joinRequest = "POST /internal/v1/join HTTP/1.1\r\nHost: a\r\nContent-Length: 16000000\r\n\r\n{\"node\":\""
 
 // flood keeps one connection open to addr, reconnecting whenever it is closed.
-func disturb(ctx context.Context, from *Host, addr string, behave manner, begin string, made *atomic.Int64) {
+func flood(ctx context.Context, from *Host, addr string, behave behavior, begin string, made *atomic.Int64) {
 	for ctx.Err() == nil {
 		dial, cancel := context.WithTimeout(ctx, 2*time.Second)
 		conn, err := from.Dial(dial, "tcp", addr)
@@ -80,12 +80,12 @@ func disturb(ctx context.Context, from *Host, addr string, behave manner, begin 
 }
 
 // A behavior uses a flooding connection until it is closed.
-type manner func(ctx context.Context, conn net.Conn, begin string)
+type behavior func(ctx context.Context, conn net.Conn, begin string)
 
-func saysNothing(_ context.Context, conn net.Conn, _ string) { _, _ = io.Copy(io.Discard, conn) }
+func sendNothing(_ context.Context, conn net.Conn, _ string) { _, _ = io.Copy(io.Discard, conn) }
 
-var manners = []manner{
-	saysNothing,
+var behaviors = []behavior{
+	sendNothing,
 	func(ctx context.Context, conn net.Conn, begin string) {
 		for i := 0; ctx.Err() == nil; i++ {
 			if _, err := conn.Write([]byte{(begin + strings.Repeat("x", 1000))[i%(len(begin)+1000)]}); err != nil {

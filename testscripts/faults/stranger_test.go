@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// silentStrangers is the total number of connections that BenchmarkStranger opens to the Raft and API ports of all
+// idleFloodConns is the total number of connections that BenchmarkStranger opens to the Raft and API ports of all
 // nodes.
-const silentStrangers = 1000
+const idleFloodConns = 1000
 
 // BenchmarkStranger compares the duration of a failover and of a rolling restart of all ramds with and without a flood
 // of idle, unauthenticated connections. It measures RAM_BENCH_RUNS pairs (default 10) on the same cluster, and reports
@@ -25,8 +25,8 @@ func BenchmarkStranger(b *testing.B) {
 			c.Form()
 			reportPairs(b, func(disturbed bool) time.Duration {
 				if disturbed {
-					count := silentStrangers / (2 * len(c.names))
-					defer c.startStranger(map[string]int{"7400": count, "8080": count}, []manner{saysNothing})()
+					count := idleFloodConns / (2 * len(c.names))
+					defer c.startFlood(map[string]int{"7400": count, "8080": count}, []behavior{sendNothing})()
 					time.Sleep(time.Second) // time to connect
 				}
 				return m.measure(c)

@@ -18,7 +18,7 @@ func (c *Cluster) KillPostmaster(node string) {
 	c.T().Helper()
 	pid := c.Postmaster(node)
 	if pid == 0 {
-		c.T().Fatalf("no postmaster runs on node %s\n%s", node, c.Picture())
+		c.T().Fatalf("no postmaster runs on node %s\n%s", node, c.Dump())
 	}
 	c.must(syscall.Kill(pid, syscall.SIGKILL))
 }
@@ -33,13 +33,13 @@ func (c *Cluster) KillHost(node string) {
 func (c *Cluster) stopRamd(node string, flags ...string) {
 	c.T().Helper()
 	if r := c.Ramd(node, append([]string{"stop"}, flags...)...); r.Code != 0 {
-		c.T().Fatalf("ramd stop on node %s: %s\n%s", node, r, c.Picture())
+		c.T().Fatalf("ramd stop on node %s: %s\n%s", node, r, c.Dump())
 	}
-	c.AwaitEnd(node)
+	c.AwaitExit(node)
 }
 
 // Repair clears all faults, and starts ramd wherever it is not running.
-func (c *Cluster) Mend() {
+func (c *Cluster) Repair() {
 	c.T().Helper()
 	c.endFaults()
 	c.Start(c.Others(c.Running()...)...)
@@ -80,15 +80,15 @@ func (c *Cluster) AwaitAcknowledged(w *Writer, more int64) {
 	c.until(fmt.Sprintf("%d more writes are acknowledged", more), func() bool { return w.Acknowledged() >= goal })
 }
 
-// PutLeaderBesidePrimary kills the Raft leader's ramd until the primary's ramd is elected, and returns that node once
+// MoveLeaderToPrimary kills the Raft leader's ramd until the primary's ramd is elected, and returns that node once
 // all nodes are reporting. The cluster is paused meanwhile, because otherwise leadership moves off the primary's host
 // within a second. It also moves after the pause, so the caller must inject its fault immediately.
-func (c *Cluster) PutLeaderBesidePrimary() string {
+func (c *Cluster) MoveLeaderToPrimary() string {
 	c.T().Helper()
 	for range 20 {
 		primary := c.AwaitConverged().Primary
 		c.CtlOK("pause", "--reason", "the Raft leader goes to the primary's host")
-		for leader := c.awaitHeard(); leader != primary; leader = c.awaitHeard() {
+		for leader := c.awaitReports(); leader != primary; leader = c.awaitReports() {
 			c.DeposeLeader(leader)
 		}
 		c.CtlOK("resume")
@@ -96,12 +96,12 @@ func (c *Cluster) PutLeaderBesidePrimary() string {
 			return primary
 		}
 	}
-	c.T().Fatalf("the Raft leader is never on the primary's host\n%s", c.Picture())
+	c.T().Fatalf("the Raft leader is never on the primary's host\n%s", c.Dump())
 	return ""
 }
 
-// awaitHeard waits until the Raft leader has received a new report from every node, and returns the leader.
-func (c *Cluster) awaitHeard() string {
+// awaitReports waits until the Raft leader has received a new report from every node, and returns the leader.
+func (c *Cluster) awaitReports() string {
 	c.T().Helper()
 	begun := time.Now()
 	return c.Await("the Raft leader hears from every node", func(s status.Status) error {

@@ -84,13 +84,13 @@ func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, again boo
 	a := w.do(conn, fmt.Sprintf(insert, w.table, number, w.last))
 	done = Write{Number: number, Sent: a.sent, Ended: a.ended, Reason: a.reason}
 	switch {
-	case a.refused:
-		done.Outcome = Refused
+	case a.rejected:
+		done.Outcome = Rejected
 	case a.reason == "":
 		w.acknowledged.Add(1)
 		done.Outcome = Acknowledged
-		hasLast, reign, _ := strings.Cut(a.value, " ")
-		done.Reign = conn.Conn().RemoteAddr().String() + " " + reign
+		hasLast, tenure, _ := strings.Cut(a.value, " ")
+		done.Tenure = conn.Conn().RemoteAddr().String() + " " + tenure
 		if hasLast != "true" {
 			done.Lacked = w.last
 		}

@@ -75,9 +75,9 @@ func (r Request) Check(status int, header http.Header, body []byte) error {
 	if _, isText := described.Value.Content["text/plain"]; isText {
 		return nil
 	}
-	var answer any
-	if err := json.Unmarshal(body, &answer); err != nil {
+	var response any
+	if err := json.Unmarshal(body, &response); err != nil {
 		return err
 	}
-	return content.Schema.Value.VisitJSON(answer, openapi3.EnableJSONSchema2020())
+	return content.Schema.Value.VisitJSON(response, openapi3.EnableJSONSchema2020())
 }

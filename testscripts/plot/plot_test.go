@@ -65,7 +65,7 @@ func TestChartsLeaveOutWhatWasNotMeasured(t *testing.T) {
 	}
 }
 
-func TestFailoverTellsTheLongestGapAfterTheStrike(t *testing.T) {
+func TestFailoverShowsTheLongestGapAfterTheFault(t *testing.T) {
 	r := recordedRun{Writes: map[string][]float64{"a": {-900, -10, -5, 3}, "b": {253, 258}}}
 	if begin, end := r.gap(); begin != 3 || end != 253 {
 		t.Errorf("from %v to %v, want from 3 to 253", begin, end)

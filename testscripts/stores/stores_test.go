@@ -34,7 +34,7 @@ const part = 8 << 20
 
 var rules = []struct {
 	name string
-	test func(*testing.T, place)
+	test func(*testing.T, location)
 }{
 	{"objects of any size are read back", testRoundTrip},
 	{"a missing object is not found", testMissingObject},
@@ -67,7 +67,7 @@ func TestStores(t *testing.T) {
 			for i, rule := range rules {
 				t.Run(rule.name, func(t *testing.T) {
 					defer front.fault.Store(nil)
-					rule.test(t, place{store: s, proxy: front, path: fmt.Sprintf("%s/rule/%d", bucket, i)})
+					rule.test(t, location{store: s, proxy: front, path: fmt.Sprintf("%s/rule/%d", bucket, i)})
 				})
 			}
 		})
@@ -105,13 +105,13 @@ func newProxy(t *testing.T) *proxy {
 func (p *proxy) inject(f fault) { p.fault.Store(&f) }
 
 // location is an empty prefix in a store.
-type place struct {
+type location struct {
 	store
 	*proxy
 	path string
 }
 
-func (p place) open(t *testing.T, retry backup.Retry) *backup.Repository {
+func (p location) open(t *testing.T, retry backup.Retry) *backup.Repository {
 	t.Helper()
 	r, err := backup.Open(t.Context(), backup.Config{URL: fmt.Sprintf(p.url, p.path, p.address), Compression: "none", Retry: retry})
 	if err != nil {
@@ -181,7 +181,7 @@ func names(t *testing.T, r *backup.Repository, prefix string) (names []string) {
 	return names
 }
 
-func testRoundTrip(t *testing.T, p place) {
+func testRoundTrip(t *testing.T, p location) {
 	r := p.open(t, backup.Retry{})
 	if err := r.Claim(t.Context(), backup.Owner{ClusterID: "1", SystemID: 1}); err != nil {
 		t.Fatal(err)
@@ -200,7 +200,7 @@ func testRoundTrip(t *testing.T, p place) {
 	}
 }
 
-func testMissingObject(t *testing.T, p place) {
+func testMissingObject(t *testing.T, p location) {
 	r := p.open(t, backup.Retry{})
 	commit(t, begin(t, r, "wal/longer", nil, false))
 	stored := commit(t, begin(t, r, "wal/long", nil, false))
@@ -217,7 +217,7 @@ func testMissingObject(t *testing.T, p place) {
 }
 
 // A missing segment would end a recovery.
-func testMissingBucket(t *testing.T, p place) {
+func testMissingBucket(t *testing.T, p location) {
 	p.path = "nowhere/x"
 	r := p.open(t, backup.Retry{})
 	_, err := r.Read(t.Context(), "wal/x")
@@ -226,7 +226,7 @@ func testMissingBucket(t *testing.T, p place) {
 	wantError(t, "Create", err, backup.ErrUnavailable)
 }
 
-func testConditionalWrite(t *testing.T, p place) {
+func testConditionalWrite(t *testing.T, p location) {
 	r := p.open(t, backup.Retry{})
 	for _, size := range []int{1, part + 1} {
 		name := fmt.Sprint("wal/", size)
@@ -242,7 +242,7 @@ func testConditionalWrite(t *testing.T, p place) {
 	}
 }
 
-func testAbort(t *testing.T, p place) {
+func testAbort(t *testing.T, p location) {
 	r := p.open(t, backup.Retry{})
 	begin(t, r, "wal/x", sample(3*part), false).Abort()
 	if left := names(t, r, ""); len(left) > 0 {
@@ -252,7 +252,7 @@ func testAbort(t *testing.T, p place) {
 
 // S3 and Google Cloud Storage list 1,000 objects per page. Azurite is too slow for Azure's 5,000; a driver test covers
 // that pagination.
-func testPages(t *testing.T, p place) {
+func testPages(t *testing.T, p location) {
 	count := 1005
 	if strings.HasPrefix(p.url, "azblob:") {
 		count = 10
@@ -282,7 +282,7 @@ func testPages(t *testing.T, p place) {
 	}
 }
 
-func testWrongSignature(t *testing.T, p place) {
+func testWrongSignature(t *testing.T, p location) {
 	p.inject(func(w http.ResponseWriter, r *http.Request, store http.Handler) {
 		if p.ignoresSignatures {
 			w.WriteHeader(http.StatusForbidden)
@@ -305,7 +305,7 @@ func testWrongSignature(t *testing.T, p place) {
 	}
 }
 
-func testServerErrors(t *testing.T, p place) {
+func testServerErrors(t *testing.T, p location) {
 	var requests atomic.Int64
 	p.inject(func(w http.ResponseWriter, r *http.Request, store http.Handler) {
 		if requests.Add(1)%3 == 1 {
@@ -320,7 +320,7 @@ func testServerErrors(t *testing.T, p place) {
 }
 
 // The outage begins with the second part, and lasts until the driver has given up.
-func testOutage(t *testing.T, p place) {
+func testOutage(t *testing.T, p location) {
 	var parts atomic.Int64
 	var over atomic.Bool
 	p.inject(func(w http.ResponseWriter, r *http.Request, store http.Handler) {
@@ -352,7 +352,7 @@ func isCompletion(r *http.Request) bool {
 		bytes != "" && !strings.HasSuffix(bytes, "*")
 }
 
-func testLostCompletion(t *testing.T, p place) {
+func testLostCompletion(t *testing.T, p location) {
 	r, content := p.open(t, backup.Retry{}), sample(part+1)
 	for _, ifAbsent := range []bool{true, false} {
 		var lost atomic.Bool
@@ -372,7 +372,7 @@ func testLostCompletion(t *testing.T, p place) {
 	}
 }
 
-func testResume(t *testing.T, p place) {
+func testResume(t *testing.T, p location) {
 	r, content := p.open(t, backup.Retry{}), sample(1<<20)
 	commit(t, begin(t, r, "wal/x", content, false))
 	var resumed atomic.Bool

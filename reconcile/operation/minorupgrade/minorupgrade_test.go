@@ -25,7 +25,7 @@ func servers(t *testing.T, text string) (*state.Record, state.Observed) {
 	for _, part := range strings.Fields(text) {
 		names = append(names, part[:1])
 	}
-	w := reconciletest.SettledWorld(t, strings.Join(names, " "))
+	w := reconciletest.ConvergedWorld(t, strings.Join(names, " "))
 	obs := w.Observed()
 	for _, part := range strings.Fields(text) {
 		name, releases, reachable := strings.Cut(part, ":")
@@ -135,7 +135,7 @@ func TestCancelWithdrawsTheRestarts(t *testing.T) {
 
 func TestStandbysRestartBeforeThePrimaryIsReplaced(t *testing.T) {
 	for nodes, want := range map[string]string{"a b c": "restart/b restart/c switchover", "a": "restart/a"} {
-		w := reconciletest.SettledWorld(t, nodes)
+		w := reconciletest.ConvergedWorld(t, nodes)
 		w.InstallRelease()
 		w.Rounds(2)
 		w.SeenSteps = nil
@@ -168,9 +168,9 @@ func TestUpgradeWaitsForAMaintenanceWindow(t *testing.T) {
 		{"closed, one server", "a", func(*sim.World) error { return nil }, "", false},
 		{"open", "a b c", func(w *sim.World) error { w.SetClock(2 * time.Hour); return nil }, "restart/b restart/c switchover", true},
 		{"--now", "a b c", func(w *sim.World) error { return w.Operate(expedite) }, "restart/b restart/c switchover", true},
-		{"the switchover waits by itself", "a b c", func(w *sim.World) error { return w.Ask(state.TriggerRestart, "b", "c") }, "restart/b restart/c", false},
+		{"the switchover waits by itself", "a b c", func(w *sim.World) error { return w.RequestAction(state.TriggerRestart, "b", "c") }, "restart/b restart/c", false},
 	} {
-		w := reconciletest.SettledWorld(t, c.nodes+window)
+		w := reconciletest.ConvergedWorld(t, c.nodes+window)
 		w.InstallRelease()
 		w.Rounds(2)
 		w.SeenSteps = nil

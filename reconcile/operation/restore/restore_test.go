@@ -22,7 +22,7 @@ import (
 // restoring returns the cluster state before and after a restore has begun on a node.
 func restoring(t *testing.T, node string) (before, after *state.Record, obs state.Observed) {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	before, obs = w.Record, w.Observed()
 	source := state.RestoreSource{Repository: "main", Backup: "x"}
 	source.Target.Time = reconciletest.ParseTime(t, "2026-11-22 12:00:00")
@@ -69,7 +69,7 @@ func TestNoFailoverBeginsDuringARestore(t *testing.T) {
 		if p := failover.PreviewOf(after, obs, cause, "", failover.Consent{}); !p.Rejected() {
 			t.Errorf("%s is not refused", cause)
 		}
-		reconciletest.WantRefused(t, after, state.Command{BeginFailover: failover.BeginRequested(after, cause, "", false)}, "(restore) is in progress")
+		reconciletest.WantRejected(t, after, state.Command{BeginFailover: failover.BeginRequested(after, cause, "", false)}, "(restore) is in progress")
 	}
 }
 
@@ -268,7 +268,7 @@ func TestACancellationThatWasTooLateHasAWarning(t *testing.T) {
 
 // Both commands are computed from the same cluster state, so only the transition can reject the second.
 func TestAReleaseExcludesARestoreAndARotation(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, next := w.Record, *w.Record.Spec
 	next.ReleaseTo = spec.ReleaseToService
 	release := state.Command{AcceptSpec: &state.AcceptSpec{Spec: &next, Base: rec.Revision}}

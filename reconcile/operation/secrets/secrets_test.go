@@ -12,7 +12,7 @@ import (
 )
 
 func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	other := &state.Secrets{AdminToken: "x"}
 	accepting, using := state.Rotation{Version: 4, Next: other}, state.Rotation{Version: 5, Previous: other}
 	for _, c := range []struct {

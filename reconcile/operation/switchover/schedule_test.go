@@ -29,7 +29,7 @@ func schedule(t *testing.T, rec *state.Record, to string, at time.Time) *state.R
 // scheduled returns the cluster state of "a b c" with a switchover at 10:00.
 func scheduled(t *testing.T, to string) (*state.Record, state.Observed) {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := w.Observed()
 	obs.Now = nine
 	return schedule(t, w.Record, to, ten), obs
@@ -78,7 +78,7 @@ func TestASwitchoverIsScheduled(t *testing.T) {
 }
 
 func TestWhatCannotBeScheduled(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c(priority=0) w(witness)")
+	w := reconciletest.ConvergedWorld(t, "a b c(priority=0) w(witness)")
 	lost := *w.Record
 	reconciletest.BeginFailover(&lost)
 	for _, rule := range []struct {
@@ -128,7 +128,7 @@ func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
 		{name: "it begins from another primary", to: "c", seen: "a stopped", prepare: primaryIsB},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			w := reconciletest.SettledWorld(t, "a b c")
+			w := reconciletest.ConvergedWorld(t, "a b c")
 			rec := *schedule(t, w.Record, rule.to, ten)
 			if rule.prepare != nil {
 				rule.prepare(&rec)
@@ -166,7 +166,7 @@ func primaryIsB(rec *state.Record) {
 }
 
 func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	p := switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, "b silent"), "b", ten, nine)
 	if p.Rejected() || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "it would be rejected if it began now: node b cannot become the primary") {
 		t.Errorf("%+v", p)
@@ -216,8 +216,8 @@ func TestAScheduledSwitchoverIsReplacedOrCancelled(t *testing.T) {
 	if switchover.Scheduled(none) != nil || lastEvent(none) != want {
 		t.Errorf("%+v: %s", none.Operations, lastEvent(none))
 	}
-	reconciletest.WantRefused(t, later, *begin, "has changed")
-	reconciletest.WantRefused(t, cancel(t, rec), *begin, "has changed")
+	reconciletest.WantRejected(t, later, *begin, "has changed")
+	reconciletest.WantRejected(t, cancel(t, rec), *begin, "has changed")
 }
 
 func TestAScheduledSwitchoverBeginsOnce(t *testing.T) {
@@ -236,14 +236,14 @@ func TestAScheduledSwitchoverBeginsOnce(t *testing.T) {
 	if got := lastEvent(begun); got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
-	reconciletest.WantRefused(t, begun, *begin, "has changed")
+	reconciletest.WantRejected(t, begun, *begin, "has changed")
 	if again, _ := decide(t, begun, obs, ten); again != nil {
 		t.Error("it begins again")
 	}
 }
 
 func TestAScheduledSwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, disconnected := schedule(t, w.Record, "b", ten), reconciletest.Observe(t, w, "a without-sender b")
 	if begin, next := decide(t, rec, disconnected, ten); begin != nil || switchover.Scheduled(next) == nil {
 		t.Errorf("at its time: %+v", next.Operations)

@@ -27,7 +27,7 @@ func TestOutcomes(t *testing.T) {
 		{"the target is lost", state.KindSwitchover, "c", state.OutcomeFailed, "", "node b became the primary instead of node c"},
 		{"all standbys are lost", state.KindSwitchover, "b c", state.OutcomeFailed, "", "node a is the primary again"},
 	} {
-		w := reconciletest.SettledWorld(t, "a b c v(witness) w(witness)")
+		w := reconciletest.ConvergedWorld(t, "a b c v(witness) w(witness)")
 		err := w.Operate(func(rec *state.Record, _ state.Observed) (state.StateChange, error) {
 			return switchover.Start(rec, c.kind, "c", false), nil
 		})
@@ -45,7 +45,7 @@ func TestOutcomes(t *testing.T) {
 }
 
 func TestAnOperationIsSupersededByALaterTerm(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindSwitchover, "", false))})
 	rec.Term++
 	if _, next := decide(t, rec, w.Observed(), ten); next.Operations[0].Outcome != state.OutcomeSuperseded {
@@ -54,7 +54,7 @@ func TestAnOperationIsSupersededByALaterTerm(t *testing.T) {
 }
 
 func TestAFailoverThatWaitsIsReportedAsBlocked(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := reconciletest.Apply(t, w.Record, state.Command{Operate: new(switchover.Start(w.Record, state.KindFailover, "", false))})
 	for waited, problems := range map[time.Duration]int{time.Second: 0, time.Minute: 1} {
 		obs := w.Observed()

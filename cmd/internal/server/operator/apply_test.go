@@ -59,7 +59,7 @@ func (everybody) AuditLog(context.Context, api.AuditRequest) (api.AuditResponse,
 // A spec can name executables and libraries. A client that may not apply it must not be able to run them through a
 // plan.
 func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
 	obs := state.Observed{Nodes: map[string]state.NodeView{}}

@@ -33,7 +33,7 @@ func (l preparingLeader) HoldClients(context.Context) string {
 }
 
 func TestASwitchoverIsNotBegunIfThePrimaryHasChangedMeanwhile(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
 	prepared, held := false, false
@@ -51,7 +51,7 @@ func TestASwitchoverIsNotBegunIfThePrimaryHasChangedMeanwhile(t *testing.T) {
 }
 
 func TestAnAbortedSwitchoverChangesNothing(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
 	held := false
@@ -78,7 +78,7 @@ func (l *leavingLeader) PrepareChange(context.Context) func() {
 func (l *leavingLeader) ReadyToDecide() bool { return !l.left }
 
 func TestASwitchoverThatMeetsATransferIsForTheNextLeader(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
 	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
@@ -101,7 +101,7 @@ func (l *changingLeader) Observed() state.Observed {
 }
 
 func TestASwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
 	b := &Backend{

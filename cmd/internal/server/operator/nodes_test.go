@@ -21,7 +21,7 @@ import (
 // leading returns the backend of a Raft leader without followers. Its nodes have converged.
 func leading(t *testing.T, spec string) *Backend {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, spec)
+	w := reconciletest.ConvergedWorld(t, spec)
 	fsm := statestore.NewFSM()
 	raft, err := raftstore.Open(t.Context(), raftstore.Config{
 		Dir: t.TempDir(), Cluster: "demo", Name: "a", Bind: "127.0.0.1:0", Machine: fsm,

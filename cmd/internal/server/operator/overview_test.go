@@ -28,7 +28,7 @@ func (noNotifier) Status(*state.Record) []status.ReceiverStatus { return nil }
 // settled is a healthy cluster of three nodes, and its API. change may change its record before.
 func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Server) {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	change(w.Record)
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)

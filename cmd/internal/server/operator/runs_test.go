@@ -39,7 +39,7 @@ func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
 
 // A stored request could start the old primary when its host returns, after an operator has promoted another server.
 func TestNoRequestIsKeptDuringARelease(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, releasing := *w.Record, *w.Record.Spec
 	releasing.ReleaseTo = spec.ReleaseToService
 	rec.Spec = &releasing

@@ -51,7 +51,7 @@ func TestASealedSpecOpensOnlyUnalteredAndInItsCluster(t *testing.T) {
 
 // The first revision has the value without a mark, and in its source. The second one marks it.
 func TestAMarkHidesItsValueInTheWholeRecord(t *testing.T) {
-	w := reconciletest.SettledWorld(t, withMarkers)
+	w := reconciletest.ConvergedWorld(t, withMarkers)
 	w.Record.History[0].Source = `"my.key" = "MARKER-1"`
 	rec, err := state.Transition(w.Record, state.Command{AcceptSpec: &state.AcceptSpec{Spec: markedSpec(t), Base: w.Record.Revision}})
 	if err != nil {
@@ -106,7 +106,7 @@ func TestTheDefaultOfASensitiveVariableIsNotStored(t *testing.T) {
 
 // The first revision builds the value from a variable's default. The second one only makes the variable sensitive.
 func TestASourceFromBeforeAMarkIsNotShown(t *testing.T) {
-	w := reconciletest.SettledWorld(t, withMarkers)
+	w := reconciletest.ConvergedWorld(t, withMarkers)
 	w.Record.History[0].Source = `variable "key" { default = "MARKER" } # "my.key" = "${var.key}-1"`
 	accept := &state.AcceptSpec{Spec: markedSpec(t), Source: "# marked", Base: w.Record.Revision}
 	rec, err := state.Transition(w.Record, state.Command{AcceptSpec: accept})

@@ -30,7 +30,7 @@ func (heldCommit) Status(*state.Record, reconcile.Plan) *gitsync.Status {
 }
 
 func TestOnlyAnApproverSeesTheSQLOfACommit(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, head := *w.Record, *w.Record.Spec
 	head.Databases = []spec.Database{{Name: "orders", Ensure: spec.Absent}}
 	rec.Source.HeadDigest = head.Digest()

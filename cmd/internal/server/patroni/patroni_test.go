@@ -35,7 +35,7 @@ func describe(m patroni.Member) string {
 
 func clusterOf(t *testing.T, spec, seen string, prepare func(*state.Record)) patroni.Cluster {
 	t.Helper()
-	w := reconciletest.SettledWorld(t, spec)
+	w := reconciletest.ConvergedWorld(t, spec)
 	rec := *w.Record
 	if prepare != nil {
 		prepare(&rec)
@@ -90,7 +90,7 @@ func TestClusterShowsPlannedWork(t *testing.T) {
 
 // The names and forms are those of Patroni's documentation.
 func TestNodeHasPatronisFields(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b")
+	w := reconciletest.ConvergedWorld(t, "a b")
 	at := time.Date(2026, 1, 31, 3, 0, 0, 352526000, time.UTC)
 	facts := patroni.Facts{Node: "a", Record: w.Record, LeaderSeen: at}
 	facts.Report.Server = pg.Server{
@@ -156,7 +156,7 @@ func TestHistoryHasEachNewPrimary(t *testing.T) {
 
 // The endpoint is unauthenticated, and parameters of extensions may contain passwords.
 func TestConfigExposesOnlyPublicSettings(t *testing.T) {
-	w := reconciletest.SettledWorld(t, "a b c")
+	w := reconciletest.ConvergedWorld(t, "a b c")
 	c := *w.Record.Spec
 	c.Postgres.Parameters = map[string]string{"max_connections": "200", "archive_command": "s3cret", "some.password": "s3cret", "work_mem": "4MB"}
 	c.Postgres.HBA = []string{"host all s3cret all md5"}
