@@ -33,7 +33,11 @@ func (c *chooser) awaitReplay() {
 
 // covers reports whether the standby best is known to have all WAL that n may have acknowledged.
 func covers(best, n state.Candidate) bool {
-	n.LSN = max(n.LSN, n.DamagedUpTo)
+	if n.Damaged() {
+		// After a restart, a standby reports the timeline on which replay has stopped. The WAL beyond the damage can be
+		// on a later one, so a higher timeline does not prove that best has it.
+		n.Timeline, n.LSN = max(n.Timeline, best.Timeline), max(n.LSN, n.DamagedUpTo)
+	}
 	return best.CanBeChosen() && !best.Damaged() && !n.IsAheadOf(best)
 }
 
