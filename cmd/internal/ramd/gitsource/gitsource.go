@@ -62,8 +62,10 @@ type Loop struct {
 	mu sync.Mutex // guards the fields below
 	// requested counts the requests for a fetch, and served those whose fetch has been processed.
 	requested, served uint64
-	head              *spec.Cluster
-	fetchedAt         time.Time
+	// servedVersion is the first state.Source.Version that includes the outcome of the served fetch.
+	servedVersion uint64
+	head          *spec.Cluster
+	fetchedAt     time.Time
 }
 
 // New returns a Loop that does nothing until Run is called.
@@ -87,7 +89,8 @@ func (l *Loop) Status(rec *state.Record, plan reconcile.Plan) *gitsync.Status {
 	if s != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		s.FetchedAt, s.Fetching = l.fetchedAt, l.served < l.requested
+		// The fetch may have been processed since the caller read rec.
+		s.FetchedAt, s.Fetching = l.fetchedAt, l.served < l.requested || rec.Source.Version < l.servedVersion
 	}
 	return s
 }
@@ -190,7 +193,7 @@ func (l *leadership) close() {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.served, l.head, l.fetchedAt = l.requested, nil, time.Time{}
+	l.served, l.servedVersion, l.head, l.fetchedAt = l.requested, 0, nil, time.Time{}
 }
 
 // round starts a fetch if one was requested, and proposes the pending decisions. It returns the time after which it must
@@ -284,7 +287,8 @@ func (l *leadership) decide(ctx context.Context, rec *state.Record) (*state.Reco
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.served = r.serves; r.err == nil && l.decided == nil {
+	l.served, l.servedVersion = r.serves, rec.Source.Version
+	if r.err == nil && l.decided == nil {
 		l.head, l.fetchedAt = r.candidate.Spec, time.Now().UTC()
 	}
 	l.decided = new(basisOf(rec))

@@ -29,43 +29,71 @@ func (m *memory) ProposeRecord(_ context.Context, cmd state.Command) (*state.Rec
 	return m.rec, err
 }
 
-func TestResumeDoesNotApplyARevertedCommit(t *testing.T) {
-	f, m := newFixture(t), &memory{rec: &state.Record{}}
-	propose := func(cmd state.Command) {
-		t.Helper()
-		if _, err := m.ProposeRecord(t.Context(), cmd); err != nil {
-			t.Fatal(err)
-		}
-	}
-	propose(state.Command{Bootstrap: &state.Bootstrap{
+// steppedLoop is a loop whose rounds the test runs, on a cluster that follows the fixture's repository.
+type steppedLoop struct {
+	*fixture
+	*memory
+	lead leadership
+}
+
+func newSteppedLoop(t *testing.T) *steppedLoop {
+	l := &steppedLoop{fixture: newFixture(t), memory: &memory{rec: &state.Record{}}}
+	l.propose(t, state.Command{Bootstrap: &state.Bootstrap{
 		Cluster: "orders", ClusterID: "1", Members: []state.Member{{Name: "a", Incarnation: "1", Host: "10.0.0.1"}},
 		Secrets: state.Secrets{AdminToken: "a", PeerToken: "p", Superuser: "s", Replication: "r"},
 	}})
-	l := leadership{results: make(chan result, 1), Loop: New(Config{
-		Reader: Reader{Dir: filepath.Join(gittest.TempDir(t), "git")}, Bootstrap: &f.rules, Store: m, Leader: m,
+	l.lead = leadership{results: make(chan result, 1), Loop: New(Config{
+		Reader: Reader{Dir: filepath.Join(gittest.TempDir(t), "git")}, Bootstrap: &l.rules, Store: l, Leader: l,
 		Plan: func(_ context.Context, c *spec.Cluster) reconcile.Plan {
-			return reconcile.Plan{Base: reconcile.Diff(c, m.rec, m.Observed()).Base}
+			return reconcile.Plan{Base: reconcile.Diff(c, l.rec, l.Observed()).Base}
 		},
 		Audit: func(api.AuditEntry) {},
 	})}
-	sync := func() {
-		l.Sync()
-		for l.round(t.Context()); l.cancel != nil; l.round(t.Context()) {
-			l.receive(<-l.results)
-		}
-	}
-	f.writeSpec("orders", `path = "orders"`)
-	f.Commit("first")
-	sync()
+	l.writeSpec("orders", `path = "orders"`)
+	l.Commit("first")
+	l.sync(t)
+	return l
+}
 
-	propose(state.Command{UpdateSource: gitsync.Suspend(m.rec, state.Suspension{By: "ann"})})
-	f.writeSpec("orders", "path = \"orders\"\ninterval = \"2m\"")
-	f.Commit("a mistake")
-	sync()
-	f.Git("revert", "--no-edit", "HEAD")
-	propose(state.Command{UpdateSource: gitsync.Resume(m.rec, "ann")})
-	sync()
-	if s := m.rec.Source; m.rec.Revision != 1 || s.Applied.ID != f.Git("rev-parse", "HEAD") {
-		t.Errorf("revision %d with the source %+v, want revision 1 at the revert", m.rec.Revision, s)
+func (l *steppedLoop) propose(t *testing.T, cmd state.Command) {
+	t.Helper()
+	if _, err := l.ProposeRecord(t.Context(), cmd); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// sync fetches the head commit and processes it.
+func (l *steppedLoop) sync(t *testing.T) {
+	l.lead.Sync()
+	for l.lead.round(t.Context()); l.lead.cancel != nil; l.lead.round(t.Context()) {
+		l.lead.receive(<-l.lead.results)
+	}
+}
+
+func TestResumeDoesNotApplyARevertedCommit(t *testing.T) {
+	l := newSteppedLoop(t)
+	l.propose(t, state.Command{UpdateSource: gitsync.Suspend(l.rec, state.Suspension{By: "ann"})})
+	l.writeSpec("orders", "path = \"orders\"\ninterval = \"2m\"")
+	l.Commit("a mistake")
+	l.sync(t)
+	l.Git("revert", "--no-edit", "HEAD")
+	l.propose(t, state.Command{UpdateSource: gitsync.Resume(l.rec, "ann")})
+	l.sync(t)
+	if s := l.rec.Source; l.rec.Revision != 1 || s.Applied.ID != l.Git("rev-parse", "HEAD") {
+		t.Errorf("revision %d with the source %+v, want revision 1 at the revert", l.rec.Revision, s)
+	}
+}
+
+func TestAStatusFromBeforeAFetchIsNotReportedAsItsResult(t *testing.T) {
+	l := newSteppedLoop(t)
+	before := l.rec
+	l.writeSpec("orders", "nonsense = 1")
+	l.Commit("a mistake")
+	l.sync(t)
+	if s := l.lead.Status(before, reconcile.Plan{}); !s.Fetching {
+		t.Errorf("the state %s from before the fetch is reported as final", s.State)
+	}
+	if s := l.lead.Status(l.rec, reconcile.Plan{}); s.Fetching || s.State != gitsync.Failed {
+		t.Errorf("state %s and Fetching %t after the fetch, want %s and false", s.State, s.Fetching, gitsync.Failed)
 	}
 }
