@@ -65,6 +65,7 @@ func startRamd(t *testing.T, id Identity, wrap func(http.Handler) http.Handler) 
 	s.HandleAtLeader(PathReport, Members, Decoded(func(context.Context, struct{}) (struct{}, error) {
 		return struct{}{}, errors.New("a follower takes no report")
 	}))
+	HandleStream(s, pathEcho, echo)
 	r.Server = httptest.NewUnstartedServer(wrap(Handler(func() *Server { return s })))
 	credentials := transport.NewCredentials(transport.Member{Cluster: "demo", Node: "b"}, r.identity.Accepted)
 	r.Listener = credentials.WithTLS(r.Listener, nil)

@@ -3,10 +3,8 @@ package peer
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
-	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/base/transport"
@@ -164,35 +162,22 @@ func Handler(current func() *Server) http.Handler {
 // serveConn upgrades a request to a persistent connection and serves calls until it is closed. Each call is authorized
 // separately, because the membership may have changed.
 func serveConn(w http.ResponseWriter, r *http.Request, current func() *Server) {
-	stream, buffered, err := http.NewResponseController(w).Hijack()
-	if err != nil {
-		api.WriteError(w, err)
-		return
-	}
-	defer stream.Close()
-	defer context.AfterFunc(r.Context(), func() { stream.Close() })()
-	// Clear the HTTP server's request deadline. TCP keepalives detect the loss of the other host.
-	if stream.SetDeadline(time.Time{}) != nil {
-		return
-	}
-	if _, err := fmt.Fprintf(stream, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
-		protocol); err != nil {
-		return
-	}
-	limited := &io.LimitedReader{R: buffered}
-	in := json.NewDecoder(limited)
-	for {
-		limited.N = maxRequest
-		var path string
-		var body json.RawMessage
-		if in.Decode(&path) != nil || in.Decode(&body) != nil {
-			return
+	serveUpgraded(w, r, protocol, func(_ context.Context, stream io.ReadWriteCloser) {
+		limited := &io.LimitedReader{R: stream}
+		in := json.NewDecoder(limited)
+		for {
+			limited.N = maxRequest
+			var path string
+			var body json.RawMessage
+			if in.Decode(&path) != nil || in.Decode(&body) != nil {
+				return
+			}
+			data, err := handleCall(r, current(), path, body)
+			if writeValues(stream, resultOf(err), data) != nil {
+				return
+			}
 		}
-		data, err := handleCall(r, current(), path, body)
-		if writeValues(stream, resultOf(err), data) != nil {
-			return
-		}
-	}
+	})
 }
 
 // handleCall handles one call on the persistent connection that r opened.

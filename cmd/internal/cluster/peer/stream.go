@@ -1,0 +1,107 @@
+package peer
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+)
+
+// A stream carries bulk data between two members, in both directions and without a limit on its size or duration. It
+// begins as a call with an Upgrade header, and continues inside TLS without HTTP.
+
+const streamProtocol = "ram-stream"
+
+// StreamFunc serves a stream, which is closed when the function returns or ctx is done. The caller sees only that the
+// stream was closed, so the content must mark its own end and carry its own errors.
+type StreamFunc func(ctx context.Context, stream io.ReadWriteCloser)
+
+// HandleStream registers a call for members that opens a stream. If accept returns an error, the call is rejected.
+func HandleStream[In any](s *Server, path string, accept func(context.Context, In) (StreamFunc, error)) {
+	s.http.Handle("POST "+path, s.admit(Members, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var in In
+		body, err := io.ReadAll(r.Body)
+		if err == nil {
+			err = json.Unmarshal(body, &in)
+		}
+		if err != nil {
+			api.WriteError(w, api.Errorf(http.StatusBadRequest, "request body: %s", err))
+			return
+		}
+		serve, err := accept(r.Context(), in)
+		if err != nil {
+			api.WriteError(w, err)
+			return
+		}
+		serveUpgraded(w, r, streamProtocol, serve)
+	})))
+}
+
+// serveUpgraded switches the connection of a request to another protocol, and serves it.
+func serveUpgraded(w http.ResponseWriter, r *http.Request, protocol string, serve StreamFunc) {
+	conn, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		api.WriteError(w, err)
+		return
+	}
+	defer conn.Close()
+	defer context.AfterFunc(r.Context(), func() { conn.Close() })()
+	// Clear the HTTP server's request deadline. TCP keepalives detect the loss of the other host.
+	if conn.SetDeadline(time.Time{}) != nil {
+		return
+	}
+	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n",
+		protocol); err != nil {
+		return
+	}
+	serve(r.Context(), struct {
+		io.Reader
+		io.WriteCloser
+	}{buffered, conn})
+}
+
+// OpenStream makes a call that was registered with HandleStream, and returns its stream. The stream is closed when ctx
+// is done; the caller must close it in any case. A rejection is returned as a *StatusError.
+func (c Client) OpenStream(ctx context.Context, to Node, path string, in any) (io.ReadWriteCloser, error) {
+	body, err := json.Marshal(in)
+	if err != nil {
+		return nil, err
+	}
+	opening, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel() // an upgraded connection no longer depends on the context of its request
+	r, err := http.NewRequestWithContext(opening, http.MethodPost, to.url(path), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	r.Header.Set("Connection", "Upgrade")
+	r.Header.Set("Upgrade", streamProtocol)
+	answer, err := c.Transport(to).RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	stream, ok := answer.Body.(io.ReadWriteCloser)
+	if answer.StatusCode != http.StatusSwitchingProtocols || !ok {
+		defer answer.Body.Close()
+		if _, err := readEnvelope(to.Addr, answer); err != nil {
+			return nil, err
+		}
+		return nil, fmt.Errorf("%s returned %s instead of a stream", to.Addr, answer.Status)
+	}
+	return boundStream{stream, context.AfterFunc(ctx, func() { stream.Close() })}, nil
+}
+
+// boundStream is a stream that a context closes.
+type boundStream struct {
+	io.ReadWriteCloser
+	unbind func() bool
+}
+
+func (s boundStream) Close() error {
+	s.unbind()
+	return s.ReadWriteCloser.Close()
+}
