@@ -75,9 +75,13 @@ func (b *bucket) noBucket() error {
 }
 
 func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
+	return b.openRange(ctx, name, objstore.Range{})
+}
+
+func (b *bucket) openRange(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
 	ctx, watch := withWatchdog(ctx, b.timeouts.request)
 	watch.begin()
-	r, err := b.client.Get(ctx, b.prefix+name)
+	r, err := b.client.Get(ctx, b.prefix+name, part)
 	watch.end()
 	if err != nil {
 		defer watch.cancel(nil)

@@ -1,17 +1,20 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path"
 	"strings"
 	"sync"
 	"syscall"
 
+	"github.com/ramhq/ram/pg/backup/objstore"
 	"github.com/ramhq/ram/pg/flock"
 )
 
@@ -75,6 +78,10 @@ func (d *directory) failure(name string, err error) error {
 }
 
 func (d *directory) open(ctx context.Context, name string) (io.ReadCloser, error) {
+	return d.openRange(ctx, name, objstore.Range{})
+}
+
+func (d *directory) openRange(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -91,22 +98,24 @@ func (d *directory) open(ctx context.Context, name string) (io.ReadCloser, error
 		f.Close()
 		return nil, d.failure(name, errors.Join(err, errors.New("it is not a regular file")))
 	}
-	return &fileReader{ctx: ctx, d: d, name: name, f: f}, nil
+	content := io.NewSectionReader(f, part.Offset, cmp.Or(part.Length, math.MaxInt64-part.Offset))
+	return &fileReader{ctx: ctx, d: d, name: name, f: f, content: content}, nil
 }
 
 // fileReader reads an object until its context is done.
 type fileReader struct {
-	ctx  context.Context // passed to open
-	d    *directory
-	name string
-	f    *os.File
+	ctx     context.Context // passed to open
+	d       *directory
+	name    string
+	f       *os.File
+	content io.Reader // the requested range of f
 }
 
 func (r *fileReader) Read(p []byte) (int, error) {
 	if err := r.ctx.Err(); err != nil {
 		return 0, fmt.Errorf("object %s: %w", r.name, context.Cause(r.ctx))
 	}
-	n, err := r.f.Read(p)
+	n, err := r.content.Read(p)
 	if err != nil && err != io.EOF {
 		err = r.d.failure(r.name, err)
 	}

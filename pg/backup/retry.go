@@ -152,8 +152,8 @@ func (u retryingUpload) Finish(ctx context.Context, number int, last []byte) err
 }
 
 // Get implements objstore.Bucket.
-func (c retryingClient) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	d := &retryingDownload{ctx: ctx, client: c, key: key}
+func (c retryingClient) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, error) {
+	d := &retryingDownload{ctx: ctx, client: c, key: key, wanted: r}
 	if err := c.withRetries(ctx, d.open); err != nil {
 		return nil, err
 	}
@@ -169,6 +169,7 @@ type retryingDownload struct {
 	ctx    context.Context // passed to Get
 	client retryingClient
 	key    string
+	wanted objstore.Range
 	body   *watchedBody // nil after an error
 
 	offset int64  // number of bytes returned
@@ -179,7 +180,7 @@ type retryingDownload struct {
 func (d *retryingDownload) open() error {
 	ctx, watch := withWatchdog(d.ctx, d.client.timeouts.request)
 	watch.begin()
-	r, err := d.client.Bucket.Get(ctx, d.key)
+	r, err := d.client.Bucket.Get(ctx, d.key, d.wanted)
 	watch.end()
 	if err != nil {
 		defer watch.cancel(nil)

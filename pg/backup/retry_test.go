@@ -91,7 +91,7 @@ func (s *fakeStore) List(ctx context.Context, prefix, _ string) (found []objstor
 	return found, "", err
 }
 
-func (s *fakeStore) Get(ctx context.Context, key string) (io.ReadCloser, error) {
+func (s *fakeStore) Get(ctx context.Context, key string, _ objstore.Range) (io.ReadCloser, error) {
 	d := &fakeDownload{ctx: ctx, store: s}
 	return io.NopCloser(d), s.do(ctx, "get", func() error {
 		content, exists := s.objects[key]

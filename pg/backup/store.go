@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 	"time"
+
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 // store stores named objects in a directory or a bucket. Names must have passed validObject. Errors include the object
@@ -13,6 +15,8 @@ type store interface {
 	// object exists by then. Canceling ctx cancels the upload.
 	create(ctx context.Context, name string, ifAbsent bool) (upload, error)
 	open(ctx context.Context, name string) (io.ReadCloser, error)
+	// openRange is like open for a range that lies within the object.
+	openRange(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error)
 	// list returns the objects whose names begin with the prefix, in any order.
 	list(ctx context.Context, prefix string) ([]storedObject, error)
 	// remove deletes an object. It returns nil if there is no such object.

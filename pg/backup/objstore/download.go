@@ -21,23 +21,44 @@ type Content struct {
 	ContentRange string // the HTTP header; empty for a whole object
 }
 
-// Download returns a reader for an object. It calls fetch to request the object from an offset, starting at zero, and
-// returns the error of that first call. If the connection breaks, the reader fetches the rest, provided that the ETag
-// shows that the object is unchanged.
-func Download(ctx context.Context, fetch func(offset int64) (Content, error)) (io.ReadCloser, error) {
-	content, err := fetch(0)
+// Range is a range of bytes of an object. The zero value is the whole object.
+type Range struct {
+	Offset int64
+	Length int64 // zero means up to the end
+}
+
+// Header returns the value of the HTTP Range header.
+func (r Range) Header() string {
+	if r.Length == 0 {
+		return fmt.Sprintf("bytes=%d-", r.Offset)
+	}
+	return fmt.Sprintf("bytes=%d-%d", r.Offset, r.Offset+r.Length-1)
+}
+
+// begins reports whether the content begins at an offset of the object. A server may ignore the Range header.
+func (c Content) begins(offset int64) bool {
+	return offset == 0 || strings.HasPrefix(c.ContentRange, fmt.Sprintf("bytes %d-", offset))
+}
+
+// Download returns a reader for a range of an object. It calls fetch to request the range, and returns the error of
+// that first call. If the connection breaks, the reader fetches the rest, provided that the ETag shows that the object
+// is unchanged.
+func Download(ctx context.Context, r Range, fetch func(Range) (Content, error)) (io.ReadCloser, error) {
+	content, err := fetch(r)
 	if err != nil {
 		return nil, err
 	}
-	return &download{ctx: ctx, fetch: fetch, body: content.Body, etag: content.ETag}, nil
+	if !content.begins(r.Offset) {
+		content.Body.Close()
+		return nil, &Error{text: "the server does not support range requests"}
+	}
+	return &download{ctx: ctx, fetch: fetch, wanted: r, body: content.Body, etag: content.ETag}, nil
 }
-
-// RangeFrom returns the HTTP Range header for the bytes from an offset on.
-func RangeFrom(offset int64) string { return fmt.Sprintf("bytes=%d-", offset) }
 
 type download struct {
 	ctx     context.Context
-	fetch   func(offset int64) (Content, error)
+	fetch   func(Range) (Content, error)
+	wanted  Range
 	body    io.ReadCloser
 	etag    string
 	at      int64 // bytes read
@@ -47,6 +68,12 @@ type download struct {
 
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
+	if d.wanted.Length > 0 {
+		if d.at == d.wanted.Length {
+			return 0, io.EOF
+		}
+		p = p[:min(int64(len(p)), d.wanted.Length-d.at)]
+	}
 	for {
 		n, err := d.body.Read(p)
 		d.at += int64(n)
@@ -72,11 +99,12 @@ func (d *download) resume(broken error) error {
 		return failure
 	}
 	d.resumes++
-	rest, err := d.fetch(d.at)
+	remaining := Range{Offset: d.wanted.Offset + d.at, Length: max(d.wanted.Length-d.at, 0)}
+	rest, err := d.fetch(remaining)
 	if err != nil {
 		return err
 	}
-	if rest.ETag != d.etag || d.at > 0 && !strings.HasPrefix(rest.ContentRange, fmt.Sprintf("bytes %d-", d.at)) {
+	if rest.ETag != d.etag || !rest.begins(remaining.Offset) {
 		rest.Body.Close()
 		return failure
 	}

@@ -27,8 +27,8 @@ type Bucket interface {
 	Put(ctx context.Context, key string, content []byte, o WriteOptions) error
 	// Begin starts a multipart upload. The context applies only to this call.
 	Begin(ctx context.Context, key string, o WriteOptions) (Upload, error)
-	// Get returns the content of an object, or ErrNotFound. The context applies to the reader until it is closed.
-	Get(ctx context.Context, key string) (io.ReadCloser, error)
+	// Get returns a range of an object, or ErrNotFound. The context applies to the reader until it is closed.
+	Get(ctx context.Context, key string, r Range) (io.ReadCloser, error)
 	// List returns one page of the objects whose keys begin with prefix, in any order, and the token of the next page.
 	// Pass an empty token for the first page; next is empty after the last page.
 	List(ctx context.Context, prefix, page string) (objects []Object, next string, err error)

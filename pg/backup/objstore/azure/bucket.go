@@ -82,10 +82,11 @@ func (b *bucket) Put(ctx context.Context, key string, content []byte, o objstore
 }
 
 // Get implements objstore.Bucket.
-func (b *bucket) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	return objstore.Download(ctx, func(offset int64) (content objstore.Content, err error) {
+func (b *bucket) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, error) {
+	return objstore.Download(ctx, r, func(r objstore.Range) (content objstore.Content, err error) {
 		err = b.session.Do(ctx, func(c *container.Client) error {
-			out, err := c.NewBlobClient(key).DownloadStream(ctx, &blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: offset}})
+			options := &blob.DownloadStreamOptions{Range: blob.HTTPRange{Offset: r.Offset, Count: r.Length}}
+			out, err := c.NewBlobClient(key).DownloadStream(ctx, options)
 			content = objstore.Content{Body: out.Body, ETag: string(value(out.ETag)), ContentRange: value(out.ContentRange)}
 			return err
 		})

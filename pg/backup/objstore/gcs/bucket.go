@@ -158,12 +158,12 @@ func (b *bucket) Put(ctx context.Context, key string, content []byte, o objstore
 }
 
 // Get implements objstore.Bucket.
-func (b *bucket) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	return objstore.Download(ctx, func(offset int64) (content objstore.Content, err error) {
+func (b *bucket) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, error) {
+	return objstore.Download(ctx, r, func(r objstore.Range) (content objstore.Content, err error) {
 		err = b.do(ctx, func(s *storage.ObjectsService) error {
 			call := s.Get(b.name, key).Context(ctx)
-			if offset > 0 {
-				call.Header().Set("Range", objstore.RangeFrom(offset))
+			if r != (objstore.Range{}) {
+				call.Header().Set("Range", r.Header())
 			}
 			out, err := call.Download()
 			if err == nil {

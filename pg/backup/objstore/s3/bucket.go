@@ -119,11 +119,11 @@ func (b *bucket) Put(ctx context.Context, key string, content []byte, o objstore
 }
 
 // Get implements objstore.Bucket.
-func (b *bucket) Get(ctx context.Context, key string) (io.ReadCloser, error) {
-	return objstore.Download(ctx, func(offset int64) (content objstore.Content, err error) {
+func (b *bucket) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, error) {
+	return objstore.Download(ctx, r, func(r objstore.Range) (content objstore.Content, err error) {
 		in := &s3.GetObjectInput{Bucket: &b.options.bucket, Key: &key}
-		if offset > 0 {
-			in.Range = new(objstore.RangeFrom(offset))
+		if r != (objstore.Range{}) {
+			in.Range = new(r.Header())
 		}
 		err = b.session.Do(ctx, func(c *s3.Client) error {
 			out, err := c.GetObject(ctx, in)
