@@ -92,11 +92,12 @@ PURE = $(addprefix ./reconcile,/. /backups /failover /sim /state /status)
 
 .PHONY: integration-clusters integration-race integration-stores integration-faults integration-versions integration-sim
 integration-clusters: integration-prerequisites
-	@gitea=$$(.ci/gitea.sh); \
-	  RAM_TEST_GITEA=$$gitea $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
+	@gitea=$$(.ci/gitea.sh); postgres=$$(.ci/postgres.sh); \
+	  RAM_TEST_GITEA=$$gitea RAM_TEST_BINDIRS=$$postgres $(RUNTESTS) -strict -tests -- $(TESTFLAGS) -parallel 8 -run '$(RUN)' -skip '^TestMainPath' ./testscripts
 
 integration-race: integration-prerequisites
-	@CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
+	@postgres=$$(.ci/postgres.sh); \
+	  RAM_TEST_BINDIRS=$$postgres CGO_ENABLED=1 $(RUNTESTS) -strict -- -race $(TESTFLAGS) -run '$(RUN)' \
 	  $(filter-out $(shell go list $(PURE) ./testscripts ./testscripts/faults ./testscripts/stores),$(shell go list $(PKG)))
 
 integration-stores:
@@ -159,7 +160,7 @@ golden: prerequisites ## rewrite golden files; commit only differences that you 
 bench: prerequisites ## benchmarks, including clusters; results in bin/bench.txt, charts in bin/images
 	@.ci/prerequisites.sh --integration || echo 'bench: only some benchmarks need these programs; continuing'
 	@mkdir -p bin
-	@RAM_TEST_GITEA=$$(.ci/gitea.sh || true) \
+	@RAM_TEST_GITEA=$$(.ci/gitea.sh || true) RAM_TEST_BINDIRS=$$(.ci/postgres.sh || true) \
 	  go test -run '^$$' -bench '$(BENCH)' -benchtime $(BENCHTIME) -timeout $(TEST_TIMEOUT) -p 1 $(PKG) | tee bin/bench.txt | awk "$$READABLE"
 	@go run ./testscripts/plot -out bin/images bin/bench.txt
 

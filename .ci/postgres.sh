@@ -1,0 +1,24 @@
+#!/bin/bash
+# Installs further major versions of PostgreSQL from conda-forge if necessary, and prints their program directories,
+# separated by colons: the value of RAM_TEST_BINDIRS. Debian's stable release has only one version. Without micromamba,
+# mamba or conda the output is empty, and the tests that need two versions are skipped.
+set -euo pipefail
+
+readonly versions=(postgresql=17.10 postgresql=18.6)
+
+# Under root the servers run as another user, who cannot enter root's home directory.
+if ((EUID == 0)); then XDG_CACHE_HOME=/var/cache; fi
+umask 022
+
+source "$(dirname "${BASH_SOURCE[0]}")/provide.sh" postgres
+
+if [[ ! $conda ]]; then
+  say "micromamba is missing, so other versions of PostgreSQL are skipped; install it to test major upgrades"
+  exit 0
+fi
+dirs=()
+for version in "${versions[@]}"; do
+  provide "${version/=/-}" from_conda "$version"
+  dirs+=("$cache/${version/=/-}/bin")
+done
+(IFS=: && echo "${dirs[*]}")

@@ -1,0 +1,35 @@
+package pgtest
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/program"
+)
+
+// BinDirOf returns the directory of the programs of a major version, for tests that need more than one. It searches the
+// directories in RAM_TEST_BINDIRS, which .ci/postgres.sh prints, and then those that distributions use. The test is
+// skipped if the version is not installed, and with -short.
+func BinDirOf(t testing.TB, major int) string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("integration test")
+	}
+	for _, dir := range append(filepath.SplitList(os.Getenv("RAM_TEST_BINDIRS")), "") {
+		if found, err := program.Find(dir, major, program.User{}); err == nil {
+			return found.Dir
+		}
+	}
+	t.Skipf("optional: PostgreSQL %d is not in RAM_TEST_BINDIRS; with micromamba, make test-integration installs 17 and 18",
+		major)
+	return ""
+}
+
+// WithVersion is an option of New that selects a major version. It skips the test as BinDirOf does.
+func WithVersion(t testing.TB, major int) func(*instance.Config) {
+	t.Helper()
+	dir := BinDirOf(t, major)
+	return func(c *instance.Config) { c.Major, c.BinDir = major, dir }
+}
