@@ -81,7 +81,7 @@ func (a *Agent) CurrentReport() state.Report {
 		UnresponsiveFor: a.unresponsiveFor(), NotStreamingFor: a.notStreamingFor(time.Now()),
 		WrittenSerial: l.WrittenSerial, LoadedSerial: l.LoadedSerial, StartedSerial: l.StartedSerial,
 		Drift: l.Drift, KeptDrift: l.KeptDrift, Rejected: l.Rejected, PromotedByHand: l.ManuallyPromoted,
-		SpecFileProblem: a.specFileProblem, ReleasedTo: l.ReleasedTo,
+		SpecFileProblem: a.specFileProblem, ReleasedTo: l.ReleasedTo, Upgrade: l.Upgrade,
 		Retired: a.hasObserved && a.assignment.Role == state.RoleRetired && l.Data.State == pg.DirAbsent &&
 			l.Server.State == pg.ServerStopped,
 	}

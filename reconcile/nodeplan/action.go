@@ -57,6 +57,8 @@ type HostState struct {
 	ManagerReturns bool
 	// HasReplacedDataDir is set while a data directory that a clone replaced is still on disk.
 	HasReplacedDataDir bool
+	// Upgrade is as in state.Report.
+	Upgrade state.LocalUpgrade
 }
 
 // mustWrite reports whether the configuration files have yet to be written for an assignment.
@@ -120,6 +122,9 @@ func NextAction(a state.Assignment, host HostState) Action {
 	case state.RolePrimary, state.RoleStandby:
 	default:
 		return Action{}
+	}
+	if action, decided := upgrade(a, host); decided {
+		return action
 	}
 	if reason := foreignData(a, host); reason != "" {
 		return Action{Kind: ActFail, Reason: reason}

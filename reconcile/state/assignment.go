@@ -83,6 +83,8 @@ type Assignment struct {
 	Adoption *Adoption `json:"adoption,omitempty"`
 	// Release is set for a node whose server is being released; nil otherwise.
 	Release *Release `json:"release,omitempty"`
+	// Upgrade is the node's part in a major upgrade; nil for none.
+	Upgrade *UpgradeTask `json:"upgrade,omitempty"`
 	// MovedFrom is the data directory that the node used before Server.DataDir; an empty string denotes the default
 	// location. It is removed once the clone in the new location works. MovedFrom is nil if the data has not moved.
 	MovedFrom *string `json:"moved_from,omitempty"`

@@ -122,6 +122,8 @@ type StateChange struct {
 	// Reset begins a term with different data, and Restored records the history that a restore has abandoned.
 	Reset    *ResetCluster `json:"reset,omitempty"`
 	Restored *Restored     `json:"restored,omitempty"`
+	// Upgrade changes the major upgrade. It is applied before Reset.
+	Upgrade *SetUpgrade `json:"upgrade,omitempty"`
 	// NextSecrets begins a rotation of the secrets.
 	NextSecrets *Secrets `json:"next_secrets,omitempty"`
 	// SecretsVersion is the version of the secrets that all nodes have loaded during a rotation. It advances the

@@ -91,6 +91,12 @@ type Report struct {
 	// ReleasedTo is the service or command that runs this node's server since its release. For Patroni it is the path
 	// of the configuration file. It is empty before the release.
 	ReleasedTo string `json:"released_to,omitempty"`
+	// Upgrade is the state of a major upgrade on the host.
+	Upgrade LocalUpgrade `json:"upgrade,omitzero"`
+	// UpgradeCheck is the latest check for a major upgrade; nil if there is none, or if it is outdated.
+	UpgradeCheck *UpgradeCheck `json:"upgrade_check,omitempty"`
+	// UpgradeAnalyzed is the Upgrade.Attempt after which this primary has updated extensions and planner statistics.
+	UpgradeAnalyzed uint64 `json:"upgrade_analyzed,omitempty"`
 	// Retired is set if a node that is being removed has nothing left to do.
 	Retired bool `json:"retired,omitempty"`
 	// Remains lists the files that a retired node leaves on its host; nil for other nodes.

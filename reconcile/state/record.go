@@ -72,6 +72,9 @@ type Record struct {
 	Operations    []Operation `json:"operations,omitempty"`
 	LastOperation uint64      `json:"last_operation,omitempty"`
 
+	// Upgrade is the major upgrade in progress; nil for none.
+	Upgrade *Upgrade `json:"upgrade,omitempty"`
+
 	// MinGeneration is the lowest generation of a data directory that does not predate the last restore of the cluster.
 	MinGeneration uint64 `json:"min_generation,omitempty"`
 

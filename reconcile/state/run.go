@@ -28,6 +28,7 @@ const (
 	StepSwitchover StepKind = "switchover" // an operation begins a switchover
 	StepRewind     StepKind = "rewind"     // a previous primary is rewound
 	StepRestore    StepKind = "restore"    // a data directory is restored from a backup
+	StepUpgrade    StepKind = "upgrade"    // a data directory is converted to another major version
 	StepPrune      StepKind = "prune"      // expired backups are deleted
 	StepSecrets    StepKind = "secrets"    // tokens and passwords are rotated
 )

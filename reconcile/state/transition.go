@@ -121,6 +121,9 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 	if err := r.checkRelease(cmd.Spec); err != nil {
 		return err
 	}
+	if err := r.acceptVersion(cmd.Spec); err != nil {
+		return err
+	}
 	r.Rollout = r.RolloutOf(cmd.Spec, cmd.Immediate)
 	digest := cmd.Spec.Digest()
 	if r.Spec == nil || r.Spec.Digest() != digest {
@@ -230,6 +233,9 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 		if err := r.beginFailover(at, cmp.Or(change.BeginFailover.Failover.By, by), *change.BeginFailover); err != nil {
 			return err
 		}
+	}
+	if err := r.setUpgrade(change.Upgrade); err != nil {
+		return err
 	}
 	if change.Restored != nil {
 		r.recordRestore(at, *change.Restored)

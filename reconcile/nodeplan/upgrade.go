@@ -1,0 +1,108 @@
+package nodeplan
+
+import (
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// The actions of a major upgrade. Each records its result in HostState.Upgrade.
+const (
+	// ActStopForUpgrade shuts the server of the old system down cleanly, if it runs, and records its latest checkpoint.
+	// A standby first replays UpgradeTask.Checkpoint, if it can.
+	ActStopForUpgrade ActionKind = "stop-for-upgrade"
+	// ActUpgrade runs pg_upgrade --link, and creates the bundle of the files that standbys cannot link.
+	ActUpgrade ActionKind = "upgrade"
+	// ActLink builds a standby's new data directory from its own files and the bundle.
+	ActLink ActionKind = "link"
+	// ActRevertUpgrade puts the old data directory back in place, and removes the new one, which no server has used.
+	ActRevertUpgrade ActionKind = "revert-upgrade"
+	// ActSetAside moves the data directory of the other system away, so that the node can be cloned. One of the old
+	// system is kept until ActCleanUpUpgrade, and one of the new system permanently (S7).
+	ActSetAside ActionKind = "set-aside"
+	// ActCleanUpUpgrade removes the old data directory and the bundle.
+	ActCleanUpUpgrade ActionKind = "clean-up-upgrade"
+)
+
+// upgrade returns the next action for a node's part in a major upgrade. If decided is false, the ordinary actions apply.
+func upgrade(a state.Assignment, host HostState) (next Action, decided bool) {
+	task, data := a.Upgrade, host.Data
+	if task == nil || data.State == pg.DirForeign {
+		return Action{}, false
+	}
+	// The primary creates the new system before the leader can record its identifier.
+	created := host.Upgrade.Progress == state.UpgradeConverted || host.Upgrade.Progress == state.UpgradeIncomplete
+	unrecorded := task.To.ID == 0 && created && host.Upgrade.Attempt == task.Attempt
+	if data.State == pg.DirCluster && !task.Involves(data.SystemID) && !unrecorded {
+		return Action{}, false // S6
+	}
+	switch task.Stage {
+	case state.UpgradeConvert, state.UpgradeStop, state.UpgradeLink:
+		return convert(a, host)
+	case state.UpgradeKeep, state.UpgradeCleanUp:
+		next = leaveOldSystem(a, host)
+	case state.UpgradeRevert:
+		next = leaveNewSystem(a, host)
+	case state.UpgradeHold:
+	}
+	return next, next.Kind != ActNone
+}
+
+// convert returns the next action in the stages in which the server does not run.
+func convert(a state.Assignment, host HostState) (next Action, decided bool) {
+	task, local := a.Upgrade, host.Upgrade
+	stopped, old := host.Server.State == pg.ServerStopped, host.Data.SystemID == task.From.ID
+	switch {
+	case local.Progress == "" && old:
+		if stopped && a.Detached() && host.Data.Checkpoint < task.Checkpoint && !host.Data.WasPrimary() {
+			return Action{}, false // it is started to replay the WAL that it has
+		}
+		return upgradeAction(ActStopForUpgrade, "the cluster is being upgraded"), true
+	case !stopped:
+		return upgradeAction(ActStop, "no server may run in this phase of the upgrade"), true
+	case local.Progress != state.UpgradeStopped || local.Attempt != task.Attempt || local.Checkpoint == 0:
+	case task.Stage == state.UpgradeConvert:
+		return upgradeAction(ActUpgrade, "the primary has shut down cleanly"), true
+	case task.Stage == state.UpgradeLink && local.Checkpoint == task.Checkpoint:
+		// A standby that stopped at another checkpoint would replicate without an error, and have wrong data.
+		return upgradeAction(ActLink, "it has stopped at the last checkpoint of the old primary"), true
+	}
+	return Action{}, true
+}
+
+// leaveOldSystem returns the next action that removes the old system from a host.
+func leaveOldSystem(a state.Assignment, host HostState) Action {
+	switch {
+	case host.Upgrade.Progress == state.UpgradeIncomplete:
+		return whenStopped(host, ActRevertUpgrade, "the new data directory is incomplete")
+	case host.Data.State == pg.DirCluster && host.Data.SystemID == a.Upgrade.From.ID:
+		return whenStopped(host, ActSetAside, "its data could not be upgraded, so the node is cloned")
+	case a.Upgrade.Stage == state.UpgradeCleanUp && host.Upgrade.Progress != "" && host.Server.State == pg.ServerRunning:
+		return upgradeAction(ActCleanUpUpgrade, "the upgrade has been finalized")
+	}
+	return Action{}
+}
+
+// leaveNewSystem returns the next action that returns a host to the old system.
+func leaveNewSystem(a state.Assignment, host HostState) Action {
+	local := host.Upgrade
+	upgraded := host.Data.State == pg.DirCluster && host.Data.SystemID != a.Upgrade.From.ID
+	switch {
+	case local.Started, local.Progress == state.UpgradeSetAside, upgraded && local.Progress == "":
+		return whenStopped(host, ActSetAside, "the upgrade is rolled back, so the node is cloned")
+	case local.Progress != "":
+		return whenStopped(host, ActRevertUpgrade, "the upgrade is rolled back")
+	}
+	return Action{}
+}
+
+// whenStopped returns an action that needs a stopped server or, before it, the action that stops the server.
+func whenStopped(host HostState, kind ActionKind, reason string) Action {
+	if host.Server.State != pg.ServerStopped {
+		kind = ActStop
+	}
+	return upgradeAction(kind, reason)
+}
+
+func upgradeAction(kind ActionKind, reason string) Action {
+	return Action{Kind: kind, Step: state.StepUpgrade, Reason: reason}
+}

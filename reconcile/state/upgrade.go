@@ -1,0 +1,201 @@
+package state
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/spec"
+)
+
+// System is the cluster on one major version of PostgreSQL. pg_upgrade creates a system with a new identifier.
+type System struct {
+	Version int `json:"version"`
+	// BinDir is postgres.bin_dir; empty for the default directory of the version.
+	BinDir string `json:"bin_dir,omitempty"`
+	// ID is zero until pg_upgrade has created the system.
+	ID pg.SystemID `json:"id,omitempty"`
+}
+
+// Upgrade is a major upgrade, from the acceptance of a spec with a higher postgres.version until no node has data of
+// the other system. Record.SystemID shows which of the two systems is the cluster. reconcile/operation/majorupgrade
+// makes all decisions.
+type Upgrade struct {
+	// From and To are the only systems whose data directories ram touches during the upgrade (S6).
+	From System `json:"from"`
+	To   System `json:"to"`
+	// Check is the ID of the UpgradeCheck that every data node is requested to run; empty for none. It was requested at
+	// CheckedAt.
+	Check     string    `json:"check,omitempty"`
+	CheckedAt time.Time `json:"checked_at,omitzero"`
+	// Pause is the write pause that the latest rehearsal predicts.
+	Pause time.Duration `json:"pause_ns,omitempty"`
+	// Attempt identifies one attempt to convert the data. It is zero until the primary is assigned to stop.
+	Attempt uint64 `json:"attempt,omitempty"`
+	// Checkpoint is the shutdown checkpoint of the old primary; zero until it has stopped. Timeline is the highest
+	// timeline of the old system.
+	Checkpoint pg.LSN      `json:"checkpoint,omitempty"`
+	Timeline   pg.Timeline `json:"timeline,omitempty"`
+	// Fallback is the standby that stays on the old version until the upgrade is finalized; empty for none.
+	Fallback string `json:"fallback,omitempty"`
+	// StoppedAt is when writes on the old version stopped.
+	StoppedAt time.Time `json:"stopped_at,omitzero"`
+	// Stage is the stage of the nodes whose assignment names Record.SystemID, outside the write pause: UpgradeKeep,
+	// UpgradeCleanUp or UpgradeRevert. It is empty while they have no task.
+	Stage UpgradeStage `json:"stage,omitempty"`
+}
+
+// UpgradeStage is the part of a major upgrade that a node is assigned.
+type UpgradeStage string
+
+const (
+	// UpgradeConvert shuts the primary down and runs pg_upgrade. The new server is not started.
+	UpgradeConvert UpgradeStage = "convert"
+	// UpgradeStop stops the server and keeps it stopped. A standby of the old system first replays the checkpoint.
+	UpgradeStop UpgradeStage = "stop"
+	// UpgradeLink is UpgradeStop, after which a standby builds its new data directory. The new server is not started.
+	UpgradeLink UpgradeStage = "link"
+	// UpgradeHold runs a standby of the old system without an upstream.
+	UpgradeHold UpgradeStage = "hold"
+	// UpgradeKeep runs the new system as usual, and keeps the old directory and the bundle.
+	UpgradeKeep UpgradeStage = "keep"
+	// UpgradeCleanUp runs the new system as usual, and removes the old directory and the bundle.
+	UpgradeCleanUp UpgradeStage = "clean-up"
+	// UpgradeRevert returns to the old system and runs it as usual.
+	UpgradeRevert UpgradeStage = "revert"
+)
+
+// UpgradeTask is a node's part in a major upgrade. The other fields of its assignment describe the old system in all
+// stages but UpgradeKeep and UpgradeCleanUp, and but UpgradeStop after the cluster has moved to the new one.
+type UpgradeTask struct {
+	Stage UpgradeStage `json:"stage"`
+	// Attempt, From, To and Checkpoint are as in Upgrade.
+	Attempt    uint64 `json:"attempt"`
+	From       System `json:"from"`
+	To         System `json:"to"`
+	Checkpoint pg.LSN `json:"checkpoint,omitempty"`
+	// Source is the node whose ramd provides the bundle, in UpgradeLink.
+	Source string `json:"source,omitempty"`
+	// Settings are Assignment.Settings for the new version, in UpgradeConvert.
+	Settings map[string]string `json:"settings,omitempty"`
+}
+
+// Task returns the task of a stage, without Source and Settings. It returns nil if u is nil or the stage is empty.
+func (u *Upgrade) Task(stage UpgradeStage) *UpgradeTask {
+	if u == nil || stage == "" {
+		return nil
+	}
+	return &UpgradeTask{Stage: stage, Attempt: u.Attempt, From: u.From, To: u.To, Checkpoint: u.Checkpoint}
+}
+
+// Involves reports whether id identifies one of the two systems. t may be nil.
+func (t *UpgradeTask) Involves(id pg.SystemID) bool {
+	return t != nil && id != 0 && (id == t.From.ID || id == t.To.ID)
+}
+
+// UpgradeProgress is how far the data directory of a node has been converted.
+type UpgradeProgress string
+
+const (
+	// UpgradeStopped: the server of the old system was stopped for the upgrade, and its directory is unchanged.
+	UpgradeStopped UpgradeProgress = "stopped"
+	// UpgradeIncomplete: a conversion or its reversal has failed or was interrupted. It is never resumed, only reverted.
+	UpgradeIncomplete UpgradeProgress = "incomplete"
+	// UpgradeConverted: the data directory is that of the new system, flushed to disk. The old one and the bundle are kept.
+	UpgradeConverted UpgradeProgress = "converted"
+	// UpgradeSetAside: the directory of the old system was moved away, so that the node can be cloned.
+	UpgradeSetAside UpgradeProgress = "set-aside"
+)
+
+// LocalUpgrade is the durable state of a major upgrade on one host. The zero LocalUpgrade means that no upgrade has
+// changed anything there, or that its files have been removed.
+type LocalUpgrade struct {
+	// Attempt is that of the task for which the state was recorded.
+	Attempt  uint64          `json:"attempt,omitempty"`
+	Progress UpgradeProgress `json:"progress,omitempty"`
+	// Checkpoint is the latest checkpoint in the old control file when the server had stopped. It is zero unless the
+	// shutdown was clean.
+	Checkpoint pg.LSN `json:"checkpoint,omitempty"`
+	// Failure is why the conversion is incomplete; empty if it was interrupted.
+	Failure string `json:"failure,omitempty"`
+	// Started is set if a server may have written to the converted directory. It shares its files with the old one,
+	// which is then unusable.
+	Started bool `json:"started,omitempty"`
+}
+
+// UpgradeCheck is the result of checking on one host whether the cluster can be upgraded. On the primary it includes a
+// rehearsal: the upgrade of a copy of the schema.
+type UpgradeCheck struct {
+	// ID is chosen by the requester. Version is the target version.
+	ID      string `json:"id"`
+	Version int    `json:"version"`
+	// Running describes the current activity. It is empty when the check has finished.
+	Running string `json:"running,omitempty"`
+	// Problems prevent the upgrade, and Warnings do not. Each ends with the next action.
+	Problems []string `json:"problems,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	// Pause is the predicted write pause of the cluster; zero unless a rehearsal has succeeded.
+	Pause time.Duration `json:"pause_ns,omitempty"`
+}
+
+// SetUpgrade replaces Record.Upgrade.
+type SetUpgrade struct {
+	// Upgrade is nil when the upgrade has ended.
+	Upgrade *Upgrade `json:"upgrade,omitempty"`
+	// Switch makes Upgrade.From or Upgrade.To the cluster, by its identifier. Zero keeps the current system.
+	Switch pg.SystemID `json:"switch,omitempty"`
+}
+
+// System returns the system that the cluster runs. During a major upgrade it can differ from that of the spec. It is
+// zero before the first spec.
+func (r *Record) System() System {
+	switch u := r.Upgrade; {
+	case u != nil && u.From.ID == r.SystemID:
+		return u.From
+	case r.Spec == nil:
+		return System{}
+	}
+	return System{Version: r.Spec.Postgres.Version, BinDir: r.Spec.Postgres.BinDir, ID: r.SystemID}
+}
+
+// Upgraded reports whether an upgrade is in progress and the cluster has moved to its new system.
+func (r *Record) Upgraded() bool { return r.Upgrade != nil && r.Upgrade.To.ID == r.SystemID }
+
+// OnOldVersion reports whether a node is still assigned the old system, after the cluster has moved to the new one.
+// Only the upgrade plans for such a node, and it is neither synchronous nor a candidate in a failover.
+func (r *Record) OnOldVersion(node string) bool {
+	return r.Upgraded() && r.Assignments[node].SystemID == r.Upgrade.From.ID
+}
+
+// acceptVersion records the upgrade that the next spec implies. The plan has checked the same rules, but the cluster
+// may have moved to the new system since.
+func (r *Record) acceptVersion(next *spec.Cluster) error {
+	now, to := r.System(), System{Version: next.Postgres.Version, BinDir: next.Postgres.BinDir}
+	switch {
+	case r.SystemID == 0:
+	case to.Version < now.Version, to.Version > now.Version && r.Upgraded():
+		return fmt.Errorf("%w: the cluster has been upgraded to PostgreSQL %d", ErrStale, now.Version)
+	case to.Version > now.Version && r.Upgrade == nil:
+		r.Upgrade = &Upgrade{From: now, To: to}
+	}
+	return nil
+}
+
+func (r *Record) setUpgrade(cmd *SetUpgrade) error {
+	if cmd == nil {
+		return nil
+	}
+	switch u := cmd.Upgrade; {
+	case u == nil && r.System().Version != r.Spec.Postgres.Version:
+		return fmt.Errorf("%w: the spec has PostgreSQL %d", ErrStale, r.Spec.Postgres.Version)
+	case cmd.Switch == 0:
+	case u != nil && cmd.Switch == u.To.ID && u.To.Version == r.Spec.Postgres.Version:
+		r.SystemID, r.Timeline = u.To.ID, 1
+	case u != nil && cmd.Switch == u.From.ID:
+		r.SystemID, r.Timeline = u.From.ID, u.Timeline
+	default:
+		return fmt.Errorf("%w: system %s is not part of the upgrade to the version in the spec", ErrStale, cmd.Switch)
+	}
+	r.Upgrade = cmd.Upgrade
+	return nil
+}
