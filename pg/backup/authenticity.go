@@ -17,7 +17,7 @@ import (
 // age encrypts to a public key and therefore does not authenticate the writer. When a key file is configured, objects
 // also carry a message authentication code (MAC): an HMAC-SHA-256 under a key derived from the secret in that file. The
 // MAC covers the object's full name and the cluster's system identifier, so that objects cannot be swapped or copied
-// from another cluster.
+// from another cluster, or from before a major upgrade.
 //
 // In an encrypted object, a stanza in the age header holds the MAC of the file key. age authenticates each chunk with
 // the file key, so a reader never returns unauthenticated content. See https://age-encryption.org/v1.
@@ -34,8 +34,8 @@ const (
 
 // origin is the context that a MAC binds to an object's content.
 type origin struct {
-	system pg.SystemID // of the cluster that owns the repository
-	object string      // the full name
+	system pg.SystemID // in ram.json
+	object string      // the full name, with the prefix of a later system
 }
 
 // mac returns the MAC of content.
@@ -59,7 +59,8 @@ func authenticationKey(identity age.Identity) ([]byte, error) {
 
 // origin returns the origin of an object in this repository.
 func (r *Repository) origin(ctx context.Context, object string) (origin, error) {
-	if id := r.system.Load(); id != 0 {
+	object = r.prefix + object
+	if id := r.first.Load(); id != 0 {
 		return origin{pg.SystemID(id), object}, nil
 	}
 	owner, err := r.Owner(ctx)
@@ -69,7 +70,7 @@ func (r *Repository) origin(ctx context.Context, object string) (origin, error) 
 	if err != nil {
 		return origin{}, err
 	}
-	r.system.CompareAndSwap(0, uint64(owner.SystemID))
+	r.first.CompareAndSwap(0, uint64(owner.SystemID))
 	return origin{owner.SystemID, object}, nil
 }
 

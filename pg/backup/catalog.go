@@ -141,6 +141,15 @@ func (r *Repository) Backup(ctx context.Context, id string) (Entry, error) {
 	return e, err
 }
 
+// HasBackup reports whether the repository has any object of a backup, which may be incomplete.
+func (r *Repository) HasBackup(ctx context.Context, id string) (bool, error) {
+	if err := ident.ValidID(id); err != nil {
+		return false, err
+	}
+	files, err := r.listFiles(ctx, id)
+	return len(files[id]) > 0, err
+}
+
 // Publish adds a backup to the catalog, which makes it visible. All its objects must have been stored.
 // It returns ErrExists if the catalog has an entry with the same ID.
 func (r *Repository) Publish(ctx context.Context, e Entry) error {

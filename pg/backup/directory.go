@@ -36,10 +36,13 @@ func (d *directory) close() error { return nil }
 // root opens the directory. It returns errNoRepository if ram.json is missing, because the directory is then probably
 // the mount point of an unmounted file system. The directory is reopened for each operation, because the file system
 // can be remounted at any time.
-func (d *directory) root() (*os.Root, error) {
+func (d *directory) root() (*os.Root, error) { return d.rootWith(ownerObject) }
+
+// rootWith opens the directory. It returns errNoRepository unless the named file is in it.
+func (d *directory) rootWith(name string) (*os.Root, error) {
 	root, err := os.OpenRoot(d.path)
 	if err == nil {
-		if _, err = root.Lstat(ownerObject); err != nil {
+		if _, err = root.Lstat(name); err != nil {
 			root.Close()
 		}
 	}
@@ -86,6 +89,11 @@ func (d *directory) openRange(ctx context.Context, name string, part objstore.Ra
 		return nil, err
 	}
 	root, err := d.root()
+	if errors.Is(err, errNoRepository) && strings.HasPrefix(name, systemsPrefix) { // read to re-create ram.json
+		if root, err = d.rootWith(name); errors.Is(err, errNoRepository) {
+			return nil, d.failure(name, fs.ErrNotExist)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

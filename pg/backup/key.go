@@ -12,6 +12,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/secretfile"
 )
 
@@ -118,7 +119,7 @@ func (r *Repository) Reencrypt(ctx context.Context, name string) error {
 	if r.key.recipient == nil {
 		return nil
 	}
-	current := &Repository{location: r.location, store: r.store, codec: r.codec, ext: r.ext, key: r.key}
+	current := r.view(r.systemID, pg.SystemID(r.first.Load()))
 	current.key.identities = r.key.identities[:1]
 	_, err := current.readAll(ctx, name, false)
 	if errors.Is(err, ErrUnauthenticated) {

@@ -19,8 +19,27 @@ type Owner struct {
 	At        time.Time   `json:"at"` // the time of the claim
 }
 
-// Owner returns the cluster that owns the repository, or ErrNotFound if none has claimed it.
+// Owner returns the cluster that owns the repository, or ErrNotFound if none has claimed it. One cluster owns all
+// systems of a repository. SystemID is that of r's system.
 func (r *Repository) Owner(ctx context.Context) (Owner, error) {
+	o, err := r.readOwner(ctx)
+	if err != nil || r.systemID == 0 {
+		return o, err
+	}
+	if r.hasMoved(o) {
+		return o, fmt.Errorf("repository %s: %w: its %s was replaced while it was open", r.location, ErrUnavailable, ownerObject)
+	}
+	o.SystemID = r.systemID
+	return o, nil
+}
+
+// hasMoved reports whether r's system belongs at another place under the given ram.json than when r was opened.
+func (r *Repository) hasMoved(holder Owner) bool {
+	return r.systemID != 0 && (holder.SystemID == r.systemID) != (r.prefix == "")
+}
+
+// readOwner returns the content of ram.json.
+func (r *Repository) readOwner(ctx context.Context) (Owner, error) {
 	var o Owner
 	err := r.readRecord(ctx, ownerObject, &o)
 	if errors.Is(err, errNoRepository) {
@@ -34,58 +53,74 @@ func (r *Repository) Owner(ctx context.Context) (Owner, error) {
 	return o, err
 }
 
-// Claim makes a cluster the owner of an unowned repository. It returns nil if the cluster already owns the repository,
-// and ErrForeign if the owner has a different system identifier or cluster identifier. Of several concurrent claims,
-// only one succeeds.
-func (r *Repository) Claim(ctx context.Context, o Owner) error {
-	o.Format = formatVersion
-	if o.ClusterID == "" || o.SystemID == 0 {
-		return errors.New("a cluster without a system identifier and a cluster identifier cannot claim a repository")
+// ownerRecord returns the content of ram.json for an owner of r's system.
+func (r *Repository) ownerRecord(o Owner) (Owner, error) {
+	switch {
+	case o.ClusterID == "" || o.SystemID == 0:
+		return o, errors.New("a cluster without a system identifier and a cluster identifier cannot claim a repository")
+	case r.systemID != 0 && r.systemID != o.SystemID:
+		return o, fmt.Errorf("repository %s was opened for system identifier %s, not %s", r.location, r.systemID, o.SystemID)
+	case r.prefix != "":
+		o.SystemID = pg.SystemID(r.first.Load())
 	}
-	holder, err := r.Owner(ctx)
+	o.Format = formatVersion
+	return o, nil
+}
+
+// Claim makes a cluster the owner of an unowned repository. It returns nil if the cluster already owns the repository,
+// and ErrForeign if the owner has a different cluster identifier. Of several concurrent claims, only one succeeds.
+//
+// r must be the system of o; see System. Claim adds that system to the repository if it is new.
+func (r *Repository) Claim(ctx context.Context, o Owner) error {
+	record, err := r.ownerRecord(o)
+	if err != nil {
+		return err
+	}
+	holder, err := r.readOwner(ctx)
 	if errors.Is(err, ErrNotFound) {
-		if err = r.writeRecord(ctx, ownerObject, true, o); err == nil {
-			r.system.Store(uint64(o.SystemID))
-			return nil
-		}
-		if errors.Is(err, ErrExists) {
-			holder, err = r.Owner(ctx)
+		holder = record
+		if err = r.writeRecord(ctx, ownerObject, true, record); errors.Is(err, ErrExists) {
+			holder, err = r.readOwner(ctx)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if holder.SystemID != o.SystemID || holder.ClusterID != o.ClusterID {
-		return r.foreignError(holder, o)
+	if holder.SystemID != record.SystemID || holder.ClusterID != o.ClusterID {
+		return r.foreignError(ctx, holder, o)
 	}
-	r.system.Store(uint64(o.SystemID))
-	return nil
+	r.first.Store(uint64(record.SystemID))
+	return r.recordSystem(ctx)
 }
 
-func (r *Repository) foreignError(holder, o Owner) error {
+func (r *Repository) foreignError(ctx context.Context, holder, o Owner) error {
 	text := fmt.Sprintf("repository %s: %%w: cluster %q (system identifier %s, cluster identifier %s) claimed it at %s",
-		r.location, holder.Cluster, holder.SystemID, holder.ClusterID, holder.At.UTC().Format(time.RFC3339))
-	if holder.SystemID == o.SystemID {
+		r.view(0, 0).location, holder.Cluster, holder.SystemID, holder.ClusterID, holder.At.UTC().Format(time.RFC3339))
+	if related, _ := r.HasSystem(ctx, o.SystemID); related { // an error only makes the advice less specific
 		return fmt.Errorf(text+"; both clusters have the same origin: give this cluster a repository URL of its own, "+
 			"or, if the other cluster no longer exists, run ramctrl backup claim", ErrForeign)
 	}
 	return fmt.Errorf(text+"; give this cluster a repository URL of its own", ErrForeign)
 }
 
-// TransferOwnership makes o the owner of the repository. The previous owner must no longer exist, because two writers
-// would corrupt each other's archive. TransferOwnership returns ErrForeign if the two clusters have different system
-// identifiers.
+// TransferOwnership makes o the owner of the repository, with all its systems. The previous owner must no longer exist,
+// because two writers would corrupt each other's archive. TransferOwnership returns ErrForeign unless the repository
+// has the system of o.
 func (r *Repository) TransferOwnership(ctx context.Context, o Owner) error {
-	o.Format = formatVersion
-	holder, err := r.Owner(ctx)
+	holder, err := r.readOwner(ctx)
 	if errors.Is(err, ErrNotFound) {
 		return r.Claim(ctx, o)
 	}
 	if err != nil {
 		return err
 	}
-	if holder.SystemID != o.SystemID {
-		return r.foreignError(holder, o)
+	related, err := r.HasSystem(ctx, o.SystemID)
+	if err != nil {
+		return err
 	}
+	if !related {
+		return r.foreignError(ctx, holder, o)
+	}
+	o.Format, o.SystemID = formatVersion, holder.SystemID
 	return r.writeRecord(ctx, ownerObject, false, o)
 }

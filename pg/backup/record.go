@@ -118,7 +118,7 @@ func (r *Repository) putRecord(ctx context.Context, name string, ifAbsent bool, 
 // record has no MAC. It supplies the system identifier that all other MACs cover, so forging it only makes all other
 // objects fail authentication.
 func (r *Repository) recordMAC(ctx context.Context, name string) (func(text []byte) []byte, error) {
-	if r.key.recipient == nil || name == ownerObject {
+	if r.key.recipient == nil || isOwnership(name) {
 		return nil, nil
 	}
 	origin, err := r.origin(ctx, name)
@@ -163,7 +163,7 @@ func (r *Repository) readRecord(ctx context.Context, name string, v any) error {
 
 // authenticateRecord returns ErrUnauthenticated unless code is the MAC of covered under one of the keys.
 func (r *Repository) authenticateRecord(ctx context.Context, name string, covered, code []byte) error {
-	if r.key.recipient == nil || name == ownerObject {
+	if r.key.recipient == nil || isOwnership(name) {
 		return nil
 	}
 	if code == nil {

@@ -10,10 +10,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ramhq/ram/pg"
 )
 
 // Repository stores backups and WAL. It is safe for concurrent use, and several processes and hosts may use the same
-// repository at once.
+// repository at once. A Repository gives access to the objects of one database system; see System.
 //
 // An object has a full name, which includes the extensions of its encoding (such as ".zst.age"), and a plain name,
 // which does not. Methods that access the store return ErrUnavailable if it is unreachable or rejects the request.
@@ -25,9 +27,12 @@ type Repository struct {
 	key      keyring
 	// allowUnauthenticated allows reading objects without a MAC even though there is a key.
 	allowUnauthenticated bool
-	// system caches the system identifier of the owning cluster, and is zero until first needed. Later changes to
-	// ram.json in the store do not affect it.
-	system atomic.Uint64
+	// systemID is the system for which System returned the Repository, or zero. prefix is empty for the first system.
+	systemID pg.SystemID
+	prefix   string
+	// first caches the system identifier in ram.json, and is zero until first needed. Later changes to that file do not
+	// affect it.
+	first atomic.Uint64
 	// large is held while a large record is in memory.
 	large sync.Mutex
 

@@ -147,6 +147,7 @@ func testRepository(t *testing.T, newRepository func(t *testing.T) Config) {
 		{"what is deleted is gone, and deleting again is no error", testDelete},
 		{"names cannot lead out of the repository", testNames},
 		{"a backup is in the catalog from Publish to DeleteBackup", testCatalog},
+		{"each system has its own backups and WAL", testSystems},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			t.Parallel()

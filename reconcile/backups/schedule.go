@@ -43,6 +43,11 @@ func NextJob(rec *state.Record, obs state.Observed) (*state.BeginJob, *state.End
 			return begin, nil
 		}
 	}
+	for _, r := range rec.Spec.Repositories {
+		if begin := dueAfterUpgrade(rec, obs, r.Name); begin != nil {
+			return begin, nil
+		}
+	}
 	for _, b := range rec.Spec.Backups {
 		if begin := dueVerify(rec, obs, b); begin != nil {
 			return begin, nil
@@ -118,6 +123,46 @@ func dueBackup(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 	}
 }
 
+// ByUpgrade is Job.By of the backup that follows a major upgrade or its rollback.
+const ByUpgrade = "upgrade"
+
+// dueAfterUpgrade returns a backup if the newest one in a repository is of another system, as after a major upgrade or
+// its rollback. Until then, the cluster cannot be restored to the present. A failed backup is therefore repeated without
+// a limit, but a canceled one is not. The backup has the attributes of the repository's first backup block, if any.
+func dueAfterUpgrade(rec *state.Record, obs state.Observed, repository string) *state.BeginJob {
+	var newest state.CatalogBackup
+	for _, b := range rec.Catalogs[repository].Backups {
+		if !b.Unauthenticated {
+			newest = b
+		}
+	}
+	if !newest.OtherSystem {
+		return nil
+	}
+	attempt := 1
+	last, ok := rec.LastJobOf(func(j state.Job) bool { return j.Kind == state.JobBackup && j.Repository == repository })
+	if ok && last.SystemID == rec.SystemID {
+		if last.State != state.JobFailed || obs.Now.Sub(last.Finished) < retryAfter(last.Attempt) {
+			return nil
+		}
+		attempt = last.Attempt + 1
+	}
+	block := spec.Backup{Name: ByUpgrade, From: spec.FromStandby}
+	if i := slices.IndexFunc(rec.Spec.Backups, func(b spec.Backup) bool { return b.Repository == repository }); i >= 0 {
+		block = rec.Spec.Backups[i]
+	}
+	node, note, err := SourceNode(rec, obs, block.From)
+	if err != nil { // the block may name the standby that stays on the old version
+		if node, note, err = SourceNode(rec, obs, spec.FromStandby); err != nil {
+			return nil
+		}
+	}
+	return &state.BeginJob{Job: state.Job{
+		Kind: state.JobBackup, Name: block.Name, Repository: repository, MaxRate: block.MaxRate,
+		Node: node, Note: note, Attempt: attempt, By: ByUpgrade,
+	}}
+}
+
 func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.BeginJob {
 	_, name := state.ScheduleNames(b)
 	if name == "" {
@@ -150,7 +195,7 @@ func dueVerify(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 
 func newestOf(backups []state.CatalogBackup, name string) (state.CatalogBackup, bool) {
 	for _, b := range slices.Backward(backups) {
-		if b.Name == name && !b.Unauthenticated && !b.OnAbandonedTimeline {
+		if b.Name == name && !b.Unauthenticated && !b.OnAbandonedTimeline && !b.OtherSystem {
 			return b, true
 		}
 	}

@@ -368,3 +368,43 @@ func TestARestorePointIsRemembered(t *testing.T) {
 		t.Error("an unknown point was found")
 	}
 }
+
+// becomeSystem changes the system identifier, as a major upgrade or its rollback does, and reads the catalog again.
+func (c *clock) becomeSystem(id pg.SystemID) {
+	c.do(state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobVerify, Repository: "main", Node: "a"}}})
+	changed := *c.rec
+	changed.SystemID = id
+	c.rec = &changed
+	c.report(state.JobDone, c.rec.Catalogs["main"].Backups...)
+	c.look()
+}
+
+func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
+	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
+	before, after := state.CatalogBackup{ID: "before", SystemID: 7}, state.CatalogBackup{ID: "after", SystemID: 8}
+	c.at("2026-11-23 02:00:00")
+	c.report(state.JobDone, before)
+	c.look()
+	c.becomeSystem(8)
+	if newest, ok := c.rec.Catalogs["main"].Newest(); ok {
+		t.Errorf("the upgraded cluster counts on backup %s", newest.ID)
+	}
+	for attempt := 1; attempt <= 4; attempt++ {
+		c.want("until it succeeds", c.at(fmt.Sprintf("2026-11-23 0%d:00:00", 2+attempt)), fmt.Sprint("backup  on b, attempt ", attempt))
+		c.report(state.JobFailed)
+		c.look()
+		c.want("right after a failure", c.look(), "")
+	}
+	c.at("2026-11-23 08:00:00")
+	if c.rec.Job.Name != "nightly" {
+		t.Errorf("the backup is named %q, so no retention rule applies to it", c.rec.Job.Name)
+	}
+	c.report(state.JobDone, before, after)
+	c.look()
+	c.want("after the backup", c.at("2026-11-23 09:00:00"), "")
+	c.becomeSystem(7)
+	c.want("after the rollback", c.look(), "backup  on b, attempt 1")
+	c.report(state.JobCancelled)
+	c.look()
+	c.want("after it was canceled", c.at("2026-11-23 12:00:00"), "")
+}

@@ -37,6 +37,8 @@ type Job struct {
 	// Schedule is the backup block whose schedule began the job; empty if an operator did.
 	Schedule   string `json:"schedule,omitempty"`
 	Repository string `json:"repository"`
+	// SystemID is the cluster's system identifier when the job began.
+	SystemID pg.SystemID `json:"system_id,omitempty"`
 	// Backup is the ID of the backup that is taken or verified; the node chooses the ID of a new one. Name is the
 	// user-chosen part of that ID, or the name of a restore point.
 	Backup string `json:"backup,omitempty"`
@@ -153,6 +155,12 @@ type CatalogBackup struct {
 	StopLSN  pg.LSN      `json:"stop_lsn"`
 	Size     pg.Bytes    `json:"size"`
 	Stored   pg.Bytes    `json:"stored"`
+	// SystemID is the system identifier of the backup, and Major its major version of PostgreSQL.
+	SystemID pg.SystemID `json:"system_id,omitempty"`
+	Major    int         `json:"major,omitempty"`
+	// OtherSystem is set if the cluster has another system identifier: the backup is from before a major upgrade, or
+	// from after one that was rolled back. It can only be restored into a new cluster.
+	OtherSystem bool `json:"other_system,omitempty"`
 	// VerifiedAt is when the backup was last restored successfully as a test; zero for never.
 	VerifiedAt time.Time `json:"verified_at,omitzero"`
 	// Invalid is why the backup cannot be restored; empty if no reason is known.
@@ -166,9 +174,24 @@ type CatalogBackup struct {
 }
 
 // Useful reports whether the cluster can be restored from a backup: no restore test has failed, it is authentic,
-// and it does not lead to a timeline that a restore of the cluster has abandoned.
+// it is of the cluster's system, and it does not lead to a timeline that a restore of the cluster has abandoned.
 func (b CatalogBackup) Useful() bool {
-	return b.Invalid == "" && !b.OnAbandonedTimeline && !b.Unauthenticated
+	return b.Invalid == "" && !b.OnAbandonedTimeline && !b.Unauthenticated && !b.OtherSystem
+}
+
+// RelativeTo returns b with OtherSystem set for a cluster with the given system identifier.
+func (b CatalogBackup) RelativeTo(cluster pg.SystemID) CatalogBackup {
+	b.OtherSystem = b.SystemID != 0 && cluster != 0 && b.SystemID != cluster
+	return b
+}
+
+// setCatalog stores the catalog of a repository, with the backups of other systems marked.
+func (r *Record) setCatalog(repository string, c Catalog) {
+	c.Backups = slices.Clone(c.Backups)
+	for i, b := range c.Backups {
+		c.Backups[i] = b.RelativeTo(r.SystemID)
+	}
+	r.Catalogs = withEntry(r.Catalogs, repository, c)
 }
 
 // BeginJob assigns a job to a node.
@@ -198,12 +221,14 @@ type RestorePoint struct {
 	LSN  pg.LSN `json:"lsn"`
 	// At is when the restore point was recorded, a moment after it was written.
 	At time.Time `json:"at"`
+	// SystemID identifies the system whose WAL has the restore point.
+	SystemID pg.SystemID `json:"system_id,omitempty"`
 }
 
-// FindRestorePoint returns the latest restore point with a name.
+// FindRestorePoint returns the latest restore point with a name in the WAL of the cluster's current system.
 func (r *Record) FindRestorePoint(name string) (RestorePoint, bool) {
 	for _, p := range slices.Backward(r.RestorePoints) {
-		if p.Name == name {
+		if p.Name == name && p.SystemID == r.SystemID {
 			return p, true
 		}
 	}
@@ -228,7 +253,7 @@ func (r *Record) beginJob(at time.Time, cmd BeginJob) error {
 	}
 	job := cmd.Job
 	r.LastJob++
-	job.ID, job.Started, job.State = r.LastJob, at, JobRunning
+	job.ID, job.Started, job.State, job.SystemID = r.LastJob, at, JobRunning, r.SystemID
 	r.Job = &job
 	if cmd.ScheduleName != "" {
 		r.LastScheduled = withEntry(r.LastScheduled, cmd.ScheduleName, cmd.Until)
@@ -276,10 +301,11 @@ func (r *Record) endJob(at time.Time, cmd EndJob) error {
 	job := *r.Job
 	job.State, job.Error, job.Result, job.Finished = cmd.State, cmd.Error, cmd.Result, at
 	if c := cmd.Result.Catalog; c != nil {
-		r.Catalogs = withEntry(r.Catalogs, job.Repository, *c)
+		r.setCatalog(job.Repository, *c)
 	}
 	if job.Kind == JobRestorePoint && cmd.State == JobDone {
-		r.RestorePoints = appendBounded(r.RestorePoints, maxRestorePoints, RestorePoint{Name: job.Name, LSN: cmd.Result.LSN, At: at})
+		point := RestorePoint{Name: job.Name, LSN: cmd.Result.LSN, At: at, SystemID: job.SystemID}
+		r.RestorePoints = appendBounded(r.RestorePoints, maxRestorePoints, point)
 	}
 	job.Result.Catalog = nil
 	r.Job = nil

@@ -97,13 +97,14 @@ type PastRestore struct {
 	LSN      pg.LSN      `json:"lsn"`
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 	Restored time.Time   `json:"restored"`
+	SystemID pg.SystemID `json:"system_id,omitempty"`
 }
 
 // TimelineAt returns the timeline that the cluster was on at a given time, if a restore has abandoned
 // it since. Zero stands for the newest timeline, and is also the result for the zero time.
 func (r *Record) TimelineAt(at time.Time) pg.Timeline {
 	for _, b := range r.PastRestores {
-		if !at.IsZero() && at.Before(b.Restored) {
+		if !at.IsZero() && at.Before(b.Restored) && b.SystemID == r.SystemID {
 			return b.Timeline
 		}
 	}
@@ -122,10 +123,10 @@ const DataPredateRestore = "its data is from before the last restore of the clus
 // recordRestore adds a restore to PastRestores, and removes the restore points that are no longer reachable.
 func (r *Record) recordRestore(at time.Time, done Restored) {
 	target := done.Source.Target.Time
-	past := PastRestore{LSN: done.SwitchPoint, Timeline: done.Abandoned, Restored: at}
+	past := PastRestore{LSN: done.SwitchPoint, Timeline: done.Abandoned, Restored: at, SystemID: r.SystemID}
 	r.PastRestores = appendBounded(r.PastRestores, maxRestorePoints, past)
 	r.RestorePoints = slices.DeleteFunc(slices.Clone(r.RestorePoints), func(p RestorePoint) bool {
-		return p.LSN > done.SwitchPoint || !target.IsZero() && p.At.After(target)
+		return p.SystemID == r.SystemID && (p.LSN > done.SwitchPoint || !target.IsZero() && p.At.After(target))
 	})
 	r.markAbandonedBackups(done.Source.Backup, done.SwitchPoint)
 }
@@ -140,7 +141,7 @@ func (r *Record) markAbandonedBackups(backup string, switchPoint pg.LSN) {
 		c.Backups = slices.Clone(c.Backups)
 		for i, b := range c.Backups {
 			restored := b.ID == backup
-			c.Backups[i].OnAbandonedTimeline = !restored && (b.OnAbandonedTimeline || b.StopLSN > switchPoint)
+			c.Backups[i].OnAbandonedTimeline = !restored && (b.OnAbandonedTimeline || !b.OtherSystem && b.StopLSN > switchPoint)
 		}
 		r.Catalogs = withEntry(r.Catalogs, name, c)
 	}

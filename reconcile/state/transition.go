@@ -85,6 +85,11 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	if _, stopped := next.StoppedReplication[next.Primary]; stopped {
 		next.clearStoppedReplication(next.Primary) // a primary has no upstream
 	}
+	if next.SystemID != rec.SystemID {
+		for repository, c := range next.Catalogs {
+			next.setCatalog(repository, c)
+		}
+	}
 	return &next, nil
 }
 

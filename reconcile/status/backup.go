@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/operation/restore"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -52,7 +53,7 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 			if b.Useful() && (s.Last == nil || b.Finished.After(s.Last.Finished)) {
 				s.Last = &b
 			}
-			if b.VerifiedAt.After(s.LastVerified) && !b.Unauthenticated {
+			if b.VerifiedAt.After(s.LastVerified) && !b.Unauthenticated && !b.OtherSystem {
 				s.LastVerified = b.VerifiedAt
 			}
 		}
@@ -64,7 +65,9 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 	}
 	s.Unusable = unusableBackups(rec, obs, false)
 	s.Next = upcoming(rec, obs.Now)
-	scheduled := func(j state.Job) bool { return j.Schedule != "" && j.Kind != state.JobPrune }
+	scheduled := func(j state.Job) bool {
+		return j.Schedule != "" && j.Kind != state.JobPrune || j.By == backups.ByUpgrade
+	}
 	if last, ok := rec.LastJobOf(scheduled); ok && last.State == state.JobFailed {
 		s.Failed = &last
 	}

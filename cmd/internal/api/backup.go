@@ -71,7 +71,6 @@ type BackupInfo struct {
 	Cluster     string `json:"cluster"`
 	Role        string `json:"role,omitempty"`
 	Version     string `json:"version,omitempty"`
-	SystemID    string `json:"system_id,omitempty"`
 	Compression string `json:"compression,omitempty"`
 	Encrypted   bool   `json:"encrypted"`
 	Parts       int    `json:"parts"`

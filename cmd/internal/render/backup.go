@@ -44,12 +44,19 @@ func backupNote(b api.BackupInfo) cell {
 		return cell{text: "NOT AUTHENTIC: " + unauthenticated, ink: red}
 	case b.Invalid != "":
 		return cell{text: "BROKEN: " + oneLine(b.Invalid), ink: red}
+	case b.OtherSystem:
+		return cell{text: otherSystem(b), ink: yellow}
 	case b.OnAbandonedTimeline:
 		return cell{text: abandoned, ink: yellow}
 	case b.Verification != nil && !b.Verification.OK:
 		return cell{text: oneLine(b.Verification.Error), ink: yellow}
 	}
 	return cell{}
+}
+
+// otherSystem returns the note for a backup with OtherSystem set.
+func otherSystem(b api.BackupInfo) string {
+	return fmt.Sprintf("PostgreSQL %d, another system identifier: restores only into a new cluster", b.Major)
 }
 
 // abandoned is the note for a backup with OnAbandonedTimeline set.
@@ -77,6 +84,9 @@ func Backup(w io.Writer, b api.BackupDetail, objects bool, style Style) error {
 	}
 	if b.Unauthenticated {
 		fmt.Fprintf(&out, "  %s\n", style.Bad("NOT AUTHENTIC  "+unauthenticated))
+	}
+	if b.OtherSystem {
+		fmt.Fprintf(&out, "  %s\n", style.Notice("OTHER SYSTEM  "+otherSystem(b.BackupInfo)))
 	}
 	if b.OnAbandonedTimeline {
 		fmt.Fprintf(&out, "  %s\n", style.Notice("ABANDONED   "+abandoned))
@@ -108,8 +118,8 @@ func backupLines(b api.BackupDetail, style Style) []namedLine {
 		taken += ", by " + oneLine(b.By)
 	}
 	cluster := b.Cluster
-	if b.SystemID != "" {
-		cluster += ", system identifier " + b.SystemID
+	if b.SystemID != 0 {
+		cluster += ", system identifier " + b.SystemID.String()
 	}
 	from := dash(b.Node)
 	if b.Role != "" {

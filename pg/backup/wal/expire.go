@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -52,6 +53,19 @@ func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry) (Exp
 		return expired, fmt.Errorf("expire WAL: %w", err)
 	}
 	return expired, nil
+}
+
+// ExpireAll deletes all WAL but the history files. It is for a system that no longer runs and has no backup left. The
+// history files remain, so that no timeline number is used twice if the cluster returns to the system.
+func ExpireAll(ctx context.Context, r *backup.Repository) (Expired, error) {
+	objects, err := r.List(ctx, "wal/")
+	if err != nil {
+		return Expired{}, fmt.Errorf("expire WAL: %w", err)
+	}
+	return deleteAll(ctx, r, slices.DeleteFunc(objects, func(o backup.Object) bool {
+		f, err := pg.ParseWALFile(path.Base(o.Name))
+		return err != nil || f.Kind == pg.TimelineHistoryFile
+	}))
 }
 
 // deleteAll deletes objects in batches, so that an interruption leaves a gap of at most one

@@ -1,6 +1,7 @@
 package localpg
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,8 @@ type Archive struct {
 	server     *Server
 	latest     *latest
 	lease      *Lease
+	// observedSystem is the system identifier of the data directory at the last observation, or zero.
+	observedSystem atomic.Uint64
 
 	mu sync.Mutex // guards the fields below
 	// walService is nil until Serve has started one.
@@ -84,6 +87,7 @@ func (ar *Archive) runWALService(ctx context.Context) error {
 // update passes the server's state to the WAL service.
 func (ar *Archive) update(a state.Assignment, observed nodeplan.HostState) {
 	now := time.Now()
+	ar.observedSystem.Store(uint64(observed.Data.SystemID))
 	ar.latest.setAssignment(a)
 	ar.mu.Lock()
 	if !nodeplan.LacksStream(a, observed.Server) {
@@ -94,6 +98,12 @@ func (ar *Archive) update(a state.Assignment, observed nodeplan.HostState) {
 	if service != nil {
 		service.update(a, observed, notStreamingFor)
 	}
+}
+
+// assignedSystem returns the system whose WAL this node archives and fetches. It differs from the cluster's on a standby
+// that stays on the old version after a major upgrade.
+func (ar *Archive) assignedSystem() pg.SystemID {
+	return cmp.Or(ar.latest.currentAssignment().SystemID, ar.repositories.Record().SystemID)
 }
 
 // role returns the local server's role in archiving. It is called frequently.
@@ -181,10 +191,14 @@ func (s *recoverySource) explain(err error) error {
 // newRecoverySource starts a recoverySource, which the caller must close. needed reports whether the recovery requires
 // a segment from the archive. Any other segment is treated as missing if it is damaged or not authentic: either the
 // backup contains it, or it lies beyond the target or the end of the archive.
-func (pr *provisioner) newRecoverySource(ctx context.Context, repository string, needed func(pg.WALFile) bool) (*recoverySource, error) {
+func (pr *provisioner) newRecoverySource(ctx context.Context, repository string, system pg.SystemID,
+	needed func(pg.WALFile) bool,
+) (*recoverySource, error) {
+	from := pr.repositories
+	from.System = system
 	socket := filepath.Join(pr.runDir(), recoverySocket)
 	fetcher, err := wal.NewFetcher(wal.FetcherConfig{
-		Open:  func(ctx context.Context) (*backup.Repository, error) { return pr.repositories.Open(ctx, repository) },
+		Open:  func(ctx context.Context) (*backup.Repository, error) { return from.Open(ctx, repository) },
 		Spool: filepath.Join(pr.stateDir, "recover-spool"), Logger: pr.log,
 	})
 	if err != nil {

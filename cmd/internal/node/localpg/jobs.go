@@ -1,6 +1,7 @@
 package localpg
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -218,23 +219,28 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 	defer repository.Close()
 	for i, id := range job.Delete {
 		progress(fmt.Sprintf("deleting %d of %d backups", i+1, len(job.Delete)), 0, 0)
+		system, err := repositories.Locate(ctx, repository, id)
+		if err != nil {
+			return result, err
+		}
 		// A missing backup was deleted manually, or by a job that was killed before it could report.
-		if err := repository.DeleteBackup(ctx, id); err != nil && !errors.Is(err, backup.ErrNotFound) {
+		if err := system.DeleteBackup(ctx, id); err != nil && !errors.Is(err, backup.ErrNotFound) {
 			return result, err
 		}
 		result.Deleted = append(result.Deleted, id)
 	}
-	if err := r.deleteIncomplete(ctx, repository); err != nil {
-		return result, err
-	}
 	progress("deleting WAL", 0, 0)
-	remaining, err := repository.Backups(ctx)
+	systems, err := repository.Systems(ctx)
 	if err != nil {
 		return result, err
 	}
-	expired, err := wal.Expire(ctx, repository, remaining)
-	if err != nil {
-		return result, err
+	var expired wal.Expired
+	for _, system := range systems {
+		e, err := r.deleteUnneeded(ctx, system)
+		if err != nil {
+			return result, err
+		}
+		expired.Objects, expired.Unreadable = expired.Objects+e.Objects, cmp.Or(expired.Unreadable, e.Unreadable)
 	}
 	result.Segments = expired.Objects
 	result.Text = fmt.Sprintf("%s, and %d files of WAL that only they needed", strings.Join(result.Deleted, ", "), expired.Objects)
@@ -244,4 +250,20 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 	}
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err
+}
+
+// deleteUnneeded deletes the objects of one system that none of its backups needs. The WAL of a system that the cluster
+// has left is deleted with its last backup.
+func (r JobRunner) deleteUnneeded(ctx context.Context, system *backup.Repository) (wal.Expired, error) {
+	if err := r.deleteIncomplete(ctx, system); err != nil {
+		return wal.Expired{}, err
+	}
+	remaining, err := system.Backups(ctx)
+	if err != nil {
+		return wal.Expired{}, err
+	}
+	if len(remaining) == 0 && system.SystemID() != r.repositories.Record().SystemID {
+		return wal.ExpireAll(ctx, system)
+	}
+	return wal.Expire(ctx, system, remaining)
 }

@@ -32,7 +32,7 @@ func (pr *provisioner) restore(
 	if err := writePasswordFile(inst, secrets); err != nil {
 		return err
 	}
-	repository, err := pr.repositories.Open(ctx, a.Restore.Repository)
+	repository, err := pr.openSource(ctx, a)
 	if err != nil {
 		return err
 	}
@@ -59,7 +59,8 @@ func (pr *provisioner) restore(
 				"at the last attempt")
 		return pr.lastFailedRestore.err
 	}
-	source, err := pr.newRecoverySource(ctx, a.Restore.Repository, neededSegments(ctx, repository, entry, window, target))
+	source, err := pr.newRecoverySource(ctx, a.Restore.Repository, repository.SystemID(),
+		neededSegments(ctx, repository, entry, window, target))
 	if err != nil {
 		return err
 	}
@@ -88,6 +89,27 @@ func (pr *provisioner) restore(
 	return nil
 }
 
+// openSource opens the system of a repository from which an assignment is restored. For a node of an existing cluster,
+// that is the node's own system, unless the assignment names a backup of another one, which chooseBackup rejects.
+func (env *environment) openSource(ctx context.Context, a state.Assignment) (*backup.Repository, error) {
+	from := env.repositories
+	from.System = a.SystemID
+	repository, err := from.Open(ctx, a.Restore.Repository)
+	if err != nil {
+		return nil, err
+	}
+	var source *backup.Repository
+	if a.SystemID == 0 {
+		source, err = repositories.LocateForNewCluster(ctx, repository, *a.Restore)
+	} else {
+		source, err = repositories.Locate(ctx, repository, a.Restore.Backup)
+	}
+	if err != nil {
+		repository.Close()
+	}
+	return source, err
+}
+
 // neededSegments returns a function that reports whether a recovery must get a segment from the archive. PostgreSQL
 // reads ahead, so it also requests segments after its target. The function is only called for damaged segments; the
 // first call reads the WAL to find the target.
@@ -112,9 +134,9 @@ func neededSegments(ctx context.Context, r *backup.Repository, e backup.Entry, w
 // cluster has claimed cannot be listed, and counts as empty. On any other error hasNoBackup returns false, so that the
 // restore reports the error.
 func hasNoBackup(ctx context.Context, repository *backup.Repository) bool {
-	entries, err := repository.Backups(ctx)
+	catalog, err := repositories.CatalogOf(ctx, repository)
 	if err == nil {
-		return len(entries) == 0
+		return len(catalog.Backups) == 0
 	}
 	_, err = repository.Owner(ctx)
 	return errors.Is(err, backup.ErrNotFound)
@@ -134,6 +156,9 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 	entry, err := repositories.ChooseBackup(entries, a.Restore.Backup, a.Restore.Target, history)
 	if err != nil {
 		return backup.Entry{}, err
+	}
+	if a.SystemID != 0 && entry.SystemID != a.SystemID {
+		return backup.Entry{}, repositories.OtherSystemError(entry)
 	}
 	if entry.Version != a.Server.Version {
 		return backup.Entry{}, fmt.Errorf("backup %s is of PostgreSQL %d, but the spec has version %d: "+
@@ -273,7 +298,7 @@ func (ck *Checker) CheckRestore(ctx context.Context, a state.Assignment) (reason
 }
 
 func (ck *Checker) checkRestore(ctx context.Context, a state.Assignment) error {
-	repository, err := ck.repositories.Open(ctx, a.Restore.Repository)
+	repository, err := ck.openSource(ctx, a)
 	if err != nil {
 		return err
 	}
@@ -281,10 +306,6 @@ func (ck *Checker) checkRestore(ctx context.Context, a state.Assignment) error {
 	entry, err := chooseBackup(ctx, repository, a)
 	if err != nil {
 		return err
-	}
-	if a.SystemID != 0 && entry.SystemID != a.SystemID {
-		return fmt.Errorf("backup %s is of another PostgreSQL cluster (system identifier %s, this cluster has %s)",
-			entry.ID, entry.SystemID, a.SystemID)
 	}
 	if err := restore.Check(ctx, repository, entry); err != nil {
 		return err

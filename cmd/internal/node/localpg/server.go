@@ -110,14 +110,7 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 			return s.inst, nil
 		}
 	}
-	if err := s.policy.check(want).any(); err != nil {
-		return nil, err
-	}
-	inst, err := instance.Open(instance.Config{
-		Cluster: s.cluster, Name: s.node, Major: want.Version, BinDir: want.BinDir, User: want.User,
-		DataDir: s.dataDirOf(want), StateDir: s.stateDir, Host: want.Host, Port: want.Port,
-		SuperuserPassword: secrets.Superuser, GuardCommand: s.guardCommand, Env: s.env, Version: buildinfo.Version, Logger: s.log,
-	})
+	inst, err := s.open(want)
 	if err != nil {
 		return nil, err
 	}
@@ -137,6 +130,38 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 	s.watchExit()
 	go s.installExtension(inst)
 	return inst, nil
+}
+
+// open returns a new instance for want, if the host allows it.
+func (s *Server) open(want state.Server) (*instance.Instance, error) {
+	if err := s.policy.check(want).any(); err != nil {
+		return nil, err
+	}
+	secrets, _ := s.passwords.secrets()
+	return instance.Open(instance.Config{
+		Cluster: s.cluster, Name: s.node, Major: want.Version, BinDir: want.BinDir, User: want.User,
+		DataDir: s.dataDirOf(want), StateDir: s.stateDir, Host: want.Host, Port: want.Port,
+		SuperuserPassword: secrets.Superuser, GuardCommand: s.guardCommand, Env: s.env, Version: buildinfo.Version, Logger: s.log,
+	})
+}
+
+// instanceOfVersion returns an instance that can run a temporary server of a major version, which need not be that of
+// the local server. It uses the bin_dir of the latest revision with that version. The caller must call release.
+func (s *Server) instanceOfVersion(ctx context.Context, major int) (inst *instance.Instance, release func(), err error) {
+	if inst, err = s.instance(ctx, state.Server{}); err != nil || s.address().Version == major {
+		return inst, func() {}, err
+	}
+	want := s.address()
+	want.Version, want.BinDir = major, ""
+	for _, r := range s.repositories.Record().History {
+		if r.Spec.Postgres.Version == major {
+			want.BinDir = r.Spec.Postgres.BinDir
+		}
+	}
+	if inst, err = s.open(want); err != nil {
+		return nil, nil, err
+	}
+	return inst, func() { inst.Close() }, nil
 }
 
 // Instance returns the local server, or an error if the host does not allow it or it cannot be opened. Only the agent

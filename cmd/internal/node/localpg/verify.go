@@ -26,6 +26,9 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 		return result, err
 	}
 	defer repository.Close()
+	if repository, err = repositories.Locate(ctx, repository, job.Backup); err != nil {
+		return result, err
+	}
 	entry, err := repository.Backup(ctx, job.Backup)
 	if err != nil {
 		return result, err
@@ -66,10 +69,12 @@ func (r JobRunner) checkStored(
 func (r JobRunner) testRestore(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
 ) (recovery.Checked, error) {
-	inst, err := r.server.instance(ctx, state.Server{})
+	inst, release, err := r.server.instanceOfVersion(ctx, entry.Version)
 	if err != nil {
-		return recovery.Checked{}, err
+		return recovery.Checked{}, fmt.Errorf("backup %s is of PostgreSQL %d: %w; or choose another node with --node, "+
+			"or check only the stored files with --quick", entry.ID, entry.Version, err)
 	}
+	defer release()
 	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
 		SystemID: entry.SystemID,
 		Fetch:    r.fetchBackup(inst, repository, entry, scratchTablespaces, progress.in("restoring")),

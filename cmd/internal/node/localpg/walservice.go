@@ -31,7 +31,7 @@ import (
 type walService struct {
 	archive      *Archive
 	user         sysuser.User
-	repositories repositories.Set
+	repositories repositories.Set // for the system that was assigned when the service started
 	archiver     *wal.Archiver
 	fetcher      *wal.Fetcher
 	restore      wal.RestoreSwitch
@@ -54,13 +54,14 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 		restore:  wal.NewRestoreSwitch(user, filepath.Join(ar.runDir(), restoreSwitch)),
 		observed: make(chan struct{}, 1),
 	}
+	s.repositories.System = ar.assignedSystem()
 	log := ar.archiveLog
 	var err error
 	s.archiver, err = wal.NewArchiver(wal.ArchiverConfig{
 		Open: func(ctx context.Context) (*backup.Repository, error) {
 			return s.repositories.OpenForWriting(ctx, s.repository())
 		},
-		Dir: ar.server.walDir, Role: ar.role, MarkerDir: filepath.Join(ar.runDir(), archivedMarkers), User: user, Logger: log,
+		Dir: ar.server.walDir, Role: s.role, MarkerDir: filepath.Join(ar.runDir(), archivedMarkers), User: user, Logger: log,
 	})
 	if err != nil {
 		return nil, err
@@ -73,6 +74,22 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 		return nil, err
 	}
 	return s, s.restore.Disable()
+}
+
+// servesData reports whether the service is for the system of the local data directory. The names of WAL files repeat
+// after a major upgrade, and a history file does not identify its system, so no file may be moved otherwise.
+func (s *walService) servesData() bool {
+	observed := pg.SystemID(s.archive.observedSystem.Load())
+	return s.repositories.System == s.archive.assignedSystem() && (observed == 0 || observed == s.repositories.System)
+}
+
+// role returns the local server's role in archiving. It is called frequently.
+func (s *walService) role() wal.Role {
+	role := s.archive.role()
+	if role != wal.Stopping && !s.servesData() {
+		return wal.NoRole
+	}
+	return role
 }
 
 // repository returns the name of the repository that WAL is archived to, or an empty string.
@@ -101,8 +118,8 @@ func (s *walService) run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// errRepositoryChanged stops a walService that must be restarted. Either its repository has changed, so that files
-// archived to the old one may be missing from the new one, or its socket was deleted.
+// errRepositoryChanged stops a walService that must be restarted. Either its repository or system has changed, so that
+// files archived to the old one may be missing from the new one, or its socket was deleted.
 var errRepositoryChanged = errors.New("the repository of the archive has changed")
 
 // specCheckInterval is how often the repository is compared with the spec while the host is not
@@ -125,6 +142,9 @@ func (s *walService) awaitRepositoryChange(ctx context.Context) error {
 		currentName := s.repository()
 		if current, _ := s.repositories.Find(currentName); currentName != name ||
 			!reflect.DeepEqual(current, initial) || keyFileVersion(current) != keyVersion {
+			return errRepositoryChanged
+		}
+		if s.repositories.System != s.archive.assignedSystem() {
 			return errRepositoryChanged
 		}
 		if _, err := os.Lstat(filepath.Join(s.archive.runDir(), walSocket)); errors.Is(err, fs.ErrNotExist) {
@@ -151,6 +171,9 @@ func (s *walService) push(ctx context.Context, name string) error {
 }
 
 func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
+	if !s.servesData() {
+		return nil, wal.ErrNoRole
+	}
 	file, err := s.fetcher.Open(ctx, name)
 	if err != nil {
 		return nil, err
@@ -170,10 +193,11 @@ func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {
 // primary. pg_rewind needs such segments, so they are not withheld from it.
 func (s *walService) isAbandoned(ctx context.Context, name string, file *os.File) bool {
 	info, err := file.Stat()
-	if err != nil || s.rewinding.Load() {
+	rec := s.repositories.Record()
+	if err != nil || s.rewinding.Load() || rec.SystemID != s.repositories.System {
 		return false
 	}
-	for t := s.repositories.Record().Timeline; t > 1; t-- {
+	for t := rec.Timeline; t > 1; t-- {
 		if history, known := s.historyOf(ctx, t); known {
 			return history.IsAbandoned(name, info.Size())
 		}

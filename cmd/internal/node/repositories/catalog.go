@@ -11,16 +11,47 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// CatalogOf lists the backups of a repository for the cluster state. It returns an error if they cannot be listed.
-func CatalogOf(ctx context.Context, r *backup.Repository) (*state.Catalog, error) {
-	entries, err := r.Backups(ctx)
+// Listed is a backup with the timeline history of its system.
+type Listed struct {
+	backup.Entry
+	History wal.ClusterHistory
+}
+
+// list returns the backups of all systems in a repository, oldest first.
+func list(ctx context.Context, r *backup.Repository) ([]Listed, error) {
+	if _, err := r.Owner(ctx); err != nil { // an unmounted repository is not an empty one
+		return nil, err
+	}
+	systems, err := r.Systems(ctx)
 	if err != nil {
 		return nil, err
 	}
-	history := HistoryOf(ctx, r)
+	var all []Listed
+	for _, s := range systems {
+		entries, err := s.Backups(ctx)
+		if err != nil {
+			return nil, err
+		}
+		history := HistoryOf(ctx, s)
+		for _, e := range entries {
+			e.SystemID = s.SystemID() // a damaged entry has none, and an unauthenticated one could claim any
+			all = append(all, Listed{e, history})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Listed) int { return a.Started.Compare(b.Started) })
+	return all, nil
+}
+
+// CatalogOf lists the backups of all systems in a repository for the cluster state. It returns an error if they cannot
+// be listed.
+func CatalogOf(ctx context.Context, r *backup.Repository) (*state.Catalog, error) {
+	entries, err := list(ctx, r)
+	if err != nil {
+		return nil, err
+	}
 	c := &state.Catalog{At: time.Now().UTC(), Backups: []state.CatalogBackup{}}
 	for _, e := range limitUnauthenticated(entries) {
-		c.Backups = append(c.Backups, CatalogEntry(e, history))
+		c.Backups = append(c.Backups, CatalogEntry(e.Entry, e.History))
 	}
 	return c, nil
 }
@@ -29,14 +60,14 @@ func CatalogOf(ctx context.Context, r *backup.Repository) (*state.Catalog, error
 const maxUnauthenticated = 100
 
 // limitUnauthenticated drops all but the newest maxUnauthenticated unauthenticated backups.
-func limitUnauthenticated(entries []backup.Entry) []backup.Entry {
+func limitUnauthenticated(entries []Listed) []Listed {
 	unauthenticated := 0
 	for _, e := range entries {
 		if e.Unauthenticated {
 			unauthenticated++
 		}
 	}
-	return slices.DeleteFunc(entries, func(e backup.Entry) bool {
+	return slices.DeleteFunc(entries, func(e Listed) bool {
 		if !e.Unauthenticated {
 			return false
 		}
@@ -51,6 +82,7 @@ func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBacku
 		ID: e.ID, Name: e.Name, Node: e.Node, Started: e.Started, Finished: e.Finished, Timeline: e.Timeline,
 		StartLSN: e.StartLSN, StopLSN: e.StopLSN, Size: pg.Bytes(e.Size), Stored: pg.Bytes(e.Stored), Invalid: e.Damaged,
 		OnAbandonedTimeline: isAbandoned(e, history), Unauthenticated: e.Unauthenticated,
+		SystemID: e.SystemID, Major: e.Version,
 	}
 	switch {
 	case e.Verification == nil:

@@ -4,6 +4,7 @@
 package repositories
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -27,6 +29,8 @@ type Set struct {
 	Allow func(spec.Repository) error
 	// Retry is how long the repositories that Set opens wait for an object store that is unavailable.
 	Retry backup.Retry
+	// System selects the database system whose backups and WAL the Set opens. Zero is the cluster's current one.
+	System pg.SystemID
 	// stateDir is a directory of this host. It has a small file for each repository that the
 	// cluster has written to.
 	stateDir string
@@ -61,8 +65,8 @@ func (s Set) Find(name string) (spec.Repository, error) {
 	return spec.Repository{}, fmt.Errorf("there is no repository %q in the spec: name one of %q", name, names)
 }
 
-// Open opens a repository for reading. It returns the errors of Find and backup.Open. The caller must close the
-// repository.
+// Open opens the Set's system in a repository for reading. It returns the errors of Find, backup.Open and
+// backup.Repository.System. The caller must close the repository.
 func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) {
 	r, err := s.Find(name)
 	if err != nil {
@@ -76,7 +80,11 @@ func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) 
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", r.Name, err)
 	}
-	return repository, nil
+	system, err := repository.System(ctx, s.Owner().SystemID)
+	if err != nil {
+		repository.Close()
+	}
+	return system, err
 }
 
 // OpenForWriting opens a repository for writing, and claims it if it has no owner. The caller must close it. It returns
@@ -84,7 +92,7 @@ func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) 
 // to before, because its file system is probably not mounted.
 func (s Set) OpenForWriting(ctx context.Context, name string) (*backup.Repository, error) {
 	owner := s.Owner()
-	if owner.SystemID == 0 {
+	if s.System = owner.SystemID; s.System == 0 {
 		return nil, fmt.Errorf("the cluster has no data yet: set up PostgreSQL with ramctrl apply first")
 	}
 	repository, err := s.Open(ctx, name)
@@ -154,8 +162,20 @@ func (s Set) usedFile(block spec.Repository) string {
 	return filepath.Join(s.stateDir, fmt.Sprintf("claimed-%x", sha256.Sum256([]byte(block.URL)))[:24])
 }
 
-// Backups returns the backups in a repository. There are none before the cluster's first write
-// to it.
+// List returns the backups of all systems in a repository, oldest first. There are none before the cluster's first
+// write to it.
+func (s Set) List(ctx context.Context, name string, repository *backup.Repository) ([]Listed, error) {
+	block, err := s.Find(name)
+	if err != nil {
+		return nil, err
+	}
+	if owned, err := s.hasOwner(ctx, block, repository); !owned {
+		return nil, err
+	}
+	return list(ctx, repository)
+}
+
+// Backups returns the backups of one system in a repository. There are none before the cluster's first write to it.
 func (s Set) Backups(ctx context.Context, name string, repository *backup.Repository) ([]backup.Entry, error) {
 	block, err := s.Find(name)
 	if err != nil {
@@ -170,5 +190,7 @@ func (s Set) Backups(ctx context.Context, name string, repository *backup.Reposi
 // Owner returns this cluster as the owner of a repository.
 func (s Set) Owner() backup.Owner {
 	rec := s.Record()
-	return backup.Owner{Cluster: rec.Cluster, ClusterID: rec.ClusterID, SystemID: rec.SystemID, At: time.Now().UTC()}
+	return backup.Owner{
+		Cluster: rec.Cluster, ClusterID: rec.ClusterID, SystemID: cmp.Or(s.System, rec.SystemID), At: time.Now().UTC(),
+	}
 }

@@ -43,14 +43,13 @@ func (b *Backend) backupsIn(ctx context.Context, name string) ([]api.BackupInfo,
 		return nil, err
 	}
 	defer repository.Close()
-	entries, err := b.Repositories.Backups(ctx, name, repository)
+	entries, err := b.Repositories.List(ctx, name, repository)
 	if err != nil {
 		return nil, err
 	}
-	history := repositories.HistoryOf(ctx, repository)
 	list := make([]api.BackupInfo, len(entries))
 	for i, e := range entries {
-		list[i] = backupInfo(name, e, history)
+		list[i] = b.backupInfo(name, e.Entry, e.History)
 	}
 	return list, nil
 }
@@ -67,10 +66,24 @@ func (b *Backend) openRepository(ctx context.Context, name string) (*backup.Repo
 	return repository, nil
 }
 
+// openSystemOf is like openRepository, but opens the system that holds a backup; see repositories.Locate.
+func (b *Backend) openSystemOf(ctx context.Context, name, id string) (*backup.Repository, error) {
+	repository, err := b.openRepository(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	system, err := repositories.Locate(ctx, repository, id)
+	if err != nil {
+		repository.Close()
+		return nil, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+	}
+	return system, nil
+}
+
 // Backup implements api.Backend.
 func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail, error) {
 	var detail api.BackupDetail
-	repository, err := b.openRepository(ctx, name)
+	repository, err := b.openSystemOf(ctx, name, id)
 	if err != nil {
 		return detail, err
 	}
@@ -84,9 +97,9 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 		return detail, err
 	}
 	history := repositories.HistoryOf(ctx, repository)
-	detail.BackupInfo = backupInfo(found.Name, entry, history)
+	detail.BackupInfo = b.backupInfo(found.Name, entry, history)
 	for _, p := range entry.Parts {
-		detail.Objects = append(detail.Objects, api.BackupObject{Name: p.Object, Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256})
+		detail.Objects = append(detail.Objects, api.BackupObject{Name: repository.Prefix() + p.Object, Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256})
 	}
 	if entry.Damaged == "" {
 		rec := b.Store.Record()
@@ -137,10 +150,11 @@ func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange 
 	return window
 }
 
-func backupInfo(repository string, e backup.Entry, history wal.ClusterHistory) api.BackupInfo {
+func (b *Backend) backupInfo(repository string, e backup.Entry, history wal.ClusterHistory) api.BackupInfo {
 	info := api.BackupInfo{
-		CatalogBackup: repositories.CatalogEntry(e, history), Repository: repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
-		SystemID: e.SystemID.String(), Compression: e.Compression, Encrypted: e.Encrypted, Parts: len(e.Parts), By: e.By,
+		CatalogBackup: repositories.CatalogEntry(e, history).RelativeTo(b.Store.Record().SystemID),
+		Repository:    repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
+		Compression: e.Compression, Encrypted: e.Encrypted, Parts: len(e.Parts), By: e.By,
 	}
 	if v := e.Verification; v != nil {
 		info.Verification = &api.BackupVerification{
@@ -174,10 +188,13 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.TakeoverRequest) (a
 		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)
 	}
 	answer = api.TakeoverResponse{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
-	if owner.SystemID != self.SystemID {
+	related, err := repository.HasSystem(ctx, self.SystemID)
+	if err != nil {
+		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+	}
+	if !related && !answer.Own {
 		return answer, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster "+
-			"(system identifier %s, this cluster has %s): give this cluster a URL of its own",
-			found.Name, owner.SystemID, self.SystemID)
+			"(none of its backups has system identifier %s): give this cluster a URL of its own", found.Name, self.SystemID)
 	}
 	if r.DryRun || answer.Own {
 		return answer, nil

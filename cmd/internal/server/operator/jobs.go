@@ -100,7 +100,7 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 	if err := checkNodeExists(rec, r.Node); err != nil {
 		return api.JobResponse{}, err
 	}
-	repository, err := b.openRepository(ctx, r.Repository)
+	repository, err := b.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
@@ -134,7 +134,7 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 		return api.JobResponse{}, err
 	}
 	defer repository.Close()
-	entries, err := b.Repositories.Backups(ctx, r.Repository, repository)
+	entries, err := b.Repositories.List(ctx, r.Repository, repository)
 	if err != nil {
 		return api.JobResponse{}, err
 	}
@@ -145,9 +145,9 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 	if len(r.Backups) == 0 {
 		return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "specify the backups to delete: see ramctrl backup list")
 	}
-	catalog, history := make([]state.CatalogBackup, len(entries)), repositories.HistoryOf(ctx, repository)
+	catalog := make([]state.CatalogBackup, len(entries))
 	for i, e := range entries {
-		catalog[i] = repositories.CatalogEntry(e, history)
+		catalog[i] = repositories.CatalogEntry(e.Entry, e.History).RelativeTo(b.Store.Record().SystemID)
 	}
 	for _, id := range r.Backups {
 		if !slices.ContainsFunc(catalog, func(b state.CatalogBackup) bool { return b.ID == id }) {

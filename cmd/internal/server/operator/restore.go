@@ -44,7 +44,7 @@ func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.Restor
 
 // prepareRestore returns the change that restores the cluster, and its description.
 func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.RestoreRequest) (change state.StateChange, answer api.RestoreResponse, err error) {
-	repository, err := b.openRepository(ctx, r.Repository)
+	repository, err := b.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
 		return change, answer, err
 	}
@@ -76,7 +76,7 @@ func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.R
 		}
 	}
 	return change, api.RestoreResponse{
-		Backup: backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: change.Reset.Primary,
+		Backup: b.backupInfo(found.Name, entry, wal.ClusterHistory{}), Target: r.Target, Range: chosen.window, Node: change.Reset.Primary,
 		Warnings: chosen.warnings,
 		Steps:    restoreSteps(rec, restore.Params{Source: source, Node: change.Reset.Primary}),
 		DataLoss: fmt.Sprintf("everything that was written after %s", r.Target),
@@ -130,11 +130,10 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	}
 	entry, err := repositories.ChooseBackup(entries, r.Backup, target, history)
 	if err != nil {
-		return refuse("%s", err)
+		return refuse("%s", explainNoBackup(ctx, repository, r, err))
 	}
 	if entry.SystemID != rec.SystemID {
-		return refuse("backup %s belongs to another PostgreSQL cluster (system identifier %s, this cluster has %s): "+
-			"create a new cluster with bootstrap { restore { ... } }", entry.ID, entry.SystemID, rec.SystemID)
+		return refuse("%s", repositories.OtherSystemError(entry))
 	}
 	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
 	if timeline != 0 && !reachable {
@@ -172,6 +171,23 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		return refuse("%s", strings.Join(append([]string{reason}, chosen.warnings...), "; "))
 	}
 	return chosen, nil
+}
+
+// explainNoBackup adds to the error of ChooseBackup that a backup of another system leads to the target, if one does.
+func explainNoBackup(ctx context.Context, own *backup.Repository, r api.RestoreRequest, cause error) error {
+	other, err := repositories.LocateForNewCluster(ctx, own, state.RestoreSource{Backup: r.Backup, Target: r.Target})
+	if err != nil || other.SystemID() == own.SystemID() || r.Target.RestorePoint != "" {
+		return cause
+	}
+	entries, err := other.Backups(ctx)
+	if err != nil {
+		return cause
+	}
+	entry, err := repositories.ChooseBackup(entries, r.Backup, r.Target, repositories.HistoryOf(ctx, other))
+	if err != nil {
+		return cause
+	}
+	return repositories.OtherSystemError(entry)
 }
 
 // writtenLSN returns the position up to which the primary has written WAL. Reports lag slightly, so it waits briefly

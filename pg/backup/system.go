@@ -1,0 +1,174 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/objstore"
+)
+
+// A major upgrade creates a new database system: the cluster gets another system identifier and starts again on
+// timeline 1, so the names of WAL files repeat. A repository therefore keeps the backups and WAL of each system apart.
+// The system in ram.json is at the top, and each later one has the same layout below a prefix.
+
+// systemsPrefix holds one record for each later system, so that they can be found without listing their objects.
+const systemsPrefix = "systems/"
+
+// maxSystems limits the result of Systems. Anyone with write access could create any number of records.
+const maxSystems = 100
+
+func systemRecordName(id pg.SystemID) string { return systemsPrefix + id.String() + ".json" }
+func systemPrefix(id pg.SystemID) string     { return "system-" + id.String() + "/" }
+
+// isOwnership reports whether a name is that of ram.json or of the record of a later system. These records are at the
+// top of the repository and have no MAC.
+func isOwnership(name string) bool {
+	return name == ownerObject || strings.HasPrefix(name, systemsPrefix)
+}
+
+// systemRecord is the record of a later system.
+type systemRecord struct {
+	Format int `json:"format"`
+	// First is the system identifier in ram.json. It lets Claim re-create that file if it is lost.
+	First pg.SystemID `json:"first_system_id"`
+}
+
+// System returns the part of the repository that holds the backups and WAL of a database system. No object of another
+// system can be read, listed, written or deleted through the result. It is empty if the repository has no such system;
+// Claim adds it. The zero identifier selects the first system, as Open does.
+//
+// The result shares its connections with r, so only one of the two needs to be closed.
+func (r *Repository) System(ctx context.Context, id pg.SystemID) (*Repository, error) {
+	first := r.view(0, 0)
+	if id == 0 {
+		return first, nil
+	}
+	owner, err := first.Owner(ctx)
+	if errors.Is(err, ErrNotFound) {
+		var record systemRecord
+		if err = first.readRecord(ctx, systemRecordName(id), &record); errors.Is(err, ErrNotFound) {
+			return r.view(id, 0), nil
+		}
+		owner.SystemID = record.First
+	}
+	if err != nil {
+		return nil, err
+	}
+	return r.view(id, owner.SystemID), nil
+}
+
+// Systems returns the result of System for every system in the repository, beginning with the first. It returns none if
+// the repository has no owner.
+func (r *Repository) Systems(ctx context.Context) ([]*Repository, error) {
+	top := r.view(0, 0)
+	owner, err := top.Owner(ctx)
+	if errors.Is(err, ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	records, err := top.List(ctx, systemsPrefix)
+	if err != nil {
+		return nil, err
+	}
+	systems := []*Repository{r.view(owner.SystemID, owner.SystemID)}
+	for _, o := range records {
+		id, err := pg.ParseSystemID(strings.TrimSuffix(strings.TrimPrefix(o.Stored, systemsPrefix), ".json"))
+		if err == nil && id != 0 && id != owner.SystemID && o.Stored == systemRecordName(id) {
+			systems = append(systems, r.view(id, owner.SystemID))
+		}
+	}
+	if len(systems) > maxSystems {
+		return nil, fmt.Errorf("repository %s: %w: %s has more than %d records; delete those that ram did not write, "+
+			"and review write access to the repository", top.location, ErrDamaged, systemsPrefix, maxSystems)
+	}
+	return systems, nil
+}
+
+// HasSystem reports whether a system is the first of the repository, or was added by Claim.
+func (r *Repository) HasSystem(ctx context.Context, id pg.SystemID) (bool, error) {
+	systems, err := r.Systems(ctx)
+	return slices.ContainsFunc(systems, func(s *Repository) bool { return s.systemID == id }), err
+}
+
+// SystemID returns the identifier for which System or Systems returned r. It is zero for the result of Open.
+func (r *Repository) SystemID() pg.SystemID { return r.systemID }
+
+// Prefix returns the path of r's objects below the repository's URL. It ends in a slash, or is empty.
+func (r *Repository) Prefix() string { return r.prefix }
+
+// view returns the Repository for system id. first is the system identifier in ram.json, or zero if it is unknown.
+func (r *Repository) view(id, first pg.SystemID) *Repository {
+	v := &Repository{
+		location: strings.TrimSuffix(r.location, "/"+strings.TrimSuffix(r.prefix, "/")), store: r.store,
+		codec: r.codec, ext: r.ext, key: r.key, allowUnauthenticated: r.allowUnauthenticated, systemID: id,
+	}
+	if p, later := r.store.(prefixedStore); later {
+		v.store = p.whole
+	}
+	if id != 0 && first != 0 && first != id {
+		v.prefix = systemPrefix(id)
+		v.store, v.location = prefixedStore{v.store, v.prefix}, v.location+"/"+strings.TrimSuffix(v.prefix, "/")
+	}
+	v.first.Store(uint64(first))
+	return v
+}
+
+// recordSystem writes the record of a later system, unless it exists.
+func (r *Repository) recordSystem(ctx context.Context) error {
+	if r.prefix == "" {
+		return nil
+	}
+	name := systemRecordName(r.systemID)
+	err := r.readRecord(ctx, name, &systemRecord{})
+	if errors.Is(err, ErrNotFound) || errors.Is(err, ErrDamaged) {
+		return r.writeRecord(ctx, name, false, systemRecord{Format: formatVersion, First: pg.SystemID(r.first.Load())})
+	}
+	return err
+}
+
+// prefixedStore implements store for a later system. It adds a prefix to all names but those of the ownership records.
+// It does not embed the store, so that a new method cannot bypass the prefix.
+type prefixedStore struct {
+	whole  store
+	prefix string
+}
+
+func (s prefixedStore) path(name string) string {
+	if isOwnership(name) {
+		return name
+	}
+	return s.prefix + name
+}
+
+func (s prefixedStore) create(ctx context.Context, name string, ifAbsent bool) (upload, error) {
+	return s.whole.create(ctx, s.path(name), ifAbsent)
+}
+
+func (s prefixedStore) open(ctx context.Context, name string) (io.ReadCloser, error) {
+	return s.whole.open(ctx, s.path(name))
+}
+
+func (s prefixedStore) openRange(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
+	return s.whole.openRange(ctx, s.path(name), part)
+}
+
+func (s prefixedStore) list(ctx context.Context, prefix string) ([]storedObject, error) {
+	objects, err := s.whole.list(ctx, s.path(prefix))
+	for i := range objects {
+		objects[i].name = strings.TrimPrefix(objects[i].name, s.prefix)
+	}
+	return objects, err
+}
+
+func (s prefixedStore) remove(ctx context.Context, name string) error {
+	return s.whole.remove(ctx, s.path(name))
+}
+
+func (s prefixedStore) close() error { return s.whole.close() }
