@@ -179,8 +179,8 @@ type Server struct {
 	StartedAt     time.Time        `json:"started_at,omitzero"`
 	// Version is the server's version as a number, such as 150018 for 15.18.
 	Version int `json:"version,omitempty"`
-	// Programs compares the running binaries with the installed ones; nil if unknown. It is updated periodically.
-	Programs *Programs `json:"programs,omitempty"`
+	// BinaryVersions compares the running binaries with the installed ones; nil if unknown. It is updated periodically.
+	Binaries *BinaryVersions `json:"binaries,omitempty"`
 	// Transactions are the oldest open transactions. They are updated periodically.
 	Transactions Transactions `json:"transactions,omitzero" compare:"-"`
 }
@@ -270,10 +270,10 @@ type ConfigFiles struct {
 type ExistingServer struct {
 	// Settings lists all settable parameters, sorted by name.
 	Settings []RunningSetting `json:"settings"`
-	// Files are the configuration files in the data directory that ram replaces, and KeptIn is the directory in which
+	// Files are the configuration files in the data directory that ram replaces, and SavedDir is the directory in which
 	// it saves the originals.
-	Files  []string `json:"files,omitempty"`
-	KeptIn string   `json:"kept_in,omitempty"`
+	Files    []string `json:"files,omitempty"`
+	SavedDir string   `json:"saved_dir,omitempty"`
 	// Unarchived is the number of WAL segments that archive_command has yet to archive.
 	Unarchived int `json:"unarchived,omitempty"`
 	// Manager names the paused cluster manager of the server, such as "Patroni (process 7)"; empty if there is none.

@@ -47,9 +47,9 @@ func ParseVersion(text string) (Version, error) {
 	return Version{Major: major, Minor: minor, Text: m[1]}, nil
 }
 
-// Programs compares the binaries and libraries that a running server has loaded with the installed ones. A package
+// BinaryVersions compares the binaries and libraries that a running server has loaded with the installed ones. A package
 // upgrade replaces files on disk, but a server uses the old ones until it restarts.
-type Programs struct {
+type BinaryVersions struct {
 	// Running and Installed are versions in the format of server_version, such as "15.18 (Debian 15.18-0+deb12u1)".
 	// Installed is empty if there is no complete installation of the server's major version.
 	Running   string `json:"running"`
@@ -63,7 +63,7 @@ type Programs struct {
 const CompareProgramsInterval = 10 * time.Second
 
 // Outdated reports whether a restart would load different files. It returns false for a nil receiver.
-func (p *Programs) Outdated() bool { return p != nil && len(p.Replaced) > 0 }
+func (p *BinaryVersions) Outdated() bool { return p != nil && len(p.Replaced) > 0 }
 
 // ReleaseOf returns the release in a version of Programs: 15.18 of "15.18 (Debian 15.18-0+deb12u1)".
 func ReleaseOf(version string) string {
@@ -73,7 +73,7 @@ func ReleaseOf(version string) string {
 
 // String describes how a running server differs from the installation, such as "15.17 runs, 15.18 is installed". It is
 // empty if there is no difference.
-func (p *Programs) String() string {
+func (p *BinaryVersions) String() string {
 	if !p.Outdated() {
 		return ""
 	}
@@ -90,7 +90,7 @@ func (p *Programs) String() string {
 
 const serverProgram = "postgres"
 
-func (p *Programs) compareVersions() string {
+func (p *BinaryVersions) compareVersions() string {
 	running, installed := ReleaseOf(p.Running), ReleaseOf(p.Installed)
 	switch {
 	case p.Installed == "":

@@ -50,7 +50,7 @@ func FuzzParseVersionNeverPanics(f *testing.F) {
 
 func TestProgramsString(t *testing.T) {
 	const running, rebuilt = "15.18 (Debian 15.18-0+deb12u1)", "15.18 (Debian 15.18-0+deb12u2)"
-	for want, p := range map[string]*Programs{
+	for want, p := range map[string]*BinaryVersions{
 		"":                               {Running: running, Installed: running},
 		"15.18 runs, 15.19 is installed": {running, "15.19 (Debian 15.19-0+deb12u1)", []string{"postgres"}},
 		running + " runs, " + rebuilt + " is installed":                                           {running, rebuilt, []string{"postgres"}},
@@ -63,7 +63,7 @@ func TestProgramsString(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	if unknown := (*Programs)(nil); unknown.Outdated() || unknown.String() != "" {
+	if unknown := (*BinaryVersions)(nil); unknown.Outdated() || unknown.String() != "" {
 		t.Error("a server of which nothing is known is outdated")
 	}
 }

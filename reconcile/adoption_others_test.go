@@ -88,14 +88,14 @@ func TestFormerSlotOfAStandbyThatReconnectsIsKnown(t *testing.T) {
 	view.Report.Server.Receiver, view.Report.Server.Settings["primary_slot_name"] = nil, "hand_b"
 	c.obs.Nodes["b"] = view
 	c.lead()
-	if got := c.rec.Assignments["b"].Adoption.FormerSlot; got != "hand_b" {
+	if got := c.rec.Assignments["b"].Adoption.PreviousSlot; got != "hand_b" {
 		t.Errorf("the former slot is %q", got)
 	}
 }
 
 func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
 	refused := func(plan reconcile.Plan) bool {
-		return slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Refused && strings.Contains(o.Reason, "raise it to 4") })
+		return slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && strings.Contains(o.Reason, "raise it to 4") })
 	}
 	for limit, want := range map[string]bool{"3": true, "4": false} {
 		c := newAdoption(t)
@@ -123,7 +123,7 @@ func TestDelayedStandbyIsNotWaitedFor(t *testing.T) {
 		desired.Nodes[2].Parameters = map[string]string{"recovery_min_apply_delay": delay}
 		c.obs.HostChecks = map[string]state.HostCheck{}
 		plan := reconcile.Diff(&desired, c.rec, c.obs)
-		if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Refused && strings.Contains(o.Reason, "c replays WAL") }); got != want {
+		if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && strings.Contains(o.Reason, "c replays WAL") }); got != want {
 			t.Errorf("with a delay of %s: %+v", delay, plan.Blocked)
 		}
 	}

@@ -375,7 +375,7 @@ func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
 				HBA:      []string{"host all all 10.0.0.0/8 md5"},
 			}}}
 			plan := reconcile.Diff(&desired, c.rec, c.obs)
-			if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Refused && strings.Contains(o.Reason, refused) }); got != rule.want {
+			if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && strings.Contains(o.Reason, refused) }); got != rule.want {
 				t.Errorf("refused: %v, %+v", got, plan.Blocked)
 			}
 			losesRule := func(s reconcile.Step) bool {

@@ -298,12 +298,12 @@ func (d *assigner) preAdoptionSlots(node string) (names []string) {
 	for _, n := range d.nodes {
 		taken, r := d.rec.Assignments[n.Name].Adoption, d.obs.Nodes[n.Name].Report.Server.Receiver
 		hasOwn := n.Name == d.primary.Name || r.Streaming() && r.Slot == pg.SlotName(n.Name)
-		if taken == nil || taken.FormerSlot == "" || !hasOwn {
+		if taken == nil || taken.PreviousSlot == "" || !hasOwn {
 			continue
 		}
-		unused := func(s pg.Slot) bool { return s.Name == taken.FormerSlot && (node == d.primary.Name || !s.Active) }
+		unused := func(s pg.Slot) bool { return s.Name == taken.PreviousSlot && (node == d.primary.Name || !s.Active) }
 		if slices.ContainsFunc(d.obs.Nodes[node].Report.Server.Slots, unused) {
-			names = append(names, taken.FormerSlot)
+			names = append(names, taken.PreviousSlot)
 		}
 	}
 	return names

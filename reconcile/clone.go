@@ -62,7 +62,7 @@ func (d *dataPlanner) manualPromotionWrites(n spec.Node, view state.NodeView, cu
 	if d.rec.Requests[n.Name].Reinit || data.Generation < current.Generation || d.rec.PredatesRestore(data) {
 		return nil
 	}
-	return view.Report.PromotedByHand
+	return view.Report.ManualPromotion
 }
 
 // cloneReason returns why the node must be cloned, or an empty string. Diverged WAL alone is not a reason: the agent
@@ -269,7 +269,7 @@ func (d *cluster) readyToClone(node string) bool {
 func NoRoomToClone(rec *state.Record, obs state.Observed, node string) string {
 	size, free, known := obs.Nodes[rec.Primary].Report.Server.Size, pg.Bytes(0), false
 	for _, f := range obs.Nodes[node].Report.FileSystems {
-		if slices.Contains(f.Holds, state.UseData) || slices.Contains(f.Holds, state.UseTablespaces) {
+		if slices.Contains(f.Contents, state.UseData) || slices.Contains(f.Contents, state.UseTablespaces) {
 			free, known = free+f.Free, true
 		}
 	}

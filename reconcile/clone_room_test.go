@@ -11,7 +11,7 @@ import (
 
 func TestNoNewCopyIsMadeWithoutRoomForIt(t *testing.T) {
 	disk := func(free pg.Bytes, holds ...state.DiskUse) state.FileSystem {
-		return state.FileSystem{Holds: holds, Size: 100 * pg.GB, Free: free}
+		return state.FileSystem{Contents: holds, Size: 100 * pg.GB, Free: free}
 	}
 	for _, rule := range []struct {
 		name  string

@@ -193,12 +193,12 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	r := view.Report
 	serverState := r.Server.State
 	justStarted := r.Serial > 0 && r.StartedSerial == current.Serial && !view.HasApplied(current)
-	promotedByHand := current.Role == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
+	manualPromotion := current.Role == state.RoleStandby && serverState == pg.ServerRunning && !r.Server.Recovery
 	if d.restartInProgress(n, view, current) || !view.Reachable || serverState == pg.ServerRunning &&
-		!justStarted && !promotedByHand || r.Data.State != pg.DirCluster {
+		!justStarted && !manualPromotion || r.Data.State != pg.DirCluster {
 		return
 	}
-	if promotedByHand || current.Role == state.RoleStandby && current.Upstream != nil &&
+	if manualPromotion || current.Role == state.RoleStandby && current.Upstream != nil &&
 		serverState == pg.ServerStopped && state.NeedsRewind(current, r.Data) {
 		d.out.addStep(Step{
 			ID: state.StepRewind.ID(n.Name), Kind: state.StepRewind, Node: n.Name, From: d.primary.Name,

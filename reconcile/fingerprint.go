@@ -34,7 +34,7 @@ func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 		}
 	}
 	for _, b := range p.Blocked {
-		fmt.Fprintf(hash, "blocked %q %t %t\n", b.Node, b.Refused, b.AwaitsApply)
+		fmt.Fprintf(hash, "blocked %q %t %t\n", b.Node, b.Rejected, b.AwaitsApply)
 	}
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
 		v := obs.Nodes[name]

@@ -136,7 +136,7 @@ func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current
 	a.CatchingUp = true // until it runs as assigned
 	if a.Adoption = current.Adoption; a.Adoption == nil {
 		a.Adoption = state.ExistingData(d.desired)
-		a.Adoption.FormerSlot = view.Report.Server.Receiver.Slot
+		a.Adoption.PreviousSlot = view.Report.Server.Receiver.Slot
 		a.Generation = max(view.Report.Data.Generation+1, d.rec.MinGeneration)
 	}
 	details, settings := adopt.Describe(d.obs, a)

@@ -101,15 +101,15 @@ func TestWhatCannotWorkOnAHostIsRefusedOnlyIfItIsNew(t *testing.T) {
 	with.Repositories = []spec.Repository{spec.NewRepository("main")}
 	with.Repositories[0].URL = "file:///srv/backups"
 	p := reconcile.Diff(&with, w.Record, obs)
-	if !p.Refused() || len(p.Blocked) != 1 || p.Blocked[0].Reason != "nodes a, c, w: the key file is missing" || len(p.Steps) > 0 {
+	if !p.Rejected() || len(p.Blocked) != 1 || p.Blocked[0].Reason != "nodes a, c, w: the key file is missing" || len(p.Steps) > 0 {
 		t.Errorf("a new repository: %+v", p)
 	}
 	rec := reconciletest.Apply(t, w.Record, state.Command{AcceptSpec: &state.AcceptSpec{Spec: &with, Base: w.Record.Revision}})
 	later := with
 	later.Postgres.Parameters = map[string]string{"work_mem": "5MB"}
 	p = reconcile.Diff(&later, rec, obs)
-	if p.Refused() || !slices.Contains(p.Warnings, "nodes a, c, w: the key file is missing") {
-		t.Errorf("a change of something else: refused %t, warnings %v", p.Refused(), p.Warnings)
+	if p.Rejected() || !slices.Contains(p.Warnings, "nodes a, c, w: the key file is missing") {
+		t.Errorf("a change of something else: refused %t, warnings %v", p.Rejected(), p.Warnings)
 	}
 }
 
@@ -141,7 +141,7 @@ func TestEveryNodeCanReadWhatTheOthersEncrypt(t *testing.T) {
 			obs.HostChecks[node] = state.HostCheck{Keys: map[string][]string{"main": strings.Fields(keys)}}
 		}
 		p := reconcile.Diff(&with, w.Record, obs)
-		if p.Refused() != (test.refused != "") || p.Refused() && p.Blocked[0].Reason != test.refused {
+		if p.Rejected() != (test.refused != "") || p.Rejected() && p.Blocked[0].Reason != test.refused {
 			t.Errorf("%+v: %+v", test, p.Blocked)
 		}
 	}

@@ -129,7 +129,7 @@ func (d *memberPlanner) planMoves() (reachable, admitted *spec.Cluster) {
 			Summary: fmt.Sprintf("reach node %s at %s", n.Name, describeAddress(to)),
 			Reason:  "it was at " + describeAddress(m.Address()),
 		}
-		if d.obs.Nodes[n.Name].Report.Listens == to {
+		if d.obs.Nodes[n.Name].Report.ListenAddress == to {
 			s.change = &state.StateChange{MoveMember: &state.MoveMember{Node: n.Name, To: to}}
 		} else {
 			for _, earlier := range moving {

@@ -136,7 +136,7 @@ func (d *builder) refusedObjects() (refused []Blocker) {
 		i := slices.IndexFunc(declared, func(o spec.Object) bool { return o.Path == c.Path })
 		if i >= 0 && slices.Contains(pending, c.Path) {
 			title := declared[i].Title
-			refused = append(refused, Blocker{Code: state.CodeUnsupportedChange, Object: title, Refused: true, Reason: title + ": " + c.Text})
+			refused = append(refused, Blocker{Code: state.CodeUnsupportedChange, Object: title, Rejected: true, Reason: title + ": " + c.Text})
 		}
 	}
 	return refused

@@ -64,7 +64,7 @@ func TestAnExtensionWaitsForTheWindowAndOtherObjectsDoNot(t *testing.T) {
 		t.Error("other SQL does not make the plan stale")
 	}
 	report.Conflicts = []state.ObjectConflict{{Path: "database.orders", Text: "encoding cannot change"}}
-	if !reconcile.Diff(&next, w.Record, obs).Refused() {
+	if !reconcile.Diff(&next, w.Record, obs).Rejected() {
 		t.Error("a conflict does not refuse the spec")
 	}
 }

@@ -113,7 +113,7 @@ func (d *operationPlanner) addResult(op state.Operation, r operation.Result) {
 	for _, b := range r.Blocked {
 		d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
 			Code: state.CodeOperationBlocked, Node: b.Node,
-			Reason: b.Reason, Refused: b.Refused,
+			Reason: b.Reason, Rejected: b.Rejected,
 		})
 	}
 	d.out.plan.Warnings = append(d.out.plan.Warnings, r.Warnings...)

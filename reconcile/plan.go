@@ -33,10 +33,10 @@ type Plan struct {
 	Undeclared []string `json:"undeclared,omitempty"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
 	Window *state.WindowWait `json:"window,omitempty"`
-	// NotSurviving lists the state that a planned restart of the primary loses. Diff does not set it, because that
+	// LostState lists the state that a planned restart of the primary loses. Diff does not set it, because that
 	// requires a query on the primary.
-	NotSurviving []failover.NotSurviving `json:"does_not_survive,omitempty"`
-	Summary      Summary                 `json:"summary"`
+	LostState []failover.LostState `json:"lost_state,omitempty"`
+	Summary   Summary              `json:"summary"`
 
 	// operationChanges are the changes by operations that belong to no step. UpdateRun records them.
 	operationChanges []state.StateChange
@@ -52,9 +52,9 @@ type Base struct {
 // Empty reports whether there is nothing to do.
 func (p Plan) Empty() bool { return len(p.Changes) == 0 && len(p.Steps) == 0 }
 
-// Refused reports whether the plan's spec cannot be accepted.
-func (p Plan) Refused() bool {
-	return slices.ContainsFunc(p.Blocked, func(b Blocker) bool { return b.Refused })
+// Rejected reports whether the plan's spec cannot be accepted.
+func (p Plan) Rejected() bool {
+	return slices.ContainsFunc(p.Blocked, func(b Blocker) bool { return b.Rejected })
 }
 
 // Destroyed returns descriptions of everything that the plan's changes and steps destroy.
@@ -170,8 +170,8 @@ type Blocker struct {
 	// Object is the role, database, or object in a database that causes a rejection, named as in Change.Object. It is
 	// empty for other blockers.
 	Object string `json:"object,omitempty"`
-	// Refused is set if the spec is rejected because of this problem.
-	Refused bool `json:"refused,omitempty"`
+	// Rejected is set if the spec is rejected because of this problem.
+	Rejected bool `json:"rejected,omitempty"`
 	// AwaitsApply is set if the node gets no data until an operator applies a spec. Its data directory is occupied by
 	// other files, and removing those must not start a new server.
 	AwaitsApply bool `json:"awaits_apply,omitempty"`

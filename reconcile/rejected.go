@@ -29,7 +29,7 @@ func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocke
 		}
 		for _, reason := range pgconf.StartBlockers(pgconf.SettingsFor(desired, n), server, desired.Postgres.Version) {
 			refused = append(refused, Blocker{
-				Code: state.CodeSettingsRejected, Node: n.Name, Refused: true,
+				Code: state.CodeSettingsRejected, Node: n.Name, Rejected: true,
 				Reason: fmt.Sprintf("node %s: %s", n.Name, reason),
 			})
 		}
@@ -90,7 +90,7 @@ func Reject(p Plan, reasons map[string]string) Plan {
 	p.Steps = []Step{}
 	for _, node := range slices.Sorted(maps.Keys(reasons)) {
 		p.Blocked = append(p.Blocked, Blocker{
-			Code: state.CodeSettingsRejected, Node: node, Refused: true,
+			Code: state.CodeSettingsRejected, Node: node, Rejected: true,
 			StartFails: true, Reason: fmt.Sprintf("node %s: %s: change the spec, or repair the host",
 				node, reasons[node]),
 		})

@@ -18,7 +18,7 @@ func (d *reviewer) releaseRejections() []Blocker {
 		return nil
 	}
 	refuse := func(format string, args ...any) []Blocker {
-		return []Blocker{{Code: state.CodeOperationBlocked, Refused: true, Reason: fmt.Sprintf(format, args...)}}
+		return []Blocker{{Code: state.CodeOperationBlocked, Rejected: true, Reason: fmt.Sprintf(format, args...)}}
 	}
 	if given := d.rec.ToRelease(); len(given) > 0 {
 		released := slices.DeleteFunc(slices.Clone(given), func(name string) bool { return d.obs.Nodes[name].Report.ReleasedTo == "" })

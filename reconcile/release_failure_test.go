@@ -109,7 +109,7 @@ func TestOperatorsAreToldWhomToPromoteDuringRelease(t *testing.T) {
 	}{{0, "b", false}, {100, "c", true}} {
 		c.change("c", func(v *state.NodeView) { v.Report.Server.LSN += test.moreOnC })
 		preview := failover.PreviewOf(c.rec, c.obs, state.KindFailover, "", failover.Consent{})
-		for _, text := range []string{failover.Decide(c.rec, c.obs).WaitingFor, strings.Join(preview.Refusals.Messages(), " ")} {
+		for _, text := range []string{failover.Decide(c.rec, c.obs).WaitingFor, strings.Join(preview.Rejections.Messages(), " ")} {
 			pause, promote := strings.Index(text, "ramctrl pause"), strings.Index(text, "pg_ctl promote on node "+test.promote)
 			if pause < 0 || promote < pause || strings.Contains(text, "ramctrl failover") || strings.Contains(text, "leave the cluster paused") != test.staysPaused {
 				t.Errorf("%q", text)
@@ -220,7 +220,7 @@ func TestPlanOfAReleaseSaysThatPostgreSQLDoesNotDegrade(t *testing.T) {
 		next.ReleaseTo, rec.Spec = spec.ReleaseToService, before
 		plan := reconcile.Diff(&next, &rec, c.obs)
 		warned := slices.ContainsFunc(plan.Warnings, func(text string) bool { return strings.Contains(text, "synchronous_standby_names") })
-		if plan.Refused() || warned != (whenShort == spec.OnStandbyLossDegrade) {
+		if plan.Rejected() || warned != (whenShort == spec.OnStandbyLossDegrade) {
 			t.Errorf("%s: %q, %q", whenShort, plan.Warnings, sim.PlanLines(plan))
 		}
 	}
@@ -264,7 +264,7 @@ func TestFailedReleaseIsRepeatedOnlyByAnOperator(t *testing.T) {
 	c, before := newReleased(t)
 	c.releaseUntil("release/b")
 	c.change("b", func(v *state.NodeView) { v.Report.ReleasedTo = "" })
-	if plan := reconcile.Diff(before, c.rec, c.obs); !plan.Refused() || !strings.Contains(plan.Blocked[0].Reason, "run ramctrl release again") || strings.Contains(plan.Blocked[0].Reason, "ramctrl import") {
+	if plan := reconcile.Diff(before, c.rec, c.obs); !plan.Rejected() || !strings.Contains(plan.Blocked[0].Reason, "run ramctrl release again") || strings.Contains(plan.Blocked[0].Reason, "ramctrl import") {
 		t.Errorf("ram has every server, and an operator reads: %+v", plan.Blocked)
 	}
 	serial := c.rec.Assignments["b"].Serial

@@ -28,7 +28,7 @@ func newReleased(t *testing.T) (c *adopted, before *spec.Cluster) {
 	before = c.rec.Spec
 	next := *before
 	next.ReleaseTo = spec.ReleaseToService
-	if plan := reconcile.Diff(&next, c.rec, c.obs); plan.Refused() {
+	if plan := reconcile.Diff(&next, c.rec, c.obs); plan.Rejected() {
 		t.Fatalf("refused: %q", sim.PlanLines(plan))
 	}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Spec: &next, Base: c.rec.Revision, Trigger: state.TriggerRelease}})
@@ -42,7 +42,7 @@ func TestHalfATakeOverIsCompletedBeforeTheRelease(t *testing.T) {
 	next := *c.rec.Spec
 	next.ReleaseTo = spec.ReleaseToService
 	plan := reconcile.Diff(&next, c.rec, c.obs)
-	if !plan.Refused() || !strings.Contains(plan.Blocked[0].Reason, "complete the adoption with ramctrl apply") {
+	if !plan.Rejected() || !strings.Contains(plan.Blocked[0].Reason, "complete the adoption with ramctrl apply") {
 		t.Errorf("%q", sim.PlanLines(plan))
 	}
 }
@@ -75,7 +75,7 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !plan.Empty() || len(plan.Blocked) > 0 {
 		t.Errorf("left to do: %q", sim.PlanLines(plan))
 	}
-	if plan := reconcile.Diff(before, c.rec, c.obs); !plan.Refused() {
+	if plan := reconcile.Diff(before, c.rec, c.obs); !plan.Rejected() {
 		t.Errorf("a spec counts for servers that are not ram's: %q", sim.PlanLines(plan))
 	} else if why := plan.Blocked[0].Reason; !strings.Contains(why, "KEEP") || strings.Contains(why, "remove its directories") {
 		t.Errorf("people delete their data when they read: %s", why)
@@ -84,7 +84,7 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 
 func TestReleaseBeginsOnlyInOrder(t *testing.T) {
 	c, before := newReleased(t)
-	if plan := reconcile.Diff(before, c.rec, c.obs); plan.Refused() {
+	if plan := reconcile.Diff(before, c.rec, c.obs); plan.Rejected() {
 		t.Errorf("there is no way back before the first step: %q", sim.PlanLines(plan))
 	}
 	for name, change := range map[string]func(*adopted, *spec.Cluster){
@@ -100,7 +100,7 @@ func TestReleaseBeginsOnlyInOrder(t *testing.T) {
 		next.Nodes = slices.Clone(before.Nodes)
 		next.ReleaseTo = spec.ReleaseToService
 		change(c, &next)
-		if plan := reconcile.Diff(&next, &rec, c.obs); !plan.Refused() {
+		if plan := reconcile.Diff(&next, &rec, c.obs); !plan.Rejected() {
 			t.Errorf("%s: %q", name, sim.PlanLines(plan))
 		}
 	}

@@ -157,7 +157,7 @@ func (d *memberPlanner) planLeave(name string) {
 		Summary: fmt.Sprintf("node %s leaves the cluster", name),
 		Reason:  "it is no longer in the spec",
 		After:   append(d.out.planned(state.StepRetire.ID(name)), d.syncStepOf(name)...),
-		change:  &state.StateChange{RemoveMember: name, Remains: d.remains(name)},
+		change:  &state.StateChange{RemoveMember: name, Leftovers: d.remains(name)},
 	}
 	switch {
 	case d.notAdopted(name):
@@ -185,7 +185,7 @@ func (d *memberPlanner) remains(name string) string {
 
 func (d *memberPlanner) remainingFiles(name string) string {
 	host, view := d.rec.Members[name].Host, d.obs.Nodes[name]
-	switch left := view.Report.Remains; {
+	switch left := view.Report.Leftovers; {
 	case left != nil:
 		return left.Describe(host)
 	case d.rec.Assignments[name].Role != "" && !view.Reachable && !d.notAdopted(name):

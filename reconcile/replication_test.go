@@ -155,8 +155,8 @@ func TestWhatNeedsAStoppedReplicationSaysSo(t *testing.T) {
 	})
 	t.Run("a switchover", func(t *testing.T) {
 		p := failover.PreviewOf(stopped, reconciletest.Observe(t, w, "c idle"), state.KindSwitchover, "c", failover.Consent{})
-		if !strings.Contains(strings.Join(p.Refusals.Messages(), "\n"), state.ReplicationStopped) {
-			t.Errorf("got %q", p.Refusals)
+		if !strings.Contains(strings.Join(p.Rejections.Messages(), "\n"), state.ReplicationStopped) {
+			t.Errorf("got %q", p.Rejections)
 		}
 	})
 }

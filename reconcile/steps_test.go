@@ -265,7 +265,7 @@ func TestWhatWasPromotedByHandWaitsForTheOperator(t *testing.T) {
 	obs := reconciletest.Observe(t, w, "")
 	v := obs.Nodes["b"]
 	v.Report.Server.Recovery, v.Report.Server.Receiver, v.Report.Server.Timeline = false, nil, 2
-	v.Report.PromotedByHand = &pg.DivergedWAL{Timeline: 2, Transactions: 500}
+	v.Report.ManualPromotion = &pg.DivergedWAL{Timeline: 2, Transactions: 500}
 	obs.Nodes["b"] = v
 	for _, asked := range []bool{false, true} {
 		rec := *w.Record

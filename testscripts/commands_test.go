@@ -98,7 +98,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 	})
 	c.Part("status --watch", statusIsWatched(c))
 	c.Part("it is said what does not survive a switchover or a restart", func(t *testing.T) {
-		checkNotSurviving(t, c, specFile(t, "next.hcl", with(`max_connections = 120`)))
+		checkLostState(t, c, specFile(t, "next.hcl", with(`max_connections = 120`)))
 	})
 	c.Part("restart of one node restarts no other", func(t *testing.T) {
 		before := c.StartedAt(abc...)
@@ -191,8 +191,8 @@ func checkAltered(t *testing.T, c *cluster.Cluster, saved string) {
 	}
 }
 
-// checkNotSurviving creates state on primary a that is not replicated to any standby.
-func checkNotSurviving(t *testing.T, c *cluster.Cluster, newSpec string) {
+// checkLostState creates state on primary a that is not replicated to any standby.
+func checkLostState(t *testing.T, c *cluster.Cluster, newSpec string) {
 	t.Helper()
 	c.Exec("a", "CREATE UNLOGGED TABLE public.cache AS SELECT 1 AS x")
 	session := c.Session("a")
@@ -204,8 +204,8 @@ func checkNotSurviving(t *testing.T, c *cluster.Cluster, newSpec string) {
 	asked := c.Ctl("switchover") // not confirmed
 	checkContains(t, asked.Stdout+asked.Stderr, append(others, "except those to unlogged tables", table)...)
 	var preview failover.Preview
-	if err := c.Get("a", "/preflight/switchover", &preview); err != nil || len(preview.NotSurviving) != 3 || preview.NotSurviving[0].Name != "public.cache" {
-		t.Errorf("%v, the preview in JSON: %+v", err, preview.NotSurviving)
+	if err := c.Get("a", "/preflight/switchover", &preview); err != nil || len(preview.LostState) != 3 || preview.LostState[0].Name != "public.cache" {
+		t.Errorf("%v, the preview in JSON: %+v", err, preview.LostState)
 	}
 
 	plan := c.CtlOK("plan", newSpec)

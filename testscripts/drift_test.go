@@ -336,7 +336,7 @@ func asides(c *cluster.Cluster, node string) []string {
 
 // startManually starts a server without a guard or synchronous standbys.
 func startManually(c *cluster.Cluster, node string) {
-	c.PgCtl(node, "start", "-w", "-l", filepath.Join(c.DataDir(node), "byhand.log"), "-o",
+	c.PgCtl(node, "start", "-w", "-l", filepath.Join(c.DataDir(node), "manual.log"), "-o",
 		"-c synchronous_standby_names= -c unix_socket_directories="+filepath.Join(c.StateDir(node), "run"))
 }
 

@@ -337,7 +337,7 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 		flags = []string{"--detach"}
 	}
 	r := c.TryApply("", flags...)
-	_, said, refused := strings.Cut(r.Stdout, "Refused:")
+	_, said, refused := strings.Cut(r.Stdout, "Rejected:")
 	if !refused {
 		said = r.Stderr
 		c.Await("status says what is wrong", explained(want))

@@ -39,7 +39,7 @@ func TestNothingIsInitializedWhereAnExistingServerWas(t *testing.T) {
 	c.Part("the first spec is refused, and does nothing when the place is free", func(t *testing.T) {
 		c.InitForeign("a")
 		r := c.TryApply("")
-		if r.Code != 1 || !strings.Contains(r.Stdout, "Refused:") || !strings.Contains(r.Stdout, "already holds a PostgreSQL cluster") {
+		if r.Code != 1 || !strings.Contains(r.Stdout, "Rejected:") || !strings.Contains(r.Stdout, "already holds a PostgreSQL cluster") {
 			t.Errorf("apply: %s", r)
 		}
 		moveAway(t, c, "a")
@@ -70,7 +70,7 @@ func TestPreseededStandbyIsUsed(t *testing.T) {
 	c.Write()
 	c.CloneManually("a", "d")
 	c.Mark("d")
-	c.PgCtl("d", "start", "-w", "-l", filepath.Join(c.DataDir("d"), "byhand.log"), "-o",
+	c.PgCtl("d", "start", "-w", "-l", filepath.Join(c.DataDir("d"), "manual.log"), "-o",
 		"-c listen_addresses="+c.Host("d")+" -c unix_socket_directories="+c.DataDir("d"))
 	c.Apply(threeNodes.With("d").String(), "--detach")
 	c.Start("d")

@@ -31,8 +31,8 @@ func TestAMinorUpgrade(t *testing.T) {
 	runs := func(version string) cluster.Condition {
 		return func(s status.Status) error {
 			for _, n := range s.Nodes {
-				if n.Programs == nil || n.Programs.Running != version || n.Programs.Installed != installed.Version {
-					return fmt.Errorf("node %s: %+v", n.Name, n.Programs)
+				if n.Binaries == nil || n.Binaries.Running != version || n.Binaries.Installed != installed.Version {
+					return fmt.Errorf("node %s: %+v", n.Name, n.Binaries)
 				}
 			}
 			return cluster.Converged(s)

@@ -49,7 +49,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		t.Helper()
 		plan := c.Plan(spec)
 		says := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool { return strings.Contains(b.Reason, parts[0]) })
-		if !plan.Refused() || !says {
+		if !plan.Rejected() || !says {
 			t.Errorf("the plan does not say it: %+v", plan.Blocked)
 		}
 		r := c.TryApply(spec)
@@ -63,7 +63,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 
 	c.Part("a plan that lowers wal_level names the logical slots", func(t *testing.T) {
 		c.Exec("a", "SELECT slot_name::text FROM pg_create_logical_replication_slot('warehouse', 'pgoutput')")
-		c.Until("the leader knows the slot", cluster.Timeout, func() bool { return c.Plan(with("")).Refused() })
+		c.Until("the leader knows the slot", cluster.Timeout, func() bool { return c.Plan(with("")).Rejected() })
 		refused(t, with(""), "wal_level = replica", "pg_drop_replication_slot('warehouse')")
 		c.Exec("a", "SELECT pg_drop_replication_slot('warehouse')::text")
 	})

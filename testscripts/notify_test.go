@@ -49,7 +49,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
-	if m.LeftOut > 0 && len(m.Events) > 0 {
+	if m.Dropped > 0 && len(m.Events) > 0 {
 		r.leftOut = m.Events[0].Seq
 	}
 	if m.From != "" {

@@ -24,7 +24,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 	refused := func(t *testing.T, spec, attribute string, parts ...string) {
 		t.Helper()
 		r := c.TryApply(spec)
-		for _, part := range append(parts, "Refused:", attribute+" = [", cluster.HostFile(filepath.Dir(c.Dir("a")))) {
+		for _, part := range append(parts, "Rejected:", attribute+" = [", cluster.HostFile(filepath.Dir(c.Dir("a")))) {
 			if r.Code != 1 || !strings.Contains(r.Stdout, part) {
 				t.Errorf("%q is not in: %s", part, r)
 			}

@@ -25,7 +25,7 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 	refused := func(spec string, parts ...string) {
 		t.Helper()
 		r := c.TryApply(spec)
-		for _, part := range append(parts, "Refused:", "node a") {
+		for _, part := range append(parts, "Rejected:", "node a") {
 			if r.Code != 1 || !strings.Contains(r.Stdout, part) {
 				t.Errorf("%q is not in: %s", part, r)
 			}

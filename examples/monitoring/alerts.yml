@@ -108,21 +108,21 @@ groups:
           summary: "Cluster {{ $labels.cluster }} has never been backed up and is at least 36 hours old"
           runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnobackup
 
-      - alert: RamProofOld
-        expr: time() - (max by (cluster) (ramd_backup_last_proof_timestamp_seconds) != 0) > 35 * 86400
+      - alert: RamBackupVerificationOld
+        expr: time() - (max by (cluster) (ramd_backup_last_verification_timestamp_seconds) != 0) > 35 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "No backup of cluster {{ $labels.cluster }} has been verified by a test restore for 35 days"
-          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramproofold
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rambackupverificationold
 
-      - alert: RamNoProof
-        expr: max by (cluster) (ramd_backup_last_proof_timestamp_seconds) == 0
+      - alert: RamBackupNeverVerified
+        expr: max by (cluster) (ramd_backup_last_verification_timestamp_seconds) == 0
         for: 8d
         labels: {severity: warning}
         annotations:
           summary: "No backup of cluster {{ $labels.cluster }} has ever been verified by a test restore"
-          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#ramnoproof
+          runbook_url: https://github.com/ramhq/ram/blob/main/examples/monitoring/README.md#rambackupneververified
 
       - alert: RamSourceFailed
         expr: max by (cluster) (ramd_source_state{state="failed"}) == 1

@@ -25,7 +25,7 @@ tests:
       - { series: 'ramd_archive_backlog_seconds{cluster="orders",node="b"}', values: "299x9 301x120" }
       - { series: 'ramd_backup_failed{cluster="orders"}', values: "0x9 1x120" }
       - { series: 'ramd_backup_last_timestamp_seconds{cluster="orders"}', values: "-129000x130" }
-      - { series: 'ramd_backup_last_proof_timestamp_seconds{cluster="orders"}', values: "-3023400x130" }
+      - { series: 'ramd_backup_last_verification_timestamp_seconds{cluster="orders"}', values: "-3023400x130" }
       - { series: 'ramd_source_state{cluster="orders",state="failed"}', values: "0x9 1x120" }
       - { series: 'ramd_source_state{cluster="billing",state="unreachable"}', values: "0x9 1x120" }
       - { series: 'ramd_source_state{cluster="search",state="awaiting_approval"}', values: "0x9 1x120" }
@@ -63,7 +63,7 @@ tests:
           - { labels: '{alertname="RamArchiveBehind"}', value: 1 }
           - { labels: '{alertname="RamBackupFailed"}', value: 1 }
           - { labels: '{alertname="RamBackupOld"}', value: 1 }
-          - { labels: '{alertname="RamProofOld"}', value: 1 }
+          - { labels: '{alertname="RamBackupVerificationOld"}', value: 1 }
           - { labels: '{alertname="RamSourceFailed"}', value: 1 }
           - { labels: '{alertname="RamSourceUnreachable"}', value: 1 }
           - { labels: '{alertname="RamSourceNotSynced"}', value: 1 }
@@ -82,7 +82,7 @@ tests:
     interval: 4m
     input_series:
       - { series: 'ramd_backup_last_timestamp_seconds{cluster="orders"}', values: "0x2900" }
-      - { series: 'ramd_backup_last_proof_timestamp_seconds{cluster="orders"}', values: "0x2900" }
+      - { series: 'ramd_backup_last_verification_timestamp_seconds{cluster="orders"}', values: "0x2900" }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 35h
@@ -94,4 +94,4 @@ tests:
         eval_time: 193h
         exp_samples:
           - { labels: '{alertname="RamNoBackup"}', value: 1 }
-          - { labels: '{alertname="RamNoProof"}', value: 1 }
+          - { labels: '{alertname="RamBackupNeverVerified"}', value: 1 }

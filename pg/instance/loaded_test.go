@@ -31,32 +31,32 @@ func TestReplacedBinariesAndLibrariesAreDetected(t *testing.T) {
 	a.MustStart(t)
 
 	before := installed.Version
-	compare := func(what, status string, want pg.Programs) {
+	compare := func(what, status string, want pg.BinaryVersions) {
 		t.Helper()
 		got := a.Compared(t)
 		if diff := cmp.Diff(&want, got); diff != "" || got.String() != status {
 			t.Errorf("%s: it says %q\n%s", what, got, diff)
 		}
 	}
-	compare("nothing was replaced", "", pg.Programs{Running: before, Installed: before})
+	compare("nothing was replaced", "", pg.BinaryVersions{Running: before, Installed: before})
 	pgtest.Replace(t, preloaded, code)
 	compare("a preloaded library was replaced", "the installed and loaded files of auto_explain.so differ",
-		pg.Programs{Running: before, Installed: before, Replaced: []string{"auto_explain.so"}})
+		pg.BinaryVersions{Running: before, Installed: before, Replaced: []string{"auto_explain.so"}})
 	installed.Upgrade(t)
-	both := pg.Programs{Running: before, Installed: installed.Version, Replaced: []string{"auto_explain.so", "postgres"}}
+	both := pg.BinaryVersions{Running: before, Installed: installed.Version, Replaced: []string{"auto_explain.so", "postgres"}}
 	compare("PostgreSQL was upgraded", both.String(), both)
 	if err := os.Rename(installed.BinDir, installed.BinDir+".removed"); err != nil {
 		t.Fatal(err)
 	}
 	compare("PostgreSQL was removed", pg.ReleaseOf(before)+" runs, and is no longer installed, and the installed and loaded files of auto_explain.so differ",
-		pg.Programs{Running: before, Replaced: both.Replaced})
+		pg.BinaryVersions{Running: before, Replaced: both.Replaced})
 	if err := os.Rename(installed.BinDir+".removed", installed.BinDir); err != nil {
 		t.Fatal(err)
 	}
 	a.MustStop(t)
 	a.MustStart(t)
-	compare("the server was restarted", "", pg.Programs{Running: installed.Version, Installed: installed.Version})
-	if got := pgtest.Probe(t, a).Programs; !cmp.Equal(got, &pg.Programs{Running: installed.Version, Installed: installed.Version}) {
+	compare("the server was restarted", "", pg.BinaryVersions{Running: installed.Version, Installed: installed.Version})
+	if got := pgtest.Probe(t, a).Binaries; !cmp.Equal(got, &pg.BinaryVersions{Running: installed.Version, Installed: installed.Version}) {
 		t.Errorf("a probe reports %+v", got)
 	}
 }

@@ -143,7 +143,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	server.Settings, server.PendingRestart = m.slow.settings, m.slow.pending
 	server.Defaults = m.slow.defaults
 	server.OldestWAL, server.Transactions = m.slow.oldestWAL, m.slow.transactions
-	server.Programs = m.programs.Of(pid)
+	server.Binaries = m.programs.Of(pid)
 	server.Size, server.DatabaseSizes = m.size.bytes, m.size.each
 	if server.Recovery {
 		if !urgent {

@@ -81,7 +81,7 @@ func (p *process) close() {
 func (p *process) commandLine(ctx context.Context) ([]string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	version, err := Version(ctx, p.settings.Program)
+	version, err := Version(ctx, p.settings.Binary)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (p *process) commandLine(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	p.outdated, p.restart = false, false
-	return []string{p.settings.Program, p.settings.Config.File()}, nil
+	return []string{p.settings.Binary, p.settings.Config.File()}, nil
 }
 
 // writeFiles writes PgBouncer's configuration for the current settings and target. The caller holds mu. The files are
@@ -111,7 +111,7 @@ func replaceFile(path, text string) error {
 
 // identify returns a fingerprint that changes when a TLS file that PgBouncer reads is replaced.
 func identify(c pooling.Config) (text string) {
-	for _, path := range []string{c.Certificate, c.Key, c.Authorities} {
+	for _, path := range []string{c.Certificate, c.Key, c.CAFile} {
 		if info, err := os.Stat(path); err == nil {
 			text += fmt.Sprintln(path, info.ModTime().UnixNano(), info.Size())
 		}
@@ -184,7 +184,7 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		}
 		return nil
 	}
-	startsAnew := pooling.NeedsRestart(before.Config, s.Config) || before.Program != s.Program
+	startsAnew := pooling.NeedsRestart(before.Config, s.Config) || before.Binary != s.Binary
 	p.restart = p.restart || startsAnew
 	p.outdated = p.outdated || before.Config != s.Config || before.Password != s.Password || p.certificate != identify(s.Config)
 	if moved, ok := s.server(p.target.Node); ok && moved != p.target && p.hold == nil {

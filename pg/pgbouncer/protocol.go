@@ -15,8 +15,8 @@ import (
 
 // Settings is the configuration of the supervisor.
 type Settings struct {
-	// Program is the path of pgbouncer.
-	Program string `json:"program"`
+	// Binary is the path of pgbouncer.
+	Binary string `json:"binary"`
 	// Hook holds the commands for external poolers. If it is set, no PgBouncer runs, and Config is used only for
 	// polling the servers.
 	Hook *spec.PoolerHook `json:"hook,omitempty"`

@@ -166,8 +166,8 @@ func (s Settings) connect(ctx context.Context, server pooling.Server) (*pgconn.P
 	defer cancel()
 	info := pg.NodeConninfo(server.Host, server.Port, pooling.LoginRole)
 	info["dbname"], info["sslmode"], info["application_name"] = pg.Database, "prefer", "ramd"
-	if s.Config.Authorities != "" {
-		info["sslmode"], info["sslrootcert"] = "verify-full", s.Config.Authorities
+	if s.Config.CAFile != "" {
+		info["sslmode"], info["sslrootcert"] = "verify-full", s.Config.CAFile
 	}
 	config, err := pgconn.ParseConfig(info.String())
 	if err != nil {

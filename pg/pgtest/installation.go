@@ -90,10 +90,10 @@ func Replace(t *testing.T, path string, content []byte) {
 }
 
 // Compared compares the running binaries with the installed ones, without waiting for the next periodic comparison.
-func (n *Node) Compared(t *testing.T) *pg.Programs {
+func (n *Node) Compared(t *testing.T) *pg.BinaryVersions {
 	t.Helper()
 	pid, running := Probe(t, n).PID, n.SQL(t, "SHOW server_version")
-	var found *pg.Programs
+	var found *pg.BinaryVersions
 	WaitFor(t, "the installed program prints its version in time", func() bool {
 		var c program.Comparison
 		c.Refresh(t.Context(), n.Runner(), pid, running)

@@ -14,10 +14,10 @@ import (
 type Secret struct {
 	// Hash is the result of HashOf for the secret.
 	Hash string `json:"hash"`
-	// Authority is the ID of the CA that is derived from Hash, and is the second part of the token. A ramd presents a
+	// CAID is the ID of the CA that is derived from Hash, and is the second part of the token. A ramd presents a
 	// certificate from this CA to authenticate itself before the client sends the token. The members' CA cannot serve
 	// this purpose, because it changes when the cluster's secrets are rotated.
-	Authority string `json:"authority"`
+	CAID string `json:"ca_id"`
 }
 
 // HashOf returns the SHA-256 of a secret in hexadecimal. Unlike a password, a token's secret has 256 random bits and
@@ -96,7 +96,7 @@ func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
 func (ts Tokens) SecretOf(caID string) Secret {
 	for _, t := range ts {
 		for _, s := range []Secret{t.Secret, t.Previous} {
-			if s.Authority == caID && caID != "" {
+			if s.CAID == caID && caID != "" {
 				return s
 			}
 		}

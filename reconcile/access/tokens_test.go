@@ -10,7 +10,7 @@ import (
 
 var start = time.Date(2026, 12, 24, 1, 0, 0, 0, time.UTC)
 
-func secretOf(text string) Secret { return Secret{Hash: HashOf(text), Authority: "of " + text} }
+func secretOf(text string) Secret { return Secret{Hash: HashOf(text), CAID: "of " + text} }
 
 // changed applies changes, one a minute.
 func changed(t *testing.T, ts Tokens, changes ...Change) Tokens {

@@ -80,7 +80,7 @@ func (a *Agent) CurrentReport() state.Report {
 		Data: l.Data, Server: l.Server, UsedStartPermit: l.UsedStartPermit, SyncEffectiveLSN: l.SyncEffectiveLSN,
 		UnresponsiveFor: a.unresponsiveFor(), NotStreamingFor: a.notStreamingFor(time.Now()),
 		WrittenSerial: l.WrittenSerial, LoadedSerial: l.LoadedSerial, StartedSerial: l.StartedSerial,
-		Drift: l.Drift, KeptDrift: l.KeptDrift, Rejected: l.Rejected, PromotedByHand: l.ManuallyPromoted,
+		Drift: l.Drift, KeptDrift: l.KeptDrift, Rejected: l.Rejected, ManualPromotion: l.ManuallyPromoted,
 		SpecFileProblem: a.specFileProblem, ReleasedTo: l.ReleasedTo, Upgrade: l.Upgrade,
 		Retired: a.hasObserved && a.assignment.Role == state.RoleRetired && l.Data.State == pg.DirAbsent &&
 			l.Server.State == pg.ServerStopped,

@@ -252,11 +252,11 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 		case key == "storage-fault":
 			n.StorageFault = "PostgreSQL has found pages with a wrong checksum"
 		case key == "short-of-space":
-			n.ShortOfSpace = true
+			n.LowDiskSpace = true
 		case key == "certificate-refused":
-			n.CertificateRefused = true
+			n.CertificateRejected = true
 		case key == "by-hand":
-			n.PromotedByHand = true
+			n.ManualPromotion = true
 		case key == "catching-up":
 			n.CatchingUp = true
 		case key == "removed":

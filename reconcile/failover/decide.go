@@ -150,7 +150,7 @@ func successorBlocker(rec *state.Record, obs state.Observed) string {
 		candidate := state.Candidate{
 			Node: n.Name, Priority: n.Priority, Timeline: server.Timeline, LSN: server.LSN,
 			NeedsRewind: needsRewind(rec, view), CatchingUp: rec.Assignments[n.Name].CatchingUp,
-			PromotedByHand: view.Report.PromotedByHand != nil,
+			ManualPromotion: view.Report.ManualPromotion != nil,
 		}
 		setReplay(&candidate, rec, server)
 		usableStandby := view.Running() && server.Recovery && data.SystemID == rec.SystemID && !rec.PredatesRestore(data)

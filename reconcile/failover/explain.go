@@ -30,7 +30,7 @@ func (c *chooser) whyCandidate(n state.Candidate) string {
 	switch {
 	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay:
 		return c.decision.Reason
-	case n.PromotedByHand:
+	case n.ManualPromotion:
 		return "it was promoted manually, and is chosen only if an operator names it and accepts data loss"
 	case n.NeedsRewind:
 		return "it is a previous primary and must be rewound first"
@@ -80,11 +80,11 @@ func (c *chooser) whyNotChosen(n state.Candidate) string {
 		return fmt.Sprintf("an operator requested node %s", chosen.Node)
 	case n.Node == c.in.OldPrimary.Node:
 		return fmt.Sprintf("it was chosen last time but was not promoted, and node %s has as much WAL", chosen.Node)
-	case n.CertificateRefused && !chosen.CertificateRefused:
+	case n.CertificateRejected && !chosen.CertificateRejected:
 		return "other nodes do not accept its certificate"
 	case n.StorageFault != "" && chosen.StorageFault == "":
 		return n.StorageFault
-	case n.ShortOfSpace && !chosen.ShortOfSpace:
+	case n.LowDiskSpace && !chosen.LowDiskSpace:
 		return "one of its disks is almost full"
 	case c.backlog(n) > c.backlog(chosen):
 		return fmt.Sprintf("it has as much WAL as node %s, but has yet to replay %s of it", chosen.Node, n.Unreplayed.Human())

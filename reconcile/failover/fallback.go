@@ -51,7 +51,7 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 // writes made elsewhere since.
 func (c *chooser) targetIsManuallyPromoted() bool {
 	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && slices.ContainsFunc(c.promised, func(n state.Candidate) bool {
-		return n.Node == c.in.Target && n.PromotedByHand && n.IntactOldPrimary && n.Priority > 0
+		return n.Node == c.in.Target && n.ManualPromotion && n.IntactOldPrimary && n.Priority > 0
 	})
 }
 

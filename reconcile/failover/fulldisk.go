@@ -26,7 +26,7 @@ func leaveFullDisk(rec *state.Record, obs state.Observed) *state.BeginFailover {
 }
 
 func hasRoom(view state.NodeView) bool {
-	return view.Reachable && len(view.Report.FileSystems) > 0 && !view.Report.ShortOfSpace()
+	return view.Reachable && len(view.Report.FileSystems) > 0 && !view.Report.LowDiskSpace()
 }
 
 // commitsContinue reports whether a new primary would have enough synchronous standbys with free disk space. Otherwise
@@ -59,7 +59,7 @@ func (c *chooser) whyAwaitBetterStorage() string {
 		case !n.CanBeChosen() || !n.Reachable || n.Promised || n.StorageFault != "":
 		case best.StorageFault != "":
 			return fmt.Sprintf("node %s, which has no storage fault, must first receive all WAL that node %s has", n.Node, best.Node)
-		case best.ShortOfSpace && !n.ShortOfSpace:
+		case best.LowDiskSpace && !n.LowDiskSpace:
 			return fmt.Sprintf("node %s, which has disk space, must first receive all WAL that node %s has", n.Node, best.Node)
 		}
 	}

@@ -78,7 +78,7 @@ func TestFullDisksCauseNoSwitchoverLoop(t *testing.T) {
 	for range 12 {
 		primary := s.rec.Primary
 		v := s.obs.Nodes[primary]
-		v.Report.FileSystems = []state.FileSystem{{Holds: []state.DiskUse{state.UseData}, Size: 100 * pg.GB, Free: pg.GB}}
+		v.Report.FileSystems = []state.FileSystem{{Contents: []state.DiskUse{state.UseData}, Size: 100 * pg.GB, Free: pg.GB}}
 		s.obs.Nodes[primary] = v
 		for range 4 {
 			s.next()

@@ -38,8 +38,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	r := view.Report
 	c := state.Candidate{
 		Node: n.Name, Zone: n.Zone, Priority: n.Priority, Removed: n.ID == 0,
-		CatchingUp: assigned.CatchingUp, ShortOfSpace: r.ShortOfSpace(),
-		CertificateRefused: certificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
+		CatchingUp: assigned.CatchingUp, LowDiskSpace: r.LowDiskSpace(),
+		CertificateRejected: certificateRejected(assigned, r), Timeline: r.Server.Timeline, LSN: r.Server.LSN,
 	}
 	if fault, certain := r.StorageFault(); certain {
 		c.StorageFault = fault
@@ -54,7 +54,7 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	detached := assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial
 	if detached && needsRewind(rec, view) && r.Activity == nil {
 		c.Promised, c.NeedsRewind, c.IntactOldPrimary = true, true, !r.Data.Rewinding
-		c.PromotedByHand = r.PromotedByHand != nil
+		c.ManualPromotion = r.ManualPromotion != nil
 		c.Timeline, c.LSN = r.Data.Timeline, 0
 		return c
 	}

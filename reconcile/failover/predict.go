@@ -29,7 +29,7 @@ func (p *previewer) predict() {
 			Text: fmt.Sprintf("everything that was written since node %s was the primary: no reachable node has it",
 				previous),
 		}
-		if p.obs.Nodes[previous].Report.PromotedByHand != nil {
+		if p.obs.Nodes[previous].Report.ManualPromotion != nil {
 			p.Loss.Text = fmt.Sprintf("everything that was written to node %s since node %s was promoted manually", p.Primary, previous)
 		}
 		p.Clients = fmt.Sprintf("writes fail or wait now, and continue when node %s accepts them", previous)
@@ -37,10 +37,10 @@ func (p *previewer) predict() {
 		return
 	case chosen == "":
 		p.Reason = ""
-		p.Refusals.Add(state.CodeNoCandidate, "the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
+		p.Rejections.Add(state.CodeNoCandidate, "the %s could not complete now: %s%s", p.Kind, decision.Reason, p.ifLossAccepted())
 		return
 	case chosen == p.Primary:
-		p.Refusals.Add(state.CodeNoCandidate,
+		p.Rejections.Add(state.CodeNoCandidate,
 			"node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved",
 			chosen, whyOldPrimaryAgain(in, decision))
 		return
@@ -88,7 +88,7 @@ func (p *previewer) expectedInput() state.FailoverInput {
 		}
 		if willNeedRewind(p.rec, view) && p.Kind == state.KindFailover {
 			n.Promised, n.NeedsRewind, n.IntactOldPrimary = true, true, !view.Report.Data.Rewinding
-			n.PromotedByHand = view.Report.PromotedByHand != nil
+			n.ManualPromotion = view.Report.ManualPromotion != nil
 			n.Timeline, n.LSN = view.Report.Data.Timeline, 0
 		}
 		if n.Promised {
@@ -207,7 +207,7 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 	c := newChooser(in)
 	mayCommit := c.syncQuorumActive() && !enoughPromises(in) || c.mayCommitWithoutLease() != ""
 	if !p.oldPrimaryStopped && p.Loss != nil && !p.obs.Nodes[p.Primary].Reachable && mayCommit {
-		p.Refusals.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %[1]s may still run and accept writes, and "+
+		p.Rejections.Add(state.CodePrimaryNotFenced, "PostgreSQL on node %[1]s may still run and accept writes, and "+
 			"then there would be two primaries: stop it there, or switch the host off, and then add "+
 			"--old-primary-stopped; writes made on node %[1]s until then are lost", p.Primary)
 	}
@@ -217,7 +217,7 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 func (p *previewer) checkChosen(node string) {
 	for _, n := range p.Nodes {
 		if lag := pg.Bytes(n.Lag); n.Node == node && p.Kind == state.KindSwitchover && lag > maxSwitchoverLag {
-			p.Refusals.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait until it "+
+			p.Rejections.Add(state.CodeReplicationLag, "node %s is %s behind, and clients would have to wait until it "+
 				"has caught up: try again when it is less than %s behind (ramctrl status)", node, lag.Human(),
 				maxSwitchoverLag.Human())
 		}

@@ -39,18 +39,18 @@ type Preview struct {
 	// Clients describes the effect on clients.
 	Clients string        `json:"clients,omitempty"`
 	Nodes   []PreviewNode `json:"nodes"`
-	// Refusals are the reasons not to begin, each with the next action.
-	Refusals state.Reasons `json:"refusals"`
-	Warnings []string      `json:"warnings"`
+	// Rejections are the reasons not to begin, each with the next action.
+	Rejections state.Reasons `json:"rejections"`
+	Warnings   []string      `json:"warnings"`
 	// Loss describes the acknowledged writes that may be lost; nil for none.
 	Loss *Loss `json:"loss,omitempty"`
-	// NotSurviving lists other state that only the old primary has. PreviewOf omits it, because it requires querying
+	// LostState lists other state that only the old primary has. PreviewOf omits it, because it requires querying
 	// the primary.
-	NotSurviving []NotSurviving `json:"does_not_survive,omitempty"`
+	LostState []LostState `json:"lost_state,omitempty"`
 }
 
 // Rejected reports whether the failover or switchover would be rejected.
-func (p Preview) Rejected() bool { return len(p.Refusals) > 0 }
+func (p Preview) Rejected() bool { return len(p.Rejections) > 0 }
 
 // PreviewNode is one data node other than the primary.
 type PreviewNode struct {
@@ -89,7 +89,7 @@ func PreviewOf(rec *state.Record, obs state.Observed, kind state.FailoverKind, t
 		rec: rec, obs: obs, target: target, acceptLoss: consent.Loss, oldPrimaryStopped: consent.OldPrimaryStopped,
 		Preview: Preview{
 			Format: PreviewFormat, Kind: kind, Term: rec.Term, InProgress: rec.Failover != nil, Primary: rec.Primary,
-			Nodes: []PreviewNode{}, Refusals: state.Reasons{}, Warnings: []string{},
+			Nodes: []PreviewNode{}, Rejections: state.Reasons{}, Warnings: []string{},
 		},
 	}
 	if rec.Failover != nil {
@@ -123,13 +123,13 @@ func (p *previewer) warn(format string, args ...any) {
 func (p *previewer) checkCluster() {
 	switch {
 	case p.rec.Spec == nil || p.rec.SystemID == 0 || p.Primary == "":
-		p.Refusals.Add(state.CodeNoPrimary, "the cluster has no primary yet: ramctrl plan shows what it waits for")
+		p.Rejections.Add(state.CodeNoPrimary, "the cluster has no primary yet: ramctrl plan shows what it waits for")
 	case p.rec.Releasing():
-		p.Refusals.Add(state.CodeReleased, "%s", manualPromotionHint(p.rec, p.obs))
+		p.Rejections.Add(state.CodeReleased, "%s", manualPromotionHint(p.rec, p.obs))
 	case p.rec.FailoverBlocker() != nil:
-		p.Refusals.Add(state.CodeOperationInProgress, "%s", p.rec.FailoverBlocker().Conflict())
+		p.Rejections.Add(state.CodeOperationInProgress, "%s", p.rec.FailoverBlocker().Conflict())
 	case p.rec.Pause != nil:
-		p.Refusals.Add(state.CodePaused, "the cluster is paused by %s: run ramctrl resume first", p.rec.Pause.By)
+		p.Rejections.Add(state.CodePaused, "the cluster is paused by %s: run ramctrl resume first", p.rec.Pause.By)
 	}
 }
 
@@ -138,15 +138,15 @@ func (p *previewer) checkKind() {
 	current, primary := p.rec.Failover, p.obs.Nodes[p.Primary]
 	switch switchover := p.Kind == state.KindSwitchover; {
 	case switchover && current != nil:
-		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is "+
+		p.Rejections.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d): wait until it is "+
 			"complete (ramctrl status), or intervene with ramctrl failover", current.Kind, p.rec.Term)
 	case switchover && !primary.Running():
-		p.Refusals.Add(state.CodePrimaryUnreachable,
+		p.Rejections.Add(state.CodePrimaryUnreachable,
 			"the primary %s does not respond, but a switchover needs it: use ramctrl failover instead", p.Primary)
 	case switchover && p.acceptLoss:
-		p.Refusals.Add(state.CodeInvalidRequest, "a switchover loses no data: omit --accept-data-loss")
+		p.Rejections.Add(state.CodeInvalidRequest, "a switchover loses no data: omit --accept-data-loss")
 	case !switchover && current != nil && !p.changes(*current):
-		p.Refusals.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to or "+
+		p.Rejections.Add(state.CodeFailoverInProgress, "a %s is already in progress (term %d), and only --to or "+
 			"--accept-data-loss would change it: ramctrl status shows what it waits for", current.Kind, p.rec.Term)
 	case !switchover && current == nil && primary.Running() && !primary.Report.Server.Recovery:
 		p.warn("node %s is healthy and accepts writes: ramctrl switchover would shut it down cleanly first", p.Primary)
@@ -180,9 +180,9 @@ func (p *previewer) checkTarget() {
 	}
 	view := p.obs.Nodes[p.target]
 	if rejection := p.invalidTarget(); rejection != "" {
-		p.Refusals.Add(state.CodeTargetIneligible, "%s", rejection)
+		p.Rejections.Add(state.CodeTargetIneligible, "%s", rejection)
 	} else if why := p.promiseBlocker(view, p.rec.Assignments[p.target]); why != "" && !p.isUsablePreviousPrimary(view) {
-		p.Refusals.Add(state.CodeTargetIneligible, "node %s cannot become the primary: %s; see ramctrl status", p.target, why)
+		p.Rejections.Add(state.CodeTargetIneligible, "node %s cannot become the primary: %s; see ramctrl status", p.target, why)
 	}
 }
 
@@ -194,7 +194,7 @@ func (p *previewer) isUsablePreviousPrimary(view state.NodeView) bool {
 
 // willNeedRewind is like needsRewind, but includes a manually promoted server that may not have stopped yet.
 func willNeedRewind(rec *state.Record, view state.NodeView) bool {
-	return needsRewind(rec, view) || view.Reachable && view.Report.PromotedByHand != nil
+	return needsRewind(rec, view) || view.Reachable && view.Report.ManualPromotion != nil
 }
 
 // InvalidTarget returns why a node can never be the target of a switchover from the current primary, or an empty string.

@@ -53,7 +53,7 @@ func previewLines(p failover.Preview) []string {
 	if p.Loss != nil {
 		parts = append(parts, "loss: "+p.Loss.Text)
 	}
-	for _, r := range p.Refusals.Messages() {
+	for _, r := range p.Rejections.Messages() {
 		parts = append(parts, "refused: "+r)
 	}
 	for _, w := range p.Warnings {
@@ -168,7 +168,7 @@ func TestAnEmptyPreviewAsJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := `{"format":1,"kind":"failover","term":0,"primary":"","to":"","nodes":[],"refusals":[{"code":"no_primary","message":"the cluster has no primary yet: ramctrl plan shows what it waits for"}],"warnings":[]}`
+	want := `{"format":1,"kind":"failover","term":0,"primary":"","to":"","nodes":[],"rejections":[{"code":"no_primary","message":"the cluster has no primary yet: ramctrl plan shows what it waits for"}],"warnings":[]}`
 	if diff := cmp.Diff(want, string(text)); diff != "" {
 		t.Error(diff)
 	}

@@ -64,7 +64,7 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 		for _, member := range s.Members {
 			i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == member })
 			// A manually promoted standby may be the only one with a write that it acknowledged earlier.
-			if i >= 0 && !c.promised[i].CatchingUp && !c.promised[i].PromotedByHand && counts(c.promised[i]) {
+			if i >= 0 && !c.promised[i].CatchingUp && !c.promised[i].ManualPromotion && counts(c.promised[i]) {
 				have++
 				continue
 			}

@@ -27,14 +27,14 @@ func Resume(rec *state.Record, obs state.Observed, keep string, oldPrimaryStoppe
 		return nil, errors.New(describeChoices(obs, primary, promoted))
 	case rec.Pause == nil:
 		return nil, errors.New("the cluster is not paused: choose another primary with ramctrl failover")
-	case obs.Nodes[keep].Report.PromotedByHand == nil:
+	case obs.Nodes[keep].Report.ManualPromotion == nil:
 		return nil, fmt.Errorf("node %s is not the primary, and has no commits from a manual promotion: see ramctrl status", keep)
 	}
 	resumed := *rec
 	resumed.Pause = nil
 	p := PreviewOf(&resumed, obs, state.KindFailover, keep, Consent{Loss: true, OldPrimaryStopped: oldPrimaryStopped})
 	if p.Rejected() {
-		return nil, errors.New("the cluster stays paused: " + p.Refusals.String())
+		return nil, errors.New("the cluster stays paused: " + p.Rejections.String())
 	}
 	return &state.SetPause{Failover: BeginRequested(&resumed, state.KindFailover, keep, true)}, nil
 }
@@ -45,7 +45,7 @@ func manuallyPromoted(rec *state.Record, obs state.Observed) (names []string) {
 	for _, n := range dataNodes(rec) {
 		r := obs.Nodes[n.Name].Report
 		replaced := rec.Requests[n.Name].Reinit || r.Data.Generation < rec.Assignments[n.Name].Generation
-		if r.PromotedByHand != nil && !replaced {
+		if r.ManualPromotion != nil && !replaced {
 			names = append(names, n.Name)
 		}
 	}
@@ -56,7 +56,7 @@ func describeChoices(obs state.Observed, primary string, promoted []string) stri
 	var facts, choices strings.Builder
 	for _, name := range promoted {
 		fmt.Fprintf(&facts, "Node %s was promoted manually, and primary %s lacks its commits: %s.\n",
-			name, primary, obs.Nodes[name].Report.PromotedByHand)
+			name, primary, obs.Nodes[name].Report.ManualPromotion)
 		fmt.Fprintf(&choices, "  ramctrl resume --primary %[1]s   fail over to node %[1]s; commits that only node "+
 			"%[2]s has are lost, and their WAL is kept\n",
 			name, primary)

@@ -32,7 +32,7 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 			rec := reconciletest.Apply(t, w.Record, state.Command{Pause: &state.SetPause{Paused: true}})
 			obs := reconciletest.Observe(t, w, rule.seen)
 			if b := obs.Nodes["b"]; rule.promoted {
-				b.Report.PromotedByHand, b.Report.Server.Recovery = &pg.DivergedWAL{Timeline: 2, Transactions: 5}, false
+				b.Report.ManualPromotion, b.Report.Server.Recovery = &pg.DivergedWAL{Timeline: 2, Transactions: 5}, false
 				obs.Nodes["b"] = b
 			}
 			cmd, err := failover.Resume(rec, obs, rule.keep, false)

@@ -232,7 +232,7 @@ func (u *update) setApplied(c Candidate) {
 // apply accepts the spec of a commit as a new revision, if its plan permits that.
 func (u *update) apply(c Candidate, plan reconcile.Plan) {
 	s := &u.Source
-	refusals := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Blocker) bool { return !o.Refused })
+	refusals := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Blocker) bool { return !o.Rejected })
 	// A directory that is in the way needs an approval, so that moving it away does not by itself create a server.
 	if i := slices.IndexFunc(refusals, func(o reconcile.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
 		u.reject(refusals[i].Reason)

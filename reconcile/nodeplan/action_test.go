@@ -34,7 +34,7 @@ func assigned(role state.Role) state.Assignment {
 		a.Role, a.SystemID, a.StartPermit, a.Restart = state.RolePrimary, 0, 0, 0
 		a.Adoption = &state.Adoption{SystemID: 7, Superuser: "postgres", SwitchoverTo: "b"}
 	case "existing-standby":
-		a.Role, a.SystemID, a.Adoption = state.RoleStandby, 0, &state.Adoption{SystemID: 7, Superuser: "postgres", FollowsAsBefore: 2}
+		a.Role, a.SystemID, a.Adoption = state.RoleStandby, 0, &state.Adoption{SystemID: 7, Superuser: "postgres", KeepUpstreamTerm: 2}
 		a.Upstream = &state.Upstream{Node: "b"}
 	case "taken-over":
 		a.Role, a.Adoption = state.RolePrimary, &state.Adoption{SystemID: 7, Superuser: "postgres"}

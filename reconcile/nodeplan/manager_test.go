@@ -17,7 +17,7 @@ func TestFormerManagerEndsWhenThePrimaryBelongsToRam(t *testing.T) {
 	}{
 		{"the primary is taken over while Patroni is paused", "existing", "outside", state.Adoption{SystemID: 7}, nodeplan.ActAdopt},
 		{"then Patroni ends", "existing", "", state.Adoption{SystemID: 7}, nodeplan.ActStopManager},
-		{"on a standby it stays while the primary is Patroni's", state.RoleStandby, "", state.Adoption{SystemID: 7, FollowsAsBefore: 2}, nodeplan.ActNone},
+		{"on a standby it stays while the primary is Patroni's", state.RoleStandby, "", state.Adoption{SystemID: 7, KeepUpstreamTerm: 2}, nodeplan.ActNone},
 		{"and ends before the standby gets ram's name", state.RoleStandby, "unwritten", state.Adoption{SystemID: 7}, nodeplan.ActStopManager},
 		{"but not before it follows a new primary", state.RoleStandby, "unwritten idle", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
 		{"a failover does not wait for its end", "frozen", "unwritten", state.Adoption{SystemID: 7}, nodeplan.ActWrite},

@@ -41,7 +41,7 @@ func (m Message) alerts() []alert {
 	if m.Test {
 		alerts = append(alerts, alert{Labels: label("RamdTest", "info"), Annotations: map[string]string{"summary": m.Text}})
 	}
-	if m.LeftOut > 0 {
+	if m.Dropped > 0 {
 		alerts = append(alerts, alert{
 			Labels:      label("RamdEventsLeftOut", "warning"),
 			Annotations: map[string]string{"summary": m.leftOut()},
@@ -53,7 +53,7 @@ func (m Message) alerts() []alert {
 		if i >= len(active) {
 			from, to = time.Time{}, m.ResolvedAt // e.At may be later, by the clock of an earlier leader
 		}
-		if m.Ends != "" { // the labels must match those of the alert being resolved
+		if m.Resolves != "" { // the labels must match those of the alert being resolved
 			e.Severity, from, to = state.Failure, time.Time{}, e.At
 		}
 		severity := map[state.Severity]string{state.Failure: "critical"}[e.Severity]
@@ -62,7 +62,7 @@ func (m Message) alerts() []alert {
 		}
 		a := alert{Labels: label("RamdEvent", severity), Annotations: map[string]string{"summary": e.Message}, StartsAt: from, EndsAt: to}
 		// Alertmanager deduplicates alerts with identical labels.
-		a.Labels["event"], a.Labels["kind"] = cmp.Or(m.Ends, m.ID, strconv.FormatUint(e.Seq, 10)), string(e.Kind)
+		a.Labels["event"], a.Labels["kind"] = cmp.Or(m.Resolves, m.ID, strconv.FormatUint(e.Seq, 10)), string(e.Kind)
 		if e.Node != "" && m.ID == "" {
 			a.Labels["node"] = e.Node
 		}

@@ -54,7 +54,7 @@ func LeaderRestored(before, rec *state.Record, n spec.Notify, node string, since
 		Message: fmt.Sprintf("node %s has a Raft leader again", node),
 	}
 	m = nodeMessage(rec, n, e, leaderlessID(before)+"-ended")
-	m.Ends = leaderlessID(before)
+	m.Resolves = leaderlessID(before)
 	return m, true
 }
 

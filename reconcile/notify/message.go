@@ -21,15 +21,15 @@ type Message struct {
 	Text string `json:"text"`
 	// Test is set for a test message, which has no events.
 	Test bool `json:"test,omitempty"`
-	// LeftOut is the number of earlier events that were dropped because too many were undelivered.
-	LeftOut int           `json:"left_out,omitempty"`
+	// Dropped is the number of earlier events that were dropped because too many were undelivered.
+	Dropped int           `json:"dropped,omitempty"`
 	Events  []state.Event `json:"events"`
 	// From and ID are set if a node itself reports the loss or return of a Raft leader. The event then has no sequence
 	// number. Other nodes may send duplicates with the same ID.
 	From string `json:"from,omitempty"`
 	ID   string `json:"id,omitempty"`
-	// Ends is the ID of the earlier message that this one resolves, when the node has a leader again.
-	Ends string `json:"ends,omitempty"`
+	// Resolves is the ID of the earlier message that this one resolves, when the node has a leader again.
+	Resolves string `json:"resolves,omitempty"`
 
 	// Firing are the events of open problems, and Resolved those of problems that were found to be resolved at
 	// ResolvedAt. Only the Alertmanager format has them; see WithAlerts.
@@ -50,7 +50,7 @@ const (
 
 // Next returns the next message for a receiver at the given delivery position, and the position to record once the
 // receiver has accepted it (see state.SetNotified). It returns false if there is nothing to deliver.
-func Next(rec *state.Record, n spec.Notify, position state.Notified) (m Message, after state.Notified, ok bool) {
+func Next(rec *state.Record, n spec.Notify, position state.DeliveryPosition) (m Message, after state.DeliveryPosition, ok bool) {
 	from, _ := slices.BinarySearchFunc(rec.Events, position.Event+1, func(e state.Event, seq uint64) int {
 		return int(int64(e.Seq) - int64(seq))
 	})
@@ -60,19 +60,19 @@ func Next(rec *state.Record, n spec.Notify, position state.Notified) (m Message,
 			events = append(events, e)
 		}
 	}
-	if len(events) == 0 && position.LeftOut == 0 {
+	if len(events) == 0 && position.Dropped == 0 {
 		return m, position, false
 	}
 	tooMany := max(0, len(events)-maxEvents)
 	m = Message{
-		Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, LeftOut: position.LeftOut + tooMany,
+		Format: messageFormat, Cluster: rec.Cluster, Notify: n.Name, Dropped: position.Dropped + tooMany,
 		Events: append([]state.Event{}, events[tooMany:]...),
 	}
 	m.Text = strings.Join(m.lines(), "\n")
 	if n.SetsCommitStatus() && len(m.Events) > 0 {
 		m.Statuses = commitStatuses(rec.Events, m.Events[0].Seq)
 	}
-	return m, state.Notified{Event: rec.LastEvent, LeftOut: position.LeftOut}, true
+	return m, state.DeliveryPosition{Event: rec.LastEvent, Dropped: position.Dropped}, true
 }
 
 // WithAlerts returns a message that also repeats the alerts of open problems, and resolves those in fired that are no
@@ -100,11 +100,11 @@ func without(events, others []state.Event) []state.Event {
 
 // EffectivePosition returns a receiver's delivery position, given the recorded position and the deliveries that have not
 // been recorded yet.
-func EffectivePosition(recorded, unsaved state.Notified) state.Notified {
+func EffectivePosition(recorded, unsaved state.DeliveryPosition) state.DeliveryPosition {
 	if unsaved.Event <= recorded.Event {
 		return recorded
 	}
-	return state.Notified{Event: unsaved.Event, LeftOut: max(0, recorded.LeftOut-unsaved.LeftOut)}
+	return state.DeliveryPosition{Event: unsaved.Event, Dropped: max(0, recorded.Dropped-unsaved.Dropped)}
 }
 
 // Test returns the message with which an operator tests a receiver.
@@ -116,7 +116,7 @@ func Test(cluster string, n spec.Notify, by string) Message {
 }
 
 func (m Message) lines() (lines []string) {
-	if m.LeftOut > 0 {
+	if m.Dropped > 0 {
 		lines = append(lines, fmt.Sprintf("%s: %s", m.Cluster, m.leftOut()))
 	}
 	for _, e := range m.Events {
@@ -135,7 +135,7 @@ func (m Message) lines() (lines []string) {
 
 func (m Message) leftOut() string {
 	return fmt.Sprintf("%s before this could not be delivered; ramctrl events shows the latest 1000 events",
-		state.Count(m.LeftOut, "event"))
+		state.Count(m.Dropped, "event"))
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

@@ -68,13 +68,13 @@ func TestSubscribedEventsAreDeliveredOnce(t *testing.T) {
 	if want := "orders: error: a disk of node a is full (no room), 2026-12-20 12:00:00 UTC\norders: error: job 4 failed, 2026-12-20 12:00:00 UTC"; m.Text != want {
 		t.Errorf("%s\nwant\n%s", m.Text, want)
 	}
-	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Receivers: map[string]state.Notified{"oncall": after, "removed": after}}})
+	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Receivers: map[string]state.DeliveryPosition{"oncall": after, "removed": after}}})
 	if _, _, again := notify.Next(rec, oncall, rec.Notified["oncall"]); again || len(rec.Notified) != 1 {
 		t.Errorf("told again; the record has %v", rec.Notified)
 	}
 	everything := oncall
 	everything.Events = []string{spec.NotifyAll}
-	if m, _, _ := notify.Next(rec, everything, state.Notified{}); len(m.Events) != 5 {
+	if m, _, _ := notify.Next(rec, everything, state.DeliveryPosition{}); len(m.Events) != 5 {
 		t.Errorf("all events are %s", messages(m))
 	}
 }
@@ -98,8 +98,8 @@ func TestANewSubscriptionSkipsPastEvents(t *testing.T) {
 			c.Notify = []spec.Notify{oncall}
 			rec = apply(t, rec, state.Command{AcceptSpec: &state.AcceptSpec{Base: rec.Revision, Spec: &c}})
 			m, _, _ := notify.Next(rec, oncall, rec.Notified["oncall"])
-			if got := messages(m); got != rule.want || m.LeftOut != 0 {
-				t.Errorf("told: %s, and %d left out; want %s", got, m.LeftOut, rule.want)
+			if got := messages(m); got != rule.want || m.Dropped != 0 {
+				t.Errorf("told: %s, and %d left out; want %s", got, m.Dropped, rule.want)
 			}
 		})
 	}
@@ -125,14 +125,14 @@ func TestALongBacklogIsCut(t *testing.T) {
 		rec = happen(t, rec, diskFull, nodeGone)
 	}
 	m, after, _ := notify.Next(rec, oncall, rec.Notified["oncall"])
-	if len(m.Events) != 50 || m.LeftOut != 650 || m.Events[49].Seq != rec.LastEvent-1 {
-		t.Errorf("%d events, and %d left out", len(m.Events), m.LeftOut)
+	if len(m.Events) != 50 || m.Dropped != 650 || m.Events[49].Seq != rec.LastEvent-1 {
+		t.Errorf("%d events, and %d left out", len(m.Events), m.Dropped)
 	}
 	if first, _, _ := strings.Cut(m.Text, "\n"); !strings.HasPrefix(first, "orders: 650 events before this could not be delivered") {
 		t.Error(first)
 	}
-	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Receivers: map[string]state.Notified{"oncall": after}}})
-	if want := (state.Notified{Event: rec.LastEvent}); rec.Notified["oncall"] != want {
+	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Receivers: map[string]state.DeliveryPosition{"oncall": after}}})
+	if want := (state.DeliveryPosition{Event: rec.LastEvent}); rec.Notified["oncall"] != want {
 		t.Errorf("afterwards the record has %+v", rec.Notified["oncall"])
 	}
 }
@@ -208,7 +208,7 @@ func TestAnAlertEndsWhenThereIsALeaderAgain(t *testing.T) {
 	after := happen(t, before, state.Event{Kind: state.EventLeader, Severity: state.Warning, Message: "there was no Raft leader"})
 	begin, _ := notify.Leaderless(before, alerts, "a", noon)
 	end, ok := notify.LeaderRestored(before, after, alerts, "a", noon.Add(time.Hour))
-	if !ok || end.Ends != begin.ID || end.ID == begin.ID {
+	if !ok || end.Resolves != begin.ID || end.ID == begin.ID {
 		t.Errorf("the end is %+v", end)
 	}
 	want := `[{"labels":{"alertname":"RamdEvent","cluster":"orders","event":"` + begin.ID + `","kind":"leader","severity":"critical"},` +

@@ -95,7 +95,7 @@ type Step struct {
 // Blocker is a problem that needs an operator. The fields are those of reconcile.Blocker.
 type Blocker struct {
 	Node, Reason string
-	Refused      bool
+	Rejected     bool
 }
 
 // Add appends a step.

@@ -142,14 +142,14 @@ func TestRamdReachesAStandbyThatHasNoRoleForItYet(t *testing.T) {
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
 	a := state.Assignment{
 		Role: state.RoleStandby, Term: 1, Upstream: &state.Upstream{Node: "a"}, HBA: pgconf.HBAFor(cluster, state.TLSOff),
-		Adoption: &state.Adoption{Superuser: "admin", FollowsAsBefore: 1},
+		Adoption: &state.Adoption{Superuser: "admin", KeepUpstreamTerm: 1},
 	}
 	const line = "\nlocal all admin peer map=ramd\n"
 	text := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}})
 	if at := strings.Index(text.HBA, line); at < 0 || at > strings.Index(text.HBA, "\nlocal all all peer\n") || !strings.Contains(text.Ident, "ramd \"root\" admin\n") {
 		t.Errorf("while the primary is not ram's:\n%s%s", text.HBA, text.Ident)
 	}
-	a.Adoption.FollowsAsBefore = 0
+	a.Adoption.KeepUpstreamTerm = 0
 	if text = pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}}); strings.Contains(text.HBA, line) {
 		t.Errorf("afterwards:\n%s", text.HBA)
 	}

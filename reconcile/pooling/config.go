@@ -47,8 +47,8 @@ type Config struct {
 	Key         string `json:"key,omitempty"`
 	// RequireTLS rejects clients without TLS. See RequiresTLS.
 	RequireTLS bool `json:"require_tls,omitempty"`
-	// Authorities is the file with the CAs that verify the servers. If it is empty, servers are not verified.
-	Authorities string `json:"authorities,omitempty"`
+	// CAFile is the file with the CAs that verify the servers. If it is empty, servers are not verified.
+	CAFile string `json:"ca_file,omitempty"`
 }
 
 // Version is a version of PgBouncer, such as 1.18.
@@ -140,11 +140,11 @@ func (c Config) Text(to Server, v Version) string {
 		set("client_tls_key_file", c.Key)
 		// Client certificates are optional. By default PgBouncer would verify them against all system CAs, and reload
 		// those at each change of server, while clients wait.
-		set("client_tls_ca_file", cmp.Or(c.Authorities, c.Certificate))
+		set("client_tls_ca_file", cmp.Or(c.CAFile, c.Certificate))
 	}
-	if c.Authorities != "" {
+	if c.CAFile != "" {
 		set("server_tls_sslmode", "verify-full")
-		set("server_tls_ca_file", c.Authorities)
+		set("server_tls_ca_file", c.CAFile)
 	} else {
 		set("server_tls_sslmode", "prefer")
 	}

@@ -73,7 +73,7 @@ func TestClientsOfAServerThatWasReplacedAreNotHeld(t *testing.T) {
 }
 
 func TestConfigurationFitsTheVersion(t *testing.T) {
-	c := pooling.Config{Host: "10.0.0.1", Pooler: spec.NewPooler(), Dir: "/run/x", Certificate: "/c", Key: "/k", Authorities: "/ca"}
+	c := pooling.Config{Host: "10.0.0.1", Pooler: spec.NewPooler(), Dir: "/run/x", Certificate: "/c", Key: "/k", CAFile: "/ca"}
 	to := pooling.Server{Node: "b", Host: "10.0.0.2", Port: 5433}
 	const prepared = "max_prepared_statements = 200\n"
 	for version, want := range map[string]bool{"PgBouncer 1.18.0\nlibevent 2.1": false, "PgBouncer 1.21.0": true, "PgBouncer 1.26.1\n": true} {

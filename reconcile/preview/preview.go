@@ -39,7 +39,7 @@ func Plan(before, after *spec.Cluster) (reconcile.Plan, error) {
 		return plan, nil
 	}
 	for _, n := range before.Nodes {
-		if _, stays := after.Node(n.Name); !stays && n.Promotable() && !plan.Refused() {
+		if _, stays := after.Node(n.Name); !stays && n.Promotable() && !plan.Rejected() {
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf(
 				"the cluster rejects this spec while node %s is the primary; if it is, run ramctrl switchover first", n.Name))
 		}

@@ -26,7 +26,7 @@ type effects struct {
 func effectsOf(p reconcile.Plan, existing *spec.Cluster) effects {
 	e := effects{
 		Changes: p.Changes, Destroyed: len(p.Destroyed()),
-		WritesInterrupted: p.Summary.WritesInterrupted, Destructive: p.Summary.Destructive, Rejected: p.Refused(),
+		WritesInterrupted: p.Summary.WritesInterrupted, Destructive: p.Summary.Destructive, Rejected: p.Rejected(),
 	}
 	for _, s := range p.Steps {
 		if _, exists := existing.Node(s.Node); exists && s.Kind == state.StepRestart {
@@ -69,7 +69,7 @@ func TestAPreviewHasTheEffectsOfThePlanOfASimulatedCluster(t *testing.T) {
 func TestRemovingTheLikelyPrimaryIsPlannedAsAfterASwitchover(t *testing.T) {
 	plan, err := preview.Plan(reconciletest.MustSpec(t, "a b c"), reconciletest.MustSpec(t, "b c"))
 	warned := slices.ContainsFunc(plan.Warnings, func(w string) bool { return strings.Contains(w, "node a is the primary") })
-	if err != nil || plan.Refused() || !plan.Summary.Destructive || !warned {
+	if err != nil || plan.Rejected() || !plan.Summary.Destructive || !warned {
 		t.Errorf("%+v, %v", plan, err)
 	}
 }

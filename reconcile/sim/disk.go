@@ -52,7 +52,7 @@ type disk struct {
 
 // fileSystemWith returns a 100 GB file system that holds the data, the WAL and ramd's directory.
 func fileSystemWith(free pg.Bytes) state.FileSystem {
-	return state.FileSystem{Holds: []state.DiskUse{state.UseData, state.UseWAL, state.UseRamd}, Size: 100 * pg.GB, Free: free}
+	return state.FileSystem{Contents: []state.DiskUse{state.UseData, state.UseWAL, state.UseRamd}, Size: 100 * pg.GB, Free: free}
 }
 
 // slot is a replication slot.

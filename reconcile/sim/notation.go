@@ -321,7 +321,7 @@ func PlanLines(p reconcile.Plan) []string {
 	}
 	for _, b := range p.Blocked {
 		line := "blocked " + b.Node + ": " + b.Reason
-		if b.Refused {
+		if b.Rejected {
 			line = "refused " + b.Node + ": " + b.Reason
 		}
 		lines = append(lines, line)

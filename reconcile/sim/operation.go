@@ -52,11 +52,11 @@ func (w *World) OutdatedServers() (names []string) {
 }
 
 // programs compares the running server with the installed release. It returns nil before the first InstallRelease.
-func (h *host) programs() *pg.Programs {
+func (h *host) programs() *pg.BinaryVersions {
 	if h.server == nil || h.w.release == 0 {
 		return nil
 	}
-	p := &pg.Programs{Running: fmt.Sprint(major, ".", h.server.release), Installed: fmt.Sprint(major, ".", h.w.release)}
+	p := &pg.BinaryVersions{Running: fmt.Sprint(major, ".", h.server.release), Installed: fmt.Sprint(major, ".", h.w.release)}
 	if p.Running != p.Installed {
 		p.Replaced = []string{"postgres"}
 	}

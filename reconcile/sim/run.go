@@ -34,7 +34,7 @@ func (w *World) accept(desired *spec.Cluster, immediate bool) error {
 		return errors.New("there is no leader")
 	}
 	plan := reconcile.Diff(desired, h.appliedRecord(), h.observed())
-	if plan.Refused() {
+	if plan.Rejected() {
 		return fmt.Errorf("refused: %s", plan.Blocked[0].Reason)
 	}
 	for _, n := range desired.Nodes {

@@ -125,12 +125,12 @@ type Adoption struct {
 	SystemID pg.SystemID `json:"system_id"`
 	// Superuser is a role as which PostgreSQL's operating system user can connect without a password.
 	Superuser string `json:"superuser"`
-	// FormerSlot is the replication slot that a standby used before the adoption, if any. The primary drops it once the
+	// PreviousSlot is the replication slot that a standby used before the adoption, if any. The primary drops it once the
 	// standby uses its new slot.
-	FormerSlot string `json:"former_slot,omitempty"`
-	// FollowsAsBefore is the term in which a standby keeps its original primary_conninfo and slot, because its primary
+	PreviousSlot string `json:"previous_slot,omitempty"`
+	// KeepUpstreamTerm is the term in which a standby keeps its original primary_conninfo and slot, because its primary
 	// has not been adopted yet, or only just has. Zero means none.
-	FollowsAsBefore uint64 `json:"follows_as_before,omitempty"`
+	KeepUpstreamTerm uint64 `json:"keep_upstream_term,omitempty"`
 	// SyncStandbys is set for a primary that used synchronous replication. That many standbys, of any name, must
 	// acknowledge each commit until the first sync set, which requires ram's application names, takes effect.
 	SyncStandbys int `json:"sync_standbys,omitempty"`
@@ -158,7 +158,7 @@ const StandbyRole = "standby_replication"
 
 // KeepsOriginalUpstream reports whether an adopted standby replicates with its original primary_conninfo and slot.
 func (a Assignment) KeepsOriginalUpstream() bool {
-	return a.Adoption != nil && a.Adoption.FollowsAsBefore == a.Term && a.Upstream != nil
+	return a.Adoption != nil && a.Adoption.KeepUpstreamTerm == a.Term && a.Upstream != nil
 }
 
 // StepsDown reports whether an adopted primary must stop and stay down so that a standby can replace it. If no standby

@@ -105,8 +105,8 @@ type StateChange struct {
 	RemoveMember string `json:"remove_member,omitempty"`
 	// MoveMember changes the address of a member.
 	MoveMember *MoveMember `json:"move_member,omitempty"`
-	// Remains describes the files that a removed member leaves on its host, and how to delete them.
-	Remains string `json:"remains,omitempty"`
+	// Leftovers describes the files that a removed member leaves on its host, and how to delete them.
+	Leftovers string `json:"leftovers,omitempty"`
 	// BeginJob begins a backup job.
 	BeginJob *BeginJob `json:"begin_job,omitempty"`
 

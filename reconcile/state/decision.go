@@ -99,20 +99,20 @@ type Candidate struct {
 	NeedsRewind bool `json:"needs_rewind,omitempty"`
 	// IntactOldPrimary is set if NeedsRewind is set and an operator could continue with the node's data.
 	IntactOldPrimary bool `json:"intact_old_primary,omitempty"`
-	// PromotedByHand is set if NeedsRewind is set and the node has writes from a manual promotion.
-	PromotedByHand bool `json:"promoted_by_hand,omitempty"`
+	// ManualPromotion is set if NeedsRewind is set and the node has writes from a manual promotion.
+	ManualPromotion bool `json:"manual_promotion,omitempty"`
 	// CatchingUp is set if its data was restored from a backup or had damaged WAL, and has not caught
 	// up. It may lack writes that it acknowledged before, so its promise does not count for a sync set.
 	CatchingUp bool `json:"catching_up,omitempty"`
-	// CertificateRefused is set if other nodes do not accept the certificate of its server, for example because it has
+	// CertificateRejected is set if other nodes do not accept the certificate of its server, for example because it has
 	// expired. They could not replicate from it, so another node is preferred.
-	CertificateRefused bool `json:"certificate_refused,omitempty"`
+	CertificateRejected bool `json:"certificate_rejected,omitempty"`
 	// StorageFault is the evidence that its storage or data is damaged; empty for none. Another node is preferred.
 	StorageFault string `json:"storage_fault,omitempty"`
 	// SuspectedFault is such evidence from its log only. Any database user can forge that, so it ranks below priority.
 	SuspectedFault string `json:"suspected_fault,omitempty"`
-	// ShortOfSpace is set if a disk of the node is almost full. Another node is preferred.
-	ShortOfSpace bool `json:"short_of_space,omitempty"`
+	// LowDiskSpace is set if a disk of the node is almost full. Another node is preferred.
+	LowDiskSpace bool `json:"low_disk_space,omitempty"`
 	// NotPromisedReason is the reason why it has not promised.
 	NotPromisedReason string `json:"not_promised_reason,omitempty"`
 }

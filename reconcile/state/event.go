@@ -131,24 +131,24 @@ func (e Event) notifyName() string {
 	return ""
 }
 
-// Notified is the delivery position of one receiver.
-type Notified struct {
+// DeliveryPosition is the delivery position of one receiver.
+type DeliveryPosition struct {
 	// Event is the number of the last event that was delivered, or that the receiver does not subscribe to.
 	Event uint64 `json:"event"`
-	// LeftOut counts the later events for the receiver that were dropped from the log before delivery.
-	LeftOut int `json:"left_out,omitempty"`
+	// Dropped counts the later events for the receiver that were dropped from the log before delivery.
+	Dropped int `json:"dropped,omitempty"`
 }
 
 // SetNotified records delivered events, by the name of the notify block.
 type SetNotified struct {
-	Receivers map[string]Notified `json:"receivers"`
+	Receivers map[string]DeliveryPosition `json:"receivers"`
 }
 
 func (r *Record) setNotified(cmd SetNotified) {
 	r.Notified = maps.Clone(r.Notified)
 	for name, position := range cmd.Receivers {
 		if before, known := r.Notified[name]; known && position.Event > before.Event {
-			r.Notified[name] = Notified{Event: position.Event, LeftOut: max(0, before.LeftOut-position.LeftOut)}
+			r.Notified[name] = DeliveryPosition{Event: position.Event, Dropped: max(0, before.Dropped-position.Dropped)}
 		}
 	}
 }
@@ -161,7 +161,7 @@ func (r *Record) skipUnsubscribed() {
 	}
 	for _, n := range r.Spec.Notify {
 		position, known := r.Notified[n.Name]
-		if !known || position.LeftOut > 0 {
+		if !known || position.Dropped > 0 {
 			continue
 		}
 		last := r.LastEvent
@@ -169,14 +169,14 @@ func (r *Record) skipUnsubscribed() {
 			last = r.Events[next].Seq - 1
 		}
 		if last > position.Event {
-			r.Notified = withEntry(r.Notified, n.Name, Notified{Event: last})
+			r.Notified = withEntry(r.Notified, n.Name, DeliveryPosition{Event: last})
 		}
 	}
 }
 
 // beginNotified starts new notify blocks at the next event, and drops the positions of removed blocks.
 func (r *Record) beginNotified() {
-	var next map[string]Notified
+	var next map[string]DeliveryPosition
 	for _, n := range r.Spec.Notify {
 		position, known := r.Notified[n.Name]
 		if !known {
@@ -194,7 +194,7 @@ func (r *Record) countDropped(e Event) {
 	}
 	for _, n := range r.Spec.Notify {
 		if position, known := r.Notified[n.Name]; known && position.Event < e.Seq && e.Concerns(n) {
-			position.LeftOut++
+			position.Dropped++
 			r.Notified = withEntry(r.Notified, n.Name, position)
 		}
 	}

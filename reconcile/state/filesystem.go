@@ -21,8 +21,8 @@ const (
 
 // FileSystem is the space usage of one file system that a node uses.
 type FileSystem struct {
-	// Holds lists the categories of files on it, in the order of the DiskUse constants.
-	Holds []DiskUse `json:"holds"`
+	// Contents lists the categories of files on it, in the order of the DiskUse constants.
+	Contents []DiskUse `json:"contents"`
 	// Size is the capacity available to users other than root. Free is the unused part, including Reserve.
 	Size pg.Bytes `json:"size"`
 	Free pg.Bytes `json:"free"`
@@ -33,8 +33,8 @@ type FileSystem struct {
 	// ReadOnly is set if a directory of PostgreSQL on it is mounted read-only, and NoInodes if no file can be created.
 	ReadOnly bool `json:"read_only,omitempty"`
 	NoInodes bool `json:"no_inodes,omitempty"`
-	// Copies are old data directories that ramd keeps next to the current one. They are listed only while space is low.
-	Copies []string `json:"copies,omitempty"`
+	// OldDirectories are old data directories that ramd keeps next to the current one. They are listed only while space is low.
+	OldDirectories []string `json:"old_directories,omitempty"`
 }
 
 // Bounds of the reserve size, on which IsFull, HasRoom and WantedReserve are based. The size is 1% of the file system,
@@ -87,15 +87,15 @@ func (f FileSystem) WantedReserve() pg.Bytes {
 
 // ForPostgres reports whether PostgreSQL stops accepting writes when the file system is full.
 func (f FileSystem) ForPostgres() bool {
-	return slices.ContainsFunc(f.Holds, func(use DiskUse) bool {
+	return slices.ContainsFunc(f.Contents, func(use DiskUse) bool {
 		return use == UseData || use == UseWAL || use == UseTablespaces
 	})
 }
 
 // Uses returns Holds as a comma-separated list.
 func (f FileSystem) Uses() string {
-	holds := make([]string, len(f.Holds))
-	for i, use := range f.Holds {
+	holds := make([]string, len(f.Contents))
+	for i, use := range f.Contents {
 		holds[i] = string(use)
 	}
 	return strings.Join(holds, ", ")
@@ -123,8 +123,8 @@ func hasFullDisk(r Report) bool {
 	return full
 }
 
-// ShortOfSpace reports whether a file system of the node's PostgreSQL has too little free space to run a primary.
-func (r Report) ShortOfSpace() bool {
+// LowDiskSpace reports whether a file system of the node's PostgreSQL has too little free space to run a primary.
+func (r Report) LowDiskSpace() bool {
 	return slices.ContainsFunc(r.FileSystems, func(f FileSystem) bool { return f.ForPostgres() && !f.HasRoom() })
 }
 

@@ -28,8 +28,8 @@ type Report struct {
 	// supports.
 	Ramd         string `json:"ramd,omitempty"`
 	RecordFormat int    `json:"record_format,omitempty"`
-	// Listens is the address on which the reporting ramd listens.
-	Listens RamdAddress `json:"listens,omitzero"`
+	// ListenAddress is the address on which the reporting ramd listens.
+	ListenAddress RamdAddress `json:"listen_address,omitzero"`
 	// SincePreviousLeader is the time since the node last observed the previous Raft leader; zero if unknown.
 	SincePreviousLeader time.Duration `json:"since_previous_leader_ns,omitempty"`
 	// Serial is the serial of the agent's current assignment. AppliedSerial is that of the last assignment that it has
@@ -83,9 +83,9 @@ type Report struct {
 	KeptDrift []Drift `json:"kept_drift,omitempty"`
 	// Rejected is set if PostgreSQL does not start with the assigned settings on this node.
 	Rejected *RejectedSettings `json:"rejected,omitempty"`
-	// PromotedByHand is the WAL that a standby has written since a manual promotion; nil for none. Such a node is not
+	// ManualPromotion is the WAL that a standby has written since a manual promotion; nil for none. Such a node is not
 	// rewound: an operator decides which writes to keep.
-	PromotedByHand *pg.DivergedWAL `json:"promoted_by_hand,omitempty"`
+	ManualPromotion *pg.DivergedWAL `json:"manual_promotion,omitempty"`
 	// Kept are the files that this node keeps although its server no longer uses them.
 	Kept []pg.KeptFiles `json:"kept,omitempty"`
 	// ReleasedTo is the service or command that runs this node's server since its release. For Patroni it is the path
@@ -99,8 +99,8 @@ type Report struct {
 	UpgradeAnalyzed uint64 `json:"upgrade_analyzed,omitempty"`
 	// Retired is set if a node that is being removed has nothing left to do.
 	Retired bool `json:"retired,omitempty"`
-	// Remains lists the files that a retired node leaves on its host; nil for other nodes.
-	Remains *Remains `json:"remains,omitempty"`
+	// Leftovers lists the files that a retired node leaves on its host; nil for other nodes.
+	Leftovers *Leftovers `json:"leftovers,omitempty"`
 
 	// WatchesSpec is set if the ramd watches a spec file (ramd start --watch).
 	WatchesSpec bool `json:"watches_spec,omitempty"`

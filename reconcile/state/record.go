@@ -104,8 +104,8 @@ type Record struct {
 	// Events are the latest events, oldest first.
 	Events    []Event `json:"events,omitempty"`
 	LastEvent uint64  `json:"last_event"`
-	// Notified is the delivery position of each notify block in the spec, by block name.
-	Notified map[string]Notified `json:"notified,omitempty"`
+	// DeliveryPosition is the delivery position of each notify block in the spec, by block name.
+	Notified map[string]DeliveryPosition `json:"notified,omitempty"`
 }
 
 // Limits on the history kept in the cluster state.

@@ -14,7 +14,7 @@ var stableReports = StableEqual[Report]()
 func Significant(a, b Report) bool {
 	return !stableReports(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN ||
 		ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN) ||
-		a.ShortOfSpace() != b.ShortOfSpace() || hasFullDisk(a) != hasFullDisk(b) ||
+		a.LowDiskSpace() != b.LowDiskSpace() || hasFullDisk(a) != hasFullDisk(b) ||
 		(a.UnresponsiveFor > 0) != (b.UnresponsiveFor > 0) ||
 		(a.NotStreamingFor > StreamLossLimit) != (b.NotStreamingFor > StreamLossLimit)
 }

@@ -271,7 +271,7 @@ func (r *Record) applyChange(at time.Time, by string, change StateChange) error 
 		return err
 	}
 	if change.RemoveMember != "" {
-		r.removeMember(at, change.RemoveMember, change.Remains)
+		r.removeMember(at, change.RemoveMember, change.Leftovers)
 	}
 	if change.MoveMember != nil {
 		r.moveMember(at, *change.MoveMember)

@@ -89,7 +89,7 @@ func TestASwitchoverAvoidsAStandbyWithAStorageFault(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	readOnly := w.Observed()
 	b := readOnly.Nodes["b"]
-	b.Report.FileSystems = []state.FileSystem{{Holds: []state.DiskUse{state.UseData}, Size: pg.GB, Free: pg.GB, ReadOnly: true}}
+	b.Report.FileSystems = []state.FileSystem{{Contents: []state.DiskUse{state.UseData}, Size: pg.GB, Free: pg.GB, ReadOnly: true}}
 	readOnly.Nodes["b"] = b
 	for _, c := range []struct {
 		obs  state.Observed
@@ -122,7 +122,7 @@ func TestConditionsFromDisksAndKeptDrift(t *testing.T) {
 	auto := func(value string) state.Drift { return state.Drift{Where: "ALTER SYSTEM", Name: readOnly, Have: value} }
 	file := state.Drift{Where: "postgresql.conf", Name: "Default_Transaction_Read_Only", Have: "yes"}
 	noInodes := func(use state.DiskUse) []state.FileSystem {
-		return []state.FileSystem{{Holds: []state.DiskUse{use}, NoInodes: true}}
+		return []state.FileSystem{{Contents: []state.DiskUse{use}, NoInodes: true}}
 	}
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	for name, c := range map[string]struct {

@@ -55,15 +55,15 @@ const consumerDivisor = 20
 // spaceConsumers lists the main consumers of space on a file system, according to the node's report.
 func spaceConsumers(f state.FileSystem, r state.Report) []string {
 	var list []string
-	if slices.Contains(f.Holds, state.UseData) && r.Server.Size > f.Size/consumerDivisor {
+	if slices.Contains(f.Contents, state.UseData) && r.Server.Size > f.Size/consumerDivisor {
 		list = append(list, fmt.Sprintf("the databases take %s", r.Server.Size.Human()))
 	}
-	if wal := r.Server.OldestWAL.Behind(r.Server.LSN); slices.Contains(f.Holds, state.UseWAL) &&
+	if wal := r.Server.OldestWAL.Behind(r.Server.LSN); slices.Contains(f.Contents, state.UseWAL) &&
 		r.Server.OldestWAL != 0 && wal > f.Size/consumerDivisor {
 		list = append(list, fmt.Sprintf("WAL takes %s%s", wal.Human(), whyWALIsKept(r, wal)))
 	}
-	if len(f.Copies) > 0 {
-		list = append(list, "old data directories are kept: "+strings.Join(f.Copies, ", "))
+	if len(f.OldDirectories) > 0 {
+		list = append(list, "old data directories are kept: "+strings.Join(f.OldDirectories, ", "))
 	}
 	return list
 }

@@ -15,16 +15,16 @@ import (
 
 func TestStatusReportsDiskConsumers(t *testing.T) {
 	const gb = pg.LSN(pg.GB)
-	data := state.FileSystem{Holds: []state.DiskUse{state.UseData}, Size: 100 * pg.GB, Free: 10 * pg.GB}
-	wal := state.FileSystem{Holds: []state.DiskUse{state.UseWAL}, Size: 50 * pg.GB, Free: 3 * pg.GB}
+	data := state.FileSystem{Contents: []state.DiskUse{state.UseData}, Size: 100 * pg.GB, Free: 10 * pg.GB}
+	wal := state.FileSystem{Contents: []state.DiskUse{state.UseWAL}, Size: 50 * pg.GB, Free: 3 * pg.GB}
 	for _, rule := range []struct {
 		name   string
 		disk   state.FileSystem
 		change func(*state.Report)
 		want   string
 	}{
-		{"nothing while there is room", state.FileSystem{Holds: data.Holds, Size: 100 * pg.GB, Free: 16 * pg.GB}, func(*state.Report) {}, ""},
-		{"nothing on a large disk with 20 GB", state.FileSystem{Holds: data.Holds, Size: 4 * pg.TB, Free: 20 * pg.GB}, func(*state.Report) {}, ""},
+		{"nothing while there is room", state.FileSystem{Contents: data.Contents, Size: 100 * pg.GB, Free: 16 * pg.GB}, func(*state.Report) {}, ""},
+		{"nothing on a large disk with 20 GB", state.FileSystem{Contents: data.Contents, Size: 4 * pg.TB, Free: 20 * pg.GB}, func(*state.Report) {}, ""},
 		{"the databases", data, func(r *state.Report) { r.Server.Size = 80 * pg.GB }, "node a: 10 GB free of 100 GB on the disk with data: the databases take 80 GB"},
 		{"the slot that keeps WAL", wal, func(r *state.Report) {
 			r.Server.OldestWAL, r.Server.LSN = 10*gb, 55*gb
@@ -36,7 +36,7 @@ func TestStatusReportsDiskConsumers(t *testing.T) {
 		}, "node a: 3.0 GB free of 50 GB on the disk with WAL: WAL takes 45 GB, of which 40 GB wait to be archived (access denied)"},
 		{
 			"the copies that were kept",
-			state.FileSystem{Holds: data.Holds, Size: data.Size, Free: data.Free, Copies: []string{"/data.ram-removed-1"}},
+			state.FileSystem{Contents: data.Contents, Size: data.Size, Free: data.Free, OldDirectories: []string{"/data.ram-removed-1"}},
 			func(*state.Report) {},
 			"node a: 10 GB free of 100 GB on the disk with data: old data directories are kept: /data.ram-removed-1",
 		},

@@ -170,7 +170,7 @@ const (
 	topicKept            topic = "kept drift"
 	topicDisk            topic = "disk"
 	topicCrash           topic = "crash"
-	topicManualPromotion topic = "promoted by hand"
+	topicManualPromotion topic = "manual promotion"
 )
 
 // topicOf is a topic of one node.
@@ -318,9 +318,9 @@ func findings(name string, v state.NodeView) []finding {
 	} else if settled {
 		add(topicSettings, state.EventNode, state.Info, "node "+name+assignedSuffix, "")
 	}
-	if r.PromotedByHand != nil {
+	if r.ManualPromotion != nil {
 		add(topicManualPromotion, state.EventNode, state.Failure, "node "+name+promotedSuffix,
-			"the primary lacks the writes made on it since: "+r.PromotedByHand.String())
+			"the primary lacks the writes made on it since: "+r.ManualPromotion.String())
 	} else if settled {
 		add(topicManualPromotion, state.EventNode, state.Info, "node "+name+notPromotedSuffix, "")
 	}

@@ -151,7 +151,7 @@ func TestDivergedWritesAreReportedOnce(t *testing.T) {
 	} {
 		obs := reconciletest.Observe(t, w, "")
 		view := obs.Nodes["b"]
-		view.Report.PromotedByHand, view.Report.Kept = look.written, look.kept
+		view.Report.ManualPromotion, view.Report.Kept = look.written, look.kept
 		obs.Nodes["b"] = view
 		events := status.EventsOf(rec, obs)
 		if diff := cmp.Diff(look.want, eventLines(events)); diff != "" {

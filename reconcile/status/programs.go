@@ -17,8 +17,8 @@ func ProgramWarnings(obs state.Observed) []string {
 	var warnings []string
 	where := map[string][]string{} // nodes by difference
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
-		if v := obs.Nodes[name]; v.Running() && v.Report.Server.Programs.Outdated() {
-			difference := v.Report.Server.Programs.String()
+		if v := obs.Nodes[name]; v.Running() && v.Report.Server.Binaries.Outdated() {
+			difference := v.Report.Server.Binaries.String()
 			where[difference] = append(where[difference], name)
 		}
 	}

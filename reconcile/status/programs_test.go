@@ -22,9 +22,9 @@ func servers(text string) status.Status {
 		case !runs:
 			n.Role, n.State = state.RoleUnknown, status.NodeUnreachable
 		case known:
-			n.Programs = &pg.Programs{Running: running, Installed: installed}
+			n.Binaries = &pg.BinaryVersions{Running: running, Installed: installed}
 			if running != installed {
-				n.Programs.Replaced = []string{"postgres"}
+				n.Binaries.Replaced = []string{"postgres"}
 			}
 		}
 		if i == 0 {
@@ -39,7 +39,7 @@ func servers(text string) status.Status {
 func TestServersThatWaitForARestartAreNamed(t *testing.T) {
 	obs := state.Observed{Nodes: map[string]state.NodeView{}}
 	for _, n := range servers("a:15.17/15.18 b:15.18/15.18 c:15.17/15.18 d:15.16/15.18 e:15.17/15.18").Nodes {
-		obs.Nodes[n.Name] = state.NodeView{Reachable: n.Name != "e", Report: state.Report{Server: pg.Server{State: pg.ServerRunning, Programs: n.Programs}}}
+		obs.Nodes[n.Name] = state.NodeView{Reachable: n.Name != "e", Report: state.Report{Server: pg.Server{State: pg.ServerRunning, Binaries: n.Binaries}}}
 	}
 	const how = "; to restart without an error for clients of the poolers: ramctrl upgrade --minor"
 	want := []string{"PostgreSQL on d: 15.16 runs, 15.18 is installed" + how, "PostgreSQL on a, c: 15.17 runs, 15.18 is installed" + how}

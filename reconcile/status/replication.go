@@ -50,8 +50,8 @@ type StandbyStatus struct {
 type SlotStatus struct {
 	pg.Slot
 	Logical bool `json:"logical"`
-	// KeepsBytes is how much WAL the primary keeps for the slot.
-	KeepsBytes int64 `json:"keeps_bytes"`
+	// RetainedBytes is how much WAL the primary keeps for the slot.
+	RetainedBytes int64 `json:"retained_bytes"`
 }
 
 // ReplicationOf returns the state of replication. The status must have been computed from rec and obs.
@@ -110,7 +110,7 @@ func standbyStatus(n NodeStatus, rec *state.Record, server, primary pg.Server) S
 func slotStatus(slot pg.Slot, logical bool, primary pg.Server) SlotStatus {
 	s := SlotStatus{Slot: slot, Logical: logical}
 	if slot.RestartLSN != 0 {
-		s.KeepsBytes = int64(slot.RestartLSN.Behind(primary.LSN))
+		s.RetainedBytes = int64(slot.RestartLSN.Behind(primary.LSN))
 	}
 	return s
 }

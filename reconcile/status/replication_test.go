@@ -21,7 +21,7 @@ func TestReplicationOf(t *testing.T) {
 			lines = append(lines, fmt.Sprintf("%d %s %s from %q, lag %d %.1fs, %s", s.ID, s.Node, s.Receiver, s.Upstream, s.LagBytes, s.LagSeconds, s.Sync))
 		}
 		for _, s := range r.Slots {
-			lines = append(lines, fmt.Sprintf("slot %s keeps %d, logical %t", s.Name, s.KeepsBytes, s.Logical))
+			lines = append(lines, fmt.Sprintf("slot %s keeps %d, logical %t", s.Name, s.RetainedBytes, s.Logical))
 		}
 		return strings.Join(lines, "\n")
 	}

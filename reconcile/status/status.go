@@ -118,8 +118,8 @@ type NodeStatus struct {
 	Reason   string            `json:"reason"`
 	Zone     string            `json:"zone,omitempty"`
 	Tags     map[string]string `json:"tags,omitempty"`
-	// PromotedByHand is the WAL that a standby has written since a manual promotion; nil for none.
-	PromotedByHand *pg.DivergedWAL `json:"promoted_by_hand,omitempty"`
+	// ManualPromotion is the WAL that a standby has written since a manual promotion; nil for none.
+	ManualPromotion *pg.DivergedWAL `json:"manual_promotion,omitempty"`
 	// Kept are files that the node has on disk and does not use.
 	Kept []pg.KeptFiles `json:"kept,omitempty"`
 	// UndeclaredSlots are replication slots of other clients that the spec does not declare.
@@ -130,8 +130,8 @@ type NodeStatus struct {
 	Pooler *state.PoolerReport `json:"pooler,omitempty"`
 	// ReadPooler is the state of the PgBouncer on the pooler's read_port; nil if the spec has none.
 	ReadPooler *state.PoolerReport `json:"read_pooler,omitempty"`
-	// Programs compares the running PostgreSQL binaries with the installed ones; nil if unknown.
-	Programs *pg.Programs `json:"programs,omitempty"`
+	// BinaryVersions compares the running PostgreSQL binaries with the installed ones; nil if unknown.
+	Binaries *pg.BinaryVersions `json:"binaries,omitempty"`
 	// Activity is set during a long-running action.
 	Activity *state.Activity `json:"activity,omitempty"`
 }
@@ -219,7 +219,7 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	s := NodeStatus{
 		Name: n.Name, Role: state.RoleUnknown, State: nodeState(view, rec.Assignments[n.Name]),
 		Host: cmp.Or(rec.Assignments[n.Name].Server.Host, n.Host), Port: n.Ports.Postgres,
-		Zone: n.Zone, Tags: n.Tags, Activity: r.Activity, LastSeen: -1, PromotedByHand: r.PromotedByHand, Kept: r.Kept,
+		Zone: n.Zone, Tags: n.Tags, Activity: r.Activity, LastSeen: -1, ManualPromotion: r.ManualPromotion, Kept: r.Kept,
 		Certificates: r.Certificates, Pooler: r.Pooler, ReadPooler: r.ReadPooler,
 	}
 	if view.Reported {
@@ -241,7 +241,7 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 		if !r.Server.Recovery {
 			s.Role = state.RolePrimary
 		}
-		s.Timeline, s.Programs = r.Server.Timeline, r.Server.Programs
+		s.Timeline, s.Binaries = r.Server.Timeline, r.Server.Binaries
 		s.PendingRestart, s.ReplayPaused = len(r.Server.PendingRestart) > 0, r.Server.ReplayPaused
 		s.UndeclaredSlots = rec.Assignments[n.Name].UndeclaredSlots(r.Server)
 	}
@@ -259,7 +259,7 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 		}
 	}
 	s.Reason = reasonOf(view, raft)
-	if r.PromotedByHand != nil && view.Reachable {
+	if r.ManualPromotion != nil && view.Reachable {
 		s.Reason = "it was promoted manually, and has writes that the primary lacks" // the remedy is in Status.Blocked
 	}
 	if r.Server.CrashRecoveryFor > 0 && s.Reason == "" {

@@ -42,8 +42,8 @@ type Key struct {
 	Name    string `json:"name"`
 	// Used is set if the setting was converted to a spec attribute or a flag of ramd start.
 	Used bool `json:"used"`
-	// Became names the equivalent of the setting, or explains why there is none.
-	Became string `json:"became"`
+	// Equivalent names the equivalent of the setting, or explains why there is none.
+	Equivalent string `json:"equivalent"`
 }
 
 // String returns "[section] name", or only the name for a key outside any section.
@@ -58,7 +58,7 @@ func (k Key) String() string {
 func (i Import) LeftOut() []string {
 	var names []string
 	for _, k := range i.Keys {
-		if strings.HasPrefix(k.Became, leftOut) || k.Became == unknown {
+		if strings.HasPrefix(k.Equivalent, leftOut) || k.Equivalent == unknown {
 			names = append(names, k.String())
 		}
 	}
@@ -138,17 +138,17 @@ func (r *reading) take(section, name, value string) {
 	meaning, ok := meaningOf(section, name)
 	switch {
 	case !ok:
-		k.Became = unknown
+		k.Equivalent = unknown
 	case value == "":
-		k.Became = "empty, left out"
+		k.Equivalent = "empty, left out"
 	case meaning.use == nil:
-		k.Became = meaning.became
+		k.Equivalent = meaning.became
 	default:
 		if problem := meaning.use(&r.older, value); problem != "" {
-			k.Became = leftOut + ": " + problem
+			k.Equivalent = leftOut + ": " + problem
 			break
 		}
-		k.Used, k.Became = true, meaning.became
+		k.Used, k.Equivalent = true, meaning.became
 	}
 	r.keys = append(r.keys, k)
 }

@@ -35,8 +35,8 @@ func TestFilesOfTheOlderRamd(t *testing.T) {
 			got.Write(hclspec.Encode(imported.Spec))
 			got.WriteString("\n")
 			for _, k := range imported.Keys {
-				got.WriteString("# " + k.String() + ": " + k.Became + "\n")
-				if strings.Contains(k.Became, "unknown") {
+				got.WriteString("# " + k.String() + ": " + k.Equivalent + "\n")
+				if strings.Contains(k.Equivalent, "unknown") {
 					t.Errorf("%s is not known", k)
 				}
 			}

@@ -119,12 +119,12 @@ func (s spectator) awaitPrimary(node string) {
 }
 
 // act activates the labeled button with the keyboard and confirms the prompt.
-func (s spectator) act(label, question string) {
+func (s spectator) act(label, prompt string) {
 	s.t.Helper()
 	s.page.Await(label+" is offered", fmt.Sprintf("document.querySelector('button[aria-label=%q]')", label))
 	s.page.Eval(fmt.Sprintf("document.querySelector('button[aria-label=%q]').focus()", label))
 	s.page.Press("Enter")
-	s.page.Await("the page asks: "+question, fmt.Sprintf("document.querySelector('#dialog-question').textContent.includes(%q)", question))
+	s.page.Await("the page prompts: "+prompt, fmt.Sprintf("document.querySelector('#dialog-prompt').textContent.includes(%q)", prompt))
 	s.save("dialog-"+strings.ToLower(strings.ReplaceAll(label, " ", "-")), Screen{Width: 1280, Height: 900})
 	for range 5 {
 		if s.page.Eval("document.activeElement.id") == "dialog-go" {

@@ -80,8 +80,8 @@ type RunResponse struct {
 	// Waits describes the condition that each step is waiting for, keyed by step ID.
 	Waits   map[string]string   `json:"waits,omitempty"`
 	Blocked []reconcile.Blocker `json:"blocked,omitempty"`
-	// Remains describes the files that removed nodes left on their hosts, and the commands that delete them.
-	Remains []string `json:"remains,omitempty"`
+	// Leftovers describes the files that removed nodes left on their hosts, and the commands that delete them.
+	Leftovers []string `json:"leftovers,omitempty"`
 	// Failovers describes each failover and switchover that was completed during a run that has ended, oldest first.
 	Failovers []string `json:"failovers,omitempty"`
 }
@@ -256,8 +256,8 @@ type HostInfo struct {
 
 // DiskInfo is a file system that a node uses.
 type DiskInfo struct {
-	// Holds lists the contents of the file system, such as "data, WAL".
-	Holds     string `json:"holds"`
+	// Contents lists the contents of the file system, such as "data, WAL".
+	Contents  string `json:"contents"`
 	SizeBytes int64  `json:"size_bytes"`
 	FreeBytes int64  `json:"free_bytes"`
 }

@@ -77,7 +77,7 @@ type Backend interface {
 	RestorePoint(ctx context.Context, r RestorePointRequest) (JobResponse, error)
 	CancelJob(ctx context.Context, r CancelJobRequest) (JobResponse, error)
 	Restore(ctx context.Context, r RestoreRequest) (RestoreResponse, error)
-	ClaimRepository(ctx context.Context, r TakeoverRequest) (TakeoverResponse, error)
+	ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) (ClaimRepositoryResponse, error)
 	Jobs(ctx context.Context) ([]JobResponse, error)
 	Job(ctx context.Context, id uint64) (JobResponse, error)
 

@@ -127,16 +127,16 @@ type RecoveryRange struct {
 	UntilNow bool `json:"until_now,omitempty"`
 }
 
-// TakeoverRequest claims a repository for this cluster.
-type TakeoverRequest struct {
+// ClaimRepositoryRequest claims a repository for this cluster.
+type ClaimRepositoryRequest struct {
 	Repository string `json:"repository,omitempty"`
 	// DryRun only returns the current owner.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`
 }
 
-// TakeoverResponse identifies the cluster that owns a repository, or owned it before the takeover.
-type TakeoverResponse struct {
+// ClaimRepositoryResponse identifies the cluster that owns a repository, or owned it before the takeover.
+type ClaimRepositoryResponse struct {
 	Repository string    `json:"repository"`
 	Cluster    string    `json:"cluster"`
 	ClusterID  string    `json:"cluster_id"`

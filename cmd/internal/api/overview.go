@@ -66,8 +66,8 @@ const (
 type PreviewResponse struct {
 	// Text is preformatted.
 	Text string `json:"text"`
-	// Question is the confirmation prompt; empty if the action would be rejected.
-	Question string `json:"question"`
+	// Prompt is the confirmation prompt; empty if the action would be rejected.
+	Prompt string `json:"prompt"`
 	// Term is the term of the primary that a switchover would replace. Send it with the request.
 	Term uint64 `json:"term,omitempty"`
 }

@@ -347,8 +347,8 @@ func (c *Client) Restore(ctx context.Context, r RestoreRequest) (out RestoreResp
 }
 
 // ClaimRepository claims a repository for this cluster.
-func (c *Client) ClaimRepository(ctx context.Context, r TakeoverRequest) (TakeoverResponse, error) {
-	return post[TakeoverResponse](ctx, c, "/backup/takeover", r)
+func (c *Client) ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) (ClaimRepositoryResponse, error) {
+	return post[ClaimRepositoryResponse](ctx, c, "/backup/takeover", r)
 }
 
 // Jobs returns the latest jobs, oldest first. A job in progress is the last one.

@@ -36,8 +36,8 @@ type versionOutput struct {
 	Commit  string        `json:"commit,omitempty"`
 	Date    string        `json:"date,omitempty"`
 	Nodes   []nodeVersion `json:"nodes,omitempty"`
-	// Unreached is the error that prevented fetching the ramd versions.
-	Unreached string `json:"unreached,omitempty"`
+	// FetchError is the error that prevented fetching the ramd versions.
+	FetchError string `json:"fetch_error,omitempty"`
 }
 
 type nodeVersion struct {
@@ -50,7 +50,7 @@ func showVersions(ctx context.Context, a *cli.App, clientOnly bool) error {
 	if !clientOnly {
 		nodes, err := ramdVersions(ctx, a)
 		if err != nil {
-			out.Unreached = err.Error()
+			out.FetchError = err.Error()
 		}
 		out.Nodes = nodes
 	}
@@ -61,8 +61,8 @@ func showVersions(ctx context.Context, a *cli.App, clientOnly bool) error {
 	for _, n := range out.Nodes {
 		a.Info("ramd on %s: %s", n.Node, n.Ramd)
 	}
-	if out.Unreached != "" {
-		a.Warn("Could not get the ramd versions: %s", out.Unreached)
+	if out.FetchError != "" {
+		a.Warn("Could not get the ramd versions: %s", out.FetchError)
 	}
 	return nil
 }

@@ -61,8 +61,8 @@ func TestRefusedPreflightNamesNoNewPrimary(t *testing.T) {
 	var out bytes.Buffer
 	err := Preflight(&out, failover.Preview{
 		Kind: state.KindFailover, Term: 5, InProgress: true, Primary: "a",
-		Nodes:    []failover.PreviewNode{{Node: "b", LSN: 0x5000060, Lag: 4096, Note: "it has\npromised"}, {Node: "c", Note: "its ramd does not answer"}},
-		Refusals: state.Reasons{{Message: "no node could be chosen now"}}, Warnings: []string{"run 7 is under way"},
+		Nodes:      []failover.PreviewNode{{Node: "b", LSN: 0x5000060, Lag: 4096, Note: "it has\npromised"}, {Node: "c", Note: "its ramd does not answer"}},
+		Rejections: state.Reasons{{Message: "no node could be chosen now"}}, Warnings: []string{"run 7 is under way"},
 	}, Style{})
 	want := `Failover: no primary, and a failover from a is in progress (term 5)
 
@@ -73,7 +73,7 @@ func TestRefusedPreflightNamesNoNewPrimary(t *testing.T) {
 Warnings:
   ! run 7 is under way
 
-Refused:
+Rejected:
   ! no node could be chosen now
 `
 	if diff := cmp.Diff(want, out.String()); err != nil || diff != "" {
@@ -84,7 +84,7 @@ Refused:
 func TestWhatDoesNotSurvive(t *testing.T) {
 	lost := failover.LostWithPrimary(pg.PrimaryOnly{Databases: []pg.PrimaryOnlyObjects{{Database: "app", UnloggedTables: []pg.UnloggedTable{{Name: "public.cache", Size: pg.GB}}}}})
 	var preview, plan bytes.Buffer
-	if err := Preflight(&preview, failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", NotSurviving: lost}, Style{}); err != nil {
+	if err := Preflight(&preview, failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", LostState: lost}, Style{}); err != nil {
 		t.Fatal(err)
 	}
 	want := `Switchover: primary a -> b
@@ -96,7 +96,7 @@ Does not survive:
 	if diff := cmp.Diff(want, preview.String()); diff != "" {
 		t.Error(diff)
 	}
-	err := Plan(&plan, reconcile.Plan{Cluster: "demo", Steps: []reconcile.Step{{ID: "restart/a"}}, NotSurviving: lost}, Style{})
+	err := Plan(&plan, reconcile.Plan{Cluster: "demo", Steps: []reconcile.Step{{ID: "restart/a"}}, LostState: lost}, Style{})
 	if want := "Does not survive the restart of the primary:\n\n  ! content of unlogged table"; err != nil || !strings.Contains(plan.String(), want) {
 		t.Errorf("%v, want %q in\n%s", err, want, plan.String())
 	}

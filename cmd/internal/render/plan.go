@@ -45,7 +45,7 @@ func (r *planText) whole() {
 	}
 	r.steps()
 	r.blocked()
-	r.list("Does not survive the restart of the primary:", notSurviving(r.plan.NotSurviving))
+	r.list("Does not survive the restart of the primary:", lostState(r.plan.LostState))
 	r.list("Warnings:", r.plan.Warnings)
 	r.printf("%s\n", r.style.Bold(PlanSummary(r.plan)))
 }
@@ -170,7 +170,7 @@ func (r *planText) forces(what string) string {
 
 func (r *planText) steps() {
 	if len(r.plan.Steps) == 0 {
-		if len(r.plan.Changes) > 0 && !r.plan.Refused() {
+		if len(r.plan.Changes) > 0 && !r.plan.Rejected() {
 			r.printf("No node has to change: only the stored spec does.\n\n")
 		}
 		return
@@ -250,8 +250,8 @@ func (r *planText) blocked() {
 		return
 	}
 	head := "Blocked:"
-	if r.plan.Refused() {
-		head = "Refused:"
+	if r.plan.Rejected() {
+		head = "Rejected:"
 	}
 	r.printf("%s\n\n", r.style.Bad(head))
 	for _, b := range r.plan.Blocked {
@@ -275,7 +275,7 @@ func (r *planText) list(head string, texts []string) {
 func PlanSummary(p reconcile.Plan) string {
 	s := p.Summary
 	switch {
-	case p.Refused():
+	case p.Rejected():
 		return "Plan: the spec is rejected; nothing is changed."
 	case p.Empty() && len(p.Blocked) > 0:
 		return "Plan: nothing can be done until the above is resolved."

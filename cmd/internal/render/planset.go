@@ -47,7 +47,7 @@ type ClusterPlan struct {
 func NewClusterPlan(path string, p reconcile.Plan) ClusterPlan {
 	c := ClusterPlan{Path: path, Cluster: p.Cluster, Outcome: OutcomeChanged, Plan: &p}
 	switch {
-	case p.Refused():
+	case p.Rejected():
 		c.Outcome = OutcomeRejected
 	case p.Empty() && len(p.Blocked) > 0:
 		c.Outcome = OutcomeBlocked

@@ -28,9 +28,9 @@ func Preflight(w io.Writer, p failover.Preview, style Style) error {
 	} else if !p.Rejected() {
 		fmt.Fprintf(&out, "%s\n", style.Good(durabilityOf(p)))
 	}
-	list(&out, style.Notice("Does not survive:"), notSurviving(p.NotSurviving))
+	list(&out, style.Notice("Does not survive:"), lostState(p.LostState))
 	list(&out, style.Notice("Warnings:"), p.Warnings)
-	list(&out, style.Bad("Refused:"), p.Refusals.Messages())
+	list(&out, style.Bad("Rejected:"), p.Rejections.Messages())
 	_, err := io.WriteString(w, out.String())
 	return err
 }
@@ -77,16 +77,16 @@ func chosen(node string, is bool) cell {
 
 // durabilityOf describes the durability guarantee of a failover or switchover that has no Loss.
 func durabilityOf(p failover.Preview) string {
-	mayBeUnlogged := func(x failover.NotSurviving) bool {
-		return x.Kind == failover.UnloggedTable || x.Kind == failover.NotKnown
+	mayBeUnlogged := func(x failover.LostState) bool {
+		return x.Kind == failover.UnloggedTable || x.Kind == failover.NotInspected
 	}
-	if slices.ContainsFunc(p.NotSurviving, mayBeUnlogged) {
+	if slices.ContainsFunc(p.LostState, mayBeUnlogged) {
 		return "No acknowledged write is lost, except those to unlogged tables."
 	}
 	return "No acknowledged write is lost."
 }
 
-func notSurviving(list []failover.NotSurviving) []string {
+func lostState(list []failover.LostState) []string {
 	lines := make([]string, len(list))
 	for i, x := range list {
 		lines[i] = x.Text

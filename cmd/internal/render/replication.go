@@ -39,7 +39,7 @@ func Replication(w io.Writer, r status.Replication, style Style) error {
 		{title: "SLOT", cell: func(s slot) cell { return plain(s.Name) }},
 		{title: "KIND", cell: func(s slot) cell { return plain(map[bool]string{true: "logical", false: "physical"}[s.Logical]) }},
 		{title: "IN USE", cell: func(s slot) cell { return plain(yesNo(s.Active)) }},
-		{title: "KEEPS", right: true, cell: func(s slot) cell { return plain(pg.Bytes(s.KeepsBytes).Human()) }},
+		{title: "KEEPS", right: true, cell: func(s slot) cell { return plain(pg.Bytes(s.RetainedBytes).Human()) }},
 	}}
 	fmt.Fprintln(w)
 	return slots.write(w, r.Slots)

@@ -17,8 +17,8 @@ import (
 func runningReleases(s status.Status) string {
 	var releases []string
 	for _, n := range s.Nodes {
-		if n.Programs != nil {
-			releases = append(releases, pg.ReleaseOf(n.Programs.Running))
+		if n.Binaries != nil {
+			releases = append(releases, pg.ReleaseOf(n.Binaries.Running))
 		}
 	}
 	if len(releases) == 0 {
@@ -45,10 +45,10 @@ func MinorUpgrade(w io.Writer, s status.Status, u minorupgrade.Plan, p *failover
 		if p.Clients != "" {
 			fmt.Fprintf(&out, "\nClients during the switchover: %s.\n", oneLine(p.Clients))
 		}
-		list(&out, style.Notice("Does not survive:"), notSurviving(p.NotSurviving))
+		list(&out, style.Notice("Does not survive:"), lostState(p.LostState))
 		list(&out, style.Notice("Warnings:"), p.Warnings)
 	}
-	list(&out, style.Bad("Refused:"), u.Refusals.Messages())
+	list(&out, style.Bad("Rejected:"), u.Rejections.Messages())
 	_, err := io.WriteString(w, out.String())
 	return err
 }
@@ -56,20 +56,20 @@ func MinorUpgrade(w io.Writer, s status.Status, u minorupgrade.Plan, p *failover
 func programsTable(out *strings.Builder, s status.Status, style Style) error {
 	type node = status.NodeStatus
 	servers := slices.DeleteFunc(slices.Clone(s.Nodes), func(n node) bool { return n.Role == state.RoleWitness })
-	version := func(of func(pg.Programs) string) func(n node) cell {
+	version := func(of func(pg.BinaryVersions) string) func(n node) cell {
 		return func(n node) cell {
-			if n.Programs == nil {
+			if n.Binaries == nil {
 				return plain("-")
 			}
-			return plain(dash(of(*n.Programs)))
+			return plain(dash(of(*n.Binaries)))
 		}
 	}
 	t := table[node]{style: style, indent: "  ", columns: []column[node]{
 		{title: "NODE", cell: func(n node) cell { return plain(n.Name) }},
 		{title: "ROLE", cell: func(n node) cell { return statusRole(n.Role) }},
-		{title: "RUNS", cell: version(func(p pg.Programs) string { return p.Running })},
-		{title: "INSTALLED", cell: version(func(p pg.Programs) string { return p.Installed })},
-		{title: "REPLACED FILES", cell: version(func(p pg.Programs) string { return strings.Join(p.Replaced, ", ") })},
+		{title: "RUNS", cell: version(func(p pg.BinaryVersions) string { return p.Running })},
+		{title: "INSTALLED", cell: version(func(p pg.BinaryVersions) string { return p.Installed })},
+		{title: "REPLACED FILES", cell: version(func(p pg.BinaryVersions) string { return strings.Join(p.Replaced, ", ") })},
 	}}
 	return t.write(out, servers)
 }

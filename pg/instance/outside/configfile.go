@@ -13,7 +13,7 @@ type ConfigFile struct {
 	Text []byte      `json:"text,omitempty"`
 	Mode fs.FileMode `json:"mode,omitempty"`
 	// Former, if set, is the path of the file saved before the adoption. It is copied to Path instead of Text.
-	Former string `json:"former,omitempty"`
+	SavedPath string `json:"saved_path,omitempty"`
 	// Replaced is the user's content that Write overwrites. It is nil if there is none, and empty but not nil for an
 	// empty file.
 	Replaced []byte `json:"replaced"`
@@ -21,8 +21,8 @@ type ConfigFile struct {
 
 // Write writes the file to Path.
 func (f ConfigFile) Write(as sysuser.User) error {
-	if f.Former != "" {
-		return as.Copy(f.Former, f.Path)
+	if f.SavedPath != "" {
+		return as.Copy(f.SavedPath, f.Path)
 	}
 	return writeWithMode(as, f.Path, f.Text, f.Mode)
 }

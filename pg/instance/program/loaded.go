@@ -21,7 +21,7 @@ import (
 // value is ready to use. It is not safe for concurrent use.
 type Comparison struct {
 	// found is the latest result for the postmaster pid, or nil if unknown. It is replaced, never modified.
-	found    *pg.Programs
+	found    *pg.BinaryVersions
 	pid      int
 	compared time.Time
 	// installed is the postgres binary whose version is found.Installed. It is nil for a wrapper script, which can run
@@ -30,7 +30,7 @@ type Comparison struct {
 }
 
 // Of returns the latest result for a postmaster, or nil if there is none.
-func (c *Comparison) Of(pid int) *pg.Programs {
+func (c *Comparison) Of(pid int) *pg.BinaryVersions {
 	if pid != c.pid {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (c *Comparison) Refresh(ctx context.Context, r Runner, pid int, running str
 		c.found = nil
 		return
 	}
-	found := &pg.Programs{Running: running, Installed: running, Replaced: loaded.deletedLibraries}
+	found := &pg.BinaryVersions{Running: running, Installed: running, Replaced: loaded.deletedLibraries}
 	path := r.Binaries.Path("postgres")
 	onDisk, err := os.Stat(path)
 	if err == nil && isScript(r.User, path) {

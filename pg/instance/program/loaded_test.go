@@ -53,7 +53,7 @@ func startedByScript(t *testing.T) (r program.Runner, pid int, path string) {
 
 func TestAProgramThatAScriptStartsIsReplacedWhenItsOwnFileIs(t *testing.T) {
 	r, pid, path := startedByScript(t)
-	compare := func(want pg.Programs) {
+	compare := func(want pg.BinaryVersions) {
 		t.Helper()
 		var c program.Comparison
 		c.Refresh(t.Context(), r, pid, "15.17")
@@ -61,11 +61,11 @@ func TestAProgramThatAScriptStartsIsReplacedWhenItsOwnFileIs(t *testing.T) {
 			t.Error(diff)
 		}
 	}
-	compare(pg.Programs{Running: "15.17", Installed: "15.17"})
+	compare(pg.BinaryVersions{Running: "15.17", Installed: "15.17"})
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	compare(pg.Programs{Running: "15.17", Replaced: []string{"postgres"}})
+	compare(pg.BinaryVersions{Running: "15.17", Replaced: []string{"postgres"}})
 }
 
 func TestAServerThatMayBePromotedIsComparedOnceAMinute(t *testing.T) {

@@ -19,7 +19,7 @@ func (d *planner) planAdoption(existing state.Adoption) {
 	if reason := d.blocker(existing); reason != "" {
 		d.Blocked = append(d.Blocked, operation.Blocker{
 			Node:   d.primary.Name,
-			Reason: reason, Refused: d.obs.HostChecks != nil && d.unreported() == "",
+			Reason: reason, Rejected: d.obs.HostChecks != nil && d.unreported() == "",
 		})
 		return
 	}
@@ -113,10 +113,10 @@ func (d *planner) planStandby(n spec.Node, existing state.Adoption, before []str
 	}
 	a := d.in.Planner.TargetAssignment(n)
 	a.Settings = d.withPrimarysMinimums(n, a.Settings)
-	if existing.FollowsAsBefore = a.Term; current.Adoption != nil {
-		existing.FormerSlot = current.Adoption.FormerSlot
+	if existing.KeepUpstreamTerm = a.Term; current.Adoption != nil {
+		existing.PreviousSlot = current.Adoption.PreviousSlot
 	} else {
-		existing.FormerSlot = slotOf(view.Report.Server)
+		existing.PreviousSlot = slotOf(view.Report.Server)
 	}
 	a.Adoption = &existing
 	s.Details, s.Settings = Describe(d.obs, a)
@@ -328,7 +328,7 @@ func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlo
 		next.SyncStandbys = d.standbysToWaitFor(current)
 	}
 	if n.Name == d.primary.Name || ownSlot {
-		next.FollowsAsBefore = 0
+		next.KeepUpstreamTerm = 0
 	}
 	return &next
 }
@@ -343,7 +343,7 @@ func Describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.Change
 	lines := []string{"keeps all data, the WAL, the replication slots and the roles; nothing is copied"}
 	if len(found.Files) > 0 {
 		lines = append(lines, fmt.Sprintf("replaces in the data directory: %s; the originals are kept in %s",
-			strings.Join(found.Files, ", "), found.KeptIn))
+			strings.Join(found.Files, ", "), found.SavedDir))
 	}
 	lines = append(lines, pgconf.AdoptionEffects(a, *found)...)
 	if found.Unarchived > 0 {

@@ -49,8 +49,8 @@ func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, er
 	switch active := rec.ActiveOperation(Name); {
 	case active != nil:
 		return state.StateChange{}, active.Conflict()
-	case len(plan.Refusals) > 0:
-		return state.StateChange{}, errors.New(plan.Refusals.String())
+	case len(plan.Rejections) > 0:
+		return state.StateChange{}, errors.New(plan.Rejections.String())
 	case confirmed != nil && !confirmed.Equal(plan):
 		return state.StateChange{},
 			errors.New("the cluster has changed since the steps were shown, so nothing was restarted: " +
@@ -68,10 +68,10 @@ func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, er
 // the reports, so a failover between two steps needs no special case.
 func next(in operation.Input) (r operation.Result) {
 	p, plan := operation.Params[params](in.Operation), PlanOf(in.Record, in.Observed)
-	for _, refusal := range plan.Refusals {
+	for _, refusal := range plan.Rejections {
 		r.Block("", "%s", refusal.Message)
 	}
-	ready := len(plan.Refusals) == 0 && settled(in, slices.Concat(p.Standbys, p.Primaries))
+	ready := len(plan.Rejections) == 0 && settled(in, slices.Concat(p.Standbys, p.Primaries))
 	unchanged := slices.DeleteFunc(slices.Clone(plan.Standbys), func(node string) bool {
 		return !slices.Contains(p.Standbys, node)
 	})
@@ -118,7 +118,7 @@ func planSwitchover(in operation.Input, p params, ready bool, r *operation.Resul
 	switch postponed := in.Observed.Postponed; {
 	case preview.Rejected():
 		s.WaitingFor = "a standby that can be promoted"
-		r.Block(rec.Primary, "the switchover cannot begin: %s", preview.Refusals.String())
+		r.Block(rec.Primary, "the switchover cannot begin: %s", preview.Rejections.String())
 	case postponed.Waits(in.Observed.Now):
 		s.WaitingFor = "the next attempt, at " + postponed.Until.UTC().Format(time.RFC3339)
 		r.Block(rec.Primary, "the switchover was postponed: %s", postponed.Reason)

@@ -32,9 +32,9 @@ func servers(t *testing.T, text string) (*state.Record, state.Observed) {
 		v := obs.Nodes[name]
 		v.Reachable = reachable
 		if running, installed, known := strings.Cut(strings.ReplaceAll(releases, "_", " "), "/"); known {
-			v.Report.Server.Programs = &pg.Programs{Running: running, Installed: installed}
+			v.Report.Server.Binaries = &pg.BinaryVersions{Running: running, Installed: installed}
 			if running != installed {
-				v.Report.Server.Programs.Replaced = []string{"postgres"}
+				v.Report.Server.Binaries.Replaced = []string{"postgres"}
 			}
 		}
 		obs.Nodes[name] = v
@@ -64,7 +64,7 @@ func TestPlan(t *testing.T) {
 				got += " in place"
 			}
 		}
-		if diff := cmp.Diff(c.want, strings.Join(append([]string{got}, u.Refusals.Messages()...), "; ")); diff != "" {
+		if diff := cmp.Diff(c.want, strings.Join(append([]string{got}, u.Rejections.Messages()...), "; ")); diff != "" {
 			t.Errorf("%s: %s", c.rule, diff)
 		}
 		if u.Empty() != (got == "standbys []") {

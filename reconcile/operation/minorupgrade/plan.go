@@ -18,8 +18,8 @@ type Plan struct {
 	Primary string `json:"primary,omitempty"`
 	// InPlace is set if no other node has data, so that the primary is restarted instead.
 	InPlace bool `json:"in_place,omitempty"`
-	// Refusals are the problems that prevent the upgrade, each with the next action.
-	Refusals state.Reasons `json:"refusals,omitempty"`
+	// Rejections are the problems that prevent the upgrade, each with the next action.
+	Rejections state.Reasons `json:"rejections,omitempty"`
 }
 
 // Empty reports whether no server is known to run old files.
@@ -41,19 +41,19 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		}
 		p.InPlace = p.InPlace && n.Name == rec.Primary
 		if refusal := unknownRelease(n.Name, view); refusal != "" {
-			p.Refusals.Add(state.CodeNodeUnhealthy, "%s", refusal)
+			p.Rejections.Add(state.CodeNodeUnhealthy, "%s", refusal)
 			continue
 		}
 		if !view.Running() {
 			continue // it starts with the installed files
 		}
-		programs := view.Report.Server.Programs
+		programs := view.Report.Server.Binaries
 		release := pg.ReleaseOf(programs.Installed)
 		installed[release] = append(installed[release], n.Name)
 		switch {
 		case !programs.Outdated():
 		case assigned.StopReceiver: // its restart would never count as complete
-			p.Refusals.Add(state.CodeReplicationStopped, "node %s has to be restarted, and %s",
+			p.Rejections.Add(state.CodeReplicationStopped, "node %s has to be restarted, and %s",
 				n.Name, state.ReplicationStopped)
 		case n.Name == rec.Primary:
 			p.Primary = n.Name
@@ -67,7 +67,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 			where = append(where, release+" on "+strings.Join(nodes, ", "))
 		}
 		slices.Sort(where)
-		p.Refusals.Add(state.CodeVersionMismatch, "%s", "different releases of PostgreSQL are installed: "+strings.Join(where, ", ")+
+		p.Rejections.Add(state.CodeVersionMismatch, "%s", "different releases of PostgreSQL are installed: "+strings.Join(where, ", ")+
 			"; install the same one on every host first")
 	}
 	return p
@@ -76,7 +76,7 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 // unknownRelease returns a reason to reject the upgrade if the release that a node would run after a restart is
 // unknown.
 func unknownRelease(node string, view state.NodeView) string {
-	switch programs := view.Report.Server.Programs; {
+	switch programs := view.Report.Server.Binaries; {
 	case !view.Reachable: // its server may run an old release, which could not follow a newer primary
 		return fmt.Sprintf("ramd on node %s is unreachable: start it, or remove the node from the spec", node)
 	case !view.Running():

@@ -73,7 +73,7 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 	}
 	preview := failover.PreviewOf(rec, in.Observed, state.KindSwitchover, p.To, failover.Consent{})
 	if preview.Rejected() {
-		return drop(preview.Refusals.String())
+		return drop(preview.Rejections.String())
 	}
 	reason := "it was scheduled for " + s.TimeText()
 	begin := failover.BeginRequested(rec, state.KindSwitchover, p.To, false)
@@ -122,15 +122,15 @@ func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now 
 	p := failover.PreviewOf(rec, obs, state.KindSwitchover, to, failover.Consent{})
 	p.At = at
 	var warnings []string
-	for _, refusal := range p.Refusals {
+	for _, refusal := range p.Rejections {
 		warnings = append(warnings, "it would be rejected if it began now: "+refusal.Message)
 	}
-	p.Refusals, p.Warnings = state.Reasons{}, slices.Insert(p.Warnings, 0, warnings...)
+	p.Rejections, p.Warnings = state.Reasons{}, slices.Insert(p.Warnings, 0, warnings...)
 	if before := Scheduled(rec); before != nil {
 		p.Warnings = append(p.Warnings, before.Describe()+" is replaced")
 	}
 	if err := CheckScheduled(rec, to, at, now); err != nil {
-		p.Refusals, p.Warnings = state.Reasons{{Code: state.CodeInvalidRequest, Message: err.Error()}}, []string{}
+		p.Rejections, p.Warnings = state.Reasons{{Code: state.CodeInvalidRequest, Message: err.Error()}}, []string{}
 	}
 	return p
 }

@@ -172,7 +172,7 @@ func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 	p = switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, ""), "x", ten, nine)
-	if !p.Rejected() || len(p.Warnings) != 0 || !strings.HasPrefix(p.Refusals[0].Message, "there is no node") {
+	if !p.Rejected() || len(p.Warnings) != 0 || !strings.HasPrefix(p.Rejections[0].Message, "there is no node") {
 		t.Errorf("%+v", p)
 	}
 	rec, obs := scheduled(t, "b")

@@ -56,8 +56,8 @@ type NodeInfo struct {
 	Formed   bool `json:"formed"`
 	// RecordFormat is the newest format of the cluster state that this ramd supports.
 	RecordFormat int `json:"record_format,omitempty"`
-	// Authority is the ID of the cluster's CA; empty before this ramd belongs to a cluster.
-	Authority string `json:"authority,omitempty"`
+	// CAID is the ID of the cluster's CA; empty before this ramd belongs to a cluster.
+	CAID string `json:"ca_id,omitempty"`
 	// HasKey reports whether its host has a cluster key.
 	HasKey bool `json:"has_key,omitempty"`
 	// Voters are the initial voters in the spec that this ramd was started with.

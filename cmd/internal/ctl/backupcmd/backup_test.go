@@ -258,15 +258,15 @@ func TestCompletionOfBackupsJobsAndSpecNames(t *testing.T) {
 func TestClaimNeedsConfirmation(t *testing.T) {
 	for _, rule := range []struct {
 		name   string
-		found  api.TakeoverResponse
+		found  api.ClaimRepositoryResponse
 		args   []string
 		code   int
 		asked  bool // whether the takeover was requested
 		output string
 	}{
-		{"it is this cluster's", api.TakeoverResponse{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},
-		{"nobody can be asked", api.TakeoverResponse{Repository: "main", ClusterID: "x"}, nil, 1, false, "--auto-approve"},
-		{"with the word", api.TakeoverResponse{Repository: "main", ClusterID: "x"}, []string{"--auto-approve"}, 0, true, "now belongs to this cluster"},
+		{"it is this cluster's", api.ClaimRepositoryResponse{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},
+		{"nobody can be asked", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, nil, 1, false, "--auto-approve"},
+		{"with the word", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, []string{"--auto-approve"}, 0, true, "now belongs to this cluster"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			f := newCluster(t)
@@ -275,7 +275,7 @@ func TestClaimNeedsConfirmation(t *testing.T) {
 			if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.output) {
 				t.Errorf("exit code %d\n%s%s", got.Code, got.Stdout, got.Stderr)
 			}
-			var sent api.TakeoverRequest
+			var sent api.ClaimRepositoryRequest
 			f.Sent("POST /backup/takeover", &sent)
 			if sent.DryRun == rule.asked {
 				t.Errorf("sent %+v", sent)

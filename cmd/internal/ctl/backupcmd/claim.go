@@ -34,7 +34,7 @@ you emptied it intentionally, run this command to use it again.`,
 		if err != nil {
 			return err
 		}
-		r := api.TakeoverRequest{Repository: repository, By: a.Sys.User, DryRun: true}
+		r := api.ClaimRepositoryRequest{Repository: repository, By: a.Sys.User, DryRun: true}
 		found, err := client.ClaimRepository(ctx, r)
 		if err != nil {
 			return err
@@ -60,7 +60,7 @@ you emptied it intentionally, run this command to use it again.`,
 	return cmd
 }
 
-func (a app) showOwner(found api.TakeoverResponse, words string) error {
+func (a app) showOwner(found api.ClaimRepositoryResponse, words string) error {
 	if a.JSON() {
 		return a.PrintJSON(found)
 	}

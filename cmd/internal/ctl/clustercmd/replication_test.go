@@ -20,7 +20,7 @@ func TestReplicationStatus(t *testing.T) {
 			{ID: 3, Node: "c", Receiver: "stopped", Upstream: "a", Sync: "async", LSN: "0/4000060", ReplayLSN: "0/4000060", LagBytes: 16 << 20, ReplayLagBytes: 16 << 20, LagSeconds: -1, Stopped: true},
 			{ID: 4, Node: "d", Receiver: "stopped", LagBytes: -1, ReplayLagBytes: -1, LagSeconds: -1},
 		},
-		Slots: []status.SlotStatus{{Slot: pg.Slot{Name: "ram_b", Active: true}}, {Slot: pg.Slot{Name: "orders"}, Logical: true, KeepsBytes: 3 << 20}},
+		Slots: []status.SlotStatus{{Slot: pg.Slot{Name: "ram_b", Active: true}}, {Slot: pg.Slot{Name: "orders"}, Logical: true, RetainedBytes: 3 << 20}},
 	})
 	want := `Primary a: commits wait for 1 of b.
 

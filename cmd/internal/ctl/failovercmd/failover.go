@@ -144,7 +144,7 @@ func (a app) changePrimary(ctx context.Context, cause state.FailoverKind, f fail
 		return err
 	}
 	if p.Rejected() {
-		result := follow.OperationResult{Outcome: follow.Rejected, Reason: p.Refusals.String(), Plan: p}
+		result := follow.OperationResult{Outcome: follow.Rejected, Reason: p.Rejections.String(), Plan: p}
 		return result.Print(a.App, fmt.Errorf("the cluster rejected this %s for the reasons above; nothing was changed", cause))
 	}
 	if err := a.Confirm(ctx, "\n"+render.FailoverQuestion(p, a.Style()), f.AutoApprove); err != nil {

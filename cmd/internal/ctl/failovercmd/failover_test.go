@@ -65,7 +65,7 @@ Done after 1.5s: the work has ended.
 
 func TestFailoverNeedsConfirmation(t *testing.T) {
 	refused := func(f *ctltest.Cluster) {
-		f.Always("GET /preflight/switchover", failover.Preview{Kind: state.KindSwitchover, Primary: "a", Refusals: state.Reasons{{Message: "node b is 144 MB behind"}}})
+		f.Always("GET /preflight/switchover", failover.Preview{Kind: state.KindSwitchover, Primary: "a", Rejections: state.Reasons{{Message: "node b is 144 MB behind"}}})
 	}
 	for _, rule := range []struct {
 		name    string

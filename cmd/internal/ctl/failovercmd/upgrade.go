@@ -83,8 +83,8 @@ func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 		return err
 	}
 	switch plan := preview.Plan; {
-	case len(plan.Refusals) > 0:
-		result := follow.OperationResult{Outcome: follow.Rejected, Reason: plan.Refusals.String(), Plan: preview}
+	case len(plan.Rejections) > 0:
+		result := follow.OperationResult{Outcome: follow.Rejected, Reason: plan.Rejections.String(), Plan: preview}
 		return result.Print(a.App, errors.New("the upgrade cannot begin for the reasons above; nothing was changed"))
 	case plan.Empty():
 		a.Info("\nNothing to do: every server runs the installed version.")
@@ -122,7 +122,7 @@ func (a app) previewUpgrade(ctx context.Context, client *api.Client) (api.MinorU
 	deadline := time.Now().Add(comparisonDelay)
 	for first := true; ; first = false {
 		r, err := client.UpgradeMinor(ctx, api.MinorUpgradeRequest{DryRun: true})
-		if err != nil || r.Operation != 0 || !r.Plan.Empty() && len(r.Plan.Refusals) == 0 || time.Now().After(deadline) {
+		if err != nil || r.Operation != 0 || !r.Plan.Empty() && len(r.Plan.Rejections) == 0 || time.Now().After(deadline) {
 			return r, err
 		}
 		if first {

@@ -31,8 +31,8 @@ func upgradable(t *testing.T, previews ...api.MinorUpgradeResponse) (f *ctltest.
 	f, started = newCluster(t), &api.MinorUpgradeRequest{}
 	s := status.Status{Cluster: "demo", Primary: "a"}
 	for _, name := range []string{"a", "b", "c"} {
-		programs := &pg.Programs{Running: "15.17", Installed: "15.18", Replaced: []string{"postgres"}}
-		s.Nodes = append(s.Nodes, status.NodeStatus{Name: name, Role: state.RoleStandby, Programs: programs})
+		programs := &pg.BinaryVersions{Running: "15.17", Installed: "15.18", Replaced: []string{"postgres"}}
+		s.Nodes = append(s.Nodes, status.NodeStatus{Name: name, Role: state.RoleStandby, Binaries: programs})
 	}
 	s.Nodes[0].Role = state.RolePrimary
 	f.Always("GET /status", s)
@@ -83,7 +83,7 @@ Type yes to confirm:
 
 func TestUpgradeOutcomes(t *testing.T) {
 	type previews = []api.MinorUpgradeResponse
-	refused := api.MinorUpgradeResponse{Plan: minorupgrade.Plan{Primary: "a", Refusals: state.Reasons{{Message: "b is too far behind"}}}}
+	refused := api.MinorUpgradeResponse{Plan: minorupgrade.Plan{Primary: "a", Rejections: state.Reasons{{Message: "b is too far behind"}}}}
 	for _, c := range []struct {
 		rule            string
 		previews        previews

@@ -16,7 +16,7 @@ import (
 // Outcomes of a command, as they appear in JSON output.
 const (
 	Nothing    = "nothing"    // there was nothing to do
-	Rejected   = "refused"    // rejected; nothing was started
+	Rejected   = "rejected"   // rejected; nothing was started
 	Done       = "done"       // succeeded
 	Detached   = "detached"   // still running, but no longer followed
 	TimedOut   = "timeout"    // still running after --timeout

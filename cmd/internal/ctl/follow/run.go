@@ -26,8 +26,8 @@ type RunResult struct {
 	Plan      *reconcile.Plan `json:"plan,omitempty"`
 	// Window is set if the outcome is Waiting.
 	Window *state.WindowWait `json:"window,omitempty"`
-	// Remains lists the files that removed nodes left on their hosts, with the commands that delete them.
-	Remains []string `json:"remains,omitempty"`
+	// Leftovers lists the files that removed nodes left on their hosts, with the commands that delete them.
+	Leftovers []string `json:"leftovers,omitempty"`
 	// Failovers describes each change of the primary during the run.
 	Failovers []string `json:"failovers,omitempty"`
 }
@@ -67,7 +67,7 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 			"it was complete", result.Revision, now)}
 	}
 	result.Run, result.Outcome, result.Reason = w.run, end.Outcome, end.Reason
-	result.Steps, result.ElapsedMS, result.Remains = w.last.Run.Steps, w.last.Elapsed.Milliseconds(), w.last.Remains
+	result.Steps, result.ElapsedMS, result.Leftovers = w.last.Run.Steps, w.last.Elapsed.Milliseconds(), w.last.Leftovers
 	result.Failovers = w.last.Failovers
 	for _, failover := range result.Failovers {
 		a.Info("During this run, %s.", failover)
@@ -79,7 +79,7 @@ func Watch(ctx context.Context, a *cli.App, client *api.Client, result RunResult
 	}
 	if end.Outcome == Done {
 		a.Info("Done: run %d of revision %d took %s.", result.Run, result.Revision, render.Elapsed(w.last.Elapsed))
-		for _, left := range result.Remains {
+		for _, left := range result.Leftovers {
 			a.Info("\n%s", left)
 		}
 		return result, nil

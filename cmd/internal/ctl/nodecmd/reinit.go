@@ -141,9 +141,9 @@ func reinitQuestion(s status.Status, node string, order *state.RestoreSource) st
 		source = fmt.Sprintf("backup %s in repository %s", order.Backup, order.Repository)
 	}
 	old := "The old data is deleted once the new standby streams."
-	if n.PromotedByHand != nil {
+	if n.ManualPromotion != nil {
 		old = fmt.Sprintf("The cluster discards %s, which only this node has. "+
-			"Its data directory is kept beside the new one.", n.PromotedByHand)
+			"Its data directory is kept beside the new one.", n.ManualPromotion)
 	}
 	return fmt.Sprintf("Replace the data of node %s of cluster %s%s with %s?\n%s Until then the cluster has one fewer standby.",
 		node, s.Cluster, at, source, old)

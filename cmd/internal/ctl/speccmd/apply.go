@@ -174,7 +174,7 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 		return nil, err
 	}
 	switch {
-	case plan.Refused():
+	case plan.Rejected():
 		return nil, a.notApplied(plan, follow.Rejected, "the cluster rejected this spec for the reasons above; nothing was changed")
 	case plan.Empty() && len(plan.Blocked) > 0:
 		return nil, a.notApplied(plan, follow.Blocked, "nothing can be changed now for the reasons above. "+

@@ -84,7 +84,7 @@ func TestApplyNeedsConfirmation(t *testing.T) {
 	destructive.Summary.Destructive = true
 	blocked := reconcile.Plan{Cluster: "demo", Blocked: []reconcile.Blocker{{Reason: "node b is away"}}}
 	refused := onePlan("x")
-	refused.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Refused: true}}
+	refused.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
 	no, short := "no\n", "y\n"
 	cases := map[string]struct {
 		plan    reconcile.Plan
@@ -285,7 +285,7 @@ func TestApplyJSONIsOneDocumentOnStandardOutput(t *testing.T) {
 func TestApplyJSONReportsWhyNothingWasApplied(t *testing.T) {
 	destructive, refused := onePlan("x"), onePlan("x")
 	destructive.Summary.Destructive = true
-	refused.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Refused: true}}
+	refused.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
 	blocked := reconcile.Plan{Cluster: "demo", Base: reconcile.Base{Revision: 3}, Blocked: []reconcile.Blocker{{Reason: "node b is away"}}}
 	for _, test := range []struct {
 		plan reconcile.Plan

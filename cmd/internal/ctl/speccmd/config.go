@@ -96,7 +96,7 @@ func showKeys(out io.Writer, keys []ramdconf.Key) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "KEY\tNOW")
 	for _, k := range keys {
-		fmt.Fprintf(table, "%s\t%s\n", k, k.Became)
+		fmt.Fprintf(table, "%s\t%s\n", k, k.Equivalent)
 	}
 	return table.Flush()
 }

@@ -112,7 +112,7 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	if err := a.showPlan(resp.Plan); err != nil {
 		return err
 	}
-	if resp.Plan.Refused() {
+	if resp.Plan.Rejected() {
 		return errors.New("the cluster rejected this spec for the reasons above")
 	}
 	if f.out != "" && f.observed != "" && resp.Spec.HasSensitive() {

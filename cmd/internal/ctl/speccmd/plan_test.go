@@ -84,8 +84,8 @@ func TestARejectedObjectHasItsFileAndLine(t *testing.T) {
 	}
 	f := newCluster(t)
 	f.Always("POST /plan", api.PlanResponse{Spec: ctltest.Spec(), Plan: reconcile.Plan{Blocked: []reconcile.Blocker{
-		{Object: "database orders", Refused: true, Reason: "encoding"},
-		{Object: "extension orders.postgis", Refused: true, Reason: "not installed"},
+		{Object: "database orders", Rejected: true, Reason: "encoding"},
+		{Object: "extension orders.postgis", Rejected: true, Reason: "not installed"},
 	}}})
 	for _, command := range []string{"plan", "apply"} {
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), command, path)

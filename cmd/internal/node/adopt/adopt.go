@@ -90,14 +90,14 @@ type Original struct {
 	// Adopted is set before the node reports the assignment as applied. From then on the adoption is never rolled back.
 	Adopted bool `json:"adopted,omitempty"`
 	// Failed is the reason why the server did not start with ramd's configuration in Run (see state.Adoption).
-	// GivenBack is set once the rollback is complete.
-	Failed    string `json:"failed,omitempty"`
-	GivenBack bool   `json:"given_back,omitempty"`
-	Run       uint64 `json:"run,omitempty"`
-	// Manager is the paused Patroni or repmgrd that managed the server. ManagerEnded is set once it has been stopped
+	// RolledBack is set once the rollback is complete.
+	Failed     string `json:"failed,omitempty"`
+	RolledBack bool   `json:"rolled_back,omitempty"`
+	Run        uint64 `json:"run,omitempty"`
+	// Manager is the paused Patroni or repmgrd that managed the server. ManagerStopped is set once it has been stopped
 	// permanently.
-	Manager      *outside.Manager `json:"manager,omitempty"`
-	ManagerEnded bool             `json:"manager_ended,omitempty"`
+	Manager        *outside.Manager `json:"manager,omitempty"`
+	ManagerStopped bool             `json:"manager_stopped,omitempty"`
 }
 
 // OriginalFile is the name of the state file that holds an [Original].
@@ -129,10 +129,10 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 // failureFor returns the reason why the server did not start, and whether the rollback is complete. It returns zero
 // values once the rollback is complete and the assignment belongs to a later run, which retries the adoption.
 func (f Original) failureFor(wanted state.Adoption) (reason string, givenBack bool) {
-	if f.GivenBack && wanted.Run > f.Run {
+	if f.RolledBack && wanted.Run > f.Run {
 		return "", false
 	}
-	return f.Failed, f.GivenBack
+	return f.Failed, f.RolledBack
 }
 
 // adopt restarts an externally started server on its existing data, under a guard and with ramd's configuration. All
@@ -270,7 +270,7 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 	}
 	if debian := outside.DebianClusterOf(original.ConfigFile); debian.StartsAtBoot(s.Instance.SystemUser()) {
 		original.StartedBy = debian
-	} else if before, _, err := ReadOriginal(s.Instance); err == nil && !before.GivenBack {
+	} else if before, _, err := ReadOriginal(s.Instance); err == nil && !before.RolledBack {
 		original.StartedBy = before.StartedBy // ramd was killed after it had disabled the start at boot
 	}
 	if manager, manages := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); manages {
@@ -329,7 +329,7 @@ func (s Server) rollBack(ctx context.Context) error {
 		s.Instance.Sessions.ExternalServer, rollbackTimeout); err != nil {
 		return fmt.Errorf("with its previous configuration: %w", err)
 	}
-	original.GivenBack = true
+	original.RolledBack = true
 	return s.Instance.Data.WriteState(OriginalFile, original)
 }
 

@@ -14,8 +14,8 @@ func TestFailedAdoptionIsRetriedInALaterRun(t *testing.T) {
 		assignedIn uint64
 		want       string
 	}{
-		{"not with the assignment that has failed", Original{Failed: reason, GivenBack: true, Run: 3}, 3, reason},
-		{"with one of a later run", Original{Failed: reason, GivenBack: true, Run: 3}, 4, ""},
+		{"not with the assignment that has failed", Original{Failed: reason, RolledBack: true, Run: 3}, 3, reason},
+		{"with one of a later run", Original{Failed: reason, RolledBack: true, Run: 3}, 4, ""},
 		{"not before it has run as it did", Original{Failed: reason, Run: 3}, 4, reason},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 // start again at the next boot. The results are for HostState.Manager and HostState.ManagerReturns.
 func observeManager(inst *instance.Instance) (runs, returns bool) {
 	original, _, err := ReadOriginal(inst)
-	if err != nil || original.Manager == nil || original.ManagerEnded {
+	if err != nil || original.Manager == nil || original.ManagerStopped {
 		return false, false
 	}
 	_, runs = outside.FindManager(inst.SystemUser(), inst.DataDir())
@@ -57,7 +57,7 @@ func resumeManager(inst *instance.Instance) {
 // paused, so that it does nothing if it is started by mistake.
 func (s Server) stopManager(ctx context.Context) error {
 	original, _, err := ReadOriginal(s.Instance)
-	if err != nil || original.Manager == nil || original.ManagerEnded {
+	if err != nil || original.Manager == nil || original.ManagerStopped {
 		return err
 	}
 	if manager, runs := outside.FindManager(s.Instance.SystemUser(), s.Instance.DataDir()); runs {
@@ -68,6 +68,6 @@ func (s Server) stopManager(ctx context.Context) error {
 	} else if err := original.Manager.Disable(ctx); err != nil {
 		return err
 	}
-	original.ManagerEnded = true
+	original.ManagerStopped = true
 	return s.Instance.Data.WriteState(OriginalFile, original)
 }

@@ -104,7 +104,7 @@ func (h *hostCheck) checkAdoption(ctx context.Context, ck *Checker, c *spec.Clus
 	if debian := outside.DebianClusterOf(found.Setting("config_file")); debian.StartsAtBoot(as) {
 		found.StartConf = debian.StartConf()
 	}
-	found.KeptIn = dir.OriginalConfigDir()
+	found.SavedDir = dir.OriginalConfigDir()
 	found.Settings = slices.DeleteFunc(found.Settings,
 		func(s pg.RunningSetting) bool { return s.Name == "primary_conninfo" }) // it may contain a password
 	h.Existing = &found

@@ -159,8 +159,8 @@ func (d *Disks) fileSystems() []fileSystem {
 		if place.use != state.UseBackups && place.use != state.UseRamd && isReadOnly(place.path) {
 			list[i].ReadOnly = true
 		}
-		if !slices.Contains(list[i].Holds, place.use) {
-			list[i].Holds = append(list[i].Holds, place.use)
+		if !slices.Contains(list[i].Contents, place.use) {
+			list[i].Contents = append(list[i].Contents, place.use)
 		}
 	}
 	var minFree pg.Bytes
@@ -171,8 +171,8 @@ func (d *Disks) fileSystems() []fileSystem {
 	for i := range list {
 		f := &list[i]
 		f.MinFree = minFree
-		if slices.Contains(f.Holds, state.UseData) && f.Free < f.WarnBelow() {
-			f.Copies, _ = filepath.Glob(d.server.dataDir() + ".ram-*-*")
+		if slices.Contains(f.Contents, state.UseData) && f.Free < f.WarnBelow() {
+			f.OldDirectories, _ = filepath.Glob(d.server.dataDir() + ".ram-*-*")
 		}
 	}
 	return list

@@ -121,12 +121,12 @@ func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
 	return inst.Data.RemoveKept(paths)
 }
 
-// Remains returns the directories that this node leaves on its host after its removal from the cluster.
-func (m *Manager) Remains() state.Remains {
+// Leftovers returns the directories that this node leaves on its host after its removal from the cluster.
+func (m *Manager) Leftovers() state.Leftovers {
 	wal, _ := filepath.Glob(m.Server.dataDir() + ".ram-wal-*")
 	data, _ := filepath.Glob(m.Server.dataDir() + ".ram-removed-*") // their names end in a timestamp
 	slices.Sort(data)
-	return state.Remains{RamdDir: m.stateDir, Data: append(wal, data...)}
+	return state.Leftovers{RamdDir: m.stateDir, Data: append(wal, data...)}
 }
 
 // Retire stops PostgreSQL and renames its data directory after this node was removed from the cluster while

@@ -236,8 +236,8 @@ func (m *Manager) AddToReport(r *state.Report) {
 	m.Archive.addToReport(r)
 	r.FreeSpace, r.Kept = freeSpace(m.Server.dataDir()), m.kept()
 	if r.Retired {
-		remains := m.Remains()
-		r.Remains = &remains
+		remains := m.Leftovers()
+		r.Leftovers = &remains
 	}
 }
 

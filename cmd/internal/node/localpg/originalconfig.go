@@ -33,7 +33,7 @@ func (r *released) useOriginal(inst *instance.Instance) (*adopt.Original, error)
 		return nil, err
 	}
 	if replaced {
-		r.Files = append(r.Files, outside.ConfigFile{Path: filepath.Join(inst.DataDir(), filepath.Base(conf)), Former: conf})
+		r.Files = append(r.Files, outside.ConfigFile{Path: filepath.Join(inst.DataDir(), filepath.Base(conf)), SavedPath: conf})
 	} else {
 		r.Server.Args = append(r.Server.Args, "-c", "config_file="+former.ConfigFile)
 	}

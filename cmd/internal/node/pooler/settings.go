@@ -29,7 +29,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 	poolerSpec.Hook, poolerSpec.HoldTimeoutAction = nil, ""
 	poolerSpec.ReadPort, poolerSpec.MaxLag = 0, 0 // see forReaders
 	s := pgbouncer.Settings{
-		Program: program, Hook: hook, Node: n.cfg.Node, Primary: rec.Primary, Password: n.password(ctx, rec, inst),
+		Binary: program, Hook: hook, Node: n.cfg.Node, Primary: rec.Primary, Password: n.password(ctx, rec, inst),
 		Config: pooling.Config{Host: own.Server.Host, Pooler: poolerSpec, Dir: n.writes.dir},
 	}
 	for _, name := range slices.Sorted(maps.Keys(rec.Assignments)) {
@@ -49,7 +49,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 		}
 	}
 	if own.TLS >= state.TLSVerified {
-		s.Config.Authorities = cmp.Or(own.TLSCAFile, filepath.Join(n.cfg.DataDir, transport.CABundleFile))
+		s.Config.CAFile = cmp.Or(own.TLSCAFile, filepath.Join(n.cfg.DataDir, transport.CABundleFile))
 	}
 	return s, nil
 }

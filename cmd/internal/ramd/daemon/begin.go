@@ -201,9 +201,9 @@ func (o Options) Validate(ctx context.Context) (Start, error) {
 
 // removal is the marker that ramd keeps after its removal from a cluster, until it is a member again.
 type removal struct {
-	Cluster string        `json:"cluster"`
-	At      time.Time     `json:"at"`
-	Remains state.Remains `json:"remains"`
+	Cluster   string          `json:"cluster"`
+	At        time.Time       `json:"at"`
+	Leftovers state.Leftovers `json:"leftovers"`
 }
 
 func removalPath(dataDir string) string { return filepath.Join(dataDir, "removed.json") }
@@ -228,7 +228,7 @@ func describeRemoval(dataDir, host string) string {
 		return "this node was removed from its cluster"
 	}
 	return fmt.Sprintf("this node was removed from cluster %s at %s; %s", r.Cluster, r.At.UTC().Format(time.RFC3339),
-		r.Remains.Describe(host))
+		r.Leftovers.Describe(host))
 }
 
 // forgetRemoval deletes the removal marker once this node is a member again.

@@ -251,13 +251,13 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 	}
 	switch {
 	case errors.Is(err, errRemoved):
-		remains := state.Remains{RamdDir: d.dataDir}
+		remains := state.Leftovers{RamdDir: d.dataDir}
 		if m.host != nil {
 			m.stopPooler(ctx)
 			m.host.Retire(ctx, m.identity.Get().SystemID)
-			remains = m.host.Remains()
+			remains = m.host.Leftovers()
 		}
-		note := removal{Cluster: d.start.Spec.Name, At: time.Now().UTC(), Remains: remains}
+		note := removal{Cluster: d.start.Spec.Name, At: time.Now().UTC(), Leftovers: remains}
 		if noteErr := note.save(d.dataDir); noteErr != nil {
 			d.log.Warn().Err(noteErr).Msg("could not record the removal of this node; ramd status will not list the files left behind")
 		}

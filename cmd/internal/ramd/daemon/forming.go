@@ -65,7 +65,7 @@ func (j *joiner) nodeInfo() peer.NodeInfo {
 	return peer.NodeInfo{
 		Cluster: j.start.Spec.Name, Node: j.start.Node.Name, Incarnation: j.raft.Incarnation(),
 		HasState: hasState, Formed: j.store.Record().Formed(), HasKey: j.joining != nil, Voters: j.start.Spec.Voters(),
-		RecordFormat: state.RecordFormat, Replaced: replaced, Authority: authority,
+		RecordFormat: state.RecordFormat, Replaced: replaced, CAID: authority,
 		BootstrapFingerprint: j.bootstrapFingerprint.Load(), JoinFingerprint: peer.Fingerprint(j.nonce), JoinKey: j.key.Public(),
 		WaitsFor: j.waitsFor.Load(),
 	}
@@ -277,7 +277,7 @@ func (j *joiner) join(ctx context.Context, member spec.Node, responses map[strin
 		return err.Error()
 	}
 	authority, err := transport.CAIDOf(id.PeerToken)
-	if err != nil || j.joining != nil && authority != responses[member.Name].Authority {
+	if err != nil || j.joining != nil && authority != responses[member.Name].CAID {
 		return fmt.Sprintf("node %s at %s returned a cluster identity that does not match its CA: "+
 			"check that ramd listens on ports.api of each node", member.Name, member.Host)
 	}

@@ -158,7 +158,7 @@ func TestAJoiningNodeRejectsAnIdentityOfAnotherCluster(t *testing.T) {
 	key := newKeyFile(t)
 	a, b := openTwo(t, key, key)
 	form(t, a)
-	responses := map[string]peer.NodeInfo{"a": {HasState: true, Authority: "of another cluster"}}
+	responses := map[string]peer.NodeInfo{"a": {HasState: true, CAID: "of another cluster"}}
 	reason := b.joiner.join(t.Context(), a.start.Node, responses)
 	if b.identity.Token() != "" || !strings.Contains(reason, "identity that does not match") {
 		t.Errorf("b joins: %s", reason)

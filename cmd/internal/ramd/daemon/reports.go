@@ -25,7 +25,7 @@ func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instruct
 	n := m.start.Node
 	r.WatchesSpec = m.opts.Watch
 	r.SpecFileEdit, _ = m.specFileEdit.Load().(string)
-	r.Listens = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
+	r.ListenAddress = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	resp, err := m.sendReport(ctx, r)
 	if err == nil && m.host != nil {
 		m.host.PrimaryWAL.Set(resp.PrimarySlots, resp.PrimaryLSN)

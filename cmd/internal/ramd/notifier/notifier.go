@@ -62,7 +62,7 @@ type Notifier struct {
 type receiver struct {
 	block spec.Notify
 	// unsaved is the delivery progress since the last save. See notify.EffectivePosition.
-	unsaved     state.Notified
+	unsaved     state.DeliveryPosition
 	deliveredAt time.Time
 	// fired are the firing alerts in the last message that Alertmanager accepted from this leader.
 	fired []state.Event
@@ -164,7 +164,7 @@ func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *st
 	return next
 }
 
-func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m notify.Message, after state.Notified) {
+func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m notify.Message, after state.DeliveryPosition) {
 	_, err := n.cfg.Send(ctx, block, m)
 	if ctx.Err() != nil {
 		return // the next leader takes care of it
@@ -181,10 +181,10 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 		r.failure, r.retryAt = err.Error(), now.Add(notify.RetryDelay(r.failures))
 	} else {
 		if r.failures > 0 {
-			log.Info().Int("events", len(m.Events)).Int("left_out", m.LeftOut).Msg("notification delivery has recovered")
+			log.Info().Int("events", len(m.Events)).Int("left_out", m.Dropped).Msg("notification delivery has recovered")
 		}
 		if recorded := n.cfg.Store.Record().Notified[block.Name]; r.unsaved.Event > recorded.Event {
-			after.LeftOut += r.unsaved.LeftOut
+			after.Dropped += r.unsaved.Dropped
 		}
 		*r = receiver{block: block, unsaved: after, deliveredAt: now, fired: m.Firing}
 	}
@@ -197,7 +197,7 @@ func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m n
 // save writes the delivery progress to the cluster state, and returns the time until it should be called again.
 func (n *Notifier) save(ctx context.Context, rec *state.Record) time.Duration {
 	n.mu.Lock()
-	delivered, last, now := map[string]state.Notified{}, time.Time{}, time.Now()
+	delivered, last, now := map[string]state.DeliveryPosition{}, time.Time{}, time.Now()
 	for name, r := range n.receivers {
 		if recorded, known := rec.Notified[name]; known && r.unsaved.Event > recorded.Event {
 			delivered[name] = r.unsaved
@@ -252,7 +252,7 @@ func (n *Notifier) Status(rec *state.Record) (list []status.ReceiverStatus) {
 			continue
 		}
 		m, _, _ := notify.Next(rec, block, notify.EffectivePosition(rec.Notified[block.Name], r.unsaved))
-		waiting := len(m.Events) + m.LeftOut
+		waiting := len(m.Events) + m.Dropped
 		if waiting == 0 && r.failure != "" { // alerts could not be repeated or resolved
 			m = m.WithAlerts(rec.Cluster, block, status.OpenProblems(rec), r.fired, time.Now())
 			waiting = len(m.Firing) + len(m.Resolved)

@@ -30,7 +30,7 @@ func Read(mountPoint string, disks []state.FileSystem) (*api.HostInfo, error) {
 		info.MemoryBytes, info.AvailableBytes = int64(*memory.MemTotalBytes), int64(*memory.MemAvailableBytes)
 	}
 	for _, f := range disks {
-		info.Disks = append(info.Disks, api.DiskInfo{Holds: f.Uses(), SizeBytes: int64(f.Size), FreeBytes: int64(f.Free)})
+		info.Disks = append(info.Disks, api.DiskInfo{Contents: f.Uses(), SizeBytes: int64(f.Size), FreeBytes: int64(f.Free)})
 	}
 	return info, nil
 }

@@ -22,11 +22,11 @@ func TestRead(t *testing.T) {
 	if err := os.CopyFS(proc, files); err != nil {
 		t.Fatal(err)
 	}
-	disk := state.FileSystem{Holds: []state.DiskUse{state.UseData, state.UseWAL}, Size: 2 * pg.GB, Free: pg.GB}
+	disk := state.FileSystem{Contents: []state.DiskUse{state.UseData, state.UseWAL}, Size: 2 * pg.GB, Free: pg.GB}
 	got, err := Read(proc, []state.FileSystem{disk})
 	want := &api.HostInfo{
 		CPUs: runtime.NumCPU(), Load: [3]float64{0.52, 1.25, 3}, MemoryBytes: 16 << 20, AvailableBytes: 4 << 20,
-		Disks: []api.DiskInfo{{Holds: "data, WAL", SizeBytes: 2 << 30, FreeBytes: 1 << 30}},
+		Disks: []api.DiskInfo{{Contents: "data, WAL", SizeBytes: 2 << 30, FreeBytes: 1 << 30}},
 	}
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Error(err, diff)

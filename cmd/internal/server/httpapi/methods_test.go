@@ -182,8 +182,8 @@ func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreR
 	return noted[api.RestoreResponse](m, "Restore")
 }
 
-func (m *methods) ClaimRepository(_ context.Context, _ api.TakeoverRequest) (api.TakeoverResponse, error) {
-	return noted[api.TakeoverResponse](m, "ClaimRepository")
+func (m *methods) ClaimRepository(_ context.Context, _ api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
+	return noted[api.ClaimRepositoryResponse](m, "ClaimRepository")
 }
 
 func (m *methods) Jobs(_ context.Context) ([]api.JobResponse, error) {

@@ -119,7 +119,7 @@ func addBackups(set Set, b status.BackupStatus) {
 		verified = b.LastVerified
 	}
 	set.Gauge("ramd_backup_last_timestamp_seconds", "Unix time of the latest backup; 0 if there is none.", float64(last.Unix()))
-	set.Gauge("ramd_backup_last_proof_timestamp_seconds", "Unix time of the latest test restore; 0 if there is none.",
+	set.Gauge("ramd_backup_last_verification_timestamp_seconds", "Unix time of the latest test restore; 0 if there is none.",
 		float64(verified.Unix()))
 	set.Gauge("ramd_backups", "Backups in all repositories.", float64(b.Count))
 	set.Flag("ramd_backup_failed", "1 if the latest scheduled backup or verification has failed.", b.Failed != nil)

@@ -165,7 +165,7 @@ func TestClusterMetrics(t *testing.T) {
 		`ramd_node_replay_paused{cluster="shop",peer="b"} 1`,
 		`ramd_sync_standbys_needed{cluster="shop"} 1`, `ramd_sync_standbys_replicating{cluster="shop"} 2`,
 		`ramd_run_steps{cluster="shop",state="done"} 2`, `ramd_last_failover_duration_seconds{cluster="shop",kind="failover"} 1.5`,
-		`ramd_backup_last_timestamp_seconds{cluster="shop"} 1.7698284e+09`, `ramd_backup_last_proof_timestamp_seconds{cluster="shop"} 0`,
+		`ramd_backup_last_timestamp_seconds{cluster="shop"} 1.7698284e+09`, `ramd_backup_last_verification_timestamp_seconds{cluster="shop"} 0`,
 	} {
 		if !strings.Contains(got, want+"\n") {
 			t.Errorf("no %s in\n%s", want, got)

@@ -108,8 +108,8 @@ const tryTimeout = 5 * time.Second
 // plan returns the plan for a spec, including the host checks and the state that a restart of the primary would lose.
 func (b *Backend) plan(ctx context.Context, desired *spec.Cluster, now bool) reconcile.Plan {
 	plan := b.PlanOnHosts(ctx, desired, now)
-	if rec := b.Store.Record(); !plan.Refused() && plan.Restarts(rec.Primary) {
-		plan.NotSurviving = failover.LostByRestart(b.primaryOnly(ctx, rec))
+	if rec := b.Store.Record(); !plan.Rejected() && plan.Restarts(rec.Primary) {
+		plan.LostState = failover.LostByRestart(b.primaryOnly(ctx, rec))
 	}
 	return plan
 }
@@ -133,7 +133,7 @@ func (b *Backend) PlanOnHosts(ctx context.Context, desired *spec.Cluster, now bo
 	rec, obs := b.Store.Record(), b.Leader.Observed()
 	obs.HostChecks, obs.IgnoreWindows = checks, now
 	plan := reconcile.Diff(desired, rec, obs)
-	if plan.Refused() || plan.Revision == rec.Revision {
+	if plan.Rejected() || plan.Revision == rec.Revision {
 		return plan
 	}
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)
@@ -217,7 +217,7 @@ func checkApply(rec *state.Record, plan reconcile.Plan, r api.ApplyRequest) erro
 	switch {
 	case rec.Pause != nil:
 		return errPaused(rec)
-	case plan.Refused():
+	case plan.Rejected():
 		return api.Conflictf(plan.Blocked[0].Code, "%s", plan.Blocked[0].Reason)
 	case r.Base != nil && *r.Base != plan.Base:
 		return api.Errorf(http.StatusPreconditionFailed, "the plan is stale: it was made for revision %d, but the "+

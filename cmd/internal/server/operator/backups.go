@@ -166,8 +166,8 @@ func (b *Backend) backupInfo(repository string, e backup.Entry, history wal.Clus
 }
 
 // ClaimRepository implements api.Backend: it makes this cluster the owner of a repository.
-func (b *Backend) ClaimRepository(ctx context.Context, r api.TakeoverRequest) (api.TakeoverResponse, error) {
-	var answer api.TakeoverResponse
+func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
+	var answer api.ClaimRepositoryResponse
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
 		return answer, err
@@ -181,13 +181,13 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.TakeoverRequest) (a
 	owner, err := repository.Owner(ctx)
 	switch {
 	case errors.Is(err, backup.ErrNotFound) && r.DryRun:
-		return api.TakeoverResponse{Repository: found.Name}, nil
+		return api.ClaimRepositoryResponse{Repository: found.Name}, nil
 	case errors.Is(err, backup.ErrNotFound):
-		return api.TakeoverResponse{Repository: found.Name}, repository.Claim(ctx, self)
+		return api.ClaimRepositoryResponse{Repository: found.Name}, repository.Claim(ctx, self)
 	case err != nil:
 		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)
 	}
-	answer = api.TakeoverResponse{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
+	answer = api.ClaimRepositoryResponse{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
 	related, err := repository.HasSystem(ctx, self.SystemID)
 	if err != nil {
 		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)

@@ -19,7 +19,7 @@ func (b *Backend) Preflight(ctx context.Context, kind state.FailoverKind, r api.
 	rec := b.Store.Record()
 	p, err := b.preview(rec, kind, r)
 	if err == nil && !p.Rejected() {
-		p.NotSurviving = failover.LostWithPrimary(b.primaryOnly(ctx, rec))
+		p.LostState = failover.LostWithPrimary(b.primaryOnly(ctx, rec))
 	}
 	return p, err
 }
@@ -99,7 +99,7 @@ func (b *Backend) permit(kind state.FailoverKind, r api.FailoverRequest) (*state
 	}
 	p, err := b.preview(rec, kind, r)
 	if err == nil && p.Rejected() {
-		err = api.Conflictf(p.Refusals[0].Code, "%s", p.Refusals.String())
+		err = api.Conflictf(p.Rejections[0].Code, "%s", p.Rejections.String())
 	}
 	return rec, p, err
 }

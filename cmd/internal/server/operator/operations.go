@@ -143,12 +143,12 @@ func (b *Backend) UpgradeMinor(ctx context.Context, r api.MinorUpgradeRequest) (
 		}
 		return out, err
 	}
-	if out.Plan.Primary != "" && !out.Plan.InPlace && len(out.Plan.Refusals) == 0 {
+	if out.Plan.Primary != "" && !out.Plan.InPlace && len(out.Plan.Rejections) == 0 {
 		preview, err := b.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{})
 		if err != nil {
 			return out, err
 		}
-		out.Preflight, out.Plan.Refusals = &preview, preview.Refusals
+		out.Preflight, out.Plan.Rejections = &preview, preview.Rejections
 	}
 	if r.DryRun {
 		return out, nil

@@ -67,9 +67,9 @@ func (b *Backend) Preview(ctx context.Context, action api.Action, node string) (
 		if node != "" {
 			nodes = []string{node}
 		}
-		return api.PreviewResponse{Question: render.RestartQuestion(b.statusNow(), nodes)}, nil
+		return api.PreviewResponse{Prompt: render.RestartQuestion(b.statusNow(), nodes)}, nil
 	case api.ActionPause:
-		return api.PreviewResponse{Question: strings.ReplaceAll(render.PauseEffects, "\n", " ")}, nil
+		return api.PreviewResponse{Prompt: strings.ReplaceAll(render.PauseEffects, "\n", " ")}, nil
 	case api.ActionResume:
 		return b.previewResume()
 	case api.ActionBackup:
@@ -92,7 +92,7 @@ func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.Preview
 	var text strings.Builder
 	answer := api.PreviewResponse{Term: p.Term}
 	if !p.Rejected() {
-		answer.Question = render.FailoverQuestion(p, previewStyle)
+		answer.Prompt = render.FailoverQuestion(p, previewStyle)
 	}
 	err = render.Preflight(&text, p, previewStyle)
 	answer.Text = text.String()
@@ -107,7 +107,7 @@ func (b *Backend) previewResume() (api.PreviewResponse, error) {
 	desired, _ := b.desired(nil)
 	var text strings.Builder
 	err := render.Plan(&text, reconcile.Diff(desired, b.Store.Record(), b.Leader.Observed()), previewStyle)
-	return api.PreviewResponse{Text: text.String(), Question: "Resume the cluster?"}, err
+	return api.PreviewResponse{Text: text.String(), Prompt: "Resume the cluster?"}, err
 }
 
 func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewResponse, error) {
@@ -119,5 +119,5 @@ func (b *Backend) previewBackup(ctx context.Context, from string) (api.PreviewRe
 	if job.Note != "" {
 		question += "\nNote: " + strings.TrimSuffix(job.Note, ".") + "."
 	}
-	return api.PreviewResponse{Question: question}, nil
+	return api.PreviewResponse{Prompt: question}, nil
 }

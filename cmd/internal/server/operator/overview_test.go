@@ -93,7 +93,7 @@ func TestResumeShowsEveryManuallyPromotedServer(t *testing.T) {
 	obs := b.Leader.Observed()
 	for _, name := range []string{"b", "c"} {
 		node := obs.Nodes[name]
-		node.Report.PromotedByHand = &pg.DivergedWAL{}
+		node.Report.ManualPromotion = &pg.DivergedWAL{}
 		obs.Nodes[name] = node
 	}
 	b.Leader = fixedLeader{obs}
@@ -101,7 +101,7 @@ func TestResumeShowsEveryManuallyPromotedServer(t *testing.T) {
 	p, err := client.Preview(t.Context(), api.ActionResume, "")
 	// There is no Raft group, so that proposing a change would panic.
 	refusal := client.Resume(t.Context(), api.ResumeRequest{})
-	if err != nil || p.Question != "" || refusal == nil {
+	if err != nil || p.Prompt != "" || refusal == nil {
 		t.Fatalf("preview: %+v, %v; resume: %v", p, err, refusal)
 	}
 	for _, choice := range []string{"--primary a", "--primary b", "--primary c"} {
@@ -127,11 +127,11 @@ func TestPreviews(t *testing.T) {
 		{api.ActionRestart, "a", "", "Clients of the primary a are disconnected"},
 		{api.ActionPause, "", "", "it starts no steps, corrects no drift"},
 		{api.ActionResume, "", "No changes", "Resume the cluster?"},
-		{api.ActionSwitchover, "b", "Refused:", ""},
+		{api.ActionSwitchover, "b", "Rejected:", ""},
 		{api.ActionBackup, "", "", "Back up nightly on b, in the repository main?"},
 	} {
 		p, err := client.Preview(t.Context(), test.action, test.node)
-		if err != nil || !strings.Contains(p.Text, test.text) || !strings.Contains(p.Question, test.question) || test.question == "" && p.Question != "" {
+		if err != nil || !strings.Contains(p.Text, test.text) || !strings.Contains(p.Prompt, test.question) || test.question == "" && p.Prompt != "" {
 			t.Errorf("%s %s: %+v, %v", test.action, test.node, p, err)
 		}
 	}

@@ -33,7 +33,7 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
 	}
 	for _, r := range rec.Runs {
 		if r.ID == id {
-			answer := api.RunResponse{Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished), Remains: remainsOf(rec, id)}
+			answer := api.RunResponse{Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished), Leftovers: remainsOf(rec, id)}
 			answer.Failovers = failoversDuring(rec, r)
 			if id == rec.LastRun && rec.Spec != nil {
 				// The run has no steps left, but some differences may need an operator.

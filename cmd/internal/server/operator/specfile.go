@@ -54,7 +54,7 @@ func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest) (waitsFor
 	if i := slices.IndexFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.AwaitsApply }); i >= 0 {
 		return b.hold(ctx, r, plan.Blocked[i].Reason)
 	}
-	if plan.Summary.Destructive && !plan.Refused() {
+	if plan.Summary.Destructive && !plan.Rejected() {
 		return b.hold(ctx, r, fmt.Sprintf("%s: it destroys %s", r.By, destroyed(plan)))
 	}
 	_, err = b.Apply(ctx, r)

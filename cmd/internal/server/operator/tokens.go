@@ -60,7 +60,7 @@ func (b *Backend) makeToken(ctx context.Context, name, by string, change func(ac
 	if err != nil {
 		return api.TokenResponse{}, err
 	}
-	after, err := b.changeTokens(ctx, name, by, change(access.Secret{Hash: hash, Authority: authority}))
+	after, err := b.changeTokens(ctx, name, by, change(access.Secret{Hash: hash, CAID: authority}))
 	if err != nil {
 		return api.TokenResponse{}, err
 	}

@@ -39,7 +39,7 @@ async function prepare(name, node) {
   const action = actions[name];
   const title = node ? `${action.label}${name === "switchover" ? " to" : ""} ${node}` : action.label;
   show($("dialog-title"), title);
-  show($("dialog-question"), "Loading the preview…");
+  show($("dialog-prompt"), "Loading the preview…");
   show($("dialog-error"), "");
   $("dialog-text").hidden = $("dialog-go").hidden = true;
   $("dialog-reason").hidden = name !== "pause";
@@ -49,11 +49,11 @@ async function prepare(name, node) {
     if (number !== asked) return;
     show($("dialog-text"), preview.text);
     $("dialog-text").hidden = !preview.text;
-    show($("dialog-question"), preview.question || "The cluster rejects this for the reasons above.");
-    offer(title, preview.question && (() => carryOut(name, action.body(node, preview), () => prepare(name, node))));
+    show($("dialog-prompt"), preview.prompt || "The cluster rejects this for the reasons above.");
+    offer(title, preview.prompt && (() => carryOut(name, action.body(node, preview), () => prepare(name, node))));
   } catch (error) {
     if (number !== asked) return;
-    show($("dialog-question"), "");
+    show($("dialog-prompt"), "");
     show($("dialog-error"), error instanceof Refusal ? error.message : "No response. Nothing was changed.");
     offer("Try again", () => prepare(name, node));
   }

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/failover"
 )
 
-func TestNotSurviving(t *testing.T) {
+func TestLostState(t *testing.T) {
 	full := pg.PrimaryOnly{
 		Databases: []pg.PrimaryOnlyObjects{
 			{Database: "app", UnloggedTables: []pg.UnloggedTable{{Name: "public.cache", Size: 12 * pg.MB}, {Name: `public."Locked"`}}, TemporaryObjects: 3},
@@ -33,7 +33,7 @@ func TestNotSurviving(t *testing.T) {
 	}
 	cases := []struct {
 		name string
-		lost []failover.NotSurviving
+		lost []failover.LostState
 		want []string
 	}{
 		{"another primary has nothing that is not replicated", failover.LostWithPrimary(full), append(append(unlogged, sessions...), "logical replication slot debezium, which no standby has")},

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Remains lists the files that a removed node leaves on its host. ram never deletes them.
-type Remains struct {
+// Leftovers lists the files that a removed node leaves on its host. ram never deletes them.
+type Leftovers struct {
 	// RamdDir is ramd's own directory.
 	RamdDir string `json:"ramd_dir"`
 	// Data are the data directories that were renamed and kept, the newest last.
@@ -15,7 +15,7 @@ type Remains struct {
 }
 
 // Describe describes the files left on a host, followed by the command that deletes them.
-func (r Remains) Describe(host string) string {
+func (r Leftovers) Describe(host string) string {
 	text := fmt.Sprintf("on host %s its ramd waits to be added again", host)
 	if len(r.Data) > 0 {
 		text = fmt.Sprintf("on host %s its data is kept in %s, and its ramd waits to be added again", host, r.Data[len(r.Data)-1])
@@ -24,7 +24,7 @@ func (r Remains) Describe(host string) string {
 }
 
 // RemoveCommand returns the shell command that stops ramd and deletes its remaining files.
-func (r Remains) RemoveCommand() string {
+func (r Leftovers) RemoveCommand() string {
 	dirs := []string{quoted(r.RamdDir)}
 	for _, dir := range r.Data {
 		if !strings.HasPrefix(dir, r.RamdDir+"/") {

@@ -43,7 +43,7 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 
 	c.Part("other data are not touched", func(t *testing.T) {
 		r := c.TryApply(strings.Replace(spec, c.SystemID("a"), "7301122334455667788", 1))
-		if r.Code != 1 || !strings.Contains(r.Stdout, "Refused:") || !strings.Contains(r.Stdout, "7301122334455667788") {
+		if r.Code != 1 || !strings.Contains(r.Stdout, "Rejected:") || !strings.Contains(r.Stdout, "7301122334455667788") {
 			t.Errorf("apply: %s", r)
 		}
 	})

@@ -8,10 +8,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// NotSurviving is state on a running primary that is lost in a restart or a change of primary. It never includes
+// LostState is state on a running primary that is lost in a restart or a change of primary. It never includes
 // acknowledged writes to logged tables.
-type NotSurviving struct {
-	Kind NotSurvivingKind `json:"kind"`
+type LostState struct {
+	Kind LostStateKind `json:"kind"`
 	// Database is empty for server-wide state.
 	Database string `json:"database,omitempty"`
 	// Name is the name of a table or slot. If it is empty, Count is the number of objects or sessions.
@@ -22,31 +22,31 @@ type NotSurviving struct {
 	Text string   `json:"text"`
 }
 
-// NotSurvivingKind is the category of a NotSurviving.
-type NotSurvivingKind string
+// LostStateKind is the category of a LostState.
+type LostStateKind string
 
 const (
-	UnloggedTable     NotSurvivingKind = "unlogged_table"
-	TemporaryObjects  NotSurvivingKind = "temporary_objects"
-	ListeningSessions NotSurvivingKind = "listening_sessions"
-	AdvisoryLocks     NotSurvivingKind = "advisory_locks"
-	LogicalSlot       NotSurvivingKind = "logical_slot"
-	// NotKnown indicates that a database, or the whole server, could not be inspected.
-	NotKnown NotSurvivingKind = "not_known"
+	UnloggedTable     LostStateKind = "unlogged_table"
+	TemporaryObjects  LostStateKind = "temporary_objects"
+	ListeningSessions LostStateKind = "listening_sessions"
+	AdvisoryLocks     LostStateKind = "advisory_locks"
+	LogicalSlot       LostStateKind = "logical_slot"
+	// NotInspected indicates that a database, or the whole server, could not be inspected.
+	NotInspected LostStateKind = "not_inspected"
 )
 
 // maxUnloggedTables limits the unlogged tables that are listed by name for each database.
 const maxUnloggedTables = 10
 
 // LostWithPrimary returns the state that is lost when another node becomes the primary.
-func LostWithPrimary(found pg.PrimaryOnly) []NotSurviving {
-	var lost []NotSurviving
+func LostWithPrimary(found pg.PrimaryOnly) []LostState {
+	var lost []LostState
 	for _, d := range found.Databases {
 		lost = append(lost, lostTables(d)...)
 	}
 	lost = append(lost, LostByRestart(found)...)
 	for _, slot := range found.LogicalSlots {
-		lost = append(lost, NotSurviving{
+		lost = append(lost, LostState{
 			Kind: LogicalSlot, Name: slot,
 			Text: fmt.Sprintf("logical replication slot %s, which no standby has", slot),
 		})
@@ -55,10 +55,10 @@ func LostWithPrimary(found pg.PrimaryOnly) []NotSurviving {
 }
 
 // lostTables returns one entry for each of the largest unlogged tables of a database, and one for all the others.
-func lostTables(d pg.PrimaryOnlyObjects) (lost []NotSurviving) {
+func lostTables(d pg.PrimaryOnlyObjects) (lost []LostState) {
 	named := d.UnloggedTables[:min(len(d.UnloggedTables), maxUnloggedTables)]
 	for _, t := range named {
-		lost = append(lost, NotSurviving{
+		lost = append(lost, LostState{
 			Kind: UnloggedTable, Database: d.Database, Name: t.Name, Size: t.Size,
 			Text: fmt.Sprintf("content of unlogged table %s in database %s%s", t.Name, d.Database, sized(t.Size)),
 		})
@@ -71,7 +71,7 @@ func lostTables(d pg.PrimaryOnlyObjects) (lost []NotSurviving) {
 	for _, t := range others {
 		size += t.Size
 	}
-	return append(lost, NotSurviving{
+	return append(lost, LostState{
 		Kind: UnloggedTable, Database: d.Database, Count: len(others), Size: size,
 		Text: fmt.Sprintf("content of %s in database %s%s", state.Count(len(others), "more unlogged table"), d.Database, sized(size)),
 	})
@@ -89,37 +89,37 @@ func sized(b pg.Bytes) string {
 const maxUnknownDatabases = 3
 
 // LostByRestart returns the state that is lost in a clean restart of the primary.
-func LostByRestart(found pg.PrimaryOnly) []NotSurviving {
-	var lost []NotSurviving
+func LostByRestart(found pg.PrimaryOnly) []LostState {
+	var lost []LostState
 	if found.Problem != "" {
-		lost = append(lost, NotSurviving{Kind: NotKnown, Text: "unknown: " + found.Problem})
+		lost = append(lost, LostState{Kind: NotInspected, Text: "unknown: " + found.Problem})
 	}
 	unknown := slices.DeleteFunc(slices.Clone(found.Databases), func(d pg.PrimaryOnlyObjects) bool { return d.Problem == "" })
 	if len(unknown) > maxUnknownDatabases {
-		lost = append(lost, NotSurviving{
-			Kind: NotKnown, Count: len(unknown),
+		lost = append(lost, LostState{
+			Kind: NotInspected, Count: len(unknown),
 			Text: fmt.Sprintf("unknown for %d databases, such as %s: %s", len(unknown), unknown[0].Database, unknown[0].Problem),
 		})
 	}
 	for _, d := range found.Databases {
 		if d.Problem != "" && len(unknown) <= maxUnknownDatabases {
-			lost = append(lost, NotSurviving{
-				Kind: NotKnown, Database: d.Database,
+			lost = append(lost, LostState{
+				Kind: NotInspected, Database: d.Database,
 				Text: fmt.Sprintf("unknown for database %s: %s", d.Database, d.Problem),
 			})
 		}
 		if n := d.TemporaryObjects; n > 0 {
-			lost = append(lost, NotSurviving{
+			lost = append(lost, LostState{
 				Kind: TemporaryObjects, Database: d.Database, Count: n,
 				Text: fmt.Sprintf("%s in database %s", state.Count(n, "temporary object"), d.Database),
 			})
 		}
 	}
 	if n := found.ListeningSessions; n > 0 {
-		lost = append(lost, NotSurviving{Kind: ListeningSessions, Count: n, Text: "LISTEN of " + state.Count(n, "session")})
+		lost = append(lost, LostState{Kind: ListeningSessions, Count: n, Text: "LISTEN of " + state.Count(n, "session")})
 	}
 	if n := found.LockingSessions; n > 0 {
-		lost = append(lost, NotSurviving{Kind: AdvisoryLocks, Count: n, Text: "advisory locks of " + state.Count(n, "session")})
+		lost = append(lost, LostState{Kind: AdvisoryLocks, Count: n, Text: "advisory locks of " + state.Count(n, "session")})
 	}
 	return lost
 }

@@ -27,7 +27,7 @@ type reviewer struct {
 func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 	var refused []Blocker
 	refuse := func(code state.Code, node, format string, args ...any) {
-		refused = append(refused, Blocker{Code: code, Node: node, Refused: true, Reason: fmt.Sprintf(format, args...)})
+		refused = append(refused, Blocker{Code: code, Node: node, Rejected: true, Reason: fmt.Sprintf(format, args...)})
 	}
 	if rec.Formed() && desired.Name != rec.Cluster {
 		refuse(state.CodeWrongCluster, "", "the spec is for cluster %q, but this cluster is %q: "+
@@ -210,7 +210,7 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 					}))
 			}
 		}
-		if o := d.dataDirRejection(n, check); o.Refused {
+		if o := d.dataDirRejection(n, check); o.Rejected {
 			refused = append(refused, o)
 		}
 	}
@@ -221,7 +221,7 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 			reason = fmt.Sprintf("nodes %s: %s", strings.Join(nodes, ", "), text)
 		}
 		if serious[text] {
-			refused = append(refused, Blocker{Code: state.CodeHostCheckFailed, Node: nodes[0], Object: objectOf[text], Refused: true, Reason: reason})
+			refused = append(refused, Blocker{Code: state.CodeHostCheckFailed, Node: nodes[0], Object: objectOf[text], Rejected: true, Reason: reason})
 		} else {
 			d.out.plan.Warnings = append(d.out.plan.Warnings, reason)
 		}
@@ -262,20 +262,20 @@ func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker 
 	}
 	if moves && check.Data.State != pg.DirAbsent {
 		return Blocker{
-			Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true,
+			Code: state.CodeDataDirUnusable, Node: n.Name, Rejected: true, AwaitsApply: true,
 			Reason: fmt.Sprintf("the data of node %s cannot move to %s, which is not empty: "+
 				"empty it, or choose another data_dir", n.Name, check.DataDir),
 		}
 	}
 	if reason := d.dataDirBlocker(n); !moves && reason != "" {
-		return Blocker{Code: state.CodeDataDirUnusable, Node: n.Name, Refused: true, AwaitsApply: true, Reason: reason}
+		return Blocker{Code: state.CodeDataDirUnusable, Node: n.Name, Rejected: true, AwaitsApply: true, Reason: reason}
 	}
 	size := d.obs.Nodes[d.rec.Primary].Report.Server.Size
 	if check.Data.State != pg.DirAbsent || check.FreeSpace == 0 || check.FreeSpace >= size {
 		return Blocker{}
 	}
 	return Blocker{
-		Code: state.CodeInsufficientSpace, Node: n.Name, Refused: true,
+		Code: state.CodeInsufficientSpace, Node: n.Name, Rejected: true,
 		Reason: fmt.Sprintf("node %s has %s of free space at %s, and a clone needs %s: "+
 			"free some space, or choose another data_dir",
 			n.Name, check.FreeSpace.Human(), check.DataDir, size.Human()),
