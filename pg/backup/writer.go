@@ -22,6 +22,9 @@ type CreateOptions struct {
 	IfAbsent bool
 	// Workers is the number of chunks that are compressed concurrently. Zero means one.
 	Workers int
+	// BeforeCommit, if not nil, is called by Commit with the stored size in bytes, after all content has been encoded
+	// and before the object becomes visible. If it returns an error, Commit aborts the upload and returns that error.
+	BeforeCommit func(size int64) error
 }
 
 // Stored describes a stored object.
@@ -38,6 +41,8 @@ type Writer struct {
 	r      *Repository
 	object string
 	others []Object // the same name in other encodings; Commit deletes them
+	// beforeCommit is CreateOptions.BeforeCommit.
+	beforeCommit func(size int64) error
 
 	ctx       context.Context // of the upload, from Create to Commit or Abort
 	cancel    context.CancelCauseFunc
@@ -89,7 +94,7 @@ func newWriter(ctx context.Context, r *Repository, object string, others []Objec
 	}
 	workers := max(o.Workers, 1)
 	w := &Writer{
-		r: r, object: object, others: others,
+		r: r, object: object, others: others, beforeCommit: o.BeforeCommit,
 		ctx: ctx, cancel: cancel, upload: upload,
 		stored: &countingHash{w: upload, hash: sha256.New()},
 		crc:    newCRC(), stream: newCRC(),
@@ -210,7 +215,11 @@ func (w *Writer) Commit() (Stored, error) {
 	if w.done {
 		return Stored{}, fmt.Errorf("object %s: Commit after Commit or Abort", w.object)
 	}
-	if err := w.complete(); err != nil {
+	err := w.complete()
+	if err == nil && w.beforeCommit != nil {
+		err = w.beforeCommit(w.stored.size)
+	}
+	if err != nil {
 		w.Abort()
 		return Stored{}, err
 	}

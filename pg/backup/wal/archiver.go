@@ -59,8 +59,6 @@ type ArchiverConfig struct {
 	MarkerDir string
 	// User is PostgreSQL's system user, which owns MarkerDir. The zero value is ramd's own user.
 	User sysuser.User
-	// Workers is the number of concurrent uploads. Zero means 4.
-	Workers int
 	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means
 	// five seconds.
 	Wait   time.Duration
@@ -74,6 +72,7 @@ type ArchiverConfig struct {
 type Archiver struct {
 	cfg        ArchiverConfig
 	repository *repositoryCache
+	throttle   *throttle
 	requests   chan pushRequest
 	done       chan struct{} // closed by Run
 
@@ -96,16 +95,16 @@ const (
 // NewArchiver returns an Archiver without accessing the repository. It removes stale marker files, and returns an error
 // if cfg.MarkerDir cannot be recreated.
 func NewArchiver(cfg ArchiverConfig) (*Archiver, error) {
-	if cfg.Workers == 0 {
-		cfg.Workers = 4
-	}
 	if cfg.Wait == 0 {
 		cfg.Wait = 5 * time.Second
 	}
 	if err := clearMarkers(cfg.User, cfg.MarkerDir); err != nil {
 		return nil, fmt.Errorf("marker files of archived WAL: %w", err)
 	}
-	return &Archiver{cfg: cfg, repository: newRepositoryCache(cfg.Open), requests: make(chan pushRequest), done: make(chan struct{})}, nil
+	return &Archiver{
+		cfg: cfg, repository: newRepositoryCache(cfg.Open), throttle: newThrottle(),
+		requests: make(chan pushRequest), done: make(chan struct{}),
+	}, nil
 }
 
 // clearMarkers recreates the marker directory. Markers from a previous run may refer to another server or repository.

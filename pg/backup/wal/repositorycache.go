@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ramhq/ram/pg/backup"
 )
@@ -30,6 +31,17 @@ type cachedRepository struct {
 	owner   backup.Owner
 	users   int
 	dropped bool // the last user must close it
+
+	// ownerReads counts the reads of the owner that checkOwner has begun.
+	ownerReads atomic.Uint64
+	// lastCheck has capacity 1. It holds the latest result of checkOwner, and is empty during a read.
+	lastCheck chan ownerCheck
+}
+
+// ownerCheck is the result of the read of the owner with the given number.
+type ownerCheck struct {
+	read uint64
+	err  error
 }
 
 func newRepositoryCache(open func(context.Context) (*backup.Repository, error)) *repositoryCache {
@@ -86,7 +98,8 @@ func (c *repositoryCache) acquire(ctx context.Context) (*cachedRepository, error
 		}
 		return nil, err
 	}
-	cached := &cachedRepository{Repository: r, owner: owner, users: 1}
+	cached := &cachedRepository{Repository: r, owner: owner, users: 1, lastCheck: make(chan ownerCheck, 1)}
+	cached.lastCheck <- ownerCheck{}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.current = cached
@@ -136,7 +149,29 @@ func (c *repositoryCache) close() {
 
 // checkOwner returns an error unless the repository exists and still belongs to the same cluster.
 // Only then does a stored file count as archived, and a missing one as not archived.
+//
+// Concurrent callers share one request, but each gets the result of a request that began after its call.
 func (r *cachedRepository) checkOwner(ctx context.Context) error {
+	begun := r.ownerReads.Load()
+	var last ownerCheck
+	select {
+	case last = <-r.lastCheck:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { r.lastCheck <- last }()
+	if last.read > begun {
+		return last.err
+	}
+	read := r.ownerReads.Add(1)
+	err := r.compareOwner(ctx)
+	if ctx.Err() == nil { // a cancellation concerns only this caller
+		last = ownerCheck{read, err}
+	}
+	return err
+}
+
+func (r *cachedRepository) compareOwner(ctx context.Context) error {
 	owner, err := r.Owner(ctx)
 	if errors.Is(err, backup.ErrNotFound) {
 		return errNoOwner

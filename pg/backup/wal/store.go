@@ -2,12 +2,15 @@ package wal
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -33,24 +36,19 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 			return fileError{fmt.Errorf("%s is not archived, because its content does not match its name: %w; "+
 				"find out which program wrote it", file, err)}
 		}
-		// The first owner check detects that another cluster has claimed the repository. The second confirms that the
-		// repository was still mounted when the file was written.
-		if err := r.checkOwner(ctx); err != nil {
-			return err
-		}
-		err := create(ctx, r, object, f, backup.CreateOptions{IfAbsent: true, Workers: workers})
+		err := a.create(ctx, r, object, f, backup.CreateOptions{IfAbsent: true, Workers: workers})
 		if errors.Is(err, backup.ErrExists) {
 			err = checkExisting(ctx, r, name, file, object, f)
 			if errors.Is(err, errNotAuthentic) || errors.Is(err, backup.ErrDamaged) {
 				a.cfg.Logger.Warn().Str("file", file).Err(err).
 					Msg("replacing an unusable WAL file in the repository; a copy of it is kept in refused/")
-				err = replace(ctx, r, object, f, workers)
+				err = a.replace(ctx, r, object, f, workers)
 			}
 		}
 		if err != nil {
 			return err
 		}
-		return r.checkOwner(ctx)
+		return r.checkOwner(ctx) // confirms that the repository was still mounted when the file was written
 	})
 }
 
@@ -132,20 +130,36 @@ func checkHistory(f io.ReaderAt, size int64, t pg.Timeline) error {
 
 // replace overwrites a damaged or unauthenticated object, which would otherwise block archiving permanently. It keeps a
 // copy of the old object.
-func replace(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, workers int) error {
+func (a *Archiver) replace(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, workers int) error {
+	if err := r.checkOwner(ctx); err != nil {
+		return err
+	}
 	if err := r.Quarantine(ctx, object); err != nil {
 		return err
 	}
-	return create(ctx, r, object, f, backup.CreateOptions{Workers: workers})
+	return a.create(ctx, r, object, f, backup.CreateOptions{Workers: workers})
 }
 
-// create stores a file. With IfAbsent it returns backup.ErrExists if the object exists.
-func create(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, o backup.CreateOptions) error {
+// create stores a file, unless another cluster has claimed the repository. With IfAbsent it returns backup.ErrExists if
+// the object exists. The owner is checked while the file is compressed.
+func (a *Archiver) create(ctx context.Context, r *cachedRepository, object string, f io.ReaderAt, o backup.CreateOptions) error {
+	var memory reservation
+	var owner errgroup.Group
+	o.BeforeCommit = func(size int64) error {
+		memory.shrink(size)
+		return owner.Wait()
+	}
 	w, err := r.Create(ctx, object, o)
 	if err != nil {
-		return err
+		return cmp.Or(r.checkOwner(ctx), err) // a foreign or unmounted repository explains the error
 	}
 	defer w.Abort()
+	if memory, err = a.throttle.reserve(ctx); err != nil {
+		return err
+	}
+	defer memory.release()
+	owner.Go(func() error { return r.checkOwner(ctx) })
+	defer owner.Wait()
 	if _, err := io.Copy(w, io.NewSectionReader(f, 0, 1<<40)); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ const (
 type uploader struct {
 	*Archiver
 	running map[string]*upload // by file
-	queue   []pushRequest      // waiting for an idle worker
+	queue   []pushRequest      // waiting for the throttle
 	results chan uploadResult
 
 	ready        []string // files to upload before PostgreSQL requests them, oldest first
@@ -105,6 +105,7 @@ func (u *uploader) handleResult(r uploadResult) {
 	case r.err != nil:
 		u.backoffUntil = time.Now().Add(backoff.Delay(minBackoff, maxBackoff, u.failures))
 		u.failures++
+		u.throttle.reset()
 		u.ready, u.scanSoon = nil, true // the next scan requeues the file in order
 	case len(finished.waiters) > 0:
 		u.failures, u.backoffUntil = 0, time.Time{}
@@ -115,9 +116,10 @@ func (u *uploader) handleResult(r uploadResult) {
 	}
 }
 
-// startUploads assigns files to idle workers. Files that PostgreSQL has requested take priority.
+// startUploads starts as many uploads as the throttle allows. Files that PostgreSQL has requested take priority.
 func (u *uploader) startUploads(ctx context.Context) {
-	for len(u.queue) > 0 && len(u.running) < u.cfg.Workers {
+	limit := u.throttle.uploads()
+	for len(u.queue) > 0 && len(u.running) < limit {
 		request := u.queue[0]
 		u.queue = u.queue[1:]
 		if running := u.running[request.file]; running != nil {
@@ -127,13 +129,13 @@ func (u *uploader) startUploads(ctx context.Context) {
 		u.start(ctx, request.file, request.reply)
 	}
 	now := time.Now()
-	if len(u.running) >= u.cfg.Workers || now.Before(u.backoffUntil) || u.cfg.Role() != Primary {
+	if len(u.running) >= limit || now.Before(u.backoffUntil) || u.cfg.Role() != Primary {
 		return
 	}
 	if len(u.ready) == 0 && u.scanDue(now) {
 		u.scan(now)
 	}
-	for len(u.ready) > 0 && len(u.running) < u.cfg.Workers {
+	for len(u.ready) > 0 && len(u.running) < limit {
 		file := u.ready[0]
 		u.ready = u.ready[1:]
 		if u.running[file] == nil && !u.marked[file] && !u.confirmed[file] {
@@ -198,7 +200,7 @@ func (u *uploader) unmark(file string) {
 func (u *uploader) start(ctx context.Context, file string, waiters ...chan error) {
 	u.running[file] = &upload{waiters: waiters}
 	// Divide the compression workers among the pending files. A single file gets all of them.
-	workers := max(1, u.cfg.Workers/(len(u.running)+len(u.queue)+len(u.ready)))
+	workers := max(1, compressors/(len(u.running)+len(u.queue)+len(u.ready)))
 	go func() {
 		ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 		defer cancel()

@@ -1,0 +1,81 @@
+package wal
+
+import (
+	"context"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+)
+
+const (
+	// compressors is the largest number of files that are compressed concurrently, and the lowest limit on uploads.
+	compressors = 4
+	// maxUploads is the highest limit on concurrent uploads.
+	maxUploads = 32
+	// uploadMemory is the most that one upload buffers, in bytes: three parts of a multipart upload, and the chunks
+	// that are being compressed.
+	uploadMemory = 28 << 20
+	// totalMemory limits the buffers of all uploads, in bytes. It admits no more than compressors full reservations.
+	totalMemory = 128 << 20
+)
+
+// throttle adapts the number of concurrent uploads to the latency of the store, and limits their memory. It is safe for
+// concurrent use.
+//
+// An upload reserves memory before it compresses its file, and returns most of it afterwards. If memory is available at
+// once, the other uploads are waiting for responses, so the limit is raised by one. Otherwise compression or bandwidth
+// is the bottleneck, and the limit is lowered by one.
+type throttle struct {
+	memory *semaphore.Weighted
+
+	mu    sync.Mutex
+	limit int
+}
+
+func newThrottle() *throttle {
+	return &throttle{memory: semaphore.NewWeighted(totalMemory), limit: compressors}
+}
+
+// uploads returns the current limit on concurrent uploads.
+func (t *throttle) uploads() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.limit
+}
+
+// reset returns to the lowest limit, so that a failing store gets few requests.
+func (t *throttle) reset() { t.adjust(-maxUploads) }
+
+func (t *throttle) adjust(by int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.limit = min(max(t.limit+by, compressors), maxUploads)
+}
+
+// reserve waits for the memory of one upload. Unless it returns an error, the caller must release the reservation.
+func (t *throttle) reserve(ctx context.Context) (reservation, error) {
+	if t.memory.TryAcquire(uploadMemory) {
+		t.adjust(+1)
+		return reservation{t.memory, uploadMemory}, nil
+	}
+	t.adjust(-1)
+	if err := t.memory.Acquire(ctx, uploadMemory); err != nil {
+		return reservation{}, err
+	}
+	return reservation{t.memory, uploadMemory}, nil
+}
+
+// reservation is the memory of one upload. It is not safe for concurrent use.
+type reservation struct {
+	memory *semaphore.Weighted
+	bytes  int64
+}
+
+// shrink keeps only the memory for an encoded file of size bytes, whose buffer has grown by doubling.
+func (r *reservation) shrink(size int64) {
+	keep := min(2*size, r.bytes)
+	r.memory.Release(r.bytes - keep)
+	r.bytes = keep
+}
+
+func (r *reservation) release() { r.shrink(0) }
