@@ -61,8 +61,13 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	default:
 		return progress
 	}
+	completing := map[string]bool{} // by ID, the clones whose standby is still starting or connecting
 	for _, s := range p.Steps {
 		i := slices.IndexFunc(known, func(k state.RunStep) bool { return k.ID == s.ID })
+		if i < 0 && completesClone(s, known) {
+			completing[state.StepClone.ID(s.Node)] = true
+			continue
+		}
 		if i < 0 {
 			progress.AddSteps = append(progress.AddSteps, StepsOfRun(Plan{Steps: []Step{s}})...)
 		}
@@ -75,7 +80,8 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	for _, k := range known {
 		// A step that has begun and is deferred now has done the part that needs no window.
 		begun := k.State == state.StepRunning
-		if slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == k.ID && !(s.Deferred && begun) }) {
+		planned := slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == k.ID && !(s.Deferred && begun) })
+		if planned || completing[k.ID] {
 			continue
 		}
 		switch {
@@ -87,7 +93,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			}
 		case len(p.Steps) == 0:
 			progress.Dropped = append(progress.Dropped, k.ID)
-			if why := whyIncomplete(k, obs, p); begun && why != "" {
+			if why := incompleteReason(k, obs, p); begun && why != "" {
 				incomplete[k.ID] = why
 				progress.Incomplete = incomplete
 			}
@@ -98,6 +104,15 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 		return state.Progress{}
 	}
 	return progress
+}
+
+// completesClone reports whether s starts or connects a standby whose clone is a running step of the run. The plan that
+// the operator reviewed shows only the clone, so the run does too.
+func completesClone(s Step, known []state.RunStep) bool {
+	return (s.Kind == state.StepStart || s.Kind == state.StepFollow) &&
+		slices.ContainsFunc(known, func(k state.RunStep) bool {
+			return k.ID == state.StepClone.ID(s.Node) && k.State == state.StepRunning
+		})
 }
 
 // hasAssignment reports whether the node that executes a step has its current assignment. If its latest report is
@@ -189,9 +204,9 @@ func isConfigured(view state.NodeView, current state.Assignment) bool {
 	return r.WrittenSerial >= current.Serial && (r.Server.State != pg.ServerRunning || view.HasApplied(current))
 }
 
-// whyIncomplete returns why a step that has begun was not seen to complete, given a plan without steps. It is empty if
+// incompleteReason returns why a step that has begun was not seen to complete, given a plan without steps. It is empty if
 // the cluster has converged without it, for example because a failover has replaced the step.
-func whyIncomplete(s state.RunStep, obs state.Observed, p Plan) string {
+func incompleteReason(s state.RunStep, obs state.Observed, p Plan) string {
 	switch {
 	case s.Node != "" && !obs.Nodes[s.Node].Reachable:
 		return fmt.Sprintf("node %s is unreachable; the remaining work is planned again when it is back", s.Node)
