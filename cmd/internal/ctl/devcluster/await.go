@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -160,34 +161,46 @@ func (p *clusterDir) formed() bool {
 	return err == nil
 }
 
-// keepToken copies the admin token out of the directory of its node, which may be removed.
-func (p *clusterDir) keepToken() error {
-	if p.formed() {
+// keepToken copies the admin token out of the directory of its node, which may be removed. Rotating the cluster's
+// secrets replaces the token, so every use of the copy begins with this call.
+func (p *clusterDir) keepToken() error { return p.copyFromNode(statedir.AdminToken) }
+
+// copyFromNode copies the most recently written of the nodes' files with the given name to the cluster's directory. A
+// stopped node may have an outdated one. It does nothing if no node has the file or the copy is current.
+func (p *clusterDir) copyFromNode(name string) error {
+	var newest string
+	var written time.Time
+	for _, m := range p.Nodes {
+		path := filepath.Join(p.data(m.Name), name)
+		switch info, err := os.Stat(path); {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return err
+		case info.ModTime().After(written):
+			newest, written = path, info.ModTime()
+		}
+	}
+	if newest == "" {
 		return nil
 	}
-	return p.copyFromNode(statedir.AdminToken)
-}
-
-// copyFromNode copies a file from the first node that has it to the cluster's directory. It does nothing if no node has
-// the file.
-func (p *clusterDir) copyFromNode(name string) error {
-	for _, m := range p.Nodes {
-		text, err := os.ReadFile(filepath.Join(p.data(m.Name), name))
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		return renameio.WriteFile(filepath.Join(p.dir, name), text, 0o600, renameio.IgnoreUmask())
+	text, err := os.ReadFile(newest)
+	if err != nil {
+		return err
 	}
-	return nil
+	target := filepath.Join(p.dir, name)
+	if current, err := os.ReadFile(target); err == nil && bytes.Equal(current, text) {
+		return nil
+	}
+	return renameio.WriteFile(target, text, 0o600, renameio.IgnoreUmask())
 }
 
 // client connects to the given addresses, or to all nodes.
 func (p *clusterDir) client(addrs ...string) (*api.Client, error) {
 	if len(addrs) == 0 {
 		addrs = p.addresses()
+	}
+	if err := p.keepToken(); err != nil {
+		return nil, err
 	}
 	token, err := os.ReadFile(p.tokenFile())
 	if err != nil {

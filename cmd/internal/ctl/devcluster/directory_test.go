@@ -118,11 +118,13 @@ func TestEnvCopiesTheCACertificatesNextToTheToken(t *testing.T) {
 	}
 	d := &dev{dir: dir, Env: Env{Stdout: new(strings.Builder), LookupEnv: func(string) (string, bool) { return "", false }}}
 	for _, want := range []string{"first", "rotated"} {
-		if err := errors.Join(os.WriteFile(filepath.Join(p.data("b"), "ca.crt"), []byte(want), 0o600), d.env(nil)); err != nil {
-			t.Fatal(err)
-		}
-		if got, err := os.ReadFile(filepath.Join(filepath.Dir(p.tokenFile()), "ca.crt")); err != nil || string(got) != want {
-			t.Errorf("got %q, %v; want %q", got, err, want)
+		for _, name := range []string{"ca.crt", "admin.token"} {
+			if err := errors.Join(os.WriteFile(filepath.Join(p.data("b"), name), []byte(want), 0o600), d.env(nil)); err != nil {
+				t.Fatal(err)
+			}
+			if got, err := os.ReadFile(filepath.Join(dir, name)); err != nil || string(got) != want {
+				t.Errorf("%s: got %q, %v; want %q", name, got, err, want)
+			}
 		}
 	}
 }

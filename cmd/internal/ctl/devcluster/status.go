@@ -3,6 +3,7 @@ package devcluster
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"text/tabwriter"
@@ -141,7 +142,7 @@ func (d *dev) env(args []string) error {
 			d.command("dev", "up", relativePath(p.Spec)))
 	}
 	// ramctrl dsn and ramctrl psql look for the CA certificates next to the token.
-	if err := p.copyFromNode(transport.CABundleFile); err != nil {
+	if err := errors.Join(p.keepToken(), p.copyFromNode(transport.CABundleFile)); err != nil {
 		return err
 	}
 	if d.getenv("RAM_TOKEN") != "" { // it would take precedence over the file
