@@ -11,7 +11,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly rounds=${ROUNDS:-1} release=trixie patience=600 # seconds to download the packages
+readonly rounds=${ROUNDS:-1} release=trixie download_timeout=600 # seconds to download the packages
 readonly control_groups=ram-containers-$$
 
 say() { echo "containers: $*"; }
@@ -215,15 +215,15 @@ import_images() {
 }
 
 main() {
-  ((EUID == 0)) || { say "only root can start Docker"; return 0; }
+  ((EUID == 0)) || { say "only root can start Docker"; return 1; }
   work=$(mktemp -d)
   root=$work/root
   trap clean_up EXIT
   export -f prepare
   export root work release
-  if ! timeout "$patience" bash -c prepare >"$work/log" 2>&1; then
-    say "Docker could not be had within $patience s: $(tail -n1 "$work/log")"
-    return 0
+  if ! timeout "$download_timeout" bash -c prepare >"$work/log" 2>&1; then
+    say "could not install Docker within $download_timeout s: $(tail -n1 "$work/log")"
+    return 1
   fi
   start_docker || { tail -n 20 "$work/dockerd.log" >&2; say "Docker does not start"; return 1; }
   import_images >/dev/null

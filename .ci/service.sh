@@ -168,13 +168,13 @@ hang_ramd() {
 }
 
 main() {
-  ((EUID == 0)) || { say "only root can boot a machine"; return 0; }
+  ((EUID == 0)) || fail "only root can boot a machine"
   work=$(mktemp -d)
   root=$work/debian
   trap clean_up EXIT
   type -P systemd systemctl systemd-nspawn >/dev/null ||
     DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends systemd systemd-container dbus >"$work/log" 2>&1 ||
-    { say "there is no systemd: $(tail -n1 "$work/log")"; return 0; }
+    fail "cannot install systemd: $(tail -n1 "$work/log")"
   make --no-print-directory packages ARCHITECTURES="$(dpkg --print-architecture)"
   make_root
   install_package >"$work/log" 2>&1 || { cat "$work/log" >&2; fail "the package cannot be installed"; }
@@ -209,7 +209,7 @@ SPEC
   mkdir -p "$root/etc/systemd/system/ramd@.service.d"
   printf '[Service]\nWatchdogSec=2s\n' >"$root/etc/systemd/system/ramd@.service.d/soon.conf"
   make_machines
-  boot a b c || return 0
+  boot a b c || fail "the machines do not boot"
   for name in a b c; do on "$name" systemctl enable -q --now ramd@orders || fail "the service does not start"; done
   for _ in $(seq 100); do [[ ! -e $work/a/root$data/admin.token ]] || break; sleep 0.1; done
   on a ramctrl wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||
