@@ -84,8 +84,11 @@ const appliedRecordSize = 8 + 8 + 4
 // leader is elected.
 func (j *durableLog) saveApplied(index uint64) error {
 	var entry raft.Log
-	if err := j.GetLog(index, &entry); err != nil {
+	switch err := j.GetLog(index, &entry); {
+	case errors.Is(err, raft.ErrLogNotFound):
 		return nil // the entry is the last one of a snapshot, which stores the index itself
+	case err != nil:
+		return err
 	}
 	var note [appliedRecordSize]byte
 	binary.BigEndian.PutUint64(note[:], index)

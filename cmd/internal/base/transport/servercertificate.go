@@ -40,8 +40,8 @@ type ServerCertificate struct {
 // Replaced describes the predecessors of a new certificate. The zero value means none.
 type Replaced struct {
 	Certificate ServerCertificate
-	// CAID is the previous CA during a rotation, and otherwise nil.
-	CAID *CA
+	// CA is the previous CA during a rotation, and otherwise nil.
+	CA *CA
 }
 
 // IssueServer returns a new server certificate for names, which are host names or IP addresses and must not be empty.
@@ -79,8 +79,8 @@ func (a *CA) IssueServer(names []string, now time.Time, before Replaced) (Server
 	vouchers := slices.DeleteFunc(slices.Clone(before.Certificate.crossCerts), func(v *x509.Certificate) bool {
 		return now.After(v.NotAfter) || !a.key.PublicKey.Equal(v.PublicKey)
 	})
-	if before.CAID != nil && len(vouchers) == 0 {
-		voucher, err := before.CAID.crossSign(a, now)
+	if before.CA != nil && len(vouchers) == 0 {
+		voucher, err := before.CA.crossSign(a, now)
 		if err != nil {
 			return ServerCertificate{}, err
 		}

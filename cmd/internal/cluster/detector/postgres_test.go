@@ -30,7 +30,7 @@ func TestProbesAreNotLoggedByARealServerWithTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, err := authority.IssueServer([]string{"127.0.0.1"}, time.Now(), transport.Replaced{CAID: replaced})
+	cert, err := authority.IssueServer([]string{"127.0.0.1"}, time.Now(), transport.Replaced{CA: replaced})
 	if err != nil {
 		t.Fatal(err)
 	}

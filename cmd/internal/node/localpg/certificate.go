@@ -207,11 +207,11 @@ func (k *certificateKeeper) ensureCertificate(
 	}
 	before := transport.Replaced{Certificate: f.current}
 	if previous := rec.Rotation.Previous; previous != nil {
-		if before.CAID, err = transport.NewCA([]byte(previous.PeerToken)); err != nil {
+		if before.CA, err = transport.NewCA([]byte(previous.PeerToken)); err != nil {
 			return f.current, false, err
 		}
 	}
-	f.names = f.current.NamesSignedBy(ca, before.CAID)
+	f.names = f.current.NamesSignedBy(ca, before.CA)
 	names := k.certificateNames(a)
 	if !f.current.Serves(ca, names, now) {
 		next, err := ca.IssueServer(names, now, before)
