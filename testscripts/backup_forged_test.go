@@ -1,14 +1,8 @@
 package testscripts
 
 import (
-	"archive/tar"
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
-	"fmt"
-	"hash/crc32"
-	"io"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -18,6 +12,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
 	"github.com/ramhq/ram/pg/backup/ident"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -49,16 +44,6 @@ func (f forger) must(err error) {
 	}
 }
 
-func (f forger) read(name string) []byte {
-	f.t.Helper()
-	in, err := f.from.Read(f.t.Context(), name)
-	f.must(err)
-	defer in.Close()
-	text, err := io.ReadAll(in)
-	f.must(err)
-	return text
-}
-
 func (f forger) write(name string, text []byte) backup.Stored {
 	f.t.Helper()
 	w, err := f.to.Create(f.t.Context(), name, backup.CreateOptions{})
@@ -80,37 +65,40 @@ func (f forger) publish(original, name, location, file string) (id string) {
 	now := time.Now().Add(time.Second).UTC() // later than the original
 	id, err = ident.NewID(now, name)
 	f.must(err)
-	e.ID, e.Name, e.Started, e.Finished, e.Encrypted = id, name, now, now, false
-	for n := range e.Parts {
-		e.Parts[n].Stored = f.write(backup.PartName(id, n+1), f.read(backup.PartName(original, n+1)))
-	}
-	manifest := f.read(backup.ManifestName(original))
-	if location != "" {
-		const oid = 99999
-		content := []byte("[Service]\nExecStartPre=/tmp/own\n")
-		e.Tablespaces = append(e.Tablespaces, backup.Tablespace{OID: oid, Location: location})
-		var archive bytes.Buffer
-		w := tar.NewWriter(&archive)
-		f.must(w.WriteHeader(&tar.Header{Name: file, Typeflag: tar.TypeReg, Mode: 0o644, Size: int64(len(content))}))
-		_, err := w.Write(content)
+	from, err := blocks.Open(f.t.Context(), f.from, e)
+	f.must(err)
+	defer from.Close()
+	w, err := blocks.Begin(f.t.Context(), f.to, blocks.Options{ID: id})
+	f.must(err)
+	defer w.Close()
+	for original, err := range from.Files(f.t.Context()) {
 		f.must(err)
-		f.must(w.Close())
-		e.Parts = append(e.Parts, backup.Part{Tablespace: oid, Files: 1, Stored: f.write(backup.PartName(id, len(e.Parts)+1), archive.Bytes())})
-		manifest = addToManifest(manifest, fmt.Sprintf("pg_tblspc/%d/%s", oid, file), content)
+		f.must(f.copy(from, w, original))
 	}
-	e.Manifest = f.write(backup.ManifestName(id), manifest)
-	f.must(f.to.Publish(f.t.Context(), e))
+	if location != "" {
+		const content = "[Service]\nExecStartPre=/tmp/own\n"
+		e.Tablespaces = append(e.Tablespaces, backup.Tablespace{OID: 99999, Location: location})
+		_, err := w.AddFile("pg_tblspc/99999/"+file, int64(len(content)), strings.NewReader(content))
+		f.must(err)
+	}
+	f.must(w.Finish())
+	e.Name, e.Started, e.Finished = name, now, now
+	_, err = w.Publish(e)
+	f.must(err)
 	return id
 }
 
-// addToManifest adds a file to a PostgreSQL backup manifest and recomputes the manifest's checksum.
-func addToManifest(manifest []byte, path string, content []byte) []byte {
-	sum := binary.LittleEndian.AppendUint32(nil, crc32.Checksum(content, crc32.MakeTable(crc32.Castagnoli)))
-	line := fmt.Sprintf("\"Files\": [\n{ \"Path\": %q, \"Size\": %d, \"Last-Modified\": \"2026-01-02 02:00:00 GMT\", \"Checksum-Algorithm\": \"CRC32C\", \"Checksum\": \"%x\" },\n",
-		path, len(content), sum)
-	text := strings.Replace(string(manifest), "\"Files\": [\n", line, 1)
-	text = text[:strings.LastIndex(text, `"Manifest-Checksum"`)]
-	return fmt.Appendf(nil, "%s\"Manifest-Checksum\": \"%x\"}\n", text, sha256.Sum256([]byte(text)))
+func (f forger) copy(from *blocks.Backup, to *blocks.Writer, file blocks.File) error {
+	if file.Dir {
+		return to.AddDir(file.Path)
+	}
+	content := &blocks.Buffer{Data: make([]byte, file.Size)}
+	for block := range file.Blocks() {
+		content.Blocks = append(content.Blocks, block)
+	}
+	f.must(from.Read(f.t.Context(), []blocks.Request{{File: file, To: content}}, 1))
+	_, err := to.AddFile(file.Path, file.Size, bytes.NewReader(content.Data))
+	return err
 }
 
 // forgedBackupsAreRejected publishes forged backups in the encrypted repository of a single-node cluster.

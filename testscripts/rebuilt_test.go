@@ -53,7 +53,7 @@ func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 	})
 	c.Part("and from the primary, when the repository is lost meanwhile", func(t *testing.T) {
 		node, seq := others(threeNodes.Nodes, primaryOf(c))[0], c.LastEvent()
-		parts, err := filepath.Glob(filepath.Join(dir, "*", "*", "part-*"))
+		parts, err := filepath.Glob(filepath.Join(dir, "data", "*", "*.pack.*"))
 		if err != nil || len(parts) == 0 {
 			t.Fatal(parts, err)
 		}

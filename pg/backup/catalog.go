@@ -101,6 +101,9 @@ func (r *Repository) readEntryRecord(ctx context.Context, id string) (Entry, err
 	if e.Unauthenticated && r.allowUnauthenticated {
 		err = nil
 	}
+	if !e.HasMap() {
+		e.Method, e.Added = MethodFull, e.Stored
+	}
 	if err == nil && e.ID != id {
 		err = fmt.Errorf("object %s: %w: it is the entry of backup %q", entryName(id), ErrDamaged, e.ID)
 	}
@@ -170,31 +173,6 @@ func (r *Repository) SaveVerification(ctx context.Context, id string, p Verifica
 	return r.writeRecord(ctx, verificationName(id), false, p)
 }
 
-// DeleteBackup deletes a backup's catalog entry first, and then its other objects. It also completes
-// an interrupted deletion, and deletes the objects of a backup that was never published. It returns
-// ErrNotFound if the repository has no objects of the backup.
-func (r *Repository) DeleteBackup(ctx context.Context, id string) error {
-	if err := ident.ValidID(id); err != nil {
-		return err
-	}
-	files, err := r.listFiles(ctx, id)
-	if err != nil {
-		return err
-	}
-	if len(files[id]) == 0 {
-		return fmt.Errorf("backup %s: %w", id, ErrNotFound)
-	}
-	if err := r.Delete(ctx, entryName(id)); err != nil {
-		return err
-	}
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(concurrentRecords)
-	for _, file := range files[id] {
-		group.Go(func() error { return r.Delete(ctx, backupsPrefix+id+"/"+file) })
-	}
-	return group.Wait()
-}
-
 // IncompleteBackups returns the sorted IDs of backups that have objects but no catalog entry. Such backups were
 // interrupted or are still in progress.
 func (r *Repository) IncompleteBackups(ctx context.Context) ([]string, error) {
@@ -202,6 +180,10 @@ func (r *Repository) IncompleteBackups(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	return incomplete(files), nil
+}
+
+func incomplete(files map[string][]string) []string {
 	var ids []string
 	for id, names := range files {
 		if !slices.Contains(names, entryFile) {
@@ -209,7 +191,7 @@ func (r *Repository) IncompleteBackups(ctx context.Context) ([]string, error) {
 		}
 	}
 	slices.Sort(ids)
-	return ids, nil
+	return ids
 }
 
 // damagedEntry returns the Entry of a backup whose record cannot be read, with the fields that can be derived from its
@@ -226,6 +208,6 @@ func rejectedEntry(id string, e Entry, err error) Entry {
 	return Entry{
 		ID: id, Name: name, Started: ident.Started(id), Finished: e.Finished, SystemID: e.SystemID, Version: e.Version,
 		Timeline: e.Timeline, StartLSN: e.StartLSN, StopLSN: e.StopLSN, SegmentSize: e.SegmentSize, Size: e.Size, Stored: e.Stored,
-		Unauthenticated: true, Rejected: err.Error(),
+		Added: e.Added, Unauthenticated: true, Rejected: err.Error(),
 	}
 }

@@ -143,7 +143,7 @@ func exampleEntry(t *testing.T, started time.Time) Entry {
 		ID: id, Name: "nightly", Cluster: "demo", Node: "a", Role: "standby", By: "schedule",
 		SystemID: pg.SystemID(7301234567890123456), Version: 15, ServerVersion: "15.13 <Debian & others>",
 		Started: started, Finished: started.Add(time.Minute), Timeline: 2, StartLSN: 0x2000028, StopLSN: 0x2000100, SegmentSize: 16 << 20,
-		Size: 4, Stored: 50, Compression: "zstd", Parts: []Part{{Tablespace: 16400, Files: 3}},
+		Size: 4, Stored: 50, Added: 50, Method: MethodFull, Compression: "zstd", Parts: []Part{{Tablespace: 16400, Files: 3}},
 		Tablespaces: []Tablespace{{OID: 16400, Location: "/srv/space"}},
 	}
 }

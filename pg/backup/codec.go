@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -35,11 +36,18 @@ func plainName(object string) string {
 	return object
 }
 
+// compressionExt returns the extension of an object's compression method.
+func compressionExt(object string) string {
+	return strings.TrimPrefix(strings.TrimSuffix(object, ageExt), plainName(object))
+}
+
 // codec compresses chunks into frames, each with a checksum of its content. Standard tools read a sequence of frames as
 // one stream. Encoders and buffers are pooled because they are expensive to create. A codec is safe for concurrent use.
 type codec struct {
-	ext      string
-	chunk    int // uncompressed bytes in a frame
+	name  string // as in Config
+	ext   string
+	chunk int // uncompressed bytes in a frame
+	// compress appends one frame to a buffer.
 	compress func(c *codec, frame *bytes.Buffer, chunk []byte) error
 	encoders sync.Pool // of *zstd.Encoder, *lz4.Writer or *gzip.Writer
 	chunks   sync.Pool // of *[]byte, empty
@@ -48,7 +56,7 @@ type codec struct {
 
 // newCodec returns the codec for the named compression method. The default is zstd.
 func newCodec(compression string) (*codec, error) {
-	c := &codec{chunk: defaultChunk}
+	c := &codec{name: cmp.Or(compression, "zstd"), chunk: defaultChunk}
 	switch compression {
 	case "", "zstd":
 		c.ext, c.compress, c.encoders.New = zstdExt, (*codec).zstdFrame, newZstdEncoder
@@ -111,9 +119,10 @@ func (c *codec) zstdFrame(frame *bytes.Buffer, chunk []byte) error {
 	if err != nil {
 		return err
 	}
+	start := frame.Len()
 	frame.Write(e.EncodeAll(chunk, appendSkippableHead(frame.AvailableBuffer())))
 	c.encoders.Put(e)
-	setSkippableSize(frame.Bytes())
+	setSkippableSize(frame.Bytes()[start:])
 	return nil
 }
 
@@ -122,12 +131,13 @@ func (c *codec) lz4Frame(frame *bytes.Buffer, chunk []byte) error {
 	if err != nil {
 		return err
 	}
+	start := frame.Len()
 	frame.Write(appendSkippableHead(nil))
 	e.Reset(frame)
 	if err := c.finish(e, e, chunk); err != nil {
 		return err
 	}
-	setSkippableSize(frame.Bytes())
+	setSkippableSize(frame.Bytes()[start:])
 	return nil
 }
 
@@ -136,12 +146,13 @@ func (c *codec) gzipMember(frame *bytes.Buffer, chunk []byte) error {
 	if err != nil {
 		return err
 	}
+	start := frame.Len()
 	e.Reset(frame)
 	e.Extra = []byte(memberExtra + "\x00\x00\x00\x00")
 	if err := c.finish(e, e, chunk); err != nil {
 		return err
 	}
-	setMemberSize(frame.Bytes())
+	setMemberSize(frame.Bytes()[start:])
 	return nil
 }
 

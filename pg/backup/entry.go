@@ -29,13 +29,25 @@ type Entry struct {
 	StopLSN     pg.LSN      `json:"stop_lsn"` // the earliest possible recovery target
 	SegmentSize int64       `json:"segment_size"`
 
-	Size        int64        `json:"size"`   // bytes before compression
-	Stored      int64        `json:"stored"` // bytes in the repository
+	Checksums bool `json:"checksums"` // the source had data checksums; always false in format 1
+
+	Method Method `json:"method"`
+	// Parent is the backup with which the source was compared. The backup does not depend on it.
+	Parent string `json:"parent,omitempty"`
+
+	Size        int64        `json:"size"`   // bytes of all files
+	Stored      int64        `json:"stored"` // bytes of all objects that the backup needs, including shared ones
+	Added       int64        `json:"added"`  // bytes by which the backup enlarged the repository
 	Compression string       `json:"compression"`
 	Encrypted   bool         `json:"encrypted"`
-	Parts       []Part       `json:"parts"`
-	Manifest    Stored       `json:"manifest"`
 	Tablespaces []Tablespace `json:"tablespaces,omitempty"`
+
+	// Map lists the files and the positions of their blocks in PackCount packs. Both are zero in format 1.
+	Map       Stored `json:"map,omitzero"`
+	PackCount int    `json:"pack_count,omitempty"`
+	// Parts and Manifest hold a backup of format 1, which is no longer written.
+	Parts    []Part `json:"parts,omitempty"`
+	Manifest Stored `json:"manifest,omitzero"`
 
 	// Verification is the result of the last verification, or nil. It is stored as a separate
 	// object.
@@ -51,6 +63,19 @@ type Entry struct {
 	// from the repository.
 	Rejected string `json:"-"`
 }
+
+// Method is the way in which a backup found the blocks that it had to store.
+type Method string
+
+// The methods. All yield a complete backup.
+const (
+	MethodFull      Method = "full"      // stored every block
+	MethodPages     Method = "pages"     // read every block and compared it with the parent's
+	MethodSummaries Method = "summaries" // read the blocks that the server's WAL summaries list
+)
+
+// HasMap reports whether the backup consists of a map and packs, as opposed to the tar archives of format 1.
+func (e Entry) HasMap() bool { return e.Map.Object != "" }
 
 // CheckUsable returns ErrDamaged or ErrUnauthenticated if the backup must not be restored.
 func (e Entry) CheckUsable() error {
@@ -69,7 +94,7 @@ type rejection string
 func (r rejection) Error() string { return string(r) }
 func (r rejection) Unwrap() error { return ErrUnauthenticated }
 
-// Part is a tar archive that contains a subset of a backup's files.
+// Part is a tar archive that contains a subset of the files of a backup of format 1.
 type Part struct {
 	Stored
 	Tablespace uint32 `json:"tablespace"` // tablespace OID; zero for the data directory
@@ -79,7 +104,8 @@ type Part struct {
 // Tablespace describes a tablespace in a backup.
 type Tablespace struct {
 	OID      uint32 `json:"oid"`
-	Location string `json:"location"` // path on the source node
+	Location string `json:"location"`       // path on the source node
+	Size     int64  `json:"size,omitempty"` // bytes of its files; zero in format 1
 }
 
 // Verification is the result of a verification, which restores the backup to a temporary server.

@@ -12,9 +12,13 @@ const (
 	ownerObject   = "ram.json"
 	keyObject     = "key"
 	backupsPrefix = "backups/"
+	dataPrefix    = "data/"
 	walPrefix     = "wal/"
 
 	entryFile        = "backup.json"
+	pinFile          = "begin.json"
+	packsFile        = "packs.json"
+	mapFile          = "map"
 	verificationFile = "proof.json"
 )
 
@@ -24,16 +28,20 @@ var objectPattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*(/[A-Za-z0-9]
 // of file systems and object stores.
 const maxObjectName = 400
 
-// PartName returns the object name of the n-th part of a backup, counting from 1.
+// PartName returns the object name of the n-th part of a backup of format 1, counting from 1.
 func PartName(id string, n int) string {
 	return fmt.Sprintf("%s%s/part-%05d.tar", backupsPrefix, id, n)
 }
 
-// ManifestName returns the object name of a backup's PostgreSQL backup manifest.
+// ManifestName returns the object name of PostgreSQL's manifest in a backup of format 1.
 func ManifestName(id string) string { return backupsPrefix + id + "/manifest" }
 
-func entryName(id string) string        { return backupsPrefix + id + "/" + entryFile }
-func verificationName(id string) string { return backupsPrefix + id + "/" + verificationFile }
+// MapName returns the object name of a backup's map.
+func MapName(id string) string { return backupObject(id, mapFile) }
+
+func backupObject(id, file string) string { return backupsPrefix + id + "/" + file }
+func entryName(id string) string          { return backupObject(id, entryFile) }
+func verificationName(id string) string   { return backupObject(id, verificationFile) }
 
 // WALName returns the object name of a file that PostgreSQL archives. It returns an error if pg.ParseWALFile rejects
 // the file name.

@@ -47,8 +47,8 @@ func (s *source) Read(p []byte) (int, error) {
 // newReader returns a reader whose Close also closes stored. On error, stored remains open.
 func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object string, allowUnauthenticated bool) (_ *reader, err error) {
 	reader := &reader{r: r, object: object, source: &source{ReadCloser: stored}, plainCRC: newCRC(), frameCRC: newCRC()}
-	reader.ext = strings.TrimPrefix(strings.TrimSuffix(object, ageExt), plainName(object))
-	if reader.compressed, err = reader.decrypt(ctx, strings.HasSuffix(object, ageExt), allowUnauthenticated); err != nil {
+	reader.ext = compressionExt(object)
+	if reader.compressed, err = reader.decrypt(ctx, allowUnauthenticated); err != nil {
 		return nil, err
 	}
 	if reader.decoder, err = r.decoders.get(reader.ext); err != nil {
@@ -61,34 +61,52 @@ func newReader(ctx context.Context, r *Repository, stored io.ReadCloser, object 
 
 // decrypt returns the compressed stream, which is authenticated if the repository has a key. If allowUnauthenticated is
 // set, a missing MAC is accepted.
-func (r *reader) decrypt(ctx context.Context, encrypted, allowUnauthenticated bool) (io.Reader, error) {
-	if !encrypted && r.r.key.recipient != nil && !allowUnauthenticated {
-		return nil, fmt.Errorf("object %s: %w", r.object, errNotEncrypted)
+func (r *reader) decrypt(ctx context.Context, allowUnauthenticated bool) (io.Reader, error) {
+	identity, err := r.r.identityFor(ctx, r.object, allowUnauthenticated)
+	if identity == nil {
+		return r.source, err
+	}
+	compressed, err := age.Decrypt(r.source, identity)
+	if err == nil {
+		return compressed, nil
+	}
+	if keyErr := r.r.keyError(r.object, err); keyErr != nil && r.source.err == nil {
+		return nil, keyErr
+	}
+	return nil, r.explain(err)
+}
+
+// identityFor returns the identity that decrypts and authenticates an object. It returns nil if the object is not
+// encrypted, and an error if such an object must not be read.
+func (r *Repository) identityFor(ctx context.Context, object string, allowUnauthenticated bool) (age.Identity, error) {
+	encrypted := strings.HasSuffix(object, ageExt)
+	if !encrypted && r.key.recipient != nil && !allowUnauthenticated {
+		return nil, fmt.Errorf("object %s: %w", object, errNotEncrypted)
 	}
 	if !encrypted {
-		return r.source, nil
+		return nil, nil
 	}
-	if len(r.r.key.identities) == 0 {
+	if len(r.key.identities) == 0 {
 		return nil, fmt.Errorf("object %s: %w: it is encrypted, but the repository has no key_file; "+
-			"set encryption { key_file } to the key file that it was written with", r.object, ErrKey)
+			"set encryption { key_file } to the key file that it was written with", object, ErrKey)
 	}
-	origin, err := r.r.origin(ctx, r.object)
+	origin, err := r.origin(ctx, object)
 	if err != nil {
 		return nil, err
 	}
-	compressed, err := age.Decrypt(r.source, authenticIdentity{keys: r.r.key, origin: origin, allowUnauthenticated: allowUnauthenticated})
+	return authenticIdentity{keys: r.key, origin: origin, allowUnauthenticated: allowUnauthenticated}, nil
+}
+
+// keyError explains a decryption error that concerns the key or the MAC. It returns nil for any other.
+func (r *Repository) keyError(object string, err error) error {
 	if errors.Is(err, ErrUnauthenticated) {
-		return nil, fmt.Errorf("object %s: %w", r.object, err)
+		return fmt.Errorf("object %s: %w", object, err)
 	}
-	if noMatch := (*age.NoIdentityMatchError)(nil); r.source.err == nil && errors.As(err, &noMatch) {
-		return nil, fmt.Errorf("object %s: %w: it was encrypted with a key that is not in %s, "+
-			"or its first bytes are damaged; add the key that it was written with to that file", r.object, ErrKey,
-			r.r.key.file)
+	if noMatch := (*age.NoIdentityMatchError)(nil); errors.As(err, &noMatch) {
+		return fmt.Errorf("object %s: %w: it was encrypted with a key that is not in %s, "+
+			"or its first bytes are damaged; add the key that it was written with to that file", object, ErrKey, r.key.file)
 	}
-	if err != nil {
-		return nil, r.explain(err)
-	}
-	return compressed, nil
+	return nil
 }
 
 // explain returns the source's read error if there was one, and otherwise wraps err in ErrDamaged.

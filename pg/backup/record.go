@@ -13,7 +13,7 @@ import (
 )
 
 // formatVersion is the format version of the records that this package writes.
-const formatVersion = 1
+const formatVersion = 2
 
 // maxRecord limits the size of a record in bytes. The entry of a backup with 100,000 parts takes 30 MB.
 const maxRecord = 64 << 20

@@ -2,6 +2,8 @@ package backup
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -91,6 +93,29 @@ func (r *Repository) ReadStored(ctx context.Context, object string) (io.ReadClos
 		return nil, err
 	}
 	return r.store.open(ctx, object)
+}
+
+// Describe downloads the object with the given full name, and returns its size and SHA-256. Plain remains zero.
+// progress, if not nil, receives the number of bytes of each read. Describe returns ErrNotFound if there is no such
+// object.
+func (r *Repository) Describe(ctx context.Context, object string, progress func(n int)) (Stored, error) {
+	from, err := r.ReadStored(ctx, object)
+	if err != nil {
+		return Stored{}, err
+	}
+	defer from.Close()
+	sum, size := sha256.New(), int64(0)
+	for buffer := make([]byte, 256<<10); err != io.EOF; {
+		var n int
+		if n, err = from.Read(buffer); err != nil && err != io.EOF {
+			return Stored{}, err
+		}
+		sum.Write(buffer[:n])
+		if size += int64(n); progress != nil {
+			progress(n)
+		}
+	}
+	return Stored{Object: object, Size: size, SHA256: hex.EncodeToString(sum.Sum(nil))}, nil
 }
 
 // Stat returns the object with the given plain name, or ErrNotFound. If the object exists in several encodings, Stat
@@ -190,6 +215,16 @@ func (r *Repository) Create(ctx context.Context, name string, o CreateOptions) (
 // ErrUnavailable if the store fails.
 func (r *Repository) Read(ctx context.Context, name string) (io.ReadCloser, error) {
 	return r.read(ctx, name, r.allowUnauthenticated)
+}
+
+// Strict returns a view of the repository that ignores Config.AllowUnauthenticated. It is valid until r is closed.
+func (r *Repository) Strict() *Repository {
+	if !r.allowUnauthenticated {
+		return r
+	}
+	v := r.view(r.systemID, pg.SystemID(r.first.Load()))
+	v.allowUnauthenticated = false
+	return v
 }
 
 // ReadUnauthenticated is like Read, but accepts an object without a MAC. Use it only to compare the object with trusted

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -9,6 +10,7 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"slices"
 
 	"filippo.io/age"
 
@@ -25,6 +27,9 @@ type CreateOptions struct {
 	// BeforeCommit, if not nil, is called by Commit with the stored size in bytes, after all content has been encoded
 	// and before the object becomes visible. If it returns an error, Commit aborts the upload and returns that error.
 	BeforeCommit func(size int64) error
+	// FrameSize is the number of uncompressed bytes in a frame, the unit of ReadFrames. It must divide 1 MB, which is
+	// the default.
+	FrameSize int
 }
 
 // Stored describes a stored object.
@@ -59,11 +64,15 @@ type Writer struct {
 	written chan struct{}    // closed when writeFrames returns
 	stream  hash.Hash32      // of the compressed bytes; writeFrames uses it until written is closed
 	done    bool
+
+	frameSize int
+	frames    []uint32 // the sizes of the frames so far; writeFrames uses it until written is closed
 }
 
-// result is a compressed frame, or an error.
+// result holds the frames of a chunk, or an error.
 type result struct {
 	frame *bytes.Buffer
+	sizes []uint32
 	err   error
 }
 
@@ -95,7 +104,8 @@ func newWriter(ctx context.Context, r *Repository, object string, others []Objec
 	workers := max(o.Workers, 1)
 	w := &Writer{
 		r: r, object: object, others: others, beforeCommit: o.BeforeCommit,
-		ctx: ctx, cancel: cancel, upload: upload,
+		frameSize: cmp.Or(o.FrameSize, r.codec.chunk),
+		ctx:       ctx, cancel: cancel, upload: upload,
 		stored: &countingHash{w: upload, hash: sha256.New()},
 		crc:    newCRC(), stream: newCRC(),
 		workers: make(chan struct{}, workers), queue: make(chan chan result, workers), written: make(chan struct{}),
@@ -170,13 +180,19 @@ func (w *Writer) flush() error {
 
 func (w *Writer) compress(chunk []byte) result {
 	codec := w.r.codec
-	frame := codec.frames.Get().(*bytes.Buffer)
-	frame.Reset()
-	err := codec.compress(codec, frame, chunk)
+	r := result{frame: codec.frames.Get().(*bytes.Buffer)}
+	r.frame.Reset()
+	for content := range slices.Chunk(chunk, w.frameSize) {
+		start := r.frame.Len()
+		if r.err = codec.compress(codec, r.frame, content); r.err != nil {
+			break
+		}
+		r.sizes = append(r.sizes, uint32(r.frame.Len()-start))
+	}
 	if chunk = chunk[:0]; cap(chunk) > 0 {
 		codec.chunks.Put(&chunk)
 	}
-	return result{frame, err}
+	return r
 }
 
 // writeFrames writes the frames in order until the queue is closed. After an error it only drains the queue, so that
@@ -188,6 +204,7 @@ func (w *Writer) writeFrames() {
 		r := <-next
 		if !failed && r.err == nil {
 			r.err = w.writeFrame(r.frame.Bytes())
+			w.frames = append(w.frames, r.sizes...)
 		}
 		if r.err != nil {
 			failed = true
@@ -241,6 +258,9 @@ func (w *Writer) Commit() (Stored, error) {
 	}
 	return Stored{Object: w.object, Size: w.stored.size, Plain: w.mark.plain, SHA256: hex.EncodeToString(w.stored.hash.Sum(nil))}, nil
 }
+
+// FrameSizes returns the compressed size of each frame in bytes. It may be called after Commit.
+func (w *Writer) FrameSizes() []uint32 { return w.frames }
 
 // resolveCommit returns nil if a commit took effect despite commitErr, and otherwise an error that wraps commitErr.
 //

@@ -74,6 +74,8 @@ type JobResult struct {
 	// Size is the size of the database, and Stored the size of the backup in the repository.
 	Size   pg.Bytes `json:"size,omitempty"`
 	Stored pg.Bytes `json:"stored,omitempty"`
+	// Added is the part of Stored that the backup does not share with earlier ones.
+	Added pg.Bytes `json:"added,omitempty"`
 	// Deleted lists the deleted backups, and Segments counts the WAL files that were deleted with
 	// them.
 	Deleted  []string `json:"deleted,omitempty"`

@@ -73,8 +73,14 @@ type BackupInfo struct {
 	Version     string `json:"version,omitempty"`
 	Compression string `json:"compression,omitempty"`
 	Encrypted   bool   `json:"encrypted"`
-	Parts       int    `json:"parts"`
+	Parts       int    `json:"parts"` // packs, or the archives of a backup of format 1
 	By          string `json:"by,omitempty"`
+	// Added is the size by which the backup enlarged the repository. Stored also includes the objects that it shares.
+	Added pg.Bytes `json:"added"`
+	// Method is how the backup found the blocks to store: "full", "pages" or "summaries".
+	Method string `json:"method,omitempty"`
+	// Parent is the backup whose blocks it reused. It can be deleted like any other.
+	Parent string `json:"parent,omitempty"`
 	// Verification is the result of the latest verification, if there was one.
 	Verification *BackupVerification `json:"verification,omitempty"`
 }

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/cmd/internal/api"
-	"github.com/ramhq/ram/pg"
 )
 
 // Backups writes a table of backups in the given order. The repository is shown if there are several.
@@ -24,7 +23,7 @@ func Backups(w io.Writer, list []api.BackupInfo, style Style) error {
 		{title: "NAME", cell: func(b backup) cell { return plain(b.Name) }},
 		{title: "FINISHED", cell: func(b backup) cell { return plain(style.dated(b.Finished)) }},
 		{title: "SIZE", right: true, cell: func(b backup) cell { return plain(b.Size.Human()) }},
-		{title: "IN REPO", right: true, cell: func(b backup) cell { return plain(b.Stored.Human()) }},
+		{title: "ADDED", right: true, cell: func(b backup) cell { return plain(b.Added.Human()) }},
 		{title: "TIMELINE", right: true, cell: func(b backup) cell { return plain(timelineText(b.Timeline)) }},
 		{title: "NODE", cell: func(b backup) cell { return plain(dash(b.Node)) }},
 		{title: "VERIFIED", cell: func(b backup) cell { return verified(b, style) }},
@@ -133,9 +132,21 @@ func backupLines(b api.BackupDetail, style Style) []namedLine {
 		{"PostgreSQL", fmt.Sprintf("%s, timeline %s", dash(oneLine(b.Version)), timelineText(b.Timeline))},
 		{"WAL", fmt.Sprintf("%s to %s", lsnText(b.StartLSN), lsnText(b.StopLSN))},
 		{"size", Volume(b.Size, b.Stored) + ", " + storedAs(b.BackupInfo)},
+		{"added", addedText(b.BackupInfo)},
 		{"verified", verifiedText(b.BackupInfo, style)},
 	}
 	return append(lines, reachLines(b.Range, style)...)
+}
+
+func addedText(b api.BackupInfo) string {
+	text, parent := b.Added.Human(), oneLine(b.Parent)
+	switch {
+	case parent == "":
+		return text + ", a full backup"
+	case b.Method == "summaries":
+		return text + ", the changes since " + parent + " according to WAL summaries"
+	}
+	return text + ", the blocks that differ from " + parent
 }
 
 func storedAs(b api.BackupInfo) string {
@@ -215,13 +226,4 @@ func backupObjects(out *strings.Builder, objects []api.BackupObject, style Style
 		{title: "SHA-256", cell: func(o object) cell { return plain(o.SHA256) }},
 	}}
 	return t.write(out, objects)
-}
-
-// Freed returns the total stored size of the backups.
-func Freed(list []api.BackupInfo) pg.Bytes {
-	var sum pg.Bytes
-	for _, b := range list {
-		sum += b.Stored
-	}
-	return sum
 }

@@ -38,7 +38,7 @@ func daily(change func(*api.BackupInfo)) api.BackupInfo {
 			SystemID: 7300000000000000001,
 		},
 		Repository: "main", Cluster: "demo", Role: "standby", Version: "15.10",
-		Compression: "zstd", Encrypted: true, Parts: 3, By: "schedule",
+		Compression: "zstd", Encrypted: true, Parts: 3, By: "schedule", Added: 400 * pg.MB, Method: "full",
 	}
 	change(&b)
 	return b
@@ -59,11 +59,11 @@ func TestBackupsMarksBrokenBackups(t *testing.T) {
 			b.VerifiedAt = noon
 		}),
 	}
-	want := `ID                      NAME   FINISHED                        SIZE  IN REPO  TIMELINE  NODE  VERIFIED  NOTE
-20261122T115930Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  b     never
-20261122T115931Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  b     never     BROKEN: part-00002.tar.zst is damaged
-20261122T115932Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  b     1h ago
-20261122T115933Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB   400 MB         2  [2Jx  never     NOT AUTHENTIC: it was written by an earlier version of ram, without the key, or with a different key
+	want := `ID                      NAME   FINISHED                        SIZE   ADDED  TIMELINE  NODE  VERIFIED  NOTE
+20261122T115930Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB  400 MB         2  b     never
+20261122T115931Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB  400 MB         2  b     never     BROKEN: part-00002.tar.zst is damaged
+20261122T115932Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB  400 MB         2  b     1h ago
+20261122T115933Z-daily  daily  2026-11-22 12:00:00 (2h ago)  1.2 GB  400 MB         2  [2Jx  never     NOT AUTHENTIC: it was written by an earlier version of ram, without the key, or with a different key
 `
 	got := rendered(t, func(w io.Writer) error { return Backups(w, list, atTwo) })
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -93,6 +93,7 @@ func TestBackupShowsVerificationAndRestorableTimes(t *testing.T) {
   PostgreSQL  15.10, timeline 2
   WAL         0/5000028 to 0/5000100
   size        1.2 GB, stored as 400 MB (3.0 : 1), 3 parts, compression zstd, encrypted
+  added       400 MB, a full backup
   verified    2026-11-22 13:00:00 (1h ago): restored on c to 0/5000100 in 12s, 153600 page checksums verified, 41 indexes verified
   restorable  from 2026-11-22 12:00:00 (0/5000100) to about 2026-11-22 13:40:00 (0/7000000), timeline 3
               not to a later time, because WAL file 000000030000000000000009 is missing, although later ones exist

@@ -148,6 +148,14 @@ func stored(size, kept pg.Bytes) string {
 	return fmt.Sprintf("%s (%.1f : 1)", kept.Human(), float64(size)/float64(kept))
 }
 
+// ResultVolume formats the size of the backup that a job has taken, such as "1.2 GB, 4 MB added" for an incremental one.
+func ResultVolume(r state.JobResult) string {
+	if r.Added == 0 || r.Added == r.Stored {
+		return Volume(r.Size, r.Stored)
+	}
+	return r.Size.Human() + ", " + r.Added.Human() + " added"
+}
+
 // Volume formats the size of a backup, such as "1.2 GB, stored as 412 MB (2.9 : 1)".
 func Volume(size, kept pg.Bytes) string {
 	return size.Human() + ", stored as " + stored(size, kept)

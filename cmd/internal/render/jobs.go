@@ -75,7 +75,7 @@ func jobNote(a api.JobResponse) string {
 	case j.State == state.JobFailed:
 		notes = append(notes, j.Error)
 	case j.Kind == state.JobBackup && j.Result.Backup != "":
-		notes = append(notes, fmt.Sprintf("%s, %s", j.Result.Backup, Volume(j.Result.Size, j.Result.Stored)))
+		notes = append(notes, fmt.Sprintf("%s, %s", j.Result.Backup, ResultVolume(j.Result)))
 	case j.Result.Text != "":
 		notes = append(notes, j.Result.Text)
 	}

@@ -2,22 +2,26 @@ package restore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
 // Check verifies, without writing anything, that this host could restore a backup: the backup must pass authentication,
-// the host must have its key, and its manifest must be intact. Check does not read the backup's files. It returns the
+// the host must have its key, and its map or manifest must be intact. Check does not read the backup's files. It returns the
 // same errors as Fetch.
 func Check(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 	err := e.CheckUsable()
 	if err == nil {
 		err = checkEntry(e)
 	}
-	if err == nil {
+	if err == nil && e.HasMap() {
+		err = checkMap(ctx, r, e)
+	} else if err == nil {
 		_, err = readManifest(ctx, r, e)
 	}
 	if err != nil {
@@ -26,10 +30,23 @@ func Check(ctx context.Context, r *backup.Repository, e backup.Entry) error {
 	return nil
 }
 
+func checkMap(ctx context.Context, r *backup.Repository, e backup.Entry) error {
+	from, err := blocks.Open(ctx, r, e)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	_, err = neededSpace(ctx, Options{Entry: e}, from)
+	return err
+}
+
 // CheckKey verifies that this host has the key of a backup and that the backup passes authentication. It reads only the
-// start of the manifest and the catalog entry. It returns the same errors as Fetch.
+// start of the map or manifest, and the catalog entry. It returns the same errors as Fetch.
 func CheckKey(ctx context.Context, r *backup.Repository, id string) error {
-	list, err := r.Read(ctx, backup.ManifestName(id))
+	list, err := r.Read(ctx, backup.MapName(id))
+	if errors.Is(err, backup.ErrNotFound) {
+		list, err = r.Read(ctx, backup.ManifestName(id))
+	}
 	if err == nil {
 		defer list.Close()
 		_, err = io.ReadFull(list, make([]byte, 1))
@@ -43,6 +60,12 @@ func CheckKey(ctx context.Context, r *backup.Repository, id string) error {
 
 // DataDirSize returns the uncompressed size of a backup's data directory, excluding tablespaces.
 func DataDirSize(e backup.Entry) (size pg.Bytes) {
+	if e.HasMap() {
+		size = pg.Bytes(e.Size)
+		for _, t := range e.Tablespaces {
+			size -= pg.Bytes(t.Size)
+		}
+	}
 	for _, part := range e.Parts {
 		if part.Tablespace == 0 {
 			size += pg.Bytes(part.Plain)

@@ -36,7 +36,11 @@ type Options struct {
 	// MakeTablespace creates a tablespace directory if it does not exist. If MakeTablespace is nil, the directory is
 	// created with the privileges of User.
 	MakeTablespace func(path string) error
-	// Workers is the number of parts that are fetched concurrently. Zero means twice the number of processors, up to 4.
+	// Select, if not nil, chooses the files to restore by their path relative to the data directory, such as
+	// "base/5/1259" or "pg_tblspc/16400/PG_18_202506291/5/16401". It may be called several times for a file, and
+	// concurrently. Directories are always created. A backup of format 1 is downloaded entirely in any case.
+	Select func(path string, size int64) Choice
+	// Workers is the number of concurrent downloads. Zero means twice the number of processors, up to 4.
 	Workers int
 	// Progress, if not nil, is called with the bytes written so far and the total, every 200 ms and once at the end. It
 	// is never called concurrently.
@@ -51,7 +55,7 @@ const maxDefaultWorkers = 4
 // message includes the required and available bytes, if known.
 var ErrNoSpace = errors.New("not enough free space")
 
-// Fetch creates a data directory from a backup. Every file must match the size and CRC-32C in PostgreSQL's manifest;
+// Fetch creates a data directory from a backup. Every file must match the size and CRC-32C that the backup lists;
 // missing and extra files are errors. When Fetch returns nil, all files are durable.
 //
 // PG_VERSION and the control file are written last, so PostgreSQL rejects a directory left by a failed or canceled
@@ -78,11 +82,25 @@ func fetch(ctx context.Context, o Options) error {
 	if err := checkEntry(o.Entry); err != nil {
 		return err
 	}
+	if o.Entry.HasMap() {
+		return fetchFiles(ctx, o)
+	}
+	return fetchArchives(ctx, o)
+}
+
+// fetchArchives restores a backup of format 1.
+func fetchArchives(ctx context.Context, o Options) error {
 	files, err := readManifest(ctx, o.Repository, o.Entry)
 	if err != nil {
 		return err
 	}
-	targets, err := openTargets(o)
+	space := map[uint32]int64{}
+	for _, part := range o.Entry.Parts {
+		if o.Select == nil { // otherwise the size is unknown
+			space[part.Tablespace] += part.Plain
+		}
+	}
+	targets, err := openTargets(o, space)
 	if err != nil {
 		return err
 	}
@@ -110,6 +128,9 @@ func checkEntry(e backup.Entry) error {
 		}
 		known[t.OID] = true
 	}
+	if name := backup.MapName(e.ID); e.HasMap() && !strings.HasPrefix(e.Map.Object, name+".") {
+		return fmt.Errorf("%w: the catalog lists %q instead of %s", backup.ErrDamaged, e.Map.Object, name)
+	}
 	for n, p := range e.Parts {
 		name := backup.PartName(e.ID, n+1)
 		if !strings.HasPrefix(p.Object, name+".") {
@@ -136,7 +157,7 @@ func (t *targets) fetchParts(ctx context.Context, o Options, files *manifest.Exp
 			}
 			u := &unpacker{
 				repository: o.Repository, part: part, name: backup.PartName(o.Entry.ID, n+1),
-				target: t.byOID[part.Tablespace], files: files, done: &done,
+				target: t.byOID[part.Tablespace], files: files, done: &done, choose: o.choose,
 			}
 			return u.run(ctx)
 		})

@@ -151,14 +151,14 @@ func takeBackup(t *testing.T) (a *server, r *backup.Repository, dir string, e ba
 		t.Fatal(err)
 	}
 	e, err = take.Take(t.Context(), take.Options{
-		Repository: r, ID: testID, Cluster: "test", Node: "a", By: "test", SystemID: id, PartSize: 4 * pg.MB, Logger: zerolog.Nop(),
+		Repository: r, ID: testID, Cluster: "test", Node: "a", By: "test", SystemID: id, PackSize: 4 * pg.MB, Logger: zerolog.Nop(),
 		Conninfo: pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(a.port), "user": "postgres"},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(e.Parts) < 4 || len(e.Tablespaces) != 1 {
-		t.Fatalf("the backup has %d parts and %d tablespaces", len(e.Parts), len(e.Tablespaces))
+	if e.PackCount < 4 || len(e.Tablespaces) != 1 {
+		t.Fatalf("the backup has %d packs and %d tablespaces", e.PackCount, len(e.Tablespaces))
 	}
 	return a, r, dir, e, a.sql(t, contents)
 }
@@ -237,12 +237,16 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 			t.Error("the server has other contents now")
 		}
 	})
-	t.Run("damaged part", func(t *testing.T) {
-		damaged := e.Parts[len(e.Parts)/2].Object
+	t.Run("damaged pack", func(t *testing.T) {
+		list, err := r.Packs(t.Context(), e)
+		if err != nil {
+			t.Fatal(err)
+		}
+		damaged := list.Packs[e.PackCount/2].Data.Object
 		if err := change(filepath.Join(repository, damaged), func(b []byte) []byte { b[len(b)/2] ^= 1; return b }); err != nil {
 			t.Fatal(err)
 		}
-		_, err := a.Recovery.Verify(t.Context(), inScratch)
+		_, err = a.Recovery.Verify(t.Context(), inScratch)
 		wantError(t, err, backup.ErrDamaged, damaged)
 		c := newServer(t, "c")
 		o := o

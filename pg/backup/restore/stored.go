@@ -2,11 +2,10 @@ package restore
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
+	"slices"
+	"strings"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -15,56 +14,118 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// CheckStored verifies the size and SHA-256 of a backup's stored objects against the catalog. It is faster than a
-// restore and needs no key. The progress function, if not nil, receives stored byte counts and is never called
-// concurrently. If an object is missing or modified, the error wraps backup.ErrDamaged and includes the object name.
+// DamageError reports the objects of a backup that are missing or modified. It wraps backup.ErrDamaged.
+type DamageError struct {
+	Objects []string // full names
+	First   error    // describes the first of Objects
+	// Affected are the IDs of all backups that need one of the objects. It is set by Record.
+	Affected []string
+}
+
+func (e *DamageError) Unwrap() error { return e.First }
+
+func (e *DamageError) Error() string {
+	text := e.First.Error()
+	if len(e.Objects) > 1 {
+		text += fmt.Sprintf(" (%d objects are damaged or missing)", len(e.Objects))
+	}
+	if len(e.Affected) > 0 {
+		text += "; affected backups: " + strings.Join(e.Affected, ", ") + "; take a new backup, which will not depend on them"
+	}
+	return text
+}
+
+// Record marks the objects as damaged, so that no new backup refers to them. It sets Affected, and stores a failed
+// verification for each of those backups, with the time and the node of v.
+func (e *DamageError) Record(ctx context.Context, r *backup.Repository, v backup.Verification) error {
+	for _, object := range e.Objects {
+		if err := r.MarkDamaged(ctx, object, e); err != nil {
+			return err
+		}
+	}
+	affected, err := r.BackupsUsing(ctx, e.Objects)
+	if err != nil {
+		return err
+	}
+	v.OK, v.Error, e.Affected = false, e.Error(), nil
+	for _, entry := range affected {
+		e.Affected = append(e.Affected, entry.ID)
+		if err := r.SaveVerification(ctx, entry.ID, v); err != nil && !errors.Is(err, backup.ErrNotFound) {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckStored verifies the size and SHA-256 of all objects that a backup needs, including those that it shares. It is
+// faster than a restore and needs no key. The progress function, if not nil, receives stored byte counts and is never
+// called concurrently. If objects are missing or modified, the error wraps a *DamageError that lists all of them.
 func CheckStored(ctx context.Context, r *backup.Repository, e backup.Entry, progress func(done, total pg.Bytes)) error {
 	if err := e.CheckUsable(); err != nil {
 		return err
 	}
-	if err := checkEntry(e); err != nil {
-		return fmt.Errorf("backup %s: %w", e.ID, err)
-	}
-	objects := []backup.Stored{e.Manifest}
-	total := e.Manifest.Size
-	for _, p := range e.Parts {
-		objects = append(objects, p.Stored)
-		total += p.Size
-	}
-	var done atomic.Int64
-	stop := reportProgress(progress, &done, total)
-	defer stop()
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(maxDefaultWorkers)
-	for _, object := range objects {
-		group.Go(func() error { return checkObject(ctx, r, object, &done) })
-	}
-	if err := group.Wait(); err != nil {
+	if err := checkStored(ctx, r, e, progress); err != nil {
 		return fmt.Errorf("backup %s: %w", e.ID, err)
 	}
 	return nil
 }
 
-func checkObject(ctx context.Context, r *backup.Repository, expected backup.Stored, done *atomic.Int64) error {
-	object, err := r.ReadStored(ctx, expected.Object)
-	if errors.Is(err, backup.ErrNotFound) {
-		return fmt.Errorf("%w: %w", backup.ErrDamaged, err)
+func checkStored(ctx context.Context, r *backup.Repository, e backup.Entry, progress func(done, total pg.Bytes)) error {
+	if err := checkEntry(e); err != nil {
+		return err
 	}
+	objects, err := r.BackupObjects(ctx, e)
 	if err != nil {
 		return err
 	}
-	defer object.Close()
-	hash := sha256.New()
-	size, err := io.CopyBuffer(hash, &countingReader{from: object, done: done}, make([]byte, bufferSize))
-	if err != nil {
-		return fmt.Errorf("object %s: %w", expected.Object, err)
+	var total int64
+	for _, object := range objects {
+		total += object.Size
 	}
-	switch sum := hex.EncodeToString(hash.Sum(nil)); {
-	case size != expected.Size:
-		return fmt.Errorf("object %s: %w: it has %d bytes, the catalog lists %d", expected.Object, backup.ErrDamaged, size, expected.Size)
-	case sum != expected.SHA256:
+	var done atomic.Int64
+	stop := reportProgress(progress, &done, total)
+	defer stop()
+	faults := make([]error, len(objects))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(maxDefaultWorkers)
+	for i, object := range objects {
+		group.Go(func() error {
+			err := checkObject(ctx, r, object, &done)
+			if errors.Is(err, backup.ErrDamaged) {
+				faults[i], err = err, nil
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	first := slices.IndexFunc(faults, func(err error) bool { return err != nil })
+	if first < 0 {
+		return nil
+	}
+	damage := &DamageError{First: faults[first]}
+	for i, fault := range faults {
+		if fault != nil {
+			damage.Objects = append(damage.Objects, objects[i].Object)
+		}
+	}
+	return damage
+}
+
+func checkObject(ctx context.Context, r *backup.Repository, expected backup.Stored, done *atomic.Int64) error {
+	found, err := r.Describe(ctx, expected.Object, func(n int) { done.Add(int64(n)) })
+	switch {
+	case errors.Is(err, backup.ErrNotFound):
+		return fmt.Errorf("%w: %w", backup.ErrDamaged, err)
+	case err != nil:
+		return err
+	case found.Size != expected.Size:
+		return fmt.Errorf("object %s: %w: it has %d bytes, the catalog lists %d", expected.Object, backup.ErrDamaged,
+			found.Size, expected.Size)
+	case found.SHA256 != expected.SHA256:
 		return fmt.Errorf("object %s: %w: its SHA-256 is %s, the catalog lists %s", expected.Object,
-			backup.ErrDamaged, sum, expected.SHA256)
+			backup.ErrDamaged, found.SHA256, expected.SHA256)
 	}
 	return nil
 }

@@ -1,7 +1,6 @@
 package restore
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -34,8 +34,8 @@ type target struct {
 	needed      int64 // bytes
 
 	mu      sync.Mutex
-	created map[string]bool          // directories below root
-	last    map[string]*bytes.Buffer // contents of the files that are written last
+	created map[string]bool       // directories below root
+	last    map[string]memoryFile // contents of the files that are written last
 }
 
 // targets holds the directories of a backup, keyed by tablespace OID. The data directory has OID zero.
@@ -45,8 +45,8 @@ type targets struct {
 }
 
 // openTargets creates the directories and the links to the tablespaces. The directories must be
-// empty or absent, and have enough free space.
-func openTargets(o Options) (*targets, error) {
+// empty or absent, and have enough free space for the bytes needed in each.
+func openTargets(o Options, needed map[uint32]int64) (*targets, error) {
 	t := &targets{byOID: make(map[uint32]*target)}
 	t.dataDir = &target{path: o.Dir, user: o.User, tablespaces: make(map[uint32]bool)}
 	t.byOID[0] = t.dataDir
@@ -58,8 +58,8 @@ func openTargets(o Options) (*targets, error) {
 		t.byOID[tablespace.OID] = &target{path: location, user: o.User.WithoutRoot()}
 		t.dataDir.tablespaces[tablespace.OID] = true
 	}
-	for _, part := range o.Entry.Parts {
-		t.byOID[part.Tablespace].needed += part.Plain
+	for oid, size := range needed {
+		t.byOID[oid].needed = size
 	}
 	if err := errors.Join(t.checkPaths(), t.checkEmpty()); err != nil {
 		return nil, err
@@ -133,7 +133,7 @@ func (d *target) open() (err error) {
 	if d.dir, err = d.user.OpenDir(d.path); err != nil {
 		return err
 	}
-	d.created, d.last = map[string]bool{".": true}, make(map[string]*bytes.Buffer)
+	d.created, d.last = map[string]bool{".": true}, make(map[string]memoryFile)
 	return d.user.Do(func() (err error) {
 		d.root, err = os.OpenRoot(d.path)
 		return err
@@ -181,25 +181,54 @@ func (d *target) makeDirs(name string) error {
 // maxLastFile limits the size in bytes of the files that are held in memory and written last.
 const maxLastFile = 1 << 20
 
-// create creates a file. Its Close may be called twice.
-func (d *target) create(name string, size int64) (io.WriteCloser, error) {
+// targetFile is a file that is being restored. WriteAt may be called concurrently, and Close twice.
+type targetFile interface {
+	io.WriterAt
+	io.Closer
+}
+
+// create creates a file that consists of size zeros.
+func (d *target) create(name string, size int64) (targetFile, error) {
 	if err := d.makeDir(filepath.Dir(name)); err != nil {
 		return nil, err
 	}
-	if d.tablespaces != nil && isOmitted(name) {
-		return memoryFile{io.Discard}, nil
-	}
-	if d.tablespaces != nil && isWrittenLast(name) {
+	if d.tablespaces != nil && (isOmitted(name) || isWrittenLast(name)) {
 		if size > maxLastFile {
 			return nil, fmt.Errorf("%s has %d bytes, which is too large for that file", name, size)
 		}
-		content := &bytes.Buffer{}
+		content := make(memoryFile, size)
 		d.mu.Lock()
 		d.last[name] = content
 		d.mu.Unlock()
-		return memoryFile{content}, nil
+		return content, nil
 	}
-	return d.createFile(name)
+	f, err := d.createFile(name)
+	if err != nil {
+		return nil, err
+	}
+	if err := f.allocate(size); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// leaveOut creates a sparse file if that is the choice.
+func (d *target) leaveOut(name string, size int64, choice Choice) error {
+	if choice == Omit || d.tablespaces != nil && isOmitted(name) {
+		return nil
+	}
+	if err := d.makeDir(filepath.Dir(name)); err != nil {
+		return err
+	}
+	f, err := d.createFile(name)
+	if err == nil {
+		err = errors.Join(f.Truncate(size), f.Close())
+	}
+	if err != nil {
+		return &writeError{err}
+	}
+	return nil
 }
 
 func (d *target) createFile(name string) (*diskFile, error) {
@@ -215,7 +244,10 @@ func (d *target) createFile(name string) (*diskFile, error) {
 }
 
 // memoryFile is a file that is discarded or written to disk later.
-type memoryFile struct{ io.Writer }
+type memoryFile []byte
+
+// WriteAt implements io.WriterAt within the size of the file.
+func (f memoryFile) WriteAt(p []byte, offset int64) (int, error) { return copy(f[offset:], p), nil }
 
 // Close does nothing.
 func (memoryFile) Close() error { return nil }
@@ -224,19 +256,41 @@ func (memoryFile) Close() error { return nil }
 // short. See https://man7.org/linux/man-pages/man2/sync_file_range.2.html.
 type diskFile struct {
 	*os.File
-	size, writtenBack int64
+	written atomic.Int64 // bytes in long writes
 }
 
-const writeBackInterval = 8 << 20 // bytes
+const (
+	writeBackInterval = 8 << 20 // bytes
+	// longWrite is the size in bytes of the smallest write that counts towards writeback. Shorter ones leave gaps that
+	// other packs fill later, and writing those separately would multiply the number of I/O operations.
+	longWrite = 128 << 10
+)
 
-// Write implements io.Writer. It starts writeback every writeBackInterval bytes and ignores errors from that, because
+// allocate sets the size of the file and reserves its space. Blocks of zeros are never written, and the others arrive in
+// any order, so the file would otherwise be sparse and fragmented.
+func (f *diskFile) allocate(size int64) error {
+	if size == 0 {
+		return nil
+	}
+	err := unix.Fallocate(int(f.Fd()), 0, 0, size)
+	for errors.Is(err, unix.EINTR) {
+		err = unix.Fallocate(int(f.Fd()), 0, 0, size)
+	}
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		return f.Truncate(size)
+	}
+	if err != nil {
+		return &os.PathError{Op: "allocate", Path: f.Name(), Err: err}
+	}
+	return nil
+}
+
+// WriteAt implements io.WriterAt. It starts writeback every writeBackInterval bytes and ignores errors from that, because
 // finish flushes everything.
-func (f *diskFile) Write(p []byte) (int, error) {
-	n, err := f.File.Write(p)
-	f.size += int64(n)
-	if f.size-f.writtenBack >= writeBackInterval {
-		_ = unix.SyncFileRange(int(f.Fd()), f.writtenBack, f.size-f.writtenBack, unix.SYNC_FILE_RANGE_WRITE)
-		f.writtenBack = f.size
+func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
+	n, err := f.File.WriteAt(p, offset)
+	if n >= longWrite && f.written.Add(int64(n))%writeBackInterval < int64(n) {
+		_ = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE)
 	}
 	return n, err
 }
@@ -256,7 +310,7 @@ func (t *targets) finish(ctx context.Context) error {
 		if content == nil {
 			return fmt.Errorf("%w: the backup has no %s", backup.ErrDamaged, name)
 		}
-		if err := t.dataDir.writeDurably(name, content.Bytes()); err != nil {
+		if err := t.dataDir.writeDurably(name, content); err != nil {
 			return &writeError{err}
 		}
 	}

@@ -17,13 +17,14 @@ import (
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
-// unpacker extracts the files of one part into their target directory.
+// unpacker extracts the files of one part of a backup of format 1 into their target directory.
 type unpacker struct {
 	repository *backup.Repository
 	part       backup.Part
 	name       string // object name without encoding extensions
 	target     *target
 	files      *manifest.Expected
+	choose     func(path string, size int64) Choice
 	done       *atomic.Int64 // bytes read so far, across all parts
 }
 
@@ -129,17 +130,20 @@ func (u *unpacker) unpackFile(name string, size int64, content io.Reader, buffer
 	if err != nil {
 		return err
 	}
+	if choice := u.choose(listed, size); choice != Whole {
+		return u.target.leaveOut(name, size, choice)
+	}
 	to, err := u.target.create(name, size)
 	if err != nil {
 		return &writeError{err}
 	}
 	defer to.Close()
-	sum := uint32(0)
+	sum, out := uint32(0), io.NewOffsetWriter(to, 0)
 	for {
 		n, readErr := content.Read(buffer)
 		if n > 0 {
 			sum = crc32.Update(sum, castagnoli, buffer[:n])
-			if _, err := to.Write(buffer[:n]); err != nil {
+			if _, err := out.Write(buffer[:n]); err != nil {
 				return &writeError{err}
 			}
 		}

@@ -37,6 +37,7 @@ type source struct {
 	version     string // without the distribution's suffix
 	systemID    pg.SystemID
 	segmentSize int64 // bytes
+	checksums   bool  // data_checksums
 }
 
 // connect opens a replication connection and identifies the server.
@@ -94,7 +95,7 @@ func connConfig(c pg.Conninfo, password string) (*pgconn.Config, error) {
 	return config, nil
 }
 
-// identify reads the server's version, system identifier and WAL segment size.
+// identify reads the server's version, system identifier, WAL segment size and use of checksums.
 func (s *source) identify(ctx context.Context) error {
 	var err error
 	if s.major, s.version, err = serverVersion(s.conn.ParameterStatus("server_version")); err != nil {
@@ -116,6 +117,10 @@ func (s *source) identify(ctx context.Context) error {
 		return fmt.Errorf("wal_segment_size is %q, which is not a size", row[0])
 	}
 	s.segmentSize = int64(size)
+	if row, err = s.queryRow(ctx, "SHOW data_checksums", 1); err != nil {
+		return err
+	}
+	s.checksums = row[0] == "on"
 	return nil
 }
 

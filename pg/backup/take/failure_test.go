@@ -27,7 +27,7 @@ func during(act func()) func(done, total pg.Bytes) {
 	}
 }
 
-// wantNothing checks that a failed backup left nothing in the repository.
+// wantNothing checks that a failed backup is not visible, and that deleting it leaves nothing in the repository.
 func wantNothing(t *testing.T, repository *backup.Repository, entry backup.Entry) {
 	t.Helper()
 	if entry.ID != "" {
@@ -37,8 +37,11 @@ func wantNothing(t *testing.T, repository *backup.Repository, entry backup.Entry
 	if err != nil || len(list) != 0 {
 		t.Errorf("visible: %v %v", list, err)
 	}
-	objects, err := repository.List(t.Context(), "backups/")
-	if err != nil || len(objects) != 0 {
+	if _, err := repository.DeleteIncomplete(t.Context()); err != nil {
+		t.Error(err)
+	}
+	objects, err := repository.List(t.Context(), "")
+	if err != nil || len(objects) != 1 {
 		t.Errorf("left: %v %v", objects, err)
 	}
 }
@@ -63,12 +66,12 @@ func TestFailureInTheMiddle(t *testing.T) {
 		s := startPrimary(t)
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)
-		o.PartSize = 64 * pg.KB // so that some parts are stored by then
+		o.PackSize = 64 * pg.KB // so that some packs are stored by then
 		o.MaxRate = 8 * pg.MB
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cause := errors.New("cancelled by the operator")
 		o.Progress = func(done, total pg.Bytes) {
-			if objects, err := repository.List(t.Context(), "backups/"); err != nil || len(objects) > 1 {
+			if objects, err := repository.List(t.Context(), "data/"); err != nil || len(objects) > 1 {
 				cancel(cause)
 			}
 		}
@@ -152,14 +155,14 @@ func TestFailureInTheMiddle(t *testing.T) {
 			t.Errorf("%v is listed, or its deletion ran into the timeout: %s", entry, &log)
 		}
 	})
-	t.Run("a part that somebody deletes", func(t *testing.T) {
+	t.Run("a pack that is deleted", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)
-		o.PartSize = 64 * pg.KB
+		o.PackSize = 64 * pg.KB
 		o.MaxRate = 8 * pg.MB
 		o.Progress = func(done, total pg.Bytes) {
-			objects, err := repository.List(t.Context(), "backups/")
+			objects, err := repository.List(t.Context(), "data/")
 			if err == nil && len(objects) > 0 {
 				err = repository.Delete(t.Context(), objects[0].Stored)
 			}
@@ -196,9 +199,9 @@ func TestKilledBackupIsIncompleteAndDeletable(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "some parts", func() bool {
-		objects, err := repository.List(t.Context(), "backups/")
-		return err == nil && len(objects) > 2
+	waitFor(t, "some packs", func() bool {
+		objects, err := repository.List(t.Context(), "data/")
+		return err == nil && len(objects) > 4
 	})
 	if err := cmd.Process.Kill(); err != nil {
 		t.Error(err)

@@ -6,16 +6,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
+	"path"
 	"path/filepath"
 	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
 
@@ -24,45 +23,32 @@ type result struct {
 	start, stop position
 	fromStandby bool
 	tablespaces []tablespace
-	parts       []backup.Part
-	manifest    backup.Stored
-	size        pg.Bytes // uncompressed size of the parts and the manifest
-	stored      pg.Bytes // stored size of the parts and the manifest
+	sizes       map[uint32]int64 // bytes of the files of each tablespace
 }
 
-// receive requests a backup from the server and stores it. After an error no upload is still running, but parts may
-// remain in the repository.
-func (o Options) receive(ctx context.Context, src *source) (result, error) {
-	parts := newPartWriter(ctx, o)
-	received, err := o.receiveInto(parts, src)
+// receive requests a backup from the server and stores it.
+func (o Options) receive(w *blocks.Writer, src *source) (result, error) {
+	received, err := o.receiveInto(w, src)
 	if err == nil {
-		err = parts.wait()
-	} else if cause := context.Cause(parts.ctx); cause != nil {
-		// receiveInto failed because the context of parts was canceled, so report the cause.
+		err = w.Finish()
+	} else if cause := context.Cause(w.Context()); cause != nil {
+		// receiveInto failed because the writer's context was canceled, so report the cause.
 		err = cause
 	}
-	if err != nil {
-		parts.abort()
-		return result{}, advise(err, src.role)
-	}
-	received.parts, received.size, received.stored = parts.entries()
-	received.size += pg.Bytes(received.manifest.Plain)
-	received.stored += pg.Bytes(received.manifest.Size)
-	return received, nil
+	return received, advise(err, src.role)
 }
 
-// receiveInto reads the server's entire response. Reading is interrupted when the context of parts is done.
-func (o Options) receiveInto(parts *partWriter, src *source) (result, error) {
+// receiveInto reads the server's entire response. Reading is interrupted when the writer's context is done.
+func (o Options) receiveInto(w *blocks.Writer, src *source) (result, error) {
 	frontend, err := src.startBackup(baseBackupCommand(src.major, "ram "+o.ID, o.MaxRate))
 	if err != nil {
 		return result{}, fmt.Errorf("begin the backup: %w", err)
 	}
-	stop := context.AfterFunc(parts.ctx, func() { _ = src.raw.SetDeadline(time.Unix(1, 0)) })
+	stop := context.AfterFunc(w.Context(), func() { _ = src.raw.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 	r := &receiver{
-		options: o, parts: parts, source: src,
+		options: o, writer: w, source: src,
 		stream: &stream{messages: frontend, singleCopy: src.major >= singleCopyMajor, logger: o.Logger},
-		buffer: make([]byte, 64<<10),
 	}
 	if err := r.receiveAll(); err != nil {
 		return result{}, err
@@ -76,11 +62,10 @@ func (o Options) receiveInto(parts *partWriter, src *source) (result, error) {
 // receiver reads one backup from the server, verifies it and stores it.
 type receiver struct {
 	options  Options
-	parts    *partWriter
+	writer   *blocks.Writer
 	source   *source
 	stream   *stream
 	progress *progressReader
-	buffer   []byte
 	files    manifest.Received
 	label    backupLabel
 	manifest manifest.Manifest
@@ -92,7 +77,7 @@ func (r *receiver) receiveAll() error {
 	if r.result.start, err = r.stream.begin(); err != nil {
 		return err
 	}
-	r.result.tablespaces = r.stream.tablespaces
+	r.result.tablespaces, r.result.sizes = r.stream.tablespaces, map[uint32]int64{}
 	r.progress = &progressReader{from: r.stream, report: r.options.Progress, now: r.options.Now}
 	for _, t := range r.stream.tablespaces {
 		r.progress.total += t.size
@@ -108,18 +93,17 @@ func (r *receiver) receiveAll() error {
 
 // receiveContents receives all archives and then the manifest.
 func (r *receiver) receiveContents() error {
-	for archives := 0; ; {
+	for archives, hasManifest := 0, false; ; {
 		kind, tablespace, err := r.stream.next()
 		if err != nil {
 			return err
 		}
-		hasManifest := r.result.manifest.Object != ""
 		switch {
 		case kind == contentArchive && !hasManifest:
 			archives++
 			err = r.receiveArchive(tablespace)
 		case kind == contentManifest && !hasManifest && archives == len(r.stream.tablespaces):
-			err = r.receiveManifest()
+			hasManifest, err = true, r.receiveManifest()
 		case kind == contentEnd && hasManifest:
 			return nil
 		default:
@@ -158,48 +142,36 @@ func (r *receiver) receiveFile(tablespace uint32, prefix string, h *tar.Header, 
 	if !filepath.IsLocal(h.Name) {
 		return fmt.Errorf("the server sent a file %q outside of its directory", h.Name)
 	}
-	switch h.Typeflag {
-	case tar.TypeReg, tar.TypeDir, tar.TypeSymlink:
-	default:
-		return fmt.Errorf("the server sent %q of type %q, which is not a file, directory or symbolic link", h.Name, h.Typeflag)
+	name := path.Clean(prefix + h.Name)
+	switch {
+	case h.Typeflag == tar.TypeDir:
+		return r.writer.AddDir(name)
+	case h.Typeflag == tar.TypeSymlink && path.Dir(name) == "pg_tblspc":
+		return nil // the catalog entry lists the tablespaces
+	case h.Typeflag != tar.TypeReg:
+		return fmt.Errorf("the server sent %q of type %q, which is not a file, a directory or the link to a tablespace",
+			h.Name, h.Typeflag)
 	}
-	h.Format = tar.FormatUnknown // let the writer choose the oldest format that can represent the entry
-	if err := r.parts.WriteHeader(tablespace, h); err != nil {
-		return err
-	}
-	if h.Typeflag != tar.TypeReg {
-		return nil
-	}
-	sum := &crc32c{}
 	var text bytes.Buffer
-	to := io.MultiWriter(r.parts, sum)
-	isLabel := prefix == "" && h.Name == "backup_label"
-	if isLabel && h.Size < 64<<10 {
-		to = io.MultiWriter(r.parts, sum, &text)
+	if name == "backup_label" && h.Size < 64<<10 {
+		content = io.TeeReader(content, &text)
 	}
-	if _, err := io.CopyBuffer(to, content, r.buffer); err != nil {
+	sum, err := r.writer.AddFile(name, h.Size, content)
+	if err != nil {
 		return err
 	}
-	r.files.Add(manifest.File{Path: prefix + h.Name, Size: h.Size, CRC32C: sum.value})
-	if !isLabel {
-		return nil
+	r.files.Add(manifest.File{Path: prefix + h.Name, Size: h.Size, CRC32C: sum})
+	r.result.sizes[tablespace] += h.Size
+	if name == "backup_label" {
+		r.label, err = parseBackupLabel(text.String())
 	}
-	var err error
-	r.label, err = parseBackupLabel(text.String())
 	return err
 }
 
-// receiveManifest stores the server's manifest and compares the received files with it.
-func (r *receiver) receiveManifest() error {
-	if err := r.parts.finishPart(); err != nil {
-		return err
-	}
-	object, err := r.options.Repository.Create(r.parts.ctx, backup.ManifestName(r.options.ID), backup.CreateOptions{Workers: 1})
-	if err != nil {
-		return fmt.Errorf("begin the manifest: %w", err)
-	}
-	defer object.Abort()
-	r.manifest, err = manifest.Read(io.TeeReader(r.stream, object), func(f manifest.File) error {
+// receiveManifest compares the received files with the server's manifest. The manifest is not stored, because the map
+// has the same information.
+func (r *receiver) receiveManifest() (err error) {
+	r.manifest, err = manifest.Read(r.stream, func(f manifest.File) error {
 		r.files.Compare(f)
 		return nil
 	})
@@ -211,9 +183,6 @@ func (r *receiver) receiveManifest() error {
 	}
 	if err := r.files.Err(); err != nil {
 		return fmt.Errorf("%w; take another backup, and check the host's memory and network if it happens again", err)
-	}
-	if r.result.manifest, err = object.Commit(); err != nil {
-		return fmt.Errorf("write the manifest: %w", err)
 	}
 	return nil
 }
@@ -243,15 +212,4 @@ func (r *receiver) verify() error {
 		return fmt.Errorf("%w; take another backup", err)
 	}
 	return nil
-}
-
-// crc32c computes the CRC-32C of the bytes written to it.
-type crc32c struct{ value uint32 }
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// Write never fails.
-func (c *crc32c) Write(p []byte) (int, error) {
-	c.value = crc32.Update(c.value, castagnoli, p)
-	return len(p), nil
 }

@@ -109,7 +109,7 @@ func (s script) manifestText() string {
 }
 
 func manifestFile(path, content string) manifest.File {
-	return manifest.File{Path: path, Size: int64(len(content)), CRC32C: crc32.Checksum([]byte(content), castagnoli)}
+	return manifest.File{Path: path, Size: int64(len(content)), CRC32C: crc32.Checksum([]byte(content), crc32.MakeTable(crc32.Castagnoli))}
 }
 
 // response returns the server's messages, in the protocol with one COPY or in the older one.
@@ -185,15 +185,15 @@ func (q *messageQueue) Receive() (pgproto3.BackendMessage, error) {
 // receiveMessages receives a backup that consists of messages.
 func receiveMessages(t *testing.T, messages messageReader, singleCopy bool, src *source, repository *backup.Repository) (*receiver, error) {
 	t.Helper()
-	o := Options{Repository: repository, ID: testID, PartSize: 4 * pg.MB, Workers: 1, Now: time.Now}
-	r := &receiver{
-		options: o, parts: newPartWriter(t.Context(), o), source: src, buffer: make([]byte, 64<<10),
-		stream: &stream{messages: messages, singleCopy: singleCopy, logger: zerolog.Nop()},
+	o := Options{Repository: repository, ID: testID, PackSize: 4 * pg.MB, Workers: 1, Now: time.Now}
+	w, err := o.begin(t.Context())
+	if err != nil {
+		t.Fatal(err)
 	}
-	err := r.receiveAll()
-	if err == nil {
-		err = r.parts.wait()
+	defer w.Close()
+	r := &receiver{options: o, writer: w, source: src, stream: &stream{messages: messages, singleCopy: singleCopy, logger: zerolog.Nop()}}
+	if err = r.receiveAll(); err == nil {
+		err = w.Finish()
 	}
-	r.parts.abort()
 	return r, err
 }

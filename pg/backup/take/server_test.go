@@ -49,7 +49,7 @@ type plainOptions struct {
 	ID       string
 	SystemID pg.SystemID
 	MaxRate  pg.Bytes
-	PartSize pg.Bytes
+	PackSize pg.Bytes
 }
 
 // backupCommand returns a command that runs this test binary to take a backup.
@@ -76,7 +76,7 @@ func takeRequested() int {
 	if err == nil {
 		_, err = Take(context.Background(), Options{
 			Repository: repository, Conninfo: r.Options.Conninfo, ID: r.Options.ID, SystemID: r.Options.SystemID,
-			MaxRate: r.Options.MaxRate, PartSize: r.Options.PartSize,
+			MaxRate: r.Options.MaxRate, PackSize: r.Options.PackSize,
 		})
 	}
 	if err != nil {

@@ -56,7 +56,7 @@ func options(t testing.TB, s *server, repository *backup.Repository) Options {
 	t.Helper()
 	return Options{
 		Repository: repository, Conninfo: s.conninfo("postgres"), ID: testID, Cluster: "orders", Node: "a", By: "test",
-		SystemID: s.systemID(t), PartSize: 4 * pg.MB, Logger: zerolog.Nop(),
+		SystemID: s.systemID(t), PackSize: 4 * pg.MB, Logger: zerolog.Nop(),
 	}
 }
 
@@ -201,19 +201,15 @@ func checkEntry(t *testing.T, s *server, o Options, e backup.Entry, role, compre
 	if e.Tablespaces[0].Location != filepath.Join(s.dir, "space") {
 		t.Errorf("tablespace %+v", e.Tablespaces[0])
 	}
-	size, stored := e.Manifest.Plain, e.Manifest.Size
-	for i, part := range e.Parts {
-		size, stored = size+part.Plain, stored+part.Size
-		object, err := o.Repository.Stat(t.Context(), backup.PartName(e.ID, i+1))
-		if err != nil || object.Stored != part.Object || object.Size != part.Size {
-			t.Errorf("part %d: %+v is stored as %+v, %v", i+1, part, object, err)
-		}
-		if part.Plain > int64(o.PartSize)+2048 && part.Files > 1 {
-			t.Errorf("part %d holds %d files in %d bytes", i+1, part.Files, part.Plain)
+	objects, err := o.Repository.BackupObjects(t.Context(), e)
+	var stored int64
+	for _, object := range objects {
+		if stored += object.Size; object.Plain > int64(o.PackSize) {
+			t.Errorf("%s holds %d bytes", object.Object, object.Plain)
 		}
 	}
-	if e.Size != size || e.Stored != stored || len(e.Parts) < 5 {
-		t.Errorf("size %d, stored %d, of %d parts together %d, %d", e.Size, e.Stored, len(e.Parts), size, stored)
+	if err != nil || e.Stored != stored || e.Added != stored || e.PackCount < 5 || e.Method != backup.MethodFull {
+		t.Errorf("%d packs with %d bytes, %v: %+v", e.PackCount, stored, err, e)
 	}
 	if got := s.sql(t, "SELECT count(*) FROM pg_replication_slots"); got != "0" {
 		waitFor(t, "the slot to go", func() bool { return s.sql(t, "SELECT count(*) FROM pg_replication_slots") == "0" })

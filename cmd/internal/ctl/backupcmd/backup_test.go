@@ -83,7 +83,7 @@ func TestDeleteNeedsConfirmation(t *testing.T) {
 		{"no terminal", nil, []string{dailyID}, 0, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
 		{"no", new("n\n"), []string{dailyID}, 0, "not confirmed: nothing was changed"},
 		{"one that is not there", new("yes\n"), []string{dailyID, "20261101T030000Z-daily"}, 0, "there is no backup 20261101T030000Z-daily, so nothing was deleted: see ramctrl backup list"},
-		{"yes", new("yes\n"), []string{dailyID, manualID, dailyID}, 1, "Delete these 2 backups (800 MB) and the WAL"},
+		{"yes", new("yes\n"), []string{dailyID, manualID, dailyID}, 1, "Delete these 2 backups, with the blocks and the WAL"},
 		{"approved beforehand", nil, []string{dailyID, "--auto-approve"}, 1, "Done: deleted " + dailyID + ", and 7 WAL files"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -78,6 +78,5 @@ func deleteQuestion(chosen []api.BackupInfo) string {
 	if len(chosen) > 1 {
 		what = fmt.Sprintf("these %d backups", len(chosen))
 	}
-	return fmt.Sprintf("\nDelete %s (%s) and the WAL that no other backup needs? This cannot be undone.", what,
-		render.Freed(chosen).Human())
+	return fmt.Sprintf("\nDelete %s, with the blocks and the WAL that no other backup needs? This cannot be undone.", what)
 }

@@ -112,7 +112,7 @@ func jobSummary(j state.Job) string {
 	text := strings.TrimSuffix(r.Text, ".")
 	switch {
 	case j.Kind == state.JobBackup && r.Backup != "":
-		return fmt.Sprintf("backup %s, %s", r.Backup, render.Volume(r.Size, r.Stored))
+		return fmt.Sprintf("backup %s, %s", r.Backup, render.ResultVolume(r))
 	case j.Kind == state.JobVerify && j.Quick:
 		return fmt.Sprintf("the stored data of backup %s is undamaged (%s)", j.Backup, text)
 	case j.Kind == state.JobVerify:

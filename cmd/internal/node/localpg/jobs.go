@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -81,9 +82,6 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 		return result, err
 	}
 	defer repository.Close()
-	if err := r.deleteIncomplete(ctx, repository); err != nil {
-		return result, err
-	}
 	backups, err := repository.Backups(ctx)
 	if err != nil {
 		return result, err
@@ -97,13 +95,17 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	}
 	entry, exists := backupOfJob(backups, job)
 	if !exists {
-		entry, err = r.takeBackup(ctx, repository, secrets, job, progress)
+		entry, err = r.takeBackup(ctx, repository, newestUsable(backups), secrets, job, progress)
 	}
 	if err == nil {
 		err = r.checkOwner(ctx, repository, entry.ID)
 	}
 	if err != nil {
 		return result, err
+	}
+	// Until now, the blocks of interrupted backups could be reused.
+	if err := r.deleteIncomplete(ctx, repository); err != nil {
+		r.log.Warn().Err(err).Str("repository", job.Repository).Msg("could not delete incomplete backups; the next job tries again")
 	}
 	if err := wal.ReencryptHistories(ctx, repository); err != nil {
 		r.log.Warn().Err(err).Str("repository", job.Repository).
@@ -112,7 +114,8 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	}
 	result = state.JobResult{
 		Backup: entry.ID, LSN: entry.StopLSN, Timeline: entry.Timeline, Size: pg.Bytes(entry.Size), Stored: pg.Bytes(entry.Stored),
-		Text: fmt.Sprintf("%s, %s stored as %s", entry.ID, pg.Bytes(entry.Size).Human(), pg.Bytes(entry.Stored).Human()),
+		Added: pg.Bytes(entry.Added),
+		Text:  fmt.Sprintf("%s, %s stored as %s", entry.ID, pg.Bytes(entry.Size).Human(), pg.Bytes(entry.Added).Human()),
 	}
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err
@@ -131,8 +134,19 @@ func backupOfJob(backups []backup.Entry, job state.Job) (backup.Entry, bool) {
 	return backups[i], true
 }
 
+// newestUsable returns the newest backup that has not failed a verification, or nil.
+func newestUsable(backups []backup.Entry) *backup.Entry {
+	for _, e := range slices.Backward(backups) {
+		if e.HasMap() && e.Damaged == "" && !e.Unauthenticated && (e.Verification == nil || e.Verification.OK) {
+			return &e
+		}
+	}
+	return nil
+}
+
 func (r JobRunner) takeBackup(
-	ctx context.Context, repository *backup.Repository, secrets state.Secrets, job state.Job, progress jobProgress,
+	ctx context.Context, repository *backup.Repository, parent *backup.Entry, secrets state.Secrets, job state.Job,
+	progress jobProgress,
 ) (backup.Entry, error) {
 	id, err := ident.NewID(time.Now(), job.Name)
 	if err != nil {
@@ -141,12 +155,17 @@ func (r JobRunner) takeBackup(
 	if err := r.awaitRestartpoint(ctx); err != nil {
 		return backup.Entry{}, fmt.Errorf("prepare the server for a backup: %w", err)
 	}
+	inst, err := r.server.instance(ctx, state.Server{})
+	if err != nil {
+		return backup.Entry{}, err
+	}
 	source := r.backupSource()
 	source["application_name"] = "ramd backup"
 	rec := r.repositories.Record()
 	return take.Take(ctx, take.Options{
 		Repository: repository, ID: id, Cluster: rec.Cluster, Node: r.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
 		Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
+		Parent: parent, ScratchDir: filepath.Dir(inst.DataDir()),
 		Progress: progress.in("backing up"),
 		Logger:   r.log, Now: time.Now,
 	})
@@ -196,17 +215,11 @@ func (r JobRunner) checkOwner(ctx context.Context, repository *backup.Repository
 // deleteIncomplete deletes the remains of interrupted backups. None can still be in progress, because only one job runs
 // at a time.
 func (r JobRunner) deleteIncomplete(ctx context.Context, repository *backup.Repository) error {
-	incomplete, err := repository.IncompleteBackups(ctx)
-	if err != nil {
-		return err
+	deleted, err := repository.DeleteIncomplete(ctx)
+	for _, id := range deleted {
+		r.log.Info().Str("backup", id).Msg("deleted an incomplete backup")
 	}
-	for _, id := range incomplete {
-		r.log.Info().Str("backup", id).Msg("deleting an incomplete backup")
-		if err := repository.DeleteBackup(ctx, id); err != nil {
-			return err
-		}
-	}
-	return nil
+	return err
 }
 
 // prune deletes the backups of the job, and then the WAL that no remaining backup needs.
@@ -224,7 +237,7 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 			return result, err
 		}
 		// A missing backup was deleted manually, or by a job that was killed before it could report.
-		if err := system.DeleteBackup(ctx, id); err != nil && !errors.Is(err, backup.ErrNotFound) {
+		if err := system.RemoveBackup(ctx, id); err != nil && !errors.Is(err, backup.ErrNotFound) {
 			return result, err
 		}
 		result.Deleted = append(result.Deleted, id)
@@ -256,6 +269,9 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 // has left is deleted with its last backup.
 func (r JobRunner) deleteUnneeded(ctx context.Context, system *backup.Repository) (wal.Expired, error) {
 	if err := r.deleteIncomplete(ctx, system); err != nil {
+		return wal.Expired{}, err
+	}
+	if err := system.DeleteUnusedPacks(ctx); err != nil {
 		return wal.Expired{}, err
 	}
 	remaining, err := system.Backups(ctx)

@@ -41,6 +41,12 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 	if ctx.Err() != nil || err != nil && !isBackupFault(err) {
 		return result, err
 	}
+	if errors.Is(err, backup.ErrDamaged) {
+		// The restore stopped at the first damaged object. Find all of them, because other backups may share them.
+		if all := restore.CheckStored(ctx, repository, entry, progress.in("reading")); errors.Is(all, backup.ErrDamaged) {
+			err = all
+		}
+	}
 	result.LSN, result.Timeline, result.Size = checked.LSN, checked.Timeline, pg.Bytes(entry.Size)
 	result.Text = describeChecks(checked)
 	return r.saveVerification(ctx, repository, result, backup.Verification{
@@ -58,7 +64,7 @@ func (r JobRunner) checkStored(
 	started := time.Now()
 	err := restore.CheckStored(ctx, repository, entry, progress.in("reading"))
 	if err == nil {
-		result.Text = fmt.Sprintf("all %d stored parts are as they were written", len(entry.Parts))
+		result.Text = fmt.Sprintf("all stored objects (%s) are as they were written", pg.Bytes(entry.Stored).Human())
 	}
 	if err == nil || ctx.Err() != nil || !isBackupFault(err) {
 		return result, err
@@ -92,6 +98,12 @@ func (r JobRunner) saveVerification(
 	ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error,
 ) (state.JobResult, error) {
 	v.At, v.Node, v.OK = time.Now().UTC(), r.node, fault == nil
+	if damage := (*restore.DamageError)(nil); errors.As(fault, &damage) {
+		if err := damage.Record(ctx, repository, backup.Verification{At: v.At, Node: v.Node}); err != nil {
+			return result, errors.Join(fault, err)
+		}
+		fault = fmt.Errorf("backup %s: %w", result.Backup, damage) // now with the affected backups
+	}
 	if fault != nil {
 		v.Error = fault.Error()
 	}

@@ -98,7 +98,14 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 	}
 	history := repositories.HistoryOf(ctx, repository)
 	detail.BackupInfo = b.backupInfo(found.Name, entry, history)
-	for _, p := range entry.Parts {
+	var objects []backup.Stored
+	if entry.CheckUsable() == nil {
+		// A damaged list of packs must not hide the rest. A verification reports it.
+		if objects, err = repository.BackupObjects(ctx, entry); errors.Is(err, backup.ErrUnavailable) {
+			return detail, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		}
+	}
+	for _, p := range objects {
 		detail.Objects = append(detail.Objects, api.BackupObject{Name: repository.Prefix() + p.Object, Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256})
 	}
 	if entry.Damaged == "" {
@@ -154,7 +161,8 @@ func (b *Backend) backupInfo(repository string, e backup.Entry, history wal.Clus
 	info := api.BackupInfo{
 		CatalogBackup: repositories.CatalogEntry(e, history).RelativeTo(b.Store.Record().SystemID),
 		Repository:    repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
-		Compression: e.Compression, Encrypted: e.Encrypted, Parts: len(e.Parts), By: e.By,
+		Compression: e.Compression, Encrypted: e.Encrypted, Parts: len(e.Parts) + e.PackCount, By: e.By,
+		Added: pg.Bytes(e.Added), Method: string(e.Method), Parent: e.Parent,
 	}
 	if v := e.Verification; v != nil {
 		info.Verification = &api.BackupVerification{

@@ -1,0 +1,240 @@
+package blocks
+
+import (
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"regexp"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// mainFork matches the paths of the main forks of relations. Pages of the free space map and the visibility map change
+// without a new LSN. See https://www.postgresql.org/docs/current/storage-file-layout.html.
+var mainFork = regexp.MustCompile(`^(global|base/[0-9]+|pg_tblspc/[0-9]+/PG_[0-9_]+/[0-9]+)/[0-9]+(\.[0-9]+)?$`)
+
+// firstLSN is a lower bound for the position of a WAL record, because the first segment is never used. Lower values mark
+// pages that were not logged.
+const firstLSN = pg.LSN(pg.MB)
+
+// fileWriter adds one file to a backup.
+type fileWriter struct {
+	*Writer
+	file File
+	old  File // the parent's version, if there is one
+	// blocks begins with the parent's blocks, and ends with those of the new file.
+	blocks    []candidate
+	scores    []uint32 // of the regions of old
+	rewriting bool     // compaction rewrites the current region
+	resumable map[slot]location
+}
+
+// beginFile returns the writer for a file. found reports whether the parent has it.
+func (w *Writer) beginFile(path string, size int64) (f *fileWriter, found bool, err error) {
+	if err := checkFile(path, size); err != nil {
+		return nil, false, err
+	}
+	f = &fileWriter{Writer: w, file: File{Path: path, Size: size}}
+	w.candidates = slices.Grow(w.candidates[:0], int(f.file.Blocks()))
+	f.blocks = w.candidates[:f.file.Blocks()]
+	for i := range f.blocks {
+		f.blocks[i] = candidate{digest: zeroDigest}
+	}
+	if f.resumable, err = w.leftovers.of(path); err != nil || w.parent == nil {
+		return f, false, err
+	}
+	if f.old, found, err = w.parent.file(path); err != nil {
+		return nil, false, err
+	}
+	f.scores = regionScores(f.old, w.compaction.region)
+	return f, found, w.parent.fill(w.ctx, f.old, f.blocks)
+}
+
+// AddFile adds a file of which content has all size bytes. It stores the blocks that differ from those at the same
+// position in the parent, and returns the CRC-32C of the content.
+func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uint32, err error) {
+	f, _, err := w.beginFile(path, size)
+	if err != nil {
+		return 0, err
+	}
+	byLSN := w.trustLSNs && size%Size == 0 && mainFork.MatchString(path)
+	var tail uint32 // the CRC of a short last block
+	for block, rest := uint32(0), size; rest > 0; {
+		read := w.buffer[:min(rest, int64(len(w.buffer)))]
+		if _, err := io.ReadFull(content, read); err != nil {
+			return 0, fmt.Errorf("read %s: %w", path, err)
+		}
+		rest -= int64(len(read))
+		for data := range slices.Chunk(read, Size) {
+			digest := Sum(data)
+			if len(data) == Size {
+				crc32c = concat(crc32c, digest.CRC, Size)
+			} else {
+				tail = crc32.Checksum(data, castagnoli)
+				crc32c = concat(crc32c, tail, int64(len(data)))
+				data = append(slices.Clip(data), zeroBlock[len(data):]...)
+			}
+			if err := f.put(block, digest, data, byLSN); err != nil {
+				return 0, err
+			}
+			block++
+		}
+	}
+	return crc32c, f.finish(tail)
+}
+
+// AddChanges adds a file with the given number of blocks, of which content has only the changed ones, in ascending
+// order. Any other block is the parent's if its number is below keep and the parent has it, and otherwise zeros.
+// AddChanges returns an error unless CanInherit is true and the parent has the file.
+func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, content io.Reader) error {
+	f, found, err := w.beginFile(path, int64(blocks)*Size)
+	if err != nil {
+		return err
+	}
+	if !found || slices.ContainsFunc(f.blocks, func(c candidate) bool { return c.lost }) {
+		return fmt.Errorf("the previous backup does not have all of %s; take a full backup", path)
+	}
+	// pending are the blocks to store next, in order. Those that compaction rewrites come from the repository, in
+	// batches; a changed block is stored when its turn comes, so that a rewritten region is contiguous.
+	var pending, moved []uint32
+	for block := range blocks {
+		f.enter(block)
+		switch c := &f.blocks[block]; {
+		case len(changed) > 0 && changed[0] == block:
+			pending, changed = append(pending, block), changed[1:]
+			if c.pack != nil {
+				w.compaction.changed++
+			}
+			*c = candidate{digest: zeroDigest}
+		case block >= keep:
+			*c = candidate{digest: zeroDigest}
+		case c.pack != nil && f.moves(c.pack):
+			pending, moved = append(pending, block), append(moved, block)
+		}
+		if len(moved) == maxRegion || block == blocks-1 {
+			if err := f.storePending(pending, moved, content); err != nil {
+				return err
+			}
+			pending, moved = pending[:0], moved[:0]
+		}
+	}
+	if len(changed) > 0 {
+		return fmt.Errorf("block %d of %s is out of range or out of order", changed[0], path)
+	}
+	return f.finish(0)
+}
+
+// storePending stores blocks. moved is the subset that comes from the parent; the others come from content.
+func (f *fileWriter) storePending(pending, moved []uint32, content io.Reader) error {
+	fetched, err := f.fetch(moved)
+	if err != nil {
+		return err
+	}
+	for _, block := range pending {
+		data := f.buffer[:Size]
+		if len(moved) > 0 && moved[0] == block {
+			data, fetched, moved = fetched[:Size], fetched[Size:], moved[1:]
+		} else if _, err := io.ReadFull(content, data); err != nil {
+			return fmt.Errorf("read %s: %w", f.file.Path, err)
+		}
+		if err := f.store(block, Sum(data), data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// concurrentFetches is the number of packs from which compaction reads concurrently.
+const concurrentFetches = 8
+
+// fetch returns blocks of the parent's version of the file. It marks a pack that turns out to be damaged, so that the
+// next backup does not depend on it.
+func (f *fileWriter) fetch(blocks []uint32) ([]byte, error) {
+	if len(blocks) == 0 {
+		return nil, nil
+	}
+	to := &Buffer{Blocks: blocks, Data: make([]byte, len(blocks)*Size)}
+	err := f.parent.Read(f.ctx, []Request{{File: f.old, Blocks: blocks, To: to}}, concurrentFetches)
+	if failed := (*PackError)(nil); errors.As(err, &failed) && errors.Is(err, backup.ErrDamaged) {
+		err = errors.Join(fmt.Errorf("%w; the next backup replaces its blocks", err),
+			f.repository.MarkDamaged(f.ctx, failed.Pack.Data.Object, err))
+	}
+	return to.Data, err
+}
+
+// Buffer is an io.WriterAt that collects the blocks of a Request in memory.
+type Buffer struct {
+	Blocks []uint32 // as in the request
+	Data   []byte   // Size bytes for each of Blocks
+}
+
+// WriteAt implements io.WriterAt for the writes of Backup.Read.
+func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
+	i, found := slices.BinarySearch(b.Blocks, uint32(offset/Size))
+	if !found {
+		return 0, fmt.Errorf("block %d was not requested", offset/Size)
+	}
+	return copy(b.Data[i*Size:], p), nil
+}
+
+// enter must be called for every block in order. At the start of a region, it decides whether to rewrite that.
+func (f *fileWriter) enter(block uint32) {
+	if c := f.compaction; f.parent != nil && block%c.region == 0 {
+		i := block / c.region
+		f.rewriting = int(i) < len(f.scores) && c.takeRegion(f.scores[i], min(c.region, uint32(len(f.blocks))-block))
+	}
+}
+
+// moves reports whether compaction stores an unchanged block of the current region again.
+func (f *fileWriter) moves(from *packRef) bool { return f.rewriting || f.compaction.takeBlock(from) }
+
+// put compares a block with the parent's, and stores it unless that can be reused.
+func (f *fileWriter) put(block uint32, digest Digest, data []byte, byLSN bool) error {
+	f.enter(block)
+	if old := f.blocks[block]; old.pack != nil {
+		same := old.digest == digest || byLSN && f.samePage(old.digest, digest)
+		if same && !f.moves(old.pack) {
+			return nil
+		}
+		if !same {
+			f.compaction.changed++
+		}
+	}
+	return f.store(block, digest, data)
+}
+
+// samePage reports whether no WAL record has modified a page since the parent stored it. See TrustPageLSNs.
+func (f *fileWriter) samePage(old, current Digest) bool {
+	return old.LSN == current.LSN && old.LSN >= firstLSN && old.LSN <= f.parent.entry.StartLSN &&
+		old.AllVisible == current.AllVisible
+}
+
+// store gives a block a new location.
+func (f *fileWriter) store(block uint32, digest Digest, data []byte) (err error) {
+	s := slot{Digest: digest, block: block}
+	at, found := f.resumable[s]
+	if !found && digest != zeroDigest {
+		at, err = f.packs.add(f.file.Path, s, data)
+	}
+	f.blocks[block] = candidate{location: at, digest: digest}
+	return err
+}
+
+// finish adds the file to the map. tail is the CRC of a short last block.
+func (f *fileWriter) finish(tail uint32) error {
+	for i, c := range f.blocks {
+		if rest := f.file.Size - int64(i)*Size; rest < Size {
+			f.file.CRC32C = concat(f.file.CRC32C, tail, rest)
+		} else {
+			f.file.CRC32C = concat(f.file.CRC32C, c.digest.CRC, Size)
+		}
+		if c.pack != nil {
+			f.file.Extents = appendBlock(f.file.Extents, uint32(i), f.number(c.pack), c.slot)
+		}
+	}
+	f.size += f.file.Size
+	return f.mapLines.Encode(encodeFile(f.file))
+}

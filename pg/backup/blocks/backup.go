@@ -1,0 +1,182 @@
+package blocks
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"sync"
+
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// ErrNoMap is returned by Open for a backup of format 1, which consists of tar archives.
+var ErrNoMap = errors.New("the backup has format 1, whose files cannot be read selectively")
+
+// PackError is an error in reading a pack.
+type PackError struct {
+	Pack backup.Pack
+	Err  error // includes the name of the object
+}
+
+func (e *PackError) Error() string { return e.Err.Error() }
+func (e *PackError) Unwrap() error { return e.Err }
+
+// Backup reads the files of a backup. It treats the repository as untrusted, and is safe for concurrent use. Errors may
+// wrap backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated or backup.ErrUnavailable.
+type Backup struct {
+	// ScratchDir is the directory for a temporary file of up to 0.3 % of the backup's size, which is only needed for
+	// digests and single blocks. If it is empty, os.TempDir is used. It must be set before any method is called.
+	ScratchDir string
+
+	repository *backup.Repository
+	id         string
+	encoding   string
+	packs      []backup.Pack
+	indexes    []loadedIndex // parallel to packs
+	spool      spool
+}
+
+// loadedIndex is the part of a pack's index that has been needed so far.
+type loadedIndex struct {
+	mu          sync.Mutex
+	frameBlocks uint32
+	frames      []uint32 // nil until the index is read
+	spooled     bool     // the slots are in the spool
+	offset      int64    // of the slots in the spool
+}
+
+// Open reads the list of a backup's packs. The caller must call Close.
+func Open(ctx context.Context, r *backup.Repository, e backup.Entry) (*Backup, error) {
+	if err := e.CheckUsable(); err != nil {
+		return nil, err
+	}
+	if !e.HasMap() {
+		return nil, ErrNoMap
+	}
+	list, err := r.Packs(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	return newBackup(r, e.ID, list), nil
+}
+
+func newBackup(r *backup.Repository, id string, list backup.PackList) *Backup {
+	return &Backup{
+		repository: r, id: id, encoding: list.Encoding, packs: list.Packs, indexes: make([]loadedIndex, len(list.Packs)),
+	}
+}
+
+// Close removes the temporary file.
+func (b *Backup) Close() { b.spool.close() }
+
+// maxMapLine limits the length of a line of the map in bytes. A file of 1 GB needs at most 2 MB.
+const maxMapLine = 64 << 20
+
+// Files downloads the map and yields its files and directories, in the order in which they were added. An error is the
+// last element. The map is only known to be complete if the iteration ends without one.
+func (b *Backup) Files(ctx context.Context) iter.Seq2[File, error] {
+	return func(yield func(File, error) bool) {
+		if err := b.readMap(ctx, func(f File) bool { return yield(f, nil) }); err != nil {
+			yield(File{}, err)
+		}
+	}
+}
+
+func (b *Backup) readMap(ctx context.Context, yield func(File) bool) error {
+	name := backup.MapName(b.id)
+	object, err := b.repository.Read(ctx, name)
+	if errors.Is(err, backup.ErrNotFound) {
+		return fmt.Errorf("%w: %w", backup.ErrDamaged, err)
+	}
+	if err != nil {
+		return err
+	}
+	defer object.Close()
+	lines := bufio.NewScanner(object)
+	lines.Buffer(nil, maxMapLine)
+	// After a read error, the scanner still returns the incomplete line.
+	for lines.Scan() && lines.Err() == nil {
+		var line mapLine
+		var f File
+		if err = json.Unmarshal(lines.Bytes(), &line); err == nil {
+			f, err = line.decode(b.packs)
+		}
+		if err != nil {
+			return fmt.Errorf("object %s: %w: %w", name, backup.ErrDamaged, err)
+		}
+		if !yield(f) {
+			return nil
+		}
+	}
+	if err := lines.Err(); errors.Is(err, bufio.ErrTooLong) || errors.Is(err, io.ErrNoProgress) {
+		return fmt.Errorf("object %s: %w: %w", name, backup.ErrDamaged, err)
+	}
+	return lines.Err()
+}
+
+// index returns the index of a pack, which it downloads on first use. withSlots also stores the slots in the spool.
+func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loadedIndex, error) {
+	loaded, p := &b.indexes[pack], b.packs[pack]
+	loaded.mu.Lock()
+	defer loaded.mu.Unlock()
+	if loaded.spooled || loaded.frames != nil && !withSlots {
+		return loaded, nil
+	}
+	x, _, err := readIndex(ctx, b.repository, p.Name())
+	if err == nil && (x.Data != p.Data || len(x.slots) != int(p.Blocks)) {
+		err = fmt.Errorf("object %s: %w: it describes another pack", p.Index.Object, backup.ErrDamaged)
+	}
+	if err != nil {
+		return nil, &PackError{Pack: p, Err: err}
+	}
+	if loaded.frames == nil {
+		loaded.frameBlocks, loaded.frames = x.FrameBlocks, x.frames
+	}
+	if withSlots {
+		loaded.offset, err = b.spool.appendSlots(b.ScratchDir, x.slots)
+		loaded.spooled = err == nil
+	}
+	return loaded, err
+}
+
+// Digests returns the digest of each block of one of the backup's files. It downloads each index at most once, and no
+// blocks.
+func (b *Backup) Digests(ctx context.Context, f File) ([]Digest, error) {
+	digests := make([]Digest, f.Blocks())
+	for i := range digests {
+		digests[i] = zeroDigest
+	}
+	return digests, b.eachDigest(ctx, f.Extents, func(e Extent, i uint32, d Digest) { digests[e.Block+i] = d })
+}
+
+// eachDigest calls each for the i-th block of every extent, in no particular order.
+func (b *Backup) eachDigest(ctx context.Context, extents []Extent, each func(e Extent, i uint32, d Digest)) error {
+	byPack := map[uint32][]Extent{}
+	for _, e := range extents {
+		byPack[e.Pack] = append(byPack[e.Pack], e)
+	}
+	for pack, extents := range byPack {
+		loaded, err := b.index(ctx, pack, true)
+		if err != nil {
+			return err
+		}
+		first, end := extents[0].Slot, uint32(0)
+		for _, e := range extents {
+			first, end = min(first, e.Slot), max(end, e.Slot+e.Count)
+		}
+		rows, err := b.spool.readSlots(loaded.offset, first, end-first)
+		if err != nil {
+			return err
+		}
+		for _, e := range extents {
+			for i := range e.Count {
+				each(e, i, rows.at(e.Slot+i-first).Digest)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,125 @@
+package blocks
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// index describes a pack. It is stored as a line of JSON followed by columns of little-endian numbers, which compress
+// better than rows: the size of each frame (4 bytes), and for each block the distance from the previous block number
+// (4), the LSN (8), the hash (8), the CRC (4) and the flag (1).
+type index struct {
+	indexHead
+	frames []uint32 // compressed bytes
+	slots  []slot
+}
+
+type indexHead struct {
+	Data        backup.Stored `json:"data"`
+	Encoding    string        `json:"encoding"` // see backup.Repository.Encoding
+	FrameBlocks uint32        `json:"frame_blocks"`
+	// Files lists, in the order of the slots, the files for which the blocks were stored. It is only used to resume.
+	Files []indexFile `json:"files"`
+}
+
+type indexFile struct {
+	Path   string `json:"path"`
+	Blocks uint32 `json:"blocks"`
+}
+
+// slot describes a block in a pack.
+type slot struct {
+	Digest
+	block uint32 // its number in the file
+}
+
+const (
+	slotSize = 4 + 8 + 8 + 4 + 1
+	// maxIndexSize limits the size of an index in bytes, so that a forged one cannot exhaust memory.
+	maxIndexSize = 64 << 20
+)
+
+func (x *index) encode() ([]byte, error) {
+	b, err := json.Marshal(x.indexHead)
+	b = append(b, '\n')
+	for _, size := range x.frames {
+		b = binary.LittleEndian.AppendUint32(b, size)
+	}
+	n, previous := len(x.slots), uint32(0)
+	columns := make([]byte, n*slotSize)
+	for i, s := range x.slots {
+		binary.LittleEndian.PutUint32(columns[4*i:], s.block-previous)
+		binary.LittleEndian.PutUint64(columns[4*n+8*i:], uint64(s.LSN))
+		binary.LittleEndian.PutUint64(columns[12*n+8*i:], s.Hash)
+		binary.LittleEndian.PutUint32(columns[20*n+4*i:], s.CRC)
+		if previous = s.block; s.AllVisible {
+			columns[24*n+i] = 1
+		}
+	}
+	return append(b, columns...), err
+}
+
+func decodeIndex(b []byte) (*index, error) {
+	x := &index{}
+	head, b, _ := bytes.Cut(b, []byte{'\n'})
+	if err := json.Unmarshal(head, &x.indexHead); err != nil {
+		return nil, err
+	}
+	n := 0
+	for _, f := range x.Files {
+		n += int(f.Blocks)
+	}
+	if x.FrameBlocks == 0 || x.Data.Plain != int64(n)*Size {
+		return nil, errors.New("its header is invalid")
+	}
+	frames := (n + int(x.FrameBlocks) - 1) / int(x.FrameBlocks)
+	if len(b) != 4*frames+n*slotSize {
+		return nil, fmt.Errorf("it does not describe %d blocks", n)
+	}
+	x.frames, x.slots = make([]uint32, frames), make([]slot, n)
+	for i := range x.frames {
+		x.frames[i] = binary.LittleEndian.Uint32(b[4*i:])
+	}
+	columns, block := b[4*frames:], uint32(0)
+	for i := range x.slots {
+		block += binary.LittleEndian.Uint32(columns[4*i:])
+		x.slots[i] = slot{block: block, Digest: Digest{
+			LSN:        pg.LSN(binary.LittleEndian.Uint64(columns[4*n+8*i:])),
+			Hash:       binary.LittleEndian.Uint64(columns[12*n+8*i:]),
+			CRC:        binary.LittleEndian.Uint32(columns[20*n+4*i:]),
+			AllVisible: columns[24*n+i] != 0,
+		}}
+	}
+	return x, nil
+}
+
+// readIndex downloads the index of the named pack, and also returns its uncompressed size. A missing index is
+// backup.ErrDamaged.
+func readIndex(ctx context.Context, r *backup.Repository, pack string) (*index, int64, error) {
+	name := pack + backup.IndexSuffix
+	object, err := r.Read(ctx, name)
+	if errors.Is(err, backup.ErrNotFound) {
+		return nil, 0, fmt.Errorf("%w: %w", backup.ErrDamaged, err)
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	defer object.Close()
+	content, err := io.ReadAll(io.LimitReader(object, maxIndexSize))
+	if err != nil {
+		return nil, 0, err
+	}
+	x, err := decodeIndex(content)
+	if err != nil {
+		return nil, 0, fmt.Errorf("object %s: %w: %w", name, backup.ErrDamaged, err)
+	}
+	return x, int64(len(content)), nil
+}

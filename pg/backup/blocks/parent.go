@@ -1,0 +1,122 @@
+package blocks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// parent is the backup whose blocks a new backup reuses. It keeps about 100 bytes per file in memory; extents and
+// digests are in the spool.
+type parent struct {
+	*Backup
+	entry backup.Entry
+	refs  []*packRef // parallel to the packs; nil for one that is damaged or missing
+	files map[string]parentFile
+}
+
+type parentFile struct {
+	size    int64
+	offset  int64 // of the extents in the spool
+	extents int
+}
+
+// candidate is a stored block that may have the same content as a block of the source.
+type candidate struct {
+	location
+	digest Digest
+	lost   bool // the pack is damaged or missing
+}
+
+// unusable reports whether an error is a lasting property of the stored objects, and not of this attempt to read them.
+func unusable(err error) bool {
+	return slices.ContainsFunc(
+		[]error{backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated, backup.ErrFormat, ErrNoMap},
+		func(target error) bool { return errors.Is(err, target) })
+}
+
+// openParent opens a backup as a parent. The error is unusable if a new backup must not share its packs.
+func openParent(ctx context.Context, r *backup.Repository, e backup.Entry, scratchDir string) (*parent, error) {
+	if e.Unauthenticated {
+		return nil, backup.ErrUnauthenticated
+	}
+	b, err := Open(ctx, r, e)
+	if err != nil {
+		return nil, err
+	}
+	if b.encoding != r.Encoding() {
+		return nil, fmt.Errorf("%w: it has another key or compression method", backup.ErrKey)
+	}
+	b.ScratchDir = scratchDir
+	return &parent{Backup: b, entry: e, refs: make([]*packRef, len(b.packs)), files: map[string]parentFile{}}, nil
+}
+
+// load reads the indexes of the intact packs and the map, and plans the compaction.
+func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compaction, error) {
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentIndexes)
+	for i, pack := range p.packs {
+		if !inventory.Intact(pack) {
+			continue
+		}
+		group.Go(func() error {
+			_, err := p.index(groupCtx, uint32(i), true)
+			if err == nil {
+				p.refs[i] = &packRef{Pack: pack, inherited: uint32(i) + 1}
+			} else if unusable(err) {
+				return nil
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	survey := newSurvey(p.entry.Size, len(p.packs))
+	for f, err := range p.Files(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		if f.Dir {
+			continue
+		}
+		offset, err := p.spool.appendExtents(p.ScratchDir, f.Extents)
+		if err != nil {
+			return nil, err
+		}
+		p.files[f.Path] = parentFile{size: f.Size, offset: offset, extents: len(f.Extents)}
+		survey.add(f)
+	}
+	return survey.plan(p.refs), nil
+}
+
+// file returns a file of the parent, without its CRC.
+func (p *parent) file(path string) (f File, found bool, err error) {
+	stored, found := p.files[path]
+	extents, err := p.spool.readExtents(stored.offset, stored.extents)
+	return File{Path: path, Size: stored.size, Extents: extents}, found, err
+}
+
+// fill sets the candidates for the blocks of one of the parent's files. Blocks of zeros are left unchanged.
+func (p *parent) fill(ctx context.Context, f File, candidates []candidate) error {
+	var intact []Extent
+	for _, e := range f.Extents {
+		if p.refs[e.Pack] != nil {
+			intact = append(intact, e)
+			continue
+		}
+		for block := e.Block; block < min(e.Block+e.Count, uint32(len(candidates))); block++ {
+			candidates[block] = candidate{lost: true}
+		}
+	}
+	return p.eachDigest(ctx, intact, func(e Extent, i uint32, d Digest) {
+		if int(e.Block+i) < len(candidates) {
+			candidates[e.Block+i] = candidate{location: location{p.refs[e.Pack], e.Slot + i}, digest: d}
+		}
+	})
+}

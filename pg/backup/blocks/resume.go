@@ -1,0 +1,88 @@
+package blocks
+
+import (
+	"context"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// leftovers are the blocks that interrupted backups have stored. A new backup refers to one only if the source's block
+// has the same digest, so nothing needs to be known about the origin of those backups.
+type leftovers struct {
+	spool spool
+	mu    sync.Mutex
+	runs  map[string][]leftoverRun // by path
+}
+
+// leftoverRun is a run of slots that hold blocks of one file.
+type leftoverRun struct {
+	pack         *packRef
+	offset       int64 // of the pack's slots in the spool
+	first, count uint32
+}
+
+// load reads the indexes that the backups wrote, and skips packs that are unusable.
+func (l *leftovers) load(ctx context.Context, r *backup.Repository, inventory backup.Inventory, ids []string, dir string) error {
+	l.runs = map[string][]leftoverRun{}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentIndexes)
+	for _, id := range ids {
+		for _, object := range inventory.IndexesOf(id) {
+			group.Go(func() error {
+				if err := l.loadPack(ctx, r, inventory, object, dir); !unusable(err) {
+					return err
+				}
+				return nil
+			})
+		}
+	}
+	return group.Wait()
+}
+
+func (l *leftovers) loadPack(ctx context.Context, r *backup.Repository, inventory backup.Inventory, object, dir string) error {
+	x, plain, err := readIndex(ctx, r, backup.PackName(object))
+	if err != nil {
+		return err
+	}
+	ref := &packRef{Pack: backup.Pack{Data: x.Data, Blocks: uint32(len(x.slots))}}
+	if ref.Index, err = r.Describe(ctx, object, nil); err != nil {
+		return err
+	}
+	ref.Index.Plain = plain
+	if x.Encoding != r.Encoding() || ref.Name() != backup.PackName(object) || !inventory.Intact(ref.Pack) {
+		return nil
+	}
+	offset, err := l.spool.appendSlots(dir, x.slots)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	first := uint32(0)
+	for _, f := range x.Files {
+		l.runs[f.Path] = append(l.runs[f.Path], leftoverRun{pack: ref, offset: offset, first: first, count: f.Blocks})
+		first += f.Blocks
+	}
+	return nil
+}
+
+// of returns the locations of the stored versions of a file's blocks.
+func (l *leftovers) of(path string) (map[slot]location, error) {
+	if len(l.runs[path]) == 0 {
+		return nil, nil
+	}
+	found := map[slot]location{}
+	for _, run := range l.runs[path] {
+		rows, err := l.spool.readSlots(run.offset, run.first, run.count)
+		if err != nil {
+			return nil, err
+		}
+		for i := range run.count {
+			found[rows.at(i)] = location{run.pack, run.first + i}
+		}
+	}
+	return found, nil
+}

@@ -1,0 +1,115 @@
+package blocks
+
+import (
+	"encoding/binary"
+	"fmt"
+	"os"
+	"sync"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// spool holds tables that grow with the database in an unlinked temporary file instead of in memory. The file is
+// created by the first append. The zero value is ready to use, and is safe for concurrent use.
+type spool struct {
+	mu   sync.Mutex
+	file *os.File
+	size int64
+}
+
+// append stores b and returns its offset. If the file does not exist yet, it is created in dir.
+func (s *spool) append(dir string, b []byte) (offset int64, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.file == nil {
+		if s.file, err = os.CreateTemp(dir, ".ram-blocks-"); err == nil {
+			err = os.Remove(s.file.Name())
+		}
+	}
+	if err == nil {
+		_, err = s.file.WriteAt(b, s.size)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("temporary file for the checksums of blocks: %w", err)
+	}
+	s.size += int64(len(b))
+	return s.size - int64(len(b)), nil
+}
+
+// read returns n bytes that append has stored.
+func (s *spool) read(offset int64, n int) ([]byte, error) {
+	b := make([]byte, n)
+	if n == 0 {
+		return b, nil
+	}
+	s.mu.Lock()
+	file := s.file
+	s.mu.Unlock()
+	if _, err := file.ReadAt(b, offset); err != nil {
+		return nil, fmt.Errorf("temporary file for the checksums of blocks: %w", err)
+	}
+	return b, nil
+}
+
+func (s *spool) close() {
+	if s.file != nil {
+		s.file.Close()
+	}
+}
+
+func (s *spool) appendSlots(dir string, slots []slot) (offset int64, err error) {
+	b := make([]byte, 0, len(slots)*slotSize)
+	for _, s := range slots {
+		b = binary.LittleEndian.AppendUint32(b, s.block)
+		b = binary.LittleEndian.AppendUint64(b, uint64(s.LSN))
+		b = binary.LittleEndian.AppendUint64(b, s.Hash)
+		b = append(binary.LittleEndian.AppendUint32(b, s.CRC), 0)
+		if s.AllVisible {
+			b[len(b)-1] = 1
+		}
+	}
+	return s.append(dir, b)
+}
+
+// slotRows are slots as appendSlots stores them.
+type slotRows []byte
+
+// readSlots returns count slots, beginning with the given one, of those that appendSlots stored at offset.
+func (s *spool) readSlots(offset int64, first, count uint32) (slotRows, error) {
+	return s.read(offset+int64(first)*slotSize, int(count)*slotSize)
+}
+
+func (rows slotRows) at(i uint32) slot {
+	b := rows[i*slotSize:][:slotSize]
+	return slot{block: binary.LittleEndian.Uint32(b), Digest: Digest{
+		LSN: pg.LSN(binary.LittleEndian.Uint64(b[4:])), Hash: binary.LittleEndian.Uint64(b[12:]),
+		CRC: binary.LittleEndian.Uint32(b[20:]), AllVisible: b[24] != 0,
+	}}
+}
+
+const extentSize = 16
+
+func (s *spool) appendExtents(dir string, extents []Extent) (offset int64, err error) {
+	b := make([]byte, 0, len(extents)*extentSize)
+	for _, e := range extents {
+		for _, n := range []uint32{e.Block, e.Count, e.Pack, e.Slot} {
+			b = binary.LittleEndian.AppendUint32(b, n)
+		}
+	}
+	if len(b) == 0 {
+		return 0, nil
+	}
+	return s.append(dir, b)
+}
+
+func (s *spool) readExtents(offset int64, count int) ([]Extent, error) {
+	b, err := s.read(offset, count*extentSize)
+	extents := make([]Extent, 0, count)
+	for ; len(b) > 0; b = b[extentSize:] {
+		extents = append(extents, Extent{
+			Block: binary.LittleEndian.Uint32(b), Count: binary.LittleEndian.Uint32(b[4:]),
+			Pack: binary.LittleEndian.Uint32(b[8:]), Slot: binary.LittleEndian.Uint32(b[12:]),
+		})
+	}
+	return extents, err
+}

@@ -1,0 +1,288 @@
+package blocks
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// DefaultPackSize is the default for Options.PackSize.
+const DefaultPackSize = 128 * pg.MB
+
+// Options configures Begin.
+type Options struct {
+	// ID is the new backup's identifier.
+	ID string
+	// Parent is the backup whose blocks are reused, or nil for a full backup. Any backup is a correct parent for AddFile.
+	Parent *backup.Entry
+	// PackSize is the uncompressed size of a pack. Zero means DefaultPackSize.
+	PackSize pg.Bytes
+	// Workers is the number of chunks that are compressed concurrently. Zero means one.
+	Workers int
+	// ScratchDir is the directory for temporary files of about 0.4 % of the parent's size. If it is empty, os.TempDir is
+	// used.
+	ScratchDir string
+	Logger     zerolog.Logger
+}
+
+// Writer stores one backup: call Begin, the Add methods, Finish, Publish and always Close. After an error, only Close
+// may be called. A Writer is not safe for concurrent use.
+type Writer struct {
+	ctx        context.Context // passed to Begin
+	repository *backup.Repository
+	options    Options
+
+	parent     *parent // nil for a full backup
+	compaction *compaction
+	trustLSNs  bool
+	leftovers  leftovers
+
+	packs     *packWriter
+	used      []*packRef // in the order of their numbers
+	mapObject *backup.Writer
+	mapLines  *json.Encoder
+	mapStored backup.Stored
+	size      int64 // bytes of all files
+	written   *Backup
+
+	buffer     []byte
+	candidates []candidate // reused for each file
+}
+
+// bufferBlocks is the number of blocks that are read from the source at a time. They fit in the processor's cache.
+const bufferBlocks = 32
+
+// Begin claims the backup's ID, protects the parent's packs from deletion, and reads the parent's map and digests. It
+// also finds the blocks that interrupted backups have stored. A parent that cannot be used is logged and ignored. Begin
+// returns backup.ErrExists if the ID is in use. Canceling ctx cancels the backup.
+func Begin(ctx context.Context, r *backup.Repository, o Options) (*Writer, error) {
+	if o.PackSize <= 0 {
+		o.PackSize = DefaultPackSize
+	}
+	r = r.Strict() // the new backup would authenticate whatever it reuses
+	w := &Writer{ctx: ctx, repository: r, options: o, packs: newPackWriter(ctx, r, o), buffer: make([]byte, bufferBlocks*Size)}
+	if err := w.begin(); err != nil {
+		w.Close()
+		return nil, err
+	}
+	return w, nil
+}
+
+func (w *Writer) begin() (err error) {
+	ctx, r, o := w.ctx, w.repository, w.options
+	if o.Parent != nil {
+		if w.parent, err = openParent(ctx, r, *o.Parent, o.ScratchDir); w.dropParent(err) != nil {
+			return err
+		}
+	}
+	parentID, parentPacks := "", []backup.Pack(nil)
+	if w.parent != nil {
+		parentID, parentPacks = w.parent.id, w.parent.packs
+	}
+	pinned, err := r.BeginBackup(ctx, o.ID, parentID, parentPacks)
+	if err != nil {
+		return err
+	}
+	if w.parent != nil && !pinned.Parent {
+		_ = w.dropParent(fmt.Errorf("%w: it was deleted", backup.ErrDamaged))
+	}
+	var inventory backup.Inventory
+	if w.parent != nil || len(pinned.Interrupted) > 0 {
+		if inventory, err = r.Inventory(ctx); err != nil {
+			return err
+		}
+	}
+	if w.parent != nil {
+		if w.compaction, err = w.parent.load(ctx, inventory); w.dropParent(err) != nil {
+			return err
+		}
+	}
+	if err := w.leftovers.load(ctx, r, inventory, pinned.Interrupted, o.ScratchDir); err != nil {
+		return err
+	}
+	if w.mapObject, err = r.Create(ctx, backup.MapName(o.ID), backup.CreateOptions{}); err != nil {
+		return fmt.Errorf("begin the map: %w", err)
+	}
+	w.mapLines = json.NewEncoder(w.mapObject)
+	return nil
+}
+
+// dropParent continues without the parent if err shows that it is unusable, and returns any other error.
+func (w *Writer) dropParent(err error) error {
+	if !unusable(err) {
+		return err
+	}
+	w.options.Logger.Warn().Err(err).Str("parent", w.options.Parent.ID).
+		Msg("the previous backup cannot be reused; taking a full backup")
+	if w.parent != nil {
+		w.parent.Close()
+	}
+	w.parent = nil
+	return nil
+}
+
+// Context returns a context that is done once an upload has failed, with the error as its cause, so that the caller can
+// stop waiting for the source. It is also done after Finish and Close.
+func (w *Writer) Context() context.Context { return w.packs.ctx }
+
+// Parent returns the parent, which is valid until Close. It returns nil if there is none, or if it is of format 1, has
+// another key or compression method, is unreadable or was deleted.
+func (w *Writer) Parent() *Backup {
+	if w.parent == nil {
+		return nil
+	}
+	return w.parent.Backup
+}
+
+// CanInherit reports whether AddChanges may be used: there is a parent, and none of its packs is known to be damaged or
+// missing.
+func (w *Writer) CanInherit() bool { return w.parent != nil && !slices.Contains(w.parent.refs, nil) }
+
+// TrustPageLSNs lets AddFile reuse a page of a main fork that has the same LSN as the parent's, although its bytes
+// differ, as they do between a primary and its standby. The caller must have established that:
+//
+//   - the parent's timeline up to its StopLSN is part of the source's history,
+//   - the new backup starts at or after that position,
+//   - both backups have data checksums, and pages of Size bytes.
+//
+// DESIGN.md explains why that is safe.
+func (w *Writer) TrustPageLSNs() { w.trustLSNs = w.parent != nil }
+
+// AddDir adds a directory. Paths are as in File.
+func (w *Writer) AddDir(path string) error {
+	if err := checkFile(path, 0); err != nil {
+		return err
+	}
+	return w.mapLines.Encode(encodeFile(File{Path: path, Dir: true}))
+}
+
+// number returns the position of a pack in the backup's list, to which it is added on first use.
+func (w *Writer) number(pack *packRef) uint32 {
+	if pack.number == 0 {
+		w.used = append(w.used, pack)
+		pack.number = uint32(len(w.used))
+	}
+	return pack.number - 1
+}
+
+// Finish makes the packs and the map durable. The backup is not visible yet.
+func (w *Writer) Finish() (err error) {
+	if err := w.packs.wait(); err != nil {
+		return err
+	}
+	if w.mapStored, err = w.mapObject.Commit(); err != nil {
+		return fmt.Errorf("write the map: %w", err)
+	}
+	var list backup.PackList
+	for _, ref := range w.used {
+		list.Packs = append(list.Packs, ref.Pack)
+	}
+	w.written = newBackup(w.repository, w.options.ID, list)
+	w.written.ScratchDir = w.options.ScratchDir
+	return w.repository.SavePacks(w.ctx, w.options.ID, list.Packs)
+}
+
+// Backup returns the backup that Finish has stored. It is valid until Close.
+func (w *Writer) Backup() *Backup { return w.written }
+
+// Publish makes the backup visible after Finish. It completes e with the ID, the parent, the sizes, the encoding and the
+// map, and with the method unless that is set, and returns the result.
+func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
+	e = w.complete(e)
+	if err := w.checkStored(); err != nil {
+		return backup.Entry{}, err
+	}
+	err := w.repository.Publish(w.ctx, e)
+	if errors.Is(err, backup.ErrExists) {
+		// The response to an earlier attempt may have been lost.
+		if published, readErr := w.repository.Backup(w.ctx, e.ID); readErr == nil && published.Map == e.Map {
+			err = nil
+		}
+	}
+	if err != nil {
+		return backup.Entry{}, err
+	}
+	// A deletion removes the pin and then looks for the entry. If the pin still exists, it will find the entry.
+	if err := w.checkPinned(); err != nil {
+		if errors.Is(err, backup.ErrNotFound) {
+			err = errors.Join(err, w.repository.DeleteBackup(context.WithoutCancel(w.ctx), e.ID))
+		}
+		return backup.Entry{}, err
+	}
+	return e, nil
+}
+
+func (w *Writer) complete(e backup.Entry) backup.Entry {
+	e.ID, e.Size, e.Map, e.PackCount = w.options.ID, w.size, w.mapStored, len(w.used)
+	e.Compression, e.Encrypted = w.repository.Compression(), len(w.repository.KeyFingerprints()) > 0
+	e.Stored, e.Added = e.Map.Size, e.Map.Size
+	for _, pack := range w.used {
+		if e.Stored += pack.Data.Size + pack.Index.Size; pack.inherited == 0 {
+			e.Added += pack.Data.Size + pack.Index.Size
+		}
+	}
+	switch {
+	case w.parent == nil:
+		e.Parent, e.Method = "", backup.MethodFull
+	case e.Method == "":
+		e.Parent, e.Method = w.parent.id, backup.MethodPages
+	default:
+		e.Parent = w.parent.id
+	}
+	return e
+}
+
+// checkStored returns an error if an object is missing, has the wrong size or was found to be damaged meanwhile. That
+// happens if the repository's file system was temporarily unmounted, or if another node considered this one dead and
+// deleted the incomplete backup.
+func (w *Writer) checkStored() error {
+	inventory, err := w.repository.Inventory(w.ctx)
+	if err != nil {
+		return err
+	}
+	const changed = "object %s was stored and has disappeared from the repository, or was changed; take another backup"
+	for _, ref := range w.used {
+		if !inventory.Intact(ref.Pack) {
+			return fmt.Errorf(changed, ref.Data.Object)
+		}
+	}
+	object, err := w.repository.Stat(w.ctx, backup.MapName(w.options.ID))
+	if errors.Is(err, backup.ErrNotFound) || err == nil && object.Size != w.mapStored.Size {
+		return fmt.Errorf(changed, w.mapStored.Object)
+	}
+	if err != nil {
+		return err
+	}
+	return w.checkPinned()
+}
+
+func (w *Writer) checkPinned() error {
+	err := w.repository.CheckPinned(w.ctx, w.options.ID)
+	if errors.Is(err, backup.ErrNotFound) {
+		return fmt.Errorf("another job deleted the backup as incomplete: %w; take another backup", err)
+	}
+	return err
+}
+
+// Close stops all uploads and removes the temporary files. A backup that was not published remains in the repository as
+// incomplete, and the next one reuses its packs.
+func (w *Writer) Close() {
+	w.packs.abort()
+	if w.mapObject != nil {
+		w.mapObject.Abort()
+	}
+	if w.parent != nil {
+		w.parent.Close()
+	}
+	if w.written != nil {
+		w.written.Close()
+	}
+	w.leftovers.spool.close()
+}

@@ -1,0 +1,176 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/pg/backup/ident"
+)
+
+// DeleteBackup deletes a backup, and then the packs that no other backup needs. It also completes an interrupted
+// deletion, and deletes the objects of a backup that was never published. It returns ErrNotFound if the repository has
+// no objects of the backup.
+func (r *Repository) DeleteBackup(ctx context.Context, id string) error {
+	if err := r.RemoveBackup(ctx, id); err != nil {
+		return err
+	}
+	return r.DeleteUnusedPacks(ctx)
+}
+
+// RemoveBackup is like DeleteBackup, but leaves the packs to a later call of DeleteUnusedPacks. It deletes the pin first,
+// so that the remains of an interrupted deletion protect no packs, and then the catalog entry.
+func (r *Repository) RemoveBackup(ctx context.Context, id string) error {
+	if err := ident.ValidID(id); err != nil {
+		return err
+	}
+	files, err := r.listFiles(ctx, id)
+	if err != nil {
+		return err
+	}
+	if len(files[id]) == 0 {
+		return fmt.Errorf("backup %s: %w", id, ErrNotFound)
+	}
+	for _, file := range []string{pinFile, entryFile} {
+		if err := r.Delete(ctx, backupObject(id, file)); err != nil {
+			return err
+		}
+	}
+	return r.deleteFiles(ctx, id, files[id])
+}
+
+func (r *Repository) deleteFiles(ctx context.Context, id string, files []string) error {
+	var objects []string
+	for _, file := range files {
+		if file != pinFile && file != entryFile {
+			objects = append(objects, backupObject(id, file))
+		}
+	}
+	return r.deleteAll(ctx, objects)
+}
+
+func (r *Repository) deleteAll(ctx context.Context, objects []string) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentRecords)
+	for _, object := range objects {
+		group.Go(func() error { return r.Delete(ctx, object) })
+	}
+	return group.Wait()
+}
+
+// DeleteIncomplete deletes all incomplete backups and the packs that no other backup needs, and returns the IDs of
+// those backups. A backup that is still running either fails or, if it completes first, remains.
+func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
+	ids, err := r.IncompleteBackups(ctx)
+	if err != nil || len(ids) == 0 {
+		return nil, err
+	}
+	var deleted []string
+	for _, id := range ids {
+		// A backup checks its pin after it has written its entry, so at least one side notices the other.
+		if err := r.Delete(ctx, backupObject(id, pinFile)); err != nil {
+			return deleted, err
+		}
+		files, err := r.listFiles(ctx, id)
+		if err != nil {
+			return deleted, err
+		}
+		if slices.Contains(files[id], entryFile) {
+			continue
+		}
+		if err := r.deleteFiles(ctx, id, files[id]); err != nil {
+			return deleted, err
+		}
+		deleted = append(deleted, id)
+	}
+	return deleted, r.DeleteUnusedPacks(ctx)
+}
+
+// sweepAttempts limits the number of times that a sweep reads the references while backups begin, end or disappear.
+const sweepAttempts = 10
+
+// DeleteUnusedPacks deletes the packs that no complete backup refers to and no incomplete one has pinned.
+func (r *Repository) DeleteUnusedPacks(ctx context.Context) error {
+	// The packs are listed first: the backup that wrote one had stored its pin by then.
+	objects, err := r.List(ctx, dataPrefix)
+	if err != nil || len(objects) == 0 {
+		return err
+	}
+	before, err := r.listFiles(ctx, "")
+	if err != nil {
+		return err
+	}
+	for range sweepAttempts {
+		used, err := r.readReferences(ctx, before)
+		if err != nil {
+			return err
+		}
+		after, err := r.listFiles(ctx, "")
+		if err != nil {
+			return err
+		}
+		if maps.EqualFunc(before, after, slices.Equal) {
+			return r.deleteAll(ctx, used.without(objects))
+		}
+		before = after // a parent may have been deleted after a new backup pinned its packs
+	}
+	return fmt.Errorf("repository %s: %w: its backups keep changing; the next deletion frees the space", r.location,
+		ErrUnavailable)
+}
+
+// references is the set of packs that must not be deleted.
+type references struct {
+	all     bool            // a backup's references are unknown
+	packs   map[string]bool // by name
+	writers map[string]bool // the IDs of backups, for all packs that they wrote
+}
+
+// without returns the full names of the objects that are not referred to.
+func (used references) without(objects []Object) []string {
+	var unused []string
+	for _, o := range objects {
+		writer := writerOf(o.Stored)
+		if !used.all && !used.packs[PackName(o.Stored)] && !used.writers[writer] && ident.ValidID(writer) == nil {
+			unused = append(unused, o.Stored)
+		}
+	}
+	return unused
+}
+
+// readReferences reads the references of the backups in a listing. A complete backup whose list of packs cannot be read
+// retains everything that it had pinned. Unauthenticated records count, because they can only retain packs.
+func (r *Repository) readReferences(ctx context.Context, backups map[string][]string) (references, error) {
+	used := references{packs: map[string]bool{}, writers: map[string]bool{}}
+	for id, files := range backups {
+		complete := slices.Contains(files, entryFile)
+		hasMap := slices.ContainsFunc(files, func(file string) bool { return file == packsFile || plainName(file) == mapFile })
+		if !slices.Contains(files, pinFile) && !(complete && hasMap) {
+			continue // of format 1, or partly deleted
+		}
+		var list PackList
+		var pinned pin
+		err := ErrNotFound
+		if complete {
+			err = r.readRecord(ctx, backupObject(id, packsFile), &list)
+		}
+		if errors.Is(err, ErrNotFound) || errors.Is(err, ErrDamaged) {
+			err = r.readRecord(ctx, backupObject(id, pinFile), &pinned)
+		}
+		if errors.Is(err, ErrNotFound) || unreadable(err) {
+			used.all = true
+		} else if err != nil && !errors.Is(err, ErrUnauthenticated) {
+			return references{}, err
+		}
+		for _, p := range list.Packs {
+			used.packs[p.Name()] = true
+		}
+		for _, writer := range pinned.Writers {
+			used.writers[writer] = true
+		}
+	}
+	return used, nil
+}

@@ -1,0 +1,239 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
+	"github.com/ramhq/ram/pg/backup/internal/manifest"
+)
+
+// Choice is the result of Options.Select for one file.
+type Choice int
+
+// The choices.
+const (
+	Whole  Choice = iota // restore the file
+	Sparse               // create the file with its size, but without content or disk space
+	Omit                 // do not create the file
+)
+
+// choose applies Options.Select. The files that are written last are always restored.
+func (o Options) choose(path string, size int64) Choice {
+	if o.Select == nil || isWrittenLast(path) {
+		return Whole
+	}
+	return o.Select(path, size)
+}
+
+// The limits of a batch. Each batch reads every pack at most once, and its files are open at the same time.
+const (
+	batchFiles   = 500
+	batchExtents = 1 << 17
+	batchBytes   = 2 << 30
+)
+
+// batch collects the requests of consecutive files.
+type batch struct {
+	requests []blocks.Request
+	extents  int
+	bytes    int64
+}
+
+// add adds a request and reports whether the batch is full.
+func (b *batch) add(r blocks.Request) (full bool) {
+	b.requests, b.extents, b.bytes = append(b.requests, r), b.extents+len(r.File.Extents), b.bytes+r.File.Size
+	return len(b.requests) >= batchFiles || b.extents >= batchExtents || b.bytes >= batchBytes
+}
+
+// DownloadSize returns the number of stored bytes that Fetch reads with the given options. It only uses Repository, Entry
+// and Select, and downloads the map and the indexes of the packs.
+func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
+	if !o.Entry.HasMap() {
+		return pg.Bytes(o.Entry.Stored), o.Entry.CheckUsable()
+	}
+	from, err := blocks.Open(ctx, o.Repository, o.Entry)
+	if err != nil {
+		return 0, err
+	}
+	defer from.Close()
+	size, pending := o.Entry.Map.Size, batch{}
+	flush := func() error {
+		n, err := from.DownloadSize(ctx, pending.requests)
+		size, pending = size+n, batch{}
+		return err
+	}
+	for f, err := range from.Files(ctx) {
+		if err == nil && !f.Dir && o.choose(f.Path, f.Size) == Whole && pending.add(blocks.Request{File: f}) {
+			err = flush()
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	err = flush()
+	return pg.Bytes(size), err
+}
+
+// fetchFiles restores a backup that has a map.
+func fetchFiles(ctx context.Context, o Options) error {
+	from, err := blocks.Open(ctx, o.Repository, o.Entry)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	needed, err := neededSpace(ctx, o, from)
+	if err != nil {
+		return err
+	}
+	targets, err := openTargets(o, needed)
+	if err != nil {
+		return err
+	}
+	defer targets.close()
+	f := &fileFetcher{options: o, from: from, targets: targets}
+	total := int64(0)
+	for _, size := range needed {
+		total += size
+	}
+	stop := reportProgress(o.Progress, &f.done, total)
+	err = f.run(ctx)
+	stop()
+	if err == nil {
+		err = targets.finish(ctx)
+	}
+	return targets.explainNoSpace(err)
+}
+
+// neededSpace returns the bytes that are written to each tablespace. It reads the map, so a key that is wrong or a map
+// that is damaged is reported before anything is created.
+func neededSpace(ctx context.Context, o Options, from *blocks.Backup) (map[uint32]int64, error) {
+	needed := map[uint32]int64{}
+	var segments manifest.Received
+	for f, err := range from.Files(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		oid, _, err := locate(o.Entry, f.Path)
+		if err != nil {
+			return nil, fmt.Errorf("object %s: %w: %w", o.Entry.Map.Object, backup.ErrDamaged, err)
+		}
+		if !f.Dir && o.choose(f.Path, f.Size) == Whole {
+			needed[oid] += f.Size
+		}
+		if path.Dir(f.Path) == "pg_wal" {
+			segments.Add(manifest.File{Path: f.Path, Size: f.Size})
+		}
+	}
+	if e := o.Entry; e.SegmentSize > 0 && e.StopLSN > e.StartLSN {
+		wal := manifest.WALRange{Timeline: e.Timeline, Start: e.StartLSN, End: e.StopLSN}
+		if err := segments.CheckWAL(wal, e.SegmentSize); err != nil {
+			return nil, fmt.Errorf("%w: %w", backup.ErrDamaged, err)
+		}
+	}
+	return needed, nil
+}
+
+// locate returns the tablespace of a path in a backup, and the path relative to the directory of that tablespace.
+func locate(e backup.Entry, file string) (oid uint32, name string, err error) {
+	rest, found := strings.CutPrefix(file, "pg_tblspc/")
+	link, name, _ := strings.Cut(rest, "/")
+	for _, t := range e.Tablespaces {
+		if found && link == strconv.FormatUint(uint64(t.OID), 10) {
+			name = path.Clean(name)
+			return t.OID, name, checkTablespaceName(name)
+		}
+	}
+	return 0, file, nil
+}
+
+// fileFetcher restores the files of a map in batches.
+type fileFetcher struct {
+	options Options
+	from    *blocks.Backup
+	targets *targets
+	done    atomic.Int64 // bytes of the selected files that have been restored
+
+	batch batch
+	open  []*countedFile // of the batch
+}
+
+func (f *fileFetcher) run(ctx context.Context) error {
+	defer func() {
+		for _, file := range f.open {
+			file.Close()
+		}
+	}()
+	for file, err := range f.from.Files(ctx) {
+		if err == nil {
+			err = f.add(ctx, file)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return f.flush(ctx)
+}
+
+// add creates a directory or a file, and adds the file to the batch.
+func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
+	oid, name, err := locate(f.options.Entry, file.Path)
+	if err != nil {
+		return fmt.Errorf("%w: %w", backup.ErrDamaged, err)
+	}
+	target := f.targets.byOID[oid]
+	if file.Dir {
+		return target.makeDir(name)
+	}
+	choice := f.options.choose(file.Path, file.Size)
+	if choice != Whole {
+		return target.leaveOut(name, file.Size, choice)
+	}
+	to, err := target.create(name, file.Size)
+	if err != nil {
+		return err
+	}
+	counted := &countedFile{targetFile: to, size: file.Size, done: &f.done}
+	f.open = append(f.open, counted)
+	if f.batch.add(blocks.Request{File: file, To: counted}) {
+		return f.flush(ctx)
+	}
+	return nil
+}
+
+// flush downloads the batch and closes its files.
+func (f *fileFetcher) flush(ctx context.Context) error {
+	err := f.from.Read(ctx, f.batch.requests, f.options.Workers)
+	if err != nil {
+		return err
+	}
+	for _, file := range f.open {
+		f.done.Add(file.size - file.written.Load()) // blocks of zeros
+		err = errors.Join(err, file.Close())
+	}
+	f.batch, f.open = batch{}, nil
+	return err
+}
+
+// countedFile adds the bytes that are written to a file to done.
+type countedFile struct {
+	targetFile
+	size    int64
+	written atomic.Int64
+	done    *atomic.Int64
+}
+
+// WriteAt implements io.WriterAt.
+func (c *countedFile) WriteAt(p []byte, offset int64) (int, error) {
+	n, err := c.targetFile.WriteAt(p, offset)
+	c.written.Add(int64(n))
+	c.done.Add(int64(n))
+	return n, err
+}
