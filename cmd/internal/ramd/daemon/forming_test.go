@@ -78,6 +78,24 @@ func serveAs(m *membership, node string, handler http.Handler) *httptest.Server 
 	return server
 }
 
+// linkTo returns a link of m that reaches the given servers instead of the nodes' ramds. It has its own cluster state,
+// which no late Raft entry can replace, and its own client, which does not also dial the addresses in the spec.
+func linkTo(t *testing.T, m *membership, servers map[string]*httptest.Server) *leaderLink {
+	rec := *m.store.Record()
+	rec.Members = map[string]state.Member{}
+	for name, server := range servers {
+		at := netip.MustParseAddrPort(server.Listener.Addr().String())
+		rec.Members[name] = state.Member{Name: name, Host: at.Addr().String(), APIPort: int(at.Port())}
+	}
+	link := &leaderLink{
+		start: m.start, store: statestore.Store{FSM: statestore.NewFSM()}, raft: m.raft, leader: m.link.leader,
+		client: peer.NewClient(http.DefaultClient, m.identity, m.credentials.DialMember), identity: m.identity,
+	}
+	t.Cleanup(link.client.Close)
+	link.store.Set(&rec)
+	return link
+}
+
 // form makes a node the only member, and the leader, of a cluster.
 func form(t testing.TB, m *membership) {
 	t.Helper()
@@ -183,15 +201,12 @@ func TestForwardedRequestIncludesItsOrigin(t *testing.T) {
 	var client string
 	leader := serveAs(a, "a", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { client = r.Header.Get(api.ClientHeader) }))
 	defer leader.Close()
-	at := netip.MustParseAddrPort(leader.Listener.Addr().String())
-	rec := *a.store.Record()
-	rec.Members = map[string]state.Member{"a": {Name: "a", Host: at.Addr().String(), APIPort: int(at.Port())}}
-	a.store.Set(&rec)
+	link := linkTo(t, a, map[string]*httptest.Server{"a": leader})
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/api/v1/pause", nil)
 	r.RemoteAddr = "10.0.0.99:4711"
 	r.Header.Set(api.ClientHeader, "somebody else")
-	if !a.link.Forward(httptest.NewRecorder(), r) || client != r.RemoteAddr {
-		t.Errorf("the leader is told that the client is %q", client)
+	if !link.Forward(httptest.NewRecorder(), r) || client != r.RemoteAddr {
+		t.Errorf("the leader received the client address %q", client)
 	}
 }
 
@@ -211,18 +226,7 @@ func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 	if err := a.raft.Promote(t.Context(), "b"); err != nil {
 		t.Fatal(err)
 	}
-	rec := *b.store.Record()
-	rec.Members = map[string]state.Member{}
-	for name, server := range map[string]*httptest.Server{"a": lost, "b": next} {
-		at := netip.MustParseAddrPort(server.Listener.Addr().String())
-		rec.Members[name] = state.Member{Name: name, Host: at.Addr().String(), APIPort: int(at.Port())}
-	}
-	// The link gets a state of its own, which no late Raft entry can replace.
-	link := &leaderLink{
-		start: b.link.start, store: statestore.Store{FSM: statestore.NewFSM()},
-		raft: b.raft, leader: b.link.leader, client: b.link.client, identity: b.link.identity,
-	}
-	link.store.Set(&rec)
+	link := linkTo(t, b, map[string]*httptest.Server{"a": lost, "b": next})
 	b.leader.active.Store(true) // as soon as it is elected
 	resp := httptest.NewRecorder()
 	done := make(chan bool)
