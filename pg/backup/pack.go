@@ -63,8 +63,18 @@ func (p Pack) check() error {
 type PackList struct {
 	Format int `json:"format"` // set when it is stored
 	// Encoding is the value of Repository.Encoding with which all of the packs were written.
-	Encoding string `json:"encoding"`
-	Packs    []Pack `json:"packs"`
+	Encoding   string     `json:"encoding"`
+	Compaction Compaction `json:"compaction"`
+	Packs      []Pack     `json:"packs"`
+}
+
+// Compaction is the state from which the next backup plans which blocks to store again. A restore does not need it.
+type Compaction struct {
+	Blocks int64 `json:"blocks"` // the blocks of the backup that are not zeros
+	// Cursor is the position at which to continue, counting the blocks of all files in the order of the map.
+	Cursor int64 `json:"cursor"`
+	// Changed holds the numbers of blocks that this backup and its parent have replaced.
+	Changed [2]int64 `json:"changed"`
 }
 
 // Encoding identifies the compression method and the key of new objects, such as "zstd" or "lz4 0123456789abcdef". A
@@ -79,9 +89,9 @@ func (r *Repository) Encoding() string {
 // Compression returns the compression method of new objects, as in Config.
 func (r *Repository) Compression() string { return r.codec.name }
 
-// SavePacks stores the list of a backup's packs.
-func (r *Repository) SavePacks(ctx context.Context, id string, packs []Pack) error {
-	list := PackList{Format: formatVersion, Encoding: r.Encoding(), Packs: packs}
+// SavePacks stores the list of a backup's packs, and sets its format and encoding.
+func (r *Repository) SavePacks(ctx context.Context, id string, list PackList) error {
+	list.Format, list.Encoding = formatVersion, r.Encoding()
 	return r.writeRecord(ctx, backupObject(id, packsFile), false, list)
 }
 

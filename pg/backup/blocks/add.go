@@ -27,8 +27,6 @@ type fileWriter struct {
 	old  File // the parent's version, if there is one
 	// blocks begins with the parent's blocks, and ends with those of the new file.
 	blocks    []candidate
-	scores    []uint32 // of the regions of old
-	rewriting bool     // compaction rewrites the current region
 	resumable map[slot]location
 }
 
@@ -49,8 +47,9 @@ func (w *Writer) beginFile(path string, size int64) (f *fileWriter, found bool, 
 	if f.old, found, err = w.parent.file(path); err != nil {
 		return nil, false, err
 	}
-	f.scores = regionScores(f.old, w.compaction.region)
-	return f, found, w.parent.fill(w.ctx, f.old, f.blocks)
+	err = w.parent.fill(w.ctx, f.old, f.blocks)
+	w.compaction.mark(path, f.blocks)
+	return f, found, err
 }
 
 // AddFile adds a file of which content has all size bytes. It stores the blocks that differ from those at the same
@@ -101,20 +100,19 @@ func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, 
 	// batches; a changed block is stored when its turn comes, so that a rewritten region is contiguous.
 	var pending, moved []uint32
 	for block := range blocks {
-		f.enter(block)
 		switch c := &f.blocks[block]; {
 		case len(changed) > 0 && changed[0] == block:
 			pending, changed = append(pending, block), changed[1:]
 			if c.pack != nil {
-				w.compaction.changed++
+				w.changed++
 			}
 			*c = candidate{digest: zeroDigest}
 		case block >= keep:
 			*c = candidate{digest: zeroDigest}
-		case c.pack != nil && f.moves(c.pack):
+		case c.pack != nil && w.compaction.takes(*c):
 			pending, moved = append(pending, block), append(moved, block)
 		}
-		if len(moved) == maxRegion || block == blocks-1 {
+		if len(moved) == regionBlocks || block == blocks-1 {
 			if err := f.storePending(pending, moved, content); err != nil {
 				return err
 			}
@@ -180,27 +178,15 @@ func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
 	return copy(b.Data[i*Size:], p), nil
 }
 
-// enter must be called for every block in order. At the start of a region, it decides whether to rewrite that.
-func (f *fileWriter) enter(block uint32) {
-	if c := f.compaction; f.parent != nil && block%c.region == 0 {
-		i := block / c.region
-		f.rewriting = int(i) < len(f.scores) && c.takeRegion(f.scores[i], min(c.region, uint32(len(f.blocks))-block))
-	}
-}
-
-// moves reports whether compaction stores an unchanged block of the current region again.
-func (f *fileWriter) moves(from *packRef) bool { return f.rewriting || f.compaction.takeBlock(from) }
-
 // put compares a block with the parent's, and stores it unless that can be reused.
 func (f *fileWriter) put(block uint32, digest Digest, data []byte, byLSN bool) error {
-	f.enter(block)
 	if old := f.blocks[block]; old.pack != nil {
 		same := old.digest == digest || byLSN && f.samePage(old.digest, digest)
-		if same && !f.moves(old.pack) {
+		if same && !f.compaction.takes(old) {
 			return nil
 		}
 		if !same {
-			f.compaction.changed++
+			f.changed++
 		}
 	}
 	return f.store(block, digest, data)
@@ -232,6 +218,7 @@ func (f *fileWriter) finish(tail uint32) error {
 			f.file.CRC32C = concat(f.file.CRC32C, c.digest.CRC, Size)
 		}
 		if c.pack != nil {
+			f.stored++
 			f.file.Extents = appendBlock(f.file.Extents, uint32(i), f.number(c.pack), c.slot)
 		}
 	}

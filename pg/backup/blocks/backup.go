@@ -34,8 +34,8 @@ type Backup struct {
 
 	repository *backup.Repository
 	id         string
-	encoding   string
-	packs      []backup.Pack
+	list       backup.PackList
+	packs      []backup.Pack // of list
 	indexes    []loadedIndex // parallel to packs
 	spool      spool
 }
@@ -66,7 +66,7 @@ func Open(ctx context.Context, r *backup.Repository, e backup.Entry) (*Backup, e
 
 func newBackup(r *backup.Repository, id string, list backup.PackList) *Backup {
 	return &Backup{
-		repository: r, id: id, encoding: list.Encoding, packs: list.Packs, indexes: make([]loadedIndex, len(list.Packs)),
+		repository: r, id: id, list: list, packs: list.Packs, indexes: make([]loadedIndex, len(list.Packs)),
 	}
 }
 

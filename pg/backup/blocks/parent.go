@@ -29,8 +29,9 @@ type parentFile struct {
 // candidate is a stored block that may have the same content as a block of the source.
 type candidate struct {
 	location
-	digest Digest
-	lost   bool // the pack is damaged or missing
+	digest  Digest
+	lost    bool // the pack is damaged or missing
+	rewrite bool // compaction stores the block again
 }
 
 // unusable reports whether an error is a lasting property of the stored objects, and not of this attempt to read them.
@@ -49,7 +50,7 @@ func openParent(ctx context.Context, r *backup.Repository, e backup.Entry, scrat
 	if err != nil {
 		return nil, err
 	}
-	if b.encoding != r.Encoding() {
+	if b.list.Encoding != r.Encoding() {
 		return nil, fmt.Errorf("%w: it has another key or compression method", backup.ErrKey)
 	}
 	b.ScratchDir = scratchDir
@@ -77,7 +78,7 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	survey := newSurvey(p.entry.Size, len(p.packs))
+	survey := newSurvey(p.list)
 	for f, err := range p.Files(ctx) {
 		if err != nil {
 			return nil, err

@@ -50,6 +50,8 @@ type Writer struct {
 	mapLines  *json.Encoder
 	mapStored backup.Stored
 	size      int64 // bytes of all files
+	stored    int64 // blocks of all files that are not zeros
+	changed   int64 // blocks of the parent that were replaced
 	written   *Backup
 
 	buffer     []byte
@@ -180,13 +182,17 @@ func (w *Writer) Finish() (err error) {
 	if w.mapStored, err = w.mapObject.Commit(); err != nil {
 		return fmt.Errorf("write the map: %w", err)
 	}
-	var list backup.PackList
+	list := backup.PackList{Compaction: backup.Compaction{Blocks: w.stored}}
+	if w.parent != nil {
+		list.Compaction.Cursor = w.compaction.cursor
+		list.Compaction.Changed = [2]int64{w.changed, w.parent.list.Compaction.Changed[0]}
+	}
 	for _, ref := range w.used {
 		list.Packs = append(list.Packs, ref.Pack)
 	}
 	w.written = newBackup(w.repository, w.options.ID, list)
 	w.written.ScratchDir = w.options.ScratchDir
-	return w.repository.SavePacks(w.ctx, w.options.ID, list.Packs)
+	return w.repository.SavePacks(w.ctx, w.options.ID, list)
 }
 
 // Backup returns the backup that Finish has stored. It is valid until Close.

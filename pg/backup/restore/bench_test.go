@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/rs/zerolog"
@@ -48,29 +50,75 @@ func pgBackRest(b *testing.B, s *benchmark.Server, level string) benchmark.Candi
 	}}
 }
 
-// benchBackup takes a backup.
+// BenchmarkIncremental takes a full backup of a pgbench database and thirty incremental ones, by comparing pages. Before
+// each, one row is updated in 1 % of the pages, at random. It reports the time and the bytes of the backups, and compares
+// the restore of the thirtieth with that of a full backup of the same data.
+func BenchmarkIncremental(b *testing.B) {
+	scale := benchmark.IntFromEnv("RAM_BENCH_SCALE", 40)
+	s := benchmark.StartServer(b, scale, "autovacuum=off")
+	psql := func(statement string) {
+		benchmark.MustRun(b, benchmark.Program(b, "psql", "-h", s.Dir, "-U", "postgres", "-qc", statement, "postgres"))
+	}
+	// With room in every page, an update changes one page. pgbench fills them completely.
+	s.Pgbench(b, "-i", "-q", "-s", strconv.Itoa(scale), "--fillfactor=95")
+	last := benchBackup(b, s, "zstd")
+	full := last.Entry
+	var added, took []float64
+	for n := range 30 {
+		psql(fmt.Sprintf(`UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE ctid = ANY (ARRAY(
+			SELECT format('(%%s,%d)', floor(random() * pg_relation_size('pgbench_accounts') / 8192))::tid
+			FROM generate_series(1, pg_database_size('postgres') / 8192 / 100)))`, n+1))
+		psql("CHECKPOINT")
+		last.Entry = last.take(b, s, fmt.Sprintf("20260103T0200%02dZ-bench", n), new(last.Entry))
+		added = append(added, float64(last.Entry.Added)/float64(full.Added))
+		took = append(took, last.Entry.Finished.Sub(last.Entry.Started).Seconds())
+	}
+	b.Run("backup", func(b *testing.B) {
+		b.ReportMetric(0, "ns/op")
+		b.ReportMetric(float64(full.Added)/1e6, "full-MB")
+		b.ReportMetric(full.Finished.Sub(full.Started).Seconds(), "full-s")
+		b.ReportMetric(slices.Sorted(slices.Values(took))[len(took)/2], "incremental-s")
+		b.ReportMetric(added[0], "first-of-full")
+		b.ReportMetric(slices.Max(added), "largest-of-full")
+		b.ReportMetric(float64(last.Entry.Stored)/float64(full.Added), "needed-of-full")
+	})
+	benchmark.Comparison{Size: s.Size(b), Reference: "restore-full"}.Run(b, []benchmark.Candidate{
+		{Name: "restore-full", Command: fetchCommand(benchBackup(b, s, "zstd"))},
+		{Name: "restore-thirtieth", Command: fetchCommand(last)},
+	})
+}
+
+// benchBackup takes a full backup in a new repository.
 func benchBackup(b *testing.B, s *benchmark.Server, compression string) fetchRequest {
 	b.Helper()
-	id, err := pg.ParseSystemID(s.SystemID(b))
-	if err != nil {
-		b.Fatal(err)
-	}
 	e := fetchRequest{Repository: benchmark.Repository(b, benchmark.TempDir(b), compression), UID: -1, GID: -1}
 	if account := benchmark.Account(b); account != nil {
 		e.UID, e.GID = int(account.Uid), int(account.Gid)
+	}
+	e.Entry = e.take(b, s, testID, nil)
+	return e
+}
+
+// take takes a backup in the repository of the request.
+func (e fetchRequest) take(b *testing.B, s *benchmark.Server, id string, parent *backup.Entry) backup.Entry {
+	b.Helper()
+	system, err := pg.ParseSystemID(s.SystemID(b))
+	if err != nil {
+		b.Fatal(err)
 	}
 	r, err := backup.Open(b.Context(), e.Repository)
 	if err != nil {
 		b.Fatal(err)
 	}
 	defer r.Close()
-	e.Entry, err = take.Take(b.Context(), take.Options{
-		Repository: r, Conninfo: pg.Conninfo{"host": benchmark.Address, "port": "5432", "user": "postgres"}, ID: testID, SystemID: id, Logger: zerolog.Nop(),
+	entry, err := take.Take(b.Context(), take.Options{
+		Repository: r, Conninfo: pg.Conninfo{"host": benchmark.Address, "port": "5432", "user": "postgres"},
+		ID: id, Parent: parent, SystemID: system, Logger: zerolog.Nop(),
 	})
 	if err != nil {
 		b.Fatal(err)
 	}
-	return e
+	return entry
 }
 
 // fetchRequest is sent to a subprocess that fetches a backup, so that its resource use can be measured.

@@ -1,0 +1,85 @@
+package blocks
+
+import (
+	"testing"
+
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// decoded returns the number of blocks that a restore decompresses.
+func (r *testRepository) decoded(e backup.Entry) (blocks int) {
+	b, files, err := r.open(e)
+	must(r.t, err)
+	var requests []Request
+	for _, f := range files {
+		requests = append(requests, Request{File: f})
+	}
+	jobs, err := b.plan(r.t.Context(), requests)
+	must(r.t, err)
+	for _, j := range jobs {
+		blocks += len(j.frames) * frameBlocks
+	}
+	return blocks
+}
+
+// Without compaction, a restore of the last backup would decompress 1.6 times its size. The limit is higher than
+// the 1.2 of a large database, because each pack has partly used frames at its ends.
+func TestCompactionBoundsBothTheBackupAndTheRestore(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes many backups")
+	}
+	const blocks = 3200
+	random := newRandom(1)
+	r, files := newRepository(t, "zstd", false), tree{"f": pages(random, blocks)}
+	full := r.backUp(nil, files)
+	e := full
+	for round := range 60 {
+		changed := make([]bool, blocks)
+		for _, block := range random.Perm(blocks)[:blocks/100] {
+			changePage(random, files["f"][block*Size:])
+			changed[block] = true
+		}
+		w := r.begin(new(e))
+		if round%10 == 0 {
+			r.addAll(w, files)
+		} else {
+			r.addBlocks(w, "f", files["f"], changed)
+		}
+		if e = r.publish(w); e.Added > full.Added/20 {
+			t.Errorf("backup %d added %d bytes, the full one %d", round, e.Added, full.Added)
+		}
+	}
+	if n := r.decoded(e); n > blocks*14/10 {
+		t.Errorf("a restore decompresses %d blocks for %d", n, blocks)
+	}
+	r.wantFiles(e, files)
+}
+
+func TestMostlyDeadPackIsReleased(t *testing.T) {
+	random := newRandom(1)
+	r, files := newRepository(t, "zstd", false), tree{"dropped": pages(random, 230), "kept": pages(random, 26)}
+	first := r.backUp(nil, files)
+	delete(files, "dropped")
+	last := r.backUp(new(r.backUp(&first, files)), files)
+	if packs := r.packs(last); len(packs) != 1 || packs[0].Blocks != 26 {
+		t.Errorf("the backup refers to %+v", packs)
+	}
+	r.wantFiles(last, files)
+}
+
+func TestSmallPacksAreMerged(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes many backups")
+	}
+	random := newRandom(1)
+	r, files := newRepository(t, "zstd", false), tree{"log": pages(random, 1)}
+	e := r.backUp(nil, files)
+	for range maxSmallPacks + 10 {
+		files[e.ID] = pages(random, 1)
+		e = r.backUp(new(e), files)
+	}
+	if e.PackCount > maxSmallPacks+1 {
+		t.Errorf("the backup refers to %d packs", e.PackCount)
+	}
+	r.wantFiles(e, files)
+}

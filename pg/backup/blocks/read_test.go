@@ -1,0 +1,102 @@
+package blocks
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"slices"
+	"testing"
+
+	"github.com/ramhq/ram/pg/backup"
+)
+
+func TestSingleBlocksAreReadWithoutTheRestOfThePack(t *testing.T) {
+	for _, encrypted := range []bool{false, true} {
+		random := newRandom(1)
+		content := slices.Concat(pages(random, 250), zeroBlock[:], pages(random, 1)[:100])
+		r := newRepository(t, "none", encrypted)
+		e := r.backUp(nil, tree{"f": content})
+		r.edit(r.packs(e)[0].Data.Object, flipMiddle) // in a frame that is not needed
+		b, files, err := r.open(e)
+		must(t, err)
+		wanted := []uint32{0, 15, 16, 200, 250, 251}
+		got := &Buffer{Blocks: wanted, Data: bytes.Repeat([]byte{1}, len(wanted)*Size)}
+		requests := []Request{{File: files[0], Blocks: wanted, To: got}}
+		must(t, b.Read(t.Context(), requests, 2))
+		digests, err := b.Digests(t.Context(), files[0])
+		must(t, err)
+		for i, block := range wanted {
+			want := content[block*Size : min(int(block+1)*Size, len(content))]
+			if !bytes.Equal(got.Data[i*Size:][:len(want)], want) || digests[block] != Sum(want) {
+				t.Errorf("block %d or its digest differs", block)
+			}
+		}
+		if size, err := b.DownloadSize(t.Context(), requests); err != nil || size < 3*frameBlocks*Size || size > e.Stored/2 {
+			t.Errorf("downloads %d of %d bytes, %v", size, e.Stored, err)
+		}
+	}
+}
+
+func TestDamagedOrForgedPackIsRejected(t *testing.T) {
+	for _, encrypted := range []bool{false, true} {
+		for _, rule := range []string{"changed", "truncated", "swapped", "swapped with its index"} {
+			t.Run(fmt.Sprintf("%s, encrypted %v", rule, encrypted), func(t *testing.T) {
+				r := newRepository(t, "none", encrypted)
+				e := r.backUp(nil, tree{"f": pages(newRandom(1), 512)})
+				packs, want := r.packs(e), backup.ErrDamaged
+				replace := func(object, by string) {
+					r.edit(by, func(b []byte) []byte { r.edit(object, func([]byte) []byte { return b }); return b })
+				}
+				switch rule {
+				case "changed":
+					r.edit(packs[0].Data.Object, flipMiddle)
+				case "truncated":
+					r.edit(packs[0].Data.Object, func(b []byte) []byte { return b[:len(b)/2] })
+				case "swapped with its index":
+					replace(packs[0].Index.Object, packs[1].Index.Object)
+					fallthrough
+				case "swapped":
+					if replace(packs[0].Data.Object, packs[1].Data.Object); encrypted {
+						want = backup.ErrUnauthenticated
+					}
+				}
+				if _, err := r.restore(e); !errors.Is(err, want) {
+					t.Errorf("got %v, want %v", err, want)
+				}
+			})
+		}
+	}
+}
+
+func TestInvalidLineOfAMapIsRejected(t *testing.T) {
+	for rule, line := range map[string]mapLine{
+		"a path outside":          {Path: "../x"},
+		"an absolute path":        {Path: "/x"},
+		"an encoded path outside": {Path: "x", HexPath: "2e2e2f78"},
+		"no path":                 {},
+		"a negative size":         {Path: "x", Size: -1},
+		"too many blocks":         {Path: "x", Size: Size, Runs: []int32{2, 0, 0}},
+		"an incomplete run":       {Path: "x", Size: Size, Runs: []int32{1, 0}},
+		"an unknown pack":         {Path: "x", Size: Size, Runs: []int32{1, 1, 0}},
+		"a slot before the pack":  {Path: "x", Size: Size, Runs: []int32{1, 0, -1}},
+		"a slot after the pack":   {Path: "x", Size: Size, Runs: []int32{1, 0, 4}},
+	} {
+		if f, err := line.decode([]backup.Pack{{Blocks: 4}}); err == nil {
+			t.Errorf("%s: decoded as %+v", rule, f)
+		}
+	}
+}
+
+func TestCRCOfPiecesEqualsThatOfTheWhole(t *testing.T) {
+	content := pages(newRandom(1), 3)
+	want := crc32.Checksum(content, castagnoli)
+	for _, at := range []int{0, 1, 399, Size, len(content)} {
+		first, second, after := content[:at], content[at:], int64(len(content)-at)
+		joined := concat(crc32.Checksum(first, castagnoli), crc32.Checksum(second, castagnoli), after)
+		filled := crcOfZeros(int64(len(content))) ^ crcChange(second, 0) ^ crcChange(first, after)
+		if joined != want || filled != want {
+			t.Errorf("split at %d: %08x and %08x, want %08x", at, joined, filled, want)
+		}
+	}
+}

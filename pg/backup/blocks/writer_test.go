@@ -1,0 +1,285 @@
+package blocks
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// mutate changes, zeroes, truncates, extends, creates and deletes files.
+func mutate(random *rand.Rand, files tree) {
+	for range 6 {
+		paths := slices.Sorted(maps.Keys(files))
+		path := paths[random.IntN(len(paths))]
+		content := files[path]
+		switch blocks := len(content) / Size; random.IntN(8) {
+		case 0:
+			files[path] = content[:random.IntN(blocks+1)*Size]
+		case 1:
+			files[path] = append(content, pages(random, random.IntN(60))...)
+		case 2:
+			files[fmt.Sprint("base/5/", random.IntN(1000))] = pages(random, random.IntN(100))
+		case 3:
+			if len(files) > 5 {
+				delete(files, path)
+			}
+		case 4:
+			clear(content[:random.IntN(blocks/4+1)*Size])
+		default:
+			for range blocks / 5 {
+				changePage(random, content[random.IntN(blocks)*Size:])
+			}
+		}
+	}
+}
+
+// TestEveryBackupSurvivesEveryDeletion interleaves backups by both methods and with any parent, interruptions, and
+// deletions, also of the parent of a running backup.
+func TestEveryBackupSurvivesEveryDeletion(t *testing.T) {
+	for seed, compression := range []string{"zstd", "lz4", "gzip", "none"} {
+		t.Run(compression, func(t *testing.T) {
+			random := newRandom(uint64(seed))
+			r, files := newRepository(t, compression, seed%2 == 0), sample(random)
+			entries, contents := []backup.Entry{r.backUp(nil, files)}, []tree{files.clone()}
+			deleteOne := func(i int) {
+				r.wantFiles(entries[i], contents[i])
+				must(t, r.DeleteBackup(t.Context(), entries[i].ID))
+				entries, contents = slices.Delete(entries, i, i+1), slices.Delete(contents, i, i+1)
+			}
+			for range 20 - 4*seed {
+				mutate(random, files)
+				i := max(len(entries)-1-random.IntN(5)/3, 0)
+				old, w := contents[i], r.begin(new(entries[i]))
+				if len(entries) > 1 && random.IntN(3) == 0 {
+					deleteOne(i)
+				}
+				if random.IntN(2) == 0 {
+					r.addChanges(w, old, files)
+				} else {
+					r.addAll(w, files)
+				}
+				if len(entries) > 1 && random.IntN(3) == 0 {
+					deleteOne(random.IntN(len(entries)))
+				}
+				if random.IntN(5) == 0 {
+					must(t, w.packs.wait())
+					w.Close()
+					continue
+				}
+				entries, contents = append(entries, r.publish(w)), append(contents, files.clone())
+				_, err := r.DeleteIncomplete(t.Context())
+				must(t, err)
+			}
+			_, err := r.DeleteIncomplete(t.Context())
+			must(t, err)
+			for len(entries) > 0 {
+				deleteOne(random.IntN(len(entries)))
+				r.wantOnly(entries...)
+			}
+		})
+	}
+}
+
+func TestOnlyChangedBlocksAreStored(t *testing.T) {
+	random := newRandom(1)
+	r, files := newRepository(t, "zstd", false), sample(random)
+	full := r.backUp(nil, files)
+	changePage(random, files["base/5/100"][7*Size:])
+	w := r.begin(&full)
+	for path, content := range files {
+		sum, err := w.AddFile(path, int64(len(content)), bytes.NewReader(content))
+		if err != nil || sum != crc32.Checksum(content, castagnoli) {
+			t.Errorf("%s has CRC %08x, %v", path, sum, err)
+		}
+	}
+	e := r.publish(w)
+	if n := r.newBlocks(e); n != 1 || e.Method != backup.MethodPages || e.Parent != full.ID || e.Size != full.Size ||
+		e.Stored != full.Stored-full.Map.Size+e.Added {
+		t.Errorf("stored %d blocks: %+v", n, e)
+	}
+	r.wantFiles(e, files)
+}
+
+func TestBlocksFromKeepOnAreZerosUnlessChanged(t *testing.T) {
+	random := newRandom(1)
+	r, old, page := newRepository(t, "zstd", false), pages(random, 4), pages(random, 1)
+	w := r.begin(new(r.backUp(nil, tree{"f": old})))
+	must(t, w.AddChanges("f", 6, 2, []uint32{3}, bytes.NewReader(page)))
+	r.wantFiles(r.publish(w), tree{"f": slices.Concat(old[:2*Size], zeroBlock[:], page, zeroBlock[:], zeroBlock[:])})
+
+	for name, changed := range map[string][]uint32{"unknown": nil, "f": {2, 1}} {
+		w := r.begin(new(r.backUp(nil, tree{"f": old})))
+		if err := w.AddChanges(name, 4, 4, changed, bytes.NewReader(old)); err == nil {
+			t.Errorf("blocks %v of file %q were accepted", changed, name)
+		}
+	}
+}
+
+func TestPageWithTheSameLSNIsReusedOnlyIfThatIsSafe(t *testing.T) {
+	page := func(lsn pg.LSN, flags, hint byte) []byte {
+		b := make([]byte, Size)
+		binary.LittleEndian.PutUint32(b[4:], uint32(lsn))
+		b[pageFlagsOffset], b[100] = flags, hint
+		return b
+	}
+	const before = testStart - 8
+	for _, c := range []struct {
+		rule, path      string
+		old, current    []byte
+		trusted, reused bool
+	}{
+		{"only hint bits differ", "base/5/100.1", page(before, 0, 1), page(before, 1, 2), true, true},
+		{"in a tablespace", "pg_tblspc/9/PG_18_1/5/100", page(before, 0, 1), page(before, 0, 2), true, true},
+		{"the history is unknown", "base/5/100", page(before, 0, 1), page(before, 0, 2), false, false},
+		{"another LSN", "base/5/100", page(before-8, 0, 1), page(before, 0, 1), true, false},
+		{"the parent's copy may be torn", "base/5/100", page(testStart+8, 0, 1), page(testStart+8, 0, 2), true, false},
+		{"not logged", "base/5/100", page(1, 0, 1), page(1, 0, 2), true, false},
+		{"all visible", "base/5/100", page(before, 0, 1), page(before, pageAllVisible, 1), true, false},
+		{"the visibility map", "base/5/100_vm", page(before, 0, 1), page(before, 0, 2), true, false},
+		{"not a relation", "pg_xact/0000", page(before, 0, 1), page(before, 0, 2), true, false},
+	} {
+		t.Run(c.rule, func(t *testing.T) {
+			r := newRepository(t, "zstd", false)
+			w := r.begin(new(r.backUp(nil, tree{c.path: c.old})))
+			if c.trusted {
+				w.TrustPageLSNs()
+			}
+			r.addAll(w, tree{c.path: c.current})
+			want := c.current
+			if c.reused {
+				want = c.old
+			}
+			r.wantFiles(r.publish(w), tree{c.path: want})
+		})
+	}
+}
+
+func TestInterruptedBackupIsResumed(t *testing.T) {
+	random := newRandom(1)
+	r, files := newRepository(t, "zstd", true), tree{"a": pages(random, 300), "b": pages(random, 300), "c": pages(random, 50)}
+	for _, path := range []string{"a", "b"} {
+		w := r.begin(nil)
+		r.addAll(w, tree{path: files[path]})
+		must(t, w.packs.wait())
+		w.Close()
+	}
+	changePage(random, files["a"][5*Size:])
+	e := r.backUp(nil, files)
+	if n := r.newBlocks(e); n != 51 || e.Added != e.Stored {
+		t.Errorf("stored %d blocks again: %+v", n, e)
+	}
+	deleted, err := r.DeleteIncomplete(t.Context())
+	if err != nil || len(deleted) != 2 {
+		t.Errorf("deleted %v, %v", deleted, err)
+	}
+	r.wantFiles(e, files)
+	r.wantOnly(e)
+}
+
+func TestBackupThatWasDeletedAsIncompleteIsNotPublished(t *testing.T) {
+	r, files := newRepository(t, "zstd", false), sample(newRandom(1))
+	parent := r.backUp(nil, files)
+	w := r.begin(&parent)
+	r.addAll(w, files)
+	_, err := r.DeleteIncomplete(t.Context())
+	must(t, err)
+	must(t, w.Finish())
+	_, err = w.Publish(backup.Entry{})
+	if entries, _ := r.Backups(t.Context()); !errors.Is(err, backup.ErrNotFound) || len(entries) != 1 {
+		t.Errorf("Publish: %v; the catalog has %d backups", err, len(entries))
+	}
+}
+
+func TestUnusableParentYieldsAFullBackup(t *testing.T) {
+	for rule, change := range map[string]func(r *testRepository, parent *backup.Entry){
+		"deleted":             func(r *testRepository, e *backup.Entry) { must(r.t, r.DeleteBackup(r.t.Context(), e.ID)) },
+		"format 1":            func(_ *testRepository, e *backup.Entry) { e.Map = backup.Stored{} },
+		"a damaged map":       func(r *testRepository, e *backup.Entry) { r.edit(e.Map.Object, flipMiddle) },
+		"a new key":           func(r *testRepository, _ *backup.Entry) { r.addKey() },
+		"another compression": func(r *testRepository, _ *backup.Entry) { r.config.Compression = "lz4" },
+		"a map without a MAC, although that may be restored": func(r *testRepository, e *backup.Entry) {
+			forger, err := backup.Open(r.t.Context(), backup.Config{URL: r.config.URL})
+			must(r.t, err)
+			defer forger.Close()
+			w, err := forger.Create(r.t.Context(), backup.MapName(e.ID), backup.CreateOptions{})
+			must(r.t, err)
+			_, err = w.Commit()
+			must(r.t, err)
+			r.config.AllowUnauthenticated = true
+		},
+	} {
+		t.Run(rule, func(t *testing.T) {
+			r, files := newRepository(t, "zstd", true), tree{"f": pages(newRandom(1), 10)}
+			parent := r.backUp(nil, files)
+			change(r, &parent)
+			r.reopen()
+			e := r.backUp(&parent, files)
+			if e.Method != backup.MethodFull || e.Parent != "" || r.newBlocks(e) != 10 {
+				t.Errorf("%+v", e)
+			}
+			r.wantFiles(e, files)
+		})
+	}
+}
+
+func TestNextBackupDoesNotDependOnALostPack(t *testing.T) {
+	for rule, damage := range map[string]func(r *testRepository, p backup.Pack){
+		"missing":         func(r *testRepository, p backup.Pack) { must(r.t, os.Remove(filepath.Join(r.dir, p.Data.Object))) },
+		"truncated":       func(r *testRepository, p backup.Pack) { r.edit(p.Data.Object, func(b []byte) []byte { return b[:99] }) },
+		"a damaged index": func(r *testRepository, p backup.Pack) { r.edit(p.Index.Object, flipMiddle) },
+		"marked": func(r *testRepository, p backup.Pack) {
+			r.edit(p.Data.Object, flipMiddle)
+			must(r.t, r.MarkDamaged(r.t.Context(), p.Data.Object, backup.ErrDamaged))
+		},
+	} {
+		t.Run(rule, func(t *testing.T) {
+			r, files := newRepository(t, "zstd", false), tree{"f": pages(newRandom(1), 600)}
+			parent := r.backUp(nil, files)
+			damage(r, r.packs(parent)[1])
+			if _, err := r.restore(parent); !errors.Is(err, backup.ErrDamaged) {
+				t.Errorf("restore: %v", err)
+			}
+			if w := r.begin(&parent); w.CanInherit() || w.AddChanges("f", 600, 600, nil, nil) == nil {
+				t.Error("lost blocks can be inherited")
+			}
+			e := r.backUp(&parent, files)
+			if n := r.newBlocks(e); n != 256 {
+				t.Errorf("stored %d blocks", n)
+			}
+			must(t, r.DeleteBackup(t.Context(), parent.ID))
+			_, err := r.DeleteIncomplete(t.Context())
+			must(t, err)
+			r.wantFiles(e, files)
+			r.wantOnly(e)
+		})
+	}
+}
+
+func TestUnreadableListOfPacksRetainsThem(t *testing.T) {
+	for _, records := range [][]string{{"packs.json"}, {"packs.json", "begin.json"}} {
+		random := newRandom(1)
+		r := newRepository(t, "zstd", false)
+		files := tree{"f": pages(random, 10)}
+		parent := r.backUp(nil, files)
+		e := r.backUp(&parent, files)
+		for _, record := range records {
+			r.edit("backups/"+e.ID+"/"+record, flipMiddle)
+		}
+		must(t, r.DeleteBackup(t.Context(), parent.ID))
+		for _, record := range records {
+			r.edit("backups/"+e.ID+"/"+record, flipMiddle)
+		}
+		r.wantFiles(e, files)
+	}
+}
