@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -34,7 +35,7 @@ func (d *reviewer) markDestructiveChanges() {
 			c.Destroys = fmt.Sprintf("the data on node %s (the renamed directory stays on the host)", name)
 		case kind == "backup" && c.Action != ActionDestroy && stepsDeferred:
 			b := d.desired.Backups[slices.IndexFunc(d.desired.Backups, func(b spec.Backup) bool { return b.Name == name })]
-			c.Destroys = d.destroyedBackups(b, d.expired(b))
+			c.Destroys = d.destroyedBackups(b, d.pruning(b))
 		}
 	}
 	d.markMovedRetention()
@@ -67,13 +68,19 @@ func (d *reviewer) markMovedRetention() {
 // hasServers reports whether ram manages a server, which may have replication slots.
 func (d *reviewer) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
 
-// destroyedBackups describes the expired backups that the current spec would keep. It is empty if there are none.
-func (d *cluster) destroyedBackups(b spec.Backup, expired []string) string {
-	kept := d.keptByCurrentSpec(b, expired)
-	if len(kept) == 0 {
-		return ""
+// destroyedBackups describes the backups and the WAL in p that the current spec would keep. It is empty if there are
+// none.
+func (d *cluster) destroyedBackups(b spec.Backup, p backups.Pruning) string {
+	var parts []string
+	kept := d.keptByCurrentSpec(b, p)
+	if len(kept.Delete) > 0 {
+		parts = append(parts, fmt.Sprintf("%s that the current spec would keep: %s",
+			state.Count(len(kept.Delete), "backup"), strings.Join(kept.Delete, ", ")))
 	}
-	return fmt.Sprintf("%s that the current spec would keep: %s", state.Count(len(kept), "backup"), strings.Join(kept, ", "))
+	if len(kept.Standalone) > 0 {
+		parts = append(parts, "the WAL for point-in-time recovery from "+strings.Join(kept.Standalone, ", "))
+	}
+	return strings.Join(parts, "; and ")
 }
 
 // protected reports whether destroying backups (if isBackup is set) or data requires the operator's permission. A spec

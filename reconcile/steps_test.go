@@ -98,6 +98,22 @@ func TestPruningIsAStepOfThePlan(t *testing.T) {
 	if steps := prunes(keeping(1)); len(steps) != 1 || steps[0].Destroys == "" {
 		t.Errorf("a backup that expires because of the new spec needs approval: %+v", steps)
 	}
+	daily := keeping(1)
+	daily.Backups[0].Keep.Daily = 2
+	steps = prunes(daily)
+	if len(steps) != 1 || steps[0].Destroys != "the WAL for point-in-time recovery from one" ||
+		steps[0].Details[0] != "keeps one: daily 2026-11-20 (restorable only to its end)" {
+		t.Errorf("a shorter recovery window needs approval: %+v", steps)
+	}
+	rec.Spec = keeping(1)
+	rec.Jobs = []state.Job{{Kind: state.JobPrune, Schedule: "nightly", State: state.JobFailed, Finished: obs.Now}}
+	if steps := prunes(rec.Spec); steps[0].Change() != nil {
+		t.Errorf("a failed deletion is repeated at once: %+v", steps)
+	}
+	obs.Now = obs.Now.Add(time.Minute)
+	if steps := prunes(rec.Spec); steps[0].Change() == nil {
+		t.Errorf("a failed deletion is not repeated: %+v", steps)
+	}
 }
 
 func TestACopyFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {

@@ -305,7 +305,7 @@ type Backup struct {
 	Repository string `json:"repository"`
 	// Schedule is a cron expression: minute, hour, day of month, month, day of week.
 	Schedule string `json:"schedule"`
-	// Timezone is the time zone of the schedules.
+	// Timezone is the time zone of the schedules and of the calendar in keep.
 	//
 	// Allowed: an IANA time zone name, such as "Europe/Stockholm"
 	Timezone string `json:"timezone"`
@@ -324,16 +324,53 @@ type Backup struct {
 	Verify  *Verify  `json:"verify,omitempty"`
 }
 
-// Keep is the retention policy. A backup is deleted when neither attribute retains it.
+// Keep is the retention policy. A backup is deleted when no attribute retains it. Last and Days also retain the archived
+// WAL, and so determine how far back point-in-time recovery reaches. A backup that only the other attributes retain can
+// be restored only to its end. Days, weeks, months and years are those of the backup block's time zone.
 type Keep struct {
 	// Last is the number of most recent backups to retain.
 	//
 	// Allowed: 1 or more
 	Last int `json:"last"`
-	// Days is the minimum number of days for which each backup is retained. With 0, only Last applies.
+	// Days is the minimum number of days for which each backup is retained.
 	//
 	// Allowed: 0 or more
 	Days int `json:"days"`
+	// Daily is the number of days of which the last backup is retained. Days without a backup do not count.
+	//
+	// Allowed: 0 or more
+	Daily int `json:"daily,omitempty"`
+	// Weekly is the number of weeks of which the last backup is retained. A week begins on Monday.
+	//
+	// Allowed: 0 or more
+	Weekly int `json:"weekly,omitempty"`
+	// Monthly is the number of months of which the last backup is retained.
+	//
+	// Allowed: 0 or more
+	Monthly int `json:"monthly,omitempty"`
+	// Yearly is the number of years of which the last backup is retained.
+	//
+	// Allowed: 0 or more
+	Yearly int `json:"yearly,omitempty"`
+}
+
+// KeepAttribute is one attribute of a Keep, with its lowest allowed value.
+type KeepAttribute struct {
+	Name  string
+	Value *int
+	Min   int
+}
+
+// Attributes returns the attributes of k, in the order of its fields.
+func (k *Keep) Attributes() []KeepAttribute {
+	return []KeepAttribute{
+		{"last", &k.Last, 1},
+		{"days", &k.Days, 0},
+		{"daily", &k.Daily, 0},
+		{"weekly", &k.Weekly, 0},
+		{"monthly", &k.Monthly, 0},
+		{"yearly", &k.Yearly, 0},
+	}
 }
 
 // Verify schedules a test restore of the latest backup. Without this block, backups are verified only by ramctrl backup

@@ -227,8 +227,10 @@ func validateKeep(p *problems, at string, keep Keep) {
 	if keep.Last < 1 {
 		p.errorf(at+".last", "write 1 or more", "keep.last is %d: at least one backup must be kept", keep.Last)
 	}
-	if keep.Days < 0 {
-		p.errorf(at+".days", "write 0 to retain backups by count only", "keep.days is negative")
+	for _, a := range keep.Attributes() {
+		if a.Min == 0 && *a.Value < 0 {
+			p.errorf(at+"."+a.Name, "write 0 to turn this rule off", "keep.%s is negative", a.Name)
+		}
 	}
 }
 

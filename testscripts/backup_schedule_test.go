@@ -131,6 +131,35 @@ func TestBackupsOfASchedule(t *testing.T) {
 		c.CtlOK("backup", "verify", newest[1])
 		kept(c, newest...)
 	})
+	c.Part("a backup that is kept until a date stays without its WAL, and is restored to its end", func(t *testing.T) {
+		c.CtlOK("backup", "keep", newest[0], "--until", "2999-01-01")
+		if r := c.Ctl("backup", "delete", newest[0], "--auto-approve"); r.Code == 0 || !strings.Contains(r.String(), "--clear") {
+			t.Errorf("deleting it: %s", r)
+		}
+		preview := c.CtlOK("backup", "retention", "--last", "1", "--yearly", "1")
+		if !lineWith(preview, []string{newest[0], "its end", "until 2999-01-0"}) ||
+			!lineWith(preview, []string{newest[1], "a point in time", "last 1, newest verified, yearly"}) {
+			t.Errorf("the preview:\n%s", preview)
+		}
+		fewer := scheduled(url, schedule(never), keepLast(1))
+		if r := c.TryApply(fewer); r.Code == 0 || !strings.Contains(r.String(), "point-in-time recovery from "+newest[0]) {
+			t.Errorf("an apply that deletes WAL: %s", r)
+		}
+		c.Apply(fewer, "--allow-destroy")
+		c.Until("its WAL is deleted", cluster.Timeout, func() bool {
+			jobs := c.Jobs()
+			last := jobs[len(jobs)-1]
+			return last.State == state.JobDone && slices.Equal(last.Standalone, newest[:1])
+		})
+		if r := c.Ctl("backup", "restore", "--backup", newest[0], "--dry-run"); r.Code == 0 || !strings.Contains(r.String(), "--to-backup-end") {
+			t.Errorf("a restore to the present: %s", r)
+		}
+		c.CtlOK("backup", "restore", "--backup", newest[0], "--to-backup-end", "--dry-run")
+		c.CtlOK("backup", "verify", newest[0])
+		c.Apply(rare)
+		c.CtlOK("backup", "keep", newest[0], "--clear")
+		kept(c, newest...)
+	})
 	c.Part("what the spec in force keeps goes only when the operator says so", func(t *testing.T) {
 		fewer := scheduled(url, schedule(never), keepLast(1))
 		if r := c.TryApply(fewer); r.Code == 0 || !strings.Contains(r.String(), newest[0]) || !strings.Contains(r.String(), "--allow-destroy") {

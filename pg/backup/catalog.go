@@ -35,6 +35,9 @@ func (r *Repository) Backups(ctx context.Context) ([]Entry, error) {
 	for i, id := range ids {
 		group.Go(func() (err error) {
 			entries[i], err = r.readEntry(ctx, id, slices.Contains(files[id], verificationFile))
+			if err == nil && entries[i].ID != "" && slices.Contains(files[id], retentionFile) {
+				err = r.readRetention(ctx, &entries[i])
+			}
 			return err
 		})
 	}
@@ -140,7 +143,9 @@ func (r *Repository) Backup(ctx context.Context, id string) (Entry, error) {
 	if err != nil {
 		return Entry{}, fmt.Errorf("backup %s: %w", id, err)
 	}
-	e.Verification, err = r.readVerification(ctx, e)
+	if e.Verification, err = r.readVerification(ctx, e); err == nil {
+		err = r.readRetention(ctx, &e)
+	}
 	return e, err
 }
 

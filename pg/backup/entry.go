@@ -52,6 +52,8 @@ type Entry struct {
 	// Verification is the result of the last verification, or nil. It is stored as a separate
 	// object.
 	Verification *Verification `json:"proof,omitempty"`
+	// Retention is stored as a separate object.
+	Retention Retention `json:"-"`
 	// Damaged, if not empty, is the reason why the entry cannot be read. In that case only ID, Name and Started are
 	// set; the last two are derived from the ID.
 	Damaged string `json:"damaged,omitempty"`

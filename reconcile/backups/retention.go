@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -8,70 +9,191 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Expired returns the IDs of the backups that retention deletes, oldest first. b is a backup block of the spec, and
-// backups is the catalog of its repository, oldest first.
+// Verdict is the decision of a retention policy about one backup.
+type Verdict struct {
+	ID string `json:"id"`
+	// Reasons are the rules that keep the backup, such as "monthly 2026-10". It has expired if there are none.
+	Reasons []string `json:"reasons"`
+	// Standalone is set if the backup is kept without the archived WAL after it, so that it can be restored only to its
+	// end.
+	Standalone bool `json:"standalone,omitempty"`
+}
+
+// Retain applies the keep block of b to the backups that have its name, and returns their verdicts, oldest first.
+// backups is the catalog of b's repository. Retain returns nil if now is zero.
 //
-// A backup is kept if it is one of the newest b.Keep.Last or younger than b.Keep.Days. The newest backup that passed a
-// restore test is always kept (S7). Nothing expires if now is zero. Backups whose block is no longer in the spec never
-// expire.
+// The rules are independent: a backup is kept if any of them selects it. Those of windowRules also keep the archived
+// WAL from the backup onwards. The calendar rules and KeepUntil keep only the backup.
 //
-// A backup is unusable if it failed a restore test, or is on a timeline that a restore has abandoned. Such backups do
-// not count towards b.Keep.Last, but are kept for examination: they expire when there are b.Keep.Last newer usable
-// backups, or as many newer unusable ones.
+// A backup is unusable if it failed a restore test, is on a timeline that a restore has abandoned, or was taken after an
+// upgrade that was rolled back. Such backups count for no rule, but are kept for examination: they expire when there are
+// b.Keep.Last newer usable backups, or as many newer unusable ones. Backups from before an upgrade are usable.
 //
 // An unauthenticated backup never makes another one expire, regardless of its metadata. It may still be genuine, so it
-// expires as a usable one would: when b.Keep.Last newer usable backups exist and, if it passed a restore test, a newer
-// one that did too.
-func Expired(b spec.Backup, backups []state.CatalogBackup, now time.Time) []string {
+// is kept by the rules that would keep a usable one in its place.
+func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdict {
 	if now.IsZero() {
 		return nil
 	}
-	var own []state.CatalogBackup
-	for _, c := range backups {
-		if c.Name == b.Name {
-			own = append(own, c)
-		}
+	zone, err := spec.LoadTimezone(b.Timezone)
+	if err != nil {
+		return nil // a missing time zone database must not move the boundaries of days
 	}
-	slices.SortStableFunc(own, func(a, b state.CatalogBackup) int { return a.Started.Compare(b.Started) })
-	oldest := now.AddDate(0, 0, -b.Keep.Days)
-	kept, useless, verified := 0, 0, false
-	var expired []string
-	for _, c := range slices.Backward(own) {
-		newestVerified := !verified && !c.VerifiedAt.IsZero() && (c.Useful() || c.Unauthenticated)
-		verified = verified || newestVerified && c.Useful()
-		stays := kept < b.Keep.Last
-		switch {
-		case c.Unauthenticated:
-		case !c.Useful():
-			stays = stays && useless < b.Keep.Last
-			useless++
-		case stays:
-			kept++
-		}
-		if stays || newestVerified || b.Keep.Days > 0 && c.Finished.After(oldest) {
+	sorted := slices.SortedStableFunc(slices.Values(backups), func(a, b state.CatalogBackup) int { return a.Started.Compare(b.Started) })
+	firstOwn := slices.IndexFunc(sorted, func(c state.CatalogBackup) bool { return !c.OtherSystem && !c.Unauthenticated })
+	window, calendar := windowRules{keep: b.Keep, now: now}, calendarRules(b.Keep)
+	var verdicts []Verdict
+	for i, c := range slices.Backward(sorted) {
+		if c.Name != b.Name {
 			continue
 		}
-		expired = append(expired, c.ID)
+		rolledBack := c.OtherSystem && firstOwn >= 0 && firstOwn < i
+		usable := c.Invalid == "" && !c.OnAbandonedTimeline && !rolledBack
+		v := Verdict{ID: c.ID, Reasons: window.reasons(c, usable)}
+		v.Standalone = c.Standalone || len(v.Reasons) == 0
+		for _, rule := range calendar {
+			if usable {
+				v.Reasons = append(v.Reasons, rule.reasons(c, zone)...)
+			}
+		}
+		v.Reasons = append(v.Reasons, holdReasons(c, now)...)
+		v.Standalone = v.Standalone && len(v.Reasons) > 0
+		verdicts = append(verdicts, v)
 	}
-	slices.Reverse(expired)
-	return expired
+	slices.Reverse(verdicts)
+	return verdicts
+}
+
+// Unmanaged returns the verdict on a backup whose name is not that of a backup block. It never expires.
+func Unmanaged(c state.CatalogBackup, now time.Time) Verdict {
+	return Verdict{ID: c.ID, Reasons: append(holdReasons(c, now), "no backup block applies"), Standalone: c.Standalone}
+}
+
+func holdReasons(c state.CatalogBackup, now time.Time) []string {
+	if !c.KeepUntil.After(now) {
+		return nil
+	}
+	return []string{"until " + c.KeepUntil.UTC().Format(time.RFC3339)}
+}
+
+// windowRules are the rules that determine the point-in-time recovery window. They are applied to backups from newest to
+// oldest.
+type windowRules struct {
+	keep spec.Keep
+	now  time.Time
+
+	usable, unusable   int  // the numbers of backups so far
+	verified, fallback bool // set once the rule has selected a backup
+}
+
+func (w *windowRules) reasons(c state.CatalogBackup, usable bool) (reasons []string) {
+	switch {
+	case w.usable >= w.keep.Last:
+	case usable || c.Unauthenticated:
+		reasons = append(reasons, fmt.Sprint("last ", w.keep.Last))
+	case w.unusable < w.keep.Last:
+		reasons = append(reasons, "unusable, for examination")
+	}
+	if w.keep.Days > 0 && c.Finished.After(w.now.AddDate(0, 0, -w.keep.Days)) {
+		reasons = append(reasons, "last "+state.Count(w.keep.Days, "day"))
+	}
+	if usable && !w.verified && !c.VerifiedAt.IsZero() {
+		reasons = append(reasons, "newest verified") // S7
+		w.verified = !c.Unauthenticated
+	}
+	if usable && !w.fallback && c.RollbackPossible {
+		reasons = append(reasons, "upgrade not finalized")
+		w.fallback = !c.Unauthenticated
+	}
+	switch {
+	case c.Unauthenticated:
+	case usable:
+		w.usable++
+	default:
+		w.unusable++
+	}
+	return reasons
+}
+
+// calendarRule keeps the newest backup of each of the latest periods that have one. Periods without a backup do not
+// count, so nothing expires while backups fail. It is applied to backups from newest to oldest.
+type calendarRule struct {
+	name   string
+	left   int // the number of periods still to be kept
+	period func(time.Time) string
+	latest string // the period that was kept last
+}
+
+func calendarRules(k spec.Keep) []*calendarRule {
+	layout := func(layout string) func(time.Time) string {
+		return func(t time.Time) string { return t.Format(layout) }
+	}
+	week := func(t time.Time) string {
+		year, week := t.ISOWeek()
+		return fmt.Sprintf("%d-W%02d", year, week)
+	}
+	return []*calendarRule{
+		{name: "daily", left: k.Daily, period: layout(time.DateOnly)},
+		{name: "weekly", left: k.Weekly, period: week},
+		{name: "monthly", left: k.Monthly, period: layout("2006-01")},
+		{name: "yearly", left: k.Yearly, period: layout("2006")},
+	}
+}
+
+func (r *calendarRule) reasons(c state.CatalogBackup, zone *time.Location) []string {
+	period := r.period(c.Started.In(zone))
+	if r.left == 0 || period == r.latest {
+		return nil
+	}
+	if !c.Unauthenticated {
+		r.left, r.latest = r.left-1, period
+	}
+	return []string{r.name + " " + period}
+}
+
+// Pruning is the work that a retention policy requires, as IDs of backups, oldest first. The zero value is none.
+type Pruning struct {
+	Delete []string
+	// Standalone are the backups that no longer keep archived WAL.
+	Standalone []string
+}
+
+// Prune returns what has to be done to bring a catalog in line with the verdicts of Retain.
+func Prune(b spec.Backup, backups []state.CatalogBackup, now time.Time) (p Pruning) {
+	for _, v := range Retain(b, backups, now) {
+		marked := func(c state.CatalogBackup) bool { return c.ID == v.ID && c.Standalone }
+		switch {
+		case len(v.Reasons) == 0:
+			p.Delete = append(p.Delete, v.ID)
+		case v.Standalone && !slices.ContainsFunc(backups, marked):
+			p.Standalone = append(p.Standalone, v.ID)
+		}
+	}
+	return p
 }
 
 // DeletionForbidden returns why an operator may not delete the backups with the given IDs, or an empty string. backups
 // is the catalog of the repository, oldest first. Neither the newest usable backup that passed a restore test nor the
-// last usable one can be deleted (S7).
-func DeletionForbidden(backups []state.CatalogBackup, ids []string) string {
+// last usable one can be deleted (S7), nor one that is kept until after now.
+func DeletionForbidden(backups []state.CatalogBackup, ids []string, now time.Time) string {
 	deleted := func(b state.CatalogBackup) bool { return slices.Contains(ids, b.ID) }
+	for _, b := range backups {
+		if hold := holdReasons(b, now); deleted(b) && hold != nil {
+			return fmt.Sprintf("backup %s is kept %s: run ramctrl backup keep %[1]s --clear first", b.ID, hold[0])
+		}
+	}
 	remaining := slices.DeleteFunc(slices.Clone(backups), deleted)
 	useful := state.CatalogBackup.Useful
 	if !slices.ContainsFunc(backups, useful) {
-		// Unauthenticated backups are better than none.
-		useful = func(b state.CatalogBackup) bool { b.Unauthenticated = false; return b.Useful() }
+		// Unauthenticated backups and those of another system are better than none.
+		useful = func(b state.CatalogBackup) bool { b.Unauthenticated, b.OtherSystem = false, false; return b.Useful() }
 	}
-	newestVerified := ""
+	newestVerified, own := "", false
 	for _, b := range backups {
+		other := b.OtherSystem
+		b.OtherSystem = own && other // one from before an upgrade counts until a later one has been verified
 		if useful(b) && !b.VerifiedAt.IsZero() {
-			newestVerified = b.ID
+			newestVerified, own = b.ID, !other
 		}
 	}
 	switch {

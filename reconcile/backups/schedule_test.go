@@ -213,7 +213,8 @@ func TestAScheduleIsNotRepeatedWhenTheSpecChangesElsewhere(t *testing.T) {
 
 // catalogOf parses backups such as "n3 n2+ n1- n1/ x0": the name, then the age in days, then + for one that passed a
 // restore test, - for one that failed it, / for one that passed it and is on an abandoned timeline, ~ for one that is
-// not authentic, * for one that is not authentic and claims to have passed.
+// not authentic, * for one that is not authentic and claims to have passed, ! for one that is kept until tomorrow. The name o is like n, but of
+// another system, and r of the system to which an upgrade can be rolled back.
 func catalogOf(words string, now time.Time) []state.CatalogBackup {
 	var list []state.CatalogBackup
 	for word := range strings.FieldsSeq(words) {
@@ -221,9 +222,10 @@ func catalogOf(words string, now time.Time) []state.CatalogBackup {
 		fmt.Sscanf(word[1:], "%d", &age)
 		at := now.AddDate(0, 0, -age)
 		b := state.CatalogBackup{ID: word, Name: "nightly", Started: at, Finished: at}
-		if word[0] != 'n' {
+		if word[0] == 'x' {
 			b.Name = "other"
 		}
+		b.OtherSystem, b.RollbackPossible = word[0] == 'o' || word[0] == 'r', word[0] == 'r'
 		switch word[len(word)-1] {
 		case '+':
 			b.VerifiedAt = at
@@ -231,6 +233,8 @@ func catalogOf(words string, now time.Time) []state.CatalogBackup {
 			b.Invalid = "part 1 is damaged"
 		case '/':
 			b.VerifiedAt, b.OnAbandonedTimeline = at, true
+		case '!':
+			b.KeepUntil = now.AddDate(0, 0, 1)
 		case '~':
 			b.Unauthenticated = true
 		case '*':
@@ -254,10 +258,15 @@ func TestWhatAnOperatorMayNotDelete(t *testing.T) {
 		{"what a restore has left behind may go", "n9+ n8/ n7", "n8/", ""},
 		{"what is not authentic is no backup that is left", "n9 n8~", "n9", "no backup would be left"},
 		{"and may go, whatever it says of itself", "n9+ n8*", "n8*", ""},
+		{"one that is kept until a date stays", "n9! n8", "n9!", "--clear first"},
+		{"one from before an upgrade may go", "o9 n8", "o9", ""},
+		{"unless it is the newest that was verified", "o9+ n8", "o9+", "o9+ is the newest"},
+		{"one from before an upgrade does not replace the only one after it", "o9 n8", "n8", "no backup would be left"},
+		{"one from an upgrade that was rolled back proves nothing", "n9+ o8+ n7", "n9+", "n9+ is the newest"},
 		{"those of an earlier version of ram are better than none", "n9~ n8~", "n9~ n8~", "no backup would be left"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			got := backups.DeletionForbidden(catalogOf(rule.backups, now), strings.Fields(rule.delete))
+			got := backups.DeletionForbidden(catalogOf(rule.backups, now), strings.Fields(rule.delete), now)
 			if (got == "") != (rule.want == "") || !strings.Contains(got, rule.want) {
 				t.Errorf("got %q, want %q", got, rule.want)
 			}
@@ -288,16 +297,21 @@ func TestExpired(t *testing.T) {
 		{"and goes when enough others have come", 1, 0, "n9~ n8", "n9~"},
 		{"unless it was proven, and no other one since", 1, 0, "n9* n8 n7", "n8"},
 		{"and another one was", 1, 0, "n9* n8+ n7", "n9*"},
+		{"one that is kept until a date stays", 1, 0, "n9! n8 n7", "n8"},
+		{"those from before an upgrade count", 2, 0, "o9 o8 n7", "o9"},
+		{"also as the newest that was verified", 1, 0, "o9+ o8 n7", "o8"},
+		{"the newest of them stays until the upgrade is finalized", 1, 0, "r9 r8 n7", "r9"},
+		{"those from an upgrade that was rolled back do not count", 1, 0, "n9+ o8 o7+", "o8"},
 		{"nothing to keep, nothing to delete", 1, 0, "", ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			b := spec.NewBackup("nightly")
 			b.Keep = spec.Keep{Last: rule.last, Days: rule.days}
-			got := strings.Join(backups.Expired(b, catalogOf(rule.backups, now), now), " ")
+			got := strings.Join(backups.Prune(b, catalogOf(rule.backups, now), now).Delete, " ")
 			if got != rule.want {
 				t.Errorf("got %q, want %q", got, rule.want)
 			}
-			if list := backups.Expired(b, catalogOf(rule.backups, now), time.Time{}); len(list) > 0 {
+			if list := backups.Prune(b, catalogOf(rule.backups, now), time.Time{}).Delete; len(list) > 0 {
 				t.Errorf("without a clock %v would go", list)
 			}
 		})
@@ -334,7 +348,7 @@ func TestAYearOfSchedules(t *testing.T) {
 			c.report(state.JobDone, catalog...)
 		}
 		var kept []state.CatalogBackup
-		gone := backups.Expired(b, catalog, c.obs.Now)
+		gone := backups.Prune(b, catalog, c.obs.Now).Delete
 		for _, x := range catalog {
 			if !strings.Contains(strings.Join(gone, " "), x.ID) {
 				kept = append(kept, x)

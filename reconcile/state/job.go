@@ -18,6 +18,7 @@ const (
 	JobVerify       JobKind = "verify" // restore a backup into a scratch directory and check it
 	JobPrune        JobKind = "prune"  // delete backups, and the WAL that only they needed
 	JobRestorePoint JobKind = "point"  // write a named restore point into the WAL
+	JobKeep         JobKind = "keep"   // set or clear the time until which a backup is kept
 )
 
 // JobState is the state of a job.
@@ -47,6 +48,10 @@ type Job struct {
 	MaxRate pg.Bytes `json:"max_rate,omitempty"`
 	// Delete lists the backups that the job deletes.
 	Delete []string `json:"delete,omitempty"`
+	// Standalone lists the backups that stay, but whose archived WAL the job deletes.
+	Standalone []string `json:"standalone,omitempty"`
+	// KeepUntil is the time that a keep job sets; zero clears it.
+	KeepUntil time.Time `json:"keep_until,omitzero"`
 	// Quick is set for a verification that only compares the checksums of the stored objects.
 	Quick bool   `json:"quick,omitempty"`
 	Node  string `json:"node"`
@@ -163,6 +168,13 @@ type CatalogBackup struct {
 	// OtherSystem is set if the cluster has another system identifier: the backup is from before a major upgrade, or
 	// from after one that was rolled back. It can only be restored into a new cluster.
 	OtherSystem bool `json:"other_system,omitempty"`
+	// RollbackPossible is set if the backup is from before a major upgrade that has not been finalized.
+	RollbackPossible bool `json:"rollback_possible,omitempty"`
+	// KeepUntil is the time before which the backup is not deleted; zero unless an operator has set one.
+	KeepUntil time.Time `json:"keep_until,omitzero"`
+	// Standalone is set if retention no longer keeps the archived WAL after the backup, which can therefore be restored
+	// only to its end.
+	Standalone bool `json:"standalone,omitempty"`
 	// VerifiedAt is when the backup was last restored successfully as a test; zero for never.
 	VerifiedAt time.Time `json:"verified_at,omitzero"`
 	// Invalid is why the backup cannot be restored; empty if no reason is known.
@@ -181,9 +193,10 @@ func (b CatalogBackup) Useful() bool {
 	return b.Invalid == "" && !b.OnAbandonedTimeline && !b.Unauthenticated && !b.OtherSystem
 }
 
-// RelativeTo returns b with OtherSystem set for a cluster with the given system identifier.
-func (b CatalogBackup) RelativeTo(cluster pg.SystemID) CatalogBackup {
-	b.OtherSystem = b.SystemID != 0 && cluster != 0 && b.SystemID != cluster
+// RelativeTo returns b with OtherSystem and RollbackPossible set for a cluster state.
+func (b CatalogBackup) RelativeTo(r *Record) CatalogBackup {
+	b.OtherSystem = b.SystemID != 0 && r.SystemID != 0 && b.SystemID != r.SystemID
+	b.RollbackPossible = b.OtherSystem && r.Upgrade != nil && b.SystemID == r.Upgrade.From.ID
 	return b
 }
 
@@ -191,7 +204,7 @@ func (b CatalogBackup) RelativeTo(cluster pg.SystemID) CatalogBackup {
 func (r *Record) setCatalog(repository string, c Catalog) {
 	c.Backups = slices.Clone(c.Backups)
 	for i, b := range c.Backups {
-		c.Backups[i] = b.RelativeTo(r.SystemID)
+		c.Backups[i] = b.RelativeTo(r)
 	}
 	r.Catalogs = withEntry(r.Catalogs, repository, c)
 }
@@ -274,7 +287,15 @@ func (j Job) Title() string {
 		return "back up " + j.Name
 	case JobVerify:
 		return "verify " + j.Backup
+	case JobKeep:
+		if j.KeepUntil.IsZero() {
+			return "stop keeping " + j.Backup
+		}
+		return fmt.Sprintf("keep %s until %s", j.Backup, j.KeepUntil.UTC().Format(time.RFC3339))
 	case JobPrune:
+		if len(j.Delete) == 0 {
+			return "delete expired WAL"
+		}
 		return fmt.Sprintf("delete %s", Count(len(j.Delete), "backup"))
 	case JobRestorePoint:
 		return "restore point " + j.Name

@@ -85,7 +85,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	if _, stopped := next.StoppedReplication[next.Primary]; stopped {
 		next.clearStoppedReplication(next.Primary) // a primary has no upstream
 	}
-	if next.SystemID != rec.SystemID {
+	if next.SystemID != rec.SystemID || next.Upgraded() != rec.Upgraded() {
 		for repository, c := range next.Catalogs {
 			next.setCatalog(repository, c)
 		}

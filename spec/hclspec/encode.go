@@ -300,8 +300,9 @@ func encodeBackup(w writer, b, defaults spec.Backup) {
 	w.textUnlessDefault("max_rate", b.MaxRate.String(), defaults.MaxRate.String())
 	if b.Keep != defaults.Keep {
 		keep := w.block("keep")
-		keep.integerUnlessDefault("last", b.Keep.Last, defaults.Keep.Last)
-		keep.integerUnlessDefault("days", b.Keep.Days, defaults.Keep.Days)
+		for i, a := range b.Keep.Attributes() {
+			keep.integerUnlessDefault(a.Name, *a.Value, *defaults.Keep.Attributes()[i].Value)
+		}
 	}
 	if b.Verify != nil {
 		w.block("verify").text("schedule", b.Verify.Schedule)

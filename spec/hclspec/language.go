@@ -223,8 +223,9 @@ func readBackup(b *block, backup *spec.Backup) {
 	b.text("from", &backup.From)
 	b.size("max_rate", &backup.MaxRate)
 	b.one("keep", func(b *block) {
-		b.integer("last", &backup.Keep.Last)
-		b.integer("days", &backup.Keep.Days)
+		for _, a := range backup.Keep.Attributes() {
+			b.integer(a.Name, a.Value)
+		}
 	})
 	b.one("verify", func(b *block) {
 		backup.Verify = &spec.Verify{}

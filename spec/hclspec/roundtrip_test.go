@@ -181,7 +181,7 @@ func (d dice) backups(c *spec.Cluster) {
 	b.Timezone = pick(d, "UTC", "Europe/Stockholm")
 	b.From = pick(d, spec.FromStandby, spec.FromPrimary, "n0")
 	b.MaxRate = pick(d, 0, 32*pg.KB, 50*pg.MB)
-	b.Keep = spec.Keep{Last: 1 + d.IntN(9), Days: d.IntN(3)}
+	b.Keep = spec.Keep{Last: 1 + d.IntN(9), Days: d.IntN(3), Daily: d.IntN(3), Weekly: d.IntN(3), Monthly: d.IntN(3), Yearly: d.IntN(3)}
 	if d.chance() {
 		b.Verify = &spec.Verify{Schedule: "0 5 * * 0"}
 	}

@@ -74,6 +74,8 @@ type Backend interface {
 	CreateBackup(ctx context.Context, r CreateBackupRequest) (JobResponse, error)
 	VerifyBackup(ctx context.Context, r VerifyBackupRequest) (JobResponse, error)
 	DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (JobResponse, error)
+	KeepBackup(ctx context.Context, r KeepBackupRequest) (JobResponse, error)
+	Retention(ctx context.Context, r RetentionRequest) ([]RetainedBackup, error)
 	RestorePoint(ctx context.Context, r RestorePointRequest) (JobResponse, error)
 	CancelJob(ctx context.Context, r CancelJobRequest) (JobResponse, error)
 	Restore(ctx context.Context, r RestoreRequest) (RestoreResponse, error)

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	retention "github.com/ramhq/ram/reconcile/backups"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -41,6 +42,30 @@ type DeleteBackupsRequest struct {
 	// Backups are IDs.
 	Backups []string `json:"backups"`
 	By      string   `json:"by,omitempty"`
+}
+
+// KeepBackupRequest sets the time until which a backup is kept, regardless of the retention policy.
+type KeepBackupRequest struct {
+	Repository string `json:"repository,omitempty"`
+	// Backup is an ID, "latest", or a name, which selects the newest backup with that name.
+	Backup string `json:"backup"`
+	// Until replaces the previous time. If it is omitted, only the retention policy keeps the backup.
+	Until time.Time `json:"until,omitzero"`
+	By    string    `json:"by,omitempty"`
+}
+
+// RetentionRequest requests the reasons why backups are kept. It changes nothing.
+type RetentionRequest struct {
+	// Schedule limits the response to the backups of one backup block.
+	Schedule string `json:"schedule,omitempty"`
+	// Keep replaces attributes of the keep blocks, by name, to preview another policy.
+	Keep map[string]int `json:"keep,omitempty"`
+}
+
+// RetainedBackup is the decision of the retention policy about one backup.
+type RetainedBackup struct {
+	retention.Verdict
+	Repository string `json:"repository"`
 }
 
 // RestorePointRequest creates a named restore point.

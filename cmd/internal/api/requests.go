@@ -329,6 +329,16 @@ func (c *Client) DeleteBackups(ctx context.Context, r DeleteBackupsRequest) (Job
 	return post[JobResponse](ctx, c, "/backup/delete", r)
 }
 
+// KeepBackup starts a job that sets or clears the time until which a backup is kept.
+func (c *Client) KeepBackup(ctx context.Context, r KeepBackupRequest) (JobResponse, error) {
+	return post[JobResponse](ctx, c, "/backup/keep", r)
+}
+
+// Retention returns the decisions of the retention policy, oldest backup first.
+func (c *Client) Retention(ctx context.Context, r RetentionRequest) ([]RetainedBackup, error) {
+	return post[[]RetainedBackup](ctx, c, "/backup/retention", r)
+}
+
 // RestorePoint starts a job that creates a named restore point.
 func (c *Client) RestorePoint(ctx context.Context, r RestorePointRequest) (JobResponse, error) {
 	return post[JobResponse](ctx, c, "/backup/point", r)

@@ -164,6 +164,11 @@ var Routes = []Route{
 	{"POST", "/backup", Operator, Leader, body(Backend.CreateBackup), "Start a backup."},
 	{"POST", "/backup/verify", Operator, Leader, body(Backend.VerifyBackup), "Start verifying a backup, by default with a test restore."},
 	{"POST", "/backup/delete", Admin, Leader, body(Backend.DeleteBackups), "Delete backups."},
+	{"POST", "/backup/keep", Admin, Leader, body(Backend.KeepBackup), "Set or clear the time until which a backup is kept."},
+	{
+		"POST", "/backup/retention", Viewer, Leader, body(Backend.Retention).idempotent(),
+		"Explain why each backup is kept, or preview another policy.",
+	},
 	{"POST", "/backup/point", Operator, Leader, body(Backend.RestorePoint), "Create a named restore point."},
 	{"POST", "/backup/cancel", Operator, Leader, body(Backend.CancelJob), "Cancel a job."},
 	{"POST", "/backup/restore", Admin, Leader, body(Backend.Restore), "Restore the whole cluster to a point in time."},

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 )
@@ -50,7 +51,14 @@ func backupNote(b api.BackupInfo) cell {
 	case b.Verification != nil && !b.Verification.OK:
 		return cell{text: oneLine(b.Verification.Error), ink: yellow}
 	}
-	return cell{}
+	var notes []string
+	if !b.KeepUntil.IsZero() {
+		notes = append(notes, "kept until "+b.KeepUntil.UTC().Format(time.RFC3339))
+	}
+	if b.Standalone {
+		notes = append(notes, "restores only to its end")
+	}
+	return plain(strings.Join(notes, "; "))
 }
 
 // otherSystem returns the note for a backup with OtherSystem set.
@@ -134,6 +142,12 @@ func backupLines(b api.BackupDetail, style Style) []namedLine {
 		{"size", Volume(b.Size, b.Stored) + ", " + storedAs(b.BackupInfo)},
 		{"added", addedText(b.BackupInfo)},
 		{"verified", verifiedText(b.BackupInfo, style)},
+	}
+	if !b.KeepUntil.IsZero() {
+		lines = append(lines, namedLine{"kept until", style.stamp(b.KeepUntil)})
+	}
+	if b.Standalone {
+		return append(lines, namedLine{"restorable", "only to its end: retention no longer keeps the WAL after it"})
 	}
 	return append(lines, reachLines(b.Range, style)...)
 }

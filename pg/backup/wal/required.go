@@ -32,10 +32,13 @@ type startPoint struct {
 
 // requiredBy returns the WAL that the kept backups need, or all WAL if there are none. It returns an error if a catalog
 // entry is damaged or segment sizes differ, because the required WAL is then unknown. Unauthenticated backups can only
-// add to the result.
+// add to the result. Standalone backups need no WAL.
 func requiredBy(kept []backup.Entry, known histories) (RequiredWAL, error) {
 	required := RequiredWAL{histories: known}
 	for _, e := range kept {
+		if e.Retention.Standalone {
+			continue
+		}
 		if e.Unauthenticated {
 			e.Unauthenticated = false
 			if own, err := requiredBy([]backup.Entry{e}, known); err == nil {

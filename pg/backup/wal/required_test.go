@@ -318,3 +318,17 @@ func TestFindRecoveryWindowReadsTheRepository(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+func TestAStandaloneBackupNeedsNoWAL(t *testing.T) {
+	kept := entries(t, "1:2-3 1:8-9")
+	kept[0].Retention.Standalone = true
+	required, err := requiredBy(kept, histories{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for number, want := range map[uint64]bool{2: false, 7: false, 8: true} {
+		if file := pg.SegmentName(1, number, kept[0].SegmentSize); required.Contains(file) != want {
+			t.Errorf("%s is required: %t, want %t", file, !want, want)
+		}
+	}
+}

@@ -117,6 +117,12 @@ func jobSummary(j state.Job) string {
 		return fmt.Sprintf("the stored data of backup %s is undamaged (%s)", j.Backup, text)
 	case j.Kind == state.JobVerify:
 		return fmt.Sprintf("backup %s was restored without an error (%s)", j.Backup, text)
+	case j.Kind == state.JobKeep && j.KeepUntil.IsZero():
+		return fmt.Sprintf("retention applies to backup %s again", j.Backup)
+	case j.Kind == state.JobKeep:
+		return fmt.Sprintf("backup %s is kept until %s", j.Backup, j.KeepUntil.Format(time.RFC3339))
+	case j.Kind == state.JobPrune && len(r.Deleted) == 0:
+		return "deleted " + state.Count(r.Segments, "WAL file")
 	case j.Kind == state.JobPrune:
 		return fmt.Sprintf("deleted %s, and %d WAL files that only they needed", strings.Join(r.Deleted, ", "), r.Segments)
 	case j.Kind == state.JobRestorePoint:
@@ -132,6 +138,8 @@ func afterFailure(j state.Job) string {
 		return "The failed backup does not appear in ramctrl backup list. Once this is resolved, run: ramctrl backup create"
 	case state.JobVerify:
 		return fmt.Sprintf("See ramctrl backup show %s. Take a new backup with: ramctrl backup create", j.Backup)
+	case state.JobKeep:
+		return "Once this is resolved, run the command again"
 	case state.JobPrune:
 		return "To see which backups are left, run: ramctrl backup list"
 	}

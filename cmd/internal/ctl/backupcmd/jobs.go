@@ -18,7 +18,7 @@ import (
 )
 
 var jobKinds = []string{
-	string(state.JobBackup), string(state.JobVerify), string(state.JobPrune), string(state.JobRestorePoint),
+	string(state.JobBackup), string(state.JobVerify), string(state.JobPrune), string(state.JobRestorePoint), string(state.JobKeep),
 }
 
 type jobsFlags struct {

@@ -65,6 +65,8 @@ func (r JobRunner) RunJob(ctx context.Context, job state.Job, progress func(phas
 		return r.verify(ctx, job, progress)
 	case state.JobPrune:
 		return r.prune(ctx, job, progress)
+	case state.JobKeep:
+		return r.keep(ctx, job)
 	case state.JobRestorePoint:
 		return r.createRestorePoint(ctx, job)
 	}
@@ -230,6 +232,9 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 		return result, err
 	}
 	defer repository.Close()
+	if job.Delete, result.Warning, err = prepareDeletion(ctx, repository, job); err != nil {
+		return result, err
+	}
 	for i, id := range job.Delete {
 		progress(fmt.Sprintf("deleting %d of %d backups", i+1, len(job.Delete)), 0, 0)
 		system, err := repositories.Locate(ctx, repository, id)
@@ -257,6 +262,9 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 	}
 	result.Segments = expired.Objects
 	result.Text = fmt.Sprintf("%s, and %d files of WAL that only they needed", strings.Join(result.Deleted, ", "), expired.Objects)
+	if len(result.Deleted) == 0 {
+		result.Text = state.Count(expired.Objects, "file")
+	}
 	if expired.Unreadable != "" {
 		result.Text += fmt.Sprintf("; WAL of a timeline is kept until all older backups have expired, "+
 			"because its history cannot be read (%s)", expired.Unreadable)
@@ -266,7 +274,7 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 }
 
 // deleteUnneeded deletes the objects of one system that none of its backups needs. The WAL of a system that the cluster
-// has left is deleted with its last backup.
+// has left is deleted with the last backup that needs it.
 func (r JobRunner) deleteUnneeded(ctx context.Context, system *backup.Repository) (wal.Expired, error) {
 	if err := r.deleteIncomplete(ctx, system); err != nil {
 		return wal.Expired{}, err
@@ -278,7 +286,8 @@ func (r JobRunner) deleteUnneeded(ctx context.Context, system *backup.Repository
 	if err != nil {
 		return wal.Expired{}, err
 	}
-	if len(remaining) == 0 && system.SystemID() != r.repositories.Record().SystemID {
+	needsWAL := func(e backup.Entry) bool { return !e.Retention.Standalone }
+	if !slices.ContainsFunc(remaining, needsWAL) && system.SystemID() != r.repositories.Record().SystemID {
 		return wal.ExpireAll(ctx, system)
 	}
 	return wal.Expire(ctx, system, remaining)

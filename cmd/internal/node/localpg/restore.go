@@ -45,6 +45,7 @@ func (pr *provisioner) restore(
 	if err != nil {
 		return err
 	}
+	a.Restore = new(sourceFor(a, entry))
 	if err := awaitArchivedWAL(ctx, repository, entry, *a.Restore); err != nil {
 		return err
 	}
@@ -153,7 +154,8 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 	if err != nil && !repositories.IsBackupID(a.Restore.Backup) {
 		return backup.Entry{}, err
 	}
-	entry, err := repositories.ChooseBackup(entries, a.Restore.Backup, a.Restore.Target, history)
+	named, _ := repositories.FindBackup(entries, a.Restore.Backup, history)
+	entry, err := repositories.ChooseBackup(entries, a.Restore.Backup, sourceFor(a, named).Target, history)
 	if err != nil {
 		return backup.Entry{}, err
 	}
@@ -166,6 +168,16 @@ func chooseBackup(ctx context.Context, repository *backup.Repository, a state.As
 			entry.ID, entry.Version, a.Server.Version, entry.Version)
 	}
 	return entry, nil
+}
+
+// sourceFor returns the restore source of an assignment for a backup. A new cluster without a target is restored as far
+// as possible, which for a standalone backup is its end.
+func sourceFor(a state.Assignment, e backup.Entry) state.RestoreSource {
+	source := *a.Restore
+	if a.SystemID == 0 && e.Retention.Standalone && source.Target == (state.RecoveryTarget{}) {
+		source.Target.Immediate = true
+	}
+	return source
 }
 
 // restoreAttempt identifies a restore. If its target was not in the repository's WAL, repeating it would fetch the

@@ -139,3 +139,28 @@ func TestNoWALIsMovedForADataDirectoryOfAnotherSystem(t *testing.T) {
 		})
 	}
 }
+
+func TestAStandaloneBackupLosesItsWALAndAHeldOneIsNotDeleted(t *testing.T) {
+	r, now := upgradedRepository(t), time.Now()
+	run := func(job state.Job) state.JobResult {
+		t.Helper()
+		job.Repository, job.Started = "main", now
+		result, err := r.RunJob(t.Context(), job, func(string, pg.Bytes, pg.Bytes) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return result
+	}
+	run(state.Job{Kind: state.JobKeep, Backup: beforeUpgrade, KeepUntil: now.Add(time.Hour)})
+	result := run(state.Job{Kind: state.JobPrune, Standalone: []string{beforeUpgrade}})
+	if b := result.Catalog.Backups[0]; !b.Standalone || !b.KeepUntil.Equal(now.Add(time.Hour)) || result.Segments != 1 {
+		t.Errorf("backup %+v, and %d WAL files deleted", b, result.Segments)
+	}
+	if result := run(state.Job{Kind: state.JobPrune, Delete: []string{beforeUpgrade}}); len(result.Deleted) > 0 || result.Warning == "" {
+		t.Errorf("deleting a held backup: %+v", result)
+	}
+	run(state.Job{Kind: state.JobKeep, Backup: beforeUpgrade})
+	if result := run(state.Job{Kind: state.JobPrune, Delete: []string{beforeUpgrade}}); len(result.Catalog.Backups) != 1 {
+		t.Errorf("deleting it after the hold was cleared: %+v", result)
+	}
+}

@@ -82,7 +82,7 @@ func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBacku
 		ID: e.ID, Name: e.Name, Node: e.Node, Started: e.Started, Finished: e.Finished, Timeline: e.Timeline,
 		StartLSN: e.StartLSN, StopLSN: e.StopLSN, Size: pg.Bytes(e.Size), Stored: pg.Bytes(e.Stored), Invalid: e.Damaged,
 		OnAbandonedTimeline: isAbandoned(e, history), Unauthenticated: e.Unauthenticated,
-		SystemID: e.SystemID, Major: e.Version,
+		SystemID: e.SystemID, Major: e.Version, KeepUntil: e.Retention.KeepUntil, Standalone: e.Retention.Standalone,
 	}
 	switch {
 	case e.Verification == nil:

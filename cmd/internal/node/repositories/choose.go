@@ -96,6 +96,8 @@ func unsuitableReason(e backup.Entry, t state.RecoveryTarget) string {
 		return "is damaged: " + e.Damaged
 	case e.Verification != nil && !e.Verification.OK:
 		return "could not be restored when it was verified: " + e.Verification.Error
+	case e.Retention.Standalone && !t.Immediate:
+		return "is kept without the WAL after it, and can only be restored to its end (--to-backup-end)"
 	case !t.Time.IsZero() && e.Finished.After(t.Time):
 		return fmt.Sprintf("ended at %s, after that", e.Finished.UTC().Format(time.RFC3339))
 	case t.LSN != 0 && e.StopLSN > t.LSN:

@@ -166,6 +166,14 @@ func (m *methods) VerifyBackup(_ context.Context, _ api.VerifyBackupRequest) (ap
 	return noted[api.JobResponse](m, "VerifyBackup")
 }
 
+func (m *methods) KeepBackup(_ context.Context, _ api.KeepBackupRequest) (api.JobResponse, error) {
+	return noted[api.JobResponse](m, "KeepBackup")
+}
+
+func (m *methods) Retention(_ context.Context, _ api.RetentionRequest) ([]api.RetainedBackup, error) {
+	return noted[[]api.RetainedBackup](m, "Retention")
+}
+
 func (m *methods) DeleteBackups(_ context.Context, _ api.DeleteBackupsRequest) (api.JobResponse, error) {
 	return noted[api.JobResponse](m, "DeleteBackups")
 }

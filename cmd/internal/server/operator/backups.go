@@ -108,7 +108,9 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 	for _, p := range objects {
 		detail.Objects = append(detail.Objects, api.BackupObject{Name: repository.Prefix() + p.Object, Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256})
 	}
-	if entry.Damaged == "" {
+	if entry.Retention.Standalone {
+		detail.Range = recoveryRange(entry, wal.RecoveryWindow{})
+	} else if entry.Damaged == "" {
 		rec := b.Store.Record()
 		archive, archives := b.archiveOf(rec, name)
 		window, err := wal.FindRecoveryWindow(ctx, repository, entry)
@@ -159,7 +161,7 @@ func recoveryRange(e backup.Entry, found wal.RecoveryWindow) *api.RecoveryRange 
 
 func (b *Backend) backupInfo(repository string, e backup.Entry, history wal.ClusterHistory) api.BackupInfo {
 	info := api.BackupInfo{
-		CatalogBackup: repositories.CatalogEntry(e, history).RelativeTo(b.Store.Record().SystemID),
+		CatalogBackup: repositories.CatalogEntry(e, history).RelativeTo(b.Store.Record()),
 		Repository:    repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
 		Compression: e.Compression, Encrypted: e.Encrypted, Parts: len(e.Parts) + e.PackCount, By: e.By,
 		Added: pg.Bytes(e.Added), Method: string(e.Method), Parent: e.Parent,

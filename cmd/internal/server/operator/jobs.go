@@ -147,14 +147,14 @@ func (b *Backend) DeleteBackups(ctx context.Context, r api.DeleteBackupsRequest)
 	}
 	catalog := make([]state.CatalogBackup, len(entries))
 	for i, e := range entries {
-		catalog[i] = repositories.CatalogEntry(e.Entry, e.History).RelativeTo(b.Store.Record().SystemID)
+		catalog[i] = repositories.CatalogEntry(e.Entry, e.History).RelativeTo(b.Store.Record())
 	}
 	for _, id := range r.Backups {
 		if !slices.ContainsFunc(catalog, func(b state.CatalogBackup) bool { return b.ID == id }) {
 			return api.JobResponse{}, errNoBackup(id)
 		}
 	}
-	if reason := backups.DeletionForbidden(catalog, r.Backups); reason != "" {
+	if reason := backups.DeletionForbidden(catalog, r.Backups, time.Now()); reason != "" {
 		return api.JobResponse{}, api.Conflictf(state.CodeBackupProtected, "%s", reason)
 	}
 	return b.beginJob(ctx, state.Job{

@@ -135,6 +135,9 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	if entry.SystemID != rec.SystemID {
 		return refuse("%s", repositories.OtherSystemError(entry))
 	}
+	if entry.Retention.Standalone {
+		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{})}, nil
+	}
 	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
 	if timeline != 0 && !reachable {
 		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+

@@ -1,0 +1,146 @@
+package backupcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
+	"github.com/ramhq/ram/cmd/internal/ctl/names"
+	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/pg"
+)
+
+func (a app) keepCommand() *cobra.Command {
+	var f follow.Flags
+	var r api.KeepBackupRequest
+	var until string
+	var clear bool
+	cmd := &cobra.Command{
+		Use:   "keep ID",
+		Short: "Keep a backup until a date",
+		Long: `Keep a backup until a date, regardless of the keep block in the spec. Until then,
+neither retention nor "ramctrl backup delete" deletes it. The date is stored in
+the repository. Running the command again replaces it, and --clear removes it.
+
+This keeps the backup, but not the WAL after it. Once the backup is older than
+the point-in-time recovery window, it can be restored only to its end.`,
+		Example: `  ramctrl backup keep 20261231T020000Z-nightly --until 2034-01-01
+  ramctrl backup keep 20261231T020000Z-nightly --clear`,
+		Args:              cli.OneArg,
+		ValidArgsFunction: names.CompleteArgs(a.App, 1, names.BackupIDsOrLatest),
+	}
+	f.Add(cmd)
+	cmd.Flags().StringVar(&until, "until", "", "keep it until `DATE`, or a timestamp (local time unless it has a zone)")
+	cmd.Flags().BoolVar(&clear, "clear", false, "let retention apply to the backup again")
+	names.AddRepositoryFlag(a.App, cmd, &r.Repository)
+	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) (err error) {
+		if r.Backup, err = names.BackupArg(args); err != nil {
+			return err
+		}
+		if clear == (until != "") {
+			return cli.Usagef("specify either --until DATE or --clear")
+		}
+		if !clear {
+			if r.Until, err = parseUntil(until, a.Sys.Zone); err != nil {
+				return cli.Usagef("--until %s", err)
+			}
+		}
+		r.By = a.Sys.User
+		return a.startJob(ctx, f, func(client *api.Client) (api.JobResponse, error) { return client.KeepBackup(ctx, r) })
+	})
+	return cmd
+}
+
+// parseUntil parses a timestamp, or a date, which stands for the end of that day. A nil zone is UTC.
+func parseUntil(text string, zone *time.Location) (time.Time, error) {
+	if zone == nil {
+		zone = time.UTC
+	}
+	if day, err := time.ParseInLocation(time.DateOnly, text, zone); err == nil {
+		return day.AddDate(0, 0, 1).Add(-time.Second).UTC(), nil
+	}
+	return pg.ParseTimestamp(text, zone)
+}
+
+// keepAttributes are the attributes of a keep block, with the descriptions of their flags.
+var keepAttributes = []struct{ name, usage string }{
+	{"last", "keep the `N` newest backups"},
+	{"days", "keep all backups of the last `N` days"},
+	{"daily", "keep the newest backup of each of the last `N` days"},
+	{"weekly", "keep the newest backup of each of the last `N` weeks"},
+	{"monthly", "keep the newest backup of each of the last `N` months"},
+	{"yearly", "keep the newest backup of each of the last `N` years"},
+}
+
+func (a app) retentionCommand() *cobra.Command {
+	var r api.RetentionRequest
+	cmd := &cobra.Command{
+		Use:   "retention",
+		Short: "Show why each backup is kept, or preview another policy",
+		Long: `Show which rules keep each backup, and whether it can be recovered to a point in
+time or only to its end.
+
+Each of the flags --last to --yearly replaces that attribute of the keep block
+for this preview, which then shows what the changed policy would delete. Nothing
+is changed: to adopt the policy, edit the spec and apply it.`,
+		Example: `  ramctrl backup retention
+  ramctrl backup retention --last 3 --weekly 4 --monthly 12`,
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().StringVar(&r.Schedule, "schedule", "", "show only the backups of this backup `BLOCK`")
+	names.CompleteSpecFlag(a.App, cmd, "schedule", names.BackupBlocks)
+	for _, attribute := range keepAttributes {
+		cmd.Flags().Int(attribute.name, 0, attribute.usage)
+	}
+	cmd.RunE = a.Do(func(ctx context.Context, cmd *cobra.Command, _ []string) error {
+		r.Keep = map[string]int{}
+		for _, attribute := range keepAttributes {
+			if n, err := cmd.Flags().GetInt(attribute.name); err == nil && cmd.Flags().Changed(attribute.name) {
+				r.Keep[attribute.name] = n
+			}
+		}
+		return a.retention(ctx, r)
+	})
+	return cmd
+}
+
+// retentionOutput is the JSON output of backup retention.
+type retentionOutput struct {
+	Format  int                  `json:"format"`
+	Backups []api.RetainedBackup `json:"backups"`
+}
+
+func (a app) retention(ctx context.Context, r api.RetentionRequest) error {
+	client, err := a.Client()
+	if err != nil {
+		return err
+	}
+	list, err := client.Retention(ctx, r)
+	if err != nil {
+		return err
+	}
+	if a.JSON() {
+		return a.PrintJSON(retentionOutput{cli.OutputFormat, append([]api.RetainedBackup{}, list...)})
+	}
+	if len(list) == 0 {
+		a.Info("There are no backups yet. Take one with: ramctrl backup create")
+		return nil
+	}
+	if err := render.Retention(a.Sys.Stdout, list, a.Style()); err != nil {
+		return err
+	}
+	expired := slices.DeleteFunc(slices.Clone(list), func(b api.RetainedBackup) bool { return len(b.Reasons) > 0 })
+	summary := fmt.Sprintf("%d of %d backups", len(expired), len(list))
+	if len(r.Keep) > 0 {
+		a.Info("\nThis policy would delete %s. Nothing was changed.", summary)
+	} else if len(expired) > 0 {
+		a.Info("\nRetention is about to delete %s.", summary)
+	}
+	return nil
+}

@@ -1,0 +1,60 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// keep stores the time until which a backup is kept regardless of the retention policy.
+func (r JobRunner) keep(ctx context.Context, job state.Job) (state.JobResult, error) {
+	result := state.JobResult{Backup: job.Backup}
+	repository, err := r.repositories.OpenForWriting(ctx, job.Repository)
+	if err != nil {
+		return result, err
+	}
+	defer repository.Close()
+	err = updateRetention(ctx, repository, job.Backup, func(r *backup.Retention) { r.KeepUntil, r.By = job.KeepUntil, job.By })
+	if err != nil {
+		return result, err
+	}
+	result.Catalog, err = repositories.CatalogOf(ctx, repository)
+	return result, err
+}
+
+func updateRetention(ctx context.Context, repository *backup.Repository, id string, change func(*backup.Retention)) error {
+	system, err := repositories.Locate(ctx, repository, id)
+	if err != nil {
+		return err
+	}
+	return system.UpdateRetention(ctx, id, change)
+}
+
+// prepareDeletion marks the backups that a prune job makes standalone, and returns those that it may delete. The job was
+// planned from the catalog in the cluster state, which lacks a hold whose job was killed before it could report.
+func prepareDeletion(ctx context.Context, repository *backup.Repository, job state.Job) (ids []string, warning string, err error) {
+	for _, id := range job.Standalone {
+		err := updateRetention(ctx, repository, id, func(r *backup.Retention) { r.Standalone = true })
+		if err != nil && !errors.Is(err, backup.ErrNotFound) {
+			return nil, "", err
+		}
+	}
+	catalog, err := repositories.CatalogOf(ctx, repository)
+	if err != nil {
+		return nil, "", err
+	}
+	ids = slices.Clone(job.Delete)
+	for _, b := range catalog.Backups {
+		if i := slices.Index(ids, b.ID); i >= 0 && b.KeepUntil.After(job.Started) {
+			ids = slices.Delete(ids, i, i+1)
+			warning = fmt.Sprintf("backup %s was not deleted, because it is kept until %s", b.ID, b.KeepUntil.Format(time.RFC3339))
+		}
+	}
+	return ids, warning, nil
+}

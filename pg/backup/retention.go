@@ -1,0 +1,56 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"time"
+)
+
+const retentionFile = "retention.json"
+
+func retentionName(id string) string { return backupsPrefix + id + "/" + retentionFile }
+
+// Retention holds the decisions about one backup that outlive a cluster. The zero value is none.
+type Retention struct {
+	Format int `json:"format"` // set by UpdateRetention
+	// KeepUntil is the time before which the backup must not be deleted, and By identifies who requested that.
+	KeepUntil time.Time `json:"keep_until,omitzero"`
+	By        string    `json:"by,omitempty"`
+	// Standalone is set once the archived WAL after the backup may be deleted. The backup contains the WAL that it
+	// needs, so it can still be restored to its end.
+	Standalone bool `json:"standalone,omitempty"`
+}
+
+// forever is KeepUntil of a backup whose retention record cannot be read.
+var forever = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// readRetention sets e.Retention. A record that cannot be trusted can only cause more to be kept.
+func (r *Repository) readRetention(ctx context.Context, e *Entry) error {
+	var record Retention
+	switch err := r.readRecord(ctx, retentionName(e.ID), &record); {
+	case err == nil:
+		e.Retention = record
+	case errors.Is(err, ErrUnauthenticated):
+		e.Retention = Retention{KeepUntil: record.KeepUntil}
+	case unreadable(err):
+		e.Retention = Retention{KeepUntil: forever}
+	case !errors.Is(err, ErrNotFound):
+		return err
+	}
+	return nil
+}
+
+// UpdateRetention calls change with the Retention of a backup, and stores the result. It returns ErrNotFound if there is
+// no such backup. Calls for one backup must not be concurrent.
+func (r *Repository) UpdateRetention(ctx context.Context, id string, change func(*Retention)) error {
+	if _, err := r.Backup(ctx, id); err != nil && !unreadable(err) && !errors.Is(err, ErrUnauthenticated) {
+		return err
+	}
+	e := Entry{ID: id}
+	if err := r.readRetention(ctx, &e); err != nil {
+		return err
+	}
+	change(&e.Retention)
+	e.Retention.Format = formatVersion
+	return r.writeRecord(ctx, retentionName(id), false, e.Retention)
+}

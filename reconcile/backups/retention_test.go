@@ -1,0 +1,108 @@
+package backups_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+func kept(b spec.Backup, catalog []state.CatalogBackup, now time.Time) (lines []string) {
+	for _, v := range backups.Retain(b, catalog, now) {
+		line := fmt.Sprintf("%s: %s", v.ID, strings.Join(v.Reasons, ", "))
+		if v.Standalone {
+			line += " (no WAL)"
+		}
+		if len(v.Reasons) > 0 {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+func TestCalendarRules(t *testing.T) {
+	now := reconciletest.ParseTime(t, "2026-11-23 12:00:00") // a Monday
+	for _, rule := range []struct {
+		name, zone, backups string
+		keep                spec.Keep
+		want                []string
+	}{
+		{
+			"a week begins on Monday", "UTC", "n2 n1 n0",
+			spec.Keep{Last: 1, Weekly: 2},
+			[]string{"n1: weekly 2026-W47 (no WAL)", "n0: last 1, weekly 2026-W48"},
+		},
+		{
+			"days are those of the block's time zone", "Pacific/Auckland", "n2 n1 n0",
+			spec.Keep{Last: 1, Weekly: 2},
+			[]string{"n2: weekly 2026-W47 (no WAL)", "n0: last 1, weekly 2026-W48"},
+		},
+		{
+			"periods without a backup do not count", "UTC", "n400 n200 n100",
+			spec.Keep{Last: 1, Monthly: 2},
+			[]string{"n200: monthly 2026-05 (no WAL)", "n100: last 1, monthly 2026-08"},
+		},
+		{
+			"an unusable backup does not represent its period", "UTC", "n32 n31- n30/ n0",
+			spec.Keep{Last: 1, Monthly: 2},
+			[]string{"n32: monthly 2026-10 (no WAL)", "n0: last 1, monthly 2026-11"},
+		},
+		{
+			"an unauthenticated backup displaces no other", "UTC", "n32 n31~ n0",
+			spec.Keep{Last: 1, Monthly: 2},
+			[]string{"n32: monthly 2026-10 (no WAL)", "n31~: monthly 2026-10 (no WAL)", "n0: last 1, monthly 2026-11"},
+		},
+		{
+			"the newest verified backup keeps its WAL, and a held one does not", "UTC", "n9! n2+ n0",
+			spec.Keep{Last: 1},
+			[]string{"n9!: until 2026-11-24T12:00:00Z (no WAL)", "n2+: newest verified", "n0: last 1"},
+		},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			b := spec.NewBackup("nightly")
+			b.Timezone, b.Keep = rule.zone, rule.keep
+			if diff := cmp.Diff(rule.want, kept(b, catalogOf(rule.backups, now), now)); diff != "" {
+				t.Error(diff)
+			}
+		})
+	}
+}
+
+// Pruning after every backup must not delete a backup that a rule needs later.
+func TestThreeYearsOfNightlyPruning(t *testing.T) {
+	b := spec.NewBackup("nightly")
+	b.Keep = spec.Keep{Last: 2, Daily: 3, Weekly: 2, Monthly: 3, Yearly: 3}
+	var catalog []state.CatalogBackup
+	now, end := reconciletest.ParseTime(t, "2023-12-01 02:00:00"), reconciletest.ParseTime(t, "2027-01-08 02:00:00")
+	for ; !now.After(end); now = now.AddDate(0, 0, 1) {
+		catalog = append(catalog, state.CatalogBackup{ID: now.Format(time.DateOnly), Name: "nightly", Started: now, Finished: now})
+		p := backups.Prune(b, catalog, now)
+		catalog = slices.DeleteFunc(catalog, func(c state.CatalogBackup) bool { return slices.Contains(p.Delete, c.ID) })
+		for i, c := range catalog {
+			catalog[i].Standalone = c.Standalone || slices.Contains(p.Standalone, c.ID)
+		}
+		if again := backups.Prune(b, catalog, now); len(again.Delete)+len(again.Standalone) > 0 {
+			t.Fatalf("on %s, pruning leaves work: %+v", now, again)
+		}
+	}
+	want := []string{
+		"2025-12-31: yearly 2025 (no WAL)",
+		"2026-11-30: monthly 2026-11 (no WAL)",
+		"2026-12-31: monthly 2026-12, yearly 2026 (no WAL)",
+		"2027-01-03: weekly 2026-W53 (no WAL)",
+		"2027-01-06: daily 2027-01-06 (no WAL)",
+		"2027-01-07: last 2, daily 2027-01-07",
+		"2027-01-08: last 2, daily 2027-01-08, weekly 2027-W01, monthly 2027-01, yearly 2027",
+	}
+	if diff := cmp.Diff(want, kept(b, catalog, end)); diff != "" {
+		t.Error(diff)
+	}
+}
