@@ -277,9 +277,49 @@ type Repository struct {
 	// Compression is the compression method for new backups and WAL.
 	//
 	// Allowed: "zstd", "lz4", "gzip", "none"
-	Compression string      `json:"compression"`
-	Encryption  *Encryption `json:"encryption,omitempty"`
+	Compression string `json:"compression"`
+	// StorageClass is the object store's storage class or access tier for the data of new backups.
+	//
+	// Allowed: on S3 a class that is readable at once, such as "STANDARD_IA" or "GLACIER_IR"; on Google Cloud Storage
+	// "STANDARD", "NEARLINE", "COLDLINE", "ARCHIVE"; on Azure "Hot", "Cool", "Cold"
+	//
+	// Default: the bucket's default
+	StorageClass string `json:"storage_class,omitempty"`
+	// WALStorageClass is like StorageClass, for archived WAL.
+	//
+	// Default: the bucket's default
+	WALStorageClass string `json:"wal_storage_class,omitempty"`
+	// AsOf shows a versioned S3 bucket as it was at an earlier time, for restoring backups that were deleted or
+	// overwritten since. The repository is then read-only, and may have the URL of another one.
+	//
+	// Allowed: a timestamp with a time zone, such as "2026-11-20 12:00:00+00"
+	//
+	// Default: the present
+	AsOf       string      `json:"as_of,omitempty"`
+	Encryption *Encryption `json:"encryption,omitempty"`
+	ObjectLock *ObjectLock `json:"object_lock,omitempty"`
 }
+
+// ObjectLock locks every object of an S3 repository against deletion, so that the repository can be read as it was before
+// an attack or a mistake. The bucket must have S3 Object Lock enabled.
+type ObjectLock struct {
+	// Mode is the retention mode. In governance mode, users with a special permission can remove a lock. In compliance
+	// mode nobody can, so the storage must be paid for until the lock ends.
+	//
+	// Allowed: "governance", "compliance"
+	Mode string `json:"mode"`
+	// Days is the minimum number of days for which an object stays locked after it was written, and after each backup
+	// at which it is still in the repository.
+	//
+	// Allowed: 1 to 36500
+	Days int `json:"days"`
+}
+
+// The values of ObjectLock.Mode.
+const (
+	LockGovernance = "governance"
+	LockCompliance = "compliance"
+)
 
 // Encryption enables client-side encryption of backups and WAL. Without this block they are stored unencrypted.
 type Encryption struct {

@@ -22,13 +22,17 @@ func (c *Cluster) validateRepositories(p *problems) {
 			p.errorf(at, "give each repository a unique name", "there are two repositories named %q", r.Name)
 		}
 		names[r.Name] = true
-		if owner, taken := urls[r.URL]; taken && r.URL != "" {
+		if owner, taken := urls[r.URL]; taken && r.URL != "" && r.AsOf == "" {
 			p.errorf(at+".url", "give every repository its own directory or bucket prefix", "repository %q has the same URL", owner)
-		} else {
+		} else if r.AsOf == "" {
 			urls[r.URL] = r.Name
 		}
 		validateRepositoryURL(p, at+".url", r.URL)
 		validateCompression(p, at+".compression", r.Compression)
+		validateStorageClass(p, at+".storage_class", r, r.StorageClass)
+		validateStorageClass(p, at+".wal_storage_class", r, r.WALStorageClass)
+		validateObjectLock(p, at+".object_lock", r)
+		c.validateAsOf(p, at+".as_of", r)
 		if r.Encryption != nil && r.Encryption.AllowUnauthenticated {
 			p.warnf(at+".encryption.allow_unauthenticated", "remove it when the restore is done",
 				"anyone with write access to repository %q can forge a backup that ram would restore", r.Name)
@@ -45,6 +49,64 @@ func validateCompression(p *problems, at, compression string) {
 	if !slices.Contains(known, compression) {
 		p.errorf(at, "write one of "+quotedList(known), "unknown compression %q", compression)
 	}
+}
+
+// scheme returns the scheme of the repository's URL.
+func (r Repository) scheme() string {
+	scheme, _, _ := strings.Cut(r.URL, ":")
+	return strings.ToLower(scheme)
+}
+
+// validateStorageClass rejects the classes whose objects must be recalled before they can be read. S3 servers other than
+// Amazon's have their own names, so the host check tests the others.
+func validateStorageClass(p *problems, at string, r Repository, class string) {
+	known := map[string][]string{"gs": {"STANDARD", "NEARLINE", "COLDLINE", "ARCHIVE"}, "azblob": {"Hot", "Cool", "Cold"}}[r.scheme()]
+	switch {
+	case class == "":
+	case r.scheme() == "file":
+		p.errorf(at, "remove it", "a directory has no storage classes")
+	case r.scheme() == "s3" && (class == "GLACIER" || class == "DEEP_ARCHIVE"):
+		p.errorf(at, `write "GLACIER_IR"`, "objects of storage class %s cannot be read directly", class)
+	case known != nil && !slices.Contains(known, class):
+		p.errorf(at, "write one of "+quotedList(known), "storage class %q cannot be used", class)
+	}
+}
+
+// maxLockDays is the limit of Amazon S3: 100 years.
+const maxLockDays = 36500
+
+func validateObjectLock(p *problems, at string, r Repository) {
+	switch l := r.ObjectLock; {
+	case l == nil:
+	case r.scheme() != "s3":
+		p.errorf(at, "remove it, and protect the repository with the snapshots or the soft delete of its storage",
+			"object_lock is supported only for s3 URLs")
+	case l.Mode != LockGovernance && l.Mode != LockCompliance:
+		p.errorf(at+".mode", `write "governance" or "compliance"`, "unknown mode %q", l.Mode)
+	case l.Days < 1 || l.Days > maxLockDays:
+		p.errorf(at+".days", "write the time that you may need to detect an attack, such as 30",
+			"days must be between 1 and %d", maxLockDays)
+	}
+}
+
+func (c *Cluster) validateAsOf(p *problems, at string, r Repository) {
+	_, err := pg.ParseTimestamp(r.AsOf, nil)
+	switch {
+	case r.AsOf == "":
+	case r.scheme() != "s3":
+		p.errorf(at, "remove it, and restore the earlier state with the tools of the storage", "as_of is supported only for s3 URLs")
+	case err != nil:
+		p.errorf(at, `write date, time and offset, such as "2026-11-20 12:00:00+00"`, "%s", err)
+	case c.WritesTo(r.Name):
+		p.errorf(at, "put as_of into a second repository block with the same URL",
+			"repository %q is read-only with as_of, but the archive or a backup block uses it", r.Name)
+	}
+}
+
+// WritesTo reports whether the archive or a backup block uses a repository.
+func (c *Cluster) WritesTo(repository string) bool {
+	return c.Archive != nil && c.Archive.Repository == repository ||
+		slices.ContainsFunc(c.Backups, func(b Backup) bool { return b.Repository == repository })
 }
 
 const urlForms = `write "file:///srv/backups", "s3://bucket/prefix?region=eu-north-1", "gs://bucket/prefix" or "azblob://container/prefix"`

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
@@ -16,8 +17,11 @@ import (
 type bucket struct {
 	location string
 	prefix   string // ends in a slash, or is empty
+	config   Config
 	client   objstore.Bucket
-	timeouts timeouts
+	// versioned is the driver without retries, or nil if it does not support versions.
+	versioned objstore.Versioned
+	timeouts  timeouts
 	// concurrency is the number of parts of one object that are uploaded concurrently.
 	concurrency int
 	// unconditional is set once the server has rejected a conditional create as unsupported. From then on, an existence
@@ -25,19 +29,23 @@ type bucket struct {
 	unconditional atomic.Bool
 }
 
-func openBucket(l location, retry Retry) (*bucket, error) {
+func openBucket(l location, c Config) (*bucket, error) {
 	client, err := objstore.Open(l.scheme, l.bucket, l.query)
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", l, err)
 	}
-	b := &bucket{location: l.String(), prefix: l.path, client: client, timeouts: defaultTimeouts(), concurrency: concurrentParts}
+	b := &bucket{location: l.String(), prefix: l.path, config: c, client: client, timeouts: defaultTimeouts(), concurrency: concurrentParts}
+	b.versioned, _ = client.(objstore.Versioned)
+	if !c.AsOf.IsZero() {
+		b.client, b.location = objstore.AsOf(b.versioned, c.AsOf), b.location+" as of "+c.AsOf.UTC().Format(time.RFC3339)
+	}
 	if b.prefix != "" {
 		b.prefix += "/"
 	}
 	if l.scheme == "gs" {
 		b.concurrency = 1 // Google Cloud Storage requires the parts in order
 	}
-	b.retryOutages(retry)
+	b.retryOutages(c.Retry)
 	return b, nil
 }
 
@@ -54,6 +62,8 @@ func (b *bucket) failure(ctx context.Context, name string, err error) error {
 		return fmt.Errorf("object %s in %s: %w: %w", name, b.location, ErrUnavailable, cause)
 	}
 	switch {
+	case errors.Is(err, objstore.ErrReadOnly):
+		return fmt.Errorf("repository %s: %w", b.location, ErrReadOnly)
 	case errors.Is(err, objstore.ErrNoBucket):
 		return b.noBucket()
 	case errors.Is(err, objstore.ErrConflict):

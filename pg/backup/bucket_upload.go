@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-
-	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 var (
@@ -35,7 +33,7 @@ func (b *bucket) create(ctx context.Context, name string, ifAbsent bool) (upload
 		watch.cancel(nil)
 		return nil, err
 	}
-	u.parts = b.parts(ctx, b.prefix+name, objstore.WriteOptions{IfAbsent: ifAbsent && !b.unconditional.Load()})
+	u.parts = b.parts(ctx, b.prefix+name, b.writeOptions(name, ifAbsent && !b.unconditional.Load()))
 	return u, nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"time"
 )
 
 // Config specifies the location of a repository and how objects are written to it. It corresponds to the repository
@@ -25,6 +26,14 @@ type Config struct {
 	AllowUnauthenticated bool
 	// Retry controls how long requests are retried while an object store is unavailable.
 	Retry Retry
+	// StorageClass is the object store's storage class for the data of backups, and WALStorageClass that for WAL
+	// segments. Empty means the bucket's default.
+	StorageClass, WALStorageClass string
+	// Lock configures object locks, and requires an S3 bucket that was created with them enabled.
+	Lock ObjectLock
+	// AsOf, if not zero, makes the repository read-only and shows it as it was at that time, which must be in the past. It
+	// requires a versioned S3 bucket.
+	AsOf time.Time
 }
 
 // location is a parsed Config.URL.

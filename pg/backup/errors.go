@@ -21,6 +21,8 @@ var (
 	ErrDamaged = errors.New("damaged")
 	// ErrFormat indicates that a newer version of ram wrote the object.
 	ErrFormat = errors.New("written by a newer version of ram")
+	// ErrReadOnly indicates a write to a repository that was opened with Config.AsOf.
+	ErrReadOnly = errors.New("it is read-only")
 	// ErrUnavailable indicates that the repository is unreachable or rejected the request, so the state of the object
 	// is unknown. A later retry may succeed.
 	ErrUnavailable = errors.New("repository unavailable")

@@ -65,7 +65,7 @@ func Open(_ context.Context, c Config) (*Repository, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := openStore(l, c.Retry)
+	s, err := openStore(l, c)
 	if err != nil {
 		return nil, err
 	}
@@ -76,11 +76,17 @@ func Open(_ context.Context, c Config) (*Repository, error) {
 	return r, nil
 }
 
-func openStore(l location, retry Retry) (store, error) {
+func openStore(l location, c Config) (store, error) {
+	if l.scheme != "s3" && (c.Lock.Days > 0 || !c.AsOf.IsZero()) {
+		return nil, fmt.Errorf("repository %s: object_lock and as_of require an s3 URL", l)
+	}
+	if c.AsOf.After(time.Now()) { // its content would still change
+		return nil, fmt.Errorf("repository %s: as_of is in the future; specify a time before the damage", l)
+	}
 	if l.scheme == "file" {
 		return newDirectory(l.path), nil
 	}
-	return openBucket(l, retry)
+	return openBucket(l, c)
 }
 
 // Close closes the repository's connections. All readers and writers must have finished.

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,7 +22,7 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 		}
 		root.Close()
 	}
-	name := "check-" + rand.Text()
+	name := newCheckName()
 	u, err := r.store.create(ctx, name, false)
 	if err != nil {
 		return err
@@ -35,7 +34,10 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 	if err := u.commit(); err != nil {
 		return err
 	}
-	return r.store.remove(ctx, name)
+	if b, is := r.store.(*bucket); is {
+		err = b.checkLock(ctx, name)
+	}
+	return errors.Join(err, r.store.remove(ctx, name))
 }
 
 // checkCreatable checks that the first write would be able to create the directory.

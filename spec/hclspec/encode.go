@@ -285,6 +285,14 @@ func encodePooler(w writer, p, defaults spec.Pooler) {
 func encodeRepository(w writer, r, defaults spec.Repository) {
 	w.text("url", r.URL)
 	w.textUnlessDefault("compression", r.Compression, defaults.Compression)
+	w.textUnlessDefault("storage_class", r.StorageClass, "")
+	w.textUnlessDefault("wal_storage_class", r.WALStorageClass, "")
+	w.textUnlessDefault("as_of", r.AsOf, "")
+	if r.ObjectLock != nil {
+		lock := w.block("object_lock")
+		lock.text("mode", r.ObjectLock.Mode)
+		lock.integer("days", r.ObjectLock.Days)
+	}
 	if r.Encryption != nil {
 		encryption := w.block("encryption")
 		encryption.text("key_file", r.Encryption.KeyFile)

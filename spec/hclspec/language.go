@@ -206,6 +206,16 @@ func readRepository(b *block, r *spec.Repository) {
 	b.text("url", &r.URL)
 	b.require("url", `url = "file:///srv/backups" or another of its forms`)
 	b.text("compression", &r.Compression)
+	b.text("storage_class", &r.StorageClass)
+	b.text("wal_storage_class", &r.WALStorageClass)
+	b.text("as_of", &r.AsOf)
+	b.one("object_lock", func(b *block) {
+		r.ObjectLock = &spec.ObjectLock{}
+		b.text("mode", &r.ObjectLock.Mode)
+		b.require("mode", `mode = "governance"`)
+		b.integer("days", &r.ObjectLock.Days)
+		b.require("days", "days = 30")
+	})
 	b.one("encryption", func(b *block) {
 		r.Encryption = &spec.Encryption{}
 		b.text("key_file", &r.Encryption.KeyFile)

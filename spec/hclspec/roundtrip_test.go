@@ -174,6 +174,13 @@ func (d dice) backups(c *spec.Cluster) {
 	}
 	c.Repositories = []spec.Repository{r}
 	if d.chance() {
+		locked, earlier := spec.NewRepository("locked"), spec.NewRepository("earlier")
+		locked.URL, locked.StorageClass, locked.WALStorageClass = "s3://locked", "GLACIER_IR", "STANDARD_IA"
+		locked.ObjectLock = &spec.ObjectLock{Mode: spec.LockCompliance, Days: 1 + d.IntN(30)}
+		earlier.URL, earlier.AsOf = locked.URL, "2026-11-20 12:00:00+00"
+		c.Repositories = append(c.Repositories, locked, earlier)
+	}
+	if d.chance() {
 		c.Archive = &spec.Archive{Repository: "main"}
 	}
 	b := spec.NewBackup("nightly")

@@ -89,13 +89,17 @@ func writeFile(t *testing.T, name, text string) string {
 	return path
 }
 
-// createS3Bucket waits until the server has created the bucket and accepts an object.
-func createS3Bucket(t *testing.T, address string) {
-	t.Helper()
-	client := s3.New(s3.Options{
+func s3Client(address string) *s3.Client {
+	return s3.New(s3.Options{
 		Region: "us-east-1", BaseEndpoint: new("http://" + address), RetryMaxAttempts: 1,
 		Credentials: credentials.NewStaticCredentialsProvider(s3server.AccessKey, s3server.SecretKey, ""),
 	})
+}
+
+// createS3Bucket waits until the server has created the bucket and accepts an object.
+func createS3Bucket(t *testing.T, address string) {
+	t.Helper()
+	client := s3Client(address)
 	s3server.Await(t, func() error {
 		_, err := client.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: new(bucket)})
 		return err

@@ -30,6 +30,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/wal"
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
+	"github.com/ramhq/ram/testscripts/cluster"
 	"github.com/ramhq/ram/testscripts/s3server"
 )
 
@@ -42,7 +43,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	m.Run()
+	os.Exit(cluster.Main(m))
 }
 
 // BenchmarkPush compares ram with pgBackRest's asynchronous archive-push. They archive a backlog of RAM_BENCH_SEGMENTS

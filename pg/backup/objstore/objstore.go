@@ -42,6 +42,10 @@ type Bucket interface {
 type WriteOptions struct {
 	// IfAbsent makes the write fail with ErrExists instead of replacing an object. Some S3 servers ignore it.
 	IfAbsent bool
+	// StorageClass is the store's name of a storage class or access tier. Empty means the bucket's default.
+	StorageClass string
+	// Lock is ignored unless the Bucket is Versioned.
+	Lock Lock
 }
 
 // Upload is a multipart upload. The object is not visible before Finish. Unless Finish succeeds, the caller must call

@@ -79,6 +79,7 @@ func (p *Parameters) fail(format string, values ...any) {
 
 // Err returns the first error recorded, or else an error for a parameter that was not consumed.
 func (p *Parameters) Err() error {
+	p.Reject("storage_class", "set storage_class and wal_storage_class in the repository block")
 	for key := range p.query {
 		p.fail("unknown parameter %q in the URL", key)
 	}

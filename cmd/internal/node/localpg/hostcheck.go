@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/instance"
@@ -169,10 +170,7 @@ func (ck *Checker) checkRepository(ctx context.Context, c *spec.Cluster, r spec.
 	defer cancel()
 	var h hostCheck
 	object := "repository " + r.Name
-	config := backup.Config{URL: r.URL, Compression: r.Compression}
-	if r.Encryption != nil {
-		config.KeyFile = r.Encryption.KeyFile
-	}
+	config := repositories.ConfigOf(r)
 	if err := hostfile.CheckRegular(config.KeyFile); err != nil {
 		h.add(err, object, "encryption.key_file")
 		return h.Findings, nil
@@ -184,7 +182,7 @@ func (ck *Checker) checkRepository(ctx context.Context, c *spec.Cluster, r spec.
 	}
 	defer repository.Close()
 	keys = repository.KeyFingerprints()
-	if !isWritten(c, r.Name) {
+	if !c.WritesTo(r.Name) { // one that is only used for restores may be read-only
 		return h.Findings, keys
 	}
 	switch owner, err := repository.Owner(ctx); {
@@ -193,13 +191,7 @@ func (ck *Checker) checkRepository(ctx context.Context, c *spec.Cluster, r spec.
 	case err != nil && !errors.Is(err, backup.ErrNotFound):
 		h.add(err, object, "url", "encryption.key_file")
 	case err != nil || owner.ClusterID == ck.repositories.Owner().ClusterID:
-		h.add(repository.CheckWritable(ctx), object, "url")
+		h.add(repository.CheckWritable(ctx), object, "url", "storage_class", "object_lock")
 	}
 	return h.Findings, keys
-}
-
-// isWritten reports whether the cluster writes to a repository. One that is only used for restores may be read-only.
-func isWritten(c *spec.Cluster, repository string) bool {
-	return c.Archive != nil && c.Archive.Repository == repository ||
-		slices.ContainsFunc(c.Backups, func(b spec.Backup) bool { return b.Repository == repository })
 }

@@ -119,6 +119,7 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 		Added: pg.Bytes(entry.Added),
 		Text:  fmt.Sprintf("%s, %s stored as %s", entry.ID, pg.Bytes(entry.Size).Human(), pg.Bytes(entry.Added).Human()),
 	}
+	result.Warning = extendLocks(ctx, repository, progress)
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err
 }

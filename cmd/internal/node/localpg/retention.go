@@ -58,3 +58,17 @@ func prepareDeletion(ctx context.Context, repository *backup.Repository, job sta
 	}
 	return ids, warning, nil
 }
+
+// extendLocks extends the object locks of a repository after a backup. It returns a warning if that fails, because the
+// backup is complete, and the next one tries again.
+func extendLocks(ctx context.Context, repository *backup.Repository, progress jobProgress) (warning string) {
+	_, err := repository.ExtendLocks(ctx, time.Now(), func(done, total int) {
+		if done%1000 == 0 {
+			progress(fmt.Sprintf("extending the locks of %d of %d objects", min(done+1000, total), total), 0, 0)
+		}
+	})
+	if err != nil {
+		return fmt.Sprintf("older objects, which this backup may share, are not locked for the days of object_lock: %s", err)
+	}
+	return ""
+}

@@ -156,6 +156,18 @@ func TestAStandaloneBackupLosesItsWALAndAHeldOneIsNotDeleted(t *testing.T) {
 	if b := result.Catalog.Backups[0]; !b.Standalone || !b.KeepUntil.Equal(now.Add(time.Hour)) || result.Segments != 1 {
 		t.Errorf("backup %+v, and %d WAL files deleted", b, result.Segments)
 	}
+	a := state.Assignment{Server: state.Server{Version: 15}, Restore: &state.RestoreSource{Backup: beforeUpgrade}}
+	for system, wantOK := range map[pg.SystemID]bool{0: true, 15: false} { // a new cluster, and a standby
+		a.SystemID = system
+		repository, err := r.openSource(t.Context(), a)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer repository.Close()
+		if e, err := chooseBackup(t.Context(), repository, a); (err == nil) != wantOK || wantOK && !sourceFor(a, e).Target.Immediate {
+			t.Errorf("restoring it in system %s: %v", system, err)
+		}
+	}
 	if result := run(state.Job{Kind: state.JobPrune, Delete: []string{beforeUpgrade}}); len(result.Deleted) > 0 || result.Warning == "" {
 		t.Errorf("deleting a held backup: %+v", result)
 	}

@@ -21,7 +21,11 @@ import (
 // reads the stored files.
 func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
 	result := state.JobResult{Backup: job.Backup}
-	repository, err := r.repositories.OpenForWriting(ctx, job.Repository)
+	open := r.repositories.OpenForWriting
+	if block, _ := r.repositories.Find(job.Repository); block.AsOf != "" {
+		open = r.repositories.Open
+	}
+	repository, err := open(ctx, job.Repository)
 	if err != nil {
 		return result, err
 	}
@@ -93,10 +97,13 @@ func (r JobRunner) testRestore(
 }
 
 // saveVerification stores the result of a verification with the backup. fault is nil if the
-// backup is good.
+// backup is good. In a read-only repository, only the job has the result.
 func (r JobRunner) saveVerification(
 	ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error,
 ) (state.JobResult, error) {
+	if repository.ReadOnly() {
+		return result, fault
+	}
 	v.At, v.Node, v.OK = time.Now().UTC(), r.node, fault == nil
 	if damage := (*restore.DamageError)(nil); errors.As(fault, &damage) {
 		if err := damage.Record(ctx, repository, backup.Verification{At: v.At, Node: v.Node}); err != nil {

@@ -72,10 +72,8 @@ func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) 
 	if err != nil {
 		return nil, err
 	}
-	config := backup.Config{URL: r.URL, Compression: r.Compression, Retry: s.Retry}
-	if r.Encryption != nil {
-		config.KeyFile, config.AllowUnauthenticated = r.Encryption.KeyFile, r.Encryption.AllowUnauthenticated
-	}
+	config := ConfigOf(r)
+	config.Retry = s.Retry
 	repository, err := backup.Open(ctx, config)
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", r.Name, err)
@@ -85,6 +83,19 @@ func (s Set) Open(ctx context.Context, name string) (*backup.Repository, error) 
 		repository.Close()
 	}
 	return system, err
+}
+
+// ConfigOf returns the configuration of a valid repository block.
+func ConfigOf(r spec.Repository) backup.Config {
+	config := backup.Config{URL: r.URL, Compression: r.Compression, StorageClass: r.StorageClass, WALStorageClass: r.WALStorageClass}
+	config.AsOf, _ = pg.ParseTimestamp(r.AsOf, nil) // zero if it is empty
+	if r.Encryption != nil {
+		config.KeyFile, config.AllowUnauthenticated = r.Encryption.KeyFile, r.Encryption.AllowUnauthenticated
+	}
+	if l := r.ObjectLock; l != nil {
+		config.Lock = backup.ObjectLock{Compliance: l.Mode == spec.LockCompliance, Days: l.Days}
+	}
+	return config
 }
 
 // OpenForWriting opens a repository for writing, and claims it if it has no owner. The caller must close it. It returns
@@ -111,6 +122,9 @@ func (s Set) claim(ctx context.Context, name string, repository *backup.Reposito
 	if err != nil {
 		return err
 	}
+	if err := CheckWritable(block); err != nil {
+		return err
+	}
 	owned, err := s.hasOwner(ctx, block, repository)
 	if err != nil {
 		return err
@@ -132,11 +146,23 @@ func (s Set) claim(ctx context.Context, name string, repository *backup.Reposito
 	return renameio.WriteFile(s.usedFile(block), []byte(owner.ClusterID), 0o600)
 }
 
+// CheckWritable returns an error if a repository block is read-only.
+func CheckWritable(r spec.Repository) error {
+	if r.AsOf != "" {
+		return fmt.Errorf("repository %s is read-only, because it has as_of: name another one with --repository", r.Name)
+	}
+	return nil
+}
+
 // hasOwner reports whether a repository has an owner. It returns an error if it has none
 // although this cluster has written to it.
 func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *backup.Repository) (bool, error) {
 	if _, err := repository.Owner(ctx); !errors.Is(err, backup.ErrNotFound) {
 		return err == nil, err
+	}
+	if block.AsOf != "" {
+		return false, fmt.Errorf("repository %s was empty at %s, or its bucket no longer has the versions of that time: "+
+			"choose another as_of", block.Name, block.AsOf)
 	}
 	used, err := s.usedBefore(block)
 	if err != nil {

@@ -204,9 +204,17 @@ func checkJobCanStart(rec *state.Record) error {
 	return nil
 }
 
+// writingJobs are the kinds of jobs that change a repository.
+var writingJobs = []state.JobKind{state.JobBackup, state.JobPrune, state.JobKeep}
+
 func (b *Backend) beginJob(ctx context.Context, job state.Job) (api.JobResponse, error) {
 	if err := checkJobCanStart(b.Store.Record()); err != nil {
 		return api.JobResponse{}, err
+	}
+	if block, err := b.Repositories.Find(job.Repository); err == nil && slices.Contains(writingJobs, job.Kind) {
+		if err := repositories.CheckWritable(block); err != nil {
+			return api.JobResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
+		}
 	}
 	if job.Node == "" {
 		return api.JobResponse{}, api.Conflictf(state.CodeNoPrimary, "the cluster has no primary: retry when ramctrl status shows one")

@@ -65,8 +65,7 @@ func TestAccounts(t *testing.T) {
 		{"a token", "AZURE_STORAGE_ACCOUNT=a", "storage_account=b", "https://b.blob.core.windows.net Bearer"},
 		{"an emulator", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=" + key, "domain=localhost:10000&protocol=http", "http://localhost:10000/a SharedKey"},
 		{"a CDN", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=" + key, "domain=cdn.example&cdn=true", "https://cdn.example SharedKey"},
-		{"an access tier", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=" + key, "storage_class=Cool", "SharedKey Cool"},
-		{"an offline tier", "AZURE_STORAGE_ACCOUNT=a", "storage_class=Archive", "storage_class"},
+		{"an access tier", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=" + key, "", "SharedKey Cool"},
 		{"an incomplete connection string", "AZURE_STORAGE_CONNECTION_STRING=AccountKey=geheim", "", "needs AccountName"},
 		{"no account", "", "", "AZURE_STORAGE_ACCOUNT"},
 		{"a parameter that is not known", "AZURE_STORAGE_ACCOUNT=a", "key=geheim", `"key"`},
@@ -89,7 +88,7 @@ func TestAccounts(t *testing.T) {
 				w.WriteHeader(http.StatusCreated)
 			}))
 			if err == nil {
-				err = b.Put(t.Context(), "x", nil, objstore.WriteOptions{})
+				err = b.Put(t.Context(), "x", nil, objstore.WriteOptions{StorageClass: "Cool"})
 			}
 			if err != nil {
 				got = err.Error()

@@ -27,7 +27,6 @@ func init() { objstore.Register("azblob", open) }
 
 // bucket implements objstore.Bucket for a container.
 type bucket struct {
-	tier    *blob.AccessTier // nil means the account's default
 	http    *http.Client
 	session *objstore.Session[container.Client]
 }
@@ -35,9 +34,6 @@ type bucket struct {
 func open(name string, query url.Values) (objstore.Bucket, error) {
 	p := objstore.NewParameters(query)
 	b := &bucket{http: objstore.NewHTTPClient(objstore.NewTransport())}
-	if tier := p.Choice("storage_class", "Hot", "Cool", "Cold"); tier != "" { // Archive cannot be read directly
-		b.tier = new(blob.AccessTier(tier))
-	}
 	a, err := findAccount(p)
 	if err != nil {
 		return nil, err
@@ -62,6 +58,14 @@ func conditions(o objstore.WriteOptions) *blob.AccessConditions {
 	return &blob.AccessConditions{ModifiedAccessConditions: &blob.ModifiedAccessConditions{IfNoneMatch: new(azcore.ETagAny)}}
 }
 
+// tier returns the access tier of a new object, or nil for the account's default.
+func tier(o objstore.WriteOptions) *blob.AccessTier {
+	if o.StorageClass == "" {
+		return nil
+	}
+	return new(blob.AccessTier(o.StorageClass))
+}
+
 func body(content []byte) io.ReadSeekCloser { return streaming.NopCloser(bytes.NewReader(content)) }
 
 // value returns *p, or the zero value if p is nil.
@@ -75,7 +79,7 @@ func value[T any](p *T) (v T) {
 // Put implements objstore.Bucket.
 func (b *bucket) Put(ctx context.Context, key string, content []byte, o objstore.WriteOptions) error {
 	return b.session.Do(ctx, func(c *container.Client) error {
-		options := &blockblob.UploadOptions{AccessConditions: conditions(o), Tier: b.tier}
+		options := &blockblob.UploadOptions{AccessConditions: conditions(o), Tier: tier(o)}
 		_, err := c.NewBlockBlobClient(key).Upload(ctx, body(content), options)
 		return err
 	})

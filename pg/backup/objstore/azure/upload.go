@@ -56,7 +56,7 @@ func (u *upload) Finish(ctx context.Context, number int, last []byte) error {
 	}
 	ctx = policy.WithRetryOptions(ctx, retryOptions(objstore.UploadAttempts))
 	return u.bucket.session.Do(ctx, func(c *container.Client) error {
-		options := &blockblob.CommitBlockListOptions{AccessConditions: conditions(u.options), Tier: u.bucket.tier}
+		options := &blockblob.CommitBlockListOptions{AccessConditions: conditions(u.options), Tier: tier(u.options)}
 		_, err := c.NewBlockBlobClient(u.key).CommitBlockList(ctx, blocks, options)
 		return err
 	})

@@ -38,19 +38,19 @@ const tokenTimeout = 30 * time.Second
 
 // bucket implements objstore.Bucket.
 type bucket struct {
-	name, storageClass string
-	universe           string // empty means the universe domain of the credentials
-	emulator           string // emulator URL, or empty
-	anonymous          bool
-	backoff            gax.Backoff
-	http               *http.Client // without authentication
-	session            *objstore.Session[storage.Service]
+	name      string
+	universe  string // empty means the universe domain of the credentials
+	emulator  string // emulator URL, or empty
+	anonymous bool
+	backoff   gax.Backoff
+	http      *http.Client // without authentication
+	session   *objstore.Session[storage.Service]
 }
 
 func open(name string, query url.Values) (objstore.Bucket, error) {
 	p := objstore.NewParameters(query)
 	b := &bucket{
-		name: name, storageClass: p.Choice("storage_class", "STANDARD", "NEARLINE", "COLDLINE", "ARCHIVE"),
+		name:     name,
 		universe: cmp.Or(p.Text("universe_domain"), os.Getenv("GOOGLE_CLOUD_UNIVERSE_DOMAIN")),
 		emulator: strings.TrimSuffix(os.Getenv("STORAGE_EMULATOR_HOST"), "/"), anonymous: p.Flag("anonymous"),
 		backoff: gax.Backoff{Initial: time.Second, Max: 10 * time.Second},
@@ -138,7 +138,7 @@ func (b *bucket) do(ctx context.Context, request func(*storage.ObjectsService) e
 
 // insert returns a call that creates an object. checksum may be empty.
 func (b *bucket) insert(s *storage.ObjectsService, key, checksum string, o objstore.WriteOptions) *storage.ObjectsInsertCall {
-	object := &storage.Object{Name: key, ContentType: "application/octet-stream", StorageClass: b.storageClass, Crc32c: checksum}
+	object := &storage.Object{Name: key, ContentType: "application/octet-stream", StorageClass: o.StorageClass, Crc32c: checksum}
 	call := s.Insert(b.name, object).Name(key).Fields("name")
 	if o.IfAbsent {
 		call.IfGenerationMatch(0)

@@ -220,7 +220,7 @@ func TestParameters(t *testing.T) {
 	for query, want := range map[string]string{
 		"anonymous=true&grpc=false": "", "access_id=-": "", "universe_domain=example.com": "",
 		"grpc=true": "no longer supported", "zonal=true": "no longer supported", "other=geheim": "other",
-		"storage_class=NEARLINE": "", "storage_class=geheim": "storage_class",
+		"storage_class=geheim": "storage_class",
 	} {
 		parameters, err := url.ParseQuery(query)
 		if err != nil {

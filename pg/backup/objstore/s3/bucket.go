@@ -15,6 +15,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go/middleware"
 
 	"github.com/ramhq/ram/pg/backup/objstore"
@@ -24,7 +25,7 @@ func init() { objstore.Register("s3", open) }
 
 const contentType = "application/octet-stream"
 
-// bucket implements objstore.Bucket.
+// bucket implements objstore.Versioned.
 type bucket struct {
 	options options
 	// crc is set if requests carry a CRC-32 of their content. Amazon checks it; other servers may reject it.
@@ -108,10 +109,12 @@ func optional(s string) *string {
 
 // Put implements objstore.Bucket.
 func (b *bucket) Put(ctx context.Context, key string, content []byte, o objstore.WriteOptions) error {
+	mode, until := lockHeaders(o.Lock)
 	return b.session.Do(ctx, func(c *s3.Client) error {
 		_, err := c.PutObject(ctx, &s3.PutObjectInput{
 			Bucket: &b.options.bucket, Key: &key, Body: bytes.NewReader(content), ContentType: new(contentType),
-			ChecksumCRC32: b.checksum(content), IfNoneMatch: ifNoneMatch(o), StorageClass: b.options.storageClass,
+			ChecksumCRC32: b.checksum(content), IfNoneMatch: ifNoneMatch(o), StorageClass: types.StorageClass(o.StorageClass),
+			ContentMD5: b.contentMD5(content, o), ObjectLockMode: mode, ObjectLockRetainUntilDate: until,
 			ServerSideEncryption: b.options.encryption, SSEKMSKeyId: optional(b.options.kmsKey),
 		}, b.signContent)
 		return err
@@ -120,8 +123,13 @@ func (b *bucket) Put(ctx context.Context, key string, content []byte, o objstore
 
 // Get implements objstore.Bucket.
 func (b *bucket) Get(ctx context.Context, key string, r objstore.Range) (io.ReadCloser, error) {
+	return b.GetVersion(ctx, key, "", r)
+}
+
+// GetVersion implements objstore.Versioned. An empty version is the current one.
+func (b *bucket) GetVersion(ctx context.Context, key, version string, r objstore.Range) (io.ReadCloser, error) {
 	return objstore.Download(ctx, r, func(r objstore.Range) (content objstore.Content, err error) {
-		in := &s3.GetObjectInput{Bucket: &b.options.bucket, Key: &key}
+		in := &s3.GetObjectInput{Bucket: &b.options.bucket, Key: &key, VersionId: optional(version)}
 		if r != (objstore.Range{}) {
 			in.Range = new(r.Header())
 		}

@@ -18,6 +18,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
@@ -297,8 +298,8 @@ func TestHeaders(t *testing.T) {
 		other: {crc: "", sha: hash, "X-Amz-Trailer": "", "Content-Encoding": "", "Accept-Encoding": ""},
 		other + "&request_checksum_calculation=when_supported": {crc: "/sUwqQ=="},
 		"request_checksum_calculation=when_required":           {crc: "", sha: hash},
-		"storage_class=STANDARD_IA&ssetype=aws:kms&kmskeyid=k": {
-			"X-Amz-Storage-Class": "STANDARD_IA", "X-Amz-Server-Side-Encryption": "aws:kms",
+		"ssetype=aws:kms&kmskeyid=k": {
+			"X-Amz-Server-Side-Encryption":                "aws:kms",
 			"X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id": "k",
 		},
 	} {
@@ -310,6 +311,25 @@ func TestHeaders(t *testing.T) {
 			if got := sent.Header.Get(name); got != want {
 				t.Errorf("%s: %s is %q, want %q", query, name, got, want)
 			}
+		}
+	}
+}
+
+func TestWriteOptionsBecomeHeaders(t *testing.T) {
+	isolate(t, nil)
+	setenv(t, staticKeys)
+	var sent http.Header
+	b := openWith(t, "endpoint=https://minio.example", func(_ http.ResponseWriter, r *http.Request) { sent = r.Header })
+	lock := objstore.Lock{Compliance: true, Until: time.Date(2030, 1, 2, 0, 0, 0, 0, time.UTC)}
+	if err := b.Put(t.Context(), "x", nil, objstore.WriteOptions{StorageClass: "GLACIER_IR", Lock: lock}); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]string{
+		"X-Amz-Storage-Class": "GLACIER_IR", "X-Amz-Object-Lock-Mode": "COMPLIANCE",
+		"X-Amz-Object-Lock-Retain-Until-Date": "2030-01-02T00:00:00Z", "Content-MD5": "1B2M2Y8AsgTpgAmY7PhCfg==",
+	} {
+		if got := sent.Get(name); got != want {
+			t.Errorf("%s is %q, want %q", name, got, want)
 		}
 	}
 }
@@ -377,7 +397,7 @@ func TestOptions(t *testing.T) {
 		"region=x&request_checksum_calculation=never":                   "request_checksum_calculation",
 		"region=x&secret_access_key=geheim":                             "secret_access_key",
 		"region=x&use_path_style=maybe":                                 "use_path_style",
-		"region=x&storage_class=GLACIER":                                "GLACIER_IR",
+		"region=x&storage_class=GLACIER":                                "in the repository block",
 		"region=x&access_point=geheim":                                  "not an ARN",
 		"endpoint=minio.example:9000":                                   "not a URL",
 	} {

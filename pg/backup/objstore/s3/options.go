@@ -7,7 +7,6 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -43,7 +42,6 @@ type options struct {
 	plainHTTP, anonymous                    bool
 	encryption                              types.ServerSideEncryption
 	kmsKey                                  string
-	storageClass                            types.StorageClass
 	checksums                               string // when_supported, when_required or empty
 }
 
@@ -55,8 +53,7 @@ func parseOptions(bucket string, query url.Values) (options, error) {
 		accelerate: p.Flag("accelerate"), dualStack: p.Flag("dualstack"), fips: p.Flag("fips"),
 		plainHTTP: p.Flag("disable_https"), anonymous: p.Flag("anonymous"),
 		encryption: types.ServerSideEncryption(p.Text("ssetype")), kmsKey: p.Text("kmskeyid"),
-		storageClass: types.StorageClass(p.Text("storage_class")),
-		checksums:    p.Choice("request_checksum_calculation", "when_supported", "when_required"),
+		checksums: p.Choice("request_checksum_calculation", "when_supported", "when_required"),
 	}
 	accessPoint := p.Text("access_point")
 	// Accepted but ignored: every repository object has its own checksum, which is always verified.
@@ -65,9 +62,6 @@ func parseOptions(bucket string, query url.Values) (options, error) {
 	p.Reject("rate_limiter_capacity", "set AWS_MAX_ATTEMPTS to limit retries")
 	if err := p.Err(); err != nil {
 		return options{}, err
-	}
-	if slices.Contains([]types.StorageClass{types.StorageClassGlacier, types.StorageClassDeepArchive}, o.storageClass) {
-		return options{}, errors.New("objects of this storage_class cannot be read directly; use GLACIER_IR")
 	}
 	if accessPoint != "" {
 		if !arn.IsARN(accessPoint) {

@@ -28,9 +28,10 @@ type upload struct {
 // Begin implements objstore.Bucket.
 func (b *bucket) Begin(ctx context.Context, key string, o objstore.WriteOptions) (objstore.Upload, error) {
 	in := &s3.CreateMultipartUploadInput{
-		Bucket: &b.options.bucket, Key: &key, ContentType: new(contentType), StorageClass: b.options.storageClass,
+		Bucket: &b.options.bucket, Key: &key, ContentType: new(contentType), StorageClass: types.StorageClass(o.StorageClass),
 		ServerSideEncryption: b.options.encryption, SSEKMSKeyId: optional(b.options.kmsKey),
 	}
+	in.ObjectLockMode, in.ObjectLockRetainUntilDate = lockHeaders(o.Lock)
 	if b.crc {
 		in.ChecksumAlgorithm = types.ChecksumAlgorithmCrc32
 	}
@@ -56,6 +57,7 @@ func (u *upload) Send(ctx context.Context, number int, content []byte) error {
 		out, err := c.UploadPart(ctx, &s3.UploadPartInput{
 			Bucket: &u.bucket.options.bucket, Key: &u.key, UploadId: u.id,
 			PartNumber: part.PartNumber, ChecksumCRC32: part.ChecksumCRC32, Body: bytes.NewReader(content),
+			ContentMD5: u.bucket.contentMD5(content, u.options),
 		}, withUploadAttempts, u.bucket.signContent)
 		if err != nil {
 			return err

@@ -1,0 +1,139 @@
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/pg/backup/objstore"
+)
+
+// ObjectLock configures the locks on the objects of an S3 repository. The zero value sets none.
+type ObjectLock struct {
+	// Compliance selects compliance mode instead of governance mode.
+	Compliance bool
+	// Days is the minimum time for which an object stays locked after it was written, and after ExtendLocks.
+	Days int
+}
+
+const day = 24 * time.Hour
+
+// at returns the lock for objects that are in use at a time. Its end is rounded up by at most a quarter of the period,
+// between a day and a week, so that the locks need to be extended only that often.
+func (l ObjectLock) at(now time.Time) objstore.Lock {
+	if l.Days == 0 {
+		return objstore.Lock{}
+	}
+	step := time.Duration(min(max(l.Days/4, 1), 7)) * day
+	return objstore.Lock{Compliance: l.Compliance, Until: now.UTC().Add(time.Duration(l.Days) * day).Truncate(step).Add(step)}
+}
+
+const (
+	// lockObject records the last run of ExtendLocks.
+	lockObject = "lock.json"
+	// checkPrefix begins the names of the objects that CheckWritable writes. They are locked only for checkLock.
+	checkPrefix = "check-"
+	checkLock   = time.Hour
+	// concurrentLocks is the number of locks that are extended concurrently.
+	concurrentLocks = 16
+)
+
+// lockRecord is the content of lockObject.
+type lockRecord struct {
+	Format int `json:"format"`
+	// Until is the time until which all objects of the repository are locked.
+	Until time.Time `json:"until"`
+}
+
+// writeOptions returns the settings of a new object. A storage class applies only to bulk data, because the small
+// objects are read often, and cold classes charge for a minimum size.
+func (b *bucket) writeOptions(name string, ifAbsent bool) objstore.WriteOptions {
+	o := objstore.WriteOptions{IfAbsent: ifAbsent, Lock: b.config.Lock.at(time.Now())}
+	switch plain := "/" + plainName(name); {
+	case strings.HasPrefix(name, checkPrefix):
+		if o.StorageClass = b.config.StorageClass; b.config.Lock.Days > 0 {
+			o.Lock.Until = time.Now().UTC().Add(checkLock).Truncate(time.Second)
+		}
+	case strings.HasSuffix(plain, ".pack"), strings.HasSuffix(plain, ".tar"):
+		o.StorageClass = b.config.StorageClass
+	case strings.Contains(plain, "/"+walPrefix) && !strings.HasSuffix(plain, ".history"):
+		o.StorageClass = b.config.WALStorageClass
+	}
+	return o
+}
+
+// extendLock makes an object stay locked until at least l.Until.
+func (b *bucket) extendLock(ctx context.Context, name string, l objstore.Lock) error {
+	retrying := retryingClient{retry: b.config.Retry, timeouts: defaultTimeouts()}
+	err := retrying.call(ctx, retrying.timeouts.request, func(ctx context.Context) error {
+		return b.versioned.ExtendLock(ctx, b.prefix+name, l)
+	})
+	if err != nil {
+		return b.failure(ctx, name, err)
+	}
+	return nil
+}
+
+// checkLock returns an error unless the lock of a new test object can be extended. That also finds a server that
+// ignores locks in uploads.
+func (b *bucket) checkLock(ctx context.Context, name string) error {
+	l := b.writeOptions(name, false).Lock
+	if l.Until.IsZero() {
+		return nil
+	}
+	l.Until = l.Until.Add(time.Minute)
+	return b.extendLock(ctx, name, l)
+}
+
+func newCheckName() string { return checkPrefix + rand.Text() }
+
+// ExtendLocks makes every object of the repository, in all systems, stay locked for at least Config.Lock.Days from now.
+// A lock is set when an object is written, but backups, the data that later backups share, WAL and ram.json are needed
+// for longer. It returns the number of objects, which is zero if an earlier call has locked them long enough or no
+// lock is configured. It calls progress with the number of objects begun and their total.
+func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress func(done, total int)) (int, error) {
+	top := r.view(0, 0)
+	b, isBucket := top.store.(*bucket)
+	if !isBucket || b.config.Lock.Days == 0 {
+		return 0, nil
+	}
+	l := b.config.Lock.at(now)
+	// A record that cannot be read or authenticated only causes the work to be repeated.
+	var last lockRecord
+	if err := top.readRecord(ctx, lockObject, &last); err == nil && last.Until.Equal(l.Until) {
+		return 0, nil
+	}
+	objects, err := top.List(ctx, "")
+	if err != nil {
+		return 0, err
+	}
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(concurrentLocks)
+	for i, o := range objects {
+		if groupCtx.Err() != nil {
+			break
+		}
+		progress(i, len(objects))
+		group.Go(func() error {
+			if err := b.extendLock(groupCtx, o.Stored, l); err != nil && !errors.Is(err, ErrNotFound) {
+				return fmt.Errorf("extend the lock of %w", err)
+			}
+			return nil
+		})
+	}
+	if err := errors.Join(group.Wait(), ctx.Err()); err != nil {
+		return 0, err
+	}
+	return len(objects), top.writeRecord(ctx, lockObject, false, lockRecord{Format: formatVersion, Until: l.Until})
+}
+
+// ReadOnly reports whether the repository was opened with Config.AsOf.
+func (r *Repository) ReadOnly() bool {
+	b, isBucket := r.view(0, 0).store.(*bucket)
+	return isBucket && !b.config.AsOf.IsZero()
+}

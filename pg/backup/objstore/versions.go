@@ -1,0 +1,110 @@
+package objstore
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Versioned is a Bucket that keeps the earlier versions of its objects, and can lock them.
+type Versioned interface {
+	Bucket
+	// Versions is like List, for all versions and delete markers. Those of one key are on the pages from newest to
+	// oldest; within a page, only the order of its versions is defined.
+	Versions(ctx context.Context, prefix, page string) (versions []Version, next string, err error)
+	// GetVersion is like Get for one version.
+	GetVersion(ctx context.Context, key, version string, r Range) (io.ReadCloser, error)
+	// ExtendLock makes the current version of an object stay locked until at least l.Until. It never shortens a lock. It
+	// returns ErrNotFound if there is no such object.
+	ExtendLock(ctx context.Context, key string, l Lock) error
+}
+
+// Version is a version of an object, or the marker that its deletion has left. At is when it was created.
+type Version struct {
+	Object
+	ID      string
+	Deleted bool
+}
+
+// Lock prevents the deletion of a version until a time. The zero value is no lock.
+//
+// See https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html.
+type Lock struct {
+	// Compliance is set if nobody can remove the lock. Otherwise a user with a special permission can.
+	Compliance bool
+	Until      time.Time
+}
+
+// ErrReadOnly is returned for writes to the result of AsOf.
+var ErrReadOnly = errors.New("a bucket as of an earlier time is read-only")
+
+// AsOf returns a read-only view of a bucket as it was at a time in the past, by the store's clock. Versions that have
+// been deleted for good are missing from it.
+func AsOf(b Versioned, at time.Time) Bucket { return &asOf{bucket: b, at: at} }
+
+type asOf struct {
+	bucket Versioned
+	at     time.Time
+	ids    sync.Map // the version ID of each key that a listing has found
+}
+
+// List implements Bucket. The versions of a key can span pages, so a page token also names the last key that is decided.
+func (b *asOf) List(ctx context.Context, prefix, page string) ([]Object, string, error) {
+	decided, page, _ := strings.Cut(page, "\n")
+	versions, next, err := b.bucket.Versions(ctx, prefix, page)
+	if err != nil {
+		return nil, "", err
+	}
+	current, last := map[string]Version{}, decided
+	for _, v := range versions {
+		if v.Key == decided || v.At.After(b.at) || strings.Contains(v.Key, "\n") {
+			continue
+		}
+		// Times may have a resolution of a second. In doubt the object exists, which cannot end a recovery early.
+		if c, found := current[v.Key]; !found || v.At.After(c.At) || v.At.Equal(c.At) && c.Deleted {
+			current[v.Key], last = v, max(last, v.Key)
+		}
+	}
+	var objects []Object
+	for key, v := range current {
+		if !v.Deleted {
+			objects = append(objects, v.Object)
+			b.ids.Store(key, v.ID)
+		}
+	}
+	if next != "" {
+		next = last + "\n" + next
+	}
+	return objects, next, nil
+}
+
+// Get implements Bucket.
+func (b *asOf) Get(ctx context.Context, key string, r Range) (io.ReadCloser, error) {
+	id, found := b.ids.Load(key)
+	for page, more := "", true; !found && more; more = page != "" {
+		var err error
+		if _, page, err = b.List(ctx, key, page); err != nil {
+			return nil, err
+		}
+		id, found = b.ids.Load(key)
+	}
+	if !found {
+		return nil, ErrNotFound
+	}
+	return b.bucket.GetVersion(ctx, key, id.(string), r)
+}
+
+// Put implements Bucket.
+func (b *asOf) Put(context.Context, string, []byte, WriteOptions) error { return ErrReadOnly }
+
+// Begin implements Bucket.
+func (b *asOf) Begin(context.Context, string, WriteOptions) (Upload, error) { return nil, ErrReadOnly }
+
+// Delete implements Bucket.
+func (b *asOf) Delete(context.Context, string) error { return ErrReadOnly }
+
+// Close implements Bucket.
+func (b *asOf) Close() { b.bucket.Close() }
