@@ -57,6 +57,16 @@ func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	return hist.dir.WriteState(launchFile, l)
 }
 
+// ForgetTimelines durably discards the timelines recorded by RecordStart and RecordStandby. A major upgrade restarts
+// their numbers at 1.
+func (hist *History) ForgetTimelines() error {
+	var l launch
+	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.Timeline == 0 && l.StandbyTimeline == 0 {
+		return err
+	}
+	return hist.dir.WriteState(launchFile, launch{Serial: l.Serial})
+}
+
 // PromotedManually reports whether the server was promoted manually rather than by ramd. If so, it also returns the
 // history of the resulting timeline.
 func (hist *History) PromotedManually(ctx context.Context) (pg.TimelineHistory, bool, error) {

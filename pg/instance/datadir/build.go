@@ -105,25 +105,44 @@ func (d *Dir) unlockBuild() {
 	}
 }
 
-// install writes the configuration and the marker into the new data directory and swaps it in. The new directory
-// inherits the certificate and the WAL file system of the old one.
+// install completes the new data directory and swaps it in.
 func (d *Dir) install(m Marker, files pg.ConfigFiles) error {
-	if err := d.writeConfigTo(d.buildData(), files); err != nil {
+	return d.Install(d.buildData(), m, files, func() error { return d.swapIn(m) })
+}
+
+// Install writes the configuration and the marker into the new data directory dir, and calls swap, which must move it
+// to Path. The new directory inherits the certificate, the server log and the WAL file system of the old one. Install
+// must be called within Change.
+func (d *Dir) Install(dir string, m Marker, files pg.ConfigFiles, swap func() error) error {
+	if err := d.writeConfigTo(dir, files); err != nil {
 		return err
 	}
 	if err := d.SaveCertificate(files); err != nil {
 		return err
 	}
-	if err := errors.Join(d.restoreCertificateTo(d.buildData(), files), d.linkWAL(m.Generation)); err != nil {
+	if err := errors.Join(d.restoreCertificateTo(dir, files), d.linkWAL(dir, m.Generation)); err != nil {
 		return err
 	}
-	if err := d.WriteMarker(d.buildData(), m); err != nil {
+	if err := d.WriteMarker(dir, m); err != nil {
 		return err
 	}
-	if err := d.WithLogPreserved(files, func() error { return d.swapIn(m) }); err != nil {
+	if err := d.WithLogPreserved(files, swap); err != nil {
 		return err
 	}
-	return errors.Join(d.finishWAL(), d.removeSavedCertificate())
+	return errors.Join(d.finishWAL(), d.removeSavedCertificate(), d.removeState(walLocationFile))
+}
+
+// SaveLayout saves the certificate and the WAL location of the data directory for the next Install. Call it within
+// Change, before moving away a directory that a clone will replace.
+func (d *Dir) SaveLayout() error {
+	files, err := d.ReadConfig()
+	if err != nil {
+		return err
+	}
+	if wal := LinkedWAL(d.User, d.Path); wal != "" {
+		err = d.WriteState(walLocationFile, wal)
+	}
+	return errors.Join(err, d.SaveCertificate(files))
 }
 
 // discardBuild removes buildDir. The marker is removed last, so that the remaining files can always be identified as

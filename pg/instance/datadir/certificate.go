@@ -40,14 +40,14 @@ func (d *Dir) certificateFiles(files pg.ConfigFiles) map[string]string {
 }
 
 // SaveCertificate saves the certificate and key in the data directory for RestoreCertificate. After an interrupted
-// rewind, it keeps the files saved earlier. It must be called within Change.
+// rewind, and if there is no data directory, it keeps the files saved earlier. It must be called within Change.
 func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	mark, _, err := ReadMarker(d.User, d.Path)
 	if err != nil {
 		return err
 	}
 	saved := d.savedCertificateDir()
-	if _, rewinding, _ := d.Rewinding(mark); rewinding && d.User.Owns(saved) {
+	if _, rewinding, _ := d.Rewinding(mark); (rewinding || d.isAbsent()) && d.User.Owns(saved) {
 		return nil
 	}
 	err = d.removeSavedCertificate()

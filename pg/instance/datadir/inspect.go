@@ -61,6 +61,13 @@ func StateOf(as sysuser.User, path string) (pg.DirState, error) {
 	return pg.DirCluster, nil
 }
 
+// VersionOf returns the major version of a data directory, or zero if it cannot be read.
+func VersionOf(as sysuser.User, dir string) int {
+	text, _, _ := as.ReadFile(filepath.Join(dir, "PG_VERSION"))
+	major, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+	return major
+}
+
 // Describe reads the version, marker and control file of a data directory.
 func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error) {
 	version, _, err := d.User.ReadFile(filepath.Join(dir, "PG_VERSION"))
@@ -108,6 +115,9 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	found.SystemID, found.Timeline = control.SystemID, control.Timeline
 	found.Checkpoint, found.ControlState = control.Checkpoint, control.State
 	found.StandbyMinimum = control.StandbyMinimum()
+	if control.State == "shut down" && control.Checkpoint == mark.LinkedAt {
+		found.ControlState = "shut down in recovery"
+	}
 	if found.WasPrimary() && (control.State != mark.RewoundState || control.Checkpoint != mark.RewoundCheckpoint) {
 		found.RewoundForTerm = 0 // the server has run as a primary since the rewind
 	}

@@ -111,7 +111,7 @@ func (d *Dir) removeKept(path string) error {
 		if used[tsDir] {
 			continue
 		}
-		if err := d.removeTablespace(tsDir); err != nil {
+		if err := d.RemoveTablespace(tsDir, d.majorOf(path)); err != nil {
 			return err
 		}
 	}

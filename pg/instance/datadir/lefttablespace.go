@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -67,7 +68,7 @@ func (d *Dir) removeTablespaces(dir string) error {
 		switch {
 		case used[tsDir]:
 		case own.MatchString(tsDir), filled && slices.Contains(mark.Tablespaces, tsDir):
-			if err := d.removeTablespace(tsDir); err != nil {
+			if err := d.RemoveTablespace(tsDir, d.majorOf(dir)); err != nil {
 				return fmt.Errorf("remove a tablespace of a replaced data directory: %w", err)
 			}
 		default:
@@ -77,10 +78,13 @@ func (d *Dir) removeTablespaces(dir string) error {
 	return d.updateLeftTablespaces(left, nil)
 }
 
-// removeTablespace removes the files of this major version from a tablespace or WAL directory. It also removes the
+// majorOf returns the major version of a data directory, or Major if it has none.
+func (d *Dir) majorOf(dir string) int { return cmp.Or(VersionOf(d.User, dir), d.Major) }
+
+// RemoveTablespace removes the files of one major version from a tablespace or WAL directory. It also removes the
 // directory if that leaves it empty, unless it is a mount point.
-func (d *Dir) removeTablespace(tsDir string) error {
-	version := fmt.Sprintf("PG_%d_", d.Major)
+func (d *Dir) RemoveTablespace(tsDir string, major int) error {
+	version := TablespacePrefix(major)
 	wal := d.holdsWAL(tsDir)
 	if wal {
 		if r, taken := ReserveOf(d.User, tsDir); taken > 0 {

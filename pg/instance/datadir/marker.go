@@ -28,6 +28,9 @@ type Marker struct {
 	// They no longer match once a server has run on the directory as a primary.
 	RewoundState      string `json:"rewound_state,omitempty"`
 	RewoundCheckpoint pg.LSN `json:"rewound_checkpoint,omitempty"`
+	// LinkedAt is the checkpoint at which a standby's directory was built in a major upgrade. Its control file is the
+	// primary's until the first start, although the directory has never been that of a primary.
+	LinkedAt pg.LSN `json:"linked_at,omitempty"`
 	// Restored is where the recovery of a restored directory ended.
 	Restored *Recovered `json:"restored,omitempty"`
 	// Tablespaces lists the external directories that a clone populates. They were empty beforehand.

@@ -158,6 +158,9 @@ func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 // versionDir matches the directory that PostgreSQL creates in a tablespace's directory.
 var versionDir = regexp.MustCompile(`^PG_\d+_\d+$`)
 
+// TablespacePrefix returns how the name of that directory begins for a major version.
+func TablespacePrefix(major int) string { return fmt.Sprintf("PG_%d_", major) }
+
 // ClearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty
 // beforehand. It skips directories that another data directory uses.
 func (d *Dir) ClearTablespaces() error {

@@ -15,8 +15,11 @@ import (
 
 const walDir = "pg_wal"
 
-// linkedWAL returns the target of pg_wal if it is a symlink that points outside the data directory, or an empty string.
-func linkedWAL(as sysuser.User, dir string) (tsDir string) {
+// walLocationFile is the state file with the target of pg_wal in a data directory that was moved away; see SaveLayout.
+const walLocationFile = "wal-location.json"
+
+// LinkedWAL returns the target of pg_wal if it is a symlink that points outside the data directory, or an empty string.
+func LinkedWAL(as sysuser.User, dir string) (tsDir string) {
 	link := filepath.Join(dir, walDir)
 	if _, err := as.Readlink(link); err != nil {
 		return ""
@@ -36,7 +39,7 @@ func externalDirs(as sysuser.User, dir string) (tsDirs []string, err error) {
 	for _, tsDir := range links {
 		tsDirs = append(tsDirs, tsDir)
 	}
-	if wal := linkedWAL(as, dir); wal != "" {
+	if wal := LinkedWAL(as, dir); wal != "" {
 		tsDirs = append(tsDirs, wal)
 	}
 	slices.Sort(tsDirs)
@@ -45,15 +48,20 @@ func externalDirs(as sysuser.User, dir string) (tsDirs []string, err error) {
 
 // linkWAL moves the WAL of a new data directory to the disk that holds the WAL of the current one. If the copy fails,
 // the WAL stays in the data directory, so that the node can still start.
-func (d *Dir) linkWAL(generation uint64) error {
-	previous := linkedWAL(d.User, d.Path)
+func (d *Dir) linkWAL(dir string, generation uint64) error {
+	previous := LinkedWAL(d.User, d.Path)
+	if d.isAbsent() {
+		if _, err := d.ReadState(walLocationFile, &previous); err != nil {
+			return err
+		}
+	}
 	if previous == "" {
 		return nil
 	}
 	if err := d.clearUnfinishedWAL(previous); err != nil {
 		return err
 	}
-	inside, tsDir := filepath.Join(d.buildData(), walDir), d.TablespaceLocator(generation)(previous)
+	inside, tsDir := filepath.Join(dir, walDir), d.TablespaceLocator(generation)(previous)
 	if err := d.copyWALTo(inside, tsDir); err != nil {
 		d.Logger.Warn().Err(errors.Join(err, d.clearUnfinishedWAL(previous))).Str("path", tsDir).
 			Msg("pg_wal of the new data directory is not a symbolic link: could not move its WAL next to the " +
@@ -66,7 +74,13 @@ func (d *Dir) linkWAL(generation uint64) error {
 	if err := d.User.Symlink(tsDir, inside); err != nil {
 		return err
 	}
-	return d.User.SyncDir(d.buildData())
+	return d.User.SyncDir(dir)
+}
+
+// isAbsent reports whether there is no data directory.
+func (d *Dir) isAbsent() bool {
+	absent, err := d.User.IsEmptyOrAbsent(d.Path)
+	return absent && err == nil
 }
 
 // unfinishedMark is a file in a WAL directory that is being populated. It holds the path of the data directory, which

@@ -27,6 +27,10 @@ type Command struct {
 	Args    []string
 	// Env is added to the clean environment.
 	Env []string
+	// Dir is the working directory. The default is the root directory.
+	Dir string
+	// Inherit, if not nil, is a file that stays open in the program and in all its descendants.
+	Inherit *os.File
 	// Stdin is the standard input. Nil means no input.
 	Stdin  io.Reader
 	Stdout io.Writer
@@ -80,7 +84,10 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 	running, kill := context.WithCancelCause(ctx)
 	defer kill(nil)
 	cmd := exec.CommandContext(running, r.Binaries.Path(c.Program), c.Args...)
-	cmd.Dir = "/"
+	cmd.Dir = cmp.Or(c.Dir, "/")
+	if c.Inherit != nil {
+		cmd.ExtraFiles = []*os.File{c.Inherit}
+	}
 	cmd.Env = append(r.Environment("PGAPPNAME=ramd"), c.Env...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Stdin, c.Stdout, writer
 	cmd.SysProcAttr = &syscall.SysProcAttr{

@@ -1,0 +1,307 @@
+package upgrade
+
+import (
+	"archive/tar"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+
+	"github.com/klauspost/compress/s2"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/sysuser"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// The bundle is a tar archive of the primary's new data directory before its first start, compressed with S2, which
+// also checksums it. Its entries are:
+//
+//   - first, headerName with the header;
+//   - a hard link for each relation that pg_upgrade has linked, which stands for all its forks and segments;
+//   - a symbolic link without a target for each tablespace;
+//   - all other directories and files;
+//   - last, the control file, which shows that the archive is complete.
+const (
+	bundleFile    = "bundle.tar.s2"
+	headerName    = "ram-upgrade.json"
+	tablespaceDir = "pg_tblspc"
+)
+
+// header identifies the data from which a bundle was made.
+type header struct {
+	Attempt uint64 `json:"attempt"`
+	// From is the old system, and Checkpoint the shutdown checkpoint of its primary.
+	From       pg.SystemID `json:"from"`
+	Checkpoint pg.LSN      `json:"checkpoint"`
+}
+
+// relationFile matches the name of a relation's file: its number, its fork and its segment.
+//
+// See https://www.postgresql.org/docs/current/storage-file-layout.html.
+var relationFile = regexp.MustCompile(`^(\d+)(_fsm|_vm|_init)?(\.\d+)?$`)
+
+// linkedFork returns the relation of a file that pg_upgrade would link, or an empty string. pg_upgrade creates a new
+// initialization fork.
+func linkedFork(name string) (relation string) {
+	match := relationFile.FindStringSubmatch(name)
+	if match == nil || match[2] == "_init" {
+		return ""
+	}
+	return match[1]
+}
+
+// walk calls visit with the entries of each directory of a data directory, parents first. Paths are relative to root.
+// It follows the links to tablespaces, in which it sees only the files of one major version. visit returns the entries
+// into which walk may descend.
+func walk(root, dir string, major int, visit func(dir string, entries []fs.DirEntry) ([]fs.DirEntry, error)) error {
+	all, err := os.ReadDir(filepath.Join(root, dir))
+	if err != nil {
+		return err
+	}
+	var entries []fs.DirEntry
+	for _, entry := range all {
+		if filepath.Dir(dir) != tablespaceDir || strings.HasPrefix(entry.Name(), datadir.TablespacePrefix(major)) {
+			entries = append(entries, entry)
+		}
+	}
+	if entries, err = visit(dir, entries); err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		if entry.IsDir() || dir == tablespaceDir && entry.Type() == fs.ModeSymlink {
+			if err := walk(root, filepath.Join(dir, entry.Name()), major, visit); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// inode identifies a file on this host.
+type inode struct{ device, number uint64 }
+
+func inodeOf(entry fs.DirEntry) (inode, error) {
+	info, err := entry.Info()
+	if err != nil {
+		return inode{}, err
+	}
+	stat := info.Sys().(*syscall.Stat_t)
+	return inode{stat.Dev, stat.Ino}, nil
+}
+
+// indexRelations returns the path of the first file of each relation in a data directory.
+func indexRelations(root string, major int) (map[inode]string, error) {
+	paths := map[inode]string{}
+	return paths, walk(root, ".", major, func(dir string, entries []fs.DirEntry) ([]fs.DirEntry, error) {
+		if dir == "." { // other directories may be large or unreadable
+			entries = only(entries, func(name string) bool { return name == "base" || name == tablespaceDir })
+		}
+		for _, entry := range entries {
+			if entry.Type().IsRegular() && linkedFork(entry.Name()) == entry.Name() {
+				id, err := inodeOf(entry)
+				if err != nil {
+					return nil, err
+				}
+				paths[id] = filepath.Join(dir, entry.Name())
+			}
+		}
+		return entries, nil
+	})
+}
+
+// only returns the entries whose names satisfy keep.
+func only(entries []fs.DirEntry, keep func(name string) bool) (kept []fs.DirEntry) {
+	for _, entry := range entries {
+		if keep(entry.Name()) {
+			kept = append(kept, entry)
+		}
+	}
+	return kept
+}
+
+// flusher flushes files concurrently, so that the file system can combine their commits. It opens no file itself, and
+// may therefore be used within sysuser.User.Do.
+type flusher struct{ errgroup.Group }
+
+func newFlusher() *flusher {
+	f := new(flusher)
+	f.SetLimit(64)
+	return f
+}
+
+// add flushes and closes a file or directory in the background. Wait returns the first error.
+func (f *flusher) add(file *os.File) {
+	f.Go(func() error { return errors.Join(file.Sync(), file.Close()) })
+}
+
+// addPaths is like add for files that are not open.
+func (f *flusher) addPaths(paths []string) error {
+	for _, path := range paths {
+		file, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		f.add(file)
+	}
+	return nil
+}
+
+// packer writes a bundle.
+type packer struct {
+	root string // the new data directory
+	old  map[inode]string
+	out  *tar.Writer
+	buf  []byte
+	// written lists the files and directories that pg_upgrade has written, as opposed to linked.
+	written []string
+}
+
+// pack creates the bundle from newDir, and flushes that directory. The standbys can fetch the bundle during the flush.
+func (h *Host) pack(ctx context.Context, r record, head header) error {
+	return h.dir.User.Do(func() error {
+		old, err := indexRelations(h.dir.Path, r.From)
+		if err != nil {
+			return err
+		}
+		if err := os.RemoveAll(filepath.Join(h.newDir(), outputDir)); err != nil {
+			return err
+		}
+		file, err := h.createBundle()
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		compressed := s2.NewWriter(file)
+		p := packer{root: h.newDir(), old: old, out: tar.NewWriter(compressed), buf: make([]byte, 256<<10)}
+		if err := errors.Join(p.write(ctx, head, r.To), compressed.Close()); err != nil {
+			return fmt.Errorf("create the bundle for the standbys: %w", err)
+		}
+		if err := os.Rename(file.Name(), h.work(bundleFile)); err != nil {
+			return err
+		}
+		h.dir.Step("bundle published")
+		flush := newFlusher()
+		return errors.Join(flush.addPaths(append(p.written, h.work(bundleFile))), flush.Wait())
+	})
+}
+
+// createBundle creates the bundle under a temporary name.
+func (h *Host) createBundle() (*os.File, error) {
+	return os.OpenFile(h.work(bundleFile+sysuser.TempSuffix), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+}
+
+func (p *packer) write(ctx context.Context, head header, major int) error {
+	text, err := json.Marshal(head)
+	if err != nil {
+		return err
+	}
+	if err := p.out.WriteHeader(&tar.Header{Name: headerName, Size: int64(len(text))}); err != nil {
+		return err
+	}
+	if _, err := p.out.Write(text); err != nil {
+		return err
+	}
+	err = walk(p.root, ".", major, func(dir string, entries []fs.DirEntry) ([]fs.DirEntry, error) {
+		return entries, errors.Join(ctx.Err(), p.addDir(dir, entries))
+	})
+	if err != nil {
+		return err
+	}
+	return errors.Join(p.addFile(controlFile), p.out.Close())
+}
+
+// addDir adds the entries of one directory. A relation is linked if its first file has the inode of an old one. Which
+// kinds of relations pg_upgrade links depends on both versions.
+func (p *packer) addDir(dir string, entries []fs.DirEntry) error {
+	p.written = append(p.written, filepath.Join(p.root, dir))
+	linked := map[string]bool{}
+	for _, entry := range entries { // the first file of a relation sorts before its others
+		path, relation := filepath.Join(dir, entry.Name()), linkedFork(entry.Name())
+		var from string
+		if relation == entry.Name() && entry.Type().IsRegular() {
+			id, err := inodeOf(entry)
+			if err != nil {
+				return err
+			}
+			from = p.old[id]
+		}
+		var err error
+		switch {
+		case linked[relation], path == controlFile:
+		case from != "":
+			linked[relation] = true
+			err = p.out.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: path, Linkname: from})
+		case isPrimaryOnly(path):
+			if entry.Type().IsRegular() {
+				p.written = append(p.written, filepath.Join(p.root, path))
+			}
+		case entry.IsDir():
+			err = p.out.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: path})
+		case dir == tablespaceDir:
+			err = p.out.WriteHeader(&tar.Header{Typeflag: tar.TypeSymlink, Name: path})
+		default:
+			err = p.addFile(path)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isPrimaryOnly reports whether a standby must not receive a path. pg_basebackup omits these too.
+func isPrimaryOnly(path string) bool {
+	return strings.HasPrefix(path, "pg_replslot/") || path == "postmaster.opts" || filepath.Base(path) == "pg_internal.init"
+}
+
+func (p *packer) addFile(path string) error {
+	file, err := os.Open(filepath.Join(p.root, path))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	p.written = append(p.written, file.Name())
+	if err := p.out.WriteHeader(&tar.Header{Name: path, Size: info.Size()}); err != nil {
+		return err
+	}
+	_, err = io.CopyBuffer(p.out, io.LimitReader(file, info.Size()), p.buf)
+	return err
+}
+
+// OpenBundle opens the bundle of an attempt, which the primary and every converted standby have until CleanUp. If this
+// host is still converting its data directory, it waits. It returns an error if the conversion fails or ctx is done.
+func (h *Host) OpenBundle(ctx context.Context, attempt uint64) (*os.File, error) {
+	for {
+		r, err := h.read()
+		switch {
+		case err != nil:
+			return nil, err
+		case r.Attempt != attempt || r.Progress == state.UpgradeSetAside:
+			return nil, errors.New("this node has no bundle of the upgrade")
+		case r.Failure != "":
+			return nil, errors.New("the upgrade has failed on this node")
+		}
+		file, err := h.dir.User.OpenRegular(h.work(bundleFile))
+		if !errors.Is(err, fs.ErrNotExist) || r.Progress == state.UpgradeConverted {
+			return file, err
+		}
+		if !clock.Sleep(ctx, 2*pollInterval) {
+			return nil, ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,301 @@
+package upgrade
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/program"
+)
+
+// Findings are the results of Check. Each text ends with the next action.
+type Findings struct {
+	// Problems would make the upgrade fail or lose data. Warnings would not.
+	Problems, Warnings []string
+}
+
+func (f *Findings) problem(format string, args ...any) {
+	f.Problems = append(f.Problems, fmt.Sprintf(format, args...))
+}
+
+// add records a non-nil error as a problem.
+func (f *Findings) add(err error) {
+	if err != nil {
+		f.problem("%v", err)
+	}
+}
+
+// The programs that pg_upgrade runs, in addition to those that program.Find requires.
+var (
+	oldPrograms = []string{"pg_controldata", "pg_ctl", "pg_resetwal"}
+	newPrograms = append([]string{"pg_upgrade", "pg_dump", "pg_dumpall", "pg_restore", "psql", "vacuumdb"}, oldPrograms...)
+)
+
+// CheckPrograms returns an error unless an installation has pg_upgrade and the programs that it runs.
+func CheckPrograms(b program.Binaries) error { return checkPrograms(b, newPrograms) }
+
+func checkPrograms(b program.Binaries, names []string) error {
+	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return unix.Access(b.Path(name), unix.X_OK) == nil
+	})
+	if len(missing) == 0 {
+		return nil
+	}
+	return fmt.Errorf("a major upgrade needs %s in %s: install the server and client packages of PostgreSQL %d",
+		strings.Join(missing, ", "), b.Dir, b.Major)
+}
+
+// Check examines whether this host can be upgraded. It changes nothing, and takes about as long as one session in each
+// database. connect opens a superuser session in a database of the local primary or standby; if it is nil, only files
+// are examined. Rehearse finds the remaining problems.
+func (h *Host) Check(ctx context.Context, to Target, connect Connector) Findings {
+	c := checker{Host: h, to: to}
+	c.add(checkPrograms(h.dir.Binaries, oldPrograms))
+	c.add(CheckPrograms(to.Binaries))
+	c.add(h.checkUnused(to.Binaries.Major))
+	c.checkPaths()
+	c.checkAutoConf()
+	c.findDirectories(ctx)
+	for _, name := range []string{"shared_preload_libraries", "session_preload_libraries"} {
+		for _, library := range pg.SplitList(to.Settings[name]) {
+			c.checkLibrary(library, "parameter "+name)
+		}
+	}
+	if connect != nil {
+		err := inSession(ctx, connect, "", func(conn *pgx.Conn) error { return c.checkCluster(ctx, conn) })
+		if err == nil {
+			err = inDatabases(ctx, connect, func(name string, conn *pgx.Conn) error { return c.checkDatabase(ctx, name, conn) })
+		}
+		if err != nil {
+			c.problem("could not query PostgreSQL: %v; try again", err)
+		}
+	}
+	c.checkSpace()
+	return c.Findings
+}
+
+// checker collects Findings.
+type checker struct {
+	*Host
+	Findings
+	to Target
+	// libDir and shareDir belong to the new installation. They are empty if they are unknown.
+	libDir, shareDir string
+	// catalogs is the size of the system catalogs of all databases.
+	catalogs pg.Bytes
+}
+
+func (c *checker) checkPaths() {
+	for _, path := range []string{c.dir.Path, c.socketDir, c.dir.Binaries.Dir, c.to.Binaries.Dir} {
+		if strings.ContainsAny(path, "\"'`$\\\n") || path == c.socketDir && strings.Contains(path, ",") {
+			c.problem("pg_upgrade cannot pass the path %q to a shell: use one without quotes, backslashes, commas and $", path)
+		}
+	}
+	var parent, base unix.Stat_t
+	err := c.dir.User.Do(func() error { return unix.Stat(filepath.Join(c.dir.Path, "base"), &base) })
+	if err == nil && unix.Stat(filepath.Dir(c.dir.Path), &parent) == nil && base.Dev != parent.Dev {
+		c.problem("hard links cannot be created next to %s, because its files are on another file system than %s: "+
+			"change data_dir to a directory inside that file system", c.dir.Path, filepath.Dir(c.dir.Path))
+	}
+	if err := c.dir.User.CheckWritable(filepath.Dir(c.dir.Path)); err != nil {
+		c.problem("the new data directory cannot be created in %s: %v; make it writable for system user %s",
+			filepath.Dir(c.dir.Path), err, c.dir.User.Name)
+	}
+}
+
+// checkSpace requires room for a copy of the catalogs, their new version, the dump with the bundle, and the WAL that
+// restoring the dump writes.
+func (c *checker) checkSpace() {
+	need := 4*c.catalogs + 100*pg.MB
+	var s unix.Statfs_t
+	if unix.Statfs(filepath.Dir(c.dir.Path), &s) != nil {
+		return
+	}
+	if free := pg.Bytes(s.Bavail) * pg.Bytes(s.Bsize); free < need {
+		c.problem("the upgrade needs about %s in %s, but %s are free: free some space",
+			need.Human(), filepath.Dir(c.dir.Path), free.Human())
+	}
+}
+
+// checkAutoConf checks the parameters that were set with ALTER SYSTEM, which the drift policy may keep.
+func (c *checker) checkAutoConf() {
+	files, err := c.dir.ReadConfig()
+	c.add(err)
+	entries, _ := pg.ParseConf(files.Auto) // the drift check reports a syntax error
+	for _, entry := range entries {
+		c.checkParameter(entry.Name, entry.Value, "ALTER SYSTEM")
+	}
+}
+
+// checkParameter checks a parameter that was set outside the spec, with the given command.
+func (c *checker) checkParameter(name, value, command string) {
+	major := c.to.Binaries.Major
+	was, existed := pg.LookupSetting(name, c.dir.Major)
+	setting, exists := pg.LookupSetting(name, major)
+	switch {
+	case !existed: // it is not shown in pg_settings, like role
+	case !exists:
+		c.problem("PostgreSQL %d has no parameter %s: run %s RESET %s", major, name, command, name)
+	case setting.Check(value) != nil && was.Check(value) == nil:
+		c.problem("PostgreSQL %d rejects the value of %s (%v): run %s RESET %s", major, name, setting.Check(value), command, name)
+	}
+}
+
+func (c *checker) findDirectories(ctx context.Context) {
+	var out bytes.Buffer
+	err := c.programs(c.to).Run(ctx, program.Command{Program: "pg_config", Args: []string{"--pkglibdir", "--sharedir"}, Stdout: &out})
+	if err != nil {
+		c.Warnings = append(c.Warnings, fmt.Sprintf("the extensions of PostgreSQL %d were not checked on this host (%v): "+
+			"make sure that they are installed", c.to.Binaries.Major, err))
+		return
+	}
+	c.libDir, c.shareDir, _ = strings.Cut(strings.TrimSpace(out.String()), "\n")
+}
+
+// isInstalled reports whether a file is in a search path such as dynamic_library_path, in which macro stands for dir.
+func isInstalled(searchPath, macro, dir string, names ...string) bool {
+	for in := range strings.SplitSeq(searchPath+":"+macro, ":") {
+		for _, name := range names {
+			if !filepath.IsAbs(name) {
+				name = filepath.Join(strings.Replace(in, macro, dir, 1), name)
+			}
+			if info, err := os.Stat(name); err == nil && filepath.IsAbs(name) && !info.IsDir() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// checkLibrary checks that the new version has a shared library, which user needs.
+//
+// See https://www.postgresql.org/docs/current/xfunc-c.html#XFUNC-C-DYNLOAD.
+func (c *checker) checkLibrary(library, user string) {
+	name := strings.TrimPrefix(library, "$libdir/")
+	if c.libDir != "" && !isInstalled(c.to.Settings["dynamic_library_path"], "$libdir", c.libDir, name, name+".so") {
+		c.problem("%s needs the library %s, which is not in %s: install its package for PostgreSQL %d",
+			user, name, c.libDir, c.to.Binaries.Major)
+	}
+}
+
+func (c *checker) checkDatabase(ctx context.Context, database string, conn *pgx.Conn) error {
+	extensions, extensionsErr := column(ctx, conn, "SELECT extname FROM pg_extension ORDER BY 1")
+	for _, name := range extensions {
+		if c.shareDir != "" && name != "pgraft" && // ramd installs it
+			!isInstalled(c.to.Settings["extension_control_path"], "$system", c.shareDir, "extension/"+name+".control") {
+			c.problem("database %s has the extension %s, which PostgreSQL %d lacks on this host: install its package, "+
+				"or drop the extension", database, name, c.to.Binaries.Major)
+		}
+	}
+	libraries, librariesErr := column(ctx, conn, `SELECT DISTINCT probin FROM pg_proc
+		WHERE oid >= 16384 AND probin IS NOT NULL AND prolang = (SELECT oid FROM pg_language WHERE lanname = 'c') ORDER BY 1`)
+	for _, library := range libraries {
+		c.checkLibrary(library, "database "+database)
+	}
+	var size int64
+	err := conn.QueryRow(ctx, `SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class
+		WHERE oid < 16384 AND relkind = 'r' AND NOT `+dataRelations).Scan(&size)
+	c.catalogs += pg.Bytes(size)
+	return errors.Join(extensionsErr, librariesErr, err)
+}
+
+// A rule finds objects that obstruct an upgrade.
+type rule struct {
+	// query returns their names, and text describes the problem of one.
+	query, text string
+	// from and before limit the rule to these versions of the old server. Zero means no limit.
+	from, before int
+	// onStandby is set if the objects are not replicated, and warns if the upgrade may proceed.
+	onStandby, warns bool
+}
+
+// rules are mostly about objects that a schema-only copy lacks, and that pg_upgrade would discard silently.
+var rules = []rule{
+	{
+		query: "SELECT datname FROM pg_database WHERE NOT datallowconn AND datname <> 'template0' OR datconnlimit = -2",
+		text:  "database %s does not accept connections, which pg_upgrade requires: allow them, or drop the database",
+	},
+	{
+		query: "SELECT rolname FROM pg_roles WHERE oid = 10 AND NOT (rolcanlogin AND rolsuper)",
+		text:  "pg_upgrade logs in as the bootstrap superuser: run ALTER ROLE %s LOGIN SUPERUSER",
+	},
+	{
+		query: "SELECT quote_literal(gid) FROM pg_prepared_xacts",
+		text:  "pg_upgrade cannot carry over the prepared transaction %s: run COMMIT PREPARED or ROLLBACK PREPARED",
+	},
+	{
+		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary", before: 17,
+		text: "the logical replication slot %s would be lost, because pg_upgrade keeps such slots only from PostgreSQL 17 " +
+			"on: drop it, and initialize its consumer again after the upgrade",
+		onStandby: true,
+	},
+	{
+		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND NOT active", from: 17,
+		text: "the logical replication slot %s has no consumer, and pg_upgrade fails unless all its changes have been " +
+			"received: start the consumer, or drop the slot",
+	},
+	{
+		query: "SELECT subname FROM pg_subscription", before: 17,
+		text: "subscription %s would lose its position, because pg_upgrade keeps it only from PostgreSQL 17 on: " +
+			"drop it, and subscribe again after the upgrade",
+	},
+	{
+		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary " +
+			"AND NOT starts_with(slot_name, '" + pg.SlotPrefix + "')",
+		text:  "the consumer of the physical replication slot %s cannot continue on the new version: initialize it again afterwards",
+		warns: true,
+	},
+}
+
+// checkCluster checks the objects that belong to no database.
+func (c *checker) checkCluster(ctx context.Context, conn *pgx.Conn) error {
+	var isStandby bool
+	if err := conn.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&isStandby); err != nil {
+		return err
+	}
+	for _, r := range rules {
+		if isStandby && !r.onStandby || c.dir.Major < r.from || r.before != 0 && c.dir.Major >= r.before {
+			continue
+		}
+		names, err := column(ctx, conn, r.query+" ORDER BY 1")
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			if r.warns {
+				c.Warnings = append(c.Warnings, fmt.Sprintf(r.text, name))
+			} else {
+				c.problem(r.text, name)
+			}
+		}
+	}
+	plugins, err := pairs(ctx, conn, "SELECT slot_name, plugin FROM pg_replication_slots WHERE plugin IS NOT NULL")
+	for _, slot := range slices.Sorted(maps.Keys(plugins)) {
+		c.checkLibrary(plugins[slot], "replication slot "+slot)
+	}
+	if err != nil || isStandby {
+		return err
+	}
+	var command, assignment string
+	rows, _ := conn.Query(ctx, `SELECT CASE WHEN setrole = 0 AND setdatabase <> 0 THEN 'ALTER DATABASE ' || quote_ident(datname)
+			ELSE 'ALTER ROLE ' || coalesce(quote_ident(rolname), 'ALL') || coalesce(' IN DATABASE ' || quote_ident(datname), '') END,
+			unnest(setconfig)
+		FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase LEFT JOIN pg_roles r ON r.oid = setrole
+		ORDER BY 1, 2`)
+	_, err = pgx.ForEachRow(rows, []any{&command, &assignment}, func() error {
+		name, value, _ := strings.Cut(assignment, "=")
+		c.checkParameter(name, value, command)
+		return nil
+	})
+	return err
+}

@@ -1,0 +1,226 @@
+package upgrade
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Convert upgrades the data directory of a primary after RecordStop, and creates the bundle. When it returns nil, the
+// directory of the new version is in place and durable, with the configuration files of the old one. After an error or
+// an interruption the only possible step is Revert.
+func (h *Host) Convert(ctx context.Context, to Target) error {
+	return h.convert(ctx, to.Binaries.Major, func(r record, old pg.ControlData, _ *datadir.Marker) error {
+		if old.InRecovery() {
+			return errors.New("the data directory is that of a standby")
+		}
+		if err := h.runUpgrade(ctx, to); err != nil {
+			return err
+		}
+		h.dir.Step("pg_upgrade finished")
+		return h.pack(ctx, r, header{Attempt: r.Attempt, From: old.SystemID, Checkpoint: r.Checkpoint})
+	})
+}
+
+// convert calls build, which must create newDir and flush it, and then puts that directory in place. build may change
+// the marker for it.
+func (h *Host) convert(ctx context.Context, to int, build func(record, pg.ControlData, *datadir.Marker) error) error {
+	return h.dir.Change(func() error {
+		r, err := h.read()
+		if err != nil {
+			return err
+		}
+		if r.Progress != state.UpgradeStopped {
+			return errors.New("the server was not stopped for an upgrade")
+		}
+		if err = h.buildAndSwap(ctx, &r, to, build); err == nil {
+			r.Progress = state.UpgradeConverted
+			return h.write(r)
+		}
+		r.Progress = state.UpgradeIncomplete
+		if ctx.Err() == nil {
+			r.Failure = err.Error()
+		}
+		return errors.Join(err, h.write(r))
+	})
+}
+
+func (h *Host) buildAndSwap(
+	ctx context.Context, r *record, to int, build func(record, pg.ControlData, *datadir.Marker) error,
+) error {
+	old, err := h.dir.ReadControl(ctx)
+	if err != nil {
+		return err
+	}
+	if !endsAtCheckpoint(old) || old.Checkpoint != r.Checkpoint {
+		return errors.New("the server did not shut down cleanly, or has run since")
+	}
+	files, err := h.dir.ReadConfig()
+	if err != nil {
+		return err
+	}
+	was, _, err := datadir.ReadMarker(h.dir.User, h.dir.Path)
+	if err = errors.Join(err, h.dir.CheckStopped(), h.checkUnused(to)); err != nil {
+		return err
+	}
+	r.Progress, r.To = state.UpgradeIncomplete, to
+	if err := h.write(*r); err != nil {
+		return err
+	}
+	marker := datadir.Marker{Cluster: was.Cluster, Node: was.Node, Generation: was.Generation, Tablespaces: was.Tablespaces}
+	if err := build(*r, old, &marker); err != nil {
+		return err
+	}
+	if r.Control, err = h.controlDigest(h.newDir()); err != nil {
+		return err
+	}
+	h.dir.Step("upgraded directory built")
+	return h.dir.Install(h.newDir(), marker, files, h.swap)
+}
+
+// checkUnused returns an error if a path that the upgrade creates exists already. It may hold the only copy of data
+// (S7), and Revert would remove it.
+func (h *Host) checkUnused(to int) error {
+	if h.exists(h.oldDir()) {
+		return fmt.Errorf("%s is left from an earlier upgrade: move it away", h.oldDir())
+	}
+	links, err := datadir.TablespaceLinks(h.dir.User, h.dir.Path)
+	if err != nil {
+		return err
+	}
+	for name := range links {
+		prefix := filepath.Join(h.dir.Path, tablespaceDir, name, datadir.TablespacePrefix(to))
+		found, err := h.dir.User.WithoutRoot().PathsWithPrefix(prefix)
+		if err != nil {
+			return err
+		}
+		if len(found) > 0 {
+			return fmt.Errorf("tablespace %s already has the directory %s of PostgreSQL %d: move it away",
+				links[name], filepath.Base(found[0]), to)
+		}
+	}
+	return nil
+}
+
+// swap moves the old data directory to oldDir, and the new one into its place.
+func (h *Host) swap() error {
+	// pg_upgrade has done this on a primary. A server on the old directory would corrupt the new one.
+	if control := filepath.Join(h.dir.Path, controlFile); h.exists(control) {
+		if err := h.rename(control, filepath.Join(h.dir.Path, disabledControlFile)); err != nil {
+			return err
+		}
+	}
+	if err := h.rename(h.dir.Path, h.oldDir()); err != nil {
+		return err
+	}
+	h.dir.Step("old version aside")
+	if err := h.rename(h.newDir(), h.dir.Path); err != nil {
+		return err
+	}
+	h.dir.Step("new version in place")
+	return nil
+}
+
+// runUpgrade runs pg_upgrade, which does not flush its result.
+func (h *Host) runUpgrade(ctx context.Context, to Target) error {
+	settings, err := h.oldSettings()
+	if err != nil {
+		return err
+	}
+	p, ok := h.readPrepared(ctx, to)
+	if !ok {
+		err := h.withServer(ctx, h.dir.Runner, settings, func(connect Connector) error { return h.initdb(ctx, to, connect) })
+		if err != nil {
+			return err
+		}
+		p, _ = h.readPrepared(ctx, to)
+	}
+	lock, err := h.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	oldOptions, oldErr := h.serverOptions(h.dir.Major, settings)
+	newOptions, newErr := h.serverOptions(to.Binaries.Major, inheritedFrom(to.Settings))
+	if err := errors.Join(oldErr, newErr, h.forgetPrepared()); err != nil {
+		return err
+	}
+	port := strconv.Itoa(h.port)
+	args := []string{
+		"--link", "--jobs", strconv.Itoa(runtime.GOMAXPROCS(0)), "--username", p.Superuser, "--socketdir", h.socketDir,
+		"--old-bindir", h.dir.Binaries.Dir, "--old-datadir", h.dir.Path, "--old-port", port,
+		"--new-bindir", to.Binaries.Dir, "--new-datadir", h.newDir(), "--new-port", port,
+		"--old-options", shellOptions(oldOptions), "--new-options", shellOptions(newOptions),
+	}
+	if to.Binaries.Major >= 15 {
+		args = append(args, "--no-sync")
+	}
+	var out bytes.Buffer
+	h.dir.Step("pg_upgrade begins")
+	err = h.programs(to).Run(ctx, program.Command{
+		Program: "pg_upgrade", Args: args, Dir: h.workDir(), Inherit: lock, Stdout: &out, MinStallTimeout: maxIdle,
+	})
+	if err != nil && ctx.Err() == nil {
+		return fmt.Errorf("%w: %s", err, h.explain(out.String()))
+	}
+	return err
+}
+
+// outputDir is where pg_upgrade 15 and later write their logs in the new data directory. Earlier versions use the
+// working directory.
+const outputDir = "pg_upgrade_output.d"
+
+// maxDetails limits the lines that explain takes from one file.
+const maxDetails = 6
+
+// explain returns the reason for a failure of pg_upgrade, from its output and from the files to which that refers.
+// Those files are removed by Revert.
+func (h *Host) explain(output string) string {
+	// Each successful step prints a line that ends with "ok".
+	lines := strings.Split(output, "\n")
+	for i, line := range slices.Backward(lines) {
+		if strings.HasSuffix(line, " ok") {
+			lines = lines[i+1:]
+			break
+		}
+	}
+	lines = slices.DeleteFunc(lines, func(line string) bool {
+		return strings.Contains(line, h.workDir()) || strings.HasPrefix(line, "---") || strings.HasPrefix(line, "Failure, ") ||
+			strings.HasPrefix(line, "the probable cause")
+	})
+	_ = h.dir.User.Do(func() error {
+		return filepath.WalkDir(h.workDir(), func(path string, entry fs.DirEntry, err error) error {
+			if ext := filepath.Ext(path); err == nil && entry.Type().IsRegular() && (ext == ".txt" || ext == ".log") {
+				lines = append(lines, details(path)...)
+			}
+			return nil
+		})
+	})
+	return strings.Join(strings.Fields(strings.Join(lines, " ")), " ")
+}
+
+// details returns the first lines of a list of incompatible objects, or the error messages in a log. A log also has
+// the statements, which may contain passwords (S8).
+func details(path string) (found []string) {
+	text, _ := os.ReadFile(path)
+	for line := range strings.Lines(string(text)) {
+		isError := strings.Contains(line, "ERROR:  ") || strings.Contains(line, "FATAL:  ") || strings.Contains(line, "HINT:  ")
+		if len(found) < maxDetails && (isError || filepath.Ext(path) == ".txt") {
+			found = append(found, strings.TrimSpace(line)+";")
+		}
+	}
+	return found
+}

@@ -1,0 +1,190 @@
+package upgrade
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Host upgrades one data directory. State and OpenBundle may be called at any time, and Check, Rehearse and Finish
+// concurrently with the other methods. Those must not run concurrently with each other or with a start of the server.
+type Host struct {
+	dir *datadir.Dir
+	// socketDir and port name the socket of the private servers. They listen on no address.
+	socketDir string
+	port      int
+}
+
+// The ports of private servers differ from those of a restore and a verification, whose sockets are in the same
+// directory.
+const (
+	upgradePort   = 13
+	rehearsalPort = 14
+)
+
+// New returns the Host for a data directory. The programs of dir must be those of the old version, except for State,
+// OpenBundle, Revert, SetAside and CleanUp, which run none. New does not access the file system.
+func New(dir *datadir.Dir) *Host {
+	return &Host{dir: dir, socketDir: dir.SocketDir(), port: upgradePort}
+}
+
+// Target is the version to which a data directory is upgraded.
+type Target struct {
+	Binaries program.Binaries
+	// Settings are the parameters with which the server will run, by lower-case name.
+	Settings map[string]string
+}
+
+// programs returns the runner for the programs of the new version.
+func (h *Host) programs(to Target) program.Runner {
+	r := h.dir.Runner
+	r.Binaries = to.Binaries
+	return r
+}
+
+// workDir holds the record, the bundle, and the new data directory until it is in place. It is next to the data
+// directory, because hard links cannot cross file systems.
+func (h *Host) workDir() string { return h.dir.Path + ".ram-upgrade" }
+
+// work returns the path of a file in workDir.
+func (h *Host) work(name string) string { return filepath.Join(h.workDir(), name) }
+
+func (h *Host) newDir() string { return h.work("data") }
+
+// oldDir is where the old data directory is kept once the new one is in place.
+func (h *Host) oldDir() string { return h.dir.Path + ".ram-old-version" }
+
+const (
+	recordFile  = "upgrade.json"
+	controlFile = "global/pg_control"
+	// disabledControlFile is the name to which pg_upgrade renames the old control file, so that no server can start.
+	disabledControlFile = controlFile + ".old"
+)
+
+// record is the durable state of an upgrade.
+type record struct {
+	state.LocalUpgrade
+	// From and To are the major versions. To is zero until the conversion begins, and from then on every directory of
+	// that version in a tablespace belongs to this upgrade.
+	From int `json:"from"`
+	To   int `json:"to,omitempty"`
+	// Control is the SHA-256 digest of the new control file before the first start.
+	Control string `json:"control,omitempty"`
+}
+
+// read returns the zero record if there is none.
+func (h *Host) read() (r record, err error) {
+	text, exists, err := h.dir.User.ReadFile(h.work(recordFile))
+	if err == nil && exists {
+		err = json.Unmarshal(text, &r)
+	}
+	if err != nil {
+		return record{}, fmt.Errorf("read the state of the major upgrade in %s: %w", h.workDir(), err)
+	}
+	return r, nil
+}
+
+func (h *Host) write(r record) error {
+	text, err := json.Marshal(r)
+	if err == nil {
+		err = h.makeWorkDir()
+	}
+	if err == nil {
+		err = h.dir.User.WriteFile(h.work(recordFile), append(text, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("record the state of the major upgrade: %w", err)
+	}
+	h.dir.Step("upgrade " + string(r.Progress))
+	return nil
+}
+
+func (h *Host) makeWorkDir() error {
+	if h.dir.User.Owns(h.workDir()) {
+		return nil
+	}
+	if err := h.dir.User.MakeDir(h.workDir()); err != nil {
+		return err
+	}
+	return h.dir.User.SyncDir(filepath.Dir(h.workDir()))
+}
+
+// State returns the state of the upgrade, or the zero value if there is none.
+func (h *Host) State() (state.LocalUpgrade, error) {
+	r, err := h.read()
+	if err == nil && r.Progress == state.UpgradeConverted {
+		r.Started = h.started(r)
+	}
+	return r.LocalUpgrade, err
+}
+
+// started reports whether a server may have written to the converted directory. PostgreSQL flushes a new state to the
+// control file before it modifies any relation, so a start that fails earlier, as on a setting, does not count.
+func (h *Host) started(r record) bool {
+	if guard.Postmaster(h.dir.Path) != 0 {
+		return true
+	}
+	digest, err := h.controlDigest(h.dir.Path)
+	return err != nil || digest != r.Control
+}
+
+func (h *Host) controlDigest(dir string) (string, error) {
+	content, _, err := h.dir.User.ReadFile(filepath.Join(dir, controlFile))
+	return fmt.Sprintf("%x", sha256.Sum256(content)), err
+}
+
+// RecordStop records that the server has stopped for an attempt to upgrade it, with its latest checkpoint if the
+// shutdown was clean. The checkpoint must be read now, because pg_upgrade starts the old server and so advances it.
+// RecordStop returns datadir.ErrRunning if the server is running.
+func (h *Host) RecordStop(ctx context.Context, attempt uint64) error {
+	if err := h.dir.CheckStopped(); err != nil {
+		return err
+	}
+	control, err := h.dir.ReadControl(ctx)
+	if err != nil {
+		return err
+	}
+	r := record{LocalUpgrade: state.LocalUpgrade{Attempt: attempt, Progress: state.UpgradeStopped}, From: h.dir.Major}
+	if endsAtCheckpoint(control) {
+		r.Checkpoint = control.Checkpoint
+	}
+	return h.write(r)
+}
+
+// checkpointRecordSize is an upper bound of the WAL that a checkpoint record takes, including a page header.
+const checkpointRecordSize = 256
+
+// endsAtCheckpoint reports whether the relation files are exactly those of the latest checkpoint.
+func endsAtCheckpoint(c pg.ControlData) bool {
+	// A standby may have replayed more WAL after its latest restartpoint.
+	return c.State == "shut down" ||
+		c.State == "shut down in recovery" && c.MinRecoveryEnd <= c.Checkpoint+checkpointRecordSize
+}
+
+// rename renames a directory durably.
+func (h *Host) rename(from, to string) error {
+	as := h.dir.User
+	if err := as.Rename(from, to); err != nil {
+		return err
+	}
+	if filepath.Dir(from) != filepath.Dir(to) {
+		return errors.Join(as.SyncDir(filepath.Dir(to)), as.SyncDir(filepath.Dir(from)))
+	}
+	return as.SyncDir(filepath.Dir(to))
+}
+
+// exists returns true unless path is known to be absent.
+func (h *Host) exists(path string) bool {
+	_, err := h.dir.User.Lstat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}

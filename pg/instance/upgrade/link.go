@@ -1,0 +1,214 @@
+package upgrade
+
+import (
+	"archive/tar"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/klauspost/compress/s2"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
+)
+
+// LinkOptions are the arguments of Link.
+type LinkOptions struct {
+	// To is the new version. Its settings are not used.
+	To Target
+	// SystemID is the identifier of the new system, or zero if it is not known yet.
+	SystemID pg.SystemID
+	// Open opens the bundle. The stream must end when ctx is done.
+	Open func(ctx context.Context) (io.ReadCloser, error)
+}
+
+// ErrOtherCheckpoint is returned by Link if the standby did not stop at the primary's shutdown checkpoint. It would
+// replicate without any error and have wrong data, so it must be cloned.
+var ErrOtherCheckpoint = errors.New("this standby did not stop at the last checkpoint of the old primary")
+
+// Link upgrades the data directory of a standby after RecordStop. It reads no relation file. When it returns nil, the
+// directory of the new version is in place and durable, with the configuration files of the old one. After an error or
+// an interruption the only possible step is Revert.
+func (h *Host) Link(ctx context.Context, o LinkOptions) error {
+	return h.convert(ctx, o.To.Binaries.Major, func(r record, old pg.ControlData, marker *datadir.Marker) error {
+		if err := h.forgetPrepared(); err != nil { // the node may have been the primary
+			return err
+		}
+		if err := h.dir.User.RemoveAll(h.newDir()); err != nil {
+			return err
+		}
+		bundle, err := o.Open(ctx)
+		if err != nil {
+			return fmt.Errorf("fetch the bundle: %w", err)
+		}
+		defer bundle.Close()
+		want := header{Attempt: r.Attempt, From: old.SystemID, Checkpoint: r.Checkpoint}
+		if err := h.dir.User.Do(func() error { return h.unpack(bundle, want) }); err != nil {
+			return err
+		}
+		config := h.dir.Config
+		config.Runner = h.programs(o.To)
+		control, err := datadir.New(config).ReadControlIn(ctx, h.newDir())
+		if err == nil && o.SystemID != 0 && control.SystemID != o.SystemID {
+			return datadir.WrongSystem("the bundle", control.SystemID, o.SystemID)
+		}
+		marker.LinkedAt = control.Checkpoint
+		return err
+	})
+}
+
+// unpacker builds a standby's new data directory.
+type unpacker struct {
+	old, root string
+	flush     *flusher
+	buf       []byte
+	// dirs lists the directories in which files were created.
+	dirs []string
+	// files caches the names of the relation files in directories of the old data directory, by directory and relation.
+	files map[string]map[string][]string
+}
+
+// unpack creates and flushes newDir, and saves the bundle for other standbys.
+func (h *Host) unpack(bundle io.Reader, want header) error {
+	saved, err := h.createBundle()
+	if err != nil {
+		return err
+	}
+	defer saved.Close()
+	plain := s2.NewReader(io.TeeReader(bundle, saved))
+	in := tar.NewReader(plain)
+	if err := checkHeader(in, want); err != nil {
+		return err
+	}
+	u := unpacker{
+		old: h.dir.Path, root: h.newDir(), flush: newFlusher(), buf: make([]byte, 256<<10),
+		files: map[string]map[string][]string{},
+	}
+	err = u.extract(in)
+	if err == nil {
+		_, err = io.Copy(io.Discard, plain) // so that the saved bundle is complete
+	}
+	if err == nil {
+		err = u.flush.addPaths(append(u.dirs, saved.Name()))
+	}
+	if err = errors.Join(err, u.flush.Wait()); err != nil {
+		return fmt.Errorf("unpack the bundle: %w", err)
+	}
+	return os.Rename(saved.Name(), h.work(bundleFile))
+}
+
+func checkHeader(in *tar.Reader, want header) error {
+	var have header
+	_, err := in.Next()
+	if err == nil {
+		err = json.NewDecoder(in).Decode(&have)
+	}
+	switch {
+	case err != nil:
+		return fmt.Errorf("read the header of the bundle: %w", err)
+	case have.From != want.From:
+		return datadir.WrongSystem("the source of the bundle", have.From, want.From)
+	case have.Attempt != want.Attempt:
+		return errors.New("the bundle belongs to another attempt to upgrade the cluster")
+	case have.Checkpoint != want.Checkpoint:
+		return fmt.Errorf("%w: it is at %s instead of %s", ErrOtherCheckpoint, want.Checkpoint, have.Checkpoint)
+	}
+	return nil
+}
+
+func (u *unpacker) extract(in *tar.Reader) error {
+	if err := u.makeDir("."); err != nil {
+		return err
+	}
+	for last := ""; ; {
+		entry, err := in.Next()
+		switch {
+		case errors.Is(err, io.EOF) && last == controlFile:
+			return nil
+		case errors.Is(err, io.EOF):
+			return io.ErrUnexpectedEOF
+		case err != nil:
+			return err
+		case !filepath.IsLocal(entry.Name) || entry.Linkname != "" && !filepath.IsLocal(entry.Linkname):
+			return fmt.Errorf("entry %q is outside the data directory", entry.Name)
+		case entry.Typeflag == tar.TypeDir:
+			err = u.makeDir(entry.Name)
+		case entry.Typeflag == tar.TypeSymlink:
+			err = u.linkTablespace(entry.Name)
+		case entry.Typeflag == tar.TypeLink:
+			err = u.linkRelation(entry.Linkname, entry.Name)
+		default:
+			err = u.writeFile(entry.Name, in)
+		}
+		if err != nil {
+			return err
+		}
+		last = entry.Name
+	}
+}
+
+func (u *unpacker) makeDir(path string) error {
+	u.dirs = append(u.dirs, filepath.Join(u.root, path))
+	return os.Mkdir(filepath.Join(u.root, path), 0o700)
+}
+
+// linkTablespace gives a tablespace the location that it has on this host, which may differ from the primary's.
+func (u *unpacker) linkTablespace(path string) error {
+	location, err := filepath.EvalSymlinks(filepath.Join(u.old, path))
+	if err != nil {
+		return err
+	}
+	if target, _ := os.Readlink(filepath.Join(u.old, path)); filepath.IsAbs(target) {
+		location = target
+	}
+	u.dirs = append(u.dirs, location)
+	return os.Symlink(location, filepath.Join(u.root, path))
+}
+
+// linkRelation links all forks and segments that the standby has of a relation. At the same checkpoint they may differ
+// from the primary's in size, in hint bits and in the existence of a free space map.
+func (u *unpacker) linkRelation(from, to string) error {
+	dir, relation := filepath.Split(from)
+	if u.files[dir] == nil {
+		entries, err := os.ReadDir(filepath.Join(u.old, dir))
+		if err != nil {
+			return err
+		}
+		u.files[dir] = map[string][]string{}
+		for _, entry := range entries {
+			if match := relationFile.FindStringSubmatch(entry.Name()); match != nil {
+				u.files[dir][match[1]] = append(u.files[dir][match[1]], entry.Name())
+			}
+		}
+	}
+	names := u.files[dir][relation]
+	if slices.Contains(names, relation+"_init") {
+		return nil // an unlogged relation has no data on a standby
+	}
+	if !slices.Contains(names, relation) {
+		return fmt.Errorf("this standby lacks the file %s", from)
+	}
+	for _, name := range names {
+		suffix := strings.TrimPrefix(name, relation)
+		if err := os.Link(filepath.Join(u.old, from+suffix), filepath.Join(u.root, to+suffix)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (u *unpacker) writeFile(path string, content io.Reader) error {
+	file, err := os.OpenFile(filepath.Join(u.root, path), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.CopyBuffer(struct{ io.Writer }{file}, content, u.buf) // File.ReadFrom would allocate a buffer each time
+	u.flush.add(file)
+	return err
+}

@@ -1,0 +1,185 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/rs/zerolog"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/datadir"
+)
+
+// Rehearsal is the result of a successful upgrade of a schema-only copy.
+type Rehearsal struct {
+	// Pause is the time from the shutdown of the copy until it accepted connections with the new version.
+	Pause time.Duration
+	// BundleSize is the amount of data that each standby would receive.
+	BundleSize pg.Bytes
+	// Warnings describe differences between the versions that need attention. Each ends with the next action.
+	Warnings []string
+}
+
+func (h *Host) rehearsalDir() string { return h.dir.Path + ".ram-rehearsal" }
+
+func (h *Host) isRehearsal() bool { return h.port == rehearsalPort }
+
+// rehearsal returns the Host of the copy.
+func (h *Host) rehearsal() *Host {
+	config := h.dir.Config
+	config.Path, config.StateDir = filepath.Join(h.rehearsalDir(), "data"), filepath.Join(h.rehearsalDir(), "state")
+	config.User, config.Logger = config.User.WithoutRoot(), zerolog.Nop()
+	config.Step = func(name string) { h.dir.Step("rehearsal: " + name) }
+	return &Host{dir: datadir.New(config), socketDir: h.socketDir, port: rehearsalPort}
+}
+
+// Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, and starts the result.
+// That includes all checks of pg_upgrade --check, and finds the schemas that pass them and cannot be restored. The
+// primary performs one checkpoint and is otherwise unaffected. The copy is removed afterwards. connect opens a
+// superuser session in a database of the primary, and progress is called with a description of each activity.
+//
+// Calls must not overlap.
+func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progress func(string)) (r Rehearsal, err error) {
+	if err := h.removeRehearsal(ctx); err != nil {
+		return Rehearsal{}, err
+	}
+	defer func() { err = errors.Join(err, h.removeRehearsal(context.WithoutCancel(ctx))) }()
+	progress("copying the schema")
+	trial := h.rehearsal()
+	settings, err := h.createCopy(ctx, connect, trial)
+	if err != nil {
+		return Rehearsal{}, fmt.Errorf("copy the schema: %w", err)
+	}
+	var before, after environment
+	var stopping time.Time
+	err = trial.withServer(ctx, trial.dir.Runner, settings, func(connect Connector) (err error) {
+		if before, err = readEnvironment(ctx, connect, h.dir.Major); err == nil {
+			err = trial.Prepare(ctx, to, connect)
+		}
+		stopping = time.Now()
+		return err
+	})
+	if err != nil {
+		return Rehearsal{}, fmt.Errorf("start the copy of the schema: %w", err)
+	}
+	progress("running pg_upgrade on the copy of the schema")
+	if err := trial.RecordStop(ctx, 1); err != nil {
+		return Rehearsal{}, err
+	}
+	if err := trial.Convert(ctx, to); err != nil {
+		return Rehearsal{}, err
+	}
+	err = trial.withServer(ctx, trial.programs(to), inheritedFrom(to.Settings), func(connect Connector) (err error) {
+		r.Pause = time.Since(stopping)
+		after, err = readEnvironment(ctx, connect, to.Binaries.Major)
+		return err
+	})
+	if err != nil {
+		return Rehearsal{}, fmt.Errorf("start the upgraded copy of the schema: %w", err)
+	}
+	bundle, err := trial.dir.User.Lstat(trial.work(bundleFile))
+	if err != nil {
+		return Rehearsal{}, err
+	}
+	r.BundleSize, r.Warnings = pg.Bytes(bundle.Size()), before.compare(after, to.Settings)
+	return r, nil
+}
+
+// createCopy creates the data directory of trial, and returns the settings with which it can be recovered.
+func (h *Host) createCopy(ctx context.Context, connect Connector, trial *Host) (map[string]string, error) {
+	settings, err := h.oldSettings()
+	if err = errors.Join(err, h.dir.User.MakeDir(h.rehearsalDir())); err != nil {
+		return nil, err
+	}
+	if err := h.copySchema(ctx, connect, trial.dir.Path); err != nil {
+		return nil, err
+	}
+	err = trial.dir.WriteConfig(pg.ConfigFiles{Managed: pg.RenderConf("written by ramd for a rehearsal", settings)})
+	// Without wal_log_hints, some records refer to a page without an image of it.
+	settings["ignore_invalid_pages"], settings["fsync"] = "on", "off"
+	return settings, err
+}
+
+// removeRehearsal ends the processes of a rehearsal and removes its files.
+func (h *Host) removeRehearsal(ctx context.Context) error {
+	if !h.exists(h.rehearsalDir()) {
+		return nil
+	}
+	trial := h.rehearsal()
+	if h.dir.User.Owns(h.rehearsalDir()) { // ramd may have been killed while it created the directory
+		lock, err := trial.lock(ctx)
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
+	}
+	if err := errors.Join(guard.KillLeftovers(ctx, trial.dir.Path), guard.KillLeftovers(ctx, trial.newDir())); err != nil {
+		return err
+	}
+	return h.dir.User.RemoveAll(h.rehearsalDir())
+}
+
+// environment holds the properties of an installation that pg_upgrade does not compare.
+type environment struct {
+	// collations has the library's version of each collation that an index uses, by description.
+	collations map[string]string
+	// defaults has the built-in value of each parameter.
+	defaults map[string]string
+}
+
+func readEnvironment(ctx context.Context, connect Connector, major int) (environment, error) {
+	query := `SELECT 'collation ' || collname, coalesce(pg_collation_actual_version(oid), '') FROM pg_collation
+		WHERE collprovider <> 'd' AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index WHERE indexrelid >= 16384)`
+	if major >= 15 {
+		query += ` UNION ALL SELECT 'the default collation', coalesce(pg_database_collation_actual_version(oid), '')
+			FROM pg_database WHERE datname = current_database()`
+	}
+	e := environment{collations: map[string]string{}}
+	err := inDatabases(ctx, connect, func(database string, conn *pgx.Conn) error {
+		versions, err := pairs(ctx, conn, query)
+		for name, version := range versions {
+			e.collations[name+" in database "+database] = version
+		}
+		return err
+	})
+	if err != nil {
+		return environment{}, err
+	}
+	// A negative number requests a computed value, and strings are mostly paths.
+	err = inSession(ctx, connect, "", func(conn *pgx.Conn) (err error) {
+		e.defaults, err = pairs(ctx, conn, `SELECT lower(name), boot_val || coalesce(' ' || unit, '') FROM pg_settings
+			WHERE context <> 'internal' AND vartype <> 'string' AND boot_val NOT LIKE '-%'`)
+		return err
+	})
+	return e, err
+}
+
+// compare returns warnings about the differences from the environment of the new version, which will run with settings.
+func (e environment) compare(next environment, settings map[string]string) (warnings []string) {
+	for _, name := range slices.Sorted(maps.Keys(e.collations)) {
+		if was, is := e.collations[name], next.collations[name]; was != "" && is != "" && was != is {
+			warnings = append(warnings, fmt.Sprintf("%s changes from version %s to %s, which may sort differently: "+
+				"REINDEX the indexes that use it right after the upgrade", name, was, is))
+		}
+	}
+	var changed []string
+	for _, name := range slices.Sorted(maps.Keys(e.defaults)) {
+		_, isSet := settings[name]
+		if was, is := e.defaults[name], next.defaults[name]; !isSet && is != "" && was != is {
+			changed = append(changed, fmt.Sprintf("%s (%s to %s)", name, was, is))
+		}
+	}
+	if len(changed) > 0 {
+		warnings = append(warnings, "the defaults of these parameters change: "+strings.Join(changed, ", ")+
+			"; set a parameter in the spec to keep its value")
+	}
+	return warnings
+}

@@ -1,0 +1,161 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// ErrStarted is returned by Revert if a server has run on the new data directory.
+var ErrStarted = errors.New("the old data directory is unusable, because a server of the new version has modified its files")
+
+// Revert puts the old data directory back in place with all its data, and removes all other files of the upgrade. It
+// first ends the processes of an interrupted Convert. It does nothing if there is no upgrade, and returns ErrStarted if
+// it is too late.
+func (h *Host) Revert(ctx context.Context) error {
+	return h.dir.Change(func() error {
+		r, err := h.read()
+		if err != nil || r.Progress == "" {
+			return err
+		}
+		lock, err := h.lock(ctx)
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
+		if r.Progress == state.UpgradeConverted && (h.dir.CheckStopped() != nil || h.started(r)) {
+			return ErrStarted
+		}
+		if r.Progress == state.UpgradeSetAside {
+			return errors.New("the old data directory was set aside for a clone")
+		}
+		if r.To != 0 {
+			if err := h.revert(ctx, r); err != nil {
+				return fmt.Errorf("revert the major upgrade: %w", err)
+			}
+		}
+		return h.removeWorkDir()
+	})
+}
+
+// revert undoes each step of a conversion that has taken place.
+func (h *Host) revert(ctx context.Context, r record) error {
+	as, path := h.dir.User, h.dir.Path
+	if r.Progress = state.UpgradeIncomplete; datadir.VersionOf(as, path) == r.To {
+		files, err := h.dir.ReadConfig()
+		if err = errors.Join(err, h.write(r)); err != nil {
+			return err
+		}
+		if err := h.dir.WithLogPreserved(files, h.swapBack); err != nil {
+			return err
+		}
+	} else if !h.exists(path) {
+		if err := h.rename(h.oldDir(), path); err != nil {
+			return err
+		}
+	}
+	if disabled := filepath.Join(path, disabledControlFile); !h.exists(filepath.Join(path, controlFile)) {
+		if err := h.rename(disabled, filepath.Join(path, controlFile)); err != nil {
+			return err
+		}
+	}
+	h.dir.Step("old version in place")
+	// A killed server leaves its shared memory.
+	if err := guard.KillLeftovers(ctx, h.newDir()); err != nil {
+		return err
+	}
+	// The new directory may lack the link to a tablespace in which it has files.
+	return errors.Join(h.removeTablespaces(path, r.To), h.removeWAL(h.newDir()))
+}
+
+func (h *Host) swapBack() error {
+	if err := h.rename(h.dir.Path, h.newDir()); err != nil {
+		return err
+	}
+	h.dir.Step("new version aside")
+	return h.rename(h.oldDir(), h.dir.Path)
+}
+
+// removeTablespaces removes the files of one major version from the tablespaces of a data directory.
+func (h *Host) removeTablespaces(dir string, major int) error {
+	links, err := datadir.TablespaceLinks(h.dir.User, dir)
+	for _, location := range links {
+		if !filepath.IsAbs(location) {
+			location = filepath.Join(dir, tablespaceDir, location)
+		}
+		err = errors.Join(err, h.dir.RemoveTablespace(location, major))
+	}
+	return err
+}
+
+// removeWAL removes the WAL of a data directory if it is on another disk.
+func (h *Host) removeWAL(dir string) error {
+	wal := datadir.LinkedWAL(h.dir.User, dir)
+	if wal == "" || wal == datadir.LinkedWAL(h.dir.User, h.dir.Path) {
+		return nil
+	}
+	return h.dir.RemoveTablespace(wal, 0)
+}
+
+// SetAside moves the data directory of the old version away, so that a standby that could not be linked can be cloned.
+// CleanUp removes it. SetAside returns datadir.ErrRunning if a server is running.
+func (h *Host) SetAside(attempt uint64) error {
+	return h.dir.Change(func() error {
+		if err := errors.Join(h.dir.CheckStopped(), h.dir.SaveLayout()); err != nil {
+			return err
+		}
+		if h.exists(h.oldDir()) {
+			return fmt.Errorf("%s is left from an earlier upgrade: move it away", h.oldDir())
+		}
+		r := record{From: datadir.VersionOf(h.dir.User, h.dir.Path)}
+		r.Attempt, r.Progress = attempt, state.UpgradeSetAside
+		if err := h.write(r); err != nil {
+			return err
+		}
+		return h.rename(h.dir.Path, h.oldDir())
+	})
+}
+
+// Abandon leaves the host without a data directory, for a clone of the old version. A directory of another version
+// than from is kept permanently, as by datadir.Dir.Retire, because it may have writes that exist nowhere else (S7). The
+// old directory is removed, unless it is in place. Abandon returns datadir.ErrRunning if a server is running.
+func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
+	if version := datadir.VersionOf(h.dir.User, h.dir.Path); version != 0 && version != from {
+		if err := h.dir.Change(h.dir.SaveLayout); err != nil {
+			return err
+		}
+		if _, err := h.dir.Retire(ctx, time.Now().UTC(), reason); err != nil {
+			return err
+		}
+		h.dir.Step("new version retired")
+	}
+	return h.CleanUp()
+}
+
+// CleanUp removes the old data directory, with its WAL and its files in tablespaces, and the bundle. It does nothing if
+// there is no upgrade. The server of the new version may be running.
+func (h *Host) CleanUp() error {
+	return h.dir.Change(func() error {
+		r, err := h.read()
+		if err != nil || r.Progress == "" {
+			return err
+		}
+		if r.Progress == state.UpgradeIncomplete || r.Progress == state.UpgradeConverted && !h.started(r) {
+			return errors.New("the old data directory is kept until a server has run on the new one")
+		}
+		if err := errors.Join(h.removeTablespaces(h.oldDir(), r.From), h.removeWAL(h.oldDir())); err != nil {
+			return fmt.Errorf("remove the files of PostgreSQL %d: %w", r.From, err)
+		}
+		h.dir.Step("old tablespaces removed")
+		if err := h.dir.User.RemoveAll(h.oldDir()); err != nil {
+			return fmt.Errorf("remove the data directory of PostgreSQL %d: %w", r.From, err)
+		}
+		return h.removeWorkDir()
+	})
+}

@@ -1,0 +1,262 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/flock"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/session"
+)
+
+// A private server is one that pg_upgrade or this package starts. Only ramd and PostgreSQL's user can reach it, and it
+// neither archives, replicates nor runs background workers.
+
+// inherited are the parameters that a private server takes from the cluster's configuration, in addition to those of
+// extensions. The others could only disturb it; max_slot_wal_keep_size, for example, makes the servers of 17.0 to 17.5
+// fail under pg_upgrade.
+var inherited = []string{
+	// The control file and the WAL record these, and a standby depends on them.
+	"max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_wal_senders", "wal_level",
+	"wal_log_hints", "track_commit_timestamp",
+	// The schema, the logical slots and the subscriptions need these.
+	"shared_preload_libraries", "dynamic_library_path", "extension_control_path", "max_stack_depth",
+	"max_replication_slots", "max_active_replication_origins",
+	// These depend on the host.
+	"dynamic_shared_memory_type", "shared_memory_type", "max_files_per_process", "wal_sync_method", "fsync",
+}
+
+// inheritedFrom returns the settings of a cluster that its private servers have too.
+func inheritedFrom(settings map[string]string) map[string]string {
+	kept := maps.Clone(settings)
+	maps.DeleteFunc(kept, func(name, _ string) bool {
+		return !slices.Contains(inherited, name) && !strings.Contains(name, ".")
+	})
+	return kept
+}
+
+// oldSettings returns the inherited settings of the old data directory.
+func (h *Host) oldSettings() (map[string]string, error) {
+	files, err := h.dir.ReadConfig()
+	if err != nil {
+		return nil, err
+	}
+	entries, err := pg.ParseConf(files.Managed + "\n" + files.Auto)
+	if err != nil {
+		return nil, fmt.Errorf("read the configuration of PostgreSQL: %w", err)
+	}
+	all := pg.EffectiveConf(entries)
+	kept := inheritedFrom(all)
+	// Without these, a checkpoint would remove WAL that is still needed after a rollback.
+	for _, name := range []string{"archive_mode", "wal_keep_size"} {
+		if value, set := all[name]; set {
+			kept[name] = value
+		}
+	}
+	return kept, nil
+}
+
+// serverOptions writes the configuration of a private server, and returns the settings for its command line, which
+// take precedence over postgresql.auto.conf.
+func (h *Host) serverOptions(major int, settings map[string]string) (map[string]string, error) {
+	config := h.work(fmt.Sprintf("private-%d.conf", major))
+	options := map[string]string{
+		"config_file": config, "hba_file": h.work("private_hba.conf"), "ident_file": h.work("private_ident.conf"),
+		"ssl": "off", "archive_command": "", "synchronous_standby_names": "", "autovacuum": "off",
+		"max_worker_processes": "0", "max_logical_replication_workers": "0",
+		"shared_buffers": "128MB", "huge_pages": "off", "jit": "off", "logging_collector": "off",
+	}
+	if major >= 15 {
+		options["archive_library"] = ""
+	}
+	if major >= 18 {
+		options["io_method"] = "sync"
+	}
+	// The files are not flushed, because they are written again before each use.
+	return options, h.dir.User.Do(func() error {
+		return errors.Join(
+			os.WriteFile(config, []byte(pg.RenderConf("written by ramd for a major upgrade", settings)), 0o600),
+			// Any user who can reach the socket can also read the data files.
+			os.WriteFile(options["hba_file"], []byte("local all all trust\n"), 0o600),
+			os.WriteFile(options["ident_file"], nil, 0o600),
+		)
+	})
+}
+
+// shellOptions formats settings as pg_upgrade's options for a server, which pass through two shells.
+func shellOptions(settings map[string]string) string {
+	var words []string
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		words = append(words, fmt.Sprintf("-c %s='%s'", name, settings[name]))
+	}
+	return strings.Join(words, " ")
+}
+
+const (
+	pollInterval = 5 * time.Millisecond
+	// shutdownTimeout is how long a leftover private server may take to shut down before it is killed.
+	shutdownTimeout = time.Minute
+)
+
+// lock ends all processes that an earlier call has left behind, and returns a lock for new ones to inherit. The caller
+// must close it.
+//
+// The servers that pg_upgrade starts outlive it and ramd, as may a pg_ctl that is about to start one. They all inherit
+// the lock, so acquiring it proves that none is left. The servers are shut down cleanly if possible, because crash
+// recovery would empty the unlogged tables of the old data directory.
+func (h *Host) lock(ctx context.Context) (*os.File, error) {
+	if err := h.makeWorkDir(); err != nil {
+		return nil, err
+	}
+	file, err := h.dir.User.OpenOrCreate(h.work("lock"))
+	if err != nil {
+		return nil, err
+	}
+	for deadline := time.Now().Add(shutdownTimeout); ; {
+		if err = flock.Lock(file, 0); !errors.Is(err, flock.ErrLocked) {
+			break
+		}
+		for _, dir := range []string{h.dir.Path, h.newDir()} {
+			switch port := guard.Port(dir); {
+			case port != 0 && port != h.port: // the node's own server
+			case time.Now().After(deadline):
+				_ = guard.KillLeftovers(ctx, dir) // it fails only when ctx is done
+			case port != 0:
+				guard.Signal(dir, guard.Postmaster(dir), syscall.SIGINT)
+			}
+		}
+		if !clock.Sleep(ctx, 10*pollInterval) {
+			err = fmt.Errorf("processes of an interrupted pg_upgrade are still running: %w", ctx.Err())
+			break
+		}
+	}
+	if err != nil {
+		file.Close()
+		return nil, err
+	}
+	// PostgreSQL would mistake any process with the ID in a stale lock file for a server.
+	_ = h.dir.User.Remove(filepath.Join(h.socketDir, ".s.PGSQL."+strconv.Itoa(h.port)+".lock"))
+	return file, nil
+}
+
+// Connector opens a superuser session in a database, or in ramd's own if the name is empty.
+type Connector = func(ctx context.Context, database string) (*pgx.Conn, error)
+
+// withServer starts a private server on the data directory, calls fn once it accepts connections, and shuts it down.
+func (h *Host) withServer(
+	ctx context.Context, programs program.Runner, settings map[string]string, fn func(Connector) error,
+) error {
+	lock, err := h.lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	options, err := h.serverOptions(programs.Binaries.Major, settings)
+	if err != nil {
+		return err
+	}
+	options["port"], options["listen_addresses"] = strconv.Itoa(h.port), ""
+	options["unix_socket_directories"], options["unix_socket_permissions"] = pg.QuoteListItem(h.socketDir), "0700"
+	args := []string{"-D", h.dir.Path}
+	for _, name := range slices.Sorted(maps.Keys(options)) {
+		args = append(args, "-c", name+"="+options[name])
+	}
+	running, exited := context.WithCancel(ctx)
+	result := make(chan error, 1)
+	go func() {
+		defer exited()
+		result <- programs.Run(context.WithoutCancel(ctx), program.Command{
+			Program: "postgres", Args: args, Inherit: lock, DeathSignal: syscall.SIGINT, MinStallTimeout: maxIdle,
+		})
+	}()
+	for !h.isReady() && clock.Sleep(running, pollInterval) {
+	}
+	if err = running.Err(); err == nil {
+		login := session.Config{
+			SocketDir: h.socketDir, Port: h.port, Major: programs.Binaries.Major, LoginCache: new(session.LoginCache),
+		}
+		err = fn(login.ConnectTo)
+	}
+	for { // a postmaster cannot be identified until it has entered its directory
+		guard.Signal(h.dir.Path, guard.Postmaster(h.dir.Path), syscall.SIGINT)
+		select {
+		case failure := <-result:
+			if failure != nil && ctx.Err() == nil {
+				return failure
+			}
+			return err
+		case <-time.After(10 * pollInterval):
+		}
+	}
+}
+
+// maxIdle replaces the stall timeout for programs that wait for their child processes.
+const maxIdle = 24 * time.Hour
+
+func (h *Host) isReady() bool {
+	text, _, _ := h.dir.User.ReadFile(filepath.Join(h.dir.Path, "postmaster.pid"))
+	file, err := pg.ParsePostmasterPID(string(text))
+	return err == nil && file.Port == h.port && file.Status == "ready"
+}
+
+// inSession calls fn with a session in one database.
+func inSession(ctx context.Context, connect Connector, database string, fn func(*pgx.Conn) error) error {
+	conn, err := connect(ctx, database)
+	if err != nil {
+		return err
+	}
+	defer session.Close(conn)
+	return fn(conn)
+}
+
+// inDatabases calls fn with a session in each database that accepts connections, in the order of their names. It stops
+// at the first error.
+func inDatabases(ctx context.Context, connect Connector, fn func(database string, conn *pgx.Conn) error) error {
+	var names []string
+	err := inSession(ctx, connect, "", func(conn *pgx.Conn) (err error) {
+		// A limit of -2 marks a database whose removal was interrupted.
+		names, err = column(ctx, conn, "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1")
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := inSession(ctx, connect, name, func(conn *pgx.Conn) error { return fn(name, conn) }); err != nil {
+			return fmt.Errorf("database %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// column returns the only column of a query's result.
+func column(ctx context.Context, conn *pgx.Conn, query string) ([]string, error) {
+	rows, _ := conn.Query(ctx, query) // CollectRows returns the error
+	return pgx.CollectRows(rows, pgx.RowTo[string])
+}
+
+// pairs returns the result of a query as a map from its first column to its second.
+func pairs(ctx context.Context, conn *pgx.Conn, query string) (map[string]string, error) {
+	found := map[string]string{}
+	var key, value string
+	rows, _ := conn.Query(ctx, query) // ForEachRow returns the error
+	_, err := pgx.ForEachRow(rows, []any{&key, &value}, func() error {
+		found[key] = value
+		return nil
+	})
+	return found, err
+}
