@@ -42,7 +42,8 @@ func NoLeftovers(t *testing.T, n *Node) {
 		if err != nil {
 			return err
 		}
-		if uid := info.Sys().(*syscall.Stat_t).Uid; uid != n.Programs.User.UID || info.Mode().Perm()&0o077 != 0 {
+		if uid := info.Sys().(*syscall.Stat_t).Uid; uid != n.Programs.User.UID ||
+			info.Mode().Perm()&0o077 != 0 && entry.Type() != fs.ModeSymlink {
 			t.Errorf("%s belongs to %d and has mode %s", path, uid, info.Mode())
 		}
 		return nil

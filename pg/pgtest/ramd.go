@@ -59,6 +59,8 @@ type RamdTask struct {
 	Restore *recovery.RestoreOptions
 	Verify  *recovery.VerifyOptions
 	Backup  string
+	// Upgrade is a step of a major upgrade.
+	Upgrade *UpgradeTask
 	// DieAt is the step at which the process kills itself.
 	DieAt string
 	// Start starts the server and keeps the process running.
@@ -112,6 +114,8 @@ func beRamd() int {
 	case e.Verify != nil:
 		e.Verify.Fetch = copyBackup(e.Backup)
 		_, err = i.Recovery.Verify(ctx, *e.Verify)
+	case e.Upgrade != nil:
+		err = e.Upgrade.Run(ctx, i)
 	case e.Init != nil:
 		err = i.Init(ctx, *e.Init)
 	case e.Start:

@@ -41,9 +41,6 @@ var (
 	newPrograms = append([]string{"pg_upgrade", "pg_dump", "pg_dumpall", "pg_restore", "psql", "vacuumdb"}, oldPrograms...)
 )
 
-// CheckPrograms returns an error unless an installation has pg_upgrade and the programs that it runs.
-func CheckPrograms(b program.Binaries) error { return checkPrograms(b, newPrograms) }
-
 func checkPrograms(b program.Binaries, names []string) error {
 	missing := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return unix.Access(b.Path(name), unix.X_OK) == nil
@@ -61,7 +58,7 @@ func checkPrograms(b program.Binaries, names []string) error {
 func (h *Host) Check(ctx context.Context, to Target, connect Connector) Findings {
 	c := checker{Host: h, to: to}
 	c.add(checkPrograms(h.dir.Binaries, oldPrograms))
-	c.add(CheckPrograms(to.Binaries))
+	c.add(checkPrograms(to.Binaries, newPrograms))
 	c.add(h.checkUnused(to.Binaries.Major))
 	c.checkPaths()
 	c.checkAutoConf()
@@ -76,7 +73,9 @@ func (h *Host) Check(ctx context.Context, to Target, connect Connector) Findings
 		if err == nil {
 			err = inDatabases(ctx, connect, func(name string, conn *pgx.Conn) error { return c.checkDatabase(ctx, name, conn) })
 		}
-		if err != nil {
+		if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			c.Warnings = append(c.Warnings, "not all databases could be checked in time: run ramctrl upgrade rehearse")
+		} else if err != nil {
 			c.problem("could not query PostgreSQL: %v; try again", err)
 		}
 	}

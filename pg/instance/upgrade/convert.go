@@ -50,12 +50,23 @@ func (h *Host) convert(ctx context.Context, to int, build func(record, pg.Contro
 			r.Progress = state.UpgradeConverted
 			return h.write(r)
 		}
-		r.Progress = state.UpgradeIncomplete
-		if ctx.Err() == nil {
-			r.Failure = err.Error()
+		if ctx.Err() != nil {
+			return errors.Join(err, h.Fail(nil))
 		}
-		return errors.Join(err, h.write(r))
+		return errors.Join(err, h.Fail(err))
 	})
+}
+
+// Fail records that the conversion after RecordStop has failed, or was interrupted if reason is nil.
+func (h *Host) Fail(reason error) error {
+	r, err := h.read()
+	if err != nil {
+		return err
+	}
+	if r.Progress = state.UpgradeIncomplete; reason != nil {
+		r.Failure = reason.Error()
+	}
+	return h.write(r)
 }
 
 func (h *Host) buildAndSwap(

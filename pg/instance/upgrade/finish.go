@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,44 +10,51 @@ import (
 )
 
 // Finish updates the extensions of the upgraded primary to their default versions, except where isPinned returns true,
-// and then rebuilds the planner statistics. It blocks no reads or writes of tables, and may be repeated. It continues
-// after a statement has failed, and returns all errors. connect opens a superuser session in a database.
-func Finish(ctx context.Context, connect Connector, major int, isPinned func(database, extension string) bool) error {
-	var failures []error
-	run := func(database string, conn *pgx.Conn, statement string) {
-		if _, err := conn.Exec(ctx, statement); err != nil {
-			failures = append(failures, fmt.Errorf("%s in database %s: %w", statement, database, err))
+// and then rebuilds the planner statistics. It may be repeated. failed has the errors of statements that PostgreSQL
+// rejected; err is not nil if Finish was interrupted.
+//
+// pg_upgrade 18 and later carry over all but the extended and the cumulative statistics. A database without any first
+// gets rough ones, as by vacuumdb --analyze-in-stages.
+func Finish(ctx context.Context, connect Connector, isPinned func(database, extension string) bool) (failed []error, err error) {
+	run := func(database string, conn *pgx.Conn, statement string) error {
+		_, err := conn.Exec(ctx, statement)
+		if err == nil || conn.IsClosed() || ctx.Err() != nil {
+			return err
 		}
+		failed = append(failed, fmt.Errorf("%s in database %s: %w", statement, database, err))
+		return nil
 	}
-	err := inDatabases(ctx, connect, func(database string, conn *pgx.Conn) error {
+	hasStatistics := map[string]bool{}
+	err = inDatabases(ctx, connect, func(database string, conn *pgx.Conn) error {
 		outdated, err := pairs(ctx, conn,
 			"SELECT name, quote_ident(name) FROM pg_available_extensions WHERE installed_version <> default_version")
 		for _, name := range slices.Sorted(maps.Keys(outdated)) {
-			if !isPinned(database, name) {
-				run(database, conn, "ALTER EXTENSION "+outdated[name]+" UPDATE")
+			if err == nil && !isPinned(database, name) {
+				err = run(database, conn, "ALTER EXTENSION "+outdated[name]+" UPDATE")
 			}
 		}
+		if err != nil {
+			return err
+		}
+		analyzed, err := column(ctx, conn, "SELECT '' FROM pg_statistic WHERE starelid >= 16384 LIMIT 1")
+		hasStatistics[database] = len(analyzed) > 0
 		return err
 	})
-	for _, target := range statisticsTargets(major) {
-		failures = append(failures, inDatabases(ctx, connect, func(database string, conn *pgx.Conn) error {
-			if target != "DEFAULT" {
-				run(database, conn, "SET vacuum_cost_delay = 0")
+	for _, target := range []string{"1", "10", ""} {
+		if err != nil {
+			break
+		}
+		err = inDatabases(ctx, connect, func(database string, conn *pgx.Conn) error {
+			if target != "" {
+				if hasStatistics[database] {
+					return nil
+				}
+				if err := run(database, conn, "SET vacuum_cost_delay = 0; SET default_statistics_target = "+target); err != nil {
+					return err
+				}
 			}
-			run(database, conn, "SET default_statistics_target = "+target)
-			run(database, conn, "ANALYZE")
-			return ctx.Err()
-		}))
+			return run(database, conn, "ANALYZE")
+		})
 	}
-	return errors.Join(append(failures, err)...)
-}
-
-// statisticsTargets returns default_statistics_target for each pass of ANALYZE. As in vacuumdb --analyze-in-stages,
-// the first passes provide rough statistics quickly. pg_upgrade 18 and later carry over all but the extended and the
-// cumulative statistics, which those passes would make worse.
-func statisticsTargets(major int) []string {
-	if major >= 18 {
-		return []string{"DEFAULT"}
-	}
-	return []string{"1", "10", "DEFAULT"}
+	return failed, err
 }

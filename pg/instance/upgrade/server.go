@@ -153,7 +153,7 @@ func (h *Host) lock(ctx context.Context) (*os.File, error) {
 	return file, nil
 }
 
-// Connector opens a superuser session in a database, or in ramd's own if the name is empty.
+// Connector opens a superuser session in a database, or in ramd's own if the name is empty. The caller closes it.
 type Connector = func(ctx context.Context, database string) (*pgx.Conn, error)
 
 // withServer starts a private server on the data directory, calls fn once it accepts connections, and shuts it down.

@@ -1,0 +1,71 @@
+package upgrade_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/ramhq/ram/pg/instance/upgrade"
+	"github.com/ramhq/ram/pg/pgtest"
+)
+
+func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
+	t.Parallel()
+	to := targetFor(t, pgtest.Major(t), map[string]string{"shared_preload_libraries": "pg_stat_statements, absent"})
+	if pgtest.Major(t) != 15 {
+		t.Skip("optional: these problems are those of PostgreSQL 15")
+	}
+	n := pgtest.NewPrimary(t, "wal_level = logical", "max_prepared_transactions = 1").MustStart(t)
+	h := upgrade.New(n.Data)
+	rehearse := func() (upgrade.Rehearsal, error) {
+		return h.Rehearse(t.Context(), upgrade.Target{Binaries: to.Binaries}, n.Sessions.ConnectTo, func(string) {})
+	}
+
+	t.Run("the rehearsal finds a schema that passes the checks of pg_upgrade", func(t *testing.T) {
+		exec(t, n, "CREATE VIEW public.checkpoints AS SELECT checkpoints_timed FROM pg_stat_bgwriter")
+		_, err := rehearse()
+		wantText(t, []string{fmt.Sprint(err)}, "checkpoints_timed does not exist")
+		wantFiles(t, n, "data")
+	})
+
+	t.Run("the rehearsal includes the checks of pg_upgrade", func(t *testing.T) {
+		exec(t, n, "CREATE TABLE public.procedures (p regproc)")
+		_, err := rehearse()
+		wantText(t, []string{fmt.Sprint(err)}, "reg* data types", "public.procedures.p")
+	})
+
+	t.Run("check", func(t *testing.T) {
+		space := filepath.Join(n.Dir, "space")
+		must(t, n.SystemUser().MakeDir(space))
+		exec(t, n, "CREATE TABLESPACE space LOCATION '"+space+"'", "CREATE EXTENSION adminpack",
+			"CREATE DATABASE closed ALLOW_CONNECTIONS false",
+			"ALTER SYSTEM SET old_snapshot_threshold = 10", "ALTER DATABASE closed SET force_parallel_mode = on",
+			"SELECT pg_create_logical_replication_slot('events', 'pgoutput')::text",
+			"SELECT pg_create_physical_replication_slot('barman')::text",
+			"CREATE SUBSCRIPTION orders CONNECTION '' PUBLICATION p WITH (connect = false)")
+		conn, err := n.Sessions.ConnectTo(t.Context(), "")
+		must(t, err)
+		defer conn.Close(t.Context())
+		_, err = conn.Exec(t.Context(), "BEGIN; PREPARE TRANSACTION 'payment'")
+		must(t, err)
+		must(t, os.Mkdir(filepath.Join(space, "PG_18_1"), 0o700))
+
+		found := h.Check(t.Context(), to, n.Sessions.ConnectTo)
+		want := []string{
+			"already has the directory PG_18_1", "ALTER SYSTEM RESET old_snapshot_threshold",
+			"shared_preload_libraries needs the library absent", "database closed does not accept connections",
+			"prepared transaction 'payment'", "slot events would be lost", "subscription orders would lose",
+			"ALTER DATABASE closed RESET force_parallel_mode", "has the extension adminpack", "needs the library adminpack",
+		}
+		for _, text := range want {
+			wantText(t, found.Problems, text)
+		}
+		wantText(t, found.Warnings, "physical replication slot barman")
+		if len(found.Problems) != len(want) {
+			t.Errorf("problems: %q", found.Problems)
+		}
+		to.Binaries.Dir = n.Dir
+		wantText(t, h.Check(t.Context(), to, nil).Problems, "needs pg_upgrade", "install the server and client packages")
+	})
+}

@@ -1,0 +1,372 @@
+package upgrade_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/upgrade"
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+const digest = `SELECT concat_ws(' ', (SELECT sum(hashtext(t::text)) FROM public.near t),
+	(SELECT sum(hashtext(t::text)) FROM public.far t), md5(lo_get(4242)))`
+
+// cluster is a primary a and its standbys b and c. Each has a tablespace, and a and b have their WAL on another disk.
+type cluster struct {
+	a, b, c *pgtest.Node
+	to      upgrade.Target
+	// oldFiles is the result of files for b before the upgrade.
+	oldFiles []string
+	digest   string
+	bundle   string
+}
+
+func newCluster(t *testing.T) *cluster {
+	cl := &cluster{to: targetFor(t, pgtest.Major(t), map[string]string{"wal_level": "logical", "wal_log_hints": "on"})}
+	a := pgtest.NewPrimary(t, "wal_level = logical", "wal_log_hints = on", "max_slot_wal_keep_size = '1GB'")
+	moveWAL(t, a)
+	a.MustStart(t)
+	must(t, a.Roles.EnsureReplicationRole(t.Context(), pgtest.Replicator, pgtest.ReplicatorPassword))
+	space := filepath.Join(a.Dir, "space")
+	must(t, a.SystemUser().MakeDir(space))
+	exec(t, a, "CREATE TABLESPACE space LOCATION '"+space+"'",
+		"CREATE EXTENSION amcheck SCHEMA public VERSION '1.2'",
+		"CREATE TABLE public.near AS SELECT i, repeat(md5(i::text), 10) AS s FROM generate_series(1, 50000) i",
+		"ALTER TABLE public.near ADD PRIMARY KEY (i)",
+		"CREATE TABLE public.far TABLESPACE space AS SELECT generate_series(1, 1000) AS i",
+		"CREATE UNLOGGED TABLE public.scratch (i serial PRIMARY KEY)", "INSERT INTO public.scratch DEFAULT VALUES",
+		"SELECT lo_from_bytea(4242, convert_to(repeat('large', 10000), 'UTF8'))", "VACUUM")
+	standby := func(name string) *pgtest.Node {
+		n, slot := pgtest.New(t, name), "ram_"+name
+		must(t, a.Slots.CreateSlot(t.Context(), slot))
+		o := pgtest.CloneOptions(t, a)
+		o.Slot, o.Files = slot, pgtest.StandbyFiles(a, slot)
+		must(t, n.Clone(t.Context(), o))
+		return n
+	}
+	cl.a, cl.b, cl.c = a, standby("b"), standby("c")
+	moveWAL(t, cl.b)
+	cl.b.MustStart(t)
+	cl.c.MustStart(t)
+	pgtest.WaitFor(t, "streaming", func() bool {
+		return a.SQL(t, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'") == "2"
+	})
+	cl.oldFiles = files(t, cl.b)
+	return cl
+}
+
+func TestUpgrade(t *testing.T) {
+	t.Parallel()
+	cl := newCluster(t)
+	part(t, "a rehearsal under load changes nothing", cl.rehearse)
+	part(t, "a killed pg_upgrade is reverted", cl.killUpgrade)
+	part(t, "the primary is converted", cl.convert)
+	part(t, "a standby that stopped early is refused", cl.refuseEarlyStandby)
+	part(t, "a wrong bundle is refused", cl.refuseBundle)
+	part(t, "a killed link or reversal is reverted", cl.killLink)
+	part(t, "the standby is linked", cl.link)
+	part(t, "a failed start can be reverted", cl.failStart)
+	cl.a, cl.b = onVersion(t, cl.a, cl.to), onVersion(t, cl.b, cl.to)
+	part(t, "the new servers have the data", cl.start)
+	part(t, "extensions and statistics are updated", cl.finish)
+	part(t, "a standby that was set aside is cloned", cl.cloneEarlyStandby)
+	part(t, "the old files are removed", cl.cleanUp)
+	part(t, "a rollback keeps the upgraded data", cl.abandon)
+}
+
+func (cl *cluster) rehearse(t *testing.T) {
+	h, before := upgrade.New(cl.a.Data), files(t, cl.a)
+	for _, n := range []*pgtest.Node{cl.a, cl.b} {
+		if found := upgrade.New(n.Data).Check(t.Context(), cl.to, n.Sessions.ConnectTo); len(found.Problems)+len(found.Warnings) > 0 {
+			t.Errorf("%s: %+v", n.Config.Name, found)
+		}
+	}
+	// The copy has to replay changes to tables of which it has no data.
+	connect := func(ctx context.Context, database string) (*pgx.Conn, error) {
+		exec(t, cl.a, "UPDATE public.near SET s = 'x' WHERE i % 100 = 0", "VACUUM public.near")
+		return cl.a.Sessions.ConnectTo(ctx, database)
+	}
+	cl.a.OnStep = func(name string) {
+		if name == "rehearsal: pg_upgrade begins" {
+			var stat syscall.Stat_t
+			table := cl.a.SQL(t, "SELECT pg_relation_filepath('public.near')")
+			must(t, syscall.Stat(filepath.Join(cl.a.DataDir()+".ram-rehearsal", "data", table), &stat))
+			if stat.Blocks*512 > stat.Size/2 {
+				t.Errorf("the copy has %d of the table's %d bytes", stat.Blocks*512, stat.Size)
+			}
+		}
+	}
+	defer func() { cl.a.OnStep = nil }()
+	r, err := h.Rehearse(t.Context(), cl.to, connect, func(string) {})
+	if err != nil || r.Pause == 0 || r.BundleSize == 0 {
+		t.Fatalf("%+v: %v", r, err)
+	}
+	wantText(t, r.Warnings, "the defaults of these parameters change")
+	wantFiles(t, cl.a, before...)
+	wantSQL(t, cl.a, "SELECT count(*) FROM public.far", "1000")
+}
+
+// killUpgrade kills ramd while pg_upgrade has a server running on the old data directory.
+func (cl *cluster) killUpgrade(t *testing.T) {
+	h, before := upgrade.New(cl.a.Data), files(t, cl.a)
+	// Standby c stops cleanly at this checkpoint, and so misses the last one.
+	checkpoint := stop(t, cl.a)
+	pgtest.WaitFor(t, "replay", func() bool { return pgtest.Probe(t, cl.c).ReplayLSN > checkpoint })
+	stop(t, cl.c)
+	// This pg_dumpall keeps pg_upgrade at that point.
+	stuck := cl.to
+	stuck.Binaries.Dir = filepath.Join(cl.a.Dir, "bin")
+	must(t, os.Mkdir(stuck.Binaries.Dir, 0o755))
+	programs, _ := filepath.Glob(filepath.Join(cl.to.Binaries.Dir, "*"))
+	for _, path := range programs {
+		must(t, os.Symlink(path, stuck.Binaries.Path(filepath.Base(path))))
+	}
+	reached := filepath.Join(cl.a.SocketDir(), "reached")
+	pgtest.Replace(t, stuck.Binaries.Path("pg_dumpall"), fmt.Appendf(nil, `#!/bin/sh
+[ "$1" != -V ] || exec %s -V
+touch %s
+while [ -e %s/postmaster.pid ]; do sleep 0.1; done
+exit 1
+`, cl.to.Binaries.Path("pg_dumpall"), reached, cl.a.DataDir()))
+	ramd := pgtest.StartRamd(t, pgtest.RamdTask{Config: cl.a.Plain(), Upgrade: &pgtest.UpgradeTask{Method: "Convert", To: stuck}})
+	pgtest.WaitFor(t, "pg_upgrade dumps the schema", func() bool { _, err := os.Stat(reached); return err == nil })
+	must(t, ramd.Process.Kill())
+	_ = ramd.Wait()
+	if guard.Postmaster(cl.a.DataDir()) == 0 {
+		t.Fatal("pg_upgrade has no server running")
+	}
+	if conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", cl.a.Config.Port)); err == nil {
+		conn.Close()
+		t.Error("clients can reach the server of pg_upgrade")
+	}
+	wantProgress(t, cl.a, state.UpgradeIncomplete)
+	must(t, h.Revert(t.Context()))
+	wantFiles(t, cl.a, before...)
+	cl.a.MustStart(t)
+	wantSQL(t, cl.a, "SELECT count(*) FROM public.scratch", "1") // crash recovery would have emptied it
+}
+
+func (cl *cluster) convert(t *testing.T) {
+	h := upgrade.New(cl.a.Data)
+	must(t, h.Prepare(t.Context(), cl.to, cl.a.Sessions.ConnectTo))
+	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, cl.b).Receiver.Streaming() })
+	exec(t, cl.a, "DELETE FROM public.far WHERE i % 3 = 0")
+	cl.digest = cl.a.SQL(t, digest)
+	checkpoint := stop(t, cl.a)
+	pgtest.WaitFor(t, "replay", func() bool { return pgtest.Probe(t, cl.b).ReplayLSN > checkpoint })
+	if got := stop(t, cl.b); got != checkpoint || got == 0 {
+		t.Fatalf("the standby stopped at %s, and the primary at %s", got, checkpoint)
+	}
+	// The private servers must neither archive WAL nor discard it.
+	archived := filepath.Join(cl.a.SocketDir(), "archived")
+	config, err := cl.a.Data.ReadConfig()
+	config.Managed += "archive_mode = always\n"
+	config.Auto = "archive_command = 'touch " + archived + "'\n"
+	must(t, errors.Join(err, cl.a.Data.WriteConfig(config)))
+	ready := filepath.Join(cl.a.Dir, "wal", "archive_status", "00000009.history.ready")
+	must(t, errors.Join(cl.a.SystemUser().WriteFile(ready, nil),
+		cl.a.SystemUser().WriteFile(filepath.Join(cl.a.Dir, "wal", "00000009.history"), nil)))
+
+	must(t, h.Convert(t.Context(), cl.to))
+	if _, err := os.Stat(archived); err == nil {
+		t.Error("a server of pg_upgrade has archived WAL")
+	}
+	if got := wantProgress(t, cl.a, state.UpgradeConverted); got.Started || got.Checkpoint != checkpoint {
+		t.Errorf("state: %+v", got)
+	}
+	control, err := onVersion(t, cl.a, cl.to).Data.ReadControl(t.Context())
+	if err != nil || control.ChecksumVersion == 0 || control.SegmentSize != 4*pg.MB || control.Settings["wal_level"] != "logical" {
+		t.Errorf("control file: %+v: %v", control, err)
+	}
+	cl.bundle, _ = saveBundle(t, cl.a)
+}
+
+func (cl *cluster) linkTask() *pgtest.UpgradeTask {
+	return &pgtest.UpgradeTask{Method: "Link", To: cl.to, Bundle: cl.bundle}
+}
+
+// revertLink reverts the link of standby b, and prepares it for another.
+func (cl *cluster) revertLink(t *testing.T) {
+	t.Helper()
+	h := upgrade.New(cl.b.Data)
+	must(t, h.Revert(t.Context()))
+	wantProgress(t, cl.b, "")
+	must(t, h.RecordStop(t.Context(), attempt))
+	wantFiles(t, cl.b, slices.Insert(slices.Clone(cl.oldFiles), 1, "data.ram-upgrade")...)
+}
+
+func (cl *cluster) refuseEarlyStandby(t *testing.T) {
+	pgtest.WantError(t, cl.linkTask().Run(t.Context(), cl.c.Instance), upgrade.ErrOtherCheckpoint)
+	must(t, upgrade.New(cl.c.Data).Revert(t.Context()))
+}
+
+func (cl *cluster) refuseBundle(t *testing.T) {
+	whole, err := os.ReadFile(cl.bundle)
+	must(t, err)
+	damaged := bytes.Clone(whole)
+	damaged[len(damaged)/2] ^= 1
+	for _, c := range []struct {
+		bundle []byte
+		id     pg.SystemID
+		want   string
+	}{
+		{whole[:len(whole)/2], 0, "unpack the bundle"},
+		{damaged, 0, "unpack the bundle"},
+		{whole, 42, "belongs to another cluster"},
+	} {
+		open := func(context.Context) (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(c.bundle)), nil }
+		err := upgrade.New(cl.b.Data).Link(t.Context(), upgrade.LinkOptions{To: cl.to, SystemID: c.id, Open: open})
+		wantText(t, []string{fmt.Sprint(err)}, c.want)
+		wantText(t, []string{wantProgress(t, cl.b, state.UpgradeIncomplete).Failure}, c.want)
+		cl.revertLink(t)
+	}
+}
+
+func (cl *cluster) killLink(t *testing.T) {
+	for _, step := range []string{"upgrade incomplete", "upgraded directory built", "old version aside", "new version in place"} {
+		pgtest.DieAt(t, pgtest.RamdTask{Config: cl.b.Plain(), Upgrade: cl.linkTask(), DieAt: step})
+		wantProgress(t, cl.b, state.UpgradeIncomplete)
+		cl.revertLink(t)
+	}
+	for _, step := range []string{"upgrade incomplete", "new version aside", "old version in place", "upgrade files removed"} {
+		must(t, cl.linkTask().Run(t.Context(), cl.b.Instance))
+		pgtest.DieAt(t, pgtest.RamdTask{Config: cl.b.Plain(), Upgrade: &pgtest.UpgradeTask{Method: "Revert"}, DieAt: step})
+		wantProgress(t, cl.b, state.UpgradeIncomplete)
+		cl.revertLink(t)
+	}
+}
+
+func (cl *cluster) link(t *testing.T) {
+	oldControl := filepath.Join(cl.b.DataDir()+".ram-old-version", "global", "pg_control")
+	must(t, cl.linkTask().Run(t.Context(), cl.b.Instance))
+	if _, err := os.Stat(oldControl); err == nil {
+		t.Error("a server could start on the old data directory")
+	}
+	data, primary := pgtest.Inspect(t, onVersion(t, cl.b, cl.to)), pgtest.Inspect(t, onVersion(t, cl.a, cl.to))
+	if data.WasPrimary() || !data.Standby || data.Generation != 2 || data.SystemID != primary.SystemID || !primary.WasPrimary() {
+		t.Errorf("the standby has %+v, and the primary %+v", data, primary)
+	}
+	_, relayed := saveBundle(t, cl.b)
+	if _, original := saveBundle(t, cl.a); !bytes.Equal(relayed, original) {
+		t.Error("the standby has another bundle than the primary")
+	}
+}
+
+func (cl *cluster) failStart(t *testing.T) {
+	a := onVersion(t, cl.a, cl.to)
+	a.Write(t, pgtest.Files("shared_preload_libraries = 'missing'"))
+	if err := a.Process.Start(t.Context(), instance.StartOptions{}); err == nil {
+		t.Fatal("the server has started")
+	}
+	if wantProgress(t, a, state.UpgradeConverted).Started {
+		t.Error("the server counts as started")
+	}
+	wantText(t, []string{fmt.Sprint(upgrade.New(a.Data).CleanUp())}, "is kept until")
+}
+
+func (cl *cluster) start(t *testing.T) {
+	cl.a.Write(t, pgtest.Files())
+	cl.a.MustStart(t)
+	must(t, cl.a.Slots.CreateSlot(t.Context(), "ram_b"))
+	cl.b.MustStart(t)
+	exec(t, cl.a, "CREATE TABLE public.new TABLESPACE space AS SELECT 1", "INSERT INTO public.scratch DEFAULT VALUES")
+	end := pgtest.Probe(t, cl.a).LSN
+	pgtest.WaitFor(t, "replay", func() bool { return pgtest.Probe(t, cl.b).ReplayLSN >= end })
+	for _, n := range []*pgtest.Node{cl.a, cl.b} {
+		wantSQL(t, n, digest, cl.digest)
+		exec(t, n, "SELECT public.bt_index_check('public.near_pkey', true)::text")
+		if wal := datadir.LinkedWAL(n.SystemUser(), n.DataDir()); filepath.Dir(wal) != n.Dir {
+			t.Errorf("the WAL of %s is in %q", n.Config.Name, wal)
+		}
+	}
+	wantSQL(t, cl.a, "SELECT max(i) || '/' || count(*) FROM public.scratch", "2/2")
+	cl.b.MustStop(t)
+	pgtest.WantError(t, upgrade.New(cl.b.Data).Revert(t.Context()), upgrade.ErrStarted)
+	cl.b.MustStart(t)
+}
+
+func (cl *cluster) finish(t *testing.T) {
+	const updated = "SELECT installed_version = default_version FROM pg_available_extensions WHERE name = 'amcheck'"
+	exec(t, cl.a, "DELETE FROM pg_statistic WHERE starelid >= 16384")
+	for _, pinned := range []bool{true, false} {
+		failed, err := upgrade.Finish(t.Context(), cl.a.Sessions.ConnectTo, func(string, string) bool { return pinned })
+		must(t, errors.Join(append(failed, err)...))
+		wantSQL(t, cl.a, updated, fmt.Sprint(!pinned))
+		wantSQL(t, cl.a, "SELECT array_length(histogram_bounds, 1) FROM pg_stats WHERE tablename = 'near' AND attname = 'i'", "101")
+	}
+}
+
+func (cl *cluster) cloneEarlyStandby(t *testing.T) {
+	moveWAL(t, cl.c)
+	must(t, upgrade.New(cl.c.Data).SetAside(attempt))
+	cl.c = onVersion(t, cl.c, cl.to)
+	must(t, cl.a.Slots.CreateSlot(t.Context(), "ram_c"))
+	o := pgtest.CloneOptions(t, cl.a)
+	o.Slot, o.Files = "ram_c", pgtest.StandbyFiles(cl.a, "ram_c")
+	must(t, cl.c.Clone(t.Context(), o))
+	must(t, upgrade.New(cl.c.Data).CleanUp())
+	wantSQL(t, cl.c.MustStart(t), digest, cl.digest)
+	wantFiles(t, cl.c, "data", "wal.ram-c-2", fmt.Sprint("PG_", cl.to.Binaries.Major))
+}
+
+func (cl *cluster) cleanUp(t *testing.T) {
+	for _, step := range []string{"old tablespaces removed", "upgrade files removed"} {
+		pgtest.DieAt(t, pgtest.RamdTask{Config: cl.b.Plain(), Upgrade: &pgtest.UpgradeTask{Method: "CleanUp"}, DieAt: step})
+		wantProgress(t, cl.b, state.UpgradeConverted)
+	}
+	must(t, upgrade.New(cl.b.Data).CleanUp())
+	wantFiles(t, cl.b, "data", "wal.ram-b-2", fmt.Sprint("PG_", cl.to.Binaries.Major))
+	pgtest.NoLeftovers(t, cl.b)
+	pgtest.Promote(t, cl.b)
+	wantSQL(t, cl.b, digest, cl.digest)
+	wantSQL(t, cl.b, "SELECT count(*) FROM public.scratch", "0")
+}
+
+func (cl *cluster) abandon(t *testing.T) {
+	cl.a.MustStop(t)
+	must(t, upgrade.New(cl.a.Data).Abandon(t.Context(), pgtest.Major(t), "rolled back"))
+	wantProgress(t, cl.a, "")
+	kept, err := cl.a.Data.Kept()
+	if err != nil || len(kept) != 1 || pgtest.Inspect(t, cl.a).State != pg.DirAbsent {
+		t.Fatalf("kept %+v: %v", kept, err)
+	}
+	wantFiles(t, cl.a, filepath.Base(kept[0].Path), "wal.ram-a-1")
+	must(t, os.Rename(kept[0].Path, cl.a.DataDir()))
+	wantSQL(t, cl.a.MustStart(t), digest, cl.digest)
+	wantSQL(t, cl.a, "SELECT count(*) FROM public.new", "1")
+}
+
+// A server that was down has had no chance to prepare the new data directory.
+func TestUpgradeOfStoppedServerWithoutChecksums(t *testing.T) {
+	t.Parallel()
+	settings := map[string]string{"wal_level": "logical", "max_slot_wal_keep_size": "1GB"}
+	n := pgtest.New(t, "a", pgtest.WithVersion(t, 17))
+	to := targetFor(t, 17, settings)
+	must(t, n.Init(t.Context(), datadir.InitOptions{Generation: 1, Locale: "C", Files: pgtest.Files("wal_level = logical")}))
+	must(t, n.Programs.Run(t.Context(), program.Command{Program: "pg_checksums", Args: []string{"--disable", n.DataDir()}}))
+	exec(t, n.MustStart(t), "CREATE TABLE public.t AS SELECT 1", "SELECT pg_create_logical_replication_slot('events', 'test_decoding')::text")
+	h := upgrade.New(n.Data)
+	wantText(t, h.Check(t.Context(), to, n.Sessions.ConnectTo).Problems, "slot events has no consumer")
+	stop(t, n)
+	must(t, h.Convert(t.Context(), to))
+	n = onVersion(t, n, to).MustStart(t)
+	wantSQL(t, n, "SELECT concat_ws(' ', current_setting('data_checksums'), slot_name, (TABLE public.t)) FROM pg_replication_slots",
+		"off events 1")
+}
