@@ -11,6 +11,8 @@ type HostCheck struct {
 	FreeSpace pg.Bytes         `json:"free_space,omitempty"`
 	// Findings are the parts of the spec that cannot work on this host.
 	Findings []HostFinding `json:"findings,omitempty"`
+	// Warnings are those that work, but need attention.
+	Warnings []HostFinding `json:"warnings,omitempty"`
 	// Keys holds, by repository, a fingerprint of each key in the key file. The first key is used for encryption.
 	Keys map[string][]string `json:"keys,omitempty"`
 	// Existing is the running server that the spec adopts; nil if there is none, or if it has already been adopted.

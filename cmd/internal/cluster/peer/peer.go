@@ -38,6 +38,9 @@ const (
 	PathAudit        = "/internal/v1/audit"         // api.AuditRequest; returns the node's audit log entries
 	PathLogLevel     = "/internal/v1/log-level"     // api.LogLevelRequest
 
+	// PathUpgradeBundle takes state.UpgradeTask.Attempt, and is a stream with the files of a major upgrade.
+	PathUpgradeBundle = "/internal/v1/upgrade-bundle"
+
 	pathConnect = "/internal/v1/connect"
 )
 

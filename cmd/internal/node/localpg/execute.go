@@ -32,7 +32,7 @@ func (m *Manager) Execute(ctx context.Context, a state.Assignment, action nodepl
 	m.latest.setStopping(action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown || action.Kind == nodeplan.ActKill)
 	defer m.latest.setStopping(false)
 	switch action.Kind {
-	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced:
+	case nodeplan.ActClone, nodeplan.ActRestore, nodeplan.ActRewind, nodeplan.ActDeleteReplaced, nodeplan.ActSetAside:
 		defer m.keptFiles.invalidate()
 	}
 	if a.KeepOldCopy && (action.Kind == nodeplan.ActStop || action.Kind == nodeplan.ActShutDown) {
@@ -94,6 +94,9 @@ func (m *Manager) execute(
 			m.log.Info().Str("kept", keptAs).Msg("renamed the data directory of PostgreSQL; delete it when it is no longer needed")
 		}
 		return err
+	case nodeplan.ActStopForUpgrade, nodeplan.ActUpgrade, nodeplan.ActLink, nodeplan.ActRevertUpgrade, nodeplan.ActSetAside,
+		nodeplan.ActCleanUpUpgrade:
+		return m.Upgrades.execute(ctx, inst, a, action.Kind)
 	case nodeplan.ActDeleteReplaced:
 		return errors.Join(inst.Data.RemoveReplaced(ctx, m.data.walToKeep(ctx, a)), m.data.removePreviousData(inst, a))
 	}

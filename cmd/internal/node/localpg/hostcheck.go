@@ -27,9 +27,10 @@ const repositoryCheckTimeout = 4 * time.Second
 // Checker tests whether a spec or a restore would work on this host. It is safe for concurrent use.
 type Checker struct {
 	environment
-	server  *Server
-	policy  *hostPolicy
-	objects *Objects
+	server   *Server
+	policy   *hostPolicy
+	objects  *Objects
+	upgrades *Upgrades
 }
 
 // CheckHost tests the spec's requirements on this host: the system user, PostgreSQL's binaries, the location of the
@@ -90,6 +91,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	h.add(err, "postgres", "bin_dir", "version")
 	if err == nil {
 		h.tryExtensions(ctx, c, n, programs)
+		h.checkUpgrade(ctx, ck, c)
 	}
 	h.add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)
 	if caCerts := c.Postgres.TLSCAFile; caCerts != "" && c.ManagesTLS() {
@@ -103,9 +105,13 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		h.add(err, node, "data_dir")
 		return
 	}
+	major := c.Postgres.Version
+	if inst := ck.server.opened(); inst != nil && inst.DataDir() == path && ck.repositories.Record().SystemID != 0 {
+		major = inst.Binaries().Major // the spec may upgrade it
+	}
 	dir := datadir.New(datadir.Config{
 		Cluster: c.Name, Node: n.Name, Path: path, StateDir: ck.stateDir,
-		Major: c.Postgres.Version, Runner: programs,
+		Major: major, Runner: programs,
 	})
 	h.add(dir.CheckStateDirOwnership(), "postgres", "user")
 	if h.Data, err = dir.Read(ctx); err != nil {
@@ -121,6 +127,21 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	}
 	if !instance.KeepsPort(ck.stateDir) {
 		h.add(instance.CheckPort(n.Host, n.Ports.Postgres, ck.server.dataDir(), path), node, "ports.postgres", "host")
+	}
+}
+
+// checkUpgrade adds the obstacles to the major upgrade that a spec would begin.
+func (h *hostCheck) checkUpgrade(ctx context.Context, ck *Checker, c *spec.Cluster) {
+	rec := ck.repositories.Record()
+	if rec.SystemID == 0 || rec.Upgrade != nil || c.Postgres.Version <= rec.System().Version {
+		return
+	}
+	found := ck.upgrades.preflight(ctx, c)
+	for _, text := range found.Problems {
+		h.add(errors.New(text), "postgres", "version")
+	}
+	for _, text := range found.Warnings {
+		h.Warnings = append(h.Warnings, state.HostFinding{Object: "postgres", Attributes: []string{"version"}, Text: text})
 	}
 }
 

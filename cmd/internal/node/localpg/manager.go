@@ -1,6 +1,8 @@
 package localpg
 
 import (
+	"context"
+	"io"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -36,6 +38,7 @@ type Manager struct {
 	Checker    *Checker
 	Objects    *Objects
 	PrimaryWAL *PrimaryWAL
+	Upgrades   *Upgrades
 
 	// These parts carry out actions.
 	control  *controller
@@ -73,6 +76,10 @@ type Config struct {
 	// Record returns the cluster state.
 	Record func() *state.Record
 	Logger zerolog.Logger
+	// FetchBundle opens the stream on which another node calls Upgrades.ServeBundle. The stream ends when ctx is done.
+	FetchBundle func(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error)
+	// ReportNow makes the agent send a report. It must not block.
+	ReportNow func()
 	// ArchiveLogger is for the archiving and restoring of WAL.
 	ArchiveLogger zerolog.Logger
 }
@@ -108,7 +115,6 @@ func New(c Config) *Manager {
 	}
 	m.Disks = &Disks{environment: env, server: m.Server}
 	m.Objects = &Objects{environment: env, server: m.Server, latest: m.latest, policy: policy}
-	m.Checker = &Checker{environment: env, server: m.Server, policy: policy, objects: m.Objects}
 	m.certificates = &certificateKeeper{environment: env, latest: m.latest}
 	m.control = &controller{
 		environment: env, watchdog: c.Watchdog, latest: m.latest, lease: m.Lease, clients: m.clients,
@@ -118,6 +124,11 @@ func New(c Config) *Manager {
 		environment: env, server: m.Server, latest: m.latest, passwords: m.passwords, control: m.control,
 		archive: m.Archive,
 	}
+	m.Upgrades = &Upgrades{
+		environment: env, server: m.Server, policy: policy, latest: m.latest, control: m.control,
+		fetchBundle: c.FetchBundle, reportNow: c.ReportNow,
+	}
+	m.Checker = &Checker{environment: env, server: m.Server, policy: policy, objects: m.Objects, upgrades: m.Upgrades}
 	m.releaser = &releaser{
 		environment: env, latest: m.latest, lease: m.Lease, passwords: m.passwords, control: m.control,
 	}
@@ -142,7 +153,9 @@ func (c Config) server() state.Server {
 	// The applied spec may have been corrected since ramd was started.
 	if applied := rec.Spec; applied != nil {
 		if n, ok := applied.Node(c.Node.Name); ok && !n.Witness {
-			return state.ServerOf(applied, n)
+			server, running := state.ServerOf(applied, n), rec.System()
+			server.Version, server.BinDir = running.Version, running.BinDir
+			return server
 		}
 	}
 	return state.ServerOf(c.Spec, c.Node)

@@ -14,6 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/upgrade"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/nodeplan"
 	"github.com/ramhq/ram/reconcile/pgconf"
@@ -36,8 +37,18 @@ func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 // observe implements Observe. On error it returns a partial observation.
 func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	var observed nodeplan.HostState
+	m.Server.task.Store(a.Upgrade)
 	inst, err := m.Server.instance(ctx, a.Server)
 	if err != nil {
+		return observed, err
+	}
+	if observed.Upgrade, err = upgrade.New(inst.Data).State(); err != nil {
+		return observed, err
+	}
+	if observed.Upgrade.Progress == state.UpgradeIncomplete {
+		// The directory cannot be read, and only a server of pg_upgrade can run on it, which the reversal ends.
+		observed.Server.State, observed.Data.State = pg.ServerStopped, pg.DirAbsent
+		observed.UsedStartPermit, _, err = inst.History.LastStart()
 		return observed, err
 	}
 	probe, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -77,6 +88,7 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 	m.diagnoser.diagnose(ctx, inst, rec.Spec, observed)
 	m.diagnoser.addOverrideDrift(rec.Spec, a, &observed)
 	m.Archive.update(a, observed)
+	m.Upgrades.update(inst, rec, a, observed)
 	m.settings.learnStartSettings(a, observed)
 	return observed, nil
 }
@@ -234,6 +246,7 @@ func (m *Manager) AddToReport(r *state.Report) {
 	r.Diagnostics = m.diagnoser.report(r.Server)
 	m.certificates.addToReport(r)
 	m.Archive.addToReport(r)
+	m.Upgrades.addToReport(r)
 	r.FreeSpace, r.Kept = freeSpace(m.Server.dataDir()), m.kept()
 	if r.Retired {
 		remains := m.Leftovers()

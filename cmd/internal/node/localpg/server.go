@@ -6,12 +6,14 @@ import (
 	"math"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/pgraft"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
@@ -28,6 +30,8 @@ type Server struct {
 	passwords        *passwordKeeper
 	lease            *Lease
 	exited           chan struct{} // holds one signal at most; never closed
+	// task is the major upgrade in the latest assignment, which may be newer than the cluster state.
+	task atomic.Pointer[state.UpgradeTask]
 
 	// mu guards the fields below. It is held while an instance is opened, so no other goroutine uses the instance
 	// before its lease is restored. It is the only lock in a Manager that is held while other locks are acquired.
@@ -97,6 +101,7 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 	if want == (state.Server{}) {
 		want = s.configuredServer()
 	}
+	want, upgrading := s.matchData(want)
 	secrets, _ := s.passwords.secrets()
 	if s.inst != nil {
 		s.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
@@ -115,7 +120,9 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 		return nil, err
 	}
 	inst.Sessions.SetExternalRole(s.outsideRole())
-	s.policy.rememberUsed(want)
+	if !upgrading { // a rollback needs the old programs
+		s.policy.rememberUsed(want)
+	}
 	if s.inst != nil {
 		s.inst.Close()
 	}
@@ -162,6 +169,28 @@ func (s *Server) instanceOfVersion(ctx context.Context, major int) (inst *instan
 		return nil, nil, err
 	}
 	return inst, func() { inst.Close() }, nil
+}
+
+// matchData returns server with the programs for the data directory that is in place. During a major upgrade that may be
+// of either version, regardless of the assignment. upgrading reports whether there is an upgrade.
+func (s *Server) matchData(server state.Server) (matching state.Server, upgrading bool) {
+	var systems []state.System
+	if task := s.task.Load(); task != nil {
+		systems = append(systems, task.From, task.To)
+	}
+	if up := s.repositories.Record().Upgrade; up != nil {
+		systems = append(systems, up.From, up.To)
+	}
+	if len(systems) == 0 {
+		return server, false
+	}
+	version := datadir.VersionOf(sysuser.User{}, s.dataDirOf(server))
+	for _, system := range systems {
+		if system.Version == version && server.Version != version {
+			server.Version, server.BinDir = system.Version, system.BinDir
+		}
+	}
+	return server, true
 }
 
 // Instance returns the local server, or an error if the host does not allow it or it cannot be opened. Only the agent

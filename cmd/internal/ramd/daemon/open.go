@@ -205,7 +205,8 @@ func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 		m.host = localpg.New(localpg.Config{
 			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
-			Record: m.store.Record,
+			Record:      m.store.Record,
+			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive),
 		})
 		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host, repos)
@@ -245,6 +246,7 @@ func (m *membership) newPeerServer() *peer.Server {
 	s.Handle(peer.PathRemoveKept, peer.Members, peer.Decoded(m.removeKept))
 	s.Handle(peer.PathAudit, peer.Members, peer.Decoded(m.readAudit))
 	s.Handle(peer.PathLogLevel, peer.Members, peer.Decoded(m.setOwnLogLevel))
+	peer.HandleStream(s, peer.PathUpgradeBundle, m.acceptBundle)
 	s.Handle(peer.PathSpecFile, peer.Members, peer.Decoded(m.applyFileChange))
 	return s
 }

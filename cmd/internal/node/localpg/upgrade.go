@@ -1,0 +1,181 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/upgrade"
+	"github.com/ramhq/ram/reconcile/agent"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Upgrades does the work of a major upgrade on this host. Only the agent's goroutine calls execute and update; the
+// other methods are safe for concurrent use.
+type Upgrades struct {
+	environment
+	server  *Server
+	policy  *hostPolicy
+	latest  *latest
+	control *controller
+	// fetchBundle and reportNow are Config.FetchBundle and Config.ReportNow.
+	fetchBundle func(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error)
+	reportNow   func()
+	background  upgradeBackground
+}
+
+// execute executes an action of a major upgrade. inst has the programs of the data directory that is in place.
+func (u *Upgrades) execute(ctx context.Context, inst *instance.Instance, a state.Assignment, kind nodeplan.ActionKind) error {
+	task, host := a.Upgrade, upgrade.New(inst.Data)
+	if kind != nodeplan.ActCleanUpUpgrade {
+		if err := u.background.stop(ctx); err != nil {
+			return err
+		}
+	}
+	switch kind {
+	case nodeplan.ActStopForUpgrade:
+		if err := u.stopServer(ctx, inst, task.Checkpoint); err != nil {
+			return err
+		}
+		return host.RecordStop(ctx, task.Attempt)
+	case nodeplan.ActUpgrade, nodeplan.ActLink:
+		return u.convert(ctx, inst, a, kind)
+	case nodeplan.ActRevertUpgrade:
+		return host.Revert(ctx)
+	case nodeplan.ActCleanUpUpgrade:
+		return host.CleanUp()
+	}
+	if err := inst.History.ForgetTimelines(); err != nil {
+		return err
+	}
+	if task.Stage != state.UpgradeRevert {
+		return host.SetAside(task.Attempt)
+	}
+	return host.Abandon(ctx, task.From.Version, fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back", task.To.Version))
+}
+
+// convert upgrades the data directory of a stopped primary or standby.
+func (u *Upgrades) convert(ctx context.Context, inst *instance.Instance, a state.Assignment, kind nodeplan.ActionKind) error {
+	task, host := a.Upgrade, upgrade.New(inst.Data)
+	binaries, err := u.findPrograms(a.Server, task.To, inst.SystemUser())
+	if err = errors.Join(err, inst.History.ForgetTimelines()); err != nil {
+		return errors.Join(err, host.Fail(err))
+	}
+	to, began := upgrade.Target{Binaries: binaries, Settings: task.Settings}, time.Now()
+	if kind == nodeplan.ActUpgrade {
+		err = host.Convert(ctx, to)
+	} else {
+		err = host.Link(ctx, upgrade.LinkOptions{To: to, SystemID: task.To.ID, Open: func(ctx context.Context) (io.ReadCloser, error) {
+			return u.fetchBundle(ctx, task.Source, task.Attempt)
+		}})
+	}
+	if err == nil {
+		u.log.Info().Str("version", binaries.Version).Dur("took", time.Since(began)).Msg("upgraded the data directory")
+	}
+	return err
+}
+
+// findPrograms returns the programs of a system, if this host allows them for the server.
+func (u *Upgrades) findPrograms(server state.Server, system state.System, as program.User) (program.Binaries, error) {
+	server.Version, server.BinDir = system.Version, system.BinDir
+	if err := u.policy.check(server).any(); err != nil {
+		return program.Binaries{}, err
+	}
+	return program.Find(server.BinDir, server.Version, as)
+}
+
+const (
+	// finalArchiveTimeout is how long a primary may archive after its shutdown checkpoint, and finalSendTimeout how
+	// much longer it may send WAL to a standby that does not respond. No node accepts writes in the meantime.
+	finalArchiveTimeout = 2 * time.Second
+	finalSendTimeout    = 5 * time.Second
+	// replayStallTimeout is how long a standby's replay may stand still before the last checkpoint.
+	replayStallTimeout = 10 * time.Second
+)
+
+// stopServer shuts the server down cleanly. A standby first replays the record at checkpoint, unless that is zero.
+func (u *Upgrades) stopServer(ctx context.Context, inst *instance.Instance, checkpoint pg.LSN) error {
+	defer u.latest.setStopping(false)
+	if server := u.latest.observation().Server; server.State != pg.ServerRunning || server.Recovery {
+		awaitReplay(ctx, inst, checkpoint)
+		u.latest.setStopping(true)
+		return u.control.stopWithoutReaders(ctx, inst)
+	}
+	ctx = agent.Committed(ctx)
+	if err := inst.Replication.ShutDownForSwitchover(ctx, stopTimeout); err != nil {
+		return err
+	}
+	exitsWithin := func(limit time.Duration) bool {
+		select {
+		case <-inst.Process.Exited():
+			return true
+		case <-time.After(limit):
+			return false
+		}
+	}
+	// PostgreSQL has switched to a new segment, and archives the last one of the old system.
+	if guard.Postmaster(inst.DataDir()) != 0 && !exitsWithin(finalArchiveTimeout) {
+		u.log.Warn().Msg("PostgreSQL is slow to archive or to send its last WAL; the upgrade does not wait for the archive")
+		u.latest.setStopping(true)
+		exitsWithin(finalSendTimeout)
+	}
+	return inst.Process.Stop(ctx, guard.Immediate, stopTimeout) // the control file stays as it is
+}
+
+// awaitReplay returns once a standby has replayed the record at lsn, or cannot.
+func awaitReplay(ctx context.Context, inst *instance.Instance, lsn pg.LSN) {
+	var replayed pg.LSN
+	for advanced := time.Now(); lsn != 0 && time.Since(advanced) < replayStallTimeout; {
+		s, err := inst.Monitor.Probe(ctx, nil)
+		exhausted := s.State == pg.ServerRunning && !s.Receiver.Streaming() && !s.Replaying() && s.LSN <= lsn
+		if err == nil && (s.State == pg.ServerStopped || s.ReplayLSN > lsn || exhausted) {
+			return
+		}
+		if s.ReplayLSN > replayed {
+			replayed, advanced = s.ReplayLSN, time.Now()
+		}
+		_ = inst.Replication.UnblockReplay(ctx, true) // if it fails, the standby is cloned
+		if !clock.Sleep(ctx, 10*time.Millisecond) {
+			return
+		}
+	}
+}
+
+// ServeBundle writes the bundle of an attempt to a stream, and waits for it if this node is still converting its data.
+// The reader detects an incomplete bundle, so a failure is only logged.
+func (u *Upgrades) ServeBundle(ctx context.Context, stream io.ReadWriter, attempt uint64) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { // the standby sends nothing, so this detects that it has closed the stream
+		_, _ = io.Copy(io.Discard, stream)
+		cancel()
+	}()
+	if err := u.sendBundle(ctx, stream, attempt); err != nil && ctx.Err() == nil {
+		u.log.Warn().Err(err).Msg("could not send the files of the major upgrade to a standby")
+	}
+}
+
+func (u *Upgrades) sendBundle(ctx context.Context, w io.Writer, attempt uint64) error {
+	inst, err := u.server.Instance(ctx)
+	if err != nil {
+		return err
+	}
+	bundle, err := upgrade.New(inst.Data).OpenBundle(ctx, attempt)
+	if err != nil {
+		return err
+	}
+	defer bundle.Close()
+	sent, err := io.Copy(w, bundle)
+	if err == nil {
+		u.log.Info().Int64("bytes", sent).Msg("sent the files of the major upgrade to a standby")
+	}
+	return err
+}

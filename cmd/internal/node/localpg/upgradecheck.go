@@ -1,0 +1,281 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/upgrade"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// upgradeBackground is the work for a major upgrade that runs beside the agent's actions, one task at a time.
+type upgradeBackground struct {
+	mu sync.Mutex // guards the fields below
+	// cancel cancels the latest task, and done is closed when it and all earlier ones have ended. Both are nil before
+	// the first task.
+	cancel context.CancelFunc
+	done   chan struct{}
+	// check is the latest check that an operator requested, and required the latest one that the leader did.
+	check, required *upgradeCheck
+	// finishing and finished are the attempts after which upgrade.Finish has begun and ended.
+	finishing, finished uint64
+	// primarySince is when the upgraded primary was first observed running.
+	primarySince time.Time
+	// tidy is set if no check has left files since they were last removed.
+	tidy bool
+}
+
+// upgradeCheck is a check that has begun.
+type upgradeCheck struct {
+	state.UpgradeCheck
+	ended time.Time // zero while it runs
+}
+
+func (c *upgradeCheck) isRunning() bool { return c != nil && c.ended.IsZero() }
+
+// startLocked cancels the current task, and runs task once that has ended. The caller must hold background.mu.
+func (u *Upgrades) startLocked(task func(context.Context)) {
+	b := &u.background
+	if b.cancel != nil {
+		b.cancel()
+	}
+	ctx, cancel := u.untilClosed(math.MaxInt64)
+	previous, done := b.done, make(chan struct{})
+	b.cancel, b.done = cancel, done
+	go func() {
+		defer close(done)
+		defer cancel()
+		if previous != nil {
+			<-previous
+		}
+		task(ctx)
+	}()
+}
+
+// stop cancels the current task and waits for it. It returns an error only if ctx is done first.
+func (b *upgradeBackground) stop(ctx context.Context) error {
+	b.mu.Lock()
+	cancel, done := b.cancel, b.done
+	b.mu.Unlock()
+	if cancel == nil {
+		return nil
+	}
+	cancel()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// standbyWait is how long the work after an upgrade waits for a standby, which writes need, so as not to compete with it.
+const standbyWait = 5 * time.Second
+
+// update starts the background task that the cluster state calls for.
+func (u *Upgrades) update(inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
+	b := &u.background
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	isPrimary := observed.Server.State == pg.ServerRunning && !observed.Server.Recovery
+	if !isPrimary || b.primarySince.IsZero() {
+		b.primarySince = time.Now()
+	}
+	switch up := rec.Upgrade; {
+	case up == nil:
+		b.required = nil
+		if !b.tidy && a.Upgrade == nil && !b.check.isRunning() && b.finishing == b.finished {
+			b.tidy = true
+			u.startLocked(func(ctx context.Context) { u.tidyUp(ctx, inst) })
+		}
+	case rec.Upgraded():
+		if isPrimary && observed.Data.SystemID == up.To.ID && b.finishing != up.Attempt &&
+			(len(observed.Server.Senders) > 0 || time.Since(b.primarySince) > standbyWait || len(rec.Spec.Nodes) == 1) {
+			b.finishing = up.Attempt
+			u.startLocked(func(ctx context.Context) { u.finish(ctx, inst, rec.Spec, up.Attempt) })
+		}
+	case up.Check != "" && (b.required == nil || b.required.ID != up.Check) && observed.Upgrade.Progress == "":
+		b.required = u.startCheckLocked(up.Check, rec.Spec, true)
+	}
+}
+
+func (u *Upgrades) tidyUp(ctx context.Context, inst *instance.Instance) {
+	if err := upgrade.New(inst.Data).DiscardPrepared(ctx); err != nil && ctx.Err() == nil {
+		u.log.Warn().Err(err).Msg("could not remove the files that a check for a major upgrade has left")
+	}
+}
+
+// finish updates extensions and statistics on the upgraded primary. If it is interrupted, the next update repeats it.
+func (u *Upgrades) finish(ctx context.Context, inst *instance.Instance, c *spec.Cluster, attempt uint64) {
+	// The spec determines the version of such an extension.
+	isPinned := func(database, extension string) bool {
+		return slices.ContainsFunc(c.Databases, func(db spec.Database) bool {
+			return db.Name == database &&
+				slices.ContainsFunc(db.Extensions, func(e spec.Extension) bool { return e.Name == extension && e.Version != "" })
+		})
+	}
+	failed, err := upgrade.Finish(ctx, inst.Sessions.ConnectTo, isPinned)
+	for _, failure := range failed {
+		u.log.Warn().Err(failure).Msg("a statement failed after the major upgrade; run it manually")
+	}
+	if err == nil {
+		u.log.Info().Msg("updated the extensions and the planner statistics after the major upgrade")
+	} else {
+		u.log.Info().Err(err).Msg("the update of extensions and planner statistics was interrupted; it will be repeated")
+	}
+	b := &u.background
+	b.mu.Lock()
+	if err == nil {
+		b.finished = attempt
+	}
+	b.finishing = b.finished
+	b.mu.Unlock()
+	u.reportNow()
+}
+
+// CheckUpgrade begins to check whether this node can be upgraded to the version of a spec, unless the check with this ID
+// has begun, and returns its state without waiting. On the primary the check includes a rehearsal. It replaces an
+// earlier check of this kind, and is refused during an upgrade.
+func (m *Manager) CheckUpgrade(id string, c *spec.Cluster) state.UpgradeCheck {
+	u, rec := m.Upgrades, m.repositories.Record()
+	b := &u.background
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case b.check != nil && b.check.ID == id:
+	case b.required.isRunning() || rec.Upgraded() || u.latest.observation().Upgrade.Progress != "":
+		return state.UpgradeCheck{
+			ID: id, Version: c.Postgres.Version, Problems: []string{"an upgrade is in progress: wait until it has ended"},
+		}
+	default:
+		b.check = u.startCheckLocked(id, c, false)
+	}
+	return b.check.UpgradeCheck
+}
+
+// startCheckLocked starts a check. If prepare is set, a successful one is followed by the work that shortens the pause.
+func (u *Upgrades) startCheckLocked(id string, c *spec.Cluster, prepare bool) *upgradeCheck {
+	b := &u.background
+	check := &upgradeCheck{UpgradeCheck: state.UpgradeCheck{ID: id, Version: c.Postgres.Version, Running: "checking the host"}}
+	set := func(change func()) {
+		b.mu.Lock()
+		change()
+		b.mu.Unlock()
+		u.reportNow()
+	}
+	b.tidy = false
+	u.startLocked(func(ctx context.Context) {
+		found, err := u.runCheck(ctx, c, prepare, func(activity string) { set(func() { check.Running = activity }) })
+		if ctx.Err() != nil {
+			err = errors.New("the check was interrupted: try again")
+		}
+		if err != nil {
+			found.Problems = append(found.Problems, err.Error())
+		}
+		found.ID, found.Version = id, c.Postgres.Version
+		set(func() { check.UpgradeCheck, check.ended = found, time.Now() })
+	})
+	return check
+}
+
+func (u *Upgrades) runCheck(
+	ctx context.Context, c *spec.Cluster, prepare bool, progress func(string),
+) (found state.UpgradeCheck, err error) {
+	inst, to, err := u.target(ctx, c)
+	if err != nil {
+		return found, err
+	}
+	host, connect := upgrade.New(inst.Data), connectorFor(ctx, inst)
+	findings := host.Check(ctx, to, connect)
+	found.Problems, found.Warnings = findings.Problems, findings.Warnings
+	if len(found.Problems) > 0 {
+		return found, nil
+	}
+	if u.latest.currentAssignment().Role == state.RolePrimary {
+		if connect == nil {
+			return found, errors.New("a rehearsal needs a running primary: try again when it runs")
+		}
+		rehearsal, err := host.Rehearse(ctx, to, connect, progress)
+		if err != nil {
+			return found, fmt.Errorf("the rehearsal on a copy of the schema failed: %w; correct that and try again", err)
+		}
+		found.Pause, found.Warnings = rehearsal.Pause, append(found.Warnings, rehearsal.Warnings...)
+		if prepare {
+			progress("creating the new data directory")
+			if err := host.Prepare(ctx, to, connect); err != nil {
+				return found, err
+			}
+		}
+	}
+	if prepare && connect != nil {
+		_ = inst.Replication.PrepareShutdown(ctx) // it only shortens the shutdown
+	}
+	return found, nil
+}
+
+// target returns the local server, and the version and settings that a spec has for it.
+func (u *Upgrades) target(ctx context.Context, c *spec.Cluster) (*instance.Instance, upgrade.Target, error) {
+	n, known := c.Node(u.node)
+	if !known {
+		return nil, upgrade.Target{}, errors.New("this node is not in the spec: remove it before the upgrade")
+	}
+	inst, err := u.server.Instance(ctx)
+	if err != nil {
+		return nil, upgrade.Target{}, err
+	}
+	if running := inst.Binaries().Major; c.Postgres.Version <= running {
+		return nil, upgrade.Target{}, fmt.Errorf("this node runs PostgreSQL %d: choose a later version", running)
+	}
+	system := state.System{Version: c.Postgres.Version, BinDir: c.Postgres.BinDir}
+	binaries, err := u.findPrograms(u.server.address(), system, inst.SystemUser())
+	return inst, upgrade.Target{Binaries: binaries, Settings: pgconf.SettingsFor(c, n)}, err
+}
+
+// connectorFor returns nil unless the server accepts connections.
+func connectorFor(ctx context.Context, inst *instance.Instance) upgrade.Connector {
+	if state := inst.Monitor.Ping(ctx); state == pg.ServerStopped || state == pg.ServerStarting {
+		return nil
+	}
+	return inst.Sessions.ConnectTo
+}
+
+// preflightTimeout limits the check for a plan, which waits for it. The upgrade itself repeats it without a limit.
+const preflightTimeout = 4 * time.Second
+
+// preflight checks for a plan whether this node can be upgraded to the version of a spec. It does not rehearse.
+func (u *Upgrades) preflight(ctx context.Context, c *spec.Cluster) upgrade.Findings {
+	ctx, cancel := context.WithTimeout(ctx, preflightTimeout)
+	defer cancel()
+	inst, to, err := u.target(ctx, c)
+	if err != nil {
+		return upgrade.Findings{Problems: []string{err.Error()}}
+	}
+	return upgrade.New(inst.Data).Check(ctx, to, connectorFor(ctx, inst))
+}
+
+// checkLifetime is how long the result of a check that an operator requested stays in reports.
+const checkLifetime = 5 * time.Minute
+
+func (u *Upgrades) addToReport(r *state.Report) {
+	b := &u.background
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r.UpgradeAnalyzed = b.finished
+	check := b.required
+	if check == nil && b.check != nil && (b.check.isRunning() || time.Since(b.check.ended) < checkLifetime) {
+		check = b.check
+	}
+	if check != nil {
+		r.UpgradeCheck = new(check.UpgradeCheck)
+	}
+}
