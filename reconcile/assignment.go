@@ -41,7 +41,7 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 		Server:   state.ServerOf(d.desired, n),
 		Settings: d.settingsFor(n),
 		Ident:    d.desired.Postgres.Ident, DriftPolicy: d.desired.Drift,
-		MovedFrom: current.MovedFrom, TLSCAFile: tlsrollout.CAFile(d.desired),
+		MovedFrom: current.MovedFrom, TLSCAFile: tlsrollout.CAFile(d.desired), Upgrade: d.rec.UpgradeTask(),
 	}
 	if current.Adoption != nil {
 		ownSlot := d.readyToClone(n.Name) && !d.catchesUpInCascade(n.Name)
@@ -84,10 +84,12 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 }
 
 // settingsFor returns the settings of a node, apart from those that depend on its role.
-func (d *cluster) settingsFor(n spec.Node) map[string]string {
-	settings := pgconf.SettingsFor(d.desired, n)
+func (d *cluster) settingsFor(n spec.Node) map[string]string { return settingsOf(d.desired, n) }
+
+func settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
+	settings := pgconf.SettingsFor(c, n)
 	pgconf.SetLoginTimeout(settings)
-	pgconf.SetForPgraft(settings, d.desired, n)
+	pgconf.SetForPgraft(settings, c, n)
 	return settings
 }
 

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 // builder holds the plan under construction. All passes add their steps through it, so that each step is classified
@@ -15,8 +14,7 @@ type builder struct {
 	plan Plan
 	ids  map[string]bool // IDs of the plan's steps
 
-	// accepted is the spec as it was passed to Diff. window is valid once windowKnown is set; see closedWindow.
-	accepted    *spec.Cluster
+	// window is valid once windowKnown is set; see closedWindow.
 	window      *state.WindowWait
 	windowKnown bool
 }
@@ -36,7 +34,7 @@ func newBuilder(c *cluster) *builder {
 		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
 		plan.Warnings = append(plan.Warnings, warnings...)
 	}
-	return &builder{cluster: c, plan: plan, ids: map[string]bool{}, accepted: c.desired}
+	return &builder{cluster: c, plan: plan, ids: map[string]bool{}}
 }
 
 // isPreview reports whether the plan is for a spec that has not been accepted yet.

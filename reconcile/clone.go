@@ -22,6 +22,8 @@ const archiveFetchTimeout = time.Minute
 func (d *dataPlanner) planStandby(n spec.Node) {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	switch {
+	case d.rec.OnOldVersion(n.Name), d.hasOtherSystem(n.Name):
+		return
 	case current.Role == "" && d.awaitsApply(n):
 		return
 	case current.Role == "" && d.isExternalStandby(view.Report), d.isAdopting(view, current):

@@ -144,6 +144,9 @@ func wrongData(n spec.Node, view state.NodeView, id pg.SystemID) string {
 // planExisting plans the changes to a node that already has a data directory.
 func (d *serverPlanner) planExisting(n spec.Node) {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+	if d.hasOtherSystem(n.Name) {
+		return
+	}
 	if reason := wrongData(n, view, d.rec.SystemID); reason != "" {
 		d.out.block(state.CodeDataDirUnusable, n.Name, "%s", reason)
 		return

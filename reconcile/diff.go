@@ -16,13 +16,14 @@ import (
 // nodes in desired or obs.
 func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	obs = withCheckedData(rec, obs)
-	c := &cluster{desired: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes)}
+	c := &cluster{desired: desired, written: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes)}
 	out := newBuilder(c)
 	review := &reviewer{cluster: c, out: out}
 	refused := append(Rejections(rec, desired), review.hostRejections()...)
 	refused = slices.Concat(refused, review.releaseRejections(), out.refusedObjects())
+	c.setDesired(rec.RunningSpec(desired))
 	if out.isPreview() {
-		refused = append(refused, startRejections(rec.Spec, desired, obs)...)
+		refused = append(refused, startRejections(rec.Spec, c.desired, obs)...)
 	}
 	switch {
 	case len(refused) > 0 && refused[0].Code == state.CodeWrongCluster:
@@ -35,6 +36,7 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	default:
 		review.addWarnings()
 		planSteps(c, out)
+		out.blockHaltedUpgrade()
 		out.deferDependents()
 		review.markDestructiveChanges()
 		review.warnOfOverrides()
@@ -94,10 +96,11 @@ func planSteps(c *cluster, out *builder) {
 // cluster is the input of one call of Diff. Its methods are the queries that several passes share; none of them reads
 // or changes the plan. Only planSteps changes the input.
 type cluster struct {
-	desired *spec.Cluster
-	rec     *state.Record
-	obs     state.Observed
-	nodes   []spec.Node // of desired, by ID
+	// written is the spec as it was passed to Diff. desired is the part of it that can be reached now.
+	written, desired *spec.Cluster
+	rec              *state.Record
+	obs              state.Observed
+	nodes            []spec.Node // of desired, by ID
 	// primary is the current primary or, before there is one, the node that is to become
 	// the first primary.
 	primary spec.Node

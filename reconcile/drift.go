@@ -50,6 +50,12 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 	if to.FinishReplay && !from.FinishReplay {
 		parts = append(parts, "commits wait for it, so WAL replay is resumed")
 	}
+	if to.Upgrade != nil && to.Upgrade.Stage == state.UpgradeCleanUp && from.Upgrade != nil && from.Upgrade.Stage != state.UpgradeCleanUp {
+		parts = append(parts, "remove the data directory of the old version")
+	}
+	if from.Upgrade != nil && to.Upgrade == nil {
+		parts = append(parts, "the major upgrade has ended")
+	}
 	if to.Restart < from.Restart {
 		parts = append(parts, "the restart is cancelled, because PostgreSQL would not start again")
 	}

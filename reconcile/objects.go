@@ -94,7 +94,7 @@ func (d *builder) pendingObjects() []string {
 	if !d.isPreview() {
 		return d.rec.PendingObjects
 	}
-	return spec.PendingObjects(d.rec.Spec, d.accepted, d.rec.PendingObjects)
+	return spec.PendingObjects(d.rec.Spec, d.written, d.rec.PendingObjects)
 }
 
 // objectReport returns the primary's comparison with the desired spec, or nil if there is none. For an operator's plan

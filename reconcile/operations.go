@@ -6,6 +6,7 @@ import (
 
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
@@ -17,7 +18,7 @@ import (
 
 // OperationKinds lists every kind of operation, in the order in which they are planned. It must not be modified.
 var OperationKinds = []*operation.Kind{
-	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind,
+	&restore.Kind, &release.Kind, &adopt.Kind, &tlsrollout.Kind, &secrets.Kind, &minorupgrade.Kind, &majorupgrade.Kind,
 	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind,
 }
 
@@ -57,7 +58,7 @@ func (d *cluster) activeOperations() (active []activeOperation) {
 	for _, kind := range OperationKinds {
 		op, summary := d.rec.ActiveOperation(kind.Name), ""
 		if kind.Implied != nil {
-			summary = kind.Implied(operation.Input{Spec: d.desired, Record: d.rec, Observed: d.obs})
+			summary = kind.Implied(operation.Input{Spec: d.desired, Written: d.written, Record: d.rec, Observed: d.obs})
 		}
 		suspended := slices.ContainsFunc(active, func(op activeOperation) bool { return op.exclusive })
 		if op == nil && summary != "" && !suspended {
@@ -74,10 +75,10 @@ func (d *cluster) activeOperations() (active []activeOperation) {
 // operationInput returns the input of an operation, without Operation and Busy.
 func (d *assigner) operationInput() operation.Input {
 	return operation.Input{
-		Spec: d.desired, Record: d.rec, Observed: d.obs, Preview: d.preview, Primary: d.primary,
+		Spec: d.desired, Written: d.written, Record: d.rec, Observed: d.obs, Preview: d.preview, Primary: d.primary,
 		Planner: operation.Planner{
 			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost,
-			StandbyLost:  d.standbyLost,
+			StandbyLost: d.standbyLost, Settings: settingsOf,
 			SettingValue: d.settingValue, NoRoomForSlots: d.noRoomForSlots, HasExternalArchiver: d.hasExternalArchiver,
 		},
 	}

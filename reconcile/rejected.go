@@ -68,6 +68,7 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 // StartDryRuns returns, by node, the assignments whose settings should be tested in a dry run before a new spec is
 // accepted: those of running servers that would have to restart.
 func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) map[string]state.Assignment {
+	desired = rec.RunningSpec(desired)
 	d := &cluster{desired: desired, rec: rec, obs: obs}
 	trials := map[string]state.Assignment{}
 	for _, n := range desired.Nodes {

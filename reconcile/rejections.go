@@ -35,10 +35,8 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 		return refused
 	}
 	if before := rec.Spec; before != nil {
-		if before.Postgres.Version != desired.Postgres.Version && rec.SystemID != 0 {
-			refuse(state.CodeUnsupportedChange, "", "postgres.version cannot change from %d to %d: this version of "+
-				"ram does not support major upgrades; keep %d", before.Postgres.Version, desired.Postgres.Version,
-				before.Postgres.Version)
+		if reason := versionRejection(rec, desired); reason != "" {
+			refuse(state.CodeUnsupportedChange, "", "%s", reason)
 		}
 		if before.Postgres.User != desired.Postgres.User && rec.SystemID != 0 {
 			refuse(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data "+

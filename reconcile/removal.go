@@ -67,7 +67,8 @@ func (d *memberPlanner) addressConflict(n spec.Node) string {
 func (d *cluster) canBeDropped(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	data := view.Report.Data
-	foreign := data.State == pg.DirForeign || data.State == pg.DirCluster && data.SystemID != d.rec.SystemID
+	foreign := data.State == pg.DirForeign || data.State == pg.DirCluster && data.SystemID != d.rec.SystemID &&
+		!d.hasOtherSystem(name)
 	return current.Role == "" || current.Role == state.RoleRetired && view.Report.Retired || foreign ||
 		d.notAdopted(name) || removalTimedOut(view)
 }

@@ -190,6 +190,8 @@ func outcomeSeen(s state.RunStep, rec *state.Record, obs state.Observed) bool {
 		return s.Node == rec.Primary && rec.Sync.Settled()
 	case state.StepRetire:
 		return view.Reachable && view.Report.Retired
+	case state.StepUpgrade:
+		return s.Node == "" || rec.Upgraded() && !rec.OnOldVersion(s.Node)
 	case state.StepFailover:
 		primary := obs.Nodes[rec.Primary]
 		return primary.Running() && !primary.Report.Server.Recovery

@@ -75,13 +75,14 @@ func (d *syncPlanner) whySyncWaits(full, next state.SyncSet, after []string) str
 	return fmt.Sprintf("PostgreSQL on node %s to run", d.primary.Name)
 }
 
-// fullSyncSet returns the sync set that applies once all standbys stream, except those whose replication was stopped.
+// fullSyncSet returns the sync set that applies once all standbys stream, except those whose replication was stopped
+// and those that a major upgrade keeps on the old version.
 func (d *syncPlanner) fullSyncSet() state.SyncSet {
 	set := failover.AllSyncCandidates(d.desired, d.primary.Name)
 	all := len(set.Members)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
 		_, stopped := d.rec.StoppedReplication[name]
-		return stopped
+		return stopped || d.rec.OnOldVersion(name)
 	})
 	if len(set.Members) < all && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		set.K = min(set.K, len(set.Members))

@@ -3,7 +3,9 @@ package reconcile
 import (
 	"slices"
 	"strconv"
+	"time"
 
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -19,8 +21,10 @@ func (p Plan) AwaitsWindow() bool {
 // for all nodes, so that the window does not change the order of restarts.
 func (d *builder) closedWindow() *state.WindowWait {
 	if !d.windowKnown {
-		windows := d.rec.Windows(d.accepted, d.obs.IgnoreWindows)
-		d.window, d.windowKnown = state.AwaitWindow(windows, d.obs.Now, d.rec.ExpectedRestart()), true
+		windows := d.rec.Windows(d.written, d.obs.IgnoreWindows)
+		// As for a restart, a major upgrade may take twice as long as was measured.
+		expected := max(d.rec.ExpectedRestart(), (2 * majorupgrade.ExpectedPause(d.written, d.rec, d.obs)).Round(time.Second))
+		d.window, d.windowKnown = state.AwaitWindow(windows, d.obs.Now, expected), true
 	}
 	return d.window
 }

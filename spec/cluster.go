@@ -77,6 +77,7 @@ type Cluster struct {
 // Postgres is the PostgreSQL version and the configuration shared by all nodes.
 type Postgres struct {
 	// Version is the major version of PostgreSQL. A version newer than ram supports is accepted with a warning.
+	// Raising it upgrades the cluster in place, with pg_upgrade.
 	//
 	// Allowed: 13 to 19
 	Version int `json:"version"`
@@ -84,6 +85,11 @@ type Postgres struct {
 	//
 	// Default: the distribution's directory for this version, then PATH
 	BinDir string `json:"bin_dir,omitempty"`
+	// RollbackWindow is how long one standby stays on the old version after a major upgrade, so that ramctrl upgrade
+	// rollback can return to it. The other nodes retain WAL for it meanwhile.
+	//
+	// Default: "1h"
+	RollbackWindow Duration `json:"rollback_window,omitempty"`
 	// User is the system user that runs PostgreSQL when ramd runs as root.
 	User string `json:"user"`
 	// TLS controls whether PostgreSQL encrypts connections. With "on", every server has a certificate issued by the
@@ -113,6 +119,14 @@ type Postgres struct {
 	// Ident are lines for pg_ident.conf, which HBA lines refer to with map=. Each consists of a map name, a system user
 	// or certificate name, and the role that this user may connect as.
 	Ident []string `json:"ident,omitempty"`
+}
+
+// RollbackLimit returns RollbackWindow, or its default.
+func (p Postgres) RollbackLimit() time.Duration {
+	if p.RollbackWindow == 0 {
+		return time.Hour
+	}
+	return p.RollbackWindow.Std()
 }
 
 // Node is one host of the cluster. The label is its name.

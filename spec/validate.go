@@ -75,6 +75,10 @@ func (c *Cluster) validatePostgres(p *problems) {
 	case !userPattern.MatchString(postgres.User):
 		p.errorf("postgres.user", `name a system user, such as "postgres"`, "%q is not the name of a system user", postgres.User)
 	}
+	if postgres.RollbackWindow < 0 {
+		p.errorf("postgres.rollback_window", `write a duration such as "1h", or "1s" to finalize at once`,
+			"rollback_window must not be negative")
+	}
 	c.validateTLS(p)
 	c.validateParameters(p, "postgres.parameters", postgres.Parameters, nil)
 	validateHBA(p, "postgres.hba", postgres.HBA, postgres.Version)

@@ -74,7 +74,8 @@ var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest",
 var pure = map[string]bool{
 	"spec": false, "pg": false, "pg/backoff": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
 	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
-	"reconcile/gitsync": false, "reconcile/objects": false, "reconcile/operation": false, "reconcile/operation/minorupgrade": false, "reconcile/operation/restore": false,
+	"reconcile/gitsync": false, "reconcile/objects": false, "reconcile/operation": false, "reconcile/operation/minorupgrade": false,
+	"reconcile/operation/majorupgrade": false, "reconcile/operation/restore": false,
 	"reconcile/operation/secrets": false, "reconcile/operation/tlsrollout": false,
 	"reconcile/operation/release": false, "reconcile/operation/adopt": false, "reconcile/operation/switchover": false,
 }

@@ -280,10 +280,7 @@ func (a *Agent) retryForNewRun(run uint64) {
 // stillWanted reports whether an action that was begun for the old assignment also serves
 // the new one.
 func stillWanted(old, next state.Assignment, paused bool) bool {
-	if old.Upgrade != nil && (next.Upgrade == nil || next.Upgrade.Stage == state.UpgradeRevert) &&
-		(old.Upgrade.Stage == state.UpgradeConvert || old.Upgrade.Stage == state.UpgradeLink) {
-		return false
-	}
-	return !paused && old.Role == next.Role && old.Generation == next.Generation && old.ShutDownCleanly == next.ShutDownCleanly &&
+	return !paused && !next.Upgrade.Interrupts(old.Upgrade) &&
+		old.Role == next.Role && old.Generation == next.Generation && old.ShutDownCleanly == next.ShutDownCleanly &&
 		old.Upstream != nil == (next.Upstream != nil) && (old.Upstream == nil || old.Upstream.Node == next.Upstream.Node)
 }

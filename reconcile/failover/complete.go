@@ -70,7 +70,9 @@ func candidateNamed(in state.FailoverInput, node string) state.Candidate {
 func nextTimeline(rec *state.Record, obs state.Observed) pg.Timeline {
 	last := max(rec.Timeline, 1)
 	for _, view := range obs.Nodes {
-		last = max(last, view.Report.Server.Timeline, view.Report.Data.Timeline)
+		if id := view.Report.Data.SystemID; id == 0 || id == rec.SystemID { // a major upgrade begins again at timeline 1
+			last = max(last, view.Report.Server.Timeline, view.Report.Data.Timeline)
+		}
 	}
 	return last + 1
 }

@@ -48,8 +48,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	}
 	setReplay(&c, rec, r.Server)
 	usable := r.Data.State == pg.DirCluster && r.Data.SystemID == rec.SystemID && !r.Data.Rewinding &&
-		!rec.PredatesRestore(r.Data) && !isPreseeded(r)
-	unreported := awaitingFirstReport(rec, obs, n.Name)
+		!rec.PredatesRestore(r.Data) && !isPreseeded(r) && !rec.OnOldVersion(n.Name)
+	unreported := awaitingFirstReport(rec, obs, n.Name) && !rec.OnOldVersion(n.Name)
 	c.Reachable = assigned.Detached() && (unreported || view.Reachable && usable && r.Problem == nil)
 	detached := assigned.Detached() && assigned.Term == rec.Term && r.Serial == assigned.Serial
 	if detached && needsRewind(rec, view) && r.Activity == nil {
@@ -61,6 +61,8 @@ func candidateOf(rec *state.Record, obs state.Observed, n spec.Node) state.Candi
 	switch {
 	case assigned.Role == "":
 		c.NotPromisedReason = "it has no data yet"
+	case rec.OnOldVersion(n.Name):
+		c.NotPromisedReason = "it still has the old major version"
 	case unreported:
 		c.NotPromisedReason = "it has not reported to this leader yet"
 	case !view.Reachable:

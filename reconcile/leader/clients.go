@@ -2,9 +2,11 @@ package leader
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -146,7 +148,7 @@ const resumeInterval = 2 * time.Second
 // changingPrimary reports whether the primary is being replaced or restarted.
 func changingPrimary(rec *state.Record, obs state.Observed) bool {
 	primary := obs.Nodes[rec.Primary]
-	return rec.Failover != nil || !primary.Running() || primary.Report.Server.Recovery ||
+	return rec.Failover != nil || majorupgrade.PausesWrites(rec) || !primary.Running() || primary.Report.Server.Recovery ||
 		primary.Report.StartedSerial < rec.Assignments[rec.Primary].Restart
 }
 
@@ -160,5 +162,8 @@ func (l *leadership) resumeClients(ctx context.Context) {
 
 // stopsPrimary reports whether a step closes the primary's connections.
 func stopsPrimary(rec *state.Record, step reconcile.Step) bool {
-	return step.Change().BeginFailover != nil || step.Kind == state.StepRestart && step.Node == rec.Primary
+	converts := slices.ContainsFunc(step.Change().Assignments, func(a state.NodeAssignment) bool {
+		return a.Assignment.Upgrade != nil && a.Assignment.Upgrade.Stage == state.UpgradeConvert
+	})
+	return converts || step.Change().BeginFailover != nil || step.Kind == state.StepRestart && step.Node == rec.Primary
 }

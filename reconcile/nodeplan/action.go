@@ -419,7 +419,8 @@ func dropUndeclared(a state.Assignment, host HostState) Action {
 // retire returns the next action on a node that was removed from the spec: stop PostgreSQL,
 // then rename the data directory.
 func retire(a state.Assignment, host HostState) Action {
-	if host.Data.State == pg.DirForeign || host.Data.State == pg.DirCluster && host.Data.SystemID != a.SystemID {
+	if host.Data.State == pg.DirForeign || host.Data.State == pg.DirCluster && host.Data.SystemID != a.SystemID &&
+		!a.Upgrade.Involves(host.Data.SystemID) {
 		return Action{} // the data is not this cluster's (S6)
 	}
 	if host.Data.NotAdopted(host.Server) {

@@ -38,7 +38,10 @@ type Input struct {
 	// Operation has ID zero if the spec implies it and the leader has not recorded it yet.
 	Operation state.Operation
 	// Spec is the desired spec. It differs from Record.Spec in the preview of a change.
-	Spec     *spec.Cluster
+	Spec *spec.Cluster
+	// Written is Spec as the operator wrote it. Spec has the major version that the cluster runs, and Written may have
+	// a higher one.
+	Written  *spec.Cluster
 	Record   *state.Record
 	Observed state.Observed
 	// Busy is set while ordinary planning has steps that make progress.
@@ -55,6 +58,8 @@ type Input struct {
 type Planner struct {
 	// TargetAssignment returns the assignment that a node has once the cluster matches the spec.
 	TargetAssignment func(spec.Node) state.Assignment
+	// Settings returns the settings that a spec gives a node, apart from those that depend on its role.
+	Settings func(*spec.Cluster, spec.Node) map[string]string
 	// NextSerial returns the serial of a node's next assignment.
 	NextSerial func(node string) uint64
 	// StreamLost and StandbyLost report whether a standby has stopped replicating, and whether it will not resume soon.

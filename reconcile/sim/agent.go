@@ -63,6 +63,7 @@ func (h *host) report() state.Report {
 	h.secretsVersion = max(h.secretsVersion, h.appliedRecord().Rotation.Version)
 	r.SecretsVersion, r.ReleasedTo = h.secretsVersion, l.ReleasedTo
 	r.Diagnostics = h.diagnostics()
+	h.reportUpgrade(&r)
 	if rec := h.appliedRecord(); rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
 		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // SQL takes no time here
 	}
@@ -95,7 +96,8 @@ func (h *host) receiveInstructions(m message) {
 	r.leaderContacted = r.leaderContacted || !pushed
 	if a.Serial != r.assignment.Serial {
 		r.problem = nil
-		if r.running != nil && (a.Role != r.assignment.Role || a.Generation != r.assignment.Generation || a.Term != r.assignment.Term || a.Detached() != r.assignment.Detached()) {
+		if r.running != nil && (a.Role != r.assignment.Role || a.Generation != r.assignment.Generation || a.Term != r.assignment.Term || a.Detached() != r.assignment.Detached() ||
+			a.Upgrade.Interrupts(r.assignment.Upgrade)) {
 			r.running = nil
 		}
 	}
@@ -109,7 +111,7 @@ func (h *host) receiveInstructions(m message) {
 func (h *host) runAgent() (acted bool) {
 	r, w := h.ramd, h.w
 	if r.running != nil && r.confirmed && !r.paused {
-		if r.running.remaining--; r.running.remaining <= 0 {
+		if r.running.remaining--; r.running.remaining <= 0 && !h.awaitsBundle(r.assignment, r.running.action) {
 			action := r.running.action
 			r.running, r.lastStep = nil, action.Step
 			if problem := h.copyData(r.assignment, action); problem != "" {

@@ -45,6 +45,7 @@ func (w *World) acknowledge(h *host, at int) {
 	if rec.Releasing() && a.guaranteed && !slices.ContainsFunc(w.hosts, func(o *host) bool { return o != h && o.has(a) }) {
 		w.violation("S2: during a release, %s acknowledges write %d, which no standby has", h.name, a.id)
 	}
+	w.checkUpgradedAck(h, a)
 	p := w.byName[rec.Primary]
 	if p != nil && p != h {
 		switch {
@@ -62,6 +63,7 @@ func (w *World) acknowledge(h *host, at int) {
 // checkCommand checks the effect of a command on the cluster state.
 func (w *World) checkCommand(before, after *state.Record, cmd state.Command) {
 	w.checkOperations(before, after, cmd)
+	w.checkSwitch(before, after)
 	if cmd.BeginStep != nil {
 		w.checkStep(before, after, *cmd.BeginStep)
 	}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -8,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// major is the PostgreSQL version of every simulated server.
+// major is the PostgreSQL version of every simulated server that has not been upgraded.
 const major = 15
 
 // walRecord is a WAL record with a unique id.
@@ -27,6 +28,7 @@ type timelineStart struct {
 type disk struct {
 	state      pg.DirState
 	systemID   pg.SystemID
+	version    int // zero for major
 	generation uint64
 	wal        []walRecord
 	flushed    int
@@ -108,7 +110,7 @@ func (d *disk) receive(up *disk, upTo int) {
 func (d *disk) copyFrom(up *disk) {
 	d.state, d.systemID, d.controlState = pg.DirCluster, up.systemID, "in archive recovery"
 	d.wal, d.flushed, d.oldest, d.history = slices.Clip(up.wal[:up.flushed]), up.flushed, up.oldest, slices.Clip(up.history)
-	d.damaged, d.beyondDamage = 0, 0
+	d.version, d.damaged, d.beyondDamage = up.version, 0, 0
 	d.files, d.hasReplicationRole = up.files, up.hasReplicationRole
 }
 
@@ -156,7 +158,7 @@ func (d *disk) dataDirectory() pg.DataDirectory {
 		return pg.DataDirectory{State: pg.DirAbsent}
 	case pg.DirCluster:
 		return pg.DataDirectory{
-			State: pg.DirCluster, Version: major, SystemID: d.systemID, Generation: d.generation, Timeline: d.timeline(),
+			State: pg.DirCluster, Version: cmp.Or(d.version, major), SystemID: d.systemID, Generation: d.generation, Timeline: d.timeline(),
 			ControlState: d.controlState, Checkpoint: d.checkpoint, BackupLabel: d.backupLabel, Standby: d.files.Standby,
 			RewoundForTerm: d.rewoundForTerm, Rewinding: d.rewinding,
 		}

@@ -13,7 +13,7 @@ import (
 // copiesData reports whether an action is long-running and replaces the data directory on completion.
 func copiesData(action nodeplan.Action) bool {
 	switch action.Kind {
-	case nodeplan.ActInit, nodeplan.ActClone, nodeplan.ActRewind, nodeplan.ActRestore:
+	case nodeplan.ActInit, nodeplan.ActClone, nodeplan.ActRewind, nodeplan.ActRestore, nodeplan.ActUpgrade, nodeplan.ActLink:
 		return true
 	}
 	return false
@@ -29,13 +29,18 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 		return "no space left on device"
 	case action.Kind == nodeplan.ActWrite && h.ioErrors && h.w.chance(50):
 		return "input/output error"
+	case action.Kind == nodeplan.ActStart && h.upgradeFault == NewVersionFails && h.disk.version != 0:
+		return "invalid value for a parameter"
+	case action.Kind == nodeplan.ActUpgrade, action.Kind == nodeplan.ActLink:
+		h.beginConversion(action.Kind)
 	case action.Kind == nodeplan.ActRewind:
 		if _, problem := h.w.copySource(h, a); problem != "" {
 			return problem
 		}
 		h.disk.rewinding = true
 	}
-	repeated := action.Kind == nodeplan.ActReplay || h.server != nil && h.server.promotedAt != 0 // until the server is done
+	repeated := action.Kind == nodeplan.ActReplay || action.Kind == nodeplan.ActStopForUpgrade && h.server != nil ||
+		h.server != nil && h.server.promotedAt != 0 // until the server is done
 	if !repeated {
 		h.w.logf("%s: %s for assignment %d (%s)", h.name, action.Kind, a.Serial, action.Reason)
 	}
@@ -69,7 +74,12 @@ func (h *host) execute(a state.Assignment, action nodeplan.Action) {
 		// A starting server reads and flushes all WAL in its directory, including WAL that a killed walreceiver had
 		// written but not flushed.
 		h.disk.flushed = len(h.disk.wal)
+		h.upgrade.Started = h.upgrade.Progress == state.UpgradeConverted
 		h.startServer(a)
+	case nodeplan.ActStopForUpgrade:
+		h.stopForUpgrade(a.Upgrade)
+	case nodeplan.ActRevertUpgrade, nodeplan.ActSetAside, nodeplan.ActCleanUpUpgrade:
+		h.undoUpgrade(a.Upgrade, action.Kind)
 	case nodeplan.ActStop:
 		s.stoppedAt = w.now + w.delay(1, 5)
 	case nodeplan.ActAdopt:
@@ -124,6 +134,9 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 		w.append(h)
 		return ""
 	}
+	if action.Kind == nodeplan.ActUpgrade || action.Kind == nodeplan.ActLink {
+		return h.convert(a, action.Kind)
+	}
 	if action.Kind == nodeplan.ActRestore {
 		h.restoreBackup(a)
 		return ""
@@ -147,6 +160,7 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 		return ""
 	}
 	if action.Kind == nodeplan.ActClone {
+		w.clones++
 		h.hasReplacedCopy = h.hasReplacedCopy || d.state == pg.DirCluster
 		*d = disk{generation: a.Generation, backupLabel: true}
 		from.slots[a.Upstream.Slot].keeps = from.flushed

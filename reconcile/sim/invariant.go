@@ -24,7 +24,7 @@ func (w *World) checkAction(h *host, a state.Assignment, action nodeplan.Action)
 	if d.state == pg.DirForeign {
 		w.violation("S6: %s: %s on a directory that is not PostgreSQL's", h.name, action.Kind)
 	}
-	if d.state == pg.DirCluster && rec.SystemID != 0 && d.systemID != rec.SystemID {
+	if d.state == pg.DirCluster && rec.SystemID != 0 && !h.ownsSystem(d.systemID) {
 		w.violation("S6: %s: %s on data of another cluster", h.name, action.Kind)
 	}
 	switch action.Kind {
@@ -111,7 +111,7 @@ func (w *World) checkStep(before, after *state.Record, step state.BeginStep) {
 	if change.RemoveMember != "" {
 		w.checkRemoval(change.RemoveMember)
 	}
-	if after.Primary != before.Primary && before.Primary != "" && change.BeginFailover == nil {
+	if after.Primary != before.Primary && before.Primary != "" && change.BeginFailover == nil && change.Reset == nil {
 		w.violation("a step changed the primary from %s to %s", before.Primary, after.Primary)
 	}
 	for _, a := range change.Assignments {

@@ -10,6 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/minorupgrade"
 	"github.com/ramhq/ram/reconcile/operation/release"
 	"github.com/ramhq/ram/reconcile/operation/restore"
@@ -45,6 +46,12 @@ func operationCases() map[state.OperationKind]operationCase {
 				return minorupgrade.Start(rec, minorupgrade.PlanOf(rec, obs), nil)
 			}),
 			func(w *sim.World) bool { return len(w.OutdatedServers()) == 0 },
+		},
+		majorupgrade.Name: {
+			respecified(func(c *spec.Cluster) { c.Postgres.Version, c.Postgres.RollbackWindow = 18, spec.Duration(time.Second) }),
+			func(w *sim.World) bool {
+				return w.Versions()["a"] == 18 && w.Versions()["b"] == 18 && w.Versions()["c"] == 18
+			},
 		},
 		restore.Name: {
 			running((*sim.World).TakeBackup, func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
@@ -132,6 +139,9 @@ func forOperations(t *testing.T, test func(*testing.T, *operation.Kind, operatio
 // ended recovers the cluster and returns the latest operation of a kind, which must have finished.
 func ended(t *testing.T, w *sim.World, kind *operation.Kind) state.Operation {
 	t.Helper()
+	if kind.Name == majorupgrade.Name {
+		awaitUpgrade(t, w)
+	}
 	if err := errors.Join(w.Recover(convergeTicks), w.CheckReplay()); err != nil {
 		t.Fatal(err)
 	}

@@ -85,7 +85,7 @@ func (h *host) observe() nodeplan.HostState {
 	l := nodeplan.HostState{
 		Data: h.disk.dataDirectory(), Server: h.probeServer(), Files: h.disk.files, HasReplacedDataDir: h.hasReplacedCopy,
 		AppliedSerial: h.ramd.appliedSerial, UsedStartPermit: h.usedStartPermit, SyncEffectiveLSN: h.syncEffectiveLSN(),
-		ReleasedTo: h.releasedTo(), ReleasePrepared: h.releasePrepared,
+		ReleasedTo: h.releasedTo(), ReleasePrepared: h.releasePrepared, Upgrade: h.upgrade.LocalUpgrade,
 		Promoting: h.server != nil && h.server.promotedAt != 0,
 	}
 	if h.disk.state == pg.DirCluster {

@@ -50,6 +50,7 @@ type World struct {
 	failovers   int
 	release     int // the installed minor release of PostgreSQL
 	backup      disk
+	clones      int
 	initdbs     int // the number of initdb runs
 	plans       int // the number of plans computed
 	restarting  map[string]state.StepKind

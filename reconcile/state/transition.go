@@ -220,6 +220,13 @@ func (r *Record) applyOperationChange(at time.Time, by string, change StateChang
 	if r.Releasing() && (change.Reset != nil || change.NextSecrets != nil) {
 		return fmt.Errorf("%w: the servers are no longer managed by ram", ErrStale)
 	}
+	// An operation may begin a failover as it enters a phase that keeps the failover from completing.
+	if u := change.Operation; change.BeginFailover != nil && u != nil && u.Phase.Name != "" && !u.Phase.Failover {
+		if err := r.beginFailover(at, by, *change.BeginFailover); err != nil {
+			return err
+		}
+		change.BeginFailover = nil
+	}
 	if change.Operation != nil {
 		if err := r.updateOperation(at, by, *change.Operation); err != nil {
 			return err

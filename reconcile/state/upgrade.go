@@ -2,6 +2,9 @@ package state
 
 import (
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -15,6 +18,34 @@ type System struct {
 	BinDir string `json:"bin_dir,omitempty"`
 	// ID is zero until pg_upgrade has created the system.
 	ID pg.SystemID `json:"id,omitempty"`
+}
+
+// SystemOf returns the system that a spec describes, without an identifier.
+func SystemOf(c *spec.Cluster) System {
+	return System{Version: c.Postgres.Version, BinDir: c.Postgres.BinDir}
+}
+
+// Spec returns c as it applies to the system. If c has another version, that is a copy with the system's version and
+// programs, and without the parameters that this version lacks.
+func (s System) Spec(c *spec.Cluster) *spec.Cluster {
+	if c.Postgres.Version == s.Version {
+		return c
+	}
+	supported := func(parameters map[string]string) map[string]string {
+		parameters = maps.Clone(parameters)
+		maps.DeleteFunc(parameters, func(name, _ string) bool {
+			_, known := pg.LookupSetting(name, s.Version)
+			return !known && !strings.Contains(name, ".")
+		})
+		return parameters
+	}
+	out := *c
+	out.Postgres.Version, out.Postgres.BinDir = s.Version, s.BinDir
+	out.Postgres.Parameters, out.Nodes = supported(c.Postgres.Parameters), slices.Clone(c.Nodes)
+	for i, n := range out.Nodes {
+		out.Nodes[i].Parameters = supported(n.Parameters)
+	}
+	return &out
 }
 
 // Upgrade is a major upgrade, from the acceptance of a spec with a higher postgres.version until no node has data of
@@ -43,6 +74,13 @@ type Upgrade struct {
 	// Stage is the stage of the nodes whose assignment names Record.SystemID, outside the write pause: UpgradeKeep,
 	// UpgradeCleanUp or UpgradeRevert. It is empty while they have no task.
 	Stage UpgradeStage `json:"stage,omitempty"`
+	// Halted is why the upgrade was rolled back. While it is set, the cluster runs From although the spec has To.
+	Halted string `json:"halted,omitempty"`
+}
+
+// DescribeHalt describes a halted upgrade and the operator's choices.
+func (u Upgrade) DescribeHalt() string {
+	return fmt.Sprintf("%s; set postgres.version back to %d, or run ramctrl upgrade retry", u.Halted, u.From.Version)
 }
 
 // UpgradeStage is the part of a major upgrade that a node is assigned.
@@ -91,6 +129,12 @@ func (u *Upgrade) Task(stage UpgradeStage) *UpgradeTask {
 // Involves reports whether id identifies one of the two systems. t may be nil.
 func (t *UpgradeTask) Involves(id pg.SystemID) bool {
 	return t != nil && id != 0 && (id == t.From.ID || id == t.To.ID)
+}
+
+// Interrupts reports whether t cancels the conversion that was begun for an earlier task. Both may be nil.
+func (t *UpgradeTask) Interrupts(earlier *UpgradeTask) bool {
+	converts := earlier != nil && (earlier.Stage == UpgradeConvert || earlier.Stage == UpgradeLink)
+	return converts && (t == nil || t.Stage != earlier.Stage || t.Source != earlier.Source)
 }
 
 // UpgradeProgress is how far the data directory of a node has been converted.
@@ -167,17 +211,57 @@ func (r *Record) OnOldVersion(node string) bool {
 	return r.Upgraded() && r.Assignments[node].SystemID == r.Upgrade.From.ID
 }
 
+// RunningSpec returns c as it applies to the system that the cluster runs; see System.Spec.
+func (r *Record) RunningSpec(c *spec.Cluster) *spec.Cluster {
+	if r.SystemID == 0 || r.Spec == nil {
+		return c
+	}
+	return r.System().Spec(c)
+}
+
+// UpgradeFor returns Record.Upgrade as it is once next has been accepted. Next may be r.Spec.
+func (r *Record) UpgradeFor(next *spec.Cluster) *Upgrade {
+	switch u := r.Upgrade; {
+	case u != nil && (u.Halted == "" || u.To.Version == next.Postgres.Version):
+		return u
+	case r.SystemID != 0 && r.Spec != nil && next.Postgres.Version > r.System().Version:
+		return &Upgrade{From: r.System(), To: SystemOf(next)}
+	}
+	return nil
+}
+
+// UpgradeTask returns the task of the nodes whose assignment names Record.SystemID; nil for none.
+func (r *Record) UpgradeTask() *UpgradeTask {
+	if r.Upgrade == nil {
+		return nil
+	}
+	return r.Upgrade.Task(r.Upgrade.Stage)
+}
+
+// RemovedDuringUpgrade returns a node that next removes while an upgrade has paused writes, or an empty string. Such a
+// spec is rejected, because commits may depend on the node and the sync set cannot change until writes resume.
+func (r *Record) RemovedDuringUpgrade(next *spec.Cluster) string {
+	if r.Upgrade == nil || r.Upgrade.Attempt == 0 || r.PlanningBlocker() == nil {
+		return ""
+	}
+	for _, n := range r.Spec.Nodes {
+		if _, stays := next.Node(n.Name); !stays {
+			return n.Name
+		}
+	}
+	return ""
+}
+
 // acceptVersion records the upgrade that the next spec implies. The plan has checked the same rules, but the cluster
 // may have moved to the new system since.
 func (r *Record) acceptVersion(next *spec.Cluster) error {
-	now, to := r.System(), System{Version: next.Postgres.Version, BinDir: next.Postgres.BinDir}
-	switch {
-	case r.SystemID == 0:
-	case to.Version < now.Version, to.Version > now.Version && r.Upgraded():
-		return fmt.Errorf("%w: the cluster has been upgraded to PostgreSQL %d", ErrStale, now.Version)
-	case to.Version > now.Version && r.Upgrade == nil:
-		r.Upgrade = &Upgrade{From: now, To: to}
+	if now, to := r.System().Version, next.Postgres.Version; r.SystemID != 0 && to < now || r.Upgraded() && to != now {
+		return fmt.Errorf("%w: the cluster has been upgraded to PostgreSQL %d", ErrStale, now)
 	}
+	if node := r.RemovedDuringUpgrade(next); node != "" {
+		return fmt.Errorf("%w: node %s takes part in a major upgrade", ErrStale, node)
+	}
+	r.Upgrade = r.UpgradeFor(next)
 	return nil
 }
 

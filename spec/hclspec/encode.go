@@ -206,6 +206,7 @@ func encodePostgres(w writer, p, defaults spec.Postgres) {
 	w.textUnlessDefault("bin_dir", p.BinDir, defaults.BinDir)
 	w.textUnlessDefault("user", p.User, defaults.User)
 	w.textUnlessDefault("tls", p.TLS, defaults.TLS)
+	w.textUnlessDefault("rollback_window", p.RollbackWindow.String(), defaults.RollbackWindow.String())
 	w.textUnlessDefault("tls_ca_file", p.TLSCAFile, defaults.TLSCAFile)
 	w.table("parameters", p.Parameters)
 	if len(p.HBA) > 0 {

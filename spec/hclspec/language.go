@@ -105,6 +105,7 @@ func readPostgres(b *block, p *spec.Postgres) {
 	b.text("bin_dir", &p.BinDir)
 	b.text("user", &p.User)
 	b.text("tls", &p.TLS)
+	b.duration("rollback_window", &p.RollbackWindow)
 	b.text("tls_ca_file", &p.TLSCAFile)
 	b.table("parameters", &p.Parameters, `parameters = { work_mem = "64MB" }`, parameterText, b.rejectLiteralSecret)
 	b.strings("hba", &p.HBA, `hba = ["host all all 10.0.0.0/8 scram-sha-256"]`, func(path string, at hcl.Range, line string, v cty.Value) {

@@ -60,6 +60,7 @@ func (d dice) cluster() *spec.Cluster {
 	c.Failover.Automatic = d.chance()
 	c.Failover.Detect = spec.Duration(time.Duration(100+d.IntN(2000)) * time.Millisecond)
 	c.Failover.Lease = c.Failover.Detect + spec.Duration(time.Second)
+	c.Postgres.RollbackWindow = pick(d, 0, spec.Duration(time.Minute))
 	c.Failover.RestartTimeout = pick(d, 0, spec.Duration(time.Minute))
 	if d.chance() {
 		c.API = &spec.API{

@@ -128,6 +128,9 @@ func check(rec *state.Record, obs state.Observed, node string) error {
 	}
 	n, inSpec := rec.Spec.Node(node)
 	switch role := rec.Assignments[node].Role; {
+	case slices.ContainsFunc(rec.Spec.Nodes, func(n spec.Node) bool { return rec.OnOldVersion(n.Name) }):
+		return errors.New("a standby still has the old major version: " +
+			"run ramctrl upgrade finalize or ramctrl upgrade rollback first")
 	case rec.Job != nil:
 		return fmt.Errorf("job %d (%s) is in progress: wait until it has ended, or cancel it with ramctrl backup cancel",
 			rec.Job.ID, rec.Job.Title())

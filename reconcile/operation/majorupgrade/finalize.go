@@ -1,0 +1,138 @@
+package majorupgrade
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// standbyWaitLimit is how long commits may wait for a lost standby before the fallback replaces it.
+const standbyWaitLimit = 30 * time.Second
+
+// Deadline returns when the upgrade is finalized at the latest. It is zero unless a standby is kept on the old version.
+func Deadline(rec *state.Record) time.Time {
+	op := rec.ActiveOperation(Name)
+	if op == nil || op.Phase.Name != trial.Name {
+		return time.Time{}
+	}
+	return operation.Params[Params](*op).Resumed.Add(rec.Spec.Postgres.RollbackLimit())
+}
+
+// planTrial plans the phases in which the cluster runs the new version, and some standbys do not.
+func (p *planner) planTrial() {
+	pending := false
+	for _, n := range p.standbys() {
+		if p.Record.OnOldVersion(n.Name) {
+			p.planLateStandby(n)
+			pending = true
+		}
+	}
+	analyzed := p.Observed.Nodes[p.Record.Primary].Report.UpgradeAnalyzed == p.upgrade.Attempt
+	if !analyzed {
+		p.Add(p.statisticsStep())
+	}
+	switch {
+	case p.In(trial) && p.whyFinalize() != "":
+		p.Change = p.finalize(p.whyFinalize())
+	case p.In(finalize) && !pending && analyzed && p.allServe():
+		p.upgrade.Stage = state.UpgradeCleanUp
+		p.Change = p.enter(cleanUp)
+	}
+}
+
+// planLateStandby plans the upgrade of a standby after the write pause. Its replication slot has retained the WAL since.
+// If it cannot link its files, it gets the same assignment, and ordinary planning clones it.
+func (p *planner) planLateStandby(n spec.Node) {
+	s, current := p.standbyStep(n.Name), p.Record.Assignments[n.Name]
+	var next state.Assignment
+	switch {
+	case !p.Observed.Nodes[n.Name].Reachable:
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
+	case !p.Serves(p.Record.Primary):
+		s.WaitingFor = fmt.Sprintf("node %s to accept writes", p.Record.Primary)
+	case current.Upgrade == nil || current.Upgrade.Stage != state.UpgradeLink:
+		next = p.detached(n.Name, state.UpgradeLink)
+	case p.converted(n.Name):
+		next = p.standbyOf(p.Record.Assignments[p.Record.Primary], n)
+	case p.conversionFailure(n.Name) != "":
+		s.Reason = "it is cloned instead: " + p.conversionFailure(n.Name)
+		next = p.standbyOf(p.Record.Assignments[p.Record.Primary], n)
+	}
+	if next.Serial != 0 {
+		s.Change = &state.StateChange{Operation: p.Enter(p.Operation.Phase)}
+		assign(s.Change, next)
+	}
+	p.Add(s)
+}
+
+// whyFinalize returns why the fallback is no longer kept, or an empty string.
+func (p *planner) whyFinalize() string {
+	fallback := p.upgrade.Fallback
+	if _, inSpec := p.Spec.Node(fallback); !inSpec {
+		return fmt.Sprintf("node %s is no longer in the spec", fallback)
+	}
+	if !p.Serves(p.Record.Primary) {
+		return "" // the fallback may be the only way to a working cluster
+	}
+	if !p.Observed.Now.Before(Deadline(p.Record)) {
+		return "postgres.rollback_window has passed"
+	}
+	replicating := 0
+	for _, n := range p.standbys() {
+		if n.Promotable() && p.Observed.Nodes[n.Name].NotSentWALFor < standbyWaitLimit {
+			replicating++
+		}
+	}
+	r := p.Spec.Replication
+	if r.Mode == spec.ModeQuorum && r.OnStandbyLoss != spec.OnStandbyLossDegrade && replicating < r.SyncStandbys {
+		return fmt.Sprintf("commits have waited for a standby for %s, and need node %s", standbyWaitLimit, fallback)
+	}
+	return ""
+}
+
+func (p *planner) finalize(reason string) *state.StateChange {
+	message := fmt.Sprintf("finalizing the upgrade: standby %s leaves PostgreSQL %d, and a rollback is no longer possible",
+		p.upgrade.Fallback, p.upgrade.From.Version)
+	p.upgrade.Fallback = ""
+	change := p.enter(finalize)
+	change.Operation.Event = event(state.Info, message, reason)
+	return change
+}
+
+// Finalize returns the change that gives up the fallback, or the reason why there is none to give up.
+func Finalize(rec *state.Record, by string) (state.StateChange, error) {
+	p, err := inTrial(rec, state.Observed{})
+	if err != nil {
+		return state.StateChange{}, err
+	}
+	return *p.finalize("requested by " + by), nil
+}
+
+// inTrial returns the planner for a request that needs the fallback.
+func inTrial(rec *state.Record, obs state.Observed) (*planner, error) {
+	switch op := rec.ActiveOperation(Name); {
+	case op == nil:
+		return nil, errors.New("no major upgrade is in progress")
+	case op.Phase.Name == finalize.Name, op.Phase.Name == cleanUp.Name:
+		return nil, fmt.Errorf("%s is already being finalized, and no standby is kept on the old version", op.Title())
+	case op.Phase.Name == rehearse.Name, op.Phase.Name == wait.Name:
+		return nil, fmt.Errorf("%s has changed nothing yet: to withdraw it, set postgres.version back to %d",
+			op.Title(), rec.Upgrade.From.Version)
+	case op.Phase.Name != trial.Name:
+		return nil, op.Conflict()
+	default:
+		in := operation.Input{Operation: *op, Spec: rec.Spec, Written: rec.Spec, Record: rec, Observed: obs}
+		return newPlanner(in), operation.CheckStart(rec)
+	}
+}
+
+// planCleanUp ends the upgrade when no node has files of the old system.
+func (p *planner) planCleanUp() {
+	if p.allServe() && !p.hasLeftovers() {
+		p.Change = &state.StateChange{Operation: p.Finish(state.OutcomeDone, ""), Upgrade: &state.SetUpgrade{}}
+	}
+}

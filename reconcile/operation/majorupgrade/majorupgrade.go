@@ -1,0 +1,152 @@
+// Package majorupgrade upgrades the cluster to the major version in the spec, in place, with pg_upgrade --link.
+//
+// The primary shuts down and converts its data directory. Each standby that has stopped at the same checkpoint links its
+// own files to the primary's new catalogs. One standby, the fallback, stays on the old version until the upgrade is
+// finalized. reconcile/DESIGN.md has the safety argument.
+package majorupgrade
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Name is the kind of a major upgrade.
+const Name state.OperationKind = "major-upgrade"
+
+var (
+	rehearse = state.Phase{
+		Name: "rehearse", Summary: "checking the hosts and rehearsing the upgrade",
+		Failover: true, Planning: true, Elective: true,
+	}
+	wait = state.Phase{
+		Name: "wait", Summary: "waiting until the upgrade may begin", Failover: true, Planning: true, Elective: true,
+	}
+	convert = state.Phase{
+		Name: "convert", Summary: "converting the data directories", Disruption: state.DisruptsWrites,
+	}
+	startPrimary = state.Phase{
+		Name: "start-primary", Summary: "starting the primary with the new version", Disruption: state.DisruptsWrites,
+	}
+	stopPrimary = state.Phase{
+		Name: "stop-primary", Summary: "stopping a primary that fails to start", Disruption: state.DisruptsWrites,
+	}
+	trial = state.Phase{
+		Name: "trial", Summary: "keeping a standby on the old version", Failover: true, Planning: true,
+	}
+	finalize = state.Phase{
+		Name: "finalize", Summary: "upgrading the remaining standbys", Failover: true, Planning: true,
+		Disruption: state.DisruptsStandby,
+	}
+	cleanUp = state.Phase{
+		Name: "clean-up", Summary: "removing the old data directories", Failover: true, Planning: true,
+		Outcome: state.OutcomeDone,
+	}
+	stopWrites = state.Phase{
+		Name: "stop-writes", Summary: "stopping writes on the new version", Disruption: state.DisruptsWrites,
+	}
+	rollBack = state.Phase{
+		Name: "roll-back", Summary: "returning to the old version", Failover: true, Planning: true,
+		Disruption: state.DisruptsWrites,
+	}
+)
+
+// Kind defines the major upgrade.
+var Kind = operation.Kind{
+	Name: Name, Next: next, Implied: implied, NeverSuspended: true,
+	Phases: []state.Phase{
+		rehearse, wait, convert, startPrimary, stopPrimary, trial, finalize, cleanUp, stopWrites, rollBack,
+	},
+}
+
+// Params are the parameters of a major upgrade. The facts that nodes need are in state.Record.Upgrade.
+type Params struct {
+	// Checked is the revision for which the latest check was requested.
+	Checked uint64 `json:"checked,omitempty"`
+	// Sync has the sync sets of the old system.
+	Sync state.SyncState `json:"sync,omitzero"`
+	// Start is the position at which the WAL of the new system begins, and Resumed is when it accepted connections.
+	Start   pg.LSN    `json:"start,omitempty"`
+	Resumed time.Time `json:"resumed,omitzero"`
+	// RollbackBy is the operator who has requested a rollback.
+	RollbackBy string `json:"rollback_by,omitempty"`
+	// Outcome is the outcome of an upgrade that is being rolled back.
+	Outcome state.Outcome `json:"outcome,omitempty"`
+}
+
+// PausesWrites reports whether an upgrade has stopped the primary, and writes have not resumed yet.
+func PausesWrites(rec *state.Record) bool {
+	op := rec.ActiveOperation(Name)
+	return op != nil && !op.Phase.Planning
+}
+
+func implied(in operation.Input) string {
+	u := in.Record.UpgradeFor(in.Written)
+	if u == nil || u.Halted != "" {
+		return ""
+	}
+	return summary(*u)
+}
+
+func summary(u state.Upgrade) string {
+	return fmt.Sprintf("upgrade PostgreSQL from %d to %d", u.From.Version, u.To.Version)
+}
+
+// planner computes one result. upgrade and params are copies, which a decision modifies and then records with enter.
+type planner struct {
+	operation.Input
+	operation.Result
+	upgrade state.Upgrade
+	params  Params
+}
+
+func newPlanner(in operation.Input) *planner {
+	return &planner{Input: in, upgrade: *in.Record.UpgradeFor(in.Written), params: operation.Params[Params](in.Operation)}
+}
+
+func next(in operation.Input) operation.Result {
+	blocker := in.Record.PlanningBlocker()
+	if in.Record.Failover != nil && !in.In(stopWrites) || blocker != nil && blocker.Kind != Name {
+		return operation.Result{}
+	}
+	p := newPlanner(in)
+	switch {
+	case in.In(rehearse), in.In(wait):
+		p.planPreparation()
+	case in.In(convert):
+		p.planConversion()
+	case in.In(startPrimary):
+		p.planStart()
+	case in.In(stopPrimary):
+		p.planFailedStart()
+	case in.In(trial), in.In(finalize):
+		p.planTrial()
+	case in.In(cleanUp):
+		p.planCleanUp()
+	case in.In(stopWrites):
+		p.planStopWrites()
+	case in.In(rollBack):
+		p.planRollback()
+	}
+	return p.Result
+}
+
+// enter returns the change that records upgrade and params, and moves the operation to a phase.
+func (p *planner) enter(phase state.Phase) *state.StateChange {
+	upgrade, update := p.upgrade, p.Enter(phase)
+	update.Params = operation.Encode(p.params)
+	return &state.StateChange{Operation: update, Upgrade: &state.SetUpgrade{Upgrade: &upgrade}}
+}
+
+// inPhaseFor returns the time since the operation entered its phase.
+func (p *planner) inPhaseFor() time.Duration {
+	history := p.Operation.History
+	return p.Observed.Now.Sub(history[len(history)-1].At)
+}
+
+func event(severity state.Severity, message, reason string) *state.Event {
+	return &state.Event{Kind: state.EventOperation, Severity: severity, Message: message, Reason: reason}
+}

@@ -1,0 +1,193 @@
+package majorupgrade
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/pgconf"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// dataNodes returns the nodes of the spec that have an assignment for a server, by ID.
+func (p *planner) dataNodes() []spec.Node {
+	return slices.DeleteFunc(spec.NodesByID(p.Spec.Nodes), func(n spec.Node) bool {
+		role := p.Record.Assignments[n.Name].Role
+		return role != state.RolePrimary && role != state.RoleStandby
+	})
+}
+
+// standbys returns the data nodes other than the primary and the fallback.
+func (p *planner) standbys() []spec.Node {
+	return slices.DeleteFunc(p.dataNodes(), func(n spec.Node) bool {
+		return n.Name == p.Record.Primary || n.Name == p.upgrade.Fallback
+	})
+}
+
+// neededStandbys returns how many promotable standbys must be upgraded before writes resume: as many as commits wait
+// for and, if the cluster has any, at least one, so that the primary is never the only node with the new catalogs.
+func (p *planner) neededStandbys() int {
+	if !slices.ContainsFunc(p.standbys(), spec.Node.Promotable) {
+		return 0
+	}
+	return max(1, failover.AllSyncCandidates(p.Spec, p.Record.Primary).K)
+}
+
+// chooseFallback returns the standby that stays on the old version: the one that is least likely to be promoted. It is
+// empty if no promotable standby can be spared.
+func (p *planner) chooseFallback() string {
+	p.upgrade.Fallback = ""
+	candidates := slices.DeleteFunc(p.standbys(), func(n spec.Node) bool { return !n.Promotable() })
+	if len(candidates) <= p.neededStandbys() {
+		return ""
+	}
+	slices.Reverse(candidates)
+	return slices.MinFunc(candidates, func(a, b spec.Node) int { return a.Priority - b.Priority }).Name
+}
+
+// lost reports whether a node has not reported for so long that it has no lease, and is not worth waiting for.
+func (p *planner) lost(node string) bool {
+	view := p.Observed.Nodes[node]
+	return !view.Reachable && view.SinceReport > 2*p.Spec.Failover.Lease.Std()
+}
+
+// idle returns the report of a node, and whether the agent has its assignment and is not executing an action. No action
+// for an earlier assignment can then follow the observation in the report.
+func (p *planner) idle(node string) (state.Report, bool) {
+	view := p.Observed.Nodes[node]
+	return view.Report, view.Reachable && view.Report.Serial == p.Record.Assignments[node].Serial && view.Report.Activity == nil
+}
+
+// local returns the state of this attempt on a node.
+func (p *planner) local(node string) state.LocalUpgrade {
+	if local := p.Observed.Nodes[node].Report.Upgrade; local.Attempt == p.upgrade.Attempt {
+		return local
+	}
+	return state.LocalUpgrade{}
+}
+
+// converted reports whether a node has a complete data directory of the new system.
+func (p *planner) converted(node string) bool {
+	data := p.Observed.Nodes[node].Report.Data
+	return p.local(node).Progress == state.UpgradeConverted && data.State == pg.DirCluster &&
+		data.SystemID == p.upgrade.To.ID
+}
+
+// conversionFailure returns why a node that is assigned to convert its data directory will not do so, or an empty
+// string.
+func (p *planner) conversionFailure(node string) string {
+	r, idle := p.idle(node)
+	switch local := p.local(node); {
+	case !idle, local.Progress == state.UpgradeConverted:
+	case local.Progress == state.UpgradeIncomplete && local.Failure != "":
+		return local.Failure
+	case local.Progress == state.UpgradeIncomplete:
+		return "the conversion was interrupted"
+	case r.Problem != nil:
+		return r.Problem.Text
+	case r.Data.State == pg.DirAbsent:
+		return "its data directory is missing"
+	case local.Progress != state.UpgradeStopped:
+	case local.Checkpoint == 0:
+		return "PostgreSQL did not shut down cleanly"
+	case p.upgrade.Checkpoint != 0 && local.Checkpoint != p.upgrade.Checkpoint:
+		return "it stopped at checkpoint " + local.Checkpoint.String() + ", and the primary at " + p.upgrade.Checkpoint.String()
+	}
+	return ""
+}
+
+// withTask returns the next assignment of a node, with the task of a stage and no other change.
+func (p *planner) withTask(node string, stage state.UpgradeStage) state.Assignment {
+	a := p.Record.Assignments[node]
+	a.Serial++
+	a.Upgrade = p.upgrade.Task(stage)
+	return a
+}
+
+// detached returns the assignment of a standby that replays the old system up to its last checkpoint, and no further.
+func (p *planner) detached(node string, stage state.UpgradeStage) state.Assignment {
+	a := p.withTask(node, stage)
+	a.Upstream, a.CatchUpTo, a.FinishReplay = nil, p.upgrade.Checkpoint, true
+	if stage == state.UpgradeLink {
+		a.Upgrade.Source = p.Record.Primary
+	}
+	return a
+}
+
+// settingsOn returns the settings of a node on a system. The address stays, because the other nodes use it.
+func (p *planner) settingsOn(system state.System, n spec.Node) map[string]string {
+	settings, current := p.Planner.Settings(system.Spec(p.Written), n), p.Record.Assignments[n.Name].Settings
+	for _, name := range []string{pgconf.PortSetting, pgconf.ListenSetting} {
+		settings[name] = current[name]
+	}
+	return settings
+}
+
+// assignmentOn returns the assignment of a detached standby of a system, in the stage of the upgrade.
+func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) state.Assignment {
+	a := p.withTask(n.Name, p.upgrade.Stage)
+	a.Settings = maps.Clone(a.Settings)
+	if a.SystemID != system.ID {
+		a.SystemID, a.Server.Version, a.Server.BinDir = system.ID, system.Version, system.BinDir
+		a.Settings = p.settingsOn(system, n)
+		a.Timeline, a.PromoteLSN, a.PromoteDiverged, a.Rewind = 0, 0, false, false
+		a.Restore, a.KeepOldCopy, a.Adoption = nil, false, nil
+	}
+	a.Role, a.Term, a.Upstream = state.RoleStandby, term, nil
+	a.CatchUpTo, a.FinishReplay, a.ShutDownCleanly = 0, false, false
+	return a
+}
+
+// primaryOn returns the assignment that permits a node to start as the primary of a system, with a sync set.
+func (p *planner) primaryOn(system state.System, node string, term uint64, set state.SyncSet) state.Assignment {
+	n, _ := p.Spec.Node(node)
+	a := p.assignmentOn(system, n, term)
+	a.Role, a.StartPermit, a.RestartedInPlace = state.RolePrimary, a.Serial, false
+	pgconf.SetSyncSet(a.Settings, system.Spec(p.Written), set)
+	return a
+}
+
+// standbyOf returns the assignment of a standby of a primary.
+func (p *planner) standbyOf(primary state.Assignment, n spec.Node) state.Assignment {
+	system := state.System{Version: primary.Server.Version, BinDir: primary.Server.BinDir, ID: primary.SystemID}
+	a := p.assignmentOn(system, n, primary.Term)
+	a.Upstream = &state.Upstream{
+		Node: primary.Node, Host: primary.Server.Host, Port: primary.Server.Port, Slot: pg.SlotName(n.Name),
+	}
+	for _, name := range pgconf.HotStandbyMinimums {
+		if least := primary.Settings[name]; p.Planner.SettingValue(a.Settings[name], name) < p.Planner.SettingValue(least, name) {
+			if a.Settings[name] = least; least == "" {
+				delete(a.Settings, name)
+			}
+		}
+	}
+	var set state.SyncSet
+	if n.Promotable() {
+		set = failover.AllSyncCandidates(p.Spec, n.Name)
+	}
+	pgconf.SetSyncSet(a.Settings, system.Spec(p.Written), set)
+	return a
+}
+
+// assign adds an assignment to a change.
+func assign(change *state.StateChange, a state.Assignment) {
+	change.Assignments = append(change.Assignments, state.NodeAssignment{Node: a.Node, Assignment: a})
+}
+
+// allServe reports whether every data node has applied its assignment in the stage of the upgrade, and has its role.
+func (p *planner) allServe() bool {
+	return !slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
+		a := p.Record.Assignments[n.Name]
+		return a.Upgrade == nil || a.Upgrade.Stage != p.upgrade.Stage || !p.Serves(n.Name) ||
+			p.Observed.Nodes[n.Name].Report.Serial != a.Serial
+	})
+}
+
+// hasLeftovers reports whether a data node still has files of the upgrade.
+func (p *planner) hasLeftovers() bool {
+	return slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
+		return p.Observed.Nodes[n.Name].Report.Upgrade.Progress != ""
+	})
+}

@@ -1,0 +1,230 @@
+package majorupgrade
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// A phase of the write pause is abandoned after pauseFactor times the rehearsed pause, but not before minPauseLimit.
+const (
+	pauseFactor   = 10
+	minPauseLimit = 10 * time.Minute
+)
+
+// PauseLimit returns the time after which a phase of the write pause is abandoned.
+func PauseLimit(u *state.Upgrade) time.Duration { return max(pauseFactor*u.Pause, minPauseLimit) }
+
+// planConversion plans the phase in which the primary runs pg_upgrade and the standbys link their files. No server of
+// the new system starts in it, so every node can return to its old data directory.
+func (p *planner) planConversion() {
+	u, primary := &p.upgrade, p.Record.Primary
+	if wanted := p.Written.Postgres.Version; wanted != u.To.Version {
+		p.abort(state.OutcomeCancelled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted))
+		return
+	}
+	if failure := p.failure(); failure != "" {
+		p.abort(state.OutcomeFailed, failure)
+		return
+	}
+	s := p.primaryStep()
+	switch local := p.local(primary); {
+	case u.Checkpoint == 0 && local.Checkpoint != 0:
+		u.Checkpoint = local.Checkpoint
+		s.Change = p.stopStandbys()
+	case u.Checkpoint != 0 && local.Progress == state.UpgradeConverted:
+		u.To.ID = p.Observed.Nodes[primary].Report.Data.SystemID
+		if p.converted(primary) && u.To.ID != u.From.ID && len(p.convertedCandidates()) >= p.neededStandbys() &&
+			(u.Fallback == "" || p.hasAllOldWAL(u.Fallback)) {
+			s.Change = p.switchSystem()
+		}
+	}
+	p.Add(s)
+	p.addPausedSteps(s.ID)
+}
+
+// addPausedSteps adds the steps of the standbys, and the one that follows the write pause.
+func (p *planner) addPausedSteps(primaryStep string) {
+	for _, n := range p.standbys() {
+		p.Add(p.standbyStep(n.Name))
+	}
+	s := p.statisticsStep()
+	s.After = []string{primaryStep}
+	p.Add(s)
+}
+
+// failure returns why the conversion cannot succeed, or an empty string.
+func (p *planner) failure() string {
+	u := p.upgrade
+	reason := func(node string) string {
+		if p.lost(node) {
+			return fmt.Sprintf("ramd on node %s is unreachable", node)
+		}
+		if node == u.Fallback {
+			return p.fallbackFailure()
+		}
+		if text := p.conversionFailure(node); text != "" {
+			return fmt.Sprintf("node %s: %s", node, text)
+		}
+		return ""
+	}
+	if text := reason(p.Record.Primary); text != "" {
+		return text
+	}
+	if u.Fallback != "" && reason(u.Fallback) != "" {
+		return reason(u.Fallback)
+	}
+	remaining, last := 0, ""
+	for _, n := range p.standbys() {
+		if text := reason(n.Name); n.Promotable() && text == "" {
+			remaining++
+		} else if n.Promotable() {
+			last = text
+		}
+	}
+	switch {
+	case remaining < p.neededStandbys():
+		return "too few standbys can be upgraded: " + last
+	case p.inPhaseFor() > PauseLimit(&u):
+		return fmt.Sprintf("the conversion has taken more than %s", PauseLimit(&u))
+	}
+	return ""
+}
+
+// hasAllOldWAL reports whether a standby of the old system has replayed the primary's last checkpoint.
+func (p *planner) hasAllOldWAL(node string) bool {
+	view := p.Observed.Nodes[node]
+	r := view.Report
+	return view.Running() && r.Server.Recovery && r.Data.SystemID == p.upgrade.From.ID &&
+		r.Server.ReplayLSN > p.upgrade.Checkpoint
+}
+
+// fallbackFailure returns why the fallback will never have all WAL of the old system, or an empty string.
+func (p *planner) fallbackFailure() string {
+	node := p.upgrade.Fallback
+	r, idle := p.idle(node)
+	detached := idle && p.upgrade.Checkpoint != 0 && p.Observed.Nodes[node].HasApplied(p.Record.Assignments[node])
+	switch {
+	case p.hasAllOldWAL(node):
+	case idle && r.Data.State == pg.DirAbsent:
+		return fmt.Sprintf("node %s: its data directory is missing", node)
+	case idle && r.Problem != nil:
+		return fmt.Sprintf("node %s: %s", node, r.Problem.Text)
+	case detached && r.Server.AllWALRead && !r.Server.Replaying():
+		return fmt.Sprintf("node %s has not received the last checkpoint of the primary", node)
+	}
+	return ""
+}
+
+// stopStandbys returns the change that gives the standbys the primary's last checkpoint.
+func (p *planner) stopStandbys() *state.StateChange {
+	change := p.enter(convert)
+	for _, n := range p.standbys() {
+		assign(change, p.detached(n.Name, state.UpgradeLink))
+	}
+	if fallback := p.upgrade.Fallback; fallback != "" {
+		assign(change, p.detached(fallback, state.UpgradeHold))
+	}
+	return change
+}
+
+// convertedCandidates returns the promotable standbys that have the data of the new system, sorted.
+func (p *planner) convertedCandidates() (names []string) {
+	for _, n := range p.standbys() {
+		if n.Promotable() && p.converted(n.Name) && p.Observed.Nodes[n.Name].Reachable {
+			names = append(names, n.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// switchSystem returns the change that makes the new system the cluster, and starts its primary in a new term. The
+// primary starts with a sync set of converted standbys, which have all earlier writes (S2).
+func (p *planner) switchSystem() *state.StateChange {
+	rec, u := p.Record, &p.upgrade
+	set := failover.AllSyncCandidates(p.Spec, rec.Primary)
+	if set.K > 0 {
+		set.Members = p.convertedCandidates()
+	}
+	u.To.BinDir, u.Stage = p.Written.Postgres.BinDir, state.UpgradeKeep
+	p.params.Start = p.Observed.Nodes[rec.Primary].Report.Data.Checkpoint
+	change := p.enter(startPrimary)
+	change.Upgrade.Switch = u.To.ID
+	change.Reset = p.reset(rec.Primary, state.SyncState{Current: set})
+	assign(change, p.primaryOn(u.To, rec.Primary, rec.Term+1, set))
+	return change
+}
+
+func (p *planner) reset(primary string, sync state.SyncState) *state.ResetCluster {
+	return &state.ResetCluster{Term: p.Record.Term, Primary: primary, MinGeneration: p.Record.MinGeneration, Sync: sync}
+}
+
+// planStart plans the first start of the new primary. The standbys start after it, so that they can still return to
+// their old data directories if it fails.
+func (p *planner) planStart() {
+	primary := p.Record.Primary
+	s, a := p.primaryStep(), p.Record.Assignments[primary]
+	r, idle := p.idle(primary)
+	exited := idle && r.Server.State == pg.ServerStopped && !a.MayStart(r.UsedStartPermit)
+	switch {
+	case p.Serves(primary) && r.Data.SystemID == p.upgrade.To.ID, p.lost(primary):
+		s.Change = p.resume(a)
+	case exited, idle && r.Problem != nil && r.Problem.Attempts >= maxStartAttempts, idle && r.Data.State == pg.DirAbsent,
+		p.inPhaseFor() > PauseLimit(&p.upgrade):
+		s.Change = p.enter(stopPrimary)
+		s.Change.Operation.Message = fmt.Sprintf("PostgreSQL %d does not start on node %s", p.upgrade.To.Version, primary)
+		if r.Problem != nil {
+			s.Change.Operation.Message += ": " + r.Problem.Text
+		}
+		assign(s.Change, p.withTask(primary, state.UpgradeStop))
+	}
+	p.Add(s)
+	p.addPausedSteps(s.ID)
+}
+
+// maxStartAttempts is how often the agent may fail to start the new primary before the upgrade is rolled back.
+const maxStartAttempts = 3
+
+// planFailedStart rolls back once the primary's agent has confirmed that the new server has never run and will not
+// start. Otherwise it may have accepted writes, so the cluster stays on the new version, and failover takes over.
+func (p *planner) planFailedStart() {
+	primary := p.Record.Primary
+	s := p.primaryStep()
+	r, idle := p.idle(primary)
+	stopped := idle && r.Server.State == pg.ServerStopped
+	switch {
+	case stopped && p.converted(primary) && !p.local(primary).Started:
+		p.abort(state.OutcomeFailed, p.Operation.Message)
+		return
+	case stopped, p.lost(primary):
+		a := p.primaryOn(p.upgrade.To, primary, p.Record.Term, p.Record.Sync.Current)
+		s.Change = p.resume(a)
+		assign(s.Change, a)
+	}
+	p.Add(s)
+	p.addPausedSteps(s.ID)
+}
+
+// resume returns the change that starts the converted standbys, and permits failover and planning again.
+func (p *planner) resume(primary state.Assignment) *state.StateChange {
+	u := p.upgrade
+	p.params.Resumed = p.Observed.Now
+	phase, reason := trial, fmt.Sprintf("standby %s stays on PostgreSQL %d until the upgrade is finalized", u.Fallback, u.From.Version)
+	if u.Fallback == "" {
+		phase, reason = finalize, ""
+	}
+	change := p.enter(phase)
+	change.Operation.Message = fmt.Sprintf("the cluster runs PostgreSQL %d", u.To.Version)
+	change.Operation.Event = event(state.Info, change.Operation.Message, reason)
+	for _, n := range p.standbys() {
+		if p.converted(n.Name) || slices.Contains(p.Record.Sync.Current.Members, n.Name) {
+			assign(change, p.standbyOf(primary, n))
+		}
+	}
+	return change
+}

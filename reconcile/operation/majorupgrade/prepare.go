@@ -1,0 +1,275 @@
+package majorupgrade
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// checkLifetime is how long the result of a check is used. A check that has failed is then repeated, and so is one that
+// has passed, before the primary is stopped: the schema may have changed while the upgrade waited for a window.
+const checkLifetime = 10 * time.Minute
+
+var checkStep = state.StepUpgrade.ID("check")
+
+// Findings combines the checks of all nodes.
+type Findings struct {
+	// Running describes the activity of the first node whose check is incomplete. It is empty if all have finished.
+	Running string `json:"running,omitempty"`
+	// Problems prevent the upgrade, and Warnings do not. Each begins with the name of its node.
+	Problems []string `json:"problems,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	// Pause is the write pause that the rehearsal predicts; zero unless it has succeeded.
+	Pause time.Duration `json:"pause_ns,omitempty"`
+}
+
+// Add adds the check of a node. A nil check has not begun.
+func (f *Findings) Add(node string, check *state.UpgradeCheck) {
+	if check == nil {
+		check = &state.UpgradeCheck{Running: "waiting for its ramd"}
+	}
+	if f.Running == "" && check.Running != "" {
+		f.Running = fmt.Sprintf("node %s: %s", node, check.Running)
+	}
+	for _, text := range check.Problems {
+		f.Problems = append(f.Problems, fmt.Sprintf("node %s: %s", node, text))
+	}
+	for _, text := range check.Warnings {
+		f.Warnings = append(f.Warnings, fmt.Sprintf("node %s: %s", node, text))
+	}
+	f.Pause = max(f.Pause, check.Pause)
+}
+
+// findings returns the results of the requested check. A preview uses any check for the version, such as the one that
+// ramctrl plan has just requested.
+func (p *planner) findings() (f Findings) {
+	for _, n := range p.dataNodes() {
+		check := p.Observed.Nodes[n.Name].Report.UpgradeCheck
+		if check != nil && (check.Version != p.Written.Postgres.Version || !p.Preview && check.ID != p.upgrade.Check) {
+			check = nil
+		}
+		f.Add(n.Name, check)
+	}
+	return f
+}
+
+// ExpectedPause returns the rehearsed write pause of the upgrade that a spec implies. It is zero if there is no such
+// upgrade, or no rehearsal.
+func ExpectedPause(c *spec.Cluster, rec *state.Record, obs state.Observed) time.Duration {
+	if u := rec.UpgradeFor(c); u == nil || u.Attempt != 0 || u.Halted != "" {
+		return 0
+	}
+	if check := obs.Nodes[rec.Primary].Report.UpgradeCheck; check != nil && check.Version == c.Postgres.Version && check.Pause > 0 {
+		return check.Pause
+	}
+	return rec.UpgradeFor(c).Pause
+}
+
+// planPreparation plans the phases before the write pause, in which the cluster runs as usual.
+func (p *planner) planPreparation() {
+	wanted := state.SystemOf(p.Written)
+	if p.Operation.ID != 0 && wanted.Version != p.upgrade.To.Version {
+		p.withdraw(wanted)
+		return
+	}
+	p.upgrade.To = wanted
+	f := p.findings()
+	outdated := p.upgrade.Check == "" || p.params.Checked != p.Record.Revision
+	expired := p.Observed.Now.Sub(p.upgrade.CheckedAt) > checkLifetime
+	if p.In(rehearse) || p.Preview {
+		p.planCheck(f)
+	}
+	stop := p.describeConversion()
+	switch {
+	case p.Preview:
+	case outdated, p.In(rehearse) && f.Running == "" && len(f.Problems) > 0 && expired:
+		p.Change = p.requestCheck()
+	case p.In(rehearse) && f.Running == "" && len(f.Problems) == 0:
+		p.upgrade.Pause, p.upgrade.CheckedAt = f.Pause, p.Observed.Now
+		p.Change = p.enter(wait)
+	case p.In(rehearse):
+	case p.awaited() != "":
+		stop.WaitingFor = p.awaited()
+	case expired:
+		stop.Change = p.requestCheck() // when the window opens
+	default:
+		stop.Change = p.stopForUpgrade()
+	}
+	if p.In(rehearse) && f.Running == "" && len(f.Problems) > 0 {
+		return // without steps, ramctrl apply ends and shows the problems
+	}
+	if p.In(wait) && stop.Change == nil && stop.WaitingFor == "" {
+		stop.WaitingFor = "a new rehearsal"
+	}
+	p.Add(stop)
+	p.addLaterSteps(stop.ID)
+}
+
+// withdraw ends an upgrade that has changed nothing, because the spec has another version now.
+func (p *planner) withdraw(wanted state.System) {
+	p.Change = &state.StateChange{
+		Operation: p.Finish(state.OutcomeCancelled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted.Version)),
+		Upgrade:   &state.SetUpgrade{},
+	}
+	if wanted.Version > p.upgrade.From.Version {
+		p.Change.Upgrade.Upgrade = &state.Upgrade{From: p.upgrade.From, To: wanted}
+	}
+}
+
+func (p *planner) planCheck(f Findings) {
+	p.Warnings = f.Warnings
+	if f.Running != "" || len(f.Problems) == 0 {
+		p.Add(operation.Step{
+			ID: checkStep, Kind: state.StepUpgrade, Reason: "problems are found before any downtime",
+			Summary: fmt.Sprintf("check all hosts for PostgreSQL %d, and rehearse the upgrade on a copy of the schema",
+				p.upgrade.To.Version),
+		})
+		return
+	}
+	for _, text := range f.Problems {
+		if !p.Preview {
+			text += "; then run ramctrl upgrade retry"
+		}
+		p.Blocked = append(p.Blocked, operation.Blocker{Reason: text, Refused: p.Preview})
+	}
+}
+
+func (p *planner) requestCheck() *state.StateChange {
+	p.params.Checked, p.upgrade.CheckedAt = p.Record.Revision, p.Observed.Now
+	p.upgrade.Check = fmt.Sprint("state-", p.Record.LastEvent, "-", p.Observed.Now.UnixMilli())
+	return p.enter(rehearse)
+}
+
+// describeConversion chooses the fallback, and returns the step that stops and converts the primary.
+func (p *planner) describeConversion() operation.Step {
+	p.upgrade.Fallback = p.chooseFallback()
+	s := p.primaryStep()
+	s.After = []string{checkStep}
+	if p.upgrade.Fallback != "" {
+		s.Details = []string{fmt.Sprintf("standby %s stays on PostgreSQL %d for %s, or until ramctrl upgrade finalize; "+
+			"until then ramctrl upgrade rollback returns to it, and it cannot be promoted",
+			p.upgrade.Fallback, p.upgrade.From.Version, spec.Duration(p.Written.Postgres.RollbackLimit()))}
+	} else {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("no standby can be spared to stay on PostgreSQL %d: after the "+
+			"first write on PostgreSQL %d, only a backup leads back", p.upgrade.From.Version, p.upgrade.To.Version))
+	}
+	p.upgrade.Fallback = p.Record.UpgradeFor(p.Written).Fallback
+	return s
+}
+
+func (p *planner) primaryStep() operation.Step {
+	s := operation.Step{
+		ID: state.StepUpgrade.ID(p.Record.Primary), Kind: state.StepUpgrade, Node: p.Record.Primary,
+		Summary:    fmt.Sprintf("upgrade primary %s to PostgreSQL %d with pg_upgrade --link", p.Record.Primary, p.upgrade.To.Version),
+		Reason:     fmt.Sprintf("it runs PostgreSQL %d", p.upgrade.From.Version),
+		Interrupts: "writes pause until the new version runs",
+	}
+	if pause := max(ExpectedPause(p.Written, p.Record, p.Observed), p.upgrade.Pause); pause > 0 {
+		s.Interrupts = fmt.Sprintf("writes pause for about %s, as measured in a rehearsal", pause.Round(100*time.Millisecond))
+	}
+	return s
+}
+
+func (p *planner) standbyStep(node string) operation.Step {
+	return operation.Step{
+		ID: state.StepUpgrade.ID(node), Kind: state.StepUpgrade, Node: node,
+		Summary: fmt.Sprintf("upgrade standby %s to PostgreSQL %d by linking its own data files", node, p.upgrade.To.Version),
+		Reason:  fmt.Sprintf("it runs PostgreSQL %d", p.upgrade.From.Version),
+	}
+}
+
+func (p *planner) statisticsStep() operation.Step {
+	return operation.Step{
+		ID: state.StepUpgrade.ID("statistics"), Kind: state.StepUpgrade,
+		Summary: "update the extensions and the planner statistics", Reason: "pg_upgrade does not carry all of them over",
+	}
+}
+
+// addLaterSteps adds the steps that wait for the primary to stop.
+func (p *planner) addLaterSteps(after string) {
+	fallback := p.chooseFallback()
+	for _, n := range p.standbys() {
+		if s := p.standbyStep(n.Name); n.Name != fallback {
+			s.After = []string{after}
+			p.Add(s)
+		}
+	}
+	s := p.statisticsStep()
+	s.After = []string{after}
+	p.Add(s)
+}
+
+// awaited returns what the cluster lacks for the write pause to begin, or an empty string. Every standby must
+// replicate, because one that misses the last checkpoint has to be cloned.
+func (p *planner) awaited() string {
+	rec := p.Record
+	for _, n := range spec.NodesByID(p.Spec.Nodes) {
+		a, view := rec.Assignments[n.Name], p.Observed.Nodes[n.Name]
+		switch {
+		case n.Witness:
+		case a.StopReceiver:
+			return fmt.Sprintf("replication to node %s to be started again", n.Name)
+		case !p.Serves(n.Name) || !view.HasApplied(a) || view.Report.Problem != nil || a.CatchingUp ||
+			view.Report.Upgrade.Progress != "":
+			return fmt.Sprintf("node %s to be healthy", n.Name)
+		}
+	}
+	switch {
+	case p.Busy, !rec.Sync.Settled(), p.hasRemovedNodes(), rec.Rotation.InProgress():
+		return "the other changes to be complete"
+	case rec.Job != nil:
+		return fmt.Sprintf("job %d (%s) to end", rec.Job.ID, rec.Job.Title())
+	case p.Observed.Postponed.Waits(p.Observed.Now):
+		return fmt.Sprintf("the retry at %s, because %s",
+			p.Observed.Postponed.Until.UTC().Format(time.RFC3339), p.Observed.Postponed.Reason)
+	}
+	return ""
+}
+
+// hasRemovedNodes reports whether a node that is no longer in the spec still has an assignment.
+func (p *planner) hasRemovedNodes() bool {
+	for name := range p.Record.Assignments {
+		if !slices.ContainsFunc(p.Spec.Nodes, func(n spec.Node) bool { return n.Name == name }) {
+			return true
+		}
+	}
+	return false
+}
+
+// stopForUpgrade returns the change that begins the write pause.
+func (p *planner) stopForUpgrade() *state.StateChange {
+	u, primary := &p.upgrade, p.Record.Primary
+	u.Fallback = p.chooseFallback()
+	u.Attempt, u.StoppedAt, u.Check = p.Operation.ID, p.Observed.Now, ""
+	u.Timeline = max(p.Record.Timeline, p.Observed.Nodes[primary].Report.Server.Timeline)
+	p.params.Sync = p.Record.Sync
+	change, a := p.enter(convert), p.withTask(primary, state.UpgradeConvert)
+	a.Upgrade.Settings = p.settingsOn(u.To, p.Primary)
+	assign(change, a)
+	return change
+}
+
+// Retry returns the change that starts the upgrade again, after it was rolled back or a check has failed.
+func Retry(rec *state.Record) (state.StateChange, error) {
+	op, u := rec.ActiveOperation(Name), rec.Upgrade
+	switch {
+	case u == nil:
+		return state.StateChange{}, errors.New("no major upgrade is pending: raise postgres.version in the spec")
+	case op != nil && op.Phase.Name == rehearse.Name:
+		again := *u
+		again.Check = ""
+		update := &state.OperationUpdate{ID: op.ID, From: rehearse.Name}
+		return state.StateChange{Operation: update, Upgrade: &state.SetUpgrade{Upgrade: &again}}, nil
+	case op != nil:
+		return state.StateChange{}, op.Conflict()
+	}
+	again := state.Upgrade{From: u.From, To: state.SystemOf(rec.Spec)}
+	return state.StateChange{
+		Operation: operation.Start(Name, rehearse, summary(again), nil), Upgrade: &state.SetUpgrade{Upgrade: &again},
+	}, operation.CheckStart(rec)
+}

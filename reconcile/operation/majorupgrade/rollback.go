@@ -1,0 +1,175 @@
+package majorupgrade
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+func (p *planner) rollbackStep(reason string) operation.Step {
+	return operation.Step{
+		ID: state.StepUpgrade.ID("roll-back"), Kind: state.StepUpgrade, Reason: reason,
+		Summary: fmt.Sprintf("return to PostgreSQL %d", p.upgrade.From.Version),
+	}
+}
+
+// abort plans the return to the old system before any server of the new one has run. Nothing is lost: the primary
+// starts again with its old data directory or, if it is lost, a failover replaces it.
+func (p *planner) abort(outcome state.Outcome, reason string) {
+	rec, u := p.Record, &p.upgrade
+	u.Stage, u.Fallback, p.params.Outcome = state.UpgradeRevert, "", outcome
+	change, term := p.enter(rollBack), rec.Term
+	if rec.Upgraded() {
+		change.Upgrade.Switch, change.Reset = u.From.ID, p.reset(rec.Primary, p.params.Sync)
+		term++
+	}
+	change.Operation.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back, and no write was lost: %s",
+		u.To.Version, reason)
+	change.Operation.Event = event(state.Warning, fmt.Sprintf("rolling back to PostgreSQL %d", u.From.Version), reason)
+	primary := p.primaryOn(u.From, rec.Primary, term, p.params.Sync.Current)
+	assign(change, primary)
+	for _, n := range p.standbys() {
+		assign(change, p.standbyOf(primary, n))
+	}
+	s := p.rollbackStep(reason)
+	s.Change = change
+	p.Add(s)
+}
+
+// RollbackPlan describes a rollback after writes on the new version.
+type RollbackPlan struct {
+	// Node becomes the primary, with the major version To instead of From.
+	Node string `json:"node"`
+	From int    `json:"from"`
+	To   int    `json:"to"`
+	// Since is when the old primary was assigned to stop. All transactions of the old version are kept, and all of the
+	// new version are discarded.
+	Since time.Time `json:"since"`
+	// WAL is how much WAL the new version has written, as far as the nodes have reported.
+	WAL pg.Bytes `json:"wal_bytes"`
+	// Cloned are the nodes that keep their upgraded data directory under another name, and are cloned from Node.
+	Cloned []string `json:"cloned"`
+}
+
+// Rollback returns the change that begins the return to the fallback, and its effects.
+//
+// It begins a failover, which fences the primary, and forbids its completion. If the fallback is lost before it is
+// promoted, that failover completes on the new version instead, and nothing is discarded.
+func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChange, RollbackPlan, error) {
+	p, err := inTrial(rec, obs)
+	if err != nil {
+		return state.StateChange{}, RollbackPlan{}, err
+	}
+	u := p.upgrade
+	if !p.hasAllOldWAL(u.Fallback) {
+		return state.StateChange{}, RollbackPlan{}, fmt.Errorf("node %s, which was kept on PostgreSQL %d, is not "+
+			"running with the data from before the upgrade: repair it, or restore a backup into a new cluster",
+			u.Fallback, u.From.Version)
+	}
+	plan := RollbackPlan{Node: u.Fallback, From: u.To.Version, To: u.From.Version, Since: u.StoppedAt}
+	for _, n := range p.dataNodes() {
+		if r := obs.Nodes[n.Name].Report; !rec.OnOldVersion(n.Name) {
+			plan.Cloned, plan.WAL = append(plan.Cloned, n.Name), max(plan.WAL, p.params.Start.Behind(r.Server.LSN))
+		}
+	}
+	p.params.RollbackBy = by
+	change := p.enter(stopWrites)
+	if rec.Failover == nil {
+		begin := failover.BeginRequested(rec, state.KindFailover, "", false)
+		begin.Failover.Reason = "the upgrade is rolled back"
+		for i, a := range begin.Assignments {
+			begin.Assignments[i].Assignment.ShutDownCleanly = a.Node == rec.Primary
+		}
+		change.BeginFailover = begin
+	}
+	return *change, plan, nil
+}
+
+// planStopWrites promotes the fallback as soon as the new system can acknowledge no write.
+func (p *planner) planStopWrites() {
+	u := &p.upgrade
+	s := p.rollbackStep("requested by " + p.params.RollbackBy)
+	s.Interrupts = "writes stop until node " + u.Fallback + " is promoted"
+	_, inSpec := p.Spec.Node(u.Fallback)
+	switch {
+	case p.Record.Failover == nil, !inSpec, !p.hasAllOldWAL(u.Fallback) && p.inPhaseFor() > 2*p.Spec.Failover.Lease.Std():
+		p.Change = p.enter(trial)
+		p.Change.Operation.Event = event(state.Warning, "the rollback was abandoned, and nothing was discarded",
+			fmt.Sprintf("node %s is not available", u.Fallback))
+		return
+	case !p.hasAllOldWAL(u.Fallback):
+		s.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to run", u.Fallback)
+	case !p.fenced():
+		s.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to stop", p.Record.Failover.OldPrimary)
+	default:
+		s.Change = p.promoteFallback()
+	}
+	p.Add(s)
+}
+
+// fenced reports whether the primary of the new system has stopped or, if it is lost, has neither a lease nor a standby.
+func (p *planner) fenced() bool {
+	in := failover.GatherInput(p.Record, p.Observed)
+	if in.OldPrimary.Dead {
+		return true
+	}
+	connected := slices.ContainsFunc(in.Nodes, func(n state.Candidate) bool { return n.Reachable && !n.Promised })
+	return p.lost(in.OldPrimary.Node) && !connected && p.Observed.Primary.FailoverFor > 2*p.Spec.Failover.Lease.Std()
+}
+
+// promoteFallback returns the change that makes the old system the cluster again. As after a restore, commits wait
+// for no standby until one has been cloned.
+func (p *planner) promoteFallback() *state.StateChange {
+	u, term := &p.upgrade, p.Record.Term+1
+	node := u.Fallback
+	u.Stage, u.Fallback, p.params.Outcome = state.UpgradeRevert, "", state.OutcomeCancelled
+	change := p.enter(rollBack)
+	change.Upgrade.Switch, change.Reset = u.From.ID, p.reset(node, state.SyncState{})
+	change.Reset.Timeline = u.Timeline + 1
+	update := change.Operation
+	update.Message = fmt.Sprintf("the upgrade to PostgreSQL %d was rolled back by %s", u.To.Version, p.params.RollbackBy)
+	update.Warning = fmt.Sprintf("the writes since %s are discarded; the upgraded data directories are kept",
+		u.StoppedAt.UTC().Format(time.RFC3339))
+	update.Event = event(state.Warning, update.Message, update.Warning)
+	primary := p.primaryOn(u.From, node, term, state.SyncSet{})
+	primary.Timeline = change.Reset.Timeline
+	assign(change, primary)
+	for _, n := range slices.DeleteFunc(p.dataNodes(), func(n spec.Node) bool { return n.Name == node }) {
+		a := p.standbyOf(primary, n)
+		a.Upstream = nil // until the primary accepts connections
+		assign(change, a)
+	}
+	return change
+}
+
+// planRollback ends the upgrade when every node runs the old system again. It is not repeated until an operator
+// requests that, because the spec may still have the new version.
+func (p *planner) planRollback() {
+	u, wanted := p.upgrade, state.SystemOf(p.Written)
+	halted := state.Upgrade{From: u.From, To: wanted, Halted: p.Operation.Message}
+	if wanted.Version == u.To.Version {
+		p.Block("", "%s", halted.DescribeHalt())
+	}
+	if !p.allServe() || p.hasLeftovers() {
+		if !p.Serves(p.Record.Primary) {
+			p.Add(p.rollbackStep(p.Operation.Message))
+		}
+		return
+	}
+	p.Change = &state.StateChange{
+		Operation: p.Finish(cmp.Or(p.params.Outcome, state.OutcomeFailed), ""), Upgrade: &state.SetUpgrade{},
+	}
+	if wanted.Version != u.To.Version {
+		halted.Halted = ""
+	}
+	if wanted.Version > u.From.Version {
+		p.Change.Upgrade.Upgrade = &halted
+	}
+}

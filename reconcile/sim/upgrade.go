@@ -1,0 +1,227 @@
+package sim
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/nodeplan"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// UpgradeFault is a way in which a major upgrade fails on a host.
+type UpgradeFault string
+
+const (
+	// CheckFails makes the rehearsal find a problem.
+	CheckFails UpgradeFault = "check fails"
+	// ConversionFails makes pg_upgrade, or the linking of a standby, fail.
+	ConversionFails UpgradeFault = "conversion fails"
+	// StopsEarly makes a standby stop before the last checkpoint of the old primary.
+	StopsEarly UpgradeFault = "stops early"
+	// NewVersionFails keeps the new version from starting.
+	NewVersionFails UpgradeFault = "new version fails"
+)
+
+// RehearsedPause is the write pause that every simulated rehearsal predicts.
+const RehearsedPause = 20 * time.Minute
+
+// hostUpgrade is the durable state of a major upgrade on a host.
+type hostUpgrade struct {
+	state.LocalUpgrade
+	// old is the data directory of the old system, from the beginning of its conversion.
+	old disk
+	// bundle is the primary's new data directory before its first start, and bundleFrom the WAL that it was made from.
+	bundle     *disk
+	bundleFrom []walRecord
+}
+
+// FailUpgrade sets the fault of a host; an empty fault repairs it.
+func (w *World) FailUpgrade(node string, fault UpgradeFault) { w.byName[node].upgradeFault = fault }
+
+// RepairFaults repairs all faults but those of FailUpgrade.
+func (w *World) RepairFaults() { w.repairFaults() }
+
+// Versions returns the major versions of the data directories, by node.
+func (w *World) Versions() map[string]int {
+	versions := map[string]int{}
+	for _, h := range w.hosts {
+		if h.disk.state == pg.DirCluster {
+			versions[h.name] = cmp.Or(h.disk.version, major)
+		}
+	}
+	return versions
+}
+
+// Clones returns the number of completed clones.
+func (w *World) Clones() int { return w.clones }
+
+// Acknowledged returns the number of acknowledged writes that have not been given up.
+func (w *World) Acknowledged() int { return len(w.acks.all) }
+
+// reportUpgrade adds the work that a host does in the background. It takes no time here.
+func (h *host) reportUpgrade(r *state.Report) {
+	r.Upgrade = h.ramd.observed.Upgrade
+	rec := h.appliedRecord()
+	u := rec.Upgrade
+	if u == nil {
+		return
+	}
+	if u.Check != "" {
+		r.UpgradeCheck = &state.UpgradeCheck{ID: u.Check, Version: rec.Spec.Postgres.Version}
+		if h.upgradeFault == CheckFails {
+			r.UpgradeCheck.Problems = []string{"a library is missing"}
+		} else if rec.Primary == h.name {
+			r.UpgradeCheck.Pause = RehearsedPause
+		}
+	}
+	if rec.Upgraded() && h.server.writable() {
+		r.UpgradeAnalyzed = u.Attempt
+	}
+}
+
+// stopForUpgrade executes a part of ActStopForUpgrade. The agent repeats it until the result is recorded.
+func (h *host) stopForUpgrade(task *state.UpgradeTask) {
+	s, d := h.server, &h.disk
+	switch {
+	case s != nil && !s.recovery:
+		s.shuttingDown = true
+		return
+	case s != nil && (!s.running || !s.postmaster || s.hung):
+		return
+	case s != nil:
+		if lsn(d.flushed) <= task.Checkpoint && s.receiver != nil && !h.w.chance(2) {
+			return
+		}
+		if h.upgradeFault == StopsEarly {
+			d.wal = slices.Clip(d.wal[:len(d.wal)-1])
+		}
+		d.flushed, d.controlState = len(d.wal), "shut down in recovery"
+		d.checkpoint = min(task.Checkpoint, lsn(d.flushed-1))
+		h.terminateServer()
+	}
+	h.upgrade.LocalUpgrade = state.LocalUpgrade{Attempt: task.Attempt, Progress: state.UpgradeStopped}
+	if d.controlState == "shut down" || d.controlState == "shut down in recovery" {
+		h.upgrade.Checkpoint = d.checkpoint
+	}
+}
+
+// beginConversion takes the old data directory out of use. pg_upgrade runs a server on it, which writes WAL.
+func (h *host) beginConversion(kind nodeplan.ActionKind) {
+	h.upgrade.bundleFrom = slices.Clip(h.disk.wal)
+	if kind == nodeplan.ActUpgrade {
+		h.disk.checkpoint = lsn(len(h.disk.wal))
+		h.w.append(h)
+	}
+	h.upgrade.Progress, h.upgrade.old, h.disk = state.UpgradeIncomplete, h.disk, disk{}
+}
+
+// awaitsBundle reports whether a standby's link has to wait for pg_upgrade on its source.
+func (h *host) awaitsBundle(a state.Assignment, action nodeplan.Action) bool {
+	return action.Kind == nodeplan.ActLink && a.Upgrade != nil && a.Upgrade.Stage == state.UpgradeLink &&
+		a.Upgrade.To.ID == 0 && h.bundleOf(a.Upgrade) == nil
+}
+
+// bundleOf returns the source of a task, or nil if that cannot provide the bundle now.
+func (h *host) bundleOf(task *state.UpgradeTask) *hostUpgrade {
+	source := h.w.byName[task.Source]
+	if source == nil || !source.responsive() || !h.w.connected(h.name, source.name) ||
+		source.upgrade.bundle == nil || source.upgrade.Attempt != task.Attempt {
+		return nil
+	}
+	return &source.upgrade
+}
+
+// convert completes ActUpgrade or ActLink. It returns an error message on failure.
+func (h *host) convert(a state.Assignment, kind nodeplan.ActionKind) (problem string) {
+	w, u := h.w, &h.upgrade
+	switch {
+	case h.upgradeFault == ConversionFails:
+		u.Failure = "the conversion has failed"
+		return u.Failure
+	case kind == nodeplan.ActUpgrade:
+		w.writes++
+		u.bundle = &disk{
+			state: pg.DirCluster, version: a.Upgrade.To.Version, systemID: pg.SystemID(8000 + w.writes),
+			wal: slices.Clip(append(u.bundleFrom, walRecord{1, w.writes})), flushed: len(u.bundleFrom) + 1,
+			oldest: len(u.bundleFrom), history: []timelineStart{{1, 0}}, hasReplicationRole: true,
+			controlState: "shut down", checkpoint: lsn(len(u.bundleFrom)),
+		}
+	case h.bundleOf(a.Upgrade) == nil:
+		u.Failure = "the bundle is not available"
+		return u.Failure
+	default:
+		source := h.bundleOf(a.Upgrade)
+		if !slices.Equal(u.bundleFrom, source.bundleFrom) {
+			w.violation("%s links data files that differ from those of the primary at its last checkpoint", h.name)
+		}
+		u.bundle = source.bundle
+	}
+	h.disk, u.Progress = *u.bundle, state.UpgradeConverted
+	h.disk.generation, h.disk.files = u.old.generation, u.old.files
+	if kind == nodeplan.ActLink {
+		h.disk.controlState = "shut down in recovery"
+	}
+	w.logf("%s: %s has ended with system %s", h.name, kind, h.disk.systemID)
+	return ""
+}
+
+// undoUpgrade executes the actions that remove one of the two systems from a host.
+func (h *host) undoUpgrade(task *state.UpgradeTask, kind nodeplan.ActionKind) {
+	u := h.upgrade
+	h.upgrade = hostUpgrade{}
+	switch {
+	case kind == nodeplan.ActRevertUpgrade && u.Started:
+		h.w.violation("%s returns to its old data directory, whose files the new version has changed", h.name)
+	case kind == nodeplan.ActRevertUpgrade && u.old.state != "":
+		h.disk = u.old
+	case kind == nodeplan.ActSetAside:
+		h.disk = disk{}
+		if task.Stage != state.UpgradeRevert {
+			h.upgrade.Attempt, h.upgrade.Progress = task.Attempt, state.UpgradeSetAside
+		}
+	}
+}
+
+// ownsSystem reports whether ram may touch a data directory with an identifier (S6). An agent may act for an earlier
+// state, and the primary has the new system before the cluster state does.
+func (h *host) ownsSystem(id pg.SystemID) bool {
+	if b := h.upgrade.bundle; id == h.w.Record.SystemID || b != nil && b.systemID == id {
+		return true
+	}
+	return h.w.Record.Upgrade != nil && h.w.Record.Upgrade.Task(state.UpgradeKeep).Involves(id)
+}
+
+// checkSwitch checks a command that moves the cluster to another system. Only an operator's rollback may lose writes.
+func (w *World) checkSwitch(before, after *state.Record) {
+	if before.SystemID == 0 || before.SystemID == after.SystemID {
+		return
+	}
+	w.acks.chosenByLease = false
+	p := w.byName[after.Primary]
+	kept := &host{disk: p.disk}
+	if p.disk.systemID != after.SystemID {
+		kept.disk = p.upgrade.old
+	}
+	requested := before.Failover != nil
+	w.acks.all = slices.DeleteFunc(w.acks.all, func(a ack) bool {
+		discarded := requested && lsn(a.at) > before.Upgrade.Checkpoint
+		if !discarded && a.guaranteed && kept.disk.state == pg.DirCluster && !kept.has(a) {
+			w.violation("S2: system %s lacks write %d at %s, which was acknowledged", after.SystemID, a.id, lsn(a.at))
+		}
+		return discarded
+	})
+}
+
+// checkUpgradedAck checks a write that is acknowledged during a major upgrade.
+func (w *World) checkUpgradedAck(h *host, a ack) {
+	rec := w.Record
+	switch {
+	case rec.Upgrade == nil:
+	case h.disk.systemID != rec.SystemID:
+		w.violation("S2: %s acknowledges write %d in system %s, which the cluster has left", h.name, a.id, h.disk.systemID)
+	case a.guaranteed && rec.Upgraded() && !slices.ContainsFunc(w.hosts, func(o *host) bool { return o != h && o.has(a) }):
+		w.violation("S2: after the upgrade, %s acknowledges write %d, which no standby has", h.name, a.id)
+	}
+}

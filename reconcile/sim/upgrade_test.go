@@ -1,0 +1,314 @@
+package sim_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/sim"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// withVersion returns a spec with a major version, whose upgrade is finalized after window.
+func withVersion(t *testing.T, nodes string, version int, window time.Duration) *spec.Cluster {
+	c := parse(t, nodes)
+	c.Postgres.Version, c.Postgres.RollbackWindow = version, spec.Duration(window)
+	return c
+}
+
+func runningCluster(t *testing.T, seed uint64, nodes string) *sim.World {
+	w := sim.New(seed, parse(t, nodes))
+	accept(t, w, parse(t, nodes))
+	converge(t, w)
+	return w
+}
+
+// runUntil runs the world without faults until a condition holds.
+func runUntil(t *testing.T, w *sim.World, what string, done func() bool) {
+	t.Helper()
+	for range convergeTicks {
+		if done() {
+			return
+		}
+		if err := w.Run(1, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Fatalf("never reached %s: %s\n%s", what, w.PendingWork(), w.Transcript(100))
+}
+
+func inPhase(w *sim.World, phase string) func() bool {
+	return func() bool {
+		op := w.Record.ActiveOperation(majorupgrade.Name)
+		return op != nil && op.Phase.Name == phase
+	}
+}
+
+// inTrial returns a cluster that has acknowledged writes on PostgreSQL 18, and keeps node c on 15.
+func inTrial(t *testing.T, seed uint64) *sim.World {
+	w := runningCluster(t, seed, operationSpec)
+	accept(t, w, withVersion(t, operationSpec, 18, time.Hour))
+	runUntil(t, w, "the trial", inPhase(w, "trial"))
+	acknowledgesWrites(t, w)
+	return w
+}
+
+func acknowledgesWrites(t *testing.T, w *sim.World) {
+	t.Helper()
+	before := w.Acknowledged()
+	runUntil(t, w, "more writes", func() bool { return w.Acknowledged() > before+3 })
+}
+
+// awaitUpgrade repairs all faults, and runs until the upgrade has ended. If it was rolled back, the spec is too.
+func awaitUpgrade(t *testing.T, w *sim.World) {
+	t.Helper()
+	w.RepairFaults()
+	runUntil(t, w, "the end of the upgrade", func() bool { return w.Record.Upgrade == nil || w.Record.Upgrade.Halted != "" })
+	if w.Record.Upgrade != nil {
+		runUntil(t, w, "the old spec", func() bool { return w.Accept(w.Record.RunningSpec(w.Record.Spec)) == nil })
+	}
+}
+
+func upgradeEnded(t *testing.T, w *sim.World) state.Operation {
+	t.Helper()
+	return ended(t, w, &majorupgrade.Kind)
+}
+
+func wantVersion(t *testing.T, w *sim.World, version int) {
+	t.Helper()
+	if got := slices.Compact(slices.Collect(maps.Values(w.Versions()))); !slices.Equal(got, []int{version}) {
+		t.Errorf("versions are %v, want %d\n%s", w.Versions(), version, w.Transcript(100))
+	}
+}
+
+func rollBack(rec *state.Record, obs state.Observed) (state.StateChange, error) {
+	change, _, err := majorupgrade.Rollback(rec, obs, "ann")
+	return change, err
+}
+
+func retry(rec *state.Record, _ state.Observed) (state.StateChange, error) {
+	return majorupgrade.Retry(rec)
+}
+
+var upgradeLayouts = []string{"a", "a b", "a b w(witness)", "a b c", "a b c; async", "a b c d e; k=2", "a b c(priority=0)"}
+
+func TestTwoUpgradesInARowCloneNoNode(t *testing.T) {
+	for _, nodes := range upgradeLayouts {
+		t.Run(nodes, func(t *testing.T) {
+			w := runningCluster(t, 1, nodes)
+			clones := w.Clones()
+			for _, version := range []int{17, 18} {
+				accept(t, w, withVersion(t, nodes, version, time.Second))
+				if op := upgradeEnded(t, w); op.Outcome != state.OutcomeDone {
+					t.Fatalf("%+v\n%s", op, w.Transcript(100))
+				}
+				wantVersion(t, w, version)
+			}
+			if w.Clones() != clones || !w.KeptAllWrites() || w.Failovers() > 0 {
+				t.Errorf("%d clones: %s\n%s", w.Clones()-clones, w.Summary(), w.Transcript(100))
+			}
+		})
+	}
+}
+
+// The host stays down until the others acknowledge writes again, on one version or the other.
+func TestUpgradeSurvivesTheLossOfAnyHostInAnyPhase(t *testing.T) {
+	for _, phase := range []string{"rehearse", "wait", "convert", "start-primary", "trial", "finalize", "clean-up"} {
+		for _, node := range []string{"a", "b", "c"} {
+			t.Run(phase+"/"+node, func(t *testing.T) {
+				t.Parallel()
+				for seed := range seeds(t, 6, 1) {
+					w := runningCluster(t, seed, operationSpec)
+					window := map[bool]time.Duration{false: time.Second, true: time.Minute}[phase == "trial"]
+					accept(t, w, withVersion(t, operationSpec, 18, window))
+					runUntil(t, w, phase, inPhase(w, phase))
+					if err := w.Run(int(seed*seed), 0); err != nil {
+						t.Fatal(err)
+					}
+					w.InjectFault(sim.HostDies, node)
+					if err := w.Run(100, 0); err != nil {
+						t.Fatal(err)
+					}
+					acknowledgesWrites(t, w)
+					w.SetClock(time.Hour)
+					op := upgradeEnded(t, w)
+					wantVersion(t, w, map[state.Outcome]int{state.OutcomeDone: 18, state.OutcomeFailed: 15}[op.Outcome])
+				}
+			})
+		}
+	}
+}
+
+func TestUpgradeSurvivesFaultsInEveryLayout(t *testing.T) {
+	for _, nodes := range upgradeLayouts {
+		t.Run(nodes, func(t *testing.T) {
+			t.Parallel()
+			for seed := range seeds(t, 24, 1) {
+				w := runningCluster(t, seed, nodes)
+				accept(t, w, withVersion(t, nodes, 18, time.Second))
+				runUntil(t, w, "the write pause", inPhase(w, "convert"))
+				w.OnlyFaults(sim.HostDies, sim.HostStarts, sim.RamdDies, sim.RamdStarts, sim.ServerDies, sim.LeaderMoves,
+					sim.Isolated, sim.NetworkWorks, sim.MessagesLost)
+				if err := errors.Join(w.Run(int(seed%8*10), 0), w.Run(600, 25)); err != nil {
+					t.Fatalf("seed %d: %v", seed, err)
+				}
+				op := upgradeEnded(t, w)
+				wantVersion(t, w, map[state.Outcome]int{state.OutcomeDone: 18, state.OutcomeFailed: 15}[op.Outcome])
+			}
+		})
+	}
+}
+
+func TestAFailureBeforeTheFirstWriteRollsBackAndIsNotRepeated(t *testing.T) {
+	for _, c := range []struct {
+		node    string
+		fault   sim.UpgradeFault
+		message string
+	}{
+		{"a", sim.ConversionFails, "node a: the conversion has failed"},
+		{"b", sim.ConversionFails, "too few standbys can be upgraded: node b"},
+		{"b", sim.StopsEarly, "node b: it stopped at checkpoint"},
+		{"a", sim.NewVersionFails, "PostgreSQL 18 does not start on node a"},
+	} {
+		t.Run(fmt.Sprint(c.node, " ", c.fault), func(t *testing.T) {
+			w := runningCluster(t, 1, operationSpec)
+			clones := w.Clones()
+			w.FailUpgrade(c.node, c.fault)
+			accept(t, w, withVersion(t, operationSpec, 18, time.Second))
+			runUntil(t, w, "the halt", func() bool { return w.Record.Upgrade.Halted != "" })
+			w.FailUpgrade(c.node, "")
+			accept(t, w, withVersion(t, operationSpec, 18, 2*time.Second)) // an unrelated commit
+			w.Rounds(30)
+			wantVersion(t, w, 15)
+			if work := w.PendingWork(); !strings.Contains(work, c.message) || !strings.Contains(work, "ramctrl upgrade retry") {
+				t.Errorf("the plan shows %q, want %q", work, c.message)
+			}
+			if err := w.Operate(retry); err != nil {
+				t.Fatal(err)
+			}
+			upgradeEnded(t, w)
+			wantVersion(t, w, 18)
+			if w.Clones() != clones || !w.KeptAllWrites() {
+				t.Errorf("%d clones: %s", w.Clones()-clones, w.Summary())
+			}
+		})
+	}
+}
+
+func TestAStandbyThatStoppedEarlyIsClonedAndNeverLinked(t *testing.T) {
+	for _, node := range []string{"b", "d"} { // d is the fallback
+		w := runningCluster(t, 1, "a b c d")
+		clones := w.Clones()
+		w.FailUpgrade(node, sim.StopsEarly)
+		accept(t, w, withVersion(t, "a b c d", 18, time.Second))
+		upgradeEnded(t, w)
+		wantVersion(t, w, 18)
+		if w.Clones() != clones+1 {
+			t.Errorf("node %s: %d clones, want 1", node, w.Clones()-clones)
+		}
+	}
+}
+
+func TestAFailedCheckChangesNothing(t *testing.T) {
+	w := runningCluster(t, 1, operationSpec)
+	issued := w.AssignmentsIssued()
+	w.FailUpgrade("b", sim.CheckFails)
+	accept(t, w, withVersion(t, operationSpec, 18, time.Second))
+	w.Rounds(20)
+	if work := w.PendingWork(); !strings.Contains(work, "node b: a library is missing") {
+		t.Errorf("the plan shows %q", work)
+	}
+	accept(t, w, parse(t, operationSpec))
+	if op := ended(t, w, &majorupgrade.Kind); op.Outcome != state.OutcomeCancelled || w.AssignmentsIssued() != issued {
+		t.Errorf("%+v, after %d assignments", op, w.AssignmentsIssued()-issued)
+	}
+}
+
+func TestUpgradeWaitsForAWindowThatFitsTheRehearsedPause(t *testing.T) {
+	desired := withVersion(t, operationSpec, 18, time.Second)
+	desired.MaintenanceWindows = []spec.MaintenanceWindow{{Name: "night", Schedule: "0 2 * * *", Duration: spec.Duration(time.Hour), Timezone: "UTC"}}
+	w := runningCluster(t, 1, operationSpec)
+	accept(t, w, desired)
+	for _, now := range []time.Duration{time.Hour, 3*time.Hour - sim.RehearsedPause} {
+		w.SetClock(now)
+		w.Rounds(20)
+		if !inPhase(w, "wait")() || w.Record.Run.Window == nil {
+			t.Fatalf("at %s the upgrade does not wait\n%s", now, w.Transcript(50))
+		}
+	}
+	w.SetClock(2 * time.Hour)
+	runUntil(t, w, "a new rehearsal", inPhase(w, "rehearse"))
+	upgradeEnded(t, w)
+	wantVersion(t, w, 18)
+}
+
+func TestAFailoverNeverPromotesTheFallback(t *testing.T) {
+	w := inTrial(t, 1)
+	w.InjectFault(sim.HostDies, "a")
+	w.InjectFault(sim.ServerDies, "b")
+	w.FailUpgrade("b", sim.NewVersionFails)
+	if err := w.Run(4000, 0); err != nil || w.Record.Primary == "c" || w.Versions()["c"] != 15 {
+		t.Fatalf("%v\n%s", err, w.Transcript(50))
+	}
+	if err := w.Operate(rollBack); err != nil { // the way back needs neither of the upgraded nodes
+		t.Fatal(err)
+	}
+	acknowledgesWrites(t, w)
+	upgradeEnded(t, w)
+	wantVersion(t, w, 15)
+}
+
+func TestRevertingTheSpecNeverDiscardsWrites(t *testing.T) {
+	for _, phase := range []string{"rehearse", "wait", "convert"} {
+		w := runningCluster(t, 1, operationSpec)
+		accept(t, w, withVersion(t, operationSpec, 18, time.Hour))
+		runUntil(t, w, phase, inPhase(w, phase))
+		accept(t, w, parse(t, operationSpec))
+		if op := upgradeEnded(t, w); op.Outcome != state.OutcomeCancelled || !w.KeptAllWrites() {
+			t.Errorf("%s: %+v", phase, op)
+		}
+		wantVersion(t, w, 15)
+	}
+	w := inTrial(t, 1)
+	for version, want := range map[int]string{15: "ramctrl upgrade rollback", 17: "no downgrade", 19: "ramctrl upgrade finalize"} {
+		desired := withVersion(t, operationSpec, version, 0)
+		if got := reconcile.Rejections(w.Record, desired); len(got) != 1 || !strings.Contains(got[0].Reason, want) {
+			t.Errorf("version %d: %+v, want %q", version, got, want)
+		}
+		planned := state.Command{AcceptSpec: &state.AcceptSpec{Spec: desired, Base: w.Record.Revision}}
+		if _, err := state.Transition(w.Record, planned); !errors.Is(err, state.ErrStale) {
+			t.Errorf("version %d, planned before the upgrade: %v", version, err)
+		}
+	}
+}
+
+func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
+	for _, node := range []string{"", "a", "b", "c"} {
+		for seed := range seeds(t, 8, 1) {
+			w := inTrial(t, seed)
+			if err := errors.Join(w.Operate(rollBack), w.Run(int(seed*seed), 0)); err != nil {
+				t.Fatal(err)
+			}
+			promoted := !w.Record.Upgraded()
+			if node != "" {
+				w.InjectFault(sim.HostDies, node)
+			}
+			if node != "c" || !promoted { // until a clone is complete, only the fallback has the old data
+				acknowledgesWrites(t, w)
+			}
+			w.SetClock(2 * time.Hour)
+			op := upgradeEnded(t, w)
+			wantVersion(t, w, map[state.Outcome]int{state.OutcomeDone: 18, state.OutcomeCancelled: 15}[op.Outcome])
+			if op.Outcome == state.OutcomeDone && node != "c" {
+				t.Errorf("the rollback was abandoned without node %s", node)
+			}
+		}
+	}
+}

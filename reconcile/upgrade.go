@@ -1,0 +1,49 @@
+package reconcile
+
+import (
+	"fmt"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// A major upgrade is an operation (package majorupgrade). Ordinary planning knows three things about it: it plans for the
+// version that runs (state.Record.RunningSpec), it passes the stage on to the nodes, and it leaves alone the nodes that
+// have data of the other version.
+
+// versionRejection returns why the cluster cannot move to the major version of a spec, or an empty string.
+func versionRejection(rec *state.Record, desired *spec.Cluster) string {
+	now, wanted, u := rec.System().Version, desired.Postgres.Version, rec.Upgrade
+	switch {
+	case rec.SystemID == 0:
+	case desired.ReleaseTo != "" && rec.UpgradeFor(desired) != nil:
+		return "the servers cannot be released during a major upgrade: finalize it, or set postgres.version back first"
+	case rec.RemovedDuringUpgrade(desired) != "":
+		return fmt.Sprintf("node %s cannot be removed while %s", rec.RemovedDuringUpgrade(desired), rec.PlanningBlocker().Conflict())
+	case wanted < now && rec.Upgraded() && wanted == u.From.Version && u.Fallback != "":
+		return fmt.Sprintf("postgres.version cannot return from %d to %d by a change of the spec, because that discards "+
+			"the writes since the upgrade: run ramctrl upgrade rollback first, or keep %[1]d", now, wanted)
+	case wanted < now:
+		return fmt.Sprintf("postgres.version cannot change from %d to %d, because PostgreSQL has no downgrade: keep "+
+			"%[1]d, or restore a backup of PostgreSQL %[2]d into a new cluster", now, wanted)
+	case wanted > now && rec.Upgraded():
+		return fmt.Sprintf("the upgrade to PostgreSQL %d is not complete: run ramctrl upgrade finalize first", now)
+	}
+	return ""
+}
+
+// blockHaltedUpgrade adds the blocker for a version in the spec whose upgrade was rolled back.
+func (d *builder) blockHaltedUpgrade() {
+	if u := d.rec.UpgradeFor(d.written); u != nil && u.Halted != "" {
+		d.block(state.CodeOperationBlocked, "", "%s", u.DescribeHalt())
+	}
+}
+
+// hasOtherSystem reports whether a node's data directory is of the system that an upgrade leaves. Its agent converts
+// or replaces it.
+func (d *cluster) hasOtherSystem(node string) bool {
+	r := d.obs.Nodes[node].Report
+	return d.rec.Upgrade != nil && r.Data.State == pg.DirCluster && r.Data.SystemID != d.rec.SystemID &&
+		(d.rec.Assignments[node].Upgrade.Involves(r.Data.SystemID) || r.Upgrade.Progress != "")
+}
