@@ -84,6 +84,15 @@ func (p *process) holdClients(ctx context.Context, limit time.Duration) (idle bo
 	return false, nil
 }
 
+// extendHold postpones the timeout of the current hold, if there is one, until at least d from now.
+func (p *process) extendHold(d time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if until := time.Now().Add(d); p.hold != nil && until.After(p.hold.deadline) {
+		p.hold.deadline = until
+	}
+}
+
 // newHold begins a hold. The caller holds mu.
 func (p *process) newHold(ctx context.Context, requestedAt time.Time, limit time.Duration) *hold {
 	h := &hold{idle: make(chan struct{}), ended: make(chan struct{}), cancel: make(chan struct{}), requestedAt: requestedAt}

@@ -125,6 +125,7 @@ func (p *process) execute(ctx context.Context, r request) (a Response) {
 	switch {
 	case r.Op == opStatus:
 	case r.Op == opSettings && r.Settings != nil:
+		p.extendHold(r.Settings.ExtendHold)
 		err = p.apply(ctx, *r.Settings)
 	case r.Op == opHold:
 		if a.Idle, err = p.holdClients(ctx, r.HoldNS); err == nil && !a.Idle && p.hook == nil {

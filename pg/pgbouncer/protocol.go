@@ -27,6 +27,9 @@ type Settings struct {
 	Servers []pooling.Server `json:"servers"`
 	// Primary is the node of the primary. It is empty while there is none.
 	Primary string `json:"primary,omitempty"`
+	// ExtendHold keeps clients that are held waiting for at least this long from now; zero changes nothing. ramd repeats
+	// it during a major upgrade, which takes longer than the timeout of a hold.
+	ExtendHold time.Duration `json:"extend_hold_ns,omitempty"`
 	// Readers selects the server for clients if Config.Reads is set.
 	Readers pooling.Readers `json:"readers,omitzero"`
 	// Password is the password of pooling.LoginRole.

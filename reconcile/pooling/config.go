@@ -35,6 +35,8 @@ type Server struct {
 
 // Config is the configuration of one PgBouncer process.
 type Config struct {
+	// LongWait is how long logins and queries may wait during a major upgrade. It is zero at other times.
+	LongWait time.Duration `json:"long_wait_ns,omitempty"`
 	// Host is the address that PgBouncer listens on.
 	Host   string      `json:"host"`
 	Pooler spec.Pooler `json:"pooler"`
@@ -105,7 +107,10 @@ func (c Config) Text(to Server, v Version) string {
 	set("server_login_retry", "0.1")
 	// With the default timeout, unauthenticated clients could lock out others for a minute. The timeout must still
 	// cover the time for which clients are held, because logins wait then too.
-	login := (20*time.Second + 2*c.Pooler.HoldTimeout.Std()).Seconds()
+	login := max(20*time.Second+2*c.Pooler.HoldTimeout.Std(), c.LongWait).Seconds()
+	if c.LongWait > 0 {
+		set("query_wait_timeout", strconv.FormatFloat(c.LongWait.Seconds(), 'f', -1, 64))
+	}
 	set("client_login_timeout", strconv.FormatFloat(login, 'f', -1, 64))
 	// A lost host does not respond. Readers can switch to another server immediately, but there may be no new primary
 	// yet, and after a timeout PgBouncer rejects clients that could have waited for one.

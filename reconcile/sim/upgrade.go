@@ -81,6 +81,17 @@ func (h *host) reportUpgrade(r *state.Report) {
 	}
 }
 
+// upgrades reports whether the host is assigned to run pg_upgrade.
+func (h *host) upgrades() bool {
+	return h.lastAssignment.Upgrade != nil && h.lastAssignment.Upgrade.Stage == state.UpgradeConvert
+}
+
+// replicates reports whether the standby of a walsender will receive the WAL that it sends.
+func (w *World) replicates(h *host, x *sender) bool {
+	standby := w.byName[x.standby]
+	return standby.isRunning() && w.connected(h.name, x.standby) && standby.server.listens()
+}
+
 // stopForUpgrade executes a part of ActStopForUpgrade. The agent repeats it until the result is recorded.
 func (h *host) stopForUpgrade(task *state.UpgradeTask) {
 	s, d := h.server, &h.disk

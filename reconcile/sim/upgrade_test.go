@@ -296,11 +296,11 @@ func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
 			if err := errors.Join(w.Operate(rollBack), w.Run(int(seed*seed), 0)); err != nil {
 				t.Fatal(err)
 			}
-			promoted := !w.Record.Upgraded()
 			if node != "" {
 				w.InjectFault(sim.HostDies, node)
 			}
-			if node != "c" || !promoted { // until a clone is complete, only the fallback has the old data
+			runUntil(t, w, "a decision", func() bool { return !inPhase(w, "stop-writes")() })
+			if node != "c" || w.Record.Upgraded() { // until a clone is complete, only the fallback has the old data
 				acknowledgesWrites(t, w)
 			}
 			w.SetClock(2 * time.Hour)

@@ -64,6 +64,9 @@ type Phase struct {
 	Disruption Disruption `json:"disruption,omitempty"`
 	// Elective makes the disruptive steps of the phase, and the restarts that it requests, wait for a maintenance window.
 	Elective bool `json:"elective,omitempty"`
+	// Settled is set in a phase in which the operation has taken effect and waits for an operator or a deadline.
+	// Commands that follow the operation return there.
+	Settled bool `json:"settled,omitempty"`
 	// Outcome is set in a final phase, which only waits for standbys to catch up. The operation has taken effect, and
 	// has this outcome even if it is superseded.
 	Outcome Outcome `json:"outcome,omitempty"`

@@ -152,6 +152,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		}
 	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
+	r.Upgrade.Failure, r.UpgradeCheck = redact(r.Upgrade.Failure), r.UpgradeCheck.Redacted(s.redactor)
 	r.Rejected = edited(r.Rejected, func(p *RejectedSettings) { p.Reason = redact(p.Reason) })
 	r.Job = edited(r.Job, func(j *JobReport) { j.Error = redact(j.Error) })
 	r.Archive = edited(r.Archive, func(a *ArchiveReport) { a.Failure = redact(a.Failure) })

@@ -182,6 +182,18 @@ type UpgradeCheck struct {
 	Pause time.Duration `json:"pause_ns,omitempty"`
 }
 
+// Redacted returns a copy of the check without sensitive values, or nil for nil. The messages quote PostgreSQL.
+func (c *UpgradeCheck) Redacted(r *spec.Redactor) *UpgradeCheck {
+	return edited(c, func(c *UpgradeCheck) {
+		c.Problems, c.Warnings = slices.Clone(c.Problems), slices.Clone(c.Warnings)
+		for _, texts := range [][]string{c.Problems, c.Warnings} {
+			for i := range texts {
+				texts[i] = r.Redact(texts[i])
+			}
+		}
+	})
+}
+
 // SetUpgrade replaces Record.Upgrade.
 type SetUpgrade struct {
 	// Upgrade is nil when the upgrade has ended.

@@ -35,6 +35,8 @@ type Status struct {
 	Failover *FailoverStatus `json:"failover,omitempty"`
 	// Operations are the operations in progress.
 	Operations []state.Operation `json:"operations,omitempty"`
+	// Upgrade is set while a major upgrade keeps a standby on the old version.
+	Upgrade *UpgradeStatus `json:"upgrade,omitempty"`
 	// Backups is nil if the spec has no repository.
 	Backups *BackupStatus `json:"backups,omitempty"`
 	// Run is the ID of the run in progress; zero for none.
@@ -152,13 +154,14 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		}
 	}
 	primary := obs.Nodes[rec.Primary]
-	s.Timeline = primary.Report.Server.Timeline
+	s.Timeline, s.Upgrade = primary.Report.Server.Timeline, upgradeStatus(rec)
 	healthy := true
 	for _, n := range statusNodes(rec) {
 		node := nodeStatus(n, rec, obs.Nodes[n.Name], primary, raft)
 		if outdated := whyOutdated(node, rec, obs); outdated != "" && node.Healthy {
 			node.Healthy, node.Reason = false, outdated
 		}
+		s.Upgrade.describeFallback(&node, obs.Nodes[n.Name])
 		if full, is := obs.Nodes[n.Name].Report.FullDisk(); is && obs.Nodes[n.Name].Reachable {
 			node.Healthy, node.DiskFull, node.Reason = false, true, cmp.Or(node.Reason, "only "+full.String())
 		}
@@ -183,7 +186,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs),
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs))
-	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs))
+	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs), s.Upgrade.warnings())
 	s.Converged = rec.Revision > 0 && rec.Failover == nil && plan.Empty() && len(plan.Blocked) == 0 && healthy
 	if plan.AwaitsWindow() && len(plan.Blocked) == 0 && healthy {
 		s.Window = plan.Window
@@ -332,6 +335,8 @@ func whyUnhealthy(role state.Role, assigned state.Assignment, sinceReport time.D
 		// The old primary's host is often lost, but is not considered unreachable until later.
 		return fmt.Sprintf("it was the primary when it last reported, %s ago, and is now assigned to be a standby",
 			sinceReport.Round(100*time.Millisecond))
+	case assigned.Upgrade != nil && assigned.Detached() && assigned.CatchUpTo != 0:
+		return "it takes part in a major upgrade"
 	case assigned.StopReceiver:
 		return state.ReplicationStopped
 	case assigned.Detached():

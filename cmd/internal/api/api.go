@@ -32,6 +32,8 @@ type PlanResponse struct {
 	Spec *spec.Cluster  `json:"spec"`
 	// Override is the warning that applying the spec would override the cluster's Git source.
 	Override string `json:"override,omitempty"`
+	// Rehearse is set if the spec implies a major upgrade that the client may rehearse. The next plan has the results.
+	Rehearse bool `json:"rehearse,omitempty"`
 }
 
 // ApplyRequest applies a spec.

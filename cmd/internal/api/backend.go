@@ -39,6 +39,10 @@ type Backend interface {
 	Operation(ctx context.Context, id uint64) (OperationResponse, error)
 	CancelOperation(ctx context.Context, r CancelOperationRequest) (state.Operation, error)
 	UpgradeMinor(ctx context.Context, r MinorUpgradeRequest) (MinorUpgradeResponse, error)
+	RehearseUpgrade(ctx context.Context, r RehearseRequest) (RehearseResponse, error)
+	FinalizeUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error)
+	RollBackUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error)
+	RetryUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error)
 	Runs(ctx context.Context) ([]state.Run, error)
 	Run(ctx context.Context, id uint64) (RunResponse, error)
 	// StartNodeAction restarts, reloads or reinitialises nodes.

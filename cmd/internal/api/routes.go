@@ -112,6 +112,22 @@ var Routes = []Route{
 		"POST", "/upgrade/minor", Operator, Leader, body(Backend.UpgradeMinor),
 		"Start the operation that makes every server run the installed minor release.",
 	},
+	{
+		"POST", "/upgrade/rehearse", Admin, Leader, body(Backend.RehearseUpgrade),
+		"Start the checks and the rehearsal of a major upgrade, or return their state.",
+	},
+	{
+		"POST", "/upgrade/finalize", Admin, Leader, body(Backend.FinalizeUpgrade),
+		"Upgrade the standby that a major upgrade has kept on the old version.",
+	},
+	{
+		"POST", "/upgrade/rollback", Admin, Leader, body(Backend.RollBackUpgrade),
+		"Return to the old major version, discarding the writes since the upgrade.",
+	},
+	{
+		"POST", "/upgrade/retry", Admin, Leader, body(Backend.RetryUpgrade),
+		"Start a major upgrade again, after a failed check or a rollback.",
+	},
 
 	{
 		"GET", "/source", Viewer, Leader, read(Backend.Source),

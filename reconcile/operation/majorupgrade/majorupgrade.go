@@ -35,7 +35,7 @@ var (
 		Name: "stop-primary", Summary: "stopping a primary that fails to start", Disruption: state.DisruptsWrites,
 	}
 	trial = state.Phase{
-		Name: "trial", Summary: "keeping a standby on the old version", Failover: true, Planning: true,
+		Name: "trial", Summary: "keeping a standby on the old version", Failover: true, Planning: true, Settled: true,
 	}
 	finalize = state.Phase{
 		Name: "finalize", Summary: "upgrading the remaining standbys", Failover: true, Planning: true,

@@ -131,7 +131,7 @@ func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) st
 	a.Settings = maps.Clone(a.Settings)
 	if a.SystemID != system.ID {
 		a.SystemID, a.Server.Version, a.Server.BinDir = system.ID, system.Version, system.BinDir
-		a.Settings = p.settingsOn(system, n)
+		a.Settings, a.HBA = p.settingsOn(system, n), pgconf.HBAFor(system.Spec(p.Written), a.TLS)
 		a.Timeline, a.PromoteLSN, a.PromoteDiverged, a.Rewind = 0, 0, false, false
 		a.Restore, a.KeepOldCopy, a.Adoption = nil, false, nil
 	}

@@ -151,9 +151,9 @@ func (p *planner) describeConversion() operation.Step {
 	s := p.primaryStep()
 	s.After = []string{checkStep}
 	if p.upgrade.Fallback != "" {
-		s.Details = []string{fmt.Sprintf("standby %s stays on PostgreSQL %d for %s, or until ramctrl upgrade finalize; "+
+		s.Details = append(s.Details, fmt.Sprintf("standby %s stays on PostgreSQL %d for %s, or until ramctrl upgrade finalize; "+
 			"until then ramctrl upgrade rollback returns to it, and it cannot be promoted",
-			p.upgrade.Fallback, p.upgrade.From.Version, spec.Duration(p.Written.Postgres.RollbackLimit()))}
+			p.upgrade.Fallback, p.upgrade.From.Version, spec.Duration(p.Written.Postgres.RollbackLimit())))
 	} else {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("no standby can be spared to stay on PostgreSQL %d: after the "+
 			"first write on PostgreSQL %d, only a backup leads back", p.upgrade.From.Version, p.upgrade.To.Version))
@@ -170,7 +170,7 @@ func (p *planner) primaryStep() operation.Step {
 		Interrupts: "writes pause until the new version runs",
 	}
 	if pause := max(ExpectedPause(p.Written, p.Record, p.Observed), p.upgrade.Pause); pause > 0 {
-		s.Interrupts = fmt.Sprintf("writes pause for about %s, as measured in a rehearsal", pause.Round(100*time.Millisecond))
+		s.Details = []string{fmt.Sprintf("the rehearsal predicts a write pause of %s", pause.Round(100*time.Millisecond))}
 	}
 	return s
 }

@@ -154,7 +154,7 @@ func (p *planner) promoteFallback() *state.StateChange {
 func (p *planner) planRollback() {
 	u, wanted := p.upgrade, state.SystemOf(p.Written)
 	halted := state.Upgrade{From: u.From, To: wanted, Halted: p.Operation.Message}
-	if wanted.Version == u.To.Version {
+	if wanted.Version == u.To.Version && p.params.Outcome == state.OutcomeFailed {
 		p.Block("", "%s", halted.DescribeHalt())
 	}
 	if !p.allServe() || p.hasLeftovers() {

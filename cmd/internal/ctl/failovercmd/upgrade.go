@@ -20,11 +20,14 @@ func (a app) upgradeCommand() *cobra.Command {
 	var minor, now bool
 	var f follow.Flags
 	cmd := &cobra.Command{
-		Use:   "upgrade --minor",
-		Short: "Upgrade PostgreSQL to the installed minor release",
-		Long: `Restart every server whose running binaries or libraries differ from those
-installed on its host. Install the packages on all hosts first; this restarts
-nothing by itself. "ramctrl status" shows which servers need a restart.
+		Use:   "upgrade",
+		Short: "Upgrade to a minor release, or manage a major upgrade",
+		Long: `A major upgrade begins when a spec with a higher postgres.version is applied.
+The commands below rehearse it beforehand, and complete or undo it afterwards.
+
+With --minor, restart every server whose running binaries or libraries differ
+from those installed on its host. Install the packages on all hosts first; this
+restarts nothing by itself. "ramctrl status" shows which servers need a restart.
 
 The standbys restart one at a time, and each must be healthy before the next
 restarts. The cluster then switches over, and the old primary rejoins as a
@@ -41,7 +44,8 @@ ramctrl exits; see "ramctrl operation". If an upgrade is already in progress,
 this command follows it. In a non-interactive session, --auto-approve is
 required.`,
 		Example: `  ramctrl upgrade --minor
-  ramctrl upgrade --minor --auto-approve`,
+  ramctrl upgrade rehearse --to 18
+  ramctrl upgrade finalize`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().BoolVar(&minor, "minor", false, "upgrade to the installed minor release of the same major version")
@@ -50,10 +54,11 @@ required.`,
 	f.AddApprove(cmd)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if !minor {
-			return cli.Usagef("this version of ram does not support major upgrades: use ramctrl upgrade --minor")
+			return cli.Usagef("use ramctrl upgrade --minor or, for a major upgrade, raise postgres.version in the spec")
 		}
 		return a.upgradeMinor(ctx, f, now)
 	})
+	cmd.AddCommand(a.rehearseCommand(), a.finalizeCommand(), a.rollbackCommand(), a.retryCommand())
 	return cmd
 }
 

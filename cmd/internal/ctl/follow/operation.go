@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -139,6 +140,9 @@ func (w *operationWatcher) read(now time.Time, r api.OperationResponse) Result {
 	op, progress := r.Operation, r.Progress
 	if !op.InProgress() {
 		return Result{Outcome: string(op.Outcome), Reason: op.Message}
+	}
+	if op.Phase.Settled && !slices.ContainsFunc(progress.Run.Steps, func(s state.RunStep) bool { return s.Finished.IsZero() }) {
+		return Result{Outcome: string(state.OutcomeDone), Reason: op.Message + ", and is " + op.Phase.Summary}
 	}
 	if progress.Run.Window != nil && len(progress.Blocked) == 0 {
 		return Result{Outcome: Waiting, Reason: fmt.Sprintf("%s waits for %s", op.Title(), progress.Run.Window)}

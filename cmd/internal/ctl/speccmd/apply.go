@@ -118,7 +118,7 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 		}
 	}
 	for range maxReplans {
-		planned, err := client.Plan(ctx, api.PlanRequest{Spec: p.spec, Now: f.now})
+		planned, err := a.rehearsedPlan(ctx, client, api.PlanRequest{Spec: p.spec, Now: f.now})
 		if err != nil {
 			return err
 		}

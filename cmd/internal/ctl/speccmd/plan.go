@@ -13,6 +13,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/fleet"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
 	"github.com/ramhq/ram/cmd/internal/render"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/state"
@@ -152,7 +153,20 @@ func (a app) planOf(ctx context.Context, f planFlags, p proposal) (api.PlanRespo
 			return api.PlanResponse{}, err
 		}
 	}
-	return client.Plan(ctx, api.PlanRequest{Spec: p.spec})
+	return a.rehearsedPlan(ctx, client, api.PlanRequest{Spec: p.spec})
+}
+
+// rehearsedPlan returns a plan. If that is a major upgrade, it first runs the rehearsal, whose results are then part of
+// the plan.
+func (a app) rehearsedPlan(ctx context.Context, client *api.Client, request api.PlanRequest) (api.PlanResponse, error) {
+	planned, err := client.Plan(ctx, request)
+	if err != nil || !planned.Rehearse {
+		return planned, err
+	}
+	if _, err := follow.Rehearsal(ctx, a.App, client, api.RehearseRequest{Spec: request.Spec}); err != nil {
+		return planned, err
+	}
+	return client.Plan(ctx, request)
 }
 
 // planOffline plans in this process from a file.

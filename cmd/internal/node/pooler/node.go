@@ -148,7 +148,7 @@ func (n *Node) keepRunning(ctx context.Context, rec *state.Record, s *service) (
 		return pgbouncer.Status{}, err
 	}
 	if s.reads {
-		settings = forReaders(settings, rec.Spec, n.cfg.Node, s.dir)
+		settings = forReaders(settings, rec, n.cfg.Node, s.dir)
 	}
 	return s.keepRunning(ctx, settings, inst.SystemUser())
 }

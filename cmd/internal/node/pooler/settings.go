@@ -8,11 +8,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgbouncer"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -37,6 +39,7 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 			s.Servers = append(s.Servers, pooling.Server{Node: name, Host: a.Server.Host, Port: a.Server.Port})
 		}
 	}
+	setForUpgrade(&s, rec)
 	if len(s.Servers) == 0 || s.Config.Host == "" {
 		return s, errors.New("this node has no PostgreSQL yet")
 	}
@@ -54,8 +57,36 @@ func (n *Node) settings(ctx context.Context, rec *state.Record, inst *instance.I
 	return s, nil
 }
 
+// upgradeGrace is how long clients stay held after a major upgrade last extended the hold. It covers the restart or the
+// failover with which a failed upgrade is rolled back.
+const upgradeGrace = time.Minute
+
+// setForUpgrade lets clients wait for the whole write pause of a major upgrade. Afterwards it withholds the standbys of
+// the old version, whose data is outdated.
+func setForUpgrade(s *pgbouncer.Settings, rec *state.Record) {
+	op := rec.ActiveOperation(majorupgrade.Name)
+	if op == nil || rec.Upgrade.Attempt == 0 {
+		return
+	}
+	paused := majorupgrade.PausesWrites(rec)
+	if paused || time.Since(op.History[len(op.History)-1].At) < upgradeGrace {
+		s.Config.LongWait = majorupgrade.PauseLimit(rec.Upgrade) + upgradeGrace
+	}
+	if paused {
+		s.ExtendHold = upgradeGrace
+		return
+	}
+	s.Servers = slices.DeleteFunc(s.Servers, func(server pooling.Server) bool { return rec.OnOldVersion(server.Node) })
+}
+
 // forReaders returns the settings of the pooler that routes clients to standbys.
-func forReaders(s pgbouncer.Settings, c *spec.Cluster, node, dir string) pgbouncer.Settings {
+func forReaders(s pgbouncer.Settings, rec *state.Record, node, dir string) pgbouncer.Settings {
+	c := rec.Spec
+	if majorupgrade.PausesWrites(rec) && rec.Upgrade.Fallback != "" { // the other standbys are about to stop
+		s.Servers = slices.DeleteFunc(slices.Clone(s.Servers), func(server pooling.Server) bool {
+			return server.Node != rec.Primary && server.Node != rec.Upgrade.Fallback
+		})
+	}
 	s.Config.Reads, s.Config.Dir, s.Config.Pooler.Port = true, dir, c.Pooler.ReadPort
 	s.Readers = pooling.NewReaders(c, node)
 	return s

@@ -101,7 +101,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		Store: m.store, Leader: m.leader, Repositories: repos,
 		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Notifier: m.notifier,
 		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause,
-		TryStart: m.tryStartOn, CheckHosts: m.checkHosts, FetchPrimaryOnly: m.fetchPrimaryOnly,
+		TryStart: m.tryStartOn, CheckHosts: m.checkHosts, CheckUpgrade: m.checkUpgradeOn, FetchPrimaryOnly: m.fetchPrimaryOnly,
 		RemoveKept: m.removeKeptOn, CheckRestore: m.checkRestoreOn,
 	}
 	m.gitSource = gitsource.New(gitsource.Config{
@@ -239,6 +239,7 @@ func (m *membership) newPeerServer() *peer.Server {
 	s.Handle(peer.PathPrimaryOnly, peer.Members, peer.Decoded(func(ctx context.Context, _ struct{}) (pg.PrimaryOnly, error) {
 		return m.primaryOnly(ctx)
 	}))
+	s.Handle(peer.PathCheckUpgrade, peer.Members, peer.Decoded(m.checkUpgrade))
 	s.Handle(peer.PathCheckRestore, peer.Members, peer.Decoded(m.checkRestore))
 	s.Handle(peer.PathHoldClients, peer.Members, peer.Decoded(m.holdClients))
 	s.Handle(peer.PathTransactions, peer.Members, peer.Decoded(m.transactionStarts))

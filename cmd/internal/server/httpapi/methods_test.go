@@ -96,6 +96,22 @@ func (m *methods) CancelOperation(_ context.Context, _ api.CancelOperationReques
 	return noted[state.Operation](m, "CancelOperation")
 }
 
+func (m *methods) RehearseUpgrade(context.Context, api.RehearseRequest) (api.RehearseResponse, error) {
+	return noted[api.RehearseResponse](m, "RehearseUpgrade")
+}
+
+func (m *methods) FinalizeUpgrade(context.Context, api.UpgradeRequest) (api.UpgradeResponse, error) {
+	return noted[api.UpgradeResponse](m, "FinalizeUpgrade")
+}
+
+func (m *methods) RollBackUpgrade(context.Context, api.UpgradeRequest) (api.UpgradeResponse, error) {
+	return noted[api.UpgradeResponse](m, "RollBackUpgrade")
+}
+
+func (m *methods) RetryUpgrade(context.Context, api.UpgradeRequest) (api.UpgradeResponse, error) {
+	return noted[api.UpgradeResponse](m, "RetryUpgrade")
+}
+
 func (m *methods) UpgradeMinor(_ context.Context, _ api.MinorUpgradeRequest) (api.MinorUpgradeResponse, error) {
 	return noted[api.MinorUpgradeResponse](m, "UpgradeMinor")
 }

@@ -54,7 +54,9 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse
 		}
 		return b.planResponse(b.planUnchecked(desired, r.Now), desired), nil
 	}
-	return b.planResponse(b.plan(ctx, desired, r.Now), desired), nil
+	resp := b.planResponse(b.plan(ctx, desired, r.Now), desired)
+	resp.Rehearse = needsRehearsal(b.Store.Record(), desired, resp.Plan)
+	return resp, nil
 }
 
 // planResponse adds warnings to a plan. One is for a spec that equals an earlier revision, as when nodes were added

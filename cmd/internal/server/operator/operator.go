@@ -77,6 +77,8 @@ type Backend struct {
 	RemoveKept func(ctx context.Context, node string, paths []string) (done bool, err error)
 	// CheckHosts makes the nodes check a spec against their hosts. The result is never nil.
 	CheckHosts func(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck
+	// CheckUpgrade starts the check for a major upgrade on a node, unless the node has one with this ID.
+	CheckUpgrade func(ctx context.Context, node, id string, c *spec.Cluster) error
 	// FetchPrimaryOnly fetches the state that only the primary has, such as unlogged tables.
 	FetchPrimaryOnly func(ctx context.Context, primary string) pg.PrimaryOnly
 

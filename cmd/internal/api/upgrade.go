@@ -1,0 +1,65 @@
+package api
+
+import (
+	"context"
+
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/spec"
+)
+
+// RehearseRequest starts the checks and the rehearsal of a major upgrade, or returns their state.
+type RehearseRequest struct {
+	// ID is empty to start a rehearsal. Repeat the request with the ID in the response until the rehearsal has finished.
+	ID string `json:"id,omitempty"`
+	// Spec is the spec with the new version. It defaults to the current spec.
+	Spec *spec.Cluster `json:"spec,omitempty"`
+	// Version and BinDir replace postgres.version and postgres.bin_dir, unless Version is zero.
+	Version int    `json:"version,omitempty"`
+	BinDir  string `json:"bin_dir,omitempty"`
+}
+
+// RehearseResponse is the state of a rehearsal.
+type RehearseResponse struct {
+	ID string `json:"id"`
+	// From and To are the major versions.
+	From     int                   `json:"from"`
+	To       int                   `json:"to"`
+	Findings majorupgrade.Findings `json:"findings"`
+}
+
+// UpgradeRequest finalizes, rolls back or retries a major upgrade.
+type UpgradeRequest struct {
+	// DryRun only checks the request, and returns its effects.
+	DryRun bool `json:"dry_run,omitempty"`
+	// Operation is the upgrade that the operator has seen. If it is set, the request fails for any other.
+	Operation uint64 `json:"operation,omitempty"`
+	By        string `json:"by,omitempty"`
+}
+
+// UpgradeResponse identifies the operation that a request concerns.
+type UpgradeResponse struct {
+	// Operation is zero in the dry run of a retry that would start a new one.
+	Operation uint64 `json:"operation"`
+	// Rollback has the effects of a rollback; nil for other requests.
+	Rollback *majorupgrade.RollbackPlan `json:"rollback,omitempty"`
+}
+
+// RehearseUpgrade starts the rehearsal of a major upgrade, or returns its state.
+func (c *Client) RehearseUpgrade(ctx context.Context, r RehearseRequest) (RehearseResponse, error) {
+	return post[RehearseResponse](ctx, c, "/upgrade/rehearse", r)
+}
+
+// FinalizeUpgrade upgrades the standby that was kept on the old version.
+func (c *Client) FinalizeUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error) {
+	return post[UpgradeResponse](ctx, c, "/upgrade/finalize", r)
+}
+
+// RollBackUpgrade returns to the standby that was kept on the old version, which discards all writes on the new one.
+func (c *Client) RollBackUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error) {
+	return post[UpgradeResponse](ctx, c, "/upgrade/rollback", r)
+}
+
+// RetryUpgrade starts a major upgrade again, after a failed check or a rollback.
+func (c *Client) RetryUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error) {
+	return post[UpgradeResponse](ctx, c, "/upgrade/retry", r)
+}

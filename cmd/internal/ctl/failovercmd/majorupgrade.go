@@ -1,0 +1,169 @@
+package failovercmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
+	"github.com/ramhq/ram/cmd/internal/ctl/follow"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+func (a app) rehearseCommand() *cobra.Command {
+	var request api.RehearseRequest
+	cmd := &cobra.Command{
+		Use:   "rehearse --to VERSION",
+		Short: "Check and rehearse a major upgrade, without changing anything",
+		Long: `Check every host for the new version, and upgrade a copy of the schema on the
+primary's host while the cluster runs. This finds the problems on which the
+upgrade would fail, and measures how long it would pause writes.
+
+"ramctrl plan" and "ramctrl apply" do the same for a spec that raises
+postgres.version. The exit code is 1 if a problem prevents the upgrade.`,
+		Example: `  ramctrl upgrade rehearse --to 18
+  ramctrl upgrade rehearse --to 18 --bin-dir /usr/pgsql-18/bin`,
+		Args: cobra.NoArgs,
+	}
+	cmd.Flags().IntVar(&request.Version, "to", 0, "the major `VERSION` to upgrade to")
+	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "the `DIRECTORY` of its programs, if it is not the default one")
+	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
+		if request.Version <= 0 {
+			return cli.Usagef("name the new major version, as in: ramctrl upgrade rehearse --to 18")
+		}
+		client, err := a.Client()
+		if err != nil {
+			return err
+		}
+		r, err := follow.Rehearsal(ctx, a.App, client, request)
+		if err != nil {
+			return err
+		}
+		return a.showRehearsal(r)
+	})
+	return cmd
+}
+
+func (a app) showRehearsal(r api.RehearseResponse) error {
+	for _, text := range r.Findings.Warnings {
+		a.Info("Warning: %s.", text)
+	}
+	for _, text := range r.Findings.Problems {
+		a.Info("Problem: %s.", text)
+	}
+	if len(r.Findings.Problems) > 0 {
+		return cmp.Or(a.PrintResult(r), fmt.Errorf("the upgrade to PostgreSQL %d would fail for the reasons above", r.To))
+	}
+	a.Info("The rehearsal has passed. The upgrade from PostgreSQL %d to %d would pause writes for about %s.\n"+
+		"To upgrade, set version = %[2]d in the postgres block of the spec.", r.From, r.To, r.Findings.Pause.Round(100*time.Millisecond))
+	return a.PrintResult(r)
+}
+
+// upgradeAction returns a command that previews a request, asks the question that confirm returns, sends the request
+// and follows the operation until it has the outcome want.
+func (a app) upgradeAction(
+	cmd *cobra.Command, send func(*api.Client, context.Context, api.UpgradeRequest) (api.UpgradeResponse, error),
+	confirm func(ctx context.Context, preview api.UpgradeResponse, approved bool) error, until follow.Operation,
+) *cobra.Command {
+	cmd.Args = cobra.NoArgs
+	until.Add(cmd)
+	until.AddApprove(cmd)
+	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
+		client, err := a.Client()
+		if err != nil {
+			return err
+		}
+		preview, err := send(client, ctx, api.UpgradeRequest{DryRun: true})
+		if err != nil {
+			return err
+		}
+		if err := confirm(ctx, preview, until.AutoApprove); err != nil {
+			return err
+		}
+		started, err := send(client, ctx, api.UpgradeRequest{Operation: preview.Operation, By: a.Sys.User})
+		if err != nil {
+			return err
+		}
+		if until.ID = started.Operation; started.Rollback != nil {
+			until.Plan = started.Rollback
+		}
+		return until.Run(ctx, a.App, client)
+	})
+	return cmd
+}
+
+func (a app) finalizeCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "finalize",
+		Short: "Complete a major upgrade, and give up the way back",
+		Long: `Upgrade the standby that was kept on the old version, and remove the old data
+directories on all nodes. This restores full redundancy, and does not interrupt
+writes. Afterwards "ramctrl upgrade rollback" is no longer possible.
+
+The cluster does this by itself when postgres.rollback_window has passed.`,
+		Example: "  ramctrl upgrade finalize",
+	}
+	confirm := func(ctx context.Context, _ api.UpgradeResponse, approved bool) error {
+		return a.Confirm(ctx, "Finalize the upgrade? It can then no longer be rolled back.", approved)
+	}
+	return a.upgradeAction(cmd, (*api.Client).FinalizeUpgrade, confirm, follow.Operation{})
+}
+
+func (a app) retryCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "retry",
+		Short: "Start a major upgrade again, after a failed check or a rollback",
+		Long: `Repeat the checks and the rehearsal for the version in the spec and, if they
+pass, upgrade the cluster. An upgrade that was rolled back is never repeated
+without this command.`,
+		Example: "  ramctrl upgrade retry",
+	}
+	confirm := func(ctx context.Context, _ api.UpgradeResponse, approved bool) error {
+		return a.Confirm(ctx, "Start the upgrade again? It pauses writes.", approved)
+	}
+	return a.upgradeAction(cmd, (*api.Client).RetryUpgrade, confirm, follow.Operation{})
+}
+
+func (a app) rollbackCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "rollback",
+		Short: "Return to the old major version, discarding the writes since the upgrade",
+		Long: `Promote the standby that was kept on the old version. It has every transaction
+from before the upgrade and none from after it, so ALL WRITES ON THE NEW VERSION
+ARE DISCARDED. ramctrl first shows since when, and how much WAL that is.
+
+The other nodes keep their upgraded data directories under another name, from
+which you can recover those writes, and are cloned from the new primary. Commits
+wait for no standby until the first clone is complete.
+
+Afterwards, set postgres.version in the spec back to the old version.`,
+		Example: "  ramctrl upgrade rollback",
+	}
+	confirm := func(ctx context.Context, preview api.UpgradeResponse, approved bool) error {
+		if preview.Rollback == nil {
+			return errors.New("the cluster did not describe the rollback: nothing was changed")
+		}
+		a.Info("%s", describeRollback(*preview.Rollback))
+		return a.ConfirmWord(ctx, "\nType discard to confirm: ", "discard", approved)
+	}
+	return a.upgradeAction(cmd, (*api.Client).RollBackUpgrade, confirm, follow.Operation{Want: state.OutcomeCancelled})
+}
+
+func describeRollback(p majorupgrade.RollbackPlan) string {
+	return fmt.Sprintf(`Node %[1]s becomes the primary, with PostgreSQL %[2]d.
+
+  Kept:       every transaction that was committed on PostgreSQL %[2]d
+  DISCARDED:  every transaction that was committed on PostgreSQL %[3]d, that is, after the
+              write pause that began at %[4]s (%[5]s of WAL so far)
+
+The upgraded data directories on %[6]s are kept under another name; ramctrl status lists them.
+These nodes are cloned from node %[1]s, and commits wait for no standby until one is ready.`,
+		p.Node, p.To, p.From, p.Since.UTC().Format(time.RFC3339), p.WAL.Human(), strings.Join(p.Cloned, ", "))
+}

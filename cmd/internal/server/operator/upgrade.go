@@ -1,0 +1,119 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"net/http"
+	"slices"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// needsRehearsal returns api.PlanResponse.Rehearse. An earlier rehearsal may have rejected the plan, but nothing else.
+func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan reconcile.Plan) bool {
+	rejected := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool {
+		return b.Refused && b.Code != state.CodeOperationBlocked
+	})
+	return rec.Upgrade == nil && rec.UpgradeFor(desired) != nil && !rejected
+}
+
+// RehearseUpgrade implements api.Backend. It takes the results from the nodes' reports, so a plan that follows has them.
+func (b *Backend) RehearseUpgrade(ctx context.Context, r api.RehearseRequest) (out api.RehearseResponse, err error) {
+	rec, obs := b.Store.Record(), b.Leader.Observed()
+	desired, err := b.rehearsedSpec(rec, r)
+	if err != nil {
+		return out, err
+	}
+	out = api.RehearseResponse{ID: cmp.Or(r.ID, rand.Text()), From: rec.System().Version, To: desired.Postgres.Version}
+	redactor := spec.NewRedactor(desired.Values())
+	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
+		view := obs.Nodes[n.Name]
+		check := view.Report.UpgradeCheck
+		switch {
+		case n.Witness:
+			continue
+		case !view.Reachable:
+			check = &state.UpgradeCheck{Problems: []string{"its ramd is unreachable: start it, or remove the node"}}
+		case check == nil || check.ID != out.ID:
+			check = &state.UpgradeCheck{Running: "starting"}
+			if err := b.CheckUpgrade(ctx, n.Name, out.ID, desired); err != nil {
+				check = &state.UpgradeCheck{Problems: []string{err.Error()}}
+			}
+		}
+		out.Findings.Add(n.Name, check.Redacted(redactor))
+	}
+	return out, nil
+}
+
+// rehearsedSpec returns the spec that a rehearsal is for, or the reason why there is nothing to rehearse.
+func (b *Backend) rehearsedSpec(rec *state.Record, r api.RehearseRequest) (*spec.Cluster, error) {
+	switch op := rec.ActiveOperation(majorupgrade.Name); {
+	case rec.SystemID == 0:
+		return nil, errNoSpec
+	case !b.Leader.ReadyToDecide():
+		return nil, errNewLeader
+	case op != nil:
+		return nil, conflict(op.Conflict())
+	}
+	desired := *cmp.Or(r.Spec, rec.Spec)
+	if r.Version != 0 {
+		desired.Postgres.Version, desired.Postgres.BinDir = r.Version, r.BinDir
+	}
+	if now := rec.System().Version; desired.Postgres.Version <= now {
+		return nil, api.Errorf(http.StatusConflict, "the cluster runs PostgreSQL %d: name a higher version", now)
+	}
+	return b.SPECTOPLAN(&desired)
+}
+
+// FinalizeUpgrade implements api.Backend.
+func (b *Backend) FinalizeUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
+	return b.changeUpgrade(ctx, r, func(rec *state.Record) (state.StateChange, error) {
+		return majorupgrade.Finalize(rec, requestedBy(ctx, r.By))
+	})
+}
+
+// RetryUpgrade implements api.Backend.
+func (b *Backend) RetryUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
+	return b.changeUpgrade(ctx, r, majorupgrade.Retry)
+}
+
+// RollBackUpgrade implements api.Backend.
+func (b *Backend) RollBackUpgrade(ctx context.Context, r api.UpgradeRequest) (api.UpgradeResponse, error) {
+	var plan majorupgrade.RollbackPlan
+	out, err := b.changeUpgrade(ctx, r, func(rec *state.Record) (change state.StateChange, err error) {
+		change, plan, err = majorupgrade.Rollback(rec, b.Leader.Observed(), requestedBy(ctx, r.By))
+		return change, err
+	})
+	out.Rollback = &plan
+	return out, err
+}
+
+// changeUpgrade commits the change that decide returns, unless the request is a dry run.
+func (b *Backend) changeUpgrade(
+	ctx context.Context, r api.UpgradeRequest, decide func(*state.Record) (state.StateChange, error),
+) (api.UpgradeResponse, error) {
+	if !b.Leader.ReadyToDecide() {
+		return api.UpgradeResponse{}, errNewLeader
+	}
+	change, err := decide(b.Store.Record())
+	if err != nil {
+		return api.UpgradeResponse{}, conflict(err)
+	}
+	out := api.UpgradeResponse{Operation: change.Operation.ID}
+	if r.Operation != 0 && r.Operation != out.Operation {
+		return out, api.Errorf(http.StatusConflict, "operation %d is no longer the upgrade in progress", r.Operation)
+	}
+	if r.DryRun {
+		return out, nil
+	}
+	after, err := b.operate(ctx, r.By, change)
+	if err == nil {
+		out.Operation = cmp.Or(out.Operation, after.LastOperation)
+	}
+	return out, err
+}
