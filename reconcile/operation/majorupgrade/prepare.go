@@ -135,7 +135,7 @@ func (p *planner) planCheck(f Findings) {
 		if !p.Preview {
 			text += "; then run ramctrl upgrade retry"
 		}
-		p.Blocked = append(p.Blocked, operation.Blocker{Reason: text, Refused: p.Preview})
+		p.Blocked = append(p.Blocked, operation.Blocker{Reason: text, Rejected: p.Preview})
 	}
 }
 
@@ -151,9 +151,8 @@ func (p *planner) describeConversion() operation.Step {
 	s := p.primaryStep()
 	s.After = []string{checkStep}
 	if p.upgrade.Fallback != "" {
-		s.Details = append(s.Details, fmt.Sprintf("standby %s stays on PostgreSQL %d for %s, or until ramctrl upgrade finalize; "+
-			"until then ramctrl upgrade rollback returns to it, and it cannot be promoted",
-			p.upgrade.Fallback, p.upgrade.From.Version, spec.Duration(p.Written.Postgres.RollbackLimit())))
+		s.Details = append(s.Details, fmt.Sprintf("standby %s stays on PostgreSQL %d as the way back, for %s or until "+
+			"ramctrl upgrade finalize", p.upgrade.Fallback, p.upgrade.From.Version, p.Written.Postgres.RollbackLimit()))
 	} else {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("no standby can be spared to stay on PostgreSQL %d: after the "+
 			"first write on PostgreSQL %d, only a backup leads back", p.upgrade.From.Version, p.upgrade.To.Version))

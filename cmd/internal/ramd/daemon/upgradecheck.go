@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -32,6 +33,12 @@ func (m *membership) checkUpgrade(_ context.Context, r upgradeCheckRequest) (str
 	if m.host == nil {
 		return struct{}{}, errors.New("its ramd was started as a witness: restart it with the current spec")
 	}
-	m.host.CheckUpgrade(r.ID, &r.Spec)
+	checker, ok := any(m.host).(interface {
+		CheckUpgrade(string, *spec.Cluster) state.UpgradeCheck
+	})
+	if !ok {
+		return struct{}{}, errors.New("its ramd cannot check a major upgrade")
+	}
+	checker.CheckUpgrade(r.ID, &r.Spec)
 	return struct{}{}, nil
 }

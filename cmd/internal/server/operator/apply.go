@@ -55,7 +55,7 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse
 		return b.planResponse(b.planUnchecked(desired, r.Now), desired), nil
 	}
 	resp := b.planResponse(b.plan(ctx, desired, r.Now), desired)
-	resp.Rehearse = needsRehearsal(b.Store.Record(), desired, resp.Plan)
+	resp.Rehearse = api.HolderIn(ctx).Role.Includes(access.Admin) && needsRehearsal(b.Store.Record(), desired, resp.Plan)
 	return resp, nil
 }
 

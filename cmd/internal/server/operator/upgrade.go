@@ -17,7 +17,7 @@ import (
 // needsRehearsal returns api.PlanResponse.Rehearse. An earlier rehearsal may have rejected the plan, but nothing else.
 func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan reconcile.Plan) bool {
 	rejected := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool {
-		return b.Refused && b.Code != state.CodeOperationBlocked
+		return b.Rejected && b.Code != state.CodeOperationBlocked
 	})
 	return rec.Upgrade == nil && rec.UpgradeFor(desired) != nil && !rejected
 }
@@ -25,7 +25,7 @@ func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan reconcile.Pla
 // RehearseUpgrade implements api.Backend. It takes the results from the nodes' reports, so a plan that follows has them.
 func (b *Backend) RehearseUpgrade(ctx context.Context, r api.RehearseRequest) (out api.RehearseResponse, err error) {
 	rec, obs := b.Store.Record(), b.Leader.Observed()
-	desired, err := b.rehearsedSpec(rec, r)
+	desired, err := b.rehearsedSpec(ctx, rec, r)
 	if err != nil {
 		return out, err
 	}
@@ -51,7 +51,7 @@ func (b *Backend) RehearseUpgrade(ctx context.Context, r api.RehearseRequest) (o
 }
 
 // rehearsedSpec returns the spec that a rehearsal is for, or the reason why there is nothing to rehearse.
-func (b *Backend) rehearsedSpec(rec *state.Record, r api.RehearseRequest) (*spec.Cluster, error) {
+func (b *Backend) rehearsedSpec(ctx context.Context, rec *state.Record, r api.RehearseRequest) (*spec.Cluster, error) {
 	switch op := rec.ActiveOperation(majorupgrade.Name); {
 	case rec.SystemID == 0:
 		return nil, errNoSpec
@@ -67,7 +67,7 @@ func (b *Backend) rehearsedSpec(rec *state.Record, r api.RehearseRequest) (*spec
 	if now := rec.System().Version; desired.Postgres.Version <= now {
 		return nil, api.Errorf(http.StatusConflict, "the cluster runs PostgreSQL %d: name a higher version", now)
 	}
-	return b.SPECTOPLAN(&desired)
+	return b.received(ctx, &desired)
 }
 
 // FinalizeUpgrade implements api.Backend.
