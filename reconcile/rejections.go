@@ -193,6 +193,11 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 				objectOf[f.Text] = f.Object
 			}
 		}
+		if d.obs.Nodes[n.Name].Report.UpgradeCheck == nil { // otherwise the upgrade shows them
+			for _, f := range check.Warnings {
+				add(n.Name, f.Text, false)
+			}
+		}
 		if found := check.PgBouncer; found != nil && found.Problem != "" {
 			add(n.Name, found.Problem, false) // PgBouncer is started as soon as it is installed
 		}

@@ -92,7 +92,7 @@ func (u *Upgrades) update(inst *instance.Instance, rec *state.Record, a state.As
 		b.primarySince = time.Now()
 	}
 	switch up := rec.Upgrade; {
-	case up == nil:
+	case up == nil || up.Halted != "":
 		b.required = nil
 		if !b.tidy && a.Upgrade == nil && !b.check.isRunning() && b.finishing == b.finished {
 			b.tidy = true

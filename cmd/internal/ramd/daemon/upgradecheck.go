@@ -5,7 +5,6 @@ import (
 	"errors"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -33,12 +32,6 @@ func (m *membership) checkUpgrade(_ context.Context, r upgradeCheckRequest) (str
 	if m.host == nil {
 		return struct{}{}, errors.New("its ramd was started as a witness: restart it with the current spec")
 	}
-	checker, ok := any(m.host).(interface {
-		CheckUpgrade(string, *spec.Cluster) state.UpgradeCheck
-	})
-	if !ok {
-		return struct{}{}, errors.New("its ramd cannot check a major upgrade")
-	}
-	checker.CheckUpgrade(r.ID, &r.Spec)
+	m.host.CheckUpgrade(r.ID, &r.Spec)
 	return struct{}{}, nil
 }
