@@ -132,8 +132,12 @@ func HostFile(dir string) string { return filepath.Join(dir, "host.hcl") }
 
 // AllowFiles writes a host file that permits specs to use the nonstandard paths of tests.
 func AllowFiles(dir string) error {
-	const text = "bin_dirs = [%q]\ndata_dirs = [%q]\nbackup_dirs = [%[2]q]\nkey_files = [%[2]q]\ncommands = [%[2]q]\n"
-	return os.WriteFile(HostFile(dir), fmt.Appendf(nil, text, cmp.Or(binDir(), "/usr"), os.TempDir()), 0o644)
+	var binDirs string
+	for _, allowed := range append(filepath.SplitList(os.Getenv("RAM_TEST_BINDIRS")), cmp.Or(binDir(), "/usr")) {
+		binDirs += fmt.Sprintf("%q, ", allowed)
+	}
+	const text = "bin_dirs = [%s]\ndata_dirs = [%q]\nbackup_dirs = [%[2]q]\nkey_files = [%[2]q]\ncommands = [%[2]q]\n"
+	return os.WriteFile(HostFile(dir), fmt.Appendf(nil, text, binDirs, os.TempDir()), 0o644)
 }
 
 // Dir returns the directory that holds all files of a node.
