@@ -150,7 +150,7 @@ func (s *scratch) checkConf(t *testing.T) {
 		}
 		found, sound := s.fileSettings(t, text)
 		if sound != (err == nil) {
-			t.Errorf("ParseConf says %v, unlike the server, of\n%s", err, text)
+			t.Errorf("ParseConf returned %v, unlike the server, for\n%s", err, text)
 			continue
 		}
 		if diff := cmp.Diff(found, entries, cmpopts.EquateEmpty()); err == nil && diff != "" {

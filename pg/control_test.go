@@ -179,7 +179,7 @@ func (s *scratch) checkPostmasterPID(t *testing.T) {
 	}
 	// The file's time is taken a moment before the function's.
 	if early := want.StartedAt.Sub(got.StartedAt); early < 0 || early.Minutes() > 2 {
-		t.Errorf("started at %s, the file says %s", want.StartedAt, got.StartedAt)
+		t.Errorf("started at %s, the file has %s", want.StartedAt, got.StartedAt)
 	}
 	want.StartedAt = got.StartedAt
 	if diff := cmp.Diff(want, got); diff != "" {

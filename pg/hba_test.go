@@ -197,7 +197,7 @@ func (s *scratch) checkHBA(t *testing.T) {
 		case err == nil && refused && !masked:
 			t.Errorf("%s\nthe server: %s", line, refusal)
 		case err != nil && !refused && i < exact && !hbaCases[i].stricter:
-			t.Errorf("%s\nonly CheckHBA says: %v", line, err)
+			t.Errorf("%s\nonly CheckHBA rejects the line: %v", line, err)
 		}
 	}
 }

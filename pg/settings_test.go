@@ -112,7 +112,7 @@ func (s *scratch) checkValuesOf(t *testing.T, name string, values []string) {
 	for i, value := range values {
 		err := setting.Check(value)
 		if (err == nil) != (shown[i] != nil) {
-			t.Errorf("%s = %q: Check says %v, unlike the server", name, value, err)
+			t.Errorf("%s = %q: Check returned %v, unlike the server", name, value, err)
 			continue
 		}
 		if got := setting.Normalize(value); err == nil && got != *shown[i] {

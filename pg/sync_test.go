@@ -71,7 +71,7 @@ func (s *scratch) checkSyncNames(t *testing.T) {
 		_, parsed := ParseSyncNames(text)
 		_, refused := s.conn.Exec(t.Context(), "ALTER SYSTEM SET synchronous_standby_names = "+quoteLiteral(text))
 		if (parsed == nil) != (refused == nil) {
-			t.Errorf("%s: the server says %v, ParseSyncNames says %v", text, refused, parsed)
+			t.Errorf("%s: the server returned %v, ParseSyncNames %v", text, refused, parsed)
 		}
 	}
 }

@@ -236,7 +236,7 @@ func awaitProgress(t *testing.T, acks *acknowledged) {
 func wantAcknowledged(t *testing.T, configs []childConfig, acks *acknowledged) {
 	t.Helper()
 	if len(acks.twice) > 0 {
-		t.Errorf("acknowledged at one place:\n%s", strings.Join(acks.twice, "\n"))
+		t.Errorf("acknowledged at the same position:\n%s", strings.Join(acks.twice, "\n"))
 	}
 	var machines []*commandLog
 	var stores []*Store
@@ -253,7 +253,7 @@ func wantAcknowledged(t *testing.T, configs []childConfig, acks *acknowledged) {
 		commands := machines[i].commands()
 		for place, command := range acks.places {
 			if place > len(commands) || commands[place-1] != command {
-				t.Errorf("%s: command %s was acknowledged at place %d and is not there", store.name, command, place)
+				t.Errorf("%s: command %s was acknowledged at position %d and is missing", store.name, command, place)
 			}
 		}
 		slices.Sort(commands)

@@ -33,7 +33,7 @@ func FuzzServerHandshake(f *testing.F) {
 			t.Errorf("%q is let in", sent)
 		}
 		if n := conn.answer.Len(); n > 2+nonceSize+proofSize+1 {
-			t.Errorf("%d bytes are answered", n)
+			t.Errorf("the response has %d bytes", n)
 		}
 	})
 }
@@ -46,7 +46,7 @@ func FuzzClientHandshake(f *testing.F) {
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		conn := &untrustedConn{Reader: bytes.NewReader(sent)}
 		if err := a.clientHandshake(conn, "b#1", a.usableSecret()); err == nil {
-			t.Errorf("%q is taken for a member", sent)
+			t.Errorf("%q was accepted as a member", sent)
 		}
 		var hello bytes.Buffer
 		_ = clientHello{cluster: a.cluster, from: a.id, to: "b#1"}.write(&hello)

@@ -74,7 +74,7 @@ func wantText(t *testing.T, who string, err error, text string) {
 	switch {
 	case err == nil && text == "":
 	case err == nil || text == "" || !bytes.Contains([]byte(err.Error()), []byte(text)):
-		t.Errorf("%s says %v, want %q", who, err, text)
+		t.Errorf("%s returned %v, want %q", who, err, text)
 	}
 }
 
@@ -103,7 +103,7 @@ func TestRecordedHandshakeCannotBeReplayed(t *testing.T) {
 	must(t, <-done)
 	replay := &script{Reader: bytes.NewReader(overheard.Bytes())}
 	if _, err := b.serverHandshake(replay); !errors.Is(err, errWrongSecret) {
-		t.Errorf("what a said before was answered with %v", err)
+		t.Errorf("the replayed handshake got %v", err)
 	}
 	if last := replay.Bytes()[replay.Len()-1]; handshakeStatus(last) != wrongSecret {
 		t.Errorf("the status of the replay is %d", last)
@@ -118,7 +118,7 @@ func TestProofOfOneSideIsInvalidForTheOther(t *testing.T) {
 	}
 	shifted := clientHello{cluster: "dem", from: "oa#1", to: "b#1"}
 	if clientSide.prove(key, h, resp) == clientSide.prove(key, shifted, resp) {
-		t.Error("a proof does not tell where the cluster's name ends")
+		t.Error("a proof does not delimit the cluster name")
 	}
 }
 
@@ -130,7 +130,7 @@ func TestHandshakeOfAnotherVersionIsRejected(t *testing.T) {
 	resp, err := readServerHello(&future.Buffer)
 	must(t, err)
 	if resp.status != otherVersion || resp.version != handshakeVersion {
-		t.Errorf("answer is %+v", resp)
+		t.Errorf("the response is %+v", resp)
 	}
 	untrusted := &script{Reader: bytes.NewReader([]byte("GET / HTTP/1.1\r\n\r\n"))}
 	if _, err := b.serverHandshake(untrusted); !errors.Is(err, errNotHandshake) {
@@ -154,21 +154,21 @@ func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 		}
 		for range 3 {
 			if err := dial(untrusted, a); !errors.Is(err, errWrongSecret) {
-				t.Errorf("a stranger reaches a member: %v", err)
+				t.Errorf("a node with another secret reaches a member: %v", err)
 			}
 			if err := dial(a, untrusted); !errors.Is(err, errWrongSecret) {
-				t.Errorf("a member reaches a stranger: %v", err)
+				t.Errorf("a member reaches a node with another secret: %v", err)
 			}
 		}
-		c.eventually("each refusal to be logged", func() bool { return c.log.count("raft connection rejected") >= 4 })
+		c.eventually("each rejection to be logged", func() bool { return c.log.count("raft connection rejected") >= 4 })
 		if n := c.log.count("raft connection rejected"); n != 4 {
-			t.Errorf("%d refusals are logged for two pairs with two ends each", n)
+			t.Errorf("%d rejections are logged, want one for each end of two connections", n)
 		}
 		// It cannot participate, even if it is listed as a member.
 		must(t, a.AddNonvoter(t.Context(), untrusted.Self()))
 		c.propose("one")
 		if has, err := untrusted.HasState(); has || err != nil {
-			t.Errorf("the stranger has state (%v)", err)
+			t.Errorf("the node with another secret has state (%v)", err)
 		}
 	})
 }
@@ -187,7 +187,7 @@ func TestMemberWithoutSecretJoinsWhenItReceivesIt(t *testing.T) {
 		c.reopen(b)
 		must(t, c.leader().AddNonvoter(t.Context(), b.Self()))
 		c.propose("one")
-		c.eventually("the refusal to be logged", func() bool { return c.log.count("has not received") > 0 })
+		c.eventually("the rejection to be logged", func() bool { return c.log.count("has not received") > 0 })
 		if got := b.machine.commands(); got != nil {
 			t.Errorf("without the secret b has %v", got)
 		}
@@ -230,7 +230,7 @@ func TestMemberCannotImpersonateAnother(t *testing.T) {
 			must(t, err)
 			_ = conn.SetReadDeadline(time.Now().Add(test.timeout)) // fails if node a has closed the pipe already
 			if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, test.want) {
-				t.Errorf("node b has proven to be %q: %v", test.proven, err)
+				t.Errorf("node b authenticated as %q: %v", test.proven, err)
 			}
 			conn.Close()
 		}

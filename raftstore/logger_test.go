@@ -27,8 +27,8 @@ func TestRaftErrorsAreLoggedOncePerPeerAndTheRestIsForDebugging(t *testing.T) {
 			l.Error("failed", "peer", "c")
 			l.Error("failed", "peer", "b")
 		}, []string{"warn peer=b raft: failed", "warn peer=c raft: failed", "debug peer=b raft: failed"}},
-		{"a refusal, which is logged elsewhere", func(l hclog.Logger) { l.Error("failed", "error", rejected) }, []string{"debug error=" + rejected.Error() + " raft: failed"}},
-		{"an error of something else", func(l hclog.Logger) { l.Error("failed", "error", errors.New("disk")) }, []string{"warn error=disk raft: failed"}},
+		{"a rejection, which is logged elsewhere", func(l hclog.Logger) { l.Error("failed", "error", rejected) }, []string{"debug error=" + rejected.Error() + " raft: failed"}},
+		{"an unrelated error", func(l hclog.Logger) { l.Error("failed", "error", errors.New("disk")) }, []string{"warn error=disk raft: failed"}},
 		{"a format", func(l hclog.Logger) { l.Info("got", "bytes", hclog.Fmt("%d / %d", 1, 2)) }, []string{`debug bytes="1 / 2" raft: got`}},
 		{"a child", func(l hclog.Logger) { l.With("id", 1).Named("snapshot").Info("done") }, []string{"debug id=1 raft.snapshot: done"}},
 		{"a standard logger", func(l hclog.Logger) { l.StandardLogger(nil).Print("words") }, []string{"trace raft: words"}},

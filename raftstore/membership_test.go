@@ -128,10 +128,10 @@ func TestNodeWithWipedDiskIsANewMember(t *testing.T) {
 		must(t, os.RemoveAll(wiped.config.Dir))
 		c.open(wiped)
 		if wiped.ID() == before {
-			t.Fatal("a wiped disk came back under its old ID")
+			t.Fatal("a wiped node kept its old ID")
 		}
 		if wiped.IsMember() {
-			t.Error("a wiped node believes that it is a member")
+			t.Error("a wiped node considers itself a member")
 		}
 		for range 2 {
 			c.change(func(leader *node) error { return leader.AddVoter(t.Context(), wiped.Self()) })
@@ -145,7 +145,7 @@ func TestNodeWithWipedDiskIsANewMember(t *testing.T) {
 			}
 		}
 		if !wiped.IsMember() {
-			t.Error("the new incarnation does not know that it is a member")
+			t.Error("the new incarnation does not consider itself a member")
 		}
 	})
 }
@@ -173,9 +173,9 @@ func TestWipedNodeDoesNotCountAsTheMemberThatItWas(t *testing.T) {
 			t.Fatal("one of three committed with a wiped one's help")
 		}
 		c.eventually("the leader to lose its majority", func() bool { return !leader.IsLeader() })
-		c.eventually("the refusal to be logged", func() bool { return c.log.count("raft connection rejected") > 0 })
+		c.eventually("the rejection to be logged", func() bool { return c.log.count("raft connection rejected") > 0 })
 		if has, err := wiped.HasState(); has || err != nil {
-			t.Errorf("the wiped node has state before anybody added it (%v)", err)
+			t.Errorf("the wiped node has state before it was added (%v)", err)
 		}
 		c.open(away)
 		c.change(func(leader *node) error { return leader.AddVoter(t.Context(), wiped.Self()) })
@@ -211,7 +211,7 @@ func TestRemovedMemberRejoinsAfterItsDirectoryWasRenamed(t *testing.T) {
 			}
 			c.open(removed)
 			if removed.ID() == before {
-				t.Fatal("the member came back under its old ID")
+				t.Fatal("the member kept its old ID")
 			}
 			must(t, removed.Close())
 		}

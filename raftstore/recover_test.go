@@ -72,7 +72,7 @@ func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
 			c, n, want := lostMajority(t, compacting)
 			r, machine := openRecovery(t, n)
 			if diff := cmp.Diff(want, machine.commands()); diff != "" {
-				t.Errorf("what it has (-want +got):\n%s", diff)
+				t.Errorf("commands (-want +got):\n%s", diff)
 			}
 			before := r.Self
 			if len(r.Members) != 3 || len(r.Others()) != 2 || r.OnlyVoter() || !before.Voter || before.Name != n.name {
@@ -82,7 +82,7 @@ func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
 				t.Errorf("the newest entry was written %v ago (%v)", age, r.Written)
 			}
 			if r.Committed == 0 || r.Committed > r.Last || r.Term == 0 || r.LastTerm == 0 {
-				t.Errorf("knows of %d committed, %d in all, term %d, last of term %d", r.Committed, r.Last, r.Term, r.LastTerm)
+				t.Errorf("%d committed of %d entries, term %d, last entry of term %d", r.Committed, r.Last, r.Term, r.LastTerm)
 			}
 			next := createGroup(t, r, machine, "recovered")
 			newPath, err := next.Activate()
@@ -93,7 +93,7 @@ func TestLastNodeContinuesAloneWithItsWholeLog(t *testing.T) {
 				t.Errorf("was %s, is %s: want another incarnation of the same node", before.ID(), next.Self.ID())
 			}
 			if o := readOrigin(newPath); o.id != before.ID() {
-				t.Errorf("%s is what remains of %q, want of %s", newPath, o.id, before.ID())
+				t.Errorf("%s is the old directory of %q, want %s", newPath, o.id, before.ID())
 			}
 			c.wantWorkingGroup(n, append(want, "recovered")...)
 			if diff := cmp.Diff([]string{n.name, "d"}, roles(n.Members())); diff != "" {
@@ -111,16 +111,16 @@ func TestRecoveryKeepsEntriesThatMayBeCommittedWithoutMarkingThemCommitted(t *te
 		for range 2 { // reading changes nothing
 			r, machine := openRecovery(t, n)
 			if r.Committed != 0 || r.Last < uint64(len(want)) {
-				t.Errorf("knows of %d committed of %d", r.Committed, r.Last)
+				t.Errorf("%d committed of %d entries", r.Committed, r.Last)
 			}
 			if diff := cmp.Diff(want, machine.commands()); diff != "" {
-				t.Errorf("what it has (-want +got):\n%s", diff)
+				t.Errorf("commands (-want +got):\n%s", diff)
 			}
 			must(t, r.Close())
 		}
 		c.open(n)
 		if got := n.machine.commands(); len(got) != 0 {
-			t.Errorf("after a look, a start shows %v, of which nothing was known to be committed", got)
+			t.Errorf("after an inspection, a start applies %v, which was not known to be committed", got)
 		}
 	})
 }
@@ -151,7 +151,7 @@ func TestNodeThatOnceReceivedASnapshotIsRecovered(t *testing.T) {
 
 		r, machine := openRecovery(t, left)
 		if diff := cmp.Diff(want, machine.commands()); diff != "" {
-			t.Errorf("what it has (-want +got):\n%s", diff)
+			t.Errorf("commands (-want +got):\n%s", diff)
 		}
 		_, err := createGroup(t, r, machine, "recovered").Activate()
 		must(t, err)
@@ -247,7 +247,7 @@ func TestKilledRecoveryIsCompletedOrRolledBack(t *testing.T) {
 
 			r, machine = openRecovery(t, n)
 			if r.OnlyVoter() != killed.inForce {
-				t.Fatalf("the new group is in force: %v, want %v", r.OnlyVoter(), killed.inForce)
+				t.Fatalf("the new group is active: %v, want %v", r.OnlyVoter(), killed.inForce)
 			}
 			if !killed.inForce {
 				_, err := createGroup(t, r, machine, "recovered").Activate()
@@ -255,7 +255,7 @@ func TestKilledRecoveryIsCompletedOrRolledBack(t *testing.T) {
 			}
 			must(t, r.Close())
 			if o := readOrigin(n.config.Dir + ".lost-1"); o.id != before {
-				t.Errorf("kept aside is what remains of %q, want of %s", o.id, before)
+				t.Errorf("the kept directory is that of %q, want %s", o.id, before)
 			}
 			if _, err := os.Lstat(n.config.Dir + recoveringSuffix); !errors.Is(err, os.ErrNotExist) {
 				t.Errorf("%s is left: %v", n.config.Dir+recoveringSuffix, err)

@@ -118,7 +118,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 			spoil(&config)
 			if store, err := Open(t.Context(), config); err == nil {
 				store.Close()
-				t.Fatal("it was accepted")
+				t.Fatal("the configuration was accepted")
 			}
 		})
 	}
@@ -262,7 +262,7 @@ func TestDamagedSnapshot(t *testing.T) {
 			c.leader()
 			c.converge("one", "two")
 			if c.log.count("raft snapshot is damaged") == 0 {
-				t.Error("nobody was told")
+				t.Error("the damage was not logged")
 			}
 		})
 	}
@@ -290,7 +290,7 @@ func TestHalfWrittenSnapshotIsRemoved(t *testing.T) {
 		must(t, os.MkdirAll(half, 0o700))
 		must(t, a.open(t.Context()))
 		if _, err := os.Stat(half); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("it is still there (%v)", err)
+			t.Errorf("the partial snapshot remains (%v)", err)
 		}
 	})
 }

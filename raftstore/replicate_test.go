@@ -19,7 +19,7 @@ func TestCommandsReachEveryMemberInOrder(t *testing.T) {
 			result, err := c.leader().Propose(t.Context(), []byte(command))
 			must(t, err)
 			if result != i+1 {
-				t.Errorf("answer to %s is %v, want %d", command, result, i+1)
+				t.Errorf("the result of %s is %v, want %d", command, result, i+1)
 			}
 		}
 		c.converge("one", "two", "three")
@@ -48,7 +48,7 @@ func TestFollowerRejectsProposalsAndReportsTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		leader, follower := c.leader(), c.follower()
-		c.eventually("the follower to know the leader", func() bool { _, _, ok := follower.Leader(); return ok })
+		c.eventually("the follower to learn of the leader", func() bool { _, _, ok := follower.Leader(); return ok })
 		calls := map[string]func() error{
 			"Propose":            func() error { _, err := follower.Propose(t.Context(), []byte("x")); return err },
 			"Barrier":            func() error { return follower.Barrier(t.Context()) },
@@ -67,7 +67,7 @@ func TestFollowerRejectsProposalsAndReportsTheLeader(t *testing.T) {
 			var refusal *NotLeaderError
 			want := NotLeaderError{Leader: leader.name, Address: leader.Address()}
 			if !errors.As(err, &refusal) || *refusal != want {
-				t.Errorf("%s: refusal is %+v, want %+v", name, refusal, want)
+				t.Errorf("%s: the error is %+v, want %+v", name, refusal, want)
 			}
 		}
 	})
@@ -86,7 +86,7 @@ func TestVerifyLeaderIgnoresAnswersToEarlierRequests(t *testing.T) {
 		synctest.Wait() // Raft has received the request
 		close(answers.over)
 		if err := <-verified; err == nil {
-			t.Error("two members that have not heard the question are taken to have answered it")
+			t.Error("responses to earlier requests counted as confirmations")
 		}
 	})
 }
@@ -139,7 +139,7 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		defer cancel()
 		_, err := old.Propose(ctx, []byte("lost"))
 		if !errors.Is(err, ErrOutcomeUnknown) && !errors.Is(err, ErrNotLeader) {
-			t.Fatalf("the cut-off leader answered %v", err)
+			t.Fatalf("the partitioned leader returned %v", err)
 		}
 		c.eventually("the cut-off leader to step down", func() bool { return !old.IsLeader() && !old.HasQuorum() })
 		if _, err := old.Propose(ctx, []byte("late")); !errors.Is(err, ErrNotLeader) {
@@ -238,7 +238,7 @@ func TestFollowerThatStartsAnElectionBecomesLeader(t *testing.T) {
 		c.propose("two")
 		c.converge("one", "two")
 		if !follower.IsLeader() || follower.currentLeadership() != leadership {
-			t.Error("a leader that stands for election has lost its leadership")
+			t.Error("a leader that started an election has lost its leadership")
 		}
 	})
 }
@@ -272,7 +272,7 @@ func TestLeadRunsOnlyOnTheLeader(t *testing.T) {
 			}
 			leading[e.node] = e.what == "leads"
 			if e.what == "leads" && !slices.Contains(e.has, "one") {
-				t.Errorf("%s leads without what was committed before", e.node)
+				t.Errorf("%s leads without the entries that were committed earlier", e.node)
 			}
 		}
 		until := func(done func() bool) {
@@ -293,7 +293,7 @@ func TestLeadRunsOnlyOnTheLeader(t *testing.T) {
 		cancel()
 		for range c.nodes {
 			if err := <-ended; err != nil {
-				t.Errorf("Lead returned %v when its context ended", err)
+				t.Errorf("Lead returned %v when its context was canceled", err)
 			}
 		}
 		for close(events); ; {
@@ -343,7 +343,7 @@ func TestChangedIsNeverMissed(t *testing.T) {
 			select {
 			case <-changed:
 			case <-time.After(testTimeout):
-				t.Fatal("the machine went on, and the channel that was taken before is open")
+				t.Fatal("the state changed, but the earlier channel is still open")
 			}
 		}
 	})
@@ -369,7 +369,7 @@ func TestCancelledProposalHasAnUnknownOutcome(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := c.leader().Propose(ctx, []byte("x")); err != context.Canceled {
-			t.Errorf("a proposal that was given up before it began gives %v", err)
+			t.Errorf("a proposal that was canceled before it began returned %v", err)
 		}
 		c.converge()
 	})

@@ -22,9 +22,9 @@ func TestDamagedSnapshotIsNotDecoded(t *testing.T) {
 		change func([]byte) []byte
 		is     error
 	}{
-		{"as it was written", func(b []byte) []byte { return b }, nil},
+		{"an intact snapshot", func(b []byte) []byte { return b }, nil},
 		{"cut short", func(b []byte) []byte { return b[:len(b)-1] }, ErrDamaged},
-		{"with something behind", func(b []byte) []byte { return append(b, 'x') }, ErrDamaged},
+		{"trailing bytes", func(b []byte) []byte { return append(b, 'x') }, ErrDamaged},
 		{"with a changed byte", replace("record", "recorD"), ErrDamaged},
 		{"without a header", func(b []byte) []byte { return b[bytes.IndexByte(b, '\n')+1:] }, ErrDamaged},
 		{"with an endless header", func([]byte) []byte { return []byte(strings.Repeat("{", 1<<20)) }, ErrDamaged},

@@ -20,11 +20,11 @@ func TestPlanNamesReceiversWithoutANode(t *testing.T) {
 		want     []string
 	}{
 		{"standbys with nodes are not named", "b:sync c", "", nil},
-		{"nor is one in a cascade", "b", "c", nil},
+		{"a cascaded standby is not affected", "b", "c", nil},
 		{"a cascade does not hide another standby", "b x", "c", []string{"1 receiver of WAL among x (from a)"}},
 		{"a standby of a standby is named", "b c", "x", []string{"among x (from b)"}},
 		{"two standbys may have one name", "b b c", "", []string{"1 receiver of WAL among b (from a)"}},
-		{"commits no longer wait for it", "b:quorum c x:quorum y:potential", "", []string{"2 receivers", "commits wait for x now"}},
+		{"commits no longer wait for the receiver", "b:quorum c x:quorum y:potential", "", []string{"2 receivers", "commits wait for x now"}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			c := newAdoption(t)
@@ -89,7 +89,7 @@ func TestFormerSlotOfAStandbyThatReconnectsIsKnown(t *testing.T) {
 	c.obs.Nodes["b"] = view
 	c.lead()
 	if got := c.rec.Assignments["b"].Adoption.PreviousSlot; got != "hand_b" {
-		t.Errorf("the former slot is %q", got)
+		t.Errorf("the previous slot is %q", got)
 	}
 }
 
@@ -104,7 +104,7 @@ func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
 		asked := c.obs
 		asked.HostChecks = map[string]state.HostCheck{}
 		if plan := reconcile.Diff(&desired, c.rec, asked); refused(plan) != want {
-			t.Errorf("the take-over with %s slots: %+v", limit, plan.Blocked)
+			t.Errorf("the adoption with %s slots: %+v", limit, plan.Blocked)
 		}
 		w := reconciletest.ConvergedWorld(t, "a b c; max_replication_slots="+limit)
 		desired = *w.Record.Spec

@@ -164,7 +164,7 @@ func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
 		t.Errorf("left to do: %q", sim.PlanLines(plan))
 	}
 	if slots := c.obs.Nodes["a"].Report.Server.Slots; slices.ContainsFunc(slots, func(s pg.Slot) bool { return strings.HasPrefix(s.Name, "hand") }) {
-		t.Errorf("former slots are left: %+v", slots)
+		t.Errorf("previous slots remain: %+v", slots)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestStandbysReconnectQuicklyDuringATakeOver(t *testing.T) {
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: desired, Trigger: state.TriggerApply}})
 	for round := 0; c.rec.Assignments["a"].Role == ""; round++ {
 		if round == 10 {
-			t.Fatal("the primary is not taken over")
+			t.Fatal("the primary was not adopted")
 		}
 		c.lead()
 		c.act()
@@ -199,7 +199,7 @@ func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 		Base: c.rec.Revision, Spec: &corrected, Trigger: state.TriggerApply, Steps: []state.RunStep{{ID: "adopt/b"}},
 	}})
 	if now := c.rec.Assignments["b"]; !now.Equal(before) {
-		t.Fatalf("the agent heard of the run before the settings: %+v", now.Adoption)
+		t.Fatalf("the agent received the run before the settings: %+v", now.Adoption)
 	}
 	c.lead()
 	if now := c.rec.Assignments["b"]; now.Adoption.Run <= before.Adoption.Run || now.Settings["work_mem"] != "8MB" {
@@ -224,7 +224,7 @@ func TestOnlyAppliedSpecsRepeatATakeOver(t *testing.T) {
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
 	c.lead()
 	if now := c.rec.Assignments["b"].Adoption.Run; now != c.rec.LastRun {
-		t.Errorf("applied in run %d, and the agent knows of run %d", c.rec.LastRun, now)
+		t.Errorf("applied in run %d, but the assignment has run %d", c.rec.LastRun, now)
 	}
 }
 
@@ -247,10 +247,10 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 	}
 	c.obs.Nodes["a"] = stopped // b may have been promoted since
 	if other, certain := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "b" || certain {
-		t.Errorf("a may start although b does not answer")
+		t.Errorf("a may start although b is unreachable")
 	}
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "remove node b from the spec") }) {
-		t.Errorf("nobody says why a does not start: %+v", plan.Blocked)
+		t.Errorf("no blocker explains why a does not start: %+v", plan.Blocked)
 	}
 	without := *c.rec
 	without.Spec = existingSpec(t, "a c")
@@ -270,11 +270,11 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 		Revision: c.rec.Revision, GrantPrimary: &state.GrantPrimary{Node: "b", Term: c.rec.Term + 1},
 	}}})
 	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "b" {
-		t.Errorf("a may start as soon as b is the primary that is taken over")
+		t.Errorf("a may start as soon as b is adopted as the primary")
 	}
 	c.propose(state.Command{BeginStep: &state.BeginStep{Change: state.StateChange{Revision: c.rec.Revision, SystemID: 999}}})
 	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "" {
-		t.Errorf("a must not start because of %s, although there are leases", other)
+		t.Errorf("a is kept from starting by %s, although leases are active", other)
 	}
 }
 
@@ -290,7 +290,7 @@ func TestServerBelongsToRamWhenItsAgentHasNotedThat(t *testing.T) {
 	c.obs.Nodes["a"] = found
 	c.lead()
 	if c.rec.SystemID != 0 {
-		t.Error("there can be failovers already")
+		t.Error("failovers are already enabled")
 	}
 }
 
@@ -323,7 +323,7 @@ func TestPromotedStandbyIsTakenOverAsThePrimary(t *testing.T) {
 			c.lead()
 		}
 		if now := c.rec.Assignments["b"]; c.rec.Primary != "b" || now.Role != state.RolePrimary || now.Generation != generation {
-			t.Errorf("granted before: %v: the primary is %q, and b is a %s with copy %d after %d", granted, c.rec.Primary, now.Role, now.Generation, generation)
+			t.Errorf("granted before: %v: the primary is %q, and b is a %s with generation %d after %d", granted, c.rec.Primary, now.Role, now.Generation, generation)
 		}
 	}
 }
@@ -360,11 +360,11 @@ func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
 		parameters map[string]string
 		want       bool
 	}{
-		{"a spec without archiving is refused", nil, true},
+		{"a spec without archiving is rejected", nil, true},
 		{"also one without the command", map[string]string{"archive_mode": "on"}, true},
-		{"the former command goes on", map[string]string{"archive_mode": "on", "archive_command": "true"}, false},
-		{"an operator may end it", map[string]string{"archive_mode": "off"}, false},
-		{"in any spelling that PostgreSQL knows", map[string]string{"archive_mode": "no"}, false},
+		{"the previous command is kept", map[string]string{"archive_mode": "on", "archive_command": "true"}, false},
+		{"an operator may disable archiving", map[string]string{"archive_mode": "off"}, false},
+		{"in any spelling that PostgreSQL accepts", map[string]string{"archive_mode": "no"}, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			c := newAdoption(t)
@@ -376,13 +376,13 @@ func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
 			}}}
 			plan := reconcile.Diff(&desired, c.rec, c.obs)
 			if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && strings.Contains(o.Reason, refused) }); got != rule.want {
-				t.Errorf("refused: %v, %+v", got, plan.Blocked)
+				t.Errorf("rejected: %v, %+v", got, plan.Blocked)
 			}
 			losesRule := func(s reconcile.Step) bool {
 				return slices.ContainsFunc(s.Details, func(l string) bool { return strings.Contains(l, "10.0.0.0/8 md5") })
 			}
 			if !rule.want && !slices.ContainsFunc(plan.Steps, losesRule) {
-				t.Errorf("the plan does not say whom the server lets in no more: %+v", plan.Steps)
+				t.Errorf("the plan does not list the clients that lose access: %+v", plan.Steps)
 			}
 		})
 	}

@@ -21,14 +21,14 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 		says       string
 	}{
 		{"the primary has the WAL", here, true, false, "it waits for WAL from primary a, and accepts no connections until it arrives"},
-		{"the primary sends it slowly", here + ", apart 2m", false, false, "it waits for WAL from primary a, and accepts no connections until it arrives"},
-		{"the primary has it, and does not send it", here + ", apart 2m; a without-sender c", false, true, "there is no archive: ramd will re-clone it"},
-		{"the primary has removed what is received and not replayed", "c awaits 0/1", false, false, "it waits for WAL from primary a"},
-		{"there is no archive", gone, false, true, "it needs WAL that primary a no longer has, and there is no archive: ramd will re-clone it"},
-		{"the archive may have it", gone, true, false, "it needs WAL that primary a no longer has, and requests it from the archive"},
-		{"the archive has it", gone + ", fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
-		{"the archive has had it for a long time", gone + ", apart 1h, fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
-		{"the archive does not have it", gone + ", apart 2m", true, true, "if the archive lacks it too, ramd will re-clone it"},
+		{"the primary sends the WAL slowly", here + ", apart 2m", false, false, "it waits for WAL from primary a, and accepts no connections until it arrives"},
+		{"the primary has the WAL but does not send it", here + ", apart 2m; a without-sender c", false, true, "there is no archive: ramd will re-clone it"},
+		{"the primary has removed WAL that is received but not replayed", "c awaits 0/1", false, false, "it waits for WAL from primary a"},
+		{"without an archive", gone, false, true, "it needs WAL that primary a no longer has, and there is no archive: ramd will re-clone it"},
+		{"the archive may have the WAL", gone, true, false, "it needs WAL that primary a no longer has, and requests it from the archive"},
+		{"the archive has the WAL", gone + ", fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
+		{"the archive has had the WAL for a long time", gone + ", apart 1h, fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
+		{"the archive lacks the WAL", gone + ", apart 2m", true, true, "if the archive lacks it too, ramd will re-clone it"},
 		{"the archive had only a part", gone + ", apart 1h, fetched 2m", true, true, "no longer has"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestAStandbyThatReplaysItsOwnWALLacksNone(t *testing.T) {
 	plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
 	for _, s := range plan.Steps {
 		if s.ID == "clone/c" {
-			t.Errorf("it is copied anew: %s", s.Reason)
+			t.Errorf("the standby is re-cloned: %s", s.Reason)
 		}
 	}
 	if c := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true}).Nodes[2]; !strings.Contains(c.Reason, "is replaying its local WAL") {

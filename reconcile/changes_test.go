@@ -37,7 +37,7 @@ func TestChangesSayWhatTheyCost(t *testing.T) {
 		{"nothing", "a b", "a b", ""},
 		{"a reload", "a b; work_mem=1MB", "a b; work_mem=2MB", "~~ postgres parameters.work_mem: 1MB -> 2MB # reload"},
 		{"a restart", "a b", "a b; shared_buffers=1GB", "~+ postgres parameters.shared_buffers:  -> 1GB # restart"},
-		{"a restart whatever the spelling", "a b", "a b; Max_Connections=50", "~+ postgres parameters.Max_Connections:  -> 50 # restart"},
+		{"a restart in any spelling", "a b", "a b; Max_Connections=50", "~+ postgres parameters.Max_Connections:  -> 50 # restart"},
 		{"back to the default", "a b; max_connections=50", "a b", "~- postgres parameters.max_connections: 50 ->  # restart"},
 		{"a value that ramd sets anyway", "a b", "a b; wal_log_hints=true", "~+ postgres parameters.wal_log_hints:  -> true"},
 		{"one node", "a b", "a(shared_buffers=1GB) b", "~+ node a parameters.shared_buffers:  -> 1GB # restart"},

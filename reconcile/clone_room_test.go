@@ -18,10 +18,10 @@ func TestNoNewCopyIsMadeWithoutRoomForIt(t *testing.T) {
 		disks []state.FileSystem
 		want  string
 	}{
-		{"there is room", []state.FileSystem{disk(11*pg.GB, state.UseData)}, ""},
-		{"there is none", []state.FileSystem{disk(9*pg.GB, state.UseData), disk(50*pg.GB, state.UseBackups)}, "node b has no room"},
+		{"enough space", []state.FileSystem{disk(11*pg.GB, state.UseData)}, ""},
+		{"not enough space", []state.FileSystem{disk(9*pg.GB, state.UseData), disk(50*pg.GB, state.UseBackups)}, "node b has no room"},
 		{"tablespaces are elsewhere", []state.FileSystem{disk(9*pg.GB, state.UseData), disk(2*pg.GB, state.UseTablespaces)}, ""},
-		{"nothing is known of its disks", nil, ""},
+		{"unknown disk usage", nil, ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			var a, b state.NodeView

@@ -136,7 +136,7 @@ func TestACopyWithWritesOfItsOwnIsLeftToItsOwner(t *testing.T) {
 	}
 	rec := reconciletest.Apply(t, w.Record, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"b"}}})
 	if _, cloned := stepOf(reconcile.Diff(rec.Spec, rec, obs), "clone/b"); !cloned {
-		t.Error("it is not replaced when an operator wants that")
+		t.Error("the directory is not replaced at an operator's request")
 	}
 }
 

@@ -25,7 +25,7 @@ func TestAPlanIsStaleWhenWhatItDependsOnHasMovedOn(t *testing.T) {
 	}
 	for _, same := range []string{"a lsn 9/0", "b lsn 8/0"} {
 		if digest(same) != before {
-			t.Errorf("%s: the plan would be refused", same)
+			t.Errorf("%s: the plan would be rejected", same)
 		}
 	}
 	if digest("b problem one") != digest("b problem two") {

@@ -65,7 +65,7 @@ func TestANodeGetsNoDataWhereSomethingElseWasUntilTheNextApply(t *testing.T) {
 	c := addNode(t)
 	free := pg.DataDirectory{State: pg.DirAbsent}
 	if got := stepsOf(c.plan(free)); got != "clone/d" {
-		t.Fatalf("steps at a free place: %q", got)
+		t.Fatalf("steps with an empty directory: %q", got)
 	}
 	taken := c.plan(pg.DataDirectory{State: pg.DirCluster, SystemID: 99})
 	if got := stepsOf(taken); got != "" || !blocks(taken, "already holds a PostgreSQL cluster") {
@@ -74,17 +74,17 @@ func TestANodeGetsNoDataWhereSomethingElseWasUntilTheNextApply(t *testing.T) {
 	obs := c.world.Observed()
 	obs.Now = c.rec.History[len(c.rec.History)-1].At.Add(time.Second)
 	if early := reconcile.UpdateRun(c.rec, obs, taken); len(early.AwaitApply) > 0 {
-		t.Error("a report from just after the apply counts, although the operator may have made room before it")
+		t.Error("a report from just after the apply counts, although it may predate the operator's cleanup")
 	}
 	obs.Now = obs.Now.Add(time.Minute)
 	progress := reconcile.UpdateRun(c.rec, obs, taken)
 	c.rec = reconciletest.Apply(t, c.rec, state.Command{Progress: &progress})
 	if again := reconcile.UpdateRun(c.rec, obs, taken); len(again.AwaitApply) > 0 {
-		t.Errorf("it is recorded twice: %v", again)
+		t.Errorf("the wait is recorded twice: %v", again)
 	}
 	gone := c.plan(free)
 	if got := stepsOf(gone); got != "" || !blocks(gone, "run ramctrl apply") {
-		t.Errorf("steps %q when the place is free, blocked %v", got, gone.Blocked)
+		t.Errorf("steps %q with an empty directory, blocked %v", got, gone.Blocked)
 	}
 	c.accept()
 	if got := stepsOf(c.plan(free)); got != "clone/d" {
@@ -109,7 +109,7 @@ func TestWhatCannotWorkOnAHostIsRefusedOnlyIfItIsNew(t *testing.T) {
 	later.Postgres.Parameters = map[string]string{"work_mem": "5MB"}
 	p = reconcile.Diff(&later, rec, obs)
 	if p.Rejected() || !slices.Contains(p.Warnings, "nodes a, c, w: the key file is missing") {
-		t.Errorf("a change of something else: refused %t, warnings %v", p.Rejected(), p.Warnings)
+		t.Errorf("an unrelated change: rejected %t, warnings %v", p.Rejected(), p.Warnings)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 	running := c.obs.Nodes["c"]
 	c.obs.Nodes["c"] = stopped
 	if lines := strings.Join(sim.PlanLines(reconcile.Diff(desired, c.rec, c.obs)), "\n"); !strings.Contains(lines, "start it as before") || strings.Contains(lines, "clone") {
-		t.Errorf("while it is stopped:\n%s", lines)
+		t.Errorf("while the standby is stopped:\n%s", lines)
 	}
 	c.obs.Nodes["c"] = running
 	var order []string
@@ -46,7 +46,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 		order = append(order, c.lead()...)
 		if slices.Contains(order, "adopt/c") && c.obs.Nodes["c"].Report.Data.Generation == 0 {
 			if again := c.lead(); slices.Contains(again, "adopt/c") || slices.Contains(again, "clone/c") {
-				t.Fatalf("the agent gets another assignment before it has done anything: %q", again)
+				t.Fatalf("the agent gets another assignment before it has acted: %q", again)
 			}
 		}
 		c.act()
@@ -58,7 +58,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 		t.Errorf("left to do: %q", sim.PlanLines(plan))
 	}
 	if slots := c.obs.Nodes["a"].Report.Server.Slots; slices.ContainsFunc(slots, func(s pg.Slot) bool { return strings.HasPrefix(s.Name, "hand") }) {
-		t.Errorf("former slots are left: %+v", slots)
+		t.Errorf("previous slots remain: %+v", slots)
 	}
 }
 
@@ -82,7 +82,7 @@ func TestServerThatWasNotTakenOverStaysWhenItsNodeIsRemoved(t *testing.T) {
 		lines := strings.Join(sim.PlanLines(plan), "\n")
 		for _, s := range plan.Steps {
 			if s.Destroys != "" || s.Kind == state.StepRetire {
-				t.Errorf("assigned before: %v: the plan stops it:\n%s", assigned, lines)
+				t.Errorf("assigned before: %v: the plan stops the server:\n%s", assigned, lines)
 			}
 		}
 		if !strings.Contains(lines, "leave/c") {
@@ -104,7 +104,7 @@ func TestPlanNamesTheTransactionThatATakeOverEnds(t *testing.T) {
 			}
 		}
 		if got := slices.Equal(named, []string{"adopt/a"}); got != want || !want && len(named) > 0 {
-			t.Errorf("after %s, it is named at %q", age, named)
+			t.Errorf("after %s, the transaction is named in the steps %q", age, named)
 		}
 	}
 }

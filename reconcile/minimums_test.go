@@ -19,6 +19,6 @@ func TestDefaultsAreThoseOfTheServers(t *testing.T) {
 		obs.Nodes[name] = v
 	}
 	if plan := reconcile.Diff(w.Record.Spec, w.Record, obs); len(plan.Steps) != 0 {
-		t.Errorf("all servers run with PostgreSQL's default, and yet there are steps: %+v", plan.Steps)
+		t.Errorf("the plan has steps although all servers use PostgreSQL's default: %+v", plan.Steps)
 	}
 }

@@ -65,7 +65,7 @@ func TestAnExtensionWaitsForTheWindowAndOtherObjectsDoNot(t *testing.T) {
 	}
 	report.Conflicts = []state.ObjectConflict{{Path: "database.orders", Text: "encoding cannot change"}}
 	if !reconcile.Diff(&next, w.Record, obs).Rejected() {
-		t.Error("a conflict does not refuse the spec")
+		t.Error("a conflict does not reject the spec")
 	}
 }
 

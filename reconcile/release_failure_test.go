@@ -49,7 +49,7 @@ func TestPrimaryStartsAgainDuringReleaseOnlyIfThereIsNoOther(t *testing.T) {
 		b      func(*state.NodeView)
 		starts bool
 	}{
-		"nobody has promoted a standby":                                          {"release/b", func(*state.NodeView) {}, true},
+		"no standby was promoted":                                                {"release/b", func(*state.NodeView) {}, true},
 		"a standby was promoted":                                                 {"release/b", promoted, false},
 		"a standby may have been promoted":                                       {"release/b", lost, false},
 		"a standby that is ram's cannot be lost":                                 {"configure/a", lost, true},
@@ -70,11 +70,11 @@ func TestPrimaryStartsAgainDuringReleaseOnlyIfThereIsNoOther(t *testing.T) {
 			}
 			change, whyNot := failover.RestartDuringRelease(c.rec, c.obs, []string{"a"})
 			if change == nil {
-				t.Fatalf("an operator cannot start it: %q", whyNot)
+				t.Fatalf("an operator cannot start the primary: %q", whyNot)
 			}
 			c.propose(state.Command{BeginStep: &state.BeginStep{Change: *change}})
 			if again, _ := failover.RestartDuringRelease(c.rec, c.obs, []string{"a"}); again != nil {
-				t.Error("it would be started again before it has started")
+				t.Error("the primary would be restarted before it has started")
 			}
 		})
 	}
@@ -133,7 +133,7 @@ func TestReleaseGoesOnAfterAPromotionByHand(t *testing.T) {
 		t.Fatalf("%q begin: %q", began, sim.PlanLines(reconcile.Diff(c.rec.Spec, c.rec, c.obs)))
 	}
 	if text := failover.Decide(c.rec, c.obs).WaitingFor; !strings.Contains(text, "PostgreSQL on node b is a primary now") || strings.Contains(text, "pg_ctl promote") {
-		t.Errorf("operators are told to promote another one: %q", text)
+		t.Errorf("the output advises promoting another standby: %q", text)
 	}
 	c.act()
 	replicating := c.obs.Nodes["c"]
@@ -245,7 +245,7 @@ func TestReleaseAndFailoverExcludeEachOther(t *testing.T) {
 		return err
 	}
 	if err := accept(c.rec, before); err != nil {
-		t.Errorf("there is no way back before the first step: %v", err)
+		t.Errorf("the release cannot be reverted before its first step: %v", err)
 	}
 	during := *c.rec
 	during.Spec, during.Primary, during.Failover = before, "", &state.Failover{Kind: state.KindSwitchover, OldPrimary: "a"}

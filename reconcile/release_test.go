@@ -65,7 +65,7 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 			t.Fatalf("after %q a failover begins: %+v", order, next)
 		}
 		if a := c.rec.Assignments["b"]; a.Upstream.Slot != "ram_b" {
-			t.Errorf("if its release fails, b follows by slot %s, and ram_b keeps WAL that nobody needs", a.Upstream.Slot)
+			t.Errorf("if its release fails, b uses slot %s, and ram_b retains WAL needlessly", a.Upstream.Slot)
 		}
 		c.act()
 	}
@@ -85,7 +85,7 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 func TestReleaseBeginsOnlyInOrder(t *testing.T) {
 	c, before := newReleased(t)
 	if plan := reconcile.Diff(before, c.rec, c.obs); plan.Rejected() {
-		t.Errorf("there is no way back before the first step: %q", sim.PlanLines(plan))
+		t.Errorf("the release cannot be reverted before its first step: %q", sim.PlanLines(plan))
 	}
 	for name, change := range map[string]func(*adopted, *spec.Cluster){
 		"together with another change": func(_ *adopted, next *spec.Cluster) { next.Failover.Automatic = false },

@@ -51,7 +51,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 	stopped.Assignments["c"] = a
 	for _, step := range look(&stopped, "c idle") {
 		if strings.HasSuffix(step, "/c") {
-			t.Errorf("step %s is planned although c does what it is to do", step)
+			t.Errorf("step %s is planned although c matches its assignment", step)
 		}
 	}
 	if sync == nil || len(sync.Members) != 1 || sync.Members[0] != "b" {
@@ -62,7 +62,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if look(again, "c idle"); assigned == nil || assigned.StopReceiver {
-		t.Errorf("after it is started again, c is assigned %+v", assigned)
+		t.Errorf("after replication is restarted, c is assigned %+v", assigned)
 	}
 	if _, err := state.Transition(rec, state.Command{SetReplication: &state.SetReplication{Node: "a", Stopped: true}}); err == nil {
 		t.Error("the primary's replication is stopped")

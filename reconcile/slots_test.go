@@ -95,12 +95,12 @@ func TestASlotThatIsDeclaredNoMoreIsDroppedOnce(t *testing.T) {
 		still.Nodes[name] = view
 	}
 	if steps := reconcile.ReadySteps(reconcile.Diff(&without, w.Record, still)); len(steps) > 0 {
-		t.Errorf("while the nodes drop it: %+v", steps)
+		t.Errorf("while the nodes drop the slot: %+v", steps)
 	}
 	for _, s := range reconcile.ReadySteps(reconcile.Diff(&without, w.Record, observedWithSlots(t, w))) {
 		change := s.Change().Assignments[0]
 		if len(change.Assignment.DropSlots) > 0 {
-			t.Errorf("%s drops it again", s.ID)
+			t.Errorf("%s drops the slot again", s.ID)
 		}
 		w.Record.Assignments[change.Node] = change.Assignment
 	}
@@ -113,7 +113,7 @@ func TestThePrimaryGetsTheLogicalSlotsThatItLacks(t *testing.T) {
 	w := withSlots(t, 15, changes)
 	obs := observedWithSlots(t, w)
 	if plan := reconcile.Diff(w.Record.Spec, w.Record, obs); !plan.Empty() {
-		t.Errorf("the slot is there: %+v", plan.Steps)
+		t.Errorf("steps although the slot exists: %+v", plan.Steps)
 	}
 	primary := obs.Nodes["a"]
 	primary.Report.Server.LogicalSlots, primary.Report.Objects = nil, &state.ObjectReport{

@@ -25,7 +25,7 @@ func TestAPrimaryThatTheSpecNoLongerHasIsNotRemovedYet(t *testing.T) {
 		t.Errorf("%+v", plan.Blocked)
 	}
 	if !slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool { return s.ID == "clone/c" }) {
-		t.Errorf("the lost copy is not made again: %+v", plan.Steps)
+		t.Errorf("the lost standby is not re-cloned: %+v", plan.Steps)
 	}
 	if slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool {
 		return s.Node == "a" && (s.Kind == state.StepRetire || s.Kind == state.StepLeave)
@@ -64,7 +64,7 @@ func TestAnInterruptedRewindIsFollowedByANewCopy(t *testing.T) {
 			return
 		}
 	}
-	t.Error("no new copy is planned")
+	t.Error("no clone is planned")
 }
 
 func TestPruningIsAStepOfThePlan(t *testing.T) {
@@ -131,7 +131,7 @@ func TestACopyFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 		return rec.Assignments["b"]
 	}
 	if a := next(); !a.CatchingUp || a.Restore == nil {
-		t.Fatalf("while it is made: %+v", a)
+		t.Fatalf("during the restore: %+v", a)
 	}
 	for _, look := range []struct {
 		lsn  pg.LSN
@@ -182,7 +182,7 @@ func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
 		t.Errorf("first %+v\nthen %+v", lost, next)
 	}
 	if request, ok := rec.Requests["b"]; ok {
-		t.Errorf("it is copied once more after that: %+v", request)
+		t.Errorf("the node is cloned again afterwards: %+v", request)
 	}
 }
 
@@ -271,7 +271,7 @@ func TestACopyFromABackupCanReplayWhatFollowedTheBackup(t *testing.T) {
 				}
 				return
 			}
-			t.Error("no new copy is planned")
+			t.Error("no clone is planned")
 		})
 	}
 }
@@ -299,7 +299,7 @@ func TestWhatWasPromotedByHandWaitsForTheOperator(t *testing.T) {
 			return o.Node == "b" && strings.Contains(o.Reason, "500 transactions") && strings.Contains(o.Reason, "ramctrl failover --to b --accept-data-loss")
 		})
 		if slices.Contains(steps, "clone/b") != asked || says == asked || !asked && len(steps) > 0 {
-			t.Errorf("a new copy is requested: %v; steps %v, blocked %+v", asked, steps, plan.Blocked)
+			t.Errorf("a clone is requested: %v; steps %v, blocked %+v", asked, steps, plan.Blocked)
 		}
 	}
 }
@@ -364,10 +364,10 @@ func TestAReplacedStandbyIsRetiredAfterTheNewCopyExists(t *testing.T) {
 		sameAddress bool
 		waits       bool
 	}{
-		{"if it works", "", false, true},
-		{"also while it cannot stream", "c idle", false, true},
-		{"not if it is broken", "c problem no space left on device", false, false},
-		{"not if it is down", "c stopped", false, false},
+		{"a healthy standby", "", false, true},
+		{"a standby that cannot stream", "c idle", false, true},
+		{"not a broken standby", "c problem no space left on device", false, false},
+		{"not a standby that is down", "c stopped", false, false},
 		{"not if the new node needs its address", "", true, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -85,7 +85,7 @@ func TestStandbyTakesThePlaceOfAPrimaryThatIsTakenOver(t *testing.T) {
 		t.Run(rule.name, func(t *testing.T) {
 			c := newSuccession(t)
 			if got := c.decide(); got != "" || len(c.lead()) > 0 {
-				t.Fatalf("before the agent of a has said that its server stays down: %q, %+v", got, c.rec)
+				t.Fatalf("before a has reported that its server stays down: %q, %+v", got, c.rec)
 			}
 			c.change("a", func(v *state.NodeView) {
 				v.Report.Serial = c.rec.Assignments["a"].Serial
@@ -110,7 +110,7 @@ func TestStandbyTakesThePlaceOfAPrimaryThatIsTakenOver(t *testing.T) {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 			if now := c.rec.Assignments[c.rec.Primary]; now.StepsDown() || !now.MayStart(0) {
-				t.Errorf("%s is not told to be the primary: %+v", c.rec.Primary, now)
+				t.Errorf("%s is not assigned to be the primary: %+v", c.rec.Primary, now)
 			}
 		})
 	}
@@ -189,9 +189,9 @@ func TestASuccessionThatHasEndedIsNotRepeated(t *testing.T) {
 
 func TestPlanSaysHowThePrimaryIsTakenOver(t *testing.T) {
 	for _, rule := range []struct{ name, switchoverTo, nodes, want string }{
-		{"in place, and how to choose the other way", "", "a b c", `switchover_to = "b"`},
+		{"in place, with the alternative", "", "a b c", `switchover_to = "b"`},
 		{"by a switchover", "b", "a b c", "make node b the primary"},
-		{"in place if the standby is the primary already", "a", "a b c", "restart it in place"},
+		{"in place if the standby is already the primary", "a", "a b c", "restart it in place"},
 		{"not by a node without data", "d", "a b c d", "node d has no data of the existing cluster"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -58,7 +58,7 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 			&state.SyncSet{K: 2, Members: []string{"c", "d"}},
 		},
 		{
-			"nor as long as the lost primary has reported a moment ago", "a b c d e; k=2", "b stopped; e starting",
+			"not while the lost primary's last report is recent", "a b c d e; k=2", "b stopped; e starting",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			&state.SyncSet{K: 2, Members: []string{"b", "c", "d"}},
 		},

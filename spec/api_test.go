@@ -36,6 +36,6 @@ func TestAPIPermits(t *testing.T) {
 		}
 	}
 	if (API{Allow: []string{"0.0.0.0/0", "::/0"}}).Permits(netip.Addr{}) {
-		t.Error("who has no address is let in")
+		t.Error("a client without an address is permitted")
 	}
 }

@@ -35,7 +35,7 @@ func TestDigestOfAnOldSpecNeverChanges(t *testing.T) {
 				t.Errorf("an old spec is encoded differently: give a new field the JSON option omitempty, and let its zero value mean the default (-old +now):\n%s", diff)
 			}
 			if got := c.Digest(); got != digest {
-				t.Errorf("the digest of an old spec has become %s, it was %s", got, digest)
+				t.Errorf("the digest of an old spec is %s, want %s", got, digest)
 			}
 		})
 	}

@@ -68,10 +68,10 @@ func TestNodesAreAddedAndRemoved(t *testing.T) {
 		step(next, err, want)
 	}
 	if next, err := add(4, "h4"); err != nil || next != c {
-		t.Errorf("a node that is there: %v, %v", next, err)
+		t.Errorf("adding an existing node: %v, %v", next, err)
 	}
 	if next, err := c.AddNode("node4", 0, "h4", 0); err != nil || next != c {
-		t.Errorf("the same by its name: %v, %v", next, err)
+		t.Errorf("adding an existing node by name: %v, %v", next, err)
 	}
 	if _, err := add(4, "h5"); err == nil {
 		t.Error("a number is given twice")
@@ -83,6 +83,6 @@ func TestNodesAreAddedAndRemoved(t *testing.T) {
 		t.Errorf("a name without a number: %+v, %v", next, err)
 	}
 	if _, _, err := c.RemoveNode(5); err == nil {
-		t.Error("a node is removed that is not there")
+		t.Error("an unknown node was removed")
 	}
 }

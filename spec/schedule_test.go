@@ -129,7 +129,7 @@ func TestParseScheduleErrors(t *testing.T) {
 		_, err := spec.ParseSchedule(line, nil)
 		switch {
 		case want == "" && err != nil:
-			t.Errorf("%q is refused: %v", line, err)
+			t.Errorf("%q is rejected: %v", line, err)
 		case want != "" && (err == nil || !strings.Contains(err.Error(), want)):
 			t.Errorf("%q: got %v, want an error with %q", line, err, want)
 		}

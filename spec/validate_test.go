@@ -149,7 +149,7 @@ func TestUnsafeSettingsAreRejectedInEverySpelling(t *testing.T) {
 		c := build("a", "b", "c")
 		c.Postgres.Parameters = map[string]string{tt.parameter: tt.value}
 		if got := len(c.Validate()) > 0; got != tt.refused {
-			t.Errorf("%s = %s is refused: %t, want %t (%v)", tt.parameter, tt.value, got, tt.refused, c.Validate())
+			t.Errorf("%s = %s is rejected: %t, want %t (%v)", tt.parameter, tt.value, got, tt.refused, c.Validate())
 		}
 	}
 }
@@ -168,7 +168,7 @@ func TestNamesHaveUniqueSlots(t *testing.T) {
 	slots := map[string]string{}
 	for _, name := range []string{"a", "b1", "db-1", "db1", "d-b1", strings.Repeat("x", 50)} {
 		if problems := build(name).Validate(); len(problems) > 0 {
-			t.Errorf("%s is refused: %v", name, problems)
+			t.Errorf("%s is rejected: %v", name, problems)
 		}
 		slot := pg.SlotName(name)
 		if other, taken := slots[slot]; taken {

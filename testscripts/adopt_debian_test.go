@@ -49,7 +49,7 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	}
 	spec := c.Import(fmt.Sprintf("host=%s,%s user=postgres", filepath.Join(c.Dir("a"), "outside"), filepath.Join(c.Dir("b"), "outside")), "a", "b")
 	if !strings.Contains(spec, "# conf.d/memory.conf:2") {
-		t.Errorf("the spec does not say where work_mem comes from:\n%s", spec)
+		t.Errorf("the spec does not name the source of work_mem:\n%s", spec)
 	}
 	spec = strings.Replace(spec, "hba = [", "hba = [\n\"host all nobody 192.0.2.0/24 reject\",", 1)
 	c.SetSpec(spec)
@@ -59,16 +59,16 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	plan := c.CtlOK("plan", c.SpecFile("a"))
 	for _, part := range []string{"instead of " + filepath.Join(c.Dir("a"), "outside", "log"), "writes disabled into " + filepath.Join(etc, "start.conf")} {
 		if !strings.Contains(plan, part) {
-			t.Errorf("the plan does not say %q:\n%s", part, plan)
+			t.Errorf("the plan does not contain %q:\n%s", part, plan)
 		}
 	}
 	if changed := changedSettings(plan); !slices.Equal(changed, []string{"cluster_name", "wal_log_hints"}) {
 		t.Errorf("the plan changes the settings %q", changed)
 	}
 	c.Mark("b")
-	c.Part("the host starts it at boot as long as it is not ram's", func(t *testing.T) {
+	c.Part("the host starts the server at boot until it is adopted", func(t *testing.T) {
 		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach") // only starting the server reveals the lack of memory
-		c.Await("the reason is said", cluster.Blocked("node b", "runs as it did before", "memory"))
+		c.Await("the reason is reported", cluster.Blocked("node b", "runs as it did before", "memory"))
 		if after := files(ofStandby); !slices.Equal(standbyBefore, after) {
 			t.Errorf("Debian's files are %q, and were %q", after, standbyBefore)
 		}
@@ -78,7 +78,7 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	c.CheckHealthy()
 	for _, etc := range []string{etc, ofStandby} {
 		if now := files(etc)[1]; !strings.Contains(now, "\ndisabled") {
-			t.Errorf("the host would start it at boot: %q", now)
+			t.Errorf("the host would start the server at boot: %q", now)
 		}
 		if seen, err := debianTool("pg_lsclusters", etc, "-h"); err != nil || !strings.Contains(seen, "online") {
 			t.Errorf("pg_lsclusters: %s %v", seen, err)
@@ -106,7 +106,7 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	}
 	writer.start(t, "SELECT")
 	if out := c.CtlOK("release", "--auto-approve"); !strings.Contains(out, "it runs as postgresql@") {
-		t.Errorf("release says:\n%s", out)
+		t.Errorf("unexpected output of release:\n%s", out)
 	}
 	writer.end()
 	writer.checkPause(t)
@@ -130,7 +130,7 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 		}
 	}
 	if text := c.ReadData("a", "pg_ident.conf"); text != unused {
-		t.Errorf("a file that nobody used is %q, and was %q", text, unused)
+		t.Errorf("an unused file is %q, and was %q", text, unused)
 	}
 	c.Stop("a", "b")
 	for _, etc := range []string{etc, ofStandby} {

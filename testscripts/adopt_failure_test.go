@@ -24,7 +24,7 @@ func checkRunsWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	before := c.Postmaster(node)
 	if r := c.StopPostgres(node); r.Code != 0 || c.Postmaster(node) != before || !strings.Contains(r.Stdout, "PostgreSQL keeps running") {
-		t.Errorf("ramd has stopped the server, which is not its own: %s", r)
+		t.Errorf("ramd stopped a server that it does not manage: %s", r)
 	}
 	c.Start(node)
 	c.AwaitFormed()
@@ -47,7 +47,7 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 			t.Errorf("apply: %s", r)
 		}
 	})
-	c.Part("it is left to a Patroni that runs", func(t *testing.T) {
+	c.Part("the server is left to a running Patroni", func(t *testing.T) {
 		process, end := startLikePatroni(t, c, "a", "")
 		r := c.TryApply(spec)
 		end()
@@ -55,16 +55,16 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 			t.Errorf("apply: %s", r)
 		}
 	})
-	c.Part("it is started again as it was", func(t *testing.T) {
+	c.Part("the server is restarted with its original configuration", func(t *testing.T) {
 		// Only starting the server reveals the lack of memory.
 		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach")
-		c.Await("the reason is said", cluster.Blocked("node a", "runs as it did before", "memory"))
+		c.Await("the reason is reported", cluster.Blocked("node a", "runs as it did before", "memory"))
 		if got := c.ReadData("a", "postgresql.auto.conf"); !strings.Contains(got, "7MB") || c.ReadData("a", "ram.conf") != "" {
-			t.Errorf("its configuration was not put back: %q", got)
+			t.Errorf("the configuration was not restored: %q", got)
 		}
 		checkRunsWithoutRamd(t, c, "a")
 	})
-	c.Part("it is taken over although ramd is killed again and again", func(*testing.T) {
+	c.Part("the server is adopted although ramd is killed repeatedly", func(*testing.T) {
 		c.Apply(spec, "--detach")
 		for pause := range 8 {
 			time.Sleep(time.Duration(pause) * 40 * time.Millisecond)
@@ -168,14 +168,14 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 			t.Fatal("Patroni was not on hold while PostgreSQL was started")
 		}
 	}
-	c.Await("the reason is said", cluster.Blocked("node a", "runs as it did before", port))
+	c.Await("the reason is reported", cluster.Blocked("node a", "runs as it did before", port))
 	if isOnHold(patroni) {
 		t.Error("Patroni is still on hold")
 	}
 	endPatroni()
 	c.SQLUnmanaged("a", "postgres", "CREATE TABLE written ()")
 	other.Close()
-	c.Part("a pause does not leave it down", func(t *testing.T) {
+	c.Part("a pause does not leave the server down", func(t *testing.T) {
 		if err := errors.Join(os.Remove(stops), os.Remove(taken)); err != nil {
 			t.Fatal(err)
 		}
@@ -186,7 +186,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 		if err := os.WriteFile(taken, nil, 0o644); err != nil {
 			t.Fatal(err)
 		}
-		c.Until("it runs again", cluster.Timeout, func() bool {
+		c.Until("the server runs again", cluster.Timeout, func() bool {
 			conn, err := pgx.Connect(t.Context(), conninfoOf(c.Host("a"), "5432"))
 			if err == nil {
 				conn.Close(t.Context())

@@ -60,17 +60,17 @@ archive_command = 'cp %%p %s/%%f'
 	said := spec + c.CtlOK("plan", c.SpecFile("a"))
 	for _, part := range []string{"Left out: restore_command", "Left out: recovery_target_name", `slot "barman"`, `slot "cdc"`, "x (from a)", "commits wait for x now"} {
 		if !strings.Contains(said, part) {
-			t.Errorf("neither the spec nor the plan says %q:\n%s", part, said)
+			t.Errorf("neither the spec nor the plan contains %q:\n%s", part, said)
 		}
 	}
 	writer := writeTo(t, c, nodes...)
-	c.Part("it is taken over, and the others go on", func(t *testing.T) {
+	c.Part("the cluster is adopted, and other receivers continue", func(t *testing.T) {
 		c.Apply(spec)
 		c.AwaitConverged()
 		c.Until("all receivers stream", cluster.Timeout, func() bool {
 			return slices.Equal(receiversOf(c, "a"), []string{"pg_receivewal", "ram_b", "ram_c", "x"})
 		})
-		c.Until("b has dropped the former slot of c", cluster.Timeout, func() bool {
+		c.Until("b has dropped the previous slot of c", cluster.Timeout, func() bool {
 			return len(c.Query("b", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'hand_c'")) == 0
 		})
 		checkTraits(t)
@@ -78,7 +78,7 @@ archive_command = 'cp %%p %s/%%f'
 	stopReceiving()
 	c.PgCtl("x", "stop", "-w", "-m", "immediate")
 	var primary string
-	c.Part("the former primary is rewound after a failover", func(t *testing.T) {
+	c.Part("the old primary is rewound after a failover", func(t *testing.T) {
 		awaitArchived(c, "a") // WAL that is unarchived when a primary is lost stays missing
 		c.KillTree("a")
 		primary = c.Await("another node is the primary", func(s status.Status) error {
@@ -91,14 +91,14 @@ archive_command = 'cp %%p %s/%%f'
 		c.CheckHealthy()
 		checkTraits(t) // a new clone would have its WAL in another location
 	})
-	c.Part("it is released with what it had", func(t *testing.T) {
+	c.Part("the cluster is released with its original settings", func(t *testing.T) {
 		c.CtlOK("release", "--auto-approve")
 		writer.end()
 		writer.checkReleasedLedger(t, c, nodes...)
 		checkNothingLeft(t, c, nodes...)
 		checkTraits(t)
 		if auto := c.ReadData("b", "postgresql.auto.conf"); !strings.Contains(auto, restore) {
-			t.Errorf("b does not have its restore_command again:\n%s", auto)
+			t.Errorf("the restore_command of b was not restored:\n%s", auto)
 		}
 		if got := c.SQLUnmanaged("a", "postgres", "SELECT current_setting('recovery_target_timeline') || current_setting('recovery_target_name')"); got[0] != "latest" {
 			t.Errorf("a recovers up to %q", got)

@@ -44,10 +44,10 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 	patroni.Pause("a")
 	checkImported(t, c, imported, []string{"synchronous_standby_names"}, `node "a" {`, `node "b" {`, `node "c" {`, "health = 8008", `on_standby_loss = "degrade"`)
 	if strings.Contains(imported, "slot ") {
-		t.Error("a slot of Patroni is taken for one of another program")
+		t.Error("a slot of Patroni was imported as a slot block")
 	}
 	if plan := c.CtlOK("plan", c.SpecFile("a")); !strings.Contains(plan, "leaves Patroni (process ") {
-		t.Errorf("the plan does not say what becomes of Patroni:\n%s", plan)
+		t.Errorf("the plan does not describe what happens to Patroni:\n%s", plan)
 	}
 	checks := patroni.WatchHealth(map[string]string{"a": "/primary", "b": "/replica", "c": "/replica"})
 	names := watchSyncNames(t, c, "a")
@@ -61,7 +61,7 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 	}
 	for name, h := range checks() {
 		if path := map[string]string{"a": "/primary"}[name]; !patroni.Healthy(name, cmp.Or(path, "/replica")) {
-			t.Errorf("ramd on node %s does not answer load balancers in Patroni's place", name)
+			t.Errorf("ramd on node %s does not serve Patroni's health checks", name)
 		}
 		t.Logf("health checks on port 8008 of node %s: %+v", name, *h)
 		if h.Outages > 2 { // the restart of its server, and the handover of the port
@@ -80,7 +80,7 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		}
 	}
 	if config := patroni.Ctl("a", "show-config"); !strings.Contains(config, "pause: true") {
-		t.Errorf("Patroni is not paused any more, and would do something if it were started:\n%s", config)
+		t.Errorf("Patroni is no longer paused, and would act if it were started:\n%s", config)
 	}
 	c.Part("ram fails over", func(t *testing.T) {
 		writer.conninfo = direct // the proxy takes 9 s to switch to another primary
@@ -98,7 +98,7 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		t.Logf("writes stood still for %s\n%s", writer.longestPause.Round(time.Millisecond), c.CtlOK("explain"))
 		writer.checkLedger(t, c, three.Nodes...)
 	})
-	c.Await("status names the load balancer that asks as Patroni's documentation says", func(s status.Status) error {
+	c.Await("status names a load balancer with Patroni's documented check interval", func(s status.Status) error {
 		if !strings.Contains(strings.Join(s.Warnings, "\n"), "checks only every 3s which node is the primary") {
 			return fmt.Errorf("warnings: %q", s.Warnings)
 		}
@@ -124,14 +124,14 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		writer.checkReleasedLedger(t, c, three.Nodes...)
 		for _, name := range three.Nodes {
 			if now := c.Postmaster(name); now != before[name] || now == 0 {
-				t.Errorf("PostgreSQL on node %s has process %d, and had %d: it was restarted", name, now, before[name])
+				t.Errorf("PostgreSQL on node %s was restarted: process %d, previously %d", name, now, before[name])
 			}
 		}
 		writer.start(t, "SELECT")
 		c.Until("Patroni switches over", cluster.Timeout, func() bool { // Patroni rejects this while it changes the synchronous standby
 			return strings.Contains(patroni.Ctl(primary, "switchover", "--force", "--leader", primary, cluster.Name), "Successfully switched over")
 		})
-		c.Until("the former primary replicates", cluster.Timeout, func() bool { return patroni.Healthy(primary, "/replica") })
+		c.Until("the old primary replicates", cluster.Timeout, func() bool { return patroni.Healthy(primary, "/replica") })
 		writer.end()
 		writer.checkReleasedLedger(t, c, three.Nodes...)
 	})
@@ -220,7 +220,7 @@ func (s *syncNames) end(t *testing.T) {
 	s.ended.Wait()
 	t.Logf("synchronous_standby_names: %v", s.seen)
 	if len(s.seen) == 0 {
-		t.Error("nobody has seen synchronous_standby_names")
+		t.Error("synchronous_standby_names was never observed")
 	}
 	if without := s.seen[""]; without > 0 {
 		t.Errorf("commits waited for no standby for %s", without)

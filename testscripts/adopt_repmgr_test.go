@@ -37,7 +37,7 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 	})
 	checkImported(t, c, imported, nil, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`, "Keep the repmgr packages installed")
 	if plan := c.CtlOK("plan", c.SpecFile("a")); !strings.Contains(plan, fmt.Sprintf("leaves repmgrd (process %d) paused", repmgr.PID("b"))) {
-		t.Errorf("the plan does not say what becomes of repmgrd:\n%s", plan)
+		t.Errorf("the plan does not describe what happens to repmgrd:\n%s", plan)
 	}
 	c.Apply(spec)
 	c.CheckHealthy()
@@ -54,7 +54,7 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 		t.Errorf("the primary was restarted before the repmgrd of its restarted standby was paused again:\n%s", log)
 	}
 	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'repmgr%'"); len(left) > 0 {
-		t.Errorf("the former slots %s keep WAL", left)
+		t.Errorf("the previous slots %s retain WAL", left)
 	}
 	c.Part("ram fails over", func(t *testing.T) {
 		c.KillTree("a") // without concurrent writes, because replication is still asynchronous

@@ -48,9 +48,9 @@ func TestAdoptionWithSwitchover(t *testing.T) {
 		t.Errorf("the primary is %q:\n%s\n%s", s.Primary, c.CtlOK("explain"), c.CtlOK("events"))
 	}
 	if _, err := os.Stat(mark); err != nil {
-		t.Errorf("the data of the former primary were copied anew: %v", err)
+		t.Errorf("the old primary was re-cloned: %v", err)
 	}
 	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'hand%'"); len(left) > 0 {
-		t.Errorf("the former slots %s keep WAL", left)
+		t.Errorf("the previous slots %s retain WAL", left)
 	}
 }

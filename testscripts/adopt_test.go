@@ -213,9 +213,9 @@ func TestRunningServerIsAdopted(t *testing.T) {
 		t.Error("the server was not restarted")
 	}
 	if kept, err := os.ReadFile(filepath.Join(c.StateDir("a"), "before-ram", "postgresql.auto.conf")); err != nil || !strings.Contains(string(kept), "7MB") {
-		t.Errorf("the former configuration is not kept: %q, %v", kept, err)
+		t.Errorf("the original configuration was not saved: %q, %v", kept, err)
 	}
-	c.Part("nobody is told to start it without ram any more", func(t *testing.T) {
+	c.Part("the advice to start the server without ram is gone", func(t *testing.T) {
 		c.CtlOK("pause")
 		c.PgCtl("a", "stop", "-w", "-m", "fast")
 		if plan := c.CtlOK("plan", c.SpecFile("a")); strings.Contains(plan, "as you did before") {
@@ -261,11 +261,11 @@ func TestExistingClusterIsAdopted(t *testing.T) {
 			t.Errorf("the server of node %s was not restarted", name)
 		}
 		if _, err := os.Stat(filepath.Join(c.DataDir(name), "of-"+name)); err != nil {
-			t.Errorf("the data of node %s were copied anew: %v", name, err)
+			t.Errorf("node %s was re-cloned: %v", name, err)
 		}
 	}
 	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'hand%'"); len(left) > 0 {
-		t.Errorf("the former slots %s keep WAL", left)
+		t.Errorf("the previous slots %s retain WAL", left)
 	}
 	c.Part("a failover works", func(t *testing.T) {
 		c.KillTree("a")
@@ -305,7 +305,7 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.SetSpec(both)
 	c.Start("b")
 	c.WriteSpec("a", both)
-	c.Part("it stays as it is when its node is removed again", func(t *testing.T) {
+	c.Part("the server is untouched when its node is removed again", func(t *testing.T) {
 		follow := func(conninfo string) {
 			c.SQLUnmanaged("b", "postgres", "ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(conninfo, "'", "''")+"'")
 			c.SQLUnmanaged("b", "postgres", "SELECT pg_reload_conf()")
@@ -313,7 +313,7 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 		conninfo, before := c.SQLUnmanaged("b", "postgres", "SHOW primary_conninfo"), c.Postmaster("b")
 		follow("host=127.0.0.1 port=1")
 		c.Apply(both, "--detach")
-		c.Await("the reason is said", cluster.Blocked("node b", "is not replicating from this cluster"))
+		c.Await("the reason is reported", cluster.Blocked("node b", "is not replicating from this cluster"))
 		c.Apply(first)
 		c.AwaitLog("b", "this node waits to be added to the cluster again")
 		c.CheckMark("b")
@@ -334,6 +334,6 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.CheckMark("b")
 	c.CheckMark("c")
 	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'hand%'"); len(left) > 0 {
-		t.Errorf("the former slots %s keep WAL", left)
+		t.Errorf("the previous slots %s retain WAL", left)
 	}
 }

@@ -29,7 +29,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 	alerts := regexp.MustCompile(`alert: (\w+)\n`).FindAllStringSubmatch(rules, -1)
 	for _, alert := range alerts {
 		if !strings.Contains(runbook, "\n### "+alert[1]+"\n") {
-			t.Errorf("README.md says nothing of %s", alert[1])
+			t.Errorf("README.md has no section for %s", alert[1])
 		}
 		if !strings.Contains(rules, "/examples/monitoring/README.md#"+strings.ToLower(alert[1])+"\n") {
 			t.Errorf("%s has no link to README.md", alert[1])
@@ -39,7 +39,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 		}
 	}
 	if documented := strings.Count(runbook, "\n### "); len(alerts) == 0 || documented != len(alerts) {
-		t.Errorf("there are %d alerts, and README.md has %d", len(alerts), documented)
+		t.Errorf("%d alerts exist, and README.md documents %d", len(alerts), documented)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestAlertsAndDashboard(t *testing.T) {
 
 	lost := c.AwaitConverged().Primary
 	c.KillTree(lost)
-	c.Until("alerts tell of the lost node", cluster.Timeout, func() bool {
+	c.Until("alerts report the lost node", cluster.Timeout, func() bool {
 		firing := p.firing()
 		return strings.Contains(firing["RamdUnreachable"], c.Host(lost)) &&
 			firing["RamNodeUnhealthy"] == "Node "+lost+" of cluster test is unhealthy" && firing["RamFailover"] != ""
@@ -83,10 +83,10 @@ func TestAlertsAndDashboard(t *testing.T) {
 	queries := append(p.metricsOfAlerts(), queriesOfDashboard(t)...)
 	defer func() {
 		if len(queries) > 0 {
-			t.Errorf("there are no data for %q", queries)
+			t.Errorf("no data for %q", queries)
 		}
 	}()
-	c.Until("there are data for every query", cluster.Timeout, func() bool { // some are missing while the leader changes
+	c.Until("every query returns data", cluster.Timeout, func() bool { // some are missing while the leader changes
 		queries = slices.DeleteFunc(queries, p.hasData)
 		return len(queries) == 0
 	})

@@ -20,7 +20,7 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 	c := applied(t, withFailover(s))
 	fill(c, primaryOf(c), 1)
 	first := backUp(c)
-	c.Part("a standby gets the WAL from the archive without which it is not consistent", func(t *testing.T) {
+	c.Part("a standby fetches the WAL that it needs for consistency from the archive", func(t *testing.T) {
 		becomesConsistentFromArchive(t, c)
 	})
 	var inBetween map[string]string
@@ -92,7 +92,7 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 		c.Start(lost)
 		c.CheckHealthy()
 		if b := backupOf(c, id); b.Role != "standby" || b.Timeline <= before.Timeline {
-			t.Errorf("it is a backup of a %s on timeline %d", b.Role, b.Timeline)
+			t.Errorf("the backup is of a %s on timeline %d", b.Role, b.Timeline)
 		}
 		c.CtlOK("backup", "verify", id)
 	})
@@ -133,7 +133,7 @@ func becomesConsistentFromArchive(t *testing.T, c *cluster.Cluster) {
 	c.CheckHealthy()
 	for _, e := range c.Since(seq) {
 		if strings.Contains(e.Message, "clone node "+standby) {
-			t.Errorf("the archive has the WAL, and node %s got a new copy: %s", standby, e.Message)
+			t.Errorf("node %s was re-cloned although the archive has the WAL: %s", standby, e.Message)
 		}
 	}
 }

@@ -139,7 +139,7 @@ func TestBackupsSurviveKills(t *testing.T) {
 		checkNoSiblingDirs(t, c)
 	})
 	want, target := betweenMarks(t, c)
-	c.Part("a restore of the cluster goes on whatever is killed", func(t *testing.T) {
+	c.Part("a restore of the cluster survives kills", func(t *testing.T) {
 		before := c.AwaitConverged()
 		logs := c.MarkLogs()
 		c.CtlOK("backup", "restore", "--to-time", target, "--auto-approve", "--detach")
@@ -154,7 +154,7 @@ func TestBackupsSurviveKills(t *testing.T) {
 		isRestored(t, c, before)
 		holds(t, c, want)
 	})
-	c.Part("a restore that is given up goes back to the data of before", func(t *testing.T) {
+	c.Part("a cancelled restore returns to the previous data", func(t *testing.T) {
 		was := c.Contents(primaryOf(c))
 		logs := c.MarkLogs()
 		c.CtlOK("backup", "restore", "--to-backup-end", "--backup", first, "--auto-approve", "--detach")

@@ -12,8 +12,8 @@ func TestRestoreReachesWhatWasWrittenLast(t *testing.T) {
 	c := applied(t, backedUp(threeNodes, repositoryAt(url)))
 	fill(c, primaryOf(c), 2)
 	backUpOverREST(t, c, "before-migration", others(threeNodes.Nodes, primaryOf(c))[0])
-	c.Part("requests about a node that is not there are refused", func(t *testing.T) { noSuchNode(t, c) })
-	c.Part("to the end, on another node than that which archives it", func(t *testing.T) {
+	c.Part("requests for an unknown node are rejected", func(t *testing.T) { noSuchNode(t, c) })
+	c.Part("to the end, on a node other than the archiving one", func(t *testing.T) {
 		primary := primaryOf(c)
 		for range 8 {
 			c.Exec(primary, "UPDATE accounts SET balance = balance + 1")
@@ -25,14 +25,14 @@ func TestRestoreReachesWhatWasWrittenLast(t *testing.T) {
 		restoreOverREST(t, c, "before-migration", slices.Index(threeNodes.Nodes, to)+1)
 		holds(t, c, want)
 	})
-	c.Part("to a moment after which nobody has written", func(t *testing.T) {
+	c.Part("to a time after the last write", func(t *testing.T) {
 		primary := primaryOf(c)
 		mark(t, c, primary, "very last")
 		want := c.Contents(primary)
 		restore(t, c, "--to-time", time.Now().UTC().Format(time.RFC3339Nano))
 		holds(t, c, want)
 	})
-	c.Part("and, after it went back too far, to what it has left behind", func(t *testing.T) {
+	c.Part("to the abandoned timeline, after a restore that went back too far", func(t *testing.T) {
 		early, target := betweenMarks(t, c)
 		late, then := c.Contents(primaryOf(c)), time.Now().UTC().Format(time.RFC3339Nano)
 		restore(t, c, "--to-time", target)

@@ -38,7 +38,7 @@ func TestBackupAndRestore(t *testing.T) {
 		{"of a running cluster", func(t *testing.T) { was = backUpAndRestore(t, dir, url) }},
 		{"as a new cluster that only reads the repository", func(t *testing.T) { restoreElsewhere(t, dir, url, was) }},
 		{"as a new cluster to a time that has not come", func(t *testing.T) { restoreTooLate(t, url) }},
-		{"as a new cluster that goes on in the repository", func(t *testing.T) { restoreInPlace(t, dir, url, was) }},
+		{"as a new cluster that continues in the repository", func(t *testing.T) { restoreInPlace(t, dir, url, was) }},
 	} {
 		if !t.Run(part.name, part.do) {
 			return // later parts depend on this one
@@ -64,21 +64,21 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 		}
 		s := c.AwaitConverged()
 		if b := s.Backups; b == nil || b.Last == nil || b.Last.ID != was.backup || b.Count != 1 || b.Job != nil || !b.LastVerified.IsZero() {
-			t.Errorf("status tells %+v", b)
+			t.Errorf("unexpected status %+v", b)
 		}
 	})
-	c.Part("and is proven", func(t *testing.T) {
+	c.Part("the backup is verified", func(t *testing.T) {
 		c.CtlOK("backup", "verify", was.backup)
 		detail := backupOf(c, was.backup)
 		if p := detail.Proof; p == nil || !p.OK || p.Pages == 0 || p.LSN < detail.StopLSN {
-			t.Errorf("proof %+v of %+v", p, detail)
+			t.Errorf("verification %+v of %+v", p, detail)
 		}
 		if s, _ := c.Status(); s.Backups.LastVerified.IsZero() {
-			t.Error("status knows nothing of the proof")
+			t.Error("status does not show the verification")
 		}
 		checkNoSiblingDirs(t, c)
 	})
-	c.Part("targets that cannot be reached are refused before anything is touched", func(t *testing.T) {
+	c.Part("unreachable targets are rejected before anything changes", func(t *testing.T) {
 		rejectsUnreachable(t, c, was.backup)
 	})
 	c.Part("the whole cluster goes back to between two transactions", func(t *testing.T) {
@@ -114,7 +114,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 			t.Errorf("the last backup in the status is %s, want %s", s.Backups.Last.ID, was.backup)
 		}
 		if kept := c.SiblingDirs(home); len(kept) != 1 || !strings.HasPrefix(kept[0], ".ram-removed-") {
-			t.Errorf("beside the data directory there is %q, want the one of before", kept)
+			t.Errorf("next to the data directory is %q, want the previous directory", kept)
 		}
 	})
 	c.Part("and to a point on the new timeline, on another node", func(t *testing.T) {
@@ -133,7 +133,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 		}
 		holds(t, c, atPoint)
 		if kept := len(keptData(t, c, fore)); kept != before+1 {
-			t.Errorf("the former primary %s keeps %d data directories, want one more than %d", fore, kept, before)
+			t.Errorf("the old primary %s keeps %d data directories, want one more than %d", fore, kept, before)
 		}
 	})
 	c.Part("ramd and PostgreSQL do without the files in run/ until they are there again", func(t *testing.T) {
@@ -161,7 +161,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 			t.Errorf("servers were restarted (-before +after):\n%s", diff)
 		}
 	})
-	c.Part("a standby goes on when the backup for its new copy cannot be used", func(t *testing.T) {
+	c.Part("a standby continues if the backup for its clone is unusable", func(t *testing.T) {
 		node := others(threeNodes.Nodes, primaryOf(c))[0]
 		started := c.Query(node, "SELECT pg_postmaster_start_time()::text")[0]
 		withoutRepository(t, dir, func() {
@@ -172,7 +172,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 			t.Errorf("PostgreSQL on %s was stopped for a backup that cannot be used", node)
 		}
 	})
-	c.Part("a standby is made anew from the backup and the archive", func(t *testing.T) {
+	c.Part("a standby is re-cloned from the backup and the archive", func(t *testing.T) {
 		seq, primary := c.LastEvent(), primaryOf(c)
 		node := others(threeNodes.Nodes, primary)[0]
 		mark(t, c, primary, "four")
@@ -197,7 +197,7 @@ func checkNoSiblingDirs(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	for _, node := range c.Running() {
 		if left := c.SiblingDirs(node); len(left) > 0 {
-			t.Errorf("beside the data directory of node %s there is %q", node, left)
+			t.Errorf("next to the data directory of node %s is %q", node, left)
 		}
 	}
 }
@@ -218,7 +218,7 @@ func rejectsUnreachable(t *testing.T, c *cluster.Cluster, first string) {
 	}
 	after := c.AwaitConverged()
 	if after.Term != before.Term || after.Timeline != before.Timeline || c.LastEvent() != seq {
-		t.Errorf("something was touched: term %d, timeline %d; events %v", after.Term, after.Timeline, c.Since(seq))
+		t.Errorf("the cluster has changed: term %d, timeline %d; events %v", after.Term, after.Timeline, c.Since(seq))
 	}
 }
 
@@ -305,16 +305,16 @@ func restoreElsewhere(t *testing.T, dir, url string, was history) {
 	spec := restoredFrom(own, url, was.target)
 	c := begun(t, spec)
 	holds(t, c, was.inBetween)
-	c.Part("it archives and is backed up in its own", func(t *testing.T) {
+	c.Part("the new cluster archives and backs up to its own repository", func(t *testing.T) {
 		archived(c)
 		id := backUp(c, "--repository", "main")
 		c.CtlOK("backup", "verify", id, "--repository", "main")
 	})
-	c.Part("it is refused to write to the other's", func(t *testing.T) {
+	c.Part("the new cluster may not write to the original repository", func(t *testing.T) {
 		c.CtlFails([]string{"belongs to another cluster", "URL of its own"}, "backup", "create", "--repository", "theirs")
 		c.AwaitEvent(0, "failed: back up", "belongs to another cluster")
 		c.Apply(strings.Replace(spec.String(), "archive {\n  repository = \"main\"", "archive {\n  repository = \"theirs\"", 1))
-		c.Await("status tells whose the repository is", func(s status.Status) error {
+		c.Await("status names the owner of the repository", func(s status.Status) error {
 			if a := s.Backups.Archive; a == nil || a.Backlog == 0 || !strings.Contains(a.Failure, "belongs to another cluster") {
 				if a != nil && a.Backlog == 0 { // all WAL so far went to the old repository
 					c.Exec("a", "SELECT pg_create_restore_point('more')::text")
@@ -343,7 +343,7 @@ func restoreTooLate(t *testing.T, url string) {
 		t.Fatal(r)
 	}
 	c.AwaitEvent(0, "is stuck", "target was not reached")
-	c.Until("it is tried again", cluster.Timeout, func() bool { return strings.Contains(c.Log("a"), "no more WAL than at the last attempt") })
+	c.Until("the restore is retried", cluster.Timeout, func() bool { return strings.Contains(c.Log("a"), "no more WAL than at the last attempt") })
 	if n := strings.Count(c.Log("a"), "fetched a backup"); n != 1 {
 		t.Errorf("the backup was fetched %d times", n)
 	}
@@ -369,7 +369,7 @@ func restoreInPlace(t *testing.T, dir, url string, was history) {
 	if now := ownerOf(t, dir); now == owner {
 		t.Error("the repository has the owner of before")
 	}
-	c.Part("back to before it was made", func(t *testing.T) {
+	c.Part("to a time before the cluster was created", func(t *testing.T) {
 		restore(t, c, "--to-time", was.target)
 		holds(t, c, was.inBetween)
 	})

@@ -43,23 +43,23 @@ func keepsSecret(t *testing.T, c *cluster.Cluster, secret string) {
 	for _, command := range []string{"status", "backup list", "backup show -v", "backup jobs", "events", "history", "plan"} {
 		for _, format := range []string{"text", "json"} {
 			if r := c.Ctl(append(strings.Fields(command), "-o", format)...); strings.Contains(r.String(), secret) {
-				t.Errorf("ramctrl %s tells the secret:\n%s", command, r)
+				t.Errorf("ramctrl %s reveals the secret:\n%s", command, r)
 			}
 		}
 	}
 	var observed any
 	if err := c.Get("a", "/observed", &observed); err != nil || strings.Contains(fmt.Sprint(observed), secret) {
-		t.Errorf("what the leader has observed tells the secret, or nothing: %v", err)
+		t.Errorf("the leader's observations are unreadable or reveal the secret: %v", err)
 	}
 	for _, path := range []string{c.LogFile("a"), c.StateDir("a") + "/postgresql.log", c.StateDir("a") + "/audit.log"} {
 		text, err := os.ReadFile(path)
 		if err != nil || strings.Contains(string(text), secret) {
-			t.Errorf("%s tells the secret, or nothing: %v", path, err)
+			t.Errorf("%s is unreadable or reveals the secret: %v", path, err)
 		}
 	}
 	for _, p := range c.Processes("a") {
 		if strings.Contains(p.Command, secret) {
-			t.Errorf("the arguments of a process tell the secret: %s", p)
+			t.Errorf("the arguments of a process reveal the secret: %s", p)
 		}
 		environment, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.PID))
 		if err == nil && !strings.Contains(p.Command, "ramd start") && strings.Contains(string(environment), secret) {

@@ -68,7 +68,7 @@ func checkOneBackupPerMinute(t *testing.T, c *cluster.Cluster) {
 // kept waits until the repository contains exactly the given backups.
 func kept(c *cluster.Cluster, want ...string) {
 	var diff string
-	c.Until("retention has done its work", cluster.Timeout, func() bool {
+	c.Until("retention has deleted the expired backups", cluster.Timeout, func() bool {
 		var ids []string
 		for _, b := range backups(c) {
 			ids = append(ids, b.ID)
@@ -86,7 +86,7 @@ func TestBackupsOfASchedule(t *testing.T) {
 	c.Apply("")
 	c.CheckHealthy()
 
-	c.Part("the Raft leader is killed when a backup has begun: it is taken once, and proven", func(t *testing.T) {
+	c.Part("a backup is taken once and verified although the Raft leader is killed", func(t *testing.T) {
 		logs := c.MarkLogs()
 		c.Apply(scheduled(url, schedule(eachMinute), verified(eachMinute), `from = "primary"`))
 		c.Until("the schedule comes up", cluster.Timeout+time.Minute, func() bool { return len(c.Jobs()) > 0 })
@@ -98,17 +98,17 @@ func TestBackupsOfASchedule(t *testing.T) {
 		c.Start(leader)
 		backup, proof := scheduledJob(c, state.JobBackup, 1), scheduledJob(c, state.JobVerify, 1)
 		if proof.Backup != backup.Result.Backup || backupOf(c, proof.Backup).Proof == nil {
-			t.Errorf("backup %+v, proof %+v", backup, proof)
+			t.Errorf("backup %+v, verification %+v", backup, proof)
 		}
 		checkOneBackupPerMinute(t, c)
 	})
 
 	rare := scheduled(url, schedule(never), keepLast(2))
-	c.Part("the plan tells of a changed schedule", func(t *testing.T) {
+	c.Part("the plan shows a changed schedule", func(t *testing.T) {
 		c.WriteSpec("a", rare)
 		text := c.CtlOK("plan", c.SpecFile("a"))
 		if !lineWith(text, []string{"schedule", eachMinute, "->", never}) || !lineWith(text, []string{"keep", "2"}) {
-			t.Errorf("the plan tells nothing of what changes:\n%s", text)
+			t.Errorf("the plan does not show the change:\n%s", text)
 		}
 		c.Apply(rare)
 		c.Await("no job is under way", func(s status.Status) error {
@@ -119,7 +119,7 @@ func TestBackupsOfASchedule(t *testing.T) {
 		})
 	})
 	var newest []string
-	c.Part("what is not kept any more goes, but never the newest that is proven", func(t *testing.T) {
+	c.Part("expired backups are deleted, but never the newest verified one", func(t *testing.T) {
 		var proven string
 		for _, b := range backups(c) {
 			if !b.VerifiedAt.IsZero() {
@@ -160,7 +160,7 @@ func TestBackupsOfASchedule(t *testing.T) {
 		c.CtlOK("backup", "keep", newest[0], "--clear")
 		kept(c, newest...)
 	})
-	c.Part("what the spec in force keeps goes only when the operator says so", func(t *testing.T) {
+	c.Part("a backup that the current spec retains is deleted only on request", func(t *testing.T) {
 		fewer := scheduled(url, schedule(never), keepLast(1))
 		if r := c.TryApply(fewer); r.Code == 0 || !strings.Contains(r.String(), newest[0]) || !strings.Contains(r.String(), "--allow-destroy") {
 			t.Errorf("an apply that deletes a backup: %s", r)

@@ -47,7 +47,7 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 	fill(c, "a", 2)
 	location := newTablespace(t, c, "a")
 
-	c.Part("a standby gets a copy", func(t *testing.T) {
+	c.Part("a standby is cloned", func(t *testing.T) {
 		c.Apply(backedUp(one.With("b"), repositoryAt(url)).String(), "--detach")
 		c.Start("b")
 		c.CheckHealthy()
@@ -59,7 +59,7 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 		sameContents(t, c)
 	})
 	c.Part("a superuser in SQL is not root", superuserIsNotRoot(c))
-	c.Part("a backup is proven", func(t *testing.T) {
+	c.Part("a backup is verified", func(t *testing.T) {
 		c.CtlOK("backup", "verify", backUp(c))
 	})
 	c.Part("the cluster goes back in time", func(t *testing.T) {
@@ -69,7 +69,7 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 		restore(t, c, "--to-point", "before")
 		holds(t, c, want)
 	})
-	c.Part("a forged backup, where there is no key, does not act as root", forgedBackupIsNotRoot(c, url))
+	c.Part("a forged backup in an unencrypted repository does not act as root", forgedBackupIsNotRoot(c, url))
 	c.Part("a standby is made from the backup", func(t *testing.T) {
 		c.CtlOK("reinit", "b", "--from", "backup", "--auto-approve")
 		// The previous restore left higher settings in the WAL. b needs them until it has replayed their reduction, and
@@ -82,12 +82,12 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 		c.CheckHealthy()
 		sameContents(t, c)
 	})
-	c.Part("what was replaced is deleted on request", func(t *testing.T) {
+	c.Part("replaced directories are deleted on request", func(t *testing.T) {
 		tablespaces(t, location, 3) // the replaced ones on a, plus one per node
 		cleansUp(t, c, "a")
 		tablespaces(t, location, 2)
 	})
-	c.Part("what is written to a standby that was promoted by hand is not lost without a word", promotedManually(c))
+	c.Part("writes to a manually promoted standby are not lost silently", promotedManually(c))
 	tablespaces(t, location, 2)
 }
 

@@ -37,13 +37,13 @@ func TestRepositoryFailures(t *testing.T) {
 	fill(c, "a", 2)
 	good := backUp(c)
 
-	c.Part("one that is gone for a while: writes go on, status tells, and the backlog drains", func(t *testing.T) {
+	c.Part("during an outage writes continue, status reports it, and the backlog drains", func(t *testing.T) {
 		withoutRepository(t, dir, func() {
 			for range 5 {
 				c.Write()
 				c.Query("a", "SELECT pg_switch_wal()::text")
 			}
-			c.Await("status tells what is the matter", func(s status.Status) error {
+			c.Await("status reports the problem", func(s status.Status) error {
 				if a := s.Backups.Archive; a == nil || a.Backlog < 5 || !strings.Contains(a.Failure, "is its file system mounted?") {
 					return fmt.Errorf("archive %+v", a)
 				}
@@ -67,7 +67,7 @@ func TestRepositoryFailures(t *testing.T) {
 			c.CtlFails([]string{dir, "is its file system mounted?"}, "backup", "list")
 			c.CtlFails([]string{dir, "is its file system mounted?"}, "backup", "restore", "--auto-approve")
 			if _, err := os.Stat(dir); err == nil {
-				t.Errorf("somebody has made %s anew", dir)
+				t.Errorf("%s was recreated", dir)
 			}
 		})
 		c.Await("the backlog has drained", func(s status.Status) error {
@@ -81,7 +81,7 @@ func TestRepositoryFailures(t *testing.T) {
 			t.Errorf("reach %+v of %+v", detail.Reach, detail)
 		}
 	})
-	c.Part("nothing in it can be read without the key", func(t *testing.T) {
+	c.Part("the repository is unreadable without the key", func(t *testing.T) {
 		if err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
 			if err != nil || entry.IsDir() || strings.HasSuffix(path, ".json") {
 				return err
@@ -105,7 +105,7 @@ func TestRepositoryFailures(t *testing.T) {
 		}
 		// No backup or restore has been requested since.
 		const told = "the newest backup in repository main cannot be restored on a"
-		c.Until("ramctrl health says that nothing can be restored", cluster.Timeout, func() bool {
+		c.Until("ramctrl health reports that nothing can be restored", cluster.Timeout, func() bool {
 			health := c.Ctl("health")
 			return health.Code == 1 && lineWith(health.Stdout+health.Stderr, []string{told, good, "no matching key"})
 		})
@@ -138,11 +138,11 @@ func TestRepositoryFailures(t *testing.T) {
 				t.Errorf("after verify %s the backup counts as %q", how, detail.Invalid)
 			}
 			if s, _ := c.Status(); s.Backups.Last.ID != good || s.Backups.Count != 2 {
-				t.Errorf("after verify %s status tells %+v", how, s.Backups)
+				t.Errorf("after verify %s the status is %+v", how, s.Backups)
 			}
 		}
 		if text := c.CtlOK("status"); !lineWith(text, []string{bad, "cannot be restored"}) {
-			t.Errorf("ramctrl status does not tell of the broken backup:\n%s", text)
+			t.Errorf("ramctrl status does not report the broken backup:\n%s", text)
 		}
 		c.CtlFails([]string{bad, object}, "backup", "restore", "--backup", bad, "--to-backup-end", "--auto-approve")
 		checkNoSiblingDirs(t, c)
@@ -155,8 +155,8 @@ func TestRepositoryFailures(t *testing.T) {
 	c.Part("truncated WAL is replaced if possible, and stops a restore in time otherwise", func(t *testing.T) {
 		truncatedWAL(t, c, dir)
 	})
-	c.Part("a forged backup is shown and refused, and hides none", forgedBackupsAreRejected(c, url, key))
-	c.Part("the key is changed, and the old one is given up", func(t *testing.T) {
+	c.Part("a forged backup is listed and rejected, and hides no other", forgedBackupsAreRejected(c, url, key))
+	c.Part("the key is changed, and the old one is retired", func(t *testing.T) {
 		old, err := os.ReadFile(key)
 		if err != nil {
 			t.Fatal(err)

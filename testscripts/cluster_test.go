@@ -56,15 +56,15 @@ func TestClusterForms(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, threeNodes.String())
 
-	c.Part("not before every initial voter is there", func(t *testing.T) {
+	c.Part("not before every initial voter is running", func(t *testing.T) {
 		c.Start("a", "b")
 		c.AwaitLog("a", "waiting for ramd on c")
 		c.AwaitLog("b", "waiting for ramd on c")
 		if _, err := os.Stat(c.TokenFile("a")); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("node a has an admin token although there is no cluster: %v", err)
+			t.Errorf("node a has an admin token although no cluster exists: %v", err)
 		}
 		if err := c.RequestAs("", "a", http.MethodGet, "/status", nil, nil); err == nil {
-			t.Error("a ramd without a cluster answers to anybody")
+			t.Error("a ramd without a cluster serves unauthenticated requests")
 		}
 	})
 	c.Part("not while one was started with another spec", func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestClusterForms(t *testing.T) {
 		c.Start("c")
 		c.AwaitFormed()
 	})
-	c.Part("and asks for a token from then on", func(t *testing.T) {
+	c.Part("a token is required afterwards", func(t *testing.T) {
 		c.AwaitToken("b")
 		for _, token := range []string{"", "wrong", strings.Repeat("0", 64)} {
 			for path, method := range map[string]string{
@@ -93,7 +93,7 @@ func TestClusterForms(t *testing.T) {
 			t.Errorf("ramctrl with a wrong token: %s", r)
 		}
 	})
-	c.Part("a second ramd on the same data directory is refused", func(t *testing.T) {
+	c.Part("a second ramd on the same data directory is rejected", func(t *testing.T) {
 		r := c.Ramd("a", "start", "--spec", c.SpecFile("a"), "--node", "a")
 		if r.Code != 1 || !strings.Contains(r.Stderr, "already runs on "+c.StateDir("a")) {
 			t.Errorf("second ramd: %s", r)
@@ -109,7 +109,7 @@ func TestClusterForms(t *testing.T) {
 	c.Part("a request to a follower is carried out by the leader", func(t *testing.T) {
 		leader := c.Leader()
 		follower := slices.DeleteFunc(slices.Clone(threeNodes.Nodes), func(n string) bool { return n == leader })[0]
-		c.Await("the follower knows the cluster", func(status.Status) error {
+		c.Await("the follower has the cluster state", func(status.Status) error {
 			_, err := c.StatusOf(follower)
 			return err
 		})
@@ -169,7 +169,7 @@ func (s session) mustWork() {
 func (s session) mustBeCut() {
 	s.t.Helper()
 	if _, err := s.query("SELECT 'works'"); err == nil {
-		s.t.Errorf("the session with PostgreSQL on node %s goes on", s.node)
+		s.t.Errorf("the session with PostgreSQL on node %s is still open", s.node)
 	}
 }
 
@@ -200,19 +200,19 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			for _, s := range sessions {
 				s.mustWork()
 				if now := c.Query(s.node, started)[0]; now != before[s.node] {
-					t.Errorf("PostgreSQL on node %s was restarted: it ran since %s, and runs since %s", s.node, before[s.node], now)
+					t.Errorf("PostgreSQL on node %s was restarted: started at %s, now at %s", s.node, before[s.node], now)
 				}
 			}
 		})
 	}
-	c.Part("a ramd that is alone after a stop says so, changes nothing, and ends its primary when the lease is over", func(t *testing.T) {
+	c.Part("a ramd without a quorum reports it, changes nothing, and stops its primary when the lease expires", func(t *testing.T) {
 		s := openSession(t, c, "a")
 		seq := c.LastEvent()
 		c.Stop("a", "b", "c") // the primary keeps running without a lease
 		stopped := time.Now()
 		s.mustWork()
 		c.Start("a")
-		c.Await("node a says that there is no quorum", func(s status.Status) error {
+		c.Await("node a reports that it has no quorum", func(s status.Status) error {
 			if s.Raft.HasQuorum || s.Converged {
 				return fmt.Errorf("has_quorum %t, converged %t", s.Raft.HasQuorum, s.Converged)
 			}
@@ -228,7 +228,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 		if r := c.Ctl("health"); r.Code != 1 {
 			t.Errorf("health without a quorum: %s", r)
 		}
-		c.Await("PostgreSQL on a is ended by its guard", nodeState("a", status.NodeStopped))
+		c.Await("PostgreSQL on a is killed by its guard", nodeState("a", status.NodeStopped))
 		s.mustBeCut()
 		// An event is recorded only after 10 s without a leader. Most of that time has passed while waiting for the
 		// lease.
@@ -238,7 +238,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 		c.CheckHealthy()
 		c.AwaitEvent(seq, "there was no Raft leader from")
 		if s, _ := c.Status(); s.Revision != 1 || s.Paused {
-			t.Errorf("revision %d, paused %t after the refusals", s.Revision, s.Paused)
+			t.Errorf("revision %d, paused %t after the rejected requests", s.Revision, s.Paused)
 		}
 	})
 	for how, lose := range map[string]func(path string) error{
@@ -323,7 +323,7 @@ func TestClusterRejectsUnreadableState(t *testing.T) {
 				t.Errorf("exit code %d", code)
 			}
 			if log := c.Log("a"); !strings.Contains(log[strings.LastIndex(strings.TrimSpace(log), "\n")+1:], broken.want) {
-				t.Errorf("the last line does not say %q:\n%s", broken.want, log)
+				t.Errorf("the last line does not contain %q:\n%s", broken.want, log)
 			}
 			if got, _ := os.ReadFile(store); string(got) != broken.text {
 				t.Errorf("%s was changed to %s", store, got)

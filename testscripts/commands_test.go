@@ -35,7 +35,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		return path
 	}
 
-	c.Part("a saved plan is applied as it was shown", func(t *testing.T) {
+	c.Part("a saved plan is applied as shown", func(t *testing.T) {
 		saved := filepath.Join(t.TempDir(), "next.plan")
 		shownPlan := c.CtlOK("plan", specFile(t, "next.hcl", with(`work_mem = "5MB"`)), "--out", saved)
 		checkAltered(t, c, saved)
@@ -47,14 +47,14 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		c.CheckHealthy()
 		checkStale(t, c, saved) // it has been applied
 	})
-	c.Part("a saved plan is refused when another revision came in between", func(t *testing.T) {
+	c.Part("a saved plan is rejected after another revision", func(t *testing.T) {
 		saved := filepath.Join(t.TempDir(), "next.plan")
 		c.CtlOK("plan", specFile(t, "next.hcl", with(`work_mem = "6MB"`)), "--out", saved)
 		c.Apply(with(`work_mem = "7MB"`))
 		checkStale(t, c, saved)
 		checkShown(t, c, "work_mem", everywhere("7MB"))
 	})
-	c.Part("a saved plan is refused when a node has changed since", func(t *testing.T) {
+	c.Part("a saved plan is rejected after a node has changed", func(t *testing.T) {
 		saved := filepath.Join(t.TempDir(), "next.plan")
 		c.CtlOK("plan", specFile(t, "next.hcl", with(`work_mem = "6MB"`)), "--out", saved)
 		c.CtlOK("pause")
@@ -67,7 +67,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		c.CheckHealthy()
 	})
 
-	c.Part("history has every revision, its maker and its text", func(t *testing.T) {
+	c.Part("history has every revision with its author and text", func(t *testing.T) {
 		var got struct {
 			Revisions []state.Revision `json:"revisions"`
 		}
@@ -89,7 +89,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 			t.Errorf("revision %d, want 4", s.Revision)
 		}
 		if r := c.Ctl("rollback", "99", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "ramctrl history") {
-			t.Errorf("rollback to what is not there: %s", r)
+			t.Errorf("rollback to an unknown revision: %s", r)
 		}
 	})
 
@@ -97,7 +97,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		checkRecursive(t, c, with(`work_mem = "9MB"`))
 	})
 	c.Part("status --watch", statusIsWatched(c))
-	c.Part("it is said what does not survive a switchover or a restart", func(t *testing.T) {
+	c.Part("plans list the state that a switchover or a restart loses", func(t *testing.T) {
 		checkLostState(t, c, specFile(t, "next.hcl", with(`max_connections = 120`)))
 	})
 	c.Part("restart of one node restarts no other", func(t *testing.T) {
@@ -128,16 +128,16 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		}
 		c.CheckHealthy()
 	})
-	c.Part("ramd tells and does on its host what service scripts ask for", func(t *testing.T) { checkRamdCommands(t, c) })
+	c.Part("ramd has the commands that service scripts need", func(t *testing.T) { checkRamdCommands(t, c) })
 	c.Part("the log level changes while ramd runs", func(t *testing.T) { checkLogLevel(t, c) })
-	c.Part("a node that is not there is an error of usage", func(t *testing.T) {
+	c.Part("an unknown node is a usage error", func(t *testing.T) {
 		for _, command := range []string{"restart", "reload", "reinit"} {
 			if r := c.Ctl(command, "x"); r.Code != 2 || !strings.Contains(r.Stderr, "a, b, c") {
 				t.Errorf("%s: %s", command, r)
 			}
 		}
 	})
-	c.Part("the primary is not cloned anew", func(t *testing.T) {
+	c.Part("the primary is not re-cloned", func(t *testing.T) {
 		if r := c.Ctl("reinit", "a", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "primary") {
 			t.Errorf("%s", r)
 		}
@@ -266,11 +266,11 @@ func checkReinit(t *testing.T, c *cluster.Cluster) {
 	writeFile(t, mark, "")
 	c.CtlOK("resume")
 	c.CtlOK("reinit", "b", "--auto-approve", "--detach")
-	c.Until("the new copy is in place", cluster.Timeout, func() bool {
+	c.Until("the clone is in place", cluster.Timeout, func() bool {
 		_, err := os.Stat(mark)
 		return err != nil && c.ReadData("b", "PG_VERSION") != ""
 	})
-	c.Await("the new copy cannot start", reason("b", "5432"))
+	c.Await("the clone cannot start", reason("b", "5432"))
 	kept := asides(c, "b")
 	if len(kept) != 1 {
 		t.Fatalf("the old data directory is not kept while the new one does not stream: %q", kept)

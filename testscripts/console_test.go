@@ -100,7 +100,7 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	_, err = connect("wrong")
 	refused(err, "28P01", "invalid token")
 	c.CtlOK("token", "revoke", "dashboard")
-	c.Until("a session ends to be of use when its token is revoked", cluster.Timeout, func() bool {
+	c.Until("a session becomes unusable when its token is revoked", cluster.Timeout, func() bool {
 		_, err = conn.Exec(t.Context(), "SHOW NODES")
 		return err != nil
 	})
@@ -182,7 +182,7 @@ func changesNodesInSQL(t *testing.T, c *cluster.Cluster) {
 	if os.Geteuid() == 0 { // otherwise PostgreSQL runs as ramd's user and can read the admin token
 		_, err := c.Connect("a").Exec(t.Context(), "SELECT pgraft_add_node(4, "+add+", 5432)")
 		if err == nil || !strings.Contains(err.Error(), "only when every host has the cluster's key") {
-			t.Errorf("a superuser in SQL adds a host that proves nothing: %v", err)
+			t.Errorf("a superuser added an unauthenticated host in SQL: %v", err)
 		}
 	}
 	console, err := pgx.Connect(t.Context(), "host="+filepath.Join(c.StateDir("b"), "sql")+" port=5432 user=me dbname=ram")
@@ -197,10 +197,10 @@ func changesNodesInSQL(t *testing.T, c *cluster.Cluster) {
 	c.Start("node4")
 	c.CheckHealthy()
 	if s := c.AwaitConverged(); len(s.Nodes) != 4 {
-		t.Errorf("after ADD NODE there are %d nodes", len(s.Nodes))
+		t.Errorf("%d nodes after ADD NODE", len(s.Nodes))
 	}
 	if plan := c.Plan(more.String()); !plan.Empty() {
-		t.Errorf("the file with the node means something else than ADD NODE: %+v", plan.Steps)
+		t.Errorf("the spec file with the node differs from the result of ADD NODE: %+v", plan.Steps)
 	}
 	standby := c.Connect("b")
 	var done bool

@@ -113,6 +113,6 @@ func (h *healthChecks) end() {
 	h.t.Helper()
 	close(h.stop)
 	if answers := <-h.results; len(answers) != 1 || answers["200 OK"] == 0 {
-		h.t.Errorf("the health checks %s were answered with %v", h.of, answers)
+		h.t.Errorf("the health checks %s returned %v", h.of, answers)
 	}
 }

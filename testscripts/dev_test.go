@@ -133,7 +133,7 @@ func (d *devCluster) checkGone() {
 		d.t.Errorf("processes are left: %v", left)
 	}
 	if _, err := os.Stat(d.dir); !errors.Is(err, fs.ErrNotExist) {
-		d.t.Errorf("%s is still there: %v", d.dir, err)
+		d.t.Errorf("%s still exists: %v", d.dir, err)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 
 	part("up forms it, and apply makes it what the spec says", func() {
 		if said := d.dev("up", d.spec); !strings.Contains(said, "ramctrl apply") {
-			d.t.Errorf("dev up does not say what comes next:\n%s", said)
+			d.t.Errorf("dev up does not print the next step:\n%s", said)
 		}
 		d.ctl("apply", d.spec, "--auto-approve")
 		status := d.converged()
@@ -164,7 +164,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 	part("a second up starts nothing", func() {
 		before := d.ramds()
 		if said := d.dev("up", d.spec); !strings.Contains(said, "are already running") {
-			d.t.Errorf("dev up said:\n%s", said)
+			d.t.Errorf("unexpected output of dev up:\n%s", said)
 		}
 		if diff := cmp.Diff(before, d.ramds()); diff != "" {
 			d.t.Errorf("processes changed (-before +after):\n%s", diff)
@@ -191,7 +191,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 	part("up starts a node that was added to the spec, and apply takes it in", func() {
 		d.WriteSpec("specs", threeNodes.With("d").String())
 		if said := d.dev("up", d.spec); !strings.Contains(said, "Node d becomes a member") {
-			d.t.Errorf("dev up said:\n%s", said)
+			d.t.Errorf("unexpected output of dev up:\n%s", said)
 		}
 		d.ctl("apply", d.spec, "--auto-approve")
 		d.converged()
@@ -329,6 +329,6 @@ func TestDevRejects(t *testing.T) {
 		})
 	}
 	if text, err := os.ReadFile(notes); err != nil || string(text) != "mine" {
-		t.Errorf("somebody else's file: %q, %v", text, err)
+		t.Errorf("an unrelated file: %q, %v", text, err)
 	}
 }

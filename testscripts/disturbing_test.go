@@ -51,7 +51,7 @@ func TestGlobalSettingsDoNotAffectRamd(t *testing.T) {
 	spec := cluster.Spec{Nodes: abc, Parameters: strings.ReplaceAll(strings.Join(disturbing, "\n"), "'", `"`)}
 	c := settled(t, withFailover(spec))
 
-	c.Part("a former primary is rewound", func(t *testing.T) {
+	c.Part("an old primary is rewound", func(t *testing.T) {
 		c.CtlOK("switchover", "--to", "b", "--auto-approve")
 		c.CheckHealthy()
 	})

@@ -33,7 +33,7 @@ func TestFailedRepairsBackOff(t *testing.T) {
 	c.Apply("")
 	c.CheckHealthy()
 
-	c.Part("a port that somebody took", func(t *testing.T) {
+	c.Part("a port that is in use", func(t *testing.T) {
 		c.CtlOK("pause")
 		c.PgCtl("b", "stop", "-m", "fast")
 		l, err := net.Listen("tcp", c.Host("b")+":5432")
@@ -42,16 +42,16 @@ func TestFailedRepairsBackOff(t *testing.T) {
 		}
 		defer l.Close()
 		c.CtlOK("resume")
-		c.Await("status says that the port is taken", reason("b", "5432", "port"))
+		c.Await("status reports that the port is in use", reason("b", "5432", "port"))
 		events, assigned := countQuiet(c)
 		if events > 5 || assigned > 2 {
-			t.Errorf("in %s there were %d events and %d assignments\n%s", quiet, events, assigned, c.Dump())
+			t.Errorf("%s produced %d events and %d assignments\n%s", quiet, events, assigned, c.Dump())
 		}
 		l.Close()
 		c.CheckHealthy()
 	})
 
-	c.Part("somebody who changes it again at once", func(t *testing.T) {
+	c.Part("a change that is repeated at once", func(t *testing.T) {
 		conn := c.Connect("b")
 		stop, stopped := make(chan struct{}), make(chan struct{})
 		go func() {
@@ -75,7 +75,7 @@ func TestFailedRepairsBackOff(t *testing.T) {
 		close(stop)
 		<-stopped
 		if events > 60 || assigned > 10 {
-			t.Errorf("in %s there were %d events and %d assignments\n%s", quiet, events, assigned, c.Dump())
+			t.Errorf("%s produced %d events and %d assignments\n%s", quiet, events, assigned, c.Dump())
 		}
 		c.CheckHealthy()
 	})

@@ -138,7 +138,7 @@ func TestDriftOfConfiguration(t *testing.T) {
 			after: restored("b", "ram.conf", "11MB"),
 		},
 		{
-			name:  "ram.conf no longer says whose it is",
+			name:  "ram.conf has lost its header",
 			do:    edit("c", "ram.conf", "ram.serial = '0'\n"),
 			shows: []string{"ram.serial (ram.conf)", "0"},
 			event: []string{"c", "changed manually", "ram.serial (ram.conf)"},
@@ -211,7 +211,7 @@ func TestDriftOfServers(t *testing.T) {
 			t.Helper()
 			server := c.FindProcess(node, "bin/postgres", "-D")
 			if server.PID == postmaster {
-				t.Errorf("node %s still has the postmaster that it had", node)
+				t.Errorf("node %s still has the same postmaster", node)
 			}
 			c.FindProcess(node, "ramd guard")
 		}
@@ -298,7 +298,7 @@ func TestDriftOfServers(t *testing.T) {
 			event: []string{"rewind node b", "has run as a primary"},
 			after: func(t *testing.T, c *cluster.Cluster) {
 				if got := c.Query("b", "SELECT count(*)::text FROM pg_class WHERE relname = 'only_here'")[0]; got != "0" {
-					t.Errorf("node b still has what was written to it alone")
+					t.Errorf("node b still has the table that was written only to it")
 				}
 			},
 		},
@@ -306,10 +306,10 @@ func TestDriftOfServers(t *testing.T) {
 		c.Part(d.name, func(t *testing.T) { checkDrift(t, c, d) })
 	}
 
-	c.Part("a standby that runs without a guard is started anew under one", func(t *testing.T) {
+	c.Part("a standby without a guard is restarted under one", func(t *testing.T) {
 		checkUnguarded(t, c, "b")
 	})
-	c.Part("a primary that runs without a guard is started anew under one", func(t *testing.T) {
+	c.Part("a primary without a guard is restarted under one", func(t *testing.T) {
 		checkUnguarded(t, c, "a")
 	})
 }
@@ -351,9 +351,9 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 	startManually(c, node)
 	byHand := c.Postmaster(node)
 	if byHand == 0 {
-		t.Fatal("the server that was started by hand does not run")
+		t.Fatal("the manually started server is not running")
 	}
-	c.Await("status shows a server that somebody started", func(s status.Status) error {
+	c.Await("status shows a manually started server", func(s status.Status) error {
 		for _, n := range s.Nodes {
 			if n.Name == node && n.State == status.NodeRunning {
 				return nil
@@ -362,7 +362,7 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 		return fmt.Errorf("node %s does not run: %+v", node, s.Nodes)
 	})
 	c.CtlOK("resume")
-	c.Until("the server that was started by hand is replaced", cluster.Timeout, func() bool {
+	c.Until("the manually started server is replaced", cluster.Timeout, func() bool {
 		pid := c.Postmaster(node)
 		return pid != 0 && pid != byHand
 	})

@@ -42,7 +42,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	})
 	c.Part("no majority", func(t *testing.T) {
 		c.Kill9("b", "c")
-		c.Await("the one that is left knows", func(s status.Status) error {
+		c.Await("the remaining node detects the loss", func(s status.Status) error {
 			if s.Raft.HasQuorum || s.Converged {
 				return fmt.Errorf("quorum %v, converged %v", s.Raft.HasQuorum, s.Converged)
 			}
@@ -55,7 +55,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 			t.Errorf("apply: %s", r)
 		}
 		c.CtlOK("history")
-		c.Await("the primary is ended when its lease is over", nodeState("a", status.NodeStopped))
+		c.Await("the primary is killed when its lease expires", nodeState("a", status.NodeStopped))
 		c.Start("b", "c")
 		c.CheckHealthy()
 		if primaryOf(c) != "a" { // either node may become the primary, depending on which reports first
@@ -63,7 +63,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 			c.CheckHealthy()
 		}
 	})
-	c.Part("a data directory that became somebody else's", func(t *testing.T) {
+	c.Part("a data directory with another owner", func(t *testing.T) {
 		c.CtlOK("pause")
 		c.PgCtl("b", "stop", "-m", "fast")
 		kept := c.DataDir("b") + "-kept"
@@ -72,9 +72,9 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		}
 		c.InitForeign("b")
 		c.CtlOK("resume")
-		c.Await("status says so", cluster.Blocked("b", "another PostgreSQL cluster", "system identifier", "move that data away"))
+		c.Await("status reports the problem", cluster.Blocked("b", "another PostgreSQL cluster", "system identifier", "move that data away"))
 		if c.Postmaster("b") != 0 {
-			t.Error("a server was started on it")
+			t.Error("a server was started on the directory")
 		}
 		if err := os.Rename(c.DataDir("b"), kept+"-foreign"); err != nil {
 			t.Fatal(err)

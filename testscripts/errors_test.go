@@ -106,18 +106,18 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 			last := r.Stderr[max(0, strings.Index(r.Stderr, "ramd: ")):]
 			for _, part := range test.want {
 				if !strings.Contains(last, part) {
-					t.Errorf("%q is not in what it says:\n%s", part, last)
+					t.Errorf("%q is missing from the error:\n%s", part, last)
 				}
 			}
 		})
 	}
-	c.Part("then it starts", func(*testing.T) {
+	c.Part("ramd starts after the correction", func(*testing.T) {
 		c.WriteSpec("a", good)
 		c.Start("a")
 		c.Apply("")
 		c.CheckHealthy()
 	})
-	c.Part("it starts on a full disk, and says so", func(t *testing.T) {
+	c.Part("ramd starts on a full disk, and reports it", func(t *testing.T) {
 		if !root {
 			t.Skip("only root can give a node a small disk")
 		}
@@ -128,7 +128,7 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.Start("a")
-			c.Until("status says that the disk is full", cluster.Timeout, func() bool {
+			c.Until("status reports that the disk is full", cluster.Timeout, func() bool {
 				s, ok := c.Status()
 				return ok && s.Raft.HasQuorum && len(s.Nodes) == 1 && s.Nodes[0].DiskFull
 			})
@@ -141,7 +141,7 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 		}
 		c.CheckHealthy()
 	})
-	c.Part("another ramd runs on its directory", func(t *testing.T) {
+	c.Part("another ramd uses the directory", func(t *testing.T) {
 		r := c.RamdStart("a", "--spec", c.SpecFile("a"), "--node", "a")
 		if r.Code != 1 || !strings.Contains(r.Stderr, "already runs on") || !strings.Contains(r.Stderr, "--data-dir") {
 			t.Errorf("%s", r)
@@ -262,7 +262,7 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 			c.AwaitFormed()
 			tryUnusable(t, c, test.follow, test.want)
 			mend()
-			c.Until("apply gets on once it is mended", cluster.Timeout, func() bool { return c.TryApply("").Code == 0 })
+			c.Until("apply continues after the correction", cluster.Timeout, func() bool { return c.TryApply("").Code == 0 })
 			c.CheckHealthy()
 		})
 	}
@@ -281,7 +281,7 @@ func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 		follow bool
 	}{
 		{
-			name: "PostgreSQL's programs are not where bin_dir says", follow: true,
+			name: "bin_dir does not contain PostgreSQL's binaries", follow: true,
 			spec: oneNode("", "bin_dir = \"/nowhere/bin\"\n"),
 			want: []string{"/nowhere/bin", "set bin_dir"},
 		},
@@ -291,7 +291,7 @@ func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 			want: []string{"version 14", "postgresql-14"},
 		},
 		{
-			name: "a system user that is not there",
+			name: "an unknown system user",
 			root: true,
 			spec: oneNode("", "user = \"nobody-of-that-name\"\n"),
 			want: []string{`system user "nobody-of-that-name"`, "does not exist", "postgres.user"},
@@ -323,7 +323,7 @@ func TestFirstNodeSpecErrorsAreActionable(t *testing.T) {
 			t.Fatal(err)
 		}
 		if !lineWith(string(text), []string{"ramd: ", "bytes too long", "--data-dir"}) {
-			t.Errorf("what it says:\n%s", text)
+			t.Errorf("unexpected output:\n%s", text)
 		}
 	})
 }
@@ -340,7 +340,7 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 	_, said, refused := strings.Cut(r.Stdout, "Rejected:")
 	if !refused {
 		said = r.Stderr
-		c.Await("status says what is wrong", explained(want))
+		c.Await("status reports the problem", explained(want))
 	}
 	if !refused && !follow {
 		return
@@ -350,7 +350,7 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 	}
 	for _, part := range want {
 		if !strings.Contains(said, part) {
-			t.Errorf("%q is not in what apply says:\n%s", part, r)
+			t.Errorf("%q is missing from the output of apply:\n%s", part, r)
 		}
 	}
 }

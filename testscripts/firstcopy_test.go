@@ -17,7 +17,7 @@ func staysAway(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	for range 25 {
 		if _, err := os.Stat(c.DataDir(node)); !errors.Is(err, os.ErrNotExist) {
-			t.Fatalf("node %s has a data directory that nobody asked for (%v)\n%s", node, err, c.Dump())
+			t.Fatalf("node %s has an unexpected data directory (%v)\n%s", node, err, c.Dump())
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -36,7 +36,7 @@ func TestNothingIsInitializedWhereAnExistingServerWas(t *testing.T) {
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
 
-	c.Part("the first spec is refused, and does nothing when the place is free", func(t *testing.T) {
+	c.Part("the first spec is rejected, and nothing happens when the directory is emptied", func(t *testing.T) {
 		c.InitForeign("a")
 		r := c.TryApply("")
 		if r.Code != 1 || !strings.Contains(r.Stdout, "Rejected:") || !strings.Contains(r.Stdout, "already holds a PostgreSQL cluster") {
@@ -45,19 +45,19 @@ func TestNothingIsInitializedWhereAnExistingServerWas(t *testing.T) {
 		moveAway(t, c, "a")
 		staysAway(t, c, "a")
 		if s, _ := c.Status(); s.Revision != 0 {
-			t.Errorf("revision %d is in force", s.Revision)
+			t.Errorf("revision %d was applied", s.Revision)
 		}
 		c.Apply("")
 		c.CheckHealthy()
 	})
-	c.Part("a node that joins later gets no data where something else was, until the next apply", func(t *testing.T) {
+	c.Part("a joining node with an occupied directory gets no data until the next apply", func(t *testing.T) {
 		c.InitForeign("d")
 		four := threeNodes.With("d").String()
 		c.Apply(four, "--detach")
 		c.Start("d")
-		c.Await("it is said", cluster.Blocked("node d", "already holds a PostgreSQL cluster", "run ramctrl apply"))
+		c.Await("the blocker is reported", cluster.Blocked("node d", "already holds a PostgreSQL cluster", "run ramctrl apply"))
 		moveAway(t, c, "d")
-		c.Await("it is said", cluster.Blocked("node d", "it is now free: run ramctrl apply"))
+		c.Await("the blocker is reported", cluster.Blocked("node d", "it is now free: run ramctrl apply"))
 		staysAway(t, c, "d")
 		c.Apply(four)
 		c.CheckHealthy()
@@ -77,7 +77,7 @@ func TestPreseededStandbyIsUsed(t *testing.T) {
 	c.Await("node d runs", nodeState("d", status.NodeRunning))
 	c.CheckHealthy()
 	c.CheckMark("d")
-	c.Part("so is a snapshot that takes the place of a node's data", func(t *testing.T) {
+	c.Part("a snapshot that replaces a node's data is used too", func(t *testing.T) {
 		c.CtlOK("pause")
 		c.StopPostgres("d")
 		moveAway(t, c, "d")
@@ -85,7 +85,7 @@ func TestPreseededStandbyIsUsed(t *testing.T) {
 		c.Mark("d")
 		c.Start("d")
 		var plan string
-		c.Until("the plan says so", cluster.Timeout, func() bool {
+		c.Until("the plan shows the pre-seeded directory", cluster.Timeout, func() bool {
 			plan = c.Ctl("plan", c.SpecFile("d")).Stdout
 			return strings.Contains(plan, "start PostgreSQL on node d with its pre-seeded data directory") && strings.Contains(plan, "ramd first compares its WAL with that of node a")
 		})

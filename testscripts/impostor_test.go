@@ -122,7 +122,7 @@ func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string)
 	})
 	defer time.AfterFunc(cluster.Timeout, func() { _ = cmd.Process.Kill() }).Stop()
 	if r := c.CtlAt([]string{node}, "status"); r.Code == 0 || !strings.Contains(r.Stderr, "could not verify that the server is a ramd of the cluster") {
-		t.Errorf("ramctrl asks the impostor: %s", r)
+		t.Errorf("ramctrl does not reject the impostor: %s", r)
 	}
 	for scanner, joins := bufio.NewScanner(out), 0; scanner.Scan(); {
 		lines = append(lines, scanner.Text())
@@ -147,11 +147,11 @@ func checkImpostor(t *testing.T, c *cluster.Cluster, node string) {
 	for _, line := range impersonate(t, c, node) {
 		told[line]++
 		if line != calledLine && !strings.Contains(line, "could not be authenticated with the cluster key") {
-			t.Errorf("another user was told %s", line)
+			t.Errorf("the impostor received %s", line)
 		}
 	}
 	if told[calledLine] == 0 || len(told) < 2 {
-		t.Errorf("nobody has called, or the request to join had no answer: %v", told)
+		t.Errorf("the impostor got no call, or its join request got no response: %v", told)
 	}
 	c.Start(node)
 	c.CheckHealthy()
@@ -173,6 +173,6 @@ func checkRaftIsEncrypted(t *testing.T, c *cluster.Cluster, node string) {
 		t.Fatal(err)
 	}
 	if response, err := io.ReadAll(conn); len(response) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("it is answered with %q, %v", response, err)
+		t.Errorf("unexpected response %q, %v", response, err)
 	}
 }

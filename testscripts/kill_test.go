@@ -219,7 +219,7 @@ func TestKillAfterTheLogWasCompacted(t *testing.T) {
 	for _, name := range threeNodes.Nodes {
 		c.Until("node "+name+" has a snapshot", cluster.Timeout, func() bool { return len(snapshots(name)) > 0 })
 	}
-	c.Part("the record survives a power cut", func(*testing.T) {
+	c.Part("the cluster state survives a power failure", func(*testing.T) {
 		c.KillTree(threeNodes.Nodes...)
 		c.Start("b", "c", "a")
 		c.CheckHealthy()
@@ -233,7 +233,7 @@ func TestKillAfterTheLogWasCompacted(t *testing.T) {
 			t.Error("node c has no snapshot")
 		}
 		if s, err := c.StatusOf("c"); err != nil || s.Revision != 1 || s.Primary == "" {
-			t.Errorf("node c says %+v, %v", s, err)
+			t.Errorf("node c reports %+v, %v", s, err)
 		}
 	})
 }

@@ -25,7 +25,7 @@ func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
 	s.Parameters = "max_files_per_process = 900"
 	c.KillTree("b") // the first to restart; a restart is too quick to interrupt
 	c.Apply(s.String(), "--detach")
-	c.Await("status says at once what the others wait for", cluster.Blocked("node b blocks the restart of node c and node d and node a", "remove it from the spec"))
+	c.Await("status shows at once what the other nodes wait for", cluster.Blocked("node b blocks the restart of node c and node d and node a", "remove it from the spec"))
 	c.AwaitEvent(seq, "done: restart PostgreSQL on node a")
 	if diff := cmp.Diff([]string{"c", "d", "a"}, restarted(before, c.StartedAt("a", "c", "d"))); diff != "" {
 		t.Errorf("servers that restarted without b, in order (-want +got):\n%s", diff)
@@ -65,16 +65,16 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 	const waits = "WRITES WAIT: commits need 1 of b, and 0 of them replicate"
 	seq := c.LastEvent()
 	c.KillTree("b")
-	c.Await("the status has it", func(status.Status) error { return failedWith(c.Ctl("health"), waits) })
+	c.Await("status reports the blocked writes", func(status.Status) error { return failedWith(c.Ctl("health"), waits) })
 	if heading, _, _ := strings.Cut(c.CtlOK("status"), "\n"); !strings.Contains(heading, waits) {
 		t.Errorf("the headline of ramctrl status is %q", heading)
 	}
 	c.AwaitEvent(seq, waits)
-	c.Until("a notify block with the default events tells of it", cluster.Timeout, isTold(waits))
+	c.Until("a notify block with the default events reports the start", cluster.Timeout, isTold(waits))
 	c.MoveLeader("w")
 	c.Start("b")
 	c.AwaitEvent(seq, "writes no longer wait", "enough standbys are back")
-	c.Until("a notify block with the default events tells of the end", cluster.Timeout, isTold("writes no longer wait"))
+	c.Until("a notify block with the default events reports the end", cluster.Timeout, isTold("writes no longer wait"))
 	c.CheckHealthy()
 	var events int
 	for _, e := range c.Since(seq) {
@@ -83,6 +83,6 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 		}
 	}
 	if events != 1 {
-		t.Errorf("%d events say that writes wait", events)
+		t.Errorf("%d events report blocked writes", events)
 	}
 }

@@ -38,7 +38,7 @@ func cleansUp(t *testing.T, c *cluster.Cluster, name string) {
 	c.CtlOK("nodes", "clean", name, "--auto-approve")
 	for _, k := range kept {
 		if _, err := os.Stat(k.Path); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("%s is still there: %v", k.Path, err)
+			t.Errorf("%s still exists: %v", k.Path, err)
 		}
 	}
 	c.Await("nothing is kept any more", func(s status.Status) error {
@@ -77,7 +77,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 				t.Error(err)
 			}
 			c.CtlOK("resume", "--primary", "a")
-			c.Await("b is stopped, and says what there is to choose", func(s status.Status) error {
+			c.Await("b is stopped, and the choices are shown", func(s status.Status) error {
 				n, says := node(s, "b"), func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "ramctrl reinit b") }
 				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") || !slices.ContainsFunc(s.Blocked, says) {
 					return fmt.Errorf("node b is %s: %s; %+v", n.State, n.Reason, s.Blocked)
@@ -97,7 +97,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 		byHand(1)
 		seq := c.LastEvent()
 		if said := c.CtlOK("failover", "--to", "b", "--accept-data-loss", "--auto-approve"); !strings.Contains(said, "written to node a since node b was promoted manually") {
-			t.Errorf("failover does not say what is lost:\n%s", said)
+			t.Errorf("failover does not show the data loss:\n%s", said)
 		}
 		c.CheckHealthy()
 		if now := primaryOf(c); now != "b" {
@@ -106,7 +106,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 		has("<= 500", "b", "500")
 		has("<= 500", "a", "0")
 		if kept := keptBy(c, "a"); len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions < 1 {
-			t.Errorf("what a has written since is not kept: %+v", kept)
+			t.Errorf("the later writes of a were not kept: %+v", kept)
 		}
 		c.AwaitEvent(seq, "a", "has moved aside", "transaction")
 		cleansUp(t, c, "a")
@@ -125,7 +125,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 			t.Errorf("the data directory of b is not kept: %+v", kept)
 		}
 		if rows := c.SingleUser("b", keptBy(c, "b")[0].Path, "SELECT count(*) AS n FROM orders WHERE id >= 1000 AND taken_by = 'b'"); !strings.Contains(rows, `n = "500"`) {
-			t.Errorf("the rows cannot be read there:\n%s", rows)
+			t.Errorf("the rows cannot be read from the kept directory:\n%s", rows)
 		}
 		cleansUp(t, c, "b")
 	}

@@ -40,12 +40,12 @@ func TestAMinorUpgrade(t *testing.T) {
 	}
 	upgradePackages := func(t *testing.T) {
 		before := installed.Version
-		c.Await("every server runs what is installed", runs(before))
+		c.Await("every server runs the installed binaries", runs(before))
 		installed.Upgrade(t)
 		c.Await("status has the version that was installed", runs(before))
 	}
 
-	c.Part("new packages restart nothing, and everybody is told", func(t *testing.T) {
+	c.Part("new packages restart nothing, and are reported", func(t *testing.T) {
 		before := pg.ReleaseOf(installed.Version)
 		postmasters := postmastersOf(c)
 		upgradePackages(t)
@@ -89,7 +89,7 @@ func TestAMinorUpgrade(t *testing.T) {
 		readers.close(t)
 		checkContains(t, c.CtlOK("upgrade", "--minor", "--auto-approve"), "Nothing to do")
 	})
-	c.Part("it continues without its client", func(t *testing.T) {
+	c.Part("the upgrade continues without its client", func(t *testing.T) {
 		upgradePackages(t)
 		shop := openShop(t, c, 2, abc...)
 		c.CtlOK("upgrade", "--minor", "--auto-approve", "--detach")
@@ -99,7 +99,7 @@ func TestAMinorUpgrade(t *testing.T) {
 		checkContains(t, c.CtlOK("operation", "list"), "minor-upgrade  done")
 		shop.close(t, c)
 	})
-	c.Part("it continues under a new leader", func(t *testing.T) {
+	c.Part("the upgrade continues under a new leader", func(t *testing.T) {
 		upgradePackages(t)
 		leader := c.AwaitConverged().Raft.Leader
 		c.CtlOK("upgrade", "--minor", "--auto-approve", "--detach")

@@ -50,7 +50,7 @@ func checkPatroni(t *testing.T, c *cluster.Cluster) {
 		fetch(t, c, node, "/patroni", &own)
 		position := map[bool]string{true: "location", false: "replayed_location"}[node == "a"]
 		if own.Patroni.Name != node || own.XLog[position] == nil || own.ServerVersion < 130000 || own.Timeline == 0 || own.DCSLastSeen == 0 {
-			t.Errorf("node %s says of itself: %+v", node, own)
+			t.Errorf("node %s reports %+v", node, own)
 		}
 	}
 	var config struct {
@@ -178,11 +178,11 @@ func checkMetrics(t *testing.T, c *cluster.Cluster) {
 			}
 			for _, name := range []string{"pg_stat_bgwriter_buffers_checkpoint_total", "pg_stat_checkpointer_buffers_written_total"} { // one of them has moved to another view
 				if found[name] == "" {
-					t.Errorf("%s: there is no %s", address, name)
+					t.Errorf("%s: %s is missing", address, name)
 				}
 			}
 			if _, ok := found["ramd_cluster_nodes_total"]; ok != (node == leader) && c.Leader() == leader {
-				t.Errorf("%s: the metrics of the cluster are there: %t, and the leader is %s", address, ok, leader)
+				t.Errorf("%s: the cluster's metrics are exported: %t, and the leader is %s", address, ok, leader)
 			}
 		}
 	}

@@ -57,7 +57,7 @@ func requiredObjectsAreRepaired(c *cluster.Cluster) {
 		{"ramd's own role is dropped", "DROP ROLE ram_superuser", "ram_superuser (role)"},
 		{"the replication role may not connect", "ALTER ROLE ram_replication CONNECTION LIMIT 0", "ram_replication (role)"},
 		{"the replication role has another name", "ALTER ROLE ram_replication RENAME TO other", "ram_replication (role)"},
-		{"the database postgres refuses connections", "ALTER DATABASE postgres ALLOW_CONNECTIONS false", "postgres (database)"},
+		{"the database postgres rejects connections", "ALTER DATABASE postgres ALLOW_CONNECTIONS false", "postgres (database)"},
 	} {
 		c.Part(change.name, func(t *testing.T) {
 			seq := c.LastEvent()
@@ -73,7 +73,7 @@ func requiredObjectsAreRepaired(c *cluster.Cluster) {
 		c.CtlOK("pause")
 		sqlIn(t, c, "a", "template1", "DROP DATABASE postgres WITH (FORCE)")
 		plan := c.Ctl("plan")
-		c.Until("the plan shows it", cluster.Timeout, func() bool {
+		c.Until("the plan shows the repair", cluster.Timeout, func() bool {
 			plan = c.Ctl("plan")
 			return strings.Contains(plan.Stdout, "postgres (database)")
 		})
@@ -138,7 +138,7 @@ func upgradedRamdCreatesItsRole(t *testing.T, c *cluster.Cluster) {
 	}
 	for _, e := range c.Since(seq) {
 		if strings.Contains(e.Reason, "manual") {
-			t.Errorf("nobody changed anything by hand, and there is the event %+v", e)
+			t.Errorf("an event reports a manual change that was not made: %+v", e)
 		}
 	}
 }

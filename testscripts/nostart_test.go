@@ -41,7 +41,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		}
 		started = now
 		if s, _ := c.Status(); s.Term != term || s.Primary != "a" {
-			t.Errorf("there was a failover: term %d, primary %s", s.Term, s.Primary)
+			t.Errorf("a failover happened: term %d, primary %s", s.Term, s.Primary)
 		}
 		c.Write()
 	}
@@ -50,12 +50,12 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		plan := c.Plan(spec)
 		says := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool { return strings.Contains(b.Reason, parts[0]) })
 		if !plan.Rejected() || !says {
-			t.Errorf("the plan does not say it: %+v", plan.Blocked)
+			t.Errorf("the plan does not report the problem: %+v", plan.Blocked)
 		}
 		r := c.TryApply(spec)
 		for _, part := range parts {
 			if r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, part) {
-				t.Errorf("apply does not say %q: %s", part, r)
+				t.Errorf("the output of apply lacks %q: %s", part, r)
 			}
 		}
 		unharmed(t)
@@ -63,12 +63,12 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 
 	c.Part("a plan that lowers wal_level names the logical slots", func(t *testing.T) {
 		c.Exec("a", "SELECT slot_name::text FROM pg_create_logical_replication_slot('warehouse', 'pgoutput')")
-		c.Until("the leader knows the slot", cluster.Timeout, func() bool { return c.Plan(with("")).Rejected() })
+		c.Until("the leader has observed the slot", cluster.Timeout, func() bool { return c.Plan(with("")).Rejected() })
 		refused(t, with(""), "wal_level = replica", "pg_drop_replication_slot('warehouse')")
 		c.Exec("a", "SELECT pg_drop_replication_slot('warehouse')::text")
 	})
 
-	c.Part("a plan with a library that is not installed says so", func(t *testing.T) {
+	c.Part("a plan reports a library that is not installed", func(t *testing.T) {
 		refused(t, with("wal_level = \"logical\"\nshared_preload_libraries = \"pg_cron\""), "node b: PostgreSQL would not start", `could not access file "pg_cron"`)
 	})
 
@@ -89,7 +89,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.CtlOK("restart", "b", "--auto-approve", "--detach")
-		c.Await("status says what to do", cluster.Blocked("node b", library, "ramctrl restart b"))
+		c.Await("status shows the next action", cluster.Blocked("node b", library, "ramctrl restart b"))
 		unharmed(t)
 		if err := os.Rename(library+".away", library); err != nil {
 			t.Fatal(err)
@@ -109,9 +109,9 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		}
 		r := c.TryApply(s.String())
 		if r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, "could not map anonymous shared memory") {
-			t.Errorf("apply does not show what PostgreSQL says: %s", r)
+			t.Errorf("apply does not show PostgreSQL's error: %s", r)
 		}
-		c.Await("status says what to do", cluster.Blocked("node b", "shared_buffers", "ramctrl restart b"))
+		c.Await("status shows the next action", cluster.Blocked("node b", "shared_buffers", "ramctrl restart b"))
 		c.AwaitEvent(seq, "node b keeps the settings that last worked")
 		unharmed(t, "b")
 	})
@@ -135,11 +135,11 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		unharmed(t, "b")
 	})
 
-	c.Part("a primary that does not start goes back, and there is no failover", func(t *testing.T) {
+	c.Part("a primary that does not start is rolled back without a failover", func(t *testing.T) {
 		s := base
 		s.Node = map[string]string{"a": tooMuchMemory}
 		c.Apply(s.String(), "--detach")
-		c.Await("status says what to do", cluster.Blocked("node a", "shared_buffers", "ramctrl restart a"))
+		c.Await("status shows the next action", cluster.Blocked("node a", "shared_buffers", "ramctrl restart a"))
 		unharmed(t, "a")
 		checkShown(t, c, "shared_buffers", everywhere("16MB"))
 	})

@@ -64,7 +64,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 // checkNotified makes the receiver reject the events after since until the leader changes. The new leader must deliver
 // them all.
 func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) {
-	c.Await("the status says that the receiver refuses messages", func(s status.Status) error {
+	c.Await("status reports that the receiver rejects messages", func(s status.Status) error {
 		if !strings.Contains(strings.Join(s.Warnings, "\n"), "notify tester could not deliver ") {
 			return fmt.Errorf("the warnings are %q", s.Warnings)
 		}
@@ -87,7 +87,7 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 	r.mu.Unlock()
 	checkContains(t, c.CtlOK("notify", "test"), "tester", "yes", "HTTP 200 OK")
 	events := c.Since(since)
-	c.Until("the receiver knows all events", cluster.Timeout, func() bool {
+	c.Until("the receiver has all events", cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		for _, e := range events {
@@ -111,7 +111,7 @@ func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 		return len(r.alone) > 0
 	})
 	c.Start(killed...)
-	c.Until("the next leader says that it is over", cluster.Timeout, func() bool {
+	c.Until("the next leader resolves the alert", cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool { return e.Kind == state.EventLeader && r.received[e.Seq] })
@@ -119,6 +119,6 @@ func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.alone) != 1 || r.alone[0].From != left || r.alone[0].ID == "" || !strings.Contains(r.alone[0].Text, "node "+left+" has had no Raft leader") {
-		t.Errorf("the receiver was told %+v", r.alone)
+		t.Errorf("the receiver got %+v", r.alone)
 	}
 }

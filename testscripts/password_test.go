@@ -27,9 +27,9 @@ func passwordIsNotDisclosed(c *cluster.Cluster) func(t *testing.T) {
 		})
 		stop()
 		connected, told := impostor.Clients()
-		t.Logf("connected: %v, told their password: %v", connected, told)
+		t.Logf("connected: %v, sent their password: %v", connected, told)
 		if len(told) > 0 || connected[pgtest.Distrusted] == 0 {
-			t.Error("a stranger was taken for the primary")
+			t.Error("an impostor was accepted as the primary")
 		}
 		c.CtlOK("resume")
 		c.Await("a primary", func(s status.Status) error {

@@ -31,7 +31,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 		}
 	}
 
-	c.Part("programs that another user can change are refused and never run", func(t *testing.T) {
+	c.Part("binaries that another user can change are rejected and never run", func(t *testing.T) {
 		evil, ran := filepath.Join(c.Dir("a"), "evil"), filepath.Join(c.Dir("a"), "ran")
 		writeFile(t, ran, "")
 		for _, name := range []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump"} {
@@ -73,7 +73,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 			t.Fatal(r)
 		}
 		c.Start("b")
-		c.Await("node b says why it does not begin", func(now status.Status) error {
+		c.Await("node b reports why it does not start", func(now status.Status) error {
 			if text := fmt.Sprintf("%+v", now); !strings.Contains(text, "is not an allowed location for a data directory") {
 				return fmt.Errorf("it says %s", text)
 			}

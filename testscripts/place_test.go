@@ -59,7 +59,7 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 		}
 	}
 
-	c.Part("what does not exist yet can be corrected", func(t *testing.T) {
+	c.Part("settings of a node that does not exist yet can be corrected", func(t *testing.T) {
 		first := filepath.Join(c.Dir("a"), "first")
 		wrong := in(first)
 		wrong.Parameters = `shared_buffers = "900GB"`
@@ -89,7 +89,7 @@ func TestNodesMove(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(c.Dir("b"), "moved", "PG_VERSION")); err != nil {
 			t.Error(err)
 		}
-		c.Until("its former data directory is gone", cluster.Timeout, func() bool {
+		c.Until("the previous data directory is gone", cluster.Timeout, func() bool {
 			_, err := os.Stat(c.DataDir("b"))
 			return errors.Is(err, os.ErrNotExist)
 		})
@@ -109,7 +109,7 @@ func TestNodesMove(t *testing.T) {
 		c.Part("node "+name+" gets another address", func(*testing.T) {
 			c.MoveHost(name)
 			c.Apply(s.String(), "--detach")
-			c.Await("the plan says what to do", func(now status.Status) error {
+			c.Await("the plan shows the next action", func(now status.Status) error {
 				if now.Converged {
 					return errors.New("converged")
 				}
@@ -178,7 +178,7 @@ func TestOneOfTwoVotersMoves(t *testing.T) {
 	c.Kill9("b")
 	// The request returns when a steps down for lack of followers.
 	if err := c.RequestAs(c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": "unconfirmed", "role": "viewer"}, nil); err == nil {
-		t.Fatal("one of two voters has agreed on something")
+		t.Fatal("one of two voters has committed a change")
 	}
 	c.WriteSpec("b", s.String())
 	c.Start("b")

@@ -37,7 +37,7 @@ func handedOver(c *cluster.Cluster, to string) status.Status {
 func TestASwitchoverAtATime(t *testing.T) {
 	t.Parallel()
 	c := applied(t, pooled)
-	c.Part("the next leader begins it, once", func(t *testing.T) {
+	c.Part("the next leader begins the switchover once", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to, seq := others(threeNodes.Nodes, before.Primary)[1], c.LastEvent()
 		at := planIn(t, c, switchoverLead, "--to", to)
@@ -62,7 +62,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 		}
 		c.CheckHealthy()
 	})
-	c.Part("a leader that is found shortly after begins it", func(t *testing.T) {
+	c.Part("a leader that is elected shortly afterwards begins the switchover", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to := others(threeNodes.Nodes, before.Primary)[0]
 		at := planIn(t, c, switchoverLead, "--to", to)
@@ -74,7 +74,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 		}
 		c.CheckHealthy()
 	})
-	c.Part("one that is refused at its time is dropped, and it is said why", func(t *testing.T) {
+	c.Part("a switchover that is rejected at its time is dropped with a reason", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to, seq := others(threeNodes.Nodes, before.Primary)[0], c.LastEvent()
 		planIn(t, c, switchoverLead, "--to", to)
@@ -88,7 +88,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 			t.Errorf("primary %s of term %d after %s of %d, planned %+v", s.Primary, s.Term, before.Primary, before.Term, s.Scheduled)
 		}
 	})
-	c.Part("another one replaces it, and it can be cancelled", func(t *testing.T) {
+	c.Part("a scheduled switchover can be replaced and cancelled", func(t *testing.T) {
 		before := c.AwaitConverged()
 		seq := c.LastEvent()
 		planIn(t, c, time.Hour)
@@ -103,7 +103,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	c.Part("what cannot be planned is refused", func(t *testing.T) {
+	c.Part("an impossible schedule is rejected", func(t *testing.T) {
 		seq := c.LastEvent()
 		for at, why := range map[string]string{
 			time.Now().Add(-time.Minute).Format(time.RFC3339):    "specify a time in the future",

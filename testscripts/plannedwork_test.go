@@ -90,7 +90,7 @@ func TestPlannedWork(t *testing.T) {
 		{"a restart that is queued for a standby is cancelled by its promotion", cancelsQueuedRestart},
 		{"resume does not start a stale primary", resumesAfterManualPromotion},
 		{"a restart that exceeds its timeout becomes a failover, which apply reports", exceedsRestartTimeout},
-		{"a replaced node is retired after the new one has its copy", replacesHealthyNode},
+		{"a replaced node is retired after the new one is cloned", replacesHealthyNode},
 	} {
 		c.Part(part.name, func(t *testing.T) {
 			part.run(t, c)

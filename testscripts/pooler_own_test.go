@@ -146,7 +146,7 @@ func TestPoolersThatOperatorsRun(t *testing.T) {
 		s.close(t, c)
 		hookWarns(c, "")
 	})
-	c.Part("a process that was killed while clients wait lets them go on when it is started again", func(t *testing.T) {
+	c.Part("a process that was killed during a hold resumes clients when it restarts", func(t *testing.T) {
 		s := openShop(t, c, 2, abc...)
 		now := c.AwaitConverged()
 		busy := others(abc, now.Primary)[0]

@@ -134,10 +134,10 @@ func (s *shop) close(t *testing.T, c *cluster.Cluster) {
 	}
 	slices.Sort(s.paid)
 	if !slices.Equal(found, s.paid) && len(s.failures) == 0 {
-		t.Errorf("%d rows are there, and %d were acknowledged", len(found), len(s.paid))
+		t.Errorf("%d rows exist, and %d were acknowledged", len(found), len(s.paid))
 	}
 	if s.longest > 55*time.Second {
-		t.Errorf("clients waited for %s, until the time of a hold was over: nobody let them go on", s.longest)
+		t.Errorf("clients waited for %s, until the hold expired: they were never resumed", s.longest)
 	}
 	t.Logf("%d transactions, the longest took %s", len(s.paid), s.longest)
 	if _, err := conn.Exec(t.Context(), "TRUNCATE sales"); err != nil {
@@ -171,7 +171,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 	})
 	c.Part("clients of read_port read at a standby that is not far behind", clientsReadAtStandbys(c))
 	c.Part("they go to the primary when the standbys are lost, and come back", readersOfLostStandbys(c))
-	c.Part("the function that poolers ask gives nobody its rights", func(t *testing.T) {
+	c.Part("the poolers' login function does not lend its privileges", func(t *testing.T) {
 		connectPooled(t, c, "a").Close(t.Context()) // ensures that the function exists
 		conn := c.ConnectTo(c.AwaitConverged().Primary, "shop")
 		defer conn.Close(context.Background())
@@ -180,10 +180,10 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 			CREATE TEMP VIEW pg_authid AS SELECT 0::oid AS oid, pg_temp.caller() AS rolname, NULL::text AS rolpassword,
 				true AS rolcanlogin, false AS rolsuper, NULL::timestamptz AS rolvaliduntil;
 			SELECT * FROM pg_catalog.ram_pooler_login('app')`); err != nil {
-			t.Errorf("a role without any rights has the function call one of its own: %v", err)
+			t.Errorf("an unprivileged role made the function run its code: %v", err)
 		}
 	})
-	c.Part("nor a restart of every server", func(t *testing.T) {
+	c.Part("clients do not notice a restart of every server", func(t *testing.T) {
 		s, r := openShop(t, c, 2, abc...), openReaders(t, c, abc...)
 		changed := pooled
 		changed.Parameters = "max_connections = 123"
@@ -192,7 +192,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 		s.close(t, c)
 		r.close(t)
 	})
-	c.Part("nor that a ramd is killed while they wait", func(t *testing.T) {
+	c.Part("clients do not notice that a ramd is killed during a hold", func(t *testing.T) {
 		c.AwaitConverged()
 		now := c.Await("Raft leadership leaves the primary's host", func(s status.Status) error {
 			if s.Raft.Leader == "" || s.Raft.Leader == s.Primary {
@@ -217,8 +217,8 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 		}
 	})
 	c.Part("a pooler that was killed starts again, and a port that is taken is named", poolerStartsAgain(c))
-	c.Part("poolers listen on a new port when apply ends, or it says why not", applyAwaitsPoolers(c))
-	c.Part("planned changes are given up for transactions if the spec says so", changesAreAbandoned(c))
+	c.Part("poolers listen on a new port when apply ends, or apply reports why not", applyAwaitsPoolers(c))
+	c.Part("planned changes are postponed for transactions if the spec requests it", changesAreAbandoned(c))
 }
 
 // poolerStartsAgain kills a node's PgBouncer supervisor, and temporarily occupies its port.
@@ -239,7 +239,7 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 			}
 			return false
 		})
-		c.Await("status says who has the port of the pooler", func(s status.Status) error {
+		c.Await("status names the process that has the pooler's port", func(s status.Status) error {
 			if !strings.Contains(strings.Join(s.Warnings, "\n"), "applications cannot use the pooler of node b: port 6432 is taken by process "+strconv.Itoa(os.Getpid())) {
 				return fmt.Errorf("warnings: %q", s.Warnings)
 			}
@@ -304,7 +304,7 @@ func switchOverWithSlowCheckpoint(t *testing.T, c *cluster.Cluster) {
 		return runs
 	})
 	if holdsIn(c, abc...) > before {
-		t.Error("clients wait while the primary does its checkpoint")
+		t.Error("clients are held during the primary's checkpoint")
 	}
 	goOn()
 	if r := <-ended; r.Code != 0 {

@@ -59,14 +59,14 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 	if err := syscall.Kill(before.PID, syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	c.Until("the log file is there again", cluster.Timeout, func() bool {
+	c.Until("the log file is recreated", cluster.Timeout, func() bool {
 		_, err := os.Stat(log)
 		return err == nil
 	})
 	if r := c.Ramd("b", "restart"); r.Code != 0 {
 		t.Fatalf("%s", r)
 	}
-	c.Until("ramd answers after its restart", cluster.Timeout, func() bool { return c.Ramd("b", "status").Code == 0 })
+	c.Until("ramd responds after its restart", cluster.Timeout, func() bool { return c.Ramd("b", "status").Code == 0 })
 	if after := info("status"); after.PID != before.PID || !after.Started.After(before.Started) {
 		t.Errorf("process %d of %s became %d of %s", before.PID, before.Started, after.PID, after.Started)
 	}
@@ -118,7 +118,7 @@ user = app
 	c.Apply(imported.Stdout)
 	c.CheckHealthy()
 	if text, err := os.ReadFile(c.LogFile("node1")); err != nil || strings.Contains(string(text), `"level":"info"`) {
-		t.Errorf("%v, the log has more than its level says:\n%s", err, text)
+		t.Errorf("%v, the log has messages below its level:\n%s", err, text)
 	}
 }
 

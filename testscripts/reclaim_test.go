@@ -36,8 +36,8 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	begun := time.Now()
 	c.Start(former, newer)
 
-	c.Part("nobody decides that but the operator, who is told what it costs", func(t *testing.T) {
-		c.Await("both nodes have said what they have", func(s status.Status) error {
+	c.Part("only the operator decides, and is shown the data loss", func(t *testing.T) {
+		c.Await("both nodes have reported their data", func(s status.Status) error {
 			for _, name := range []string{former, newer} {
 				if n := node(s, name); n.State == status.NodeRunning || n.LastSeen < 0 || n.LastSeen >= time.Since(begun).Milliseconds() {
 					return fmt.Errorf("node %s is %s: %s", name, n.State, n.Reason)
@@ -54,10 +54,10 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 			}
 		}
 	})
-	c.Part("it goes on with what it has, and the other one follows", func(t *testing.T) {
+	c.Part("the old primary continues with its data, and the other node follows", func(t *testing.T) {
 		text := c.CtlOK("failover", "--accept-data-loss", "--to", former, "--auto-approve")
 		if !strings.Contains(text, former) || !strings.Contains(text, "that was written since") {
-			t.Errorf("ramctrl failover says:\n%s", text)
+			t.Errorf("unexpected output of ramctrl failover:\n%s", text)
 		}
 		c.CheckHealthy()
 		if now := primaryOf(c); now != former {
@@ -65,7 +65,7 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 		}
 	})
 	// The backup ends at a segment boundary, with no WAL after it yet.
-	c.Part("its WAL gets into the archive", func(t *testing.T) {
+	c.Part("its WAL is archived", func(t *testing.T) {
 		archived(c)
 		c.CtlOK("backup", "verify", backUp(c))
 	})

@@ -42,7 +42,7 @@ func recoveryRejected(t *testing.T, c *cluster.Cluster, node, why string, flags 
 		t.Errorf("want %q and exit code 1: %s", why, r)
 	}
 	if diff := cmp.Diff(before, listing(t, c.StateDir(node))); diff != "" {
-		t.Errorf("a refused recovery left something (-before +after):\n%s", diff)
+		t.Errorf("a rejected recovery changed the directory (-before +after):\n%s", diff)
 	}
 }
 
@@ -93,7 +93,7 @@ func checkContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
-			t.Errorf("%q is not said in:\n%s", part, text)
+			t.Errorf("%q is missing from:\n%s", part, text)
 		}
 	}
 }
@@ -109,12 +109,12 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 	c.Part("nothing is recovered while ramd runs", func(t *testing.T) {
 		recoveryRejected(t, c, left, "already runs on "+c.StateDir(left), "--yes")
 	})
-	c.Part("nor while another member answers", func(t *testing.T) {
+	c.Part("recovery is rejected while another member responds", func(t *testing.T) {
 		c.Stop(left)
 		recoveryRejected(t, c, left, "is not lost: its ramd responds", "--yes")
 	})
 	kept := filepath.Join(c.Dir(lost[0]), "kept")
-	c.Part("nor without the operator's word", func(t *testing.T) {
+	c.Part("recovery is rejected without confirmation", func(t *testing.T) {
 		c.KillTree(lost...)
 		if err := os.Rename(c.StateDir(lost[0]), kept); err != nil {
 			t.Fatal(err)
@@ -125,7 +125,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 			t.Errorf("without --force-new-cluster: %s", r)
 		}
 	})
-	c.Part("nor with the spec of another cluster, or without this node", func(t *testing.T) {
+	c.Part("recovery is rejected with another cluster's spec, or one without this node", func(t *testing.T) {
 		path := filepath.Join(c.Dir(left), "wrong.hcl")
 		for text, why := range map[string]string{
 			strings.Replace(threeNodes.String(), `cluster "test"`, `cluster "other"`, 1): `is the spec of cluster "other"`,
@@ -138,10 +138,10 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 		}
 		recoveryRejected(t, c, left, "belongs to node "+left, "--yes", "--node", lost[0])
 	})
-	c.Part("nor from a directory without state", func(t *testing.T) {
+	c.Part("recovery is rejected for a directory without state", func(t *testing.T) {
 		recoveryRejected(t, c, lost[1], "holds no state of a ramd", "--yes")
 	})
-	c.Part("what is known and what may be lost is said", func(t *testing.T) {
+	c.Part("the known state and the possible loss are shown", func(t *testing.T) {
 		checkContains(t, recovered(t, c, left),
 			"Node "+left+" of cluster test", "revision 1, nodes a, b, c", "this node, of term 1", left+" (this node)",
 			"commits       wait for 1 of "+strings.Join(lost, ", "), "ago", "Acknowledged writes, if the lost nodes promoted another node",
@@ -149,7 +149,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 		again := recovered(t, c, left)
 		checkContains(t, again, "there is nothing to recover")
 	})
-	c.Part("it goes on as the primary, with its data", func(t *testing.T) {
+	c.Part("the node continues as the primary, with its data", func(t *testing.T) {
 		c.Start(left)
 		c.Await("the node leads and is the primary", func(s status.Status) error {
 			if s.Raft.Leader != left || s.Primary != left || len(s.Raft.Voters) != 1 {
@@ -167,7 +167,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 		}
 		c.Start(lost[0])
 		c.AwaitLog(lost[0], "ramd starts")
-		c.Until("the new group refuses the old member", cluster.Timeout, func() bool {
+		c.Until("the new group rejects the old member", cluster.Timeout, func() bool {
 			return strings.Contains(c.Log(lost[0]), "its certificate does not belong to this cluster")
 		})
 		s, err := c.StatusOf(left)
@@ -189,7 +189,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 			t.Errorf("voters (-want +got):\n%s", diff)
 		}
 	})
-	c.Part("and the new group survives the loss of the one it came from", func(t *testing.T) {
+	c.Part("the new group survives the loss of its first node", func(t *testing.T) {
 		c.KillTree(left)
 		c.Await("another primary", func(s status.Status) error {
 			if s.Primary == "" || s.Primary == left {
@@ -214,13 +214,13 @@ func TestStandbySurvivesLossOfMajority(t *testing.T) {
 	c.KillTree(threeNodes.Nodes...)
 	wiped(t, c, lost...)
 
-	c.Part("what may be lost is said", func(t *testing.T) {
+	c.Part("the possible loss is shown", func(t *testing.T) {
 		checkContains(t, recovered(t, c, left, "--spec", c.SpecFile(left)), s.Primary+", of term 1",
 			"Acknowledged writes that were on "+s.Primary, "If they never will, run ramctrl failover --accept-data-loss")
 	})
-	c.Part("it does not become the primary by itself, since acknowledged writes may be missing", func(t *testing.T) {
+	c.Part("the standby is not promoted automatically, since acknowledged writes may be missing", func(t *testing.T) {
 		c.Start(left)
-		c.Await("status says what is needed", func(s status.Status) error {
+		c.Await("status shows the next action", func(s status.Status) error {
 			if o := s.Failover; o == nil || !strings.Contains(o.WaitingFor, "must disconnect from the old primary") || !strings.Contains(o.WaitingFor, "ramctrl failover --accept-data-loss") {
 				return fmt.Errorf("not yet: %+v", o)
 			}
@@ -274,7 +274,7 @@ func checkLossIsAccepted(t *testing.T, c *cluster.Cluster, first string) {
 		checkContains(t, text, "whatever it lacks (--accept-data-loss)")
 	}
 	if found, err := filepath.Glob(filepath.Join(c.StateDir(left), "raft?*")); err != nil || len(found) != 1 || !strings.HasSuffix(found[0], "/raft.lost-1") {
-		t.Errorf("beside raft there is %v, want the old directory alone (%v)", found, err)
+		t.Errorf("next to raft is %v, want only the old directory (%v)", found, err)
 	}
 	c.Start(left)
 	c.Await("the node is the primary", func(s status.Status) error {

@@ -33,7 +33,7 @@ func TestARecoveryMayTakeLongerThanTheLease(t *testing.T) {
 	started := c.Postmaster("a")
 	time.Sleep(12 * time.Second) // the lease is 9 s
 	if syscall.Kill(replaying, syscall.SIGCONT) != nil || c.Postmaster("a") != started {
-		t.Errorf("postmaster %d was ended before it had replayed all", started)
+		t.Errorf("postmaster %d was killed before it had replayed all WAL", started)
 	}
 	c.CheckHealthy()
 }

@@ -38,7 +38,7 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 				t.Errorf("%s is left in the data directory of node %s", entry.Name(), name)
 			}
 			if strings.HasSuffix(entry.Name(), ".conf") && strings.Contains(strings.NewReplacer(c.Dir(name), "", "scram_", "").Replace(c.ReadData(name, entry.Name())), "ram_") {
-				t.Errorf("%s of node %s has something of ram:\n%s", entry.Name(), name, c.ReadData(name, entry.Name()))
+				t.Errorf("%s of node %s still refers to ram:\n%s", entry.Name(), name, c.ReadData(name, entry.Name()))
 			}
 		}
 		left := c.SQLUnmanaged(name, "postgres", "SELECT rolname::text FROM pg_roles WHERE rolname LIKE 'ram%' UNION ALL SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'ram%' "+
@@ -86,20 +86,20 @@ func TestAdoptedServerIsReleased(t *testing.T) {
 		t.Fatal(err)
 	}
 	if out := c.CtlOK("release", "--auto-approve", "--detach"); !strings.Contains(out, "disable --now ramd@") {
-		t.Errorf("release --detach does not say what is left to do:\n%s", out)
+		t.Errorf("release --detach does not show the remaining steps:\n%s", out)
 	}
-	c.Until("ramctrl status says why the server is still ram's", cluster.Timeout, func() bool {
+	c.Until("ramctrl status shows why the server is not released yet", cluster.Timeout, func() bool {
 		return strings.Contains(c.Ctl("status").Stdout, "PostgreSQL was not stopped")
 	})
 	before := c.Postmaster("a")
 	if err := syscall.Kill(before, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	c.Until("a server that ends before its release runs again", cluster.Timeout, func() bool {
+	c.Until("a server that exits before its release is restarted", cluster.Timeout, func() bool {
 		now := c.Postmaster("a")
 		return now != 0 && now != before
 	})
-	c.Until("it lets people in", cluster.Timeout, func() bool { return asHelper("ALTER ROLE postgres LOGIN") == nil })
+	c.Until("the server accepts clients", cluster.Timeout, func() bool { return asHelper("ALTER ROLE postgres LOGIN") == nil })
 	for pause := range 8 { // the release completes although ramd is killed repeatedly
 		time.Sleep(time.Duration(pause) * 40 * time.Millisecond)
 		c.Kill9("a")
@@ -116,7 +116,7 @@ func TestAdoptedServerIsReleased(t *testing.T) {
 	if had := c.ReadData("a", "pg_hba.conf.before-ram"); !strings.Contains(had, "# PostgreSQL Client Authentication") {
 		t.Errorf("the spec has other rules than pg_hba.conf had, and that is not kept: %q", had)
 	}
-	c.Part("ramd leaves it alone", func(t *testing.T) {
+	c.Part("ramd no longer manages the server", func(t *testing.T) {
 		c.PgCtl("a", "stop", "-m", "fast")
 		c.Stop("a")
 		c.Start("a")
@@ -124,7 +124,7 @@ func TestAdoptedServerIsReleased(t *testing.T) {
 		c.StartUnmanaged("a")
 		before := c.Postmaster("a")
 		if r := c.StopPostgres("a"); r.Code != 0 || c.Postmaster("a") != before {
-			t.Errorf("ramd has stopped the server, which is not its own: %s", r.Stderr)
+			t.Errorf("ramd stopped a server that it does not manage: %s", r.Stderr)
 		}
 		c.PgCtl("a", "stop", "-m", "fast")
 	})
@@ -150,7 +150,7 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 	c.Exec("a", "CREATE ROLE app LOGIN")
 	c.Exec("a", "GRANT ALL ON SCHEMA public TO app")
 
-	c.Part("a standby that does not start without ram goes on, and nobody keeps WAL that it has", func(t *testing.T) {
+	c.Part("a standby that cannot start without ram continues, and no slot retains WAL for it needlessly", func(t *testing.T) {
 		chmod := func(mode os.FileMode) {
 			if err := os.Chmod(filepath.Join(c.Dir("b"), "outside"), mode); err != nil {
 				t.Fatal(err)

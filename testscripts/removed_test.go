@@ -19,9 +19,9 @@ func TestARemovedNodeReportsRetainedFiles(t *testing.T) {
 		return strings.Contains(text, c.DataDir("b")+".ram-removed-") && strings.HasSuffix(strings.TrimSpace(text), remove)
 	}
 	if !says(applied.Stdout) {
-		t.Errorf("apply does not say where the data is, and %q:\n%s", remove, applied)
+		t.Errorf("apply does not show the location of the data, and %q:\n%s", remove, applied)
 	}
-	c.Until("ramd status on b says it too", cluster.Timeout, func() bool { return says(c.Ramd("b", "status").Stderr) })
+	c.Until("ramd status on b shows the files too", cluster.Timeout, func() bool { return says(c.Ramd("b", "status").Stderr) })
 	if r := c.Ramd("b", "stop"); r.Code != 0 {
 		t.Errorf("stop: %s", r)
 	}

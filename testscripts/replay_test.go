@@ -49,7 +49,7 @@ func TestFailoverWithUnreplayedWAL(t *testing.T) {
 	failOver := func(t *testing.T, old string) string {
 		t.Helper()
 		c.KillTree(old)
-		next := c.Await("there is a new primary", func(s status.Status) error {
+		next := c.Await("a new primary exists", func(s status.Status) error {
 			if s.Primary == old || node(s, s.Primary).Role != state.RolePrimary {
 				return fmt.Errorf("the primary is %q", s.Primary)
 			}

@@ -66,7 +66,7 @@ func responsesMatchOpenAPI(t *testing.T, c *cluster.Cluster) {
 // reportsHealth waits until every node correctly reports a healthy cluster with primary a.
 func reportsHealth(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
-	c.Await("every node says how the cluster is", func(status.Status) error {
+	c.Await("every node reports the cluster's health", func(status.Status) error {
 		for id, node := range abc {
 			for _, check := range []func(*cluster.Cluster, string) error{isHealthy, isDescribed, replicatesFromA} {
 				if err := check(c, node); err != nil {
@@ -210,7 +210,7 @@ func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 		t.Fatal(err)
 	}
 	if begun.Node != threeNodes.Nodes[node-1] || begun.Backup.Name != name {
-		t.Errorf("what is restored: %+v", begun)
+		t.Errorf("unexpected restore: %+v", begun)
 	}
 	isRestored(t, c, before)
 	if s, _ := c.Status(); s.Primary != begun.Node || !slices.Contains(threeNodes.Nodes, s.Primary) {
@@ -228,7 +228,7 @@ func (w *watched) followREST(t *testing.T) {
 		}
 		w.awaitWatch("node a", "stale copy", "ramctrl spec pull")
 		if r := w.Ctl("plan", file); !strings.Contains(r.String(), fmt.Sprintf("but the current revision is %d:", revision+1)) {
-			t.Errorf("the plan does not say that the file is older: %s", r)
+			t.Errorf("the plan does not report that the file is outdated: %s", r)
 		}
 		w.CtlOK("spec", "pull", file)
 		text, err := os.ReadFile(file)
@@ -236,7 +236,7 @@ func (w *watched) followREST(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.write(t, string(text), "b", "c")
-		w.Await("all copies are in force", func(s status.Status) error {
+		w.Await("all spec files match the current revision", func(s status.Status) error {
 			if s.Revision != revision+1 || len(s.Watch) > 0 {
 				return fmt.Errorf("revision %d, the watch says %q", s.Revision, s.Watch)
 			}
@@ -290,7 +290,7 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	if r := c.Ctl("replication", "stop", "b"); r.Code != 1 || !strings.Contains(r.Stderr, "commits would wait forever") {
 		t.Errorf("ramctrl stops the replication to the last standby: %s", r)
 	}
-	c.Until("ramctrl replication status says so", cluster.Timeout, func() bool {
+	c.Until("ramctrl replication status shows the stop", cluster.Timeout, func() bool {
 		shown := c.CtlOK("replication", "status")
 		return strings.Contains(shown, "commits wait for 1 of b.") && strings.Contains(shown, "stopped by an operator")
 	})
@@ -303,7 +303,7 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 		}
 	}
 	if got := c.Query("c", "SELECT count(*)::text FROM pg_class WHERE relname = 'while_c_waits'")[0]; got != "0" {
-		t.Error("c has received what was written since")
+		t.Error("c has received WAL while its replication was stopped")
 	}
 	if err := set("start", "c"); err != nil {
 		t.Fatal(err)

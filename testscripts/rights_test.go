@@ -109,7 +109,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 		c.CtlOK("reinit", "b", "--auto-approve", "--detach")
 		c.AwaitLog("b", "create it manually")
 		if diff := cmp.Diff(before, list()); diff != "" {
-			t.Errorf("a copy of the primary has made something of root's (-before +after):\n%s", diff)
+			t.Errorf("a clone created files as root (-before +after):\n%s", diff)
 		}
 		asPostgres(c, t, "a", func() error { return replaceLink(target, link) })
 		c.CheckHealthy()

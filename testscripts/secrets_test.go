@@ -161,7 +161,7 @@ func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 	made := makeToken(c, "create", "made-before", "--role", "viewer")
 	out := c.CtlOK("secrets", "rotate", "--auto-approve")
 	if r := c.CtlAs(made, "status"); r.Code != 0 {
-		t.Errorf("a token that was made before needs something: %s", r)
+		t.Errorf("an earlier token no longer works: %s", r)
 	}
 	c.CtlOK("token", "revoke", "made-before")
 	stop()
@@ -184,7 +184,7 @@ func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 	}
 	for _, e := range c.Since(seq) {
 		if strings.Contains(e.Message+e.Reason, "manual") {
-			t.Errorf("nobody changed anything by hand, and there is the event %+v", e)
+			t.Errorf("an event reports a manual change that was not made: %+v", e)
 		}
 	}
 	c.CheckHealthy()

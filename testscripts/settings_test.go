@@ -67,7 +67,7 @@ func change(t *testing.T, c *cluster.Cluster, spec string, wantRestarts ...strin
 		t.Errorf("planned restarts (-want +got):\n%s", diff)
 	}
 	if want := slices.Contains(wantRestarts, "a"); plan.Summary.WritesInterrupted != want {
-		t.Errorf("the plan says that writes are interrupted: %v, want %v", plan.Summary.WritesInterrupted, want)
+		t.Errorf("the plan reports that writes are interrupted: %v, want %v", plan.Summary.WritesInterrupted, want)
 	}
 	c.Apply(spec)
 	if diff := cmp.Diff(append([]string{}, wantRestarts...), restarted(before, c.StartedAt(abc...))); diff != "" {
@@ -125,15 +125,15 @@ func TestSettings(t *testing.T) {
 		change(t, c, with(`max_files_per_process = 900`), "b", "c", "a")
 		checkShown(t, c, "max_files_per_process", everywhere("900"))
 	})
-	c.Part("what standbys must match is raised on them first", func(t *testing.T) {
+	c.Part("limits that standbys must match are raised on them first", func(t *testing.T) {
 		change(t, c, with(`max_connections = 120`), "b", "c", "a")
 		checkShown(t, c, "max_connections", everywhere("120"))
 	})
-	c.Part("what standbys must match is lowered on the primary first", func(t *testing.T) {
+	c.Part("limits that standbys must match are lowered on the primary first", func(t *testing.T) {
 		change(t, c, with(`max_connections = 110`), "a", "b", "c")
 		checkShown(t, c, "max_connections", everywhere("110"))
 	})
-	c.Part("a standby that has yet to replay that the primary has less keeps what it has", func(t *testing.T) {
+	c.Part("a standby keeps its limit until it has replayed the primary's change", func(t *testing.T) {
 		checkLowered(t, c, with("max_connections = 105"), "110", "105")
 	})
 	c.Part("raised and lowered at once costs the standbys two restarts and never their stream", func(t *testing.T) {
@@ -172,7 +172,7 @@ func TestSettings(t *testing.T) {
 	c.Part("the server's system user needs no password", func(t *testing.T) {
 		for _, node := range abc {
 			if got := c.Psql(node, "SELECT current_user"); got != "postgres" {
-				t.Errorf("node %s: it is %q", node, got)
+				t.Errorf("node %s: the user is %q", node, got)
 			}
 		}
 	})
@@ -308,7 +308,7 @@ func TestSynchronousCommit(t *testing.T) {
 		stop := c.ReceiveWAL("a", "b")
 		select {
 		case err := <-ended:
-			t.Fatalf("a pg_receivewal that is called b acknowledged a commit in place of node b (%v)", err)
+			t.Fatalf("a pg_receivewal named b acknowledged a commit instead of node b (%v)", err)
 		case <-time.After(time.Second):
 		}
 		stop()

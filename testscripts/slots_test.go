@@ -72,7 +72,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("PostgreSQL %d: the consumer gets:\n%s", major, changes)
 	}
 
-	c.Await("the slot that was left on a is shown with the WAL that it holds", func(s status.Status) error {
+	c.Await("the slot that remains on a is shown with the WAL that it retains", func(s status.Status) error {
 		i := slices.IndexFunc(s.Nodes, func(n status.NodeStatus) bool { return n.Name == "a" })
 		slots := s.Nodes[i].UndeclaredSlots
 		if len(slots) != 1 || slots[0].Name != "forgotten" || slots[0].Kind != "physical" || slots[0].Active || slots[0].HeldBytes == 0 {
@@ -86,7 +86,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	c.Exec("b", "SELECT pg_switch_wal()::text")
 	c.Exec("b", "SELECT pg_replication_slot_advance('barman', pg_current_wal_flush_lsn())::text")
 	received := c.Query("b", "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = 'barman'")[0]
-	c.Until("the former primary holds no WAL for the declared slot", cluster.Timeout, func() bool {
+	c.Until("the old primary retains no WAL for the declared slot", cluster.Timeout, func() bool {
 		return c.Query("a", "SELECT (restart_lsn >= $1::text::pg_lsn)::text FROM pg_replication_slots WHERE slot_name = 'barman'", received)[0] == "true"
 	})
 }

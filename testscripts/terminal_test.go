@@ -136,11 +136,11 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		asked := others(abc, c.Leader(), c.AwaitConverged().Primary)[0]
 		term := openTerminal(t, c, asked, "status", "--watch")
-		c.Until("the terminal shows what ramctrl status says", cluster.Timeout, func() bool {
+		c.Until("the terminal shows the output of ramctrl status", cluster.Timeout, func() bool {
 			return withoutFigures(term.shows()) == withoutFigures(c.CtlOK("status"))
 		})
 		c.Kill9(asked)
-		c.Until("another node says that the asked one is gone", cluster.Timeout, func() bool {
+		c.Until("another node reports that the queried node is gone", cluster.Timeout, func() bool {
 			return strings.Contains(term.shows(), "its ramd does not respond")
 		})
 		term.resize(t, 200, 4)

@@ -42,7 +42,7 @@ func changesTLS(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 		}
 		stop()
 		if now := c.AwaitConverged(); now.Term != before.Term {
-			t.Errorf("there was a failover: %+v", now)
+			t.Errorf("a failover happened: %+v", now)
 		}
 		if diff := cmp.Diff(started, c.StartedAt(abc...)); diff != "" {
 			t.Errorf("PostgreSQL was restarted (-before +now):\n%s", diff)
@@ -58,7 +58,7 @@ func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 		got := c.Query(primary, "SELECT concat(string_agg(DISTINCT s.ssl::text, ' '), count(*)) FROM pg_stat_replication r JOIN pg_stat_ssl s USING (pid) WHERE r.state = 'streaming'")
 		return got[0] == fmt.Sprintf("%t%d", on, len(abc)-1)
 	})
-	c.Until("all servers have done what that takes", cluster.Timeout, func() bool {
+	c.Until("all servers have applied the change", cluster.Timeout, func() bool {
 		return !slices.ContainsFunc(abc, func(node string) bool { return insistsOnTLS(c, node) != on })
 	})
 	for _, node := range abc {
@@ -71,7 +71,7 @@ func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 		}
 		verifies := node == primary || c.Query(node, "SELECT (current_setting('primary_conninfo') LIKE '%sslmode=verify-full%')::text")[0] == fmt.Sprint(on)
 		if !verifies {
-			t.Errorf("node %s does not check who its primary is, or does: want %t", node, on)
+			t.Errorf("node %s verifies its primary's certificate: want %t", node, on)
 		}
 	}
 }

@@ -94,7 +94,7 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 			t.Errorf("an operator cannot reload: %s", r)
 		}
 		if got := auditAfter(t, c, before.Latest).Entries; len(got) != 2 || got[0].Path != "/api/v1/audit" || got[1].Path != "/api/v1/reload" || got[1].Who != "oscar" || got[1].By == "" {
-			t.Errorf("after one look at the audit logs and a reload they have %+v", got)
+			t.Errorf("after one query and a reload, the audit logs have %+v", got)
 		}
 		// The leader records the caller and its address, even for a forwarded request.
 		for _, node := range []string{leader, others(c.Running(), leader)[0]} {
@@ -103,7 +103,7 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 			last := lines[len(lines)-1]
 			forwarded := strings.HasPrefix(last.Client, "127.")
 			if last.Node != leader || last.Path != "/api/v1/switchover/cancel" || forwarded != (node != leader) || !forwarded && last.Client != "" {
-				t.Errorf("node %s was asked, and the leader is %s: the audit log has %+v", node, leader, last)
+				t.Errorf("the request went to node %s, and the leader is %s: the audit log has %+v", node, leader, last)
 			}
 		}
 		refusals := map[string]bool{}
@@ -111,7 +111,7 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 			refusals[l.Node] = refusals[l.Node] || l.Status == http.StatusForbidden
 		}
 		if len(refusals) != len(c.Running()) {
-			t.Errorf("these nodes have written that they refused a viewer: %v", refusals)
+			t.Errorf("these nodes audited the rejection of a viewer: %v", refusals)
 		}
 
 		next := makeToken(c, "rotate", "oscar", "--keep-old", "1h")
@@ -119,11 +119,11 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		for _, node := range c.Running() {
 			for name, token := range map[string]string{"old": operator, "new": next} {
 				if err := c.RequestAs(token, node, http.MethodGet, "/status", nil, nil); err != nil {
-					t.Errorf("node %s refuses the %s token after a rotation: %v", node, name, err)
+					t.Errorf("node %s rejects the %s token after a rotation: %v", node, name, err)
 				}
 			}
 			if err := c.RequestAs(viewer, node, http.MethodGet, "/status", nil, nil); err == nil || !strings.Contains(err.Error(), "token eve was revoked") {
-				t.Errorf("node %s, asked with a revoked token: %v", node, err)
+				t.Errorf("node %s, with a revoked token: %v", node, err)
 			}
 		}
 		if r := c.CtlAs(viewer, "status"); r.Code != 1 || !strings.Contains(r.Stderr, "token eve was revoked") {
@@ -164,7 +164,7 @@ func hashIsSecret(t *testing.T, c *cluster.Cluster, token string) {
 			t.Fatal(err)
 		}
 		if strings.Contains(string(data), authority) || strings.Contains(string(data), `"hash"`) {
-			t.Errorf("%s shows what the cluster keeps of a token", path)
+			t.Errorf("%s reveals the stored hash of a token", path)
 		}
 	}
 }

@@ -61,7 +61,7 @@ func TestTopologyNodesComeAndGo(t *testing.T) {
 	c.Part("a node is added and removed in SQL", func(t *testing.T) { changesNodesInSQL(t, c) })
 	c.Part("a node is added and removed over REST", func(t *testing.T) { changesNodesOverREST(t, c) })
 	c.Part("the replication to a standby is stopped and started over REST", func(t *testing.T) { stopsReplication(t, c) })
-	c.Part("a node is added before its ramd is there", func(t *testing.T) {
+	c.Part("a node is added before its ramd runs", func(t *testing.T) {
 		c.Apply(four.String(), "--detach")
 		c.Await("the plan waits for the ramd of d", func(s status.Status) error {
 			if n := node(s, "d"); !strings.Contains(n.Reason, "ramd start --node d") || s.Converged {
@@ -84,15 +84,15 @@ func TestTopologyNodesComeAndGo(t *testing.T) {
 		c.SetSpec(four.String())
 		c.CheckHealthy()
 	})
-	c.Part("a removed node stops, and its data is kept aside", func(t *testing.T) {
+	c.Part("a removed node stops, and its data is kept", func(t *testing.T) {
 		c.Apply(threeNodes.String(), "--allow-destroy")
 		mustHaveLeft(t, c, "d")
 		c.CheckHealthy()
 		if s := c.AwaitConverged(); !slices.Equal(s.Raft.Voters, []string{"a", "b", "c"}) || node(s, "d").Name != "" {
-			t.Errorf("node d is still there: %+v", s)
+			t.Errorf("node d is still a member: %+v", s)
 		}
 	})
-	c.Part("it comes back under its name, with its ramd still running", func(*testing.T) {
+	c.Part("the node is added again under its name, with its ramd still running", func(*testing.T) {
 		c.Apply(four.String())
 		c.CheckHealthy()
 	})
@@ -121,7 +121,7 @@ func TestTopologyNodesComeAndGo(t *testing.T) {
 		mustHaveLeft(t, c, "d")
 		c.CheckHealthy()
 		if leader := c.Leader(); leader == "d" {
-			t.Error("node d leads although it has left")
+			t.Error("node d is the leader although it has left")
 		}
 	})
 	c.Part("the primary does not leave", func(t *testing.T) {
@@ -189,7 +189,7 @@ func TestTopologyWipedDisks(t *testing.T) {
 				t.Errorf("voters are %q", s.Raft.Voters)
 			}
 			if aside, _ := filepath.Glob(c.DataDir(name) + ".ram-removed-*"); len(aside) > 0 {
-				t.Errorf("its data were retired: %q", aside)
+				t.Errorf("the data directory was retired: %q", aside)
 			}
 		})
 	}
@@ -207,7 +207,7 @@ func TestTopologyWipedDisks(t *testing.T) {
 		c.WipeRamd("b")
 		c.WipeData("b")
 	})
-	c.Part("another user of a host takes the port of its stopped ramd, and is told nothing", func(t *testing.T) {
+	c.Part("another user takes the port of a stopped ramd, and receives no secret", func(t *testing.T) {
 		checkImpostor(t, c, "b")
 	})
 	wiped("ramd's directory of the Raft leader", "c", func() {
@@ -242,7 +242,7 @@ func TestTopologyWipedDisks(t *testing.T) {
 		c.WipeData("b")
 		c.CheckHealthy()
 	})
-	c.Part("PostgreSQL's data of the primary: another node takes over, and it is copied anew", func(t *testing.T) {
+	c.Part("PostgreSQL's data of the primary: a standby is promoted, and the node is re-cloned", func(t *testing.T) {
 		c.Write()
 		rows := c.Query("a", "SELECT count(*)::text FROM ledger")[0]
 		c.KillTree("a")
@@ -317,7 +317,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 		c.Part(what+" in the place of the first data directory", func(t *testing.T) {
 			put("a")
 			before := fingerprint(t, c.DataDir("a"))
-			c.Until("the plan is blocked by it", cluster.Timeout, func() bool {
+			c.Until("the plan is blocked", cluster.Timeout, func() bool {
 				return slices.ContainsFunc(c.Plan("").Blocked, func(b reconcile.Blocker) bool {
 					return b.Node == "a" && strings.Contains(b.Reason, c.DataDir("a")) || strings.Contains(b.Reason, "data directory")
 				})
@@ -326,30 +326,30 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 				t.Errorf("apply: %s", r)
 			}
 			if after := fingerprint(t, c.DataDir("a")); after != before {
-				t.Error("it was changed")
+				t.Error("the directory was changed")
 			}
 			moveAway(t, "a")
 		})
 	}
-	c.Part("they go on when the place is free", func(*testing.T) {
+	c.Part("the cluster converges once the directory is free", func(*testing.T) {
 		c.Apply("")
 		c.CheckHealthy()
 	})
-	c.Part("another PostgreSQL cluster in the place of a standby's", func(t *testing.T) {
+	c.Part("another PostgreSQL cluster in a standby's data directory", func(t *testing.T) {
 		c.KillTree("b")
 		moveAway(t, "b")
 		c.InitForeign("b")
 		before := fingerprint(t, c.DataDir("b"))
 		c.Start("b")
-		c.Await("it is said", cluster.Blocked("node b", "another PostgreSQL cluster", "move that data away"))
+		c.Await("the blocker is reported", cluster.Blocked("node b", "another PostgreSQL cluster", "move that data away"))
 		c.Write()
 		if after := fingerprint(t, c.DataDir("b")); after != before {
-			t.Error("it was changed")
+			t.Error("the directory was changed")
 		}
 		moveAway(t, "b")
 		c.CheckHealthy()
 	})
-	c.Part("another PostgreSQL cluster in the place of the primary's", func(t *testing.T) {
+	c.Part("another PostgreSQL cluster in the primary's data directory", func(t *testing.T) {
 		c.KillTree("a")
 		away := c.DataDir("a") + "-elsewhere"
 		if err := os.Rename(c.DataDir("a"), away); err != nil {
@@ -358,9 +358,9 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 		c.InitForeign("a")
 		before := fingerprint(t, c.DataDir("a"))
 		c.Start("a")
-		c.Await("it is said", cluster.Blocked("node a", "another PostgreSQL cluster"))
+		c.Await("the blocker is reported", cluster.Blocked("node a", "another PostgreSQL cluster"))
 		if after := fingerprint(t, c.DataDir("a")); after != before {
-			t.Error("it was changed")
+			t.Error("the directory was changed")
 		}
 		moveAway(t, "a")
 		if err := os.Rename(away, c.DataDir("a")); err != nil {

@@ -19,18 +19,18 @@ func TestOutputMatchesTheServers(t *testing.T) {
 	base := cluster.Spec{Nodes: abc}
 	c := settled(t, withFailover(base))
 
-	c.Part("a node that waited to become a member says that it is one", func(t *testing.T) {
+	c.Part("a node that waited to join logs that it has joined", func(t *testing.T) {
 		for _, node := range abc {
 			log := c.Log(node)
 			if strings.Contains(log, "not a member of the cluster yet") && !strings.Contains(log, "is a member of the cluster now") {
-				t.Errorf("node %s never says that it has become a member:\n%s", node, log)
+				t.Errorf("node %s never logs that it has joined:\n%s", node, log)
 			}
 			if strings.Contains(log, "does not confirm the join request") {
 				t.Errorf("node %s complains of an address that is right:\n%s", node, log)
 			}
 		}
 	})
-	c.Part("a release that would stop halfway is refused", func(t *testing.T) {
+	c.Part("a release that would stop halfway is rejected", func(t *testing.T) {
 		c.AwaitConverged()
 		if r := c.Ctl("release", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "on node a and on node b would need the same Unix socket") {
 			t.Fatalf("release: %s", r)
@@ -44,7 +44,7 @@ func TestOutputMatchesTheServers(t *testing.T) {
 			c.Exec("a", "UPDATE bulk SET g = g + 1 WHERE g % 50 = 0")
 		}
 	})
-	c.Part("a plan names the true size of a copy", func(t *testing.T) {
+	c.Part("a plan shows the true size of a clone", func(t *testing.T) {
 		size, err := strconv.ParseInt(c.Query("a", "SELECT sum(pg_database_size(oid))::text FROM pg_database")[0], 10, 64)
 		if err != nil {
 			t.Fatal(err)
@@ -55,7 +55,7 @@ func TestOutputMatchesTheServers(t *testing.T) {
 			return planned > pg.Bytes(size)*9/10 && planned < pg.Bytes(size)*11/10
 		})
 	})
-	c.Part("what is dead is neither rewound nor streams", func(t *testing.T) {
+	c.Part("a dead node is not shown as rewound or streaming", func(t *testing.T) {
 		seq := c.LastEvent()
 		c.KillTree("a")
 		c.AwaitEvent(seq, "a", "does not respond")

@@ -111,7 +111,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c.CheckHealthy()
 	})
 	c.Part("the peer token opens nothing in clear text", func(*testing.T) {
-		c.Until("all nodes refuse it", cluster.Timeout, func() bool {
+		c.Until("all nodes reject the change", cluster.Timeout, func() bool {
 			return !slices.ContainsFunc(threeNodes.Nodes, func(node string) bool { return plainCall(t, c, node) != http.StatusUnauthorized })
 		})
 	})
@@ -129,7 +129,7 @@ func TestRollingUpgrade(t *testing.T) {
 		want := recordOf(t, c, threeNodes.Nodes[0])
 		for _, node := range threeNodes.Nodes[1:] {
 			if diff := cmp.Diff(want, recordOf(t, c, node)); diff != "" {
-				t.Errorf("the record of node %s differs from that of node %s:\n%s", node, threeNodes.Nodes[0], diff)
+				t.Errorf("the cluster state of node %s differs from that of node %s:\n%s", node, threeNodes.Nodes[0], diff)
 			}
 		}
 		c.Start(threeNodes.Nodes...)

@@ -21,12 +21,12 @@ func TestOneVersion(t *testing.T) {
 	t.Logf("PostgreSQL %s", c.Query("a", "SHOW server_version")[0])
 
 	c.Part("TLS is turned off and on again while clients write", changesTLS(c, base))
-	c.Part("certificates of the operator's take their place", ownCertificates(c, base))
-	c.Part("programs ask ramd on every node, and get what is described", func(t *testing.T) {
+	c.Part("the operator's certificates replace the built-in ones", ownCertificates(c, base))
+	c.Part("the API works on every node as documented", func(t *testing.T) {
 		reportsHealth(t, c)
 		responsesMatchOpenAPI(t, c)
 	})
-	c.Part("SQL clients ask ramd on every node", func(t *testing.T) { checkConsole(t, c) })
+	c.Part("the SQL console works on every node", func(t *testing.T) { checkConsole(t, c) })
 	c.Part("those of other hosts log in with a token", func(t *testing.T) { checkSQLPort(t, c, base) })
 	c.Part("and so do the functions of the extension pgraft", func(t *testing.T) { checkExtension(t, c) })
 	c.Part("programs written for Patroni read the cluster", func(t *testing.T) { checkPatroni(t, c) })
@@ -36,7 +36,7 @@ func TestOneVersion(t *testing.T) {
 		s, started := base, c.StartedAt(abc...)
 		s.Parameters = `shared_preload_libraries = "pgraft"`
 		if r := c.Apply(s.String()); !strings.Contains(r.Stderr, "needs no preloading") {
-			t.Errorf("apply says nothing of the library: %s", r)
+			t.Errorf("apply does not mention the library: %s", r)
 		}
 		c.CheckHealthy()
 		inForce, _ := hclspec.Parse([]hclspec.Source{{Text: []byte(c.Text(s.String()))}}, hclspec.Options{})
@@ -55,7 +55,7 @@ func TestOneVersion(t *testing.T) {
 			t.Errorf("servers were restarted (-before +after):\n%s", diff)
 		}
 	})
-	c.Part("what standbys must match is raised on them first", func(t *testing.T) {
+	c.Part("limits that standbys must match are raised on them first", func(t *testing.T) {
 		s := base
 		s.Parameters, s.Cluster = "max_locks_per_transaction = 200", declaredSlots
 		change(t, c, s.String(), "b", "c", "a")
@@ -88,5 +88,5 @@ func TestOneVersion(t *testing.T) {
 		c.Start("b")
 		c.CheckHealthy()
 	})
-	c.Part("nobody is told a password who listens in the place of the primary", passwordIsNotDisclosed(c))
+	c.Part("an impostor of the primary receives no password", passwordIsNotDisclosed(c))
 }

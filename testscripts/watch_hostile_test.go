@@ -54,7 +54,7 @@ func (w *watched) withstandHostileFiles(spec string) {
 		}
 	})
 
-	w.Part("a ramd starts as what it was while its spec file is of no use", func(t *testing.T) {
+	w.Part("a ramd starts from its saved state while its spec file is invalid", func(t *testing.T) {
 		revision := w.revision()
 		for reason, text := range map[string]string{
 			"expressions cannot be evaluated": doubling() + spec,
@@ -71,7 +71,7 @@ func (w *watched) withstandHostileFiles(spec string) {
 		}
 	})
 
-	w.Part("a spec does not publish what only root may read", func(t *testing.T) {
+	w.Part("a spec does not publish files that only root may read", func(t *testing.T) {
 		if os.Geteuid() != 0 {
 			t.Skip("needs root")
 		}
@@ -91,7 +91,7 @@ func (w *watched) withstandHostileFiles(spec string) {
 		}
 		defer response.Body.Close()
 		if text, err := io.ReadAll(response.Body); err != nil || strings.Contains(string(text), "s3cret") {
-			t.Errorf("/health says %s, %v", text, err)
+			t.Errorf("/health returned %s, %v", text, err)
 		}
 	})
 

@@ -168,7 +168,7 @@ func (w *watched) awaitWatch(parts ...string) {
 
 // awaitAgreement waits until all copies match the current spec.
 func (w *watched) awaitAgreement() {
-	w.Await("all copies are in force", func(s status.Status) error {
+	w.Await("all spec files match the current revision", func(s status.Status) error {
 		if len(s.Watch) > 0 {
 			return fmt.Errorf("the watch says %q", s.Watch)
 		}
@@ -234,7 +234,7 @@ func TestWatch(t *testing.T) {
 			first.edit(t, spec)
 			w.awaitWatch("node "+first.node, "a majority of the watched copies", strings.Join(others, ", "))
 			if got := w.revision(); got != revision {
-				t.Fatalf("one copy has made revision %d", got)
+				t.Fatalf("one edited file created revision %d", got)
 			}
 			w.write(t, spec, others[0])
 			w.awaitRevision(revision + 1)
@@ -246,7 +246,7 @@ func TestWatch(t *testing.T) {
 		})
 	}
 
-	w.Part("all copies at the same moment are one revision", func(t *testing.T) {
+	w.Part("simultaneous edits of all files create one revision", func(t *testing.T) {
 		revision := w.revision()
 		w.write(t, memory(20), abc...)
 		w.awaitRevision(revision + 1)
@@ -254,7 +254,7 @@ func TestWatch(t *testing.T) {
 		w.steady(t, revision+1)
 	})
 
-	w.Part("a missing file changes nothing, and is read when it is back", func(t *testing.T) {
+	w.Part("a missing file changes nothing, and is read when it returns", func(t *testing.T) {
 		revision := w.revision()
 		if err := os.Remove(w.SpecFile("a")); err != nil {
 			t.Fatal(err)
@@ -266,7 +266,7 @@ func TestWatch(t *testing.T) {
 		w.awaitAgreement()
 	})
 
-	w.Part("an invalid file changes nothing and is told with its line", func(t *testing.T) {
+	w.Part("an invalid file changes nothing and is reported with its line", func(t *testing.T) {
 		revision, seq := w.revision(), w.LastEvent()
 		text := w.Text(memory(22))
 		line := 1 + strings.Count(text[:strings.Index(text, "work_mem")], "\n")
@@ -305,11 +305,11 @@ func TestWatch(t *testing.T) {
 		w.awaitRevision(revision + 2)
 	})
 
-	w.Part("a copy that stayed behind while its ramd was down is stale", func(t *testing.T) {
+	w.Part("a file that was not updated while its ramd was down is stale", func(t *testing.T) {
 		revision := w.revision()
 		w.Stop("c")
 		w.write(t, memory(30), "a", "b")
-		w.Await("the others apply it", func(s status.Status) error {
+		w.Await("the other nodes apply the edit", func(s status.Status) error {
 			if s.Revision != revision+1 {
 				return fmt.Errorf("revision %d", s.Revision)
 			}
@@ -334,11 +334,11 @@ func TestWatch(t *testing.T) {
 		w.awaitAgreement()
 	})
 
-	w.Part("an edit of one outdated copy is not applied", func(t *testing.T) {
+	w.Part("an edit of one outdated file is not applied", func(t *testing.T) {
 		revision := w.revision()
 		w.Stop("c")
 		w.write(t, memory(32), "a", "b")
-		w.Await("the others apply it", func(s status.Status) error {
+		w.Await("the other nodes apply the edit", func(s status.Status) error {
 			if s.Revision != revision+1 {
 				return fmt.Errorf("revision %d", s.Revision)
 			}
@@ -371,23 +371,23 @@ func TestWatch(t *testing.T) {
 
 	without := base.Without("c")
 	without.Parameters = `work_mem = "31MB"`
-	w.Part("what destroys waits for an operator", func(t *testing.T) {
+	w.Part("a destructive change waits for an operator", func(t *testing.T) {
 		revision, seq := w.revision(), w.LastEvent()
 		w.write(t, without.String(), "a", "b")
 		w.awaitWatch("apply --allow-destroy")
 		w.AwaitEvent(seq, "apply --allow-destroy", "watch on")
 		w.steady(t, revision)
 		if r := w.Ctl("status"); !strings.Contains(r.Stdout, "--allow-destroy") {
-			t.Errorf("ramctrl status does not say what waits:\n%s", r)
+			t.Errorf("ramctrl status does not show the pending change:\n%s", r)
 		}
 	})
-	w.Part("what waits is forgotten when the file is as before", func(t *testing.T) {
+	w.Part("a pending change is dropped when the file is reverted", func(t *testing.T) {
 		revision := w.revision()
 		w.write(t, memory(31), "a", "b")
 		w.awaitAgreement()
 		w.steady(t, revision)
 	})
-	w.Part("what waits goes on when an operator agrees", func(t *testing.T) {
+	w.Part("a pending change is applied when an operator approves it", func(t *testing.T) {
 		revision := w.revision()
 		w.write(t, without.String(), "a", "b")
 		w.awaitWatch("apply --allow-destroy")

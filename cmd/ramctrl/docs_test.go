@@ -332,7 +332,7 @@ func TestQuotedMessagesAreSaid(t *testing.T) {
 	for _, q := range quoted {
 		for part := range strings.SplitSeq(q[1], "...") {
 			if !strings.Contains(said, strings.TrimSpace(part)) {
-				t.Errorf("%s quotes %q, which no string in the code says: take over the new words", all[at].path, part)
+				t.Errorf("%s quotes %q, which is in no string of the code: update the quotation", all[at].path, part)
 			}
 		}
 	}

@@ -30,7 +30,7 @@ func TestTheGitOpsExampleWorksAsARepository(t *testing.T) {
 	for _, path := range []string{"clusters/staging", "clusters/production"} {
 		loaded, diagnostics, err := specfile.Load(t.Context(), []string{path}, specfile.Options{Root: ".", Confined: true})
 		if err != nil || len(diagnostics) > 0 || loaded.Spec.Source.Path != path {
-			t.Fatalf("%s as the leader evaluates it: %v %v", path, err, diagnostics)
+			t.Fatalf("%s, evaluated as on the leader: %v %v", path, err, diagnostics)
 		}
 	}
 	if code, out := runCtl(t, "fmt", "--check", "--diff", "clusters/staging", "clusters/production", "modules/postgres"); code != 0 {

@@ -50,7 +50,7 @@ func ticking(t *testing.T) {
 		t.Error("a tick of a context that has ended")
 	}
 	if m.Wait(ctx, time.Millisecond) {
-		t.Error("a tick after the end of its context")
+		t.Error("a tick after the context was canceled")
 	}
 	if !m.Wait(t.Context(), time.Millisecond) {
 		t.Error("no tick after another context has ended")

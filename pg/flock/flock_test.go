@@ -21,7 +21,7 @@ func TestLockExcludesOthersUntilItIsClosed(t *testing.T) {
 	}
 	first, second := open(), open()
 	if flock.Held(dir) {
-		t.Error("the lock is held before it is taken")
+		t.Error("the lock is held before it was acquired")
 	}
 	if err := flock.Lock(first, 0); err != nil {
 		t.Fatal(err)

@@ -32,7 +32,7 @@ func TestFastStopExitsCleanlyAndIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := Postmaster(w.cfg.DataDir); status.PID != got || status.State != Running {
-		t.Errorf("status says %d %s, the lock file %d", status.PID, status.State, got)
+		t.Errorf("the status has %d %s, the lock file %d", status.PID, status.State, got)
 	}
 	if err := c.Stop(t.Context(), Fast, time.Minute); err != nil {
 		t.Fatal(err)
@@ -175,7 +175,7 @@ func TestServerQuitsWhenItsGuardIsKilled(t *testing.T) {
 	}
 	waitFor(t, "the end of all processes", func() bool { return w.processes(t) == 0 })
 	if _, err := ReadExit(w.cfg.ExitFile); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("there is an exit record: %v", err)
+		t.Errorf("an exit record exists: %v", err)
 	}
 }
 
@@ -242,7 +242,7 @@ func TestServerThatCannotStart(t *testing.T) {
 		c, err := Spawn(t.Context(), as("guard"), w.cfg)
 		if err != nil {
 			if exit, _ := ReadExit(w.cfg.ExitFile); exit.Code == 0 {
-				t.Errorf("%v, and the exit record says %+v", err, exit)
+				t.Errorf("%v, and the exit record is %+v", err, exit)
 			}
 			return
 		}

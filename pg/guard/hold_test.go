@@ -43,7 +43,7 @@ func TestDropNewClients(t *testing.T) {
 		from   string
 		waits  bool
 	}{
-		"everybody waits":                {"127.0.0.1", nil, "127.0.0.1", true},
+		"all clients wait":               {"127.0.0.1", nil, "127.0.0.1", true},
 		"another address waits":          {"127.0.0.1", []string{"127.0.0.2", "::1"}, "127.0.0.1", true},
 		"a standby does not":             {"127.0.0.1", []string{"127.0.0.2", "::1", "127.0.0.3"}, "127.0.0.3", false},
 		"IPv4 address in IPv6 notation":  {"127.0.0.1", []string{"::ffff:127.0.0.3"}, "127.0.0.3", false},
@@ -82,7 +82,7 @@ func TestDropNewClients(t *testing.T) {
 				t.Fatal(err)
 			}
 			if ok, err := connects(t, test.from, listener.Addr().String(), 30*time.Second); !ok {
-				t.Errorf("afterwards nobody can connect: %v", err)
+				t.Errorf("no client can connect afterwards: %v", err)
 			}
 		})
 	}
@@ -164,7 +164,7 @@ func TestNewClientsWaitWhileServerRestarts(t *testing.T) {
 	w.cfg.Hold = &held
 	c = w.spawn(t)
 	if KeepsPort(w.cfg.Socket) {
-		t.Error("the guard of the server before is still there")
+		t.Error("the guard of the previous server is still running")
 	}
 	waitFor(t, "the first new client", func() bool {
 		ok, _ := connects(t, "127.0.0.1", address, time.Second)
@@ -242,7 +242,7 @@ func TestHandshakesUnderWayAtACrashAreDisconnected(t *testing.T) {
 	defer conn.Close()
 	_ = conn.SetReadDeadline(time.Now().Add(30 * time.Second))
 	if _, err := conn.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Error("a client waits for an answer that nobody sends")
+		t.Error("a client waits for a response that never comes")
 	}
 }
 
@@ -298,7 +298,7 @@ func TestHoldEnds(t *testing.T) {
 				t.Fatal(err)
 			}
 			test.end(t, w, c)
-			waitFor(t, "an answer to new clients", func() bool {
+			waitFor(t, "an error for new clients", func() bool {
 				ok, err := connects(t, "127.0.0.1", address, shortly)
 				return ok || errors.Is(err, syscall.ECONNREFUSED)
 			})

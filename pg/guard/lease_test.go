@@ -85,7 +85,7 @@ func duringShortLease(t *testing.T, act func(*testServer, *Client) error) (*test
 }
 
 func TestServerIsKilledWhenItsLeaseExpires(t *testing.T) {
-	t.Run("that it was started with", func(t *testing.T) {
+	t.Run("the initial lease", func(t *testing.T) {
 		for ttl := shortLease; ; ttl *= 2 {
 			w := newTestServer(t)
 			w.cfg.Lease, w.cfg.Term = ttl, 1
@@ -111,7 +111,7 @@ func TestServerIsKilledWhenItsLeaseExpires(t *testing.T) {
 		"and the postmaster hangs": func(_ *testServer, c *Client) error {
 			return syscall.Kill(c.Last().PID, syscall.SIGSTOP)
 		},
-		"while it is being stopped and waits for a session": func(_ *testServer, c *Client) error {
+		"during a shutdown that waits for a session": func(_ *testServer, c *Client) error {
 			return c.Stop(t.Context(), Smart, 0)
 		},
 	} {
@@ -134,7 +134,7 @@ func TestKillThatFailsIsRepeated(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := strings.Count(string(text), "could not kill PostgreSQL"); got != 1 {
-			t.Errorf("the log tells of %d failures, want 1", got)
+			t.Errorf("the log has %d failures, want 1", got)
 		}
 	}
 	t.Run("when the lease has run out", func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestKillThatFailsIsRepeated(t *testing.T) {
 		wantFenced(t, w, c)
 		checkLog(t, w)
 	})
-	t.Run("when ramd has asked for it", func(t *testing.T) {
+	t.Run("at ramd's request", func(t *testing.T) {
 		w := newTestServer(t)
 		c := w.spawnAs(t, stubborn)
 		if err := c.KillTree(t.Context()); err == nil {
@@ -244,7 +244,7 @@ func TestLeaseCountsFromSendTime(t *testing.T) {
 		most time.Duration
 	}{
 		"a renewal that was underway for a while": {-20 * time.Second, 40 * time.Second},
-		"one that does not say when":              {0, time.Minute},
+		"a lease without a send time":             {0, time.Minute},
 		"one from the future":                     {time.Hour, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {

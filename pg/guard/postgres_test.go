@@ -220,7 +220,7 @@ func (w *testServer) keepCommitting(t *testing.T) {
 		select {
 		case <-done:
 		case <-time.After(time.Minute):
-			t.Error("the busy session is still there")
+			t.Error("the busy session is still running")
 		}
 	})
 	watcher := w.connect(t)

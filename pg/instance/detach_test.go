@@ -128,19 +128,19 @@ func TestDetachedStandbyAcknowledgesNothing(t *testing.T) {
 				t.Errorf("%+v", first)
 			}
 			if got := acknowledged(t, a); got > first.LSN {
-				t.Errorf("%s was acknowledged, it says %s", got, first.LSN)
+				t.Errorf("%s was acknowledged, but the standby reports %s", got, first.LSN)
 			}
 			pgtest.WaitFor(t, "WAL that the standby lacks", func() bool { return pgtest.Probe(t, a).LSN > first.LSN })
 			time.Sleep(1500 * time.Millisecond) // longer than a walreceiver takes to restart
 			if pid := reading(t, b).Receiver; pid != 0 {
-				t.Errorf("a walreceiver is there: %d", pid)
+				t.Errorf("a WAL receiver is running: %d", pid)
 			}
 			if again := pgtest.Detach(t, b); again != first {
-				t.Errorf("it was %+v and is %+v", first, again)
+				t.Errorf("the position changed from %+v to %+v", first, again)
 			}
 			server := pgtest.Probe(t, b)
 			if server.LSN != first.LSN || !server.AllWALRead || server.ReplayPaused != paused {
-				t.Errorf("the probe says %+v", server)
+				t.Errorf("the probe returned %+v", server)
 			}
 		})
 	}
@@ -161,7 +161,7 @@ func TestDetachedStandbyFollowsWhenReconfigured(t *testing.T) {
 	first := pgtest.Detach(t, b)
 	time.Sleep(300 * time.Millisecond)
 	if again := pgtest.Detach(t, b); again != first {
-		t.Errorf("it was %+v and is %+v", first, again)
+		t.Errorf("the position changed from %+v to %+v", first, again)
 	}
 }
 
@@ -184,7 +184,7 @@ func TestRestartedStandbyReportsEndAfterReadingAllWAL(t *testing.T) {
 		t.Error(diff)
 	}
 	if server := pgtest.Probe(t, b); server.LSN != want || !server.AllWALRead {
-		t.Errorf("the probe says %+v", server)
+		t.Errorf("the probe returned %+v", server)
 	}
 }
 
@@ -199,7 +199,7 @@ func TestDetachingDoesNotWaitForThePostmaster(t *testing.T) {
 	pgtest.Kill(t, postmaster, syscall.SIGSTOP)
 	got := pgtest.Detach(t, b)
 	pgtest.Kill(t, postmaster, syscall.SIGCONT)
-	pgtest.WaitFor(t, "a new session that shows what the postmaster has read", func() bool { return b.SQL(t, "SHOW primary_conninfo") == "" })
+	pgtest.WaitFor(t, "a new session that shows the postmaster's settings", func() bool { return b.SQL(t, "SHOW primary_conninfo") == "" })
 	time.Sleep(300 * time.Millisecond) // three times the standby's retry interval
 	if now := pgtest.Detach(t, b); now != got {
 		t.Errorf("frozen at %+v, then at %+v", got, now)

@@ -24,8 +24,8 @@ func TestOpenRejectsInvalidConfig(t *testing.T) {
 		"state path too long": {func(c *instance.Config) { c.StateDir = "/tmp/" + strings.Repeat("x", 90) }, false, []string{"too long", "--data-dir"}},
 		"no port":             {func(c *instance.Config) { c.Port = 0 }, false, []string{"port 0"}},
 		"no data directory":   {func(c *instance.Config) { c.DataDir = "" }, false, []string{"set data_dir"}},
-		"user who is root":    {func(c *instance.Config) { c.User = "root" }, true, []string{"refuses to run as root", "postgres.user"}},
-		"user who is nobody":  {func(c *instance.Config) { c.User = "no-such-user" }, true, []string{`"no-such-user"`, "does not exist", "useradd"}},
+		"the user root":       {func(c *instance.Config) { c.User = "root" }, true, []string{"refuses to run as root", "postgres.user"}},
+		"an unknown user":     {func(c *instance.Config) { c.User = "no-such-user" }, true, []string{`"no-such-user"`, "does not exist", "useradd"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if test.root && os.Geteuid() != 0 {

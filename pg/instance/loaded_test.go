@@ -35,7 +35,7 @@ func TestReplacedBinariesAndLibrariesAreDetected(t *testing.T) {
 		t.Helper()
 		got := a.Compared(t)
 		if diff := cmp.Diff(&want, got); diff != "" || got.String() != status {
-			t.Errorf("%s: it says %q\n%s", what, got, diff)
+			t.Errorf("%s: got %q\n%s", what, got, diff)
 		}
 	}
 	compare("nothing was replaced", "", pg.BinaryVersions{Running: before, Installed: before})

@@ -38,7 +38,7 @@ func TestPrimaryOnly(t *testing.T) {
 	// On a busy machine, other databases than the blocked ones may time out too.
 	find := func(stuck int) (found pg.PrimaryOnly) {
 		t.Helper()
-		pgtest.WaitFor(t, "answers of the other databases", func() bool {
+		pgtest.WaitFor(t, "results from the other databases", func() bool {
 			var err error
 			if found, err = n.Monitor.PrimaryOnly(t.Context()); err != nil {
 				t.Fatal(err)
@@ -54,7 +54,7 @@ func TestPrimaryOnly(t *testing.T) {
 		return found
 	}
 	if diff := cmp.Diff(pg.PrimaryOnly{}, find(0), cmpopts.EquateEmpty()); diff != "" {
-		t.Errorf("a new server has something (-want +got):\n%s", diff)
+		t.Errorf("a new server (-want +got):\n%s", diff)
 	}
 
 	session(pg.Database, "CREATE DATABASE app", "CREATE DATABASE closed ALLOW_CONNECTIONS false", "CREATE DATABASE stuck",
@@ -79,6 +79,6 @@ func TestPrimaryOnly(t *testing.T) {
 	session("stuck", "BEGIN", "LOCK pg_class")
 	want.Databases = append(want.Databases, pg.PrimaryOnlyObjects{Database: "stuck", Problem: "timed out after 2s"})
 	if diff := cmp.Diff(want, find(1), sizes); diff != "" {
-		t.Errorf("with a database that does not answer (-want +got):\n%s", diff)
+		t.Errorf("with an unresponsive database (-want +got):\n%s", diff)
 	}
 }

@@ -62,7 +62,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 			t.Error(diff)
 		}
 	})
-	t.Run("what else is there", func(t *testing.T) {
+	t.Run("other properties", func(t *testing.T) {
 		got := pgtest.Probe(t, a)
 		if databases := got.DatabaseSizes; len(databases) != 3 || databases["postgres"]+databases["template0"]+databases["template1"] != got.Size {
 			t.Errorf("the databases have the sizes %v, all have %s", databases, got.Size)
@@ -99,7 +99,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 				"pg_stat_bgwriter  checkpoints_timed", "pg_stat_checkpointer  num_timed", "pg_stat_bgwriter  buffers_alloc", "pg_database_wraparound postgres age_datfrozenxid",
 			} {
 				if _, ok := seen[name]; !ok {
-					t.Errorf("there is no %s", name)
+					t.Errorf("%s is missing", name)
 				}
 			}
 			a.SQL(t, "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE query LIKE '%pg_stat_bgwriter%' AND pid <> pg_backend_pid()")
@@ -190,7 +190,7 @@ func TestProbeSurvivesTheServersRestart(t *testing.T) {
 	}
 	n.SQL(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'ramd' AND pid <> pg_backend_pid()")
 	if got := pgtest.Probe(t, n); got.State != pg.ServerRunning {
-		t.Errorf("after its session was ended: %s", got.State)
+		t.Errorf("after the probe's session was terminated: %s", got.State)
 	}
 }
 
@@ -214,7 +214,7 @@ func TestHungServerIsSeenAtTheDeadline(t *testing.T) {
 			for _, pid := range serverProcesses(t, n) {
 				pgtest.Kill(t, pid, syscall.SIGCONT)
 			}
-			pgtest.WaitFor(t, "it to go on", func() bool { return pgtest.Probe(t, n).State == pg.ServerRunning })
+			pgtest.WaitFor(t, "the server to resume", func() bool { return pgtest.Probe(t, n).State == pg.ServerRunning })
 		})
 	}
 }
@@ -253,7 +253,7 @@ func TestServerThatStopsIsStopping(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := pgtest.Probe(t, n); got.State != pg.ServerStopping {
-		t.Errorf("it is %s", got.State)
+		t.Errorf("the server is %s", got.State)
 	}
 }
 
@@ -284,7 +284,7 @@ func TestSingleUserServerIsLeftAlone(t *testing.T) {
 		t.Errorf("the single-user server: %v", err)
 	}
 	if got := pgtest.Probe(t, n); got.State != pg.ServerStopped {
-		t.Errorf("it is %s after its end", got.State)
+		t.Errorf("the server is %s after it exited", got.State)
 	}
 }
 

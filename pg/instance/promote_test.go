@@ -23,11 +23,11 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 	}{
 		"plain":  {nil, func(*testing.T, *pgtest.Node, *pgtest.Node) {}, false},
 		"frozen": {nil, func(*testing.T, *pgtest.Node, *pgtest.Node) {}, true},
-		"its primary has just died": {[]string{"wal_retrieve_retry_interval = '5s'"}, func(t *testing.T, a, b *pgtest.Node) {
+		"the primary has just failed": {[]string{"wal_retrieve_retry_interval = '5s'"}, func(t *testing.T, a, b *pgtest.Node) {
 			pgtest.Kill(t, pgtest.Probe(t, a).PID, syscall.SIGKILL)
 			pgtest.WaitFor(t, "the end of streaming", func() bool { return reading(t, b).Receiver == 0 })
 		}, false},
-		"frozen, its primary has just died": {[]string{"wal_retrieve_retry_interval = '5s'"}, func(t *testing.T, a, b *pgtest.Node) {
+		"detached, and the primary has just failed": {[]string{"wal_retrieve_retry_interval = '5s'"}, func(t *testing.T, a, b *pgtest.Node) {
 			pgtest.Kill(t, pgtest.Probe(t, a).PID, syscall.SIGKILL)
 			pgtest.WaitFor(t, "the end of streaming", func() bool { return reading(t, b).Receiver == 0 })
 		}, true},
@@ -62,7 +62,7 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 				t.Errorf("%+v, received %s", server, received)
 			}
 			if pgtest.Inspect(t, b).Standby {
-				t.Error("standby.signal is there")
+				t.Error("standby.signal still exists")
 			}
 			t.Run("again is once", func(t *testing.T) {
 				pgtest.Promote(t, b)
@@ -139,7 +139,7 @@ func TestPromotionKilledBeforeTimelineSwitch(t *testing.T) {
 			}
 			pgtest.WaitClosed(t, "its end", b.Process.Exited())
 			if pgtest.Inspect(t, b).Standby {
-				t.Fatal("standby.signal is there")
+				t.Fatal("standby.signal still exists")
 			}
 			if test.history {
 				text := fmt.Sprintf("1\t%s\tno recovery target specified\n", frozen.LSN)
@@ -156,7 +156,7 @@ func TestPromotionKilledBeforeTimelineSwitch(t *testing.T) {
 			b.MustStart(t)
 			server := pgtest.Probe(t, b)
 			if server.Recovery == test.begun || !test.begun && server.Timeline != 1 {
-				t.Errorf("it came back as %+v", server)
+				t.Errorf("the server restarted as %+v", server)
 			}
 			launch()
 			pgtest.Promote(t, b)
@@ -220,6 +220,6 @@ func TestStandbyReportsTimelineAfterLosingPrimary(t *testing.T) {
 	c.End(t)
 	pgtest.WaitFor(t, "no receiver", func() bool { return reading(t, b).Receiver == 0 })
 	if s := pgtest.Probe(t, b); s.Timeline != 2 {
-		t.Errorf("its WAL ends at %s of timeline %d", s.LSN, s.Timeline)
+		t.Errorf("the WAL ends at %s of timeline %d", s.LSN, s.Timeline)
 	}
 }

@@ -40,7 +40,7 @@ func TestAwaitRestartpoint(t *testing.T) {
 
 	nobody := pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(pgtest.FreePort(t))}
 	if err := c.Replication.AwaitRestartpoint(t.Context(), nobody); err == nil {
-		t.Error("the primary is not asked for a checkpoint")
+		t.Error("no checkpoint was requested from the primary")
 	}
 	primary := pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(b.Config.Port)}
 	if err := c.Replication.AwaitRestartpoint(t.Context(), primary); err != nil {

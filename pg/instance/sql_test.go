@@ -41,11 +41,11 @@ func TestReplicationRole(t *testing.T) {
 
 	ensure("first päss")
 	if !logsIn("first päss") || logsIn("second") {
-		t.Error("it does not log in with this password alone")
+		t.Error("the role must accept only the first password")
 	}
 	first := stored()
 	if !strings.HasPrefix(first, "SCRAM-SHA-256$1:") {
-		t.Errorf("a standby spends its time on the iterations of %s", first)
+		t.Errorf("a standby wastes time on the iterations of %s", first)
 	}
 	ensure("first päss")
 	if stored() != first {
@@ -53,13 +53,13 @@ func TestReplicationRole(t *testing.T) {
 	}
 	ensure("second")
 	if !logsIn("second") || logsIn("first päss") {
-		t.Error("it does not log in with the second password alone")
+		t.Error("the role must accept only the second password")
 	}
 	second := stored()
 	n.SQL(t, `ALTER ROLE "Re""plicator" NOREPLICATION NOLOGIN VALID UNTIL '2001-01-01'`)
 	ensure("second")
 	if got := n.SQL(t, `SELECT rolcanlogin AND rolreplication FROM pg_authid WHERE rolname = 'Re"plicator'`); got != "true" || !logsIn("second") {
-		t.Error("its rights were not restored")
+		t.Error("the role's attributes were not restored")
 	}
 	if stored() == second {
 		t.Error("this test does not see a write")
@@ -88,7 +88,7 @@ func TestSlots(t *testing.T) {
 			}
 		}
 		if s := slot(a, "ram_x"); s == nil || s.RestartLSN == 0 || s.WALStatus != "reserved" {
-			t.Errorf("it keeps no WAL: %+v", s)
+			t.Errorf("the slot retains no WAL: %+v", s)
 		}
 		for range 2 {
 			if err := a.Slots.DropSlot(t.Context(), "ram_x"); err != nil {
@@ -96,7 +96,7 @@ func TestSlots(t *testing.T) {
 			}
 		}
 		if s := slot(a, "ram_x"); s != nil {
-			t.Errorf("still there: %+v", s)
+			t.Errorf("the slot still exists: %+v", s)
 		}
 	})
 
@@ -105,10 +105,10 @@ func TestSlots(t *testing.T) {
 	t.Run("one in use is not dropped", func(t *testing.T) {
 		pgtest.WantError(t, a.Slots.DropSlot(t.Context(), "ram_b"), instance.ErrSlotActive, "ram_b", "stop the standby")
 		if err := a.Slots.AdvanceSlot(t.Context(), "ram_b", 1<<40); err != nil {
-			t.Errorf("advancing it: %v", err)
+			t.Errorf("advance the slot: %v", err)
 		}
 	})
-	t.Run("on a standby it advances as far as replay, and never back", func(t *testing.T) {
+	t.Run("a standby's slot advances up to replay, and never back", func(t *testing.T) {
 		if err := b.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
 			t.Fatal(err)
 		}
@@ -123,18 +123,18 @@ func TestSlots(t *testing.T) {
 			}
 			got := slot(b, "ram_c").RestartLSN
 			if got < before || got > step.atMost || got == 0 {
-				t.Errorf("advanced to %s: it is at %s", step.to, got)
+				t.Errorf("after advancing to %s, the slot is at %s", step.to, got)
 			}
 			if step.to == middle && got != middle {
-				t.Errorf("it is at %s, want %s", got, middle)
+				t.Errorf("the slot is at %s, want %s", got, middle)
 			}
 			before = got
 		}
 		if before < end {
-			t.Errorf("it stopped at %s before %s", before, end)
+			t.Errorf("the slot stopped at %s, before %s", before, end)
 		}
 	})
-	t.Run("what is not there", func(t *testing.T) {
+	t.Run("a slot that does not exist", func(t *testing.T) {
 		if err := a.Slots.AdvanceSlot(t.Context(), "ram_z", 1<<20); err != nil {
 			t.Error(err)
 		}

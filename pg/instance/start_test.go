@@ -46,11 +46,11 @@ func TestStartErrorReportsCause(t *testing.T) {
 				t.Fatal(err)
 			}
 		}, reason: serverlog.ErrConfiguration, says: "pg_hba.conf"},
-		"syntax error":        {settings: []string{"this is not it"}, reason: serverlog.ErrConfiguration, says: "syntax error"},
-		"address of nobody":   {settings: []string{"listen_addresses = '192.0.2.1'"}, reason: serverlog.ErrPortInUse, says: "could not"},
-		"too much memory":     {settings: []string{"shared_buffers = '8000GB'"}, reason: serverlog.ErrMemory},
-		"open data directory": {prepare: func(t *testing.T, n *pgtest.Node) { chmod(t, n.DataDir(), 0o777) }, reason: serverlog.ErrPermissions, says: "0750"},
-		"history that leaves its timeline before its data": {prepare: func(t *testing.T, n *pgtest.Node) {
+		"syntax error":               {settings: []string{"this is not it"}, reason: serverlog.ErrConfiguration, says: "syntax error"},
+		"an address of no interface": {settings: []string{"listen_addresses = '192.0.2.1'"}, reason: serverlog.ErrPortInUse, says: "could not"},
+		"too much memory":            {settings: []string{"shared_buffers = '8000GB'"}, reason: serverlog.ErrMemory},
+		"open data directory":        {prepare: func(t *testing.T, n *pgtest.Node) { chmod(t, n.DataDir(), 0o777) }, reason: serverlog.ErrPermissions, says: "0750"},
+		"a history that forks before the end of the data": {prepare: func(t *testing.T, n *pgtest.Node) {
 			f := pgtest.Files()
 			f.Standby = true
 			user, path := n.Programs.User, history.Path(n.DataDir(), 2)
@@ -83,7 +83,7 @@ func TestStartErrorReportsCause(t *testing.T) {
 				t.Errorf("%+v; want parameter %q", failure, test.parameter)
 			}
 			if got := pgtest.Probe(t, n).State; got != pg.ServerStopped {
-				t.Errorf("afterwards it is %s", got)
+				t.Errorf("afterwards the server is %s", got)
 			}
 		})
 	}
@@ -99,7 +99,7 @@ func chmod(t *testing.T, path string, mode os.FileMode) {
 func TestErrorOfAnOldStartIsNotShownAgain(t *testing.T) {
 	n := pgtest.NewPrimary(t, "nonsense = 1")
 	if err := n.Process.Start(t.Context(), instance.StartOptions{}); err == nil {
-		t.Fatal("it started")
+		t.Fatal("the server started")
 	}
 	if err := n.Data.WriteConfig(pgtest.Files("work_mem = 'much'")); err != nil {
 		t.Fatal(err)
@@ -156,7 +156,7 @@ func TestSlowStartContinuesAfterTimeout(t *testing.T) {
 		got := pgtest.Probe(t, b)
 		return got.State == pg.ServerStarting && got.Guarded
 	})
-	pgtest.WaitFor(t, "the server to say which WAL it needs", func() bool {
+	pgtest.WaitFor(t, "the server to report the WAL that it needs", func() bool {
 		awaited, checkpoint := pgtest.Probe(t, b).AwaitedWAL, pgtest.Inspect(t, b).Checkpoint
 		return awaited != 0 && awaited <= checkpoint && checkpoint-awaited < 16<<20
 	})
@@ -176,15 +176,15 @@ func TestStopAndExitStatus(t *testing.T) {
 		t.Errorf("%+v, %v", exit, err)
 	}
 	if got := pgtest.Inspect(t, n).ControlState; got != "shut down" {
-		t.Errorf("control data says %q", got)
+		t.Errorf("the control state is %q", got)
 	}
-	t.Run("what is stopped can be stopped", func(t *testing.T) {
+	t.Run("a stopped server can be stopped", func(t *testing.T) {
 		n.MustStop(t)
 		if err := n.Process.KillTree(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
-	t.Run("another ramd reads how it ended", func(t *testing.T) {
+	t.Run("another ramd reads the exit status", func(t *testing.T) {
 		if exit, err := pgtest.Open(t, n.Config).Process.Exit(); err != nil || !exit.Clean() {
 			t.Errorf("%+v, %v", exit, err)
 		}
@@ -199,10 +199,10 @@ func TestStopAndExitStatus(t *testing.T) {
 			t.Errorf("%d processes are left", left)
 		}
 		if got := pgtest.Probe(t, n).State; got != pg.ServerStopped {
-			t.Errorf("it is %s", got)
+			t.Errorf("the server is %s", got)
 		}
 		if got := pgtest.Inspect(t, n).ControlState; got != "in production" {
-			t.Errorf("control data says %q", got)
+			t.Errorf("the control state is %q", got)
 		}
 	})
 }
@@ -222,7 +222,7 @@ func TestControlFileIsNotCachedByModTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	if now := pgtest.Inspect(t, n); before.ControlState != "shut down" || now.ControlState != "in production" {
-		t.Errorf("it was %q, and is said to be %q", before.ControlState, now.ControlState)
+		t.Errorf("the control state was %q, and is now reported as %q", before.ControlState, now.ControlState)
 	}
 }
 
@@ -235,7 +235,7 @@ func TestPostmasterThatDiesIsAnEvent(t *testing.T) {
 	}
 	n.MustStart(t)
 	if got := pgtest.Probe(t, n).State; got != pg.ServerRunning {
-		t.Errorf("it is %s", got)
+		t.Errorf("the server is %s", got)
 	}
 }
 
@@ -317,7 +317,7 @@ func TestServerWithoutAGuard(t *testing.T) {
 		t.Errorf("guarded %v, process %d; want %d", got.Guarded, got.PID, cmd.Process.Pid)
 	}
 	if n.Process.Exited() != nil {
-		t.Error("there is an event to wait for")
+		t.Error("Exited returned a channel")
 	}
 	pgtest.WantError(t, n.Process.Start(t.Context(), instance.StartOptions{}), datadir.ErrRunning, strconv.Itoa(cmd.Process.Pid))
 	if err := n.Process.Reload(); err != nil {
@@ -339,7 +339,7 @@ func TestServerWithoutAGuard(t *testing.T) {
 	n.MustStop(t)
 	pgtest.WaitClosed(t, "its end", ended)
 	if !cmd.ProcessState.Success() {
-		t.Errorf("it ended with %s", cmd.ProcessState)
+		t.Errorf("the server exited with %s", cmd.ProcessState)
 	}
 }
 
@@ -377,6 +377,6 @@ func TestAdditionalSocketDirs(t *testing.T) {
 		t.Error(err)
 	}
 	if got := pgtest.Probe(t, n).State; got != pg.ServerRunning {
-		t.Errorf("ramd does not find the server at its own socket: %s", got)
+		t.Errorf("ramd does not find the server at its socket: %s", got)
 	}
 }

@@ -28,11 +28,11 @@ func TestSwitchoverShutdownReturnsBeforeWALSenderExits(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s, d := pgtest.Probe(t, a), pgtest.Inspect(t, a); s.State != pg.ServerStopping || d.ControlState != "shut down" {
-		t.Errorf("it is %s, and its data directory says %q", s.State, d.ControlState)
+		t.Errorf("the server is %s, and the control state is %q", s.State, d.ControlState)
 	}
 	if conn, err := a.Session().Connect(t.Context()); err == nil {
 		conn.Close(context.Background())
-		t.Error("it takes a client")
+		t.Error("the server accepts a client")
 	}
 	last := pgtest.Inspect(t, a).Checkpoint
 	guard.Signal(b.DataDir(), receiver, syscall.SIGCONT)
@@ -46,7 +46,7 @@ func TestSwitchoverShutdownReturnsBeforeWALSenderExits(t *testing.T) {
 	pgtest.WaitClosed(t, "the end of the old primary", a.Process.Exited())
 
 	if err := b.Replication.CatchUpTo(t.Context(), last+pg.LSN(pg.GB)); err != nil {
-		t.Errorf("for what nobody sends any more: %v", err)
+		t.Errorf("for WAL that is no longer sent: %v", err)
 	}
 }
 

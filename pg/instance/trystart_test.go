@@ -20,9 +20,9 @@ func TestDryRunWhileServerIsRunning(t *testing.T) {
 		settings []string
 		says     string // empty if the server would start
 	}{
-		"those that it has":               {},
+		"the current settings":            {},
 		"a setting that needs a restart":  {settings: []string{"max_connections = 50"}},
-		"a library that is there":         {settings: []string{"shared_preload_libraries = 'pg_stat_statements'"}},
+		"an installed library":            {settings: []string{"shared_preload_libraries = 'pg_stat_statements'"}},
 		"a library that is not installed": {settings: []string{"shared_preload_libraries = 'pg_cron'"}, says: `could not access file "pg_cron"`},
 		"settings that do not go together": {
 			settings: []string{"max_connections = 5", "superuser_reserved_connections = 5"}, says: "must be less than max_connections",
@@ -36,7 +36,7 @@ func TestDryRunWhileServerIsRunning(t *testing.T) {
 			err := n.Process.TryStart(t.Context(), pgtest.Files(test.settings...))
 			switch {
 			case test.says == "" && err != nil:
-				t.Errorf("it would not start: %v", err)
+				t.Errorf("the dry run failed: %v", err)
 			case test.says != "" && (!errors.Is(err, instance.ErrWouldNotStart) || !strings.Contains(err.Error(), test.says)):
 				t.Errorf("%v; want %q", err, test.says)
 			}
@@ -46,7 +46,7 @@ func TestDryRunWhileServerIsRunning(t *testing.T) {
 		t.Errorf("the server was disturbed: %+v", after)
 	}
 	if _, err := os.Stat(filepath.Join(n.SocketDir(), "trial")); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the directory of the trial is left: %v", err)
+		t.Errorf("the directory of the dry run remains: %v", err)
 	}
 }
 

@@ -54,18 +54,18 @@ func TestWriteProbe(t *testing.T) {
 		pgtest.Kill(t, pid, syscall.SIGSTOP)
 		defer pgtest.Kill(t, pid, syscall.SIGCONT)
 		if got := pgtest.Probe(t, a).State; got != pg.ServerRunning {
-			t.Errorf("over the kept session it is %s", got)
+			t.Errorf("over the kept session the server is %s", got)
 		}
 		if err := writeProbe(t, a, 200*time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v, want the deadline", err)
 		}
 	})
-	t.Run("a commit that hangs is seen, though sessions answer", func(t *testing.T) {
+	t.Run("a hung commit is detected although sessions respond", func(t *testing.T) {
 		// commit_delay delays each commit right before it is flushed, like a slow disk.
 		a.Write(t, pgtest.Files("commit_delay = 100000", "commit_siblings = 0", "fsync = on"))
 		pgtest.WaitFor(t, "the setting", func() bool { return pgtest.Probe(t, a, "commit_delay").Settings["commit_delay"] != "0" })
 		if got := pgtest.Probe(t, a).State; got != pg.ServerRunning {
-			t.Errorf("it is %s", got)
+			t.Errorf("the server is %s", got)
 		}
 		pgtest.WaitFor(t, "a probe that misses its deadline", func() bool {
 			begun := time.Now()
@@ -82,11 +82,11 @@ func TestWriteProbe(t *testing.T) {
 	})
 	t.Run("a server that is down", func(t *testing.T) {
 		if got := b.Monitor.Ping(t.Context()); got != pg.ServerRunning {
-			t.Errorf("before the stop it is %s", got)
+			t.Errorf("before the stop the server is %s", got)
 		}
 		b.MustStop(t)
 		if got := b.Monitor.Ping(t.Context()); got != pg.ServerStopped {
-			t.Errorf("after the stop it is %s", got)
+			t.Errorf("after the stop the server is %s", got)
 		}
 		pgtest.WantError(t, writeProbe(t, b, time.Second), nil, "write probe")
 	})
@@ -102,7 +102,7 @@ func TestLeasedServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, is := n.Process.Lease(); !is || got.Term != 3 || got.Left > time.Minute {
-		t.Errorf("it was started with %+v, %t", got, is)
+		t.Errorf("the server was started with the lease %+v, %t", got, is)
 	}
 	if err := n.History.RecordStart(3, 0); err != nil {
 		t.Fatal(err)

@@ -103,13 +103,13 @@ func runInstead(t *testing.T, p *process) {
 
 func TestHoldOfAProcess(t *testing.T) {
 	h := newHost(t)
-	t.Run("nobody waits for a PgBouncer that does not run", func(t *testing.T) {
+	t.Run("a hold does not wait for a stopped PgBouncer", func(t *testing.T) {
 		p := h.newTestProcess(t, nil)
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
 			t.Errorf("idle %t, %v", idle, err)
 		}
 	})
-	t.Run("who reads at a standby does not wait", func(t *testing.T) {
+	t.Run("readers on a standby are not held", func(t *testing.T) {
 		p := h.newTestProcess(t, func(s *Settings) { s.Config.Reads = true })
 		runInstead(t, p)
 		p.target = pooling.Server{Node: "b"}
@@ -117,11 +117,11 @@ func TestHoldOfAProcess(t *testing.T) {
 			t.Errorf("idle %t, %v, hold %v", idle, err, p.hold)
 		}
 	})
-	t.Run("it ends when the primary has died and another has taken over", func(t *testing.T) {
+	t.Run("a hold ends after a failover", func(t *testing.T) {
 		lost := pooling.Server{Node: "lost", Host: "127.0.0.1", Port: pgtest.FreePort(t)}
 		p := h.newTestProcess(t, func(s *Settings) { s.Servers, s.Primary = append(s.Servers, lost), lost.Node })
 		if _, err := p.holdClients(t.Context(), testTimeout); err == nil {
-			t.Error("clients wait although nothing tells when to let them go on")
+			t.Error("clients are held although nothing would release them")
 		}
 		s := p.settings
 		s.Primary = "a"
@@ -130,11 +130,11 @@ func TestHoldOfAProcess(t *testing.T) {
 		}
 		pgtest.WaitFor(t, "clients are connected to the new primary", func() bool { return p.status(t.Context()).Server == "a" })
 	})
-	t.Run("it cannot begin at a primary that refuses poolers", func(t *testing.T) {
+	t.Run("a hold cannot begin if the primary rejects poolers", func(t *testing.T) {
 		full := pooling.Server{Node: "full", Host: "127.0.0.1", Port: pgtest.FreePort(t)}
 		p := h.newTestProcess(t, func(s *Settings) { s.Servers, s.Primary = []pooling.Server{full}, full.Node })
 		if idle, err := p.holdClients(t.Context(), time.Second); idle || err == nil {
-			t.Errorf("idle %t, %v: transactions are taken for the reason", idle, err)
+			t.Errorf("idle %t, %v: transactions are reported as the cause", idle, err)
 		}
 	})
 	t.Run("PAUSE never comes after RESUME", func(t *testing.T) {
@@ -145,7 +145,7 @@ func TestHoldOfAProcess(t *testing.T) {
 		go func() {
 			defer close(held)
 			if idle, err := p.holdClients(t.Context(), testTimeout); idle || err != nil {
-				t.Errorf("idle %t, %v: another change has let clients go on, and their transactions may still run", idle, err)
+				t.Errorf("idle %t, %v: another change has resumed clients, whose transactions may still run", idle, err)
 			}
 		}()
 		pgtest.WaitClosed(t, "the login before PAUSE", c.firstLogin)
@@ -153,7 +153,7 @@ func TestHoldOfAProcess(t *testing.T) {
 		<-held
 		pgtest.WaitClosed(t, "the end of the first session", c.firstEnded)
 		if got := c.received(); slices.Contains(got, "PAUSE") {
-			t.Errorf("PgBouncer was told %q", got)
+			t.Errorf("PgBouncer received %q", got)
 		}
 	})
 	t.Run("clients in sessions are not waited for, but the primary is", func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestSettingsThatPgBouncerCouldNotLoadAreLoadedAgain(t *testing.T) {
 	runInstead(t, p)
 	s.Password = "new"
 	if err := p.apply(t.Context(), s); err == nil {
-		t.Fatal("there is no error although PgBouncer does not answer")
+		t.Fatal("no error although PgBouncer does not respond")
 	}
 	c := listenAsPgBouncer(t, s.Config)
 	c.goOn()
@@ -189,7 +189,7 @@ func TestSettingsThatPgBouncerCouldNotLoadAreLoadedAgain(t *testing.T) {
 		}
 	}
 	if got := c.received(); !slices.Equal(got, []string{"RELOAD"}) {
-		t.Errorf("PgBouncer was told %q", got)
+		t.Errorf("PgBouncer received %q", got)
 	}
 }
 

@@ -52,7 +52,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 		}
 		h.server.MustStop(t)
 		h.server.MustStart(t)
-		pgtest.WaitFor(t, "clients go on", func() bool { return called() == "resume a a, hold a a, resume a a" && !p.status(t.Context()).Held })
+		pgtest.WaitFor(t, "clients resume", func() bool { return called() == "resume a a, hold a a, resume a a" && !p.status(t.Context()).Held })
 		if problem := p.status(t.Context()).Problem; problem != "" {
 			t.Error(problem)
 		}
@@ -69,14 +69,14 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 			t.Errorf("the problem is %q", problem)
 		}
 	})
-	t.Run("for twice the time that it may take if it hangs", func(t *testing.T) {
+	t.Run("for twice the timeout if the command hangs", func(t *testing.T) {
 		var p *process
 		for limit := time.Second; ; limit *= 2 {
 			var called func() string
 			p, called = hooked(t, h, "sleep 1000", "")
 			began := time.Now()
 			idle, err := p.holdClients(t.Context(), limit)
-			pgtest.WaitFor(t, "clients go on", func() bool { return strings.HasSuffix(called(), "resume a a") })
+			pgtest.WaitFor(t, "clients resume", func() bool { return strings.HasSuffix(called(), "resume a a") })
 			if (errors.Is(err, errNotHeld) || called() == "resume a a") && limit < testTimeout/2 {
 				t.Logf("the hold did not begin within %s", limit)
 				continue
@@ -85,19 +85,19 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 				t.Errorf("idle %t, %v, called: %s", idle, err, called())
 			}
 			if took := time.Since(began); took < 2*limit {
-				t.Errorf("they went on after %s", took)
+				t.Errorf("clients resumed after %s", took)
 			}
 			break
 		}
 		pgtest.WaitFor(t, "the problem is named", func() bool { return strings.Contains(p.status(t.Context()).Problem, "was still running") })
 	})
-	t.Run("once more for a change that begins while they go on", func(t *testing.T) {
+	t.Run("again for a change that begins while clients resume", func(t *testing.T) {
 		p, called := hooked(t, h, "", "sleep 0.5")
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
 			t.Fatalf("idle %t, %v", idle, err)
 		}
 		go p.resumeClients()
-		pgtest.WaitFor(t, "clients begin to go on", func() bool { return called() == "hold a a, resume a a" })
+		pgtest.WaitFor(t, "clients begin to resume", func() bool { return called() == "hold a a, resume a a" })
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
 			t.Errorf("idle %t, %v", idle, err)
 		}

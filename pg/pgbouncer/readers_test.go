@@ -32,12 +32,12 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 	readAt := func(node string) bool { return p.status(t.Context()).Server == node }
 	leave := func() time.Duration {
 		began := time.Now()
-		pgtest.WaitFor(t, "the standby answers in time", func() bool {
+		pgtest.WaitFor(t, "the standby responds in time", func() bool {
 			return b.Clients.DrainReaders(t.Context(), pooling.LoginRole) == nil
 		})
 		return time.Since(began)
 	}
-	pgtest.WaitFor(t, "the pooler tells the standby at once that readers have left", func() bool {
+	pgtest.WaitFor(t, "the pooler reports at once that readers have left", func() bool {
 		pgtest.WaitFor(t, "clients read at the standby", func() bool { return readAt("b") })
 		took := leave()
 		t.Logf("readers left within %s", took)
@@ -53,7 +53,7 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 	select {
 	case took := <-left:
 		if took < time.Second {
-			t.Errorf("the standby stops after %s, although PgBouncer still leads readers to it", took)
+			t.Errorf("the standby stops after %s, although PgBouncer still routes readers to it", took)
 		}
 		c.goOn()
 	case <-time.After(500 * time.Millisecond):

@@ -28,7 +28,7 @@ func needFilters(t *testing.T) {
 	defer unix.Close(socket)
 	if err := ignoreRefusals(socket); errors.Is(err, unix.EPERM) {
 		if os.Geteuid() == 0 {
-			t.Fatal("root has not the capability NET_ADMIN: add it, for example with docker run --cap-add NET_ADMIN")
+			t.Fatal("root lacks the capability NET_ADMIN: add it, for example with docker run --cap-add NET_ADMIN")
 		}
 		t.Skip("this needs the capability NET_ADMIN")
 	}
@@ -51,7 +51,7 @@ func TestChildWaitsForClosedPort(t *testing.T) {
 	}()
 	select {
 	case err := <-connected:
-		t.Fatalf("it does not wait: %v", err)
+		t.Fatalf("the child does not wait: %v", err)
 	case <-time.After(500 * time.Millisecond):
 	}
 	listener, err := net.Listen("tcp", "127.0.0.1:"+port)
@@ -60,7 +60,7 @@ func TestChildWaitsForClosedPort(t *testing.T) {
 	}
 	defer listener.Close()
 	if err := <-connected; err != nil {
-		t.Errorf("it is not connected when somebody listens: %v", err)
+		t.Errorf("the child does not connect once the port is open: %v", err)
 	}
 }
 
@@ -79,7 +79,7 @@ func TestPgBouncerReconnectsWhenServerReturns(t *testing.T) {
 	}
 	time.Sleep(2 * reconnectInterval)
 	if got := c.received(); len(got) > 0 {
-		t.Errorf("PgBouncer was told %q while the server is away", got)
+		t.Errorf("PgBouncer received %q while the server was down", got)
 	}
 	h.server.MustStart(t)
 	pgtest.WaitFor(t, "PgBouncer logs in again", func() bool { return slices.Equal(c.received(), []string{"RECONNECT"}) })

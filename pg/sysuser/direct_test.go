@@ -92,7 +92,7 @@ func TestPostgreSQLsDirectoriesAreUsedWithItsRights(t *testing.T) {
 					}
 					used[place] = true
 					if direct[place] == "" {
-						t.Errorf("%s calls %s: root could be led anywhere by PostgreSQL's user; use the methods of sysuser.User, or say in this test why it is safe", place, call)
+						t.Errorf("%s calls %s: PostgreSQL's user could redirect root with a symbolic link; use the methods of sysuser.User, or explain in this test why it is safe", place, call)
 					}
 				}
 			}
@@ -104,7 +104,7 @@ func TestPostgreSQLsDirectoriesAreUsedWithItsRights(t *testing.T) {
 	}
 	for place := range direct {
 		if !used[place] {
-			t.Errorf("%s uses no files any more: take it off the list", place)
+			t.Errorf("%s no longer accesses files: remove it from the list", place)
 		}
 	}
 }

@@ -115,7 +115,7 @@ func TestRootFollowsNoLinkInADirectoryOfTheUser(t *testing.T) {
 	}
 	// A path from the database may point directly into a directory owned by root.
 	if err := u.WithoutRoot().MakeDir(filepath.Join(dir, "tablespace")); !errors.Is(err, fs.ErrPermission) {
-		t.Error("root has made a directory at a place that PostgreSQL has chosen:", err)
+		t.Error("root created a directory at a path that PostgreSQL's user chose:", err)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestOtherThreadsStayRoot(t *testing.T) {
 	}
 	running.Wait()
 	if dumpable, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0); dumpable != 1 || err != nil {
-		t.Error("others can no longer look at the process through /proc", dumpable, err)
+		t.Error("the process is no longer readable through /proc", dumpable, err)
 	}
 }
 
@@ -221,6 +221,6 @@ func TestServersSeeTheUserAtASocket(t *testing.T) {
 		t.Errorf("the server sees user %d afterwards", uid)
 	}
 	if os.Geteuid() != 0 {
-		t.Error("root has lost its rights")
+		t.Error("root has lost its privileges")
 	}
 }

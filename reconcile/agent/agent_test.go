@@ -20,12 +20,12 @@ func TestNothingIsDoneUntilALeaderHasGivenAnAssignment(t *testing.T) {
 	run(t, h, l, func(*agent.Agent) {
 		wait(time.Minute)
 		if got := h.actions(); got != nil {
-			t.Errorf("without a leader it executed %v", got)
+			t.Errorf("without a leader the agent executed %v", got)
 		}
 		l.instruct(agent.Instructions{})
 		wait(time.Minute)
 		if got := h.actions(); got != nil {
-			t.Errorf("without an assignment it executed %v", got)
+			t.Errorf("without an assignment the agent executed %v", got)
 		}
 	})
 }
@@ -37,7 +37,7 @@ func TestAPushedAssignmentIsIgnoredBeforeALeaderHasReplied(t *testing.T) {
 		a.Assign(agent.Instructions{Assignment: standby(1)}) // its sender may no longer lead
 		wait(time.Minute)
 		if got := h.actions(); got != nil {
-			t.Errorf("on a pushed assignment it executed %v", got)
+			t.Errorf("on a pushed assignment the agent executed %v", got)
 		}
 		l.instruct(agent.Instructions{Assignment: standby(2)})
 		wait(5 * time.Second)
@@ -63,14 +63,14 @@ func TestAPrimaryIsStartedOnlyWithAConfirmedLease(t *testing.T) {
 	run(t, h, l, func(*agent.Agent) {
 		wait(time.Minute)
 		if got := h.actions(); slices.Contains(got, nodeplan.ActStart) {
-			t.Errorf("without a lease it executed %v", got)
+			t.Errorf("without a lease the agent executed %v", got)
 		}
 		h.mu.Lock()
 		h.noLease = false
 		h.mu.Unlock()
 		wait(time.Minute)
 		if got := h.actions(); !slices.Contains(got, nodeplan.ActStart) {
-			t.Errorf("with a lease it executed %v", got)
+			t.Errorf("with a lease the agent executed %v", got)
 		}
 	})
 }
@@ -85,14 +85,14 @@ func TestAnInterruptedReleaseOfAPrimaryGetsALease(t *testing.T) {
 	run(t, h, l, func(*agent.Agent) {
 		wait(time.Minute)
 		if got := h.actions(); len(got) > 0 {
-			t.Errorf("without a lease it executed %v", got)
+			t.Errorf("without a lease the agent executed %v", got)
 		}
 		h.mu.Lock()
 		h.noLease = false
 		h.mu.Unlock()
 		wait(time.Minute)
 		if got := h.actions(); !slices.Equal(got, []nodeplan.ActionKind{nodeplan.ActRelease}) {
-			t.Errorf("with a lease it executed %v", got)
+			t.Errorf("with a lease the agent executed %v", got)
 		}
 	})
 }
@@ -115,7 +115,7 @@ func TestThePrimarysLeaseIsRenewedDuringRecoveryAndPromotion(t *testing.T) {
 			run(t, h, l, func(*agent.Agent) {
 				wait(59 * time.Second)
 				if got, expired := h.actions(), h.leaseExpired(); !slices.Contains(got, rule.action) || expired {
-					t.Errorf("it executed %v; the lease expired: %v", got, expired)
+					t.Errorf("the agent executed %v; the lease expired: %v", got, expired)
 				}
 			})
 		})
@@ -147,10 +147,10 @@ func TestAServerThatRefusesRamdGetsItsConfigurationAndKeepsItsReport(t *testing.
 		l.instruct(agent.Instructions{Assignment: standby(2)})
 		wait(5 * time.Second)
 		if !slices.Contains(h.actions()[4:], nodeplan.ActWrite) {
-			t.Errorf("it did %v and did not write the new configuration", h.actions())
+			t.Errorf("the agent executed %v and did not write the new configuration", h.actions())
 		}
 		if r := l.lastReport(); r.Problem == nil || r.Problem.Text != "no such role" || !r.Server.Recovery || !r.Server.Receiver.Streaming() {
-			t.Errorf("it reports the problem %+v and the server %+v", r.Problem, r.Server)
+			t.Errorf("the agent reports the problem %+v and the server %+v", r.Problem, r.Server)
 		}
 	})
 }
@@ -160,10 +160,10 @@ func TestAPausedClusterIsObservedAndNotChanged(t *testing.T) {
 	run(t, h, l, func(*agent.Agent) {
 		wait(time.Minute)
 		if got := h.actions(); got != nil {
-			t.Errorf("while paused it executed %v", got)
+			t.Errorf("while paused the agent executed %v", got)
 		}
 		if r := l.lastReport(); r.Serial != 1 {
-			t.Errorf("it reports serial %d", r.Serial)
+			t.Errorf("the agent reports serial %d", r.Serial)
 		}
 	})
 }
@@ -175,7 +175,7 @@ func TestAPauseDoesNotLeaveAServerDownThatIsRestarted(t *testing.T) {
 		fails        error
 		want         pg.ServerState
 	}{
-		{"it is started first", false, nil, pg.ServerRunning},
+		{"the server is started first", false, nil, pg.ServerRunning},
 		{"not if another server is a primary", true, nil, pg.ServerStopped},
 		{"not again and again", false, errors.New("no memory"), pg.ServerStopped},
 	} {
@@ -212,11 +212,11 @@ func TestAFailedActionIsRetriedWithBackoff(t *testing.T) {
 	run(t, h, l, func(*agent.Agent) {
 		wait(10 * time.Minute)
 		if n := len(h.actions()); n < 10 || n > 30 {
-			t.Errorf("it tried %d times in ten minutes", n)
+			t.Errorf("%d attempts in ten minutes", n)
 		}
 		p := l.lastReport().Problem
 		if p == nil || p.Text != "the source is not there" || p.Step != state.StepClone || p.Attempts < 10 {
-			t.Errorf("it reports %+v", p)
+			t.Errorf("the agent reports %+v", p)
 		}
 	})
 }
@@ -255,7 +255,7 @@ func TestALongActionIsCancelledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
 			run(t, h, l, func(a *agent.Agent) {
 				wait(5 * time.Second)
 				if r := l.lastReport(); r.Activity == nil || r.Activity.Step != state.StepClone || r.Activity.Done != pg.MB {
-					t.Fatalf("while it clones it reports %+v", r.Activity)
+					t.Fatalf("during the clone the agent reports %+v", r.Activity)
 				}
 				l.instruct(rule.next)
 				wait(5 * time.Second)
@@ -263,7 +263,7 @@ func TestALongActionIsCancelledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
 					t.Errorf("the action was not cancelled: %+v %+v", r.Activity, r.Problem)
 				}
 				if n := len(h.actions()); n != 1 {
-					t.Errorf("it executed %v", h.actions())
+					t.Errorf("the agent executed %v", h.actions())
 				}
 			})
 		})
@@ -298,21 +298,21 @@ func TestAfterAPromotionTheOtherActionsWait(t *testing.T) {
 	run(t, h, l, func(a *agent.Agent) {
 		wait(50 * time.Millisecond) // the promotion takes 100 ms
 		if a.JustPromoted() {
-			t.Error("load balancers hear of a promotion that is not complete")
+			t.Error("an incomplete promotion is reported to load balancers")
 		}
 		wait(200 * time.Millisecond)
 		if !a.JustPromoted() {
 			t.Error("load balancers have to wait for the next observation")
 		}
 		if r := a.CurrentReport(); r.Server.Recovery && r.Activity == nil {
-			t.Error("it reports the state from before the promotion as the current one")
+			t.Error("the state from before the promotion is reported as current")
 		}
 		if diff := cmp.Diff([]nodeplan.ActionKind{nodeplan.ActPromote}, h.actions()); diff != "" {
 			t.Error(diff)
 		}
 		wait(time.Second)
 		if got := h.actions(); len(got) < 3 || got[1] != nodeplan.ActWrite {
-			t.Errorf("after the pause it executed %v", got)
+			t.Errorf("after the pause the agent executed %v", got)
 		}
 		if a.JustPromoted() {
 			t.Error("the promotion counts for more than a later observation")
@@ -328,7 +328,7 @@ func TestAnOlderAssignmentThatArrivesLateIsIgnored(t *testing.T) {
 		a.Assign(agent.Instructions{Assignment: standby(1)})
 		synctest.Wait()
 		if a.CurrentReport().Serial != 2 || len(h.actions()) != before {
-			t.Errorf("it went back to serial %d", a.CurrentReport().Serial)
+			t.Errorf("the agent went back to serial %d", a.CurrentReport().Serial)
 		}
 	})
 }
@@ -344,12 +344,12 @@ func TestAServerThatHasEndedIsReportedAndRestartedAtOnce(t *testing.T) {
 		h.exited <- struct{}{}
 		wait(200 * time.Millisecond)
 		if got := h.actions()[before:]; len(got) == 0 || got[0] != nodeplan.ActStart {
-			t.Errorf("it executed %v", got)
+			t.Errorf("the agent executed %v", got)
 		}
 		if !slices.ContainsFunc(l.reports, func(r state.Report) bool {
 			return r.Serial == 1 && r.Server.State == pg.ServerStopped && r.AppliedSerial == 1
 		}) {
-			t.Error("the leader was not told that it had stopped")
+			t.Error("the stop was not reported to the leader")
 		}
 	})
 }

@@ -22,7 +22,7 @@ func TestTheLastGoodObservationIsNotReportedForEver(t *testing.T) {
 		{"the server has stopped and its files are unreadable", func(h *host) {
 			h.state.Server, h.observeErr = pg.Server{State: pg.ServerStopped}, errIO
 		}, pg.ServerStopped},
-		{"the server refuses queries and its files are unreadable", func(h *host) { h.state.Refusal, h.observeErr = "no", errIO }, pg.ServerUnknown},
+		{"the server rejects queries and its files are unreadable", func(h *host) { h.state.Refusal, h.observeErr = "no", errIO }, pg.ServerUnknown},
 		{"the observation hangs and the server is gone", func(h *host) { h.observeHangs, h.probeErr = true, agent.ErrNoConnection }, pg.ServerUnknown},
 		{"the observation waits for a server that accepts writes", func(h *host) { h.observeHangs = true }, pg.ServerRunning},
 	} {
@@ -65,7 +65,7 @@ func TestTheFirstObservationOfAPrimaryMayWaitForACheckpoint(t *testing.T) {
 	}{
 		{"after a start", nodeplan.ActStart, nil, false},
 		{"after a promotion", nodeplan.ActPromote, nil, false},
-		{"but not without an answer to the write probe", nodeplan.ActStart, agent.ErrNoConnection, true},
+		{"but not without a response to the write probe", nodeplan.ActStart, agent.ErrNoConnection, true},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			assigned := primary(1)
@@ -80,7 +80,7 @@ func TestTheFirstObservationOfAPrimaryMayWaitForACheckpoint(t *testing.T) {
 			run(t, h, l, func(*agent.Agent) {
 				wait(time.Second)
 				if got := h.actions(); len(got) == 0 || got[len(got)-1] != rule.action {
-					t.Fatalf("it executed %v", got)
+					t.Fatalf("the agent executed %v", got)
 				}
 				h.mu.Lock()
 				h.observeHangs, h.probeErr = true, rule.probeErr
@@ -104,7 +104,7 @@ func TestAStandbyThatRefusesQueriesIsNotReportedAsStreamingForEver(t *testing.T)
 		h.mu.Unlock()
 		wait(time.Minute)
 		if s := l.lastReport().Server; s.State != pg.ServerRunning || !s.Recovery || s.Receiver.Streaming() {
-			t.Errorf("it reports %+v", s)
+			t.Errorf("the agent reports %+v", s)
 		}
 	})
 }
@@ -115,9 +115,9 @@ func TestTheServerIsWatchedDuringALongAction(t *testing.T) {
 		fault   func(*host)
 		running bool
 	}{
-		{"it keeps running", func(*host) {}, true},
-		{"it shuts down", func(h *host) { h.state.Server.State = pg.ServerStopping }, false},
-		{"it hangs", func(h *host) { h.observeHangs = true }, false},
+		{"the server keeps running", func(*host) {}, true},
+		{"the server shuts down", func(h *host) { h.state.Server.State = pg.ServerStopping }, false},
+		{"the server hangs", func(h *host) { h.observeHangs = true }, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}

@@ -108,7 +108,7 @@ func TestAScheduledBackupIsDoneOnceAndAtItsTime(t *testing.T) {
 	c.want("at its time", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
 	c.want("while it goes on", c.at("2026-11-23 02:00:01"), "")
 	if c.rec.Job.MaxRate != b.MaxRate {
-		t.Errorf("its rate is %s, want %s", c.rec.Job.MaxRate, b.MaxRate)
+		t.Errorf("the rate is %s, want %s", c.rec.Job.MaxRate, b.MaxRate)
 	}
 	c.report(state.JobDone)
 	c.want("when it has ended", c.at("2026-11-23 02:10:00"), "ended: done")
@@ -250,19 +250,19 @@ func TestWhatAnOperatorMayNotDelete(t *testing.T) {
 	for _, rule := range []struct{ name, backups, delete, want string }{
 		{"an old one may go", "n9 n8 n7", "n9", ""},
 		{"the last one of all stays", "n9 n8", "n9 n8", "no backup would be left"},
-		{"what does not restore is no backup that is left", "n9- n8", "n8", "no backup would be left"},
+		{"a broken backup does not count as remaining", "n9- n8", "n8", "no backup would be left"},
 		{"one that is broken may go", "n9- n8", "n9-", ""},
-		{"the newest that was proven stays", "n9+ n8+ n7", "n8+", "n8+ is the newest"},
-		{"one that was proven before may go", "n9+ n8+ n7", "n9+", ""},
-		{"what a restore has left behind proves nothing", "n9+ n8/ n7", "n9+", "n9+ is the newest"},
-		{"what a restore has left behind may go", "n9+ n8/ n7", "n8/", ""},
-		{"what is not authentic is no backup that is left", "n9 n8~", "n9", "no backup would be left"},
-		{"and may go, whatever it says of itself", "n9+ n8*", "n8*", ""},
+		{"the newest verified backup is kept", "n9+ n8+ n7", "n8+", "n8+ is the newest"},
+		{"an older verified backup may be deleted", "n9+ n8+ n7", "n9+", ""},
+		{"a verified backup on an abandoned timeline does not count", "n9+ n8/ n7", "n9+", "n9+ is the newest"},
+		{"a backup on an abandoned timeline may be deleted", "n9+ n8/ n7", "n8/", ""},
+		{"an unauthenticated backup does not count as remaining", "n9 n8~", "n9", "no backup would be left"},
+		{"an unauthenticated backup may always be deleted", "n9+ n8*", "n8*", ""},
 		{"one that is kept until a date stays", "n9! n8", "n9!", "--clear first"},
 		{"one from before an upgrade may go", "o9 n8", "o9", ""},
-		{"unless it is the newest that was verified", "o9+ n8", "o9+", "o9+ is the newest"},
-		{"one from before an upgrade does not replace the only one after it", "o9 n8", "n8", "no backup would be left"},
-		{"one from an upgrade that was rolled back proves nothing", "n9+ o8+ n7", "n9+", "n9+ is the newest"},
+		{"unless it is the newest verified backup", "o9+ n8", "o9+", "o9+ is the newest"},
+		{"a backup from before an upgrade does not replace the only later one", "o9 n8", "n8", "no backup would be left"},
+		{"a backup from an upgrade that was rolled back does not count", "n9+ o8+ n7", "n9+", "n9+ is the newest"},
 		{"those of an earlier version of ram are better than none", "n9~ n8~", "n9~ n8~", "no backup would be left"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -284,18 +284,18 @@ func TestExpired(t *testing.T) {
 	}{
 		{"the last ones stay", 2, 0, "n9 n8 n7 n6", "n9 n8"},
 		{"young ones stay besides", 1, 8, "n9 n8 n7 n6", "n9 n8"},
-		{"old ones stay when there are not enough", 3, 1, "n90 n80", ""},
+		{"old backups are kept while there are too few", 3, 1, "n90 n80", ""},
 		{"other names are not touched", 1, 0, "x90 n8 n7", "n8"},
-		{"the newest that was proven stays", 1, 0, "n9+ n8+ n7 n6", "n9+ n7"},
+		{"the newest verified backup is kept", 1, 0, "n9+ n8+ n7 n6", "n9+ n7"},
 		{"broken ones do not count", 2, 0, "n9 n8 n7-", ""},
 		{"broken ones go when enough others have come", 2, 0, "n9- n8 n7", "n9-"},
 		{"or as many that are broken", 2, 0, "n10 n9- n8- n7-", "n9-"},
-		{"broken and proven once is not proven", 1, 0, "n9+ n8- n7", "n8-"},
-		{"what a restore has left behind does not count", 2, 0, "n9 n8 n7/", ""},
-		{"nor as the newest that was proven", 1, 0, "n9+ n8/ n7", "n8/"},
-		{"what is not authentic makes nothing expire", 1, 0, "n9+ n8~ n7* n6~", ""},
+		{"a broken backup does not count as verified", 1, 0, "n9+ n8- n7", "n8-"},
+		{"a backup on an abandoned timeline does not count", 2, 0, "n9 n8 n7/", ""},
+		{"a backup on an abandoned timeline is not the newest verified one", 1, 0, "n9+ n8/ n7", "n8/"},
+		{"an unauthenticated backup expires no other", 1, 0, "n9+ n8~ n7* n6~", ""},
 		{"and goes when enough others have come", 1, 0, "n9~ n8", "n9~"},
-		{"unless it was proven, and no other one since", 1, 0, "n9* n8 n7", "n8"},
+		{"unless it is the newest verified backup", 1, 0, "n9* n8 n7", "n8"},
 		{"and another one was", 1, 0, "n9* n8+ n7", "n9*"},
 		{"one that is kept until a date stays", 1, 0, "n9! n8 n7", "n8"},
 		{"those from before an upgrade count", 2, 0, "o9 o8 n7", "o9"},

@@ -213,12 +213,12 @@ func TestDataFromBeforeARestoreIsNeverPromoted(t *testing.T) {
 	s.obs.Nodes["a"] = a
 	s.obs.Primary = state.PrimaryHealth{SinceContact: time.Minute, ProbesFailed: true, LSN: 0x400}
 	if got := s.next(); !strings.HasPrefix(got, "wait: ") {
-		t.Errorf("%s; want it to wait for a", got)
+		t.Errorf("%s; want to wait for a", got)
 	}
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
 	s.runAgents()
 	if got := s.next(); !strings.HasPrefix(got, "wait: ") {
-		t.Errorf("%s; want it to wait for a", got)
+		t.Errorf("%s; want to wait for a", got)
 	}
 }
 
@@ -247,11 +247,11 @@ func TestANewLeaderWaitsForAllReports(t *testing.T) {
 		late       string // reports last, and is the best choice
 		want       []string
 	}{
-		{"a standby takes over, and the primary is not restarted", "a b c", false, "c", []string{
+		{"a standby is promoted, and the primary is not restarted", "a b c", false, "c", []string{
 			"begin: PostgreSQL on node a has stopped",
 			"choose c: it has the most WAL of the standbys that can be promoted",
 		}},
-		{"the standby with the most WAL takes over in async mode", "a b c; async", true, "c", []string{
+		{"the standby with the most WAL is promoted in async mode", "a b c; async", true, "c", []string{
 			"choose c: it has the most WAL of the standbys that can be promoted; synchronous replication was not active",
 		}},
 	} {
@@ -326,7 +326,7 @@ func TestAPrimaryThatCannotBePromotedIsReplaced(t *testing.T) {
 		t.Error(diff)
 	}
 	if got := s.rec.Sync.All(); len(got) != 2 {
-		t.Errorf("sync sets that were never in force count: %+v", got)
+		t.Errorf("sync sets that were never active are counted: %+v", got)
 	}
 }
 

@@ -40,7 +40,7 @@ func TestAPrimaryThatCannotBeObserved(t *testing.T) {
 		{"is replaced if it has stopped", "a b c", "a stopped, unreadable", 0, "begin: " + unreadable},
 		{"is not restarted in async mode", "a b; async", "a stopped, unreadable", 0, "begin: " + unreadable},
 		{"is not restarted without a successor", "a", "a stopped, unreadable", 0, "wait: " + unreadable + "; no standby can be promoted"},
-		{"stays while it answers", "a b c", "a unreadable", 0, ""},
+		{"stays while it responds", "a b c", "a unreadable", 0, ""},
 		{"stays after one failed probe", "a b c", "a unknown, unreadable", time.Second, ""},
 		{"is replaced after a lease", "a b c", "a unknown, unreadable", 5 * time.Second, "begin: the state of PostgreSQL on node a has been unknown for 5s"},
 	} {

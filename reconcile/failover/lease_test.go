@@ -25,10 +25,10 @@ func TestVotersStaggerTheirElections(t *testing.T) {
 	} {
 		turn, ok := failover.CampaignDelayOf(voters, test.own, test.leader, detect)
 		if turn.First != test.after || ok != (test.after > 0) {
-			t.Errorf("%s: it stands after %s (%t)", test.rule, turn.First, ok)
+			t.Errorf("%s: the election starts after %s (%t)", test.rule, turn.First, ok)
 		}
 		if ok && turn.Retry != 3*detect/6 {
-			t.Errorf("%s: it stands again after %s, which is another's turn", test.rule, turn.Retry)
+			t.Errorf("%s: the next election starts after %s, in another voter's turn", test.rule, turn.Retry)
 		}
 	}
 }

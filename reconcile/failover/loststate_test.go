@@ -38,8 +38,8 @@ func TestLostState(t *testing.T) {
 	}{
 		{"another primary has nothing that is not replicated", failover.LostWithPrimary(full), append(append(unlogged, sessions...), "logical replication slot debezium, which no standby has")},
 		{"unlogged tables and slots survive a restart", failover.LostByRestart(full), sessions},
-		{"a primary that has nothing of its own loses nothing", failover.LostWithPrimary(pg.PrimaryOnly{}), nil},
-		{"a primary that does not tell may lose something", failover.LostByRestart(pg.PrimaryOnly{Problem: "its ramd is too old for that"}), []string{"unknown: its ramd is too old for that"}},
+		{"a primary without unreplicated state loses nothing", failover.LostWithPrimary(pg.PrimaryOnly{}), nil},
+		{"a primary that was not inspected may lose state", failover.LostByRestart(pg.PrimaryOnly{Problem: "its ramd is too old for that"}), []string{"unknown: its ramd is too old for that"}},
 		{"small tables of many are counted", failover.LostWithPrimary(many)[10:], []string{"content of 2 more unlogged tables in database app (2.0 MB)"}},
 	}
 	for _, c := range cases {

@@ -150,7 +150,7 @@ func runPreviews(t *testing.T, cases []previewCase) {
 func TestThePreviewExplainsEveryNode(t *testing.T) {
 	p := previewOf(t, previewCase{spec: "a b c(priority=0) w(witness)", seen: "c silent", ask: "switchover"})
 	if p.Clients == "" || p.Reason == "" {
-		t.Errorf("the preview says nothing about clients, or gives no reason: %+v", p)
+		t.Errorf("the preview lacks the effect on clients or the reason: %+v", p)
 	}
 	var lines []string
 	for _, n := range p.Nodes {

@@ -18,7 +18,7 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 		// failover.
 		refusal, primary string
 	}{
-		{name: "needs no choice if there was none", seen: "a stopped", primary: "a"},
+		{name: "needs no choice without a promotion", seen: "a stopped", primary: "a"},
 		{name: "offers the promoted node", seen: "a stopped", promoted: true, refusal: "ramctrl resume --primary b"},
 		{name: "offers the primary", promoted: true, refusal: "ramctrl resume --primary a"},
 		{name: "also if the promoted node is silent", seen: "b silent", promoted: true, refusal: "stays paused"},

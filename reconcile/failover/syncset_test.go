@@ -19,7 +19,7 @@ func TestANewPrimaryWaitsForNoStandbyThatMayHaveDiverged(t *testing.T) {
 		want             string
 	}{
 		{"none, if all have stopped replicating", "a b c d; k=2", "", nil, "2 of [a c d]"},
-		{"one that does not answer", "a b c d; k=2", "d silent 1m", nil, "2 of [a c]"},
+		{"an unreachable standby", "a b c d; k=2", "d silent 1m", nil, "2 of [a c]"},
 		{"more than may be missing", "a b c; k=2", "c silent 1m", nil, "2 of [a]"},
 		{"the old primary, if it may not have been promoted", "a b c", "", unproven, "1 of [c]"},
 		{"the only other node", "a b", "", []state.SyncSet{{K: 1, Members: []string{"b"}}}, "2 of [b]"},
@@ -55,7 +55,7 @@ func TestAFailoverWaitsAMomentForTheLastPromise(t *testing.T) {
 	}
 	s.obs.Primary.PromisesRequestedFor = 200 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete == nil {
-		t.Errorf("it goes on waiting: %s", next.WaitingFor)
+		t.Errorf("the failover is still waiting: %s", next.WaitingFor)
 	}
 }
 
@@ -86,6 +86,6 @@ func TestAFailoverWaitsForNoPromiseThatCommitsDoNotNeed(t *testing.T) {
 	s.obs.Nodes["e"] = e
 	s.obs.Primary.PromisesRequestedFor = 10 * time.Millisecond
 	if next := failover.Decide(s.rec, s.obs); next.Complete == nil {
-		t.Errorf("it waits: %s", next.WaitingFor)
+		t.Errorf("the failover waits: %s", next.WaitingFor)
 	}
 }

@@ -26,15 +26,15 @@ func TestAWatchedFileIsProposedWhenItWasEdited(t *testing.T) {
 		name, before, now string
 		want              filechange.Decision
 	}{
-		{"the version in force", "", "in force", filechange.Current},
-		{"the version in force after an older one", "older", "in force", filechange.Current},
+		{"the current version", "", "in force", filechange.Current},
+		{"the current version after an older one", "older", "in force", filechange.Current},
 		{"an edit", "in force", "new", filechange.Edited},
 		{"an edit back to an older version", "in force", "older", filechange.Edited},
-		{"an old copy at start-up", "", "older", filechange.Stale},
+		{"an old copy at startup", "", "older", filechange.Stale},
 		{"an old copy that lags behind", "older", "older", filechange.Stale},
 		{"a new version of unknown origin", "", "new", filechange.Stale},
 		{"an edit after a manual change", "older", "new", filechange.Edited},
-		{"an edit of something that was never in force", "strange", "new", filechange.Edited},
+		{"an edit of a version that was never applied", "strange", "new", filechange.Edited},
 		{"an edit of a rejected edit", "new", "strange", filechange.Edited},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -62,11 +62,11 @@ func TestAnEditThatWasRevertedMeanwhileIsNoEdit(t *testing.T) {
 		}
 	}
 	if got, _ := filechange.Decide(w.Record, agreed, two.Digest()); got != filechange.Stale {
-		t.Errorf("after it came into force and was reverted: %s", got)
+		t.Errorf("after the edit was applied and reverted: %s", got)
 	}
 	agreed.Revision = w.Record.Revision
 	if got, _ := filechange.Decide(w.Record, agreed, two.Digest()); got != filechange.Edited {
-		t.Errorf("made anew after the revert: %s", got)
+		t.Errorf("edited again after the revert: %s", got)
 	}
 }
 

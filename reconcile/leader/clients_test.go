@@ -84,7 +84,7 @@ func TestClientsDoNotWaitForTheCheckpointOfThePrimary(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		synctest.Wait()
 		if rec := s.Record(); rec.Failover == nil || p.held.Load() != 1 {
-			t.Errorf("after it: failover %+v, held %d times", rec.Failover, p.held.Load())
+			t.Errorf("after the checkpoint: failover %+v, held %d times", rec.Failover, p.held.Load())
 		}
 	})
 }
@@ -194,13 +194,13 @@ func TestAChangeThatIsGivenUpForTransactionsIsTriedAgainNowAndThen(t *testing.T)
 			}
 		}
 		if told != 1 {
-			t.Errorf("people are told %d times", told)
+			t.Errorf("%d events were recorded", told)
 		}
 		p.busy.Store(false)
 		time.Sleep(11 * time.Minute)
 		synctest.Wait()
 		if s.Record().Failover == nil {
-			t.Error("it does not begin after the transaction has ended")
+			t.Error("the switchover does not begin after the transaction has ended")
 		}
 	})
 }
@@ -220,7 +220,7 @@ func TestAChangeDoesNotWaitForWhatHeldUpAnother(t *testing.T) {
 			pooler := spec.NewPooler()
 			setPooler(s, &pooler)
 		},
-		"there is no pooler any more": func(s *store) { setPooler(s, nil) },
+		"the pooler was removed": func(s *store) { setPooler(s, nil) },
 		"the spec is another one": func(s *store) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -265,7 +265,7 @@ func TestPeopleAreToldOfEachChangeThatIsGivenUp(t *testing.T) {
 				}
 			}
 			if told != want {
-				t.Errorf("after %d switchovers, people were told %d times", want, told)
+				t.Errorf("after %d switchovers, %d events were recorded", want, told)
 			}
 		}
 	})

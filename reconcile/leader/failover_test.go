@@ -130,7 +130,7 @@ func TestAPrimaryThatSendsNoHeartbeatsIsReplaced(t *testing.T) {
 	leadConverged(t, p, []string{"a"}, func(s *store) {
 		time.Sleep(10 * time.Second)
 		if rec := s.Record(); rec.Failover != nil || rec.Term != 1 {
-			t.Fatalf("term %d has a failover although there are heartbeats: %+v", rec.Term, rec.Failover)
+			t.Fatalf("term %d has a failover despite heartbeats: %+v", rec.Term, rec.Failover)
 		}
 		p.stopHeartbeats()
 		time.Sleep(900 * time.Millisecond)
@@ -149,7 +149,7 @@ func TestAPrimaryThatSendsNoHeartbeatsIsReplaced(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		if len(p.asked) != 2 || slices.Contains(p.asked, "a") {
-			t.Errorf("the nodes %v were asked, not the two others", p.asked)
+			t.Errorf("the nodes %v were probed, want the two others", p.asked)
 		}
 		if len(p.revoked) != 3 || p.revoked["b"] != 2 {
 			t.Errorf("leases were revoked at %v", p.revoked)
@@ -163,14 +163,14 @@ func TestAPrimaryThatOtherNodesReachIsKept(t *testing.T) {
 		p.stopHeartbeats()
 		time.Sleep(time.Minute)
 		if rec := s.Record(); rec.Failover != nil || rec.Primary != "a" {
-			t.Errorf("it was replaced: primary %q, failover %+v", rec.Primary, rec.Failover)
+			t.Errorf("the primary was replaced: primary %q, failover %+v", rec.Primary, rec.Failover)
 		}
 		p.mu.Lock()
 		p.reachPrimary = false
 		p.mu.Unlock()
 		time.Sleep(3 * time.Second)
 		if rec := s.Record(); rec.Failover == nil {
-			t.Error("it was kept although no node reaches it any more")
+			t.Error("the primary was kept although no node can reach it")
 		}
 	})
 }
@@ -185,7 +185,7 @@ func TestALeaderProbesThePrimaryBeforeItBeginsAFailover(t *testing.T) {
 		p.mu.Unlock()
 		time.Sleep(time.Minute)
 		if rec := s.Record(); rec.Failover != nil || rec.Primary != "a" {
-			t.Errorf("it was replaced: primary %q, failover %+v", rec.Primary, rec.Failover)
+			t.Errorf("the primary was replaced: primary %q, failover %+v", rec.Primary, rec.Failover)
 		}
 	})
 }
@@ -234,7 +234,7 @@ func TestAfterADecisionAboutThePrimaryOtherStepsWait(t *testing.T) {
 		}
 		time.Sleep(250 * time.Millisecond)
 		if rec := s.Record(); !reflect.DeepEqual(rec.Run, before.Run) {
-			t.Error("the record was changed while the standbys are asked for promises")
+			t.Error("the run changed while promises were being requested")
 		}
 		time.Sleep(time.Second)
 		if rec := s.Record(); rec.Run == nil || len(rec.Run.Steps) == 0 {

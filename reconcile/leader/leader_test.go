@@ -116,7 +116,7 @@ func lead(t *testing.T, test func(c *cluster)) {
 			t.Errorf("Run: %v", err)
 		}
 		if c.leader.Report(emptyNode("a")) {
-			t.Error("it accepts reports although it no longer leads")
+			t.Error("a previous leader accepts reports")
 		}
 	})
 }
@@ -160,7 +160,7 @@ func TestNoStepBeginsBeforeEveryMemberHasReportedOrIsUnreachable(t *testing.T) {
 		}
 		c.report(emptyNode("b"))
 		if rec := c.store.Record(); rec.Primary != "a" || rec.Run == nil || rec.Assignments["a"].Role != state.RolePrimary {
-			t.Errorf("both have reported, and there is no primary: %q, run %+v", rec.Primary, rec.Run)
+			t.Errorf("no primary although both nodes have reported: %q, run %+v", rec.Primary, rec.Run)
 		}
 		if !slices.Equal(c.pushed, []string{"a"}) {
 			t.Errorf("assignments went to %v", c.pushed)
@@ -173,7 +173,7 @@ func TestNoStepBeginsBeforeEveryMemberHasReportedOrIsUnreachable(t *testing.T) {
 		}
 		synctest.Wait()
 		if c.store.Record().Primary != "a" {
-			t.Error("a silent member holds up everything for ever")
+			t.Error("an unreachable member blocks the run indefinitely")
 		}
 	})
 }
@@ -270,6 +270,6 @@ func TestANewLeaderReportsWhatHappenedWhileThereWasNone(t *testing.T) {
 				return
 			}
 		}
-		t.Errorf("there is no event about b, which this leader has never heard of: %+v", c.store.Record().Events)
+		t.Errorf("no event about b, which never reported to this leader: %+v", c.store.Record().Events)
 	})
 }

@@ -37,7 +37,7 @@ func TestTheTimeForPromisesBeginsAfterTheOldPrimaryHasShutDown(t *testing.T) {
 		{asked, 13 * time.Second, 13 * time.Second, 2 * time.Second},
 	} {
 		if p := m.health(look.rec, begun.Add(look.after)); p.FailoverFor != look.failover || p.PromisesRequestedFor != look.promises {
-			t.Errorf("after %s: failover for %s, promises asked for %s; want %s and %s", look.after, p.FailoverFor, p.PromisesRequestedFor, look.failover, look.promises)
+			t.Errorf("after %s: failover for %s, promises requested for %s; want %s and %s", look.after, p.FailoverFor, p.PromisesRequestedFor, look.failover, look.promises)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func TestAScheduledSwitchoverBeginsOnTime(t *testing.T) {
 		time.Sleep(time.Hour - 10*time.Second)
 		synctest.Wait()
 		if rec := s.Record(); rec.Failover != nil || switchover.Scheduled(rec) == nil {
-			t.Fatalf("before its time: failover %+v, scheduled %+v", rec.Failover, switchover.Scheduled(rec))
+			t.Fatalf("before the scheduled time: failover %+v, scheduled %+v", rec.Failover, switchover.Scheduled(rec))
 		}
 		time.Sleep(12 * time.Second)
 		synctest.Wait()
@@ -53,7 +53,7 @@ func TestAScheduledSwitchoverThatIsNotPossibleIsCancelled(t *testing.T) {
 			}
 		}
 		if events != 1 {
-			t.Errorf("there are %d events about it: %+v", events, rec.Events)
+			t.Errorf("%d events about the cancellation: %+v", events, rec.Events)
 		}
 	})
 }

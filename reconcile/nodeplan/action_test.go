@@ -300,7 +300,7 @@ func TestTheFirstPrimaryIsInitialisedOnce(t *testing.T) {
 	l := hostWith(t, a.Role, "stopped")
 	l.Data.Generation = 0
 	if got := nodeplan.NextAction(a, l); got.Kind != nodeplan.ActFail || !strings.Contains(got.Reason, "already holds") {
-		t.Errorf("a data directory that nobody made for this cluster: got %q (%s)", got.Kind, got.Reason)
+		t.Errorf("a foreign data directory: got %q (%s)", got.Kind, got.Reason)
 	}
 }
 

@@ -15,15 +15,15 @@ func TestDataThatSomebodyHasCopied(t *testing.T) {
 		change           func(*state.Assignment)
 		act              string
 	}{
-		{"nothing before the leader knows that it may lack commits", "standby", "stopped", func(*state.Assignment) {}, ""},
-		{"to use it then", "standby", "stopped", catchingUp, "use-copy"},
-		{"to use it whatever number it has brought along", "standby", "older-copy stopped", catchingUp, "use-copy"},
-		{"to use a primary's, and not to rewind or start it", "standby", "was-primary stopped", catchingUp, "use-copy"},
-		{"to stop a server that somebody has started on it", "standby", "unguarded", catchingUp, "stop"},
-		{"nothing with it in a failover", "frozen", "stopped", catchingUp, ""},
+		{"nothing until the leader has recorded that it may lack commits", "standby", "stopped", func(*state.Assignment) {}, ""},
+		{"to use it afterwards", "standby", "stopped", catchingUp, "use-copy"},
+		{"to use it regardless of its generation", "standby", "older-copy stopped", catchingUp, "use-copy"},
+		{"to use a copy of a primary without rewinding or starting it", "standby", "was-primary stopped", catchingUp, "use-copy"},
+		{"to stop a server that was started manually on it", "standby", "unguarded", catchingUp, "stop"},
+		{"nothing during a failover", "frozen", "stopped", catchingUp, ""},
 		{"nothing with a primary's in a failover", "frozen", "was-primary stopped", catchingUp, ""},
-		{"to replace it when the leader says so", "standby", "older-copy stopped", func(a *state.Assignment) { a.ReplacesCopy = true }, "clone"},
-		{"to replace it by a backup", "restored-standby", "older-copy stopped", catchingUp, "restore"},
+		{"to replace it as assigned", "standby", "older-copy stopped", func(a *state.Assignment) { a.ReplacesCopy = true }, "clone"},
+		{"to replace it from a backup", "restored-standby", "older-copy stopped", catchingUp, "restore"},
 		{"to leave that of another cluster", "standby", "other-system stopped", catchingUp, "fail: the data directory belongs to another PostgreSQL cluster (system identifier 8, this cluster has 7): move it away"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

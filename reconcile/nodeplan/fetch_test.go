@@ -22,7 +22,7 @@ func TestWhoMayGetWALFromTheRepository(t *testing.T) {
 		{"a standby that lost its stream a moment ago", assigned(state.RoleStandby), "idle", fetchDelay / 2, false},
 		{"a standby without a stream", assigned(state.RoleStandby), "idle", fetchDelay, true},
 		{"a standby that waits for WAL to become consistent", assigned(state.RoleStandby), "starting awaits", fetchDelay, true},
-		{"a standby that has just begun to wait for it", assigned(state.RoleStandby), "starting awaits", fetchDelay / 2, false},
+		{"a standby that has just begun to wait for WAL", assigned(state.RoleStandby), "starting awaits", fetchDelay / 2, false},
 		{"a standby that replays its own WAL", assigned(state.RoleStandby), "starting", time.Hour, false},
 		{"a standby that is being rewound", assigned(state.RoleStandby), "stopped rewinding", 0, true},
 		{"a stopped standby", assigned(state.RoleStandby), "stopped", time.Hour, false},

@@ -58,7 +58,7 @@ func TestSubscribedEventsAreDeliveredOnce(t *testing.T) {
 	oncall := spec.NewNotify("oncall")
 	rec := record(t, oncall)
 	if m, _, ok := notify.Next(rec, oncall, rec.Notified["oncall"]); ok {
-		t.Errorf("a new receiver is told of the past: %s", m.Text)
+		t.Errorf("a new receiver gets past events: %s", m.Text)
 	}
 	rec = happen(t, rec, diskFull, nodeGone, backupOff, backupOn)
 	m, after, ok := notify.Next(rec, oncall, rec.Notified["oncall"])
@@ -70,7 +70,7 @@ func TestSubscribedEventsAreDeliveredOnce(t *testing.T) {
 	}
 	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Receivers: map[string]state.DeliveryPosition{"oncall": after, "removed": after}}})
 	if _, _, again := notify.Next(rec, oncall, rec.Notified["oncall"]); again || len(rec.Notified) != 1 {
-		t.Errorf("told again; the record has %v", rec.Notified)
+		t.Errorf("delivered again; the positions are %v", rec.Notified)
 	}
 	everything := oncall
 	everything.Events = []string{spec.NotifyAll}
@@ -99,7 +99,7 @@ func TestANewSubscriptionSkipsPastEvents(t *testing.T) {
 			rec = apply(t, rec, state.Command{AcceptSpec: &state.AcceptSpec{Base: rec.Revision, Spec: &c}})
 			m, _, _ := notify.Next(rec, oncall, rec.Notified["oncall"])
 			if got := messages(m); got != rule.want || m.Dropped != 0 {
-				t.Errorf("told: %s, and %d left out; want %s", got, m.Dropped, rule.want)
+				t.Errorf("delivered: %s, and %d dropped; want %s", got, m.Dropped, rule.want)
 			}
 		})
 	}
@@ -133,7 +133,7 @@ func TestALongBacklogIsCut(t *testing.T) {
 	}
 	rec = apply(t, rec, state.Command{Notified: &state.SetNotified{Receivers: map[string]state.DeliveryPosition{"oncall": after}}})
 	if want := (state.DeliveryPosition{Event: rec.LastEvent}); rec.Notified["oncall"] != want {
-		t.Errorf("afterwards the record has %+v", rec.Notified["oncall"])
+		t.Errorf("afterwards the position is %+v", rec.Notified["oncall"])
 	}
 }
 
@@ -174,7 +174,7 @@ func TestBodyFormats(t *testing.T) {
 func TestLeaderlessNodesSendTheSameAlert(t *testing.T) {
 	rec := record(t, spec.NewNotify("oncall"))
 	if _, ok := notify.Leaderless(rec, spec.Notify{Events: []string{spec.NotifyDisk}}, "a", noon); ok {
-		t.Error("who did not ask for it is told")
+		t.Error("a receiver that has not subscribed is notified")
 	}
 	var labels []any
 	for _, node := range []string{"a", "b"} {
@@ -217,7 +217,7 @@ func TestAnAlertEndsWhenThereIsALeaderAgain(t *testing.T) {
 		t.Errorf("%s, %v\nwant %s", text, err, want)
 	}
 	if _, ok := notify.LeaderRestored(before, after, spec.NewNotify("alerts"), "a", noon); ok {
-		t.Error("a receiver is told that is not in the spec any more")
+		t.Error("a receiver that was removed from the spec is notified")
 	}
 }
 

@@ -37,7 +37,7 @@ func TestServerListensAtItsHostAndWhereTheSpecSays(t *testing.T) {
 				t.Errorf("reachable at %q", got)
 			}
 			if got := pgconf.ReachableAt(listens, "10.0.0.99"); got != c.moved {
-				t.Errorf("until it is restarted with another host it is reachable at %q, want %q", got, c.moved)
+				t.Errorf("until the restart with another host, the server is reachable at %q, want %q", got, c.moved)
 			}
 		})
 	}

@@ -47,7 +47,7 @@ func TestFilesSayWhatTheyWereWrittenFor(t *testing.T) {
 	a.Role, a.Upstream = state.RolePrimary, nil
 	files = pgconf.FilesFor(a, pgconf.HostValues{})
 	if files.Standby || strings.Contains(files.Managed, "primary_conninfo") {
-		t.Errorf("a primary is told to follow: %+v", files)
+		t.Errorf("a primary is configured as a standby: %+v", files)
 	}
 	if pgconf.WrittenSerial(pg.ConfigFiles{Managed: "work_mem = '4MB'\n"}) != 0 {
 		t.Error("a file that ramd did not write has a serial")
@@ -62,7 +62,7 @@ func TestOnlyPeersNeedNoPassword(t *testing.T) {
 		t.Errorf("%s%s", files.HBA, files.Ident)
 	}
 	if files = pgconf.FilesFor(a, pgconf.HostValues{}); strings.Contains(files.HBA, "peer") {
-		t.Errorf("nobody is a peer:\n%s", files.HBA)
+		t.Errorf("a peer rule exists without a peer:\n%s", files.HBA)
 	}
 }
 

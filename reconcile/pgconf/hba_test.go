@@ -38,7 +38,7 @@ func TestStandbysWithHostNamesMayConnectFromAnyAddressOfTheNetwork(t *testing.T)
 				want = append(want, "host replication ram_replication "+address+" scram-sha-256")
 			}
 			if open := "host all postgres samenet scram-sha-256"; slices.Contains(pgconf.HBAFor(cluster, state.TLSOff), open) {
-				t.Errorf("whoever guesses the password of a person gets in from everywhere: %s", open)
+				t.Errorf("ordinary roles may connect from the whole network: %s", open)
 			}
 			got := slices.DeleteFunc(pgconf.HBAFor(cluster, state.TLSOff), func(line string) bool { return len(line) < 16 || line[:16] != "host replication" })
 			if diff := cmp.Diff(want, got); diff != "" {
@@ -167,7 +167,7 @@ func TestRamdGetsIntoANewServerWhateverTheSpecSays(t *testing.T) {
 	}
 	first := pgconf.FilesFor(a, host)
 	if !opensFirst(first) {
-		t.Errorf("ramd cannot make its own role:\n%s", first.HBA)
+		t.Errorf("ramd cannot create its own role:\n%s", first.HBA)
 	}
 	a.SystemID = 7 // which is recorded when the role is there
 	if files := pgconf.FilesFor(a, host); opensFirst(files) {

@@ -82,7 +82,7 @@ func TestStartObstacles(t *testing.T) {
 		want     int
 	}{
 		{"wal_level without logical slots", running, map[string]string{"wal_level": "replica"}, 15, 0},
-		{"wal_level below what logical slots need", withLogical, map[string]string{"wal_level": "Replica"}, 15, 1},
+		{"wal_level too low for logical slots", withLogical, map[string]string{"wal_level": "Replica"}, 15, 1},
 		{"wal_level that is enough", withLogical, map[string]string{"wal_level": "logical"}, 15, 0},
 		{"wal_level that rises by itself", withLogical, map[string]string{"wal_level": "replica"}, 19, 0},
 		{"as many slots as allowed", withLogical, map[string]string{"max_replication_slots": "4"}, 15, 0},

@@ -51,16 +51,16 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 	}
 	delete(got, "primary_conninfo")
 	if diff := cmp.Diff(map[string]string{"work_mem": "8MB", "jit": "on", "wal_retrieve_retry_interval": "100ms", "primary_slot_name": "standby_b"}, got); diff != "" {
-		t.Errorf("only what differs from the former files is set (-want +got):\n%s", diff)
+		t.Errorf("only settings that differ from the original files are set (-want +got):\n%s", diff)
 	}
 	if files.Main != "" || !strings.HasSuffix(files.HBA, formerHBA) || strings.Contains(files.HBA, "ram_") || !strings.Contains(files.HBA, "host replication standby_replication 10.0.0.1/32") {
-		t.Errorf("the former files do not count again: %q, %q", files.Main, files.HBA)
+		t.Errorf("the original files are not used again: %q, %q", files.Main, files.HBA)
 	}
 
 	host.Original = nil
 	files = pgconf.ReleasedFilesFor(a, c, host)
 	if diff := cmp.Diff(map[string]string{"shared_buffers": "128MB", "work_mem": "8MB", "logging_collector": "on", "wal_retrieve_retry_interval": "100ms"}, settings(files.Main)); diff != "" {
-		t.Errorf("a server without former files has all settings in postgresql.conf (-want +got):\n%s", diff)
+		t.Errorf("a server without original files has all settings in postgresql.conf (-want +got):\n%s", diff)
 	}
 	if strings.Contains(files.HBA, "ram_") || !strings.Contains(files.HBA, "host all \"app #2\" 10.0.0.0/8 md5\n") {
 		t.Errorf("pg_hba.conf:\n%s", files.HBA)
@@ -101,7 +101,7 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 		files := pgconf.ReleasedFilesFor(a, c, pgconf.ReleasedHost{Passfile: "/data/standby.pgpass", SystemUser: "postgres"})
 		for _, parameter := range want {
 			if !strings.Contains(files.Auto, parameter) {
-				t.Errorf("authorities %q: there is no %s in %s", authorities, parameter, files.Auto)
+				t.Errorf("CA file %q: %s is missing from %s", authorities, parameter, files.Auto)
 			}
 		}
 		if !strings.Contains(files.HBA, "hostssl replication standby_replication 10.0.0.1/32 scram-sha-256") {
@@ -120,12 +120,12 @@ func TestReleasedServerGetsBackWhatASpecCannotHave(t *testing.T) {
 		assigned, want map[string]string
 	}{
 		{
-			"its own archive follows that of ram",
+			"the server's own archiving follows ram's",
 			map[string]string{"archive_mode": "always"},
 			map[string]string{"restore_command": "fetch", "archive_mode": "on", "archive_command": "push", "recovery_target_timeline": "latest"},
 		},
 		{
-			"what the spec says stays, also if the server does not show it",
+			"a setting of the spec is kept even if the server does not show it",
 			map[string]string{"archive_command": "other", "work_mem": "8MB"},
 			map[string]string{"restore_command": "fetch", "archive_command": "other", "work_mem": "8MB", "recovery_target_timeline": "latest"},
 		},

@@ -54,7 +54,7 @@ func TestLogicalSlotsBringTheirSettings(t *testing.T) {
 			}
 			asksForSlots := slices.ContainsFunc(pgconf.HBAFor(cluster, state.TLSOff), func(line string) bool { return strings.HasPrefix(line, "host postgres ram_replication ") })
 			if asksForSlots != (c.version >= 17) {
-				t.Errorf("standbys may ask the primary for its slots: %v", asksForSlots)
+				t.Errorf("standbys synchronize slots from the primary: %v", asksForSlots)
 			}
 		})
 	}

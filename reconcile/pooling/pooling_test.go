@@ -139,7 +139,7 @@ func TestAPlannedChangeIsGivenUpForTransactionsIfTheSpecSaysSo(t *testing.T) {
 		{[]pooling.OpenTransaction{app, app, app, app, app}, one + "; and 2 more; let them finish"},
 	} {
 		if got := pooling.AbortReason(p, "a", c.open); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
-			t.Errorf("%d transactions: %q does not say %q", len(c.open), got, c.want)
+			t.Errorf("%d transactions: %q does not contain %q", len(c.open), got, c.want)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func CheckEncoding[T any](t *testing.T, file string, update bool) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(string(known), now); diff != "" {
-		t.Errorf("%s: other versions of ram know the old names (-known +now):\n%s", file, diff)
+		t.Errorf("%s: other versions of ram use the old names (-known +now):\n%s", file, diff)
 	}
 	var decoded T
 	if err := json.Unmarshal(known, &decoded); err != nil {

@@ -41,14 +41,14 @@ func CheckFieldList(t *testing.T, counts map[string]bool, exceptions map[string]
 		used[exception] = true
 		switch {
 		case !counts[path] && exception == "":
-			t.Errorf("a change of %s goes unnoticed: compare the field, or name it among the exceptions of this test", path)
+			t.Errorf("a change of %s is not detected: compare the field, or add it to the exceptions of this test", path)
 		case counts[path] && exception != "":
 			t.Errorf("a change of %s counts: take %s from the exceptions of this test", path, exception)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(exceptions)) {
 		if !used[name] {
-			t.Errorf("there is no field %s: take it from the exceptions of this test", name)
+			t.Errorf("field %s does not exist: remove it from the exceptions of this test", name)
 		}
 	}
 }

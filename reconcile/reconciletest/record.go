@@ -55,9 +55,9 @@ func WantRejected(t *testing.T, rec *state.Record, cmd state.Command, because st
 	before := JSON(t, rec)
 	next, err := state.Transition(rec, cmd)
 	if err == nil || !strings.Contains(err.Error(), because) {
-		t.Errorf("got %v, want one that says %q", err, because)
+		t.Errorf("got %v, want an error that contains %q", err, because)
 	}
 	if next != rec || JSON(t, rec) != before {
-		t.Errorf("a refused command changed the record")
+		t.Errorf("a rejected command changed the cluster state")
 	}
 }

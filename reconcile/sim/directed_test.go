@@ -39,7 +39,7 @@ func (w *World) runUntil(t *testing.T, condition string, holds func() bool) {
 			return
 		}
 	}
-	t.Fatalf("it never happens that %s\n%s", condition, w.Transcript(100))
+	t.Fatalf("timed out waiting until %s\n%s", condition, w.Transcript(100))
 }
 
 // quorumLeader returns the leader with a quorum, or nil.

@@ -70,7 +70,7 @@ func TestADroppedSlotStaysAbsentWhileThePolicyKeepsIt(t *testing.T) {
 	w.Rounds(100)
 	check("after a failover", 0, 1)
 	if w.Record.Primary == "a" {
-		t.Error("there was no failover")
+		t.Error("no failover happened")
 	}
 	accept(t, w, parse(t, "a b c; slot=barman"))
 	check("without the policy", 3, 0)

@@ -20,7 +20,7 @@ func TestALargeClusterConvergesAtOnce(t *testing.T) {
 		}
 		w := sim.NewConverged(c)
 		if w == nil {
-			t.Fatal("it did not converge")
+			t.Fatal("the cluster did not converge")
 		}
 		if err := w.Err(); err != nil {
 			t.Fatal(strings.SplitN(err.Error(), "\n", 2)[0])

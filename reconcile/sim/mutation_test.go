@@ -90,7 +90,7 @@ var mutations = []struct {
 	}}, "a b c d; k=2", "S2", 269, nil},
 	{"the sync sets of earlier terms are forgotten", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Previous = nil }}, "a b c d", "S2", 10, nil},
 	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: allConfirmAtOnce}, "a b c d; k=2", "S2", 148, nil},
-	{"a sync set is in force before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 6, nil},
+	{"a sync set is active before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 6, nil},
 	{"an agent acts on its old assignment after a restart", sim.Mutation{TrustOldAssignment: true}, "a b c; async", "S", 0, nil},
 	{"the reported position is from before the promise", sim.Mutation{PositionBeforeDetach: true}, "a b c", "S2", 5, nil},
 	{"a promotion begins the timeline that PostgreSQL chooses", sim.Mutation{AnyTimeline: true}, "a b c d; async", "timeline", 235, nil},

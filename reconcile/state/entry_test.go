@@ -43,7 +43,7 @@ func TestFollowersGetWhatTheLeaderComputed(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	leader := w.Record
 	if leader.Format != state.RecordFormat {
-		t.Fatalf("the record has format %d", leader.Format)
+		t.Fatalf("the cluster state has format %d", leader.Format)
 	}
 	entry, err := state.EncodeEntry(leader, event("seen by the leader"))
 	if err != nil {
@@ -55,7 +55,7 @@ func TestFollowersGetWhatTheLeaderComputed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := next.Events[len(next.Events)-1].Message; got != "another text" {
-		t.Errorf("the event says %q: it was not taken from the entry", got)
+		t.Errorf("the event is %q, which is not the text in the entry", got)
 	}
 }
 
@@ -71,7 +71,7 @@ func TestAnEntryAppliesOnlyToTheRecordItWasComputedFrom(t *testing.T) {
 		t.Errorf("got %v, want ErrSuperseded", err)
 	}
 	if again != next {
-		t.Error("a rejected entry changed the record")
+		t.Error("a rejected entry changed the cluster state")
 	}
 }
 

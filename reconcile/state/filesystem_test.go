@@ -24,7 +24,7 @@ func TestLimitsOfDiskSpace(t *testing.T) {
 			t.Errorf("%s: %s is not the least room", c.size, c.room)
 		}
 		if at(c.full).IsFull() || !at(c.full-1).IsFull() {
-			t.Errorf("%s: it is not full below %s", c.size, c.full)
+			t.Errorf("%s: the disk must be full only below %s", c.size, c.full)
 		}
 	}
 	if unknown := (state.FileSystem{}); unknown.IsFull() || unknown.HasRoom() {

@@ -41,6 +41,6 @@ func TestTheHistoryOfLongSpecsIsBounded(t *testing.T) {
 	}
 	accept(3 * maxSources)
 	if sizes := kept(); sizes[10] != 3*maxSources || sizes[9] != 0 {
-		t.Errorf("the spec in force and the one before have %d and %d bytes", sizes[10], sizes[9])
+		t.Errorf("the current and the previous spec have %d and %d bytes", sizes[10], sizes[9])
 	}
 }

@@ -34,7 +34,7 @@ func TestMembersAcceptEachOthersSecretsDuringRotation(t *testing.T) {
 	}
 	rec = next(Command{By: "ann", Operate: &StateChange{NextSecrets: new(generation("2")), BeginRun: TriggerRotate}})
 	if rec.Secrets != generation("1") || rec.Run == nil {
-		t.Errorf("the new secrets are in use at once, or there is no run: %+v", rec.Run)
+		t.Errorf("the new secrets are used at once, or no run has begun: %+v", rec.Run)
 	}
 	for _, stale := range []Command{advance(7), {Operate: &StateChange{NextSecrets: new(generation("3")), BeginRun: TriggerRotate}}} {
 		if _, err := Transition(rec, stale); !errors.Is(err, ErrStale) {
@@ -47,10 +47,10 @@ func TestMembersAcceptEachOthersSecretsDuringRotation(t *testing.T) {
 		t.Errorf("in the end %d secrets are valid", len(got))
 	}
 	if !slices.Equal(rec.Rotation.Replaced, []string{ReplacedMark("peer1")}) {
-		t.Errorf("a removed node cannot learn that its token was replaced: %q", rec.Rotation.Replaced)
+		t.Errorf("a removed node cannot detect that its token was replaced: %q", rec.Rotation.Replaced)
 	}
 	if !slices.Equal(rec.Rotation.Retired, []Secrets{{Superuser: "super1"}}) || rec.Rotation.Masked().Retired != nil {
-		t.Error("the former password is not known, or it is shown")
+		t.Error("the previous password is not retained, or not masked")
 	}
 	if _, err := Transition(rec, advance(3)); !errors.Is(err, ErrStale) {
 		t.Errorf("a change after the end: %v", err)

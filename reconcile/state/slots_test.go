@@ -60,7 +60,7 @@ func TestSlotClassification(t *testing.T) {
 					got = "undeclared"
 				}
 				if got != want {
-					t.Errorf("on a %s it is %q, want %q", role, got, want)
+					t.Errorf("on a %s the slot is %q, want %q", role, got, want)
 				}
 			}
 		})

@@ -40,10 +40,10 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		{"an assignment for an unknown node", change(state.StateChange{Revision: 1, Assignments: []state.NodeAssignment{{Node: "z", Assignment: state.Assignment{Serial: 1}}}}), "not a member"},
 		{"a term that does not follow", change(state.StateChange{Revision: 1, GrantPrimary: &state.GrantPrimary{Node: "b", Term: 9}}), "has changed"},
 		{"another system identifier", change(state.StateChange{Revision: 1, SystemID: 9}), "system identifier"},
-		{"a sync set in force that was never the next one", change(state.StateChange{Revision: 1, SyncActivated: true}), "has changed"},
+		{"activating a sync set that was never the next one", change(state.StateChange{Revision: 1, SyncActivated: true}), "has changed"},
 		{"restarting an unknown node", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"z"}}}, "not a member"},
 		{"restarting a witness", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"w"}}}, "holds no data"},
-		{"a new copy of the primary", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"a"}}}, "is the primary"},
+		{"a clone of the primary", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"a"}}}, "is the primary"},
 		{"an unknown request", state.Command{RequestAction: &state.RequestAction{Trigger: "dance", Nodes: []string{"b"}}}, "dance"},
 		{"progress of another run", state.Command{Progress: &state.Progress{Run: 99}}, "has changed"},
 	} {
@@ -52,7 +52,7 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 	t.Run("anything before the cluster is formed", func(t *testing.T) {
 		reconciletest.WantRejected(t, &state.Record{}, state.Command{HoldSpec: &state.HoldSpec{}}, "not been formed")
 	})
-	t.Run("a sync set that is in force when another is coming", func(t *testing.T) {
+	t.Run("activating a sync set while another is pending", func(t *testing.T) {
 		coming, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &two}))
 		if err != nil {
 			t.Fatal(err)
@@ -168,6 +168,6 @@ func TestASupersededSyncSetStillApplies(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]state.SyncSet{second}, rec.Sync.All()); diff != "" {
-		t.Errorf("sync sets that count when it is in force (-want +got):\n%s", diff)
+		t.Errorf("sync sets that count after the activation (-want +got):\n%s", diff)
 	}
 }

@@ -46,7 +46,7 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 			}
 			for _, problem := range rule.nodes {
 				if told := strings.Contains(strings.Join(got.Warnings, "\n"), problem); told != (rule.name != "not what a lost node said") {
-					t.Errorf("%q is told: %t", problem, told)
+					t.Errorf("%q is reported: %t", problem, told)
 				}
 			}
 		})

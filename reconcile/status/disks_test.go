@@ -23,7 +23,7 @@ func TestStatusReportsDiskConsumers(t *testing.T) {
 		change func(*state.Report)
 		want   string
 	}{
-		{"nothing while there is room", state.FileSystem{Contents: data.Contents, Size: 100 * pg.GB, Free: 16 * pg.GB}, func(*state.Report) {}, ""},
+		{"nothing while there is enough space", state.FileSystem{Contents: data.Contents, Size: 100 * pg.GB, Free: 16 * pg.GB}, func(*state.Report) {}, ""},
 		{"nothing on a large disk with 20 GB", state.FileSystem{Contents: data.Contents, Size: 4 * pg.TB, Free: 20 * pg.GB}, func(*state.Report) {}, ""},
 		{"the databases", data, func(r *state.Report) { r.Server.Size = 80 * pg.GB }, "node a: 10 GB free of 100 GB on the disk with data: the databases take 80 GB"},
 		{"the slot that keeps WAL", wal, func(r *state.Report) {
@@ -35,7 +35,7 @@ func TestStatusReportsDiskConsumers(t *testing.T) {
 			r.Archive = &state.ArchiveReport{Backlog: 1, Bytes: 40 * pg.GB, Failure: "access denied"}
 		}, "node a: 3.0 GB free of 50 GB on the disk with WAL: WAL takes 45 GB, of which 40 GB wait to be archived (access denied)"},
 		{
-			"the copies that were kept",
+			"old data directories",
 			state.FileSystem{Contents: data.Contents, Size: data.Size, Free: data.Free, OldDirectories: []string{"/data.ram-removed-1"}},
 			func(*state.Report) {},
 			"node a: 10 GB free of 100 GB on the disk with data: old data directories are kept: /data.ram-removed-1",

@@ -110,7 +110,7 @@ func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 		}
 		for _, e := range events {
 			if !e.Concerns(byDefault) {
-				t.Errorf("a notify block with the default events is not told %q", e.Message)
+				t.Errorf("a notify block with the default events does not receive %q", e.Message)
 			}
 		}
 		rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
@@ -191,7 +191,7 @@ func TestATimeWithoutALeaderIsReportedByTheNextOne(t *testing.T) {
 				t.Errorf("%q, want %q", got, rule.want)
 			}
 			if again := status.Leaderless(rec, obs, time.Second); len(again) > 0 {
-				t.Errorf("the next leader writes it again: %q", eventLines(again))
+				t.Errorf("the next leader reports the outage again: %q", eventLines(again))
 			}
 		})
 	}

@@ -19,7 +19,7 @@ func TestAProblemIsOpenUntilItEnds(t *testing.T) {
 		event      state.Event
 		begin, end func(*state.Record)
 	}{
-		"a node answers again": {event: down, end: func(r *state.Record) {
+		"a node is reachable again": {event: down, end: func(r *state.Record) {
 			r.Events = append(r.Events, state.Event{Kind: state.EventNode, Severity: state.Info, Node: "b"})
 		}},
 		"a node leaves": {event: down, end: func(r *state.Record) { delete(r.Members, "b") }},
@@ -54,7 +54,7 @@ func TestAProblemIsOpenUntilItEnds(t *testing.T) {
 				c.begin(rec)
 			}
 			if open := status.OpenProblems(rec); len(open) != 1 || open[0] != c.event {
-				t.Errorf("while it lasts: %+v", open)
+				t.Errorf("during the problem: %+v", open)
 			}
 			c.end(rec)
 			if open := status.OpenProblems(rec); len(open) > 0 {

@@ -56,7 +56,7 @@ func TestStatusDescribesNodes(t *testing.T) {
 		{"that a probe has failed", "a b", "b unknown, unreadable", false, "a primary running; b unknown unknown unhealthy: pg_control is damaged"},
 		{"that a stopped server has unreadable data", "a b", "b stopped, unreadable", false, "a primary running; b unknown stopped unhealthy: pg_control is damaged"},
 		{"that a running server has unreadable data", "a b", "a unreadable", false, "a primary running unhealthy: pg_control is damaged; b standby running quorum"},
-		{"that there is no data", "a b", "b absent", false, "a primary running; b unknown absent unhealthy"},
+		{"missing data", "a b", "b absent", false, "a primary running; b unknown absent unhealthy"},
 		{"that a standby does not stream", "a b", "b idle", false, "a primary running; b standby running quorum unhealthy: it does not replicate from node a"},
 		{"why a node cannot continue", "a b", "b problem disk full", false, "a primary running; b standby running quorum: disk full"},
 		{"that the primary's disk is full", "a b", "a free 1GB", false, "a primary running unhealthy: only 1.0 GB free of 100 GB on the disk with data, WAL, ramd; b standby running quorum"},
@@ -132,7 +132,7 @@ func TestStatusDuringAFailover(t *testing.T) {
 	}
 	s = statusOf(t, "a b c", "a silent", func(rec *state.Record) { failoverFromA(rec); reconciletest.PauseRecord(rec) })
 	if s.Failover.WaitingFor != "the cluster is paused: run ramctrl resume" {
-		t.Errorf("paused, it waits for %q", s.Failover.WaitingFor)
+		t.Errorf("while paused, the failover waits for %q", s.Failover.WaitingFor)
 	}
 }
 
@@ -144,7 +144,7 @@ func TestAStoppedOldPrimaryIsDemoted(t *testing.T) {
 	}{
 		{"an old primary that is stopped", "a stopped", failoverFromA, status.NodeDemoted},
 		{"a primary that is stopped", "a stopped", func(*state.Record) {}, status.NodeStopped},
-		{"an old primary that does not answer", "a silent", failoverFromA, status.NodeUnreachable},
+		{"an unreachable old primary", "a silent", failoverFromA, status.NodeUnreachable},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			if n := statusOf(t, "a b c", rule.seen, rule.prepare).Nodes[0]; n.State != rule.want || n.Healthy {
@@ -261,7 +261,7 @@ func TestStatusNamesLogicalSlotsThatAFailoverWouldLose(t *testing.T) {
 		t.Errorf("with a copy on b: %s", got)
 	}
 	if got := warnings(false); !strings.HasPrefix(got, "standby b has no copy of logical slot changes yet") || strings.Contains(got, "\n") {
-		t.Errorf("without it: %s", got)
+		t.Errorf("without the copy: %s", got)
 	}
 }
 
@@ -295,8 +295,8 @@ func TestLagAndPositionAreOfOneMoment(t *testing.T) {
 		{"an old report of a standby that has everything", "a lsn 0/C00; b lsn 0/400", 0xC00, "0/C00", 0},
 		{"a newer report of a standby that was behind", "a lsn 0/C00; b lsn 0/D00", 0xA00, "0/A00", 0x200},
 		{"a standby that the primary does not see", "a lsn 0/C00; b lsn 0/400, idle", 0, "0/400", 0x800},
-		{"a standby that does not answer", "a lsn 0/C00; b lsn 0/400, silent", 0, "0/400", -1},
-		{"a primary that does not answer", "a lsn 0/400, silent; b lsn 0/400", 0x400, "0/400", -1},
+		{"an unreachable standby", "a lsn 0/C00; b lsn 0/400, silent", 0, "0/400", -1},
+		{"an unreachable primary", "a lsn 0/400, silent; b lsn 0/400", 0x400, "0/400", -1},
 		{"a primary that is stopped", "a stopped; b lsn 0/400", 0, "0/400", -1},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -394,6 +394,6 @@ func TestStatusExplainsWhyTLSIsOff(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 	if i := slices.IndexFunc(plan.Steps, func(s reconcile.Step) bool { return strings.Contains(s.Reason, "offers TLS") }); i >= 0 {
-		t.Errorf("a node is told to use TLS: %+v", plan.Steps[i])
+		t.Errorf("a node is assigned to use TLS: %+v", plan.Steps[i])
 	}
 }

@@ -40,7 +40,7 @@ func TestASpecCannotRedrawTheTerminal(t *testing.T) {
 	for _, text := range []string{"\x1b[2K", "\u202e", "\r", "\u009b2J"} {
 		_, diagnostics := parse(inTag(`nothing("`+text+`")`), hclspec.Options{})
 		if shown := diagnostics.Error(); !strings.Contains(shown, "nothing") || strings.Contains(shown, text) {
-			t.Errorf("%q is shown as it is: %q", text, shown)
+			t.Errorf("%q is shown unescaped: %q", text, shown)
 		}
 	}
 }

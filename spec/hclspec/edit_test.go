@@ -88,7 +88,7 @@ cluster "shop" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if parse(got).Digest() != want.Digest() {
-		t.Errorf("it means %+v, want %+v", parse(got), want)
+		t.Errorf("the text parses as %+v, want %+v", parse(got), want)
 	}
 	want, _, err = want.RemoveNode(7)
 	if err != nil {
@@ -96,7 +96,7 @@ cluster "shop" {
 	}
 	last := edit(got, want)
 	if parse(last).Digest() != want.Digest() || strings.Contains(string(last), "\n\n\n") {
-		t.Errorf("without the new node it is\n%s", last)
+		t.Errorf("without the new node the text is\n%s", last)
 	}
 	if want, _, err = want.RemoveNode(1); err != nil {
 		t.Fatal(err)

@@ -251,7 +251,7 @@ func TestHostileTextIsRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			_, diagnostics := parse(text, hclspec.Options{})
 			if len(diagnostics) != 1 || !strings.HasPrefix(diagnostics[0].Summary, "the file ") {
-				t.Errorf("not refused before it is parsed: %.200s", diagnostics.Error())
+				t.Errorf("not rejected before parsing: %.200s", diagnostics.Error())
 			}
 		})
 	}
@@ -366,7 +366,7 @@ func FuzzParse(f *testing.F) {
 		}
 		again, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "x.hcl", Text: hclspec.Encode(c)}}, hclspec.Options{})
 		if again == nil {
-			t.Fatalf("the encoded cluster is refused: %s", diagnostics.Error())
+			t.Fatalf("the encoded cluster is rejected: %s", diagnostics.Error())
 		}
 		if diff := cmp.Diff(c, again); diff != "" {
 			t.Fatalf("(-parsed +encoded and parsed):\n%s", diff)

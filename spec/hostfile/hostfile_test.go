@@ -46,7 +46,7 @@ func TestDirectoriesAreAllowedByTheHost(t *testing.T) {
 	}
 	err := h.CheckDataDir("/etc/cron.d/x", false)
 	if want := `data_dirs = ["/big/*/postgres", "/etc/cron.d/x"] into ` + h.Path; err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("%v does not say %s", err, want)
+		t.Errorf("%v does not contain %s", err, want)
 	}
 }
 

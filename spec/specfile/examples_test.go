@@ -70,7 +70,7 @@ func TestExamplesAreFormatted(t *testing.T) {
 		}
 		for _, f := range formatted {
 			if diff := cmp.Diff(string(f.After), string(f.Before)); diff != "" {
-				t.Errorf("%s (-formatted +as it is):\n%s", f.Path, diff)
+				t.Errorf("%s (-formatted +actual):\n%s", f.Path, diff)
 			}
 		}
 	}

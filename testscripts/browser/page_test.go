@@ -23,7 +23,7 @@ func TestLivePage(t *testing.T) {
 	}
 	program, found := Find()
 	if !found {
-		t.Fatal("there is no Chromium: install Debian's package chromium")
+		t.Fatal("Chromium was not found: install Debian's package chromium")
 	}
 	spec := cluster.Spec{Nodes: []string{"a", "b", "c"}, AutoFailover: true, Cluster: fmt.Sprintf(
 		"repository \"main\" {\n  url = \"file://%s\"\n}\narchive {\n  repository = \"main\"\n}\nbackup \"nightly\" {\n  repository = \"main\"\n  schedule = \"0 3 * * *\"\n}\n", t.TempDir(),
@@ -38,7 +38,7 @@ func TestLivePage(t *testing.T) {
 	page.Use(Screen{Width: 1280, Height: 900})
 	page.Goto("https://" + c.Addr("a") + "/")
 	s.logIn("wrong")
-	page.Await("a wrong token is refused", "document.querySelector('#login-error').textContent.includes('invalid token')")
+	page.Await("a wrong token is rejected", "document.querySelector('#login-error').textContent.includes('invalid token')")
 
 	s.logIn(s.token("eve", "viewer"))
 	s.awaitPrimary("a")
@@ -55,14 +55,14 @@ func TestLivePage(t *testing.T) {
 	s.save("phone", Screen{Width: 390, Height: 844, Phone: true})
 
 	s.act("Back up", "Back up nightly on")
-	page.Await("the backup is there", "document.querySelector('#backups').textContent.includes('nightly, ')")
+	page.Await("the backup is listed", "document.querySelector('#backups').textContent.includes('nightly, ')")
 
 	s.act("Restart c", "Restart PostgreSQL on c of cluster")
 	page.Await("the restart is an event", "document.querySelector('#events').textContent.includes('done: restart PostgreSQL on node c')")
 	c.AwaitConverged()
 
 	s.act("Pause", "it starts no steps, corrects no drift")
-	page.Await("the page says that the cluster is paused", "document.querySelector('#verdict').textContent.includes('paused')")
+	page.Await("the page shows that the cluster is paused", "document.querySelector('#verdict').textContent.includes('paused')")
 	s.act("Resume", "Resume the cluster?")
 	page.Await("the cluster is not paused", "!document.querySelector('#verdict').textContent.includes('paused')")
 
@@ -79,12 +79,12 @@ func TestLivePage(t *testing.T) {
 	}
 
 	c.KillTree("a")
-	page.Await("the page says that its node is lost", "document.querySelector('#connection').textContent.includes('is not responding')")
+	page.Await("the page shows that its node is lost", "document.querySelector('#connection').textContent.includes('is not responding')")
 	s.save("lost", Screen{Width: 1280, Height: 900})
 	page.Await("a standby is the primary", "['b', 'c'].includes(document.querySelector('.node.primary.healthy h2')?.textContent)")
 	s.save("failover", Screen{Width: 1280, Height: 900})
 	c.Start("a")
-	page.Await("the page asks its own node again", "document.querySelector('#connection').hidden")
+	page.Await("the page returns to its own node", "document.querySelector('#connection').hidden")
 	c.AwaitConverged()
 	page.Await("three nodes are healthy", "document.querySelectorAll('.node.healthy').length == 3")
 }
@@ -108,7 +108,7 @@ func (s spectator) token(name, role string) string {
 
 func (s spectator) logIn(token string) {
 	s.t.Helper()
-	s.page.Await("the page asks for a token", "document.activeElement?.id == 'token'")
+	s.page.Await("the page prompts for a token", "document.activeElement?.id == 'token'")
 	s.page.Type(token)
 	s.page.Press("Enter")
 }
@@ -151,7 +151,7 @@ func TestLivePageOfAGitSource(t *testing.T) {
 	}
 	program, found := Find()
 	if !found {
-		t.Fatal("there is no Chromium: install Debian's package chromium")
+		t.Fatal("Chromium was not found: install Debian's package chromium")
 	}
 	repo, c := gittest.New(t), cluster.New(t, "")
 	spec := cluster.Spec{Nodes: []string{"a"}, Cluster: fmt.Sprintf("source \"git\" {\nurl = %q\nrequire_approval_for = \"all\"\n}", repo.URL())}

@@ -325,7 +325,7 @@ func (c *Cluster) Jobs() []state.Job {
 func (c *Cluster) Leader() string {
 	c.t.Helper()
 	var leader string
-	c.Await("there is a Raft leader that runs", func(s status.Status) error {
+	c.Await("a running node is the Raft leader", func(s status.Status) error {
 		if s.Raft.Leader == "" || !c.nodes[s.Raft.Leader].runs() {
 			return fmt.Errorf("the leader is %q", s.Raft.Leader)
 		}

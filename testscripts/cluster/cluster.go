@@ -308,7 +308,7 @@ func (c *Cluster) Stop(names ...string) {
 	c.signal(syscall.SIGTERM, names...)
 	for _, name := range names {
 		if err := c.nodes[name].err; err != nil {
-			c.t.Errorf("ramd of node %s, asked to end: %v", name, err)
+			c.t.Errorf("stop ramd of node %s: %v", name, err)
 		}
 	}
 }

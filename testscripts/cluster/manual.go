@@ -174,7 +174,7 @@ func (c *Cluster) SystemID(node string) string {
 			return strings.TrimSpace(id)
 		}
 	}
-	c.t.Fatalf("pg_controldata tells no system identifier:\n%s", out)
+	c.t.Fatalf("pg_controldata printed no system identifier:\n%s", out)
 	return ""
 }
 
@@ -341,6 +341,6 @@ func (c *Cluster) Mark(node string) {
 func (c *Cluster) CheckMark(node string) {
 	c.t.Helper()
 	if _, err := os.Stat(filepath.Join(c.DataDir(node), markerFile)); err != nil {
-		c.t.Errorf("the data of node %s were copied anew: %v", node, err)
+		c.t.Errorf("node %s was re-cloned: %v", node, err)
 	}
 }

@@ -140,7 +140,7 @@ func (p *Patroni) StartProxy(nodes ...string) (host, port string) {
 	file := filepath.Join(p.dir, "haproxy.cfg")
 	p.c.must(os.WriteFile(file, []byte(text), 0o644))
 	p.start("haproxy", "haproxy", "-db", "-f", file)
-	p.c.Until("HAProxy knows the standbys", Timeout, func() bool {
+	p.c.Until("HAProxy has detected the standbys", Timeout, func() bool {
 		log, _ := os.ReadFile(p.log("haproxy"))
 		return strings.Count(string(log), "is DOWN") == len(nodes)-1
 	})

@@ -42,7 +42,7 @@ func clientsKeptOut(c *Cluster) {
 	limited.Cluster = strings.Replace(limited.Cluster, "allow = [", fmt.Sprintf("allow = [%q, ", c.Client.Addr), 1)
 	c.UseSpec(limited)
 	if r := c.Ctl("plan", c.ApplyFile("")); strings.Contains(r.Stdout, "blocks your own address") {
-		c.T().Errorf("plan warns an operator who is let in: %s", r)
+		c.T().Errorf("plan warns an operator whose address is allowed: %s", r)
 	}
 	c.Apply("")
 	for _, node := range c.Nodes() {
@@ -180,7 +180,7 @@ func (cl client) exceedLimit(c *Cluster, node string) {
 	}
 	asking.Wait()
 	if !refused.Load() {
-		c.T().Errorf("%s may send as many requests as it likes", cl.Name)
+		c.T().Errorf("%s is not rate-limited", cl.Name)
 	}
 	for range 200 {
 		cl.want(c, node, "8080/primary", http.StatusOK)

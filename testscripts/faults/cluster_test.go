@@ -110,7 +110,7 @@ func ramdReplaced(c *Cluster) {
 	c.AwaitConverged()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if tenures := watch.Check().Tenures(); len(tenures) != 1 {
-		c.T().Errorf("writes were acknowledged by %q, and one server goes on while its ramd is replaced", tenures)
+		c.T().Errorf("writes were acknowledged by %q, want one server while its ramd is replaced", tenures)
 	}
 }
 
@@ -124,7 +124,7 @@ func ramdFrozen(c *Cluster) {
 	c.Repair()
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if tenures := watch.Check().Tenures(); len(tenures) != 1 {
-		c.T().Errorf("writes were acknowledged by %q, and PostgreSQL goes on while its ramd is frozen", tenures)
+		c.T().Errorf("writes were acknowledged by %q, want one server while its ramd is frozen", tenures)
 	}
 }
 

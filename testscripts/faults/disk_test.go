@@ -56,7 +56,7 @@ func primaryDiskFills(c *Cluster) {
 	c.LeaveSpace(full, DataDisk, 40<<20)
 	c.AwaitNewPrimary(full)
 	if reserved() {
-		c.T().Errorf("the reserve was not given up\n%s", c.Dump())
+		c.T().Errorf("the reserve was not released\n%s", c.Dump())
 	}
 	c.FillDisk(full, DataDisk)
 	c.AwaitAcknowledged(watch.Writer, 100)

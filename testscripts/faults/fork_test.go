@@ -151,7 +151,7 @@ func (c *Cluster) withoutFork(writer *Writer, own string) {
 	for _, name := range c.Nodes() {
 		there, err := cluster.Column[bool](c.Cluster, name, "SELECT to_regclass('"+own+"') IS NOT NULL")
 		if err != nil || there[0] {
-			c.T().Errorf("node %s has what was written on a fork: %v, %v", name, there, err)
+			c.T().Errorf("node %s has rows that were written on a fork: %v, %v", name, there, err)
 		}
 	}
 	c.T().Log(ledger)

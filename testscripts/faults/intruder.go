@@ -48,10 +48,10 @@ func (c *Cluster) startFlood(counts map[string]int, manners []behavior) (stop fu
 		cancel()
 		connections.Wait()
 		_ = host.Close()
-		c.T().Logf("a stranger has made %d connections", made.Load())
+		c.T().Logf("the intruder made %d connections", made.Load())
 	})
 	c.T().Cleanup(stop)
-	c.until("the stranger is connected", func() bool { return made.Load() >= floodConnsPerRamdPort })
+	c.until("the intruder is connected", func() bool { return made.Load() >= floodConnsPerRamdPort })
 	return stop
 }
 

@@ -34,13 +34,13 @@ func TestLeftoversOfAKilledRunAreCleared(t *testing.T) {
 	}
 	lines := bufio.NewScanner(out)
 	if !lines.Scan() {
-		t.Fatalf("the other run says nothing: %v", run.Wait())
+		t.Fatalf("the other run printed nothing: %v", run.Wait())
 	}
 	dir := lines.Text()
 
 	clearLeftovers()
 	if len(leftIn(dir)) == 0 {
-		t.Error("what belongs to a run that goes on was cleared")
+		t.Error("the resources of a live run were cleared")
 	}
 
 	_ = run.Process.Kill()

@@ -18,7 +18,7 @@ func TestFaultsAsync(t *testing.T) {
 	s := threeNodes
 	s.Cluster = "  replication { mode = \"async\" }\n"
 	c := formed(t, s, Relaxed)
-	c.Part("postmaster killed: started again in its place, and nothing is lost", func(t *testing.T) {
+	c.Part("postmaster killed: restarted in place, and nothing is lost", func(t *testing.T) {
 		primary := c.settled()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
@@ -56,7 +56,7 @@ func TestFaultsAsync(t *testing.T) {
 		c.Repair()
 		watch.Check()
 	})
-	c.Part("quorum mode is asked for, and the primary is lost", func(*testing.T) {
+	c.Part("the primary is lost during a change to quorum mode", func(*testing.T) {
 		old := c.settled()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
@@ -96,7 +96,7 @@ func TestFaultsWitnesses(t *testing.T) {
 		c.Repair()
 		watch.Check()
 	})
-	c.Part("degrade: both standbys lost, writes go on without the guarantee until they are back", func(*testing.T) {
+	c.Part("degrade: both standbys lost, writes continue without the guarantee until they return", func(*testing.T) {
 		s.Cluster = "  replication { on_standby_loss = \"degrade\" }\n"
 		c.UseSpec(s)
 		c.Apply("")
@@ -110,7 +110,7 @@ func TestFaultsWitnesses(t *testing.T) {
 		}
 		c.awaitWarning("SYNCHRONOUS REPLICATION IS OFF", true)
 		c.AwaitAcknowledged(watch.Writer, 20)
-		c.until("a warning event reports it", func() bool {
+		c.until("a warning event is recorded", func() bool {
 			return slices.ContainsFunc(c.Since(before), func(e state.Event) bool {
 				return e.Severity == state.Warning && strings.Contains(e.Message, "SYNCHRONOUS REPLICATION IS OFF")
 			})

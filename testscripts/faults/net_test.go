@@ -139,7 +139,7 @@ func TestNetCutIsSilentForAConnectionThatIsOpen(t *testing.T) {
 	defer conn.Close()
 	n.Cut("b")
 	if _, err := conn.Write([]byte{'x'}); err != nil {
-		t.Fatalf("the sender is told: %v", err)
+		t.Fatalf("the sender got an error: %v", err)
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -162,7 +162,7 @@ func TestNetLatencyDelaysRoundTripsOfOneHost(t *testing.T) {
 	}
 	// a sends two delayed packets: the handshake and the echo.
 	if took := time.Since(begun); took < 2*delay {
-		t.Errorf("a connection and an answer took %s, want at least %s", took, 2*delay)
+		t.Errorf("a connection and a response took %s, want at least %s", took, 2*delay)
 	}
 }
 
@@ -185,7 +185,7 @@ func TestHostProcesses(t *testing.T) {
 	}
 	hosts["a"].ContAll()
 	for _, pid := range hosts["a"].PIDs() {
-		await(t, "a process of the host goes on", func() bool { return current(pid) == "S" })
+		await(t, "a process of the host resumes", func() bool { return current(pid) == "S" })
 	}
 	if err := hosts["a"].KillAll(); err != nil {
 		t.Error(err)

@@ -270,7 +270,7 @@ func (s *shop) check(failover time.Duration, granted time.Time) {
 	}
 	// A login that was under way at the crash fails, and the next clients with it.
 	if rejected > len(failed) {
-		t.Error("clients were turned away although there was a new primary soon")
+		t.Error("clients were rejected although a new primary was available soon")
 	}
 	for client, count := range failed {
 		if count > 3 {

@@ -134,14 +134,14 @@ func lagThatStays(c *Cluster, watch *Watch) {
 	c.T().Helper()
 	term := c.status().Term
 	_, to := c.switchToOneThatLags(watch)
-	s := c.Await("there is a primary of a later term", func(s status.Status) error {
+	s := c.Await("a primary of a later term exists", func(s status.Status) error {
 		if s.Primary == "" || s.Term == term {
 			return fmt.Errorf("primary %q, term %d", s.Primary, s.Term)
 		}
 		return nil
 	})
 	if s.Primary == to {
-		c.T().Errorf("the primary is %s, which cannot have what was acknowledged", to)
+		c.T().Errorf("the primary is %s, which lacks acknowledged writes", to)
 	}
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Repair()
@@ -178,7 +178,7 @@ func slotLost(c *Cluster, watch *Watch) {
 	c.Repair()
 	c.AwaitConverged()
 	if c.cloneCount(standby) == before {
-		c.T().Errorf("node %s was not cloned anew although the primary has no WAL for it", standby)
+		c.T().Errorf("node %s was not re-cloned although the primary has no WAL for it", standby)
 	}
 }
 
@@ -201,13 +201,13 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 	}
 	c.Start(old)
 	c.until("node "+old+" has been cloned anew", func() bool { return c.cloneCount(old) > before })
-	c.until("the old copy is removed", func() bool {
+	c.until("the old data directory is removed", func() bool {
 		aside, err := filepath.Glob(c.DataDir(old) + ".ram-aside-*")
 		return err == nil && len(aside) == 0
 	})
 	streaming, err := cluster.Column[string](c.Cluster, next, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
 	if err != nil || !slices.Contains(streaming, pg.ApplicationName(old)) {
-		c.T().Errorf("the old copy on %s was removed, and %v stream from %s: %v", old, streaming, next, err)
+		c.T().Errorf("the old data directory on %s was removed, and %v stream from %s: %v", old, streaming, next, err)
 	}
 }
 

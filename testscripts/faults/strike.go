@@ -104,7 +104,7 @@ func (c *Cluster) MoveLeaderToPrimary() string {
 func (c *Cluster) awaitReports() string {
 	c.T().Helper()
 	begun := time.Now()
-	return c.Await("the Raft leader hears from every node", func(s status.Status) error {
+	return c.Await("the Raft leader has reports from every node", func(s status.Status) error {
 		if s.Raft.Leader == "" {
 			return errors.New("there is no leader")
 		}

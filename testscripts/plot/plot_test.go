@@ -33,7 +33,7 @@ func TestPicturesAreCurrent(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(string(kept), p.svg); diff != "" {
-			t.Errorf("%s is not what its figures say; make images draws it (-kept +drawn):\n%s", p.name, diff)
+			t.Errorf("%s does not match its data; run make images (-kept +drawn):\n%s", p.name, diff)
 		}
 	}
 	if len(pictures) != len(charts)+1 {
@@ -71,6 +71,6 @@ func TestFailoverShowsTheLongestGapAfterTheFault(t *testing.T) {
 		t.Errorf("from %v to %v, want from 3 to 253", begin, end)
 	}
 	if _, err := drawFailover([]byte(`{"runs":[{"event":"x","writes":{"a":[-5]}}]}`)); err == nil {
-		t.Error("a run without a write after its strike is drawn")
+		t.Error("a run without a write after the fault was drawn")
 	}
 }

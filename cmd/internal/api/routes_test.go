@@ -37,7 +37,7 @@ func TestClientFitsTheRoutes(t *testing.T) {
 			return r.Method == sent.method && Prefix+pathExample(r) == sent.path
 		})
 		if at < 0 {
-			t.Errorf("Client.%s asks for %s %s, which is not a route", method.Name, sent.method, sent.path)
+			t.Errorf("Client.%s requests %s %s, which is not a route", method.Name, sent.method, sent.path)
 			continue
 		}
 		r := Routes[at]
@@ -103,10 +103,10 @@ func TestRoutesAreComplete(t *testing.T) {
 			t.Errorf("%s has no role", name)
 		}
 		if !slices.Contains([]ServedBy{Leader, PreferLeader, ThisNode}, r.ServedBy) {
-			t.Errorf("%s does not say which node answers", name)
+			t.Errorf("%s does not specify which node serves it", name)
 		}
 		if r.Response == nil || r.Call == nil || (r.Request != nil) != (r.Method == http.MethodPost) {
-			t.Errorf("%s: a route has the type of its answer, and a POST that of its body", name)
+			t.Errorf("%s: a route needs a response type, and a POST route a request type", name)
 		}
 		if !strings.HasSuffix(r.Summary, ".") || strings.Count(r.Summary, ". ") > 0 {
 			t.Errorf("%s: the summary %q is not one sentence", name, r.Summary)
@@ -119,11 +119,11 @@ func TestRolesOfRoutes(t *testing.T) {
 	for _, r := range Routes {
 		changes := r.Method != http.MethodGet && r.Path != "/plan" && r.Path != "/backup/retention"
 		if changes && (r.Role == Viewer || r.Role == Public) {
-			t.Errorf("%s changes something: a viewer must not use it", r.Path)
+			t.Errorf("%s changes the cluster, but a viewer may use it", r.Path)
 		}
 		secret := slices.Contains([]reflect.Type{reflect.TypeFor[Credentials](), reflect.TypeFor[TokenResponse](), reflect.TypeFor[RotationStarted]()}, r.Response)
 		if secret && r.Role != Admin {
-			t.Errorf("%s returns a password or a token: it needs the role admin", r.Path)
+			t.Errorf("%s returns a password or a token, but does not require the admin role", r.Path)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func TestRecordOfARecovery(t *testing.T) {
 		term       uint64
 	}{
 		{
-			name: "the node that is the primary stays it", self: "a", term: 3,
+			name: "the primary remains the primary", self: "a", term: 3,
 		},
 		{
 			name: "the loss of the primary begins a failover in a term that no lost node can have used", self: "b", term: 1004,
@@ -139,14 +139,14 @@ func TestOperatorHasToTypeTheClustersName(t *testing.T) {
 		var out bytes.Buffer
 		err := promptForName(strings.NewReader(answer), &out, "demo")
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
-			t.Errorf("answer %q: %v, want %q", answer, err, want)
+			t.Errorf("input %q: %v, want %q", answer, err, want)
 		}
 		if !strings.Contains(out.String(), "(demo)") {
-			t.Errorf("it asks %q", out.String())
+			t.Errorf("unexpected prompt %q", out.String())
 		}
 	}
 	if err := confirm(strings.NewReader("demo\n"), &bytes.Buffer{}, "demo", false); err == nil {
-		t.Error("an answer that did not come from a terminal is taken for one")
+		t.Error("input that is not from a terminal was accepted")
 	}
 }
 
@@ -264,7 +264,7 @@ func TestRecoveryThatIsKilledCanBeRunAgain(t *testing.T) {
 				t.Errorf("members %v, record of %s, identity %s of %s", r.oldGroup.Members, r.record.ClusterID, id.ClusterID, id.SystemID)
 			}
 			if r.record.Members["a"].Incarnation != r.oldGroup.Self.Incarnation {
-				t.Errorf("the record has incarnation %s, the node is %s", r.record.Members["a"].Incarnation, r.oldGroup.Self.ID())
+				t.Errorf("the cluster state has incarnation %s, the node has %s", r.record.Members["a"].Incarnation, r.oldGroup.Self.ID())
 			}
 		})
 	}
@@ -290,7 +290,7 @@ func TestRecoveryShowsWhatMayBeLost(t *testing.T) {
 		{"of a witness", func(rec *state.Record) {
 			rec.Spec = &spec.Cluster{Nodes: []spec.Node{{Name: "a", Witness: true}}}
 		}, []string{"All PostgreSQL data"}},
-		{"before there are data", func(rec *state.Record) { rec.SystemID, rec.Primary = 0, "" }, []string{"it was not set up yet", "There is no primary"}},
+		{"before initialization", func(rec *state.Record) { rec.SystemID, rec.Primary = 0, "" }, []string{"it was not set up yet", "There is no primary"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			rec := oldRecord()
@@ -300,7 +300,7 @@ func TestRecoveryShowsWhatMayBeLost(t *testing.T) {
 			r.show(&out)
 			for _, text := range append(tt.says, "raft members  a (this node), b\n", "may not have been committed, and are kept", "b started again with the old raft directory", "All changes that the lost nodes made") {
 				if !strings.Contains(out.String(), text) {
-					t.Errorf("%q is not said in:\n%s", text, out.String())
+					t.Errorf("%q is missing from:\n%s", text, out.String())
 				}
 			}
 		})

@@ -111,14 +111,14 @@ func TestBackupReportsMissingData(t *testing.T) {
 		change func(*api.BackupDetail)
 		says   string
 	}{
-		"no proof": {func(*api.BackupDetail) {}, "verified    never: ramctrl backup verify 20261122T115930Z-daily"},
-		"a proof that failed": {func(b *api.BackupDetail) {
+		"not verified": {func(*api.BackupDetail) {}, "verified    never: ramctrl backup verify 20261122T115930Z-daily"},
+		"a failed verification": {func(b *api.BackupDetail) {
 			b.Verification = &api.BackupVerification{At: noon, Node: "c", Error: "page 7 is damaged"}
 		}, "FAILED 2026-11-22 12:00:00 (2h ago) on c: page 7 is damaged"},
 		"broken":          {func(b *api.BackupDetail) { b.Invalid = "part 1 is gone" }, "BROKEN      part 1 is gone"},
 		"left behind":     {func(b *api.BackupDetail) { b.OnAbandonedTimeline = true }, "ABANDONED   on a timeline that a later restore"},
 		"reach not known": {func(*api.BackupDetail) {}, "restorable  unknown"},
-		"no WAL after it": {
+		"no later WAL": {
 			func(b *api.BackupDetail) { b.Range = &api.RecoveryRange{From: 0x5000100, To: 0x5000100, Since: noon} },
 			"only to 2026-11-22 12:00:00 (0/5000100), the end of the backup",
 		},
@@ -211,7 +211,7 @@ func TestStatusOfBackups(t *testing.T) {
 	}{
 		"no repository": {nil, ""},
 		"nothing yet":   {&status.BackupStatus{}, "\nBackups\n  last        none yet: ramctrl backup create\n"},
-		"never proved": {
+		"never verified": {
 			&status.BackupStatus{Last: &last},
 			"\nBackups\n  last        20261122T115930Z-daily, 2h ago, 1.2 GB, stored as 400 MB (3.0 : 1)\n  verified    never: ramctrl backup verify\n",
 		},
@@ -244,7 +244,7 @@ Backups
 			}
 			whole := rendered(t, func(w io.Writer) error { return Status(w, status.Status{Backups: c.backups}, atTwo) })
 			if !strings.Contains(whole, c.want) {
-				t.Errorf("the status is without it:\n%s", whole)
+				t.Errorf("the status lacks the backup line:\n%s", whole)
 			}
 		})
 	}

@@ -182,9 +182,9 @@ func TestBacklogIsUploadedBeforePostgreSQLRequestsIt(t *testing.T) {
 		_, err := os.Stat(filepath.Join(b.cfg.MarkerDir, segmentFile(n)))
 		return err == nil
 	}
-	waitFor(t, "marker files for the files that PostgreSQL will ask for", func() bool { return marked(1) && marked(19) })
+	waitFor(t, "marker files for the files that PostgreSQL has not requested yet", func() bool { return marked(1) && marked(19) })
 	if marked(0) {
-		t.Error("there is a marker file for a file that PostgreSQL has asked for")
+		t.Error("a marker file remains for a file that PostgreSQL has requested")
 	}
 	if err := b.Push(t.Context(), segmentFile(1)); err != nil || marked(1) {
 		t.Error(err, "or the marker file still exists")
@@ -229,7 +229,7 @@ func TestStandbyConfirmsOnlyStoredFiles(t *testing.T) {
 	began := time.Now()
 	wantError(t, b.Push(t.Context(), segmentFile(3)), ErrNotYetArchived)
 	if took := time.Since(began); took < b.cfg.Wait {
-		t.Errorf("gave up after %s", took)
+		t.Errorf("timed out too early, after %s", took)
 	}
 	if s := b.State(); s.Error != "" {
 		t.Errorf("waiting for the primary is no error: %+v", s)

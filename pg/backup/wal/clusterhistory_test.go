@@ -43,11 +43,11 @@ func TestIsAbandoned(t *testing.T) {
 		{5, 0x9000000, true},
 	} {
 		if got := l.ReachableFrom(at.timeline, at.lsn); got != at.want {
-			t.Errorf("it continues LSN %s of timeline %d: %t, want %t", at.lsn, at.timeline, got, at.want)
+			t.Errorf("reachable from LSN %s of timeline %d: %t, want %t", at.lsn, at.timeline, got, at.want)
 		}
 	}
 	if l.superseded = true; l.ReachableFrom(5, 0x9000000) || !l.ReachableFrom(4, 0x9000000) {
-		t.Error("an ended history continues on later timelines, or not on its own")
+		t.Error("a superseded history must continue on its own timeline only")
 	}
 	if !(ClusterHistory{}).ReachableFrom(1, 0x100) {
 		t.Error("the only timeline does not continue itself")

@@ -21,7 +21,7 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 	d := newDaemon(t, s, newRepository(t, s.systemID(t)), NoRole)
 	s.start(t, d.archiving(t)...)
 	s.switches(t, 200)
-	waitFor(t, "PostgreSQL to have asked", func() bool { return strings.Contains(s.log(), ErrNoRole.Error()) })
+	waitFor(t, "PostgreSQL to run archive_command", func() bool { return strings.Contains(s.log(), ErrNoRole.Error()) })
 	if n := d.stored(t); n != 0 {
 		t.Errorf("a node without a confirmed role has archived %d segments", n)
 	}
@@ -31,7 +31,7 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 	d.role.set(Primary)
 	waitFor(t, "the backlog in the repository", func() bool { return d.stored(t) >= 200 })
 	s.switches(t, 1) // this wakes the archiver, which sleeps for a minute after three failures
-	waitFor(t, "PostgreSQL to know", func() bool { return d.State().Backlog == 0 })
+	waitFor(t, "PostgreSQL to record the archived files", func() bool { return d.State().Backlog == 0 })
 	if n := s.sql(t, "SELECT (archived_count >= 201)::text FROM pg_stat_archiver"); n != "true" {
 		t.Error("PostgreSQL counts", s.sql(t, "SELECT archived_count::text FROM pg_stat_archiver"))
 	}
@@ -69,7 +69,7 @@ func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 	s.switches(t, 3)
 	waitFor(t, "the archiver's error", func() bool { return strings.Contains(s.log(), "is it running?") })
 	d.begin(t, s)
-	waitFor(t, "what was missed", func() bool { return d.stored(t) >= 16 })
+	waitFor(t, "the missed segments", func() bool { return d.stored(t) >= 16 })
 	s.signal(t, syscall.SIGINT)
 }
 
@@ -90,7 +90,7 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	d.role.set(NoRole) // the primary does not archive for a while
 	before := d.stored(t)
 	s.switches(t, 2)
-	waitFor(t, "the standby to ask", func() bool { return strings.Contains(standby.log(), ErrNotYetArchived.Error()) })
+	waitFor(t, "the standby to run archive_command", func() bool { return strings.Contains(standby.log(), ErrNotYetArchived.Error()) })
 	if n := f.stored(t); n != before {
 		t.Errorf("%d segments were archived", n-before)
 	}
@@ -128,7 +128,7 @@ func TestShutdownDoesNotWaitForTheArchiver(t *testing.T) {
 		d := newDaemon(t, s, newRepository(t, s.systemID(t)), NoRole)
 		s.start(t, d.archiving(t)...)
 		s.switches(t, 20)
-		waitFor(t, "PostgreSQL to have asked", func() bool { return strings.Contains(s.log(), ErrNoRole.Error()) })
+		waitFor(t, "PostgreSQL to run archive_command", func() bool { return strings.Contains(s.log(), ErrNoRole.Error()) })
 		d.role.set(standing)
 		s.signal(t, syscall.SIGINT)
 		if stopped := strings.Contains(s.log(), "archive command failed with exit code 255"); stopped != (standing == Stopping) {
@@ -224,7 +224,7 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 	// The server can be stopped while it waits, and it continues afterwards.
 	copied.signal(t, syscall.SIGINT)
 	if strings.Contains(copied.log(), "recovery stops") {
-		t.Error("the shutdown waited until restore_command gave up")
+		t.Error("the shutdown waited until restore_command timed out")
 	}
 	retries("; retrying", func() { copied.launch(t, restore) })
 	retries("cannot connect to ramd", f.stop) // recovery also waits without ramd
@@ -258,7 +258,7 @@ func TestKilledServiceLosesNothing(t *testing.T) {
 		waitFor(t, "some more segments", func() bool { return d.stored(t) >= killed+3 })
 		kill()
 		killed = d.stored(t)
-		t.Logf("%d segments archived when it was killed", killed)
+		t.Logf("%d segments were archived when the service was killed", killed)
 	}
 	s.switches(t, 2)
 	d.role.set(Primary)
@@ -270,7 +270,7 @@ func TestKilledServiceLosesNothing(t *testing.T) {
 		}
 	}
 	s.switches(t, 1)
-	waitFor(t, "PostgreSQL to know", func() bool { return d.State().Backlog == 0 })
+	waitFor(t, "PostgreSQL to record the archived files", func() bool { return d.State().Backlog == 0 })
 	s.signal(t, syscall.SIGINT)
 }
 

@@ -230,7 +230,7 @@ func TestExpireWorksWithADamagedHistory(t *testing.T) {
 	_, err = FindRecoveryWindow(t.Context(), r, backups[0])
 	wantError(t, err, nil, "00000002.history")
 	if _, err := ReadClusterHistory(t.Context(), r, 0); err == nil {
-		t.Error("the history of the cluster is known although that of its newest timeline cannot be read")
+		t.Error("no error although the history of the newest timeline is unreadable")
 	}
 }
 

@@ -45,7 +45,7 @@ func TestExitCodesOfPush(t *testing.T) {
 		t.Run(c.rule, func(t *testing.T) {
 			socket := newTestService(t, func(_ context.Context, file string) error {
 				if file != segmentFile(1) {
-					t.Errorf("asked for %q", file)
+					t.Errorf("unexpected file %q", file)
 				}
 				return c.err
 			}, nil)
@@ -135,7 +135,7 @@ func TestClientDisconnectCancelsPush(t *testing.T) {
 	select {
 	case <-ended:
 	case <-time.After(time.Minute):
-		t.Error("the push goes on")
+		t.Error("the push was not canceled")
 	}
 }
 

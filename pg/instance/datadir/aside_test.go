@@ -18,7 +18,7 @@ func TestRetiredDirectoryIsKept(t *testing.T) {
 	}
 	n := pgtest.NewPrimary(t)
 	at := time.Date(2026, 11, 22, 1, 2, 3, 0, time.UTC)
-	t.Run("not while a server runs on it", func(t *testing.T) {
+	t.Run("not while a server is running", func(t *testing.T) {
 		n.MustStart(t)
 		_, err := n.Data.Retire(t.Context(), at, "removed")
 		pgtest.WantError(t, err, datadir.ErrRunning)
@@ -32,15 +32,15 @@ func TestRetiredDirectoryIsKept(t *testing.T) {
 		t.Errorf("%s, want %s", path, want)
 	}
 	if m, _, _ := datadir.ReadMarker(sysuser.User{}, path); !strings.Contains(m.Removed, "node a left") {
-		t.Errorf("its marker says %+v", m)
+		t.Errorf("unexpected marker %+v", m)
 	}
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {
-		t.Errorf("in its place: %s", got)
+		t.Errorf("the data directory is %s, want absent", got)
 	}
 	if again, err := n.Data.Retire(t.Context(), at, "again"); again != "" || err != nil {
 		t.Errorf("nothing to set aside: %q, %v", again, err)
 	}
 	if err := errors.Join(n.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{})); err != nil || !pgtest.HasGeneration(path, 1) {
-		t.Errorf("%v, it is kept: %v", err, pgtest.HasGeneration(path, 1))
+		t.Errorf("%v; the directory is kept: %v", err, pgtest.HasGeneration(path, 1))
 	}
 }

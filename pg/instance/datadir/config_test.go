@@ -40,13 +40,13 @@ func TestConfigurationFiles(t *testing.T) {
 		return info
 	}
 
-	t.Run("what is right is left alone", func(t *testing.T) {
+	t.Run("a correct file is not rewritten", func(t *testing.T) {
 		before := stat()
 		if err := n.Data.WriteConfig(f); err != nil {
 			t.Fatal(err)
 		}
 		if !os.SameFile(before, stat()) {
-			t.Error("it was written again")
+			t.Error("the file was rewritten")
 		}
 	})
 	t.Run("a wrong mode is put right", func(t *testing.T) {
@@ -88,7 +88,7 @@ func TestConfigurationFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if read().Standby {
-			t.Error("it is there")
+			t.Error("standby.signal exists")
 		}
 	})
 	t.Run("missing files read as empty", func(t *testing.T) {

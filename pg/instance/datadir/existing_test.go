@@ -68,12 +68,12 @@ func TestAdoptionRollbackRestoresConfiguration(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(before, configOf(t, d.Path)); diff != "" {
-		t.Errorf("given back (-before +now):\n%s", diff)
+		t.Errorf("after the rollback (-before +now):\n%s", diff)
 	}
 	if err := os.WriteFile(filepath.Join(d.Path, "postgresql.conf"), []byte("port = 5433"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := d.RollBackAdoption(names); err != nil || configOf(t, d.Path)["postgresql.conf"] != "-rw-r----- port = 5433" {
-		t.Errorf("it is given back once more, over what somebody has corrected: %v", err)
+		t.Errorf("a second rollback overwrote a manual correction: %v", err)
 	}
 }

@@ -64,7 +64,7 @@ func TestInit(t *testing.T) {
 	}
 	pgtest.NoLeftovers(t, n)
 
-	t.Run("it starts, takes the password and has checksums", func(t *testing.T) {
+	t.Run("the server starts, accepts the password and has checksums", func(t *testing.T) {
 		n.MustStart(t)
 		for name, want := range map[string]string{"data_checksums": "on", "server_encoding": "UTF8"} {
 			if got := n.SQL(t, "SHOW "+name); got != want {
@@ -81,7 +81,7 @@ func TestInit(t *testing.T) {
 			t.Error("another cluster was made")
 		}
 	})
-	t.Run("another one is refused", func(t *testing.T) {
+	t.Run("a second initialization is rejected", func(t *testing.T) {
 		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{Generation: 8}), datadir.ErrExists, "move it away")
 	})
 }
@@ -114,13 +114,13 @@ func TestForeignDirectoryIsNeverTouched(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := pgtest.Inspect(t, n).State; got != pg.DirForeign {
-				t.Errorf("it is %s", got)
+				t.Errorf("the directory is %s", got)
 			}
 			pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrForeign, "move it away")
 			pgtest.WantError(t, n.Clone(t.Context(), standby.CloneOptions{}), datadir.ErrForeign, "move it away")
 			pgtest.WantError(t, n.Process.Start(t.Context(), instance.StartOptions{}), datadir.ErrForeign)
 			if got := pgtest.Inspect(t, n).State; got != pg.DirForeign {
-				t.Errorf("afterwards it is %s", got)
+				t.Errorf("afterwards the directory is %s", got)
 			}
 		})
 	}

@@ -79,7 +79,7 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 		t.Fatalf("kept: %+v, %v", kept, err)
 	}
 	if size, err := d.KeptSize(t.Context(), other); size != 8192 || err != nil {
-		t.Errorf("its size is %s, %v", size, err)
+		t.Errorf("the size is %s, %v", size, err)
 	}
 	if err := d.RemoveKept([]string{other}); err != nil {
 		t.Fatal(err)
@@ -97,7 +97,7 @@ func TestRemoveKeptRemovesOnlyKeptFiles(t *testing.T) {
 	fakeDataDir(t, d, previous, datadir.Marker{Generation: 1, Removed: "2026-12-23T19:01:41Z: it is old"}, tsDir)
 	all := []string{previous, d.Path, dir, d.Path + ".ram-aside-1"}
 	if err := d.RemoveKept(all); err == nil {
-		t.Error("the only copy can be removed")
+		t.Error("the only copy could be removed")
 	}
 	fakeDataDir(t, d, d.Path, datadir.Marker{Generation: 2})
 	fakeDataDir(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2})

@@ -27,7 +27,7 @@ func TestReserveTakesSpaceBesideTheData(t *testing.T) {
 		t.Skip(err) // not every file system supports fallocate
 	}
 	if _, taken = datadir.ReserveOf(sysuser.User{}, data); taken < pg.MB {
-		t.Errorf("it takes %s, not 1MB", taken)
+		t.Errorf("the reserve takes %s, want 1MB", taken)
 	}
 	for range 2 {
 		if err := r.Free(); err != nil {

@@ -15,8 +15,8 @@ func TestUserConfigFilesAreNeverLost(t *testing.T) {
 	for _, c := range []struct {
 		name, before, next, beside string
 	}{
-		{"what stays in the file needs no copy", users, "host replication x all md5\n" + users, ""},
-		{"what is replaced is kept", users, "host all all all scram-sha-256\n", users},
+		{"settings that stay in the file are not saved", users, "host replication x all md5\n" + users, ""},
+		{"a replaced file is saved", users, "host all all all scram-sha-256\n", users},
 		{"an empty file", "", "x x y\n", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

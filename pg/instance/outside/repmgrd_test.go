@@ -47,10 +47,10 @@ func TestPauseOfRepmgrdIsThatOfTheNode(t *testing.T) {
 func TestDebianRepmgrdIsDisabled(t *testing.T) {
 	const enabled = "# yes/no\n#REPMGRD_ENABLED=no\nREPMGRD_ENABLED=yes\nREPMGRD_CONF=\"/etc/repmgr.conf\"\n"
 	if got := startedByDebian(enabled); got != "/etc/repmgr.conf" {
-		t.Errorf("it is started with %q", got)
+		t.Errorf("repmgrd is started with %q", got)
 	}
 	disabled := startsRepmgrd.ReplaceAllString(enabled, "${1}no")
 	if want := strings.Replace(enabled, "=yes", "=no", 1); disabled != want || startedByDebian(disabled) != "" {
-		t.Errorf("it has become\n%s", disabled)
+		t.Errorf("unexpected file:\n%s", disabled)
 	}
 }

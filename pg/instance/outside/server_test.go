@@ -24,7 +24,7 @@ func TestCommandOfAServerWorksInAnyDirectory(t *testing.T) {
 		{"postgres -Ddata", data + "/postgresql.conf", []string{"postgres", "-Ddata"}, []string{program, "-D" + data}},
 		{"a directory with the configuration only", etc, []string{program, "-D", "pg"}, []string{program, "-D", "/etc/pg"}},
 		{"a configuration file elsewhere", etc, []string{program, "-D", "data", "--config-file=" + etc}, []string{program, "-D", data, "--config-file=" + etc}},
-		{"what is absolute already", etc, []string{program, "-D", "/etc/pg", "-i"}, []string{program, "-D", "/etc/pg", "-i"}},
+		{"absolute paths", etc, []string{program, "-D", "/etc/pg", "-i"}, []string{program, "-D", "/etc/pg", "-i"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := Server{Args: c.args, Env: []string{"PGDATA=data", "LANG=C"}}
@@ -43,8 +43,8 @@ func TestServerThatExitsDuringStartupIsNotReady(t *testing.T) {
 		found []Server // 20 ms apart; afterwards it has exited
 		want  string
 	}{
-		{"it comes up", []Server{{PID: 7}, {PID: 7, Ready: true}}, ""},
-		{"its port is taken", []Server{{PID: 7}, {PID: 7}}, "exited during startup"},
+		{"the server starts", []Server{{PID: 7}, {PID: 7, Ready: true}}, ""},
+		{"the port is in use", []Server{{PID: 7}, {PID: 7}}, "exited during startup"},
 		{"recovery takes long", make([]Server, 1000), "is still starting"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestPatroniServiceIsDisabledOrReported(t *testing.T) {
 		t.Setenv("PATH", dir)
 		err := Manager{Name: patroni, Unit: "patroni.service"}.Disable(t.Context())
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), messages)) {
-			t.Errorf("systemctl says %q: %v", messages, err)
+			t.Errorf("systemctl printed %q: %v", messages, err)
 		}
 	}
 }

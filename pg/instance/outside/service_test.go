@@ -9,7 +9,7 @@ func TestHostStartsTheServerAtBootOnlyWithoutRam(t *testing.T) {
 		t.Errorf("a server that ram releases has start.conf\n%s", got)
 	}
 	if got := withStart(without, "auto", "disabled"); got != withRam {
-		t.Errorf("after that has failed, it has start.conf\n%s", got)
+		t.Errorf("after a failed adoption, start.conf is\n%s", got)
 	}
 	if got := withStart("manual\n", "auto", "disabled"); got != "manual\n" {
 		t.Errorf("manual has become %s", got)

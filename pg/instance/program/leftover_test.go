@@ -61,7 +61,7 @@ func TestAProcessInAnotherSessionIsNotWaitedFor(t *testing.T) {
 			t.Parallel()
 			_, runs, err := runInBackground(t, "setsid", status, program.Command{})
 			if !runs {
-				t.Error("Run has waited until it ended")
+				t.Error("Run waited for the process to exit")
 			}
 			if (err == nil) != (want == "") || err != nil && err.Error() != want {
 				t.Errorf("the error is %v, want %q", err, want)
@@ -98,7 +98,7 @@ func TestProcessInAnotherSessionIsNotWaitedForOnCancel(t *testing.T) {
 		t.Error("the program has succeeded")
 	}
 	if !kill(pid) {
-		t.Error("Run has waited until it ended")
+		t.Error("Run waited for the process to exit")
 	}
 }
 
@@ -109,7 +109,7 @@ func TestBackgroundProcessesSurviveOnlyIfAllowed(t *testing.T) {
 			t.Parallel()
 			output, runs, err := runInBackground(t, "", "0", program.Command{LeavesProcesses: may})
 			if runs != may || err != nil || may && output != "some output\n" {
-				t.Errorf("it runs: %t; output %q, error %v", runs, output, err)
+				t.Errorf("the process runs: %t; output %q, error %v", runs, output, err)
 			}
 		})
 	}

@@ -74,10 +74,10 @@ func TestAServerThatMayBePromotedIsComparedOnceAMinute(t *testing.T) {
 		var c program.Comparison
 		for _, want := range []bool{true, false, false, true} {
 			if got := c.IsOverdue(pid); got != want {
-				t.Errorf("it is long ago: %t, want %t", got, want)
+				t.Errorf("overdue: %t, want %t", got, want)
 			}
 			if !c.IsOverdue(pid + 1) {
-				t.Error("a server that has just started was looked at long ago")
+				t.Error("the comparison for a new server is not overdue")
 			}
 			if want {
 				c.Refresh(t.Context(), r, pid, "15.17")

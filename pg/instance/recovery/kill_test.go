@@ -34,7 +34,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 		{"recovered", false},
 		{"new directory built", false},
 		{"new directory complete", true},
-		{"new directory in place", true},
+		{"after the new directory is in place", true},
 	} {
 		t.Run(step.name, func(t *testing.T) {
 			b := pgtest.New(t, "b")
@@ -44,7 +44,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 				want = pg.DirCluster
 			}
 			if got := pgtest.Inspect(t, b); got.State != want {
-				t.Errorf("the next look finds %s, want %s", got.State, want)
+				t.Errorf("the next inspection finds %s, want %s", got.State, want)
 			}
 			noTempServer(t, b.BuildData())
 			done, err := b.Recovery.Restore(t.Context(), o)
@@ -61,7 +61,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 			}
 		})
 	}
-	t.Run("while it replays", func(t *testing.T) {
+	t.Run("during replay", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		slow := o
 		slow.RestoreCommand = "sleep 60"
@@ -73,7 +73,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 		pgtest.Kill(t, cmd.Process.Pid, syscall.SIGKILL)
 		_ = cmd.Wait()
 		if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
-			t.Errorf("the next look finds %s", got)
+			t.Errorf("the next inspection finds %s", got)
 		}
 		if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
 			t.Fatal(err)
@@ -104,19 +104,19 @@ func TestTablespaceOfAnotherDirectoryIsNotWrittenTo(t *testing.T) {
 	w.SQL(t, "INSERT INTO public.t VALUES (2)")
 	w.AwaitArchive(t)
 
-	t.Run("a verification does not replay into it", func(t *testing.T) {
+	t.Run("by a verification", func(t *testing.T) {
 		o := recovery.VerifyOptions{Fetch: w.Fetch, RecoveryOptions: recovery.RecoveryOptions{Target: recovery.Target{Kind: recovery.TargetLatest}, RestoreCommand: w.RestoreCommand()}}
 		_, err := pgtest.New(t, "b").Recovery.Verify(t.Context(), o)
 		pgtest.WantError(t, err, nil, "pg_tblspc", "take a new backup")
 	})
-	t.Run("nor a restore that keeps the old directory", func(t *testing.T) {
+	t.Run("by a restore that keeps the old directory", func(t *testing.T) {
 		w.MustStop(t)
 		files := listFiles(t, location)
 		o := w.RestoreOptions(recovery.Target{})
 		_, err := w.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "pg_tblspc", "take a new backup")
 		if got := listFiles(t, location); got != files {
-			t.Errorf("its files were %s and are %s", files, got)
+			t.Errorf("the files changed from %s to %s", files, got)
 		}
 		w.MustStart(t)
 		if got := w.SQL(t, "SELECT count(*) FROM public.u"); got != "1" {
@@ -182,10 +182,10 @@ func TestKilledRestoreDoesNotLeaveItsTablespacesInTheWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(half); err == nil {
-		t.Error("what the killed restore left is still there")
+		t.Error("the files of the killed restore remain")
 	}
 	if _, err := os.Stat(mine); err != nil {
-		t.Error("what is not PostgreSQL's was removed")
+		t.Error("a file that is not PostgreSQL's was removed")
 	}
 	b.MustStart(t)
 	if got := pgtest.Rows(t, b); got != "1" {

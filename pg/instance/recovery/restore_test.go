@@ -86,7 +86,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 				t.Error(diff)
 			}
 			if !atMost(made.StandbyMinimum, pgtest.Inspect(t, w.Node).StandbyMinimum) {
-				t.Errorf("its standbys would need %+v, more than those of the primary that was backed up", made.StandbyMinimum)
+				t.Errorf("standbys would need %+v, more than those of the original primary", made.StandbyMinimum)
 			}
 			if got, err := b.Data.ReadConfig(); err != nil || got != o.Files {
 				t.Errorf("configuration: %v: %s", err, cmp.Diff(o.Files, got))
@@ -98,7 +98,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 			}
 			b.MustStart(t)
 			if got := pgtest.Rows(t, b); got != test.rows {
-				t.Errorf("it has rows %q, want %q", got, test.rows)
+				t.Errorf("got rows %q, want %q", got, test.rows)
 			}
 		})
 	}
@@ -115,7 +115,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 				pgtest.WantError(t, err, recovery.ErrTarget, target.String(), "the last replayed commit was at "+before.Format("2006-01-02"), "choose an earlier target")
 				var missed *recovery.TargetError
 				if !errors.As(err, &missed) || missed.Early || missed.Reached.LSN < second || missed.Reached.Time.After(before) || missed.Reached.Time.Before(between) {
-					t.Errorf("it says %+v", missed)
+					t.Errorf("unexpected error %+v", missed)
 				}
 				absent(t, b)
 			})
@@ -132,7 +132,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		pgtest.WantError(t, err, recovery.ErrTarget, "before the end of the backup", "earlier backup")
 		absent(t, b)
 	})
-	t.Run("recovery that ends before what is asked for at least", func(t *testing.T) {
+	t.Run("recovery that ends before the required position", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{})
 		o.AtLeast = end + 1<<30
@@ -161,9 +161,9 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		}
 		b.MustStart(t)
 		if got := pgtest.Rows(t, b); got != "1 2" {
-			t.Errorf("it has rows %q", got)
+			t.Errorf("got rows %q", got)
 		}
-		t.Run("and a standby follows it", func(t *testing.T) {
+		t.Run("a standby follows the restored server", func(t *testing.T) {
 			if err := b.Slots.CreateSlot(t.Context(), "ram_b"); err != nil {
 				t.Fatal(err)
 			}
@@ -171,7 +171,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 			pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, c).Receiver.Streaming() })
 		})
 	})
-	t.Run("as a standby it is left to the server to recover", func(t *testing.T) {
+	t.Run("a restored standby is recovered by the server itself", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{})
 		o.Standby, o.Files = true, pgtest.StandbyFiles(w.Node, "")
@@ -281,7 +281,7 @@ func TestRestoreErrors(t *testing.T) {
 		pgtest.WantError(t, err, broken)
 		absent(t, b)
 	})
-	t.Run("cancelled while it waits for the archive", func(t *testing.T) {
+	t.Run("cancelled while waiting for the archive", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -321,7 +321,7 @@ func TestRestoreKeepsReplacedDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !pgtest.HasGeneration(w.DataDir()+".ram-aside-1", 1) || !pgtest.HasGeneration(w.DataDir(), 2) {
-		t.Error("the old directory is not aside, or the new one not in place")
+		t.Error("the old directory was not kept, or the new one is not in place")
 	}
 	w.MustStart(t)
 	if got := pgtest.Rows(t, w.Node); got != "1" {
@@ -372,6 +372,6 @@ func TestPreparedTransactionsAreRestoredThatWereNotAllowedAtTheBackup(t *testing
 	b.MustStart(t)
 	b.SQL(t, "COMMIT PREPARED 'later'")
 	if got := pgtest.Rows(t, b); got != "1" {
-		t.Errorf("it has rows %q, want the one of the prepared transaction", got)
+		t.Errorf("got rows %q, want the row of the prepared transaction", got)
 	}
 }

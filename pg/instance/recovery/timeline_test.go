@@ -87,7 +87,7 @@ func TestRestoreFollowsTargetTimeline(t *testing.T) {
 			t.Errorf("rows %q", got)
 		}
 	})
-	t.Run("one that is not there", func(t *testing.T) {
+	t.Run("a timeline that does not exist", func(t *testing.T) {
 		c := pgtest.New(t, "c")
 		_, err := c.Recovery.Restore(t.Context(), w.RestoreOptions(recovery.Target{Timeline: 7}))
 		pgtest.WantError(t, err, nil, "recovery target timeline 7 does not exist")

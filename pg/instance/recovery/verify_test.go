@@ -121,7 +121,7 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 		pgtest.WantError(t, err, recovery.ErrScratchBusy, "wait for it or cancel it")
 		noScratch(t, w.Node)
 	})
-	t.Run("what is in the way stays", func(t *testing.T) {
+	t.Run("unrelated files are left alone", func(t *testing.T) {
 		dir := filepath.Join(w.Dir, "precious")
 		if err := os.MkdirAll(filepath.Join(dir, "photos"), 0o755); err != nil {
 			t.Fatal(err)
@@ -156,7 +156,7 @@ func TestVerifyNamesDamagedPages(t *testing.T) {
 	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
 	pgtest.WantError(t, err, recovery.ErrCorrupt, "2 pages", file+" block 3, "+file+" block 7")
 	if checked.LSN == 0 || checked.Timeline != 2 {
-		t.Errorf("it does not say how far it came: %+v", checked)
+		t.Errorf("the result lacks the position reached: %+v", checked)
 	}
 	noScratch(t, b)
 }
@@ -216,7 +216,7 @@ func TestVerifyReportsDisabledChecksums(t *testing.T) {
 		t.Errorf("%+v, %v", checked, err)
 	}
 	if !strings.Contains(messages.String(), "data checksums are off") {
-		t.Errorf("it says %q", messages.String())
+		t.Errorf("unexpected messages %q", messages.String())
 	}
 }
 
@@ -249,7 +249,7 @@ func TestKilledVerificationIsCleanedUp(t *testing.T) {
 			noScratch(t, b)
 		})
 	}
-	t.Run("while it replays", func(t *testing.T) {
+	t.Run("during replay", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		slow := &recovery.VerifyOptions{RecoveryOptions: recovery.RecoveryOptions{Target: recovery.Target{Kind: recovery.TargetLatest}, RestoreCommand: "sleep 60"}}
 		cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: b.Plain(), Verify: slow, Backup: w.Backup})
@@ -299,6 +299,6 @@ func TestTemporaryServerIsIsolated(t *testing.T) {
 		t.Error("the private server has archived")
 	}
 	if seen == 0 {
-		t.Error("the server was not looked at")
+		t.Error("the server was not inspected")
 	}
 }

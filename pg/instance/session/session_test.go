@@ -17,7 +17,7 @@ func TestSessionDisablesTimeoutsInEveryVersion(t *testing.T) {
 		}
 		for name := range config.RuntimeParams {
 			if _, known := pg.LookupSetting(name, major); !known && name != "role" { // pg_settings does not list role
-				t.Errorf("PostgreSQL %d does not know %s", major, name)
+				t.Errorf("PostgreSQL %d has no parameter %s", major, name)
 			}
 		}
 		for _, name := range []string{"statement_timeout", "lock_timeout", "idle_session_timeout", "transaction_timeout"} {

@@ -21,17 +21,17 @@ func TestListen(t *testing.T) {
 		t.Errorf("the socket is %v (%v), want mode 0600", info.Mode(), err)
 	}
 	if _, err := socket.Listen(path, sysuser.User{}); !errors.Is(err, socket.ErrInUse) || !strings.Contains(err.Error(), path) {
-		t.Errorf("a second one is refused with %v", err)
+		t.Errorf("a second listener got %v", err)
 	}
 	first.SetUnlinkOnClose(false) // as if its process had been killed
 	first.Close()
 	second, err := socket.Listen(path, sysuser.User{})
 	if err != nil {
-		t.Fatalf("a socket that nobody answers is not replaced: %v", err)
+		t.Fatalf("a stale socket is not replaced: %v", err)
 	}
 	second.Close()
 	if _, err := os.Lstat(path); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("after the end there is still something: %v", err)
+		t.Errorf("the socket remains after Close: %v", err)
 	}
 }
 
@@ -41,7 +41,7 @@ func TestListenKeepsNonSocketFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := socket.Listen(path, sysuser.User{}); err == nil || !strings.Contains(err.Error(), "not a socket") {
-		t.Errorf("it says %v", err)
+		t.Errorf("unexpected error %v", err)
 	}
 	if text, err := os.ReadFile(path); string(text) != "mine" {
 		t.Errorf("the file is %q (%v)", text, err)

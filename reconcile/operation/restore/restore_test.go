@@ -67,7 +67,7 @@ func TestNoFailoverBeginsDuringARestore(t *testing.T) {
 	_, after, obs := restoring(t, "b")
 	for _, cause := range []state.FailoverKind{state.KindFailover, state.KindSwitchover} {
 		if p := failover.PreviewOf(after, obs, cause, "", failover.Consent{}); !p.Rejected() {
-			t.Errorf("%s is not refused", cause)
+			t.Errorf("%s is not rejected", cause)
 		}
 		reconciletest.WantRejected(t, after, state.Command{BeginFailover: failover.BeginRequested(after, cause, "", false)}, "(restore) is in progress")
 	}
@@ -112,7 +112,7 @@ func TestTheOtherNodesAreCopiedAfterARestore(t *testing.T) {
 	}
 	for at, timeline := range map[string]pg.Timeline{"2026-11-22 11:59:00": 1, "2026-11-22 13:00:00": 1, "2026-11-22 15:01:00": 0} {
 		if got := done.TimelineAt(reconciletest.ParseTime(t, at)); got != timeline {
-			t.Errorf("what there was at %s is on timeline %d, want %d", at, got, timeline)
+			t.Errorf("the timeline at %s is %d, want %d", at, got, timeline)
 		}
 	}
 	var clones []string
@@ -155,14 +155,14 @@ func TestARestoreCannotBeAbortedWhenItsDataIsInPlace(t *testing.T) {
 	v.Report.Data.Generation = after.MinGeneration
 	obs.Nodes["b"] = v
 	if _, err := sim.Cancel(restore.Name)(after, obs); err == nil {
-		t.Error("it was")
+		t.Error("the restore was canceled")
 	}
 }
 
 func TestASecondRestoreIsRefused(t *testing.T) {
 	_, after, obs := restoring(t, "b")
 	if _, err := restore.Start(after, obs, state.RestoreSource{}, "b", "anna"); err == nil {
-		t.Error("it was not")
+		t.Error("the second restore was started")
 	}
 }
 

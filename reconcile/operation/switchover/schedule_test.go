@@ -94,12 +94,12 @@ func TestWhatCannotBeScheduled(t *testing.T) {
 		{"the primary itself", w.Record, "a", ten, "is already the primary"},
 		{"a node of priority 0", w.Record, "c", ten, "priority of node c is 0"},
 		{"a witness", w.Record, "w", ten, "is a witness"},
-		{"anything while there is no primary", &lost, "b", ten, "has no primary now"},
+		{"any switchover without a primary", &lost, "b", ten, "has no primary now"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			err := switchover.CheckScheduled(rule.rec, rule.to, rule.at, nine)
 			if err == nil || !strings.Contains(err.Error(), rule.because) {
-				t.Errorf("%v; want an error that says %q", err, rule.because)
+				t.Errorf("%v; want an error that contains %q", err, rule.because)
 			}
 		})
 	}
@@ -113,19 +113,19 @@ func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
 		// dropped is why the switchover does not begin; empty if it does.
 		dropped string
 	}{
-		{name: "it begins"},
-		{name: "it begins if a leader is elected shortly after", late: switchover.Grace},
+		{name: "begins on time"},
+		{name: "begins if a leader is elected shortly afterwards", late: switchover.Grace},
 		{
-			name: "it is dropped if a leader is elected long after", late: switchover.Grace + 1,
+			name: "is dropped if a leader is elected much later", late: switchover.Grace + 1,
 			dropped: "the cluster had no leader at that time, nor in the 5m0s after it",
 		},
-		{name: "its target does not respond", to: "b", seen: "b silent", dropped: "node b cannot become the primary: its ramd does not respond"},
+		{name: "the target is unreachable", to: "b", seen: "b silent", dropped: "node b cannot become the primary: its ramd does not respond"},
 		{name: "a primary that does not respond", seen: "a silent", dropped: "the primary a does not respond, but a switchover needs it"},
 		{name: "the cluster is paused", prepare: reconciletest.PauseRecord, dropped: "the cluster is paused by ann"},
 		{name: "a failover is in progress", prepare: reconciletest.BeginFailover, dropped: "a failover is already in progress"},
 		{name: "another node is the primary", prepare: primaryIsB, dropped: "the primary has since changed from node a to node b"},
 		{name: "the target is already the primary", to: "b", seen: "a stopped", prepare: primaryIsB, dropped: "node b is already the primary"},
-		{name: "it begins from another primary", to: "c", seen: "a stopped", prepare: primaryIsB},
+		{name: "begins from another primary", to: "c", seen: "a stopped", prepare: primaryIsB},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")
@@ -144,7 +144,7 @@ func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
 			begin, next := decide(t, &rec, obs, ten.Add(rule.late))
 			if rule.dropped == "" {
 				if begin == nil {
-					t.Fatalf("it does not begin: %+v", next.Operations)
+					t.Fatalf("the switchover does not begin: %+v", next.Operations)
 				}
 				return
 			}
@@ -223,7 +223,7 @@ func TestAScheduledSwitchoverIsReplacedOrCancelled(t *testing.T) {
 func TestAScheduledSwitchoverBeginsOnce(t *testing.T) {
 	rec, obs := scheduled(t, "c")
 	if begin, _ := decide(t, rec, obs, ten.Add(-time.Nanosecond)); begin != nil {
-		t.Fatal("it begins before its time")
+		t.Fatal("the switchover begins early")
 	}
 	begin, _ := decide(t, rec, obs, ten)
 	begun := reconciletest.Apply(t, rec, *begin)
@@ -238,7 +238,7 @@ func TestAScheduledSwitchoverBeginsOnce(t *testing.T) {
 	}
 	reconciletest.WantRejected(t, begun, *begin, "has changed")
 	if again, _ := decide(t, begun, obs, ten); again != nil {
-		t.Error("it begins again")
+		t.Error("the switchover begins again")
 	}
 }
 
@@ -246,7 +246,7 @@ func TestAScheduledSwitchoverWaitsForTheTargetToReconnect(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, disconnected := schedule(t, w.Record, "b", ten), reconciletest.Observe(t, w, "a without-sender b")
 	if begin, next := decide(t, rec, disconnected, ten); begin != nil || switchover.Scheduled(next) == nil {
-		t.Errorf("at its time: %+v", next.Operations)
+		t.Errorf("at the scheduled time: %+v", next.Operations)
 	}
 	if begin, next := decide(t, rec, w.Observed(), ten.Add(time.Second)); begin == nil {
 		t.Errorf("after b has reconnected: %+v", next.Operations)

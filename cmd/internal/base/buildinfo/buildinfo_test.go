@@ -10,7 +10,7 @@ func TestDescribeOmitsUnknownParts(t *testing.T) {
 			"stamped release", "v1.2.0", "0123456789ab", "2026-11-22T00:47:00Z",
 			"v1.2.0 (commit 0123456789ab, 2026-11-22T00:47:00Z)",
 		},
-		{"a date says nothing without its commit", "v1.2.0", "", "2026-11-22T00:47:00Z", "v1.2.0"},
+		{"a date without a commit is omitted", "v1.2.0", "", "2026-11-22T00:47:00Z", "v1.2.0"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

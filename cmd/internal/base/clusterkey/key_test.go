@@ -45,13 +45,13 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 	}
 	latest := f.Keys()
 	if len(latest) != 2 || latest[0] == first[0] || latest[1] == first[0] || latest[0] == latest[1] {
-		t.Errorf("after two rotations there are %d keys, or the first one is still valid", len(latest))
+		t.Errorf("%d keys after two rotations; want two new ones", len(latest))
 	}
 	if err := clusterkey.DropOld(path); err != nil {
 		t.Fatal(err)
 	}
 	if got := open(t, path).Keys(); len(got) != 1 || got[0] != latest[0] {
-		t.Errorf("without the old key there are %d, or another one", len(got))
+		t.Errorf("%d keys after the old key was removed; want only the latest", len(got))
 	}
 	if err := os.WriteFile(path, []byte("half a fi"), 0o600); err != nil {
 		t.Fatal(err)

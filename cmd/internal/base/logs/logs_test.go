@@ -142,7 +142,7 @@ func TestTheLogFollowsNoLinkOfAnotherUser(t *testing.T) {
 		t.Skip("only root can give a link to another user")
 	}
 	if err := own.reopen(); err == nil {
-		t.Error("the log goes where another user wants it")
+		t.Error("the log followed another user's symbolic link")
 	}
 }
 

@@ -217,7 +217,7 @@ func TestDialTimesOutOnASilentServer(t *testing.T) {
 	defer cancel()
 	if conn, err := credentials("demo", "a", secretA).DialMember(ctx, l.Addr().String(), "b"); err == nil {
 		conn.Close()
-		t.Error("it counts as node b")
+		t.Error("the silent server was accepted as node b")
 	}
 }
 
@@ -263,7 +263,7 @@ func TestPortOfMembersRejectsClearText(t *testing.T) {
 	}
 	defer member.Close()
 	if !echo(member) {
-		t.Error("a member is refused")
+		t.Error("a member was rejected")
 	}
 }
 
@@ -291,11 +291,11 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 		}
 	}
 	if got := asks(secretB, ""); got == "nobody" {
-		t.Error("another authority is accepted")
+		t.Error("a certificate of another CA was accepted")
 	}
 	now := time.Now()
 	if e, err := c.Expiry(); err != nil || e.File != "" || e.Members.Before(now.Add(clockTolerance-time.Hour)) || e.Clients.Before(now.Add(serverLifetime-time.Hour)) {
-		t.Errorf("its own certificates: %+v, %v", e, err)
+		t.Errorf("the built-in certificates: %+v, %v", e, err)
 	}
 
 	other, err := NewCA([]byte(secretB))
@@ -322,11 +322,11 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 		t.Errorf("with a certificate of an operator's: %q, %v", got, c.ClientCertificateProblem())
 	}
 	if got := ask(t, credentials("demo", "a", secretA).MemberTransport("b"), "https://"+addr); got != "a" {
-		t.Errorf("members see it too: %q", got)
+		t.Errorf("members are also presented the operator's certificate: %q", got)
 	}
 	write(time.Now().Add(-serverLifetime + expiryNotice/2))
 	if err := c.ClientCertificateProblem(); err == nil || !strings.Contains(err.Error(), "it is valid until") {
-		t.Errorf("it ends soon: %v", err)
+		t.Errorf("no warning about the expiry: %v", err)
 	}
 	if e, err := c.Expiry(); err != nil || e.File != files.Certificate || e.Clients.After(now.Add(expiryNotice)) || e.Members.Before(now.Add(expiryNotice)) {
 		t.Errorf("with one of an operator's: %+v, %v", e, err)
@@ -335,6 +335,6 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := asks(secretB, ""); got != "nobody" || c.ClientCertificateProblem() == nil {
-		t.Errorf("with a damaged file in its place: %q, %v", got, c.ClientCertificateProblem())
+		t.Errorf("with a damaged certificate file: %q, %v", got, c.ClientCertificateProblem())
 	}
 }

@@ -40,7 +40,7 @@ func TestServerCertificateCoversItsAddresses(t *testing.T) {
 	roots.AppendCertsFromPEM(cas)
 	again, err := CABundlePEM([]string{secretA, secretB})
 	if err != nil || !slices.Equal(cas, again) {
-		t.Errorf("every host has other authorities, %v", err)
+		t.Errorf("the hosts have different CAs: %v", err)
 	}
 	for _, secret := range []string{secretA, secretB} {
 		_, c := issued(t, secret, "10.0.0.1", "::1", "db1.example.com")
@@ -63,10 +63,10 @@ func TestServerCertificateCoversItsAddresses(t *testing.T) {
 func TestServerCertificateDoesNotAuthenticateAMember(t *testing.T) {
 	a, c := issued(t, secretA, "10.0.0.1", "b")
 	if m, err := a.verify(c.leaf, time.Now()); err == nil {
-		t.Errorf("it speaks for %+v", m)
+		t.Errorf("a server certificate authenticates member %+v", m)
 	}
 	if err := verifyByID([]*x509.Certificate{c.leaf, a.cert}, a.id); err == nil {
-		t.Error("ramctrl would show it the admin token")
+		t.Error("ramctrl would send the admin token to the holder of a server certificate")
 	}
 }
 
@@ -103,7 +103,7 @@ func TestClientsTrustServersAfterCARotation(t *testing.T) {
 		}
 	}
 	if _, err := old.verify(during.crossCerts[0], now); err == nil {
-		t.Error("the certificate of an authority makes a member")
+		t.Error("a CA certificate authenticates a member")
 	}
 }
 
@@ -130,7 +130,7 @@ func TestAServersCertificateIsReplacedInTime(t *testing.T) {
 		}
 	}
 	if c.leaf.NotAfter.Sub(now) < 10*renewServerAfter {
-		t.Errorf("it ends on %s", c.leaf.NotAfter)
+		t.Errorf("the certificate expires too soon, on %s", c.leaf.NotAfter)
 	}
 }
 
@@ -177,7 +177,7 @@ func TestOwnCertificatesAreCheckedBeforehand(t *testing.T) {
 		ends = ends.Add(time.Minute)
 		own, err := ParseOperatorCertificate(signed(ecdsaKey.Public(), test.key, authority, "db1"), cas, test.host)
 		if err == nil && !own.Expiry().Equal(authority.NotAfter) {
-			t.Errorf("%s: it ends on %s, and its authority on %s", test.rule, own.Expiry(), authority.NotAfter)
+			t.Errorf("%s: the certificate expires on %s, and its CA on %s", test.rule, own.Expiry(), authority.NotAfter)
 		}
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s: %v", test.rule, err)

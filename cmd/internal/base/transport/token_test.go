@@ -41,7 +41,7 @@ func TestATokenIsShownToItsClusterOnly(t *testing.T) {
 	_, err = (&http.Client{Transport: transport}).Get(strings.Replace(impostor.URL, "http", "https", 1))
 	var unproven *AuthenticationError
 	if !errors.As(err, &unproven) {
-		t.Errorf("the error does not say that nothing was sent: %v", err)
+		t.Errorf("the error does not report that nothing was sent: %v", err)
 	}
 }
 

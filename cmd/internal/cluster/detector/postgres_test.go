@@ -54,7 +54,7 @@ func TestProbesAreNotLoggedByARealServerWithTLS(t *testing.T) {
 	}
 	before := logged()
 	if !detector.PostgresResponds(t.Context(), transport.Address("127.0.0.1", n.Config.Port)) {
-		t.Error("it does not answer")
+		t.Error("the server does not respond")
 	}
 	if err := transport.VerifyPostgres(t.Context(), "127.0.0.1", n.Config.Port, cert, authorities); err != nil {
 		t.Error(err)

@@ -46,7 +46,7 @@ func TestResultOfAnEarlierProbeIsUsed(t *testing.T) {
 			t.Errorf("after a probe that timed out: %t after %s, want false at once", responded, took)
 		}
 		if probes := s.probes.Load(); probes != 1 {
-			t.Errorf("there were %d probes, want 1", probes)
+			t.Errorf("got %d probes, want 1", probes)
 		}
 		time.Sleep(timeout)
 		if responded, took := ask(p); responded || took != timeout {

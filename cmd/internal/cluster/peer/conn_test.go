@@ -98,7 +98,7 @@ func TestOneConnectionCarriesManyCalls(t *testing.T) {
 	for term := range uint64(20) {
 		var got uint64
 		if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: term}, &got); err != nil || got != term {
-			t.Fatalf("the answer for term %d is %d, %v", term, got, err)
+			t.Fatalf("the response for term %d is %d, %v", term, got, err)
 		}
 	}
 	if n := r.connections.Load(); n != 1 {
@@ -144,7 +144,7 @@ func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
 		t.Errorf("a connection of an earlier membership gets %v", err)
 	}
 	if r.term.Load() != 0 {
-		t.Error("a call without the token was answered")
+		t.Error("a call without the token was served")
 	}
 }
 
@@ -172,7 +172,7 @@ func TestAConnectionToAnotherIncarnationIsNotKept(t *testing.T) {
 		t.Errorf("a call for another incarnation: %v", err)
 	}
 	if idle := len(c.members.conns.idle[r.node()]); idle != 0 {
-		t.Errorf("%d connections are kept, and the next call would go there too", idle)
+		t.Errorf("%d connections to the other incarnation are kept for reuse", idle)
 	}
 }
 
@@ -203,7 +203,7 @@ func TestCallWithoutAResponseIsCanceledWithItsContext(t *testing.T) {
 		cancel()
 	}
 	if len(c.members.conns.idle[r.node()]) != 0 {
-		t.Error("the connection is kept: the next call would get the answer to this one")
+		t.Error("the connection is kept, so the next call would receive this call's response")
 	}
 }
 
@@ -247,14 +247,14 @@ func TestImpostorReceivesNoToken(t *testing.T) {
 	to := Node{"b", impostor.Listener.Addr().String()}
 	for range 3 {
 		if err := c.CallMember(t.Context(), to, PathRevokeLeases, RevokeLeasesRequest{}, nil); err == nil {
-			t.Error("it is taken for node b")
+			t.Error("the impostor was accepted as node b")
 		}
 		if err := c.CallNode(t.Context(), to, PathCheckHost, struct{}{}, nil); err == nil {
-			t.Error("it is taken for node b")
+			t.Error("the impostor was accepted as node b")
 		}
 	}
 	if n := shown.Load(); n != 0 {
-		t.Errorf("%d requests were sent to it", n)
+		t.Errorf("%d requests were sent to the impostor", n)
 	}
 }
 

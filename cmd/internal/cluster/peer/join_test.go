@@ -20,10 +20,10 @@ func TestOnlyTheJoiningNodeCanOpenTheIdentity(t *testing.T) {
 		t.Errorf("the response shows %q, %v", sealed.Sealed, err)
 	}
 	if got, err := key.Open(sealed); err != nil || got != id {
-		t.Errorf("the ramd that asked reads %+v, %v", got, err)
+		t.Errorf("the joining node decrypted %+v, %v", got, err)
 	}
 	if got, err := other.Open(sealed); err == nil || got != (Identity{}) {
-		t.Errorf("somebody else reads %+v", got)
+		t.Errorf("another key decrypted %+v", got)
 	}
 	if _, err := SealIdentity(id, nil); err == nil {
 		t.Error("the identity is handed out without a key")

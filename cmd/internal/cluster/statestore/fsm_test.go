@@ -30,7 +30,7 @@ func TestRestoredMachineMatchesTheOthers(t *testing.T) {
 	select {
 	case <-changed:
 	default:
-		t.Error("nobody is told of the new record")
+		t.Error("the restored state was not announced")
 	}
 	snapshot, err := leader.Snapshot()
 	if err != nil {
@@ -57,6 +57,6 @@ func TestNewerFormatStopsTheMachine(t *testing.T) {
 		t.Errorf("a snapshot: %v", err)
 	}
 	if m.Record().Formed() {
-		t.Errorf("the record has changed: %+v", m.Record())
+		t.Errorf("the cluster state has changed: %+v", m.Record())
 	}
 }

@@ -158,11 +158,11 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	slow <- struct{}{}
 	slow <- struct{}{} // HAProxy has received the first response, or has timed out
 	if !echoes(session, deadline) {
-		t.Error("the session ended because ramd took a second to answer a health check")
+		t.Error("the session was closed because a health check took a second")
 	}
 	server.Close()
 	if _, err := session.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("the session goes on although nobody listens on the port of ramd: %v", err)
+		t.Errorf("the session is still open although ramd's port is closed: %v", err)
 	}
 }
 
@@ -204,7 +204,7 @@ func TestExampleHAProxyFollowsTheSpec(t *testing.T) {
 		"# The api block of the cluster's spec must allow the address of this machine.\n": 1,
 	} {
 		if n := strings.Count(got, text); n != times {
-			t.Errorf("%q is there %d times, want %d", text, n, times)
+			t.Errorf("%q occurs %d times, want %d", text, n, times)
 		}
 	}
 	if t.Failed() {

@@ -23,6 +23,6 @@ func TestASpecDoesNotChooseWhatAnOperatorRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	if found, err := findPsql(c); err == nil {
-		t.Errorf("runs %s, which everybody can replace", found)
+		t.Errorf("runs %s, which is world-writable", found)
 	}
 }

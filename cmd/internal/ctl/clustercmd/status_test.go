@@ -104,8 +104,8 @@ func TestStatusWatchLeavesANodeThatIsCutOff(t *testing.T) {
 		majority      bool // whether the second node reports a majority
 		alone, shared int  // how many statuses are shown of nodes without and with a majority
 	}{
-		{"for one that knows of a majority", true, 0, 3},
-		{"unless all know of none, and shows what they know", false, 3, 0},
+		{"switches to a node that has a quorum", true, 0, 3},
+		{"shows the local view if no node has a quorum", false, 3, 0},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestStatusWatchLeavesANodeThatIsCutOff(t *testing.T) {
 					t.Errorf("%d and %d statuses: %+v", alone, shared, got)
 				}
 				if !rule.majority && f.Made("GET /nodes") > 0 {
-					t.Error("the status waits for an answer that only a leader can give")
+					t.Error("the status waits for a response that only a leader can give")
 				}
 			})
 		})
@@ -155,7 +155,7 @@ func TestStatusWatchOnATerminalKeepsTheLastStatus(t *testing.T) {
 			t.Errorf("the last of %d frames is %q", len(frames), last)
 		}
 		if !strings.HasPrefix(screen.String(), "\x1b[?1049h") || !strings.HasSuffix(screen.String(), "\x1b[?1049l") {
-			t.Errorf("the terminal is not as it was: %q", screen.String())
+			t.Errorf("the terminal was not restored: %q", screen.String())
 		}
 	})
 }
@@ -275,7 +275,7 @@ func TestCleanDeletesWhatStatusShows(t *testing.T) {
 	shown := ctltest.Operator{Cluster: f}.Run(t.Context(), "status")
 	for _, want := range []string{"until you run ramctrl nodes clean b:", "node b: /data.ram-wal-1, 45 MB: node a lacks these transactions", "deleted once the new clone is replicating"} {
 		if !strings.Contains(shown.Stdout, want) {
-			t.Errorf("status does not say %q:\n%s", want, shown.Stdout)
+			t.Errorf("status does not contain %q:\n%s", want, shown.Stdout)
 		}
 	}
 	got := ctltest.Typing(f, "yes\n").Run(t.Context(), "nodes", "clean", "b")

@@ -35,7 +35,7 @@ func TestOnlyTheTokenIsOnStandardOutput(t *testing.T) {
 	var sent api.CreateTokenRequest
 	f.Sent("POST /tokens/create", &sent)
 	if sent.Name != "ci" || sent.Role != access.Viewer || sent.ValidFor != spec.Duration(90*24*time.Hour) {
-		t.Errorf("asked for %+v", sent)
+		t.Errorf("unexpected request %+v", sent)
 	}
 	got = ctltest.Operator{Cluster: f}.Run(t.Context(), "token", "create", "ci", "--role", "viewer", "-o", "json")
 	var out tokenOutput

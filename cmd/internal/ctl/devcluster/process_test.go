@@ -104,7 +104,7 @@ func TestOnlyProcessesOfTheDevClusterAreSignalled(t *testing.T) {
 				return ended(pid) || strings.Contains(string(stat), ") T ")
 			})
 			if got, want := ended(pid), test.want != ""; got != want {
-				t.Errorf("it has ended: %t, want %t", got, want)
+				t.Errorf("the process has exited: %t, want %t", got, want)
 			}
 		})
 	}

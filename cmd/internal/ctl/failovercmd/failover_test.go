@@ -58,7 +58,7 @@ Done after 1.5s: the work has ended.
 		var sent api.FailoverRequest
 		f.Sent("POST /switchover", &sent)
 		if sent.To != "b" || sent.By != "ann@desk" || sent.Term == nil || *sent.Term != 4 {
-			t.Errorf("asked for %+v", sent)
+			t.Errorf("unexpected request %+v", sent)
 		}
 	})
 }
@@ -77,7 +77,7 @@ func TestFailoverNeedsConfirmation(t *testing.T) {
 		{"no terminal", nil, nil, nil, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
 		{"no", nil, new("no\n"), nil, "not confirmed: nothing was changed"},
 		{"nothing", nil, new(""), nil, "not confirmed: nothing was changed"},
-		{"a refusal, whatever is approved", refused, nil, []string{"--auto-approve"}, "the cluster rejected this switchover"},
+		{"a rejection despite approval", refused, nil, []string{"--auto-approve"}, "the cluster rejected this switchover"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			f := failingOver(t, state.KindSwitchover, "b")
@@ -96,7 +96,7 @@ func TestFailoverShowsDataLossBeforePrompt(t *testing.T) {
 	f := failingOver(t, state.KindFailover, "b")
 	f.On("GET /preflight/failover", func(_ int, r *http.Request) (any, error) {
 		if r.URL.Query().Get("accept_data_loss") != "true" || r.URL.Query().Get("to") != "b" {
-			t.Errorf("asked for %s", r.URL.RawQuery)
+			t.Errorf("unexpected query %s", r.URL.RawQuery)
 		}
 		return failover.Preview{
 			Kind: state.KindFailover, Term: 4, Primary: "a", To: "b",

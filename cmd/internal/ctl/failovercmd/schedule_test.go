@@ -34,8 +34,8 @@ func TestMoment(t *testing.T) {
 		{"the operator's clock counts", "23:45", vienna, time.Date(2026, 1, 31, 22, 45, 0, 0, time.UTC)},
 		{"and the operator's day", "00:15", vienna, time.Date(2026, 1, 31, 23, 15, 0, 0, time.UTC)},
 		{"a date is not today's", "2026-03-01 03:00", vienna, time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)},
-		{"as PostgreSQL prints it", "2026-03-01 03:00:00.5+02", vienna, time.Date(2026, 3, 1, 1, 0, 0, 5e8, time.UTC)},
-		{"a whole time is what it says", "2026-03-01T03:00:00+02:00", vienna, time.Date(2026, 3, 1, 1, 0, 0, 0, time.UTC)},
+		{"PostgreSQL's output format", "2026-03-01 03:00:00.5+02", vienna, time.Date(2026, 3, 1, 1, 0, 0, 5e8, time.UTC)},
+		{"a complete timestamp", "2026-03-01T03:00:00+02:00", vienna, time.Date(2026, 3, 1, 1, 0, 0, 0, time.UTC)},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			a := app{cli.New(cli.System{Zone: rule.zone})}
@@ -58,7 +58,7 @@ func scheduling(t *testing.T) *ctltest.Cluster {
 	at := time.Date(2000, 1, 1, 3, 0, 0, 0, time.UTC)
 	f.On("GET /preflight/switchover", func(_ int, r *http.Request) (any, error) {
 		if got := r.URL.Query().Get("at"); got != "2000-01-01T03:00:00Z" {
-			t.Errorf("asked for %s", got)
+			t.Errorf("unexpected time %s", got)
 		}
 		return failover.Preview{Kind: state.KindSwitchover, Term: 4, At: at, Primary: "a", To: "b", Clients: "sessions on a end"}, nil
 	})
@@ -90,7 +90,7 @@ ramctrl status shows it. Cancel it with: ramctrl switchover --cancel
 		var sent api.FailoverRequest
 		f.Sent("POST /switchover", &sent)
 		if sent.To != "b" || sent.By != "ann@desk" || sent.Term != nil || !sent.At.Equal(time.Date(2000, 1, 1, 3, 0, 0, 0, time.UTC)) {
-			t.Errorf("asked for %+v", sent)
+			t.Errorf("unexpected request %+v", sent)
 		}
 	})
 }
@@ -116,7 +116,7 @@ func TestSwitchoverAtATimeAsJSON(t *testing.T) {
 				t.Errorf("exit code %d, %+v, %s", got.Code, result, got.Stderr)
 			}
 			if f.Made(rule.call) != 1 || f.Made(rule.not) != 0 {
-				t.Errorf("asked for %q", f.Calls())
+				t.Errorf("unexpected calls %q", f.Calls())
 			}
 		})
 	}
@@ -127,7 +127,7 @@ func TestSwitchoverAtATimeNeedsConfirmation(t *testing.T) {
 		f := scheduling(t)
 		got := ctltest.Typing(f, "no\n").Run(context.Background(), "switchover", "--at", "03:00")
 		if got.Code != 1 || f.Made("POST /switchover") != 0 {
-			t.Errorf("exit code %d, asked for %q", got.Code, f.Calls())
+			t.Errorf("exit code %d, calls %q", got.Code, f.Calls())
 		}
 	})
 }

@@ -18,6 +18,6 @@ func TestRunIsStuckWhenRunningStepIsBlocked(t *testing.T) {
 	}
 	resp.Waits = map[string]string{"restart/b": "ramd on b to answer"}
 	if !isStuck(resp) {
-		t.Error("a run goes on although its only running step waits for a node that does not answer")
+		t.Error("the run is not stuck although its only running step waits for an unreachable node")
 	}
 }

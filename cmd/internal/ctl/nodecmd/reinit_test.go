@@ -32,9 +32,9 @@ func TestReinitFromABackup(t *testing.T) {
 	}{
 		{"the primary", c, nil, 0, nil, "with a new clone of primary a?"},
 		{"the latest", c, []string{"--from", "backup"}, 0, order("main", "latest"), "with the latest backup in repository main?"},
-		{"one by its ID", two, []string{"--from", "backup:" + dailyID, "--repository", "offsite"}, 0, order("offsite", dailyID), "with backup " + dailyID + " in repository offsite?"},
+		{"a backup by ID", two, []string{"--from", "backup:" + dailyID, "--repository", "offsite"}, 0, order("offsite", dailyID), "with backup " + dailyID + " in repository offsite?"},
 		{"several repositories", two, []string{"--from", "backup"}, 2, nil, "select one of main, offsite with --repository"},
-		{"a repository that is not there", c, []string{"--from", "backup", "--repository", "x"}, 2, nil, `there is no repository "x": the spec has main`},
+		{"an unknown repository", c, []string{"--from", "backup", "--repository", "x"}, 2, nil, `there is no repository "x": the spec has main`},
 		{"no repository", ctltest.Spec(), []string{"--from", "backup"}, 1, nil, "the spec has no repository"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestReinitFromABackup(t *testing.T) {
 			}
 			if rule.code != 0 {
 				if f.Made("POST /reinit") > 0 {
-					t.Error("it was asked for all the same")
+					t.Error("the request was sent despite the error")
 				}
 				return
 			}

@@ -160,7 +160,7 @@ func TestAllowDestroyAppliesAWaitingWatchedSpec(t *testing.T) {
 			t.Errorf("%+v, spec %+v from %q", got, request.Spec, request.Source)
 		}
 		if !strings.Contains(got.Stdout, "watch on a: it destroys data") {
-			t.Errorf("why it waited is not said: %q", got.Stdout)
+			t.Errorf("the output lacks the reason for the wait: %q", got.Stdout)
 		}
 	})
 }
@@ -277,7 +277,7 @@ func TestApplyJSONIsOneDocumentOnStandardOutput(t *testing.T) {
 			t.Errorf("code %d, %+v", got.Code, result)
 		}
 		if !strings.Contains(got.Stderr, "Plan: 0 to add") || !strings.Contains(got.Stderr, "done  1. write and load the configuration of b") {
-			t.Errorf("people are told nothing: %s", got.Stderr)
+			t.Errorf("standard error lacks the progress: %s", got.Stderr)
 		}
 	})
 }

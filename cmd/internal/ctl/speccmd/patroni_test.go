@@ -42,7 +42,7 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if !strings.Contains(text, "PostgreSQL on c is still managed by ram") {
-		t.Errorf("nothing says that a server is missing:\n%s", text)
+		t.Errorf("the output does not report the missing server:\n%s", text)
 	}
 }
 

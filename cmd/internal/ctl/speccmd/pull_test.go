@@ -55,13 +55,13 @@ variable "version" { default = 15 }
 		says    string
 		kept    bool
 	}{
-		"nothing":                 {file, first, file, nil, file, "already matches the current revision 2", false},
-		"a node":                  {file, more, "", nil, strings.Replace(file, "\n  }\n}", "\n  }\n\n  node \"node2\" {\n    host = \"10.0.0.2\"\n  }\n}", 1), "Wrote revision 2", false},
-		"a parameter":             {file, parse(memory), memory, nil, withMemory, "Wrote revision 2", false},
-		"a new sensitive value":   {file, parse(withSecret).Redacted(), withSecret, nil, withSecret, "Wrote revision 2", true},
-		"one without a source":    {file, parse(withSecret).Redacted(), "", nil, file, "postgres.parameters differs, but it has a new sensitive", false},
-		"what nobody has applied": {strings.Replace(file, "15", "16", 1), more, "", nil, strings.Replace(file, "15", "16", 1), "never applied", false},
-		"that too, if it is said": {strings.Replace(file, "15", "16", 1), parse(memory), memory, []string{"--force"}, forced, "Wrote revision 2", false},
+		"nothing":                      {file, first, file, nil, file, "already matches the current revision 2", false},
+		"a node":                       {file, more, "", nil, strings.Replace(file, "\n  }\n}", "\n  }\n\n  node \"node2\" {\n    host = \"10.0.0.2\"\n  }\n}", 1), "Wrote revision 2", false},
+		"a parameter":                  {file, parse(memory), memory, nil, withMemory, "Wrote revision 2", false},
+		"a new sensitive value":        {file, parse(withSecret).Redacted(), withSecret, nil, withSecret, "Wrote revision 2", true},
+		"one without a source":         {file, parse(withSecret).Redacted(), "", nil, file, "postgres.parameters differs, but it has a new sensitive", false},
+		"unapplied changes":            {strings.Replace(file, "15", "16", 1), more, "", nil, strings.Replace(file, "15", "16", 1), "never applied", false},
+		"unapplied changes, if forced": {strings.Replace(file, "15", "16", 1), parse(memory), memory, []string{"--force"}, forced, "Wrote revision 2", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newCluster(t)
@@ -80,7 +80,7 @@ variable "version" { default = 15 }
 				t.Errorf("the file (-want +got):\n%s", diff)
 			}
 			if former, err := os.ReadFile(path + "~"); (err == nil) != c.kept || c.kept && string(former) != c.file {
-				t.Errorf("the former text is kept: %v, %s", err, former)
+				t.Errorf("the backup of the file: %v, %s", err, former)
 			}
 			if files, _ := filepath.Glob(filepath.Join(filepath.Dir(path), ".*")); len(files) > 0 {
 				t.Errorf("left behind: %q", files)

@@ -77,7 +77,7 @@ func TestFilesOfPatroniThatDoNotBelongTogether(t *testing.T) {
 			version = 0
 		}
 		if _, err := FromPatroni(t.Context(), p, version, ""); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v does not say %q", err, want)
+			t.Errorf("%v does not contain %q", err, want)
 		}
 	}
 }

@@ -40,6 +40,6 @@ INSERT INTO repmgr.nodes VALUES (1, 'north', 'primary', NULL, 100, 'host=%[1]s p
 		t.Errorf("through the Unix socket: %+v %v", one.Spec, err)
 	}
 	if text := string(draft.Text()); !strings.Contains(text, `Left out: witness "judge" of repmgr at 10.0.0.9: `) {
-		t.Errorf("nothing is said of the witness:\n%s", text)
+		t.Errorf("the witness is not mentioned:\n%s", text)
 	}
 }

@@ -189,19 +189,19 @@ func TestImportUnmanagedServers(t *testing.T) {
 	if t.Failed() || testing.Verbose() {
 		t.Log("\n" + text)
 	}
-	t.Run("the result is a valid spec without secrets, in its usual layout", func(t *testing.T) {
+	t.Run("the result is a valid, formatted spec without secrets", func(t *testing.T) {
 		parsed, findings := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: []byte(text)}}, hclspec.Options{})
 		if findings.HasErrors() {
 			t.Fatal(findings)
 		}
 		if parsed.Digest() != draft.Spec.Digest() {
-			t.Error("the text says something else than the draft")
+			t.Error("the text differs from the draft")
 		}
 		if formatted, err := hclspec.Format("spec", []byte(text)); err != nil || !bytes.Equal(formatted, []byte(text)) {
-			t.Errorf("ramctrl fmt changes it: %v\n%s", err, formatted)
+			t.Errorf("ramctrl fmt changes the text: %v\n%s", err, formatted)
 		}
 		if strings.Contains(text, secret) {
-			t.Errorf("a secret is in it")
+			t.Errorf("the text contains a secret")
 		}
 	})
 	t.Run("the standby led to the primary", func(t *testing.T) {
@@ -228,7 +228,7 @@ func TestImportUnmanagedServers(t *testing.T) {
 			}
 		}
 	})
-	t.Run("lines of pg_hba.conf are in their order, with what they include", func(t *testing.T) {
+	t.Run("lines of pg_hba.conf keep their order, with included files", func(t *testing.T) {
 		want := []string{
 			"local all all trust",
 			`host replication,"my db" ann,"bob smith" 10.1.0.0/16 md5`,
@@ -255,16 +255,16 @@ func TestImportUnmanagedServers(t *testing.T) {
 			t.Errorf("tcp_keepalives_idle is %s", got)
 		}
 		if strings.Contains(text, "(disabled)") {
-			t.Error("a command is taken for disabled")
+			t.Error("a command is reported as disabled")
 		}
 	})
 	t.Run("Unix sockets are enough where TCP needs a password", b.importThroughSockets)
-	t.Run("maps of pg_ident.conf go on", func(t *testing.T) {
+	t.Run("maps of pg_ident.conf are imported", func(t *testing.T) {
 		if got := draft.Spec.Postgres.Ident; len(got) != 1 || got[0] != "admins ann postgres" {
 			t.Errorf("%q", got)
 		}
 	})
-	t.Run("comments say where it comes from, and what is left out", func(t *testing.T) {
+	t.Run("comments name the source and the omitted settings", func(t *testing.T) {
 		for _, want := range []string{
 			"conf.d/10-app.conf:2\n", "postgresql.auto.conf:3\n", "# command line", "pg_hba.conf:3\n",
 			"Left out: fsync = off (" + b.path("conf.d/10-app.conf:15") + "): fsync", "Left out: restore_command = ", "Left out: app.password (", "Left out: slot old_archive: ", "Left out: host all all 10.9.9.9/32 ldap",

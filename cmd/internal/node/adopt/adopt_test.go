@@ -16,7 +16,7 @@ func TestFailedAdoptionIsRetriedInALaterRun(t *testing.T) {
 	}{
 		{"not with the assignment that has failed", Original{Failed: reason, RolledBack: true, Run: 3}, 3, reason},
 		{"with one of a later run", Original{Failed: reason, RolledBack: true, Run: 3}, 4, ""},
-		{"not before it has run as it did", Original{Failed: reason, Run: 3}, 4, reason},
+		{"not before the rollback is complete", Original{Failed: reason, Run: 3}, 4, reason},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got, _ := c.former.failureFor(state.Adoption{Run: c.assignedIn}); got != c.want {

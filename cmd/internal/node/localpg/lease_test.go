@@ -48,12 +48,12 @@ func TestOnlySignificantLeaseChangesAreSentToTheGuard(t *testing.T) {
 			{"a shorter lease", lease{3, known.expires.Add(-time.Millisecond)}, true},
 		} {
 			if got := known.worthReplacingBy(test.newer); got != test.want {
-				t.Errorf("%s: the guard is told: %t, want %t", test.name, got, test.want)
+				t.Errorf("%s: sent to the guard: %t, want %t", test.name, got, test.want)
 			}
 		}
 		time.Sleep(5 * time.Second)
 		if !known.worthReplacingBy(lease{3, known.expires.Add(time.Millisecond)}) || !(lease{}).worthReplacingBy(lease{0, time.Now()}) {
-			t.Error("the guard is not told of a lease although it has none that is valid")
+			t.Error("a lease is not sent to a guard that has no valid one")
 		}
 	})
 }

@@ -15,7 +15,7 @@ func TestStoppedServerHasNotAppliedNewPasswords(t *testing.T) {
 	for _, role := range []state.Role{state.RolePrimary, state.RoleStandby, ""} {
 		m.update(t.Context(), nil, rec, state.Assignment{Role: role}, stopped)
 		if version := m.version(); version != 0 {
-			t.Errorf("role %q: it reports version %d", role, version)
+			t.Errorf("role %q: version %d is reported", role, version)
 		}
 	}
 }

@@ -20,9 +20,9 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 		name, configFile, kept string
 		wantFormer             bool
 	}{
-		{"its postgresql.conf is kept", "postgresql.conf", "postgresql.conf", true},
-		{"somebody has removed the copy", "postgresql.conf", "", false},
-		{"ram has left its file alone", "custom.conf", "", true},
+		{"the original postgresql.conf was saved", "postgresql.conf", "postgresql.conf", true},
+		{"the saved file was deleted", "postgresql.conf", "", false},
+		{"the original file was not replaced", "custom.conf", "", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir, err := os.MkdirTemp("", "ram") // that of t.TempDir has a name that is too long for sockets
@@ -64,7 +64,7 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 			r := released{Server: outside.Server{Args: []string{"postgres"}}}
 			got, err := r.useOriginal(inst)
 			if err != nil || (got != nil) != c.wantFormer {
-				t.Fatalf("former server: %+v, %v", got, err)
+				t.Fatalf("original server: %+v, %v", got, err)
 			}
 			if gets := len(r.Files) == 1 && r.Files[0].Path == files[0]; gets != (c.kept != "") {
 				t.Errorf("files: %+v", r.Files)
@@ -96,6 +96,6 @@ func TestCertificateOfTheOperatorOutlastsRepeatedReleases(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := os.ReadFile(to + ".before-ram.3"); err != nil || string(got) != "the operator's next" {
-		t.Errorf("of the certificate that the operator has put there since, %q is left; %v", got, err)
+		t.Errorf("the operator's newer certificate was saved as %q; %v", got, err)
 	}
 }

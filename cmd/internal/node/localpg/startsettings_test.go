@@ -14,7 +14,7 @@ func TestKilledStartIsRepeatedWithTheSameSettings(t *testing.T) {
 	a := state.Assignment{Server: state.Server{Version: 15}, Settings: map[string]string{"max_connections": "200"}}
 	killed := &instance.StartError{Exit: guard.Exit{PID: 7, Signal: "killed"}}
 	otherwise := errors.New("the lease has run out")
-	for name, second := range map[string]error{"it starts": nil, "it must not start any more": otherwise} {
+	for name, second := range map[string]error{"the server starts": nil, "the server may no longer start": otherwise} {
 		t.Run(name, func(t *testing.T) {
 			m := &controller{settings: &startSettingsStore{environment: environment{stateDir: t.TempDir()}}}
 			if err := m.settings.setStartSettings(startSettings{LastStarted: map[string]string{"max_connections": "100"}}); err != nil {

@@ -103,7 +103,7 @@ func TestTransactionMode(t *testing.T) {
 			t.Errorf("%+v, and the statement ends with %v", found, err)
 		}
 	})
-	t.Run("a pooler that is full holds its clients too", func(t *testing.T) {
+	t.Run("a full pooler also holds its clients", func(t *testing.T) {
 		h.change("max_client_conn = 1", func(p *spec.Pooler) { p.MaxClientConn = 1 })
 		if _, err := h.connect(h.pooler.Port, "app", "secret"); err == nil || !strings.Contains(err.Error(), "max_client_conn") {
 			t.Errorf("one client too many: %v", err)
@@ -162,7 +162,7 @@ func TestSessionModeKeepsWhatASessionHasAndHoldsOnlyNewOnes(t *testing.T) {
 	h.server.MustStart(t)
 	h.wantCompleted(newcomer)
 	if err := <-h.query(listener); err == nil {
-		t.Error("a session goes on although it has lost its lock")
+		t.Error("a session continues although it has lost its lock")
 	}
 }
 
@@ -175,20 +175,20 @@ func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	}
 	defer stranger.Close()
 	h.change(fmt.Sprintf("listen_port = %d", port), func(p *spec.Pooler) { p.Port = port })
-	pgtest.WaitFor(t, "the report says that the port is taken", func() bool {
+	pgtest.WaitFor(t, "the port conflict is reported", func() bool {
 		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
 	})
 	free := pgtest.FreePort(t)
 	h.change("pool_mode = transaction", func(p *spec.Pooler) { p.Port = free }) // the file has the port only at the next start
-	pgtest.WaitFor(t, "it listens on a free port", func() bool {
+	pgtest.WaitFor(t, "the pooler listens on a free port", func() bool {
 		r := h.node.writes.currentReport()
 		if r.Port == free && strings.Contains(r.Problem, fmt.Sprint(":", port)) {
-			t.Fatalf("the new port is reported with the problem of the former one: %s", r.Problem)
+			t.Fatalf("the new port is reported with the problem of the previous one: %s", r.Problem)
 		}
 		return r.Port == free && r.Problem == ""
 	})
 	h.change(fmt.Sprintf("listen_port = %d", port), func(p *spec.Pooler) { p.Port = port })
-	pgtest.WaitFor(t, "the report says so again", func() bool {
+	pgtest.WaitFor(t, "the port conflict is reported again", func() bool {
 		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
 	})
 	stranger.Close()

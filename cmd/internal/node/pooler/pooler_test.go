@@ -221,15 +221,15 @@ func TestClientAuthentication(t *testing.T) {
 		}
 	}
 	if got := h.server.SQL(t, "SELECT count(*) FROM pg_catalog.ram_pooler_login('app') WHERE rolpassword IS NOT NULL"); got != "0" {
-		t.Error("the function tells others than the poolers how a role proves its password")
+		t.Error("the function returns a password verifier to a role other than the poolers'")
 	}
 	var log []byte
-	pgtest.WaitFor(t, "the log shows who was refused", func() bool {
+	pgtest.WaitFor(t, "the log names the rejected client", func() bool {
 		log, _ = os.ReadFile(h.node.writes.logFile)
 		return bytes.Contains(log, []byte("authentication failed"))
 	})
 	if bytes.Contains(log, []byte("from unix socket")) {
-		t.Error("the log gets a line each time the console is asked")
+		t.Error("each console query is logged")
 	}
 }
 
@@ -269,7 +269,7 @@ func TestAHoldEnds(t *testing.T) {
 		}
 		h.restart(conn)
 	})
-	t.Run("when the change does not take place", func(t *testing.T) {
+	t.Run("when the change does not happen", func(t *testing.T) {
 		h.hold(waitTimeout)
 		query := h.query(conn)
 		h.waits(query)
@@ -317,7 +317,7 @@ func TestAHoldEnds(t *testing.T) {
 		}
 		h.wantCompleted(h.query(conn))
 		if took := time.Since(began); took < 2*limit {
-			t.Errorf("a client went on after %s, before the end of the hold", took)
+			t.Errorf("a client continued after %s, before the end of the hold", took)
 		}
 		if err := tx.Commit(t.Context()); err != nil {
 			t.Error(err)
@@ -380,7 +380,7 @@ func TestAPoolersRoleThatOwnsSomethingStays(t *testing.T) {
 		t.Error(err)
 	}
 	if exists, err := h.server.Roles.HasPoolerLogin(t.Context(), login); exists || err != nil {
-		t.Errorf("the function is still there: %t, %v", exists, err)
+		t.Errorf("the function still exists: %t, %v", exists, err)
 	}
 }
 

@@ -37,7 +37,7 @@ func TestRequestsWithoutATokenDoNotFillTheAuditLog(t *testing.T) {
 		t.Errorf("%d of 20 requests with the token were logged", n)
 	}
 	if !strings.Contains(string(text), "990 more were rejected since") {
-		t.Errorf("the log does not say how many were left out:\n%s", text)
+		t.Errorf("the log does not count the omitted entries:\n%s", text)
 	}
 }
 

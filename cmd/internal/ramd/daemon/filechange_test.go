@@ -81,7 +81,7 @@ func TestMembersCannotActForOtherNodes(t *testing.T) {
 		}
 	}
 	if err := b.client.CallMember(t.Context(), to, peer.PathReport, state.Report{Node: "b"}, nil); peer.HasStatus(err, http.StatusForbidden) {
-		t.Errorf("in its own name: %v", err)
+		t.Errorf("a report for the caller's own node: %v", err)
 	}
 }
 

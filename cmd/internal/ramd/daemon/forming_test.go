@@ -127,7 +127,7 @@ func TestOnlyTheJoiningNodeReceivesThePeerToken(t *testing.T) {
 			var response peer.JoinResponse
 			r := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: shown.Incarnation, Nonce: nonce}
 			if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &response); !peer.HasStatus(err, http.StatusForbidden) || response.Sealed != nil {
-				t.Errorf("somebody who asks in the name of b gets %v, %v", response.Sealed, err)
+				t.Errorf("an impostor of b got %v, %v", response.Sealed, err)
 			}
 		})
 	}
@@ -153,7 +153,7 @@ func TestOnlyTheFounderCanGiveAVoterItsPeerToken(t *testing.T) {
 		return a.client.Call(t.Context(), apiAddress(b), http.MethodPost, peer.PathBootstrap, r, nil)
 	}
 	if err := offer(peer.Identity{ClusterID: id.ClusterID, PeerToken: peer.NewSecret()}); !peer.HasStatus(err, http.StatusForbidden) || b.identity.Token() != "" {
-		t.Errorf("somebody who bootstraps in the name of a gets %v", err)
+		t.Errorf("an impostor of the founder got %v", err)
 	}
 	if err := offer(id); err != nil || b.identity.Get() != id {
 		t.Errorf("a itself gets %v", err)
@@ -258,11 +258,11 @@ func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
 	b.remove = cancel
 	_, err := b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
 	if !peer.HasStatus(err, http.StatusGone) || context.Cause(ctx) != nil {
-		t.Errorf("its report gets %v, and it would remove its PostgreSQL: %v", err, context.Cause(ctx))
+		t.Errorf("the report got %v, and the node would remove its PostgreSQL: %v", err, context.Cause(ctx))
 	}
 	b.joiner.join(t.Context(), a.start.Node, nil)
 	if m := a.store.Record().Members["b"]; m.Incarnation != b.raft.Incarnation() {
-		t.Errorf("it does not join again: %+v", m)
+		t.Errorf("the node does not rejoin: %+v", m)
 	}
 	b.joiner.wasMember.Store(true)
 	// A report is canceled when the node learns of a new leader, and b has just joined.
@@ -291,7 +291,7 @@ func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
 		{BeginStep: &state.BeginStep{Change: state.StateChange{SecretsVersion: 2}}},
 	} {
 		if b.missedRotation(t.Context(), apiAddress(a)) {
-			t.Error("it believes that it was removed while its token is valid")
+			t.Error("the node considers itself removed while its token is valid")
 		}
 		if err := a.store.Propose(t.Context(), cmd); err != nil {
 			t.Fatal(err)
@@ -302,13 +302,13 @@ func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
 	}
 	_, err := b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: b.raft.Incarnation()})
 	if !isAuthenticationError(err) {
-		t.Errorf("its report gets %v", err)
+		t.Errorf("the report got %v", err)
 	}
 	if a.identity.Token() != next.PeerToken || len(a.identity.Accepted()) != 1 {
 		t.Error("the member has not changed to the new token alone")
 	}
 	if !errors.Is(context.Cause(ctx), errRemoved) {
-		t.Errorf("it does not learn that it was removed: %v", context.Cause(ctx))
+		t.Errorf("the node does not detect its removal: %v", context.Cause(ctx))
 	}
 }
 

@@ -59,17 +59,17 @@ func FuzzRequestsWithoutAToken(f *testing.F) {
 		}
 		for _, secret := range []string{rec.Secrets.AdminToken, rec.Secrets.PeerToken, rec.Secrets.Superuser, rec.Secrets.Replication} {
 			if strings.Contains(resp, secret) {
-				t.Errorf("%s %q is told a secret", method, target)
+				t.Errorf("%s %q returns a secret", method, target)
 			}
 		}
 		if sent := len(method) + len(target) + len(body); len(resp) > 6*sent+4000 {
-			t.Errorf("%s %q: %d bytes are answered", method, target, len(resp))
+			t.Errorf("%s %q: the response has %d bytes", method, target, len(resp))
 		}
 		if grown := size(t, audit.path) - before; grown > 4096 {
 			t.Errorf("%s %q: audit.log grows by %d bytes", method, target, grown)
 		}
 		if member.store.Record() != rec {
-			t.Errorf("%s %q changes the record", method, target)
+			t.Errorf("%s %q changes the cluster state", method, target)
 		}
 	})
 }

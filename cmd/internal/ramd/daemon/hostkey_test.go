@@ -81,7 +81,7 @@ func TestMemberReportsWhichKeyIsWrong(t *testing.T) {
 	form(t, a)
 	_, err := a.joiner.addMember(t.Context(), peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: b.raft.Incarnation(), Nonce: b.joiner.nonce})
 	if err == nil || !strings.Contains(err.Error(), "copy the key file of node a, usually /etc/ram/demo.key, to the host of node b") {
-		t.Errorf("it says: %v", err)
+		t.Errorf("unexpected error: %v", err)
 	}
 }
 
@@ -108,7 +108,7 @@ func TestAddressesThatOthersReachNeedAKey(t *testing.T) {
 			t.Errorf("%+v: %v", o, err)
 		}
 		if wantError && o.KeyFile == "" && !strings.Contains(err.Error(), "run ramctrl keygen /etc/ram/demo.key") {
-			t.Errorf("it does not say what to do: %v", err)
+			t.Errorf("the error lacks the next action: %v", err)
 		}
 	}
 }
@@ -125,16 +125,16 @@ func TestAMemberStartsWithoutItsKey(t *testing.T) {
 	}
 	s, err := o.findKey(start)
 	if err != nil || s.key == nil {
-		t.Fatalf("it does not start: %v", err)
+		t.Fatalf("the member does not start: %v", err)
 	}
 	if _, err := transport.NewJoining(transport.Member{Cluster: "demo", Node: "a"}, s.key.Keys).CAID(); err == nil {
-		t.Error("it proves itself without the key")
+		t.Error("the member authenticates without the key")
 	}
 	if err := clusterkey.Create(o.KeyFile); err != nil {
 		t.Fatal(err)
 	}
 	if len(s.key.Keys()) != 1 {
-		t.Error("it does not see that the file is back")
+		t.Error("the restored key file is not loaded")
 	}
 }
 

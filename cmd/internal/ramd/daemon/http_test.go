@@ -58,7 +58,7 @@ func TestHealthPortIsLeftToPatroniUntilAdoption(t *testing.T) {
 		{"it is ram's", state.Record{Spec: &existing, SystemID: 7}, &existing, true},
 	} {
 		if port, isOurs := healthPort(&c.rec, c.started, "a"); port != 8008 || isOurs != c.want {
-			t.Errorf("%s: ramd may answer on port %d: %v, want %v", c.name, port, isOurs, c.want)
+			t.Errorf("%s: ramd may listen on port %d: %v, want %v", c.name, port, isOurs, c.want)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestConnectionThatReadsNoResponseIsClosed(t *testing.T) {
 			}
 		}
 		if took := time.Since(begin); took > 3*requestTimeout {
-			t.Errorf("it is open after %v", took)
+			t.Errorf("the connection is still open after %v", took)
 		}
 		ours.Close()
 		cancel()
@@ -112,7 +112,7 @@ func TestIdleConnectionIsClosed(t *testing.T) {
 					t.Error(err)
 				}
 				if took := time.Since(begin); took < time.Minute || took > 2*requestTimeout {
-					t.Errorf("it is ended after %v", took)
+					t.Errorf("the connection was closed after %v", took)
 				}
 				cancel()
 				if err := <-served; err != nil {
@@ -143,11 +143,11 @@ func TestPendingRequestIsServedAtShutdown(t *testing.T) {
 		synctest.Wait()
 		select {
 		case err := <-served:
-			t.Errorf("ramd ends before it has answered: %v", err)
+			t.Errorf("ramd exited before responding: %v", err)
 		default:
 		}
 		if resp, _ := io.ReadAll(ours); !strings.Contains(string(resp), "answer") {
-			t.Errorf("it is answered with %q", resp)
+			t.Errorf("unexpected response %q", resp)
 		}
 		if err := <-served; err != nil {
 			t.Error(err)
@@ -171,7 +171,7 @@ func TestRequestDuringShutdownIsServed(t *testing.T) {
 			t.Fatal(err)
 		}
 		if resp, _ := io.ReadAll(ours); !strings.Contains(string(resp), "answer") {
-			t.Errorf("it is answered with %q", resp)
+			t.Errorf("unexpected response %q", resp)
 		}
 		if err := <-served; err != nil || time.Since(begin) >= shutdownGrace {
 			t.Errorf("ramd ends after %v: %v", time.Since(begin), err)
@@ -206,7 +206,7 @@ func TestPendingHealthCheckIsCorrectAtShutdown(t *testing.T) {
 		t.Error(err)
 	}
 	if code := check(); code != http.StatusOK {
-		t.Errorf("the answer is %d once the membership has ended", code)
+		t.Errorf("the status is %d after the membership has ended", code)
 	}
 }
 

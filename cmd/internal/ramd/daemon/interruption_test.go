@@ -58,12 +58,12 @@ func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
 		after      time.Duration
 		knowsRules bool
 	}{
-		"a health check waits while Raft is opened again":            {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
-		"a request with a token waits too":                           {errOldTimeouts, time.Second, status, 200, "", time.Second, true},
-		"a health check does not wait for ever":                      {errOldTimeouts, time.Minute, check, 503, "", interruptionTimeout, true},
-		"a request that has waited long does not hear of no cluster": {errOldTimeouts, time.Minute, status, 503, "this ramd is starting", interruptionTimeout, true},
-		"a node that was removed answers health checks at once":      {errRemoved, time.Minute, check, 503, "", 0, false},
-		"a node that was removed has no cluster":                     {errRemoved, time.Minute, status, 503, "has not been formed", 0, false},
+		"a health check waits while Raft is opened again":               {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
+		"a request with a token waits too":                              {errOldTimeouts, time.Second, status, 200, "", time.Second, true},
+		"a health check times out":                                      {errOldTimeouts, time.Minute, check, 503, "", interruptionTimeout, true},
+		"a request that times out is not told that there is no cluster": {errOldTimeouts, time.Minute, status, 503, "this ramd is starting", interruptionTimeout, true},
+		"a removed node responds to health checks at once":              {errRemoved, time.Minute, check, 503, "", 0, false},
+		"a node that was removed has no cluster":                        {errRemoved, time.Minute, status, 503, "has not been formed", 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -76,15 +76,15 @@ func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
 				opened := time.AfterFunc(test.opened, func() { d.membership.Store(inForce()) })
 				defer opened.Stop()
 				if hasRules := len(d.clientRules().Allow) == 1; hasRules != test.knowsRules {
-					t.Errorf("the rules in force are known: %v", hasRules)
+					t.Errorf("the current rules are known: %v", hasRules)
 				}
 				resp := httptest.NewRecorder()
 				d.requestHandler().ServeHTTP(resp, httptest.NewRequestWithContext(t.Context(), http.MethodGet, test.path, nil))
 				if resp.Code != test.want || !strings.Contains(resp.Body.String(), test.text) {
-					t.Errorf("%s is answered with %d, %s", test.path, resp.Code, resp.Body)
+					t.Errorf("%s returned %d, %s", test.path, resp.Code, resp.Body)
 				}
 				if took := time.Since(begin).Round(100 * time.Millisecond); took != test.after {
-					t.Errorf("the answer comes after %v, want %v", took, test.after)
+					t.Errorf("the response came after %v, want %v", took, test.after)
 				}
 			})
 		})
@@ -100,7 +100,7 @@ func TestWaitingForEventsEndsWithTheMembership(t *testing.T) {
 		begin := time.Now()
 		b := localBackend{Backend: &operator.Backend{Store: m.store}, membership: m, daemon: d}
 		if _, err := b.Events(t.Context(), 0, 0, time.Minute); !errors.Is(err, peer.ErrStarting) || time.Since(begin) != time.Second {
-			t.Errorf("the answer after %v is %v", time.Since(begin), err)
+			t.Errorf("the result after %v is %v", time.Since(begin), err)
 		}
 	})
 }

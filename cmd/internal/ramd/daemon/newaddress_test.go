@@ -30,7 +30,7 @@ func TestRamdNoticesThatItsHostHasAnotherAddress(t *testing.T) {
 	} {
 		got := newAddress(net.ParseIP(c.listening), c.own, func() []net.IP {
 			if !c.mayAskTheResolver {
-				t.Errorf("%s: the name server was asked", c.rule)
+				t.Errorf("%s: the name server was queried", c.rule)
 			}
 			return []net.IP{net.ParseIP(c.leadsTo)}
 		})

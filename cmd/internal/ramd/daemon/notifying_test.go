@@ -40,6 +40,6 @@ func TestAReceiverNeverKeepsRaftOpen(t *testing.T) {
 	select {
 	case <-closed:
 	case <-time.After(time.Minute):
-		t.Fatal("the membership waits for a receiver that does not answer")
+		t.Fatal("the membership waits for an unresponsive receiver")
 	}
 }

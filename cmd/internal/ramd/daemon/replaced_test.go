@@ -22,10 +22,10 @@ func TestReplacedMachineDoesNotRepresentItsNode(t *testing.T) {
 	a, b := formWithTwo(t)
 	lease := failover.LeaseRequest{Node: "a", Incarnation: a.raft.Incarnation(), Term: 3}
 	if _, err := a.voter.RequestLease(t.Context(), "b", lease); err != nil {
-		t.Fatalf("before it was replaced: %v", err)
+		t.Fatalf("before the replacement: %v", err)
 	}
 	if err := a.voter.RevokeLeases(t.Context(), "b", 2); err != nil {
-		t.Fatalf("before it was replaced: %v", err)
+		t.Fatalf("before the replacement: %v", err)
 	}
 	if _, err := b.voter.grantLease(t.Context(), lease); err != nil {
 		t.Errorf("a request of an earlier version, which does not name the receiver: %v", err)
@@ -38,10 +38,10 @@ func TestReplacedMachineDoesNotRepresentItsNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	if reply, err := a.voter.RequestLease(t.Context(), "b", lease); !peer.HasStatus(err, http.StatusPreconditionFailed) {
-		t.Errorf("it answers %+v, %v to a request for a lease", reply, err)
+		t.Errorf("the old machine responds to a lease request with %+v, %v", reply, err)
 	}
 	if err := a.voter.RevokeLeases(t.Context(), "b", 9); !peer.HasStatus(err, http.StatusPreconditionFailed) {
-		t.Errorf("it counts as a voter that refuses leases: %v", err)
+		t.Errorf("the old machine counts as a voter that has revoked leases: %v", err)
 	}
 
 	now := time.Now()
@@ -51,6 +51,6 @@ func TestReplacedMachineDoesNotRepresentItsNode(t *testing.T) {
 	var log bytes.Buffer
 	a.log = zerolog.New(&log)
 	if a.sendAssignment(t.Context(), "b", agent.Instructions{}); !strings.Contains(log.String(), "for incarnation "+next.Incarnation) {
-		t.Errorf("it takes the assignment of the new machine: %s", log.String())
+		t.Errorf("the old machine accepts the assignment of the new one: %s", log.String())
 	}
 }

@@ -107,14 +107,14 @@ func TestAdoptedPrimaryWaitsForReportsOfOtherNodes(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	if !m.instructionsFor(rec, "a", true).Paused {
-		t.Error("a may start its primary, and nobody knows whether b has been promoted")
+		t.Error("a may start its primary before b has reported whether it was promoted")
 	}
 	m.leader.Report(state.Report{Node: "a", Server: pg.Server{State: pg.ServerRunning}})
 	if gap, begins := m.instructionsFor(rec, "a", true), m.instructionsFor(rec, "a", false); gap.Paused || !begins.Paused {
-		t.Errorf("while the primary runs and b has yet to report, a ramd that goes on is paused: %v, and one that begins: %v", gap.Paused, begins.Paused)
+		t.Errorf("while the primary runs and b has not reported, a running ramd is paused: %v, and a starting one: %v", gap.Paused, begins.Paused)
 	}
 	m.leader.Report(state.Report{Node: "b", Data: pg.DataDirectory{State: pg.DirCluster, SystemID: 7}})
 	if !m.instructionsFor(rec, "a", true).Paused {
-		t.Error("a may start its primary, and b has been promoted")
+		t.Error("a may start its primary although b has been promoted")
 	}
 }

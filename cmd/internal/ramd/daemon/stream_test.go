@@ -56,7 +56,7 @@ func TestEventStreamContinuesUntilShutdown(t *testing.T) {
 		for seen := 0; seen < 3; {
 			line, err := lines.ReadString('\n')
 			if err != nil {
-				t.Fatalf("it ended after %d events: %v", seen, err)
+				t.Fatalf("the stream ended after %d events: %v", seen, err)
 			}
 			if strings.HasPrefix(line, "id: ") {
 				seen++
@@ -69,7 +69,7 @@ func TestEventStreamContinuesUntilShutdown(t *testing.T) {
 		cancel()
 		rest, err := io.ReadAll(lines)
 		if err != nil || !strings.HasSuffix(string(rest), "0\r\n\r\n") {
-			t.Errorf("the answer does not end as HTTP says: %q, %v", rest, err)
+			t.Errorf("the response lacks the final chunk: %q, %v", rest, err)
 		}
 		if err := <-served; err != nil || time.Since(begin) >= shutdownGrace {
 			t.Errorf("ramd ends after %v: %v", time.Since(begin), err)

@@ -204,10 +204,10 @@ func TestProgressIsSavedRarely(t *testing.T) {
 		saves := s.saves
 		s.mu.Unlock()
 		if _, got := box.counts(); got != 120 || saves > 13 {
-			t.Errorf("%d events were told, and %d changes made", got, saves)
+			t.Errorf("%d events were delivered, and the position was saved %d times", got, saves)
 		}
 		if delivered := s.Record().Notified["page"]; delivered.Event < s.Record().LastEvent {
-			t.Errorf("the record says %+v, and the last event is %d", delivered, s.Record().LastEvent)
+			t.Errorf("the saved position is %+v, and the last event is %d", delivered, s.Record().LastEvent)
 		}
 	})
 }
@@ -254,7 +254,7 @@ func TestLeaderlessNodeReportsOutageAndRecoveryOnce(t *testing.T) {
 		setLeader(true)
 		time.Sleep(time.Minute)
 		if tries, _ := box.counts(); tries != 0 {
-			t.Error("an election was told")
+			t.Error("an election was reported as an outage")
 		}
 		setLeader(false)
 		time.Sleep(time.Minute)

@@ -93,14 +93,14 @@ func TestSecretURLIsRedacted(t *testing.T) {
 
 func TestServerCertificateIsVerified(t *testing.T) {
 	s, _ := sender(t, "")
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was told something") }))
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the unverified server received a request") }))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()
 	n := spec.NewNotify("chat")
 	n.URL = server.URL
 	if _, err := send(t, s, n); err == nil || !strings.Contains(err.Error(), "certificate") {
-		t.Errorf("an unknown authority: %v", err)
+		t.Errorf("an unknown CA: %v", err)
 	}
 }
 
@@ -178,9 +178,9 @@ func TestCommandIsKilledWithItsChildren(t *testing.T) {
 	})
 	end() // as when this node no longer leads
 	if err := <-sent; err == nil {
-		t.Error("it is taken for delivered")
+		t.Error("the message counts as delivered")
 	}
-	await(t, "its child has ended", func() bool {
+	await(t, "the child process has exited", func() bool {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", child))
 		return err != nil || strings.Contains(string(stat), ") Z ")
 	})

@@ -44,7 +44,7 @@ func TestSpecFileIsReadWithoutSignals(t *testing.T) {
 		}()
 		for range 3 {
 			if problem := <-problems; !strings.Contains(problem, "missing.hcl on node a cannot be read") {
-				t.Errorf("status says %q", problem)
+				t.Errorf("unexpected problem %q", problem)
 			}
 		}
 		cancel()

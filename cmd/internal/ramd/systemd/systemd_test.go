@@ -143,7 +143,7 @@ func TestSocketSurvivesARestart(t *testing.T) {
 	}
 	client, err := net.Dial("tcp", addr)
 	if err != nil {
-		t.Fatalf("refused during the restart: %v", err)
+		t.Fatalf("the connection failed during the restart: %v", err)
 	}
 	defer client.Close()
 	restarted := exec.Command(os.Args[0], "-test.run", "^TestSocketSurvivesARestart$")

@@ -53,6 +53,6 @@ func TestTrackedLoadBalancersAreLimited(t *testing.T) {
 		t.Errorf("%d addresses are remembered", len(b.checks))
 	}
 	if b.Slow(now.Add(time.Minute)); len(b.checks) > 0 {
-		t.Errorf("%d addresses that ask no more are remembered", len(b.checks))
+		t.Errorf("%d inactive addresses are still tracked", len(b.checks))
 	}
 }

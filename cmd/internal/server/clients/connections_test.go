@@ -39,7 +39,7 @@ func TestConnectionEviction(t *testing.T) {
 			open = append(open, connection{client: network(addressOf("10.0.0." + map[string]string{"a": "1", "b": "2", "c": "3"}[lower] + ":1")), requested: lower != name})
 		}
 		if got := toClose(open); got != c.want {
-			t.Errorf("%s: of %s it is number %d", rule, c.open, got)
+			t.Errorf("%s: of the connections %s, number %d is evicted", rule, c.open, got)
 		}
 	}
 }

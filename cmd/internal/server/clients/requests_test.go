@@ -77,11 +77,11 @@ func TestOnlyAllowedAddressesAreServed(t *testing.T) {
 	}
 	text, _ := io.ReadAll(s.ask("10.2.0.1", anyRequest, "").Body)
 	if !strings.Contains(string(text), "10.2.0.1") || !strings.Contains(string(text), "api.allow") {
-		t.Errorf("the answer does not say what to change: %s", text)
+		t.Errorf("the response does not name the setting to change: %s", text)
 	}
 	s.rules = spec.NewAPI()
 	if got := s.ask("10.2.0.1", anyRequest, ""); got.StatusCode != 200 {
-		t.Errorf("another spec is in force, and the old one decides: %d", got.StatusCode)
+		t.Errorf("the rules of the previous spec still apply: %d", got.StatusCode)
 	}
 	if got := s.limits.Rejected()[ByAddress]; got != 6 {
 		t.Errorf("%d requests are counted", got)
@@ -151,7 +151,7 @@ func TestTokensCannotBeGuessed(t *testing.T) {
 		}
 		refused := s.ask("10.1.0.1", anyRequest, "right")
 		if wait, _ := strconv.Atoi(refused.Header.Get("Retry-After")); refused.StatusCode != 429 || wait != 1 {
-			t.Errorf("who guesses on sees which token is right: %d, after %d s", refused.StatusCode, wait)
+			t.Errorf("further guesses reveal the right token: %d, after %d s", refused.StatusCode, wait)
 		}
 		for what, got := range map[string]int{
 			"another address": s.ask("10.1.0.2", anyRequest, "right").StatusCode,
@@ -198,6 +198,6 @@ func TestOperatorIsWarnedOfASpecThatBlocksThem(t *testing.T) {
 		}
 	}
 	if warning := Warning(t.Context(), next); warning != "" {
-		t.Errorf("nobody has asked: %q", warning)
+		t.Errorf("a warning without a request: %q", warning)
 	}
 }

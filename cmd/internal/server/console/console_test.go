@@ -244,7 +244,7 @@ func TestErrorMessages(t *testing.T) {
 			}
 		}
 		if got := ask(t, conn, "SHOW HEALTH", pgx.QueryExecModeExec); got != "true <nil>" {
-			t.Fatalf("after %s the session does not go on: %s", query, got)
+			t.Fatalf("the session is unusable after %s: %s", query, got)
 		}
 	}
 	failing := connect(t, serve(t, two{err: &api.Error{Status: 503, Message: "the cluster has no leader"}}), "")
@@ -264,7 +264,7 @@ func TestAddAndRemoveNode(t *testing.T) {
 		t.Errorf("applied is %+v", applied)
 	}
 	if read, findings := hclspec.Parse([]hclspec.Source{{Name: "x.hcl", Text: []byte(applied.Source)}}, hclspec.Options{}); findings.HasErrors() || read.Digest() != applied.Spec.Digest() {
-		t.Errorf("the text of the new revision says something else:\n%s\n%v", applied.Source, findings)
+		t.Errorf("the text of the new revision differs from its spec:\n%s\n%v", applied.Source, findings)
 	}
 	stale := false
 	busy := connect(t, serve(t, two{applied: &applied, stale: &stale}), "")
@@ -274,7 +274,7 @@ func TestAddAndRemoveNode(t *testing.T) {
 	}
 	applied = api.ApplyRequest{}
 	if got := ask(t, conn, "ADD NODE 2 '10.0.0.2' 5432", pgx.QueryExecModeExec); got != "4 <nil> the node is already in the spec" || applied.Spec != nil {
-		t.Errorf("a node that is there: %s, %+v", got, applied)
+		t.Errorf("adding an existing node: %s, %+v", got, applied)
 	}
 	more := connect(t, serve(t, two{applied: &applied, destroys: "all backups"}), "")
 	if _, err := more.Exec(t.Context(), "REMOVE NODE 1"); err == nil || !strings.Contains(err.Error(), "this would also destroy all backups") || applied.Spec != nil {
@@ -293,7 +293,7 @@ func TestSuperusersInSQLAddOnlyHostsWithTheKey(t *testing.T) {
 			t.Errorf("without a key on b %t: %v, applied %+v", withoutKey, err, applied)
 		}
 		if _, err := conn.Exec(t.Context(), "REMOVE NODE 1"); err != nil {
-			t.Errorf("nobody gets a secret by a removal: %v", err)
+			t.Errorf("a removal needs no key: %v", err)
 		}
 	}
 }
@@ -321,7 +321,7 @@ func TestDriverCompatibility(t *testing.T) {
 		t.Errorf("in binary: %q, %v", result.Rows, result.Err)
 	}
 	if result := raw.ExecPrepared(t.Context(), "s1", nil, nil, nil).Read(); result.Err != nil || string(result.Rows[0][1]) != "2026-12-24 12:00:00+00" {
-		t.Errorf("as text, the way PostgreSQL writes it: %q, %v", result.Rows, result.Err)
+		t.Errorf("in PostgreSQL's text format: %q, %v", result.Rows, result.Err)
 	}
 	if result := raw.ExecPrepared(t.Context(), "s1", [][]byte{{'1'}}, nil, nil).Read(); result.Err == nil {
 		t.Error("a parameter is accepted, and has no effect")
@@ -356,7 +356,7 @@ func TestSessionsAreLimited(t *testing.T) {
 		}
 		defer conn.Close(context.Background())
 		if sessions = append(sessions, conn); len(sessions) > 100 {
-			t.Fatal("there is no limit")
+			t.Fatal("sessions are not limited")
 		}
 	}
 	sessions[0].Close(t.Context())
@@ -367,7 +367,7 @@ func TestSessionsAreLimited(t *testing.T) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("nobody gets in after another one has left: %v", err)
+			t.Fatalf("no new session is accepted after one has ended: %v", err)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func FuzzSession(f *testing.F) {
 		conn := &clientOf{Reader: bytes.NewReader(sent)}
 		(&Server{}).serve(context.Background(), conn, nobody{})
 		if most := 4000 + 2000*len(sent); conn.answers.Len() > most {
-			t.Fatalf("%d bytes get an answer of %d", len(sent), conn.answers.Len())
+			t.Fatalf("%d bytes caused a response of %d", len(sent), conn.answers.Len())
 		}
 		checkAnswers(t, conn.answers.Bytes())
 	})
@@ -85,7 +85,7 @@ func FuzzLogIn(f *testing.F) {
 		conn := &loopback{clientOf{Reader: bytes.NewReader(sent)}}
 		(&Server{}).logIn(context.Background(), conn, n.Encrypt, n.authenticate)
 		if answers := conn.answers.Bytes(); bytes.Contains(answers, []byte("server_version")) || len(answers) > 1000 {
-			t.Fatalf("a stranger is told %q", answers)
+			t.Fatalf("an unauthenticated client received %q", answers)
 		}
 	})
 }
@@ -99,13 +99,13 @@ func (*loopback) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0,
 func checkAnswers(t *testing.T, answers []byte) {
 	answers = bytes.TrimLeft(answers, "N") // encryption was declined
 	if len(answers) > 0 && answers[0] != 'R' && answers[0] != 'v' && answers[0] != 'E' {
-		t.Fatalf("the answer begins with %q", answers[:1])
+		t.Fatalf("the response begins with %q", answers[:1])
 	}
 	client := pgproto3.NewFrontend(bytes.NewReader(answers), io.Discard)
 	for {
 		if _, err := client.Receive(); err != nil {
 			if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-				t.Fatalf("no client understands the answer: %v", err)
+				t.Fatalf("the response is malformed: %v", err)
 			}
 			return
 		}

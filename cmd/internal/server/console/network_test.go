@@ -159,7 +159,7 @@ func TestSessionsDoNotKeepAFailedPortClosed(t *testing.T) {
 			t.Error(err)
 		}
 	case <-time.After(time.Minute):
-		t.Error("a session that says nothing keeps the caller from listening again")
+		t.Error("an idle session keeps the caller from listening again")
 	}
 }
 

@@ -35,6 +35,6 @@ func TestRead(t *testing.T) {
 		t.Errorf("this host: %+v, %v", here, err)
 	}
 	if _, err := Read(t.TempDir(), nil); err == nil {
-		t.Error("a host that says nothing has no error")
+		t.Error("no error for an empty /proc")
 	}
 }

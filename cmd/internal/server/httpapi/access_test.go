@@ -47,7 +47,7 @@ func TestTokensInClearTextAreRejected(t *testing.T) {
 		for token, want := range map[string]int{"": http.StatusUnauthorized, "wrong": http.StatusUnauthorized, string(access.Admin): http.StatusForbidden} {
 			called, audit, status, message := askBy(t, "http://10.0.0.11:8080", r, token)
 			if status != want || len(called) > 0 || len(audit) != 1 {
-				t.Errorf("%s %s with the token %q: HTTP %d, and it called %q; the audit log has %+v", r.Method, r.Path, token, status, called, audit)
+				t.Errorf("%s %s with the token %q: HTTP %d, calls %q, audit log %+v", r.Method, r.Path, token, status, called, audit)
 			}
 			if want == http.StatusForbidden && (audit[0].Who != "of-admin" || !strings.Contains(message, "ramctrl token rotate of-admin") || !strings.Contains(message, "use https")) {
 				t.Errorf("%s %s: %q, audited as %+v", r.Method, r.Path, message, audit)
@@ -60,7 +60,7 @@ func TestEachRouteRequiresItsRole(t *testing.T) {
 	for _, r := range api.Routes {
 		if r.Role == api.Public {
 			if called, audit, status, _ := ask(t, r, ""); status != http.StatusOK || len(called) != 1 || len(audit) > 0 {
-				t.Errorf("%s %s without a token: HTTP %d, it called %q, and the audit log has %+v", r.Method, r.Path, status, called, audit)
+				t.Errorf("%s %s without a token: HTTP %d, calls %q, audit log %+v", r.Method, r.Path, status, called, audit)
 			}
 			continue
 		}
@@ -71,7 +71,7 @@ func TestEachRouteRequiresItsRole(t *testing.T) {
 			case enough && (status != http.StatusOK || len(called) != 1):
 				t.Errorf("%s %s as %s: HTTP %d, %s", r.Method, r.Path, role, status, message)
 			case !enough && (status != http.StatusForbidden || len(called) > 0):
-				t.Errorf("%s %s as %s: HTTP %d, and it called %q", r.Method, r.Path, role, status, called)
+				t.Errorf("%s %s as %s: HTTP %d, calls %q", r.Method, r.Path, role, status, called)
 			case !enough && !strings.Contains(message, "a token with the role "+string(r.Role)):
 				t.Errorf("%s %s as %s: %q does not name the role that is needed", r.Method, r.Path, role, message)
 			}
@@ -82,7 +82,7 @@ func TestEachRouteRequiresItsRole(t *testing.T) {
 		for token, who := range map[string]string{"": unauthenticated, "wrong": unauthenticated, "expired": "ci"} {
 			called, audit, status, _ := ask(t, r, token)
 			if status != http.StatusUnauthorized || len(called) > 0 || len(audit) != 1 || audit[0].Who != who {
-				t.Errorf("%s %s with the token %q: HTTP %d, and it called %q; the audit log has %+v", r.Method, r.Path, token, status, called, audit)
+				t.Errorf("%s %s with the token %q: HTTP %d, calls %q, audit log %+v", r.Method, r.Path, token, status, called, audit)
 			}
 		}
 	}
@@ -105,6 +105,6 @@ func TestARemovalBearsTheNameOfTheToken(t *testing.T) {
 	request.Header.Set("Authorization", "Bearer "+string(access.Admin))
 	(&Server{Backend: b, Access: rest, Forward: rest, Audit: rest}).Handler().ServeHTTP(httptest.NewRecorder(), request)
 	if b.by != "of-admin (ann)" || len(rest.audit) != 1 || rest.audit[0].By != "ann" {
-		t.Errorf("it is by %q, and the audit log has %+v", b.by, rest.audit)
+		t.Errorf("the author is %q, and the audit log has %+v", b.by, rest.audit)
 	}
 }

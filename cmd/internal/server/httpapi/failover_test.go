@@ -124,7 +124,7 @@ func TestNewLeaderServesTheRequestItself(t *testing.T) {
 	r, _, client := serve(t)
 	r.follows = true
 	if _, err := client.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); err != nil || len(r.asked) != 1 {
-		t.Errorf("asked for %q, %v", r.asked, err)
+		t.Errorf("requests %q, %v", r.asked, err)
 	}
 }
 
@@ -139,10 +139,10 @@ func TestInvalidFailoverRequestsAreRejected(t *testing.T) {
 		{"a time of a preflight that is not in RFC 3339", "GET", "/preflight/switchover?at=03:00", "", http.StatusBadRequest, "RFC 3339", 0},
 		{"a failover at a time", "POST", "/failover", `{"at":"2026-01-31T03:00:00Z"}`, http.StatusBadRequest, "only a switchover", 0},
 		{"a loss at a time", "POST", "/switchover", `{"at":"2026-01-31T03:00:00Z","accept_data_loss":true}`, http.StatusBadRequest, "loses no data", 0},
-		{"a field that nobody knows", "POST", "/failover", `{"tp":"b"}`, http.StatusBadRequest, "unknown field", 0},
+		{"an unknown field", "POST", "/failover", `{"tp":"b"}`, http.StatusBadRequest, "unknown field", 0},
 		{"a term that is over", "POST", "/failover", `{"term":3}`, http.StatusConflict, "term 3 is over", 1},
-		{"a preflight of something else", "GET", "/preflight/restart", "", http.StatusNotFound, `unknown preflight "restart"`, 0},
-		{"a word that is neither true nor false", "GET", "/preflight/failover?accept_data_loss=maybe", "", http.StatusBadRequest, "true or false", 0},
+		{"a preflight of an unknown kind", "GET", "/preflight/restart", "", http.StatusNotFound, `unknown preflight "restart"`, 0},
+		{"an invalid Boolean", "GET", "/preflight/failover?accept_data_loss=maybe", "", http.StatusBadRequest, "true or false", 0},
 		{"an event that is no number", "GET", "/decisions/last", "", http.StatusBadRequest, "or latest", 0},
 		{"event zero, which never was", "GET", "/decisions/0", "", http.StatusBadRequest, "or latest", 0},
 	} {
@@ -163,7 +163,7 @@ func TestInvalidFailoverRequestsAreRejected(t *testing.T) {
 				t.Fatal(err)
 			}
 			if response.StatusCode != rule.status || !strings.Contains(envelope.Message, rule.says) || len(r.asked) != rule.asked {
-				t.Errorf("HTTP %d: %s; asked %q", response.StatusCode, envelope.Message, r.asked)
+				t.Errorf("HTTP %d: %s; requests %q", response.StatusCode, envelope.Message, r.asked)
 			}
 		})
 	}
@@ -201,7 +201,7 @@ func TestFailoverNeedsAToken(t *testing.T) {
 		}
 		response.Body.Close()
 		if response.StatusCode != http.StatusUnauthorized || len(r.asked) != 0 {
-			t.Errorf("%s: HTTP %d, asked %q", call, response.StatusCode, r.asked)
+			t.Errorf("%s: HTTP %d, requests %q", call, response.StatusCode, r.asked)
 		}
 	}
 }

@@ -66,14 +66,14 @@ func TestAPreviousLeaderReturnsNoStaleResults(t *testing.T) {
 		status                   int
 		says                     string
 	}{
-		{"the next leader says what the nodes do", "GET", "/nodes", "", true, http.StatusOK, "from the next leader"},
-		{"nobody does", "GET", "/nodes", "", false, http.StatusMisdirectedRequest, "retry it"},
-		{"the next leader tells the status", "GET", "/status", "", true, http.StatusOK, "from the next leader"},
+		{"the next leader reports the nodes", "GET", "/nodes", "", true, http.StatusOK, "from the next leader"},
+		{"there is no next leader", "GET", "/nodes", "", false, http.StatusMisdirectedRequest, "retry it"},
+		{"the next leader reports the status", "GET", "/status", "", true, http.StatusOK, "from the next leader"},
 		{"any node does without a leader", "GET", "/status", "", false, http.StatusOK, "seen by a node that knows nothing"},
 		{"every node has the events", "GET", "/events?wait=1s", "", false, http.StatusOK, ""},
 		{"a plan is made again", "POST", "/plan", "{}", true, http.StatusMisdirectedRequest, "retry it"},
-		{"a spec that was put in force is in force", "POST", "/apply", "{}", true, http.StatusOK, ""},
-		{"a refusal counts for nothing", "POST", "/apply", `{"base":{}}`, true, http.StatusMisdirectedRequest, "retry it"},
+		{"an accepted spec remains accepted", "POST", "/apply", "{}", true, http.StatusOK, ""},
+		{"a rejection is discarded", "POST", "/apply", `{"base":{}}`, true, http.StatusMisdirectedRequest, "retry it"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			l := &leaving{&recorder{}, true, rule.hasLeader}

@@ -45,7 +45,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 			if !slices.Contains(statuses, w.Code) {
 				t.Errorf("%s %s, %s: HTTP %d, want %v: %s", described.Method, described.Path, what, w.Code, statuses, w.Body)
 			} else if err := described.Check(w.Code, w.Header(), w.Body.Bytes()); err != nil {
-				t.Errorf("%s %s, %s: the answer is not as described: %v\n%s", described.Method, described.Path, what, err, w.Body)
+				t.Errorf("%s %s, %s: the response does not match its description: %v\n%s", described.Method, described.Path, what, err, w.Body)
 			}
 		}
 		want("as described", ask(described.Method, "", ""), http.StatusOK, http.StatusServiceUnavailable)

@@ -64,7 +64,7 @@ func stream(t *testing.T, f *feed, header ...string) (status int, text string, s
 		(&Server{Backend: f, Access: f, Forward: f, Audit: f}).Handler().ServeHTTP(w, r)
 		status, text, seconds = w.Code, w.Body.String(), int(time.Since(f.began).Seconds())
 		if kind := w.Header().Get("Content-Type"); status == http.StatusOK && kind != "text/event-stream" {
-			t.Errorf("the answer is %s", kind)
+			t.Errorf("the content type is %s", kind)
 		}
 	})
 	return status, text, seconds

@@ -173,7 +173,7 @@ func TestClusterMetrics(t *testing.T) {
 	}
 	for _, unknown := range []string{`ramd_node_lag_bytes{cluster="shop",peer="a"}`, `ramd_node_replay_lag_bytes{cluster="shop",peer="a"}`, `ramd_node_last_seen_seconds{cluster="shop",peer="b"}`} {
 		if strings.Contains(got, unknown) {
-			t.Errorf("%s is there although it is not known", unknown)
+			t.Errorf("%s is exported although it is unknown", unknown)
 		}
 	}
 }

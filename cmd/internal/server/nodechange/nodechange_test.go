@@ -61,17 +61,17 @@ func TestDefaultsOfANewNode(t *testing.T) {
 		request api.AddNodeRequest
 		want    string // the new node: its number, name, host and port; or an error
 	}{
-		"a number and an address":               {api.AddNodeRequest{Node: "4", Address: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
-		"a number, a hostname and an address":   {api.AddNodeRequest{Node: "4", Hostname: "db4.example.com", Address: "10.0.0.4", Port: 5433}, "4 db4 10.0.0.4 5433"},
-		"a hostname that is no name":            {api.AddNodeRequest{Node: "4", Hostname: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
-		"a name":                                {api.AddNodeRequest{Node: "c", Address: "10.0.0.3"}, "3 c 10.0.0.3 5432"},
-		"a node that is there":                  {api.AddNodeRequest{Node: "2", Address: "10.0.0.2"}, "in force"},
-		"the number of another node":            {api.AddNodeRequest{Node: "2", Address: "10.0.0.3"}, "409 the spec has another node 2: b"},
-		"the name of another node":              {api.AddNodeRequest{Node: "b", Address: "10.0.0.3"}, "409 the spec has another node b"},
-		"a hostname with the name of a node":    {api.AddNodeRequest{Node: "3", Hostname: "b", Address: "10.0.0.3"}, "409 the spec has another node b"},
-		"no address":                            {api.AddNodeRequest{Node: "4"}, "400 a new node needs"},
-		"nothing":                               {api.AddNodeRequest{}, "400 a new node needs"},
-		"a number that says nothing of a place": {api.AddNodeRequest{Node: "-1", Address: "10.0.0.4"}, "400 "},
+		"a number and an address":             {api.AddNodeRequest{Node: "4", Address: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
+		"a number, a hostname and an address": {api.AddNodeRequest{Node: "4", Hostname: "db4.example.com", Address: "10.0.0.4", Port: 5433}, "4 db4 10.0.0.4 5433"},
+		"a hostname that is no name":          {api.AddNodeRequest{Node: "4", Hostname: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
+		"a name":                              {api.AddNodeRequest{Node: "c", Address: "10.0.0.3"}, "3 c 10.0.0.3 5432"},
+		"an existing node":                    {api.AddNodeRequest{Node: "2", Address: "10.0.0.2"}, "in force"},
+		"the number of another node":          {api.AddNodeRequest{Node: "2", Address: "10.0.0.3"}, "409 the spec has another node 2: b"},
+		"the name of another node":            {api.AddNodeRequest{Node: "b", Address: "10.0.0.3"}, "409 the spec has another node b"},
+		"a hostname with the name of a node":  {api.AddNodeRequest{Node: "3", Hostname: "b", Address: "10.0.0.3"}, "409 the spec has another node b"},
+		"no address":                          {api.AddNodeRequest{Node: "4"}, "400 a new node needs"},
+		"nothing":                             {api.AddNodeRequest{}, "400 a new node needs"},
+		"an ID from which no address follows": {api.AddNodeRequest{Node: "-1", Address: "10.0.0.4"}, "400 "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			shop := &cluster{stale: 2}
@@ -84,7 +84,7 @@ func TestDefaultsOfANewNode(t *testing.T) {
 				n := shop.applied.Spec.Nodes[2]
 				said = fmt.Sprintf("%d %s %s %d", n.ID, n.Name, n.Host, n.Ports.Postgres)
 				if got.Node != n.Name || got.Revision != 5 || got.Run != 9 || shop.applied.AllowDestroy || shop.applied.Base == nil {
-					t.Errorf("the answer is %+v, and applied was %+v", got, shop.applied)
+					t.Errorf("the response is %+v, and the request to apply was %+v", got, shop.applied)
 				}
 			}
 			if !strings.HasPrefix(said, c.want) {
@@ -101,10 +101,10 @@ func TestARemovalDestroysOnlyWhatItNames(t *testing.T) {
 		steps []reconcile.Step
 		want  string
 	}{
-		"by number":              {"2", []reconcile.Step{copyOfB}, ""},
-		"by name":                {"b", []reconcile.Step{copyOfB}, ""},
-		"and something else":     {"b", []reconcile.Step{copyOfB, {Node: "a", Destroys: "all backups"}}, "409 this would also destroy all backups"},
-		"a node that is unknown": {"7", nil, "404 the spec has no node 7"},
+		"by number":                  {"2", []reconcile.Step{copyOfB}, ""},
+		"by name":                    {"b", []reconcile.Step{copyOfB}, ""},
+		"another destructive change": {"b", []reconcile.Step{copyOfB, {Node: "a", Destroys: "all backups"}}, "409 this would also destroy all backups"},
+		"a node that is unknown":     {"7", nil, "404 the spec has no node 7"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			shop := &cluster{steps: c.steps}

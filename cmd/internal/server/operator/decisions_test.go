@@ -33,9 +33,9 @@ func TestDecisionOfAnEvent(t *testing.T) {
 	}{
 		{"the latest", 0, 23, 20},
 		{"the choice itself", 12, 12, 10},
-		{"the failover that led to it", 10, 12, 10},
+		{"the failover that caused the event", 10, 12, 10},
 		{"a later failover", 20, 23, 20},
-		{"an event about something else", 15, 0, 0},
+		{"an unrelated event", 15, 0, 0},
 		{"an unknown event", 99, 0, 0},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -70,6 +70,6 @@ func TestWithoutADecisionTheErrorNamesTheEventsThatHaveOne(t *testing.T) {
 	old := twoFailovers()
 	old.Events = old.Events[5:] // the cluster state keeps a limited number
 	if e := failoverBefore(old, 12); e != nil {
-		t.Errorf("a failover that the record no longer has is %+v", e)
+		t.Errorf("got %+v for a failover that is no longer retained", e)
 	}
 }

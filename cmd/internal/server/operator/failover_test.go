@@ -46,7 +46,7 @@ func TestASwitchoverIsNotBegunIfThePrimaryHasChangedMeanwhile(t *testing.T) {
 	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
 	var refusal *api.Error
 	if !prepared || held || !errors.As(err, &refusal) || refusal.Status != http.StatusConflict {
-		t.Errorf("prepared: %t, clients held: %t, answer: %v", prepared, held, err)
+		t.Errorf("prepared: %t, clients held: %t, error: %v", prepared, held, err)
 	}
 }
 
@@ -60,7 +60,7 @@ func TestAnAbortedSwitchoverChangesNothing(t *testing.T) {
 	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
 	var refusal *api.Error
 	if !held || !errors.As(err, &refusal) || refusal.Status != http.StatusConflict || !strings.Contains(refusal.Error(), "nothing has changed, and clients have resumed: a transaction runs") {
-		t.Errorf("clients held: %t, answer: %v", held, err)
+		t.Errorf("clients held: %t, error: %v", held, err)
 	}
 }
 

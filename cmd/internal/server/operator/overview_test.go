@@ -68,7 +68,7 @@ func TestOverviewShowsTheTopology(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff(map[string]string{"b": "a", "c": "a"}, got); diff != "" {
-		t.Errorf("who streams from whom (-want +got):\n%s", diff)
+		t.Errorf("upstreams (-want +got):\n%s", diff)
 	}
 	if !strings.Contains(o.Verdict, "converged") || !strings.Contains(o.Plan, "No changes") {
 		t.Errorf("verdict %q, plan %q", o.Verdict, o.Plan)

@@ -24,8 +24,8 @@ func TestARestoreAcceptsItsReportedRange(t *testing.T) {
 		want   string // part of the reason; empty if it is accepted
 	}{
 		{"archived WAL", at(30 * time.Minute), archived, ""},
-		{"WAL that nobody archives", at(time.Minute), archived, "LSN 0/100 to 0/200, about 2026-11-22T11:00:00Z to 2026-11-22T11:50:00Z"},
-		{"a later LSN that nobody archives", state.RecoveryTarget{LSN: 0x300}, archived, "LSN 0/100 to 0/200"},
+		{"unarchived WAL", at(time.Minute), archived, "LSN 0/100 to 0/200, about 2026-11-22T11:00:00Z to 2026-11-22T11:50:00Z"},
+		{"a later LSN in unarchived WAL", state.RecoveryTarget{LSN: 0x300}, archived, "LSN 0/100 to 0/200"},
 		{"WAL that the primary has yet to archive", at(time.Minute), untilNow, ""},
 		{"a later LSN that the primary has yet to archive", state.RecoveryTarget{LSN: 0x300}, untilNow, ""},
 		{"the future", at(-time.Minute), untilNow, "is in the future; the recovery range is LSN 0/100 (about 2026-11-22T11:00:00Z) to the present"},

@@ -89,7 +89,7 @@ func TestAMarkHidesItsValueInTheWholeRecord(t *testing.T) {
 	check(report, nil)
 
 	if plan := reconcile.Diff(markedSpec(t).Redacted(), rec.Redacted(), w.Observed()); !plan.Empty() {
-		t.Errorf("the offline plan of the spec in force is not empty: %+v", plan)
+		t.Errorf("the offline plan of the current spec is not empty: %+v", plan)
 	}
 	inForce, _ := b.Spec(t.Context())
 	if _, err := b.Plan(t.Context(), api.PlanRequest{Spec: inForce.Spec}); api.HTTPStatus(err) != http.StatusForbidden {

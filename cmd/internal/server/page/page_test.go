@@ -27,7 +27,7 @@ func open(t *testing.T) *browser.Page {
 	}
 	program, found := browser.Find()
 	if !found {
-		t.Fatal("there is no Chromium: install Debian's package chromium")
+		t.Fatal("Chromium was not found: install Debian's package chromium")
 	}
 	return browser.Open(t, program)
 }
@@ -82,7 +82,7 @@ func (d *ramd) start(t *testing.T) *httptest.Server {
 
 func logIn(p *browser.Page, url string) {
 	p.Goto(url)
-	p.Await("the page asks for a token", "document.activeElement?.id == 'token'")
+	p.Await("the page prompts for a token", "document.activeElement?.id == 'token'")
 	p.Type("t0ken")
 	p.Press("Enter")
 	p.Await("the page shows the cluster", "Number(document.querySelector('#verdict').textContent) >= 1")
@@ -96,8 +96,8 @@ func TestThePageStaysWithTheNodeThatResponds(t *testing.T) {
 	}
 	defer lost.Close()
 	for name, fail := range map[string]func(http.ResponseWriter, *http.Request){
-		"no answer": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
-		"half an answer": func(w http.ResponseWriter, _ *http.Request) {
+		"no response": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"a partial response": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Length", "1000")
 			_, _ = io.WriteString(w, `{"success": true, "data": {`)
 		},
@@ -106,7 +106,7 @@ func TestThePageStaysWithTheNodeThatResponds(t *testing.T) {
 			p := open(t)
 			d := &ramd{other: lost.Addr().String(), fail: fail}
 			logIn(p, d.start(t).URL)
-			p.Await("the page looks again and again", "Number(document.querySelector('#verdict').textContent) >= 5 && document.querySelector('#connection').hidden")
+			p.Await("the page keeps polling", "Number(document.querySelector('#verdict').textContent) >= 5 && document.querySelector('#connection').hidden")
 		})
 	}
 }
@@ -114,7 +114,7 @@ func TestThePageStaysWithTheNodeThatResponds(t *testing.T) {
 func TestATokenGoesToOtherHostsOverTLSOnly(t *testing.T) {
 	p := open(t)
 	p.Goto((&ramd{}).start(t).URL)
-	p.Await("the page asks for a token", "document.activeElement?.id == 'token'")
+	p.Await("the page prompts for a token", "document.activeElement?.id == 'token'")
 	got := p.Eval(`import("/page/cluster.js").then(async (cluster) => {
 		const asked = [];
 		window.fetch = async (url) => { asked.push(url); throw new Error("no network"); };
@@ -127,7 +127,7 @@ func TestATokenGoesToOtherHostsOverTLSOnly(t *testing.T) {
 	})`)
 	want := "https://10.0.0.12:8080/api/v1/ http://127.0.0.2:8080/api/v1/ https://127.0.0.3.example.com:8080/api/v1/ https://[fd00::3]:8080/api/v1/"
 	if got != want {
-		t.Errorf("the page asks\n%s, want\n%s", strings.ReplaceAll(got, " ", "\n"), strings.ReplaceAll(want, " ", "\n"))
+		t.Errorf("the page requests\n%s, want\n%s", strings.ReplaceAll(got, " ", "\n"), strings.ReplaceAll(want, " ", "\n"))
 	}
 }
 
@@ -143,6 +143,6 @@ func TestAHiddenPageDoesNotPollOnEachEvent(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 	}
 	if p.Eval("Number(document.querySelector('#verdict').textContent) < 10") != "true" {
-		t.Errorf("it has looked %s times at %d events", p.Eval("document.querySelector('#verdict').textContent"), events)
+		t.Errorf("the page polled %s times for %d events", p.Eval("document.querySelector('#verdict').textContent"), events)
 	}
 }

@@ -56,13 +56,13 @@ func TestDescribeCluster(t *testing.T) {
 		want             string
 	}{
 		{"that commits wait for a quorum", "a b c w(witness)", "", nil, "a leader running; b quorum_standby streaming 0; c quorum_standby streaming 0"},
-		{"that commits wait for nobody", "a b; async", "", nil, "a leader running; b replica streaming 0"},
+		{"no synchronous standbys", "a b; async", "", nil, "a leader running; b replica streaming 0"},
 		{"that a node never becomes the primary", "a b c(priority=0)", "", nil, "a leader running; b quorum_standby streaming 0; c replica streaming 0 map[nofailover:true]"},
 		{"nothing of a node whose ramd is silent", "a b c", "b silent", nil, "a leader running; c quorum_standby streaming 0"},
 		{"that a standby is stopped", "a b", "b stopped", nil, "a leader running; b quorum_standby stopped unknown"},
 		{"that a standby does not replicate", "a b", "b idle", nil, "a leader running; b quorum_standby running 0"},
 		{"that a setting waits for a restart", "a b", "b pending shared_buffers", nil, "a leader running; b quorum_standby streaming 0 pending-restart"},
-		{"that there is no primary", "a b c", "a silent", reconciletest.BeginFailover, "b quorum_standby streaming unknown; c quorum_standby streaming unknown"},
+		{"no primary", "a b c", "a silent", reconciletest.BeginFailover, "b quorum_standby streaming unknown; c quorum_standby streaming unknown"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			var lines []string
@@ -165,7 +165,7 @@ func TestConfigExposesOnlyPublicSettings(t *testing.T) {
 	config, _ := patroni.Facts{Record: &rec}.Config()
 	text := reconciletest.JSON(t, config)
 	if strings.Contains(text, "s3cret") || strings.Contains(text, "work_mem") {
-		t.Errorf("it tells too much: %s", text)
+		t.Errorf("the configuration exposes private settings: %s", text)
 	}
 	for _, want := range []string{`"revision":7`, `"ttl":5`, `"synchronous_mode":"quorum"`, `"max_connections":"200"`, `"wal_level":"replica"`} {
 		if !strings.Contains(text, want) {
@@ -173,6 +173,6 @@ func TestConfigExposesOnlyPublicSettings(t *testing.T) {
 		}
 	}
 	if _, exists := (patroni.Facts{}).Config(); exists {
-		t.Error("there is a configuration before the first spec")
+		t.Error("a configuration exists before the first spec")
 	}
 }

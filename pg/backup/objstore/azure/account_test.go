@@ -116,7 +116,7 @@ func TestListingFollowsMarkersAndOmitsDirectories(t *testing.T) {
 		t.Errorf("%v, %q, %v", objects, next, err)
 	}
 	if _, _, err := b.List(t.Context(), "wal", "empty"); err == nil {
-		t.Error("an empty response is taken for a listing")
+		t.Error("an empty response was accepted as a listing")
 	}
 }
 

@@ -370,7 +370,7 @@ func TestIncompleteListingIsAnError(t *testing.T) {
 	for _, body := range []string{"", "<html></html>", "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>"} {
 		b := openWith(t, "region=eu-north-1", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, body) })
 		if _, _, err := b.List(t.Context(), "", ""); err == nil {
-			t.Errorf("%q is taken for a listing", body)
+			t.Errorf("%q was accepted as a listing", body)
 		}
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
