@@ -228,9 +228,9 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 	a.KeepOldCopy = current.KeepOldCopy && view.Report.Data.Generation < d.rec.MinGeneration
 	switch request := d.rec.Requests[n.Name]; {
 	case current.Generation > view.Report.Data.Generation && !cloneSourceChanged(request, current):
-		a.Restore = current.Restore // the clone is in progress
+		a.Restore, a.FullCopy = current.Restore, current.FullCopy // the clone is in progress
 	case request.Reinit:
-		a.Restore = request.Restore
+		a.Restore, a.FullCopy = request.Restore, request.FullCopy
 	}
 	// Until the clone is in place, a failover uses the old data directory, which may have lost WAL.
 	a.CatchingUp = a.CatchingUp && !view.Report.Data.Copied || a.Restore != nil
@@ -242,8 +242,12 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 }
 
 // cloneSourceChanged reports whether an operator has requested a different source than that of the clone in progress. That
-// clone may never succeed, for example because the repository's key is lost.
+// clone may never succeed, for example because the repository's key is lost. A request for a full copy excludes the old
+// data directory as a source.
 func cloneSourceChanged(request state.Request, current state.Assignment) bool {
+	if request.FullCopy && !current.FullCopy {
+		return true
+	}
 	if !request.Reinit || request.Restore == nil || current.Restore == nil {
 		return request.Reinit && request.Restore != current.Restore
 	}

@@ -167,8 +167,10 @@ func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "")
 	rec := w.Record
-	reinit := func(from *state.RestoreSource) state.Assignment {
-		rec = reconciletest.Apply(t, rec, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"b"}, Restore: from}})
+	reinit := func(from *state.RestoreSource, full bool) state.Assignment {
+		rec = reconciletest.Apply(t, rec, state.Command{RequestAction: &state.RequestAction{
+			Trigger: state.TriggerReinit, Nodes: []string{"b"}, Restore: from, FullCopy: full,
+		}})
 		for _, s := range reconcile.ReadySteps(reconcile.Diff(rec.Spec, rec, obs)) {
 			if s.Kind == state.StepClone && s.Change() != nil {
 				rec = reconciletest.Apply(t, rec, state.Command{BeginStep: &state.BeginStep{Step: s.ID, Change: *s.Change()}})
@@ -176,10 +178,14 @@ func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
 		}
 		return rec.Assignments["b"]
 	}
-	lost := reinit(&state.RestoreSource{Repository: "main", Backup: "x"}) // its key is lost
-	next := reinit(nil)
+	lost := reinit(&state.RestoreSource{Repository: "main", Backup: "x"}, false) // its key is lost
+	next := reinit(nil, false)
 	if lost.Restore == nil || next.Restore != nil || next.Generation != lost.Generation+1 {
 		t.Errorf("first %+v\nthen %+v", lost, next)
+	}
+	// The new generation keeps the node from resuming with the blocks that it has taken from its old directory.
+	if full := reinit(nil, true); next.FullCopy || !full.FullCopy || full.Generation != next.Generation+1 {
+		t.Errorf("first %+v\nthen %+v", next, full)
 	}
 	if request, ok := rec.Requests["b"]; ok {
 		t.Errorf("the node is cloned again afterwards: %+v", request)

@@ -64,7 +64,7 @@ type minimum struct {
 }
 
 var minimums = []minimum{
-	// pg_basebackup uses a second connection for WAL, and one is left for the operator.
+	// A clone uses a second connection for WAL, and one is left for the operator.
 	{
 		"max_wal_senders", func(slots int) int { return slots + 3 },
 		"one for every standby and slot block, two for a node that is being cloned and one in reserve",

@@ -34,7 +34,7 @@ var levels = [][]string{
 	7:  {"reconcile"},
 	8:  {"reconcile/gitsync"},
 	9:  {"reconcile/status", "reconcile/preview", "reconcile/sim"},
-	10: {"spec/hclspec", "raftstore", "pg/guard", "pg/backup", "spec/ramdconf", "spec/hostfile"},
+	10: {"spec/hclspec", "raftstore", "pg/guard", "pg/delta", "pg/backup", "spec/ramdconf", "spec/hostfile"},
 	11: {"pg/backup/...", "pg/instance/...", "spec/specfile", "spec/gitrepo"},
 	12: {"pg/instance", "pg/pgraft", "pg/pgbouncer"},
 	13: {"reconcile/agent", "reconcile/leader"},

@@ -158,7 +158,7 @@ type Agent struct {
 type runningAction struct {
 	step        state.StepKind
 	started     time.Time
-	done, total pg.Bytes
+	progress progress
 	// server is the latest result of Host.Ping, and pingedAt its time. Both are zero before the first one.
 	server   pg.ServerState
 	pingedAt time.Time

@@ -86,9 +86,10 @@ func (a *Agent) CurrentReport() state.Report {
 			l.Server.State == pg.ServerStopped,
 	}
 	if a.action != nil {
+		p := a.action.progress
 		r.Activity = &state.Activity{
-			Step: a.action.step, Done: a.action.done, Total: a.action.total, For: time.Since(a.action.started),
-			Server: a.serverDuringAction(),
+			Step: a.action.step, For: time.Since(a.action.started),
+			Done: p.done, Total: p.total, Rate: p.rate(time.Now()), Server: a.serverDuringAction(),
 		}
 	}
 	r.Problem = a.failure.problem(time.Now())

@@ -311,7 +311,7 @@ func (a *Agent) recordProgress(done, total pg.Bytes) {
 	if a.action == nil {
 		return
 	}
-	a.action.done, a.action.total = done, total
+	a.action.progress.record(time.Now(), done, total)
 	signal(a.reportSignal)
 }
 

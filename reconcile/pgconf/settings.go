@@ -130,7 +130,7 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 	host := "host"
 	if tls >= state.TLSRequired {
 		host = "hostssl"
-		lines = append(lines, "local replication "+state.ReplicationRole+" scram-sha-256") // for backups, which need no TLS on their own host
+		lines = append(lines, "local replication "+state.ReplicationRole+" scram-sha-256") // for backups and clones, which need no TLS on their own host
 	}
 	var addresses []string
 	for _, n := range spec.NodesByID(c.Nodes) {

@@ -206,6 +206,8 @@ type RequestAction struct {
 	Nodes []string `json:"nodes"`
 	// Restore is the backup from which nodes are reinitialised; nil clones the primary.
 	Restore *RestoreSource `json:"restore,omitempty"`
+	// FullCopy is as in Request.
+	FullCopy bool `json:"full_copy,omitempty"`
 	Steps   []RunStep      `json:"steps,omitempty"`
 }
 

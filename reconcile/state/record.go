@@ -230,6 +230,8 @@ type Request struct {
 	RestartFor uint64 `json:"restart_for,omitempty"`
 	// Restore is the backup from which Reinit rebuilds the data directory; nil clones the primary.
 	Restore *RestoreSource `json:"restore,omitempty"`
+	// FullCopy is set if Reinit must not reuse blocks of the old data directory.
+	FullCopy bool `json:"full_copy,omitempty"`
 }
 
 // SyncSet is a commit requirement: K of Members must have received each commit. The zero SyncSet requires nothing. With

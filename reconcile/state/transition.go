@@ -342,7 +342,7 @@ func (r *Record) assign(a NodeAssignment) error {
 		unfulfilled.RestartFor = request.RestartFor
 	}
 	if unfulfilled.Reinit {
-		unfulfilled.Restore = request.Restore
+		unfulfilled.Restore, unfulfilled.FullCopy = request.Restore, request.FullCopy
 	}
 	r.setRequest(a.Node, unfulfilled)
 	return nil
@@ -450,7 +450,7 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 		case TriggerReload:
 			request.Reload = true
 		case TriggerReinit:
-			request.Reinit, request.Restore = true, cmd.Restore
+			request.Reinit, request.Restore, request.FullCopy = true, cmd.Restore, cmd.FullCopy
 		default:
 			return fmt.Errorf("unknown request %q", cmd.Trigger)
 		}

@@ -1,10 +1,6 @@
 package render
 
-import (
-	"fmt"
-
-	"github.com/ramhq/ram/reconcile/state"
-)
+import "github.com/ramhq/ram/reconcile/state"
 
 // Activity describes an agent's activity without naming its node, such as "cloning from a, 412 MB of 1.2 GB". from may
 // be empty.
@@ -16,13 +12,11 @@ func Activity(a state.Activity, from string) string {
 	return text + transferred(a)
 }
 
-// transferred returns the progress of an activity as a suffix, such as ", 412 MB of 1.2 GB", or an empty string.
+// transferred returns the progress of an activity as a suffix, such as ", 412 MB of 1.2 GB, 53 MB/s, 15s left", or an
+// empty string.
 func transferred(a state.Activity) string {
-	switch {
-	case a.Total > 0:
-		return fmt.Sprintf(", %s of %s", a.Done.Human(), a.Total.Human())
-	case a.Done > 0:
-		return ", " + a.Done.Human()
+	if text := Transfer(a.Done, a.Total, float64(a.Rate)); text != "" {
+		return ", " + text
 	}
 	return ""
 }

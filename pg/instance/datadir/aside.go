@@ -53,10 +53,11 @@ func (d *Dir) asideName() (string, error) {
 	return fmt.Sprintf("%s.ram-aside-%d", d.Path, highest+1), err
 }
 
-// HasReplaced reports whether a replaced data directory is awaiting RemoveReplaced.
+// HasReplaced reports whether a replaced data directory or an interrupted clone is awaiting RemoveReplaced.
 func (d *Dir) HasReplaced() bool {
 	paths, _, err := d.asides()
-	return err == nil && len(paths) > 0
+	_, interrupted := d.interruptedClone()
+	return err == nil && len(paths) > 0 || interrupted
 }
 
 // KeepWAL controls whether the diverged WAL of a replaced data directory is preserved. WAL is diverged if it contains
@@ -71,10 +72,16 @@ type KeepWAL struct {
 }
 
 // RemoveReplaced removes the replaced data directories, after preserving their diverged WAL as specified by keep. Call
-// it once the new directory is known to be streaming. It never removes a directory renamed by Retire.
+// it once the new directory is known to be streaming. It never removes a directory renamed by Retire. It also
+// removes an interrupted clone, which is left if the node has continued with its old directory.
 func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
 	d.changing.Lock()
 	defer d.changing.Unlock()
+	if _, interrupted := d.interruptedClone(); interrupted {
+		if err := d.DiscardFailed(); err != nil {
+			return err
+		}
+	}
 	paths, _, err := d.asides()
 	if err != nil {
 		return err

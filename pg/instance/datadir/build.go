@@ -22,7 +22,8 @@ import (
 type Build struct {
 	// Marker identifies the owner of the directory. Fill may modify it.
 	Marker *Marker
-	// Fill writes the data into the empty directory dir.
+	// Fill writes the data into the directory dir. That is empty, unless Marker.Cloned is set and a clone of the same
+	// generation was interrupted. It then has the files of that clone except pg_wal, in any condition.
 	Fill func(dir string) error
 	// Files is the configuration. It replaces any configuration files written by Fill.
 	Files pg.ConfigFiles
@@ -39,7 +40,7 @@ type Build struct {
 // ErrBuilding if another process is building one.
 func (d *Dir) Replace(b Build) error {
 	defer d.unlockBuild()
-	if err := d.prepareBuild(*b.Marker); err != nil {
+	if err := d.prepareBuild(b.Marker); err != nil {
 		return err
 	}
 	d.Step("building")
@@ -53,17 +54,22 @@ func (d *Dir) Replace(b Build) error {
 
 // DiscardFailed removes the files written by a failed Fill, including tablespaces. The next attempt starts from
 // scratch, and the disk space may be needed in the meantime.
-func (d *Dir) DiscardFailed() error { return errors.Join(d.ClearTablespaces(), d.discardBuild()) }
+func (d *Dir) DiscardFailed() error {
+	if err := d.clearTablespaces(); err != nil {
+		return err // the marker lists them
+	}
+	return d.discardBuild()
+}
 
 // buildDir is the directory in which a new data directory is built. It contains the marker and,
-// as buildData, the new data directory: initdb and pg_basebackup need an empty one.
+// as buildData, the new data directory: initdb needs an empty one.
 func (d *Dir) buildDir() string { return d.Path + ".ram-new" }
 
 func (d *Dir) buildData() string { return filepath.Join(d.buildDir(), "data") }
 
-// prepareBuild checks that the data directory can be replaced and creates an empty one in buildDir. The caller must
-// hold changing.
-func (d *Dir) prepareBuild(m Marker) error {
+// prepareBuild checks that the data directory can be replaced and creates an empty one in buildDir, unless it
+// resumes a clone. The caller must hold changing.
+func (d *Dir) prepareBuild(m *Marker) error {
 	if err := d.finishSwap(); err != nil {
 		return err
 	}
@@ -79,7 +85,11 @@ func (d *Dir) prepareBuild(m Marker) error {
 	if err := d.PrepareState(); err != nil {
 		return err
 	}
-	err := d.discardBuild()
+	if earlier, ok := d.interruptedClone(); ok && m.Cloned && earlier.Generation == m.Generation {
+		m.Tablespaces = earlier.Tablespaces
+		return d.resumeBuild(*m)
+	}
+	err := d.DiscardFailed()
 	if err != nil {
 		return err
 	}
@@ -90,11 +100,31 @@ func (d *Dir) prepareBuild(m Marker) error {
 		return err
 	}
 	d.Step("new directory made")
-	if err := d.WriteMarker(d.buildDir(), m); err != nil {
+	if err := d.WriteMarker(d.buildDir(), *m); err != nil {
 		return err
 	}
 	d.Step("new directory marked")
 	return d.User.MakeDir(d.buildData())
+}
+
+// interruptedClone returns the marker of buildDir, if that holds a clone for this node.
+func (d *Dir) interruptedClone() (Marker, bool) {
+	m, _, err := ReadMarker(d.User, d.buildDir())
+	return m, err == nil && m.Cloned && d.isOwn(m)
+}
+
+// resumeBuild takes over the files of an interrupted clone. It first replaces the marker, which may show the build as
+// complete.
+func (d *Dir) resumeBuild(m Marker) (err error) {
+	if d.buildLock, err = Lock(d.User, d.buildDir()); err != nil {
+		return err
+	}
+	if err := d.WriteMarker(d.buildDir(), m); err != nil {
+		return err
+	}
+	d.Logger.Info().Str("path", d.buildData()).Msg("resuming an interrupted clone")
+	// The WAL belongs to another base backup, and linkWAL may have replaced the directory with a link.
+	return errors.Join(d.User.MakeDir(d.buildData()), d.User.RemoveAll(filepath.Join(d.buildData(), walDir)))
 }
 
 // unlockBuild releases the build lock.
@@ -191,22 +221,16 @@ func (d *Dir) checkOwnBuild() error {
 }
 
 // killOrphans kills processes that a previous ramd started and that are still writing to buildDir. When ramd is killed,
-// the kernel kills its direct children but not the child of pg_basebackup, which would hold the replication slot
-// forever.
+// the kernel kills its direct children but not theirs.
 func (d *Dir) killOrphans() {
 	processes, _ := procfs.AllProcs()
-	found := false
 	for _, p := range processes {
 		args, _ := p.CmdLine()
 		if !slices.Contains(args, d.buildData()) || !program.IsServerProgram(filepath.Base(args[0])) {
 			continue
 		}
-		found = true
 		_ = syscall.Kill(p.PID, syscall.SIGKILL)
 		d.Logger.Warn().Int("pid", p.PID).Str("program", filepath.Base(args[0])).Msg("killed a process that a previous ramd had started")
-	}
-	if found {
-		time.Sleep(slotReleaseDelay)
 	}
 	// A temporary server of a restore has child processes without the directory in their
 	// command line.
@@ -216,7 +240,3 @@ func (d *Dir) killOrphans() {
 		d.Logger.Warn().Err(err).Msg("the temporary server of an interrupted restore did not exit")
 	}
 }
-
-// slotReleaseDelay is how long the source of a clone may need to release the replication slot
-// after its client was killed.
-const slotReleaseDelay = 300 * time.Millisecond

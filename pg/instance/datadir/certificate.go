@@ -11,7 +11,7 @@ import (
 )
 
 // By default, an operator's certificate and key are in the data directory. They are specific to this host, but
-// pg_rewind and pg_basebackup would replace them with those of the source, so they are saved in ramd's directory in the
+// pg_rewind and clones would replace them with those of the source, so they are saved in ramd's directory in the
 // meantime.
 
 // certificateDefaults are the settings that name these files, with PostgreSQL's defaults.

@@ -41,7 +41,7 @@ func (d *Dir) Read(ctx context.Context) (pg.DataDirectory, error) {
 	return d.Describe(ctx, d.Path)
 }
 
-// StateOf classifies the contents of path, as seen by PostgreSQL's user. initdb and pg_basebackup write to a staging
+// StateOf classifies the contents of path, as seen by PostgreSQL's user. initdb and clones write to a staging
 // directory, so a directory that has PG_VERSION is complete.
 func StateOf(as sysuser.User, path string) (pg.DirState, error) {
 	empty, err := as.IsEmptyOrAbsent(path)

@@ -33,6 +33,8 @@ type Marker struct {
 	LinkedAt pg.LSN `json:"linked_at,omitempty"`
 	// Restored is where the recovery of a restored directory ended.
 	Restored *Recovered `json:"restored,omitempty"`
+	// Cloned is set for a clone of another server. An interrupted build of a clone is resumed.
+	Cloned bool `json:"cloned,omitempty"`
 	// Tablespaces lists the external directories that a clone populates. They were empty beforehand.
 	Tablespaces []string `json:"tablespaces,omitempty"`
 	// Removed holds the time at which the directory was retired and the reason, as "RFC 3339 time: reason".

@@ -11,7 +11,7 @@ import (
 )
 
 // With logging_collector the server's log is in the data directory by default (log_directory). pg_rewind and
-// pg_basebackup treat it as data and replace it with the primary's log, just when an operator needs it to find the cause
+// clones treat it as data and replace it with the primary's log, just when an operator needs it to find the cause
 // of a failure. So the log directory is moved beside the data directory in the meantime.
 
 func (d *Dir) savedLog() string { return d.Path + ".ram-log" }

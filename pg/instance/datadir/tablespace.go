@@ -56,20 +56,46 @@ func (d *Dir) siblingPrefix(location string) string {
 	return location + ".ram-"
 }
 
-// MakeTablespaces creates the tablespace directories for a clone. tsDirs maps source locations to local ones. It
-// returns the corresponding arguments for pg_basebackup.
-func (d *Dir) MakeTablespaces(tsDirs map[string]string) (args []string, err error) {
-	escape := strings.NewReplacer("=", `\=`)
-	for _, from := range slices.Sorted(maps.Keys(tsDirs)) {
-		to := tsDirs[from]
-		if err := d.MakeTablespace(to); err != nil {
-			return nil, err
-		}
-		if from != to {
-			args = append(args, "--tablespace-mapping="+escape.Replace(from)+"="+escape.Replace(to))
+// LinkTablespaces creates the tablespace directories of a clone and its links to them. locations has the directories
+// of the source, by OID. A resumed clone keeps the directories that it has. LinkTablespaces must be called by
+// Build.Fill with Build.Marker, whose Tablespaces it updates.
+func (d *Dir) LinkTablespaces(m *Marker, locations map[uint32]string) error {
+	linkDir := filepath.Join(d.buildData(), "pg_tblspc")
+	earlier, err := TablespaceLinks(d.User, d.buildData())
+	if err != nil {
+		return err
+	}
+	links, abandoned := map[string]string{}, slices.Clone(m.Tablespaces)
+	for oid := range locations {
+		if i := slices.Index(abandoned, earlier[fmt.Sprint(oid)]); i >= 0 {
+			links[fmt.Sprint(oid)] = abandoned[i]
+			abandoned = slices.Delete(abandoned, i, i+1)
 		}
 	}
-	return args, nil
+	if err := d.clearUnusedTablespaces(abandoned); err != nil {
+		return err
+	}
+	locate := d.TablespaceLocator(m.Generation)
+	for _, oid := range slices.Sorted(maps.Keys(locations)) {
+		if name := fmt.Sprint(oid); links[name] == "" {
+			links[name] = locate(locations[oid])
+		}
+	}
+	m.Tablespaces = slices.Sorted(maps.Values(links))
+	if err := errors.Join(d.WriteMarker(d.buildDir(), *m), d.User.MakeDir(linkDir)); err != nil {
+		return err
+	}
+	for name, tsDir := range links {
+		if err := d.MakeTablespace(tsDir); err != nil {
+			return err
+		}
+		if link := filepath.Join(linkDir, name); earlier[name] != tsDir {
+			if err := errors.Join(d.User.RemoveAll(link), d.User.Symlink(tsDir, link)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // MakeTablespace creates a tablespace directory. The path comes from the source of the clone, where a database
@@ -161,9 +187,9 @@ var versionDir = regexp.MustCompile(`^PG_\d+_\d+$`)
 // TablespacePrefix returns how the name of that directory begins for a major version.
 func TablespacePrefix(major int) string { return fmt.Sprintf("PG_%d_", major) }
 
-// ClearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty
-// beforehand. It skips directories that another data directory uses.
-func (d *Dir) ClearTablespaces() error {
+// clearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty
+// beforehand.
+func (d *Dir) clearTablespaces() error {
 	m, marked, err := ReadMarker(d.User, d.buildDir())
 	if err != nil || !marked || m.Restored == nil && len(m.Tablespaces) == 0 || !d.isOwn(m) {
 		return err
@@ -176,6 +202,14 @@ func (d *Dir) ClearTablespaces() error {
 			return err
 		}
 		tsDirs = slices.Collect(maps.Values(links))
+	}
+	return d.clearUnusedTablespaces(tsDirs)
+}
+
+// clearUnusedTablespaces removes the files of tablespace directories, except those that a data directory uses.
+func (d *Dir) clearUnusedTablespaces(tsDirs []string) error {
+	if len(tsDirs) == 0 {
+		return nil
 	}
 	used, err := d.TablespacesInUse("")
 	if err != nil {

@@ -93,7 +93,7 @@ func (r Runner) Run(ctx context.Context, c Command) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Setpgid: true, Pdeathsig: cmp.Or(c.DeathSignal, syscall.SIGKILL), Credential: r.User.Credential(),
 	}
-	// pg_basebackup has a child process, so the whole process group is killed.
+	// A program may have child processes, so the whole process group is killed.
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = outputDelay
 	ended := make(chan error, 1)

@@ -80,9 +80,6 @@ func (r *Recoverer) replace(ctx context.Context, o RestoreOptions) (datadir.Reco
 	if done || err != nil {
 		return current.recovered, err
 	}
-	if err := r.dir.ClearTablespaces(); err != nil {
-		return datadir.Recovered{}, err
-	}
 	m := datadir.Marker{Cluster: r.dir.Cluster, Node: r.dir.Node, Generation: o.Generation, Restored: &datadir.Recovered{}}
 	filled := false
 	err = r.dir.Replace(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: func(data string) error {

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -139,7 +137,7 @@ func TestCloneErrors(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := pgtest.CloneOptions(t, a)
 		o.Slot = "missing"
-		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "pg_basebackup: exit status 1", `replication slot "missing" does not exist`)
+		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "stream WAL", `replication slot "missing" does not exist`)
 		if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
 			t.Errorf("afterwards: %s", got)
 		}
@@ -153,36 +151,33 @@ func slowly(o standby.CloneOptions) standby.CloneOptions {
 	return o
 }
 
-func TestCloneReportsProgressAndHidesItsPassword(t *testing.T) {
+func TestCanceledCloneReleasesItsSource(t *testing.T) {
 	a := pgtest.StartPrimary(t)
 	b := pgtest.New(t, "b")
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	o := slowly(pgtest.CloneOptions(t, a))
-	var commandLines string
 	o.Progress = func(done, total pg.Bytes) {
-		if total < 10*pg.MB || done > total+pg.MB {
+		if total < 10*pg.MB || done == 0 || done > total {
 			t.Errorf("%s of %s", done, total)
-		}
-		if done == 0 {
-			return
-		}
-		for _, pid := range copiers(t, b) {
-			text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
-			commandLines += string(text)
 		}
 		cancel()
 	}
-	err := b.Clone(ctx, o)
-	pgtest.WantError(t, err, context.Canceled)
-	if !strings.Contains(commandLines, "ram_b") || strings.Contains(commandLines, "streams") {
-		t.Errorf("command lines: %q", commandLines)
-	}
-	pgtest.WaitFor(t, "the copiers to go", func() bool { return len(copiers(t, b)) == 0 })
-	secrets, _ := filepath.Glob(filepath.Join(b.SocketDir(), "*password*"))
-	if len(secrets) != 0 {
-		t.Errorf("left: %v", secrets)
-	}
+	pgtest.WantError(t, b.Clone(ctx, o), context.Canceled)
+	pgtest.WaitFor(t, "the WAL senders to exit", func() bool {
+		return a.SQL(t, "SELECT count(*)::text FROM pg_stat_replication") == "0"
+	})
+	t.Run("its files are removed if they are not needed", func(t *testing.T) {
+		if !b.Data.HasReplaced() {
+			t.Error("there is nothing to remove")
+		}
+		if err := b.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{}); err != nil {
+			t.Fatal(err)
+		}
+		if left, _ := filepath.Glob(b.DataDir() + "*"); len(left) != 0 {
+			t.Errorf("left: %q", left)
+		}
+	})
 }
 
 // For PostgreSQL, any client that receives WAL and reports what it has flushed is a synchronous
@@ -209,54 +204,13 @@ func TestCloneAcknowledgesNoCommit(t *testing.T) {
 	}
 }
 
-// copiers returns the pg_basebackup processes that write to a node.
-func copiers(t *testing.T, n *pgtest.Node) (pids []int) {
+// awaitFiles waits until a clone has begun to write the files of databases.
+func awaitFiles(t *testing.T, n *pgtest.Node) {
 	t.Helper()
-	lines, _ := filepath.Glob("/proc/[0-9]*/cmdline")
-	for _, line := range lines {
-		text, _ := os.ReadFile(line)
-		words := strings.Split(string(text), "\x00")
-		if strings.HasSuffix(words[0], "pg_basebackup") && slices.Contains(words, n.BuildData()) {
-			pid, _ := strconv.Atoi(strings.Split(line, "/")[2])
-			pids = append(pids, pid)
-		}
-	}
-	return pids
-}
-
-func TestKilledCloneIsRepeated(t *testing.T) {
-	if testing.Short() {
-		t.Skip("integration test")
-	}
-	a := pgtest.StartPrimary(t)
-	o := slowly(pgtest.CloneOptions(t, a))
-	for name, victim := range map[string]func(b *pgtest.Node, ramdPID int) int{
-		"pg_basebackup": func(b *pgtest.Node, _ int) int { return slices.Min(copiers(t, b)) },
-		"ramd":          func(_ *pgtest.Node, ramdPID int) int { return ramdPID },
-	} {
-		t.Run(name, func(t *testing.T) {
-			b := pgtest.New(t, "b")
-			cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o})
-			pgtest.WaitFor(t, "the copy to begin", func() bool {
-				_, err := os.Stat(filepath.Join(b.BuildData(), "base"))
-				return err == nil && len(copiers(t, b)) > 0
-			})
-			pgtest.Kill(t, victim(b, cmd.Process.Pid), syscall.SIGKILL)
-			if err := cmd.Wait(); err == nil {
-				t.Error("the clone succeeded")
-			}
-			if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
-				t.Errorf("half a copy counts as %s", got)
-			}
-			pgtest.WaitFor(t, "the copiers to go", func() bool { return len(copiers(t, b)) == 0 })
-			pgtest.WaitFor(t, "the source to release the slot", func() bool {
-				slots := pgtest.Probe(t, a).Slots
-				return len(slots) == 1 && !slots[0].Active
-			})
-			b.MustClone(t, a)
-			pgtest.NoLeftovers(t, b)
-		})
-	}
+	pgtest.WaitFor(t, "the clone to begin", func() bool {
+		_, err := os.Stat(filepath.Join(n.BuildData(), "base"))
+		return err == nil
+	})
 }
 
 // swapSteps are the steps at which a replacement can be killed, in order, and whether Inspect
@@ -352,14 +306,14 @@ func TestBuildOfAnotherProcessIsLeftAlone(t *testing.T) {
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		pgtest.Inspect(t, b) // kills the processes that it started
 	})
-	pgtest.WaitFor(t, "the copy to begin", func() bool { return len(copiers(t, b)) > 0 })
+	awaitFiles(t, b)
+	pgtest.Kill(t, cmd.Process.Pid, syscall.SIGSTOP)
 	if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
 		t.Errorf("half a copy counts as %s", got)
 	}
 	pgtest.WantError(t, b.Clone(t.Context(), pgtest.CloneOptions(t, a)), datadir.ErrBuilding)
-	if len(copiers(t, b)) == 0 {
-		t.Error("the copy of the other process was ended")
+	if _, err := os.Stat(filepath.Join(b.BuildData(), "base")); err != nil {
+		t.Error("the files of the other process were removed:", err)
 	}
 }

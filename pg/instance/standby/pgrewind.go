@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -126,4 +127,23 @@ func (d dir) walSegments() (map[string]bool, error) {
 		}
 	}
 	return have, nil
+}
+
+// progressLine matches the progress lines that pg_rewind prints about once a second:
+//
+//	23455/30000 kB (78%) copied
+var progressLine = regexp.MustCompile(`^\s*(\d+)/(\d+) kB \(\d+%\)`)
+
+// reportProgress passes the numbers of a progress line to report. It returns false for any other line.
+func reportProgress(text string, report func(done, total pg.Bytes)) bool {
+	match := progressLine.FindStringSubmatch(text)
+	if match == nil {
+		return false
+	}
+	done, doneErr := strconv.ParseInt(match[1], 10, 64)
+	total, totalErr := strconv.ParseInt(match[2], 10, 64)
+	if report != nil && doneErr == nil && totalErr == nil {
+		report(pg.Bytes(done)*pg.KB, pg.Bytes(total)*pg.KB)
+	}
+	return true
 }

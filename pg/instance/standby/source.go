@@ -4,15 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/pg/instance/session"
 )
 
 // sourceTimeouts let libpq detect that the source host has become unreachable.
@@ -21,22 +18,8 @@ var sourceTimeouts = pg.Conninfo{
 	"tcp_user_timeout": "30000",
 }
 
-// conninfo returns Source with default timeouts. The application name must not be that of a node: pg_basebackup
-// acknowledges the WAL that it receives, so it would count as that node's synchronous standby, although a failed clone
-// is discarded.
-func (o CloneOptions) conninfo() pg.Conninfo {
-	c := pg.Conninfo{}
-	for _, from := range []pg.Conninfo{sourceTimeouts, o.Source} {
-		for keyword, value := range from {
-			c[keyword] = value
-		}
-	}
-	delete(c, "password")
-	c["application_name"] = "ramd clone"
-	return c
-}
-
-// checkSource verifies the system identifier of the source, to avoid copying gigabytes from the wrong server.
+// checkSource verifies the system identifier of the source and that this node can replicate from it, to avoid copying
+// gigabytes in vain.
 func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
@@ -88,35 +71,3 @@ func connectToReplicate(ctx context.Context, to pg.Conninfo, password string) (*
 	return pgconn.Connect(ctx, source.String())
 }
 
-// mapTablespaces chooses a directory for each tablespace of the source. If the source cannot be queried, the
-// tablespaces keep their paths.
-func (d dir) mapTablespaces(ctx context.Context, o CloneOptions) map[string]string {
-	locations, err := d.tablespacesAt(ctx, o)
-	if err != nil {
-		d.Logger.Warn().Err(err).Msg("could not query the tablespaces of the source; they keep their paths")
-		return nil
-	}
-	find, places := d.TablespaceLocator(o.Generation), make(map[string]string)
-	for _, location := range locations {
-		places[location] = find(location)
-	}
-	return places
-}
-
-func (d dir) tablespacesAt(ctx context.Context, o CloneOptions) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
-	defer cancel()
-	source := maps.Clone(o.Source)
-	source["application_name"] = "ramd clone"
-	conn, err := RewindOptions{Source: source, Password: d.SuperuserPassword()}.connect(ctx, d.Major)
-	if err != nil {
-		return nil, err
-	}
-	defer session.Close(conn)
-	// Tablespaces inside the data directory have relative paths.
-	rows, err := conn.Query(ctx, `SELECT l FROM pg_tablespace, pg_tablespace_location(oid) AS l WHERE l LIKE '/%' ORDER BY oid`)
-	if err != nil {
-		return nil, err
-	}
-	return pgx.CollectRows(rows, pgx.RowTo[string])
-}

@@ -41,6 +41,8 @@ const (
 
 	// PathUpgradeBundle takes state.UpgradeTask.Attempt, and is a stream with the files of a major upgrade.
 	PathUpgradeBundle = "/internal/v1/upgrade-bundle"
+	// PathClone takes delta.Request, and is a stream for delta.Receive.
+	PathClone = "/internal/v1/clone"
 
 	pathConnect = "/internal/v1/connect"
 )

@@ -25,14 +25,19 @@ const (
 func (a app) reinitCommand() *cobra.Command {
 	var f follow.Flags
 	var from, repository string
+	var full bool
 	cmd := &cobra.Command{
 		Use:   "reinit NODE",
 		Short: "Re-clone a standby from the primary or a backup",
 		Long: `Replace the data directory of a standby with a fresh clone of the primary. With
 --from backup, restore it from a backup and archived WAL instead, which puts no
 load on the primary. The old data directory is kept until the new standby is
-streaming. The primary cannot be reinitialized.`,
+streaming. The primary cannot be reinitialized.
+
+Only the blocks that differ from the old data directory are transferred. They
+are compared by content, so damaged blocks are replaced too.`,
 		Example: `  ramctrl reinit b
+  ramctrl reinit b --full
   ramctrl reinit b --from backup
   ramctrl reinit b --from backup:20261122T030000Z-daily`,
 		Args: cli.OneArg,
@@ -40,6 +45,7 @@ streaming. The primary cannot be reinitialized.`,
 	f.Add(cmd)
 	f.AddApprove(cmd)
 	cmd.Flags().StringVar(&from, "from", sourcePrimary, "`SOURCE` to clone from: primary, backup (the latest) or backup:ID")
+	cmd.Flags().BoolVar(&full, "full", false, "transfer all blocks, without reading the old data directory")
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	names.CompleteFlag(a.App, cmd, "from", reinitSources)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
@@ -49,7 +55,7 @@ streaming. The primary cannot be reinitialized.`,
 		}
 		return a.onNodes(ctx, args, f, nodeAction{
 			begin: func(client *api.Client, ctx context.Context, r api.NodesRequest) (api.RunStarted, error) {
-				r.Restore = order
+				r.Restore, r.FullCopy = order, full
 				return client.Reinit(ctx, r)
 			},
 			check: func(ctx context.Context, client *api.Client, s status.Status) error {

@@ -8,6 +8,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 	"github.com/ramhq/ram/spec/hostfile"
@@ -75,6 +76,8 @@ type Config struct {
 	Watchdog string
 	// Record returns the cluster state.
 	Record func() *state.Record
+	// RequestClone opens the stream on which another node serves a clone; see Manager.ServeClone.
+	RequestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
 	Logger zerolog.Logger
 	// FetchBundle opens the stream on which another node calls Upgrades.ServeBundle. The stream ends when ctx is done.
 	FetchBundle func(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error)
@@ -122,7 +125,7 @@ func New(c Config) *Manager {
 	}
 	m.data = &provisioner{
 		environment: env, server: m.Server, latest: m.latest, passwords: m.passwords, control: m.control,
-		archive: m.Archive,
+		archive: m.Archive, requestClone: c.RequestClone,
 	}
 	m.Upgrades = &Upgrades{
 		environment: env, server: m.Server, policy: policy, latest: m.latest, control: m.control,

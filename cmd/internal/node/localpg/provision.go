@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"runtime/debug"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/take"
+	"github.com/ramhq/ram/pg/delta"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/standby"
@@ -23,6 +27,7 @@ type provisioner struct {
 	passwords         *passwordKeeper
 	control           *controller
 	archive           *Archive
+	requestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
 	lastFailedRestore failedRestore
 }
 
@@ -34,13 +39,43 @@ func (pr *provisioner) clone(ctx context.Context, inst *instance.Instance, a sta
 	if err := pr.control.writeSecretFiles(inst, a); err != nil {
 		return err
 	}
+	defer debug.FreeOSMemory() // a clone needs more memory than ramd needs otherwise
 	retain, diverged := pr.retainReason(a)
 	return inst.Clone(ctx, standby.CloneOptions{
 		Generation: a.Generation, SystemID: a.SystemID,
 		Source:   pgconf.UpstreamConninfo(a, state.ReplicationRole, pr.caFile()),
 		Password: secrets.Replication, Slot: a.Upstream.Slot, Files: pr.initialConfig(inst, a), Progress: progress,
-		Retain: retain, Diverged: diverged,
+		Retain: retain, Diverged: diverged, Basis: pr.basis(inst, a),
+		Connect: func(ctx context.Context, r delta.Request) (io.ReadWriteCloser, error) {
+			return pr.requestClone(ctx, a.Upstream.Node, r)
+		},
 	})
+}
+
+// basis returns the directory whose blocks a clone or restore reuses, or an empty string.
+func (pr *provisioner) basis(inst *instance.Instance, a state.Assignment) string {
+	switch {
+	case a.FullCopy:
+		return ""
+	case pr.hasPreviousData(a):
+		return pr.previousDataDir(a)
+	}
+	return inst.DataDir()
+}
+
+// ServeClone sends a clone of the local server to another node, and closes the stream. That node receives any error.
+func (m *Manager) ServeClone(ctx context.Context, stream io.ReadWriteCloser, node string, request delta.Request) {
+	defer debug.FreeOSMemory()
+	secrets, _ := m.passwords.secrets() // without them the login fails
+	err := take.Relay(ctx, stream, take.RelayOptions{
+		Request: request, Source: NewJobRunner(m, m.repositories).backupSource(), Password: secrets.Replication,
+		Logger: m.log,
+	})
+	if err != nil {
+		m.log.Warn().Err(err).Str("to", node).Msg("could not send a clone")
+		return
+	}
+	m.log.Info().Str("to", node).Msg("sent a clone")
 }
 
 func (pr *provisioner) rewind(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {

@@ -205,8 +205,8 @@ func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 		m.host = localpg.New(localpg.Config{
 			Spec: m.start.Spec, Node: m.start.Node, DataDir: m.dataDir,
 			GuardCommand: m.opts.GuardCommand, Env: m.opts.Env, Watchdog: m.opts.Watchdog, Host: host,
-			Record:      m.store.Record,
 			FetchBundle: m.fetchBundle, ReportNow: func() { m.agent.ReportNow() },
+			Record: m.store.Record, RequestClone: m.requestClone,
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive),
 		})
 		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host, repos)
@@ -244,6 +244,7 @@ func (m *membership) newPeerServer() *peer.Server {
 	s.Handle(peer.PathHoldClients, peer.Members, peer.Decoded(m.holdClients))
 	s.Handle(peer.PathTransactions, peer.Members, peer.Decoded(m.transactionStarts))
 	s.Handle(peer.PathCheckpoint, peer.Members, peer.Decoded(m.checkpoint))
+	peer.HandleStream(s, peer.PathClone, m.acceptClone)
 	s.Handle(peer.PathRemoveKept, peer.Members, peer.Decoded(m.removeKept))
 	s.Handle(peer.PathAudit, peer.Members, peer.Decoded(m.readAudit))
 	s.Handle(peer.PathLogLevel, peer.Members, peer.Decoded(m.setOwnLogLevel))

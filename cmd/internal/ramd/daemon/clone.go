@@ -1,0 +1,30 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/cluster/peer"
+	"github.com/ramhq/ram/pg/delta"
+)
+
+// requestClone opens the stream on which another node serves a clone of its server.
+func (m *membership) requestClone(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error) {
+	stream, err := m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathClone, r)
+	if err != nil {
+		return nil, fmt.Errorf("request the files from ramd on node %s: %w", node, err)
+	}
+	return stream, nil
+}
+
+// acceptClone handles PathClone.
+func (m *membership) acceptClone(ctx context.Context, r delta.Request) (peer.StreamFunc, error) {
+	if m.host == nil {
+		return nil, api.Errorf(http.StatusConflict, "this node is a witness and has no data")
+	}
+	node := peer.CallerOf(ctx).Node
+	return func(ctx context.Context, stream io.ReadWriteCloser) { m.host.ServeClone(ctx, stream, node, r) }, nil
+}

@@ -1,0 +1,180 @@
+package take
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/rs/zerolog"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/delta"
+)
+
+// RelayOptions are the options of Relay.
+type RelayOptions struct {
+	delta.Request
+	// Source has host, port and user of the server, and any other libpq option except the password.
+	Source   pg.Conninfo
+	Password string
+	Logger   zerolog.Logger
+}
+
+// Relay takes a base backup of a server, and sends it with its WAL to a node that runs delta.Receive. Like
+// pg_basebackup, it uses one replication connection for the files and one for the WAL. It closes the stream, and passes
+// any error to the receiver too.
+func Relay(ctx context.Context, stream io.ReadWriteCloser, o RelayOptions) error {
+	// The application name must not be that of a node. The WAL connection reports flush positions, so it would count as
+	// that node's synchronous standby, although a failed clone is discarded.
+	o.Source = maps.Clone(o.Source)
+	o.Source["application_name"] = "ramd clone"
+	o.Source["wal_sender_timeout"] = "0" // a slow receiver delays the replies; package delta detects a lost one
+	return delta.Send(ctx, stream, func(ctx context.Context, to *delta.Sender) error {
+		err := o.relay(ctx, to)
+		if serverError := new(pgconn.PgError); errors.As(err, &serverError) && serverError.Code == dataCorrupted {
+			return fmt.Errorf("%w; the source has damaged data pages: see its log, and switch over to another node", err)
+		}
+		return err
+	})
+}
+
+// SQLSTATEs; see https://www.postgresql.org/docs/current/errcodes-appendix.html.
+const (
+	dataCorrupted = "XX001"
+	objectInUse   = "55006"
+)
+
+func (o RelayOptions) relay(ctx context.Context, to *delta.Sender) error {
+	src, err := connect(ctx, o.Source, o.Password)
+	if err != nil {
+		return err
+	}
+	defer src.close()
+	if src.systemID != o.SystemID {
+		return fmt.Errorf("the source has the system identifier %s, not %s", src.systemID, o.SystemID)
+	}
+	if o.Slot == "" {
+		if err := src.createSlot(ctx); err != nil {
+			return err
+		}
+	}
+	frontend, err := src.startBackup(relayCommand(src.major, o.MaxRate))
+	if err != nil {
+		return fmt.Errorf("begin the base backup: %w", err)
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	defer context.AfterFunc(ctx, func() { _ = src.raw.SetReadDeadline(time.Unix(1, 0)) })()
+	backup := &stream{messages: frontend, singleCopy: src.major >= singleCopyMajor, logger: o.Logger}
+	start, err := backup.begin()
+	if err == nil {
+		err = to.Begin(headerOf(backup.tablespaces))
+	}
+	if err != nil {
+		return err
+	}
+	wal := newWALRelay(ctx, start, src.segmentSize)
+	group.Go(func() error { return to.Write(func(w *delta.Writer) error { return wal.run(o, w) }) })
+	group.Go(func() error {
+		if err := to.Write(func(w *delta.Writer) error { return relayArchives(backup, w) }); err != nil {
+			return err
+		}
+		stop, err := backup.end()
+		if err != nil {
+			return err
+		}
+		if stop.timeline != start.timeline {
+			return errTimelineChanged
+		}
+		wal.stopAt(stop.lsn)
+		// Without Terminate, the server would log a lost connection.
+		frontend.Send(&pgproto3.Terminate{})
+		_ = frontend.Flush()
+		return nil
+	})
+	return group.Wait()
+}
+
+// relayCommand returns the BASE_BACKUP command for a clone, which needs neither a manifest nor the archived WAL.
+func relayCommand(major int, maxRate pg.Bytes) string {
+	format, limit := "BASE_BACKUP (LABEL 'ram clone', PROGRESS, CHECKPOINT 'fast', WAIT false%s)", ", MAX_RATE %d"
+	if major < singleCopyMajor {
+		format, limit = "BASE_BACKUP LABEL 'ram clone' PROGRESS FAST NOWAIT%s", " MAX_RATE %d"
+	}
+	if maxRate == 0 {
+		return fmt.Sprintf(format, "")
+	}
+	// PostgreSQL accepts 32 kB to 1 GB per second.
+	return fmt.Sprintf(format, fmt.Sprintf(limit, int64(min(max(maxRate/pg.KB, 32), 1<<20))))
+}
+
+// isLinked reports whether a tablespace is outside the data directory. In-place tablespaces have relative locations.
+func (t tablespace) isLinked() bool { return strings.HasPrefix(t.location, "/") }
+
+func headerOf(tablespaces []tablespace) delta.Header {
+	h := delta.Header{Tablespaces: map[uint32]string{}}
+	for _, t := range tablespaces {
+		h.Size += t.size
+		if t.isLinked() {
+			h.Tablespaces[t.oid] = t.location
+		}
+	}
+	return h
+}
+
+// relayArchives writes the content of all archives of a backup.
+func relayArchives(backup *stream, w *delta.Writer) error {
+	for range backup.tablespaces {
+		kind, t, err := backup.next()
+		if err != nil {
+			return err
+		}
+		if kind != contentArchive {
+			return errors.New("the server sent fewer archives than it had announced")
+		}
+		if err := relayArchive(backup, t, w); err != nil {
+			return err
+		}
+		if _, err := io.Copy(io.Discard, backup); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// relayArchive writes the directories and files of a tar archive. Its only other entries are the links to tablespaces,
+// which the receiver creates itself.
+func relayArchive(from io.Reader, t tablespace, w *delta.Writer) error {
+	root := ""
+	if t.oid != 0 {
+		root = delta.TablespacePath(t.oid)
+	}
+	if t.oid != 0 && !t.isLinked() {
+		if err := w.Dir(root, 0o700); err != nil {
+			return err
+		}
+	}
+	for archive := tar.NewReader(from); ; {
+		h, err := archive.Next()
+		switch {
+		case err == io.EOF: // not errors.Is: a lost connection wraps io.EOF
+			return nil
+		case err != nil:
+		case h.Typeflag == tar.TypeDir:
+			err = w.Dir(path.Join(root, h.Name), h.FileInfo().Mode().Perm())
+		case h.Typeflag == tar.TypeReg:
+			err = w.File(path.Join(root, h.Name), h.FileInfo().Mode().Perm(), h.Size, archive)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package take
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/delta"
+)
+
+// walRelay streams the WAL of a base backup while its files are copied, so that the server need not retain the WAL of a
+// clone that takes hours. Only stopAt may be called concurrently with run.
+//
+// See START_REPLICATION in https://www.postgresql.org/docs/current/protocol-replication.html.
+type walRelay struct {
+	ctx         context.Context
+	timeline    pg.Timeline
+	segmentSize int64
+	conn        *pgconn.PgConn
+
+	// copying is done once stop is set, or when ctx is done.
+	copying context.Context
+	copied  context.CancelCauseFunc
+	stop    pg.LSN
+
+	next pg.LSN // the position of data
+	data []byte // the unread part of the current message
+}
+
+var errCopied = errors.New("all files have been copied")
+
+func newWALRelay(ctx context.Context, start position, segmentSize int64) *walRelay {
+	r := &walRelay{
+		ctx: ctx, timeline: start.timeline, segmentSize: segmentSize, next: start.lsn - start.lsn%pg.LSN(segmentSize),
+	}
+	r.copying, r.copied = context.WithCancelCause(ctx)
+	return r
+}
+
+// stopAt makes run return once it has written the WAL up to the end of the backup.
+func (r *walRelay) stopAt(end pg.LSN) {
+	r.stop = end
+	r.copied(errCopied)
+}
+
+// run writes the history file and the segments. As in pg_basebackup, complete files are marked as archived.
+func (r *walRelay) run(o RelayOptions, w *delta.Writer) error {
+	src, err := connect(r.ctx, o.Source, o.Password)
+	if err != nil {
+		return err
+	}
+	defer src.close()
+	r.conn = src.conn
+	if err := errors.Join(w.Dir("pg_wal", 0o700), w.Dir("pg_wal/archive_status", 0o700)); err != nil {
+		return err
+	}
+	if err := r.writeHistory(src, w); err != nil {
+		return err
+	}
+	if err := r.start(o.Slot); err != nil {
+		return fmt.Errorf("stream WAL: %w", err)
+	}
+	for previous := r.next; ; {
+		// The slot keeps the previous segment, because the standby requests a record that is incomplete at the end of
+		// its WAL again from its beginning.
+		if err := r.advanceSlot(previous); err != nil {
+			return fmt.Errorf("stream WAL: %w", err)
+		}
+		if more, err := r.fill(); !more {
+			return err
+		}
+		previous = r.next
+		name := pg.SegmentName(r.timeline, uint64(r.next)/uint64(r.segmentSize), r.segmentSize)
+		if err := w.File("pg_wal/"+name, 0o600, r.segmentSize, r); err != nil {
+			return err
+		}
+		if r.next < previous+pg.LSN(r.segmentSize) {
+			return nil
+		}
+		if err := markArchived(w, name); err != nil {
+			return err
+		}
+	}
+}
+
+func markArchived(w *delta.Writer, name string) error {
+	return w.File("pg_wal/archive_status/"+name+".done", 0o600, 0, nil)
+}
+
+func (r *walRelay) writeHistory(src *source, w *delta.Writer) error {
+	if r.timeline == 1 {
+		return nil
+	}
+	row, err := src.queryRow(r.ctx, fmt.Sprintf("TIMELINE_HISTORY %d", r.timeline), 2)
+	if err != nil {
+		return err
+	}
+	name := r.timeline.HistoryFileName()
+	if err := w.File("pg_wal/"+name, 0o600, int64(len(row[1])), strings.NewReader(row[1])); err != nil {
+		return err
+	}
+	return markArchived(w, name)
+}
+
+// slotTimeout is how long start waits for the release of the slot by an interrupted clone or a stopped standby.
+const slotTimeout = time.Minute
+
+// start begins streaming. slot may be empty.
+func (r *walRelay) start(slot string) error {
+	if slot != "" {
+		slot = `SLOT "` + strings.ReplaceAll(slot, `"`, `""`) + `" `
+	}
+	command := fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, r.next, r.timeline)
+	for deadline := time.Now().Add(slotTimeout); ; {
+		err := r.beginCopy(command)
+		serverError := new(pgconn.PgError)
+		if !errors.As(err, &serverError) || serverError.Code != objectInUse || time.Now().After(deadline) ||
+			!clock.Sleep(r.ctx, 250*time.Millisecond) {
+			return err
+		}
+	}
+}
+
+// beginCopy sends a command that begins a COPY. If the server rejects it, the connection remains usable.
+func (r *walRelay) beginCopy(command string) error {
+	r.conn.Frontend().Send(&pgproto3.Query{String: command})
+	if err := r.conn.Frontend().Flush(); err != nil {
+		return err
+	}
+	for failure := errTimelineChanged; ; {
+		m, err := r.conn.ReceiveMessage(r.ctx)
+		if err != nil {
+			return err
+		}
+		switch m := m.(type) {
+		case *pgproto3.CopyBothResponse:
+			return nil
+		case *pgproto3.ErrorResponse:
+			failure = pgconn.ErrorResponseToPgError(m)
+		case *pgproto3.ReadyForQuery:
+			return failure
+		}
+	}
+}
+
+// advanceSlot sends a standby status update with a write and flush position.
+func (r *walRelay) advanceSlot(to pg.LSN) error {
+	update := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64([]byte{'r'}, uint64(to)), uint64(to))
+	update = append(update, make([]byte, 17)...) // no replay position, time, or request for a reply
+	r.conn.Frontend().Send(&pgproto3.CopyData{Data: update})
+	return r.conn.Frontend().Flush()
+}
+
+// Read reads WAL, and zeros after the end of the backup.
+func (r *walRelay) Read(p []byte) (int, error) {
+	more, err := r.fill()
+	if err != nil {
+		return 0, err
+	}
+	if !more {
+		clear(p)
+		return len(p), nil
+	}
+	n := copy(p, r.data)
+	r.data, r.next = r.data[n:], r.next+pg.LSN(n)
+	return n, nil
+}
+
+// xlogDataHeader is the size of the fields that precede the WAL in an XLogData message.
+const xlogDataHeader = 25
+
+// fill waits for WAL to read. It returns false after the end of the backup.
+func (r *walRelay) fill() (more bool, err error) {
+	for len(r.data) == 0 {
+		ctx := r.copying
+		if context.Cause(r.copying) == errCopied {
+			if ctx = r.ctx; r.next >= r.stop {
+				return false, nil
+			}
+		}
+		m, err := r.conn.ReceiveMessage(ctx)
+		if err != nil && ctx == r.copying && context.Cause(ctx) == errCopied && !r.conn.IsClosed() {
+			continue // interrupted by stopAt
+		}
+		if err != nil {
+			return false, fmt.Errorf("stream WAL: %w", err)
+		}
+		switch m := m.(type) {
+		case *pgproto3.CopyData:
+			if len(m.Data) < xlogDataHeader || m.Data[0] != 'w' {
+				continue // a keepalive message
+			}
+			if at := pg.LSN(binary.BigEndian.Uint64(m.Data[1:])); at != r.next {
+				return false, fmt.Errorf("the server sent WAL at %s instead of %s", at, r.next)
+			}
+			r.data = m.Data[xlogDataHeader:]
+		case *pgproto3.ErrorResponse:
+			return false, fmt.Errorf("stream WAL: %w", pgconn.ErrorResponseToPgError(m))
+		case *pgproto3.CopyDone, *pgproto3.CommandComplete:
+			return false, errors.New("the server ended the WAL stream: it was stopped or promoted")
+		}
+	}
+	return true, nil
+}

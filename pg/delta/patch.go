@@ -1,0 +1,160 @@
+package delta
+
+import (
+	"bytes"
+	"crypto/aes"
+	"crypto/cipher"
+	"errors"
+	"hash/crc32"
+	"slices"
+
+	"github.com/klauspost/compress/zstd"
+)
+
+const (
+	keySize  = 16
+	hashSize = 16
+	// digestSize is the size of a block's digest: the hash of the block, followed by the hash of its stable part.
+	digestSize = 2 * hashSize
+)
+
+// differ compares and patches blocks. It is not safe for concurrent use.
+//
+// Its hash is GMAC, with a random key for each transfer. Two different blocks collide with a probability below 2^-118,
+// even if a database user has chosen their content, and it is several times as fast as SHA-256. The nonce is constant,
+// because both sides have the key and nobody else sees the hashes.
+//
+// See https://csrc.nist.gov/pubs/sp/800/38/d/final.
+type differ struct {
+	gmac   cipher.AEAD
+	nonce  [12]byte
+	hash   [hashSize]byte
+	stable [blockSize]byte
+	// The remaining fields are buffers.
+	actions, volatile, literal []byte
+}
+
+func newDiffer(key []byte) (*differ, error) {
+	block, err := aes.NewCipher(key)
+	if err != nil {
+		return nil, err
+	}
+	gmac, err := cipher.NewGCM(block)
+	return &differ{gmac: gmac}, err
+}
+
+// sum returns the hash of a block. It is valid until the next call.
+func (d *differ) sum(block []byte) []byte { return d.gmac.Seal(d.hash[:0], d.nonce[:], nil, block) }
+
+// sumStable returns the hash of a block's stable part, and appends its volatile part to d.volatile.
+func (d *differ) sumStable(block []byte) []byte {
+	stable := d.stable[:copy(d.stable[:], block)]
+	d.volatile = splitVolatile(stable, d.volatile)
+	return d.sum(stable)
+}
+
+// digests returns the digests of the blocks of content.
+func (d *differ) digests(content []byte) []byte {
+	digests := make([]byte, 0, (len(content)+blockSize-1)/blockSize*digestSize)
+	for block := range slices.Chunk(content, blockSize) {
+		d.volatile = d.volatile[:0]
+		digests = append(digests, d.sum(block)...)
+		digests = append(digests, d.sumStable(block)...)
+	}
+	return digests
+}
+
+// The actions of a patch, one for each block.
+const (
+	keepBlock       byte = iota // the receiver has the block
+	replaceVolatile             // the receiver has its stable part
+	replaceBlock
+)
+
+// patch turns the receiver's blocks of a batch into the sender's.
+type patch struct {
+	// Compressed is a Zstandard frame with the replaced blocks, followed by Volatile bytes of volatile parts and by
+	// Actions actions.
+	Compressed        []byte
+	Volatile, Actions int
+	// CRC is the CRC-32C of the batch's content.
+	CRC uint32
+}
+
+// maxPatchSize limits the uncompressed size of a patch. The volatile part of a damaged page can exceed the page.
+const maxPatchSize = 8 * batchSize
+
+// diff returns the patch for a receiver that has returned digests, which has an element for each extent.
+func (d *differ) diff(b *batch, digests [][]byte, encoder *zstd.Encoder) *patch {
+	d.actions, d.volatile, d.literal = d.actions[:0], d.volatile[:0], d.literal[:0]
+	_ = b.contents(func(i int, _ extent, content []byte) error {
+		theirs := digests[i]
+		for block := range slices.Chunk(content, blockSize) {
+			n := min(len(theirs), digestSize)
+			d.actions, theirs = append(d.actions, d.diffBlock(block, theirs[:n])), theirs[n:]
+		}
+		return nil
+	})
+	d.literal = append(append(d.literal, d.volatile...), d.actions...)
+	return &patch{
+		Compressed: encoder.EncodeAll(d.literal, nil), Volatile: len(d.volatile), Actions: len(d.actions),
+		CRC: crc32.Checksum(b.content, castagnoli),
+	}
+}
+
+// diffBlock returns the action for a block, and appends the data that the action needs to the buffers.
+func (d *differ) diffBlock(block, digest []byte) (action byte) {
+	if len(digest) == digestSize {
+		if bytes.Equal(d.sum(block), digest[:hashSize]) {
+			return keepBlock
+		}
+		before := len(d.volatile)
+		if bytes.Equal(d.sumStable(block), digest[hashSize:]) {
+			return replaceVolatile
+		}
+		d.volatile = d.volatile[:before]
+	}
+	d.literal = append(d.literal, block...)
+	return replaceBlock
+}
+
+var errPatch = errors.New("the received data does not match its checksum; check the memory of both hosts")
+
+// apply patches the content of a batch. It reports, for each extent, whether that has changed it.
+func (d *differ) apply(b *batch, p *patch, decoder *zstd.Decoder) (changed []bool, err error) {
+	if d.literal, err = decoder.DecodeAll(p.Compressed, d.literal[:0]); err != nil {
+		return nil, err
+	}
+	if p.Actions < 0 || p.Volatile < 0 || p.Actions > len(d.literal) || p.Volatile > len(d.literal)-p.Actions {
+		return nil, errPatch
+	}
+	actionsAt := len(d.literal) - p.Actions
+	volatileAt := actionsAt - p.Volatile
+	literal, volatile, actions := d.literal[:volatileAt], d.literal[volatileAt:actionsAt], d.literal[actionsAt:]
+	changed = make([]bool, len(b.extents))
+	err = b.contents(func(i int, _ extent, content []byte) error {
+		for block := range slices.Chunk(content, blockSize) {
+			if len(actions) == 0 {
+				return errPatch
+			}
+			ok := true
+			switch actions[0] {
+			case replaceVolatile:
+				d.volatile = splitVolatile(block, d.volatile[:0])
+				volatile, ok = joinVolatile(block, volatile)
+			case replaceBlock:
+				n := copy(block, literal)
+				literal, ok = literal[n:], n == len(block)
+			}
+			if !ok {
+				return errPatch
+			}
+			changed[i], actions = changed[i] || actions[0] != keepBlock, actions[1:]
+		}
+		return nil
+	})
+	if err == nil && crc32.Checksum(b.content, castagnoli) != p.CRC {
+		err = errPatch
+	}
+	return changed, err
+}

@@ -1,0 +1,41 @@
+package agent
+
+import (
+	"time"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// rateSpan is the least time over which the rate of a long action is measured; the most is about twice as long.
+const rateSpan = 10 * time.Second
+
+// progress is the number of bytes that an action has processed. The zero value means that it has reported none.
+type progress struct {
+	done, total pg.Bytes
+	// The rate is measured since older. newer replaces it after rateSpan.
+	older, newer sample
+}
+
+type sample struct {
+	at   time.Time
+	done pg.Bytes
+}
+
+func (p *progress) record(now time.Time, done, total pg.Bytes) {
+	switch s := (sample{now, done}); {
+	case p.done == 0 || done < p.done: // the time before the first byte, such as that of a checkpoint, does not count
+		p.older, p.newer = s, s
+	case now.Sub(p.newer.at) >= rateSpan:
+		p.older, p.newer = p.newer, s
+	}
+	p.done, p.total = done, total
+}
+
+// rate returns the recent rate in bytes per second, or zero if it is not known. It falls while nothing is recorded.
+func (p progress) rate(now time.Time) pg.Bytes {
+	span := now.Sub(p.older.at)
+	if span < time.Second/2 {
+		return 0
+	}
+	return pg.Bytes(float64(p.done-p.older.done) / span.Seconds())
+}
