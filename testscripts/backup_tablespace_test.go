@@ -54,9 +54,15 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 		sameContents(t, c)
 	})
 	c.Part("and another one", func(t *testing.T) {
+		c.CtlOK("reinit", "b", "--full", "--auto-approve")
+		c.CheckHealthy()
+		_, full := lastClone(c, "b")
 		c.CtlOK("reinit", "b", "--auto-approve")
 		c.CheckHealthy()
 		sameContents(t, c)
+		if size, reusing := lastClone(c, "b"); full > size/2 || reusing > full/2 {
+			t.Errorf("of %.0f bytes, %.0f were transferred with --full and %.0f without", size, full, reusing)
+		}
 	})
 	c.Part("a superuser in SQL is not root", superuserIsNotRoot(c))
 	c.Part("a backup is verified", func(t *testing.T) {

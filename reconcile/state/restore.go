@@ -22,6 +22,8 @@ type RestoreSource struct {
 	// ArchivedUpTo is the last WAL position of the previous primary, which must be archived before
 	// the restore can begin. Zero waits for nothing.
 	ArchivedUpTo pg.LSN `json:"archived_up_to,omitempty"`
+	// FullCopy is Assignment.FullCopy for the node on which the cluster is restored.
+	FullCopy bool `json:"full_copy,omitempty"`
 	// IfExists allows a new cluster to be initialized if the repository has no backup.
 	IfExists bool `json:"if_exists,omitempty"`
 }

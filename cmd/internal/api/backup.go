@@ -188,6 +188,8 @@ type RestoreRequest struct {
 	// BackupName is an alias for Backup, and TargetNode for Node.
 	BackupName string  `json:"backup_name,omitempty"`
 	TargetNode NodeRef `json:"target_node,omitempty"`
+	// FullCopy downloads all blocks of the backup, including those that the data directory of Node has.
+	FullCopy bool `json:"full_copy,omitempty"`
 	// DryRun only returns the plan.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`

@@ -210,7 +210,10 @@ func (f *fileFetcher) add(ctx context.Context, file blocks.File) error {
 
 // flush downloads the batch and closes its files.
 func (f *fileFetcher) flush(ctx context.Context) error {
-	err := f.from.Read(ctx, f.batch.requests, f.options.Workers)
+	requests, err := f.reuseBasis(ctx)
+	if err == nil {
+		err = f.from.Read(ctx, requests, f.options.Workers)
+	}
 	if err != nil {
 		return err
 	}
@@ -233,7 +236,11 @@ type countedFile struct {
 // WriteAt implements io.WriterAt.
 func (c *countedFile) WriteAt(p []byte, offset int64) (int, error) {
 	n, err := c.targetFile.WriteAt(p, offset)
+	c.count(n)
+	return n, err
+}
+
+func (c *countedFile) count(n int) {
 	c.written.Add(int64(n))
 	c.done.Add(int64(n))
-	return n, err
 }

@@ -237,6 +237,9 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 			t.Error("the server has other contents now")
 		}
 	})
+	t.Run("over an old directory", func(t *testing.T) {
+		restoresOverBasis(t, r, repository, e, a.sql(t, "SELECT pg_relation_filepath('away')"))
+	})
 	t.Run("damaged pack", func(t *testing.T) {
 		list, err := r.Packs(t.Context(), e)
 		if err != nil {

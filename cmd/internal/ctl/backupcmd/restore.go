@@ -21,7 +21,7 @@ type restoreFlags struct {
 	follow.Flags
 	targetFlags
 	backup, repository, node string
-	abort                    bool
+	abort, full bool
 }
 
 func (a app) restoreCommand() *cobra.Command {
@@ -62,6 +62,7 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 	f.targetFlags.add(cmd)
 	cmd.Flags().StringVar(&f.backup, "backup", "", "`ID` of the backup to restore (default: the newest that can reach the target)")
 	cmd.Flags().StringVar(&f.node, "node", "", "`NODE` to restore and promote (default: the current primary)")
+	cmd.Flags().BoolVar(&f.full, "full", false, "download all blocks, without reading the old data directory")
 	cmd.Flags().BoolVar(&f.abort, "abort", false, "abort the running restore")
 	names.AddRepositoryFlag(a.App, cmd, &f.repository)
 	names.CompleteSpecFlag(a.App, cmd, "node", names.DataNodes)
@@ -83,7 +84,7 @@ spec. To restore a single node, use "ramctrl reinit NODE --from backup".`,
 			}
 		}
 		return a.restore(ctx, f, api.RestoreRequest{
-			Repository: f.repository, Backup: f.backup, Target: target, Node: f.node, By: a.Sys.User,
+			Repository: f.repository, Backup: f.backup, Target: target, Node: f.node, FullCopy: f.full, By: a.Sys.User,
 		})
 	})
 	return cmd

@@ -55,7 +55,7 @@ func (pr *provisioner) clone(ctx context.Context, inst *instance.Instance, a sta
 // basis returns the directory whose blocks a clone or restore reuses, or an empty string.
 func (pr *provisioner) basis(inst *instance.Instance, a state.Assignment) string {
 	switch {
-	case a.FullCopy:
+	case a.FullCopy, a.Restore != nil && a.Restore.FullCopy:
 		return ""
 	case pr.hasPreviousData(a):
 		return pr.previousDataDir(a)

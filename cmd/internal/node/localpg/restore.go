@@ -69,7 +69,7 @@ func (pr *provisioner) restore(
 	retain, diverged := pr.retainReason(a)
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
 		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby, Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged,
-		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), progress),
+		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: a.Timeline, BackupEnded: entry.Finished,
 			AtLeast: minRecoveredLSN(target, entry, window),
@@ -286,15 +286,15 @@ func scratchTablespaces(dataDir string) func(backup.Tablespace) string {
 	}
 }
 
-// fetchBackup returns a function that writes the files of a backup into a directory.
+// fetchBackup returns a function that writes the files of a backup into a directory. basis is as in restore.Options.
 func (env *environment) fetchBackup(
-	inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces tablespaceMapper,
+	inst *instance.Instance, r *backup.Repository, e backup.Entry, tablespaces tablespaceMapper, basis string,
 	progress func(done, total pg.Bytes),
 ) func(context.Context, string, int, int) error {
 	return func(ctx context.Context, dir string, _, _ int) error {
 		return restore.Fetch(ctx, restore.Options{
 			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir), MakeTablespace: inst.Data.MakeTablespace,
-			Progress: progress, Logger: env.log,
+			Basis: basis, Progress: progress, Logger: env.log,
 		})
 	}
 }

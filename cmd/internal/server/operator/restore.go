@@ -60,6 +60,7 @@ func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.R
 		return change, answer, err
 	}
 	source := state.RestoreSource{Repository: found.Name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
+	source.FullCopy = r.FullCopy
 	obs := b.Leader.Observed()
 	_, restoring := restore.InProgress(rec) // the primary has no WAL of its own yet
 	if v, a := obs.Nodes[rec.Primary], rec.Spec.Archive; v.Running() && !restoring && source.Timeline == 0 &&

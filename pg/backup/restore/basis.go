@@ -1,0 +1,103 @@
+package restore
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/ramhq/ram/pg/backup/blocks"
+)
+
+// compareBlocks is the number of blocks that are read from the basis at a time.
+const compareBlocks = 128
+
+// reuseBasis copies the blocks that Options.Basis has into the files of the batch, and returns the requests for the
+// others.
+func (f *fileFetcher) reuseBasis(ctx context.Context) ([]blocks.Request, error) {
+	requests := f.batch.requests
+	if f.options.Basis == "" {
+		return requests, nil
+	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(f.options.Workers)
+	buffers := make(chan []byte, f.options.Workers)
+	for range f.options.Workers {
+		buffers <- make([]byte, compareBlocks*blocks.Size)
+	}
+	for i := range requests {
+		group.Go(func() (err error) {
+			buffer := <-buffers
+			defer func() { buffers <- buffer }()
+			requests[i].Blocks, err = f.reuseFile(ctx, requests[i].File, f.open[i], buffer)
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(requests, func(r blocks.Request) bool { return r.Blocks != nil && len(r.Blocks) == 0 }), nil
+}
+
+// reuseFile copies the blocks of a file whose digests match in the basis. It returns the numbers of the other blocks,
+// or nil if the basis does not have the file. Blocks that cannot be read count as different.
+func (f *fileFetcher) reuseFile(ctx context.Context, file blocks.File, to *countedFile, buffer []byte) ([]uint32, error) {
+	var old *os.File
+	err := f.options.User.Do(func() (err error) {
+		old, err = os.OpenFile(filepath.Join(f.options.Basis, file.Path), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+		return err
+	})
+	if err != nil {
+		return nil, nil
+	}
+	defer old.Close()
+	digests, err := f.from.Digests(ctx, file)
+	if err != nil {
+		return nil, err
+	}
+	missing := []uint32{}
+	for first := 0; first < len(digests); first += compareBlocks {
+		offset := int64(first) * blocks.Size
+		content := buffer[:min(int64(len(buffer)), file.Size-offset)]
+		read, _ := old.ReadAt(content, offset)
+		run := 0 // the beginning of the matching blocks that have not been copied
+		for at := 0; at < len(content); at += blocks.Size {
+			end, number := min(at+blocks.Size, len(content)), first+at/blocks.Size
+			if end <= read && blocks.Sum(content[at:end]) == digests[number] {
+				continue
+			}
+			if err := to.copyFrom(old, content[run:at], offset+int64(run)); err != nil {
+				return nil, err
+			}
+			missing, run = append(missing, uint32(number)), end
+		}
+		if err := to.copyFrom(old, content[run:], offset+int64(run)); err != nil {
+			return nil, err
+		}
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+	}
+	return missing, nil
+}
+
+// copyFrom writes content, which the file old has at the same offset. File systems with reflinks, such as XFS and
+// Btrfs, share the blocks instead of writing them.
+//
+// See https://man7.org/linux/man-pages/man2/ioctl_ficlonerange.2.html.
+func (c *countedFile) copyFrom(old *os.File, content []byte, offset int64) error {
+	if len(content) == 0 {
+		return nil
+	}
+	if disk, ok := c.targetFile.(*diskFile); ok && unix.IoctlFileCloneRange(int(disk.Fd()), &unix.FileCloneRange{
+		Src_fd: int64(old.Fd()), Src_offset: uint64(offset), Src_length: uint64(len(content)), Dest_offset: uint64(offset),
+	}) == nil {
+		c.count(len(content))
+		return nil
+	}
+	_, err := c.WriteAt(content, offset)
+	return err
+}

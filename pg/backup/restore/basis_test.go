@@ -1,0 +1,83 @@
+package restore
+
+import (
+	"crypto/sha256"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/ramhq/ram/pg/backup"
+)
+
+// hashFiles returns the hashes of the regular files below dir.
+func hashFiles(t *testing.T, dir string) map[string][32]byte {
+	t.Helper()
+	hashes := map[string][32]byte{}
+	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.Type().IsRegular() {
+			return err
+		}
+		content, err := os.ReadFile(filepath.Join(dir, name))
+		hashes[name] = sha256.Sum256(content)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return hashes
+}
+
+// restoresOverBasis checks Options.Basis with a backup of a server, whose repository is in the directory repository.
+// table is the path of a file of several blocks in its tablespace.
+func restoresOverBasis(t *testing.T, r *backup.Repository, repository string, e backup.Entry, table string) {
+	// fetch returns a new data directory, and the files in it and in the tablespace.
+	fetch := func(basis string) (string, map[string][32]byte, error) {
+		parent := tempDir(t)
+		o := Options{
+			Repository: r, Entry: e, Dir: filepath.Join(parent, "data"), Basis: basis,
+			Tablespace: func(backup.Tablespace) string { return filepath.Join(parent, "space") },
+		}
+		err := Fetch(t.Context(), o)
+		return o.Dir, hashFiles(t, parent), err
+	}
+	basis, want, err := fetch("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Run("blocks that it has are not downloaded", func(t *testing.T) {
+		list, err := r.Packs(t.Context(), e)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, pack := range list.Packs {
+			path := filepath.Join(repository, pack.Data.Object)
+			if err := os.Rename(path, path+".away"); err != nil {
+				t.Fatal(err)
+			}
+			defer os.Rename(path+".away", path)
+		}
+		if _, got, err := fetch(basis); err != nil || !maps.Equal(got, want) {
+			t.Error("the files differ:", err)
+		}
+	})
+	t.Run("damaged, missing and additional data is not used, and stays as it is", func(t *testing.T) {
+		err := errors.Join(
+			change(filepath.Join(basis, table), func(b []byte) []byte { b[len(b)/2+100] ^= 1; return b[:len(b)-10_000] }),
+			change(filepath.Join(basis, "global/1262"), func(b []byte) []byte { return append(b, b...) }),
+			change(filepath.Join(basis, "global/pg_control"), func(b []byte) []byte { clear(b); return b }),
+			os.Remove(filepath.Join(basis, "global/1260")), os.WriteFile(filepath.Join(basis, "global/99999"), nil, 0o600))
+		if err != nil {
+			t.Fatal(err)
+		}
+		before := hashFiles(t, filepath.Dir(basis))
+		if _, got, err := fetch(basis); err != nil || !maps.Equal(got, want) {
+			t.Error("the files differ:", err)
+		}
+		if !maps.Equal(before, hashFiles(t, filepath.Dir(basis))) {
+			t.Error("the basis was modified")
+		}
+	})
+}
