@@ -156,8 +156,8 @@ type Agent struct {
 
 // runningAction is the progress of an action.
 type runningAction struct {
-	step        state.StepKind
-	started     time.Time
+	step     state.StepKind
+	started  time.Time
 	progress progress
 	// server is the latest result of Host.Ping, and pingedAt its time. Both are zero before the first one.
 	server   pg.ServerState

@@ -207,8 +207,8 @@ type RequestAction struct {
 	// Restore is the backup from which nodes are reinitialised; nil clones the primary.
 	Restore *RestoreSource `json:"restore,omitempty"`
 	// FullCopy is as in Request.
-	FullCopy bool `json:"full_copy,omitempty"`
-	Steps   []RunStep      `json:"steps,omitempty"`
+	FullCopy bool      `json:"full_copy,omitempty"`
+	Steps    []RunStep `json:"steps,omitempty"`
 }
 
 // Empty reports whether the progress changes nothing.

@@ -126,8 +126,8 @@ type NodesRequest struct {
 	// Restore makes a reinit restore a backup instead of cloning the primary.
 	Restore *state.RestoreSource `json:"restore,omitempty"`
 	// FullCopy makes a reinit transfer all blocks, including those that the node's data directory has.
-	FullCopy bool `json:"full_copy,omitempty"`
-	By      string               `json:"by,omitempty"`
+	FullCopy bool   `json:"full_copy,omitempty"`
+	By       string `json:"by,omitempty"`
 }
 
 // CleanRequest deletes unused files that a node has retained.

@@ -52,7 +52,7 @@ func restoresOverBasis(t *testing.T, r *backup.Repository, repository string, e 
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, pack := range list.Packs {
+		for _, pack := range list.Packs[1:] { // the first has tablespace_map, which is read but not restored
 			path := filepath.Join(repository, pack.Data.Object)
 			if err := os.Rename(path, path+".away"); err != nil {
 				t.Fatal(err)

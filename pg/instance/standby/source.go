@@ -70,4 +70,3 @@ func connectToReplicate(ctx context.Context, to pg.Conninfo, password string) (*
 	delete(source, "gssencmode") // pgx does not support GSSAPI encryption, and would send this as a setting
 	return pgconn.Connect(ctx, source.String())
 }
-

@@ -21,7 +21,7 @@ type restoreFlags struct {
 	follow.Flags
 	targetFlags
 	backup, repository, node string
-	abort, full bool
+	abort, full              bool
 }
 
 func (a app) restoreCommand() *cobra.Command {

@@ -78,7 +78,7 @@ type Config struct {
 	Record func() *state.Record
 	// RequestClone opens the stream on which another node serves a clone; see Manager.ServeClone.
 	RequestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
-	Logger zerolog.Logger
+	Logger       zerolog.Logger
 	// FetchBundle opens the stream on which another node calls Upgrades.ServeBundle. The stream ends when ctx is done.
 	FetchBundle func(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error)
 	// ReportNow makes the agent send a report. It must not block.

@@ -27,7 +27,7 @@ type provisioner struct {
 	passwords         *passwordKeeper
 	control           *controller
 	archive           *Archive
-	requestClone func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
+	requestClone      func(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error)
 	lastFailedRestore failedRestore
 }
 

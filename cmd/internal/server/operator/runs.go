@@ -170,7 +170,7 @@ func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r a
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{
 		At: time.Now().UTC(), By: r.By,
-RequestAction: &state.RequestAction{Trigger: action, Nodes: nodes, Restore: r.Restore, FullCopy: r.FullCopy},
+		RequestAction: &state.RequestAction{Trigger: action, Nodes: nodes, Restore: r.Restore, FullCopy: r.FullCopy},
 	})
 	if err != nil {
 		return api.RunStarted{}, err
