@@ -199,6 +199,9 @@ func (a *Agent) Assign(pushed Instructions) {
 	if confirmed {
 		a.follow(pushed)
 	}
+	if pushed.Job != nil {
+		signal(a.reportSignal) // a job begins only with the response to a report, which cannot be out of order
+	}
 }
 
 // SetSpecFileProblem sets the problem with the watched spec file that reports include.

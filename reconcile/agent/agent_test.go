@@ -49,6 +49,24 @@ func TestAPushedAssignmentIsIgnoredBeforeALeaderHasReplied(t *testing.T) {
 	})
 }
 
+func TestAPushedJobIsRequestedAtOnce(t *testing.T) {
+	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
+	run(t, h, l, func(a *agent.Agent) {
+		wait(time.Minute)
+		count := func() int {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			return len(l.reports)
+		}
+		before := count()
+		a.Assign(agent.Instructions{Assignment: standby(1), Job: &state.Job{ID: 1}})
+		synctest.Wait()
+		if got := count() - before; got != 1 {
+			t.Errorf("%d reports followed the push, want 1", got)
+		}
+	})
+}
+
 // primary returns an assignment as the primary.
 func primary(serial uint64) state.Assignment {
 	a := standby(serial)

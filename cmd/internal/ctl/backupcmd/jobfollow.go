@@ -49,11 +49,14 @@ func followJobHint(id uint64) string {
 	return fmt.Sprintf("Follow it with: ramctrl backup jobs --follow %d. Cancel it with: ramctrl backup cancel %d", id, id)
 }
 
+// firstPoll is the initial polling interval for a job. An incremental backup may take a fraction of a second.
+const firstPoll = 20 * time.Millisecond
+
 // followJob displays a job's progress until it finishes, the timeout expires or ctx is cancelled.
 func (a app) followJob(ctx context.Context, client *api.Client, resp api.JobResponse, timeout time.Duration) (api.JobResponse, follow.Result) {
 	w := jobWatcher{last: resp, view: follow.NewProgress(a.App)}
 	poller := follow.Poller[api.JobResponse]{
-		View: w.view, Every: a.Timing.Poll, Timeout: timeout, UnknownFor: a.Timing.Election,
+		View: w.view, Every: a.Timing.Poll, Initially: firstPoll, Timeout: timeout, UnknownFor: a.Timing.Election,
 		Fetch: func(ctx context.Context) (api.JobResponse, error) { return client.Job(ctx, resp.Job.ID) },
 		Read:  w.read,
 	}

@@ -3,6 +3,7 @@
 package follow
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -44,7 +45,10 @@ type Poller[T any] struct {
 	View *render.Progress
 	// Every is the polling interval. Timeout limits the total time; zero means no limit.
 	Every, Timeout time.Duration
-	Fetch          func(context.Context) (T, error)
+	// Initially, if not zero, is a shorter interval for work that may end within a second. The interval then grows with
+	// the elapsed time up to Every, so that polling adds at most a twentieth to the duration of the command.
+	Initially time.Duration
+	Fetch     func(context.Context) (T, error)
 	// Read displays a response. It returns the zero Result to continue polling.
 	Read func(now time.Time, resp T) Result
 	// OnUnavailable, if not nil, is called when the cluster does not respond.
@@ -64,9 +68,8 @@ func (p *Poller[T]) Run(ctx context.Context) Result {
 		defer timer.Stop()
 		timeout = timer.C
 	}
-	tick := time.NewTicker(p.Every)
-	defer tick.Stop()
-	for {
+	for began := time.Now(); ; {
+		next := time.After(min(p.Every, max(cmp.Or(p.Initially, p.Every), time.Since(began)/20)))
 		if end := p.once(ctx); end.Outcome != "" {
 			return end
 		}
@@ -75,7 +78,7 @@ func (p *Poller[T]) Run(ctx context.Context) Result {
 			return Result{Outcome: Detached}
 		case <-timeout:
 			return Result{Outcome: TimedOut, Reason: "not done in time"}
-		case <-tick.C:
+		case <-next:
 		}
 	}
 }

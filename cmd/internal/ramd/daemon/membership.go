@@ -181,6 +181,7 @@ func (m *membership) lead(ctx context.Context) error {
 	defer m.leader.active.Store(false)
 	m.notifying.Go(func() { m.notifier.Run(ctx) }) // stepping down does not wait for it
 	m.notifying.Go(func() { m.gitSource.Run(ctx) })
+	m.assignments.Go(func() { m.pushJobs(ctx) })
 	return m.leader.Run(ctx)
 }
 

@@ -101,9 +101,6 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 	}
 	rec = m.store.Record()
 	resp := m.instructionsFor(rec, r.Node, r.Serial > 0)
-	if rec.Job != nil && rec.Job.Node == r.Node {
-		resp.Job = rec.Job
-	}
 	if r.Server.Recovery {
 		resp.PrimarySlots, resp.PrimaryLSN = m.leader.PrimarySlots(), m.leader.PrimaryLSN()
 	}
@@ -122,6 +119,9 @@ func (m *membership) handleReport(ctx context.Context, r state.Report) (agent.In
 func (m *membership) instructionsFor(rec *state.Record, node string, isAssigned bool) agent.Instructions {
 	in := m.instructions(rec, node, rec.Assignments[node], isAssigned)
 	in.Paused, in.LatestRun, in.Revision = in.Paused || rec.Pause != nil, rec.LastRun, rec.Revision
+	if rec.Job != nil && rec.Job.Node == node {
+		in.Job = rec.Job
+	}
 	return in
 }
 
@@ -146,6 +146,25 @@ func (m *membership) pushPause(ctx context.Context) {
 		calls.Go(func() { m.sendAssignment(ctx, node, m.instructionsFor(rec, node, true)) })
 	}
 	calls.Wait()
+}
+
+// pushJobs notifies the node of a job when the job begins or is cancelled, until ctx is done. The node would otherwise
+// receive the job with the response to its next periodic report.
+func (m *membership) pushJobs(ctx context.Context) {
+	var pushed state.Job
+	for {
+		changed := m.store.Changed()
+		rec := m.store.Record()
+		if job := rec.Job; job != nil && (job.ID != pushed.ID || job.Cancelled != pushed.Cancelled) {
+			pushed = *job
+			m.sendAssignment(ctx, job.Node, m.instructionsFor(rec, job.Node, true))
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		}
+	}
 }
 
 // poolers controls the poolers of all nodes, which hold their clients during a planned change of the primary.
