@@ -1,0 +1,40 @@
+package pg
+
+// WALSummaryMajor is the first major version that can summarize WAL and send incremental backups.
+//
+// See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-INCREMENTAL-BACKUP.
+const WALSummaryMajor = 17
+
+// WALSummary identifies a file in pg_wal/summaries. It lists the blocks that the WAL from Start up to End modifies.
+type WALSummary struct {
+	Timeline   Timeline
+	Start, End LSN
+}
+
+// Relation identifies the files of a relation by the OIDs of its tablespace and database, and its file number. The
+// database of a shared catalog is zero.
+type Relation struct {
+	Tablespace, Database, FileNumber uint32
+}
+
+// Truncations holds the smallest length, in blocks, to which the main fork of each relation was truncated within a
+// range of WAL. Relations that were not truncated, or were truncated to zero, are absent.
+type Truncations map[Relation]uint32
+
+// BackupSource is the state of a server on which the method of a backup depends.
+type BackupSource struct {
+	SystemID SystemID
+	// History is that of the timeline on which a backup would start.
+	History TimelineHistory
+	// Redo is the redo position of the last checkpoint or restartpoint. No backup starts before it.
+	Redo    LSN
+	Standby bool
+	// Checksums and Summarizes are the settings data_checksums and summarize_wal.
+	Checksums, Summarizes bool
+	// BlockSize is the size of a page in bytes, and SegmentBlocks the number of pages in a full file of a relation.
+	BlockSize, SegmentBlocks uint32
+	// CanSummarize is set from WALSummaryMajor on.
+	CanSummarize bool
+	// Summaries lists the available summaries of all timelines, ordered by Start.
+	Summaries []WALSummary
+}

@@ -1,0 +1,130 @@
+package backups
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Parent is a backup with which a new backup may share unchanged blocks.
+type Parent struct {
+	state.CatalogBackup
+	// Checksums is the data_checksums setting of the server from which the backup was taken.
+	Checksums bool
+}
+
+// ChooseParent returns the parent of a new backup, from candidates that are ordered oldest first. It returns false if
+// the backup must be a full one.
+//
+// Pages are compared by content, which is correct with any parent. The newest backup in the server's history is
+// preferred, because it differs least and permits the use of WAL summaries.
+func ChooseParent(candidates []Parent, source pg.BackupSource) (parent Parent, ok bool) {
+	for _, p := range slices.Backward(candidates) {
+		switch {
+		case p.Invalid != "" || p.Unauthenticated || p.SystemID != source.SystemID:
+		case p.IsAncestorOf(source):
+			return p, true
+		case !ok:
+			parent, ok = p, true
+		}
+	}
+	return parent, ok
+}
+
+// IsAncestorOf reports whether all WAL that the backup needs is part of the server's history.
+func (p Parent) IsAncestorOf(source pg.BackupSource) bool {
+	return source.History.Contains(p.Timeline, p.StopLSN)
+}
+
+// Method is the way in which a backup finds the blocks that have changed since its parent.
+type Method struct {
+	// Summaries lists the WAL summaries that the server uses to select the blocks, if UseSummaries is set. Otherwise
+	// the server sends all pages, and they are compared with the parent's.
+	UseSummaries bool
+	Summaries    []pg.WALSummary
+	// Fallback is the reason why a server that supports WAL summaries must send all pages. It is empty otherwise.
+	Fallback string
+}
+
+// ChooseMethod returns the method for a backup that starts at the given position. Before the start is known, a caller
+// passes source.Redo, and repeats the call afterwards.
+//
+// PostgreSQL itself rejects only missing summaries. It accepts the other cases, and sends a backup that starts as a
+// server but has the wrong content.
+func ChooseMethod(parent Parent, source pg.BackupSource, start pg.LSN) Method {
+	if !source.CanSummarize {
+		return Method{}
+	}
+	err := CheckSummarizable(parent, source)
+	if err == nil && source.Standby && (start < parent.StopLSN || start <= parent.StartLSN) {
+		err = fmt.Errorf("the standby has not replayed a checkpoint that follows backup %s", parent.ID)
+	}
+	var summaries []pg.WALSummary
+	if err == nil {
+		summaries, err = summariesSince(parent, source, start)
+	}
+	if err != nil {
+		return Method{Fallback: err.Error()}
+	}
+	return Method{UseSummaries: true, Summaries: summaries}
+}
+
+// repositoryBlockSize is the size in bytes of the blocks that backups share.
+const repositoryBlockSize = 8192
+
+// CheckSummarizable returns an error if ChooseMethod rejects WAL summaries for a reason that neither a checkpoint nor
+// waiting for the summarizer can remove.
+func CheckSummarizable(parent Parent, source pg.BackupSource) error {
+	switch {
+	case !source.Summarizes:
+		return errors.New("summarize_wal is off")
+	case source.BlockSize != repositoryBlockSize:
+		return fmt.Errorf("the server has pages of %d bytes", source.BlockSize)
+	case !parent.IsAncestorOf(source):
+		// Changes on the abandoned timeline are in the parent, but in none of this server's summaries.
+		return fmt.Errorf("backup %s ended on a part of timeline %d that a failover or restore has abandoned",
+			parent.ID, parent.Timeline)
+	case parent.Checksums != source.Checksums:
+		// pg_checksums rewrites pages without writing WAL.
+		return fmt.Errorf("data_checksums has changed since backup %s", parent.ID)
+	}
+	return nil
+}
+
+// summariesSince returns the summaries of the WAL between the start of the parent and end. It returns an error if they
+// have a gap, or describe WAL that the server has not replayed.
+func summariesSince(parent Parent, source pg.BackupSource, end pg.LSN) ([]pg.WALSummary, error) {
+	const endless = ^pg.LSN(0)
+	var used []pg.WALSummary
+	from := parent.StartLSN
+	current := pg.Switchpoint{Timeline: source.History.Timeline, LSN: endless}
+	for _, timeline := range append(slices.Clone(source.History.Ancestors), current) {
+		if timeline.Timeline < parent.Timeline || from >= end {
+			continue
+		}
+		covered, until := from, min(timeline.LSN, end)
+		for _, s := range source.Summaries {
+			if s.Timeline != timeline.Timeline || s.End <= from || s.Start > until || s.Start >= end {
+				continue
+			}
+			// A standby summarizes the WAL that it receives. If it is promoted before it has replayed a truncation,
+			// that truncation still hides the earlier changes to the table.
+			if s.End > timeline.LSN {
+				return nil, fmt.Errorf("a WAL summary of timeline %d extends to %s, beyond the end of the timeline at %s",
+					s.Timeline, s.End, timeline.LSN)
+			}
+			if s.Start <= covered {
+				covered = max(covered, s.End)
+			}
+			used = append(used, s)
+		}
+		if covered < until {
+			return nil, fmt.Errorf("the server has no WAL summary for %s on timeline %d", covered, timeline.Timeline)
+		}
+		from = until
+	}
+	return used, nil
+}
