@@ -34,6 +34,8 @@ type Entry struct {
 	Method Method `json:"method"`
 	// Parent is the backup with which the source was compared. The backup does not depend on it.
 	Parent string `json:"parent,omitempty"`
+	// ParentStartLSN is the parent's StartLSN if the parent is known to be in the backup's history, and otherwise zero.
+	ParentStartLSN pg.LSN `json:"parent_start_lsn,omitempty"`
 
 	Size        int64        `json:"size"`   // bytes of all files
 	Stored      int64        `json:"stored"` // bytes of all objects that the backup needs, including shared ones

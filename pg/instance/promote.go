@@ -116,6 +116,11 @@ func (p *promotion) check(ctx context.Context) (done bool, err error) {
 	if err != nil || !at.recovery {
 		return !at.recovery, err
 	}
+	if at.event == "WalSummaryReady" { // a server that archives waits until the old timeline is summarized
+		p.promotionState = at
+		_, err := p.tendSummarizer(ctx, p.conn)
+		return false, err
+	}
 	if at.replayed != p.replayed || at.event != p.event {
 		p.promotionState, p.moved = at, time.Now()
 		return false, nil

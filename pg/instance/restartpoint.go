@@ -23,9 +23,11 @@ const (
 // timelines. After a failover, the first checkpoint on the new timeline can take minutes, and until then standbys have
 // no restartpoint on it. In that case AwaitRestartpoint requests a checkpoint on the primary and waits until the
 // standby has replayed it; it returns an error if that takes more than five minutes. On a primary it does nothing.
-func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo) error {
+//
+// If after is not zero, the restartpoint must also begin after that position, as WAL summaries require.
+func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo, after pg.LSN) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		isBehind, err := restartpointIsBehind(ctx, conn)
+		isBehind, err := restartpointIsBehind(ctx, conn, after)
 		if err != nil || !isBehind {
 			return err
 		}
@@ -34,11 +36,11 @@ func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conni
 		if err := standby.CheckpointPrimary(limited, repl.cfg.Major, primary, repl.sessions.superuserPassword()); err != nil {
 			return err
 		}
-		for deadline := time.Now().Add(replayTimeout); time.Now().Before(deadline); {
-			if isBehind, err = restartpointIsBehind(ctx, conn); err != nil || !isBehind {
+		for began := time.Now(); time.Since(began) < replayTimeout; {
+			if isBehind, err = restartpointIsBehind(ctx, conn, after); err != nil || !isBehind {
 				return err
 			}
-			if err := sleep(ctx, replayPoll); err != nil {
+			if err := sleep(ctx, min(replayPoll, time.Millisecond+time.Since(began))); err != nil {
 				return err
 			}
 		}
@@ -48,8 +50,8 @@ func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conni
 }
 
 // restartpointIsBehind performs a restartpoint if one is due, and reports whether the last restartpoint is on an
-// earlier timeline than the one that the standby is replaying or receiving.
-func restartpointIsBehind(ctx context.Context, conn *pgx.Conn) (isBehind bool, err error) {
+// earlier timeline than the one that the standby is replaying or receiving, or does not begin after the given position.
+func restartpointIsBehind(ctx context.Context, conn *pgx.Conn, after pg.LSN) (isBehind bool, err error) {
 	if err := conn.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&isBehind); err != nil || !isBehind {
 		return false, err
 	}
@@ -61,7 +63,7 @@ func restartpointIsBehind(ctx context.Context, conn *pgx.Conn) (isBehind bool, e
 		}
 	}
 	err = conn.QueryRow(ctx, `SELECT c.timeline_id < greatest(r.min_recovery_end_timeline, (SELECT received_tli FROM pg_stat_wal_receiver))
-		FROM pg_control_checkpoint() c, pg_control_recovery() r`).Scan(&isBehind)
+		OR c.redo_lsn <= $1::text::pg_lsn FROM pg_control_checkpoint() c, pg_control_recovery() r`, after.String()).Scan(&isBehind)
 	if err != nil {
 		return false, fmt.Errorf("read the timeline of the last restartpoint: %w", err)
 	}

@@ -39,18 +39,18 @@ func TestAwaitRestartpoint(t *testing.T) {
 	pgtest.WaitFor(t, "the new timeline", func() bool { return pgtest.Probe(t, c).ReplayLSN >= end })
 
 	nobody := pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(pgtest.FreePort(t))}
-	if err := c.Replication.AwaitRestartpoint(t.Context(), nobody); err == nil {
+	if err := c.Replication.AwaitRestartpoint(t.Context(), nobody, 0); err == nil {
 		t.Error("no checkpoint was requested from the primary")
 	}
 	primary := pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(b.Config.Port)}
-	if err := c.Replication.AwaitRestartpoint(t.Context(), primary); err != nil {
+	if err := c.Replication.AwaitRestartpoint(t.Context(), primary, 0); err != nil {
 		t.Fatal(err)
 	}
 	if got := c.SQL(t, "SELECT timeline_id FROM pg_control_checkpoint()"); got != "2" {
 		t.Errorf("the last restartpoint is on timeline %s", got)
 	}
 	for _, n := range []*pgtest.Node{b, c} {
-		if err := n.Replication.AwaitRestartpoint(t.Context(), nobody); err != nil {
+		if err := n.Replication.AwaitRestartpoint(t.Context(), nobody, 0); err != nil {
 			t.Errorf("%s needs another checkpoint: %v", n.Config.Name, err)
 		}
 	}

@@ -6,9 +6,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/upgrade"
 )
@@ -61,4 +64,42 @@ func (u UpgradeTask) Run(ctx context.Context, i *instance.Instance) error {
 		return h.CleanUp()
 	}
 	return fmt.Errorf("unknown method %s", u.Method)
+}
+
+// StartPrimaryOf is like StartPrimary for a major version. It runs initdb, and skips the test as BinDirOf does.
+func StartPrimaryOf(t *testing.T, major int, settings ...string) *Node {
+	t.Helper()
+	n := New(t, "a", WithVersion(t, major))
+	if err := n.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: Files(settings...)}); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.MustStart(t).Roles.EnsureReplicationRole(t.Context(), Replicator, ReplicatorPassword); err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+// StartStandby clones a primary of any version, and starts the clone as its standby with the slot ram_NAME.
+func (n *Node) StartStandby(t *testing.T, name string, settings ...string) *Node {
+	t.Helper()
+	standby := New(t, name, WithVersion(t, n.Config.Major))
+	clone := CloneOptions(t, n)
+	clone.Slot, clone.Files = pg.SlotName(name), StandbyFiles(n, pg.SlotName(name))
+	clone.Files.Managed += strings.Join(settings, "\n") + "\n"
+	if err := n.Slots.CreateSlot(t.Context(), clone.Slot); err != nil {
+		t.Fatal(err)
+	}
+	if err := standby.Clone(t.Context(), clone); err != nil {
+		t.Fatal(err)
+	}
+	return standby.MustStart(t)
+}
+
+// AwaitReplay waits until a standby has replayed all WAL that the primary has written so far.
+func (n *Node) AwaitReplay(t *testing.T, primary *Node) {
+	t.Helper()
+	end := primary.SQL(t, "SELECT pg_current_wal_flush_lsn()::text")
+	WaitFor(t, "replay up to "+end, func() bool {
+		return n.SQL(t, "SELECT (pg_last_wal_replay_lsn() >= '"+end+"')::text") == "true"
+	})
 }

@@ -30,6 +30,7 @@ const (
 	PortSetting      = "port"
 	ListenSetting    = "listen_addresses"
 	SlotSetting      = "primary_slot_name"
+	SummarizeSetting = "summarize_wal"
 
 	// SocketDirsSetting has the directories that the spec names. ramd's own comes before them when the server starts.
 	SocketDirsSetting = "unix_socket_directories"
@@ -80,6 +81,9 @@ func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 		s[archiveModeSetting] = archiveAlways
 		// This gets WAL into the repository within a minute, even on a primary with few writes.
 		s["archive_timeout"] = "60s"
+	}
+	if len(c.Repositories) > 0 && c.Postgres.Version >= pg.WALSummaryMajor {
+		s[SummarizeSetting] = "on" // on every node, because any node may be the source of the next incremental backup
 	}
 	setForSlots(s, c)
 	// PostgreSQL ignores the case of names. Parameters of the node override those of the cluster.

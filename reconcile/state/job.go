@@ -46,6 +46,8 @@ type Job struct {
 	Name   string `json:"name,omitempty"`
 	// MaxRate limits the rate at which a backup reads from its server, in bytes per second; zero means no limit.
 	MaxRate pg.Bytes `json:"max_rate,omitempty"`
+	// Full is set for a backup that stores every block again instead of sharing unchanged ones with earlier backups.
+	Full bool `json:"full,omitempty"`
 	// Delete lists the backups that the job deletes.
 	Delete []string `json:"delete,omitempty"`
 	// Standalone lists the backups that stay, but whose archived WAL the job deletes.
@@ -81,6 +83,8 @@ type JobResult struct {
 	Stored pg.Bytes `json:"stored,omitempty"`
 	// Added is the part of Stored that the backup does not share with earlier ones.
 	Added pg.Bytes `json:"added,omitempty"`
+	// Method is as in CatalogBackup.
+	Method string `json:"method,omitempty"`
 	// Deleted lists the deleted backups, and Segments counts the WAL files that were deleted with
 	// them.
 	Deleted  []string `json:"deleted,omitempty"`
@@ -162,6 +166,10 @@ type CatalogBackup struct {
 	StopLSN  pg.LSN      `json:"stop_lsn"`
 	Size     pg.Bytes    `json:"size"`
 	Stored   pg.Bytes    `json:"stored"`
+	// Added is the size by which the backup enlarged the repository. Stored also includes the objects that it shares.
+	Added pg.Bytes `json:"added,omitempty"`
+	// Method is how the backup found the blocks to store: "full", "pages" or "summaries".
+	Method string `json:"method,omitempty"`
 	// SystemID is the system identifier of the backup, and Major its major version of PostgreSQL.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
 	Major    int         `json:"major,omitempty"`
@@ -207,6 +215,17 @@ func (r *Record) setCatalog(repository string, c Catalog) {
 		c.Backups[i] = b.RelativeTo(r)
 	}
 	r.Catalogs = withEntry(r.Catalogs, repository, c)
+}
+
+// DescribeMethod returns CatalogBackup.Method in words.
+func DescribeMethod(method string) string {
+	switch method {
+	case "pages":
+		return "incremental, by comparing pages"
+	case "summaries":
+		return "incremental, by WAL summaries"
+	}
+	return "full"
 }
 
 // BeginJob assigns a job to a node.

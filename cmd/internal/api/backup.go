@@ -18,6 +18,8 @@ type CreateBackupRequest struct {
 	Repository string `json:"repository,omitempty"`
 	From       string `json:"from,omitempty"`
 	Name       string `json:"name,omitempty"`
+	// Full stores every block again. By default, a backup shares unchanged blocks with earlier ones.
+	Full bool `json:"full,omitempty"`
 	// BackupName is an alias for Name, and Node for From.
 	BackupName string  `json:"backup_name,omitempty"`
 	Node       NodeRef `json:"node_id,omitempty"`
@@ -100,10 +102,6 @@ type BackupInfo struct {
 	Encrypted   bool   `json:"encrypted"`
 	Parts       int    `json:"parts"` // packs, or the archives of a backup of format 1
 	By          string `json:"by,omitempty"`
-	// Added is the size by which the backup enlarged the repository. Stored also includes the objects that it shares.
-	Added pg.Bytes `json:"added"`
-	// Method is how the backup found the blocks to store: "full", "pages" or "summaries".
-	Method string `json:"method,omitempty"`
 	// Parent is the backup whose blocks it reused. It can be deleted like any other.
 	Parent string `json:"parent,omitempty"`
 	// Verification is the result of the latest verification, if there was one.

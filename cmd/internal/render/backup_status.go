@@ -49,7 +49,9 @@ func lastBackup(s *status.BackupStatus, style Style) string {
 	if s.Last == nil {
 		return style.Notice("none yet") + ": ramctrl backup create"
 	}
-	return fmt.Sprintf("%s, %s, %s", s.Last.ID, style.ago(s.Last.Finished), Volume(s.Last.Size, s.Last.Stored))
+	b := s.Last
+	volume := ResultVolume(state.JobResult{Size: b.Size, Stored: b.Stored, Added: b.Added})
+	return fmt.Sprintf("%s, %s, %s", b.ID, style.ago(b.Finished), volume)
 }
 
 func lastVerified(s *status.BackupStatus, style Style) string {

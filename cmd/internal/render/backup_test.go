@@ -35,10 +35,10 @@ func daily(change func(*api.BackupInfo)) api.BackupInfo {
 		CatalogBackup: state.CatalogBackup{
 			ID: "20261122T115930Z-daily", Name: "daily", Node: "b", Started: noon.Add(-30 * time.Second), Finished: noon,
 			Timeline: 2, StartLSN: 0x5000028, StopLSN: 0x5000100, Size: 1200 * pg.MB, Stored: 400 * pg.MB,
-			SystemID: 7300000000000000001,
+			SystemID: 7300000000000000001, Added: 400 * pg.MB, Method: "full",
 		},
 		Repository: "main", Cluster: "demo", Role: "standby", Version: "15.10",
-		Compression: "zstd", Encrypted: true, Parts: 3, By: "schedule", Added: 400 * pg.MB, Method: "full",
+		Compression: "zstd", Encrypted: true, Parts: 3, By: "schedule",
 	}
 	change(&b)
 	return b

@@ -48,6 +48,9 @@ func JobTitle(j state.Job) string {
 	if j.Quick {
 		title += " (quick)"
 	}
+	if j.Full {
+		title += " (full)"
+	}
 	return title
 }
 

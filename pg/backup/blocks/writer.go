@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/rs/zerolog"
@@ -146,6 +147,17 @@ func (w *Writer) Parent() *Backup {
 // CanInherit reports whether AddChanges may be used: there is a parent, and none of its packs is known to be damaged or
 // missing.
 func (w *Writer) CanInherit() bool { return w.parent != nil && !slices.Contains(w.parent.refs, nil) }
+
+// ParentFiles yields the path and size of each of the parent's files, in no particular order. There must be a parent.
+func (w *Writer) ParentFiles() iter.Seq2[string, int64] {
+	return func(yield func(string, int64) bool) {
+		for path, f := range w.parent.files {
+			if !yield(path, f.size) {
+				return
+			}
+		}
+	}
+}
 
 // TrustPageLSNs lets AddFile reuse a page of a main fork that has the same LSN as the parent's, although its bytes
 // differ, as they do between a primary and its standby. The caller must have established that:

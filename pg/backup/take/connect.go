@@ -193,7 +193,7 @@ func (s *source) close() {
 }
 
 // baseBackupCommand returns the BASE_BACKUP command in the syntax of the given major version.
-func baseBackupCommand(major int, label string, maxRate pg.Bytes) string {
+func baseBackupCommand(major int, label string, maxRate pg.Bytes, incremental bool) string {
 	type option struct{ keyword, value string }
 	options := []option{{"LABEL", "'" + label + "'"}, {"PROGRESS", ""}}
 	fast, noWait := option{"CHECKPOINT", "'fast'"}, option{"WAIT", "false"}
@@ -201,6 +201,9 @@ func baseBackupCommand(major int, label string, maxRate pg.Bytes) string {
 		fast, noWait = option{"FAST", ""}, option{"NOWAIT", ""}
 	}
 	options = append(options, fast, option{"WAL", ""}, noWait)
+	if incremental {
+		options = append(options, option{"INCREMENTAL", ""})
+	}
 	if maxRate > 0 {
 		options = append(options, option{"MAX_RATE", strconv.FormatInt(int64(maxRate/pg.KB), 10)})
 	}

@@ -24,7 +24,7 @@ func TestProtocolBeforeVersion15(t *testing.T) {
 	if err := src.createSlot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	frontend, err := src.startBackup(baseBackupCommand(src.major, "test", 0))
+	frontend, err := src.startBackup(baseBackupCommand(src.major, "test", 0, false))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestBaseBackupCommandOfEachVersion(t *testing.T) {
 		{15, 0, "BASE_BACKUP (LABEL 'ram x', PROGRESS, CHECKPOINT 'fast', WAL, WAIT false, TABLESPACE_MAP, MANIFEST 'yes', MANIFEST_CHECKSUMS 'CRC32C')"},
 		{18, pg.GB, "BASE_BACKUP (LABEL 'ram x', PROGRESS, CHECKPOINT 'fast', WAL, WAIT false, MAX_RATE 1048576, TABLESPACE_MAP, MANIFEST 'yes', MANIFEST_CHECKSUMS 'CRC32C')"},
 	} {
-		if got := baseBackupCommand(test.major, "ram x", test.rate); got != test.want {
+		if got := baseBackupCommand(test.major, "ram x", test.rate, false); got != test.want {
 			t.Errorf("%d: %s", test.major, got)
 		}
 	}

@@ -6,14 +6,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"path"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup/blocks"
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
 )
@@ -40,7 +43,12 @@ func (o Options) receive(w *blocks.Writer, src *source) (result, error) {
 
 // receiveInto reads the server's entire response. Reading is interrupted when the writer's context is done.
 func (o Options) receiveInto(w *blocks.Writer, src *source) (result, error) {
-	frontend, err := src.startBackup(baseBackupCommand(src.major, "ram "+o.ID, o.MaxRate))
+	if o.Summaries != nil {
+		if err := o.uploadManifest(w, src); err != nil {
+			return result{}, err
+		}
+	}
+	frontend, err := src.startBackup(baseBackupCommand(src.major, "ram "+o.ID, o.MaxRate, o.Summaries != nil))
 	if err != nil {
 		return result{}, fmt.Errorf("begin the backup: %w", err)
 	}
@@ -70,11 +78,35 @@ type receiver struct {
 	label    backupLabel
 	manifest manifest.Manifest
 	result   result
+
+	truncations pg.Truncations // since the parent; only with Options.Summaries
+}
+
+// begin reads the backup's start position, and establishes which blocks of the parent can be reused.
+func (r *receiver) begin() (err error) {
+	o := r.options
+	start, err := r.stream.begin()
+	if err != nil && o.Summaries != nil {
+		return rejectedSummaries(err)
+	}
+	if err != nil {
+		return err
+	}
+	r.result.start = start
+	if p := o.Parent; p != nil && start.timeline == o.Descendant && start.lsn >= p.StopLSN && p.Checksums && r.source.checksums {
+		r.writer.TrustPageLSNs()
+	}
+	if o.Summaries != nil {
+		if r.truncations, err = o.Summaries.Check(r.writer.Context(), start.timeline, start.lsn); err != nil {
+			return summariesError{err}
+		}
+	}
+	return nil
 }
 
 func (r *receiver) receiveAll() error {
-	var err error
-	if r.result.start, err = r.stream.begin(); err != nil {
+	err := r.begin()
+	if err != nil {
 		return err
 	}
 	r.result.tablespaces, r.result.sizes = r.stream.tablespaces, map[uint32]int64{}
@@ -152,19 +184,31 @@ func (r *receiver) receiveFile(tablespace uint32, prefix string, h *tar.Header, 
 		return fmt.Errorf("the server sent %q of type %q, which is not a file, a directory or the link to a tablespace",
 			h.Name, h.Typeflag)
 	}
-	var text bytes.Buffer
-	if name == "backup_label" && h.Size < 64<<10 {
-		content = io.TeeReader(content, &text)
+	switch {
+	case name == "backup_label" && h.Size < 64<<10:
+		return r.receiveLabel(content)
+	case r.options.Summaries != nil && strings.HasPrefix(path.Base(name), incrementalPrefix):
+		return r.receiveChanges(tablespace, prefix+h.Name, h, content)
 	}
 	sum, err := r.writer.AddFile(name, h.Size, content)
+	r.files.Add(manifest.File{Path: prefix + h.Name, Size: h.Size, CRC32C: sum})
+	r.result.sizes[tablespace] += h.Size
+	return err
+}
+
+// receiveLabel parses backup_label, and stores it as that of a full backup.
+func (r *receiver) receiveLabel(content io.Reader) error {
+	const name = "backup_label"
+	text, err := io.ReadAll(content)
 	if err != nil {
 		return err
 	}
-	r.files.Add(manifest.File{Path: prefix + h.Name, Size: h.Size, CRC32C: sum})
-	r.result.sizes[tablespace] += h.Size
-	if name == "backup_label" {
-		r.label, err = parseBackupLabel(text.String())
+	r.files.Add(manifest.File{Path: name, Size: int64(len(text)), CRC32C: crc32.Checksum(text, castagnoli)})
+	if r.label, err = parseBackupLabel(string(text)); err != nil {
+		return err
 	}
+	text = completeLabel(text)
+	_, err = r.writer.AddFile(name, int64(len(text)), bytes.NewReader(text))
 	return err
 }
 

@@ -46,6 +46,11 @@ type Options struct {
 	// Parent is the backup whose blocks are reused, or nil for a full backup. Any backup is a correct parent, and the new
 	// backup does not depend on it. If it cannot be read, Take logs a warning and takes a full backup.
 	Parent *backup.Entry
+	// Descendant, if not zero, is a timeline whose history includes all WAL of Parent. If the backup starts on it, pages
+	// may be compared by their LSNs. The server's pages must be of blocks.Size.
+	Descendant pg.Timeline
+	// Summaries, if not nil, requests an incremental backup from the server. It requires Parent and Descendant.
+	Summaries *Summaries
 	// PackSize is the uncompressed size of a pack. Zero means blocks.DefaultPackSize.
 	PackSize pg.Bytes
 	// ScratchDir is the directory for temporary files of about 0.4 % of the parent's size. If it is empty, os.TempDir is
@@ -133,6 +138,15 @@ func (o Options) take(ctx context.Context, started time.Time) (entry backup.Entr
 		return entry, err
 	}
 	entry = o.entry(src, received)
+	if w.Parent() != nil && entry.Timeline == o.Descendant {
+		entry.ParentStartLSN = o.Parent.StartLSN
+	}
+	if o.Summaries != nil {
+		entry.Method = backup.MethodSummaries
+		if err := o.compareSample(ctx, w, received); err != nil {
+			return entry, err
+		}
+	}
 	entry.Started, entry.Finished = started.UTC(), o.Now().UTC()
 	if entry, err = w.Publish(entry); err != nil {
 		return entry, advise(fmt.Errorf("publish: %w", err), src.role)
@@ -141,6 +155,20 @@ func (o Options) take(ctx context.Context, started time.Time) (entry backup.Entr
 		Str("method", string(entry.Method)).Int64("size", entry.Size).Int64("added", entry.Added).
 		Dur("took", entry.Finished.Sub(entry.Started)).Msg("base backup taken")
 	return entry, nil
+}
+
+// compareSample compares a backup that relies on WAL summaries with the server's files.
+func (o Options) compareSample(ctx context.Context, w *blocks.Writer, r result) error {
+	sample := Sample{Open: o.Summaries.Open, Since: o.Parent.StartLSN, Start: r.start.lsn, Recent: true}
+	for _, size := range r.sizes {
+		sample.Size += size
+	}
+	pages, err := sample.Compare(ctx, w.Backup())
+	if err != nil {
+		return summariesError{err}
+	}
+	o.Logger.Debug().Int("pages", pages).Msg("a sample of the backup matches the server's files")
+	return nil
 }
 
 // begin claims the backup's ID and reads the parent.

@@ -22,6 +22,10 @@ func (a app) createCommand() *cobra.Command {
 "ramctrl backup list" once it is complete. Failed and cancelled backups are
 never listed.
 
+Only the blocks that have changed since the previous backup are stored. Each
+backup is nevertheless complete, and any other can be deleted. With --full, all
+blocks are read and stored again.
+
 The repository and the source server default to those in the spec's backup
 block. If no standby is suitable, the backup is taken from the primary. A backup
 with a custom --name is kept until you delete it.
@@ -30,11 +34,13 @@ Ctrl-C stops the progress display but does not cancel the backup. The exit code
 is 1 if the backup fails.`,
 		Example: `  ramctrl backup create
   ramctrl backup create --name before-migration
+  ramctrl backup create --full
   ramctrl backup create --from primary --detach`,
 		Args: cobra.NoArgs,
 	}
 	f.Add(cmd)
 	cmd.Flags().StringVar(&r.Name, "name", "", "`NAME` of the backup (default: the name of the backup block)")
+	cmd.Flags().BoolVar(&r.Full, "full", false, "store all blocks again instead of only the changed ones")
 	cmd.Flags().StringVar(&r.From, "from", "", "`SERVER` to back up: standby, primary or a node name")
 	cmd.Flags().StringVar(&r.Schedule, "schedule", "", "use the settings of this backup `BLOCK`, if the spec has several")
 	names.AddRepositoryFlag(a.App, cmd, &r.Repository)

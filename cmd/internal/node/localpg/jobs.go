@@ -5,18 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/basebackup"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
-	"github.com/ramhq/ram/pg/backup/ident"
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -96,11 +96,12 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 		return result, fmt.Errorf("timeline history files in the repository: %w", err)
 	}
 	entry, exists := backupOfJob(backups, job)
+	taken := basebackup.Result{Entry: entry}
 	if !exists {
-		entry, err = r.takeBackup(ctx, repository, newestUsable(backups), secrets, job, progress)
+		taken, err = r.takeBackup(ctx, repository, backups, secrets, job, progress)
 	}
 	if err == nil {
-		err = r.checkOwner(ctx, repository, entry.ID)
+		err = r.checkOwner(ctx, repository, taken.ID)
 	}
 	if err != nil {
 		return result, err
@@ -114,14 +115,25 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 			Msg("could not re-encrypt the timeline history files of the repository with the new key; " +
 				"keep the old key file, because restores need it")
 	}
-	result = state.JobResult{
-		Backup: entry.ID, LSN: entry.StopLSN, Timeline: entry.Timeline, Size: pg.Bytes(entry.Size), Stored: pg.Bytes(entry.Stored),
-		Added: pg.Bytes(entry.Added),
-		Text:  fmt.Sprintf("%s, %s stored as %s", entry.ID, pg.Bytes(entry.Size).Human(), pg.Bytes(entry.Added).Human()),
-	}
-	result.Warning = extendLocks(ctx, repository, progress)
+	result = r.backupResult(taken)
+	result.Warning = cmp.Or(extendLocks(ctx, repository, progress), result.Warning)
 	result.Catalog, err = repositories.CatalogOf(ctx, repository)
 	return result, err
+}
+
+// backupResult returns the result of a backup job, without the catalog.
+func (r JobRunner) backupResult(b basebackup.Result) state.JobResult {
+	result := state.JobResult{
+		Backup: b.ID, LSN: b.StopLSN, Timeline: b.Timeline, Method: string(b.Method),
+		Size: pg.Bytes(b.Size), Stored: pg.Bytes(b.Stored), Added: pg.Bytes(b.Added),
+	}
+	result.Text = fmt.Sprintf("%s, %s stored as %s (%s)", b.ID, result.Size.Human(), result.Added.Human(),
+		state.DescribeMethod(result.Method))
+	// There is nothing to warn about if the spec disables summaries.
+	if b.Fallback != "" && r.latest.currentAssignment().Settings[pgconf.SummarizeSetting] == "on" {
+		result.Warning = "all pages were read instead of using WAL summaries: " + b.Fallback
+	}
+	return result
 }
 
 // backupOfJob returns the backup that an earlier ramd took for this job but did not report before it was killed. An
@@ -137,54 +149,29 @@ func backupOfJob(backups []backup.Entry, job state.Job) (backup.Entry, bool) {
 	return backups[i], true
 }
 
-// newestUsable returns the newest backup that has not failed a verification, or nil.
-func newestUsable(backups []backup.Entry) *backup.Entry {
-	for _, e := range slices.Backward(backups) {
-		if e.HasMap() && e.Damaged == "" && !e.Unauthenticated && (e.Verification == nil || e.Verification.OK) {
-			return &e
-		}
-	}
-	return nil
-}
-
 func (r JobRunner) takeBackup(
-	ctx context.Context, repository *backup.Repository, parent *backup.Entry, secrets state.Secrets, job state.Job,
+	ctx context.Context, repository *backup.Repository, existing []backup.Entry, secrets state.Secrets, job state.Job,
 	progress jobProgress,
-) (backup.Entry, error) {
-	id, err := ident.NewID(time.Now(), job.Name)
-	if err != nil {
-		return backup.Entry{}, err
-	}
-	if err := r.awaitRestartpoint(ctx); err != nil {
-		return backup.Entry{}, fmt.Errorf("prepare the server for a backup: %w", err)
-	}
+) (basebackup.Result, error) {
 	inst, err := r.server.instance(ctx, state.Server{})
 	if err != nil {
-		return backup.Entry{}, err
+		return basebackup.Result{}, err
 	}
 	source := r.backupSource()
 	source["application_name"] = "ramd backup"
 	rec := r.repositories.Record()
-	return take.Take(ctx, take.Options{
-		Repository: repository, ID: id, Cluster: rec.Cluster, Node: r.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
-		Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
-		Parent: parent, ScratchDir: filepath.Dir(inst.DataDir()),
-		Progress: progress.in("backing up"),
-		Logger:   r.log, Now: time.Now,
-	})
-}
-
-// awaitRestartpoint makes sure that a backup of a standby begins on the timeline on which it ends.
-func (r JobRunner) awaitRestartpoint(ctx context.Context) error {
-	a := r.latest.currentAssignment()
-	if a.Role != state.RoleStandby || a.Upstream == nil {
-		return nil
+	request := basebackup.Request{
+		Server: inst, Name: job.Name, Existing: existing, Full: job.Full,
+		Options: take.Options{
+			Repository: repository, Cluster: rec.Cluster, Node: r.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
+			Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
+			Progress: progress.in("backing up"), Logger: r.log,
+		},
 	}
-	inst, err := r.server.instance(ctx, state.Server{})
-	if err != nil {
-		return err
+	if a := r.latest.currentAssignment(); a.Role == state.RoleStandby && a.Upstream != nil {
+		request.Primary = r.primaryConninfo(a)
 	}
-	return inst.Replication.AwaitRestartpoint(ctx, r.primaryConninfo(a))
+	return request.Take(ctx)
 }
 
 // backupSource returns the connection parameters for a backup of the local server. If remote connections require TLS,

@@ -36,6 +36,7 @@ type Manager struct {
 	Archive    *Archive
 	Disks      *Disks
 	Backups    *Backups
+	Summarizer *Summarizer
 	Checker    *Checker
 	Objects    *Objects
 	PrimaryWAL *PrimaryWAL
@@ -116,6 +117,7 @@ func New(c Config) *Manager {
 	m.Archive = &Archive{
 		environment: env, archiveLog: c.ArchiveLogger, server: m.Server, latest: m.latest, lease: m.Lease,
 	}
+	m.Summarizer = &Summarizer{log: env.log, server: m.Server, latest: m.latest}
 	m.Disks = &Disks{environment: env, server: m.Server}
 	m.Objects = &Objects{environment: env, server: m.Server, latest: m.latest, policy: policy}
 	m.certificates = &certificateKeeper{environment: env, latest: m.latest}

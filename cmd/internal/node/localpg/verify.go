@@ -7,10 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ramhq/ram/cmd/internal/node/basebackup"
 	"github.com/ramhq/ram/cmd/internal/node/repositories"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/reconcile/state"
@@ -42,6 +44,10 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 	}
 	started := time.Now()
 	checked, err := r.testRestore(ctx, repository, entry, progress)
+	sampled := 0
+	if err == nil {
+		sampled, err = r.compareWithServer(ctx, repository, entry, progress)
+	}
 	if ctx.Err() != nil || err != nil && !isBackupFault(err) {
 		return result, err
 	}
@@ -53,10 +59,30 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 	}
 	result.LSN, result.Timeline, result.Size = checked.LSN, checked.Timeline, pg.Bytes(entry.Size)
 	result.Text = describeChecks(checked)
+	if sampled > 0 {
+		result.Text += fmt.Sprintf(", compared a sample of %d pages with node %s", sampled, r.node)
+	}
 	return r.saveVerification(ctx, repository, result, backup.Verification{
 		Took: time.Since(started), RestoredLSN: checked.LSN, Timeline: checked.Timeline,
 		Pages: checked.Pages, Indexes: checked.Indexes, AmcheckDatabases: checked.Databases,
 	}, err)
+}
+
+// compareWithServer compares a sample of an incremental backup with this node's data, and returns the sample's size in
+// pages. A wrong incremental backup can have valid checksums and indexes.
+func (r JobRunner) compareWithServer(
+	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
+) (int, error) {
+	inst, err := r.server.instance(ctx, state.Server{})
+	if err != nil || entry.Parent == "" {
+		return 0, err
+	}
+	progress("comparing with the server", 0, 0)
+	pages, err := basebackup.Compare(ctx, inst, repository, entry)
+	if errors.Is(err, take.ErrStale) {
+		err = fmt.Errorf("%w; later backups may share that block, so run ramctrl backup create --full", err)
+	}
+	return pages, err
 }
 
 // checkStored reads the stored files of a backup. Only damage is saved as a result: intact
@@ -126,7 +152,7 @@ func (r JobRunner) saveVerification(
 // to restore it.
 func isBackupFault(err error) bool {
 	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) ||
-		errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget)
+		errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget) || errors.Is(err, take.ErrStale)
 }
 
 func describeChecks(c recovery.Checked) string {

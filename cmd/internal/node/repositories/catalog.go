@@ -83,6 +83,7 @@ func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBacku
 		StartLSN: e.StartLSN, StopLSN: e.StopLSN, Size: pg.Bytes(e.Size), Stored: pg.Bytes(e.Stored), Invalid: e.Damaged,
 		OnAbandonedTimeline: isAbandoned(e, history), Unauthenticated: e.Unauthenticated,
 		SystemID: e.SystemID, Major: e.Version, KeepUntil: e.Retention.KeepUntil, Standalone: e.Retention.Standalone,
+		Added: pg.Bytes(e.Added), Method: string(e.Method),
 	}
 	switch {
 	case e.Verification == nil:

@@ -113,6 +113,10 @@ func addBackups(set Set, b status.BackupStatus) {
 	if b.Last != nil {
 		last = b.Last.Finished
 		set.Gauge("ramd_backup_last_stored_bytes", "The size of the latest backup in its repository.", float64(b.Last.Stored))
+		set.Gauge("ramd_backup_last_added_bytes", "The size by which the latest backup enlarged its repository.",
+			float64(b.Last.Added))
+		set.Gauge("ramd_backup_last_duration_seconds", "The time that the latest backup took.",
+			b.Last.Finished.Sub(b.Last.Started).Seconds())
 	}
 	verified := time.Unix(0, 0)
 	if !b.LastVerified.IsZero() {

@@ -164,7 +164,7 @@ func (b *Backend) backupInfo(repository string, e backup.Entry, history wal.Clus
 		CatalogBackup: repositories.CatalogEntry(e, history).RelativeTo(b.Store.Record()),
 		Repository:    repository, Cluster: e.Cluster, Role: e.Role, Version: e.ServerVersion,
 		Compression: e.Compression, Encrypted: e.Encrypted, Parts: len(e.Parts) + e.PackCount, By: e.By,
-		Added: pg.Bytes(e.Added), Method: string(e.Method), Parent: e.Parent,
+		Parent: e.Parent,
 	}
 	if v := e.Verification; v != nil {
 		info.Verification = &api.BackupVerification{

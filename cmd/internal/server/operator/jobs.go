@@ -63,7 +63,7 @@ func (b *Backend) backupJob(rec *state.Record, r api.CreateBackupRequest) (job s
 	}
 	job = state.Job{
 		Kind: state.JobBackup, Repository: repository.Name, Name: cmp.Or(r.Name, block.Name, "manual"),
-		MaxRate: block.MaxRate, By: r.By, Attempt: 1,
+		MaxRate: block.MaxRate, Full: r.Full, By: r.By, Attempt: 1,
 	}
 	if err := ident.ValidName(job.Name); err != nil {
 		return job, "", api.Errorf(http.StatusBadRequest, "%s", err)

@@ -1,0 +1,209 @@
+// Package basebackup takes a backup of the local server by the cheapest method that is safe. Package backups chooses the
+// parent and the method, and package take copies the blocks.
+package basebackup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
+	"github.com/ramhq/ram/pg/backup/ident"
+	"github.com/ramhq/ram/pg/backup/take"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/backups"
+)
+
+// Request describes a backup.
+type Request struct {
+	// Server is the running server, to which Options.Conninfo must lead.
+	Server *instance.Instance
+	// Primary is the address of the primary if the server is a standby, and otherwise nil.
+	Primary pg.Conninfo
+	// Name is the last part of the backup's ID.
+	Name string
+	// Existing lists the backups in the repository, oldest first.
+	Existing []backup.Entry
+	// Full stores every block again.
+	Full bool
+	// Options are passed to take.Take, with the ID, the parent and the method filled in.
+	Options take.Options
+}
+
+// Result is a published backup.
+type Result struct {
+	backup.Entry
+	// Fallback is the reason why a server that supports WAL summaries had to send all pages. It may be empty.
+	Fallback string
+}
+
+// Take takes and publishes a backup. Its errors are those of take.Take, or of a query of the server.
+func (r Request) Take(ctx context.Context) (Result, error) {
+	r.Options.ScratchDir = filepath.Dir(r.Server.DataDir())
+	fallback, err := r.prepare(ctx)
+	if err != nil {
+		return Result{}, fmt.Errorf("prepare the server for a backup: %w", err)
+	}
+	entry, err := r.takeWithNewID(ctx)
+	if errors.Is(err, take.ErrSummaries) && ctx.Err() == nil {
+		fallback = take.SummariesReason(err)
+		r.Options.Summaries, r.Options.Descendant = nil, 0 // rely only on the content of pages
+		entry, err = r.takeWithNewID(ctx)
+	}
+	return Result{Entry: entry, Fallback: fallback}, err
+}
+
+// checkpointTimeout is how long a standby waits for a checkpoint that would only make the backup cheaper.
+const checkpointTimeout = time.Minute
+
+// prepare chooses the parent and the method, and brings the server into the state that they require.
+func (r *Request) prepare(ctx context.Context) (fallback string, err error) {
+	server := r.Server.Replication
+	if r.Primary != nil {
+		if err := server.AwaitRestartpoint(ctx, r.Primary, 0); err != nil {
+			return "", err
+		}
+	}
+	if r.Full {
+		return "", nil
+	}
+	source, err := server.BackupSource(ctx)
+	if err != nil {
+		return "", err
+	}
+	parent, ok := r.chooseParent(source)
+	if !ok {
+		return "", nil
+	}
+	if parent.IsAncestorOf(source) {
+		if source, err = r.catchUp(ctx, parent, source); err != nil {
+			return "", err
+		}
+	}
+	if parent.IsAncestorOf(source) && source.BlockSize == blocks.Size {
+		r.Options.Descendant = source.History.Timeline
+	}
+	method := backups.ChooseMethod(parent, source, source.Redo)
+	if method.UseSummaries {
+		r.Options.Summaries = &take.Summaries{
+			SegmentBlocks: source.SegmentBlocks, Check: r.checkSummaries(parent), Open: opener(r.Server),
+		}
+	}
+	return method.Fallback, nil
+}
+
+// chooseParent also sets Options.Parent.
+func (r *Request) chooseParent(source pg.BackupSource) (backups.Parent, bool) {
+	var candidates []backups.Parent
+	for _, e := range r.Existing {
+		if e.HasMap() {
+			known := repositories.CatalogEntry(e, wal.ClusterHistory{})
+			candidates = append(candidates, backups.Parent{CatalogBackup: known, Checksums: e.Checksums})
+		}
+	}
+	parent, ok := backups.ChooseParent(candidates, source)
+	if ok {
+		r.Options.Parent = &r.Existing[slices.IndexFunc(r.Existing, func(e backup.Entry) bool { return e.ID == parent.ID })]
+	}
+	return parent, ok
+}
+
+// catchUp waits until a backup would start after the end of its parent, and until the WAL before that start is
+// summarized. It returns the new state of the server, in which neither is guaranteed.
+func (r *Request) catchUp(ctx context.Context, parent backups.Parent, source pg.BackupSource) (_ pg.BackupSource, err error) {
+	server := r.Server.Replication
+	if r.Primary != nil && source.Redo <= parent.StopLSN {
+		limited, cancel := context.WithTimeout(ctx, checkpointTimeout)
+		defer cancel()
+		if err := server.AwaitRestartpoint(limited, r.Primary, parent.StopLSN); err != nil {
+			r.Options.Logger.Info().Err(err).Msg("continuing without a checkpoint that follows the previous backup")
+		}
+		if source, err = server.BackupSource(ctx); err != nil {
+			return source, err
+		}
+	}
+	if backups.CheckSummarizable(parent, source) != nil {
+		return source, nil
+	}
+	if err := server.AwaitSummaries(ctx, source.Redo); err != nil {
+		return source, err
+	}
+	return server.BackupSource(ctx)
+}
+
+// checkSummaries returns take.Summaries.Check. The backup's own checkpoint has added summaries, and the server may have
+// been promoted, so the method is chosen again.
+func (r *Request) checkSummaries(parent backups.Parent) func(context.Context, pg.Timeline, pg.LSN) (pg.Truncations, error) {
+	return func(ctx context.Context, timeline pg.Timeline, start pg.LSN) (pg.Truncations, error) {
+		source, err := r.Server.Replication.BackupSource(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if source.History.Timeline != timeline {
+			return nil, fmt.Errorf("the server has left timeline %d", timeline)
+		}
+		method := backups.ChooseMethod(parent, source, start)
+		if !method.UseSummaries {
+			return nil, errors.New(method.Fallback)
+		}
+		return r.Server.Replication.Truncations(ctx, method.Summaries)
+	}
+}
+
+// maxIDAdvance limits how far the time in an ID may be ahead of the clock.
+const maxIDAdvance = time.Minute
+
+// takeWithNewID gives the backup an ID that is unused and sorts after those of recent backups. IDs have a resolution of
+// one second, and an incremental backup may take less.
+func (r *Request) takeWithNewID(ctx context.Context) (entry backup.Entry, err error) {
+	at := time.Now().Truncate(time.Second)
+	limit := at.Add(maxIDAdvance)
+	for _, e := range r.Existing {
+		if other := ident.Started(e.ID); !other.Before(at) && other.Before(limit) {
+			at = other.Add(time.Second)
+		}
+	}
+	for ; ; at = at.Add(time.Second) {
+		if r.Options.ID, err = ident.NewID(at, r.Name); err != nil {
+			return entry, err
+		}
+		if entry, err = take.Take(ctx, r.Options); !errors.Is(err, backup.ErrExists) || at.After(limit) {
+			return entry, err
+		}
+	}
+}
+
+func opener(server *instance.Instance) take.OpenFunc {
+	return func(path string) (*os.File, error) {
+		return server.SystemUser().OpenRegular(filepath.Join(server.DataDir(), path))
+	}
+}
+
+// Compare compares a sample of an incremental backup with the files of a server, and returns the number of pages that it
+// has read. That is zero for a full backup, and if the server is not running or its history does not include the
+// backup. Compare returns take.ErrStale if the backup is wrong.
+func Compare(ctx context.Context, server *instance.Instance, r *backup.Repository, e backup.Entry) (pages int, err error) {
+	if e.ParentStartLSN == 0 {
+		return 0, nil
+	}
+	source, err := server.Replication.BackupSource(ctx)
+	if err != nil || source.SystemID != e.SystemID || source.BlockSize != blocks.Size ||
+		!source.History.Contains(e.Timeline, e.StopLSN) {
+		return 0, ctx.Err()
+	}
+	stored, err := blocks.Open(ctx, r, e)
+	if err != nil {
+		return 0, err
+	}
+	defer stored.Close()
+	stored.ScratchDir = filepath.Dir(server.DataDir())
+	return take.Sample{Open: opener(server), Since: e.ParentStartLSN, Start: e.StartLSN, Size: e.Size}.Compare(ctx, stored)
+}

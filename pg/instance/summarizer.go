@@ -1,0 +1,243 @@
+package instance
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/guard"
+)
+
+const (
+	// summarizerPoll is the interval at which AwaitSummaries wakes the summarizer.
+	summarizerPoll = 5 * time.Millisecond
+	// summarizerTimeout is how long AwaitSummaries waits for a summarizer that makes no progress. After an error, the
+	// summarizer sleeps for ten seconds.
+	summarizerTimeout = 30 * time.Second
+)
+
+// summarizer is the state of the WAL summarizer process.
+type summarizer struct {
+	pid        int // zero if it is not running
+	timeline   pg.Timeline
+	summarized pg.LSN // end of the summaries on disk
+	pending    pg.LSN // end of the WAL that it has read
+	failed     bool   // it is sleeping after an error
+
+	end         pg.LSN // end of the WAL that the server has written or replayed
+	segmentSize int64
+}
+
+const summarizerQuery = `
+SELECT coalesce(s.summarizer_pid, 0), s.summarized_tli, (s.summarized_lsn - '0/0')::int8, (s.pending_lsn - '0/0')::int8,
+	coalesce((SELECT wait_event = 'WalSummarizerError' FROM pg_stat_get_activity(coalesce(s.summarizer_pid, 0))), false),
+	(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - '0/0')::int8,
+	pg_size_bytes(current_setting('wal_segment_size'))
+FROM pg_get_wal_summarizer_state() s`
+
+// ErrSummarizer is returned if the WAL summarizer is waiting to retry after an error.
+var ErrSummarizer = errors.New("the WAL summarizer has failed")
+
+// TendSummarizer wakes the WAL summarizer, and removes the one cause of its failure that is known to arise in a cluster.
+// A failed summarizer prevents the removal of WAL, and a promotion waits for it. Even after a repair, TendSummarizer
+// returns ErrSummarizer until the summarizer retries. The server must be of pg.WALSummaryMajor or later.
+func (repl *Replication) TendSummarizer(ctx context.Context) error {
+	return repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
+		s, err := repl.tendSummarizer(ctx, conn)
+		if err == nil && s.failed {
+			err = fmt.Errorf("%w at %s on timeline %d", ErrSummarizer, s.summarized, s.timeline)
+		}
+		return err
+	})
+}
+
+func (repl *Replication) tendSummarizer(ctx context.Context, conn *pgx.Conn) (s summarizer, err error) {
+	err = conn.QueryRow(ctx, summarizerQuery).
+		Scan(&s.pid, &s.timeline, &s.summarized, &s.pending, &s.failed, &s.end, &s.segmentSize)
+	if err != nil {
+		return s, fmt.Errorf("read the state of the WAL summarizer: %w", err)
+	}
+	if s.failed {
+		if err := repl.completeTimelines(s); err != nil {
+			repl.logger.Warn().Err(err).Msg("could not repair the WAL summarizer")
+		}
+	}
+	// An idle summarizer sleeps for up to 30 seconds, and on a standby nothing wakes it. SIGUSR1 only sets its latch.
+	if s.pid != 0 {
+		guard.Signal(repl.cfg.DataDir, s.pid, syscall.SIGUSR1)
+	}
+	return s, nil
+}
+
+// completeTimelines provides the last segment of each earlier timeline that the summarizer has yet to read.
+//
+// Recovery reads a segment that contains a switchpoint from the later timeline, so a standby that catches up from the
+// archive never gets the earlier timeline's segment. The summarizer of PostgreSQL 17.10 needs that one, and retries
+// forever.
+func (repl *Replication) completeTimelines(s summarizer) error {
+	h, err := repl.newestHistory()
+	for _, end := range h.Ancestors {
+		// The later timeline's segment is certain to be complete up to the switchpoint only once replay has passed it.
+		if end.Timeline >= s.timeline && end.LSN >= s.summarized && end.LSN < s.end {
+			err = errors.Join(err, repl.completeSegment(h, end, s.segmentSize))
+		}
+	}
+	return err
+}
+
+// completeSegment copies the WAL before a switchpoint from the segment that recovery has read to the segment of the
+// timeline that ends there, unless that already has it.
+func (repl *Replication) completeSegment(h pg.TimelineHistory, end pg.Switchpoint, size int64) error {
+	number, length := uint64(end.LSN)/uint64(size), int64(uint64(end.LSN)%uint64(size))
+	name := pg.SegmentName(end.Timeline, number, size)
+	want, ok := repl.readSegment(pg.SegmentName(h.SegmentTimeline(number, size), number, size), length)
+	if have, _ := repl.readSegment(name, length); !ok || bytes.Equal(have, want) {
+		return nil
+	}
+	// The copy must not be archived. PostgreSQL would do so for a segment without a status.
+	if err := repl.dir.User.WriteFile(repl.walPath("archive_status", name+".done"), nil); err != nil {
+		return err
+	}
+	if err := repl.dir.User.WriteFile(repl.walPath(name), slices.Concat(want, make([]byte, size-length))); err != nil {
+		return err
+	}
+	repl.logger.Info().Str("segment", name).Msg("restored the end of an earlier timeline for the WAL summarizer")
+	return nil
+}
+
+func (repl *Replication) walPath(elements ...string) string {
+	return filepath.Join(repl.cfg.DataDir, "pg_wal", filepath.Join(elements...))
+}
+
+// readSegment returns the first bytes of a segment in pg_wal, or false if they cannot be read.
+func (repl *Replication) readSegment(name string, length int64) ([]byte, bool) {
+	f, err := repl.dir.User.OpenRegular(repl.walPath(name))
+	if err != nil {
+		return nil, false
+	}
+	defer f.Close()
+	content := make([]byte, length)
+	_, err = io.ReadFull(f, content)
+	return content, err == nil
+}
+
+// newestHistory returns the history of the highest timeline in pg_wal, not counting reserved numbers.
+func (repl *Replication) newestHistory() (pg.TimelineHistory, error) {
+	entries, err := repl.dir.User.ReadDir(repl.walPath())
+	if err != nil {
+		return pg.TimelineHistory{}, err
+	}
+	newest := pg.TimelineHistory{Timeline: 1}
+	for _, entry := range entries {
+		if f, err := pg.ParseWALFile(entry.Name()); err == nil && f.Kind == pg.TimelineHistoryFile && f.Timeline > newest.Timeline {
+			if h, err := repl.readHistory(f.Timeline); err == nil && len(h.Ancestors) > 0 {
+				newest = h
+			}
+		}
+	}
+	return newest, nil
+}
+
+// readHistory reads a history file from pg_wal. As in PostgreSQL, a timeline without one has no ancestors.
+func (repl *Replication) readHistory(t pg.Timeline) (pg.TimelineHistory, error) {
+	text, _, err := repl.dir.User.ReadFile(repl.walPath(t.HistoryFileName()))
+	if err != nil {
+		return pg.TimelineHistory{}, err
+	}
+	return pg.ParseTimelineHistory(t, string(text))
+}
+
+// AwaitSummaries waits until the WAL before a checkpoint's redo position is summarized. It also returns nil if the
+// summarizer is not running or makes no progress, so the caller must check which summaries exist.
+func (repl *Replication) AwaitSummaries(ctx context.Context, redo pg.LSN) error {
+	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		var pending pg.LSN
+		for moved := time.Now(); time.Since(moved) < summarizerTimeout; {
+			s, err := repl.tendSummarizer(ctx, conn)
+			// No summary ends at redo if the summarizer has begun there, as on a new clone.
+			if err != nil || s.summarized >= redo || s.pending > redo || s.pid == 0 {
+				return err
+			}
+			if s.pending > pending {
+				pending, moved = s.pending, time.Now()
+			}
+			if err := sleep(ctx, summarizerPoll); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+const backupSourceQuery = `
+SELECT s.system_identifier, r, (c.redo_lsn - '0/0')::int8,
+	CASE WHEN r THEN c.timeline_id ELSE ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int END,
+	current_setting('data_checksums') = 'on', coalesce(current_setting('summarize_wal', true) = 'on', false),
+	i.database_block_size, i.blocks_per_segment
+FROM pg_control_system() s, pg_control_init() i, pg_control_checkpoint() c, pg_is_in_recovery() r`
+
+// BackupSource returns the state of the running server on which the method of a backup depends. The timeline of a
+// standby is that of its last restartpoint; see AwaitRestartpoint.
+func (repl *Replication) BackupSource(ctx context.Context) (pg.BackupSource, error) {
+	s := pg.BackupSource{CanSummarize: repl.cfg.Major >= pg.WALSummaryMajor}
+	err := repl.sessions.withSession(ctx, func(conn *pgx.Conn) (err error) {
+		var id int64
+		var timeline pg.Timeline
+		err = conn.QueryRow(ctx, backupSourceQuery).
+			Scan(&id, &s.Standby, &s.Redo, &timeline, &s.Checksums, &s.Summarizes, &s.BlockSize, &s.SegmentBlocks)
+		if err != nil {
+			return err
+		}
+		s.SystemID = pg.SystemID(id)
+		if s.History, err = repl.readHistory(timeline); err != nil || !s.Summarizes {
+			return err
+		}
+		rows, _ := conn.Query(ctx, `SELECT tli, (start_lsn - '0/0')::int8, (end_lsn - '0/0')::int8
+			FROM pg_available_wal_summaries() ORDER BY 2, 1`)
+		s.Summaries, err = pgx.CollectRows(rows, pgx.RowToStructByPos[pg.WALSummary])
+		return err
+	})
+	if err != nil {
+		return pg.BackupSource{}, fmt.Errorf("inspect the server: %w", err)
+	}
+	return s, nil
+}
+
+// Truncations returns the truncations that the given summaries record. It returns an error if a summary is missing or
+// damaged.
+func (repl *Replication) Truncations(ctx context.Context, summaries []pg.WALSummary) (pg.Truncations, error) {
+	found := pg.Truncations{}
+	err := repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		for _, s := range summaries {
+			rows, _ := conn.Query(ctx, `SELECT reltablespace, reldatabase, relfilenode, relblocknumber
+				FROM pg_wal_summary_contents($1, $2::text::pg_lsn, $3::text::pg_lsn)
+				WHERE is_limit_block AND relforknumber = 0 AND relblocknumber > 0`,
+				int64(s.Timeline), s.Start.String(), s.End.String())
+			var r pg.Relation
+			var blocks uint32
+			_, err := pgx.ForEachRow(rows, []any{&r.Tablespace, &r.Database, &r.FileNumber, &blocks}, func() error {
+				if earlier, ok := found[r]; !ok || blocks < earlier {
+					found[r] = blocks
+				}
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read the WAL summaries: %w", err)
+	}
+	return found, nil
+}
