@@ -48,7 +48,7 @@ func FuzzParseVersionNeverPanics(f *testing.F) {
 	})
 }
 
-func TestProgramsString(t *testing.T) {
+func TestBinaryVersionsString(t *testing.T) {
 	const running, rebuilt = "15.18 (Debian 15.18-0+deb12u1)", "15.18 (Debian 15.18-0+deb12u2)"
 	for want, p := range map[string]*BinaryVersions{
 		"":                               {Running: running, Installed: running},

@@ -73,7 +73,7 @@ func TestFollowerRejectsProposalsAndReportsTheLeader(t *testing.T) {
 	})
 }
 
-func TestVerifyLeaderIgnoresAnswersToEarlierRequests(t *testing.T) {
+func TestVerifyLeaderIgnoresResponsesToEarlierRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		leader := c.leader()

@@ -82,7 +82,7 @@ func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
 	}
 }
 
-func TestFormerSlotOfAStandbyThatReconnectsIsKnown(t *testing.T) {
+func TestPreviousSlotOfAReconnectingStandbyIsRecorded(t *testing.T) {
 	c := newAdoption(t)
 	view := c.obs.Nodes["b"]
 	view.Report.Server.Receiver, view.Report.Server.Settings["primary_slot_name"] = nil, "hand_b"
@@ -93,7 +93,7 @@ func TestFormerSlotOfAStandbyThatReconnectsIsKnown(t *testing.T) {
 	}
 }
 
-func TestStandbysNeedRoomForASecondSlot(t *testing.T) {
+func TestAdoptionNeedsASpareSlotPerStandby(t *testing.T) {
 	refused := func(plan reconcile.Plan) bool {
 		return slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && strings.Contains(o.Reason, "raise it to 4") })
 	}

@@ -132,7 +132,7 @@ func (c *adopted) act() {
 	c.obs.Nodes["a"] = primary
 }
 
-func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
+func TestExistingClusterIsAdoptedStandbysFirst(t *testing.T) {
 	c := newAdoption(t)
 	var order []string
 	for range 20 {
@@ -169,7 +169,7 @@ func TestExistingClusterIsTakenOverStandbysFirst(t *testing.T) {
 }
 
 // An imported spec has PostgreSQL's default, with which commits would wait for 5 s after the restart of the primary.
-func TestStandbysReconnectQuicklyDuringATakeOver(t *testing.T) {
+func TestStandbysReconnectQuicklyDuringAnAdoption(t *testing.T) {
 	c := newAdoption(t)
 	desired := existingSpec(t, "a b c")
 	desired.Postgres.Parameters = map[string]string{"wal_retrieve_retry_interval": "5s"}
@@ -208,7 +208,7 @@ func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 }
 
 // A reload does not retry a failed adoption. If it did, clients would be affected by another failure.
-func TestOnlyAppliedSpecsRepeatATakeOver(t *testing.T) {
+func TestOnlyAppliedSpecsRepeatAnAdoption(t *testing.T) {
 	c := newAdoption(t)
 	steps := []state.RunStep{{ID: "adopt/b"}}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
@@ -295,7 +295,7 @@ func TestServerBelongsToRamWhenItsAgentHasNotedThat(t *testing.T) {
 }
 
 // There is no failover before the primary belongs to ram. If it is lost then, an operator promotes a standby, which may be ram's.
-func TestPromotedStandbyIsTakenOverAsThePrimary(t *testing.T) {
+func TestPromotedStandbyIsAdoptedAsThePrimary(t *testing.T) {
 	for _, granted := range []bool{false, true} {
 		c := newAdoption(t)
 		for len(c.rec.Assignments) < 2 || granted && c.rec.Primary == "" {
@@ -328,7 +328,7 @@ func TestPromotedStandbyIsTakenOverAsThePrimary(t *testing.T) {
 	}
 }
 
-func TestSynchronousPrimaryIsTakenOverWithoutALapse(t *testing.T) {
+func TestSynchronousPrimaryStaysSynchronousDuringAdoption(t *testing.T) {
 	c := newAdoption(t)
 	a := c.obs.Nodes["a"]
 	a.Report.Server.Settings["synchronous_standby_names"] = "b"
@@ -353,7 +353,7 @@ func TestSynchronousPrimaryIsTakenOverWithoutALapse(t *testing.T) {
 	}
 }
 
-func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
+func TestArchiveOfAnAdoptedServerGetsNoGap(t *testing.T) {
 	const refused = "leave a gap in the archive"
 	for _, rule := range []struct {
 		name       string
@@ -388,7 +388,7 @@ func TestArchiveOfATakenOverServerGetsNoGap(t *testing.T) {
 	}
 }
 
-func TestOnlyOnePrimaryIsTakenOver(t *testing.T) {
+func TestOnlyOnePrimaryIsAdopted(t *testing.T) {
 	for _, rule := range []struct {
 		name   string
 		change func(*adopted)

@@ -32,7 +32,7 @@ func changeLines(changes []reconcile.Change) string {
 	return strings.Join(lines, "\n")
 }
 
-func TestChangesSayWhatTheyCost(t *testing.T) {
+func TestChangesShowTheirDisruption(t *testing.T) {
 	for _, rule := range []struct{ name, before, after, want string }{
 		{"nothing", "a b", "a b", ""},
 		{"a reload", "a b; work_mem=1MB", "a b; work_mem=2MB", "~~ postgres parameters.work_mem: 1MB -> 2MB # reload"},
@@ -67,7 +67,7 @@ func TestChangesSayWhatTheyCost(t *testing.T) {
 	}
 }
 
-func TestANewObjectListsOnlyWhatIsNotAtItsDefault(t *testing.T) {
+func TestANewObjectListsOnlyNonDefaultAttributes(t *testing.T) {
 	w := sim.New(1, reconciletest.MustSpec(t, "a b"))
 	plan := reconcile.Diff(reconciletest.MustSpec(t, "a b(priority=50)"), w.Record, w.Observed())
 	want := []string{

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestNoNewCopyIsMadeWithoutRoomForIt(t *testing.T) {
+func TestNoCloneBeginsWithoutDiskSpace(t *testing.T) {
 	disk := func(free pg.Bytes, holds ...state.DiskUse) state.FileSystem {
 		return state.FileSystem{Contents: holds, Size: 100 * pg.GB, Free: free}
 	}

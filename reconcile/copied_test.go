@@ -63,7 +63,7 @@ func stepOf(p reconcile.Plan, id string) (found reconcile.Step, is bool) {
 	return p.Steps[i], true
 }
 
-func TestWhichCopiesOfTheDataANewNodeUses(t *testing.T) {
+func TestPreseededDataOnANewNode(t *testing.T) {
 	c := addNode(t)
 	like := c.world.Observed().Nodes["b"].Report.Data
 	for name, test := range copies {
@@ -88,7 +88,7 @@ func TestWhichCopiesOfTheDataANewNodeUses(t *testing.T) {
 }
 
 // A standby's data directory was replaced while ramd was stopped.
-func TestWhichCopiesOfTheDataANodeUsesThatHadItsOwn(t *testing.T) {
+func TestPreseededDataOnAnExistingNode(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	for name, test := range copies {
 		t.Run(name, func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestWhichCopiesOfTheDataANodeUsesThatHadItsOwn(t *testing.T) {
 }
 
 // PostgreSQL was started on that directory without ram. The agent stops it when it has a new assignment.
-func TestACopyIsFoundWhileAServerRunsOnIt(t *testing.T) {
+func TestPreseededDataIsDetectedWhileAServerRuns(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	for guarded, want := range map[bool]bool{false: true, true: false} {
 		obs := withOldPrimary(w.Observed())
@@ -121,7 +121,7 @@ func TestACopyIsFoundWhileAServerRunsOnIt(t *testing.T) {
 	}
 }
 
-func TestACopyWithWritesOfItsOwnIsLeftToItsOwner(t *testing.T) {
+func TestPreseededDataWithItsOwnWritesIsNotReplaced(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := withOldPrimary(w.Observed())
 	b := obs.Nodes["b"]
@@ -141,7 +141,7 @@ func TestACopyWithWritesOfItsOwnIsLeftToItsOwner(t *testing.T) {
 }
 
 // An operator has added the node when the copy lacked WAL, and has got that from an archive since.
-func TestACopyIsUsedAsSoonAsItCanBe(t *testing.T) {
+func TestPreseededDataIsUsedAsSoonAsPossible(t *testing.T) {
 	c := addNode(t)
 	c.rec.AwaitingApply = []string{"d"}
 	data := c.world.Observed().Nodes["b"].Report.Data
@@ -151,7 +151,7 @@ func TestACopyIsUsedAsSoonAsItCanBe(t *testing.T) {
 	}
 }
 
-func TestTheArchiveMayHaveWhatACopyLacks(t *testing.T) {
+func TestTheArchiveMayHaveWALThatAStandbyLacks(t *testing.T) {
 	c := addNode(t)
 	with := *c.spec
 	with.Repositories = []spec.Repository{spec.NewRepository("main")}

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestAPlanIsStaleWhenWhatItDependsOnHasMovedOn(t *testing.T) {
+func TestAPlanIsStaleWhenItsBaseHasChanged(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	digest := func(text string) string {
 		return reconcile.Diff(w.Record.Spec, w.Record, reconciletest.Observe(t, w, text)).Base.Observed

@@ -61,7 +61,7 @@ func blocks(p reconcile.Plan, text string) bool {
 	return slices.ContainsFunc(p.Blocked, func(o reconcile.Blocker) bool { return o.Node == "d" && strings.Contains(o.Reason, text) })
 }
 
-func TestANodeGetsNoDataWhereSomethingElseWasUntilTheNextApply(t *testing.T) {
+func TestAnOccupiedDirectoryGetsNoDataUntilTheNextApply(t *testing.T) {
 	c := addNode(t)
 	free := pg.DataDirectory{State: pg.DirAbsent}
 	if got := stepsOf(c.plan(free)); got != "clone/d" {
@@ -92,7 +92,7 @@ func TestANodeGetsNoDataWhereSomethingElseWasUntilTheNextApply(t *testing.T) {
 	}
 }
 
-func TestWhatCannotWorkOnAHostIsRefusedOnlyIfItIsNew(t *testing.T) {
+func TestOnlyNewHostProblemsRejectASpec(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c w(witness)")
 	missing := state.HostFinding{Object: "repository main", Attributes: []string{"encryption.key_file"}, Text: "the key file is missing"}
 	obs := w.Observed()

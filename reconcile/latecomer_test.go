@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
+func TestLateStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c := newAdoptionWith(t, "a b")
 	a := c.obs.Nodes["a"]
 	a.Report.Server.Senders = []pg.WALSender{{Application: "b", State: "streaming"}, {Application: "other", State: "streaming"}}
@@ -63,7 +63,7 @@ func TestStandbyIsTakenOverAfterItsPrimary(t *testing.T) {
 }
 
 // An operator may remove a node from the spec because its server cannot be adopted. That destroys nothing.
-func TestServerThatWasNotTakenOverStaysWhenItsNodeIsRemoved(t *testing.T) {
+func TestUnadoptedServerStaysWhenItsNodeIsRemoved(t *testing.T) {
 	c := newAdoption(t)
 	for c.rec.SystemID == 0 {
 		c.lead()
@@ -91,7 +91,7 @@ func TestServerThatWasNotTakenOverStaysWhenItsNodeIsRemoved(t *testing.T) {
 	}
 }
 
-func TestPlanNamesTheTransactionThatATakeOverEnds(t *testing.T) {
+func TestPlanNamesTheTransactionThatAnAdoptionAborts(t *testing.T) {
 	for age, want := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
 		c := newAdoption(t)
 		a := c.obs.Nodes["a"]

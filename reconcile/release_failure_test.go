@@ -97,7 +97,7 @@ func TestOldRequestStartsNoSecondPrimaryDuringRelease(t *testing.T) {
 	}
 }
 
-func TestOperatorsAreToldWhomToPromoteDuringRelease(t *testing.T) {
+func TestStatusNamesTheStandbyToPromoteDuringRelease(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
 	c.change("a", lost)
@@ -119,7 +119,7 @@ func TestOperatorsAreToldWhomToPromoteDuringRelease(t *testing.T) {
 }
 
 // The host of a is lost after b was released. An operator promotes b as instructed, and resumes the cluster.
-func TestReleaseGoesOnAfterAPromotionByHand(t *testing.T) {
+func TestReleaseContinuesAfterAManualPromotion(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
 	c.change("a", lost)
@@ -148,7 +148,7 @@ func TestReleaseGoesOnAfterAPromotionByHand(t *testing.T) {
 }
 
 // Nothing starts PostgreSQL on b after a boot, for example because Patroni is to do so.
-func TestReleaseSaysThatAReleasedStandbyHasStopped(t *testing.T) {
+func TestReleaseReportsAStoppedReleasedStandby(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
 	c.change("b", func(v *state.NodeView) { v.Report.Server = pg.Server{State: pg.ServerStopped} })
@@ -158,7 +158,7 @@ func TestReleaseSaysThatAReleasedStandbyHasStopped(t *testing.T) {
 	}
 }
 
-func TestReleaseGoesOnWithoutALostStandby(t *testing.T) {
+func TestReleaseContinuesWithoutALostStandby(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
 	c.change("c", lost)
@@ -212,7 +212,7 @@ func TestReleaseKeepsCommitsGoingIfTheSpecDegrades(t *testing.T) {
 	}
 }
 
-func TestPlanOfAReleaseSaysThatPostgreSQLDoesNotDegrade(t *testing.T) {
+func TestPlanOfAReleaseWarnsThatPostgreSQLDoesNotDegrade(t *testing.T) {
 	for _, whenShort := range []spec.OnStandbyLoss{spec.OnStandbyLossWait, spec.OnStandbyLossDegrade} {
 		c, before := newReleased(t)
 		before.Replication.OnStandbyLoss = whenShort

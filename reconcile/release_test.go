@@ -35,7 +35,7 @@ func newReleased(t *testing.T) (c *adopted, before *spec.Cluster) {
 	return c, before
 }
 
-func TestHalfATakeOverIsCompletedBeforeTheRelease(t *testing.T) {
+func TestAPartialAdoptionIsCompletedBeforeTheRelease(t *testing.T) {
 	c := newAdoption(t)
 	c.lead()
 	c.act()

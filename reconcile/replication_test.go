@@ -84,7 +84,7 @@ func TestNothingIsPlannedForCommitsWhenTheOnlyStandbyIsStopped(t *testing.T) {
 	}
 }
 
-func TestWhoseReplicationMayBeStopped(t *testing.T) {
+func TestWhenReplicationMayBeStopped(t *testing.T) {
 	for _, c := range []struct{ spec, seen, node, want string }{
 		{"a b c", "", "c", ""},
 		{"a b c", "", "a", "is the primary"},
@@ -115,7 +115,7 @@ func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 	}
 }
 
-func TestWhatNeedsAStoppedReplicationSaysSo(t *testing.T) {
+func TestStepsBlockedByStoppedReplicationReportIt(t *testing.T) {
 	const want = `replication to node c, which an operator has stopped: ramctrl replication start c starts it again`
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	stopped, err := state.Transition(w.Record, state.Command{At: time.Unix(1, 0), By: "ann", SetReplication: &state.SetReplication{Node: "c", Stopped: true}})

@@ -119,7 +119,7 @@ func TestACloneIsDoneWhenItsStandbyStreams(t *testing.T) {
 }
 
 // A step also leaves the plan when its node dies, or when a failover comes first.
-func TestAStepIsDoneOnlyWhenItsOutcomeWasSeen(t *testing.T) {
+func TestAStepIsDoneOnlyWhenItsOutcomeIsObserved(t *testing.T) {
 	for _, rule := range []struct{ name, run, seen, want string }{
 		{"a standby that streams", "start/c:running rewind/c:running follow/c:running", "", "done start/c rewind/c follow/c"},
 		{"a dead host is neither rewound nor streaming", "start/c:pending rewind/c:running follow/c:running", "c silent", ""},
@@ -147,7 +147,7 @@ func TestAStepIsDoneOnlyWhenItsOutcomeWasSeen(t *testing.T) {
 	}
 }
 
-func TestARunThatEndsSaysWhatItHasNotCompleted(t *testing.T) {
+func TestAFinishedRunListsItsIncompleteSteps(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := *w.Record
 	rec.Run = run("rewind/c:running restart/b:pending")

@@ -52,7 +52,7 @@ func TestASpecMustHaveStandbysForAPrimaryThatItNoLongerHas(t *testing.T) {
 }
 
 // pg_rewind copies the upstream's configuration, whose serial is not that of the node.
-func TestAnInterruptedRewindIsFollowedByANewCopy(t *testing.T) {
+func TestAnInterruptedRewindIsFollowedByAClone(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "c stopped")
 	c := obs.Nodes["c"]
@@ -116,7 +116,7 @@ func TestPruningIsAStepOfThePlan(t *testing.T) {
 	}
 }
 
-func TestACopyFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
+func TestACloneFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	order := state.RestoreSource{Repository: "main", Backup: "x"}
 	rec := reconciletest.Apply(t, w.Record, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"b"}, Restore: &order}})
@@ -163,7 +163,7 @@ func TestAFirstKeyMakesTheBackupsUseless(t *testing.T) {
 	}
 }
 
-func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
+func TestACloneFromAnotherSourceReplacesARunningOne(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	obs := reconciletest.Observe(t, w, "")
 	rec := w.Record
@@ -193,7 +193,7 @@ func TestACopyFromElsewhereReplacesTheOneInProgress(t *testing.T) {
 }
 
 // The assignment's latest request was a restart, which completed long ago.
-func TestAServerThatHasEndedIsStartedAndNotRestarted(t *testing.T) {
+func TestAnExitedServerIsStartedAndNotRestarted(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	if err := w.Accept(reconciletest.MustSpec(t, "a b c; shared_buffers=1GB")); err != nil {
 		t.Fatal(err)
@@ -217,7 +217,7 @@ func TestAServerThatHasEndedIsStartedAndNotRestarted(t *testing.T) {
 }
 
 // After a failover the latest report of a lost host still shows it as a running primary.
-func TestNothingBeginsOnANodeThatDoesNotKnowItsAssignment(t *testing.T) {
+func TestNoStepBeginsOnANodeWithoutItsAssignment(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	rec := *w.Record
@@ -245,7 +245,7 @@ func TestNothingBeginsOnANodeThatDoesNotKnowItsAssignment(t *testing.T) {
 	}
 }
 
-func TestACopyFromABackupCanReplayWhatFollowedTheBackup(t *testing.T) {
+func TestACloneFromABackupCanReplayLaterWAL(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b; max_prepared_transactions=5")
 	if err := w.Accept(reconciletest.MustSpec(t, "a b")); err != nil {
 		t.Fatal(err)
@@ -282,7 +282,7 @@ func TestACopyFromABackupCanReplayWhatFollowedTheBackup(t *testing.T) {
 	}
 }
 
-func TestWhatWasPromotedByHandWaitsForTheOperator(t *testing.T) {
+func TestAManuallyPromotedNodeWaitsForTheOperator(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	v := obs.Nodes["b"]
@@ -310,7 +310,7 @@ func TestWhatWasPromotedByHandWaitsForTheOperator(t *testing.T) {
 	}
 }
 
-func TestTLSChangesWhileReplicationGoesOn(t *testing.T) {
+func TestTLSChangesWhileReplicationContinues(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	for _, change := range []struct {
 		to   string
@@ -343,7 +343,7 @@ func TestTLSChangesWhileReplicationGoesOn(t *testing.T) {
 	}
 }
 
-func TestARestartOfThePrimaryWaitsAfterOneWasGivenUp(t *testing.T) {
+func TestARestartOfThePrimaryWaitsAfterAnAbortedOne(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := reconciletest.Apply(t, w.Record, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"a"}}})
 	obs := w.Observed()
@@ -364,7 +364,7 @@ func TestARestartOfThePrimaryWaitsAfterOneWasGivenUp(t *testing.T) {
 	}
 }
 
-func TestAReplacedStandbyIsRetiredAfterTheNewCopyExists(t *testing.T) {
+func TestAReplacedStandbyIsRetiredAfterTheNewClone(t *testing.T) {
 	for _, rule := range []struct {
 		name, seen  string
 		sameAddress bool
@@ -394,7 +394,7 @@ func TestAReplacedStandbyIsRetiredAfterTheNewCopyExists(t *testing.T) {
 	}
 }
 
-func TestObstaclesHaveCodes(t *testing.T) {
+func TestBlockersHaveCodes(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	renamed := *w.Record.Spec
 	renamed.Name = "other"

@@ -67,7 +67,7 @@ func (c *adopted) decide() string {
 	}
 }
 
-func TestStandbyTakesThePlaceOfAPrimaryThatIsTakenOver(t *testing.T) {
+func TestStandbyReplacesAPrimaryDuringItsAdoption(t *testing.T) {
 	for _, rule := range []struct {
 		name   string
 		change func(*adopted)
@@ -146,7 +146,7 @@ func TestASuccessionWaitsForTheStandbyThatTheSpecNames(t *testing.T) {
 
 // The leader is lost right after it has recorded the system identifier. The next one receives the nodes' reports one at
 // a time.
-func TestASuccessionGoesOnWithTheNextLeader(t *testing.T) {
+func TestASuccessionContinuesUnderTheNextLeader(t *testing.T) {
 	c := newSuccession(t)
 	c.change("a", func(v *state.NodeView) {
 		v.Report.Serial = c.rec.Assignments["a"].Serial
@@ -187,7 +187,7 @@ func TestASuccessionThatHasEndedIsNotRepeated(t *testing.T) {
 	}
 }
 
-func TestPlanSaysHowThePrimaryIsTakenOver(t *testing.T) {
+func TestPlanShowsHowThePrimaryIsAdopted(t *testing.T) {
 	for _, rule := range []struct{ name, switchoverTo, nodes, want string }{
 		{"in place, with the alternative", "", "a b c", `switchover_to = "b"`},
 		{"by a switchover", "b", "a b c", "make node b the primary"},

@@ -11,10 +11,10 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkTakeOver compares a client's write pause during the adoption of a primary and a standby with that of a
+// BenchmarkAdoption compares a client's write pause during the adoption of a primary and a standby with that of a
 // manual restart of the same servers. Target: at most 1.2 times. It also reports the data size and the network traffic
 // during the adoption.
-func BenchmarkTakeOver(b *testing.B) {
+func BenchmarkAdoption(b *testing.B) {
 	const pairs = 7
 	two := cluster.Spec{Nodes: []string{"a", "b"}, Cluster: "  replication {\n    mode = \"async\"\n  }\n"}
 	figures := map[string][]float64{}

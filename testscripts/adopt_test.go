@@ -150,7 +150,7 @@ func (w *client) end() {
 
 // checkPause checks that one clean restart of the primary was the only reason for writes to pause: there was no second
 // restart, failover, kill or failed write, and no commit waited for a standby that the primary rejected.
-// BenchmarkTakeOver measures the length of the pause.
+// BenchmarkAdoption measures the length of the pause.
 func (w *client) checkPause(t *testing.T) {
 	t.Helper()
 	t.Logf("%d rows, the longest pause was %s", w.acknowledged, w.longestPause.Round(time.Millisecond))

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestRestoreReachesWhatWasWrittenLast(t *testing.T) {
+func TestRestoreReachesTheLastWrite(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	c := applied(t, backedUp(threeNodes, repositoryAt(url)))

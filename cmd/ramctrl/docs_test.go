@@ -297,7 +297,7 @@ func usageOf(help string) string {
 	return line
 }
 
-func TestCheckCallRefuses(t *testing.T) {
+func TestCheckCallRejects(t *testing.T) {
 	helps := map[string]string{}
 	for text, want := range map[string]string{
 		"ramctrl status --watch":              "",
@@ -317,7 +317,7 @@ func TestCheckCallRefuses(t *testing.T) {
 }
 
 // The headings of troubleshoot.md quote messages. Each is in a string of the code.
-func TestQuotedMessagesAreSaid(t *testing.T) {
+func TestQuotedMessagesExist(t *testing.T) {
 	said := literals(t)
 	all := pages(t)
 	at := slices.IndexFunc(all, func(p page) bool { return p.path == "examples/guides/troubleshoot.md" })

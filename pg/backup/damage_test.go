@@ -240,7 +240,7 @@ func TestDamagedRecordsAreFound(t *testing.T) {
 	}
 }
 
-func TestRecordOfANewerFormatIsNotRead(t *testing.T) {
+func TestStateOfANewerFormatIsNotRead(t *testing.T) {
 	c := missingDirectory(t)
 	r := repository(t, c)
 	if err := r.writeRecord(t.Context(), ownerObject, true, Owner{Format: formatVersion + 1, ClusterID: "1", SystemID: 1}); err != nil {

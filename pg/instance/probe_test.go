@@ -194,7 +194,7 @@ func TestProbeSurvivesTheServersRestart(t *testing.T) {
 	}
 }
 
-func TestHungServerIsSeenAtTheDeadline(t *testing.T) {
+func TestHungServerIsDetectedAtTheDeadline(t *testing.T) {
 	for name, look := range map[string]func(t *testing.T, n *pgtest.Node){
 		"over the kept session": func(t *testing.T, n *pgtest.Node) { pgtest.Probe(t, n) },
 		"over a fresh one":      func(*testing.T, *pgtest.Node) {},

@@ -270,7 +270,7 @@ func (c *fakeConsole) received() []string {
 }
 
 // An error would stop the copying of PgBouncer's output, and all later messages would be lost.
-func TestPgBouncersErrorsAreKnownWhileItsLogCannotBeWritten(t *testing.T) {
+func TestPgBouncerErrorsAreReportedWithoutAWritableLog(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)

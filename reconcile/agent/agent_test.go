@@ -154,7 +154,7 @@ func TestAnAssignmentIsAppliedOneActionAfterTheOther(t *testing.T) {
 	})
 }
 
-func TestAServerThatRefusesRamdGetsItsConfigurationAndKeepsItsReport(t *testing.T) {
+func TestAServerThatRejectsRamdIsStillConfiguredAndReported(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	run(t, h, l, func(a *agent.Agent) {
 		wait(5 * time.Second)
@@ -289,7 +289,7 @@ func TestALongActionIsCancelledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
 }
 
 // Cancelling an action at once would close the session that observes the server.
-func TestACancelledActionHasAMomentToEnd(t *testing.T) {
+func TestACancelledActionHasAGracePeriod(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	h.blocking[nodeplan.ActClone] = true
 	run(t, h, l, func(a *agent.Agent) {
@@ -351,7 +351,7 @@ func TestAnOlderAssignmentThatArrivesLateIsIgnored(t *testing.T) {
 	})
 }
 
-func TestAServerThatHasEndedIsReportedAndRestartedAtOnce(t *testing.T) {
+func TestAnExitedServerIsReportedAndRestartedAtOnce(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	run(t, h, l, func(*agent.Agent) {
 		wait(5 * time.Second)

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestTheLastGoodObservationIsNotReportedForEver(t *testing.T) {
+func TestTheLastGoodObservationExpires(t *testing.T) {
 	errIO := errors.New("input/output error")
 	for _, rule := range []struct {
 		name  string
@@ -94,7 +94,7 @@ func TestTheFirstObservationOfAPrimaryMayWaitForACheckpoint(t *testing.T) {
 	}
 }
 
-func TestAStandbyThatRefusesQueriesIsNotReportedAsStreamingForEver(t *testing.T) {
+func TestAStandbyThatRejectsQueriesStopsCountingAsStreaming(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	run(t, h, l, func(*agent.Agent) {
 		wait(5 * time.Second)

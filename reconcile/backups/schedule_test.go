@@ -170,7 +170,7 @@ func TestAPausedClusterBeginsNoScheduledJob(t *testing.T) {
 	c.want("resumed", c.at("2026-11-23 08:00:00"), "backup nightly on b, attempt 1")
 }
 
-func TestAVerificationTakesTheNewestBackupToANodeWithRoom(t *testing.T) {
+func TestTheNewestBackupIsVerifiedOnANodeWithSpace(t *testing.T) {
 	b := reconciletest.NightlyBackup()
 	b.Verify = &spec.Verify{Schedule: "0 5 * * 0"}
 	c := scheduled(t, "2026-11-21 12:00:00", b)
@@ -245,7 +245,7 @@ func catalogOf(words string, now time.Time) []state.CatalogBackup {
 	return list
 }
 
-func TestWhatAnOperatorMayNotDelete(t *testing.T) {
+func TestBackupsThatAnOperatorMayNotDelete(t *testing.T) {
 	now := reconciletest.ParseTime(t, "2026-11-22 12:00:00")
 	for _, rule := range []struct{ name, backups, delete, want string }{
 		{"an old one may go", "n9 n8 n7", "n9", ""},

@@ -118,12 +118,12 @@ func evictRemovedPrimary(rec *state.Record, obs state.Observed) *state.BeginFail
 		primary.Report.Server.Recovery {
 		return nil
 	}
-	canTakeOver := func(n spec.Node) bool {
+	promotable := func(n spec.Node) bool {
 		view := obs.Nodes[n.Name]
 		return n.Promotable() && replicates(rec, obs, n.Name) &&
 			state.ReplayLag(n.Name, view.Report.Server, primary.Report.Server) <= maxSwitchoverLag
 	}
-	if !slices.ContainsFunc(rec.Spec.Nodes, canTakeOver) {
+	if !slices.ContainsFunc(rec.Spec.Nodes, promotable) {
 		return nil
 	}
 	return begin(rec, state.Failover{

@@ -366,7 +366,7 @@ func TestAFetchFailureIsReportedOnce(t *testing.T) {
 	s.want(gitsync.Synced, 1, "")
 }
 
-func TestAFailedTrialStartIsNotRetried(t *testing.T) {
+func TestAFailedDryRunIsNotRetried(t *testing.T) {
 	s := newStory(t, "a b c", spec.ApproveDestructive)
 	s.startFails = true
 	s.push("a b c; shared_buffers=1TB")

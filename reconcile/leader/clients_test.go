@@ -89,7 +89,7 @@ func TestClientsDoNotWaitForTheCheckpointOfThePrimary(t *testing.T) {
 	})
 }
 
-func TestClientsGoOnIfTheChangeIsNotWantedAnyMore(t *testing.T) {
+func TestClientsResumeIfTheChangeIsWithdrawn(t *testing.T) {
 	p := &slowPoolers{need: time.Second}
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
@@ -130,7 +130,7 @@ func TestClientsAreNotHeldIfTheClusterIsPausedDuringTheCheckpoint(t *testing.T) 
 	})
 }
 
-func TestClientsGoOnWhenTheClusterIsPausedAndWaitAgainForTheNextChange(t *testing.T) {
+func TestClientsResumeOnPauseAndAreHeldForTheNextChange(t *testing.T) {
 	p := &slowPoolers{need: time.Second}
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
@@ -153,7 +153,7 @@ func TestClientsGoOnWhenTheClusterIsPausedAndWaitAgainForTheNextChange(t *testin
 	})
 }
 
-func TestClientsThatWaitForNothingGoOn(t *testing.T) {
+func TestClientsResumeWithoutAPendingChange(t *testing.T) {
 	p := &slowPoolers{}
 	held := func() bool { return p.resumed.Load() == 0 }
 	leadConverged(t, &peers{poolers: p, pooler: true, held: held}, nil, func(*store) {
@@ -177,7 +177,7 @@ func removePrimary(s *store, action spec.HoldTimeoutAction) {
 	s.rec = &rec
 }
 
-func TestAChangeThatIsGivenUpForTransactionsIsTriedAgainNowAndThen(t *testing.T) {
+func TestAChangePostponedForTransactionsIsRetried(t *testing.T) {
 	p := &slowPoolers{need: time.Second}
 	p.busy.Store(true)
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
@@ -214,7 +214,7 @@ func setPooler(s *store, pooler *spec.Pooler) {
 	s.rec = &rec
 }
 
-func TestAChangeDoesNotWaitForWhatHeldUpAnother(t *testing.T) {
+func TestAChangeDoesNotInheritAnotherChangesDelay(t *testing.T) {
 	for rule, change := range map[string]func(*store){
 		"transactions may be ended now": func(s *store) {
 			pooler := spec.NewPooler()
@@ -247,7 +247,7 @@ func TestAChangeDoesNotWaitForWhatHeldUpAnother(t *testing.T) {
 	}
 }
 
-func TestPeopleAreToldOfEachChangeThatIsGivenUp(t *testing.T) {
+func TestEachPostponedChangeHasAnEvent(t *testing.T) {
 	p := &slowPoolers{need: time.Second}
 	p.busy.Store(true)
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {

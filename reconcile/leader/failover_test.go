@@ -190,7 +190,7 @@ func TestALeaderProbesThePrimaryBeforeItBeginsAFailover(t *testing.T) {
 	})
 }
 
-func TestNoFailoverBeginsWhenNoStandbyCouldTakeOver(t *testing.T) {
+func TestNoFailoverBeginsWithoutAPromotableStandby(t *testing.T) {
 	p := &peers{}
 	leadConverged(t, p, []string{"a", "c"}, func(s *store) {
 		p.stopHeartbeats()
@@ -201,7 +201,7 @@ func TestNoFailoverBeginsWhenNoStandbyCouldTakeOver(t *testing.T) {
 	})
 }
 
-func TestAnEventSaysThatWritesHaveWaitedForAWhile(t *testing.T) {
+func TestAnEventReportsBlockedWrites(t *testing.T) {
 	leadConverged(t, &peers{}, []string{"b", "c"}, func(s *store) {
 		count := func() (events int) {
 			for _, e := range s.Record().Events {

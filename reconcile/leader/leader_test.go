@@ -233,7 +233,7 @@ func TestAStepWithoutLastingEffectIsRepeatedWithBackoff(t *testing.T) {
 	})
 }
 
-func TestThereAreEventsWhenANodeStopsAndResumesReporting(t *testing.T) {
+func TestEventsReportAnUnreachableAndAReturningNode(t *testing.T) {
 	lead(t, func(c *cluster) {
 		c.report(emptyNode("a"))
 		c.report(emptyNode("b"))
@@ -258,7 +258,7 @@ func TestThereAreEventsWhenANodeStopsAndResumesReporting(t *testing.T) {
 }
 
 // The host of the old leader is often the one that was lost.
-func TestANewLeaderReportsWhatHappenedWhileThereWasNone(t *testing.T) {
+func TestANewLeaderReportsChangesFromTheLeaderlessPeriod(t *testing.T) {
 	lead(t, func(c *cluster) {
 		for range 7 {
 			c.report(emptyNode("a"))

@@ -306,7 +306,7 @@ func TestTheFirstPrimaryIsInitialisedOnce(t *testing.T) {
 
 // Whatever a host looks like, its agent has nothing left to do after a few actions: no action
 // leads back to a state in which it is the next action.
-func TestActionsComeToAnEnd(t *testing.T) {
+func TestActionsConverge(t *testing.T) {
 	words := []string{
 		"", "absent", "older-copy", "stopped", "unguarded", "writable", "unwritten", "unloaded", "unsettled",
 		"drift", "started-before", "aside", "idle", "no-slots", "lost-slot", "left-slot", "launched", "was-primary",

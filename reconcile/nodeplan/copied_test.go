@@ -8,7 +8,7 @@ import (
 )
 
 // The agent's actions on a pre-seeded data directory.
-func TestDataThatSomebodyHasCopied(t *testing.T) {
+func TestPreseededData(t *testing.T) {
 	catchingUp := func(a *state.Assignment) { a.CatchingUp = true }
 	for _, rule := range []struct {
 		name, role, host string

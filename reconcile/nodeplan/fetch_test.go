@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestWhoMayGetWALFromTheRepository(t *testing.T) {
+func TestWhenAStandbyMayFetchArchivedWAL(t *testing.T) {
 	stopped := assigned(state.RoleStandby)
 	stopped.StopReceiver = true
 	for _, rule := range []struct {

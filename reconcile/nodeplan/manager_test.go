@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestFormerManagerEndsWhenThePrimaryBelongsToRam(t *testing.T) {
+func TestPreviousManagerStopsWhenThePrimaryIsAdopted(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		role  state.Role

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestServerThatEndsDuringItsReleaseComesBack(t *testing.T) {
+func TestServerThatExitsDuringItsReleaseIsRestarted(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		role   state.Role

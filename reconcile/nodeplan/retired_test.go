@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestServerThatWasNotTakenOverStaysOnARetiredNode(t *testing.T) {
+func TestUnadoptedServerStaysOnARetiredNode(t *testing.T) {
 	for _, host := range []string{"outside", "outside stopped"} {
 		if got := actionLine(nodeplan.NextAction(assigned(state.RoleRetired), hostWith(t, state.RoleRetired, host))); got != "" {
 			t.Errorf("%s: %s", host, got)

@@ -10,7 +10,7 @@ import (
 )
 
 // The nodes reach each other at their hosts, whatever else a server listens on.
-func TestServerListensAtItsHostAndWhereTheSpecSays(t *testing.T) {
+func TestServerListensOnItsHostAndTheSpecsAddresses(t *testing.T) {
 	for _, c := range []struct{ rule, host, named, want, moved string }{
 		{"nothing else", "10.0.0.11", "", "10.0.0.11", "10.0.0.11"},
 		{"another address", "10.0.0.11", "localhost, 192.168.0.5", "localhost,192.168.0.5,10.0.0.11", "10.0.0.11"},

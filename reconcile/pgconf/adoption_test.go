@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestWhatChangesOnAServerThatIsTakenOver(t *testing.T) {
+func TestChangesToAnAdoptedServer(t *testing.T) {
 	a := state.Assignment{
 		Serial: 1, Node: "a", Role: state.RolePrimary, TLS: state.TLSRequired, Server: state.Server{Version: 15},
 		Settings: map[string]string{"shared_buffers": "256MB", "max_connections": "200", "wal_log_hints": "on", "work_mem": "8MB"},
@@ -37,7 +37,7 @@ func TestWhatChangesOnAServerThatIsTakenOver(t *testing.T) {
 	}
 }
 
-func TestRulesThatAServerLosesWhenItIsTakenOver(t *testing.T) {
+func TestRulesThatAnAdoptedServerLoses(t *testing.T) {
 	a := state.Assignment{HBA: []string{"local all postgres peer map=ramd", "host  all\tapp 10.0.0.0/8 scram-sha-256", "host all all samenet md5", "local app all ident map=staff"}}
 	running := []string{
 		"local app all peer",      // PostgreSQL reports ident as peer
@@ -51,7 +51,7 @@ func TestRulesThatAServerLosesWhenItIsTakenOver(t *testing.T) {
 	}
 }
 
-func TestPlanSaysWhoIsLetInAndWhereTheLogIs(t *testing.T) {
+func TestPlanShowsAccessRulesAndTheLogLocation(t *testing.T) {
 	a := state.Assignment{HBA: []string{"local all all peer map=x", "host all postgres 10.0.0.1/32 scram-sha-256", "host all " + pg.OwnSuperuser + " 10.0.0.1/32 scram-sha-256"}}
 	want := []string{
 		"pg_hba.conf gains rules for ram's own roles, and these for other roles: host all postgres 10.0.0.1/32 scram-sha-256",
@@ -64,7 +64,7 @@ func TestPlanSaysWhoIsLetInAndWhereTheLogIs(t *testing.T) {
 	}
 }
 
-func TestPlanSaysWhichVariablesTheArchiveCommandLoses(t *testing.T) {
+func TestPlanListsTheVariablesThatTheArchiveCommandLoses(t *testing.T) {
 	a := state.Assignment{Settings: map[string]string{"archive_mode": "on", "archive_command": "wal-g wal-push %p"}}
 	found := pg.ExistingServer{
 		Settings:    []pg.RunningSetting{{Name: "archive_command", Value: "wal-g wal-push %p"}, {Name: "archive_mode", Value: "on"}},

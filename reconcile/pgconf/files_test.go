@@ -20,7 +20,7 @@ func standbyAssignment() state.Assignment {
 	}
 }
 
-func TestFilesSayWhatTheyWereWrittenFor(t *testing.T) {
+func TestFilesIdentifyTheirAssignment(t *testing.T) {
 	a := standbyAssignment()
 	files := pgconf.FilesFor(a, pgconf.HostValues{Passfile: "/p"})
 	if got := pgconf.WrittenSerial(files); got != 4 {
@@ -94,7 +94,7 @@ func TestTheLoginTimeoutIsShortUnlessTheSpecHasOne(t *testing.T) {
 	}
 }
 
-func TestDriftIsWhatSomebodyChanged(t *testing.T) {
+func TestDriftIsAManualChange(t *testing.T) {
 	a := standbyAssignment()
 	for _, rule := range []struct {
 		name string

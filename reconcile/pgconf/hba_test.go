@@ -156,7 +156,7 @@ func TestRamdReachesAStandbyThatHasNoRoleForItYet(t *testing.T) {
 }
 
 // The role that initdb made is the only one at first, and PostgreSQL's system user may have another name.
-func TestRamdGetsIntoANewServerWhateverTheSpecSays(t *testing.T) {
+func TestRamdCanConnectToANewServerWithAnySpec(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
 	a := state.Assignment{Role: state.RolePrimary, Term: 1, HBA: pgconf.HBAFor(cluster, state.TLSOff)}

@@ -66,7 +66,7 @@ func TestWithoutKnownValuesTheAssignedOnesStay(t *testing.T) {
 	}
 }
 
-func TestStartObstacles(t *testing.T) {
+func TestStartBlockers(t *testing.T) {
 	running := pg.Server{State: pg.ServerRunning, Slots: make([]pg.Slot, 3)}
 	withLogical := running
 	withLogical.LogicalSlots = []pg.Slot{{Name: "warehouse"}}

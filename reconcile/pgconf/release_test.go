@@ -69,7 +69,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 
 // Since PostgreSQL 17, a standby needs a database name to synchronize logical slots. Without one it logs errors
 // repeatedly.
-func TestStandbysOfReleasedServersGoOnCopyingSlots(t *testing.T) {
+func TestStandbysOfReleasedServersKeepSynchronizingSlots(t *testing.T) {
 	a := state.Assignment{
 		Node: "b", Role: state.RoleStandby, Server: state.Server{Version: 17}, Release: &state.Release{Superuser: "postgres"},
 		Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"},
@@ -110,7 +110,7 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 	}
 }
 
-func TestReleasedServerGetsBackWhatASpecCannotHave(t *testing.T) {
+func TestReleasedServerRegainsSettingsThatASpecCannotHave(t *testing.T) {
 	former := &pgconf.OriginalFiles{
 		Values: map[string]string{"recovery_target_timeline": "2"},
 		Auto:   map[string]string{"restore_command": "fetch", "archive_mode": "on", "archive_command": "push", "recovery_target_name": "then", "jit": "off"},

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestAPlanSaysWhatClientsOfPoolersCannotDo(t *testing.T) {
+func TestAPlanListsTheLimitationsOfPoolers(t *testing.T) {
 	with := func(change func(*spec.Pooler)) *spec.Cluster {
 		p := spec.NewPooler()
 		change(&p)

@@ -121,7 +121,7 @@ func TestPoolersInsistOnTLSWhenPostgreSQLDoes(t *testing.T) {
 	}
 }
 
-func TestAPlannedChangeIsGivenUpForTransactionsIfTheSpecSaysSo(t *testing.T) {
+func TestAPlannedChangeCanBePostponedForTransactions(t *testing.T) {
 	p, app := spec.NewPooler(), pooling.OpenTransaction{Pooler: "b", Client: "10.0.0.9", User: "app", Database: "shop", PID: 7, Since: time.Unix(0, 0)}
 	if got := pooling.AbortReason(p, "a", []pooling.OpenTransaction{app}); got != "" {
 		t.Errorf("by default: %s", got)

@@ -39,7 +39,7 @@ func event(message string) state.Command {
 }
 
 // A follower of another version may have different messages or rules. Its state must be identical anyway.
-func TestFollowersGetWhatTheLeaderComputed(t *testing.T) {
+func TestFollowersApplyTheLeadersResult(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	leader := w.Record
 	if leader.Format != state.RecordFormat {
@@ -59,7 +59,7 @@ func TestFollowersGetWhatTheLeaderComputed(t *testing.T) {
 	}
 }
 
-func TestAnEntryAppliesOnlyToTheRecordItWasComputedFrom(t *testing.T) {
+func TestAnEntryAppliesOnlyToItsBaseState(t *testing.T) {
 	rec := bootstrapped(t)
 	first, err := state.EncodeEntry(rec, event("first"))
 	if err != nil {

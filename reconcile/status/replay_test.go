@@ -25,7 +25,7 @@ func TestReceiveLagAndReplayLagAreSeparate(t *testing.T) {
 	}
 }
 
-func TestStatusNamesWhatStopsReplay(t *testing.T) {
+func TestStatusNamesTheCauseOfStoppedReplay(t *testing.T) {
 	for seen, want := range map[string]string{"b paused": "replay is paused", "b damaged": "its WAL is damaged"} {
 		w := reconciletest.ConvergedWorld(t, "a b")
 		obs := reconciletest.Observe(t, w, seen)

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// idleFloodConns is the total number of connections that BenchmarkStranger opens to the Raft and API ports of all
+// idleFloodConns is the total number of connections that BenchmarkIntruder opens to the Raft and API ports of all
 // nodes.
 const idleFloodConns = 1000
 
-// BenchmarkStranger compares the duration of a failover and of a rolling restart of all ramds with and without a flood
+// BenchmarkIntruder compares the duration of a failover and of a rolling restart of all ramds with and without a flood
 // of idle, unauthenticated connections. It measures RAM_BENCH_RUNS pairs (default 10) on the same cluster, and reports
 // the medians and their ratio.
-func BenchmarkStranger(b *testing.B) {
+func BenchmarkIntruder(b *testing.B) {
 	for _, m := range []struct {
 		name    string
 		measure func(c *Cluster) time.Duration

@@ -53,7 +53,7 @@ func TestResultsAreReadFromBenchmarks(t *testing.T) {
 	}
 }
 
-func TestChartsLeaveOutWhatWasNotMeasured(t *testing.T) {
+func TestChartsOmitMissingMeasurements(t *testing.T) {
 	r := results{}
 	if svg := charts[0].draw(r); svg != "" {
 		t.Errorf("a chart of nothing: %s", svg)

@@ -43,7 +43,7 @@ func oldRecord() *state.Record {
 	return rec
 }
 
-func TestRecordOfARecovery(t *testing.T) {
+func TestClusterStateAfterARecovery(t *testing.T) {
 	now := time.Unix(1700000000, 0).UTC()
 	for _, tt := range []struct {
 		name       string
@@ -270,7 +270,7 @@ func TestRecoveryThatIsKilledCanBeRunAgain(t *testing.T) {
 	}
 }
 
-func TestRecoveryShowsWhatMayBeLost(t *testing.T) {
+func TestRecoveryShowsThePossibleLoss(t *testing.T) {
 	dir := dirWithoutQuorum(t)
 	r := openTest(t, dir)
 	for _, tt := range []struct {

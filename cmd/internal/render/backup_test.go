@@ -173,7 +173,7 @@ func TestJobs(t *testing.T) {
 	}
 }
 
-func TestRestoreShowsWhatIsLost(t *testing.T) {
+func TestRestoreShowsTheDataLoss(t *testing.T) {
 	resp := api.RestoreResponse{
 		Backup: daily(func(*api.BackupInfo) {}), Target: state.RecoveryTarget{Time: noon.Add(time.Hour)}, Node: "a",
 		Range: &api.RecoveryRange{From: 0x5000100, To: 0x7000000, Timeline: 2, Since: noon, Until: noon.Add(100 * time.Minute)},

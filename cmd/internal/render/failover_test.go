@@ -57,7 +57,7 @@ Warnings:
 	}
 }
 
-func TestRefusedPreflightNamesNoNewPrimary(t *testing.T) {
+func TestRejectedPreflightNamesNoNewPrimary(t *testing.T) {
 	var out bytes.Buffer
 	err := Preflight(&out, failover.Preview{
 		Kind: state.KindFailover, Term: 5, InProgress: true, Primary: "a",
@@ -81,7 +81,7 @@ Rejected:
 	}
 }
 
-func TestWhatDoesNotSurvive(t *testing.T) {
+func TestLostStateIsListed(t *testing.T) {
 	lost := failover.LostWithPrimary(pg.PrimaryOnly{Databases: []pg.PrimaryOnlyObjects{{Database: "app", UnloggedTables: []pg.UnloggedTable{{Name: "public.cache", Size: pg.GB}}}}})
 	var preview, plan bytes.Buffer
 	if err := Preflight(&preview, failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", LostState: lost}, Style{}); err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestAnInstallationNeedsEveryProgramThatRamRuns(t *testing.T) {
+func TestAnInstallationNeedsEveryRequiredBinary(t *testing.T) {
 	n := pgtest.New(t, "a")
 	installed, dir := n.Programs.Binaries.Dir, t.TempDir()
 	for _, name := range []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump"} {

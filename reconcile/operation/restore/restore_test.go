@@ -81,7 +81,7 @@ func TestNoFailureIsDetectedDuringARestore(t *testing.T) {
 	}
 }
 
-func TestTheOtherNodesAreCopiedAfterARestore(t *testing.T) {
+func TestTheOtherNodesAreClonedAfterARestore(t *testing.T) {
 	_, after, obs := restoring(t, "a")
 	v := obs.Nodes["a"]
 	v.Report.Data.Generation, v.Report.Server.SwitchPoint = after.MinGeneration, 0x300
@@ -159,7 +159,7 @@ func TestARestoreCannotBeAbortedWhenItsDataIsInPlace(t *testing.T) {
 	}
 }
 
-func TestASecondRestoreIsRefused(t *testing.T) {
+func TestASecondRestoreIsRejected(t *testing.T) {
 	_, after, obs := restoring(t, "b")
 	if _, err := restore.Start(after, obs, state.RestoreSource{}, "b", "anna"); err == nil {
 		t.Error("the second restore was started")

@@ -77,7 +77,7 @@ func TestASwitchoverIsScheduled(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeScheduled(t *testing.T) {
+func TestInvalidSchedulesAreRejected(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c(priority=0) w(witness)")
 	lost := *w.Record
 	reconciletest.BeginFailover(&lost)
@@ -182,7 +182,7 @@ func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
 	}
 }
 
-func TestAScheduledSwitchoverThatWasGivenUpIsTriedAgainForAWhile(t *testing.T) {
+func TestAnAbortedScheduledSwitchoverIsRetried(t *testing.T) {
 	rec, obs := scheduled(t, "c")
 	for _, c := range []struct {
 		rule            string

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// FuzzAnswersOfStrangersAreRead feeds the client arbitrary responses to unauthenticated requests.
-func FuzzAnswersOfStrangersAreRead(f *testing.F) {
+// FuzzUntrustedResponses feeds the client arbitrary responses to unauthenticated requests.
+func FuzzUntrustedResponses(f *testing.F) {
 	f.Add(200, `{"success":true,"data":{"cluster":"demo","node":"b"},"message":"","timestamp":"2026-01-02T03:04:05Z"}`)
 	f.Add(503, `{"success":false,"data":null,"message":"starting"}`)
 	f.Add(200, `{"success":true,"data":[[[[]]]]}`)

@@ -128,7 +128,7 @@ func TestPsqlGetsThePasswordOnlyInItsEnvironment(t *testing.T) {
 	}
 }
 
-func TestPsqlRefusesANodeWithoutData(t *testing.T) {
+func TestPsqlRejectsANodeWithoutData(t *testing.T) {
 	f := newCluster(t)
 	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec()})
 	for _, node := range []string{"w", "z"} {

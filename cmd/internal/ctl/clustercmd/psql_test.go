@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestASpecDoesNotChooseWhatAnOperatorRuns(t *testing.T) {
+func TestASpecDoesNotChooseTheOperatorsPsql(t *testing.T) {
 	t.Setenv("PATH", "")
 	c := spec.NewCluster("demo")
 	c.Postgres.Version, c.Postgres.BinDir = 99, t.TempDir()

@@ -330,7 +330,7 @@ func TestApplyReportsThatAnotherRevisionReplacedIt(t *testing.T) {
 	})
 }
 
-func TestApplyRefusesFlagsThatItWouldIgnore(t *testing.T) {
+func TestApplyRejectsFlagsThatItWouldIgnore(t *testing.T) {
 	t.Chdir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		f := planning(t)

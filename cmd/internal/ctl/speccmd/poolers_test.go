@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestApplyDoesNotWaitForPoolersForEver(t *testing.T) {
+func TestApplyTimesOutWaitingForPoolers(t *testing.T) {
 	for _, test := range []struct {
 		rule  string
 		ctrlC time.Duration

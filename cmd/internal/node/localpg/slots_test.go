@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-func TestTheLagOfANodeThatIsCutOffIsNotKnown(t *testing.T) {
+func TestTheLagOfAPartitionedNodeIsUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &PrimaryWAL{}
 		check := func(what string, wantLag pg.Bytes, wantKnown bool) {

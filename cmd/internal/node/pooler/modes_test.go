@@ -127,7 +127,7 @@ func (h *host) awaitStatement(text string) {
 	})
 }
 
-func TestSessionModeKeepsWhatASessionHasAndHoldsOnlyNewOnes(t *testing.T) {
+func TestSessionModeKeepsSessionStateAndHoldsOnlyNewClients(t *testing.T) {
 	h := newHost(t)
 	h.change("pool_mode = session", func(p *spec.Pooler) { p.Mode = spec.PoolSessions })
 	listener, other := h.mustConnect(h.pooler.Port), h.mustConnect(h.pooler.Port)

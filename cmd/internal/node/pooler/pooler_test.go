@@ -356,7 +356,7 @@ func TestThePoolersRoleGoesWithTheirBlockInTheSpec(t *testing.T) {
 	})
 }
 
-func TestAPoolersRoleThatOwnsSomethingStays(t *testing.T) {
+func TestAPoolerRoleThatOwnsObjectsIsKept(t *testing.T) {
 	h := newHost(t)
 	h.server.SQL(t, "CREATE TABLE public.kept ()")
 	h.server.SQL(t, "ALTER TABLE public.kept OWNER TO ram_pooler")

@@ -275,7 +275,7 @@ func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
 }
 
 // The cluster rotated its tokens after the node was removed, while its ramd was down.
-func TestANodeLearnsThatItWasRemovedAlthoughItsTokenIsRefused(t *testing.T) {
+func TestANodeDetectsItsRemovalAlthoughItsTokenIsRejected(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
 	if err := b.identity.Set(a.identity.Get()); err != nil {

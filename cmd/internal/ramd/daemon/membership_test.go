@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestAnIdentityFollowsTheRecord(t *testing.T) {
+func TestAnIdentityFollowsTheClusterState(t *testing.T) {
 	secrets := func(token string) state.Secrets { return state.Secrets{PeerToken: token} }
 	next := secrets("next")
 	rec := &state.Record{

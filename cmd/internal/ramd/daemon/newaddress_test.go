@@ -40,7 +40,7 @@ func TestRamdNoticesThatItsHostHasAnotherAddress(t *testing.T) {
 	}
 }
 
-func TestAMemberThatMovesIsLookedForAtItsNextAddress(t *testing.T) {
+func TestAMovingMemberIsDialedAtItsNextAddress(t *testing.T) {
 	at := func(host string) *spec.Cluster {
 		return &spec.Cluster{Nodes: []spec.Node{spec.NewNode("a", 1), {Name: "b", Host: host, Ports: spec.Ports{API: 8080, Raft: 7400}}}}
 	}

@@ -317,7 +317,7 @@ func TestAlertIsRepeatedUntilThereIsALeader(t *testing.T) {
 }
 
 // Its host was switched off for a day.
-func TestANodeThatHasJustStartedLooksForALeaderFirst(t *testing.T) {
+func TestAStartingNodeWaitsForALeaderFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat")), &inbox{}
 		n := New(Config{Node: "a", Store: s, Send: box.send, Logger: zerolog.Nop()})

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestHealthChecksMeanWhatTheyMeanInPatroni(t *testing.T) {
+func TestHealthChecksMatchPatroni(t *testing.T) {
 	primary := LocalState{Health: api.Health{Role: state.RolePrimary, Running: true, Tags: map[string]string{"rack": "r1"}}}
 	synchronous := LocalState{Health: api.Health{Role: state.RoleStandby, Running: true, Sync: true, Lag: pg.MB}}
 	synchronous.Facts.Report.Server = pg.Server{State: pg.ServerRunning, Recovery: true, Receiver: &pg.WALReceiver{Status: "streaming"}}

@@ -94,7 +94,7 @@ func TestDefaultsOfANewNode(t *testing.T) {
 	}
 }
 
-func TestARemovalDestroysOnlyWhatItNames(t *testing.T) {
+func TestARemovalDestroysOnlyTheNamedNode(t *testing.T) {
 	copyOfB := reconcile.Step{Node: "b", Destroys: "the copy of the data on b"}
 	for name, c := range map[string]struct {
 		node  api.NodeRef

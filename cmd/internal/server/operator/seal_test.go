@@ -50,7 +50,7 @@ func TestASealedSpecOpensOnlyUnalteredAndInItsCluster(t *testing.T) {
 }
 
 // The first revision has the value without a mark, and in its source. The second one marks it.
-func TestAMarkHidesItsValueInTheWholeRecord(t *testing.T) {
+func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, withMarkers)
 	w.Record.History[0].Source = `"my.key" = "MARKER-1"`
 	rec, err := state.Transition(w.Record, state.Command{AcceptSpec: &state.AcceptSpec{Spec: markedSpec(t), Base: w.Record.Revision}})
