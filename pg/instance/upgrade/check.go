@@ -216,6 +216,8 @@ type rule struct {
 	from, before int
 	// onStandby is set if the objects are not replicated, and warns if the upgrade may proceed.
 	onStandby, warns bool
+	// declared replaces text, as a warning, for one of Target.Slots.
+	declared string
 }
 
 // rules are mostly about objects that a schema-only copy lacks, and that pg_upgrade would discard silently.
@@ -236,6 +238,8 @@ var rules = []rule{
 		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary", before: 17,
 		text: "the logical replication slot %s would be lost, because pg_upgrade keeps such slots only from PostgreSQL 17 " +
 			"on: drop it, and initialize its consumer again after the upgrade",
+		declared: "the logical replication slot %s is created again, without the changes that its consumer has not " +
+			"received: let the consumer catch up first",
 		onStandby: true,
 	},
 	{
@@ -271,9 +275,12 @@ func (c *checker) checkCluster(ctx context.Context, conn *pgx.Conn) error {
 			return err
 		}
 		for _, name := range names {
-			if r.warns {
+			switch {
+			case r.declared != "" && slices.Contains(c.to.Slots, name):
+				c.Warnings = append(c.Warnings, fmt.Sprintf(r.declared, name))
+			case r.warns:
 				c.Warnings = append(c.Warnings, fmt.Sprintf(r.text, name))
-			} else {
+			default:
 				c.problem(r.text, name)
 			}
 		}

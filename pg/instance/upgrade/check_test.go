@@ -65,6 +65,8 @@ func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
 		if len(found.Problems) != len(want) {
 			t.Errorf("problems: %q", found.Problems)
 		}
+		to.Slots = []string{"events"}
+		wantText(t, h.Check(t.Context(), to, n.Sessions.ConnectTo).Warnings, "slot events is created again")
 		to.Binaries.Dir = n.Dir
 		wantText(t, h.Check(t.Context(), to, nil).Problems, "needs pg_upgrade", "install the server and client packages")
 	})

@@ -43,6 +43,8 @@ type Target struct {
 	Binaries program.Binaries
 	// Settings are the parameters with which the server will run, by lower-case name.
 	Settings map[string]string
+	// Slots names the replication slots that ramd creates again if they are lost.
+	Slots []string
 }
 
 // programs returns the runner for the programs of the new version.

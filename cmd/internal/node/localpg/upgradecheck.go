@@ -237,8 +237,12 @@ func (u *Upgrades) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 		return nil, upgrade.Target{}, fmt.Errorf("this node runs PostgreSQL %d: choose a later version", running)
 	}
 	system := state.System{Version: c.Postgres.Version, BinDir: c.Postgres.BinDir}
-	binaries, err := u.findPrograms(u.server.address(), system, inst.SystemUser())
-	return inst, upgrade.Target{Binaries: binaries, Settings: pgconf.SettingsFor(c, n)}, err
+	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n)}
+	for _, slot := range c.Slots {
+		to.Slots = append(to.Slots, slot.Name)
+	}
+	to.Binaries, err = u.findPrograms(u.server.address(), system, inst.SystemUser())
+	return inst, to, err
 }
 
 // connectorFor returns nil unless the server accepts connections.

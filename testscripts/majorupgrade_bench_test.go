@@ -1,0 +1,126 @@
+package testscripts
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// upgradeCase is the content of a cluster that is upgraded.
+type upgradeCase struct {
+	tables, megabytes int
+}
+
+// statements creates tables with a primary key and a TOAST table each. The first one holds the data.
+func (u upgradeCase) statements() []string {
+	return []string{
+		fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d LOOP
+			EXECUTE format('CREATE TABLE t%%s (i int PRIMARY KEY, t text); INSERT INTO t%%1$s VALUES (0, ''x'')', i);
+			IF i %% 100 = 0 THEN COMMIT; END IF;
+		END LOOP; END $$`, u.tables),
+		// A low fill factor makes a page of each row, without much WAL.
+		"ALTER TABLE t1 SET (fillfactor = 10)",
+		fmt.Sprintf("INSERT INTO t1 SELECT i, repeat('x', 800) FROM generate_series(1, %d) i", u.megabytes*128),
+		"VACUUM ANALYZE",
+	}
+}
+
+// BenchmarkMajorUpgrade measures, in turns, how long commits stop in the upgrade of three nodes from PostgreSQL 15 to 18,
+// and how long pg_upgrade --link alone takes for one stopped server with the same tables. It reports the medians of
+// RAM_BENCH_RUNS turns (default 1) and their ratio, whose target is 1.25 or less; the ratio of the pause to the
+// rehearsal's estimate, whose target is between 1/1.5 and 1.5; and the amount of data that a standby receives.
+func BenchmarkMajorUpgrade(b *testing.B) {
+	turns, _ := strconv.Atoi(os.Getenv("RAM_BENCH_RUNS"))
+	for _, u := range []upgradeCase{{10, 50}, {10, 5000}, {5000, 50}} {
+		b.Run(fmt.Sprintf("tables=%d/MB=%d", u.tables, u.megabytes), func(b *testing.B) {
+			for b.Loop() {
+				var pauses, estimates, bare []time.Duration
+				var received float64
+				for range max(turns, 1) {
+					pause, estimate, bytes := u.upgradeCluster(b)
+					pauses, estimates, received = append(pauses, pause), append(estimates, estimate), bytes
+					bare = append(bare, u.upgradeBare(b))
+				}
+				b.Logf("pauses: %v\nestimates: %v\npg_upgrade: %v", pauses, estimates, bare)
+				median := func(d []time.Duration) float64 { return slices.Sorted(slices.Values(d))[len(d)/2].Seconds() }
+				b.ReportMetric(median(pauses), "s-ram")
+				b.ReportMetric(median(bare), "s-pg_upgrade")
+				b.ReportMetric(median(pauses)/median(bare), "ratio")
+				b.ReportMetric(median(pauses)/median(estimates), "pause/estimate")
+				b.ReportMetric(received/1e6, "MB-received")
+				b.ReportMetric(0, "ns/op")
+			}
+		})
+	}
+}
+
+// scope is a testing.TB whose cleanup functions run at the end of one turn.
+type scope struct {
+	testing.TB
+	cleanups []func()
+}
+
+func (s *scope) Cleanup(fn func()) { s.cleanups = append(s.cleanups, fn) }
+
+func (s *scope) end() {
+	for _, fn := range slices.Backward(s.cleanups) {
+		fn()
+	}
+}
+
+var bundleSent = regexp.MustCompile(`"bytes":(\d+).*sent the files of the major upgrade`)
+
+// upgradeCluster returns the write pause, its estimate, and the size of the bundle in bytes.
+func (u upgradeCase) upgradeCluster(b *testing.B) (pause, estimate time.Duration, received float64) {
+	turn := &scope{TB: b}
+	defer turn.end()
+	on15 := onMajor(b, cluster.Spec{Nodes: abc, UseDefaults: true}, 15)
+	on18 := onMajor(b, on15, 18)
+	c := cluster.New(turn, on15.String())
+	c.Start(abc...)
+	c.Apply("")
+	primary := c.AwaitConverged().Primary
+	conn := c.Connect(primary)
+	for _, statement := range u.statements() {
+		if _, err := conn.Exec(b.Context(), statement); err != nil {
+			b.Fatal(err)
+		}
+	}
+	c.CheckHealthy()
+	var rehearsal majorupgrade.Findings
+	c.CtlJSON(&rehearsal, "upgrade", "rehearse", "--to", "18", "--bin-dir", on18.BinDir)
+	pause = commitGap(b, conn.Config(), func() { c.Apply(on18.String()) })
+	if match := bundleSent.FindStringSubmatch(c.Log(primary)); match != nil {
+		received, _ = strconv.ParseFloat(match[1], 64)
+	}
+	return pause, rehearsal.Pause.Round(time.Millisecond), received
+}
+
+// upgradeBare returns the duration of pg_upgrade --link, without initdb, the shutdown and the start.
+func (u upgradeCase) upgradeBare(b *testing.B) time.Duration {
+	old := newManualServer(b)
+	defer os.RemoveAll(old.dir)
+	next, port := old, strconv.Itoa(pgtest.FreePort(b))
+	old.bin, next.bin = pgtest.BinDirOf(b, 15), pgtest.BinDirOf(b, 18)
+	for name, h := range map[string]manualServer{"old": old, "new": next} {
+		h.run("initdb", "-D", name, "--data-checksums", "--encoding=UTF8", "--locale=C.UTF-8", "-A", "trust", "-U", "postgres")
+	}
+	old.configure("old", "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nport = "+port+"\n")
+	old.start("old")
+	for _, statement := range u.statements() {
+		old.run("psql", "-h", "127.0.0.1", "-p", port, "-U", "postgres", "-c", statement)
+	}
+	old.run("pg_ctl", "-D", filepath.Join(old.dir, "old"), "-w", "-s", "-t", "600", "stop")
+	began := time.Now()
+	next.run("pg_upgrade", "--link", "-U", "postgres", "-b", old.bin, "-B", next.bin, "-d", "old", "-D", "new")
+	return time.Since(began).Round(time.Millisecond)
+}

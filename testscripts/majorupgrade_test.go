@@ -1,0 +1,282 @@
+package testscripts
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// onMajor returns s with another major version. It skips the test if that is not installed.
+func onMajor(t testing.TB, s cluster.Spec, major int) cluster.Spec {
+	t.Helper()
+	s.Version, s.BinDir = major, pgtest.BinDirOf(t, major)
+	return s
+}
+
+// upgradable returns a spec whose cluster writeTo can write to.
+func upgradable(t testing.TB, s cluster.Spec, major int) cluster.Spec {
+	s.Postgres += "    hba = [\"host all app 127.0.0.0/8 trust\"]\n"
+	return onMajor(t, s, major)
+}
+
+// upgradeLoad is a cluster with a client that keeps a ledger of its acknowledged writes.
+type upgradeLoad struct {
+	*cluster.Cluster
+	client *client
+}
+
+func newUpgradeLoad(t *testing.T, s cluster.Spec) upgradeLoad {
+	c := applied(t, s)
+	primary := primaryOf(c)
+	fill(c, primary, 2)
+	c.Exec(primary, "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app; CREATE EXTENSION amcheck VERSION '1.3'")
+	return upgradeLoad{c, writeTo(t, c, abc...)}
+}
+
+// accountsInode identifies the file of a table on a node. It changes if the node is cloned.
+func (u upgradeLoad) accountsInode(t *testing.T, node string) uint64 {
+	t.Helper()
+	var path []string
+	u.Until("node "+node+" has the table", cluster.Timeout, func() bool {
+		path, _ = cluster.Column[string](u.Cluster, node, "SELECT pg_relation_filepath('accounts')")
+		return len(path) == 1
+	})
+	var stat syscall.Stat_t
+	if err := syscall.Stat(filepath.Join(u.DataDir(node), path[0]), &stat); err != nil {
+		t.Fatal(err)
+	}
+	return stat.Ino
+}
+
+// upgradeOperation returns the latest major upgrade, or the zero value if no ramd responds.
+func upgradeOperation(c *cluster.Cluster) (latest state.Operation) {
+	for _, node := range c.Running() {
+		var operations []state.Operation
+		if c.Get(node, "/operations", &operations) != nil {
+			continue
+		}
+		for _, op := range operations {
+			if op.Kind == majorupgrade.Name && op.ID > latest.ID {
+				latest = op
+			}
+		}
+		break
+	}
+	return latest
+}
+
+// finalizeUpgrade gives up the standby on the old version, and waits for the end of the upgrade.
+func finalizeUpgrade(c *cluster.Cluster) {
+	c.CtlOK("upgrade", "finalize", "--auto-approve")
+	c.Until("the upgrade is done", cluster.Timeout, func() bool { return upgradeOperation(c).Outcome == state.OutcomeDone })
+}
+
+// check stops the client, and checks that all nodes run the version of s with the same, sound data.
+func (u upgradeLoad) check(t *testing.T, s cluster.Spec) {
+	t.Helper()
+	u.client.end()
+	u.CheckHealthy()
+	u.client.checkLedger(t, u.Cluster, abc...)
+	want := u.Contents(primaryOf(u.Cluster))
+	login, err := u.Credentials()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, node := range abc {
+		const query = `SELECT concat_ws(' ', current_setting('server_version_num')::int / 10000, installed_version = default_version,
+			EXISTS (SELECT FROM pg_stats WHERE tablename = 'accounts')) FROM pg_available_extensions WHERE name = 'amcheck'`
+		if got := u.Query(node, query)[0]; got != fmt.Sprint(s.Version, " t t") {
+			t.Errorf("node %s: version, updated extension and statistics: %s", node, got)
+		}
+		if diff := cmp.Diff(want, u.Contents(node)); diff != "" {
+			t.Errorf("tables on node %s (-primary +standby):\n%s", node, diff)
+		}
+		amcheck := exec.Command(filepath.Join(s.BinDir, "pg_amcheck"), "--host", u.Host(node), "--username", login.User,
+			"--heapallindexed", "--schema", "public", "--table", "pg_catalog.pg_class", pg.Database)
+		amcheck.Env = cluster.Environment("PGPASSWORD=" + login.Password)
+		if out, err := amcheck.CombinedOutput(); err != nil {
+			t.Errorf("pg_amcheck on node %s: %v\n%s", node, err, out)
+		}
+	}
+}
+
+// upgrade upgrades the cluster under load, and checks that no node was cloned and no file is left.
+func (u upgradeLoad) upgrade(t *testing.T, to cluster.Spec) {
+	t.Helper()
+	inodes := func() (found []uint64) {
+		for _, node := range abc {
+			found = append(found, u.accountsInode(t, node))
+		}
+		return found
+	}
+	before := inodes()
+	u.Apply(to.String())
+	finalizeUpgrade(u.Cluster)
+	u.check(t, to)
+	t.Logf("%d rows, the longest pause was %s", u.client.acknowledged, u.client.longestPause)
+	if after := inodes(); !slices.Equal(before, after) {
+		t.Errorf("a node was cloned: the inodes of a table were %d and are %d\n%s", before, after, u.Dump())
+	}
+	for _, node := range abc {
+		if left := u.SiblingDirs(node); len(left) > 0 {
+			t.Errorf("node %s still has %s", node, left)
+		}
+	}
+	u.client.start(t, "SELECT 1")
+}
+
+// failOver kills the primary's host, waits for its replacement, and starts the host again.
+func (u upgradeLoad) failOver(t *testing.T, s cluster.Spec) {
+	t.Helper()
+	before := u.AwaitConverged()
+	u.KillTree(before.Primary)
+	u.Await("another primary", func(s status.Status) error {
+		if s.Primary == "" || s.Primary == before.Primary || s.Term <= before.Term {
+			return fmt.Errorf("primary %q, term %d", s.Primary, s.Term)
+		}
+		return nil
+	})
+	u.Start(before.Primary)
+	u.check(t, s)
+}
+
+func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
+	t.Parallel()
+	_, url := emptyRepository(t)
+	witnesses := []string{"v", "w"}
+	base := cluster.Spec{Nodes: slices.Concat(abc, witnesses), Witnesses: witnesses, AutoFailover: true}
+	on15 := upgradable(t, backedUp(base, repositoryAt(url)), 15)
+	on15.Cluster += "slot \"barman\" {\n}\n"
+	on17, on18 := onMajor(t, on15, 17), onMajor(t, on15, 18)
+	u := newUpgradeLoad(t, on15)
+	u.CtlOK("switchover", "--auto-approve") // the old archive gets a timeline that the new system must not follow
+	u.AwaitConverged()
+	primary := primaryOf(u.Cluster)
+	u.Exec(primary, "CREATE SCHEMA cache; CREATE UNLOGGED TABLE cache.t AS SELECT 1 AS n")
+	if os.Geteuid() == 0 { // only root can install its files
+		u.Exec(primary, "CREATE EXTENSION pgraft")
+	}
+	oldBackup := backUp(u.Cluster)
+
+	u.Part("a missing installation changes nothing", func(t *testing.T) {
+		missing := on17
+		missing.BinDir = filepath.Join(t.TempDir(), "bin")
+		if r := u.TryApply(missing.String()); r.Code != 1 || !strings.Contains(r.Stdout+r.Stderr, "install postgresql-17") {
+			t.Errorf("apply: %s", r)
+		}
+		if op := upgradeOperation(u.Cluster); op.ID != 0 {
+			t.Errorf("%s has begun", op.Title())
+		}
+	})
+	u.Part("15 to 17", func(t *testing.T) { u.upgrade(t, on17) })
+	u.Part("17 to 18", func(t *testing.T) { u.upgrade(t, on18) })
+	u.Part("everything around the server follows", func(t *testing.T) {
+		now := primaryOf(u.Cluster)
+		queries := map[string]string{
+			"SELECT ssl::text FROM pg_stat_ssl WHERE pid = pg_backend_pid()":             "true",
+			"SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'barman'": "1",
+		}
+		if now == primary { // a busy machine may cause a failover
+			queries["SELECT count(*)::text FROM cache.t"] = "1"
+		}
+		if os.Geteuid() == 0 {
+			queries["SELECT num_nodes::text FROM pgraft_get_cluster_status()"] = strconv.Itoa(len(base.Nodes))
+		}
+		for query, want := range queries {
+			if got := u.Query(now, query); !slices.Equal(got, []string{want}) {
+				t.Errorf("%s: got %q, want %s", query, got, want)
+			}
+		}
+	})
+	u.Part("a new and an old backup can be restored", func(t *testing.T) {
+		var id string
+		u.Until("the new system has a backup", cluster.Timeout, func() bool {
+			jobs := u.Jobs()
+			for _, job := range jobs {
+				if job.Kind == state.JobBackup && fmt.Sprint(job.SystemID) == u.SystemID("a") && job.Result != nil {
+					id = job.Result.Backup
+				}
+			}
+			return id != ""
+		})
+		u.CtlOK("backup", "verify", id)
+		u.CtlOK("backup", "verify", oldBackup)
+	})
+	u.Part("a failover works", func(t *testing.T) { u.failOver(t, on18) })
+}
+
+// .ci/versions.sh runs this test.
+func TestMajorUpgradeFrom18To19(t *testing.T) {
+	t.Parallel()
+	on18 := upgradable(t, withFailover(cluster.Spec{Nodes: abc}), 18)
+	on19 := onMajor(t, on18, 19)
+	u := newUpgradeLoad(t, on18)
+	u.upgrade(t, on19)
+	u.failOver(t, on19)
+}
+
+func TestMajorUpgradeSurvivesTheLossOfAHostInEachPhase(t *testing.T) {
+	t.Parallel()
+	on15 := upgradable(t, cluster.Spec{Nodes: abc}, 15)
+	on18 := onMajor(t, on15, 18)
+	u := newUpgradeLoad(t, on15)
+	u.Apply(on18.String(), "--detach")
+
+	// reach waits until the upgrade has entered a phase. It starts the upgrade again if a kill has rolled it back.
+	reach := func(phase string) {
+		u.Until("the upgrade reaches the phase "+phase, cluster.Timeout, func() bool {
+			op := upgradeOperation(u.Cluster)
+			switch {
+			case op.Outcome == state.OutcomeFailed:
+				t.Logf("retrying after: %s", op.Message)
+				u.Ctl("upgrade", "retry", "--detach") // a refusal is followed by another attempt
+				return false
+			case op.Phase.Name == "trial" && phase == "finalize":
+				u.Ctl("upgrade", "finalize", "--auto-approve", "--detach")
+			}
+			return op.Phase.Name != "roll-back" &&
+				slices.ContainsFunc(op.History, func(e state.PhaseEntry) bool { return string(e.Name) == phase })
+		})
+	}
+	// A short phase may have ended before the kill, which must be survived all the same.
+	kill := func(node string) {
+		t.Logf("killing the host of %s in phase %s", node, upgradeOperation(u.Cluster).Phase.Name)
+		u.KillTree(node)
+		u.Start(node)
+	}
+	primary := primaryOf(u.Cluster)
+	standbys := others(abc, primary)
+	reach("rehearse")
+	kill(primary)
+	reach("convert")
+	u.Until("pg_upgrade runs or has run", cluster.Timeout, func() bool {
+		isUpgrade := func(p cluster.Process) bool { return strings.Contains(p.String(), "/pg_upgrade ") }
+		return slices.ContainsFunc(u.Processes(primary), isUpgrade) || upgradeOperation(u.Cluster).Phase.Name != "convert"
+	})
+	kill(primary)
+	reach("start-primary")
+	kill(standbys[0])
+	reach("trial")
+	kill(primary)
+	reach("finalize")
+	kill(standbys[1])
+	reach("clean-up")
+	kill(u.Leader())
+	u.Until("the upgrade is done", cluster.Timeout, func() bool { return upgradeOperation(u.Cluster).Outcome == state.OutcomeDone })
+	u.check(t, on18)
+}
