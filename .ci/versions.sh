@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs TestOneVersion on the oldest and the newest supported PostgreSQL, alongside the installed version that all other
-# tests use. It fails if a version cannot be installed.
+# tests use, and upgrades a cluster from 18 to 19. It fails if a version cannot be installed.
 #
 # Each version comes from the Debian release that ships it. Its packages are unpacked into a directory, which is cached
 # for a week. The tests run in a chroot of that directory, with their own network, PID and IPC namespaces.
@@ -11,7 +11,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-readonly run=${RUN:-TestOneVersion\$}
+readonly run=${RUN:-TestOneVersion\$|TestMajorUpgradeFrom18To19\$}
 readonly download_timeout=600 # seconds, for one version
 readonly cache=${XDG_CACHE_HOME:-$HOME/.cache}/ram-test
 
@@ -36,6 +36,12 @@ release_of() {
   esac
 }
 
+# packages_of VERSION: prints the servers in the version's root directory.
+packages_of() {
+  echo "postgresql-$1"
+  (($1 != 19)) || echo postgresql-18 # for the major upgrade
+}
+
 # download VERSION DIRECTORY RELEASE...: downloads the packages and all their dependencies.
 download() {
   local version=$1 dir=$2 options
@@ -52,7 +58,9 @@ download() {
     -o Acquire::Check-Valid-Until=false -o Acquire::Languages=none -o Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false
     -o APT::Install-Recommends=false -o APT::Sandbox::User=root
   )
-  apt-get -q "${options[@]}" update && apt-get -q -y "${options[@]}" install --download-only "postgresql-$version" dash coreutils
+  # shellcheck disable=SC2046 # the packages are words
+  apt-get -q "${options[@]}" update &&
+    apt-get -q -y "${options[@]}" install --download-only $(packages_of "$version") dash coreutils
 }
 
 # unpack DIRECTORY ROOT: unpacks the downloaded packages without running their scripts.
@@ -79,7 +87,7 @@ unpack() {
 # fetch VERSION: creates the root directory for a version, unless a recent one is cached.
 fetch() {
   local releases root=$cache/postgresql-$1 log=$work/$1.log
-  [[ ! $(find "$root" -maxdepth 0 -mtime -7 2>/dev/null) ]] || return 0
+  [[ ! $(find "$root" -maxdepth 0 -mtime -7 2>/dev/null) || $(cat "$root/packages" 2>/dev/null) != $(packages_of "$1") ]] || return 0
   releases=$(release_of "$1") || fail "no Debian release is known for PostgreSQL $1"
   say "downloading PostgreSQL $1 from Debian $releases"
   # timeout requires a separate process, so run the exported function in a new shell.
@@ -89,7 +97,7 @@ fetch() {
     fail "cannot install PostgreSQL $1: $(grep -m1 '^E:' "$log" || tail -n1 "$log")"
   fi
   rm -rf --one-file-system "$root"
-  touch "$work/$1"
+  packages_of "$1" >"$work/$1/packages"
   mv "$work/$1" "$root"
 }
 
@@ -124,7 +132,7 @@ main() {
   trap 'rm -rf --one-file-system "$work"' EXIT
   chmod 755 "$work"
   export mirror
-  export -f download
+  export -f download packages_of
   for version in "$@"; do fetch "$version"; done
   mkdir "$work/programs"
   CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags=-w -o "$work/programs/" ./cmd/ramd ./cmd/ramctrl

@@ -96,13 +96,13 @@ func (u upgradeCase) upgradeCluster(b *testing.B) (pause, estimate time.Duration
 		}
 	}
 	c.CheckHealthy()
-	var rehearsal majorupgrade.Findings
+	var rehearsal struct{ Findings majorupgrade.Findings }
 	c.CtlJSON(&rehearsal, "upgrade", "rehearse", "--to", "18", "--bin-dir", on18.BinDir)
 	pause = commitGap(b, conn.Config(), func() { c.Apply(on18.String()) })
 	if match := bundleSent.FindStringSubmatch(c.Log(primary)); match != nil {
 		received, _ = strconv.ParseFloat(match[1], 64)
 	}
-	return pause, rehearsal.Pause.Round(time.Millisecond), received
+	return pause, rehearsal.Findings.Pause.Round(time.Millisecond), received
 }
 
 // upgradeBare returns the duration of pg_upgrade --link, without initdb, the shutdown and the start.

@@ -38,14 +38,17 @@ func upgradable(t testing.TB, s cluster.Spec, major int) cluster.Spec {
 type upgradeLoad struct {
 	*cluster.Cluster
 	client *client
+	whole  *testing.T // the client outlives the parts of this test
 }
 
 func newUpgradeLoad(t *testing.T, s cluster.Spec) upgradeLoad {
 	c := applied(t, s)
 	primary := primaryOf(c)
 	fill(c, primary, 2)
-	c.Exec(primary, "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app; CREATE EXTENSION amcheck VERSION '1.3'")
-	return upgradeLoad{c, writeTo(t, c, abc...)}
+	c.Exec(primary, "CREATE ROLE app LOGIN")
+	c.Exec(primary, "GRANT CREATE ON SCHEMA public TO app")
+	c.Exec(primary, "CREATE EXTENSION amcheck VERSION '1.3'")
+	return upgradeLoad{c, writeTo(t, c, abc...), t}
 }
 
 // accountsInode identifies the file of a table on a node. It changes if the node is cloned.
@@ -137,7 +140,7 @@ func (u upgradeLoad) upgrade(t *testing.T, to cluster.Spec) {
 			t.Errorf("node %s still has %s", node, left)
 		}
 	}
-	u.client.start(t, "SELECT 1")
+	u.client.start(u.whole, "SELECT 1")
 }
 
 // failOver kills the primary's host, waits for its replacement, and starts the host again.
@@ -164,10 +167,11 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 	on15.Cluster += "slot \"barman\" {\n}\n"
 	on17, on18 := onMajor(t, on15, 17), onMajor(t, on15, 18)
 	u := newUpgradeLoad(t, on15)
-	u.CtlOK("switchover", "--auto-approve") // the old archive gets a timeline that the new system must not follow
+	u.CtlOK("switchover", "--to", others(abc, primaryOf(u.Cluster))[0], "--auto-approve") // the old archive gets a timeline that the new system must not follow
 	u.AwaitConverged()
 	primary := primaryOf(u.Cluster)
-	u.Exec(primary, "CREATE SCHEMA cache; CREATE UNLOGGED TABLE cache.t AS SELECT 1 AS n")
+	u.Exec(primary, "CREATE SCHEMA cache")
+	u.Exec(primary, "CREATE UNLOGGED TABLE cache.t AS SELECT 1 AS n")
 	if os.Geteuid() == 0 { // only root can install its files
 		u.Exec(primary, "CREATE EXTENSION pgraft")
 	}
@@ -204,11 +208,10 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 		}
 	})
 	u.Part("a new and an old backup can be restored", func(t *testing.T) {
-		var id string
+		id, system := "", u.Query("a", "SELECT system_identifier::text FROM pg_control_system()")[0]
 		u.Until("the new system has a backup", cluster.Timeout, func() bool {
-			jobs := u.Jobs()
-			for _, job := range jobs {
-				if job.Kind == state.JobBackup && fmt.Sprint(job.SystemID) == u.SystemID("a") && job.Result != nil {
+			for _, job := range u.Jobs() {
+				if job.Kind == state.JobBackup && fmt.Sprint(job.SystemID) == system && job.Result.Backup != "" {
 					id = job.Result.Backup
 				}
 			}
@@ -244,13 +247,13 @@ func TestMajorUpgradeSurvivesTheLossOfAHostInEachPhase(t *testing.T) {
 			switch {
 			case op.Outcome == state.OutcomeFailed:
 				t.Logf("retrying after: %s", op.Message)
-				u.Ctl("upgrade", "retry", "--detach") // a refusal is followed by another attempt
+				u.Ctl("upgrade", "retry", "--auto-approve", "--detach") // a refusal is followed by another attempt
 				return false
 			case op.Phase.Name == "trial" && phase == "finalize":
 				u.Ctl("upgrade", "finalize", "--auto-approve", "--detach")
 			}
 			return op.Phase.Name != "roll-back" &&
-				slices.ContainsFunc(op.History, func(e state.PhaseEntry) bool { return string(e.Name) == phase })
+				slices.ContainsFunc(op.History, func(e state.PhaseEntry) bool { return e.Name == phase })
 		})
 	}
 	// A short phase may have ended before the kill, which must be survived all the same.
