@@ -20,8 +20,10 @@ type Recoverer struct {
 	// and superuser password.
 	login func() session.Config
 
-	// verifying is held while a backup is verified.
-	verifying sync.Mutex
+	// usingScratch is held while a scratch directory is in use.
+	usingScratch sync.Mutex
+	// sweeping is held by RemoveAbandonedScratch, so that other users wait for it instead of failing.
+	sweeping sync.Mutex
 }
 
 // New returns a Recoverer for a data directory. login returns the connection parameters of its server.

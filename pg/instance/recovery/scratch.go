@@ -15,9 +15,9 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// scratchDir is the directory in which a backup is verified. Its owner holds a lock on it, which is released when the
-// process exits. A directory that has the marker but is not locked was therefore left by a killed process, and may be
-// removed.
+// scratchDir is the directory in which a backup is verified or an object is extracted. Its owner holds a lock on it,
+// which is released when the process exits. A directory that has the marker but is not locked was therefore left by a
+// killed process, and may be removed.
 //
 //	DIR/ram.json  the marker: written first, removed last
 //	DIR/data      the data directory
@@ -28,16 +28,19 @@ type scratchDir struct {
 	lock *os.File
 }
 
-// ErrScratchBusy is returned while another verification uses the directory.
-var ErrScratchBusy = errors.New("another verification is in progress on this node")
+// ErrScratchBusy is returned while another verification or extraction uses the directory.
+var ErrScratchBusy = errors.New("another verification or extraction is in progress on this node")
 
 func (s *scratchDir) data() string { return filepath.Join(s.path, "data") }
+
+// scratchSuffix turns the path of the data directory into that of the default scratch directory.
+const scratchSuffix = ".ram-verify"
 
 // scratchPath returns the path of the scratch directory. By default it is beside the data
 // directory, whose disk has room for a copy.
 func (r *Recoverer) scratchPath(path string) (string, error) {
 	if path == "" {
-		return r.dir.Path + ".ram-verify", nil
+		return r.dir.Path + scratchSuffix, nil
 	}
 	real, err := datadir.Resolve(path)
 	if err == nil && real != filepath.Clean(path) && r.dir.User.CanRedirect(path) {
@@ -45,6 +48,52 @@ func (r *Recoverer) scratchPath(path string) (string, error) {
 			"specify the directory itself: %s", path, r.dir.User.Name, real)
 	}
 	return real, err
+}
+
+// useScratch calls use with an empty scratch directory, and removes the directory afterwards.
+func (r *Recoverer) useScratch(ctx context.Context, path string, use func(*scratchDir) error) error {
+	r.sweeping.Lock()
+	free := r.usingScratch.TryLock() // all scratch servers use the same socket
+	r.sweeping.Unlock()
+	if !free {
+		return fmt.Errorf("%w; wait for it or cancel it", ErrScratchBusy)
+	}
+	defer r.usingScratch.Unlock()
+	path, err := r.scratchPath(path)
+	if err != nil {
+		return err
+	}
+	s, err := r.openScratch(ctx, path)
+	if err != nil {
+		return err
+	}
+	err = use(s)
+	if removeErr := s.remove(ctx); removeErr != nil {
+		return errors.Join(err, removeErr)
+	}
+	return err
+}
+
+// RemoveAbandonedScratch removes the default scratch directory and its processes if a killed ramd has left them, and
+// reports whether it did. It leaves a directory that is in use, and returns an error for one that is not this node's.
+func (r *Recoverer) RemoveAbandonedScratch(ctx context.Context) (removed bool, err error) {
+	r.sweeping.Lock()
+	defer r.sweeping.Unlock()
+	if !r.usingScratch.TryLock() {
+		return false, nil
+	}
+	defer r.usingScratch.Unlock()
+	s := &scratchDir{r: r, path: r.dir.Path + scratchSuffix}
+	if _, err := r.dir.User.Lstat(s.path); errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	if err = s.acquire(); errors.Is(err, ErrScratchBusy) {
+		return false, nil
+	}
+	if err == nil {
+		err = s.remove(ctx)
+	}
+	return err == nil, err
 }
 
 // openScratch creates an empty scratch directory, after removing the leftovers of a killed process. The caller must
@@ -68,15 +117,20 @@ func (r *Recoverer) openScratch(ctx context.Context, path string) (*scratchDir, 
 		return nil, err
 	}
 	r.dir.Step("scratch directory locked")
-	m := datadir.Marker{Cluster: r.dir.Cluster, Node: r.dir.Node}
-	err := errors.Join(r.dir.User.MakeDir(path), r.dir.WriteMarker(path, m))
-	if err == nil {
-		err = r.dir.User.MakeDir(s.data())
-	}
-	if err != nil {
+	if err := s.prepare(); err != nil {
 		return nil, errors.Join(err, s.remove(ctx))
 	}
 	return s, nil
+}
+
+// prepare creates the marker and an empty data directory.
+func (s *scratchDir) prepare() error {
+	dir := s.r.dir
+	m := datadir.Marker{Cluster: dir.Cluster, Node: dir.Node}
+	if err := errors.Join(dir.User.MakeDir(s.path), dir.WriteMarker(s.path, m)); err != nil {
+		return err
+	}
+	return dir.User.MakeDir(s.data())
 }
 
 // acquire creates the directory if necessary, and locks it. Its previous owner may remove it

@@ -50,7 +50,7 @@ var ErrCorrupt = errors.New("the backup has damaged data")
 
 // Verify restores a backup in a scratch directory, recovers it, verifies every page checksum and compares every B-tree
 // index with its table. The node's own server may be running and is not affected. Verify removes the scratch directory
-// and its processes; if ramd is killed, the next Verify does so.
+// and its processes; if ramd is killed, RemoveAbandonedScratch or the next Verify does so.
 //
 // It returns ErrCorrupt for damaged data, a *TargetError if the available WAL does not contain the target, and
 // ErrScratchBusy if another verification is running. The result reflects the checks completed so far, even on error.
@@ -61,52 +61,49 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 	if err := o.check(); err != nil {
 		return Checked{}, err
 	}
-	if !r.verifying.TryLock() { // all verifications use the same socket
-		return Checked{}, fmt.Errorf("%w; wait for it or cancel it", ErrScratchBusy)
-	}
-	defer r.verifying.Unlock()
-	path, err := r.scratchPath(o.Dir)
-	if err != nil {
-		return Checked{}, err
-	}
-	s, err := r.openScratch(ctx, path)
-	if err != nil {
-		return Checked{}, err
-	}
-	defer func() {
-		if removeErr := s.remove(ctx); removeErr != nil {
-			err = errors.Join(err, removeErr)
+	err = r.useScratch(ctx, o.Dir, func(s *scratchDir) error {
+		r.dir.Step("verifying")
+		server := s.server("verify", o.Progress)
+		if checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions); err != nil {
+			return err
 		}
-	}()
-	r.dir.Step("verifying")
-	err = r.verify(ctx, s, o, &checked)
+		if err := r.checkPages(ctx, s.data(), o.Progress, &checked); err != nil || o.SkipIndexes {
+			return err
+		}
+		return r.checkIndexes(ctx, server, o.Progress, &checked)
+	})
 	return checked, err
 }
 
-func (r *Recoverer) verify(ctx context.Context, s *scratchDir, o VerifyOptions, checked *Checked) error {
+// server returns the directory's temporary server, which is not running. name is that of its log file.
+func (s *scratchDir) server(name string, progress func(RecoveryProgress)) *tempServer {
+	return &tempServer{r: s.r, dir: s.data(), aux: s.path, name: name, port: s.r.tempPort(verifyPort), progress: progress}
+}
+
+// restore fetches a backup into the empty directory, recovers it and shuts the server down.
+func (s *scratchDir) restore(
+	ctx context.Context, server *tempServer, id pg.SystemID, fetch func(context.Context, string, int, int) error,
+	o RecoveryOptions,
+) (datadir.Recovered, error) {
 	reportPhase(o.Progress, PhaseFetch)
-	uid, gid := r.fileOwner()
-	if err := o.Fetch(ctx, s.data(), uid, gid); err != nil {
-		return err
+	uid, gid := s.r.fileOwner()
+	if err := fetch(ctx, s.data(), uid, gid); err != nil {
+		return datadir.Recovered{}, err
 	}
-	r.dir.Step("fetched")
-	if err := r.checkFetched(ctx, s.data(), o.SystemID); err != nil {
-		return err
+	s.r.dir.Step("fetched")
+	if err := s.r.checkFetched(ctx, s.data(), id); err != nil {
+		return datadir.Recovered{}, err
 	}
 	if err := s.checkTablespaces(); err != nil {
-		return err
+		return datadir.Recovered{}, err
 	}
 	reportPhase(o.Progress, PhaseRecover)
-	server := &tempServer{r: r, dir: s.data(), aux: s.path, name: "verify", port: r.tempPort(verifyPort), progress: o.Progress}
-	var err error
-	if checked.Recovered, err = r.recoverTo(ctx, server, o.RecoveryOptions); err != nil {
-		return r.explainTablespaces(err, s.data())
+	recovered, err := s.r.recoverTo(ctx, server, o)
+	if err != nil {
+		return recovered, s.r.explainTablespaces(err, s.data())
 	}
-	r.dir.Step("recovered")
-	if err := r.checkPages(ctx, s.data(), o.Progress, checked); err != nil || o.SkipIndexes {
-		return err
-	}
-	return r.checkIndexes(ctx, server, o.Progress, checked)
+	s.r.dir.Step("recovered")
+	return recovered, nil
 }
 
 // checkTablespaces returns an error if the server would write outside of the scratch directory.

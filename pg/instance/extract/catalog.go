@@ -1,0 +1,155 @@
+package extract
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// table is a table of the recovered database. The fields are in the order of tablesQuery.
+type table struct {
+	// Root is the table whose copy receives this table's rows: itself, or an ancestor.
+	Root, OID    uint32
+	Schema, Name string
+	// Kind is relkind: "r" for a table with rows of its own, "p" for a partitioned and "f" for a foreign table.
+	Kind                  string
+	Unlogged, RowSecurity bool
+	OwnerOID              uint32
+	Owner                 string
+}
+
+func (t table) String() string { return pg.ObjectName{Schema: t.Schema, Table: t.Name}.String() }
+
+func (t table) quoted() string { return pgx.Identifier{t.Schema, t.Name}.Sanitize() }
+
+// tablesQuery lists table $2 of schema $1, each followed by its partitions and children. Without $2 it lists all tables
+// of the schema, except that a partition appears only below its topmost ancestor there. Without $1 it covers all schemas.
+const tablesQuery = `
+WITH RECURSIVE tree(root, oid) AS (
+    SELECT c.oid, c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE c.relkind IN ('r', 'p') AND (n.nspname::text = $1 OR $1 = '' AND c.oid >= 16384) AND (c.relname::text = $2 OR $2 = ''
+      AND NOT EXISTS (SELECT FROM pg_partition_ancestors(c.oid) a JOIN pg_class p ON p.oid = a.relid
+                      WHERE p.oid <> c.oid AND p.relnamespace = c.relnamespace))
+  UNION
+    SELECT t.root, i.inhrelid FROM tree t JOIN pg_inherits i ON i.inhparent = t.oid)
+SELECT t.root, c.oid, n.nspname, c.relname, c.relkind::text, c.relpersistence = 'u', c.relrowsecurity,
+  c.relowner, pg_get_userbyid(c.relowner)
+FROM tree t JOIN pg_class c ON c.oid = t.oid JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relpersistence <> 't'
+ORDER BY t.root, c.oid <> t.root, c.oid`
+
+// readTables finds the tables of the object. It returns ErrNoObject if the object does not exist.
+func (e *extraction) readTables(ctx context.Context) (err error) {
+	rows, _ := e.source.Query(ctx, tablesQuery, e.Object.Schema, e.Object.Table)
+	if e.tables, err = pgx.CollectRows(rows, pgx.RowToStructByPos[table]); err != nil {
+		return fmt.Errorf("read the recovered catalog: %w", err)
+	}
+	switch {
+	case len(e.tables) > 0 || e.Object.IsDatabase():
+		return nil
+	case e.Object.Table != "":
+		return e.absent(e.Object)
+	}
+	_, err = e.schemaOwner(ctx)
+	return err
+}
+
+// schemaOwner returns the owner of the object's schema, or ErrNoObject.
+func (e *extraction) schemaOwner(ctx context.Context) (owner role, err error) {
+	err = e.source.QueryRow(ctx, "SELECT nspowner, pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname::text = $1",
+		e.Object.Schema).Scan(&owner.oid, &owner.name)
+	if err == pgx.ErrNoRows {
+		err = e.absent(e.Object)
+	}
+	return owner, err
+}
+
+// relationsQuery lists the files that are read for the tables $1: their own, and their TOAST tables with indexes. A dump
+// ($2) also reads all sequences, and plans queries on the tables of extensions. $3 selects the whole database.
+const relationsQuery = `
+WITH toast AS (SELECT reltoastrelid FROM pg_class WHERE oid = ANY ($1))
+SELECT d.oid, pg_relation_filenode(c.oid)
+FROM pg_class c LEFT JOIN pg_index i ON i.indexrelid = c.oid, pg_database d
+WHERE d.datname = current_database() AND NOT c.relisshared AND pg_relation_filenode(c.oid) IS NOT NULL
+  AND ($3 OR c.oid = ANY ($1) OR coalesce(i.indrelid, c.oid) IN (TABLE toast)
+    OR $2 AND (c.relkind = 'S' OR i.indrelid = ANY ($1) AND i.indrelid IN (SELECT unnest(extconfig) FROM pg_extension)))`
+
+// selectRelations selects the files of the object as the recovered catalog lists them.
+func (e *extraction) selectRelations(ctx context.Context) error {
+	var r relation
+	rows, _ := e.source.Query(ctx, relationsQuery, e.tableOIDs(), e.DumpFile != "", e.Object.IsDatabase())
+	_, err := pgx.ForEachRow(rows, []any{&r.database, &r.filenode}, func() error {
+		e.selection.add(r.database, r.filenode)
+		return nil
+	})
+	return err
+}
+
+func (e *extraction) tableOIDs() []uint32 {
+	oids := make([]uint32, len(e.tables))
+	for i, t := range e.tables {
+		oids[i] = t.OID
+	}
+	return oids
+}
+
+// checkTables warns about tables whose rows the result will lack. It returns ErrNoObject if that is the only table.
+func (e *extraction) checkTables() error {
+	if e.Object.Table != "" && len(e.tables) == 1 && e.tables[0].Unlogged {
+		return fmt.Errorf("%w: %s is unlogged, so neither the backup nor the WAL has its rows", ErrNoObject, e.Object)
+	}
+	var unlogged, foreign, elsewhere []string
+	for _, t := range e.tables {
+		switch {
+		case t.Unlogged && t.Kind == "r":
+			unlogged = append(unlogged, t.String())
+		case t.Kind == "f":
+			foreign = append(foreign, t.String())
+		case e.DumpFile != "" && e.Object.Table == "" && !e.Object.IsDatabase() && t.Schema != e.Object.Schema:
+			elsewhere = append(elsewhere, t.String())
+		}
+	}
+	e.warn("no backup has the rows of unlogged tables", unlogged)
+	e.warn("no backup has the rows of foreign partitions", foreign)
+	e.warn("the dump lacks partitions and children in other schemas", elsewhere)
+	return nil
+}
+
+// maxNamed limits the objects that a warning names, because it is stored in the cluster state.
+const maxNamed = 5
+
+// warn adds a warning about some objects, unless there are none.
+func (e *extraction) warn(text string, objects []string) {
+	slices.Sort(objects)
+	if objects = slices.Compact(objects); len(objects) > maxNamed {
+		objects = append(objects[:maxNamed], fmt.Sprintf("and %d more", len(objects)-maxNamed))
+	}
+	if len(objects) > 0 {
+		e.result.Warnings = append(e.result.Warnings, text+": "+strings.Join(objects, ", "))
+	}
+}
+
+// column is a column of a recovered table. Type is in SQL syntax.
+type column struct{ Name, Type string }
+
+// columnsQuery lists the stored columns of table $1, with the base types of domains.
+const columnsQuery = `
+SELECT a.attname, (
+  WITH RECURSIVE base(oid, typmod, depth) AS (
+      SELECT a.atttypid, a.atttypmod, 0
+    UNION ALL
+      SELECT t.typbasetype, t.typtypmod, depth + 1 FROM base JOIN pg_type t USING (oid) WHERE t.typtype = 'd')
+  SELECT format_type(oid, typmod) FROM base ORDER BY depth DESC LIMIT 1)
+FROM pg_attribute a
+WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v'
+ORDER BY a.attnum`
+
+func (e *extraction) columns(ctx context.Context, t table) ([]column, error) {
+	rows, _ := e.source.Query(ctx, columnsQuery, t.OID)
+	return pgx.CollectRows(rows, pgx.RowToStructByPos[column])
+}

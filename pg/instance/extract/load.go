@@ -1,0 +1,169 @@
+package extract
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
+)
+
+// loader copies the rows of tables to the primary. Both of its sessions are a superuser's, so it must not run code that
+// the owner of a table controls. It therefore creates no constraints, defaults, generated columns or indexes, uses only
+// inert types, and reads with COPY, because planning a query evaluates the expressions of indexes and statistics.
+type loader struct {
+	*extraction
+	primary  *pgx.Conn
+	encoding string // of the recovered database
+	progress io.Writer
+	asText   []string // the columns whose type was replaced
+}
+
+// loadTables creates the destination table or schema in one transaction.
+func (e *extraction) loadTables(ctx context.Context) error {
+	l := &loader{extraction: e, progress: e.report(PhaseLoad)}
+	// COPY rejects generated columns, although their values are stored. The recovered catalog is disposable.
+	_, err := e.source.Exec(ctx, "UPDATE pg_attribute SET attgenerated = '' WHERE attgenerated = 's' AND attrelid = ANY ($1)",
+		e.tableOIDs())
+	if err == nil {
+		err = e.source.QueryRow(ctx, "SELECT current_setting('server_encoding'), set_config('lc_monetary', 'C', false)").
+			Scan(&l.encoding, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("prepare the recovered server: %w", err)
+	}
+	err = e.Destination.transaction(ctx, func(primary *pgx.Conn) error {
+		l.primary = primary
+		return l.load(ctx)
+	})
+	if err != nil {
+		return fmt.Errorf("load %s: %w", e.Destination.Name, err)
+	}
+	e.warn("columns were loaded as text, because their types are gone or can run code", l.asText)
+	return nil
+}
+
+func (l *loader) load(ctx context.Context) error {
+	to := l.Destination.Name
+	if to.Table == "" {
+		owner, err := l.schemaOwner(ctx)
+		if err != nil {
+			return err
+		}
+		if _, err := l.primary.Exec(ctx, "CREATE SCHEMA "+quote(to.Schema)); err != nil {
+			return err
+		}
+		if err := l.Destination.finish(ctx, l.primary, "SCHEMA "+quote(to.Schema), owner); err != nil {
+			return err
+		}
+	}
+	var name, columns string // of the copy that is being filled
+	for _, t := range l.tables {
+		var err error
+		if t.OID == t.Root {
+			name = pgx.Identifier{to.Schema, cmp.Or(to.Table, t.Name)}.Sanitize()
+			columns, err = l.createTable(ctx, t, name)
+		}
+		if err == nil && t.Kind == "r" {
+			err = l.copyRows(ctx, t.quoted()+columns, name)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", t, err)
+		}
+	}
+	return nil
+}
+
+// inertType is a condition on the pg_type row t: its input runs no user-defined SQL. That holds for built-in types, for
+// enums, for base types, which only a superuser can create, and for arrays of these. The constraints of a domain are
+// arbitrary code, and composite and range types can contain domains.
+const inertType = `(t.oid < 16384 OR (SELECT e.typtype = 'e' OR e.typtype = 'b' AND (e.typelem = 0 OR e.typlen <> -1) FROM pg_type e
+  WHERE e.oid = CASE WHEN t.typtype = 'b' AND t.typlen = -1 AND t.typelem <> 0 THEN t.typelem ELSE t.oid END))`
+
+// usableTypesQuery reports for each type name in $1 whether it exists and is inert.
+const usableTypesQuery = `SELECT coalesce(` + inertType + `, false)
+FROM unnest($1::text[]) WITH ORDINALITY u(name, n) LEFT JOIN pg_type t ON t.oid = to_regtype(u.name) ORDER BY n`
+
+// unsafeColumnsQuery counts the columns of table $1 whose type is not inert.
+const unsafeColumnsQuery = `SELECT count(*) FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid
+WHERE a.attrelid = $1::text::regclass AND NOT ` + inertType
+
+// createTable creates the empty copy of a table, and returns its column list for COPY.
+func (l *loader) createTable(ctx context.Context, t table, name string) (list string, err error) {
+	columns, err := l.columns(ctx, t)
+	if err != nil {
+		return "", err
+	}
+	var names, types, definitions []string
+	for _, c := range columns {
+		names, types = append(names, quote(c.Name)), append(types, c.Type)
+	}
+	rows, _ := l.primary.Query(ctx, usableTypesQuery, types)
+	usable, err := pgx.CollectRows(rows, pgx.RowTo[bool])
+	if err != nil {
+		return "", err
+	}
+	for i, c := range columns {
+		if !usable[i] {
+			c.Type, l.asText = "text", append(l.asText, t.Name+"."+c.Name)
+		}
+		definitions = append(definitions, names[i]+" "+c.Type)
+	}
+	create := fmt.Sprintf("CREATE TABLE %s (%s)", name, strings.Join(definitions, ", "))
+	if t.RowSecurity { // without policies, so that a grant on all tables of the schema reveals no rows
+		create += "; ALTER TABLE " + name + " ENABLE ROW LEVEL SECURITY"
+	}
+	if _, err := l.primary.Exec(ctx, create); err != nil {
+		return "", err
+	}
+	var unsafe int
+	if err := l.primary.QueryRow(ctx, unsafeColumnsQuery, name).Scan(&unsafe); err != nil || unsafe > 0 {
+		return "", cmp.Or(err, fmt.Errorf("a type of its columns was replaced concurrently; run the command again"))
+	}
+	l.result.Tables++
+	if len(names) > 0 {
+		list = " (" + strings.Join(names, ", ") + ")"
+	}
+	return list, l.Destination.finish(ctx, l.primary, "TABLE "+name, role{t.OwnerOID, t.Owner})
+}
+
+// copyRows appends the rows of one recovered table, given with its column list, to a table on the primary.
+func (l *loader) copyRows(ctx context.Context, from, to string) error {
+	options := " (ENCODING " + literal(l.encoding) + ")"
+	return pipe(ctx, func(ctx context.Context, w io.Writer) error {
+		buffered := bufio.NewWriterSize(io.MultiWriter(w, l.progress), 64<<10)
+		if _, err := l.source.PgConn().CopyTo(ctx, buffered, "COPY "+from+" TO STDOUT"+options); err != nil {
+			return err
+		}
+		return buffered.Flush()
+	}, func(ctx context.Context, r io.Reader) error {
+		tag, err := l.primary.PgConn().CopyFrom(ctx, r, "COPY "+to+" FROM STDIN"+options)
+		l.result.Rows += tag.RowsAffected()
+		return err
+	})
+}
+
+// pipe connects a producer to a consumer. If one fails, the other is canceled, and the first error is returned.
+func pipe(ctx context.Context, produce func(context.Context, io.Writer) error, consume func(context.Context, io.Reader) error) error {
+	r, w := io.Pipe()
+	group, ctx := errgroup.WithContext(ctx)
+	defer context.AfterFunc(ctx, func() { r.CloseWithError(ctx.Err()) })()
+	group.Go(func() error {
+		if err := produce(ctx, w); err != nil {
+			return err
+		}
+		return w.Close()
+	})
+	group.Go(func() error {
+		if err := consume(ctx, r); err != nil {
+			return err
+		}
+		_, err := io.Copy(io.Discard, r)
+		return err
+	})
+	return group.Wait()
+}

@@ -1,0 +1,235 @@
+package extract
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+
+	"github.com/ramhq/ram/pg"
+)
+
+// Backup is a base backup whose files can be read individually.
+type Backup interface {
+	Files
+	// Sizes returns the size in bytes of every file, by path. The caller must not modify the map.
+	Sizes() map[string]int64
+}
+
+// Selection is the set of a backup's files that an extraction restores. It only grows. The zero value contains every
+// file. It is not safe for concurrent use while it changes.
+type Selection struct {
+	backup Backup // nil if every file is selected
+	// relations has an entry for each relation of the backup, which is true if it is selected.
+	relations map[relation]bool
+	selected  int
+	// dirs has the directory with the catalogs of each database of the backup.
+	dirs map[uint32]string
+	// Found is false if the backup has no object of the requested name. It may have been created or renamed later.
+	Found bool
+}
+
+// relation identifies the files of a table, index or sequence. It omits the tablespace, because ALTER DATABASE SET
+// TABLESPACE copies files without writing their content to the WAL.
+type relation struct{ database, filenode uint32 }
+
+// relationFile matches the forks and segments of a relation in a database, except the small initialization fork. See
+// https://www.postgresql.org/docs/current/storage-file-layout.html.
+var relationFile = regexp.MustCompile(`^(?:base|pg_tblspc/\d+/[^/]+)/(\d+)/(\d+)(?:_fsm|_vm)?(?:\.\d+)?$`)
+
+func relationOf(path string) (r relation, ok bool) {
+	match := relationFile.FindStringSubmatch(path)
+	if match == nil {
+		return r, false
+	}
+	return relation{parseOID(match[1]), parseOID(match[2])}, true
+}
+
+// parseOID returns zero for invalid text.
+func parseOID(text string) uint32 {
+	oid, _ := strconv.ParseUint(text, 10, 32)
+	return uint32(oid)
+}
+
+// Contains reports whether a file is restored. Any other file must be created sparse, at its full size.
+func (s *Selection) Contains(path string) bool {
+	r, ok := relationOf(path)
+	return s.backup == nil || !ok || s.relations[r]
+}
+
+// Size returns the total size of the selected files. ok is false if all files are selected.
+func (s *Selection) Size() (size pg.Bytes, ok bool) {
+	if s.backup == nil {
+		return 0, false
+	}
+	for path, bytes := range s.backup.Sizes() {
+		if s.Contains(path) {
+			size += pg.Bytes(bytes)
+		}
+	}
+	return size, true
+}
+
+// Select predicts the files that an object needs, from the catalogs as they are in the backup. A dump also needs the
+// sequences. If b is nil, or its catalogs are in an unknown format, all files are selected.
+func Select(ctx context.Context, b Backup, object pg.ObjectName, dump bool) (*Selection, error) {
+	if b == nil {
+		return &Selection{Found: true}, nil
+	}
+	s := &Selection{backup: b, relations: map[relation]bool{}, dirs: map[uint32]string{}}
+	for file := range b.Sizes() {
+		if r, ok := relationOf(file); ok {
+			s.relations[r] = false
+		} else if dir := path.Dir(file); path.Base(file) == filenodeMapFile && dir != "global" {
+			s.dirs[parseOID(path.Base(dir))] = dir
+		}
+	}
+	err := s.predict(ctx, object, dump)
+	if errors.Is(err, errUnreadable) {
+		return &Selection{Found: true}, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the catalogs in the backup: %w", err)
+	}
+	return s, nil
+}
+
+func (s *Selection) predict(ctx context.Context, object pg.ObjectName, dump bool) error {
+	databases, err := databasesNamed(ctx, s.backup, object.Database)
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(databases, func(oid uint32, _ bool) bool { return s.dirs[oid] == "" })
+	if len(databases) == 0 {
+		return s.addOriginalCatalogs(ctx, 0)
+	}
+	for database := range databases {
+		if object.IsDatabase() {
+			s.Found = true
+			for r := range s.relations {
+				if r.database == database {
+					s.add(database, r.filenode)
+				}
+			}
+			continue
+		}
+		catalogs, err := s.addCatalogs(ctx, s.backup, database, s.dirs[database])
+		if err != nil {
+			return err
+		}
+		if err := s.addTables(ctx, database, catalogs, object, dump); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// origins returns the databases of the backup from which a database may have its files. One that was created later may
+// be a copy of any of them, with the same file numbers: CREATE DATABASE does not always write the content to the WAL.
+func (s *Selection) origins(database uint32) []uint32 {
+	if s.dirs[database] != "" {
+		return []uint32{database}
+	}
+	return slices.Collect(maps.Keys(s.dirs))
+}
+
+// add selects the files of a relation, if the backup has any. Otherwise the relation comes entirely from the WAL.
+func (s *Selection) add(database, filenode uint32) {
+	for _, origin := range s.origins(database) {
+		r := relation{origin, filenode}
+		if selected, exists := s.relations[r]; exists && !selected {
+			s.relations[r] = true
+			s.selected++
+		}
+	}
+}
+
+// addOriginalCatalogs selects the catalogs of a database's origins.
+func (s *Selection) addOriginalCatalogs(ctx context.Context, database uint32) error {
+	for _, origin := range s.origins(database) {
+		if _, err := s.addCatalogs(ctx, s.backup, origin, s.dirs[origin]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// catalogFiles has the file numbers that each catalog of a database has or once had, by OID.
+type catalogFiles map[uint32][]uint32
+
+// addCatalogs selects the catalogs of the database in a directory of files, except the content of large objects. Their
+// file numbers are arbitrary after VACUUM FULL. If pg_class is unreadable, the mapped catalogs are still selected.
+func (s *Selection) addCatalogs(ctx context.Context, files Files, database uint32, dir string) (catalogFiles, error) {
+	mapped, err := readFilenodeMap(ctx, files, dir)
+	if err != nil {
+		return nil, err
+	}
+	catalogs := catalogFiles{}
+	for oid, filenode := range mapped {
+		catalogs[oid] = []uint32{filenode}
+		s.add(database, filenode)
+	}
+	readable := false
+	err = scan(ctx, files, dir, mapped[classOID], func(t tuple) {
+		oid, filenode := t.oid(0), t.oid(filenodeAt)
+		readable = readable || oid == classOID
+		if oid < firstNormalOID && oid != largeObjectOID && oid != largeObjectIndexOID && filenode != 0 &&
+			!slices.Contains(catalogs[oid], filenode) {
+			catalogs[oid] = append(catalogs[oid], filenode)
+			s.add(database, filenode)
+		}
+	})
+	if err == nil && !readable {
+		err = errUnreadable
+	}
+	return catalogs, err
+}
+
+// toastName matches the name of a TOAST table or its index, which contains the OID of the owning table.
+var toastName = regexp.MustCompile(`^pg_toast_(\d+)(?:_index)?$`)
+
+// addTables selects the relations of a table or schema, their descendants and TOAST tables, and optionally all
+// sequences, which pg_dump 18 reads even if it dumps one table. The indexes in a schema are left out.
+func (s *Selection) addTables(ctx context.Context, database uint32, catalogs catalogFiles, object pg.ObjectName, sequences bool) error {
+	var err error
+	read := func(catalog uint32, visit func(tuple)) {
+		for _, filenode := range catalogs[catalog] {
+			err = errors.Join(err, scan(ctx, s.backup, s.dirs[database], filenode, visit))
+		}
+	}
+	schemas, indexes, wanted := map[uint32]bool{}, map[uint32]bool{}, map[uint32]bool{}
+	children := map[uint32][]uint32{}
+	read(namespaceOID, func(t tuple) { schemas[t.oid(0)] = schemas[t.oid(0)] || t.name() == object.Schema })
+	read(inheritsOID, func(t tuple) { children[t.oid(parentAt)] = append(children[t.oid(parentAt)], t.oid(0)) })
+	if object.Table == "" {
+		read(indexOID, func(t tuple) { indexes[t.oid(0)] = true })
+	}
+	var want func(oid uint32)
+	want = func(oid uint32) {
+		if !wanted[oid] {
+			wanted[oid] = true
+			for _, child := range children[oid] {
+				want(child)
+			}
+		}
+	}
+	read(classOID, func(t tuple) {
+		if schemas[t.oid(namespaceAt)] && !indexes[t.oid(0)] && (object.Table == "" || t.name() == object.Table) {
+			want(t.oid(0))
+		}
+	})
+	s.Found = s.Found || len(wanted) > 0
+	if sequences {
+		read(sequenceOID, func(t tuple) { want(t.oid(0)) })
+	}
+	read(classOID, func(t tuple) {
+		if toast := toastName.FindStringSubmatch(t.name()); wanted[t.oid(0)] || toast != nil && wanted[parseOID(toast[1])] {
+			s.add(database, t.oid(filenodeAt))
+		}
+	})
+	return err
+}
