@@ -17,6 +17,17 @@ type ObjectName struct {
 // IsDatabase reports whether n names a whole database.
 func (n ObjectName) IsDatabase() bool { return n.Schema == "" }
 
+// Innermost returns the field of n that holds the object's own name.
+func (n *ObjectName) Innermost() *string {
+	switch {
+	case n.Table != "":
+		return &n.Table
+	case n.Schema != "":
+		return &n.Schema
+	}
+	return &n.Database
+}
+
 // String returns the kind and the name, as in "table public.orders". It omits the database of a schema or table.
 func (n ObjectName) String() string {
 	switch {

@@ -91,6 +91,7 @@ func TestMainPathBackup(t *testing.T) {
 			t.Errorf("verification of %s: %+v", id, proof)
 		}
 	})
+	c.Part("extract a dropped table", func(t *testing.T) { extractsDroppedTable(t, c) })
 	c.Part("point-in-time restore", func(t *testing.T) {
 		want, target := betweenMarks(t, c)
 		c.Exec(primaryOf(c), "DROP TABLE accounts")

@@ -14,11 +14,12 @@ import (
 type JobKind string
 
 const (
-	JobBackup       JobKind = "backup" // take a base backup
-	JobVerify       JobKind = "verify" // restore a backup into a scratch directory and check it
-	JobPrune        JobKind = "prune"  // delete backups, and the WAL that only they needed
-	JobRestorePoint JobKind = "point"  // write a named restore point into the WAL
-	JobKeep         JobKind = "keep"   // set or clear the time until which a backup is kept
+	JobBackup       JobKind = "backup"  // take a base backup
+	JobVerify       JobKind = "verify"  // restore a backup into a scratch directory and check it
+	JobPrune        JobKind = "prune"   // delete backups, and the WAL that only they needed
+	JobRestorePoint JobKind = "point"   // write a named restore point into the WAL
+	JobKeep         JobKind = "keep"    // set or clear the time until which a backup is kept
+	JobExtract      JobKind = "extract" // recover one table, schema or database in a scratch directory
 )
 
 // JobState is the state of a job.
@@ -55,8 +56,10 @@ type Job struct {
 	// KeepUntil is the time that a keep job sets; zero clears it.
 	KeepUntil time.Time `json:"keep_until,omitzero"`
 	// Quick is set for a verification that only compares the checksums of the stored objects.
-	Quick bool   `json:"quick,omitempty"`
-	Node  string `json:"node"`
+	Quick bool `json:"quick,omitempty"`
+	// Extraction is set only for JobExtract.
+	Extraction *Extraction `json:"extraction,omitempty"`
+	Node       string      `json:"node"`
 	// Note describes an unusual circumstance, for example that no standby could take the backup.
 	Note string `json:"note,omitempty"`
 	// Attempt is the number of this attempt for the same scheduled time, counted from 1.
@@ -85,6 +88,8 @@ type JobResult struct {
 	Added pg.Bytes `json:"added,omitempty"`
 	// Method is as in CatalogBackup.
 	Method string `json:"method,omitempty"`
+	// SHA256 is the checksum of the dump that an extraction has written, in hexadecimal. Size is then that of the dump.
+	SHA256 string `json:"sha256,omitempty"`
 	// Deleted lists the deleted backups, and Segments counts the WAL files that were deleted with
 	// them.
 	Deleted  []string `json:"deleted,omitempty"`
@@ -318,9 +323,14 @@ func (j Job) Title() string {
 		return fmt.Sprintf("delete %s", Count(len(j.Delete), "backup"))
 	case JobRestorePoint:
 		return "restore point " + j.Name
+	case JobExtract:
+		return "extract " + j.Extraction.Object.String()
 	}
 	return string(j.Kind)
 }
+
+// UsesScratch reports whether the job restores a backup into its node's scratch directory.
+func (j Job) UsesScratch() bool { return j.Kind == JobExtract || j.Kind == JobVerify && !j.Quick }
 
 func (j Job) eventReason() string {
 	reason := "requested by " + j.By

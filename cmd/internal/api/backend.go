@@ -83,6 +83,9 @@ type Backend interface {
 	RestorePoint(ctx context.Context, r RestorePointRequest) (JobResponse, error)
 	CancelJob(ctx context.Context, r CancelJobRequest) (JobResponse, error)
 	Restore(ctx context.Context, r RestoreRequest) (RestoreResponse, error)
+	Extract(ctx context.Context, r ExtractRequest) (ExtractResponse, error)
+	ReadDump(ctx context.Context, r DumpRequest) (DumpChunk, error)
+	DeleteDump(ctx context.Context, r DeleteDumpRequest) error
 	ClaimRepository(ctx context.Context, r ClaimRepositoryRequest) (ClaimRepositoryResponse, error)
 	Jobs(ctx context.Context) ([]JobResponse, error)
 	Job(ctx context.Context, id uint64) (JobResponse, error)

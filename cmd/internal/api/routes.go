@@ -188,9 +188,12 @@ var Routes = []Route{
 	{"POST", "/backup/point", Operator, Leader, body(Backend.RestorePoint), "Create a named restore point."},
 	{"POST", "/backup/cancel", Operator, Leader, body(Backend.CancelJob), "Cancel a job."},
 	{"POST", "/backup/restore", Admin, Leader, body(Backend.Restore), "Restore the whole cluster to a point in time."},
+	{"POST", "/backup/extract", Admin, Leader, body(Backend.Extract), "Start recovering one table, schema or database."},
+	{"POST", "/backup/dump/delete", Admin, Leader, command(Backend.DeleteDump).idempotent(), "Delete the dump of an extraction."},
 	{"POST", "/backup/takeover", Admin, Leader, body(Backend.ClaimRepository), "Claim a repository for this cluster."},
 	{"GET", "/jobs", Viewer, Leader, read(Backend.Jobs), "List the latest jobs."},
 	{"GET", "/jobs/{number}", Viewer, Leader, numbered(Backend.Job), "Return one job with its progress."},
+	{"GET", "/jobs/{number}/dump", Admin, Leader, query(readDump, "offset"), "Return a part of the dump of an extraction."},
 }
 
 // isIdempotent reports whether a request is idempotent, so that the client can retry it when the outcome is unknown.

@@ -26,6 +26,16 @@ type RecoveryWindow struct {
 	Until time.Time
 	// Gaps are the missing segments after To that are followed by existing ones.
 	Gaps []Gap
+	// Stored is the size of the reachable segments in the repository, in bytes.
+	Stored int64
+}
+
+// StoredUpTo estimates the part of Stored that a recovery to a position in the window reads.
+func (w RecoveryWindow) StoredUpTo(lsn pg.LSN) int64 {
+	if lsn >= w.To {
+		return w.Stored
+	}
+	return int64(float64(w.Stored) * float64(max(lsn, w.From)-w.From) / float64(w.To-w.From))
 }
 
 // Gap is a range of missing segments, given by the inclusive file names First and Last.
@@ -114,7 +124,8 @@ func recoveryWindow(e backup.Entry, history pg.TimelineHistory, objects []backup
 		case number > next:
 			window.Gaps = append(window.Gaps, Gap{segmentOf(history, next, e.SegmentSize), segmentOf(history, number-1, e.SegmentSize)})
 		case len(window.Gaps) == 0:
-			window.To, window.Until = pg.LSN((number+1)*uint64(e.SegmentSize)), stored[number]
+			window.To, window.Until = pg.LSN((number+1)*uint64(e.SegmentSize)), stored[number].At
+			window.Stored += stored[number].Size
 		}
 		next = number + 1
 	}
@@ -137,17 +148,16 @@ func segmentOf(history pg.TimelineHistory, number uint64, segmentSize int64) str
 	return pg.SegmentName(history.SegmentTimeline(number, segmentSize), number, segmentSize)
 }
 
-// storedSegments returns the modification times of the archived segments that belong to a history, keyed by segment
-// number.
-func storedSegments(history pg.TimelineHistory, segmentSize int64, objects []backup.Object) map[uint64]time.Time {
-	stored := map[uint64]time.Time{}
+// storedSegments returns the archived segments that belong to a history, keyed by segment number.
+func storedSegments(history pg.TimelineHistory, segmentSize int64, objects []backup.Object) map[uint64]backup.Object {
+	stored := map[uint64]backup.Object{}
 	for _, o := range objects {
 		f, err := pg.ParseWALFile(path.Base(o.Name))
 		if err != nil || f.Kind != pg.WALSegment || !f.Fits(segmentSize) {
 			continue
 		}
 		if number := f.Number(segmentSize); f.Timeline == history.SegmentTimeline(number, segmentSize) {
-			stored[number] = o.At
+			stored[number] = o
 		}
 	}
 	return stored

@@ -313,7 +313,10 @@ func TestFindRecoveryWindowReadsTheRepository(t *testing.T) {
 	if got.Until.Before(before) {
 		t.Error(got.Until)
 	}
-	got.Until = time.Time{}
+	if half := got.StoredUpTo((got.From + got.To) / 2); half == 0 || half != got.Stored/2 {
+		t.Errorf("the window has %d bytes, and its first half %d", got.Stored, half)
+	}
+	got.Until, got.Stored = time.Time{}, 0
 	if diff := cmp.Diff(RecoveryWindow{Timeline: 2, From: 4<<20 + 300, To: 9 << 20}, got); diff != "" {
 		t.Error(diff)
 	}

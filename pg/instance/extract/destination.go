@@ -16,7 +16,7 @@ import (
 // Destination is a new object on the primary.
 type Destination struct {
 	// Primary returns the parameters of a superuser connection to the current primary, including the password.
-	Primary func() (pg.Conninfo, error)
+	Primary func(context.Context) (pg.Conninfo, error)
 	// Major is the primary's major version.
 	Major int
 	// Name is of the same kind as the extracted object.
@@ -33,7 +33,7 @@ const commitTimeout = time.Minute
 
 // connect opens a session in which triggers do not fire and commits wait for the synchronous standbys.
 func (d Destination) connect(ctx context.Context, database string) (*pgx.Conn, error) {
-	primary, err := d.Primary()
+	primary, err := d.Primary(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -128,6 +128,25 @@ func (d Destination) transaction(ctx context.Context, create func(*pgx.Conn) err
 		return fmt.Errorf("commit: %w; if %s exists, it is complete", err, d.Name)
 	}
 	return nil
+}
+
+// SwitchWAL commits a transaction on the primary and makes it archive its current segment, so that a recovery can reach
+// any earlier time: PostgreSQL needs a later commit to stop at. It returns the end of that WAL, and ignores Name.
+func (d Destination) SwitchWAL(ctx context.Context) (pg.LSN, error) {
+	d.Name = pg.ObjectName{}
+	conn, err := d.connectParent(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer session.Close(conn)
+	if _, err := conn.Exec(ctx, "SET synchronous_commit = local; SELECT pg_current_xact_id()"); err != nil {
+		return 0, err
+	}
+	var end string
+	if err := conn.QueryRow(ctx, "SELECT pg_switch_wal()::text").Scan(&end); err != nil {
+		return 0, err
+	}
+	return pg.ParseLSN(end)
 }
 
 // role is a role of the recovered cluster.

@@ -124,7 +124,7 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 
 // restoreStaging runs pg_restore on the staging database.
 func (e *extraction) restoreStaging(ctx context.Context, dump io.Reader) error {
-	primary, err := e.Destination.Primary()
+	primary, err := e.Destination.Primary(ctx)
 	if err != nil {
 		return err
 	}

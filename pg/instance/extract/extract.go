@@ -148,8 +148,7 @@ func (e *extraction) disconnect() {
 }
 
 func (e *extraction) restore(ctx context.Context) (err error) {
-	size, _ := e.selection.Size()
-	if err := e.workspace.CheckDisk(size); err != nil {
+	if err := e.workspace.CheckDisk(e.selection.Size()); err != nil {
 		return err
 	}
 	e.result.Attempts++
@@ -171,7 +170,7 @@ func (e *extraction) inspect(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	if err := e.readTables(ctx); err != nil || e.selection.backup == nil {
+	if err := e.readTables(ctx); err != nil || e.selection.IsWhole() {
 		return err
 	}
 	return e.selectRelations(ctx)
@@ -181,7 +180,7 @@ func (e *extraction) inspect(ctx context.Context) error {
 // a database without them.
 func (e *extraction) selectRecoveredCatalogs(ctx context.Context) error {
 	s := e.selection
-	if s.backup == nil {
+	if s.IsWhole() {
 		return nil
 	}
 	files := directory{e.Dir.User, e.workspace.DataDir()}

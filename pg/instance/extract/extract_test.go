@@ -68,6 +68,9 @@ func newFixture(t *testing.T) (f *fixture, digests map[string]string) {
 	f.in(t, "", "CREATE ROLE clerk", "CREATE DATABASE shop", "CREATE DATABASE model OWNER clerk")
 	f.in(t, "shop", beforeBackup, "VACUUM FULL pg_class, pg_namespace, pg_attribute, pg_inherits, pg_index, pg_database")
 	f.in(t, "model", "CREATE TABLE t (n serial PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 400); SELECT lo_from_bytea(7, 'x')")
+	if err := f.Programs.User.MakeDir(location + "-backup"); err != nil {
+		t.Fatal(err)
+	}
 	f.backUp(t, "--tablespace-mapping="+location+"="+location+"-backup")
 	copying := "CREATE DATABASE copied TEMPLATE model OWNER clerk"
 	if f.Config.Major >= 15 {
@@ -122,7 +125,7 @@ func testDroppedTable(t *testing.T, f *fixture, digests map[string]string) {
 	if err != nil || !selection.Found || selection.Contains(f.in(t, "shop", "SELECT pg_relation_filepath('ballast')")) {
 		t.Errorf("the selection lacks the table or has another one: %v", err)
 	}
-	if size, _ := selection.Size(); int64(size) != f.fetched {
+	if size := selection.Size(); int64(size) != f.fetched {
 		t.Errorf("%d bytes were predicted, and %d fetched", size, f.fetched)
 	}
 
@@ -169,7 +172,7 @@ func testDump(t *testing.T, f *fixture, digests map[string]string) {
 	if err != nil || pg.Bytes(len(content)) != result.DumpSize || fmt.Sprintf("%x", sha256.Sum256(content)) != result.DumpSHA256 {
 		t.Fatalf("%d bytes, %v, %+v", len(content), err, result)
 	}
-	primary, _ := o.Destination.Primary()
+	primary, _ := o.Destination.Primary(t.Context())
 	primary["dbname"] = "shop"
 	if err := f.Programs.Run(t.Context(), program.Command{Program: "pg_restore", Args: []string{"-1", "-d", primary.String(), o.DumpFile}}); err != nil {
 		t.Fatal(err)

@@ -109,7 +109,7 @@ func (f *fixture) options(t *testing.T, object, as, point string) extract.Option
 			Target: recovery.Target{Kind: recovery.TargetName, Name: point}, RestoreCommand: f.RestoreCommand(),
 		},
 		Destination: extract.Destination{
-			Primary: func() (pg.Conninfo, error) { return primary, nil }, Major: f.Config.Major,
+			Primary: func(context.Context) (pg.Conninfo, error) { return primary, nil }, Major: f.Config.Major,
 			Name: name(as), Comment: "it's from " + t.Name(), Staging: "staging",
 		},
 	}

@@ -58,20 +58,23 @@ func parseOID(text string) uint32 {
 // Contains reports whether a file is restored. Any other file must be created sparse, at its full size.
 func (s *Selection) Contains(path string) bool {
 	r, ok := relationOf(path)
-	return s.backup == nil || !ok || s.relations[r]
+	return s.IsWhole() || !ok || s.relations[r]
 }
 
-// Size returns the total size of the selected files. ok is false if all files are selected.
-func (s *Selection) Size() (size pg.Bytes, ok bool) {
-	if s.backup == nil {
-		return 0, false
+// IsWhole reports whether the backup must be restored as a whole, because its files cannot be selected.
+func (s *Selection) IsWhole() bool { return s.backup == nil }
+
+// Size returns the total size of the selected files, or zero if IsWhole.
+func (s *Selection) Size() (size pg.Bytes) {
+	if s.IsWhole() {
+		return 0
 	}
 	for path, bytes := range s.backup.Sizes() {
 		if s.Contains(path) {
 			size += pg.Bytes(bytes)
 		}
 	}
-	return size, true
+	return size
 }
 
 // Select predicts the files that an object needs, from the catalogs as they are in the backup. A dump also needs the

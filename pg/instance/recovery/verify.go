@@ -65,7 +65,7 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 		r.dir.Step("verifying")
 		server := s.server("verify", o.Progress)
 		if checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions); err != nil {
-			return err
+			return r.explainTablespaces(err, s.data())
 		}
 		if err := r.checkPages(ctx, s.data(), o.Progress, &checked); err != nil || o.SkipIndexes {
 			return err
@@ -100,7 +100,7 @@ func (s *scratchDir) restore(
 	reportPhase(o.Progress, PhaseRecover)
 	recovered, err := s.r.recoverTo(ctx, server, o)
 	if err != nil {
-		return recovered, s.r.explainTablespaces(err, s.data())
+		return recovered, err
 	}
 	s.r.dir.Step("recovered")
 	return recovered, nil

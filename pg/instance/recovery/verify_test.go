@@ -259,12 +259,17 @@ func TestKilledVerificationIsCleanedUp(t *testing.T) {
 			return err == nil && len(found) >= 2
 		})
 		pgtest.WantError(t, beginVerify(t, b), recovery.ErrScratchBusy)
+		if removed, err := b.Recovery.RemoveAbandonedScratch(t.Context()); removed || err != nil {
+			t.Errorf("a directory that is in use was removed: %t, %v", removed, err)
+		}
 		if found, _ := guard.Processes(data); len(found) == 0 {
 			t.Error("a verification that is under way was removed")
 		}
 		pgtest.Kill(t, cmd.Process.Pid, syscall.SIGKILL)
 		_ = cmd.Wait()
-		pgtest.WantError(t, beginVerify(t, b), errNotFetched)
+		if removed, err := b.Recovery.RemoveAbandonedScratch(t.Context()); !removed || err != nil {
+			t.Errorf("the abandoned directory was not removed: %v", err)
+		}
 		noScratch(t, b)
 	})
 }

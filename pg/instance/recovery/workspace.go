@@ -125,6 +125,10 @@ func (w *Workspace) Restore(
 	}
 	w.server = w.dir.server("extract", o.Progress)
 	recovered, err := w.dir.restore(ctx, w.server, id, fetch, o)
+	if err != nil && tablespaceDenied.MatchString(err.Error()) {
+		err = fmt.Errorf("%w; a tablespace was created after the backup began, and the node's own server uses its location; "+
+			"choose a later backup or an earlier target, or restore the backup as a new cluster", err)
+	}
 	if err != nil {
 		return recovered, err
 	}

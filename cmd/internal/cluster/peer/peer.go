@@ -36,6 +36,8 @@ const (
 	PathCheckpoint   = "/internal/v1/checkpoint"    // returns after a checkpoint on the node's server
 	PathTransactions = "/internal/v1/transactions"  // backend PIDs; returns their transaction start times
 	PathRemoveKept   = "/internal/v1/remove-kept"   // paths; returns whether the removal has finished
+	PathReadDump     = "/internal/v1/read-dump"     // api.DumpRequest; returns api.DumpChunk
+	PathDeleteDump   = "/internal/v1/delete-dump"   // the ID of a job
 	PathAudit        = "/internal/v1/audit"         // api.AuditRequest; returns the node's audit log entries
 	PathLogLevel     = "/internal/v1/log-level"     // api.LogLevelRequest
 

@@ -229,12 +229,12 @@ func TestCompletionOfBackupsJobsAndSpecNames(t *testing.T) {
 		"backup restore --backup ":       {"latest", manualID, dailyID},
 		"backup cancel ":                 {"13"},
 		"backup jobs --follow ":          {"13", "12"},
-		"backup jobs --kind ":            {"backup", "verify", "prune", "point", "keep"},
+		"backup jobs --kind ":            {"backup", "verify", "prune", "point", "keep", "extract"},
 		"backup list --repository ":      {"main", "offsite"},
 		"backup create --from ":          {"standby", "primary", "a", "b"},
 		"backup create --schedule ":      {"daily"},
 		"backup verify latest ":          nil,
-		"backup ":                        {"cancel", "claim", "create", "delete", "jobs", "keep", "keygen", "list", "point", "restore", "retention", "show", "verify"},
+		"backup ":                        {"cancel", "claim", "create", "delete", "download", "extract", "jobs", "keep", "keygen", "list", "point", "restore", "retention", "show", "verify"},
 	} {
 		words := append([]string{"__complete"}, strings.Split(args, " ")...)
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), words...)

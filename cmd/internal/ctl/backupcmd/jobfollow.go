@@ -33,16 +33,24 @@ func (a app) startJob(ctx context.Context, f follow.Flags, begin func(*api.Clien
 	if err != nil {
 		return err
 	}
+	last, end := a.watchJob(ctx, client, resp, f)
+	if f.Detach {
+		return a.printJob(last, end)
+	}
+	return a.reportJob(last, end)
+}
+
+// watchJob announces a job that has just started and, unless --detach is set, follows it.
+func (a app) watchJob(ctx context.Context, client *api.Client, resp api.JobResponse, f follow.Flags) (api.JobResponse, follow.Result) {
 	if f.Detach {
 		a.Info("Job %d has started: %s. %s", resp.Job.ID, render.JobOnNode(resp.Job), followJobHint(resp.Job.ID))
-		return a.printJob(resp, follow.Result{Outcome: follow.Detached})
+		return resp, follow.Result{Outcome: follow.Detached}
 	}
 	a.Info("Job %d: %s.", resp.Job.ID, render.JobOnNode(resp.Job))
 	if resp.Job.Note != "" {
 		a.Info("Note: %s.", strings.TrimSuffix(resp.Job.Note, "."))
 	}
-	last, end := a.followJob(ctx, client, resp, f.Timeout)
-	return a.reportJob(last, end)
+	return a.followJob(ctx, client, resp, f.Timeout)
 }
 
 func followJobHint(id uint64) string {
@@ -128,6 +136,8 @@ func jobSummary(j state.Job) string {
 		return "deleted " + state.Count(r.Segments, "WAL file")
 	case j.Kind == state.JobPrune:
 		return fmt.Sprintf("deleted %s, and %d WAL files that only they needed", strings.Join(r.Deleted, ", "), r.Segments)
+	case j.Kind == state.JobExtract:
+		return text
 	case j.Kind == state.JobRestorePoint:
 		return fmt.Sprintf("restore point %s is at LSN %s", j.Name, r.LSN)
 	}
@@ -143,6 +153,8 @@ func afterFailure(j state.Job) string {
 		return fmt.Sprintf("See ramctrl backup show %s. Take a new backup with: ramctrl backup create", j.Backup)
 	case state.JobKeep:
 		return "Once this is resolved, run the command again"
+	case state.JobExtract:
+		return "No existing object was changed. Once this is resolved, run ramctrl backup extract again."
 	case state.JobPrune:
 		return "To see which backups are left, run: ramctrl backup list"
 	}
@@ -155,6 +167,8 @@ func afterCancel(j state.Job) string {
 		return "it does not appear in ramctrl backup list"
 	case state.JobVerify:
 		return "the backup was not verified"
+	case state.JobExtract:
+		return "nothing was loaded"
 	case state.JobPrune:
 		return "ramctrl backup list shows which backups are left"
 	}

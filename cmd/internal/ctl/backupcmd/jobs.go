@@ -19,6 +19,7 @@ import (
 
 var jobKinds = []string{
 	string(state.JobBackup), string(state.JobVerify), string(state.JobPrune), string(state.JobRestorePoint), string(state.JobKeep),
+	string(state.JobExtract),
 }
 
 type jobsFlags struct {
@@ -34,7 +35,7 @@ func (a app) jobsCommand() *cobra.Command {
 		Use:   "jobs",
 		Short: "List or follow backup jobs",
 		Long: `List recent scheduled and manual jobs with their outcomes, oldest first. Jobs
-are backups, verifications, deletions and restore points.
+are backups, verifications, deletions, restore points and extractions.
 
 With --follow, show the progress of one job until it finishes.`,
 		Example: `  ramctrl backup jobs
@@ -103,9 +104,9 @@ func (a app) cancelCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cancel [JOB]",
 		Short: "Cancel the running job",
-		Long: `Cancel a backup, verification or deletion, and wait for it to stop. JOB is the
-job number, and defaults to the running job. A cancelled backup does not appear
-in "ramctrl backup list", and its partial data is removed later.`,
+		Long: `Cancel a backup, verification, extraction or deletion, and wait for it to stop.
+JOB is the job number, and defaults to the running job. A cancelled backup does
+not appear in "ramctrl backup list", and its partial data is removed later.`,
 		Example: `  ramctrl backup cancel
   ramctrl backup cancel 12`,
 		Args:              cobra.MaximumNArgs(1),

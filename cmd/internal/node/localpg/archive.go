@@ -26,10 +26,16 @@ import (
 
 // Names in runDir.
 const (
-	walSocket       = "wal.sock"     // of the walService
-	restoreSwitch   = "wal.shut"     // exists while restore_command is disabled
-	archivedMarkers = "wal-ahead"    // directory with a marker for each segment archived ahead of archive_command
-	recoverySocket  = "recover.sock" // of a recoverySource
+	walSocket       = "wal.sock"  // of the walService
+	restoreSwitch   = "wal.shut"  // exists while restore_command is disabled
+	archivedMarkers = "wal-ahead" // directory with a marker for each segment archived ahead of archive_command
+)
+
+// The names of recoverySources, which can run concurrently. Each has a socket in runDir, and a spool in ramd's directory.
+const (
+	restoreService = "recover"
+	extractService = "extract"
+	spoolSuffix    = "-spool"
 )
 
 // Archive runs the WAL service of the local server. It is safe for concurrent use.
@@ -191,38 +197,38 @@ func (s *recoverySource) explain(err error) error {
 // newRecoverySource starts a recoverySource, which the caller must close. needed reports whether the recovery requires
 // a segment from the archive. Any other segment is treated as missing if it is damaged or not authentic: either the
 // backup contains it, or it lies beyond the target or the end of the archive.
-func (pr *provisioner) newRecoverySource(ctx context.Context, repository string, system pg.SystemID,
+func (env *environment) newRecoverySource(ctx context.Context, server *Server, name, repository string, system pg.SystemID,
 	needed func(pg.WALFile) bool,
 ) (*recoverySource, error) {
-	from := pr.repositories
+	from := env.repositories
 	from.System = system
-	socket := filepath.Join(pr.runDir(), recoverySocket)
+	socket := filepath.Join(env.runDir(), name+".sock")
 	fetcher, err := wal.NewFetcher(wal.FetcherConfig{
 		Open:  func(ctx context.Context) (*backup.Repository, error) { return from.Open(ctx, repository) },
-		Spool: filepath.Join(pr.stateDir, "recover-spool"), Logger: pr.log,
+		Spool: filepath.Join(env.stateDir, name+spoolSuffix), Logger: env.log,
 	})
 	if err != nil {
 		return nil, err
 	}
-	user, err := pr.server.postgresUser()
+	user, err := server.postgresUser()
 	if err != nil {
 		return nil, err
 	}
-	s := &recoverySource{restoreCommand: wal.RecoveryCommand(pr.executable(), socket), done: make(chan struct{})}
+	s := &recoverySource{restoreCommand: wal.RecoveryCommand(env.executable(), socket), done: make(chan struct{})}
 	fetch := func(ctx context.Context, name string) (*os.File, error) {
 		file, err := fetcher.Open(ctx, name)
 		if !errors.Is(err, backup.ErrUnauthenticated) && !errors.Is(err, backup.ErrKey) && !errors.Is(err, backup.ErrDamaged) {
 			return file, err
 		}
 		if segment, _ := pg.ParseWALFile(name); segment.Kind == pg.WALSegment && !needed(segment) {
-			pr.log.Warn().Err(err).Msg("skipping an unusable archive file that the recovery does not need")
+			env.log.Warn().Err(err).Msg("skipping an unusable archive file that the recovery does not need")
 			return nil, wal.ErrNotFound
 		}
 		s.fetchErr.Store(&err)
 		return nil, err
 	}
 	service, err := wal.Listen(wal.ServiceConfig{
-		Socket: socket, User: user, Fetch: fetch, Logger: pr.log,
+		Socket: socket, User: user, Fetch: fetch, Logger: env.log,
 		Push: func(context.Context, string) error { return wal.ErrNoRole },
 	})
 	if err != nil {
@@ -235,7 +241,7 @@ func (pr *provisioner) newRecoverySource(ctx context.Context, repository string,
 		group.Go(func() error { return service.Serve(ctx) })
 		group.Go(func() error { return fetcher.Run(ctx) })
 		if err := group.Wait(); err != nil {
-			pr.log.Warn().Err(err).Msg("stopped serving WAL from the repository; the recovery may fail")
+			env.log.Warn().Err(err).Msg("stopped serving WAL from the repository; the recovery may fail")
 		}
 	}()
 	return s, nil

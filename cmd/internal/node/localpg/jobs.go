@@ -16,6 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/take"
 	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/pg/instance/recovery"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -28,13 +29,17 @@ type JobRunner struct {
 	latest    *latest
 	passwords *passwordKeeper
 	archive   *Archive
+	primary   primaryLogin
 }
 
 // NewJobRunner returns a JobRunner that uses the given PostgreSQL server and repositories.
 func NewJobRunner(m *Manager, r repositories.Set) JobRunner {
 	env := m.environment
 	env.repositories = r
-	return JobRunner{environment: env, server: m.Server, latest: m.latest, passwords: m.passwords, archive: m.Archive}
+	return JobRunner{
+		environment: env, server: m.Server, latest: m.latest, passwords: m.passwords, archive: m.Archive,
+		primary: primaryLogin{env, m.latest, m.passwords},
+	}
 }
 
 // jobProgress reports the current phase of a job and its progress. A total of zero means unknown.
@@ -42,6 +47,13 @@ type jobProgress func(phase string, done, total pg.Bytes)
 
 func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
 	return func(done, total pg.Bytes) { p(phase, done, total) }
+}
+
+// ofRecovery reports the progress of a temporary server. The fetch has a callback of its own.
+func (p jobProgress) ofRecovery(r recovery.RecoveryProgress) {
+	if r.Phase != recovery.PhaseFetch {
+		p(r.Phase, pg.Bytes(r.Done), pg.Bytes(r.Total))
+	}
 }
 
 // outageLimit is how long a job waits for an object store that is unavailable.
@@ -63,6 +75,8 @@ func (r JobRunner) RunJob(ctx context.Context, job state.Job, progress func(phas
 		return r.backUp(ctx, job, progress)
 	case state.JobVerify:
 		return r.verify(ctx, job, progress)
+	case state.JobExtract:
+		return r.extract(ctx, job, progress)
 	case state.JobPrune:
 		return r.prune(ctx, job, progress)
 	case state.JobKeep:

@@ -37,6 +37,7 @@ type Manager struct {
 	Disks      *Disks
 	Backups    *Backups
 	Summarizer *Summarizer
+	Scratch    *Scratch
 	Checker    *Checker
 	Objects    *Objects
 	PrimaryWAL *PrimaryWAL
@@ -119,6 +120,7 @@ func New(c Config) *Manager {
 	}
 	m.Summarizer = &Summarizer{log: env.log, server: m.Server, latest: m.latest}
 	m.Disks = &Disks{environment: env, server: m.Server}
+	m.Scratch = &Scratch{environment: env, server: m.Server, primary: primaryLogin{env, m.latest, m.passwords}}
 	m.Objects = &Objects{environment: env, server: m.Server, latest: m.latest, policy: policy}
 	m.certificates = &certificateKeeper{environment: env, latest: m.latest}
 	m.control = &controller{

@@ -60,7 +60,7 @@ func (pr *provisioner) restore(
 				"at the last attempt")
 		return pr.lastFailedRestore.err
 	}
-	source, err := pr.newRecoverySource(ctx, a.Restore.Repository, repository.SystemID(),
+	source, err := pr.newRecoverySource(ctx, pr.server, restoreService, a.Restore.Repository, repository.SystemID(),
 		neededSegments(ctx, repository, entry, window, target))
 	if err != nil {
 		return err
@@ -224,7 +224,7 @@ func awaitArchivedWAL(ctx context.Context, repository *backup.Repository, entry 
 // it. The timeline is the one of the restore source, or the latest that descends from the
 // backup. PostgreSQL cannot find the latest one itself: it stops at the first missing number,
 // and numbers that were reserved but not used are missing.
-func (pr *provisioner) recoveryTarget(
+func (env *environment) recoveryTarget(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, source state.RestoreSource,
 ) (recovery.Target, wal.RecoveryWindow, error) {
 	target := targetOf(source.Target)
@@ -235,12 +235,12 @@ func (pr *provisioner) recoveryTarget(
 	if err != nil {
 		return target, window, fmt.Errorf("find the end of the WAL in the repository: %w", err)
 	}
-	if point, known := pr.repositories.Record().FindRestorePoint(source.Target.RestorePoint); known {
+	if point, known := env.repositories.Record().FindRestorePoint(source.Target.RestorePoint); known {
 		// Given the name, PostgreSQL would stop at the first restore point of that name.
 		target = recovery.Target{Kind: recovery.TargetLSN, LSN: point.LSN}
 	}
 	target.Timeline = window.Timeline
-	pr.log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).Msg("found the end of the WAL in the repository")
+	env.log.Info().Stringer("to", window.To).Uint32("timeline", uint32(window.Timeline)).Msg("found the end of the WAL in the repository")
 	return target, window, nil
 }
 

@@ -112,13 +112,9 @@ func (r JobRunner) testRestore(
 	}
 	defer release()
 	return inst.Recovery.Verify(ctx, recovery.VerifyOptions{
-		SystemID: entry.SystemID,
-		Fetch:    r.fetchBackup(inst, repository, entry, scratchTablespaces, "", progress.in("restoring")),
-		RecoveryOptions: recovery.RecoveryOptions{Progress: func(p recovery.RecoveryProgress) {
-			if p.Phase != recovery.PhaseFetch {
-				progress(p.Phase, pg.Bytes(p.Done), pg.Bytes(p.Total))
-			}
-		}},
+		SystemID:        entry.SystemID,
+		Fetch:           r.fetchBackup(inst, repository, entry, scratchTablespaces, "", progress.in("restoring")),
+		RecoveryOptions: recovery.RecoveryOptions{Progress: progress.ofRecovery},
 	})
 }
 

@@ -102,7 +102,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Notifier: m.notifier,
 		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause,
 		TryStart: m.tryStartOn, CheckHosts: m.checkHosts, CheckUpgrade: m.checkUpgradeOn, FetchPrimaryOnly: m.fetchPrimaryOnly,
-		RemoveKept: m.removeKeptOn, CheckRestore: m.checkRestoreOn,
+		RemoveKept: m.removeKeptOn, CheckRestore: m.checkRestoreOn, Dumps: dumps{m},
 	}
 	m.gitSource = gitsource.New(gitsource.Config{
 		Node: name, Reader: d.opts.gitReader(d.dataDir), Bootstrap: d.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
@@ -246,6 +246,8 @@ func (m *membership) newPeerServer() *peer.Server {
 	s.Handle(peer.PathCheckpoint, peer.Members, peer.Decoded(m.checkpoint))
 	peer.HandleStream(s, peer.PathClone, m.acceptClone)
 	s.Handle(peer.PathRemoveKept, peer.Members, peer.Decoded(m.removeKept))
+	s.Handle(peer.PathReadDump, peer.Members, peer.Decoded(dumps{m}.readLocal))
+	s.Handle(peer.PathDeleteDump, peer.Members, peer.Decoded(dumps{m}.deleteLocal))
 	s.Handle(peer.PathAudit, peer.Members, peer.Decoded(m.readAudit))
 	s.Handle(peer.PathLogLevel, peer.Members, peer.Decoded(m.setOwnLogLevel))
 	peer.HandleStream(s, peer.PathUpgradeBundle, m.acceptBundle)

@@ -190,6 +190,19 @@ func (m *methods) Retention(_ context.Context, _ api.RetentionRequest) ([]api.Re
 	return noted[[]api.RetainedBackup](m, "Retention")
 }
 
+func (m *methods) Extract(_ context.Context, _ api.ExtractRequest) (api.ExtractResponse, error) {
+	return noted[api.ExtractResponse](m, "Extract")
+}
+
+func (m *methods) ReadDump(_ context.Context, _ api.DumpRequest) (api.DumpChunk, error) {
+	return noted[api.DumpChunk](m, "ReadDump")
+}
+
+func (m *methods) DeleteDump(_ context.Context, _ api.DeleteDumpRequest) error {
+	_, err := noted[struct{}](m, "DeleteDump")
+	return err
+}
+
 func (m *methods) DeleteBackups(_ context.Context, _ api.DeleteBackupsRequest) (api.JobResponse, error) {
 	return noted[api.JobResponse](m, "DeleteBackups")
 }

@@ -57,6 +57,7 @@ var parameters = map[string]object{
 	"from":                {{"description", "The number of the revision to compare with."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 6}},
 	"after":               {{"description", "The number of the last event received. Without it, the latest events are returned."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
 	"latest":              {{"description", "A node and the time of its latest entry, from an earlier response; repeat for each node."}, {"schema", object{{"type", "string"}}}, {"example", "a=2026-01-31T03:00:00Z"}},
+	"offset":              {{"description", "The position in the dump, in bytes."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 0}},
 	"limit":               {{"description", "The maximum number of entries."}, {"schema", object{{"type", "integer"}, {"minimum", 1}}}, {"example", 100}},
 	"wait":                {{"description", "How long to wait for a new event, up to a minute."}, {"schema", object{{"type", "string"}}}, {"example", "30s"}},
 	"since":               {{"description", "The time of the oldest entry."}, {"schema", object{{"type", "string"}, {"format", "date-time"}}}, {"example", "2026-01-31T03:00:00Z"}},

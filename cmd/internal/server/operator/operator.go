@@ -53,6 +53,7 @@ type Backend struct {
 	Repositories repositories.Set
 	Notifier     Notifier
 	GitSource    GitSource
+	Dumps        Dumps
 
 	// StartSpec and StartSource are the spec that ramd was started with, and its text. They are used until the first
 	// spec is applied.

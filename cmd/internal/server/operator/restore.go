@@ -101,6 +101,10 @@ type chosenBackup struct {
 	entry    backup.Entry
 	window   *api.RecoveryRange
 	warnings []string
+	// reached is set if the archive already has the record at which recovery stops.
+	reached bool
+	// walSize is the stored size of the archived WAL up to that record, or up to the end of the window.
+	walSize pg.Bytes
 }
 
 // walReadLimit is how long a restore request reads archived WAL to verify it.
@@ -167,6 +171,9 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 			return chosenBackup{}, api.Errorf(http.StatusServiceUnavailable, "%s", err)
 		}
 		reason = chainProblem(r.Target, chain, window.UntilNow)
+		if chosen.reached, chosen.walSize = chain.Reached, pg.Bytes(found.Stored); chain.Reached {
+			chosen.walSize = pg.Bytes(found.StoredUpTo(chain.To))
+		}
 		if chain.Unread > 0 {
 			chosen.warnings = append(chosen.warnings, unverifiedWarning(chain))
 		}

@@ -1,0 +1,169 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// ExtractRequest recovers one table, schema or database as it was at a point in time.
+type ExtractRequest struct {
+	// Table and Schema are names in SQL syntax, and exclude each other. A table without a schema is in schema public. If
+	// both are empty, the whole database is extracted.
+	Table  string `json:"table,omitempty"`
+	Schema string `json:"schema,omitempty"`
+	// Database is a name without quotes. For a table or schema it defaults to the spec's only database, or to postgres
+	// if the spec has none.
+	Database string `json:"database,omitempty"`
+	// As is the name of the new object, in the same syntax. It defaults to the original name followed by _restored.
+	As string `json:"as,omitempty"`
+	// Dump writes a dump for download instead of loading the object.
+	Dump bool `json:"dump,omitempty"`
+	// TrustOwners is required to load a whole database, because that runs code of its objects' owners as a superuser.
+	TrustOwners bool `json:"trust_owners,omitempty"`
+	// Repository, Backup and Target are as in a restore.
+	Repository string               `json:"repository,omitempty"`
+	Backup     string               `json:"backup,omitempty"`
+	Target     state.RecoveryTarget `json:"target,omitzero"`
+	// Node is where the backup is recovered. If it is empty, ram prefers a standby.
+	Node string `json:"node,omitempty"`
+	// DiskLimit limits the scratch directory. Zero means half of the node's free space.
+	DiskLimit pg.Bytes `json:"disk_limit,omitempty"`
+	// DryRun only returns the plan.
+	DryRun bool   `json:"dry_run,omitempty"`
+	By     string `json:"by,omitempty"`
+}
+
+// ExtractResponse is the plan of an extraction.
+type ExtractResponse struct {
+	// Job has no ID in a dry run.
+	Job    state.Job  `json:"job"`
+	Backup BackupInfo `json:"backup"`
+	// Download estimates the bytes that are read from the backup, and DownloadWAL those from the WAL archive.
+	Download    pg.Bytes `json:"download"`
+	DownloadWAL pg.Bytes `json:"download_wal"`
+	// Size estimates the disk space of the restored files. Replay needs more for every page that it changes. Size and
+	// Download are computed only in a dry run, or if the request names no node.
+	Size     pg.Bytes `json:"size"`
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// Names returns the object to extract and the one to create, which is zero for a dump. database is the default for
+// Database. It returns an error if the fields contradict each other or a name is invalid.
+func (r ExtractRequest) Names(database string) (object, as pg.ObjectName, err error) {
+	switch {
+	case r.Table == "" && r.Schema == "" && r.Database == "":
+		return object, as, errors.New("specify --table, --schema or --database")
+	case r.Table != "" && r.Schema != "":
+		return object, as, errors.New("--table and --schema cannot be combined: write --table SCHEMA.TABLE")
+	case r.Dump && r.As != "":
+		return object, as, errors.New("--as and --file cannot be combined: a dump has the original names")
+	}
+	object = pg.ObjectName{Database: cmp.Or(r.Database, database), Schema: "public"}
+	if object, err = r.rename(object, cmp.Or(r.Table, r.Schema, r.Database)); err != nil || r.Dump {
+		return object, as, err
+	}
+	if object.IsDatabase() && !r.TrustOwners {
+		return object, as, errors.New("loading a whole database runs code that the owners of its objects control, " +
+			"as a superuser: add --trust-owners if that is acceptable, or use --schema or --file")
+	}
+	if r.As != "" {
+		as, err = r.rename(object, r.As)
+		return object, as, err
+	}
+	as = object
+	*as.Innermost() += "_restored"
+	if len(*as.Innermost()) > pg.MaxIdentifier {
+		err = fmt.Errorf("the name of %s is longer than %d bytes: choose one with --as", as, pg.MaxIdentifier)
+	}
+	return object, as, err
+}
+
+// rename parses the name of an object of the requested kind. Omitted qualifiers are those of from.
+func (r ExtractRequest) rename(from pg.ObjectName, text string) (to pg.ObjectName, err error) {
+	names := []string{text}
+	if r.Table != "" || r.Schema != "" {
+		if names, err = pg.ParseIdentifiers(text); err != nil {
+			return to, err
+		}
+	}
+	switch {
+	case r.Table != "" && len(names) == 2:
+		to = pg.ObjectName{Database: from.Database, Schema: names[0], Table: names[1]}
+	case len(names) > 1:
+		return to, fmt.Errorf("%q has too many parts: name the database with --database", text)
+	case r.Table != "":
+		to = pg.ObjectName{Database: from.Database, Schema: from.Schema, Table: names[0]}
+	case r.Schema != "":
+		to = pg.ObjectName{Database: from.Database, Schema: names[0]}
+	default:
+		to = pg.ObjectName{Database: text}
+	}
+	if max(len(to.Database), len(to.Schema), len(to.Table)) > pg.MaxIdentifier {
+		err = fmt.Errorf("a name in %s is longer than PostgreSQL's limit of %d bytes", to, pg.MaxIdentifier)
+	}
+	return to, err
+}
+
+// DumpRequest identifies a position in the dump of an extraction.
+type DumpRequest struct {
+	Job uint64 `json:"job"`
+	// Offset is in bytes.
+	Offset int64 `json:"offset,omitempty"`
+}
+
+// DumpChunk is a part of a dump. The job's result has the size and the SHA-256 of the whole.
+type DumpChunk struct {
+	// Content has at most MaxDumpChunk bytes. It is empty at the end of the dump.
+	Content []byte `json:"content"`
+}
+
+// MaxDumpChunk is small enough for a response between members, after base64 encoding.
+const MaxDumpChunk = 8 << 20
+
+// DeleteDumpRequest deletes the dump of an extraction.
+type DeleteDumpRequest struct {
+	Job uint64 `json:"job"`
+	By  string `json:"by,omitempty"`
+}
+
+func readDump(b Backend, r *http.Request) (DumpChunk, error) {
+	job, err := strconv.ParseUint(r.PathValue("number"), 10, 64)
+	if err != nil {
+		return DumpChunk{}, Errorf(http.StatusBadRequest, "%q is not a number", r.PathValue("number"))
+	}
+	text := cmp.Or(r.URL.Query().Get("offset"), "0")
+	offset, err := strconv.ParseUint(text, 10, 63)
+	if err != nil {
+		return DumpChunk{}, Errorf(http.StatusBadRequest, "offset: %q is not a number", text)
+	}
+	return b.ReadDump(r.Context(), DumpRequest{Job: job, Offset: int64(offset)})
+}
+
+// Extract starts an extraction or, in a dry run, returns its plan.
+func (c *Client) Extract(ctx context.Context, r ExtractRequest) (out ExtractResponse, err error) {
+	// The leader reads the archived WAL and the backup's catalogs before it responds.
+	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/extract", in: r, wait: 2 * time.Minute}, &out)
+	return out, err
+}
+
+// ReadDump returns the part of an extraction's dump that begins at an offset in bytes.
+func (c *Client) ReadDump(ctx context.Context, job, offset uint64) (out DumpChunk, err error) {
+	query := url.Values{"offset": {strconv.FormatUint(offset, 10)}}.Encode()
+	err = c.do(ctx, call{method: http.MethodGet, path: fmt.Sprintf("/jobs/%d/dump", job), query: query, wait: time.Minute}, &out)
+	return out, err
+}
+
+// DeleteDump deletes the dump of an extraction from its node.
+func (c *Client) DeleteDump(ctx context.Context, r DeleteDumpRequest) error {
+	_, err := post[struct{}](ctx, c, "/backup/dump/delete", r)
+	return err
+}

@@ -1,0 +1,112 @@
+package localpg
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/ramhq/ram/pg/clock"
+	"github.com/ramhq/ram/pg/instance"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// dumpInfix is followed by a job's ID in the name of its dump, which is beside the data directory.
+const dumpInfix = ".ram-dump-"
+
+func dumpPath(inst *instance.Instance, job uint64) string {
+	return inst.Data.Path + dumpInfix + strconv.FormatUint(job, 10)
+}
+
+// Scratch manages what verifications and extractions leave behind. It is safe for concurrent use.
+type Scratch struct {
+	environment
+	server  *Server
+	primary primaryLogin
+}
+
+// ReadDump returns up to size bytes of a job's dump, or fs.ErrNotExist. The result is shorter only at the end.
+func (s *Scratch) ReadDump(ctx context.Context, job uint64, offset, size int64) ([]byte, error) {
+	inst, err := s.server.instance(ctx, state.Server{})
+	if err != nil {
+		return nil, err
+	}
+	file, err := inst.SystemUser().OpenRegular(dumpPath(inst, job))
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(io.NewSectionReader(file, offset, size))
+}
+
+// DeleteDump deletes a job's dump, if it exists.
+func (s *Scratch) DeleteDump(ctx context.Context, job uint64) error {
+	inst, err := s.server.instance(ctx, state.Server{})
+	if err != nil {
+		return err
+	}
+	if err := inst.SystemUser().Remove(dumpPath(inst, job)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// Watch removes the remains of jobs that were killed, and expired dumps, until ctx is done. It always returns nil.
+func (s *Scratch) Watch(ctx context.Context) error {
+	dropped := map[string]bool{}
+	var lastError string
+	for clock.Sleep(ctx, specCheckInterval) {
+		inst := s.server.opened()
+		if inst == nil {
+			continue
+		}
+		err := errors.Join(s.removeFiles(ctx, inst), s.dropStagingDatabases(ctx, inst, dropped))
+		if err != nil && ctx.Err() == nil && err.Error() != lastError {
+			lastError = err.Error()
+			s.log.Warn().Err(err).Msg("could not remove the remains of an interrupted verification or extraction; retrying")
+		}
+	}
+	return nil
+}
+
+func (s *Scratch) removeFiles(ctx context.Context, inst *instance.Instance) error {
+	if job := s.repositories.Record().Job; job != nil && job.Node == s.node && job.UsesScratch() {
+		return nil // the job clears the directory itself
+	}
+	removed, err := inst.Recovery.RemoveAbandonedScratch(ctx)
+	if removed {
+		s.log.Info().Msg("removed the scratch directory of an interrupted verification or extraction")
+		err = os.RemoveAll(filepath.Join(s.stateDir, extractService+spoolSuffix))
+	}
+	user := inst.SystemUser()
+	dumps, _ := user.PathsWithPrefix(inst.Data.Path + dumpInfix) // the parent may not exist yet
+	for _, path := range dumps {
+		if info, statErr := user.Lstat(path); statErr == nil && time.Since(info.ModTime()) > state.DumpLifetime {
+			s.log.Info().Str("path", path).Msg("deleting a dump that was not downloaded")
+			err = errors.Join(err, user.Remove(path))
+		}
+	}
+	return err
+}
+
+// dropStagingDatabases drops the incomplete databases of failed extractions, whose node may have been lost. It does
+// nothing on a standby. dropped has the names that need no further attempt.
+func (s *Scratch) dropStagingDatabases(ctx context.Context, inst *instance.Instance, dropped map[string]bool) error {
+	rec := s.repositories.Record()
+	if rec.Primary != s.node || rec.Pause != nil {
+		return nil
+	}
+	for _, job := range rec.Jobs {
+		if name := job.StagingDatabase(); name != "" && job.State != state.JobDone && !dropped[name] {
+			if err := s.primary.destination(inst, job).DropStaging(ctx); err != nil {
+				return err
+			}
+			dropped[name] = true
+		}
+	}
+	return nil
+}

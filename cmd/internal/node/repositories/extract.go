@@ -1,0 +1,155 @@
+package repositories
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"io/fs"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/blocks"
+	"github.com/ramhq/ram/pg/backup/restore"
+	"github.com/ramhq/ram/pg/instance/extract"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// OpenFiles returns the files of a backup for an extraction, or nil for format 1, whose files cannot be read
+// individually. Unless there is an error, the caller must call release.
+func OpenFiles(ctx context.Context, r *backup.Repository, e backup.Entry) (files extract.Backup, release func(), err error) {
+	if !e.HasMap() {
+		return nil, func() {}, e.CheckUsable()
+	}
+	from, err := blocks.Open(ctx, r, e)
+	if err != nil {
+		return nil, nil, err
+	}
+	m := &mappedFiles{from: from, sizes: map[string]int64{}, small: map[string]blocks.File{}}
+	for f, err := range from.Files(ctx) {
+		if err != nil {
+			from.Close()
+			return nil, nil, err
+		}
+		if f.Dir {
+			continue
+		}
+		if m.sizes[f.Path] = f.Size; len(f.Extents) <= maxCachedExtents {
+			m.small[f.Path] = f
+		}
+	}
+	return m, from.Close, nil
+}
+
+// mappedFiles implements extract.Backup on a backup with a block map.
+type mappedFiles struct {
+	from  *blocks.Backup
+	sizes map[string]int64
+	small map[string]blocks.File // the files with at most maxCachedExtents extents
+}
+
+const (
+	// maxCachedExtents keeps the memory proportional to the number of files. Other files are looked up in the map again.
+	maxCachedExtents = 32
+	// chunkBlocks is the number of blocks of a file that are in memory at a time.
+	chunkBlocks = 2048
+	// catalogWorkers is the number of concurrent downloads for one chunk.
+	catalogWorkers = 4
+)
+
+// Sizes implements extract.Backup.
+func (m *mappedFiles) Sizes() map[string]int64 { return m.sizes }
+
+// Open implements extract.Files.
+func (m *mappedFiles) Open(ctx context.Context, path string) (io.ReadCloser, error) {
+	if f, ok := m.small[path]; ok {
+		return io.NopCloser(&fileReader{ctx: ctx, from: m.from, file: f}), nil
+	}
+	if _, exists := m.sizes[path]; exists {
+		for f, err := range m.from.Files(ctx) {
+			if err != nil || f.Path == path {
+				return io.NopCloser(&fileReader{ctx: ctx, from: m.from, file: f}), err
+			}
+		}
+	}
+	return nil, fmt.Errorf("%s in the backup: %w", path, fs.ErrNotExist)
+}
+
+// fileReader reads a file of a backup in chunks.
+type fileReader struct {
+	ctx    context.Context
+	from   *blocks.Backup
+	file   blocks.File
+	next   uint32 // the first block after the chunk
+	unread bytes.Reader
+}
+
+func (r *fileReader) Read(p []byte) (int, error) {
+	if r.unread.Len() == 0 && r.next < r.file.Blocks() {
+		c := chunk{offset: int64(r.next) * blocks.Size}
+		c.content = make([]byte, min(r.file.Size-c.offset, chunkBlocks*blocks.Size))
+		request, end := blocks.Request{File: r.file, To: c}, min(r.next+chunkBlocks, r.file.Blocks())
+		if r.file.Blocks() > chunkBlocks { // a whole file is read without the digests of its blocks
+			for block := r.next; block < end; block++ {
+				request.Blocks = append(request.Blocks, block)
+			}
+		}
+		if err := r.from.Read(r.ctx, []blocks.Request{request}, catalogWorkers); err != nil {
+			return 0, err
+		}
+		r.next = end
+		r.unread.Reset(c.content)
+	}
+	return r.unread.Read(p)
+}
+
+// chunk is the part of a file that begins at offset.
+type chunk struct {
+	offset  int64
+	content []byte
+}
+
+func (c chunk) WriteAt(p []byte, offset int64) (int, error) {
+	return copy(c.content[offset-c.offset:], p), nil
+}
+
+// FetchOptions returns the options that restore the selected files of a backup. The caller adds the destination.
+func FetchOptions(r *backup.Repository, e backup.Entry, s *extract.Selection) restore.Options {
+	o := restore.Options{Repository: r, Entry: e}
+	if !s.IsWhole() {
+		o.Select = func(path string, _ int64) restore.Choice {
+			if s.Contains(path) {
+				return restore.Whole
+			}
+			return restore.Sparse
+		}
+	}
+	return o
+}
+
+// Estimate predicts the cost of an extraction, without the WAL.
+type Estimate struct {
+	// Download is the number of stored bytes to read, and Size the size of the restored files.
+	Download, Size pg.Bytes
+	// Whole is set if the backup can only be restored as a whole, and Found unless it is known to lack the object.
+	Whole, Found bool
+}
+
+// EstimateExtraction reads the catalogs in a backup to predict the cost of an extraction. It returns the errors of
+// blocks.Backup.
+func EstimateExtraction(ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction) (Estimate, error) {
+	files, release, err := OpenFiles(ctx, r, entry)
+	if err != nil {
+		return Estimate{}, err
+	}
+	defer release()
+	s, err := extract.Select(ctx, files, e.Object, e.IsDump())
+	if err != nil {
+		return Estimate{}, err
+	}
+	if s.IsWhole() {
+		return Estimate{Download: pg.Bytes(entry.Stored), Size: pg.Bytes(entry.Size), Whole: true, Found: true}, nil
+	}
+	download, err := restore.DownloadSize(ctx, FetchOptions(r, entry, s))
+	return Estimate{Download: download, Size: s.Size(), Found: s.Found}, err
+}

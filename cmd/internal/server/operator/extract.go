@@ -1,0 +1,148 @@
+package operator
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/node/repositories"
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/backup/wal"
+	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Extract implements api.Backend.
+func (b *Backend) Extract(ctx context.Context, r api.ExtractRequest) (api.ExtractResponse, error) {
+	rec := b.Store.Record()
+	if err := checkJobCanStart(rec); err != nil {
+		return api.ExtractResponse{}, err
+	}
+	if err := checkNodeExists(rec, r.Node); err != nil {
+		return api.ExtractResponse{}, err
+	}
+	e, err := extractionOf(rec, r)
+	if err != nil {
+		return api.ExtractResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
+	}
+	plan, err := b.planExtraction(ctx, rec, r, e)
+	if err != nil || r.DryRun {
+		return plan, err
+	}
+	started, err := b.beginJob(ctx, plan.Job)
+	plan.Job = started.Job
+	return plan, err
+}
+
+// extractionOf returns the names in a request.
+func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, err error) {
+	database, declared := pg.Database, rec.Spec.Databases
+	if len(declared) > 0 {
+		database = declared[0].Name
+	}
+	if e.Object, e.As, err = r.Names(database); err == nil && r.Database == "" && len(declared) > 1 {
+		err = fmt.Errorf("the spec has %d databases: name one with --database", len(declared))
+	}
+	return e, err
+}
+
+// planExtraction chooses the backup and the node. An unreachable target is rejected as for a restore.
+func (b *Backend) planExtraction(ctx context.Context, rec *state.Record, r api.ExtractRequest, e state.Extraction) (api.ExtractResponse, error) {
+	repository, err := b.openRepository(ctx, r.Repository)
+	if err != nil {
+		return api.ExtractResponse{}, err
+	}
+	defer repository.Close()
+	chosen, err := b.chooseBackup(ctx, rec, repository, api.RestoreRequest{Repository: r.Repository, Backup: r.Backup, Target: r.Target})
+	if err != nil {
+		return api.ExtractResponse{}, err
+	}
+	found, err := b.Repositories.Find(r.Repository)
+	if err != nil {
+		return api.ExtractResponse{}, err
+	}
+	plan := api.ExtractResponse{
+		Backup: b.backupInfo(found.Name, chosen.entry, wal.ClusterHistory{}), DownloadWAL: chosen.walSize, Warnings: chosen.warnings,
+	}
+	var loaded pg.Bytes
+	if r.DryRun || r.Node == "" { // otherwise nothing depends on the estimate: the job checks the disk itself
+		loaded = estimateExtraction(ctx, repository, chosen.entry, e, &plan)
+	}
+	rec, obs := b.Store.Record(), b.Leader.Observed() // reading the repository may have taken a while
+	primary := obs.Nodes[rec.Primary].Report
+	if !e.IsDump() && loaded > primary.FreeSpace/2 {
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the copy and its WAL may fill the disk of the primary, which has %s free",
+			primary.FreeSpace.Human()))
+	}
+	e.Source = state.RestoreSource{Repository: found.Name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
+	if chosen.window.UntilNow && !chosen.reached && !r.Target.Immediate {
+		e.Source.ArchivedUpTo = primary.Server.LSN
+	}
+	plan.Job = state.Job{Kind: state.JobExtract, Repository: found.Name, Backup: chosen.entry.ID, Extraction: &e, By: r.By, Attempt: 1}
+	if plan.Job.Node, e.DiskLimit, err = backups.PlaceExtraction(rec, obs, plan.Size, r.Node, r.DiskLimit); err != nil {
+		return api.ExtractResponse{}, api.Errorf(http.StatusConflict, "%s", err)
+	}
+	return plan, nil
+}
+
+// estimateTimeout limits the reading of a backup's catalogs.
+const estimateTimeout = 30 * time.Second
+
+// estimateExtraction adds the estimates to a plan, and returns the size of the files, or zero if it is unknown. A failure
+// is only a warning, because the leader may lack the repository's key.
+func estimateExtraction(ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction, plan *api.ExtractResponse) pg.Bytes {
+	ctx, cancel := context.WithTimeout(ctx, estimateTimeout)
+	defer cancel()
+	estimate, err := repositories.EstimateExtraction(ctx, r, entry, e)
+	plan.Download, plan.Size = estimate.Download, estimate.Size
+	switch {
+	case err != nil:
+		plan.Download = pg.Bytes(entry.Stored)
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the estimate is for the whole backup, because the Raft leader "+
+			"could not read its catalogs (%s)", err))
+	case estimate.Whole:
+		plan.Warnings = append(plan.Warnings, "this backup can only be restored as a whole")
+		return 0
+	case !estimate.Found:
+		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the backup has no %s; unless it was created or renamed later, "+
+			"check the name and --database", e.Object))
+	}
+	return estimate.Size
+}
+
+// ReadDump implements api.Backend.
+func (b *Backend) ReadDump(ctx context.Context, r api.DumpRequest) (api.DumpChunk, error) {
+	node, err := b.dumpNode(r.Job)
+	if err != nil {
+		return api.DumpChunk{}, err
+	}
+	return b.Dumps.Read(ctx, node, r)
+}
+
+// DeleteDump implements api.Backend.
+func (b *Backend) DeleteDump(ctx context.Context, r api.DeleteDumpRequest) error {
+	node, err := b.dumpNode(r.Job)
+	if err != nil {
+		return err
+	}
+	return b.Dumps.Delete(ctx, node, r.Job)
+}
+
+// Dumps gives access to the dumps that extractions have left on nodes.
+type Dumps interface {
+	Read(ctx context.Context, node string, r api.DumpRequest) (api.DumpChunk, error)
+	// Delete returns nil if there is no such dump.
+	Delete(ctx context.Context, node string, job uint64) error
+}
+
+// dumpNode returns the node on which a job has written a dump.
+func (b *Backend) dumpNode(id uint64) (string, error) {
+	job, ok := b.Store.Record().LastJobOf(func(j state.Job) bool { return j.ID == id && j.Result.SHA256 != "" })
+	if !ok {
+		return "", api.Errorf(http.StatusNotFound, "job %d has not written a dump: see ramctrl backup jobs", id)
+	}
+	return job.Node, nil
+}

@@ -1,0 +1,35 @@
+package backups
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// PlaceExtraction chooses the node and the disk limit of an extraction that restores size bytes. node and limit are the
+// operator's choices, or zero. By default the node is a standby if one has enough space, and the limit is half of its
+// free space, because its own server needs the disk too. It returns an error if the files cannot fit.
+func PlaceExtraction(rec *state.Record, obs state.Observed, size pg.Bytes, node string, limit pg.Bytes) (string, pg.Bytes, error) {
+	if node == "" {
+		var err error
+		if node, err = VerifyNode(rec, obs, state.CatalogBackup{ID: "the files", Size: cmp.Or(limit, 2*size)}); err != nil {
+			return "", 0, fmt.Errorf("%w; free some space, or set --node and --disk-limit", err)
+		}
+	}
+	v := obs.Nodes[node]
+	if n, known := rec.Spec.Node(node); !known || n.Witness || !v.Reachable {
+		return "", 0, fmt.Errorf("node %q holds no data, or its ramd is unreachable: choose another node", node)
+	}
+	limit = cmp.Or(limit, v.Report.FreeSpace/2)
+	switch {
+	case limit > v.Report.FreeSpace:
+		return "", 0, fmt.Errorf("node %s has only %s of free disk space: lower --disk-limit, or choose another node",
+			node, v.Report.FreeSpace.Human())
+	case size > limit:
+		return "", 0, fmt.Errorf("the files take %s on node %s, and the disk limit is %s: raise --disk-limit",
+			size.Human(), node, limit.Human())
+	}
+	return node, limit, nil
+}

@@ -1,0 +1,35 @@
+package backups_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/backups"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+)
+
+func TestExtractionPrefersAStandbyWithEnoughSpace(t *testing.T) {
+	for _, test := range []struct {
+		standbyFree, size, limit pg.Bytes
+		node, want               string
+	}{
+		{standbyFree: 10 * pg.GB, size: pg.GB, want: "b 5GB"},
+		{standbyFree: 10 * pg.GB, size: 6 * pg.GB, want: "a 512GB"},
+		{standbyFree: 10 * pg.GB, size: 6 * pg.GB, limit: 8 * pg.GB, want: "b 8GB"},
+		{standbyFree: 10 * pg.GB, size: pg.GB, node: "a", want: "a 512GB"},
+		{standbyFree: 10 * pg.GB, size: 6 * pg.GB, node: "b", want: "raise --disk-limit"},
+		{standbyFree: 10 * pg.GB, size: pg.GB, node: "b", limit: 11 * pg.GB, want: "lower --disk-limit"},
+		{standbyFree: 10 * pg.GB, size: pg.TB, want: "no reachable node"},
+	} {
+		c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
+		standby := c.obs.Nodes["b"]
+		standby.Report.FreeSpace = test.standbyFree
+		c.obs.Nodes["b"] = standby
+		node, limit, err := backups.PlaceExtraction(c.rec, c.obs, test.size, test.node, test.limit)
+		if got := fmt.Sprint(node, " ", limit, " ", err); !strings.Contains(got, test.want) {
+			t.Errorf("%+v: got %s", test, got)
+		}
+	}
+}

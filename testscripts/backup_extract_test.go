@@ -1,0 +1,215 @@
+package testscripts
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg/pgtest/benchmark"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/testscripts/cluster"
+	"github.com/ramhq/ram/testscripts/s3server"
+)
+
+// extract runs ramctrl backup extract, and returns the job.
+func extract(c *cluster.Cluster, flags ...string) state.Job {
+	var out struct{ Job state.Job }
+	c.CtlJSON(&out, append([]string{"backup", "extract", "--auto-approve"}, flags...)...)
+	return out.Job
+}
+
+func wantValue(t testing.TB, c *cluster.Cluster, query, want string) {
+	t.Helper()
+	if got := c.Query(primaryOf(c), query); !slices.Equal(got, []string{want}) {
+		t.Errorf("%s: got %q, want %q", query, got, want)
+	}
+}
+
+// extractsDroppedTable drops a table that was created after the backup, and gets it back.
+func extractsDroppedTable(t *testing.T, c *cluster.Cluster) {
+	primary := primaryOf(c)
+	c.Exec(primary, "CREATE TABLE orders AS SELECT generate_series(1, 100) AS n")
+	at := c.Query(primary, "SELECT clock_timestamp()::text")[0]
+	c.Exec(primary, "DROP TABLE orders")
+	if job := extract(c, "--table", "orders", "--to-time", at); job.Node == primary || !strings.Contains(job.Result.Text, "100 rows") {
+		t.Errorf("the primary is %s, and the job %+v", primary, job)
+	}
+	wantValue(t, c, "SELECT sum(n)::text FROM orders_restored", "5050")
+	checkNoSiblingDirs(t, c)
+}
+
+// blockedExtraction starts an extraction that waits for an uncommitted statement when it creates its object. release
+// rolls the statement back.
+func blockedExtraction(c *cluster.Cluster, statement string, flags ...string) (job state.Job, release func()) {
+	primary := primaryOf(c)
+	blocker := c.Session(primary)
+	blocker.Query("BEGIN")
+	blocker.Query(statement)
+	job = extract(c, append(flags, "--detach")...)
+	c.Until("the extraction waits", 5*time.Minute, func() bool {
+		return len(c.Query(primary, "SELECT query FROM pg_stat_activity WHERE application_name = 'ramd extract' AND wait_event = 'transactionid'")) > 0
+	})
+	return job, func() { blocker.Query("ROLLBACK"); blocker.Close() }
+}
+
+func TestExtraction(t *testing.T) {
+	t.Parallel()
+	_, repository := emptyRepository(t)
+	c := applied(t, backedUp(threeNodes, repositoryAt(repository)))
+	primary := primaryOf(c)
+	fill(c, primary, 10)
+	c.Exec(primary, "CREATE DATABASE spare")
+	backUp(c)
+	c.Exec(primary, "UPDATE accounts SET balance = 7 WHERE id = 1")
+
+	c.Part("to a time after the last commit, on the primary's host", func(t *testing.T) {
+		extract(c, "--table", "accounts", "--node", primary, "--to-time", c.Query(primary, "SELECT clock_timestamp()::text")[0])
+		wantValue(t, c, "SELECT count(*) || ' ' || sum(balance) FROM accounts_restored", "9000 7")
+	})
+	c.Part("refusals", func(t *testing.T) {
+		command := []string{"backup", "extract", "--auto-approve", "--to-backup-end", "--table"}
+		c.CtlFails([]string{"accounts_restored already exists", "--as"}, append(command, "accounts")...)
+		c.CtlFails([]string{"did not exist"}, append(command, "acounts")...)
+		c.CtlFails([]string{"raise --disk-limit"}, append(command, "accounts", "--as", "x", "--disk-limit", "1MB")...)
+		c.CtlFails([]string{"--auto-approve"}, "backup", "extract", "--table", "history")
+	})
+	c.Part("only an admin gets a dump, once", func(t *testing.T) { downloadsDump(t, c) })
+	c.Part("continues after ramd is killed", func(t *testing.T) {
+		job, release := blockedExtraction(c, "CREATE SCHEMA back", "--schema", "public", "--as", "back")
+		c.Kill9(job.Node)
+		release()
+		c.Start(job.Node)
+		if job = jobEnded(c); job.State != state.JobDone {
+			t.Errorf("job %+v", job)
+		}
+		wantValue(t, c, "SELECT count(*)::text FROM back.accounts", "9000")
+	})
+	c.Part("a killed and cancelled job leaves nothing", func(t *testing.T) {
+		c.AwaitConverged()
+		job, release := blockedExtraction(c, "ALTER DATABASE spare RENAME TO back", "--database", "postgres", "--as", "back", "--trust-owners")
+		c.Kill9(job.Node)
+		release()
+		// The node may have been the Raft leader. If the election is slow, the job fails because its node is unreachable.
+		c.Until("the job is cancelled or has failed", 2*time.Minute, func() bool {
+			r := c.Ctl("backup", "cancel", "--detach")
+			return r.Code == 0 || strings.Contains(r.Stderr, "no such job is in progress")
+		})
+		c.Start(job.Node)
+		if job = jobEnded(c); job.State == state.JobDone {
+			t.Errorf("job %+v", job)
+		}
+		c.Until("the scratch directory and the incomplete database are removed", 2*time.Minute, func() bool {
+			return len(c.SiblingDirs(job.Node)) == 0 &&
+				len(c.Query(primary, "SELECT datname::text FROM pg_database WHERE datname ~ '^(back|ram_extract)'")) == 0
+		})
+	})
+	c.Part("a database", func(t *testing.T) {
+		c.AwaitConverged()
+		extract(c, "--database", "postgres", "--trust-owners")
+		var rows int
+		if err := c.ConnectTo(primary, "postgres_restored").QueryRow(t.Context(), "SELECT count(*) FROM accounts").Scan(&rows); rows != 9000 {
+			t.Errorf("%d rows: %v", rows, err)
+		}
+		checkNoSiblingDirs(t, c)
+	})
+}
+
+func downloadsDump(t *testing.T, c *cluster.Cluster) {
+	dir := t.TempDir()
+	job := extract(c, "--table", "accounts", "--file", filepath.Join(dir, "first"), "--detach")
+	id := strconv.FormatUint(job.ID, 10)
+	jobEnded(c)
+	var created struct{ Token string }
+	c.CtlJSON(&created, "token", "create", "night-shift", "--role", "operator")
+	if r := c.CtlAs(created.Token, "backup", "download", id, filepath.Join(dir, "first")); r.Code == 0 || !strings.Contains(r.Stderr, "admin") {
+		t.Errorf("an operator's download: %s", r)
+	}
+	c.CtlOK("backup", "download", id, filepath.Join(dir, "first"))
+	c.CtlFails([]string{"was deleted"}, "backup", "download", id, filepath.Join(dir, "again"))
+	c.CtlFails([]string{"already exists"}, "backup", "extract", "--table", "history", "--file", filepath.Join(dir, "first"))
+	program, err := cluster.Program("pg_restore")
+	if err != nil {
+		t.Fatal(err)
+	}
+	script, err := exec.Command(program, "--file=-", filepath.Join(dir, "first")).Output()
+	if err != nil || !strings.Contains(string(script), "\n9000\t0\t") || !strings.Contains(string(script), "accounts_pkey") {
+		t.Errorf("the dump lacks the last row or the index: %v", err)
+	}
+	if files, _ := os.ReadDir(dir); len(files) != 1 {
+		t.Errorf("files: %v", files)
+	}
+	if audit := c.CtlOK("audit"); !strings.Contains(audit, "dump") {
+		t.Errorf("the audit log lacks the download:\n%s", audit)
+	}
+	checkNoSiblingDirs(t, c)
+}
+
+// countingWriter counts the bytes of a response.
+type countingWriter struct {
+	http.ResponseWriter
+	bytes *atomic.Int64
+}
+
+func (w countingWriter) Write(p []byte) (int, error) {
+	w.bytes.Add(int64(len(p)))
+	return w.ResponseWriter.Write(p)
+}
+
+// BenchmarkExtract compares ramctrl backup extract for a table of 50,000 rows with ramctrl backup restore to the same
+// time, on one node with RAM_BENCH_SCALE units of pgbench data (25 by default, or 375 MB). A proxy counts all bytes that
+// the object store sends during each command, including listings and the checks before the confirmation.
+func BenchmarkExtract(b *testing.B) {
+	server := s3server.Start(b)
+	target, err := url.Parse(server.Endpoint)
+	if err != nil {
+		b.Fatal(err)
+	}
+	var sent atomic.Int64
+	forward := httputil.NewSingleHostReverseProxy(target)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		forward.ServeHTTP(countingWriter{w, &sent}, r)
+	}))
+	b.Cleanup(proxy.Close)
+	server.Endpoint = proxy.URL
+	for b.Loop() {
+		c := cluster.New(b, backedUp(alone, repositoryAt(server.URL(strconv.FormatInt(sent.Load(), 10)))).String())
+		for name, value := range s3server.Env() {
+			c.Setenv(name, value)
+		}
+		c.Start("a")
+		c.Apply("")
+		c.Exec("a", "CREATE TABLE accounts AS SELECT n AS aid, n / 100000 AS bid, 0 AS abalance, ''::char(84) AS filler "+
+			"FROM generate_series(1, "+strconv.Itoa(100000*benchmark.IntFromEnv("RAM_BENCH_SCALE", 25))+") n")
+		c.Exec("a", "ALTER TABLE accounts ADD PRIMARY KEY (aid)")
+		c.Exec("a", "CREATE TABLE orders AS SELECT n, 'order ' || n AS note FROM generate_series(1, 50000) n")
+		backUp(c)
+		c.Exec("a", "UPDATE orders SET note = 'paid' WHERE n <= 100")
+		at := c.Query("a", "SELECT clock_timestamp()::text")[0]
+		c.Exec("a", "DROP TABLE orders")
+		archived(c)
+		measure := func(args ...string) (megabytes, seconds float64) {
+			before := sent.Load()
+			took := elapsed(func() { c.CtlOK(append(args, "--to-time", at, "--auto-approve")...) })
+			return float64(sent.Load()-before) / 1e6, took.Seconds()
+		}
+		partMB, partSeconds := measure("backup", "extract", "--table", "orders")
+		wantValue(b, c, "SELECT count(*) || ' ' || count(*) FILTER (WHERE note = 'paid') FROM orders_restored", "50000 100")
+		fullMB, fullSeconds := measure("backup", "restore")
+		b.ReportMetric(0, "ns/op")
+		for unit, value := range map[string]float64{
+			"extract-MB": partMB, "restore-MB": fullMB, "download-ratio": partMB / fullMB, "extract-s": partSeconds, "restore-s": fullSeconds,
+		} {
+			b.ReportMetric(value, unit)
+		}
+	}
+}
