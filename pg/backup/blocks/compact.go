@@ -3,19 +3,17 @@ package blocks
 import (
 	"cmp"
 	"slices"
-
-	"github.com/ramhq/ram/pg/backup"
 )
 
 // Each incremental backup scatters the changed blocks over another pack, and leaves dead blocks in the older ones.
 // Compaction stores some unchanged blocks again, so that neither the time of a restore nor the size of the repository
 // grows with the number of backups. DESIGN.md derives the constants.
 const (
-	// A backup rewrites at most the larger of allowanceShare of all blocks, and rewritesPerChange times the blocks that
-	// changed in each of the last two backups, but may always rewrite minAllowance blocks.
-	allowanceShare    = 0.025
-	rewritesPerChange = 2.5
-	minAllowance      = 64
+	// A backup rewrites at most allowanceShare of the stored bytes, or rewritesPerChange times the share of the blocks
+	// that changed in each of the last two backups. It may always rewrite minAllowance bytes.
+	allowanceShare    = 0.03
+	rewritesPerChange = 3
+	minAllowance      = 16 << 10
 
 	// A region of a file is fragmented if the share of its blocks that begin an extent is at least fragmentedShare, as
 	// it is when a tenth of them have changed at random. A short region counts as one of minRegion blocks, because a few
@@ -35,71 +33,90 @@ type span struct {
 	path       string
 	first, end uint32
 	position   int64 // of the first block, counting the blocks of all files in the order of the map
+	cost       int64 // stored bytes
+}
+
+// spans is a list of spans with their total cost.
+type spans struct {
+	list []span
+	cost int64
+}
+
+// add adds as much of a span as keeps the total within limit, but at least one block unless the limit is reached.
+func (s *spans) add(next span, limit int64) {
+	if s.cost >= limit {
+		return
+	}
+	if rest := limit - s.cost; next.cost > rest {
+		next.end, next.cost = next.first+uint32(max(int64(next.end-next.first)*rest/next.cost, 1)), rest
+	}
+	s.list, s.cost = append(s.list, next), s.cost+next.cost
 }
 
 // survey collects the statistics of a parent from which compaction is planned.
 type survey struct {
-	state     backup.Compaction // the parent's
-	allowance int64             // blocks
-	position  int64             // blocks in the files so far
-	live      []int64           // blocks by pack
-	// ahead and behind are the first fragmented regions after and before the cursor, up to the allowance each.
+	parent   *parent
+	position int64 // blocks in the files so far
+	packs    []usage
+	total    int64 // stored bytes of all live blocks
+	// ahead and behind are the first fragmented regions after and before the cursor.
 	ahead, behind spans
 }
 
-type spans struct {
-	list   []span
-	blocks int64
-}
+// usage is the live part of a pack.
+type usage struct{ blocks, cost int64 }
 
-// add adds as much of a span as keeps the total within limit.
-func (s *spans) add(next span, limit int64) {
-	if n := min(int64(next.end)-int64(next.first), limit-s.blocks); n > 0 {
-		next.end = next.first + uint32(n)
-		s.list, s.blocks = append(s.list, next), s.blocks+n
-	}
-}
+func newSurvey(p *parent) *survey { return &survey{parent: p, packs: make([]usage, len(p.packs))} }
 
-// newSurvey returns an empty survey of a backup.
-func newSurvey(list backup.PackList) *survey {
-	state := list.Compaction
-	allowance := max(allowanceShare*float64(state.Blocks), rewritesPerChange*float64(slices.Min(state.Changed[:])))
-	return &survey{state: state, allowance: max(int64(allowance), minAllowance), live: make([]int64, len(list.Packs))}
+// allowance returns the stored bytes that may be rewritten if the backup has total bytes.
+func (s *survey) allowance(total int64) int64 {
+	state := s.parent.list.Compaction
+	changed := float64(slices.Min(state.Changed[:])) / float64(max(state.Blocks, 1))
+	return max(int64(float64(total)*max(allowanceShare, rewritesPerChange*changed)), minAllowance)
 }
 
 func (s *survey) add(f File) {
-	breaks := make([]int, (f.Blocks()+regionBlocks-1)/regionBlocks)
+	cursor := s.parent.list.Compaction.Cursor - s.position
+	regions := make([]struct{ breaks, cost int64 }, (f.Blocks()+regionBlocks-1)/regionBlocks)
 	for i, e := range f.Extents {
-		s.live[e.Pack] += int64(e.Count)
 		// Blocks of zeros cost nothing to read, and rewriting would not remove them.
 		if i > 0 && f.Extents[i-1].Block+f.Extents[i-1].Count == e.Block {
-			breaks[e.Block/regionBlocks]++
+			regions[e.Block/regionBlocks].breaks++
 		}
+		for n := range e.Count {
+			cost := s.parent.cost(e.Pack, e.Slot+n)
+			regions[(e.Block+n)/regionBlocks].cost += cost
+			s.packs[e.Pack].cost += cost
+			s.total += cost
+		}
+		s.packs[e.Pack].blocks += int64(e.Count)
 	}
-	for i, n := range breaks {
+	for i, region := range regions {
 		first := uint32(i) * regionBlocks
-		end := min(first+regionBlocks, f.Blocks())
-		list := &s.behind
-		if cursor := s.state.Cursor - s.position; cursor < int64(end) {
+		end, list := min(first+regionBlocks, f.Blocks()), &s.behind
+		if cursor < int64(end) {
 			// The previous backup may have stopped in the middle of the region.
-			list, first = &s.ahead, uint32(max(cursor, int64(first)))
+			start := uint32(max(cursor, int64(first)))
+			list, first, region.cost = &s.ahead, start, region.cost*int64(end-start)/int64(end-first)
 		}
-		if float64(n) >= fragmentedShare*float64(max(end-first, minRegion)) {
-			list.add(span{f.Path, first, end, s.position + int64(first)}, s.allowance)
+		if float64(region.breaks) >= fragmentedShare*float64(max(end-first, minRegion)) {
+			// The total is not known yet, but the size of the packs is an upper bound.
+			list.add(span{f.Path, first, end, s.position + int64(first), region.cost}, s.allowance(s.parent.entry.Stored))
 		}
 	}
 	s.position += int64(f.Blocks())
 }
 
 // plan marks the packs to retire, and assigns the rest of the allowance to the fragmented regions that follow the
-// cursor. packs has nil for a pack that is lost.
-func (s *survey) plan(packs []*packRef) *compaction {
+// cursor.
+func (s *survey) plan() *compaction {
+	c := &compaction{parent: s.parent, spans: map[string][]span{}, cursor: s.parent.list.Compaction.Cursor}
+	allowance := s.allowance(s.total)
 	// Retiring takes at most half of the allowance, unless the regions need less.
-	c := &compaction{spans: map[string][]span{}, cursor: s.state.Cursor}
-	c.forPacks = s.retire(packs, max(s.allowance/2, s.allowance-s.ahead.blocks-s.behind.blocks))
+	c.forPacks = s.retire(max(allowance/2, allowance-s.ahead.cost-s.behind.cost))
 	var chosen spans
 	for _, next := range slices.Concat(s.ahead.list, s.behind.list) {
-		chosen.add(next, s.allowance-c.forPacks)
+		chosen.add(next, allowance-c.forPacks)
 	}
 	for _, next := range chosen.list {
 		c.spans[next.path], c.cursor = append(c.spans[next.path], next), next.position+int64(next.end-next.first)
@@ -107,31 +124,43 @@ func (s *survey) plan(packs []*packRef) *compaction {
 	return c
 }
 
-// retire marks packs, those with the fewest live blocks first, and returns how many blocks are to be moved out of them.
-func (s *survey) retire(packs []*packRef, limit int64) (blocks int64) {
+// retire marks packs, those with the fewest live blocks first, and returns the stored bytes to move out of them.
+func (s *survey) retire(limit int64) (cost int64) {
 	var order []int
 	small := 0
-	for i, pack := range packs {
+	for i, pack := range s.parent.refs {
 		if pack != nil {
-			if order = append(order, i); s.live[i] < smallPack {
+			if order = append(order, i); s.packs[i].blocks < smallPack {
 				small++
 			}
 		}
 	}
-	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(s.live[a], s.live[b]) })
+	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(s.packs[a].blocks, s.packs[b].blocks) })
 	for rank, i := range order {
-		if blocks < limit && (s.live[i]*deadRatio < int64(packs[i].Blocks) || rank < small-maxSmallPacks) {
-			packs[i].retired = true
-			blocks = min(blocks+s.live[i], limit)
+		pack, live := s.parent.refs[i], s.packs[i]
+		if cost < limit && (live.blocks*deadRatio < int64(pack.Blocks) || rank < small-maxSmallPacks) {
+			pack.retired, cost = true, min(cost+live.cost, limit)
 		}
 	}
-	return blocks
+	return cost
+}
+
+// cost estimates the stored bytes of a block, with its entry in the index. It is zero if the pack is lost.
+func (p *parent) cost(pack, slot uint32) int64 {
+	index, digest := &p.indexes[pack], p.packs[pack].Index.Size/int64(p.packs[pack].Blocks)
+	if p.refs[pack] == nil {
+		return 0
+	}
+	frame := slot / index.frameBlocks
+	blocks := min(index.frameBlocks, p.packs[pack].Blocks-frame*index.frameBlocks)
+	return int64(index.frames[frame]/blocks) + digest
 }
 
 // compaction holds the unchanged blocks that a backup stores again.
 type compaction struct {
+	parent   *parent
 	spans    map[string][]span // by path
-	forPacks int64             // blocks that may still be moved out of retired packs
+	forPacks int64             // stored bytes that may still be moved out of retired packs
 	cursor   int64             // for the next backup
 }
 
@@ -149,6 +178,7 @@ func (c *compaction) takes(block candidate) bool {
 	if block.rewrite || !block.pack.retired {
 		return block.rewrite
 	}
-	c.forPacks--
-	return c.forPacks >= 0
+	allowed := c.forPacks > 0
+	c.forPacks -= c.parent.cost(block.pack.inherited-1, block.slot)
+	return allowed
 }

@@ -1,6 +1,7 @@
 package blocks
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/ramhq/ram/pg/backup"
@@ -30,20 +31,27 @@ func TestCompactionBoundsBothTheBackupAndTheRestore(t *testing.T) {
 	}
 	const blocks = 3200
 	random := newRandom(1)
-	r, files := newRepository(t, "zstd", false), tree{"f": pages(random, blocks)}
+	r, files := newRepository(t, "zstd", false), tree{"index": pages(random, 400), "table": pages(random, blocks-400)}
+	for page := range slices.Chunk(files["index"], Size) { // an index compresses less
+		for at := 400; at < 2400; at += 400 {
+			changePage(random, page[at:])
+		}
+	}
 	full := r.backUp(nil, files)
 	e := full
 	for round := range 60 {
-		changed := make([]bool, blocks)
-		for _, block := range random.Perm(blocks)[:blocks/100] {
-			changePage(random, files["f"][block*Size:])
-			changed[block] = true
-		}
 		w := r.begin(new(e))
-		if round%10 == 0 {
-			r.addAll(w, files)
-		} else {
-			r.addBlocks(w, "f", files["f"], changed)
+		for _, path := range []string{"index", "table"} {
+			changed := make([]bool, len(files[path])/Size)
+			for _, block := range random.Perm(len(changed))[:len(changed)/100] {
+				changePage(random, files[path][block*Size:])
+				changed[block] = true
+			}
+			if round%10 == 0 {
+				r.addAll(w, tree{path: files[path]})
+			} else {
+				r.addBlocks(w, path, files[path], changed)
+			}
 		}
 		if e = r.publish(w); e.Added > full.Added/20 {
 			t.Errorf("backup %d added %d bytes, the full one %d", round, e.Added, full.Added)

@@ -78,7 +78,7 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	survey := newSurvey(p.list)
+	survey := newSurvey(p)
 	for f, err := range p.Files(ctx) {
 		if err != nil {
 			return nil, err
@@ -93,7 +93,7 @@ func (p *parent) load(ctx context.Context, inventory backup.Inventory) (*compact
 		p.files[f.Path] = parentFile{size: f.Size, offset: offset, extents: len(f.Extents)}
 		survey.add(f)
 	}
-	return survey.plan(p.refs), nil
+	return survey.plan(), nil
 }
 
 // file returns a file of the parent, without its CRC.

@@ -100,9 +100,10 @@ func (b *Backup) plan(ctx context.Context, requests []Request) ([]job, error) {
 		}
 		withSlots = withSlots || r.Blocks != nil
 	}
-	// Names begin with the time of the backup. Older packs have the longer runs, and lay out the files first.
+	// Names begin with the time of the backup. The gaps in the runs of a pack are in newer packs, so reading those first
+	// completes the files from front to back, and lets the caller start writeback.
 	packs := slices.SortedFunc(maps.Keys(byPack), func(x, y uint32) int {
-		return cmp.Compare(b.packs[x].Data.Object, b.packs[y].Data.Object)
+		return cmp.Compare(b.packs[y].Data.Object, b.packs[x].Data.Object)
 	})
 	jobs := make([][]job, len(packs))
 	group, ctx := errgroup.WithContext(ctx)

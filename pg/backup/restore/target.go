@@ -256,15 +256,10 @@ func (memoryFile) Close() error { return nil }
 // short. See https://man7.org/linux/man-pages/man2/sync_file_range.2.html.
 type diskFile struct {
 	*os.File
-	written atomic.Int64 // bytes in long writes
+	written []atomic.Int32 // bytes in each range of writeBackInterval; set by allocate
 }
 
-const (
-	writeBackInterval = 8 << 20 // bytes
-	// longWrite is the size in bytes of the smallest write that counts towards writeback. Shorter ones leave gaps that
-	// other packs fill later, and writing those separately would multiply the number of I/O operations.
-	longWrite = 128 << 10
-)
+const writeBackInterval = 4 << 20 // bytes
 
 // allocate sets the size of the file and reserves its space. Blocks of zeros are never written, and the others arrive in
 // any order, so the file would otherwise be sparse and fragmented.
@@ -272,6 +267,7 @@ func (f *diskFile) allocate(size int64) error {
 	if size == 0 {
 		return nil
 	}
+	f.written = make([]atomic.Int32, size/writeBackInterval)
 	err := unix.Fallocate(int(f.Fd()), 0, 0, size)
 	for errors.Is(err, unix.EINTR) {
 		err = unix.Fallocate(int(f.Fd()), 0, 0, size)
@@ -285,12 +281,17 @@ func (f *diskFile) allocate(size int64) error {
 	return nil
 }
 
-// WriteAt implements io.WriterAt. It starts writeback every writeBackInterval bytes and ignores errors from that, because
-// finish flushes everything.
+// WriteAt implements io.WriterAt. It starts the writeback of each range once that is complete, so that scattered blocks do
+// not cause scattered I/O. It ignores errors from that, because finish flushes everything.
 func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	n, err := f.File.WriteAt(p, offset)
-	if n >= longWrite && f.written.Add(int64(n))%writeBackInterval < int64(n) {
-		_ = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE)
+	for at, end := offset, offset+int64(n); at < end && at/writeBackInterval < int64(len(f.written)); {
+		i := at / writeBackInterval
+		next := min(end, (i+1)*writeBackInterval)
+		if f.written[i].Add(int32(next-at)) == writeBackInterval {
+			_ = unix.SyncFileRange(int(f.Fd()), i*writeBackInterval, writeBackInterval, unix.SYNC_FILE_RANGE_WRITE)
+		}
+		at = next
 	}
 	return n, err
 }
