@@ -142,15 +142,17 @@ type stored struct {
 		LSN   pg.LSN `json:"lsn"`
 		Pages int64  `json:"pages"`
 	} `json:"verification"`
-	Objects []struct {
-		Name string `json:"name"`
-	} `json:"objects"`
-	Reach *struct {
+	Objects []storedObject `json:"objects"`
+	Reach   *struct {
 		From     pg.LSN      `json:"from"`
 		To       pg.LSN      `json:"to"`
 		Timeline pg.Timeline `json:"timeline"`
 		Gap      string      `json:"gap"`
 	} `json:"range"`
+}
+
+type storedObject struct {
+	Name string `json:"name"`
 }
 
 // backups returns the backups in the repository, oldest first.

@@ -152,6 +152,25 @@ func TestRepositoryFailures(t *testing.T) {
 		restore(t, c)
 		holds(t, c, want)
 	})
+	c.Part("a missing pack breaks the backups that share it, but not the next one", func(t *testing.T) {
+		parent, child := backUp(c, "--name", "parent", "--full"), backUp(c, "--name", "child")
+		objects := backupOf(c, child).Objects
+		i := slices.IndexFunc(objects, func(o storedObject) bool { return strings.HasPrefix(o.Name, "data/"+parent) })
+		if i < 0 {
+			t.Fatalf("backup %s shares nothing with %s: %v", child, parent, objects)
+		}
+		if err := os.Remove(filepath.Join(dir, objects[i].Name)); err != nil {
+			t.Fatal(err)
+		}
+		c.CtlFails([]string{objects[i].Name, "affected backups: " + parent + ", " + child}, "backup", "verify", child, "--quick")
+		if detail := backupOf(c, parent); !strings.Contains(detail.Invalid, objects[i].Name) {
+			t.Errorf("the parent counts as %q", detail.Invalid)
+		}
+		next := backUp(c, "--name", "next")
+		c.CtlOK("backup", "delete", parent, child, "--auto-approve")
+		c.CtlOK("backup", "verify", next, "--quick")
+		c.CtlOK("backup", "delete", next, "--auto-approve")
+	})
 	c.Part("truncated WAL is replaced if possible, and stops a restore in time otherwise", func(t *testing.T) {
 		truncatedWAL(t, c, dir)
 	})

@@ -47,6 +47,7 @@ var rules = []struct {
 	{"an upload continues after an outage", testOutage},
 	{"the response to a completion may be lost", testLostCompletion},
 	{"an interrupted download is resumed", testResume},
+	{"single blocks of an incremental backup are read by range", testBlocks},
 }
 
 func TestStores(t *testing.T) {
