@@ -122,26 +122,26 @@ postmaster() { head -n1 "$work/a/root$data/postgres/postmaster.pid"; }
 # undisturbed WHAT COMMAND...: checks that PostgreSQL keeps running during the command, and that every health check
 # returns 200. If ramd is killed, one in-flight check may fail.
 undisturbed() {
-  local what=$1 before answers
+  local what=$1 before responses
   before=$(postmaster)
   shift
   rm -f "$work/a/root/root/done"
   on a sh -c 'until [ -e /root/done ]; do
     curl -s -o /dev/null -w "%{http_code} %{errormsg}\n" --max-time 5 http://10.77.2.1:8080/primary || true
-  done' >"$work/answers" &
+  done' >"$work/responses" &
   sleep 0.5
   "$@" >"$work/command" 2>&1 || { cat "$work/command" >&2; fail "$what failed"; }
   sleep 2
   touch "$work/a/root/root/done"
   wait "$!" || true
-  answers=$(sort "$work/answers" | uniq -c | sed 's/^ *//; s/ *$//' | paste -sd';')
-  [[ $answers =~ ^${dies:+(1 000 [^;]*;)?}[0-9]+\ 200$ ]] || fail "$what: health checks were answered with: $answers"
+  responses=$(sort "$work/responses" | uniq -c | sed 's/^ *//; s/ *$//' | paste -sd';')
+  [[ $responses =~ ^${dies:+(1 000 [^;]*;)?}[0-9]+\ 200$ ]] || fail "$what: health checks returned: $responses"
   [[ $(postmaster) == "$before" ]] || fail "$what: PostgreSQL was restarted"
-  say "$what: PostgreSQL kept running, and $answers"
+  say "$what: PostgreSQL kept running, and $responses"
 }
 
-# answers PATH waits until the health check of machine a succeeds.
-answers() { on a curl -s --retry 30 --retry-all-errors --retry-delay 1 -f -o /dev/null "http://10.77.2.1:8080$1"; }
+# responds PATH waits until the health check of machine a succeeds.
+responds() { on a curl -s --retry 30 --retry-all-errors --retry-delay 1 -f -o /dev/null "http://10.77.2.1:8080$1"; }
 
 # upgrade_postgres reinstalls Debian's PostgreSQL package, and runs needrestart to restart the services that use
 # replaced files.
@@ -214,7 +214,7 @@ SPEC
   for _ in $(seq 100); do [[ ! -e $work/a/root$data/admin.token ]] || break; sleep 0.1; done
   on a ramctrl wait --commit "$(on a git -C /srv/databases rev-parse HEAD)" --timeout 3m >"$work/log" 2>&1 ||
     { cat "$work/log" >&2; fail "the commit is not applied; does the unit let ramd run git?"; }
-  answers /primary || fail "machine a is not the primary"
+  responds /primary || fail "machine a is not the primary"
   on b curl -s -f -o /dev/null --cacert "${data%/a}/b/ca.crt" https://10.77.2.1:8080/primary || fail "curl does not accept the certificate of machine a"
   # Pass the token in a curl configuration file, to keep it off the command line.
   on b sh -c "printf 'header = \"Authorization: Bearer %s\"' \"\$(cat ${data%/a}/b/admin.token)\" >/root/curlrc"
@@ -252,7 +252,7 @@ SPEC
 
   shut_down a
   boot a || fail "the machine does not boot again"
-  answers /replica || fail "the node does not come back after a reboot"
+  responds /replica || fail "the node does not come back after a reboot"
   say "the node came back after a reboot, as a standby"
 
   # This many consecutive failures would exceed systemd's default start limit.
@@ -261,7 +261,7 @@ SPEC
   sleep 0.5
   on a systemctl start --no-block ramd@orders
   wait "$!" || true
-  answers /replica || fail "ramd does not start after another program had its port for some seconds"
+  responds /replica || fail "ramd does not start after another program had its port for some seconds"
   say "ramd started when its port was free"
 
   on a ramd stop --data-dir "$data" >/dev/null

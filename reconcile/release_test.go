@@ -29,7 +29,7 @@ func newReleased(t *testing.T) (c *adopted, before *spec.Cluster) {
 	next := *before
 	next.ReleaseTo = spec.ReleaseToService
 	if plan := reconcile.Diff(&next, c.rec, c.obs); plan.Rejected() {
-		t.Fatalf("refused: %q", sim.PlanLines(plan))
+		t.Fatalf("rejected: %q", sim.PlanLines(plan))
 	}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Spec: &next, Base: c.rec.Revision, Trigger: state.TriggerRelease}})
 	return c, before

@@ -69,7 +69,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 			c.Exec("a", fmt.Sprintf("INSERT INTO orders VALUES (%d, 'a')", first))
 			c.Await("the writes are seen", func(s status.Status) error {
 				if w := node(s, "b").ManualPromotion; w == nil || w.Transactions < 500 {
-					return fmt.Errorf("promoted by hand: %v", w)
+					return fmt.Errorf("promoted manually: %v", w)
 				}
 				return nil
 			})

@@ -150,7 +150,7 @@ func (w *watched) revision() uint64 {
 func (w *watched) awaitRevision(want uint64) {
 	w.Await(fmt.Sprintf("revision %d is in effect", want), func(s status.Status) error {
 		if s.Revision != want {
-			return fmt.Errorf("revision %d is in force", s.Revision)
+			return fmt.Errorf("the current revision is %d", s.Revision)
 		}
 		return cluster.Converged(s)
 	})

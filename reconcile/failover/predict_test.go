@@ -91,7 +91,7 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "a switchover needs enough standbys", spec: "a b c", seen: "c silent", ask: "switchover",
-			want: []string{"refused: node a would become the primary again: b, c must disconnect from the old primary (missing: c); see ramctrl status, and try again when this is resolved"},
+			want: []string{"rejected: node a would become the primary again: b, c must disconnect from the old primary (missing: c); see ramctrl status, and try again when this is resolved"},
 		},
 		{
 			name: "a failover loses nothing in quorum mode", spec: "a b c", seen: "a silent", ask: "failover",
@@ -131,13 +131,13 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "too few standbys: only the primary may have a write", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", ask: "failover",
-			want: []string{"refused: the failover could not complete now: b, c must disconnect from the old primary (missing: b); start a missing node or node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node c would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
+			want: []string{"rejected: the failover could not complete now: b, c must disconnect from the old primary (missing: b); start a missing node or node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node c would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
 		},
 		{
 			name: "too few standbys, with accepted data loss: the old primary may go on, too", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", ask: "failover lossy",
 			want: []string{
 				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
-				"refused: PostgreSQL on node a may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; writes made on node a until then are lost",
+				"rejected: PostgreSQL on node a may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; writes made on node a until then are lost",
 				"warning: sync_standbys is 1, but no standby would replicate from node c: writes will wait until more do",
 			},
 		},
@@ -151,11 +151,11 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "no standby is there", spec: "a b c", seen: "a silent; b silent; c silent", ask: "failover lossy",
-			want: []string{"refused: the failover could not complete now: no standby can be promoted; start a standby or node a"},
+			want: []string{"rejected: the failover could not complete now: no standby can be promoted; start a standby or node a"},
 		},
 		{
 			name: "only the old primary has every write", spec: "a b", seen: "a stopped; b silent", ask: "failover",
-			want: []string{"refused: node a would become the primary again: b must disconnect from the old primary (missing: b); see ramctrl status, and try again when this is resolved"},
+			want: []string{"rejected: node a would become the primary again: b must disconnect from the old primary (missing: b); see ramctrl status, and try again when this is resolved"},
 		},
 		{
 			name: "writes wait if no standby follows the new primary", spec: "a b", seen: "a silent", ask: "failover",
@@ -173,11 +173,11 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "without a sync set, only the primary has every write", spec: "a b c", seen: "a silent", ask: "failover", prepare: reconciletest.WithoutSyncQuorum,
-			want: []string{"refused: the failover could not complete now: synchronous replication was not active, so only node a is sure to have every acknowledged write; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: only the WAL that node a wrote after its last heartbeat, an unknown amount"},
+			want: []string{"rejected: the failover could not complete now: synchronous replication was not active, so only node a is sure to have every acknowledged write; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: only the WAL that node a wrote after its last heartbeat, an unknown amount"},
 		},
 		{
 			name: "without a sync set, a switchover is refused", spec: "a b c", ask: "switchover", prepare: reconciletest.WithoutSyncQuorum,
-			want: []string{"refused: node a would become the primary again: synchronous replication was not active, so only this node is sure to have every acknowledged write; see ramctrl status, and try again when this is resolved"},
+			want: []string{"rejected: node a would become the primary again: synchronous replication was not active, so only this node is sure to have every acknowledged write; see ramctrl status, and try again when this is resolved"},
 		},
 		{
 			name: "without a sync set, with accepted data loss", spec: "a b c", seen: "a silent, lsn 0/9000000", ask: "failover lossy", prepare: reconciletest.WithoutSyncQuorum,
@@ -202,7 +202,7 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "async mode refuses to lose more than max_lag", spec: "a b c; async", seen: "a silent, lsn 0/9000000", ask: "failover",
-			want: []string{"refused: the failover could not complete now: node b, the standby with the most WAL, is 144 MB behind, more than max_lag (16 MB); start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
+			want: []string{"rejected: the failover could not complete now: node b, the standby with the most WAL, is 144 MB behind, more than max_lag (16 MB); start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
 		},
 		{
 			name: "a loss of more than max_lag can be accepted", spec: "a b c; async", seen: "a silent, lsn 0/9000000", ask: "failover lossy",
@@ -217,7 +217,7 @@ func TestPreviewPredicts(t *testing.T) {
 		},
 		{
 			name: "an unknown last position means an unknown loss", spec: "a b c; async", ask: "failover", look: unheard,
-			want: []string{"refused: the failover could not complete now: the last WAL position of node a is unknown, so the lag cannot be compared with max_lag; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: an unknown amount, because the last WAL position of node a is not known"},
+			want: []string{"rejected: the failover could not complete now: the last WAL position of node a is unknown, so the lag cannot be compared with max_lag; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: an unknown amount, because the last WAL position of node a is not known"},
 		},
 		{
 			name: "an unknown loss can be accepted", spec: "a b c; async", ask: "failover lossy", look: unheard,

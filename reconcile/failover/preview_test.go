@@ -54,7 +54,7 @@ func previewLines(p failover.Preview) []string {
 		parts = append(parts, "loss: "+p.Loss.Text)
 	}
 	for _, r := range p.Rejections.Messages() {
-		parts = append(parts, "refused: "+r)
+		parts = append(parts, "rejected: "+r)
 	}
 	for _, w := range p.Warnings {
 		parts = append(parts, "warning: "+w)
@@ -66,71 +66,71 @@ func TestPreviewRejects(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
 			name: "a node that does not exist is refused", spec: "a b w(witness)", ask: "switchover to x",
-			want: []string{"refused: there is no node \"x\": name one of b"},
+			want: []string{"rejected: there is no node \"x\": name one of b"},
 		},
 		{
 			name: "a witness is refused", spec: "a b w(witness)", seen: "a silent", ask: "failover to w",
-			want: []string{"refused: node w is a witness and holds no data: name one of b"},
+			want: []string{"rejected: node w is a witness and holds no data: name one of b"},
 		},
 		{
 			name: "priority 0 is refused", spec: "a b c(priority=0)", seen: "a silent", ask: "failover to c",
-			want: []string{"refused: the priority of node c is 0, so it is never promoted: raise it in the spec, or name another node"},
+			want: []string{"rejected: the priority of node c is 0, so it is never promoted: raise it in the spec, or name another node"},
 		},
 		{
 			name: "the primary itself is refused", spec: "a b c", ask: "switchover to a",
-			want: []string{"refused: node a is already the primary"},
+			want: []string{"rejected: node a is already the primary"},
 		},
 		{
 			name: "a silent node is refused", spec: "a b c", seen: "b silent", ask: "switchover to b",
-			want: []string{"refused: node b cannot become the primary: its ramd does not respond; see ramctrl status"},
+			want: []string{"rejected: node b cannot become the primary: its ramd does not respond; see ramctrl status"},
 		},
 		{
 			name: "a stopped node is refused", spec: "a b c", seen: "b stopped", ask: "switchover to b",
-			want: []string{"refused: node b cannot become the primary: its PostgreSQL is stopped; see ramctrl status"},
+			want: []string{"rejected: node b cannot become the primary: its PostgreSQL is stopped; see ramctrl status"},
 		},
 		{
 			name: "a node without data is refused", spec: "a b c", seen: "b absent", ask: "switchover to b",
-			want: []string{"refused: node b cannot become the primary: it has no usable data directory; see ramctrl status"},
+			want: []string{"rejected: node b cannot become the primary: it has no usable data directory; see ramctrl status"},
 		},
 		{
 			name: "data of another cluster is refused", spec: "a b c", seen: "b other-system", ask: "switchover to b",
-			want: []string{"refused: node b cannot become the primary: its data belongs to another cluster; see ramctrl status"},
+			want: []string{"rejected: node b cannot become the primary: its data belongs to another cluster; see ramctrl status"},
 		},
 		{
 			name: "a node with a problem is refused", spec: "a b c", seen: "b problem disk full", ask: "switchover to b",
-			want: []string{"refused: node b cannot become the primary: disk full; see ramctrl status"},
+			want: []string{"rejected: node b cannot become the primary: disk full; see ramctrl status"},
 		},
 		{
 			name: "a standby that does not stream cannot take over in a switchover", spec: "a b c", seen: "b idle", ask: "switchover to b",
-			want: []string{"refused: node b cannot become the primary: it does not stream from the primary, so it would lack the last writes; see ramctrl status"},
+			want: []string{"rejected: node b cannot become the primary: it does not stream from the primary, so it would lack the last writes; see ramctrl status"},
 		},
 		{
 			name: "a standby that is far behind cannot take over in a switchover", spec: "a b c", seen: "a lsn 0/9000000", ask: "switchover",
-			want: []string{"refused: node b is 144 MB behind, and clients would have to wait until it has caught up: try again when it is less than 16 MB behind (ramctrl status)"},
+			want: []string{"rejected: node b is 144 MB behind, and clients would have to wait until it has caught up: try again when it is less than 16 MB behind (ramctrl status)"},
 		},
 		{
 			name: "a switchover needs the primary", spec: "a b c", seen: "a silent", ask: "switchover",
-			want: []string{"refused: the primary a does not respond, but a switchover needs it: use ramctrl failover instead"},
+			want: []string{"rejected: the primary a does not respond, but a switchover needs it: use ramctrl failover instead"},
 		},
 		{
 			name: "a switchover loses nothing", spec: "a b", ask: "switchover lossy",
-			want: []string{"refused: a switchover loses no data: omit --accept-data-loss"},
+			want: []string{"rejected: a switchover loses no data: omit --accept-data-loss"},
 		},
 		{
 			name: "nothing is decided while paused", spec: "a b", ask: "failover", prepare: reconciletest.PauseRecord,
-			want: []string{"refused: the cluster is paused by ann: run ramctrl resume first"},
+			want: []string{"rejected: the cluster is paused by ann: run ramctrl resume first"},
 		},
 		{
 			name: "a failover cannot begin twice", spec: "a b c", seen: "a silent", ask: "failover", prepare: reconciletest.BeginFailover,
-			want: []string{"refused: a failover is already in progress (term 2), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for"},
+			want: []string{"rejected: a failover is already in progress (term 2), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for"},
 		},
 		{
 			name: "a switchover cannot begin during a failover", spec: "a b c", seen: "a silent", ask: "switchover", prepare: reconciletest.BeginFailover,
-			want: []string{"refused: a failover is already in progress (term 2): wait until it is complete (ramctrl status), or intervene with ramctrl failover"},
+			want: []string{"rejected: a failover is already in progress (term 2): wait until it is complete (ramctrl status), or intervene with ramctrl failover"},
 		},
 		{
 			name: "the old primary cannot be the target", spec: "a b c", seen: "a silent", ask: "failover to a", prepare: reconciletest.BeginFailover,
-			want: []string{"refused: node a was the primary until now, and is restarted automatically if no standby can be promoted: name another node"},
+			want: []string{"rejected: node a was the primary until now, and is restarted automatically if no standby can be promoted: name another node"},
 		},
 	})
 }

@@ -226,7 +226,7 @@ func TestNextAction(t *testing.T) {
 		{"to have a former primary stop in order for a switchover", "stopping", "writable", "shut-down"},
 
 		{"to rewind a former primary's data before they follow", "standby", "was-primary stopped", "rewind"},
-		{"to kill what was promoted by hand too", "standby", "writable was-primary by-hand", "kill"},
+		{"to kill what was promoted manually too", "standby", "writable was-primary by-hand", "kill"},
 		{"not to rewind by itself what was written there", "standby", "was-primary by-hand stopped", "fail: " + state.DescribeManualPromotion("a", "b", pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1})},
 		{"to copy it anew when an operator has given that up", "standby", "was-primary by-hand older-copy stopped", "clone"},
 		{"nothing with it while nobody is primary", "frozen", "was-primary by-hand stopped", ""},

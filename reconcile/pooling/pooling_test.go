@@ -38,7 +38,7 @@ func TestWhereClientsGo(t *testing.T) {
 		{"to the standby that was promoted", before, "a -, b primary 90 2, c standby 95", "b", "b"},
 		{"also when the old primary has returned", before, "a standby 200, b primary 90 2, c standby 95", "b", "b"},
 		{"back to a primary that was restarted", before, "a primary 200 1, b standby 90, c standby 95", "a", "a"},
-		{"not to a server that was promoted by hand before", "a primary 100 1, c primary 95 2", "a -, c primary 95 2", "", "c"},
+		{"not to a server that was promoted manually before", "a primary 100 1, c primary 95 2", "a -, c primary 95 2", "", "c"},
 		{"to the one that was promoted last", before, "b primary 90 2, c primary 95 3", "c", "c"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestClientsOfAServerThatWasReplacedAreNotHeld(t *testing.T) {
 		{"it has died, and b has taken over", "a -, b primary 90 2", true},
 		{"it is a standby of b now", "a standby 200, b primary 90 2", true},
 		{"it is yet to answer", "b primary 90 2", false},
-		{"somebody has promoted b by hand beside it", "a primary 100 1, b primary 90 2", false},
+		{"b was promoted manually next to it", "a primary 100 1, b primary 90 2", false},
 	} {
 		if got := pooling.Replaced(parseSights(t, c.seen), pooling.Server{Node: "a"}); got != c.want {
 			t.Errorf("%s: %v", c.rule, got)

@@ -91,7 +91,7 @@ func (w *World) updateGuarantees(after *state.Record) {
 	for i, a := range w.acks.all {
 		w.acks.all[i].guaranteed = a.guaranteed && (synchronous || p.has(a)) || synchronous && p.has(a)
 	}
-	w.logf("only sync set %+v is in force", after.Sync.Current)
+	w.logf("only sync set %+v is active", after.Sync.Current)
 }
 
 // checkNewPrimary checks that the primary of a new term has every guaranteed write. Writes lost in async mode or with

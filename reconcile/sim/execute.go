@@ -177,7 +177,7 @@ func (w *World) copySource(h *host, a state.Assignment) (up *host, problem strin
 	up = w.byAddress[a.Upstream.Host]
 	switch {
 	case up == nil, up.server == nil, !w.connected(h.name, up.name), !up.server.writable(), parseNumber(up.server.settings[pgconf.PortSetting]) != uint64(a.Upstream.Port):
-		return nil, "the upstream does not answer"
+		return nil, "the upstream does not respond"
 	case !up.disk.hasReplicationRole, !up.server.accepts(h.addr, a.TLS >= state.TLSVerified):
 		return nil, "the upstream does not accept the replication role"
 	}

@@ -24,7 +24,7 @@ const (
 	LeaderMoves   Fault = "leader moves"
 	DataWiped     Fault = "data is wiped"
 	SlotDropped   Fault = "slot is dropped"
-	Promoted      Fault = "promoted by hand"
+	Promoted      Fault = "manually promoted"
 	Isolated      Fault = "isolated"
 	BlockedOneWay Fault = "blocked in one direction"
 	NetworkWorks  Fault = "network works"

@@ -18,7 +18,7 @@ import (
 func (w *World) checkAction(h *host, a state.Assignment, action nodeplan.Action) {
 	rec, d := w.Record, &h.disk
 	if !h.ramd.leaderContacted {
-		w.violation("S4: %s executes %s for assignment %d without having heard of a leader", h.name, action.Kind, a.Serial)
+		w.violation("S4: %s executes %s for assignment %d without confirmation by a leader", h.name, action.Kind, a.Serial)
 	}
 	w.checkUnmanaged(h, action)
 	if d.state == pg.DirForeign {
@@ -92,7 +92,7 @@ func (w *World) checkRemoval(name string) {
 // changed. A spec may be rejected for other reasons.
 func (w *World) checkRejection(cmd state.Command, err error) {
 	if err != nil && !errors.Is(err, errNotCommitted) && !errors.Is(err, state.ErrStale) && cmd.AcceptSpec == nil {
-		w.violation("a command of the leader was refused: %v: %s", err, encode(cmd))
+		w.violation("a command of the leader was rejected: %v: %s", err, encode(cmd))
 	}
 }
 
@@ -144,7 +144,7 @@ func (w *World) checkSyncEffective(after *state.Record) {
 		return
 	}
 	if names := p.server.settings[pgconf.SyncNamesSetting]; names != pgconf.SyncNames(after.Sync.Current) {
-		w.violation("sync set %+v is recorded as in force, but %s runs %s", after.Sync.Current, p.name, names)
+		w.violation("sync set %+v is recorded as active, but %s runs %s", after.Sync.Current, p.name, names)
 	}
 }
 
@@ -275,7 +275,7 @@ func (w *World) transition(rec *state.Record, cmd state.Command) (*state.Record,
 	w.log = append(w.log, entry)
 	next, err := state.ApplyEntry(rec, entry)
 	if check && string(before) != string(encode(rec)) {
-		w.violation("the command changed the record before it: %s", entry)
+		w.violation("the command modified the previous cluster state: %s", entry)
 	}
 	return next, err
 }

@@ -192,7 +192,7 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 		r.Server.Transactions.Prepared = n
 		return err
 	case "drift":
-		r.Drift = append(r.Drift, state.Drift{Where: "ALTER SYSTEM", Name: rest, Have: "by hand"})
+		r.Drift = append(r.Drift, state.Drift{Where: "ALTER SYSTEM", Name: rest, Have: "manual"})
 	case "problem", "impossible": // "impossible" means that a retry cannot succeed
 		r.Problem = &state.Problem{Code: state.CodeActionFailed, Text: rest, Attempts: 1, Impossible: verb == "impossible"}
 	case "free": // free space on a 100 GB file system
@@ -322,7 +322,7 @@ func PlanLines(p reconcile.Plan) []string {
 	for _, b := range p.Blocked {
 		line := "blocked " + b.Node + ": " + b.Reason
 		if b.Rejected {
-			line = "refused " + b.Node + ": " + b.Reason
+			line = "rejected " + b.Node + ": " + b.Reason
 		}
 		lines = append(lines, line)
 	}

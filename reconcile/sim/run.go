@@ -35,7 +35,7 @@ func (w *World) accept(desired *spec.Cluster, immediate bool) error {
 	}
 	plan := reconcile.Diff(desired, h.appliedRecord(), h.observed())
 	if plan.Rejected() {
-		return fmt.Errorf("refused: %s", plan.Blocked[0].Reason)
+		return fmt.Errorf("rejected: %s", plan.Blocked[0].Reason)
 	}
 	for _, n := range desired.Nodes {
 		w.addHost(n)

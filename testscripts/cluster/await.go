@@ -27,7 +27,7 @@ func (c *Cluster) AwaitFor(claim string, timeout time.Duration, condition Condit
 	c.t.Helper()
 	deadline := time.Now().Add(timeout)
 	for {
-		missing := errors.New("no ramd answers with a status")
+		missing := errors.New("no ramd returns a status")
 		s, ok := c.Status()
 		if ok {
 			missing = condition(s)

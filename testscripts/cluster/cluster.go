@@ -175,7 +175,7 @@ func (c *Cluster) Host(node string) string {
 
 // MoveHost assigns a new address to a node.
 func (c *Cluster) MoveHost(node string) {
-	c.hosts[slices.Index(c.hosts, node)] += " (former address)"
+	c.hosts[slices.Index(c.hosts, node)] += " (previous address)"
 	c.hosts = append(c.hosts, node)
 }
 

@@ -24,9 +24,9 @@ func TestFaultsFork(t *testing.T) {
 		rule string
 		part func(c *Cluster)
 	}{
-		{"a standby that was cloned from a standby by hand follows, also after a failover", clonedManually},
-		{"a standby that is promoted by hand, and writes, comes back when an operator gives these writes up", promotedManually},
-		{"three nodes on three lines: the old primary and one that was promoted by hand come back", forkOnThreeNodes},
+		{"a standby that was cloned from a standby manually follows, also after a failover", clonedManually},
+		{"a standby that is promoted manually, and writes, comes back when an operator gives these writes up", promotedManually},
+		{"three nodes on three lines: the old primary and one that was promoted manually come back", forkOnThreeNodes},
 		{"a standby whose WAL leads where its data do not gets a new copy", strayHistory},
 	} {
 		c.Part(p.rule, func(*testing.T) { p.part(c) })

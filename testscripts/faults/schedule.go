@@ -37,7 +37,7 @@ func (f Fault) String() string {
 		text += ", " + f.role.String()
 	}
 	if f.repairFirst {
-		text = "all mended, then " + text
+		text = "all repaired, then " + text
 	}
 	return fmt.Sprintf("%s; %s pass", text, f.then)
 }
@@ -85,7 +85,7 @@ func NewRound(seed uint64) Round {
 func (r Round) String() string {
 	lines := []string{fmt.Sprintf("seed %d", r.Seed)}
 	if r.Flood {
-		lines[0] += ", with a stranger on all ports"
+		lines[0] += ", with an intruder on all ports"
 	}
 	for _, f := range r.Faults {
 		lines = append(lines, "  "+f.String())

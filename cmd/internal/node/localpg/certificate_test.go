@@ -32,7 +32,7 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 		want     []string
 	}{
 		{"the host and the node", "10.0.0.1", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
-		{"the former address, while the node moves", "10.0.0.9", ours, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
+		{"the previous address, while the node moves", "10.0.0.9", ours, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
 		{"also while the authority is replaced", "10.0.0.9", before, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
 		{"not that of another node", "10.0.0.2", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
 		{"not with a certificate that somebody has made", "10.0.0.2", theirs, []string{"10.0.0.2", "a"}, []string{"10.0.0.1", "a"}},

@@ -118,10 +118,10 @@ func TestATokenGoesToOtherHostsOverTLSOnly(t *testing.T) {
 	got := p.Eval(`import("/page/cluster.js").then(async (cluster) => {
 		const asked = [];
 		window.fetch = async (url) => { asked.push(url); throw new Error("no network"); };
-		cluster.knows(["10.0.0.12:8080", "127.0.0.2:8080", "127.0.0.3.example.com:8080", "[fd00::3]:8080"]);
+		cluster.setNodes(["10.0.0.12:8080", "127.0.0.2:8080", "127.0.0.3.example.com:8080", "[fd00::3]:8080"]);
 		for (let i = 0; i < 4; i++) {
-			cluster.turnToNext();
-			await cluster.read("").catch(() => {});
+			cluster.switchToNext();
+			await cluster.get("").catch(() => {});
 		}
 		return asked.join(" ");
 	})`)

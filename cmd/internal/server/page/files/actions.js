@@ -1,6 +1,6 @@
 // Operator actions. Each is confirmed after the same preview that ramctrl shows.
 import { $, element, show } from "./text.js";
-import { Refusal, order, read } from "./cluster.js";
+import { ResponseError, get, post } from "./cluster.js";
 
 // Each action has a label, and a function that builds its request body.
 const actions = {
@@ -12,7 +12,7 @@ const actions = {
 };
 
 const dialog = $("dialog");
-let asked = 0; // counts previews, so that a late one does not replace a newer
+let latestPreview = 0; // counts previews, so that a late one does not replace a newer
 
 // fill shows buttons for actions on a node, or on the cluster if node is empty.
 export function fill(place, names, node = "") {
@@ -30,12 +30,12 @@ export function fill(place, names, node = "") {
 }
 
 function explain(error) {
-  if (error instanceof Refusal) return error.message;
+  if (error instanceof ResponseError) return error.message;
   return "No response. The request may still have been accepted: check the events before you retry.";
 }
 
 async function prepare(name, node) {
-  const number = ++asked;
+  const number = ++latestPreview;
   const action = actions[name];
   const title = node ? `${action.label}${name === "switchover" ? " to" : ""} ${node}` : action.label;
   show($("dialog-title"), title);
@@ -45,16 +45,16 @@ async function prepare(name, node) {
   $("dialog-reason").hidden = name !== "pause";
   if (!dialog.open) dialog.showModal();
   try {
-    const preview = await read(`preview/${name}?node=${encodeURIComponent(node)}`, 20_000);
-    if (number !== asked) return;
+    const preview = await get(`preview/${name}?node=${encodeURIComponent(node)}`, 20_000);
+    if (number !== latestPreview) return;
     show($("dialog-text"), preview.text);
     $("dialog-text").hidden = !preview.text;
     show($("dialog-prompt"), preview.prompt || "The cluster rejects this for the reasons above.");
-    offer(title, preview.prompt && (() => carryOut(name, action.body(node, preview), () => prepare(name, node))));
+    offer(title, preview.prompt && (() => execute(name, action.body(node, preview), () => prepare(name, node))));
   } catch (error) {
-    if (number !== asked) return;
+    if (number !== latestPreview) return;
     show($("dialog-prompt"), "");
-    show($("dialog-error"), error instanceof Refusal ? error.message : "No response. Nothing was changed.");
+    show($("dialog-error"), error instanceof ResponseError ? error.message : "No response. Nothing was changed.");
     offer("Try again", () => prepare(name, node));
   }
 }
@@ -70,17 +70,17 @@ function offer(label, act) {
   if (!dialog.contains(document.activeElement)) $("dialog-cancel").focus();
 }
 
-async function carryOut(name, body, again) {
-  const number = asked;
+async function execute(name, body, again) {
+  const number = latestPreview;
   $("dialog-go").disabled = true;
   show($("dialog-error"), "");
   try {
-    await order(name, body);
-    if (number === asked) dialog.close();
+    await post(name, body);
+    if (number === latestPreview) dialog.close();
   } catch (error) {
-    if (number !== asked) return;
+    if (number !== latestPreview) return;
     show($("dialog-error"), explain(error));
-    offer("Look again", again);
+    offer("Reload preview", again);
   }
 }
 
@@ -89,4 +89,4 @@ dialog.querySelector("form").addEventListener("submit", (submitted) => {
   if (!$("dialog-go").hidden) $("dialog-go").click();
 });
 $("dialog-cancel").addEventListener("click", () => dialog.close());
-dialog.addEventListener("close", () => asked++);
+dialog.addEventListener("close", () => latestPreview++);

@@ -1,6 +1,6 @@
 // The live page: logs in, polls the cluster's status, and streams its events.
 import { $, element, show } from "./text.js";
-import { Refusal, Silence, asks, comeHome, follow, isAway, knows, read, token, turnToNext } from "./cluster.js";
+import { ResponseError, NoResponseError, currentHost, switchBack, follow, usesOtherNode, setNodes, get, token, switchToNext } from "./cluster.js";
 import { draw } from "./picture.js";
 import { fill } from "./actions.js";
 
@@ -9,7 +9,7 @@ const maxEvents = 200;
 
 let session = 0; // counts logins, so that the loops of an earlier one end
 let lastEvent = 0;
-let answered = null; // when the cluster last responded
+let lastResponse = null; // when the cluster last responded
 let wake = () => {};
 let waking = false; // wakeSoon is about to call it
 
@@ -44,19 +44,19 @@ function logIn() {
 async function watch(mine) {
   while (mine === session) {
     try {
-      if (isAway()) comeHome();
-      const overview = await read(`overview?zone=${-new Date().getTimezoneOffset()}`);
+      if (usesOtherNode()) switchBack();
+      const overview = await get(`overview?zone=${-new Date().getTimezoneOffset()}`);
       if (mine !== session) return;
-      answered = new Date();
+      lastResponse = new Date();
       showOverview(overview);
-      tellConnection();
+      showConnection();
     } catch (error) {
       if (mine !== session) return;
-      if (error.isOld) continue;
+      if (error.isStale) continue;
       if (error.status === 401 || error.status === 403) return logOut(error.message);
-      tellTrouble(error);
-      if (!(error instanceof Refusal || error instanceof Silence)) throw error;
-      if (error instanceof Silence) turnToNext();
+      showError(error);
+      if (!(error instanceof ResponseError || error instanceof NoResponseError)) throw error;
+      if (error instanceof NoResponseError) switchToNext();
       await pause(500);
       continue;
     }
@@ -90,25 +90,25 @@ async function listen(mine) {
   }
 }
 
-// tellConnection shows a notice while the page uses a node other than the one that served it.
-function tellConnection() {
+// showConnection shows a notice while the page uses a node other than the one that served it.
+function showConnection() {
   $("cluster").classList.remove("stale");
-  $("connection").hidden = !isAway();
-  show($("connection"), isAway() ? `${location.host} is not responding. This page is using ${asks()} until it recovers.` : "");
+  $("connection").hidden = !usesOtherNode();
+  show($("connection"), usesOtherNode() ? `${location.host} is not responding. This page is using ${currentHost()} until it recovers.` : "");
 }
 
-function tellTrouble(error) {
-  if (!(error instanceof Refusal || error instanceof Silence)) error.message = `This page has failed; reload it: ${error.message}`;
+function showError(error) {
+  if (!(error instanceof ResponseError || error instanceof NoResponseError)) error.message = `This page has failed; reload it: ${error.message}`;
   if (error.status === 404) error.message = "The leader's ramd is an older version without the live page: finish the upgrade";
-  if (answered === null) {
+  if (lastResponse === null) {
     showPage(false);
-    show($("login-error"), error instanceof Silence ? `${asks()} is not responding. Retrying…` : error.message);
+    show($("login-error"), error instanceof NoResponseError ? `${currentHost()} is not responding. Retrying…` : error.message);
     return;
   }
-  const since = `Last updated ${moment(answered)}.`;
+  const since = `Last updated ${moment(lastResponse)}.`;
   $("cluster").classList.add("stale");
   $("connection").hidden = false;
-  const trouble = error instanceof Silence ? `${asks()} is not responding. Trying another node…` : `${error.message}.`;
+  const trouble = error instanceof NoResponseError ? `${currentHost()} is not responding. Trying another node…` : `${error.message}.`;
   show($("connection"), `${trouble} ${since}`);
 }
 
@@ -118,7 +118,7 @@ function showOverview(overview) {
   document.title = `${status.cluster} · ram`;
   show($("name"), status.cluster);
   show($("verdict"), overview.verdict);
-  knows(overview.nodes.map((n) => n.api));
+  setNodes(overview.nodes.map((n) => n.api));
   const operates = overview.can_operate;
   fill($("actions"), operates ? [status.paused ? "resume" : "pause", ...(overview.backups.length ? ["backup"] : [])] : []);
   draw(overview, (place, node) => {
@@ -173,7 +173,7 @@ function showEvent(event) {
 $("login").querySelector("form").addEventListener("submit", (submitted) => {
   submitted.preventDefault();
   show($("login-error"), "");
-  answered = null;
+  lastResponse = null;
   token.set($("token").value.trim());
   logIn();
 });
