@@ -13,7 +13,7 @@ import (
 func TestIrreversibleChangesNeedApprovalOrWarn(t *testing.T) {
 	const parameters = "; track_commit_timestamp=on"
 	backup := func(repository string, keep int) []spec.Backup {
-		return []spec.Backup{{Name: "nightly", Repository: repository, Keep: spec.Keep{Last: keep}}}
+		return []spec.Backup{{Name: "nightly", Repository: repository, Timezone: "UTC", Keep: spec.Keep{Last: keep}}}
 	}
 	for name, c := range map[string]struct {
 		edit            func(next *spec.Cluster)
