@@ -120,6 +120,7 @@ func TestOnlyDifferencesAreTransferred(t *testing.T) {
 	table, random := heap(300, 1), noise(2, size)
 	flipped := bytes.Clone(table)
 	flipped[size/2-1000] ^= 1
+	zeroed := append(make([]byte, blockSize), table[blockSize:]...)
 	many := files{}
 	for i := range 2 * batchExtents {
 		many[fmt.Sprint("d/", i)] = random[:i]
@@ -133,7 +134,7 @@ func TestOnlyDifferencesAreTransferred(t *testing.T) {
 		{"equal blocks", files{"f": random}, files{"f": random}, nil, size / 100},
 		{"pages of a standby", files{"f": table}, files{"f": heap(300, 0)}, nil, size / 100},
 		{"a damaged page with the same LSN", files{"f": table}, files{"f": flipped}, nil, size / 100},
-		{"a page that is zero here", files{"f": table}, files{"f": append(make([]byte, blockSize), table[blockSize:]...)}, nil, size / 100},
+		{"a page that is zero here", files{"f": table}, files{"f": zeroed}, nil, size / 100},
 		{"a page that is zero there", files{"f": make([]byte, size)}, files{"f": table}, nil, size / 100},
 		{"a longer file", files{"f": random[:size-5]}, files{"f": random}, nil, size / 100},
 		{"a shorter file", files{"f": random}, files{"f": random[:size-5]}, nil, size / 100},
@@ -141,7 +142,13 @@ func TestOnlyDifferencesAreTransferred(t *testing.T) {
 		{"a directory of the same name", files{"f": nil}, files{"f/g": table}, files{"f/g": table}, pg.KB},
 		{"small and empty files", many, many, nil, 100 * pg.KB},
 		{"an interrupted transfer", files{"f": table}, nil, files{"f": append(flipped, 1), "d/dropped": random}, size / 100},
-		{"an interrupted transfer, then the basis", files{"f": table}, files{"f": append(noise(3, size/2), table[size/2:]...)}, files{"f": table[:size/2+7]}, size / 100},
+		{
+			"an interrupted transfer, then the basis",
+			files{"f": table},
+			files{"f": append(noise(3, size/2), table[size/2:]...)},
+			files{"f": table[:size/2+7]},
+			size / 100,
+		},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			o := Options{Dir: c.partial.write(t), Basis: c.basis.write(t)}

@@ -76,7 +76,8 @@ func newSender(l *link) (*Sender, error) {
 	}
 	s := &Sender{
 		link: l, key: make([]byte, keySize), encoder: encoder, differs: make(chan *differ, workers),
-		free: make(chan *outgoing, window), offered: make(chan *outgoing, window), answered: make(chan *outgoing, window),
+		free: make(chan *outgoing, window), offered: make(chan *outgoing, window),
+		answered: make(chan *outgoing, window),
 	}
 	_, _ = rand.Read(s.key) // never fails
 	for range workers {

@@ -39,15 +39,19 @@ func (f *fileFetcher) reuseBasis(ctx context.Context) ([]blocks.Request, error) 
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(requests, func(r blocks.Request) bool { return r.Blocks != nil && len(r.Blocks) == 0 }), nil
+	complete := func(r blocks.Request) bool { return r.Blocks != nil && len(r.Blocks) == 0 }
+	return slices.DeleteFunc(requests, complete), nil
 }
 
 // reuseFile copies the blocks of a file whose digests match in the basis. It returns the numbers of the other blocks,
 // or nil if the basis does not have the file. Blocks that cannot be read count as different.
-func (f *fileFetcher) reuseFile(ctx context.Context, file blocks.File, to *countedFile, buffer []byte) ([]uint32, error) {
+func (f *fileFetcher) reuseFile(
+	ctx context.Context, file blocks.File, to *countedFile, buffer []byte,
+) ([]uint32, error) {
 	var old *os.File
+	path := filepath.Join(f.options.Basis, file.Path)
 	err := f.options.User.Do(func() (err error) {
-		old, err = os.OpenFile(filepath.Join(f.options.Basis, file.Path), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+		old, err = os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 		return err
 	})
 	if err != nil {
@@ -93,7 +97,8 @@ func (c *countedFile) copyFrom(old *os.File, content []byte, offset int64) error
 		return nil
 	}
 	if disk, ok := c.targetFile.(*diskFile); ok && unix.IoctlFileCloneRange(int(disk.Fd()), &unix.FileCloneRange{
-		Src_fd: int64(old.Fd()), Src_offset: uint64(offset), Src_length: uint64(len(content)), Dest_offset: uint64(offset),
+		Src_fd: int64(old.Fd()), Src_offset: uint64(offset), Src_length: uint64(len(content)),
+		Dest_offset: uint64(offset),
 	}) == nil {
 		c.count(len(content))
 		return nil

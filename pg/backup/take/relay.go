@@ -40,8 +40,9 @@ func Relay(ctx context.Context, stream io.ReadWriteCloser, o RelayOptions) error
 	o.Source["wal_sender_timeout"] = "0" // a slow receiver delays the replies; package delta detects a lost one
 	return delta.Send(ctx, stream, func(ctx context.Context, to *delta.Sender) error {
 		err := o.relay(ctx, to)
-		if serverError := new(pgconn.PgError); errors.As(err, &serverError) && serverError.Code == dataCorrupted {
-			return fmt.Errorf("%w; the source has damaged data pages: see its log, and switch over to another node", err)
+		serverError := new(pgconn.PgError)
+		if errors.As(err, &serverError) && serverError.Code == dataCorrupted {
+			return fmt.Errorf("%w; the source has damaged pages: see its log, and switch over to another node", err)
 		}
 		return err
 	})

@@ -49,7 +49,7 @@ type CloneOptions struct {
 }
 
 // Clone replaces the data directory with a clone of another server. The old directory is not modified, and is kept
-// until datadir.Dir.RemoveReplaced. If a call fails or is killed, the next one for the same generation reuses its files.
+// until datadir.Dir.RemoveReplaced. After a failure or a kill, the next call for the same generation resumes.
 //
 // The system identifier is checked before anything is transferred, and again before the clone is swapped in; a mismatch
 // returns datadir.ErrWrongSystem. Clone returns datadir.ErrForeign if the path is neither empty nor a data directory,
@@ -66,7 +66,7 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 		return err
 	}
 	m := datadir.Marker{Cluster: d.Cluster, Node: d.Node, Generation: o.Generation, Cloned: true}
-	return d.Replace(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: func(data string) error {
+	fill := func(data string) error {
 		err := d.receive(ctx, data, &m, o)
 		if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 			err = errors.Join(err, d.DiscardFailed()) // a failover may need the space to start the old directory
@@ -82,7 +82,8 @@ func (d dir) clone(ctx context.Context, o CloneOptions) error {
 			return datadir.WrongSystem("the new clone", copied.SystemID, o.SystemID)
 		}
 		return nil
-	}})
+	}
+	return d.Replace(datadir.Build{Marker: &m, Files: o.Files, Retain: o.Retain, Diverged: o.Diverged, Fill: fill})
 }
 
 // receive fills the directory data with a base backup of the source.
