@@ -84,10 +84,10 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 }
 
 // settingsFor returns the settings of a node, apart from those that depend on its role.
-func (d *cluster) settingsFor(n spec.Node) map[string]string { return settingsOf(d.desired, n) }
+func (d *cluster) settingsFor(n spec.Node) map[string]string { return d.settingsOf(d.desired, n) }
 
-func settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
-	settings := pgconf.SettingsFor(c, n)
+func (d *cluster) settingsOf(c *spec.Cluster, n spec.Node) map[string]string {
+	settings := pgconf.SettingsFor(c, n, d.libraries...)
 	pgconf.SetLoginTimeout(settings)
 	pgconf.SetForPgraft(settings, c, n)
 	return settings

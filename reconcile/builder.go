@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // builder holds the plan under construction. All passes add their steps through it, so that each step is classified
@@ -32,7 +33,8 @@ func newBuilder(c *cluster) *builder {
 		plan.Revision++
 		objects, warnings := objectChanges(applied, c.desired, plan.Revision)
 		plan.Changes = append(append(plan.Changes, specChanges(applied, c.desired)...), objects...)
-		plan.Warnings = append(plan.Warnings, warnings...)
+		c.libraries = spec.ExtensionLibraries(applied, c.desired, c.rec.Libraries, c.rec.PendingObjects)
+		plan.Warnings = append(append(plan.Warnings, warnings...), c.libraryWarnings()...)
 	}
 	return &builder{cluster: c, plan: plan, ids: map[string]bool{}}
 }

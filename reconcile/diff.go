@@ -16,7 +16,9 @@ import (
 // nodes in desired or obs.
 func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	obs = withCheckedData(rec, obs)
-	c := &cluster{desired: desired, written: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes)}
+	c := &cluster{
+		desired: desired, written: desired, rec: rec, obs: obs, nodes: spec.NodesByID(desired.Nodes), libraries: rec.Libraries,
+	}
 	out := newBuilder(c)
 	review := &reviewer{cluster: c, out: out}
 	refused := append(Rejections(rec, desired), review.hostRejections()...)
@@ -104,6 +106,8 @@ type cluster struct {
 	// primary is the current primary or, before there is one, the node that is to become
 	// the first primary.
 	primary spec.Node
+	// libraries is Record.Libraries as it is once desired is accepted.
+	libraries []string
 
 	// These cache the results of removedNodes and defaultMinimum, and are nil until the first call.
 	removed  []string

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -61,15 +63,23 @@ func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Chan
 			warnings = append(warnings, fmt.Sprintf("%s is no longer managed, and stays as it is; %s", o.Title, remedy))
 		}
 	}
-	if before != nil {
-		for _, library := range before.PreloadedLibraries() {
-			if !slices.Contains(after.PreloadedLibraries(), library) {
-				warnings = append(warnings, fmt.Sprintf("no extension block needs library %s any more: "+
-					"it is no longer preloaded, unless postgres.parameters lists it in shared_preload_libraries", library))
-			}
+	return changes, warnings
+}
+
+// libraryWarnings describes what happens to the libraries of extensions that the desired spec no longer declares.
+func (d *cluster) libraryWarnings() (warnings []string) {
+	listed := pg.SplitList(d.desired.Parameter(spec.Node{}, spec.LibrariesParameter))
+	for _, library := range d.rec.Libraries {
+		switch {
+		case slices.Contains(d.desired.PreloadedLibraries(), library), pgconf.HasLibrary(listed, library):
+		case !slices.Contains(d.libraries, library):
+			warnings = append(warnings, fmt.Sprintf("library %s is no longer preloaded; if a database still uses it, "+
+				"list it in shared_preload_libraries", library))
+		case slices.Contains(d.rec.Spec.PreloadedLibraries(), library):
+			warnings = append(warnings, fmt.Sprintf("library %s stays preloaded until its extension is declared absent", library))
 		}
 	}
-	return changes, warnings
+	return warnings
 }
 
 // unmanaged returns the change for an object whose block is removed.

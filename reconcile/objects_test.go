@@ -106,3 +106,40 @@ func TestRejectionsNameTheirObject(t *testing.T) {
 		t.Errorf("%+v", blocked)
 	}
 }
+
+func TestRemovingAnExtensionBlockKeepsItsLibrary(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	version := func(parameter string, extensions ...spec.Extension) *spec.Cluster {
+		c := *w.Record.Spec
+		c.Databases = []spec.Database{{Name: "orders", Extensions: extensions}}
+		if parameter != "" {
+			c.Postgres.Parameters = map[string]string{spec.LibrariesParameter: parameter}
+		}
+		return &c
+	}
+	audit, cron := spec.Extension{Name: "pgaudit"}, spec.Extension{Name: "pg_cron"}
+	rec := w.Record
+	for _, step := range []struct {
+		name               string
+		spec               *spec.Cluster
+		applied            bool
+		libraries, warning string
+	}{
+		{"declared", version("", audit, cron), true, "[pgaudit pg_cron]", ""},
+		{"removed", version("", cron), true, "[pgaudit pg_cron]", "library pgaudit stays preloaded"},
+		{"absent", version("", spec.Extension{Name: "pg_cron", Ensure: spec.Absent}), true, "[pgaudit]", "library pg_cron is no longer preloaded"},
+		{"declared again", version("", cron), false, "[pgaudit pg_cron]", ""},
+		{"removed before it was applied", version(""), true, "[pgaudit]", "library pg_cron is no longer preloaded"},
+		{"listed in the parameter", version("pgaudit"), true, "[]", ""},
+	} {
+		warnings := fmt.Sprint(reconcile.Diff(step.spec, rec, w.Observed()).Warnings)
+		rec = reconciletest.Apply(t, rec, state.Command{AcceptSpec: &state.AcceptSpec{Spec: step.spec, Base: rec.Revision}})
+		if step.applied {
+			rec.PendingObjects = nil
+		}
+		if fmt.Sprint(rec.Libraries) != step.libraries || !strings.Contains(warnings, step.warning) ||
+			step.warning == "" && strings.Contains(warnings, "library") {
+			t.Errorf("%s: libraries %q, warnings %s", step.name, rec.Libraries, warnings)
+		}
+	}
+}

@@ -78,7 +78,7 @@ func (d *assigner) operationInput() operation.Input {
 		Spec: d.desired, Written: d.written, Record: d.rec, Observed: d.obs, Preview: d.preview, Primary: d.primary,
 		Planner: operation.Planner{
 			TargetAssignment: d.targetAssignment, NextSerial: d.nextSerial, StreamLost: d.streamLost,
-			StandbyLost: d.standbyLost, Settings: settingsOf,
+			StandbyLost: d.standbyLost, Settings: d.settingsOf,
 			SettingValue: d.settingValue, NoRoomForSlots: d.noRoomForSlots, HasExternalArchiver: d.hasExternalArchiver,
 		},
 	}

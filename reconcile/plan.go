@@ -57,6 +57,16 @@ func (p Plan) Rejected() bool {
 	return slices.ContainsFunc(p.Blocked, func(b Blocker) bool { return b.Rejected })
 }
 
+// Locate prefixes each reason for rejecting a block of the spec with its file and line. positions has those by
+// Blocker.Object, and may be nil.
+func (p *Plan) Locate(positions map[string]string) {
+	for i, b := range p.Blocked {
+		if at := positions[b.Object]; at != "" {
+			p.Blocked[i].Reason = at + ": " + b.Reason
+		}
+	}
+}
+
 // Destroyed returns descriptions of everything that the plan's changes and steps destroy.
 func (p Plan) Destroyed() (list []string) {
 	for _, c := range p.Changes {

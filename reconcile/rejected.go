@@ -70,6 +70,7 @@ func (d *restartPlanner) planRejected(n spec.Node, s Step, rejected state.Reject
 func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) map[string]state.Assignment {
 	desired = rec.RunningSpec(desired)
 	d := &cluster{desired: desired, rec: rec, obs: obs}
+	d.libraries = spec.ExtensionLibraries(rec.Spec, desired, rec.Libraries, rec.PendingObjects)
 	trials := map[string]state.Assignment{}
 	for _, n := range desired.Nodes {
 		a := rec.Assignments[n.Name]

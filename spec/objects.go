@@ -2,6 +2,7 @@ package spec
 
 import (
 	"cmp"
+	"path"
 	"reflect"
 	"slices"
 	"strings"
@@ -212,6 +213,46 @@ func (c *Cluster) PreloadedLibraries() (libraries []string) {
 	}
 	return libraries
 }
+
+// ExtensionLibraries returns the libraries to preload for extensions once after replaces before, which may be nil.
+// preloaded is the result for before, and pending its PendingObjects.
+//
+// A library stays, at its position, when the block of its extension is removed, because the extension stays too. It is
+// released if the extension or its database is declared absent, if the removed block was never applied, or if
+// postgres.parameters lists the library, which then controls it.
+func ExtensionLibraries(before, after *Cluster, preloaded, pending []string) (libraries []string) {
+	released := map[string]bool{}
+	for _, item := range pg.SplitList(after.Parameter(Node{}, LibrariesParameter)) {
+		released[LibraryName(item)] = true
+	}
+	if before == nil {
+		before = &Cluster{}
+	}
+	applied := map[string]bool{} // by the libraries of the blocks of before
+	for _, db := range slices.Concat(before.Databases, after.Databases) {
+		dropped := slices.ContainsFunc(after.Databases, func(d Database) bool { return d.Name == db.Name && d.Ensure == Absent })
+		for _, e := range db.Extensions {
+			released[e.Library()] = released[e.Library()] || dropped || e.Ensure == Absent
+		}
+	}
+	for _, o := range before.Objects() {
+		if e, isExtension := o.Declaration.(Extension); isExtension {
+			applied[e.Library()] = applied[e.Library()] || !slices.Contains(pending, o.Path)
+		}
+	}
+	needed := after.PreloadedLibraries()
+	for _, l := range slices.Concat(preloaded, needed) {
+		wasApplied, wasDeclared := applied[l]
+		stays := !released[l] && (wasApplied || !wasDeclared)
+		if (stays || slices.Contains(needed, l)) && !slices.Contains(libraries, l) {
+			libraries = append(libraries, l)
+		}
+	}
+	return libraries
+}
+
+// LibraryName returns an item of shared_preload_libraries without its directory and suffix.
+func LibraryName(item string) string { return strings.TrimSuffix(path.Base(item), ".so") }
 
 // The values of Grant.On.
 const (

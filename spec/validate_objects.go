@@ -26,6 +26,16 @@ func ReservedRole(name string) bool {
 // Referable reports whether blocks can refer to a role that no block declares: the superuser, or a predefined role.
 func Referable(name string) bool { return name == pg.Superuser || strings.HasPrefix(name, "pg_") }
 
+// predefinedRoles has the first supported major version of each predefined role.
+//
+// See https://www.postgresql.org/docs/current/predefined-roles.html.
+var predefinedRoles = map[string]int{
+	"pg_execute_server_program": 13, "pg_monitor": 13, "pg_read_all_settings": 13, "pg_read_all_stats": 13,
+	"pg_read_server_files": 13, "pg_signal_backend": 13, "pg_stat_scan_tables": 13, "pg_write_server_files": 13,
+	"pg_database_owner": 14, "pg_read_all_data": 14, "pg_write_all_data": 14, "pg_checkpoint": 15,
+	"pg_create_subscription": 16, "pg_use_reserved_connections": 16, "pg_maintain": 17, "pg_signal_autovacuum_worker": 18,
+}
+
 // objectRules validates the role and database blocks.
 type objectRules struct {
 	*problems
@@ -120,7 +130,11 @@ func (v objectRules) reference(at, name string) {
 	switch r, declared := v.roles[name]; {
 	case r.Ensure == Absent:
 		v.errorf(at, "remove the reference, or keep the role", "role %q is absent", name)
-	case !declared && !v.isSuperuser(name) && !Referable(name):
+	case strings.HasPrefix(name, "pg_"):
+		if since, known := predefinedRoles[name]; !known || v.c.versionUsable() && v.c.Postgres.Version < since {
+			v.errorf(at, "correct the name", "PostgreSQL %d has no predefined role %q", v.c.Postgres.Version, name)
+		}
+	case !declared && !v.isSuperuser(name):
 		v.errorf(at, "correct the name, or add a role block", "role %q is not declared", name)
 	}
 }
@@ -157,6 +171,9 @@ func (v objectRules) role(at string, r Role) {
 	seen := map[string]bool{}
 	for i, m := range r.AllMemberships() {
 		v.reference(paths[i], m.Name)
+		if m.Name == "pg_database_owner" {
+			v.errorf(paths[i], "make the role the owner of the database instead", "pg_database_owner cannot have explicit members")
+		}
 		if seen[m.Name] {
 			v.errorf(paths[i], "remove one of them", "the membership in %q is declared twice", m.Name)
 		}
@@ -202,7 +219,11 @@ func (v objectRules) parameters(block string, parameters map[string]string) {
 			v.secretf(at, "set it with SQL; ram leaves parameters with the name of a secret as they are", "%s looks like a secret, and plans would show it", name)
 		case strings.ContainsRune(value, 0):
 			v.errorf(at, "remove it", "%s contains a NUL character", name)
-		case !known && name != "role" && !customParameter.MatchString(name):
+		case name == "role":
+			if value != "none" {
+				v.reference(at, value)
+			}
+		case !known && !customParameter.MatchString(name):
 			v.errorf(at, "correct the name", "PostgreSQL %d has no parameter %q", v.c.Postgres.Version, key)
 		case !known:
 		case setting.Context != pg.ContextUser && setting.Context != pg.ContextSuperuser:

@@ -329,7 +329,9 @@ func (g gitStory) override(t *testing.T) {
 func (g gitStory) defects(t *testing.T) {
 	file := gitSpecDir + "/cluster.hcl"
 	good := g.repo.Git("show", "HEAD:"+file)
+	missing, position := withMissingExtension(good)
 	for reason, spoil := range map[string]func(){
+		position:                         func() { g.repo.Write(file, missing) },
 		"the spec is not valid: " + file: func() { g.repo.Write(file, good+"\nnonsense {}\n") },
 		`is for cluster "other"`:         func() { g.repo.Write(file, strings.Replace(good, `"`+cluster.Name+`"`, `"other"`, 1)) },
 		"does not exist in the commit":   func() { g.repo.Git("rm", "--quiet", "-r", gitSpecDir) },

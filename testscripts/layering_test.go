@@ -59,6 +59,7 @@ const (
 var sameLevel = map[string]string{
 	"pg/instance/... -> pg/instance/...":                 "recovery and cloning build on the data directory and the programs; Go forbids the cycles",
 	"pg/backup/... -> pg/backup/...":                     "taking and restoring read and write the archive; Go forbids the cycles",
+	"cmd/internal/base/... -> cmd/internal/base/...":     "the cluster key file holds the password key",
 	"cmd/internal/node/... -> cmd/internal/node/...":     "the local server uses the backup repositories",
 	"cmd/internal/server/... -> cmd/internal/server/...": "the protocols share one backend",
 	"cmd/internal/ramd/... -> cmd/internal/ramd/...":     "the daemon starts the background services",

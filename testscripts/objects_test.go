@@ -5,11 +5,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/jackc/pgx/v5"
 
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -34,6 +38,137 @@ const ordersBlocks = `
   }
 `
 
+const cdcSlot = "slot \"cdc\" {\nplugin = \"pgoutput\"\ndatabase = \"orders\"\n}\n"
+
+// encrypted returns the output of ramctrl encrypt for a password that ends with suffix.
+func encrypted(t *testing.T, env []string, suffix string, flags ...string) string {
+	t.Helper()
+	programs, err := cluster.Programs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	encrypt := exec.Command(filepath.Join(programs, "ramctrl"), append([]string{"encrypt"}, flags...)...)
+	encrypt.Env, encrypt.Stdin = env, strings.NewReader(plantedMarker+suffix+"\n")
+	value, err := encrypt.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.TrimSpace(string(value))
+}
+
+// withMissingExtension returns the text of a cluster.hcl that the host check rejects, and the position in that rejection.
+func withMissingExtension(text string) (rejected, position string) {
+	before, after, _ := strings.Cut(text, "  postgres {")
+	rejected = before + "database \"d\" {\nextension \"no_such\" {}\n}\n  postgres {" + after
+	return rejected, fmt.Sprintf("cluster.hcl:%d:", strings.Count(before, "\n")+2)
+}
+
+// inDatabase runs statements in a database of a node.
+func inDatabase(t *testing.T, c *cluster.Cluster, node, database, sql string) {
+	t.Helper()
+	conn := c.ConnectTo(node, database)
+	defer conn.Close(t.Context())
+	if _, err := conn.Exec(t.Context(), sql); err != nil {
+		t.Fatalf("%s: %v", sql, err)
+	}
+}
+
+// importsObjects adds the output of ramctrl import --objects to a spec without objects, and requires a plan without SQL.
+func importsObjects(t *testing.T, c *cluster.Cluster, s cluster.Spec, blocks ...string) {
+	role, err := c.Credentials()
+	if err != nil {
+		t.Fatal(err)
+	}
+	imported := c.CtlOK("import", "--objects",
+		fmt.Sprintf("host=%s dbname=postgres user=%s password=%s", c.Host(primaryOf(c)), role.User, role.Password))
+	mustContain(t, imported, blocks...)
+	s.Cluster += imported
+	plan := c.Plan(s.String())
+	if len(plan.Blocked) > 0 || slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool { return len(s.SQL) > 0 }) {
+		t.Errorf("the imported blocks differ from the server: %+v\n%s", plan, imported)
+	}
+	c.Apply(s.String())
+	c.CheckHealthy()
+}
+
+// failoverDuringSQL kills the primary after it has created a role, while the transaction with its grant waits for a lock.
+func failoverDuringSQL(t *testing.T, c *cluster.Cluster, next cluster.Spec) {
+	old := primaryOf(c)
+	inDatabase(t, c, old, "orders", "SET ROLE app; CREATE TABLE sales.invoices ()")
+	if _, err := c.ConnectTo(old, "orders").Exec(t.Context(), "BEGIN; GRANT INSERT ON sales.invoices TO stranger"); err != nil {
+		t.Fatal(err)
+	}
+	c.Apply(next.String(), "--detach")
+	c.Until("the GRANT waits", cluster.Timeout, func() bool {
+		return len(c.Query(old, "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'GRANT%auditors%'")) > 0
+	})
+	c.KillTree(old)
+	c.Until("another node is the primary", cluster.Timeout, func() bool {
+		s, ok := c.Status()
+		if ok && s.Primary == old && s.Failover == nil {
+			c.Ctl("failover", "--auto-approve") // it is rejected until the leader has detected the failure
+		}
+		return ok && s.Primary != "" && s.Primary != old
+	})
+	c.Start(old)
+	c.CheckHealthy()
+	inDatabase(t, c, primaryOf(c), "orders",
+		"CREATE TABLE audit.log (); GRANT USAGE ON SCHEMA sales TO auditors; SET ROLE auditors; TABLE sales.invoices")
+}
+
+// restoresDroppedDatabase applies a spec in which the database scratch is absent, and then undoes the drop.
+func restoresDroppedDatabase(t *testing.T, c *cluster.Cluster, absent cluster.Spec) {
+	exists := func() bool {
+		return len(c.Query(primaryOf(c), "SELECT datname::text FROM pg_database WHERE datname = 'scratch'")) > 0
+	}
+	backUp(c)
+	inDatabase(t, c, primaryOf(c), "scratch", "CREATE TABLE public.precious ()")
+	c.ConnectTo(primaryOf(c), "scratch") // a session does not prevent the drop
+	point := state.DropRestorePoint(c.AwaitConverged().Revision + 1)
+	rejected := c.TryApply(absent.String())
+	mustContain(t, rejected.String(), `DROP DATABASE "scratch"`, "the database has ", point, "--allow-destroy")
+	if rejected.Code != 1 || !exists() {
+		t.Fatalf("the drop needs no approval: %s", rejected)
+	}
+	if c.Apply(absent.String(), "--allow-destroy"); exists() {
+		t.Fatal("the database is not dropped")
+	}
+	c.AwaitConverged()
+	archived(c)
+	restore(t, c, "--to-point", point)
+	c.CheckHealthy()
+	inDatabase(t, c, primaryOf(c), "scratch", "TABLE public.precious")
+	mustContain(t, c.CtlOK("plan"), "database.scratch is declared absent but exists")
+}
+
+// declaresObjects declares one object of each type, reverts drift, and imports the result. It ends with the spec base.
+func declaresObjects(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
+	s := base
+	s.Cluster += fmt.Sprintf(strings.Replace(ordersBlocks, "password_file", "password", 1), encrypted(t, c.CtlEnv(), "1"), `
+    encoding = "UTF8"
+    extension "hstore" { schema = "sales" }
+    publication "cdc" { tables = ["sales.invoices"] }
+    grant {
+      role       = "public"
+      on         = "database"
+      privileges = ["connect"]
+    }`)
+	c.Apply(s.String())
+	primary := primaryOf(c)
+	inDatabase(t, c, primary, "orders", "CREATE TABLE sales.invoices (); GRANT ALL ON sales.invoices TO readers; REVOKE readers FROM app")
+	// An apply could race with the periodic check for drift, so the test waits for that.
+	c.Until("the drift is reverted", cluster.Timeout, func() bool { return c.Ctl("plan", "--detailed-exitcode").Code == 0 })
+	inDatabase(t, c, primary, "orders", `DO $$ BEGIN
+		ASSERT has_table_privilege('app', 'sales.invoices', 'select') AND NOT has_table_privilege('app', 'sales.invoices', 'insert');
+		ASSERT NOT has_database_privilege('readers', 'orders', 'temporary') AND to_regtype('sales.hstore') IS NOT NULL;
+		ASSERT (SELECT count(*) = 1 FROM pg_publication_tables);
+	END $$`)
+	c.CheckHealthy()
+	importsObjects(t, c, base, `role "app"`, `extension "hstore"`, `["sales.invoices"]`)
+	c.Apply(base.String())
+	c.CheckHealthy()
+}
+
 // The SQL is tested in pg/instance/catalog. This test covers the way from ramctrl to the primary.
 func TestDeclaredObjects(t *testing.T) {
 	t.Parallel()
@@ -44,13 +179,28 @@ func TestDeclaredObjects(t *testing.T) {
 		}
 	}
 	setPassword(t, "1")
-	version := func(inDatabase, more string) cluster.Spec {
-		return cluster.Spec{
-			Nodes: []string{"a", "b"}, Initdb: true, Cluster: fmt.Sprintf(ordersBlocks, file, inDatabase) + more, Parameters: `work_mem = "5MB"` + "\n",
+	_, url := emptyRepository(t)
+	version := func(contents, more string) cluster.Spec {
+		return backedUp(cluster.Spec{
+			Nodes: abc, Initdb: true, Cluster: fmt.Sprintf(ordersBlocks, file, contents) + more, Parameters: `work_mem = "5MB"` + "\n",
 			Postgres: `hba = ["host all all 127.0.0.0/8 scram-sha-256"]` + "\n",
-		}
+		}, repositoryAt(url))
 	}
-	c := settled(t, version("", ""))
+	c := cluster.New(t, version("", "").String())
+	// The key file is all that the author of a first spec needs for an encrypted password.
+	var key struct {
+		PublicKey string `json:"public_key"`
+	}
+	keyFile := filepath.Join(t.TempDir(), "cluster.key")
+	c.CtlJSON(&key, "keygen", keyFile)
+	for _, node := range abc {
+		c.SetFlags(node, "--key-file", keyFile)
+	}
+	first := fmt.Sprintf("role \"first\" {\nlogin = true\npassword = %q\n}\n",
+		encrypted(t, cluster.Environment(), "0", "--key", key.PublicKey))
+	c.Start(abc...)
+	c.Apply(version("", first).String())
+	c.CheckHealthy()
 	logsIn := func(role, text string) bool {
 		config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK("dsn", "--role", role, "--database", "orders")))
 		if err != nil {
@@ -69,34 +219,24 @@ func TestDeclaredObjects(t *testing.T) {
 			}
 		}
 	}
-	if !logsIn("app", "1") {
-		t.Fatal("the first spec has not created the role and its database")
+	if !logsIn("app", "1") || !logsIn("first", "0") {
+		t.Fatal("the first spec has not created the roles and their database")
 	}
 
 	c.Part("an extension follows its restart, and a slot its publication", func(t *testing.T) {
-		programs, err := cluster.Programs()
-		if err != nil {
-			t.Fatal(err)
-		}
-		encrypt := exec.Command(filepath.Join(programs, "ramctrl"), "encrypt")
-		encrypt.Env, encrypt.Stdin = c.CtlEnv(), strings.NewReader(plantedMarker+"2\n")
-		encrypted, err := encrypt.Output()
-		if err != nil {
-			t.Fatal(err)
-		}
 		next := version("extension \"pg_stat_statements\" {}\npublication \"cdc\" { all_tables = true }",
-			fmt.Sprintf("role \"etl\" {\nlogin = true\npassword = %q\n}\n", strings.TrimSpace(string(encrypted)))+
-				"slot \"cdc\" {\nplugin = \"pgoutput\"\ndatabase = \"orders\"\n}\n")
+			fmt.Sprintf("role \"etl\" {\nlogin = true\npassword = %q\n}\n", encrypted(t, c.CtlEnv(), "2"))+
+				cdcSlot)
 		r := c.Apply(next.String())
 		shows(t, r, 0, `CREATE ROLE "etl" LOGIN;`, `ALTER ROLE "etl" PASSWORD '(sensitive)';`, `CREATE EXTENSION "pg_stat_statements"`,
 			"pg_create_logical_replication_slot('cdc'")
 		var statements int
-		err = c.ConnectTo("a", "orders").QueryRow(t.Context(), "SELECT count(*) FROM public.pg_stat_statements WHERE query LIKE '%SCRAM-%'").Scan(&statements)
+		err := c.ConnectTo("a", "orders").QueryRow(t.Context(), "SELECT count(*) FROM public.pg_stat_statements WHERE query LIKE '%SCRAM-%'").Scan(&statements)
 		if err != nil || statements > 0 || !logsIn("etl", "2") || slotsOf(c, "a") != "cdc" {
 			t.Errorf("%v; %d statements with a verifier; slots %q", err, statements, slotsOf(c, "a"))
 		}
 		shows(t, c.Ctl("plan", "--detailed-exitcode"), 0, "")
-		shows(t, c.TryApply(version(`extension "no_such" {}`, "").String()), 1, "extension no_such is not installed")
+		shows(t, c.TryApply(version(`extension "no_such" {}`, "").String()), 1, ".hcl:", "extension no_such is not installed")
 	})
 	c.Part("drift is shown, and reverted by a new primary", func(t *testing.T) {
 		c.CtlOK("switchover", "--to", "b", "--auto-approve")
@@ -114,10 +254,10 @@ func TestDeclaredObjects(t *testing.T) {
 	})
 	c.Part("only an approved apply drops", func(t *testing.T) {
 		const keep = "extension \"pg_stat_statements\" {}\n"
-		const more = "slot \"cdc\" {\nplugin = \"pgoutput\"\ndatabase = \"orders\"\n}\ndrift { report = [\"role.readers\"] }\n"
+		const more = cdcSlot + "drift { report = [\"role.readers\"] }\n"
 		shows(t, c.Apply(version(keep, more).String()), 0, "role etl is no longer managed")
 		c.Exec("b", "ALTER ROLE readers CREATEDB")
-		absent := version(keep, more+`role "etl" { ensure = "absent" }`).String()
+		absent := version(keep, more+`role "etl" { ensure = "absent" }`+"\n").String()
 		shows(t, c.TryApply(absent), 1, "destroys: role etl", `DROP ROLE "etl";`)
 		if !logsIn("etl", "2") {
 			t.Error("the role is gone without approval")
@@ -127,8 +267,30 @@ func TestDeclaredObjects(t *testing.T) {
 			t.Errorf("etl is not dropped, or the drift of readers is not kept: %q", got)
 		}
 		shows(t, c.Ctl("drift", "--detailed-exitcode"), 2, "role.readers", `ALTER ROLE "readers" NOCREATEDB`)
+		shows(t, c.Ctl("drift", "--patch", "--since", "0"), 0, "+    createdb = true")
 	})
-	for _, text := range []string{c.Log("a"), c.Log("b"), c.CtlOK("events"), c.CtlOK("status", "-o", "json"), c.CtlOK("nodes", "-o", "json")} {
+	c.Part("a library stays preloaded without its block", func(t *testing.T) {
+		started := c.StartedAt(abc...)
+		shows(t, c.Apply(version("", cdcSlot).String()), 0, "library pg_stat_statements stays preloaded")
+		checkShown(t, c, "shared_preload_libraries", everywhere("pg_stat_statements"))
+		if diff := cmp.Diff(started, c.StartedAt(abc...)); diff != "" {
+			t.Errorf("servers were restarted (-before +after):\n%s", diff)
+		}
+	})
+	c.Part("imported blocks have an empty plan", func(t *testing.T) {
+		s := version("", "")
+		s.Cluster = backedUp(cluster.Spec{}, repositoryAt(url)).Cluster + cdcSlot
+		importsObjects(t, c, s, `role "stranger"`, `extension "pg_stat_statements"`, `publication "cdc"`)
+	})
+	c.Part("a failover interrupts the SQL", func(t *testing.T) {
+		const auditors = "grant {\nrole = \"auditors\"\non = \"tables\"\nschema = \"sales\"\nprivileges = [\"select\"]\n}\n"
+		failoverDuringSQL(t, c, version(`schema "audit" {}`+"\n"+auditors, cdcSlot+`role "auditors" {}`+"\n"))
+	})
+	c.Part("a dropped database returns from its restore point", func(t *testing.T) {
+		c.Apply(version("", cdcSlot+`database "scratch" {}`+"\n").String())
+		restoresDroppedDatabase(t, c, version("", cdcSlot+`database "scratch" { ensure = "absent" }`+"\n"))
+	})
+	for _, text := range []string{c.Log("a"), c.Log("b"), c.Log("c"), c.CtlOK("events"), c.CtlOK("status", "-o", "json"), c.CtlOK("nodes", "-o", "json")} {
 		if hasNoMarker(t, "a log or response", text); strings.Contains(text, "SCRAM-SHA-256$") || strings.Contains(text, "AGE-SECRET-KEY") {
 			t.Errorf("a verifier or the key is in:\n%s", text)
 		}

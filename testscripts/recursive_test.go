@@ -45,6 +45,10 @@ func checkRecursive(t *testing.T, c *cluster.Cluster, changed string) {
 	}
 	check(0, "1 cluster: 1 healthy, 0 with problems.", "status")
 	check(2, "1 cluster: 1 changed.", "plan", "--detailed-exitcode")
+	invalid, line := withMissingExtension(c.Text(changed))
+	writeFile(t, filepath.Join(dir, "clusters/test/cluster.hcl"), invalid)
+	check(1, line, "plan")
+	writeFile(t, filepath.Join(dir, "clusters/test/cluster.hcl"), c.Text(changed))
 	writeFile(t, filepath.Join(dir, "clusters/down/cluster.hcl"),
 		c.Text("cluster \"down\" {\n  postgres { version = 15 }\n  node \"a\" { host = \"@d\" }\n}\n"))
 	check(1, "2 clusters: 1 healthy, 1 with problems.", "status")

@@ -32,6 +32,7 @@ func TestOneVersion(t *testing.T) {
 	c.Part("programs written for Patroni read the cluster", func(t *testing.T) { checkPatroni(t, c) })
 	c.Part("Prometheus gets the metrics", func(t *testing.T) { checkMetrics(t, c) })
 	c.Part("events are streamed", func(t *testing.T) { checkStream(t, c) })
+	c.Part("roles, databases and their contents are declared and imported", func(t *testing.T) { declaresObjects(t, c, base) })
 	c.Part("a spec that preloads pgraft has its parameters", func(t *testing.T) {
 		s, started := base, c.StartedAt(abc...)
 		s.Parameters = `shared_preload_libraries = "pgraft"`

@@ -53,6 +53,8 @@ type Candidate struct {
 	Spec   *spec.Cluster
 	Text   string // the files of the spec, as kept with a revision
 	Inputs state.Inputs
+	// Positions has the file and line of the blocks; see reconcile.Plan.Locate.
+	Positions map[string]string
 	// Signers is the content of the commit's allowed_signers file.
 	Signers string
 }
@@ -232,6 +234,7 @@ func (u *update) setApplied(c Candidate) {
 // apply accepts the spec of a commit as a new revision, if its plan permits that.
 func (u *update) apply(c Candidate, plan reconcile.Plan) {
 	s := &u.Source
+	plan.Locate(c.Positions)
 	refusals := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Blocker) bool { return !o.Rejected })
 	// A directory that is in the way needs an approval, so that moving it away does not by itself create a server.
 	if i := slices.IndexFunc(refusals, func(o reconcile.Blocker) bool { return !o.AwaitsApply }); i >= 0 {

@@ -3,6 +3,7 @@ package objects
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -38,7 +39,8 @@ func (databases) observe(s *scope) []Query {
 		}
 	}
 	// The columns of locale providers differ between versions, so they are read from JSON.
-	return []Query{{Into: &s.Catalog.Databases, Args: []any{absent}, SQL: `SELECT datname AS name, pg_get_userbyid(datdba) AS owner,
+	return []Query{
+		{Into: &s.Catalog.Databases, Args: []any{absent}, SQL: `SELECT datname AS name, pg_get_userbyid(datdba) AS owner,
 			pg_encoding_to_char(encoding) AS encoding, datcollate AS lccollate, datctype AS lcctype, spcname AS tablespace,
 			CASE j->>'datlocprovider' WHEN 'i' THEN coalesce(j->>'datlocale', j->>'daticulocale') END AS iculocale,
 			CASE j->>'datlocprovider' WHEN 'b' THEN j->>'datlocale' END AS builtinlocale,
@@ -47,7 +49,9 @@ func (databases) observe(s *scope) []Query {
 			CASE WHEN absent THEN (SELECT count(*) FROM pg_stat_activity WHERE datid = d.oid) END AS sessions
 		FROM pg_database d JOIN pg_tablespace t ON t.oid = dattablespace
 		LEFT JOIN pg_db_role_setting ON setdatabase = d.oid AND setrole = 0,
-		LATERAL (SELECT to_jsonb(d) AS j, datname = ANY($1::text[]::name[]) AS absent) more ORDER BY 1`}}
+		LATERAL (SELECT to_jsonb(d) AS j, datname = ANY($1::text[]::name[]) AS absent) more ORDER BY 1`},
+		{Into: &s.Catalog.Tablespaces, SQL: `SELECT spcname AS name FROM pg_tablespace`},
+	}
 }
 
 func (databases) diff(s *scope) {
@@ -65,7 +69,10 @@ func (databases) diff(s *scope) {
 		case exists:
 			s.checkImmutable(want, have)
 			s.diffDatabase(want, have, s.Catalog.Contents[have.Name])
+		case want.Tablespace != "" && !slices.Contains(s.Catalog.Tablespaces, struct{ Name string }{want.Tablespace}):
+			s.conflict(path, "tablespace %q does not exist; create it with CREATE TABLESPACE, or correct the name", want.Tablespace)
 		default:
+			s.warnOfNoRename(path, want.RenamedFrom)
 			have = database{Name: want.Name, Owner: cmp.Or(s.role(want.Owner), s.server().Superuser), ConnectionLimit: -1}
 			if s.emit(PhaseCreateDatabases, path, "%s", createDatabase(want, have.Owner)) {
 				s.diffDatabase(want, have, s.template(have.Owner))
@@ -136,19 +143,33 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 	}
 }
 
+// unreadable reports a database that could not be observed. Any of its pending objects may have work left.
+func (d *differ) unreadable(db spec.Database, reason string) {
+	path := spec.DatabasePath(db.Name)
+	d.problem(path, "%s", reason)
+	for _, pending := range d.Pending {
+		if strings.HasPrefix(pending, path+".") {
+			d.unfinished[pending], d.plan.Unreadable = true, append(d.plan.Unreadable, pending)
+		}
+	}
+	for _, g := range db.Grants {
+		if len(g.Privileges) > 0 {
+			d.gives(db.Path("grant", g.Role), d.role(g.Role))
+		}
+	}
+}
+
 // diffDatabase adds the statements for one database and its contents.
 func (d *differ) diffDatabase(want spec.Database, have database, inside *contents) {
 	path, name := spec.DatabasePath(want.Name), ident(have.Name)
 	if inside.Error != "" {
-		d.problem(path, "%s", inside.Error)
-		for pending := range d.pending {
-			d.unfinished[pending] = d.unfinished[pending] || strings.HasPrefix(pending, path+".")
-		}
+		d.unreadable(want, inside.Error)
 		return
 	}
 	s := &scope{differ: d, db: want, name: have.Name, owner: have.Owner, have: inside}
 	if owner := s.role(want.Owner); owner != "" && owner != have.Owner && s.emit(PhaseContents, path, "ALTER DATABASE %s OWNER TO %s", name, ident(owner)) {
 		s.owner = owner
+		s.gives(path, owner)
 	}
 	if limit := valueOr(want.ConnectionLimit, -1); limit != have.ConnectionLimit {
 		s.emit(PhaseContents, path, "ALTER DATABASE %s CONNECTION LIMIT %d", name, limit)

@@ -11,7 +11,12 @@ import (
 
 type extensions struct{}
 
-type extension struct{ Name, Version, Schema string }
+type extension struct {
+	Name, Version, Schema string
+	// Fixed is set if the extension cannot move to another schema, and NoUpdate if it has no update path to its declared
+	// version.
+	Fixed, NoUpdate bool
+}
 
 func (e extension) objectName() string { return e.Name }
 
@@ -39,9 +44,18 @@ func observeAvailable(into *[]availableExtension, wanted []spec.Extension, insta
 }
 
 func (extensions) observe(s *scope) []Query {
+	names, versions := []string{}, []string{}
+	for _, e := range s.db.Extensions {
+		if e.Version != "" && e.Ensure != spec.Absent {
+			names, versions = append(names, e.Name), append(versions, e.Version)
+		}
+	}
 	return []Query{
-		{Into: &s.have.Extensions, SQL: `SELECT extname AS name, extversion AS version, nspname AS schema
-			FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace ORDER BY e.oid`},
+		{Into: &s.have.Extensions, Args: []any{names, versions}, SQL: `SELECT extname AS name, extversion AS version, nspname AS schema,
+				NOT extrelocatable AS fixed, CASE WHEN wanted <> extversion THEN NOT EXISTS (SELECT FROM pg_extension_update_paths(extname)
+					WHERE source = extversion AND target = wanted AND path IS NOT NULL) END AS noupdate
+			FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace
+			LEFT JOIN unnest($1::text[], $2::text[]) d(declared, wanted) ON declared = extname ORDER BY e.oid`},
 		observeAvailable(&s.have.Available, s.db.Extensions, "ARRAY(SELECT extname FROM pg_extension)"),
 	}
 }
@@ -49,36 +63,68 @@ func (extensions) observe(s *scope) []Query {
 func (extensions) diff(s *scope) {
 	known, waiting := map[string]bool{"plpgsql": true, "pgraft": true}, map[string]bool{}
 	for _, want := range s.db.Extensions {
-		path, name := s.db.Path("extension", want.Name), ident(want.Name)
+		path := s.db.Path("extension", want.Name)
 		have, exists := find(s.have.Extensions, want.Name, "")
 		known[want.Name] = true
 		switch {
 		case want.Ensure == spec.Absent:
 			if exists && s.mayDrop(path) {
-				drop := s.statement(PhaseContents, path, "DROP EXTENSION %s", name)
+				drop := s.statement(PhaseContents, path, "DROP EXTENSION %s", ident(want.Name))
 				s.addLast(destructive(drop, s.describeDependents("extension", want.Name)))
 			}
 		case !exists:
-			control, _ := find(slices.Concat(s.have.Available, s.Catalog.Available), want.Name, "")
-			create := s.statement(PhaseContents, path, "CREATE EXTENSION %s", name)
-			if want.Schema != "" || control.Schema == "" { // the default would be pg_catalog, from search_path
-				create.SQL += " SCHEMA " + ident(s.schema(cmp.Or(want.Schema, "public")))
-			}
-			if want.Version != "" {
-				create.SQL += " VERSION " + literal(want.Version)
-			}
-			create.AfterRestart = want.Library() != "" && !pgconf.HasLibrary(pg.SplitList(s.server().Preloaded), want.Library()) ||
-				slices.ContainsFunc(control.Requires, func(required string) bool { return waiting[required] })
-			waiting[want.Name] = create.AfterRestart
-			s.add(create)
+			s.createExtension(want, waiting)
 		default:
-			if want.Version != "" && want.Version != have.Version {
-				s.emit(PhaseContents, path, "ALTER EXTENSION %s UPDATE TO %s", name, literal(want.Version))
-			}
-			if want.Schema != "" && s.schema(want.Schema) != have.Schema {
-				s.emit(PhaseContents, path, "ALTER EXTENSION %s SET SCHEMA %s", name, ident(s.schema(want.Schema)))
-			}
+			s.alterExtension(want, have)
 		}
 	}
 	listUndeclared(s.differ, s.have.Extensions, known, func(name string) string { return s.db.Path("extension", name) })
+}
+
+// createExtension creates an extension. waiting has those of the earlier blocks that are to be created, and whether
+// they wait for a restart; createExtension adds this one.
+func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
+	path := s.db.Path("extension", want.Name)
+	control, _ := find(slices.Concat(s.have.Available, s.Catalog.Available), want.Name, "")
+	create := s.statement(PhaseContents, path, "CREATE EXTENSION %s", ident(want.Name))
+	if want.Schema != "" && control.Schema != "" && want.Schema != control.Schema {
+		s.conflict(path, "it must be in schema %q; remove the attribute schema", control.Schema)
+		return
+	}
+	if want.Schema != "" || control.Schema == "" { // the default would be pg_catalog, from search_path
+		create.SQL += " SCHEMA " + ident(s.schema(cmp.Or(want.Schema, "public")))
+	}
+	if want.Version != "" {
+		create.SQL += " VERSION " + literal(want.Version)
+	}
+	create.AfterRestart = want.Library() != "" && !pgconf.HasLibrary(pg.SplitList(s.server().Preloaded), want.Library())
+	for _, required := range control.Requires {
+		waits, planned := waiting[required]
+		if _, exists := find(s.have.Extensions, required, ""); !exists && !planned {
+			s.conflict(path, "it requires extension %s; add a block for that one before it", required)
+			return
+		}
+		create.AfterRestart = create.AfterRestart || waits
+	}
+	waiting[want.Name] = create.AfterRestart
+	s.add(create)
+}
+
+// alterExtension reports a change that PostgreSQL would reject as a conflict, because its statement would fail the
+// whole transaction of the database.
+func (s *scope) alterExtension(want spec.Extension, have extension) {
+	path, name := s.db.Path("extension", want.Name), ident(want.Name)
+	if have.NoUpdate {
+		s.conflict(path, "version is %q and has no update path to %q; declare the present version, or a later one",
+			have.Version, want.Version)
+	} else if want.Version != "" && want.Version != have.Version {
+		s.emit(PhaseContents, path, "ALTER EXTENSION %s UPDATE TO %s", name, literal(want.Version))
+	}
+	switch {
+	case want.Schema == "" || s.schema(want.Schema) == have.Schema:
+	case have.Fixed:
+		s.conflict(path, "it is in schema %q and is not relocatable; declare that schema, or none", have.Schema)
+	default:
+		s.emit(PhaseContents, path, "ALTER EXTENSION %s SET SCHEMA %s", name, ident(s.schema(want.Schema)))
+	}
 }

@@ -65,23 +65,40 @@ func importSettings(config []string) map[string]string {
 	return settings
 }
 
+// block returns the block for a role, without its memberships.
+func (r role) block() spec.Role {
+	block := spec.Role{
+		Name: r.Name, Login: r.Login, Superuser: r.Superuser, CreateDB: r.CreateDB, CreateRole: r.CreateRole,
+		Replication: r.Replication, BypassRLS: r.BypassRLS, Inherit: unless(r.Inherit, true),
+		ConnectionLimit: unless(r.ConnectionLimit, -1), Parameters: importSettings(r.Settings),
+	}
+	if r.ValidUntil != nil {
+		block.ValidUntil = time.Unix(*r.ValidUntil, 0).UTC().Format(time.RFC3339)
+	}
+	return block
+}
+
+func (p publication) block() spec.Publication {
+	block := spec.Publication{Name: p.Name, AllTables: p.AllTables, ViaPartitionRoot: p.ViaPartitionRoot}
+	block.Schemas = append(block.Schemas, p.Schemas...)
+	if len(p.Publish) < len(spec.PublishedOperations()) {
+		block.Publish = p.Publish
+	}
+	for _, t := range p.Tables {
+		block.Tables = append(block.Tables, t.Schema+"."+t.Name)
+	}
+	return block
+}
+
 func (im *importer) cluster() {
 	for _, r := range im.catalog.Roles {
 		if spec.ReservedRole(r.Name) || r.Name == im.catalog.Server[0].Superuser {
 			continue
 		}
-		block := spec.Role{
-			Name: r.Name, Login: r.Login, Superuser: r.Superuser, CreateDB: r.CreateDB, CreateRole: r.CreateRole,
-			Replication: r.Replication, BypassRLS: r.BypassRLS, Inherit: unless(r.Inherit, true),
-			ConnectionLimit: unless(r.ConnectionLimit, -1), Parameters: importSettings(r.Settings),
-		}
-		if r.ValidUntil != nil {
-			block.ValidUntil = time.Unix(*r.ValidUntil, 0).UTC().Format(time.RFC3339)
-		}
-		im.c.Roles = append(im.c.Roles, block)
+		im.c.Roles = append(im.c.Roles, r.block())
 	}
 	for i := range im.c.Roles {
-		im.memberships(&im.c.Roles[i])
+		im.memberships(&im.c.Roles[i], func(role string) bool { return im.reference(role) != "" })
 	}
 	template, _ := find(im.catalog.Databases, "template0", "")
 	for _, d := range im.catalog.Databases {
@@ -98,9 +115,10 @@ func (im *importer) cluster() {
 	}
 }
 
-func (im *importer) memberships(r *spec.Role) {
+// memberships adds the observed memberships in the included roles to a block.
+func (im *importer) memberships(r *spec.Role, include func(role string) bool) {
 	rows := slices.DeleteFunc(slices.Clone(im.catalog.Memberships), func(m membership) bool {
-		return m.Member != r.Name || m.automatic(*r) || im.reference(m.Role) == ""
+		return m.Member != r.Name || m.automatic(*r) || !include(m.Role)
 	})
 	for _, m := range slices.CompactFunc(rows, func(a, b membership) bool { return a.Role == b.Role }) {
 		block := spec.Membership{Name: m.Role, Admin: m.Admin}
@@ -140,15 +158,7 @@ func (im *importer) contents() {
 			}
 		}
 		for _, p := range have.Publications {
-			block := spec.Publication{Name: p.Name, AllTables: p.AllTables, ViaPartitionRoot: p.ViaPartitionRoot}
-			block.Schemas = append(block.Schemas, p.Schemas...)
-			if len(p.Publish) < len(spec.PublishedOperations()) {
-				block.Publish = p.Publish
-			}
-			for _, t := range p.Tables {
-				block.Tables = append(block.Tables, t.Schema+"."+t.Name)
-			}
-			db.Publications = append(db.Publications, block)
+			db.Publications = append(db.Publications, p.block())
 		}
 	}
 }

@@ -34,7 +34,7 @@ func (m membership) automatic(member spec.Role) bool {
 }
 
 func (memberships) diff(s *scope) {
-	rows, graph := map[string][]membership{}, map[string][]string{} // by member; graph has observed and declared memberships
+	rows, graph := map[string][]membership{}, s.memberOf // by member
 	for _, m := range s.Catalog.Memberships {
 		rows[m.Member], graph[m.Member] = append(rows[m.Member], m), append(graph[m.Member], m.Role)
 	}
@@ -51,10 +51,14 @@ func (memberships) diff(s *scope) {
 				continue
 			}
 			phase := PhaseRevokeMemberships
-			if reaches(graph, row.Role, row.Member, map[string]bool{}) {
+			if slices.Contains(closure(graph, []string{row.Role}), row.Member) {
 				phase = PhaseRoles // PostgreSQL would reject a new membership as a cycle
 			}
-			s.emit(phase, spec.RolePath(member.Name), "REVOKE %s", s.revokeTarget(row))
+			revoke := s.statement(phase, spec.RolePath(member.Name), "REVOKE %s", s.revokeTarget(row))
+			if phase == PhaseRevokeMemberships {
+				revoke.disinherits = []string{row.Member}
+			}
+			s.add(revoke)
 		}
 	}
 	for _, member := range members {
@@ -92,6 +96,9 @@ func (s *scope) grantMembership(member spec.Role, want spec.Membership, rows []m
 	}
 	grant := "GRANT " + ident(granted) + " TO " + ident(s.role(member.Name))
 	inherit, set := valueOr(want.Inherit, valueOr(member.Inherit, true)), valueOr(want.Set, true)
+	if i < 0 {
+		s.gives(path, s.role(member.Name))
+	}
 	switch missing := i < 0 || want.Admin && !have.Admin; {
 	case hasOptions && (missing || have.Inherit != inherit || have.Set != set):
 		s.emit(PhaseRoles, path, "%s WITH ADMIN %t, INHERIT %t, SET %t", grant, want.Admin || have.Admin, inherit, set)
@@ -102,10 +109,41 @@ func (s *scope) grantMembership(member spec.Role, want spec.Membership, rows []m
 	}
 }
 
-func reaches(graph map[string][]string, from, to string, seen map[string]bool) bool {
-	if from == to || seen[from] {
-		return from == to
+// closure returns the given roles and all that are reachable from them in a graph.
+func closure(graph map[string][]string, from []string) (roles []string) {
+	seen := map[string]bool{}
+	for queue := slices.Clone(from); len(queue) > 0; queue = queue[1:] {
+		if role := queue[0]; !seen[role] {
+			seen[role], roles, queue = true, append(roles, role), append(queue, graph[role]...)
+		}
 	}
-	seen[from] = true
-	return slices.ContainsFunc(graph[from], func(next string) bool { return reaches(graph, next, to, seen) })
+	return roles
+}
+
+// gives records that the statements of an object give privileges to a role. Reverted drift does not count, because
+// the owner of a table could cause it at will.
+func (d *differ) gives(path, role string) {
+	if d.pending[path] && !slices.Contains(d.gains[role], path) {
+		d.gains[role] = append(d.gains[role], path)
+	}
+}
+
+// addNeeds makes each declared loss of inherited privileges depend on the objects that may replace them. Those are
+// the objects that give privileges to an affected role, or to a role from which that one inherits.
+func (d *differ) addNeeds() {
+	members := map[string][]string{}
+	for member, roles := range d.memberOf {
+		for _, role := range roles {
+			members[role] = append(members[role], member)
+		}
+	}
+	for i, s := range d.plan.Statements {
+		if s.Drift || len(s.disinherits) == 0 {
+			continue
+		}
+		for _, role := range append(closure(d.memberOf, closure(members, s.disinherits)), spec.Public) {
+			s.Needs = append(s.Needs, d.gains[role]...)
+		}
+		d.plan.Statements[i].Needs = slices.Compact(slices.Sorted(slices.Values(s.Needs)))
+	}
 }

@@ -51,6 +51,7 @@ type Catalog struct {
 	Memberships  []membership
 	Dependencies []dependency
 	Databases    []database
+	Tablespaces  []struct{ Name string }
 	Slots        []struct{ Name string }
 	// Available has the extensions of the declared databases that do not exist.
 	Available []availableExtension
@@ -141,6 +142,7 @@ type Phase int
 // The phases. Consecutive statements with the same phase and database form one transaction, unless the phase is Standalone.
 const (
 	PhaseRoles Phase = iota
+	PhaseLockOut
 	PhaseCreateDatabases
 	PhaseContents
 	PhaseRevokeMemberships
@@ -156,10 +158,6 @@ func (p Phase) Standalone() bool {
 	return p == PhaseCreateDatabases || p == PhaseDropDatabases || p >= PhaseRenames
 }
 
-// NeedsAllEarlier reports whether the phase must be skipped after any failure, because it removes something that
-// earlier statements replace.
-func (p Phase) NeedsAllEarlier() bool { return p >= PhaseRevokeMemberships && p <= PhaseDropRoles }
-
 // Statement is one SQL statement of a plan.
 type Statement struct {
 	state.ObjectChange
@@ -171,6 +169,14 @@ type Statement struct {
 	RequireNoObjectsOf string
 	// Destructive statements are preceded by a restore point.
 	Destructive bool
+	// Needs has the paths of the objects whose earlier statements must have succeeded, such as the grants that replace a
+	// revoked membership. The failure of any other object does not postpone the statement.
+	Needs []string
+
+	// disinherits has the roles that lose the privileges of another role by the statement.
+	disinherits []string
+	// found is state.Drift.Found for the object of a statement that reverts drift.
+	found string
 }
 
 // Plan is the result of Diff. Its messages are for operators.
@@ -180,6 +186,8 @@ type Plan struct {
 	Conflicts []state.ObjectConflict
 	Problems  []string
 	Warnings  []string
+	// Unreadable has the paths of Input.Pending in databases that could not be observed.
+	Unreadable []string
 	// Kept is the drift that the drift policy leaves in place.
 	Kept []state.Drift
 	// Unfinished has the paths of Input.Pending for which work remains.
@@ -191,6 +199,7 @@ type Plan struct {
 // Diff returns the plan that makes the catalog match the spec. It does not modify its input.
 func Diff(in Input) Plan {
 	d := &differ{Input: in, pending: map[string]bool{}, unfinished: map[string]bool{}, oldRoles: renamedRoles(in)}
+	d.gains, d.memberOf = map[string][]string{}, map[string][]string{}
 	for _, path := range in.Pending {
 		d.pending[path] = true
 	}
@@ -203,6 +212,8 @@ func Diff(in Input) Plan {
 			d.plan.Unfinished = append(d.plan.Unfinished, path)
 		}
 	}
+	d.addNeeds()
+	d.addFound(d.plan.Statements, d.kept)
 	d.plan.Kept = ManualChanges(d.kept)
 	return d.plan
 }
@@ -212,8 +223,24 @@ func (p Plan) Runnable() []Statement {
 	return slices.DeleteFunc(slices.Clone(p.Statements), func(s Statement) bool { return s.AfterRestart })
 }
 
-// Report returns the plan with at most limit statements, each shortened to about a thousand bytes and limit details.
-func (p Plan) Report(limit int) state.ObjectReport {
+// FullReport returns the plan for an operator, with the exact text of every statement. Only a plan that would not fit
+// into a response between nodes, at more than 6 MB, is shortened as by ShortReport.
+func (p Plan) FullReport() state.ObjectReport {
+	const maxBytes, maxShortened, overhead = 6 << 20, 2000, 100
+	r, size := p.ShortReport(0), 0
+	for _, s := range p.Statements {
+		r.Changes, size = append(r.Changes, s.ObjectChange), size+len(s.SQL)+overhead
+	}
+	if r.Omitted = 0; size > maxBytes {
+		r = p.ShortReport(maxShortened)
+	}
+	r.Undeclared = p.Undeclared
+	return r
+}
+
+// ShortReport returns the plan for an agent's periodic report. It has at most limit statements, each shortened to about
+// a thousand bytes and limit details.
+func (p Plan) ShortReport(limit int) state.ObjectReport {
 	const maxSQL = 1000
 	r := state.ObjectReport{
 		Conflicts: p.Conflicts, Problems: p.Problems, Warnings: p.Warnings, Unfinished: p.Unfinished,
@@ -247,7 +274,7 @@ func ManualChanges(statements []Statement) (drift []state.Drift) {
 		byPath[s.Path] = append(byPath[s.Path], s)
 	}
 	for _, path := range paths {
-		report := Plan{Statements: byPath[path]}.Report(maxStatements)
+		report := Plan{Statements: byPath[path]}.ShortReport(maxStatements)
 		var sql []string
 		for _, c := range report.Changes {
 			sql = append(sql, c.SQL)
@@ -255,7 +282,9 @@ func ManualChanges(statements []Statement) (drift []state.Drift) {
 		if report.Omitted > 0 {
 			sql = append(sql, "/* "+state.Count(report.Omitted, "further statement")+" */")
 		}
-		drift = append(drift, state.Drift{Path: path, Where: state.InSQL, Name: path, Have: "changed", Want: strings.Join(sql, "; ")})
+		drift = append(drift, state.Drift{
+			Path: path, Where: state.InSQL, Name: path, Have: "changed", Want: strings.Join(sql, "; "), Found: byPath[path][0].found,
+		})
 	}
 	return drift
 }
@@ -269,6 +298,9 @@ type differ struct {
 	kept []Statement
 	// oldRoles has the observed names of the roles that are yet to be renamed, by their declared name.
 	oldRoles map[string]string
+	// gains has the paths of the pending objects that give privileges to a role, and memberOf its observed and declared
+	// memberships. Both use observed names.
+	gains, memberOf map[string][]string
 }
 
 // scope is the server or, if db is set, one database.
@@ -336,6 +368,13 @@ func (d *differ) mayDrop(path string) bool {
 		d.warn(`%s is declared absent but exists; to drop it, remove its block, apply, and declare it absent again`, path)
 	}
 	return d.pending[path]
+}
+
+// warnOfNoRename warns that an object is created because its former name, which may be empty, does not exist either.
+func (d *differ) warnOfNoRename(path, former string) {
+	if former != "" {
+		d.warn("%s is created, because renamed_from names %q, which does not exist", path, former)
+	}
 }
 
 func destructive(s Statement, details ...string) Statement {

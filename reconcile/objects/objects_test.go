@@ -83,11 +83,15 @@ func describe(p objects.Plan) string {
 	return out.String()
 }
 
-func TestReportsAreBounded(t *testing.T) {
+func TestOnlyPeriodicReportsAreShortened(t *testing.T) {
 	var statement objects.Statement
 	statement.SQL = "GRANT SELECT ON TABLE " + strings.Repeat("s.t, ", 10_000) + "s.u TO r"
 	statement.Details = make([]string, 1000)
-	r := objects.Plan{Statements: []objects.Statement{statement, statement, statement}}.Report(2)
+	plan := objects.Plan{Statements: []objects.Statement{statement, statement, statement}}
+	if full := plan.FullReport(); len(full.Changes) != 3 || full.Omitted != 0 || !cmp.Equal(full.Changes[2], statement.ObjectChange) {
+		t.Error("the report for an operator's plan is shortened")
+	}
+	r := plan.ShortReport(2)
 	if sql := r.Changes[1].SQL; len(r.Changes) != 2 || r.Omitted != 1 || len(sql) > 1100 || !strings.HasSuffix(sql, "s.u TO r") {
 		t.Errorf("%+v", r)
 	}

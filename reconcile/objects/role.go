@@ -97,9 +97,10 @@ func (roles) diff(s *scope) {
 			s.conflict(path, "it is the bootstrap superuser, which ram needs")
 		case want.Ensure == spec.Absent:
 			if exists && s.mayDrop(path) {
-				s.dropRole(want)
+				s.dropRole(want, have)
 			}
 		case !exists:
+			s.warnOfNoRename(path, want.RenamedFrom)
 			if s.emit(PhaseRoles, path, "CREATE ROLE %s%s", ident(name), roleOptions(want, role{Inherit: true, ConnectionLimit: -1})) {
 				present = append(present, want)
 			}
@@ -173,7 +174,7 @@ func roleOptions(want spec.Role, have role) (options string) {
 // functions, they would run with superuser privileges.
 //
 // See https://www.postgresql.org/docs/current/role-removal.html.
-func (s *scope) dropRole(want spec.Role) {
+func (s *scope) dropRole(want spec.Role, have role) {
 	path, name := spec.RolePath(want.Name), ident(want.Name)
 	var disown []Statement
 	var details []string
@@ -205,13 +206,21 @@ func (s *scope) dropRole(want spec.Role) {
 		drop.RequireNoObjectsOf = want.Name
 		disown = append(disown, drop)
 	}
+	var members []string
 	for _, m := range s.Catalog.Memberships {
 		if m.Role == want.Name || m.Grantor == want.Name && s.major() >= membershipOptionsVersion {
 			details = append(details, fmt.Sprintf("%s loses its membership in %s", m.Member, m.Role))
+			members = append(members, m.Member)
 		}
 	}
+	if have.Login { // a lock in any database can postpone the drop
+		s.add(destructive(s.statement(PhaseLockOut, path, "ALTER ROLE %s NOLOGIN", name)))
+	}
 	for _, statement := range disown {
+		statement.disinherits = members
 		s.add(destructive(statement))
 	}
-	s.add(destructive(s.statement(PhaseDropRoles, path, "DROP ROLE %s", name), details...))
+	drop := destructive(s.statement(PhaseDropRoles, path, "DROP ROLE %s", name), details...)
+	drop.Needs, drop.disinherits = []string{path}, members
+	s.add(drop)
 }

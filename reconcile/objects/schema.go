@@ -100,6 +100,7 @@ func (schemas) diff(s *scope) {
 			}
 			continue
 		case !exists:
+			s.warnOfNoRename(path, want.RenamedFrom)
 			have = schema{Name: want.Name, Owner: cmp.Or(owner, s.owner)}
 			if !s.emit(PhaseContents, path, "CREATE SCHEMA %s AUTHORIZATION %s", ident(have.Name), ident(have.Owner)) {
 				continue
@@ -107,6 +108,7 @@ func (schemas) diff(s *scope) {
 		case owner != "" && owner != have.Owner:
 			if s.emit(PhaseContents, path, "ALTER SCHEMA %s OWNER TO %s", ident(have.Name), ident(owner)) {
 				have.Owner = owner
+				s.gives(path, owner)
 			}
 		}
 		s.schemas[want.Name] = have

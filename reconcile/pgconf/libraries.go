@@ -1,7 +1,6 @@
 package pgconf
 
 import (
-	"path"
 	"slices"
 	"strings"
 
@@ -11,13 +10,13 @@ import (
 
 // HasLibrary reports whether the items of shared_preload_libraries include a library, with any directory or suffix.
 func HasLibrary(items []string, library string) bool {
-	return slices.ContainsFunc(items, func(item string) bool { return strings.TrimSuffix(path.Base(item), ".so") == library })
+	return slices.ContainsFunc(items, func(item string) bool { return spec.LibraryName(item) == library })
 }
 
-// setForExtensions appends the libraries of declared extensions to shared_preload_libraries, and leaves the order of
+// setForExtensions appends the libraries of extensions to shared_preload_libraries, and leaves the order of
 // those that the spec lists itself.
-func setForExtensions(settings map[string]string, c *spec.Cluster) {
-	for _, library := range c.PreloadedLibraries() {
+func setForExtensions(settings map[string]string, libraries []string) {
+	for _, library := range libraries {
 		if list := settings[spec.LibrariesParameter]; !HasLibrary(pg.SplitList(list), library) {
 			settings[spec.LibrariesParameter] = strings.TrimPrefix(strings.TrimSpace(list)+","+library, ",")
 		}

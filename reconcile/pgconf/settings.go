@@ -53,8 +53,8 @@ func WatchedSettings() []string {
 }
 
 // SettingsFor returns the settings of one node's postgresql.conf. FilesFor adds those that depend on the node's role or
-// host.
-func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
+// host. libraries are preloaded before those that only the extension blocks of c need; see spec.ExtensionLibraries.
+func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]string {
 	s := map[string]string{
 		// Changing these requires a restart, so they leave room for more nodes.
 		"max_wal_senders":       strconv.Itoa(connectionLimit(len(c.Nodes), len(c.Slots))),
@@ -94,7 +94,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node) map[string]string {
 			}
 		}
 	}
-	setForExtensions(s, c)
+	setForExtensions(s, slices.Concat(libraries, c.PreloadedLibraries()))
 	if _, archives := s[archiveModeSetting]; archives && c.Archive == nil && s[archiveCommandSetting] == "" {
 		s[archiveCommandSetting] = "" // PostgreSQL's default; see archivesWAL
 	}

@@ -21,6 +21,9 @@ type Drift struct {
 	// a line that is absent. If Where is "SQL", Have is "changed" and Want holds the statements that revert the change.
 	Have string `json:"have"`
 	Want string `json:"want"`
+	// Found is set if Where is "SQL" and a block can describe the object as it was found. It is the JSON of that block
+	// without its password and inner objects, of a role's grant blocks, or "null" for an object that was dropped.
+	Found string `json:"found,omitempty"`
 }
 
 // DescribeDrift lists the name and location of each manual change.
@@ -81,7 +84,7 @@ func (r *Record) addReverted(at time.Time, node string, drift []Drift) {
 // RedactDrift returns a manual change without sensitive values. A value that was set manually for a sensitive
 // parameter is probably a secret too, and so is an edited form of a sensitive line.
 func (s *SensitiveValues) RedactDrift(d Drift) Drift {
-	d.Have, d.Want = s.redactor.Redact(d.Have), s.redactor.Redact(d.Want)
+	d.Have, d.Want, d.Found = s.redactor.Redact(d.Have), s.redactor.Redact(d.Want), s.redactor.Redact(d.Found)
 	for value, marked := range s.values {
 		if strings.EqualFold(value.name, d.Name) || marked && d.Path == "postgres."+value.name {
 			d.Have, d.Want = spec.Masked(d.Have), spec.Masked(d.Want)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// ObjectReport is the primary's comparison of its roles, databases and their contents with a spec. Its size depends on
-// the spec, and not on the number of tables.
+// ObjectReport is the primary's comparison of its roles, databases and their contents with a spec. In a HostCheck it has
+// the exact statements. In a Report they are shortened, so that its size does not depend on the number of tables.
 type ObjectReport struct {
 	// Revision is the revision that was compared, and Run the last run that had begun by then. Both are zero in a HostCheck.
 	Revision uint64 `json:"revision,omitempty"`
@@ -21,8 +21,13 @@ type ObjectReport struct {
 	// Problems are failures and obstacles, which the primary retries.
 	Problems []string `json:"problems,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
+	// Drift has the first manual changes that are yet to be reverted. It is not set in a HostCheck.
+	Drift []Drift `json:"drift,omitempty"`
 	// Reverted is the latest drift that this ramd has reverted.
 	Reverted []RevertedDrift `json:"reverted,omitempty"`
+	// RestorePoint is set, whatever Revision is, while the primary waits to drop objects until the cluster state has this
+	// restore point. Its At is zero.
+	RestorePoint *RestorePoint `json:"restore_point,omitempty"`
 	// Undeclared has the paths of objects without a block. It is only set in a HostCheck.
 	Undeclared []string `json:"undeclared,omitempty"`
 }
@@ -51,17 +56,39 @@ type ObjectConflict struct {
 // DropRestorePoint returns the name of the restore point that precedes the drops of a revision.
 func DropRestorePoint(revision uint64) string { return fmt.Sprintf("before-drop-%d", revision) }
 
+// NextDropRestorePoint returns the name for a new restore point before the drops of the current revision. A primary that
+// continues those drops adds a number, so that the first point still precedes all of them.
+func (r *Record) NextDropRestorePoint() string {
+	name := DropRestorePoint(r.Revision)
+	for n := 2; ; n++ {
+		if _, taken := r.FindRestorePoint(name); !taken {
+			return name
+		}
+		name = fmt.Sprintf("%s-%d", DropRestorePoint(r.Revision), n)
+	}
+}
+
+// HasRestorePoint reports whether a restore point is recorded with the name and position of p.
+func (r *Record) HasRestorePoint(p RestorePoint) bool {
+	return slices.ContainsFunc(r.RestorePoints, func(q RestorePoint) bool { return q.Name == p.Name && q.LSN == p.LSN })
+}
+
 // ObjectProgress records the primary's progress in applying the declared objects.
 type ObjectProgress struct {
 	// Pending replaces Record.PendingObjects if the cluster state is still at Revision.
 	Revision uint64          `json:"revision"`
 	Pending  []string        `json:"pending,omitempty"`
 	Reverted []RevertedDrift `json:"reverted,omitempty"`
+	// RestorePoint, if not nil, is added to Record.RestorePoints.
+	RestorePoint *RestorePoint `json:"restore_point,omitempty"`
 }
 
 // NewObjectProgress returns the update that follows from the primary's report, or nil if there is none. The report may
 // be nil.
 func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
+	if report != nil && report.RestorePoint != nil && !r.HasRestorePoint(*report.RestorePoint) {
+		return &ObjectProgress{RestorePoint: report.RestorePoint}
+	}
 	if report == nil || report.Revision != r.Revision {
 		return nil
 	}
@@ -85,6 +112,15 @@ func (r *Record) recordObjects(at time.Time, p *ObjectProgress) {
 	}
 	if p.Revision == r.Revision {
 		r.PendingObjects = append([]string(nil), p.Pending...)
+	}
+	if p.RestorePoint != nil && !r.HasRestorePoint(*p.RestorePoint) {
+		point := *p.RestorePoint
+		point.At = at
+		r.RestorePoints = appendBounded(r.RestorePoints, maxRestorePoints, point)
+		r.addEvent(at, Event{
+			Kind: EventStep, Severity: Info,
+			Message: fmt.Sprintf("wrote restore point %s at %s", point.Name, point.LSN), Reason: "objects are about to be dropped",
+		})
 	}
 	for _, e := range p.Reverted {
 		r.addReverted(e.At, e.Node, []Drift{e.Drift})

@@ -39,6 +39,8 @@ type Record struct {
 	// PendingObjects has the paths of the SQL objects whose declaration the primary has yet to apply; see
 	// spec.PendingObjects. Any other difference is drift, and no other object is dropped.
 	PendingObjects []string `json:"pending_objects,omitempty"`
+	// Libraries are preloaded for the extensions that are declared, or were; see spec.ExtensionLibraries.
+	Libraries []string `json:"libraries,omitempty"`
 	// PendingSpec is a destructive change to a watched spec file. It is held until an operator runs ramctrl apply
 	// --allow-destroy.
 	PendingSpec *ProposedSpec `json:"pending_spec,omitempty"`

@@ -23,8 +23,8 @@ type Secrets struct {
 	// is the password of ReplicationRole.
 	Superuser   string `json:"superuser"`
 	Replication string `json:"replication"`
-	// PasswordKey is the age identity that decrypts the passwords in the spec. A rotation keeps it, because specs in
-	// Git depend on it.
+	// PasswordKey is the age identity that decrypts the passwords in the spec. It comes from the cluster key file,
+	// if that has one. A rotation keeps it, because specs in Git depend on it.
 	PasswordKey string `json:"password_key,omitempty"`
 }
 

@@ -146,7 +146,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 		for i, text := range o.Problems {
 			o.Problems[i] = redact(text)
 		}
-		o.Reverted = slices.Clone(o.Reverted)
+		o.Drift, o.Reverted = s.redactDrifts(o.Drift), slices.Clone(o.Reverted)
 		for i, e := range o.Reverted {
 			o.Reverted[i].Drift = s.RedactDrift(e.Drift)
 		}

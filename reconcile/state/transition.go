@@ -136,6 +136,7 @@ func (r *Record) acceptSpec(at time.Time, by string, cmd AcceptSpec) error {
 		r.skipUnsubscribed()
 		r.pruneCatalogs(cmd.Spec)
 		before := r.Spec
+		r.Libraries = spec.ExtensionLibraries(before, cmd.Spec, r.Libraries, r.PendingObjects)
 		r.Spec, r.PendingObjects = cmd.Spec, spec.PendingObjects(before, cmd.Spec, r.PendingObjects)
 		r.History = pruneSources(appendBounded(r.History, maxHistory, Revision{
 			Number: r.Revision, Digest: digest, Spec: cmd.Spec, Source: cmd.Source,

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/objects"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -39,7 +40,11 @@ type NodeDrift struct {
 func DriftOf(rec *state.Record, obs state.Observed) []NodeDrift {
 	current := reportedDrift(rec, obs)
 	for name, v := range obs.Nodes {
-		for _, d := range reconcile.DriftToRevert(rec.Assignments[name], v) {
+		pending := reconcile.DriftToRevert(rec.Assignments[name], v)
+		if r := v.Report.Objects; r != nil && v.Reachable && r.Revision == rec.Revision {
+			pending = slices.Concat(pending, r.Drift)
+		}
+		for _, d := range pending {
 			current = append(current, NodeDrift{Node: name, State: DriftPending, Change: d})
 		}
 	}
@@ -84,9 +89,7 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 		_, managed := c.ManagedParameter(name)
 		why := ""
 		switch {
-		case x.Where == state.InSQL:
-			why = "the patch does not cover SQL objects; to keep the change, edit the object's block"
-		case strings.Contains(x.Have+x.Want, spec.Mask):
+		case strings.Contains(x.Have+x.Want+x.Found, spec.Mask):
 			why = "its value is sensitive"
 		case isParameter && !managed && x.Where == pg.AllRolesScope: // only the primary reports it
 			for _, n := range c.Nodes {
@@ -109,9 +112,11 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 	return &next, notes
 }
 
-// acceptOther applies a change of a line or a slot, and reports whether that is possible.
+// acceptOther applies a change of a line, a slot or a SQL object, and reports whether that is possible.
 func acceptOther(c *spec.Cluster, x state.Drift) bool {
 	switch {
+	case x.Where == state.InSQL:
+		return objects.Accept(c, x)
 	case x.Path == spec.HBAPath:
 		return acceptLine(&c.Postgres.HBA, x)
 	case x.Path == spec.IdentPath:

@@ -81,6 +81,13 @@ func TestDriftOfASQLObjectIsReportedLikeThatOfAParameter(t *testing.T) {
 	obs := w.Observed()
 	rec := reconciletest.Apply(t, w.Record, state.Command{Progress: &state.Progress{Events: status.EventsOf(w.Record, obs)}})
 	change := state.Drift{Path: "role.app", Where: state.InSQL, Name: "role.app", Have: "changed", Want: `ALTER ROLE "app" NOCREATEDB`}
+	change.Found = `{"name":"app","createdb":true}`
+	paused, primary := w.Observed(), obs.Nodes["a"]
+	primary.Report.Objects = &state.ObjectReport{Revision: rec.Revision, Drift: []state.Drift{change}}
+	paused.Nodes = map[string]state.NodeView{"a": primary}
+	if drift := status.DriftOf(rec, paused); len(drift) != 1 || drift[0].State != status.DriftPending {
+		t.Errorf("before it is reverted: %+v", drift)
+	}
 	progress := &state.ObjectProgress{Revision: rec.Revision, Reverted: []state.RevertedDrift{{Node: "a", Drift: change}}}
 	rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Objects: progress}})
 	if e := rec.Events[len(rec.Events)-1]; e.Kind != state.EventDrift || !strings.Contains(e.Reason, change.Want) {
@@ -89,7 +96,10 @@ func TestDriftOfASQLObjectIsReportedLikeThatOfAParameter(t *testing.T) {
 	if events := status.EventsOf(rec, obs); len(events) != 1 || events[0].Kind != state.EventDrift || events[0].Severity != state.Info {
 		t.Errorf("the warning is not resolved: %+v", events)
 	}
-	if _, notes := status.AcceptDrift(rec.Spec, status.DriftOf(rec, obs)); len(notes) != 1 || !strings.Contains(notes[0], "edit the object's block") {
-		t.Errorf("notes: %q", notes)
+	declared := *rec.Spec
+	declared.Roles = []spec.Role{{Name: "app", PasswordFile: "/etc/ram/app.password"}}
+	accepted, notes := status.AcceptDrift(&declared, status.DriftOf(rec, obs))
+	if r := accepted.Roles[0]; len(notes) > 0 || !r.CreateDB || r.PasswordFile == "" || declared.Roles[0].CreateDB {
+		t.Errorf("accepted %+v of %+v, notes %q", r, declared.Roles[0], notes)
 	}
 }

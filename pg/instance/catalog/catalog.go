@@ -36,6 +36,8 @@ type Server struct {
 	// BeforeDrop, if not nil, is called before the first destructive statement of a call to Converge. If it fails, the
 	// statement is not executed.
 	BeforeDrop func(context.Context) error
+	// LockTimeout, if not zero, replaces the 2 seconds for which a statement in a transaction waits for a lock.
+	LockTimeout time.Duration
 }
 
 // prepareSession makes the bootstrap superuser the owner of new extensions and publications, instead of ramd's own role.
@@ -100,13 +102,15 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 	return plan, nil
 }
 
-// maxPasses limits the number of plans that Converge executes. More than one is needed if a statement has effects that
-// the plan does not model, such as REASSIGN OWNED, or if clients change the catalog concurrently.
-const maxPasses = 4
+// maxPasses limits the number of plans that Converge executes. More than one is needed after a transient failure, if a
+// statement has effects that the plan does not model, such as REASSIGN OWNED, or if clients change the catalog.
+const maxPasses = 5
 
-// Converge plans and executes repeatedly until no runnable statements remain or a statement fails. It returns the last
-// plan and the committed statements. Failed statements are reported in the plan's Problems; an error means that the
-// server's catalogs could not be read. Converge can be interrupted at any point and called again.
+// Converge plans and executes repeatedly until no runnable statements remain or the failures are not transient. It
+// returns the last plan and the committed statements. Failed statements are reported in the plan's Problems; an error
+// means that the server's catalogs could not be read. Converge can be interrupted at any point and called again.
+//
+// A failed transaction is retried in the next pass, so a locked object delays the others by only one lock timeout.
 func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string) (rest objects.Plan, done []objects.Statement, err error) {
 	run := &execution{Server: s, spec: c}
 	for pass := 0; ; pass++ {
@@ -116,12 +120,14 @@ func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string)
 		statements := rest.Runnable()
 		switch {
 		case len(statements) == 0:
-		case len(run.problems) > 0:
+		case len(run.problems) > 0 && (!run.transient || pass == maxPasses):
 			rest.Problems = append(rest.Problems, run.problems...)
 		case pass == maxPasses:
 			rest.Problems = append(rest.Problems, statements[0].Path+": the statements succeed, but the object still differs from the spec")
 		default:
-			run.execute(ctx, statements)
+			if run.execute(ctx, statements, rest.Unreadable); run.transient {
+				clock.Sleep(ctx, time.Duration(pass+1)*100*time.Millisecond)
+			}
 			continue
 		}
 		return rest, run.done, nil
@@ -131,63 +137,90 @@ func (s Server) Converge(ctx context.Context, c *spec.Cluster, pending []string)
 // execution is the state of one Converge.
 type execution struct {
 	Server
-	spec     *spec.Cluster
-	done     []objects.Statement
-	problems []string
+	spec *spec.Cluster
+	done []objects.Statement
+
+	// The failures of the current pass: their messages, whether one was transient, and the objects and databases that
+	// they have left unfinished.
+	problems                     []string
+	transient                    bool
+	failedPaths, failedDatabases map[string]bool
 }
 
-// execute runs each transaction whose prerequisites have succeeded. A failure in one database does not stop the others.
-func (e *execution) execute(ctx context.Context, statements []objects.Statement) {
-	failed := map[string]bool{} // by database, or by the path of a database
+// execute runs one pass. A failure postpones only the statements in the same database, and those that need the object.
+func (e *execution) execute(ctx context.Context, statements []objects.Statement, unreadable []string) {
+	e.problems, e.transient, e.failedPaths, e.failedDatabases = nil, false, map[string]bool{}, map[string]bool{}
+	for _, path := range unreadable {
+		e.failedPaths[path] = true
+	}
 	for len(statements) > 0 {
 		first, n := statements[0], 1
 		for !first.Phase.Standalone() && n < len(statements) && statements[n].Phase == first.Phase && statements[n].Database == first.Database {
 			n++
 		}
-		batch := statements[:n]
-		statements = statements[n:]
-		if len(failed) > 0 && first.Phase.NeedsAllEarlier() || first.Database != "" && failed[spec.DatabasePath(first.Database)] {
-			continue
-		}
-		if err := e.retry(ctx, batch); err == nil {
-			e.done = append(e.done, batch...)
-		} else if e.problems = append(e.problems, err.Error()); first.Phase == objects.PhaseRoles {
-			return
-		} else if first.Database == "" {
-			failed[first.Path] = true
-		} else {
-			failed[spec.DatabasePath(first.Database)] = true
+		batch := slices.DeleteFunc(slices.Clone(statements[:n]), e.postpones)
+		for statements = statements[n:]; len(batch) > 0 && ctx.Err() == nil; {
+			batch = e.commit(ctx, batch)
 		}
 	}
 }
 
+// postpones reports whether a statement must wait because of an earlier failure, and records that.
+func (e *execution) postpones(s objects.Statement) bool {
+	i := slices.IndexFunc(s.Needs, func(path string) bool { return e.failedPaths[path] })
+	if i >= 0 && s.Needs[i] != s.Path {
+		e.problems = append(e.problems, fmt.Sprintf("%s: %.200s waits for %s, which may replace its privileges", s.Path, s.SQL, s.Needs[i]))
+	}
+	postponed := i >= 0 || e.failedDatabases[spec.DatabasePath(s.Database)]
+	e.failedPaths[s.Path] = e.failedPaths[s.Path] || postponed
+	return postponed
+}
+
 // transient has the SQLSTATEs after which a transaction is retried: internal_error, which is the code of "tuple
-// concurrently updated", lock_not_available, deadlock_detected and serialization_failure.
-var transient = []string{"XX000", "55P03", "40P01", "40001"}
+// concurrently updated", lock_not_available, deadlock_detected, serialization_failure, and undefined_table for a table
+// that was dropped after the plan was made.
+var transient = []string{"XX000", "55P03", "40P01", "40001", "42P01"}
 
-const maxAttempts = 5
+// commit executes one transaction. If it fails, commit returns the statements that can be executed without the failed
+// one: none in a database, whose changes are atomic, and otherwise those of the other roles.
+func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest []objects.Statement) {
+	at := batch[0]
+	err := e.beforeDrop(ctx, batch)
+	if err == nil {
+		err = e.Connect.with(ctx, at.Database, func(conn *pgx.Conn) error { return e.run(ctx, conn, batch, &at) })
+	}
+	if err == nil {
+		e.done = append(e.done, batch...)
+		return nil
+	}
+	server, fromServer := errors.AsType[*pgconn.PgError](err)
+	e.transient = e.transient || fromServer && slices.Contains(transient, server.Code)
+	if fromServer && server.Detail != "" && at.PasswordOf == "" {
+		err = fmt.Errorf("%w: %.300s", err, server.Detail)
+	}
+	e.problems = append(e.problems, fmt.Sprintf("%s: %.200s: %v", at.Path, at.SQL, err))
+	if at.Phase == objects.PhaseCreateDatabases {
+		e.failedDatabases[at.Path] = true
+	} else if at.Phase == objects.PhaseContents {
+		e.failedDatabases[spec.DatabasePath(at.Database)] = true
+	}
+	return slices.DeleteFunc(batch, func(s objects.Statement) bool {
+		failed := s.Path == at.Path || s.Database != "" || !fromServer && at.PasswordOf == ""
+		e.failedPaths[s.Path] = e.failedPaths[s.Path] || failed
+		return failed
+	})
+}
 
-func (e *execution) retry(ctx context.Context, batch []objects.Statement) error {
-	if e.BeforeDrop != nil && slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.Destructive }) {
-		if err := e.BeforeDrop(ctx); err != nil {
-			return err
-		}
-		e.BeforeDrop = nil
+// beforeDrop calls Server.BeforeDrop if a batch is destructive, unless it has succeeded already.
+func (e *execution) beforeDrop(ctx context.Context, batch []objects.Statement) error {
+	if e.BeforeDrop == nil || !slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.Destructive }) {
+		return nil
 	}
-	for attempt := 1; ; attempt++ {
-		at := batch[0]
-		err := e.Connect.with(ctx, at.Database, func(conn *pgx.Conn) error { return e.run(ctx, conn, batch, &at) })
-		server, fromServer := errors.AsType[*pgconn.PgError](err)
-		switch {
-		case err == nil:
-			return nil
-		case fromServer && slices.Contains(transient, server.Code) && attempt < maxAttempts && clock.Sleep(ctx, time.Duration(attempt)*100*time.Millisecond):
-			continue
-		case fromServer && server.Detail != "" && at.PasswordOf == "":
-			err = fmt.Errorf("%w: %.300s", err, server.Detail)
-		}
-		return fmt.Errorf("%s: %.200s: %w", at.Path, at.SQL, err)
+	if err := e.BeforeDrop(ctx); err != nil {
+		return err
 	}
+	e.BeforeDrop = nil
+	return nil
 }
 
 // hideStatements keeps the text of a session's statements out of the server log, pg_stat_activity, pg_stat_statements
@@ -205,6 +238,9 @@ func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Sta
 	var before []string
 	if slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.PasswordOf != "" }) {
 		before = append(before, hideStatements)
+	}
+	if e.LockTimeout > 0 && !at.Phase.Standalone() {
+		before = append(before, fmt.Sprintf("SET lock_timeout = %d", e.LockTimeout.Milliseconds()))
 	}
 	if at.Phase == objects.PhaseSlots {
 		before = append(before, slotTimeout)

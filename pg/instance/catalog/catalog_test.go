@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -158,20 +159,23 @@ func grant(role, on string, privileges ...string) string {
 	return fmt.Sprintf("grant {\nrole = %q\non = %q\n%s\nprivileges = %s\n}\n", role, on, schema, list)
 }
 
-// Each part is a class of bug that users of other tools have reported, or a workflow.
+// Each part is a workflow, or a class of bug that users of other tools have reported.
 func TestObjectsOnARealServer(t *testing.T) {
 	s := start(t, "shared_preload_libraries = 'pg_stat_statements'", "wal_level = logical")
 	s.apply(s.parse(database("d")))
 	s.part("a concurrent GRANT is retried", concurrentGrant)
 	s.part("clients see no gap while their grants change", noGapForClients)
-	s.part("grants settle", grantsSettle)
+	s.part("ALL, later objects, overlapping blocks and the defaults of PUBLIC settle", grantsSettle)
 	s.part("memberships of other grantors and automatic ones", membershipRows)
 	s.part("passwords leave no trace", passwordsLeaveNoTrace)
 	s.part("custom parameters converge in any spelling", customParameters)
-	s.part("drops", drops)
+	s.part("drops, with objects in other databases", drops)
 	s.part("DROP OWNED keeps an object that is newer than the plan", objectCreatedBeforeDrop)
 	s.part("a new owner keeps its privileges", newOwner)
 	s.part("the owner of a database cannot redirect the session", pinnedSession)
+	s.part("locks postpone only what depends on them", lockedObjects)
+	s.part("accepted drift has an empty plan", acceptedDrift)
+	s.part("impossible declarations are conflicts", impossibleDeclarations)
 	s.part("unusual names, renames, publications and slots", unusualNames)
 	s.part("import has an empty plan", importRoundTrip)
 }
@@ -380,6 +384,78 @@ func pinnedSession(_ *testing.T, s *server) {
 		ALTER DATABASE tenant SET default_transaction_read_only = on; ALTER DATABASE tenant SET role = tenant`)
 	s.applyAsPlanned(s.parse(role("guest") + database("tenant", `schema "s" {}`, grant("guest", "tables", "select"))))
 	s.holds("tenant", "has_table_privilege('guest', 'public.pg_namespace', 'select')", "to_regnamespace('s') IS NOT NULL")
+}
+
+func lockedObjects(t *testing.T, s *server) {
+	const absent = `ensure = "absent"`
+	groups := role("old") + role("new")
+	s.apply(s.parse(groups + role("mover", `member_of = ["old"]`) + role("fired", "login = true", `member_of = ["old"]`) +
+		role("stubborn") + role("gone") + role("entangled", "login = true") + database("trash") + database("locked")))
+	s.exec("locked", "CREATE TABLE public.t (); GRANT SELECT ON public.t TO old, entangled")
+	holder := s.session("locked")
+	if _, err := holder.Exec(t.Context(), "BEGIN; GRANT INSERT ON public.t TO old; ALTER ROLE stubborn PASSWORD NULL"); err != nil {
+		t.Fatal(err)
+	}
+	c := s.parse(groups + role("mover", `member_of = ["new"]`) + role("stubborn", "createdb = true") + role("fired") +
+		role("gone", absent) + role("entangled", absent) + database("trash", absent) +
+		database("locked", grant("new", "tables", "select")) + database("d", `schema "unblocked" {}`))
+	impatient := s.Server
+	impatient.LockTimeout = 50 * time.Millisecond
+	rest, _, err := impatient.Converge(t.Context(), c, spec.PendingObjects(s.spec, c, nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	contains(t, fmt.Sprint(rest.Problems), "role.stubborn: ALTER ROLE", "lock timeout",
+		`REVOKE "old" FROM "mover" waits for database.locked.grant.new`)
+	s.holds("d", "NOT pg_has_role('fired', 'old', 'member')", "to_regrole('gone') IS NULL", "to_regnamespace('unblocked') IS NOT NULL",
+		"NOT EXISTS (SELECT FROM pg_roles WHERE rolname IN ('fired', 'entangled') AND rolcanlogin)",
+		"NOT EXISTS (SELECT FROM pg_database WHERE datname = 'trash')")
+	s.holds("locked", "has_table_privilege('mover', 'public.t', 'select')")
+	if _, err := holder.Exec(t.Context(), "ROLLBACK"); err != nil {
+		t.Fatal(err)
+	}
+	s.apply(c)
+	s.holds("locked", "has_table_privilege('mover', 'public.t', 'select')", "NOT pg_has_role('mover', 'old', 'member')")
+}
+
+func acceptedDrift(t *testing.T, s *server) {
+	c := s.parse(role("a1", `password_file = "/a1"`, `parameters = { TimeZone = "UTC" }`) + role("a2") + role("a3") + role("a4") +
+		database("drifting", `owner = "a1"`, `schema "kept" { owner = "a1" }`, `schema "dropped" {}`,
+			`extension "hstore" { schema = "public" }`,
+			`publication "feed" {}`, grant("a2", "database", "connect"), grant("a2", "schema", "usage"), grant("a4", "tables")))
+	s.apply(c)
+	s.exec("drifting", `ALTER ROLE a1 CREATEDB; ALTER ROLE a1 SET work_mem = '9MB'; GRANT a2 TO a1; DROP ROLE a3;
+		ALTER DATABASE drifting CONNECTION LIMIT 20; ALTER SCHEMA kept OWNER TO a2; DROP SCHEMA dropped;
+		ALTER EXTENSION hstore SET SCHEMA kept; GRANT CREATE ON SCHEMA public TO a2 WITH GRANT OPTION;
+		CREATE TABLE public.one (); CREATE TABLE public.two (); ALTER PUBLICATION feed ADD TABLE public.one;
+		GRANT SELECT ON public.one TO a4`)
+	accepted, omitted := *c, []string(nil)
+	for _, d := range objects.ManualChanges(s.plan(c).Statements) {
+		if !objects.Accept(&accepted, d) {
+			omitted = append(omitted, d.Path)
+		}
+	}
+	text := string(hclspec.EncodeObjects(&accepted))
+	contains(t, text, `"/a1"`, "TimeZone")
+	// No block can grant a privilege on only one of the tables.
+	left := script(s.plan(s.parse(text)).Statements)
+	if fmt.Sprint(omitted) != "[database.drifting.grant.a4]" || left != `drifting: REVOKE SELECT ON TABLE "public".one FROM "a4" []`+"\n" {
+		t.Errorf("omitted %q, and the plan is:\n%s\n%s", omitted, left, text)
+	}
+	s.applyAsPlanned(c)
+}
+
+func impossibleDeclarations(t *testing.T, s *server) {
+	s.exec("d", "CREATE EXTENSION hstore SCHEMA public VERSION '1.7'")
+	plan := s.plan(s.parse(database("far", `tablespace = "nowhere"`) +
+		database("d", `extension "hstore" { version = "1.5" }`, `extension "earthdistance" {}`, `extension "plpgsql" { schema = "public" }`)))
+	contains(t, fmt.Sprint(plan.Conflicts), `tablespace "nowhere" does not exist`, `no update path to "1.5"`,
+		"requires extension cube", "not relocatable")
+	if len(plan.Statements) > 0 {
+		t.Errorf("statements that must fail are planned:\n%s", script(plan.Statements))
+	}
+	contains(t, fmt.Sprint(s.plan(s.parse(role("x", `renamed_from = "typo"`))).Warnings), `role.x is created, because renamed_from names "typo"`)
+	s.applyAsPlanned(s.parse(database("d", `extension "cube" {}`, `extension "earthdistance" {}`)))
 }
 
 func unusualNames(t *testing.T, s *server) {

@@ -1,5 +1,6 @@
 // Package clusterkey reads and writes the key file of a cluster. Hosts that share the file use it to authenticate each
-// other while the cluster is being formed and when a node joins.
+// other while the cluster is being formed and when a node joins. The file also has the key for the passwords in the spec,
+// so that the public key is known before the cluster exists, and outlives it.
 package clusterkey
 
 import (
@@ -15,6 +16,7 @@ import (
 
 	"github.com/google/renameio/v2"
 
+	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/pg/secretfile"
 )
 
@@ -22,38 +24,49 @@ import (
 const prefix = "ram-cluster-key-1:"
 
 const header = `# Key of a ram cluster. Every host of the cluster needs a copy of this file, owned by the
-# user of ramd, mode 0600. Whoever has it can pretend to be a host of the cluster.
+# user of ramd, mode 0600. Whoever has it can pretend to be a host of the cluster, and
+# can decrypt the passwords in its spec.
 `
 
 // DefaultPath returns the default location of a cluster's key file.
 func DefaultPath(cluster string) string { return filepath.Join("/etc/ram", cluster+".key") }
 
-// Create writes a new key to a new file that only its owner can read. If the file exists, it returns an error that
-// wraps fs.ErrExist.
-func Create(path string) error { return secretfile.Create(path, encode(newKey())) }
+// contents are the keys in a file.
+type contents struct {
+	keys []string // newest first
+	// passwordKey is empty if the file has none.
+	passwordKey string
+}
 
-// Rotate adds a new key to the file, keeps the previous one and drops any older ones. It preserves the file's owner,
-// and fails if the file is not a valid key file.
+// Create writes a new key and a new password key to a new file that only its owner can read. If the file exists, it
+// returns an error that wraps fs.ErrExist.
+func Create(path string) error {
+	return secretfile.Create(path, contents{[]string{newKey()}, password.NewKey()}.encode())
+}
+
+// Rotate adds a new key to the file, keeps the previous one and drops any older ones. It preserves the file's owner
+// and the password key, and fails if the file is not a valid key file.
 func Rotate(path string) error {
 	return change(path, func(keys []string) []string { return []string{newKey(), keys[0]} })
 }
 
-// DropOld removes all but the newest key from the file. It preserves the file's owner, and fails if the file is not a
-// valid key file.
+// DropOld removes all but the newest key from the file. It preserves the file's owner and the password key, and
+// fails if the file is not a valid key file.
 func DropOld(path string) error {
 	return change(path, func(keys []string) []string { return keys[:1] })
 }
 
 func change(path string, next func(keys []string) []string) error {
-	keys, err := read(path)
+	c, err := read(path)
 	if err != nil {
 		return err
 	}
+	c.keys = next(c.keys)
 	before, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
-	if err := renameio.WriteFile(path, []byte(encode(next(keys)...)), 0o600, renameio.IgnoreUmask()); err != nil {
+	if err := renameio.WriteFile(path, []byte(c.encode()), 0o600, renameio.IgnoreUmask()); err != nil {
 		return err
 	}
 	owner, ok := before.Sys().(*syscall.Stat_t)
@@ -69,19 +82,21 @@ func newKey() string {
 	return hex.EncodeToString(b)
 }
 
-func encode(keys ...string) string {
+func (c contents) encode() string {
 	text := header
-	for _, key := range keys {
+	for _, key := range c.keys {
 		text += prefix + key + "\n"
+	}
+	if c.passwordKey != "" {
+		text += "# Public key for ramctrl encrypt --key: " + password.PublicKey(c.passwordKey) + "\n" + c.passwordKey + "\n"
 	}
 	return text
 }
 
-// read returns the keys in a file, newest first.
-func read(path string) ([]string, error) {
+func read(path string) (contents, error) {
 	text, err := secretfile.Read(path)
 	if err != nil {
-		return nil, fmt.Errorf("cluster key %s: %w", path, err)
+		return contents{}, fmt.Errorf("cluster key %s: %w", path, err)
 	}
 	return decode(path, string(text))
 }
@@ -90,32 +105,33 @@ func errNoKey(path string) error {
 	return fmt.Errorf("%s is not a cluster key: copy the file that ramctrl keygen created", path)
 }
 
-func decode(path, text string) ([]string, error) {
-	var keys []string
+func decode(path, text string) (c contents, err error) {
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
-		if line == "" || strings.HasPrefix(line, "#") {
-			continue
+		key, isKey := strings.CutPrefix(line, prefix)
+		switch b, err := hex.DecodeString(key); {
+		case line == "" || strings.HasPrefix(line, "#"):
+		case isKey && err == nil && len(b) == 32:
+			c.keys = append(c.keys, strings.ToLower(key))
+		case c.passwordKey == "" && password.PublicKey(line) != "":
+			c.passwordKey = line
+		default:
+			return contents{}, errNoKey(path)
 		}
-		key, ok := strings.CutPrefix(line, prefix)
-		if b, err := hex.DecodeString(key); !ok || err != nil || len(b) != 32 {
-			return nil, errNoKey(path)
-		}
-		keys = append(keys, strings.ToLower(key))
 	}
-	if len(keys) == 0 {
-		return nil, errNoKey(path)
+	if len(c.keys) == 0 {
+		return contents{}, errNoKey(path)
 	}
-	return keys, nil
+	return c, nil
 }
 
 // File is the key file of a running ramd. It is safe for concurrent use.
 type File struct {
 	path string
 
-	mu      sync.Mutex // guards the fields below
-	keys    []string
-	changed time.Time // modification time of the file when keys was read
+	mu sync.Mutex // guards the fields below
+	contents
+	changed time.Time // modification time of the file when contents was read
 	problem error
 }
 
@@ -139,12 +155,22 @@ func (f *File) Keys() []string {
 	if err == nil && f.keys != nil && info.ModTime().Equal(f.changed) {
 		return f.keys
 	}
-	keys, err := read(f.path)
+	c, err := read(f.path)
 	f.problem = err
 	if err == nil {
-		f.keys, f.changed = keys, info.ModTime()
+		f.contents, f.changed = c, info.ModTime()
 	}
 	return f.keys
+}
+
+// PasswordKey returns the age identity for the passwords in the spec, or "" if the file has none or f is nil.
+func (f *File) PasswordKey() string {
+	if f.Keys() == nil {
+		return ""
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.passwordKey
 }
 
 // Problem returns the reason why the current content of the file is unusable, or nil.

@@ -30,7 +30,7 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 		t.Errorf("the only copy of a key was overwritten: %v", err)
 	}
 	f := open(t, path)
-	first := f.Keys()
+	first, passwordKey := f.Keys(), f.PasswordKey()
 	if len(first) != 1 || len(first[0]) != 64 {
 		t.Fatalf("%d keys", len(first))
 	}
@@ -52,6 +52,9 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 	}
 	if got := open(t, path).Keys(); len(got) != 1 || got[0] != latest[0] {
 		t.Errorf("%d keys after the old key was removed; want only the latest", len(got))
+	}
+	if passwordKey == "" || open(t, path).PasswordKey() != passwordKey {
+		t.Error("the password key has not survived the rotation")
 	}
 	if err := os.WriteFile(path, []byte("half a fi"), 0o600); err != nil {
 		t.Fatal(err)

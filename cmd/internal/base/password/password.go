@@ -80,7 +80,8 @@ func Encrypt(public, password string) (string, error) {
 }
 
 // ErrDecrypt means that a value was damaged, or encrypted for another key.
-var ErrDecrypt = errors.New("the password cannot be decrypted with this cluster's key: run ramctrl encrypt again")
+var ErrDecrypt = errors.New("the password cannot be decrypted with this cluster's key: " +
+	"run ramctrl encrypt against this cluster, and replace the value")
 
 // Decrypt reverses Encrypt. The error wraps ErrDecrypt if the value is damaged, or the private key is invalid or does
 // not match.

@@ -33,7 +33,7 @@ for the attribute password of a role block. The value is encrypted with age for 
 cluster's public key, and can be committed: only the cluster's nodes can decrypt it.
 
 ramctrl requests the public key from the cluster, which needs a viewer's token. With --key
-it contacts no cluster.`,
+it contacts no cluster. ramctrl keygen prints that key, so a first spec can use it too.`,
 		Example: `  ramctrl encrypt
   ramctrl encrypt --show-key > orders.pub
   ramctrl encrypt --key "$(cat orders.pub)" < app.password`,

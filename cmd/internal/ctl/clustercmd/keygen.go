@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/base/clusterkey"
+	"github.com/ramhq/ram/cmd/internal/base/password"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
 
@@ -30,7 +31,10 @@ Rotate the key after removing a host that has a copy. --rotate adds a new key to
 the file and keeps the previous one. Copy the file to every host; ramd reloads
 it automatically. Once all nodes have the new key, the old key can no longer be
 used to join, and you can remove it with --drop-old on every host.
-"ramctrl status" lists the hosts that still need updating.`,
+"ramctrl status" lists the hosts that still need updating.
+
+The file also contains the key that decrypts the passwords in the spec, which a
+rotation keeps. keygen prints its public key, for "ramctrl encrypt --key".`,
 		Example: `  ramctrl keygen /etc/ram/orders.key
   ramctrl keygen --rotate /etc/ram/orders.key
   ramctrl keygen --drop-old /etc/ram/orders.key`,
@@ -57,6 +61,8 @@ used to join, and you can remove it with --drop-old on every host.
 type keygenOutput struct {
 	Format int    `json:"format"`
 	File   string `json:"file"`
+	// PublicKey is for ramctrl encrypt. It is empty if the file has no password key.
+	PublicKey string `json:"public_key,omitempty"`
 }
 
 // keygen calls write on path, and prints the format string done with the path.
@@ -68,9 +74,16 @@ func (a app) keygen(path string, write func(string) error, done string) error {
 	if err != nil {
 		return fmt.Errorf("could not write the cluster key: %w", err)
 	}
-	if a.JSON() {
-		return a.PrintJSON(keygenOutput{Format: cli.OutputFormat, File: path})
+	written, err := clusterkey.Open(path)
+	if err != nil {
+		return err
 	}
-	a.Info(done, path)
+	public := password.PublicKey(written.PasswordKey())
+	if a.JSON() {
+		return a.PrintJSON(keygenOutput{Format: cli.OutputFormat, File: path, PublicKey: public})
+	}
+	if a.Info(done, path); public != "" {
+		a.Info("Public key for ramctrl encrypt --key: %s", public)
+	}
 	return nil
 }

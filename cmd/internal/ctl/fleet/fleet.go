@@ -60,6 +60,8 @@ type Spec struct {
 	// Cluster is nil if Err is set or Diagnostics has an error.
 	Cluster     *spec.Cluster
 	Diagnostics hclspec.Diagnostics
+	// Positions is specfile.Loaded.Positions.
+	Positions map[string]string
 	// Err is set if the spec could not be read or evaluated.
 	Err error
 }
@@ -91,7 +93,7 @@ func Load(ctx context.Context, paths []string, opts specfile.Options) []Spec {
 		if errors.Is(err, specfile.ErrTooExpensive) {
 			cancel(fmt.Errorf("%s exceeded the limits of an evaluation", path))
 		}
-		return Spec{Path: path, Cluster: loaded.Spec, Diagnostics: diagnostics, Err: err}
+		return Spec{Path: path, Cluster: loaded.Spec, Diagnostics: diagnostics, Positions: loaded.Positions, Err: err}
 	})
 }
 

@@ -169,7 +169,7 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 			return nil, err
 		}
 	}
-	p.locate(plan)
+	plan.Locate(p.positions)
 	if err := render.Plan(a.HumanOut(), *plan, a.Style()); err != nil {
 		return nil, err
 	}

@@ -104,7 +104,7 @@ func (a app) plan(ctx context.Context, f planFlags, args []string) error {
 	if err != nil {
 		return err
 	}
-	p.locate(&resp.Plan)
+	resp.Plan.Locate(p.positions)
 	if f.undeclared {
 		for _, path := range resp.Plan.Undeclared {
 			resp.Plan.Warnings = append(resp.Plan.Warnings, path+" is not declared, and is left as it is")

@@ -20,6 +20,7 @@ func (a app) planRecursive(ctx context.Context, f planFlags) error {
 			if err != nil {
 				return unplanned(s, render.OutcomeFailed, cli.ExplainError(err))
 			}
+			resp.Plan.Locate(s.Positions)
 			return render.NewClusterPlan(s.Path, resp.Plan)
 		})
 	if err != nil {

@@ -32,15 +32,6 @@ type proposal struct {
 	positions map[string]string
 }
 
-// locate prefixes the reasons for rejecting a declared SQL object with the file and line of its block.
-func (p proposal) locate(plan *reconcile.Plan) {
-	for i, b := range plan.Blocked {
-		if at := p.positions[b.Object]; at != "" {
-			plan.Blocked[i].Reason = at + ": " + b.Reason
-		}
-	}
-}
-
 // savedPlan is the file format written by plan --out and read by apply.
 type savedPlan struct {
 	Kind   string         `json:"kind"`

@@ -1,6 +1,7 @@
 package localpg
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -36,9 +37,8 @@ const (
 	// objectPlanTimeout limits the comparison for an operator's plan, and is below the leader's timeout for a host check.
 	objectPlanTimeout = 5 * time.Second
 
-	// Limits on the number of statements in a report, statements in an operator's plan, and reverted changes in a
-	// report.
-	reportedStatements, plannedStatements, reportedReverts = 20, 2000, 20
+	// Limits on the number of statements and of manual changes in a report.
+	reportedStatements, reportedChanges = 20, 20
 )
 
 // Objects keeps the roles, databases and logical slots of the local server as the spec declares them, while it is the
@@ -60,12 +60,18 @@ type Objects struct {
 	report         *state.ObjectReport
 	kept           []state.Drift
 	reverted       []state.RevertedDrift
+	// unrecorded is the restore point that Run waits to see in the cluster state, or nil.
+	unrecorded *state.RestorePoint
 }
 
 func (o *Objects) addToReport(r *state.Report) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	r.Objects, r.KeptDrift = o.report, slices.Concat(r.KeptDrift, o.kept)
+	if o.unrecorded != nil {
+		report := *cmp.Or(o.report, &state.ObjectReport{})
+		report.RestorePoint, r.Objects = o.unrecorded, &report
+	}
 }
 
 // SetLeaderRevision stores the leader's spec revision. The local cluster state can be older, for example while ramd
@@ -178,7 +184,13 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	inst := o.server.opened()
 	server, began := o.catalogOf(inst), time.Now()
 	if c.Archive != nil {
-		server.BeforeDrop = o.writeRestorePoint(task, inst.Replication.RestorePoint)
+		server.BeforeDrop = func(ctx context.Context) error {
+			point, err := o.writeRestorePoint(ctx, task, rec, inst.Replication.RestorePoint)
+			if err != nil {
+				return err
+			}
+			return o.awaitRecorded(ctx, point)
+		}
 	}
 	var plan objects.Plan
 	var done []objects.Statement
@@ -195,8 +207,9 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 	if err != nil {
 		plan = objects.Plan{Problems: []string{"compare roles and databases with the spec: " + err.Error()}, Unfinished: rec.PendingObjects}
 	}
-	report := plan.Report(reportedStatements)
-	report.Revision, report.Run = task.revision, task.run
+	report := plan.ShortReport(reportedStatements)
+	report.Revision, report.Run, report.Drift = task.revision, task.run, objects.ManualChanges(plan.Statements)
+	report.Drift = report.Drift[:min(len(report.Drift), reportedChanges)]
 	o.setReport(&report, plan.Kept)
 	if len(plan.Problems) > 0 || len(done) > 0 {
 		return objectRetry
@@ -214,7 +227,7 @@ func (o *Objects) recordStatements(done []objects.Statement) {
 	for _, d := range objects.ManualChanges(done) {
 		list := slices.DeleteFunc(slices.Clone(o.reverted), func(e state.RevertedDrift) bool { return e.Drift.Path == d.Path })
 		list = append(list, state.RevertedDrift{Node: o.node, At: time.Now().UTC(), Drift: d})
-		o.reverted = list[max(len(list)-reportedReverts, 0):]
+		o.reverted = list[max(len(list)-reportedChanges, 0):]
 	}
 }
 
@@ -222,26 +235,44 @@ func (o *Objects) catalogOf(inst *instance.Instance) catalog.Server {
 	return catalog.Server{Connect: inst.Sessions.ConnectTo, Password: o.rolePassword, Verifies: o.comparisons.Verifies}
 }
 
-// restorePoint identifies the restore point that a server process has written before the drops of a revision.
+// restorePoint is the restore point that a server process has written before the drops of a revision.
 type restorePoint struct {
+	state.RestorePoint
 	revision uint64
 	pid      int
 }
 
-// writeRestorePoint returns a catalog.Server.BeforeDrop that calls write once for a revision and server process. Each
-// restore point switches to a new WAL segment, so a drop that keeps failing must not write one for every retry.
-func (o *Objects) writeRestorePoint(task objectTask, write func(context.Context, string) (pg.LSN, error)) func(context.Context) error {
-	return func(ctx context.Context) error {
-		point := restorePoint{task.revision, task.pid}
-		if o.restorePoint == point {
-			return nil
-		}
-		_, err := write(ctx, state.DropRestorePoint(task.revision))
-		if err == nil {
-			o.restorePoint = point
-		}
-		return err
+// writeRestorePoint calls write once for a revision and server process. Each restore point switches to a new WAL
+// segment, so a drop that keeps failing must not write one for every retry.
+func (o *Objects) writeRestorePoint(ctx context.Context, task objectTask, rec *state.Record,
+	write func(context.Context, string) (pg.LSN, error),
+) (point state.RestorePoint, err error) {
+	if last := o.restorePoint; last.revision == task.revision && last.pid == task.pid {
+		return last.RestorePoint, nil
 	}
+	point = state.RestorePoint{Name: rec.NextDropRestorePoint(), SystemID: rec.SystemID}
+	if point.LSN, err = write(ctx, point.Name); err == nil {
+		o.restorePoint = restorePoint{point, task.revision, task.pid}
+	}
+	return point, err
+}
+
+// awaitRecorded reports a restore point until the cluster state has it. A restore finds it only there, so it must be
+// recorded before anything is dropped.
+func (o *Objects) awaitRecorded(ctx context.Context, point state.RestorePoint) error {
+	report := func(p *state.RestorePoint) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.unrecorded = p
+	}
+	report(&point)
+	defer report(nil)
+	for !o.repositories.Record().HasRestorePoint(point) {
+		if !clock.Sleep(ctx, objectPoll) {
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
 // rolePassword returns the declared password of a role.
@@ -284,16 +315,16 @@ func (o *Objects) plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport
 		o.log.Debug().Err(err).Msg("could not compare roles and databases with a planned spec")
 		return nil
 	}
-	report := plan.Report(plannedStatements)
-	report.Undeclared = plan.Undeclared
+	report := plan.FullReport()
 	return &report
 }
 
 // tryPasswords checks that this node could set the declared passwords.
 func (h *hostCheck) tryPasswords(o *Objects, c *spec.Cluster) {
+	// The restore of a backup must start even if the old key file is lost. The roles keep their passwords.
+	restores := c.Bootstrap != nil && c.Bootstrap.Restore != nil && o.repositories.Record().SystemID == 0
 	for _, r := range c.Roles {
-		// A cluster that is restored from a backup has a new key, and must start nevertheless.
-		if !r.HasPassword() || r.PasswordFile == "" && o.repositories.Record().SystemID == 0 {
+		if !r.HasPassword() || r.PasswordFile == "" && restores {
 			continue
 		}
 		if _, err := o.rolePassword(r); err != nil {

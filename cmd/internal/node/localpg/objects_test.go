@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 func TestRetriedDropsWriteOneRestorePoint(t *testing.T) {
@@ -18,12 +19,20 @@ func TestRetriedDropsWriteOneRestorePoint(t *testing.T) {
 		}
 		return 1, nil
 	}
-	for i, revision := range []uint64{3, 3, 3, 4, 4} {
-		if err := o.writeRestorePoint(objectTask{revision: revision, pid: 7}, write)(t.Context()); (err != nil) != (i == 0) {
+	rec := &state.Record{}
+	for i, task := range []objectTask{
+		{revision: 3, pid: 7}, {revision: 3, pid: 7}, {revision: 3, pid: 7}, {revision: 3, pid: 8}, {revision: 4, pid: 8},
+	} {
+		rec.Revision = task.revision
+		point, err := o.writeRestorePoint(t.Context(), task, rec, write)
+		if (err != nil) != (i == 0) {
 			t.Errorf("call %d: %v", i, err)
 		}
+		if err == nil {
+			rec.RestorePoints = append(rec.RestorePoints, point)
+		}
 	}
-	if got := fmt.Sprint(calls); got != "[before-drop-3 before-drop-3 before-drop-4]" {
+	if got := fmt.Sprint(calls); got != "[before-drop-3 before-drop-3 before-drop-3-2 before-drop-4]" {
 		t.Error(got)
 	}
 }

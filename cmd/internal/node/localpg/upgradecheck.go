@@ -237,7 +237,9 @@ func (u *Upgrades) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 		return nil, upgrade.Target{}, fmt.Errorf("this node runs PostgreSQL %d: choose a later version", running)
 	}
 	system := state.System{Version: c.Postgres.Version, BinDir: c.Postgres.BinDir}
-	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n)}
+	rec := u.repositories.Record()
+	libraries := spec.ExtensionLibraries(rec.Spec, c, rec.Libraries, rec.PendingObjects)
+	to := upgrade.Target{Settings: pgconf.SettingsFor(c, n, libraries...)}
 	for _, slot := range c.Slots {
 		to.Slots = append(to.Slots, slot.Name)
 	}

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -353,7 +354,7 @@ func (j *joiner) createRecord(ctx context.Context) error {
 		Cluster: j.start.Spec.Name, ClusterID: id.ClusterID,
 		Secrets: state.Secrets{
 			AdminToken: peer.NewSecret(), PeerToken: id.PeerToken, Superuser: peer.NewSecret(), Replication: peer.NewSecret(),
-			PasswordKey: password.NewKey(),
+			PasswordKey: cmp.Or(j.start.key.PasswordKey(), password.NewKey()),
 		},
 	}
 	for _, m := range j.raft.Members() {

@@ -164,7 +164,7 @@ func (r Reader) inspect(ctx context.Context, mirror *gitrepo.Mirror, s spec.Sour
 	if err != nil {
 		return err
 	}
-	c.Spec, c.Text, c.Inputs = loaded.Spec, loaded.Text(), state.Inputs(loaded.Inputs)
+	c.Spec, c.Text, c.Inputs, c.Positions = loaded.Spec, loaded.Text(), state.Inputs(loaded.Inputs), loaded.Positions
 	next := loaded.Spec.Source
 	if next == nil || next.AllowedSigners == "" {
 		return nil

@@ -264,9 +264,10 @@ func (w *watcher) by() string { return "watch on " + w.Node }
 
 // propose submits an edit to the leader. It returns the same as check.
 func (w *watcher) propose(ctx context.Context, loaded specfile.Loaded, digest string) time.Duration {
-	waitsFor, err := w.Propose(ctx, peer.SpecFileChange{Node: w.Node, Baseline: w.baseline, Apply: api.ApplyRequest{
-		Spec: loaded.Spec, Source: loaded.Text(), Cause: state.TriggerWatch, By: w.by(),
-	}})
+	waitsFor, err := w.Propose(ctx, peer.SpecFileChange{
+		Node: w.Node, Baseline: w.baseline, Positions: loaded.Positions,
+		Apply: api.ApplyRequest{Spec: loaded.Spec, Source: loaded.Text(), Cause: state.TriggerWatch, By: w.by()},
+	})
 	switch {
 	case peer.HasStatus(err, http.StatusServiceUnavailable), peer.HasStatus(err, http.StatusMisdirectedRequest):
 		return retryDelay

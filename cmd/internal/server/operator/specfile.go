@@ -37,7 +37,7 @@ func (b *Backend) ApplyFileChange(ctx context.Context, change peer.SpecFileChang
 		return "", api.Errorf(http.StatusTooEarly, "a majority of the watched copies must have the same edit, "+
 			"and those on %s do not: update them, or run ramctrl apply", strings.Join(missing, ", "))
 	}
-	return b.applyOrHold(ctx, change.Apply)
+	return b.applyOrHold(ctx, change.Apply, change.Positions)
 }
 
 // withdraw removes the spec that awaits approval if it came from the same file, which now matches the current spec
@@ -49,12 +49,16 @@ func (b *Backend) withdraw(ctx context.Context, by string) error {
 	return b.Store.Propose(ctx, state.Command{At: time.Now().UTC(), By: by, HoldSpec: &state.HoldSpec{}})
 }
 
-func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest) (waitsFor string, err error) {
+func (b *Backend) applyOrHold(ctx context.Context, r api.ApplyRequest, positions map[string]string) (waitsFor string, err error) {
 	plan := b.plan(ctx, r.Spec, false)
+	plan.Locate(positions)
 	if i := slices.IndexFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.AwaitsApply }); i >= 0 {
 		return b.hold(ctx, r, plan.Blocked[i].Reason)
 	}
-	if plan.Summary.Destructive && !plan.Rejected() {
+	if plan.Rejected() {
+		return "", checkApply(b.Store.Record(), plan, r)
+	}
+	if plan.Summary.Destructive {
 		return b.hold(ctx, r, fmt.Sprintf("%s: it destroys %s", r.By, destroyed(plan)))
 	}
 	_, err = b.Apply(ctx, r)

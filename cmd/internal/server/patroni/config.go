@@ -49,7 +49,7 @@ func (f Facts) Config() (Config, bool) {
 	if c.Replication.Mode == spec.ModeQuorum {
 		config.SynchronousMode, config.SynchronousNodeCount = "quorum", c.Replication.SyncStandbys
 	}
-	settings := pgconf.SettingsFor(c, spec.Node{Name: f.Node})
+	settings := pgconf.SettingsFor(c, spec.Node{Name: f.Node}, f.record().Libraries...)
 	for _, name := range publicParameters {
 		if value, set := settings[name]; set {
 			config.PostgreSQL.Parameters[name] = value

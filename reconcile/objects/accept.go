@@ -1,0 +1,228 @@
+package objects
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
+)
+
+// maxFound limits state.Drift.Found, in bytes, because reverted drift is part of the cluster state.
+const maxFound = 4 << 10
+
+// addFound describes the objects of the statements that revert drift, as they were observed.
+func (d *differ) addFound(lists ...[]Statement) {
+	drifted := map[string][]*Statement{}
+	for _, list := range lists {
+		for i, s := range list {
+			if s.Drift {
+				drifted[s.Path] = append(drifted[s.Path], &list[i])
+			}
+		}
+	}
+	if len(drifted) == 0 {
+		return
+	}
+	// found returns nil for a dropped object, and the declaration itself if no block can describe the change.
+	record := func(path string, declared any, found func() any) {
+		if drifted[path] == nil {
+			return
+		}
+		was, _ := json.Marshal(declared)
+		is, _ := json.Marshal(found())
+		for _, s := range drifted[path] {
+			if len(is) <= maxFound && string(is) != string(was) {
+				s.found = string(is)
+			}
+		}
+		delete(drifted, path)
+	}
+	im := importer{c: d.Spec, catalog: d.Catalog}
+	for _, r := range d.Spec.Roles {
+		r.Password, r.PasswordFile = "", ""
+		record(spec.RolePath(r.Name), r, func() any { return im.foundRole(r) })
+	}
+	for _, db := range d.Spec.Databases {
+		own := db
+		own.Schemas, own.Extensions, own.Grants, own.Publications = nil, nil, nil, nil
+		record(spec.DatabasePath(db.Name), own, func() any { return im.foundDatabase(own) })
+		have := cmp.Or(d.Catalog.Contents[db.Name], &contents{})
+		for _, s := range db.Schemas {
+			record(db.Path("schema", s.Name), s, func() any { return have.foundSchema(s) })
+		}
+		for _, e := range db.Extensions {
+			record(db.Path("extension", e.Name), e, func() any { return have.foundExtension(e) })
+		}
+		for _, p := range db.Publications {
+			record(db.Path("publication", p.Name), p, func() any { return have.foundPublication(p) })
+		}
+		for _, g := range db.Grants {
+			if path := db.Path("grant", g.Role); drifted[path] != nil {
+				blocks := slices.DeleteFunc(slices.Clone(db.Grants), func(other spec.Grant) bool { return other.Role != g.Role })
+				record(path, blocks, func() any { return im.foundGrants(have, blocks) })
+			}
+		}
+	}
+}
+
+// ifManaged returns the observed value of an attribute that is not managed if the block omits it.
+func ifManaged(declared, observed string) string {
+	if declared == "" {
+		return ""
+	}
+	return observed
+}
+
+// foundParameters returns the observed parameters. Those that are unchanged keep their declared spelling.
+func foundParameters(declared map[string]string, config []string) map[string]string {
+	found := importSettings(config)
+	for key, value := range declared {
+		name := strings.ToLower(key)
+		if have, exists := found[name]; exists && settingValue(name, have) == settingValue(name, value) {
+			delete(found, name)
+			found[key] = value
+		}
+	}
+	return found
+}
+
+func (im *importer) foundRole(want spec.Role) any {
+	have, exists := find(im.catalog.Roles, want.Name, "")
+	if !exists {
+		return nil
+	}
+	block := have.block()
+	block.Ensure, block.RenamedFrom, block.Parameters = want.Ensure, want.RenamedFrom, foundParameters(want.Parameters, have.Settings)
+	im.memberships(&block, func(string) bool { return true })
+	if slices.Equal(block.MemberOf, slices.Sorted(slices.Values(want.MemberOf))) {
+		block.MemberOf = want.MemberOf
+	}
+	return block
+}
+
+func (im *importer) foundDatabase(want spec.Database) any {
+	have, exists := find(im.catalog.Databases, want.Name, "")
+	if !exists {
+		return nil
+	}
+	want.Owner, want.ConnectionLimit = ifManaged(want.Owner, have.Owner), unless(have.ConnectionLimit, -1)
+	want.Parameters = foundParameters(want.Parameters, have.Settings)
+	return want
+}
+
+func (c *contents) foundSchema(want spec.Schema) any {
+	have, exists := find(c.Schemas, want.Name, "")
+	if !exists {
+		return nil
+	}
+	want.Owner = ifManaged(want.Owner, have.Owner)
+	return want
+}
+
+func (c *contents) foundExtension(want spec.Extension) any {
+	have, exists := find(c.Extensions, want.Name, "")
+	if !exists {
+		return nil
+	}
+	want.Version, want.Schema = ifManaged(want.Version, have.Version), ifManaged(want.Schema, have.Schema)
+	return want
+}
+
+func (c *contents) foundPublication(want spec.Publication) any {
+	have, exists := find(c.Publications, want.Name, "")
+	if !exists {
+		return nil
+	}
+	block := have.block()
+	for _, qualified := range want.Tables {
+		if schema, name, _ := strings.Cut(qualified, "."); !slices.Contains(c.Tables, tableName{schema, name}) {
+			block.Tables = append(block.Tables, qualified) // it is yet to be created
+		}
+	}
+	return block
+}
+
+// foundGrants returns the grant blocks of one role with the observed privileges. It returns them unchanged if the
+// objects of a target differ in their privileges.
+func (im *importer) foundGrants(have *contents, declared []spec.Grant) (blocks []spec.Grant) {
+	role := declared[0].Role
+	if _, exists := find(im.catalog.Roles, role, ""); !exists && role != spec.Public {
+		return nil
+	}
+	for i, g := range declared {
+		same := func(other spec.Grant) bool { return other.On == g.On && other.Schema == g.Schema }
+		if _, exists := find(have.Schemas, g.Schema, ""); !exists && g.On != spec.OnDatabase || slices.ContainsFunc(declared[:i], same) {
+			continue
+		}
+		ofTarget := slices.DeleteFunc(slices.Clone(declared), func(other spec.Grant) bool { return !same(other) })
+		t := target{role: role, on: g.On, schema: g.Schema, want: privileges{}}
+		for _, block := range ofTarget {
+			t.want.add(block, im.c.Postgres.Version)
+		}
+		if differing := t.statements(have.ACLs); len(differing) > 0 {
+			if ofTarget = im.grant("", have, differing[0].groups[0], role); ofTarget == nil {
+				return declared
+			}
+			for j := range ofTarget {
+				ofTarget[j].Creators, ofTarget[j].NoDefaults = g.Creators, g.NoDefaults
+			}
+		}
+		blocks = append(blocks, ofTarget...)
+	}
+	return blocks
+}
+
+// Accept changes the blocks of c to describe an object as it was found, and reports whether that is possible. It
+// replaces the slices that it changes, so c may be a shallow copy.
+func Accept(c *spec.Cluster, d state.Drift) bool {
+	if d.Found == "" {
+		return false
+	}
+	ok := true
+	c.Roles = replace(c.Roles, d, &ok, func(r spec.Role) string { return spec.RolePath(r.Name) }, func(found *spec.Role, r spec.Role) {
+		found.Password, found.PasswordFile = r.Password, r.PasswordFile
+	})
+	c.Databases = replace(c.Databases, d, &ok, func(db spec.Database) string { return spec.DatabasePath(db.Name) },
+		func(found *spec.Database, db spec.Database) {
+			found.Schemas, found.Extensions, found.Grants, found.Publications = db.Schemas, db.Extensions, db.Grants, db.Publications
+		})
+	for i := range c.Databases {
+		db := &c.Databases[i]
+		db.Schemas = replace(db.Schemas, d, &ok, func(s spec.Schema) string { return db.Path("schema", s.Name) }, nil)
+		db.Extensions = replace(db.Extensions, d, &ok, func(e spec.Extension) string { return db.Path("extension", e.Name) }, nil)
+		db.Publications = replace(db.Publications, d, &ok, func(p spec.Publication) string { return db.Path("publication", p.Name) }, nil)
+		changed := func(g spec.Grant) bool { return db.Path("grant", g.Role) == d.Path }
+		if first := slices.IndexFunc(db.Grants, changed); first >= 0 {
+			var found []spec.Grant
+			if json.Unmarshal([]byte(d.Found), &found) != nil {
+				return false
+			}
+			db.Grants = slices.Insert(slices.DeleteFunc(slices.Clone(db.Grants), changed), first, found...)
+		}
+	}
+	return ok
+}
+
+// replace returns a copy of blocks in which the one with the path of d is replaced by d.Found, or removed. keep, if not
+// nil, copies what d.Found lacks. replace clears *ok if d.Found cannot be decoded.
+func replace[T any](blocks []T, d state.Drift, ok *bool, path func(T) string, keep func(found *T, declared T)) []T {
+	blocks = slices.Clone(blocks)
+	i := slices.IndexFunc(blocks, func(block T) bool { return path(block) == d.Path })
+	var found *T
+	switch {
+	case i < 0:
+	case json.Unmarshal([]byte(d.Found), &found) != nil:
+		*ok = false
+	case found == nil:
+		return slices.Delete(blocks, i, i+1)
+	default:
+		if keep != nil {
+			keep(found, blocks[i])
+		}
+		blocks[i] = *found
+	}
+	return blocks
+}
