@@ -31,6 +31,23 @@ func (c *Catalog) database(want spec.Database) (database, bool) {
 	return find(c.Databases, want.Name, want.RenamedFrom)
 }
 
+// systemLocales returns the locales of the operating system that a database uses.
+func systemLocales(db spec.Database) []string {
+	locales := []string{cmp.Or(db.LCCollate, db.Locale), cmp.Or(db.LCCtype, db.Locale)}
+	return slices.DeleteFunc(slices.Compact(locales), func(l string) bool { return l == "" })
+}
+
+// NewLocales returns the locales of the operating system that the missing databases of a spec need.
+func (c *Catalog) NewLocales(want *spec.Cluster) (locales []string) {
+	for _, db := range want.Databases {
+		if _, exists := c.database(db); !exists && db.Ensure != spec.Absent {
+			locales = append(locales, systemLocales(db)...)
+		}
+	}
+	slices.Sort(locales)
+	return slices.Compact(locales)
+}
+
 func (databases) observe(s *scope) []Query {
 	absent := []string{}
 	for _, db := range s.Spec.Databases {
@@ -59,6 +76,7 @@ func (databases) diff(s *scope) {
 	for _, want := range s.Spec.Databases {
 		path := spec.DatabasePath(want.Name)
 		have, exists := s.Catalog.database(want)
+		unknown := slices.DeleteFunc(systemLocales(want), func(l string) bool { return !slices.Contains(s.UnknownLocales, l) })
 		known[have.Name] = true
 		switch {
 		case want.Ensure == spec.Absent:
@@ -71,6 +89,8 @@ func (databases) diff(s *scope) {
 			s.diffDatabase(want, have, s.Catalog.Contents[have.Name])
 		case want.Tablespace != "" && !slices.Contains(s.Catalog.Tablespaces, struct{ Name string }{want.Tablespace}):
 			s.conflict(path, "tablespace %q does not exist; create it with CREATE TABLESPACE, or correct the name", want.Tablespace)
+		case len(unknown) > 0:
+			s.conflict(path, "locale %q does not exist; install it on every node, or correct the name", unknown[0])
 		default:
 			s.warnOfNoRename(path, want.RenamedFrom)
 			have = database{Name: want.Name, Owner: cmp.Or(s.role(want.Owner), s.server().Superuser), ConnectionLimit: -1}

@@ -133,6 +133,8 @@ type Input struct {
 	Pending []string
 	// StalePasswords has the declared names of the roles that lack their declared password.
 	StalePasswords map[string]bool
+	// UnknownLocales has those of Catalog.NewLocales that the server's operating system lacks.
+	UnknownLocales []string
 }
 
 // Phase orders statements. Privileges are granted in earlier phases than memberships are revoked, so a role that moves

@@ -97,9 +97,31 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 			stale[r.Name] = !s.Verifies(catalog.Verifier(r), password)
 		}
 	}
-	plan := objects.Diff(objects.Input{Spec: c, Catalog: catalog, Pending: pending, StalePasswords: stale})
+	unknown, err := s.Connect.unknownLocales(ctx, catalog.NewLocales(c))
+	if err != nil {
+		return objects.Plan{}, err
+	}
+	plan := objects.Diff(objects.Input{Spec: c, Catalog: catalog, Pending: pending, StalePasswords: stale, UnknownLocales: unknown})
 	plan.Problems = append(plan.Problems, problems...)
 	return plan, nil
+}
+
+// unknownLocales returns the locales that the server's operating system lacks. It tries them as lc_time, which is checked
+// like the locale of a new database. pg_collation is no substitute: it has only the locales that initdb has found.
+func (c Connect) unknownLocales(ctx context.Context, locales []string) (unknown []string, err error) {
+	const invalidParameterValue = "22023"
+	for _, locale := range locales {
+		err := c.with(ctx, "", func(conn *pgx.Conn) error {
+			_, err := conn.Exec(ctx, "SELECT set_config('lc_time', $1, true)", locale)
+			return err
+		})
+		if server, ok := errors.AsType[*pgconn.PgError](err); ok && server.Code == invalidParameterValue {
+			unknown = append(unknown, locale)
+		} else if err != nil {
+			return nil, fmt.Errorf("check locale %q: %w", locale, err)
+		}
+	}
+	return unknown, nil
 }
 
 // maxPasses limits the number of plans that Converge executes. More than one is needed after a transient failure, if a

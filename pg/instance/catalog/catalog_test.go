@@ -161,7 +161,8 @@ func grant(role, on string, privileges ...string) string {
 
 // Each part is a workflow, or a class of bug that users of other tools have reported.
 func TestObjectsOnARealServer(t *testing.T) {
-	s := start(t, "shared_preload_libraries = 'pg_stat_statements'", "wal_level = logical")
+	// Without autovacuum, a statement waits only for the locks that a part takes, so a short lock timeout is deterministic.
+	s := start(t, "shared_preload_libraries = 'pg_stat_statements'", "wal_level = logical", "autovacuum = off")
 	s.apply(s.parse(database("d")))
 	s.part("a concurrent GRANT is retried", concurrentGrant)
 	s.part("clients see no gap while their grants change", noGapForClients)
@@ -447,15 +448,15 @@ func acceptedDrift(t *testing.T, s *server) {
 
 func impossibleDeclarations(t *testing.T, s *server) {
 	s.exec("d", "CREATE EXTENSION hstore SCHEMA public VERSION '1.7'")
-	plan := s.plan(s.parse(database("far", `tablespace = "nowhere"`) +
+	plan := s.plan(s.parse(database("far", `tablespace = "nowhere"`) + database("foreign", `locale = "xx_YY.UTF-8"`) +
 		database("d", `extension "hstore" { version = "1.5" }`, `extension "earthdistance" {}`, `extension "plpgsql" { schema = "public" }`)))
 	contains(t, fmt.Sprint(plan.Conflicts), `tablespace "nowhere" does not exist`, `no update path to "1.5"`,
-		"requires extension cube", "not relocatable")
+		"requires extension cube", "not relocatable", `locale "xx_YY.UTF-8" does not exist`)
 	if len(plan.Statements) > 0 {
 		t.Errorf("statements that must fail are planned:\n%s", script(plan.Statements))
 	}
 	contains(t, fmt.Sprint(s.plan(s.parse(role("x", `renamed_from = "typo"`))).Warnings), `role.x is created, because renamed_from names "typo"`)
-	s.applyAsPlanned(s.parse(database("d", `extension "cube" {}`, `extension "earthdistance" {}`)))
+	s.applyAsPlanned(s.parse(database("native", `locale = "C"`) + database("d", `extension "cube" {}`, `extension "earthdistance" {}`)))
 }
 
 func unusualNames(t *testing.T, s *server) {
