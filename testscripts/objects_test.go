@@ -1,6 +1,7 @@
 package testscripts
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -91,7 +92,7 @@ func importsObjects(t *testing.T, c *cluster.Cluster, s cluster.Spec, blocks ...
 	c.CheckHealthy()
 }
 
-// failoverDuringSQL kills the primary after it has created a role, while the transaction with its grant waits for a lock.
+// failoverDuringSQL kills the primary after it has created a role, while a lock keeps it from granting to that role.
 func failoverDuringSQL(t *testing.T, c *cluster.Cluster, next cluster.Spec) {
 	old := primaryOf(c)
 	inDatabase(t, c, old, "orders", "SET ROLE app; CREATE TABLE sales.invoices ()")
@@ -99,9 +100,11 @@ func failoverDuringSQL(t *testing.T, c *cluster.Cluster, next cluster.Spec) {
 		t.Fatal(err)
 	}
 	c.Apply(next.String(), "--detach")
-	c.Until("the GRANT waits", cluster.Timeout, func() bool {
-		return len(c.Query(old, "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'GRANT%auditors%'")) > 0
-	})
+	for _, node := range abc { // a node that has the role also has the table
+		c.Until("node "+node+" has the role", cluster.Timeout, func() bool {
+			return len(c.Query(node, "SELECT rolname::text FROM pg_roles WHERE rolname = 'auditors'")) > 0
+		})
+	}
 	c.KillTree(old)
 	c.Until("another node is the primary", cluster.Timeout, func() bool {
 		s, ok := c.Status()
@@ -251,6 +254,31 @@ func TestDeclaredObjects(t *testing.T) {
 		shows(t, c.Ctl("drift"), 0, `ALTER ROLE "app" LOGIN`)
 		setPassword(t, "33")
 		c.Until("the changed password file takes effect", cluster.Timeout, func() bool { return logsIn("app", "33") })
+	})
+	c.Part("rotations keep the password key, and status warns about a file without it", func(t *testing.T) {
+		c.CtlOK("keygen", "--rotate", keyFile)
+		c.CtlOK("keygen", "--drop-old", keyFile)
+		c.CtlOK("secrets", "rotate", "--auto-approve")
+		if got := strings.TrimSpace(c.CtlOK("encrypt", "--show-key")); got != key.PublicKey {
+			t.Errorf("the public key is %s, want %s", got, key.PublicKey)
+		}
+		other, kept := keyFile+".other", keyFile+".kept"
+		c.CtlOK("keygen", other)
+		if err := errors.Join(os.Link(keyFile, kept), os.Rename(other, keyFile)); err != nil {
+			t.Fatal(err)
+		}
+		warns := func(want bool) {
+			c.Until(fmt.Sprint("the warning is shown: ", want), cluster.Timeout, func() bool {
+				s, ok := c.Status()
+				return ok && strings.Contains(fmt.Sprint(s.Warnings), "cannot decrypt the passwords") == want
+			})
+		}
+		warns(true)
+		if err := os.Rename(kept, keyFile); err != nil {
+			t.Fatal(err)
+		}
+		warns(false)
+		c.CheckHealthy()
 	})
 	c.Part("only an approved apply drops", func(t *testing.T) {
 		const keep = "extension \"pg_stat_statements\" {}\n"

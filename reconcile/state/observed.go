@@ -24,6 +24,8 @@ type Report struct {
 	KeyID string `json:"key_id,omitempty"`
 	// PreviousKeyID identifies the previous cluster key while it remains in the host's key file.
 	PreviousKeyID string `json:"previous_key_id,omitempty"`
+	// LacksPasswordKey is set if the host has a cluster key file, but Secrets.PasswordKey is not in it.
+	LacksPasswordKey bool `json:"lacks_password_key,omitempty"`
 	// Ramd is the version of the reporting ramd, and RecordFormat the newest format of the record that it
 	// supports.
 	Ramd         string `json:"ramd,omitempty"`

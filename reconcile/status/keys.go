@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/spec"
 )
 
 // keyWarnings lists the nodes that could not rejoin after losing their disk, because they lack the current cluster key,
@@ -59,6 +60,22 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 		}
 	}
 	return nil
+}
+
+// passwordKeyWarnings lists the nodes whose cluster key file cannot decrypt the passwords in the spec. The running
+// cluster uses the key in its state, so the loss would otherwise be noticed only after a restore.
+func passwordKeyWarnings(rec *state.Record, obs state.Observed) []string {
+	if rec.Spec == nil || !slices.ContainsFunc(rec.Spec.Roles, func(r spec.Role) bool { return r.Password != "" }) {
+		return nil
+	}
+	lacking := slices.DeleteFunc(slices.Sorted(maps.Keys(rec.Members)), func(name string) bool {
+		return !obs.Nodes[name].Reachable || !obs.Nodes[name].Report.LacksPasswordKey
+	})
+	if len(lacking) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s a cluster key file that cannot decrypt the passwords in the spec, so a cluster "+
+		"restored with it could not either: restore the original file, or use password_file", have(lacking))}
 }
 
 func have(nodes []string) string {

@@ -183,7 +183,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	if raft.HasQuorum {
 		s.WritesWait = whyWritesWait(rec, obs)
 	}
-	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs),
+	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), passwordKeyWarnings(rec, obs),
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs))
 	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs), s.Upgrade.warnings())

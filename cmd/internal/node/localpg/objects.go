@@ -321,10 +321,13 @@ func (o *Objects) plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport
 
 // tryPasswords checks that this node could set the declared passwords.
 func (h *hostCheck) tryPasswords(o *Objects, c *spec.Cluster) {
+	rec := o.repositories.Record()
 	// The restore of a backup must start even if the old key file is lost. The roles keep their passwords.
-	restores := c.Bootstrap != nil && c.Bootstrap.Restore != nil && o.repositories.Record().SystemID == 0
+	restores := c.Bootstrap != nil && c.Bootstrap.Restore != nil && rec.SystemID == 0
+	// A node that has just joined may not have the cluster state yet. The other nodes check with the same key.
+	decrypts := !restores && rec.Secrets.PasswordKey != ""
 	for _, r := range c.Roles {
-		if !r.HasPassword() || r.PasswordFile == "" && restores {
+		if !r.HasPassword() || r.PasswordFile == "" && !decrypts {
 			continue
 		}
 		if _, err := o.rolePassword(r); err != nil {

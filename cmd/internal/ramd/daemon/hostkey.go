@@ -182,6 +182,8 @@ func (m *membership) watchFiles(ctx context.Context) error {
 	for {
 		ids := m.keyIDs()
 		m.reportedKeyIDs.Store(&ids)
+		inState := m.store.Record().Secrets.PasswordKey
+		m.lacksPasswordKey.Store(ids[0] != "" && inState != "" && m.start.key.PasswordKey() != inState)
 		problem := ""
 		if err := m.credentials.ClientCertificateProblem(); err != nil {
 			problem = err.Error()

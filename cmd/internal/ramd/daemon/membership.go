@@ -49,8 +49,9 @@ type membership struct {
 	identity    *peer.IdentityFile
 	credentials *transport.Credentials // for the calls between members
 	keyIDs      func() [2]string       // see Daemon.keyIDs
-	// reportedKeyIDs, certificateProblem and certificates are the latest results of watchFiles.
+	// These are the latest results of watchFiles.
 	reportedKeyIDs     atomic.Pointer[[2]string]
+	lacksPasswordKey   atomic.Bool
 	certificateProblem atomicString
 	certificates       atomic.Pointer[[]state.Certificate]
 
@@ -266,6 +267,7 @@ func (m *membership) addToReport(r *state.Report) {
 	if ids := m.reportedKeyIDs.Load(); ids != nil {
 		r.KeyID, r.PreviousKeyID = ids[0], ids[1]
 	}
+	r.LacksPasswordKey = m.lacksPasswordKey.Load()
 	if inUse := m.certificates.Load(); inUse != nil {
 		r.Certificates = *inUse
 	}
