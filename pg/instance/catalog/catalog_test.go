@@ -253,7 +253,8 @@ func grantsSettle(t *testing.T, s *server) {
 	if plan := s.plan(c); len(plan.Statements) > 0 {
 		t.Errorf("default privileges do not cover new objects:\n%s", script(plan.Statements))
 	}
-	s.exec("settle", `CREATE TABLE public.of_another (); CREATE PROCEDURE public.q(public.later) LANGUAGE sql AS 'SELECT'`)
+	s.exec("settle", `CREATE ROLE outsider SUPERUSER; SET ROLE outsider; CREATE TABLE public.of_another ();
+		CREATE PROCEDURE public.q(public.later) LANGUAGE sql AS 'SELECT'`)
 	contains(t, s.applyAsPlanned(c), `GRANT INSERT, SELECT ON TABLE "public".of_another TO "r"`)
 	s.holds("settle", "has_table_privilege('r', 'public.later', 'select')", "has_table_privilege('r', 'public.later', 'insert')",
 		"has_table_privilege('pg_monitor', 'public.of_another', 'trigger')", "NOT has_database_privilege('r', 'settle', 'connect')",
@@ -372,6 +373,7 @@ func newOwner(_ *testing.T, s *server) {
 	version := func(owner, other string) *spec.Cluster {
 		return s.parse(role("o1") + role("o2") + database("d", `schema "public" { owner = "`+owner+`" }`, grant(owner, "schema"), grant(other, "schema", "usage")))
 	}
+	s.exec("d", "REVOKE CREATE ON SCHEMA public FROM PUBLIC") // the default before PostgreSQL 15
 	s.applyAsPlanned(version("o1", "o2"))
 	s.applyAsPlanned(version("o2", "o1"))
 	s.holds("d", "has_schema_privilege('o2', 'public', 'create')", "NOT has_schema_privilege('o1', 'public', 'create')",
