@@ -29,8 +29,17 @@ func main() {
 	}
 }
 
-// initdb accepts the arguments that ramd passes: "-D DIRECTORY" first, and "--pwfile=FILE" among the others.
+// initdb accepts the arguments that ramd passes: "-D DIRECTORY" first, and "--pwfile=FILE" among the others. It
+// leaves --show to the real initdb.
 func initdb(binDir string, args []string) error {
+	postgres, err := os.Readlink(filepath.Join(binDir, "postgres"))
+	if err != nil {
+		return err
+	}
+	installed := filepath.Join(filepath.Dir(postgres), "initdb")
+	if slices.Contains(args, "--show") {
+		return syscall.Exec(installed, append([]string{installed}, args...), os.Environ())
+	}
 	at := slices.IndexFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--pwfile=") })
 	if at < 2 || args[0] != "-D" {
 		return fmt.Errorf("unexpected arguments %q", args)
@@ -40,13 +49,9 @@ func initdb(binDir string, args []string) error {
 	if err != nil {
 		return err
 	}
-	postgres, err := os.Readlink(filepath.Join(binDir, "postgres"))
-	if err != nil {
-		return err
-	}
 	key := sha256.Sum256(fmt.Append(nil, os.Geteuid(), args[2:at], args[at+1:]))
 	template := filepath.Join(binDir, "templates", fmt.Sprintf("%x", key[:8]))
-	if err := ensureTemplate(template, filepath.Join(filepath.Dir(postgres), "initdb"), args[2:]); err != nil {
+	if err := ensureTemplate(template, installed, args[2:]); err != nil {
 		return err
 	}
 	if err := run("", "cp", "-a", template+"/.", dataDir); err != nil {
