@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -89,6 +90,7 @@ func fetchFiles(ctx context.Context, o Options) error {
 		return err
 	}
 	defer from.Close()
+	from.ScratchDir = filepath.Dir(o.Dir)
 	needed, err := neededSpace(ctx, o, from)
 	if err != nil {
 		return err

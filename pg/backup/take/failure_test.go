@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -173,6 +174,31 @@ func TestFailureInTheMiddle(t *testing.T) {
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, nil, "has disappeared from the repository", "take another backup")
 		wantNothing(t, repository, entry)
+	})
+	t.Run("a full disk is freed, and loses no earlier backup", func(t *testing.T) {
+		s := startPrimary(t)
+		repository, c := newRepository(t, "none", false)
+		place := strings.TrimPrefix(c.URL, "file://")
+		if err := syscall.Mount("tmpfs", place, "tmpfs", 0, "size=32m"); err != nil {
+			t.Skipf("cannot mount a small file system: %v", err)
+		}
+		t.Cleanup(func() { _ = syscall.Unmount(place, syscall.MNT_DETACH) })
+		if err := repository.Claim(t.Context(), backup.Owner{ClusterID: "1", SystemID: 1}); err != nil {
+			t.Fatal(err)
+		}
+		o := options(t, s, repository)
+		first, err := Take(t.Context(), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.sql(t, "CREATE TABLE t AS SELECT repeat('x', 1000) FROM generate_series(1, 30000)")
+		o.ID, o.Parent = "20270101T000000Z-later", &first
+		_, err = Take(t.Context(), o)
+		wantError(t, err, syscall.ENOSPC, "has free space")
+		if left, err := repository.List(t.Context(), "data/"+o.ID); err != nil || len(left) > 0 {
+			t.Errorf("left: %v %v", left, err)
+		}
+		restore(t, repository, first).sql(t, "SELECT 1")
 	})
 	t.Run("pages with a wrong checksum", func(t *testing.T) {
 		s := startPrimary(t)

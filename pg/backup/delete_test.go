@@ -1,0 +1,97 @@
+package backup
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+)
+
+// hookedStore calls a function once, before the first request for an object.
+type hookedStore struct {
+	store
+	name string
+	hook func()
+}
+
+func (s *hookedStore) reach(name string) {
+	if hook := s.hook; hook != nil && name == s.name {
+		s.hook = nil
+		hook()
+	}
+}
+
+func (s *hookedStore) open(ctx context.Context, name string) (io.ReadCloser, error) {
+	s.reach(name)
+	return s.store.open(ctx, name)
+}
+
+func (s *hookedStore) create(ctx context.Context, name string, ifAbsent bool) (upload, error) {
+	s.reach(name)
+	return s.store.create(ctx, name, ifAbsent)
+}
+
+func (s *hookedStore) remove(ctx context.Context, name string) error {
+	s.reach(name)
+	return s.store.remove(ctx, name)
+}
+
+const parentID, childID = "20260101T000000Z-parent", "20260102T000000Z-child"
+
+// racing returns two clients of a repository with one backup of one pack. The store of the first has a hook.
+func racing(t *testing.T) (r, other *Repository, hooked *hookedStore, packs []Pack) {
+	t.Helper()
+	c := inDirectory(t)
+	r, other = repository(t, c), repository(t, c)
+	hooked = &hookedStore{store: r.store}
+	r.store = hooked
+	name := NewPackName(parentID, 1)
+	packs = []Pack{{Data: put(t, r, name+PackSuffix, nil), Index: put(t, r, name+IndexSuffix, nil)}}
+	noError(t, r.SavePacks(t.Context(), parentID, PackList{Packs: packs}))
+	noError(t, r.Publish(t.Context(), Entry{ID: parentID}))
+	return r, other, hooked, packs
+}
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestSweepKeepsPacksThatArePinnedWhileItRuns(t *testing.T) {
+	r, other, hooked, packs := racing(t)
+	hooked.name, hooked.hook = backupObject(parentID, packsFile), func() {
+		_, err := other.BeginBackup(t.Context(), childID, parentID, packs)
+		noError(t, err)
+		noError(t, other.RemoveBackup(t.Context(), parentID))
+	}
+	noError(t, r.DeleteUnusedPacks(t.Context()))
+	if left := names(t, r, dataPrefix); len(left) != 2 || hooked.hook != nil {
+		t.Errorf("left: %v", left)
+	}
+}
+
+func TestParentThatIsDeletedBeforeThePinIsNotUsed(t *testing.T) {
+	r, other, hooked, packs := racing(t)
+	hooked.name, hooked.hook = backupObject(childID, pinFile), func() { noError(t, other.DeleteBackup(t.Context(), parentID)) }
+	if pinned, err := r.BeginBackup(t.Context(), childID, parentID, packs); err != nil || pinned.Parent {
+		t.Errorf("pinned %+v, %v", pinned, err)
+	}
+}
+
+func TestBackupThatCompletesDuringItsDeletionAsIncompleteRemains(t *testing.T) {
+	r, other, hooked, packs := racing(t)
+	_, err := other.BeginBackup(t.Context(), childID, parentID, packs)
+	noError(t, err)
+	noError(t, other.DeleteBackup(t.Context(), parentID))
+	hooked.name, hooked.hook = backupObject(childID, pinFile), func() {
+		noError(t, other.SavePacks(t.Context(), childID, PackList{Packs: packs}))
+		noError(t, other.Publish(t.Context(), Entry{ID: childID}))
+	}
+	deleted, err := r.DeleteIncomplete(t.Context())
+	left := strings.Join(names(t, r, ""), " ")
+	if err != nil || len(deleted) > 0 || !strings.Contains(left, packsFile) || !strings.Contains(left, PackSuffix) {
+		t.Errorf("deleted %v, %v; left: %s", deleted, err, left)
+	}
+}

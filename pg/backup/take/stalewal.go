@@ -1,0 +1,60 @@
+package take
+
+import (
+	"encoding/binary"
+	"io"
+	"path"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/blocks"
+)
+
+// Offsets in XLogLongPageHeaderData, with which a segment begins. Every page has the address. See
+// https://github.com/postgres/postgres/blob/master/src/include/access/xlog_internal.h.
+const (
+	pageAddressOffset = 8
+	pageSizeOffset    = 36
+)
+
+// withoutStaleWAL returns the content of a file. In a WAL segment, it replaces the pages that remain from before the
+// segment was recycled with zeros; recovery treats both as the end of WAL. A standby cannot switch segments when a
+// backup ends, so up to 16 MB of such pages would otherwise be stored with every backup.
+func withoutStaleWAL(name string, size int64, content io.Reader) io.Reader {
+	dir, base := path.Split(name)
+	file, err := pg.ParseWALFile(base)
+	if dir != "pg_wal/" || err != nil || file.Kind != pg.WALSegment || size == 0 || size%blocks.Size != 0 {
+		return content
+	}
+	start := file.Number(size) * uint64(size)
+	return &segmentReader{from: content, start: start, address: start}
+}
+
+// segmentReader reads a WAL segment, and returns zeros for each page that has another address than its position.
+type segmentReader struct {
+	from       io.Reader
+	start      uint64 // the address of the first page
+	address    uint64 // of the next page
+	understood bool   // the first page is current, and has the size that is assumed here
+	page       [blocks.Size]byte
+	rest       []byte // the part of page that has not been returned
+}
+
+// Read implements io.Reader.
+func (r *segmentReader) Read(p []byte) (int, error) {
+	if len(r.rest) == 0 {
+		if _, err := io.ReadFull(r.from, r.page[:]); err != nil {
+			return 0, err
+		}
+		current := binary.NativeEndian.Uint64(r.page[pageAddressOffset:]) == r.address
+		if r.address == r.start {
+			r.understood = current && binary.NativeEndian.Uint32(r.page[pageSizeOffset:]) == blocks.Size
+		}
+		if r.understood && !current {
+			clear(r.page[:])
+		}
+		r.rest, r.address = r.page[:], r.address+blocks.Size
+	}
+	n := copy(p, r.rest)
+	r.rest = r.rest[n:]
+	return n, nil
+}
