@@ -85,7 +85,9 @@ func TestTheOtherNodesAreClonedAfterARestore(t *testing.T) {
 	_, after, obs := restoring(t, "a")
 	v := obs.Nodes["a"]
 	v.Report.Data.Generation, v.Report.Server.SwitchPoint = after.MinGeneration, 0x300
-	after.RestorePoints = []state.RestorePoint{{Name: "early", LSN: 0x200}, {Name: "late", LSN: 0x400}}
+	after.RestorePoints = []state.RestorePoint{
+		{Name: "early", LSN: 0x200, SystemID: after.SystemID}, {Name: "late", LSN: 0x400, SystemID: after.SystemID},
+	}
 	after.Catalogs = map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{
 		{ID: "early", StopLSN: 0x200}, {ID: "late", StopLSN: 0x400},
 	}}}
