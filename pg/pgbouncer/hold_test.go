@@ -109,6 +109,21 @@ func TestHoldOfAProcess(t *testing.T) {
 			t.Errorf("idle %t, %v", idle, err)
 		}
 	})
+	t.Run("a major upgrade extends a hold, and other settings do not shorten it", func(t *testing.T) {
+		p := h.newTestProcess(t, nil)
+		if _, err := p.holdClients(t.Context(), testTimeout); err != nil {
+			t.Fatal(err)
+		}
+		least, s := time.Now().Add(time.Hour), p.settings
+		for _, s.ExtendHold = range []time.Duration{time.Hour, 0} {
+			p.execute(t.Context(), request{Op: opSettings, Settings: &s})
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.hold.deadline.Before(least) {
+			t.Errorf("the hold ends at %s, before %s", p.hold.deadline, least)
+		}
+	})
 	t.Run("readers on a standby are not held", func(t *testing.T) {
 		p := h.newTestProcess(t, func(s *Settings) { s.Config.Reads = true })
 		runInstead(t, p)

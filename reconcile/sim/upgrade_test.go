@@ -124,12 +124,12 @@ func TestUpgradeSurvivesTheLossOfAnyHostInAnyPhase(t *testing.T) {
 		for _, node := range []string{"a", "b", "c"} {
 			t.Run(phase+"/"+node, func(t *testing.T) {
 				t.Parallel()
-				for seed := range seeds(t, 6, 1) {
+				for seed := range seeds(t, 3, 16) {
 					w := runningCluster(t, seed, operationSpec)
 					window := map[bool]time.Duration{false: time.Second, true: time.Minute}[phase == "trial"]
 					accept(t, w, withVersion(t, operationSpec, 18, window))
 					runUntil(t, w, phase, inPhase(w, phase))
-					if err := w.Run(int(seed*seed), 0); err != nil {
+					if err := w.Run(int(seed*7%40), 0); err != nil {
 						t.Fatal(err)
 					}
 					w.InjectFault(sim.HostDies, node)
@@ -150,7 +150,7 @@ func TestUpgradeSurvivesFaultsInEveryLayout(t *testing.T) {
 	for _, nodes := range upgradeLayouts {
 		t.Run(nodes, func(t *testing.T) {
 			t.Parallel()
-			for seed := range seeds(t, 24, 1) {
+			for seed := range seeds(t, 8, 4) {
 				w := runningCluster(t, seed, nodes)
 				accept(t, w, withVersion(t, nodes, 18, time.Second))
 				runUntil(t, w, "the write pause", inPhase(w, "convert"))
@@ -291,9 +291,9 @@ func TestRevertingTheSpecNeverDiscardsWrites(t *testing.T) {
 
 func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
 	for _, node := range []string{"", "a", "b", "c"} {
-		for seed := range seeds(t, 8, 1) {
+		for seed := range seeds(t, 4, 8) {
 			w := inTrial(t, seed)
-			if err := errors.Join(w.Operate(rollBack), w.Run(int(seed*seed), 0)); err != nil {
+			if err := errors.Join(w.Operate(rollBack), w.Run(int(seed*7%40), 0)); err != nil {
 				t.Fatal(err)
 			}
 			if node != "" {
@@ -310,5 +310,58 @@ func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
 				t.Errorf("the rollback was abandoned without node %s", node)
 			}
 		}
+	}
+}
+
+// Other tools have run pg_upgrade on a standby, on a cluster that was down, or not at all because a standby was late.
+func TestUpgradeWaitsForAHealthyClusterAndRunsOnItsPrimary(t *testing.T) {
+	for _, node := range []string{"a", "b"} {
+		w := runningCluster(t, 1, operationSpec)
+		clones := w.Clones()
+		accept(t, w, withVersion(t, operationSpec, 18, time.Second))
+		w.InjectFault(sim.HostDies, node)
+		if err := w.Run(2000, 0); err != nil || w.Record.Upgrade.Attempt != 0 || w.Record.Primary == node {
+			t.Fatalf("without node %s: %v\n%s", node, err, w.Transcript(50))
+		}
+		primary := w.Record.Primary
+		upgradeEnded(t, w)
+		wantVersion(t, w, 18)
+		if w.Record.Primary != primary || w.Clones() != clones {
+			t.Errorf("primary %s, want %s; %d clones", w.Record.Primary, primary, w.Clones()-clones)
+		}
+	}
+}
+
+func TestEachVersionGetsItsOwnSettings(t *testing.T) {
+	const nodes = operationSpec + "; wal_level=logical"
+	w, desired := runningCluster(t, 1, nodes), withVersion(t, nodes, 18, time.Hour)
+	desired.Postgres.Parameters["io_method"] = "sync" // new in PostgreSQL 18
+	accept(t, w, desired)
+	runUntil(t, w, "the write pause", inPhase(w, "convert"))
+	if s := w.Record.Assignments["a"].Upgrade.Settings; s["wal_level"] != "logical" || s["io_method"] != "sync" {
+		t.Errorf("pg_upgrade gets the settings %v", s)
+	}
+	runUntil(t, w, "the trial", inPhase(w, "trial"))
+	w.Rounds(10)
+	for node, want := range map[string]string{"a": "sync", "b": "sync", "c": ""} {
+		if got := w.Record.Assignments[node].Settings["io_method"]; got != want {
+			t.Errorf("node %s has io_method = %q, want %q", node, got, want)
+		}
+	}
+}
+
+func TestChangesOfTheSpecWhileAStandbyIsKept(t *testing.T) {
+	for _, nodes := range []string{"a b", "a b c d", "a b d(id=4)", "a c(id=3)", "a b c; max_connections=300"} {
+		t.Run(nodes, func(t *testing.T) {
+			w := inTrial(t, 1)
+			accept(t, w, withVersion(t, nodes, 18, time.Hour))
+			if err := w.Run(500, 0); err != nil {
+				t.Fatal(err)
+			}
+			acknowledgesWrites(t, w)
+			w.SetClock(2 * time.Hour)
+			upgradeEnded(t, w)
+			wantVersion(t, w, 18)
+		})
 	}
 }

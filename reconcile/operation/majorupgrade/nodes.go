@@ -185,9 +185,10 @@ func (p *planner) allServe() bool {
 	})
 }
 
-// hasLeftovers reports whether a data node still has files of the upgrade.
+// hasLeftovers reports whether a node may still have files of the upgrade. That includes a node that is being removed:
+// once the upgrade has ended, its server would count as that of another cluster, and would not be stopped (S6).
 func (p *planner) hasLeftovers() bool {
-	return slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
+	return p.hasRemovedNodes() || slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
 		return p.Observed.Nodes[n.Name].Report.Upgrade.Progress != ""
 	})
 }

@@ -157,7 +157,7 @@ func (p *planner) planRollback() {
 	if wanted.Version == u.To.Version && p.params.Outcome == state.OutcomeFailed {
 		p.Block("", "%s", halted.DescribeHalt())
 	}
-	if !p.allServe() || p.hasLeftovers() {
+	if p.Busy || !p.allServe() || p.hasLeftovers() {
 		if !p.Serves(p.Record.Primary) {
 			p.Add(p.rollbackStep(p.Operation.Message))
 		}

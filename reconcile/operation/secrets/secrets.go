@@ -33,6 +33,10 @@ func Start(rec *state.Record, to state.Secrets) (state.StateChange, error) {
 	if active := rec.ActiveOperation(Name); active != nil {
 		return state.StateChange{}, active.Conflict()
 	}
+	if u := rec.Upgrade; u != nil && u.Fallback != "" {
+		return state.StateChange{}, fmt.Errorf("the new passwords would not reach node %s, which is kept on "+
+			"PostgreSQL %d: run ramctrl upgrade finalize first", u.Fallback, u.From.Version)
+	}
 	for _, node := range slices.Sorted(maps.Keys(rec.StoppedReplication)) {
 		return state.StateChange{}, fmt.Errorf("the tokens and passwords cannot be replaced without %s",
 			rec.AwaitedReplication(node))

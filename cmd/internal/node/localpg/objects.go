@@ -176,7 +176,7 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 			}
 		}
 	}()
-	c, a, applied := *rec.Spec, o.latest.currentAssignment(), o.latest.observation().AppliedSerial
+	c, a, applied := *rec.RunningSpec(rec.Spec), o.latest.currentAssignment(), o.latest.observation().AppliedSerial
 	// A slot that is not assigned yet could be dropped again as undeclared.
 	c.Slots = slices.DeleteFunc(slices.Clone(c.Slots), func(s spec.Slot) bool {
 		return applied < a.Serial || !slices.Contains(a.LogicalSlots, s)
@@ -310,7 +310,7 @@ func (o *Objects) plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport
 	}
 	ctx, cancel := context.WithTimeout(ctx, objectPlanTimeout)
 	defer cancel()
-	plan, err := o.catalogOf(inst).Plan(ctx, c, spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
+	plan, err := o.catalogOf(inst).Plan(ctx, rec.RunningSpec(c), spec.PendingObjects(rec.Spec, c, rec.PendingObjects))
 	if err != nil || ctx.Err() != nil {
 		o.log.Debug().Err(err).Msg("could not compare roles and databases with a planned spec")
 		return nil

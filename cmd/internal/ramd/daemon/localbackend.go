@@ -21,6 +21,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/access"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -155,6 +156,9 @@ func (b localBackend) localState() httpapi.LocalState {
 	if rec.Spec != nil {
 		n, _ := rec.Spec.Node(h.Node)
 		h.Tags = n.Tags
+	}
+	if rec.OnOldVersion(h.Node) && !majorupgrade.PausesWrites(rec) { // it lacks all writes since the upgrade
+		h.Tags = map[string]string{"noloadbalance": "true"}
 	}
 	if m.start.Node.Witness {
 		h.Role = state.RoleWitness
