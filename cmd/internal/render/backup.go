@@ -44,14 +44,15 @@ func backupNote(b api.BackupInfo) cell {
 		return cell{text: "NOT AUTHENTIC: " + unauthenticated, ink: red}
 	case b.Invalid != "":
 		return cell{text: "BROKEN: " + oneLine(b.Invalid), ink: red}
-	case b.OtherSystem:
-		return cell{text: otherSystem(b), ink: yellow}
 	case b.OnAbandonedTimeline:
 		return cell{text: abandoned, ink: yellow}
 	case b.Verification != nil && !b.Verification.OK:
 		return cell{text: oneLine(b.Verification.Error), ink: yellow}
 	}
 	var notes []string
+	if b.OtherSystem {
+		notes = append(notes, otherSystem(b))
+	}
 	if !b.KeepUntil.IsZero() {
 		notes = append(notes, "kept until "+b.KeepUntil.UTC().Format(time.RFC3339))
 	}
