@@ -1,0 +1,114 @@
+package testscripts
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// backupAfterUpgrade waits for the nth backup that an upgrade or its rollback has caused, and returns its ID.
+func backupAfterUpgrade(c *cluster.Cluster, n int) string {
+	var done []state.Job
+	c.Until("the backup that follows is done", cluster.Timeout+time.Minute, func() bool {
+		done = slices.DeleteFunc(c.Jobs(), func(j state.Job) bool { return j.By != "upgrade" || j.State != state.JobDone })
+		return len(done) >= n
+	})
+	return done[n-1].Result.Backup
+}
+
+// checkRecoverable checks that the repository has a backup and all WAL from there to the present.
+func checkRecoverable(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	var point struct{ Job state.Job }
+	if c.CtlJSON(&point, "backup", "point", "now"); point.Job.Result.Warning != "" {
+		t.Error(point.Job.Result.Warning)
+	}
+}
+
+// versioned returns a spec for a major version of PostgreSQL.
+func versioned(t *testing.T, s cluster.Spec, major int) cluster.Spec {
+	s.Version, s.BinDir = major, pgtest.BinDirOf(t, major)
+	return s
+}
+
+// pastState is the contents of a cluster at a time.
+type pastState struct {
+	major    int
+	at       string
+	contents map[string]string
+}
+
+func TestBackupsAcrossAMajorUpgrade(t *testing.T) {
+	t.Parallel()
+	dir, url := emptyRepository(t)
+	var states []pastState
+	t.Run("of a running cluster", func(t *testing.T) { states = upgradeAndRollBack(t, dir, url) })
+	for _, past := range states {
+		t.Run(fmt.Sprint("a new cluster is restored to a time on PostgreSQL ", past.major), func(t *testing.T) {
+			_, own := emptyRepository(t)
+			holds(t, begun(t, versioned(t, restoredFrom(own, url, past.at), past.major)), past.contents)
+		})
+	}
+}
+
+// upgradeAndRollBack returns a state from before the upgrade, and one that the rollback has discarded.
+func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
+	const from, to = 17, 18
+	spec := backedUp(threeNodes, repositoryAt(url))
+	c := applied(t, versioned(t, spec, from))
+	c.CtlOK("switchover", "--to", "b", "--auto-approve") // a history file that the new system must not fetch
+	c.AwaitConverged()
+	old := backUp(c)
+	oldContents, oldTime := betweenMarks(t, c)
+	archived(c)
+	c.Apply(versioned(t, spec, to).String())
+	upgraded := backupAfterUpgrade(c, 1)
+
+	c.Part("the new system has its own backups and WAL", func(t *testing.T) {
+		checkRecoverable(t, c)
+		if found, _ := filepath.Glob(dir + "/system-*/backups/" + upgraded + "/backup.json"); len(found) != 1 {
+			t.Errorf("backup %s is not in the directory of a later system", upgraded)
+		}
+		if found, _ := filepath.Glob(dir + "/system-*/wal/history/*"); len(found) > 0 {
+			t.Errorf("the new system is on timeline 1, but has %q", found)
+		}
+	})
+	c.Part("the old backup is listed and verified, but not restored in place", func(t *testing.T) {
+		if list := c.CtlOK("backup", "list"); !lineWith(list, []string{old, fmt.Sprint("PostgreSQL ", from)}) {
+			t.Errorf("the list:\n%s", list)
+		}
+		if list := c.CtlOK("backup", "retention", "--last", "1"); !lineWith(list, []string{old, "upgrade not finalized"}) {
+			t.Errorf("the reasons:\n%s", list)
+		}
+		c.CtlOK("backup", "verify", old)
+		advice := []string{"into a new cluster", fmt.Sprint("version = ", from)}
+		c.CtlFails(advice, "backup", "restore", "--backup", old, "--auto-approve")
+		c.CtlFails(advice, "backup", "restore", "--to-time", oldTime, "--auto-approve")
+	})
+	c.Exec(primaryOf(c), "DROP TABLE marks") // pg_upgrade does not keep their commit timestamps
+	newContents, newTime := betweenMarks(t, c)
+	archived(c)
+
+	c.Part("a rollback continues in the old system", func(t *testing.T) {
+		c.CtlOK("upgrade", "rollback", "--auto-approve")
+		c.Apply(versioned(t, spec, from).String())
+		again := backupAfterUpgrade(c, 2)
+		checkRecoverable(t, c)
+		if b := backupOf(c, old); b.Reach == nil || b.Reach.Gap != "" || b.Reach.Timeline != backupOf(c, again).Timeline ||
+			b.Reach.Timeline <= b.Timeline {
+			t.Errorf("backup %s of timeline %d has the range %+v", old, b.Timeline, b.Reach)
+		}
+		if list := c.CtlOK("backup", "list"); strings.Count(list, "only into a new cluster") != 1 ||
+			!lineWith(list, []string{upgraded, fmt.Sprint("PostgreSQL ", to)}) {
+			t.Errorf("the list:\n%s", list)
+		}
+	})
+	return []pastState{{from, oldTime, oldContents}, {to, newTime, newContents}}
+}
