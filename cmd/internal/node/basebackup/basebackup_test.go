@@ -181,7 +181,7 @@ func TestWALSummaries(t *testing.T) {
 // replaceSummaries changes the table, and then overwrites all of the primary's summaries.
 func replaceSummaries(t *testing.T, f *fixture, content []byte) {
 	t.Helper()
-	f.exec(t, update, "CHECKPOINT")
+	f.exec(t, "UPDATE public.t SET v = v WHERE id % 10 = 3", "CHECKPOINT") // so many pages that every sample has one
 	server := f.primary.Replication
 	source, err := server.BackupSource(t.Context())
 	if err = errors.Join(err, server.AwaitSummaries(t.Context(), source.Redo)); err != nil {

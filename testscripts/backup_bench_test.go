@@ -1,0 +1,267 @@
+package testscripts
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/pgtest/benchmark"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+const (
+	// benchRounds is the number of measurements of which the median is reported.
+	benchRounds = 3
+	// benchTimeout limits one command.
+	benchTimeout = time.Hour
+)
+
+// changePages updates one row in each of a random hundredth of the table's pages.
+var changePages = []string{`UPDATE accounts SET abalance = abalance + 1 WHERE ctid = ANY (ARRAY(
+	SELECT format('(%s,%s)', page, 1 + floor(random() * 50))::tid
+	FROM generate_series(0, pg_relation_size('accounts') / 8192 - 1) AS page WHERE random() < 0.01))`, "CHECKPOINT"}
+
+// loadAccounts returns the statements that create RAM_BENCH_MB megabytes (2048 by default) of rows like pgbench's.
+func loadAccounts() []string {
+	return []string{
+		"CREATE TABLE accounts (aid int, bid int, abalance int, filler char(84)) WITH (fillfactor = 95, autovacuum_enabled = off)",
+		fmt.Sprintf("INSERT INTO accounts SELECT i, i / 100000, 0, '' FROM generate_series(1, %d) AS i",
+			benchmark.IntFromEnv("RAM_BENCH_MB", 2048)*6400),
+		"ALTER TABLE accounts ADD PRIMARY KEY (aid)", "VACUUM FREEZE ANALYZE", "CHECKPOINT",
+	}
+}
+
+// BenchmarkBackupCommands measures whole commands on a single node: a full backup, a backup after 1 % of the pages have
+// changed, and restores of the full backup and of the thirtieth incremental one. It runs on the default version of
+// PostgreSQL and on 18. Full backups alternate with those of the build in RAM_BENCH_BASELINE, if that is set, and on the
+// default version with those of pgBackRest. Each has its own server with the same data.
+func BenchmarkBackupCommands(b *testing.B) {
+	b.Run("default", func(b *testing.B) { benchBackupCommands(b, cluster.Spec{}, benchmark.FindPgBackRest(b)) })
+	b.Run("18", func(b *testing.B) {
+		benchBackupCommands(b, cluster.Spec{Version: 18, BinDir: pgtest.BinDirOf(b, 18)}, false)
+	})
+}
+
+func benchBackupCommands(b *testing.B, s cluster.Spec, withPgBackRest bool) {
+	ram := newBenchNode(b, s, "", loadAccounts())
+	fulls := []*series{{name: "full", measure: func() cost { return ram.backUp("--full") }}}
+	if dir := os.Getenv("RAM_BENCH_BASELINE"); dir != "" {
+		baseline := newBenchNode(b, s, dir, loadAccounts())
+		fulls = append(fulls, &series{name: "full-baseline", measure: func() cost { return baseline.backUp() }})
+	}
+	incrementals := []*series{{name: "incremental", measure: func() cost { return ram.backUpChanges(changePages) }}}
+	if withPgBackRest {
+		full, incremental := pgBackRestSeries(b)
+		fulls, incrementals = append(fulls, full), append(incrementals, incremental)
+	}
+	alternate(benchRounds, fulls...)
+	full := ram.last
+	alternate(benchRounds, incrementals...)
+	alternate(30-benchRounds, incrementals[0])
+	restores := []*series{
+		{name: "restore-full", measure: func() cost { return ram.restore(full) }},
+		{name: "restore-thirtieth", measure: func() cost { return ram.restore(ram.last) }},
+	}
+	alternate(benchRounds, restores...)
+	reportSeries(b, slices.Concat(fulls, incrementals)...)
+	reportSeries(b, restores...)
+}
+
+// BenchmarkBackupOfManyFiles measures backups of RAM_BENCH_FILES tables (100,000 by default) with one row each, on
+// PostgreSQL 18. One table in a hundred changes between them.
+func BenchmarkBackupOfManyFiles(b *testing.B) {
+	each := func(step int, statement string) []string {
+		return []string{fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d BY %d LOOP EXECUTE format('%s', i); COMMIT; END LOOP; END $$`,
+			benchmark.IntFromEnv("RAM_BENCH_FILES", 100_000), step, statement), "CHECKPOINT"}
+	}
+	s := cluster.Spec{Version: 18, BinDir: pgtest.BinDirOf(b, 18)}
+	ram := newBenchNode(b, s, "", each(1, "CREATE TABLE t%s AS SELECT 0 AS n"))
+	all := []*series{
+		{name: "full", measure: func() cost { return ram.backUp("--full") }},
+		{name: "incremental", measure: func() cost { return ram.backUpChanges(each(100, "UPDATE t%s SET n = n + 1")) }},
+	}
+	alternate(benchRounds, all...)
+	reportSeries(b, all...)
+}
+
+// cost is the result of one command. Sizes are in megabytes, and zero if they do not apply.
+type cost struct{ seconds, added, anonymous float64 }
+
+// series is the results of one command.
+type series struct {
+	name    string
+	measure func() cost
+	results []cost
+}
+
+func alternate(rounds int, all ...*series) {
+	for range rounds {
+		for _, s := range all {
+			s.results = append(s.results, s.measure())
+		}
+	}
+}
+
+func (s *series) sorted(value func(cost) float64) []float64 {
+	var values []float64
+	for _, c := range s.results {
+		values = append(values, value(c))
+	}
+	slices.Sort(values)
+	return values
+}
+
+// reportSeries reports the median time and size of each series, also relative to the first, and its peak memory.
+func reportSeries(b *testing.B, all ...*series) {
+	seconds := func(s *series) float64 { return s.sorted(func(c cost) float64 { return c.seconds })[len(s.results)/2] }
+	added := func(s *series) float64 { return s.sorted(func(c cost) float64 { return c.added })[len(s.results)/2] }
+	for _, s := range all {
+		b.Run(s.name, func(b *testing.B) {
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(seconds(s), "s")
+			b.ReportMetric(seconds(s)/seconds(all[0]), "time/"+all[0].name)
+			if added(s) > 0 {
+				b.ReportMetric(added(s), "MB-added")
+				b.ReportMetric(added(s)/added(all[0]), "bytes/"+all[0].name)
+			}
+			if peak := slices.Max(s.sorted(func(c cost) float64 { return c.anonymous })); peak > 0 {
+				b.ReportMetric(peak, "MB-anonymous")
+			}
+		})
+	}
+}
+
+// measureCommand runs a command that writes to a repository. If pid is not zero, it samples that process's memory.
+func measureCommand(repository string, pid int, command func()) (c cost) {
+	before, done := megabytesIn(repository), make(chan struct{})
+	peak := make(chan float64)
+	go func() {
+		tick := time.NewTicker(20 * time.Millisecond)
+		defer tick.Stop()
+		for highest := 0.0; ; {
+			select {
+			case <-done:
+				peak <- highest
+				return
+			case <-tick.C:
+			}
+			if p, err := procfs.NewProc(pid); err == nil {
+				status, _ := p.NewStatus()
+				highest = max(highest, float64(status.RssAnon)/1e6)
+			}
+		}
+	}()
+	begun := time.Now()
+	command()
+	c.seconds = time.Since(begun).Seconds()
+	close(done)
+	c.anonymous, c.added = <-peak, megabytesIn(repository)-before
+	return c
+}
+
+func megabytesIn(dir string) (total float64) {
+	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			if info, err := entry.Info(); err == nil {
+				total += float64(info.Size()) / 1e6
+			}
+		}
+		return nil
+	})
+	return total
+}
+
+// benchNode is a cluster of one node with a repository. It does not archive, so the repository holds only backups.
+type benchNode struct {
+	b          *testing.B
+	c          *cluster.Cluster
+	repository string
+	last       string // ID of the newest backup
+}
+
+// newBenchNode starts the ramd in the directory programs, or this build if that is empty, and runs the statements.
+func newBenchNode(b *testing.B, s cluster.Spec, programs string, load []string) *benchNode {
+	n := &benchNode{b: b, repository: b.TempDir()}
+	s.Nodes, s.UseDefaults, s.Cluster = alone.Nodes, true, alone.Cluster+repositoryAt("file://"+n.repository)
+	n.c = cluster.NewIdle(b, s.String())
+	if programs != "" {
+		n.c.UsePrograms(programs)
+	}
+	n.c.Start("a")
+	n.c.Apply("")
+	n.exec(load)
+	return n
+}
+
+func (n *benchNode) exec(statements []string) {
+	conn := n.c.Connect("a")
+	defer conn.Close(n.b.Context())
+	for _, statement := range statements {
+		if _, err := conn.Exec(n.b.Context(), statement); err != nil {
+			n.b.Fatal(err)
+		}
+	}
+}
+
+func (n *benchNode) ctl(args ...string) cost {
+	return measureCommand(n.repository, n.c.FindProcess("a", "ramd start").PID, func() {
+		if r := n.c.CtlFor(benchTimeout, args...); r.Code != 0 {
+			n.b.Fatal(r)
+		}
+	})
+}
+
+// backUp gives each backup its own name, because earlier builds reject a second one with that name within a second.
+func (n *benchNode) backUp(flags ...string) cost {
+	c := n.ctl(append([]string{"backup", "create", "--name", fmt.Sprint("b", len(backups(n.c)))}, flags...)...)
+	list := backups(n.c)
+	n.last = list[len(list)-1].ID
+	return c
+}
+
+func (n *benchNode) backUpChanges(change []string) cost {
+	n.exec(change)
+	return n.backUp()
+}
+
+// restore first drops the table, so that the restore finds nothing to reuse.
+func (n *benchNode) restore(id string) cost {
+	n.exec([]string{"DROP TABLE accounts", "CHECKPOINT"})
+	c := n.ctl("backup", "restore", "--backup", id, "--to-backup-end", "--auto-approve")
+	n.c.AwaitConverged()
+	c.added = 0
+	return c
+}
+
+// pgBackRestSeries starts a server for pgBackRest, which uses two processes, zstd, and block incremental backups if its
+// version has them. Unlike ram's, its backups include no WAL.
+func pgBackRestSeries(b *testing.B) (full, incremental *series) {
+	server, dir := benchmark.StartServer(b, 1), benchmark.TempDir(b)
+	exec := func(statements []string) {
+		for _, statement := range statements {
+			benchmark.MustRun(b, benchmark.Program(b, "psql", "-h", server.Dir, "-U", "postgres", "-qc", statement, "postgres"))
+		}
+	}
+	exec(append([]string{"DROP TABLE pgbench_accounts"}, loadAccounts()...))
+	p := benchmark.PgBackRest{Server: server}
+	p.Prepare(b, dir)
+	options := []string{"--repo1-bundle"}
+	if help, _ := benchmark.CommandAsPostgres(b, "pgbackrest", "help", "backup").Output(); strings.Contains(string(help), "--repo-block") {
+		options = append(options, "--repo1-block")
+	}
+	backUp := func(kind string) cost {
+		cmd := p.Backup(b, dir, options...)
+		cmd.Args[slices.Index(cmd.Args, "--type=full")] = "--type=" + kind
+		return measureCommand(dir, 0, func() { benchmark.MustRun(b, cmd) })
+	}
+	return &series{name: "full-pgbackrest", measure: func() cost { return backUp("full") }},
+		&series{name: "incremental-pgbackrest", measure: func() cost { exec(changePages); return backUp("incr") }}
+}
