@@ -7,11 +7,11 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -77,7 +77,10 @@ func (s *scope) end() {
 	}
 }
 
-var bundleSent = regexp.MustCompile(`"bytes":(\d+).*sent the files of the major upgrade`)
+var (
+	predictedPause = regexp.MustCompile(`predicts a write pause of ([0-9hms.]+s)`)
+	bundleSent     = regexp.MustCompile(`"bytes":(\d+).*sent the files of the major upgrade`)
+)
 
 // upgradeCluster returns the write pause, its estimate, and the size of the bundle in bytes.
 func (u upgradeCase) upgradeCluster(b *testing.B) (pause, estimate time.Duration, received float64) {
@@ -96,13 +99,19 @@ func (u upgradeCase) upgradeCluster(b *testing.B) (pause, estimate time.Duration
 		}
 	}
 	c.CheckHealthy()
-	var rehearsal struct{ Findings majorupgrade.Findings }
-	c.CtlJSON(&rehearsal, "upgrade", "rehearse", "--to", "18", "--bin-dir", on18.BinDir)
-	pause = commitGap(b, conn.Config(), func() { c.Apply(on18.String()) })
+	plan := c.Apply(on18.String(), "--detach") // the upgrade begins with another rehearsal
+	match := predictedPause.FindStringSubmatch(plan.Stdout + plan.Stderr)
+	if match == nil {
+		b.Fatalf("the plan has no estimate: %s", plan)
+	}
+	estimate, _ = time.ParseDuration(match[1])
+	pause = commitGap(b, conn.Config(), func() {
+		c.Until("the new primary runs", time.Hour, func() bool { return strings.Contains(c.Log(primary), "updated the extensions") })
+	})
 	if match := bundleSent.FindStringSubmatch(c.Log(primary)); match != nil {
 		received, _ = strconv.ParseFloat(match[1], 64)
 	}
-	return pause, rehearsal.Findings.Pause.Round(time.Millisecond), received
+	return pause, estimate, received
 }
 
 // upgradeBare returns the duration of pg_upgrade --link, without initdb, the shutdown and the start.

@@ -74,7 +74,7 @@ func synchronousManual(b *testing.B) (manualServer, *pgx.ConnConfig) {
 // commitGap returns the longest time between two commits of a client that writes every 5 ms while restart runs.
 func commitGap(b *testing.B, config *pgx.ConnConfig, restart func()) (longest time.Duration) {
 	const pause, warmUp = 5 * time.Millisecond, 20
-	ctx, stop := context.WithTimeout(b.Context(), cluster.Timeout)
+	ctx, stop := context.WithCancel(b.Context())
 	var commits atomic.Int64
 	done := make(chan struct{})
 	go func() {
@@ -99,6 +99,8 @@ func commitGap(b *testing.B, config *pgx.ConnConfig, restart func()) (longest ti
 	}()
 	defer func() { stop(); <-done }()
 	awaitCommits := func() {
+		ctx, cancel := context.WithTimeout(ctx, cluster.Timeout)
+		defer cancel()
 		for want := commits.Load() + warmUp; commits.Load() < want; {
 			if !clock.Sleep(ctx, pause) {
 				b.Fatal("the client cannot commit")
