@@ -1,6 +1,7 @@
 package testscripts
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest"
+	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
@@ -101,8 +103,9 @@ func (u upgradeLoad) check(t *testing.T, s cluster.Spec) {
 		t.Fatal(err)
 	}
 	for _, node := range abc {
-		const query = `SELECT concat_ws(' ', current_setting('server_version_num')::int / 10000, installed_version = default_version,
-			EXISTS (SELECT FROM pg_stats WHERE tablename = 'accounts')) FROM pg_available_extensions WHERE name = 'amcheck'`
+		const query = `SELECT concat_ws(' ', current_setting('server_version_num')::int / 10000,
+			installed_version = default_version, EXISTS (SELECT FROM pg_stats WHERE tablename = 'accounts'))
+			FROM pg_available_extensions WHERE name = 'amcheck'`
 		if got := u.Query(node, query)[0]; got != fmt.Sprint(s.Version, " t t") {
 			t.Errorf("node %s: version, updated extension and statistics: %s", node, got)
 		}
@@ -146,6 +149,7 @@ func (u upgradeLoad) upgrade(t *testing.T, to cluster.Spec) {
 // failOver kills the primary's host, waits for its replacement, and starts the host again.
 func (u upgradeLoad) failOver(t *testing.T, s cluster.Spec) {
 	t.Helper()
+	u.Apply(withFailover(s).String())
 	before := u.AwaitConverged()
 	u.KillTree(before.Primary)
 	u.Await("another primary", func(s status.Status) error {
@@ -162,12 +166,13 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	witnesses := []string{"v", "w"}
-	base := cluster.Spec{Nodes: slices.Concat(abc, witnesses), Witnesses: witnesses, AutoFailover: true}
+	base := cluster.Spec{Nodes: slices.Concat(abc, witnesses), Witnesses: witnesses}
 	on15 := upgradable(t, backedUp(base, repositoryAt(url)), 15)
 	on15.Cluster += "slot \"barman\" {\n}\n"
 	on17, on18 := onMajor(t, on15, 17), onMajor(t, on15, 18)
 	u := newUpgradeLoad(t, on15)
-	u.CtlOK("switchover", "--to", others(abc, primaryOf(u.Cluster))[0], "--auto-approve") // the old archive gets a timeline that the new system must not follow
+	// The old archive gets a timeline that the new system must not follow.
+	u.CtlOK("switchover", "--to", others(abc, primaryOf(u.Cluster))[0], "--auto-approve")
 	u.AwaitConverged()
 	primary := primaryOf(u.Cluster)
 	u.Exec(primary, "CREATE SCHEMA cache")
@@ -190,19 +195,16 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 	u.Part("15 to 17", func(t *testing.T) { u.upgrade(t, on17) })
 	u.Part("17 to 18", func(t *testing.T) { u.upgrade(t, on18) })
 	u.Part("everything around the server follows", func(t *testing.T) {
-		now := primaryOf(u.Cluster)
 		queries := map[string]string{
 			"SELECT ssl::text FROM pg_stat_ssl WHERE pid = pg_backend_pid()":             "true",
 			"SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'barman'": "1",
-		}
-		if now == primary { // a busy machine may cause a failover
-			queries["SELECT count(*)::text FROM cache.t"] = "1"
+			"SELECT count(*)::text FROM cache.t":                                         "1",
 		}
 		if os.Geteuid() == 0 {
 			queries["SELECT num_nodes::text FROM pgraft_get_cluster_status()"] = strconv.Itoa(len(base.Nodes))
 		}
 		for query, want := range queries {
-			if got := u.Query(now, query); !slices.Equal(got, []string{want}) {
+			if got := u.Query(primary, query); !slices.Equal(got, []string{want}) {
 				t.Errorf("%s: got %q, want %s", query, got, want)
 			}
 		}
@@ -223,10 +225,41 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 	u.Part("a failover works", func(t *testing.T) { u.failOver(t, on18) })
 }
 
+func TestMajorUpgradeOfOneNodeDoesNotWaitForAHungArchiver(t *testing.T) {
+	t.Parallel()
+	on15 := onMajor(t, alone, 15)
+	// The command runs in the data directory, which the upgrade replaces.
+	on15.Parameters = "archive_mode = \"on\"\narchive_command = \"while test -e hang; do sleep 1; done\"\n"
+	on18 := onMajor(t, on15, 18)
+	c := applied(t, on15)
+	space := filepath.Join(c.Dir("a"), "space")
+	user, err := sysuser.LookUp("")
+	if err == nil {
+		err = errors.Join(user.MakeDir(space), user.WriteFile(filepath.Join(c.DataDir("a"), "hang"), nil))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Exec("a", "CREATE TABLESPACE space LOCATION '"+space+"'")
+	c.Exec("a", "CREATE TABLE far TABLESPACE space AS SELECT generate_series(1, 1000)")
+	want := c.Contents("a")
+
+	c.Apply(on18.String())
+	c.Until("the upgrade is done", cluster.Timeout, func() bool { return upgradeOperation(c).Outcome == state.OutcomeDone })
+	checkContains(t, c.Log("a"), "the upgrade does not wait for the archive")
+	if diff := cmp.Diff(want, c.Contents("a")); diff != "" {
+		t.Errorf("tables (-before +after):\n%s", diff)
+	}
+	if dirs, _ := filepath.Glob(filepath.Join(space, "*")); len(dirs) != 1 || !strings.Contains(dirs[0], "PG_18_") {
+		t.Errorf("the tablespace has %s", dirs)
+	}
+	c.CheckHealthy()
+}
+
 // .ci/versions.sh runs this test.
 func TestMajorUpgradeFrom18To19(t *testing.T) {
 	t.Parallel()
-	on18 := upgradable(t, withFailover(cluster.Spec{Nodes: abc}), 18)
+	on18 := upgradable(t, cluster.Spec{Nodes: abc}, 18)
 	on19 := onMajor(t, on18, 19)
 	u := newUpgradeLoad(t, on18)
 	u.upgrade(t, on19)

@@ -146,13 +146,16 @@ func (c *checker) checkParameter(name, value, command string) {
 	case !exists:
 		c.problem("PostgreSQL %d has no parameter %s: run %s RESET %s", major, name, command, name)
 	case setting.Check(value) != nil && was.Check(value) == nil:
-		c.problem("PostgreSQL %d rejects the value of %s (%v): run %s RESET %s", major, name, setting.Check(value), command, name)
+		c.problem("PostgreSQL %d rejects the value of %s (%v): run %s RESET %s",
+			major, name, setting.Check(value), command, name)
 	}
 }
 
 func (c *checker) findDirectories(ctx context.Context) {
 	var out bytes.Buffer
-	err := c.programs(c.to).Run(ctx, program.Command{Program: "pg_config", Args: []string{"--pkglibdir", "--sharedir"}, Stdout: &out})
+	err := c.programs(c.to).Run(ctx, program.Command{
+		Program: "pg_config", Args: []string{"--pkglibdir", "--sharedir"}, Stdout: &out,
+	})
 	if err != nil {
 		c.Warnings = append(c.Warnings, fmt.Sprintf("the extensions of PostgreSQL %d were not checked on this host (%v): "+
 			"make sure that they are installed", c.to.Binaries.Major, err))
@@ -243,7 +246,8 @@ var rules = []rule{
 		onStandby: true,
 	},
 	{
-		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND NOT active", from: 17,
+		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary AND NOT active",
+		from:  17,
 		text: "the logical replication slot %s has no consumer, and pg_upgrade fails unless all its changes have been " +
 			"received: start the consumer, or drop the slot",
 	},
@@ -255,7 +259,8 @@ var rules = []rule{
 	{
 		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary " +
 			"AND NOT starts_with(slot_name, '" + pg.SlotPrefix + "')",
-		text:  "the consumer of the physical replication slot %s cannot continue on the new version: initialize it again afterwards",
+		text: "the consumer of the physical replication slot %s cannot continue on the new version: " +
+			"initialize it again afterwards",
 		warns: true,
 	},
 }
@@ -293,8 +298,10 @@ func (c *checker) checkCluster(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	var command, assignment string
-	rows, _ := conn.Query(ctx, `SELECT CASE WHEN setrole = 0 AND setdatabase <> 0 THEN 'ALTER DATABASE ' || quote_ident(datname)
-			ELSE 'ALTER ROLE ' || coalesce(quote_ident(rolname), 'ALL') || coalesce(' IN DATABASE ' || quote_ident(datname), '') END,
+	rows, _ := conn.Query(ctx, `SELECT
+			CASE WHEN setrole = 0 AND setdatabase <> 0 THEN 'ALTER DATABASE ' || quote_ident(datname)
+			ELSE 'ALTER ROLE ' || coalesce(quote_ident(rolname), 'ALL')
+				|| coalesce(' IN DATABASE ' || quote_ident(datname), '') END,
 			unnest(setconfig)
 		FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase LEFT JOIN pg_roles r ON r.oid = setrole
 		ORDER BY 1, 2`)

@@ -169,7 +169,7 @@ func (h *Host) runUpgrade(ctx context.Context, to Target) error {
 	if err := errors.Join(oldErr, newErr, h.forgetPrepared()); err != nil {
 		return err
 	}
-	// pg_upgrade analyzes the empty databases that it then replaces, and discards all WAL that it writes.
+	// pg_upgrade analyzes the empty databases that it then replaces, and discards the WAL that it writes.
 	newOptions["default_statistics_target"], newOptions["wal_init_zero"] = "1", "off"
 	port := strconv.Itoa(h.port)
 	args := []string{

@@ -50,7 +50,8 @@ func (h *Host) copySchema(ctx context.Context, connect Connector, to string) err
 			return err
 		}
 		c := copier{from: h.dir.Path, to: to, holes: map[string]bool{}}
-		if err := inDatabases(ctx, connect, func(_ string, conn *pgx.Conn) error { return c.findHoles(ctx, conn) }); err != nil {
+		err = inDatabases(ctx, connect, func(_ string, conn *pgx.Conn) error { return c.findHoles(ctx, conn) })
+		if err != nil {
 			return err
 		}
 		if err := h.dir.User.Do(func() error { return c.copyFiles(ctx, h.dir.Major) }); err != nil {
@@ -86,8 +87,10 @@ func (c *copier) findHoles(ctx context.Context, conn *pgx.Conn) error {
 
 var (
 	// copiedDirs are the directories whose content the copy needs, and emptyDirs those that it needs to exist.
-	copiedDirs = []string{"base", "global", "pg_commit_ts", "pg_logical", "pg_multixact", tablespaceDir, "pg_twophase", "pg_xact"}
-	emptyDirs  = []string{
+	copiedDirs = []string{
+		"base", "global", "pg_commit_ts", "pg_logical", "pg_multixact", tablespaceDir, "pg_twophase", "pg_xact",
+	}
+	emptyDirs = []string{
 		"pg_dynshmem", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat", "pg_stat_tmp", "pg_subtrans",
 		"pg_wal", "pg_wal/archive_status",
 	}

@@ -15,7 +15,9 @@ import (
 //
 // pg_upgrade 18 and later carry over all but the extended and the cumulative statistics. A database without any first
 // gets rough ones, as by vacuumdb --analyze-in-stages.
-func Finish(ctx context.Context, connect Connector, isPinned func(database, extension string) bool) (failed []error, err error) {
+func Finish(
+	ctx context.Context, connect Connector, isPinned func(database, extension string) bool,
+) (failed []error, err error) {
 	run := func(database string, conn *pgx.Conn, statement string) error {
 		_, err := conn.Exec(ctx, statement)
 		if err == nil || conn.IsClosed() || ctx.Err() != nil {
@@ -49,7 +51,8 @@ func Finish(ctx context.Context, connect Connector, isPinned func(database, exte
 				if hasStatistics[database] {
 					return nil
 				}
-				if err := run(database, conn, "SET vacuum_cost_delay = 0; SET default_statistics_target = "+target); err != nil {
+				err := run(database, conn, "SET vacuum_cost_delay = 0; SET default_statistics_target = "+target)
+				if err != nil {
 					return err
 				}
 			}

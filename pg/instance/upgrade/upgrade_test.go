@@ -361,7 +361,8 @@ func TestUpgradeOfStoppedServerWithoutChecksums(t *testing.T) {
 	to := targetFor(t, 17, settings)
 	must(t, n.Init(t.Context(), datadir.InitOptions{Generation: 1, Locale: "C", Files: pgtest.Files("wal_level = logical")}))
 	must(t, n.Programs.Run(t.Context(), program.Command{Program: "pg_checksums", Args: []string{"--disable", n.DataDir()}}))
-	exec(t, n.MustStart(t), "CREATE TABLE public.t AS SELECT 1", "SELECT pg_create_logical_replication_slot('events', 'test_decoding')::text")
+	exec(t, n.MustStart(t), "CREATE TABLE public.t AS SELECT 1",
+		"SELECT pg_create_logical_replication_slot('events', 'test_decoding')::text")
 	h := upgrade.New(n.Data)
 	wantText(t, h.Check(t.Context(), to, n.Sessions.ConnectTo).Problems, "slot events has no consumer")
 	stop(t, n)

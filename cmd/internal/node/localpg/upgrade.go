@@ -73,9 +73,8 @@ func (u *Upgrades) convert(ctx context.Context, inst *instance.Instance, a state
 	if kind == nodeplan.ActUpgrade {
 		err = host.Convert(ctx, to)
 	} else {
-		err = host.Link(ctx, upgrade.LinkOptions{To: to, SystemID: task.To.ID, Open: func(ctx context.Context) (io.ReadCloser, error) {
-			return u.fetchBundle(ctx, task.Source, task.Attempt)
-		}})
+		open := func(ctx context.Context) (io.ReadCloser, error) { return u.fetchBundle(ctx, task.Source, task.Attempt) }
+		err = host.Link(ctx, upgrade.LinkOptions{To: to, SystemID: task.To.ID, Open: open})
 	}
 	if err == nil {
 		u.log.Info().Str("version", binaries.Version).Dur("took", time.Since(began)).Msg("upgraded the data directory")
