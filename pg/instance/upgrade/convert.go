@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -30,7 +31,7 @@ func (h *Host) Convert(ctx context.Context, to Target) error {
 		if err := h.runUpgrade(ctx, to); err != nil {
 			return err
 		}
-		h.dir.Step("pg_upgrade finished")
+		h.upgraded = time.Now()
 		return h.pack(ctx, r, header{Attempt: r.Attempt, From: old.SystemID, Checkpoint: r.Checkpoint})
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -23,6 +24,8 @@ type Host struct {
 	// socketDir and port name the socket of the private servers. They listen on no address.
 	socketDir string
 	port      int
+	// upgraded is when pg_upgrade ended in Convert.
+	upgraded time.Time
 }
 
 // The ports of private servers differ from those of a restore and a verification, whose sockets are in the same

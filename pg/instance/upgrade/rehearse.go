@@ -20,7 +20,8 @@ import (
 
 // Rehearsal is the result of a successful upgrade of a schema-only copy.
 type Rehearsal struct {
-	// Pause is the time from the shutdown of the copy until it accepted connections with the new version.
+	// Pause is the time from the shutdown of the copy until it accepted connections with the new version. The part
+	// after pg_upgrade counts twice, because a standby then writes the same files and starts too.
 	Pause time.Duration
 	// BundleSize is the amount of data that each standby would receive.
 	BundleSize pg.Bytes
@@ -78,7 +79,7 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 		return Rehearsal{}, err
 	}
 	err = trial.withServer(ctx, trial.programs(to), inheritedFrom(to.Settings), func(connect Connector) (err error) {
-		r.Pause = time.Since(stopping)
+		r.Pause = time.Since(stopping) + time.Since(trial.upgraded)
 		after, err = readEnvironment(ctx, connect, to.Binaries.Major)
 		return err
 	})
