@@ -45,7 +45,8 @@ var (
 	// epochForm is log_line_prefix's %n.
 	epochForm = regexp.MustCompile(`^[0-9]{9,11}(\.[0-9]{1,9})?$`)
 	// timestampForm has a date, the time of day, AM or PM, the year if it comes last, and the zone.
-	timestampForm = regexp.MustCompile(`^(.*?) ?([0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]{1,9})?)?)( [AP]M)?( [0-9]{4})? ?([+-][0-9:]+|[A-Za-z][A-Za-z0-9_/+-]*)?$`)
+	timestampForm = regexp.MustCompile(`^(.*?) ?([0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]{1,9})?)?)` +
+		`( [AP]M)?( [0-9]{4})? ?([+-][0-9:]+|[A-Za-z][A-Za-z0-9_/+-]*)?$`)
 	// slashedDate is DateStyle SQL, in which the day or the month comes first.
 	slashedDate = regexp.MustCompile(`^([0-9]{2})/([0-9]{2})/([0-9]{4})$`)
 	offsetForm  = regexp.MustCompile(`^([+-])([0-9]{1,2})(?::?([0-9]{2}))?(?::?([0-9]{2}))?$`)

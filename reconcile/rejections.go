@@ -224,7 +224,10 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 			reason = fmt.Sprintf("nodes %s: %s", strings.Join(nodes, ", "), text)
 		}
 		if serious[text] {
-			refused = append(refused, Blocker{Code: state.CodeHostCheckFailed, Node: nodes[0], Object: objectOf[text], Rejected: true, Reason: reason})
+			refused = append(refused, Blocker{
+				Code: state.CodeHostCheckFailed, Node: nodes[0], Object: objectOf[text],
+				Rejected: true, Reason: reason,
+			})
 		} else {
 			d.out.plan.Warnings = append(d.out.plan.Warnings, reason)
 		}

@@ -216,7 +216,8 @@ func (v objectRules) parameters(block string, parameters map[string]string) {
 		case seen[name]:
 			v.errorf(at, "remove one of them", "%s is set twice", name)
 		case LooksSecret(name, value) || IsSecretName(name):
-			v.secretf(at, "set it with SQL; ram leaves parameters with the name of a secret as they are", "%s looks like a secret, and plans would show it", name)
+			v.secretf(at, "set it with SQL; ram leaves parameters with the name of a secret as they are",
+				"%s looks like a secret, and plans would show it", name)
 		case strings.ContainsRune(value, 0):
 			v.errorf(at, "remove it", "%s contains a NUL character", name)
 		case name == "role":
@@ -248,7 +249,8 @@ func (v objectRules) cycles() {
 		}
 		for _, m := range r.AllMemberships() {
 			if i := slices.Index(chain, m.Name); i >= 0 {
-				v.errorf(RolePath(r.Name), "remove one of the memberships", "memberships form a cycle: %s -> %s", strings.Join(chain[i:], " -> "), m.Name)
+				v.errorf(RolePath(r.Name), "remove one of the memberships",
+					"memberships form a cycle: %s -> %s", strings.Join(chain[i:], " -> "), m.Name)
 			} else {
 				visit(append(chain, m.Name))
 			}
@@ -260,7 +262,8 @@ func (v objectRules) cycles() {
 	}
 }
 
-var serverEncoding = regexp.MustCompile(`^(UTF8|SQL_ASCII|MULE_INTERNAL|LATIN([1-9]|10)|ISO_8859_[5-8]|KOI8[RU]|WIN(866|874|125[0-8])|EUC_(CN|JP|JIS_2004|KR|TW))$`)
+var serverEncoding = regexp.MustCompile(`^(UTF8|SQL_ASCII|MULE_INTERNAL|LATIN([1-9]|10)|ISO_8859_[5-8]|KOI8[RU]|` +
+	`WIN(866|874|125[0-8])|EUC_(CN|JP|JIS_2004|KR|TW))$`)
 
 func (v objectRules) database(at string, d Database) {
 	builtIn := []string{pg.Database, "template0", "template1"}

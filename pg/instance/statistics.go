@@ -34,9 +34,11 @@ UNION ALL SELECT 'pg_stat_activity', datname::text, state,
 UNION ALL SELECT 'pg_locks', datname::text, mode, jsonb_build_object('count', count(*))
   FROM pg_locks l JOIN pg_database d ON d.oid = l.database WHERE pid <> pg_backend_pid() GROUP BY datname, mode
 UNION ALL SELECT 'pg_database_wraparound', datname::text, '',
-  jsonb_build_object('age_datfrozenxid', age(datfrozenxid), 'age_datminmxid', mxid_age(datminmxid)) FROM pg_database WHERE datallowconn AND datconnlimit <> -2
+  jsonb_build_object('age_datfrozenxid', age(datfrozenxid), 'age_datminmxid', mxid_age(datminmxid))
+    FROM pg_database WHERE datallowconn AND datconnlimit <> -2
 UNION ALL SELECT 'pg_settings', '', '', jsonb_object_agg(name, current_setting(name)::float8)
-  FROM unnest('{max_connections,superuser_reserved_connections,max_worker_processes,max_parallel_workers,max_wal_senders,max_locks_per_transaction,random_page_cost,seq_page_cost}'::text[]) name
+  FROM unnest('{max_connections,superuser_reserved_connections,max_worker_processes,` +
+	`max_parallel_workers,max_wal_senders,max_locks_per_transaction,random_page_cost,seq_page_cost}'::text[]) name
 UNION ALL SELECT 'pg_settings', '', '', jsonb_object_agg(name || '_bytes', pg_size_bytes(current_setting(name)))
   FROM unnest('{shared_buffers,effective_cache_size,work_mem,maintenance_work_mem,max_wal_size}'::text[]) name`
 

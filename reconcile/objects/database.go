@@ -158,7 +158,8 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 	} {
 		same := a.want == a.have || a.name != "tablespace" && strings.EqualFold(plain.Replace(a.want), plain.Replace(a.have))
 		if a.want != "" && !same {
-			s.conflict(spec.DatabasePath(want.Name), "%s is %q and cannot change to %q; declare the present value, or a new database", a.name, a.have, a.want)
+			s.conflict(spec.DatabasePath(want.Name),
+				"%s is %q and cannot change to %q; declare the present value, or a new database", a.name, a.have, a.want)
 		}
 	}
 }
@@ -187,7 +188,8 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 		return
 	}
 	s := &scope{differ: d, db: want, name: have.Name, owner: have.Owner, have: inside}
-	if owner := s.role(want.Owner); owner != "" && owner != have.Owner && s.emit(PhaseContents, path, "ALTER DATABASE %s OWNER TO %s", name, ident(owner)) {
+	if owner := s.role(want.Owner); owner != "" && owner != have.Owner &&
+		s.emit(PhaseContents, path, "ALTER DATABASE %s OWNER TO %s", name, ident(owner)) {
 		s.owner = owner
 		s.gives(path, owner)
 	}

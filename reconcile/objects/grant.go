@@ -377,7 +377,8 @@ func (s *scope) diffDefaults(t *target, lostExecute map[string]bool) {
 		alter := "ALTER DEFAULT PRIVILEGES FOR ROLE " + ident(creator)
 		have, _ := s.have.defaults(t.on, t.schema, creator)
 		for _, c := range have.changes(t.role, t.want) {
-			s.emit(PhaseContents, t.path, "%s IN SCHEMA %s %s %s ON %s %s", alter, ident(t.schema), c.verb, c.privileges, strings.ToUpper(t.on), c.after)
+			s.emit(PhaseContents, t.path, "%s IN SCHEMA %s %s %s ON %s %s",
+				alter, ident(t.schema), c.verb, c.privileges, strings.ToUpper(t.on), c.after)
 		}
 		if t.role != spec.Public || t.on != spec.OnFunctions || len(t.want) > 0 || lostExecute[creator] {
 			continue

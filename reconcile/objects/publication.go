@@ -41,7 +41,8 @@ func (publications) observe(s *scope) []Query {
 			array_remove(ARRAY[CASE WHEN pubinsert THEN 'insert' END, CASE WHEN pubupdate THEN 'update' END,
 				CASE WHEN pubdelete THEN 'delete' END, CASE WHEN pubtruncate THEN 'truncate' END], NULL) AS publish,
 			` + schemas + ` AS schemas,
-			(SELECT json_agg(t) FROM (` + tables + `c.oid IN (SELECT prrelid FROM pg_publication_rel WHERE prpubid = p.oid AND NOT puballtables) ORDER BY 1, 2) t) AS tables
+			(SELECT json_agg(t) FROM (` + tables + `c.oid IN (SELECT prrelid FROM pg_publication_rel
+				WHERE prpubid = p.oid AND NOT puballtables) ORDER BY 1, 2) t) AS tables
 		FROM pg_publication p ORDER BY 1`,
 	}, {Into: &s.have.Tables, Args: []any{names}, SQL: tables + `relname = ANY($1::text[]::name[]) AND relkind IN ('r', 'p')`}}
 }

@@ -134,7 +134,8 @@ func HBAFor(c *spec.Cluster, tls state.TLSPhase) []string {
 	host := "host"
 	if tls >= state.TLSRequired {
 		host = "hostssl"
-		lines = append(lines, "local replication "+state.ReplicationRole+" scram-sha-256") // for backups and clones, which need no TLS on their own host
+		// for backups and clones, which need no TLS on their own host
+		lines = append(lines, "local replication "+state.ReplicationRole+" scram-sha-256")
 	}
 	var addresses []string
 	for _, n := range spec.NodesByID(c.Nodes) {

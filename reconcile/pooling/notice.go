@@ -47,9 +47,11 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 		return warnings
 	}
 	if will.Mode == spec.PoolSessions {
-		return append(warnings, `pooler: in session mode, a switchover or a restart of the primary disconnects existing clients, and only new ones wait: with mode = "transaction" all wait`)
+		return append(warnings, `pooler: in session mode, a switchover or a restart of the primary `+
+			`disconnects existing clients, and only new ones wait: with mode = "transaction" all wait`)
 	}
-	warnings = append(warnings, `pooler: in transaction mode, clients cannot use session state (SET, LISTEN, session-level advisory locks, temporary tables), `+
+	warnings = append(warnings, `pooler: in transaction mode, clients cannot use session state `+
+		`(SET, LISTEN, session-level advisory locks, temporary tables), `+
 		`and get no error if they try: connect those that need it directly to PostgreSQL`)
 	if len(tooOld) > 0 {
 		warnings = append(warnings, fmt.Sprintf("pooler: prepared statements fail with the PgBouncer on %s: "+

@@ -96,7 +96,8 @@ func (h *host) receiveInstructions(m message) {
 	r.leaderContacted = r.leaderContacted || !pushed
 	if a.Serial != r.assignment.Serial {
 		r.problem = nil
-		if r.running != nil && (a.Role != r.assignment.Role || a.Generation != r.assignment.Generation || a.Term != r.assignment.Term || a.Detached() != r.assignment.Detached() ||
+		if r.running != nil && (a.Role != r.assignment.Role || a.Generation != r.assignment.Generation ||
+			a.Term != r.assignment.Term || a.Detached() != r.assignment.Detached() ||
 			a.Upgrade.Interrupts(r.assignment.Upgrade)) {
 			r.running = nil
 		}

@@ -130,7 +130,10 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 	w, d := h.w, &h.disk
 	if action.Kind == nodeplan.ActInit {
 		w.initdbs++
-		*d = disk{state: pg.DirCluster, systemID: pg.SystemID(7000 + w.initdbs), generation: a.Generation, history: []timelineStart{{1, 0}}, controlState: "shut down"}
+		*d = disk{
+			state: pg.DirCluster, systemID: pg.SystemID(7000 + w.initdbs), generation: a.Generation,
+			history: []timelineStart{{1, 0}}, controlState: "shut down",
+		}
 		w.append(h)
 		return ""
 	}
@@ -176,7 +179,8 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 func (w *World) copySource(h *host, a state.Assignment) (up *host, problem string) {
 	up = w.byAddress[a.Upstream.Host]
 	switch {
-	case up == nil, up.server == nil, !w.connected(h.name, up.name), !up.server.writable(), parseNumber(up.server.settings[pgconf.PortSetting]) != uint64(a.Upstream.Port):
+	case up == nil, up.server == nil, !w.connected(h.name, up.name), !up.server.writable(),
+		parseNumber(up.server.settings[pgconf.PortSetting]) != uint64(a.Upstream.Port):
 		return nil, "the upstream does not respond"
 	case !up.disk.hasReplicationRole, !up.server.accepts(h.addr, a.TLS >= state.TLSVerified):
 		return nil, "the upstream does not accept the replication role"

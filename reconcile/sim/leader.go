@@ -30,7 +30,10 @@ func (h *host) receiveReport(m message) {
 // stale one.
 func (h *host) sendInstructions(node string, requestedAt time.Duration) {
 	rec := h.appliedRecord()
-	h.w.send(message{from: h.name, to: node, requestedAt: requestedAt, instructions: &instructions{assignment: rec.Assignments[node], paused: rec.Pause != nil}})
+	h.w.send(message{
+		from: h.name, to: node, requestedAt: requestedAt,
+		instructions: &instructions{assignment: rec.Assignments[node], paused: rec.Pause != nil},
+	})
 }
 
 // runLeader runs one iteration of the leader, as leader.Leader.Run does. It reports whether the leader was idle.
@@ -100,16 +103,20 @@ func (w *World) decideAboutPrimary(h *host) bool {
 	}
 	switch {
 	case next.Begin != nil:
-		w.decide(h, state.Command{BeginFailover: next.Begin}, fmt.Sprintf("begins a failover with term %d: %s", next.Begin.Term+1, next.Begin.Failover.Reason))
+		w.decide(h, state.Command{BeginFailover: next.Begin},
+			fmt.Sprintf("begins a failover with term %d: %s", next.Begin.Term+1, next.Begin.Failover.Reason))
 	case next.Evict != nil:
 		if !w.chance(2) { // the real leader has a backoff
 			return false
 		}
 		w.decide(h, state.Command{BeginFailover: next.Evict}, "begins a switchover from "+rec.Primary+": "+next.Evict.Failover.Reason)
 	case next.Complete != nil:
-		w.decide(h, state.Command{CompleteFailover: next.Complete}, fmt.Sprintf("chooses %s for term %d: %s %+v", next.Complete.Node, next.Complete.Term, next.Complete.Decision.Decision.Reason, next.Complete.Decision.Input.Nodes))
+		w.decide(h, state.Command{CompleteFailover: next.Complete},
+			fmt.Sprintf("chooses %s for term %d: %s %+v", next.Complete.Node, next.Complete.Term,
+				next.Complete.Decision.Decision.Reason, next.Complete.Decision.Input.Nodes))
 	case next.Restart != nil:
-		w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: "revive/" + rec.Primary, Change: *next.Restart}}, "restarts PostgreSQL on "+rec.Primary)
+		w.decide(h, state.Command{BeginStep: &state.BeginStep{Step: "revive/" + rec.Primary, Change: *next.Restart}},
+			"restarts PostgreSQL on "+rec.Primary)
 	default:
 		return false
 	}

@@ -43,7 +43,10 @@ func (h *host) requestLease() {
 	}
 	for _, v := range h.w.hosts {
 		if v.votes() {
-			h.w.send(message{from: h.name, to: v.name, lease: &leaseMessage{node: h.name, term: r.assignment.Term, lsn: r.observed.Server.LSN}, requestedAt: r.lastLeaseRequest})
+			h.w.send(message{
+				from: h.name, to: v.name,
+				lease: &leaseMessage{node: h.name, term: r.assignment.Term, lsn: r.observed.Server.LSN}, requestedAt: r.lastLeaseRequest,
+			})
 		}
 	}
 }
@@ -54,7 +57,10 @@ func (h *host) knownTerm() uint64 { return max(h.appliedRecord().Term, h.ramd.hi
 // receiveLeaseRequest handles a primary's lease request on a voter. A rejected request gets no reply.
 func (h *host) receiveLeaseRequest(m message) {
 	if granted, byLeader := h.grantLease(*m.lease); granted {
-		h.w.send(message{from: h.name, to: m.from, requestedAt: m.requestedAt, lease: &leaseMessage{node: m.lease.node, term: m.lease.term, granted: true, byLeader: byLeader}})
+		h.w.send(message{
+			from: h.name, to: m.from, requestedAt: m.requestedAt,
+			lease: &leaseMessage{node: m.lease.node, term: m.lease.term, granted: true, byLeader: byLeader},
+		})
 	}
 }
 

@@ -219,7 +219,9 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 		}
 		return err
 	case "without-sender":
-		r.Server.Senders = slices.DeleteFunc(slices.Clone(r.Server.Senders), func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(rest) })
+		r.Server.Senders = slices.DeleteFunc(slices.Clone(r.Server.Senders), func(s pg.WALSender) bool {
+			return s.Application == pg.ApplicationName(rest)
+		})
 	case "slot-lost", "slot-dropped":
 		return applySlotPhrase(r, verb, pg.SlotName(rest))
 	default:

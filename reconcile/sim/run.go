@@ -294,5 +294,6 @@ func (w *World) Summary() string {
 	for _, h := range w.hosts {
 		removed += h.memberships
 	}
-	return fmt.Sprintf("%d commands, %d failovers, %d nodes removed, %d writes, %d acknowledged", len(w.records), w.failovers, removed, w.writes, len(w.acks.all))
+	return fmt.Sprintf("%d commands, %d failovers, %d nodes removed, %d writes, %d acknowledged",
+		len(w.records), w.failovers, removed, w.writes, len(w.acks.all))
 }

@@ -329,10 +329,16 @@ func (h *host) probeServer() pg.Server {
 		}
 	}
 	for _, x := range s.senders {
-		out.Senders = append(out.Senders, pg.WALSender{Application: x.application, State: "streaming", SentLSN: lsn(x.sent), FlushLSN: lsn(x.flush), ReplayLSN: lsn(x.flush)})
+		out.Senders = append(out.Senders, pg.WALSender{
+			Application: x.application, State: "streaming",
+			SentLSN: lsn(x.sent), FlushLSN: lsn(x.flush), ReplayLSN: lsn(x.flush),
+		})
 	}
 	if r := s.receiver; r != nil {
-		out.Receiver = &pg.WALReceiver{Status: "streaming", Host: r.from.addr, Port: int(parseNumber(s.upstream.port)), Slot: s.upstream.slot, Timeline: d.timeline()}
+		out.Receiver = &pg.WALReceiver{
+			Status: "streaming", Host: r.from.addr, Port: int(parseNumber(s.upstream.port)),
+			Slot: s.upstream.slot, Timeline: d.timeline(),
+		}
 	}
 	return out
 }

@@ -125,7 +125,10 @@ func (w *World) followSource(h *host) {
 		l.fetched = nil
 		w.updateSource(h, gitsync.FetchFailed(rec, "connection refused", true, w.time()), "cannot fetch")
 	default:
-		l.fetched = &gitsync.Candidate{Commit: state.Commit{ID: head.id}, Base: base, Rewritten: base != "" && !head.descendsFrom(base), Spec: head.spec}
+		l.fetched = &gitsync.Candidate{
+			Commit: state.Commit{ID: head.id}, Base: base,
+			Rewritten: base != "" && !head.descendsFrom(base), Spec: head.spec,
+		}
 		if head.spec == nil {
 			l.fetched.Invalid = "the spec is not valid"
 		}

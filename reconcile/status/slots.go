@@ -23,7 +23,9 @@ func slotWarnings(rec *state.Record, obs state.Observed, nodes []NodeStatus) []s
 				continue
 			}
 			list = append(list, fmt.Sprintf(
-				`%s slot %s on standby %s holds %s of WAL, which will grow until the disk is full, and no client uses it: drop it with ramctrl psql --node %[3]s -- -c "SELECT pg_drop_replication_slot('%[2]s')", or declare it with a slot block in the spec`,
+				`%s slot %s on standby %s holds %s of WAL, which will grow until the disk is full, `+
+					`and no client uses it: drop it with ramctrl psql --node %[3]s -- -c "SELECT pg_drop_replication_slot('%[2]s')", `+
+					`or declare it with a slot block in the spec`,
 				slot.Kind, slot.Name, n.Name, slot.HeldBytes.Human()))
 		}
 	}

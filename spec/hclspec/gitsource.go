@@ -32,7 +32,8 @@ func readSource(b *block, s *spec.Source) {
 	b.require("url", `url = "ssh://git@git.example.org/ops/databases.git"`)
 	if attr := b.attrs["url"]; attr != nil && s.URL != "" {
 		v, _ := b.r.eval(attr.Expr)
-		b.rejectReadableSecret(b.at("url"), attr.Expr.Range(), "url", "write the URL without credentials, and name them with token_file or ssh_key_file", v)
+		b.rejectReadableSecret(b.at("url"), attr.Expr.Range(), "url",
+			"write the URL without credentials, and name them with token_file or ssh_key_file", v)
 	}
 	b.text("branch", &s.Branch)
 	b.text("tag", &s.Tag)

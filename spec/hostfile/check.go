@@ -99,7 +99,8 @@ func (h Host) CheckRepository(r spec.Repository) error {
 	if h.Unrestricted || isBelow(real, append([]string{h.StateDir}, defaultBackupDirs...)) {
 		return nil
 	}
-	return h.requireListed(real, "backup_dirs", "is not an allowed location for a backup repository", func(a additions) []string { return a.BackupDirs })
+	return h.requireListed(real, "backup_dirs", "is not an allowed location for a backup repository",
+		func(a additions) []string { return a.BackupDirs })
 }
 
 // CheckRegular returns an error if a key file exists but is unsafe to read: it is not a regular file, or exceeds 1 MB.

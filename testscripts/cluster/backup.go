@@ -51,9 +51,11 @@ func (c *Cluster) Contents(node string) map[string]string {
 	contents := map[string]string{}
 	session := c.Session(node)
 	defer session.Close()
-	for _, table := range session.Query("SELECT quote_ident(relname) FROM pg_class WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace ORDER BY 1") {
+	for _, table := range session.Query("SELECT quote_ident(relname) FROM pg_class " +
+		"WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace ORDER BY 1") {
 		contents[table] = session.Query(fmt.Sprintf(
-			"SELECT count(*) || ' rows, ' || coalesce(md5(string_agg(sum, '' ORDER BY sum COLLATE \"C\")), '') FROM (SELECT md5(t::text) AS sum FROM %s AS t) AS rows", table))[0]
+			"SELECT count(*) || ' rows, ' || coalesce(md5(string_agg(sum, '' ORDER BY sum COLLATE \"C\")), '') "+
+				"FROM (SELECT md5(t::text) AS sum FROM %s AS t) AS rows", table))[0]
 	}
 	return contents
 }

@@ -53,12 +53,18 @@ func (c *Cluster) writeCertificate(node string) {
 	c.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	c.must(err)
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: c.Host(node)}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0)}
+	template := &x509.Certificate{
+		Subject:   pkix.Name{CommonName: c.Host(node)},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
+	}
 	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	c.must(err)
 	private, err := x509.MarshalPKCS8PrivateKey(key)
 	c.must(err)
-	for name, block := range map[string]*pem.Block{"server.crt": {Type: "CERTIFICATE", Bytes: certificate}, "server.key": {Type: "PRIVATE KEY", Bytes: private}} {
+	for name, block := range map[string]*pem.Block{
+		"server.crt": {Type: "CERTIFICATE", Bytes: certificate},
+		"server.key": {Type: "PRIVATE KEY", Bytes: private},
+	} {
 		path := filepath.Join(c.DataDir(node), name)
 		c.must(os.WriteFile(path, pem.EncodeToMemory(block), 0o400))
 		c.must(os.Chmod(path, 0o400))

@@ -109,7 +109,8 @@ func (c *Cluster) createApp(node string) {
 // SQLUnmanaged runs statements as role on an unmanaged server, and returns the output split at white space.
 func (c *Cluster) SQLUnmanaged(node, role, sql string) []string {
 	c.t.Helper()
-	out, err := c.asOwner(node, "psql", "-XAtqw", "-v", "ON_ERROR_STOP=1", "-h", c.unmanagedDir(node), "-U", role, "-c", sql, "postgres").CombinedOutput()
+	out, err := c.asOwner(node, "psql", "-XAtqw", "-v", "ON_ERROR_STOP=1", "-h", c.unmanagedDir(node), "-U", role,
+		"-c", sql, "postgres").CombinedOutput()
 	if err != nil {
 		c.t.Fatalf("psql: %v\n%s", err, out)
 	}

@@ -322,7 +322,8 @@ func (p *Patroni) AdoptServers(printed string) {
 		case strings.HasSuffix(command, " list"):
 			p.c.Until("Patroni lists every member and a synchronous standby, and is on hold", Timeout, func() bool {
 				out = run()
-				return strings.Contains(out, "Maintenance mode: on") && strings.Contains(out, "Sync Standby") && strings.Count(out, "running")+strings.Count(out, "streaming") == len(p.processes)
+				return strings.Contains(out, "Maintenance mode: on") && strings.Contains(out, "Sync Standby") &&
+					strings.Count(out, "running")+strings.Count(out, "streaming") == len(p.processes)
 			})
 			p.c.t.Log(out)
 		}

@@ -91,7 +91,8 @@ func (s Spec) String() string {
 		b.WriteString(inheritedBinDir)
 	}
 	// Several clusters share the machine, and a server fills its WAL buffers when it starts.
-	fmt.Fprintf(&b, "    parameters = {\n      shared_buffers = \"16MB\"\n      wal_buffers = \"256kB\"\n      min_wal_size = \"32MB\"\n%s    }\n  }\n", lines(s.Parameters))
+	fmt.Fprintf(&b, "    parameters = {\n      shared_buffers = \"16MB\"\n"+
+		"      wal_buffers = \"256kB\"\n      min_wal_size = \"32MB\"\n%s    }\n  }\n", lines(s.Parameters))
 	for _, name := range s.Nodes {
 		fmt.Fprintf(&b, "  node %q {\n    host = \"@%[1]s\"\n", name)
 		if slices.Contains(s.Witnesses, name) {

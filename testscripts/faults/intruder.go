@@ -25,7 +25,10 @@ const (
 // slowly, or send too much. The flood lasts until stop is called.
 func (c *Cluster) StartFlood() (stop func()) {
 	c.T().Helper()
-	return c.startFlood(map[string]int{"7400": floodConnsPerRamdPort, "8080": floodConnsPerRamdPort, "9090": floodConnsPerRamdPort, "5432": floodConnsPerPostgres}, behaviors)
+	return c.startFlood(map[string]int{
+		"7400": floodConnsPerRamdPort, "8080": floodConnsPerRamdPort,
+		"9090": floodConnsPerRamdPort, "5432": floodConnsPerPostgres,
+	}, behaviors)
 }
 
 // startFlood is like StartFlood, with the given behaviors and number of connections per port.

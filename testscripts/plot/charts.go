@@ -7,7 +7,8 @@ import "fmt"
 var charts = []chart{
 	{
 		file: "outages.svg", title: "How long clients cannot write",
-		note: "Three hosts, a client that writes every 5 ms; shorter is better, each step of the scale is ten times the one before", logarithmic: true,
+		note:        "Three hosts, a client that writes every 5 ms; shorter is better, each step of the scale is ten times the one before",
+		logarithmic: true,
 		groups: []group{
 			outage("PostgreSQL on the primary is killed", "postmaster_killed"),
 			outage("The primary's host is killed", "host_killed"),

@@ -42,7 +42,8 @@ func (c *canvas) text(class, anchor string, x, y float64, text string) {
 
 // picture returns the complete SVG. description is its accessible title.
 func (c *canvas) picture(width, height float64, description string) string {
-	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %.0f %.0f" width="%.0f" height="%.0f" role="img">`+"\n<title>%s</title>\n",
+	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %.0f %.0f" width="%.0f" height="%.0f" role="img">`+
+		"\n<title>%s</title>\n",
 		width, height, width, height, html.EscapeString(description)) + style +
 		fmt.Sprintf(`<rect class="page" x="0.5" y="0.5" width="%.0f" height="%.0f" rx="6"/>`+"\n", width-1, height-1) +
 		c.String() + "</svg>\n"

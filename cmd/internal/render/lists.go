@@ -64,10 +64,16 @@ func History(w io.Writer, revisions []state.Revision, style Style) error {
 		{title: "MESSAGE", cell: func(r revision) cell { return plain(oneLine(r.Message)) }},
 	}}
 	if slices.ContainsFunc(revisions, func(r revision) bool { return r.Origin != nil }) {
-		t.columns = slices.Insert(t.columns, 3, column[revision]{title: "COMMIT", cell: func(r revision) cell { return plain(dash(commitOf(r).Short())) }})
+		t.columns = slices.Insert(t.columns, 3, column[revision]{
+			title: "COMMIT",
+			cell:  func(r revision) cell { return plain(dash(commitOf(r).Short())) },
+		})
 	}
 	if slices.ContainsFunc(revisions, func(r revision) bool { return commitOf(r).Signer != "" }) {
-		t.columns = slices.Insert(t.columns, 4, column[revision]{title: "SIGNER", cell: func(r revision) cell { return plain(dash(commitOf(r).Signer)) }})
+		t.columns = slices.Insert(t.columns, 4, column[revision]{
+			title: "SIGNER",
+			cell:  func(r revision) cell { return plain(dash(commitOf(r).Signer)) },
+		})
 	}
 	return t.write(w, revisions)
 }

@@ -22,7 +22,9 @@ func Replication(w io.Writer, r status.Replication, style Style) error {
 		{title: "SYNC", cell: func(s standby) cell { return plain(dash(s.Sync)) }},
 		{title: "RECEIVED", cell: func(s standby) cell { return plain(dash(s.LSN)) }},
 		{title: "REPLAYED", cell: func(s standby) cell { return plain(dash(s.ReplayLSN)) }},
-		{title: "RECEIVE LAG", right: true, cell: func(s standby) cell { return plain(unlessUnknown(s.LagBytes >= 0, pg.Bytes(s.LagBytes).Human())) }},
+		{title: "RECEIVE LAG", right: true, cell: func(s standby) cell {
+			return plain(unlessUnknown(s.LagBytes >= 0, pg.Bytes(s.LagBytes).Human()))
+		}},
 		{title: "REPLAY LAG", right: true, cell: func(s standby) cell {
 			return plain(unlessUnknown(s.ReplayLagBytes >= 0, pg.Bytes(s.ReplayLagBytes).Human()))
 		}},

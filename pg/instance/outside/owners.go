@@ -164,7 +164,9 @@ func unitBlocker(unit string, properties map[string]string) string {
 			"run systemctl disable %[1]s, and plan again", unit)
 	case properties["ExecStop"] != "" || restarts:
 		file := dropIn(unit)
-		return fmt.Sprintf(`the service %s would stop or start the server while ram restarts it: run mkdir -p %s && printf '[Service]\nExecStop=\nRestart=no\n' > %s && systemctl daemon-reload, and plan again`, unit, filepath.Dir(file), file)
+		return fmt.Sprintf(`the service %s would stop or start the server while ram restarts it: `+
+			`run mkdir -p %s && printf '[Service]\nExecStop=\nRestart=no\n' > %s && systemctl daemon-reload, and plan again`,
+			unit, filepath.Dir(file), file)
 	}
 	return ""
 }

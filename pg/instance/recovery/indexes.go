@@ -88,7 +88,9 @@ func (s *tempServer) databases(ctx context.Context) (names []string, err error) 
 }
 
 // checkDatabase returns a description of each damaged index in a database.
-func (s *tempServer) checkDatabase(ctx context.Context, database string, progress func(RecoveryProgress), checked *Checked) (damaged []string, err error) {
+func (s *tempServer) checkDatabase(
+	ctx context.Context, database string, progress func(RecoveryProgress), checked *Checked,
+) (damaged []string, err error) {
 	conn, err := s.session(ctx, database)
 	if err != nil {
 		return nil, asCorrupt(err)

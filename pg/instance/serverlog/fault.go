@@ -60,7 +60,8 @@ var faults = []struct {
 	{regexp.MustCompile(`^invalid page in block \d|^corrupted (?:line|item|page) (?:pointer|lengths)`), "an invalid page"},
 	{regexp.MustCompile(`^could not read blocks? [\d.]+ in file .*: read only \d`), "a truncated data file"},
 	{regexp.MustCompile(`^index .* contains (?:unexpected zero|corrupted) page`), "a corrupted index"},
-	{regexp.MustCompile(`^found (?:xmin|xmax|multixact) \d+ from before rel|^could not access status of transaction \d`), "an invalid transaction ID"},
+	{regexp.MustCompile(`^found (?:xmin|xmax|multixact) \d+ from before rel|` +
+		`^could not access status of transaction \d`), "an invalid transaction ID"},
 }
 
 // faultIn returns the kind of error in a line of a log, or an empty string.

@@ -111,9 +111,13 @@ var diagnoses = []struct {
 	{regexp.MustCompile(`could not (?:bind|create listen socket|create any TCP/IP sockets|create any Unix-domain sockets)`), ErrPortInUse},
 	{regexp.MustCompile(`data directory "[^"]*" has (?:wrong ownership|invalid permissions)`), ErrPermissions},
 	{regexp.MustCompile(`lock file "[^"]*" already exists|pre-existing shared memory block`), ErrLockFile},
-	{regexp.MustCompile(`could not (?:create shared memory segment|map anonymous shared memory|create semaphores|resize shared memory)|out of memory`), ErrMemory},
-	{regexp.MustCompile(`must be less than "?max_connections|could not load (?:server certificate|private key|root certificate)|private key file "[^"]*" (?:must|has)`), ErrConfiguration},
-	{regexp.MustCompile(`syntax error in file|configuration file "[^"]*" contains errors|could not load \S*pg_hba.conf|insufficient standby|WAL archival cannot be enabled|WAL streaming|because of insufficient parameter settings`), ErrConfiguration},
+	{regexp.MustCompile(`could not (?:create shared memory segment|map anonymous shared memory|create semaphores|` +
+		`resize shared memory)|out of memory`), ErrMemory},
+	{regexp.MustCompile(`must be less than "?max_connections|` +
+		`could not load (?:server certificate|private key|root certificate)|private key file "[^"]*" (?:must|has)`), ErrConfiguration},
+	{regexp.MustCompile(`syntax error in file|configuration file "[^"]*" contains errors|` +
+		`could not load \S*pg_hba.conf|insufficient standby|WAL archival cannot be enabled|WAL streaming|` +
+		`because of insufficient parameter settings`), ErrConfiguration},
 	{CannotRecover, ErrHistory},
 	{regexp.MustCompile(`could not (?:open|access|read|create) (?:file|directory) "[^"]*": Permission denied`), ErrPermissions},
 }

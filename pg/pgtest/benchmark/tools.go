@@ -51,7 +51,8 @@ func (p PgBackRest) Prepare(b *testing.B, dir string) {
 // leaves that to the archive, and there is none here.
 func (p PgBackRest) Backup(b *testing.B, dir string, args ...string) *exec.Cmd {
 	b.Helper()
-	return p.Command(b, dir, "backup", append(args, "--pg1-socket-path="+p.Server.Dir, "--pg1-user=postgres", "--process-max=2", "--compress-type=zst",
+	return p.Command(b, dir, "backup", append(args, "--pg1-socket-path="+p.Server.Dir, "--pg1-user=postgres",
+		"--process-max=2", "--compress-type=zst",
 		"--start-fast", "--no-archive-check", "--type=full", "--no-expire-auto", "--repo1-retention-full=9")...)
 }
 

@@ -77,7 +77,8 @@ func (d *planner) planRelease() {
 		return
 	}
 	if d.in.Preview && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade && d.rec.Sync.Target().K > 0 {
-		d.Warnings = append(d.Warnings, `replication.on_standby_loss = "degrade" ends with the release: if too few standbys replicate afterwards, commits wait until synchronous_standby_names is changed manually`)
+		d.Warnings = append(d.Warnings, `replication.on_standby_loss = "degrade" ends with the release: `+
+			`if too few standbys replicate afterwards, commits wait until synchronous_standby_names is changed manually`)
 	}
 	var standbys []spec.Node
 	for _, n := range spec.NodesByID(d.desired.Nodes) {

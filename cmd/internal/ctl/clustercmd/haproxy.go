@@ -65,7 +65,8 @@ type haproxy struct{ Port, ReadPort int }
 
 // haproxyConfig can be appended to any other configuration. An unresolvable node name does not prevent HAProxy from
 // starting.
-var haproxyConfig = template.Must(template.New("").Parse(`# PostgreSQL cluster {{.Cluster}}, by ramctrl example haproxy. Port {{.Port}} leads to the primary,
+var haproxyConfig = template.Must(template.New("").Parse(`# PostgreSQL cluster {{.Cluster}}, ` +
+	`by ramctrl example haproxy. Port {{.Port}} leads to the primary,
 # port {{.ReadPort}} to the standbys, or to the primary while there is none.
 {{- if .Restricted}}
 # The api block of the cluster's spec must allow the address of this machine.
@@ -81,7 +82,8 @@ defaults
     # HAProxy would try the former primary again each second, even when it knows the new one. A client that connects again is faster.
     retries 0
     # With HAProxy's usual three checks in a row, clients would wait for seconds after a failover that takes less than one.
-    default-server check inter 250ms fastinter 50ms downinter 50ms fall 1 rise 1 observe layer4 error-limit 1 on-error mark-down on-marked-down shutdown-sessions init-addr last,libc,none
+    default-server check inter 250ms fastinter 50ms downinter 50ms fall 1 rise 1 observe layer4 error-limit 1 ` +
+	`on-error mark-down on-marked-down shutdown-sessions init-addr last,libc,none
 
 frontend {{.Cluster}}_write
     bind :{{.Port}}

@@ -60,7 +60,8 @@ func (a app) rotate(ctx context.Context, f follow.Flags) error {
 		return err
 	}
 	question := fmt.Sprintf(`Rotate all tokens and passwords that ramd generated for cluster %s?
-Clients that use the admin token need the new admin.token from any host. API clients that verify ramd with ca.crt, such as curl, need the new ca.crt immediately; PostgreSQL clients need it soon.`, status.Cluster)
+Clients that use the admin token need the new admin.token from any host. `+
+		`API clients that verify ramd with ca.crt, such as curl, need the new ca.crt immediately; PostgreSQL clients need it soon.`, status.Cluster)
 	if err := a.Confirm(ctx, question, f.AutoApprove); err != nil {
 		return err
 	}

@@ -25,7 +25,10 @@ type drafting struct {
 
 // draft generates the spec for the servers.
 func (f found) draft(name string) (Draft, error) {
-	d := drafting{found: f, primary: f.servers[0], Draft: Draft{comments: hclspec.Comments{Before: map[string][]string{}, After: map[string]string{}}}}
+	d := drafting{
+		found: f, primary: f.servers[0],
+		Draft: Draft{comments: hclspec.Comments{Before: map[string][]string{}, After: map[string]string{}}},
+	}
 	for _, m := range f.missing {
 		d.Missing = append(d.Missing, m.why)
 	}
@@ -176,7 +179,8 @@ func nodeNames(servers []*server) []string {
 	}
 	for i, name := range names {
 		// "standby" and "primary" are keywords in a backup block's from attribute.
-		if name == "" || name == spec.FromStandby || name == spec.FromPrimary || slices.Index(names, name) != i || slices.Contains(names[i+1:], name) {
+		if name == "" || name == spec.FromStandby || name == spec.FromPrimary ||
+			slices.Index(names, name) != i || slices.Contains(names[i+1:], name) {
 			for i := range names {
 				names[i] = "node" + strconv.Itoa(i+1)
 			}

@@ -129,7 +129,10 @@ func (d *drafting) addAddresses() {
 	for i, s := range d.servers {
 		n := &d.Spec.Nodes[i]
 		addresses := slices.DeleteFunc(pg.SplitList(s.text("listen_addresses")), func(a string) bool { return a == n.Host })
-		for name, value := range map[string]string{"listen_addresses": strings.Join(addresses, ", "), "unix_socket_directories": s.text("unix_socket_directories")} {
+		for name, value := range map[string]string{
+			"listen_addresses":        strings.Join(addresses, ", "),
+			"unix_socket_directories": s.text("unix_socket_directories"),
+		} {
 			switch {
 			case value == d.Spec.Postgres.Parameters[name]: // same as the shared value, or both are empty
 			case i == 0:
@@ -156,7 +159,9 @@ func (d *drafting) setShared(name, value string, s *server) {
 // addTLS preserves the current TLS configuration.
 func (d *drafting) addTLS() {
 	ssl := cmp.Or(d.primary.text("ssl"), "off")
-	hasCertificate := slices.ContainsFunc(d.servers, func(s *server) bool { return s.settings["ssl_cert_file"].set || s.settings["ssl_key_file"].set })
+	hasCertificate := slices.ContainsFunc(d.servers, func(s *server) bool {
+		return s.settings["ssl_cert_file"].set || s.settings["ssl_key_file"].set
+	})
 	if ssl == "off" && !hasCertificate {
 		d.Spec.Postgres.TLS = spec.TLSOff
 		d.after("postgres.tls", "unchanged; without this line ram gives the servers certificates")

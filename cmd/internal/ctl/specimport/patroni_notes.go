@@ -125,7 +125,8 @@ func (c memberConfig) unsupported() []part {
 }
 
 func (f *found) note(what string, node yaml.Node, file, why string) {
-	if node.IsZero() || node.Kind == yaml.ScalarNode && isOff(node) || slices.ContainsFunc(f.leftOut, func(l LeftOut) bool { return l.What == what }) {
+	if node.IsZero() || node.Kind == yaml.ScalarNode && isOff(node) ||
+		slices.ContainsFunc(f.leftOut, func(l LeftOut) bool { return l.What == what }) {
 		return
 	}
 	f.leftOut = append(f.leftOut, LeftOut{What: what, Source: fileLine(file, node.Line), Why: why})

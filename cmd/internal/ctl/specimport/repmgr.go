@@ -54,7 +54,8 @@ func (f *finder) isRepmgrNode(name string) bool {
 // readRepmgrNodes returns the nodes registered with repmgr. Its metadata can be in any database, usually one named
 // repmgr.
 func readRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) []repmgrNode {
-	rows, err := conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname = $1 OR $2) ORDER BY datname <> $1, datname", repmgr, s.preloadsRepmgr())
+	rows, err := conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2 "+
+		"AND (datname = $1 OR $2) ORDER BY datname <> $1, datname", repmgr, s.preloadsRepmgr())
 	if err != nil {
 		return nil
 	}

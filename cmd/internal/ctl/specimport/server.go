@@ -105,7 +105,9 @@ func readServer(ctx context.Context, conn *pgx.Conn) (*server, error) {
 // parameters are also displayed specially: TCP settings are 0 over a Unix socket, and archive_command is shown as
 // disabled without archive_mode.
 const settingsQuery = `
-SELECT s.name, coalesce(CASE WHEN s.name LIKE 'tcp_%' OR s.name = 'archive_command' THEN s.reset_val ELSE current_setting(s.name, true) END, ''), coalesce(s.boot_val, ''), s.source, coalesce(s.sourcefile, ''), coalesce(s.sourceline, 0), s.pending_restart,
+SELECT s.name, coalesce(CASE WHEN s.name LIKE 'tcp_%' OR s.name = 'archive_command' THEN s.reset_val
+  ELSE current_setting(s.name, true) END, ''), coalesce(s.boot_val, ''),
+  s.source, coalesce(s.sourcefile, ''), coalesce(s.sourceline, 0), s.pending_restart,
   coalesce(f.setting, ''), coalesce(f.sourcefile, ''), coalesce(f.sourceline, 0)
 FROM pg_settings s LEFT JOIN (
   SELECT DISTINCT ON (lower(name)) name, setting, sourcefile, sourceline FROM pg_file_settings ORDER BY lower(name), seqno DESC
@@ -193,7 +195,9 @@ func (s *server) readReceivers(ctx context.Context, conn *pgx.Conn) (err error) 
 }
 
 func (s *server) readSlots(ctx context.Context, conn *pgx.Conn) error {
-	rows, err := conn.Query(ctx, `SELECT slot_name, coalesce(plugin, ''), coalesce(database, ''), active, restart_lsn IS NULL AND slot_type = 'physical' AND NOT active AND wal_status IS NULL FROM pg_replication_slots WHERE NOT temporary ORDER BY slot_name`)
+	rows, err := conn.Query(ctx, `SELECT slot_name, coalesce(plugin, ''), coalesce(database, ''), active,
+		restart_lsn IS NULL AND slot_type = 'physical' AND NOT active AND wal_status IS NULL
+		FROM pg_replication_slots WHERE NOT temporary ORDER BY slot_name`)
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,8 @@ func (e authError) Error() string {
 		return e.message + "; run ramctrl as root or as PostgreSQL's system user, or set PGPASSWORD"
 	}
 	return fmt.Sprintf(`%s; set PGPASSWORD, or run ramctrl as root on the server's host and connect through the Unix socket: `+
-		`"host=/var/run/postgresql port=%d user=postgres" (for two servers on one host: "host=/var/run/postgresql,/var/run/postgresql port=5432,5433 user=postgres")`, e.message, e.at.port)
+		`"host=/var/run/postgresql port=%d user=postgres" (for two servers on one host: `+
+		`"host=/var/run/postgresql,/var/run/postgresql port=5432,5433 user=postgres")`, e.message, e.at.port)
 }
 
 // isAt reports whether s was read through its Unix socket and also listens at the given local address.

@@ -119,7 +119,8 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		return
 	}
 	h.FreeSpace = freeSpace(path)
-	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" { // later the server is adopted, although the spec may still list it as existing
+	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" {
+		// later the server is adopted, although the spec may still list it as existing
 		h.checkAdoption(ctx, ck, c, programs.User, dir)
 	}
 	if h.Data.State == pg.DirAbsent {

@@ -68,7 +68,8 @@ func (pr *provisioner) restore(
 	defer source.close()
 	retain, diverged := pr.retainReason(a)
 	recovered, err := inst.Recovery.Restore(ctx, recovery.RestoreOptions{
-		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby, Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged,
+		Generation: a.Generation, SystemID: a.SystemID, Standby: a.Role == state.RoleStandby,
+		Files: pr.initialConfig(inst, a), Retain: retain, Diverged: diverged,
 		Fetch: pr.fetchBackup(inst, repository, entry, tablespacesFor(inst, a.Generation), pr.basis(inst, a), progress),
 		RecoveryOptions: recovery.RecoveryOptions{
 			Target: target, RestoreCommand: source.restoreCommand, MinTimeline: a.Timeline, BackupEnded: entry.Finished,

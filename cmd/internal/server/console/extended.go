@@ -123,13 +123,19 @@ func (c *session) describe(s statement, formats []int16, extended bool) {
 	}
 	fields := make([]pgproto3.FieldDescription, len(columns))
 	for i, column := range columns {
-		fields[i] = pgproto3.FieldDescription{Name: []byte(column.name), DataTypeOID: column.oid, DataTypeSize: sizes[column.oid], TypeModifier: -1, Format: formats[i]}
+		fields[i] = pgproto3.FieldDescription{
+			Name: []byte(column.name), DataTypeOID: column.oid, DataTypeSize: sizes[column.oid],
+			TypeModifier: -1, Format: formats[i],
+		}
 	}
 	c.client.Send(&pgproto3.RowDescription{Fields: fields})
 }
 
 // sizes are the sizes of the types of columns (pg_type.typlen).
-var sizes = map[uint32]int16{pgtype.TextOID: -1, pgtype.JSONOID: -1, pgtype.Int8OID: 8, pgtype.Float8OID: 8, pgtype.BoolOID: 1, pgtype.TimestamptzOID: 8}
+var sizes = map[uint32]int16{
+	pgtype.TextOID: -1, pgtype.JSONOID: -1, pgtype.Int8OID: 8,
+	pgtype.Float8OID: 8, pgtype.BoolOID: 1, pgtype.TimestamptzOID: 8,
+}
 
 // execute sends the rows of a statement. If most is not zero, it limits the number of rows.
 func (c *session) execute(ctx context.Context, p *portal, most int) error {

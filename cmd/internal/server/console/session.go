@@ -61,7 +61,9 @@ func (s *Server) serve(ctx context.Context, conn net.Conn, cluster Cluster) {
 }
 
 // logIn starts and serves a session. cluster authenticates the client; its error is sent to the client.
-func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt, cluster func(context.Context, *pgproto3.Backend, net.Conn) (Cluster, error)) {
+func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt,
+	cluster func(context.Context, *pgproto3.Backend, net.Conn) (Cluster, error),
+) {
 	_ = conn.SetDeadline(time.Now().Add(startupTimeout))
 	begin, conn, err := readStartup(conn, encrypt)
 	if errors.Is(err, errNoSession) {

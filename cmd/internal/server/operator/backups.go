@@ -106,7 +106,10 @@ func (b *Backend) Backup(ctx context.Context, name, id string) (api.BackupDetail
 		}
 	}
 	for _, p := range objects {
-		detail.Objects = append(detail.Objects, api.BackupObject{Name: repository.Prefix() + p.Object, Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256})
+		detail.Objects = append(detail.Objects, api.BackupObject{
+			Name:   repository.Prefix() + p.Object,
+			Stored: pg.Bytes(p.Size), Plain: pg.Bytes(p.Plain), SHA256: p.SHA256,
+		})
 	}
 	if entry.Retention.Standalone {
 		detail.Range = recoveryRange(entry, wal.RecoveryWindow{})
@@ -197,7 +200,10 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequ
 	case err != nil:
 		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)
 	}
-	answer = api.ClaimRepositoryResponse{Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At, Own: owner.ClusterID == self.ClusterID}
+	answer = api.ClaimRepositoryResponse{
+		Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At,
+		Own: owner.ClusterID == self.ClusterID,
+	}
 	related, err := repository.HasSystem(ctx, self.SystemID)
 	if err != nil {
 		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)

@@ -104,7 +104,9 @@ func (b *Backend) permit(kind state.FailoverKind, r api.FailoverRequest) (*state
 	return rec, p, err
 }
 
-func (b *Backend) scheduleSwitchover(ctx context.Context, rec *state.Record, r api.FailoverRequest, p failover.Preview) (api.FailoverResponse, error) {
+func (b *Backend) scheduleSwitchover(
+	ctx context.Context, rec *state.Record, r api.FailoverRequest, p failover.Preview,
+) (api.FailoverResponse, error) {
 	after, err := b.operate(ctx, r.By, switchover.Schedule(rec, r.To, r.At, requestedBy(ctx, r.By)))
 	if err != nil {
 		return api.FailoverResponse{}, err

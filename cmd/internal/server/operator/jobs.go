@@ -113,7 +113,10 @@ func (b *Backend) VerifyBackup(ctx context.Context, r api.VerifyBackupRequest) (
 	if err != nil {
 		return api.JobResponse{}, err
 	}
-	job := state.Job{Kind: state.JobVerify, Repository: found.Name, Backup: entry.ID, Name: entry.Name, Quick: r.Quick, Node: r.Node, By: r.By, Attempt: 1}
+	job := state.Job{
+		Kind: state.JobVerify, Repository: found.Name, Backup: entry.ID, Name: entry.Name,
+		Quick: r.Quick, Node: r.Node, By: r.By, Attempt: 1,
+	}
 	if job.Node == "" {
 		if job.Node, err = backups.VerifyNode(rec, obs, repositories.CatalogEntry(entry, wal.ClusterHistory{})); err != nil {
 			return api.JobResponse{}, api.Errorf(http.StatusConflict, "%s", err)

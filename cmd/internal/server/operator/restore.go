@@ -43,7 +43,9 @@ func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.Restor
 }
 
 // prepareRestore returns the change that restores the cluster, and its description.
-func (b *Backend) prepareRestore(ctx context.Context, rec *state.Record, r api.RestoreRequest) (change state.StateChange, answer api.RestoreResponse, err error) {
+func (b *Backend) prepareRestore(
+	ctx context.Context, rec *state.Record, r api.RestoreRequest,
+) (change state.StateChange, answer api.RestoreResponse, err error) {
 	repository, err := b.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
 		return change, answer, err

@@ -33,7 +33,10 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
 	}
 	for _, r := range rec.Runs {
 		if r.ID == id {
-			answer := api.RunResponse{Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished), Leftovers: remainsOf(rec, id)}
+			answer := api.RunResponse{
+				Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished),
+				Leftovers: remainsOf(rec, id),
+			}
 			answer.Failovers = failoversDuring(rec, r)
 			if id == rec.LastRun && rec.Spec != nil {
 				// The run has no steps left, but some differences may need an operator.
@@ -179,7 +182,9 @@ func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r a
 }
 
 // restartDuringRelease starts a primary that has exited. All other node actions are rejected during a release.
-func (b *Backend) restartDuringRelease(ctx context.Context, rec *state.Record, action state.Trigger, by string, nodes []string) (api.RunStarted, error) {
+func (b *Backend) restartDuringRelease(
+	ctx context.Context, rec *state.Record, action state.Trigger, by string, nodes []string,
+) (api.RunStarted, error) {
 	if action != state.TriggerRestart {
 		return api.RunStarted{}, api.Conflictf(state.CodeReleased, "%s is not available while ram is releasing the servers", action)
 	}

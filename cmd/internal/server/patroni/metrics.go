@@ -8,7 +8,10 @@ import (
 )
 
 // stateNumbers maps states to Patroni's numeric codes.
-var stateNumbers = map[string]float64{stateCreatingReplica: 4, stateRunning: 5, stateStarting: 6, stateStopping: 11, stateStopped: 12, stateUnknown: -1}
+var stateNumbers = map[string]float64{
+	stateCreatingReplica: 4, stateRunning: 5, stateStarting: 6,
+	stateStopping: 11, stateStopped: 12, stateUnknown: -1,
+}
 
 // AddMetrics adds Patroni's node metrics to a page, with the names and labels that existing dashboards and alerts use.
 // All are gauges, even where Patroni uses another type; queries are not affected.
