@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -254,7 +253,7 @@ func pgBackRestSeries(b *testing.B) (full, incremental *series) {
 	p := benchmark.PgBackRest{Server: server}
 	p.Prepare(b, dir)
 	options := []string{"--repo1-bundle"}
-	if help, _ := benchmark.CommandAsPostgres(b, "pgbackrest", "help", "backup").Output(); strings.Contains(string(help), "--repo-block") {
+	if version, _ := benchmark.CommandAsPostgres(b, "pgbackrest", "version").Output(); string(version) >= "pgBackRest 2.46" {
 		options = append(options, "--repo1-block")
 	}
 	backUp := func(kind string) cost {
