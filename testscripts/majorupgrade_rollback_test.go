@@ -1,0 +1,101 @@
+package testscripts
+
+import (
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ramhq/ram/reconcile/status"
+	"github.com/ramhq/ram/testscripts/cluster"
+)
+
+// checkServerVersion checks the major version that nodes run.
+func checkServerVersion(t *testing.T, c *cluster.Cluster, want string, nodes ...string) {
+	t.Helper()
+	for _, node := range nodes {
+		if got := c.Query(node, "SHOW server_version_num")[0]; !strings.HasPrefix(got, want) {
+			t.Errorf("node %s runs PostgreSQL %s, want %s", node, got, want)
+		}
+	}
+}
+
+// replicaCheck returns the HTTP status of a node's health check for standbys, or zero if the request fails.
+func replicaCheck(c *cluster.Cluster, node string) int {
+	resp, err := (&http.Client{Timeout: cluster.Timeout}).Get("http://" + c.Addr(node) + "/replica")
+	if err != nil {
+		return 0
+	}
+	resp.Body.Close()
+	return resp.StatusCode
+}
+
+func TestAMajorUpgradeHasAWayBack(t *testing.T) {
+	t.Parallel()
+	cluster.NeedPrograms(t, "pgbouncer")
+	old, next := onMajor(t, pooled, 17), onMajor(t, pooled, 18)
+	c := applied(t, old)
+	readyShop(t, c)
+	c.Exec("a", "CREATE TABLE notes AS SELECT 'before' AS note")
+
+	c.Part("a missing installation changes nothing", func(t *testing.T) {
+		missing := next
+		missing.BinDir = filepath.Join(c.Dir("a"), "nowhere")
+		if r := c.TryApply(missing.String()); r.Code == 0 || !strings.Contains(r.String(), "nothing was changed") {
+			t.Errorf("the spec was not rejected: %s", r)
+		}
+		c.CtlFails([]string{"would fail"}, "upgrade", "rehearse", "--to", "18", "--bin-dir", missing.BinDir)
+		c.CtlFails([]string{"no major upgrade is in progress"}, "upgrade", "rollback", "--auto-approve")
+	})
+	c.Part("clients of the poolers wait, and readers continue", func(t *testing.T) {
+		shop, readers := openShop(t, c, 1, abc...), openReaders(t, c, abc...)
+		checkContains(t, c.Apply(next.String()).String(), "the rehearsal predicts a write pause of", "standby c stays on PostgreSQL 17")
+		readers.await("no reader stays on the old version", map[string][]string{"a": {"a", "b"}, "b": {"a", "b"}, "c": {"a", "b"}})
+		shop.close(t, c)
+		readers.close(t)
+		checkServerVersion(t, c, "18", "a", "b")
+		checkServerVersion(t, c, "17", "c")
+		checkContains(t, c.CtlOK("status"), "reduced redundancy: standby c stays on PostgreSQL 17")
+		checkContains(t, c.CtlOK("operation", "follow"), "the cluster runs PostgreSQL 18")
+		c.Until("load balancers send reads to node b, and none to node c", cluster.Timeout, func() bool {
+			return replicaCheck(c, "b") == http.StatusOK && replicaCheck(c, "c") == http.StatusServiceUnavailable
+		})
+	})
+	c.Part("the old spec discards no write", func(t *testing.T) {
+		c.Exec("a", "INSERT INTO notes VALUES ('after')")
+		if r := c.TryApply(old.String(), "--allow-destroy"); r.Code == 0 || !strings.Contains(r.String(), "ramctrl upgrade rollback") {
+			t.Errorf("the spec was not rejected: %s", r)
+		}
+	})
+	c.Part("a rollback keeps the upgraded data", func(t *testing.T) {
+		c.CtlFails([]string{"--auto-approve"}, "upgrade", "rollback")
+		out := c.CtlOK("upgrade", "rollback", "--auto-approve")
+		checkContains(t, out, "Node c becomes the primary", "DISCARDED")
+		c.Await("the spec's version is not applied again", cluster.Blocked("ramctrl upgrade retry"))
+		checkServerVersion(t, c, "17", abc...)
+		if got := c.Query("c", "SELECT note FROM notes"); !slices.Equal(got, []string{"before"}) {
+			t.Errorf("the notes are %q", got)
+		}
+		c.Await("node a lists its upgraded data", func(s status.Status) error {
+			for _, kept := range s.Nodes[0].Kept {
+				if version, _ := os.ReadFile(filepath.Join(kept.Path, "PG_VERSION")); string(version) == "18\n" {
+					return nil
+				}
+			}
+			return os.ErrNotExist
+		})
+	})
+	c.Part("a second attempt is finalized", func(t *testing.T) {
+		if _, err := c.ConnectTo("c", "shop").Exec(t.Context(), "TRUNCATE sales"); err != nil { // the rollback undid the last one
+			t.Fatal(err)
+		}
+		shop := openShop(t, c, 1, abc...)
+		c.CtlOK("upgrade", "retry", "--auto-approve")
+		c.CtlOK("upgrade", "finalize", "--auto-approve")
+		shop.close(t, c)
+		checkServerVersion(t, c, "18", abc...)
+		c.CheckHealthy()
+	})
+}
