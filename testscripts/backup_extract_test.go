@@ -165,9 +165,10 @@ func (w countingWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// BenchmarkExtract compares ramctrl backup extract for a table of 50,000 rows with ramctrl backup restore to the same
-// time, on one node with RAM_BENCH_SCALE units of pgbench data (25 by default, or 375 MB). A proxy counts all bytes that
-// the object store sends during each command, including listings and the checks before the confirmation.
+// BenchmarkExtract compares the download of ramctrl backup extract for a table of 50,000 rows with that of a full restore,
+// on one node with RAM_BENCH_SCALE units of data like pgbench's (135 by default, or 2 GB). The full restore is that of
+// ramctrl backup verify, because ramctrl backup restore reuses the node's blocks. A proxy counts all bytes that the object
+// store sends during each command, including listings, WAL, and the checks before the confirmation.
 func BenchmarkExtract(b *testing.B) {
 	server := s3server.Start(b)
 	target, err := url.Parse(server.Endpoint)
@@ -188,28 +189,29 @@ func BenchmarkExtract(b *testing.B) {
 		}
 		c.Start("a")
 		c.Apply("")
-		c.Exec("a", "CREATE TABLE accounts AS SELECT n AS aid, n / 100000 AS bid, 0 AS abalance, ''::char(84) AS filler "+
-			"FROM generate_series(1, "+strconv.Itoa(100000*benchmark.IntFromEnv("RAM_BENCH_SCALE", 25))+") n")
-		c.Exec("a", "ALTER TABLE accounts ADD PRIMARY KEY (aid)")
+		c.Exec("a", "CREATE TABLE accounts (aid int PRIMARY KEY, bid int, abalance int, filler char(84))")
+		for unit := range benchmark.IntFromEnv("RAM_BENCH_SCALE", 135) { // each statement stays within the time limit
+			c.Exec("a", "INSERT INTO accounts SELECT $1::int * 100000 + n, $1, 0, '' FROM generate_series(1, 100000) n", unit)
+		}
 		c.Exec("a", "CREATE TABLE orders AS SELECT n, 'order ' || n AS note FROM generate_series(1, 50000) n")
 		backUp(c)
 		c.Exec("a", "UPDATE orders SET note = 'paid' WHERE n <= 100")
 		at := c.Query("a", "SELECT clock_timestamp()::text")[0]
 		c.Exec("a", "DROP TABLE orders")
 		archived(c)
-		measure := func(args ...string) (megabytes, seconds float64) {
+		download := func(args ...string) (megabytes float64) {
 			before := sent.Load()
-			took := elapsed(func() { c.CtlOK(append(args, "--to-time", at, "--auto-approve")...) })
-			return float64(sent.Load()-before) / 1e6, took.Seconds()
+			if r := c.CtlFor(time.Hour, args...); r.Code != 0 {
+				b.Fatal(r)
+			}
+			return float64(sent.Load()-before) / 1e6
 		}
-		partMB, partSeconds := measure("backup", "extract", "--table", "orders")
+		part := download("backup", "extract", "--table", "orders", "--to-time", at, "--auto-approve")
 		wantValue(b, c, "SELECT count(*) || ' ' || count(*) FILTER (WHERE note = 'paid') FROM orders_restored", "50000 100")
-		fullMB, fullSeconds := measure("backup", "restore")
+		full := download("backup", "verify")
 		b.ReportMetric(0, "ns/op")
-		for unit, value := range map[string]float64{
-			"extract-MB": partMB, "restore-MB": fullMB, "download-ratio": partMB / fullMB, "extract-s": partSeconds, "restore-s": fullSeconds,
-		} {
-			b.ReportMetric(value, unit)
-		}
+		b.ReportMetric(part, "extract-MB")
+		b.ReportMetric(full, "full-MB")
+		b.ReportMetric(part/full, "times-full")
 	}
 }

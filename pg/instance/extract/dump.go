@@ -116,7 +116,8 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 			return err
 		}
 		_, err := conn.Exec(ctx, fmt.Sprintf(
-			"REVOKE ALL ON DATABASE %[1]s FROM PUBLIC; %[2]s; ALTER DATABASE %[1]s CONNECTION LIMIT -1; ALTER DATABASE %[1]s RENAME TO %[3]s",
+			"REVOKE ALL ON DATABASE %[1]s FROM PUBLIC; %[2]s; "+
+				"ALTER DATABASE %[1]s CONNECTION LIMIT -1; ALTER DATABASE %[1]s RENAME TO %[3]s",
 			staging, strings.Join(grants, "; "), quote(d.Name.Database)))
 		return err
 	})

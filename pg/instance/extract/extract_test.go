@@ -101,7 +101,7 @@ func TestExtract(t *testing.T) {
 		test func(*testing.T, *fixture, map[string]string)
 	}{
 		{"a dropped table with TOAST, after VACUUM FULL of catalogs", testDroppedTable},
-		{"no code of the owner runs", testNoCodeRuns},
+		{"no code of the owner runs, in a backup that is restored entirely", testNoCodeRuns},
 		{"files that were left out are fetched", testLeftOutFiles},
 		{"a schema with partitions, a tablespace, new and unlogged tables", testSchema},
 		{"a dump", testDump},
@@ -136,7 +136,9 @@ func testDroppedTable(t *testing.T, f *fixture, digests map[string]string) {
 }
 
 func testNoCodeRuns(t *testing.T, f *fixture, digests map[string]string) {
-	result := f.mustRun(t, f.options(t, "shop.public.trapped", "shop.sales.trapped", "target"), 1)
+	o := f.options(t, "shop.public.trapped", "shop.sales.trapped", "target")
+	o.Backup = nil // as for format 1
+	result := f.mustRun(t, o, 1)
 	f.want(t, "shop", digest("sales.trapped"), digests["trapped"])
 	want := []string{"columns were loaded as text, because their types are gone or can run code: trapped.a, trapped.p, trapped.s"}
 	if diff := cmp.Diff(want, result.Warnings); diff != "" {
@@ -174,7 +176,8 @@ func testDump(t *testing.T, f *fixture, digests map[string]string) {
 	}
 	primary, _ := o.Destination.Primary(t.Context())
 	primary["dbname"] = "shop"
-	if err := f.Programs.Run(t.Context(), program.Command{Program: "pg_restore", Args: []string{"-1", "-d", primary.String(), o.DumpFile}}); err != nil {
+	restore := program.Command{Program: "pg_restore", Args: []string{"-1", "-d", primary.String(), o.DumpFile}}
+	if err := f.Programs.Run(t.Context(), restore); err != nil {
 		t.Fatal(err)
 	}
 	f.want(t, "shop", digest("sales.events"), digests["sales.events"])

@@ -197,7 +197,9 @@ var toastName = regexp.MustCompile(`^pg_toast_(\d+)(?:_index)?$`)
 
 // addTables selects the relations of a table or schema, their descendants and TOAST tables, and optionally all
 // sequences, which pg_dump 18 reads even if it dumps one table. The indexes in a schema are left out.
-func (s *Selection) addTables(ctx context.Context, database uint32, catalogs catalogFiles, object pg.ObjectName, sequences bool) error {
+func (s *Selection) addTables(
+	ctx context.Context, database uint32, catalogs catalogFiles, object pg.ObjectName, sequences bool,
+) error {
 	var err error
 	read := func(catalog uint32, visit func(tuple)) {
 		for _, filenode := range catalogs[catalog] {

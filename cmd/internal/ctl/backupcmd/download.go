@@ -104,9 +104,10 @@ func (a app) copyDump(ctx context.Context, client *api.Client, job state.Job, w 
 		}
 		offset += int64(len(chunk.Content))
 		report := &state.JobReport{Phase: "downloading", Done: pg.Bytes(offset), Total: job.Result.Size, For: time.Since(started)}
-		task := render.Task{ID: "download", State: state.StepRunning, Elapsed: report.For, Text: render.JobPhase(report, render.MeanRate(report))}
+		rate := render.MeanRate(report)
+		task := render.Task{ID: "download", State: state.StepRunning, Elapsed: report.For, Text: render.JobPhase(report, rate)}
 		if report.Done >= report.Total {
-			task.State, task.Text = state.StepDone, render.JobPhaseDone(report.Phase, render.MeanRate(report))
+			task.State, task.Text = state.StepDone, render.JobPhaseDone(report.Phase, rate)
 		}
 		view.Update(time.Now(), render.Work{Title: "dump", Elapsed: report.For, Tasks: []render.Task{task}})
 	}

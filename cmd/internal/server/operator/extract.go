@@ -50,13 +50,16 @@ func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, 
 }
 
 // planExtraction chooses the backup and the node. An unreachable target is rejected as for a restore.
-func (b *Backend) planExtraction(ctx context.Context, rec *state.Record, r api.ExtractRequest, e state.Extraction) (api.ExtractResponse, error) {
+func (b *Backend) planExtraction(
+	ctx context.Context, rec *state.Record, r api.ExtractRequest, e state.Extraction,
+) (api.ExtractResponse, error) {
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
 		return api.ExtractResponse{}, err
 	}
 	defer repository.Close()
-	chosen, err := b.chooseBackup(ctx, rec, repository, api.RestoreRequest{Repository: r.Repository, Backup: r.Backup, Target: r.Target})
+	chosen, err := b.chooseBackup(ctx, rec, repository,
+		api.RestoreRequest{Repository: r.Repository, Backup: r.Backup, Target: r.Target})
 	if err != nil {
 		return api.ExtractResponse{}, err
 	}
@@ -77,7 +80,9 @@ func (b *Backend) planExtraction(ctx context.Context, rec *state.Record, r api.E
 		plan.Warnings = append(plan.Warnings, fmt.Sprintf("the copy and its WAL may fill the disk of the primary, which has %s free",
 			primary.FreeSpace.Human()))
 	}
-	e.Source = state.RestoreSource{Repository: found.Name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
+	e.Source = state.RestoreSource{
+		Repository: found.Name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time),
+	}
 	if chosen.window.UntilNow && !chosen.reached && !r.Target.Immediate {
 		e.Source.ArchivedUpTo = primary.Server.LSN
 	}
@@ -93,7 +98,9 @@ const estimateTimeout = 30 * time.Second
 
 // estimateExtraction adds the estimates to a plan, and returns the size of the files, or zero if it is unknown. A failure
 // is only a warning, because the leader may lack the repository's key.
-func estimateExtraction(ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction, plan *api.ExtractResponse) pg.Bytes {
+func estimateExtraction(
+	ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction, plan *api.ExtractResponse,
+) pg.Bytes {
 	ctx, cancel := context.WithTimeout(ctx, estimateTimeout)
 	defer cancel()
 	estimate, err := repositories.EstimateExtraction(ctx, r, entry, e)
