@@ -193,6 +193,7 @@ func BenchmarkExtract(b *testing.B) {
 		for unit := range benchmark.IntFromEnv("RAM_BENCH_SCALE", 135) { // each statement stays within the time limit
 			c.Exec("a", "INSERT INTO accounts SELECT $1::int * 100000 + n, $1, 0, '' FROM generate_series(1, 100000) n", unit)
 		}
+		c.Exec("a", "VACUUM (FREEZE, ANALYZE) accounts") // as pgbench does; otherwise autovacuum logs every page later
 		c.Exec("a", "CREATE TABLE orders AS SELECT n, 'order ' || n AS note FROM generate_series(1, 50000) n")
 		backUp(c)
 		c.Exec("a", "UPDATE orders SET note = 'paid' WHERE n <= 100")
