@@ -15,12 +15,12 @@ import (
 )
 
 // skip skips a test if a program is missing. In CI it fails instead.
-func skip(t *testing.T, why string) {
+func skip(t *testing.T, reason string) {
 	t.Helper()
 	if os.Getenv("CI") != "" {
-		t.Fatal(why)
+		t.Fatal(reason)
 	}
-	t.Skip(why)
+	t.Skip(reason)
 }
 
 // checkControlData compares ParseControlData with the server's own functions.

@@ -12,7 +12,7 @@ func TestFork(t *testing.T) {
 	two := TimelineHistory{Timeline: 2, Ancestors: []Switchpoint{{1, 100}}}
 	otherTwo := TimelineHistory{Timeline: 2, Ancestors: []Switchpoint{{1, 70}}}
 	three := TimelineHistory{Timeline: 3, Ancestors: []Switchpoint{{1, 100}, {2, 200}}}
-	byHand := TimelineHistory{Timeline: 4, Ancestors: []Switchpoint{{1, 100}, {2, 150}}}
+	manual := TimelineHistory{Timeline: 4, Ancestors: []Switchpoint{{1, 100}, {2, 150}}}
 	for _, c := range []struct {
 		rule          string
 		server, other TimelineHistory
@@ -25,7 +25,7 @@ func TestFork(t *testing.T) {
 		{"promoted manually", two, one, Switchpoint{1, 100}, true, []Switchpoint{{2, 100}}},
 		{"promoted manually later than the primary was", three, otherTwo, Switchpoint{1, 70}, true, []Switchpoint{{1, 70}, {2, 100}, {3, 200}}},
 		{"two that began the same timeline", two, otherTwo, Switchpoint{1, 70}, true, []Switchpoint{{1, 70}, {2, 100}}},
-		{"both went on from the second one", byHand, three, Switchpoint{2, 150}, true, []Switchpoint{{4, 150}}},
+		{"both went on from the second one", manual, three, Switchpoint{2, 150}, true, []Switchpoint{{4, 150}}},
 		{"nothing in common", TimelineHistory{Timeline: 5}, one, Switchpoint{}, false, nil},
 	} {
 		t.Run(c.rule, func(t *testing.T) {

@@ -186,17 +186,17 @@ func (s *scratch) checkHBA(t *testing.T) {
 	for len(lines) < 3000 {
 		lines = append(lines, hbaMutation(random, hbaCases[random.IntN(exact)].line))
 	}
-	refusals := s.hbaErrors(t, lines)
+	rejections := s.hbaErrors(t, lines)
 	for i, line := range lines {
 		err := CheckHBA(line, s.major)
-		refusal, refused := refusals[i+1]
+		rejection, rejected := rejections[i+1]
 		// Errors about features that the build omits or a setting disables are not caused by the line, and mask its
 		// other errors.
-		masked := strings.Contains(refusal, "not supported by this build") || strings.Contains(refusal, "cannot match because")
+		masked := strings.Contains(rejection, "not supported by this build") || strings.Contains(rejection, "cannot match because")
 		switch {
-		case err == nil && refused && !masked:
-			t.Errorf("%s\nthe server: %s", line, refusal)
-		case err != nil && !refused && i < exact && !hbaCases[i].stricter:
+		case err == nil && rejected && !masked:
+			t.Errorf("%s\nthe server: %s", line, rejection)
+		case err != nil && !rejected && i < exact && !hbaCases[i].stricter:
 			t.Errorf("%s\nonly CheckHBA rejects the line: %v", line, err)
 		}
 	}
@@ -224,17 +224,17 @@ func (s *scratch) hbaErrors(t *testing.T, lines []string) map[int]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	refusals := map[int]string{}
+	rejections := map[int]string{}
 	var number int
-	var refusal string
-	_, err = pgx.ForEachRow(rows, []any{&number, &refusal}, func() error {
-		refusals[number] = refusal
+	var rejection string
+	_, err = pgx.ForEachRow(rows, []any{&number, &rejection}, func() error {
+		rejections[number] = rejection
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return refusals
+	return rejections
 }
 
 func FuzzCheckHBANeverPanics(f *testing.F) {

@@ -69,9 +69,9 @@ func (s *scratch) checkSyncNames(t *testing.T) {
 		"ANY 1 (a,)", "ANY 1 (a b)", "ANY 0 (a)", `ANY 1 ("a)`, "ANY 1 ()", "ANY 1 (a$1)", "ANY 1 ($a)", "ANY 1 (12a)", "ANY 1 (_)",
 	} {
 		_, parsed := ParseSyncNames(text)
-		_, refused := s.conn.Exec(t.Context(), "ALTER SYSTEM SET synchronous_standby_names = "+quoteLiteral(text))
-		if (parsed == nil) != (refused == nil) {
-			t.Errorf("%s: the server returned %v, ParseSyncNames %v", text, refused, parsed)
+		_, rejected := s.conn.Exec(t.Context(), "ALTER SYSTEM SET synchronous_standby_names = "+quoteLiteral(text))
+		if (parsed == nil) != (rejected == nil) {
+			t.Errorf("%s: the server returned %v, ParseSyncNames %v", text, rejected, parsed)
 		}
 	}
 }

@@ -64,10 +64,10 @@ func TestFollowerRejectsProposalsAndReportsTheLeader(t *testing.T) {
 			err := call()
 			t.Logf("%s: %v", name, err)
 			wantError(t, err, ErrNotLeader, leader.name, leader.Address())
-			var refusal *NotLeaderError
+			var rejection *NotLeaderError
 			want := NotLeaderError{Leader: leader.name, Address: leader.Address()}
-			if !errors.As(err, &refusal) || *refusal != want {
-				t.Errorf("%s: the error is %+v, want %+v", name, refusal, want)
+			if !errors.As(err, &rejection) || *rejection != want {
+				t.Errorf("%s: the error is %+v, want %+v", name, rejection, want)
 			}
 		}
 	})
@@ -77,14 +77,14 @@ func TestVerifyLeaderIgnoresResponsesToEarlierRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		leader := c.leader()
-		answers := c.network.delay(leader.name)
-		<-answers.held
-		<-answers.held
-		close(answers.lost)
+		responses := c.network.delay(leader.name)
+		<-responses.held
+		<-responses.held
+		close(responses.lost)
 		verified := make(chan error)
 		go func() { verified <- leader.VerifyLeader(t.Context()) }()
 		synctest.Wait() // Raft has received the request
-		close(answers.over)
+		close(responses.over)
 		if err := <-verified; err == nil {
 			t.Error("responses to earlier requests counted as confirmations")
 		}

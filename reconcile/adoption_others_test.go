@@ -94,22 +94,22 @@ func TestPreviousSlotOfAReconnectingStandbyIsRecorded(t *testing.T) {
 }
 
 func TestAdoptionNeedsASpareSlotPerStandby(t *testing.T) {
-	refused := func(plan reconcile.Plan) bool {
+	rejected := func(plan reconcile.Plan) bool {
 		return slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && strings.Contains(o.Reason, "raise it to 4") })
 	}
 	for limit, want := range map[string]bool{"3": true, "4": false} {
 		c := newAdoption(t)
 		desired := *c.rec.Spec
 		desired.Postgres.Parameters = map[string]string{"max_replication_slots": limit}
-		asked := c.obs
-		asked.HostChecks = map[string]state.HostCheck{}
-		if plan := reconcile.Diff(&desired, c.rec, asked); refused(plan) != want {
+		requested := c.obs
+		requested.HostChecks = map[string]state.HostCheck{}
+		if plan := reconcile.Diff(&desired, c.rec, requested); rejected(plan) != want {
 			t.Errorf("the adoption with %s slots: %+v", limit, plan.Blocked)
 		}
 		w := reconciletest.ConvergedWorld(t, "a b c; max_replication_slots="+limit)
 		desired = *w.Record.Spec
 		desired.ReleaseTo = spec.ReleaseToService
-		if plan := reconcile.Diff(&desired, w.Record, w.Observed()); refused(plan) != want {
+		if plan := reconcile.Diff(&desired, w.Record, w.Observed()); rejected(plan) != want {
 			t.Errorf("the release with %s slots: %+v", limit, plan.Blocked)
 		}
 	}

@@ -52,8 +52,8 @@ func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	if n.Name == d.primary.Name && d.rec.SystemID != 0 {
 		a.Server.DataDir = current.Server.DataDir // only a standby can be cloned to a new path
 	}
-	if former := current.Server.DataDir; current.Role != "" && former != a.Server.DataDir {
-		a.MovedFrom = &former
+	if previous := current.Server.DataDir; current.Role != "" && previous != a.Server.DataDir {
+		a.MovedFrom = &previous
 	}
 	if r := d.obs.Nodes[n.Name].Report; rejectedSettings(r, current) != nil && r.StartedSerial != 0 {
 		a.Restart = min(a.Restart, r.StartedSerial) // the node skips this restart

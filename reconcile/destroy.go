@@ -49,11 +49,11 @@ func (d *reviewer) markMovedRetention() {
 		if _, known := d.catalog(b.Repository); known || i < 0 || d.rec.SystemID == 0 {
 			continue
 		}
-		object, former := "backup "+b.Name, d.rec.Spec.Backups[i].Repository
-		if repositoryURL(d.rec.Spec, former) == repositoryURL(d.desired, b.Repository) {
+		object, previous := "backup "+b.Name, d.rec.Spec.Backups[i].Repository
+		if repositoryURL(d.rec.Spec, previous) == repositoryURL(d.desired, b.Repository) {
 			continue
 		}
-		if former == b.Repository {
+		if previous == b.Repository {
 			object = "repository " + b.Repository
 		}
 		j := slices.IndexFunc(d.out.plan.Changes, func(c Change) bool { return c.Object == object })

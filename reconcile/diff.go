@@ -21,18 +21,18 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	}
 	out := newBuilder(c)
 	review := &reviewer{cluster: c, out: out}
-	refused := append(Rejections(rec, desired), review.hostRejections()...)
-	refused = slices.Concat(refused, review.releaseRejections(), out.refusedObjects())
+	rejected := append(Rejections(rec, desired), review.hostRejections()...)
+	rejected = slices.Concat(rejected, review.releaseRejections(), out.refusedObjects())
 	c.setDesired(rec.RunningSpec(desired))
 	if out.isPreview() {
-		refused = append(refused, startRejections(rec.Spec, c.desired, obs)...)
+		rejected = append(rejected, startRejections(rec.Spec, c.desired, obs)...)
 	}
 	switch {
-	case len(refused) > 0 && refused[0].Code == state.CodeWrongCluster:
+	case len(rejected) > 0 && rejected[0].Code == state.CodeWrongCluster:
 		// The differences between two unrelated clusters would only bury the error.
-		out.plan.Changes, out.plan.Blocked = []Change{}, refused[:1]
-	case len(refused) > 0:
-		out.plan.Blocked = refused
+		out.plan.Changes, out.plan.Blocked = []Change{}, rejected[:1]
+	case len(rejected) > 0:
+		out.plan.Blocked = rejected
 	case desired.ReleaseTo != "": // the warnings apply only to a cluster that ram continues to manage
 		planSteps(c, out)
 	default:

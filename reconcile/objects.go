@@ -136,7 +136,7 @@ func awaitsObjects(rec *state.Record) bool {
 }
 
 // refusedObjects rejects a spec with a new declaration that the primary cannot apply.
-func (d *builder) refusedObjects() (refused []Blocker) {
+func (d *builder) refusedObjects() (rejected []Blocker) {
 	r := d.objectReport()
 	if r == nil || !d.isPreview() {
 		return nil
@@ -146,10 +146,10 @@ func (d *builder) refusedObjects() (refused []Blocker) {
 		i := slices.IndexFunc(declared, func(o spec.Object) bool { return o.Path == c.Path })
 		if i >= 0 && slices.Contains(pending, c.Path) {
 			title := declared[i].Title
-			refused = append(refused, Blocker{Code: state.CodeUnsupportedChange, Object: title, Rejected: true, Reason: title + ": " + c.Text})
+			rejected = append(rejected, Blocker{Code: state.CodeUnsupportedChange, Object: title, Rejected: true, Reason: title + ": " + c.Text})
 		}
 	}
-	return refused
+	return rejected
 }
 
 // planObjects adds the steps for SQL objects, and then the one for logical slots.

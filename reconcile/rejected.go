@@ -15,7 +15,7 @@ import (
 // startRejections returns the reasons why PostgreSQL would not start with a new spec, as far as the nodes' reports show.
 // Slots that the spec no longer declares are dropped before a server is restarted.
 func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocker {
-	var refused []Blocker
+	var rejected []Blocker
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		view := obs.Nodes[n.Name]
 		if n.Witness || !view.Reachable {
@@ -28,13 +28,13 @@ func startRejections(before, desired *spec.Cluster, obs state.Observed) []Blocke
 			})
 		}
 		for _, reason := range pgconf.StartBlockers(pgconf.SettingsFor(desired, n), server, desired.Postgres.Version) {
-			refused = append(refused, Blocker{
+			rejected = append(rejected, Blocker{
 				Code: state.CodeSettingsRejected, Node: n.Name, Rejected: true,
 				Reason: fmt.Sprintf("node %s: %s", n.Name, reason),
 			})
 		}
 	}
-	return refused
+	return rejected
 }
 
 // rejectedSettings returns the settings with which PostgreSQL failed to start on a node, or nil. A report that predates

@@ -25,37 +25,37 @@ type reviewer struct {
 // Rejections returns the reasons why this cluster cannot accept a spec, in the order of the spec.
 // It is empty when the spec can be accepted.
 func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
-	var refused []Blocker
-	refuse := func(code state.Code, node, format string, args ...any) {
-		refused = append(refused, Blocker{Code: code, Node: node, Rejected: true, Reason: fmt.Sprintf(format, args...)})
+	var rejected []Blocker
+	reject := func(code state.Code, node, format string, args ...any) {
+		rejected = append(rejected, Blocker{Code: code, Node: node, Rejected: true, Reason: fmt.Sprintf(format, args...)})
 	}
 	if rec.Formed() && desired.Name != rec.Cluster {
-		refuse(state.CodeWrongCluster, "", "the spec is for cluster %q, but this cluster is %q: "+
+		reject(state.CodeWrongCluster, "", "the spec is for cluster %q, but this cluster is %q: "+
 			"check --addr, or the name in the spec", desired.Name, rec.Cluster)
-		return refused
+		return rejected
 	}
 	if before := rec.Spec; before != nil {
 		if reason := versionRejection(rec, desired); reason != "" {
-			refuse(state.CodeUnsupportedChange, "", "%s", reason)
+			reject(state.CodeUnsupportedChange, "", "%s", reason)
 		}
 		if before.Postgres.User != desired.Postgres.User && rec.SystemID != 0 {
-			refuse(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data "+
+			reject(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data "+
 				"directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
 		}
 	}
 	if rec.Spec != nil {
 		if reason := checkSlotChanges(rec.Spec.Slots, desired.Slots); reason != "" {
-			refuse(state.CodeUnsupportedChange, "", "%s", reason)
+			reject(state.CodeUnsupportedChange, "", "%s", reason)
 		}
 	}
 	if primary, there := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !there && !adopt.Pending(rec, desired) {
-		refuse(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot be removed: "+
+		reject(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot be removed: "+
 			"make another node the primary first (ramctrl switchover)", rec.Primary)
 	} else if rec.Primary != "" && primary.Witness {
-		refuse(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot become a witness", rec.Primary)
+		reject(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot become a witness", rec.Primary)
 	}
 	if short := tooFewSyncCandidates(rec, desired); short != "" {
-		refuse(state.CodeTooFewStandbys, "", "%s", short)
+		reject(state.CodeTooFewStandbys, "", "%s", short)
 	}
 	before := map[string]spec.Node{}
 	if rec.Spec != nil {
@@ -66,10 +66,10 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		was, had := before[n.Name]
 		for _, reason := range checkNodeChange(rec, was, had, n, n.Name != rec.Primary || hasSuccessor(desired, n.Name)) {
-			refuse(state.CodeUnsupportedChange, n.Name, "%s", reason)
+			reject(state.CodeUnsupportedChange, n.Name, "%s", reason)
 		}
 	}
-	return refused
+	return rejected
 }
 
 // checkSlotChanges returns why the slots cannot change from before to after, or an empty string.
@@ -170,7 +170,7 @@ func withCheckedData(rec *state.Record, obs state.Observed) state.Observed {
 
 // hostRejections returns the failed host checks, in the order of the spec. A finding that concerns neither a change nor
 // a node without data is only a warning: a broken repository must not prevent unrelated changes.
-func (d *reviewer) hostRejections() (refused []Blocker) {
+func (d *reviewer) hostRejections() (rejected []Blocker) {
 	nodesOf := map[string][]string{} // by text
 	var texts []string
 	serious := map[string]bool{}
@@ -214,7 +214,7 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 			}
 		}
 		if o := d.dataDirRejection(n, check); o.Rejected {
-			refused = append(refused, o)
+			rejected = append(rejected, o)
 		}
 	}
 	for _, text := range texts {
@@ -224,7 +224,7 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 			reason = fmt.Sprintf("nodes %s: %s", strings.Join(nodes, ", "), text)
 		}
 		if serious[text] {
-			refused = append(refused, Blocker{
+			rejected = append(rejected, Blocker{
 				Code: state.CodeHostCheckFailed, Node: nodes[0], Object: objectOf[text],
 				Rejected: true, Reason: reason,
 			})
@@ -232,7 +232,7 @@ func (d *reviewer) hostRejections() (refused []Blocker) {
 			d.out.plan.Warnings = append(d.out.plan.Warnings, reason)
 		}
 	}
-	return refused
+	return rejected
 }
 
 // unreadableBackups returns an error text if a node cannot decrypt another node's backups in a repository, as happens

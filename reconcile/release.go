@@ -17,16 +17,16 @@ func (d *reviewer) releaseRejections() []Blocker {
 	if !d.out.isPreview() || d.rec.Spec == nil && d.desired.ReleaseTo == "" {
 		return nil
 	}
-	refuse := func(format string, args ...any) []Blocker {
+	reject := func(format string, args ...any) []Blocker {
 		return []Blocker{{Code: state.CodeOperationBlocked, Rejected: true, Reason: fmt.Sprintf(format, args...)}}
 	}
 	if given := d.rec.ToRelease(); len(given) > 0 {
 		released := slices.DeleteFunc(slices.Clone(given), func(name string) bool { return d.obs.Nodes[name].Report.ReleasedTo == "" })
 		if len(released) == 0 {
-			return refuse("ram has begun to release PostgreSQL on %s, which cannot be rolled back: "+
+			return reject("ram has begun to release PostgreSQL on %s, which cannot be rolled back: "+
 				"fix any blocker that ramctrl status shows, and run ramctrl release again", strings.Join(given, ", "))
 		}
-		return refuse("PostgreSQL on %s is no longer managed by ram, so the spec has no effect: to adopt the "+
+		return reject("PostgreSQL on %s is no longer managed by ram, so the spec has no effect: to adopt the "+
 			"servers again, stop ramd on all nodes, and start over with ramctrl import and new directories for "+
 			"ramd. KEEP the old ones as long as they contain a PostgreSQL data directory, as they do by default",
 			strings.Join(released, ", "))
@@ -35,36 +35,36 @@ func (d *reviewer) releaseRejections() []Blocker {
 		return nil
 	}
 	if adopt.Pending(d.rec, d.desired) {
-		return refuse("ram has not adopted the primary yet: " +
+		return reject("ram has not adopted the primary yet: " +
 			"complete the adoption with ramctrl apply (ramctrl status shows any blocker), and then release the servers")
 	}
 	if d.rec.SystemID == 0 || d.rec.Primary == "" || d.rec.Failover != nil {
-		return refuse("the cluster has no primary: see ramctrl status")
+		return reject("the cluster has no primary: see ramctrl status")
 	}
 	unchanged := *d.desired
 	unchanged.ReleaseTo = ""
 	current := *d.rec.Spec
 	current.ReleaseTo = ""
 	if unchanged.Digest() != current.Digest() {
-		return refuse("release_to cannot be combined with other changes to the spec: apply those first")
+		return reject("release_to cannot be combined with other changes to the spec: apply those first")
 	}
 	before := d.obs
 	before.HostChecks = nil
 	now := Diff(&current, withSpec(d.rec, &current), before)
 	switch {
 	case len(now.Blocked) > 0:
-		return refuse("the cluster must be healthy first: %s", now.Blocked[0].Reason)
+		return reject("the cluster must be healthy first: %s", now.Blocked[0].Reason)
 	case len(now.Steps) > 0:
-		return refuse("the cluster must match its spec first, and this step remains: %s. "+
+		return reject("the cluster must match its spec first, and this step remains: %s. "+
 			"Retry when ramctrl status shows converged", now.Steps[0].Summary)
 	}
 	if a, b, found := sharedSocket(d.desired); found {
-		return refuse("without ram, PostgreSQL on node %s and on node %s would need the same Unix socket, since "+
+		return reject("without ram, PostgreSQL on node %s and on node %s would need the same Unix socket, since "+
 			"they share a machine and a port: "+
 			"first apply a spec in which each node has its own ports.postgres, or its own unix_socket_directories in parameters", a, b)
 	}
 	if primary, _ := d.desired.Node(d.rec.Primary); d.rec.Spec.ReleaseTo == "" && d.noRoomForSlots(primary) != "" {
-		return refuse("%s", d.noRoomForSlots(primary))
+		return reject("%s", d.noRoomForSlots(primary))
 	}
 	return nil
 }

@@ -68,9 +68,9 @@ func TestPrimaryStartsAgainDuringReleaseOnlyIfThereIsNoOther(t *testing.T) {
 			if test.starts {
 				return
 			}
-			change, whyNot := failover.RestartDuringRelease(c.rec, c.obs, []string{"a"})
+			change, reason := failover.RestartDuringRelease(c.rec, c.obs, []string{"a"})
 			if change == nil {
-				t.Fatalf("an operator cannot start the primary: %q", whyNot)
+				t.Fatalf("an operator cannot start the primary: %q", reason)
 			}
 			c.propose(state.Command{BeginStep: &state.BeginStep{Change: *change}})
 			if again, _ := failover.RestartDuringRelease(c.rec, c.obs, []string{"a"}); again != nil {
@@ -85,8 +85,8 @@ func TestOldRequestStartsNoSecondPrimaryDuringRelease(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
 	for _, node := range []string{"a", "b"} {
-		if change, whyNot := failover.RestartDuringRelease(c.rec, c.obs, []string{node}); change != nil || !strings.Contains(whyNot, "ramctrl restart a") {
-			t.Errorf("%s runs, and is restarted: %q", node, whyNot)
+		if change, reason := failover.RestartDuringRelease(c.rec, c.obs, []string{node}); change != nil || !strings.Contains(reason, "ramctrl restart a") {
+			t.Errorf("%s runs, and is restarted: %q", node, reason)
 		}
 	}
 	c.propose(state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"a"}}}) // as an older ramd does

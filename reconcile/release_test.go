@@ -77,8 +77,8 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 	}
 	if plan := reconcile.Diff(before, c.rec, c.obs); !plan.Rejected() {
 		t.Errorf("a spec counts for servers that are not ram's: %q", sim.PlanLines(plan))
-	} else if why := plan.Blocked[0].Reason; !strings.Contains(why, "KEEP") || strings.Contains(why, "remove its directories") {
-		t.Errorf("people delete their data when they read: %s", why)
+	} else if reason := plan.Blocked[0].Reason; !strings.Contains(reason, "KEEP") || strings.Contains(reason, "remove its directories") {
+		t.Errorf("people delete their data when they read: %s", reason)
 	}
 }
 

@@ -22,7 +22,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 	}
 	var assigned *state.Assignment
 	var sync *state.SyncSet
-	look := func(rec *state.Record, seen string) (steps []string) {
+	observe := func(rec *state.Record, seen string) (steps []string) {
 		assigned, sync = nil, nil
 		plan := reconcile.Diff(rec.Spec, rec, reconciletest.Observe(t, w, seen))
 		for _, s := range reconcile.ReadySteps(plan) {
@@ -40,7 +40,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 		}
 		return steps
 	}
-	look(rec, "")
+	observe(rec, "")
 	if assigned == nil || !assigned.StopReceiver || assigned.Upstream == nil {
 		t.Fatalf("c is assigned %+v", assigned)
 	}
@@ -49,7 +49,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 	a := stopped.Assignments["c"]
 	a.StopReceiver = true
 	stopped.Assignments["c"] = a
-	for _, step := range look(&stopped, "c idle") {
+	for _, step := range observe(&stopped, "c idle") {
 		if strings.HasSuffix(step, "/c") {
 			t.Errorf("step %s is planned although c matches its assignment", step)
 		}
@@ -61,7 +61,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if look(again, "c idle"); assigned == nil || assigned.StopReceiver {
+	if observe(again, "c idle"); assigned == nil || assigned.StopReceiver {
 		t.Errorf("after replication is restarted, c is assigned %+v", assigned)
 	}
 	if _, err := state.Transition(rec, state.Command{SetReplication: &state.SetReplication{Node: "a", Stopped: true}}); err == nil {

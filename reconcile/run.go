@@ -93,8 +93,8 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 			}
 		case len(p.Steps) == 0:
 			progress.Dropped = append(progress.Dropped, k.ID)
-			if why := incompleteReason(k, obs, p); begun && why != "" {
-				incomplete[k.ID] = why
+			if reason := incompleteReason(k, obs, p); begun && reason != "" {
+				incomplete[k.ID] = reason
 				progress.Incomplete = incomplete
 			}
 		}

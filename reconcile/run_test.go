@@ -41,7 +41,7 @@ func planOf(words string) reconcile.Plan {
 
 func progressLine(p state.Progress) string {
 	var parts []string
-	say := func(word string, ids []string) {
+	add := func(word string, ids []string) {
 		if len(ids) > 0 {
 			parts = append(parts, word+" "+strings.Join(ids, " "))
 		}
@@ -53,10 +53,10 @@ func progressLine(p state.Progress) string {
 	for _, s := range p.AddSteps {
 		added = append(added, s.ID)
 	}
-	say("add", added)
-	say("started", p.Started)
-	say("done", p.Done)
-	say("dropped", p.Dropped)
+	add("add", added)
+	add("started", p.Started)
+	add("done", p.Done)
+	add("dropped", p.Dropped)
 	if p.Finish {
 		parts = append(parts, "finish")
 	}

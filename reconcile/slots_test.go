@@ -173,8 +173,8 @@ func TestASlotKeepsItsPluginAndDatabase(t *testing.T) {
 	w := withSlots(t, 15, changes)
 	other := *w.Record.Spec
 	other.Slots = []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "other"}}
-	refused := reconcile.Rejections(w.Record, &other)
-	if !slices.ContainsFunc(refused, func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "slot changes cannot change") }) {
-		t.Errorf("%+v", refused)
+	rejected := reconcile.Rejections(w.Record, &other)
+	if !slices.ContainsFunc(rejected, func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "slot changes cannot change") }) {
+		t.Errorf("%+v", rejected)
 	}
 }

@@ -43,11 +43,11 @@ func TestASpecMustHaveStandbysForAPrimaryThatItNoLongerHas(t *testing.T) {
 		return &next
 	}
 	rec.Spec = without("a")
-	if refused := reconcile.Rejections(&rec, rec.Spec); len(refused) > 0 {
-		t.Errorf("b and c: %v", refused)
+	if rejected := reconcile.Rejections(&rec, rec.Spec); len(rejected) > 0 {
+		t.Errorf("b and c: %v", rejected)
 	}
-	if refused := reconcile.Rejections(&rec, without("c")); len(refused) != 1 || !strings.Contains(refused[0].Reason, "0 standbys can become primary") {
-		t.Errorf("b alone: %v", refused)
+	if rejected := reconcile.Rejections(&rec, without("c")); len(rejected) != 1 || !strings.Contains(rejected[0].Reason, "0 standbys can become primary") {
+		t.Errorf("b alone: %v", rejected)
 	}
 }
 
@@ -133,17 +133,17 @@ func TestACloneFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 	if a := next(); !a.CatchingUp || a.Restore == nil {
 		t.Fatalf("during the restore: %+v", a)
 	}
-	for _, look := range []struct {
+	for _, observe := range []struct {
 		lsn  pg.LSN
 		want bool
 	}{{0x400, true}, {0x500, false}} {
 		v, serial := obs.Nodes["b"], rec.Assignments["b"].Serial
 		r := &v.Report
-		r.Data.Generation, r.Server.LSN = rec.Assignments["b"].Generation, look.lsn
+		r.Data.Generation, r.Server.LSN = rec.Assignments["b"].Generation, observe.lsn
 		r.Serial, r.WrittenSerial, r.LoadedSerial, r.AppliedSerial = serial, serial, serial, serial
 		obs.Nodes["b"] = v
-		if a := next(); a.CatchingUp != look.want || a.Restore != nil {
-			t.Errorf("at %s: %+v", look.lsn, a)
+		if a := next(); a.CatchingUp != observe.want || a.Restore != nil {
+			t.Errorf("at %s: %+v", observe.lsn, a)
 		}
 	}
 }
@@ -265,10 +265,10 @@ func TestACloneFromABackupCanReplayLaterWAL(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rec := *w.Record
 			rec.Catalogs = map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{c.backup}}}
-			asked := reconciletest.Apply(t, &rec, state.Command{RequestAction: &state.RequestAction{
+			requested := reconciletest.Apply(t, &rec, state.Command{RequestAction: &state.RequestAction{
 				Trigger: state.TriggerReinit, Nodes: []string{"b"}, Restore: &state.RestoreSource{Repository: "main", Backup: "x"},
 			}})
-			for _, s := range reconcile.ReadySteps(reconcile.Diff(asked.Spec, asked, w.Observed())) {
+			for _, s := range reconcile.ReadySteps(reconcile.Diff(requested.Spec, requested, w.Observed())) {
 				if s.Kind != state.StepClone {
 					continue
 				}
@@ -289,9 +289,9 @@ func TestAManuallyPromotedNodeWaitsForTheOperator(t *testing.T) {
 	v.Report.Server.Recovery, v.Report.Server.Receiver, v.Report.Server.Timeline = false, nil, 2
 	v.Report.ManualPromotion = &pg.DivergedWAL{Timeline: 2, Transactions: 500}
 	obs.Nodes["b"] = v
-	for _, asked := range []bool{false, true} {
+	for _, requested := range []bool{false, true} {
 		rec := *w.Record
-		if asked {
+		if requested {
 			rec.Requests = map[string]state.Request{"b": {Reinit: true}}
 		}
 		plan := reconcile.Diff(rec.Spec, &rec, obs)
@@ -304,8 +304,8 @@ func TestAManuallyPromotedNodeWaitsForTheOperator(t *testing.T) {
 		says := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool {
 			return o.Node == "b" && strings.Contains(o.Reason, "500 transactions") && strings.Contains(o.Reason, "ramctrl failover --to b --accept-data-loss")
 		})
-		if slices.Contains(steps, "clone/b") != asked || says == asked || !asked && len(steps) > 0 {
-			t.Errorf("a clone is requested: %v; steps %v, blocked %+v", asked, steps, plan.Blocked)
+		if slices.Contains(steps, "clone/b") != requested || says == requested || !requested && len(steps) > 0 {
+			t.Errorf("a clone is requested: %v; steps %v, blocked %+v", requested, steps, plan.Blocked)
 		}
 	}
 }

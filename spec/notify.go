@@ -109,8 +109,8 @@ func (c *Cluster) validateNotify(p *problems) {
 	names := map[string]bool{}
 	for i, n := range c.Notify {
 		at := paths[i]
-		if why := nameProblem(n.Name); why != "" {
-			p.errorf(at, nameHint(n.Name), "the name %q of a notify block cannot be used: %s", n.Name, why)
+		if reason := nameProblem(n.Name); reason != "" {
+			p.errorf(at, nameHint(n.Name), "the name %q of a notify block cannot be used: %s", n.Name, reason)
 		}
 		if names[n.Name] {
 			p.errorf(at, "give each notify block a unique name", "there are two notify blocks named %q", n.Name)

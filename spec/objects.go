@@ -458,8 +458,8 @@ func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 
 // DeclaresSetting reports whether a role or database block declares a setting, under its current or previous name.
 func (c *Cluster) DeclaresSetting(s pg.RoleSetting) bool {
-	has := func(have, name, former string, parameters map[string]string) bool {
-		if have == "" || have != name && have != former {
+	has := func(have, name, previous string, parameters map[string]string) bool {
+		if have == "" || have != name && have != previous {
 			return false
 		}
 		for key := range parameters {

@@ -23,8 +23,8 @@ const (
 // binaries exist. The spec is usable if no problem has SeverityError.
 func (c *Cluster) Validate() []Problem {
 	var p problems
-	if why := nameProblem(c.Name); why != "" {
-		p.errorf("name", nameHint(c.Name), "cluster name %q cannot be used: %s", c.Name, why)
+	if reason := nameProblem(c.Name); reason != "" {
+		p.errorf("name", nameHint(c.Name), "cluster name %q cannot be used: %s", c.Name, reason)
 	}
 	if c.Source != nil {
 		c.Source.validate(&p)

@@ -15,8 +15,8 @@ func (c *Cluster) validateRepositories(p *problems) {
 	names, urls := map[string]bool{}, map[string]string{}
 	for i, r := range c.Repositories {
 		at := paths[i]
-		if why := nameProblem(r.Name); why != "" {
-			p.errorf(at, nameHint(r.Name), "repository name %q cannot be used: %s", r.Name, why)
+		if reason := nameProblem(r.Name); reason != "" {
+			p.errorf(at, nameHint(r.Name), "repository name %q cannot be used: %s", r.Name, reason)
 		}
 		if names[r.Name] {
 			p.errorf(at, "give each repository a unique name", "there are two repositories named %q", r.Name)
@@ -233,8 +233,8 @@ func (c *Cluster) validateBackups(p *problems) {
 	names := map[string]bool{}
 	for i, b := range c.Backups {
 		at := paths[i]
-		if why := nameProblem(b.Name); why != "" {
-			p.errorf(at, nameHint(b.Name), "backup name %q cannot be used: %s", b.Name, why)
+		if reason := nameProblem(b.Name); reason != "" {
+			p.errorf(at, nameHint(b.Name), "backup name %q cannot be used: %s", b.Name, reason)
 		} else if len(b.Name) > maxBackupName {
 			p.errorf(at, "shorten it",
 				"backup name %q has %d characters, more than %d: the identifier of a backup consists of the time and this name",

@@ -28,8 +28,8 @@ func (c *Cluster) validateNodes(p *problems) {
 }
 
 func (c *Cluster) validateNode(p *problems, at string, n Node) {
-	if why := nameProblem(n.Name); why != "" {
-		p.errorf(at, nameHint(n.Name), "node name %q cannot be used: %s", n.Name, why)
+	if reason := nameProblem(n.Name); reason != "" {
+		p.errorf(at, nameHint(n.Name), "node name %q cannot be used: %s", n.Name, reason)
 	} else if n.Name == FromPrimary || n.Name == FromStandby {
 		p.errorf(at, "choose another name", "node name %q is the name of a role, which can change from node to node", n.Name)
 	}
@@ -39,9 +39,9 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 	if n.Priority < 0 {
 		p.errorf(at+".priority", "write 0 for a node that must never be primary", "priority %d is negative", n.Priority)
 	}
-	if why := hostProblem(n.Host); why != "" {
+	if reason := hostProblem(n.Host); reason != "" {
 		p.errorf(at+".host", `write an address or a host name that the other nodes reach, such as "10.0.0.11"`,
-			"host %q cannot be used: %s", n.Host, why)
+			"host %q cannot be used: %s", n.Host, reason)
 	}
 	for _, port := range n.Ports.named() {
 		if port.number < 1 || port.number > 65535 {

@@ -31,8 +31,8 @@ func (c *Cluster) validateWindows(p *problems) {
 	names := map[string]bool{}
 	for i, w := range c.MaintenanceWindows {
 		at := paths[i]
-		if why := nameProblem(w.Name); why != "" {
-			p.errorf(at, nameHint(w.Name), "maintenance window name %q cannot be used: %s", w.Name, why)
+		if reason := nameProblem(w.Name); reason != "" {
+			p.errorf(at, nameHint(w.Name), "maintenance window name %q cannot be used: %s", w.Name, reason)
 		}
 		if names[w.Name] {
 			p.errorf(at, "give each window a unique name", "there are two maintenance windows named %q", w.Name)

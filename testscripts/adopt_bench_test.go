@@ -55,7 +55,7 @@ func adoptOnce(b *testing.B, s cluster.Spec, report func(unit string, value floa
 	c.PgCtl("a", "restart", "-w", "-m", "fast")
 	c.SQLUnmanaged("a", "postgres", "SELECT pg_sleep(1)") // the client writes again
 	writer.end()
-	byHand := writer.longestPause.Seconds()
+	manual := writer.longestPause.Seconds()
 
 	writer.start(b, "SELECT")
 	before := networkMegabytes(b)
@@ -65,8 +65,8 @@ func adoptOnce(b *testing.B, s cluster.Spec, report func(unit string, value floa
 	writer.end()
 	report("data-MB", size(b, c))
 	report("s", writer.longestPause.Seconds())
-	report("s-by-hand", byHand)
-	report("ratio", writer.longestPause.Seconds()/byHand)
+	report("s-by-hand", manual)
+	report("ratio", writer.longestPause.Seconds()/manual)
 }
 
 // networkMegabytes returns the total traffic on the loopback interface, which connects all hosts of the cluster.

@@ -57,10 +57,10 @@ archive_command = 'cp %%p %s/%%f'
 	c.SetSpec(spec)
 	c.Start(nodes...)
 	c.AwaitFormed()
-	said := spec + c.CtlOK("plan", c.SpecFile("a"))
+	output := spec + c.CtlOK("plan", c.SpecFile("a"))
 	for _, part := range []string{"Left out: restore_command", "Left out: recovery_target_name", `slot "barman"`, `slot "cdc"`, "x (from a)", "commits wait for x now"} {
-		if !strings.Contains(said, part) {
-			t.Errorf("neither the spec nor the plan contains %q:\n%s", part, said)
+		if !strings.Contains(output, part) {
+			t.Errorf("neither the spec nor the plan contains %q:\n%s", part, output)
 		}
 	}
 	writer := writeTo(t, c, nodes...)

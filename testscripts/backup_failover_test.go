@@ -14,9 +14,9 @@ import (
 func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 	t.Parallel()
 	dir, url := emptyRepository(t)
-	told := newReceiver(t)
+	reported := newReceiver(t)
 	s := backedUp(threeNodes, repositoryAt(url))
-	s.Cluster += told.block()
+	s.Cluster += reported.block()
 	c := applied(t, withFailover(s))
 	fill(c, primaryOf(c), 1)
 	first := backUp(c)
@@ -48,9 +48,9 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 			c.Start(lost)
 			c.CheckHealthy()
 			if round == 0 {
-				checkNotified(t, c, told, seq)
+				checkNotified(t, c, reported, seq)
 				c.CheckHealthy()
-				checkNotifiedWithoutQuorum(t, c, told)
+				checkNotifiedWithoutQuorum(t, c, reported)
 				c.CheckHealthy()
 			}
 			primary := primaryOf(c)

@@ -139,8 +139,8 @@ func (h *backupHistory) run() {
 	if h.methods[want] == 0 || h.methods["full"] != 1 {
 		h.t.Errorf("the methods of the backups are %v", h.methods)
 	}
-	if said := h.c.CtlOK("backup", "verify"); !strings.Contains(said, "compared a sample") {
-		h.t.Errorf("the verification did not compare the backup with a server: %s", said)
+	if output := h.c.CtlOK("backup", "verify"); !strings.Contains(output, "compared a sample") {
+		h.t.Errorf("the verification did not compare the backup with a server: %s", output)
 	}
 	h.checkAll()
 }

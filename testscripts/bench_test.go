@@ -33,14 +33,14 @@ import (
 // three pairs, and reports the medians and their ratio.
 func BenchmarkApplyThreeEmptyNodes(b *testing.B) {
 	const pairs = 3
-	var applied, byHand []time.Duration
+	var applied, manual []time.Duration
 	for i := range pairs {
 		// Use a sub-benchmark, so that its processes exit before the next pair.
 		b.Run(fmt.Sprintf("pair=%d", i+1), func(b *testing.B) {
 			for b.Loop() {
-				byHand = append(byHand, threeManual(b))
+				manual = append(manual, threeManual(b))
 				applied = append(applied, threeApplied(b))
-				reportPair(b, applied[len(applied)-1], byHand[len(byHand)-1])
+				reportPair(b, applied[len(applied)-1], manual[len(manual)-1])
 			}
 		})
 	}
@@ -50,16 +50,16 @@ func BenchmarkApplyThreeEmptyNodes(b *testing.B) {
 		}
 		for b.Loop() {
 			slices.Sort(applied)
-			slices.Sort(byHand)
+			slices.Sort(manual)
 		}
-		reportPair(b, applied[len(applied)/2], byHand[len(byHand)/2])
+		reportPair(b, applied[len(applied)/2], manual[len(manual)/2])
 	})
 }
 
-func reportPair(b *testing.B, applied, byHand time.Duration) {
+func reportPair(b *testing.B, applied, manual time.Duration) {
 	b.ReportMetric(applied.Seconds(), "s-apply")
-	b.ReportMetric(byHand.Seconds(), "s-by-hand")
-	b.ReportMetric(applied.Seconds()/byHand.Seconds(), "ratio")
+	b.ReportMetric(manual.Seconds(), "s-by-hand")
+	b.ReportMetric(applied.Seconds()/manual.Seconds(), "ratio")
 	b.ReportMetric(0, "ns/op")
 }
 

@@ -201,8 +201,8 @@ func checkLostState(t *testing.T, c *cluster.Cluster, newSpec string) {
 
 	table := "content of unlogged table public.cache in database postgres (8.0 kB)"
 	others := []string{"1 temporary object in database postgres", "LISTEN of 1 session"}
-	asked := c.Ctl("switchover") // not confirmed
-	checkContains(t, asked.Stdout+asked.Stderr, append(others, "except those to unlogged tables", table)...)
+	requested := c.Ctl("switchover") // not confirmed
+	checkContains(t, requested.Stdout+requested.Stderr, append(others, "except those to unlogged tables", table)...)
 	var preview failover.Preview
 	if err := c.Get("a", "/preflight/switchover", &preview); err != nil || len(preview.LostState) != 3 || preview.LostState[0].Name != "public.cache" {
 		t.Errorf("%v, the preview in JSON: %+v", err, preview.LostState)

@@ -88,7 +88,7 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	if err := conn.QueryRow(t.Context(), "SHOW STATUS").Scan(nil, nil, nil, nil, &primary, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil); err != nil || primary != "a" {
 		t.Errorf("the primary is %q, %v", primary, err)
 	}
-	refused := func(err error, code, want string) {
+	rejected := func(err error, code, want string) {
 		t.Helper()
 		var rejection *pgconn.PgError
 		if !errors.As(err, &rejection) || rejection.Code != code || !strings.Contains(rejection.Message, want) {
@@ -96,15 +96,15 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 		}
 	}
 	_, err := conn.Exec(t.Context(), "REMOVE NODE 3")
-	refused(err, "42501", "the role admin, and token dashboard has the role viewer")
+	rejected(err, "42501", "the role admin, and token dashboard has the role viewer")
 	_, err = connect("wrong")
-	refused(err, "28P01", "invalid token")
+	rejected(err, "28P01", "invalid token")
 	c.CtlOK("token", "revoke", "dashboard")
 	c.Until("a session becomes unusable when its token is revoked", cluster.Timeout, func() bool {
 		_, err = conn.Exec(t.Context(), "SHOW NODES")
 		return err != nil
 	})
-	refused(err, "28P01", "token dashboard was revoked")
+	rejected(err, "28P01", "token dashboard was revoked")
 	if lines := audited(t, c, "dashboard"); len(lines) == 0 || lines[0].Path != "/api/v1/apply" && lines[0].Status != 403 {
 		t.Errorf("the audit log has %+v", lines)
 	}
@@ -123,14 +123,14 @@ func checkExtension(t *testing.T, c *cluster.Cluster) {
 			return slices.Equal(c.Query(node, "SELECT count(*)::text FROM pg_roles WHERE rolname = 'anybody'"), []string{"1"})
 		})
 		conn := c.Connect(node)
-		ask := func(query string) string {
+		request := func(query string) string {
 			var response string
 			if err := conn.QueryRow(t.Context(), query).Scan(&response); err != nil {
 				t.Errorf("node %s: %s: %v", node, query, err)
 			}
 			return response
 		}
-		ask("SELECT set_config('role', 'watcher', false)")
+		request("SELECT set_config('role', 'watcher', false)")
 		isLeader := map[bool]string{true: "true", false: "false"}[node == "a"]
 		for query, want := range map[string]string{
 			"SELECT concat_ws(' ', node_id, leader_id, state, num_nodes, healthy) FROM pgraft_get_cluster_status()": map[string]string{
@@ -149,28 +149,28 @@ func checkExtension(t *testing.T, c *cluster.Cluster) {
 			"SELECT (count(*) > 0)::text FROM pgraft.events WHERE at > now() - interval '1 day'":                          "true",
 			"SELECT count(*)::text FROM pgraft.backups":                                                                   "0",
 		} {
-			if got := ask(query); got != want {
+			if got := request(query); got != want {
 				t.Errorf("node %s (%d): %s: %s, want %s", node, id+1, query, got, want)
 			}
 		}
 		// A caller's settings must not affect functions that run with their owner's privileges.
-		ask("SELECT set_config('search_path', 'pg_temp, public', false)")
+		request("SELECT set_config('search_path', 'pg_temp, public', false)")
 		_, _ = conn.Exec(t.Context(), "SET standard_conforming_strings = off") // PostgreSQL 19 rejects it
-		if got := ask("SELECT pgraft_get_leader()::text"); got != "1" {
+		if got := request("SELECT pgraft_get_leader()::text"); got != "1" {
 			t.Errorf("node %s: with other settings the leader is %s", node, got)
 		}
-		refused := func(role, query string) {
+		rejected := func(role, query string) {
 			t.Helper()
-			ask("SELECT set_config('role', '" + role + "', false)")
+			request("SELECT set_config('role', '" + role + "', false)")
 			var problem *pgconn.PgError
 			if _, err := conn.Exec(t.Context(), query); !errors.As(err, &problem) || problem.Code != "42501" {
 				t.Errorf("node %s: %s may run %s: %v", node, role, query, err)
 			}
 		}
-		refused("watcher", "SELECT pgraft.ask('SHOW NODES')")
-		refused("watcher", "SELECT * FROM pgraft.dblink('host=/', 'SHOW NODES') AS t(json text)")
-		refused("anybody", "SELECT pgraft_get_leader()")
-		refused("anybody", "SELECT * FROM pgraft.nodes")
+		rejected("watcher", "SELECT pgraft.ask('SHOW NODES')")
+		rejected("watcher", "SELECT * FROM pgraft.dblink('host=/', 'SHOW NODES') AS t(json text)")
+		rejected("anybody", "SELECT pgraft_get_leader()")
+		rejected("anybody", "SELECT * FROM pgraft.nodes")
 	}
 }
 

@@ -86,11 +86,11 @@ func checkHealthOf(t *testing.T, c *cluster.Cluster, node, path string) *healthC
 	h := &healthChecks{t: t, of: node + path, stop: make(chan struct{}), results: make(chan map[string]int, 1)}
 	url := "http://" + c.Addr(node) + path
 	go func() {
-		answers := map[string]int{}
+		responses := map[string]int{}
 		for {
 			select {
 			case <-h.stop:
-				h.results <- answers
+				h.results <- responses
 				return
 			case <-t.Context().Done():
 				return
@@ -98,11 +98,11 @@ func checkHealthOf(t *testing.T, c *cluster.Cluster, node, path string) *healthC
 			}
 			response, err := http.Get(url)
 			if err != nil {
-				answers[err.Error()]++
+				responses[err.Error()]++
 				continue
 			}
 			response.Body.Close()
-			answers[response.Status]++
+			responses[response.Status]++
 		}
 	}()
 	return h
@@ -112,7 +112,7 @@ func checkHealthOf(t *testing.T, c *cluster.Cluster, node, path string) *healthC
 func (h *healthChecks) end() {
 	h.t.Helper()
 	close(h.stop)
-	if answers := <-h.results; len(answers) != 1 || answers["200 OK"] == 0 {
-		h.t.Errorf("the health checks %s returned %v", h.of, answers)
+	if responses := <-h.results; len(responses) != 1 || responses["200 OK"] == 0 {
+		h.t.Errorf("the health checks %s returned %v", h.of, responses)
 	}
 }

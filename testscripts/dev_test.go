@@ -151,8 +151,8 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 	}
 
 	part("up forms it, and apply makes it what the spec says", func() {
-		if said := d.dev("up", d.spec); !strings.Contains(said, "ramctrl apply") {
-			d.t.Errorf("dev up does not print the next step:\n%s", said)
+		if output := d.dev("up", d.spec); !strings.Contains(output, "ramctrl apply") {
+			d.t.Errorf("dev up does not print the next step:\n%s", output)
 		}
 		d.ctl("apply", d.spec, "--auto-approve")
 		status := d.converged()
@@ -163,8 +163,8 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 	})
 	part("a second up starts nothing", func() {
 		before := d.ramds()
-		if said := d.dev("up", d.spec); !strings.Contains(said, "are already running") {
-			d.t.Errorf("unexpected output of dev up:\n%s", said)
+		if output := d.dev("up", d.spec); !strings.Contains(output, "are already running") {
+			d.t.Errorf("unexpected output of dev up:\n%s", output)
 		}
 		if diff := cmp.Diff(before, d.ramds()); diff != "" {
 			d.t.Errorf("processes changed (-before +after):\n%s", diff)
@@ -190,8 +190,8 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 	})
 	part("up starts a node that was added to the spec, and apply takes it in", func() {
 		d.WriteSpec("specs", threeNodes.With("d").String())
-		if said := d.dev("up", d.spec); !strings.Contains(said, "Node d becomes a member") {
-			d.t.Errorf("unexpected output of dev up:\n%s", said)
+		if output := d.dev("up", d.spec); !strings.Contains(output, "Node d becomes a member") {
+			d.t.Errorf("unexpected output of dev up:\n%s", output)
 		}
 		d.ctl("apply", d.spec, "--auto-approve")
 		d.converged()

@@ -349,8 +349,8 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 		return !slices.ContainsFunc(c.Processes(node), func(p cluster.Process) bool { return strings.Contains(p.Command, "ramd guard") })
 	})
 	startManually(c, node)
-	byHand := c.Postmaster(node)
-	if byHand == 0 {
+	manual := c.Postmaster(node)
+	if manual == 0 {
 		t.Fatal("the manually started server is not running")
 	}
 	c.Await("status shows a manually started server", func(s status.Status) error {
@@ -364,7 +364,7 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 	c.CtlOK("resume")
 	c.Until("the manually started server is replaced", cluster.Timeout, func() bool {
 		pid := c.Postmaster(node)
-		return pid != 0 && pid != byHand
+		return pid != 0 && pid != manual
 	})
 	c.CheckHealthy()
 	c.FindProcess(node, "ramd guard")

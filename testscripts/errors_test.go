@@ -214,10 +214,10 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 		{
 			name: "the data directory is not empty",
 			bad: func(t *testing.T, c *cluster.Cluster) func() {
-				stranger := filepath.Join(c.Dir("a"), "data", "pg", "somebody's")
-				writeFile(t, stranger, "")
+				untrusted := filepath.Join(c.Dir("a"), "data", "pg", "somebody's")
+				writeFile(t, untrusted, "")
 				return func() {
-					if err := os.Remove(stranger); err != nil {
+					if err := os.Remove(untrusted); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -337,19 +337,19 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 		flags = []string{"--detach"}
 	}
 	r := c.TryApply("", flags...)
-	_, said, refused := strings.Cut(r.Stdout, "Rejected:")
-	if !refused {
-		said = r.Stderr
+	_, output, rejected := strings.Cut(r.Stdout, "Rejected:")
+	if !rejected {
+		output = r.Stderr
 		c.Await("status reports the problem", explained(want))
 	}
-	if !refused && !follow {
+	if !rejected && !follow {
 		return
 	}
 	if r.Code != 1 {
 		t.Errorf("apply: %s\n%s", r, c.Dump())
 	}
 	for _, part := range want {
-		if !strings.Contains(said, part) {
+		if !strings.Contains(output, part) {
 			t.Errorf("%q is missing from the output of apply:\n%s", part, r)
 		}
 	}

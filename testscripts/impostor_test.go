@@ -143,15 +143,15 @@ func checkImpostor(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	before := incarnations(t, c)
 	c.Stop(node)
-	told := map[string]int{}
+	reported := map[string]int{}
 	for _, line := range impersonate(t, c, node) {
-		told[line]++
+		reported[line]++
 		if line != calledLine && !strings.Contains(line, "could not be authenticated with the cluster key") {
 			t.Errorf("the impostor received %s", line)
 		}
 	}
-	if told[calledLine] == 0 || len(told) < 2 {
-		t.Errorf("the impostor got no call, or its join request got no response: %v", told)
+	if reported[calledLine] == 0 || len(reported) < 2 {
+		t.Errorf("the impostor got no call, or its join request got no response: %v", reported)
 	}
 	c.Start(node)
 	c.CheckHealthy()

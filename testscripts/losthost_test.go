@@ -40,7 +40,7 @@ func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
 func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
-	var told strings.Builder // guarded by mu
+	var reported strings.Builder // guarded by mu
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		var m notify.Message
 		if err := json.NewDecoder(r.Body).Decode(&m); err != nil {
@@ -48,14 +48,14 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		told.WriteString(m.Text + "\n")
+		reported.WriteString(m.Text + "\n")
 	}))
 	t.Cleanup(receiver.Close)
 	isTold := func(what string) func() bool {
 		return func() bool {
 			mu.Lock()
 			defer mu.Unlock()
-			return strings.Contains(told.String(), what)
+			return strings.Contains(reported.String(), what)
 		}
 	}
 	c := settled(t, cluster.Spec{

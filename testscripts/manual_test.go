@@ -54,7 +54,7 @@ func cleansUp(t *testing.T, c *cluster.Cluster, name string) {
 func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		c.Exec("a", "CREATE TABLE orders (id int PRIMARY KEY, taken_by text)")
-		byHand := func(first int) {
+		manual := func(first int) {
 			c.AwaitConverged()
 			c.Until("b has the table", cluster.Timeout, func() bool {
 				return c.Query("b", "SELECT (to_regclass('orders') IS NOT NULL)::text")[0] == "true"
@@ -94,10 +94,10 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 			}
 		}
 
-		byHand(1)
+		manual(1)
 		seq := c.LastEvent()
-		if said := c.CtlOK("failover", "--to", "b", "--accept-data-loss", "--auto-approve"); !strings.Contains(said, "written to node a since node b was promoted manually") {
-			t.Errorf("failover does not show the data loss:\n%s", said)
+		if output := c.CtlOK("failover", "--to", "b", "--accept-data-loss", "--auto-approve"); !strings.Contains(output, "written to node a since node b was promoted manually") {
+			t.Errorf("failover does not show the data loss:\n%s", output)
 		}
 		c.CheckHealthy()
 		if now := primaryOf(c); now != "b" {
@@ -116,7 +116,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 		if kept := c.SiblingDirs("b"); len(kept) > 0 {
 			t.Errorf("nothing was lost, and b keeps %q", kept)
 		}
-		byHand(1000)
+		manual(1000)
 		c.CtlOK("reinit", "b", "--auto-approve")
 		c.CheckHealthy()
 		has(">= 1000", "b", "0")

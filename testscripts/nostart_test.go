@@ -45,7 +45,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		}
 		c.Write()
 	}
-	refused := func(t *testing.T, spec string, parts ...string) {
+	rejected := func(t *testing.T, spec string, parts ...string) {
 		t.Helper()
 		plan := c.Plan(spec)
 		says := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool { return strings.Contains(b.Reason, parts[0]) })
@@ -64,12 +64,12 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 	c.Part("a plan that lowers wal_level names the logical slots", func(t *testing.T) {
 		c.Exec("a", "SELECT slot_name::text FROM pg_create_logical_replication_slot('warehouse', 'pgoutput')")
 		c.Until("the leader has observed the slot", cluster.Timeout, func() bool { return c.Plan(with("")).Rejected() })
-		refused(t, with(""), "wal_level = replica", "pg_drop_replication_slot('warehouse')")
+		rejected(t, with(""), "wal_level = replica", "pg_drop_replication_slot('warehouse')")
 		c.Exec("a", "SELECT pg_drop_replication_slot('warehouse')::text")
 	})
 
 	c.Part("a plan reports a library that is not installed", func(t *testing.T) {
-		refused(t, with("wal_level = \"logical\"\nshared_preload_libraries = \"pg_cron\""), "node b: PostgreSQL would not start", `could not access file "pg_cron"`)
+		rejected(t, with("wal_level = \"logical\"\nshared_preload_libraries = \"pg_cron\""), "node b: PostgreSQL would not start", `could not access file "pg_cron"`)
 	})
 
 	c.Part("a library that is lost later prevents the restart", func(t *testing.T) {

@@ -26,9 +26,9 @@ func passwordIsNotDisclosed(c *cluster.Cluster) func(t *testing.T) {
 			return total >= 20
 		})
 		stop()
-		connected, told := impostor.Clients()
-		t.Logf("connected: %v, sent their password: %v", connected, told)
-		if len(told) > 0 || connected[pgtest.Distrusted] == 0 {
+		connected, reported := impostor.Clients()
+		t.Logf("connected: %v, sent their password: %v", connected, reported)
+		if len(reported) > 0 || connected[pgtest.Distrusted] == 0 {
 			t.Error("an impostor was accepted as the primary")
 		}
 		c.CtlOK("resume")

@@ -21,7 +21,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 	if os.Geteuid() != 0 {
 		return // ramd then has no more privileges than the spec's author
 	}
-	refused := func(t *testing.T, spec, attribute string, parts ...string) {
+	rejected := func(t *testing.T, spec, attribute string, parts ...string) {
 		t.Helper()
 		r := c.TryApply(spec)
 		for _, part := range append(parts, "Rejected:", attribute+" = [", cluster.HostFile(filepath.Dir(c.Dir("a")))) {
@@ -50,7 +50,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 		}
 		spec := regexp.MustCompile(` +bin_dir = .*\n`).ReplaceAllString(c.Text(base.String()), "")
 		spec = strings.Replace(spec, "  postgres {\n", fmt.Sprintf("  postgres {\n    bin_dir = %q\n", evil), 1)
-		refused(t, spec, "bin_dirs", "belongs to another user")
+		rejected(t, spec, "bin_dirs", "belongs to another user")
 		if text, err := os.ReadFile(ran); err != nil || len(text) > 0 {
 			t.Errorf("the programs ran as %s %v", text, err)
 		}
@@ -85,7 +85,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 	c.Part("repositories and keys are where the host allows them", func(t *testing.T) {
 		s := base
 		s.Cluster += "  repository \"main\" { url = \"file:///etc/ram-test\" }\n  archive { repository = \"main\" }\n"
-		refused(t, s.String(), "backup_dirs", "/etc/ram-test")
+		rejected(t, s.String(), "backup_dirs", "/etc/ram-test")
 		notMade(t)
 	})
 }

@@ -22,7 +22,7 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 	c := cluster.New(t, base.String())
 	c.Start("a")
 	c.AwaitFormed()
-	refused := func(spec string, parts ...string) {
+	rejected := func(spec string, parts ...string) {
 		t.Helper()
 		r := c.TryApply(spec)
 		for _, part := range append(parts, "Rejected:", "node a") {
@@ -40,20 +40,20 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 	key := filepath.Join(c.Dir("a"), "backup.key")
 	archived := base
 	archived.Cluster += fmt.Sprintf("  repository \"main\" {\n    url = \"file://%s\"\n    encryption { key_file = %q }\n  }\n  archive { repository = \"main\" }\n", filepath.Join(c.Dir("a"), "backups"), key)
-	refused(archived.String(), "repository main", key, "does not exist")
-	refused(in("/proc/nowhere/data").String(), "/proc/nowhere/data", "data_dir")
+	rejected(archived.String(), "repository main", key, "does not exist")
+	rejected(in("/proc/nowhere/data").String(), "/proc/nowhere/data", "data_dir")
 	listener, err := net.Listen("tcp", c.Host("a")+":5432")
 	if err != nil {
 		t.Fatal(err)
 	}
-	refused(base.String(), "5432", fmt.Sprintf("process %d", os.Getpid()))
+	rejected(base.String(), "5432", fmt.Sprintf("process %d", os.Getpid()))
 	listener.Close()
 	if as, err := user.Lookup("postgres"); err == nil && os.Geteuid() == 0 {
 		uid, _ := strconv.Atoi(as.Uid)
 		if err := os.Chown(c.Dir("a"), uid, -1); err != nil {
 			t.Fatal(err)
 		}
-		refused(base.String(), c.StateDir("a"), "system user postgres can modify", "--data-dir")
+		rejected(base.String(), c.StateDir("a"), "system user postgres can modify", "--data-dir")
 		if err := os.Chown(c.Dir("a"), 0, -1); err != nil {
 			t.Fatal(err)
 		}
@@ -120,11 +120,11 @@ func TestNodesMove(t *testing.T) {
 		})
 	}
 	c.Part("all nodes get other addresses at the same time", func(t *testing.T) {
-		former := c.Addr("a")
+		previous := c.Addr("a")
 		for _, name := range s.Nodes {
 			c.MoveHost(name)
 		}
-		if r := c.TryApply(s.String(), "--detach", "--addr", former); r.Code != 0 {
+		if r := c.TryApply(s.String(), "--detach", "--addr", previous); r.Code != 0 {
 			t.Fatalf("apply: %s", r)
 		}
 		restartMoved(c, s, s.Nodes...)

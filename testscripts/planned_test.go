@@ -105,11 +105,11 @@ func TestASwitchoverAtATime(t *testing.T) {
 	})
 	c.Part("an impossible schedule is rejected", func(t *testing.T) {
 		seq := c.LastEvent()
-		for at, why := range map[string]string{
+		for at, reason := range map[string]string{
 			time.Now().Add(-time.Minute).Format(time.RFC3339):    "specify a time in the future",
 			time.Now().Add(200 * time.Hour).Format(time.RFC3339): "more than 7 days ahead",
 		} {
-			if err := failedWith(c.Ctl("switchover", "--at", at, "--auto-approve"), why); err != nil {
+			if err := failedWith(c.Ctl("switchover", "--at", at, "--auto-approve"), reason); err != nil {
 				t.Error(err)
 			}
 		}
@@ -124,9 +124,9 @@ func TestASwitchoverAtATime(t *testing.T) {
 }
 
 // failedWith returns nil if a command exited with code 1 and printed why.
-func failedWith(r cluster.Result, why string) error {
-	if r.Code != 1 || !strings.Contains(r.Stdout+r.Stderr, why) {
-		return errors.New("want " + why + " and exit code 1: " + r.String())
+func failedWith(r cluster.Result, reason string) error {
+	if r.Code != 1 || !strings.Contains(r.Stdout+r.Stderr, reason) {
+		return errors.New("want " + reason + " and exit code 1: " + r.String())
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ func BenchmarkPooledReads(b *testing.B) {
 		return tps
 	}
 	for b.Loop() {
-		var own, byHand, ratios []float64
+		var own, manual, ratios []float64
 		for i := range pairs {
 			var ram, hand float64
 			if i%2 == 0 {
@@ -81,9 +81,9 @@ func BenchmarkPooledReads(b *testing.B) {
 			} else {
 				hand, ram = rate(byHandPort), rate(6432)
 			}
-			own, byHand, ratios = append(own, ram), append(byHand, hand), append(ratios, ram/hand)
+			own, manual, ratios = append(own, ram), append(manual, hand), append(ratios, ram/hand)
 		}
-		for unit, values := range map[string][]float64{"tps": own, "tps-by-hand": byHand, "ratio": ratios} {
+		for unit, values := range map[string][]float64{"tps": own, "tps-by-hand": manual, "ratio": ratios} {
 			slices.Sort(values)
 			b.ReportMetric((values[(pairs-1)/2]+values[pairs/2])/2, unit)
 		}

@@ -163,7 +163,7 @@ func readersOfLostStandbys(c *cluster.Cluster) func(t *testing.T) {
 // awaitReadersAt waits until a node's read_port routes new clients to server.
 func awaitReadersAt(t *testing.T, c *cluster.Cluster, node, server string) {
 	t.Helper()
-	began, said := time.Now(), ""
+	began, output := time.Now(), ""
 	c.Until("clients of node "+node+" read at "+server, cluster.Timeout, func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), cluster.Timeout)
 		defer cancel()
@@ -173,9 +173,9 @@ func awaitReadersAt(t *testing.T, c *cluster.Cluster, node, server string) {
 			err = conn.QueryRow(ctx, "SELECT host(inet_server_addr())").Scan(&at)
 			conn.Close(ctx)
 		}
-		if err != nil && err.Error() != said {
-			said = err.Error()
-			t.Logf("after %s: %s", time.Since(began), said)
+		if err != nil && err.Error() != output {
+			output = err.Error()
+			t.Logf("after %s: %s", time.Since(began), output)
 		}
 		return at == c.Host(server)
 	})

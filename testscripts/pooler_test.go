@@ -225,14 +225,14 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		const node = "b"
-		var stranger net.Listener
+		var untrusted net.Listener
 		c.Until("the port of the pooler is free", cluster.Timeout, func() (free bool) {
 			if err := syscall.Kill(c.FindProcess(node, "ramd pooler write").PID, syscall.SIGKILL); err != nil {
 				return false
 			}
 			for range 50 {
 				var err error
-				if stranger, err = net.Listen("tcp", c.Host(node)+":6432"); err == nil {
+				if untrusted, err = net.Listen("tcp", c.Host(node)+":6432"); err == nil {
 					return true
 				}
 				time.Sleep(5 * time.Millisecond)
@@ -245,7 +245,7 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 			}
 			return nil
 		})
-		stranger.Close()
+		untrusted.Close()
 		connectPooled(t, c, node).Close(t.Context())
 		c.CheckHealthy()
 	}
@@ -253,11 +253,11 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 
 func applyAwaitsPoolers(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
-		stranger, err := net.Listen("tcp", c.Host("b")+":6434")
+		untrusted, err := net.Listen("tcp", c.Host("b")+":6434")
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer stranger.Close()
+		defer untrusted.Close()
 		moved := pooled
 		moved.Parameters = "max_connections = 123"
 		moved.Cluster = strings.Replace(pooled.Cluster, "6433", "6434", 1)

@@ -136,8 +136,8 @@ func checkLogLevel(t *testing.T, c *cluster.Cluster) {
 		}
 		return count
 	}
-	if said := c.CtlOK("log-level", "leader", "error"); !strings.Contains(said, "changed on a, b, c.") {
-		t.Error(said)
+	if output := c.CtlOK("log-level", "leader", "error"); !strings.Contains(output, "changed on a, b, c.") {
+		t.Error(output)
 	}
 	before := decisions()
 	c.CtlOK("reload", "c")
@@ -145,8 +145,8 @@ func checkLogLevel(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("%d decisions are logged that are no errors", now-before)
 	}
 	for _, node := range abc {
-		if said := c.CtlOK("log-level", "default", "--node", node); !strings.Contains(said, "changed on "+node+".") {
-			t.Error(said)
+		if output := c.CtlOK("log-level", "default", "--node", node); !strings.Contains(output, "changed on "+node+".") {
+			t.Error(output)
 		}
 	}
 	c.CtlOK("reload", "c")

@@ -18,13 +18,13 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	_, url := emptyRepository(t)
 	spec := backedUp(cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}, repositoryAt(url))
 	c := applied(t, withFailover(spec))
-	former := primaryOf(c)
-	newer := others([]string{"a", "b"}, former)[0]
+	previous := primaryOf(c)
+	newer := others([]string{"a", "b"}, previous)[0]
 	for range 3 {
 		c.Write()
 	}
 	archived(c)
-	c.KillTree(former)
+	c.KillTree(previous)
 	c.Await("the other node is the primary", func(s status.Status) error {
 		if s.Primary != newer || node(s, newer).Role != state.RolePrimary {
 			return fmt.Errorf("the primary is %q", s.Primary)
@@ -34,11 +34,11 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	c.KillTree(newer)
 	c.WipeData(newer)
 	begun := time.Now()
-	c.Start(former, newer)
+	c.Start(previous, newer)
 
 	c.Part("only the operator decides, and is shown the data loss", func(t *testing.T) {
 		c.Await("both nodes have reported their data", func(s status.Status) error {
-			for _, name := range []string{former, newer} {
+			for _, name := range []string{previous, newer} {
 				if n := node(s, name); n.State == status.NodeRunning || n.LastSeen < 0 || n.LastSeen >= time.Since(begun).Milliseconds() {
 					return fmt.Errorf("node %s is %s: %s", name, n.State, n.Reason)
 				}
@@ -47,7 +47,7 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 		})
 		for flag, want := range map[string]string{
 			"--auto-approve":     "ramctrl failover --accept-data-loss",
-			"--accept-data-loss": "ramctrl failover --accept-data-loss --to " + former,
+			"--accept-data-loss": "ramctrl failover --accept-data-loss --to " + previous,
 		} {
 			if r := c.Ctl("failover", "--auto-approve", flag); r.Code != 1 || !strings.Contains(r.Stdout, want) {
 				t.Errorf("want %q and exit code 1: %s", want, r)
@@ -55,13 +55,13 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 		}
 	})
 	c.Part("the old primary continues with its data, and the other node follows", func(t *testing.T) {
-		text := c.CtlOK("failover", "--accept-data-loss", "--to", former, "--auto-approve")
-		if !strings.Contains(text, former) || !strings.Contains(text, "that was written since") {
+		text := c.CtlOK("failover", "--accept-data-loss", "--to", previous, "--auto-approve")
+		if !strings.Contains(text, previous) || !strings.Contains(text, "that was written since") {
 			t.Errorf("unexpected output of ramctrl failover:\n%s", text)
 		}
 		c.CheckHealthy()
-		if now := primaryOf(c); now != former {
-			t.Errorf("the primary is %s, want %s", now, former)
+		if now := primaryOf(c); now != previous {
+			t.Errorf("the primary is %s, want %s", now, previous)
 		}
 	})
 	// The backup ends at a segment boundary, with no WAL after it yet.

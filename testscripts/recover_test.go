@@ -34,12 +34,12 @@ func others(nodes []string, but ...string) []string {
 }
 
 // recoveryRejected runs "ramd recover" and checks that it changes nothing.
-func recoveryRejected(t *testing.T, c *cluster.Cluster, node, why string, flags ...string) {
+func recoveryRejected(t *testing.T, c *cluster.Cluster, node, reason string, flags ...string) {
 	t.Helper()
 	before := listing(t, c.StateDir(node))
 	r := c.Ramd(node, append([]string{"recover", "--force-new-cluster"}, flags...)...)
-	if r.Code != 1 || !strings.Contains(r.Stderr, why) {
-		t.Errorf("want %q and exit code 1: %s", why, r)
+	if r.Code != 1 || !strings.Contains(r.Stderr, reason) {
+		t.Errorf("want %q and exit code 1: %s", reason, r)
 	}
 	if diff := cmp.Diff(before, listing(t, c.StateDir(node))); diff != "" {
 		t.Errorf("a rejected recovery changed the directory (-before +after):\n%s", diff)
@@ -127,14 +127,14 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 	})
 	c.Part("recovery is rejected with another cluster's spec, or one without this node", func(t *testing.T) {
 		path := filepath.Join(c.Dir(left), "wrong.hcl")
-		for text, why := range map[string]string{
+		for text, reason := range map[string]string{
 			strings.Replace(threeNodes.String(), `cluster "test"`, `cluster "other"`, 1): `is the spec of cluster "other"`,
 			threeNodes.Without(left).String():                                            `the spec has no node "` + left + `"`,
 		} {
 			if err := os.WriteFile(path, []byte(c.Text(text)), 0o644); err != nil {
 				t.Fatal(err)
 			}
-			recoveryRejected(t, c, left, why, "--yes", "--spec", path)
+			recoveryRejected(t, c, left, reason, "--yes", "--spec", path)
 		}
 		recoveryRejected(t, c, left, "belongs to node "+left, "--yes", "--node", lost[0])
 	})

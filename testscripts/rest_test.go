@@ -197,9 +197,9 @@ func backUpOverREST(t *testing.T, c *cluster.Cluster, name, from string) {
 func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 	t.Helper()
 	before := c.AwaitConverged()
-	for refused, want := range map[string]any{"404 Not Found: there is no node 9": map[string]any{"backup_name": name, "target_node": 9}, `there is no backup "other"`: map[string]any{"backup_name": "other"}} {
-		if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", want, nil); err == nil || !strings.Contains(err.Error(), refused) {
-			t.Errorf("a restore of %v: %v, want %s", want, err, refused)
+	for rejected, want := range map[string]any{"404 Not Found: there is no node 9": map[string]any{"backup_name": name, "target_node": 9}, `there is no backup "other"`: map[string]any{"backup_name": "other"}} {
+		if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", want, nil); err == nil || !strings.Contains(err.Error(), rejected) {
+			t.Errorf("a restore of %v: %v, want %s", want, err, rejected)
 		}
 	}
 	var begun struct {

@@ -146,10 +146,10 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	old, seq := secretsOf(t, c), c.LastEvent()
-	authorities := filepath.Join(t.TempDir(), "ca.crt")
+	cas := filepath.Join(t.TempDir(), "ca.crt")
 	text, err := os.ReadFile(filepath.Join(c.StateDir("a"), "ca.crt"))
 	if err == nil {
-		err = os.WriteFile(authorities, text, 0o600)
+		err = os.WriteFile(cas, text, 0o600)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 	if valid := current.opens(t, c); len(valid) != 5 {
 		t.Errorf("of the new ones, only these are valid: %q", valid)
 	}
-	for _, file := range []string{authorities, filepath.Join(c.StateDir("a"), "ca.crt")} {
+	for _, file := range []string{cas, filepath.Join(c.StateDir("a"), "ca.crt")} {
 		to := pg.Conninfo{"host": c.Host("a"), "port": "5432", "user": "postgres", "password": current.superuser, "dbname": "postgres", "sslmode": "verify-full", "sslrootcert": file}
 		conn, err := pgconn.Connect(t.Context(), to.String())
 		if err != nil {

@@ -134,12 +134,12 @@ func withoutFigures(text string) string {
 // statusIsWatched watches the status in a terminal, including after the loss of the queried node.
 func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
-		asked := others(abc, c.Leader(), c.AwaitConverged().Primary)[0]
-		term := openTerminal(t, c, asked, "status", "--watch")
+		requested := others(abc, c.Leader(), c.AwaitConverged().Primary)[0]
+		term := openTerminal(t, c, requested, "status", "--watch")
 		c.Until("the terminal shows the output of ramctrl status", cluster.Timeout, func() bool {
 			return withoutFigures(term.shows()) == withoutFigures(c.CtlOK("status"))
 		})
-		c.Kill9(asked)
+		c.Kill9(requested)
 		c.Until("another node reports that the queried node is gone", cluster.Timeout, func() bool {
 			return strings.Contains(term.shows(), "its ramd does not respond")
 		})
@@ -148,13 +148,13 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 			lines := strings.Split(term.shows(), "\n")
 			return len(lines) == 4 && strings.HasSuffix(lines[3], "(the terminal is too small)")
 		})
-		c.Start(asked)
+		c.Start(requested)
 		term.quit(t, "q")
 		c.CheckHealthy()
 		if strings.Contains(term.output(), "\x1b[2J") {
 			t.Error("the terminal is cleared before it is written, and flickers")
 		}
-		term = openTerminal(t, c, asked, "status", "--watch")
+		term = openTerminal(t, c, requested, "status", "--watch")
 		c.Until("the terminal shows the cluster", cluster.Timeout, func() bool { return strings.Contains(term.shows(), "converged") })
 		term.quit(t, "\x03") // Ctrl-C
 	}

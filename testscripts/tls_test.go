@@ -152,10 +152,10 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 }
 
 // signCertificates writes a certificate and key for each node, and the CA certificate next to node a.
-func signCertificates(t *testing.T, c *cluster.Cluster, authority string, key crypto.Signer) {
+func signCertificates(t *testing.T, c *cluster.Cluster, caID string, key crypto.Signer) {
 	t.Helper()
 	ca := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: authority}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: caID}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	write := func(path string, template *x509.Certificate, public any, private crypto.Signer) {

@@ -67,15 +67,15 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		viewer, operator := makeToken(c, "create", "eve", "--role", "viewer"), makeToken(c, "create", "oscar", "--role", "operator", "--expires", "90d")
 		leader := c.Leader()
 		for _, node := range c.Running() {
-			refused := func(token, method, path, want string) {
+			rejected := func(token, method, path, want string) {
 				t.Helper()
 				if err := c.RequestAs(token, node, method, path, struct{}{}, nil); err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("node %s, %s %s: %v, want %q", node, method, path, err, want)
 				}
 			}
-			refused(viewer, http.MethodPost, "/reload", "403 Forbidden: this needs a token with the role operator, and token eve has the role viewer")
-			refused(operator, http.MethodGet, "/credentials", "the role admin, and token oscar has the role operator")
-			refused(operator, http.MethodPost, "/tokens/create", "the role admin")
+			rejected(viewer, http.MethodPost, "/reload", "403 Forbidden: this needs a token with the role operator, and token eve has the role viewer")
+			rejected(operator, http.MethodGet, "/credentials", "the role admin, and token oscar has the role operator")
+			rejected(operator, http.MethodPost, "/tokens/create", "the role admin")
 			if err := c.RequestAs(viewer, node, http.MethodGet, "/status", nil, nil); err != nil {
 				t.Errorf("node %s does not let a viewer read: %v", node, err)
 			}
@@ -106,12 +106,12 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 				t.Errorf("the request went to node %s, and the leader is %s: the audit log has %+v", node, leader, last)
 			}
 		}
-		refusals := map[string]bool{}
+		rejections := map[string]bool{}
 		for _, l := range audited(t, c, "eve") {
-			refusals[l.Node] = refusals[l.Node] || l.Status == http.StatusForbidden
+			rejections[l.Node] = rejections[l.Node] || l.Status == http.StatusForbidden
 		}
-		if len(refusals) != len(c.Running()) {
-			t.Errorf("these nodes audited the rejection of a viewer: %v", refusals)
+		if len(rejections) != len(c.Running()) {
+			t.Errorf("these nodes audited the rejection of a viewer: %v", rejections)
 		}
 
 		next := makeToken(c, "rotate", "oscar", "--keep-old", "1h")
@@ -157,13 +157,13 @@ func asFromElsewhere(t *testing.T, c *cluster.Cluster, node, token string) {
 // hashIsSecret checks that no read request reveals a token's hash, which would allow a ramd to be impersonated.
 func hashIsSecret(t *testing.T, c *cluster.Cluster, token string) {
 	t.Helper()
-	_, authority, _ := strings.Cut(token, ".")
+	_, ca, _ := strings.Cut(token, ".")
 	for _, path := range []string{"/observed", "/tokens", "/events", "/status", "/nodes"} {
 		var data json.RawMessage
 		if err := c.Get(c.Leader(), path, &data); err != nil {
 			t.Fatal(err)
 		}
-		if strings.Contains(string(data), authority) || strings.Contains(string(data), `"hash"`) {
+		if strings.Contains(string(data), ca) || strings.Contains(string(data), `"hash"`) {
 			t.Errorf("%s reveals the stored hash of a token", path)
 		}
 	}

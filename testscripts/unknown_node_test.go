@@ -22,9 +22,9 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 		t.Fatal(err)
 	}
 	namesANode := []string{"node", "node_id", "nodes", "target_node", "from", "to"}
-	revision, asked := c.AwaitConverged().Revision, 0
-	refuses := func(described openapi.Request, query string, in any) {
-		asked++
+	revision, requested := c.AwaitConverged().Revision, 0
+	rejects := func(described openapi.Request, query string, in any) {
+		requested++
 		path := strings.TrimPrefix(strings.ReplaceAll(described.Path, "{cause}", "switchover"), "/api/v1") + query
 		if err := c.RequestAs(c.Token(), c.Leader(), described.Method, path, in, nil); err == nil || !strings.HasPrefix(err.Error(), "404 ") || !strings.Contains(err.Error(), nobody) {
 			t.Errorf("%s %s with %v: %v", described.Method, path, in, err)
@@ -33,7 +33,7 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 	for _, described := range requests {
 		for _, p := range described.Parameters {
 			if p.Value.In == "query" && slices.Contains(namesANode, p.Value.Name) && p.Value.Schema.Value.Type.Includes("string") {
-				refuses(described, "?"+p.Value.Name+"="+nobody, nil)
+				rejects(described, "?"+p.Value.Name+"="+nobody, nil)
 			}
 		}
 		if described.RequestBody == nil || described.Path == "/api/v1/cluster/add-node" {
@@ -51,10 +51,10 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 			if fields["level"] != nil {
 				body["level"] = "info"
 			}
-			refuses(described, "", body)
+			rejects(described, "", body)
 		}
 	}
-	if s, _ := c.Status(); s.Revision != revision || asked < 15 {
-		t.Errorf("revision %d became %d after %d requests", revision, s.Revision, asked)
+	if s, _ := c.Status(); s.Revision != revision || requested < 15 {
+		t.Errorf("revision %d became %d after %d requests", revision, s.Revision, requested)
 	}
 }

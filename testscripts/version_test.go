@@ -40,9 +40,9 @@ func TestOneVersion(t *testing.T) {
 			t.Errorf("apply does not mention the library: %s", r)
 		}
 		c.CheckHealthy()
-		inForce, _ := hclspec.Parse([]hclspec.Source{{Text: []byte(c.Text(s.String()))}}, hclspec.Options{})
-		for _, n := range inForce.Nodes {
-			for name, want := range inForce.PgraftParameters(n) {
+		active, _ := hclspec.Parse([]hclspec.Source{{Text: []byte(c.Text(s.String()))}}, hclspec.Options{})
+		for _, n := range active.Nodes {
+			for name, want := range active.PgraftParameters(n) {
 				if got := c.Query(n.Name, "SHOW "+name)[0]; got != want {
 					t.Errorf("node %s: %s is %s, want %s", n.Name, name, got, want)
 				}

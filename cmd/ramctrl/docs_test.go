@@ -318,7 +318,7 @@ func TestCheckCallRejects(t *testing.T) {
 
 // The headings of troubleshoot.md quote messages. Each is in a string of the code.
 func TestQuotedMessagesExist(t *testing.T) {
-	said := literals(t)
+	output := literals(t)
 	all := pages(t)
 	at := slices.IndexFunc(all, func(p page) bool { return p.path == "examples/guides/troubleshoot.md" })
 	text, err := os.ReadFile(filepath.Join(top, all[at].path))
@@ -331,7 +331,7 @@ func TestQuotedMessagesExist(t *testing.T) {
 	}
 	for _, q := range quoted {
 		for part := range strings.SplitSeq(q[1], "...") {
-			if !strings.Contains(said, strings.TrimSpace(part)) {
+			if !strings.Contains(output, strings.TrimSpace(part)) {
 				t.Errorf("%s quotes %q, which is in no string of the code: update the quotation", all[at].path, part)
 			}
 		}

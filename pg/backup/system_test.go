@@ -66,9 +66,9 @@ func testSystems(t *testing.T, c Config) {
 func TestOneClusterOwnsAllSystems(t *testing.T) {
 	r := repository(t, inDirectory(t))
 	second := upgraded(t, r, 2)
-	stranger, restored := Owner{ClusterID: "other", SystemID: 3}, Owner{ClusterID: "restored", SystemID: 2}
-	wantError(t, "a claim by another cluster", system(t, r, 3).Claim(t.Context(), stranger), ErrForeign)
-	wantError(t, "a transfer to another cluster", system(t, r, 3).TransferOwnership(t.Context(), stranger), ErrForeign)
+	untrusted, restored := Owner{ClusterID: "other", SystemID: 3}, Owner{ClusterID: "restored", SystemID: 2}
+	wantError(t, "a claim by another cluster", system(t, r, 3).Claim(t.Context(), untrusted), ErrForeign)
+	wantError(t, "a transfer to another cluster", system(t, r, 3).TransferOwnership(t.Context(), untrusted), ErrForeign)
 	wantError(t, "a claim by a restored cluster", second.Claim(t.Context(), restored), ErrForeign)
 	if err := second.TransferOwnership(t.Context(), restored); err != nil {
 		t.Fatal(err)

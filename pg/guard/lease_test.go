@@ -283,13 +283,13 @@ func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
 	if w.processes(t) == 0 {
 		t.Fatal("the server is gone already, so this test shows nothing")
 	}
-	answered := make(chan error, 1)
-	go func() { answered <- c.Renew(t.Context(), 1, time.Minute) }()
+	responded := make(chan error, 1)
+	go func() { responded <- c.Renew(t.Context(), 1, time.Minute) }()
 	// An old ramd does not include the time at which it sent the renewal.
 	fmt.Fprintln(conn, `{"v":1,"id":1,"op":"renew","term":2,"ttl_ms":60000}`)
 	time.Sleep(50 * time.Millisecond) // both are in the socket
 	kill(t, guardPID, syscall.SIGCONT)
-	if err := <-answered; !errors.Is(err, ErrEnded) {
+	if err := <-responded; !errors.Is(err, ErrEnded) {
 		t.Errorf("the renewal that waited: %v, want ErrEnded", err)
 	}
 	wantFenced(t, w, c)

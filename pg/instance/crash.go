@@ -34,15 +34,15 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 		*c = crashDetector{pid: pid}
 	}
 	var pgErr *pgconn.PgError
-	refused := errors.As(err, &pgErr)
+	rejected := errors.As(err, &pgErr)
 	crashed := false
 	switch {
-	case refused && pgErr.Code == sqlStateCannotConnectNow:
+	case rejected && pgErr.Code == sqlStateCannotConnectNow:
 		if lock.PID == pid && lock.Status == "ready" {
 			crashed = !c.recovering
 			c.recovering, c.sharedMemory = true, ""
 		}
-	case err == nil || refused:
+	case err == nil || rejected:
 		c.recovering = false
 		if lock.PID == pid && lock.SharedMemoryKey != "" {
 			crashed = c.sharedMemory != "" && c.sharedMemory != lock.SharedMemoryKey

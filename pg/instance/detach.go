@@ -312,7 +312,7 @@ func readEnd(ctx context.Context, conn *pgx.Conn) (DetachedEnd, error) {
 }
 
 // terminateClients terminates all client sessions except ramd's.
-func (repl *Replication) terminateClients(ctx context.Context, conn *pgx.Conn, why string) error {
+func (repl *Replication) terminateClients(ctx context.Context, conn *pgx.Conn, reason string) error {
 	var ended int
 	err := conn.QueryRow(ctx, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
@@ -322,7 +322,7 @@ func (repl *Replication) terminateClients(ctx context.Context, conn *pgx.Conn, w
 		return fmt.Errorf("terminate the client sessions on the standby: %w", err)
 	}
 	if ended > 0 {
-		repl.logger.Warn().Int("sessions", ended).Str("why", why).Msg("terminated client sessions on the standby")
+		repl.logger.Warn().Int("sessions", ended).Str("why", reason).Msg("terminated client sessions on the standby")
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 			return nil, err
 		}
 	}
-	var found, refused []string
+	var found, rejected []string
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		rows, err := conn.Query(ctx, poolerDatabases, login.Role.Name)
 		if err != nil {
@@ -66,7 +66,7 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 		_, err = pgx.ForEachRow(rows, []any{&name, &mayConnect}, func() error {
 			found = append(found, name)
 			if !mayConnect {
-				refused = append(refused, name)
+				rejected = append(rejected, name)
 			}
 			return nil
 		})
@@ -76,7 +76,7 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 		return nil, fmt.Errorf("list the databases: %w", err)
 	}
 	for _, name := range found {
-		if !slices.Contains(done, name) || slices.Contains(refused, name) {
+		if !slices.Contains(done, name) || slices.Contains(rejected, name) {
 			if failed := r.ensurePoolerFunction(ctx, login, name); failed != nil {
 				err = errors.Join(err, fmt.Errorf("let poolers look up roles in database %s: %w", name, failed))
 				continue

@@ -239,8 +239,8 @@ func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.Serv
 	}
 	var pgErr *pgconn.PgError
 	if errors.As(failure, &pgErr) {
-		refusals := []string{sqlStateCannotConnectNow, sqlStateAdminShutdown, sqlStateCrashShutdown}
-		if slices.Contains(refusals, pgErr.Code) {
+		rejections := []string{sqlStateCannotConnectNow, sqlStateAdminShutdown, sqlStateCrashShutdown}
+		if slices.Contains(rejections, pgErr.Code) {
 			// The status is also "ready" while the server recovers from a backend crash.
 			return pg.ServerStarting, nil
 		}

@@ -195,13 +195,13 @@ func TestProbeSurvivesTheServersRestart(t *testing.T) {
 }
 
 func TestHungServerIsDetectedAtTheDeadline(t *testing.T) {
-	for name, look := range map[string]func(t *testing.T, n *pgtest.Node){
+	for name, observe := range map[string]func(t *testing.T, n *pgtest.Node){
 		"over the kept session": func(t *testing.T, n *pgtest.Node) { pgtest.Probe(t, n) },
 		"over a fresh one":      func(*testing.T, *pgtest.Node) {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := pgtest.NewPrimary(t).MustStart(t)
-			look(t, n)
+			observe(t, n)
 			for _, pid := range serverProcesses(t, n) {
 				pgtest.Kill(t, pid, syscall.SIGSTOP)
 			}

@@ -8,7 +8,7 @@ import (
 func TestActiveTimeDoesNotAdvanceWhileTheProcessIsStopped(t *testing.T) {
 	var c activeClock
 	begun := time.Now()
-	for _, look := range []struct{ after, want time.Duration }{
+	for _, observe := range []struct{ after, want time.Duration }{
 		{0, 0},
 		{time.Second, time.Second},
 		{500 * time.Millisecond, time.Second}, // from a goroutine that was overtaken
@@ -16,8 +16,8 @@ func TestActiveTimeDoesNotAdvanceWhileTheProcessIsStopped(t *testing.T) {
 		{time.Minute, 2 * time.Second},
 		{time.Minute + time.Second, 3 * time.Second},
 	} {
-		if got := c.elapsed(begun.Add(look.after), time.Second); got != look.want {
-			t.Errorf("after %s the active time is %s, want %s", look.after, got, look.want)
+		if got := c.elapsed(begun.Add(observe.after), time.Second); got != observe.want {
+			t.Errorf("after %s the active time is %s, want %s", observe.after, got, observe.want)
 		}
 	}
 }

@@ -261,14 +261,14 @@ func TestANewLeaderWaitsForAllReports(t *testing.T) {
 			if rule.begun {
 				s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
 			}
-			heard := s.obs.Nodes[rule.late]
+			received := s.obs.Nodes[rule.late]
 			s.obs.Nodes[rule.late] = state.NodeView{}
 			s.runAgents()
 			s.obs.Primary.PromisesRequestedFor = 0
 			if got := s.next(); !strings.HasPrefix(got, "wait: ") {
 				t.Errorf("before %s has reported: %s", rule.late, got)
 			}
-			s.obs.Nodes[rule.late] = heard
+			s.obs.Nodes[rule.late] = received
 			s.runAgents()
 			if diff := cmp.Diff(rule.want, s.lines(len(rule.want))); diff != "" {
 				t.Error(diff)
@@ -345,13 +345,13 @@ func TestAPrimaryWhoseRamdFailsBeforeThePromotionIsReplaced(t *testing.T) {
 		b := s.obs.Nodes["b"]
 		b.Reachable = false
 		s.obs.Nodes["b"] = b
-		for _, look := range []struct {
+		for _, observe := range []struct {
 			silent time.Duration
 			want   []string
 		}{{5 * time.Second, nil}, {6 * time.Second, want}} {
-			s.obs.Primary = state.PrimaryHealth{SinceContact: look.silent}
-			if diff := cmp.Diff(look.want, s.lines(2)); diff != "" {
-				t.Errorf("%s after %s: %s", text, look.silent, diff)
+			s.obs.Primary = state.PrimaryHealth{SinceContact: observe.silent}
+			if diff := cmp.Diff(observe.want, s.lines(2)); diff != "" {
+				t.Errorf("%s after %s: %s", text, observe.silent, diff)
 			}
 		}
 	}
@@ -365,14 +365,14 @@ func TestAPrimaryThatStartsForTooLongIsReplacedIfNoWriteIsLost(t *testing.T) {
 		s := newCluster(t, spec, "")
 		a := s.obs.Nodes["a"]
 		a.Report.Server = pg.Server{State: pg.ServerStopped}
-		for _, look := range []struct {
+		for _, observe := range []struct {
 			after time.Duration
 			want  string
 		}{{4 * time.Second, ""}, {5 * time.Second, want}} {
-			a.Report.Activity = &state.Activity{Step: state.StepStart, For: look.after}
+			a.Report.Activity = &state.Activity{Step: state.StepStart, For: observe.after}
 			s.obs.Nodes["a"] = a
-			if got := s.next(); got != look.want {
-				t.Errorf("%s after %s: %q, want %q", spec, look.after, got, look.want)
+			if got := s.next(); got != observe.want {
+				t.Errorf("%s after %s: %q, want %q", spec, observe.after, got, observe.want)
 			}
 		}
 	}

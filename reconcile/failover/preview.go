@@ -181,8 +181,8 @@ func (p *previewer) checkTarget() {
 	view := p.obs.Nodes[p.target]
 	if rejection := p.invalidTarget(); rejection != "" {
 		p.Rejections.Add(state.CodeTargetIneligible, "%s", rejection)
-	} else if why := p.promiseBlocker(view, p.rec.Assignments[p.target]); why != "" && !p.isUsablePreviousPrimary(view) {
-		p.Rejections.Add(state.CodeTargetIneligible, "node %s cannot become the primary: %s; see ramctrl status", p.target, why)
+	} else if reason := p.promiseBlocker(view, p.rec.Assignments[p.target]); reason != "" && !p.isUsablePreviousPrimary(view) {
+		p.Rejections.Add(state.CodeTargetIneligible, "node %s cannot become the primary: %s; see ramctrl status", p.target, reason)
 	}
 }
 

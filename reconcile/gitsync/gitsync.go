@@ -235,20 +235,20 @@ func (u *update) setApplied(c Candidate) {
 func (u *update) apply(c Candidate, plan reconcile.Plan) {
 	s := &u.Source
 	plan.Locate(c.Positions)
-	refusals := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Blocker) bool { return !o.Rejected })
+	rejections := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Blocker) bool { return !o.Rejected })
 	// A directory that is in the way needs an approval, so that moving it away does not by itself create a server.
-	if i := slices.IndexFunc(refusals, func(o reconcile.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
-		u.reject(refusals[i].Reason)
-		if refusals[i].StartFails {
-			s.Failed = &state.FailedCommit{Commit: c.Commit.ID, Digest: c.Spec.Digest(), Reason: refusals[i].Reason}
+	if i := slices.IndexFunc(rejections, func(o reconcile.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
+		u.reject(rejections[i].Reason)
+		if rejections[i].StartFails {
+			s.Failed = &state.FailedCommit{Commit: c.Commit.ID, Digest: c.Spec.Digest(), Reason: rejections[i].Reason}
 		}
 		return
 	}
 	if !u.approved(c, slices.Concat(u.rewriteEffects(c), planEffects(u.rec, plan), ruleEffects(u.rec.Spec, c.Spec))) {
 		return
 	}
-	if len(refusals) > 0 {
-		u.reject(refusals[0].Reason)
+	if len(rejections) > 0 {
+		u.reject(rejections[0].Reason)
 		return
 	}
 	origin := &state.Origin{Commit: s.Head}

@@ -187,14 +187,14 @@ func TestAChangePostponedForTransactionsIsRetried(t *testing.T) {
 		if held := p.held.Load(); s.Record().Failover != nil || held < 6 || held > 12 || p.resumed.Load() < held {
 			t.Errorf("in an hour: failover %+v, held %d times, resumed %d times", s.Record().Failover, held, p.resumed.Load())
 		}
-		told := 0
+		reported := 0
 		for _, e := range s.Record().Events {
 			if strings.Contains(e.Reason, "user app in database shop on node a (pid 7)") {
-				told++
+				reported++
 			}
 		}
-		if told != 1 {
-			t.Errorf("%d events were recorded", told)
+		if reported != 1 {
+			t.Errorf("%d events were recorded", reported)
 		}
 		p.busy.Store(false)
 		time.Sleep(11 * time.Minute)
@@ -258,14 +258,14 @@ func TestEachPostponedChangeHasAnEvent(t *testing.T) {
 			schedule(t, s, "b", 10*time.Second)
 			time.Sleep(time.Hour)
 			synctest.Wait()
-			told := 0
+			reported := 0
 			for _, e := range s.Record().Events {
 				if strings.HasPrefix(e.Message, "a planned change of the primary was aborted") {
-					told++
+					reported++
 				}
 			}
-			if told != want {
-				t.Errorf("after %d switchovers, %d events were recorded", want, told)
+			if reported != want {
+				t.Errorf("after %d switchovers, %d events were recorded", want, reported)
 			}
 		}
 	})

@@ -119,8 +119,8 @@ func (m *primaryMonitor) probePrimary(ctx context.Context, rec *state.Record) {
 				continue
 			}
 			probes.Go(func() {
-				answers, err := m.peers.ProbePrimary(ctx, node, state.Upstream{Node: primary, Host: server.Host, Port: server.Port})
-				if err == nil && answers {
+				responses, err := m.peers.ProbePrimary(ctx, node, state.Upstream{Node: primary, Host: server.Host, Port: server.Port})
+				if err == nil && responses {
 					reached.Store(true)
 					cancel() // one response is enough
 				}

@@ -24,20 +24,20 @@ func (silentPeers) RevokeLeases(context.Context, string, uint64) error { return 
 func TestTheTimeForPromisesBeginsAfterTheOldPrimaryHasShutDown(t *testing.T) {
 	m := &primaryMonitor{peers: silentPeers{}}
 	stopping := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a", StoppingOldPrimary: true}}
-	asked := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a"}}
+	requested := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a"}}
 	begun := time.Now()
-	for _, look := range []struct {
+	for _, observe := range []struct {
 		rec                *state.Record
 		after              time.Duration
 		failover, promises time.Duration
 	}{
 		{stopping, 0, 0, 0},
 		{stopping, 10 * time.Second, 10 * time.Second, 0},
-		{asked, 11 * time.Second, 11 * time.Second, 0},
-		{asked, 13 * time.Second, 13 * time.Second, 2 * time.Second},
+		{requested, 11 * time.Second, 11 * time.Second, 0},
+		{requested, 13 * time.Second, 13 * time.Second, 2 * time.Second},
 	} {
-		if p := m.health(look.rec, begun.Add(look.after)); p.FailoverFor != look.failover || p.PromisesRequestedFor != look.promises {
-			t.Errorf("after %s: failover for %s, promises requested for %s; want %s and %s", look.after, p.FailoverFor, p.PromisesRequestedFor, look.failover, look.promises)
+		if p := m.health(observe.rec, begun.Add(observe.after)); p.FailoverFor != observe.failover || p.PromisesRequestedFor != observe.promises {
+			t.Errorf("after %s: failover for %s, promises requested for %s; want %s and %s", observe.after, p.FailoverFor, p.PromisesRequestedFor, observe.failover, observe.promises)
 		}
 	}
 }

@@ -64,13 +64,13 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 // OtherRole returns why a server must not be adopted: it was promoted, or made a standby, after the leader assigned its
 // role. It is empty if the server has the assigned role.
 func OtherRole(a state.Assignment, host HostState) string {
-	answers := host.Server.State == pg.ServerRunning && host.Refusal == ""
+	responses := host.Server.State == pg.ServerRunning && host.Refusal == ""
 	switch {
-	case a.Role == state.RoleStandby && (!host.Data.Standby || answers && !host.Server.Recovery):
+	case a.Role == state.RoleStandby && (!host.Data.Standby || responses && !host.Server.Recovery):
 		return fmt.Sprintf("PostgreSQL is a primary now, but was to be adopted as a standby of %s: ram leaves it "+
 			"untouched. Decide which of the two has the right data, and remove the other node from the spec",
 			upstreamName(a))
-	case a.Role == state.RolePrimary && (host.Data.Standby || answers && host.Server.Recovery):
+	case a.Role == state.RolePrimary && (host.Data.Standby || responses && host.Server.Recovery):
 		return "PostgreSQL is a standby now, but was to be adopted as the primary: ram leaves it untouched. " +
 			"Make it the primary again, as you did before"
 	}

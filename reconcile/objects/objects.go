@@ -373,9 +373,9 @@ func (d *differ) mayDrop(path string) bool {
 }
 
 // warnOfNoRename warns that an object is created because its former name, which may be empty, does not exist either.
-func (d *differ) warnOfNoRename(path, former string) {
-	if former != "" {
-		d.warn("%s is created, because renamed_from names %q, which does not exist", path, former)
+func (d *differ) warnOfNoRename(path, previous string) {
+	if previous != "" {
+		d.warn("%s is created, because renamed_from names %q, which does not exist", path, previous)
 	}
 }
 
@@ -401,8 +401,8 @@ func (d *differ) conflict(path, format string, args ...any) {
 type named interface{ objectName() string }
 
 // find returns the object with a name or, failing that, with the previous name, which may be empty.
-func find[T named](objects []T, name, former string) (found T, ok bool) {
-	for _, want := range []string{name, former} {
+func find[T named](objects []T, name, previous string) (found T, ok bool) {
+	for _, want := range []string{name, previous} {
 		if i := slices.IndexFunc(objects, func(o T) bool { return o.objectName() == want }); i >= 0 {
 			return objects[i], true
 		}

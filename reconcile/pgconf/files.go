@@ -122,18 +122,18 @@ func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 		settings["primary_slot_name"] = a.Upstream.Slot
 	}
 	hba, ident := hbaHeader, identHeader
-	peerRoles, former := []string{pg.Superuser, pg.OwnSuperuser}, ""
+	peerRoles, previous := []string{pg.Superuser, pg.OwnSuperuser}, ""
 	if a.KeepsOriginalUpstream() { // the standby receives ramd's own role only from an adopted primary
-		former = a.Adoption.Superuser
-		if !slices.Contains(peerRoles, former) {
-			peerRoles = append(peerRoles, former)
+		previous = a.Adoption.Superuser
+		if !slices.Contains(peerRoles, previous) {
+			peerRoles = append(peerRoles, previous)
 		}
 	}
 	// Until the first primary has created ramd's own role, only initdb's superuser exists, and the spec's lines may
 	// deny it to ramd.
 	isNew := a.Role == state.RolePrimary && a.SystemID == 0 && a.Adoption == nil
 	for _, role := range peerRoles {
-		if line := peerLine(role); len(host.PeerAuthUsers) > 0 && (isNew || role == former || !slices.Contains(a.HBA, line)) {
+		if line := peerLine(role); len(host.PeerAuthUsers) > 0 && (isNew || role == previous || !slices.Contains(a.HBA, line)) {
 			hba += line + "\n"
 		}
 		for _, user := range host.PeerAuthUsers {
@@ -161,10 +161,10 @@ func joinLines(lines []string) string {
 func peerLine(role string) string { return "local all " + role + " peer map=" + pg.IdentMap }
 
 // UpstreamConninfo returns the parameters with which a role connects from a standby to its upstream.
-func UpstreamConninfo(a state.Assignment, role, authorities string) pg.Conninfo {
+func UpstreamConninfo(a state.Assignment, role, cas string) pg.Conninfo {
 	info := pg.NodeConninfo(a.Upstream.Host, a.Upstream.Port, role)
 	if a.TLS >= state.TLSVerified {
-		info.VerifyServer(cmp.Or(a.TLSCAFile, authorities))
+		info.VerifyServer(cmp.Or(a.TLSCAFile, cas))
 	}
 	return info
 }

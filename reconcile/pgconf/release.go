@@ -75,7 +75,7 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 		}
 	} else {
 		for name, value := range settings {
-			if former, set := host.Original.Values[name]; !set || !sameValue(name, former, value, a.Server.Version) {
+			if previous, set := host.Original.Values[name]; !set || !sameValue(name, previous, value, a.Server.Version) {
 				auto[name] = value
 			}
 		}

@@ -92,16 +92,16 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 		Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"},
 		HBA:      []string{"hostssl replication ram_replication 10.0.0.1/32 scram-sha-256"},
 	}
-	for authorities, want := range map[string][]string{
+	for cas, want := range map[string][]string{
 		// The certificates that ramd issued are not renewed after a release.
 		"":                {"sslmode=require", "channel_binding=require"},
 		"/etc/ssl/ca.pem": {"sslmode=verify-full", "sslrootcert=/etc/ssl/ca.pem"},
 	} {
-		a.TLSCAFile = authorities
+		a.TLSCAFile = cas
 		files := pgconf.ReleasedFilesFor(a, c, pgconf.ReleasedHost{Passfile: "/data/standby.pgpass", SystemUser: "postgres"})
 		for _, parameter := range want {
 			if !strings.Contains(files.Auto, parameter) {
-				t.Errorf("CA file %q: %s is missing from %s", authorities, parameter, files.Auto)
+				t.Errorf("CA file %q: %s is missing from %s", cas, parameter, files.Auto)
 			}
 		}
 		if !strings.Contains(files.HBA, "hostssl replication standby_replication 10.0.0.1/32 scram-sha-256") {
@@ -111,7 +111,7 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 }
 
 func TestReleasedServerRegainsSettingsThatASpecCannotHave(t *testing.T) {
-	former := &pgconf.OriginalFiles{
+	previous := &pgconf.OriginalFiles{
 		Values: map[string]string{"recovery_target_timeline": "2"},
 		Auto:   map[string]string{"restore_command": "fetch", "archive_mode": "on", "archive_command": "push", "recovery_target_name": "then", "jit": "off"},
 	}
@@ -132,7 +132,7 @@ func TestReleasedServerRegainsSettingsThatASpecCannotHave(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			a := state.Assignment{Node: "a", Role: state.RolePrimary, Settings: rule.assigned, Release: &state.Release{Superuser: "postgres"}}
-			entries, err := pg.ParseConf(pgconf.ReleasedFilesFor(a, spec.NewCluster("shop"), pgconf.ReleasedHost{Original: former}).Auto)
+			entries, err := pg.ParseConf(pgconf.ReleasedFilesFor(a, spec.NewCluster("shop"), pgconf.ReleasedHost{Original: previous}).Auto)
 			if diff := cmp.Diff(rule.want, pg.EffectiveConf(entries)); err != nil || diff != "" {
 				t.Errorf("%v (-want +got):\n%s", err, diff)
 			}

@@ -151,10 +151,10 @@ func (w *World) checkSyncEffective(after *state.Record) {
 // checkGroup checks that a membership change leaves the Raft group a majority, judging by the leader's reports. A group
 // without a majority could never change its membership again.
 func (w *World) checkGroup(leader *host, change string) {
-	heard := func(v *host) bool {
+	received := func(v *host) bool {
 		return v == leader || leader.clock()-leader.ramd.leadership.reports[v.name].at <= w.unreachableAfter
 	}
-	if !w.hasQuorum(leader) && !w.majority(heard) {
+	if !w.hasQuorum(leader) && !w.majority(received) {
 		w.violation("Raft has no majority after %s: %+v", change, w.raftMembers())
 	}
 }

@@ -214,7 +214,7 @@ func (p *process) lock(ctx context.Context) error {
 }
 
 // call sends a request to a ramd, possibly this one. The caller must not hold mu.
-func (p *process) call(ctx context.Context, node string, answer func(o *process) error) error {
+func (p *process) call(ctx context.Context, node string, resp func(o *process) error) error {
 	err := p.lock(ctx)
 	defer p.mu.Unlock()
 	if err != nil {
@@ -232,7 +232,7 @@ func (p *process) call(ctx context.Context, node string, answer func(o *process)
 	if o == nil || o.h.ramd != o.ramd {
 		return errNoAnswer
 	}
-	if err := answer(o); err != nil {
+	if err := resp(o); err != nil {
 		return err
 	}
 	return p.transmit(ctx, node, p.h.name)

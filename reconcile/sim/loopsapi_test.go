@@ -169,12 +169,12 @@ func (p *process) LastHeartbeat(node string) (time.Duration, pg.LSN) {
 	return p.h.clock() - p.ramd.lastHeartbeat, p.ramd.heartbeatLSN[node]
 }
 
-func (p *process) ProbePrimary(ctx context.Context, node string, server state.Upstream) (answers bool, err error) {
+func (p *process) ProbePrimary(ctx context.Context, node string, server state.Upstream) (responses bool, err error) {
 	err = p.call(ctx, node, func(o *process) error {
-		answers = o.h.reachesServer(server.Node)
+		responses = o.h.reachesServer(server.Node)
 		return nil
 	})
-	return answers, err
+	return responses, err
 }
 
 func (p *process) RevokeLeases(ctx context.Context, voter string, term uint64) error {

@@ -45,8 +45,8 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 				t.Error(diff)
 			}
 			for _, problem := range rule.nodes {
-				if told := strings.Contains(strings.Join(got.Warnings, "\n"), problem); told != (rule.name != "not what a lost node said") {
-					t.Errorf("%q is reported: %t", problem, told)
+				if reported := strings.Contains(strings.Join(got.Warnings, "\n"), problem); reported != (rule.name != "not what a lost node said") {
+					t.Errorf("%q is reported: %t", problem, reported)
 				}
 			}
 		})

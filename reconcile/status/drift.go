@@ -87,10 +87,10 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 		x := d.Change
 		name, isParameter := strings.CutPrefix(x.Path, spec.ParametersPath)
 		_, managed := c.ManagedParameter(name)
-		why := ""
+		reason := ""
 		switch {
 		case strings.Contains(x.Have+x.Want+x.Found, spec.Mask):
-			why = "its value is sensitive"
+			reason = "its value is sensitive"
 		case isParameter && !managed && x.Where == pg.AllRolesScope: // only the primary reports it
 			for _, n := range c.Nodes {
 				if !n.Witness {
@@ -100,10 +100,10 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 		case isParameter && !managed && x.Have != "":
 			parameters[name] = with(parameters[name], d.Node, x.Have)
 		case !acceptOther(&next, x):
-			why = "the spec cannot express it"
+			reason = "the spec cannot express it"
 		}
-		if why != "" {
-			notes = append(notes, fmt.Sprintf("%s on node %s is omitted: %s", state.DescribeDrift([]state.Drift{x}), d.Node, why))
+		if reason != "" {
+			notes = append(notes, fmt.Sprintf("%s on node %s is omitted: %s", state.DescribeDrift([]state.Drift{x}), d.Node, reason))
 		}
 	}
 	for name, byNode := range parameters {

@@ -74,18 +74,18 @@ func WritesWait(rec *state.Record, obs state.Observed) bool { return whyWritesWa
 // and when they no longer are. The argument waited is how long this leader has observed them blocked. An event that is
 // already logged is not repeated, even by another leader.
 func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) []state.Event {
-	why, reported := whyWritesWait(rec, obs), writesWaitReported(rec)
+	reason, reported := whyWritesWait(rec, obs), writesWaitReported(rec)
 	switch {
-	case why != "" && !reported && waited >= writesWaitLimit:
+	case reason != "" && !reported && waited >= writesWaitLimit:
 		e := state.Event{
-			Kind: state.EventSync, Severity: state.Failure, Message: writesWaitPrefix + why,
+			Kind: state.EventSync, Severity: state.Failure, Message: writesWaitPrefix + reason,
 			Reason: "commits block until enough standbys replicate: start the others",
 		}
 		if stopped := replicationStopped(rec); stopped != "" {
 			e.Reason += "; an operator " + stopped
 		}
 		return []state.Event{e}
-	case why != "" || !reported || !obs.Nodes[rec.Primary].Running() || !rec.Sync.Settled():
+	case reason != "" || !reported || !obs.Nodes[rec.Primary].Running() || !rec.Sync.Settled():
 		return nil
 	}
 	e := state.Event{Kind: state.EventSync, Severity: state.Info, Message: "writes no longer wait", Reason: state.EnoughStandbys}

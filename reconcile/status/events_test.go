@@ -32,7 +32,7 @@ func eventLines(events []state.Event) string {
 func TestEveryObservationIsReportedOnce(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec := w.Record
-	for _, look := range []struct{ seen, want string }{
+	for _, observe := range []struct{ seen, want string }{
 		{"a stopped; b stopped", ""},
 		{"", "PostgreSQL on node a is running; PostgreSQL on node b is running; node a accepts writes (it is the primary of term 1, on timeline 1)"},
 		{"", ""},
@@ -66,9 +66,9 @@ func TestEveryObservationIsReportedOnce(t *testing.T) {
 		{"b free 1GB", ""},
 		{"b free 40GB", "the disks of node b have enough free space again"},
 	} {
-		events := status.EventsOf(rec, reconciletest.Observe(t, w, look.seen))
-		if diff := cmp.Diff(look.want, eventLines(events)); diff != "" {
-			t.Errorf("%q: %s", look.seen, diff)
+		events := status.EventsOf(rec, reconciletest.Observe(t, w, observe.seen))
+		if diff := cmp.Diff(observe.want, eventLines(events)); diff != "" {
+			t.Errorf("%q: %s", observe.seen, diff)
 		}
 		rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
 	}
@@ -80,7 +80,7 @@ func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b w(witness)")
 	rec := w.Record
 	byDefault := spec.NewNotify("x")
-	for _, look := range []struct {
+	for _, observe := range []struct {
 		seen   string
 		waited time.Duration
 		change func(*state.Record)
@@ -99,14 +99,14 @@ func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 		{"b idle", 0, reconciletest.WithoutSyncQuorum, "writes no longer wait (commits need 0 standbys now)"},
 		{"b idle", 0, nil, ""},
 	} {
-		if look.change != nil {
+		if observe.change != nil {
 			next := *rec
-			look.change(&next)
+			observe.change(&next)
 			rec = &next
 		}
-		events := status.WaitingWrites(rec, reconciletest.Observe(t, w, look.seen), look.waited)
-		if diff := cmp.Diff(look.want, eventLines(events)); diff != "" {
-			t.Errorf("%q after %s: %s", look.seen, look.waited, diff)
+		events := status.WaitingWrites(rec, reconciletest.Observe(t, w, observe.seen), observe.waited)
+		if diff := cmp.Diff(observe.want, eventLines(events)); diff != "" {
+			t.Errorf("%q after %s: %s", observe.seen, observe.waited, diff)
 		}
 		for _, e := range events {
 			if !e.Concerns(byDefault) {
@@ -137,7 +137,7 @@ func TestDivergedWritesAreReportedOnce(t *testing.T) {
 	const since = "500 transactions (64 kB of WAL), committed from 2026-12-23 19:01:41 to 19:02:41 UTC"
 	rec := reconciletest.Apply(t, w.Record, state.Command{Progress: &state.Progress{Events: status.EventsOf(w.Record, reconciletest.Observe(t, w, ""))}})
 	kept := []pg.KeptFiles{{Path: "/data.ram-wal-1", At: at, Reason: "node a lacks them", WAL: written}, {Path: "/data.ram-aside-1", At: at, Temporary: true}}
-	for _, look := range []struct {
+	for _, observe := range []struct {
 		written *pg.DivergedWAL
 		kept    []pg.KeptFiles
 		want    string
@@ -151,10 +151,10 @@ func TestDivergedWritesAreReportedOnce(t *testing.T) {
 	} {
 		obs := reconciletest.Observe(t, w, "")
 		view := obs.Nodes["b"]
-		view.Report.ManualPromotion, view.Report.Kept = look.written, look.kept
+		view.Report.ManualPromotion, view.Report.Kept = observe.written, observe.kept
 		obs.Nodes["b"] = view
 		events := status.EventsOf(rec, obs)
-		if diff := cmp.Diff(look.want, eventLines(events)); diff != "" {
+		if diff := cmp.Diff(observe.want, eventLines(events)); diff != "" {
 			t.Error(diff)
 		}
 		rec = reconciletest.Apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})

@@ -64,7 +64,7 @@ func TestFetchOverSSH(t *testing.T) {
 	want := origin.Commit("first")
 	host, _ := newSSHKey(t)
 	client, key := newSSHKey(t)
-	stranger, strangersKey := newSSHKey(t)
+	untrusted, strangersKey := newSSHKey(t)
 	config := &ssh.ServerConfig{PublicKeyCallback: func(_ ssh.ConnMetadata, offered ssh.PublicKey) (*ssh.Permissions, error) {
 		if !bytes.Equal(offered.Marshal(), client.PublicKey().Marshal()) {
 			return nil, errors.New("unknown key")
@@ -90,7 +90,7 @@ func TestFetchOverSSH(t *testing.T) {
 	}
 	for message, remote := range map[string]Remote{
 		"host key is unknown": {URL: url, SSHKey: key},
-		"or has changed":      {URL: url, SSHKey: key, KnownHosts: known(stranger)},
+		"or has changed":      {URL: url, SSHKey: key, KnownHosts: known(untrusted)},
 		"Permission denied":   {URL: url, SSHKey: strangersKey, KnownHosts: known(host)},
 	} {
 		if _, _, err := m.Fetch(t.Context(), remote); err == nil || !strings.Contains(err.Error(), message) {

@@ -26,11 +26,11 @@ func (h Host) CheckBinDir(dir string, user uint32, inUse bool) error {
 	if h.Unrestricted || inUse || dir == "" {
 		return nil
 	}
-	why := ReplaceableReason(filepath.Join(dir, "postgres"), user)
-	if why == "" {
+	reason := ReplaceableReason(filepath.Join(dir, "postgres"), user)
+	if reason == "" {
 		return nil // including when there is no binary, which program.Find reports
 	}
-	return h.requireListed(dir, "bin_dirs", "is not an allowed location for binaries, because "+why, func(a additions) []string { return a.BinDirs })
+	return h.requireListed(dir, "bin_dirs", "is not an allowed location for binaries, because "+reason, func(a additions) []string { return a.BinDirs })
 }
 
 // ReplaceableReason describes how users other than root and user could replace the executable program. It returns "" if
@@ -42,8 +42,8 @@ func ReplaceableReason(program string, user uint32) string {
 	}
 	// The first two paths are the same unless program is reached through a symbolic link.
 	for _, name := range []string{filepath.Dir(program), filepath.Dir(real), real} {
-		if why := writableBy(name, user); why != "" {
-			return why
+		if reason := writableBy(name, user); reason != "" {
+			return reason
 		}
 	}
 	return ""

@@ -109,16 +109,16 @@ func (h Host) read() (a additions, err error) {
 }
 
 // requireListed returns nil if the policy file allows value, and otherwise an error that includes the line to add.
-func (h Host) requireListed(value, attribute, why string, listed func(additions) []string) error {
+func (h Host) requireListed(value, attribute, reason string, listed func(additions) []string) error {
 	a, err := h.read()
 	if err != nil {
-		return fmt.Errorf("%s %s, and the file that could allow it cannot be used: %w", value, why, err)
+		return fmt.Errorf("%s %s, and the file that could allow it cannot be used: %w", value, reason, err)
 	}
 	if slices.ContainsFunc(listed(a), func(pattern string) bool { return covers(pattern, value) }) {
 		return nil
 	}
 	line := slices.Concat(listed(a), []string{value})
-	return fmt.Errorf("%s %s. To allow it, the host's administrator must write %s = %s into %s", value, why, attribute, quoted(line), h.Path)
+	return fmt.Errorf("%s %s. To allow it, the host's administrator must write %s = %s into %s", value, reason, attribute, quoted(line), h.Path)
 }
 
 func quoted(list []string) string {

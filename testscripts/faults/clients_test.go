@@ -21,11 +21,11 @@ import (
 // own addresses are not listed, but the nodes keep working.
 func clientsKeptOut(c *Cluster) {
 	c.T().Helper()
-	monitoring, stranger := c.newClient("monitoring", 201), c.newClient("stranger", 202)
+	monitoring, untrusted := c.newClient("monitoring", 201), c.newClient("stranger", 202)
 	defer monitoring.Close()
-	defer stranger.Close()
+	defer untrusted.Close()
 	primary := c.settled()
-	stranger.want(c, primary, "8080/primary", http.StatusOK)
+	untrusted.want(c, primary, "8080/primary", http.StatusOK)
 
 	plain := &http.Client{Transport: &http.Transport{DialContext: c.Client.Dial, DisableKeepAlives: true}}
 	err := cluster.Request(c.T().Context(), plain, c.Token(), http.MethodGet, "http://"+c.Addr(primary)+"/api/v1/status", nil, nil)
@@ -46,9 +46,9 @@ func clientsKeptOut(c *Cluster) {
 	}
 	c.Apply("")
 	for _, node := range c.Nodes() {
-		stranger.await(c, node, "8080/liveness", http.StatusForbidden)
+		untrusted.await(c, node, "8080/liveness", http.StatusForbidden)
 		for _, path := range []string{"8080/primary", "8080/api/v1/status", "9090/metrics"} {
-			stranger.want(c, node, path, http.StatusForbidden)
+			untrusted.want(c, node, path, http.StatusForbidden)
 		}
 		monitoring.want(c, node, "8080/liveness", http.StatusOK)
 		monitoring.want(c, node, "9090/metrics", http.StatusOK)
@@ -68,12 +68,12 @@ func clientsKeptOut(c *Cluster) {
 	c.Kill9(alone)
 	c.Net.Split([]string{alone}, c.Others(alone))
 	c.Start(alone) // with the file from before the change
-	stranger.want(c, alone, "8080/liveness", http.StatusForbidden)
+	untrusted.want(c, alone, "8080/liveness", http.StatusForbidden)
 	c.Repair()
 
 	c.UseSpec(c.base)
 	c.Apply("")
-	stranger.await(c, primary, "8080/liveness", http.StatusOK)
+	untrusted.await(c, primary, "8080/liveness", http.StatusOK)
 }
 
 // replaceClusterKey rotates the cluster key host by host, following the instructions in the status, until the old key
@@ -128,16 +128,16 @@ func (cl client) get(c *Cluster, node, path string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	answer, err := cl.http.Do(r)
+	resp, err := cl.http.Do(r)
 	if err != nil {
 		return 0, err
 	}
-	defer answer.Body.Close()
-	_, err = io.Copy(io.Discard, answer.Body)
-	if answer.StatusCode == http.StatusTooManyRequests && answer.Header.Get("Retry-After") == "" {
+	defer resp.Body.Close()
+	_, err = io.Copy(io.Discard, resp.Body)
+	if resp.StatusCode == http.StatusTooManyRequests && resp.Header.Get("Retry-After") == "" {
 		err = errors.New("there is no Retry-After")
 	}
-	return answer.StatusCode, err
+	return resp.StatusCode, err
 }
 
 // await waits for a given HTTP status, because followers receive a new spec with a short delay.
@@ -167,19 +167,19 @@ func (cl client) want(c *Cluster, node, path string, status int) {
 func (cl client) exceedLimit(c *Cluster, node string) {
 	c.T().Helper()
 	deadline := time.Now().Add(cluster.Timeout)
-	var refused atomic.Bool
+	var rejected atomic.Bool
 	var asking sync.WaitGroup
 	for range 4 {
 		asking.Go(func() {
-			for !refused.Load() && time.Now().Before(deadline) {
+			for !rejected.Load() && time.Now().Before(deadline) {
 				if status, err := cl.get(c, node, "8080/api/v1/status"); err == nil && status == http.StatusTooManyRequests {
-					refused.Store(true)
+					rejected.Store(true)
 				}
 			}
 		})
 	}
 	asking.Wait()
-	if !refused.Load() {
+	if !rejected.Load() {
 		c.T().Errorf("%s is not rate-limited", cl.Name)
 	}
 	for range 200 {

@@ -68,13 +68,13 @@ func primaryDiskFills(c *Cluster) {
 	})
 	balancer := &http.Client{Transport: &http.Transport{DialContext: c.Client.Dial, DisableKeepAlives: true}}
 	c.until("the health check fails", func() bool {
-		answer, err := balancer.Get("http://" + c.Addr(full) + "/health")
+		resp, err := balancer.Get("http://" + c.Addr(full) + "/health")
 		if err != nil {
 			return false
 		}
-		defer answer.Body.Close()
-		body, _ := io.ReadAll(answer.Body)
-		return answer.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(body), "is full")
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body)
+		return resp.StatusCode == http.StatusServiceUnavailable && strings.Contains(string(body), "is full")
 	})
 	if s.Converged || s.Primary == full {
 		c.T().Errorf("converged: %t, primary: %s\n%s", s.Converged, s.Primary, c.Dump())

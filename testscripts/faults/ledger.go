@@ -124,7 +124,7 @@ func (l *Ledger) LongestOutage() Outage { return l.LongestOutageSince(l.Begun) }
 // LongestOutageSince returns the longest outage that ended after begin.
 func (l *Ledger) LongestOutageSince(begin time.Time) Outage {
 	longest, last := Outage{}, l.Begun
-	look := func(t time.Time) {
+	observe := func(t time.Time) {
 		if t.After(begin) && t.Sub(last) > longest.Length() {
 			longest = Outage{last, t}
 		}
@@ -132,10 +132,10 @@ func (l *Ledger) LongestOutageSince(begin time.Time) Outage {
 	}
 	for _, w := range l.Writes {
 		if w.Outcome == Acknowledged {
-			look(w.Ended)
+			observe(w.Ended)
 		}
 	}
-	look(l.End)
+	observe(l.End)
 	return longest
 }
 

@@ -122,13 +122,13 @@ func (l *load) get(ctx context.Context, url, token string) bool {
 		return false
 	}
 	r.Header.Set("Authorization", "Bearer "+token)
-	answer, err := l.http.Do(r)
+	resp, err := l.http.Do(r)
 	if err != nil {
 		return false
 	}
-	defer answer.Body.Close()
-	_, err = io.Copy(io.Discard, answer.Body)
-	return err == nil && (answer.StatusCode == http.StatusOK || answer.StatusCode == http.StatusServiceUnavailable)
+	defer resp.Body.Close()
+	_, err = io.Copy(io.Discard, resp.Body)
+	return err == nil && (resp.StatusCode == http.StatusOK || resp.StatusCode == http.StatusServiceUnavailable)
 }
 
 // stop returns the sorted latencies and the duration of the load.

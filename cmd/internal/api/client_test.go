@@ -30,8 +30,8 @@ type hosts struct {
 
 func (h *hosts) RoundTrip(r *http.Request) (*http.Response, error) {
 	h.asked = append(h.asked, r.URL.Host)
-	if answer := h.answers[r.URL.Host]; answer != nil {
-		return answer()
+	if resp := h.answers[r.URL.Host]; resp != nil {
+		return resp()
 	}
 	<-r.Context().Done()
 	return nil, r.Context().Err()
@@ -69,9 +69,9 @@ func twoHosts(a, b func() (*http.Response, error)) *hosts {
 	return &hosts{answers: map[string]func() (*http.Response, error){hostA: a, hostB: b}}
 }
 
-func (h *hosts) client(t *testing.T, patience time.Duration) *Client {
+func (h *hosts) client(t *testing.T, timeout time.Duration) *Client {
 	t.Helper()
-	c, err := NewClient(ClientConfig{Addrs: []string{hostA, hostB}, Token: "t", RetryFor: patience, Transport: h})
+	c, err := NewClient(ClientConfig{Addrs: []string{hostA, hostB}, Token: "t", RetryFor: timeout, Transport: h})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,8 +142,8 @@ func TestClientReloadsARotatedToken(t *testing.T) {
 }
 
 func TestAddressesWithTheSameReasonAreNamedTogether(t *testing.T) {
-	stranger := fails(&transport.AuthenticationError{Wanted: "a ramd of the cluster", Err: errors.New("it has no certificate")})
-	_, err := twoHosts(stranger, stranger).client(t, 0).Status(t.Context())
+	untrusted := fails(&transport.AuthenticationError{Wanted: "a ramd of the cluster", Err: errors.New("it has no certificate")})
+	_, err := twoHosts(untrusted, untrusted).client(t, 0).Status(t.Context())
 	want := "could not reach any ramd of this cluster (10.0.0.11:8080, 10.0.0.12:8080: could not verify that the server is a ramd of the cluster: it has no certificate)"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)

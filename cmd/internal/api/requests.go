@@ -43,16 +43,16 @@ func (c *Client) StatusWithQuorum(ctx context.Context) (s status.Status, ok bool
 		status status.Status
 		err    error
 	}
-	answers := make(chan answer, len(c.addrs))
+	responses := make(chan answer, len(c.addrs))
 	for at, addr := range c.addrs {
 		go func() {
 			a := answer{at: at}
 			a.err = c.try(ctx, addr, call{method: http.MethodGet, path: "/status"}, nil, &a.status)
-			answers <- a
+			responses <- a
 		}()
 	}
 	for range c.addrs {
-		if a := <-answers; a.err == nil && a.status.Raft.HasQuorum {
+		if a := <-responses; a.err == nil && a.status.Raft.HasQuorum {
 			c.prefer(a.at)
 			return a.status, true
 		}

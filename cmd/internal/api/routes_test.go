@@ -45,8 +45,8 @@ func TestClientFitsTheRoutes(t *testing.T) {
 		if r.Request != nil && r.Request != body {
 			t.Errorf("Client.%s sends %v, the route takes %v", method.Name, body, r.Request)
 		}
-		if answer := method.Type.Out(0); method.Type.NumOut() == 2 && answer != r.Response {
-			t.Errorf("Client.%s returns %v, the route %v", method.Name, answer, r.Response)
+		if resp := method.Type.Out(0); method.Type.NumOut() == 2 && resp != r.Response {
+			t.Errorf("Client.%s returns %v, the route %v", method.Name, resp, r.Response)
 		}
 		for _, name := range sent.query {
 			if !slices.Contains(r.Query, name) {

@@ -183,8 +183,8 @@ func TestOthersDoNotChooseTheLogFile(t *testing.T) {
 		}
 		var f startFlags
 		f.SpecPath = path
-		if refused := f.useLegacyFile(startCommand()); f.log.File != want || (refused == "") != (want != "") {
-			t.Errorf("with mode %o the log file is %q: %s", mode, f.log.File, refused)
+		if rejected := f.useLegacyFile(startCommand()); f.log.File != want || (rejected == "") != (want != "") {
+			t.Errorf("with mode %o the log file is %q: %s", mode, f.log.File, rejected)
 		}
 	}
 }

@@ -251,11 +251,11 @@ func confirm(in io.Reader, out io.Writer, cluster string, yes bool) error {
 
 func promptForName(in io.Reader, out io.Writer, cluster string) error {
 	fmt.Fprintf(out, "\nType the name of the cluster (%s) to continue: ", cluster)
-	answer, err := bufio.NewReader(in).ReadString('\n')
+	resp, err := bufio.NewReader(in).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if strings.TrimSpace(answer) != cluster {
+	if strings.TrimSpace(resp) != cluster {
 		return errors.New("nothing was changed, because that is not the cluster's name")
 	}
 	return nil

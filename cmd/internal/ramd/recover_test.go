@@ -132,14 +132,14 @@ func TestClusterStateAfterARecovery(t *testing.T) {
 }
 
 func TestOperatorHasToTypeTheClustersName(t *testing.T) {
-	for answer, want := range map[string]string{
+	for resp, want := range map[string]string{
 		"demo\n": "", "demo": "",
 		"": "not the cluster's name", "yes\n": "not the cluster's name", "Demo\n": "not the cluster's name",
 	} {
 		var out bytes.Buffer
-		err := promptForName(strings.NewReader(answer), &out, "demo")
+		err := promptForName(strings.NewReader(resp), &out, "demo")
 		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
-			t.Errorf("input %q: %v, want %q", answer, err, want)
+			t.Errorf("input %q: %v, want %q", resp, err, want)
 		}
 		if !strings.Contains(out.String(), "(demo)") {
 			t.Errorf("unexpected prompt %q", out.String())

@@ -30,12 +30,12 @@ const restartSignal = syscall.SIGUSR2
 // signal was the cause.
 func untilRestart(ctx context.Context) (until context.Context, restarts func() bool) {
 	until, cancel := context.WithCancel(ctx)
-	asked := make(chan os.Signal, 1)
-	signal.Notify(asked, restartSignal)
+	requested := make(chan os.Signal, 1)
+	signal.Notify(requested, restartSignal)
 	var restart atomic.Bool
 	go func() {
 		select {
-		case <-asked:
+		case <-requested:
 			restart.Store(true)
 			cancel()
 		case <-ctx.Done():

@@ -118,14 +118,14 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 		f.SpecPath, f.Watch = "", false
 	}
 	useDefaultFile(&f.Options)
-	refused := f.useLegacyFile(cmd)
+	rejected := f.useLegacyFile(cmd)
 	log, err := logs.Open(os.Stderr, f.log)
 	if err != nil {
 		return errUsage{err}
 	}
-	if refused != "" {
+	if rejected != "" {
 		logger := log.Component(logs.Daemon)
-		logger.Warn().Str("reason", refused).Msg("log_file in the legacy ramd.conf is not used; name the file with --log-file")
+		logger.Warn().Str("reason", rejected).Msg("log_file in the legacy ramd.conf is not used; name the file with --log-file")
 	}
 	environ := os.Environ()
 	if f.Service, err = systemd.FromEnvironment(); err != nil {
@@ -173,7 +173,7 @@ func useDefaultFile(o *daemon.Options) {
 // useLegacyFile applies the logging settings of a legacy ramd.conf, which are not part of a spec. Errors in the file are
 // reported later, when the spec is read. Permission to edit a spec must not allow making root write to arbitrary files,
 // so log_file is ignored if another user can modify the file; refused then describes that user.
-func (f *startFlags) useLegacyFile(cmd *cobra.Command) (refused string) {
+func (f *startFlags) useLegacyFile(cmd *cobra.Command) (rejected string) {
 	text, err := os.ReadFile(f.SpecPath)
 	if err != nil || !ramdconf.Is(f.SpecPath, text) {
 		return ""
@@ -189,10 +189,10 @@ func (f *startFlags) useLegacyFile(cmd *cobra.Command) (refused string) {
 	if older.LogFile == "" || isSet("log-file") {
 		return ""
 	}
-	if refused = hostfile.ReplaceableReason(f.SpecPath, uint32(os.Geteuid())); refused == "" {
+	if rejected = hostfile.ReplaceableReason(f.SpecPath, uint32(os.Geteuid())); rejected == "" {
 		f.log.File = older.LogFile
 	}
-	return refused
+	return rejected
 }
 
 // reloadLog reopens the log file on each SIGHUP, and applies the level that ramd log-level has requested, if any.

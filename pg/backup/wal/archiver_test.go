@@ -104,8 +104,8 @@ func TestOnlyOneOfTwoPrimariesStoresASegment(t *testing.T) {
 		both.Go(func() { errs[0] = a.Push(t.Context(), segmentFile(round)) })
 		both.Go(func() { errs[1] = b.Push(t.Context(), segmentFile(round)) })
 		both.Wait()
-		refused := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrContentMismatch) })
-		if refused < 0 || errs[1-refused] != nil {
+		rejected := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrContentMismatch) })
+		if rejected < 0 || errs[1-rejected] != nil {
 			t.Fatalf("%v", errs)
 		}
 	}

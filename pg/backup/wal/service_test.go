@@ -148,11 +148,11 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 		}
 		_, _ = conn.Write([]byte(text))
 		_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
-		answer := make([]byte, 1000)
-		n, _ := conn.Read(answer)
+		resp := make([]byte, 1000)
+		n, _ := conn.Read(resp)
 		conn.Close()
-		if !strings.Contains(string(answer[:n]), `"refused"`) {
-			t.Errorf("%.40q: %s", text, answer[:n])
+		if !strings.Contains(string(resp[:n]), `"refused"`) {
+			t.Errorf("%.40q: %s", text, resp[:n])
 		}
 	}
 }

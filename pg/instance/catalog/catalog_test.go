@@ -462,16 +462,16 @@ func impossibleDeclarations(t *testing.T, s *server) {
 }
 
 func unusualNames(t *testing.T, s *server) {
-	version := func(name, former string) *spec.Cluster {
+	version := func(name, previous string) *spec.Cluster {
 		c := s.parse("")
 		c.Roles = []spec.Role{{
-			Name: name, RenamedFrom: former, ValidUntil: "2031-02-03T04:05:06+01:00", ConnectionLimit: new(0),
+			Name: name, RenamedFrom: previous, ValidUntil: "2031-02-03T04:05:06+01:00", ConnectionLimit: new(0),
 			Parameters: map[string]string{"search_path": `"$user", "a, b"`, "TimeZone": "utc", "my.text": `it's \ 100%`},
 		}}
 		c.Databases = []spec.Database{{
-			Name: name, RenamedFrom: former, Owner: name, Encoding: "UTF8", Locale: "C", Parameters: map[string]string{"search_path": ""},
-			Schemas:      []spec.Schema{{Name: name, RenamedFrom: former}},
-			Extensions:   []spec.Extension{{Name: "hstore", Schema: name, Version: map[bool]string{true: "1.5", false: "1.7"}[former == ""]}},
+			Name: name, RenamedFrom: previous, Owner: name, Encoding: "UTF8", Locale: "C", Parameters: map[string]string{"search_path": ""},
+			Schemas:      []spec.Schema{{Name: name, RenamedFrom: previous}},
+			Extensions:   []spec.Extension{{Name: "hstore", Schema: name, Version: map[bool]string{true: "1.5", false: "1.7"}[previous == ""]}},
 			Grants:       []spec.Grant{{Role: "pg_monitor", On: spec.OnTables, Schema: name, Privileges: []string{"select"}}},
 			Publications: []spec.Publication{{Name: "p", Tables: []string{"public.t"}, Publish: []string{"update", "insert"}}},
 		}}

@@ -18,8 +18,8 @@ func TestImpostorSourceGetsNoPassword(t *testing.T) {
 	clone := pgtest.New(t, "b").Clone(t.Context(), standby.CloneOptions{Generation: 2, SystemID: system, Source: source, Password: "secret"})
 	n.MustStop(t)
 	rewind := n.Rewind(t.Context(), standby.RewindOptions{Generation: 1, Term: 2, Source: source, Password: "secret"})
-	connected, told := impostor.Clients()
-	if clone == nil || rewind == nil || len(connected) == 0 || len(told) > 0 {
-		t.Errorf("connected: %v, told the password: %v; %v; %v", connected, told, clone, rewind)
+	connected, reported := impostor.Clients()
+	if clone == nil || rewind == nil || len(connected) == 0 || len(reported) > 0 {
+		t.Errorf("connected: %v, told the password: %v; %v; %v", connected, reported, clone, rewind)
 	}
 }

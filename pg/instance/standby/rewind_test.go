@@ -324,11 +324,11 @@ func TestPermanentRewindErrors(t *testing.T) {
 
 func TestRetryableRewindErrors(t *testing.T) {
 	a, b := pgtest.Pair(t)
-	stranger := pgtest.New(t, "x")
-	if err := stranger.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: pgtest.Files()}); err != nil {
+	untrusted := pgtest.New(t, "x")
+	if err := untrusted.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: pgtest.Files()}); err != nil {
 		t.Fatal(err)
 	}
-	stranger.MustStart(t)
+	untrusted.MustStart(t)
 	pgtest.WantError(t, a.Rewind(t.Context(), rewindOptions(t, a, b)), datadir.ErrRunning, "stop it first")
 	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); pgtest.Crash(t, a) })
 	for name, test := range map[string]struct {
@@ -338,7 +338,7 @@ func TestRetryableRewindErrors(t *testing.T) {
 	}{
 		"nobody there":    {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(pgtest.FreePort(t)) }, nil, "refused"},
 		"wrong password":  {func(o *standby.RewindOptions) { o.Password = "wrong" }, nil, "password authentication failed"},
-		"another cluster": {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(stranger.Config.Port) }, datadir.ErrWrongSystem, "the server at 127.0.0.1"},
+		"another cluster": {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(untrusted.Config.Port) }, datadir.ErrWrongSystem, "the server at 127.0.0.1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := rewindOptions(t, a, b)

@@ -224,14 +224,14 @@ func (d *planner) explainMethod(successor string) []string {
 	standby := slices.IndexFunc(d.nodes, func(n spec.Node) bool { return n.Name != d.primary.Name && n.Promotable() && d.isExisting(n) })
 	switch {
 	case successor != "":
-		why := []string{fmt.Sprintf("node %s becomes the primary, because the spec sets switchover_to = %[1]q: "+
+		reason := []string{fmt.Sprintf("node %s becomes the primary, because the spec sets switchover_to = %[1]q: "+
 			"otherwise node %s is restarted in place, which is less disruptive for clients behind a load balancer",
 			successor, d.primary.Name)}
 		if lost := d.logicalSlotsWithout(successor); len(lost) > 0 {
-			why = append(why, fmt.Sprintf("node %s does not have the logical slots of node %s: "+
+			reason = append(reason, fmt.Sprintf("node %s does not have the logical slots of node %s: "+
 				"their consumers may miss changes (%s)", successor, d.primary.Name, strings.Join(lost, ", ")))
 		}
-		return why
+		return reason
 	case standby >= 0:
 		return []string{fmt.Sprintf("restarts in place, which is least disruptive for clients that use one address "+
 			"or a load balancer: to promote a standby instead, set switchover_to = %q in bootstrap.existing",

@@ -68,8 +68,8 @@ func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, er
 // the reports, so a failover between two steps needs no special case.
 func next(in operation.Input) (r operation.Result) {
 	p, plan := operation.Params[params](in.Operation), PlanOf(in.Record, in.Observed)
-	for _, refusal := range plan.Rejections {
-		r.Block("", "%s", refusal.Message)
+	for _, rejection := range plan.Rejections {
+		r.Block("", "%s", rejection.Message)
 	}
 	ready := len(plan.Rejections) == 0 && settled(in, slices.Concat(p.Standbys, p.Primaries))
 	unchanged := slices.DeleteFunc(slices.Clone(plan.Standbys), func(node string) bool {

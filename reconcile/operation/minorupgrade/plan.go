@@ -40,8 +40,8 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 			continue
 		}
 		p.InPlace = p.InPlace && n.Name == rec.Primary
-		if refusal := unknownRelease(n.Name, view); refusal != "" {
-			p.Rejections.Add(state.CodeNodeUnhealthy, "%s", refusal)
+		if rejection := unknownRelease(n.Name, view); rejection != "" {
+			p.Rejections.Add(state.CodeNodeUnhealthy, "%s", rejection)
 			continue
 		}
 		if !view.Running() {

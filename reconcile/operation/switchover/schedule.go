@@ -102,7 +102,7 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 // CheckScheduled returns an error if a switchover cannot be scheduled for a reason that waiting
 // cannot remove.
 func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
-	switch refusal := failover.InvalidTarget(rec, to); {
+	switch rejection := failover.InvalidTarget(rec, to); {
 	case !at.After(now):
 		return fmt.Errorf("%s is in the past: specify a time in the future", at.UTC().Format(time.RFC3339))
 	case at.Sub(now) > maxAhead:
@@ -110,8 +110,8 @@ func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
 			at.UTC().Format(time.RFC3339), maxAhead/(24*time.Hour))
 	case rec.Spec == nil || rec.Primary == "":
 		return errors.New("the cluster has no primary now: schedule the switchover when it has one (ramctrl status)")
-	case refusal != "":
-		return errors.New(refusal)
+	case rejection != "":
+		return errors.New(rejection)
 	}
 	return nil
 }
@@ -122,8 +122,8 @@ func PreviewScheduled(rec *state.Record, obs state.Observed, to string, at, now 
 	p := failover.PreviewOf(rec, obs, state.KindSwitchover, to, failover.Consent{})
 	p.At = at
 	var warnings []string
-	for _, refusal := range p.Rejections {
-		warnings = append(warnings, "it would be rejected if it began now: "+refusal.Message)
+	for _, rejection := range p.Rejections {
+		warnings = append(warnings, "it would be rejected if it began now: "+rejection.Message)
 	}
 	p.Rejections, p.Warnings = state.Reasons{}, slices.Insert(p.Warnings, 0, warnings...)
 	if before := Scheduled(rec); before != nil {

@@ -91,13 +91,13 @@ func isRefused(ctx context.Context, c *ClientWithResponses) error {
 	if err := request.NodeId.FromReplicationRequestNodeId0(99); err != nil {
 		return err
 	}
-	refused, err := c.PostReplicationStopWithResponse(ctx, request)
+	rejected, err := c.PostReplicationStopWithResponse(ctx, request)
 	if err != nil {
 		return err
 	}
-	if refused.JSON404 == nil {
-		return fmt.Errorf("node 99 is not unknown: %s", refused.Body)
+	if rejected.JSON404 == nil {
+		return fmt.Errorf("node 99 is not unknown: %s", rejected.Body)
 	}
-	fmt.Printf("refused: %s\n", refused.JSON404.Message)
+	fmt.Printf("refused: %s\n", rejected.JSON404.Message)
 	return nil
 }

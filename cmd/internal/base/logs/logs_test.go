@@ -67,7 +67,7 @@ func TestTextBeginsWithTheTime(t *testing.T) {
 func TestLevelsOfComponents(t *testing.T) {
 	l, written := open(t, Options{Format: "json", Level: "INFO"})
 	raft, agent := l.Component(Raft), l.Component(Agent)
-	said := func() string {
+	output := func() string {
 		before := len(written())
 		raft.Debug().Msg("raft debug")
 		raft.Info().Msg("raft info")
@@ -91,7 +91,7 @@ func TestLevelsOfComponents(t *testing.T) {
 		if err := l.Set(step.component, step.level); err != nil {
 			t.Fatal(err)
 		}
-		if got := said(); got != step.want {
+		if got := output(); got != step.want {
 			t.Errorf("after %+v: %s", step, got)
 		}
 	}

@@ -116,9 +116,9 @@ func (a *CA) verify(cert *x509.Certificate, now time.Time) (Member, error) {
 	return verify(cert, a.cert, now)
 }
 
-func verify(cert, authority *x509.Certificate, now time.Time) (Member, error) {
+func verify(cert, ca *x509.Certificate, now time.Time) (Member, error) {
 	roots := x509.NewCertPool()
-	roots.AddCert(authority)
+	roots.AddCert(ca)
 	_, err := cert.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}})
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) && invalid.Reason == x509.Expired {

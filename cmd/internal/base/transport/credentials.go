@@ -83,11 +83,11 @@ func (c *Credentials) issuers() ([]issuer, error) {
 		if at := slices.IndexFunc(c.known, func(k issuer) bool { return k.secret == secret }); at >= 0 {
 			i = c.known[at]
 		} else {
-			authority, err := NewCA([]byte(secret))
+			ca, err := NewCA([]byte(secret))
 			if err != nil {
 				return nil, err
 			}
-			i = issuer{CA: authority, secret: secret}
+			i = issuer{CA: ca, secret: secret}
 		}
 		if !i.isFresh(now) {
 			cert, err := i.issue(c.self, now)
@@ -140,7 +140,7 @@ func (c *Credentials) CAID() (string, error) {
 }
 
 // verify returns the member of this cluster that a certificate was issued to, and the ID of the issuing CA.
-func (c *Credentials) verify(issuers []issuer, certs []*x509.Certificate) (m Member, authority string, err error) {
+func (c *Credentials) verify(issuers []issuer, certs []*x509.Certificate) (m Member, ca string, err error) {
 	if len(certs) == 0 {
 		return m, "", errors.New("it has no certificate")
 	}
@@ -229,7 +229,7 @@ func NewToMember(node string, dial MemberDialer) *http.Transport {
 
 // serverConfig returns the TLS configuration for one incoming connection. A client certificate is optional; verified is
 // called if the client presents a valid one.
-func (c *Credentials) serverConfig(verified func(m Member, authority string)) (*tls.Config, error) {
+func (c *Credentials) serverConfig(verified func(m Member, ca string)) (*tls.Config, error) {
 	issuers, err := c.issuers()
 	if err != nil {
 		return nil, err
@@ -259,9 +259,9 @@ func (c *Credentials) serverConfig(verified func(m Member, authority string)) (*
 			if len(s.PeerCertificates) == 0 {
 				return nil
 			}
-			m, authority, err := c.verify(issuers, s.PeerCertificates)
+			m, ca, err := c.verify(issuers, s.PeerCertificates)
 			if err == nil {
-				verified(m, authority)
+				verified(m, ca)
 			}
 			return err
 		},
@@ -269,7 +269,7 @@ func (c *Credentials) serverConfig(verified func(m Member, authority string)) (*
 }
 
 // trusts reports whether the secret of a CA is still valid.
-func (c *Credentials) trusts(authority string) bool {
+func (c *Credentials) trusts(ca string) bool {
 	issuers, err := c.issuers()
-	return err == nil && slices.ContainsFunc(issuers, func(i issuer) bool { return i.id == authority })
+	return err == nil && slices.ContainsFunc(issuers, func(i issuer) bool { return i.id == ca })
 }

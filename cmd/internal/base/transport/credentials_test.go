@@ -137,10 +137,10 @@ func TestNonMembersAreServedUnauthenticated(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, cert := range map[string]*tls.Certificate{"of another authority": foreign[0].own, "that has expired": expired(t, secretA)} {
-		stranger := New()
-		stranger.TLSClientConfig = &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }}
+		untrusted := New()
+		untrusted.TLSClientConfig = &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }}
 		// The connection may be closed before the client has read the reason.
-		if got := ask(t, stranger, "https://"+addr); !strings.Contains(got, "bad certificate") && !strings.Contains(got, "connection reset") {
+		if got := ask(t, untrusted, "https://"+addr); !strings.Contains(got, "bad certificate") && !strings.Contains(got, "connection reset") {
 			t.Errorf("with a certificate %s: %q", name, got)
 		}
 	}
@@ -148,11 +148,11 @@ func TestNonMembersAreServedUnauthenticated(t *testing.T) {
 
 func expired(t *testing.T, secret string) *tls.Certificate {
 	t.Helper()
-	authority, err := NewCA([]byte(secret))
+	ca, err := NewCA([]byte(secret))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, err := authority.issue(Member{"demo", "a"}, time.Now().Add(-clockTolerance-time.Minute))
+	cert, err := ca.issue(Member{"demo", "a"}, time.Now().Add(-clockTolerance-time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,12 +160,12 @@ func expired(t *testing.T, secret string) *tls.Certificate {
 }
 
 func TestClocksMayDifferByDays(t *testing.T) {
-	authority, err := NewCA([]byte(secretA))
+	ca, err := NewCA([]byte(secretA))
 	if err != nil {
 		t.Fatal(err)
 	}
 	now := time.Now()
-	cert, err := authority.issue(Member{"demo", "a"}, now)
+	cert, err := ca.issue(Member{"demo", "a"}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func TestClocksMayDifferByDays(t *testing.T) {
 		t.Fatal(err)
 	}
 	for shift, want := range map[time.Duration]string{0: "", 20 * 24 * time.Hour: "", -20 * 24 * time.Hour: "", 31 * 24 * time.Hour: "check the clocks", -31 * 24 * time.Hour: "check the clocks"} {
-		_, err := authority.verify(leaf, now.Add(shift))
+		_, err := ca.verify(leaf, now.Add(shift))
 		if got := errorText(err); want == "" && got != "" || !strings.Contains(got, want) {
 			t.Errorf("a clock that is %s ahead: %q", shift, got)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 func TestTheFirstAddressThatWorksIsUsed(t *testing.T) {
-	refused := errors.New("connection refused")
+	rejected := errors.New("connection refused")
 	for _, c := range []struct {
 		rule string
 		// takes is the response time of each address. A negative value means that the connection is refused.
@@ -41,7 +41,7 @@ func TestTheFirstAddressThatWorksIsUsed(t *testing.T) {
 					tried = append(tried, addr)
 					mu.Unlock()
 					if c.takes[addr] < 0 {
-						return nil, &net.OpError{Op: addr, Err: refused}
+						return nil, &net.OpError{Op: addr, Err: rejected}
 					}
 					time.Sleep(min(c.takes[addr], time.Minute)) // a connection can be made although ctx has ended
 					near, far := net.Pipe()
@@ -58,7 +58,7 @@ func TestTheFirstAddressThatWorksIsUsed(t *testing.T) {
 					t.Errorf("tried %q, and was done after %s", tried, took)
 				}
 				if c.wantError != "" {
-					if err == nil || err.Error() != c.wantError || !errors.Is(err, refused) {
+					if err == nil || err.Error() != c.wantError || !errors.Is(err, rejected) {
 						t.Errorf("got %v", err)
 					}
 					return

@@ -86,7 +86,7 @@ func (i *incoming) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if i.joining != nil && strings.HasSuffix(hello.ServerName, joinSuffix) {
 		return i.joining.serverConfig(func(Member, string) {})
 	}
-	return i.credentials.serverConfig(func(m Member, authority string) { i.caller.Store(&caller{m, authority}) })
+	return i.credentials.serverConfig(func(m Member, ca string) { i.caller.Store(&caller{m, ca}) })
 }
 
 // Write implements net.Conn.

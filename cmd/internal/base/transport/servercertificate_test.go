@@ -53,8 +53,8 @@ func TestServerCertificateCoversItsAddresses(t *testing.T) {
 			t.Error("libpq before version 15 does not find the address")
 		}
 	}
-	_, stranger := issued(t, strings.Repeat("c", 64), "10.0.0.1")
-	if _, err := stranger.leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: "10.0.0.1"}); err == nil {
+	_, untrusted := issued(t, strings.Repeat("c", 64), "10.0.0.1")
+	if _, err := untrusted.leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: "10.0.0.1"}); err == nil {
 		t.Error("a certificate of another cluster is accepted")
 	}
 }
@@ -170,14 +170,14 @@ func TestOwnCertificatesAreCheckedBeforehand(t *testing.T) {
 	} {
 		cas := signed(test.key.Public(), test.key, nil)
 		block, _ := pem.Decode(cas)
-		authority, err := x509.ParseCertificate(block.Bytes)
+		ca, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			t.Fatal(err)
 		}
 		ends = ends.Add(time.Minute)
-		own, err := ParseOperatorCertificate(signed(ecdsaKey.Public(), test.key, authority, "db1"), cas, test.host)
-		if err == nil && !own.Expiry().Equal(authority.NotAfter) {
-			t.Errorf("%s: the certificate expires on %s, and its CA on %s", test.rule, own.Expiry(), authority.NotAfter)
+		own, err := ParseOperatorCertificate(signed(ecdsaKey.Public(), test.key, ca, "db1"), cas, test.host)
+		if err == nil && !own.Expiry().Equal(ca.NotAfter) {
+			t.Errorf("%s: the certificate expires on %s, and its CA on %s", test.rule, own.Expiry(), ca.NotAfter)
 		}
 		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s: %v", test.rule, err)

@@ -16,12 +16,12 @@ import (
 const tokenSeparator = "."
 
 // JoinToken returns the token made of a secret and a CA's ID.
-func JoinToken(secret, authority string) string { return secret + tokenSeparator + authority }
+func JoinToken(secret, ca string) string { return secret + tokenSeparator + ca }
 
 // SplitToken returns the parts of a token. The CA ID is empty for tokens of earlier versions.
-func SplitToken(token string) (secret, authority string) {
-	secret, authority, _ = strings.Cut(token, tokenSeparator)
-	return secret, authority
+func SplitToken(token string) (secret, ca string) {
+	secret, ca, _ = strings.Cut(token, tokenSeparator)
+	return secret, ca
 }
 
 // ForToken returns the URL scheme and an HTTP transport for requests with a token. If the token names a CA, the
@@ -29,15 +29,15 @@ func SplitToken(token string) (secret, authority string) {
 // caller must call CloseIdleConnections when done.
 func ForToken(token string) (scheme string, t *http.Transport) {
 	t = New()
-	_, authority := SplitToken(token)
-	if authority == "" {
+	_, ca := SplitToken(token)
+	if ca == "" {
 		return Scheme, t
 	}
-	t.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return dialCluster(ctx, addr, authority) }
+	t.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return dialCluster(ctx, addr, ca) }
 	return MemberScheme, t
 }
 
-func dialCluster(ctx context.Context, addr, authority string) (net.Conn, error) {
+func dialCluster(ctx context.Context, addr, ca string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*DialTimeout)
 	defer cancel()
 	raw, err := Dial(ctx, addr)
@@ -45,10 +45,10 @@ func dialCluster(ctx context.Context, addr, authority string) (net.Conn, error) 
 		return nil, err
 	}
 	conn := tls.Client(raw, &tls.Config{
-		MinVersion: tls.VersionTLS13, ServerName: authority,
+		MinVersion: tls.VersionTLS13, ServerName: ca,
 		// VerifyConnection verifies instead: only the CA's fingerprint is available.
 		InsecureSkipVerify: true,
-		VerifyConnection:   func(s tls.ConnectionState) error { return verifyByID(s.PeerCertificates, authority) },
+		VerifyConnection:   func(s tls.ConnectionState) error { return verifyByID(s.PeerCertificates, ca) },
 	})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
@@ -58,9 +58,9 @@ func dialCluster(ctx context.Context, addr, authority string) (net.Conn, error) 
 }
 
 // verifyByID verifies a chain against the CA certificate in it that has the given ID.
-func verifyByID(certs []*x509.Certificate, authority string) error {
+func verifyByID(certs []*x509.Certificate, ca string) error {
 	for _, c := range certs {
-		if c.IsCA && caID(c.RawSubjectPublicKeyInfo) == authority {
+		if c.IsCA && caID(c.RawSubjectPublicKeyInfo) == ca {
 			_, err := verify(certs[0], c, time.Now())
 			return err
 		}
@@ -75,14 +75,14 @@ func verifyByID(certs []*x509.Certificate, authority string) error {
 //
 // Members do not trust such a CA. A holder of the token can derive it too, but could deceive only other holders of the
 // same token.
-func (c *Credentials) ServeTokenCAs(hashOf func(authority string) string) { c.tokenHash = hashOf }
+func (c *Credentials) ServeTokenCAs(hashOf func(ca string) string) { c.tokenHash = hashOf }
 
 // tokenCertificate returns a certificate issued by the CA of a token, or nil if there is no such token.
-func (c *Credentials) tokenCertificate(authority string) *tls.Certificate {
-	if c.tokenHash == nil || authority == "" {
+func (c *Credentials) tokenCertificate(ca string) *tls.Certificate {
+	if c.tokenHash == nil || ca == "" {
 		return nil
 	}
-	hash := c.tokenHash(authority)
+	hash := c.tokenHash(ca)
 	if hash == "" {
 		return nil
 	}

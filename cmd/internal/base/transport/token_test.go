@@ -11,12 +11,12 @@ import (
 
 func TestATokenIsShownToItsClusterOnly(t *testing.T) {
 	b := credentials("demo", "b", secretA)
-	authority, err := b.CAID()
+	ca, err := b.CAID()
 	if err != nil {
 		t.Fatal(err)
 	}
-	token := JoinToken("token", authority)
-	if secret, id := SplitToken(token); secret != "token" || id != authority {
+	token := JoinToken("token", ca)
+	if secret, id := SplitToken(token); secret != "token" || id != ca {
 		t.Errorf("the parts of %s are %s and %s", token, secret, id)
 	}
 	var shown atomic.Int32
@@ -48,12 +48,12 @@ func TestATokenIsShownToItsClusterOnly(t *testing.T) {
 // Only the holders of a token trust its CA, which does not change with the cluster secret.
 func TestTokenHasItsOwnCA(t *testing.T) {
 	const hash = "9f86d081884c7d659a2feaa0c55ad015a3bf4f1b2b0b822cd15d6c15b0f00a08"
-	authority, err := CAIDOf(hash)
+	ca, err := CAIDOf(hash)
 	if err != nil {
 		t.Fatal(err)
 	}
 	knows := func(c *Credentials) *Credentials {
-		c.ServeTokenCAs(func(id string) string { return map[string]string{authority: hash}[id] })
+		c.ServeTokenCAs(func(id string) string { return map[string]string{ca: hash}[id] })
 		return c
 	}
 	for _, c := range []struct {
@@ -65,7 +65,7 @@ func TestTokenHasItsOwnCA(t *testing.T) {
 		{"when the cluster has another secret", knows(credentials("demo", "b", secretB)), "nobody"},
 		{"a ramd that does not know it", credentials("demo", "b", secretA), "as a ramd of the cluster"},
 	} {
-		scheme, transport := ForToken(JoinToken("token", authority))
+		scheme, transport := ForToken(JoinToken("token", ca))
 		if got := ask(t, transport, scheme+"://"+serve(t, c.by)); !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q", c.rule, got)
 		}

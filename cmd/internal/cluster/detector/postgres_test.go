@@ -26,20 +26,20 @@ func TestProbesAreNotLoggedByARealServerWithTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	authority, err := transport.NewCA([]byte(strings.Repeat("t", 64)))
+	ca, err := transport.NewCA([]byte(strings.Repeat("t", 64)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert, err := authority.IssueServer([]string{"127.0.0.1"}, time.Now(), transport.Replaced{CA: replaced})
+	cert, err := ca.IssueServer([]string{"127.0.0.1"}, time.Now(), transport.Replaced{CA: replaced})
 	if err != nil {
 		t.Fatal(err)
 	}
-	authorities, err := transport.CABundlePEM([]string{secret}) // those of a client that does not trust the new CA yet
+	cas, err := transport.CABundlePEM([]string{secret}) // those of a client that does not trust the new CA yet
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := pgtest.NewPrimary(t, "ssl = on", "ssl_cert_file = 'server.pem'", "ssl_key_file = 'server.pem'")
-	for name, text := range map[string][]byte{"server.pem": cert.PEM, "ca.crt": authorities} {
+	for name, text := range map[string][]byte{"server.pem": cert.PEM, "ca.crt": cas} {
 		if err := n.SystemUser().WriteFile(filepath.Join(n.DataDir(), name), text); err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +56,7 @@ func TestProbesAreNotLoggedByARealServerWithTLS(t *testing.T) {
 	if !detector.PostgresResponds(t.Context(), transport.Address("127.0.0.1", n.Config.Port)) {
 		t.Error("the server does not respond")
 	}
-	if err := transport.VerifyPostgres(t.Context(), "127.0.0.1", n.Config.Port, cert, authorities); err != nil {
+	if err := transport.VerifyPostgres(t.Context(), "127.0.0.1", n.Config.Port, cert, cas); err != nil {
 		t.Error(err)
 	}
 	time.Sleep(200 * time.Millisecond) // the server's processes exit

@@ -35,12 +35,12 @@ func TestOnlyMembersMaySetForwardingHeaders(t *testing.T) {
 		for name, value := range map[string]string{api.ClientHeader: "10.0.0.9:1", ForwardedHeader: "a", memberHeader: "c"} {
 			request.Header.Set(name, value)
 		}
-		answer, err := c.transport.RoundTrip(request)
+		resp, err := c.transport.RoundTrip(request)
 		if err != nil {
 			t.Fatalf("%s: %v", c.who, err)
 		}
-		text, err := io.ReadAll(answer.Body)
-		answer.Body.Close()
+		text, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
 		if err != nil || string(text) != c.want {
 			t.Errorf("%s: %q, %v, want %q", c.who, text, err, c.want)
 		}

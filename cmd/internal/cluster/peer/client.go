@@ -81,12 +81,12 @@ func call(ctx context.Context, client *http.Client, url, method string, in, out 
 	if err != nil {
 		return err
 	}
-	answer, err := client.Do(r)
+	resp, err := client.Do(r)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	envelope, err := readEnvelope(r.URL.Host, answer)
+	defer resp.Body.Close()
+	envelope, err := readEnvelope(r.URL.Host, resp)
 	if err != nil || out == nil {
 		return err
 	}
@@ -94,12 +94,12 @@ func call(ctx context.Context, client *http.Client, url, method string, in, out 
 }
 
 // readEnvelope decodes the response of a ramd. A rejection is returned as a *StatusError.
-func readEnvelope(addr string, answer *http.Response) (e api.Envelope, err error) {
-	if err := json.NewDecoder(io.LimitReader(answer.Body, maxRequest)).Decode(&e); err != nil {
-		return e, fmt.Errorf("%s returned %s without JSON: check that ramd listens on this address", addr, answer.Status)
+func readEnvelope(addr string, resp *http.Response) (e api.Envelope, err error) {
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxRequest)).Decode(&e); err != nil {
+		return e, fmt.Errorf("%s returned %s without JSON: check that ramd listens on this address", addr, resp.Status)
 	}
 	if !e.Success {
-		return e, &StatusError{answer.StatusCode, e.Message}
+		return e, &StatusError{resp.StatusCode, e.Message}
 	}
 	return e, nil
 }

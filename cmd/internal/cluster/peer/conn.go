@@ -165,7 +165,7 @@ func (p *pool) connect(ctx context.Context, to Node) (*conn, error) {
 	}
 	r.Header.Set("Connection", "Upgrade")
 	r.Header.Set("Upgrade", protocol)
-	answer, err := p.members.transport(to).RoundTrip(r)
+	resp, err := p.members.transport(to).RoundTrip(r)
 	if err != nil {
 		cancel()
 		if ctx.Err() != nil {
@@ -173,14 +173,14 @@ func (p *pool) connect(ctx context.Context, to Node) (*conn, error) {
 		}
 		return nil, err
 	}
-	stream, ok := answer.Body.(io.ReadWriteCloser)
-	if answer.StatusCode != http.StatusSwitchingProtocols || !ok {
+	stream, ok := resp.Body.(io.ReadWriteCloser)
+	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
 		defer cancel()
-		defer answer.Body.Close()
-		_, err := readEnvelope(to.Addr, answer)
+		defer resp.Body.Close()
+		_, err := readEnvelope(to.Addr, resp)
 		return nil, &StatusError{
-			answer.StatusCode,
-			fmt.Sprintf("ramd at %s rejected a persistent connection: %s: %v", to.Addr, answer.Status, err),
+			resp.StatusCode,
+			fmt.Sprintf("ramd at %s rejected a persistent connection: %s: %v", to.Addr, resp.Status, err),
 		}
 	}
 	c := &conn{stream: stream, in: json.NewDecoder(stream), cancel: cancel}

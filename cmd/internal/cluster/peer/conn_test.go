@@ -127,10 +127,10 @@ func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
 	r := startRamd(t, id, unchanged)
 	another := id
 	another.PeerToken = strings.Repeat("another", 6)
-	refused := func(err error) bool { // the server rejects a wrong token, and the client a wrong certificate
+	rejected := func(err error) bool { // the server rejects a wrong token, and the client a wrong certificate
 		return HasStatus(err, http.StatusUnauthorized) || err != nil && strings.Contains(err.Error(), "could not authenticate")
 	}
-	if err := newTestClient(t, another).CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: 9}, nil); !refused(err) {
+	if err := newTestClient(t, another).CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: 9}, nil); !rejected(err) {
 		t.Errorf("a call with a wrong token gets %v", err)
 	}
 	c := newTestClient(t, id)
@@ -140,7 +140,7 @@ func TestEachCallNeedsTheTokenOfTheCurrentMembership(t *testing.T) {
 	if err := r.identity.Set(another); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: 9}, nil); !refused(err) {
+	if err := c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{Term: 9}, nil); !rejected(err) {
 		t.Errorf("a connection of an earlier membership gets %v", err)
 	}
 	if r.term.Load() != 0 {

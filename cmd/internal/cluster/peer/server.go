@@ -65,19 +65,19 @@ func NewServer(leader api.Forwarder) *Server {
 }
 
 // Handle registers a call that is handled by the receiving ramd.
-func (s *Server) Handle(path string, level Access, answer HandlerFunc) {
+func (s *Server) Handle(path string, level Access, resp HandlerFunc) {
 	if level == Members {
-		s.calls[path] = memberCall{handler: answer}
+		s.calls[path] = memberCall{handler: resp}
 	}
-	s.http.Handle("POST "+path, s.admit(level, byHTTP(answer)))
+	s.http.Handle("POST "+path, s.admit(level, byHTTP(resp)))
 }
 
 // HandleAtLeader registers a call that is handled by the Raft leader. Other ramds forward it.
-func (s *Server) HandleAtLeader(path string, level Access, answer HandlerFunc) {
+func (s *Server) HandleAtLeader(path string, level Access, resp HandlerFunc) {
 	if level == Members {
-		s.calls[path] = memberCall{handler: answer, atLeader: true}
+		s.calls[path] = memberCall{handler: resp, atLeader: true}
 	}
-	s.http.Handle("POST "+path, s.admit(level, api.ForwardToLeader(s.leader, byHTTP(answer))))
+	s.http.Handle("POST "+path, s.admit(level, api.ForwardToLeader(s.leader, byHTTP(resp))))
 }
 
 // HandleNodeInfo registers the unauthenticated handler for PathNodeInfo.
@@ -115,14 +115,14 @@ func reject(w http.ResponseWriter, err error) {
 	api.WriteError(w, err)
 }
 
-func byHTTP(answer HandlerFunc) http.Handler {
+func byHTTP(resp HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
 			api.WriteError(w, api.Errorf(http.StatusBadRequest, "request body: %s", err))
 			return
 		}
-		out, err := answer(r.Context(), body)
+		out, err := resp(r.Context(), body)
 		if err != nil {
 			api.WriteError(w, err)
 			return

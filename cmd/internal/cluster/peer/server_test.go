@@ -41,10 +41,10 @@ func TestUnauthenticatedRequestSizeIsLimited(t *testing.T) {
 		leader.read = 0
 		request := httptest.NewRequest(http.MethodPost, test.path, strings.NewReader(strings.Repeat("x", 1<<20)))
 		request.Header.Set("Authorization", "Bearer "+test.token)
-		answer := httptest.NewRecorder()
-		s.http.ServeHTTP(answer, request)
-		if answer.Code != test.status || leader.read != test.read {
-			t.Errorf("%s with token %q: status %d, the leader read %d bytes", test.path, test.token, answer.Code, leader.read)
+		resp := httptest.NewRecorder()
+		s.http.ServeHTTP(resp, request)
+		if resp.Code != test.status || leader.read != test.read {
+			t.Errorf("%s with token %q: status %d, the leader read %d bytes", test.path, test.token, resp.Code, leader.read)
 		}
 	}
 }

@@ -80,17 +80,17 @@ func (c Client) OpenStream(ctx context.Context, to Node, path string, in any) (i
 	}
 	r.Header.Set("Connection", "Upgrade")
 	r.Header.Set("Upgrade", streamProtocol)
-	answer, err := c.Transport(to).RoundTrip(r)
+	resp, err := c.Transport(to).RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
-	stream, ok := answer.Body.(io.ReadWriteCloser)
-	if answer.StatusCode != http.StatusSwitchingProtocols || !ok {
-		defer answer.Body.Close()
-		if _, err := readEnvelope(to.Addr, answer); err != nil {
+	stream, ok := resp.Body.(io.ReadWriteCloser)
+	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
+		defer resp.Body.Close()
+		if _, err := readEnvelope(to.Addr, resp); err != nil {
 			return nil, err
 		}
-		return nil, fmt.Errorf("%s returned %s instead of a stream", to.Addr, answer.Status)
+		return nil, fmt.Errorf("%s returned %s instead of a stream", to.Addr, resp.Status)
 	}
 	return boundStream{stream, context.AfterFunc(ctx, func() { stream.Close() })}, nil
 }

@@ -29,16 +29,16 @@ func (a *App) ConfirmWord(ctx context.Context, question, word string, autoApprov
 	if a.input == nil {
 		a.input = bufio.NewReader(a.Sys.Stdin)
 	}
-	in, answer := a.input, make(chan string, 1)
+	in, resp := a.input, make(chan string, 1)
 	go func() { // blocks until the process exits if there is no input
 		line, _ := in.ReadString('\n')
-		answer <- strings.TrimSpace(line)
+		resp <- strings.TrimSpace(line)
 	}()
 	select {
 	case <-ctx.Done():
 		fmt.Fprintln(a.HumanOut())
 		return errNotConfirmed
-	case text := <-answer:
+	case text := <-resp:
 		if text != word {
 			return errNotConfirmed
 		}

@@ -56,11 +56,11 @@ With -o json, each event is printed on its own line.`,
 const allEvents = 10_000
 
 func (a app) events(ctx context.Context, client *api.Client, f eventsFlags) error {
-	ask := f.limit
+	request := f.limit
 	if f.node != "" {
-		ask = allEvents // the latest events about one node may be old
+		request = allEvents // the latest events about one node may be old
 	}
-	resp, err := client.LatestEvents(ctx, ask)
+	resp, err := client.LatestEvents(ctx, request)
 	if err != nil {
 		return err
 	}

@@ -170,8 +170,8 @@ func TestHealth(t *testing.T) {
 	different.Converged = false
 	paused := ctltest.Status()
 	paused.Paused = true
-	refused := ctltest.Status()
-	refused.Watch = []string{"node b: spec file /etc/ram/cluster.hcl is not valid"}
+	rejected := ctltest.Status()
+	rejected.Watch = []string{"node b: spec file /etc/ram/cluster.hcl is not valid"}
 	unarchived := ctltest.Status()
 	unarchived.Backups = &status.BackupStatus{Archive: &state.ArchiveReport{Backlog: 1, Failure: "the key file does not exist"}}
 	filling := ctltest.Status()
@@ -191,7 +191,7 @@ func TestHealth(t *testing.T) {
 		"so is a disk that fills up":   {filling, 0, "revision 3.\nLow disk space:\n  ! node a: 9 GB free\n"},
 		"a sick node is not":           {sick, 1, "  ! node b: its ramd does not answer\n"},
 		"a run under way is not":       {busy, 1, "  ! run 7 is in progress\n"},
-		"a refused spec file is not":   {refused, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
+		"a refused spec file is not":   {rejected, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
 		"nor is an archive that fails": {unarchived, 1, "  ! WAL is not archived: the key file does not exist\n"},
 		"a failover blames no standby": {failover, 1, "not healthy:\n  ! there is no primary: a failover from node a is in progress\n  ! node a: its ramd does not answer\n"},
 		"something left to do is not":  {different, 1, "  ! the cluster does not match its spec: see ramctrl plan\n"},
@@ -310,9 +310,9 @@ func someEvents(from, to uint64) []state.Event {
 func TestEventsFollowRequestsNewerEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newCluster(t)
-		var asked []string
+		var requested []string
 		f.On("GET /events", func(before int, r *http.Request) (any, error) {
-			asked = append(asked, r.URL.Query().Get("after"))
+			requested = append(requested, r.URL.Query().Get("after"))
 			switch before {
 			case 0:
 				return api.EventsResponse{Events: someEvents(1, 4), Last: 4}, nil
@@ -331,7 +331,7 @@ func TestEventsFollowRequestsNewerEvents(t *testing.T) {
 		if got.Code != 0 || got.Stdout != want {
 			t.Errorf("%+v", got)
 		}
-		if diff := cmp.Diff([]string{"", "4", "4", "6"}, asked[:4]); diff != "" {
+		if diff := cmp.Diff([]string{"", "4", "4", "6"}, requested[:4]); diff != "" {
 			t.Error(diff)
 		}
 	})

@@ -97,11 +97,11 @@ func TestAuditFollowsTheLogOfEachNode(t *testing.T) {
 		entry := func(node, by string) []api.AuditEntry {
 			return []api.AuditEntry{{At: at, Node: node, Who: "ann", By: by, Remote: "10.0.0.99:5123", Action: "Do it.", Status: 200}}
 		}
-		var asked [][]string
+		var requested [][]string
 		f.On("GET /audit", func(before int, r *http.Request) (any, error) {
 			after := r.URL.Query()["latest"]
 			slices.Sort(after)
-			asked = append(asked, after)
+			requested = append(requested, after)
 			switch before {
 			case 0:
 				return api.AuditResponse{Entries: entry("a", "ann"), Latest: map[string]time.Time{"a": at}, Missing: map[string]string{"c": "no answer"}}, nil
@@ -120,7 +120,7 @@ func TestAuditFollowsTheLogOfEachNode(t *testing.T) {
 			t.Errorf("%+v", got)
 		}
 		a, b := "a=2026-12-24T01:02:03.000000004Z", "b=2026-12-24T02:02:03.000000004Z"
-		if diff := cmp.Diff([][]string{nil, {a}, {a}, {a, b}}, asked[:4]); diff != "" {
+		if diff := cmp.Diff([][]string{nil, {a}, {a}, {a, b}}, requested[:4]); diff != "" {
 			t.Error(diff)
 		}
 	})

@@ -155,12 +155,12 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 		status status.Status
 		err    error
 	}
-	answers := make(chan resp, 1)
-	ask := func() {
+	responses := make(chan resp, 1)
+	request := func() {
 		s, err := w.fetch(ctx)
-		answers <- resp{s, err}
+		responses <- resp{s, err}
 	}
-	go ask()
+	go request()
 	asking := true
 	tick := time.NewTicker(w.Timing.Redraw)
 	defer tick.Stop()
@@ -168,7 +168,7 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case got := <-answers:
+		case got := <-responses:
 			asking = false
 			if got.err != nil && ctx.Err() == nil && !isTransient(got.err) {
 				return got.err
@@ -179,7 +179,7 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 		case <-tick.C:
 			if !asking {
 				asking = true
-				go ask()
+				go request()
 				continue // draw on the response or the next tick, whichever comes first
 			}
 		}

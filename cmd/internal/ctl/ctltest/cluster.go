@@ -58,7 +58,7 @@ func NewCluster(t *testing.T, commands func(*cli.App) []*cobra.Command) *Cluster
 }
 
 // On sets the handler for a call such as "GET /status".
-func (f *Cluster) On(call string, answer Handler) { f.handlers[call] = answer }
+func (f *Cluster) On(call string, resp Handler) { f.handlers[call] = resp }
 
 // Always sets a fixed response for a call.
 func (f *Cluster) Always(call string, data any) {
@@ -85,20 +85,20 @@ func (f *Cluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	if got := api.SecretIn(r); got == "" || got != Token && got != f.OtherToken {
 		return respond(nil, HTTPError{http.StatusUnauthorized, "the token is wrong"})
 	}
-	answer, known := f.handlers[call]
+	resp, known := f.handlers[call]
 	if !known {
 		return respond(nil, HTTPError{http.StatusNotFound, "there is no " + call})
 	}
-	return respond(answer(before, r))
+	return respond(resp(before, r))
 }
 
 func respond(data any, err error) (*http.Response, error) {
 	envelope := api.Envelope{Success: err == nil, Timestamp: time.Now()}
 	status := http.StatusOK
-	var refused HTTPError
+	var rejected HTTPError
 	switch {
-	case errors.As(err, &refused):
-		status, envelope.Message = refused.Status, refused.Message
+	case errors.As(err, &rejected):
+		status, envelope.Message = rejected.Status, rejected.Message
 	case err != nil:
 		return nil, err
 	default:

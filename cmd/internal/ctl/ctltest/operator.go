@@ -29,7 +29,7 @@ type Operator struct {
 }
 
 // Typing returns an Operator that enters answers at a terminal.
-func Typing(f *Cluster, answers string) Operator { return Operator{Cluster: f, Input: &answers} }
+func Typing(f *Cluster, responses string) Operator { return Operator{Cluster: f, Input: &responses} }
 
 // Run runs ramctrl with arguments.
 func (o Operator) Run(ctx context.Context, args ...string) Outcome {

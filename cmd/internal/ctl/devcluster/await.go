@@ -37,36 +37,36 @@ func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*
 				return nil, p.exitError(s)
 			}
 		}
-		waiting, why, err := p.notReady(ctx, c, run, fresh)
-		if err != nil || why == "" {
+		waiting, reason, err := p.notReady(ctx, c, run, fresh)
+		if err != nil || reason == "" {
 			return waiting, err
 		}
-		if why != lastReason && time.Now().After(quiet) {
-			d.printf("  ... %s", why)
-			lastReason = why
+		if reason != lastReason && time.Now().After(quiet) {
+			d.printf("  ... %s", reason)
+			lastReason = reason
 		}
 		select {
 		case <-ctx.Done():
-			return nil, p.waitError(ctx, run, why)
+			return nil, p.waitError(ctx, run, reason)
 		case <-time.After(pollInterval):
 		}
 	}
 }
 
 // waitError returns the error for an interrupted or timed-out await.
-func (p *clusterDir) waitError(ctx context.Context, run []*started, why string) error {
+func (p *clusterDir) waitError(ctx context.Context, run []*started, reason string) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return fmt.Errorf("interrupted while waiting; the ramds keep running (%s)", why)
+		return fmt.Errorf("interrupted while waiting; the ramds keep running (%s)", reason)
 	}
 	var tails strings.Builder
 	for _, s := range run {
 		fmt.Fprintf(&tails, "\nLast log lines of node %s, %s:\n%s", s.node, p.log(s.node), p.tail(s.node, s.from))
 	}
-	return fmt.Errorf("the cluster did not form before --timeout: %s%s", why, tails.String())
+	return fmt.Errorf("the cluster did not form before --timeout: %s%s", reason, tails.String())
 }
 
 // notReady returns the reason why the cluster is not ready, or an empty reason if it is.
-func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*started, fresh bool) (waiting []string, why string, err error) {
+func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*started, fresh bool) (waiting []string, reason string, err error) {
 	if err := p.keepToken(); err != nil {
 		return nil, "", err
 	}
@@ -77,28 +77,28 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 	if err != nil {
 		return nil, "", err
 	}
-	ask, cancel := context.WithTimeout(ctx, 2*time.Second)
+	request, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	status, err := client.Status(ask)
+	status, err := client.Status(request)
 	if err != nil {
 		return nil, err.Error(), nil
 	}
 	if status.Raft.Leader == "" || !status.Raft.HasQuorum {
 		return nil, "the ramds have no leader yet", nil
 	}
-	members, err := expected(ask, client, c, status, fresh)
+	members, err := expected(request, client, c, status, fresh)
 	if err != nil {
 		return nil, err.Error(), nil
 	}
 	for _, s := range run {
-		if !p.listens(ask, s.node) {
+		if !p.listens(request, s.node) {
 			return nil, fmt.Sprintf("ramd of node %s is not listening yet", s.node), nil
 		}
 		if !slices.Contains(members, s.node) {
 			waiting = append(waiting, s.node)
 			continue
 		}
-		if !hasReported(status, s.node) || !p.isMember(ask, s.node, s.pid) {
+		if !hasReported(status, s.node) || !p.isMember(request, s.node, s.pid) {
 			return nil, fmt.Sprintf("node %s is not a member yet", s.node), nil
 		}
 	}

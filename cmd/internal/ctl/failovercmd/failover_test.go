@@ -64,7 +64,7 @@ Done after 1.5s: the work has ended.
 }
 
 func TestFailoverNeedsConfirmation(t *testing.T) {
-	refused := func(f *ctltest.Cluster) {
+	rejected := func(f *ctltest.Cluster) {
 		f.Always("GET /preflight/switchover", failover.Preview{Kind: state.KindSwitchover, Primary: "a", Rejections: state.Reasons{{Message: "node b is 144 MB behind"}}})
 	}
 	for _, rule := range []struct {
@@ -77,7 +77,7 @@ func TestFailoverNeedsConfirmation(t *testing.T) {
 		{"no terminal", nil, nil, nil, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
 		{"no", nil, new("no\n"), nil, "not confirmed: nothing was changed"},
 		{"nothing", nil, new(""), nil, "not confirmed: nothing was changed"},
-		{"a rejection despite approval", refused, nil, []string{"--auto-approve"}, "the cluster rejected this switchover"},
+		{"a rejection despite approval", rejected, nil, []string{"--auto-approve"}, "the cluster rejected this switchover"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			f := failingOver(t, state.KindSwitchover, "b")

@@ -19,7 +19,7 @@ func TestRollbackNeedsTheWordDiscard(t *testing.T) {
 	plan := majorupgrade.RollbackPlan{
 		Node: "c", From: 18, To: 15, Since: time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC), WAL: 48 * pg.MB, Cloned: []string{"a", "b"},
 	}
-	for answer, want := range map[string]uint64{"yes\n": 0, "discard\n": 7} {
+	for resp, want := range map[string]uint64{"yes\n": 0, "discard\n": 7} {
 		synctest.Test(t, func(t *testing.T) {
 			f, rolledBack := newCluster(t), uint64(0)
 			f.Always("GET /operations/7", ctltest.Operation7(state.OutcomeCancelled))
@@ -32,9 +32,9 @@ func TestRollbackNeedsTheWordDiscard(t *testing.T) {
 				}
 				return api.UpgradeResponse{Operation: 7, Rollback: &plan}, err
 			})
-			got := ctltest.Typing(f, answer).Run(t.Context(), "upgrade", "rollback")
+			got := ctltest.Typing(f, resp).Run(t.Context(), "upgrade", "rollback")
 			if rolledBack != want || (got.Code == 0) != (want != 0) || !strings.Contains(got.Stdout, "2026-03-01T02:00:00Z (48") {
-				t.Errorf("after %q, operation %d was rolled back: %+v", answer, rolledBack, got)
+				t.Errorf("after %q, operation %d was rolled back: %+v", resp, rolledBack, got)
 			}
 		})
 	}

@@ -83,7 +83,7 @@ Type yes to confirm:
 
 func TestUpgradeOutcomes(t *testing.T) {
 	type previews = []api.MinorUpgradeResponse
-	refused := api.MinorUpgradeResponse{Plan: minorupgrade.Plan{Primary: "a", Rejections: state.Reasons{{Message: "b is too far behind"}}}}
+	rejected := api.MinorUpgradeResponse{Plan: minorupgrade.Plan{Primary: "a", Rejections: state.Reasons{{Message: "b is too far behind"}}}}
 	for _, c := range []struct {
 		rule            string
 		previews        previews
@@ -92,8 +92,8 @@ func TestUpgradeOutcomes(t *testing.T) {
 		outcome, stderr string
 	}{
 		{"every server is current", previews{{}}, false, 0, follow.Nothing, "Nothing to do"},
-		{"the plan is refused", previews{refused}, false, 1, follow.Rejected, "b is too far behind"},
-		{"packages were just installed", previews{{}, refused, outdated}, true, 0, follow.Done, "Waiting up to"},
+		{"the plan is refused", previews{rejected}, false, 1, follow.Rejected, "b is too far behind"},
+		{"packages were just installed", previews{{}, rejected, outdated}, true, 0, follow.Done, "Waiting up to"},
 		{"an upgrade is in progress", previews{{Operation: 7}}, false, 0, follow.Done, "Operation 7:"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -189,12 +189,12 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 }
 
 // notApplied prints the result for a plan that cannot be applied, and returns an error with the message why.
-func (a app) notApplied(plan *reconcile.Plan, outcome, why string) error {
-	result := follow.RunResult{Outcome: outcome, Revision: plan.Base.Revision, Reason: why, Plan: plan}
+func (a app) notApplied(plan *reconcile.Plan, outcome, reason string) error {
+	result := follow.RunResult{Outcome: outcome, Revision: plan.Base.Revision, Reason: reason, Plan: plan}
 	if err := result.Print(a.App); err != nil {
 		return err
 	}
-	return errors.New(why)
+	return errors.New(reason)
 }
 
 // isStale reports whether the spec was rejected because the cluster has changed since the plan was made.

@@ -83,8 +83,8 @@ func TestApplyNeedsConfirmation(t *testing.T) {
 	destructive := onePlan("x")
 	destructive.Summary.Destructive = true
 	blocked := reconcile.Plan{Cluster: "demo", Blocked: []reconcile.Blocker{{Reason: "node b is away"}}}
-	refused := onePlan("x")
-	refused.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
+	rejected := onePlan("x")
+	rejected.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
 	no, short := "no\n", "y\n"
 	cases := map[string]struct {
 		plan    reconcile.Plan
@@ -97,7 +97,7 @@ func TestApplyNeedsConfirmation(t *testing.T) {
 		"the answer is no":     {onePlan("x"), &no, nil, 1, "not confirmed: nothing was changed"},
 		"the answer is y":      {onePlan("x"), &short, nil, 1, "not confirmed: nothing was changed"},
 		"it destroys":          {destructive, nil, []string{"--auto-approve"}, 1, "add --allow-destroy to proceed"},
-		"it is refused":        {refused, nil, []string{"--auto-approve"}, 1, "the cluster rejected this spec"},
+		"it is refused":        {rejected, nil, []string{"--auto-approve"}, 1, "the cluster rejected this spec"},
 		"all of it is blocked": {blocked, nil, []string{"--auto-approve"}, 1, "nothing can be changed now"},
 		"there is nothing":     {reconcile.Plan{Cluster: "demo", Revision: 3}, nil, nil, 0, ""},
 	}
@@ -283,14 +283,14 @@ func TestApplyJSONIsOneDocumentOnStandardOutput(t *testing.T) {
 }
 
 func TestApplyJSONReportsWhyNothingWasApplied(t *testing.T) {
-	destructive, refused := onePlan("x"), onePlan("x")
+	destructive, rejected := onePlan("x"), onePlan("x")
 	destructive.Summary.Destructive = true
-	refused.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
+	rejected.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
 	blocked := reconcile.Plan{Cluster: "demo", Base: reconcile.Base{Revision: 3}, Blocked: []reconcile.Blocker{{Reason: "node b is away"}}}
 	for _, test := range []struct {
 		plan reconcile.Plan
 		want string
-	}{{destructive, follow.Rejected}, {refused, follow.Rejected}, {blocked, follow.Blocked}} {
+	}{{destructive, follow.Rejected}, {rejected, follow.Rejected}, {blocked, follow.Blocked}} {
 		synctest.Test(t, func(t *testing.T) {
 			f := planning(t)
 			f.Always("POST /plan", api.PlanResponse{Plan: test.plan, Spec: ctltest.Spec()})

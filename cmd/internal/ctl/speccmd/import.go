@@ -157,8 +157,8 @@ func (a app) showDraft(draft specimport.Draft) error {
 	if err != nil {
 		return fmt.Errorf("could not write output: %w", err)
 	}
-	for _, why := range draft.Missing {
-		a.Warn("Not read: %s", why)
+	for _, reason := range draft.Missing {
+		a.Warn("Not read: %s", reason)
 	}
 	if len(draft.LeftOut) > 0 {
 		a.Warn("Some of the configuration was not imported: see the \"Left out\" comments in the spec.")

@@ -79,8 +79,8 @@ variable "version" { default = 15 }
 			if diff := cmp.Diff(c.want, string(text)); diff != "" {
 				t.Errorf("the file (-want +got):\n%s", diff)
 			}
-			if former, err := os.ReadFile(path + "~"); (err == nil) != c.kept || c.kept && string(former) != c.file {
-				t.Errorf("the backup of the file: %v, %s", err, former)
+			if previous, err := os.ReadFile(path + "~"); (err == nil) != c.kept || c.kept && string(previous) != c.file {
+				t.Errorf("the backup of the file: %v, %s", err, previous)
 			}
 			if files, _ := filepath.Glob(filepath.Join(filepath.Dir(path), ".*")); len(files) > 0 {
 				t.Errorf("left behind: %q", files)

@@ -63,8 +63,8 @@ func (f found) draft(name string) (Draft, error) {
 	}
 	d.before("", d.remarks...)
 	d.LeftOut = append(d.LeftOut, d.leftOut...)
-	for _, why := range d.Missing {
-		d.before("", "Not read: "+why)
+	for _, reason := range d.Missing {
+		d.before("", "Not read: "+reason)
 	}
 	return d.Draft, nil
 }
@@ -79,8 +79,8 @@ func (d *drafting) after(path, remark string) {
 	}
 }
 
-func (d *drafting) leaveOut(path, what, source, why string) {
-	d.LeftOut = append(d.LeftOut, LeftOut{What: what, Source: source, Why: why, path: path})
+func (d *drafting) leaveOut(path, what, source, reason string) {
+	d.LeftOut = append(d.LeftOut, LeftOut{What: what, Source: source, Why: reason, path: path})
 }
 
 // debianName matches the version prefix of a Debian cluster name such as 15/main.

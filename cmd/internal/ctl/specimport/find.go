@@ -236,13 +236,13 @@ func connect(ctx context.Context, conninfo string, at address) (*pgx.Conn, error
 
 // cause extracts the server or network error, which pgx repeats for each connection attempt.
 func cause(err error, at address) error {
-	var refused *pgconn.PgError
+	var rejected *pgconn.PgError
 	var failed *net.OpError
 	switch {
-	case errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28"): // invalid authorization
-		return authError{at, refused.Message}
-	case errors.As(err, &refused):
-		return errors.New(refused.Message)
+	case errors.As(err, &rejected) && strings.HasPrefix(rejected.Code, "28"): // invalid authorization
+		return authError{at, rejected.Message}
+	case errors.As(err, &rejected):
+		return errors.New(rejected.Message)
 	case errors.As(err, &failed):
 		return failed.Err
 	}

@@ -69,7 +69,7 @@ var mayBeSecret = regexp.MustCompile(`(?i)\S*(?:=|passw|secret)`)
 
 // unreadableRule returns the text of a rule that PostgreSQL cannot parse, truncated before its options, and the reason
 // for omitting the rule.
-func unreadableRule(lines []string, number int, problem string) (text, why string) {
+func unreadableRule(lines []string, number int, problem string) (text, reason string) {
 	const unreadable = "PostgreSQL cannot parse this line, and keeps using its previous rules"
 	text = strings.Join(strings.Fields(ruleAt(lines, number)), " ")
 	if at := mayBeSecret.FindStringIndex(text); at != nil {

@@ -82,7 +82,7 @@ func ramDefault(usual map[string]string, s *server, name string) string {
 func (d *drafting) addParameter(block string, parameters *map[string]string, known pg.Setting, value string, s *server, usual map[string]string) {
 	at := block + ".parameters." + known.Name
 	is := s.settings[known.Name]
-	if why := d.omitReason(known.Name, value); why != "" {
+	if reason := d.omitReason(known.Name, value); reason != "" {
 		if s != d.primary && !is.set {
 			return // the standby merely lacks the primary's value, which is already reported
 		}
@@ -90,7 +90,7 @@ func (d *drafting) addParameter(block string, parameters *map[string]string, kno
 		if !spec.LooksSecret(known.Name, value) {
 			what += " = " + value
 		}
-		d.leaveOut(block+".parameters", what, is.source, why)
+		d.leaveOut(block+".parameters", what, is.source, reason)
 		return
 	}
 	if *parameters == nil {

@@ -118,8 +118,8 @@ func (p Patroni) tlsConfig(c memberConfig) *tls.Config {
 	if p.ReadFile == nil {
 		return config
 	}
-	if authority := cmp.Or(c.CTL.CACert, c.REST.CAFile); authority != "" {
-		if text, err := p.ReadFile(authority); err == nil {
+	if ca := cmp.Or(c.CTL.CACert, c.REST.CAFile); ca != "" {
+		if text, err := p.ReadFile(ca); err == nil {
 			config.RootCAs = x509.NewCertPool()
 			config.RootCAs.AppendCertsFromPEM(text)
 		}

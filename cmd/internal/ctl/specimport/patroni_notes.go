@@ -124,12 +124,12 @@ func (c memberConfig) unsupported() []part {
 	}
 }
 
-func (f *found) note(what string, node yaml.Node, file, why string) {
+func (f *found) note(what string, node yaml.Node, file, reason string) {
 	if node.IsZero() || node.Kind == yaml.ScalarNode && isOff(node) ||
 		slices.ContainsFunc(f.leftOut, func(l LeftOut) bool { return l.What == what }) {
 		return
 	}
-	f.leftOut = append(f.leftOut, LeftOut{What: what, Source: fileLine(file, node.Line), Why: why})
+	f.leftOut = append(f.leftOut, LeftOut{What: what, Source: fileLine(file, node.Line), Why: reason})
 }
 
 // knownTags maps Patroni's built-in tags to the reason why a spec has no equivalent, or to "" if it has one.
@@ -146,7 +146,7 @@ var knownTags = map[string]string{
 func (f *found) addTags(s *server, m apiMember) {
 	for _, name := range slices.Sorted(maps.Keys(m.Tags)) {
 		value := m.Tags[name]
-		why, known := knownTags[name]
+		reason, known := knownTags[name]
 		switch {
 		case !known && spec.LooksSecret(name, value.Value):
 			f.leftOut = append(f.leftOut, LeftOut{What: "tag " + name + " of " + m.Name, Why: noSecrets})
@@ -155,8 +155,8 @@ func (f *found) addTags(s *server, m apiMember) {
 				s.tags = map[string]string{}
 			}
 			s.tags[name] = value.Value
-		case why != "" && !isOff(value):
-			f.leftOut = append(f.leftOut, LeftOut{What: "tag " + name + " of " + m.Name, Why: why})
+		case reason != "" && !isOff(value):
+			f.leftOut = append(f.leftOut, LeftOut{What: "tag " + name + " of " + m.Name, Why: reason})
 		}
 	}
 }

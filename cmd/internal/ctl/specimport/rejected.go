@@ -38,45 +38,45 @@ func (d *drafting) needsSecret(p spec.Problem) bool {
 
 // remove removes the part of the spec that causes a problem. It returns false if that part is required.
 func (d *drafting) remove(p spec.Problem) bool {
-	why := p.Summary
+	reason := p.Summary
 	if name, is := strings.CutPrefix(p.Path, "postgres.parameters."); is {
-		return d.removeParameter("postgres", d.Spec.Postgres.Parameters, name, why)
+		return d.removeParameter("postgres", d.Spec.Postgres.Parameters, name, reason)
 	}
 	for i := range d.Spec.Nodes {
 		at := "node." + d.Spec.Nodes[i].Name
 		if name, is := strings.CutPrefix(p.Path, at+".parameters."); is {
-			return d.removeParameter(at, d.Spec.Nodes[i].Parameters, name, why)
+			return d.removeParameter(at, d.Spec.Nodes[i].Parameters, name, reason)
 		}
 	}
 	for i, s := range d.Spec.Slots {
 		if at := "slot." + s.Name; p.Path == at || strings.HasPrefix(p.Path, at+".") {
 			d.Spec.Slots = slices.Delete(d.Spec.Slots, i, i+1)
-			d.leaveOut("", "slot "+s.Name, "", why)
+			d.leaveOut("", "slot "+s.Name, "", reason)
 			return true
 		}
 	}
 	if i, err := strconv.Atoi(strings.Trim(strings.TrimPrefix(p.Path, "postgres.hba"), "[]")); err == nil && i < len(d.Spec.Postgres.HBA) {
-		d.removeHBA(i, why)
+		d.removeHBA(i, reason)
 		return true
 	}
 	return false
 }
 
-func (d *drafting) removeParameter(block string, parameters map[string]string, name, why string) bool {
+func (d *drafting) removeParameter(block string, parameters map[string]string, name, reason string) bool {
 	value, had := parameters[name]
 	delete(parameters, name)
 	at := block + ".parameters." + name
 	source, _, _ := strings.Cut(d.comments.After[at], ";")
 	delete(d.comments.After, at)
-	d.leaveOut(block+".parameters", name+" = "+value, source, why)
+	d.leaveOut(block+".parameters", name+" = "+value, source, reason)
 	return had
 }
 
 // removeHBA removes a rule, and renumbers the comments of the following rules.
-func (d *drafting) removeHBA(i int, why string) {
+func (d *drafting) removeHBA(i int, reason string) {
 	at := func(i int) string { return fmt.Sprintf("postgres.hba[%d]", i) }
 	lines := d.Spec.Postgres.HBA
-	d.leaveOut("postgres.hba", lines[i], d.comments.After[at(i)], why)
+	d.leaveOut("postgres.hba", lines[i], d.comments.After[at(i)], reason)
 	for ; i < len(lines)-1; i++ {
 		lines[i], d.comments.After[at(i)] = lines[i+1], d.comments.After[at(i+1)]
 	}

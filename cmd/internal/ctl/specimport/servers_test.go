@@ -369,11 +369,11 @@ local all ident ident map=c`, "\n")
 
 func TestUnreadableRuleIsShownWithoutSecrets(t *testing.T) {
 	lines := []string{"local all eve  rejct", "host all all all ldap ldapserver=x \\", "  ldapbindpaswd=" + secret}
-	if text, why := unreadableRule(lines, 1, "invalid method"); text != "local all eve rejct" || !strings.HasSuffix(why, ": invalid method") {
-		t.Errorf("%q: %q", text, why)
+	if text, reason := unreadableRule(lines, 1, "invalid method"); text != "local all eve rejct" || !strings.HasSuffix(reason, ": invalid method") {
+		t.Errorf("%q: %q", text, reason)
 	}
-	if text, why := unreadableRule(lines, 2, "unknown option "+secret); text != "host all all all ldap ..." || strings.Contains(why, secret) {
-		t.Errorf("%q: %q", text, why)
+	if text, reason := unreadableRule(lines, 2, "unknown option "+secret); text != "host all all all ldap ..." || strings.Contains(reason, secret) {
+		t.Errorf("%q: %q", text, reason)
 	}
 }
 

@@ -188,8 +188,8 @@ type recoverySource struct {
 
 // explain adds to a recovery error the reason why a file could not be served. PostgreSQL only reports the file's name.
 func (s *recoverySource) explain(err error) error {
-	if refused := s.fetchErr.Load(); err != nil && refused != nil {
-		return fmt.Errorf("%w: %w", *refused, err)
+	if rejected := s.fetchErr.Load(); err != nil && rejected != nil {
+		return fmt.Errorf("%w: %w", *rejected, err)
 	}
 	return err
 }

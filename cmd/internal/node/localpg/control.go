@@ -41,11 +41,11 @@ func (c *controller) configPaths(inst *instance.Instance, a state.Assignment, ob
 	known := c.settings.startSettings()
 	paths.Rejected, paths.UnusableSocketDirs = known.Rejected, known.UnusableSocketDirs
 	if a.KeepsOriginalUpstream() {
-		former, _, err := adopt.ReadOriginal(inst)
+		previous, _, err := adopt.ReadOriginal(inst)
 		if err != nil {
 			c.log.Warn().Err(err).Msg("could not read the replication settings that this standby had before its adoption")
 		}
-		paths.OriginalConninfo, paths.OriginalSlot = former.Conninfo, former.Slot
+		paths.OriginalConninfo, paths.OriginalSlot = previous.Conninfo, previous.Slot
 	}
 	paths.AwaitingPromotion = a.Role == state.RolePrimary && observed.Data.Standby && !wasPromoted
 	return paths
@@ -140,8 +140,8 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 	if cluster := c.repositories.Record().Spec; cluster != nil {
 		options.Timeout += cluster.Failover.RestartLimit() // the leader times a start only while this action lasts
 	}
-	if former, _, err := adopt.ReadOriginal(inst); err == nil && former.PIDFile != "" {
-		options.Args["external_pid_file"] = former.PIDFile
+	if previous, _, err := adopt.ReadOriginal(inst); err == nil && previous.PIDFile != "" {
+		options.Args["external_pid_file"] = previous.PIDFile
 	}
 	start := func() (err error) {
 		if options.SocketDirs, err = c.socketDirs(inst, a); err != nil {

@@ -130,18 +130,18 @@ func reload(ctx context.Context, inst *instance.Instance, a state.Assignment) er
 	}
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
-	var refusal error
+	var rejection error
 	for {
 		server, err := inst.Monitor.Probe(ctx, pgconf.WatchedSettings())
 		if err == nil && serialIn(server, pgconf.SerialSetting) == a.Serial {
 			return nil
 		}
 		if ctx.Err() == nil {
-			refusal = err
+			rejection = err
 		}
 		if !clock.Sleep(ctx, 10*time.Millisecond) {
-			if refusal != nil {
-				return fmt.Errorf("PostgreSQL still rejects ramd's queries after a configuration reload: %w", refusal)
+			if rejection != nil {
+				return fmt.Errorf("PostgreSQL still rejects ramd's queries after a configuration reload: %w", rejection)
 			}
 			return fmt.Errorf("PostgreSQL did not load its new configuration within %s: see %s", reloadTimeout, inst.LogFile())
 		}

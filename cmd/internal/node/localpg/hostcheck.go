@@ -80,11 +80,11 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 		h.add(err, "postgres", "user")
 		return
 	}
-	refused := ck.policy.check(state.ServerOf(c, n))
-	h.add(refused.user, "postgres", "user")
-	h.add(refused.programs, "postgres", "bin_dir")
-	h.add(refused.dataDir, node, "data_dir")
-	if refused.any() != nil {
+	rejected := ck.policy.check(state.ServerOf(c, n))
+	h.add(rejected.user, "postgres", "user")
+	h.add(rejected.programs, "postgres", "bin_dir")
+	h.add(rejected.dataDir, node, "data_dir")
+	if rejected.any() != nil {
 		return
 	}
 	programs.Binaries, err = ck.findPrograms(state.ServerOf(c, n), programs.User)

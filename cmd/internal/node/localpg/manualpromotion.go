@@ -82,22 +82,22 @@ func (pw *promotionWatcher) detect(
 
 // retainReason returns the reason to retain the data directory permanently when it is replaced, or "" if there is none.
 // diverged describes the WAL that exists only in this directory.
-func (pr *provisioner) retainReason(a state.Assignment) (why string, diverged *pg.DivergedWAL) {
+func (pr *provisioner) retainReason(a state.Assignment) (reason string, diverged *pg.DivergedWAL) {
 	observed := pr.latest.observation()
 	diverged = observed.ManuallyPromoted
 	unreadable := observed.Failure != ""   // it may have writes that no other node has
 	halfRewound := observed.Data.Rewinding // it has the primary's ram.json, so it resembles a pre-seeded standby
 	switch {
 	case diverged != nil:
-		why = "it was promoted manually, and then replaced by a new clone"
+		reason = "it was promoted manually, and then replaced by a new clone"
 	case unreadable:
-		why = "it could not be read, and was replaced by a new clone"
+		reason = "it could not be read, and was replaced by a new clone"
 	case a.ReplacesCopy && !halfRewound:
-		why = "it was pre-seeded, and was replaced by a new clone"
+		reason = "it was pre-seeded, and was replaced by a new clone"
 	case a.KeepOldCopy:
-		why = "the cluster was restored from a backup"
+		reason = "the cluster was restored from a backup"
 	}
-	return why, diverged
+	return reason, diverged
 }
 
 // walToKeep returns which WAL of a replaced data directory to keep. WAL that an operator abandoned by restoring the

@@ -22,11 +22,11 @@ import (
 // returns nil if ram created the server or the original postgresql.conf is gone; such a server gets a complete new
 // postgresql.conf.
 func (r *released) useOriginal(inst *instance.Instance) (*adopt.Original, error) {
-	former, was, err := adopt.ReadOriginal(inst)
-	if err != nil || !was || !former.Adopted || former.ConfigFile == "" {
+	previous, was, err := adopt.ReadOriginal(inst)
+	if err != nil || !was || !previous.Adopted || previous.ConfigFile == "" {
 		return nil, err
 	}
-	conf, replaced := inst.Data.OriginalConfig(former.ConfigFile)
+	conf, replaced := inst.Data.OriginalConfig(previous.ConfigFile)
 	if _, err := inst.SystemUser().Lstat(conf); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {
@@ -35,22 +35,22 @@ func (r *released) useOriginal(inst *instance.Instance) (*adopt.Original, error)
 	if replaced {
 		r.Files = append(r.Files, outside.ConfigFile{Path: filepath.Join(inst.DataDir(), filepath.Base(conf)), SavedPath: conf})
 	} else {
-		r.Server.Args = append(r.Server.Args, "-c", "config_file="+former.ConfigFile)
+		r.Server.Args = append(r.Server.Args, "-c", "config_file="+previous.ConfigFile)
 	}
-	r.Debian = outside.DebianClusterOf(former.ConfigFile)
-	r.Server.Env, r.Server.Log = former.Server.Env, former.Server.Log
-	return &former, nil
+	r.Debian = outside.DebianClusterOf(previous.ConfigFile)
+	r.Server.Env, r.Server.Log = previous.Server.Env, previous.Server.Log
+	return &previous, nil
 }
 
 // addFiles adds the files that ramd writes.
-func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, former *pgconf.OriginalFiles) error {
+func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, previous *pgconf.OriginalFiles) error {
 	add := func(path, text string, replaced []byte) error {
 		had, _ := inst.Data.OriginalConfig(path)
 		file := outside.ConfigFile{Path: path, Text: []byte(text), Mode: 0o600, Replaced: replaced}
 		info, err := inst.SystemUser().Lstat(had)
 		if err == nil && info.Mode().IsRegular() {
 			file.Mode = info.Mode().Perm()
-			if former == nil { // the new file retains none of its content
+			if previous == nil { // the new file retains none of its content
 				file.Replaced, _, err = inst.SystemUser().ReadFile(had)
 			}
 		}
@@ -62,8 +62,8 @@ func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles,
 	}
 	var hba, ident []byte
 	var main error
-	if former != nil {
-		hba, ident = []byte(former.HBA), []byte(former.Ident)
+	if previous != nil {
+		hba, ident = []byte(previous.HBA), []byte(previous.Ident)
 	} else {
 		main = add(filepath.Join(inst.DataDir(), "postgresql.conf"), files.Main, nil)
 	}
@@ -81,10 +81,10 @@ type accessFiles struct{ hba, ident string }
 
 // readOriginal reads the configuration that a server had before its adoption, and sets the paths in f from it.
 func (f *accessFiles) readOriginal(
-	ctx context.Context, inst *instance.Instance, former adopt.Original, running []pg.RunningSetting,
+	ctx context.Context, inst *instance.Instance, previous adopt.Original, running []pg.RunningSetting,
 ) (*pgconf.OriginalFiles, error) {
 	as, found := inst.SystemUser(), &pgconf.OriginalFiles{Values: map[string]string{}}
-	conf, replaced := inst.Data.OriginalConfig(former.ConfigFile)
+	conf, replaced := inst.Data.OriginalConfig(previous.ConfigFile)
 	if replaced { // it may include other files in the data directory
 		beside := filepath.Join(inst.DataDir(), "ram.former.conf")
 		if err := as.Copy(conf, beside); err != nil {
@@ -100,7 +100,7 @@ func (f *accessFiles) readOriginal(
 		return strings.TrimSuffix(output.String(), "\n"), err
 	}
 	for _, s := range running {
-		if s.Configured || slices.Contains(former.Configured, s.Name) {
+		if s.Configured || slices.Contains(previous.Configured, s.Name) {
 			if text, err := value(s.Name); err == nil {
 				found.Values[strings.ToLower(s.Name)] = text
 			}

@@ -171,12 +171,12 @@ func replacePasswords(ctx context.Context, inst *instance.Instance, previous, la
 func replaceRetiredPassword(ctx context.Context, inst *instance.Instance, rec *state.Record) error {
 	latest := rolesOf(rec.Secrets)[0]
 	have, err := inst.Roles.RoleState(ctx, latest)
-	for _, former := range rec.Rotation.Retired {
+	for _, previous := range rec.Rotation.Retired {
 		if err != nil || have != session.RoleChanged {
 			return err
 		}
 		var formerly session.RoleState
-		if formerly, err = inst.Roles.RoleState(ctx, rolesOf(former)[0]); err == nil && formerly == session.RoleValid {
+		if formerly, err = inst.Roles.RoleState(ctx, rolesOf(previous)[0]); err == nil && formerly == session.RoleValid {
 			return inst.Roles.EnsureRole(ctx, latest)
 		}
 	}

@@ -174,10 +174,10 @@ func (rl *releaser) startReleased(
 	if err == nil {
 		return conn, nil
 	}
-	refused := new(pgconn.PgError)
+	rejected := new(pgconn.PgError)
 	if _, runs := inst.Sessions.ExternalServer(); !runs {
 		return nil, errors.Join(err, rl.rollBack(ctx, inst, a, *r, err))
-	} else if errors.As(err, &refused) && strings.HasPrefix(refused.Code, "28") { // invalid authorization
+	} else if errors.As(err, &rejected) && strings.HasPrefix(rejected.Code, "28") { // invalid authorization
 		return nil, fmt.Errorf("PostgreSQL runs without ram, and rejects logins of role %s on its Unix socket: %w",
 			a.Release.Superuser, err)
 	}
@@ -242,16 +242,16 @@ func (r released) removeOthers(inst *instance.Instance) error {
 		if slices.ContainsFunc(r.Files, func(f outside.ConfigFile) bool { return f.Path == path }) {
 			continue
 		}
-		former, _ := inst.Data.OriginalConfig(path) // the user may have left a file there without using it
-		if restored := as.Copy(former, path); errors.Is(restored, fs.ErrNotExist) {
+		previous, _ := inst.Data.OriginalConfig(path) // the user may have left a file there without using it
+		if restored := as.Copy(previous, path); errors.Is(restored, fs.ErrNotExist) {
 			paths = append(paths, path)
 		} else {
 			err = errors.Join(err, restored)
 		}
 	}
 	if r.Patroni != "" {
-		former := filepath.Join(inst.DataDir(), "patroni.dynamic.json") // it would override r.Patroni
-		err = errors.Join(err, keepBeside(as, former))
+		previous := filepath.Join(inst.DataDir(), "patroni.dynamic.json") // it would override r.Patroni
+		err = errors.Join(err, keepBeside(as, previous))
 	}
 	for _, path := range paths {
 		if removed := as.Remove(path); !errors.Is(removed, fs.ErrNotExist) {
@@ -284,18 +284,18 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 		return r, err
 	}
 	r.Server.Args, r.Server.Log = []string{r.Server.Args[0], "-D", inst.DataDir()}, inst.LogFile() // for output before logging_collector starts
-	var former *adopt.Original
+	var previous *adopt.Original
 	if c.ReleaseTo == spec.ReleaseToPatroni { // Patroni has all settings in its own configuration
 		host.Patroni, err = rl.patroniHost(ctx, inst, a, secrets.Replication)
 	} else {
-		former, err = r.useOriginal(inst)
+		previous, err = r.useOriginal(inst)
 	}
 	if err != nil {
 		return r, err
 	}
 	access := accessFiles{hba: filepath.Join(inst.DataDir(), "pg_hba.conf"), ident: filepath.Join(inst.DataDir(), "pg_ident.conf")}
-	if former != nil {
-		if host.Original, err = access.readOriginal(ctx, inst, *former, host.Running); err != nil {
+	if previous != nil {
+		if host.Original, err = access.readOriginal(ctx, inst, *previous, host.Running); err != nil {
 			return r, err
 		}
 	}

@@ -45,8 +45,8 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer inst.Close()
-			former := adopt.Original{Adopted: true, ConfigFile: filepath.Join(data, c.configFile)}
-			if err := inst.Data.WriteState(adopt.OriginalFile, former); err != nil {
+			previous := adopt.Original{Adopted: true, ConfigFile: filepath.Join(data, c.configFile)}
+			if err := inst.Data.WriteState(adopt.OriginalFile, previous); err != nil {
 				t.Fatal(err)
 			}
 			files := []string{filepath.Join(data, "postgresql.conf"), filepath.Join(data, "custom.conf")}

@@ -88,8 +88,8 @@ func TestTransactionMode(t *testing.T) {
 		if err := conn.PgConn().CancelRequest(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if refusal, ok := errors.AsType[*pgconn.PgError](<-ended); !ok || refusal.Code != "57014" {
-			t.Errorf("the statement has ended with %v", refusal)
+		if rejection, ok := errors.AsType[*pgconn.PgError](<-ended); !ok || rejection.Code != "57014" {
+			t.Errorf("the statement has ended with %v", rejection)
 		}
 	})
 	t.Run("prepared statements outlast a restart just if the plan has no warning of them", func(t *testing.T) {
@@ -169,11 +169,11 @@ func TestSessionModeKeepsSessionStateAndHoldsOnlyNewClients(t *testing.T) {
 func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	h := newHost(t)
 	port := pgtest.FreePort(t)
-	stranger, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
+	untrusted, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer stranger.Close()
+	defer untrusted.Close()
 	h.change(fmt.Sprintf("listen_port = %d", port), func(p *spec.Pooler) { p.Port = port })
 	pgtest.WaitFor(t, "the port conflict is reported", func() bool {
 		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
@@ -191,7 +191,7 @@ func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	pgtest.WaitFor(t, "the port conflict is reported again", func() bool {
 		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
 	})
-	stranger.Close()
+	untrusted.Close()
 	pgtest.WaitFor(t, "clients get in", func() bool {
 		conn, err := h.connect(port, "app", "secret")
 		return err == nil && conn.Close(t.Context()) == nil

@@ -77,9 +77,9 @@ func TestLatestIsNotOnAnAbandonedTimeline(t *testing.T) {
 	if _, err := LatestBackup(entries[1:], history); err == nil || !strings.Contains(err.Error(), "abandoned timeline") {
 		t.Errorf("with only abandoned backups: %v", err)
 	}
-	for asked, want := range map[string]string{"nightly": "old", "abandoned": "abandoned", "manual": "only of its name"} {
-		if got, _ := FindBackup(entries, asked, history); got.ID != want {
-			t.Errorf("%q is %q, want %q", asked, got.ID, want)
+	for requested, want := range map[string]string{"nightly": "old", "abandoned": "abandoned", "manual": "only of its name"} {
+		if got, _ := FindBackup(entries, requested, history); got.ID != want {
+			t.Errorf("%q is %q, want %q", requested, got.ID, want)
 		}
 	}
 }

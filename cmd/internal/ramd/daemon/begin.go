@@ -43,11 +43,11 @@ func (o Options) chooseSpec(ctx context.Context) (Start, error) {
 		}
 	}
 	s, err := o.Read(ctx)
-	why := err
+	reason := err
 	if err == nil && o.Watch {
-		why = o.contradiction(s)
+		reason = o.contradiction(s)
 	}
-	if why == nil || ctx.Err() != nil || o.SpecPath == "" {
+	if reason == nil || ctx.Err() != nil || o.SpecPath == "" {
 		return s, err
 	}
 	applied, revision, readErr := o.readRecord()
@@ -55,7 +55,7 @@ func (o Options) chooseSpec(ctx context.Context) (Start, error) {
 		return s, err
 	}
 	applied.problem = fmt.Sprintf("spec file %s on node %s could not be used, so ramd has started with revision %d: %s",
-		o.SpecPath, applied.Node.Name, revision, firstLine(why))
+		o.SpecPath, applied.Node.Name, revision, firstLine(reason))
 	return applied, nil
 }
 

@@ -207,8 +207,8 @@ func (d *Daemon) secrets() []string {
 }
 
 // tokenHash returns the hash of the operator token that belongs to a CA.
-func (d *Daemon) tokenHash(authority string) string {
-	return d.record().Tokens.SecretOf(authority).Hash
+func (d *Daemon) tokenHash(ca string) string {
+	return d.record().Tokens.SecretOf(ca).Hash
 }
 
 // cannotListen wraps a listen error, naming the port attribute or the host in the spec that is at fault.

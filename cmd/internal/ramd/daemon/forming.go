@@ -58,7 +58,7 @@ type joiner struct {
 // nodeInfo returns the public description of this ramd.
 func (j *joiner) nodeInfo() peer.NodeInfo {
 	hasState, _ := j.raft.HasState()
-	authority, _ := j.credentials.CAID()
+	ca, _ := j.credentials.CAID()
 	var replaced []string
 	if j.raft.HasQuorum() { // a node that sees its token here retires its data, so require a quorum
 		replaced = j.store.Record().Rotation.Replaced
@@ -66,7 +66,7 @@ func (j *joiner) nodeInfo() peer.NodeInfo {
 	return peer.NodeInfo{
 		Cluster: j.start.Spec.Name, Node: j.start.Node.Name, Incarnation: j.raft.Incarnation(),
 		HasState: hasState, Formed: j.store.Record().Formed(), HasKey: j.joining != nil, Voters: j.start.Spec.Voters(),
-		RecordFormat: state.RecordFormat, Replaced: replaced, CAID: authority,
+		RecordFormat: state.RecordFormat, Replaced: replaced, CAID: ca,
 		BootstrapFingerprint: j.bootstrapFingerprint.Load(), JoinFingerprint: peer.Fingerprint(j.nonce), JoinKey: j.key.Public(),
 		WaitsFor: j.waitsFor.Load(),
 	}
@@ -277,8 +277,8 @@ func (j *joiner) join(ctx context.Context, member spec.Node, responses map[strin
 	if err != nil {
 		return err.Error()
 	}
-	authority, err := transport.CAIDOf(id.PeerToken)
-	if err != nil || j.joining != nil && authority != responses[member.Name].CAID {
+	ca, err := transport.CAIDOf(id.PeerToken)
+	if err != nil || j.joining != nil && ca != responses[member.Name].CAID {
 		return fmt.Sprintf("node %s at %s returned a cluster identity that does not match its CA: "+
 			"check that ramd listens on ports.api of each node", member.Name, member.Host)
 	}

@@ -215,9 +215,9 @@ func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
 	b.joiner.join(t.Context(), a.start.Node, nil)
-	asked := make(chan struct{})
+	requested := make(chan struct{})
 	lost := serveAs(a, "a", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		close(asked)
+		close(requested)
 		<-r.Context().Done()
 	}))
 	defer lost.Close()
@@ -235,7 +235,7 @@ func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 	go func() {
 		done <- link.Forward(resp, httptest.NewRequestWithContext(ctx, http.MethodGet, "/api/v1/status", nil))
 	}()
-	<-asked
+	<-requested
 	for !b.raft.IsLeader() { // a may be elected again, on a busy machine
 		if err := a.raft.TransferLeadership(t.Context(), "b"); err != nil {
 			t.Logf("trying again: %v", err)

@@ -216,17 +216,17 @@ func TestMetricsCountRejectedRequests(t *testing.T) {
 	d.start.Spec.API = &spec.API{Block: []string{"192.0.2.0/24"}}
 	d.limits = clients.NewLimits(d.requestRules)
 	handler := d.limits.Handler(d.metricsHandler())
-	ask := func(from string) *httptest.ResponseRecorder {
+	request := func(from string) *httptest.ResponseRecorder {
 		r, w := httptest.NewRequestWithContext(t.Context(), http.MethodGet, clients.MetricsPath, nil), httptest.NewRecorder()
 		r.RemoteAddr = from
 		handler.ServeHTTP(w, r)
 		return w
 	}
-	if got := ask("192.0.2.1:1").Code; got != http.StatusForbidden {
+	if got := request("192.0.2.1:1").Code; got != http.StatusForbidden {
 		t.Errorf("a blocked address gets %d", got)
 	}
 	want := `ramd_requests_refused_total{cluster="demo",node="a",reason="address"} 1`
-	if got := ask("127.0.0.1:1").Body.String(); !strings.Contains(got, want+"\n") {
+	if got := request("127.0.0.1:1").Body.String(); !strings.Contains(got, want+"\n") {
 		t.Errorf("no %s in\n%s", want, got)
 	}
 }

@@ -132,8 +132,8 @@ func (m *membership) saveCABundle(rec *state.Record) error {
 // saveAdminToken writes the admin token, including the ID of the cluster's CA.
 func (m *membership) saveAdminToken(rec *state.Record) error {
 	token := rec.Secrets.AdminToken
-	if authority, err := m.credentials.CAID(); err == nil {
-		token = transport.JoinToken(token, authority)
+	if ca, err := m.credentials.CAID(); err == nil {
+		token = transport.JoinToken(token, ca)
 	}
 	return writeSecret(filepath.Join(m.dataDir, statedir.AdminToken), token)
 }

@@ -30,9 +30,9 @@ func TestAReceiverNeverKeepsRaftOpen(t *testing.T) {
 		log: zerolog.Nop(), raft: store, client: peer.NewClient(&http.Client{}, nil, nil),
 		voter: &voter{prober: detector.NewProber(detector.PostgresResponds)},
 	}
-	told, closed := make(chan struct{}), make(chan struct{})
-	defer close(told)
-	m.notifying.Go(func() { <-told })
+	reported, closed := make(chan struct{}), make(chan struct{})
+	defer close(reported)
+	m.notifying.Go(func() { <-reported })
 	go func() {
 		defer close(closed)
 		m.close()

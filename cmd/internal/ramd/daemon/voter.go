@@ -114,8 +114,8 @@ func (v *voter) campaign(primary string, detect time.Duration) (wait time.Durati
 		return 0
 	}
 	delay, ok := failover.CampaignDelayOf(v.Names(), v.name, primary, detect)
-	contact, heard := v.raft.LeaderContact()
-	if !ok || !heard {
+	contact, received := v.raft.LeaderContact()
+	if !ok || !received {
 		return 0
 	}
 	silent, _ := v.heartbeats.SinceLast(primary)

@@ -75,9 +75,9 @@ func TestSecretURLIsRedacted(t *testing.T) {
 			t.Fatal(err)
 		}
 		reply, err := send(t, s, n)
-		said := fmt.Sprint(reply, " ", err)
-		if reply != c.answer || (err == nil) != (c.err == "") || !strings.Contains(said, c.err) || strings.Contains(said, "x1x2x3") || strings.Contains(said, "T0AAAAAAA") {
-			t.Errorf("%s: %s", c.address, said)
+		output := fmt.Sprint(reply, " ", err)
+		if reply != c.answer || (err == nil) != (c.err == "") || !strings.Contains(output, c.err) || strings.Contains(output, "x1x2x3") || strings.Contains(output, "T0AAAAAAA") {
+			t.Errorf("%s: %s", c.address, output)
 		}
 	}
 	if elsewhere != 0 {

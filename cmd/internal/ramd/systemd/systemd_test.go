@@ -152,9 +152,9 @@ func TestSocketSurvivesARestart(t *testing.T) {
 	if out, err := restarted.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	answer := make([]byte, 10)
-	n, err := client.Read(answer)
-	if err != nil || strings.TrimSpace(string(answer[:n])) != "hello" {
-		t.Errorf("%q, %v", answer[:n], err)
+	resp := make([]byte, 10)
+	n, err := client.Read(resp)
+	if err != nil || strings.TrimSpace(string(resp[:n])) != "hello" {
+		t.Errorf("%q, %v", resp[:n], err)
 	}
 }

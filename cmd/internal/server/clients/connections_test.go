@@ -62,28 +62,28 @@ func TestIdleConnectionsDoNotLockOutClients(t *testing.T) {
 		t.Cleanup(func() { _ = conn.Close() })
 		return conn
 	}
-	ask := func(conn net.Conn) {
+	request := func(conn net.Conn) {
 		t.Helper()
 		_ = conn.SetDeadline(time.Now().Add(time.Minute))
 		if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _ = io.Copy(io.Discard, answer.Body)
-		_ = answer.Body.Close()
+		_, _ = io.Copy(io.Discard, resp.Body)
+		_ = resp.Body.Close()
 	}
 	balancer := dial("127.0.0.2")
-	ask(balancer)
+	request(balancer)
 	var silent []net.Conn
 	for range 5 {
 		for range 30 {
 			silent = append(silent, dial("127.0.0.3"))
 		}
-		ask(balancer)
-		ask(dial("127.0.0.4"))
+		request(balancer)
+		request(dial("127.0.0.4"))
 	}
 	// The server closes connections in the background.
 	for deadline := time.Now().Add(time.Minute); len(silent) >= rules.MaxConnections && time.Now().Before(deadline); {

@@ -133,8 +133,8 @@ func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client,
 	}}, r)
 }
 
-func (l *Limits) reject(w http.ResponseWriter, why Reason, wait time.Duration, err error) {
-	l.rejected[why].Add(1)
+func (l *Limits) reject(w http.ResponseWriter, reason Reason, wait time.Duration, err error) {
+	l.rejected[reason].Add(1)
 	if wait > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(seconds(wait)))
 	} else {

@@ -102,10 +102,10 @@ func TestRequestsAreRateLimitedByAddress(t *testing.T) {
 		rules := spec.NewAPI()
 		rules.RateLimit = 50
 		s := newSite(rules)
-		want := func(what string, got map[int]int, answered, refused int) {
+		want := func(what string, got map[int]int, responded, rejected int) {
 			t.Helper()
-			if got[200] != answered || got[429] != refused {
-				t.Errorf("%s: %v, want %d and %d", what, got, answered, refused)
+			if got[200] != responded || got[429] != rejected {
+				t.Errorf("%s: %v, want %d and %d", what, got, responded, rejected)
 			}
 		}
 		want("at once", s.count(60, "10.1.0.1", anyRequest, ""), 50, 10)
@@ -149,9 +149,9 @@ func TestTokensCannotBeGuessed(t *testing.T) {
 		if got := s.count(60, "10.1.0.1", anyRequest, "wrong"); got[401] != wrongTokens || got[429] != 60-wrongTokens {
 			t.Errorf("at once: %v", got)
 		}
-		refused := s.ask("10.1.0.1", anyRequest, "right")
-		if wait, _ := strconv.Atoi(refused.Header.Get("Retry-After")); refused.StatusCode != 429 || wait != 1 {
-			t.Errorf("further guesses reveal the right token: %d, after %d s", refused.StatusCode, wait)
+		rejected := s.ask("10.1.0.1", anyRequest, "right")
+		if wait, _ := strconv.Atoi(rejected.Header.Get("Retry-After")); rejected.StatusCode != 429 || wait != 1 {
+			t.Errorf("further guesses reveal the right token: %d, after %d s", rejected.StatusCode, wait)
 		}
 		for what, got := range map[string]int{
 			"another address": s.ask("10.1.0.2", anyRequest, "right").StatusCode,
@@ -162,13 +162,13 @@ func TestTokensCannotBeGuessed(t *testing.T) {
 				t.Errorf("%s: %d", what, got)
 			}
 		}
-		answered := 0
+		responded := 0
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
-			answered += s.count(10, "10.1.0.1", anyRequest, "wrong")[401]
+			responded += s.count(10, "10.1.0.1", anyRequest, "wrong")[401]
 		}
-		if answered < 9 || answered > 11 {
-			t.Errorf("%d guesses in 10 s", answered)
+		if responded < 9 || responded > 11 {
+			t.Errorf("%d guesses in 10 s", responded)
 		}
 	})
 }

@@ -65,11 +65,11 @@ func (ch change) apply(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 		return nil, err
 	}
 	done, err := ch(ctx, c, "SQL on "+info.Node)
-	var refused *api.Error
-	if errors.As(err, &refused) {
+	var rejected *api.Error
+	if errors.As(err, &rejected) {
 		codes := map[int]string{http.StatusBadRequest: invalidValue, http.StatusNotFound: invalidValue, http.StatusConflict: "55000"}
-		if code := codes[refused.Status]; code != "" {
-			return nil, &sqlError{code: code, message: refused.Message}
+		if code := codes[rejected.Status]; code != "" {
+			return nil, &sqlError{code: code, message: rejected.Message}
 		}
 	}
 	return [][]any{{int64(done.Revision), known(int64(done.Run)), done.Note}}, err

@@ -91,11 +91,11 @@ func (c two) Nodes(ctx context.Context) (nodes []api.NodeInfo, err error) {
 
 var noon = time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
 
-func (c two) LatestEvents(_ context.Context, limit int) (answer api.EventsResponse, err error) {
+func (c two) LatestEvents(_ context.Context, limit int) (resp api.EventsResponse, err error) {
 	for i := range min(limit, 3) {
-		answer.Events = append(answer.Events, state.Event{Seq: uint64(i + 1), At: noon, Severity: state.Info, Message: "Zürich ist da"})
+		resp.Events = append(resp.Events, state.Event{Seq: uint64(i + 1), At: noon, Severity: state.Info, Message: "Zürich ist da"})
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func (c two) Backups(context.Context, string) ([]api.BackupInfo, error) {
@@ -288,8 +288,8 @@ func TestSuperusersInSQLAddOnlyHostsWithTheKey(t *testing.T) {
 		c := two{applied: &applied, withoutKey: withoutKey}
 		conn := connect(t, serveTo(t, console.Server{Cluster: c, Admins: []uint32{me() + 1}, Postgres: me()}), "")
 		_, err := conn.Exec(t.Context(), "ADD NODE 3 '10.0.0.3' 5432")
-		var refused *pgconn.PgError
-		if isRefused := errors.As(err, &refused) && refused.Code == "42501"; isRefused != withoutKey || withoutKey == (applied.Spec != nil) {
+		var rejected *pgconn.PgError
+		if isRefused := errors.As(err, &rejected) && rejected.Code == "42501"; isRefused != withoutKey || withoutKey == (applied.Spec != nil) {
 			t.Errorf("without a key on b %t: %v, applied %+v", withoutKey, err, applied)
 		}
 		if _, err := conn.Exec(t.Context(), "REMOVE NODE 1"); err != nil {

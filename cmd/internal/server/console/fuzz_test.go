@@ -84,8 +84,8 @@ func FuzzLogIn(f *testing.F) {
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		conn := &loopback{clientOf{Reader: bytes.NewReader(sent)}}
 		(&Server{}).logIn(context.Background(), conn, n.Encrypt, n.authenticate)
-		if answers := conn.answers.Bytes(); bytes.Contains(answers, []byte("server_version")) || len(answers) > 1000 {
-			t.Fatalf("an unauthenticated client received %q", answers)
+		if responses := conn.answers.Bytes(); bytes.Contains(responses, []byte("server_version")) || len(responses) > 1000 {
+			t.Fatalf("an unauthenticated client received %q", responses)
 		}
 	})
 }
@@ -96,12 +96,12 @@ type loopback struct{ clientOf }
 func (*loopback) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
 
 // checkAnswers reads the responses as a client does.
-func checkAnswers(t *testing.T, answers []byte) {
-	answers = bytes.TrimLeft(answers, "N") // encryption was declined
-	if len(answers) > 0 && answers[0] != 'R' && answers[0] != 'v' && answers[0] != 'E' {
-		t.Fatalf("the response begins with %q", answers[:1])
+func checkAnswers(t *testing.T, responses []byte) {
+	responses = bytes.TrimLeft(responses, "N") // encryption was declined
+	if len(responses) > 0 && responses[0] != 'R' && responses[0] != 'v' && responses[0] != 'E' {
+		t.Fatalf("the response begins with %q", responses[:1])
 	}
-	client := pgproto3.NewFrontend(bytes.NewReader(answers), io.Discard)
+	client := pgproto3.NewFrontend(bytes.NewReader(responses), io.Discard)
 	for {
 		if _, err := client.Receive(); err != nil {
 			if !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {

@@ -82,8 +82,8 @@ func TestNetworkClientsNeedAToken(t *testing.T) {
 			_, err = conn.Exec(t.Context(), "SHOW NODES")
 			conn.Close(context.Background())
 		}
-		var refusal *pgconn.PgError
-		if errors.As(err, &refusal); test.code == "" && err != nil || test.code != "" && (refusal == nil || refusal.Code != test.code) {
+		var rejection *pgconn.PgError
+		if errors.As(err, &rejection); test.code == "" && err != nil || test.code != "" && (rejection == nil || rejection.Code != test.code) {
 			t.Errorf("%s: %v, want code %q", test.options, err, test.code)
 		}
 	}

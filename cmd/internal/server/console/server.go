@@ -111,7 +111,7 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 	defer sessions.Wait()
 	defer context.AfterFunc(ctx, func() { l.Close() })()
 	defer l.Close()
-	admitted, refused := make(chan struct{}, maxSessions), make(chan struct{}, maxRejections)
+	admitted, rejected := make(chan struct{}, maxSessions), make(chan struct{}, maxRejections)
 	for {
 		conn, err := l.AcceptUnix()
 		if ctx.Err() != nil {
@@ -126,16 +126,16 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 				continue
 			}
 		}
-		slots, answer := admitted, func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, s.Cluster) }
+		slots, resp := admitted, func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, s.Cluster) }
 		user, err := userOf(conn)
 		switch {
 		case err != nil || !slices.Contains(s.Admins, user) && user != s.Postgres:
-			slots, answer = refused, rejectWith("28000", "this system user may not use ramd's console",
+			slots, resp = rejected, rejectWith("28000", "this system user may not use ramd's console",
 				"Use root, ramd's own user or that of PostgreSQL.")
 		case len(admitted) == maxSessions:
-			slots, answer = refused, rejectWith("53300", "ramd's console has too many sessions", "Close some, or try again later.")
+			slots, resp = rejected, rejectWith("53300", "ramd's console has too many sessions", "Close some, or try again later.")
 		case !slices.Contains(s.Admins, user):
-			answer = func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, forPostgres{s.Cluster}) }
+			resp = func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, forPostgres{s.Cluster}) }
 		}
 		select {
 		case slots <- struct{}{}:
@@ -147,7 +147,7 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 			defer func() { <-slots }()
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
-			answer(ctx, conn)
+			resp(ctx, conn)
 		})
 	}
 }

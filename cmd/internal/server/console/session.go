@@ -79,8 +79,8 @@ func (s *Server) logIn(ctx context.Context, conn net.Conn, encrypt encrypt,
 	}
 	c.client.SetMaxBodyLen(maxMessage)
 	if c.cluster, err = cluster(ctx, c.client, conn); err != nil {
-		if refusal := sqlErrorOf(err); !errors.Is(err, errNoSession) {
-			sendFatal(conn, refusal.code, refusal.message, refusal.hint)
+		if rejection := sqlErrorOf(err); !errors.Is(err, errNoSession) {
+			sendFatal(conn, rejection.code, rejection.message, rejection.hint)
 		}
 		return
 	}

@@ -194,11 +194,11 @@ func replicationRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err e
 }
 
 func eventRows(ctx context.Context, c Cluster, limit int) (rows [][]any, err error) {
-	answer, err := c.LatestEvents(ctx, limit)
+	resp, err := c.LatestEvents(ctx, limit)
 	if err != nil {
 		return nil, err
 	}
-	for _, e := range answer.Events {
+	for _, e := range resp.Events {
 		rows = append(rows, []any{int64(e.Seq), e.At, string(e.Severity), string(e.Kind), known(e.Node), e.Message, known(e.Reason)})
 	}
 	return rows, nil

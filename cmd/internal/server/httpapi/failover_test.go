@@ -94,9 +94,9 @@ func TestFailoverOverTheNetwork(t *testing.T) {
 	if p, err := client.Preflight(ctx, state.KindFailover, api.FailoverRequest{To: "b", AcceptLoss: true}); err != nil || p.To != "b" || p.Term != 4 {
 		t.Errorf("%+v, %v", p, err)
 	}
-	answer, err := client.Failover(ctx, state.KindSwitchover, api.FailoverRequest{To: "b", By: "ann"})
-	if err != nil || answer.Term != 5 || answer.Event != 40 {
-		t.Errorf("%+v, %v", answer, err)
+	resp, err := client.Failover(ctx, state.KindSwitchover, api.FailoverRequest{To: "b", By: "ann"})
+	if err != nil || resp.Term != 5 || resp.Event != 40 {
+		t.Errorf("%+v, %v", resp, err)
 	}
 	at := time.Date(2026, 1, 31, 3, 0, 0, 0, time.UTC)
 	if p, err := client.Preflight(ctx, state.KindSwitchover, api.FailoverRequest{At: at}); err != nil || !p.At.Equal(at) {

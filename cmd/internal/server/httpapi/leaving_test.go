@@ -80,10 +80,10 @@ func TestAPreviousLeaderReturnsNoStaleResults(t *testing.T) {
 			request := httptest.NewRequestWithContext(t.Context(), rule.method, api.Prefix+rule.path, strings.NewReader(rule.body))
 			request.Header.Set("Authorization", "Bearer t0ken")
 			request.Header.Set("Content-Type", "application/json")
-			answer := httptest.NewRecorder()
-			(&Server{Backend: l, Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(answer, request)
-			if answer.Code != rule.status || !strings.Contains(answer.Body.String(), rule.says) {
-				t.Errorf("HTTP %d: %s", answer.Code, answer.Body)
+			resp := httptest.NewRecorder()
+			(&Server{Backend: l, Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(resp, request)
+			if resp.Code != rule.status || !strings.Contains(resp.Body.String(), rule.says) {
+				t.Errorf("HTTP %d: %s", resp.Code, resp.Body)
 			}
 		})
 	}
@@ -96,10 +96,10 @@ func TestARequestForwardedToAPreviousLeaderIsRetried(t *testing.T) {
 		request.Header.Set("Authorization", "Bearer t0ken")
 		request.Header.Set("Content-Type", "application/json")
 		request.Header.Set(api.ClientHeader, client)
-		answer := httptest.NewRecorder()
-		(&Server{Backend: l, Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(answer, request)
-		if answer.Code != want {
-			t.Errorf("forwarded for %q: HTTP %d: %s", client, answer.Code, answer.Body)
+		resp := httptest.NewRecorder()
+		(&Server{Backend: l, Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(resp, request)
+		if resp.Code != want {
+			t.Errorf("forwarded for %q: HTTP %d: %s", client, resp.Code, resp.Body)
 		}
 	}
 }

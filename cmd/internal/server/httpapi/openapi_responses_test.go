@@ -31,7 +31,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		}
 		functions[name] = described.Path
 		url := described.URL()
-		ask := func(method, body, contentType string) *httptest.ResponseRecorder {
+		query := func(method, body, contentType string) *httptest.ResponseRecorder {
 			request := httptest.NewRequest(method, url, strings.NewReader(body))
 			request.Header.Set("Authorization", "Bearer t0ken")
 			if contentType != "" {
@@ -48,28 +48,28 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 				t.Errorf("%s %s, %s: the response does not match its description: %v\n%s", described.Method, described.Path, what, err, w.Body)
 			}
 		}
-		want("as described", ask(described.Method, "", ""), http.StatusOK, http.StatusServiceUnavailable)
-		if wrong := ask(http.MethodPut, "", ""); wrong.Code != http.StatusMethodNotAllowed || !strings.Contains(wrong.Header().Get("Allow"), described.Method) {
+		want("as described", query(described.Method, "", ""), http.StatusOK, http.StatusServiceUnavailable)
+		if wrong := query(http.MethodPut, "", ""); wrong.Code != http.StatusMethodNotAllowed || !strings.Contains(wrong.Header().Get("Allow"), described.Method) {
 			t.Errorf("PUT %s: HTTP %d, Allow %q, want %s among others", described.Path, wrong.Code, wrong.Header().Get("Allow"), described.Method)
 		}
 		if described.RequestBody != nil {
-			want("JSON", ask(described.Method, "{}", "application/json; charset=utf-8"), http.StatusOK)
-			want("no JSON", ask(described.Method, "{", "application/json"), http.StatusBadRequest)
-			want("an unknown field", ask(described.Method, `{"no_such_field": 1}`, "application/json"), http.StatusBadRequest)
-			want("a form", ask(described.Method, "a=1", "application/x-www-form-urlencoded"), http.StatusUnsupportedMediaType)
-			want("a body that is too large", ask(described.Method, tooLarge, "application/json"), http.StatusRequestEntityTooLarge)
+			want("JSON", query(described.Method, "{}", "application/json; charset=utf-8"), http.StatusOK)
+			want("no JSON", query(described.Method, "{", "application/json"), http.StatusBadRequest)
+			want("an unknown field", query(described.Method, `{"no_such_field": 1}`, "application/json"), http.StatusBadRequest)
+			want("a form", query(described.Method, "a=1", "application/x-www-form-urlencoded"), http.StatusUnsupportedMediaType)
+			want("a body that is too large", query(described.Method, tooLarge, "application/json"), http.StatusRequestEntityTooLarge)
 		}
 		url += map[bool]string{true: "&", false: "?"}[strings.Contains(url, "?")] + "no_such_parameter=1"
 		if described.Security != nil {
 			// Unauthenticated endpoints are for load balancers, monitors, Prometheus and Patroni clients, which may
 			// send their own parameters.
-			want("an unknown parameter", ask(described.Method, "", ""), http.StatusOK, http.StatusServiceUnavailable)
+			want("an unknown parameter", query(described.Method, "", ""), http.StatusOK, http.StatusServiceUnavailable)
 			continue
 		}
-		refused := ask(described.Method, "", "")
-		want("an unknown parameter", refused, http.StatusBadRequest)
-		if !strings.Contains(refused.Body.String(), "no_such_parameter") {
-			t.Errorf("%s %s does not name the unknown parameter: %s", described.Method, described.Path, refused.Body)
+		rejected := query(described.Method, "", "")
+		want("an unknown parameter", rejected, http.StatusBadRequest)
+		if !strings.Contains(rejected.Body.String(), "no_such_parameter") {
+			t.Errorf("%s %s does not name the unknown parameter: %s", described.Method, described.Path, rejected.Body)
 		}
 	}
 }

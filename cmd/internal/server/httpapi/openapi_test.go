@@ -148,13 +148,13 @@ func (w *schemaWriter) envelopes() object {
 
 // withoutToken describes an unauthenticated request whose response has no envelope.
 func withoutToken(id, topic, summary, mediaType string, schema object, errors ...int) object {
-	answer := object{{"description", "The request succeeded."}, {"content", object{{mediaType, object{{"schema", schema}}}}}}
+	resp := object{{"description", "The request succeeded."}, {"content", object{{mediaType, object{{"schema", schema}}}}}}
 	return object{
 		{"operationId", id},
 		{"tags", []string{topic}},
 		{"summary", summary},
 		{"security", []object{}},
-		{"responses", append(object{{"200", answer}}, errorResponses(append([]int{http.StatusForbidden, http.StatusTooManyRequests}, errors...))...)},
+		{"responses", append(object{{"200", resp}}, errorResponses(append([]int{http.StatusForbidden, http.StatusTooManyRequests}, errors...))...)},
 	}
 }
 
@@ -229,11 +229,11 @@ func (w *schemaWriter) operation(r api.Route, method, path string) object {
 	if hasBody {
 		o = append(o, member{"requestBody", object{{"content", object{{"application/json", object{{"schema", w.of(r.Request)}}}}}}})
 	}
-	answer := object{{"allOf", []object{
+	resp := object{{"allOf", []object{
 		{{"$ref", "#/components/schemas/Success"}},
 		{{"type", "object"}, {"required", []string{"data"}}, {"properties", object{{"data", w.of(r.Response)}}}},
 	}}}
-	responses := object{{"200", content("The request succeeded.", answer)}}
+	responses := object{{"200", content("The request succeeded.", resp)}}
 	return append(o, member{"responses", append(responses, errorResponses(errorStatuses(r, hasBody, len(list) > 0))...)})
 }
 

@@ -123,9 +123,9 @@ func TestFilesOfThePage(t *testing.T) {
 // The page of one node switches to another when its own fails. No other site can read a response.
 func TestCORSAllowsOnlyNodes(t *testing.T) {
 	for origin, may := range map[string]bool{"https://10.0.0.12:8080": true, "http://10.0.0.12:8080": true, "https://10.0.0.12": false, "https://example.com": false, "null": false} {
-		asked := http.Header{"Origin": {origin}, "Access-Control-Request-Method": {"GET"}, "Authorization": {"Bearer viewer"}}
+		requested := http.Header{"Origin": {origin}, "Access-Control-Request-Method": {"GET"}, "Authorization": {"Bearer viewer"}}
 		for _, method := range []string{http.MethodGet, http.MethodOptions} {
-			w := askPage(false, method, api.Prefix+"/status", asked)
+			w := askPage(false, method, api.Prefix+"/status", requested)
 			if got := w.Header().Get("Access-Control-Allow-Origin"); (got == origin) != may || !may && got != "" {
 				t.Errorf("%s from %s: Access-Control-Allow-Origin is %q", method, origin, got)
 			}
@@ -138,8 +138,8 @@ func TestCORSAllowsOnlyNodes(t *testing.T) {
 
 // The CORS preflight must fail: once the token has been sent, it is too late to reject it.
 func TestNoPageMaySendATokenInClearText(t *testing.T) {
-	asked := http.Header{"Origin": {"http://10.0.0.12:8080"}, "Access-Control-Request-Method": {"GET"}, "Access-Control-Request-Headers": {"authorization"}}
-	w := askPage(true, http.MethodOptions, api.Prefix+"/status", asked)
+	requested := http.Header{"Origin": {"http://10.0.0.12:8080"}, "Access-Control-Request-Method": {"GET"}, "Access-Control-Request-Headers": {"authorization"}}
+	w := askPage(true, http.MethodOptions, api.Prefix+"/status", requested)
 	for name := range w.Header() {
 		if strings.HasPrefix(name, "Access-Control-") {
 			t.Errorf("%s: %s", name, w.Header().Get(name))

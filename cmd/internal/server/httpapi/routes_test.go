@@ -92,13 +92,13 @@ func TestTheErrorArrivesWhenABodyIsRejected(t *testing.T) {
 	if _, err := io.WriteString(conn, `{"source":"`+strings.Repeat("x", size-11)); err != nil {
 		t.Fatalf("the connection was closed before the request was sent: %v", err)
 	}
-	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	if text, _ := io.ReadAll(answer.Body); answer.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(string(text), "request body") {
-		t.Errorf("%s: %s", answer.Status, text)
+	defer resp.Body.Close()
+	if text, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(string(text), "request body") {
+		t.Errorf("%s: %s", resp.Status, text)
 	}
 }
 

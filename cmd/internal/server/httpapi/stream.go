@@ -59,22 +59,22 @@ func (s *Server) streamEvents(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Accel-Buffering", "no") // nginx would otherwise buffer events
 	for err = out.send(fmt.Sprintf("retry: %d\n\n", streamRetry.Milliseconds())); err == nil; {
-		answer, failed := s.Backend.Events(r.Context(), after, limit, streamKeepAlive)
+		resp, failed := s.Backend.Events(r.Context(), after, limit, streamKeepAlive)
 		if failed != nil || r.Context().Err() != nil {
 			return
 		}
-		if holder, refused := s.Access.HolderOf(api.SecretIn(r)); refused != nil || !holder.Role.Includes(api.Viewer) {
+		if holder, rejected := s.Access.HolderOf(api.SecretIn(r)); rejected != nil || !holder.Role.Includes(api.Viewer) {
 			return
 		}
 		text := ": nothing new\n\n"
-		if len(answer.Events) > 0 {
+		if len(resp.Events) > 0 {
 			text = ""
 		}
-		for _, e := range answer.Events {
+		for _, e := range resp.Events {
 			data, _ := json.Marshal(e) // never fails
 			text += fmt.Sprintf("id: %d\ndata: %s\n\n", e.Seq, data)
 		}
-		after = answer.Last
+		after = resp.Last
 		err = out.send(text)
 	}
 }

@@ -124,12 +124,12 @@ func (ch change) try(ctx context.Context, c Cluster) (api.NodesChanged, error) {
 				"this would also destroy %s: use ramctrl plan and ramctrl apply", step.Destroys)
 		}
 	}
-	answer, err := c.Apply(ctx, api.ApplyRequest{
+	resp, err := c.Apply(ctx, api.ApplyRequest{
 		Spec: next, Source: string(hclspec.Encode(next)), Message: ch.message, By: ch.by, Base: &planned.Plan.Base, AllowDestroy: ch.removes,
 	})
 	if err != nil {
 		return none, err
 	}
-	note := fmt.Sprintf("the spec has changed: write revision %d into your spec file as well, with ramctrl spec pull", answer.Revision)
-	return api.NodesChanged{Revision: answer.Revision, Run: answer.Run, Node: node, Note: cmp.Or(answer.Override, note)}, nil
+	note := fmt.Sprintf("the spec has changed: write revision %d into your spec file as well, with ramctrl spec pull", resp.Revision)
+	return api.NodesChanged{Revision: resp.Revision, Run: resp.Run, Node: node, Note: cmp.Or(resp.Override, note)}, nil
 }

@@ -76,19 +76,19 @@ func TestDefaultsOfANewNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			shop := &cluster{stale: 2}
 			got, err := nodechange.Add(t.Context(), shop, c.request)
-			said := describe(err)
+			output := describe(err)
 			switch {
 			case err == nil && shop.applied == nil:
-				said = "in force"
+				output = "in force"
 			case err == nil:
 				n := shop.applied.Spec.Nodes[2]
-				said = fmt.Sprintf("%d %s %s %d", n.ID, n.Name, n.Host, n.Ports.Postgres)
+				output = fmt.Sprintf("%d %s %s %d", n.ID, n.Name, n.Host, n.Ports.Postgres)
 				if got.Node != n.Name || got.Revision != 5 || got.Run != 9 || shop.applied.AllowDestroy || shop.applied.Base == nil {
 					t.Errorf("the response is %+v, and the request to apply was %+v", got, shop.applied)
 				}
 			}
-			if !strings.HasPrefix(said, c.want) {
-				t.Errorf("%s, want %s", said, c.want)
+			if !strings.HasPrefix(output, c.want) {
+				t.Errorf("%s, want %s", output, c.want)
 			}
 		})
 	}
@@ -109,8 +109,8 @@ func TestARemovalDestroysOnlyTheNamedNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			shop := &cluster{steps: c.steps}
 			_, err := nodechange.Remove(t.Context(), shop, api.RemoveNodeRequest{Node: c.node})
-			if said := describe(err); !strings.HasPrefix(said, c.want) || (err == nil) != (c.want == "") {
-				t.Fatalf("%s, want %s", said, c.want)
+			if output := describe(err); !strings.HasPrefix(output, c.want) || (err == nil) != (c.want == "") {
+				t.Fatalf("%s, want %s", output, c.want)
 			}
 			if err == nil && (len(shop.applied.Spec.Nodes) != 1 || !shop.applied.AllowDestroy) {
 				t.Errorf("applied was %+v", shop.applied)

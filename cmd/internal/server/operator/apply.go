@@ -188,25 +188,25 @@ func (b *Backend) Apply(ctx context.Context, r api.ApplyRequest) (api.ApplyRespo
 	}
 	plan := b.plan(ctx, desired, r.Now)
 	plan.Spec = desired.PublicDigest()
-	answer := api.ApplyResponse{Revision: plan.Revision, Plan: plan, Override: overrideWarning(b.Store.Record(), desired)}
+	resp := api.ApplyResponse{Revision: plan.Revision, Plan: plan, Override: overrideWarning(b.Store.Record(), desired)}
 	if err := checkApply(b.Store.Record(), plan, r); err != nil {
-		return answer, err
+		return resp, err
 	}
 	if plan.Empty() {
-		return answer, nil
+		return resp, nil
 	}
 	after, err := b.Store.ProposeRecord(ctx, state.Command{At: time.Now().UTC(), By: r.By, AcceptSpec: &state.AcceptSpec{
 		Spec: desired, Source: storedSource(r), Message: r.Message, Base: plan.Base.Revision, Trigger: r.Cause,
 		Steps: reconcile.StepsOfRun(plan), Inputs: r.Inputs, Immediate: r.Now,
 	}})
 	if err != nil {
-		return answer, err
+		return resp, err
 	}
-	answer.Revision = after.Revision
+	resp.Revision = after.Revision
 	if len(plan.Steps) > 0 && after.Run != nil {
-		answer.Run = after.Run.ID
+		resp.Run = after.Run.ID
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // storedSource returns the source of a request without the defaults of sensitive variables. Viewers can read it, and

@@ -95,7 +95,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer, err := client.Plan(t.Context(), api.PlanRequest{Spec: &want})
+		resp, err := client.Plan(t.Context(), api.PlanRequest{Spec: &want})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,9 +105,9 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 			}
 			continue
 		}
-		said := strings.Contains(strings.Join(answer.Plan.Warnings, "\n"), "host checks were skipped: that needs a token with the role admin")
-		if len(tried) > 0 || !said || len(answer.Plan.Changes) == 0 {
-			t.Errorf("the plan of the role %s tried %q: %+v", role, tried, answer.Plan)
+		output := strings.Contains(strings.Join(resp.Plan.Warnings, "\n"), "host checks were skipped: that needs a token with the role admin")
+		if len(tried) > 0 || !output || len(resp.Plan.Changes) == 0 {
+			t.Errorf("the plan of the role %s tried %q: %+v", role, tried, resp.Plan)
 		}
 	}
 }

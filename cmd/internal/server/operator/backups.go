@@ -180,15 +180,15 @@ func (b *Backend) backupInfo(repository string, e backup.Entry, history wal.Clus
 
 // ClaimRepository implements api.Backend: it makes this cluster the owner of a repository.
 func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
-	var answer api.ClaimRepositoryResponse
+	var resp api.ClaimRepositoryResponse
 	repository, err := b.openRepository(ctx, r.Repository)
 	if err != nil {
-		return answer, err
+		return resp, err
 	}
 	defer repository.Close()
 	found, err := b.Repositories.Find(r.Repository)
 	if err != nil {
-		return answer, err
+		return resp, err
 	}
 	self := b.Repositories.Owner()
 	owner, err := repository.Owner(ctx)
@@ -198,22 +198,22 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequ
 	case errors.Is(err, backup.ErrNotFound):
 		return api.ClaimRepositoryResponse{Repository: found.Name}, repository.Claim(ctx, self)
 	case err != nil:
-		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		return resp, api.Errorf(http.StatusServiceUnavailable, "%s", err)
 	}
-	answer = api.ClaimRepositoryResponse{
+	resp = api.ClaimRepositoryResponse{
 		Repository: found.Name, Cluster: owner.Cluster, ClusterID: owner.ClusterID, Since: owner.At,
 		Own: owner.ClusterID == self.ClusterID,
 	}
 	related, err := repository.HasSystem(ctx, self.SystemID)
 	if err != nil {
-		return answer, api.Errorf(http.StatusServiceUnavailable, "%s", err)
+		return resp, api.Errorf(http.StatusServiceUnavailable, "%s", err)
 	}
-	if !related && !answer.Own {
-		return answer, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster "+
+	if !related && !resp.Own {
+		return resp, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster "+
 			"(none of its backups has system identifier %s): give this cluster a URL of its own", found.Name, self.SystemID)
 	}
-	if r.DryRun || answer.Own {
-		return answer, nil
+	if r.DryRun || resp.Own {
+		return resp, nil
 	}
-	return answer, repository.TransferOwnership(ctx, self)
+	return resp, repository.TransferOwnership(ctx, self)
 }

@@ -128,11 +128,11 @@ func (b *Backend) Events(ctx context.Context, after uint64, limit int, wait time
 		changed := b.Store.Changed()
 		events := eventsAfter(b.Store.Record(), after, limit)
 		if len(events) > 0 || wait == 0 {
-			answer := api.EventsResponse{Events: append([]state.Event{}, events...), Last: after}
+			resp := api.EventsResponse{Events: append([]state.Event{}, events...), Last: after}
 			if len(events) > 0 {
-				answer.Last = events[len(events)-1].Seq
+				resp.Last = events[len(events)-1].Seq
 			}
-			return answer, nil
+			return resp, nil
 		}
 		select {
 		case <-ctx.Done():
@@ -173,10 +173,10 @@ func (b *Backend) Pause(ctx context.Context, r api.PauseRequest) error {
 // Resume implements api.Backend. It decides from reports that arrive after the request, because the operator may have
 // promoted a standby a moment ago.
 func (b *Backend) Resume(ctx context.Context, r api.ResumeRequest) error {
-	asked := time.Now()
+	requested := time.Now()
 	b.await(ctx, state.FirstReportLimit, func(obs state.Observed) bool {
 		for _, v := range obs.Nodes {
-			if v.Reachable && v.SinceReport > time.Since(asked) {
+			if v.Reachable && v.SinceReport > time.Since(requested) {
 				return false
 			}
 		}

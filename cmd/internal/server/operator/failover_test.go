@@ -44,8 +44,8 @@ func TestASwitchoverIsNotBegunIfThePrimaryHasChangedMeanwhile(t *testing.T) {
 		fsm.Set(&next)
 	}, &held, ""}}
 	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
-	var refusal *api.Error
-	if !prepared || held || !errors.As(err, &refusal) || refusal.Status != http.StatusConflict {
+	var rejection *api.Error
+	if !prepared || held || !errors.As(err, &rejection) || rejection.Status != http.StatusConflict {
 		t.Errorf("prepared: %t, clients held: %t, error: %v", prepared, held, err)
 	}
 }
@@ -58,8 +58,8 @@ func TestAnAbortedSwitchoverChangesNothing(t *testing.T) {
 	// There is no Raft group, so that proposing a change would panic.
 	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: preparingLeader{fixedLeader{w.Observed()}, func() {}, &held, "a transaction runs"}}
 	_, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{})
-	var refusal *api.Error
-	if !held || !errors.As(err, &refusal) || refusal.Status != http.StatusConflict || !strings.Contains(refusal.Error(), "nothing has changed, and clients have resumed: a transaction runs") {
+	var rejection *api.Error
+	if !held || !errors.As(err, &rejection) || rejection.Status != http.StatusConflict || !strings.Contains(rejection.Error(), "nothing has changed, and clients have resumed: a transaction runs") {
 		t.Errorf("clients held: %t, error: %v", held, err)
 	}
 }

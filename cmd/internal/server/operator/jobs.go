@@ -240,9 +240,9 @@ func (b *Backend) Job(_ context.Context, id uint64) (api.JobResponse, error) {
 }
 
 func (b *Backend) jobResponse(rec *state.Record, id uint64) (api.JobResponse, error) {
-	for _, answer := range b.jobs(rec) {
-		if answer.Job.ID == id {
-			return answer, nil
+	for _, resp := range b.jobs(rec) {
+		if resp.Job.ID == id {
+			return resp, nil
 		}
 	}
 	return api.JobResponse{}, api.Errorf(http.StatusNotFound, "there is no job %d: see ramctrl backup jobs", id)
@@ -250,16 +250,16 @@ func (b *Backend) jobResponse(rec *state.Record, id uint64) (api.JobResponse, er
 
 // jobs returns the jobs in the cluster state. A job in progress is last and includes its progress.
 func (b *Backend) jobs(rec *state.Record) []api.JobResponse {
-	answers := []api.JobResponse{}
+	responses := []api.JobResponse{}
 	for _, j := range rec.Jobs {
-		answers = append(answers, api.JobResponse{Job: j, Elapsed: j.Finished.Sub(j.Started)})
+		responses = append(responses, api.JobResponse{Job: j, Elapsed: j.Finished.Sub(j.Started)})
 	}
 	if j := rec.Job; j != nil {
-		answer := api.JobResponse{Job: *j, Elapsed: time.Since(j.Started)}
+		resp := api.JobResponse{Job: *j, Elapsed: time.Since(j.Started)}
 		if report := b.Leader.Observed().Nodes[j.Node].Report.Job; report != nil && report.ID == j.ID {
-			answer.Progress = report
+			resp.Progress = report
 		}
-		answers = append(answers, answer)
+		responses = append(responses, resp)
 	}
-	return answers
+	return responses
 }

@@ -31,8 +31,8 @@ func (b *Backend) TestNotify(ctx context.Context, r api.TestNotifyRequest) ([]ap
 	var tests sync.WaitGroup
 	for i, n := range blocks {
 		tests.Go(func() {
-			answer, err := b.Notifier.Try(ctx, n, notify.Test(rec.Cluster, n, r.By))
-			results[i] = api.NotifyTestResult{Notify: n.Name, Node: b.Raft().Leader, Delivered: err == nil, Response: answer}
+			resp, err := b.Notifier.Try(ctx, n, notify.Test(rec.Cluster, n, r.By))
+			results[i] = api.NotifyTestResult{Notify: n.Name, Node: b.Raft().Leader, Delivered: err == nil, Response: resp}
 			if err != nil {
 				results[i].Error = err.Error()
 			}

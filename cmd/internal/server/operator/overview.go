@@ -90,13 +90,13 @@ func (b *Backend) previewSwitchover(ctx context.Context, to string) (api.Preview
 		return api.PreviewResponse{}, err
 	}
 	var text strings.Builder
-	answer := api.PreviewResponse{Term: p.Term}
+	resp := api.PreviewResponse{Term: p.Term}
 	if !p.Rejected() {
-		answer.Prompt = render.FailoverQuestion(p, previewStyle)
+		resp.Prompt = render.FailoverQuestion(p, previewStyle)
 	}
 	err = render.Preflight(&text, p, previewStyle)
-	answer.Text = text.String()
-	return answer, err
+	resp.Text = text.String()
+	return resp, err
 }
 
 // previewResume shows the plan that takes effect when the pause ends.

@@ -100,13 +100,13 @@ func TestResumeShowsEveryManuallyPromotedServer(t *testing.T) {
 	client := clientOf(t, server, access.Operator)
 	p, err := client.Preview(t.Context(), api.ActionResume, "")
 	// There is no Raft group, so that proposing a change would panic.
-	refusal := client.Resume(t.Context(), api.ResumeRequest{})
-	if err != nil || p.Prompt != "" || refusal == nil {
-		t.Fatalf("preview: %+v, %v; resume: %v", p, err, refusal)
+	rejection := client.Resume(t.Context(), api.ResumeRequest{})
+	if err != nil || p.Prompt != "" || rejection == nil {
+		t.Fatalf("preview: %+v, %v; resume: %v", p, err, rejection)
 	}
 	for _, choice := range []string{"--primary a", "--primary b", "--primary c"} {
-		if !strings.Contains(p.Text, choice) || !strings.Contains(refusal.Error(), choice) {
-			t.Errorf("%s is missing:\n%s\n%s", choice, p.Text, refusal)
+		if !strings.Contains(p.Text, choice) || !strings.Contains(rejection.Error(), choice) {
+			t.Errorf("%s is missing:\n%s\n%s", choice, p.Text, rejection)
 		}
 	}
 }

@@ -32,34 +32,34 @@ func (b *Backend) Restore(ctx context.Context, r api.RestoreRequest) (api.Restor
 		return api.RestoreResponse{}, err
 	}
 	r.Backup, r.Node, r.By = cmp.Or(r.Backup, r.BackupName), cmp.Or(r.Node, named), requestedBy(ctx, r.By)
-	change, answer, err := b.prepareRestore(ctx, rec, r)
+	change, resp, err := b.prepareRestore(ctx, rec, r)
 	if err != nil || r.DryRun {
-		return answer, err
+		return resp, err
 	}
 	if rec, err = b.operate(ctx, r.By, change); err == nil {
-		answer.Operation = rec.LastOperation
+		resp.Operation = rec.LastOperation
 	}
-	return answer, err
+	return resp, err
 }
 
 // prepareRestore returns the change that restores the cluster, and its description.
 func (b *Backend) prepareRestore(
 	ctx context.Context, rec *state.Record, r api.RestoreRequest,
-) (change state.StateChange, answer api.RestoreResponse, err error) {
+) (change state.StateChange, resp api.RestoreResponse, err error) {
 	repository, err := b.openSystemOf(ctx, r.Repository, r.Backup)
 	if err != nil {
-		return change, answer, err
+		return change, resp, err
 	}
 	defer repository.Close()
 	chosen, err := b.chooseBackup(ctx, rec, repository, r)
 	if err != nil {
-		return change, answer, err
+		return change, resp, err
 	}
 	rec = b.Store.Record() // reading the WAL may have taken a while
 	entry := chosen.entry
 	found, err := b.Repositories.Find(r.Repository)
 	if err != nil {
-		return change, answer, err
+		return change, resp, err
 	}
 	source := state.RestoreSource{Repository: found.Name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
 	source.FullCopy = r.FullCopy
@@ -71,11 +71,11 @@ func (b *Backend) prepareRestore(
 	}
 	change, err = restore.Start(rec, obs, source, r.Node, r.By)
 	if err != nil {
-		return change, answer, conflict(err)
+		return change, resp, conflict(err)
 	}
 	for _, a := range change.Assignments {
 		if err := b.checkRestore(ctx, a.Assignment); err != nil {
-			return change, answer, err
+			return change, resp, err
 		}
 	}
 	return change, api.RestoreResponse{
@@ -114,7 +114,7 @@ const walReadLimit = 15 * time.Second
 
 // chooseBackup returns the backup for a restore, after it has checked that the WAL leads from there to the target.
 func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repository *backup.Repository, r api.RestoreRequest) (chosenBackup, error) {
-	refuse := func(format string, args ...any) (chosenBackup, error) {
+	reject := func(format string, args ...any) (chosenBackup, error) {
 		return chosenBackup{}, api.Conflictf(state.CodeBackupUnusable, format, args...)
 	}
 	entries, err := b.Repositories.Backups(ctx, r.Repository, repository)
@@ -125,7 +125,7 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	if target.RestorePoint != "" {
 		point, ok := rec.FindRestorePoint(target.RestorePoint)
 		if !ok {
-			return refuse("no restore point %q was written by ramctrl backup point: for one that was written in SQL "+
+			return reject("no restore point %q was written by ramctrl backup point: for one that was written in SQL "+
 				"give its LSN (--to-lsn)", target.RestorePoint)
 		}
 		target = state.RecoveryTarget{LSN: point.LSN}
@@ -137,27 +137,27 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 	}
 	entry, err := repositories.ChooseBackup(entries, r.Backup, target, history)
 	if err != nil {
-		return refuse("%s", explainNoBackup(ctx, repository, r, err))
+		return reject("%s", explainNoBackup(ctx, repository, r, err))
 	}
 	if entry.SystemID != rec.SystemID {
-		return refuse("%s", repositories.OtherSystemError(entry))
+		return reject("%s", repositories.OtherSystemError(entry))
 	}
 	if entry.Retention.Standalone {
 		return chosenBackup{entry: entry, window: recoveryRange(entry, wal.RecoveryWindow{})}, nil
 	}
 	reachable := history.ReachableFrom(entry.Timeline, entry.StopLSN)
 	if timeline != 0 && !reachable {
-		return refuse("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
+		return reject("backup %s cannot be recovered to %s: the cluster was on another timeline then; specify another "+
 			"backup, or omit it to let ram choose", entry.ID, r.Target)
 	}
 	archive, archives := b.archiveOf(rec, r.Repository) // before the listing, which must include every file in the report
 	found, err := wal.FindRecoveryWindowOn(ctx, repository, entry, timeline)
 	if err != nil && !target.Immediate {
-		return refuse("%s", err)
+		return reject("%s", err)
 	}
 	window := recoveryRange(entry, found)
 	if written := b.writtenLSN(ctx, r.Target.LSN); r.Target.LSN > max(written, window.To) {
-		return refuse("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
+		return reject("%s cannot be reached: the primary has written WAL to LSN %s so far", r.Target, written)
 	}
 	chosen := chosenBackup{entry: entry, window: window}
 	problem := archiveProblem(archive, found, entry.SegmentSize)
@@ -181,7 +181,7 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		}
 	}
 	if reason != "" {
-		return refuse("%s", strings.Join(append([]string{reason}, chosen.warnings...), "; "))
+		return reject("%s", strings.Join(append([]string{reason}, chosen.warnings...), "; "))
 	}
 	return chosen, nil
 }
@@ -252,12 +252,12 @@ func archiveProblem(a *state.ArchiveReport, window wal.RecoveryWindow, segmentSi
 
 // unverifiedWarning returns the warning for a chain with unread segments.
 func unverifiedWarning(chain wal.Chain) string {
-	why := fmt.Sprintf("there was no time to read %s after that", state.Count(chain.Unread, "segment"))
+	reason := fmt.Sprintf("there was no time to read %s after that", state.Count(chain.Unread, "segment"))
 	if chain.KeyError != nil {
-		why = fmt.Sprintf("the Raft leader cannot decrypt the next segment, and the restore fails unless the node that "+
+		reason = fmt.Sprintf("the Raft leader cannot decrypt the next segment, and the restore fails unless the node that "+
 			"restores has its key (%s)", chain.KeyError)
 	}
-	return fmt.Sprintf("the WAL was verified only up to LSN %s; %s", chain.To, why)
+	return fmt.Sprintf("the WAL was verified only up to LSN %s; %s", chain.To, reason)
 }
 
 // chainProblem returns the reason why the WAL that was read does not lead to a target, or an empty string. untilNow

@@ -33,16 +33,16 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
 	}
 	for _, r := range rec.Runs {
 		if r.ID == id {
-			answer := api.RunResponse{
+			resp := api.RunResponse{
 				Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished),
 				Leftovers: remainsOf(rec, id),
 			}
-			answer.Failovers = failoversDuring(rec, r)
+			resp.Failovers = failoversDuring(rec, r)
 			if id == rec.LastRun && rec.Spec != nil {
 				// The run has no steps left, but some differences may need an operator.
-				answer.Blocked = b.Leader.Plan(rec.Spec).Blocked
+				resp.Blocked = b.Leader.Plan(rec.Spec).Blocked
 			}
-			return answer, nil
+			return resp, nil
 		}
 	}
 	return api.RunResponse{}, api.Errorf(http.StatusNotFound, "there is no run %d, or it is no longer retained", id)
@@ -82,20 +82,20 @@ func (b *Backend) progressOf(rec *state.Record, run state.Run, now time.Time) ap
 	if !b.Leader.ReadyToDecide() {
 		plan.Blocked = nil // a new leader has no reports yet
 	}
-	answer := api.RunResponse{
+	resp := api.RunResponse{
 		Run: run, Elapsed: now.Sub(run.Started), StepElapsed: stepTimes(run, now),
 		Activities: map[string]state.Activity{}, Problems: map[string]state.Problem{}, Waits: waitsOf(run, plan, obs),
 		Blocked: plan.Blocked,
 	}
 	for name, v := range obs.Nodes {
 		if v.Report.Activity != nil {
-			answer.Activities[name] = *v.Report.Activity
+			resp.Activities[name] = *v.Report.Activity
 		}
 		if v.Report.Problem != nil {
-			answer.Problems[name] = *v.Report.Problem
+			resp.Problems[name] = *v.Report.Problem
 		}
 	}
-	return answer
+	return resp
 }
 
 // waitsOf returns the wait reason of each step, by ID. A step that has started may have to wait again: for its node, or

@@ -29,8 +29,8 @@ func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
 		{ID: "configure/a", Node: "a", After: []string{"restart/b", "restart/c"}},
 		{ID: "configure/e", Node: "e"},
 	}}
-	answers := state.NodeView{Reachable: true}
-	obs := state.Observed{Nodes: map[string]state.NodeView{"a": answers, "b": answers, "c": answers, "d": {}, "e": answers}}
+	responses := state.NodeView{Reachable: true}
+	obs := state.Observed{Nodes: map[string]state.NodeView{"a": responses, "b": responses, "c": responses, "d": {}, "e": responses}}
 	want := map[string]string{"configure/a": "another step: restart PostgreSQL on b; restart PostgreSQL on c", "restart/b": "other settings", "configure/d": "ramd on node d to respond"}
 	if difference := cmp.Diff(want, waitsOf(run, plan, obs)); difference != "" {
 		t.Error(difference)

@@ -65,9 +65,9 @@ func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 	fsm := statestore.NewFSM()
 	fsm.Set(rec)
 	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}}
-	check := func(answer any, err error) {
+	check := func(resp any, err error) {
 		t.Helper()
-		text, _ := json.Marshal(answer)
+		text, _ := json.Marshal(resp)
 		if err != nil || strings.Contains(string(text), "MARKER") || strings.Contains(string(text), rec.Spec.Digest()) {
 			t.Errorf("%v: %s", err, text)
 		}
@@ -91,8 +91,8 @@ func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 	if plan := reconcile.Diff(markedSpec(t).Redacted(), rec.Redacted(), w.Observed()); !plan.Empty() {
 		t.Errorf("the offline plan of the current spec is not empty: %+v", plan)
 	}
-	inForce, _ := b.Spec(t.Context())
-	if _, err := b.Plan(t.Context(), api.PlanRequest{Spec: inForce.Spec}); api.HTTPStatus(err) != http.StatusForbidden {
+	active, _ := b.Spec(t.Context())
+	if _, err := b.Plan(t.Context(), api.PlanRequest{Spec: active.Spec}); api.HTTPStatus(err) != http.StatusForbidden {
 		t.Errorf("sealed values without an admin token: %v", err)
 	}
 }

@@ -27,7 +27,7 @@ func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest)
 	}
 	next := state.Secrets{AdminToken: peer.NewSecret(), PeerToken: peer.NewSecret(), Superuser: peer.NewSecret(), Replication: peer.NewSecret()}
 	next.PasswordKey = b.Store.Record().Secrets.PasswordKey
-	authority, err := transport.CAIDOf(next.PeerToken)
+	ca, err := transport.CAIDOf(next.PeerToken)
 	if err != nil {
 		return api.RotationStarted{}, err
 	}
@@ -39,5 +39,5 @@ func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest)
 	if err != nil {
 		return api.RotationStarted{}, err
 	}
-	return api.RotationStarted{Operation: after.LastOperation, AdminToken: transport.JoinToken(next.AdminToken, authority)}, nil
+	return api.RotationStarted{Operation: after.LastOperation, AdminToken: transport.JoinToken(next.AdminToken, ca)}, nil
 }

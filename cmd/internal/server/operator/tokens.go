@@ -56,15 +56,15 @@ func (b *Backend) RevokeToken(ctx context.Context, r api.RevokeTokenRequest) err
 func (b *Backend) makeToken(ctx context.Context, name, by string, change func(access.Secret) access.Change) (api.TokenResponse, error) {
 	secret := peer.NewSecret()
 	hash := access.HashOf(secret)
-	authority, err := transport.CAIDOf(hash)
+	ca, err := transport.CAIDOf(hash)
 	if err != nil {
 		return api.TokenResponse{}, err
 	}
-	after, err := b.changeTokens(ctx, name, by, change(access.Secret{Hash: hash, CAID: authority}))
+	after, err := b.changeTokens(ctx, name, by, change(access.Secret{Hash: hash, CAID: ca}))
 	if err != nil {
 		return api.TokenResponse{}, err
 	}
-	made := api.TokenResponse{Token: transport.JoinToken(secret, authority)}
+	made := api.TokenResponse{Token: transport.JoinToken(secret, ca)}
 	if i := after.Find(name); i >= 0 {
 		made.TokenInfo = infoOf(after[i], time.Now())
 	}

@@ -49,15 +49,15 @@ func (d *ramd) start(t *testing.T) *httptest.Server {
 	mux.HandleFunc("GET "+page.Prefix, page.ServeFile)
 	mux.HandleFunc("GET /api/v1/health", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /api/v1/overview", func(w http.ResponseWriter, r *http.Request) {
-		look := 1 + <-looks
-		looks <- look
-		if look == 2 && d.fail != nil {
+		observe := 1 + <-looks
+		looks <- observe
+		if observe == 2 && d.fail != nil {
 			d.fail(w, r)
 			return
 		}
 		api.WriteData(w, api.Overview{
 			Status:  status.Status{Cluster: "demo", Raft: status.RaftStatus{Voters: []string{"a", "b"}}, Nodes: []status.NodeStatus{}},
-			Verdict: fmt.Sprint(look), Nodes: []api.OverviewNode{{Name: "a", API: own}, {Name: "b", API: d.other}}, Backups: []api.OverviewLine{},
+			Verdict: fmt.Sprint(observe), Nodes: []api.OverviewNode{{Name: "a", API: own}, {Name: "b", API: d.other}}, Backups: []api.OverviewLine{},
 		})
 	})
 	mux.HandleFunc("GET /api/v1/events", func(w http.ResponseWriter, r *http.Request) {
