@@ -57,13 +57,13 @@ func (d *syncPlanner) planSync() {
 	case !sets.Settled():
 	default:
 		s.After = d.out.planned(d.standbyStepIDs()...)
-		s.WaitingFor = d.whySyncWaits(full, next, s.After)
+		s.WaitingFor = d.syncWaitReason(full, next, s.After)
 	}
 	d.out.addStep(s)
 }
 
-// whySyncWaits returns the condition that the new sync set waits for, unless that is a step of the plan.
-func (d *syncPlanner) whySyncWaits(full, next state.SyncSet, after []string) string {
+// syncWaitReason returns the condition that the new sync set waits for, unless that is a step of the plan.
+func (d *syncPlanner) syncWaitReason(full, next state.SyncSet, after []string) string {
 	if len(after) > 0 {
 		return ""
 	}

@@ -43,7 +43,7 @@ func ChoosePrimary(in state.FailoverInput) state.Decision {
 func chooseIfIntact(in state.FailoverInput) *chooser {
 	c := newChooser(in)
 	c.decision = state.Decision{Format: state.FailoverFormat, Term: in.Term}
-	awaited := c.whyAwaitBetterStorage()
+	awaited := c.storageWaitReason()
 	switch {
 	case c.targetIsManuallyPromoted():
 		c.chooseManuallyPromoted()

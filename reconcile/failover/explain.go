@@ -11,10 +11,10 @@ import (
 func (c *chooser) explain() {
 	isOld := func(n state.Candidate) bool { return n.Node == c.in.OldPrimary.Node }
 	for _, n := range c.in.Nodes {
-		c.explainNode(n.Node, c.whyCandidate(n))
+		c.explainNode(n.Node, c.candidateReason(n))
 	}
 	if !slices.ContainsFunc(c.in.Nodes, isOld) {
-		c.explainNode(c.in.OldPrimary.Node, c.whyOldPrimary())
+		c.explainNode(c.in.OldPrimary.Node, c.oldPrimaryReason())
 	}
 }
 
@@ -26,7 +26,7 @@ func (c *chooser) explainNode(node, reason string) {
 	c.decision.Nodes = append(c.decision.Nodes, state.NodeDecision{Node: node, Chosen: chosen, Reason: reason})
 }
 
-func (c *chooser) whyCandidate(n state.Candidate) string {
+func (c *chooser) candidateReason(n state.Candidate) string {
 	switch {
 	case n.Node == c.decision.PromoteDiverged, n.Node == c.decision.AwaitReplay:
 		return c.decision.Reason
@@ -47,10 +47,10 @@ func (c *chooser) whyCandidate(n state.Candidate) string {
 	case c.decision.Chosen == "":
 		return fmt.Sprintf("it has disconnected from the old primary, at %s on timeline %d", n.LSN, n.Timeline)
 	}
-	return c.whyNotChosen(n)
+	return c.notChosenReason(n)
 }
 
-func (c *chooser) whyOldPrimary() string {
+func (c *chooser) oldPrimaryReason() string {
 	switch {
 	case c.canRestartOldPrimary() && c.decision.Chosen == "":
 		return "it was the primary; it has stopped and can be restarted"
@@ -64,8 +64,8 @@ func (c *chooser) whyOldPrimary() string {
 	return "it was the primary; its PostgreSQL is not confirmed stopped"
 }
 
-// whyNotChosen compares n with the chosen node, in the order of preference.
-func (c *chooser) whyNotChosen(n state.Candidate) string {
+// notChosenReason compares n with the chosen node, in the order of preference.
+func (c *chooser) notChosenReason(n state.Candidate) string {
 	i := slices.IndexFunc(c.promised, func(p state.Candidate) bool { return p.Node == c.decision.Chosen })
 	if i < 0 {
 		return "the old primary is restarted"

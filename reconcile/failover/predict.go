@@ -42,7 +42,7 @@ func (p *previewer) predict() {
 	case chosen == p.Primary:
 		p.Rejections.Add(state.CodeNoCandidate,
 			"node %s would become the primary again: %s; see ramctrl status, and try again when this is resolved",
-			chosen, whyOldPrimaryAgain(in, decision))
+			chosen, samePrimaryReason(in, decision))
 		return
 	case p.target != "" && chosen != p.target:
 		p.warn("node %s would be chosen instead of node %s: %s", chosen, p.target, noteOf(decision, p.target))
@@ -142,9 +142,9 @@ func (p *previewer) ifLossAccepted() string {
 	return fmt.Sprintf("; with --accept-data-loss, node %s would become the primary, and this may be lost: %s", other.To, other.Loss.Text)
 }
 
-// whyOldPrimaryAgain returns the reason why the old primary would be chosen. The decision's own reason may assume that
+// samePrimaryReason returns the reason why the old primary would be chosen. The decision's own reason may assume that
 // its server has stopped, which is true only in this prediction.
-func whyOldPrimaryAgain(in state.FailoverInput, decision state.Decision) string {
+func samePrimaryReason(in state.FailoverInput, decision state.Decision) string {
 	if c := newChooser(in); c.syncQuorumActive() {
 		return cmp.Or(c.missingPromises(), decision.Reason)
 	}

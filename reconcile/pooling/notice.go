@@ -40,7 +40,7 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 				"longer served as before: give its clients another address first", port))
 		}
 	}
-	if tooMany := whyTooManyConnections(after); tooMany != "" && tooMany != whyTooManyConnections(before) {
+	if tooMany := connectionLimitWarning(after); tooMany != "" && tooMany != connectionLimitWarning(before) {
 		warnings = append(warnings, tooMany)
 	}
 	if will == nil || was != nil && was.Mode == will.Mode {
@@ -76,8 +76,8 @@ func ports(p *spec.Pooler) [2]int {
 	return [2]int{p.Port, p.ReadPort}
 }
 
-// whyTooManyConnections returns a warning if the pools of one application can use up the connections of the primary.
-func whyTooManyConnections(c *spec.Cluster) string {
+// connectionLimitWarning returns a warning if the pools of one application can use up the connections of the primary.
+func connectionLimitWarning(c *spec.Cluster) string {
 	p, pools := ownPooler(c), 0
 	if p == nil {
 		return ""

@@ -60,7 +60,7 @@ func spaceConsumers(f state.FileSystem, r state.Report) []string {
 	}
 	if wal := r.Server.OldestWAL.Behind(r.Server.LSN); slices.Contains(f.Contents, state.UseWAL) &&
 		r.Server.OldestWAL != 0 && wal > f.Size/consumerDivisor {
-		list = append(list, fmt.Sprintf("WAL takes %s%s", wal.Human(), whyWALIsKept(r, wal)))
+		list = append(list, fmt.Sprintf("WAL takes %s%s", wal.Human(), walRetentionReason(r, wal)))
 	}
 	if len(f.OldDirectories) > 0 {
 		list = append(list, "old data directories are kept: "+strings.Join(f.OldDirectories, ", "))
@@ -68,8 +68,8 @@ func spaceConsumers(f state.FileSystem, r state.Report) []string {
 	return list
 }
 
-// whyWALIsKept names the replication slot, or the archive, that keeps most of the WAL; it is empty if neither does.
-func whyWALIsKept(r state.Report, wal pg.Bytes) string {
+// walRetentionReason names the replication slot, or the archive, that keeps most of the WAL; it is empty if neither does.
+func walRetentionReason(r state.Report, wal pg.Bytes) string {
 	var oldest pg.Slot
 	for _, s := range slices.Concat(r.Server.Slots, r.Server.LogicalSlots) {
 		if s.RestartLSN != 0 && (oldest.RestartLSN == 0 || s.RestartLSN < oldest.RestartLSN) {

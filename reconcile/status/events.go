@@ -68,13 +68,15 @@ func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []stat
 const writesWaitLimit = 5 * time.Second
 
 // WritesWait reports whether commits wait because too few standbys replicate.
-func WritesWait(rec *state.Record, obs state.Observed) bool { return whyWritesWait(rec, obs) != "" }
+func WritesWait(rec *state.Record, obs state.Observed) bool {
+	return blockedWritesReason(rec, obs) != ""
+}
 
 // WaitingWrites returns an event when commits have been blocked for writesWaitLimit because too few standbys replicate,
 // and when they no longer are. The argument waited is how long this leader has observed them blocked. An event that is
 // already logged is not repeated, even by another leader.
 func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) []state.Event {
-	reason, reported := whyWritesWait(rec, obs), writesWaitReported(rec)
+	reason, reported := blockedWritesReason(rec, obs), writesWaitReported(rec)
 	switch {
 	case reason != "" && !reported && waited >= writesWaitLimit:
 		e := state.Event{

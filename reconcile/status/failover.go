@@ -77,7 +77,7 @@ func clusterWarnings(rec *state.Record, obs state.Observed, raft RaftStatus) []s
 	if off := syncQuorumReduced(rec); off != "" {
 		list = append(list, off)
 	}
-	if wait := whyWritesWait(rec, obs); wait != "" && raft.HasQuorum {
+	if wait := blockedWritesReason(rec, obs); wait != "" && raft.HasQuorum {
 		text := writesWaitPrefix + wait + ": start the others, or see their notes above"
 		if stopped := replicationStopped(rec); stopped != "" {
 			text += ". An operator " + stopped
@@ -149,9 +149,9 @@ const writesWaitPrefix = "WRITES WAIT: "
 // commitWaitLimit is how long one commit may wait for standbys that appear to replicate.
 const commitWaitLimit = 10 * time.Second
 
-// whyWritesWait describes the standbys for which commits wait, if too few of them replicate or a commit has exceeded
+// blockedWritesReason describes the standbys for which commits wait, if too few of them replicate or a commit has exceeded
 // commitWaitLimit. Otherwise it is empty.
-func whyWritesWait(rec *state.Record, obs state.Observed) string {
+func blockedWritesReason(rec *state.Record, obs state.Observed) string {
 	set, replicating := awaitedStandbys(rec, rec.Sync.Target()), syncStandbys(rec, obs).Replicating
 	primary, members := obs.Nodes[rec.Primary], strings.Join(set.Members, ", ")
 	switch d := primary.Report.Diagnostics; {

@@ -8,9 +8,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// whyLacksWAL describes the WAL that a standby lacks, and how it will be obtained. It returns an empty string if the
+// missingWALReason describes the WAL that a standby lacks, and how it will be obtained. It returns an empty string if the
 // primary can send it.
-func whyLacksWAL(node string, rec *state.Record, view, primary state.NodeView) string {
+func missingWALReason(node string, rec *state.Record, view, primary state.NodeView) string {
 	r, assigned := view.Report, rec.Assignments[node]
 	if !view.Reachable || r.NotStreamingFor == 0 || assigned.Upstream == nil || assigned.StopReceiver {
 		return ""

@@ -158,7 +158,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	healthy := true
 	for _, n := range statusNodes(rec) {
 		node := nodeStatus(n, rec, obs.Nodes[n.Name], primary, raft)
-		if outdated := whyOutdated(node, rec, obs); outdated != "" && node.Healthy {
+		if outdated := outdatedReason(node, rec, obs); outdated != "" && node.Healthy {
 			node.Healthy, node.Reason = false, outdated
 		}
 		s.Upgrade.describeFallback(&node, obs.Nodes[n.Name])
@@ -181,7 +181,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	s.Backups = backupStatus(rec, obs)
 	s.SyncStandbys = syncStandbys(rec, obs)
 	if raft.HasQuorum {
-		s.WritesWait = whyWritesWait(rec, obs)
+		s.WritesWait = blockedWritesReason(rec, obs)
 	}
 	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), passwordKeyWarnings(rec, obs),
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
@@ -279,10 +279,10 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 	}
 	s.Healthy = s.Healthy && r.Data.State != pg.DirUnknown
 	if !s.Healthy && s.Reason == "" {
-		s.Reason = whyLacksWAL(n.Name, rec, view, primary)
+		s.Reason = missingWALReason(n.Name, rec, view, primary)
 	}
 	if !s.Healthy && s.Reason == "" && s.State == NodeRunning {
-		s.Reason = whyUnhealthy(s.Role, assigned, view.SinceReport)
+		s.Reason = unhealthyReason(s.Role, assigned, view.SinceReport)
 	}
 	return s
 }
@@ -291,10 +291,10 @@ func nodeStatus(n spec.Node, rec *state.Record, view, primary state.NodeView, ra
 // considered unreachable slightly later.
 const reportLimit = 3 * time.Second
 
-// whyOutdated returns the reason why a node's report may be stale, or an empty string. Other nodes detect the loss of a
+// outdatedReason returns the reason why a node's report may be stale, or an empty string. Other nodes detect the loss of a
 // host before its reports are overdue: the voters miss a primary's heartbeats, and the primary loses its connection to
 // a standby.
-func whyOutdated(node NodeStatus, rec *state.Record, obs state.Observed) string {
+func outdatedReason(node NodeStatus, rec *state.Record, obs state.Observed) string {
 	age, silence := obs.Nodes[node.Name].SinceReport, obs.Primary.SinceContact
 	primary := obs.Nodes[rec.Primary]
 	switch {
@@ -324,8 +324,8 @@ func position(node string, view, primary state.NodeView) (lsn string, lag int64)
 	return own.String(), int64(own.Behind(primary.Report.Server.LSN))
 }
 
-// whyUnhealthy returns the reason why a node is unhealthy although its server was running at its last report.
-func whyUnhealthy(role state.Role, assigned state.Assignment, sinceReport time.Duration) string {
+// unhealthyReason returns the reason why a node is unhealthy although its server was running at its last report.
+func unhealthyReason(role state.Role, assigned state.Assignment, sinceReport time.Duration) string {
 	switch {
 	case assigned.Role == "" && role != "":
 		return "it is not managed by ram until ramctrl apply adopts it"

@@ -38,15 +38,15 @@ func (c *Client) Status(ctx context.Context) (status.Status, error) {
 func (c *Client) StatusWithQuorum(ctx context.Context) (s status.Status, ok bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type answer struct {
+	type result struct {
 		at     int
 		status status.Status
 		err    error
 	}
-	responses := make(chan answer, len(c.addrs))
+	responses := make(chan result, len(c.addrs))
 	for at, addr := range c.addrs {
 		go func() {
-			a := answer{at: at}
+			a := result{at: at}
 			a.err = c.try(ctx, addr, call{method: http.MethodGet, path: "/status"}, nil, &a.status)
 			responses <- a
 		}()

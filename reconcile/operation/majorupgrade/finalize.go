@@ -36,8 +36,8 @@ func (p *planner) planTrial() {
 		p.Add(p.statisticsStep())
 	}
 	switch {
-	case p.In(trial) && p.whyFinalize() != "":
-		p.Change = p.finalize(p.whyFinalize())
+	case p.In(trial) && p.finalizeReason() != "":
+		p.Change = p.finalize(p.finalizeReason())
 	case p.In(finalize) && !pending && analyzed && p.allServe():
 		p.upgrade.Stage = state.UpgradeCleanUp
 		p.Change = p.enter(cleanUp)
@@ -69,8 +69,8 @@ func (p *planner) planLateStandby(n spec.Node) {
 	p.Add(s)
 }
 
-// whyFinalize returns why the fallback is no longer kept, or an empty string.
-func (p *planner) whyFinalize() string {
+// finalizeReason returns why the fallback is no longer kept, or an empty string.
+func (p *planner) finalizeReason() string {
 	fallback := p.upgrade.Fallback
 	if _, inSpec := p.Spec.Node(fallback); !inSpec {
 		return fmt.Sprintf("node %s is no longer in the spec", fallback)

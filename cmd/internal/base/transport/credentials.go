@@ -24,7 +24,7 @@ type Credentials struct {
 	// suffix follows the CA's ID in the SNI name; see joinSuffix.
 	suffix string
 	// tokenHash returns the token hash from which a CA is derived; see ServeTokenCAs. It may be nil.
-	tokenHash func(authority string) string
+	tokenHash func(caID string) string
 
 	names     []string // see ServeClients, also for the next two fields
 	files     func() CertificateFiles

@@ -55,7 +55,7 @@ type incoming struct {
 
 type caller struct {
 	Member
-	authority string
+	caID string
 }
 
 // Read implements net.Conn. The first call must return before another begins.
@@ -151,7 +151,7 @@ func MemberOf(conn net.Conn) (Member, bool) {
 		return Member{}, false
 	}
 	c := in.caller.Load()
-	if c == nil || !in.credentials.trusts(c.authority) {
+	if c == nil || !in.credentials.trusts(c.caID) {
 		return Member{}, false
 	}
 	return c.Member, true

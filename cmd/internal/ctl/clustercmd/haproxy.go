@@ -66,7 +66,7 @@ type haproxy struct{ Port, ReadPort int }
 // haproxyConfig can be appended to any other configuration. An unresolvable node name does not prevent HAProxy from
 // starting.
 var haproxyConfig = template.Must(template.New("").Parse(`# PostgreSQL cluster {{.Cluster}}, ` +
-	`by ramctrl example haproxy. Port {{.Port}} leads to the primary,
+	`from ramctrl example haproxy. Port {{.Port}} leads to the primary,
 # port {{.ReadPort}} to the standbys, or to the primary while there is none.
 {{- if .Restricted}}
 # The api block of the cluster's spec must allow the address of this machine.
@@ -77,11 +77,11 @@ defaults
     timeout connect 5s
     timeout client 30m
     timeout server 30m
-    # While ramd is restarted, a check waits for up to 2 s for its answer. Without this line it would fail after 250 ms.
+    # A check can take 2 s while ramd restarts. Without this line it would time out after 250 ms.
     timeout check 3s
-    # HAProxy would try the former primary again each second, even when it knows the new one. A client that connects again is faster.
+    # Retries would go to the old primary, once a second. It is faster to let the client reconnect.
     retries 0
-    # With HAProxy's usual three checks in a row, clients would wait for seconds after a failover that takes less than one.
+    # HAProxy's default of three consecutive checks would add seconds to a failover.
     default-server check inter 250ms fastinter 50ms downinter 50ms fall 1 rise 1 observe layer4 error-limit 1 ` +
 	`on-error mark-down on-marked-down shutdown-sessions init-addr last,libc,none
 

@@ -30,7 +30,7 @@ func (f found) draft(name string) (Draft, error) {
 		Draft: Draft{comments: hclspec.Comments{Before: map[string][]string{}, After: map[string]string{}}},
 	}
 	for _, m := range f.missing {
-		d.Missing = append(d.Missing, m.why)
+		d.Missing = append(d.Missing, m.reason)
 	}
 	if d.primary.major < spec.MinVersion {
 		return Draft{}, fmt.Errorf("the servers run PostgreSQL %d, and ram needs %d or later: upgrade them first",

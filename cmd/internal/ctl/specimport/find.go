@@ -46,9 +46,9 @@ type found struct {
 
 type missing struct {
 	at         address
-	why        string
+	reason     string
 	isReceiver bool // another server sends WAL to it
-	refused    bool // it rejected the login
+	rejected   bool // it rejected the login
 }
 
 // address is the possible location of a server.
@@ -56,7 +56,7 @@ type address struct {
 	host string
 	port int
 	// why identifies the server that reported the address. isReceiver is set if that server sends WAL to it.
-	why        string
+	reason     string
 	isReceiver bool
 	// node is the repmgr node with this address, or nil if the address has another origin.
 	node *repmgrNode
@@ -84,7 +84,7 @@ func find(ctx context.Context, conninfo string, guesses ...address) (found, erro
 		at := f.next[0]
 		f.next = f.next[1:]
 		if err := f.visit(ctx, at); err != nil && at.cluster == "" {
-			f.missing = append(f.missing, missing{at, at.why + err.Error(), at.isReceiver, errors.As(err, new(authError))})
+			f.missing = append(f.missing, missing{at, at.reason + err.Error(), at.isReceiver, errors.As(err, new(authError))})
 		}
 	}
 	f.findRepmgrReceivers()
@@ -142,7 +142,7 @@ func (f *finder) visit(ctx context.Context, at address) error {
 	}
 	for _, known := range f.servers {
 		if known.started.Equal(s.started) && known.dataDir == s.dataDir && known.text("port") == s.text("port") {
-			if at.why != "" && known.localOnly() { // other hosts cannot use the address that ramctrl used
+			if at.reason != "" && known.localOnly() { // other hosts cannot use the address that ramctrl used
 				known.host = at.host
 			}
 			known.take(at.node)
@@ -169,7 +169,7 @@ func (f *finder) neighbours(s *server) {
 		port, _ := strconv.Atoi(cmp.Or(s.upstream["port"], "5432"))
 		hosts := strings.Split(host, ",")
 		for _, host := range hosts {
-			f.add(address{host: host, port: port, why: fmt.Sprintf("the upstream of the standby at %s: ", s.at())})
+			f.add(address{host: host, port: port, reason: fmt.Sprintf("the upstream of the standby at %s: ", s.at())})
 		}
 	}
 	for _, r := range s.receivers {
@@ -177,7 +177,7 @@ func (f *finder) neighbours(s *server) {
 		// port.
 		if r.replays && r.address != "" && !f.isRepmgrNode(r.name) {
 			port, _ := strconv.Atoi(s.text("port"))
-			f.add(address{host: r.address, port: port, why: fmt.Sprintf("standby %s at %s: ",
+			f.add(address{host: r.address, port: port, reason: fmt.Sprintf("standby %s at %s: ",
 				s.standbysAt(r.address), r.address), isReceiver: true})
 		}
 	}

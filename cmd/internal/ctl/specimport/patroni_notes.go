@@ -53,7 +53,7 @@ func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dyna
 	}
 	for _, c := range members {
 		for _, part := range c.unsupported() {
-			f.note(part.what, part.node, c.file.Name, part.why)
+			f.note(part.what, part.node, c.file.Name, part.reason)
 		}
 	}
 	f.note("standby_cluster", shared.StandbyCluster, sharedFile, "ram does not support standby clusters: promote it first")
@@ -104,9 +104,9 @@ var otherInSlot = regexp.MustCompile(`[^a-z0-9_]`)
 
 // part is a part of a member's configuration.
 type part struct {
-	what string
-	node yaml.Node
-	why  string
+	what   string
+	node   yaml.Node
+	reason string
 }
 
 // unsupported returns the settings that ram handles differently or does not support.

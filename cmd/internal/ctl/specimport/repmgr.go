@@ -32,7 +32,7 @@ func (f *finder) addRepmgrNodes(ctx context.Context, conn *pgx.Conn, s *server) 
 	for i, n := range f.repmgr {
 		if n.kind != repmgrWitness && n.at.host != "" {
 			at := n.at
-			at.node, at.why = &f.repmgr[i], fmt.Sprintf("node %q of repmgr: ", n.name)
+			at.node, at.reason = &f.repmgr[i], fmt.Sprintf("node %q of repmgr: ", n.name)
 			f.add(at)
 		}
 	}

@@ -66,11 +66,11 @@ func FromServers(ctx context.Context, conninfo, name string) (Draft, error) {
 	}
 	if len(f.servers) == 0 {
 		last := f.missing[len(f.missing)-1]
-		if last.refused {
-			return Draft{}, errors.New(last.why)
+		if last.rejected {
+			return Draft{}, errors.New(last.reason)
 		}
 		return Draft{}, fmt.Errorf("%s; specify a running server of the cluster and a "+
-			"superuser, such as \"host=10.0.0.11 user=postgres\"", last.why)
+			"superuser, such as \"host=10.0.0.11 user=postgres\"", last.reason)
 	}
 	f.addStandbys()
 	f.addRepmgr()

@@ -52,7 +52,7 @@ func isOfThisHost(host string) bool {
 // addresses.
 func (f *found) recognise() {
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool {
-		i := slices.IndexFunc(f.servers, func(s *server) bool { return m.at.why != "" && (!m.isReceiver || m.at.node != nil) && s.isAt(m.at) })
+		i := slices.IndexFunc(f.servers, func(s *server) bool { return m.at.reason != "" && (!m.isReceiver || m.at.node != nil) && s.isAt(m.at) })
 		if i >= 0 {
 			f.servers[i].host = m.at.host
 		}
@@ -67,7 +67,7 @@ func (f *found) addStandbys() {
 		switch {
 		case !m.isReceiver:
 		case isOfThisHost(m.at.host), m.at.host == f.servers[0].host: // it cannot share the primary's data directory
-			f.missing[i].why += ". It has no node in this spec: add one if ram should adopt it"
+			f.missing[i].reason += ". It has no node in this spec: add one if ram should adopt it"
 		default:
 			f.servers = append(f.servers, f.servers[0].twin(m.at.host, m.at.port))
 		}

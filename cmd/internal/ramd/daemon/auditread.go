@@ -39,7 +39,7 @@ func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.Aud
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
-	var mu sync.Mutex // guards answer
+	var mu sync.Mutex // guards resp
 	resp := api.AuditResponse{Entries: []api.AuditEntry{}, Missing: map[string]string{}, Latest: map[string]time.Time{}}
 	var reading sync.WaitGroup
 	for name, member := range members {

@@ -246,7 +246,7 @@ func (m *membership) setLogLevel(ctx context.Context, r api.LogLevelRequest) (ap
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
-	var mu sync.Mutex // guards answer
+	var mu sync.Mutex // guards resp
 	resp := api.LogLevelResponse{Nodes: []string{}, Missing: map[string]string{}}
 	var setting sync.WaitGroup
 	for name, member := range members {

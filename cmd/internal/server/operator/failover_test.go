@@ -19,7 +19,7 @@ type preparingLeader struct {
 	fixedLeader
 	meanwhile func()
 	held      *bool
-	whyNot    string // returned by HoldClients
+	reason    string // returned by HoldClients
 }
 
 func (l preparingLeader) PrepareChange(context.Context) func() {
@@ -29,7 +29,7 @@ func (l preparingLeader) PrepareChange(context.Context) func() {
 
 func (l preparingLeader) HoldClients(context.Context) string {
 	*l.held = true
-	return l.whyNot
+	return l.reason
 }
 
 func TestASwitchoverIsNotBegunIfThePrimaryHasChangedMeanwhile(t *testing.T) {

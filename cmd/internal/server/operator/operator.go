@@ -43,7 +43,7 @@ type Notifier interface {
 	// Status returns the delivery status of each receiver, if this node is the leader.
 	Status(rec *state.Record) []status.ReceiverStatus
 	// Try sends a message to a receiver and returns its response.
-	Try(ctx context.Context, n spec.Notify, m notify.Message) (answer string, err error)
+	Try(ctx context.Context, n spec.Notify, m notify.Message) (response string, err error)
 }
 
 // Backend handles requests for the duration of one cluster membership. All fields must be set.
