@@ -30,7 +30,7 @@ type DataDirectory struct {
 	Standby bool `json:"standby,omitempty"`
 	// BackupLabel is set if backup_label exists: the directory comes from a base backup and has not been recovered yet.
 	BackupLabel bool `json:"backup_label,omitempty"`
-	// StandbyMinimum are the smallest values with which a standby can start on this directory.
+	// StandbyMinimum holds the smallest values with which a standby can start on this directory.
 	StandbyMinimum StandbyMinimum `json:"standby_minimum,omitzero"`
 	// Generation is the number that the leader assigned to this data directory when it was created. Each new data
 	// directory of a node has a higher one; zero means that it has none. It is the only field that can be set while
@@ -43,7 +43,7 @@ type DataDirectory struct {
 	// Copied is set if the directory was not created by this node's ramd: its ram.json is missing or belongs to another
 	// node.
 	Copied bool `json:"copied,omitempty"`
-	// NextWAL is the start of the first WAL segment that such a directory needs from another server. It is zero while a
+	// NextWAL is the start of the first WAL segment that a copied directory needs from another server. It is zero while a
 	// primary is running on it.
 	NextWAL LSN `json:"next_wal,omitempty"`
 }

@@ -307,7 +307,7 @@ func (c *cluster) eventually(what string, done func() bool) {
 					c.t.Logf("%s: %v members %v error %v", name, n.machine.commands(), n.Members(), n.Err())
 				}
 			}
-			c.t.Fatalf("waited in vain for %s", what)
+			c.t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// BenchmarkDiff plans clusters of 10, 100 and 1,000 nodes of which all but the
-// first two are of priority 0, so that they keep no slots, or, with mesh, each
+// BenchmarkDiff plans clusters of 10, 100 and 1,000 nodes. With star, all but the
+// first two have priority 0 and keep no slots. With mesh, each node
 // may become primary and keeps a slot for every other.
 func BenchmarkDiff(b *testing.B) {
 	for _, nodes := range []int{10, 100, 1000} {

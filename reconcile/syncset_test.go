@@ -63,7 +63,7 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 			&state.SyncSet{K: 2, Members: []string{"b", "c", "d"}},
 		},
 		{
-			"it is while commits go on", "a b c d e; k=2", "e starting",
+			"a recovering standby is waited for while commits succeed", "a b c d e; k=2", "e starting",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			nil,
 		},
@@ -73,12 +73,12 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 			nil,
 		},
 		{
-			"they do when it does not", "a b c d; k=2; on_standby_loss=degrade", "b silent 1m; d idle, apart 3s",
+			"commits wait for fewer standbys when that one does not begin to stream", "a b c d; k=2; on_standby_loss=degrade", "b silent 1m; d idle, apart 3s",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			&state.SyncSet{K: 1, Members: []string{"c"}},
 		},
 		{
-			"they do not go on without any", "a b c; on_standby_loss=degrade", "b silent 1m; c idle",
+			"commits do not continue without standbys while one is about to stream", "a b c; on_standby_loss=degrade", "b silent 1m; c idle",
 			state.SyncSet{K: 1, Members: []string{"b"}},
 			nil,
 		},

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// staysAway checks that no data directory is created on a node. Agents and the leader check everything once a second.
+// staysAway checks that no data directory is created on a node. It watches for two reconciliation intervals.
 func staysAway(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	for range 25 {

@@ -217,7 +217,7 @@ func TestBackupsOfEarlierVersionsAreUsedOnlyIfThatIsAllowed(t *testing.T) {
 		t.Fatalf("%+v, %v", entries, err)
 	}
 	if e := entries[0]; e.Rejected == "" || e.StartLSN != old.StartLSN || e.SegmentSize != old.SegmentSize || e.Verification == nil || !e.Verification.OK {
-		t.Errorf("%+v; want it refused, with what retention needs to know", e)
+		t.Errorf("%+v; want it rejected, with the fields that retention needs", e)
 	}
 	c.AllowUnauthenticated = true
 	e, err := repository(t, c).Backup(t.Context(), old.ID)

@@ -62,7 +62,7 @@ func TestBucketWithoutConditionalWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantError(t, "a second Publish", r.Publish(t.Context(), e), ErrExists)
-	wantError(t, "another's claim", r.Claim(t.Context(), Owner{ClusterID: "2", SystemID: 1}), ErrForeign)
+	wantError(t, "a claim by another cluster", r.Claim(t.Context(), Owner{ClusterID: "2", SystemID: 1}), ErrForeign)
 	// A newly opened repository fails once, and then stops sending the condition.
 	fresh := repository(t, c)
 	wantError(t, "the first attempt", createAbsent(t, fresh, "wal/x"), ErrUnavailable)
@@ -122,7 +122,7 @@ func checkUnavailable(t *testing.T, r *Repository) {
 	cancelled, cancel := context.WithCancel(ctx)
 	cancel()
 	_, err = r.Read(cancelled, "wal/x")
-	wantError(t, "Read without time", err, context.Canceled)
+	wantError(t, "Read with a canceled context", err, context.Canceled)
 }
 
 // Google Cloud Storage responds with the same 404 to a missing bucket as to a missing object.

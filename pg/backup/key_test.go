@@ -39,7 +39,7 @@ func TestInvalidKeyFilesAreRejected(t *testing.T) {
 			_, err := readKey(path)
 			wantError(t, "readKey", err, ErrKey)
 			if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), secret[:30]) {
-				t.Errorf("error is %v; want it to say %q, and no secret", err, c.want)
+				t.Errorf("error is %v; want it to contain %q, and no secret", err, c.want)
 			}
 		})
 	}
@@ -117,7 +117,7 @@ func TestNodesWithDifferentKeysAreRejected(t *testing.T) {
 	err := repository(t, second).VerifyKey(t.Context())
 	wantError(t, "another key", err, ErrKey)
 	if err == nil || !strings.Contains(err.Error(), "the same key file to every node") {
-		t.Errorf("the error does not say what to do: %v", err)
+		t.Errorf("the error names no next action: %v", err)
 	}
 	if err := repository(t, plain).VerifyKey(t.Context()); err != nil {
 		t.Errorf("without encryption: %v", err)

@@ -68,7 +68,7 @@ func TestInvalidConfigsAreRejected(t *testing.T) {
 			r.Close()
 		}
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("Open(%q): %v; want it to say %q", url, err, want)
+			t.Errorf("Open(%q): %v; want it to contain %q", url, err, want)
 		}
 	}
 	if _, err := Open(t.Context(), Config{URL: "file:///srv/x", Compression: "rar"}); err == nil || !strings.Contains(err.Error(), `"zstd"`) {

@@ -51,6 +51,6 @@ func TestStandardToolsCheckARecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	if want := strings.Fields(string(sum))[0]; !strings.HasSuffix(string(text), sumLine+want+"\"\n}\n") {
-		t.Errorf("sha256sum says %s; the record ends in %s", want, text[len(text)-90:])
+		t.Errorf("sha256sum prints %s; the record ends in %s", want, text[len(text)-90:])
 	}
 }

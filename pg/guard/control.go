@@ -35,7 +35,7 @@ type controlServer struct {
 	conns map[*clientConn]struct{}
 }
 
-// clientConn is one connection. mu serialises writes.
+// clientConn is one connection. mu serializes writes.
 type clientConn struct {
 	conn net.Conn
 	mu   sync.Mutex

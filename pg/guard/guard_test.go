@@ -305,7 +305,7 @@ func TestPostmasterExitIsReportedBeforeOrphansExit(t *testing.T) {
 		t.Errorf("the first word is %+v", m)
 	}
 	if m := next(); m.Event != eventEnded || m.Status.State != Ended {
-		t.Errorf("the last word is %+v", m)
+		t.Errorf("the exit event is %+v", m)
 	}
 	waitDone(t, c)
 	<-c.PostmasterExited()

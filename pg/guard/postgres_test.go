@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// failingKills is how many attempts to kill the server fail in the role of that name.
+// failingKills is how many attempts to kill the server fail when the test binary runs as "guard whose first kills fail".
 const failingKills = 3
 
 // failFirstKills returns a function that sends signals, except that the first kill attempts fail with a permission
@@ -69,7 +69,7 @@ func postgresUser(t *testing.T) *Credential {
 	return &Credential{UID: uint32(uid), GID: uint32(gid)}
 }
 
-// template is an initialised data directory that tests copy, because initdb takes long.
+// template is an initialized data directory that tests copy, because initdb takes long.
 var template struct {
 	once sync.Once
 	dir  string
@@ -253,7 +253,7 @@ func waitFor(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
+			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
@@ -263,6 +263,6 @@ func waitDone(t *testing.T, c *Client) {
 	select {
 	case <-c.Done():
 	case <-time.After(2 * time.Minute):
-		t.Fatal("waited in vain for the guard's last word")
+		t.Fatal("timed out waiting for the guard's exit event")
 	}
 }

@@ -143,7 +143,7 @@ const (
 	CodeHold      = "hold"
 )
 
-// The errors that errors.Is recognises in an Error.
+// The errors that errors.Is recognizes in an Error.
 var (
 	// ErrUnknownOp is returned by the guard of an older ramd that does not support the operation. Restarting PostgreSQL
 	// starts a new guard.

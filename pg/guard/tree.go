@@ -82,7 +82,7 @@ func readStat(pid int) (procStat, bool) {
 	return procStat{command: string(text[open+1 : end]), state: fields[0][0], parent: parent}, err == nil
 }
 
-// isLogCollector recognises PostgreSQL's log collector by its process title: "postgres:
+// isLogCollector recognizes PostgreSQL's log collector by its process title: "postgres:
 // logger", or "postgres: CLUSTER_NAME: logger". Titles of sessions have more words.
 func isLogCollector(pid int) bool {
 	title, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")

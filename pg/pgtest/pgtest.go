@@ -179,7 +179,7 @@ func Files(settings ...string) pg.ConfigFiles {
 	}
 }
 
-// template is an initialised data directory that tests copy, because initdb takes long.
+// template is an initialized data directory that tests copy, because initdb takes long.
 var template struct {
 	once sync.Once
 	dir  string

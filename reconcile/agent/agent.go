@@ -146,7 +146,8 @@ type Agent struct {
 	// job is the backup job that the leader assigned last; nil when there is none.
 	job *runningJob
 
-	// Only the sync loop uses these: the number of consecutive early observations, and the serial for which confirmStopped has reported.
+	// Only the sync loop uses these fields: the number of consecutive early observations, and the assignment serial
+	// for which confirmStopped has sent a report.
 	requeues      int
 	confirmedStop uint64
 

@@ -16,12 +16,12 @@ func TestVotersStaggerTheirElections(t *testing.T) {
 		rule, own, leader string
 		after             time.Duration // zero for never
 	}{
-		{"the first stands after half of detect", "a", "d", detect / 2},
-		{"the next stands a sixth later", "b", "d", detect/2 + detect/6},
+		{"the first voter starts an election after half of detect", "a", "d", detect / 2},
+		{"the next voter starts a sixth of detect later", "b", "d", detect/2 + detect/6},
 		{"the leader itself has no turn", "b", "a", detect / 2},
-		{"the last of three stands before detect is over", "d", "a", detect/2 + 2*detect/6},
+		{"the last of three voters starts before detect expires", "d", "a", detect/2 + 2*detect/6},
 		{"a leader does not replace itself", "a", "a", 0},
-		{"who has no vote does not stand", "e", "a", 0},
+		{"a nonvoter starts no election", "e", "a", 0},
 	} {
 		turn, ok := failover.CampaignDelayOf(voters, test.own, test.leader, detect)
 		if turn.First != test.after || ok != (test.after > 0) {
@@ -42,7 +42,7 @@ func TestMayRunWithoutLease(t *testing.T) {
 		sync    state.SyncState
 		want    bool
 	}{
-		{"the only node of a cluster: nobody else can promote a standby", 1, spec.ModeQuorum, state.SyncState{}, true},
+		{"the only node of a cluster: no other node can promote a standby", 1, spec.ModeQuorum, state.SyncState{}, true},
 		{"the only node, in async mode", 1, spec.ModeAsync, state.SyncState{}, true},
 		{"a primary with synchronous standbys", 2, spec.ModeQuorum, quorum, true},
 		{"a primary without synchronous standbys", 2, spec.ModeAsync, state.SyncState{}, false},

@@ -236,7 +236,7 @@ func (u *update) apply(c Candidate, plan reconcile.Plan) {
 	s := &u.Source
 	plan.Locate(c.Positions)
 	rejections := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Blocker) bool { return !o.Rejected })
-	// A directory that is in the way needs an approval, so that moving it away does not by itself create a server.
+	// An occupied data directory needs an approval, so that emptying it does not by itself create a server.
 	if i := slices.IndexFunc(rejections, func(o reconcile.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
 		u.reject(rejections[i].Reason)
 		if rejections[i].StartFails {

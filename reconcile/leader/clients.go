@@ -25,7 +25,7 @@ type Poolers interface {
 
 // PrepareChange does the slow preparation for a change that an operator has requested, before clients are held. Until
 // done is called, this node does not transfer its leadership: the change could not be committed, and clients would be
-// held in vain.
+// held needlessly.
 func (l *Leader) PrepareChange(ctx context.Context) (done func()) {
 	l.holds.Add(1)
 	if l.hasPoolers(l.cfg.Store.Record()) {

@@ -16,14 +16,14 @@ func TestServerThatExitsDuringItsReleaseIsRestarted(t *testing.T) {
 		permit uint64
 		want   nodeplan.ActionKind
 	}{
-		{"a standby that has ended before is started under ram", state.RoleStandby, nodeplan.HostState{}, 0, nodeplan.ActStart},
-		{"and so is one that did not start without ram", state.RoleStandby, nodeplan.HostState{ReleaseFailed: "no"}, 0, nodeplan.ActStart},
+		{"a standby that had already exited is started under ram", state.RoleStandby, nodeplan.HostState{}, 0, nodeplan.ActStart},
+		{"a standby that did not start without ram is started under ram", state.RoleStandby, nodeplan.HostState{ReleaseFailed: "no"}, 0, nodeplan.ActStart},
 		{"a primary needs the leader's permit", state.RolePrimary, nodeplan.HostState{UsedStartPermit: 7}, 3, nodeplan.ActNone},
 		{"a primary with a permit is started", state.RolePrimary, nodeplan.HostState{UsedStartPermit: 3}, 7, nodeplan.ActStart},
-		{"an interrupted release of a standby goes on", state.RoleStandby, nodeplan.HostState{ReleasePrepared: true}, 0, nodeplan.ActRelease},
-		{"that of a primary needs the leader's permit, too", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, UsedStartPermit: 7}, 3, nodeplan.ActNone},
-		{"and then goes on", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, UsedStartPermit: 3}, 7, nodeplan.ActRelease},
-		{"a server that is not ram's stays as it is", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, ReleasedTo: "x.service"}, 7, nodeplan.ActNone},
+		{"an interrupted release of a standby resumes", state.RoleStandby, nodeplan.HostState{ReleasePrepared: true}, 0, nodeplan.ActRelease},
+		{"an interrupted release of a primary waits for the leader's permit", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, UsedStartPermit: 7}, 3, nodeplan.ActNone},
+		{"an interrupted release of a primary resumes with a permit", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, UsedStartPermit: 3}, 7, nodeplan.ActRelease},
+		{"a released server is left unchanged", state.RolePrimary, nodeplan.HostState{ReleasePrepared: true, ReleasedTo: "x.service"}, 7, nodeplan.ActNone},
 	} {
 		a := state.Assignment{Node: "a", Serial: 7, Role: test.role, SystemID: 1, StartPermit: test.permit, Release: &state.Release{}}
 		if test.role == state.RoleStandby {

@@ -127,7 +127,7 @@ func (s *scope) targets() (targets []*target) {
 	return targets
 }
 
-// aclsAfterOwnerChanges returns the ACLs as they are once the plan has created schemas and changed owners. A new owner
+// aclsAfterOwnerChanges returns the ACLs as they will be once the plan has created schemas and changed owners. A new owner
 // takes the place of the old one in every item.
 func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 	owners := map[string]string{"": s.owner}
@@ -159,7 +159,7 @@ func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 
 // aclChange is a GRANT or REVOKE without its objects.
 type aclChange struct {
-	// grantor is set if the privileges were granted by another role than the owner. Only that role can revoke them.
+	// grantor is set if the privileges were granted by a role other than the owner. Only that role can revoke them.
 	grantor string
 	// The statement is "verb privileges ON objects after".
 	verb, privileges, after string

@@ -169,7 +169,7 @@ func TestRamdCanConnectToANewServerWithAnySpec(t *testing.T) {
 	if !opensFirst(first) {
 		t.Errorf("ramd cannot create its own role:\n%s", first.HBA)
 	}
-	a.SystemID = 7 // which is recorded when the role is there
+	a.SystemID = 7 // which is recorded when the role exists
 	if files := pgconf.FilesFor(a, host); opensFirst(files) {
 		t.Errorf("the line of the spec does not count:\n%s", files.HBA)
 	}

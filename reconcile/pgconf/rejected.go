@@ -42,7 +42,7 @@ func StartSettings(a state.Assignment) map[string]string {
 	return settings
 }
 
-// isAddress reports whether a setting is a part of the server's address. That is always the
+// isAddress reports whether a setting is a part of the server's address. The address is always the
 // assigned one, because the other nodes connect to it.
 func isAddress(name string) bool { return name == PortSetting || name == ListenSetting }
 

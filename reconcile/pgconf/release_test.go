@@ -31,7 +31,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 			{Name: "jit", Value: "on"},
 			{Name: "ram.serial", Value: "7", Configured: true},
 			{Name: "cluster_name", Value: "shop", Configured: true},
-			{Name: "synchronized_standby_slots", Value: "ram_b", Configured: true}, // consumers of logical slots would wait for it for ever
+			{Name: "synchronized_standby_slots", Value: "ram_b", Configured: true}, // consumers of logical slots would wait for it forever
 		},
 		OwnCertificate: "/run/server.pem", Passfile: "/data/standby.pgpass", SystemUser: "postgres",
 		Original: &pgconf.OriginalFiles{Values: map[string]string{"shared_buffers": "16384", "work_mem": "4096", "jit": "off"}, HBA: formerHBA},

@@ -22,7 +22,7 @@ func parseSights(t *testing.T, text string) []pooling.Observation {
 		var timeline uint32
 		n, _ := fmt.Sscan(part, &s.Node, &role, &s.Started, &timeline)
 		if n < 2 {
-			t.Fatalf("%q is no sight", part)
+			t.Fatalf("invalid probe result %q", part)
 		}
 		s.Primary, s.Timeline = role == "primary", pg.Timeline(timeline)
 		list = append(list, s)
@@ -33,10 +33,10 @@ func parseSights(t *testing.T, text string) []pooling.Observation {
 func TestWhereClientsGo(t *testing.T) {
 	const before = "a primary 100 1, b standby 90, c standby 95"
 	for _, c := range []struct{ rule, before, now, next, lastResort string }{
-		{"nowhere while the old primary is still there", before, before, "", "a"},
-		{"nowhere while there is none", before, "a -, b standby 90, c standby 95", "", "a"},
+		{"nowhere while the old primary is still running", before, before, "", "a"},
+		{"nowhere while there is no primary", before, "a -, b standby 90, c standby 95", "", "a"},
 		{"to the standby that was promoted", before, "a -, b primary 90 2, c standby 95", "b", "b"},
-		{"also when the old primary has returned", before, "a standby 200, b primary 90 2, c standby 95", "b", "b"},
+		{"to the promoted standby even if the old primary has returned", before, "a standby 200, b primary 90 2, c standby 95", "b", "b"},
 		{"back to a primary that was restarted", before, "a primary 200 1, b standby 90, c standby 95", "a", "a"},
 		{"not to a server that was promoted manually before", "a primary 100 1, c primary 95 2", "a -, c primary 95 2", "", "c"},
 		{"to the one that was promoted last", before, "b primary 90 2, c primary 95 3", "c", "c"},
@@ -48,7 +48,7 @@ func TestWhereClientsGo(t *testing.T) {
 				t.Errorf("to %q, want %q", next.Node, c.next)
 			}
 			if last := pooling.Fallback(seen, pooling.Server{Node: "a"}); last.Node != c.lastResort {
-				t.Errorf("at the end of the time to %q, want %q", last.Node, c.lastResort)
+				t.Errorf("after the timeout: to %q, want %q", last.Node, c.lastResort)
 			}
 		})
 	}
@@ -60,11 +60,11 @@ func TestClientsOfAServerThatWasReplacedAreNotHeld(t *testing.T) {
 		want       bool
 	}{
 		{"it is the primary", "a primary 100 1, b standby 90", false},
-		{"it does not answer, and nobody has taken over yet", "a -, b standby 90", false},
-		{"it has died, and b has taken over", "a -, b primary 90 2", true},
+		{"it does not respond, and no standby is promoted yet", "a -, b standby 90", false},
+		{"it has failed, and b is promoted", "a -, b primary 90 2", true},
 		{"it is a standby of b now", "a standby 200, b primary 90 2", true},
-		{"it is yet to answer", "b primary 90 2", false},
-		{"b was promoted manually next to it", "a primary 100 1, b primary 90 2", false},
+		{"its probe is still pending", "b primary 90 2", false},
+		{"b was promoted manually while it is still a primary", "a primary 100 1, b primary 90 2", false},
 	} {
 		if got := pooling.Replaced(parseSights(t, c.seen), pooling.Server{Node: "a"}); got != c.want {
 			t.Errorf("%s: %v", c.rule, got)
@@ -93,7 +93,7 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 	}
 	c.Reads = true
 	if text := c.Text(to, pooling.Version{Major: 1, Minor: 18}); !strings.Contains(text, "tcp_user_timeout = 5000\n") {
-		t.Errorf("readers wait for a lost host as long as others:\n%s", text)
+		t.Errorf("the read port lacks its shorter TCP timeout:\n%s", text)
 	}
 	if _, err := pooling.ParseVersion("bash: pgbouncer: command not found"); err == nil {
 		t.Error("an error message counts as a version")

@@ -63,7 +63,7 @@ func TestWhereClientsRead(t *testing.T) {
 		{"at the lost primary rather than at a standby that lacks much of its WAL", "a", "a -, b standby 13, c -", "a"},
 		{"at another standby when theirs lacks much of it", "b", "a -, b standby 13, c standby 30", "c"},
 		{"at another standby when theirs lacks much of what that one has", "b", "a -, b standby 30, c standby 47", "c"},
-		{"where they are while nobody answers", "b", "a -, b -, c -", "b"},
+		{"readers stay on their server while no server responds", "b", "a -, b -, c -", "b"},
 	} {
 		now := time.Now()
 		seen := parsePositions(t, c.seen)
@@ -85,7 +85,7 @@ func TestClientsLeaveAStandbyThatReplaysNothing(t *testing.T) {
 		seen    string
 		want    string
 	}{
-		{"it lacks WAL, and nobody has seen it replay any", 0, "a primary 30, b standby 20", "a"},
+		{"it lacks WAL, and no replay progress was observed", 0, "a primary 30, b standby 20", "a"},
 		{"it replays WAL", 1, "a primary 30, b standby 29", "b"},
 		{"it has everything", 2, "a primary 30, b standby 30", "b"},
 		{"it had everything an hour ago, and not much is written", 3600, "a primary 30, b standby 30", "b"},

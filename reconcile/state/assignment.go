@@ -33,7 +33,7 @@ type Assignment struct {
 	// Term is the term of the primary that this assignment belongs to.
 	Term uint64 `json:"term"`
 	// SystemID is the system identifier that the data directory must have. It is zero only before the
-	// first node has been initialised.
+	// first node has been initialized.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
 	// Generation is the required generation of the data directory. A data directory with a lower one is replaced.
 	Generation uint64 `json:"generation,omitempty"`

@@ -170,9 +170,9 @@ type Progress struct {
 	Dropped  []string  `json:"dropped,omitempty"`
 	Finish   bool      `json:"finish,omitempty"`
 	Events   []Event   `json:"events,omitempty"`
-	// Incomplete is RunStep.Incomplete for those of Dropped that were still needed, by step ID.
+	// Incomplete holds RunStep.Incomplete, by step ID, for the dropped steps that were still needed.
 	Incomplete map[string]string `json:"incomplete,omitempty"`
-	// Operations are changes by operations that belong to no step.
+	// Operations are the state changes that operations make outside any step.
 	Operations []StateChange `json:"operations,omitempty"`
 	// AwaitApply are nodes to add to Record.AwaitingApply.
 	AwaitApply []string `json:"await_apply,omitempty"`
@@ -199,14 +199,14 @@ type SetReplication struct {
 	Stopped bool   `json:"stopped"`
 }
 
-// RequestAction is an operator's request to restart, reload or reinitialise nodes.
+// RequestAction is an operator's request to restart, reload or reinitialize nodes.
 type RequestAction struct {
 	Trigger Trigger `json:"trigger"`
 	// Nodes are listed in the order in which they are processed.
 	Nodes []string `json:"nodes"`
-	// Restore is the backup from which nodes are reinitialised; nil clones the primary.
+	// Restore is the backup from which nodes are reinitialized; nil clones the primary.
 	Restore *RestoreSource `json:"restore,omitempty"`
-	// FullCopy is as in Request.
+	// FullCopy is set if a reinit must not reuse blocks of the old data directory.
 	FullCopy bool      `json:"full_copy,omitempty"`
 	Steps    []RunStep `json:"steps,omitempty"`
 }

@@ -47,7 +47,7 @@ type Record struct {
 	Pause       *Pause        `json:"pause,omitempty"`
 
 	// SystemID is PostgreSQL's system identifier. It is zero until the first node has been
-	// initialised.
+	// initialized.
 	SystemID pg.SystemID `json:"system_id,omitempty"`
 	// Primary is the primary of Term. It is empty before the first primary, and during a failover.
 	Primary string `json:"primary,omitempty"`

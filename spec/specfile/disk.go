@@ -42,7 +42,7 @@ type disk struct {
 	digests  map[string]string // Inputs.Files
 	modules  map[string][]byte // the texts of Loaded.Modules
 	size     int               // of all sources and modules, in bytes
-	// older is the converted INI file of the older ramd; its Spec is nil if there was none.
+	// older is the spec converted from a legacy ramd INI file; its Spec is nil if there was none.
 	older ramdconf.Import
 }
 
@@ -229,7 +229,7 @@ func denied(path, reason string) error {
 	return &fs.PathError{Op: "open", Path: path, Err: errors.New(reason)}
 }
 
-// renamed replaces the path in an error.
+// renamed returns err with its file path replaced by path.
 func renamed(err error, path string) error {
 	if cause, ok := errors.AsType[*fs.PathError](err); ok {
 		return &fs.PathError{Op: "open", Path: path, Err: cause.Err}
@@ -237,7 +237,7 @@ func renamed(err error, path string) error {
 	return err
 }
 
-// openInside opens a file without blocking and without leaving dir. Errors refer to the file as shown.
+// openInside opens a file without blocking and without leaving dir. Errors use shown as the file's name.
 func openInside(dir, name, shown string) (*os.File, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {

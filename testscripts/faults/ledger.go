@@ -89,13 +89,13 @@ func (l *Ledger) Check(present []int64) error {
 		case w.Outcome == Acknowledged && times == 0:
 			wrong = append(wrong, fmt.Sprintf("write %d, acknowledged at %s by %s, is lost", w.Number, clock(w.Ended), w.Tenure))
 		case w.Outcome == Rejected && times > 0:
-			wrong = append(wrong, fmt.Sprintf("write %d, refused at %s (%s), is there", w.Number, clock(w.Ended), w.Reason))
+			wrong = append(wrong, fmt.Sprintf("write %d, refused at %s (%s), is present", w.Number, clock(w.Ended), w.Reason))
 		case times > 1:
-			wrong = append(wrong, fmt.Sprintf("write %d is there %d times", w.Number, times))
+			wrong = append(wrong, fmt.Sprintf("write %d is present %d times", w.Number, times))
 		}
 	}
 	for n := range there {
-		wrong = append(wrong, fmt.Sprintf("number %d is there, and nobody wrote it", n))
+		wrong = append(wrong, fmt.Sprintf("number %d is present, but no client wrote it", n))
 	}
 	return summarizeErrors(l.Table, wrong)
 }

@@ -48,15 +48,15 @@ func TestLedgerCheck(t *testing.T) {
 		present []int64
 		want    string // part of the error; empty for none
 	}{
-		{"what is acknowledged is there", []string{"ack 1 a 0-1", "ack 2 a 1-2"}, []int64{2, 1}, ""},
-		{"a lost write is found", []string{"ack 1 a 0-1", "ack 2 a 1-2"}, []int64{1}, "write 2, acknowledged at 00:00:00.002000 by a, is lost"},
-		{"also when it is the only one", []string{"ack 1 a 0-1"}, nil, "write 1, acknowledged at 00:00:00.001000 by a, is lost"},
-		{"an unknown one may be there", []string{"maybe 1 0-1"}, []int64{1}, ""},
-		{"or not", []string{"maybe 1 0-1"}, nil, ""},
-		{"a refused one is not", []string{"no 1 0-1"}, nil, ""},
-		{"a refused one that is there is found", []string{"no 1 0-1"}, []int64{1}, "write 1, refused at 00:00:00.001000 (read-only), is there"},
-		{"no number is there twice", []string{"ack 1 a 0-1"}, []int64{1, 1}, "write 1 is there 2 times"},
-		{"nor is one that nobody wrote", []string{"ack 1 a 0-1"}, []int64{1, 7}, "number 7 is there, and nobody wrote it"},
+		{"acknowledged writes are present", []string{"ack 1 a 0-1", "ack 2 a 1-2"}, []int64{2, 1}, ""},
+		{"a lost write is detected", []string{"ack 1 a 0-1", "ack 2 a 1-2"}, []int64{1}, "write 2, acknowledged at 00:00:00.002000 by a, is lost"},
+		{"a lost write is detected if it is the only one", []string{"ack 1 a 0-1"}, nil, "write 1, acknowledged at 00:00:00.001000 by a, is lost"},
+		{"a write with an unknown outcome may be present", []string{"maybe 1 0-1"}, []int64{1}, ""},
+		{"a write with an unknown outcome may be absent", []string{"maybe 1 0-1"}, nil, ""},
+		{"a rejected write is absent", []string{"no 1 0-1"}, nil, ""},
+		{"a rejected write that is present is detected", []string{"no 1 0-1"}, []int64{1}, "write 1, refused at 00:00:00.001000 (read-only), is present"},
+		{"a duplicate is detected", []string{"ack 1 a 0-1"}, []int64{1, 1}, "write 1 is present 2 times"},
+		{"a number that no client wrote is detected", []string{"ack 1 a 0-1"}, []int64{1, 7}, "number 7 is present, but no client wrote it"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			checkError(t, script(t, c.ledger...).Check(c.present), c.want)
@@ -110,17 +110,17 @@ func TestCheckOnePrimary(t *testing.T) {
 		other []string
 		want  string
 	}{
-		{"one reign after the other", []string{"ack 1 a 0-1", "ack 2 a 1-2", "ack 3 b 5-6"}, []string{"ack 1 b 4-5", "ack 2 b 7-8"}, ""},
+		{"consecutive primaries", []string{"ack 1 a 0-1", "ack 2 a 1-2", "ack 3 b 5-6"}, []string{"ack 1 b 4-5", "ack 2 b 7-8"}, ""},
 		{
-			"two reigns that overlap",
+			"overlapping primaries",
 			[]string{"ack 1 a 0-1", "ack 2 a 7-8"},
 			[]string{"ack 1 b 4-5", "ack 2 b 9-10"},
 			"a accepted writes from 00:00:00.001000 to 00:00:00.007000, and b from 00:00:00.005000 to 00:00:00.009000",
 		},
-		{"a single write in another's reign", []string{"ack 1 a 0-1", "ack 2 a 7-8"}, []string{"ack 1 b 4-5"}, "b accepted one at 00:00:00.005000"},
+		{"a single write while another server is the primary", []string{"ack 1 a 0-1", "ack 2 a 7-8"}, []string{"ack 1 b 4-5"}, "b accepted one at 00:00:00.005000"},
 		{"a write that may have been before", []string{"ack 1 a 2-3", "ack 2 a 7-8"}, []string{"ack 1 b 1-5"}, ""},
 		{"a write that may have been after", []string{"ack 1 a 0-1", "ack 2 a 5-8"}, []string{"ack 1 b 4-9"}, ""},
-		{"a primary that comes back has another reign", []string{"ack 1 a 0-1", "ack 2 a 2-3", "ack 3 A 7-8"}, []string{"ack 1 b 4-5"}, ""},
+		{"a restarted primary counts as a new one", []string{"ack 1 a 0-1", "ack 2 a 2-3", "ack 3 A 7-8"}, []string{"ack 1 b 4-5"}, ""},
 		{"writes that are not acknowledged prove nothing", []string{"ack 1 a 0-1", "ack 2 a 7-8"}, []string{"maybe 1 4-5", "no 2 5-6"}, ""},
 	} {
 		t.Run(c.rule, func(t *testing.T) {

@@ -119,7 +119,7 @@ type EventsResponse struct {
 	Last uint64 `json:"last"`
 }
 
-// NodesRequest names the nodes to restart, reload or reinitialise.
+// NodesRequest names the nodes to restart, reload or reinitialize.
 type NodesRequest struct {
 	// Nodes defaults to all nodes. It is required for a reinit.
 	Nodes []string `json:"nodes,omitempty"`

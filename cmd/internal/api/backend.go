@@ -45,7 +45,7 @@ type Backend interface {
 	RetryUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error)
 	Runs(ctx context.Context) ([]state.Run, error)
 	Run(ctx context.Context, id uint64) (RunResponse, error)
-	// StartNodeAction restarts, reloads or reinitialises nodes.
+	// StartNodeAction restarts, reloads or reinitializes nodes.
 	StartNodeAction(ctx context.Context, cause state.Trigger, r NodesRequest) (RunStarted, error)
 	// Clean deletes unused files that a node has retained.
 	Clean(ctx context.Context, r CleanRequest) (CleanResponse, error)

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// Overview is the content of the live page. Its strings are ramctrl output, including ANSI colour escape sequences.
+// Overview is the content of the live page. Its strings are ramctrl output, including ANSI color escape sequences.
 type Overview struct {
 	Status status.Status `json:"status"`
 	// Token is the name of the request's token. CanOperate is set if its role permits every action that can be
@@ -62,7 +62,7 @@ const (
 	ActionBackup     Action = "backup"
 )
 
-// PreviewResponse is the preview that ramctrl shows before an action. The text may contain ANSI colour escape sequences.
+// PreviewResponse is the preview that ramctrl shows before an action. The text may contain ANSI color escape sequences.
 type PreviewResponse struct {
 	// Text is preformatted.
 	Text string `json:"text"`

@@ -42,7 +42,7 @@ type Lock struct {
 var ErrReadOnly = errors.New("a bucket as of an earlier time is read-only")
 
 // AsOf returns a read-only view of a bucket as it was at a time in the past, by the store's clock. Versions that have
-// been deleted for good are missing from it.
+// been deleted permanently are missing from it.
 func AsOf(b Versioned, at time.Time) Bucket { return &asOf{bucket: b, at: at} }
 
 type asOf struct {

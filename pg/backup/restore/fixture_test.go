@@ -233,7 +233,7 @@ func wantError(t *testing.T, err, is error, says ...string) {
 	}
 	for _, words := range says {
 		if !strings.Contains(err.Error(), words) {
-			t.Errorf("%q does not say %q", err, words)
+			t.Errorf("%q does not contain %q", err, words)
 		}
 	}
 }
@@ -243,7 +243,7 @@ func unusable(t *testing.T, dir string) {
 	t.Helper()
 	for _, name := range []string{"PG_VERSION", "global/pg_control"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
-			t.Errorf("%s is there", name)
+			t.Errorf("%s exists", name)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func wantError(t *testing.T, err, is error, says ...string) {
 	}
 	for _, words := range says {
 		if !strings.Contains(err.Error(), words) {
-			t.Errorf("%q does not say %q", err, words)
+			t.Errorf("%q does not contain %q", err, words)
 		}
 	}
 }

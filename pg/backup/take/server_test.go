@@ -93,7 +93,7 @@ type server struct {
 	ended   chan struct{} // closed when the postmaster exits
 }
 
-// template is an initialised data directory. Tests copy it, because initdb is slow.
+// template is an initialized data directory. Tests copy it, because initdb is slow.
 var template struct {
 	once sync.Once
 	dir  string

@@ -147,7 +147,7 @@ func (r *receiver) receiveChanges(tablespace uint32, sent string, h *tar.Header,
 		return fmt.Errorf("the server's file %s: %w", sent, err)
 	}
 	// After a truncation, the relation may have been extended again with pages of zeros, which no WAL record mentions.
-	// The header does not tell them from unchanged pages, so pg_combinebackup restores deleted rows there.
+	// The header does not distinguish them from unchanged pages, so pg_combinebackup restores deleted rows there.
 	keep := length
 	if limit, truncated := r.truncations[relation]; truncated {
 		keep = uint32(min(int64(keep), max(0, int64(limit)-int64(segment)*int64(perSegment))))

@@ -154,14 +154,14 @@ func TestBackupRestoresToItsEnd(t *testing.T) {
 				t.Error("the tables differ")
 			}
 			if got := restored.sql(t, "SELECT count(*) FROM fleeting"); got != "0" {
-				t.Errorf("a table that is not logged came back with %s rows", got)
+				t.Errorf("an unlogged table was restored with %s rows", got)
 			}
 			var n, last int64
 			if err := restored.connect(t).QueryRow(t.Context(), "SELECT count(*), coalesce(max(n), 0) FROM load").Scan(&n, &last); err != nil {
 				t.Fatal(err)
 			}
 			if n != last || last < before || last > after {
-				t.Errorf("of the load %d rows up to %d came back, committed were %d before and %d after", n, last, before, after)
+				t.Errorf("restored %d rows of the workload, up to %d; %d were committed before the backup and %d after it", n, last, before, after)
 			}
 		})
 	}
@@ -245,6 +245,6 @@ func TestMaxRateHoldsAtTheServer(t *testing.T) {
 		t.Errorf("progress was reported %d times in %s", reports, took)
 	}
 	if reports < 3 || total < pg.Bytes(entry.Size)/4 {
-		t.Errorf("told %d times, the last time %s of %s", reports, last, total)
+		t.Errorf("progress was reported %d times, last as %s of %s", reports, last, total)
 	}
 }

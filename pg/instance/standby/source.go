@@ -19,7 +19,7 @@ var sourceTimeouts = pg.Conninfo{
 }
 
 // checkSource verifies the system identifier of the source and that this node can replicate from it, to avoid copying
-// gigabytes in vain.
+// gigabytes needlessly.
 func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()

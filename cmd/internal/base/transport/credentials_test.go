@@ -75,15 +75,15 @@ func TestMembersAuthenticateEachOther(t *testing.T) {
 		server, client *Credentials
 		want           string
 	}{
-		{"members of a cluster know each other", credentials("demo", "b", secretA), credentials("demo", "a", secretA), "a"},
+		{"members of a cluster authenticate each other", credentials("demo", "b", secretA), credentials("demo", "a", secretA), "a"},
 		{"another node of the cluster is not node b", credentials("demo", "c", secretA), credentials("demo", "a", secretA), "it is node c"},
-		{"nobody knows the secret by its name", credentials("demo", "b", secretB), credentials("demo", "a", secretA), "does not belong to this cluster"},
-		{"two clusters with one secret are two clusters", credentials("other", "b", secretA), credentials("demo", "a", secretA), `it belongs to cluster "other"`},
+		{"the cluster's name does not authenticate without its secret", credentials("demo", "b", secretB), credentials("demo", "a", secretA), "does not belong to this cluster"},
+		{"clusters with the same secret but different names are distinct", credentials("other", "b", secretA), credentials("demo", "a", secretA), `it belongs to cluster "other"`},
 		{"the client has the new secret first", credentials("demo", "b", secretA), credentials("demo", "a", secretB, secretA), "a"},
 		{"the server has the new secret first", credentials("demo", "b", secretB, secretA), credentials("demo", "a", secretA), "a"},
-		{"a ramd that was not there when the secret changed", credentials("demo", "b", secretB), credentials("demo", "a", secretA), "does not belong to this cluster"},
-		{"a ramd without a cluster knows nobody", credentials("demo", "b"), credentials("demo", "a", secretA), "as the ramd of node b"},
-		{"and calls nobody", credentials("demo", "b", secretA), credentials("demo", "a"), errNoCluster.Error()},
+		{"a ramd that missed the rotation of the secret", credentials("demo", "b", secretB), credentials("demo", "a", secretA), "does not belong to this cluster"},
+		{"a ramd without a cluster accepts no member", credentials("demo", "b"), credentials("demo", "a", secretA), "as the ramd of node b"},
+		{"a ramd without a cluster calls no member", credentials("demo", "b", secretA), credentials("demo", "a"), errNoCluster.Error()},
 	}
 	for _, c := range cases {
 		t.Run(c.rule, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestClusterKeyAuthenticatesHosts(t *testing.T) {
 		{"another key", joining("b", secretB), joining("a", secretA), "does not belong to this cluster"},
 		{"no key", nil, joining("a", secretA), "as the ramd of node b"},
 		{"another node", joining("c", secretA), joining("a", secretA), "it is node c"},
-		{"what members know is no key", joining("b", secretB), credentials("demo", "a", secretB), "as the ramd of node b"},
+		{"the members' secret is not a cluster key", joining("b", secretB), credentials("demo", "a", secretB), "as the ramd of node b"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			addr := serve(t, credentials("demo", "b"), c.server)

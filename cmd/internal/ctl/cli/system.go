@@ -87,7 +87,7 @@ func (s System) Env(name string) string {
 	return ""
 }
 
-// colors reports whether output may use colour.
+// colors reports whether output may use color.
 func (s System) colors() bool {
 	return s.InteractiveOut && s.Env("NO_COLOR") == "" && s.Env("TERM") != "dumb"
 }

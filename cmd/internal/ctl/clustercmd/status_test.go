@@ -26,7 +26,7 @@ func newCluster(t *testing.T) *ctltest.Cluster {
 	return ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return append(Commands(a), PauseCommands(a)...) })
 }
 
-// The JSON of status is a contract with scripts, key by key.
+// The JSON of status is an interface for scripts, so every key is compared.
 func TestStatusJSONIsTheContract(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newCluster(t)
@@ -163,7 +163,7 @@ func TestStatusWatchOnATerminalKeepsTheLastStatus(t *testing.T) {
 func TestHealth(t *testing.T) {
 	sick := ctltest.Status()
 	sick.Converged = false
-	sick.Nodes[1].Healthy, sick.Nodes[1].Reason = false, "its ramd does not answer"
+	sick.Nodes[1].Healthy, sick.Nodes[1].Reason = false, "its ramd does not respond"
 	busy := ctltest.Status()
 	busy.Converged, busy.Run = false, 7
 	different := ctltest.Status()
@@ -179,22 +179,22 @@ func TestHealth(t *testing.T) {
 	failover := ctltest.Status()
 	failover.Converged, failover.Primary = false, ""
 	failover.Failover = &status.FailoverStatus{Kind: state.KindFailover, OldPrimary: "a"}
-	failover.Nodes[0] = status.NodeStatus{Name: "a", State: status.NodeUnreachable, Reason: "its ramd does not answer"}
+	failover.Nodes[0] = status.NodeStatus{Name: "a", State: status.NodeUnreachable, Reason: "its ramd does not respond"}
 	failover.Nodes[1].Healthy, failover.Nodes[1].Reason = false, "it waits for the new primary"
 	cases := map[string]struct {
 		status status.Status
 		code   int
 		says   string
 	}{
-		"converged is healthy":         {ctltest.Status(), 0, "Cluster demo is healthy: primary a, 2 nodes, revision 3.\n"},
-		"so is a pause, which is told": {paused, 0, "revision 3.\nThe cluster is paused: reconciliation and automatic failover are suspended until ramctrl resume.\n"},
-		"so is a disk that fills up":   {filling, 0, "revision 3.\nLow disk space:\n  ! node a: 9 GB free\n"},
-		"a sick node is not":           {sick, 1, "  ! node b: its ramd does not answer\n"},
-		"a run under way is not":       {busy, 1, "  ! run 7 is in progress\n"},
-		"a refused spec file is not":   {rejected, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
-		"nor is an archive that fails": {unarchived, 1, "  ! WAL is not archived: the key file does not exist\n"},
-		"a failover blames no standby": {failover, 1, "not healthy:\n  ! there is no primary: a failover from node a is in progress\n  ! node a: its ramd does not answer\n"},
-		"something left to do is not":  {different, 1, "  ! the cluster does not match its spec: see ramctrl plan\n"},
+		"converged is healthy":                    {ctltest.Status(), 0, "Cluster demo is healthy: primary a, 2 nodes, revision 3.\n"},
+		"a pause is reported, but healthy":        {paused, 0, "revision 3.\nThe cluster is paused: reconciliation and automatic failover are suspended until ramctrl resume.\n"},
+		"low disk space is reported, but healthy": {filling, 0, "revision 3.\nLow disk space:\n  ! node a: 9 GB free\n"},
+		"an unreachable node is unhealthy":        {sick, 1, "  ! node b: its ramd does not respond\n"},
+		"a run in progress is unhealthy":          {busy, 1, "  ! run 7 is in progress\n"},
+		"a rejected spec file is unhealthy":       {rejected, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
+		"a failing archive is unhealthy":          {unarchived, 1, "  ! WAL is not archived: the key file does not exist\n"},
+		"a failover blames no standby":            {failover, 1, "not healthy:\n  ! there is no primary: a failover from node a is in progress\n  ! node a: its ramd does not respond\n"},
+		"a pending plan is unhealthy":             {different, 1, "  ! the cluster does not match its spec: see ramctrl plan\n"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {

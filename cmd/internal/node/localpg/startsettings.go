@@ -30,7 +30,7 @@ type startSettings struct {
 	LastStarted map[string]string `json:"last_started,omitempty"`
 	// Rejected holds the settings with which it failed, or would fail, to start.
 	Rejected *pgconf.RejectedSettings `json:"rejected,omitempty"`
-	// UnusableSocketDirs are the directories of the spec without a socket, because PostgreSQL could not use them at its last start.
+	// UnusableSocketDirs are the spec's socket directories that PostgreSQL could not use at its last start.
 	UnusableSocketDirs []string `json:"unusable_socket_dirs,omitempty"`
 }
 

@@ -96,7 +96,7 @@ const (
 	// much longer it may send WAL to a standby that does not respond. No node accepts writes in the meantime.
 	finalArchiveTimeout = 2 * time.Second
 	finalSendTimeout    = 5 * time.Second
-	// replayStallTimeout is how long a standby's replay may stand still before the last checkpoint.
+	// replayStallTimeout is how long a standby's replay may stall before the last checkpoint.
 	replayStallTimeout = 10 * time.Second
 )
 

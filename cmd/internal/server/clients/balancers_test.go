@@ -14,17 +14,17 @@ func TestSlowLoadBalancersAreDetected(t *testing.T) {
 		gaps string
 		want time.Duration
 	}{
-		{"as Patroni's documentation says", "3.01s 3s 3.02s 1s", 3 * time.Second},
+		{"the interval in Patroni's documentation", "3.01s 3s 3.02s 1s", 3 * time.Second},
 		{"HAProxy's default", "2s 2s 2s 0s", 2 * time.Second},
-		{"that of a cloud", "30s 30s 30s 29s", 30 * time.Second},
-		{"as ramctrl example haproxy says", "250ms 250ms 250ms 0s", 0},
-		{"the same on a host that stands still for a moment", "250ms 2s 3s 0s", 0},
+		{"a cloud load balancer's default", "30s 30s 30s 29s", 30 * time.Second},
+		{"the interval of ramctrl example haproxy", "250ms 250ms 250ms 0s", 0},
+		{"the same interval on a host that stalls briefly", "250ms 2s 3s 0s", 0},
 		{"once a second", "1s 1s 1s 0s", 0},
 		{"a monitoring system", "60s 60s 60s 1s", 0},
 		{"a person with curl", "2s 9s 4s 1s", 0},
-		{"too few checks to tell", "3s 3s 1s", 0},
-		{"one that has been corrected", "3s 3s 3s 3s 250ms 0s", 0},
-		{"one that asks no more", "3s 3s 3s 10s", 0},
+		{"too few checks to estimate the interval", "3s 3s 1s", 0},
+		{"an interval that has been corrected", "3s 3s 3s 3s 250ms 0s", 0},
+		{"a load balancer that has stopped checking", "3s 3s 3s 10s", 0},
 	} {
 		var b Balancers
 		now := time.Unix(0, 0)

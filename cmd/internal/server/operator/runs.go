@@ -141,7 +141,7 @@ func stepTimes(run state.Run, now time.Time) []time.Duration {
 	return times
 }
 
-// StartNodeAction implements api.Backend: it begins a run that restarts, reloads or reinitialises nodes.
+// StartNodeAction implements api.Backend: it begins a run that restarts, reloads or reinitializes nodes.
 func (b *Backend) StartNodeAction(ctx context.Context, action state.Trigger, r api.NodesRequest) (api.RunStarted, error) {
 	rec := b.Store.Record()
 	if rec.Spec == nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// withMarkers has a value that needs a mark, and one that looks like a secret.
+// withMarkers is a spec with one value that is secret only if marked sensitive, and one that looks like a secret.
 const withMarkers = "a b; my.key=MARKER-1; hba host all all all ldap ldapserver=h ldapbasedn=x ldapbindpasswd=MARKER-2"
 
 func markedSpec(t *testing.T) *spec.Cluster {
