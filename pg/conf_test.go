@@ -37,10 +37,10 @@ work_mem = '64MB'
 
 // confCases are files, with their entries as name=value@line or their error.
 var confCases = []struct{ rule, text, want string }{
-	{"an empty file says nothing", "", ""},
-	{"comments and blank lines say nothing", "# a\n\n  \t# b\r\n", ""},
+	{"an empty file has no settings", "", ""},
+	{"comments and blank lines are ignored", "# a\n\n  \t# b\r\n", ""},
 	{"the equals sign is optional", "a=1\nb = 2\nc 3\nd\t'4'", "a=1@1 b=2@2 c=3@3 d=4@4"},
-	{"the last line needs no end", "a = 1", "a=1@1"},
+	{"the last line needs no newline", "a = 1", "a=1@1"},
 	{"a comment may follow the value", "a = 1 # one\nb = '#2'#two", "a=1@1 b=#2@2"},
 	{"names keep their case and may repeat", "Work_Mem = 1\nwork_mem = 2", "Work_Mem=1@1 work_mem=2@2"},
 	{"extension parameters have one dot", "plpgsql.check_asserts = on", "plpgsql.check_asserts=on@1"},
@@ -51,7 +51,7 @@ var confCases = []struct{ rule, text, want string }{
 	{"a word like a.b needs quotes", "a = server.crt", "line 1: write the value server.crt in single quotes"},
 	{"an address needs quotes", "a = 127.0.0.1", "line 1: unexpected .0 after the value of a; write the value in single quotes"},
 	{"quotes are doubled or escaped", `a = 'it''s' ` + "\n" + `b = 'it\'s'`, "a=it's@1 b=it's@2"},
-	{"C escapes are undone", `a = '\b\f\n\r\t\\\q\101\7x'`, "a=\b\f\n\r\t\\qA\ax@1"},
+	{"C escapes are decoded", `a = '\b\f\n\r\t\\\q\101\7x'`, "a=\b\f\n\r\t\\qA\ax@1"},
 	{"a quoted value ends on its line", "a = 'x\ny'", "line 1: a quoted value has no closing quote\nline 2: a quoted value has no closing quote"},
 	{"a value is needed", "a\nb =\nc", "line 1: a has no value\nline 2: b has no value\nline 3: c has no value"},
 	{"one value only", "a = 1 2", "line 1: unexpected 2 after the value of a; write the value in single quotes"},

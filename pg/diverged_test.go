@@ -25,7 +25,7 @@ func TestFork(t *testing.T) {
 		{"promoted manually", two, one, Switchpoint{1, 100}, true, []Switchpoint{{2, 100}}},
 		{"promoted manually later than the primary was", three, otherTwo, Switchpoint{1, 70}, true, []Switchpoint{{1, 70}, {2, 100}, {3, 200}}},
 		{"two that began the same timeline", two, otherTwo, Switchpoint{1, 70}, true, []Switchpoint{{1, 70}, {2, 100}}},
-		{"both went on from the second one", manual, three, Switchpoint{2, 150}, true, []Switchpoint{{4, 150}}},
+		{"both continued from the second one", manual, three, Switchpoint{2, 150}, true, []Switchpoint{{4, 150}}},
 		{"nothing in common", TimelineHistory{Timeline: 5}, one, Switchpoint{}, false, nil},
 	} {
 		t.Run(c.rule, func(t *testing.T) {

@@ -13,7 +13,7 @@ func TestSyncNamesHaveOneText(t *testing.T) {
 		names SyncNames
 		want  string
 	}{
-		{"nobody is waited for", SyncNames{}, ""},
+		{"no synchronous standby", SyncNames{}, ""},
 		{"no members, no wait", SyncNames{K: 1}, ""},
 		{"zero of some is no wait", SyncNames{Members: []string{"a"}}, ""},
 		{"members are sorted and quoted", SyncNames{K: 1, Members: []string{"b", "a"}}, `ANY 1 ("a","b")`},

@@ -84,7 +84,7 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 				go func() { _ = leader.VerifyLeader(context.Background()) }()
 			}
 		},
-		"with a stranger in the handshake": func(t *testing.T, c *cluster) {
+		"with an unknown client in the handshake": func(t *testing.T, c *cluster) {
 			conn, err := net.Dial("tcp", c.leader().Address())
 			must(t, err)
 			t.Cleanup(func() { conn.Close() })

@@ -361,7 +361,7 @@ func TestArchiveOfAnAdoptedServerGetsNoGap(t *testing.T) {
 		want       bool
 	}{
 		{"a spec without archiving is rejected", nil, true},
-		{"also one without the command", map[string]string{"archive_mode": "on"}, true},
+		{"a spec without the command is rejected", map[string]string{"archive_mode": "on"}, true},
 		{"the previous command is kept", map[string]string{"archive_mode": "on", "archive_command": "true"}, false},
 		{"an operator may disable archiving", map[string]string{"archive_mode": "off"}, false},
 		{"in any spelling that PostgreSQL accepts", map[string]string{"archive_mode": "no"}, false},

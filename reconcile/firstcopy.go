@@ -62,7 +62,7 @@ func (d *cluster) dataDirBlocker(n spec.Node) string {
 	return ""
 }
 
-// noMarker is why a directory is unusable that was neither created by ramd nor copied from one of its servers.
+// noMarker is the blocker for a directory that was neither created by ramd nor copied from one of its servers.
 const noMarker = "it has neither ram.json nor backup_label, so it may be incomplete"
 
 // preseedBlocker returns why a node cannot replicate with a pre-seeded data directory, or an empty string. Such a

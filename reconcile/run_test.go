@@ -73,7 +73,7 @@ func TestUpdateRun(t *testing.T) {
 		{"a step that is out of sight is not dropped while others are left", "configure/b:running restart/b:pending", "configure/b", ""},
 		{"a step that was never needed is dropped in the end", "configure/b:running restart/b:pending", "", "done configure/b; dropped restart/b; finish"},
 		{"a step that needs no command is done, not dropped", "join/d:pending start/d:pending configure/b:running", "configure/b", "done join/d start/d"},
-		{"a step that comes back begins again", "start/b:done", "start/b", "started start/b"},
+		{"a step that reappears begins again", "start/b:done", "start/b", "started start/b"},
 		{"a clone includes the start of its standby", "clone/c:running", "start/c", ""},
 		{"a clone includes the first connection", "clone/c:running configure/b:running", "follow/c", "done configure/b"},
 		{"a start after a finished clone is a new step", "clone/c:done", "start/c", "add start/c; started start/c"},

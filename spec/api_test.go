@@ -13,21 +13,21 @@ func TestAPIPermits(t *testing.T) {
 		addr         string
 		want         bool
 	}{
-		{"without lists everybody is let in", nil, nil, "203.0.113.7", true},
-		{"allow refuses all others", list("10.0.0.0/8"), nil, "203.0.113.7", false},
-		{"a network lets its addresses in", list("10.0.0.0/8"), nil, "10.255.0.1", true},
-		{"an address lets itself in", list("10.0.0.5"), nil, "10.0.0.5", true},
-		{"an address does not let its neighbour in", list("10.0.0.5"), nil, "10.0.0.6", false},
-		{"block refuses", nil, list("10.66.0.0/16"), "10.66.1.1", false},
-		{"block lets all others in", nil, list("10.66.0.0/16"), "10.67.1.1", true},
+		{"without lists every address is accepted", nil, nil, "203.0.113.7", true},
+		{"allow rejects all others", list("10.0.0.0/8"), nil, "203.0.113.7", false},
+		{"a network admits its addresses", list("10.0.0.0/8"), nil, "10.255.0.1", true},
+		{"a single address is admitted", list("10.0.0.5"), nil, "10.0.0.5", true},
+		{"a single address does not admit its neighbor", list("10.0.0.5"), nil, "10.0.0.6", false},
+		{"block rejects", nil, list("10.66.0.0/16"), "10.66.1.1", false},
+		{"block admits all others", nil, list("10.66.0.0/16"), "10.67.1.1", true},
 		{"block wins over allow", list("10.0.0.0/8"), list("10.66.0.0/16"), "10.66.1.1", false},
-		{"an IPv4 address that comes by IPv6 is one of IPv4", list("10.0.0.0/8"), nil, "::ffff:10.1.2.3", true},
-		{"and is blocked as one", nil, list("10.0.0.0/8"), "::ffff:10.1.2.3", false},
-		{"a network may be written in that form", list("::ffff:10.0.0.0/104"), nil, "10.1.2.3", true},
+		{"an IPv4-mapped address is allowed as IPv4", list("10.0.0.0/8"), nil, "::ffff:10.1.2.3", true},
+		{"an IPv4-mapped address is blocked as IPv4", nil, list("10.0.0.0/8"), "::ffff:10.1.2.3", false},
+		{"a network may be IPv4-mapped", list("::ffff:10.0.0.0/104"), nil, "10.1.2.3", true},
 		{"0.0.0.0/0 is all of IPv4", list("0.0.0.0/0"), nil, "203.0.113.7", true},
-		{"and nothing of IPv6", list("0.0.0.0/0"), nil, "2001:db8::1", false},
+		{"0.0.0.0/0 excludes IPv6", list("0.0.0.0/0"), nil, "2001:db8::1", false},
 		{"::/0 is all of IPv6", nil, list("::/0"), "2001:db8::1", false},
-		{"and nothing of IPv4", nil, list("::/0"), "::ffff:203.0.113.7", true},
+		{"::/0 excludes IPv4", nil, list("::/0"), "::ffff:203.0.113.7", true},
 		{"the zone of an address does not matter", list("fe80::/10"), nil, "fe80::1%eth0", true},
 	} {
 		a := API{Allow: c.allow, Block: c.block}

@@ -118,7 +118,7 @@ func TestClusterForms(t *testing.T) {
 		}
 		c.CheckHealthy()
 		for _, name := range threeNodes.Nodes {
-			c.Until("node "+name+" says what the leader says", cluster.Timeout, func() bool {
+			c.Until("node "+name+" reports the same as the leader", cluster.Timeout, func() bool {
 				s, err := c.StatusOf(name)
 				return err == nil && s.Primary != "" && s.Raft.Leader == c.Leader() && cluster.Converged(s) == nil
 			})
@@ -184,7 +184,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 	const started = "SELECT pg_postmaster_start_time()::text"
 
 	for how, end := range map[string]func(...string){"is stopped": c.Stop, "is killed": c.Kill9} {
-		c.Part("PostgreSQL and its sessions go on when ramd "+how+", and ramd finds them again", func(t *testing.T) {
+		c.Part("PostgreSQL and its sessions continue when ramd "+how+", and ramd finds them again", func(t *testing.T) {
 			before := map[string]string{}
 			var sessions []session
 			for _, name := range threeNodes.Nodes {
@@ -268,7 +268,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			}
 		})
 	}
-	c.Part("ramd stop --postgres stops both, and both come back", func(t *testing.T) {
+	c.Part("ramd stop --postgres stops both, and both start again", func(t *testing.T) {
 		for _, name := range []string{"b", "a"} { // a standby, and the primary
 			if r := c.StopPostgres(name); r.Code != 0 || !strings.Contains(r.Stdout, "so has PostgreSQL") {
 				t.Errorf("stop --postgres on %s: %s", name, r)

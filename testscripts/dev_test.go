@@ -150,7 +150,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 		})
 	}
 
-	part("up forms it, and apply makes it what the spec says", func() {
+	part("up forms it, and apply makes it match the spec", func() {
 		if output := d.dev("up", d.spec); !strings.Contains(output, "ramctrl apply") {
 			d.t.Errorf("dev up does not print the next step:\n%s", output)
 		}
@@ -199,7 +199,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 			d.t.Errorf("d has %q in the table, want 1", got)
 		}
 	})
-	part("down --keep stops everything, and up goes on with the data", func() {
+	part("down --keep stops everything, and up resumes with the data", func() {
 		d.dev("down", "--keep")
 		d.CheckNoProcess("dev")
 		d.dev("up", d.spec)
@@ -208,7 +208,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 			d.t.Errorf("the table has %q, want 1", got)
 		}
 	})
-	part("up says why a ramd does not stay", func() {
+	part("up reports why a ramd exits", func() {
 		d.dev("down", "--keep")
 		raft := filepath.Join(d.dir, "b", "raft")
 		if err := errors.Join(os.Rename(raft, raft+".away"), os.WriteFile(raft, nil, 0o600)); err != nil {
@@ -299,13 +299,13 @@ func TestDevRejects(t *testing.T) {
 			[]string{"too long for the unix sockets", "--dir"},
 		},
 		{
-			"to start in a directory of somebody else's",
+			"to start in a directory of another user",
 			threeNodes.String(),
 			[]string{"up", d.spec, "--dir", foreign},
 			[]string{foreign + " was not created by ramctrl dev", "--dir"},
 		},
 		{
-			"to remove a directory of somebody else's",
+			"to remove a directory of another user",
 			threeNodes.String(),
 			[]string{"down", "--dir", foreign},
 			[]string{foreign + " was not created by ramctrl dev", "was left untouched"},

@@ -20,7 +20,7 @@ const transportPackage = "cmd/internal/base/transport"
 // ownConnections lists the packages that create their own connections, with the reason. A name that ends in "/..."
 // includes all packages below it. A stale entry fails the test.
 var ownConnections = map[string]string{
-	"spec":                        "says which addresses of web services are valid, and connects to none",
+	"spec":                        "validates URLs, and makes no connection",
 	"pg/instance":                 "checks that PostgreSQL's own port is free",
 	"pg/guard":                    "controls the guard over a Unix socket",
 	"cmd/internal/server/console": "the Unix socket of the SQL console",
@@ -28,7 +28,7 @@ var ownConnections = map[string]string{
 	"cmd/internal/ramd/systemd":   "systemd's notification socket",
 	"pg/internal/socket":          "Unix sockets of the local programs",
 	"pg/backup/wal":               "passes WAL from and to PostgreSQL's commands over a Unix socket",
-	"pg/backup/take":              "speaks PostgreSQL's replication protocol, which has an encryption of its own (sslmode)",
+	"pg/backup/take":              "uses PostgreSQL's replication protocol, which has its own encryption (sslmode)",
 
 	"pg/backup/objstore":       "object stores",
 	"pg/backup/objstore/s3":    "object stores: validates endpoints",

@@ -12,8 +12,8 @@ func TestLayeringRulesReject(t *testing.T) {
 	cases := []struct{ rule, from, to, want string }{
 		{"going down is right", "reconcile", ram + "spec", ""},
 		{"skipping levels is right", "cmd/internal/api", ram + "pg", ""},
-		{"a spec speaks PostgreSQL", "spec", ram + "pg", ""},
-		{"and not the other way round", "pg", ram + "spec", "pg imports spec, which is above it: imports go down only"},
+		{"spec may import pg", "spec", ram + "pg", ""},
+		{"pg must not import spec", "pg", ram + "spec", "pg imports spec, which is above it: imports go down only"},
 		{"instance uses guard", "pg/instance", ram + "pg/guard", ""},
 		{"parts of instance do not use the whole", "pg/instance/datadir", ram + "pg/instance", "pg/instance/datadir imports pg/instance, which is above it: imports go down only"},
 		{"guard does not use instance", "pg/guard", ram + "pg/instance", "pg/guard imports pg/instance, which is above it: imports go down only"},
@@ -31,7 +31,7 @@ func TestLayeringRulesReject(t *testing.T) {
 		{"the simulation does not ship", "reconcile/leader", ram + "reconcile/sim", "reconcile/leader imports reconcile/sim: that package is for tests only"},
 		{"test packages do not ship", "cmd/ramd", ram + "testscripts", "cmd/ramd imports testscripts: that package is for tests only"},
 		{"test packages may import anything", "testscripts", ram + "raftstore", ""},
-		{"nor what is below them", "cmd/ramd", ram + "testscripts/cluster", "cmd/ramd imports testscripts/cluster: that package is for tests only"},
+		{"packages below test packages do not ship", "cmd/ramd", ram + "testscripts/cluster", "cmd/ramd imports testscripts/cluster: that package is for tests only"},
 		{"a new package needs a level", "pg/vacuum", "fmt", "pg/vacuum has no level: add it to the table in testscripts/layering_test.go"},
 		{"an import of one, too", "cmd/ramd", ram + "pg/vacuum", "cmd/ramd imports pg/vacuum, which has no level: add it to the table"},
 		{"decisions see no files", "reconcile", "os", "reconcile imports os: decisions are pure; pass the value in"},
@@ -42,8 +42,8 @@ func TestLayeringRulesReject(t *testing.T) {
 		{"decisions throw no dice", "reconcile", "math/rand/v2", "reconcile imports math/rand/v2: decisions are pure; pass the value in"},
 		{"the simulation may, with a seed", "reconcile/sim", "math/rand/v2", ""},
 		{"addresses may be parsed", "spec", "net/netip", ""},
-		{"data compiled in is no file", "pg", "embed", ""},
-		{"what does the work may see files", "pg/instance", "os", ""},
+		{"embedded data is not file access", "pg", "embed", ""},
+		{"packages that do I/O may access files", "pg/instance", "os", ""},
 	}
 	for _, c := range cases {
 		t.Run(c.rule, func(t *testing.T) {

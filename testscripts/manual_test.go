@@ -16,7 +16,7 @@ import (
 
 // keptBy waits until a node reports retained files with known sizes, and returns them.
 func keptBy(c *cluster.Cluster, name string) []pg.KeptFiles {
-	return node(c.Await("node "+name+" says what it keeps", func(s status.Status) error {
+	return node(c.Await("node "+name+" reports the files that it keeps", func(s status.Status) error {
 		kept := node(s, name).Kept
 		if len(kept) == 0 || slices.ContainsFunc(kept, func(k pg.KeptFiles) bool { return k.Size == 0 || k.Temporary }) {
 			return fmt.Errorf("%+v", kept)

@@ -105,7 +105,7 @@ func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	seq, left := c.LastEvent(), others(abc, c.Leader())[0]
 	killed := others(abc, left)
 	c.Kill9(killed...)
-	c.Until("node "+left+" says that it knows no Raft leader", cluster.Timeout, func() bool {
+	c.Until("node "+left+" reports that it has no Raft leader", cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return len(r.alone) > 0

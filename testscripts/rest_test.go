@@ -107,7 +107,7 @@ func isDescribed(c *cluster.Cluster, node string) error {
 	role := map[bool]state.Role{true: state.RolePrimary, false: state.RoleStandby}[node == "a"]
 	err := c.Get(node, "/node/info", &info)
 	if h := info.Host; err != nil || info.Node != node || info.Role != role || info.Uptime <= 0 || h.CPUs == 0 || h.Memory == 0 || len(h.Disks) == 0 {
-		return fmt.Errorf("what it says of itself: %+v, %v", info, err)
+		return fmt.Errorf("its self-description: %+v, %v", info, err)
 	}
 	return nil
 }
@@ -238,7 +238,7 @@ func (w *watched) followREST(t *testing.T) {
 		w.write(t, string(text), "b", "c")
 		w.Await("all spec files match the current revision", func(s status.Status) error {
 			if s.Revision != revision+1 || len(s.Watch) > 0 {
-				return fmt.Errorf("revision %d, the watch says %q", s.Revision, s.Watch)
+				return fmt.Errorf("revision %d, the watch reports %q", s.Revision, s.Watch)
 			}
 			return nil
 		})

@@ -26,7 +26,7 @@ func TestOutputMatchesTheServers(t *testing.T) {
 				t.Errorf("node %s never logs that it has joined:\n%s", node, log)
 			}
 			if strings.Contains(log, "does not confirm the join request") {
-				t.Errorf("node %s complains of an address that is right:\n%s", node, log)
+				t.Errorf("node %s reports a problem with a correct address:\n%s", node, log)
 			}
 		}
 	})

@@ -88,7 +88,7 @@ func TestRollingUpgrade(t *testing.T) {
 	c.Part("the lines of the spec do not apply to ram's own roles", func(t *testing.T) {
 		const first = "SELECT (array_agg(auth_method ORDER BY line_number))[1] FROM pg_hba_file_rules WHERE type <> 'local' AND address = 'all' AND user_name && '{all,ram_superuser}'"
 		for _, node := range threeNodes.Nodes {
-			c.Until("node "+node+" asks for their password", cluster.Timeout, func() bool { return c.Query(node, first)[0] == "scram-sha-256" })
+			c.Until("node "+node+" requires their password", cluster.Timeout, func() bool { return c.Query(node, first)[0] == "scram-sha-256" })
 		}
 	})
 	c.Part("replication uses TLS, and no server is restarted", func(t *testing.T) {

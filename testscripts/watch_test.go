@@ -158,9 +158,9 @@ func (w *watched) awaitRevision(want uint64) {
 
 // awaitWatch waits until one watch line of the status contains all of parts.
 func (w *watched) awaitWatch(parts ...string) {
-	w.Await(fmt.Sprintf("status says %q of the watch", parts), func(s status.Status) error {
+	w.Await(fmt.Sprintf("the status of the watch is %q", parts), func(s status.Status) error {
 		if !lineWith(strings.Join(s.Watch, "\n"), parts) {
-			return fmt.Errorf("it says %q", s.Watch)
+			return fmt.Errorf("the message is %q", s.Watch)
 		}
 		return nil
 	})
@@ -170,7 +170,7 @@ func (w *watched) awaitWatch(parts ...string) {
 func (w *watched) awaitAgreement() {
 	w.Await("all spec files match the current revision", func(s status.Status) error {
 		if len(s.Watch) > 0 {
-			return fmt.Errorf("the watch says %q", s.Watch)
+			return fmt.Errorf("the watch reports %q", s.Watch)
 		}
 		return cluster.Converged(s)
 	})

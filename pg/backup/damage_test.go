@@ -174,7 +174,7 @@ func TestDamageLostOrExchangedFramesAreFound(t *testing.T) {
 			first, second, rest := s.good[:ends[0]], s.good[ends[0]:ends[1]], s.good[ends[1]:]
 			for rule, damaged := range map[string][]byte{
 				"the first frame is lost":   bytes.Join([][]byte{second, rest}, nil),
-				"a frame is there twice":    bytes.Join([][]byte{first, first, second, rest}, nil),
+				"a frame is duplicated":     bytes.Join([][]byte{first, first, second, rest}, nil),
 				"two frames are exchanged":  bytes.Join([][]byte{second, first, rest}, nil),
 				"only the end mark is left": s.good[ends[3]:],
 			} {

@@ -137,14 +137,14 @@ func testRepository(t *testing.T, newRepository func(t *testing.T) Config) {
 		rule string
 		run  func(t *testing.T, c Config)
 	}{
-		{"what was written is read, whatever the encoding and length", testRoundTrip},
-		{"what is not there is not found", testNotFound},
+		{"objects round-trip in every encoding and length", testRoundTrip},
+		{"a missing object is not found", testNotFound},
 		{"an object is created once with IfAbsent", testIfAbsent},
 		{"of two that create one object the first to commit wins", testCreateRace},
-		{"an object that is replaced in another encoding is there once", testReplace},
+		{"an object that is replaced in another encoding exists only once", testReplace},
 		{"a writer that does not commit leaves nothing", testUncommitted},
-		{"a list is sorted and holds what has the prefix", testList},
-		{"what is deleted is gone, and deleting again is no error", testDelete},
+		{"a list is sorted and filtered by prefix", testList},
+		{"a deleted object is gone, and deleting it again is not an error", testDelete},
 		{"names cannot lead out of the repository", testNames},
 		{"a backup is in the catalog from Publish to DeleteBackup", testCatalog},
 		{"each system has its own backups and WAL", testSystems},

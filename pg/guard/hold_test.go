@@ -45,7 +45,7 @@ func TestDropNewClients(t *testing.T) {
 	}{
 		"all clients wait":               {"127.0.0.1", nil, "127.0.0.1", true},
 		"another address waits":          {"127.0.0.1", []string{"127.0.0.2", "::1"}, "127.0.0.1", true},
-		"a standby does not":             {"127.0.0.1", []string{"127.0.0.2", "::1", "127.0.0.3"}, "127.0.0.3", false},
+		"a standby does not wait":        {"127.0.0.1", []string{"127.0.0.2", "::1", "127.0.0.3"}, "127.0.0.3", false},
 		"IPv4 address in IPv6 notation":  {"127.0.0.1", []string{"::ffff:127.0.0.3"}, "127.0.0.3", false},
 		"IPv6, similar addresses wait":   {"::1", []string{"::2", "1::1", "0:0:1::1", "0:0:0:0:1::1", "127.0.0.1"}, "::1", true},
 		"IPv6, a standby does not":       {"::1", []string{"fd00::1", "::1", "fd00::2"}, "::1", false},

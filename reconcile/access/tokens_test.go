@@ -43,21 +43,21 @@ func TestHolder(t *testing.T) {
 		want    string // the role, or a part of the reason
 	}{
 		{"a token has its role", []Change{made}, "s1", 24 * time.Hour, "operator"},
-		{"no other secret has one", []Change{made}, "s2", 0, ErrUnknown.Error()},
-		{"nor has none", []Change{made}, "", 0, ErrUnknown.Error()},
-		{"nor has the hash", []Change{made}, HashOf("s1"), 0, ErrUnknown.Error()},
-		{"it is valid until it expires", []Change{brief}, "s1", time.Hour - 1, "operator"},
-		{"and not longer", []Change{brief}, "s1", time.Hour, "expired at"},
+		{"an unknown secret has no role", []Change{made}, "s2", 0, ErrUnknown.Error()},
+		{"an empty secret has no role", []Change{made}, "", 0, ErrUnknown.Error()},
+		{"the hash of a secret has no role", []Change{made}, HashOf("s1"), 0, ErrUnknown.Error()},
+		{"a token is valid until it expires", []Change{brief}, "s1", time.Hour - 1, "operator"},
+		{"an expired token is invalid", []Change{brief}, "s1", time.Hour, "expired at"},
 		{"a revoked one is invalid", []Change{made, {Revoke: "ci"}}, "s1", time.Minute, "was revoked"},
 		{"after a rotation the new one is valid", []Change{made, rotate("ci", "s2", time.Hour)}, "s2", time.Minute, "operator"},
-		{"and the old one for a while", []Change{made, rotate("ci", "s2", time.Hour)}, "s1", time.Hour, "operator"},
-		{"and not longer than that", []Change{made, rotate("ci", "s2", time.Hour)}, "s1", time.Hour + time.Minute, "was replaced"},
-		{"or not at all", []Change{made, rotate("ci", "s2", 0)}, "s1", time.Minute, "was replaced"},
+		{"the old secret is valid during the grace period", []Change{made, rotate("ci", "s2", time.Hour)}, "s1", time.Hour, "operator"},
+		{"the old secret is invalid after the grace period", []Change{made, rotate("ci", "s2", time.Hour)}, "s1", time.Hour + time.Minute, "was replaced"},
+		{"the old secret is invalid without a grace period", []Change{made, rotate("ci", "s2", 0)}, "s1", time.Minute, "was replaced"},
 		{"a rotation makes no token live longer", []Change{brief, rotate("ci", "s2", 24*time.Hour)}, "s1", time.Hour, "was replaced"},
-		{"the new one is valid for as long again", []Change{brief, rotate("ci", "s2", 0)}, "s2", time.Hour + time.Minute - 1, "operator"},
-		{"and then expires too", []Change{brief, rotate("ci", "s2", 0)}, "s2", time.Hour + time.Minute, "expired at"},
+		{"a rotated token gets the same lifetime again", []Change{brief, rotate("ci", "s2", 0)}, "s2", time.Hour + time.Minute - 1, "operator"},
+		{"a rotated token expires too", []Change{brief, rotate("ci", "s2", 0)}, "s2", time.Hour + time.Minute, "expired at"},
 		{"a rotation renews one that has expired", []Change{create("ci", Viewer, "s1", time.Second), rotate("ci", "s2", 0)}, "s2", time.Minute, "viewer"},
-		{"to revoke ends both", []Change{made, rotate("ci", "s2", time.Hour), {Revoke: "ci"}}, "s1", 2 * time.Minute, "was revoked"},
+		{"revocation invalidates both secrets", []Change{made, rotate("ci", "s2", time.Hour), {Revoke: "ci"}}, "s1", 2 * time.Minute, "was revoked"},
 		{"the name can be used again", []Change{made, {Revoke: "ci"}, create("ci", Viewer, "s3", 0)}, "s3", time.Hour, "viewer"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -91,8 +91,8 @@ func TestInvalidTokenChangesAreRejected(t *testing.T) {
 		{"an unknown role", create("x", "root", "s2", 0), ErrInvalid},
 		{"no role", create("x", "", "s2", 0), ErrInvalid},
 		{"a time that is over", create("x", Viewer, "s2", -1), ErrInvalid},
-		{"to rotate one that is not there", rotate("x", "s2", 0), ErrNoToken},
-		{"to revoke one that is not there", Change{Revoke: "x"}, ErrNoToken},
+		{"rotating an unknown token", rotate("x", "s2", 0), ErrNoToken},
+		{"revoking an unknown token", Change{Revoke: "x"}, ErrNoToken},
 		{"nothing", Change{}, ErrNoToken},
 	} {
 		t.Run(c.rule, func(t *testing.T) {

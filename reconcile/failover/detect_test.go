@@ -64,9 +64,9 @@ func TestAPrimaryInCrashRecovery(t *testing.T) {
 	}{
 		{"is replaced at once in quorum mode", "a b c", 1, 1, 0, "begin: a PostgreSQL process on node a has crashed"},
 		{"recovers if the standbys have more to replay", "a b c", 1, time.Second, farAhead, ""},
-		{"but only for a lease", "a b c", 1, 5 * time.Second, farAhead, "begin: PostgreSQL on node a has been in crash recovery for more than 5s"},
+		{"waiting for that recovery lasts only for a lease", "a b c", 1, 5 * time.Second, farAhead, "begin: PostgreSQL on node a has been in crash recovery for more than 5s"},
 		{"recovers in async mode", "a b; async", 2, 30 * time.Second, 0, ""},
-		{"but only for a minute", "a b; async", 1, time.Minute, 0, "begin: PostgreSQL on node a has been in crash recovery for more than 1m0s"},
+		{"recovery in async mode lasts only for a minute", "a b; async", 1, time.Minute, 0, "begin: PostgreSQL on node a has been in crash recovery for more than 1m0s"},
 		{"is replaced in a crash loop", "a b; async", 3, 1, 0, "begin: PostgreSQL on node a has crashed 3 times in a row"},
 		{"is not interrupted without a successor", "a", 3, time.Hour, 0, "wait: PostgreSQL on node a has crashed 3 times in a row; no standby can be promoted"},
 		{"stays once it has recovered", "a b c", 3, 0, 0, ""},
@@ -98,7 +98,7 @@ func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
 		{name: "a slow startup", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: time.Minute},
 		{name: "a shutdown that hangs", spec: "a b c", step: state.StepRestart, elapsed: 5 * time.Minute, want: timedOut},
 		{name: "a startup that hangs", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
-		{name: "also in async mode", spec: "a b; async", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
+		{name: "a startup that hangs in async mode", spec: "a b; async", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
 		{
 			name: "a later unplanned start gets a lease", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Second,
 			unplanned: true, want: "PostgreSQL on node a has been starting for more than 5s",

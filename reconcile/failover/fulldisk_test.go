@@ -19,8 +19,8 @@ func TestAPrimaryWithAFullDiskStepsDown(t *testing.T) {
 		{"to a standby with room", "a b c", "a free 1GB", []string{toB}},
 		{"not to a node that is also filling up, regardless of priority", "a b(priority=50) c", "a free 1GB; c free 4GB", nil},
 		{"if commits on the target need no standby with a full disk", "a b c d", "a free 1GB; c free 4GB", []string{toB}},
-		{"or wait for none", "a b; async", "a free 1GB", []string{toB}},
-		{"but not while only the full node could confirm commits", "a b", "a free 1GB", nil},
+		{"if commits on the target wait for no standby", "a b; async", "a free 1GB", []string{toB}},
+		{"not while only the full node could confirm commits", "a b", "a free 1GB", nil},
 		{"not to a node that is full as well", "a b c", "a free 1GB; b free 1GB; c free 1GB", nil},
 		{"not while the disk still has space", "a b c", "a free 3GB", nil},
 	} {

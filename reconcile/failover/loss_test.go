@@ -24,13 +24,13 @@ func TestMayHaveLost(t *testing.T) {
 		list []state.DecisionRecord
 		lost bool
 	}{
-		{"not after a failover with a sync quorum", []state.DecisionRecord{replaced("a", "b", quorum)}, false},
-		{"not after two", []state.DecisionRecord{replaced("a", "b", quorum), replaced("b", "c", quorum)}, false},
-		{"in async mode", []state.DecisionRecord{replaced("a", "b", nil)}, true},
-		{"when the choice says so", []state.DecisionRecord{lossy}, true},
-		{"when an operator has accepted it later", []state.DecisionRecord{replaced("a", "b", quorum), byOperator}, true},
-		{"what came before does not matter", []state.DecisionRecord{replaced("b", "a", nil), replaced("a", "b", quorum)}, false},
-		{"when nobody knows any more", nil, true},
+		{"no loss after a failover with a sync quorum", []state.DecisionRecord{replaced("a", "b", quorum)}, false},
+		{"no loss after two failovers with a sync quorum", []state.DecisionRecord{replaced("a", "b", quorum), replaced("b", "c", quorum)}, false},
+		{"possible loss in async mode", []state.DecisionRecord{replaced("a", "b", nil)}, true},
+		{"possible loss if the decision records it", []state.DecisionRecord{lossy}, true},
+		{"possible loss if an operator accepted it later", []state.DecisionRecord{replaced("a", "b", quorum), byOperator}, true},
+		{"earlier failovers do not matter", []state.DecisionRecord{replaced("b", "a", nil), replaced("a", "b", quorum)}, false},
+		{"possible loss if the decisions are no longer recorded", nil, true},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			if got := failover.MayHaveLost(&state.Record{Decisions: c.list}, "a"); got != c.lost {

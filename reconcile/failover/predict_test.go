@@ -86,7 +86,7 @@ func TestPreviewPredicts(t *testing.T) {
 			want: []string{"a -> c"},
 		},
 		{
-			name: "a standby that does not stream can take over if the primary has failed", spec: "a b c", seen: "a silent; b idle", ask: "failover to b",
+			name: "a standby that does not stream can be promoted if the primary has failed", spec: "a b c", seen: "a silent; b idle", ask: "failover to b",
 			want: []string{"a -> b"},
 		},
 		{
@@ -134,7 +134,7 @@ func TestPreviewPredicts(t *testing.T) {
 			want: []string{"rejected: the failover could not complete now: b, c must disconnect from the old primary (missing: b); start a missing node or node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node c would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
 		},
 		{
-			name: "too few standbys, with accepted data loss: the old primary may go on, too", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", ask: "failover lossy",
+			name: "too few standbys, with accepted data loss: the old primary may continue, too", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", ask: "failover lossy",
 			want: []string{
 				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
 				"rejected: PostgreSQL on node a may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; writes made on node a until then are lost",
@@ -150,7 +150,7 @@ func TestPreviewPredicts(t *testing.T) {
 			},
 		},
 		{
-			name: "no standby is there", spec: "a b c", seen: "a silent; b silent; c silent", ask: "failover lossy",
+			name: "no standby responds", spec: "a b c", seen: "a silent; b silent; c silent", ask: "failover lossy",
 			want: []string{"rejected: the failover could not complete now: no standby can be promoted; start a standby or node a"},
 		},
 		{
@@ -273,11 +273,11 @@ func TestPreviewPredicts(t *testing.T) {
 			want: []string{"a -> c"},
 		},
 		{
-			name: "unless an operator asks for it", spec: "a b c", ask: "switchover to b", look: expiredCertificate,
+			name: "such a node is chosen on an operator's request", spec: "a b c", ask: "switchover to b", look: expiredCertificate,
 			want: []string{"a -> b", "warning: other nodes do not accept the certificate of node b, so they cannot replicate from it: replace it first (ramctrl status)"},
 		},
 		{
-			name: "nobody looks at certificates in a cluster without TLS", spec: "a b c", ask: "switchover", look: expiredCertificate, prepare: withoutTLS,
+			name: "certificates are ignored in a cluster without TLS", spec: "a b c", ask: "switchover", look: expiredCertificate, prepare: withoutTLS,
 			want: []string{"a -> b"},
 		},
 		{

@@ -65,47 +65,47 @@ func previewLines(p failover.Preview) []string {
 func TestPreviewRejects(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
-			name: "a node that does not exist is refused", spec: "a b w(witness)", ask: "switchover to x",
+			name: "a node that does not exist is rejected", spec: "a b w(witness)", ask: "switchover to x",
 			want: []string{"rejected: there is no node \"x\": name one of b"},
 		},
 		{
-			name: "a witness is refused", spec: "a b w(witness)", seen: "a silent", ask: "failover to w",
+			name: "a witness is rejected", spec: "a b w(witness)", seen: "a silent", ask: "failover to w",
 			want: []string{"rejected: node w is a witness and holds no data: name one of b"},
 		},
 		{
-			name: "priority 0 is refused", spec: "a b c(priority=0)", seen: "a silent", ask: "failover to c",
+			name: "priority 0 is rejected", spec: "a b c(priority=0)", seen: "a silent", ask: "failover to c",
 			want: []string{"rejected: the priority of node c is 0, so it is never promoted: raise it in the spec, or name another node"},
 		},
 		{
-			name: "the primary itself is refused", spec: "a b c", ask: "switchover to a",
+			name: "the primary itself is rejected", spec: "a b c", ask: "switchover to a",
 			want: []string{"rejected: node a is already the primary"},
 		},
 		{
-			name: "a silent node is refused", spec: "a b c", seen: "b silent", ask: "switchover to b",
+			name: "a silent node is rejected", spec: "a b c", seen: "b silent", ask: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: its ramd does not respond; see ramctrl status"},
 		},
 		{
-			name: "a stopped node is refused", spec: "a b c", seen: "b stopped", ask: "switchover to b",
+			name: "a stopped node is rejected", spec: "a b c", seen: "b stopped", ask: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: its PostgreSQL is stopped; see ramctrl status"},
 		},
 		{
-			name: "a node without data is refused", spec: "a b c", seen: "b absent", ask: "switchover to b",
+			name: "a node without data is rejected", spec: "a b c", seen: "b absent", ask: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: it has no usable data directory; see ramctrl status"},
 		},
 		{
-			name: "data of another cluster is refused", spec: "a b c", seen: "b other-system", ask: "switchover to b",
+			name: "data of another cluster is rejected", spec: "a b c", seen: "b other-system", ask: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: its data belongs to another cluster; see ramctrl status"},
 		},
 		{
-			name: "a node with a problem is refused", spec: "a b c", seen: "b problem disk full", ask: "switchover to b",
+			name: "a node with a problem is rejected", spec: "a b c", seen: "b problem disk full", ask: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: disk full; see ramctrl status"},
 		},
 		{
-			name: "a standby that does not stream cannot take over in a switchover", spec: "a b c", seen: "b idle", ask: "switchover to b",
+			name: "a standby that does not stream cannot be promoted in a switchover", spec: "a b c", seen: "b idle", ask: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: it does not stream from the primary, so it would lack the last writes; see ramctrl status"},
 		},
 		{
-			name: "a standby that is far behind cannot take over in a switchover", spec: "a b c", seen: "a lsn 0/9000000", ask: "switchover",
+			name: "a standby that is far behind cannot be promoted in a switchover", spec: "a b c", seen: "a lsn 0/9000000", ask: "switchover",
 			want: []string{"rejected: node b is 144 MB behind, and clients would have to wait until it has caught up: try again when it is less than 16 MB behind (ramctrl status)"},
 		},
 		{

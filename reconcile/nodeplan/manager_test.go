@@ -15,15 +15,15 @@ func TestPreviousManagerStopsWhenThePrimaryIsAdopted(t *testing.T) {
 		taken state.Adoption
 		want  nodeplan.ActionKind
 	}{
-		{"the primary is taken over while Patroni is paused", "existing", "outside", state.Adoption{SystemID: 7}, nodeplan.ActAdopt},
-		{"then Patroni ends", "existing", "", state.Adoption{SystemID: 7}, nodeplan.ActStopManager},
-		{"on a standby it stays while the primary is Patroni's", state.RoleStandby, "", state.Adoption{SystemID: 7, KeepUpstreamTerm: 2}, nodeplan.ActNone},
-		{"and ends before the standby gets ram's name", state.RoleStandby, "unwritten", state.Adoption{SystemID: 7}, nodeplan.ActStopManager},
-		{"but not before it follows a new primary", state.RoleStandby, "unwritten idle", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
-		{"a failover does not wait for its end", "frozen", "unwritten", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
-		{"nor does a promotion", "taken-over", "recovering", state.Adoption{SystemID: 7}, nodeplan.ActPromote},
-		{"its service is disabled until that works", "taken-over", "manager-ended", state.Adoption{SystemID: 7}, nodeplan.ActStopManager},
-		{"which nothing else waits for", "taken-over", "manager-ended unwritten", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
+		{"the primary is adopted while Patroni is paused", "existing", "outside", state.Adoption{SystemID: 7}, nodeplan.ActAdopt},
+		{"Patroni is stopped after the adoption", "existing", "", state.Adoption{SystemID: 7}, nodeplan.ActStopManager},
+		{"Patroni stays on a standby while it manages the primary", state.RoleStandby, "", state.Adoption{SystemID: 7, KeepUpstreamTerm: 2}, nodeplan.ActNone},
+		{"Patroni is stopped before the standby gets ram's name", state.RoleStandby, "unwritten", state.Adoption{SystemID: 7}, nodeplan.ActStopManager},
+		{"a standby follows a new primary before Patroni is stopped", state.RoleStandby, "unwritten idle", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
+		{"a failover does not wait for Patroni to stop", "frozen", "unwritten", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
+		{"a promotion does not wait for Patroni to stop", "taken-over", "recovering", state.Adoption{SystemID: 7}, nodeplan.ActPromote},
+		{"disabling Patroni's service is retried until it succeeds", "taken-over", "manager-ended", state.Adoption{SystemID: 7}, nodeplan.ActStopManager},
+		{"no other action waits for the service to be disabled", "taken-over", "manager-ended unwritten", state.Adoption{SystemID: 7}, nodeplan.ActWrite},
 	} {
 		a, host := assigned(c.role), hostWith(t, c.role, c.host)
 		a.Adoption, host.Manager = &c.taken, !host.ManagerReturns

@@ -41,7 +41,7 @@ func TestTheDriftPolicyKeepsChangesAcrossWrites(t *testing.T) {
 			edit:   func(f *pg.ConfigFiles) { f.Auto += "work_mem = '4096kB'\n" },
 			revert: lines{`work_mem (ALTER SYSTEM): "4MB" -> "4096kB"`},
 		},
-		"a value that an accepted one overrides does not come back": {
+		"a value that an accepted one overrides does not reappear": {
 			edit:   func(f *pg.ConfigFiles) { f.Main += "work_mem = 9MB\n"; f.Auto += "work_mem = '4MB'\n" },
 			revert: lines{`work_mem (ALTER SYSTEM): "4MB" -> "4MB"`, `work_mem (postgresql.conf): "4MB" -> "9MB"`},
 		},

@@ -27,7 +27,7 @@ func TestAPlanListsTheLimitationsOfPoolers(t *testing.T) {
 		{"old PgBouncers", none, usual, []string{"a", "c"}, []string{"LISTEN", "prepared statements fail with the PgBouncer on a, c"}},
 		{"session mode has prepared statements", none, sessions, []string{"a"}, []string{"disconnects existing clients"}},
 		{"another mode", sessions, usual, nil, []string{"LISTEN"}},
-		{"it is said once", usual, with(func(p *spec.Pooler) { p.PoolSize = 5 }), []string{"a"}, nil},
+		{"the warning appears only once", usual, with(func(p *spec.Pooler) { p.PoolSize = 5 }), []string{"a"}, nil},
 		{"another port", usual, with(func(p *spec.Pooler) { p.Port = 6000 }), nil, []string{"port 6432 are closed"}},
 		{"no poolers any more", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), none, nil, []string{"port 6432 are closed", "port 6433 are closed"}},
 		{"the ports are swapped", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), with(func(p *spec.Pooler) { p.Port, p.ReadPort = 6433, 6432 }), nil, []string{"port 6432 are closed", "port 6433 are closed"}},

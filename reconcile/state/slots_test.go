@@ -27,10 +27,10 @@ func TestSlotClassification(t *testing.T) {
 		rule, slot           string // the slot's name and attributes
 		onPrimary, onStandby string // "undeclared", "unwanted", or empty if the slot stays
 	}{
-		{"that of a node stays", "ram_b", "", ""},
-		{"that of a removed node is dropped", "ram_d", "unwanted", "unwanted"},
+		{"a node's slot stays", "ram_b", "", ""},
+		{"a removed node's slot is dropped", "ram_d", "unwanted", "unwanted"},
 		{"a declared physical one stays", "barman", "", ""},
-		{"one that has lost its WAL is made anew", "barman lost", "unwanted", "unwanted"},
+		{"a slot that has lost its WAL is re-created", "barman lost", "unwanted", "unwanted"},
 		{"one that is declared no more is dropped", "old", "unwanted", "unwanted"},
 		{"one of an unknown program is left alone", "their", "undeclared", "undeclared"},
 		{"a declared logical one belongs to the primary", "changes logical", "", "unwanted"},

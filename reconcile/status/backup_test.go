@@ -27,7 +27,7 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 			"the newest backup in repository main cannot be restored on a: no key opens it" + advice,
 		}},
 		{"one that is not authentic is only a warning", map[string]string{"a": "not authenticated"}, nil},
-		{"not what a lost node said", map[string]string{"c": "no key opens it"}, nil},
+		{"a lost node's report is ignored", map[string]string{"c": "no key opens it"}, nil},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")
@@ -45,7 +45,7 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 				t.Error(diff)
 			}
 			for _, problem := range rule.nodes {
-				if reported := strings.Contains(strings.Join(got.Warnings, "\n"), problem); reported != (rule.name != "not what a lost node said") {
+				if reported := strings.Contains(strings.Join(got.Warnings, "\n"), problem); reported != (rule.name != "a lost node's report is ignored") {
 					t.Errorf("%q is reported: %t", problem, reported)
 				}
 			}

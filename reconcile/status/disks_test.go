@@ -30,7 +30,7 @@ func TestStatusReportsDiskConsumers(t *testing.T) {
 			r.Server.OldestWAL, r.Server.LSN = 10*gb, 55*gb
 			r.Server.Slots = []pg.Slot{{Name: "ram_b", Active: true, RestartLSN: 55 * gb}, {Name: "barman", RestartLSN: 11 * gb}}
 		}, "node a: 3.0 GB free of 50 GB on the disk with WAL: WAL takes 45 GB, of which replication slot barman keeps 44 GB, and nothing is connected to it"},
-		{"the archive that stands still", wal, func(r *state.Report) {
+		{"a stalled archive", wal, func(r *state.Report) {
 			r.Server.OldestWAL, r.Server.LSN, r.Server.Slots = 10*gb, 55*gb, nil
 			r.Archive = &state.ArchiveReport{Backlog: 1, Bytes: 40 * pg.GB, Failure: "access denied"}
 		}, "node a: 3.0 GB free of 50 GB on the disk with WAL: WAL takes 45 GB, of which 40 GB wait to be archived (access denied)"},

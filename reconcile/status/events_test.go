@@ -170,7 +170,7 @@ func TestATimeWithoutALeaderIsReportedByTheNextOne(t *testing.T) {
 		{"an election", map[string]time.Duration{"a": 4 * time.Second, "b": 4 * time.Second, "c": 4 * time.Second}, ""},
 		{"a lost majority", map[string]time.Duration{"a": 62 * time.Second, "b": 65 * time.Second}, "there was no Raft leader from 2026-11-22T11:58:58Z to 2026-11-22T11:59:58Z (1m0s)"},
 		{"a node that was cut off from a leader", map[string]time.Duration{"a": time.Hour, "b": 4 * time.Second}, ""},
-		{"nodes of which most do not know", map[string]time.Duration{"a": time.Hour}, ""},
+		{"only a minority reports the outage", map[string]time.Duration{"a": time.Hour}, ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			obs := state.Observed{Now: time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC), Nodes: map[string]state.NodeView{}}

@@ -36,12 +36,12 @@ func TestPoolersMissing(t *testing.T) {
 		starting bool
 	}{
 		{"it listens", status.NodeRunning, &state.PoolerReport{Port: 6432}, false, false},
-		{"its node has yet to hear of it", status.NodeRunning, nil, true, true},
+		{"its node has not received the spec yet", status.NodeRunning, nil, true, true},
 		{"it has its former port", status.NodeRunning, &state.PoolerReport{Port: 6000}, true, true},
 		{"it could not have its former port", status.NodeRunning, &state.PoolerReport{Port: 6000, Problem: "taken"}, true, true},
 		{"it starts", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: state.PoolerStarting}, true, true},
 		{"it cannot start", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: "taken"}, true, false},
-		{"its node does not answer", status.NodeUnreachable, nil, false, false},
+		{"its node does not respond", status.NodeUnreachable, nil, false, false},
 	} {
 		pooler := spec.NewPooler()
 		c := &spec.Cluster{Pooler: &pooler, Nodes: []spec.Node{{Name: "a"}, {Name: "w", Witness: true}}}

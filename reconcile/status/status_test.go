@@ -45,7 +45,7 @@ func TestStatusDescribesNodes(t *testing.T) {
 		converged        bool
 		want             string
 	}{
-		{"that all is well", "a b c w(witness)", "", true, "a primary running; b standby running quorum; c standby running quorum; w witness absent"},
+		{"a healthy cluster", "a b c w(witness)", "", true, "a primary running; b standby running quorum; c standby running quorum; w witness absent"},
 		{"that nothing is synchronous", "a b; async", "", true, "a primary running; b standby running async"},
 		{"that a standby of priority 0 is not in the set", "a b c(priority=0)", "", true, "a primary running; b standby running quorum; c standby running async"},
 		{"that a node is silent", "a b", "b silent", false, "a primary running; b unknown unreachable unhealthy: its ramd does not respond"},

@@ -70,9 +70,9 @@ func TestBinDirMustNotBeWritableByOthers(t *testing.T) {
 	}
 	check("root's", true, func() error { return nil })
 	check("of PostgreSQL's user", true, func() error { return os.Chown(program, postgres, postgres) })
-	check("a program of somebody else", false, func() error { return os.Chown(program, mallory, 0) })
-	check("in a directory of somebody else", false, func() error { _ = os.Chown(program, 0, 0); return os.Chown(bin, mallory, 0) })
-	check("below a directory of somebody else", false, func() error { _ = os.Chown(bin, 0, 0); return os.Chown(filepath.Dir(bin), mallory, 0) })
+	check("a program of another user", false, func() error { return os.Chown(program, mallory, 0) })
+	check("in a directory of another user", false, func() error { _ = os.Chown(program, 0, 0); return os.Chown(bin, mallory, 0) })
+	check("below a directory of another user", false, func() error { _ = os.Chown(bin, 0, 0); return os.Chown(filepath.Dir(bin), mallory, 0) })
 	check("below a directory that all can write", false, func() error { _ = os.Chown(filepath.Dir(bin), 0, 0); return os.Chmod(filepath.Dir(bin), 0o777) })
 	link := filepath.Join(dir, "link")
 	if err := os.Symlink(bin, link); err != nil {
@@ -147,7 +147,7 @@ func TestAFileThatOthersCanWriteAllowsNothing(t *testing.T) {
 	}
 	for claim, change := range map[string]func() error{
 		"writable by all":      func() error { return os.Chmod(h.Path, 0o666) },
-		"of somebody else":     func() error { return os.Chown(h.Path, mallory, 0) },
+		"of another user":      func() error { return os.Chown(h.Path, mallory, 0) },
 		"with a wrong syntax":  func() error { return os.WriteFile(h.Path, []byte("data_dir = 1"), 0o644) },
 		"with a relative path": func() error { return os.WriteFile(h.Path, []byte(`data_dirs = ["u01"]`), 0o644) },
 	} {

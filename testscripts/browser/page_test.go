@@ -75,7 +75,7 @@ func TestLivePage(t *testing.T) {
 	s.awaitPrimary("a")
 	c.AwaitConverged()
 	if complaints := page.Errors(); len(complaints) > 0 {
-		t.Errorf("the browser complains:\n%s", strings.Join(complaints, "\n"))
+		t.Errorf("the browser reports errors:\n%s", strings.Join(complaints, "\n"))
 	}
 
 	c.KillTree("a")

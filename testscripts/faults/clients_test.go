@@ -82,7 +82,7 @@ func replaceClusterKey(c *Cluster) {
 	c.T().Helper()
 	says := func(want string) {
 		c.T().Helper()
-		c.until("status says of the cluster key: "+want, func() bool {
+		c.until("the status of the cluster key is: "+want, func() bool {
 			s, ok := c.Status()
 			warnings := strings.Join(s.Warnings, "; ")
 			return ok && (want == "" && !strings.Contains(warnings, "cluster key") || want != "" && strings.Contains(warnings, want))

@@ -41,10 +41,10 @@ func TestFaultsWithoutFailover(t *testing.T) {
 		rule string
 		part func(c *Cluster)
 	}{
-		{"standby cut off: writes go on", standbyCutOff},
+		{"standby cut off: writes continue", standbyCutOff},
 		{"a commit without its standby is not acknowledged", commitWithoutStandby},
-		{"ramd of the primary replaced: its PostgreSQL goes on", ramdReplaced},
-		{"ramd of the primary frozen for longer than detect: its PostgreSQL goes on", ramdFrozen},
+		{"ramd of the primary replaced: its PostgreSQL keeps running", ramdReplaced},
+		{"ramd of the primary frozen for longer than detect: its PostgreSQL keeps running", ramdFrozen},
 		{"the primary restarts: new clients wait", restartInPlace},
 		{"the host of a standby is lost: its readers go elsewhere", readersLoseTheirHost},
 		{"all hosts lose power", allHostsLosePower},

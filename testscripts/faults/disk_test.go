@@ -105,7 +105,7 @@ func primaryDiskFull(c *Cluster) {
 // hasEvent returns an error if no event of a kind has a reason that contains text.
 func (c *Cluster) hasEvent(kind state.EventKind, text string) error {
 	if !slices.ContainsFunc(c.Events(), func(e state.Event) bool { return e.Kind == kind && strings.Contains(e.Reason, text) }) {
-		return fmt.Errorf("no %s event says %q\n%s", kind, text, c.Dump())
+		return fmt.Errorf("no %s event contains %q\n%s", kind, text, c.Dump())
 	}
 	return nil
 }

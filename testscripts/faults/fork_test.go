@@ -132,7 +132,7 @@ func (c *Cluster) forkOff(node string) (own string) {
 // discardFork waits until the status offers a choice about a manually promoted node, and discards that node's writes.
 func (c *Cluster) discardFork(fork string) {
 	c.T().Helper()
-	c.until("node "+fork+" says what there is to choose", func() bool {
+	c.until("node "+fork+" reports the choices", func() bool {
 		s, _ := c.Status()
 		return slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
 			return n.Name == fork && n.State == status.NodeStopped && strings.Contains(n.Reason, "it was promoted manually")

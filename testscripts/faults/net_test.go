@@ -83,9 +83,9 @@ func TestNetFaults(t *testing.T) {
 		fault  func()
 		closed map[way]bool // the pairs that have no connection
 	}{
-		{"without faults everybody reaches everybody", func() {}, nil},
+		{"without faults every host reaches every other", func() {}, nil},
 		{
-			"a host that is cut reaches nobody but itself",
+			"a host that is cut reaches only itself",
 			func() { n.Cut("a") },
 			map[way]bool{{"a", "b"}: true, {"a", "c"}: true, {"b", "a"}: true, {"c", "a"}: true},
 		},

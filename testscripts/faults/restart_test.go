@@ -110,13 +110,13 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 		{"two standbys for each commit, at once", replication("    sync_standbys = 2\n"), 0, c.KillHost},
 		{"one standby for each commit again", replication("    sync_standbys = 1\n"), 50 * time.Millisecond, c.KillPostmaster},
 		{"two standbys for each commit, a little later", replication("    sync_standbys = 2\n"), 150 * time.Millisecond, c.KillPostmaster},
-		{"a standby is being cloned anew", func() { c.detached("reinit", c.Others(c.Primary())[0]) }, time.Second, c.KillHost},
+		{"a standby is being re-cloned", func() { c.detached("reinit", c.Others(c.Primary())[0]) }, time.Second, c.KillHost},
 	} {
 		c.Part(f.rule, func(*testing.T) {
 			c.injectDuring(f.begin, f.then, f.strike)
 		})
 	}
-	c.Part("a node is removed, and comes back", func(*testing.T) {
+	c.Part("a node is removed, and rejoins", func(*testing.T) {
 		c.injectDuring(func() {
 			standbys := c.Others(c.Primary())
 			c.left = standbys[len(standbys)-1:]

@@ -35,7 +35,7 @@ func TestFaultsStandbys(t *testing.T) {
 		{"only caught-up standby lost with the primary: the one that lags is not promoted", onlyCaughtUpLost},
 		{"lag grows during a switchover: the target catches up while the old primary shuts down", lagThatIsMadeUp},
 		{"lag grows during a switchover, and stays: there is a primary in the end", lagThatStays},
-		{"slot lost while the standby is away: cloned anew", slotLost},
+		{"slot lost while the standby is down: re-cloned", slotLost},
 		{"WAL that a rewind needs is gone: cloned anew, and the old copy kept until it streams", rewindWithoutWAL},
 	} {
 		c.Part(p.rule, func(*testing.T) {

@@ -56,7 +56,7 @@ func TestResultsAreReadFromBenchmarks(t *testing.T) {
 func TestChartsOmitMissingMeasurements(t *testing.T) {
 	r := results{}
 	if svg := charts[0].draw(r); svg != "" {
-		t.Errorf("a chart of nothing: %s", svg)
+		t.Errorf("a chart without measurements was drawn: %s", svg)
 	}
 	r.add("BenchmarkOutage/detect_1s/switchover-2 1 240000000 ns/op")
 	svg := charts[0].draw(r)

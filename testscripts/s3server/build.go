@@ -90,5 +90,5 @@ func check(ctx context.Context, path string) error {
 			return fmt.Errorf("%s is %s", path, strings.Join(fields[1:], " "))
 		}
 	}
-	return fmt.Errorf("%s says no version", path)
+	return fmt.Errorf("%s reports no version", path)
 }

@@ -96,15 +96,15 @@ func TestClientTriesAnotherAddressOnlyIfThatIsSafe(t *testing.T) {
 		"a write is repeated if it was not sent":        {fails(connectionRefused), ok, write, []string{hostA, hostB}, nil, ""},
 		"a write that may have arrived is not repeated": {fails(connectionReset), ok, write, []string{hostA}, ErrUnreachable, "may have been accepted"},
 		"a write is not repeated without a leader":      {noLeader, ok, write, []string{hostA}, ErrUnavailable, "there is no leader"},
-		"a refusal is an answer":                        {answers(409, nil, "stale"), ok, read, []string{hostA}, ErrConflict, "stale"},
-		"a wrong token is an answer":                    {answers(401, nil, "who?"), ok, read, []string{hostA}, ErrUnauthorized, "who?"},
-		"what is missing is an answer":                  {answers(404, nil, "no run 9"), ok, read, []string{hostA}, ErrNotFound, "no run 9"},
-		"no answer at all names every address": {
+		"a rejection is not retried":                    {answers(409, nil, "stale"), ok, read, []string{hostA}, ErrConflict, "stale"},
+		"a wrong token is not retried":                  {answers(401, nil, "who?"), ok, read, []string{hostA}, ErrUnauthorized, "who?"},
+		"a not-found error is not retried":              {answers(404, nil, "no run 9"), ok, read, []string{hostA}, ErrNotFound, "no run 9"},
+		"the error names every address if none responds": {
 			fails(connectionRefused), fails(connectionReset), read,
 			[]string{hostA, hostB},
 			ErrUnreachable, "10.0.0.11:8080: connection refused; 10.0.0.12:8080: connection reset by peer",
 		},
-		"no leader is reported rather than no answer": {noLeader, fails(connectionRefused), read, []string{hostA, hostB}, ErrUnavailable, "there is no leader"},
+		"no leader is reported rather than no response": {noLeader, fails(connectionRefused), read, []string{hostA, hostB}, ErrUnavailable, "there is no leader"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {

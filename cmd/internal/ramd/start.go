@@ -172,7 +172,7 @@ func useDefaultFile(o *daemon.Options) {
 
 // useLegacyFile applies the logging settings of a legacy ramd.conf, which are not part of a spec. Errors in the file are
 // reported later, when the spec is read. Permission to edit a spec must not allow making root write to arbitrary files,
-// so log_file is ignored if another user can modify the file; refused then describes that user.
+// so log_file is ignored if another user can modify the file; rejected then describes that user.
 func (f *startFlags) useLegacyFile(cmd *cobra.Command) (rejected string) {
 	text, err := os.ReadFile(f.SpecPath)
 	if err != nil || !ramdconf.Is(f.SpecPath, text) {

@@ -14,7 +14,7 @@ func TestReexecutingRamdIsNotAZombie(t *testing.T) {
 	}{
 		{"it runs", procfs.ProcStat{State: "S", NumThreads: 1}, false},
 		{"another thread is in execve", procfs.ProcStat{State: "Z", NumThreads: 2}, false},
-		{"nobody has waited for it", procfs.ProcStat{State: "Z", NumThreads: 1}, true},
+		{"it has not been reaped", procfs.ProcStat{State: "Z", NumThreads: 1}, true},
 	} {
 		if got := isZombie(test.stat); got != test.ended {
 			t.Errorf("%s: ended is %t", test.rule, got)

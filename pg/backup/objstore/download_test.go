@@ -20,9 +20,9 @@ func TestDownloadResumesOnlyTheSameObject(t *testing.T) {
 		want         string
 	}{
 		{rule: "an unchanged object is resumed", etags: []string{"a"}, step: 4, want: object},
-		{rule: "a replaced object is not", etags: []string{"a", "b"}, step: 4, want: "0123"},
-		{rule: "nor one without an ETag", etags: []string{""}, step: 4, want: "0123"},
-		{rule: "nor from a server that ignores ranges", etags: []string{"a"}, step: 4, ignoresRange: true, want: "0123"},
+		{rule: "a replaced object is not resumed", etags: []string{"a", "b"}, step: 4, want: "0123"},
+		{rule: "an object without an ETag is not resumed", etags: []string{""}, step: 4, want: "0123"},
+		{rule: "a download from a server that ignores ranges is not resumed", etags: []string{"a"}, step: 4, ignoresRange: true, want: "0123"},
 		{rule: "a range is resumed", etags: []string{"a"}, step: 2, part: Range{Offset: 3, Length: 5}, want: "34567"},
 		{rule: "the number of attempts is limited", etags: []string{"a"}, step: 1, want: object[:1+maxResumes]},
 	} {

@@ -87,7 +87,7 @@ func TestResponseIsVerifiedInBothProtocols(t *testing.T) {
 		{"a manifest of a later version", "", func(s *script) {
 			s.manifest = func(text string) string { return resum(strings.Replace(text, `Version": 2`, `Version": 3`, 1)) }
 		}, "it has version 3, and this ram reads versions 1 to 2; update ram"},
-		{"other checksums than asked for", "", func(s *script) {
+		{"other checksums than requested", "", func(s *script) {
 			s.manifest = func(text string) string { return resum(strings.Replace(text, `"CRC32C"`, `"SHA224"`, 1)) }
 		}, "instead of CRC32C"},
 		{"a manifest without files", "", func(s *script) {

@@ -95,16 +95,16 @@ func TestWALThatTheKeptBackupsNeed(t *testing.T) {
 		{"without a backup nothing expires", "", "", "1:1-9", ""},
 		{"WAL before the only backup expires", "1:5-6", "", "1:1-9", "1:1-4"},
 		{"the oldest of several counts", "1:7-8 1:5-5 1:9-9", "", "1:1-12", "1:1-4"},
-		{"a backup needs what descends from it", "1:3-4", "2<1:6", "1:1-9 2:6-9", "1:1-2"},
-		{"and what descends from that", "1:3-4", "2<1:6 3<2:8<1:6", "1:1-9 2:6-9 3:8-12", "1:1-2"},
+		{"a backup needs the timelines that descend from it", "1:3-4", "2<1:6", "1:1-9 2:6-9", "1:1-2"},
+		{"a backup needs indirect descendants too", "1:3-4", "2<1:6 3<2:8<1:6", "1:1-9 2:6-9 3:8-12", "1:1-2"},
 		{"an earlier timeline expires up to the oldest backup", "2:7-8", "2<1:6", "1:1-9 2:6-12", "1:1-6 2:6"},
 		{"an abandoned timeline expires when all backups are newer", "2:12-13", "2<1:6", "1:1-9 2:6-14", "1:1-9 2:6-11"},
 		{"after a point-in-time restore each timeline expires up to its own backup", "1:9-9 2:5-6", "2<1:4", "1:1-12 2:4-20", "1:1-8 2:4"},
 		{"a new timeline without a backup is kept as a whole", "1:9-9", "2<1:4", "1:1-12 2:4-20", "1:1-8"},
-		{"also when its history is missing", "1:9-9", "", "1:1-12 2:4-20", "1:1-8"},
+		{"a new timeline without a history is kept as a whole", "1:9-9", "", "1:1-12 2:4-20", "1:1-8"},
 		{"a timeline without backups is kept from the oldest backup on", "1:3-3 3:9-9", "2<1:4 3<1:6", "1:1-6 2:4-20 3:6-12", "1:1-2"},
 		{"a timeline whose history cannot be read may descend from any backup", "1:5-5 3:9-9", "3<?", "1:3-6 3:3-12", "1:3-4 3:3-4"},
-		{"and is kept as a whole when it is the newest", "1:5-5", "3<?", "1:3-6 3:3-12", "1:3-4"},
+		{"the newest timeline is kept as a whole if its history is unreadable", "1:5-5", "3<?", "1:3-6 3:3-12", "1:3-4"},
 		{"a timeline with a missing history is kept from the oldest backup on", "1:5-5 3:9-9", "3<1:6", "2:4-8 3:6-12", "2:4"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -124,8 +124,8 @@ func TestWALThatTheKeptBackupsNeed(t *testing.T) {
 func TestBackupsThatAreNotAuthenticOnlyKeepMoreWAL(t *testing.T) {
 	known := parseHistories(historyTexts(t, "2<1:6 3<?"))
 	for _, c := range []struct{ rule, authentic, others, expired string }{
-		{"one of an earlier version keeps what it needs", "1:5-5", "1:3-3", "1:1-2"},
-		{"a forged one on a later timeline lets nothing go", "1:5-5", "3:9-9", "1:1-4"},
+		{"an unauthenticated backup of an earlier version keeps the WAL that it needs", "1:5-5", "1:3-3", "1:1-2"},
+		{"a forged backup on a later timeline expires no additional WAL", "1:5-5", "3:9-9", "1:1-4"},
 		{"without an authentic one nothing goes", "", "1:5-5", ""},
 	} {
 		t.Run(c.rule, func(t *testing.T) {

@@ -75,7 +75,7 @@ func TestExitCodesOfFetch(t *testing.T) {
 		{"fetched", content, 0, "", false},
 		{"fetched with --strict", content, 0, "", true},
 		{"missing prints nothing", func(context.Context, string) (*os.File, error) { return nil, ErrNotFound }, 1, "", false},
-		{"missing is a valid answer with --strict", func(context.Context, string) (*os.File, error) { return nil, ErrNotFound }, 1, "", true},
+		{"missing is a valid result with --strict", func(context.Context, string) (*os.File, error) { return nil, ErrNotFound }, 1, "", true},
 		{"unknown", func(context.Context, string) (*os.File, error) { return nil, errors.New("no route to host") }, 1, "no route to host", false},
 	} {
 		t.Run(c.rule, func(t *testing.T) {

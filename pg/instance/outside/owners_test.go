@@ -11,11 +11,11 @@ func TestSupervisorsBlockAdoption(t *testing.T) {
 		{"a service that restarts it", unitBlocker("pg.service", map[string]string{"Restart": "on-failure"}), "/run/systemd/system/pg.service.d/ram.conf"},
 		{"a service whose ExecStop finds the next server", unitBlocker("pg.service", map[string]string{"Restart": "no", "ExecStop": "{ path=/usr/bin/pg_ctlcluster }"}), "ExecStop="},
 		{"a Patroni that is not paused", Manager{Name: patroni, PID: 7, pauseCommand: "patronictl pause --wait"}.blocker(), "patronictl pause --wait"},
-		{"a Patroni that was stopped, but comes back at the next boot", enabledUnitBlocker(patroni, "patroni.service"), "systemctl disable patroni.service"},
-		{"not without one", enabledUnitBlocker(patroni, ""), ""},
-		{"not one that is", Manager{Name: patroni, PID: 7, Paused: true}.blocker(), ""},
-		{"not a service that does nothing", unitBlocker("pg.service", map[string]string{"Restart": "no", "UnitFileState": "disabled"}), ""},
-		{"nor an unknown one", unitBlocker("pg.service", nil), ""},
+		{"a stopped Patroni that starts at the next boot", enabledUnitBlocker(patroni, "patroni.service"), "systemctl disable patroni.service"},
+		{"no blocker without a service", enabledUnitBlocker(patroni, ""), ""},
+		{"no blocker for a paused Patroni", Manager{Name: patroni, PID: 7, Paused: true}.blocker(), ""},
+		{"no blocker for an inert service", unitBlocker("pg.service", map[string]string{"Restart": "no", "UnitFileState": "disabled"}), ""},
+		{"no blocker for an unknown service", unitBlocker("pg.service", nil), ""},
 	} {
 		if c.want == "" && c.got != "" || !strings.Contains(c.got, c.want) {
 			t.Errorf("%s: %q does not have %q", c.name, c.got, c.want)

@@ -336,9 +336,9 @@ func TestRetryableRewindErrors(t *testing.T) {
 		is     error
 		says   string
 	}{
-		"nobody there":    {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(pgtest.FreePort(t)) }, nil, "refused"},
-		"wrong password":  {func(o *standby.RewindOptions) { o.Password = "wrong" }, nil, "password authentication failed"},
-		"another cluster": {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(untrusted.Config.Port) }, datadir.ErrWrongSystem, "the server at 127.0.0.1"},
+		"unreachable source": {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(pgtest.FreePort(t)) }, nil, "refused"},
+		"wrong password":     {func(o *standby.RewindOptions) { o.Password = "wrong" }, nil, "password authentication failed"},
+		"another cluster":    {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(untrusted.Config.Port) }, datadir.ErrWrongSystem, "the server at 127.0.0.1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := rewindOptions(t, a, b)

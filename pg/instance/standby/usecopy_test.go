@@ -70,7 +70,7 @@ func TestPreseededSnapshotBecomesStandby(t *testing.T) {
 			c, primary := test(t, a, b)
 			found := pgtest.Inspect(t, c)
 			if !found.Copied || !found.WasPrimary() || found.NextWAL == 0 || found.NextWAL > pgtest.Probe(t, primary).LSN {
-				t.Fatalf("the copy is taken for %+v", found)
+				t.Fatalf("the copy is classified as %+v", found)
 			}
 			primary.SQL(t, "INSERT INTO public.t VALUES (100)")
 			if primary == a {
@@ -81,7 +81,7 @@ func TestPreseededSnapshotBecomesStandby(t *testing.T) {
 			}
 			wantFollows(t, c, primary, 1)
 			if pgtest.Inspect(t, c).Copied {
-				t.Error("it is not the node's own now")
+				t.Error("the directory is still marked as a copy")
 			}
 		})
 	}
@@ -141,7 +141,7 @@ func TestDivergedPreseededDirectoryIsRejected(t *testing.T) {
 			before := pgtest.Inspect(t, c)
 			pgtest.WantError(t, c.UsePreseeded(t.Context(), rewindOptions(t, c, a)), standby.ErrPreseededUnusable, test.says)
 			if after := pgtest.Inspect(t, c); after != before || !after.Copied || after.Standby {
-				t.Errorf("it was touched: %+v, %+v", before, after)
+				t.Errorf("the directory was modified: %+v, %+v", before, after)
 			}
 		})
 	}
@@ -169,7 +169,7 @@ func TestPreseededDirectoryWithoutWritesBecomesStandby(t *testing.T) {
 			a, b := pgtest.Pair(t)
 			c := copy(t, a, b)
 			if found := pgtest.Inspect(t, c); !found.Copied || found.WasPrimary() || found.NextWAL == 0 {
-				t.Fatalf("the copy is taken for %+v", found)
+				t.Fatalf("the copy is classified as %+v", found)
 			}
 			b.MustStop(t) // the copy uses its slot
 			o := rewindOptions(t, c, a)
@@ -178,7 +178,7 @@ func TestPreseededDirectoryWithoutWritesBecomesStandby(t *testing.T) {
 				t.Fatal(err)
 			}
 			if found := pgtest.Inspect(t, c); found.Copied || !found.Standby || found.Generation != 4 {
-				t.Errorf("it is %+v", found)
+				t.Errorf("the data directory is %+v", found)
 			}
 			c.SetUpstream(t, a)
 			c.MustStart(t)

@@ -50,11 +50,11 @@ func TestPlan(t *testing.T) {
 		{"the primary may be done", "a:15.18/15.18 b:15.17/15.18", "standbys [b]"},
 		{"a lost standby may run anything", "a:15.17/15.18 b:15.17/15.18 c", "standbys [b], then a; ramd on node c is unreachable: start it, or remove the node from the spec"},
 		{"a single server restarts in place", "a:15.17/15.18", "standbys [], then a in place"},
-		{"a lost standby may take over later", "a:15.17/15.18 b", "standbys [], then a; ramd on node b is unreachable: start it, or remove the node from the spec"},
+		{"a lost standby may be promoted later", "a:15.17/15.18 b", "standbys [], then a; ramd on node b is unreachable: start it, or remove the node from the spec"},
 		{"every host has the same release", "a:15.17/15.18 b:15.17/15.17", "standbys [], then a; different releases of PostgreSQL are installed: 15.17 on b, 15.18 on a; install the same one on every host first"},
 		{"distributions may differ", "a:15.17/15.18 b:15.17/15.18_(Debian)", "standbys [b], then a"},
 		{"programs that were removed do not start", "a:15.17/15.18 b:15.17/", "standbys [], then a; the PostgreSQL binaries on node b were removed: reinstall them"},
-		{"every ramd says what is installed", "a:15.17/15.18 b:", "standbys [], then a; node b has not reported its installed release of PostgreSQL: retry in a moment"},
+		{"every ramd must report the installed version", "a:15.17/15.18 b:", "standbys [], then a; node b has not reported its installed release of PostgreSQL: retry in a moment"},
 	} {
 		u := minorupgrade.PlanOf(servers(t, c.servers))
 		got := fmt.Sprintf("standbys %s", u.Standbys)

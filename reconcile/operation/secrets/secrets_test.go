@@ -31,13 +31,13 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 			"secrets/use [node c to receive them]: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 0,
 		},
 		{
-			"also a node that is down", accepting,
+			"the new ones wait for a node that is down", accepting,
 			map[string]uint64{"a": 4, "b": 4, "c": 3},
 			"c silent 1m",
 			"secrets/use [ramd on node c to respond, or the node to be removed from the spec]: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 0,
 		},
 		{
-			"then they are used", accepting,
+			"the new ones are used once all nodes accept them", accepting,
 			map[string]uint64{"a": 4, "b": 4, "c": 4},
 			"",
 			"secrets/use !: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 1,
@@ -48,7 +48,7 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 			"",
 			"secrets/forget [node b to receive them]: an operator requested a rotation", 0,
 		},
-		{"and no longer", using, map[string]uint64{"a": 5, "b": 5, "c": 5}, "", "secrets/forget !: an operator requested a rotation", 1},
+		{"the old ones are dropped once no node uses them", using, map[string]uint64{"a": 5, "b": 5, "c": 5}, "", "secrets/forget !: an operator requested a rotation", 1},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			rec, obs := *w.Record, reconciletest.Observe(t, w, c.seen)

@@ -189,10 +189,10 @@ func TestAnAbortedScheduledSwitchoverIsRetried(t *testing.T) {
 		givenUp, at     time.Duration // after its time
 		begins, dropped bool
 	}{
-		{"not at once", 0, 20 * time.Second, false, false},
-		{"after a pause", 0, 30 * time.Second, true, false},
-		{"at its time, whatever was given up before", -time.Second, 0, true, false},
-		{"not for ever", 4 * time.Minute, switchover.Grace + 1, false, true},
+		{"no immediate retry", 0, 20 * time.Second, false, false},
+		{"a retry after a delay", 0, 30 * time.Second, true, false},
+		{"an earlier aborted switchover does not delay it", -time.Second, 0, true, false},
+		{"no retry after the grace period", 4 * time.Minute, switchover.Grace + 1, false, true},
 	} {
 		obs.Postponed = &state.Postponed{At: ten.Add(c.givenUp), Until: ten.Add(c.givenUp + 30*time.Second), Reason: "a transaction runs"}
 		begin, next := decide(t, rec, obs, ten.Add(c.at))

@@ -119,11 +119,11 @@ func TestAServersCertificateIsReplacedInTime(t *testing.T) {
 		at    time.Time
 		want  bool
 	}{
-		{"it is good for a while", c, a, []string{"10.0.0.1"}, now.Add(renewServerAfter - time.Hour), true},
-		{"and replaced long before it ends", c, a, []string{"10.0.0.1"}, now.Add(renewServerAfter + time.Hour), false},
-		{"when the address changes", c, a, []string{"10.0.0.2"}, now, false},
-		{"when the authority changes", c, other, []string{"10.0.0.1"}, now, false},
-		{"when there is none", ServerCertificate{}, a, []string{"10.0.0.1"}, now, false},
+		{"kept until it is due for renewal", c, a, []string{"10.0.0.1"}, now.Add(renewServerAfter - time.Hour), true},
+		{"replaced long before it expires", c, a, []string{"10.0.0.1"}, now.Add(renewServerAfter + time.Hour), false},
+		{"replaced when the address changes", c, a, []string{"10.0.0.2"}, now, false},
+		{"replaced when the CA changes", c, other, []string{"10.0.0.1"}, now, false},
+		{"issued when there is none", ServerCertificate{}, a, []string{"10.0.0.1"}, now, false},
 	} {
 		if got := test.cert.Serves(test.by, test.names, test.at); got != test.want {
 			t.Errorf("%s: %t", test.rule, got)
@@ -202,11 +202,11 @@ func TestServerMustPresentItsCertificate(t *testing.T) {
 		shown *ServerCertificate
 		want  string
 	}{
-		{"its own", &c, ""},
-		{"not an older one", &newer, ErrOtherCertificate.Error()},
-		{"not that of another host", &elsewhere, "10.0.0.1"},
-		{"not that of another cluster", &foreign, "unknown authority"},
-		{"and not none", nil, ErrNoTLS.Error()},
+		{"the server's own certificate", &c, ""},
+		{"a different certificate of the same host", &newer, ErrOtherCertificate.Error()},
+		{"a certificate of another host", &elsewhere, "10.0.0.1"},
+		{"a certificate of another cluster", &foreign, "unknown authority"},
+		{"no certificate", nil, ErrNoTLS.Error()},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			listener, err := net.Listen("tcp", "127.0.0.1:0")

@@ -26,7 +26,7 @@ func TestATokenIsShownToItsClusterOnly(t *testing.T) {
 		{"a ramd of the cluster", token, serve(t, b), "nobody"},
 		{"while the cluster's secret is replaced", token, serve(t, credentials("demo", "b", secretB, secretA)), "nobody"},
 		{"another cluster", token, serve(t, credentials("demo", "b", secretB)), "copy admin.token"},
-		{"who speaks no TLS", token, strings.TrimPrefix(impostor.URL, "http://"), "as a ramd of the cluster"},
+		{"a server without TLS", token, strings.TrimPrefix(impostor.URL, "http://"), "as a ramd of the cluster"},
 		{"a token of an earlier version", "token", serve(t, b), "nobody"},
 	} {
 		scheme, transport := ForToken(c.token)
@@ -61,9 +61,9 @@ func TestTokenHasItsOwnCA(t *testing.T) {
 		by   *Credentials
 		want string
 	}{
-		{"a ramd that knows the token", knows(credentials("demo", "b", secretA)), "nobody"},
+		{"a ramd that has the token", knows(credentials("demo", "b", secretA)), "nobody"},
 		{"when the cluster has another secret", knows(credentials("demo", "b", secretB)), "nobody"},
-		{"a ramd that does not know it", credentials("demo", "b", secretA), "as a ramd of the cluster"},
+		{"a ramd that lacks the token", credentials("demo", "b", secretA), "as a ramd of the cluster"},
 	} {
 		scheme, transport := ForToken(JoinToken("token", ca))
 		if got := ask(t, transport, scheme+"://"+serve(t, c.by)); !strings.Contains(got, c.want) {

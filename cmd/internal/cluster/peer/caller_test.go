@@ -26,7 +26,7 @@ func TestOnlyMembersMaySetForwardingHeaders(t *testing.T) {
 		want        string
 	}{
 		{"a member that forwards a request of node c", transport.MemberScheme, member, "c 10.0.0.9:1 a"},
-		{"a stranger", transport.Scheme, members.HTTP.Transport, " - -"},
+		{"an unauthenticated client", transport.Scheme, members.HTTP.Transport, " - -"},
 	} {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, c.scheme+"://"+r.node().Addr, nil)
 		if err != nil {

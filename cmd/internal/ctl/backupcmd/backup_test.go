@@ -265,8 +265,8 @@ func TestClaimNeedsConfirmation(t *testing.T) {
 		output string
 	}{
 		{"it is this cluster's", api.ClaimRepositoryResponse{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},
-		{"nobody can be asked", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, nil, 1, false, "--auto-approve"},
-		{"with the word", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, []string{"--auto-approve"}, 0, true, "now belongs to this cluster"},
+		{"no prompt is possible", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, nil, 1, false, "--auto-approve"},
+		{"with --auto-approve", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, []string{"--auto-approve"}, 0, true, "now belongs to this cluster"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			f := newCluster(t)

@@ -143,9 +143,9 @@ func TestBackupCreateOutcomes(t *testing.T) {
 			nil, 1, follow.Cancelled,
 			"was cancelled by bob@desk after 3.0s: it does not appear in ramctrl backup list",
 		},
-		{"nobody watches", []any{running}, []string{"--detach"}, 0, follow.Detached, "Follow it with: ramctrl backup jobs --follow 12. Cancel it with: ramctrl backup cancel 12"},
-		{"time is up", []any{running}, []string{"--timeout", "5s"}, 1, follow.TimedOut, "did not finish before --timeout, and continues. Follow it with: ramctrl backup jobs --follow 12"},
-		{"a new leader has not read of it yet", []any{unknown, unknown, backupDone()}, nil, 0, follow.Done, ""},
+		{"the job is not followed", []any{running}, []string{"--detach"}, 0, follow.Detached, "Follow it with: ramctrl backup jobs --follow 12. Cancel it with: ramctrl backup cancel 12"},
+		{"the timeout expires", []any{running}, []string{"--timeout", "5s"}, 1, follow.TimedOut, "did not finish before --timeout, and continues. Follow it with: ramctrl backup jobs --follow 12"},
+		{"a new leader has not loaded the job yet", []any{unknown, unknown, backupDone()}, nil, 0, follow.Done, ""},
 		{"it stays unknown", []any{unknown}, nil, 1, follow.Unknown, "there is no job 12: see ramctrl backup jobs"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

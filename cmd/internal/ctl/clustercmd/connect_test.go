@@ -22,12 +22,12 @@ func TestDSNNamesEveryNodeWithData(t *testing.T) {
 		version int
 		want    string
 	}{
-		"to write":                 {nil, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=read-write&tcp_user_timeout=5000\n"},
-		"to read":                  {[]string{"--read-only"}, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=prefer-standby&tcp_user_timeout=5000\n"},
-		"to read with an old one":  {[]string{"--read-only"}, 13, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=any&tcp_user_timeout=5000\n"},
-		"through poolers":          {[]string{"--pooled"}, 15, "postgresql://10.0.0.11:6432,10.0.0.12:6432/postgres?connect_timeout=2&tcp_user_timeout=5000\n"},
-		"through poolers, to read": {[]string{"--pooled", "--read-only"}, 15, "postgresql://10.0.0.11:6433,10.0.0.12:6433/postgres?connect_timeout=2&tcp_user_timeout=5000\n"},
-		"as somebody": {
+		"read-write":                 {nil, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=read-write&tcp_user_timeout=5000\n"},
+		"read-only":                  {[]string{"--read-only"}, 15, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=prefer-standby&tcp_user_timeout=5000\n"},
+		"read-only on PostgreSQL 13": {[]string{"--read-only"}, 13, "postgresql://10.0.0.11:5432,10.0.0.12:5432/postgres?connect_timeout=2&target_session_attrs=any&tcp_user_timeout=5000\n"},
+		"through poolers":            {[]string{"--pooled"}, 15, "postgresql://10.0.0.11:6432,10.0.0.12:6432/postgres?connect_timeout=2&tcp_user_timeout=5000\n"},
+		"read-only through poolers":  {[]string{"--pooled", "--read-only"}, 15, "postgresql://10.0.0.11:6433,10.0.0.12:6433/postgres?connect_timeout=2&tcp_user_timeout=5000\n"},
+		"as a given user": {
 			[]string{"--user", "a b", "--dbname", "orders"},
 			15,
 			"postgresql://a%20b@10.0.0.11:5432,10.0.0.12:5432/orders?connect_timeout=2&target_session_attrs=read-write&tcp_user_timeout=5000\n",
@@ -168,9 +168,9 @@ func TestClientsCheckServersThatHaveCertificates(t *testing.T) {
 		uri         string
 		environ     []string
 	}{
-		{"with the authorities beside the token", copied, true, "&sslmode=verify-full&sslrootcert=" + caFile + "&", []string{"PGSSLMODE=verify-full", "PGSSLROOTCERT=" + caFile}},
-		{"not without them, which the operator is told", alone, true, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
-		{"not when ramd leaves TLS to operators", copied, false, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
+		{"verifies with the CA file beside the token", copied, true, "&sslmode=verify-full&sslrootcert=" + caFile + "&", []string{"PGSSLMODE=verify-full", "PGSSLROOTCERT=" + caFile}},
+		{"warns if there is no CA file", alone, true, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
+		{"does not verify if ramd does not manage TLS", copied, false, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			f := newCluster(t)

@@ -79,7 +79,7 @@ func TestOnlyProcessesOfTheDevClusterAreSignalled(t *testing.T) {
 		{"a pooler that logs elsewhere", filepath.Join(root, "pgbouncer.log"), []string{"ramd", "pooler", "write"}, ""},
 		{"a program that builds a data directory there", "", []string{"/usr/bin/initdb", "x", "--pgdata=" + data}, program},
 		{"a program that builds a data directory elsewhere", "", []string{"/usr/bin/initdb", "x", "--pgdata=" + root}, ""},
-		{"somebody who reads a log there", "", []string{"less", "x", p.log("a")}, ""},
+		{"a process that reads a log there", "", []string{"less", "x", p.log("a")}, ""},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			pid := standIn(t, test.stderr, test.argv...)

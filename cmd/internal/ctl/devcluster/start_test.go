@@ -26,10 +26,10 @@ func TestRamdProgramIsBesideRamctrlOrInPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, test := range []struct{ rule, ramctrl, path, want string }{
-		{"the one beside wins", "both/ramctrl", at("path"), "both/ramd"},
-		{"beside is where a link to ramctrl leads", "ramctrl", at("path"), "both/ramd"},
-		{"then PATH", "alone/ramctrl", at("nowhere") + ":" + at("path"), "path/ramd"},
-		{"what is not executable does not count", "alone/ramctrl", at("plain") + ":" + at("folder") + ":" + at("path"), "path/ramd"},
+		{"the ramd beside ramctrl takes precedence", "both/ramctrl", at("path"), "both/ramd"},
+		{"a link to ramctrl is resolved first", "ramctrl", at("path"), "both/ramd"},
+		{"PATH is the fallback", "alone/ramctrl", at("nowhere") + ":" + at("path"), "path/ramd"},
+		{"entries that are not executable are skipped", "alone/ramctrl", at("plain") + ":" + at("folder") + ":" + at("path"), "path/ramd"},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			got, err := findRamd(at(test.ramctrl), test.path)

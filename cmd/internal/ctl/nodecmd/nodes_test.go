@@ -23,17 +23,17 @@ func TestRestartAndReinitNeedConfirmation(t *testing.T) {
 		request string
 		nodes   []string
 	}{
-		"restart of all":         {[]string{"restart"}, "yes\n", 0, "Clients of the primary a are disconnected", "POST /restart", nil},
-		"restart of a standby":   {[]string{"restart", "b"}, "yes\n", 0, "Restart PostgreSQL on b of cluster demo?", "POST /restart", []string{"b"}},
-		"restart declined":       {[]string{"restart"}, "no\n", 1, "", "", nil},
-		"restart of nobody":      {[]string{"restart", "z"}, "yes\n", 2, "", "", nil},
-		"reload asks nothing":    {[]string{"reload"}, "", 0, "Run 7:", "POST /reload", nil},
-		"reinit says what goes":  {[]string{"reinit", "b"}, "yes\n", 0, "Replace the data of node b of cluster demo (running, at 0/5000000)", "POST /reinit", []string{"b"}},
-		"reinit of the primary":  {[]string{"reinit", "a"}, "yes\n", 1, "", "", nil},
-		"reinit declined":        {[]string{"reinit", "b"}, "\n", 1, "", "", nil},
-		"approved beforehand":    {[]string{"reinit", "b", "--auto-approve"}, "", 0, "Done", "POST /reinit", []string{"b"}},
-		"detached from the run":  {[]string{"reload", "--detach"}, "", 0, "ramctrl apply --follow 7", "POST /reload", nil},
-		"told as data when done": {[]string{"reload", "-o", "json"}, "", 0, `"outcome": "done"`, "POST /reload", nil},
+		"restart of all":                    {[]string{"restart"}, "yes\n", 0, "Clients of the primary a are disconnected", "POST /restart", nil},
+		"restart of a standby":              {[]string{"restart", "b"}, "yes\n", 0, "Restart PostgreSQL on b of cluster demo?", "POST /restart", []string{"b"}},
+		"restart declined":                  {[]string{"restart"}, "no\n", 1, "", "", nil},
+		"restart of an unknown node":        {[]string{"restart", "z"}, "yes\n", 2, "", "", nil},
+		"reload does not prompt":            {[]string{"reload"}, "", 0, "Run 7:", "POST /reload", nil},
+		"reinit shows the data it replaces": {[]string{"reinit", "b"}, "yes\n", 0, "Replace the data of node b of cluster demo (running, at 0/5000000)", "POST /reinit", []string{"b"}},
+		"reinit of the primary":             {[]string{"reinit", "a"}, "yes\n", 1, "", "", nil},
+		"reinit declined":                   {[]string{"reinit", "b"}, "\n", 1, "", "", nil},
+		"approved beforehand":               {[]string{"reinit", "b", "--auto-approve"}, "", 0, "Done", "POST /reinit", []string{"b"}},
+		"detached from the run":             {[]string{"reload", "--detach"}, "", 0, "ramctrl apply --follow 7", "POST /reload", nil},
+		"JSON output when done":             {[]string{"reload", "-o", "json"}, "", 0, `"outcome": "done"`, "POST /reload", nil},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {

@@ -94,8 +94,8 @@ func TestApplyNeedsConfirmation(t *testing.T) {
 		says    string
 	}{
 		"no terminal":          {onePlan("x"), nil, nil, 1, "add --auto-approve to skip the prompt"},
-		"the answer is no":     {onePlan("x"), &no, nil, 1, "not confirmed: nothing was changed"},
-		"the answer is y":      {onePlan("x"), &short, nil, 1, "not confirmed: nothing was changed"},
+		"the user enters no":   {onePlan("x"), &no, nil, 1, "not confirmed: nothing was changed"},
+		"the user enters y":    {onePlan("x"), &short, nil, 1, "not confirmed: nothing was changed"},
 		"it destroys":          {destructive, nil, []string{"--auto-approve"}, 1, "add --allow-destroy to proceed"},
 		"it is refused":        {rejected, nil, []string{"--auto-approve"}, 1, "the cluster rejected this spec"},
 		"all of it is blocked": {blocked, nil, []string{"--auto-approve"}, 1, "nothing can be changed now"},

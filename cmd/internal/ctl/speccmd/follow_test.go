@@ -112,13 +112,13 @@ func TestFollowOutcomes(t *testing.T) {
 			stdout: "run 7 was superseded; following run 8, which has a new plan\n" +
 				"  done  1. write and load the configuration of b [1.2s]\nDone: run 8 of revision 4",
 		},
-		"time is up": {
+		"the timeout expires": {
 			script: follows{{0, running}},
 			args:   []string{"--timeout", "90s"},
 			code:   1,
 			stderr: "run 7 did not finish before --timeout, and continues. Follow it again with: ramctrl apply --follow 7",
 		},
-		"a run that is not known yet is asked for again": {
+		"a run that is not known yet is polled again": {
 			script: follows{{0, ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no run 7"}}, {2, done}},
 			stdout: "Done",
 		},
@@ -127,7 +127,7 @@ func TestFollowOutcomes(t *testing.T) {
 			code:   1,
 			stderr: "ramctrl: there is no run 7\n",
 		},
-		"a long step is told about now and then": {
+		"a long step is reported periodically": {
 			script: follows{{0, running}, {25, done}},
 			stdout: strings.Repeat("  ...   1. write and load the configuration of b [1.2s]\n", 2) + "  done  1. write",
 		},

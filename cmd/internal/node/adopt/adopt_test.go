@@ -14,9 +14,9 @@ func TestFailedAdoptionIsRetriedInALaterRun(t *testing.T) {
 		assignedIn uint64
 		want       string
 	}{
-		{"not with the assignment that has failed", Original{Failed: reason, RolledBack: true, Run: 3}, 3, reason},
-		{"with one of a later run", Original{Failed: reason, RolledBack: true, Run: 3}, 4, ""},
-		{"not before the rollback is complete", Original{Failed: reason, Run: 3}, 4, reason},
+		{"no retry with the assignment that failed", Original{Failed: reason, RolledBack: true, Run: 3}, 3, reason},
+		{"a retry with the assignment of a later run", Original{Failed: reason, RolledBack: true, Run: 3}, 4, ""},
+		{"no retry before the rollback is complete", Original{Failed: reason, Run: 3}, 4, reason},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if got, _ := c.former.failureFor(state.Adoption{Run: c.assignedIn}); got != c.want {

@@ -33,9 +33,9 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 	}{
 		{"the host and the node", "10.0.0.1", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
 		{"the previous address, while the node moves", "10.0.0.9", ours, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
-		{"also while the authority is replaced", "10.0.0.9", before, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
-		{"not that of another node", "10.0.0.2", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
-		{"not with a certificate that somebody has made", "10.0.0.2", theirs, []string{"10.0.0.2", "a"}, []string{"10.0.0.1", "a"}},
+		{"while the CA is being replaced", "10.0.0.9", before, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
+		{"not another node's certificate", "10.0.0.2", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
+		{"not a forged certificate", "10.0.0.2", theirs, []string{"10.0.0.2", "a"}, []string{"10.0.0.1", "a"}},
 	} {
 		current, err := c.signer.IssueServer(c.contains, time.Now(), transport.Replaced{})
 		if err != nil {

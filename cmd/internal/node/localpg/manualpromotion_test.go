@@ -30,7 +30,7 @@ func TestAReturningNodeKeepsWALByTheLatestFailover(t *testing.T) {
 		want        string
 	}{
 		{"nothing after a failover with a sync quorum", before, record(3, 9, chosen("a", "b", false)), ""},
-		{"what an operator gave up", during, record(3, 9, chosen("a", "b", true)), kept},
+		{"writes whose loss an operator accepted", during, record(3, 9, chosen("a", "b", true)), kept},
 		{"all if the log does not arrive", during, during, kept},
 	} {
 		t.Run(c.rule, func(t *testing.T) {

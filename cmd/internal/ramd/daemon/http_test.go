@@ -54,7 +54,7 @@ func TestHealthPortIsLeftToPatroniUntilAdoption(t *testing.T) {
 	}{
 		{"a new cluster", state.Record{}, plain, true},
 		{"nothing is applied yet", state.Record{}, &existing, false},
-		{"it is being taken over", state.Record{Spec: &existing}, plain, false},
+		{"it is being adopted", state.Record{Spec: &existing}, plain, false},
 		{"it is ram's", state.Record{Spec: &existing, SystemID: 7}, &existing, true},
 	} {
 		if port, isOurs := healthPort(&c.rec, c.started, "a"); port != 8008 || isOurs != c.want {

@@ -58,12 +58,12 @@ func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
 		after      time.Duration
 		knowsRules bool
 	}{
-		"a health check waits while Raft is opened again":               {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
-		"a request with a token waits too":                              {errOldTimeouts, time.Second, status, 200, "", time.Second, true},
-		"a health check times out":                                      {errOldTimeouts, time.Minute, check, 503, "", interruptionTimeout, true},
-		"a request that times out is not told that there is no cluster": {errOldTimeouts, time.Minute, status, 503, "this ramd is starting", interruptionTimeout, true},
-		"a removed node responds to health checks at once":              {errRemoved, time.Minute, check, 503, "", 0, false},
-		"a node that was removed has no cluster":                        {errRemoved, time.Minute, status, 503, "has not been formed", 0, false},
+		"a health check waits while Raft is opened again":            {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
+		"a request with a token waits too":                           {errOldTimeouts, time.Second, status, 200, "", time.Second, true},
+		"a health check times out":                                   {errOldTimeouts, time.Minute, check, 503, "", interruptionTimeout, true},
+		"a request that times out does not report a missing cluster": {errOldTimeouts, time.Minute, status, 503, "this ramd is starting", interruptionTimeout, true},
+		"a removed node responds to health checks at once":           {errRemoved, time.Minute, check, 503, "", 0, false},
+		"a node that was removed has no cluster":                     {errRemoved, time.Minute, status, 503, "has not been formed", 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

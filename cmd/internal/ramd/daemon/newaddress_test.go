@@ -50,10 +50,10 @@ func TestAMovingMemberIsDialedAtItsNextAddress(t *testing.T) {
 		want           []string
 	}{
 		{"it has not moved", at("10.0.0.2"), at("10.0.0.2"), []string{"10.0.0.2:7400"}},
-		{"the spec in force moves it", at("10.0.0.7"), at("10.0.0.2"), []string{"10.0.0.2:7400", "10.0.0.7:7400"}},
+		{"the current spec moves it", at("10.0.0.7"), at("10.0.0.2"), []string{"10.0.0.2:7400", "10.0.0.7:7400"}},
 		{"it moved before its spec could be applied", at("10.0.0.2"), at("10.0.0.7"), []string{"10.0.0.2:7400", "10.0.0.7:7400"}},
 		{"both specs move it", at("10.0.0.7"), at("10.0.0.7"), []string{"10.0.0.2:7400", "10.0.0.7:7400"}},
-		{"there is no spec in force", nil, at("10.0.0.2"), []string{"10.0.0.2:7400"}},
+		{"there is no current spec", nil, at("10.0.0.2"), []string{"10.0.0.2:7400"}},
 		{"it is being removed", &spec.Cluster{}, &spec.Cluster{}, []string{"10.0.0.2:7400"}},
 	} {
 		if diff := cmp.Diff(c.want, addressesOf("b", "10.0.0.2:7400", raftPort, c.inForce, c.start)); diff != "" {

@@ -21,12 +21,12 @@ func TestConnectionEviction(t *testing.T) {
 		open string // the client of each connection; upper case has sent a request, and ! follows a new one
 		want int
 	}{
-		"the oldest":                             {"abc", 0},
-		"of the client with most":                {"abbc", 1},
-		"that has said nothing":                  {"ABc", 2},
-		"also if another has more that have":     {"AAAbA", 3},
-		"only without these, one that has asked": {"ABB", 1},
-		"and not one that has just been made":    {"c!ABB", 2},
+		"the oldest connection":                                 {"abc", 0},
+		"from the client with the most connections":             {"abbc", 1},
+		"one without a request first":                           {"ABc", 2},
+		"one without a request even if another client has more": {"AAAbA", 3},
+		"one with a request only as a last resort":              {"ABB", 1},
+		"never a new connection":                                {"c!ABB", 2},
 	} {
 		var open []connection
 		for i := range len(c.open) {

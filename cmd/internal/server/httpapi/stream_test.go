@@ -86,8 +86,8 @@ func TestStreamOfEvents(t *testing.T) {
 		want    string
 		seconds int
 	}{
-		{"goes on for as long as the client wants", feed{}, []string{"Authorization", "Bearer viewer"}, 200, all, 100},
-		{"goes on where a browser has left it", feed{}, []string{"Authorization", "Bearer viewer", "Last-Event-ID", "1"}, 200, "retry: 1000\n\n" + strings.Repeat(silence, 3) + second + strings.Repeat(silence, 2), 100},
+		{"continues until the client disconnects", feed{}, []string{"Authorization", "Bearer viewer"}, 200, all, 100},
+		{"resumes after a browser's last event", feed{}, []string{"Authorization", "Bearer viewer", "Last-Event-ID", "1"}, 200, "retry: 1000\n\n" + strings.Repeat(silence, 3) + second + strings.Repeat(silence, 2), 100},
 		{"has the token of a browser in a cookie", feed{}, []string{"Cookie", "ramd_token=viewer"}, 200, all, 100},
 		{"ends when the token is revoked", feed{revoked: 20 * time.Second}, []string{"Authorization", "Bearer viewer"}, 200, "retry: 1000\n\n" + first + silence, 30},
 		{"needs a token", feed{}, nil, 401, "", 0},

@@ -126,11 +126,11 @@ func TestReplicationLag(t *testing.T) {
 		known  bool
 	}{
 		{"a primary has none", pg.Server{LSN: 5}, 0, true},
-		{"a standby that has replayed all has none, however old that is", pg.Server{Recovery: true, Receiver: streaming, LSN: 5, ReplayLSN: 5, ReplayedAt: now.Add(-time.Hour)}, 0, true},
+		{"a standby that has replayed everything has no lag, however old the last commit", pg.Server{Recovery: true, Receiver: streaming, LSN: 5, ReplayLSN: 5, ReplayedAt: now.Add(-time.Hour)}, 0, true},
 		{"one that has not lags", pg.Server{Recovery: true, Receiver: streaming, LSN: 6, ReplayLSN: 5, ReplayedAt: now.Add(-time.Minute)}, time.Minute, true},
 		{"one that is cut off lags more and more", pg.Server{Recovery: true, LSN: 5, ReplayLSN: 5, ReplayedAt: now.Add(-time.Minute)}, time.Minute, true},
-		{"one that has replayed nothing does not know", pg.Server{Recovery: true, LSN: 5, ReplayLSN: 5}, 0, false},
-		{"a stopped one does not know", pg.Server{State: pg.ServerStopped}, 0, false},
+		{"the lag is unknown before any replay", pg.Server{Recovery: true, LSN: 5, ReplayLSN: 5}, 0, false},
+		{"the lag of a stopped standby is unknown", pg.Server{State: pg.ServerStopped}, 0, false},
 	} {
 		if c.server.State == "" {
 			c.server.State = pg.ServerRunning

@@ -170,7 +170,7 @@ func TestCredentialsAreFoundWhereTheCommandLineFindsThem(t *testing.T) {
 	container := "AWS_CONTAINER_AUTHORIZATION_TOKEN=pass AWS_CONTAINER_CREDENTIALS_FULL_URI=" + server.URL
 	for _, test := range []struct{ rule, environment, query, key, failure string }{
 		{rule: "the environment is first", environment: staticKeys + " AWS_PROFILE=static", key: "from-env"},
-		{rule: "but a profile in the URL is before it", environment: staticKeys, query: "profile=static", key: "from-config"},
+		{rule: "a profile in the URL takes precedence over the environment", environment: staticKeys, query: "profile=static", key: "from-config"},
 		{rule: "a profile of the environment", environment: "AWS_PROFILE=both", key: "from-credentials"},
 		{rule: "a missing profile", query: "profile=none", failure: "profile, none"},
 		{rule: "a role of a profile", query: "profile=role", key: "from-config+" + role + "+42"},
@@ -182,7 +182,7 @@ func TestCredentialsAreFoundWhereTheCommandLineFindsThem(t *testing.T) {
 		{rule: "the role of a container", environment: container + "/container", key: "from-container"},
 		{rule: "a missing credential service is no missing object", environment: container + "/missing", failure: "credentials: "},
 		{rule: "the role of the instance is last", key: "from-instance"},
-		{rule: "and can be disabled", environment: "AWS_EC2_METADATA_DISABLED=true", failure: "credentials: "},
+		{rule: "the instance role can be disabled", environment: "AWS_EC2_METADATA_DISABLED=true", failure: "credentials: "},
 		{rule: "anonymous requests need none", environment: "AWS_EC2_METADATA_DISABLED=true", query: "anonymous=true"},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
