@@ -30,7 +30,7 @@ func FuzzServerHandshake(f *testing.F) {
 	f.Fuzz(func(t *testing.T, sent []byte) {
 		conn := &untrustedConn{Reader: bytes.NewReader(sent)}
 		if _, err := b.serverHandshake(conn); err == nil {
-			t.Errorf("%q is let in", sent)
+			t.Errorf("%q is accepted", sent)
 		}
 		if n := conn.answer.Len(); n > 2+nonceSize+proofSize+1 {
 			t.Errorf("the response has %d bytes", n)

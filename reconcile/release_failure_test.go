@@ -171,7 +171,7 @@ func TestReleaseContinuesWithoutALostStandby(t *testing.T) {
 	c.act()
 	c.change("c", lost)
 	if began := c.lead(); len(began) > 0 {
-		t.Errorf("%q begin while c may come back", began)
+		t.Errorf("%q begin while c may return", began)
 	}
 	c.change("c", func(v *state.NodeView) { v.SinceReport = time.Hour })
 	if began := c.lead(); !slices.Equal(began, []string{"release/c", "release/a"}) {

@@ -75,7 +75,7 @@ func TestAlertsAndDashboard(t *testing.T) {
 	})
 	c.Start(lost)
 	c.CheckHealthy()
-	c.Until("only the failover is left when all is well", cluster.Timeout, func() bool {
+	c.Until("only the failover alert remains once the cluster is healthy", cluster.Timeout, func() bool {
 		firing := p.firing()
 		delete(firing, "RamDiskFillsUp") // depends on the test machine's disk
 		return len(firing) == 1 && firing["RamFailover"] != ""

@@ -136,7 +136,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 			t.Errorf("the old primary %s keeps %d data directories, want one more than %d", fore, kept, before)
 		}
 	})
-	c.Part("ramd and PostgreSQL do without the files in run/ until they are there again", func(t *testing.T) {
+	c.Part("ramd and PostgreSQL keep working without the files in run/ until they are re-created", func(t *testing.T) {
 		primary := primaryOf(c)
 		started := c.StartedAt(threeNodes.Nodes...)
 		for _, node := range []string{others(threeNodes.Nodes, primary)[0], primary} {

@@ -46,7 +46,7 @@ func BenchmarkApplyThreeEmptyNodes(b *testing.B) {
 	}
 	b.Run("median", func(b *testing.B) {
 		if len(applied) == 0 {
-			b.Skip("no pair was asked for")
+			b.Skip("no pair was requested")
 		}
 		for b.Loop() {
 			slices.Sort(applied)

@@ -75,7 +75,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 		c.Start("b")
 		c.Await("node b reports why it does not start", func(now status.Status) error {
 			if text := fmt.Sprintf("%+v", now); !strings.Contains(text, "is not an allowed location for a data directory") {
-				return fmt.Errorf("it says %s", text)
+				return fmt.Errorf("the output is %s", text)
 			}
 			return nil
 		})

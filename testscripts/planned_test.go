@@ -26,9 +26,9 @@ func planIn(t *testing.T, c *cluster.Cluster, in time.Duration, flags ...string)
 
 // handedOver waits until a node is the primary and the cluster has converged.
 func handedOver(c *cluster.Cluster, to string) status.Status {
-	return c.Await("node "+to+" is the primary, and nothing is planned any more", func(s status.Status) error {
+	return c.Await("node "+to+" is the primary, and no switchover is scheduled", func(s status.Status) error {
 		if s.Primary != to || s.Scheduled != nil {
-			return fmt.Errorf("primary %q, planned %+v", s.Primary, s.Scheduled)
+			return fmt.Errorf("primary %q, scheduled %+v", s.Primary, s.Scheduled)
 		}
 		return cluster.Converged(s)
 	})
@@ -43,7 +43,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 		at := planIn(t, c, switchoverLead, "--to", to)
 		s, _ := c.Status()
 		if s.Scheduled == nil || s.Scheduled.To != to || !s.Scheduled.At.Equal(at) {
-			t.Errorf("status has planned %+v", s.Scheduled)
+			t.Errorf("status shows the scheduled switchover %+v", s.Scheduled)
 		}
 		checkContains(t, c.CtlOK("status"), "scheduled: a switchover to "+to+" at "+at.Format("2006-01-02 15:04:05"))
 		leader := c.Leader()
@@ -85,7 +85,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 		}
 		c.Start(to)
 		if s := c.AwaitConverged(); s.Term != before.Term || s.Primary != before.Primary || s.Scheduled != nil {
-			t.Errorf("primary %s of term %d after %s of %d, planned %+v", s.Primary, s.Term, before.Primary, before.Term, s.Scheduled)
+			t.Errorf("primary %s of term %d after %s of %d, scheduled %+v", s.Primary, s.Term, before.Primary, before.Term, s.Scheduled)
 		}
 	})
 	c.Part("a scheduled switchover can be replaced and cancelled", func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 		checkContains(t, c.CtlOK("switchover", "--cancel"), "Cancelled: a switchover at ")
 		c.AwaitEvent(seq, "is cancelled")
 		if s := c.AwaitConverged(); s.Scheduled != nil || s.Term != before.Term {
-			t.Errorf("planned %+v, term %d after %d", s.Scheduled, s.Term, before.Term)
+			t.Errorf("scheduled %+v, term %d after %d", s.Scheduled, s.Term, before.Term)
 		}
 		r := c.Ctl("switchover", "--cancel")
 		if err := failedWith(r, "no switchover is scheduled"); err != nil {
@@ -117,7 +117,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 			t.Error(err)
 		}
 		if s, _ := c.Status(); s.Scheduled != nil || c.LastEvent() != seq {
-			t.Errorf("planned %+v, events %+v", s.Scheduled, c.Since(seq))
+			t.Errorf("scheduled %+v, events %+v", s.Scheduled, c.Since(seq))
 		}
 	})
 	clientsNoticeNoPlannedChange(t, c)

@@ -123,7 +123,7 @@ func clientsReadAtStandbys(c *cluster.Cluster) func(t *testing.T) {
 		for _, node := range standbys {
 			c.Exec(node, "SELECT pg_wal_replay_resume()")
 		}
-		r.await("they come back", atHome)
+		r.await("the readers return", atHome)
 
 		c.CtlOK("switchover", "--to", standbys[0], "--auto-approve")
 		c.AwaitConverged()

@@ -170,7 +170,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 		s.close(t, c)
 	})
 	c.Part("clients of read_port read at a standby that is not far behind", clientsReadAtStandbys(c))
-	c.Part("they go to the primary when the standbys are lost, and come back", readersOfLostStandbys(c))
+	c.Part("readers move to the primary when the standbys are lost, and return", readersOfLostStandbys(c))
 	c.Part("the poolers' login function does not lend its privileges", func(t *testing.T) {
 		connectPooled(t, c, "a").Close(t.Context()) // ensures that the function exists
 		conn := c.ConnectTo(c.AwaitConverged().Primary, "shop")

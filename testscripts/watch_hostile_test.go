@@ -95,7 +95,7 @@ func (w *watched) withstandHostileFiles(spec string) {
 		}
 	})
 
-	w.Part("all is well when the files are in order again", func(t *testing.T) {
+	w.Part("the problem clears when the files are repaired", func(t *testing.T) {
 		revision := w.revision()
 		w.write(t, spec, abc...)
 		w.awaitAgreement()

@@ -19,7 +19,7 @@ func testClaim(t *testing.T, c Config) {
 	copied := Owner{Cluster: "copy", ClusterID: "2", SystemID: 7}
 	other := Owner{Cluster: "other", ClusterID: "3", SystemID: 8}
 	_, err := r.Owner(ctx)
-	wantError(t, "the owner of what nobody has claimed", err, ErrNotFound)
+	wantError(t, "the owner of an unclaimed repository", err, ErrNotFound)
 	if err := r.Claim(ctx, Owner{Cluster: "unknown", ClusterID: "1"}); err == nil {
 		t.Error("a claim without a system identifier is accepted")
 	}
@@ -41,7 +41,7 @@ func testClaim(t *testing.T, c Config) {
 	if err := r.TransferOwnership(ctx, copied); err != nil {
 		t.Error(err)
 	}
-	wantError(t, "a claim after being taken over", r.Claim(ctx, mine), ErrForeign)
+	wantError(t, "a claim after another cluster has claimed the repository", r.Claim(ctx, mine), ErrForeign)
 }
 
 func testClaimRace(t *testing.T, c Config) {

@@ -38,7 +38,7 @@ type process struct {
 	// stopFollowing stops the goroutine that waits for the primary in awaited; nil if there is none.
 	stopFollowing context.CancelFunc
 	awaited       awaited
-	// watched are the settings with which that goroutine selects a standby instead, and progress is the servers'
+	// watched are the settings with which that goroutine selects a standby instead, and progress is the replay
 	// progress that it has observed.
 	watched  Settings
 	progress pooling.Progress

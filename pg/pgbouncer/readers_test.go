@@ -44,7 +44,7 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 		return took < time.Second && readAt("a")
 	})
 
-	pgtest.WaitFor(t, "they come back", func() bool { return readAt("b") })
+	pgtest.WaitFor(t, "the readers return", func() bool { return readAt("b") })
 	runInstead(t, p)
 	c := listenAsPgBouncer(t, s.Config)
 	left := make(chan time.Duration, 1)

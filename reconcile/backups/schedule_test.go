@@ -106,7 +106,7 @@ func TestAScheduledBackupIsDoneOnceAndAtItsTime(t *testing.T) {
 	c.want("when it has just been written", c.look(), "")
 	c.want("before its time", c.at("2026-11-23 01:59:59"), "")
 	c.want("at its time", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
-	c.want("while it goes on", c.at("2026-11-23 02:00:01"), "")
+	c.want("while it runs", c.at("2026-11-23 02:00:01"), "")
 	if c.rec.Job.MaxRate != b.MaxRate {
 		t.Errorf("the rate is %s, want %s", c.rec.Job.MaxRate, b.MaxRate)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// store is a record without replication.
+// store holds the cluster state in memory, without Raft.
 type store struct {
 	mu      sync.Mutex
 	rec     *state.Record

@@ -63,7 +63,7 @@ func TestSubscribedEventsAreDeliveredOnce(t *testing.T) {
 	rec = happen(t, rec, diskFull, nodeGone, backupOff, backupOn)
 	m, after, ok := notify.Next(rec, oncall, rec.Notified["oncall"])
 	if got := messages(m); !ok || got != "a disk of node a is full, job 4 failed" {
-		t.Errorf("told: %s", got)
+		t.Errorf("delivered: %s", got)
 	}
 	if want := "orders: error: a disk of node a is full (no room), 2026-12-20 12:00:00 UTC\norders: error: job 4 failed, 2026-12-20 12:00:00 UTC"; m.Text != want {
 		t.Errorf("%s\nwant\n%s", m.Text, want)
@@ -180,7 +180,7 @@ func TestLeaderlessNodesSendTheSameAlert(t *testing.T) {
 	for _, node := range []string{"a", "b"} {
 		m, ok := notify.Leaderless(rec, spec.NewNotify("oncall"), node, noon)
 		if !ok || m.From != node || !strings.HasPrefix(m.Text, "orders: error: node "+node+" has had no Raft leader for 10s") {
-			t.Errorf("told: %+v", m)
+			t.Errorf("delivered: %+v", m)
 		}
 		text, err := m.Body(spec.NotifyAlertmanager)
 		if err != nil {

@@ -15,7 +15,7 @@ func TestEveryFieldOfAnAssignmentIsRolledOut(t *testing.T) {
 	differ := func(a, b state.Assignment) bool { return !a.Equal(b) }
 	const decided = "changes only with a decision about the primary, which always sends a new assignment"
 	reconciletest.CheckFieldList(t, reconciletest.ComparedFields(state.Assignment{}, differ), map[string]string{
-		"Serial":           "numbers the assignments, and says nothing about what they ask for",
+		"Serial":           "numbers the assignments, and is not part of their content",
 		"Node":             "is the same in all assignments of a node",
 		"Timeline":         decided,
 		"PromoteLSN":       decided,

@@ -25,8 +25,8 @@ func TestFaultsFork(t *testing.T) {
 		part func(c *Cluster)
 	}{
 		{"a standby that was cloned from a standby manually follows, also after a failover", clonedManually},
-		{"a standby that is promoted manually, and writes, comes back when an operator gives these writes up", promotedManually},
-		{"three nodes on three lines: the old primary and one that was promoted manually come back", forkOnThreeNodes},
+		{"a manually promoted standby rejoins when an operator discards its writes", promotedManually},
+		{"three diverged nodes: the old primary and a manually promoted standby rejoin", forkOnThreeNodes},
 		{"a standby whose WAL leads where its data do not gets a new copy", strayHistory},
 	} {
 		c.Part(p.rule, func(*testing.T) { p.part(c) })

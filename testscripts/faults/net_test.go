@@ -90,7 +90,7 @@ func TestNetFaults(t *testing.T) {
 			map[way]bool{{"a", "b"}: true, {"a", "c"}: true, {"b", "a"}: true, {"c", "a"}: true},
 		},
 		{
-			"one way that is cut leaves the pair without answers, and no other",
+			"a one-way cut disconnects only that pair",
 			func() { n.CutOneWay("a", "b") },
 			map[way]bool{{"a", "b"}: true, {"b", "a"}: true},
 		},

@@ -36,7 +36,7 @@ func TestFaultsStandbys(t *testing.T) {
 		{"lag grows during a switchover: the target catches up while the old primary shuts down", lagThatIsMadeUp},
 		{"lag grows during a switchover, and stays: there is a primary in the end", lagThatStays},
 		{"slot lost while the standby is down: re-cloned", slotLost},
-		{"WAL that a rewind needs is gone: cloned anew, and the old copy kept until it streams", rewindWithoutWAL},
+		{"WAL that a rewind needs is gone: re-cloned, and the old copy kept until it streams", rewindWithoutWAL},
 	} {
 		c.Part(p.rule, func(*testing.T) {
 			c.settled()
@@ -200,7 +200,7 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 		}
 	}
 	c.Start(old)
-	c.until("node "+old+" has been cloned anew", func() bool { return c.cloneCount(old) > before })
+	c.until("node "+old+" has been re-cloned", func() bool { return c.cloneCount(old) > before })
 	c.until("the old data directory is removed", func() bool {
 		aside, err := filepath.Glob(c.DataDir(old) + ".ram-aside-*")
 		return err == nil && len(aside) == 0

@@ -66,11 +66,11 @@ func (r Request) URL() string {
 func (r Request) Check(status int, header http.Header, body []byte) error {
 	described := r.Responses.Status(status)
 	if described == nil {
-		return fmt.Errorf("status %d is not described, but %s", status, strings.Join(slices.Sorted(maps.Keys(r.Responses.Map())), ", "))
+		return fmt.Errorf("status %d is not documented; the documented ones are %s", status, strings.Join(slices.Sorted(maps.Keys(r.Responses.Map())), ", "))
 	}
 	content := described.Value.Content.Get(header.Get("Content-Type"))
 	if content == nil {
-		return fmt.Errorf("content of the type %q is not described", header.Get("Content-Type"))
+		return fmt.Errorf("content type %q is not documented", header.Get("Content-Type"))
 	}
 	if _, isText := described.Value.Content["text/plain"]; isText {
 		return nil

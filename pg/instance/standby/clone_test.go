@@ -126,7 +126,7 @@ func TestCloneErrors(t *testing.T) {
 		pgtest.WantError(t, b.Clone(t.Context(), o), nil, "password authentication failed")
 		untouched(t, b, 0)
 	})
-	t.Run("nobody there", func(t *testing.T) {
+	t.Run("unreachable source", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := pgtest.CloneOptions(t, a)
 		o.Source["port"] = strconv.Itoa(pgtest.FreePort(t))

@@ -20,6 +20,6 @@ func TestImpostorSourceGetsNoPassword(t *testing.T) {
 	rewind := n.Rewind(t.Context(), standby.RewindOptions{Generation: 1, Term: 2, Source: source, Password: "secret"})
 	connected, reported := impostor.Clients()
 	if clone == nil || rewind == nil || len(connected) == 0 || len(reported) > 0 {
-		t.Errorf("connected: %v, told the password: %v; %v; %v", connected, reported, clone, rewind)
+		t.Errorf("connected: %v, sent the password: %v; %v; %v", connected, reported, clone, rewind)
 	}
 }

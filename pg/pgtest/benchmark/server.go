@@ -99,7 +99,7 @@ func (s *Server) control(b *testing.B, verb string, args ...string) *exec.Cmd {
 	return Program(b, "pg_ctl", append([]string{verb, "-w", "-D", s.Data()}, args...)...)
 }
 
-// Stop stops the server, so that all its data are on disk.
+// Stop stops the server, so that all its data is on disk.
 func (s *Server) Stop(b *testing.B) {
 	b.Helper()
 	MustRun(b, s.control(b, "stop", "-m", "fast"))

@@ -136,7 +136,7 @@ func TestNonMembersAreServedUnauthenticated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, cert := range map[string]*tls.Certificate{"of another authority": foreign[0].own, "that has expired": expired(t, secretA)} {
+	for name, cert := range map[string]*tls.Certificate{"of another CA": foreign[0].own, "that has expired": expired(t, secretA)} {
 		untrusted := New()
 		untrusted.TLSClientConfig = &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }}
 		// The connection may be closed before the client has read the reason.

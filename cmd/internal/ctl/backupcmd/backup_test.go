@@ -43,7 +43,7 @@ func TestBackupList(t *testing.T) {
 	}
 	f.On("GET /backups", func(_ int, r *http.Request) (any, error) {
 		if r.URL.Query().Get("repository") != "offsite" {
-			return nil, errors.New("another repository is asked for")
+			return nil, errors.New("another repository was requested")
 		}
 		return []api.BackupInfo{}, nil
 	})
@@ -207,7 +207,7 @@ func TestKeygen(t *testing.T) {
 		t.Error("no key in the JSON")
 	}
 	if len(f.Calls()) > 0 {
-		t.Errorf("a cluster was asked: %q", f.Calls())
+		t.Errorf("a cluster was contacted: %q", f.Calls())
 	}
 }
 

@@ -21,7 +21,7 @@ func TestRateMeter(t *testing.T) {
 	}
 	check("nothing seen", 0, 0)
 	report(5, 1000)
-	check("one look tells nothing", 0, 0)
+	check("one sample gives no rate", 0, 0)
 	report(7, 3000)
 	check("from where it was first seen", 1000, 1000)
 	report(7, 3000)

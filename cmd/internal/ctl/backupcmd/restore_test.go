@@ -66,7 +66,7 @@ Done after 1.5s: the work has ended.
 		f.Sent("POST /backup/restore", &sent)
 		wanted := api.RestoreRequest{Repository: "main", Backup: dailyID, Target: state.RecoveryTarget{RestorePoint: "before-migration"}, Node: "a", By: "ann@desk"}
 		if diff := cmp.Diff(wanted, sent); diff != "" || f.Made("POST /backup/restore") != 2 {
-			t.Errorf("what was shown is not what was asked for: %s", diff)
+			t.Errorf("the preview differs from the request: %s", diff)
 		}
 	})
 }

@@ -85,7 +85,7 @@ func TestOnlyProcessesOfTheDevClusterAreSignalled(t *testing.T) {
 			pid := standIn(t, test.stderr, test.argv...)
 			q, ok := p.identify(pid)
 			if ok != (test.want != "") || ok && (q.kind != test.want || q.node != "a") {
-				t.Errorf("judged as %q of node %q (%t), want %q", q.kind, q.node, ok, test.want)
+				t.Errorf("classified as %q of node %q (%t), want %q", q.kind, q.node, ok, test.want)
 			}
 			// Simulate PID reuse.
 			before := process{pid: pid, kind: test.want, node: "a"}

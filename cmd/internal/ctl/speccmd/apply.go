@@ -188,7 +188,7 @@ func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, 
 	return plan, a.Confirm(ctx, "\nApply this plan?", f.AutoApprove)
 }
 
-// notApplied prints the result for a plan that cannot be applied, and returns an error with the message why.
+// notApplied prints the result for a plan that cannot be applied, and returns an error whose text is reason.
 func (a app) notApplied(plan *reconcile.Plan, outcome, reason string) error {
 	result := follow.RunResult{Outcome: outcome, Revision: plan.Base.Revision, Reason: reason, Plan: plan}
 	if err := result.Print(a.App); err != nil {

@@ -169,7 +169,7 @@ func TestAllowDestroyAppliesAWaitingWatchedSpec(t *testing.T) {
 func TestApplyPlansAgainWhenThePlanIsStale(t *testing.T) {
 	for name, who := range map[string]func(*ctltest.Cluster) ctltest.Operator{
 		"approved beforehand": func(f *ctltest.Cluster) ctltest.Operator { return ctltest.Operator{Cluster: f} },
-		"asked again":         func(f *ctltest.Cluster) ctltest.Operator { return ctltest.Typing(f, "yes\nyes\n") },
+		"prompts again":       func(f *ctltest.Cluster) ctltest.Operator { return ctltest.Typing(f, "yes\nyes\n") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -17,7 +17,7 @@ func TestTheLagOfAPartitionedNodeIsUnknown(t *testing.T) {
 				t.Errorf("%s: lag %d, known %v", what, lag, known)
 			}
 		}
-		check("before the first news", 0, false)
+		check("before the first update", 0, false)
 		m.Set(nil, 0x500)
 		check("after it", 0x100, true)
 		time.Sleep(5 * time.Second)

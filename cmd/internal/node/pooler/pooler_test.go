@@ -210,7 +210,7 @@ func TestClientAuthentication(t *testing.T) {
 		{"a role with its password", "app", "secret", true},
 		{"not with another password", "app", "Secret", false},
 		{"no superuser", "postgres", pgtest.Password, false},
-		{"nobody who does not exist", "nobody", "secret", false},
+		{"not an unknown role", "nobody", "secret", false},
 	} {
 		conn, err := h.connect(h.pooler.Port, c.role, c.password)
 		if err == nil {

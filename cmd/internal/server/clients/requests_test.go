@@ -114,8 +114,8 @@ func TestRequestsAreRateLimitedByAddress(t *testing.T) {
 			t.Errorf("Retry-After is %q", after)
 		}
 		want("health checks", s.count(500, "10.1.0.1", "/primary", ""), 500, 0)
-		want("what ramds ask before they are members", s.count(60, "10.1.0.3", peer.PathJoin, ""), 50, 10)
-		want("what members ask", s.count(500, "10.1.0.3", peer.PathLease, ""), 500, 0)
+		want("join requests", s.count(60, "10.1.0.3", peer.PathJoin, ""), 50, 10)
+		want("requests of members", s.count(500, "10.1.0.3", peer.PathLease, ""), 500, 0)
 		want("paths without a version", s.count(60, "10.1.0.4", "/api/cluster/status", ""), 50, 10)
 		want("the host itself", s.count(500, "10.0.0.11", anyRequest, ""), 500, 0)
 		time.Sleep(time.Second)

@@ -88,10 +88,10 @@ func TestStreamOfEvents(t *testing.T) {
 	}{
 		{"continues until the client disconnects", feed{}, []string{"Authorization", "Bearer viewer"}, 200, all, 100},
 		{"resumes after a browser's last event", feed{}, []string{"Authorization", "Bearer viewer", "Last-Event-ID", "1"}, 200, "retry: 1000\n\n" + strings.Repeat(silence, 3) + second + strings.Repeat(silence, 2), 100},
-		{"has the token of a browser in a cookie", feed{}, []string{"Cookie", "ramd_token=viewer"}, 200, all, 100},
+		{"accepts a browser's token in a cookie", feed{}, []string{"Cookie", "ramd_token=viewer"}, 200, all, 100},
 		{"ends when the token is revoked", feed{revoked: 20 * time.Second}, []string{"Authorization", "Bearer viewer"}, 200, "retry: 1000\n\n" + first + silence, 30},
 		{"needs a token", feed{}, nil, 401, "", 0},
-		{"begins after a number", feed{}, []string{"Authorization", "Bearer viewer", "Last-Event-ID", "x"}, 400, "", 0},
+		{"rejects a Last-Event-ID that is not a number", feed{}, []string{"Authorization", "Bearer viewer", "Last-Event-ID", "x"}, 400, "", 0},
 	} {
 		status, text, seconds := stream(t, &c.feed, c.header...)
 		if status != c.status || seconds != c.seconds {
