@@ -59,7 +59,8 @@ func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uin
 	if err != nil {
 		return 0, err
 	}
-	byLSN := w.trustLSNs && size%Size == 0 && mainFork.MatchString(path)
+	// Half a page has the LSN of the whole page. A backup can see one while CREATE DATABASE copies the file.
+	byLSN := w.trustLSNs && size%Size == 0 && f.old.Size%Size == 0 && mainFork.MatchString(path)
 	var tail uint32 // the CRC of a short last block
 	for block, rest := uint32(0), size; rest > 0; {
 		read := w.buffer[:min(rest, int64(len(w.buffer)))]

@@ -144,6 +144,7 @@ func TestPageWithTheSameLSNIsReusedOnlyIfThatIsSafe(t *testing.T) {
 		{"the history is unknown", "base/5/100", page(before, 0, 1), page(before, 0, 2), false, false},
 		{"another LSN", "base/5/100", page(before-8, 0, 1), page(before, 0, 1), true, false},
 		{"the parent's copy may be torn", "base/5/100", page(testStart+8, 0, 1), page(testStart+8, 0, 2), true, false},
+		{"the parent has half of the page", "base/5/100", page(before, 0, 1)[:Size/2], page(before, 0, 2), true, false},
 		{"not logged", "base/5/100", page(1, 0, 1), page(1, 0, 2), true, false},
 		{"all visible", "base/5/100", page(before, 0, 1), page(before, pageAllVisible, 1), true, false},
 		{"the visibility map", "base/5/100_vm", page(before, 0, 1), page(before, 0, 2), true, false},
