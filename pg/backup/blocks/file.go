@@ -36,8 +36,14 @@ const maxFileSize = 256 << 30
 // Blocks returns the length of the file in blocks, of which the last may be short.
 func (f File) Blocks() uint32 { return uint32((f.Size + Size - 1) / Size) }
 
-// checkFile rejects a path that leads outside the data directory, and an impossible size.
+// maxPath limits the length of a path in bytes, as Linux does. The work for a path grows with the square of its depth.
+const maxPath = 4096
+
+// checkFile rejects a path that leads outside the data directory, and an impossible length or size.
 func checkFile(path string, size int64) error {
+	if len(path) > maxPath {
+		return fmt.Errorf("the path %.64q... has %d bytes, but the limit is %d", path, len(path), maxPath)
+	}
 	if path == "." || strings.ContainsRune(path, 0) || !fs.ValidPath(strings.ToValidUTF8(path, "?")) {
 		return fmt.Errorf("the path %q is outside the directory", path)
 	}

@@ -74,6 +74,7 @@ func TestInvalidLineOfAMapIsRejected(t *testing.T) {
 		"a path outside":          {Path: "../x"},
 		"an absolute path":        {Path: "/x"},
 		"an encoded path outside": {Path: "x", HexPath: "2e2e2f78"},
+		"a very deep path":        {Path: string(bytes.Repeat([]byte("a/"), maxPath)) + "x"},
 		"no path":                 {},
 		"a negative size":         {Path: "x", Size: -1},
 		"too many blocks":         {Path: "x", Size: Size, Runs: []int32{2, 0, 0}},
