@@ -15,7 +15,7 @@ import (
 // formatVersion is the format version of the records that this package writes.
 const formatVersion = 2
 
-// maxRecord limits the size of a record in bytes. The entry of a backup with 100,000 parts takes 30 MB.
+// maxRecord limits the size of a record in bytes. The largest is the list of a backup's packs, with about 550 bytes each.
 const maxRecord = 64 << 20
 
 // sumLine is the prefix of a record's last member, which holds the SHA-256 of all preceding bytes. A record can
@@ -92,6 +92,9 @@ func (r *Repository) writeRecord(ctx context.Context, name string, ifAbsent bool
 	text, err := encodeRecord(v, code)
 	if err != nil {
 		return err
+	}
+	if len(text) > maxRecord { // readRecord would report it as damaged
+		return fmt.Errorf("object %s would have %d bytes, but the limit is %d", name, len(text), maxRecord)
 	}
 	for range recordAttempts {
 		err = r.putRecord(ctx, name, ifAbsent, text)

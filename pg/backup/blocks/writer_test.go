@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ramhq/ram/pg"
@@ -282,5 +283,13 @@ func TestUnreadableListOfPacksRetainsThem(t *testing.T) {
 			r.edit("backups/"+e.ID+"/"+record, flipMiddle)
 		}
 		r.wantFiles(e, files)
+	}
+}
+
+func TestListOfPacksThatCannotBeReadIsNotStored(t *testing.T) {
+	list := backup.PackList{Packs: []backup.Pack{{Data: backup.Stored{Object: strings.Repeat("x", 64<<20)}}}}
+	err := newRepository(t, "zstd", false).SavePacks(t.Context(), "20260101T000000Z-test", list)
+	if err == nil || !strings.Contains(err.Error(), "the limit is") {
+		t.Errorf("got %v", err)
 	}
 }
