@@ -14,8 +14,9 @@ type Entry struct {
 	Name   string `json:"name"` // set by the schedule or the operator
 
 	Cluster       string      `json:"cluster"`
-	Node          string      `json:"node"` // the source node
-	Role          string      `json:"role"` // the source node's role: primary or standby
+	ClusterID     string      `json:"cluster_id,omitempty"` // as in Owner; empty in format 1
+	Node          string      `json:"node"`                 // the source node
+	Role          string      `json:"role"`                 // the source node's role: primary or standby
 	SystemID      pg.SystemID `json:"system_id"`
 	Version       int         `json:"version"` // major version of PostgreSQL
 	ServerVersion string      `json:"server_version"`
@@ -126,4 +127,6 @@ type Verification struct {
 	Pages            int64  `json:"pages"`             // pages with a valid checksum
 	Indexes          int64  `json:"indexes"`           // indexes that passed amcheck
 	AmcheckDatabases int    `json:"amcheck_databases"` // databases with the amcheck extension
+	// Located is set if the failure was traced to damaged objects, to which no new backup will refer.
+	Located bool `json:"located,omitempty"`
 }

@@ -14,6 +14,11 @@ type Parent struct {
 	state.CatalogBackup
 	// Checksums is the data_checksums setting of the server from which the backup was taken.
 	Checksums bool
+	// OtherCluster is set if a previous owner of the repository took the backup. Clusters of the same origin choose their
+	// timeline numbers independently, so the same timeline and LSN may denote different WAL.
+	OtherCluster bool
+	// Suspect is set if the backup failed a verification, and the blocks that are at fault are unknown.
+	Suspect bool
 }
 
 // ChooseParent returns the parent of a new backup, from candidates that are ordered oldest first. It returns false if
@@ -21,8 +26,11 @@ type Parent struct {
 //
 // Pages are compared by content, which is correct with any parent. The newest backup in the server's history is
 // preferred, because it differs least and permits the use of WAL summaries.
+//
+// Both older and newer backups may share the wrong blocks of a suspect one, so none is a parent until a full backup has
+// followed it.
 func ChooseParent(candidates []Parent, source pg.BackupSource) (parent Parent, ok bool) {
-	for _, p := range slices.Backward(candidates) {
+	for _, p := range slices.Backward(withoutSuspectBlocks(candidates)) {
 		switch {
 		case p.Invalid != "" || p.Unauthenticated || p.SystemID != source.SystemID:
 		case p.IsAncestorOf(source):
@@ -34,9 +42,24 @@ func ChooseParent(candidates []Parent, source pg.BackupSource) (parent Parent, o
 	return parent, ok
 }
 
-// IsAncestorOf reports whether all WAL that the backup needs is part of the server's history.
+// withoutSuspectBlocks returns the candidates from the first full backup after the last suspect one, or all of them if
+// none is suspect.
+func withoutSuspectBlocks(candidates []Parent) (clean []Parent) {
+	needsFull := false
+	for _, p := range candidates {
+		switch {
+		case p.Suspect:
+			clean, needsFull = nil, true
+		case !needsFull || p.Method == "full":
+			clean, needsFull = append(clean, p), false
+		}
+	}
+	return clean
+}
+
+// IsAncestorOf reports whether all WAL that the backup needs is known to be part of the server's history.
 func (p Parent) IsAncestorOf(source pg.BackupSource) bool {
-	return source.History.Contains(p.Timeline, p.StopLSN)
+	return !p.OtherCluster && source.History.Contains(p.Timeline, p.StopLSN)
 }
 
 // Method is the way in which a backup finds the blocks that have changed since its parent.
@@ -83,6 +106,8 @@ func CheckSummarizable(parent Parent, source pg.BackupSource) error {
 		return errors.New("summarize_wal is off")
 	case source.BlockSize != repositoryBlockSize:
 		return fmt.Errorf("the server has pages of %d bytes", source.BlockSize)
+	case parent.OtherCluster:
+		return fmt.Errorf("backup %s was taken by another cluster", parent.ID)
 	case !parent.IsAncestorOf(source):
 		// Changes on the abandoned timeline are in the parent, but in none of this server's summaries.
 		return fmt.Errorf("backup %s ended on a part of timeline %d that a failover or restore has abandoned",

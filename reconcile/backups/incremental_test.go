@@ -37,6 +37,8 @@ func TestChooseParent(t *testing.T) {
 	lost, sibling := parentAt("lost", 1, 0x20, 0x31), parentAt("sibling", 2, 0x38, 0x39)
 	invalid, forged, foreign := current, current, current
 	invalid.Invalid, forged.Unauthenticated, foreign.SystemID = "damaged", true, 8
+	suspect, full, inherited := parentAt("suspect", 1, 0x20, 0x28), parentAt("full", 3, 0x30, 0x38), current
+	suspect.Invalid, suspect.Suspect, full.Method, inherited.OtherCluster = "stale", true, "full", true
 	for _, c := range []struct {
 		name       string
 		candidates []backups.Parent
@@ -46,7 +48,12 @@ func TestChooseParent(t *testing.T) {
 		{"the newest backup", []backups.Parent{old, current}, "current"},
 		{"an ancestor before newer backups of abandoned timelines", []backups.Parent{old, lost, sibling}, "old"},
 		{"the newest backup if none is an ancestor", []backups.Parent{lost, sibling}, "sibling"},
-		{"not a backup that failed its verification", []backups.Parent{old, invalid}, "old"},
+		{"not a backup with damaged objects", []backups.Parent{old, invalid}, "old"},
+		{"no backup that may share the blocks of a suspect one", []backups.Parent{old, suspect, current}, ""},
+		{"a full backup that follows a suspect one", []backups.Parent{old, suspect, full}, "full"},
+		{"a backup that follows that full one", []backups.Parent{suspect, full, current}, "current"},
+		{"not a full backup that precedes a suspect one", []backups.Parent{full, suspect, current}, ""},
+		{"an ancestor before another cluster's backup with the same timeline", []backups.Parent{old, inherited}, "old"},
 		{"not an unauthenticated backup", []backups.Parent{forged}, ""},
 		{"not a backup from before a major upgrade", []backups.Parent{foreign}, ""},
 	} {

@@ -36,9 +36,9 @@ type Options struct {
 	Password string
 	// ID is the new backup's identifier, from ident.NewID.
 	ID string
-	// Cluster, Node, By and Job are copied into the catalog entry.
-	Cluster, Node, By string
-	Job               uint64
+	// Cluster, ClusterID, Node, By and Job are copied into the catalog entry.
+	Cluster, ClusterID, Node, By string
+	Job                          uint64
 	// SystemID is the cluster's system identifier. Take rejects a server with a different one.
 	SystemID pg.SystemID
 	// MaxRate limits the transfer rate in bytes per second, from 32kB to 1GB. Zero means no limit.
@@ -187,7 +187,7 @@ func (o Options) begin(ctx context.Context) (*blocks.Writer, error) {
 func (o Options) entry(src *source, r result) backup.Entry {
 	_, name, _ := strings.Cut(o.ID, "-")
 	e := backup.Entry{
-		ID: o.ID, Name: name, Cluster: o.Cluster, Node: o.Node, Role: "primary", By: o.By, Job: o.Job,
+		ID: o.ID, Name: name, Cluster: o.Cluster, ClusterID: o.ClusterID, Node: o.Node, Role: "primary", By: o.By, Job: o.Job,
 		SystemID: src.systemID, Version: src.major, ServerVersion: src.version, SegmentSize: src.segmentSize,
 		Timeline: r.start.timeline, StartLSN: r.start.lsn, StopLSN: r.stop.lsn, Checksums: src.checksums,
 	}

@@ -105,8 +105,11 @@ func (r *Request) chooseParent(source pg.BackupSource) (backups.Parent, bool) {
 	var candidates []backups.Parent
 	for _, e := range r.Existing {
 		if e.HasMap() {
-			known := repositories.CatalogEntry(e, wal.ClusterHistory{})
-			candidates = append(candidates, backups.Parent{CatalogBackup: known, Checksums: e.Checksums})
+			v := e.Verification
+			candidates = append(candidates, backups.Parent{
+				CatalogBackup: repositories.CatalogEntry(e, wal.ClusterHistory{}), Checksums: e.Checksums,
+				OtherCluster: e.ClusterID != r.Options.ClusterID, Suspect: v != nil && !v.OK && !v.Located,
+			})
 		}
 	}
 	parent, ok := backups.ChooseParent(candidates, source)

@@ -155,6 +155,25 @@ func TestWALSummaries(t *testing.T) {
 			t.Errorf("it added %d of its %d bytes", e.Added, e.Stored)
 		}
 	})
+	t.Run("a verification has failed for an unknown reason", func(t *testing.T) {
+		if err := f.repository.SaveVerification(t.Context(), full.ID, backup.Verification{Error: "stale"}); err != nil {
+			t.Fatal(err)
+		}
+		r := f.request(t, a)
+		r.Existing = r.Existing[:len(r.Existing)-1] // without the full backup that has followed
+		backUp(t, r, backup.MethodFull, "")
+	})
+	t.Run("another cluster has claimed the repository", func(t *testing.T) {
+		r := f.request(t, a)
+		r.Options.ClusterID = "2"
+		e := backUp(t, r, backup.MethodPages, "taken by another cluster")
+		if e.ClusterID != "2" || e.ParentStartLSN != 0 {
+			t.Errorf("the entry is %+v", e)
+		}
+		if err := f.repository.DeleteBackup(t.Context(), e.ID); err != nil {
+			t.Fatal(err)
+		}
+	})
 	t.Run("a damaged summary", func(t *testing.T) {
 		replaceSummaries(t, f, []byte("damaged"))
 		backUp(t, f.request(t, a), backup.MethodPages, "summary")

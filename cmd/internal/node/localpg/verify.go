@@ -74,7 +74,8 @@ func (r JobRunner) compareWithServer(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
 ) (int, error) {
 	inst, err := r.server.instance(ctx, state.Server{})
-	if err != nil || entry.Parent == "" {
+	// The LSNs in a backup of a previous owner may denote other records than this server's.
+	if err != nil || entry.Parent == "" || entry.ClusterID != r.repositories.Owner().ClusterID {
 		return 0, err
 	}
 	progress("comparing with the server", 0, 0)
@@ -132,6 +133,7 @@ func (r JobRunner) saveVerification(
 			return result, errors.Join(fault, err)
 		}
 		fault = fmt.Errorf("backup %s: %w", result.Backup, damage) // now with the affected backups
+		v.Located = true
 	}
 	if fault != nil {
 		v.Error = fault.Error()
