@@ -107,6 +107,10 @@ func (w *Writer) begin() (err error) {
 			return err
 		}
 	}
+	if w.parent != nil && !w.CanInherit() {
+		o.Logger.Warn().Str("parent", parentID).
+			Msg("the previous backup has missing or damaged packs; storing their blocks again. Run ramctrl backup verify on it")
+	}
 	if err := w.leftovers.load(ctx, r, inventory, pinned.Interrupted, o.ScratchDir); err != nil {
 		return err
 	}

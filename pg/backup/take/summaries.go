@@ -152,7 +152,11 @@ func (r *receiver) receiveChanges(tablespace uint32, sent string, h *tar.Header,
 	if limit, truncated := r.truncations[relation]; truncated {
 		keep = uint32(min(int64(keep), max(0, int64(limit)-int64(segment)*int64(perSegment))))
 	}
-	if err := r.writer.AddChanges(name, length, keep, changed, content); err != nil {
+	err = r.writer.AddChanges(name, length, keep, changed, content)
+	if errors.Is(err, backup.ErrDamaged) {
+		return summariesError{err} // compaction has found a damaged pack, whose blocks the server can send
+	}
+	if err != nil {
 		return err
 	}
 	size := int64(length) * blocks.Size
