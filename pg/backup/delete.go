@@ -142,7 +142,7 @@ func (used references) without(objects []Object) []string {
 }
 
 // readReferences reads the references of the backups in a listing. A complete backup whose list of packs cannot be read
-// retains everything that it had pinned. Unauthenticated records count, because they can only retain packs.
+// retains everything that it had pinned. Unauthenticated records count, because their backups may be genuine.
 func (r *Repository) readReferences(ctx context.Context, backups map[string][]string) (references, error) {
 	used := references{packs: map[string]bool{}, writers: map[string]bool{}}
 	for id, files := range backups {

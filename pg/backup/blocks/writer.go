@@ -109,7 +109,7 @@ func (w *Writer) begin() (err error) {
 	}
 	if w.parent != nil && !w.CanInherit() {
 		o.Logger.Warn().Str("parent", parentID).
-			Msg("the previous backup has missing or damaged packs; storing their blocks again. Run ramctrl backup verify on it")
+			Msg("the previous backup has missing or damaged packs; storing their blocks again")
 	}
 	if err := w.leftovers.load(ctx, r, inventory, pinned.Interrupted, o.ScratchDir); err != nil {
 		return err

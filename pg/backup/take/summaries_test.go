@@ -31,7 +31,8 @@ func TestDamageFoundByCompactionCausesAFallback(t *testing.T) {
 	_, _ = rand.Read(content)
 	var parent *backup.Entry
 	begin := func(n int) *blocks.Writer {
-		w, err := blocks.Begin(t.Context(), repository, blocks.Options{ID: fmt.Sprintf("2026010%dT000000Z-test", n), Parent: parent})
+		id := fmt.Sprintf("2026010%dT000000Z-test", n)
+		w, err := blocks.Begin(t.Context(), repository, blocks.Options{ID: id, Parent: parent})
 		check(err)
 		t.Cleanup(w.Close)
 		return w

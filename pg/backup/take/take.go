@@ -187,7 +187,8 @@ func (o Options) begin(ctx context.Context) (*blocks.Writer, error) {
 func (o Options) entry(src *source, r result) backup.Entry {
 	_, name, _ := strings.Cut(o.ID, "-")
 	e := backup.Entry{
-		ID: o.ID, Name: name, Cluster: o.Cluster, ClusterID: o.ClusterID, Node: o.Node, Role: "primary", By: o.By, Job: o.Job,
+		ID: o.ID, Name: name, Cluster: o.Cluster, ClusterID: o.ClusterID, Node: o.Node, Role: "primary",
+		By: o.By, Job: o.Job,
 		SystemID: src.systemID, Version: src.major, ServerVersion: src.version, SegmentSize: src.segmentSize,
 		Timeline: r.start.timeline, StartLSN: r.start.lsn, StopLSN: r.stop.lsn, Checksums: src.checksums,
 	}

@@ -177,8 +177,9 @@ func (r JobRunner) takeBackup(
 	request := basebackup.Request{
 		Server: inst, Name: job.Name, Existing: existing, Full: job.Full,
 		Options: take.Options{
-			Repository: repository, Cluster: rec.Cluster, Node: r.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
-			ClusterID: r.repositories.Owner().ClusterID, Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
+			Repository: repository, Cluster: rec.Cluster, ClusterID: r.repositories.Owner().ClusterID,
+			Node: r.node, By: job.By, Job: job.ID, SystemID: rec.SystemID,
+			Conninfo: source, Password: secrets.Replication, MaxRate: job.MaxRate,
 			Progress: progress.in("backing up"), Logger: r.log,
 		},
 	}
