@@ -24,10 +24,11 @@ const (
 // no restartpoint on it. In that case AwaitRestartpoint requests a checkpoint on the primary and waits until the
 // standby has replayed it; it returns an error if that takes more than five minutes. On a primary it does nothing.
 //
-// If after is not zero, the restartpoint must also begin after that position, as WAL summaries require.
-func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo, after pg.LSN) error {
+// The restartpoint must also begin at or after earliest, which may be zero. It cannot be required to begin later: if the
+// primary is idle, its next checkpoint begins exactly where the standby's previous backup ended.
+func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo, earliest pg.LSN) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		isBehind, err := restartpointIsBehind(ctx, conn, after)
+		isBehind, err := restartpointIsBehind(ctx, conn, earliest)
 		if err != nil || !isBehind {
 			return err
 		}
@@ -37,7 +38,7 @@ func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conni
 			return err
 		}
 		for began := time.Now(); time.Since(began) < replayTimeout; {
-			if isBehind, err = restartpointIsBehind(ctx, conn, after); err != nil || !isBehind {
+			if isBehind, err = restartpointIsBehind(ctx, conn, earliest); err != nil || !isBehind {
 				return err
 			}
 			if err := sleep(ctx, min(replayPoll, time.Millisecond+time.Since(began))); err != nil {
@@ -50,8 +51,8 @@ func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conni
 }
 
 // restartpointIsBehind performs a restartpoint if one is due, and reports whether the last restartpoint is on an
-// earlier timeline than the one that the standby is replaying or receiving, or does not begin after the given position.
-func restartpointIsBehind(ctx context.Context, conn *pgx.Conn, after pg.LSN) (isBehind bool, err error) {
+// earlier timeline than the one that the standby is replaying or receiving, or begins before the given position.
+func restartpointIsBehind(ctx context.Context, conn *pgx.Conn, earliest pg.LSN) (isBehind bool, err error) {
 	if err := conn.QueryRow(ctx, "SELECT pg_is_in_recovery()").Scan(&isBehind); err != nil || !isBehind {
 		return false, err
 	}
@@ -63,7 +64,7 @@ func restartpointIsBehind(ctx context.Context, conn *pgx.Conn, after pg.LSN) (is
 		}
 	}
 	err = conn.QueryRow(ctx, `SELECT c.timeline_id < greatest(r.min_recovery_end_timeline, (SELECT received_tli FROM pg_stat_wal_receiver))
-		OR c.redo_lsn <= $1::text::pg_lsn FROM pg_control_checkpoint() c, pg_control_recovery() r`, after.String()).Scan(&isBehind)
+		OR c.redo_lsn < $1::text::pg_lsn FROM pg_control_checkpoint() c, pg_control_recovery() r`, earliest.String()).Scan(&isBehind)
 	if err != nil {
 		return false, fmt.Errorf("read the timeline of the last restartpoint: %w", err)
 	}

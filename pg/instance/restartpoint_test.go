@@ -54,4 +54,16 @@ func TestAwaitRestartpoint(t *testing.T) {
 			t.Errorf("%s needs another checkpoint: %v", n.Config.Name, err)
 		}
 	}
+
+	// On an idle primary, a checkpoint begins exactly at the end of the standby's previous backup.
+	source, err := c.Replication.BackupSource(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Replication.AwaitRestartpoint(t.Context(), nobody, source.Redo); err != nil {
+		t.Errorf("a restartpoint at the earliest position was not accepted: %v", err)
+	}
+	if err := c.Replication.AwaitRestartpoint(t.Context(), nobody, source.Redo+1); err == nil {
+		t.Error("a restartpoint before the earliest position was accepted")
+	}
 }

@@ -119,11 +119,11 @@ func (r *Request) chooseParent(source pg.BackupSource) (backups.Parent, bool) {
 	return parent, ok
 }
 
-// catchUp waits until a backup would start after the end of its parent, and until the WAL before that start is
+// catchUp waits until a backup would not start before the end of its parent, and until the WAL before that start is
 // summarized. It returns the new state of the server, in which neither is guaranteed.
 func (r *Request) catchUp(ctx context.Context, parent backups.Parent, source pg.BackupSource) (_ pg.BackupSource, err error) {
 	server := r.Server.Replication
-	if r.Primary != nil && source.Redo <= parent.StopLSN {
+	if r.Primary != nil && source.Redo < parent.StopLSN {
 		limited, cancel := context.WithTimeout(ctx, checkpointTimeout)
 		defer cancel()
 		if err := server.AwaitRestartpoint(limited, r.Primary, parent.StopLSN); err != nil {

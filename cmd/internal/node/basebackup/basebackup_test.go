@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/rs/zerolog"
+
 	"github.com/ramhq/ram/cmd/internal/node/basebackup"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -145,7 +147,14 @@ func TestWALSummaries(t *testing.T) {
 		f.checkBackup(t, b, backup.MethodPages, "has no WAL summary")
 		f.exec(t, update)
 		f.checkBackup(t, b, backup.MethodSummaries, "")
-		backUp(t, f.request(t, b), backup.MethodSummaries, "") // without any change
+		for range 2 { // the second time, the primary has written no WAL since the parent
+			var log strings.Builder
+			r := f.request(t, b)
+			r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
+			if backUp(t, r, backup.MethodSummaries, ""); strings.Contains(log.String(), "without a checkpoint") {
+				t.Errorf("the backup waited for a checkpoint in vain:\n%s", &log)
+			}
+		}
 	})
 	t.Run("a summary that omits changes", func(t *testing.T) { detectsWrongSummary(t, f) })
 	t.Run("a full backup on request", func(t *testing.T) {
