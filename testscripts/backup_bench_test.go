@@ -30,47 +30,54 @@ var changePages = []string{`UPDATE accounts SET abalance = abalance + 1 WHERE ct
 
 // loadAccounts returns the statements that create RAM_BENCH_MB megabytes (2048 by default) of rows like pgbench's.
 func loadAccounts() []string {
+	// FREEZE, which needs the table's creation in the same transaction, saves a VACUUM that would write it all again.
 	return []string{
-		"CREATE TABLE accounts (aid int, bid int, abalance int, filler char(84)) WITH (fillfactor = 95, autovacuum_enabled = off)",
-		fmt.Sprintf("INSERT INTO accounts SELECT i, i / 100000, 0, '' FROM generate_series(1, %d) AS i",
-			benchmark.IntFromEnv("RAM_BENCH_MB", 2048)*6400),
-		"ALTER TABLE accounts ADD PRIMARY KEY (aid)", "VACUUM FREEZE ANALYZE", "CHECKPOINT",
+		fmt.Sprintf(`CREATE TABLE accounts (aid int NOT NULL, bid int GENERATED ALWAYS AS (aid / 100000) STORED,
+				abalance int DEFAULT 0, filler char(84) DEFAULT '') WITH (fillfactor = 95, autovacuum_enabled = off);
+			COPY accounts (aid) FROM PROGRAM 'seq %d' (FREEZE)`, benchmark.IntFromEnv("RAM_BENCH_MB", 2048)*6400),
+		"ALTER TABLE accounts ADD PRIMARY KEY (aid)", "CHECKPOINT",
 	}
 }
 
-// BenchmarkBackupCommands measures whole commands on a single node: a full backup, a backup after 1 % of the pages have
-// changed, and restores of the full backup and of the thirtieth incremental one. It runs on the default version of
-// PostgreSQL and on 18. Full backups alternate with those of the build in RAM_BENCH_BASELINE, if that is set, and on the
-// default version with those of pgBackRest. Each has its own server with the same data.
+// BenchmarkBackupCommands measures whole commands on a single node: a full backup, and a backup after 1 % of the pages
+// have changed. On the default version of PostgreSQL, they alternate with pgBackRest's backups of the same server, and
+// with full backups of the build in RAM_BENCH_BASELINE, if that is set. On PostgreSQL 18, which has WAL summaries, it
+// also measures restores of the full backup and of the thirtieth incremental one.
 func BenchmarkBackupCommands(b *testing.B) {
-	b.Run("default", func(b *testing.B) { benchBackupCommands(b, cluster.Spec{}, benchmark.FindPgBackRest(b)) })
-	b.Run("18", func(b *testing.B) {
-		benchBackupCommands(b, cluster.Spec{Version: 18, BinDir: pgtest.BinDirOf(b, 18)}, false)
-	})
+	b.Run("default", benchBackupsWithPeers)
+	b.Run("18", benchBackupsAndRestores)
 }
 
-func benchBackupCommands(b *testing.B, s cluster.Spec, withPgBackRest bool) {
-	ram := newBenchNode(b, s, "", loadAccounts())
+func benchBackupsWithPeers(b *testing.B) {
+	ram := newBenchNode(b, cluster.Spec{}, "", loadAccounts())
 	fulls := []*series{{name: "full", measure: func() cost { return ram.backUp("--full") }}}
+	incrementals := []*series{{name: "incremental", measure: func() cost { return ram.backUpChanges(changePages) }}}
 	if dir := os.Getenv("RAM_BENCH_BASELINE"); dir != "" {
-		baseline := newBenchNode(b, s, dir, loadAccounts())
+		baseline := newBenchNode(b, cluster.Spec{}, dir, loadAccounts())
 		fulls = append(fulls, &series{name: "full-baseline", measure: func() cost { return baseline.backUp() }})
 	}
-	incrementals := []*series{{name: "incremental", measure: func() cost { return ram.backUpChanges(changePages) }}}
-	if withPgBackRest {
-		full, incremental := pgBackRestSeries(b)
+	if benchmark.FindPgBackRest(b) {
+		full, incremental := ram.pgBackRestSeries()
 		fulls, incrementals = append(fulls, full), append(incrementals, incremental)
 	}
 	alternate(benchRounds, fulls...)
-	full := ram.last
 	alternate(benchRounds, incrementals...)
-	alternate(30-benchRounds, incrementals[0])
+	reportSeries(b, slices.Concat(fulls, incrementals)...)
+}
+
+func benchBackupsAndRestores(b *testing.B) {
+	ram := newBenchNode(b, cluster.Spec{Version: 18, BinDir: pgtest.BinDirOf(b, 18)}, "", loadAccounts())
+	full := &series{name: "full", measure: func() cost { return ram.backUp("--full") }}
+	incremental := &series{name: "incremental", measure: func() cost { return ram.backUpChanges(changePages) }}
+	alternate(benchRounds, full)
+	first := ram.last
+	alternate(30, incremental)
+	reportSeries(b, full, incremental)
 	restores := []*series{
-		{name: "restore-full", measure: func() cost { return ram.restore(full) }},
+		{name: "restore-full", measure: func() cost { return ram.restore(first) }},
 		{name: "restore-thirtieth", measure: func() cost { return ram.restore(ram.last) }},
 	}
 	alternate(benchRounds, restores...)
-	reportSeries(b, slices.Concat(fulls, incrementals)...)
 	reportSeries(b, restores...)
 }
 
@@ -183,6 +190,7 @@ type benchNode struct {
 	b          *testing.B
 	c          *cluster.Cluster
 	repository string
+	taken      int    // number of backups
 	last       string // ID of the newest backup
 }
 
@@ -220,7 +228,8 @@ func (n *benchNode) ctl(args ...string) cost {
 
 // backUp gives each backup its own name, because earlier builds reject a second one with that name within a second.
 func (n *benchNode) backUp(flags ...string) cost {
-	c := n.ctl(append([]string{"backup", "create", "--name", fmt.Sprint("b", len(backups(n.c)))}, flags...)...)
+	n.taken++
+	c := n.ctl(append([]string{"backup", "create", "--name", fmt.Sprint("b", n.taken)}, flags...)...)
 	list := backups(n.c)
 	n.last = list[len(list)-1].ID
 	return c
@@ -240,17 +249,11 @@ func (n *benchNode) restore(id string) cost {
 	return c
 }
 
-// pgBackRestSeries starts a server for pgBackRest, which uses two processes, zstd, and block incremental backups if its
-// version has them. Unlike ram's, its backups include no WAL.
-func pgBackRestSeries(b *testing.B) (full, incremental *series) {
-	server, dir := benchmark.StartServer(b, 1), benchmark.TempDir(b)
-	exec := func(statements []string) {
-		for _, statement := range statements {
-			benchmark.MustRun(b, benchmark.Program(b, "psql", "-h", server.Dir, "-U", "postgres", "-qc", statement, "postgres"))
-		}
-	}
-	exec(append([]string{"DROP TABLE pgbench_accounts"}, loadAccounts()...))
-	p := benchmark.PgBackRest{Server: server}
+// pgBackRestSeries returns pgBackRest's backups of the node. It uses two processes, zstd, and block incremental backups
+// if its version has them. Unlike ram's, its backups include no WAL. The incremental series changes no data itself.
+func (n *benchNode) pgBackRestSeries() (full, incremental *series) {
+	b, dir := n.b, benchmark.TempDir(n.b)
+	p := benchmark.PgBackRest{DataDir: n.c.DataDir("a"), SocketDir: filepath.Join(n.c.StateDir("a"), "run")}
 	p.Prepare(b, dir)
 	options := []string{"--repo1-bundle"}
 	if version, _ := benchmark.CommandAsPostgres(b, "pgbackrest", "version").Output(); string(version) >= "pgBackRest 2.46" {
@@ -262,5 +265,5 @@ func pgBackRestSeries(b *testing.B) (full, incremental *series) {
 		return measureCommand(dir, 0, func() { benchmark.MustRun(b, cmd) })
 	}
 	return &series{name: "full-pgbackrest", measure: func() cost { return backUp("full") }},
-		&series{name: "incremental-pgbackrest", measure: func() cost { exec(changePages); return backUp("incr") }}
+		&series{name: "incremental-pgbackrest", measure: func() cost { return backUp("incr") }}
 }

@@ -192,7 +192,7 @@ func (w backlog) ram(b *testing.B, ramd, repository string) *exec.Cmd {
 // pgBackRest returns a command that archives the backlog to a new repository, which is in home if store is empty.
 func (w backlog) pgBackRest(b *testing.B, home string, store []string, options ...string) *exec.Cmd {
 	b.Helper()
-	p := benchmark.PgBackRest{Server: w.server}
+	p := w.server.PgBackRest()
 	benchmark.MustRun(b, p.Command(b, home, "stanza-create", append(store, "--no-online")...))
 	args := slices.Concat(p.Args(home), store, options, []string{
 		"--archive-async", "--compress-type=zst", "--spool-path=" + filepath.Join(home, "spool"), "archive-push", w.dir + "/%f",

@@ -41,7 +41,7 @@ func BenchmarkFetch(b *testing.B) {
 
 func pgBackRest(b *testing.B, s *benchmark.Server, level string) benchmark.Candidate {
 	b.Helper()
-	p := benchmark.PgBackRest{Server: s}
+	p := s.PgBackRest()
 	from := benchmark.TempDir(b)
 	p.Prepare(b, from)
 	benchmark.MustRun(b, p.Backup(b, from, "--compress-level="+level))

@@ -49,7 +49,7 @@ func ram(s *benchmark.Server, compression string) benchmark.Candidate {
 
 func pgBackRest(s *benchmark.Server, name string, args ...string) benchmark.Candidate {
 	return benchmark.Candidate{Name: name, Command: func(b *testing.B, dir string) *exec.Cmd {
-		p := benchmark.PgBackRest{Server: s}
+		p := s.PgBackRest()
 		p.Prepare(b, dir)
 		return p.Backup(b, dir, args...)
 	}}

@@ -9,7 +9,10 @@ import (
 )
 
 // PgBackRest runs pgBackRest on a server and a repository, without configuration file and log.
-type PgBackRest struct{ Server *Server }
+type PgBackRest struct{ DataDir, SocketDir string }
+
+// PgBackRest returns a PgBackRest for the server.
+func (s *Server) PgBackRest() PgBackRest { return PgBackRest{DataDir: s.Data(), SocketDir: s.Dir} }
 
 // FindPgBackRest reports whether pgBackRest is installed, and prints a message if it is not.
 func FindPgBackRest(b *testing.B) bool {
@@ -30,7 +33,7 @@ func (p PgBackRest) Command(b *testing.B, dir, command string, args ...string) *
 
 // Args returns the arguments of all commands that use the server's data directory.
 func (p PgBackRest) Args(dir string) []string {
-	return append(p.commonArgs(dir), "--pg1-path="+p.Server.Data())
+	return append(p.commonArgs(dir), "--pg1-path="+p.DataDir)
 }
 
 // commonArgs returns the arguments of all commands.
@@ -51,7 +54,7 @@ func (p PgBackRest) Prepare(b *testing.B, dir string) {
 // leaves that to the archive, and there is none here.
 func (p PgBackRest) Backup(b *testing.B, dir string, args ...string) *exec.Cmd {
 	b.Helper()
-	return p.Command(b, dir, "backup", append(args, "--pg1-socket-path="+p.Server.Dir, "--pg1-user=postgres",
+	return p.Command(b, dir, "backup", append(args, "--pg1-socket-path="+p.SocketDir, "--pg1-user=postgres",
 		"--process-max=2", "--compress-type=zst",
 		"--start-fast", "--no-archive-check", "--type=full", "--no-expire-auto", "--repo1-retention-full=9")...)
 }
