@@ -24,7 +24,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	b := pgtest.New(t, "b").MustClone(t, a).MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 	a.SQL(t, "CREATE TABLE public.t AS SELECT 1")
-	pgtest.WaitFor(t, "an even standby", func() bool {
+	pgtest.WaitFor(t, "the standby to catch up", func() bool {
 		primary, standby := pgtest.Probe(t, a), pgtest.Probe(t, b)
 		return primary.LSN == standby.ReplayLSN && len(primary.Senders) == 1 && primary.Senders[0].ReplayLSN == primary.LSN
 	})
@@ -65,7 +65,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	t.Run("other properties", func(t *testing.T) {
 		got := pgtest.Probe(t, a)
 		if databases := got.DatabaseSizes; len(databases) != 3 || databases["postgres"]+databases["template0"]+databases["template1"] != got.Size {
-			t.Errorf("the databases have the sizes %v, all have %s", databases, got.Size)
+			t.Errorf("database sizes %v, total %s", databases, got.Size)
 		}
 		if got.Size < 5*pg.MB || got.StartedAt.IsZero() || got.PID != a.Guard().Last().PID {
 			t.Errorf("size %s, started %s, process %d", got.Size, got.StartedAt, got.PID)
@@ -77,10 +77,10 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 			t.Errorf("version %d, the standby has replayed a transaction of %s", got.Version, replayed)
 		}
 	})
-	t.Run("statistics, also after their session has ended", func(t *testing.T) {
+	t.Run("statistics, even after their session has ended", func(t *testing.T) {
 		for range 2 {
 			statistics, err := a.Monitor.Statistics(t.Context())
-			pgtest.WaitFor(t, "statistics, for which a busy server has too little time", func() bool {
+			pgtest.WaitFor(t, "statistics (the query can time out on a busy server)", func() bool {
 				if err != nil {
 					statistics, err = a.Monitor.Statistics(t.Context())
 				}
@@ -306,7 +306,7 @@ func TestADatabaseWithoutFilesDoesNotHideTheSizeOfTheOthers(t *testing.T) {
 // A spec may allow only PostgreSQL's system user to log in, before ramd's role exists.
 func TestRamdLogsInAsPostgreSQLsSystemUser(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("needs root, so that PostgreSQL has a user of its own")
+		t.Skip("needs root, so that PostgreSQL runs as a different user")
 	}
 	n := pgtest.NewPrimary(t)
 	files := pgtest.Files()

@@ -93,7 +93,8 @@ func TestAPrimaryIsStartedOnlyWithAConfirmedLease(t *testing.T) {
 	})
 }
 
-// ramd, or its host, may have ended after it had stopped the server to release it. Heartbeats bring no lease while none runs.
+// ramd or its host may have crashed after stopping the server for a release. Heartbeats grant no lease while the server
+// is stopped.
 func TestAnInterruptedReleaseOfAPrimaryGetsALease(t *testing.T) {
 	given := primary(1)
 	given.Release = &state.Release{}
@@ -194,8 +195,8 @@ func TestAPauseDoesNotLeaveAServerDownThatIsRestarted(t *testing.T) {
 		want         pg.ServerState
 	}{
 		{"the server is started first", false, nil, pg.ServerRunning},
-		{"not if another server is a primary", true, nil, pg.ServerStopped},
-		{"not again and again", false, errors.New("no memory"), pg.ServerStopped},
+		{"no start if another server is a primary", true, nil, pg.ServerStopped},
+		{"a failed start is not repeated", false, errors.New("no memory"), pg.ServerStopped},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
@@ -288,7 +289,7 @@ func TestALongActionIsCancelledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
 	}
 }
 
-// Cancelling an action at once would close the session that observes the server.
+// Canceling an action immediately would close the session that observes the server.
 func TestACancelledActionHasAGracePeriod(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	h.blocking[nodeplan.ActClone] = true
@@ -333,7 +334,7 @@ func TestAfterAPromotionTheOtherActionsWait(t *testing.T) {
 			t.Errorf("after the pause the agent executed %v", got)
 		}
 		if a.JustPromoted() {
-			t.Error("the promotion counts for more than a later observation")
+			t.Error("the promotion overrides a later observation")
 		}
 	})
 }

@@ -27,7 +27,7 @@ type peers struct {
 	mu            sync.Mutex
 	lastHeartbeat func() time.Time
 	reachPrimary  bool              // the result of the other nodes' probes
-	asked         []string          // the nodes that were
+	asked         []string          // the nodes that were asked to probe the primary
 	revoked       map[string]uint64 // a voter rejects leases of earlier terms
 	wake          func()
 }

@@ -30,7 +30,8 @@ func (h Host) CheckBinDir(dir string, user uint32, inUse bool) error {
 	if reason == "" {
 		return nil // including when there is no binary, which program.Find reports
 	}
-	return h.requireListed(dir, "bin_dirs", "is not an allowed location for binaries, because "+reason, func(a additions) []string { return a.BinDirs })
+	return h.requireListed(dir, "bin_dirs", "is not an allowed location for binaries, because "+reason,
+		func(a additions) []string { return a.BinDirs })
 }
 
 // ReplaceableReason describes how users other than root and user could replace the executable program. It returns "" if

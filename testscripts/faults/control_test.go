@@ -39,13 +39,13 @@ func TestFaultsManualSplitBrainIsDetected(t *testing.T) {
 		ledgers = append(ledgers, p.Stop())
 	}
 	if err := CheckOnePrimary(ledgers...); err == nil {
-		t.Errorf("two servers accepted writes at once, and nothing is found in %v", ledgers)
+		t.Errorf("two servers accepted writes concurrently, but no violation is detected in %v", ledgers)
 	}
 	if err := ledgers[0].Check(c.numbers(primary, ledgers[0].Table)); err != nil {
 		t.Errorf("the primary lacks nothing: %v", err)
 	}
 	if err := ledgers[0].Check(c.numbers(second, ledgers[0].Table)); err == nil {
-		t.Error("the other server lacks writes, and nothing is found")
+		t.Error("the other server lacks writes, but no violation is detected")
 	}
 	for _, name := range c.Nodes() {
 		c.KillHost(name) // the cluster cannot recover from this state

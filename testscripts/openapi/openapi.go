@@ -66,7 +66,8 @@ func (r Request) URL() string {
 func (r Request) Check(status int, header http.Header, body []byte) error {
 	described := r.Responses.Status(status)
 	if described == nil {
-		return fmt.Errorf("status %d is not documented; the documented ones are %s", status, strings.Join(slices.Sorted(maps.Keys(r.Responses.Map())), ", "))
+		return fmt.Errorf("status %d is not documented; the documented ones are %s",
+			status, strings.Join(slices.Sorted(maps.Keys(r.Responses.Map())), ", "))
 	}
 	content := described.Value.Content.Get(header.Get("Content-Type"))
 	if content == nil {

@@ -72,7 +72,7 @@ func TestAScreenShowsNothingButTheText(t *testing.T) {
 		{"a text that fits exactly", "one\ntwo\nthree\nfour\n", []string{"one", "two", "three", "four"}},
 		{"a line as long as the terminal is wide", "0123456789\ntwo", []string{"0123456789", "two", "", ""}},
 		{"a longer line", "0123456789a\ntwo", []string{"0123456789", "a", "two", ""}},
-		{"colours take no room", string(red) + "012345678" + reset + "9\ntwo", []string{"0123456789", "two", "", ""}},
+		{"colors take no space", string(red) + "012345678" + reset + "9\ntwo", []string{"0123456789", "two", "", ""}},
 		{"too many lines", "one\n0123456789a\nthree\nfour", []string{"one", "0123456789", "a", "... and 2~"}},
 		{"a long line that does not fit as a whole", "one\ntwo\n0123456789a\nfour", []string{"one", "two", "... and 2~", ""}},
 	} {

@@ -41,12 +41,12 @@ func TestCloneOfTablespaces(t *testing.T) {
 		return slices.Collect(maps.Values(links))[0]
 	}
 	second, third := clone(2), ""
-	t.Run("it goes beside what another server has there", func(t *testing.T) {
+	t.Run("a tablespace is cloned beside another server's directory", func(t *testing.T) {
 		if want := first + ".ram-b-2"; second != want {
 			t.Errorf("it is in %s, want %s", second, want)
 		}
 	})
-	t.Run("the next copy goes beside the one that is replaced, which is removed with its directory", func(t *testing.T) {
+	t.Run("a re-clone uses a new tablespace directory, and the replaced one is removed with its data directory", func(t *testing.T) {
 		o := pgtest.CloneOptions(t, a.Node)
 		o.Generation = 3
 		pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o, DieAt: "new directory built"})
@@ -62,7 +62,7 @@ func TestCloneOfTablespaces(t *testing.T) {
 			t.Errorf("tablespaces:\n%s", diff)
 		}
 	})
-	t.Run("those of others stay", func(t *testing.T) {
+	t.Run("other servers' tablespaces stay", func(t *testing.T) {
 		if got := a.SQL(t, "SELECT n::text FROM public.t"); got != "1" {
 			t.Errorf("the source has %q", got)
 		}

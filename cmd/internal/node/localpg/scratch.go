@@ -22,7 +22,7 @@ func dumpPath(inst *instance.Instance, job uint64) string {
 	return inst.Data.Path + dumpInfix + strconv.FormatUint(job, 10)
 }
 
-// Scratch manages what verifications and extractions leave behind. It is safe for concurrent use.
+// Scratch manages the leftover files of verifications and extractions. It is safe for concurrent use.
 type Scratch struct {
 	environment
 	server  *Server
@@ -55,7 +55,7 @@ func (s *Scratch) DeleteDump(ctx context.Context, job uint64) error {
 	return nil
 }
 
-// Watch removes the remains of jobs that were killed, and expired dumps, until ctx is done. It always returns nil.
+// Watch removes the leftovers of jobs that were killed, and expired dumps, until ctx is done. It always returns nil.
 func (s *Scratch) Watch(ctx context.Context) error {
 	dropped := map[string]bool{}
 	var lastError string
