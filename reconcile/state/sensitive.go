@@ -118,10 +118,15 @@ func (s *SensitiveValues) assignment(a Assignment) Assignment {
 		}
 		return text
 	}
-	a.Settings, a.HBA, a.Ident = maps.Clone(a.Settings), slices.Clone(a.HBA), slices.Clone(a.Ident)
-	for name, text := range a.Settings {
-		a.Settings[name] = mask(name, text)
+	masked := func(settings map[string]string) map[string]string {
+		settings = maps.Clone(settings)
+		for name, text := range settings {
+			settings[name] = mask(name, text)
+		}
+		return settings
 	}
+	a.Settings, a.HBA, a.Ident = masked(a.Settings), slices.Clone(a.HBA), slices.Clone(a.Ident)
+	a.Upgrade = edited(a.Upgrade, func(t *UpgradeTask) { t.Settings = masked(t.Settings) })
 	for i, line := range a.HBA {
 		a.HBA[i] = mask(spec.HBAValue, line)
 	}
