@@ -12,6 +12,7 @@ import (
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/reconcile/status"
 )
@@ -157,9 +158,12 @@ func eventsAfter(rec *state.Record, after uint64, limit int) []state.Event {
 // Pause implements api.Backend. It returns once the agents have received the pause, so that the operator can start
 // manual work.
 func (b *Backend) Pause(ctx context.Context, r api.PauseRequest) error {
-	if rec := b.Store.Record(); rec.Assignments[rec.Primary].StepsDown() { // there would be no primary until the pause ends
+	switch rec := b.Store.Record(); { // in these cases there would be no primary until the pause ends
+	case rec.Assignments[rec.Primary].StepsDown():
 		return api.Conflictf(state.CodeFailoverInProgress, "a standby is about to replace primary %s: pause when "+
 			"ramctrl status shows the new primary, or apply the spec without switchover_to first", rec.Primary)
+	case majorupgrade.PausesWrites(rec):
+		return conflict(rec.PlanningBlocker().Conflict())
 	}
 	err := b.Store.Propose(ctx, state.Command{
 		At: time.Now().UTC(), By: r.By, Pause: &state.SetPause{Paused: true, Reason: r.Reason},

@@ -1,0 +1,25 @@
+package operator
+
+import (
+	"net/http"
+	"slices"
+	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/reconcile/operation"
+	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// A pause would interrupt pg_upgrade, and nothing would start the primary again.
+func TestTheClusterIsNotPausedWhileAnUpgradeHasStoppedWrites(t *testing.T) {
+	b, phases := leading(t, "a b c"), majorupgrade.Kind.Phases
+	convert := phases[slices.IndexFunc(phases, func(p state.Phase) bool { return p.Name == "convert" })]
+	start := state.StateChange{Operation: operation.Start(majorupgrade.Name, convert, "upgrade", nil)}
+	if _, err := b.operate(t.Context(), "ann", start); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.Pause(t.Context(), api.PauseRequest{By: "ann"}); api.HTTPStatus(err) != http.StatusConflict {
+		t.Errorf("got %v", err)
+	}
+}
