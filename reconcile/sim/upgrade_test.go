@@ -1,6 +1,7 @@
 package sim_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
@@ -363,5 +365,115 @@ func TestChangesOfTheSpecWhileAStandbyIsKept(t *testing.T) {
 			upgradeEnded(t, w)
 			wantVersion(t, w, 18)
 		})
+	}
+}
+
+// The leader may not have planned between two commits, for example during a failover.
+func TestAnUpgradeIsWithdrawnBeforeItHasBegun(t *testing.T) {
+	for version, want := range map[int]state.Outcome{15: state.OutcomeCancelled, 17: state.OutcomeDone} {
+		w := runningCluster(t, 1, operationSpec)
+		w.Pause(true)
+		accept(t, w, withVersion(t, operationSpec, 18, time.Second))
+		accept(t, w, withVersion(t, operationSpec, version, time.Second))
+		if op := upgradeEnded(t, w); op.Outcome != want {
+			t.Errorf("version %d: %+v", version, op)
+		}
+		wantVersion(t, w, version)
+	}
+}
+
+func TestThePlanShowsAnUpgradeThatReplacesAnother(t *testing.T) {
+	w := runningCluster(t, 1, operationSpec)
+	w.FailUpgrade("b", sim.CheckFails)
+	accept(t, w, withVersion(t, operationSpec, 18, time.Second))
+	w.Rounds(20)
+	for version, want := range map[int]bool{15: false, 17: true} {
+		plan := reconcile.Diff(withVersion(t, operationSpec, version, time.Second), w.Record, w.Observed())
+		upgrades := slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool {
+			return strings.Contains(s.Summary, fmt.Sprint("upgrade primary a to PostgreSQL ", version))
+		})
+		if upgrades != want {
+			t.Errorf("version %d: %+v", version, plan.Steps)
+		}
+	}
+}
+
+func TestTheOldVersionGetsNoValueThatItRejects(t *testing.T) {
+	w, desired := runningCluster(t, 1, operationSpec), withVersion(t, operationSpec, 18, time.Hour)
+	desired.Postgres.Parameters = map[string]string{"log_connections": "authorization"} // a boolean before PostgreSQL 18
+	accept(t, w, desired)
+	runUntil(t, w, "the trial", inPhase(w, "trial"))
+	for node, want := range map[string]string{"a": "authorization", "b": "authorization", "c": ""} {
+		if got := w.Record.Assignments[node].Settings["log_connections"]; got != want {
+			t.Errorf("node %s has log_connections = %q, want %q", node, got, want)
+		}
+	}
+}
+
+func TestSensitiveSettingsForTheNewVersionAreRedacted(t *testing.T) {
+	const secret = "postgres://ann:hunter2@elsewhere"
+	w := runningCluster(t, 1, operationSpec)
+	desired := withVersion(t, operationSpec+"; my.url="+secret, 18, time.Hour).MapValues(func(v spec.Value) spec.Value {
+		v.Marked = v.Text == secret
+		return v
+	})
+	accept(t, w, desired)
+	runUntil(t, w, "the write pause", inPhase(w, "convert"))
+	if text, err := json.Marshal(w.Record.Redacted()); err != nil || strings.Contains(string(text), "hunter2") {
+		t.Errorf("the redacted state has the value: %v", err)
+	}
+	if got := w.Record.Assignments["a"].Upgrade.Settings["my.url"]; got != secret {
+		t.Errorf("pg_upgrade gets the value %q", got)
+	}
+}
+
+func TestANodeThatIsAddedDuringTheWritePauseDoesNotProlongIt(t *testing.T) {
+	w := runningCluster(t, 1, "a")
+	accept(t, w, withVersion(t, "a", 18, time.Second))
+	runUntil(t, w, "the write pause", inPhase(w, "convert"))
+	accept(t, w, withVersion(t, "a b", 18, time.Second))
+	runUntil(t, w, "the switch", func() bool { return w.Record.Upgraded() })
+	if set := w.Record.Sync.Current; set.K > len(set.Members) {
+		t.Errorf("the sync set is %+v", set)
+	}
+	upgradeEnded(t, w)
+	wantVersion(t, w, 18)
+}
+
+func TestASwitchoverKeepsTheFallback(t *testing.T) {
+	for _, target := range []string{"b", "c", ""} {
+		w := inTrial(t, 1)
+		begin := failover.BeginRequested(w.Record, state.KindSwitchover, target, false)
+		if err := errors.Join(w.Run(4000, 0), w.Propose(state.Command{BeginFailover: begin}), w.Run(1000, 0)); err != nil {
+			t.Fatal(err)
+		}
+		acknowledgesWrites(t, w)
+		if !inPhase(w, "trial")() || w.Record.Primary == "c" {
+			t.Fatalf("to %q: node %s is the primary\n%s", target, w.Record.Primary, w.Transcript(50))
+		}
+		if err := w.Operate(rollBack); err != nil {
+			t.Fatal(err)
+		}
+		upgradeEnded(t, w)
+		wantVersion(t, w, 15)
+	}
+}
+
+func TestUpgradeEndsWhenAHostThatIsLostForGoodIsRemoved(t *testing.T) {
+	for _, phase := range []string{"rehearse", "convert", "start-primary", "trial", "finalize", "clean-up"} {
+		for lost, others := range map[string]string{"a": "b(id=2) c(id=3)", "b": "a c(id=3)", "c": "a b"} {
+			t.Run(phase+"/"+lost, func(t *testing.T) {
+				t.Parallel()
+				w := runningCluster(t, 1, operationSpec)
+				accept(t, w, withVersion(t, operationSpec, 18, time.Second))
+				runUntil(t, w, phase, inPhase(w, phase))
+				w.InjectFault(sim.HostDies, lost)
+				runUntil(t, w, "a primary", func() bool { return w.Record.Primary != lost && !majorupgrade.PausesWrites(w.Record) })
+				acknowledgesWrites(t, w)
+				runUntil(t, w, "the removal", func() bool { return w.Accept(withVersion(t, others, 18, time.Second)) == nil })
+				runUntil(t, w, "the end", func() bool { return w.Record.Upgrade == nil || w.Record.Upgrade.Halted != "" })
+				acknowledgesWrites(t, w)
+			})
+		}
 	}
 }

@@ -26,16 +26,16 @@ func SystemOf(c *spec.Cluster) System {
 }
 
 // Spec returns c as it applies to the system. If c has another version, that is a copy with the system's version and
-// programs, and without the parameters that this version lacks.
+// programs, and without the parameters that this version lacks or whose values it rejects.
 func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 	if c.Postgres.Version == s.Version {
 		return c
 	}
 	supported := func(parameters map[string]string) map[string]string {
 		parameters = maps.Clone(parameters)
-		maps.DeleteFunc(parameters, func(name, _ string) bool {
-			_, known := pg.LookupSetting(name, s.Version)
-			return !known && !strings.Contains(name, ".")
+		maps.DeleteFunc(parameters, func(name, value string) bool {
+			setting, known := pg.LookupSetting(name, s.Version)
+			return !strings.Contains(name, ".") && (!known || setting.Check(value) != nil)
 		})
 		return parameters
 	}
@@ -103,8 +103,8 @@ const (
 	UpgradeRevert UpgradeStage = "revert"
 )
 
-// UpgradeTask is a node's part in a major upgrade. The other fields of its assignment describe the old system in all
-// stages but UpgradeKeep and UpgradeCleanUp, and but UpgradeStop after the cluster has moved to the new one.
+// UpgradeTask is a node's part in a major upgrade. The other fields of its assignment describe the new system in
+// UpgradeKeep and UpgradeCleanUp, and in UpgradeStop once the cluster has moved to it. Otherwise they describe the old one.
 type UpgradeTask struct {
 	Stage UpgradeStage `json:"stage"`
 	// Attempt, From, To and Checkpoint are as in Upgrade.

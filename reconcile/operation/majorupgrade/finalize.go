@@ -81,6 +81,10 @@ func (p *planner) finalizeReason() string {
 	if !p.Observed.Now.Before(Deadline(p.Record)) {
 		return "postgres.rollback_window has passed"
 	}
+	// NotSentWALFor includes the time for which the primary was a standby.
+	if d := p.Record.Decisions; len(d) > 0 && p.Observed.Now.Sub(d[len(d)-1].At) < standbyWaitLimit {
+		return ""
+	}
 	replicating := 0
 	for _, n := range p.standbys() {
 		if n.Promotable() && p.Observed.Nodes[n.Name].NotSentWALFor < standbyWaitLimit {

@@ -147,9 +147,9 @@ func (p *planner) convertedCandidates() (names []string) {
 // primary starts with a sync set of converted standbys, which have all earlier writes (S2).
 func (p *planner) switchSystem() *state.StateChange {
 	rec, u := p.Record, &p.upgrade
-	set := failover.AllSyncCandidates(p.Spec, rec.Primary)
-	if set.K > 0 {
-		set.Members = p.convertedCandidates()
+	var set state.SyncSet
+	if k := failover.AllSyncCandidates(p.Spec, rec.Primary).K; k > 0 && p.neededStandbys() > 0 {
+		set = state.SyncSet{K: k, Members: p.convertedCandidates()}
 	}
 	u.To.BinDir, u.Stage = p.Written.Postgres.BinDir, state.UpgradeKeep
 	p.params.Start = p.Observed.Nodes[rec.Primary].Report.Data.Checkpoint

@@ -73,7 +73,8 @@ func ExpectedPause(c *spec.Cluster, rec *state.Record, obs state.Observed) time.
 // planPreparation plans the phases before the write pause, in which the cluster runs as usual.
 func (p *planner) planPreparation() {
 	wanted := state.SystemOf(p.Written)
-	if p.Operation.ID != 0 && wanted.Version != p.upgrade.To.Version {
+	previewsAnother := p.Preview && wanted.Version > p.upgrade.From.Version
+	if wanted.Version != p.upgrade.To.Version && !previewsAnother {
 		p.withdraw(wanted)
 		return
 	}
@@ -112,6 +113,10 @@ func (p *planner) planPreparation() {
 
 // withdraw ends an upgrade that has changed nothing, because the spec has another version now.
 func (p *planner) withdraw(wanted state.System) {
+	if p.Operation.ID == 0 { // an operation must begin before it can end
+		p.Change = p.enter(rehearse)
+		return
+	}
 	p.Change = &state.StateChange{
 		Operation: p.Finish(state.OutcomeCancelled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted.Version)),
 		Upgrade:   &state.SetUpgrade{},

@@ -100,9 +100,12 @@ func (p *planner) planStopWrites() {
 	_, inSpec := p.Spec.Node(u.Fallback)
 	switch {
 	case p.Record.Failover == nil, !inSpec, !p.hasAllOldWAL(u.Fallback) && p.inPhaseFor() > 2*p.Spec.Failover.Lease.Std():
+		reason := fmt.Sprintf("node %s is not available", u.Fallback)
+		if p.Record.Failover == nil {
+			reason = "a failover has completed meanwhile: run ramctrl upgrade rollback again"
+		}
 		p.Change = p.enter(trial)
-		p.Change.Operation.Event = event(state.Warning, "the rollback was abandoned, and nothing was discarded",
-			fmt.Sprintf("node %s is not available", u.Fallback))
+		p.Change.Operation.Event = event(state.Warning, "the rollback was abandoned, and nothing was discarded", reason)
 		return
 	case !p.hasAllOldWAL(u.Fallback):
 		s.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to run", u.Fallback)
