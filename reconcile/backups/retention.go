@@ -3,6 +3,7 @@ package backups
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/state"
@@ -29,6 +30,9 @@ type Verdict struct {
 // upgrade that was rolled back. Such backups count for no rule, but are kept for examination: they expire when there are
 // b.Keep.Last newer usable backups, or as many newer unusable ones. Backups from before an upgrade are usable.
 //
+// A backup that failed is also kept by the calendar rules that would otherwise have selected it. One damaged pack fails
+// all backups that share it, although some may not need the damaged part, and the pack may be recoverable.
+//
 // An unauthenticated backup never makes another one expire, regardless of its metadata. It may still be genuine, so it
 // is kept by the rules that would keep a usable one in its place.
 func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdict {
@@ -41,19 +45,24 @@ func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdi
 	}
 	sorted := slices.SortedStableFunc(slices.Values(backups), func(a, b state.CatalogBackup) int { return a.Started.Compare(b.Started) })
 	firstOwn := slices.IndexFunc(sorted, func(c state.CatalogBackup) bool { return !c.OtherSystem && !c.Unauthenticated })
-	window, calendar := windowRules{keep: b.Keep, now: now}, calendarRules(b.Keep)
+	window := windowRules{keep: b.Keep, now: now}
+	periods, ignoringFailures := calendarRules(b.Keep), calendarRules(b.Keep)
 	var verdicts []Verdict
 	for i, c := range slices.Backward(sorted) {
 		if c.Name != b.Name {
 			continue
 		}
 		rolledBack := c.OtherSystem && firstOwn >= 0 && firstOwn < i
-		usable := c.Invalid == "" && !c.OnAbandonedTimeline && !rolledBack
+		inHistory := !c.OnAbandonedTimeline && !rolledBack
+		usable := c.Invalid == "" && inHistory
 		v := Verdict{ID: c.ID, Reasons: window.reasons(c, usable)}
 		v.Standalone = c.Standalone || len(v.Reasons) == 0
-		for _, rule := range calendar {
-			if usable {
-				v.Reasons = append(v.Reasons, rule.reasons(c, zone)...)
+		if usable {
+			v.Reasons = append(v.Reasons, periods.reasons(c, zone)...)
+		}
+		if inHistory {
+			if selected := ignoringFailures.reasons(c, zone); !usable && len(selected) > 0 {
+				v.Reasons = append(v.Reasons, strings.Join(selected, " and ")+" if it were usable")
 			}
 		}
 		v.Reasons = append(v.Reasons, holdReasons(c, now)...)
@@ -124,7 +133,10 @@ type calendarRule struct {
 	latest string // the period that was kept last
 }
 
-func calendarRules(k spec.Keep) []*calendarRule {
+// calendar holds all calendar rules.
+type calendar []*calendarRule
+
+func calendarRules(k spec.Keep) calendar {
 	layout := func(layout string) func(time.Time) string {
 		return func(t time.Time) string { return t.Format(layout) }
 	}
@@ -132,7 +144,7 @@ func calendarRules(k spec.Keep) []*calendarRule {
 		year, week := t.ISOWeek()
 		return fmt.Sprintf("%d-W%02d", year, week)
 	}
-	return []*calendarRule{
+	return calendar{
 		{name: "daily", left: k.Daily, period: layout(time.DateOnly)},
 		{name: "weekly", left: k.Weekly, period: week},
 		{name: "monthly", left: k.Monthly, period: layout("2006-01")},
@@ -140,15 +152,18 @@ func calendarRules(k spec.Keep) []*calendarRule {
 	}
 }
 
-func (r *calendarRule) reasons(c state.CatalogBackup, zone *time.Location) []string {
-	period := r.period(c.Started.In(zone))
-	if r.left == 0 || period == r.latest {
-		return nil
+func (rules calendar) reasons(c state.CatalogBackup, zone *time.Location) (reasons []string) {
+	for _, r := range rules {
+		period := r.period(c.Started.In(zone))
+		if r.left == 0 || period == r.latest {
+			continue
+		}
+		if !c.Unauthenticated {
+			r.left, r.latest = r.left-1, period
+		}
+		reasons = append(reasons, r.name+" "+period)
 	}
-	if !c.Unauthenticated {
-		r.left, r.latest = r.left-1, period
-	}
-	return []string{r.name + " " + period}
+	return reasons
 }
 
 // Pruning is the work that a retention policy requires, as IDs of backups, oldest first. The zero value is none.

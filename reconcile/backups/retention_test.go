@@ -53,7 +53,19 @@ func TestCalendarRules(t *testing.T) {
 		{
 			"an unusable backup does not represent its period", "UTC", "n32 n31- n30/ n0",
 			spec.Keep{Last: 1, Monthly: 2},
-			[]string{"n32: monthly 2026-10 (no WAL)", "n0: last 1, monthly 2026-11"},
+			[]string{
+				"n32: monthly 2026-10 (no WAL)", "n31-: monthly 2026-10 if it were usable (no WAL)",
+				"n0: last 1, monthly 2026-11",
+			},
+		},
+		{
+			"damage to a shared pack does not expire the backups of earlier periods", "UTC", "n200- n100- n32- n31- n1- n0-",
+			spec.Keep{Last: 1, Monthly: 3},
+			[]string{
+				"n100-: monthly 2026-08 if it were usable (no WAL)",
+				"n31-: monthly 2026-10 if it were usable (no WAL)",
+				"n0-: unusable, for examination, monthly 2026-11 if it were usable",
+			},
 		},
 		{
 			"an unauthenticated backup displaces no other", "UTC", "n32 n31~ n0",
