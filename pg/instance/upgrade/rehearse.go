@@ -23,8 +23,6 @@ type Rehearsal struct {
 	// Pause is the time from the shutdown of the copy until it accepted connections with the new version. The part
 	// after pg_upgrade counts twice, because a standby then writes the same files and starts too.
 	Pause time.Duration
-	// BundleSize is the amount of data that each standby would receive.
-	BundleSize pg.Bytes
 	// Warnings describe differences between the versions that need attention. Each ends with the next action.
 	Warnings []string
 }
@@ -86,11 +84,7 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	if err != nil {
 		return Rehearsal{}, fmt.Errorf("start the upgraded copy of the schema: %w", err)
 	}
-	bundle, err := trial.dir.User.Lstat(trial.work(bundleFile))
-	if err != nil {
-		return Rehearsal{}, err
-	}
-	r.BundleSize, r.Warnings = pg.Bytes(bundle.Size()), before.compare(after, to.Settings)
+	r.Warnings = before.compare(after, to.Settings)
 	return r, nil
 }
 

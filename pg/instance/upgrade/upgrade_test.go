@@ -115,7 +115,7 @@ func (cl *cluster) rehearse(t *testing.T) {
 	}
 	defer func() { cl.a.OnStep = nil }()
 	r, err := h.Rehearse(t.Context(), cl.to, connect, func(string) {})
-	if err != nil || r.Pause == 0 || r.BundleSize == 0 {
+	if err != nil || r.Pause == 0 {
 		t.Fatalf("%+v: %v", r, err)
 	}
 	wantText(t, r.Warnings, "the defaults of these parameters change")
