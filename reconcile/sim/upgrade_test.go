@@ -477,3 +477,15 @@ func TestUpgradeEndsWhenAHostThatIsLostForGoodIsRemoved(t *testing.T) {
 		}
 	}
 }
+
+func TestTheLossOfAConvertedDataDirectoryEndsTheWritePause(t *testing.T) {
+	w := runningCluster(t, 1, operationSpec)
+	accept(t, w, withVersion(t, operationSpec, 18, time.Second))
+	runUntil(t, w, "the conversion", func() bool { return w.Versions()["a"] == 18 })
+	w.InjectFault(sim.DataWiped, "a")
+	acknowledgesWrites(t, w)
+	if op := upgradeEnded(t, w); !strings.Contains(op.Message, "node a: its data directory is missing") {
+		t.Errorf("%+v\n%s", op, w.Transcript(50))
+	}
+	wantVersion(t, w, 15)
+}

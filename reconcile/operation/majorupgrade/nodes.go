@@ -80,7 +80,7 @@ func (p *planner) converted(node string) bool {
 func (p *planner) conversionFailure(node string) string {
 	r, idle := p.idle(node)
 	switch local := p.local(node); {
-	case !idle, local.Progress == state.UpgradeConverted:
+	case !idle, local.Progress == state.UpgradeConverted && r.Data.State != pg.DirAbsent:
 	case local.Progress == state.UpgradeIncomplete && local.Failure != "":
 		return local.Failure
 	case local.Progress == state.UpgradeIncomplete:
