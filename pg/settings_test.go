@@ -229,7 +229,7 @@ func TestNearestSetting(t *testing.T) {
 		{"trigger_file", 15, "promote_trigger_file"},
 		{"trigger_file", 16, ""},
 		{"server_version", 15, ""}, // it cannot be set, so it is not suggested
-		{"favourite_colour", 15, ""},
+		{"favourite_color", 15, ""},
 		{"", 15, ""},
 	} {
 		if got := NearestSetting(c.name, c.major); got != c.want {

@@ -21,9 +21,9 @@ func TestPlanNamesReceiversWithoutANode(t *testing.T) {
 	}{
 		{"standbys with nodes are not named", "b:sync c", "", nil},
 		{"a cascaded standby is not affected", "b", "c", nil},
-		{"a cascade does not hide another standby", "b x", "c", []string{"1 receiver of WAL among x (from a)"}},
+		{"a cascade does not hide another standby", "b x", "c", []string{"1 WAL receiver among x (from a)"}},
 		{"a standby of a standby is named", "b c", "x", []string{"among x (from b)"}},
-		{"two standbys may have one name", "b b c", "", []string{"1 receiver of WAL among b (from a)"}},
+		{"two standbys may have one name", "b b c", "", []string{"1 WAL receiver among b (from a)"}},
 		{"commits no longer wait for the receiver", "b:quorum c x:quorum y:potential", "", []string{"2 receivers", "commits wait for x now"}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

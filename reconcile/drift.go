@@ -57,7 +57,7 @@ func (d *serverPlanner) describeChanges(from, to state.Assignment) string {
 		parts = append(parts, "the major upgrade has ended")
 	}
 	if to.Restart < from.Restart {
-		parts = append(parts, "the restart is cancelled, because PostgreSQL would not start again")
+		parts = append(parts, "the restart is canceled, because PostgreSQL would not start again")
 	}
 	if len(parts) == 0 {
 		return "the node's assignment changed"

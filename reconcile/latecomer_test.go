@@ -18,7 +18,7 @@ func TestLateStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	a := c.obs.Nodes["a"]
 	a.Report.Server.Senders = []pg.WALSender{{Application: "b", State: "streaming"}, {Application: "other", State: "streaming"}}
 	c.obs.Nodes["a"] = a
-	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); len(plan.Warnings) != 1 || !strings.Contains(plan.Warnings[0], "1 receiver of WAL among b (from a), other (from a)") {
+	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); len(plan.Warnings) != 1 || !strings.Contains(plan.Warnings[0], "1 WAL receiver among b (from a), other (from a)") {
 		t.Errorf("no warning of the standby that is left out: %q", plan.Warnings)
 	}
 	c.obs.Nodes["c"] = outsideView("c")

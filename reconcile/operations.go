@@ -22,7 +22,7 @@ var OperationKinds = []*operation.Kind{
 	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind,
 }
 
-// CancelOperation returns the change that cancels an operation, or the reason why it cannot be cancelled.
+// CancelOperation returns the change that cancels an operation, or the reason why it cannot be canceled.
 func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, by string) (state.StateChange, error) {
 	i := slices.IndexFunc(OperationKinds, func(k *operation.Kind) bool { return k.Name == op.Kind })
 	switch {
@@ -32,7 +32,7 @@ func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, 
 		return state.StateChange{}, fmt.Errorf("%s follows from the spec: change the spec, or use ramctrl rollback",
 			op.Title())
 	case i < 0 || !op.Phase.Cancel:
-		return state.StateChange{}, fmt.Errorf("%s cannot be cancelled while it is %s", op.Title(), op.Phase.Summary)
+		return state.StateChange{}, fmt.Errorf("%s cannot be canceled while it is %s", op.Title(), op.Phase.Summary)
 	}
 	return OperationKinds[i].Cancel(operation.Input{Operation: op, Spec: rec.Spec, Record: rec, Observed: obs}, by)
 }

@@ -94,13 +94,13 @@ func TestExtraction(t *testing.T) {
 		}
 		wantValue(t, c, "SELECT count(*)::text FROM back.accounts", "9000")
 	})
-	c.Part("a killed and cancelled job leaves nothing", func(t *testing.T) {
+	c.Part("a killed and canceled job leaves nothing", func(t *testing.T) {
 		c.AwaitConverged()
 		job, release := blockedExtraction(c, "ALTER DATABASE spare RENAME TO back", "--database", "postgres", "--as", "back", "--trust-owners")
 		c.Kill9(job.Node)
 		release()
 		// The node may have been the Raft leader. If the election is slow, the job fails because its node is unreachable.
-		c.Until("the job is cancelled or has failed", 2*time.Minute, func() bool {
+		c.Until("the job is canceled or has failed", 2*time.Minute, func() bool {
 			r := c.Ctl("backup", "cancel", "--detach")
 			return r.Code == 0 || strings.Contains(r.Stderr, "no such job is in progress")
 		})

@@ -114,22 +114,22 @@ func TestBackupsSurviveKills(t *testing.T) {
 			c.Part("a proof, and "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobVerify, "verify", first) })
 		}
 	}
-	c.Part("a backup that is cancelled is never seen", func(t *testing.T) {
+	c.Part("a backup that is canceled is never seen", func(t *testing.T) {
 		var before int
-		cancelled := false
-		for n := 0; !cancelled; n++ { // if the backup finished too soon, retry with more data
+		canceled := false
+		for n := 0; !canceled; n++ { // if the backup finished too soon, retry with more data
 			c.Exec(primaryOf(c), fmt.Sprintf("CREATE TABLE more_%d AS SELECT a.* FROM accounts AS a, generate_series(1, 3)", n))
 			logs := c.MarkLogs()
 			before = len(backups(c))
 			c.CtlOK("backup", "create", "--detach")
 			c.Logged(logs, ofJob(state.JobBackup))
 			second := c.Ctl("backup", "create")
-			cancelled = c.Ctl("backup", "cancel").Code == 0
-			if cancelled && (second.Code == 0 || !strings.Contains(second.Stderr, "is in progress") || !strings.Contains(second.Stderr, "ramctrl backup cancel")) {
+			canceled = c.Ctl("backup", "cancel").Code == 0
+			if canceled && (second.Code == 0 || !strings.Contains(second.Stderr, "is in progress") || !strings.Contains(second.Stderr, "ramctrl backup cancel")) {
 				t.Errorf("a second backup: %s", second)
 			}
 		}
-		if job := jobEnded(c); job.State != state.JobCancelled || len(backups(c)) != before {
+		if job := jobEnded(c); job.State != state.JobCanceled || len(backups(c)) != before {
 			t.Errorf("job %+v; %d backups, were %d", job, len(backups(c)), before)
 		}
 	})
@@ -154,7 +154,7 @@ func TestBackupsSurviveKills(t *testing.T) {
 		isRestored(t, c, before)
 		holds(t, c, want)
 	})
-	c.Part("a cancelled restore returns to the previous data", func(t *testing.T) {
+	c.Part("a canceled restore returns to the previous data", func(t *testing.T) {
 		was := c.Contents(primaryOf(c))
 		logs := c.MarkLogs()
 		c.CtlOK("backup", "restore", "--to-backup-end", "--backup", first, "--auto-approve", "--detach")

@@ -88,13 +88,13 @@ func TestASwitchoverAtATime(t *testing.T) {
 			t.Errorf("primary %s of term %d after %s of %d, scheduled %+v", s.Primary, s.Term, before.Primary, before.Term, s.Scheduled)
 		}
 	})
-	c.Part("a scheduled switchover can be replaced and cancelled", func(t *testing.T) {
+	c.Part("a scheduled switchover can be replaced and canceled", func(t *testing.T) {
 		before := c.AwaitConverged()
 		seq := c.LastEvent()
 		planIn(t, c, time.Hour)
 		checkContains(t, c.CtlOK("switchover", "--at", time.Now().Add(2*time.Hour).Format(time.RFC3339), "--auto-approve"), "is replaced")
-		checkContains(t, c.CtlOK("switchover", "--cancel"), "Cancelled: a switchover at ")
-		c.AwaitEvent(seq, "is cancelled")
+		checkContains(t, c.CtlOK("switchover", "--cancel"), "Canceled: a switchover at ")
+		c.AwaitEvent(seq, "is canceled")
 		if s := c.AwaitConverged(); s.Scheduled != nil || s.Term != before.Term {
 			t.Errorf("scheduled %+v, term %d after %d", s.Scheduled, s.Term, before.Term)
 		}

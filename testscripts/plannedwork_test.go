@@ -87,7 +87,7 @@ func TestPlannedWork(t *testing.T) {
 		{"a switchover right after a restart of the primary succeeds", switchesOverAfterRestart},
 		{"a restart of the primary may take longer than the lease", restartsSlowly},
 		{"a host that dies during a restart is replaced", losesHostDuringRestart},
-		{"a restart that is queued for a standby is cancelled by its promotion", cancelsQueuedRestart},
+		{"a restart that is queued for a standby is canceled by its promotion", cancelsQueuedRestart},
 		{"resume does not start a stale primary", resumesAfterManualPromotion},
 		{"a restart that exceeds its timeout becomes a failover, which apply reports", exceedsRestartTimeout},
 		{"a replaced node is retired after the new one is cloned", replacesHealthyNode},
@@ -151,7 +151,7 @@ func cancelsQueuedRestart(t *testing.T, c *cluster.Cluster) {
 	c.AwaitEvent(seq, "node "+queued+" is the primary of term")
 	release()
 	c.AwaitConverged()
-	if err := failedWith(followRun(c, state.TriggerRestart), "cancelled, because the node has become the primary"); err != nil {
+	if err := failedWith(followRun(c, state.TriggerRestart), "canceled, because the node has become the primary"); err != nil {
 		t.Error(err)
 	}
 	if c.Postmaster(queued) != postmaster {

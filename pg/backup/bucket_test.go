@@ -119,9 +119,9 @@ func checkUnavailable(t *testing.T, r *Repository) {
 	wantError(t, "Delete", r.Delete(ctx, "wal/x.zst"), ErrUnavailable)
 	wantError(t, "Claim", r.Claim(ctx, Owner{ClusterID: "1", SystemID: 1}), ErrUnavailable)
 	wantError(t, "Publish", r.Publish(ctx, exampleEntry(t, exampleStart)), ErrUnavailable)
-	cancelled, cancel := context.WithCancel(ctx)
+	canceled, cancel := context.WithCancel(ctx)
 	cancel()
-	_, err = r.Read(cancelled, "wal/x")
+	_, err = r.Read(canceled, "wal/x")
 	wantError(t, "Read with a canceled context", err, context.Canceled)
 }
 

@@ -23,7 +23,7 @@ func (r *Repository) DeleteBackup(ctx context.Context, id string) error {
 }
 
 // RemoveBackup is like DeleteBackup, but leaves the packs to a later call of DeleteUnusedPacks. It deletes the pin first,
-// so that the remains of an interrupted deletion protect no packs, and then the catalog entry.
+// so that the leftovers of an interrupted deletion protect no packs, and then the catalog entry.
 func (r *Repository) RemoveBackup(ctx context.Context, id string) error {
 	if err := ident.ValidID(id); err != nil {
 		return err

@@ -22,7 +22,7 @@ type outage struct {
 	length time.Duration
 	// applied means that the operation takes effect, and only its response is lost.
 	applied bool
-	// err is the error of all operations during the outage. With nil they hang until they are cancelled.
+	// err is the error of all operations during the outage. With nil they hang until they are canceled.
 	err error
 }
 

@@ -263,7 +263,7 @@ func (a *Agent) follow(in Instructions) {
 }
 
 // cancelGrace is how long an action may continue after a new assignment has made it unnecessary. Most actions finish
-// within this time. Cancelling one closes its PostgreSQL session, and opening another takes longer.
+// within this time. Canceling one closes its PostgreSQL session, and opening another takes longer.
 const cancelGrace = 50 * time.Millisecond
 
 // retryForNewRun ends the backoff of a failed action when a new run has begun. The caller

@@ -258,7 +258,7 @@ func TestANewAssignmentEndsTheBackoff(t *testing.T) {
 	})
 }
 
-func TestALongActionIsCancelledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
+func TestALongActionIsCanceledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
 	retired := standby(2)
 	retired.Role, retired.Upstream = state.RoleRetired, nil
 	for _, rule := range []struct {
@@ -279,7 +279,7 @@ func TestALongActionIsCancelledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
 				l.instruct(rule.next)
 				wait(5 * time.Second)
 				if r := a.CurrentReport(); r.Activity != nil || r.Problem != nil {
-					t.Errorf("the action was not cancelled: %+v %+v", r.Activity, r.Problem)
+					t.Errorf("the action was not canceled: %+v %+v", r.Activity, r.Problem)
 				}
 				if n := len(h.actions()); n != 1 {
 					t.Errorf("the agent executed %v", h.actions())
@@ -290,7 +290,7 @@ func TestALongActionIsCancelledWhenTheAssignmentNoLongerNeedsIt(t *testing.T) {
 }
 
 // Canceling an action immediately would close the session that observes the server.
-func TestACancelledActionHasAGracePeriod(t *testing.T) {
+func TestACanceledActionHasAGracePeriod(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	h.blocking[nodeplan.ActClone] = true
 	run(t, h, l, func(a *agent.Agent) {

@@ -24,7 +24,7 @@ type runningJob struct {
 	report  state.JobReport // For is set by jobReport
 }
 
-// updateJob starts the job that the leader has assigned to this node. A running job is cancelled when the leader
+// updateJob starts the job that the leader has assigned to this node. A running job is canceled when the leader
 // cancels or withdraws it. A finished job stays in the reports until the leader has recorded its result.
 func (a *Agent) updateJob(ctx context.Context, job *state.Job) {
 	a.mu.Lock()
@@ -35,7 +35,7 @@ func (a *Agent) updateJob(ctx context.Context, job *state.Job) {
 	case a.job != nil && (job == nil || job.ID != a.job.job.ID):
 		a.job.cancel()
 		a.job = nil
-	case a.job != nil && job.Cancelled != "":
+	case a.job != nil && job.Canceled != "":
 		a.job.cancel()
 	}
 	if job == nil || a.job != nil || ctx.Err() != nil {
@@ -43,7 +43,7 @@ func (a *Agent) updateJob(ctx context.Context, job *state.Job) {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	r := &runningJob{job: *job, started: time.Now(), cancel: cancel, report: state.JobReport{ID: job.ID, State: state.JobRunning}}
-	if job.Cancelled != "" {
+	if job.Canceled != "" {
 		cancel()
 	}
 	a.job = r
@@ -66,8 +66,8 @@ func (a *Agent) runJob(ctx context.Context, r *runningJob) {
 	r.report.State, r.report.Result = state.JobDone, result
 	switch {
 	case err != nil && (errors.Is(err, context.Canceled) || ctx.Err() != nil):
-		r.report.State = state.JobCancelled
-		log.Info().Msg("job cancelled")
+		r.report.State = state.JobCanceled
+		log.Info().Msg("job canceled")
 	case err != nil:
 		r.report.State, r.report.Error = state.JobFailed, err.Error()
 		log.Warn().Err(err).Msg("job failed")

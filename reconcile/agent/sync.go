@@ -277,7 +277,7 @@ func isStopToRestart(action nodeplan.Action) bool {
 type committedKey struct{}
 
 // Committed returns the context for the part of an action that must complete once it has begun: a server that was
-// stopped for a restart must not stay down because an operator pauses the cluster. The context is cancelled when ramd
+// stopped for a restart must not stay down because an operator pauses the cluster. The context is canceled when ramd
 // stops or another server is a primary. ctx must be the context passed to Host.Execute.
 func Committed(ctx context.Context) context.Context {
 	if committed, ok := ctx.Value(committedKey{}).(context.Context); ok {

@@ -67,8 +67,8 @@ func jobEnd(rec *state.Record, obs state.Observed) *state.EndJob {
 		return &state.EndJob{ID: job.ID, State: state.JobFailed, Error: fmt.Sprintf("node %s left the cluster", job.Node)}
 	case report != nil && report.ID == job.ID && report.State != state.JobRunning:
 		return &state.EndJob{ID: job.ID, State: report.State, Error: report.Error, Result: report.Result}
-	case !v.Reachable && v.SinceReport > nodeTimeout && job.Cancelled != "":
-		return &state.EndJob{ID: job.ID, State: state.JobCancelled}
+	case !v.Reachable && v.SinceReport > nodeTimeout && job.Canceled != "":
+		return &state.EndJob{ID: job.ID, State: state.JobCanceled}
 	case !v.Reachable && v.SinceReport > nodeTimeout:
 		return &state.EndJob{
 			ID: job.ID, State: state.JobFailed,

@@ -418,7 +418,7 @@ func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
 	c.want("after the backup", c.at("2026-11-23 09:00:00"), "")
 	c.becomeSystem(7)
 	c.want("after the rollback", c.look(), "backup  on b, attempt 1")
-	c.report(state.JobCancelled)
+	c.report(state.JobCanceled)
 	c.look()
 	c.want("after it was canceled", c.at("2026-11-23 12:00:00"), "")
 }

@@ -9,15 +9,15 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestWorkQueuedForAStandbyIsCancelledByItsPromotion(t *testing.T) {
+func TestWorkQueuedForAStandbyIsCanceledByItsPromotion(t *testing.T) {
 	for _, rule := range []struct {
 		name     string
 		trigger  state.Trigger
 		nodes    []string
 		assigned bool // the restart is in the assignment already
-		// cancelled is the step that the run reports as incomplete, and left the remaining request.
-		cancelled string
-		left      state.Request
+		// canceled is the step that the run reports as incomplete, and left the remaining request.
+		canceled string
+		left     state.Request
 	}{
 		{"a requested restart", state.TriggerRestart, []string{"b"}, false, "restart/b", state.Request{}},
 		{"an assigned restart", state.TriggerRestart, []string{"b"}, true, "restart/b", state.Request{}},
@@ -41,14 +41,14 @@ func TestWorkQueuedForAStandbyIsCancelledByItsPromotion(t *testing.T) {
 			if restart, started := s.rec.Assignments["b"].Restart, s.obs.Nodes["b"].Report.StartedSerial; restart > started {
 				t.Errorf("the new primary is restarted: serial %d, started for %d", restart, started)
 			}
-			cancelled := ""
+			canceled := ""
 			for _, step := range s.rec.Run.Steps {
 				if step.Incomplete != "" {
-					cancelled += step.ID
+					canceled += step.ID
 				}
 			}
-			if left := s.rec.Requests["b"]; left != rule.left || cancelled != rule.cancelled {
-				t.Errorf("requested: %+v, cancelled: %q", left, cancelled)
+			if left := s.rec.Requests["b"]; left != rule.left || canceled != rule.canceled {
+				t.Errorf("requested: %+v, canceled: %q", left, canceled)
 			}
 		})
 	}

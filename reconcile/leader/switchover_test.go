@@ -37,7 +37,7 @@ func TestAScheduledSwitchoverBeginsOnTime(t *testing.T) {
 	})
 }
 
-func TestAScheduledSwitchoverThatIsNotPossibleIsCancelled(t *testing.T) {
+func TestAScheduledSwitchoverThatIsNotPossibleIsCanceled(t *testing.T) {
 	leadConverged(t, &peers{}, []string{"b"}, func(s *store) {
 		schedule(t, s, "b", time.Minute)
 		time.Sleep(10 * time.Minute)

@@ -281,7 +281,7 @@ func checkActions(t *testing.T, rules []actionRule) {
 	}
 }
 
-func TestTheFirstPrimaryIsInitialisedOnce(t *testing.T) {
+func TestTheFirstPrimaryIsInitializedOnce(t *testing.T) {
 	a := assigned(state.RolePrimary)
 	a.SystemID, a.Generation = 0, 1
 	for _, rule := range []struct{ host, act string }{

@@ -24,7 +24,7 @@ type Kind struct {
 	// Next returns the steps of an operation in progress, and its next phase.
 	Next func(Input) Result
 	// Cancel returns the change that cancels the operation, or the reason why it is too late. It is called only in
-	// phases that permit cancelling, and may be nil if there are none.
+	// phases that permit canceling, and may be nil if there are none.
 	Cancel func(in Input, by string) (state.StateChange, error)
 	// Implied is set for a kind that the spec starts, instead of a request. It returns the summary of the operation
 	// while the spec requires one, and an empty string otherwise. Input.Operation is not set.

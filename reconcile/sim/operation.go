@@ -74,7 +74,7 @@ func (h *host) restoreBackup(a state.Assignment) {
 	d.history = append(d.history, timelineStart{a.Timeline, len(d.wal)})
 	d.files, d.controlState = pg.ConfigFiles{}, "shut down"
 	h.w.logf("%s: restored to %s, timeline %d", h.name, lsn(d.flushed), d.timeline())
-	if a.Role == state.RolePrimary { // the restore can no longer be cancelled, so its loss of writes is final
+	if a.Role == state.RolePrimary { // the restore can no longer be canceled, so its loss of writes is final
 		for i := range h.w.acks.all {
 			h.w.acks.all[i].guaranteed = false
 		}
@@ -107,6 +107,6 @@ func (w *World) checkOperations(before, after *state.Record, cmd state.Command) 
 	if cmd.Operate.Operation.ID == 0 { // a restore begins
 		w.acks.synchronousBeforeRestore = allSynchronous(before.Sync.All())
 	} else if w.acks.synchronousBeforeRestore && !allSynchronous(after.Sync.All()) {
-		w.violation("S2: after a cancelled restore, the sync sets %+v do not protect earlier writes", after.Sync.All())
+		w.violation("S2: after a canceled restore, the sync sets %+v do not protect earlier writes", after.Sync.All())
 	}
 }

@@ -190,7 +190,7 @@ func TestEveryOperationSurvivesFaults(t *testing.T) {
 					t.Fatal(err)
 				}
 				switch op := ended(t, w, kind); {
-				case op.Outcome == state.OutcomeCancelled && seed%3 == 0:
+				case op.Outcome == state.OutcomeCanceled && seed%3 == 0:
 				case op.Outcome != state.OutcomeDone && kind.NeverSuspended: // faults may defeat a change of the primary
 				case op.Outcome != state.OutcomeDone || !c.reached(w):
 					t.Errorf("%+v\n%s", op, w.Transcript(150))
@@ -200,8 +200,8 @@ func TestEveryOperationSurvivesFaults(t *testing.T) {
 	})
 }
 
-// A restore that began during a failover cannot be cancelled, so another restore must be able to replace it at any point.
-func TestARestoreSupersedesOneThatCannotBeCancelled(t *testing.T) {
+// A restore that began during a failover cannot be canceled, so another restore must be able to replace it at any point.
+func TestARestoreSupersedesOneThatCannotBeCanceled(t *testing.T) {
 	restoreOn := func(node string) sim.Starter {
 		return func(rec *state.Record, obs state.Observed) (state.StateChange, error) {
 			return restore.Start(rec, obs, state.RestoreSource{Repository: "main", Backup: "x"}, node, "ann")
@@ -232,8 +232,8 @@ func TestARestoreSupersedesOneThatCannotBeCancelled(t *testing.T) {
 	}
 }
 
-// Only node c has the latest writes of the primary, which is lost just after a restore was cancelled.
-func TestACancelledRestoreLosesNoAcknowledgedWrite(t *testing.T) {
+// Only node c has the latest writes of the primary, which is lost just after a restore was canceled.
+func TestACanceledRestoreLosesNoAcknowledgedWrite(t *testing.T) {
 	for _, node := range []string{"a", "c"} {
 		w, desired := sim.New(1, parse(t, operationSpec)), parse(t, operationSpec)
 		desired.Replication.OnStandbyLoss = spec.OnStandbyLossDegrade
@@ -257,7 +257,7 @@ func TestACancelledRestoreLosesNoAcknowledgedWrite(t *testing.T) {
 		if w.Record.Primary == "b" {
 			t.Fatalf("node b was chosen without the promise of node c\n%s", w.Transcript(100))
 		}
-		if op := ended(t, w, &restore.Kind); op.Outcome != state.OutcomeCancelled {
+		if op := ended(t, w, &restore.Kind); op.Outcome != state.OutcomeCanceled {
 			t.Errorf("%+v\n%s", op, w.Transcript(100))
 		}
 	}

@@ -228,7 +228,7 @@ func TestAFailedCheckChangesNothing(t *testing.T) {
 		t.Errorf("the plan shows %q", work)
 	}
 	accept(t, w, parse(t, operationSpec))
-	if op := ended(t, w, &majorupgrade.Kind); op.Outcome != state.OutcomeCancelled || w.AssignmentsIssued() != issued {
+	if op := ended(t, w, &majorupgrade.Kind); op.Outcome != state.OutcomeCanceled || w.AssignmentsIssued() != issued {
 		t.Errorf("%+v, after %d assignments", op, w.AssignmentsIssued()-issued)
 	}
 }
@@ -273,7 +273,7 @@ func TestRevertingTheSpecNeverDiscardsWrites(t *testing.T) {
 		accept(t, w, withVersion(t, operationSpec, 18, time.Hour))
 		runUntil(t, w, phase, inPhase(w, phase))
 		accept(t, w, parse(t, operationSpec))
-		if op := upgradeEnded(t, w); op.Outcome != state.OutcomeCancelled || !w.KeptAllWrites() {
+		if op := upgradeEnded(t, w); op.Outcome != state.OutcomeCanceled || !w.KeptAllWrites() {
 			t.Errorf("%s: %+v", phase, op)
 		}
 		wantVersion(t, w, 15)
@@ -307,7 +307,7 @@ func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
 			}
 			w.SetClock(2 * time.Hour)
 			op := upgradeEnded(t, w)
-			wantVersion(t, w, map[state.Outcome]int{state.OutcomeDone: 18, state.OutcomeCancelled: 15}[op.Outcome])
+			wantVersion(t, w, map[state.Outcome]int{state.OutcomeDone: 18, state.OutcomeCanceled: 15}[op.Outcome])
 			if op.Outcome == state.OutcomeDone && node != "c" {
 				t.Errorf("the rollback was abandoned without node %s", node)
 			}
@@ -370,7 +370,7 @@ func TestChangesOfTheSpecWhileAStandbyIsKept(t *testing.T) {
 
 // The leader may not have planned between two commits, for example during a failover.
 func TestAnUpgradeIsWithdrawnBeforeItHasBegun(t *testing.T) {
-	for version, want := range map[int]state.Outcome{15: state.OutcomeCancelled, 17: state.OutcomeDone} {
+	for version, want := range map[int]state.Outcome{15: state.OutcomeCanceled, 17: state.OutcomeDone} {
 		w := runningCluster(t, 1, operationSpec)
 		w.Pause(true)
 		accept(t, w, withVersion(t, operationSpec, 18, time.Second))

@@ -199,7 +199,7 @@ func (r *Record) cancelStep(at time.Time, kind StepKind, summary string) {
 		return
 	}
 	id := kind.ID(r.Primary)
-	p := Progress{Dropped: []string{id}, Incomplete: map[string]string{id: "cancelled, because the node has become the primary"}}
+	p := Progress{Dropped: []string{id}, Incomplete: map[string]string{id: "canceled, because the node has become the primary"}}
 	if r.Run.Step(id) < 0 {
 		p.AddSteps = []RunStep{{ID: id, Kind: kind, Node: r.Primary, Summary: summary}}
 	}

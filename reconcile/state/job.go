@@ -26,10 +26,10 @@ const (
 type JobState string
 
 const (
-	JobRunning   JobState = "running"
-	JobDone      JobState = "done"
-	JobFailed    JobState = "failed"
-	JobCancelled JobState = "cancelled"
+	JobRunning  JobState = "running"
+	JobDone     JobState = "done"
+	JobFailed   JobState = "failed"
+	JobCanceled JobState = "canceled"
 )
 
 // Job is one backup task, carried out by one node. Only one job runs at a time, so a repository is never used by two.
@@ -66,8 +66,8 @@ type Job struct {
 	Attempt int       `json:"attempt,omitempty"`
 	By      string    `json:"by"`
 	Started time.Time `json:"started"`
-	// Cancelled identifies the user who cancelled the job.
-	Cancelled string `json:"cancelled,omitempty"`
+	// Canceled identifies the user who canceled the job.
+	Canceled string `json:"canceled,omitempty"`
 
 	State    JobState  `json:"state"`
 	Finished time.Time `json:"finished,omitzero"`
@@ -378,8 +378,8 @@ func (j Job) EndEvent() Event {
 		if j.Result.Warning != "" {
 			e.Severity, e.Reason = Warning, j.Result.Warning
 		}
-	case JobCancelled:
-		e.Severity, e.Message, e.Reason = Warning, fmt.Sprintf("job %d cancelled: %s", j.ID, j.Title()), "by "+j.Cancelled
+	case JobCanceled:
+		e.Severity, e.Message, e.Reason = Warning, fmt.Sprintf("job %d canceled: %s", j.ID, j.Title()), "by "+j.Canceled
 	default:
 		e.Severity, e.Message, e.Reason = Failure, fmt.Sprintf("job %d failed: %s", j.ID, j.Title()), j.Error
 	}
@@ -391,7 +391,7 @@ func (r *Record) cancelJob(by string, cmd CancelJob) error {
 		return fmt.Errorf("%w: job %d is not in progress", ErrStale, cmd.ID)
 	}
 	job := *r.Job
-	job.Cancelled = by
+	job.Canceled = by
 	r.Job = &job
 	return nil
 }

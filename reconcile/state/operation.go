@@ -17,7 +17,7 @@ type Outcome string
 const (
 	OutcomeDone       Outcome = "done"
 	OutcomeFailed     Outcome = "failed"
-	OutcomeCancelled  Outcome = "cancelled"
+	OutcomeCanceled   Outcome = "canceled"
 	OutcomeSuperseded Outcome = "superseded" // a later operation or a failover replaced it
 )
 
@@ -59,7 +59,7 @@ type Phase struct {
 	Failover bool `json:"failover"`
 	// Planning permits ordinary planning, backup jobs and other operations.
 	Planning bool `json:"planning"`
-	// Cancel permits cancelling the operation.
+	// Cancel permits canceling the operation.
 	Cancel     bool       `json:"cancel"`
 	Disruption Disruption `json:"disruption,omitempty"`
 	// Elective makes the disruptive steps of the phase, and the restarts that it requests, wait for a maintenance window.

@@ -28,7 +28,7 @@ func TestAnUpdateOfAnOperationMustMatchItsPhase(t *testing.T) {
 		rec    *Record
 		update OperationUpdate
 	}{
-		"the phase has changed":         {exclusive, OperationUpdate{ID: 1, From: "open", Outcome: OutcomeCancelled}},
+		"the phase has changed":         {exclusive, OperationUpdate{ID: 1, From: "open", Outcome: OutcomeCanceled}},
 		"the operation has ended":       {finished, OperationUpdate{ID: 1, From: "exclusive", Outcome: OutcomeFailed}},
 		"the phase forbids other kinds": {exclusive, OperationUpdate{Kind: "y", Phase: openPhase}},
 	} {

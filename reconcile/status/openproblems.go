@@ -42,7 +42,7 @@ func OpenProblems(rec *state.Record) (open []state.Event) {
 	for _, b := range rec.Spec.Backups {
 		for _, kind := range scheduledJobs(b) {
 			job, ok := rec.LastJobOf(func(j state.Job) bool {
-				return j.Kind == kind && j.Schedule == b.Name && j.State != state.JobCancelled
+				return j.Kind == kind && j.Schedule == b.Name && j.State != state.JobCanceled
 			})
 			if ok && job.State == state.JobFailed {
 				message := job.EndEvent().Message

@@ -262,7 +262,7 @@ func (c *Cluster) bestStatus() (s status.Status, node string) {
 	for _, name := range running {
 		url := c.apiURL(name, "/status")
 		go func() {
-			// Slower requests are not cancelled when the first one succeeds, so that their connections are reused.
+			// Slower requests are not canceled when the first one succeeds, so that their connections are reused.
 			ctx, cancel := c.context(2 * time.Second)
 			defer cancel()
 			var r response

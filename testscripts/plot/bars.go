@@ -24,9 +24,9 @@ type group struct {
 
 // row is one bar. Each key is a benchmark name and a unit, separated by a space.
 type row struct {
-	label  string
-	keys   []string
-	colour int // the number of a color class in style
+	label string
+	keys  []string
+	color int // the number of a color class in style
 }
 
 const (
@@ -60,7 +60,7 @@ func (c chart) draw(measured results) string {
 			lowest, highest = lowest/g.per, highest/g.per
 			end := barsLeft + barsWidth*position(highest)
 			to.text("quiet", "end", barsLeft-10, y+14, r.label)
-			to.rect("c"+strconv.Itoa(r.colour), barsLeft, y+3, end-barsLeft, rowHeight-6)
+			to.rect("c"+strconv.Itoa(r.color), barsLeft, y+3, end-barsLeft, rowHeight-6)
 			to.text("", "start", end+8, y+14, figure(lowest, highest)+" "+g.unit)
 			y += rowHeight
 		}

@@ -33,8 +33,8 @@ var charts = []chart{
 
 // outage compares the median outages for one event. The labels show each product's settings.
 func outage(name, event string) group {
-	of := func(label, benchmark string, colour int) row {
-		return row{label, []string{benchmark + "/" + event + " ns/op"}, colour}
+	of := func(label, benchmark string, color int) row {
+		return row{label, []string{benchmark + "/" + event + " ns/op"}, color}
 	}
 	return group{name: name, unit: "s", per: 1e9, rows: []row{
 		of("ram", "Outage/detect_1s", 0),
@@ -48,8 +48,8 @@ func outage(name, event string) group {
 
 // idle compares ram nodes with a node that runs Patroni and etcd.
 func idle(name, unit, metric string) group {
-	of := func(label, subject string, colour int) row {
-		return row{label, []string{"Idle " + metric + "-" + subject}, colour}
+	of := func(label, subject string, color int) row {
+		return row{label, []string{"Idle " + metric + "-" + subject}, color}
 	}
 	return group{name: name, unit: unit, per: 1, rows: []row{
 		of("ram, standby", "ram-standby", 0),

@@ -47,7 +47,7 @@ type CancelSwitchoverRequest struct {
 	By string `json:"by,omitempty"`
 }
 
-// CancelSwitchoverResponse is the switchover that was cancelled.
+// CancelSwitchoverResponse is the switchover that was canceled.
 type CancelSwitchoverResponse struct {
 	Scheduled state.ScheduledSwitchover `json:"scheduled_switchover"`
 }

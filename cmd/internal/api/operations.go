@@ -23,7 +23,7 @@ type OperationResponse struct {
 // CancelOperationRequest cancels an operation.
 type CancelOperationRequest struct {
 	ID uint64 `json:"id"`
-	// DryRun only checks that the operation can be cancelled.
+	// DryRun only checks that the operation can be canceled.
 	DryRun bool   `json:"dry_run,omitempty"`
 	By     string `json:"by,omitempty"`
 }

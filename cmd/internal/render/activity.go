@@ -23,7 +23,7 @@ func transferred(a state.Activity) string {
 
 var participles = map[state.StepKind]string{
 	state.StepJoin:      "joining",
-	state.StepInit:      "initialising",
+	state.StepInit:      "initializing",
 	state.StepAdopt:     "being adopted",
 	state.StepRelease:   "being released",
 	state.StepClone:     "cloning",

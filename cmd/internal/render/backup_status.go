@@ -78,8 +78,8 @@ func archiveBacklog(a *state.ArchiveReport) string {
 
 func jobUnderWay(j state.Job, r *state.JobReport) string {
 	text := fmt.Sprintf("job %d, %s on %s: ", j.ID, JobTitle(j), dash(j.Node))
-	if j.Cancelled != "" {
-		return text + "is being cancelled by " + oneLine(j.Cancelled)
+	if j.Canceled != "" {
+		return text + "is being canceled by " + oneLine(j.Canceled)
 	}
 	return text + JobPhase(r, MeanRate(r))
 }

@@ -155,18 +155,18 @@ func TestJobs(t *testing.T) {
 			a.Job.Result = state.JobResult{Backup: "ID-8", Size: 1200 * pg.MB, Stored: 400 * pg.MB, Text: "in short"}
 			a.Job.Note = "no standby is streaming, so the backup is taken from the primary"
 		}),
-		job(9, state.JobVerify, state.JobCancelled, func(a *api.JobResponse) { a.Job.Quick, a.Job.Cancelled = true, "bob@desk" }),
+		job(9, state.JobVerify, state.JobCanceled, func(a *api.JobResponse) { a.Job.Quick, a.Job.Canceled = true, "bob@desk" }),
 		job(10, state.JobPrune, state.JobRunning, func(a *api.JobResponse) { a.Job.Delete = []string{"x", "y"} }),
 		job(11, state.JobBackup, state.JobRunning, func(a *api.JobResponse) {
 			a.Progress = &state.JobReport{Phase: "backing up", Done: 400 * pg.MB, Total: 1200 * pg.MB, For: 8 * time.Second}
 		}),
 	}
-	want := `JOB  WHAT                 NODE  STATE      STARTED              TOOK  BY              NOTE
-  7  back up daily        b     failed     2026-11-22 12:00:00   42s  schedule daily  attempt 2; the repository does not answer
-  8  back up daily        b     done       2026-11-22 12:00:00   42s  ann@desk        ID-8, 1.2 GB, stored as 400 MB (3.0 : 1); no standby is streaming, so the backup is taken from the primary
-  9  verify ID-7 (quick)  b     cancelled  2026-11-22 12:00:00   42s  ann@desk        by bob@desk
- 10  delete 2 backups     b     running    2026-11-22 12:00:00   42s  ann@desk        not started yet
- 11  back up daily        b     running    2026-11-22 12:00:00   42s  ann@desk        backing up, 400 MB of 1.2 GB, 50 MB/s, 17s left
+	want := `JOB  WHAT                 NODE  STATE     STARTED              TOOK  BY              NOTE
+  7  back up daily        b     failed    2026-11-22 12:00:00   42s  schedule daily  attempt 2; the repository does not answer
+  8  back up daily        b     done      2026-11-22 12:00:00   42s  ann@desk        ID-8, 1.2 GB, stored as 400 MB (3.0 : 1); no standby is streaming, so the backup is taken from the primary
+  9  verify ID-7 (quick)  b     canceled  2026-11-22 12:00:00   42s  ann@desk        by bob@desk
+ 10  delete 2 backups     b     running   2026-11-22 12:00:00   42s  ann@desk        not started yet
+ 11  back up daily        b     running   2026-11-22 12:00:00   42s  ann@desk        backing up, 400 MB of 1.2 GB, 50 MB/s, 17s left
 `
 	if diff := cmp.Diff(want, rendered(t, func(w io.Writer) error { return Jobs(w, jobs, atTwo) })); diff != "" {
 		t.Error(diff)

@@ -90,14 +90,14 @@ func TestLostStateIsListed(t *testing.T) {
 	want := `Switchover: primary a -> b
 No acknowledged write is lost, except those to unlogged tables.
 
-Does not survive:
+Lost with the old primary:
   ! content of unlogged table public.cache in database app (1.0 GB)
 `
 	if diff := cmp.Diff(want, preview.String()); diff != "" {
 		t.Error(diff)
 	}
 	err := Plan(&plan, reconcile.Plan{Cluster: "demo", Steps: []reconcile.Step{{ID: "restart/a"}}, LostState: lost}, Style{})
-	if want := "Does not survive the restart of the primary:\n\n  ! content of unlogged table"; err != nil || !strings.Contains(plan.String(), want) {
+	if want := "Lost in the restart of the primary:\n\n  ! content of unlogged table"; err != nil || !strings.Contains(plan.String(), want) {
 		t.Errorf("%v, want %q in\n%s", err, want, plan.String())
 	}
 }

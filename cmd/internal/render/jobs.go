@@ -29,7 +29,7 @@ func Jobs(w io.Writer, jobs []api.JobResponse, style Style) error {
 
 func jobState(current state.JobState) cell {
 	inks := map[state.JobState]ink{
-		state.JobDone: green, state.JobFailed: red, state.JobCancelled: yellow, state.JobRunning: yellow,
+		state.JobDone: green, state.JobFailed: red, state.JobCanceled: yellow, state.JobRunning: yellow,
 	}
 	return cell{text: string(current), ink: inks[current]}
 }
@@ -69,12 +69,12 @@ func jobNote(a api.JobResponse) string {
 		notes = append(notes, fmt.Sprintf("attempt %d", j.Attempt))
 	}
 	switch {
-	case j.State == state.JobRunning && j.Cancelled != "":
-		notes = append(notes, "is being cancelled by "+j.Cancelled)
+	case j.State == state.JobRunning && j.Canceled != "":
+		notes = append(notes, "is being canceled by "+j.Canceled)
 	case j.State == state.JobRunning:
 		notes = append(notes, JobPhase(a.Progress, MeanRate(a.Progress)))
-	case j.State == state.JobCancelled && j.Cancelled != "":
-		notes = append(notes, "by "+j.Cancelled)
+	case j.State == state.JobCanceled && j.Canceled != "":
+		notes = append(notes, "by "+j.Canceled)
 	case j.State == state.JobFailed:
 		notes = append(notes, j.Error)
 	case j.Kind == state.JobBackup && j.Result.Backup != "":

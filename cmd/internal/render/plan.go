@@ -45,7 +45,7 @@ func (r *planText) whole() {
 	}
 	r.steps()
 	r.blocked()
-	r.list("Does not survive the restart of the primary:", lostState(r.plan.LostState))
+	r.list("Lost in the restart of the primary:", lostState(r.plan.LostState))
 	r.list("Warnings:", r.plan.Warnings)
 	r.printf("%s\n", r.style.Bold(PlanSummary(r.plan)))
 }

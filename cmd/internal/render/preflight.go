@@ -28,7 +28,7 @@ func Preflight(w io.Writer, p failover.Preview, style Style) error {
 	} else if !p.Rejected() {
 		fmt.Fprintf(&out, "%s\n", style.Good(durabilityOf(p)))
 	}
-	list(&out, style.Notice("Does not survive:"), lostState(p.LostState))
+	list(&out, style.Notice("Lost with the old primary:"), lostState(p.LostState))
 	list(&out, style.Notice("Warnings:"), p.Warnings)
 	list(&out, style.Bad("Rejected:"), p.Rejections.Messages())
 	_, err := io.WriteString(w, out.String())

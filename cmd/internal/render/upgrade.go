@@ -45,7 +45,7 @@ func MinorUpgrade(w io.Writer, s status.Status, u minorupgrade.Plan, p *failover
 		if p.Clients != "" {
 			fmt.Fprintf(&out, "\nClients during the switchover: %s.\n", oneLine(p.Clients))
 		}
-		list(&out, style.Notice("Does not survive:"), lostState(p.LostState))
+		list(&out, style.Notice("Lost with the old primary:"), lostState(p.LostState))
 		list(&out, style.Notice("Warnings:"), p.Warnings)
 	}
 	list(&out, style.Bad("Rejected:"), u.Rejections.Messages())

@@ -381,7 +381,7 @@ func TestInvalidCatalogEntriesAreRejected(t *testing.T) {
 	}
 }
 
-func TestCancelledFetchLeavesNoDataDirectory(t *testing.T) {
+func TestCanceledFetchLeavesNoDataDirectory(t *testing.T) {
 	r, e, _ := store(t, backup.Config{}, sample())
 	o := options(t, r, e)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -70,14 +70,14 @@ func TestFailureInTheMiddle(t *testing.T) {
 		o.PackSize = 64 * pg.KB // so that some packs are stored by then
 		o.MaxRate = 8 * pg.MB
 		ctx, cancel := context.WithCancelCause(t.Context())
-		cause := errors.New("cancelled by the operator")
+		cause := errors.New("canceled by the operator")
 		o.Progress = func(done, total pg.Bytes) {
 			if objects, err := repository.List(t.Context(), "data/"); err != nil || len(objects) > 1 {
 				cancel(cause)
 			}
 		}
 		entry, err := Take(ctx, o)
-		wantError(t, err, cause, testID, "was cancelled")
+		wantError(t, err, cause, testID, "was canceled")
 		wantNothing(t, repository, entry)
 		waitFor(t, "walsender and slot to go", func() bool {
 			return s.sql(t, "SELECT (SELECT count(*) FROM pg_stat_replication) + (SELECT count(*) FROM pg_replication_slots)") == "0"

@@ -82,7 +82,7 @@ func Take(ctx context.Context, o Options) (backup.Entry, error) {
 		return entry, nil
 	}
 	if cause := context.Cause(ctx); cause != nil {
-		err = fmt.Errorf("base backup %s was cancelled: %w", o.ID, cause)
+		err = fmt.Errorf("base backup %s was canceled: %w", o.ID, cause)
 	} else {
 		err = fmt.Errorf("base backup %s: %w", o.ID, err)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-func TestAServerWithoutOpenSSLIsRecognised(t *testing.T) {
+func TestAServerWithoutOpenSSLIsRecognized(t *testing.T) {
 	for says, want := range map[string]bool{
 		"on": true,
 		"FATAL:  SSL is not supported by this build":       false,

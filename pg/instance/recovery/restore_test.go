@@ -281,7 +281,7 @@ func TestRestoreErrors(t *testing.T) {
 		pgtest.WantError(t, err, broken)
 		absent(t, b)
 	})
-	t.Run("cancelled while waiting for the archive", func(t *testing.T) {
+	t.Run("canceled while waiting for the archive", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

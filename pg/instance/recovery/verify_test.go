@@ -92,7 +92,7 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 		pgtest.WantError(t, err, datadir.ErrWrongSystem)
 		noScratch(t, w.Node)
 	})
-	t.Run("cancelled", func(t *testing.T) {
+	t.Run("canceled", func(t *testing.T) {
 		for _, phase := range []string{recovery.PhaseFetch, recovery.PhaseRecover, recovery.PhasePages, recovery.PhaseIndexes} {
 			t.Run(phase, func(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())

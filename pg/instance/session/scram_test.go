@@ -16,7 +16,7 @@ func TestVerifierIsPostgreSQLsOwn(t *testing.T) {
 	n.SQL(t, "CREATE ROLE other PASSWORD 'secret'")
 	theirs := n.SQL(t, "SELECT rolpassword FROM pg_authid WHERE rolname = 'other'")
 	if !session.Verifies(theirs, "secret") || session.Verifies(theirs, "Secret") {
-		t.Errorf("%s is not recognised", theirs)
+		t.Errorf("%s is not recognized", theirs)
 	}
 	for _, broken := range []string{"", "md5abc", "SCRAM-SHA-256$x:y$z", "SCRAM-SHA-256$0:AAAA$a:b", "SCRAM-SHA-256$4096:%$a:b"} {
 		if session.Verifies(broken, "secret") {

@@ -60,7 +60,7 @@ func next(in operation.Input) operation.Result {
 	case in.Record.SystemID != 0:
 		d.Update(in.Finish(state.OutcomeDone, adopted))
 	case existing == nil:
-		d.Update(in.Finish(state.OutcomeCancelled, "the spec no longer has bootstrap.existing"))
+		d.Update(in.Finish(state.OutcomeCanceled, "the spec no longer has bootstrap.existing"))
 	case in.Record.Primary == d.primary.Name:
 		d.planAdoption(*existing)
 		d.Update(in.Observe(adoptPrimary))

@@ -391,11 +391,11 @@ func (d *planner) warnOfOtherStandbys() {
 	if len(others) <= unnamed {
 		return
 	}
-	d.Warnings = append(d.Warnings, fmt.Sprintf("the spec has no node for %s of WAL among %s: such a receiver is "+
+	d.Warnings = append(d.Warnings, fmt.Sprintf("the spec has no node for %s among %s: such a receiver is "+
 		"left unchanged. ram never promotes it or points it to a new primary, and after a failover its replication "+
 		"slot is gone unless the spec has a slot block for it. "+
 		"Add the node of a standby now or later, and it is adopted without cloning",
-		state.Count(len(others)-unnamed, "receiver"), strings.Join(others, ", ")))
+		state.Count(len(others)-unnamed, "WAL receiver"), strings.Join(others, ", ")))
 	if len(awaited) > 0 && unnamed == 0 {
 		d.Warnings = append(d.Warnings, fmt.Sprintf("commits wait for %s now, and with ram only for nodes of the "+
 			"spec: if a standby has to have every commit, add its node", strings.Join(awaited, ", ")))

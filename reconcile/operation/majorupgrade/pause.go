@@ -24,7 +24,7 @@ func PauseLimit(u *state.Upgrade) time.Duration { return max(pauseFactor*u.Pause
 func (p *planner) planConversion() {
 	u, primary := &p.upgrade, p.Record.Primary
 	if wanted := p.Written.Postgres.Version; wanted != u.To.Version {
-		p.abort(state.OutcomeCancelled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted))
+		p.abort(state.OutcomeCanceled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted))
 		return
 	}
 	if failure := p.failure(); failure != "" {

@@ -118,7 +118,7 @@ func (p *planner) withdraw(wanted state.System) {
 		return
 	}
 	p.Change = &state.StateChange{
-		Operation: p.Finish(state.OutcomeCancelled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted.Version)),
+		Operation: p.Finish(state.OutcomeCanceled, fmt.Sprintf("the spec has PostgreSQL %d now", wanted.Version)),
 		Upgrade:   &state.SetUpgrade{},
 	}
 	if wanted.Version > p.upgrade.From.Version {

@@ -132,7 +132,7 @@ func (p *planner) fenced() bool {
 func (p *planner) promoteFallback() *state.StateChange {
 	u, term := &p.upgrade, p.Record.Term+1
 	node := u.Fallback
-	u.Stage, u.Fallback, p.params.Outcome = state.UpgradeRevert, "", state.OutcomeCancelled
+	u.Stage, u.Fallback, p.params.Outcome = state.UpgradeRevert, "", state.OutcomeCanceled
 	change := p.enter(rollBack)
 	change.Upgrade.Switch, change.Reset = u.From.ID, p.reset(node, state.SyncState{})
 	change.Reset.Timeline = u.Timeline + 1

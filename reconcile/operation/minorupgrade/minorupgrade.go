@@ -150,6 +150,6 @@ func enter(in operation.Input, phase state.Phase, p params) *state.OperationUpda
 
 // cancel withdraws the restarts that have not begun. A restart or a switchover that has begun runs to its end.
 func cancel(in operation.Input, by string) (state.StateChange, error) {
-	u := in.Finish(state.OutcomeCancelled, "cancelled by "+by+"; no further server is restarted")
+	u := in.Finish(state.OutcomeCanceled, "canceled by "+by+"; no further server is restarted")
 	return state.StateChange{Operation: u}, nil
 }

@@ -128,7 +128,7 @@ func TestCancelWithdrawsTheRestarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec = reconciletest.Apply(t, rec, state.Command{Operate: &change})
-	if plan := reconcile.Diff(rec.Spec, rec, obs); !plan.Empty() || rec.Operations[0].Outcome != state.OutcomeCancelled {
+	if plan := reconcile.Diff(rec.Spec, rec, obs); !plan.Empty() || rec.Operations[0].Outcome != state.OutcomeCanceled {
 		t.Errorf("%v after %+v", sim.PlanLines(plan), rec.Operations)
 	}
 }

@@ -53,7 +53,7 @@ type planner struct {
 func next(in operation.Input) operation.Result {
 	d := planner{in: in, desired: in.Spec, rec: in.Record, obs: in.Observed, primary: in.Primary}
 	if implied(in) == "" {
-		d.Update(in.Finish(state.OutcomeCancelled, "the spec no longer releases the servers"))
+		d.Update(in.Finish(state.OutcomeCanceled, "the spec no longer releases the servers"))
 		return d.Result
 	}
 	d.planRelease()

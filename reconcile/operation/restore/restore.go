@@ -33,7 +33,7 @@ var (
 	}
 	rollBack = state.Phase{
 		Name: "roll-back", Summary: "returning to the data from before the restore",
-		Failover: true, Planning: true, Disruption: state.DisruptsWrites, Outcome: state.OutcomeCancelled,
+		Failover: true, Planning: true, Disruption: state.DisruptsWrites, Outcome: state.OutcomeCanceled,
 	}
 )
 
@@ -47,7 +47,7 @@ type Params struct {
 	Source state.RestoreSource `json:"source"`
 	// Node is the node that is restored and becomes the primary.
 	Node string `json:"node"`
-	// Previous is the state to which a cancelled restore returns.
+	// Previous is the state to which a canceled restore returns.
 	Previous Previous `json:"previous"`
 }
 
@@ -74,7 +74,7 @@ func InProgress(rec *state.Record) (Params, bool) {
 }
 
 // Start returns the change that starts a restore on a node, or the reason why it cannot start. An empty node stands
-// for the primary. It supersedes a restore that can no longer be cancelled, because that one may never finish.
+// for the primary. It supersedes a restore that can no longer be canceled, because that one may never finish.
 func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, node, by string) (state.StateChange, error) {
 	node = cmp.Or(node, rec.Primary)
 	if err := check(rec, obs, node); err != nil {
@@ -182,7 +182,7 @@ func warnOfLateCancel(in operation.Input) *state.OperationUpdate {
 		return nil
 	}
 	u := in.Enter(rollBack)
-	u.Message = fmt.Sprintf("the restore was cancelled too late: node %s is the primary, with the restored data", node)
+	u.Message = fmt.Sprintf("the restore was canceled too late: node %s is the primary, with the restored data", node)
 	u.Warning = fmt.Sprintf("node %s had already replaced its data: use ramctrl backup restore to go to another "+
 		"point in time; the previous data is kept beside it", node)
 	u.Event = &state.Event{

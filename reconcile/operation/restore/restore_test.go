@@ -201,7 +201,7 @@ func TestARestoreWhoseDataIsInPlaceCanBeSuperseded(t *testing.T) {
 		}
 	}
 	if _, err := sim.Cancel(restore.Name)(rec, obs); err == nil {
-		t.Error("the second restore was cancelled, although the first could not be")
+		t.Error("the second restore was canceled, although the first could not be")
 	}
 	first.Pause = &state.Pause{By: "anna"}
 	if _, err := restore.Start(first, obs, state.RestoreSource{Backup: "y"}, "c", "anna"); err == nil {
@@ -209,8 +209,8 @@ func TestARestoreWhoseDataIsInPlaceCanBeSuperseded(t *testing.T) {
 	}
 }
 
-// cancelled returns the cluster state after the restore in progress has been cancelled.
-func cancelled(t *testing.T, rec *state.Record, obs state.Observed) *state.Record {
+// canceled returns the cluster state after the restore in progress has been canceled.
+func canceled(t *testing.T, rec *state.Record, obs state.Observed) *state.Record {
 	t.Helper()
 	change, err := sim.Cancel(restore.Name)(rec, obs)
 	if err != nil {
@@ -219,10 +219,10 @@ func cancelled(t *testing.T, rec *state.Record, obs state.Observed) *state.Recor
 	return reconciletest.Apply(t, rec, state.Command{Operate: &change})
 }
 
-func TestACancelledRestoreReturnsToTheSyncSetAndTimeline(t *testing.T) {
+func TestACanceledRestoreReturnsToTheSyncSetAndTimeline(t *testing.T) {
 	for _, node := range []string{"a", "b"} {
 		before, after, obs := restoring(t, node)
-		back := cancelled(t, after, obs)
+		back := canceled(t, after, obs)
 		if diff := cmp.Diff(before.Sync, back.Sync); diff != "" || back.Sync.Current.K == 0 {
 			t.Errorf("restore on %s: sync sets (-before +after):\n%s", node, diff)
 		}
@@ -236,7 +236,7 @@ func TestACancelledRestoreReturnsToTheSyncSetAndTimeline(t *testing.T) {
 	}
 }
 
-func TestARestoreIsNotCancelledWithoutACurrentReport(t *testing.T) {
+func TestARestoreIsNotCanceledWithoutACurrentReport(t *testing.T) {
 	_, rec, obs := restoring(t, "b")
 	for name, view := range map[string]state.NodeView{
 		"overdue report": {Report: obs.Nodes["b"].Report, Reported: true},
@@ -244,7 +244,7 @@ func TestARestoreIsNotCancelledWithoutACurrentReport(t *testing.T) {
 	} {
 		obs.Nodes["b"] = view
 		if _, err := sim.Cancel(restore.Name)(rec, obs); err == nil {
-			t.Errorf("%s: the restore was cancelled", name)
+			t.Errorf("%s: the restore was canceled", name)
 		}
 		if _, err := restore.Start(rec, obs, state.RestoreSource{Backup: "y"}, "c", "anna"); err != nil {
 			t.Errorf("%s: the restore cannot be superseded either: %v", name, err)
@@ -255,7 +255,7 @@ func TestARestoreIsNotCancelledWithoutACurrentReport(t *testing.T) {
 func TestACancellationThatWasTooLateHasAWarning(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		_, after, obs := restoring(t, "a")
-		rec := cancelled(t, after, obs)
+		rec := canceled(t, after, obs)
 		if v := obs.Nodes["a"]; late {
 			v.Report.Data.Generation = after.MinGeneration
 			obs.Nodes["a"] = v

@@ -16,7 +16,7 @@ import (
 // Name is the kind of a rotation.
 const Name state.OperationKind = "rotate-secrets"
 
-// A rotation cannot be cancelled, because its author may already use the new admin token.
+// A rotation cannot be canceled, because its author may already use the new admin token.
 var (
 	distribute = state.Phase{Name: "distribute", Summary: "distributing the new secrets", Failover: true, Planning: true}
 	activate   = state.Phase{Name: "activate", Summary: "switching to the new secrets", Failover: true, Planning: true}

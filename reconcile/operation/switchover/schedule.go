@@ -91,9 +91,9 @@ func planScheduled(in operation.Input, p params) (r operation.Result) {
 }
 
 func cancel(in operation.Input, by string) (state.StateChange, error) {
-	s, u := Scheduled(in.Record), in.Finish(state.OutcomeCancelled, "cancelled by "+by)
+	s, u := Scheduled(in.Record), in.Finish(state.OutcomeCanceled, "canceled by "+by)
 	u.Event = &state.Event{
-		Kind: state.EventScheduled, Severity: state.Info, Node: s.To, Message: s.Describe() + " is cancelled",
+		Kind: state.EventScheduled, Severity: state.Info, Node: s.To, Message: s.Describe() + " is canceled",
 		Reason: "by " + by,
 	}
 	return state.StateChange{Operation: u}, nil

@@ -203,7 +203,7 @@ func TestAnAbortedScheduledSwitchoverIsRetried(t *testing.T) {
 	}
 }
 
-func TestAScheduledSwitchoverIsReplacedOrCancelled(t *testing.T) {
+func TestAScheduledSwitchoverIsReplacedOrCanceled(t *testing.T) {
 	rec, obs := scheduled(t, "b")
 	begin, _ := decide(t, rec, obs, ten)
 	later := schedule(t, rec, "c", ten.Add(time.Hour))
@@ -212,7 +212,7 @@ func TestAScheduledSwitchoverIsReplacedOrCancelled(t *testing.T) {
 		t.Errorf("%+v: %s", later.Operations, lastEvent(later))
 	}
 	none := cancel(t, later)
-	want := "planned info: the switchover to node c scheduled for 2026-01-31T11:00:00Z is cancelled; by bob"
+	want := "planned info: the switchover to node c scheduled for 2026-01-31T11:00:00Z is canceled; by bob"
 	if switchover.Scheduled(none) != nil || lastEvent(none) != want {
 		t.Errorf("%+v: %s", none.Operations, lastEvent(none))
 	}

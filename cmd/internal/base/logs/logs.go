@@ -86,9 +86,9 @@ func Open(w *os.File, o Options) (*Log, error) {
 }
 
 // textWriter returns a writer that converts JSON lines to human-readable text.
-func textWriter(w io.Writer, colour bool) io.Writer {
+func textWriter(w io.Writer, color bool) io.Writer {
 	return zerolog.ConsoleWriter{
-		Out: w, TimeFormat: "2006-01-02 15:04:05.000", NoColor: !colour,
+		Out: w, TimeFormat: "2006-01-02 15:04:05.000", NoColor: !color,
 		FormatPrepare: func(line map[string]any) error {
 			line[zerolog.TimestampFieldName] = line[timestampField]
 			delete(line, timestampField)

@@ -19,7 +19,7 @@ func (a app) createCommand() *cobra.Command {
 		Use:   "create",
 		Short: "Take a backup now",
 		Long: `Take an on-demand base backup and show its progress. The backup appears in
-"ramctrl backup list" once it is complete. Failed and cancelled backups are
+"ramctrl backup list" once it is complete. Failed and canceled backups are
 never listed.
 
 Only the blocks that have changed since the previous backup are stored. Each

@@ -138,10 +138,10 @@ func TestBackupCreateOutcomes(t *testing.T) {
 			"ramctrl: job 12 (back up daily) failed on b after 3.0s: no space left on device\nThe failed backup does not appear in ramctrl backup list. Once this is resolved, run: ramctrl backup create\n",
 		},
 		{
-			"cancelled",
-			[]any{running, ended(state.JobCancelled, func(j *state.Job) { j.Cancelled = "bob@desk" })},
-			nil, 1, follow.Cancelled,
-			"was cancelled by bob@desk after 3.0s: it does not appear in ramctrl backup list",
+			"canceled",
+			[]any{running, ended(state.JobCanceled, func(j *state.Job) { j.Canceled = "bob@desk" })},
+			nil, 1, follow.Canceled,
+			"was canceled by bob@desk after 3.0s: it does not appear in ramctrl backup list",
 		},
 		{"the job is not followed", []any{running}, []string{"--detach"}, 0, follow.Detached, "Follow it with: ramctrl backup jobs --follow 12. Cancel it with: ramctrl backup cancel 12"},
 		{"the timeout expires", []any{running}, []string{"--timeout", "5s"}, 1, follow.TimedOut, "did not finish before --timeout, and continues. Follow it with: ramctrl backup jobs --follow 12"},
@@ -262,13 +262,13 @@ func TestCancelWaitsUntilTheJobHasEnded(t *testing.T) {
 		code  int
 		says  string
 	}{
-		{"cancelled", state.JobCancelled, 0, "Job 12 (back up daily) was cancelled: it does not appear in ramctrl backup list.\n"},
-		{"done before", state.JobDone, 1, "job 12 (back up daily) finished before it could be cancelled; its state is done"},
+		{"canceled", state.JobCanceled, 0, "Job 12 (back up daily) was canceled: it does not appear in ramctrl backup list.\n"},
+		{"done before", state.JobDone, 1, "job 12 (back up daily) finished before it could be canceled; its state is done"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				going := job12(state.JobBackup, state.JobRunning, 2, copying(pg.MB))
-				going.Job.Cancelled = "ann@desk"
+				going.Job.Canceled = "ann@desk"
 				end := going
 				end.Job.State = rule.state
 				f := runningJob(t, going, end)
@@ -276,7 +276,7 @@ func TestCancelWaitsUntilTheJobHasEnded(t *testing.T) {
 				got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "cancel", "12")
 				var sent api.CancelJobRequest
 				f.Sent("POST /backup/cancel", &sent)
-				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.says) || sent.Job != 12 || !strings.Contains(got.Stdout, "cancelling") {
+				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.says) || sent.Job != 12 || !strings.Contains(got.Stdout, "canceling") {
 					t.Errorf("%+v", got)
 				}
 			})

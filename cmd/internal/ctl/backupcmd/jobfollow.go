@@ -60,7 +60,7 @@ func followJobHint(id uint64) string {
 // firstPoll is the initial polling interval for a job. An incremental backup may take a fraction of a second.
 const firstPoll = 20 * time.Millisecond
 
-// followJob displays a job's progress until it finishes, the timeout expires or ctx is cancelled.
+// followJob displays a job's progress until it finishes, the timeout expires or ctx is canceled.
 func (a app) followJob(ctx context.Context, client *api.Client, resp api.JobResponse, timeout time.Duration) (api.JobResponse, follow.Result) {
 	w := jobWatcher{last: resp, view: follow.NewProgress(a.App)}
 	poller := follow.Poller[api.JobResponse]{
@@ -100,12 +100,12 @@ func (a app) reportJob(resp api.JobResponse, end follow.Result) error {
 	case follow.Failed:
 		return fmt.Errorf("%s failed on %s after %s: %s\n%s", jobLabel(j), j.Node, render.Elapsed(resp.Elapsed),
 			j.Error, afterFailure(j))
-	case follow.Cancelled:
+	case follow.Canceled:
 		by := ""
-		if j.Cancelled != "" {
-			by = " by " + j.Cancelled
+		if j.Canceled != "" {
+			by = " by " + j.Canceled
 		}
-		return fmt.Errorf("%s was cancelled%s after %s: %s", jobLabel(j), by, render.Elapsed(resp.Elapsed), afterCancel(j))
+		return fmt.Errorf("%s was canceled%s after %s: %s", jobLabel(j), by, render.Elapsed(resp.Elapsed), afterCancel(j))
 	case follow.Detached:
 		return fmt.Errorf("stopped following; %s continues. %s", jobLabel(j), again)
 	case follow.TimedOut:

@@ -105,7 +105,7 @@ func (a app) cancelCommand() *cobra.Command {
 		Use:   "cancel [JOB]",
 		Short: "Cancel the running job",
 		Long: `Cancel a backup, verification, extraction or deletion, and wait for it to stop.
-JOB is the job number, and defaults to the running job. A cancelled backup does
+JOB is the job number, and defaults to the running job. A canceled backup does
 not appear in "ramctrl backup list", and its partial data is removed later.`,
 		Example: `  ramctrl backup cancel
   ramctrl backup cancel 12`,
@@ -137,19 +137,19 @@ func (a app) cancelJob(ctx context.Context, r api.CancelJobRequest, f follow.Fla
 		return err
 	}
 	if f.Detach {
-		a.Info("%s is being cancelled.", render.Capital(jobLabel(resp.Job)))
+		a.Info("%s is being canceled.", render.Capital(jobLabel(resp.Job)))
 		return a.printJob(resp, follow.Result{Outcome: follow.Detached})
 	}
 	last, end := a.followJob(ctx, client, resp, f.Timeout)
 	switch end.Outcome {
-	case follow.Cancelled:
-		a.Info("%s was cancelled: %s.", render.Capital(jobLabel(last.Job)), afterCancel(last.Job))
+	case follow.Canceled:
+		a.Info("%s was canceled: %s.", render.Capital(jobLabel(last.Job)), afterCancel(last.Job))
 		return a.printJob(last, end)
 	case follow.Done, follow.Failed:
 		if err := a.printJob(last, end); err != nil {
 			return err
 		}
-		return fmt.Errorf("%s finished before it could be cancelled; its state is %s: see ramctrl backup jobs",
+		return fmt.Errorf("%s finished before it could be canceled; its state is %s: see ramctrl backup jobs",
 			jobLabel(last.Job), last.Job.State)
 	}
 	return a.reportJob(last, end)

@@ -36,8 +36,8 @@ func (w *jobWatcher) read(now time.Time, resp api.JobResponse) follow.Result {
 		return follow.Result{Outcome: follow.Done}
 	case state.JobFailed:
 		return follow.Result{Outcome: follow.Failed, Reason: j.Error}
-	case state.JobCancelled:
-		return follow.Result{Outcome: follow.Cancelled, Reason: "by " + j.Cancelled}
+	case state.JobCanceled:
+		return follow.Result{Outcome: follow.Canceled, Reason: "by " + j.Canceled}
 	}
 	return follow.Result{}
 }
@@ -64,8 +64,8 @@ func (w *jobWatcher) readPhase(resp api.JobResponse) {
 	w.rate.read(*report)
 	p := &w.phases[len(w.phases)-1]
 	p.task.Elapsed, p.task.Text = resp.Elapsed-p.start, render.JobPhase(report, w.rate.recent())
-	if resp.Job.Cancelled != "" {
-		p.task.Text += ", cancelling"
+	if resp.Job.Canceled != "" {
+		p.task.Text += ", canceling"
 	}
 }
 

@@ -16,7 +16,7 @@ func (a *App) Confirm(ctx context.Context, question string, autoApprove bool) er
 }
 
 // ConfirmWord prints question and reads one line. It returns an error if the line is not word, standard input is not a
-// terminal, or ctx is cancelled. With autoApprove, it returns nil without prompting.
+// terminal, or ctx is canceled. With autoApprove, it returns nil without prompting.
 func (a *App) ConfirmWord(ctx context.Context, question, word string, autoApprove bool) error {
 	if autoApprove {
 		return nil

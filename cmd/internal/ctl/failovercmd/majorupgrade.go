@@ -153,7 +153,7 @@ Afterwards, set postgres.version in the spec back to the old version.`,
 		a.Info("%s", describeRollback(*preview.Rollback))
 		return a.ConfirmWord(ctx, "\nType discard to confirm: ", "discard", approved)
 	}
-	return a.upgradeAction(cmd, (*api.Client).RollBackUpgrade, confirm, follow.Operation{Want: state.OutcomeCancelled})
+	return a.upgradeAction(cmd, (*api.Client).RollBackUpgrade, confirm, follow.Operation{Want: state.OutcomeCanceled})
 }
 
 func describeRollback(p majorupgrade.RollbackPlan) string {

@@ -22,7 +22,7 @@ func TestRollbackNeedsTheWordDiscard(t *testing.T) {
 	for resp, want := range map[string]uint64{"yes\n": 0, "discard\n": 7} {
 		synctest.Test(t, func(t *testing.T) {
 			f, rolledBack := newCluster(t), uint64(0)
-			f.Always("GET /operations/7", ctltest.Operation7(state.OutcomeCancelled))
+			f.Always("GET /operations/7", ctltest.Operation7(state.OutcomeCanceled))
 			f.On("POST /upgrade/rollback", func(_ int, r *http.Request) (any, error) {
 				var request api.UpgradeRequest
 				body, _ := r.GetBody()

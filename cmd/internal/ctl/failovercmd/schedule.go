@@ -54,6 +54,6 @@ func (a app) cancelSwitchover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.Info("Cancelled: %s.", render.Planned(resp.Scheduled, a.Style()))
-	return follow.OperationResult{Outcome: follow.Cancelled, Plan: resp.Scheduled}.Print(a.App, nil)
+	a.Info("Canceled: %s.", render.Planned(resp.Scheduled, a.Style()))
+	return follow.OperationResult{Outcome: follow.Canceled, Plan: resp.Scheduled}.Print(a.App, nil)
 }

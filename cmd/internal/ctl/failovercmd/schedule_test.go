@@ -103,7 +103,7 @@ func TestSwitchoverAtATimeAsJSON(t *testing.T) {
 		not           string
 	}{
 		{[]string{"--at", "2000-01-01T03:00:00Z", "--auto-approve"}, scheduled, "POST /switchover", "Scheduled: a switchover to b", "POST /switchover/cancel"},
-		{[]string{"--cancel"}, follow.Cancelled, "POST /switchover/cancel", "Cancelled: a switchover at 2000-01-01 03:00:00 UTC, by bob.", "POST /switchover"},
+		{[]string{"--cancel"}, follow.Canceled, "POST /switchover/cancel", "Canceled: a switchover at 2000-01-01 03:00:00 UTC, by bob.", "POST /switchover"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := scheduling(t)

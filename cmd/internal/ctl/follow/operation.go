@@ -102,7 +102,7 @@ func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) e
 	if op, err = client.CancelOperation(ctx, request); err != nil {
 		return err
 	}
-	o.Want, o.Detach = state.OutcomeCancelled, o.Detach && op.InProgress()
+	o.Want, o.Detach = state.OutcomeCanceled, o.Detach && op.InProgress()
 	return o.Run(ctx, a, client)
 }
 

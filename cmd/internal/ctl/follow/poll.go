@@ -25,7 +25,7 @@ const (
 	Waiting    = "waiting"    // the remaining steps wait for a maintenance window
 	Superseded = "superseded" // replaced by later work
 	Failed     = "failed"     // a job failed, or a run finished with an incomplete step
-	Cancelled  = "cancelled"  // cancelled by an operator
+	Canceled   = "canceled"   // canceled by an operator
 	Unknown    = "unknown"    // the cluster returned an error
 )
 
@@ -40,7 +40,7 @@ type Result struct {
 	Err error
 }
 
-// Poller polls the cluster until the work finishes, the context is cancelled or the timeout expires.
+// Poller polls the cluster until the work finishes, the context is canceled or the timeout expires.
 type Poller[T any] struct {
 	View *render.Progress
 	// Every is the polling interval. Timeout limits the total time; zero means no limit.

@@ -38,7 +38,7 @@ func (a app) listCommand() *cobra.Command {
 		Use:   "list",
 		Short: "List running and recent operations",
 		Long: `List operations, oldest first. STATE is the current phase of a running
-operation, or the outcome of a finished one: done, failed, cancelled or
+operation, or the outcome of a finished one: done, failed, canceled or
 superseded.`,
 		Example: `  ramctrl operation list`,
 		Args:    cobra.NoArgs,
@@ -97,7 +97,7 @@ func (a app) followCommand() *cobra.Command {
 running operation or, if there is none, the newest finished one.
 
 Ctrl-C stops the progress display but does not cancel the operation. The exit
-code is 1 if the operation fails, is cancelled or is stuck.`,
+code is 1 if the operation fails, is canceled or is stuck.`,
 		Example: `  ramctrl operation follow
   ramctrl operation follow 12 --timeout 10m`,
 	}

@@ -61,7 +61,7 @@ func TestFollowOutcomes(t *testing.T) {
 		{"a lost standby in the final phase", scenes{effective}, 0, follow.Done, "Not all nodes are back yet: node c is down."},
 		{"a timeout", scenes{running}, 1, follow.TimedOut, "operation 7 did not finish before --timeout, and continues. " + next},
 		{"a failure", scenes{ctltest.Operation7(state.OutcomeFailed)}, 1, follow.Failed, "operation 7 (restore) failed: the work has ended"},
-		{"a cancellation", scenes{ctltest.Operation7(state.OutcomeCancelled)}, 1, follow.Cancelled, "(restore) cancelled"},
+		{"a cancellation", scenes{ctltest.Operation7(state.OutcomeCanceled)}, 1, follow.Canceled, "(restore) canceled"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			got := showing(t, c.scenes...).Run(t.Context(), "operation", "follow", "7", "--timeout", "1m", "-o", "json")
@@ -88,7 +88,7 @@ func TestInterruptLeavesAnOperationRunning(t *testing.T) {
 
 func TestCancelNeedsConfirmation(t *testing.T) {
 	for typed, code := range map[string]int{"yes\n": 0, "no\n": 1} {
-		f := showing(t, ctltest.Operation7(state.OutcomeCancelled)).Cluster
+		f := showing(t, ctltest.Operation7(state.OutcomeCanceled)).Cluster
 		got := ctltest.Typing(f, typed).Run(t.Context(), "operation", "cancel", "7")
 		var sent api.CancelOperationRequest
 		f.Sent("POST /operations/cancel", &sent)

@@ -88,7 +88,7 @@ func find(ctx context.Context, conninfo string, guesses ...address) (found, erro
 		}
 	}
 	f.findRepmgrReceivers()
-	f.recognise()
+	f.recognize()
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool { return m.isReceiver && f.hasAllStandbys() })
 	return f.found, nil
 }

@@ -48,9 +48,9 @@ func isOfThisHost(host string) bool {
 	})
 }
 
-// recognise removes from missing the upstreams that were read through their Unix socket, and records their network
+// recognize removes from missing the upstreams that were read through their Unix socket, and records their network
 // addresses.
-func (f *found) recognise() {
+func (f *found) recognize() {
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool {
 		i := slices.IndexFunc(f.servers, func(s *server) bool { return m.at.reason != "" && (!m.isReceiver || m.at.node != nil) && s.isAt(m.at) })
 		if i >= 0 {

@@ -217,7 +217,7 @@ func (r JobRunner) checkOwner(ctx context.Context, repository *backup.Repository
 	return nil
 }
 
-// deleteIncomplete deletes the remains of interrupted backups. None can still be in progress, because only one job runs
+// deleteIncomplete deletes the leftovers of interrupted backups. None can still be in progress, because only one job runs
 // at a time.
 func (r JobRunner) deleteIncomplete(ctx context.Context, repository *backup.Repository) error {
 	deleted, err := repository.DeleteIncomplete(ctx)

@@ -239,7 +239,7 @@ func (w *syncWatcher) syncEffectiveLSN(ctx context.Context, inst *instance.Insta
 }
 
 // AddToReport adds to r the state of the archive, unusable backups, disk space, retained files, the superuser role for
-// operators, and the remains of a removed node.
+// operators, and the leftovers of a removed node.
 func (m *Manager) AddToReport(r *state.Report) {
 	m.Objects.addToReport(r)
 	r.SuperuserRole, r.FileSystems, r.UnusableBackups = m.needs.superuserRole(), m.Disks.latest(), m.Backups.unusable()

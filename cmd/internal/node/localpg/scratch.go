@@ -67,7 +67,7 @@ func (s *Scratch) Watch(ctx context.Context) error {
 		err := errors.Join(s.removeFiles(ctx, inst), s.dropStagingDatabases(ctx, inst, dropped))
 		if err != nil && ctx.Err() == nil && err.Error() != lastError {
 			lastError = err.Error()
-			s.log.Warn().Err(err).Msg("could not remove the remains of an interrupted verification or extraction; retrying")
+			s.log.Warn().Err(err).Msg("could not remove the leftovers of an interrupted verification or extraction; retrying")
 		}
 	}
 	return nil

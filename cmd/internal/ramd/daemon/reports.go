@@ -148,14 +148,14 @@ func (m *membership) pushPause(ctx context.Context) {
 	calls.Wait()
 }
 
-// pushJobs notifies the node of a job when the job begins or is cancelled, until ctx is done. The node would otherwise
+// pushJobs notifies the node of a job when the job begins or is canceled, until ctx is done. The node would otherwise
 // receive the job with the response to its next periodic report.
 func (m *membership) pushJobs(ctx context.Context) {
 	var pushed state.Job
 	for {
 		changed := m.store.Changed()
 		rec := m.store.Record()
-		if job := rec.Job; job != nil && (job.ID != pushed.ID || job.Cancelled != pushed.Cancelled) {
+		if job := rec.Job; job != nil && (job.ID != pushed.ID || job.Canceled != pushed.Canceled) {
 			pushed = *job
 			m.sendAssignment(ctx, job.Node, m.instructionsFor(rec, job.Node, true))
 		}

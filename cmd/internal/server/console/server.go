@@ -72,7 +72,7 @@ const (
 	startupTimeout = 5 * time.Second
 	idleTimeout    = time.Hour
 	writeTimeout   = 10 * time.Second
-	// statementTimeout bounds a request to the cluster. In older PostgreSQL versions, a session cannot be cancelled
+	// statementTimeout bounds a request to the cluster. In older PostgreSQL versions, a session cannot be canceled
 	// while one of the extension's functions waits.
 	statementTimeout = 10 * time.Second
 	// changeTimeout bounds a change, which is first checked on the hosts.

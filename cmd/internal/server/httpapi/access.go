@@ -23,9 +23,9 @@ type Access interface {
 // unauthenticated is the audit log's name for a client without a known token.
 const unauthenticated = "unauthenticated"
 
-// authorised rejects requests whose token lacks the route's role. A forwarded request keeps its token, so the leader
+// authorized rejects requests whose token lacks the route's role. A forwarded request keeps its token, so the leader
 // authenticates it again.
-func (s *Server) authorised(route api.Route, next http.Handler) http.Handler {
+func (s *Server) authorized(route api.Route, next http.Handler) http.Handler {
 	if route.Role == api.Public {
 		return next
 	}

@@ -107,7 +107,7 @@ func (s *Server) handler(r api.Route) http.Handler {
 		h = s.preferLeader(h)
 	case api.ThisNode:
 	}
-	return s.authorised(r, h)
+	return s.authorized(r, h)
 }
 
 // execute executes a request and writes the envelope.

@@ -24,7 +24,7 @@ func MayWait(r *http.Request) bool { return r.URL.Path == api.Prefix+api.EventsP
 // orStream serves requests for an event stream and passes the others to list. Streams are not forwarded: every node has
 // the events, and a local stream survives a change of leader.
 func (s *Server) orStream(events api.Route, list http.Handler) http.Handler {
-	stream := s.authorised(events, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	stream := s.authorized(events, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if err := events.CheckQuery(r); err != nil {
 			api.WriteError(w, err)
 			return

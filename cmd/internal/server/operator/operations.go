@@ -106,7 +106,7 @@ func (b *Backend) CancelOperation(ctx context.Context, r api.CancelOperationRequ
 		return op, err
 	}
 	if op.Kind == restore.Name && !api.HolderIn(ctx).Role.Includes(api.Admin) {
-		return op, api.Errorf(http.StatusForbidden, "cancelling a restore requires a token with the role %s", api.Admin)
+		return op, api.Errorf(http.StatusForbidden, "canceling a restore requires a token with the role %s", api.Admin)
 	}
 	change, err := reconcile.CancelOperation(rec, b.Leader.Observed(), op, requestedBy(ctx, r.By))
 	if err != nil {

@@ -196,7 +196,7 @@ func TestUploadContinuesAfterTenMinutesWithoutTheStore(t *testing.T) {
 	}
 }
 
-func TestCancelledUploadIsNotCompleted(t *testing.T) {
+func TestCanceledUploadIsNotCompleted(t *testing.T) {
 	for _, outage := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &session{outage: func() bool { return outage }}

@@ -10,22 +10,22 @@ export function element(tag, attributes = {}, ...children) {
   return made;
 }
 
-const colours = { 1: "bold", 2: "faint", 31: "bad", 32: "good", 33: "warn", 36: "info" };
+const colors = { 1: "bold", 2: "faint", 31: "bad", 32: "good", 33: "warn", 36: "info" };
 
-// coloured returns a line of ramctrl output with its ANSI colours converted to elements.
-function coloured(line) {
+// colored returns a line of ramctrl output with its ANSI colors converted to elements.
+function colored(line) {
   const parts = line.split(/\x1b\[(\d+)m/);
   const made = [parts[0]];
   for (let i = 1; i < parts.length; i += 2) {
-    const colour = colours[parts[i]];
-    made.push(colour ? element("span", { class: colour }, parts[i + 1]) : parts[i + 1]);
+    const color = colors[parts[i]];
+    made.push(color ? element("span", { class: color }, parts[i + 1]) : parts[i + 1]);
   }
   return made;
 }
 
 // indented returns a line that wraps with a hanging indent.
 function indented(line) {
-  const made = element("span", { class: "line" }, ...coloured(line), "\n");
+  const made = element("span", { class: "line" }, ...colored(line), "\n");
   const indent = line.search(/[^ ]/) + 2;
   made.style.paddingLeft = `${indent}ch`;
   made.style.textIndent = `-${indent}ch`;
@@ -37,5 +37,5 @@ function indented(line) {
 export function show(place, text) {
   if (place.shown === text) return;
   place.shown = text;
-  place.replaceChildren(...(place.tagName === "PRE" ? text.trimEnd().split("\n").map(indented) : coloured(text)));
+  place.replaceChildren(...(place.tagName === "PRE" ? text.trimEnd().split("\n").map(indented) : colored(text)));
 }
