@@ -76,10 +76,11 @@ func newCodec(compression string) (*codec, error) {
 }
 
 // newZstdEncoder returns an encoder with the fastest level. For PostgreSQL's pages and WAL, the next
-// level needs twice the CPU time and saves a few percent of space (see DESIGN.md).
+// level needs twice the CPU time and saves a few percent of space (see DESIGN.md). The encoder allocates its
+// whole window, and no frame is larger than a chunk.
 func newZstdEncoder() any {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
-		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true))
+		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(defaultChunk))
 	if err != nil {
 		return err
 	}
