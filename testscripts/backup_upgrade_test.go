@@ -91,6 +91,7 @@ func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
 		advice := []string{"into a new cluster", fmt.Sprint("version = ", from)}
 		c.CtlFails(advice, "backup", "restore", "--backup", old, "--auto-approve")
 		c.CtlFails(advice, "backup", "restore", "--to-time", oldTime, "--auto-approve")
+		c.CtlFails(advice, "reinit", "a", "--from", "backup:"+old, "--auto-approve")
 	})
 	c.Exec(primaryOf(c), "DROP TABLE marks") // pg_upgrade does not keep their commit timestamps
 	newContents, newTime := betweenMarks(t, c)
