@@ -167,7 +167,7 @@ type packer struct {
 	written []string
 }
 
-// pack creates the bundle from newDir, and flushes that directory. The standbys can fetch the bundle during the flush.
+// pack creates the bundle from newDir, and flushes that directory. The standbys fetch the bundle meanwhile.
 func (h *Host) pack(ctx context.Context, r record, head header) error {
 	return h.dir.User.Do(func() error {
 		old, err := indexRelations(h.dir.Path, r.From)
@@ -182,6 +182,7 @@ func (h *Host) pack(ctx context.Context, r record, head header) error {
 			return err
 		}
 		defer file.Close()
+		h.dir.Step("bundle begun")
 		compressed := s2.NewWriter(file)
 		p := packer{root: h.newDir(), old: old, out: tar.NewWriter(compressed), buf: make([]byte, 256<<10)}
 		if err := errors.Join(p.write(ctx, head, r.To), compressed.Close()); err != nil {
@@ -284,24 +285,67 @@ func (p *packer) addFile(path string) error {
 }
 
 // OpenBundle opens the bundle of an attempt, which the primary and every converted standby have until CleanUp. If this
-// host is still converting its data directory, it waits. It returns an error if the conversion fails or ctx is done.
-func (h *Host) OpenBundle(ctx context.Context, attempt uint64) (*os.File, error) {
+// host is still converting its data directory, OpenBundle waits until the bundle is begun, and Read waits for the rest,
+// so that a standby unpacks it while the primary packs it. Both return an error if the conversion fails or ctx is done.
+func (h *Host) OpenBundle(ctx context.Context, attempt uint64) (io.ReadCloser, error) {
 	for {
-		r, err := h.read()
-		switch {
-		case err != nil:
+		complete, err := h.bundleState(attempt)
+		if err != nil {
 			return nil, err
-		case r.Attempt != attempt || r.Progress == state.UpgradeSetAside:
-			return nil, errors.New("this node has no bundle of the upgrade")
-		case r.Failure != "":
-			return nil, errors.New("the upgrade has failed on this node")
 		}
-		file, err := h.dir.User.OpenRegular(h.work(bundleFile))
-		if !errors.Is(err, fs.ErrNotExist) || r.Progress == state.UpgradeConverted {
-			return file, err
+		path := h.work(bundleFile)
+		if !complete {
+			path += sysuser.TempSuffix
+		}
+		file, err := h.dir.User.OpenRegular(path)
+		if err == nil {
+			return &bundleReader{ctx: ctx, host: h, attempt: attempt, file: file, complete: complete}, nil
+		}
+		if complete || !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
 		}
 		if !clock.Sleep(ctx, 2*pollInterval) {
 			return nil, ctx.Err()
 		}
 	}
 }
+
+// bundleState reports whether the bundle of an attempt is complete. It returns an error if it never will be.
+func (h *Host) bundleState(attempt uint64) (complete bool, err error) {
+	r, err := h.read()
+	switch {
+	case err != nil:
+		return false, err
+	case r.Attempt != attempt || r.Progress == state.UpgradeSetAside:
+		return false, errors.New("this node has no bundle of the upgrade")
+	case r.Failure != "":
+		return false, errors.New("the upgrade has failed on this node")
+	}
+	return r.Progress == state.UpgradeConverted || h.exists(h.work(bundleFile)), nil
+}
+
+// bundleReader reads a bundle that may still be growing.
+type bundleReader struct {
+	ctx      context.Context
+	host     *Host
+	attempt  uint64
+	file     *os.File
+	complete bool
+}
+
+func (b *bundleReader) Read(p []byte) (int, error) {
+	for {
+		n, err := b.file.Read(p)
+		if !errors.Is(err, io.EOF) || b.complete {
+			return n, err
+		}
+		if b.complete, err = b.host.bundleState(b.attempt); err != nil {
+			return 0, err
+		}
+		if !b.complete && !clock.Sleep(b.ctx, pollInterval) {
+			return 0, b.ctx.Err()
+		}
+	}
+}
+
+func (b *bundleReader) Close() error { return b.file.Close() }

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
@@ -78,6 +79,7 @@ func TestUpgrade(t *testing.T) {
 	part(t, "a rehearsal under load changes nothing", cl.rehearse)
 	part(t, "a killed pg_upgrade is reverted", cl.killUpgrade)
 	part(t, "the primary is converted", cl.convert)
+	part(t, "pg_upgrade is not run on a standby", cl.refuseToConvertStandby)
 	part(t, "a standby that stopped early is refused", cl.refuseEarlyStandby)
 	part(t, "a wrong bundle is refused", cl.refuseBundle)
 	part(t, "a killed link or reversal is reverted", cl.killLink)
@@ -184,7 +186,22 @@ func (cl *cluster) convert(t *testing.T) {
 	must(t, errors.Join(cl.a.SystemUser().WriteFile(ready, nil),
 		cl.a.SystemUser().WriteFile(filepath.Join(cl.a.Dir, "wal", "00000009.history"), nil)))
 
+	// A standby begins to read the bundle while it is still empty.
+	var early errgroup.Group
+	var streamed []byte
+	cl.a.OnStep = func(name string) {
+		if name != "bundle begun" {
+			return
+		}
+		bundle, err := h.OpenBundle(t.Context(), attempt)
+		must(t, err)
+		early.Go(func() (err error) {
+			streamed, err = io.ReadAll(bundle)
+			return errors.Join(err, bundle.Close())
+		})
+	}
 	must(t, h.Convert(t.Context(), cl.to))
+	must(t, early.Wait())
 	if _, err := os.Stat(archived); err == nil {
 		t.Error("a server of pg_upgrade has archived WAL")
 	}
@@ -195,7 +212,23 @@ func (cl *cluster) convert(t *testing.T) {
 	if err != nil || control.ChecksumVersion == 0 || control.SegmentSize != 4*pg.MB || control.Settings["wal_level"] != "logical" {
 		t.Errorf("control file: %+v: %v", control, err)
 	}
-	cl.bundle, _ = saveBundle(t, cl.a)
+	var whole []byte
+	if cl.bundle, whole = saveBundle(t, cl.a); !bytes.Equal(streamed, whole) {
+		t.Errorf("an early reader got %d bytes that differ from the bundle's %d", len(streamed), len(whole))
+	}
+}
+
+func (cl *cluster) refuseToConvertStandby(t *testing.T) {
+	h := upgrade.New(cl.c.Data)
+	before := wantProgress(t, cl.c, state.UpgradeStopped)
+	wantText(t, []string{fmt.Sprint(h.Convert(t.Context(), cl.to))}, "is that of a standby")
+	_, err := h.OpenBundle(t.Context(), attempt)
+	wantText(t, []string{fmt.Sprint(err)}, "has failed on this node")
+	must(t, h.Revert(t.Context()))
+	must(t, h.RecordStop(t.Context(), attempt))
+	if after := wantProgress(t, cl.c, state.UpgradeStopped); after.Checkpoint != before.Checkpoint {
+		t.Errorf("a server has run: the checkpoint has moved from %s to %s", before.Checkpoint, after.Checkpoint)
+	}
 }
 
 func (cl *cluster) linkTask() *pgtest.UpgradeTask {
@@ -370,4 +403,26 @@ func TestUpgradeOfStoppedServerWithoutChecksums(t *testing.T) {
 	n = onVersion(t, n, to).MustStart(t)
 	wantSQL(t, n, "SELECT concat_ws(' ', current_setting('data_checksums'), slot_name, (TABLE public.t)) FROM pg_replication_slots",
 		"off events 1")
+}
+
+// No step may depend on the form of the host's address. See https://github.com/zalando/spilo/issues/874.
+func TestUpgradeOnIPv6Host(t *testing.T) {
+	t.Parallel()
+	to := targetFor(t, pgtest.Major(t), nil)
+	listener, err := net.Listen("tcp", "[::1]:0")
+	if err != nil {
+		t.Skipf("optional: this host has no IPv6: %v", err)
+	}
+	listener.Close()
+	n := pgtest.New(t, "a", func(c *instance.Config) { c.Host = "::1" })
+	must(t, n.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: pgtest.Files("listen_addresses = '::1'")}))
+	exec(t, n.MustStart(t), "CREATE TABLE public.t AS SELECT 1")
+	h := upgrade.New(n.Data)
+	if found := h.Check(t.Context(), to, n.Sessions.ConnectTo); len(found.Problems) > 0 {
+		t.Errorf("problems: %q", found.Problems)
+	}
+	stop(t, n)
+	must(t, h.Convert(t.Context(), to))
+	n = onVersion(t, n, to).MustStart(t)
+	wantSQL(t, n, "SELECT current_setting('listen_addresses') || ' ' || (TABLE public.t)", "::1 1")
 }
