@@ -1,6 +1,7 @@
 package testscripts
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -27,28 +29,29 @@ func (u upgradeCase) statements() []string {
 			EXECUTE format('CREATE TABLE t%%s (i int PRIMARY KEY, t text); INSERT INTO t%%1$s VALUES (0, ''x'')', i);
 			IF i %% 100 = 0 THEN COMMIT; END IF;
 		END LOOP; END $$`, u.tables),
-		// A low fill factor makes a page of each row, without much WAL.
-		"ALTER TABLE t1 SET (fillfactor = 10)",
-		fmt.Sprintf("INSERT INTO t1 SELECT i, repeat('x', 800) FROM generate_series(1, %d) i", u.megabytes*128),
+		// A low fill factor makes a page of each row, without much WAL. FREEZE keeps VACUUM from writing them again.
+		"ALTER TABLE t1 SET (fillfactor = 10), ALTER t SET DEFAULT repeat('x', 400)",
+		fmt.Sprintf("TRUNCATE t1; COPY t1 (i) FROM PROGRAM 'seq %d' (FREEZE)", u.megabytes*128),
 		"VACUUM ANALYZE",
 	}
 }
 
 // BenchmarkMajorUpgrade measures, in turns, how long commits stop in the upgrade of three nodes from PostgreSQL 15 to 18,
-// and how long pg_upgrade --link alone takes for one stopped server with the same tables. It reports the medians of
+// and how long pg_upgrade --link alone takes for the standby that was kept on 15. It reports the medians of
 // RAM_BENCH_RUNS turns (default 1) and their ratio, whose target is 1.25 or less; the ratio of the pause to the
 // rehearsal's estimate, whose target is between 1/1.5 and 1.5; and the amount of data that a standby receives.
 func BenchmarkMajorUpgrade(b *testing.B) {
 	turns, _ := strconv.Atoi(os.Getenv("RAM_BENCH_RUNS"))
-	for _, u := range []upgradeCase{{10, 50}, {10, 5000}, {5000, 50}} {
+	for _, u := range []upgradeCase{{10, 50}, {5000, 50}, {10, 5000}} {
 		b.Run(fmt.Sprintf("tables=%d/MB=%d", u.tables, u.megabytes), func(b *testing.B) {
 			for b.Loop() {
 				var pauses, estimates, bare []time.Duration
 				var received float64
 				for range max(turns, 1) {
-					pause, estimate, bytes := u.upgradeCluster(b)
+					host := newManualServer(b)
+					pause, estimate, bytes := u.upgradeCluster(b, filepath.Join(host.dir, "old"))
 					pauses, estimates, received = append(pauses, pause), append(estimates, estimate), bytes
-					bare = append(bare, u.upgradeBare(b))
+					bare = append(bare, upgradeBare(b, host))
 				}
 				b.Logf("pauses: %v\nestimates: %v\npg_upgrade: %v", pauses, estimates, bare)
 				median := func(d []time.Duration) float64 { return slices.Sorted(slices.Values(d))[len(d)/2].Seconds() }
@@ -82,8 +85,9 @@ var (
 	bundleSent     = regexp.MustCompile(`"bytes":(\d+).*sent the files of the major upgrade`)
 )
 
-// upgradeCluster returns the write pause, its estimate, and the size of the bundle in bytes.
-func (u upgradeCase) upgradeCluster(b *testing.B) (pause, estimate time.Duration, received float64) {
+// upgradeCluster returns the write pause, its estimate, and the size of the bundle in bytes. It moves the data directory
+// of the standby that stays on the old version to keep.
+func (u upgradeCase) upgradeCluster(b *testing.B, keep string) (pause, estimate time.Duration, received float64) {
 	turn := &scope{TB: b}
 	defer turn.end()
 	on15 := onMajor(b, cluster.Spec{Nodes: abc, UseDefaults: true}, 15)
@@ -98,7 +102,14 @@ func (u upgradeCase) upgradeCluster(b *testing.B) (pause, estimate time.Duration
 			b.Fatal(err)
 		}
 	}
-	c.CheckHealthy()
+	end := c.Query(primary, "SELECT pg_current_wal_lsn()::text")[0]
+	for _, node := range abc {
+		c.Until("node "+node+" has the data", time.Hour, func() bool {
+			return node == primary || c.Query(node, "SELECT (pg_last_wal_replay_lsn() >= '"+end+"')::text")[0] == "true"
+		})
+	}
+	syscall.Sync() // or the first checkpoint would have to write all data
+	c.AwaitConverged()
 	plan := c.Apply(on18.String(), "--detach") // the upgrade begins with another rehearsal
 	match := predictedPause.FindStringSubmatch(plan.Stdout + plan.Stderr)
 	if match == nil {
@@ -111,24 +122,38 @@ func (u upgradeCase) upgradeCluster(b *testing.B) (pause, estimate time.Duration
 	if match := bundleSent.FindStringSubmatch(c.Log(primary)); match != nil {
 		received, _ = strconv.ParseFloat(match[1], 64)
 	}
+	for _, node := range abc {
+		if strings.TrimSpace(c.ReadData(node, "PG_VERSION")) != "15" {
+			continue
+		}
+		if r := c.StopPostgres(node); r.Code != 0 {
+			b.Fatal(r)
+		}
+		if err := os.Rename(c.DataDir(node), keep); err != nil {
+			b.Fatal(err)
+		}
+	}
 	return pause, estimate, received
 }
 
-// upgradeBare returns the duration of pg_upgrade --link, without initdb, the shutdown and the start.
-func (u upgradeCase) upgradeBare(b *testing.B) time.Duration {
-	old := newManualServer(b)
+// upgradeBare returns the duration of pg_upgrade --link, without initdb, the shutdown and the start. It first turns the
+// standby in the directory "old" into a primary with the default configuration.
+func upgradeBare(b *testing.B, old manualServer) time.Duration {
 	defer os.RemoveAll(old.dir)
-	next, port := old, strconv.Itoa(pgtest.FreePort(b))
+	next := old
 	old.bin, next.bin = pgtest.BinDirOf(b, 15), pgtest.BinDirOf(b, 18)
-	for name, h := range map[string]manualServer{"old": old, "new": next} {
-		h.run("initdb", "-D", name, "--data-checksums", "--encoding=UTF8", "--locale=C.UTF-8", "-A", "trust", "-U", "postgres")
+	next.run("initdb", "-D", "new", "--data-checksums", "--encoding=UTF8", "--locale=C.UTF-8", "-A", "trust", "-U", "postgres",
+		"--wal-segsize=4") // as in ram's data directories
+	path := func(name string) string { return filepath.Join(old.dir, "old", name) }
+	config := fmt.Appendf(nil, "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nport = %d\n", pgtest.FreePort(b))
+	err := errors.Join(os.Remove(path("standby.signal")), os.WriteFile(path("postgresql.conf"), config, 0o600),
+		os.WriteFile(path("pg_hba.conf"), []byte("local all all trust\n"), 0o600))
+	if err != nil {
+		b.Fatal(err)
 	}
-	old.configure("old", "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nport = "+port+"\n")
 	old.start("old")
-	for _, statement := range u.statements() {
-		old.run("psql", "-h", "127.0.0.1", "-p", port, "-U", "postgres", "-c", statement)
-	}
-	old.run("pg_ctl", "-D", filepath.Join(old.dir, "old"), "-w", "-s", "-t", "600", "stop")
+	old.run("pg_ctl", "-D", path(""), "-w", "-s", "-t", "600", "stop")
+	syscall.Sync()
 	began := time.Now()
 	next.run("pg_upgrade", "--link", "-U", "postgres", "-b", old.bin, "-B", next.bin, "-d", "old", "-D", "new")
 	return time.Since(began).Round(time.Millisecond)
