@@ -163,7 +163,9 @@ type packer struct {
 	old  map[inode]string
 	out  *tar.Writer
 	buf  []byte
-	// written lists the files and directories that pg_upgrade has written, as opposed to linked.
+	// flush receives each file that is packed. written lists the directories, and the other files that pg_upgrade has
+	// written, as opposed to linked.
+	flush   *flusher
 	written []string
 }
 
@@ -184,7 +186,10 @@ func (h *Host) pack(ctx context.Context, r record, head header) error {
 		defer file.Close()
 		h.dir.Step("bundle begun")
 		compressed := s2.NewWriter(file)
-		p := packer{root: h.newDir(), old: old, out: tar.NewWriter(compressed), buf: make([]byte, 256<<10)}
+		p := packer{
+			root: h.newDir(), old: old, out: tar.NewWriter(compressed), buf: make([]byte, 256<<10), flush: newFlusher(),
+		}
+		defer func() { _ = p.flush.Wait() }() // after an error
 		if err := errors.Join(p.write(ctx, head, r.To), compressed.Close()); err != nil {
 			return fmt.Errorf("create the bundle for the standbys: %w", err)
 		}
@@ -192,8 +197,7 @@ func (h *Host) pack(ctx context.Context, r record, head header) error {
 			return err
 		}
 		h.dir.Step("bundle published")
-		flush := newFlusher()
-		return errors.Join(flush.addPaths(append(p.written, h.work(bundleFile))), flush.Wait())
+		return errors.Join(p.flush.addPaths(append(p.written, h.work(bundleFile))), p.flush.Wait())
 	})
 }
 
@@ -271,12 +275,11 @@ func (p *packer) addFile(path string) error {
 	if err != nil {
 		return err
 	}
-	defer file.Close()
+	defer p.flush.add(file)
 	info, err := file.Stat()
 	if err != nil {
 		return err
 	}
-	p.written = append(p.written, file.Name())
 	if err := p.out.WriteHeader(&tar.Header{Name: path, Size: info.Size()}); err != nil {
 		return err
 	}
