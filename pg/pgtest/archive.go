@@ -22,7 +22,8 @@ type ArchivedPrimary struct {
 }
 
 // NewArchivedPrimary starts a primary that archives into a directory.
-func NewArchivedPrimary(t *testing.T) *ArchivedPrimary {
+// settings are additional lines of postgresql.conf.
+func NewArchivedPrimary(t *testing.T, settings ...string) *ArchivedPrimary {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "ram-archive")
 	if err != nil {
@@ -30,7 +31,8 @@ func NewArchivedPrimary(t *testing.T) *ArchivedPrimary {
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	w := &ArchivedPrimary{Archive: filepath.Join(dir, "archive"), Backup: filepath.Join(dir, "backup")}
-	w.Node = NewPrimary(t, "archive_mode = on", "archive_command = 'cp %p "+w.Archive+"/%f'", "max_wal_senders = 10")
+	w.Node = NewPrimary(t, append(settings,
+		"archive_mode = on", "archive_command = 'cp %p "+w.Archive+"/%f'", "max_wal_senders = 10")...)
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,7 @@ type table struct {
 	// Kind is relkind: "r" for a table with rows of its own, "p" for a partitioned and "f" for a foreign table.
 	Kind                  string
 	Unlogged, RowSecurity bool
+	Partition             bool
 	OwnerOID              uint32
 	Owner                 string
 }
@@ -38,10 +39,24 @@ WITH RECURSIVE tree(root, oid) AS (
   UNION
     SELECT t.root, i.inhrelid FROM tree t JOIN pg_inherits i ON i.inhparent = t.oid)
 SELECT t.root, c.oid, n.nspname, c.relname, c.relkind::text, c.relpersistence = 'u', c.relrowsecurity,
-  c.relowner, pg_get_userbyid(c.relowner)
+  c.relispartition, c.relowner, pg_get_userbyid(c.relowner)
 FROM tree t JOIN pg_class c ON c.oid = t.oid JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relpersistence <> 't'
 ORDER BY t.root, c.oid <> t.root, c.oid`
+
+// rollBackPrepared rolls back the prepared transactions of the recovered database. They had not committed at the target,
+// and would hold their locks forever.
+func (e *extraction) rollBackPrepared(ctx context.Context) error {
+	rows, _ := e.source.Query(ctx, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()")
+	gids, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	for i := 0; err == nil && i < len(gids); i++ {
+		_, err = e.source.Exec(ctx, "ROLLBACK PREPARED "+literal(gids[i]))
+	}
+	if err != nil {
+		return fmt.Errorf("roll back the prepared transactions of the recovered server: %w", err)
+	}
+	return nil
+}
 
 // readTables finds the tables of the object. It returns ErrNoObject if the object does not exist.
 func (e *extraction) readTables(ctx context.Context) (err error) {
@@ -53,10 +68,24 @@ func (e *extraction) readTables(ctx context.Context) (err error) {
 	case len(e.tables) > 0 || e.Object.IsDatabase():
 		return nil
 	case e.Object.Table != "":
-		return e.absent(e.Object)
+		return e.notATable(ctx)
 	}
 	_, err = e.schemaOwner(ctx)
 	return err
+}
+
+// otherRelationQuery describes the relation $1.$2, as in "materialized view s.v".
+const otherRelationQuery = `SELECT o.type || ' ' || o.identity
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, pg_identify_object(c.tableoid, c.oid, 0) o
+WHERE n.nspname::text = $1 AND c.relname::text = $2`
+
+// notATable returns the ErrNoObject for a name that no table had.
+func (e *extraction) notATable(ctx context.Context) error {
+	var other string
+	if e.source.QueryRow(ctx, otherRelationQuery, e.Object.Schema, e.Object.Table).Scan(&other) != nil {
+		return e.absent(e.Object)
+	}
+	return fmt.Errorf("%w: %s is not a table; to get its definition, extract its schema with --file", ErrNoObject, other)
 }
 
 // schemaOwner returns the owner of the object's schema, or ErrNoObject.
@@ -98,12 +127,12 @@ func (e *extraction) tableOIDs() []uint32 {
 	return oids
 }
 
-// checkTables warns about tables whose rows the result will lack. It returns ErrNoObject if that is the only table.
+// checkTables warns about tables whose rows the result will lack or merge. It returns ErrNoObject if that is the only table.
 func (e *extraction) checkTables() error {
 	if e.Object.Table != "" && len(e.tables) == 1 && e.tables[0].Unlogged {
 		return fmt.Errorf("%w: %s is unlogged, so neither the backup nor the WAL has its rows", ErrNoObject, e.Object)
 	}
-	var unlogged, foreign, elsewhere []string
+	var unlogged, foreign, elsewhere, children []string
 	for _, t := range e.tables {
 		switch {
 		case t.Unlogged && t.Kind == "r":
@@ -112,11 +141,14 @@ func (e *extraction) checkTables() error {
 			foreign = append(foreign, t.String())
 		case e.DumpFile != "" && e.Object.Table == "" && !e.Object.IsDatabase() && t.Schema != e.Object.Schema:
 			elsewhere = append(elsewhere, t.String())
+		case e.DumpFile == "" && !e.Object.IsDatabase() && t.OID != t.Root && !t.Partition:
+			children = append(children, t.String())
 		}
 	}
 	e.warn("no backup has the rows of unlogged tables", unlogged)
 	e.warn("no backup has the rows of foreign partitions", foreign)
 	e.warn("the dump lacks partitions and children in other schemas", elsewhere)
+	e.warn("the copy of a parent also has the rows of its inheritance children, without their own columns", children)
 	return nil
 }
 

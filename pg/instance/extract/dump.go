@@ -108,10 +108,11 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 	dump := func(ctx context.Context, w io.Writer) error {
 		return e.dump(ctx, io.MultiWriter(w, progress), "--compress=0", "--no-subscriptions")
 	}
-	if err := pipe(ctx, dump, e.restoreStaging); err != nil {
-		return err
-	}
+	// The session begins first, so that a failover ends it. A new primary may lack a part of what pg_restore has written.
 	return d.transaction(ctx, func(conn *pgx.Conn) error {
+		if err := pipe(ctx, dump, e.restoreStaging); err != nil {
+			return err
+		}
 		if err := d.finish(ctx, conn, "DATABASE "+staging, owner); err != nil {
 			return err
 		}

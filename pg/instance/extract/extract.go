@@ -170,6 +170,9 @@ func (e *extraction) inspect(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
+	if err := e.rollBackPrepared(ctx); err != nil {
+		return err
+	}
 	if err := e.readTables(ctx); err != nil || e.selection.IsWhole() {
 		return err
 	}
@@ -208,7 +211,7 @@ func (e *extraction) absent(object pg.ObjectName) error {
 	if !object.IsDatabase() {
 		where = " in " + pg.ObjectName{Database: object.Database}.String()
 	}
-	return fmt.Errorf("%w: %s did not exist%s at %s; check the name, or choose a target before it was dropped",
+	return fmt.Errorf("%w: %s did not exist%s at %s; check the name, or choose a --to-time before it was dropped",
 		ErrNoObject, object, where, e.Target)
 }
 

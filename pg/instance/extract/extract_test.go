@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -15,6 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/extract"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/recovery"
+	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
@@ -44,6 +46,9 @@ CREATE TABLE sales.low PARTITION OF sales.events FOR VALUES FROM (0) TO (100) TA
 CREATE TABLE public.high ("Note" text, n int);
 INSERT INTO sales.events SELECT n, 'low' FROM generate_series(0, 99) n;
 INSERT INTO high SELECT 'high', n FROM generate_series(100, 199) n;
+CREATE TABLE sales.parent (n int);
+CREATE TABLE public.child (own text) INHERITS (sales.parent);
+INSERT INTO child VALUES (1, 'own');
 CREATE UNLOGGED TABLE sales.cache AS SELECT 1 n;
 CREATE TABLE sales.rewritten AS SELECT generate_series(1, 300) n;`
 
@@ -63,7 +68,7 @@ TRUNCATE live;`
 
 // newFixture returns a server whose archive has the restore point "target", and the digests of tables at that point.
 func newFixture(t *testing.T) (f *fixture, digests map[string]string) {
-	f = &fixture{ArchivedPrimary: pgtest.NewArchivedPrimary(t)}
+	f = &fixture{ArchivedPrimary: pgtest.NewArchivedPrimary(t, "max_prepared_transactions = 1")}
 	location := f.WithTablespace(t, "fast")
 	f.in(t, "", "CREATE ROLE clerk", "CREATE DATABASE shop", "CREATE DATABASE model OWNER clerk")
 	f.in(t, "shop", beforeBackup, "VACUUM FULL pg_class, pg_namespace, pg_attribute, pg_inherits, pg_index, pg_database")
@@ -83,7 +88,8 @@ func newFixture(t *testing.T) (f *fixture, digests map[string]string) {
 	for _, table := range []string{"orders", "trapped", "live", "sales.events", "sales.rewritten", `sales."New *"`} {
 		digests[table] = f.in(t, "shop", digest(table))
 	}
-	f.in(t, "shop", "SELECT pg_create_restore_point('target')", afterTarget, "SELECT pg_create_restore_point('dropped')")
+	f.in(t, "shop", "BEGIN; TRUNCATE orders; PREPARE TRANSACTION 'it''s locked'", "SELECT pg_create_restore_point('target')",
+		"COMMIT PREPARED 'it''s locked'", afterTarget, "SELECT pg_create_restore_point('dropped')")
 	f.in(t, "", "DROP DATABASE copied")
 	f.WithTablespace(t, "later")
 	f.in(t, "", "SELECT pg_create_restore_point('tablespace')")
@@ -100,8 +106,9 @@ func TestExtract(t *testing.T) {
 		name string
 		test func(*testing.T, *fixture, map[string]string)
 	}{
-		{"a dropped table with TOAST, after VACUUM FULL of catalogs", testDroppedTable},
+		{"a dropped table with TOAST, locked by a prepared transaction, after VACUUM FULL of catalogs", testDroppedTable},
 		{"no code of the owner runs, in a backup that is restored entirely", testNoCodeRuns},
+		{"the owner of the schema cannot substitute another table for the copy", testSchemaIsLocked},
 		{"files that were left out are fetched", testLeftOutFiles},
 		{"a schema with partitions, a tablespace, new and unlogged tables", testSchema},
 		{"a dump", testDump},
@@ -146,6 +153,28 @@ func testNoCodeRuns(t *testing.T, f *fixture, digests map[string]string) {
 	}
 }
 
+func testSchemaIsLocked(t *testing.T, f *fixture, digests map[string]string) {
+	f.in(t, "shop", "CREATE SCHEMA mine AUTHORIZATION clerk")
+	o := f.options(t, "shop.public.orders", "shop.mine.orders", "target")
+	attacker, err := f.Session().ConnectTo(t.Context(), "shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer session.Close(attacker)
+	var attack sync.Once
+	var renameErr error
+	o.Progress = func(p recovery.RecoveryProgress) {
+		if p.Phase == extract.PhaseLoad && p.Done > 0 {
+			attack.Do(func() {
+				_, renameErr = attacker.Exec(t.Context(), "SET lock_timeout = 1; ALTER SCHEMA mine RENAME TO old")
+			})
+		}
+	}
+	f.mustRun(t, o, 1)
+	pgtest.WantError(t, renameErr, nil, "lock timeout")
+	f.want(t, "shop", digest("mine.orders"), digests["orders"])
+}
+
 func testLeftOutFiles(t *testing.T, f *fixture, digests map[string]string) {
 	f.mustRun(t, f.options(t, "shop.public.live", "shop.public.renamed", "target"), 2)
 	f.want(t, "shop", digest("renamed"), digests["live"])
@@ -160,8 +189,11 @@ func testSchema(t *testing.T, f *fixture, digests map[string]string) {
 		f.want(t, "shop", digest("back."+table), digests["sales."+table])
 	}
 	f.want(t, "shop", "SELECT nspowner::regrole FROM pg_namespace WHERE nspname = 'back'", "clerk")
-	want := []string{"no backup has the rows of unlogged tables: table sales.cache"}
-	if diff := cmp.Diff(want, result.Warnings); diff != "" || result.Tables != 4 {
+	want := []string{
+		"no backup has the rows of unlogged tables: table sales.cache",
+		"the copy of a parent also has the rows of its inheritance children, without their own columns: table public.child",
+	}
+	if diff := cmp.Diff(want, result.Warnings); diff != "" || result.Tables != 5 {
 		t.Errorf("%d tables; %s", result.Tables, diff)
 	}
 }
@@ -205,6 +237,7 @@ func testFailures(t *testing.T, f *fixture, _ map[string]string) {
 	}{
 		{"target after the drop", "shop.public.orders", "shop.public.x", "dropped", nil, extract.ErrNoObject, "before it was dropped"},
 		{"unlogged table", "shop.sales.cache", "shop.public.x", "target", nil, extract.ErrNoObject, "is unlogged"},
+		{"sequence", "shop.public.unrelated", "shop.public.x", "target", nil, extract.ErrNoObject, "sequence public.unrelated is not a table"},
 		{"missing destination", "shop.public.orders", "shop.x.x", "target", nil, nil, "no schema x"},
 		{"new tablespace", "shop.public.live", "shop.public.x", "tablespace", nil, nil, "a tablespace was created"},
 		{"existing database", "shop", "postgres", "target", nil, extract.ErrExists, "database postgres"},

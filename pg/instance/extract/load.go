@@ -10,6 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ramhq/ram/pg"
 )
 
 // loader copies the rows of tables to the primary. Both of its sessions are a superuser's, so it must not run code that
@@ -60,6 +62,8 @@ func (l *loader) load(ctx context.Context) error {
 		if err := l.Destination.finish(ctx, l.primary, "SCHEMA "+quote(to.Schema), owner); err != nil {
 			return err
 		}
+	} else if err := l.lockSchema(ctx); err != nil {
+		return err
 	}
 	var name, columns string // of the copy that is being filled
 	for _, t := range l.tables {
@@ -76,6 +80,17 @@ func (l *loader) load(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// lockSchema keeps the destination's schema from being renamed until the commit; CREATE TABLE does not. Otherwise its
+// owner could make the name of the copy refer to another table, whose constraints COPY would execute.
+func (l *loader) lockSchema(ctx context.Context) error {
+	schema := l.Destination.Name.Schema
+	tag, err := l.primary.Exec(ctx, "SELECT FROM pg_namespace WHERE nspname::text = $1 FOR KEY SHARE", schema)
+	if err == nil && tag.RowsAffected() == 0 {
+		err = fmt.Errorf("%s was dropped or renamed; run the command again", pg.ObjectName{Schema: schema})
+	}
+	return err
 }
 
 // inertType is a condition on the pg_type row t: its input runs no user-defined SQL. That holds for built-in types, for
