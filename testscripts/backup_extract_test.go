@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
@@ -168,7 +169,8 @@ func (w countingWriter) Write(p []byte) (int, error) {
 // BenchmarkExtract compares the download of ramctrl backup extract for a table of 50,000 rows with that of a full restore,
 // on one node with RAM_BENCH_SCALE units of data like pgbench's (135 by default, or 2 GB). The full restore is that of
 // ramctrl backup verify, because ramctrl backup restore reuses the node's blocks. A proxy counts all bytes that the object
-// store sends during each command, including listings, WAL, and the checks before the confirmation.
+// store sends during each command, including listings, WAL, and the checks before the confirmation. A second
+// extraction, after updates of another table, shows how many times the WAL is downloaded.
 func BenchmarkExtract(b *testing.B) {
 	server := s3server.Start(b)
 	target, err := url.Parse(server.Endpoint)
@@ -210,9 +212,27 @@ func BenchmarkExtract(b *testing.B) {
 		part := download("backup", "extract", "--table", "orders", "--to-time", at, "--auto-approve")
 		wantValue(b, c, "SELECT count(*) || ' ' || count(*) FILTER (WHERE note = 'paid') FROM orders_restored", "50000 100")
 		full := download("backup", "verify")
+		wal := writeWAL(c)
+		withWAL := download("backup", "extract", "--table", "orders_restored", "--auto-approve")
+		b.ReportMetric((withWAL-part)/wal, "times-WAL")
+		b.ReportMetric(wal, "WAL-MB")
 		b.ReportMetric(0, "ns/op")
 		b.ReportMetric(part, "extract-MB")
 		b.ReportMetric(full, "full-MB")
 		b.ReportMetric(part/full, "times-full")
 	}
+}
+
+// writeWAL updates 500,000 accounts, and returns the stored size of the WAL since the backup, in megabytes.
+func writeWAL(c *cluster.Cluster) float64 {
+	c.Exec("a", "ALTER TABLE accounts SET (autovacuum_enabled = off)")
+	for unit := range 5 {
+		c.Exec("a", "UPDATE accounts SET abalance = 1 WHERE aid > $1::int * 100000 AND aid <= ($1 + 1) * 100000", unit)
+	}
+	archived(c)
+	var plan struct {
+		WAL pg.Bytes `json:"download_wal"`
+	}
+	c.CtlJSON(&plan, "backup", "extract", "--table", "orders_restored", "--dry-run")
+	return float64(plan.WAL) / 1e6
 }

@@ -150,7 +150,7 @@ func readDump(b Backend, r *http.Request) (DumpChunk, error) {
 
 // Extract starts an extraction or, in a dry run, returns its plan.
 func (c *Client) Extract(ctx context.Context, r ExtractRequest) (out ExtractResponse, err error) {
-	// The leader reads the archived WAL and the backup's catalogs before it responds.
+	// The leader lists the archived WAL and reads the backup's catalogs before it responds.
 	err = c.do(ctx, call{method: http.MethodPost, path: "/backup/extract", in: r, wait: 2 * time.Minute}, &out)
 	return out, err
 }

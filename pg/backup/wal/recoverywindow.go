@@ -26,16 +26,26 @@ type RecoveryWindow struct {
 	Until time.Time
 	// Gaps are the missing segments after To that are followed by existing ones.
 	Gaps []Gap
-	// Stored is the size of the reachable segments in the repository, in bytes.
-	Stored int64
+
+	segments []reachableSegment // in order
 }
 
-// StoredUpTo estimates the part of Stored that a recovery to a position in the window reads.
-func (w RecoveryWindow) StoredUpTo(lsn pg.LSN) int64 {
-	if lsn >= w.To {
-		return w.Stored
+// reachableSegment is an archived segment in a recovery window.
+type reachableSegment struct {
+	backup.Object
+	end pg.LSN
+}
+
+// StoredUpTo estimates the stored bytes of the segments that a recovery to a target reads. For a time, these end with the
+// first one that was stored after it.
+func (w RecoveryWindow) StoredUpTo(target Target) (size int64) {
+	for _, s := range w.segments {
+		size += s.Size
+		if target.LSN != 0 && s.end > target.LSN || !target.Time.IsZero() && s.At.After(target.Time) {
+			break
+		}
 	}
-	return int64(float64(w.Stored) * float64(max(lsn, w.From)-w.From) / float64(w.To-w.From))
+	return size
 }
 
 // Gap is a range of missing segments, given by the inclusive file names First and Last.
@@ -125,7 +135,7 @@ func recoveryWindow(e backup.Entry, history pg.TimelineHistory, objects []backup
 			window.Gaps = append(window.Gaps, Gap{segmentOf(history, next, e.SegmentSize), segmentOf(history, number-1, e.SegmentSize)})
 		case len(window.Gaps) == 0:
 			window.To, window.Until = pg.LSN((number+1)*uint64(e.SegmentSize)), stored[number].At
-			window.Stored += stored[number].Size
+			window.segments = append(window.segments, reachableSegment{stored[number], window.To})
 		}
 		next = number + 1
 	}

@@ -313,12 +313,16 @@ func TestFindRecoveryWindowReadsTheRepository(t *testing.T) {
 	if got.Until.Before(before) {
 		t.Error(got.Until)
 	}
-	if half := got.StoredUpTo((got.From + got.To) / 2); half == 0 || half != got.Stored/2 {
-		t.Errorf("the window has %d bytes, and its first half %d", got.Stored, half)
+	segment := got.segments[0].Size // all five have the same content
+	for target, want := range map[Target]int64{
+		{}: 5, {LSN: 6 << 20}: 3, {LSN: 20 << 20}: 5, {Time: before}: 1, {Time: got.Until.Add(time.Hour)}: 5,
+	} {
+		if size := got.StoredUpTo(target); size == 0 || size != want*segment {
+			t.Errorf("up to %+v: got %d bytes, want %d segments of %d", target, size, want, segment)
+		}
 	}
-	got.Until, got.Stored = time.Time{}, 0
-	if diff := cmp.Diff(RecoveryWindow{Timeline: 2, From: 4<<20 + 300, To: 9 << 20}, got); diff != "" {
-		t.Error(diff)
+	if got.Timeline != 2 || got.From != 4<<20+300 || got.To != 9<<20 || got.Gaps != nil {
+		t.Errorf("window: %+v", got)
 	}
 }
 

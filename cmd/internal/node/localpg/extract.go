@@ -77,8 +77,12 @@ func (r JobRunner) prepareRecovery(
 ) (*recoverySource, error) {
 	if from.ArchivedUpTo != 0 {
 		var err error
-		if from.ArchivedUpTo, err = o.Destination.SwitchWAL(ctx); err != nil {
-			return nil, fmt.Errorf("make the primary archive its latest WAL, which only a recent target needs: %w", err)
+		from.ArchivedUpTo, err = o.Destination.SwitchWAL(ctx)
+		if err != nil && from.Target == (state.RecoveryTarget{}) {
+			return nil, fmt.Errorf("make the primary archive its latest WAL: %w; retry, or choose an earlier target", err)
+		}
+		if err != nil { // recovery fails if the target is not in the archive
+			r.log.Warn().Err(err).Msg("could not make the primary archive its latest WAL; extracting without it")
 		}
 	}
 	if err := awaitArchivedWAL(ctx, repository, entry, from); err != nil {

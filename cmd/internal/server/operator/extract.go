@@ -49,7 +49,8 @@ func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, 
 	return e, err
 }
 
-// planExtraction chooses the backup and the node. An unreachable target is rejected as for a restore.
+// planExtraction chooses the backup and the node. A target outside the recovery range is rejected. The WAL is only
+// listed: if it turns out to be damaged, the job fails without having changed anything.
 func (b *Backend) planExtraction(
 	ctx context.Context, rec *state.Record, r api.ExtractRequest, e state.Extraction,
 ) (api.ExtractResponse, error) {
@@ -68,7 +69,11 @@ func (b *Backend) planExtraction(
 		return api.ExtractResponse{}, err
 	}
 	plan := api.ExtractResponse{
-		Backup: b.backupInfo(found.Name, chosen.entry, wal.ClusterHistory{}), DownloadWAL: chosen.walSize, Warnings: chosen.warnings,
+		Backup: b.backupInfo(found.Name, chosen.entry, wal.ClusterHistory{}), Warnings: chosen.warnings,
+		DownloadWAL: pg.Bytes(chosen.archived.StoredUpTo(chosen.goal)),
+	}
+	if r.Target == (state.RecoveryTarget{}) && !chosen.window.UntilNow {
+		plan.Warnings = append(plan.Warnings, staleWarning(chosen.window))
 	}
 	var loaded pg.Bytes
 	if r.DryRun || r.Node == "" { // otherwise nothing depends on the estimate: the job checks the disk itself
@@ -83,7 +88,7 @@ func (b *Backend) planExtraction(
 	e.Source = state.RestoreSource{
 		Repository: found.Name, Backup: chosen.entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time),
 	}
-	if chosen.window.UntilNow && !chosen.reached && !r.Target.Immediate {
+	if chosen.window.UntilNow && !r.Target.Immediate {
 		e.Source.ArchivedUpTo = primary.Server.LSN
 	}
 	plan.Job = state.Job{Kind: state.JobExtract, Repository: found.Name, Backup: chosen.entry.ID, Extraction: &e, By: r.By, Attempt: 1}
@@ -91,6 +96,16 @@ func (b *Backend) planExtraction(
 		return api.ExtractResponse{}, api.Errorf(http.StatusConflict, "%s", err)
 	}
 	return plan, nil
+}
+
+// staleWarning returns the warning for an extraction without a target whose recovery range ends before the present.
+func staleWarning(window *api.RecoveryRange) string {
+	text := fmt.Sprintf("the result will lack changes after about %s, where the usable WAL ends at LSN %s",
+		window.Until.UTC().Format(time.RFC3339), window.To)
+	if window.Gap != "" {
+		text += fmt.Sprintf("; WAL file %s is missing", window.Gap)
+	}
+	return text
 }
 
 // estimateTimeout limits the reading of a backup's catalogs.

@@ -52,6 +52,9 @@ func (b *Backend) prepareRestore(
 	}
 	defer repository.Close()
 	chosen, err := b.chooseBackup(ctx, rec, repository, r)
+	if err == nil {
+		err = chosen.verifyWAL(ctx, repository, r.Target)
+	}
 	if err != nil {
 		return change, resp, err
 	}
@@ -103,16 +106,13 @@ type chosenBackup struct {
 	entry    backup.Entry
 	window   *api.RecoveryRange
 	warnings []string
-	// reached is set if the archive already has the record at which recovery stops.
-	reached bool
-	// walSize is the stored size of the archived WAL up to that record, or up to the end of the window.
-	walSize pg.Bytes
+	// archived is the WAL that follows the backup, and goal the target in it. Both are zero if no such WAL is needed.
+	archived wal.RecoveryWindow
+	goal     wal.Target
 }
 
-// walReadLimit is how long a restore request reads archived WAL to verify it.
-const walReadLimit = 15 * time.Second
-
-// chooseBackup returns the backup for a restore, after it has checked that the WAL leads from there to the target.
+// chooseBackup returns the backup for a restore or an extraction, after it has checked that the repository lists the
+// WAL from there to the target.
 func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repository *backup.Repository, r api.RestoreRequest) (chosenBackup, error) {
 	reject := func(format string, args ...any) (chosenBackup, error) {
 		return chosenBackup{}, api.Conflictf(state.CodeBackupUnusable, format, args...)
@@ -165,25 +165,40 @@ func (b *Backend) chooseBackup(ctx context.Context, rec *state.Record, repositor
 		chosen.warnings = append(chosen.warnings, problem)
 	}
 	window.UntilNow = timeline == 0 && reachable && window.Gap == "" && archives && problem == ""
-	reason := unreachable(target, window, time.Now())
-	if reason == "" && !target.Immediate {
-		goal := wal.Target{LSN: target.LSN, Time: target.Time}
-		chain, err := wal.VerifyChain(ctx, repository, entry, found, goal, walReadLimit)
-		if err != nil {
-			return chosenBackup{}, api.Errorf(http.StatusServiceUnavailable, "%s", err)
-		}
-		reason = chainProblem(r.Target, chain, window.UntilNow)
-		if chosen.reached, chosen.walSize = chain.Reached, pg.Bytes(found.Stored); chain.Reached {
-			chosen.walSize = pg.Bytes(found.StoredUpTo(chain.To))
-		}
-		if chain.Unread > 0 {
-			chosen.warnings = append(chosen.warnings, unverifiedWarning(chain))
-		}
+	if reason := unreachable(target, window, time.Now()); reason != "" {
+		return chosenBackup{}, chosen.rejection(reason)
 	}
-	if reason != "" {
-		return reject("%s", strings.Join(append([]string{reason}, chosen.warnings...), "; "))
+	if !target.Immediate {
+		chosen.archived, chosen.goal = found, wal.Target{LSN: target.LSN, Time: target.Time}
 	}
 	return chosen, nil
+}
+
+// rejection returns the error for an unreachable target.
+func (c *chosenBackup) rejection(reason string) error {
+	return api.Conflictf(state.CodeBackupUnusable, "%s", strings.Join(append([]string{reason}, c.warnings...), "; "))
+}
+
+// walReadLimit is how long a restore request reads archived WAL to verify it.
+const walReadLimit = 15 * time.Second
+
+// verifyWAL downloads the WAL up to the target, and returns an error if recovery could not get there. It adds a warning
+// if some of it was not read. A restore needs this check because it stops the cluster before it replays the WAL.
+func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Repository, target state.RecoveryTarget) error {
+	if c.archived.Timeline == 0 {
+		return nil
+	}
+	chain, err := wal.VerifyChain(ctx, repository, c.entry, c.archived, c.goal, walReadLimit)
+	if err != nil {
+		return api.Errorf(http.StatusServiceUnavailable, "%s", err)
+	}
+	if chain.Unread > 0 {
+		c.warnings = append(c.warnings, unverifiedWarning(chain))
+	}
+	if reason := chainProblem(target, chain, c.window.UntilNow); reason != "" {
+		return c.rejection(reason)
+	}
+	return nil
 }
 
 // explainNoBackup adds to the error of ChooseBackup that a backup of another system leads to the target, if one does.
