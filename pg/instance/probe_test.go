@@ -33,7 +33,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	names := []string{"max_connections", "hot_standby", "shared_buffers", "no_such_setting"}
 	settings := map[string]string{"max_connections": "100", "hot_standby": "on", "shared_buffers": "128MB"}
 	volatile := cmp.Options{
-		cmpopts.IgnoreFields(pg.Server{}, "PID", "StartedAt", "Version", "ReplayedAt", "Size", "DatabaseSizes", "OldestWAL", "Transactions", "Programs"),
+		cmpopts.IgnoreFields(pg.Server{}, "PID", "StartedAt", "Version", "ReplayedAt", "Size", "DatabaseSizes", "OldestWAL", "Transactions", "Binaries"),
 		cmpopts.IgnoreFields(pg.Slot{}, "RestartLSN"),
 		cmpopts.IgnoreFields(pg.WALSender{}, "ReplayLag"),
 	}
