@@ -46,12 +46,12 @@ postgres.version. The exit code is 1 if a problem prevents the upgrade.`,
 		if err != nil {
 			return err
 		}
-		return a.showRehearsal(r)
+		return a.showRehearsal(r, request.BinDir)
 	})
 	return cmd
 }
 
-func (a app) showRehearsal(r api.RehearseResponse) error {
+func (a app) showRehearsal(r api.RehearseResponse, binDir string) error {
 	for _, text := range r.Findings.Warnings {
 		a.Info("Warning: %s.", text)
 	}
@@ -61,8 +61,13 @@ func (a app) showRehearsal(r api.RehearseResponse) error {
 	if len(r.Findings.Problems) > 0 {
 		return cmp.Or(a.PrintResult(r), fmt.Errorf("the upgrade to PostgreSQL %d would fail for the reasons above", r.To))
 	}
+	change := fmt.Sprintf("version = %d", r.To)
+	if binDir != "" {
+		change += fmt.Sprintf(" and bin_dir = %q", binDir)
+	}
 	a.Info("The rehearsal has passed. The upgrade from PostgreSQL %d to %d would pause writes for about %s.\n"+
-		"To upgrade, set version = %[2]d in the postgres block of the spec.", r.From, r.To, r.Findings.Pause.Round(100*time.Millisecond))
+		"To upgrade, set %s in the postgres block of the spec.",
+		r.From, r.To, r.Findings.Pause.Round(100*time.Millisecond), change)
 	return a.PrintResult(r)
 }
 

@@ -43,6 +43,7 @@ func TestRollbackNeedsTheWordDiscard(t *testing.T) {
 func TestRehearseFailsIfItFindsAProblem(t *testing.T) {
 	for want, result := range map[string]majorupgrade.Findings{
 		"would pause writes for about 4.2s":      {Pause: 4200 * time.Millisecond},
+		`version = 18 and bin_dir = "/pg/bin"`:   {},
 		"Problem: node b: a library is missing.": {Problems: []string{"node b: a library is missing"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -53,7 +54,7 @@ func TestRehearseFailsIfItFindsAProblem(t *testing.T) {
 				}
 				return api.RehearseResponse{ID: "x", From: 15, To: 18, Findings: result}, nil
 			})
-			got := ctltest.Typing(f, "").Run(t.Context(), "upgrade", "rehearse", "--to", "18")
+			got := ctltest.Typing(f, "").Run(t.Context(), "upgrade", "rehearse", "--to", "18", "--bin-dir", "/pg/bin")
 			if !strings.Contains(got.Stdout, want) || got.Code != len(result.Problems) {
 				t.Errorf("%+v, want %q", got, want)
 			}
