@@ -250,6 +250,8 @@ func (p *previewer) promiseBlocker(view state.NodeView, assigned state.Assignmen
 		return state.DataPredateRestore
 	case r.Data.State != pg.DirCluster || r.Data.Rewinding:
 		return "it has no usable data directory"
+	case p.rec.Upgraded() && assigned.Node == p.rec.Upgrade.Fallback:
+		return fmt.Sprintf("it is kept on PostgreSQL %d until the upgrade is finalized", p.rec.Upgrade.From.Version)
 	case r.Data.SystemID != p.rec.SystemID:
 		return "its data belongs to another cluster"
 	case r.Problem != nil:

@@ -97,6 +97,13 @@ func TestPreviewRejects(t *testing.T) {
 			want: []string{"rejected: node b cannot become the primary: its data belongs to another cluster; see ramctrl status"},
 		},
 		{
+			name: "the fallback of an upgrade is rejected", spec: "a b c", seen: "b other-system", ask: "switchover to b",
+			prepare: func(rec *state.Record) {
+				rec.Upgrade = &state.Upgrade{From: state.System{Version: 14}, To: state.System{ID: rec.SystemID}, Fallback: "b"}
+			},
+			want: []string{"rejected: node b cannot become the primary: it is kept on PostgreSQL 14 until the upgrade is finalized; see ramctrl status"},
+		},
+		{
 			name: "a node with a problem is rejected", spec: "a b c", seen: "b problem disk full", ask: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: disk full; see ramctrl status"},
 		},

@@ -247,6 +247,9 @@ func nodesFor(rec *state.Record, action state.Trigger, names []string) ([]string
 		case action == state.TriggerReinit && name == rec.Primary:
 			return nil, api.Conflictf(state.CodeSwitchoverRequired,
 				"node %s is the primary and cannot be reinitialized: switch over to another node first", name)
+		case action == state.TriggerReinit && rec.Upgraded() && name == rec.Upgrade.Fallback:
+			return nil, api.Errorf(http.StatusConflict, "node %s is kept on PostgreSQL %d and cannot be reinitialized: "+
+				"run ramctrl upgrade finalize first", name, rec.Upgrade.From.Version)
 		}
 	}
 	return names, nil

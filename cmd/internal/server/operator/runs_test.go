@@ -37,6 +37,18 @@ func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
 	}
 }
 
+// The request would be reported as done, and be carried out only when the upgrade is finalized.
+func TestTheFallbackOfAnUpgradeIsNotReinitialized(t *testing.T) {
+	rec := *reconciletest.ConvergedWorld(t, "a b c").Record
+	rec.Upgrade = &state.Upgrade{To: state.System{ID: rec.SystemID}, Fallback: "c"}
+	if _, err := nodesFor(&rec, state.TriggerReinit, []string{"c"}); api.HTTPStatus(err) != http.StatusConflict {
+		t.Errorf("reinit of the fallback: %v", err)
+	}
+	if _, err := nodesFor(&rec, state.TriggerReinit, []string{"b"}); err != nil {
+		t.Errorf("reinit of another standby: %v", err)
+	}
+}
+
 // A stored request could start the old primary when its host returns, after an operator has promoted another server.
 func TestNoRequestIsKeptDuringARelease(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
