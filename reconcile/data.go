@@ -210,10 +210,13 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 		})
 		return
 	}
+	reason := fmt.Sprintf("it is %s", serverState)
+	if serverState == pg.ServerRunning {
+		reason = "it has just started, and its roles and slots are being set up"
+	}
 	d.out.addStep(Step{
 		ID: state.StepStart.ID(n.Name), Kind: state.StepStart, Node: n.Name,
-		Summary: fmt.Sprintf("start PostgreSQL on node %s", n.Name),
-		Reason:  fmt.Sprintf("it is %s", serverState),
+		Summary: fmt.Sprintf("start PostgreSQL on node %s", n.Name), Reason: reason,
 	})
 }
 

@@ -156,3 +156,6 @@ func (c *Cluster) withoutFork(writer *Writer, own string) {
 	}
 	c.T().Log(ledger)
 }
+
+// bulkRows is about 30 MB of WAL.
+const bulkRows = "SELECT i, repeat(md5(i::text), 30) FROM generate_series(1, 30000) i"

@@ -70,12 +70,3 @@ func (c *Cluster) AwaitCloned(node string) {
 		return errors.New("it does not")
 	})
 }
-
-// bulkRows is about 30 MB of WAL.
-const bulkRows = "SELECT i, repeat(md5(i::text), 30) FROM generate_series(1, 30000) i"
-
-// bulk writes a large amount of WAL without waiting for standbys.
-func (c *Cluster) bulk(primary string) {
-	c.T().Helper()
-	c.execOn(primary, "CREATE TABLE IF NOT EXISTS bulk (i int, t text); SET synchronous_commit = local; INSERT INTO bulk "+bulkRows)
-}
