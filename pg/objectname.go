@@ -58,7 +58,7 @@ func displayIdentifier(name string) string {
 }
 
 // ParseIdentifiers splits a qualified name in SQL syntax, such as public."Order lines". Unquoted ASCII letters are
-// folded to lower case. The result has at least one element unless there is an error.
+// folded to lower case. It returns at least one element, or an error if text is not such a name.
 //
 // See https://www.postgresql.org/docs/current/sql-syntax-lexical.html#SQL-SYNTAX-IDENTIFIERS.
 func ParseIdentifiers(text string) ([]string, error) {

@@ -21,10 +21,10 @@ type Relation struct {
 // range of WAL. Relations that were not truncated, or were truncated to zero, are absent.
 type Truncations map[Relation]uint32
 
-// BackupSource is the state of a server on which the method of a backup depends.
+// BackupSource is the server state that determines the method of a backup.
 type BackupSource struct {
 	SystemID SystemID
-	// History is that of the timeline on which a backup would start.
+	// History is the history of the timeline on which a backup would start.
 	History TimelineHistory
 	// Redo is the redo position of the last checkpoint or restartpoint. No backup starts before it.
 	Redo    LSN
@@ -33,7 +33,7 @@ type BackupSource struct {
 	Checksums, Summarizes bool
 	// BlockSize is the size of a page in bytes, and SegmentBlocks the number of pages in a full file of a relation.
 	BlockSize, SegmentBlocks uint32
-	// CanSummarize is set from WALSummaryMajor on.
+	// CanSummarize is set if the server's version is WALSummaryMajor or later.
 	CanSummarize bool
 	// Summaries lists the available summaries of all timelines, ordered by Start.
 	Summaries []WALSummary

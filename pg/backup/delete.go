@@ -22,8 +22,8 @@ func (r *Repository) DeleteBackup(ctx context.Context, id string) error {
 	return r.DeleteUnusedPacks(ctx)
 }
 
-// RemoveBackup is like DeleteBackup, but leaves the packs to a later call of DeleteUnusedPacks. It deletes the pin first,
-// so that the leftovers of an interrupted deletion protect no packs, and then the catalog entry.
+// RemoveBackup is like DeleteBackup, but leaves the packs to a later call of DeleteUnusedPacks. It deletes the pin
+// first, so that a partly deleted backup protects no packs, and then the catalog entry.
 func (r *Repository) RemoveBackup(ctx context.Context, id string) error {
 	if err := ident.ValidID(id); err != nil {
 		return err
@@ -71,7 +71,7 @@ func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
 	}
 	var deleted []string
 	for _, id := range ids {
-		// A backup checks its pin after it has written its entry, so at least one side notices the other.
+		// A backup checks its pin after it has written its entry, so at least one side detects the race.
 		if err := r.Delete(ctx, backupObject(id, pinFile)); err != nil {
 			return deleted, err
 		}
@@ -90,12 +90,13 @@ func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
 	return deleted, r.DeleteUnusedPacks(ctx)
 }
 
-// sweepAttempts limits the number of times that a sweep reads the references while backups begin, end or disappear.
+// sweepAttempts limits how often DeleteUnusedPacks reads the references while the set of backups keeps changing.
 const sweepAttempts = 10
 
-// DeleteUnusedPacks deletes the packs that no complete backup refers to and no incomplete one has pinned.
+// DeleteUnusedPacks deletes the packs that no complete backup refers to and no incomplete one has pinned. It returns
+// ErrUnavailable if the set of backups keeps changing while it reads their references.
 func (r *Repository) DeleteUnusedPacks(ctx context.Context) error {
-	// The packs are listed first: the backup that wrote one had stored its pin by then.
+	// The packs are listed first, because a backup stores its pin before it writes any pack.
 	objects, err := r.List(ctx, dataPrefix)
 	if err != nil || len(objects) == 0 {
 		return err
@@ -129,7 +130,7 @@ type references struct {
 	writers map[string]bool // the IDs of backups, for all packs that they wrote
 }
 
-// without returns the full names of the objects that are not referred to.
+// without returns the full names of the unreferenced objects.
 func (used references) without(objects []Object) []string {
 	var unused []string
 	for _, o := range objects {

@@ -23,8 +23,9 @@ type ObjectLock struct {
 
 const day = 24 * time.Hour
 
-// at returns the lock for objects that are in use at a time. Its end is rounded up by at most a quarter of the period,
-// between a day and a week, so that the locks need to be extended only that often.
+// at returns the lock for objects that are in use at the given time. Its expiry is rounded up to a multiple of a step,
+// so that locks need to be extended only once per step. The step is a quarter of Days, but at least a day and at most a
+// week.
 func (l ObjectLock) at(now time.Time) objstore.Lock {
 	if l.Days == 0 {
 		return objstore.Lock{}
@@ -36,7 +37,7 @@ func (l ObjectLock) at(now time.Time) objstore.Lock {
 const (
 	// lockObject records the last run of ExtendLocks.
 	lockObject = "lock.json"
-	// checkPrefix begins the names of the objects that CheckWritable writes. They are locked only for checkLock.
+	// checkPrefix is the name prefix of the objects that CheckWritable writes. They are locked only for checkLock.
 	checkPrefix = "check-"
 	checkLock   = time.Hour
 	// concurrentLocks is the number of locks that are extended concurrently.
@@ -67,7 +68,7 @@ func (b *bucket) writeOptions(name string, ifAbsent bool) objstore.WriteOptions 
 	return o
 }
 
-// extendLock makes an object stay locked until at least l.Until.
+// extendLock extends the lock of an object until at least l.Until.
 func (b *bucket) extendLock(ctx context.Context, name string, l objstore.Lock) error {
 	retrying := retryingClient{retry: b.config.Retry, timeouts: defaultTimeouts()}
 	err := retrying.call(ctx, retrying.timeouts.request, func(ctx context.Context) error {
@@ -92,10 +93,12 @@ func (b *bucket) checkLock(ctx context.Context, name string) error {
 
 func newCheckName() string { return checkPrefix + rand.Text() }
 
-// ExtendLocks makes every object of the repository, in all systems, stay locked for at least Config.Lock.Days from now.
-// A lock is set when an object is written, but backups, the data that later backups share, WAL and ram.json are needed
-// for longer. It returns the number of objects, which is zero if an earlier call has locked them long enough or no
-// lock is configured. It calls progress with the number of objects begun and their total.
+// ExtendLocks locks every object of the repository, in all systems, for at least Config.Lock.Days from now. An object
+// is locked when it is written, but backups, shared packs, WAL and ram.json are needed for longer than that lock lasts.
+//
+// ExtendLocks returns the number of objects, which is zero if no lock is configured or an earlier call has locked them
+// long enough. It returns an error if the objects cannot be listed or a lock cannot be extended. It calls progress with
+// the number of objects for which a request was started, and the total.
 func (r *Repository) ExtendLocks(ctx context.Context, now time.Time, progress func(done, total int)) (int, error) {
 	top := r.view(0, 0)
 	b, isBucket := top.store.(*bucket)

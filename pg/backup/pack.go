@@ -122,7 +122,7 @@ func (r *Repository) Packs(ctx context.Context, e Entry) (PackList, error) {
 }
 
 // BackupObjects returns the objects that hold a backup's content, including those that it shares with other backups.
-// The JSON records in the backup's own directory are not included.
+// The JSON records in the backup's own directory are not included. The errors are those of Packs.
 func (r *Repository) BackupObjects(ctx context.Context, e Entry) ([]Stored, error) {
 	if !e.HasMap() {
 		objects := []Stored{e.Manifest}

@@ -51,7 +51,7 @@ func (r *Repository) BeginBackup(ctx context.Context, id, parent string, parentP
 	if err := r.writePin(ctx, id, slices.Compact(writers)); err != nil {
 		return Pinned{}, err
 	}
-	// A sweep that has missed the pin has seen every backup that still exists now.
+	// A concurrent DeleteUnusedPacks that missed the pin has read the references of every backup that still exists now.
 	after, err := r.listFiles(ctx, "")
 	if err != nil {
 		return Pinned{}, err
@@ -75,8 +75,8 @@ func (r *Repository) writePin(ctx context.Context, id string, writers []string) 
 	return err
 }
 
-// CheckPinned returns ErrNotFound if a backup that has begun was deleted as incomplete, which ended the protection of
-// its packs.
+// CheckPinned returns ErrNotFound if a running backup was deleted as incomplete, so that its packs are no longer
+// protected.
 func (r *Repository) CheckPinned(ctx context.Context, id string) error {
 	return r.readRecord(ctx, backupObject(id, pinFile), &pin{})
 }

@@ -57,9 +57,9 @@ func (s Stored) DownloadSize(frames []Frame) (size int64) {
 	return min(size, s.Size)
 }
 
-// ReadFrames downloads, authenticates and verifies some frames of an object, and calls each with the position in frames
-// and the content, which is valid during the call. The frames must be in ascending order. The errors are those of Read,
-// but a missing object is ErrDamaged.
+// ReadFrames downloads, authenticates and verifies some frames of an object. For every frame, it calls each with the
+// index in frames and the content, which is valid only during the call. The frames must be in ascending order. The
+// errors are those of Read, except that a missing object results in ErrDamaged.
 func (r *Repository) ReadFrames(ctx context.Context, object Stored, frames []Frame, each func(int, []byte) error) error {
 	if err := validObject(object.Object); err != nil {
 		return err
@@ -119,8 +119,8 @@ func readFrameAfter(from *bufio.Reader, gap, size int64, ext string, buffer *byt
 	return nil
 }
 
-// rangeReader reads the stored bytes of an object. Consecutive reads within the range announced by expect share one
-// request. It is not safe for concurrent use.
+// rangeReader reads the stored bytes of an object. Consecutive reads within the range set by expect share one request.
+// It is not safe for concurrent use.
 type rangeReader struct {
 	ctx    context.Context
 	r      *Repository
@@ -151,7 +151,7 @@ func (s *rangeReader) decrypt() (io.ReaderAt, error) {
 	return compressed, nil
 }
 
-// expect announces that the compressed content will be read up to an offset.
+// expect extends the next request to cover the compressed content up to offset end.
 func (s *rangeReader) expect(end int64) {
 	if s.limit = end; s.header > 0 {
 		s.limit = s.header + (end+ageChunk-1)/ageChunk*(ageChunk+ageTag)
@@ -199,7 +199,8 @@ func (s *rangeReader) explain(err error) error {
 	return fmt.Errorf("object %s: %w: %w", s.object.Object, ErrDamaged, err)
 }
 
-// truncated reports whether the object is shorter than it was. Stores reject a range that begins after the end.
+// truncated reports whether the object is shorter than its recorded size. Stores reject a range that begins after the
+// end.
 func (s *rangeReader) truncated() bool {
 	listed, err := s.r.store.list(WithoutRetry(s.ctx), s.object.Object)
 	return err == nil && len(listed) == 1 && listed[0].size < s.object.Size

@@ -10,7 +10,7 @@ const retentionFile = "retention.json"
 
 func retentionName(id string) string { return backupsPrefix + id + "/" + retentionFile }
 
-// Retention holds the decisions about one backup that outlive a cluster. The zero value is none.
+// Retention holds the retention settings of one backup, which outlive the cluster. The zero value has no effect.
 type Retention struct {
 	Format int `json:"format"` // set by UpdateRetention
 	// KeepUntil is the time before which the backup must not be deleted, and By identifies who requested that.
@@ -21,10 +21,10 @@ type Retention struct {
 	Standalone bool `json:"standalone,omitempty"`
 }
 
-// forever is KeepUntil of a backup whose retention record cannot be read.
+// forever is the value of KeepUntil for a backup whose retention record cannot be read.
 var forever = time.Date(9999, time.January, 1, 0, 0, 0, 0, time.UTC)
 
-// readRetention sets e.Retention. A record that cannot be trusted can only cause more to be kept.
+// readRetention sets e.Retention. An unauthenticated or unreadable record can only extend retention.
 func (r *Repository) readRetention(ctx context.Context, e *Entry) error {
 	var record Retention
 	switch err := r.readRecord(ctx, retentionName(e.ID), &record); {

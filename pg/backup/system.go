@@ -13,8 +13,8 @@ import (
 )
 
 // A major upgrade creates a new database system: the cluster gets another system identifier and starts again on
-// timeline 1, so the names of WAL files repeat. A repository therefore keeps the backups and WAL of each system apart.
-// The system in ram.json is at the top, and each later one has the same layout below a prefix.
+// timeline 1, so the names of WAL files repeat. A repository therefore stores the backups and WAL of each system
+// separately. The system named in ram.json is at the top level, and each later one has the same layout below a prefix.
 
 // systemsPrefix holds one record for each later system, so that they can be found without listing their objects.
 const systemsPrefix = "systems/"
@@ -63,7 +63,7 @@ func (r *Repository) System(ctx context.Context, id pg.SystemID) (*Repository, e
 }
 
 // Systems returns the result of System for every system in the repository, beginning with the first. It returns none if
-// the repository has no owner.
+// the repository has no owner, and ErrDamaged if it has more than maxSystems.
 func (r *Repository) Systems(ctx context.Context) ([]*Repository, error) {
 	top := r.view(0, 0)
 	owner, err := top.Owner(ctx)
@@ -97,7 +97,7 @@ func (r *Repository) HasSystem(ctx context.Context, id pg.SystemID) (bool, error
 	return slices.ContainsFunc(systems, func(s *Repository) bool { return s.systemID == id }), err
 }
 
-// SystemID returns the identifier for which System or Systems returned r. It is zero for the result of Open.
+// SystemID returns the identifier of the system that System or Systems selected. It is zero for the result of Open.
 func (r *Repository) SystemID() pg.SystemID { return r.systemID }
 
 // Prefix returns the path of r's objects below the repository's URL. It ends in a slash, or is empty.

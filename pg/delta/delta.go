@@ -30,7 +30,7 @@ const (
 	window = 16
 )
 
-// Request asks a node for a clone of its server.
+// Request is a request for a clone of a node's server.
 type Request struct {
 	// SystemID is the system identifier that the server must have.
 	SystemID pg.SystemID `json:"system_id"`

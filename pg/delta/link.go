@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Each side sends heartbeats, so that a lost or suspended host is noticed even during a long checkpoint. The sender
+// Each side sends heartbeats, so that a lost or suspended host is detected even during a long checkpoint. The sender
 // then releases its replication slot.
 const (
 	heartbeatInterval = 2 * time.Second
@@ -35,7 +35,7 @@ type link struct {
 	background sync.WaitGroup
 }
 
-// newLink takes over a stream, and closes it when ctx is done. The caller must call close.
+// newLink takes ownership of a stream, and closes it when ctx is done. The caller must call close.
 func newLink(ctx context.Context, stream io.ReadWriteCloser) *link {
 	l := &link{stream: stream}
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
@@ -85,7 +85,8 @@ func (l *link) send(m message) error {
 	return l.explain(l.out.Encode(m))
 }
 
-// receive returns the next message, which may be a heartbeat. It returns the other side's error as its own.
+// receive returns the next message, which may be a heartbeat. If the message reports an error, receive returns that
+// error.
 func (l *link) receive() (m message, err error) {
 	if err := l.in.Decode(&m); err != nil {
 		return m, l.explain(err)

@@ -33,7 +33,7 @@ type volatileBytes struct {
 	buffer  []byte
 	joining bool // from the buffer to the page
 	short   bool // the buffer ended while joining
-	// commandID is that of the previous tuple. The buffer has differences, which compress better.
+	// commandID is the command ID of the previous tuple. The buffer stores differences, which compress better.
 	commandID uint32
 }
 
@@ -82,7 +82,8 @@ func (v *volatileBytes) movePage(page []byte) {
 	}
 }
 
-// move joins with XOR, because the ranges of a damaged page may overlap. The second split of a byte yields zero.
+// move moves one field to or from the buffer. It joins with XOR, because the fields of a damaged page may overlap; a
+// byte that is split a second time yields zero.
 func (v *volatileBytes) move(field []byte) {
 	switch {
 	case !v.joining:

@@ -21,8 +21,8 @@ const (
 // differ compares and patches blocks. It is not safe for concurrent use.
 //
 // Its hash is GMAC, with a random key for each transfer. Two different blocks collide with a probability below 2^-118,
-// even if a database user has chosen their content, and it is several times as fast as SHA-256. The nonce is constant,
-// because both sides have the key and nobody else sees the hashes.
+// even if a database user has chosen their content. GMAC is several times as fast as SHA-256. The nonce is constant,
+// because both sides have the key and the hashes are not disclosed to any third party.
 //
 // See https://csrc.nist.gov/pubs/sp/800/38/d/final.
 type differ struct {
@@ -73,8 +73,8 @@ const (
 
 // patch turns the receiver's blocks of a batch into the sender's.
 type patch struct {
-	// Compressed is a Zstandard frame with the replaced blocks, followed by Volatile bytes of volatile parts and by
-	// Actions actions.
+	// Compressed is a Zstandard frame that contains the replaced blocks, the volatile parts and the actions, in that
+	// order. Volatile and Actions are the sizes of the last two in bytes.
 	Compressed        []byte
 	Volatile, Actions int
 	// CRC is the CRC-32C of the batch's content.
@@ -84,7 +84,7 @@ type patch struct {
 // maxPatchSize limits the uncompressed size of a patch. The volatile part of a damaged page can exceed the page.
 const maxPatchSize = 8 * batchSize
 
-// diff returns the patch for a receiver that has returned digests, which has an element for each extent.
+// diff returns the patch for a batch. digests holds the receiver's digests, with one element for each extent.
 func (d *differ) diff(b *batch, digests [][]byte, encoder *zstd.Encoder) *patch {
 	d.actions, d.volatile, d.literal = d.actions[:0], d.volatile[:0], d.literal[:0]
 	_ = b.contents(func(i int, _ extent, content []byte) error {
@@ -120,7 +120,7 @@ func (d *differ) diffBlock(block, digest []byte) (action byte) {
 
 var errPatch = errors.New("the received data does not match its checksum; check the memory of both hosts")
 
-// apply patches the content of a batch. It reports, for each extent, whether that has changed it.
+// apply patches the content of a batch, and reports for each extent whether it was changed.
 func (d *differ) apply(b *batch, p *patch, decoder *zstd.Decoder) (changed []bool, err error) {
 	if d.literal, err = decoder.DecodeAll(p.Compressed, d.literal[:0]); err != nil {
 		return nil, err

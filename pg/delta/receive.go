@@ -41,8 +41,9 @@ type Stats struct {
 	Transferred pg.Bytes
 }
 
-// Receive makes o.Dir a durable copy of the files that Send sends, and closes the stream. After an error the directory
-// is incomplete, and another call continues with it.
+// Receive makes o.Dir a durable copy of the files that Send sends, and closes the stream. It returns an error if the
+// sender or the stream fails, or a file cannot be written. The directory is then incomplete, and a later call reuses
+// its content.
 func Receive(ctx context.Context, stream io.ReadWriteCloser, o Options) (Stats, error) {
 	r := &receiver{Options: o, link: newLink(ctx, stream), free: make(chan []byte, window)}
 	err := r.receive()

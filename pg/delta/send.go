@@ -33,11 +33,12 @@ type outgoing struct {
 	patch chan *patch // receives one patch after the digests have arrived
 }
 
-// maxWorkers limits the processors that a transfer takes from the sender's server.
+// maxWorkers limits the number of CPUs that a transfer uses on the sender's host.
 const maxWorkers = 4
 
 // Send serves one transfer to Receive, and closes the stream. produce must call Sender.Begin, and then write the files.
-// Its context is done when the transfer fails. An error of produce is passed to the receiver too.
+// Its context is done when the transfer fails. Send returns the error of the stream or of produce; the latter is also
+// sent to the receiver.
 func Send(ctx context.Context, stream io.ReadWriteCloser, produce func(context.Context, *Sender) error) error {
 	l := newLink(ctx, stream)
 	defer l.close()
@@ -178,7 +179,8 @@ func (w *Writer) Dir(path string, mode fs.FileMode) error {
 	return w.File(path, mode|fs.ModeDir, 0, nil)
 }
 
-// File adds a file, and reads its size bytes from content.
+// File adds a file, and reads its size bytes from content. It returns an error if content is too short or the transfer
+// has failed.
 func (w *Writer) File(path string, mode fs.FileMode, size int64, content io.Reader) error {
 	for offset := int64(0); ; {
 		room, err := w.reserve()
@@ -198,7 +200,7 @@ func (w *Writer) File(path string, mode fs.FileMode, size int64, content io.Read
 	}
 }
 
-// reserve makes sure that the current batch can take another extent, and returns the limit for its length.
+// reserve ensures that the current batch has room for another extent, and returns the maximum length of that extent.
 func (w *Writer) reserve() (room int64, err error) {
 	if b := w.current; b != nil && (len(b.extents) == batchExtents || batchSize-len(b.content) < blockSize) {
 		if err := w.flush(); err != nil {

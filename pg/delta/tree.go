@@ -26,8 +26,8 @@ func newTree(dir, basis string, h Header) *tree {
 	return t
 }
 
-// read fills the beginning of content with whole blocks of an extent: from the file of an interrupted transfer as far
-// as that goes, and then from the basis. inPlace reports that the former had the entire extent.
+// read fills the beginning of content with whole blocks of an extent. It reads from the file of an interrupted transfer
+// up to its end, and then from the basis. inPlace reports whether the former file contained the entire extent.
 func (t *tree) read(e extent, content []byte) (n int, inPlace bool) {
 	n = readBlocks(filepath.Join(t.dir, e.Path), content, e.Offset)
 	if n == len(content) || t.basis == "" {

@@ -47,9 +47,10 @@ FROM pg_get_wal_summarizer_state() s`
 // ErrSummarizer is returned if the WAL summarizer is waiting to retry after an error.
 var ErrSummarizer = errors.New("the WAL summarizer has failed")
 
-// TendSummarizer wakes the WAL summarizer, and removes the one cause of its failure that is known to arise in a cluster.
-// A failed summarizer prevents the removal of WAL, and a promotion waits for it. Even after a repair, TendSummarizer
-// returns ErrSummarizer until the summarizer retries. The server must be of pg.WALSummaryMajor or later.
+// TendSummarizer wakes the WAL summarizer. If the summarizer has failed, it repairs the only cause known to arise in a
+// cluster, a missing last segment of an earlier timeline. A failed summarizer prevents the removal of WAL, and a
+// promotion waits for it. Even after a repair, TendSummarizer returns ErrSummarizer until the summarizer retries. The
+// server's version must be pg.WALSummaryMajor or later.
 func (repl *Replication) TendSummarizer(ctx context.Context) error {
 	return repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		s, err := repl.tendSummarizer(ctx, conn)
@@ -94,8 +95,8 @@ func (repl *Replication) completeTimelines(s summarizer) error {
 	return err
 }
 
-// completeSegment copies the WAL before a switchpoint from the segment that recovery has read to the segment of the
-// timeline that ends there, unless that already has it.
+// completeSegment copies the WAL before a switchpoint from the segment that recovery has read to the corresponding
+// segment of the timeline that ends there. It does nothing if that segment already contains this WAL.
 func (repl *Replication) completeSegment(h pg.TimelineHistory, end pg.Switchpoint, size int64) error {
 	number, length := uint64(end.LSN)/uint64(size), int64(uint64(end.LSN)%uint64(size))
 	name := pg.SegmentName(end.Timeline, number, size)

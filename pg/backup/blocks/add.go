@@ -25,7 +25,7 @@ type fileWriter struct {
 	*Writer
 	file File
 	old  File // the parent's version, if there is one
-	// blocks begins with the parent's blocks, and ends with those of the new file.
+	// blocks initially holds the parent's blocks, which are replaced by those of the new file as it is added.
 	blocks    []candidate
 	resumable map[slot]location
 }
@@ -52,14 +52,15 @@ func (w *Writer) beginFile(path string, size int64) (f *fileWriter, found bool, 
 	return f, found, err
 }
 
-// AddFile adds a file of which content has all size bytes. It stores the blocks that differ from those at the same
-// position in the parent, and returns the CRC-32C of the content.
+// AddFile adds a file by reading size bytes from content. It stores the blocks that differ from those at the same
+// position in the parent, and returns the CRC-32C of the content. It returns an error if the path or size is invalid,
+// if content is too short, or if the blocks cannot be stored.
 func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uint32, err error) {
 	f, _, err := w.beginFile(path, size)
 	if err != nil {
 		return 0, err
 	}
-	// Half a page has the LSN of the whole page. A backup can see one while CREATE DATABASE copies the file.
+	// A partial page has the same LSN as the whole page. A backup can read one while CREATE DATABASE copies the file.
 	byLSN := w.trustLSNs && size%Size == 0 && f.old.Size%Size == 0 && mainFork.MatchString(path)
 	var tail uint32 // the CRC of a short last block
 	for block, rest := uint32(0), size; rest > 0; {
@@ -86,9 +87,10 @@ func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uin
 	return crc32c, f.finish(tail)
 }
 
-// AddChanges adds a file with the given number of blocks, of which content has only the changed ones, in ascending
-// order. Any other block is the parent's if its number is below keep and the parent has it, and otherwise zeros.
-// AddChanges returns an error unless CanInherit is true and the parent has the file.
+// AddChanges adds a file whose length in blocks is given. content supplies only the blocks listed in changed, in
+// ascending order. Any other block is taken from the parent if its number is below keep and the parent has it, and is
+// otherwise filled with zeros. CanInherit must be true. AddChanges returns an error if the parent lacks the file or any
+// of its blocks, or if changed is out of range or out of order.
 func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, content io.Reader) error {
 	f, found, err := w.beginFile(path, int64(blocks)*Size)
 	if err != nil {
@@ -97,8 +99,8 @@ func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, 
 	if !found || slices.ContainsFunc(f.blocks, func(c candidate) bool { return c.lost }) {
 		return fmt.Errorf("the previous backup does not have all of %s; take a full backup", path)
 	}
-	// pending are the blocks to store next, in order. Those that compaction rewrites come from the repository, in
-	// batches; a changed block is stored when its turn comes, so that a rewritten region is contiguous.
+	// pending lists the blocks to store next. Blocks that compaction rewrites are read from the repository in batches.
+	// Changed blocks are stored between them in block order, so that a rewritten region is contiguous.
 	var pending, moved []uint32
 	for block := range blocks {
 		switch c := &f.blocks[block]; {
@@ -169,7 +171,8 @@ type Buffer struct {
 	Data   []byte   // Size bytes for each of Blocks
 }
 
-// WriteAt implements io.WriterAt for the writes of Backup.Read.
+// WriteAt implements io.WriterAt for the writes of Backup.Read. It returns an error if the block at offset is not in
+// Blocks.
 func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
 	i, found := slices.BinarySearch(b.Blocks, uint32(offset/Size))
 	if !found {
@@ -178,7 +181,7 @@ func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
 	return copy(b.Data[i*Size:], p), nil
 }
 
-// put compares a block with the parent's, and stores it unless that can be reused.
+// put stores a block unless the parent's block at the same position can be reused.
 func (f *fileWriter) put(block uint32, digest Digest, data []byte, byLSN bool) error {
 	if old := f.blocks[block]; old.pack != nil {
 		same := old.digest == digest || byLSN && f.samePage(old.digest, digest)
@@ -198,7 +201,8 @@ func (f *fileWriter) samePage(old, current Digest) bool {
 		old.AllVisible == current.AllVisible
 }
 
-// store gives a block a new location.
+// store sets the location of a block. It writes the block to a new pack unless it contains only zeros or an interrupted
+// backup has already stored it.
 func (f *fileWriter) store(block uint32, digest Digest, data []byte) (err error) {
 	s := slot{Digest: digest, block: block}
 	at, found := f.resumable[s]

@@ -40,7 +40,7 @@ type Backup struct {
 	spool      spool
 }
 
-// loadedIndex is the part of a pack's index that has been needed so far.
+// loadedIndex caches the parts of a pack's index that have been loaded.
 type loadedIndex struct {
 	mu          sync.Mutex
 	frameBlocks uint32
@@ -49,7 +49,8 @@ type loadedIndex struct {
 	offset      int64    // of the slots in the spool
 }
 
-// Open reads the list of a backup's packs. The caller must call Close.
+// Open reads the list of a backup's packs. The caller must call Close. Open returns ErrNoMap for a backup of format 1,
+// and otherwise the errors of backup.Entry.CheckUsable and backup.Repository.Packs.
 func Open(ctx context.Context, r *backup.Repository, e backup.Entry) (*Backup, error) {
 	if err := e.CheckUsable(); err != nil {
 		return nil, err
@@ -144,7 +145,7 @@ func (b *Backup) index(ctx context.Context, pack uint32, withSlots bool) (*loade
 }
 
 // Digests returns the digest of each block of one of the backup's files. It downloads each index at most once, and no
-// blocks.
+// blocks. It returns an error if an index cannot be read or stored in the temporary file.
 func (b *Backup) Digests(ctx context.Context, f File) ([]Digest, error) {
 	digests := make([]Digest, f.Blocks())
 	for i := range digests {

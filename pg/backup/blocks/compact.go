@@ -9,20 +9,22 @@ import (
 // Compaction stores some unchanged blocks again, so that neither the time of a restore nor the size of the repository
 // grows with the number of backups. DESIGN.md derives the constants.
 const (
-	// A backup rewrites at most allowanceShare of the stored bytes, or rewritesPerChange times the share of the blocks
-	// that changed in each of the last two backups. It may always rewrite minAllowance bytes.
+	// A backup rewrites at most the larger of two fractions of the stored bytes: allowanceShare, and rewritesPerChange
+	// times the fraction of blocks that changed, taking the smaller value of the last two backups. It may always
+	// rewrite minAllowance bytes.
 	allowanceShare    = 0.03
 	rewritesPerChange = 3
 	minAllowance      = 16 << 10
 
-	// A region of a file is fragmented if the share of its blocks that begin an extent is at least fragmentedShare, as
-	// it is when a tenth of them have changed at random. A short region counts as one of minRegion blocks, because a few
+	// A region of a file is fragmented if at least fragmentedShare of its blocks begin an extent. That is the case once
+	// a tenth of them have changed at random. A shorter region is treated as having minRegion blocks, because a few
 	// extents in a small file cost little.
 	regionBlocks, minRegion = 1024, 64
 	fragmentedShare         = 0.17
 
-	// A pack is retired if less than 1/deadRatio of its blocks are live, or if it is among the smallest of more than
-	// maxSmallPacks packs with fewer than smallPack live blocks.
+	// A pack is retired, that is, its live blocks are moved to new packs, if fewer than 1/deadRatio of its blocks are
+	// live. If more than maxSmallPacks packs have fewer than smallPack live blocks, the smallest of them are retired
+	// too.
 	deadRatio     = 8
 	maxSmallPacks = 64
 	smallPack     = 1024
@@ -42,7 +44,8 @@ type spans struct {
 	cost int64
 }
 
-// add adds as much of a span as keeps the total within limit, but at least one block unless the limit is reached.
+// add appends a span, shortened as necessary to keep the total cost within limit, but to no less than one block. It
+// does nothing if the limit is already reached.
 func (s *spans) add(next span, limit int64) {
 	if s.cost >= limit {
 		return
@@ -164,7 +167,7 @@ type compaction struct {
 	cursor   int64             // for the next backup
 }
 
-// mark sets the flag rewrite in the blocks of a file.
+// mark sets the rewrite flag of those blocks of a file that were chosen for compaction.
 func (c *compaction) mark(path string, blocks []candidate) {
 	for _, s := range c.spans[path] {
 		for block := s.first; block < min(s.end, uint32(len(blocks))); block++ {

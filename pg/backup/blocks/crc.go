@@ -2,9 +2,9 @@ package blocks
 
 import "hash/crc32"
 
-// A CRC is a remainder of polynomials over GF(2), so the CRC of a file can be computed from those of its pieces. That
-// gives a file's CRC without its unchanged blocks, and verifies it although the blocks arrive in any order. The bits of
-// a polynomial are reversed, as in package crc32.
+// A CRC is a remainder of polynomials over GF(2), so the CRC of a file can be computed from those of its pieces. A
+// backup can therefore compute it without reading unchanged blocks, and a restore can verify it although blocks arrive
+// in any order. The bits of a polynomial are reversed, as in package crc32.
 
 // multiply returns the product of two polynomials modulo the CRC-32C polynomial.
 func multiply(a, b uint32) (product uint32) {
@@ -40,8 +40,8 @@ func concat(first, second uint32, n int64) uint32 { return shift(first, n) ^ sec
 // crcOfZeros returns the CRC of n zero bytes.
 func crcOfZeros(n int64) uint32 { return ^shift(^uint32(0), n) }
 
-// crcChange returns the value by which the CRC of a file changes, by exclusive or, if content replaces zeros. after is
-// the number of bytes that follow the content.
+// crcChange returns the value to XOR into the CRC of a file when content replaces zeros. after is the number of bytes
+// that follow the content.
 func crcChange(content []byte, after int64) uint32 {
 	return shift(^crc32.Update(^uint32(0), castagnoli, content), after)
 }

@@ -101,8 +101,8 @@ func decodeIndex(b []byte) (*index, error) {
 	return x, nil
 }
 
-// readIndex downloads the index of the named pack, and also returns its uncompressed size. A missing index is
-// backup.ErrDamaged.
+// readIndex downloads the index of the named pack, and also returns its uncompressed size. It returns backup.ErrDamaged
+// if the index is missing.
 func readIndex(ctx context.Context, r *backup.Repository, pack string) (*index, int64, error) {
 	name := pack + backup.IndexSuffix
 	object, err := r.Read(ctx, name)

@@ -34,14 +34,16 @@ type candidate struct {
 	rewrite bool // compaction stores the block again
 }
 
-// unusable reports whether an error is a lasting property of the stored objects, and not of this attempt to read them.
+// unusable reports whether an error is a permanent property of the stored objects, as opposed to a transient failure to
+// read them.
 func unusable(err error) bool {
 	return slices.ContainsFunc(
 		[]error{backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated, backup.ErrFormat, ErrNoMap},
 		func(target error) bool { return errors.Is(err, target) })
 }
 
-// openParent opens a backup as a parent. The error is unusable if a new backup must not share its packs.
+// openParent opens a backup as a parent. If a new backup must not share its packs, it returns an error for which
+// unusable is true.
 func openParent(ctx context.Context, r *backup.Repository, e backup.Entry, scratchDir string) (*parent, error) {
 	if e.Unauthenticated {
 		return nil, backup.ErrUnauthenticated

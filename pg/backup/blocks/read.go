@@ -71,8 +71,9 @@ func (b *Backup) Read(ctx context.Context, requests []Request, workers int) erro
 	return nil
 }
 
-// DownloadSize returns the number of bytes that Read downloads for the requests, whose To may be nil. It includes the
-// indexes of the packs, which it downloads itself.
+// DownloadSize returns the number of bytes that Read downloads for the requests, including the indexes of the packs.
+// Request.To may be nil. DownloadSize downloads those indexes, and returns an error if one cannot be read or a request
+// is invalid.
 func (b *Backup) DownloadSize(ctx context.Context, requests []Request) (size int64, err error) {
 	jobs, err := b.plan(ctx, requests)
 	for i, j := range jobs {
@@ -100,8 +101,8 @@ func (b *Backup) plan(ctx context.Context, requests []Request) ([]job, error) {
 		}
 		withSlots = withSlots || r.Blocks != nil
 	}
-	// Names begin with the time of the backup. The gaps in the runs of a pack are in newer packs, so reading those first
-	// completes the files from front to back, and lets the caller start writeback.
+	// Pack names begin with the time of the backup. The blocks between the runs of one pack are in newer packs, so
+	// reading the newest packs first completes the files from front to back, and lets the caller start writeback.
 	packs := slices.SortedFunc(maps.Keys(byPack), func(x, y uint32) int {
 		return cmp.Compare(b.packs[y].Data.Object, b.packs[x].Data.Object)
 	})
@@ -123,7 +124,7 @@ func (b *Backup) plan(ctx context.Context, requests []Request) ([]job, error) {
 	return slices.Concat(jobs...), nil
 }
 
-// selection returns the extents of the requested blocks, and those of Blocks that contain only zeros.
+// selection returns the extents of the requested blocks, and the elements of Blocks that contain only zeros.
 func (r Request) selection() (extents []Extent, zeros []uint32, err error) {
 	if r.Blocks == nil {
 		return r.File.Extents, nil, nil

@@ -10,7 +10,7 @@ import (
 )
 
 // leftovers are the blocks that interrupted backups have stored. A new backup refers to one only if the source's block
-// has the same digest, so nothing needs to be known about the origin of those backups.
+// has the same digest, so the origin of those backups is irrelevant.
 type leftovers struct {
 	spool spool
 	mu    sync.Mutex

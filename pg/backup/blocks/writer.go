@@ -33,8 +33,8 @@ type Options struct {
 	Logger     zerolog.Logger
 }
 
-// Writer stores one backup: call Begin, the Add methods, Finish, Publish and always Close. After an error, only Close
-// may be called. A Writer is not safe for concurrent use.
+// Writer stores one backup. Call Begin, the Add methods, Finish and Publish in that order, and always call Close. After
+// an error, only Close may be called. A Writer is not safe for concurrent use.
 type Writer struct {
 	ctx        context.Context // passed to Begin
 	repository *backup.Repository
@@ -139,8 +139,8 @@ func (w *Writer) dropParent(err error) error {
 // stop waiting for the source. It is also done after Finish and Close.
 func (w *Writer) Context() context.Context { return w.packs.ctx }
 
-// Parent returns the parent, which is valid until Close. It returns nil if there is none, or if it is of format 1, has
-// another key or compression method, is unreadable or was deleted.
+// Parent returns the parent, which is valid until Close. It returns nil if there is none, or if the parent has format
+// 1, has another key or compression method, is unreadable or was deleted.
 func (w *Writer) Parent() *Backup {
 	if w.parent == nil {
 		return nil
@@ -173,7 +173,7 @@ func (w *Writer) ParentFiles() iter.Seq2[string, int64] {
 // DESIGN.md explains why that is safe.
 func (w *Writer) TrustPageLSNs() { w.trustLSNs = w.parent != nil }
 
-// AddDir adds a directory. Paths are as in File.
+// AddDir adds a directory. It returns an error if path is not valid as File.Path, or if the map cannot be written.
 func (w *Writer) AddDir(path string) error {
 	if err := checkFile(path, 0); err != nil {
 		return err
@@ -190,7 +190,8 @@ func (w *Writer) number(pack *packRef) uint32 {
 	return pack.number - 1
 }
 
-// Finish makes the packs and the map durable. The backup is not visible yet.
+// Finish makes the packs and the map durable, and returns an error if an upload has failed. The backup is not visible
+// until Publish.
 func (w *Writer) Finish() (err error) {
 	if err := w.packs.wait(); err != nil {
 		return err
@@ -214,8 +215,9 @@ func (w *Writer) Finish() (err error) {
 // Backup returns the backup that Finish has stored. It is valid until Close.
 func (w *Writer) Backup() *Backup { return w.written }
 
-// Publish makes the backup visible after Finish. It completes e with the ID, the parent, the sizes, the encoding and the
-// map, and with the method unless that is set, and returns the result.
+// Publish makes the backup visible after Finish. It sets the ID, parent, sizes, encoding and map of e, and the method
+// if that is empty or there is no parent, and returns the result. It returns an error if one of the backup's objects is
+// missing or damaged, or if another job has deleted the backup as incomplete.
 func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
 	e = w.complete(e)
 	if err := w.checkStored(); err != nil {
@@ -231,7 +233,8 @@ func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	// A deletion removes the pin and then looks for the entry. If the pin still exists, it will find the entry.
+	// A deletion removes the pin and then checks for the entry. If the pin still exists, any deletion will find the
+	// entry.
 	if err := w.checkPinned(); err != nil {
 		if errors.Is(err, backup.ErrNotFound) {
 			err = errors.Join(err, w.repository.DeleteBackup(context.WithoutCancel(w.ctx), e.ID))

@@ -12,17 +12,17 @@ import (
 // Versioned is a Bucket that keeps the earlier versions of its objects, and can lock them.
 type Versioned interface {
 	Bucket
-	// Versions is like List, for all versions and delete markers. Those of one key are on the pages from newest to
-	// oldest; within a page, only the order of its versions is defined.
+	// Versions is like List, but returns all versions and delete markers. The entries of one key are distributed over
+	// the pages from newest to oldest. Within a page, the order is defined only for versions, not for delete markers.
 	Versions(ctx context.Context, prefix, page string) (versions []Version, next string, err error)
 	// GetVersion is like Get for one version.
 	GetVersion(ctx context.Context, key, version string, r Range) (io.ReadCloser, error)
-	// ExtendLock makes the current version of an object stay locked until at least l.Until. It never shortens a lock. It
+	// ExtendLock extends the lock of an object's current version until at least l.Until. It never shortens a lock. It
 	// returns ErrNotFound if there is no such object.
 	ExtendLock(ctx context.Context, key string, l Lock) error
 }
 
-// Version is a version of an object, or the marker that its deletion has left. At is when it was created.
+// Version is a version of an object, or a delete marker. At is its creation time.
 type Version struct {
 	Object
 	ID      string
@@ -33,7 +33,8 @@ type Version struct {
 //
 // See https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html.
 type Lock struct {
-	// Compliance is set if nobody can remove the lock. Otherwise a user with a special permission can.
+	// Compliance selects compliance mode, in which no user can remove the lock. In governance mode, a user with a
+	// special permission can.
 	Compliance bool
 	Until      time.Time
 }
@@ -51,7 +52,8 @@ type asOf struct {
 	ids    sync.Map // the version ID of each key that a listing has found
 }
 
-// List implements Bucket. The versions of a key can span pages, so a page token also names the last key that is decided.
+// List implements Bucket. The versions of a key can span pages, so a page token also contains the last key whose
+// version has been chosen.
 func (b *asOf) List(ctx context.Context, prefix, page string) ([]Object, string, error) {
 	decided, page, _ := strings.Cut(page, "\n")
 	versions, next, err := b.bucket.Versions(ctx, prefix, page)
@@ -63,7 +65,8 @@ func (b *asOf) List(ctx context.Context, prefix, page string) ([]Object, string,
 		if v.Key == decided || v.At.After(b.at) || strings.Contains(v.Key, "\n") {
 			continue
 		}
-		// Times may have a resolution of a second. In doubt the object exists, which cannot end a recovery early.
+		// Times may have a resolution of a second. In a tie, the object is considered to exist, because that cannot end
+		// a recovery early.
 		if c, found := current[v.Key]; !found || v.At.After(c.At) || v.At.Equal(c.At) && c.Deleted {
 			current[v.Key], last = v, max(last, v.Key)
 		}

@@ -15,8 +15,8 @@ import (
 // compareBlocks is the number of blocks that are read from the basis at a time.
 const compareBlocks = 128
 
-// reuseBasis copies the blocks that Options.Basis has into the files of the batch, and returns the requests for the
-// others.
+// reuseBasis copies the matching blocks from Options.Basis into the files of the batch, and returns the requests for
+// the remaining blocks.
 func (f *fileFetcher) reuseBasis(ctx context.Context) ([]blocks.Request, error) {
 	requests := f.batch.requests
 	if f.options.Basis == "" {

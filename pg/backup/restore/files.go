@@ -54,8 +54,9 @@ func (b *batch) add(r blocks.Request) (full bool) {
 	return len(b.requests) >= batchFiles || b.extents >= batchExtents || b.bytes >= batchBytes
 }
 
-// DownloadSize returns the number of stored bytes that Fetch reads with the given options. It only uses Repository, Entry
-// and Select, and downloads the map and the indexes of the packs.
+// DownloadSize returns the number of stored bytes that Fetch reads with the given options, of which it uses only
+// Repository, Entry and Select. It downloads the map and the indexes of the packs, and returns an error if they cannot
+// be read or the backup is unusable.
 func DownloadSize(ctx context.Context, o Options) (pg.Bytes, error) {
 	if !o.Entry.HasMap() {
 		return pg.Bytes(o.Entry.Stored), o.Entry.CheckUsable()
@@ -114,8 +115,8 @@ func fetchFiles(ctx context.Context, o Options) error {
 	return targets.explainNoSpace(err)
 }
 
-// neededSpace returns the bytes that are written to each tablespace. It reads the map, so a key that is wrong or a map
-// that is damaged is reported before anything is created.
+// neededSpace returns the bytes that are written to each tablespace. It reads the map, so a wrong key or a damaged map
+// is reported before anything is created.
 func neededSpace(ctx context.Context, o Options, from *blocks.Backup) (map[uint32]int64, error) {
 	needed := map[uint32]int64{}
 	var segments manifest.Received
@@ -227,7 +228,7 @@ func (f *fileFetcher) flush(ctx context.Context) error {
 	return err
 }
 
-// countedFile adds the bytes that are written to a file to done.
+// countedFile is a file that adds the number of bytes written to done.
 type countedFile struct {
 	targetFile
 	size    int64

@@ -30,8 +30,9 @@ type RelayOptions struct {
 }
 
 // Relay takes a base backup of a server, and sends it with its WAL to a node that runs delta.Receive. Like
-// pg_basebackup, it uses one replication connection for the files and one for the WAL. It closes the stream, and passes
-// any error to the receiver too.
+// pg_basebackup, it uses one replication connection for the files and one for the WAL. It closes the stream. It returns
+// an error if the server's system identifier is not o.SystemID, or if the backup or the transfer fails; the error is
+// also sent to the receiver.
 func Relay(ctx context.Context, stream io.ReadWriteCloser, o RelayOptions) error {
 	// The application name must not be that of a node. The WAL connection reports flush positions, so it would count as
 	// that node's synchronous standby, although a failed clone is discarded.

@@ -110,7 +110,7 @@ func (r *walRelay) writeHistory(src *source, w *delta.Writer) error {
 	return markArchived(w, name)
 }
 
-// slotTimeout is how long start waits for the release of the slot by an interrupted clone or a stopped standby.
+// slotTimeout is how long start waits for an interrupted clone or a stopped standby to release the slot.
 const slotTimeout = time.Minute
 
 // start begins streaming. slot may be empty.
@@ -159,7 +159,7 @@ func (r *walRelay) advanceSlot(to pg.LSN) error {
 	return r.conn.Frontend().Flush()
 }
 
-// Read reads WAL, and zeros after the end of the backup.
+// Read implements io.Reader. It returns WAL up to the end of the backup, and zeros after it.
 func (r *walRelay) Read(p []byte) (int, error) {
 	more, err := r.fill()
 	if err != nil {

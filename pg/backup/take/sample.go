@@ -24,8 +24,8 @@ const (
 	// sampledBlocks is the approximate number of evenly spaced blocks in a sample. If a backup lacks the changes to a
 	// thousandth of its blocks, the sample detects that with a probability of 98 %.
 	sampledBlocks = 4096
-	// sampledFiles is the number of files whose last block is certain to be added to the sample, so that small tables
-	// are represented. For each further file, the probability decreases.
+	// The last block of each of the first sampledFiles files is added to the sample, so that small tables are
+	// represented. For later files it is added with decreasing probability.
 	sampledFiles = 1000
 )
 
@@ -45,7 +45,8 @@ type Sample struct {
 	Recent bool
 }
 
-// Compare returns the number of pages that it has read from the server, and ErrStale for the first difference.
+// Compare returns the number of pages that it has read from the server. It stops at the first difference and returns
+// ErrStale.
 func (s Sample) Compare(ctx context.Context, b *blocks.Backup) (pages int, err error) {
 	stride := s.Size/blocks.Size/sampledBlocks + 1
 	next, files := rand.Int64N(stride), 0

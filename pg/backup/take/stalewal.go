@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
-// Offsets in XLogLongPageHeaderData, with which a segment begins. Every page has the address. See
-// https://github.com/postgres/postgres/blob/master/src/include/access/xlog_internal.h.
+// Offsets in XLogLongPageHeaderData, the header of a segment's first page. The page address is in every page header.
+// See https://github.com/postgres/postgres/blob/master/src/include/access/xlog_internal.h.
 const (
 	pageAddressOffset = 8
 	pageSizeOffset    = 36
@@ -29,7 +29,7 @@ func withoutStaleWAL(name string, size int64, content io.Reader) io.Reader {
 	return &segmentReader{from: content, start: start, address: start}
 }
 
-// segmentReader reads a WAL segment, and returns zeros for each page that has another address than its position.
+// segmentReader reads a WAL segment, and returns zeros for each page whose address does not match its position.
 type segmentReader struct {
 	from       io.Reader
 	start      uint64 // the address of the first page

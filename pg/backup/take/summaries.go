@@ -35,7 +35,8 @@ type Summaries struct {
 	// Check is called once the backup has started. It returns the truncations since the start of the parent, or an error
 	// if the summaries up to that position cannot be trusted.
 	Check func(ctx context.Context, timeline pg.Timeline, start pg.LSN) (pg.Truncations, error)
-	// Open is Sample.Open. A sample of the backup is compared with the server's files before the backup is published.
+	// Open is used as Sample.Open. A sample of the backup is compared with the server's files before the backup is
+	// published.
 	Open OpenFunc
 }
 
@@ -61,9 +62,8 @@ const (
 
 var mainFork = regexp.MustCompile(`^(?:global|(?:base|pg_tblspc/([0-9]+)/PG_[0-9_]+)/([0-9]+))/([0-9]+)(?:\.([0-9]+))?$`)
 
-// parseMainFork returns the relation and the segment number of a path, or false unless that is a file of a main fork.
-//
-// See https://www.postgresql.org/docs/current/storage-file-layout.html.
+// parseMainFork returns the relation and the segment number of a path. ok is false if the path is not a file of a main
+// fork.
 func parseMainFork(name string) (relation pg.Relation, segment uint32, ok bool) {
 	match := mainFork.FindStringSubmatch(name)
 	if match == nil {
@@ -146,8 +146,8 @@ func (r *receiver) receiveChanges(tablespace uint32, sent string, h *tar.Header,
 	if err != nil {
 		return fmt.Errorf("the server's file %s: %w", sent, err)
 	}
-	// After a truncation, the relation may have been extended again with pages of zeros, which no WAL record mentions.
-	// The header does not distinguish them from unchanged pages, so pg_combinebackup restores deleted rows there.
+	// After a truncation, the relation may have been extended again with pages of zeros, which are not WAL-logged. The
+	// header does not distinguish them from unchanged pages, so pg_combinebackup restores deleted rows there.
 	keep := length
 	if limit, truncated := r.truncations[relation]; truncated {
 		keep = uint32(min(int64(keep), max(0, int64(limit)-int64(segment)*int64(perSegment))))
@@ -200,7 +200,7 @@ func readIncrementalHeader(content io.Reader, size int64, maxBlocks uint32) (len
 	return length, changed, err
 }
 
-// completeLabel removes the lines from a backup_label with which PostgreSQL refuses to start an incremental backup.
+// completeLabel removes the INCREMENTAL FROM lines from a backup_label. PostgreSQL does not start if they are present.
 func completeLabel(text []byte) []byte {
 	var complete []byte
 	for line := range bytes.Lines(text) {

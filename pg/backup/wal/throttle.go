@@ -15,7 +15,8 @@ const (
 	// uploadMemory is the most that one upload buffers, in bytes: three parts of a multipart upload, and the chunks
 	// that are being compressed.
 	uploadMemory = 28 << 20
-	// totalMemory limits the buffers of all uploads, in bytes. It admits no more than compressors full reservations.
+	// totalMemory limits the buffers of all uploads, in bytes. The number of full reservations that fit in it equals
+	// compressors.
 	totalMemory = 128 << 20
 )
 
@@ -43,7 +44,7 @@ func (t *throttle) uploads() int {
 	return t.limit
 }
 
-// reset returns to the lowest limit, so that a failing store gets few requests.
+// reset sets the limit to its minimum, so that a failing store receives few requests.
 func (t *throttle) reset() { t.adjust(-maxUploads) }
 
 func (t *throttle) adjust(by int) {

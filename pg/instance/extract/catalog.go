@@ -79,7 +79,7 @@ const otherRelationQuery = `SELECT o.type || ' ' || o.identity
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, pg_identify_object(c.tableoid, c.oid, 0) o
 WHERE n.nspname::text = $1 AND c.relname::text = $2`
 
-// notATable returns the ErrNoObject for a name that no table had.
+// notATable returns ErrNoObject for a name that did not refer to a table at the recovery target.
 func (e *extraction) notATable(ctx context.Context) error {
 	var other string
 	if e.source.QueryRow(ctx, otherRelationQuery, e.Object.Schema, e.Object.Table).Scan(&other) != nil {
@@ -127,7 +127,8 @@ func (e *extraction) tableOIDs() []uint32 {
 	return oids
 }
 
-// checkTables warns about tables whose rows the result will lack or merge. It returns ErrNoObject if that is the only table.
+// checkTables warns about tables whose rows will be missing from the result or merged into another table. It returns
+// ErrNoObject if the object is a single unlogged table.
 func (e *extraction) checkTables() error {
 	if e.Object.Table != "" && len(e.tables) == 1 && e.tables[0].Unlogged {
 		return fmt.Errorf("%w: %s is unlogged, so neither the backup nor the WAL has its rows", ErrNoObject, e.Object)

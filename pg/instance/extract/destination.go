@@ -21,10 +21,10 @@ type Destination struct {
 	Major int
 	// Name is of the same kind as the extracted object.
 	Name pg.ObjectName
-	// Comment becomes the object's comment. It must be unique to this extraction: Run succeeds at once if the object
-	// exists and has it, so that a run can be repeated after a crash.
+	// Comment becomes the object's comment. It must be unique to this extraction: Run succeeds immediately if the
+	// object already exists with this comment, so that it can be repeated after a crash.
 	Comment string
-	// Staging is the name of a database until it is complete. It must be unique to this extraction too.
+	// Staging is the temporary name of a database while it is loaded. It must be unique to this extraction too.
 	Staging string
 }
 
@@ -81,8 +81,8 @@ SELECT n.oid IS NOT NULL, CASE
   ELSE (SELECT coalesce(obj_description(oid, 'pg_class'), '') FROM pg_class WHERE relnamespace = n.oid AND relname::text = $3) END
 FROM (SELECT) one LEFT JOIN pg_namespace n ON n.nspname::text = $2`
 
-// check reports whether this extraction has already created the object, and otherwise returns an error if it could not.
-// It only serves to fail early: the statements that create the object never replace one.
+// check reports whether this extraction has already created the object. Otherwise it returns an error if the object
+// cannot be created. It only serves to fail early: the statements that create the object never replace an existing one.
 func (d Destination) check(ctx context.Context) (loaded bool, err error) {
 	conn, err := d.connectParent(ctx)
 	if err != nil {
@@ -130,8 +130,9 @@ func (d Destination) transaction(ctx context.Context, create func(*pgx.Conn) err
 	return nil
 }
 
-// SwitchWAL commits a transaction on the primary and makes it archive its current segment, so that a recovery can reach
-// any earlier time: PostgreSQL needs a later commit to stop at. It returns the end of that WAL, and ignores Name.
+// SwitchWAL commits a transaction on the primary and switches to a new WAL segment, so that the current one is
+// archived. A recovery can then reach any earlier time, because PostgreSQL needs a later commit to stop at. SwitchWAL
+// returns the end of that WAL, or an error if the connection or a statement fails. It ignores Name.
 func (d Destination) SwitchWAL(ctx context.Context) (pg.LSN, error) {
 	d.Name = pg.ObjectName{}
 	conn, err := d.connectParent(ctx)

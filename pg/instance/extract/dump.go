@@ -139,7 +139,7 @@ func (e *extraction) restoreStaging(ctx context.Context, dump io.Reader) error {
 	})
 }
 
-// DropStaging drops the staging database if it exists, as it does after a node was lost during an extraction.
+// DropStaging drops the staging database if it exists. One remains if a node was lost during an extraction.
 func (d Destination) DropStaging(ctx context.Context) error {
 	return d.execute(ctx, "DROP DATABASE IF EXISTS "+quote(d.Staging)+" WITH (FORCE)")
 }

@@ -28,7 +28,7 @@ const (
 
 // Options specify an extraction.
 type Options struct {
-	// Dir is the node's own data directory, which is not touched, and Recoverer belongs to it.
+	// Dir is the node's own data directory, which is not modified. Recoverer must belong to it.
 	Dir       *datadir.Dir
 	Recoverer *recovery.Recoverer
 	// Object is the object's name at the recovery target.
@@ -37,8 +37,8 @@ type Options struct {
 	SystemID pg.SystemID
 	// Backup is nil if the backup can only be restored as a whole.
 	Backup Backup
-	// Fetch restores the selected files of the backup as recovery.VerifyOptions.Fetch does, and creates the others sparse.
-	// It is called again if the recovered catalog shows that files are missing.
+	// Fetch restores the selected files of the backup as recovery.VerifyOptions.Fetch does, and creates the others as
+	// sparse files. It is called again if the recovered catalog shows that files are missing.
 	Fetch func(ctx context.Context, dir string, s *Selection) error
 	// RecoveryOptions.Progress also receives the bytes written in PhaseLoad and PhaseDump.
 	recovery.RecoveryOptions

@@ -128,7 +128,7 @@ func readFilenodeMap(ctx context.Context, files Files, dir string) (map[uint32]u
 	return filenodes, nil
 }
 
-// databasesNamed returns the OIDs of the databases that have or once had a name.
+// databasesNamed returns the OIDs of the databases that have or once had the given name.
 func databasesNamed(ctx context.Context, files Files, name string) (oids map[uint32]bool, err error) {
 	filenodes, err := readFilenodeMap(ctx, files, "global")
 	if err != nil {

@@ -14,9 +14,10 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// loader copies the rows of tables to the primary. Both of its sessions are a superuser's, so it must not run code that
-// the owner of a table controls. It therefore creates no constraints, defaults, generated columns or indexes, uses only
-// inert types, and reads with COPY, because planning a query evaluates the expressions of indexes and statistics.
+// loader copies the rows of tables to the primary. Both of its sessions run as a superuser, so it must not run code
+// that the owner of a table controls. It therefore creates no constraints, defaults, generated columns or indexes, and
+// uses only types that satisfy inertType. It reads with COPY, because planning a query evaluates the expressions of
+// indexes and statistics.
 type loader struct {
 	*extraction
 	primary  *pgx.Conn

@@ -55,7 +55,7 @@ func parseOID(text string) uint32 {
 	return uint32(oid)
 }
 
-// Contains reports whether a file is restored. Any other file must be created sparse, at its full size.
+// Contains reports whether a file is restored. Any other file must be created as a sparse file of its full size.
 func (s *Selection) Contains(path string) bool {
 	r, ok := relationOf(path)
 	return s.IsWhole() || !ok || s.relations[r]
@@ -78,7 +78,8 @@ func (s *Selection) Size() (size pg.Bytes) {
 }
 
 // Select predicts the files that an object needs, from the catalogs as they are in the backup. A dump also needs the
-// sequences. If b is nil, or its catalogs are in an unknown format, all files are selected.
+// sequences. If b is nil, or its catalogs are in an unknown format, all files are selected. Select returns an error if
+// a file of the catalogs cannot be read.
 func Select(ctx context.Context, b Backup, object pg.ObjectName, dump bool) (*Selection, error) {
 	if b == nil {
 		return &Selection{Found: true}, nil
@@ -131,8 +132,9 @@ func (s *Selection) predict(ctx context.Context, object pg.ObjectName, dump bool
 	return nil
 }
 
-// origins returns the databases of the backup from which a database may have its files. One that was created later may
-// be a copy of any of them, with the same file numbers: CREATE DATABASE does not always write the content to the WAL.
+// origins returns the databases of the backup from which a database's files may originate. A database created after the
+// backup may be a copy of any of them, with the same file numbers, because CREATE DATABASE does not always write the
+// content to the WAL.
 func (s *Selection) origins(database uint32) []uint32 {
 	if s.dirs[database] != "" {
 		return []uint32{database}

@@ -29,7 +29,8 @@ type Workspace struct {
 var ErrDiskLimit = errors.New("the disk limit was reached")
 
 const (
-	// minFreeSpace is the free space at which a Workspace is abandoned, because the node's own server shares its disk.
+	// minFreeSpace is the free space below which work in a Workspace is canceled, because the node's own server shares
+	// its disk.
 	minFreeSpace = 256 * pg.MB
 	// diskCheckInterval is the shortest time between two measurements of a Workspace.
 	diskCheckInterval = 200 * time.Millisecond
@@ -60,8 +61,8 @@ func (r *Recoverer) WithWorkspace(ctx context.Context, limit pg.Bytes, use func(
 	})
 }
 
-// watchDisk returns ErrDiskLimit as soon as it applies, or nil when ctx is done. It spends at most a tenth of its time
-// measuring.
+// watchDisk returns ErrDiskLimit as soon as CheckDisk does, or nil when ctx is done. It spends at most a tenth of its
+// time measuring.
 func (w *Workspace) watchDisk(ctx context.Context) error {
 	for pause := diskCheckInterval; clock.Sleep(ctx, pause); {
 		started := time.Now()
@@ -73,8 +74,8 @@ func (w *Workspace) watchDisk(ctx context.Context) error {
 	return nil
 }
 
-// CheckDisk returns ErrDiskLimit unless the workspace has room for more bytes. Sparse files count only with their
-// allocated blocks. It may be called concurrently with other methods.
+// CheckDisk returns ErrDiskLimit unless the workspace has room for the given number of additional bytes. Only the
+// allocated blocks of sparse files count. It may be called concurrently with other methods.
 func (w *Workspace) CheckDisk(more pg.Bytes) error {
 	needed := more
 	_ = w.dir.r.dir.User.Do(func() error {

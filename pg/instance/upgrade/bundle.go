@@ -62,8 +62,8 @@ func linkedFork(name string) (relation string) {
 }
 
 // walk calls visit with the entries of each directory of a data directory, parents first. Paths are relative to root.
-// It follows the links to tablespaces, in which it sees only the files of one major version. visit returns the entries
-// into which walk may descend.
+// It follows the links to tablespaces, in which it visits only the files of the given major version. visit returns the
+// entries into which walk may descend.
 func walk(root, dir string, major int, visit func(dir string, entries []fs.DirEntry) ([]fs.DirEntry, error)) error {
 	all, err := os.ReadDir(filepath.Join(root, dir))
 	if err != nil {
@@ -287,9 +287,10 @@ func (p *packer) addFile(path string) error {
 	return err
 }
 
-// OpenBundle opens the bundle of an attempt, which the primary and every converted standby have until CleanUp. If this
-// host is still converting its data directory, OpenBundle waits until the bundle is begun, and Read waits for the rest,
-// so that a standby unpacks it while the primary packs it. Both return an error if the conversion fails or ctx is done.
+// OpenBundle opens the bundle of an attempt, which the primary and every converted standby keep until CleanUp. If this
+// host is still converting its data directory, OpenBundle waits until the bundle file exists, and Read waits for
+// further data, so that a standby can unpack the bundle while the primary writes it. Both return an error if the
+// conversion fails or ctx is done.
 func (h *Host) OpenBundle(ctx context.Context, attempt uint64) (io.ReadCloser, error) {
 	for {
 		complete, err := h.bundleState(attempt)

@@ -36,8 +36,8 @@ func (h *Host) Convert(ctx context.Context, to Target) error {
 	})
 }
 
-// convert calls build, which must create newDir and flush it, and then puts that directory in place. build may change
-// the marker for it.
+// convert calls build, which must create newDir and flush it, and then puts that directory in place. build may modify
+// the marker of the new directory.
 func (h *Host) convert(ctx context.Context, to int, build func(record, pg.ControlData, *datadir.Marker) error) error {
 	return h.dir.Change(func() error {
 		r, err := h.read()
@@ -200,7 +200,7 @@ const outputDir = "pg_upgrade_output.d"
 // maxDetails limits the lines that explain takes from one file.
 const maxDetails = 6
 
-// explain returns the reason for a failure of pg_upgrade, from its output and from the files to which that refers.
+// explain returns the reason for a failure of pg_upgrade, from its output and from the files that the output refers to.
 // Those files are removed by Revert.
 func (h *Host) explain(output string) string {
 	// Each successful step prints a line that ends with "ok".
@@ -226,8 +226,8 @@ func (h *Host) explain(output string) string {
 	return strings.Join(strings.Fields(strings.Join(lines, " ")), " ")
 }
 
-// details returns the first lines of a list of incompatible objects, or the error messages in a log. A log also has
-// the statements, which may contain passwords (S8).
+// details returns the first lines of a list of incompatible objects, or the error messages in a log. It omits the
+// statements in a log, because they may contain passwords (S8).
 func details(path string) (found []string) {
 	text, _ := os.ReadFile(path)
 	for line := range strings.Lines(string(text)) {

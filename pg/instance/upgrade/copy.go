@@ -19,9 +19,9 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// A schema-only copy is a base backup in which the files of tables and indexes are holes. Unlike a dump it takes no
-// locks, and has exactly the catalogs that pg_upgrade will see, with statistics and the list of large objects. Recovery
-// works because the first change to a page during a backup is logged with an image of the whole page.
+// A schema-only copy is a base backup in which the files of tables and indexes are empty sparse files. Unlike a dump it
+// takes no locks, and has exactly the catalogs that pg_upgrade will read, with statistics and the list of large
+// objects. Recovery works because the first change to a page during a backup is logged with a full-page image.
 //
 // See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-LOWLEVEL-BASE-BACKUP.
 
@@ -60,7 +60,7 @@ func (h *Host) copySchema(ctx context.Context, connect Connector, to string) err
 		if err := conn.QueryRow(ctx, "SELECT pg_walfile_name(lsn), labelfile FROM "+stop).Scan(&last, &label); err != nil {
 			return err
 		}
-		// Replay of CREATE TABLESPACE would give the copy the files of the real one.
+		// Replaying CREATE TABLESPACE would make the copy use the files of the real tablespace.
 		if now, err := datadir.TablespaceLinks(h.dir.User, h.dir.Path); err != nil || !maps.Equal(now, tablespaces) {
 			return errors.Join(err, errors.New("a tablespace was created or dropped meanwhile: try again"))
 		}
@@ -86,7 +86,7 @@ func (c *copier) findHoles(ctx context.Context, conn *pgx.Conn) error {
 }
 
 var (
-	// copiedDirs are the directories whose content the copy needs, and emptyDirs those that it needs to exist.
+	// copiedDirs are the directories whose content is copied, and emptyDirs those that are created empty.
 	copiedDirs = []string{
 		"base", "global", "pg_commit_ts", "pg_logical", "pg_multixact", tablespaceDir, "pg_twophase", "pg_xact",
 	}

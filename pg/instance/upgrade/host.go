@@ -17,11 +17,12 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Host upgrades one data directory. State and OpenBundle may be called at any time, and Check, Rehearse and Finish
-// concurrently with the other methods. Those must not run concurrently with each other or with a start of the server.
+// Host upgrades one data directory. State and OpenBundle may be called at any time. Check, Rehearse and Finish may run
+// concurrently with the other methods. The remaining methods must not run concurrently with each other or with a start
+// of the server.
 type Host struct {
 	dir *datadir.Dir
-	// socketDir and port name the socket of the private servers. They listen on no address.
+	// socketDir and port name the Unix-domain socket of the private servers, which do not listen on TCP.
 	socketDir string
 	port      int
 	// upgraded is when pg_upgrade ended in Convert.
@@ -134,7 +135,8 @@ func (h *Host) State() (state.LocalUpgrade, error) {
 }
 
 // started reports whether a server may have written to the converted directory. PostgreSQL flushes a new state to the
-// control file before it modifies any relation, so a start that fails earlier, as on a setting, does not count.
+// control file before it modifies any relation, so a start that fails earlier, for example because of an invalid
+// setting, does not count.
 func (h *Host) started(r record) bool {
 	if guard.Postmaster(h.dir.Path) != 0 {
 		return true
@@ -188,7 +190,7 @@ func (h *Host) rename(from, to string) error {
 	return as.SyncDir(filepath.Dir(to))
 }
 
-// exists returns true unless path is known to be absent.
+// exists reports whether path may exist. It returns false only for fs.ErrNotExist.
 func (h *Host) exists(path string) bool {
 	_, err := h.dir.User.Lstat(path)
 	return !errors.Is(err, fs.ErrNotExist)

@@ -39,8 +39,8 @@ func (h *Host) basisFor(ctx context.Context, to Target) (basis, error) {
 }
 
 // Prepare creates the empty data directory of the new version while the old server runs, which shortens Convert. It
-// does nothing if that exists, or if an upgrade has begun. connect opens a superuser session in a database of the old
-// server.
+// does nothing if that directory exists, or if an upgrade has begun. connect opens a superuser session in a database of
+// the old server. Prepare returns an error if that server cannot be queried or initdb fails.
 func (h *Host) Prepare(ctx context.Context, to Target, connect Connector) error {
 	if r, err := h.read(); err != nil || r.Progress != "" {
 		return err

@@ -40,10 +40,11 @@ func (h *Host) rehearsal() *Host {
 	return &Host{dir: datadir.New(config), socketDir: h.socketDir, port: rehearsalPort}
 }
 
-// Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, and starts the result.
-// That includes all checks of pg_upgrade --check, and finds the schemas that pass them and cannot be restored. The
-// primary performs one checkpoint and is otherwise unaffected. The copy is removed afterwards. connect opens a
-// superuser session in a database of the primary, and progress is called with a description of each activity.
+// Rehearse upgrades a schema-only copy of the running primary with the same code as Convert, starts the result, and
+// returns an error if either fails. That includes all checks of pg_upgrade --check, and detects schemas that pass those
+// checks but cannot be restored. The primary performs one checkpoint and is otherwise unaffected. The copy is removed
+// afterwards. connect opens a superuser session in a database of the primary, and progress is called with a description
+// of each activity.
 //
 // Calls must not overlap.
 func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progress func(string)) (r Rehearsal, err error) {

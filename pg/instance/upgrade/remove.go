@@ -16,8 +16,8 @@ import (
 var ErrStarted = errors.New("the old data directory is unusable, because a server of the new version has modified its files")
 
 // Revert puts the old data directory back in place with all its data, and removes all other files of the upgrade. It
-// first ends the processes of an interrupted Convert. It does nothing if there is no upgrade, and returns ErrStarted if
-// it is too late.
+// first terminates the processes of an interrupted Convert. It does nothing if there is no upgrade. It returns
+// ErrStarted if a server has run on the new directory, and an error after SetAside.
 func (h *Host) Revert(ctx context.Context) error {
 	return h.dir.Change(func() error {
 		r, err := h.read()
@@ -122,9 +122,10 @@ func (h *Host) SetAside(attempt uint64) error {
 	})
 }
 
-// Abandon leaves the host without a data directory, for a clone of the old version. A directory of another version
-// than from is kept permanently, as by datadir.Dir.Retire, because it may have writes that exist nowhere else (S7). The
-// old directory is removed, unless it is in place. Abandon returns datadir.ErrRunning if a server is running.
+// Abandon leaves the host without a data directory, so that it can be cloned with the old version. A directory whose
+// major version differs from the argument from is kept permanently, as by datadir.Dir.Retire, because it may have
+// writes that exist nowhere else (S7). The old directory is removed, unless it is in place. Abandon returns
+// datadir.ErrRunning if a server is running.
 func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
 	if version := datadir.VersionOf(h.dir.User, h.dir.Path); version != 0 && version != from {
 		if err := h.dir.Change(h.dir.SaveLayout); err != nil {
@@ -139,7 +140,8 @@ func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
 }
 
 // CleanUp removes the old data directory, with its WAL and its files in tablespaces, and the bundle. It does nothing if
-// there is no upgrade. The server of the new version may be running.
+// there is no upgrade. It returns an error if the conversion is incomplete, or no server has run on the converted
+// directory yet. The server of the new version may be running.
 func (h *Host) CleanUp() error {
 	return h.dir.Change(func() error {
 		r, err := h.read()

@@ -27,8 +27,8 @@ import (
 // neither archives, replicates nor runs background workers.
 
 // inherited are the parameters that a private server takes from the cluster's configuration, in addition to those of
-// extensions. The others could only disturb it; max_slot_wal_keep_size, for example, makes the servers of 17.0 to 17.5
-// fail under pg_upgrade.
+// extensions. The others are unnecessary and can be harmful; max_slot_wal_keep_size, for example, makes the servers of
+// 17.0 to 17.5 fail under pg_upgrade.
 var inherited = []string{
 	// The control file and the WAL record these, and a standby depends on them.
 	"max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_wal_senders", "wal_level",
@@ -40,7 +40,7 @@ var inherited = []string{
 	"dynamic_shared_memory_type", "shared_memory_type", "max_files_per_process", "wal_sync_method", "fsync",
 }
 
-// inheritedFrom returns the settings of a cluster that its private servers have too.
+// inheritedFrom returns the subset of a cluster's settings that its private servers inherit.
 func inheritedFrom(settings map[string]string) map[string]string {
 	kept := maps.Clone(settings)
 	maps.DeleteFunc(kept, func(name, _ string) bool {
