@@ -8,9 +8,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A major upgrade is an operation (package majorupgrade). Ordinary planning knows three things about it: it plans for the
-// version that runs (state.Record.RunningSpec), it passes the stage on to the nodes, and it leaves alone the nodes that
-// have data of the other version.
+// A major upgrade is an operation (package majorupgrade). It affects ordinary planning in three ways: plans are made
+// for the running version (state.Record.RunningSpec), assignments include the upgrade stage, and nodes with data of the
+// other version are skipped.
 
 // versionRejection returns why the cluster cannot move to the major version of a spec, or an empty string.
 func versionRejection(rec *state.Record, desired *spec.Cluster) string {
@@ -40,8 +40,8 @@ func (d *builder) blockHaltedUpgrade() {
 	}
 }
 
-// hasOtherSystem reports whether a node's data directory is of the system that an upgrade leaves. Its agent converts
-// or replaces it.
+// hasOtherSystem reports whether, during an upgrade, a node's data directory belongs to the system that the cluster
+// does not run. The node's agent converts or replaces such a directory.
 func (d *cluster) hasOtherSystem(node string) bool {
 	r := d.obs.Nodes[node].Report
 	return d.rec.Upgrade != nil && r.Data.State == pg.DirCluster && r.Data.SystemID != d.rec.SystemID &&

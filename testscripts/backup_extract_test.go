@@ -36,7 +36,7 @@ func wantValue(t testing.TB, c *cluster.Cluster, query, want string) {
 	}
 }
 
-// extractsDroppedTable drops a table that was created after the backup, and gets it back.
+// extractsDroppedTable drops a table that was created after the backup, and recovers it.
 func extractsDroppedTable(t *testing.T, c *cluster.Cluster) {
 	primary := primaryOf(c)
 	c.Exec(primary, "CREATE TABLE orders AS SELECT generate_series(1, 100) AS n")

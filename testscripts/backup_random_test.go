@@ -300,7 +300,7 @@ func (h *backupHistory) restore() {
 	}
 }
 
-// prune deletes any backup, which may be the parent of the next one.
+// prune deletes a random backup, possibly the one that would be the parent of the next backup.
 func (h *backupHistory) prune() {
 	list := backups(h.c)
 	if len(slices.DeleteFunc(slices.Clone(list), func(b stored) bool { return !b.Useful() })) < 2 {

@@ -60,7 +60,7 @@ func timeCommand(b *testing.B, c *cluster.Cluster, args ...string) float64 {
 
 var cloneSizes = regexp.MustCompile(`"size":(\d+),"transferred":(\d+)`)
 
-// lastClone returns the bytes of the files of a node's latest clone, and the bytes that it took on the network.
+// lastClone returns the total file size of a node's latest clone, and the number of bytes transferred for it.
 func lastClone(c *cluster.Cluster, node string) (size, transferred float64) {
 	all := cloneSizes.FindAllStringSubmatch(c.Log(node), -1)
 	if len(all) == 0 {

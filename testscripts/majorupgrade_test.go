@@ -85,13 +85,13 @@ func upgradeOperation(c *cluster.Cluster) (latest state.Operation) {
 	return latest
 }
 
-// finalizeUpgrade gives up the standby on the old version, and waits for the end of the upgrade.
+// finalizeUpgrade finalizes the upgrade, and waits for it to end.
 func finalizeUpgrade(c *cluster.Cluster) {
 	c.CtlOK("upgrade", "finalize", "--auto-approve")
 	c.Until("the upgrade is done", cluster.Timeout, func() bool { return upgradeOperation(c).Outcome == state.OutcomeDone })
 }
 
-// check stops the client, and checks that all nodes run the version of s with the same, sound data.
+// check stops the client, and checks that all nodes run the version of s with identical, uncorrupted data.
 func (u upgradeLoad) check(t *testing.T, s cluster.Spec) {
 	t.Helper()
 	u.client.end()
@@ -289,7 +289,7 @@ func TestMajorUpgradeSurvivesTheLossOfAHostInEachPhase(t *testing.T) {
 				slices.ContainsFunc(op.History, func(e state.PhaseEntry) bool { return e.Name == phase })
 		})
 	}
-	// A short phase may have ended before the kill, which must be survived all the same.
+	// A short phase may end before the kill. The cluster must recover in either case.
 	kill := func(node string) {
 		t.Logf("killing the host of %s in phase %s", node, upgradeOperation(u.Cluster).Phase.Name)
 		u.KillTree(node)

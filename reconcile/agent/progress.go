@@ -6,7 +6,7 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// rateSpan is the least time over which the rate of a long action is measured; the most is about twice as long.
+// rateSpan is the minimum interval over which the rate of a long action is measured. The maximum is about twice that.
 const rateSpan = 10 * time.Second
 
 // progress is the number of bytes that an action has processed. The zero value means that it has reported none.
@@ -31,7 +31,8 @@ func (p *progress) record(now time.Time, done, total pg.Bytes) {
 	p.done, p.total = done, total
 }
 
-// rate returns the recent rate in bytes per second, or zero if it is not known. It falls while nothing is recorded.
+// rate returns the recent rate in bytes per second, or zero if it is unknown. The rate decreases while no progress is
+// recorded.
 func (p progress) rate(now time.Time) pg.Bytes {
 	span := now.Sub(p.older.at)
 	if span < time.Second/2 {

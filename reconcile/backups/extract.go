@@ -9,8 +9,11 @@ import (
 )
 
 // PlaceExtraction chooses the node and the disk limit of an extraction that restores size bytes. node and limit are the
-// operator's choices, or zero. By default the node is a standby if one has enough space, and the limit is half of its
-// free space, because its own server needs the disk too. It returns an error if the files cannot fit.
+// operator's choices, or zero. The default node is a standby, if one has enough space. The default limit is half of the
+// node's free space, because its server uses the same disk.
+//
+// It returns an error if the node is unknown, unreachable or a witness, if the limit exceeds the free space, or if size
+// exceeds the limit.
 func PlaceExtraction(rec *state.Record, obs state.Observed, size pg.Bytes, node string, limit pg.Bytes) (string, pg.Bytes, error) {
 	if node == "" {
 		var err error

@@ -17,18 +17,18 @@ type Parent struct {
 	// OtherCluster is set if a previous owner of the repository took the backup. Clusters of the same origin choose their
 	// timeline numbers independently, so the same timeline and LSN may denote different WAL.
 	OtherCluster bool
-	// Suspect is set if the backup failed a verification, and the blocks that are at fault are unknown.
+	// Suspect is set if the backup failed verification and the damaged blocks were not identified.
 	Suspect bool
 }
 
-// ChooseParent returns the parent of a new backup, from candidates that are ordered oldest first. It returns false if
-// the backup must be a full one.
+// ChooseParent returns the parent of a new backup, from candidates that are ordered oldest first. It returns false if a
+// full backup is required.
 //
-// Pages are compared by content, which is correct with any parent. The newest backup in the server's history is
+// Comparing pages by content is correct with any parent. The newest backup in the server's timeline history is
 // preferred, because it differs least and permits the use of WAL summaries.
 //
-// Both older and newer backups may share the wrong blocks of a suspect one, so none is a parent until a full backup has
-// followed it.
+// Both older and newer backups may share the damaged blocks of a suspect backup, so only the first full backup after it
+// and later backups are eligible.
 func ChooseParent(candidates []Parent, source pg.BackupSource) (parent Parent, ok bool) {
 	for _, p := range slices.Backward(withoutSuspectBlocks(candidates)) {
 		switch {
@@ -72,11 +72,11 @@ type Method struct {
 	Fallback string
 }
 
-// ChooseMethod returns the method for a backup that starts at the given position. Before the start is known, a caller
-// passes source.Redo, and repeats the call afterwards.
+// ChooseMethod returns the method for a backup that starts at the given position. Before that position is known, the
+// caller passes source.Redo; it must repeat the call with the actual position.
 //
-// PostgreSQL itself rejects only missing summaries. It accepts the other cases, and sends a backup that starts as a
-// server but has the wrong content.
+// PostgreSQL itself detects only missing summaries. In the other cases that ChooseMethod rejects, it would send a
+// backup that can be started but contains wrong data.
 func ChooseMethod(parent Parent, source pg.BackupSource, start pg.LSN) Method {
 	if !source.CanSummarize {
 		return Method{}

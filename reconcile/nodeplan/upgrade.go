@@ -16,8 +16,9 @@ const (
 	ActLink ActionKind = "link"
 	// ActRevertUpgrade puts the old data directory back in place, and removes the new one, which no server has used.
 	ActRevertUpgrade ActionKind = "revert-upgrade"
-	// ActSetAside moves the data directory of the other system away, so that the node can be cloned. One of the old
-	// system is kept until ActCleanUpUpgrade, and one of the new system permanently (S7).
+	// ActSetAside renames a data directory that does not belong to the cluster's current system, so that the node can
+	// be cloned. A directory of the old system is kept until ActCleanUpUpgrade; one of the new system is kept
+	// permanently (S7).
 	ActSetAside ActionKind = "set-aside"
 	// ActCleanUpUpgrade removes the old data directory and the bundle.
 	ActCleanUpUpgrade ActionKind = "clean-up-upgrade"
@@ -95,7 +96,7 @@ func leaveNewSystem(a state.Assignment, host HostState) Action {
 	return Action{}
 }
 
-// whenStopped returns an action that needs a stopped server or, before it, the action that stops the server.
+// whenStopped returns an action of the given kind if the server is stopped, and ActStop otherwise.
 func whenStopped(host HostState, kind ActionKind, reason string) Action {
 	if host.Server.State != pg.ServerStopped {
 		kind = ActStop

@@ -13,7 +13,7 @@ import (
 // maxFound limits state.Drift.Found, in bytes, because reverted drift is part of the cluster state.
 const maxFound = 4 << 10
 
-// addFound describes the objects of the statements that revert drift, as they were observed.
+// addFound records the observed state of the object in each statement that reverts drift.
 func (d *differ) addFound(lists ...[]Statement) {
 	drifted := map[string][]*Statement{}
 	for _, list := range lists {
@@ -68,7 +68,8 @@ func (d *differ) addFound(lists ...[]Statement) {
 	}
 }
 
-// ifManaged returns the observed value of an attribute that is not managed if the block omits it.
+// ifManaged returns the observed value of an attribute, or "" if the block omits the attribute and so leaves it
+// unmanaged.
 func ifManaged(declared, observed string) string {
 	if declared == "" {
 		return ""
@@ -175,8 +176,8 @@ func (im *importer) foundGrants(have *contents, declared []spec.Grant) (blocks [
 	return blocks
 }
 
-// Accept changes the blocks of c to describe an object as it was found, and reports whether that is possible. It
-// replaces the slices that it changes, so c may be a shallow copy.
+// Accept changes the blocks of c to match the observed state of the drifted object in d, and reports whether it
+// succeeded. It copies each slice before changing it, so c may be a shallow copy.
 func Accept(c *spec.Cluster, d state.Drift) bool {
 	if d.Found == "" {
 		return false

@@ -40,7 +40,7 @@ type hostUpgrade struct {
 // FailUpgrade sets the fault of a host; an empty fault repairs it.
 func (w *World) FailUpgrade(node string, fault UpgradeFault) { w.byName[node].upgradeFault = fault }
 
-// RepairFaults repairs all faults but those of FailUpgrade.
+// RepairFaults clears all faults except those set by FailUpgrade.
 func (w *World) RepairFaults() { w.repairFaults() }
 
 // Versions returns the major versions of the data directories, by node.
@@ -57,10 +57,10 @@ func (w *World) Versions() map[string]int {
 // Clones returns the number of completed clones.
 func (w *World) Clones() int { return w.clones }
 
-// Acknowledged returns the number of acknowledged writes that have not been given up.
+// Acknowledged returns the number of acknowledged writes that have not been discarded.
 func (w *World) Acknowledged() int { return len(w.acks.all) }
 
-// reportUpgrade adds the work that a host does in the background. It takes no time here.
+// reportUpgrade adds the results of the host's background tasks to r. In the simulation, they complete immediately.
 func (h *host) reportUpgrade(r *state.Report) {
 	r.Upgrade = h.ramd.observed.Upgrade
 	rec := h.appliedRecord()
@@ -134,7 +134,7 @@ func (h *host) awaitsBundle(a state.Assignment, action nodeplan.Action) bool {
 		a.Upgrade.To.ID == 0 && h.bundleOf(a.Upgrade) == nil
 }
 
-// bundleOf returns the source of a task, or nil if that cannot provide the bundle now.
+// bundleOf returns the upgrade state of the task's source node, or nil if that node cannot provide the bundle now.
 func (h *host) bundleOf(task *state.UpgradeTask) *hostUpgrade {
 	source := h.w.byName[task.Source]
 	if source == nil || !source.responsive() || !h.w.connected(h.name, source.name) ||
@@ -195,8 +195,8 @@ func (h *host) undoUpgrade(task *state.UpgradeTask, kind nodeplan.ActionKind) {
 	}
 }
 
-// ownsSystem reports whether ram may touch a data directory with an identifier (S6). An agent may act for an earlier
-// state, and the primary has the new system before the cluster state does.
+// ownsSystem reports whether ram may modify a data directory with the given system identifier (S6). An agent may act on
+// an outdated cluster state, and the primary creates the new system before the cluster state records it.
 func (h *host) ownsSystem(id pg.SystemID) bool {
 	if b := h.upgrade.bundle; id == h.w.Record.SystemID || b != nil && b.systemID == id {
 		return true

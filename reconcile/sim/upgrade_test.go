@@ -68,7 +68,7 @@ func acknowledgesWrites(t *testing.T, w *sim.World) {
 	runUntil(t, w, "more writes", func() bool { return w.Acknowledged() > before+3 })
 }
 
-// awaitUpgrade repairs all faults, and runs until the upgrade has ended. If it was rolled back, the spec is too.
+// awaitUpgrade repairs all faults, and runs until the upgrade has ended. After a rollback, it also reverts the spec.
 func awaitUpgrade(t *testing.T, w *sim.World) {
 	t.Helper()
 	w.RepairFaults()

@@ -26,7 +26,8 @@ func (e Extraction) IsDump() bool { return e.As == pg.ObjectName{} }
 // DumpLifetime is how long a node keeps a dump that has not been downloaded.
 const DumpLifetime = 24 * time.Hour
 
-// StagingDatabase returns the name under which a job loads a database until it is complete, or "" if it loads none.
+// StagingDatabase returns the temporary name of the database that the job loads, or "" if the job does not load a
+// database.
 func (j Job) StagingDatabase() string {
 	if e := j.Extraction; e == nil || e.IsDump() || !e.As.IsDatabase() {
 		return ""

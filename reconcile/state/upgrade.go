@@ -25,8 +25,8 @@ func SystemOf(c *spec.Cluster) System {
 	return System{Version: c.Postgres.Version, BinDir: c.Postgres.BinDir}
 }
 
-// Spec returns c as it applies to the system. If c has another version, that is a copy with the system's version and
-// programs, and without the parameters that this version lacks or whose values it rejects.
+// Spec returns c as it applies to the system. If c has another version, the result is a copy with the system's Version
+// and BinDir. The copy omits parameters that are unknown or have an invalid value in that version.
 func (s System) Spec(c *spec.Cluster) *spec.Cluster {
 	if c.Postgres.Version == s.Version {
 		return c
@@ -131,7 +131,7 @@ func (t *UpgradeTask) Involves(id pg.SystemID) bool {
 	return t != nil && id != 0 && (id == t.From.ID || id == t.To.ID)
 }
 
-// Interrupts reports whether t cancels the conversion that was begun for an earlier task. Both may be nil.
+// Interrupts reports whether t cancels the conversion that was begun for an earlier task. Either task may be nil.
 func (t *UpgradeTask) Interrupts(earlier *UpgradeTask) bool {
 	converts := earlier != nil && (earlier.Stage == UpgradeConvert || earlier.Stage == UpgradeLink)
 	return converts && (t == nil || t.Stage != earlier.Stage || t.Source != earlier.Source)
@@ -231,7 +231,7 @@ func (r *Record) RunningSpec(c *spec.Cluster) *spec.Cluster {
 	return r.System().Spec(c)
 }
 
-// UpgradeFor returns Record.Upgrade as it is once next has been accepted. Next may be r.Spec.
+// UpgradeFor returns the value that Record.Upgrade would have after the spec next is accepted. next may be r.Spec.
 func (r *Record) UpgradeFor(next *spec.Cluster) *Upgrade {
 	switch u := r.Upgrade; {
 	case u != nil && (u.Halted == "" || u.To.Version == next.Postgres.Version):
@@ -250,8 +250,9 @@ func (r *Record) UpgradeTask() *UpgradeTask {
 	return r.Upgrade.Task(r.Upgrade.Stage)
 }
 
-// RemovedDuringUpgrade returns a node that next removes while an upgrade has paused writes, or an empty string. Such a
-// spec is rejected, because commits may depend on the node and the sync set cannot change until writes resume.
+// RemovedDuringUpgrade returns the name of a node that the spec next would remove during the write pause of an upgrade,
+// or an empty string. Such a spec is rejected, because commits may depend on the node and the sync set cannot change
+// until writes resume.
 func (r *Record) RemovedDuringUpgrade(next *spec.Cluster) string {
 	if r.Upgrade == nil || r.Upgrade.Attempt == 0 || r.PlanningBlocker() == nil {
 		return ""

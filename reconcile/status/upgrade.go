@@ -28,7 +28,7 @@ func upgradeStatus(rec *state.Record) *UpgradeStatus {
 	return &UpgradeStatus{From: u.From.Version, To: u.To.Version, Fallback: u.Fallback, Deadline: deadline.UTC()}
 }
 
-// warnings returns the warning of the reduced redundancy. u may be nil.
+// warnings returns the warning about reduced redundancy, or nil if u is nil.
 func (u *UpgradeStatus) warnings() []string {
 	if u == nil {
 		return nil

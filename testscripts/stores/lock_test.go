@@ -65,7 +65,7 @@ func (b lockedBucket) head(t *testing.T, key string) *s3.HeadObjectOutput {
 	return head
 }
 
-// moment returns a time that is after all earlier writes and before all later ones, also by a clock in whole seconds.
+// moment returns a time that is after all earlier writes and before all later ones, even at a resolution of one second.
 func moment(t *testing.T) time.Time {
 	at := time.Now().Truncate(time.Second).Add(time.Second)
 	s3server.Await(t, func() error {

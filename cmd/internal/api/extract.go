@@ -126,7 +126,8 @@ type DumpChunk struct {
 	Content []byte `json:"content"`
 }
 
-// MaxDumpChunk is small enough for a response between members, after base64 encoding.
+// MaxDumpChunk is the maximum size of a DumpChunk in bytes. After base64 encoding, a chunk still fits in a response
+// between members.
 const MaxDumpChunk = 8 << 20
 
 // DeleteDumpRequest deletes the dump of an extraction.

@@ -54,7 +54,7 @@ func (c *Client) FinalizeUpgrade(ctx context.Context, r UpgradeRequest) (Upgrade
 	return post[UpgradeResponse](ctx, c, "/upgrade/finalize", r)
 }
 
-// RollBackUpgrade returns to the standby that was kept on the old version, which discards all writes on the new one.
+// RollBackUpgrade promotes the standby that was kept on the old version, which discards all writes on the new one.
 func (c *Client) RollBackUpgrade(ctx context.Context, r UpgradeRequest) (UpgradeResponse, error) {
 	return post[UpgradeResponse](ctx, c, "/upgrade/rollback", r)
 }

@@ -13,7 +13,8 @@ import (
 // standbyWaitLimit is how long commits may wait for a lost standby before the fallback replaces it.
 const standbyWaitLimit = 30 * time.Second
 
-// Deadline returns when the upgrade is finalized at the latest. It is zero unless a standby is kept on the old version.
+// Deadline returns the time at which the rollback window ends and the upgrade is finalized automatically. It is zero
+// unless a standby is kept on the old version.
 func Deadline(rec *state.Record) time.Time {
 	op := rec.ActiveOperation(Name)
 	if op == nil || op.Phase.Name != trial.Name {
@@ -44,8 +45,9 @@ func (p *planner) planTrial() {
 	}
 }
 
-// planLateStandby plans the upgrade of a standby after the write pause. Its replication slot has retained the WAL since.
-// If it cannot link its files, it gets the same assignment, and ordinary planning clones it.
+// planLateStandby plans the upgrade of a standby after the write pause. Its replication slot has retained the WAL
+// written since the pause. If linking fails, the standby is still assigned to the new system, and ordinary planning
+// clones it.
 func (p *planner) planLateStandby(n spec.Node) {
 	s, current := p.standbyStep(n.Name), p.Record.Assignments[n.Name]
 	var next state.Assignment
@@ -69,7 +71,7 @@ func (p *planner) planLateStandby(n spec.Node) {
 	p.Add(s)
 }
 
-// finalizeReason returns why the fallback is no longer kept, or an empty string.
+// finalizeReason returns the reason to finalize the upgrade now, or an empty string if there is none.
 func (p *planner) finalizeReason() string {
 	fallback := p.upgrade.Fallback
 	if _, inSpec := p.Spec.Node(fallback); !inSpec {
@@ -81,7 +83,8 @@ func (p *planner) finalizeReason() string {
 	if !p.Observed.Now.Before(Deadline(p.Record)) {
 		return "postgres.rollback_window has passed"
 	}
-	// NotSentWALFor includes the time for which the primary was a standby.
+	// Wait after a change of primary, because NotSentWALFor includes the time during which the new primary was a
+	// standby.
 	if d := p.Record.Decisions; len(d) > 0 && p.Observed.Now.Sub(d[len(d)-1].At) < standbyWaitLimit {
 		return ""
 	}
@@ -107,7 +110,8 @@ func (p *planner) finalize(reason string) *state.StateChange {
 	return change
 }
 
-// Finalize returns the change that gives up the fallback, or the reason why there is none to give up.
+// Finalize returns the change that begins to upgrade the fallback, after which a rollback is impossible. It returns an
+// error if no upgrade is in the trial phase, or if operation.CheckStart fails.
 func Finalize(rec *state.Record, by string) (state.StateChange, error) {
 	p, err := inTrial(rec, state.Observed{})
 	if err != nil {
@@ -116,7 +120,8 @@ func Finalize(rec *state.Record, by string) (state.StateChange, error) {
 	return *p.finalize("requested by " + by), nil
 }
 
-// inTrial returns the planner for a request that needs the fallback.
+// inTrial returns a planner for an operator's request to finalize or roll back. It returns an error if no upgrade is in
+// the trial phase, or if operation.CheckStart fails.
 func inTrial(rec *state.Record, obs state.Observed) (*planner, error) {
 	switch op := rec.ActiveOperation(Name); {
 	case op == nil:

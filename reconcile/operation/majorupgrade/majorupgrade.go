@@ -95,7 +95,8 @@ func summary(u state.Upgrade) string {
 	return fmt.Sprintf("upgrade PostgreSQL from %d to %d", u.From.Version, u.To.Version)
 }
 
-// planner computes one result. upgrade and params are copies, which a decision modifies and then records with enter.
+// planner computes the result of one planning pass. Its methods modify upgrade and params, which are copies, and record
+// them with enter.
 type planner struct {
 	operation.Input
 	operation.Result

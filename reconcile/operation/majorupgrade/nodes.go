@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// dataNodes returns the nodes of the spec that have an assignment for a server, by ID.
+// dataNodes returns the nodes in the spec that are assigned the primary or standby role, sorted by ID.
 func (p *planner) dataNodes() []spec.Node {
 	return slices.DeleteFunc(spec.NodesByID(p.Spec.Nodes), func(n spec.Node) bool {
 		role := p.Record.Assignments[n.Name].Role
@@ -26,8 +26,9 @@ func (p *planner) standbys() []spec.Node {
 	})
 }
 
-// neededStandbys returns how many promotable standbys must be upgraded before writes resume: as many as commits wait
-// for and, if the cluster has any, at least one, so that the primary is never the only node with the new catalogs.
+// neededStandbys returns the number of promotable standbys that must be upgraded before writes resume. That is the
+// number of synchronous standbys, but at least one, so that the primary is not the only node with the new catalogs. It
+// is zero if there is no promotable standby.
 func (p *planner) neededStandbys() int {
 	if !slices.ContainsFunc(p.standbys(), spec.Node.Promotable) {
 		return 0
@@ -47,14 +48,14 @@ func (p *planner) chooseFallback() string {
 	return slices.MinFunc(candidates, func(a, b spec.Node) int { return a.Priority - b.Priority }).Name
 }
 
-// lost reports whether a node has not reported for so long that it has no lease, and is not worth waiting for.
+// lost reports whether a node is unreachable and has not reported for two lease periods, so that its lease has expired.
 func (p *planner) lost(node string) bool {
 	view := p.Observed.Nodes[node]
 	return !view.Reachable && view.SinceReport > 2*p.Spec.Failover.Lease.Std()
 }
 
-// idle returns the report of a node, and whether the agent has its assignment and is not executing an action. No action
-// for an earlier assignment can then follow the observation in the report.
+// idle returns the report of a node, and whether its agent has received the current assignment and is not executing an
+// action. If so, no action for an earlier assignment can run after the report.
 func (p *planner) idle(node string) (state.Report, bool) {
 	view := p.Observed.Nodes[node]
 	return view.Report, view.Reachable && view.Report.Serial == p.Record.Assignments[node].Serial && view.Report.Activity == nil
@@ -75,8 +76,8 @@ func (p *planner) converted(node string) bool {
 		data.SystemID == p.upgrade.To.ID
 }
 
-// conversionFailure returns why a node that is assigned to convert its data directory will not do so, or an empty
-// string.
+// conversionFailure returns the reason why a node cannot complete the assigned conversion of its data directory, or an
+// empty string.
 func (p *planner) conversionFailure(node string) string {
 	r, idle := p.idle(node)
 	switch local := p.local(node); {
@@ -116,7 +117,8 @@ func (p *planner) detached(node string, stage state.UpgradeStage) state.Assignme
 	return a
 }
 
-// settingsOn returns the settings of a node on a system. The address stays, because the other nodes use it.
+// settingsOn returns the settings of a node for a system. The port and the listen addresses keep their current values,
+// because the other nodes connect to them.
 func (p *planner) settingsOn(system state.System, n spec.Node) map[string]string {
 	settings, current := p.Planner.Settings(system.Spec(p.Written), n), p.Record.Assignments[n.Name].Settings
 	for _, name := range []string{pgconf.PortSetting, pgconf.ListenSetting} {
@@ -125,7 +127,8 @@ func (p *planner) settingsOn(system state.System, n spec.Node) map[string]string
 	return settings
 }
 
-// assignmentOn returns the assignment of a detached standby of a system, in the stage of the upgrade.
+// assignmentOn returns an assignment that makes a node a standby of a system, with no upstream and with the task of the
+// current upgrade stage.
 func (p *planner) assignmentOn(system state.System, n spec.Node, term uint64) state.Assignment {
 	a := p.withTask(n.Name, p.upgrade.Stage)
 	a.Settings = maps.Clone(a.Settings)
@@ -176,7 +179,8 @@ func assign(change *state.StateChange, a state.Assignment) {
 	change.Assignments = append(change.Assignments, state.NodeAssignment{Node: a.Node, Assignment: a})
 }
 
-// allServe reports whether every data node has applied its assignment in the stage of the upgrade, and has its role.
+// allServe reports whether every data node has received its assignment for the current upgrade stage, and is running in
+// the assigned role.
 func (p *planner) allServe() bool {
 	return !slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
 		a := p.Record.Assignments[n.Name]
@@ -185,8 +189,8 @@ func (p *planner) allServe() bool {
 	})
 }
 
-// hasLeftovers reports whether a node may still have files of the upgrade. That includes a node that is being removed:
-// once the upgrade has ended, its server would count as that of another cluster, and would not be stopped (S6).
+// hasLeftovers reports whether a node may still have files of the upgrade. A node that is being removed counts too:
+// after the upgrade, its server would be treated as part of another cluster, and would not be stopped (S6).
 func (p *planner) hasLeftovers() bool {
 	return p.hasRemovedNodes() || slices.ContainsFunc(p.dataNodes(), func(n spec.Node) bool {
 		return p.Observed.Nodes[n.Name].Report.Upgrade.Progress != ""

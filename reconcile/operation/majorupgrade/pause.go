@@ -47,7 +47,7 @@ func (p *planner) planConversion() {
 	p.addPausedSteps(s.ID)
 }
 
-// addPausedSteps adds the steps of the standbys, and the one that follows the write pause.
+// addPausedSteps adds the steps that upgrade the standbys, and the statistics step that follows the write pause.
 func (p *planner) addPausedSteps(primaryStep string) {
 	for _, n := range p.standbys() {
 		p.Add(p.standbyStep(n.Name))
@@ -120,7 +120,8 @@ func (p *planner) fallbackFailure() string {
 	return ""
 }
 
-// stopStandbys returns the change that gives the standbys the primary's last checkpoint.
+// stopStandbys returns the change that detaches the standbys and assigns them to replay up to the primary's last
+// checkpoint.
 func (p *planner) stopStandbys() *state.StateChange {
 	change := p.enter(convert)
 	for _, n := range p.standbys() {
@@ -143,8 +144,8 @@ func (p *planner) convertedCandidates() (names []string) {
 	return names
 }
 
-// switchSystem returns the change that makes the new system the cluster, and starts its primary in a new term. The
-// primary starts with a sync set of converted standbys, which have all earlier writes (S2).
+// switchSystem returns the change that switches the cluster to the new system, and starts its primary in a new term.
+// The primary starts with a sync set of converted standbys, which have all earlier writes (S2).
 func (p *planner) switchSystem() *state.StateChange {
 	rec, u := p.Record, &p.upgrade
 	var set state.SyncSet
@@ -187,11 +188,12 @@ func (p *planner) planStart() {
 	p.addPausedSteps(s.ID)
 }
 
-// maxStartAttempts is how often the agent may fail to start the new primary before the upgrade is rolled back.
+// maxStartAttempts is the number of failed attempts to start the new primary after which the upgrade is rolled back.
 const maxStartAttempts = 3
 
-// planFailedStart rolls back once the primary's agent has confirmed that the new server has never run and will not
-// start. Otherwise it may have accepted writes, so the cluster stays on the new version, and failover takes over.
+// planFailedStart rolls back once the primary's agent has confirmed that the new server has never run and will not be
+// started. Otherwise the server may have accepted writes, so the cluster stays on the new version and ordinary failover
+// applies.
 func (p *planner) planFailedStart() {
 	primary := p.Record.Primary
 	s := p.primaryStep()

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// checkLifetime is how long the result of a check is used. A check that has failed is then repeated, and so is one that
-// has passed, before the primary is stopped: the schema may have changed while the upgrade waited for a window.
+// checkLifetime is how long the result of a check is valid. After that, a failed check is repeated. A successful one is
+// repeated before the primary is stopped, because the schema may have changed during the wait for a maintenance window.
 const checkLifetime = 10 * time.Minute
 
 var checkStep = state.StepUpgrade.ID("check")
@@ -28,7 +28,7 @@ type Findings struct {
 	Pause time.Duration `json:"pause_ns,omitempty"`
 }
 
-// Add adds the check of a node. A nil check has not begun.
+// Add adds the check result of a node to f. A nil check means that the node has not begun its check.
 func (f *Findings) Add(node string, check *state.UpgradeCheck) {
 	if check == nil {
 		check = &state.UpgradeCheck{Running: "waiting for its ramd"}
@@ -111,7 +111,7 @@ func (p *planner) planPreparation() {
 	p.addLaterSteps(stop.ID)
 }
 
-// withdraw ends an upgrade that has changed nothing, because the spec has another version now.
+// withdraw cancels an upgrade that has changed nothing yet, because the version in the spec has changed.
 func (p *planner) withdraw(wanted state.System) {
 	if p.Operation.ID == 0 { // an operation must begin before it can end
 		p.Change = p.enter(rehearse)
@@ -208,8 +208,8 @@ func (p *planner) addLaterSteps(after string) {
 	p.Add(s)
 }
 
-// awaited returns what the cluster lacks for the write pause to begin, or an empty string. Every standby must
-// replicate, because one that misses the last checkpoint has to be cloned.
+// awaited describes the condition that must be met before the write pause can begin, or returns an empty string. Every
+// standby must be replicating, because one that misses the last checkpoint has to be cloned.
 func (p *planner) awaited() string {
 	rec := p.Record
 	for _, n := range spec.NodesByID(p.Spec.Nodes) {
@@ -258,7 +258,9 @@ func (p *planner) stopForUpgrade() *state.StateChange {
 	return change
 }
 
-// Retry returns the change that starts the upgrade again, after it was rolled back or a check has failed.
+// Retry returns the change that restarts the upgrade after a rollback or a failed check. It returns an error if no
+// upgrade is pending, if one is in progress in a phase other than rehearse, or if operation.CheckStart rejects a new
+// operation.
 func Retry(rec *state.Record) (state.StateChange, error) {
 	op, u := rec.ActiveOperation(Name), rec.Upgrade
 	switch {

@@ -20,8 +20,8 @@ func (p *planner) rollbackStep(reason string) operation.Step {
 	}
 }
 
-// abort plans the return to the old system before any server of the new one has run. Nothing is lost: the primary
-// starts again with its old data directory or, if it is lost, a failover replaces it.
+// abort plans a rollback before any server of the new system has run. No write is lost: the primary restarts with its
+// old data directory or, if its node has failed, is replaced by a failover.
 func (p *planner) abort(outcome state.Outcome, reason string) {
 	rec, u := p.Record, &p.upgrade
 	u.Stage, u.Fallback, p.params.Outcome = state.UpgradeRevert, "", outcome
@@ -58,10 +58,12 @@ type RollbackPlan struct {
 	Cloned []string `json:"cloned"`
 }
 
-// Rollback returns the change that begins the return to the fallback, and its effects.
+// Rollback returns the change that begins a rollback to the fallback, and a description of its effects. It returns an
+// error if no upgrade is in the trial phase, if operation.CheckStart fails, or if the fallback is not running with all
+// WAL of the old system.
 //
-// It begins a failover, which fences the primary, and forbids its completion. If the fallback is lost before it is
-// promoted, that failover completes on the new version instead, and nothing is discarded.
+// The change begins a failover to fence the primary, but prevents that failover from completing. If the fallback is
+// lost before it is promoted, the failover completes on the new version instead, and nothing is discarded.
 func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChange, RollbackPlan, error) {
 	p, err := inTrial(rec, obs)
 	if err != nil {
@@ -92,7 +94,7 @@ func Rollback(rec *state.Record, obs state.Observed, by string) (state.StateChan
 	return *change, plan, nil
 }
 
-// planStopWrites promotes the fallback as soon as the new system can acknowledge no write.
+// planStopWrites promotes the fallback as soon as the new system can no longer acknowledge writes.
 func (p *planner) planStopWrites() {
 	u := &p.upgrade
 	s := p.rollbackStep("requested by " + p.params.RollbackBy)
@@ -127,8 +129,8 @@ func (p *planner) fenced() bool {
 	return p.lost(in.OldPrimary.Node) && !connected && p.Observed.Primary.FailoverFor > 2*p.Spec.Failover.Lease.Std()
 }
 
-// promoteFallback returns the change that makes the old system the cluster again. As after a restore, commits wait
-// for no standby until one has been cloned.
+// promoteFallback returns the change that switches the cluster back to the old system. As after a restore, replication
+// is asynchronous until a standby has been cloned.
 func (p *planner) promoteFallback() *state.StateChange {
 	u, term := &p.upgrade, p.Record.Term+1
 	node := u.Fallback
@@ -152,8 +154,8 @@ func (p *planner) promoteFallback() *state.StateChange {
 	return change
 }
 
-// planRollback ends the upgrade when every node runs the old system again. It is not repeated until an operator
-// requests that, because the spec may still have the new version.
+// planRollback ends the upgrade when every node runs the old system again. The spec may still have the new version, so
+// the upgrade is marked as halted until an operator retries it.
 func (p *planner) planRollback() {
 	u, wanted := p.upgrade, state.SystemOf(p.Written)
 	halted := state.Upgrade{From: u.From, To: wanted, Halted: p.Operation.Message}

@@ -17,11 +17,12 @@ import (
 
 const streamProtocol = "ram-stream"
 
-// StreamFunc serves a stream, which is closed when the function returns or ctx is done. The caller sees only that the
-// stream was closed, so the content must mark its own end and carry its own errors.
+// StreamFunc serves a stream, which is closed when the function returns or ctx is done. The client receives no status,
+// so the stream's own protocol must signal completion and errors.
 type StreamFunc func(ctx context.Context, stream io.ReadWriteCloser)
 
-// HandleStream registers a call for members that opens a stream. If accept returns an error, the call is rejected.
+// HandleStream registers a handler that opens a stream at path. Only members may call it. If accept returns an error,
+// the call is rejected.
 func HandleStream[In any](s *Server, path string, accept func(context.Context, In) (StreamFunc, error)) {
 	s.http.Handle("POST "+path, s.admit(Members, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var in In
@@ -95,7 +96,7 @@ func (c Client) OpenStream(ctx context.Context, to Node, path string, in any) (i
 	return boundStream{stream, context.AfterFunc(ctx, func() { stream.Close() })}, nil
 }
 
-// boundStream is a stream that a context closes.
+// boundStream is a stream that is closed when its context is done.
 type boundStream struct {
 	io.ReadWriteCloser
 	unbind func() bool

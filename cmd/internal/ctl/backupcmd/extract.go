@@ -76,7 +76,7 @@ func (a app) extractCommand() *cobra.Command {
 	return cmd
 }
 
-// completeRequest checks the flags, and adds those to the request that need parsing.
+// completeRequest validates the flags, and adds their parsed values to f.request.
 func (a app) completeRequest(f *extractFlags) (err error) {
 	r := &f.request
 	r.Dump, r.By = f.file != "", a.Sys.User

@@ -71,8 +71,8 @@ func (a app) showRehearsal(r api.RehearseResponse, binDir string) error {
 	return a.PrintResult(r)
 }
 
-// upgradeAction returns a command that previews a request, asks the question that confirm returns, sends the request
-// and follows the operation until it has the outcome want.
+// upgradeAction completes and returns cmd. The command sends the request as a dry run, passes the response to confirm,
+// sends the real request, and follows the operation as specified by until.
 func (a app) upgradeAction(
 	cmd *cobra.Command, send func(*api.Client, context.Context, api.UpgradeRequest) (api.UpgradeResponse, error),
 	confirm func(ctx context.Context, preview api.UpgradeResponse, approved bool) error, until follow.Operation,

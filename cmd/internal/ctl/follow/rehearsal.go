@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// Rehearsal rehearses a major upgrade, shows its progress on standard error, and returns the result. Problems that the
-// rehearsal finds are part of the result, and not an error.
+// Rehearsal rehearses a major upgrade, shows its progress on standard error, and returns the result. It returns an
+// error if a request fails or ctx is done. Problems that the rehearsal finds are reported in the result instead.
 func Rehearsal(ctx context.Context, a *cli.App, client *api.Client, request api.RehearseRequest) (api.RehearseResponse, error) {
 	shown := ""
 	for {

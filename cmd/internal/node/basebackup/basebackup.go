@@ -24,7 +24,7 @@ import (
 
 // Request describes a backup.
 type Request struct {
-	// Server is the running server, to which Options.Conninfo must lead.
+	// Server is the running server. Options.Conninfo must connect to it.
 	Server *instance.Instance
 	// Primary is the address of the primary if the server is a standby, and otherwise nil.
 	Primary pg.Conninfo
@@ -45,7 +45,8 @@ type Result struct {
 	Fallback string
 }
 
-// Take takes and publishes a backup. Its errors are those of take.Take, or of a query of the server.
+// Take takes and publishes a backup. It returns an error if a query of the server or take.Take fails. If the WAL
+// summaries are unusable, it retries once without them.
 func (r Request) Take(ctx context.Context) (Result, error) {
 	r.Options.ScratchDir = filepath.Dir(r.Server.DataDir())
 	fallback, err := r.prepare(ctx)
@@ -100,7 +101,7 @@ func (r *Request) prepare(ctx context.Context) (fallback string, err error) {
 	return method.Fallback, nil
 }
 
-// chooseParent also sets Options.Parent.
+// chooseParent returns the parent of the backup, if there is one, and sets Options.Parent.
 func (r *Request) chooseParent(source pg.BackupSource) (backups.Parent, bool) {
 	var candidates []backups.Parent
 	for _, e := range r.Existing {
@@ -119,8 +120,9 @@ func (r *Request) chooseParent(source pg.BackupSource) (backups.Parent, bool) {
 	return parent, ok
 }
 
-// catchUp waits until a backup would not start before the end of its parent, and until the WAL before that start is
-// summarized. It returns the new state of the server, in which neither is guaranteed.
+// catchUp waits until a new backup would start at or after the end of its parent, and until the WAL before that
+// position is summarized. It returns the updated state of the server. Both waits are best effort, so neither condition
+// is guaranteed.
 func (r *Request) catchUp(ctx context.Context, parent backups.Parent, source pg.BackupSource) (_ pg.BackupSource, err error) {
 	server := r.Server.Replication
 	if r.Primary != nil && source.Redo < parent.StopLSN {
@@ -142,8 +144,8 @@ func (r *Request) catchUp(ctx context.Context, parent backups.Parent, source pg.
 	return server.BackupSource(ctx)
 }
 
-// checkSummaries returns take.Summaries.Check. The backup's own checkpoint has added summaries, and the server may have
-// been promoted, so the method is chosen again.
+// checkSummaries returns the function for take.Summaries.Check. It chooses the method again, because the backup's own
+// checkpoint has added summaries and the server may have been promoted.
 func (r *Request) checkSummaries(parent backups.Parent) func(context.Context, pg.Timeline, pg.LSN) (pg.Truncations, error) {
 	return func(ctx context.Context, timeline pg.Timeline, start pg.LSN) (pg.Truncations, error) {
 		source, err := r.Server.Replication.BackupSource(ctx)

@@ -223,7 +223,7 @@ func replaceSummaries(t *testing.T, f *fixture, content []byte) {
 	}
 }
 
-// detectsWrongSummary stands for a defect in PostgreSQL that no other check anticipates.
+// detectsWrongSummary simulates a defect in PostgreSQL that no other check detects.
 func detectsWrongSummary(t *testing.T, f *fixture) {
 	empty := append(binary.NativeEndian.AppendUint32(nil, 0x652b137b), make([]byte, 24)...) // magic number, end mark
 	empty = binary.NativeEndian.AppendUint32(empty, crc32.Checksum(empty, crc32.MakeTable(crc32.Castagnoli)))

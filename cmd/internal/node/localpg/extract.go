@@ -126,7 +126,8 @@ func describeExtraction(e state.Extraction, done extract.Result) string {
 	return text
 }
 
-// primaryLogin derives superuser connections to the current primary from the node's latest assignment.
+// primaryLogin builds the parameters of a superuser connection to the current primary from the node's latest
+// assignment.
 type primaryLogin struct {
 	environment
 	latest    *latest
@@ -144,10 +145,10 @@ func (p primaryLogin) destination(inst *instance.Instance, job state.Job) extrac
 	}
 }
 
-// primaryTimeout is how long a node may be without a primary, as it is during a failover and just after ramd has started.
+// primaryTimeout limits the wait for a primary. A node has none during a failover and just after ramd has started.
 const primaryTimeout = time.Minute
 
-// await waits until conninfo succeeds.
+// await retries conninfo until it succeeds, primaryTimeout has passed, or ctx is done.
 func (p primaryLogin) await(ctx context.Context, inst *instance.Instance) (pg.Conninfo, error) {
 	for deadline := time.Now().Add(primaryTimeout); ; {
 		c, err := p.conninfo(inst)

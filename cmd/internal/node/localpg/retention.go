@@ -36,8 +36,9 @@ func updateRetention(ctx context.Context, repository *backup.Repository, id stri
 	return system.UpdateRetention(ctx, id, change)
 }
 
-// prepareDeletion marks the backups that a prune job makes standalone, and returns those that it may delete. The job was
-// planned from the catalog in the cluster state, which lacks a hold whose job was killed before it could report.
+// prepareDeletion marks the backups that a prune job makes standalone, and returns the IDs of those that the job may
+// delete. It rereads the catalog from the repository, because the copy in the cluster state lacks a KeepUntil set by a
+// job that was killed before it reported its result.
 func prepareDeletion(ctx context.Context, repository *backup.Repository, job state.Job) (ids []string, warning string, err error) {
 	for _, id := range job.Standalone {
 		err := updateRetention(ctx, repository, id, func(r *backup.Retention) { r.Standalone = true })
@@ -59,8 +60,8 @@ func prepareDeletion(ctx context.Context, repository *backup.Repository, job sta
 	return ids, warning, nil
 }
 
-// extendLocks extends the object locks of a repository after a backup. It returns a warning if that fails, because the
-// backup is complete, and the next one tries again.
+// extendLocks extends the object locks of a repository after a backup. A failure is only a warning, because the backup
+// is complete and the next backup retries the extension.
 func extendLocks(ctx context.Context, repository *backup.Repository, progress jobProgress) (warning string) {
 	_, err := repository.ExtendLocks(ctx, time.Now(), func(done, total int) {
 		if done%1000 == 0 {

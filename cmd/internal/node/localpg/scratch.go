@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// dumpInfix is followed by a job's ID in the name of its dump, which is beside the data directory.
+// The path of a dump is the path of the data directory, followed by dumpInfix and the job's ID.
 const dumpInfix = ".ram-dump-"
 
 func dumpPath(inst *instance.Instance, job uint64) string {
@@ -29,7 +29,8 @@ type Scratch struct {
 	primary primaryLogin
 }
 
-// ReadDump returns up to size bytes of a job's dump, or fs.ErrNotExist. The result is shorter only at the end.
+// ReadDump returns size bytes of a job's dump, starting at offset, or fewer at the end of the file. It returns an error
+// that matches fs.ErrNotExist if there is no such dump, and another error if the file cannot be read.
 func (s *Scratch) ReadDump(ctx context.Context, job uint64, offset, size int64) ([]byte, error) {
 	inst, err := s.server.instance(ctx, state.Server{})
 	if err != nil {
@@ -43,7 +44,8 @@ func (s *Scratch) ReadDump(ctx context.Context, job uint64, offset, size int64) 
 	return io.ReadAll(io.NewSectionReader(file, offset, size))
 }
 
-// DeleteDump deletes a job's dump, if it exists.
+// DeleteDump deletes a job's dump, if it exists. It returns an error if the local instance cannot be opened or the file
+// cannot be removed.
 func (s *Scratch) DeleteDump(ctx context.Context, job uint64) error {
 	inst, err := s.server.instance(ctx, state.Server{})
 	if err != nil {
@@ -93,8 +95,8 @@ func (s *Scratch) removeFiles(ctx context.Context, inst *instance.Instance) erro
 	return err
 }
 
-// dropStagingDatabases drops the incomplete databases of failed extractions, whose node may have been lost. It does
-// nothing on a standby. dropped has the names that need no further attempt.
+// dropStagingDatabases drops the incomplete databases of failed extractions. It runs only on the primary, because the
+// job's node may have been lost. It skips the names in dropped, and adds those that it drops.
 func (s *Scratch) dropStagingDatabases(ctx context.Context, inst *instance.Instance, dropped map[string]bool) error {
 	rec := s.repositories.Record()
 	if rec.Primary != s.node || rec.Pause != nil {

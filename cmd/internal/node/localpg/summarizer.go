@@ -13,7 +13,8 @@ import (
 	"github.com/ramhq/ram/reconcile/pgconf"
 )
 
-// summarizerInterval is how often the WAL summarizer is checked. After an error, it retries every ten seconds.
+// summarizerInterval is how often the WAL summarizer is checked. PostgreSQL retries a failed summarizer every ten
+// seconds.
 const summarizerInterval = 5 * time.Second
 
 // Summarizer keeps the WAL summarizer of the local server running.

@@ -32,7 +32,7 @@ type Upgrades struct {
 	background  upgradeBackground
 }
 
-// execute executes an action of a major upgrade. inst has the programs of the data directory that is in place.
+// execute executes an action of a major upgrade. inst uses the binaries that match the current data directory.
 func (u *Upgrades) execute(ctx context.Context, inst *instance.Instance, a state.Assignment, kind nodeplan.ActionKind) error {
 	task, host := a.Upgrade, upgrade.New(inst.Data)
 	if kind != nodeplan.ActCleanUpUpgrade {
@@ -82,7 +82,8 @@ func (u *Upgrades) convert(ctx context.Context, inst *instance.Instance, a state
 	return err
 }
 
-// findPrograms returns the programs of a system, if this host allows them for the server.
+// findPrograms returns the binaries of a system. It returns an error if the host policy forbids them or they are not
+// found.
 func (u *Upgrades) findPrograms(server state.Server, system state.System, as program.User) (program.Binaries, error) {
 	server.Version, server.BinDir = system.Version, system.BinDir
 	if err := u.policy.check(server).any(); err != nil {
@@ -129,7 +130,7 @@ func (u *Upgrades) stopServer(ctx context.Context, inst *instance.Instance, chec
 	return inst.Process.Stop(ctx, guard.Immediate, stopTimeout) // the control file stays as it is
 }
 
-// awaitReplay returns once a standby has replayed the record at lsn, or cannot.
+// awaitReplay waits until a standby has replayed the record at lsn, or its replay has stopped or stalled.
 func awaitReplay(ctx context.Context, inst *instance.Instance, lsn pg.LSN) {
 	var replayed pg.LSN
 	for advanced := time.Now(); lsn != 0 && time.Since(advanced) < replayStallTimeout; {
@@ -148,8 +149,8 @@ func awaitReplay(ctx context.Context, inst *instance.Instance, lsn pg.LSN) {
 	}
 }
 
-// ServeBundle writes the bundle of an attempt to a stream, and waits for it if this node is still converting its data.
-// The reader detects an incomplete bundle, so a failure is only logged.
+// ServeBundle writes the bundle of an attempt to stream. If this node is still converting its data, ServeBundle first
+// waits for the bundle. A failure is only logged, because the reader detects an incomplete bundle.
 func (u *Upgrades) ServeBundle(ctx context.Context, stream io.ReadWriter, attempt uint64) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

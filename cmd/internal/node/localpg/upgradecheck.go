@@ -18,20 +18,22 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// upgradeBackground is the work for a major upgrade that runs beside the agent's actions, one task at a time.
+// upgradeBackground runs the background tasks of a major upgrade, one at a time and concurrently with the agent's
+// actions.
 type upgradeBackground struct {
 	mu sync.Mutex // guards the fields below
 	// cancel cancels the latest task, and done is closed when it and all earlier ones have ended. Both are nil before
 	// the first task.
 	cancel context.CancelFunc
 	done   chan struct{}
-	// check is the latest check that an operator requested, and required the latest one that the leader did.
+	// check is the latest check requested by an operator, and required is the latest one requested by the leader.
 	check, required *upgradeCheck
-	// finishing and finished are the attempts after which upgrade.Finish has begun and ended.
+	// finishing and finished are the latest upgrade attempts for which upgrade.Finish has started and completed,
+	// respectively.
 	finishing, finished uint64
 	// primarySince is when the upgraded primary was first observed running.
 	primarySince time.Time
-	// tidy is set if no check has left files since they were last removed.
+	// tidy is set if no check has started since the files of earlier checks were removed.
 	tidy bool
 }
 
@@ -79,10 +81,11 @@ func (b *upgradeBackground) stop(ctx context.Context) error {
 	}
 }
 
-// standbyWait is how long the work after an upgrade waits for a standby, which writes need, so as not to compete with it.
+// standbyWait limits how long upgrade.Finish is postponed until a standby has connected. Commits wait for a standby, so
+// its startup has priority.
 const standbyWait = 5 * time.Second
 
-// update starts the background task that the cluster state calls for.
+// update starts the background task that the cluster state requires, if any.
 func (u *Upgrades) update(inst *instance.Instance, rec *state.Record, a state.Assignment, observed nodeplan.HostState) {
 	b := &u.background
 	b.mu.Lock()
@@ -143,9 +146,12 @@ func (u *Upgrades) finish(ctx context.Context, inst *instance.Instance, c *spec.
 	u.reportNow()
 }
 
-// CheckUpgrade begins to check whether this node can be upgraded to the version of a spec, unless the check with this ID
-// has begun, and returns its state without waiting. On the primary the check includes a rehearsal. It replaces an
-// earlier check of this kind, and is refused during an upgrade.
+// CheckUpgrade starts a check of whether this node can be upgraded to the version in c, and returns the state of the
+// check without waiting. If the check with this ID has already started, it only returns the state. On the primary, the
+// check includes a rehearsal.
+//
+// A new check replaces the one from an earlier call. During an upgrade, no check is started and the result reports a
+// problem.
 func (m *Manager) CheckUpgrade(id string, c *spec.Cluster) state.UpgradeCheck {
 	u, rec := m.Upgrades, m.repositories.Record()
 	b := &u.background
@@ -163,7 +169,8 @@ func (m *Manager) CheckUpgrade(id string, c *spec.Cluster) state.UpgradeCheck {
 	return b.check.UpgradeCheck
 }
 
-// startCheckLocked starts a check. If prepare is set, a successful one is followed by the work that shortens the pause.
+// startCheckLocked starts a check. If prepare is set and the check succeeds, the node then prepares for the upgrade, to
+// shorten the write pause. The caller must hold background.mu.
 func (u *Upgrades) startCheckLocked(id string, c *spec.Cluster, prepare bool) *upgradeCheck {
 	b := &u.background
 	check := &upgradeCheck{UpgradeCheck: state.UpgradeCheck{ID: id, Version: c.Postgres.Version, Running: "checking the host"}}
@@ -255,7 +262,8 @@ func connectorFor(ctx context.Context, inst *instance.Instance) upgrade.Connecto
 	return inst.Sessions.ConnectTo
 }
 
-// preflightTimeout limits the check for a plan, which waits for it. The upgrade itself repeats it without a limit.
+// preflightTimeout limits the check that a plan request waits for. The upgrade itself repeats the check without a
+// timeout.
 const preflightTimeout = 4 * time.Second
 
 // preflight checks for a plan whether this node can be upgraded to the version of a spec. It does not rehearse.

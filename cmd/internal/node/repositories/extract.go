@@ -16,7 +16,8 @@ import (
 )
 
 // OpenFiles returns the files of a backup for an extraction, or nil for format 1, whose files cannot be read
-// individually. Unless there is an error, the caller must call release.
+// individually. It returns an error if the backup is unusable or its block map cannot be read. Otherwise the caller
+// must call release.
 func OpenFiles(ctx context.Context, r *backup.Repository, e backup.Entry) (files extract.Backup, release func(), err error) {
 	if !e.HasMap() {
 		return nil, func() {}, e.CheckUsable()
@@ -49,7 +50,8 @@ type mappedFiles struct {
 }
 
 const (
-	// maxCachedExtents keeps the memory proportional to the number of files. Other files are looked up in the map again.
+	// maxCachedExtents limits the extents of a cached file, so that memory use is proportional to the number of files.
+	// Files with more extents are looked up in the block map when they are opened.
 	maxCachedExtents = 32
 	// chunkBlocks is the number of blocks of a file that are in memory at a time.
 	chunkBlocks = 2048
@@ -131,12 +133,13 @@ func FetchOptions(r *backup.Repository, e backup.Entry, s *extract.Selection) re
 type Estimate struct {
 	// Download is the number of stored bytes to read, and Size the size of the restored files.
 	Download, Size pg.Bytes
-	// Whole is set if the backup can only be restored as a whole, and Found unless it is known to lack the object.
+	// Whole is set if the backup can only be restored as a whole. Found is set unless the object is known to be absent
+	// from the backup.
 	Whole, Found bool
 }
 
-// EstimateExtraction reads the catalogs in a backup to predict the cost of an extraction. It returns the errors of
-// blocks.Backup.
+// EstimateExtraction reads the system catalogs in a backup to predict the cost of an extraction. It returns an error if
+// the backup is unusable, or its block map or catalogs cannot be read.
 func EstimateExtraction(ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction) (Estimate, error) {
 	files, release, err := OpenFiles(ctx, r, entry)
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Locate returns the system of a repository that holds the backup with an ID. It returns r if r holds the backup, if no
-// system does, or if idOrName is not an ID: a name or "latest" never selects a backup from before a major upgrade.
-// The result shares its connections with r.
+// Locate returns the repository of the system that holds the backup with the given ID. It returns r if r holds the
+// backup, if no system does, or if idOrName is not an ID: a name or "latest" never selects a backup from before a major
+// upgrade. The result shares its connections with r. Locate returns an error if the repository cannot be read.
 func Locate(ctx context.Context, r *backup.Repository, idOrName string) (*backup.Repository, error) {
 	if ident.ValidID(idOrName) != nil {
 		return r, nil
@@ -36,9 +36,12 @@ func Locate(ctx context.Context, r *backup.Repository, idOrName string) (*backup
 	return found, nil
 }
 
-// LocateForNewCluster returns the system of a repository from which a cluster without data is restored: the one with
-// the newest authentic backup that matches the source's backup name and ended before its target time. That is the
-// system that was in use at the time, because a backup follows each major upgrade and each rollback.
+// LocateForNewCluster returns the repository of the system from which to restore a new cluster. That is the system with
+// the backup ID in source, or else with the newest authenticated backup that matches the name in source and ended by
+// its target time. This system was in use at the target time, because a backup follows each major upgrade and each
+// rollback.
+//
+// It returns an error if the systems or their backups cannot be listed.
 func LocateForNewCluster(ctx context.Context, r *backup.Repository, source state.RestoreSource) (*backup.Repository, error) {
 	systems, err := r.Systems(ctx)
 	if err != nil || len(systems) == 0 {

@@ -37,7 +37,7 @@ func (b *Backend) Extract(ctx context.Context, r api.ExtractRequest) (api.Extrac
 	return plan, err
 }
 
-// extractionOf returns the names in a request.
+// extractionOf returns an extraction with the source and destination names of a request.
 func extractionOf(rec *state.Record, r api.ExtractRequest) (e state.Extraction, err error) {
 	database, declared := pg.Database, rec.Spec.Databases
 	if len(declared) > 0 {

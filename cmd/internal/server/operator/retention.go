@@ -75,7 +75,7 @@ func changeKeep(k *spec.Keep, changes map[string]int) error {
 	return nil
 }
 
-// retained returns the verdict of the backup blocks on each backup, in the order of the list.
+// retained applies the retention policies in blocks, and returns the result for each backup, in the order of list.
 func retained(list []api.BackupInfo, blocks []spec.Backup, now time.Time) []api.RetainedBackup {
 	result := make([]api.RetainedBackup, len(list))
 	catalogs := map[string][]state.CatalogBackup{}

@@ -14,7 +14,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// needsRehearsal returns api.PlanResponse.Rehearse. An earlier rehearsal may have rejected the plan, but nothing else.
+// needsRehearsal returns the value of api.PlanResponse.Rehearse: whether desired begins a major upgrade, and the plan
+// is not rejected. A rejection by an earlier rehearsal is ignored.
 func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan reconcile.Plan) bool {
 	rejected := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool {
 		return b.Rejected && b.Code != state.CodeOperationBlocked
@@ -22,7 +23,8 @@ func needsRehearsal(rec *state.Record, desired *spec.Cluster, plan reconcile.Pla
 	return rec.Upgrade == nil && rec.UpgradeFor(desired) != nil && !rejected
 }
 
-// RehearseUpgrade implements api.Backend. It takes the results from the nodes' reports, so a plan that follows has them.
+// RehearseUpgrade implements api.Backend. It reads the results from the nodes' reports, so a subsequent plan uses the
+// same results.
 func (b *Backend) RehearseUpgrade(ctx context.Context, r api.RehearseRequest) (out api.RehearseResponse, err error) {
 	rec, obs := b.Store.Record(), b.Leader.Observed()
 	desired, err := b.rehearsedSpec(ctx, rec, r)
@@ -50,7 +52,7 @@ func (b *Backend) RehearseUpgrade(ctx context.Context, r api.RehearseRequest) (o
 	return out, nil
 }
 
-// rehearsedSpec returns the spec that a rehearsal is for, or the reason why there is nothing to rehearse.
+// rehearsedSpec returns the spec to rehearse, or an error if no rehearsal is possible.
 func (b *Backend) rehearsedSpec(ctx context.Context, rec *state.Record, r api.RehearseRequest) (*spec.Cluster, error) {
 	switch op := rec.ActiveOperation(majorupgrade.Name); {
 	case rec.SystemID == 0:
