@@ -61,7 +61,7 @@ type discard struct{}
 
 func (discard) WriteAt(p []byte, _ int64) (int, error) { return len(p), nil }
 
-// numberedBlocks is an endless sequence of blocks that contain their number, and every hundredth also a version.
+// numberedBlocks is an endless sequence of blocks that contain their number. Every hundredth also contains a version.
 type numberedBlocks struct{ number, version uint64 }
 
 func (s *numberedBlocks) Read(p []byte) (int, error) {

@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// history is a Versioned whose versions have their ID as content.
+// history implements Versioned. The content of each version is its ID.
 type history struct {
 	Versioned
 	versions []Version

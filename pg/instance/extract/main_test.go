@@ -98,7 +98,8 @@ func (f *fixture) fetch(_ context.Context, dir string, s *extract.Selection) err
 	})
 }
 
-// options extract an object, given as "database[.schema[.table]]", at a restore point and under another name.
+// options returns the options that extract an object at a restore point and under another name. The object is given as
+// "database[.schema[.table]]".
 func (f *fixture) options(t *testing.T, object, as, point string) extract.Options {
 	primary := pg.Conninfo{
 		"host": f.SocketDir(), "port": strconv.Itoa(f.Config.Port), "user": pg.Superuser, "password": pgtest.Password,

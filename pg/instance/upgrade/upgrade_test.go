@@ -386,7 +386,7 @@ func (cl *cluster) abandon(t *testing.T) {
 	wantSQL(t, cl.a, "SELECT count(*) FROM public.new", "1")
 }
 
-// A server that was down has had no chance to prepare the new data directory.
+// A server that was down has not prepared the new data directory.
 func TestUpgradeOfStoppedServerWithoutChecksums(t *testing.T) {
 	t.Parallel()
 	settings := map[string]string{"wal_level": "logical", "max_slot_wal_keep_size": "1GB"}
