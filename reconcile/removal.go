@@ -137,8 +137,12 @@ func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 	}
 	for _, n := range d.nodes {
 		hasCopy := d.rec.Assignments[n.Name].Role != "" && d.obs.Nodes[n.Name].Report.Data.State == pg.DirCluster
-		if !hasCopy && !d.conflictsWith(n, name) {
+		switch {
+		case d.conflictsWith(n, name):
+		case !hasCopy:
 			ids = append(ids, d.out.planned(state.StepClone.ID(n.Name), state.StepAdopt.ID(n.Name))...)
+		case isCloning(d.rec, n.Name): // a clone counts once its server has started
+			ids = append(ids, d.out.planned(state.StepStart.ID(n.Name))...)
 		}
 	}
 	return ids

@@ -61,10 +61,10 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	default:
 		return progress
 	}
-	completing := map[string]bool{} // by ID, the clones whose standby is still starting or connecting
+	completing := map[string]bool{} // by ID, the clones whose standby is still starting
 	for _, s := range p.Steps {
 		i := slices.IndexFunc(known, func(k state.RunStep) bool { return k.ID == s.ID })
-		if i < 0 && completesClone(s, known) {
+		if i < 0 && s.Kind == state.StepStart && isCloning(rec, s.Node) {
 			completing[state.StepClone.ID(s.Node)] = true
 			continue
 		}
@@ -106,13 +106,12 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	return progress
 }
 
-// completesClone reports whether s starts or connects a standby whose clone is a running step of the run. The plan that
-// the operator reviewed shows only the clone, so the run does too.
-func completesClone(s Step, known []state.RunStep) bool {
-	return (s.Kind == state.StepStart || s.Kind == state.StepFollow) &&
-		slices.ContainsFunc(known, func(k state.RunStep) bool {
-			return k.ID == state.StepClone.ID(s.Node) && k.State == state.StepRunning
-		})
+// isCloning reports whether the clone of a node is a running step of the current run. That step includes the first
+// start of the standby, which the plan that the operator reviewed does not show separately.
+func isCloning(rec *state.Record, node string) bool {
+	return rec.Run != nil && slices.ContainsFunc(rec.Run.Steps, func(s state.RunStep) bool {
+		return s.ID == state.StepClone.ID(node) && s.State == state.StepRunning
+	})
 }
 
 // hasAssignment reports whether the node that executes a step has its current assignment. If its latest report is

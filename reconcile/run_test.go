@@ -75,7 +75,6 @@ func TestUpdateRun(t *testing.T) {
 		{"a step that needs no command is done, not dropped", "join/d:pending start/d:pending configure/b:running", "configure/b", "done join/d start/d"},
 		{"a step that reappears begins again", "start/b:done", "start/b", "started start/b"},
 		{"a clone includes the start of its standby", "clone/c:running", "start/c", ""},
-		{"a clone includes the first connection", "clone/c:running configure/b:running", "follow/c", "done configure/b"},
 		{"a start after a finished clone is a new step", "clone/c:done", "start/c", "add start/c; started start/c"},
 		{"an unplanned step is added", "configure/b:running", "configure/b clone/c", "add clone/c; started clone/c"},
 		{"nothing new is nothing to record", "configure/b:running", "configure/b", ""},
@@ -106,11 +105,11 @@ func TestUpdateRun(t *testing.T) {
 	}
 }
 
-func TestACloneIsDoneWhenItsStandbyStreams(t *testing.T) {
+func TestACloneIsDoneWhenItsStandbyRuns(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := *w.Record
 	rec.Run = run("clone/c:running")
-	for seen, want := range map[string]string{"c stopped": "", "c idle": "", "": "done clone/c; finish"} {
+	for seen, want := range map[string]string{"c stopped": "", "": "done clone/c; finish"} {
 		obs := reconciletest.Observe(t, w, seen)
 		if got := progressLine(reconcile.UpdateRun(&rec, obs, reconcile.Diff(rec.Spec, &rec, obs))); got != want {
 			t.Errorf("with %q the progress is %q, want %q", seen, got, want)
