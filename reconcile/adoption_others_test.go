@@ -24,7 +24,7 @@ func TestPlanNamesReceiversWithoutANode(t *testing.T) {
 		{"a cascade does not hide another standby", "b x", "c", []string{"1 WAL receiver among x (from a)"}},
 		{"a standby of a standby is named", "b c", "x", []string{"among x (from b)"}},
 		{"two standbys may have one name", "b b c", "", []string{"1 WAL receiver among b (from a)"}},
-		{"commits no longer wait for the receiver", "b:quorum c x:quorum y:potential", "", []string{"2 receivers", "commits wait for x now"}},
+		{"commits no longer wait for the receiver", "b:quorum c x:quorum y:potential", "", []string{"2 WAL receivers", "commits wait for x now"}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			c := newAdoption(t)
