@@ -157,6 +157,12 @@ func CheckWritable(r spec.Repository) error {
 // hasOwner reports whether a repository has an owner. It returns an error if it has none
 // although this cluster has written to it.
 func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *backup.Repository) (bool, error) {
+	// A concurrent first claim writes the owner and then the local file, so they are read in the opposite order.
+	used, err := s.usedBefore(block)
+	if err != nil {
+		return false, err
+	}
+	used = used || len(s.Record().Catalogs[block.Name].Backups) > 0
 	if _, err := repository.Owner(ctx); !errors.Is(err, backup.ErrNotFound) {
 		return err == nil, err
 	}
@@ -164,11 +170,7 @@ func (s Set) hasOwner(ctx context.Context, block spec.Repository, repository *ba
 		return false, fmt.Errorf("repository %s was empty at %s, or its bucket no longer has the versions of that time: "+
 			"choose another as_of", block.Name, block.AsOf)
 	}
-	used, err := s.usedBefore(block)
-	if err != nil {
-		return false, err
-	}
-	if used || len(s.Record().Catalogs[block.Name].Backups) > 0 {
+	if used {
 		return false, fmt.Errorf("repository %s (%s) was used by this cluster and is now empty: "+
 			"is its file system mounted? If it was emptied on purpose, run ramctrl backup claim", block.Name, block.URL)
 	}

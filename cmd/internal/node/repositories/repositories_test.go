@@ -128,3 +128,34 @@ func TestBackupsBeforeTheFirstWriteAndAfterAnUnmount(t *testing.T) {
 		t.Errorf("a repository that was unmounted: %v", err)
 	}
 }
+
+// The archiver and the first backup claim a new repository at the same time.
+func TestAConcurrentFirstClaimDoesNotLookLikeAnEmptiedRepository(t *testing.T) {
+	block := spec.Repository{Name: "main", URL: "file://" + filepath.Join(t.TempDir(), "main")}
+	rec := &state.Record{
+		Cluster: "orders", ClusterID: "1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{block}},
+	}
+	stateDir := t.TempDir()
+	other := New(func() *state.Record { return rec }, stateDir)
+	claim := func() {
+		if r, err := other.OpenForWriting(t.Context(), "main"); err != nil {
+			t.Fatal(err)
+		} else {
+			r.Close()
+		}
+	}
+	repository, err := other.Open(t.Context(), "main")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repository.Close()
+	// The other claim happens while hasOwner reads the cluster state, which is part of its evidence of earlier use.
+	racing := New(func() *state.Record {
+		claim()
+		rec.Catalogs = map[string]state.Catalog{"main": {Backups: []state.CatalogBackup{{ID: "first"}}}}
+		return rec
+	}, stateDir)
+	if owned, err := racing.hasOwner(t.Context(), block, repository); !owned || err != nil {
+		t.Errorf("owned: %t, %v; want true", owned, err)
+	}
+}
