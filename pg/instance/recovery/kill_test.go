@@ -34,7 +34,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 		{"recovered", false},
 		{"new directory built", false},
 		{"new directory complete", true},
-		{"after the new directory is in place", true},
+		{"new directory in place", true},
 	} {
 		t.Run(step.name, func(t *testing.T) {
 			b := pgtest.New(t, "b")
