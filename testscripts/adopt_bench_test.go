@@ -17,13 +17,13 @@ import (
 func BenchmarkAdoption(b *testing.B) {
 	const pairs = 7
 	two := cluster.Spec{Nodes: []string{"a", "b"}, Cluster: "  replication {\n    mode = \"async\"\n  }\n"}
-	figures := map[string][]float64{}
+	results := map[string][]float64{}
 	for i := range pairs {
 		// Use a sub-benchmark, so that its processes exit before the next pair.
 		b.Run(fmt.Sprintf("pair=%d", i+1), func(b *testing.B) {
 			for b.Loop() {
 				adoptOnce(b, two, func(unit string, value float64) {
-					figures[unit] = append(figures[unit], value)
+					results[unit] = append(results[unit], value)
 					b.ReportMetric(value, unit)
 				})
 			}
@@ -32,7 +32,7 @@ func BenchmarkAdoption(b *testing.B) {
 	}
 	b.Run("median", func(b *testing.B) {
 		for b.Loop() {
-			for unit, values := range figures {
+			for unit, values := range results {
 				slices.Sort(values)
 				b.ReportMetric(values[len(values)/2], unit)
 			}
@@ -63,9 +63,9 @@ func adoptOnce(b *testing.B, s cluster.Spec, report func(unit string, value floa
 	c.AwaitConverged()
 	report("network-MB", networkMegabytes(b)-before)
 	writer.end()
-	report("data-MB", size(b, c))
+	report("data-MB", databaseMegabytes(b, c))
 	report("s", writer.longestPause.Seconds())
-	report("s-by-hand", manual)
+	report("s-manual", manual)
 	report("ratio", writer.longestPause.Seconds()/manual)
 }
 
@@ -75,8 +75,8 @@ func networkMegabytes(b *testing.B) float64 {
 	return megabytes(b, strings.TrimSpace(string(text)), err)
 }
 
-// size returns the size of the adopted databases.
-func size(b *testing.B, c *cluster.Cluster) float64 {
+// databaseMegabytes returns the size of the adopted databases.
+func databaseMegabytes(b *testing.B, c *cluster.Cluster) float64 {
 	return megabytes(b, c.Query("a", "SELECT sum(pg_database_size(oid))::text FROM pg_database")[0], nil)
 }
 

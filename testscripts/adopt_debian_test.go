@@ -12,16 +12,16 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// Debian keeps the configuration outside the data directory, admits the superuser only from the postgres account, and
-// starts the server at boot. After the release, Debian's service manages the server again, with the files in
-// /etc/postgresql.
+// Debian keeps the configuration outside the data directory, accepts superuser connections only from the postgres
+// account, and starts the server at boot. After the release, Debian's service manages the server again, with the files
+// in /etc/postgresql.
 func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	cluster.NeedRoot(t)
 	cluster.NeedPrograms(t, "pg_createcluster")
 	t.Parallel()
 	c := cluster.New(t, withDefaults(cluster.Spec{Nodes: []string{"a", "b"}}).String())
 	etc := c.CreateDebian("a")
-	ofStandby := c.CloneDebian("a", "b")
+	standbyEtc := c.CloneDebian("a", "b")
 	files := func(etc string) (texts []string) {
 		for _, name := range []string{"postgresql.conf", "start.conf", "pg_hba.conf", "pg_ident.conf"} {
 			text, err := os.ReadFile(filepath.Join(etc, name))
@@ -32,14 +32,14 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 		}
 		return texts
 	}
-	before, standbyBefore := files(etc), files(ofStandby)
+	before, standbyBefore := files(etc), files(standbyEtc)
 	const show = "SELECT setting FROM pg_settings WHERE name IN ('ssl', 'ssl_cert_file', 'work_mem') ORDER BY name"
 	settings := c.SQLUnmanaged("a", "postgres", show)
 	checkSettings := func() {
 		t.Helper()
 		for _, name := range []string{"a", "b"} {
 			if now := c.SQLUnmanaged(name, "postgres", show); !slices.Equal(now, settings) {
-				t.Errorf("node %s has %q, and had %q", name, now, settings)
+				t.Errorf("node %s has %q, want %q as before", name, now, settings)
 			}
 		}
 	}
@@ -69,14 +69,14 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	c.Part("the host starts the server at boot until it is adopted", func(t *testing.T) {
 		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach") // only starting the server reveals the lack of memory
 		c.Await("the reason is reported", cluster.Blocked("node b", "runs as it did before", "memory"))
-		if after := files(ofStandby); !slices.Equal(standbyBefore, after) {
-			t.Errorf("Debian's files are %q, and were %q", after, standbyBefore)
+		if after := files(standbyEtc); !slices.Equal(standbyBefore, after) {
+			t.Errorf("Debian's files are %q, want %q as before", after, standbyBefore)
 		}
 	})
 	writer := writeTo(t, c, "a")
 	c.Apply(spec)
 	c.CheckHealthy()
-	for _, etc := range []string{etc, ofStandby} {
+	for _, etc := range []string{etc, standbyEtc} {
 		if now := files(etc)[1]; !strings.Contains(now, "\ndisabled") {
 			t.Errorf("the host would start the server at boot: %q", now)
 		}
@@ -94,12 +94,12 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.CtlOK("release", "--auto-approve", "--detach")
-	c.Until("ramctrl status has the reason why the server is still ram's", cluster.Timeout, func() bool {
+	c.Until("ramctrl status reports why the server was not released", cluster.Timeout, func() bool {
 		status := c.Ctl("status").Stdout
 		return strings.Contains(status, "failed to start on its own") && strings.Contains(status, `invalid value for parameter "work_mem"`)
 	})
 	if after := files(etc); !slices.Equal(before[2:], after[2:]) {
-		t.Errorf("after a release that failed, Debian's files are %q, and were %q", after, before)
+		t.Errorf("after a failed release, Debian's files are %q, want %q as before", after, before)
 	}
 	if err := os.Remove(options); err != nil {
 		t.Fatal(err)
@@ -114,26 +114,26 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	checkNothingLeft(t, c, "a", "b")
 	checkSettings()
 	c.CheckMark("b")
-	for etc, before := range map[string][]string{etc: before, ofStandby: standbyBefore} {
+	for etc, before := range map[string][]string{etc: before, standbyEtc: standbyBefore} {
 		after := files(etc)
-		had, err := os.ReadFile(filepath.Join(etc, "pg_hba.conf.before-ram")) // the spec has other rules
+		saved, err := os.ReadFile(filepath.Join(etc, "pg_hba.conf.before-ram")) // the spec has other rules
 		if err != nil {
 			t.Fatal(err)
 		}
-		if after[2] = string(had); !slices.Equal(before, after) {
-			t.Errorf("Debian's files are %q, and were %q", after, before)
+		if after[2] = string(saved); !slices.Equal(before, after) {
+			t.Errorf("Debian's files are %q, want %q as before", after, before)
 		}
 	}
 	for _, name := range []string{"postgresql.conf", "pg_hba.conf"} {
 		if c.ReadData("a", name) != "" {
-			t.Errorf("%s is left in the data directory", name)
+			t.Errorf("%s remains in the data directory", name)
 		}
 	}
 	if text := c.ReadData("a", "pg_ident.conf"); text != unused {
-		t.Errorf("an unused file is %q, and was %q", text, unused)
+		t.Errorf("an unused file is %q, want %q as before", text, unused)
 	}
 	c.Stop("a", "b")
-	for _, etc := range []string{etc, ofStandby} {
+	for _, etc := range []string{etc, standbyEtc} {
 		if out, err := debianTool("pg_ctlcluster", etc, "stop"); err != nil {
 			t.Errorf("pg_ctlcluster stop: %v\n%s", err, out)
 		}

@@ -30,7 +30,7 @@ func checkRunsWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
 	c.AwaitFormed()
 }
 
-func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
+func TestAdoptionRestoresOriginalConfigurationIfStartFails(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, withDefaults(one).String())
@@ -41,14 +41,14 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 	c.AwaitFormed()
 	writer := writeTo(t, c, "a")
 
-	c.Part("other data are not touched", func(t *testing.T) {
+	c.Part("a data directory with another system identifier is rejected", func(t *testing.T) {
 		r := c.TryApply(strings.Replace(spec, c.SystemID("a"), "7301122334455667788", 1))
 		if r.Code != 1 || !strings.Contains(r.Stdout, "Rejected:") || !strings.Contains(r.Stdout, "7301122334455667788") {
 			t.Errorf("apply: %s", r)
 		}
 	})
-	c.Part("the server is left to a running Patroni", func(t *testing.T) {
-		process, end := startLikePatroni(t, c, "a", "")
+	c.Part("a server that Patroni manages is rejected", func(t *testing.T) {
+		process, end := startFakePatroni(t, c, "a", "")
 		r := c.TryApply(spec)
 		end()
 		if r.Code != 1 || !strings.Contains(r.Stdout, fmt.Sprintf("Patroni (process %d)", process.Process.Pid)) {
@@ -78,9 +78,9 @@ func TestExistingServerRunsOnWhenItsNewConfigurationDoesNot(t *testing.T) {
 	writer.checkLedger(t, c, "a")
 }
 
-// startLikePatroni starts a process that ramd identifies as the node's Patroni. dynamic is Patroni's shared dynamic
+// startFakePatroni starts a process that ramd identifies as the node's Patroni. dynamic is Patroni's shared dynamic
 // configuration.
-func startLikePatroni(t *testing.T, c *cluster.Cluster, node, dynamic string) (process *exec.Cmd, end func()) {
+func startFakePatroni(t *testing.T, c *cluster.Cluster, node, dynamic string) (process *exec.Cmd, end func()) {
 	t.Helper()
 	sleep, err := os.ReadFile("/bin/sleep")
 	if err != nil {
@@ -107,21 +107,21 @@ func startLikePatroni(t *testing.T, c *cluster.Cluster, node, dynamic string) (p
 	}
 }
 
-// isOnHold reports whether a process was stopped by SIGSTOP.
-func isOnHold(process *exec.Cmd) bool {
+// isSuspended reports whether a process was stopped by SIGSTOP.
+func isSuspended(process *exec.Cmd) bool {
 	p, _ := cluster.ReadProcess(process.Process.Pid)
 	return p.State == "T"
 }
 
 // Another process binds the node's port just as PostgreSQL stops and archives its last WAL.
-func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
+func TestAdoptionRestartsServerIfPortIsInUse(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := cluster.New(t, withDefaults(one).String())
 	c.InitUnmanaged("a")
 	stops, taken := filepath.Join(c.Dir("a"), "outside", "stops"), filepath.Join(c.Dir("a"), "outside", "taken")
 	archive := fmt.Sprintf("touch %s; until test -e %s; do sleep 0.01; done", stops, taken)
-	c.Edit("a", "postgresql.auto.conf", fmt.Sprintf("archive_mode = on\narchive_command = '%s'\n", archive))
+	c.Append("a", "postgresql.auto.conf", fmt.Sprintf("archive_mode = on\narchive_command = '%s'\n", archive))
 	c.LeaveNetwork("a")
 	one.Parameters = fmt.Sprintf("      archive_mode = \"on\"\n      archive_command = %q\n", archive)
 	spec := existing(c, one, "a")
@@ -149,7 +149,7 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 			return err
 		})
 	}
-	patroni, endPatroni := startLikePatroni(t, c, "a", `{"pause": true}`)
+	patroni, endPatroni := startFakePatroni(t, c, "a", `{"pause": true}`)
 	c.Apply(spec, "--detach")
 	awaitStop()
 	other = take()
@@ -163,14 +163,14 @@ func TestExistingServerComesBackWhenItsPortIsTaken(t *testing.T) {
 	if err := os.WriteFile(taken, nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	for begun := time.Now(); !isOnHold(patroni); time.Sleep(time.Millisecond) {
+	for begun := time.Now(); !isSuspended(patroni); time.Sleep(time.Millisecond) {
 		if time.Since(begun) > cluster.Timeout {
-			t.Fatal("Patroni was not on hold while PostgreSQL was started")
+			t.Fatal("Patroni was not suspended while PostgreSQL was starting")
 		}
 	}
 	c.Await("the reason is reported", cluster.Blocked("node a", "runs as it did before", port))
-	if isOnHold(patroni) {
-		t.Error("Patroni is still on hold")
+	if isSuspended(patroni) {
+		t.Error("Patroni is still suspended")
 	}
 	endPatroni()
 	c.SQLUnmanaged("a", "postgres", "CREATE TABLE written ()")

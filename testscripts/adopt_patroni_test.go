@@ -36,7 +36,7 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 	writer.conninfo = conninfoOf(patroni.StartProxy(three.Nodes...))
 	writer.start(t, "SELECT")
 
-	c.Part("a Patroni that is not paused is in the way", func(t *testing.T) {
+	c.Part("a Patroni that is not paused blocks the adoption", func(t *testing.T) {
 		if r := c.TryApply(spec); r.Code != 1 || !strings.Contains(r.Stdout, "patronictl pause --wait") {
 			t.Errorf("apply: %s", r)
 		}
@@ -95,16 +95,16 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		c.Start("a")
 		c.CheckHealthy()
 		writer.end()
-		t.Logf("writes stood still for %s\n%s", writer.longestPause.Round(time.Millisecond), c.CtlOK("explain"))
+		t.Logf("writes paused for %s\n%s", writer.longestPause.Round(time.Millisecond), c.CtlOK("explain"))
 		writer.checkLedger(t, c, three.Nodes...)
 	})
-	c.Await("status names a load balancer with Patroni's documented check interval", func(s status.Status) error {
+	c.Await("the status warns about the load balancer's check interval", func(s status.Status) error {
 		if !strings.Contains(strings.Join(s.Warnings, "\n"), "checks only every 3s which node is the primary") {
 			return fmt.Errorf("warnings: %q", s.Warnings)
 		}
 		return nil
 	})
-	c.Part("Patroni has the servers back", func(t *testing.T) {
+	c.Part("the servers are released to Patroni", func(t *testing.T) {
 		writer.start(t, "SELECT")
 		primary, before := c.AwaitConverged().Primary, map[string]int{}
 		t.Log(c.CtlOK("release", "--to", "patroni", "--auto-approve"))
@@ -112,12 +112,12 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		for _, name := range three.Nodes {
 			before[name] = c.Postmaster(name)
 		}
-		if had := c.ReadData("b", "postgresql.conf.before-ram"); !strings.Contains(had, "overwritten by Patroni") {
-			t.Errorf("the postgresql.conf from before ram is not kept: %q", had)
+		if saved := c.ReadData("b", "postgresql.conf.before-ram"); !strings.Contains(saved, "overwritten by Patroni") {
+			t.Errorf("the original postgresql.conf was not saved: %q", saved)
 		}
 		names := watchSyncNames(t, c, primary)
-		patroni.AdoptServers(printed)
-		c.Until("Patroni acts", cluster.Timeout, func() bool { return !strings.Contains(patroni.Ctl(primary, "list"), "Maintenance") })
+		patroni.RunReleaseCommands(printed)
+		c.Until("Patroni has left maintenance mode", cluster.Timeout, func() bool { return !strings.Contains(patroni.Ctl(primary, "list"), "Maintenance") })
 		writer.end()
 		names.end(t)
 		writer.checkPause(t)
@@ -223,6 +223,6 @@ func (s *syncNames) end(t *testing.T) {
 		t.Error("synchronous_standby_names was never observed")
 	}
 	if without := s.seen[""]; without > 0 {
-		t.Errorf("commits waited for no standby for %s", without)
+		t.Errorf("synchronous_standby_names was empty for %s", without)
 	}
 }

@@ -25,7 +25,7 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 	c.AwaitFormed()
 	writer := writeTo(t, c, "a", "b")
 
-	c.Part("a repmgrd that is not paused is in the way", func(t *testing.T) {
+	c.Part("a repmgrd that is not paused blocks the adoption", func(t *testing.T) {
 		r := c.TryApply(spec)
 		pause := regexp.MustCompile(`repmgrd \(process ` + fmt.Sprint(repmgr.PID("a")) + `\).*: run (runuser .* service pause), and plan again`).FindStringSubmatch(strings.Join(strings.Fields(r.Stdout), " "))
 		if r.Code != 1 || pause == nil {
@@ -72,7 +72,7 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 		var acted int
 		const query = "SELECT count(*) FROM repmgr.events WHERE event LIKE '%promote%' OR event LIKE '%follow%'"
 		if err := c.ConnectTo("b", "repmgr").QueryRow(t.Context(), query).Scan(&acted); err != nil || acted > 0 {
-			t.Errorf("repmgr has acted %d times: %v", acted, err)
+			t.Errorf("repmgr recorded %d promote or follow events: %v", acted, err)
 		}
 	})
 }

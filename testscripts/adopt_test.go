@@ -28,7 +28,7 @@ type client struct {
 	stop     context.CancelFunc
 	ending   atomic.Bool // the next write is the last one
 	ended    sync.WaitGroup
-	// The following fields belong to the client until it has stopped.
+	// The following fields must not be read until the client has stopped.
 	acknowledged  int
 	interruptions int // the number of lost connections
 	longestPause  time.Duration
@@ -42,7 +42,7 @@ type client struct {
 const lineageQuery = `SELECT format('%s on timeline %s with statistics since %s', inet_server_addr(),
 	substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8), extract(epoch FROM stats_reset)) FROM pg_stat_bgwriter`
 
-func (w *client) noteLineage(ctx context.Context, conn *pgx.Conn) error {
+func (w *client) recordLineage(ctx context.Context, conn *pgx.Conn) error {
 	var lineage string
 	err := conn.QueryRow(ctx, lineageQuery).Scan(&lineage)
 	if err == nil {
@@ -51,7 +51,8 @@ func (w *client) noteLineage(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// standbyRejected matches what a standby logs if its primary is up but does not let it stream.
+// standbyRejected matches the message that a standby logs if its primary is running but rejects the replication
+// connection.
 var standbyRejected = regexp.MustCompile(
 	`could not connect to the primary server: .*(authentication failed|pg_hba\.conf)|could not start WAL streaming: .*does not exist`)
 
@@ -85,7 +86,7 @@ func conninfoOf(hosts, port string) string {
 	return fmt.Sprintf("host=%s port=%s user=app dbname=postgres target_session_attrs=read-write connect_timeout=2", hosts, port)
 }
 
-// start runs the statement first and then starts writing. Row numbers continue from any earlier run.
+// start executes the SQL statement first, and then starts writing. Row numbers continue from any earlier run.
 func (w *client) start(t testing.TB, first string) {
 	t.Helper()
 	ctx, stop := context.WithCancel(t.Context())
@@ -98,7 +99,7 @@ func (w *client) start(t testing.TB, first string) {
 	}
 	w.stop, w.interruptions, w.longestPause = stop, 0, 0
 	w.failures, w.lineages, w.rejections = nil, nil, rejectedStandbys(w.cluster, w.nodes...)
-	if err := w.noteLineage(ctx, conn); err != nil {
+	if err := w.recordLineage(ctx, conn); err != nil {
 		t.Fatal(err)
 	}
 	w.ending.Store(false)
@@ -115,14 +116,14 @@ func (w *client) write(ctx context.Context, conn *pgx.Conn) {
 			if err != nil {
 				continue
 			}
-			if w.noteLineage(ctx, next) != nil {
+			if w.recordLineage(ctx, next) != nil {
 				next.Close(ctx)
 				continue
 			}
 			conn = next
 			w.interruptions++
 		}
-		// A row whose acknowledgement was lost may be there already.
+		// A row whose acknowledgement was lost may already exist.
 		if _, err := conn.Exec(ctx, "INSERT INTO acknowledged VALUES ($1) ON CONFLICT DO NOTHING", w.acknowledged+1); err != nil {
 			if !conn.IsClosed() {
 				w.failures = append(w.failures, err)
@@ -215,7 +216,7 @@ func TestRunningServerIsAdopted(t *testing.T) {
 	if kept, err := os.ReadFile(filepath.Join(c.StateDir("a"), "before-ram", "postgresql.auto.conf")); err != nil || !strings.Contains(string(kept), "7MB") {
 		t.Errorf("the original configuration was not saved: %q, %v", kept, err)
 	}
-	c.Part("the advice to start the server without ram is gone", func(t *testing.T) {
+	c.Part("the plan no longer advises starting the server without ram", func(t *testing.T) {
 		c.CtlOK("pause")
 		c.PgCtl("a", "stop", "-w", "-m", "fast")
 		if plan := c.CtlOK("plan", c.SpecFile("a")); strings.Contains(plan, "as you did before") {
@@ -264,7 +265,7 @@ func TestExistingClusterIsAdopted(t *testing.T) {
 			t.Errorf("node %s was re-cloned: %v", name, err)
 		}
 	}
-	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'hand%'"); len(left) > 0 {
+	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'manual%'"); len(left) > 0 {
 		t.Errorf("the previous slots %s retain WAL", left)
 	}
 	c.Part("a failover works", func(t *testing.T) {
@@ -292,7 +293,7 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.Start("a")
 	c.AwaitFormed()
 	if plan := c.CtlOK("plan", c.SpecFile("a")); !strings.Contains(plan, "walreceiver (from a)") {
-		t.Errorf("no warning of the standby that is left out:\n%s", plan)
+		t.Errorf("no warning about the standby that is not in the spec:\n%s", plan)
 	}
 	c.Apply(first)
 	c.CheckHealthy()
@@ -333,7 +334,7 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	}
 	c.CheckMark("b")
 	c.CheckMark("c")
-	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'hand%'"); len(left) > 0 {
+	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'manual%'"); len(left) > 0 {
 		t.Errorf("the previous slots %s retain WAL", left)
 	}
 }

@@ -35,7 +35,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 			t.Errorf("%s has no link to README.md", alert[1])
 		}
 		if !strings.Contains(readExample(t, "alerts_test.yml"), `alertname="`+alert[1]+`"`) {
-			t.Errorf("alerts_test.yml does not have %s fire", alert[1])
+			t.Errorf("alerts_test.yml has no test for %s", alert[1])
 		}
 	}
 	if documented := strings.Count(runbook, "\n### "); len(alerts) == 0 || documented != len(alerts) {
@@ -47,7 +47,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 func TestAlertsAndDashboard(t *testing.T) {
 	t.Parallel()
 	cluster.NeedPrograms(t, "prometheus", "pgbouncer")
-	prometheusAccepts(t)
+	checkWithPromtool(t)
 	_, repository := emptyRepository(t)
 	s, r := backedUp(threeNodes, repositoryAt(repository)), newReceiver(t)
 	r.up = true
@@ -63,7 +63,7 @@ func TestAlertsAndDashboard(t *testing.T) {
 	backUp(c)
 	c.CtlOK("backup", "verify")
 	for _, node := range abc {
-		checkNames(t, c, node)
+		lintMetrics(t, c, node)
 	}
 
 	lost := c.AwaitConverged().Primary
@@ -101,8 +101,8 @@ func readExample(t *testing.T, name string) string {
 	return string(text)
 }
 
-// prometheusAccepts validates the example files with promtool, and checks that each alert fires.
-func prometheusAccepts(t *testing.T) {
+// checkWithPromtool validates the example files with promtool, and checks that each alert fires.
+func checkWithPromtool(t *testing.T) {
 	t.Helper()
 	for _, args := range [][]string{
 		{"promtool", "check", "config", monitoring + "prometheus.yml"},
@@ -115,8 +115,8 @@ func prometheusAccepts(t *testing.T) {
 	}
 }
 
-// checkNames lints a node's metrics with promtool. Only names inherited from other projects may be flagged.
-func checkNames(t *testing.T, c *cluster.Cluster, node string) {
+// lintMetrics lints a node's metrics with promtool. Only names inherited from other projects may be flagged.
+func lintMetrics(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	response, err := http.Get("http://" + c.Host(node) + ":9090/metrics")
 	if err != nil {

@@ -105,8 +105,8 @@ func declaredNames(declaration ast.Decl) []string {
 // inComment matches a qualified Go name in running text, and captures the package and the name.
 var inComment = regexp.MustCompile(`\b([a-z]+)\.([A-Z][A-Za-z0-9]*)\b`)
 
-// TestArchitectureOfComments fails if a comment mentions a qualified name that no longer exists.
-func TestArchitectureOfComments(t *testing.T) {
+// TestArchitectureNamesInCommentsExist fails if a comment mentions a qualified name that no longer exists.
+func TestArchitectureNamesInCommentsExist(t *testing.T) {
 	names := exportedNames(t)
 	packages := map[string]bool{}
 	for name := range names {

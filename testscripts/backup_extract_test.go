@@ -29,7 +29,7 @@ func extract(c *cluster.Cluster, flags ...string) state.Job {
 	return out.Job
 }
 
-func wantValue(t testing.TB, c *cluster.Cluster, query, want string) {
+func checkValue(t testing.TB, c *cluster.Cluster, query, want string) {
 	t.Helper()
 	if got := c.Query(primaryOf(c), query); !slices.Equal(got, []string{want}) {
 		t.Errorf("%s: got %q, want %q", query, got, want)
@@ -43,9 +43,9 @@ func extractsDroppedTable(t *testing.T, c *cluster.Cluster) {
 	at := c.Query(primary, "SELECT clock_timestamp()::text")[0]
 	c.Exec(primary, "DROP TABLE orders")
 	if job := extract(c, "--table", "orders", "--to-time", at); job.Node == primary || !strings.Contains(job.Result.Text, "100 rows") {
-		t.Errorf("the primary is %s, and the job %+v", primary, job)
+		t.Errorf("the primary is %s; unexpected job %+v", primary, job)
 	}
-	wantValue(t, c, "SELECT sum(n)::text FROM orders_restored", "5050")
+	checkValue(t, c, "SELECT sum(n)::text FROM orders_restored", "5050")
 	checkNoSiblingDirs(t, c)
 }
 
@@ -73,29 +73,29 @@ func TestExtraction(t *testing.T) {
 	backUp(c)
 	c.Exec(primary, "UPDATE accounts SET balance = 7 WHERE id = 1")
 
-	c.Part("to a time after the last commit, on the primary's host", func(t *testing.T) {
+	c.Part("a table is extracted at a time after the last commit, on the primary's host", func(t *testing.T) {
 		extract(c, "--table", "accounts", "--node", primary, "--to-time", c.Query(primary, "SELECT clock_timestamp()::text")[0])
-		wantValue(t, c, "SELECT count(*) || ' ' || sum(balance) FROM accounts_restored", "9000 7")
+		checkValue(t, c, "SELECT count(*) || ' ' || sum(balance) FROM accounts_restored", "9000 7")
 	})
-	c.Part("refusals", func(t *testing.T) {
+	c.Part("invalid requests are rejected", func(t *testing.T) {
 		command := []string{"backup", "extract", "--auto-approve", "--to-backup-end", "--table"}
 		c.CtlFails([]string{"accounts_restored already exists", "--as"}, append(command, "accounts")...)
 		c.CtlFails([]string{"did not exist"}, append(command, "acounts")...)
 		c.CtlFails([]string{"raise --disk-limit"}, append(command, "accounts", "--as", "x", "--disk-limit", "1MB")...)
 		c.CtlFails([]string{"--auto-approve"}, "backup", "extract", "--table", "history")
 	})
-	c.Part("only an admin gets a dump, once", func(t *testing.T) { downloadsDump(t, c) })
-	c.Part("continues after ramd is killed", func(t *testing.T) {
+	c.Part("only an admin can download a dump, and only once", func(t *testing.T) { downloadsDump(t, c) })
+	c.Part("the job continues after ramd is killed", func(t *testing.T) {
 		job, release := blockedExtraction(c, "CREATE SCHEMA back", "--schema", "public", "--as", "back")
 		c.Kill9(job.Node)
 		release()
 		c.Start(job.Node)
-		if job = jobEnded(c); job.State != state.JobDone {
+		if job = awaitJob(c); job.State != state.JobDone {
 			t.Errorf("job %+v", job)
 		}
-		wantValue(t, c, "SELECT count(*)::text FROM back.accounts", "9000")
+		checkValue(t, c, "SELECT count(*)::text FROM back.accounts", "9000")
 	})
-	c.Part("a killed and canceled job leaves nothing", func(t *testing.T) {
+	c.Part("a killed and canceled job leaves no files or databases", func(t *testing.T) {
 		c.AwaitConverged()
 		job, release := blockedExtraction(c, "ALTER DATABASE spare RENAME TO back", "--database", "postgres", "--as", "back", "--trust-owners")
 		c.Kill9(job.Node)
@@ -106,7 +106,7 @@ func TestExtraction(t *testing.T) {
 			return r.Code == 0 || strings.Contains(r.Stderr, "no such job is in progress")
 		})
 		c.Start(job.Node)
-		if job = jobEnded(c); job.State == state.JobDone {
+		if job = awaitJob(c); job.State == state.JobDone {
 			t.Errorf("job %+v", job)
 		}
 		c.Until("the scratch directory and the incomplete database are removed", 2*time.Minute, func() bool {
@@ -114,7 +114,7 @@ func TestExtraction(t *testing.T) {
 				len(c.Query(primary, "SELECT datname::text FROM pg_database WHERE datname ~ '^(back|ram_extract)'")) == 0
 		})
 	})
-	c.Part("a database", func(t *testing.T) {
+	c.Part("a whole database is extracted", func(t *testing.T) {
 		c.AwaitConverged()
 		extract(c, "--database", "postgres", "--trust-owners")
 		var rows int
@@ -129,7 +129,7 @@ func downloadsDump(t *testing.T, c *cluster.Cluster) {
 	dir := t.TempDir()
 	job := extract(c, "--table", "accounts", "--file", filepath.Join(dir, "first"), "--detach")
 	id := strconv.FormatUint(job.ID, 10)
-	jobEnded(c)
+	awaitJob(c)
 	var created struct{ Token string }
 	c.CtlJSON(&created, "token", "create", "night-shift", "--role", "operator")
 	if r := c.CtlAs(created.Token, "backup", "download", id, filepath.Join(dir, "first")); r.Code == 0 || !strings.Contains(r.Stderr, "admin") {
@@ -201,7 +201,7 @@ func BenchmarkExtract(b *testing.B) {
 		c.Exec("a", "UPDATE orders SET note = 'paid' WHERE n <= 100")
 		at := c.Query("a", "SELECT clock_timestamp()::text")[0]
 		c.Exec("a", "DROP TABLE orders")
-		archived(c)
+		archiveWAL(c)
 		download := func(args ...string) (megabytes float64) {
 			before := sent.Load()
 			if r := c.CtlFor(time.Hour, args...); r.Code != 0 {
@@ -210,7 +210,7 @@ func BenchmarkExtract(b *testing.B) {
 			return float64(sent.Load()-before) / 1e6
 		}
 		part := download("backup", "extract", "--table", "orders", "--to-time", at, "--auto-approve")
-		wantValue(b, c, "SELECT count(*) || ' ' || count(*) FILTER (WHERE note = 'paid') FROM orders_restored", "50000 100")
+		checkValue(b, c, "SELECT count(*) || ' ' || count(*) FILTER (WHERE note = 'paid') FROM orders_restored", "50000 100")
 		full := download("backup", "verify")
 		wal := writeWAL(c)
 		withWAL := download("backup", "extract", "--table", "orders_restored", "--auto-approve")
@@ -229,7 +229,7 @@ func writeWAL(c *cluster.Cluster) float64 {
 	for unit := range 5 {
 		c.Exec("a", "UPDATE accounts SET abalance = 1 WHERE aid > $1::int * 100000 AND aid <= ($1 + 1) * 100000", unit)
 	}
-	archived(c)
+	archiveWAL(c)
 	var plan struct {
 		WAL pg.Bytes `json:"download_wal"`
 	}

@@ -14,16 +14,16 @@ import (
 func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 	t.Parallel()
 	dir, url := emptyRepository(t)
-	reported := newReceiver(t)
+	receiver := newReceiver(t)
 	s := backedUp(threeNodes, repositoryAt(url))
-	s.Cluster += reported.block()
+	s.Cluster += receiver.block()
 	c := applied(t, withFailover(s))
 	fill(c, primaryOf(c), 1)
 	first := backUp(c)
 	c.Part("a standby fetches the WAL that it needs for consistency from the archive", func(t *testing.T) {
 		becomesConsistentFromArchive(t, c)
 	})
-	var inBetween map[string]string
+	var atTarget map[string]string
 	var target string
 
 	for round := range 2 {
@@ -39,7 +39,7 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 				c.KillTree(lost)
 				w.end()
 			})
-			c.Await("another primary", func(now status.Status) error {
+			c.Await("another node is the primary", func(now status.Status) error {
 				if now.Primary == "" || now.Primary == lost || now.Term <= s.Term {
 					return fmt.Errorf("the primary is %q", now.Primary)
 				}
@@ -48,28 +48,28 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 			c.Start(lost)
 			c.CheckHealthy()
 			if round == 0 {
-				checkNotified(t, c, reported, seq)
+				checkNotified(t, c, receiver, seq)
 				c.CheckHealthy()
-				checkNotifiedWithoutQuorum(t, c, reported)
+				checkNotifiedWithoutQuorum(t, c, receiver)
 				c.CheckHealthy()
 			}
 			primary := primaryOf(c)
 			one := mark(t, c, primary, fmt.Sprint("after ", round))
-			inBetween = c.Contents(primary)
+			atTarget = c.Contents(primary)
 			target = between(one, mark(t, c, primary, fmt.Sprint("later ", round)))
 		})
 	}
-	c.Part("recovery reaches to the last timeline", func(t *testing.T) {
-		archived(c)
+	c.Part("the recovery range extends to the last timeline", func(t *testing.T) {
+		archiveWAL(c)
 		s := c.AwaitConverged()
 		detail := backupOf(c, first)
-		if r := detail.Reach; r == nil || r.Gap != "" || r.Timeline != s.Timeline || detail.Timeline >= s.Timeline {
-			t.Errorf("the reach of the backup of timeline %d is %+v, the cluster is on timeline %d", detail.Timeline, r, s.Timeline)
+		if r := detail.Range; r == nil || r.Gap != "" || r.Timeline != s.Timeline || detail.Timeline >= s.Timeline {
+			t.Errorf("the recovery range of the backup of timeline %d is %+v, the cluster is on timeline %d", detail.Timeline, r, s.Timeline)
 		}
 	})
-	c.Part("the cluster goes back to a time after the failovers, from the backup of before them", func(t *testing.T) {
+	c.Part("a backup from before the failovers is restored to a time after them", func(t *testing.T) {
 		restore(t, c, "--to-time", target)
-		holds(t, c, inBetween)
+		checkContents(t, c, atTarget)
 	})
 	c.Part("a standby is backed up while the first checkpoint after a failover takes minutes", func(t *testing.T) {
 		c.Exec(primaryOf(c), "UPDATE accounts SET balance = balance + 1") // so that the checkpoint has much to write
@@ -111,7 +111,7 @@ func becomesConsistentFromArchive(t *testing.T, c *cluster.Cluster) {
 	needed := primary.Query("SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
 	for range 3 {
 		c.Write()
-		archived(c)
+		archiveWAL(c)
 	}
 	c.AwaitConverged()
 	c.KillTree(standby)

@@ -104,13 +104,13 @@ func (f forger) copy(from *blocks.Backup, to *blocks.Writer, file blocks.File) e
 // forgedBackupsAreRejected publishes forged backups in the encrypted repository of a single-node cluster.
 func forgedBackupsAreRejected(c *cluster.Cluster, url, key string) func(t *testing.T) {
 	return func(t *testing.T) {
-		roots := filepath.Join(c.Dir("a"), "system")
-		if err := os.Mkdir(roots, 0o755); err != nil {
+		rootOwned := filepath.Join(c.Dir("a"), "system")
+		if err := os.Mkdir(rootOwned, 0o755); err != nil {
 			t.Fatal(err)
 		}
 		want := c.Contents("a")
 		authentic := backUp(c)
-		forged := newForger(t, url, key).publish(authentic, "nightly", filepath.Join(roots, "cron.service.d"), "10-own.conf")
+		forged := newForger(t, url, key).publish(authentic, "nightly", filepath.Join(rootOwned, "cron.service.d"), "10-own.conf")
 
 		if text := c.CtlOK("backup", "list"); !lineWith(text, []string{forged, "NOT AUTHENTIC"}) || lineWith(text, []string{authentic, "NOT AUTHENTIC"}) {
 			t.Errorf("ramctrl backup list:\n%s", text)
@@ -130,15 +130,15 @@ func forgedBackupsAreRejected(c *cluster.Cluster, url, key string) func(t *testi
 			f.write(name, []byte("forged"))
 		}
 		restore(t, c)
-		holds(t, c, want)
+		checkContents(t, c, want)
 		if replaced, err := f.to.List(t.Context(), "refused/wal/"); err != nil || len(replaced) == 0 {
-			t.Errorf("the archiver has replaced %v, %v", replaced, err)
+			t.Errorf("the archiver did not replace a forged segment: %v, %v", replaced, err)
 		}
 		if !strings.Contains(c.Log("a"), authentic) {
 			t.Errorf("%s was not restored", authentic)
 		}
-		if made, err := os.ReadDir(roots); err != nil || len(made) > 0 {
-			t.Errorf("the forged backup has made %v, %v", made, err)
+		if created, err := os.ReadDir(rootOwned); err != nil || len(created) > 0 {
+			t.Errorf("restoring the forged backup created %v, %v", created, err)
 		}
 		other := backUp(c, "--name", "other")
 		if text := c.CtlOK("status"); !lineWith(text, []string{"not authentic", "ramctrl backup list"}) {
@@ -153,17 +153,17 @@ func forgedBackupsAreRejected(c *cluster.Cluster, url, key string) func(t *testi
 func forgedBackupIsNotRoot(c *cluster.Cluster, url string) func(t *testing.T) {
 	return func(t *testing.T) {
 		if os.Geteuid() != 0 {
-			t.Skip("ramd has no rights of root's")
+			t.Skip("needs root")
 		}
-		roots := filepath.Join(c.Dir("a"), "services")
-		if err := os.Mkdir(roots, 0o755); err != nil {
+		rootOwned := filepath.Join(c.Dir("a"), "services")
+		if err := os.Mkdir(rootOwned, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		forged := newForger(t, url, "").publish(backUp(c), "nightly", filepath.Join(roots, "cron.service.d"), "PG_15_202209061/10-own.conf")
+		forged := newForger(t, url, "").publish(backUp(c), "nightly", filepath.Join(rootOwned, "cron.service.d"), "PG_15_202209061/10-own.conf")
 		c.CtlOK("reinit", "b", "--from", "backup", "--auto-approve", "--detach")
-		c.AwaitLog("b", "'"+filepath.Join(roots, "cron.service.d")+"'")
-		if made, err := os.ReadDir(roots); err != nil || len(made) > 0 {
-			t.Errorf("the forged backup has made %v, %v", made, err)
+		c.AwaitLog("b", "'"+filepath.Join(rootOwned, "cron.service.d")+"'")
+		if created, err := os.ReadDir(rootOwned); err != nil || len(created) > 0 {
+			t.Errorf("restoring the forged backup created %v, %v", created, err)
 		}
 		c.CtlOK("backup", "delete", forged, "--auto-approve")
 		c.CheckHealthy()

@@ -18,14 +18,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// ofJob matches the agent's log line for the start of a job, and captures the node.
-func ofJob(kind state.JobKind) *regexp.Regexp {
+// jobStartPattern matches the agent's log line for the start of a job, and captures the node.
+func jobStartPattern(kind state.JobKind) *regexp.Regexp {
 	return regexp.MustCompile(`"node":"(\w+)","component":"agent","job":\d+,"kind":"` + string(kind) + `","what"`)
 }
 
-// jobEnded waits for the current job to finish, and returns it. It queries the leader, because a node that has just
+// awaitJob waits for the current job to finish, and returns it. It queries the leader, because a node that has just
 // lost its leader may not have received the job.
-func jobEnded(c *cluster.Cluster) (job state.Job) {
+func awaitJob(c *cluster.Cluster) (job state.Job) {
 	c.Await("the job ends", func(status.Status) error {
 		jobs := c.Jobs()
 		if job = jobs[len(jobs)-1]; job.State == state.JobRunning {
@@ -40,7 +40,7 @@ func jobEnded(c *cluster.Cluster) (job state.Job) {
 func sleepRandomly(t *testing.T, limit time.Duration) {
 	t.Helper()
 	delay := rand.N(limit)
-	t.Logf("striking after %s", delay)
+	t.Logf("injecting the fault after %s", delay)
 	time.Sleep(delay)
 }
 
@@ -49,22 +49,22 @@ func interruptJob(t *testing.T, c *cluster.Cluster, s killFault, kind state.JobK
 	t.Helper()
 	logs, before := c.MarkLogs(), len(backups(c))
 	c.CtlOK(append(append([]string{"backup"}, command...), "--detach")...)
-	node, _ := c.Logged(logs, ofJob(kind))
+	node, _ := c.Logged(logs, jobStartPattern(kind))
 	sleepRandomly(t, time.Second)
 	s.kill(c, node)
-	job := jobEnded(c)
+	job := awaitJob(c)
 	c.CheckHealthy()
 	got := len(backups(c)) - before
 	switch {
 	case job.State == state.JobDone && (kind != state.JobBackup || got == 1):
 	case job.State == state.JobFailed && job.Error != "" && got == 0:
 	default:
-		t.Errorf("after the strike %d more backups are seen, and the job is %+v", got, job)
+		t.Errorf("after the fault %d more backups are listed, and the job is %+v", got, job)
 	}
 	for _, name := range c.Running() {
 		for _, p := range c.Processes(name) {
 			if strings.Contains(p.Command, c.DataDir(name)+".ram-") {
-				t.Errorf("a process is left on node %s: %s", name, p)
+				t.Errorf("a process remains on node %s: %s", name, p)
 			}
 		}
 	}
@@ -73,9 +73,9 @@ func interruptJob(t *testing.T, c *cluster.Cluster, s killFault, kind state.JobK
 // checkRepositoryClean checks that a repository contains the listed backups and no remains of others.
 func checkRepositoryClean(t *testing.T, c *cluster.Cluster, dir string) {
 	t.Helper()
-	var seen, there []string
+	var listed, inRepository []string
 	for _, b := range backups(c) {
-		seen = append(seen, b.ID)
+		listed = append(listed, b.ID)
 		c.CtlOK("backup", "verify", b.ID, "--quick")
 	}
 	entries, err := os.ReadDir(filepath.Join(dir, "backups"))
@@ -83,10 +83,10 @@ func checkRepositoryClean(t *testing.T, c *cluster.Cluster, dir string) {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		there = append(there, e.Name())
+		inRepository = append(inRepository, e.Name())
 	}
-	slices.Sort(seen)
-	if diff := cmp.Diff(seen, there); diff != "" {
+	slices.Sort(listed)
+	if diff := cmp.Diff(listed, inRepository); diff != "" {
 		t.Errorf("backups (-listed +stored):\n%s", diff)
 	}
 }
@@ -102,19 +102,19 @@ func TestBackupsSurviveKills(t *testing.T) {
 	first := backUp(c, "--name", "first")
 
 	// Run a subset of the faults by default, and all of them repeatedly if RAM_TEST_SEEDS is set.
-	backupStrikes, proofStrikes := []killFault{killFaults[0], killFaults[2]}, []killFault{killFaults[1]}
+	backupFaults, verifyFaults := []killFault{killFaults[0], killFaults[2]}, []killFault{killFaults[1]}
 	if os.Getenv("RAM_TEST_SEEDS") != "" {
-		backupStrikes, proofStrikes = killFaults, killFaults
+		backupFaults, verifyFaults = killFaults, killFaults
 	}
 	for range seeds() {
-		for _, s := range backupStrikes {
-			c.Part("a backup, and "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobBackup, "create") })
+		for _, s := range backupFaults {
+			c.Part("a backup survives the kill of "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobBackup, "create") })
 		}
-		for _, s := range proofStrikes {
-			c.Part("a proof, and "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobVerify, "verify", first) })
+		for _, s := range verifyFaults {
+			c.Part("a verification survives the kill of "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobVerify, "verify", first) })
 		}
 	}
-	c.Part("a backup that is canceled is never seen", func(t *testing.T) {
+	c.Part("a canceled backup is not listed", func(t *testing.T) {
 		var before int
 		canceled := false
 		for n := 0; !canceled; n++ { // if the backup finished too soon, retry with more data
@@ -122,18 +122,18 @@ func TestBackupsSurviveKills(t *testing.T) {
 			logs := c.MarkLogs()
 			before = len(backups(c))
 			c.CtlOK("backup", "create", "--detach")
-			c.Logged(logs, ofJob(state.JobBackup))
+			c.Logged(logs, jobStartPattern(state.JobBackup))
 			second := c.Ctl("backup", "create")
 			canceled = c.Ctl("backup", "cancel").Code == 0
 			if canceled && (second.Code == 0 || !strings.Contains(second.Stderr, "is in progress") || !strings.Contains(second.Stderr, "ramctrl backup cancel")) {
 				t.Errorf("a second backup: %s", second)
 			}
 		}
-		if job := jobEnded(c); job.State != state.JobCanceled || len(backups(c)) != before {
-			t.Errorf("job %+v; %d backups, were %d", job, len(backups(c)), before)
+		if job := awaitJob(c); job.State != state.JobCanceled || len(backups(c)) != before {
+			t.Errorf("job %+v; %d backups, want %d", job, len(backups(c)), before)
 		}
 	})
-	c.Part("nothing of all that is left", func(t *testing.T) {
+	c.Part("the interrupted jobs leave no files", func(t *testing.T) {
 		c.CtlOK("backup", "verify", backUp(c))
 		checkRepositoryClean(t, c, dir)
 		checkNoSiblingDirs(t, c)
@@ -146,20 +146,20 @@ func TestBackupsSurviveKills(t *testing.T) {
 		c.CtlFails([]string{"(restore) is in progress", "operation cancel"}, "backup", "restore", "--auto-approve")
 		c.CtlFails([]string{"(restore) is in progress"}, "backup", "create")
 		for _, s := range []killFault{killFaults[0], killFaults[2]} {
-			node, _ := c.Logged(logs, ofAgent("restore"))
+			node, _ := c.Logged(logs, actionPattern("restore"))
 			sleepRandomly(t, time.Second/2)
 			logs = c.MarkLogs()
 			s.kill(c, node)
 		}
-		isRestored(t, c, before)
-		holds(t, c, want)
+		checkRestored(t, c, before)
+		checkContents(t, c, want)
 	})
 	c.Part("a canceled restore returns to the previous data", func(t *testing.T) {
-		was := c.Contents(primaryOf(c))
+		want := c.Contents(primaryOf(c))
 		logs := c.MarkLogs()
 		c.CtlOK("backup", "restore", "--to-backup-end", "--backup", first, "--auto-approve", "--detach")
-		c.Logged(logs, ofAgent("restore"))
+		c.Logged(logs, actionPattern("restore"))
 		c.CtlOK("backup", "restore", "--abort", "--auto-approve")
-		holds(t, c, was)
+		checkContents(t, c, want)
 	})
 }

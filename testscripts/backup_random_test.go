@@ -174,7 +174,7 @@ func (h *backupHistory) change() {
 		}
 		h.serial++
 		some := fmt.Sprintf("id %% 401 = %d", h.random.IntN(401))
-		// COPY extends a table by many pages at once, and leaves the last ones empty.
+		// COPY extends a table by many pages at a time, and leaves the last ones empty.
 		extend := fmt.Sprintf("COPY @ (id) FROM PROGRAM 'seq %d %d'", h.serial*1e6, h.serial*1e6+500+h.random.IntN(1500))
 		const lastThird = "DELETE FROM @ WHERE (ctid::text::point)[0] > pg_relation_size('@') / 8192 * 2 / 3"
 		script := pick(h.random,
@@ -241,7 +241,7 @@ func (h *backupHistory) backUp() {
 	r := done.Job.Result
 	h.t.Logf("backup from %s (primary %s): %s %s", from, primary, r.Text, r.Warning)
 	if strings.Contains(r.Warning, take.ErrStale.Error()) {
-		h.t.Errorf("only the sample has prevented a wrong backup: %s", r.Warning)
+		h.t.Errorf("the backup was correct only because the sample check detected stale blocks: %s", r.Warning)
 	}
 	h.digests[r.Backup] = digest
 	h.methods[r.Method]++

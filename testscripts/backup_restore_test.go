@@ -17,11 +17,11 @@ import (
 
 // history describes the contents of a cluster's repository.
 type history struct {
-	backup string // ID
-	left   string // the ID of a backup on a timeline that a restore abandoned
-	// inBetween is the database contents at the time target, and last at the end of the archive.
-	target          string
-	inBetween, last map[string]string
+	backup    string // ID
+	abandoned string // the ID of a backup on a timeline that a restore abandoned
+	// atTarget is the database contents at the time target, and last at the end of the archive.
+	target         string
+	atTarget, last map[string]string
 }
 
 func TestBackupAndRestore(t *testing.T) {
@@ -30,15 +30,15 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	t.Parallel()
 	dir, url := emptyRepository(t)
-	var was history
+	var h history
 	for _, part := range []struct {
 		name string
 		do   func(t *testing.T)
 	}{
-		{"of a running cluster", func(t *testing.T) { was = backUpAndRestore(t, dir, url) }},
-		{"as a new cluster that only reads the repository", func(t *testing.T) { restoreElsewhere(t, dir, url, was) }},
-		{"as a new cluster to a time that has not come", func(t *testing.T) { restoreTooLate(t, url) }},
-		{"as a new cluster that continues in the repository", func(t *testing.T) { restoreInPlace(t, dir, url, was) }},
+		{"of a running cluster", func(t *testing.T) { h = backUpAndRestore(t, dir, url) }},
+		{"as a new cluster that only reads the repository", func(t *testing.T) { restoreElsewhere(t, dir, url, h) }},
+		{"as a new cluster to a time in the future", func(t *testing.T) { restoreToFutureTime(t, url) }},
+		{"as a new cluster that continues in the repository", func(t *testing.T) { restoreInPlace(t, dir, url, h) }},
 	} {
 		if !t.Run(part.name, part.do) {
 			return // later parts depend on this one
@@ -46,31 +46,31 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 }
 
-func backUpAndRestore(t *testing.T, dir, url string) (was history) {
+func backUpAndRestore(t *testing.T, dir, url string) (h history) {
 	t.Helper()
 	c := applied(t, withFailover(backedUp(threeNodes, repositoryAt(url))))
-	home := primaryOf(c)
-	fill(c, home, 4)
+	primary := primaryOf(c)
+	fill(c, primary, 4)
 
 	c.Part("a backup is taken from a standby while the primary is written to", func(t *testing.T) {
-		w := startWriter(t, c, home)
-		was.backup = backUp(c)
+		w := startWriter(t, c, primary)
+		h.backup = backUp(c)
 		if n := w.end(); n == 0 {
-			t.Error("nothing was written meanwhile")
+			t.Error("nothing was written during the backup")
 		}
 		list := backups(c)
-		if len(list) != 1 || list[0].ID != was.backup || list[0].Role != "standby" || !strings.HasSuffix(was.backup, "-nightly") {
+		if len(list) != 1 || list[0].ID != h.backup || list[0].Role != "standby" || !strings.HasSuffix(h.backup, "-nightly") {
 			t.Fatalf("backups: %+v", list)
 		}
 		s := c.AwaitConverged()
-		if b := s.Backups; b == nil || b.Last == nil || b.Last.ID != was.backup || b.Count != 1 || b.Job != nil || !b.LastVerified.IsZero() {
+		if b := s.Backups; b == nil || b.Last == nil || b.Last.ID != h.backup || b.Count != 1 || b.Job != nil || !b.LastVerified.IsZero() {
 			t.Errorf("unexpected status %+v", b)
 		}
 	})
 	c.Part("the backup is verified", func(t *testing.T) {
-		c.CtlOK("backup", "verify", was.backup)
-		detail := backupOf(c, was.backup)
-		if p := detail.Proof; p == nil || !p.OK || p.Pages == 0 || p.LSN < detail.StopLSN {
+		c.CtlOK("backup", "verify", h.backup)
+		detail := backupOf(c, h.backup)
+		if p := detail.Verification; p == nil || !p.OK || p.Pages == 0 || p.LSN < detail.StopLSN {
 			t.Errorf("verification %+v of %+v", p, detail)
 		}
 		if s, _ := c.Status(); s.Backups.LastVerified.IsZero() {
@@ -79,61 +79,61 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 		checkNoSiblingDirs(t, c)
 	})
 	c.Part("unreachable targets are rejected before anything changes", func(t *testing.T) {
-		rejectsUnreachable(t, c, was.backup)
+		rejectsUnreachable(t, c, h.backup)
 	})
-	c.Part("the whole cluster goes back to between two transactions", func(t *testing.T) {
-		w := startWriter(t, c, home)
+	c.Part("the whole cluster is restored to a time between two transactions", func(t *testing.T) {
+		w := startWriter(t, c, primary)
 		c.CtlOK("backup", "point", "half-way")
 		w.end()
-		one := mark(t, c, home, "one")
-		was.inBetween = c.Contents(home)
-		was.target = between(one, mark(t, c, home, "two"))
-		w = startWriter(t, c, home)
-		archived(c)
+		one := mark(t, c, primary, "one")
+		h.atTarget = c.Contents(primary)
+		h.target = between(one, mark(t, c, primary, "two"))
+		w = startWriter(t, c, primary)
+		archiveWAL(c)
 		w.end()
-		was.left = backUp(c)
+		h.abandoned = backUp(c)
 		replaced := secretsOf(t, c)
 		c.CtlOK("secrets", "rotate", "--auto-approve")
-		restore(t, c, "--to-time", was.target)
-		holds(t, c, was.inBetween)
-		if valid := replaced.opens(t, c); len(valid) > 0 {
-			t.Errorf("the restore has brought back, of the replaced secrets: %q", valid)
+		restore(t, c, "--to-time", h.target)
+		checkContents(t, c, h.atTarget)
+		if valid := replaced.accepted(t, c); len(valid) > 0 {
+			t.Errorf("these replaced secrets are valid again after the restore: %q", valid)
 		}
-		if valid := secretsOf(t, c).opens(t, c); len(valid) != 5 {
-			t.Errorf("of the present secrets, only these are valid: %q", valid)
+		if valid := secretsOf(t, c).accepted(t, c); len(valid) != 5 {
+			t.Errorf("only these current secrets are valid: %q", valid)
 		}
 		for _, b := range backups(c) {
-			if b.OnAbandonedTimeline != (b.ID == was.left) {
-				t.Errorf("backup %s is left behind: %t", b.ID, b.OnAbandonedTimeline)
+			if b.OnAbandonedTimeline != (b.ID == h.abandoned) {
+				t.Errorf("backup %s has OnAbandonedTimeline = %t", b.ID, b.OnAbandonedTimeline)
 			}
 		}
-		if latest := backupOf(c, "latest").ID; latest != was.backup {
-			t.Errorf("the latest backup is %s, want %s", latest, was.backup)
+		if latest := backupOf(c, "latest").ID; latest != h.backup {
+			t.Errorf("the latest backup is %s, want %s", latest, h.backup)
 		}
-		if s, _ := c.Status(); s.Backups.Last.ID != was.backup {
-			t.Errorf("the last backup in the status is %s, want %s", s.Backups.Last.ID, was.backup)
+		if s, _ := c.Status(); s.Backups.Last.ID != h.backup {
+			t.Errorf("the last backup in the status is %s, want %s", s.Backups.Last.ID, h.backup)
 		}
-		if kept := c.SiblingDirs(home); len(kept) != 1 || !strings.HasPrefix(kept[0], ".ram-removed-") {
-			t.Errorf("next to the data directory is %q, want the previous directory", kept)
+		if kept := c.SiblingDirs(primary); len(kept) != 1 || !strings.HasPrefix(kept[0], ".ram-removed-") {
+			t.Errorf("the siblings of the data directory are %q, want the previous directory", kept)
 		}
 	})
-	c.Part("and to a point on the new timeline, on another node", func(t *testing.T) {
-		fore := primaryOf(c)
+	c.Part("the cluster is restored to a restore point on the new timeline, on another node", func(t *testing.T) {
+		primary := primaryOf(c)
 		c.CtlOK("backup", "point", "after-all") // the latest restore point with this name wins
-		mark(t, c, fore, "three")
-		atPoint := c.Contents(fore)
+		mark(t, c, primary, "three")
+		atPoint := c.Contents(primary)
 		c.CtlOK("backup", "point", "after-all")
-		c.Exec(fore, "DELETE FROM marks WHERE name = 'one'")
-		c.Exec(fore, "DELETE FROM accounts")
-		to := others(threeNodes.Nodes, fore)[0]
-		before := len(keptData(t, c, fore))
+		c.Exec(primary, "DELETE FROM marks WHERE name = 'one'")
+		c.Exec(primary, "DELETE FROM accounts")
+		to := others(threeNodes.Nodes, primary)[0]
+		before := len(keptData(t, c, primary))
 		restore(t, c, "--to-point", "after-all", "--node", to)
 		if now := primaryOf(c); now != to {
 			t.Errorf("the primary is %s, want %s", now, to)
 		}
-		holds(t, c, atPoint)
-		if kept := len(keptData(t, c, fore)); kept != before+1 {
-			t.Errorf("the old primary %s keeps %d data directories, want one more than %d", fore, kept, before)
+		checkContents(t, c, atPoint)
+		if kept := len(keptData(t, c, primary)); kept != before+1 {
+			t.Errorf("the old primary %s keeps %d data directories, want one more than %d", primary, kept, before)
 		}
 	})
 	c.Part("ramd and PostgreSQL keep working without the files in run/ until they are re-created", func(t *testing.T) {
@@ -156,7 +156,7 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 			c.Start(node)
 			c.CheckHealthy()
 		}
-		archived(c)
+		archiveWAL(c)
 		if diff := cmp.Diff(started, c.StartedAt(threeNodes.Nodes...)); diff != "" {
 			t.Errorf("servers were restarted (-before +after):\n%s", diff)
 		}
@@ -185,19 +185,19 @@ func backUpAndRestore(t *testing.T, dir, url string) (was history) {
 			t.Errorf("contents (-primary +%s):\n%s", node, diff)
 		}
 	})
-	c.Part("a standby whose WAL the primary has no more catches up from the archive", func(t *testing.T) {
+	c.Part("a standby catches up from the archive after the primary has removed its WAL", func(t *testing.T) {
 		catchesUpFromArchive(t, c)
 	})
-	was.last = c.Contents(primaryOf(c))
-	archived(c)
-	return was
+	h.last = c.Contents(primaryOf(c))
+	archiveWAL(c)
+	return h
 }
 
 func checkNoSiblingDirs(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	for _, node := range c.Running() {
 		if left := c.SiblingDirs(node); len(left) > 0 {
-			t.Errorf("next to the data directory of node %s is %q", node, left)
+			t.Errorf("the data directory of node %s has the siblings %q", node, left)
 		}
 	}
 }
@@ -273,8 +273,8 @@ func ownerOf(t *testing.T, dir string) string {
 	return string(text)
 }
 
-// begun returns a new cluster to which nothing has been written.
-func begun(t *testing.T, s cluster.Spec) *cluster.Cluster {
+// newEmptyCluster returns a new cluster to which nothing has been written.
+func newEmptyCluster(t *testing.T, s cluster.Spec) *cluster.Cluster {
 	t.Helper()
 	c := cluster.New(t, s.String())
 	c.Start(s.Nodes...)
@@ -283,7 +283,7 @@ func begun(t *testing.T, s cluster.Spec) *cluster.Cluster {
 }
 
 // restoredFrom returns a single-node spec that bootstraps from another cluster's repository and archives to its own.
-func restoredFrom(own, theirs, targetTime string) cluster.Spec {
+func restoredFrom(own, source, targetTime string) cluster.Spec {
 	return backedUp(alone, repositoryAt(own)+fmt.Sprintf(`
 repository "theirs" {
   url = %q
@@ -294,19 +294,19 @@ bootstrap {
     target_time = %q
   }
 }
-`, theirs, targetTime))
+`, source, targetTime))
 }
 
 // restoreElsewhere creates a cluster with its own archive from another cluster's repository.
-func restoreElsewhere(t *testing.T, dir, url string, was history) {
+func restoreElsewhere(t *testing.T, dir, url string, h history) {
 	t.Helper()
 	owner := ownerOf(t, dir)
 	_, own := emptyRepository(t)
-	spec := restoredFrom(own, url, was.target)
-	c := begun(t, spec)
-	holds(t, c, was.inBetween)
+	spec := restoredFrom(own, url, h.target)
+	c := newEmptyCluster(t, spec)
+	checkContents(t, c, h.atTarget)
 	c.Part("the new cluster archives and backs up to its own repository", func(t *testing.T) {
-		archived(c)
+		archiveWAL(c)
 		id := backUp(c, "--repository", "main")
 		c.CtlOK("backup", "verify", id, "--repository", "main")
 	})
@@ -327,12 +327,12 @@ func restoreElsewhere(t *testing.T, dir, url string, was history) {
 		c.Write() // writes still succeed
 	})
 	if now := ownerOf(t, dir); now != owner {
-		t.Errorf("the other's repository has another owner:\n%s", now)
+		t.Errorf("the owner of the source repository has changed:\n%s", now)
 	}
 }
 
-// restoreTooLate checks that the backup is fetched once, not on every retry.
-func restoreTooLate(t *testing.T, url string) {
+// restoreToFutureTime checks that the backup is fetched once, not on every retry.
+func restoreToFutureTime(t *testing.T, url string) {
 	t.Helper()
 	_, own := emptyRepository(t)
 	spec := restoredFrom(own, url, "2099-01-01T00:00:00Z")
@@ -350,27 +350,27 @@ func restoreTooLate(t *testing.T, url string) {
 }
 
 // restoreInPlace creates a cluster from the end of a lost cluster's archive, and continues in the same repository.
-func restoreInPlace(t *testing.T, dir, url string, was history) {
+func restoreInPlace(t *testing.T, dir, url string, h history) {
 	t.Helper()
 	owner := ownerOf(t, dir)
-	c := begun(t, backedUp(alone, repositoryAt(url)+"bootstrap {\n  restore {\n    repository = \"main\"\n  }\n}\n"))
-	holds(t, c, was.last)
+	c := newEmptyCluster(t, backedUp(alone, repositoryAt(url)+"bootstrap {\n  restore {\n    repository = \"main\"\n  }\n}\n"))
+	checkContents(t, c, h.last)
 	c.CtlFails([]string{"belongs to another cluster", "ramctrl backup claim"}, "backup", "create")
 	c.CtlOK("backup", "claim", "--auto-approve")
-	archived(c)
+	archiveWAL(c)
 	second := backUp(c)
 	var ids []string
 	for _, b := range backups(c) {
 		ids = append(ids, b.ID)
 	}
-	if diff := cmp.Diff([]string{was.backup, was.left, second}, ids); diff != "" {
+	if diff := cmp.Diff([]string{h.backup, h.abandoned, second}, ids); diff != "" {
 		t.Errorf("backups (-want +got):\n%s", diff)
 	}
 	if now := ownerOf(t, dir); now == owner {
-		t.Error("the repository has the owner of before")
+		t.Error("the owner of the repository has not changed")
 	}
 	c.Part("to a time before the cluster was created", func(t *testing.T) {
-		restore(t, c, "--to-time", was.target)
-		holds(t, c, was.inBetween)
+		restore(t, c, "--to-time", h.target)
+		checkContents(t, c, h.atTarget)
 	})
 }

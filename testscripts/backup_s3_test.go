@@ -28,17 +28,17 @@ func TestBackupInAnObjectStore(t *testing.T) {
 	want, target := betweenMarks(t, c)
 	c.CtlOK("backup", "verify")
 	restore(t, c, "--to-time", target)
-	holds(t, c, want)
-	archived(c)
+	checkContents(t, c, want)
+	archiveWAL(c)
 	detail := backupOf(c, first)
-	if r := detail.Reach; r == nil || r.Gap != "" || r.Timeline <= detail.Timeline {
-		t.Errorf("reach %+v of a backup of timeline %d", r, detail.Timeline)
+	if r := detail.Range; r == nil || r.Gap != "" || r.Timeline <= detail.Timeline {
+		t.Errorf("recovery range %+v of a backup of timeline %d", r, detail.Timeline)
 	}
-	keepsSecret(t, c, s3server.SecretKey)
+	checkNoLeak(t, c, s3server.SecretKey)
 }
 
-// keepsSecret checks that a secret has not leaked.
-func keepsSecret(t *testing.T, c *cluster.Cluster, secret string) {
+// checkNoLeak checks that a secret has not leaked.
+func checkNoLeak(t *testing.T, c *cluster.Cluster, secret string) {
 	t.Helper()
 	for _, command := range []string{"status", "backup list", "backup show -v", "backup jobs", "events", "history", "plan"} {
 		for _, format := range []string{"text", "json"} {
@@ -63,7 +63,7 @@ func keepsSecret(t *testing.T, c *cluster.Cluster, secret string) {
 		}
 		environment, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", p.PID))
 		if err == nil && !strings.Contains(p.Command, "ramd start") && strings.Contains(string(environment), secret) {
-			t.Errorf("the secret was handed on to %s", p)
+			t.Errorf("the environment of %s contains the secret", p)
 		}
 	}
 }

@@ -30,20 +30,20 @@ func scheduled(url string, lines ...string) string {
 
 func schedule(line string) string { return fmt.Sprintf("schedule = %q", line) }
 
-func verified(line string) string { return fmt.Sprintf("verify {\n  schedule = %q\n}", line) }
+func verifySchedule(line string) string { return fmt.Sprintf("verify {\n  schedule = %q\n}", line) }
 
 func keepLast(n int) string { return fmt.Sprintf("keep {\n  last = %d\n}", n) }
 
-// bySchedule returns the scheduled jobs of a kind, oldest first.
-func bySchedule(c *cluster.Cluster, kind state.JobKind) []state.Job {
+// scheduledJobs returns the scheduled jobs of a kind, oldest first.
+func scheduledJobs(c *cluster.Cluster, kind state.JobKind) []state.Job {
 	return slices.DeleteFunc(c.Jobs(), func(j state.Job) bool { return j.Kind != kind || j.By != "schedule" })
 }
 
-// scheduledJob waits until the nth scheduled job of a kind is done.
-func scheduledJob(c *cluster.Cluster, kind state.JobKind, n int) state.Job {
+// awaitScheduledJob waits until the nth scheduled job of a kind is done.
+func awaitScheduledJob(c *cluster.Cluster, kind state.JobKind, n int) state.Job {
 	var job state.Job
-	c.Until(fmt.Sprintf("%s number %d by the schedule is done", kind, n), cluster.Timeout+time.Minute, func() bool {
-		jobs := bySchedule(c, kind)
+	c.Until(fmt.Sprintf("scheduled %s number %d is done", kind, n), cluster.Timeout+time.Minute, func() bool {
+		jobs := scheduledJobs(c, kind)
 		if len(jobs) >= n {
 			job = jobs[n-1]
 		}
@@ -56,17 +56,17 @@ func scheduledJob(c *cluster.Cluster, kind state.JobKind, n int) state.Job {
 func checkOneBackupPerMinute(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	at := map[time.Time]uint64{}
-	for _, job := range bySchedule(c, state.JobBackup) {
+	for _, job := range scheduledJobs(c, state.JobBackup) {
 		moment := job.Started.Truncate(time.Minute)
 		if before, twice := at[moment]; twice {
-			t.Errorf("jobs %d and %d are of the same minute, %s", before, job.ID, moment)
+			t.Errorf("jobs %d and %d started in the same minute, %s", before, job.ID, moment)
 		}
 		at[moment] = job.ID
 	}
 }
 
-// kept waits until the repository contains exactly the given backups.
-func kept(c *cluster.Cluster, want ...string) {
+// awaitBackups waits until the repository contains exactly the given backups.
+func awaitBackups(c *cluster.Cluster, want ...string) {
 	var diff string
 	c.Until("retention has deleted the expired backups", cluster.Timeout, func() bool {
 		var ids []string
@@ -78,7 +78,7 @@ func kept(c *cluster.Cluster, want ...string) {
 	})
 }
 
-func TestBackupsOfASchedule(t *testing.T) {
+func TestScheduledBackups(t *testing.T) {
 	t.Parallel()
 	dir, url := emptyRepository(t)
 	c := cluster.NewIdle(t, scheduled(url, schedule(never)))
@@ -88,17 +88,17 @@ func TestBackupsOfASchedule(t *testing.T) {
 
 	c.Part("a backup is taken once and verified although the Raft leader is killed", func(t *testing.T) {
 		logs := c.MarkLogs()
-		c.Apply(scheduled(url, schedule(eachMinute), verified(eachMinute), `from = "primary"`))
-		c.Until("the schedule comes up", cluster.Timeout+time.Minute, func() bool { return len(c.Jobs()) > 0 })
+		c.Apply(scheduled(url, schedule(eachMinute), verifySchedule(eachMinute), `from = "primary"`))
+		c.Until("the schedule starts a job", cluster.Timeout+time.Minute, func() bool { return len(c.Jobs()) > 0 })
 		leader, source := c.Leader(), primaryOf(c)
-		if node, _ := c.Logged(logs, ofJob(state.JobBackup)); node != source || node == leader {
-			t.Errorf("the backup is taken from node %s, want the primary, %s; %s leads", node, source, leader)
+		if node, _ := c.Logged(logs, jobStartPattern(state.JobBackup)); node != source || node == leader {
+			t.Errorf("the backup is taken from node %s, want the primary, %s; the Raft leader is %s", node, source, leader)
 		}
 		c.Kill9(leader)
 		c.Start(leader)
-		backup, proof := scheduledJob(c, state.JobBackup, 1), scheduledJob(c, state.JobVerify, 1)
-		if proof.Backup != backup.Result.Backup || backupOf(c, proof.Backup).Proof == nil {
-			t.Errorf("backup %+v, verification %+v", backup, proof)
+		backup, verification := awaitScheduledJob(c, state.JobBackup, 1), awaitScheduledJob(c, state.JobVerify, 1)
+		if verification.Backup != backup.Result.Backup || backupOf(c, verification.Backup).Verification == nil {
+			t.Errorf("backup %+v, verification %+v", backup, verification)
 		}
 		checkOneBackupPerMinute(t, c)
 	})
@@ -111,7 +111,7 @@ func TestBackupsOfASchedule(t *testing.T) {
 			t.Errorf("the plan does not show the change:\n%s", text)
 		}
 		c.Apply(rare)
-		c.Await("no job is under way", func(s status.Status) error {
+		c.Await("no job is in progress", func(s status.Status) error {
 			if s.Backups.Job != nil {
 				return fmt.Errorf("job %+v", s.Backups.Job)
 			}
@@ -120,18 +120,18 @@ func TestBackupsOfASchedule(t *testing.T) {
 	})
 	var newest []string
 	c.Part("expired backups are deleted, but never the newest verified one", func(t *testing.T) {
-		var proven string
+		var verified string
 		for _, b := range backups(c) {
 			if !b.VerifiedAt.IsZero() {
-				proven = b.ID
+				verified = b.ID
 			}
 		}
 		newest = []string{backUp(c), backUp(c)}
-		kept(c, proven, newest[0], newest[1])
+		awaitBackups(c, verified, newest[0], newest[1])
 		c.CtlOK("backup", "verify", newest[1])
-		kept(c, newest...)
+		awaitBackups(c, newest...)
 	})
-	c.Part("a backup that is kept until a date stays without its WAL, and passes verification", func(t *testing.T) {
+	c.Part("a backup that is kept until a date outlasts its archived WAL, and passes verification", func(t *testing.T) {
 		c.CtlOK("backup", "keep", newest[0], "--until", "2999-01-01")
 		if r := c.Ctl("backup", "delete", newest[0], "--auto-approve"); r.Code == 0 || !strings.Contains(r.String(), "--clear") {
 			t.Errorf("deleting it: %s", r)
@@ -155,39 +155,39 @@ func TestBackupsOfASchedule(t *testing.T) {
 		c.CtlOK("backup", "verify", newest[0])
 		c.Apply(rare)
 		c.CtlOK("backup", "keep", newest[0], "--clear")
-		kept(c, newest...)
+		awaitBackups(c, newest...)
 	})
 	c.Part("a backup that the current spec retains is deleted only on request", func(t *testing.T) {
 		fewer := scheduled(url, schedule(never), keepLast(1))
 		if r := c.TryApply(fewer); r.Code == 0 || !strings.Contains(r.String(), newest[0]) || !strings.Contains(r.String(), "--allow-destroy") {
 			t.Errorf("an apply that deletes a backup: %s", r)
 		}
-		kept(c, newest...)
+		awaitBackups(c, newest...)
 		c.Apply(fewer, "--allow-destroy")
-		kept(c, newest[1])
+		awaitBackups(c, newest[1])
 	})
 	// For several missed runs, see the tests of reconcile/backups.
-	c.Part("a time that passes while the cluster is down is made up for once", func(t *testing.T) {
+	c.Part("a backup that is missed while the cluster is down is taken once afterwards", func(t *testing.T) {
 		// The schedule fires once a day, so a later backup can only be the missed one.
 		var at time.Time
 		var before int
 		for lead := 10 * time.Second; !time.Now().Before(at); lead *= 2 {
 			at = time.Now().UTC().Add(lead).Truncate(time.Minute).Add(time.Minute)
 			c.Apply(scheduled(url, schedule(fmt.Sprintf("%d %d * * *", at.Minute(), at.Hour()))))
-			before = len(bySchedule(c, state.JobBackup))
+			before = len(scheduledJobs(c, state.JobBackup))
 		}
 		c.KillTree(threeNodes.Nodes...)
 		time.Sleep(time.Until(at.Add(time.Second)))
 		c.Start(threeNodes.Nodes...)
 		c.AwaitConverged()
 		c.Until("the missed backup is done", cluster.Timeout+time.Minute, func() bool {
-			jobs := bySchedule(c, state.JobBackup)
+			jobs := scheduledJobs(c, state.JobBackup)
 			return len(jobs) > before && jobs[len(jobs)-1].State == state.JobDone
 		})
 		c.Apply(scheduled(url, schedule(never)))
 		isRetry := func(j state.Job) bool { return j.Attempt > 1 }
-		if jobs := slices.DeleteFunc(bySchedule(c, state.JobBackup)[before:], isRetry); len(jobs) != 1 {
-			t.Errorf("the missed time was made up for by %+v", jobs)
+		if jobs := slices.DeleteFunc(scheduledJobs(c, state.JobBackup)[before:], isRetry); len(jobs) != 1 {
+			t.Errorf("jobs for the missed backup: %+v, want one", jobs)
 		}
 		checkOneBackupPerMinute(t, c)
 		c.CheckHealthy()

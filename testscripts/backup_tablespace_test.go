@@ -32,7 +32,7 @@ func newTablespace(t *testing.T, c *cluster.Cluster, node string) (location stri
 	return location
 }
 
-func sameContents(t *testing.T, c *cluster.Cluster) {
+func checkSameContents(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	if diff := cmp.Diff(c.Contents("a"), c.Contents("b")); diff != "" {
 		t.Errorf("contents (-a +b):\n%s", diff)
@@ -51,15 +51,15 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 		c.Apply(backedUp(one.With("b"), repositoryAt(url)).String(), "--detach")
 		c.Start("b")
 		c.CheckHealthy()
-		sameContents(t, c)
+		checkSameContents(t, c)
 	})
-	c.Part("and another one", func(t *testing.T) {
+	c.Part("a second clone reuses the existing data", func(t *testing.T) {
 		c.CtlOK("reinit", "b", "--full", "--auto-approve")
 		c.CheckHealthy()
 		_, full := lastClone(c, "b")
 		c.CtlOK("reinit", "b", "--auto-approve")
 		c.CheckHealthy()
-		sameContents(t, c)
+		checkSameContents(t, c)
 		if size, reusing := lastClone(c, "b"); full > size/2 || reusing > full/2 {
 			t.Errorf("of %.0f bytes, %.0f were transferred with --full and %.0f without", size, full, reusing)
 		}
@@ -68,40 +68,40 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 	c.Part("a backup is verified", func(t *testing.T) {
 		c.CtlOK("backup", "verify", backUp(c))
 	})
-	c.Part("the cluster goes back in time", func(t *testing.T) {
+	c.Part("the cluster is restored to a restore point", func(t *testing.T) {
 		want := c.Contents("a")
 		c.CtlOK("backup", "point", "before")
 		c.Exec("a", "DELETE FROM accounts")
 		restore(t, c, "--to-point", "before")
-		holds(t, c, want)
+		checkContents(t, c, want)
 	})
 	c.Part("a forged backup in an unencrypted repository does not act as root", forgedBackupIsNotRoot(c, url))
-	c.Part("a standby is made from the backup", func(t *testing.T) {
+	c.Part("a standby is cloned from the backup", func(t *testing.T) {
 		c.CtlOK("reinit", "b", "--from", "backup", "--auto-approve")
 		// The previous restore left higher settings in the WAL. b needs them until it has replayed their reduction, and
 		// each change requires a restart.
-		c.Until("b restarts no more", cluster.Timeout, func() bool {
+		c.Until("node b has stopped restarting", cluster.Timeout, func() bool {
 			last := c.LastEvent()
 			awaitReports(c)
 			return c.LastEvent() == last
 		})
 		c.CheckHealthy()
-		sameContents(t, c)
+		checkSameContents(t, c)
 	})
 	c.Part("replaced directories are deleted on request", func(t *testing.T) {
-		tablespaces(t, location, 3) // the replaced ones on a, plus one per node
-		cleansUp(t, c, "a")
-		tablespaces(t, location, 2)
+		checkTablespaceDirs(t, location, 3) // the replaced ones on a, plus one per node
+		cleanNode(t, c, "a")
+		checkTablespaceDirs(t, location, 2)
 	})
 	c.Part("writes to a manually promoted standby are not lost silently", promotedManually(c))
-	tablespaces(t, location, 2)
+	checkTablespaceDirs(t, location, 2)
 }
 
-// tablespaces checks the number of directories that exist for a tablespace location on this host.
-func tablespaces(t *testing.T, location string, want int) {
+// checkTablespaceDirs checks the number of directories that exist for a tablespace location on this host.
+func checkTablespaceDirs(t *testing.T, location string, want int) {
 	t.Helper()
-	places, err := filepath.Glob(strings.ReplaceAll(location, "[", "?") + "*")
-	if err != nil || len(places) != want {
-		t.Errorf("tablespaces are in %q, want %d", places, want)
+	dirs, err := filepath.Glob(strings.ReplaceAll(location, "[", "?") + "*")
+	if err != nil || len(dirs) != want {
+		t.Errorf("tablespaces are in %q, want %d", dirs, want)
 	}
 }

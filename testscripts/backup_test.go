@@ -134,16 +134,16 @@ func primaryOf(c *cluster.Cluster) string {
 // stored is a backup in ramctrl's JSON output.
 type stored struct {
 	state.CatalogBackup
-	Role      string `json:"role"`
-	Encrypted bool   `json:"encrypted"`
-	Proof     *struct {
+	Role         string `json:"role"`
+	Encrypted    bool   `json:"encrypted"`
+	Verification *struct {
 		OK    bool   `json:"ok"`
 		Error string `json:"error"`
 		LSN   pg.LSN `json:"lsn"`
 		Pages int64  `json:"pages"`
 	} `json:"verification"`
 	Objects []storedObject `json:"objects"`
-	Reach   *struct {
+	Range   *struct {
 		From     pg.LSN      `json:"from"`
 		To       pg.LSN      `json:"to"`
 		Timeline pg.Timeline `json:"timeline"`
@@ -185,10 +185,10 @@ func restore(t *testing.T, c *cluster.Cluster, flags ...string) {
 	t.Helper()
 	before := c.AwaitConverged()
 	c.CtlOK(append([]string{"backup", "restore", "--auto-approve"}, flags...)...)
-	isRestored(t, c, before)
+	checkRestored(t, c, before)
 }
 
-func isRestored(t *testing.T, c *cluster.Cluster, before status.Status) {
+func checkRestored(t *testing.T, c *cluster.Cluster, before status.Status) {
 	t.Helper()
 	after := c.AwaitConverged()
 	if after.Timeline <= before.Timeline || after.Term <= before.Term {
@@ -201,31 +201,31 @@ func isRestored(t *testing.T, c *cluster.Cluster, before status.Status) {
 	}
 }
 
-// holds checks the contents of all nodes, and then that the cluster is healthy.
-func holds(t *testing.T, c *cluster.Cluster, want map[string]string) {
+// checkContents checks the contents of all nodes, and then that the cluster is healthy.
+func checkContents(t *testing.T, c *cluster.Cluster, want map[string]string) {
 	t.Helper()
 	s, _ := c.Status()
 	for _, n := range s.Nodes {
 		var diff string
-		c.Until("node "+n.Name+" has what was there then", cluster.Timeout, func() bool {
+		c.Until("node "+n.Name+" has the expected contents", cluster.Timeout, func() bool {
 			diff = cmp.Diff(want, c.Contents(n.Name))
 			return diff == "" || n.Role == state.RolePrimary
 		})
 		if diff != "" {
-			t.Errorf("contents of node %s (-then +now):\n%s", n.Name, diff)
+			t.Errorf("contents of node %s (-want +got):\n%s", n.Name, diff)
 		}
 	}
 	c.ResetExpectedRows()
 	c.CheckHealthy()
 }
 
-// archived waits until the WAL that the primary has written so far is in the repository.
-func archived(c *cluster.Cluster) {
+// archiveWAL waits until the WAL that the primary has written so far is in the repository.
+func archiveWAL(c *cluster.Cluster) {
 	node := primaryOf(c)
 	segment := c.Query(node, "SELECT pg_walfile_name(pg_switch_wal())")[0]
 	c.Await("WAL to "+segment+" is archived", func(s status.Status) error {
 		if s.Backups == nil || s.Backups.Archive == nil {
-			return fmt.Errorf("nothing is reported of it")
+			return fmt.Errorf("the status has no archive")
 		}
 		if strings.HasSuffix(s.Backups.Archive.Last, ".history") { // archived before or after the segment
 			c.Query(node, "SELECT pg_create_restore_point('next')::text")

@@ -16,14 +16,14 @@ import (
 // backupAfterUpgrade waits for the nth backup that an upgrade or its rollback has caused, and returns its ID.
 func backupAfterUpgrade(c *cluster.Cluster, n int) string {
 	var done []state.Job
-	c.Until("the backup that follows is done", cluster.Timeout+time.Minute, func() bool {
+	c.Until("the backup after the upgrade is done", cluster.Timeout+time.Minute, func() bool {
 		done = slices.DeleteFunc(c.Jobs(), func(j state.Job) bool { return j.By != "upgrade" || j.State != state.JobDone })
 		return len(done) >= n
 	})
 	return done[n-1].Result.Backup
 }
 
-// checkRecoverable checks that the repository has a backup and all WAL from there to the present.
+// checkRecoverable checks that the repository has a backup and all WAL written since that backup.
 func checkRecoverable(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	var point struct{ Job state.Job }
@@ -53,7 +53,7 @@ func TestBackupsAcrossAMajorUpgrade(t *testing.T) {
 	for _, past := range states {
 		t.Run(fmt.Sprint("a new cluster is restored to a time on PostgreSQL ", past.major), func(t *testing.T) {
 			_, own := emptyRepository(t)
-			holds(t, begun(t, versioned(t, restoredFrom(own, url, past.at), past.major)), past.contents)
+			checkContents(t, newEmptyCluster(t, versioned(t, restoredFrom(own, url, past.at), past.major)), past.contents)
 		})
 	}
 }
@@ -67,7 +67,7 @@ func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
 	c.AwaitConverged()
 	old := backUp(c)
 	oldContents, oldTime := betweenMarks(t, c)
-	archived(c)
+	archiveWAL(c)
 	c.Apply(versioned(t, spec, to).String())
 	upgraded := backupAfterUpgrade(c, 1)
 
@@ -82,10 +82,10 @@ func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
 	})
 	c.Part("the old backup is listed and verified, but not restored in place", func(t *testing.T) {
 		if list := c.CtlOK("backup", "list"); !lineWith(list, []string{old, fmt.Sprint("PostgreSQL ", from)}) {
-			t.Errorf("the list:\n%s", list)
+			t.Errorf("ramctrl backup list:\n%s", list)
 		}
 		if list := c.CtlOK("backup", "retention", "--last", "1"); !lineWith(list, []string{old, "upgrade not finalized"}) {
-			t.Errorf("the reasons:\n%s", list)
+			t.Errorf("ramctrl backup retention:\n%s", list)
 		}
 		c.CtlOK("backup", "verify", old)
 		advice := []string{"into a new cluster", fmt.Sprint("version = ", from)}
@@ -95,20 +95,20 @@ func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
 	})
 	c.Exec(primaryOf(c), "DROP TABLE marks") // pg_upgrade does not keep their commit timestamps
 	newContents, newTime := betweenMarks(t, c)
-	archived(c)
+	archiveWAL(c)
 
 	c.Part("a rollback continues in the old system", func(t *testing.T) {
 		c.CtlOK("upgrade", "rollback", "--auto-approve")
 		c.Apply(versioned(t, spec, from).String())
 		again := backupAfterUpgrade(c, 2)
 		checkRecoverable(t, c)
-		if b := backupOf(c, old); b.Reach == nil || b.Reach.Gap != "" || b.Reach.Timeline != backupOf(c, again).Timeline ||
-			b.Reach.Timeline <= b.Timeline {
-			t.Errorf("backup %s of timeline %d has the range %+v", old, b.Timeline, b.Reach)
+		if b := backupOf(c, old); b.Range == nil || b.Range.Gap != "" || b.Range.Timeline != backupOf(c, again).Timeline ||
+			b.Range.Timeline <= b.Timeline {
+			t.Errorf("backup %s of timeline %d has the range %+v", old, b.Timeline, b.Range)
 		}
 		if list := c.CtlOK("backup", "list"); strings.Count(list, "only into a new cluster") != 1 ||
 			!lineWith(list, []string{upgraded, fmt.Sprint("PostgreSQL ", to)}) {
-			t.Errorf("the list:\n%s", list)
+			t.Errorf("ramctrl backup list:\n%s", list)
 		}
 	})
 	return []pastState{{from, oldTime, oldContents}, {to, newTime, newContents}}

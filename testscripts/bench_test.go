@@ -38,15 +38,15 @@ func BenchmarkApplyThreeEmptyNodes(b *testing.B) {
 		// Use a sub-benchmark, so that its processes exit before the next pair.
 		b.Run(fmt.Sprintf("pair=%d", i+1), func(b *testing.B) {
 			for b.Loop() {
-				manual = append(manual, threeManual(b))
-				applied = append(applied, threeApplied(b))
+				manual = append(manual, timeManualSetup(b))
+				applied = append(applied, timeApply(b))
 				reportPair(b, applied[len(applied)-1], manual[len(manual)-1])
 			}
 		})
 	}
 	b.Run("median", func(b *testing.B) {
 		if len(applied) == 0 {
-			b.Skip("no pair was requested")
+			b.Skip("no pair was measured")
 		}
 		for b.Loop() {
 			slices.Sort(applied)
@@ -58,12 +58,12 @@ func BenchmarkApplyThreeEmptyNodes(b *testing.B) {
 
 func reportPair(b *testing.B, applied, manual time.Duration) {
 	b.ReportMetric(applied.Seconds(), "s-apply")
-	b.ReportMetric(manual.Seconds(), "s-by-hand")
+	b.ReportMetric(manual.Seconds(), "s-manual")
 	b.ReportMetric(applied.Seconds()/manual.Seconds(), "ratio")
 	b.ReportMetric(0, "ns/op")
 }
 
-func threeApplied(b *testing.B) time.Duration {
+func timeApply(b *testing.B) time.Duration {
 	c := cluster.New(b, cluster.Spec{Nodes: []string{"a", "b", "c"}, UseDefaults: true}.String())
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
@@ -103,8 +103,8 @@ func (h manualServer) configure(name, text string) {
 	}
 }
 
-// threeManual measures the lower bound: the manual setup with no delay between commands.
-func threeManual(b *testing.B) time.Duration {
+// timeManualSetup measures the lower bound: the manual setup with no delay between commands.
+func timeManualSetup(b *testing.B) time.Duration {
 	h := newManualServer(b)
 	ports := freePorts(b, 3)
 	settings := func(port int) string {
@@ -145,7 +145,7 @@ func threeManual(b *testing.B) time.Duration {
 }
 
 func newManualServer(b *testing.B) manualServer {
-	dir, err := os.MkdirTemp("", "ram-by-hand-")
+	dir, err := os.MkdirTemp("", "ram-manual-")
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -195,7 +195,7 @@ func freePorts(b *testing.B, n int) []int {
 //
 // The nodes share one machine, so PSS charges each for a third of the binaries' pages.
 func BenchmarkIdle(b *testing.B) {
-	const rest = 30 * time.Second
+	const interval = 30 * time.Second
 	for b.Loop() {
 		c := cluster.New(b, cluster.Spec{Nodes: abc, UseDefaults: true}.String())
 		c.Start(abc...)
@@ -220,8 +220,8 @@ func BenchmarkIdle(b *testing.B) {
 		for name, s := range subjects {
 			before[name] = sum(b, s.pids, cpuOf)
 		}
-		time.Sleep(rest)
-		percent := func(used time.Duration) float64 { return used.Seconds() / rest.Seconds() * 100 }
+		time.Sleep(interval)
+		percent := func(used time.Duration) float64 { return used.Seconds() / interval.Seconds() * 100 }
 		b.ReportMetric(percent(raftUsed())/3, "%cpu-raft-alone")
 		for name, s := range subjects {
 			b.ReportMetric(percent(sum(b, s.pids, cpuOf)-before[name])/s.nodes, "%cpu-"+name)
@@ -263,30 +263,30 @@ func ramdsOf(c *cluster.Cluster) map[string]int {
 // BenchmarkScrape measures the additional CPU use of each idle ramd, in percent of a core, when its metrics are scraped
 // every second. Intervals with and without scraping alternate.
 func BenchmarkScrape(b *testing.B) {
-	const turns, turn = 10, 10 * time.Second
+	const rounds, interval = 10, 10 * time.Second
 	for b.Loop() {
 		c := cluster.New(b, cluster.Spec{Nodes: abc, UseDefaults: true}.String())
 		c.Start(abc...)
 		c.Apply("")
 		c.AwaitConverged()
 		time.Sleep(10 * time.Second)
-		pids, more := ramdsOf(c), map[string]time.Duration{}
-		for i := range 2 * turns {
+		pids, extra := ramdsOf(c), map[string]time.Duration{}
+		for i := range 2 * rounds {
 			sign, stop := time.Duration(-1), func() {}
 			if i%2 == 1 {
 				sign, stop = 1, scrapeEverySecond(b, c)
 			}
 			for name, pid := range pids {
-				more[name] -= sign * cpuOf(b, pid)
+				extra[name] -= sign * cpuOf(b, pid)
 			}
-			time.Sleep(turn)
+			time.Sleep(interval)
 			for name, pid := range pids {
-				more[name] += sign * cpuOf(b, pid)
+				extra[name] += sign * cpuOf(b, pid)
 			}
 			stop()
 		}
-		for name, used := range more {
-			b.ReportMetric(used.Seconds()/(turns*turn).Seconds()*100, "%cpu-"+name)
+		for name, used := range extra {
+			b.ReportMetric(used.Seconds()/(rounds*interval).Seconds()*100, "%cpu-"+name)
 		}
 		b.ReportMetric(0, "ns/op")
 	}
@@ -355,12 +355,12 @@ func memoryMB(field string) func(*testing.B, int) float64 {
 	}
 }
 
-// silent is a Raft state machine that does nothing.
-type silent struct{}
+// noopMachine is a Raft state machine that does nothing.
+type noopMachine struct{}
 
-func (silent) Apply(uint64, []byte) (any, error) { return nil, nil }
-func (silent) Snapshot() ([]byte, error)         { return []byte("{}"), nil }
-func (silent) Restore([]byte) error              { return nil }
+func (noopMachine) Apply(uint64, []byte) (any, error) { return nil, nil }
+func (noopMachine) Snapshot() ([]byte, error)         { return []byte("{}"), nil }
+func (noopMachine) Restore([]byte) error              { return nil }
 
 // bareRaft runs three Raft stores in this process. The returned function reports the CPU time used since then.
 func bareRaft(b *testing.B) func() time.Duration {
@@ -369,7 +369,7 @@ func bareRaft(b *testing.B) func() time.Duration {
 	for _, name := range []string{"x", "y", "z"} {
 		s, err := raftstore.Open(context.Background(), raftstore.Config{
 			Dir: filepath.Join(b.TempDir(), name), Cluster: "bench", Name: name, Bind: "127.0.0.1:0",
-			Machine: silent{}, Secret: func() []byte { return []byte("0123456789abcdef0123456789abcdef") },
+			Machine: noopMachine{}, Secret: func() []byte { return []byte("0123456789abcdef0123456789abcdef") },
 			Logger: zerolog.Nop(),
 			Listen: func(addr string) (net.Listener, error) { return net.Listen("tcp", addr) },
 			Dial: func(ctx context.Context, addr, _ string) (net.Conn, error) {

@@ -88,7 +88,7 @@ func BenchmarkReinit(b *testing.B) {
 		b.ReportMetric(size/(1<<20), "MB-files")
 		b.ReportMetric(transferred/(1<<20), "MB-sent")
 		b.ReportMetric(transferred/size, "ratio")
-		c.Until("the old data directory is gone", largeTimeout, func() bool { return len(asides(c, "b")) == 0 })
+		c.Until("the old data directory is gone", largeTimeout, func() bool { return len(setAsideDirs(c, "b")) == 0 })
 		b.ReportMetric(timeCommand(b, c, "reinit", "b", "--full", "--auto-approve"), "s-full")
 		_, transferred = lastClone(c, "b")
 		b.ReportMetric(transferred/(1<<20), "MB-sent-full")
@@ -105,7 +105,7 @@ func BenchmarkRestoreOverOldDirectory(b *testing.B) {
 		timeCommand(b, c, "backup", "create")
 		restore := func(flags ...string) float64 {
 			changeOnePercent(b, c)
-			archived(c)
+			archiveWAL(c)
 			took := timeCommand(b, c, append([]string{"backup", "restore", "--to-backup-end", "--auto-approve"}, flags...)...)
 			c.AwaitConverged()
 			return took

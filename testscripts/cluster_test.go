@@ -56,7 +56,7 @@ func TestClusterForms(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, threeNodes.String())
 
-	c.Part("not before every initial voter is running", func(t *testing.T) {
+	c.Part("the cluster does not form before every initial voter is running", func(t *testing.T) {
 		c.Start("a", "b")
 		c.AwaitLog("a", "waiting for ramd on c")
 		c.AwaitLog("b", "waiting for ramd on c")
@@ -67,7 +67,7 @@ func TestClusterForms(t *testing.T) {
 			t.Error("a ramd without a cluster serves unauthenticated requests")
 		}
 	})
-	c.Part("not while one was started with another spec", func(t *testing.T) {
+	c.Part("the cluster does not form while a node has a different spec", func(t *testing.T) {
 		c.WriteSpec("c", threeNodes.With("d").String())
 		c.Start("c")
 		c.AwaitLog("a", "node c was started with a spec whose voters are a, b, c, d, here they are a, b, c: start all nodes with the same spec")
@@ -106,7 +106,7 @@ func TestClusterForms(t *testing.T) {
 			}
 		}
 	})
-	c.Part("a request to a follower is carried out by the leader", func(t *testing.T) {
+	c.Part("a request to a follower is forwarded to the leader", func(t *testing.T) {
 		leader := c.Leader()
 		follower := slices.DeleteFunc(slices.Clone(threeNodes.Nodes), func(n string) bool { return n == leader })[0]
 		c.Await("the follower has the cluster state", func(status.Status) error {
@@ -132,7 +132,7 @@ func TestClusterOfSixNodes(t *testing.T) {
 	c := applied(t, cluster.Spec{Nodes: []string{"a", "b", "c", "d", "w", "e"}, Witnesses: []string{"w"}})
 	s := c.AwaitConverged()
 	if diff := cmp.Diff([]string{"a", "b", "c", "d", "w"}, s.Raft.Voters); diff != "" {
-		t.Errorf("five nodes vote (-want +got):\n%s", diff)
+		t.Errorf("voters (-want +got):\n%s", diff)
 	}
 	var roles []string
 	for _, n := range s.Nodes {
@@ -159,14 +159,14 @@ func openSession(t *testing.T, c *cluster.Cluster, node string) session {
 	}, node}
 }
 
-func (s session) mustWork() {
+func (s session) checkOpen() {
 	s.t.Helper()
 	if _, err := s.query("SELECT 'works'"); err != nil {
-		s.t.Errorf("the session with PostgreSQL on node %s was cut: %v", s.node, err)
+		s.t.Errorf("the session with PostgreSQL on node %s was closed: %v", s.node, err)
 	}
 }
 
-func (s session) mustBeCut() {
+func (s session) checkClosed() {
 	s.t.Helper()
 	if _, err := s.query("SELECT 'works'"); err == nil {
 		s.t.Errorf("the session with PostgreSQL on node %s is still open", s.node)
@@ -184,7 +184,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 	const started = "SELECT pg_postmaster_start_time()::text"
 
 	for how, end := range map[string]func(...string){"is stopped": c.Stop, "is killed": c.Kill9} {
-		c.Part("PostgreSQL and its sessions continue when ramd "+how+", and ramd finds them again", func(t *testing.T) {
+		c.Part("PostgreSQL and its sessions continue when ramd "+how+", and the new ramd reattaches", func(t *testing.T) {
 			before := map[string]string{}
 			var sessions []session
 			for _, name := range threeNodes.Nodes {
@@ -193,12 +193,12 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			}
 			end("a", "b", "c")
 			for _, s := range sessions {
-				s.mustWork()
+				s.checkOpen()
 			}
 			c.Start("c", "a", "b")
 			c.CheckHealthy()
 			for _, s := range sessions {
-				s.mustWork()
+				s.checkOpen()
 				if now := c.Query(s.node, started)[0]; now != before[s.node] {
 					t.Errorf("PostgreSQL on node %s was restarted: started at %s, now at %s", s.node, before[s.node], now)
 				}
@@ -210,7 +210,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 		seq := c.LastEvent()
 		c.Stop("a", "b", "c") // the primary keeps running without a lease
 		stopped := time.Now()
-		s.mustWork()
+		s.checkOpen()
 		c.Start("a")
 		c.Await("node a reports that it has no quorum", func(s status.Status) error {
 			if s.Raft.HasQuorum || s.Converged {
@@ -220,16 +220,16 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 		})
 		r := c.TryApply(cluster.Spec{Nodes: threeNodes.Nodes, Parameters: `work_mem = "5MB"`}.String())
 		if r.Code != 1 {
-			t.Errorf("a change was taken without a quorum: %s", r)
+			t.Errorf("a change was accepted without a quorum: %s", r)
 		}
 		if r := c.Ctl("pause"); r.Code != 1 {
-			t.Errorf("a pause was taken without a quorum: %s", r)
+			t.Errorf("a pause was accepted without a quorum: %s", r)
 		}
 		if r := c.Ctl("health"); r.Code != 1 {
 			t.Errorf("health without a quorum: %s", r)
 		}
 		c.Await("PostgreSQL on a is killed by its guard", nodeState("a", status.NodeStopped))
-		s.mustBeCut()
+		s.checkClosed()
 		// An event is recorded only after 10 s without a leader. Most of that time has passed while waiting for the
 		// lease.
 		time.Sleep(11*time.Second - time.Since(stopped))
@@ -241,10 +241,10 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			t.Errorf("revision %d, paused %t after the rejected requests", s.Revision, s.Paused)
 		}
 	})
-	for how, lose := range map[string]func(path string) error{
+	for how, damage := range map[string]func(path string) error{
 		"lost": os.Remove, "empty": func(path string) error { return os.Truncate(path, 0) },
 	} {
-		c.Part("a ramd whose own files are "+how+" writes them again", func(t *testing.T) {
+		c.Part("ramd re-creates its state files if they are "+how, func(t *testing.T) {
 			for _, name := range []string{"b", "a"} { // a standby, and the primary
 				c.Stop(name)
 				files, err := os.ReadDir(c.StateDir(name))
@@ -253,7 +253,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 				}
 				for _, file := range files {
 					if file.Type().IsRegular() {
-						if err := lose(filepath.Join(c.StateDir(name), file.Name())); err != nil {
+						if err := damage(filepath.Join(c.StateDir(name), file.Name())); err != nil {
 							t.Error(err)
 						}
 					}
@@ -262,13 +262,13 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 				c.CheckHealthy()
 				for _, file := range []string{"identity.json", "admin.token"} {
 					if info, err := os.Stat(filepath.Join(c.StateDir(name), file)); err != nil || info.Size() == 0 {
-						t.Errorf("%s of node %s was not written again: %v", file, name, err)
+						t.Errorf("%s of node %s was not re-created: %v", file, name, err)
 					}
 				}
 			}
 		})
 	}
-	c.Part("ramd stop --postgres stops both, and both start again", func(t *testing.T) {
+	c.Part("ramd stop --postgres stops ramd and PostgreSQL, and both start again", func(t *testing.T) {
 		for _, name := range []string{"b", "a"} { // a standby, and the primary
 			if r := c.StopPostgres(name); r.Code != 0 || !strings.Contains(r.Stdout, "so has PostgreSQL") {
 				t.Errorf("stop --postgres on %s: %s", name, r)
@@ -279,7 +279,7 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 		}
 	})
 	for _, order := range [][]string{{"a", "b", "c"}, {"c", "b", "a"}, {"b", "c", "a"}} {
-		c.Part("a power cut, and a start in the order "+strings.Join(order, " "), func(t *testing.T) {
+		c.Part("after a power failure, the nodes start in the order "+strings.Join(order, " "), func(t *testing.T) {
 			c.Write()
 			c.KillTree("a", "b", "c")
 			for _, name := range order {

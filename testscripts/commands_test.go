@@ -59,7 +59,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		c.CtlOK("plan", specFile(t, "next.hcl", with(`work_mem = "6MB"`)), "--out", saved)
 		c.CtlOK("pause")
 		c.PgCtl("b", "stop", "-m", "fast")
-		c.Await("the stop of b is seen", func(s status.Status) error {
+		c.Await("node b is reported as stopped", func(s status.Status) error {
 			return stateIs(s, "b", status.NodeStopped)
 		})
 		checkStale(t, c, saved)
@@ -81,7 +81,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 			t.Errorf("text of revision 3 (-want +got):\n%s", diff)
 		}
 	})
-	c.Part("rollback makes the old content a new revision", func(t *testing.T) {
+	c.Part("rollback applies the old spec as a new revision", func(t *testing.T) {
 		c.CtlOK("rollback", "2", "--auto-approve")
 		checkShown(t, c, "work_mem", everywhere("5MB"))
 		c.CheckHealthy()
@@ -108,7 +108,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		}
 		c.CheckHealthy()
 	})
-	c.Part("restart of all goes through the standbys and then the primary", func(t *testing.T) {
+	c.Part("restart of all nodes restarts the standbys before the primary", func(t *testing.T) {
 		before := c.StartedAt(abc...)
 		c.CtlOK("restart", "--auto-approve")
 		if diff := cmp.Diff([]string{"b", "c", "a"}, restarted(before, c.StartedAt(abc...))); diff != "" {
@@ -118,9 +118,9 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 	})
 	c.Part("reload reads files again and restarts nothing", func(t *testing.T) {
 		loaded := func() string { return c.Query("c", "SELECT pg_conf_load_time()::text")[0] }
-		before, was := c.StartedAt(abc...), loaded()
+		before, loadedBefore := c.StartedAt(abc...), loaded()
 		c.CtlOK("reload", "c")
-		if loaded() == was {
+		if loaded() == loadedBefore {
 			t.Error("the configuration was not loaded again")
 		}
 		if got := restarted(before, c.StartedAt(abc...)); len(got) > 0 {
@@ -144,7 +144,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 	})
 	c.Part("reinit keeps the old data until the new one streams", func(t *testing.T) { checkReinit(t, c) })
 
-	c.Part("the connection string leads libpq to the primary, or to a standby", func(t *testing.T) {
+	c.Part("the connection string directs libpq to the primary, or to a standby", func(t *testing.T) {
 		for _, test := range []struct {
 			flags []string
 			want  string
@@ -211,7 +211,7 @@ func checkLostState(t *testing.T, c *cluster.Cluster, newSpec string) {
 	plan := c.CtlOK("plan", newSpec)
 	checkContains(t, plan, append(others, "restart PostgreSQL on node a")...)
 	if strings.Contains(plan, "cache") {
-		t.Errorf("a restart empties no unlogged table:\n%s", plan)
+		t.Errorf("the plan for a restart mentions the unlogged table:\n%s", plan)
 	}
 	c.CtlOK("restart", "a", "--auto-approve")
 	if diff := cmp.Diff([]string{"1"}, c.Query("a", "SELECT count(*)::text FROM public.cache")); diff != "" {
@@ -226,7 +226,7 @@ func checkStale(t *testing.T, c *cluster.Cluster, saved string) {
 	before, _ := c.Status()
 	r := c.Ctl("apply", saved, "--auto-approve")
 	if r.Code != 1 || !strings.Contains(r.Stderr, "stale") && !strings.Contains(r.Stderr, "paused") {
-		t.Errorf("apply of a plan whose base has moved on: %s", r)
+		t.Errorf("apply of a stale plan: %s", r)
 	}
 	if after, _ := c.Status(); after.Revision != before.Revision {
 		t.Errorf("revision %d became %d", before.Revision, after.Revision)
@@ -262,7 +262,7 @@ func checkReinit(t *testing.T, c *cluster.Cluster) {
 		t.Fatal(err)
 	}
 	defer port.Close()
-	mark := filepath.Join(c.DataDir("b"), "of-the-old-copy")
+	mark := filepath.Join(c.DataDir("b"), "old-directory-marker")
 	writeFile(t, mark, "")
 	c.CtlOK("resume")
 	c.CtlOK("reinit", "b", "--auto-approve", "--detach")
@@ -271,7 +271,7 @@ func checkReinit(t *testing.T, c *cluster.Cluster) {
 		return err != nil && c.ReadData("b", "PG_VERSION") != ""
 	})
 	c.Await("the clone cannot start", reason("b", "5432"))
-	kept := asides(c, "b")
+	kept := setAsideDirs(c, "b")
 	if len(kept) != 1 {
 		t.Fatalf("the old data directory is not kept while the new one does not stream: %q", kept)
 	}
@@ -280,7 +280,7 @@ func checkReinit(t *testing.T, c *cluster.Cluster) {
 	}
 	port.Close()
 	c.CheckHealthy()
-	c.Until("the old data directory is gone", cluster.Timeout, func() bool { return len(asides(c, "b")) == 0 })
+	c.Until("the old data directory is gone", cluster.Timeout, func() bool { return len(setAsideDirs(c, "b")) == 0 })
 }
 
 // psql queries whether a server is a standby.

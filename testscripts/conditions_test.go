@@ -23,11 +23,11 @@ func TestConditions(t *testing.T) {
 		Parameters: "jit = false\nwork_mem = \"8MB\"\nwal_level = \"logical\"\nautovacuum_naptime = \"2s\"\nlogging_collector = true\n",
 	})
 	c.Part("role settings are reverted or reported", func(t *testing.T) { roleSettings(t, c) })
-	c.Part("wraparound is announced, and names what holds back the horizon", func(t *testing.T) { wraparound(t, c) })
+	c.Part("the wraparound warning names the slot that holds back the horizon", func(t *testing.T) { wraparound(t, c) })
 	c.Part("a damaged page makes the node unhealthy", func(t *testing.T) { damagedPage(t, c) })
 }
 
-func healthFails(t *testing.T, c *cluster.Cluster, reason string) {
+func awaitHealthFailure(t *testing.T, c *cluster.Cluster, reason string) {
 	t.Helper()
 	c.Until("health fails with "+reason, cluster.Timeout, func() bool {
 		r := c.Ctl("health")
@@ -45,13 +45,13 @@ func roleSettings(t *testing.T, c *cluster.Cluster) {
 	c.AwaitEvent(seq, "unsafe role or database setting", "zero_damaged_pages")
 	c.AwaitEvent(seq, "node a rejects writes", "default_transaction_read_only")
 	c.Until("sessions get the spec's value", cluster.Timeout, func() bool { return c.Psql("a", "SHOW work_mem") == "8MB" })
-	healthFails(t, c, "ALTER ROLE ALL RESET default_transaction_read_only")
+	awaitHealthFailure(t, c, "ALTER ROLE ALL RESET default_transaction_read_only")
 
 	c.Exec("a", "ALTER ROLE ALL RESET default_transaction_read_only")
 	c.CheckHealthy()
 	const query = "SELECT unnest(setconfig) FROM pg_db_role_setting WHERE setrole <> 'ram_superuser'::regrole ORDER BY 1"
 	if left := c.Query("a", query); !slices.Equal(left, []string{"jit=on", "work_mem=64MB", "zero_damaged_pages=on"}) {
-		t.Errorf("these settings are left: %q", left)
+		t.Errorf("the remaining settings are: %q", left)
 	}
 	for _, args := range [][]string{{"status"}, {"plan", c.SpecFile("a")}} {
 		if out := c.CtlOK(args...); !strings.Contains(out, "ALTER ROLE app SET work_mem = 64MB overrides the spec") {
@@ -79,7 +79,7 @@ func wraparound(t *testing.T, c *cluster.Cluster) {
 	seq := advance(pg.WraparoundAge - 500_000) // PostgreSQL stops a million or more before the wraparound
 	c.AwaitEvent(seq, "node a rejects writes", "wraparound")
 	c.AwaitEvent(seq, "node a is approaching wraparound", "99%")
-	healthFails(t, c, "replication slot forgotten")
+	awaitHealthFailure(t, c, "replication slot forgotten")
 	for path, want := range map[string]int{"/health": http.StatusServiceUnavailable, "/primary": http.StatusOK} {
 		if code := healthCheckStatus(t, c, "a", path); code != want {
 			t.Errorf("%s returns %d", path, code)

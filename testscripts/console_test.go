@@ -41,12 +41,12 @@ func checkConsole(t *testing.T, c *cluster.Cluster) {
 		if name != node || number != id+1 || primary != "a" {
 			t.Errorf("pgx at node %s: this is %s, number %d, and the primary is %s", node, name, number, primary)
 		}
-		runsWhatHelpLists(t, conn)
+		runListedCommands(t, conn)
 	}
 }
 
-// runsWhatHelpLists runs each SHOW command that HELP lists.
-func runsWhatHelpLists(t *testing.T, conn *pgx.Conn) {
+// runListedCommands runs each SHOW command that HELP lists.
+func runListedCommands(t *testing.T, conn *pgx.Conn) {
 	t.Helper()
 	rows, err := conn.Query(t.Context(), "HELP")
 	if err != nil {
@@ -76,7 +76,7 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	connect := func(token string) (*pgx.Conn, error) {
 		return pgx.Connect(t.Context(), fmt.Sprintf("host=%s port=6430 user=me password=%s dbname=ram sslmode=require", c.Host("b"), token))
 	}
-	viewer := makeToken(c, "create", "dashboard", "--role", "viewer")
+	viewer := createToken(c, "create", "dashboard", "--role", "viewer")
 	var conn *pgx.Conn
 	c.Until("ramd listens on the new port", cluster.Timeout, func() bool {
 		var err error
@@ -113,7 +113,7 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 // checkExtension creates the extension on the primary, and calls its functions on each node.
 func checkExtension(t *testing.T, c *cluster.Cluster) {
 	if os.Geteuid() != 0 && len(c.Query("a", "SELECT name FROM pg_available_extensions WHERE name = 'pgraft'")) == 0 {
-		t.Skip("only root can put the extension's files into this installation of PostgreSQL")
+		t.Skip("only root can install the extension's files in this installation of PostgreSQL")
 	}
 	c.Exec("a", "CREATE EXTENSION pgraft")
 	c.Exec("a", "CREATE ROLE watcher IN ROLE pg_monitor")
@@ -218,7 +218,7 @@ func changesNodesInSQL(t *testing.T, c *cluster.Cluster) {
 	if err := standby.QueryRow(t.Context(), "SELECT pgraft_remove_node(4)").Scan(&done); err != nil || !done {
 		t.Fatal(done, err)
 	}
-	mustHaveLeft(t, c, "node4")
+	checkRemoved(t, c, "node4")
 	c.SetSpec(threeNodes.String())
 	c.CheckHealthy()
 	c.Stop("node4")

@@ -28,10 +28,10 @@ func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 		if !running {
 			t.Fatal("the postmaster has exited")
 		}
-		own := socketsOf(server.Parent)
-		return slices.ContainsFunc(socketsOf(postmaster), func(s string) bool { return slices.Contains(own, s) })
+		guardSockets := socketsOf(server.Parent)
+		return slices.ContainsFunc(socketsOf(postmaster), func(s string) bool { return slices.Contains(guardSockets, s) })
 	})
-	connects := func(ctx context.Context) error {
+	connect := func(ctx context.Context) error {
 		conn, err := pgx.ConnectConfig(ctx, config)
 		if err == nil {
 			conn.Close(t.Context())
@@ -50,7 +50,7 @@ func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 	}
 	for range 5 {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		err := connects(ctx)
+		err := connect(ctx)
 		cancel()
 		if errors.Is(err, syscall.ECONNREFUSED) && time.Since(began) < 4*time.Second { // clients are held for 5 s
 			t.Errorf("a new client is refused: %v", err)
@@ -59,9 +59,9 @@ func crashOfOnlyServer(t *testing.T, c *cluster.Cluster) {
 	if err := syscall.Kill(ramd, syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	c.Until("a client is served", cluster.Timeout, func() bool { return connects(t.Context()) == nil })
+	c.Until("a client is served", cluster.Timeout, func() bool { return connect(t.Context()) == nil })
 	if c.Postmaster("a") == postmaster {
-		t.Error("the server has not ended")
+		t.Error("the server was not restarted")
 	}
 	c.CheckHealthy()
 }

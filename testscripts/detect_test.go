@@ -13,11 +13,11 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-func TestRaftFollowsAChangedDetect(t *testing.T) {
+func TestRaftUsesChangedDetectTimeout(t *testing.T) {
 	t.Parallel()
 	s := threeNodes
-	tells := "notify \"page\" {\n  command = [\"" + leavesAProcess(t) + "\"]\n  events  = [\"all\"]\n}\n"
-	s.Cluster = tells
+	notifyBlock := "notify \"page\" {\n  command = [\"" + daemonizingCommand(t) + "\"]\n  events  = [\"all\"]\n}\n"
+	s.Cluster = notifyBlock
 	c := applied(t, withDefaults(s))
 	primary, seq := primaryOf(c), c.LastEvent()
 	var checks []*healthChecks
@@ -26,14 +26,14 @@ func TestRaftFollowsAChangedDetect(t *testing.T) {
 		if node == primary {
 			path = "/primary"
 		}
-		checks = append(checks, checkHealthOf(t, c, node, path))
+		checks = append(checks, startHealthChecks(t, c, node, path))
 	}
-	s.UseDefaults, s.Cluster = true, "failover {\n  detect = \"1s\"\n  lease = \"9s\"\n}\n"+tells
+	s.UseDefaults, s.Cluster = true, "failover {\n  detect = \"1s\"\n  lease = \"9s\"\n}\n"+notifyBlock
 	c.Apply(s.String())
 
 	const reopened = "failover.detect has changed: reopening Raft with new timeouts"
 	for _, node := range s.Nodes {
-		c.Until("node "+node+" has opened Raft again", cluster.Timeout, func() bool {
+		c.Until("node "+node+" has reopened Raft", cluster.Timeout, func() bool {
 			_, since, _ := strings.Cut(c.Log(node), reopened)
 			return strings.Contains(since, "is the raft leader now")
 		})
@@ -46,7 +46,7 @@ func TestRaftFollowsAChangedDetect(t *testing.T) {
 	c.Start("a")
 	c.CheckHealthy()
 	if n := strings.Count(c.Log("a"), reopened); n != 1 {
-		t.Errorf("node a has opened Raft again %d times, want once", n)
+		t.Errorf("node a has reopened Raft %d times, want once", n)
 	}
 	if now := primaryOf(c); now != primary {
 		t.Errorf("the primary was %s and is %s", primary, now)
@@ -58,9 +58,9 @@ func TestRaftFollowsAChangedDetect(t *testing.T) {
 	}
 }
 
-// leavesAProcess returns a command for a notify block. The command leaves behind a process in a new session that holds
-// its output open.
-func leavesAProcess(t *testing.T) string {
+// daemonizingCommand returns a command for a notify block. The command starts a background process in a new session,
+// which keeps the command's output open.
+func daemonizingCommand(t *testing.T) string {
 	dir, err := os.MkdirTemp("", "notify") // PostgreSQL's user cannot enter t.TempDir()
 	if err != nil {
 		t.Fatal(err)
@@ -75,15 +75,15 @@ func leavesAProcess(t *testing.T) string {
 
 // healthChecks polls a health check endpoint, as a load balancer does.
 type healthChecks struct {
-	t       *testing.T
-	of      string
-	stop    chan struct{}
-	results chan map[string]int // counts by status; sent once, after the last check
+	t        *testing.T
+	endpoint string
+	stop     chan struct{}
+	results  chan map[string]int // counts by status; sent once, after the last check
 }
 
-// checkHealthOf polls a node until end is called or the test ends.
-func checkHealthOf(t *testing.T, c *cluster.Cluster, node, path string) *healthChecks {
-	h := &healthChecks{t: t, of: node + path, stop: make(chan struct{}), results: make(chan map[string]int, 1)}
+// startHealthChecks polls a node until end is called or the test ends.
+func startHealthChecks(t *testing.T, c *cluster.Cluster, node, path string) *healthChecks {
+	h := &healthChecks{t: t, endpoint: node + path, stop: make(chan struct{}), results: make(chan map[string]int, 1)}
 	url := "http://" + c.Addr(node) + path
 	go func() {
 		responses := map[string]int{}
@@ -113,6 +113,6 @@ func (h *healthChecks) end() {
 	h.t.Helper()
 	close(h.stop)
 	if responses := <-h.results; len(responses) != 1 || responses["200 OK"] == 0 {
-		h.t.Errorf("the health checks %s returned %v", h.of, responses)
+		h.t.Errorf("the health checks %s returned %v", h.endpoint, responses)
 	}
 }

@@ -130,7 +130,7 @@ func (d *devCluster) converged() status.Status {
 func (d *devCluster) checkGone() {
 	d.t.Helper()
 	if left := d.Processes("dev"); len(left) > 0 {
-		d.t.Errorf("processes are left: %v", left)
+		d.t.Errorf("processes remain: %v", left)
 	}
 	if _, err := os.Stat(d.dir); !errors.Is(err, fs.ErrNotExist) {
 		d.t.Errorf("%s still exists: %v", d.dir, err)
@@ -150,7 +150,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 		})
 	}
 
-	part("up forms it, and apply makes it match the spec", func() {
+	part("up forms the cluster, and apply makes it match the spec", func() {
 		if output := d.dev("up", d.spec); !strings.Contains(output, "ramctrl apply") {
 			d.t.Errorf("dev up does not print the next step:\n%s", output)
 		}
@@ -170,7 +170,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 			d.t.Errorf("processes changed (-before +after):\n%s", diff)
 		}
 	})
-	part("up starts a ramd that was killed, and leaves the others alone", func() {
+	part("up starts a ramd that was killed, and does not restart the others", func() {
 		before := d.ramds()
 		d.kill9("b")
 		if pid := d.ramds()["b"]; pid != 0 {
@@ -188,7 +188,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 		}
 		d.converged()
 	})
-	part("up starts a node that was added to the spec, and apply takes it in", func() {
+	part("up starts a node that was added to the spec, and apply adds it to the cluster", func() {
 		d.WriteSpec("specs", threeNodes.With("d").String())
 		if output := d.dev("up", d.spec); !strings.Contains(output, "Node d becomes a member") {
 			d.t.Errorf("unexpected output of dev up:\n%s", output)
@@ -217,7 +217,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 		r := d.tryDev("up", d.spec)
 		for _, part := range []string{"ramd of node b exited", filepath.Join(d.dir, "b", "ramd.log"), "not a directory", "ramctrl dev down"} {
 			if r.Code != 1 || !strings.Contains(r.Stderr, part) {
-				d.t.Errorf("no %q in: %s", part, r)
+				d.t.Errorf("%q is missing from: %s", part, r)
 			}
 		}
 		if err := errors.Join(os.Remove(raft), os.Rename(raft+".away", raft)); err != nil {
@@ -226,7 +226,7 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 		d.dev("up", d.spec)
 		d.converged()
 	})
-	part("down leaves nothing, though every ramd was killed", func() {
+	part("down removes everything even if every ramd was killed", func() {
 		d.kill9()
 		d.dev("down")
 		d.checkGone()
@@ -269,7 +269,7 @@ func TestDevRejects(t *testing.T) {
 		want []string
 	}{
 		{
-			"a port that is taken, with what has it",
+			"a port that another process uses",
 			threeNodes.String(),
 			[]string{"up", d.spec, "--dir", d.dir},
 			[]string{"node b: port 8080 (api) of " + d.Host("b") + " is in use by process", filepath.Base(os.Args[0]), "ports.api"},
@@ -299,19 +299,19 @@ func TestDevRejects(t *testing.T) {
 			[]string{"too long for the unix sockets", "--dir"},
 		},
 		{
-			"to start in a directory of another user",
+			"up in an unrelated directory",
 			threeNodes.String(),
 			[]string{"up", d.spec, "--dir", foreign},
 			[]string{foreign + " was not created by ramctrl dev", "--dir"},
 		},
 		{
-			"to remove a directory of another user",
+			"down in an unrelated directory",
 			threeNodes.String(),
 			[]string{"down", "--dir", foreign},
 			[]string{foreign + " was not created by ramctrl dev", "was left untouched"},
 		},
 		{
-			"to remove what is not there",
+			"down without a dev cluster",
 			threeNodes.String(),
 			[]string{"down", "--dir", d.dir},
 			[]string{"no dev cluster in " + d.dir, "ramctrl dev up"},
@@ -322,13 +322,13 @@ func TestDevRejects(t *testing.T) {
 			r := d.Ctl(append([]string{"dev"}, test.args...)...)
 			for _, part := range test.want {
 				if r.Code != 1 || !strings.Contains(r.Stderr, part) {
-					t.Errorf("no %q in: %s", part, r)
+					t.Errorf("%q is missing from: %s", part, r)
 				}
 			}
 			d.checkGone()
 		})
 	}
 	if text, err := os.ReadFile(notes); err != nil || string(text) != "mine" {
-		t.Errorf("an unrelated file: %q, %v", text, err)
+		t.Errorf("an unrelated file was changed: %q, %v", text, err)
 	}
 }

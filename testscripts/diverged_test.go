@@ -12,9 +12,9 @@ import (
 )
 
 // A standby receives unacknowledged writes. Then its ramd and the primary are down while another node is the primary.
-// When the first node is the primary again, the standby reconnects to it on its own, and PostgreSQL assumes that all of
-// the standby's WAL matches the primary's.
-func TestAStandbyConfirmsNoCommitThatItLacks(t *testing.T) {
+// When the first node is the primary again, the standby reconnects to it without ramd, and PostgreSQL assumes that all
+// of the standby's WAL matches the primary's.
+func TestDivergedStandbyDoesNotConfirmCommits(t *testing.T) {
 	t.Parallel()
 	c := applied(t, cluster.Spec{
 		AutoFailover: true,
@@ -48,7 +48,7 @@ func TestAStandbyConfirmsNoCommitThatItLacks(t *testing.T) {
 	c.Exec(first, "INSERT INTO copies VALUES ('confirmed')")
 	c.KillTree(second)
 	unconfirmed := c.Begin(first, "INSERT INTO copies SELECT 'unconfirmed' FROM generate_series(1, 20000)")
-	c.Until(ahead+" has it", cluster.Timeout, func() bool {
+	c.Until(ahead+" has the unconfirmed rows", cluster.Timeout, func() bool {
 		return slices.Equal(c.Query(ahead, "SELECT count(*)::text FROM copies"), []string{"20001"})
 	})
 	c.KillTree(first)
@@ -67,7 +67,7 @@ func TestAStandbyConfirmsNoCommitThatItLacks(t *testing.T) {
 	})
 	select {
 	case err := <-acknowledged:
-		t.Fatalf("a commit has not waited for a standby that has it: %v", err)
+		t.Fatalf("the commit was acknowledged although no standby has it: %v", err)
 	case <-time.After(5 * time.Second): // the standby reports its position several times meanwhile
 	}
 	c.Start(second)

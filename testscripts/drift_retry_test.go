@@ -10,15 +10,15 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// quiet is how long a blocked cluster is observed.
-const quiet = 20 * time.Second
+// observationTime is how long a blocked cluster is observed.
+const observationTime = 20 * time.Second
 
-// countQuiet counts the events and assignments during that time.
-func countQuiet(c *cluster.Cluster) (events, assigned int) {
+// countActivity counts the events and assignments during observationTime.
+func countActivity(c *cluster.Cluster) (events, assigned int) {
 	leader, seq, before := c.Leader(), c.LastEvent(), c.Serials()
-	time.Sleep(quiet)
+	time.Sleep(observationTime)
 	if c.Leader() != leader {
-		return countQuiet(c) // a new leader retries everything immediately
+		return countActivity(c) // a new leader retries everything immediately
 	}
 	for node, serial := range c.Serials() {
 		assigned += int(serial - before[node])
@@ -43,15 +43,15 @@ func TestFailedRepairsBackOff(t *testing.T) {
 		defer l.Close()
 		c.CtlOK("resume")
 		c.Await("status reports that the port is in use", reason("b", "5432", "port"))
-		events, assigned := countQuiet(c)
+		events, assigned := countActivity(c)
 		if events > 5 || assigned > 2 {
-			t.Errorf("%s produced %d events and %d assignments\n%s", quiet, events, assigned, c.Dump())
+			t.Errorf("%s produced %d events and %d assignments\n%s", observationTime, events, assigned, c.Dump())
 		}
 		l.Close()
 		c.CheckHealthy()
 	})
 
-	c.Part("a change that is repeated at once", func(t *testing.T) {
+	c.Part("a manual change that is repeated continuously", func(t *testing.T) {
 		conn := c.Connect("b")
 		stop, stopped := make(chan struct{}), make(chan struct{})
 		go func() {
@@ -71,11 +71,11 @@ func TestFailedRepairsBackOff(t *testing.T) {
 			}
 			return nil
 		})
-		events, assigned := countQuiet(c)
+		events, assigned := countActivity(c)
 		close(stop)
 		<-stopped
 		if events > 60 || assigned > 10 {
-			t.Errorf("%s produced %d events and %d assignments\n%s", quiet, events, assigned, c.Dump())
+			t.Errorf("%s produced %d events and %d assignments\n%s", observationTime, events, assigned, c.Dump())
 		}
 		c.CheckHealthy()
 	})

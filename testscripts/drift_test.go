@@ -92,10 +92,10 @@ func alterSystem(node string) func(*testing.T, *cluster.Cluster) {
 }
 
 func edit(node, file, text string) func(*testing.T, *cluster.Cluster) {
-	return func(_ *testing.T, c *cluster.Cluster) { c.Edit(node, file, text) }
+	return func(_ *testing.T, c *cluster.Cluster) { c.Append(node, file, text) }
 }
 
-func TestDriftOfConfiguration(t *testing.T) {
+func TestConfigurationDrift(t *testing.T) {
 	t.Parallel()
 	c := settled(t, cluster.Spec{Nodes: abc})
 	for _, d := range []drift{
@@ -112,7 +112,7 @@ func TestDriftOfConfiguration(t *testing.T) {
 			after: shown("b", "work_mem", "4MB"),
 		},
 		{
-			name: "ALTER SYSTEM of a parameter that restarts, on the primary",
+			name: "ALTER SYSTEM of a parameter that requires a restart, on the primary",
 			do: func(_ *testing.T, c *cluster.Cluster) {
 				c.Exec("a", "ALTER SYSTEM SET max_connections = 150")
 				c.Exec("a", "SELECT pg_reload_conf()::text")
@@ -175,7 +175,7 @@ func TestDriftOfConfiguration(t *testing.T) {
 		{
 			name: "postgresql.auto.conf has broken syntax and the server was stopped",
 			do: func(_ *testing.T, c *cluster.Cluster) {
-				c.Edit("b", "postgresql.auto.conf", "work_mem = = 'oops\n")
+				c.Append("b", "postgresql.auto.conf", "work_mem = = 'oops\n")
 				c.PgCtl("b", "stop", "-m", "fast")
 			},
 			shows: []string{"start", "b"},
@@ -202,7 +202,7 @@ func TestDriftOfConfiguration(t *testing.T) {
 	}
 }
 
-func TestDriftOfServers(t *testing.T) {
+func TestServerDrift(t *testing.T) {
 	t.Parallel()
 	c := settled(t, withFailover(cluster.Spec{Nodes: abc}))
 	var postmaster int // before the part
@@ -276,12 +276,12 @@ func TestDriftOfServers(t *testing.T) {
 			do: func(_ *testing.T, c *cluster.Cluster) {
 				c.PgCtl("b", "stop", "-m", "fast")
 				c.Exec("a", "SELECT pg_drop_replication_slot('ram_b')::text")
-				forgetWAL(c)
+				recycleWAL(c)
 			},
 			shows: []string{"ram_b (slot)", "dropped"},
 			event: []string{"clone node b", "the WAL that it needs was removed"},
 			after: func(_ *testing.T, c *cluster.Cluster) {
-				c.Until("the old data directory of b is gone", cluster.Timeout, func() bool { return len(asides(c, "b")) == 0 })
+				c.Until("the old data directory of b is gone", cluster.Timeout, func() bool { return len(setAsideDirs(c, "b")) == 0 })
 			},
 		},
 		{
@@ -314,13 +314,13 @@ func TestDriftOfServers(t *testing.T) {
 	})
 }
 
-// forgetWAL writes WAL on the primary until all existing segments are recycled.
-func forgetWAL(c *cluster.Cluster) {
+// recycleWAL writes WAL on the primary until all existing segments are recycled.
+func recycleWAL(c *cluster.Cluster) {
 	oldest := func() string {
 		return c.Query("a", "SELECT min(name) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'")[0]
 	}
 	last := c.Query("a", "SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
-	c.Until("the primary has forgotten old WAL", cluster.Timeout, func() bool {
+	c.Until("the primary has recycled its old WAL", cluster.Timeout, func() bool {
 		c.Write()
 		c.Exec("a", "SELECT pg_switch_wal()::text")
 		c.Exec("a", "CHECKPOINT")
@@ -328,8 +328,8 @@ func forgetWAL(c *cluster.Cluster) {
 	})
 }
 
-// asides returns the data directories of a node that were set aside.
-func asides(c *cluster.Cluster, node string) []string {
+// setAsideDirs returns the data directories of a node that were set aside.
+func setAsideDirs(c *cluster.Cluster, node string) []string {
 	found, _ := filepath.Glob(c.DataDir(node) + ".ram-aside-*")
 	return found
 }
@@ -345,7 +345,7 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	c.CtlOK("pause")
 	c.PgCtl(node, "stop", "-m", "fast")
-	c.Until("the guard has made sure that no process is left", cluster.Timeout, func() bool {
+	c.Until("the guard has exited", cluster.Timeout, func() bool {
 		return !slices.ContainsFunc(c.Processes(node), func(p cluster.Process) bool { return strings.Contains(p.Command, "ramd guard") })
 	})
 	startManually(c, node)
@@ -359,7 +359,7 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 				return nil
 			}
 		}
-		return fmt.Errorf("node %s does not run: %+v", node, s.Nodes)
+		return fmt.Errorf("node %s is not running: %+v", node, s.Nodes)
 	})
 	c.CtlOK("resume")
 	c.Until("the manually started server is replaced", cluster.Timeout, func() bool {

@@ -27,7 +27,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		}
 		c.SetSpec(base.String())
 	})
-	c.Part("paused", func(t *testing.T) {
+	c.Part("changes during a pause", func(t *testing.T) {
 		c.CtlOK("pause", "--reason", "moving the rack")
 		for _, args := range [][]string{{"apply", "--auto-approve"}, {"restart", "b", "--auto-approve"}} {
 			if args[0] == "apply" {
@@ -63,7 +63,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 			c.CheckHealthy()
 		}
 	})
-	c.Part("a data directory with another owner", func(t *testing.T) {
+	c.Part("a data directory of another PostgreSQL cluster", func(t *testing.T) {
 		c.CtlOK("pause")
 		c.PgCtl("b", "stop", "-m", "fast")
 		kept := c.DataDir("b") + "-kept"

@@ -42,7 +42,7 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 		spec  string
 		node  string
 		flags []string
-		first func(t *testing.T)
+		setup func(t *testing.T)
 		want  []string
 	}{
 		{
@@ -64,7 +64,7 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 			want: []string{"/nowhere/cluster.hcl", "no such file"},
 		},
 		{
-			name: "an address that others reach, without a cluster key", node: "a",
+			name: "a non-loopback address without a cluster key", node: "a",
 			spec: strings.ReplaceAll(good, `"@a"`, `"192.0.2.1"`),
 			want: []string{"192.0.2.1", "run ramctrl keygen /etc/ram/", "not a loopback address"},
 		},
@@ -74,25 +74,25 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 			want: []string{"node a has host 192.0.2.1", "not an address of this host", "--node"},
 		},
 		{
-			name: "the API's port is taken", node: "a", spec: good, first: listen("8080"),
+			name: "the API port is in use", node: "a", spec: good, setup: listen("8080"),
 			want: []string{":8080", "in use", "ports.api"},
 		},
 		{
-			name: "Raft's port is taken", node: "a", spec: good, first: listen("7400"),
+			name: "the Raft port is in use", node: "a", spec: good, setup: listen("7400"),
 			want: []string{":7400", "in use", "ports.raft"},
 		},
 		{
-			name: "the port of the metrics is taken", node: "a", spec: good, first: listen("9090"),
+			name: "the metrics port is in use", node: "a", spec: good, setup: listen("9090"),
 			want: []string{":9090", "in use", "ports.metrics"},
 		},
 		{
-			name: "ramd's directory cannot be made", node: "a", spec: good, flags: []string{"--data-dir", "/dev/null/ram"},
+			name: "ramd's directory cannot be created", node: "a", spec: good, flags: []string{"--data-dir", "/dev/null/ram"},
 			want: []string{"/dev/null", "--data-dir"},
 		},
 	} {
 		c.Part(test.name, func(t *testing.T) {
-			if test.first != nil {
-				test.first(t)
+			if test.setup != nil {
+				test.setup(t)
 			}
 			c.WriteSpec("a", test.spec)
 			args := []string{"--spec", c.SpecFile("a")}
@@ -119,7 +119,7 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 	})
 	c.Part("ramd starts on a full disk, and reports it", func(t *testing.T) {
 		if !root {
-			t.Skip("only root can give a node a small disk")
+			t.Skip("only root can mount a small file system")
 		}
 		filler := filepath.Join(c.StateDir("a"), "filler")
 		for range 2 { // the second time, ramd has already started once with a full disk
@@ -152,22 +152,22 @@ func TestRamdStartErrorsAreActionable(t *testing.T) {
 // A first node that cannot be set up reports the cause, and continues once it is fixed.
 func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 	t.Parallel()
-	noWay := []string{"system user postgres cannot enter", "/data", "choose another location"}
+	inaccessible := []string{"system user postgres cannot enter", "/data", "choose another location"}
 	if os.Geteuid() != 0 {
-		noWay = []string{"/data", "is not writable", "change data_dir"}
+		inaccessible = []string{"/data", "is not writable", "change data_dir"}
 	}
 	for _, test := range []struct {
 		name string
-		// bad creates the problem and returns a function that removes it.
-		bad  func(t *testing.T, c *cluster.Cluster) (mend func())
-		want []string
-		root bool
+		// cause creates the problem and returns a function that removes it.
+		cause func(t *testing.T, c *cluster.Cluster) (fix func())
+		want  []string
+		root  bool
 		// follow also checks the error of apply, which first waits in case the problem is transient.
 		follow bool
 	}{
 		{
-			name: "the port of PostgreSQL is taken", follow: true,
-			bad: func(t *testing.T, c *cluster.Cluster) func() {
+			name: "the PostgreSQL port is in use", follow: true,
+			cause: func(t *testing.T, c *cluster.Cluster) func() {
 				l, err := net.Listen("tcp", c.Host("a")+":5432")
 				if err != nil {
 					t.Fatal(err)
@@ -178,7 +178,7 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 		},
 		{
 			name: "the parent of the data directory cannot be entered or written",
-			bad: func(t *testing.T, c *cluster.Cluster) func() {
+			cause: func(t *testing.T, c *cluster.Cluster) func() {
 				parent := filepath.Join(c.Dir("a"), "data")
 				mode := os.FileMode(0o700) // accessible only to root
 				if os.Geteuid() != 0 {
@@ -196,11 +196,11 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 					}
 				}
 			},
-			want: noWay,
+			want: inaccessible,
 		},
 		{
 			name: "the parent of the data directory is a file",
-			bad: func(t *testing.T, c *cluster.Cluster) func() {
+			cause: func(t *testing.T, c *cluster.Cluster) func() {
 				parent := filepath.Join(c.Dir("a"), "data")
 				writeFile(t, parent, "")
 				return func() {
@@ -213,11 +213,11 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 		},
 		{
 			name: "the data directory is not empty",
-			bad: func(t *testing.T, c *cluster.Cluster) func() {
-				untrusted := filepath.Join(c.Dir("a"), "data", "pg", "somebody's")
-				writeFile(t, untrusted, "")
+			cause: func(t *testing.T, c *cluster.Cluster) func() {
+				file := filepath.Join(c.Dir("a"), "data", "pg", "unrelated")
+				writeFile(t, file, "")
 				return func() {
-					if err := os.Remove(untrusted); err != nil {
+					if err := os.Remove(file); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -227,7 +227,7 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 		{
 			name: "the disk of the data directory is full",
 			root: true,
-			bad: func(t *testing.T, c *cluster.Cluster) func() {
+			cause: func(t *testing.T, c *cluster.Cluster) func() {
 				disk := filepath.Join(c.Dir("a"), "data")
 				if err := os.MkdirAll(disk, 0o755); err != nil {
 					t.Fatal(err)
@@ -257,11 +257,11 @@ func TestFirstNodeSetupErrorsAreActionable(t *testing.T) {
 			t.Parallel()
 			c := cluster.New(t, oneNode("", "").String())
 			c.SetSpec(oneNode(fmt.Sprintf("data_dir = %q", filepath.Join(c.Dir("a"), "data", "pg")), "").String())
-			mend := test.bad(t, c)
+			fix := test.cause(t, c)
 			c.Start("a")
 			c.AwaitFormed()
 			tryUnusable(t, c, test.follow, test.want)
-			mend()
+			fix()
 			c.Until("apply continues after the correction", cluster.Timeout, func() bool { return c.TryApply("").Code == 0 })
 			c.CheckHealthy()
 		})
@@ -340,7 +340,7 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 	_, output, rejected := strings.Cut(r.Stdout, "Rejected:")
 	if !rejected {
 		output = r.Stderr
-		c.Await("status reports the problem", explained(want))
+		c.Await("status reports the problem", problemReported(want))
 	}
 	if !rejected && !follow {
 		return
@@ -355,8 +355,8 @@ func tryUnusable(t *testing.T, c *cluster.Cluster, follow bool, want []string) {
 	}
 }
 
-// explained returns a condition that holds if a node's reason or a plan blocker contains all of parts.
-func explained(parts []string) cluster.Condition {
+// problemReported returns a condition that holds if a node's reason or a plan blocker contains all of parts.
+func problemReported(parts []string) cluster.Condition {
 	return func(s status.Status) error {
 		err := reason("a", parts...)(s)
 		if err != nil && cluster.Blocked(parts...)(s) == nil {

@@ -17,11 +17,11 @@ import (
 	"github.com/ramhq/ram/testscripts/s3server"
 )
 
-// giteaStory is the cluster of TestGitea. Its interval is an hour, so only Gitea's webhook starts a fetch.
-type giteaStory struct {
+// giteaScenario is the cluster of TestGitea. Its interval is an hour, so only Gitea's webhook starts a fetch.
+type giteaScenario struct {
 	*gitCluster
 	gitea *gitea
-	// common holds the attributes of the source block that do not depend on the transport.
+	// common contains the attributes of the source block that do not depend on the transport.
 	common string
 }
 
@@ -34,7 +34,7 @@ func TestGitea(t *testing.T) {
 	s := cluster.Spec{Nodes: abc, Parameters: `work_mem = "5MB"`}
 	s.Cluster = fmt.Sprintf("notify \"gitea\" {\nformat = \"gitea\"\nurl = %q\ntoken_file = %q\n}\n",
 		server.httpURL+"/api/v1"+giteaRepo, server.token)
-	g := giteaStory{
+	g := giteaScenario{
 		&gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: s}, server,
 		fmt.Sprintf("branch = \"main\"\ninterval = \"1h\"\nwebhook_secret_file = %q\n", secret),
 	}
@@ -54,14 +54,14 @@ func TestGitea(t *testing.T) {
 }
 
 // push commits the current spec, pushes it to the branch main, and returns the ID of the commit.
-func (g giteaStory) push(subject string) string {
+func (g giteaScenario) push(subject string) string {
 	commit := g.commit(subject)
 	g.repo.Git("push", "--quiet", "origin", "main")
 	return commit
 }
 
 // awaitCommitStatus waits until Gitea shows a state for a commit, and returns the description.
-func (g giteaStory) awaitCommitStatus(commit, want string) string {
+func (g giteaScenario) awaitCommitStatus(commit, want string) string {
 	g.T().Helper()
 	var combined struct {
 		Statuses []struct{ Context, Status, Description string }
@@ -74,7 +74,7 @@ func (g giteaStory) awaitCommitStatus(commit, want string) string {
 	return combined.Statuses[0].Description
 }
 
-func (g giteaStory) webhook(t *testing.T) {
+func (g giteaScenario) webhook(t *testing.T) {
 	follower := abc[(slices.Index(abc, g.Leader())+1)%len(abc)]
 	g.gitea.copyFile(filepath.Join(g.StateDir(follower), "ca.crt"), "ca.crt")
 	g.gitea.call("POST", giteaRepo+"/hooks", object{
@@ -88,7 +88,7 @@ func (g giteaStory) webhook(t *testing.T) {
 	g.awaitCommitStatus(commit, "success")
 }
 
-func (g giteaStory) invalid(t *testing.T) {
+func (g giteaScenario) invalid(t *testing.T) {
 	g.blocks = "nonsense {}\n"
 	bad := g.push("add an unknown block")
 	mustContain(t, g.awaitCommitStatus(bad, "failure"), gitSpecDir+"/cluster.hcl")
@@ -99,7 +99,7 @@ func (g giteaStory) invalid(t *testing.T) {
 	g.awaitCommitStatus(bad, "failure")
 }
 
-func (g giteaStory) pullRequest(t *testing.T) {
+func (g giteaScenario) pullRequest(t *testing.T) {
 	g.blocks = ""
 	g.commit("drop the slot")
 	g.repo.Git("push", "--quiet", "origin", "main:drop-slot")
@@ -119,7 +119,7 @@ func (g giteaStory) pullRequest(t *testing.T) {
 	mustContain(t, g.CtlOK("history"), "Drop the slot")
 }
 
-func (g giteaStory) https(t *testing.T) {
+func (g giteaScenario) https(t *testing.T) {
 	backend, _ := url.Parse(g.gitea.httpURL)
 	front := httptest.NewTLSServer(httputil.NewSingleHostReverseProxy(backend))
 	g.gitea.t.Cleanup(front.Close)

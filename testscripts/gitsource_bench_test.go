@@ -34,11 +34,12 @@ func followOverHTTPS(b *testing.B, repo *gittest.Repo, forge *fakeForge) *gitClu
 	return g
 }
 
-// BenchmarkPushToApplied compares two ways to apply a commit that needs a reload, in turns on one cluster of three nodes:
-// a webhook and ramctrl wait, and git fetch and ramctrl apply. Both begin when the server has the commit, and fetch over
-// HTTPS. It reports the medians and their ratio. The checkout between git fetch and ramctrl apply is not counted.
+// BenchmarkPushToApplied compares two ways to apply a commit that needs a reload, alternately on one cluster of three
+// nodes: a webhook and ramctrl wait, and git fetch and ramctrl apply. Both begin when the server has the commit, and
+// fetch over HTTPS. It reports the medians and their ratio. The checkout between git fetch and ramctrl apply is not
+// counted.
 func BenchmarkPushToApplied(b *testing.B) {
-	const turns = 15
+	const rounds = 15
 	for b.Loop() {
 		repo, clone := gittest.New(b), gittest.New(b)
 		forge := newFakeForge(b, repo)
@@ -47,7 +48,7 @@ func BenchmarkPushToApplied(b *testing.B) {
 		clone.Git("remote", "add", "origin", strings.Replace(forge.url(), "://", "://git:"+forgeToken+"@", 1))
 		clone.Git("fetch", "--quiet")
 		var webhook, manual []time.Duration
-		for i := range 2 * turns {
+		for i := range 2 * rounds {
 			value := fmt.Sprintf("%dMB", 10+i)
 			g.spec.Parameters = fmt.Sprintf("work_mem = %q", value)
 			commit := g.commit("set work_mem to " + value)
@@ -69,9 +70,9 @@ func BenchmarkPushToApplied(b *testing.B) {
 		}
 		slices.Sort(webhook)
 		slices.Sort(manual)
-		b.ReportMetric(webhook[turns/2].Seconds(), "s-webhook")
-		b.ReportMetric(manual[turns/2].Seconds(), "s-manual")
-		b.ReportMetric(webhook[turns/2].Seconds()/manual[turns/2].Seconds(), "ratio")
+		b.ReportMetric(webhook[rounds/2].Seconds(), "s-webhook")
+		b.ReportMetric(manual[rounds/2].Seconds(), "s-manual")
+		b.ReportMetric(webhook[rounds/2].Seconds()/manual[rounds/2].Seconds(), "ratio")
 		b.ReportMetric(0, "ns/op")
 	}
 }
@@ -95,8 +96,8 @@ func sendWebhook(b *testing.B, address string) {
 	}
 }
 
-// BenchmarkPolling measures the processor time that a fetch without new commits adds to the leader's ramd, including git
-// and its children. It reports the time per fetch, and its share of a core in percent at the default interval.
+// BenchmarkPolling measures the CPU time that a fetch without new commits adds to the leader's ramd, including git and
+// its children. It reports the time per fetch, and its share of a core in percent at the default interval.
 func BenchmarkPolling(b *testing.B) {
 	b.Run("https", func(b *testing.B) {
 		for b.Loop() {
@@ -128,9 +129,10 @@ func BenchmarkPolling(b *testing.B) {
 	})
 }
 
-// reportPolling alternates between turns with and without a fetch. The request that starts the fetch counts as its cost.
+// reportPolling alternates between intervals with and without a fetch. The request that starts the fetch counts as its
+// cost.
 func reportPolling(b *testing.B, g *gitCluster) {
-	const fetches, turn = 12, time.Second
+	const fetches, interval = 12, time.Second
 	g.AwaitConverged()
 	time.Sleep(5 * time.Second) // the leadership moves away from the primary's host
 	leader := g.Leader()
@@ -144,10 +146,10 @@ func reportPolling(b *testing.B, g *gitCluster) {
 				b.Fatal(err)
 			}
 		}
-		time.Sleep(turn)
+		time.Sleep(interval)
 		after := used()
 		if s, err := g.StatusOf(leader); err != nil || s.Source.FetchedAt.After(begun) != fetch || g.Leader() != leader {
-			b.Fatalf("the turn is invalid, perhaps because the machine is busy: fetch %t, source %+v, error %v", fetch, s.Source, err)
+			b.Fatalf("the measurement is invalid, perhaps because the machine is busy: fetch %t, source %+v, error %v", fetch, s.Source, err)
 		}
 		return after - before
 	}
@@ -161,7 +163,7 @@ func reportPolling(b *testing.B, g *gitCluster) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// cpuOfChildren returns the processor time of the descendants of a process that have ended and were waited for.
+// cpuOfChildren returns the CPU time of the descendants of a process that have exited and were waited for.
 //
 // See https://man7.org/linux/man-pages/man5/proc_pid_stat.5.html.
 func cpuOfChildren(b *testing.B, pid int) time.Duration {

@@ -30,7 +30,8 @@ type gitCluster struct {
 	*cluster.Cluster
 	repo *gittest.Repo
 	spec cluster.Spec
-	// source holds the attributes of the source block other than its path. blocks holds the blocks that follow it.
+	// source contains the attributes of the source block other than its path. blocks contains the blocks that follow
+	// it.
 	source, blocks string
 }
 
@@ -155,8 +156,8 @@ func newFakeForge(t testing.TB, repo *gittest.Repo) *fakeForge {
 
 func (f *fakeForge) url() string { return f.git.URL + "/.git" }
 
-// gitStory is the cluster of TestGitSource. Its interval is an hour, so each part decides when a fetch happens.
-type gitStory struct {
+// gitScenario is the cluster of TestGitSource. Its interval is an hour, so each part decides when a fetch happens.
+type gitScenario struct {
 	*gitCluster
 	forge *fakeForge
 }
@@ -174,7 +175,7 @@ func TestGitSource(t *testing.T) {
 		fmt.Sprintf("notify \"forge\" {\nformat = \"gitea\"\nurl = %q\ntoken_file = %q\n}\n", forge.api.URL+"/repos/ops/db", forge.token)
 	s.Parameters = "work_mem = var.work_mem"
 	s.Postgres = "hba = [trimspace(file(\"app.hba\"))]\n"
-	g := gitStory{&gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: s}, forge}
+	g := gitScenario{&gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: s}, forge}
 	g.source = fmt.Sprintf("url = %q\nbranch = \"main\"\nvar_files = [\"env/prod.vars\"]\ninterval = \"1h\"\n"+
 		"token_file = %q\nca_file = %q\nwebhook_secret_file = %q\n", forge.url(), forge.token, forge.ca, forge.key)
 	repo.Write(gitSpecDir+"/variables.hcl", "variable \"work_mem\" {}\n")
@@ -203,16 +204,16 @@ func TestGitSource(t *testing.T) {
 	g.Part("the same commit restores the backup on empty hosts", g.rebuild)
 }
 
-func (g gitStory) setWorkMem(value string) {
+func (g gitScenario) setWorkMem(value string) {
 	g.repo.Write("env/prod.vars", fmt.Sprintf("work_mem = %q\n", value))
 }
 
-func (g gitStory) commitWorkMem(value string, args ...string) string {
+func (g gitScenario) commitWorkMem(value string, args ...string) string {
 	g.setWorkMem(value)
 	return g.commit("set work_mem to "+value, args...)
 }
 
-func (g gitStory) awaitCommitStatus(commit, want string) {
+func (g gitScenario) awaitCommitStatus(commit, want string) {
 	g.T().Helper()
 	g.Until("the forge has the status "+want, cluster.Timeout, func() bool {
 		got, _ := g.forge.statuses.Load(commit)
@@ -220,7 +221,7 @@ func (g gitStory) awaitCommitStatus(commit, want string) {
 	})
 }
 
-func (g gitStory) request(t *testing.T, method, url, secret string) (code int, body string) {
+func (g gitScenario) request(t *testing.T, method, url, secret string) (code int, body string) {
 	t.Helper()
 	request, _ := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader("{}"))
 	request.Header.Set("X-Gitlab-Token", secret)
@@ -233,7 +234,7 @@ func (g gitStory) request(t *testing.T, method, url, secret string) (code int, b
 	return response.StatusCode, string(text)
 }
 
-func (g gitStory) webhook(t *testing.T) {
+func (g gitScenario) webhook(t *testing.T) {
 	leader := g.Leader()
 	follower := abc[(slices.Index(abc, leader)+1)%len(abc)]
 	g.repo.Write(gitSpecDir+"/app.hba", "host app app 10.2.0.0/16 scram-sha-256\n")
@@ -246,7 +247,7 @@ func (g gitStory) webhook(t *testing.T) {
 		want   int
 	}{{"wrong", http.StatusUnauthorized}, {webhookSecret, http.StatusOK}} {
 		if code, body := g.request(t, http.MethodPost, "http://"+g.Addr(follower)+"/api/v1/source/webhook", c.secret); code != c.want {
-			t.Errorf("the secret %q gives status %d, want %d: %s", c.secret, code, c.want, body)
+			t.Errorf("the secret %q returns status %d, want %d: %s", c.secret, code, c.want, body)
 		}
 	}
 	g.wait(commit) // an ancestor of the head
@@ -262,7 +263,7 @@ func (g gitStory) webhook(t *testing.T) {
 	mustContain(t, metrics, `commit="`+head+`"`, `state="synced"} 1`)
 }
 
-func (g gitStory) approval(t *testing.T) {
+func (g gitScenario) approval(t *testing.T) {
 	slots := func() []string {
 		return g.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'cdc'")
 	}
@@ -293,7 +294,7 @@ func (g gitStory) approval(t *testing.T) {
 	g.awaitCommitStatus(first, "success")
 }
 
-func (g gitStory) forcePush(t *testing.T) {
+func (g gitScenario) forcePush(t *testing.T) {
 	rewritten := g.commitWorkMem("7MB", "--amend")
 	g.syncTo(gitsync.AwaitingApproval, "force-push")
 	g.CtlOK("source", "approve", rewritten, "--auto-approve")
@@ -301,7 +302,7 @@ func (g gitStory) forcePush(t *testing.T) {
 	checkShown(t, g.Cluster, "work_mem", everywhere("7MB"))
 }
 
-func (g gitStory) override(t *testing.T) {
+func (g gitScenario) override(t *testing.T) {
 	apply := func(value string) {
 		t.Helper()
 		// ramctrl finds the var_files of the source block in the work tree.
@@ -326,18 +327,18 @@ func (g gitStory) override(t *testing.T) {
 	checkShown(t, g.Cluster, "work_mem", everywhere("8MB"))
 }
 
-func (g gitStory) defects(t *testing.T) {
+func (g gitScenario) defects(t *testing.T) {
 	file := gitSpecDir + "/cluster.hcl"
 	good := g.repo.Git("show", "HEAD:"+file)
 	missing, position := withMissingExtension(good)
-	for reason, spoil := range map[string]func(){
+	for reason, corrupt := range map[string]func(){
 		position:                         func() { g.repo.Write(file, missing) },
 		"the spec is not valid: " + file: func() { g.repo.Write(file, good+"\nnonsense {}\n") },
 		`is for cluster "other"`:         func() { g.repo.Write(file, strings.Replace(good, `"`+cluster.Name+`"`, `"other"`, 1)) },
 		"does not exist in the commit":   func() { g.repo.Git("rm", "--quiet", "-r", gitSpecDir) },
 	} {
-		spoil()
-		bad := g.repo.Commit("spoil")
+		corrupt()
+		bad := g.repo.Commit("break the spec")
 		g.syncTo(gitsync.Failed, reason)
 		g.CtlFails([]string{reason}, "wait", "--commit", bad)
 		g.repo.Git("revert", "--no-edit", "HEAD")
@@ -363,7 +364,7 @@ func (g gitStory) defects(t *testing.T) {
 	g.syncTo(gitsync.Synced, "")
 }
 
-func (g gitStory) badCommit(t *testing.T) {
+func (g gitScenario) badCommit(t *testing.T) {
 	started := g.StartedAt(abc...)
 	g.spec.Node = map[string]string{"b": `parameters = { shared_preload_libraries = "not_installed" }`}
 	g.commit("preload a library that is not installed")
@@ -393,7 +394,7 @@ func (g gitStory) badCommit(t *testing.T) {
 	g.CtlFails([]string{"has failed"}, "wait", "--commit", bad)
 }
 
-func (g gitStory) window(t *testing.T) {
+func (g gitScenario) window(t *testing.T) {
 	started := g.StartedAt(abc...)
 	g.blocks = fmt.Sprintf("maintenance_window \"rare\" {\nschedule = %q\nduration = \"1h\"\n}\n", never)
 	g.sync(g.commit("add a window"))
@@ -408,7 +409,7 @@ func (g gitStory) window(t *testing.T) {
 	}
 }
 
-func (g gitStory) signatures(t *testing.T) {
+func (g gitScenario) signatures(t *testing.T) {
 	ann, line := g.repo.NewSSHSigner("ann@example.org")
 	unsigned := g.source
 	g.repo.Write("allowed_signers", line)
@@ -432,8 +433,8 @@ func (g gitStory) signatures(t *testing.T) {
 	}
 }
 
-// hang makes the remote hang, and returns when the leader's fetch does.
-func (g gitStory) hang() {
+// hang makes the remote hang, and returns when the leader's fetch is blocked.
+func (g gitScenario) hang() {
 	before := g.forge.hanging.Load()
 	g.forge.hangs.Store(true)
 	if err := g.RequestAs(g.Token(), g.Leader(), http.MethodPost, "/source/sync", struct{}{}, &struct{}{}); err != nil {
@@ -442,7 +443,7 @@ func (g gitStory) hang() {
 	g.Until("a fetch hangs", cluster.Timeout, func() bool { return g.forge.hanging.Load() > before })
 }
 
-func (g gitStory) killDuringFetch(t *testing.T) {
+func (g gitScenario) killDuringFetch(t *testing.T) {
 	commit := g.commitWorkMem("9MB")
 	g.hang()
 	leader := g.Leader()
@@ -461,9 +462,9 @@ func (g gitStory) killDuringFetch(t *testing.T) {
 	checkShown(t, g.Cluster, "work_mem", everywhere("9MB"))
 }
 
-func (g gitStory) killDuringRollout(t *testing.T) {
+func (g gitScenario) killDuringRollout(t *testing.T) {
 	before := g.AwaitConverged()
-	// While a standby's ramd is stopped the rollout cannot complete, so the leader is certain to die in the middle of it.
+	// While a standby's ramd is stopped the rollout cannot complete, so the leader is certain to be killed during it.
 	leader := g.Leader()
 	absent := slices.DeleteFunc([]string{"c", "b"}, func(node string) bool { return node == leader })[0]
 	g.Stop(absent)
@@ -486,7 +487,7 @@ func (g gitStory) killDuringRollout(t *testing.T) {
 	}
 }
 
-func (g gitStory) suspended(t *testing.T) {
+func (g gitScenario) suspended(t *testing.T) {
 	g.spec.AutoFailover = true
 	g.sync(g.commit("enable automatic failover"))
 	g.CtlOK("source", "suspend", "--for", "4h", "--reason", "incident")
@@ -517,7 +518,7 @@ func (g gitStory) suspended(t *testing.T) {
 	checkShown(t, g.Cluster, "work_mem", everywhere("10MB"))
 }
 
-func (g gitStory) detach(t *testing.T) {
+func (g gitScenario) detach(t *testing.T) {
 	g.hang()
 	s := g.spec
 	s.Postgres, s.Parameters = "hba = [\"host app app 10.2.0.0/16 scram-sha-256\"]\n", "max_connections = 120"
@@ -530,7 +531,7 @@ func (g gitStory) detach(t *testing.T) {
 	g.awaitSource(gitsync.Synced, "")
 }
 
-func (g gitStory) rebuild(t *testing.T) {
+func (g gitScenario) rebuild(t *testing.T) {
 	g.spec.AutoFailover = false
 	head := g.commit("disable automatic failover")
 	g.sync(head)

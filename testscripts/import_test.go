@@ -13,7 +13,7 @@ import (
 
 // The spec that "ramctrl import" prints can be applied unchanged. The servers keep their settings and addresses.
 func TestImportedSpecIsApplied(t *testing.T) {
-	cluster.NeedRoot(t) // so that PostgreSQL has a user of its own
+	cluster.NeedRoot(t) // so that PostgreSQL runs as a separate user
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes).String())
 	c.InitUnmanaged("a")
@@ -26,8 +26,8 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	}
 	// As on Debian, only the PostgreSQL system user can log in as superuser without a password.
 	for _, name := range threeNodes.Nodes {
-		c.PutFirst(name, "pg_hba.conf", "local all admin peer map=dba\nlocal all all peer\n")
-		c.PutFirst(name, "pg_ident.conf", "dba postgres admin\n")
+		c.Prepend(name, "pg_hba.conf", "local all admin peer map=dba\nlocal all all peer\n")
+		c.Prepend(name, "pg_ident.conf", "dba postgres admin\n")
 		c.PgCtl(name, "reload")
 	}
 	imported := c.Import(fmt.Sprintf("host=%s,%s,%s user=admin dbname=postgres", c.Host("a"), c.Host("b"), c.Host("c")), threeNodes.Nodes...)
@@ -57,7 +57,7 @@ func TestImportedSpecIsApplied(t *testing.T) {
 	}
 	for _, name := range threeNodes.Nodes {
 		if _, err := os.Stat(filepath.Join(c.Dir(name), "outside", ".s.PGSQL.5432")); err != nil {
-			t.Errorf("clients do not find the socket: %v", err)
+			t.Errorf("the socket is not in its original directory: %v", err)
 		}
 	}
 	if t.Failed() {

@@ -30,14 +30,14 @@ type impostor struct {
 	Listen, Leader, Cluster, Node string
 }
 
-// impostorVariable holds an impostor as JSON. If it is set, the test binary acts as that impostor.
+// impostorVariable contains an impostor as JSON. If it is set, the test binary acts as that impostor.
 const impostorVariable = "TEST_IMPOSTOR"
 
 // An impostor prints one line per connection, per secret received, and per response to its join request.
 const (
-	calledLine = "called"
-	shownLine  = "shown: "
-	joinLine   = "join: "
+	connectionLine = "called"
+	secretLine     = "shown: "
+	joinLine       = "join: "
 )
 
 func (i impostor) run() error {
@@ -51,13 +51,13 @@ func (i impostor) run() error {
 	server := http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if secret := r.Header.Get("Authorization"); secret != "" {
-				fmt.Println(shownLine + r.URL.Path)
+				fmt.Println(secretLine + r.URL.Path)
 			}
 			_ = json.NewEncoder(w).Encode(map[string]any{"success": r.URL.Path == "/internal/v1/node-info", "data": info})
 		}),
 		ConnState: func(_ net.Conn, s http.ConnState) {
 			if s == http.StateNew {
-				fmt.Println(calledLine)
+				fmt.Println(connectionLine)
 			}
 		},
 	}
@@ -134,7 +134,7 @@ func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string)
 	}
 	var killed *exec.ExitError
 	if err := cmd.Wait(); !errors.As(err, &killed) || killed.ExitCode() != -1 {
-		t.Fatalf("the impostor ended by itself: %v", err)
+		t.Fatalf("the impostor exited unexpectedly: %v", err)
 	}
 	return lines
 }
@@ -146,12 +146,12 @@ func checkImpostor(t *testing.T, c *cluster.Cluster, node string) {
 	reported := map[string]int{}
 	for _, line := range impersonate(t, c, node) {
 		reported[line]++
-		if line != calledLine && !strings.Contains(line, "could not be authenticated with the cluster key") {
+		if line != connectionLine && !strings.Contains(line, "could not be authenticated with the cluster key") {
 			t.Errorf("the impostor received %s", line)
 		}
 	}
-	if reported[calledLine] == 0 || len(reported) < 2 {
-		t.Errorf("the impostor got no call, or its join request got no response: %v", reported)
+	if reported[connectionLine] == 0 || len(reported) < 2 {
+		t.Errorf("the impostor received no connection, or its join request got no response: %v", reported)
 	}
 	c.Start(node)
 	c.CheckHealthy()

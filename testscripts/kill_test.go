@@ -34,11 +34,11 @@ type killFault struct {
 }
 
 var killFaults = []killFault{
-	{"ramd of the node at work", func(c *cluster.Cluster, node string) {
+	{"ramd of the affected node", func(c *cluster.Cluster, node string) {
 		c.Kill9(node)
 		c.Start(node)
 	}},
-	{"everything of the node at work", func(c *cluster.Cluster, node string) {
+	{"all processes of the affected node", func(c *cluster.Cluster, node string) {
 		c.KillTree(node)
 		c.Start(node)
 	}},
@@ -47,12 +47,12 @@ var killFaults = []killFault{
 		c.Kill9(leader)
 		c.Start(leader)
 	}},
-	{"everything everywhere", func(c *cluster.Cluster, _ string) {
+	{"all processes of all nodes", func(c *cluster.Cluster, _ string) {
 		all := c.Running()
 		c.KillTree(all...)
 		c.Start(all...)
 	}},
-	{"PostgreSQL's programs on the node at work", func(c *cluster.Cluster, node string) {
+	{"PostgreSQL's programs on the affected node", func(c *cluster.Cluster, node string) {
 		for _, p := range c.Processes(node) {
 			if postgresProgram.MatchString(p.Command) {
 				_ = syscall.Kill(p.PID, syscall.SIGKILL)
@@ -72,21 +72,21 @@ type moment struct {
 	within time.Duration
 }
 
-// ofAgent and ofLeader match the log lines for an agent's action and for the start of a step on the leader. They
+// actionPattern and stepPattern match the log lines for an agent's action and for the start of a step on the leader. They
 // capture the affected node.
-func ofAgent(act string) *regexp.Regexp {
+func actionPattern(act string) *regexp.Regexp {
 	return regexp.MustCompile(`"node":"(\w+)","component":"agent","act":"` + act + `"`)
 }
 
-func ofLeader(step string) *regexp.Regexp {
+func stepPattern(step string) *regexp.Regexp {
 	return regexp.MustCompile(`"component":"leader","step":"` + step + `/(\w+)"`)
 }
 
-var settingUp = []moment{
-	{"init", ofAgent("init"), 2 * time.Second},
-	{"clone", ofAgent("clone"), time.Second},
-	{"start", ofAgent("start"), 300 * time.Millisecond},
-	{"sync", ofLeader("sync"), 50 * time.Millisecond},
+var setupMoments = []moment{
+	{"init", actionPattern("init"), 2 * time.Second},
+	{"clone", actionPattern("clone"), time.Second},
+	{"start", actionPattern("start"), 300 * time.Millisecond},
+	{"sync", stepPattern("sync"), 50 * time.Millisecond},
 }
 
 // interruptedChange is a spec change whose steps are interrupted by faults.
@@ -106,19 +106,19 @@ var moreConnections = cluster.Spec{Nodes: threeNodes.Nodes, Parameters: `max_con
 
 var changes = []interruptedChange{
 	{
-		name:    "a setting that reloads",
+		name:    "a reload",
 		spec:    cluster.Spec{Nodes: threeNodes.Nodes, Parameters: `work_mem = "5MB"`},
-		moments: []moment{{"configure", ofLeader("configure"), 100 * time.Millisecond}},
+		moments: []moment{{"configure", stepPattern("configure"), 100 * time.Millisecond}},
 		want:    map[string]string{"work_mem": "5MB"},
 	},
 	{
-		name:    "a setting that restarts",
+		name:    "a rolling restart",
 		spec:    moreConnections,
-		moments: []moment{{"restart", ofAgent("stop"), 300 * time.Millisecond}},
+		moments: []moment{{"restart", actionPattern("stop"), 300 * time.Millisecond}},
 		want:    map[string]string{"max_connections": "123", "work_mem": "4MB"},
 	},
 	{
-		name: "a node that joins",
+		name: "the addition of a node",
 		spec: moreConnections.With("d"),
 		begin: func(c *cluster.Cluster) {
 			if !slices.Contains(c.Running(), "d") {
@@ -127,16 +127,16 @@ var changes = []interruptedChange{
 		},
 		moments: []moment{
 			{"join", regexp.MustCompile(`"node":"(d)".*"admitted to the cluster"`), 20 * time.Millisecond},
-			{"voter", ofLeader("voter"), 20 * time.Millisecond},
-			{"clone", ofAgent("clone"), 500 * time.Millisecond},
+			{"voter", stepPattern("voter"), 20 * time.Millisecond},
+			{"clone", actionPattern("clone"), 500 * time.Millisecond},
 		},
 		want: map[string]string{"max_connections": "123"},
 	},
 	{
-		name: "a node that leaves", spec: moreConnections, flags: []string{"--allow-destroy"}, left: "d",
+		name: "the removal of a node", spec: moreConnections, flags: []string{"--allow-destroy"}, left: "d",
 		moments: []moment{
-			{"retire", ofLeader("retire"), 200 * time.Millisecond},
-			{"leave", ofLeader("leave"), 20 * time.Millisecond},
+			{"retire", stepPattern("retire"), 200 * time.Millisecond},
+			{"leave", stepPattern("leave"), 20 * time.Millisecond},
 		},
 	},
 }
@@ -150,8 +150,8 @@ func TestKill(t *testing.T) {
 				c := cluster.New(t, withDefaults(threeNodes).String())
 				c.Start(threeNodes.Nodes...)
 				c.AwaitFormed()
-				c.Part("while the first data is set up", func(t *testing.T) {
-					interruptedChange{spec: threeNodes, moments: settingUp}.runWithFaults(t, c, s, random)
+				c.Part("during the initial setup", func(t *testing.T) {
+					interruptedChange{spec: threeNodes, moments: setupMoments}.runWithFaults(t, c, s, random)
 				})
 				for _, change := range changes {
 					c.Part("during "+change.name, func(t *testing.T) { change.runWithFaults(t, c, s, random) })
@@ -176,12 +176,12 @@ func (ch interruptedChange) runWithFaults(t *testing.T, c *cluster.Cluster, s ki
 		_, node := c.Logged(mark, m.logged)
 		delay := time.Duration(random.Int64N(int64(m.within)))
 		time.Sleep(delay)
-		t.Logf("%s on %s: striking after %s", m.step, node, delay.Round(time.Millisecond))
+		t.Logf("%s on %s: injecting the fault after %s", m.step, node, delay.Round(time.Millisecond))
 		s.kill(c, node)
 	}
 	c.CheckHealthy()
 	if r := c.Apply("", ch.flags...); !regexp.MustCompile(`No changes|nothing`).MatchString(r.Stdout) {
-		t.Errorf("the change was not made by itself: %s", r)
+		t.Errorf("the change did not complete without a second apply: %s", r)
 	}
 	for _, name := range ch.spec.Nodes {
 		for setting, want := range ch.want {
@@ -190,18 +190,18 @@ func (ch interruptedChange) runWithFaults(t *testing.T, c *cluster.Cluster, s ki
 			}
 		}
 	}
-	mustHaveTidied(t, c, ch.spec.Nodes)
+	awaitNoTemporaryDirs(t, c, ch.spec.Nodes)
 	if ch.left != "" {
-		mustHaveLeft(t, c, ch.left)
+		checkRemoved(t, c, ch.left)
 	}
 }
 
-// mustHaveTidied checks that interrupted actions have left no files behind.
-func mustHaveTidied(t *testing.T, c *cluster.Cluster, nodes []string) {
+// awaitNoTemporaryDirs checks that interrupted actions have left no temporary files.
+func awaitNoTemporaryDirs(t *testing.T, c *cluster.Cluster, nodes []string) {
 	t.Helper()
 	for _, name := range nodes {
 		var left []string
-		c.Until("nothing half made is left on "+name, cluster.Timeout, func() bool {
+		c.Until("no incomplete data directory remains on "+name, cluster.Timeout, func() bool {
 			left, _ = filepath.Glob(c.DataDir(name) + ".ram-[na]*")
 			return len(left) == 0
 		})
@@ -224,7 +224,7 @@ func TestKillAfterTheLogWasCompacted(t *testing.T) {
 		c.Start("b", "c", "a")
 		c.CheckHealthy()
 	})
-	c.Part("a new member is given the snapshot", func(t *testing.T) {
+	c.Part("a new member receives the snapshot", func(t *testing.T) {
 		c.KillTree("c")
 		c.WipeRamd("c")
 		c.Start("c")

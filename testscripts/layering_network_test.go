@@ -17,10 +17,9 @@ import (
 // transportPackage creates all connections between ram's processes, so that encryption is handled in one place.
 const transportPackage = "cmd/internal/base/transport"
 
-// ownConnections lists the packages that create their own connections, with the reason. A name that ends in "/..."
-// includes all packages below it. A stale entry fails the test.
+// ownConnections lists the packages that create their own connections, with the reason. A stale entry fails the test.
 var ownConnections = map[string]string{
-	"spec":                        "validates URLs, and makes no connection",
+	"spec":                        "validates URLs, and opens no connection",
 	"pg/instance":                 "checks that PostgreSQL's own port is free",
 	"pg/guard":                    "controls the guard over a Unix socket",
 	"cmd/internal/server/console": "the Unix socket of the SQL console",
@@ -49,7 +48,7 @@ var connecting = map[string][]string{
 	},
 }
 
-func TestLayeringOnlyTransportMakesConnections(t *testing.T) {
+func TestLayeringOnlyTransportOpensConnections(t *testing.T) {
 	unused := make(map[string]string)
 	for name, reason := range ownConnections {
 		unused[name] = reason
@@ -75,7 +74,7 @@ func TestLayeringOnlyTransportMakesConnections(t *testing.T) {
 		}
 	}
 	for name := range unused {
-		t.Errorf("%s makes no connections: remove it from ownConnections", name)
+		t.Errorf("%s opens no connections: remove it from ownConnections", name)
 	}
 }
 
@@ -147,7 +146,7 @@ func TestLayeringConnectionsAreFound(t *testing.T) {
 		{"a client on a given transport", "import \"net/http\"\nvar c = http.Client{Transport: nil}", ""},
 		{"no listener", "import \"net\"\nvar _, _ = net.Listen(\"tcp\", \":1\")", "uses net.Listen"},
 		{"no dialer", "import \"net\"\nvar d net.Dialer", "uses net.Dialer"},
-		{"no TLS of its own", "import \"crypto/tls\"\nvar _ = tls.Dial", "uses tls.Dial"},
+		{"no TLS dialer", "import \"crypto/tls\"\nvar _ = tls.Dial", "uses tls.Dial"},
 		{"no default client", "import \"net/http\"\nvar _ = http.Get", "uses http.Get"},
 		{"no default transport", "import \"net/http\"\nvar c = &http.Client{}", "makes an http.Client without Transport"},
 		{"no transport", "import \"net/http\"\nvar t = &http.Transport{}", "makes an http.Transport"},

@@ -181,7 +181,7 @@ func listPackages(t *testing.T) []goPackage {
 		switch err := decoder.Decode(&p); {
 		case errors.Is(err, io.EOF):
 			if len(packages) == 0 {
-				t.Fatal("go list shows no package that ships")
+				t.Fatal("go list shows no package with non-test files")
 			}
 			return packages
 		case err != nil:
@@ -346,7 +346,7 @@ func ambientName(imported, name string, seeded bool) bool {
 
 // topLevelViolations returns the top-level entries that are not permitted.
 func topLevelViolations(files []string) []string {
-	house := []string{
+	permitted := []string{
 		"cmd", "reconcile", "spec", "raftstore", "pg", "examples", "testscripts",
 		"go.mod", "go.sum", "Makefile", "README.md", "LICENSE",
 		"ARCHITECTURE.md", "BENCHMARKS.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "findings",
@@ -354,8 +354,8 @@ func topLevelViolations(files []string) []string {
 	var found []string
 	for _, file := range files {
 		entry, _, _ := strings.Cut(file, "/")
-		if !slices.Contains(house, entry) && !strings.HasPrefix(entry, ".") {
-			found = append(found, fmt.Sprintf("%s: the top level holds %s and dot files only", file, strings.Join(house, ", ")))
+		if !slices.Contains(permitted, entry) && !strings.HasPrefix(entry, ".") {
+			found = append(found, fmt.Sprintf("%s: the top level holds %s and dot files only", file, strings.Join(permitted, ", ")))
 		}
 	}
 	return found

@@ -25,7 +25,7 @@ func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
 	s.Parameters = "max_files_per_process = 900"
 	c.KillTree("b") // the first to restart; a restart is too quick to interrupt
 	c.Apply(s.String(), "--detach")
-	c.Await("status shows at once what the other nodes wait for", cluster.Blocked("node b blocks the restart of node c and node d and node a", "remove it from the spec"))
+	c.Await("status reports that node b blocks the other restarts", cluster.Blocked("node b blocks the restart of node c and node d and node a", "remove it from the spec"))
 	c.AwaitEvent(seq, "done: restart PostgreSQL on node a")
 	if diff := cmp.Diff([]string{"c", "d", "a"}, restarted(before, c.StartedAt("a", "c", "d"))); diff != "" {
 		t.Errorf("servers that restarted without b, in order (-want +got):\n%s", diff)
@@ -33,7 +33,7 @@ func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
 	c.Start("b")
 	c.CheckHealthy()
 	if got := c.Query("b", "SHOW max_files_per_process")[0]; got != "900" {
-		t.Errorf("node b came back with max_files_per_process = %s", got)
+		t.Errorf("node b restarted with max_files_per_process = %s", got)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 		reported.WriteString(m.Text + "\n")
 	}))
 	t.Cleanup(receiver.Close)
-	isTold := func(what string) func() bool {
+	isNotified := func(what string) func() bool {
 		return func() bool {
 			mu.Lock()
 			defer mu.Unlock()
@@ -70,11 +70,11 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 		t.Errorf("the headline of ramctrl status is %q", heading)
 	}
 	c.AwaitEvent(seq, waits)
-	c.Until("a notify block with the default events reports the start", cluster.Timeout, isTold(waits))
+	c.Until("a notify block with the default events reports the start", cluster.Timeout, isNotified(waits))
 	c.MoveLeader("w")
 	c.Start("b")
 	c.AwaitEvent(seq, "writes no longer wait", "enough standbys are back")
-	c.Until("a notify block with the default events reports the end", cluster.Timeout, isTold("writes no longer wait"))
+	c.Until("a notify block with the default events reports the end", cluster.Timeout, isNotified("writes no longer wait"))
 	c.CheckHealthy()
 	var events int
 	for _, e := range c.Since(seq) {

@@ -87,7 +87,7 @@ func TestMainPathBackup(t *testing.T) {
 	c.Part("backup and verify", func(t *testing.T) {
 		id := backUp(c)
 		c.CtlOK("backup", "verify", id)
-		if proof := backupOf(c, id).Proof; proof == nil || !proof.OK {
+		if proof := backupOf(c, id).Verification; proof == nil || !proof.OK {
 			t.Errorf("verification of %s: %+v", id, proof)
 		}
 	})
@@ -96,7 +96,7 @@ func TestMainPathBackup(t *testing.T) {
 		want, target := betweenMarks(t, c)
 		c.Exec(primaryOf(c), "DROP TABLE accounts")
 		restore(t, c, "--to-time", target)
-		holds(t, c, want)
+		checkContents(t, c, want)
 	})
 }
 

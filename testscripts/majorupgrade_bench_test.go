@@ -29,25 +29,26 @@ func (u upgradeCase) statements() []string {
 			EXECUTE format('CREATE TABLE t%%s (i int PRIMARY KEY, t text); INSERT INTO t%%1$s VALUES (0, ''x'')', i);
 			IF i %% 100 = 0 THEN COMMIT; END IF;
 		END LOOP; END $$`, u.tables),
-		// A low fill factor makes a page of each row, without much WAL. FREEZE keeps VACUUM from writing them again.
+		// A low fill factor puts each row on a separate page, without much WAL. FREEZE keeps VACUUM from writing them
+		// again.
 		"ALTER TABLE t1 SET (fillfactor = 10), ALTER t SET DEFAULT repeat('x', 400)",
 		fmt.Sprintf("TRUNCATE t1; COPY t1 (i) FROM PROGRAM 'seq %d' (FREEZE)", u.megabytes*128),
 		"VACUUM ANALYZE",
 	}
 }
 
-// BenchmarkMajorUpgrade measures, in turns, how long commits stop in the upgrade of three nodes from PostgreSQL 15 to 18,
-// and how long pg_upgrade --link alone takes for the standby that was kept on 15. It reports the medians of
-// RAM_BENCH_RUNS turns (default 1) and their ratio, whose target is 1.25 or less; the ratio of the pause to the
+// BenchmarkMajorUpgrade alternately measures how long commits pause during the upgrade of three nodes from PostgreSQL
+// 15 to 18, and how long pg_upgrade --link alone takes for the standby that was kept on 15. It reports the medians of
+// RAM_BENCH_RUNS rounds (default 1) and their ratio, whose target is 1.25 or less; the ratio of the pause to the
 // rehearsal's estimate, whose target is between 1/1.5 and 1.5; and the amount of data that a standby receives.
 func BenchmarkMajorUpgrade(b *testing.B) {
-	turns, _ := strconv.Atoi(os.Getenv("RAM_BENCH_RUNS"))
+	rounds, _ := strconv.Atoi(os.Getenv("RAM_BENCH_RUNS"))
 	for _, u := range []upgradeCase{{10, 50}, {5000, 50}, {10, 5000}} {
 		b.Run(fmt.Sprintf("tables=%d/MB=%d", u.tables, u.megabytes), func(b *testing.B) {
 			for b.Loop() {
 				var pauses, estimates, bare []time.Duration
 				var received float64
-				for range max(turns, 1) {
+				for range max(rounds, 1) {
 					host := newManualServer(b)
 					pause, estimate, bytes := u.upgradeCluster(b, filepath.Join(host.dir, "old"))
 					pauses, estimates, received = append(pauses, pause), append(estimates, estimate), bytes
@@ -66,7 +67,7 @@ func BenchmarkMajorUpgrade(b *testing.B) {
 	}
 }
 
-// scope is a testing.TB whose cleanup functions run at the end of one turn.
+// scope is a testing.TB whose cleanup functions run at the end of one round.
 type scope struct {
 	testing.TB
 	cleanups []func()
@@ -85,14 +86,14 @@ var (
 	bundleSent     = regexp.MustCompile(`"bytes":(\d+).*sent the files of the major upgrade`)
 )
 
-// upgradeCluster returns the write pause, its estimate, and the size of the bundle in bytes. It moves the data directory
-// of the standby that stays on the old version to keep.
+// upgradeCluster returns the write pause, its estimate, and the size of the bundle in bytes. It moves the data
+// directory of the standby that stays on the old version to the path keep.
 func (u upgradeCase) upgradeCluster(b *testing.B, keep string) (pause, estimate time.Duration, received float64) {
-	turn := &scope{TB: b}
-	defer turn.end()
+	round := &scope{TB: b}
+	defer round.end()
 	on15 := onMajor(b, cluster.Spec{Nodes: abc, UseDefaults: true}, 15)
 	on18 := onMajor(b, on15, 18)
-	c := cluster.New(turn, on15.String())
+	c := cluster.New(round, on15.String())
 	c.Start(abc...)
 	c.Apply("")
 	primary := c.AwaitConverged().Primary

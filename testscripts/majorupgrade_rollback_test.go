@@ -32,12 +32,12 @@ func replicaCheck(c *cluster.Cluster, node string) int {
 	return resp.StatusCode
 }
 
-func TestAMajorUpgradeHasAWayBack(t *testing.T) {
+func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 	t.Parallel()
 	cluster.NeedPrograms(t, "pgbouncer")
 	old, next := onMajor(t, pooled, 17), onMajor(t, pooled, 18)
 	c := applied(t, old)
-	readyShop(t, c)
+	createShop(t, c)
 	c.Exec("a", "CREATE TABLE notes AS SELECT 'before' AS note")
 
 	c.Part("a missing installation changes nothing", func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestAMajorUpgradeHasAWayBack(t *testing.T) {
 			return replicaCheck(c, "b") == http.StatusOK && replicaCheck(c, "c") == http.StatusServiceUnavailable
 		})
 	})
-	c.Part("the old spec discards no write", func(t *testing.T) {
+	c.Part("the old spec is rejected, because it would discard writes", func(t *testing.T) {
 		c.Exec("a", "INSERT INTO notes VALUES ('after')")
 		if r := c.TryApply(old.String(), "--allow-destroy"); r.Code == 0 || !strings.Contains(r.String(), "ramctrl upgrade rollback") {
 			t.Errorf("the spec was not rejected: %s", r)

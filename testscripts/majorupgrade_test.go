@@ -152,7 +152,7 @@ func (u upgradeLoad) failOver(t *testing.T, s cluster.Spec) {
 	u.Apply(withFailover(s).String())
 	before := u.AwaitConverged()
 	u.KillTree(before.Primary)
-	u.Await("another primary", func(s status.Status) error {
+	u.Await("another node is the primary", func(s status.Status) error {
 		if s.Primary == "" || s.Primary == before.Primary || s.Term <= before.Term {
 			return fmt.Errorf("primary %q, term %d", s.Primary, s.Term)
 		}
@@ -194,7 +194,7 @@ func TestTwoMajorUpgradesUnderLoad(t *testing.T) {
 	})
 	u.Part("15 to 17", func(t *testing.T) { u.upgrade(t, on17) })
 	u.Part("17 to 18", func(t *testing.T) { u.upgrade(t, on18) })
-	u.Part("everything around the server follows", func(t *testing.T) {
+	u.Part("TLS, slots, unlogged tables and the extension are preserved", func(t *testing.T) {
 		queries := map[string]string{
 			"SELECT ssl::text FROM pg_stat_ssl WHERE pid = pg_backend_pid()":             "true",
 			"SELECT count(*)::text FROM pg_replication_slots WHERE slot_name = 'barman'": "1",
@@ -280,7 +280,7 @@ func TestMajorUpgradeSurvivesTheLossOfAHostInEachPhase(t *testing.T) {
 			switch {
 			case op.Outcome == state.OutcomeFailed:
 				t.Logf("retrying after: %s", op.Message)
-				u.Ctl("upgrade", "retry", "--auto-approve", "--detach") // a refusal is followed by another attempt
+				u.Ctl("upgrade", "retry", "--auto-approve", "--detach") // if this is rejected, the next poll retries it
 				return false
 			case op.Phase.Name == "trial" && phase == "finalize":
 				u.Ctl("upgrade", "finalize", "--auto-approve", "--detach")

@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// keptBy waits until a node reports retained files with known sizes, and returns them.
-func keptBy(c *cluster.Cluster, name string) []pg.KeptFiles {
+// awaitKeptFiles waits until a node reports retained files with known sizes, and returns them.
+func awaitKeptFiles(c *cluster.Cluster, name string) []pg.KeptFiles {
 	return node(c.Await("node "+name+" reports the files that it keeps", func(s status.Status) error {
 		kept := node(s, name).Kept
 		if len(kept) == 0 || slices.ContainsFunc(kept, func(k pg.KeptFiles) bool { return k.Size == 0 || k.Temporary }) {
@@ -25,10 +25,10 @@ func keptBy(c *cluster.Cluster, name string) []pg.KeptFiles {
 	}), name).Kept
 }
 
-// cleansUp deletes a node's retained files with ramctrl, and checks that they are gone.
-func cleansUp(t *testing.T, c *cluster.Cluster, name string) {
+// cleanNode deletes a node's retained files with ramctrl, and checks that they are gone.
+func cleanNode(t *testing.T, c *cluster.Cluster, name string) {
 	t.Helper()
-	kept := keptBy(c, name)
+	kept := awaitKeptFiles(c, name)
 	shown := c.CtlOK("status")
 	for _, k := range kept {
 		if !strings.Contains(shown, k.Path+", "+k.Size.Human()) || !strings.Contains(shown, "ramctrl nodes clean "+name) {
@@ -41,7 +41,7 @@ func cleansUp(t *testing.T, c *cluster.Cluster, name string) {
 			t.Errorf("%s still exists: %v", k.Path, err)
 		}
 	}
-	c.Await("nothing is kept any more", func(s status.Status) error {
+	c.Await("the node keeps no more files", func(s status.Status) error {
 		if left := node(s, name).Kept; len(left) > 0 {
 			return fmt.Errorf("%+v", left)
 		}
@@ -50,11 +50,12 @@ func cleansUp(t *testing.T, c *cluster.Cluster, name string) {
 }
 
 // promotedManually manually promotes b during a pause and writes 500 rows to it. No row may be discarded silently: the
-// operator chooses one history, and the other is retained. PostgreSQL adds transactions of its own.
+// operator chooses one history, and the other is retained. The transaction counts are lower bounds, because PostgreSQL
+// runs internal transactions too.
 func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		c.Exec("a", "CREATE TABLE orders (id int PRIMARY KEY, taken_by text)")
-		manual := func(first int) {
+		promote := func(first int) {
 			c.AwaitConverged()
 			c.Until("b has the table", cluster.Timeout, func() bool {
 				return c.Query("b", "SELECT (to_regclass('orders') IS NOT NULL)::text")[0] == "true"
@@ -67,7 +68,7 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 				session.Query("INSERT INTO orders VALUES ($1::int, 'b')", first+id)
 			}
 			c.Exec("a", fmt.Sprintf("INSERT INTO orders VALUES (%d, 'a')", first))
-			c.Await("the writes are seen", func(s status.Status) error {
+			c.Await("status reports the writes to b", func(s status.Status) error {
 				if w := node(s, "b").ManualPromotion; w == nil || w.Transactions < 500 {
 					return fmt.Errorf("promoted manually: %v", w)
 				}
@@ -78,23 +79,23 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 			}
 			c.CtlOK("resume", "--primary", "a")
 			c.Await("b is stopped, and the choices are shown", func(s status.Status) error {
-				n, says := node(s, "b"), func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "ramctrl reinit b") }
-				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") || !slices.ContainsFunc(s.Blocked, says) {
+				n, suggestsReinit := node(s, "b"), func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "ramctrl reinit b") }
+				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") || !slices.ContainsFunc(s.Blocked, suggestsReinit) {
 					return fmt.Errorf("node b is %s: %s; %+v", n.State, n.Reason, s.Blocked)
 				}
 				return nil
 			})
 		}
-		has := func(ids, taker string, want string) {
+		checkRows := func(ids, writer string, want string) {
 			t.Helper()
 			for _, name := range []string{"a", "b"} {
-				if got := c.Query(name, "SELECT count(*)::text FROM orders WHERE id "+ids+" AND taken_by = '"+taker+"'"); !slices.Equal(got, []string{want}) {
-					t.Errorf("node %s has %s rows of %s, want %s", name, got, taker, want)
+				if got := c.Query(name, "SELECT count(*)::text FROM orders WHERE id "+ids+" AND taken_by = '"+writer+"'"); !slices.Equal(got, []string{want}) {
+					t.Errorf("node %s has %s rows of %s, want %s", name, got, writer, want)
 				}
 			}
 		}
 
-		manual(1)
+		promote(1)
 		seq := c.LastEvent()
 		if output := c.CtlOK("failover", "--to", "b", "--accept-data-loss", "--auto-approve"); !strings.Contains(output, "written to node a since node b was promoted manually") {
 			t.Errorf("failover does not show the data loss:\n%s", output)
@@ -103,30 +104,30 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 		if now := primaryOf(c); now != "b" {
 			t.Fatalf("the primary is %s", now)
 		}
-		has("<= 500", "b", "500")
-		has("<= 500", "a", "0")
-		if kept := keptBy(c, "a"); len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions < 1 {
+		checkRows("<= 500", "b", "500")
+		checkRows("<= 500", "a", "0")
+		if kept := awaitKeptFiles(c, "a"); len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions < 1 {
 			t.Errorf("the later writes of a were not kept: %+v", kept)
 		}
 		c.AwaitEvent(seq, "a", "has moved aside", "transaction")
-		cleansUp(t, c, "a")
+		cleanNode(t, c, "a")
 
 		c.CtlOK("switchover", "--to", "a", "--auto-approve")
 		c.CheckHealthy()
 		if kept := c.SiblingDirs("b"); len(kept) > 0 {
-			t.Errorf("nothing was lost, and b keeps %q", kept)
+			t.Errorf("nothing was lost, but b keeps %q", kept)
 		}
-		manual(1000)
+		promote(1000)
 		c.CtlOK("reinit", "b", "--auto-approve")
 		c.CheckHealthy()
-		has(">= 1000", "b", "0")
-		has(">= 1000", "a", "1")
-		if kept := keptBy(c, "b"); len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions < 500 {
+		checkRows(">= 1000", "b", "0")
+		checkRows(">= 1000", "a", "1")
+		if kept := awaitKeptFiles(c, "b"); len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions < 500 {
 			t.Errorf("the data directory of b is not kept: %+v", kept)
 		}
-		if rows := c.SingleUser("b", keptBy(c, "b")[0].Path, "SELECT count(*) AS n FROM orders WHERE id >= 1000 AND taken_by = 'b'"); !strings.Contains(rows, `n = "500"`) {
+		if rows := c.SingleUser("b", awaitKeptFiles(c, "b")[0].Path, "SELECT count(*) AS n FROM orders WHERE id >= 1000 AND taken_by = 'b'"); !strings.Contains(rows, `n = "500"`) {
 			t.Errorf("the rows cannot be read from the kept directory:\n%s", rows)
 		}
-		cleansUp(t, c, "b")
+		cleanNode(t, c, "b")
 	}
 }

@@ -20,14 +20,14 @@ func awaitReports(c *cluster.Cluster) {
 	}
 }
 
-func TestAMinorUpgrade(t *testing.T) {
+func TestMinorUpgrade(t *testing.T) {
 	t.Parallel()
 	cluster.NeedPrograms(t, "pgbouncer")
 	installed := pgtest.CopyInstallation(t)
 	s := pooled
 	s.BinDir = installed.BinDir
 	c := applied(t, withFailover(s))
-	readyShop(t, c)
+	createShop(t, c)
 	runs := func(version string) cluster.Condition {
 		return func(s status.Status) error {
 			for _, n := range s.Nodes {
@@ -42,7 +42,7 @@ func TestAMinorUpgrade(t *testing.T) {
 		before := installed.Version
 		c.Await("every server runs the installed binaries", runs(before))
 		installed.Upgrade(t)
-		c.Await("status has the version that was installed", runs(before))
+		c.Await("status shows the newly installed version", runs(before))
 	}
 
 	c.Part("new packages restart nothing, and are reported", func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestAMinorUpgrade(t *testing.T) {
 		checkContains(t, c.CtlOK("plan"), waits, "nothing to do")
 		c.CtlOK("health")
 	})
-	c.Part("clients notice no upgrade", func(t *testing.T) {
+	c.Part("clients see no errors during the upgrade", func(t *testing.T) {
 		shop, readers := openShop(t, c, 2, abc...), openReaders(t, c, abc...)
 		before := c.AwaitConverged()
 		var result struct {

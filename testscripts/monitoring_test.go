@@ -164,7 +164,7 @@ func checkMetrics(t *testing.T, c *cluster.Cluster) {
 				"ramd_postgresql_running": "1", "ramd_postgresql_primary": isPrimary, "patroni_primary": isPrimary, "patroni_postgres_running": "1", "pg_up": "1",
 			} {
 				if found[name] != want {
-					t.Errorf("%s: %s is %q, not %s", address, name, found[name], want)
+					t.Errorf("%s: %s is %q, want %s", address, name, found[name], want)
 				}
 			}
 			for _, name := range []string{

@@ -20,12 +20,12 @@ import (
 type receiver struct {
 	*httptest.Server
 
-	mu       sync.Mutex // guards the following fields
-	up       bool
-	rejected int
-	received map[uint64]bool  // received events, by sequence number
-	alone    []notify.Message // messages from nodes without a Raft leader
-	leftOut  uint64           // earlier events were dropped because there were too many
+	mu         sync.Mutex // guards the following fields
+	up         bool
+	rejected   int
+	received   map[uint64]bool  // received events, by sequence number
+	leaderless []notify.Message // messages from nodes without a Raft leader
+	firstKept  uint64           // events before this one were dropped because there were too many
 }
 
 func newReceiver(t *testing.T) *receiver {
@@ -50,15 +50,15 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 		return
 	}
 	if m.Dropped > 0 && len(m.Events) > 0 {
-		r.leftOut = m.Events[0].Seq
+		r.firstKept = m.Events[0].Seq
 	}
 	if m.From != "" {
-		r.alone = append(r.alone, m)
+		r.leaderless = append(r.leaderless, m)
 	}
 	for _, e := range m.Events {
 		r.received[e.Seq] = true
 	}
-	fmt.Fprint(w, "thank you")
+	fmt.Fprint(w, "ok")
 }
 
 // checkNotified makes the receiver reject the events after since until the leader changes. The new leader must deliver
@@ -91,7 +91,7 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		for _, e := range events {
-			if !r.received[e.Seq] && e.Seq >= r.leftOut {
+			if !r.received[e.Seq] && e.Seq >= r.firstKept {
 				return false
 			}
 		}
@@ -102,13 +102,13 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 // checkNotifiedWithoutQuorum kills a majority of the ramds. The remaining one must report the loss of quorum, and the next
 // leader the recovery.
 func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
-	seq, left := c.LastEvent(), others(abc, c.Leader())[0]
-	killed := others(abc, left)
+	seq, survivor := c.LastEvent(), others(abc, c.Leader())[0]
+	killed := others(abc, survivor)
 	c.Kill9(killed...)
-	c.Until("node "+left+" reports that it has no Raft leader", cluster.Timeout, func() bool {
+	c.Until("node "+survivor+" reports that it has no Raft leader", cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return len(r.alone) > 0
+		return len(r.leaderless) > 0
 	})
 	c.Start(killed...)
 	c.Until("the next leader resolves the alert", cluster.Timeout, func() bool {
@@ -118,7 +118,7 @@ func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.alone) != 1 || r.alone[0].From != left || r.alone[0].ID == "" || !strings.Contains(r.alone[0].Text, "node "+left+" has had no Raft leader") {
-		t.Errorf("the receiver got %+v", r.alone)
+	if len(r.leaderless) != 1 || r.leaderless[0].From != survivor || r.leaderless[0].ID == "" || !strings.Contains(r.leaderless[0].Text, "node "+survivor+" has had no Raft leader") {
+		t.Errorf("the receiver got %+v", r.leaderless)
 	}
 }

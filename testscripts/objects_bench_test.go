@@ -74,7 +74,7 @@ func medianTime(do func()) time.Duration {
 	return times[1]
 }
 
-// idlePercent returns the CPU time that the processes of node a use during a period, including those that have ended.
+// idlePercent returns the CPU time that the processes of node a use during a period, including those that have exited.
 func idlePercent(b *testing.B, c *cluster.Cluster, period time.Duration) float64 {
 	ticks := func() (sum int) {
 		for _, p := range c.Processes("a") {

@@ -57,7 +57,8 @@ func encrypted(t *testing.T, env []string, suffix string, flags ...string) strin
 	return strings.TrimSpace(string(value))
 }
 
-// withMissingExtension returns the text of a cluster.hcl that the host check rejects, and the position in that rejection.
+// withMissingExtension returns the text of a cluster.hcl that the host check rejects, and the position that the error
+// names.
 func withMissingExtension(text string) (rejected, position string) {
 	before, after, _ := strings.Cut(text, "  postgres {")
 	rejected = before + "database \"d\" {\nextension \"no_such\" {}\n}\n  postgres {" + after
@@ -92,11 +93,11 @@ func importsObjects(t *testing.T, c *cluster.Cluster, s cluster.Spec, blocks ...
 	c.CheckHealthy()
 }
 
-// failoverDuringSQL kills the primary after it has created a role, while a lock keeps it from granting to that role.
+// failoverDuringSQL kills the primary after it has created a role, while a lock blocks the GRANT to that role.
 func failoverDuringSQL(t *testing.T, c *cluster.Cluster, next cluster.Spec) {
 	old := primaryOf(c)
 	inDatabase(t, c, old, "orders", "SET ROLE app; CREATE TABLE sales.invoices ()")
-	if _, err := c.ConnectTo(old, "orders").Exec(t.Context(), "BEGIN; GRANT INSERT ON sales.invoices TO stranger"); err != nil {
+	if _, err := c.ConnectTo(old, "orders").Exec(t.Context(), "BEGIN; GRANT INSERT ON sales.invoices TO unlisted"); err != nil {
 		t.Fatal(err)
 	}
 	c.Apply(next.String(), "--detach")
@@ -131,13 +132,13 @@ func restoresDroppedDatabase(t *testing.T, c *cluster.Cluster, absent cluster.Sp
 	rejected := c.TryApply(absent.String())
 	mustContain(t, rejected.String(), `DROP DATABASE "scratch"`, "the database has ", point, "--allow-destroy")
 	if rejected.Code != 1 || !exists() {
-		t.Fatalf("the drop needs no approval: %s", rejected)
+		t.Fatalf("the drop did not require approval: %s", rejected)
 	}
 	if c.Apply(absent.String(), "--allow-destroy"); exists() {
-		t.Fatal("the database is not dropped")
+		t.Fatal("the database was not dropped")
 	}
 	c.AwaitConverged()
-	archived(c)
+	archiveWAL(c)
 	restore(t, c, "--to-point", point)
 	c.CheckHealthy()
 	inDatabase(t, c, primaryOf(c), "scratch", "TABLE public.precious")
@@ -172,7 +173,7 @@ func declaresObjects(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	c.CheckHealthy()
 }
 
-// The SQL is tested in pg/instance/catalog. This test covers the way from ramctrl to the primary.
+// The SQL is tested in pg/instance/catalog. This test covers the path from ramctrl to the primary.
 func TestDeclaredObjects(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "app.password")
@@ -204,7 +205,7 @@ func TestDeclaredObjects(t *testing.T) {
 	c.Start(abc...)
 	c.Apply(version("", first).String())
 	c.CheckHealthy()
-	logsIn := func(role, text string) bool {
+	canLogIn := func(role, text string) bool {
 		config, err := pgx.ParseConfig(strings.TrimSpace(c.CtlOK("dsn", "--role", role, "--database", "orders")))
 		if err != nil {
 			t.Fatal(err)
@@ -213,47 +214,47 @@ func TestDeclaredObjects(t *testing.T) {
 		conn, err := pgx.ConnectConfig(t.Context(), config)
 		return err == nil && conn.Close(t.Context()) == nil
 	}
-	shows := func(t *testing.T, r cluster.Result, code int, parts ...string) {
+	checkOutput := func(t *testing.T, r cluster.Result, code int, parts ...string) {
 		t.Helper()
-		hasNoMarker(t, "ramctrl", r.String())
+		checkNoMarker(t, "ramctrl", r.String())
 		for _, part := range parts {
 			if r.Code != code || !strings.Contains(r.String(), part) {
 				t.Errorf("want exit code %d and %q: %s", code, part, r)
 			}
 		}
 	}
-	if !logsIn("app", "1") || !logsIn("first", "0") {
+	if !canLogIn("app", "1") || !canLogIn("first", "0") {
 		t.Fatal("the first spec has not created the roles and their database")
 	}
 
-	c.Part("an extension follows its restart, and a slot its publication", func(t *testing.T) {
+	c.Part("an extension is created after its restart, and a slot after its publication", func(t *testing.T) {
 		next := version("extension \"pg_stat_statements\" {}\npublication \"cdc\" { all_tables = true }",
 			fmt.Sprintf("role \"etl\" {\nlogin = true\npassword = %q\n}\n", encrypted(t, c.CtlEnv(), "2"))+
 				cdcSlot)
 		r := c.Apply(next.String())
-		shows(t, r, 0, `CREATE ROLE "etl" LOGIN;`, `ALTER ROLE "etl" PASSWORD '(sensitive)';`, `CREATE EXTENSION "pg_stat_statements"`,
+		checkOutput(t, r, 0, `CREATE ROLE "etl" LOGIN;`, `ALTER ROLE "etl" PASSWORD '(sensitive)';`, `CREATE EXTENSION "pg_stat_statements"`,
 			"pg_create_logical_replication_slot('cdc'")
 		var statements int
 		err := c.ConnectTo("a", "orders").QueryRow(t.Context(), "SELECT count(*) FROM public.pg_stat_statements WHERE query LIKE '%SCRAM-%'").Scan(&statements)
-		if err != nil || statements > 0 || !logsIn("etl", "2") || slotsOf(c, "a") != "cdc" {
+		if err != nil || statements > 0 || !canLogIn("etl", "2") || slotsOf(c, "a") != "cdc" {
 			t.Errorf("%v; %d statements with a verifier; slots %q", err, statements, slotsOf(c, "a"))
 		}
-		shows(t, c.Ctl("plan", "--detailed-exitcode"), 0, "")
-		shows(t, c.TryApply(version(`extension "no_such" {}`, "").String()), 1, ".hcl:", "extension no_such is not installed")
+		checkOutput(t, c.Ctl("plan", "--detailed-exitcode"), 0, "")
+		checkOutput(t, c.TryApply(version(`extension "no_such" {}`, "").String()), 1, ".hcl:", "extension no_such is not installed")
 	})
 	c.Part("drift is shown, and reverted by a new primary", func(t *testing.T) {
 		c.CtlOK("switchover", "--to", "b", "--auto-approve")
 		c.AwaitConverged()
 		c.CtlOK("pause")
 		c.Exec("b", "ALTER ROLE app NOLOGIN")
-		c.Exec("b", "CREATE ROLE stranger")
-		shows(t, c.Ctl("plan", "--undeclared"), 0, `ALTER ROLE "app" LOGIN;`, "role.app  # drift", "role.stranger is not declared")
+		c.Exec("b", "CREATE ROLE unlisted")
+		checkOutput(t, c.Ctl("plan", "--undeclared"), 0, `ALTER ROLE "app" LOGIN;`, "role.app  # drift", "role.unlisted is not declared")
 		seq := c.LastEvent()
 		c.CtlOK("resume")
 		c.AwaitEvent(seq, "reverted a manual change of role.app")
-		shows(t, c.Ctl("drift"), 0, `ALTER ROLE "app" LOGIN`)
+		checkOutput(t, c.Ctl("drift"), 0, `ALTER ROLE "app" LOGIN`)
 		setPassword(t, "33")
-		c.Until("the changed password file takes effect", cluster.Timeout, func() bool { return logsIn("app", "33") })
+		c.Until("the changed password file takes effect", cluster.Timeout, func() bool { return canLogIn("app", "33") })
 	})
 	c.Part("rotations keep the password key, and status warns about a file without it", func(t *testing.T) {
 		c.CtlOK("keygen", "--rotate", keyFile)
@@ -267,39 +268,39 @@ func TestDeclaredObjects(t *testing.T) {
 		if err := errors.Join(os.Link(keyFile, kept), os.Rename(other, keyFile)); err != nil {
 			t.Fatal(err)
 		}
-		warns := func(want bool) {
+		awaitWarning := func(want bool) {
 			c.Until(fmt.Sprint("the warning is shown: ", want), cluster.Timeout, func() bool {
 				s, ok := c.Status()
 				return ok && strings.Contains(fmt.Sprint(s.Warnings), "cannot decrypt the passwords") == want
 			})
 		}
-		warns(true)
+		awaitWarning(true)
 		if err := os.Rename(kept, keyFile); err != nil {
 			t.Fatal(err)
 		}
-		warns(false)
+		awaitWarning(false)
 		c.CheckHealthy()
 	})
-	c.Part("only an approved apply drops", func(t *testing.T) {
+	c.Part("only an approved apply drops objects", func(t *testing.T) {
 		const keep = "extension \"pg_stat_statements\" {}\n"
 		const more = cdcSlot + "drift { report = [\"role.readers\"] }\n"
-		shows(t, c.Apply(version(keep, more).String()), 0, "role etl is no longer managed")
+		checkOutput(t, c.Apply(version(keep, more).String()), 0, "role etl is no longer managed")
 		c.Exec("b", "ALTER ROLE readers CREATEDB")
 		absent := version(keep, more+`role "etl" { ensure = "absent" }`+"\n").String()
-		shows(t, c.TryApply(absent), 1, "destroys: role etl", `DROP ROLE "etl";`)
-		if !logsIn("etl", "2") {
-			t.Error("the role is gone without approval")
+		checkOutput(t, c.TryApply(absent), 1, "destroys: role etl", `DROP ROLE "etl";`)
+		if !canLogIn("etl", "2") {
+			t.Error("the role was dropped without approval")
 		}
 		c.Apply(absent, "--allow-destroy")
 		if got := c.Query("b", "SELECT rolname::text FROM pg_roles WHERE rolname = 'etl' OR rolname = 'readers' AND NOT rolcreatedb"); len(got) > 0 {
 			t.Errorf("etl is not dropped, or the drift of readers is not kept: %q", got)
 		}
-		shows(t, c.Ctl("drift", "--detailed-exitcode"), 2, "role.readers", `ALTER ROLE "readers" NOCREATEDB`)
-		shows(t, c.Ctl("drift", "--patch", "--since", "0"), 0, "+    createdb = true")
+		checkOutput(t, c.Ctl("drift", "--detailed-exitcode"), 2, "role.readers", `ALTER ROLE "readers" NOCREATEDB`)
+		checkOutput(t, c.Ctl("drift", "--patch", "--since", "0"), 0, "+    createdb = true")
 	})
 	c.Part("a library stays preloaded without its block", func(t *testing.T) {
 		started := c.StartedAt(abc...)
-		shows(t, c.Apply(version("", cdcSlot).String()), 0, "library pg_stat_statements stays preloaded")
+		checkOutput(t, c.Apply(version("", cdcSlot).String()), 0, "library pg_stat_statements stays preloaded")
 		checkShown(t, c, "shared_preload_libraries", everywhere("pg_stat_statements"))
 		if diff := cmp.Diff(started, c.StartedAt(abc...)); diff != "" {
 			t.Errorf("servers were restarted (-before +after):\n%s", diff)
@@ -308,19 +309,19 @@ func TestDeclaredObjects(t *testing.T) {
 	c.Part("imported blocks have an empty plan", func(t *testing.T) {
 		s := version("", "")
 		s.Cluster = backedUp(cluster.Spec{}, repositoryAt(url)).Cluster + cdcSlot
-		importsObjects(t, c, s, `role "stranger"`, `extension "pg_stat_statements"`, `publication "cdc"`)
+		importsObjects(t, c, s, `role "unlisted"`, `extension "pg_stat_statements"`, `publication "cdc"`)
 	})
 	c.Part("a failover interrupts the SQL", func(t *testing.T) {
 		const auditors = "grant {\nrole = \"auditors\"\non = \"tables\"\nschema = \"sales\"\nprivileges = [\"select\"]\n}\n"
 		failoverDuringSQL(t, c, version(`schema "audit" {}`+"\n"+auditors, cdcSlot+`role "auditors" {}`+"\n"))
 	})
-	c.Part("a dropped database returns from its restore point", func(t *testing.T) {
+	c.Part("a dropped database is recovered from its restore point", func(t *testing.T) {
 		c.Apply(version("", cdcSlot+`database "scratch" {}`+"\n").String())
 		restoresDroppedDatabase(t, c, version("", cdcSlot+`database "scratch" { ensure = "absent" }`+"\n"))
 	})
 	for _, text := range []string{c.Log("a"), c.Log("b"), c.Log("c"), c.CtlOK("events"), c.CtlOK("status", "-o", "json"), c.CtlOK("nodes", "-o", "json")} {
-		if hasNoMarker(t, "a log or response", text); strings.Contains(text, "SCRAM-SHA-256$") || strings.Contains(text, "AGE-SECRET-KEY") {
-			t.Errorf("a verifier or the key is in:\n%s", text)
+		if checkNoMarker(t, "a log or response", text); strings.Contains(text, "SCRAM-SHA-256$") || strings.Contains(text, "AGE-SECRET-KEY") {
+			t.Errorf("the output contains a verifier or the key:\n%s", text)
 		}
 	}
 }

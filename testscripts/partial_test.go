@@ -36,7 +36,7 @@ func TestPartialFailures(t *testing.T) {
 		}
 	})
 
-	c.Part("a killed backend of a standby is an event", func(t *testing.T) {
+	c.Part("a killed backend of a standby causes an event", func(t *testing.T) {
 		node, seq := "a", c.LastEvent()
 		if node == primaryOf(c) {
 			node = "b"

@@ -32,9 +32,9 @@ func passwordIsNotDisclosed(c *cluster.Cluster) func(t *testing.T) {
 			t.Error("an impostor was accepted as the primary")
 		}
 		c.CtlOK("resume")
-		c.Await("a primary", func(s status.Status) error {
+		c.Await("the cluster has a primary", func(s status.Status) error {
 			if s.Primary == "" {
-				return fmt.Errorf("none")
+				return fmt.Errorf("there is no primary")
 			}
 			return nil
 		})

@@ -43,7 +43,7 @@ func startPatroni(b *testing.B) (pids []int) {
 	etcd, noEtcd := exec.LookPath("etcd")
 	patroni, noPatroni := exec.LookPath("patroni")
 	if noEtcd != nil || noPatroni != nil {
-		b.Log("without Patroni and etcd, which are not installed")
+		b.Log("Patroni is not measured, because it or etcd is not installed")
 		return nil
 	}
 	h := newManualServer(b)
@@ -89,7 +89,7 @@ func startPatroni(b *testing.B) (pids []int) {
 	for begun := time.Now(); patroniRunning(ports[2]) < 3; time.Sleep(100 * time.Millisecond) {
 		if time.Since(begun) > cluster.Timeout {
 			text, _ := os.ReadFile(filepath.Join(h.dir, "p0.log"))
-			b.Fatalf("Patroni has no cluster of three:\n%s", text)
+			b.Fatalf("Patroni did not start three members:\n%s", text)
 		}
 	}
 	return pids

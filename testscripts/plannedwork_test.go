@@ -19,7 +19,7 @@ import (
 
 const plannedLease = 6 * time.Second
 
-// plannedSpec returns a spec with automatic failover. Each number of connections needs a restart of all servers.
+// plannedSpec returns a spec with automatic failover. Changing connections requires a restart of all servers.
 func plannedSpec(nodes []string, connections int, restartTimeout time.Duration) cluster.Spec {
 	s := cluster.Spec{
 		Nodes: nodes, UseDefaults: true, Node: map[string]string{}, Parameters: fmt.Sprintf("max_connections = %d", connections),
@@ -139,7 +139,7 @@ func losesHostDuringRestart(t *testing.T, c *cluster.Cluster) {
 func cancelsQueuedRestart(t *testing.T, c *cluster.Cluster) {
 	standbys := others(abc, c.AwaitConverged().Primary)
 	first, queued := standbys[0], standbys[1]
-	// The switchover does not need a standby of priority 0, whose restart then holds up the other one.
+	// The switchover does not need a standby of priority 0, whose restart then delays that of the other standby.
 	spec := plannedSpec(abc, 34, time.Hour)
 	spec.Node[first] += "\npriority = 0"
 	c.Apply(spec.String())
@@ -180,7 +180,7 @@ func resumesAfterManualPromotion(t *testing.T, c *cluster.Cluster) {
 		t.Fatalf("paused: %t, postmaster of %s: %d", s.Paused, stale, c.Postmaster(stale))
 	}
 	c.CtlOK("resume", "--primary", promoted)
-	handedOver(c, promoted)
+	awaitSwitchover(c, promoted)
 	if got := c.Query(promoted, "SELECT n::text FROM after_promotion"); !slices.Equal(got, []string{"1"}) {
 		t.Errorf("rows: %q", got)
 	}
@@ -206,7 +206,7 @@ func replacesHealthyNode(t *testing.T, c *cluster.Cluster) {
 		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool { return e.Kind == state.EventSync })
 	})
 	c.Start("d")
-	mustHaveLeft(t, c, old)
+	checkRemoved(t, c, old)
 	c.Stop(old)
 	c.AwaitConverged()
 	run := lastRunBy(c, state.TriggerApply)

@@ -51,7 +51,7 @@ func BenchmarkPooledReads(b *testing.B) {
 		}
 		return string(out)
 	}
-	c.Until("the pooler lets the application in", cluster.Timeout, func() bool {
+	c.Until("the pooler accepts the application's connection", cluster.Timeout, func() bool {
 		conn, err := tryPort(b.Context(), c, primary, 6432)
 		if err == nil {
 			err = conn.Close(b.Context())
@@ -59,8 +59,8 @@ func BenchmarkPooledReads(b *testing.B) {
 		return err == nil
 	})
 	pgbench(6432, "-i", "-q", "-s", "10")
-	const byHandPort = 6500
-	startManualPooler(b, h, c.Host(primary), byHandPort)
+	const manualPort = 6500
+	startManualPooler(b, h, c.Host(primary), manualPort)
 	rate := func(port int) float64 {
 		found := regexp.MustCompile(`tps = ([0-9.]+)`).FindStringSubmatch(pgbench(port, "-S", "-n", "-c", "16", "-j", "2", "-T", "4"))
 		if found == nil {
@@ -75,15 +75,15 @@ func BenchmarkPooledReads(b *testing.B) {
 	for b.Loop() {
 		var own, manual, ratios []float64
 		for i := range pairs {
-			var ram, hand float64
+			var ramTPS, manualTPS float64
 			if i%2 == 0 {
-				ram, hand = rate(6432), rate(byHandPort)
+				ramTPS, manualTPS = rate(6432), rate(manualPort)
 			} else {
-				hand, ram = rate(byHandPort), rate(6432)
+				manualTPS, ramTPS = rate(manualPort), rate(6432)
 			}
-			own, manual, ratios = append(own, ram), append(manual, hand), append(ratios, ram/hand)
+			own, manual, ratios = append(own, ramTPS), append(manual, manualTPS), append(ratios, ramTPS/manualTPS)
 		}
-		for unit, values := range map[string][]float64{"tps": own, "tps-by-hand": manual, "ratio": ratios} {
+		for unit, values := range map[string][]float64{"tps": own, "tps-manual": manual, "ratio": ratios} {
 			slices.Sort(values)
 			b.ReportMetric((values[(pairs-1)/2]+values[pairs/2])/2, unit)
 		}

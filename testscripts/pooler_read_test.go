@@ -77,8 +77,8 @@ func (r *readers) read(conn *pgx.Conn, node string) (stopped bool) {
 }
 
 // await waits until each node's client reads from one of the wanted servers.
-func (r *readers) await(claim string, want map[string][]string) {
-	r.c.Until(claim, cluster.Timeout, func() bool {
+func (r *readers) await(description string, want map[string][]string) {
+	r.c.Until(description, cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		for node, servers := range want {
@@ -110,29 +110,29 @@ func clientsReadAtStandbys(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		primary := c.AwaitConverged().Primary
 		standbys := others(abc, primary)
-		atHome := map[string][]string{primary: standbys, standbys[0]: standbys[:1], standbys[1]: standbys[1:]}
+		local := map[string][]string{primary: standbys, standbys[0]: standbys[:1], standbys[1]: standbys[1:]}
 		r := openReaders(t, c, abc...)
-		r.await("each standby has the readers of its own node", atHome)
+		r.await("each standby serves the readers of its node", local)
 
 		for _, node := range standbys {
 			c.Exec(node, "SELECT pg_wal_replay_pause()")
 		}
-		c.Exec(primary, "CREATE TABLE much AS SELECT repeat(i::text, 300) FROM generate_series(1, 30000) AS i")
-		everywhere := []string{primary}
-		r.await("all read at the primary while the standbys are far behind", map[string][]string{"a": everywhere, "b": everywhere, "c": everywhere})
+		c.Exec(primary, "CREATE TABLE bulk AS SELECT repeat(i::text, 300) FROM generate_series(1, 30000) AS i")
+		onlyPrimary := []string{primary}
+		r.await("all readers use the primary while the standbys are far behind", map[string][]string{"a": onlyPrimary, "b": onlyPrimary, "c": onlyPrimary})
 		for _, node := range standbys {
 			c.Exec(node, "SELECT pg_wal_replay_resume()")
 		}
-		r.await("the readers return", atHome)
+		r.await("the readers return to the standbys", local)
 
 		c.CtlOK("switchover", "--to", standbys[0], "--auto-approve")
 		c.AwaitConverged()
 		now := []string{primary, standbys[1]}
-		r.await("they leave the new primary", map[string][]string{standbys[0]: now, primary: now[:1], standbys[1]: now[1:]})
+		r.await("the readers leave the new primary", map[string][]string{standbys[0]: now, primary: now[:1], standbys[1]: now[1:]})
 
 		c.CtlOK("reinit", standbys[1], "--auto-approve")
 		c.AwaitConverged()
-		r.await("they return to a standby that has a new copy of the data", map[string][]string{standbys[1]: now[1:]})
+		r.await("the readers return to a re-cloned standby", map[string][]string{standbys[1]: now[1:]})
 		r.close(t)
 	}
 }
@@ -147,7 +147,7 @@ func readersOfLostStandbys(c *cluster.Cluster) func(t *testing.T) {
 		if _, err := replay.Exec(t.Context(), "SELECT pg_wal_replay_pause()"); err != nil {
 			t.Fatal(err)
 		}
-		c.Exec(primary, "CREATE TABLE more AS SELECT repeat(i::text, 300) FROM generate_series(1, 30000) AS i")
+		c.Exec(primary, "CREATE TABLE more_bulk AS SELECT repeat(i::text, 300) FROM generate_series(1, 30000) AS i")
 		awaitReadersAt(t, c, primary, lost)
 		c.KillTree(lost)
 		awaitReadersAt(t, c, primary, primary)
@@ -164,7 +164,7 @@ func readersOfLostStandbys(c *cluster.Cluster) func(t *testing.T) {
 func awaitReadersAt(t *testing.T, c *cluster.Cluster, node, server string) {
 	t.Helper()
 	began, output := time.Now(), ""
-	c.Until("clients of node "+node+" read at "+server, cluster.Timeout, func() bool {
+	c.Until("clients of node "+node+" read from "+server, cluster.Timeout, func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), cluster.Timeout)
 		defer cancel()
 		at := ""
@@ -179,5 +179,5 @@ func awaitReadersAt(t *testing.T, c *cluster.Cluster, node, server string) {
 		}
 		return at == c.Host(server)
 	})
-	t.Logf("clients of node %s read at %s after %s", node, server, time.Since(began))
+	t.Logf("clients of node %s read from %s after %s", node, server, time.Since(began))
 }

@@ -28,10 +28,10 @@ type shop struct {
 	cancel  context.CancelFunc
 	clients sync.WaitGroup
 
-	mu       sync.Mutex // guards the following fields
-	paid     []int64    // the rows whose commit was acknowledged
-	failures []string
-	longest  time.Duration
+	mu           sync.Mutex // guards the following fields
+	acknowledged []int64    // the rows whose commit was acknowledged
+	failures     []string
+	longest      time.Duration
 }
 
 // openShop starts the given number of clients on each node's pooler.
@@ -47,8 +47,8 @@ func openShop(t *testing.T, c *cluster.Cluster, clients int, nodes ...string) *s
 			defer conn.Close(context.Background())
 			for row := int64(i) << 32; ctx.Err() == nil; row++ {
 				began := time.Now()
-				err := buy(conn, row)
-				s.note(row, time.Since(began), node, err)
+				err := insertSale(conn, row)
+				s.record(row, time.Since(began), node, err)
 				if err != nil {
 					return
 				}
@@ -69,7 +69,7 @@ func connectToPort(t *testing.T, c *cluster.Cluster, node string, port int) *pgx
 	t.Helper()
 	var conn *pgx.Conn
 	rejection := ""
-	c.Until("the pooler of node "+node+" lets the application in", cluster.Timeout, func() bool {
+	c.Until("the pooler of node "+node+" accepts the application's connection", cluster.Timeout, func() bool {
 		var err error
 		conn, err = tryPort(t.Context(), c, node, port)
 		if err != nil && err.Error() != rejection { // the role may not have reached the pooler yet
@@ -90,8 +90,8 @@ func tryPort(ctx context.Context, c *cluster.Cluster, node string, port int) (*p
 	return pgx.ConnectConfig(ctx, config)
 }
 
-// buy writes a row in a transaction with two statements.
-func buy(conn *pgx.Conn, row int64) error {
+// insertSale writes a row in a transaction with two statements.
+func insertSale(conn *pgx.Conn, row int64) error {
 	ctx, cancel := context.WithTimeout(context.Background(), cluster.Timeout)
 	defer cancel()
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
@@ -103,7 +103,7 @@ func buy(conn *pgx.Conn, row int64) error {
 	})
 }
 
-func (s *shop) note(row int64, took time.Duration, node string, err error) {
+func (s *shop) record(row int64, took time.Duration, node string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.longest = max(s.longest, took)
@@ -111,7 +111,7 @@ func (s *shop) note(row int64, took time.Duration, node string, err error) {
 		s.failures = append(s.failures, fmt.Sprintf("at the pooler of node %s after %s: %v", node, took, err))
 		return
 	}
-	s.paid = append(s.paid, row)
+	s.acknowledged = append(s.acknowledged, row)
 }
 
 // close stops the clients, and checks that none saw an error and that each row is present exactly once.
@@ -132,22 +132,22 @@ func (s *shop) close(t *testing.T, c *cluster.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	slices.Sort(s.paid)
-	if !slices.Equal(found, s.paid) && len(s.failures) == 0 {
-		t.Errorf("%d rows exist, and %d were acknowledged", len(found), len(s.paid))
+	slices.Sort(s.acknowledged)
+	if !slices.Equal(found, s.acknowledged) && len(s.failures) == 0 {
+		t.Errorf("%d rows exist, and %d were acknowledged", len(found), len(s.acknowledged))
 	}
 	if s.longest > 55*time.Second {
 		t.Errorf("clients waited for %s, until the hold expired: they were never resumed", s.longest)
 	}
-	t.Logf("%d transactions, the longest took %s", len(s.paid), s.longest)
+	t.Logf("%d transactions, the longest took %s", len(s.acknowledged), s.longest)
 	if _, err := conn.Exec(t.Context(), "TRUNCATE sales"); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// readyShop creates the clients' role and database. The database comes from template0, so it has none of the objects
+// createShop creates the clients' role and database. The database comes from template0, so it has none of the objects
 // that ramd adds.
-func readyShop(t *testing.T, c *cluster.Cluster) {
+func createShop(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	primary := c.AwaitConverged().Primary
 	c.Exec(primary, "CREATE ROLE app LOGIN PASSWORD 'secret'")
@@ -157,11 +157,11 @@ func readyShop(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// clientsNoticeNoPlannedChange runs subtests on a cluster with the spec pooled.
-func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
+// checkPoolers runs subtests on a cluster with the spec pooled.
+func checkPoolers(t *testing.T, c *cluster.Cluster) {
 	cluster.NeedPrograms(t, "pgbouncer")
-	readyShop(t, c)
-	c.Part("clients of poolers notice no switchover", func(t *testing.T) {
+	createShop(t, c)
+	c.Part("clients of poolers see no errors during a switchover", func(t *testing.T) {
 		s := openShop(t, c, 2, abc...)
 		c.CtlOK("switchover", "--auto-approve")
 		c.AwaitConverged()
@@ -169,9 +169,9 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 		c.AwaitConverged()
 		s.close(t, c)
 	})
-	c.Part("clients of read_port read at a standby that is not far behind", clientsReadAtStandbys(c))
+	c.Part("clients of read_port read from a standby that is not far behind", clientsReadAtStandbys(c))
 	c.Part("readers move to the primary when the standbys are lost, and return", readersOfLostStandbys(c))
-	c.Part("the poolers' login function does not lend its privileges", func(t *testing.T) {
+	c.Part("the poolers' login function cannot be used to gain privileges", func(t *testing.T) {
 		connectPooled(t, c, "a").Close(t.Context()) // ensures that the function exists
 		conn := c.ConnectTo(c.AwaitConverged().Primary, "shop")
 		defer conn.Close(context.Background())
@@ -183,7 +183,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 			t.Errorf("an unprivileged role made the function run its code: %v", err)
 		}
 	})
-	c.Part("clients do not notice a restart of every server", func(t *testing.T) {
+	c.Part("clients see no errors during a restart of every server", func(t *testing.T) {
 		s, r := openShop(t, c, 2, abc...), openReaders(t, c, abc...)
 		changed := pooled
 		changed.Parameters = "max_connections = 123"
@@ -192,7 +192,7 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 		s.close(t, c)
 		r.close(t)
 	})
-	c.Part("clients do not notice that a ramd is killed during a hold", func(t *testing.T) {
+	c.Part("clients see no errors if a ramd is killed during a hold", func(t *testing.T) {
 		c.AwaitConverged()
 		now := c.Await("Raft leadership leaves the primary's host", func(s status.Status) error {
 			if s.Raft.Leader == "" || s.Raft.Leader == s.Primary {
@@ -216,23 +216,23 @@ func clientsNoticeNoPlannedChange(t *testing.T, c *cluster.Cluster) {
 			}
 		}
 	})
-	c.Part("a pooler that was killed starts again, and a port that is taken is named", poolerStartsAgain(c))
+	c.Part("a pooler that was killed starts again, and a port conflict is reported", poolerStartsAgain(c))
 	c.Part("poolers listen on a new port when apply ends, or apply reports why not", applyAwaitsPoolers(c))
-	c.Part("planned changes are postponed for transactions if the spec requests it", changesAreAbandoned(c))
+	c.Part("planned changes are postponed for transactions if the spec requests it", openTransactionAbortsChange(c))
 }
 
 // poolerStartsAgain kills a node's PgBouncer supervisor, and temporarily occupies its port.
 func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		const node = "b"
-		var untrusted net.Listener
+		var occupant net.Listener
 		c.Until("the port of the pooler is free", cluster.Timeout, func() (free bool) {
 			if err := syscall.Kill(c.FindProcess(node, "ramd pooler write").PID, syscall.SIGKILL); err != nil {
 				return false
 			}
 			for range 50 {
 				var err error
-				if untrusted, err = net.Listen("tcp", c.Host(node)+":6432"); err == nil {
+				if occupant, err = net.Listen("tcp", c.Host(node)+":6432"); err == nil {
 					return true
 				}
 				time.Sleep(5 * time.Millisecond)
@@ -245,7 +245,7 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 			}
 			return nil
 		})
-		untrusted.Close()
+		occupant.Close()
 		connectPooled(t, c, node).Close(t.Context())
 		c.CheckHealthy()
 	}
@@ -253,11 +253,11 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 
 func applyAwaitsPoolers(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
-		untrusted, err := net.Listen("tcp", c.Host("b")+":6434")
+		occupant, err := net.Listen("tcp", c.Host("b")+":6434")
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer untrusted.Close()
+		defer occupant.Close()
 		moved := pooled
 		moved.Parameters = "max_connections = 123"
 		moved.Cluster = strings.Replace(pooled.Cluster, "6433", "6434", 1)
@@ -288,32 +288,32 @@ func switchOverWithSlowCheckpoint(t *testing.T, c *cluster.Cluster) {
 	if err := conn.QueryRow(t.Context(), "SELECT pid, clock_timestamp() FROM pg_stat_activity WHERE backend_type = 'checkpointer'").Scan(&checkpointer, &began); err != nil {
 		t.Fatal(err)
 	}
-	before := holdsIn(c, abc...)
+	before := countHolds(c, abc...)
 	if err := syscall.Kill(checkpointer, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	goOn := sync.OnceFunc(func() { _ = syscall.Kill(checkpointer, syscall.SIGCONT) })
-	defer goOn()
+	resume := sync.OnceFunc(func() { _ = syscall.Kill(checkpointer, syscall.SIGCONT) })
+	defer resume()
 	ended := make(chan cluster.Result, 1)
 	go func() { ended <- c.Ctl("switchover", "--auto-approve") }()
-	c.Until("the primary does a checkpoint for the switchover", cluster.Timeout, func() (runs bool) {
+	c.Until("the primary runs a checkpoint for the switchover", cluster.Timeout, func() (runs bool) {
 		err := conn.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND state = 'active' AND query_start > $1)", began).Scan(&runs)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return runs
 	})
-	if holdsIn(c, abc...) > before {
+	if countHolds(c, abc...) > before {
 		t.Error("clients are held during the primary's checkpoint")
 	}
-	goOn()
+	resume()
 	if r := <-ended; r.Code != 0 {
 		t.Errorf("ramctrl switchover: %s", r)
 	}
 }
 
-// holdsIn counts how often the nodes' poolers have started holding their clients.
-func holdsIn(c *cluster.Cluster, nodes ...string) (holds int) {
+// countHolds counts how often the nodes' poolers have started holding their clients.
+func countHolds(c *cluster.Cluster, nodes ...string) (holds int) {
 	for _, node := range nodes {
 		text, _ := os.ReadFile(filepath.Join(c.StateDir(node), "pgbouncer.log"))
 		holds += strings.Count(string(text), "holding clients for a planned change of the primary")
@@ -323,9 +323,9 @@ func holdsIn(c *cluster.Cluster, nodes ...string) (holds int) {
 
 // whileClientsWait starts a switchover that must wait for a transaction on a node's pooler, injects a fault, and then
 // ends the transaction. The returned channel is closed when "ramctrl switchover" exits.
-func whileClientsWait(t *testing.T, c *cluster.Cluster, busy string, strike func()) <-chan struct{} {
+func whileClientsWait(t *testing.T, c *cluster.Cluster, busy string, fault func()) <-chan struct{} {
 	t.Helper()
-	before, conn := holdsIn(c, busy), connectPooled(t, c, busy)
+	before, conn := countHolds(c, busy), connectPooled(t, c, busy)
 	defer conn.Close(context.Background())
 	tx, err := conn.Begin(t.Context())
 	if err != nil {
@@ -336,8 +336,8 @@ func whileClientsWait(t *testing.T, c *cluster.Cluster, busy string, strike func
 		defer close(ended)
 		t.Log(c.Ctl("switchover", "--auto-approve"))
 	}()
-	c.Until("clients wait at the pooler of node "+busy, cluster.Timeout, func() bool { return holdsIn(c, busy) > before })
-	strike()
+	c.Until("clients wait at the pooler of node "+busy, cluster.Timeout, func() bool { return countHolds(c, busy) > before })
+	fault()
 	if err := tx.Commit(t.Context()); err != nil {
 		t.Errorf("the transaction for which the switchover had to wait: %v", err)
 	}

@@ -35,14 +35,14 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 	c.AwaitExit("b")
 	for _, command := range []string{"status", "health", "info", "stop", "restart"} {
 		if r := c.Ramd("b", command, "-o", "json"); r.Code != 3 || r.Stdout != "" {
-			t.Errorf("ramd %s, while none runs: %s", command, r)
+			t.Errorf("ramd %s, while ramd is not running: %s", command, r)
 		}
 	}
 	if r := c.Ramd("b", "config", "validate", "--spec", c.SpecFile("b"), "--node-id", "2"); r.Code != 0 || !strings.Contains(r.Stdout, "node b of cluster test") {
 		t.Errorf("%s", r)
 	}
 	c.StartWith("b", "--foreground", "--node-id", "2", "--log-file", log)
-	c.Until("ramd health ends with 0", cluster.Timeout, func() bool { return c.Ramd("b", "health").Code == 0 })
+	c.Until("ramd health exits with code 0", cluster.Timeout, func() bool { return c.Ramd("b", "health").Code == 0 })
 
 	info := func(command ...string) (i ramdInfo) {
 		t.Helper()
@@ -75,13 +75,13 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("%v, the log file after logrotate and a restart:\n%s", err, text)
 	}
 	if diff := cmp.Diff(server, c.StartedAt("b")); diff != "" {
-		t.Errorf("PostgreSQL was started again (-was +is):\n%s", diff)
+		t.Errorf("PostgreSQL was restarted (-before +after):\n%s", diff)
 	}
 	c.CheckHealthy()
 }
 
-// A configuration file of the older ramd is enough to start a node.
-func TestRamdStartsWithAFileOfTheOlderRamd(t *testing.T) {
+// The INI configuration file of earlier ramd versions is enough to start a node.
+func TestRamdStartsWithLegacyConfigFile(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, cluster.Spec{Nodes: []string{"node1"}}.String())
 	file := filepath.Join(t.TempDir(), "ramd.conf")
@@ -142,7 +142,7 @@ func checkLogLevel(t *testing.T, c *cluster.Cluster) {
 	before := decisions()
 	c.CtlOK("reload", "c")
 	if now := decisions(); now != before {
-		t.Errorf("%d decisions are logged that are no errors", now-before)
+		t.Errorf("%d decisions were logged although the level is error", now-before)
 	}
 	for _, node := range abc {
 		if output := c.CtlOK("log-level", "default", "--node", node); !strings.Contains(output, "changed on "+node+".") {

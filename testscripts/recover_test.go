@@ -17,8 +17,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// wiped simulates the loss of hosts with all their disks.
-func wiped(t *testing.T, c *cluster.Cluster, names ...string) {
+// loseHosts simulates the loss of hosts with all their disks.
+func loseHosts(t *testing.T, c *cluster.Cluster, names ...string) {
 	t.Helper()
 	c.KillTree(names...)
 	for _, name := range names {
@@ -29,12 +29,12 @@ func wiped(t *testing.T, c *cluster.Cluster, names ...string) {
 }
 
 // others returns nodes without the given names.
-func others(nodes []string, but ...string) []string {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return slices.Contains(but, n) })
+func others(nodes []string, except ...string) []string {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return slices.Contains(except, n) })
 }
 
-// recoveryRejected runs "ramd recover" and checks that it changes nothing.
-func recoveryRejected(t *testing.T, c *cluster.Cluster, node, reason string, flags ...string) {
+// checkRecoveryRejected runs "ramd recover" and checks that it changes nothing.
+func checkRecoveryRejected(t *testing.T, c *cluster.Cluster, node, reason string, flags ...string) {
 	t.Helper()
 	before := listing(t, c.StateDir(node))
 	r := c.Ramd(node, append([]string{"recover", "--force-new-cluster"}, flags...)...)
@@ -66,8 +66,8 @@ func listing(t *testing.T, dir string) []string {
 	return all
 }
 
-// recovered runs "ramd recover", which must succeed, and returns its output.
-func recovered(t *testing.T, c *cluster.Cluster, node string, flags ...string) string {
+// runRecover runs "ramd recover", which must succeed, and returns its output.
+func runRecover(t *testing.T, c *cluster.Cluster, node string, flags ...string) string {
 	t.Helper()
 	r := c.Ramd(node, append([]string{"recover", "--force-new-cluster", "--yes"}, flags...)...)
 	if r.Code != 0 {
@@ -76,8 +76,8 @@ func recovered(t *testing.T, c *cluster.Cluster, node string, flags ...string) s
 	return r.Stdout
 }
 
-// killedRecovery runs "ramd recover" and kills it at a random moment.
-func killedRecovery(t *testing.T, c *cluster.Cluster, node string, flags ...string) {
+// runAndKillRecover runs "ramd recover" and kills it at a random moment.
+func runAndKillRecover(t *testing.T, c *cluster.Cluster, node string, flags ...string) {
 	t.Helper()
 	args := []string{"recover", "--force-new-cluster", "--yes", "--data-dir", c.StateDir(node)}
 	cmd := exec.Command(filepath.Join(c.Dir(node), "ramd"), append(args, flags...)...)
@@ -102,16 +102,16 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 	t.Parallel()
 	c := applied(t, withFailover(threeNodes))
 	s, _ := c.Status()
-	left := s.Primary
-	lost := others(threeNodes.Nodes, left)
-	before := c.Query(left, "SELECT count(*)::text FROM ledger")
+	survivor := s.Primary
+	lost := others(threeNodes.Nodes, survivor)
+	before := c.Query(survivor, "SELECT count(*)::text FROM ledger")
 
 	c.Part("nothing is recovered while ramd runs", func(t *testing.T) {
-		recoveryRejected(t, c, left, "already runs on "+c.StateDir(left), "--yes")
+		checkRecoveryRejected(t, c, survivor, "already runs on "+c.StateDir(survivor), "--yes")
 	})
 	c.Part("recovery is rejected while another member responds", func(t *testing.T) {
-		c.Stop(left)
-		recoveryRejected(t, c, left, "is not lost: its ramd responds", "--yes")
+		c.Stop(survivor)
+		checkRecoveryRejected(t, c, survivor, "is not lost: its ramd responds", "--yes")
 	})
 	kept := filepath.Join(c.Dir(lost[0]), "kept")
 	c.Part("recovery is rejected without confirmation", func(t *testing.T) {
@@ -119,49 +119,49 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 		if err := os.Rename(c.StateDir(lost[0]), kept); err != nil {
 			t.Fatal(err)
 		}
-		wiped(t, c, lost[1])
-		recoveryRejected(t, c, left, "nothing was changed: run this on a terminal, or with --yes")
-		if r := c.Ramd(left, "recover", "--yes"); r.Code != 2 {
+		loseHosts(t, c, lost[1])
+		checkRecoveryRejected(t, c, survivor, "nothing was changed: run this on a terminal, or with --yes")
+		if r := c.Ramd(survivor, "recover", "--yes"); r.Code != 2 {
 			t.Errorf("without --force-new-cluster: %s", r)
 		}
 	})
 	c.Part("recovery is rejected with another cluster's spec, or one without this node", func(t *testing.T) {
-		path := filepath.Join(c.Dir(left), "wrong.hcl")
+		path := filepath.Join(c.Dir(survivor), "wrong.hcl")
 		for text, reason := range map[string]string{
 			strings.Replace(threeNodes.String(), `cluster "test"`, `cluster "other"`, 1): `is the spec of cluster "other"`,
-			threeNodes.Without(left).String():                                            `the spec has no node "` + left + `"`,
+			threeNodes.Without(survivor).String():                                        `the spec has no node "` + survivor + `"`,
 		} {
 			if err := os.WriteFile(path, []byte(c.Text(text)), 0o644); err != nil {
 				t.Fatal(err)
 			}
-			recoveryRejected(t, c, left, reason, "--yes", "--spec", path)
+			checkRecoveryRejected(t, c, survivor, reason, "--yes", "--spec", path)
 		}
-		recoveryRejected(t, c, left, "belongs to node "+left, "--yes", "--node", lost[0])
+		checkRecoveryRejected(t, c, survivor, "belongs to node "+survivor, "--yes", "--node", lost[0])
 	})
 	c.Part("recovery is rejected for a directory without state", func(t *testing.T) {
-		recoveryRejected(t, c, lost[1], "holds no state of a ramd", "--yes")
+		checkRecoveryRejected(t, c, lost[1], "holds no state of a ramd", "--yes")
 	})
 	c.Part("the known state and the possible loss are shown", func(t *testing.T) {
-		checkContains(t, recovered(t, c, left),
-			"Node "+left+" of cluster test", "revision 1, nodes a, b, c", "this node, of term 1", left+" (this node)",
+		checkContains(t, runRecover(t, c, survivor),
+			"Node "+survivor+" of cluster test", "revision 1, nodes a, b, c", "this node, of term 1", survivor+" (this node)",
 			"commits       wait for 1 of "+strings.Join(lost, ", "), "ago", "Acknowledged writes, if the lost nodes promoted another node",
 			strings.Join(lost, " or ")+" started again", "is the only voter of cluster test now", "raft.lost-1", "identity-")
-		again := recovered(t, c, left)
+		again := runRecover(t, c, survivor)
 		checkContains(t, again, "there is nothing to recover")
 	})
 	c.Part("the node continues as the primary, with its data", func(t *testing.T) {
-		c.Start(left)
-		c.Await("the node leads and is the primary", func(s status.Status) error {
-			if s.Raft.Leader != left || s.Primary != left || len(s.Raft.Voters) != 1 {
+		c.Start(survivor)
+		c.Await("the node is the Raft leader and the primary", func(s status.Status) error {
+			if s.Raft.Leader != survivor || s.Primary != survivor || len(s.Raft.Voters) != 1 {
 				return errors.New("not yet")
 			}
 			return nil
 		})
-		if diff := cmp.Diff(before, c.Query(left, "SELECT count(*)::text FROM ledger")); diff != "" {
+		if diff := cmp.Diff(before, c.Query(survivor, "SELECT count(*)::text FROM ledger")); diff != "" {
 			t.Errorf("rows (-before +after):\n%s", diff)
 		}
 	})
-	c.Part("a member of the old group is not believed", func(t *testing.T) {
+	c.Part("a member of the old Raft group is rejected", func(t *testing.T) {
 		if err := os.Rename(kept, c.StateDir(lost[0])); err != nil {
 			t.Fatal(err)
 		}
@@ -170,16 +170,16 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 		c.Until("the new group rejects the old member", cluster.Timeout, func() bool {
 			return strings.Contains(c.Log(lost[0]), "its certificate does not belong to this cluster")
 		})
-		s, err := c.StatusOf(left)
+		s, err := c.StatusOf(survivor)
 		if err != nil || len(s.Raft.Voters) != 1 {
-			t.Errorf("status of %s: %+v, %v", left, s.Raft, err)
+			t.Errorf("status of %s: %+v, %v", survivor, s.Raft, err)
 		}
 		for _, n := range s.Nodes {
 			if n.Name == lost[0] && n.State != status.NodeUnreachable {
-				t.Errorf("the old member counts as %s", n.State)
+				t.Errorf("the old member is reported as %s", n.State)
 			}
 		}
-		wiped(t, c, lost[0])
+		loseHosts(t, c, lost[0])
 	})
 	c.Part("the others join again with empty directories", func(t *testing.T) {
 		c.Start(lost...)
@@ -190,18 +190,18 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 		}
 	})
 	c.Part("the new group survives the loss of its first node", func(t *testing.T) {
-		c.KillTree(left)
+		c.KillTree(survivor)
 		c.Await("another primary", func(s status.Status) error {
-			if s.Primary == "" || s.Primary == left {
+			if s.Primary == "" || s.Primary == survivor {
 				return errors.New("not yet")
 			}
 			return nil
 		})
-		c.Start(left)
+		c.Start(survivor)
 		c.CheckHealthy()
 	})
-	c.Part("the operator accepts the loss with the recovery, which may be killed", func(t *testing.T) {
-		checkLossIsAccepted(t, c, left)
+	c.Part("recovery with --accept-data-loss completes although it is killed repeatedly", func(t *testing.T) {
+		checkLossIsAccepted(t, c, survivor)
 	})
 }
 
@@ -209,17 +209,17 @@ func TestStandbySurvivesLossOfMajority(t *testing.T) {
 	t.Parallel()
 	c := applied(t, withFailover(threeNodes))
 	s, _ := c.Status()
-	left := others(threeNodes.Nodes, s.Primary)[0]
-	lost := others(threeNodes.Nodes, left)
+	survivor := others(threeNodes.Nodes, s.Primary)[0]
+	lost := others(threeNodes.Nodes, survivor)
 	c.KillTree(threeNodes.Nodes...)
-	wiped(t, c, lost...)
+	loseHosts(t, c, lost...)
 
 	c.Part("the possible loss is shown", func(t *testing.T) {
-		checkContains(t, recovered(t, c, left, "--spec", c.SpecFile(left)), s.Primary+", of term 1",
+		checkContains(t, runRecover(t, c, survivor, "--spec", c.SpecFile(survivor)), s.Primary+", of term 1",
 			"Acknowledged writes that were on "+s.Primary, "If they never will, run ramctrl failover --accept-data-loss")
 	})
 	c.Part("the standby is not promoted automatically, since acknowledged writes may be missing", func(t *testing.T) {
-		c.Start(left)
+		c.Start(survivor)
 		c.Await("status shows the next action", func(s status.Status) error {
 			if o := s.Failover; o == nil || !strings.Contains(o.WaitingFor, "must disconnect from the old primary") || !strings.Contains(o.WaitingFor, "ramctrl failover --accept-data-loss") {
 				return fmt.Errorf("not yet: %+v", o)
@@ -230,25 +230,25 @@ func TestStandbySurvivesLossOfMajority(t *testing.T) {
 			return nil
 		})
 	})
-	c.Part("but when an operator accepts that", func(t *testing.T) {
+	c.Part("the standby is promoted when an operator accepts the loss", func(t *testing.T) {
 		if r := c.Ctl("failover", "--accept-data-loss", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "there would be two primaries") {
-			t.Errorf("a failover without a word on the old primary: %s", r)
+			t.Errorf("a failover without --old-primary-stopped: %s", r)
 		}
 		c.CtlOK("failover", "--accept-data-loss", "--old-primary-stopped", "--auto-approve")
 		c.Await("the node is the primary", func(s status.Status) error {
-			if s.Primary != left {
+			if s.Primary != survivor {
 				return errors.New("not yet")
 			}
 			return nil
 		})
 	})
 	c.Part("a spec with this node alone works", func(t *testing.T) {
-		c.Apply(cluster.Spec{Nodes: []string{left}, Cluster: "  replication { sync_standbys = 0 }"}.String(), "--allow-destroy")
+		c.Apply(cluster.Spec{Nodes: []string{survivor}, Cluster: "  replication { sync_standbys = 0 }"}.String(), "--allow-destroy")
 		c.CheckHealthy()
 	})
-	c.Part("and so does one with a new node", func(t *testing.T) {
-		c.SetSpec(cluster.Spec{Nodes: []string{left, lost[0]}}.String())
-		c.WriteSpec(lost[0], cluster.Spec{Nodes: []string{left, lost[0]}}.String())
+	c.Part("a spec with a new node works", func(t *testing.T) {
+		c.SetSpec(cluster.Spec{Nodes: []string{survivor, lost[0]}}.String())
+		c.WriteSpec(lost[0], cluster.Spec{Nodes: []string{survivor, lost[0]}}.String())
 		c.Start(lost[0])
 		c.Apply("")
 		c.CheckHealthy()
@@ -259,26 +259,26 @@ func TestStandbySurvivesLossOfMajority(t *testing.T) {
 func checkLossIsAccepted(t *testing.T, c *cluster.Cluster, first string) {
 	t.Helper()
 	s, _ := c.Status()
-	left := others(threeNodes.Nodes, s.Primary, first)[0]
-	lost := others(threeNodes.Nodes, left)
-	c.Stop(left) // PostgreSQL keeps running under its guard
+	survivor := others(threeNodes.Nodes, s.Primary, first)[0]
+	lost := others(threeNodes.Nodes, survivor)
+	c.Stop(survivor) // PostgreSQL keeps running under its guard
 	c.KillTree(lost...)
 	// Their data directories survive, but their membership state does not.
 	for _, name := range lost {
 		c.WipeRamd(name)
 	}
 	for range 5 * seeds() {
-		killedRecovery(t, c, left, "--accept-data-loss")
+		runAndKillRecover(t, c, survivor, "--accept-data-loss")
 	}
-	if text := recovered(t, c, left, "--accept-data-loss"); !strings.Contains(text, "there is nothing to recover") {
+	if text := runRecover(t, c, survivor, "--accept-data-loss"); !strings.Contains(text, "there is nothing to recover") {
 		checkContains(t, text, "whatever it lacks (--accept-data-loss)")
 	}
-	if found, err := filepath.Glob(filepath.Join(c.StateDir(left), "raft?*")); err != nil || len(found) != 1 || !strings.HasSuffix(found[0], "/raft.lost-1") {
-		t.Errorf("next to raft is %v, want only the old directory (%v)", found, err)
+	if found, err := filepath.Glob(filepath.Join(c.StateDir(survivor), "raft?*")); err != nil || len(found) != 1 || !strings.HasSuffix(found[0], "/raft.lost-1") {
+		t.Errorf("the siblings of the raft directory are %v, want only the old directory (%v)", found, err)
 	}
-	c.Start(left)
+	c.Start(survivor)
 	c.Await("the node is the primary", func(s status.Status) error {
-		if s.Primary != left {
+		if s.Primary != survivor {
 			return errors.New("not yet")
 		}
 		return nil

@@ -16,7 +16,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// withSockets gives each node its own socket directory outside of ram's, because several servers share the machine.
+// withSockets gives each node a separate socket directory outside ramd's state directory, because several servers share
+// the machine.
 func withSockets(c *cluster.Cluster, s cluster.Spec) cluster.Spec {
 	s.Node = map[string]string{}
 	for _, name := range s.Nodes {
@@ -35,7 +36,7 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 		}
 		for _, entry := range entries {
 			if strings.HasPrefix(entry.Name(), "ram") {
-				t.Errorf("%s is left in the data directory of node %s", entry.Name(), name)
+				t.Errorf("%s remains in the data directory of node %s", entry.Name(), name)
 			}
 			if strings.HasSuffix(entry.Name(), ".conf") && strings.Contains(strings.NewReplacer(c.Dir(name), "", "scram_", "").Replace(c.ReadData(name, entry.Name())), "ram_") {
 				t.Errorf("%s of node %s still refers to ram:\n%s", entry.Name(), name, c.ReadData(name, entry.Name()))
@@ -44,7 +45,7 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 		left := c.SQLUnmanaged(name, "postgres", "SELECT rolname::text FROM pg_roles WHERE rolname LIKE 'ram%' UNION ALL SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'ram%' "+
 			"UNION ALL SELECT name FROM pg_settings WHERE name LIKE 'ram.%' OR setting LIKE '%ramd%' OR setting LIKE '%ram_%ram_%'")
 		if len(left) > 0 {
-			t.Errorf("%q are left in the server of node %s", left, name)
+			t.Errorf("%q remain in the server of node %s", left, name)
 		}
 	}
 }
@@ -111,10 +112,10 @@ func TestAdoptedServerIsReleased(t *testing.T) {
 	writer.checkReleasedLedger(t, c, "a")
 	checkNothingLeft(t, c, "a")
 	if got := c.SQLUnmanaged("a", "postgres", "SHOW work_mem"); !slices.Equal(got, []string{"4MB"}) {
-		t.Errorf("work_mem is %s, and was 4MB at last", got)
+		t.Errorf("work_mem is %s, want the spec's 4MB", got)
 	}
-	if had := c.ReadData("a", "pg_hba.conf.before-ram"); !strings.Contains(had, "# PostgreSQL Client Authentication") {
-		t.Errorf("the spec has other rules than pg_hba.conf had, and that is not kept: %q", had)
+	if saved := c.ReadData("a", "pg_hba.conf.before-ram"); !strings.Contains(saved, "# PostgreSQL Client Authentication") {
+		t.Errorf("the original pg_hba.conf, whose rules differ from the spec's, was not saved: %q", saved)
 	}
 	c.Part("ramd no longer manages the server", func(t *testing.T) {
 		c.PgCtl("a", "stop", "-m", "fast")
@@ -159,7 +160,7 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 		chmod(0o555)
 		defer chmod(0o777)
 		c.CtlOK("release", "--auto-approve", "--detach")
-		c.Until("ramctrl status has PostgreSQL's reason", cluster.Timeout, func() bool {
+		c.Until("ramctrl status shows PostgreSQL's error", cluster.Timeout, func() bool {
 			status := c.Ctl("status").Stdout
 			return strings.Contains(status, "failed to start on its own") && strings.Contains(status, "Permission denied")
 		})
@@ -187,7 +188,7 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 	c.Stop("a", "b", "c")
 	for _, name := range s.Nodes {
 		if c.Postmaster(name) == 0 {
-			t.Errorf("PostgreSQL of node %s has ended with ramd", name)
+			t.Errorf("PostgreSQL of node %s stopped together with ramd", name)
 			continue
 		}
 		defer c.PgCtl(name, "stop", "-m", "fast")

@@ -8,20 +8,20 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-func TestARemovedNodeReportsRetainedFiles(t *testing.T) {
+func TestRemovedNodeReportsRetainedFiles(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
 	c := applied(t, one.With("b"))
 	applied := c.Apply(one.String(), "--allow-destroy")
-	mustHaveLeft(t, c, "b")
+	checkRemoved(t, c, "b")
 	remove := fmt.Sprintf("ramd stop --data-dir %s && rm -r %[1]s", c.StateDir("b"))
-	says := func(text string) bool {
+	showsFiles := func(text string) bool {
 		return strings.Contains(text, c.DataDir("b")+".ram-removed-") && strings.HasSuffix(strings.TrimSpace(text), remove)
 	}
-	if !says(applied.Stdout) {
+	if !showsFiles(applied.Stdout) {
 		t.Errorf("apply does not show the location of the data, and %q:\n%s", remove, applied)
 	}
-	c.Until("ramd status on b shows the files too", cluster.Timeout, func() bool { return says(c.Ramd("b", "status").Stderr) })
+	c.Until("ramd status on b shows the files too", cluster.Timeout, func() bool { return showsFiles(c.Ramd("b", "status").Stderr) })
 	if r := c.Ramd("b", "stop"); r.Code != 0 {
 		t.Errorf("stop: %s", r)
 	}

@@ -52,11 +52,11 @@ func responsesMatchOpenAPI(t *testing.T, c *cluster.Cluster) {
 			if err := described.Check(code, header, text); err != nil {
 				t.Errorf("node %s, %s: %v\n%s", node, url, err, text)
 			}
-			isAnswered := code == http.StatusOK || described.Security != nil && code == http.StatusServiceUnavailable
+			isExpected := code == http.StatusOK || described.Security != nil && code == http.StatusServiceUnavailable
 			if url == "/api/v1/source" {
-				isAnswered = code == http.StatusConflict // this cluster has no Git source
+				isExpected = code == http.StatusConflict // this cluster has no Git source
 			}
-			if len(described.Parameters) == 0 && !isAnswered {
+			if len(described.Parameters) == 0 && !isExpected {
 				t.Errorf("node %s, %s: HTTP %d\n%s", node, url, code, text)
 			}
 		}
@@ -80,7 +80,7 @@ func reportsHealth(t *testing.T, c *cluster.Cluster) {
 
 // isHealthy queries a node's health endpoints, two of them without a token.
 func isHealthy(c *cluster.Cluster, node string) error {
-	var ramd, own, whole verdict
+	var ramd, own, whole healthResponse
 	if err := c.RequestAs("", node, http.MethodGet, "/health", nil, &ramd); err != nil || !ramd.Healthy || !slices.Contains(abc, ramd.Leader) {
 		return fmt.Errorf("its ramd is not healthy: %+v, %v", ramd, err)
 	}
@@ -107,7 +107,7 @@ func isDescribed(c *cluster.Cluster, node string) error {
 	role := map[bool]state.Role{true: state.RolePrimary, false: state.RoleStandby}[node == "a"]
 	err := c.Get(node, "/node/info", &info)
 	if h := info.Host; err != nil || info.Node != node || info.Role != role || info.Uptime <= 0 || h.CPUs == 0 || h.Memory == 0 || len(h.Disks) == 0 {
-		return fmt.Errorf("its self-description: %+v, %v", info, err)
+		return fmt.Errorf("unexpected node info: %+v, %v", info, err)
 	}
 	return nil
 }
@@ -122,13 +122,13 @@ func replicatesFromA(c *cluster.Cluster, node string) error {
 		}
 	}
 	if err != nil || replication.Primary != "a" || streaming != 2 || len(replication.Slots) < 2 || replication.SyncStandbys != 1 {
-		return fmt.Errorf("the replication: %+v, %v", replication, err)
+		return fmt.Errorf("unexpected replication status: %+v, %v", replication, err)
 	}
 	return nil
 }
 
-// verdict holds the fields common to all health responses.
-type verdict struct {
+// healthResponse contains the fields common to all health responses.
+type healthResponse struct {
 	Healthy      bool
 	Node, Leader string
 	Role         state.Role
@@ -155,9 +155,9 @@ func changesNodesOverREST(t *testing.T, c *cluster.Cluster) {
 		t.Fatalf("add-node: %+v, %v", added, err)
 	}
 	if again, err := send(http.MethodPost, "add-node", add); err != nil || again.Revision != added.Revision {
-		t.Errorf("the same once more: %+v, %v", again, err)
+		t.Errorf("repeated add-node: %+v, %v", again, err)
 	}
-	c.Await("the new node is waited for", func(s status.Status) error {
+	c.Await("the cluster waits for the new node", func(s status.Status) error {
 		if n := node(s, "db7"); n.Host != c.Host("d") || !strings.Contains(n.Reason, "ramd start --node db7") {
 			return fmt.Errorf("node db7: %+v", n)
 		}
@@ -174,7 +174,7 @@ func changesNodesOverREST(t *testing.T, c *cluster.Cluster) {
 	}
 	c.CheckHealthy()
 	if plan := c.Plan(""); !plan.Empty() {
-		t.Errorf("the cluster is not as before: %+v", plan.Steps)
+		t.Errorf("the cluster differs from the original spec: %+v", plan.Steps)
 	}
 }
 
@@ -212,7 +212,7 @@ func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 	if begun.Node != threeNodes.Nodes[node-1] || begun.Backup.Name != name {
 		t.Errorf("unexpected restore: %+v", begun)
 	}
-	isRestored(t, c, before)
+	checkRestored(t, c, before)
 	if s, _ := c.Status(); s.Primary != begun.Node || !slices.Contains(threeNodes.Nodes, s.Primary) {
 		t.Errorf("the primary is %s, and %s was restored", s.Primary, begun.Node)
 	}
@@ -272,23 +272,23 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 		return ""
 	}
 	if err := set("stop", "a"); err == nil || !strings.Contains(err.Error(), "409 Conflict: node a is the primary") {
-		t.Errorf("the replication to the primary is stopped: %v", err)
+		t.Errorf("stopping replication to the primary: %v", err)
 	}
 	if err := set("stop", "3"); err != nil {
 		t.Fatal(err)
 	}
 	if r := c.Ctl("secrets", "rotate", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "replication to node c, which an operator has stopped") {
-		t.Errorf("secrets rotate, which c would not notice: %s", r)
+		t.Errorf("secrets rotate while replication to c is stopped: %s", r)
 	}
 	c.Until("c has no WAL receiver", cluster.Timeout, func() bool { return receiver("c") == "stopped true" })
 	c.Until("commits do not wait for c", cluster.Timeout, func() bool {
 		return !strings.Contains(c.Query("a", "SHOW synchronous_standby_names")[0], "c")
 	})
 	if err := set("stop", "b"); err == nil || !strings.Contains(err.Error(), "409 Conflict: commits would wait forever") {
-		t.Errorf("the replication to the last standby is stopped: %v", err)
+		t.Errorf("stopping replication to the last standby: %v", err)
 	}
 	if r := c.Ctl("replication", "stop", "b"); r.Code != 1 || !strings.Contains(r.Stderr, "commits would wait forever") {
-		t.Errorf("ramctrl stops the replication to the last standby: %s", r)
+		t.Errorf("ramctrl replication stop of the last standby: %s", r)
 	}
 	c.Until("ramctrl replication status shows the stop", cluster.Timeout, func() bool {
 		shown := c.CtlOK("replication", "status")

@@ -15,14 +15,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkRestartPrimary measures, in turns, how long commits stop in ramctrl restart of the primary and in pg_ctl
-// restart. Both primaries wait for one of two standbys, which retry every 100 ms. It reports the medians and their
-// ratio, whose target is 1.3 or less.
+// BenchmarkRestartPrimary alternately measures how long commits pause during ramctrl restart of the primary and during
+// pg_ctl restart. Both primaries wait for one of two standbys, which retry every 100 ms. It reports the medians and
+// their ratio, whose target is 1.3 or less.
 //
 // The client shares the standbys' loopback address, so the guard does not hold it. A client that is held waits for
 // TCP's retransmission after one second instead of getting errors; see pg/DESIGN.md.
 func BenchmarkRestartPrimary(b *testing.B) {
-	const turns = 9
+	const rounds = 9
 	for b.Loop() {
 		c := cluster.New(b, cluster.Spec{Nodes: abc, UseDefaults: true}.String())
 		c.Start(abc...)
@@ -31,7 +31,7 @@ func BenchmarkRestartPrimary(b *testing.B) {
 		managed := c.Connect(primary).Config()
 		h, plain := synchronousManual(b)
 		var ram, pgCtl []time.Duration
-		for range turns {
+		for range rounds {
 			ram = append(ram, commitGap(b, managed, func() { c.CtlOK("restart", primary, "--auto-approve") }))
 			c.AwaitConverged()
 			pgCtl = append(pgCtl, commitGap(b, plain, func() {
@@ -41,14 +41,14 @@ func BenchmarkRestartPrimary(b *testing.B) {
 		b.Logf("ram: %v\npg_ctl: %v", ram, pgCtl)
 		slices.Sort(ram)
 		slices.Sort(pgCtl)
-		b.ReportMetric(ram[turns/2].Seconds(), "s-ram")
-		b.ReportMetric(pgCtl[turns/2].Seconds(), "s-pg_ctl")
-		b.ReportMetric(ram[turns/2].Seconds()/pgCtl[turns/2].Seconds(), "ratio")
+		b.ReportMetric(ram[rounds/2].Seconds(), "s-ram")
+		b.ReportMetric(pgCtl[rounds/2].Seconds(), "s-pg_ctl")
+		b.ReportMetric(ram[rounds/2].Seconds()/pgCtl[rounds/2].Seconds(), "ratio")
 		b.ReportMetric(0, "ns/op")
 	}
 }
 
-// synchronousManual starts a primary "a" with two synchronous standbys, and returns how to connect to it.
+// synchronousManual starts a primary "a" with two synchronous standbys, and returns its connection parameters.
 func synchronousManual(b *testing.B) (manualServer, *pgx.ConnConfig) {
 	h, ports := newManualServer(b), freePorts(b, len(abc))
 	conninfo := fmt.Sprintf("host=127.0.0.1 port=%d user=postgres dbname=postgres", ports[0])

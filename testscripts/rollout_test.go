@@ -31,7 +31,7 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		}
 		c.AwaitEvent(seq, "a", "changed manually", "random_page_cost")
 		c.CheckHealthy()
-		c.Edit("b", "pg_hba.conf", line+"\n")
+		c.Append("b", "pg_hba.conf", line+"\n")
 		c.AwaitEvent(seq, "b", "has drift that is kept", "pg_hba.conf")
 		shown("a", "random_page_cost", "4")(t, c)
 		r := c.Ctl("drift", "--detailed-exitcode")
@@ -45,7 +45,7 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		t.Logf("%s\n%s\n%s", r.Stdout, patch, c.CtlOK("status"))
 	})
 
-	c.Part("a reload happens at once, and the restarts wait", func(t *testing.T) {
+	c.Part("a reload is immediate, and restarts wait for the window", func(t *testing.T) {
 		started := c.StartedAt("a", "b")
 		s.Parameters = "max_connections = 120\neffective_cache_size = \"1GB\""
 		r := c.Apply(s.String())
@@ -80,7 +80,7 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 	})
 
 	c.Part("kept drift that prevents a start is discarded", func(t *testing.T) {
-		c.Edit("b", "postgresql.conf", "log_timezone = 'Nowhere/Town'\n")
+		c.Append("b", "postgresql.conf", "log_timezone = 'Nowhere/Town'\n")
 		c.Until("the change is kept", cluster.Timeout, func() bool {
 			return lineWith(c.CtlOK("drift"), []string{"reported", "log_timezone"})
 		})

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// secrets holds the cluster secrets stored on a node's disk.
+// secrets contains the cluster secrets stored on a node's disk.
 type secrets struct{ admin, peer, superuser, replication string }
 
 func secretsOf(t *testing.T, c *cluster.Cluster) secrets {
@@ -47,8 +47,8 @@ func secretsOf(t *testing.T, c *cluster.Cluster) secrets {
 	return secrets{c.Token(), identity.PeerToken, superuser.Password, fields[len(fields)-1]}
 }
 
-// opens returns the names of the secrets that primary a accepts.
-func (s secrets) opens(t *testing.T, c *cluster.Cluster) (valid []string) {
+// accepted returns the names of the secrets that primary a accepts.
+func (s secrets) accepted(t *testing.T, c *cluster.Cluster) (valid []string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+c.Addr("a")+"/api/v1/status", nil)
 	if err != nil {
@@ -99,7 +99,7 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 	for _, n := range before.Nodes {
 		postmasters[n.Name] = c.Postmaster(n.Name)
 	}
-	writer, disturber := c.Connect(primary), c.Connect(primary)
+	writer, disconnector := c.Connect(primary), c.Connect(primary)
 	go func() {
 		var slowest time.Duration
 		for ctx.Err() == nil {
@@ -109,7 +109,7 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 				break
 			}
 			slowest = max(slowest, time.Since(begun))
-			_, _ = disturber.Exec(t.Context(), disconnect)
+			_, _ = disconnector.Exec(t.Context(), disconnect)
 			time.Sleep(100 * time.Millisecond)
 		}
 		longest <- slowest
@@ -137,7 +137,7 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 			}
 		}
 		writer.Close(context.Background())
-		disturber.Close(context.Background())
+		disconnector.Close(context.Background())
 	}
 }
 
@@ -154,24 +154,24 @@ func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if valid := old.opens(t, c); len(valid) != 5 {
-		t.Errorf("before, only these are valid: %q", valid)
+	if valid := old.accepted(t, c); len(valid) != 5 {
+		t.Errorf("before the rotation, only these secrets are valid: %q", valid)
 	}
 	stop := writeWhileStandbysReconnect(t, c, "a")
-	made := makeToken(c, "create", "made-before", "--role", "viewer")
+	earlier := createToken(c, "create", "earlier", "--role", "viewer")
 	out := c.CtlOK("secrets", "rotate", "--auto-approve")
-	if r := c.CtlAs(made, "status"); r.Code != 0 {
+	if r := c.CtlAs(earlier, "status"); r.Code != 0 {
 		t.Errorf("an earlier token no longer works: %s", r)
 	}
-	c.CtlOK("token", "revoke", "made-before")
+	c.CtlOK("token", "revoke", "earlier")
 	stop()
 	t.Log(out)
-	if valid := old.opens(t, c); len(valid) > 0 {
-		t.Errorf("still valid: %q", valid)
+	if valid := old.accepted(t, c); len(valid) > 0 {
+		t.Errorf("these old secrets are still valid: %q", valid)
 	}
 	current := secretsOf(t, c)
-	if valid := current.opens(t, c); len(valid) != 5 {
-		t.Errorf("of the new ones, only these are valid: %q", valid)
+	if valid := current.accepted(t, c); len(valid) != 5 {
+		t.Errorf("only these new secrets are valid: %q", valid)
 	}
 	for _, file := range []string{cas, filepath.Join(c.StateDir("a"), "ca.crt")} {
 		to := pg.Conninfo{"host": c.Host("a"), "port": "5432", "user": "postgres", "password": current.superuser, "dbname": "postgres", "sslmode": "verify-full", "sslrootcert": file}
@@ -200,14 +200,14 @@ func rotateWithFaults(t *testing.T, c *cluster.Cluster, s killFault, random *ran
 		delay := time.Duration(random.Int64N(int64(time.Second)))
 		node := threeNodes.Nodes[random.IntN(len(threeNodes.Nodes))]
 		time.Sleep(delay)
-		t.Logf("%s: striking after %s, %s", step, delay.Round(time.Millisecond), node)
+		t.Logf("%s: injecting the fault after %s on node %s", step, delay.Round(time.Millisecond), node)
 		s.kill(c, node)
 	}
 	c.CheckHealthy()
-	if valid := old.opens(t, c); len(valid) > 0 {
-		t.Errorf("still valid: %q", valid)
+	if valid := old.accepted(t, c); len(valid) > 0 {
+		t.Errorf("these old secrets are still valid: %q", valid)
 	}
-	if valid := secretsOf(t, c).opens(t, c); len(valid) != 5 {
-		t.Errorf("of the new ones, only these are valid: %q", valid)
+	if valid := secretsOf(t, c).accepted(t, c); len(valid) != 5 {
+		t.Errorf("only these new secrets are valid: %q", valid)
 	}
 }

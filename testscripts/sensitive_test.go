@@ -14,7 +14,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// plantedMarker is a part of every sensitive value. It does not look like a secret, so only the mark can hide it.
+// plantedMarker is a part of every sensitive value. It does not look like a secret, so it is hidden only because its
+// variable is declared sensitive.
 const plantedMarker = "zq7planted"
 
 const plantedVariables = `variable "planted" {
@@ -46,7 +47,7 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 		if r.Code != 0 {
 			t.Fatalf("%q: %s", args, r)
 		}
-		hasNoMarker(t, args[0], r.String())
+		checkNoMarker(t, args[0], r.String())
 		return r.Stdout
 	}
 	awaitValue := func(want string) {
@@ -75,14 +76,14 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 		broken := planted
 		broken.Parameters += "shared_preload_libraries = var.planted"
 		r := c.TryApply(plantedVariables+broken.String(), "--var=planted="+plantedMarker+"3")
-		hasNoMarker(t, "a refused apply", r.String())
+		checkNoMarker(t, "a rejected apply", r.String())
 		if r.Code != 1 || !strings.Contains(r.String(), `"(sensitive)"`) {
-			t.Errorf("PostgreSQL cannot load the library: %s", r)
+			t.Errorf("apply of a missing library does not fail with a redacted error: %s", r)
 		}
 	})
 	c.Part("drift is redacted", func(t *testing.T) {
 		c.CtlOK("pause")
-		c.Edit("a", "postgresql.auto.conf", "myext.key = '"+plantedMarker+"-by-hand'\n")
+		c.Append("a", "postgresql.auto.conf", "myext.key = '"+plantedMarker+"-manual'\n")
 		c.Until("the plan shows the drift", cluster.Timeout, func() bool {
 			return strings.Contains(ctl(t, "plan"), "myext.key (ALTER SYSTEM)")
 		})
@@ -91,7 +92,7 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 		c.AwaitConverged()
 	})
 	c.Part("no route, command, file or log has a value", func(t *testing.T) {
-		viewer := makeToken(c, "create", "eve", "--role", "viewer")
+		viewer := createToken(c, "create", "eve", "--role", "viewer")
 		searchRoutes(t, c, c.Token(), http.MethodGet)
 		searchRoutes(t, c, viewer, http.MethodPost) // a viewer changes nothing
 		commands := commandsBelow(c)
@@ -99,22 +100,22 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 			t.Fatalf("only these commands were found: %q", commands)
 		}
 		for _, command := range commands {
-			hasNoMarker(t, fmt.Sprint(command), c.CtlAs(viewer, command...).String())
-			hasNoMarker(t, fmt.Sprint(command), c.CtlAs(viewer, append(command, "-o", "json")...).String())
+			checkNoMarker(t, fmt.Sprint(command), c.CtlAs(viewer, command...).String())
+			checkNoMarker(t, fmt.Sprint(command), c.CtlAs(viewer, append(command, "-o", "json")...).String())
 		}
 		for _, command := range [][]string{{"history", "2"}, {"history", "3"}, {"history", "4"}, {"audit"}, {"validate", specFile, first}} {
 			ctl(t, command...)
 			ctl(t, append(command, "-o", "json")...)
 		}
 		for _, table := range []string{"STATUS", "HEALTH", "NODES", "REPLICATION", "EVENTS", "BACKUPS", "METRICS"} {
-			hasNoMarker(t, "SHOW "+table, c.Console("a", "SHOW "+table))
+			checkNoMarker(t, "SHOW "+table, c.Console("a", "SHOW "+table))
 		}
 		for _, path := range []string{planFile, observedFile, c.LogFile("a")} {
 			text, err := os.ReadFile(path)
 			if err != nil {
 				t.Fatal(err)
 			}
-			hasNoMarker(t, path, string(text))
+			checkNoMarker(t, path, string(text))
 		}
 	})
 	c.Part("a slot is dropped only with --allow-destroy", func(t *testing.T) { removeDeclaredSlot(t, c, base) })
@@ -133,7 +134,7 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 	})
 }
 
-func hasNoMarker(t *testing.T, what, output string) {
+func checkNoMarker(t *testing.T, what, output string) {
 	t.Helper()
 	if i := strings.Index(output, plantedMarker); i >= 0 {
 		t.Errorf("%s shows a sensitive value: %s", what, output[max(0, i-200):min(len(output), i+100)])
@@ -169,7 +170,7 @@ func searchRoutes(t *testing.T, c *cluster.Cluster, token, method string) {
 	examples := strings.NewReplacer("{number}", "2", "{action}", "restart", "{cause}", "switchover", "{event}", "latest", "{id}", "latest")
 	for path, methods := range document.Paths {
 		if methods[strings.ToLower(method)] != nil {
-			hasNoMarker(t, method+" "+path, request(method, examples.Replace(path)))
+			checkNoMarker(t, method+" "+path, request(method, examples.Replace(path)))
 		}
 	}
 }

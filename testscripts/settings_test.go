@@ -32,8 +32,8 @@ func settled(t *testing.T, s cluster.Spec, flags ...string) *cluster.Cluster {
 	return c
 }
 
-// planned returns the nodes that a plan restarts, in order.
-func planned(p reconcile.Plan) []string {
+// plannedRestarts returns the nodes that a plan restarts, in order.
+func plannedRestarts(p reconcile.Plan) []string {
 	nodes := []string{}
 	for _, s := range p.Steps {
 		if s.Kind == state.StepRestart {
@@ -63,7 +63,7 @@ func change(t *testing.T, c *cluster.Cluster, spec string, wantRestarts ...strin
 	t.Helper()
 	before := c.StartedAt(abc...)
 	plan := c.Plan(spec)
-	if diff := cmp.Diff(append([]string{}, wantRestarts...), planned(plan)); diff != "" {
+	if diff := cmp.Diff(append([]string{}, wantRestarts...), plannedRestarts(plan)); diff != "" {
 		t.Errorf("planned restarts (-want +got):\n%s", diff)
 	}
 	if want := slices.Contains(wantRestarts, "a"); plan.Summary.WritesInterrupted != want {
@@ -106,22 +106,22 @@ func TestSettings(t *testing.T) {
 	}
 	c := settled(t, withFailover(base))
 
-	c.Part("a parameter that reloads restarts nothing", func(t *testing.T) {
+	c.Part("a parameter that needs only a reload restarts nothing", func(t *testing.T) {
 		change(t, c, with(`work_mem = "5MB"`))
 		checkShown(t, c, "work_mem", everywhere("5MB"))
 	})
-	c.Part("a parameter of one node goes before that of the cluster", func(t *testing.T) {
+	c.Part("a parameter of one node overrides that of the cluster", func(t *testing.T) {
 		s := base
 		s.Parameters = `work_mem = "5MB"`
 		s.Node = map[string]string{"b": `parameters = { work_mem = "7MB" }`}
 		change(t, c, s.String())
 		checkShown(t, c, "work_mem", map[string]string{"a": "5MB", "b": "7MB", "c": "5MB"})
 	})
-	c.Part("a parameter that is removed goes back to PostgreSQL's default", func(t *testing.T) {
+	c.Part("a removed parameter reverts to PostgreSQL's default", func(t *testing.T) {
 		change(t, c, with(""))
 		checkShown(t, c, "work_mem", everywhere("4MB"))
 	})
-	c.Part("a parameter that restarts goes through the standbys and then the primary", func(t *testing.T) {
+	c.Part("a parameter that needs a restart is applied to the standbys before the primary", func(t *testing.T) {
 		change(t, c, with(`max_files_per_process = 900`), "b", "c", "a")
 		checkShown(t, c, "max_files_per_process", everywhere("900"))
 	})
@@ -136,7 +136,7 @@ func TestSettings(t *testing.T) {
 	c.Part("a standby keeps its limit until it has replayed the primary's change", func(t *testing.T) {
 		checkLowered(t, c, with("max_connections = 105"), "110", "105")
 	})
-	c.Part("raised and lowered at once costs the standbys two restarts and never their stream", func(t *testing.T) {
+	c.Part("raising one limit and lowering another restarts each standby twice", func(t *testing.T) {
 		logs := serverStarts(t, c)
 		c.Apply(with("max_connections = 115\nmax_worker_processes = 6"))
 		c.CheckHealthy()
@@ -150,13 +150,13 @@ func TestSettings(t *testing.T) {
 			t.Errorf("starts of servers (-want +got):\n%s", diff)
 		}
 	})
-	c.Part("a parameter that restarts and is removed goes back to the default", func(t *testing.T) {
+	c.Part("a removed parameter that needs a restart reverts to the default", func(t *testing.T) {
 		c.Apply(with(""))
 		c.CheckHealthy()
 		checkShown(t, c, "max_connections", everywhere("100"))
 		checkShown(t, c, "max_worker_processes", everywhere("8"))
 	})
-	c.Part("lines of pg_hba.conf reload", func(t *testing.T) {
+	c.Part("changes of pg_hba.conf need only a reload", func(t *testing.T) {
 		s := base
 		s.Postgres = "hba = [\"host all nobody 127.0.0.0/8 reject\"]\n"
 		change(t, c, s.String())
@@ -176,7 +176,7 @@ func TestSettings(t *testing.T) {
 			}
 		}
 	})
-	c.Part("no standby ever had less than the primary needed", func(t *testing.T) {
+	c.Part("no standby ever had lower limits than the primary", func(t *testing.T) {
 		for _, node := range abc {
 			text, err := os.ReadFile(filepath.Join(c.StateDir(node), "postgresql.log"))
 			if err != nil {
@@ -224,7 +224,7 @@ func checkPorts(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	} {
 		c.Part(test.name, func(t *testing.T) {
 			plan := c.Plan(on(test.ports))
-			if diff := cmp.Diff(test.restarts, planned(plan)); diff != "" {
+			if diff := cmp.Diff(test.restarts, plannedRestarts(plan)); diff != "" {
 				t.Errorf("planned restarts (-want +got):\n%s", diff)
 			}
 			c.Apply(on(test.ports))
@@ -250,7 +250,7 @@ func checkPorts(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 			}
 		})
 	}
-	c.Part("ports go back to the default", func(*testing.T) {
+	c.Part("ports revert to the default", func(*testing.T) {
 		c.Apply(base.String())
 		c.CheckHealthy()
 	})
@@ -280,7 +280,7 @@ func TestSynchronousCommit(t *testing.T) {
 		})
 		return ended
 	}
-	goesOn := func(t *testing.T, ended <-chan error) {
+	awaitCommit := func(t *testing.T, ended <-chan error) {
 		t.Helper()
 		select {
 		case err := <-ended:
@@ -299,7 +299,7 @@ func TestSynchronousCommit(t *testing.T) {
 	}
 	up := func() { c.CtlOK("resume") }
 
-	c.Part("one of two", func(t *testing.T) {
+	c.Part("commits wait for one of two standbys", func(t *testing.T) {
 		checkNames(t, `ANY 1 ("ram_b","ram_c")`)
 		down("b")
 		c.Write() // c is enough
@@ -313,21 +313,21 @@ func TestSynchronousCommit(t *testing.T) {
 		}
 		stop()
 		up()
-		goesOn(t, ended)
+		awaitCommit(t, ended)
 		c.Exec("a", "DELETE FROM ledger WHERE row < 0")
 		c.CheckHealthy()
 	})
-	c.Part("two of two", func(t *testing.T) {
+	c.Part("commits wait for both standbys", func(t *testing.T) {
 		change(t, c, replication("sync_standbys = 2"))
 		checkNames(t, `ANY 2 ("ram_b","ram_c")`)
 		down("c")
 		ended := hang(t, 2)
 		up()
-		goesOn(t, ended)
+		awaitCommit(t, ended)
 		c.Exec("a", "DELETE FROM ledger WHERE row < 0")
 		c.CheckHealthy()
 	})
-	c.Part("none", func(t *testing.T) {
+	c.Part("commits wait for no standby", func(t *testing.T) {
 		change(t, c, replication(`mode = "async"`))
 		checkNames(t, "")
 		down("b", "c")
@@ -338,7 +338,7 @@ func TestSynchronousCommit(t *testing.T) {
 			t.Errorf("status has sync %q of a standby in async mode", s.Nodes[1].Sync)
 		}
 	})
-	c.Part("one of two again", func(t *testing.T) {
+	c.Part("commits wait for one of two standbys again", func(t *testing.T) {
 		change(t, c, replication("sync_standbys = 1"))
 		checkNames(t, `ANY 1 ("ram_b","ram_c")`)
 		if s := c.AwaitConverged(); s.Nodes[1].Sync != "quorum" {

@@ -62,7 +62,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	c.Exec("a", "INSERT INTO changed VALUES ('not yet consumed')")
 
 	c.CtlOK("switchover", "--to", "b", "--auto-approve")
-	handedOver(c, "b")
+	awaitSwitchover(c, "b")
 	if got := slotsOf(c, "b"); got != "barman changes" {
 		t.Errorf("the new primary has the slots %q", got)
 	}

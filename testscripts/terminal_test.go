@@ -98,8 +98,8 @@ func (term *terminal) output() string {
 	return term.written.String()
 }
 
-// shows returns the text that was drawn last.
-func (term *terminal) shows() string {
+// screen returns the text that was drawn last.
+func (term *terminal) screen() string {
 	frames := strings.Split(term.output(), "\x1b[H")
 	for len(frames) > 1 {
 		last := frames[len(frames)-1]
@@ -121,12 +121,12 @@ func (term *terminal) quit(t *testing.T, key string) {
 		t.Errorf("after %q: %v", key, err)
 	}
 	if diff := cmp.Diff(term.before, term.mode(t)); diff != "" {
-		t.Errorf("after %q, the terminal is another one:\n%s", key, diff)
+		t.Errorf("after %q, the terminal attributes were not restored:\n%s", key, diff)
 	}
 }
 
-// withoutFigures normalizes the numbers and white space in a status.
-func withoutFigures(text string) string {
+// withoutNumbers normalizes the numbers and white space in a status.
+func withoutNumbers(text string) string {
 	text = regexp.MustCompile(`[0-9][0-9A-F/.]*`).ReplaceAllString(text, "0")
 	return strings.Join(strings.Fields(text), " ")
 }
@@ -137,15 +137,15 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 		requested := others(abc, c.Leader(), c.AwaitConverged().Primary)[0]
 		term := openTerminal(t, c, requested, "status", "--watch")
 		c.Until("the terminal shows the output of ramctrl status", cluster.Timeout, func() bool {
-			return withoutFigures(term.shows()) == withoutFigures(c.CtlOK("status"))
+			return withoutNumbers(term.screen()) == withoutNumbers(c.CtlOK("status"))
 		})
 		c.Kill9(requested)
 		c.Until("another node reports that the queried node is gone", cluster.Timeout, func() bool {
-			return strings.Contains(term.shows(), "its ramd does not respond")
+			return strings.Contains(term.screen(), "its ramd does not respond")
 		})
 		term.resize(t, 200, 4)
 		c.Until("the text fits the terminal", cluster.Timeout, func() bool {
-			lines := strings.Split(term.shows(), "\n")
+			lines := strings.Split(term.screen(), "\n")
 			return len(lines) == 4 && strings.HasSuffix(lines[3], "(the terminal is too small)")
 		})
 		c.Start(requested)
@@ -155,7 +155,7 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 			t.Error("the terminal is cleared before it is written, and flickers")
 		}
 		term = openTerminal(t, c, requested, "status", "--watch")
-		c.Until("the terminal shows the cluster", cluster.Timeout, func() bool { return strings.Contains(term.shows(), "converged") })
+		c.Until("the terminal shows the cluster", cluster.Timeout, func() bool { return strings.Contains(term.screen(), "converged") })
 		term.quit(t, "\x03") // Ctrl-C
 	}
 }

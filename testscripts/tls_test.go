@@ -59,7 +59,7 @@ func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 		return got[0] == fmt.Sprintf("%t%d", on, len(abc)-1)
 	})
 	c.Until("all servers have applied the change", cluster.Timeout, func() bool {
-		return !slices.ContainsFunc(abc, func(node string) bool { return insistsOnTLS(c, node) != on })
+		return !slices.ContainsFunc(abc, func(node string) bool { return requiresTLS(c, node) != on })
 	})
 	for _, node := range abc {
 		want := "off"
@@ -76,8 +76,8 @@ func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 	}
 }
 
-// insistsOnTLS reports whether a server requires TLS from the other nodes.
-func insistsOnTLS(c *cluster.Cluster, node string) bool {
+// requiresTLS reports whether a server requires TLS from the other nodes.
+func requiresTLS(c *cluster.Cluster, node string) bool {
 	return c.Query(node, "SELECT bool_and(type = 'hostssl')::text FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method <> 'reject' AND user_name && '{ram_replication,ram_superuser}'")[0] == "true"
 }
 
@@ -101,7 +101,7 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 			file := filepath.Join(c.Dir(node), "own.pem")
 			own.Node[node] = fmt.Sprintf("parameters = { ssl_cert_file = %q, ssl_key_file = %[1]q }", file)
 		}
-		shown := func() string {
+		issuer := func() string {
 			conn, err := net.Dial("tcp", net.JoinHostPort(c.Host("b"), "5432"))
 			if err != nil {
 				t.Fatal(err)
@@ -129,10 +129,10 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 		c.Apply(own.String())
 		c.AwaitConverged()
 		checkTLS(t, c, primary, true)
-		if got := shown(); got != "theirs" {
-			t.Errorf("the certificate is of %q", got)
+		if got := issuer(); got != "theirs" {
+			t.Errorf("the certificate was issued by %q", got)
 		}
-		c.Until("health names the certificates, which end within an hour", cluster.Timeout, func() bool {
+		c.Until("health names the certificates, which expire within an hour", cluster.Timeout, func() bool {
 			text := c.Ctl("health", "-o", "json").Stdout
 			return !slices.ContainsFunc(abc, func(node string) bool {
 				return !strings.Contains(text, filepath.Join(c.Dir(node), "own.pem")+": it is valid until")
@@ -141,8 +141,8 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 		c.Apply(base.String())
 		c.AwaitConverged()
 		checkTLS(t, c, primary, true)
-		if got := shown(); !strings.HasPrefix(got, "ram ") {
-			t.Errorf("the certificate is of %q", got)
+		if got := issuer(); !strings.HasPrefix(got, "ram ") {
+			t.Errorf("the certificate was issued by %q", got)
 		}
 		if diff := cmp.Diff(started, c.StartedAt(abc...)); diff != "" {
 			t.Errorf("PostgreSQL was restarted (-before +now):\n%s", diff)

@@ -17,7 +17,7 @@ type auditLine struct {
 	Status                      int
 }
 
-// auditPart holds the nodes' audit entries after the last known ones.
+// auditPart contains the nodes' audit entries after the last known ones.
 type auditPart struct {
 	Entries []auditLine
 	Latest  map[string]time.Time
@@ -50,8 +50,8 @@ func audited(t *testing.T, c *cluster.Cluster, who string) (lines []auditLine) {
 	return lines
 }
 
-// makeToken creates a token and waits until it has replicated to every node.
-func makeToken(c *cluster.Cluster, args ...string) string {
+// createToken creates a token and waits until it has replicated to every node.
+func createToken(c *cluster.Cluster, args ...string) string {
 	token := strings.TrimSpace(c.CtlOK(append([]string{"token"}, args...)...))
 	for _, node := range c.Running() {
 		c.Until("node "+node+" accepts the new token", cluster.Timeout, func() bool {
@@ -64,7 +64,7 @@ func makeToken(c *cluster.Cluster, args ...string) string {
 // tokensHaveRoles creates tokens and uses them on every node, including for requests forwarded to the leader.
 func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
-		viewer, operator := makeToken(c, "create", "eve", "--role", "viewer"), makeToken(c, "create", "oscar", "--role", "operator", "--expires", "90d")
+		viewer, operator := createToken(c, "create", "eve", "--role", "viewer"), createToken(c, "create", "oscar", "--role", "operator", "--expires", "90d")
 		leader := c.Leader()
 		for _, node := range c.Running() {
 			rejected := func(token, method, path, want string) {
@@ -81,13 +81,13 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 			}
 		}
 		if r := c.CtlAs(viewer, "status"); r.Code != 0 {
-			t.Errorf("ramctrl does not work with a token that was made: %s", r)
+			t.Errorf("ramctrl does not work with a new token: %s", r)
 		}
 		if r := c.CtlAs(viewer, "plan", c.SpecFile(leader)); r.Code != 0 || !strings.Contains(r.String(), "host checks were skipped: that needs a token with the role admin") {
-			t.Errorf("a viewer plans: %s", r)
+			t.Errorf("plan with a viewer's token: %s", r)
 		}
 		if r := c.CtlAs(viewer, "reload"); r.Code != 1 || !strings.Contains(r.Stderr, "the role operator") {
-			t.Errorf("a viewer reloads: %s", r)
+			t.Errorf("reload with a viewer's token: %s", r)
 		}
 		before := auditAfter(t, c, nil)
 		if r := c.CtlAs(operator, "reload"); r.Code != 0 {
@@ -98,7 +98,7 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		}
 		// The leader records the caller and its address, even for a forwarded request.
 		for _, node := range []string{leader, others(c.Running(), leader)[0]} {
-			asFromElsewhere(t, c, node, operator)
+			sendWithForgedClient(t, c, node, operator)
 			lines := audited(t, c, "oscar")
 			last := lines[len(lines)-1]
 			forwarded := strings.HasPrefix(last.Client, "127.")
@@ -114,7 +114,7 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 			t.Errorf("these nodes audited the rejection of a viewer: %v", rejections)
 		}
 
-		next := makeToken(c, "rotate", "oscar", "--keep-old", "1h")
+		next := createToken(c, "rotate", "oscar", "--keep-old", "1h")
 		c.CtlOK("token", "revoke", "eve")
 		for _, node := range c.Running() {
 			for name, token := range map[string]string{"old": operator, "new": next} {
@@ -138,8 +138,8 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 	}
 }
 
-// asFromElsewhere sends a request that falsely claims to have been forwarded by another ramd.
-func asFromElsewhere(t *testing.T, c *cluster.Cluster, node, token string) {
+// sendWithForgedClient sends a request that falsely claims to have been forwarded by another ramd.
+func sendWithForgedClient(t *testing.T, c *cluster.Cluster, node, token string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.Addr(node)+"/api/v1/switchover/cancel", strings.NewReader("{}"))
 	if err != nil {
@@ -169,8 +169,8 @@ func hashIsSecret(t *testing.T, c *cluster.Cluster, token string) {
 	}
 }
 
-// auditNamesTheMissing reads the audit logs while the ramd of a node is down.
-func auditNamesTheMissing(t *testing.T, c *cluster.Cluster, down string) {
+// checkAuditReportsMissingNode reads the audit logs while the ramd of a node is down.
+func checkAuditReportsMissingNode(t *testing.T, c *cluster.Cluster, down string) {
 	t.Helper()
 	r := c.Ctl("audit", "--since", "1h")
 	if r.Code != 0 || !strings.Contains(r.Stderr, "the entries of node "+down+" are missing") || !strings.Contains(r.Stdout, "admin.token") {

@@ -38,8 +38,8 @@ func keptData(t *testing.T, c *cluster.Cluster, name string) []string {
 	return kept
 }
 
-// mustHaveLeft checks the state of a removed node whose ramd is running.
-func mustHaveLeft(t *testing.T, c *cluster.Cluster, name string) {
+// checkRemoved checks the state of a removed node whose ramd is running.
+func checkRemoved(t *testing.T, c *cluster.Cluster, name string) {
 	t.Helper()
 	c.Until("the data directory of "+name+" is set aside", cluster.Timeout, func() bool {
 		_, err := os.Stat(c.DataDir(name))
@@ -53,7 +53,7 @@ func mustHaveLeft(t *testing.T, c *cluster.Cluster, name string) {
 	c.AwaitLog(name, "waiting to be admitted")
 }
 
-func TestTopologyNodesComeAndGo(t *testing.T) {
+func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
 	t.Parallel()
 	c := applied(t, withFailover(threeNodes))
 	four := threeNodes.With("d")
@@ -76,7 +76,7 @@ func TestTopologyNodesComeAndGo(t *testing.T) {
 		}
 	})
 	c.Part("tokens have roles, and the audit log names them", tokensHaveRoles(c))
-	c.Part("a node is not removed without the operator's word", func(t *testing.T) {
+	c.Part("a node is not removed without --allow-destroy", func(t *testing.T) {
 		r := c.TryApply(threeNodes.String())
 		if r.Code != 1 || !strings.Contains(r.Stderr, "--allow-destroy") {
 			t.Errorf("apply without node d: %s", r)
@@ -86,7 +86,7 @@ func TestTopologyNodesComeAndGo(t *testing.T) {
 	})
 	c.Part("a removed node stops, and its data is kept", func(t *testing.T) {
 		c.Apply(threeNodes.String(), "--allow-destroy")
-		mustHaveLeft(t, c, "d")
+		checkRemoved(t, c, "d")
 		c.CheckHealthy()
 		if s := c.AwaitConverged(); !slices.Equal(s.Raft.Voters, []string{"a", "b", "c"}) || node(s, "d").Name != "" {
 			t.Errorf("node d is still a member: %+v", s)
@@ -96,35 +96,35 @@ func TestTopologyNodesComeAndGo(t *testing.T) {
 		c.Apply(four.String())
 		c.CheckHealthy()
 	})
-	for how, end := range map[string]func(...string){"all of it was down": c.KillTree, "only its ramd was down": c.Kill9} {
-		c.Part("a node is removed while "+how+", and leaves when it is back", func(t *testing.T) {
+	for how, end := range map[string]func(...string){"its host is down": c.KillTree, "only its ramd is down": c.Kill9} {
+		c.Part("a node is removed while "+how+", and leaves when it restarts", func(t *testing.T) {
 			end("d")
-			c.Await("d is seen to be down", func(s status.Status) error {
+			c.Await("node d is reported as unreachable", func(s status.Status) error {
 				if n := node(s, "d"); n.State != status.NodeUnreachable {
 					return fmt.Errorf("node d: %+v", n)
 				}
 				return nil
 			})
-			auditNamesTheMissing(t, c, "d")
+			checkAuditReportsMissingNode(t, c, "d")
 			c.Apply(threeNodes.String(), "--allow-destroy")
 			replacesSecrets(t, c)
 			c.Start("d")
-			mustHaveLeft(t, c, "d")
+			checkRemoved(t, c, "d")
 			c.CheckHealthy()
 			c.Apply(four.String())
 			c.CheckHealthy()
 		})
 	}
-	c.Part("the Raft leader leaves", func(t *testing.T) {
+	c.Part("the Raft leader is removed", func(t *testing.T) {
 		c.MoveLeader("d")
 		c.Apply(threeNodes.String(), "--allow-destroy")
-		mustHaveLeft(t, c, "d")
+		checkRemoved(t, c, "d")
 		c.CheckHealthy()
 		if leader := c.Leader(); leader == "d" {
 			t.Error("node d is the leader although it has left")
 		}
 	})
-	c.Part("the primary does not leave", func(t *testing.T) {
+	c.Part("the primary cannot be removed", func(t *testing.T) {
 		s, _ := c.Status()
 		primary := s.Primary // a busy machine may have caused a failover
 		r := c.TryApply(threeNodes.Without(primary).String(), "--allow-destroy")
@@ -164,7 +164,7 @@ func TestTopologyWipedDisks(t *testing.T) {
 	c.CheckHealthy()
 	systemID := c.Query("a", "SELECT system_identifier::text FROM pg_control_system()")[0]
 
-	wiped := func(part, name string, wipe func()) {
+	afterWipe := func(part, name string, wipe func()) {
 		c.Part(part, func(t *testing.T) {
 			before := incarnations(t, c)
 			wipe()
@@ -193,16 +193,16 @@ func TestTopologyWipedDisks(t *testing.T) {
 			}
 		})
 	}
-	wiped("ramd's directory of a standby, with its PostgreSQL running", "b", func() {
+	afterWipe("ramd's directory of a standby, with its PostgreSQL running", "b", func() {
 		c.MoveLeader("c")
 		c.Kill9("b")
 		c.WipeRamd("b")
 	})
-	wiped("ramd's directory of a standby, after a power cut", "b", func() {
+	afterWipe("ramd's directory of a standby, after a power failure", "b", func() {
 		c.KillTree("b")
 		c.WipeRamd("b")
 	})
-	wiped("everything of a standby", "b", func() {
+	afterWipe("all files of a standby", "b", func() {
 		c.KillTree("b")
 		c.WipeRamd("b")
 		c.WipeData("b")
@@ -210,20 +210,20 @@ func TestTopologyWipedDisks(t *testing.T) {
 	c.Part("another user takes the port of a stopped ramd, and receives no secret", func(t *testing.T) {
 		checkImpostor(t, c, "b")
 	})
-	wiped("ramd's directory of the Raft leader", "c", func() {
+	afterWipe("ramd's directory of the Raft leader", "c", func() {
 		c.MoveLeader("c")
 		c.KillTree("c")
 		c.WipeRamd("c")
 	})
-	wiped("ramd's directory of the primary, after a power cut", "a", func() {
+	afterWipe("ramd's directory of the primary, after a power failure", "a", func() {
 		c.KillTree("a")
 		c.WipeRamd("a")
 	})
-	wiped("ramd's directory of the primary, with its PostgreSQL running", "a", func() {
+	afterWipe("ramd's directory of the primary, with its PostgreSQL running", "a", func() {
 		c.Kill9("a")
 		c.WipeRamd("a")
 	})
-	wiped("only the Raft directory of the primary, as ramd advises when it is damaged", "a", func() {
+	afterWipe("only the Raft directory of the primary, as ramd advises when it is damaged", "a", func() {
 		c.Kill9("a")
 		if err := os.Rename(filepath.Join(c.StateDir("a"), "raft"), filepath.Join(c.StateDir("a"), "raft-damaged")); err != nil {
 			t.Fatal(err)
@@ -296,7 +296,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 	c := cluster.New(t, withFailover(threeNodes).String())
 	c.Start("a", "b", "c")
 	c.AwaitFormed()
-	moveAway := func(t *testing.T, name string) {
+	removeDataDir := func(t *testing.T, name string) {
 		t.Helper()
 		if err := os.RemoveAll(c.DataDir(name)); err != nil {
 			t.Fatal(err)
@@ -304,7 +304,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 	}
 
 	for what, put := range map[string]func(name string){
-		"something that is no data directory": func(name string) {
+		"an unrelated directory": func(name string) {
 			if err := errors.Join(
 				os.MkdirAll(c.DataDir(name), 0o755),
 				os.WriteFile(filepath.Join(c.DataDir(name), "thesis.tex"), []byte("the only copy"), 0o644),
@@ -328,7 +328,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 			if after := fingerprint(t, c.DataDir("a")); after != before {
 				t.Error("the directory was changed")
 			}
-			moveAway(t, "a")
+			removeDataDir(t, "a")
 		})
 	}
 	c.Part("the cluster converges once the directory is free", func(*testing.T) {
@@ -337,7 +337,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 	})
 	c.Part("another PostgreSQL cluster in a standby's data directory", func(t *testing.T) {
 		c.KillTree("b")
-		moveAway(t, "b")
+		removeDataDir(t, "b")
 		c.InitForeign("b")
 		before := fingerprint(t, c.DataDir("b"))
 		c.Start("b")
@@ -346,7 +346,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 		if after := fingerprint(t, c.DataDir("b")); after != before {
 			t.Error("the directory was changed")
 		}
-		moveAway(t, "b")
+		removeDataDir(t, "b")
 		c.CheckHealthy()
 	})
 	c.Part("another PostgreSQL cluster in the primary's data directory", func(t *testing.T) {
@@ -362,7 +362,7 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 		if after := fingerprint(t, c.DataDir("a")); after != before {
 			t.Error("the directory was changed")
 		}
-		moveAway(t, "a")
+		removeDataDir(t, "a")
 		if err := os.Rename(away, c.DataDir("a")); err != nil {
 			t.Fatal(err)
 		}

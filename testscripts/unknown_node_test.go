@@ -21,7 +21,7 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	namesANode := []string{"node", "node_id", "nodes", "target_node", "from", "to"}
+	nodeFields := []string{"node", "node_id", "nodes", "target_node", "from", "to"}
 	revision, requested := c.AwaitConverged().Revision, 0
 	rejects := func(described openapi.Request, query string, in any) {
 		requested++
@@ -32,7 +32,7 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 	}
 	for _, described := range requests {
 		for _, p := range described.Parameters {
-			if p.Value.In == "query" && slices.Contains(namesANode, p.Value.Name) && p.Value.Schema.Value.Type.Includes("string") {
+			if p.Value.In == "query" && slices.Contains(nodeFields, p.Value.Name) && p.Value.Schema.Value.Type.Includes("string") {
 				rejects(described, "?"+p.Value.Name+"="+nobody, nil)
 			}
 		}
@@ -41,7 +41,7 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 		}
 		fields := described.RequestBody.Value.Content["application/json"].Schema.Value.Properties
 		for name, field := range fields {
-			if !slices.Contains(namesANode, name) {
+			if !slices.Contains(nodeFields, name) {
 				continue
 			}
 			body := map[string]any{name: nobody}

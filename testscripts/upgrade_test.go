@@ -20,8 +20,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// previousVersion is the stamp of the ramd that the cluster starts with. No release exists yet, so it is built from the
-// current source; after the first release, use that release's binary.
+// previousVersion is the version of the ramd that the cluster starts with. No release exists yet, so it is built from
+// the current source; after the first release, use that release's binary.
 const previousVersion = "v0.0.0-previous"
 
 func TestRollingUpgrade(t *testing.T) {
@@ -45,11 +45,11 @@ func TestRollingUpgrade(t *testing.T) {
 	c.Start(threeNodes.Nodes...)
 	c.Apply("")
 	c.CheckHealthy()
-	ofBefore := backUp(c)
+	oldBackup := backUp(c)
 	c.Setenv("RAMD_HOST_FILE", "/nowhere/host.hcl") // paths already in use need no permission
 	primary := primaryOf(c)
 	started := c.StartedAt(threeNodes.Nodes...)
-	stop := writeAllTheTime(t, c, primary)
+	stop := writeContinuously(t, c, primary)
 	checkOutdated := func(t *testing.T, want ...string) {
 		t.Helper()
 		slices.Sort(want)
@@ -69,7 +69,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c.Apply(spec(5))
 		checkOutdated(t, leader, followers[1])
 	})
-	c.Part("and leads an old follower", func(t *testing.T) {
+	c.Part("an old ramd follows a new leader", func(t *testing.T) {
 		c.Upgrade(leader)
 		c.MoveLeader(followers[0])
 		c.Apply(spec(6))
@@ -79,13 +79,13 @@ func TestRollingUpgrade(t *testing.T) {
 		c.Upgrade(followers[1])
 		checkOutdated(t)
 		c.Apply(spec(7))
-		c.CtlOK("backup", "verify", ofBefore)
+		c.CtlOK("backup", "verify", oldBackup)
 		c.AwaitConverged()
-		if r := c.CtlAs(makeToken(c, "create", "ci", "--role", "viewer"), "status"); r.Code != 0 {
+		if r := c.CtlAs(createToken(c, "create", "ci", "--role", "viewer"), "status"); r.Code != 0 {
 			t.Errorf("a token after the upgrade: %s", r)
 		}
 	})
-	c.Part("the lines of the spec do not apply to ram's own roles", func(t *testing.T) {
+	c.Part("the hba lines of the spec do not apply to ram's own roles", func(t *testing.T) {
 		const first = "SELECT (array_agg(auth_method ORDER BY line_number))[1] FROM pg_hba_file_rules WHERE type <> 'local' AND address = 'all' AND user_name && '{all,ram_superuser}'"
 		for _, node := range threeNodes.Nodes {
 			c.Until("node "+node+" requires their password", cluster.Timeout, func() bool { return c.Query(node, first)[0] == "scram-sha-256" })
@@ -110,12 +110,12 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		c.CheckHealthy()
 	})
-	c.Part("the peer token opens nothing in clear text", func(*testing.T) {
-		c.Until("all nodes reject the change", cluster.Timeout, func() bool {
-			return !slices.ContainsFunc(threeNodes.Nodes, func(node string) bool { return plainCall(t, c, node) != http.StatusUnauthorized })
+	c.Part("the peer token is rejected in clear text", func(*testing.T) {
+		c.Until("all nodes reject the request", cluster.Timeout, func() bool {
+			return !slices.ContainsFunc(threeNodes.Nodes, func(node string) bool { return callInClearText(t, c, node) != http.StatusUnauthorized })
 		})
 	})
-	c.Part("unauthenticated backups need permission", unauthenticatedBackups(c, url, key, ofBefore, spec(7)))
+	c.Part("unauthenticated backups need permission", unauthenticatedBackups(c, url, key, oldBackup, spec(7)))
 	c.Part("a node can return to the previous build, which has the same format", func(t *testing.T) {
 		standby := others(threeNodes.Nodes, primary)[0]
 		c.Stop(standby)
@@ -124,7 +124,7 @@ func TestRollingUpgrade(t *testing.T) {
 		checkOutdated(t, standby)
 		c.CheckHealthy()
 	})
-	c.Part("all nodes have the same record", func(t *testing.T) {
+	c.Part("all nodes have the same cluster state", func(t *testing.T) {
 		c.Stop(threeNodes.Nodes...)
 		want := recordOf(t, c, threeNodes.Nodes[0])
 		for _, node := range threeNodes.Nodes[1:] {
@@ -137,8 +137,8 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
-// plainCall calls a ramd in clear text with the peer token, and returns the HTTP status.
-func plainCall(t *testing.T, c *cluster.Cluster, node string) int {
+// callInClearText calls a ramd in clear text with the peer token, and returns the HTTP status.
+func callInClearText(t *testing.T, c *cluster.Cluster, node string) int {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(c.StateDir(node), "identity.json"))
 	if err != nil {
@@ -163,9 +163,9 @@ func plainCall(t *testing.T, c *cluster.Cluster, node string) int {
 	return response.StatusCode
 }
 
-// writeAllTheTime inserts rows on a node until stop is called, which returns the number of acknowledged rows. A failed
+// writeContinuously inserts rows on a node until stop is called, which returns the number of acknowledged rows. A failed
 // write fails the test.
-func writeAllTheTime(t *testing.T, c *cluster.Cluster, node string) (stop func() int64) {
+func writeContinuously(t *testing.T, c *cluster.Cluster, node string) (stop func() int64) {
 	t.Helper()
 	c.Exec(node, "CREATE TABLE upgrade (row int PRIMARY KEY)")
 	conn := c.Connect(node)

@@ -27,8 +27,8 @@ func TestOneVersion(t *testing.T) {
 		responsesMatchOpenAPI(t, c)
 	})
 	c.Part("the SQL console works on every node", func(t *testing.T) { checkConsole(t, c) })
-	c.Part("those of other hosts log in with a token", func(t *testing.T) { checkSQLPort(t, c, base) })
-	c.Part("and so do the functions of the extension pgraft", func(t *testing.T) { checkExtension(t, c) })
+	c.Part("remote clients log in to the SQL console with a token", func(t *testing.T) { checkSQLPort(t, c, base) })
+	c.Part("the functions of the extension pgraft work on every node", func(t *testing.T) { checkExtension(t, c) })
 	c.Part("programs written for Patroni read the cluster", func(t *testing.T) { checkPatroni(t, c) })
 	c.Part("Prometheus gets the metrics", func(t *testing.T) { checkMetrics(t, c) })
 	c.Part("events are streamed", func(t *testing.T) { checkStream(t, c) })
@@ -66,7 +66,7 @@ func TestOneVersion(t *testing.T) {
 		checkHistory(t, c)
 		c.CheckHealthy()
 	})
-	c.Part("slots that are declared no more are dropped, and so are those that never were", func(t *testing.T) {
+	c.Part("removed and undeclared slots are dropped", func(t *testing.T) {
 		s := base
 		s.Cluster = "replication {\n drop_undeclared_slots = true\n }"
 		c.Apply(s.String(), "--allow-destroy")

@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// doubling returns local values that double in size, up to 16 TB.
-func doubling() string {
+// doublingLocals returns local values that double in size, up to 16 TB.
+func doublingLocals() string {
 	var text strings.Builder
 	text.WriteString("locals {\n  n0 = \"0123456789abcdef\"\n")
 	for i := 1; i <= 40; i++ {
@@ -27,26 +27,26 @@ func (w *watched) withstandHostileFiles(spec string) {
 	tagged := func(value string) string {
 		return strings.Replace(spec, "    host = \"@a\"\n", "    host = \"@a\"\n    tags = { x = "+value+" }\n", 1)
 	}
-	harmless := func(t *testing.T, revision uint64) {
+	checkUnchanged := func(t *testing.T, revision uint64) {
 		t.Helper()
 		if diff := cmp.Diff(abc, w.Running()); diff != "" {
-			t.Fatalf("ramds that run (-want +got):\n%s", diff)
+			t.Fatalf("running ramds (-want +got):\n%s", diff)
 		}
-		w.steady(t, revision)
+		w.checkRevisionStays(t, revision)
 		w.Write()
 	}
 
-	w.Part("an expression that takes all memory changes nothing and ends no ramd", func(t *testing.T) {
+	w.Part("an expression that exhausts memory changes nothing and crashes no ramd", func(t *testing.T) {
 		revision := w.revision()
 		w.write(t, tagged("length(setproduct(range(1000), range(1000), range(1000)))"), abc...)
 		for _, node := range abc {
 			w.awaitWatch("node "+node, "error in function call")
 		}
-		w.write(t, doubling()+spec, abc...)
+		w.write(t, doublingLocals()+spec, abc...)
 		for _, node := range abc {
 			w.awaitWatch("node "+node, "expressions cannot be evaluated")
 		}
-		harmless(t, revision)
+		checkUnchanged(t, revision)
 		for _, command := range []string{"validate", "plan"} {
 			if r := w.Ctl(command, w.SpecFile("a")); r.Code != 1 || !strings.Contains(r.Stderr, "expressions cannot be evaluated") {
 				t.Errorf("ramctrl %s: %s", command, r)
@@ -57,7 +57,7 @@ func (w *watched) withstandHostileFiles(spec string) {
 	w.Part("a ramd starts from its saved state while its spec file is invalid", func(t *testing.T) {
 		revision := w.revision()
 		for reason, text := range map[string]string{
-			"expressions cannot be evaluated": doubling() + spec,
+			"expressions cannot be evaluated": doublingLocals() + spec,
 			"this node belongs to cluster":    strings.Replace(spec, `cluster "test"`, `cluster "other"`, 1),
 			"makes node c a witness":          strings.Replace(spec, "    host = \"@c\"\n", "    host = \"@c\"\n    witness = true\n", 1),
 		} {
@@ -66,7 +66,7 @@ func (w *watched) withstandHostileFiles(spec string) {
 			w.start("c")
 			w.AwaitLog("c", fmt.Sprintf("ramd has started with revision %d: ", revision))
 			w.AwaitLog("c", reason)
-			harmless(t, revision)
+			checkUnchanged(t, revision)
 			w.CheckHealthy()
 		}
 	})
@@ -84,7 +84,7 @@ func (w *watched) withstandHostileFiles(spec string) {
 			w.write(t, tagged(value), "a")
 			w.awaitWatch("node a", reason)
 		}
-		harmless(t, revision)
+		checkUnchanged(t, revision)
 		response, err := http.Get("http://" + w.Addr("a") + "/health")
 		if err != nil {
 			t.Fatal(err)
@@ -99,6 +99,6 @@ func (w *watched) withstandHostileFiles(spec string) {
 		revision := w.revision()
 		w.write(t, spec, abc...)
 		w.awaitAgreement()
-		w.steady(t, revision)
+		w.checkRevisionStays(t, revision)
 	})
 }

@@ -176,13 +176,13 @@ func (w *watched) awaitAgreement() {
 	})
 }
 
-// steady checks that the current revision does not change while every watcher polls again.
-func (w *watched) steady(t *testing.T, want uint64) {
+// checkRevisionStays checks that the current revision does not change while every watcher polls again.
+func (w *watched) checkRevisionStays(t *testing.T, want uint64) {
 	t.Helper()
 	for range 10 {
 		time.Sleep(200 * time.Millisecond)
 		if s, ok := w.Status(); ok && s.Revision != want {
-			t.Fatalf("revision %d became revision %d by itself\n%s", want, s.Revision, w.Dump())
+			t.Fatalf("revision %d became revision %d unexpectedly\n%s", want, s.Revision, w.Dump())
 		}
 	}
 }
@@ -211,7 +211,7 @@ func TestWatch(t *testing.T) {
 	}
 	w := newWatched(t, memory(5))
 
-	w.Part("the first spec is applied by itself", func(t *testing.T) {
+	w.Part("the first spec is applied automatically", func(t *testing.T) {
 		w.awaitRevision(1)
 		w.CheckHealthy()
 		w.awaitAgreement()
@@ -242,7 +242,7 @@ func TestWatch(t *testing.T) {
 			w.awaitWatch("node "+others[1], "stale copy")
 			w.write(t, spec, others[1])
 			w.awaitAgreement()
-			w.steady(t, revision+1)
+			w.checkRevisionStays(t, revision+1)
 		})
 	}
 
@@ -251,7 +251,7 @@ func TestWatch(t *testing.T) {
 		w.write(t, memory(20), abc...)
 		w.awaitRevision(revision + 1)
 		w.awaitAgreement()
-		w.steady(t, revision+1)
+		w.checkRevisionStays(t, revision+1)
 	})
 
 	w.Part("a missing file changes nothing, and is read when it returns", func(t *testing.T) {
@@ -260,7 +260,7 @@ func TestWatch(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.awaitWatch("node a", "cluster.hcl", "cannot be read")
-		w.steady(t, revision)
+		w.checkRevisionStays(t, revision)
 		w.write(t, memory(21), abc...)
 		w.awaitRevision(revision + 1)
 		w.awaitAgreement()
@@ -274,7 +274,7 @@ func TestWatch(t *testing.T) {
 		where := fmt.Sprintf("cluster.hcl:%d:", line)
 		w.awaitWatch("node a", where, "work_mum")
 		w.AwaitEvent(seq, "node a", where, "work_mum")
-		w.steady(t, revision)
+		w.checkRevisionStays(t, revision)
 		missing, position := withMissingExtension(text)
 		w.write(t, missing, abc...)
 		w.awaitWatch(position, "no_such")
@@ -320,13 +320,13 @@ func TestWatch(t *testing.T) {
 		})
 		w.start("c")
 		w.awaitWatch("node c", "stale copy")
-		w.steady(t, revision+1)
+		w.checkRevisionStays(t, revision+1)
 		w.write(t, memory(30), "c")
 		w.awaitAgreement()
 		w.awaitRevision(revision + 1)
 	})
 
-	w.Part("an edit made while ramd was down counts when ramd is back", func(t *testing.T) {
+	w.Part("an edit made while ramd was down counts when ramd restarts", func(t *testing.T) {
 		revision := w.revision()
 		w.Stop("c")
 		w.write(t, memory(31), "a", "c")
@@ -350,7 +350,7 @@ func TestWatch(t *testing.T) {
 		w.write(t, memory(33), "c")
 		w.start("c")
 		w.awaitWatch("node c", "a majority of the watched copies")
-		w.steady(t, revision+1)
+		w.checkRevisionStays(t, revision+1)
 		w.write(t, memory(32), "c")
 		w.awaitAgreement()
 	})
@@ -361,7 +361,7 @@ func TestWatch(t *testing.T) {
 		for _, node := range abc {
 			w.awaitWatch("node "+node, "stale copy")
 		}
-		w.steady(t, revision+1)
+		w.checkRevisionStays(t, revision+1)
 		w.write(t, memory(34), abc...)
 		w.awaitRevision(revision + 2)
 		w.awaitAgreement()
@@ -370,7 +370,7 @@ func TestWatch(t *testing.T) {
 		w.awaitAgreement()
 	})
 
-	w.Part("nodes that come and go over REST are brought into the files by ramctrl spec pull", w.followREST)
+	w.Part("ramctrl spec pull updates the files after nodes are added and removed over REST", w.followREST)
 
 	without := base.Without("c")
 	without.Parameters = `work_mem = "31MB"`
@@ -379,7 +379,7 @@ func TestWatch(t *testing.T) {
 		w.write(t, without.String(), "a", "b")
 		w.awaitWatch("apply --allow-destroy")
 		w.AwaitEvent(seq, "apply --allow-destroy", "watch on")
-		w.steady(t, revision)
+		w.checkRevisionStays(t, revision)
 		if r := w.Ctl("status"); !strings.Contains(r.Stdout, "--allow-destroy") {
 			t.Errorf("ramctrl status does not show the pending change:\n%s", r)
 		}
@@ -388,14 +388,14 @@ func TestWatch(t *testing.T) {
 		revision := w.revision()
 		w.write(t, memory(31), "a", "b")
 		w.awaitAgreement()
-		w.steady(t, revision)
+		w.checkRevisionStays(t, revision)
 	})
 	w.Part("a pending change is applied when an operator approves it", func(t *testing.T) {
 		revision := w.revision()
 		w.write(t, without.String(), "a", "b")
 		w.awaitWatch("apply --allow-destroy")
 		if r := w.TryApply(without.String()); r.Code != 1 || !strings.Contains(r.Stderr, "--allow-destroy") {
-			t.Errorf("apply without agreement: %s", r)
+			t.Errorf("apply without --allow-destroy: %s", r)
 		}
 		w.CtlOK("apply", "--allow-destroy", "--auto-approve")
 		w.awaitRevision(revision + 1)

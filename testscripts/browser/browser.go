@@ -111,11 +111,11 @@ func (p *Page) Eval(expression string) string {
 }
 
 // Await waits until a JavaScript expression is true.
-func (p *Page) Await(claim, expression string) {
+func (p *Page) Await(description, expression string) {
 	p.t.Helper()
 	for deadline := time.Now().Add(timeout); p.Eval("!!("+expression+")") != "true"; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			p.t.Fatalf("not within %s: %s\nThe page shows:\n%s", timeout, claim, p.Eval("document.body.innerText"))
+			p.t.Fatalf("timed out after %s waiting until %s\nThe page shows:\n%s", timeout, description, p.Eval("document.body.innerText"))
 		}
 	}
 }

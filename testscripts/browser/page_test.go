@@ -17,8 +17,8 @@ func TestMain(m *testing.M) { os.Exit(cluster.Main(m)) }
 // TestLivePage views a real cluster during a switchover and a failover, including the loss of the node that served the
 // page. It runs if RAM_BROWSER names a directory, and saves screenshots there.
 func TestLivePage(t *testing.T) {
-	pictures := os.Getenv("RAM_BROWSER")
-	if pictures == "" {
+	screenshotDir := os.Getenv("RAM_BROWSER")
+	if screenshotDir == "" {
 		t.Skip("optional: make browser runs it in Chromium")
 	}
 	program, found := Find()
@@ -33,7 +33,7 @@ func TestLivePage(t *testing.T) {
 	c.Apply("")
 	c.CheckHealthy()
 	page := Open(t, program)
-	s := spectator{t, c, page, pictures}
+	s := pageUser{t, c, page, screenshotDir}
 
 	page.Use(Screen{Width: 1280, Height: 900})
 	page.Goto("https://" + c.Addr("a") + "/")
@@ -58,7 +58,7 @@ func TestLivePage(t *testing.T) {
 	page.Await("the backup is listed", "document.querySelector('#backups').textContent.includes('nightly, ')")
 
 	s.act("Restart c", "Restart PostgreSQL on c of cluster")
-	page.Await("the restart is an event", "document.querySelector('#events').textContent.includes('done: restart PostgreSQL on node c')")
+	page.Await("the restart is shown as an event", "document.querySelector('#events').textContent.includes('done: restart PostgreSQL on node c')")
 	c.AwaitConverged()
 
 	s.act("Pause", "it starts no steps, corrects no drift")
@@ -74,8 +74,8 @@ func TestLivePage(t *testing.T) {
 	s.act("Switch over to a", "Make node a the primary instead of b?")
 	s.awaitPrimary("a")
 	c.AwaitConverged()
-	if complaints := page.Errors(); len(complaints) > 0 {
-		t.Errorf("the browser reports errors:\n%s", strings.Join(complaints, "\n"))
+	if errs := page.Errors(); len(errs) > 0 {
+		t.Errorf("the browser reports errors:\n%s", strings.Join(errs, "\n"))
 	}
 
 	c.KillTree("a")
@@ -89,37 +89,37 @@ func TestLivePage(t *testing.T) {
 	page.Await("three nodes are healthy", "document.querySelectorAll('.node.healthy').length == 3")
 }
 
-// spectator views a cluster in a browser.
-type spectator struct {
-	t        *testing.T
-	c        *cluster.Cluster
-	page     *Page
-	pictures string
+// pageUser views a cluster in a browser.
+type pageUser struct {
+	t             *testing.T
+	c             *cluster.Cluster
+	page          *Page
+	screenshotDir string
 }
 
-func (s spectator) token(name, role string) string {
+func (s pageUser) token(name, role string) string {
 	s.t.Helper()
-	var made struct{ Token string }
-	if err := s.c.RequestAs(s.c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": name, "role": role}, &made); err != nil {
+	var created struct{ Token string }
+	if err := s.c.RequestAs(s.c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": name, "role": role}, &created); err != nil {
 		s.t.Fatal(err)
 	}
-	return made.Token
+	return created.Token
 }
 
-func (s spectator) logIn(token string) {
+func (s pageUser) logIn(token string) {
 	s.t.Helper()
 	s.page.Await("the page prompts for a token", "document.activeElement?.id == 'token'")
 	s.page.Type(token)
 	s.page.Press("Enter")
 }
 
-func (s spectator) awaitPrimary(node string) {
+func (s pageUser) awaitPrimary(node string) {
 	s.t.Helper()
 	s.page.Await("node "+node+" is the primary", fmt.Sprintf("!document.querySelector('#cluster').hidden && document.querySelector('.node.primary.healthy h2')?.textContent == %q", node))
 }
 
 // act activates the labeled button with the keyboard and confirms the prompt.
-func (s spectator) act(label, prompt string) {
+func (s pageUser) act(label, prompt string) {
 	s.t.Helper()
 	s.page.Await(label+" is offered", fmt.Sprintf("document.querySelector('button[aria-label=%q]')", label))
 	s.page.Eval(fmt.Sprintf("document.querySelector('button[aria-label=%q]').focus()", label))
@@ -136,17 +136,17 @@ func (s spectator) act(label, prompt string) {
 	s.page.Await("the dialog is closed", "!document.querySelector('#dialog').open")
 }
 
-func (s spectator) save(name string, screen Screen) {
+func (s pageUser) save(name string, screen Screen) {
 	s.t.Helper()
 	s.page.Use(screen)
-	s.page.Save(filepath.Join(s.pictures, "page-"+name+".png"))
+	s.page.Save(filepath.Join(s.screenshotDir, "page-"+name+".png"))
 	s.page.Use(Screen{Width: 1280, Height: 900})
 }
 
 // TestLivePageOfAGitSource views a cluster whose head commit awaits approval.
 func TestLivePageOfAGitSource(t *testing.T) {
-	pictures := os.Getenv("RAM_BROWSER")
-	if pictures == "" {
+	screenshotDir := os.Getenv("RAM_BROWSER")
+	if screenshotDir == "" {
 		t.Skip("optional: make browser runs it in Chromium")
 	}
 	program, found := Find()
@@ -166,14 +166,14 @@ func TestLivePageOfAGitSource(t *testing.T) {
 	c.CtlOK("source", "sync")
 
 	page := Open(t, program)
-	s := spectator{t, c, page, pictures}
+	s := pageUser{t, c, page, screenshotDir}
 	page.Use(Screen{Width: 1280, Height: 900})
 	page.Goto("https://" + c.Addr("a") + "/")
 	s.logIn(s.token("eve", "viewer"))
-	for place, text := range map[string]string{
+	for selector, text := range map[string]string{
 		"#verdict": "awaiting_approval", "#source": "<b>now</b>", "#source-section:not([hidden])": "64MB", "#history": first[:10],
 	} {
-		page.Await(place+" shows "+text, fmt.Sprintf("document.querySelector(%q)?.textContent.includes(%q) ?? false", place, text))
+		page.Await(selector+" shows "+text, fmt.Sprintf("document.querySelector(%q)?.textContent.includes(%q) ?? false", selector, text))
 	}
 	s.save("git", Screen{Width: 1280, Height: 1200})
 }

@@ -17,13 +17,13 @@ type Condition func(s status.Status) error
 
 // Await waits until the cluster status satisfies condition, and returns that status. After Timeout it fails the test
 // with a dump of the cluster.
-func (c *Cluster) Await(claim string, condition Condition) status.Status {
+func (c *Cluster) Await(description string, condition Condition) status.Status {
 	c.t.Helper()
-	return c.AwaitFor(claim, Timeout, condition)
+	return c.AwaitFor(description, Timeout, condition)
 }
 
 // AwaitFor is like Await, with an explicit timeout.
-func (c *Cluster) AwaitFor(claim string, timeout time.Duration, condition Condition) status.Status {
+func (c *Cluster) AwaitFor(description string, timeout time.Duration, condition Condition) status.Status {
 	c.t.Helper()
 	deadline := time.Now().Add(timeout)
 	for {
@@ -36,7 +36,7 @@ func (c *Cluster) AwaitFor(claim string, timeout time.Duration, condition Condit
 			return s
 		}
 		if time.Now().After(deadline) {
-			c.t.Fatalf("not within %s: %s: %v\n%s", timeout, claim, missing, c.Dump())
+			c.t.Fatalf("timed out after %s waiting until %s: %v\n%s", timeout, description, missing, c.Dump())
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -90,7 +90,7 @@ func Converged(s status.Status) error {
 	case !s.Converged:
 		return errors.New("not converged")
 	case s.Run != 0:
-		return fmt.Errorf("run %d is under way", s.Run)
+		return fmt.Errorf("run %d is in progress", s.Run)
 	}
 	return nil
 }
@@ -105,7 +105,7 @@ func Blocked(parts ...string) Condition {
 			}
 			reasons = append(reasons, b.Reason)
 		}
-		return fmt.Errorf("%q is not among what blocks: %q", parts, reasons)
+		return fmt.Errorf("no reason for blocking contains %q: %q", parts, reasons)
 	}
 }
 
@@ -136,9 +136,9 @@ func (c *Cluster) Dump() string {
 func (c *Cluster) tails(names ...string) string {
 	var b strings.Builder
 	for _, name := range names {
-		state := "does not run"
+		state := "not running"
 		if c.nodes[name].runs() {
-			state = "runs"
+			state = "running"
 		}
 		fmt.Fprintf(&b, "--- ramd of %s (%s)\n%s", name, state, Tail(c.LogFile(name), 40))
 		fmt.Fprintf(&b, "--- PostgreSQL of %s\n%s", name, Tail(c.StateDir(name)+"/postgresql.log", 20))
@@ -176,7 +176,7 @@ func (c *Cluster) Logged(mark map[string]int, pattern *regexp.Regexp) (node, gro
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
-	c.t.Fatalf("no ramd logs %s\n%s", pattern, c.Dump())
+	c.t.Fatalf("no ramd logged %s\n%s", pattern, c.Dump())
 	return "", ""
 }
 

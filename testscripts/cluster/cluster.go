@@ -74,7 +74,7 @@ func (n *node) runs() bool {
 // is in use.
 func New(t testing.TB, spec string) *Cluster {
 	t.Helper()
-	needs(t)
+	prepareOrSkip(t)
 	shared.turn <- struct{}{}
 	t.Cleanup(func() { <-shared.turn })
 	return start(t, spec)
@@ -83,11 +83,11 @@ func New(t testing.TB, spec string) *Cluster {
 // NewIdle is like New, but does not count against the maximum number of clusters. It is for tests that mostly wait.
 func NewIdle(t testing.TB, spec string) *Cluster {
 	t.Helper()
-	needs(t)
+	prepareOrSkip(t)
 	return start(t, spec)
 }
 
-// skipIfShort skips a test under -short, unless it is one of the main paths.
+// skipIfShort skips a test under -short, unless its name begins with TestMainPath.
 func skipIfShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() && !strings.HasPrefix(t.Name(), "TestMainPath") {
@@ -95,7 +95,7 @@ func skipIfShort(t testing.TB) {
 	}
 }
 
-func needs(t testing.TB) {
+func prepareOrSkip(t testing.TB) {
 	t.Helper()
 	skipIfShort(t)
 	if _, err := postgres(); err != nil {
@@ -130,7 +130,8 @@ func start(t testing.TB, spec string) *Cluster {
 // HostFile returns the path of the host file that AllowFiles writes in dir.
 func HostFile(dir string) string { return filepath.Join(dir, "host.hcl") }
 
-// AllowFiles writes a host file that permits specs to use the nonstandard paths of tests.
+// AllowFiles writes a host file that permits specs to use the nonstandard paths of tests. It returns an error if the
+// file cannot be written.
 func AllowFiles(dir string) error {
 	var binDirs string
 	for _, allowed := range append(filepath.SplitList(os.Getenv("RAM_TEST_BINDIRS")), cmp.Or(binDir(), "/usr")) {
@@ -140,7 +141,7 @@ func AllowFiles(dir string) error {
 	return os.WriteFile(HostFile(dir), fmt.Appendf(nil, text, binDirs, os.TempDir()), 0o644)
 }
 
-// Dir returns the directory that holds all files of a node.
+// Dir returns the directory that contains all files of a node.
 func (c *Cluster) Dir(node string) string { return filepath.Join(c.dir, node) }
 
 // DataDir returns a node's PostgreSQL data directory: the default, or the one set by SetDataDir.
@@ -224,7 +225,7 @@ func (c *Cluster) SetFlags(node string, flags ...string) { c.flags[node] = flags
 func (c *Cluster) StartWith(name string, flags ...string) {
 	c.t.Helper()
 	if c.nodes[name].runs() {
-		c.t.Fatalf("ramd of node %s runs already", name)
+		c.t.Fatalf("ramd of node %s is already running", name)
 	}
 	c.must(os.MkdirAll(c.Dir(name), 0o755))
 	if _, err := os.Stat(c.SpecFile(name)); errors.Is(err, os.ErrNotExist) {
@@ -318,7 +319,7 @@ func (c *Cluster) signal(sig syscall.Signal, names ...string) {
 	for _, name := range names {
 		n := c.nodes[name]
 		if !n.runs() {
-			c.t.Fatalf("ramd of node %s does not run\n%s", name, c.tails(name))
+			c.t.Fatalf("ramd of node %s is not running\n%s", name, c.tails(name))
 		}
 		n.exitExpected = true
 		_ = n.cmd.Process.Signal(sig)
@@ -347,7 +348,7 @@ func (c *Cluster) AwaitExit(name string) int {
 	select {
 	case <-n.ended:
 	case <-time.After(Timeout):
-		c.t.Fatalf("ramd of node %s does not end\n%s", name, c.goroutines(n))
+		c.t.Fatalf("ramd of node %s did not exit\n%s", name, c.goroutines(n))
 	}
 	return n.cmd.ProcessState.ExitCode()
 }
@@ -364,13 +365,14 @@ func (c *Cluster) goroutines(n *node) string {
 	return Tail(c.LogFile(n.name), 200)
 }
 
-// Until polls holds until it returns true. After timeout it fails the test with claim and a dump of the cluster.
-func (c *Cluster) Until(claim string, timeout time.Duration, holds func() bool) {
+// Until polls condition until it returns true. After timeout it fails the test with description and a dump of the
+// cluster.
+func (c *Cluster) Until(description string, timeout time.Duration, condition func() bool) {
 	c.t.Helper()
 	deadline := time.Now().Add(timeout)
-	for !holds() {
+	for !condition() {
 		if time.Now().After(deadline) {
-			c.t.Fatalf("not within %s: %s\n%s", timeout, claim, c.Dump())
+			c.t.Fatalf("timed out after %s waiting until %s\n%s", timeout, description, c.Dump())
 		}
 		time.Sleep(50 * time.Millisecond)
 	}

@@ -13,7 +13,8 @@ import (
 const dirPrefix = "ramt-"
 
 // MakeDir creates a temporary directory with the given name prefix that the PostgreSQL user can traverse. It stays
-// locked until release is called or the process exits.
+// locked until release is called or the process exits. It returns an error if the directory cannot be created or
+// locked.
 func MakeDir(prefix string) (dir string, release func(), err error) {
 	if dir, err = os.MkdirTemp("", prefix); err != nil {
 		return "", nil, err
@@ -32,18 +33,18 @@ func MakeDir(prefix string) (dir string, release func(), err error) {
 	return dir, func() { lock.Close() }, nil
 }
 
-// ClearLeftovers calls end for each directory with the given prefix that MakeDir created in a killed test run.
+// ClearLeftovers calls remove for each directory with the given prefix that MakeDir created in a killed test run.
 // Directories marked by Keep are skipped.
-func ClearLeftovers(prefix string, end func(dir string)) {
+func ClearLeftovers(prefix string, remove func(dir string)) {
 	dirs, _ := filepath.Glob(filepath.Join(os.TempDir(), prefix+"*"))
 	for _, dir := range dirs {
 		lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR, 0)
 		if err != nil {
-			continue // not ours, or still being created
+			continue // not created by MakeDir, or still being created
 		}
 		_, err = os.Stat(filepath.Join(dir, keptFile))
 		if err != nil && unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil {
-			end(dir)
+			remove(dir)
 		}
 		lock.Close()
 	}

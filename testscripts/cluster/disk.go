@@ -21,7 +21,7 @@ import (
 func (c *Cluster) WipeRamd(name string) {
 	c.t.Helper()
 	if c.nodes[name].runs() {
-		c.t.Fatalf("ramd of node %s runs: stop it before its directory is wiped", name)
+		c.t.Fatalf("ramd of node %s is running: stop it before its directory is wiped", name)
 	}
 	entries, err := os.ReadDir(c.StateDir(name))
 	c.must(err)

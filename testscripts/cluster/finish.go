@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// KillTree simulates a power failure: it kills all processes of the nodes at once, including ramd, the guard and
+// KillTree simulates a power failure: it kills all processes of the nodes simultaneously, including ramd, the guard and
 // PostgreSQL.
 func (c *Cluster) KillTree(names ...string) {
 	c.t.Helper()
@@ -68,7 +68,7 @@ func (c *Cluster) stopGracefully() {
 		if !slices.Contains(stopped, name) {
 			_ = c.network.Kill(name) // survivors are reported below
 		} else if code := c.AwaitExit(name); code != 0 {
-			c.t.Errorf("ramd of node %s ended with exit code %d\n%s", n.name, code, c.tails(name))
+			c.t.Errorf("ramd of node %s exited with code %d\n%s", n.name, code, c.tails(name))
 		}
 	}
 	deadline := time.Now().Add(Timeout)
@@ -78,7 +78,7 @@ func (c *Cluster) stopGracefully() {
 		left = c.network.Processes()
 	}
 	if len(left) > 0 {
-		c.t.Errorf("processes are left after ramd stop --postgres on every node:\n%s", describeProcesses(left))
+		c.t.Errorf("processes remain after ramd stop --postgres on every node:\n%s", describeProcesses(left))
 	}
 }
 
@@ -88,7 +88,7 @@ var crashed = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE
 func (c *Cluster) checkLogs() {
 	for name, n := range c.nodes {
 		if !n.exitExpected && !n.runs() {
-			c.t.Errorf("ramd of node %s has ended by itself: %v\n%s", name, n.err, Tail(c.LogFile(name), 30))
+			c.t.Errorf("ramd of node %s exited unexpectedly: %v\n%s", name, n.err, Tail(c.LogFile(name), 30))
 		}
 		text, err := os.ReadFile(c.LogFile(name))
 		if err != nil {

@@ -178,18 +178,18 @@ func (c *Cluster) SystemID(node string) string {
 	return ""
 }
 
-// Edit appends to a file in a node's data directory.
-func (c *Cluster) Edit(node, file, text string) {
+// Append appends text to a file in a node's data directory.
+func (c *Cluster) Append(node, file, text string) {
 	c.t.Helper()
 	c.must(appendTo(filepath.Join(c.DataDir(node), file), text))
 }
 
-// PutFirst adds text at the beginning of a file in a node's data directory.
-func (c *Cluster) PutFirst(node, file, text string) {
+// Prepend adds text at the beginning of a file in a node's data directory.
+func (c *Cluster) Prepend(node, file, text string) {
 	c.t.Helper()
 	before := c.ReadData(node, file)
 	c.must(os.Truncate(filepath.Join(c.DataDir(node), file), 0))
-	c.Edit(node, file, text+before)
+	c.Append(node, file, text+before)
 }
 
 // ReadData returns the contents of a file in a node's data directory, or "" if it does not exist.
@@ -274,7 +274,7 @@ func (c *Cluster) LastEvent() uint64 {
 func (c *Cluster) AwaitEvent(seq uint64, parts ...string) state.Event {
 	c.t.Helper()
 	var found state.Event
-	c.Until(fmt.Sprintf("an event with %q", parts), Timeout, func() bool {
+	c.Until(fmt.Sprintf("an event contains %q", parts), Timeout, func() bool {
 		for _, e := range c.Since(seq) {
 			text := e.Node + " " + e.Message + ": " + e.Reason
 			if e.Reason != "" && containsAll(text, parts) {
@@ -302,8 +302,8 @@ func (c *Cluster) cloneManually(from, to string, source pg.Conninfo, args ...str
 	c.must(os.Mkdir(c.DataDir(to), 0o700))
 	c.must(os.Chown(c.DataDir(to), int(owner.Uid), int(owner.Gid)))
 	source["host"], source["port"] = c.Host(from), "5432"
-	copying := c.asOwner(from, "pg_basebackup", append(args, "-D", c.DataDir(to), "-R", "-c", "fast", "-d", source.String())...)
-	if out, err := copying.CombinedOutput(); err != nil {
+	cmd := c.asOwner(from, "pg_basebackup", append(args, "-D", c.DataDir(to), "-R", "-c", "fast", "-d", source.String())...)
+	if out, err := cmd.CombinedOutput(); err != nil {
 		c.t.Fatalf("pg_basebackup: %v\n%s", err, out)
 	}
 }
@@ -327,7 +327,7 @@ func (c *Cluster) Snapshot(from, to string) {
 	}
 }
 
-const markerFile = "made-by-hand"
+const markerFile = "test-marker"
 
 // Mark creates a marker file in a node's data directory. A clone from another node does not contain it.
 func (c *Cluster) Mark(node string) {

@@ -85,7 +85,7 @@ func (l loopback) Kill(nodes ...string) error {
 	var errs []error
 	for _, file := range memory {
 		if _, err := os.Stat(file); err == nil {
-			errs = append(errs, fmt.Errorf("%s is left in memory, and belongs to a killed server", file))
+			errs = append(errs, fmt.Errorf("the shared memory file %s of a killed server was not removed", file))
 		}
 	}
 	return errors.Join(errs...)

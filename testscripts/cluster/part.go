@@ -11,7 +11,7 @@ func (c *Cluster) Part(name string, part func(t *testing.T)) {
 	c.t.Helper()
 	whole, ok := c.t.(*testing.T)
 	if !ok {
-		c.t.Fatal("only a test has parts")
+		c.t.Fatal("Part cannot be used in a benchmark")
 	}
 	passed := whole.Run(name, func(t *testing.T) {
 		c.t = t

@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// Patroni is a Patroni cluster with its own etcd, running on the hosts of a test without ram.
+// Patroni is a Patroni cluster with a dedicated etcd, running on the hosts of a test without ram.
 type Patroni struct {
 	c      *Cluster
 	etcd   string // host:port
@@ -94,7 +94,7 @@ func (c *Cluster) StartPatroni(nodes ...string) *Patroni {
 		if i == 0 {
 			path = "/primary"
 		}
-		c.Until("Patroni's member "+node+" runs", Timeout, func() bool { return p.Healthy(node, path) })
+		c.Until("Patroni member "+node+" is running", Timeout, func() bool { return p.Healthy(node, path) })
 	}
 	c.createApp(nodes[0])
 	return p
@@ -222,8 +222,8 @@ type HealthHistory struct {
 	FirstRefused time.Time
 }
 
-// WatchHealth polls a path on Patroni's port of each node, as load balancers do. end stops that, and returns the results
-// by node.
+// WatchHealth polls a path on Patroni's port of each node, as load balancers do. Calling end stops the polling and
+// returns the results by node.
 func (p *Patroni) WatchHealth(paths map[string]string) (end func() map[string]*HealthHistory) {
 	var watching sync.WaitGroup
 	histories, stop := map[string]*HealthHistory{}, make(chan struct{})
@@ -292,9 +292,9 @@ func (p *Patroni) Runs(node string) bool {
 // printedCommand matches a host and a command in the output of "ramctrl release --to patroni".
 var printedCommand = regexp.MustCompile(`(?m)^   on (\S+):  (.+)$`)
 
-// AdoptServers hands the servers to Patroni by running the commands that ramctrl printed, in order. It emulates Debian's
+// RunReleaseCommands hands the servers to Patroni by running the commands that ramctrl printed, in order. It emulates Debian's
 // service without systemd, and substitutes each node's file for /etc/patroni/config.yml.
-func (p *Patroni) AdoptServers(printed string) {
+func (p *Patroni) RunReleaseCommands(printed string) {
 	p.c.t.Helper()
 	for _, found := range printedCommand.FindAllStringSubmatch(printed, -1) {
 		node, command := found[1], strings.ReplaceAll(found[2], "/etc/patroni/config.yml", p.File(found[1]))
@@ -320,7 +320,7 @@ func (p *Patroni) AdoptServers(printed string) {
 			text = []byte(strings.NewReplacer("hosts: ETCD", "hosts: "+p.etcd, "loop_wait: 10", "loop_wait: 2").Replace(string(text)))
 			p.c.must(os.WriteFile(p.File(node), text, 0o600))
 		case strings.HasSuffix(command, " list"):
-			p.c.Until("Patroni lists every member and a synchronous standby, and is on hold", Timeout, func() bool {
+			p.c.Until("Patroni lists every member and a synchronous standby, and is paused", Timeout, func() bool {
 				out = run()
 				return strings.Contains(out, "Maintenance mode: on") && strings.Contains(out, "Sync Standby") &&
 					strings.Count(out, "running")+strings.Count(out, "streaming") == len(p.processes)

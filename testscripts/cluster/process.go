@@ -33,27 +33,27 @@ func (p Process) String() string {
 // that run in a data directory below it, and their descendants.
 func processesBelow(dir string) []Process {
 	all := processTable()
-	ours := map[int]bool{}
+	belongs := map[int]bool{}
 	for _, p := range all {
 		if strings.Contains(p.Command, dir+"/") {
-			ours[p.PID] = true
+			belongs[p.PID] = true
 		}
 	}
 	for _, data := range dataDirs(dir) {
 		found, _ := guard.Processes(data)
 		for _, p := range found {
-			ours[p.PID] = true
+			belongs[p.PID] = true
 		}
 	}
 	for grew := true; grew; {
 		grew = false
 		for _, p := range all {
-			if ours[p.Parent] && !ours[p.PID] {
-				ours[p.PID], grew = true, true
+			if belongs[p.Parent] && !belongs[p.PID] {
+				belongs[p.PID], grew = true, true
 			}
 		}
 	}
-	return slices.DeleteFunc(all, func(p Process) bool { return !ours[p.PID] || p.PID == os.Getpid() })
+	return slices.DeleteFunc(all, func(p Process) bool { return !belongs[p.PID] || p.PID == os.Getpid() })
 }
 
 // dataDirs returns the data directories below dir, including incomplete ones.
@@ -133,7 +133,7 @@ func (c *Cluster) Processes(node string) []Process { return c.network.Processes(
 func (c *Cluster) FindProcess(node string, parts ...string) Process {
 	c.t.Helper()
 	var found Process
-	c.Until(fmt.Sprintf("a process of node %s with %q", node, parts), Timeout, func() bool {
+	c.Until(fmt.Sprintf("node %s has a process with %q", node, parts), Timeout, func() bool {
 		for _, p := range c.Processes(node) {
 			if !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(p.Command, part) }) {
 				found = p
@@ -149,7 +149,7 @@ func (c *Cluster) FindProcess(node string, parts ...string) Process {
 func (c *Cluster) CheckNoProcess(nodes ...string) {
 	c.t.Helper()
 	for _, node := range nodes {
-		c.Until("no process of node "+node+" is left", Timeout, func() bool { return len(c.Processes(node)) == 0 })
+		c.Until("all processes of node "+node+" have exited", Timeout, func() bool { return len(c.Processes(node)) == 0 })
 	}
 }
 

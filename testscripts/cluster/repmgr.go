@@ -12,8 +12,8 @@ import (
 // Repmgr is a repmgr cluster running on the hosts of a test without ram.
 type Repmgr struct {
 	c *Cluster
-	// dir holds the configuration files and logs. It is outside the node directories, so killing a node does not kill
-	// repmgrd; ramd has to stop it.
+	// dir contains the configuration files and logs. It is outside the node directories, so killing a node does not
+	// kill repmgrd; ramd has to stop it.
 	dir     string
 	daemons map[string]*exec.Cmd
 }
@@ -48,8 +48,8 @@ func (c *Cluster) StartRepmgr(nodes ...string) *Repmgr {
 	primary := nodes[0]
 	c.InitForeign(primary)
 	c.ChownToOwner(primary, r.dir)
-	c.Edit(primary, "pg_hba.conf", trustHosts)
-	c.Edit(primary, "postgresql.auto.conf", "cluster_name = 'test'\nwal_log_hints = on\nshared_preload_libraries = 'repmgr'\n")
+	c.Append(primary, "pg_hba.conf", trustHosts)
+	c.Append(primary, "postgresql.auto.conf", "cluster_name = 'test'\nwal_log_hints = on\nshared_preload_libraries = 'repmgr'\n")
 	c.StartUnmanaged(primary)
 	c.createApp(primary)
 	c.SQLUnmanaged(primary, "postgres", "CREATE ROLE repmgr SUPERUSER LOGIN")

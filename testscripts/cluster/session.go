@@ -116,7 +116,7 @@ func (c *Cluster) connect(node, database string) (*pgx.Conn, error) {
 	}
 	config, err := pgx.ParseConfig(pg.Conninfo{
 		"host": c.Host(node), "port": "5432", "user": role.User, "password": role.Password, "dbname": database,
-		"sslmode": "prefer", "options": pg.CommandLineOptions(ownSettings),
+		"sslmode": "prefer", "options": pg.CommandLineOptions(sessionSettings),
 	}.String())
 	if err != nil {
 		return nil, err
@@ -127,8 +127,8 @@ func (c *Cluster) connect(node, database string) (*pgx.Conn, error) {
 	return pgx.ConnectConfig(ctx, config)
 }
 
-// ownSettings shield the harness's sessions from cluster-wide settings that a test has made.
-var ownSettings = map[string]string{
+// sessionSettings override, in the harness's sessions, any cluster-wide settings that a test has changed.
+var sessionSettings = map[string]string{
 	"role": "none", "default_transaction_isolation": "read committed", "default_transaction_read_only": "off", "search_path": "public",
 	"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0", "exit_on_error": "off",
 	"session_preload_libraries": "", "local_preload_libraries": "", "standard_conforming_strings": "on",

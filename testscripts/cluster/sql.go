@@ -64,7 +64,7 @@ func (c *Cluster) CheckHealthy() {
 		}
 		empty := plan.Empty() && len(plan.Blocked) == 0
 		if now, ok := c.Status(); !empty && ok && Converged(now) == nil {
-			c.t.Errorf("converged, and the plan is not empty: %s", c.Ctl("plan"))
+			c.t.Errorf("the cluster is converged, but the plan is not empty: %s", c.Ctl("plan"))
 			return true
 		}
 		return empty
@@ -88,7 +88,7 @@ func (c *Cluster) CheckHealthy() {
 		}
 	}
 	if roles[state.RolePrimary] != 1 || roles[state.RoleUnknown] != 0 {
-		c.t.Errorf("converged with the roles %v", roles)
+		c.t.Errorf("the cluster converged with the roles %v", roles)
 	}
 	c.checkServers(s, sessions)
 	c.write(sessions[s.Primary])
@@ -106,7 +106,7 @@ func (c *Cluster) CurrentPlan() (reconcile.Plan, error) {
 	var response struct {
 		Plan reconcile.Plan `json:"plan"`
 	}
-	err := errors.New("no ramd runs")
+	err := errors.New("no ramd is running")
 	for _, name := range c.Running() {
 		if err = c.RequestAs(c.Token(), name, http.MethodPost, "/plan", struct{}{}, &response); err == nil {
 			break
@@ -141,7 +141,7 @@ func (c *Cluster) checkServers(s status.Status, sessions map[string]*Session) {
 			coalesce((SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots WHERE slot_name LIKE 'ram\_%'), '')`)
 		gotRole, gotSlots, _ := strings.Cut(got[0], ":")
 		if gotRole != role {
-			c.t.Errorf("node %s is a %s and should be a %s", name, gotRole, role)
+			c.t.Errorf("node %s is a %s, want a %s", name, gotRole, role)
 		}
 		if diff := cmp.Diff(strings.Join(slots, " "), gotSlots); diff != "" && c.electable(name) {
 			c.t.Errorf("slots on node %s (-want +got):\n%s", name, diff)

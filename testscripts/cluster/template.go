@@ -7,8 +7,8 @@ import (
 )
 
 // linkTemplateBinDir creates a bin_dir in dir that links to the installed PostgreSQL programs. Its initdb is
-// dir/initdb, built from testscripts/cluster/initdb, which copies a template data directory. It returns the
-// installed bin_dir if dir has no initdb.
+// dir/initdb, built from testscripts/cluster/initdb, which copies a template data directory. It returns the installed
+// bin_dir if dir has no initdb.
 func linkTemplateBinDir(dir string) (string, error) {
 	server, err := Program("postgres")
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 // BuildRamd builds ramd from the current source, stamped with a version, and returns its path.
 func BuildRamd(t testing.TB, version string) string {
 	t.Helper()
-	needs(t)
+	prepareOrSkip(t)
 	program := filepath.Join(shared.dir, "ramd-"+version)
 	stamp := "-ldflags=-w -X " + modulePath + "/cmd/internal/base/buildinfo.Version=" + version
 	build := exec.Command("go", "build", "-buildvcs=false", stamp, "-o", program, modulePath+"/cmd/ramd")
@@ -34,10 +34,10 @@ func (c *Cluster) Install(node, program string) {
 	if program == "" {
 		program = filepath.Join(c.programs, "ramd")
 	}
-	place := filepath.Join(c.Dir(node), "ramd")
+	target := filepath.Join(c.Dir(node), "ramd")
 	c.must(os.MkdirAll(c.Dir(node), 0o755))
-	c.must(os.Link(program, place+".new"))
-	c.must(os.Rename(place+".new", place))
+	c.must(os.Link(program, target+".new"))
+	c.must(os.Rename(target+".new", target))
 }
 
 // Upgrade restarts a node's ramd with the cluster's default binary while PostgreSQL keeps running.

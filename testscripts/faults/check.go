@@ -84,9 +84,9 @@ func (c *Cluster) CheckLedger(primary string, l *Ledger) {
 	}
 }
 
-// CheckRecovered waits until the cluster has converged, its plan is empty, and PostgreSQL reports one primary from which
-// all standbys stream. These must hold together, because a connection harmed by a fault may fail after the cluster
-// appears healthy.
+// CheckRecovered waits until the cluster has converged, its plan is empty, and PostgreSQL reports one primary from
+// which all standbys stream. These must hold together, because a connection affected by a fault may fail after the
+// cluster appears healthy.
 func (c *Cluster) CheckRecovered() status.Status {
 	c.T().Helper()
 	var s status.Status
@@ -115,13 +115,13 @@ func (c *Cluster) checkReplication(primary string) error {
 		want = append(want, pg.ApplicationName(name))
 		standby, err := cluster.Column[bool](c.Cluster, name, "SELECT pg_is_in_recovery()")
 		if err != nil || !standby[0] {
-			return fmt.Errorf("node %s takes writes, and the primary is %s: %w", name, primary, err)
+			return fmt.Errorf("node %s accepts writes, but the primary is %s: %w", name, primary, err)
 		}
 	}
 	slices.Sort(want)
 	got, err := cluster.Column[string](c.Cluster, primary, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 	if err != nil || !slices.Equal(got, want) {
-		return fmt.Errorf("%v stream from the primary, and %v should: %w", got, want, err)
+		return fmt.Errorf("%v stream from the primary, want %v: %w", got, want, err)
 	}
 	return nil
 }

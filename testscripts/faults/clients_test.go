@@ -17,11 +17,11 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// clientsKeptOut restricts access to the test's client and a monitoring system. Other clients are rejected. The nodes'
+// clientsAreRestricted restricts access to the test's client and a monitoring system. Other clients are rejected. The nodes'
 // own addresses are not listed, but the nodes keep working.
-func clientsKeptOut(c *Cluster) {
+func clientsAreRestricted(c *Cluster) {
 	c.T().Helper()
-	monitoring, untrusted := c.newClient("monitoring", 201), c.newClient("stranger", 202)
+	monitoring, untrusted := c.newClient("monitoring", 201), c.newClient("untrusted", 202)
 	defer monitoring.Close()
 	defer untrusted.Close()
 	primary := c.settled()
@@ -64,11 +64,11 @@ func clientsKeptOut(c *Cluster) {
 	c.Repair()
 	watch.Check()
 
-	alone := c.Others(c.settled())[0]
-	c.Kill9(alone)
-	c.Net.Split([]string{alone}, c.Others(alone))
-	c.Start(alone) // with the file from before the change
-	untrusted.want(c, alone, "8080/liveness", http.StatusForbidden)
+	isolated := c.Others(c.settled())[0]
+	c.Kill9(isolated)
+	c.Net.Split([]string{isolated}, c.Others(isolated))
+	c.Start(isolated) // with the file from before the change
+	untrusted.want(c, isolated, "8080/liveness", http.StatusForbidden)
 	c.Repair()
 
 	c.UseSpec(c.base)
@@ -80,7 +80,7 @@ func clientsKeptOut(c *Cluster) {
 // is gone.
 func replaceClusterKey(c *Cluster) {
 	c.T().Helper()
-	says := func(want string) {
+	awaitKeyWarning := func(want string) {
 		c.T().Helper()
 		c.until("the status of the cluster key is: "+want, func() bool {
 			s, ok := c.Status()
@@ -89,17 +89,17 @@ func replaceClusterKey(c *Cluster) {
 		})
 	}
 	c.settled()
-	says("")
+	awaitKeyWarning("")
 	c.CtlOK("keygen", "--rotate", c.clientFile(keyFile))
 	c.InstallKey("a")
-	says("nodes b, c have the old cluster key")
+	awaitKeyWarning("nodes b, c have the old cluster key")
 	c.InstallKey("b")
-	says("node c has the old cluster key")
+	awaitKeyWarning("node c has the old cluster key")
 	c.InstallKey("c")
-	says("all nodes have the new cluster key, and nodes a, b, c have the old one too")
+	awaitKeyWarning("all nodes have the new cluster key, and nodes a, b, c have the old one too")
 	c.CtlOK("keygen", "--drop-old", c.clientFile(keyFile))
 	c.InstallKey(c.Nodes()...)
-	says("")
+	awaitKeyWarning("")
 }
 
 // client is a host that sends requests to ramds.
@@ -153,7 +153,7 @@ func (cl client) await(c *Cluster, node, path string, status int) {
 func (cl client) want(c *Cluster, node, path string, status int) {
 	c.T().Helper()
 	var got int
-	c.until("node "+node+" answers "+cl.Name, func() (latencies bool) {
+	c.until("node "+node+" responds to "+cl.Name, func() bool {
 		var err error
 		got, err = cl.get(c, node, path)
 		return err == nil
@@ -168,9 +168,9 @@ func (cl client) exceedLimit(c *Cluster, node string) {
 	c.T().Helper()
 	deadline := time.Now().Add(cluster.Timeout)
 	var rejected atomic.Bool
-	var asking sync.WaitGroup
+	var requests sync.WaitGroup
 	for range 4 {
-		asking.Go(func() {
+		requests.Go(func() {
 			for !rejected.Load() && time.Now().Before(deadline) {
 				if status, err := cl.get(c, node, "8080/api/v1/status"); err == nil && status == http.StatusTooManyRequests {
 					rejected.Store(true)
@@ -178,7 +178,7 @@ func (cl client) exceedLimit(c *Cluster, node string) {
 			}
 		})
 	}
-	asking.Wait()
+	requests.Wait()
 	if !rejected.Load() {
 		c.T().Errorf("%s is not rate-limited", cl.Name)
 	}
@@ -186,6 +186,6 @@ func (cl client) exceedLimit(c *Cluster, node string) {
 		cl.want(c, node, "8080/primary", http.StatusOK)
 	}
 	if err := c.Get(node, "/status", &status.Status{}); err != nil {
-		c.T().Errorf("the limit of one client is also that of another: %v", err)
+		c.T().Errorf("the rate limit of one client affects another: %v", err)
 	}
 }

@@ -31,8 +31,8 @@ func formed(t *testing.T, s cluster.Spec, timing Timing) *Cluster {
 	return c
 }
 
-// unhurried is the pace of a client that never abandons a slow server.
-var unhurried = Pace{Timeout: cluster.Timeout}
+// longTimeout is the pace of a client that waits for a slow server instead of reconnecting.
+var longTimeout = Pace{Timeout: cluster.Timeout}
 
 // TestFaultsWithoutFailover injects faults that either do not justify a failover or leave no candidate for one.
 func TestFaultsWithoutFailover(t *testing.T) {
@@ -46,7 +46,7 @@ func TestFaultsWithoutFailover(t *testing.T) {
 		{"ramd of the primary replaced: its PostgreSQL keeps running", ramdReplaced},
 		{"ramd of the primary frozen for longer than detect: its PostgreSQL keeps running", ramdFrozen},
 		{"the primary restarts: new clients wait", restartInPlace},
-		{"the host of a standby is lost: its readers go elsewhere", readersLoseTheirHost},
+		{"the host of a standby is lost: its readers move to another server", readersLoseTheirHost},
 		{"all hosts lose power", allHostsLosePower},
 	} {
 		c.Part(p.rule, func(*testing.T) { p.part(c) })
@@ -70,7 +70,7 @@ func standbyCutOff(c *Cluster) {
 
 func commitWithoutStandby(c *Cluster) {
 	c.T().Helper()
-	w := c.StartWriter(unhurried)
+	w := c.StartWriter(longTimeout)
 	c.AwaitAcknowledged(w, 10)
 	primary := c.Primary()
 
@@ -90,11 +90,11 @@ func commitWithoutStandby(c *Cluster) {
 	c.AwaitAcknowledged(w, 10)
 
 	l := w.Stop()
-	unsure := slices.IndexFunc(l.Writes, func(w Write) bool {
+	uncertain := slices.IndexFunc(l.Writes, func(w Write) bool {
 		return w.Outcome == Maybe && strings.Contains(w.Reason, "canceling wait for synchronous replication")
 	})
-	if unsure < 0 {
-		c.T().Errorf("the ledger (%s) has no write that came back with PostgreSQL's warning", l)
+	if uncertain < 0 {
+		c.T().Errorf("the ledger (%s) has no write that returned with PostgreSQL's warning", l)
 	}
 	c.CheckLedger(c.CheckRecovered().Primary, l)
 }
@@ -140,7 +140,7 @@ func allHostsLosePower(c *Cluster) {
 		}
 		c.KillHost(name)
 		if left := shared.left(); len(left) > 0 {
-			c.T().Errorf("memory outlives the host of node %s: %q", name, left)
+			c.T().Errorf("shared memory remains after the host of node %s was killed: %q", name, left)
 		}
 	}
 	c.Repair()

@@ -15,9 +15,9 @@ import (
 type Disk string
 
 const (
-	// StateDisk holds ramd's own state, with the Raft log.
+	// StateDisk contains ramd's state, with the Raft log.
 	StateDisk Disk = "state"
-	// DataDisk holds PostgreSQL's data directory, with the WAL.
+	// DataDisk contains PostgreSQL's data directory, with the WAL.
 	DataDisk Disk = "data"
 )
 

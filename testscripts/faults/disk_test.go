@@ -17,28 +17,28 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// TestFaultsDisksFill checks that a disk can be filled and freed, and then fills that of the primary.
+// TestFaultsDisksFill checks that a disk can be filled and freed, and then fills the primary's disk.
 func TestFaultsDisksFill(t *testing.T) {
 	c := parallel(t, threeNodes, Relaxed)
 	c.MountDisks()
-	room := func() int64 {
+	freeBytes := func() int64 {
 		var s unix.Statfs_t
 		c.must(unix.Statfs(filepath.Join(c.Dir("b"), string(DataDisk)), &s))
 		return int64(s.Bavail) * s.Bsize
 	}
-	before := room()
+	before := freeBytes()
 	c.FillDisk("b", DataDisk)
-	if left := room(); left != 0 {
+	if left := freeBytes(); left != 0 {
 		t.Errorf("%d bytes are left on a full disk", left)
 	}
 	c.FreeDisks()
-	if after := room(); after != before {
-		t.Errorf("%d bytes are free after mending, and were %d", after, before)
+	if after := freeBytes(); after != before {
+		t.Errorf("%d bytes are free after FreeDisks, want %d", after, before)
 	}
 
 	c.Form()
-	c.Part("the disk of the primary is full at once", func(*testing.T) { primaryDiskFull(c) })
-	c.Part("the disk of the primary fills up", func(*testing.T) { primaryDiskFills(c) })
+	c.Part("the disk of the primary fills up suddenly", func(*testing.T) { primaryDiskFull(c) })
+	c.Part("the disk of the primary fills up gradually", func(*testing.T) { primaryDiskFills(c) })
 }
 
 // primaryDiskFills gradually fills the primary's 1 GB disk. The reserve is released to PostgreSQL, a node with free
@@ -62,7 +62,7 @@ func primaryDiskFills(c *Cluster) {
 	c.AwaitAcknowledged(watch.Writer, 100)
 	s := c.Await("status names the disk", func(s status.Status) error {
 		if !slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool { return n.Name == full && n.DiskFull }) {
-			return errors.New("it does not")
+			return errors.New("the disk is not reported as full")
 		}
 		return nil
 	})
@@ -82,7 +82,7 @@ func primaryDiskFills(c *Cluster) {
 	c.Repair()
 	c.AwaitConverged()
 	if tenures := watch.Check().Tenures(); len(tenures) != 2 {
-		c.T().Errorf("writes were acknowledged by %q, and one switchover was enough", tenures)
+		c.T().Errorf("writes were acknowledged by %q, want exactly one switchover", tenures)
 	}
 	c.must(c.hasEvent(state.EventFailover, fmt.Sprintf("node %s has only", full)))
 	c.must(c.hasEvent(state.EventDisk, "free of"))

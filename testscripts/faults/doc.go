@@ -32,7 +32,7 @@
 // and drop action, nft and iptables are missing on many machines, and their absence would silently change the meaning
 // of a test. The switch drops packets silently, in one or both directions, whereas a blackhole route returns an error
 // to local senders and a link that is down is visible to its host. There is no ARP, so a host cannot detect a silent
-// neighbor. The namespaces are anonymous and disappear with their last process, so a killed test leaves none behind.
+// neighbor. The namespaces are anonymous and disappear with their last process, so none remains after a killed test.
 //
 // A round trip through the switch takes about 0.1 ms longer than through a veth pair.
 package faults

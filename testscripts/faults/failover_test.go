@@ -17,20 +17,20 @@ func TestFaultsFailover(t *testing.T) {
 	for _, f := range []struct {
 		rule   string
 		short  bool // it runs without RAM_FAULTS_ALL
-		strike func(primary string)
+		inject func(primary string)
 	}{
 		{"postmaster killed", true, c.KillPostmaster},
 		{"everything on the host killed", false, c.KillHost},
 		{"host cut off", true, func(p string) { c.Net.Cut(p) }},
 		{"host without power", false, func(p string) { c.Net.Cut(p); c.KillHost(p) }},
-		{"everything on the host frozen, and thawed", true, func(p string) { c.HostOf(p).StopAll() }},
+		{"everything on the host frozen, then resumed", true, func(p string) { c.HostOf(p).StopAll() }},
 		{"host cut off from the others, not from clients", true, func(p string) { c.Net.Split([]string{p}, c.Others(p)) }},
-		{"host hears the others and is not heard", false, func(p string) {
+		{"packets from the host to the others dropped", false, func(p string) {
 			for _, other := range c.Others(p) {
 				c.Net.CutOneWay(p, other)
 			}
 		}},
-		{"host is heard and does not hear the others", false, func(p string) {
+		{"packets from the others to the host dropped", false, func(p string) {
 			for _, other := range c.Others(p) {
 				c.Net.CutOneWay(other, p)
 			}
@@ -39,19 +39,19 @@ func TestFaultsFailover(t *testing.T) {
 	} {
 		c.Part(f.rule, func(t *testing.T) {
 			if !f.short {
-				thorough(t)
+				skipUnlessAllFaults(t)
 			}
 			old := c.settled()
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
-			f.strike(old)
+			f.inject(old)
 			c.AwaitNewPrimary(old)
 			c.AwaitAcknowledged(watch.Writer, 20)
 			c.Repair()
 			watch.Check()
 		})
 	}
-	c.Part("PostgreSQL hangs, and its ramd and guard do not", func(t *testing.T) { thorough(t); postgresHangs(c) })
+	c.Part("PostgreSQL hangs, and its ramd and guard do not", func(t *testing.T) { skipUnlessAllFaults(t); postgresHangs(c) })
 	c.Part("two failovers in a row", func(*testing.T) { twoFailovers(c) })
 	c.Part("Raft leader and primary cut off together", func(*testing.T) { leaderAndPrimaryCutOff(c) })
 }
@@ -60,7 +60,7 @@ func TestFaultsFailover(t *testing.T) {
 func TestFaultsClients(t *testing.T) {
 	c := formed(t, threeNodes, Relaxed)
 	c.Part("primary lost under clients of poolers", func(*testing.T) { primaryLostUnderPoolers(c) })
-	c.Part("with an api block that lets no member in", func(*testing.T) { clientsKeptOut(c) })
+	c.Part("the api block does not list the nodes' addresses", func(*testing.T) { clientsAreRestricted(c) })
 	c.Part("the cluster key is replaced", func(*testing.T) { replaceClusterKey(c) })
 	c.Part("switchover to each standby", func(*testing.T) { switchovers(c) })
 	c.Part("commands while the Raft leader leaves the primary's host", func(*testing.T) {
@@ -77,7 +77,7 @@ func postgresHangs(c *Cluster) {
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if c.HostOf(old).Signal(syscall.SIGSTOP, "postgres") < 5 {
-		c.T().Fatalf("PostgreSQL does not run\n%s", c.Dump())
+		c.T().Fatalf("PostgreSQL is not running\n%s", c.Dump())
 	}
 	c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(watch.Writer, 20)

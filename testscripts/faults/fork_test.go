@@ -18,16 +18,16 @@ import (
 // TestFaultsFork covers servers that diverged from the cluster's history without ramd's involvement, or that ramd did
 // not create.
 func TestFaultsFork(t *testing.T) {
-	thorough(t)
+	skipUnlessAllFaults(t)
 	c := formed(t, threeNodes, Relaxed)
 	for _, p := range []struct {
 		rule string
 		part func(c *Cluster)
 	}{
-		{"a standby that was cloned from a standby manually follows, also after a failover", clonedManually},
+		{"a standby that was manually cloned from another standby streams, even after a failover", clonedManually},
 		{"a manually promoted standby rejoins when an operator discards its writes", promotedManually},
 		{"three diverged nodes: the old primary and a manually promoted standby rejoin", forkOnThreeNodes},
-		{"a standby whose WAL leads where its data do not gets a new copy", strayHistory},
+		{"a standby with the history file of an unrelated timeline is re-cloned", strayHistory},
 	} {
 		c.Part(p.rule, func(*testing.T) { p.part(c) })
 	}
@@ -65,14 +65,14 @@ func promotedManually(c *Cluster) {
 	c.AwaitAcknowledged(writer, 20)
 	fork := c.Others(primary)[0]
 	c.HostOf(fork).Signal(syscall.SIGSTOP, "/ramd ")
-	own := c.forkOff(fork)
+	table := c.promoteAndWrite(fork)
 	c.HostOf(fork).ContAll()
 	c.AwaitAcknowledged(writer, 20)
 	c.discardFork(fork)
-	c.withoutFork(writer, own)
+	c.checkForkDiscarded(writer, table)
 }
 
-// forkOnThreeNodes manually promotes a standby unobserved, while the primary fails over to the other standby.
+// forkOnThreeNodes manually promotes a standby whose ramd is down, while the primary fails over to the other standby.
 func forkOnThreeNodes(c *Cluster) {
 	c.T().Helper()
 	primary := c.settled()
@@ -81,21 +81,21 @@ func forkOnThreeNodes(c *Cluster) {
 	fork, next := c.Others(primary)[0], c.Others(primary)[1]
 	before := c.LastEvent()
 	c.Kill9(fork)
-	own := c.forkOff(fork)
+	table := c.promoteAndWrite(fork)
 	c.Net.Cut(fork)
 	c.awaitSoleSyncStandby(before, next)
 	c.AwaitAcknowledged(writer, 20)
-	c.KillPostmaster(primary) // its ramd has to vote
+	c.KillPostmaster(primary) // its ramd is needed for the quorum
 	if got := c.AwaitNewPrimary(primary); got != next {
-		c.T().Fatalf("the primary is %s, and only %s can be\n%s", got, next, c.Dump())
+		c.T().Fatalf("the primary is %s, want %s, the only candidate\n%s", got, next, c.Dump())
 	}
 	c.AwaitAcknowledged(writer, 20)
 	c.Repair()
 	c.discardFork(fork)
-	c.withoutFork(writer, own)
+	c.checkForkDiscarded(writer, table)
 }
 
-// awaitSoleSyncStandby waits for an event after seq by which the sync set consists of one node.
+// awaitSoleSyncStandby waits for an event after seq that reports node as the only member of the sync set.
 func (c *Cluster) awaitSoleSyncStandby(seq uint64, node string) {
 	c.T().Helper()
 	c.until("commits wait for node "+node+" alone", func() bool {
@@ -109,24 +109,24 @@ func (c *Cluster) awaitSoleSyncStandby(seq uint64, node string) {
 func strayHistory(c *Cluster) {
 	c.T().Helper()
 	stray := c.Others(c.settled())[0]
-	on, err := cluster.Column[int64](c.Cluster, stray, "SELECT timeline_id FROM pg_control_checkpoint()")
+	timeline, err := cluster.Column[int64](c.Cluster, stray, "SELECT timeline_id FROM pg_control_checkpoint()")
 	c.must(err)
 	c.stopRamd(stray, "--postgres")
-	history := filepath.Join(c.DataDir(stray), "pg_wal", fmt.Sprintf("%08X.history", on[0]+1))
-	c.must(os.WriteFile(history, fmt.Appendf(nil, "%d\t0/100\tno recovery target specified\n", on[0]), 0o644))
+	history := filepath.Join(c.DataDir(stray), "pg_wal", fmt.Sprintf("%08X.history", timeline[0]+1))
+	c.must(os.WriteFile(history, fmt.Appendf(nil, "%d\t0/100\tno recovery target specified\n", timeline[0]), 0o644))
 	c.Start(stray)
 	c.CheckRecovered()
 }
 
-// forkOff manually promotes a standby and writes rows to a new table that no other node has. It returns the table's
+// promoteAndWrite manually promotes a standby and writes rows to a new table that no other node has. It returns the table's
 // name.
-func (c *Cluster) forkOff(node string) (own string) {
+func (c *Cluster) promoteAndWrite(node string) (table string) {
 	c.T().Helper()
 	c.tables++
-	own = fmt.Sprintf("forked_%d", c.tables)
+	table = fmt.Sprintf("forked_%d", c.tables)
 	c.execOn(node, "SELECT pg_promote()")
-	c.execOn(node, "SET synchronous_commit = local; CREATE TABLE "+own+" AS "+bulkRows)
-	return own
+	c.execOn(node, "SET synchronous_commit = local; CREATE TABLE "+table+" AS "+bulkRows)
+	return table
 }
 
 // discardFork waits until the status offers a choice about a manually promoted node, and discards that node's writes.
@@ -141,17 +141,17 @@ func (c *Cluster) discardFork(fork string) {
 	c.CtlOK("reinit", fork, "--auto-approve")
 }
 
-// withoutFork checks that the cluster is healthy, has all acknowledged writes, and has none of the writes made on the
+// checkForkDiscarded checks that the cluster is healthy, has all acknowledged writes, and has none of the writes made on the
 // fork.
-func (c *Cluster) withoutFork(writer *Writer, own string) {
+func (c *Cluster) checkForkDiscarded(writer *Writer, table string) {
 	c.T().Helper()
 	ledger := writer.Stop()
 	s := c.CheckRecovered()
 	c.CheckLedger(s.Primary, ledger)
 	for _, name := range c.Nodes() {
-		there, err := cluster.Column[bool](c.Cluster, name, "SELECT to_regclass('"+own+"') IS NOT NULL")
-		if err != nil || there[0] {
-			c.T().Errorf("node %s has rows that were written on a fork: %v, %v", name, there, err)
+		exists, err := cluster.Column[bool](c.Cluster, name, "SELECT to_regclass('"+table+"') IS NOT NULL")
+		if err != nil || exists[0] {
+			c.T().Errorf("node %s has rows that were written on a fork: %v, %v", name, exists, err)
 		}
 	}
 	c.T().Log(ledger)

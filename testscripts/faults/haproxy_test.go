@@ -14,22 +14,22 @@ import (
 // of a multi-host client. Both write during the same outages, and the first waits as long as HAProxy allows. Target: at
 // most 1.5 times.
 func BenchmarkHAProxy(b *testing.B) {
-	patient := Pace{Timeout: 10 * time.Second}
+	pace := Pace{Timeout: 10 * time.Second}
 	for _, o := range []outage{outages[0], outages[2], outages[len(outages)-1]} {
 		b.Run(o.name, func(b *testing.B) {
 			c := New(b, threeNodes, Defaults)
 			c.Form()
 			proxied := c.startHAProxy()
-			var behind time.Duration
+			var proxiedOutage time.Duration
 			reportPairs(b, func(second bool) (direct time.Duration) {
 				if second {
-					return behind
+					return proxiedOutage
 				}
-				w := c.startWriter(patient, c.newTable("proxied"), proxied, false)
+				w := c.startWriter(pace, c.newTable("proxied"), proxied, false)
 				c.AwaitAcknowledged(w, 100)
 				l, _, begin := c.recordOutage(o, 0)
 				c.AwaitAcknowledged(w, 100)
-				behind = w.Stop().LongestOutageSince(begin).Length()
+				proxiedOutage = w.Stop().LongestOutageSince(begin).Length()
 				c.CheckLedger(c.Primary(), w.Stop())
 				return l.LongestOutageSince(begin).Length()
 			})

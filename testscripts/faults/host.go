@@ -47,7 +47,7 @@ func NewHost(n *Net, name string, addr netip.Addr) (*Host, error) {
 	return h, nil
 }
 
-// Close kills all processes on the host and releases its namespace.
+// Close kills all processes on the host and releases its namespace. It returns the error of KillAll.
 func (h *Host) Close() error {
 	err := h.KillAll()
 	h.tun.Close()
@@ -55,7 +55,8 @@ func (h *Host) Close() error {
 	return err
 }
 
-// Start starts a command on the host.
+// Start starts a command on the host. It returns an error if the namespace cannot be entered or the command cannot
+// start.
 func (h *Host) Start(cmd *exec.Cmd) error { return h.space.do(cmd.Start) }
 
 // Dial connects from the host. addr must be numeric, because names are resolved outside the namespace.
@@ -121,9 +122,9 @@ func (h *Host) StopAll() {
 // ContAll resumes every process on the host.
 func (h *Host) ContAll() { h.signalAll(unix.SIGCONT) }
 
-// KillAll kills all processes on the host at once, and waits for them to exit. It returns an error if any survives for
-// 20 s. The kernel closes their sockets, which notifies the peers; to simulate a power failure, disconnect the host
-// first.
+// KillAll kills all processes on the host simultaneously, and waits for them to exit. It returns an error if any
+// survives for 20 s. The kernel closes their sockets, which notifies the peers; to simulate a power failure, disconnect
+// the host first.
 func (h *Host) KillAll() error { return killIn(h.PIDs) }
 
 // killIn kills the processes that find returns, and removes their shared memory. It suspends them all first, so that
@@ -147,7 +148,7 @@ func killIn(find func() []int) error {
 		}
 		time.Sleep(2 * time.Millisecond)
 	}
-	return errors.New("processes outlive SIGKILL")
+	return errors.New("processes survived SIGKILL")
 }
 
 // Signal sends sig to every process on the host whose command line contains text, and returns their number.

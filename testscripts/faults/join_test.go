@@ -12,18 +12,18 @@ import (
 // TestFaultsFailoverWhileANewNodeClones kills the primary while a new node is cloning from it. After the
 // failover, the node is cloned from the new primary.
 func TestFaultsFailoverWhileANewNodeClones(t *testing.T) {
-	thorough(t)
+	skipUnlessAllFaults(t)
 	t.Parallel()
-	whole := threeNodes.With("d")
+	withNewNode := threeNodes.With("d")
 	for _, f := range []struct {
 		rule   string
-		strike func(c *Cluster, primary string)
+		inject func(c *Cluster, primary string)
 	}{
 		{"everything on its host killed", (*Cluster).KillHost},
 		{"its host cut off", func(c *Cluster, primary string) { c.Net.Cut(primary) }},
 	} {
 		t.Run(f.rule, func(t *testing.T) {
-			c := parallel(t, whole, Relaxed)
+			c := parallel(t, withNewNode, Relaxed)
 			c.left = []string{"d"}
 			c.UseSpec(threeNodes)
 			c.Start(threeNodes.Nodes...)
@@ -35,18 +35,18 @@ func TestFaultsFailoverWhileANewNodeClones(t *testing.T) {
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
 			c.Net.Latency("d", 50*time.Millisecond) // slows down the clone
-			c.UseSpec(whole)
+			c.UseSpec(withNewNode)
 			c.Start("d")
-			c.applyDetached(whole)
-			c.Await("node d is being copied", func(s status.Status) error {
+			c.applyDetached(withNewNode)
+			c.Await("node d is being cloned", func(s status.Status) error {
 				for _, n := range s.Nodes {
 					if n.Name == "d" && n.State == status.NodeCloning && n.Activity != nil && n.Activity.Done > 0 {
 						return nil
 					}
 				}
-				return errors.New("it is not")
+				return errors.New("the clone has made no progress")
 			})
-			f.strike(c, primary)
+			f.inject(c, primary)
 			c.AwaitNewPrimary(primary)
 			c.AwaitAcknowledged(watch.Writer, 20)
 			c.left = nil
@@ -61,12 +61,12 @@ func TestFaultsFailoverWhileANewNodeClones(t *testing.T) {
 // AwaitCloned waits until a node streams, even if other nodes are down.
 func (c *Cluster) AwaitCloned(node string) {
 	c.T().Helper()
-	c.Await("node "+node+" has been copied, and streams", func(s status.Status) error {
+	c.Await("node "+node+" has been cloned, and streams", func(s status.Status) error {
 		for _, n := range s.Nodes {
 			if n.Name == node && n.Role == state.RoleStandby && n.Healthy {
 				return nil
 			}
 		}
-		return errors.New("it does not")
+		return errors.New("the node is not a healthy standby")
 	})
 }

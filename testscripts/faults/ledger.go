@@ -29,10 +29,10 @@ type Write struct {
 	// Tenure identifies the server that acknowledged the write by its address, start time and timeline. A server is
 	// continuously primary between any two writes of one tenure, because demotion requires a restart.
 	Tenure string
-	// Lacked is the number of the client's previous acknowledged write, if the server that acknowledged this one did
+	// Missing is the number of the client's previous acknowledged write, if the server that acknowledged this one did
 	// not have it; otherwise zero. So each promoted primary is checked at its first commit, even if it is replaced
 	// before the end of the test.
-	Lacked int64
+	Missing int64
 	// Reason is the error or warning of a write that is not acknowledged.
 	Reason string
 }
@@ -73,41 +73,41 @@ func (l *Ledger) Tenures() []string {
 // Check compares the ledger with the numbers present on a server. The error lists lost acknowledged writes, rejected
 // writes that are present, duplicates, and numbers that were never written.
 func (l *Ledger) Check(present []int64) error {
-	there := make(map[int64]int, len(present))
+	counts := make(map[int64]int, len(present))
 	for _, n := range present {
-		there[n]++
+		counts[n]++
 	}
-	var wrong []string
+	var problems []string
 	for _, w := range l.Writes {
-		times := there[w.Number]
-		delete(there, w.Number)
-		if w.Lacked != 0 {
-			wrong = append(wrong, fmt.Sprintf("%s accepted writes at %s without the acknowledged write %d",
-				w.Tenure, clock(w.Ended), w.Lacked))
+		times := counts[w.Number]
+		delete(counts, w.Number)
+		if w.Missing != 0 {
+			problems = append(problems, fmt.Sprintf("%s accepted writes at %s without the acknowledged write %d",
+				w.Tenure, clock(w.Ended), w.Missing))
 		}
 		switch {
 		case w.Outcome == Acknowledged && times == 0:
-			wrong = append(wrong, fmt.Sprintf("write %d, acknowledged at %s by %s, is lost", w.Number, clock(w.Ended), w.Tenure))
+			problems = append(problems, fmt.Sprintf("write %d, acknowledged at %s by %s, is lost", w.Number, clock(w.Ended), w.Tenure))
 		case w.Outcome == Rejected && times > 0:
-			wrong = append(wrong, fmt.Sprintf("write %d, refused at %s (%s), is present", w.Number, clock(w.Ended), w.Reason))
+			problems = append(problems, fmt.Sprintf("write %d, refused at %s (%s), is present", w.Number, clock(w.Ended), w.Reason))
 		case times > 1:
-			wrong = append(wrong, fmt.Sprintf("write %d is present %d times", w.Number, times))
+			problems = append(problems, fmt.Sprintf("write %d is present %d times", w.Number, times))
 		}
 	}
-	for n := range there {
-		wrong = append(wrong, fmt.Sprintf("number %d is present, but no client wrote it", n))
+	for n := range counts {
+		problems = append(problems, fmt.Sprintf("number %d is present, but no client wrote it", n))
 	}
-	return summarizeErrors(l.Table, wrong)
+	return summarizeErrors(l.Table, problems)
 }
 
 // summarizeErrors returns an error that lists up to 20 of the problems, or nil if there are none.
-func summarizeErrors(of string, wrong []string) error {
-	const most = 20
-	if len(wrong) == 0 {
+func summarizeErrors(subject string, problems []string) error {
+	const limit = 20
+	if len(problems) == 0 {
 		return nil
 	}
-	slices.Sort(wrong)
-	return fmt.Errorf("%s: %d faults:\n  %s", of, len(wrong), strings.Join(wrong[:min(most, len(wrong))], "\n  "))
+	slices.Sort(problems)
+	return fmt.Errorf("%s: %d violations:\n  %s", subject, len(problems), strings.Join(problems[:min(limit, len(problems))], "\n  "))
 }
 
 func clock(t time.Time) string { return t.Format("15:04:05.000000") }
@@ -163,23 +163,23 @@ func CheckOnePrimary(ledgers ...*Ledger) error {
 			}
 		}
 	}
-	var wrong []string
+	var problems []string
 	tenures := tenuresOf(writes)
 	for i, r := range tenures {
 		for _, other := range tenures[:i] {
 			if other.last.After(r.first) && r.last.After(other.first) {
-				wrong = append(wrong, fmt.Sprintf("%s accepted writes from %s to %s, and %s from %s to %s",
+				problems = append(problems, fmt.Sprintf("%s accepted writes from %s to %s, and %s from %s to %s",
 					other.name, clock(other.first), clock(other.last), r.name, clock(r.first), clock(r.last)))
 			}
 		}
 		for _, w := range writes {
 			if w.Tenure != r.name && w.Sent.After(r.first) && w.Ended.Before(r.last) {
-				wrong = append(wrong, fmt.Sprintf("%s accepted writes from %s to %s, and %s accepted one at %s",
+				problems = append(problems, fmt.Sprintf("%s accepted writes from %s to %s, and %s accepted one at %s",
 					r.name, clock(r.first), clock(r.last), w.Tenure, clock(w.Ended)))
 			}
 		}
 	}
-	return summarizeErrors("two primaries at once", wrong)
+	return summarizeErrors("two concurrent primaries", problems)
 }
 
 // tenuresOf returns the tenures implied by writes, earliest first.

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// script parses a compact ledger. "ack 1 a 10-12" is number 1, sent at 10 ms and acknowledged at 12 ms in tenure a;
+// parseLedger parses a compact ledger. "ack 1 a 10-12" is number 1, sent at 10 ms and acknowledged at 12 ms in tenure a;
 // "maybe" and "no" have no tenure.
-func script(t *testing.T, lines ...string) *Ledger {
+func parseLedger(t *testing.T, lines ...string) *Ledger {
 	t.Helper()
 	zero := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	ms := func(text string) time.Time {
@@ -35,9 +35,9 @@ func script(t *testing.T, lines ...string) *Ledger {
 	return l
 }
 
-func TestAPrimaryWithoutAnAcknowledgedWriteIsFoundAlthoughALaterOneHasIt(t *testing.T) {
-	l := script(t, "ack 1 a 0-1", "ack 2 b 1-2")
-	l.Writes[1].Lacked = 1
+func TestLedgerDetectsWriteMissingOnIntermediatePrimary(t *testing.T) {
+	l := parseLedger(t, "ack 1 a 0-1", "ack 2 b 1-2")
+	l.Writes[1].Missing = 1
 	checkError(t, l.Check([]int64{1, 2}), "b accepted writes at 00:00:00.002000 without the acknowledged write 1")
 }
 
@@ -59,7 +59,7 @@ func TestLedgerCheck(t *testing.T) {
 		{"a number that no client wrote is detected", []string{"ack 1 a 0-1"}, []int64{1, 7}, "number 7 is present, but no client wrote it"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
-			checkError(t, script(t, c.ledger...).Check(c.present), c.want)
+			checkError(t, parseLedger(t, c.ledger...).Check(c.present), c.want)
 		})
 	}
 }
@@ -86,7 +86,7 @@ func TestLedgerLongestOutage(t *testing.T) {
 		{"after the last", []string{"ack 1 a 0-1", "maybe 2 1-9"}, 8 * time.Millisecond},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
-			if got := script(t, c.ledger...).LongestOutage().Length(); got != c.want {
+			if got := parseLedger(t, c.ledger...).LongestOutage().Length(); got != c.want {
 				t.Errorf("longest outage %s, want %s", got, c.want)
 			}
 		})
@@ -94,7 +94,7 @@ func TestLedgerLongestOutage(t *testing.T) {
 }
 
 func TestLedgerLongestOutageSince(t *testing.T) {
-	l := script(t, "ack 1 a 0-1", "ack 2 a 1-9", "ack 3 a 9-10", "ack 4 a 10-15")
+	l := parseLedger(t, "ack 1 a 0-1", "ack 2 a 1-9", "ack 3 a 9-10", "ack 4 a 10-15")
 	for after, want := range map[int]int{0: 8, 8: 8, 9: 5, 14: 5} {
 		got := l.LongestOutageSince(l.Begun.Add(time.Duration(after) * time.Millisecond)).Length()
 		if got != time.Duration(want)*time.Millisecond {
@@ -118,13 +118,13 @@ func TestCheckOnePrimary(t *testing.T) {
 			"a accepted writes from 00:00:00.001000 to 00:00:00.007000, and b from 00:00:00.005000 to 00:00:00.009000",
 		},
 		{"a single write while another server is the primary", []string{"ack 1 a 0-1", "ack 2 a 7-8"}, []string{"ack 1 b 4-5"}, "b accepted one at 00:00:00.005000"},
-		{"a write that may have been before", []string{"ack 1 a 2-3", "ack 2 a 7-8"}, []string{"ack 1 b 1-5"}, ""},
-		{"a write that may have been after", []string{"ack 1 a 0-1", "ack 2 a 5-8"}, []string{"ack 1 b 4-9"}, ""},
+		{"a write that may have preceded the other tenure", []string{"ack 1 a 2-3", "ack 2 a 7-8"}, []string{"ack 1 b 1-5"}, ""},
+		{"a write that may have followed the other tenure", []string{"ack 1 a 0-1", "ack 2 a 5-8"}, []string{"ack 1 b 4-9"}, ""},
 		{"a restarted primary counts as a new one", []string{"ack 1 a 0-1", "ack 2 a 2-3", "ack 3 A 7-8"}, []string{"ack 1 b 4-5"}, ""},
 		{"writes that are not acknowledged prove nothing", []string{"ack 1 a 0-1", "ack 2 a 7-8"}, []string{"maybe 1 4-5", "no 2 5-6"}, ""},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
-			checkError(t, CheckOnePrimary(script(t, c.one...), script(t, c.other...)), c.want)
+			checkError(t, CheckOnePrimary(parseLedger(t, c.one...), parseLedger(t, c.other...)), c.want)
 		})
 	}
 }

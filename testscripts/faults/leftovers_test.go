@@ -12,16 +12,16 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// leaver is the environment variable that marks this process as the test run to be killed.
-const leaver = "RAM_FAULTS_LEAVER"
+// childVariable is the environment variable that marks this process as the test run to be killed.
+const childVariable = "RAM_FAULTS_CHILD"
 
 func TestLeftoversOfAKilledRunAreCleared(t *testing.T) {
 	Need(t)
-	if os.Getenv(leaver) != "" {
-		leave(t)
+	if os.Getenv(childVariable) != "" {
+		runUntilKilled(t)
 	}
 	run := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-	run.Env = append(os.Environ(), leaver+"=1")
+	run.Env = append(os.Environ(), childVariable+"=1")
 	out, err := run.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -46,20 +46,20 @@ func TestLeftoversOfAKilledRunAreCleared(t *testing.T) {
 	_ = run.Process.Kill()
 	_ = run.Wait()
 	if len(leftIn(dir)) != 2 {
-		t.Fatalf("the killed run left the processes %v, and two were meant", leftIn(dir))
+		t.Fatalf("the killed run left the processes %v, want two", leftIn(dir))
 	}
 	clearLeftovers()
 	if left := leftIn(dir); len(left) > 0 {
-		t.Errorf("the processes %v are left", left)
+		t.Errorf("the processes %v remain", left)
 	}
 	if _, err := os.Stat(dir); err == nil {
-		t.Errorf("%s is left", dir)
+		t.Errorf("%s still exists", dir)
 	}
 }
 
-// leave starts two processes on a host, one of which has no visible link to the test's directory. It prints that
+// runUntilKilled starts two processes on a host, one of which has no visible link to the test's directory. It prints that
 // directory and waits to be killed.
-func leave(t *testing.T) {
+func runUntilKilled(t *testing.T) {
 	dir, release, err := cluster.MakeDir(dirPrefix)
 	if err != nil {
 		t.Fatal(err)

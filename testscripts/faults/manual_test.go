@@ -16,10 +16,10 @@ import (
 // manualOutages lists the outages that have a counterpart without ram.
 var manualOutages = []struct {
 	name   string
-	strike func(c *Cluster, primary string)
+	inject func(c *Cluster, primary string)
 }{
-	{"postmaster killed, by hand", (*Cluster).KillPostmaster},
-	{"switchover, by hand", func(c *Cluster, primary string) {
+	{"postmaster killed", (*Cluster).KillPostmaster},
+	{"switchover", func(c *Cluster, primary string) {
 		c.ExecPrimary("CHECKPOINT")
 		c.must(syscall.Kill(c.Postmaster(primary), syscall.SIGINT))
 		for c.Postmaster(primary) != 0 {
@@ -32,7 +32,7 @@ var manualOutages = []struct {
 // breaks, one standby is promoted and the other is pointed at it. Nothing checks whether the primary is dead, which
 // standby is ahead, or whether either still confirms the old primary's commits. This is close to PostgreSQL's lower
 // bound on this machine.
-func (c *Cluster) measureManual(strike func(*Cluster, string)) time.Duration {
+func (c *Cluster) measureManual(inject func(*Cluster, string)) time.Duration {
 	c.T().Helper()
 	primary := c.Primary()
 	next, other := c.standbys(primary)[0], c.standbys(primary)[1]
@@ -70,7 +70,7 @@ func (c *Cluster) measureManual(strike func(*Cluster, string)) time.Duration {
 		go func() { promoted <- do(next, "SELECT pg_promote(false)", "SELECT pg_reload_conf()") }()
 		promoted <- do(other, "ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(upstream, "'", "''")+"'", "SELECT pg_reload_conf()")
 	}()
-	strike(c, primary)
+	inject(c, primary)
 	for range cap(promoted) {
 		c.must(<-promoted)
 	}
@@ -82,14 +82,14 @@ func (c *Cluster) measureManual(strike func(*Cluster, string)) time.Duration {
 	return l.LongestOutageSince(begin).Length()
 }
 
-// BenchmarkOutageByHand measures the part of BenchmarkOutage that is due to PostgreSQL and the client.
-func BenchmarkOutageByHand(b *testing.B) {
+// BenchmarkManualOutage measures the part of BenchmarkOutage that is due to PostgreSQL and the client.
+func BenchmarkManualOutage(b *testing.B) {
 	for _, o := range manualOutages {
 		b.Run(o.name, func(b *testing.B) {
 			reportOutages(b, func() time.Duration {
 				c := New(b, threeNodes, Defaults)
 				c.Form()
-				return c.measureManual(o.strike)
+				return c.measureManual(o.inject)
 			})
 		})
 	}

@@ -14,7 +14,7 @@ import (
 
 // TestFaultsAsync covers a cluster that acknowledges writes before a standby has them.
 func TestFaultsAsync(t *testing.T) {
-	thorough(t)
+	skipUnlessAllFaults(t)
 	s := threeNodes
 	s.Cluster = "  replication { mode = \"async\" }\n"
 	c := formed(t, s, Relaxed)
@@ -28,10 +28,10 @@ func TestFaultsAsync(t *testing.T) {
 		c.AwaitAcknowledged(watch.Writer, 20)
 		watch.Check()
 		if s := c.status(); s.Primary != primary || s.Term != term {
-			t.Errorf("node %s is the primary of term %d, and was to remain %s of term %d", s.Primary, s.Term, primary, term)
+			t.Errorf("node %s is the primary of term %d, want %s of term %d", s.Primary, s.Term, primary, term)
 		}
 	})
-	c.Part("host cut off: a new primary when the lease is over, and never two", func(t *testing.T) {
+	c.Part("host cut off: a standby is promoted only after the lease has expired", func(t *testing.T) {
 		old := c.settled()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
@@ -73,7 +73,7 @@ func TestFaultsAsync(t *testing.T) {
 
 // TestFaultsWitnesses covers a cluster in which some hosts hold no data.
 func TestFaultsWitnesses(t *testing.T) {
-	thorough(t)
+	skipUnlessAllFaults(t)
 	s := cluster.Spec{Nodes: []string{"a", "b", "c", "w", "x"}, Witnesses: []string{"w", "x"}}
 	c := formed(t, s, Relaxed)
 	c.Part("witness lost, then the primary", func(*testing.T) {
@@ -85,7 +85,7 @@ func TestFaultsWitnesses(t *testing.T) {
 			if !slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool {
 				return n.Name == "w" && n.State == status.NodeUnreachable
 			}) {
-				return errors.New("it is not")
+				return errors.New("the witness is not reported as unreachable")
 			}
 			return nil
 		})
@@ -123,5 +123,5 @@ func TestFaultsWitnesses(t *testing.T) {
 
 func (c *Cluster) status() status.Status {
 	c.T().Helper()
-	return c.Await("status is known", func(status.Status) error { return nil })
+	return c.Await("a node returns a status", func(status.Status) error { return nil })
 }

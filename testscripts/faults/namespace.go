@@ -19,7 +19,7 @@ type namespace struct {
 // newNamespace creates a namespace that contains only the loopback device.
 func newNamespace() (*namespace, error) {
 	var n *namespace
-	err := visit(func() error { return unix.Unshare(unix.CLONE_NEWNET) }, func() error {
+	err := inNamespace(func() error { return unix.Unshare(unix.CLONE_NEWNET) }, func() error {
 		file, err := os.Open("/proc/thread-self/ns/net")
 		if err != nil {
 			return err
@@ -33,7 +33,7 @@ func newNamespace() (*namespace, error) {
 		return bringUp("lo")
 	})
 	if err != nil {
-		return nil, fmt.Errorf("make a network namespace: %w", err)
+		return nil, fmt.Errorf("create a network namespace: %w", err)
 	}
 	return n, nil
 }
@@ -41,27 +41,27 @@ func newNamespace() (*namespace, error) {
 // do calls f on a thread inside the namespace. Sockets and processes that f creates belong to the namespace; goroutines
 // do not.
 func (n *namespace) do(f func() error) error {
-	return visit(func() error { return unix.Setns(int(n.file.Fd()), unix.CLONE_NEWNET) }, f)
+	return inNamespace(func() error { return unix.Setns(int(n.file.Fd()), unix.CLONE_NEWNET) }, f)
 }
 
 func (n *namespace) close() { n.file.Close() }
 
-// visit moves the current thread into another namespace, calls f, and moves it back.
-func visit(enter, f func() error) error {
+// inNamespace moves the current thread into another namespace, calls f, and moves it back.
+func inNamespace(enter, f func() error) error {
 	runtime.LockOSThread()
-	home, err := os.Open("/proc/thread-self/ns/net")
+	original, err := os.Open("/proc/thread-self/ns/net")
 	if err != nil {
 		runtime.UnlockOSThread()
 		return err
 	}
-	defer home.Close()
+	defer original.Close()
 	if err := enter(); err != nil {
 		runtime.UnlockOSThread()
 		return err
 	}
 	defer func() {
 		// A thread that cannot move back stays locked, so that no other goroutine runs on it.
-		if unix.Setns(int(home.Fd()), unix.CLONE_NEWNET) == nil {
+		if unix.Setns(int(original.Fd()), unix.CLONE_NEWNET) == nil {
 			runtime.UnlockOSThread()
 		}
 	}()

@@ -17,13 +17,13 @@ type Net struct {
 	mu     sync.RWMutex // guards the following fields
 	ports  map[netip.Addr]*port
 	faults map[string]*hostFaults
-	cut    map[way]bool
+	cut    map[link]bool
 
-	moving sync.WaitGroup
+	forwarders sync.WaitGroup
 }
 
-// way is a directed link between two hosts.
-type way struct{ from, to string }
+// link is a directed link between two hosts.
+type link struct{ from, to string }
 
 // hostFaults are the faults that affect all traffic of one host.
 type hostFaults struct {
@@ -34,12 +34,12 @@ type hostFaults struct {
 
 // port is a host's connection to the switch.
 type port struct {
-	host string
-	tun  *os.File
-	late chan latePacket // closed by the reader of tun
+	host    string
+	tun     *os.File
+	delayed chan delayedPacket // closed by the reader of tun
 }
 
-type latePacket struct {
+type delayedPacket struct {
 	due  time.Time
 	to   *port
 	data []byte
@@ -47,18 +47,18 @@ type latePacket struct {
 
 // NewNet returns a network without hosts.
 func NewNet() *Net {
-	return &Net{ports: map[netip.Addr]*port{}, faults: map[string]*hostFaults{}, cut: map[way]bool{}}
+	return &Net{ports: map[netip.Addr]*port{}, faults: map[string]*hostFaults{}, cut: map[link]bool{}}
 }
 
 // attach connects a host and forwards its packets until its device is closed.
 func (n *Net) attach(host string, addr netip.Addr, tun *os.File) {
-	p := &port{host, tun, make(chan latePacket, 4096)}
+	p := &port{host, tun, make(chan delayedPacket, 4096)}
 	n.mu.Lock()
 	n.ports[addr] = p
 	n.faults[host] = &hostFaults{}
 	n.mu.Unlock()
-	n.moving.Go(func() { n.read(p) })
-	n.moving.Go(func() { n.deliverLate(p) })
+	n.forwarders.Go(func() { n.read(p) })
+	n.forwarders.Go(func() { n.deliverDelayed(p) })
 }
 
 // Close disconnects all hosts.
@@ -69,12 +69,12 @@ func (n *Net) Close() {
 	for _, p := range ports {
 		p.tun.Close()
 	}
-	n.moving.Wait()
+	n.forwarders.Wait()
 }
 
 // read forwards a host's outgoing packets until its device is closed.
 func (n *Net) read(p *port) {
-	defer close(p.late)
+	defer close(p.delayed)
 	packet := make([]byte, mtu+100)
 	for {
 		size, err := p.tun.Read(packet)
@@ -86,7 +86,7 @@ func (n *Net) read(p *port) {
 		case to == nil:
 		case delay > 0:
 			select {
-			case p.late <- latePacket{time.Now().Add(delay), to, slices.Clone(packet[:size])}:
+			case p.delayed <- delayedPacket{time.Now().Add(delay), to, slices.Clone(packet[:size])}:
 			default: // the queue is full; drop the packet
 			}
 		default:
@@ -95,9 +95,9 @@ func (n *Net) read(p *port) {
 	}
 }
 
-// deliverLate delivers delayed packets in order. It drops a packet whose link was cut in the meantime.
-func (n *Net) deliverLate(p *port) {
-	for packet := range p.late {
+// deliverDelayed delivers delayed packets in order. It drops a packet whose link was cut in the meantime.
+func (n *Net) deliverDelayed(p *port) {
+	for packet := range p.delayed {
 		time.Sleep(time.Until(packet.due))
 		n.mu.RLock()
 		open := n.open(p, packet.to)
@@ -130,7 +130,7 @@ func (n *Net) route(p *port, packet []byte) (to *port, delay time.Duration) {
 
 // open reports whether the link from one host to another is intact. The caller must hold mu.
 func (n *Net) open(from, to *port) bool {
-	return !n.cut[way{from.host, to.host}] && !n.faults[from.host].cut && !n.faults[to.host].cut
+	return !n.cut[link{from.host, to.host}] && !n.faults[from.host].cut && !n.faults[to.host].cut
 }
 
 // lost randomly decides whether to drop a packet.
@@ -163,7 +163,7 @@ func (n *Net) Cut(hosts ...string) {
 
 // CutOneWay drops the packets from one host to another. The reverse direction is unaffected.
 func (n *Net) CutOneWay(from, to string) {
-	n.change(func() { n.cut[way{from, to}] = true })
+	n.change(func() { n.cut[link{from, to}] = true })
 }
 
 // Split drops all packets between two groups of hosts. Hosts in neither group can reach both.
@@ -171,7 +171,7 @@ func (n *Net) Split(one, other []string) {
 	n.change(func() {
 		for _, a := range one {
 			for _, b := range other {
-				n.cut[way{a, b}], n.cut[way{b, a}] = true, true
+				n.cut[link{a, b}], n.cut[link{b, a}] = true, true
 			}
 		}
 	})
@@ -191,7 +191,7 @@ func (n *Net) Latency(host string, delay time.Duration) {
 func (n *Net) Repair(host string) {
 	n.change(func() {
 		*n.of(host) = hostFaults{}
-		maps.DeleteFunc(n.cut, func(w way, _ bool) bool { return w.from == host || w.to == host })
+		maps.DeleteFunc(n.cut, func(w link, _ bool) bool { return w.from == host || w.to == host })
 	})
 }
 

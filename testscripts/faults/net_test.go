@@ -81,34 +81,34 @@ func TestNetFaults(t *testing.T) {
 	for _, c := range []struct {
 		rule   string
 		fault  func()
-		closed map[way]bool // the pairs that have no connection
+		closed map[link]bool // the pairs that have no connection
 	}{
 		{"without faults every host reaches every other", func() {}, nil},
 		{
 			"a host that is cut reaches only itself",
 			func() { n.Cut("a") },
-			map[way]bool{{"a", "b"}: true, {"a", "c"}: true, {"b", "a"}: true, {"c", "a"}: true},
+			map[link]bool{{"a", "b"}: true, {"a", "c"}: true, {"b", "a"}: true, {"c", "a"}: true},
 		},
 		{
 			"a one-way cut disconnects only that pair",
 			func() { n.CutOneWay("a", "b") },
-			map[way]bool{{"a", "b"}: true, {"b", "a"}: true},
+			map[link]bool{{"a", "b"}: true, {"b", "a"}: true},
 		},
 		{
-			"a split leaves each side whole",
+			"a split does not affect connections within each side",
 			func() { n.Split([]string{"a"}, []string{"b", "c"}) },
-			map[way]bool{{"a", "b"}: true, {"a", "c"}: true, {"b", "a"}: true, {"c", "a"}: true},
+			map[link]bool{{"a", "b"}: true, {"a", "c"}: true, {"b", "a"}: true, {"c", "a"}: true},
 		},
 		{
-			"mending one host leaves the faults of others",
+			"repairing one host does not clear the faults of others",
 			func() { n.Cut("a", "b"); n.Repair("a") },
-			map[way]bool{{"a", "b"}: true, {"c", "b"}: true, {"b", "a"}: true, {"b", "c"}: true},
+			map[link]bool{{"a", "b"}: true, {"c", "b"}: true, {"b", "a"}: true, {"b", "c"}: true},
 		},
-		{"loss of some packets is made up for", func() { n.Loss("a", 10) }, nil},
+		{"TCP recovers from partial packet loss", func() { n.Loss("a", 10) }, nil},
 		{
-			"loss of all is a cut",
+			"total packet loss disconnects the host",
 			func() { n.Loss("a", 100) },
-			map[way]bool{{"a", "b"}: true, {"a", "c"}: true, {"b", "a"}: true, {"c", "a"}: true},
+			map[link]bool{{"a", "b"}: true, {"a", "c"}: true, {"b", "a"}: true, {"c", "a"}: true},
 		},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestNetFaults(t *testing.T) {
 			c.fault()
 			for _, from := range hosts {
 				for _, to := range hosts {
-					closed := c.closed[way{from.Name, to.Name}]
+					closed := c.closed[link{from.Name, to.Name}]
 					timeout := cluster.Timeout
 					if closed {
 						timeout = 100 * time.Millisecond
@@ -130,7 +130,7 @@ func TestNetFaults(t *testing.T) {
 	}
 }
 
-func TestNetCutIsSilentForAConnectionThatIsOpen(t *testing.T) {
+func TestNetCutIsSilentForOpenConnections(t *testing.T) {
 	n, hosts := echoNet(t)
 	conn, err := hosts["a"].Dial(t.Context(), "tcp", hosts["b"].Addr.String()+":7")
 	if err != nil {
@@ -143,7 +143,7 @@ func TestNetCutIsSilentForAConnectionThatIsOpen(t *testing.T) {
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("read from a host that is cut: %v, want silence", err)
+		t.Fatalf("read from a host that is cut: %v, want a timeout", err)
 	}
 	n.Heal()
 	_ = conn.SetReadDeadline(time.Now().Add(2 * time.Minute))
@@ -169,7 +169,7 @@ func TestNetLatencyDelaysRoundTripsOfOneHost(t *testing.T) {
 func TestHostProcesses(t *testing.T) {
 	_, hosts := echoNet(t)
 	for _, name := range []string{"a", "b"} {
-		// A shell with a child in a process group of its own.
+		// A shell with a child in a separate process group.
 		cmd := exec.Command("setsid", "sh", "-c", "sleep 1000 & sleep 1000")
 		if err := hosts[name].Start(cmd); err != nil {
 			t.Fatal(err)
@@ -181,35 +181,35 @@ func TestHostProcesses(t *testing.T) {
 	}
 	hosts["a"].StopAll()
 	for _, pid := range hosts["a"].PIDs() {
-		await(t, "a process of the host is stopped", func() bool { return current(pid) == "T" })
+		await(t, "a process of the host is stopped", func() bool { return processState(pid) == "T" })
 	}
 	hosts["a"].ContAll()
 	for _, pid := range hosts["a"].PIDs() {
-		await(t, "a process of the host resumes", func() bool { return current(pid) == "S" })
+		await(t, "a process of the host resumes", func() bool { return processState(pid) == "S" })
 	}
 	if err := hosts["a"].KillAll(); err != nil {
 		t.Error(err)
 	}
 	if left := hosts["a"].PIDs(); len(left) > 0 {
-		t.Errorf("processes %v are left on a host where all were killed", left)
+		t.Errorf("processes %v remain after KillAll", left)
 	}
 	if got := len(hosts["b"].PIDs()); got != 3 {
 		t.Errorf("host b has %d processes after those of host a were killed, want 3", got)
 	}
 }
 
-func await(t *testing.T, claim string, holds func() bool) {
+func await(t *testing.T, description string, condition func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(2 * time.Minute)
-	for !holds() {
+	for !condition() {
 		if time.Now().After(deadline) {
-			t.Fatal("not within two minutes: " + claim)
+			t.Fatal("timed out after two minutes waiting until " + description)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
-func current(pid int) string {
+func processState(pid int) string {
 	p, _ := cluster.ReadProcess(pid)
 	return p.State
 }

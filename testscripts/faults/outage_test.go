@@ -156,7 +156,7 @@ func (c *Cluster) measure(o outage) time.Duration {
 
 // recordOutage injects a fault on the primary while a client writes. It returns the client's ledger, that primary, and
 // the time of the fault. The client keeps writing for at least lasting afterwards.
-func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, primary string, begin time.Time) {
+func (c *Cluster) recordOutage(o outage, minDuration time.Duration) (l *Ledger, primary string, begin time.Time) {
 	c.T().Helper()
 	w := c.StartWriter(o.pace())
 	c.AwaitAcknowledged(w, 100)
@@ -167,10 +167,10 @@ func (c *Cluster) recordOutage(o outage, lasting time.Duration) (l *Ledger, prim
 	begin = time.Now()
 	o.inject(c, primary)
 	c.AwaitAcknowledged(w, 100)
-	time.Sleep(time.Until(begin.Add(lasting)))
+	time.Sleep(time.Until(begin.Add(minDuration)))
 	l = w.Stop()
 	if !o.inPlace {
-		c.AwaitNewPrimary(primary) // not before: status requests take CPU time from the failover
+		c.AwaitNewPrimary(primary) // only now, because status requests take CPU time from the failover
 	}
 	c.Repair()
 	c.CheckLedger(c.CheckRecovered().Primary, l)
@@ -190,7 +190,7 @@ func TestQuantile(t *testing.T) {
 	values := []time.Duration{1, 2, 3, 4, 5, 6, 7, 8, 9, 10}
 	for share, want := range map[float64]time.Duration{0: 1, 0.5: 5, 0.95: 10, 1: 10} {
 		if got := quantile(values, share); got != want {
-			t.Errorf("of ten values, %v are not above %d, want %d", share, got, want)
+			t.Errorf("quantile %v of ten values is %d, want %d", share, got, want)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func (c *Cluster) killBackend(node string) error {
 
 // pauseReplay makes a standby fall behind in replay while it continues to confirm commits.
 func (c *Cluster) pauseReplay(standby string) error {
-	// Also after an error, which may be a lost response.
+	// Register the repair even if the query fails, because only its response may have been lost.
 	c.repairQueries = append(c.repairQueries, nodeQuery{standby, "SELECT pg_wal_replay_resume() WHERE pg_is_in_recovery()"})
 	_, err := c.tryQuery(standby, "SELECT pg_wal_replay_pause()")
 	return err
@@ -101,7 +101,7 @@ func (c *Cluster) damageWAL(standby string) error {
 		return err
 	}
 	middle := fmt.Sprintf("'%s'::pg_lsn - '0/0' - %d", end, pages/2*pageSize)
-	place, err := c.tryQuery(s.Primary, fmt.Sprintf(`SELECT file_name || ' ' || file_offset
+	location, err := c.tryQuery(s.Primary, fmt.Sprintf(`SELECT file_name || ' ' || file_offset
 		FROM (SELECT (%s)::bigint AS at) m,
 		pg_walfile_name_offset((to_hex(at >> 32) || '/' || to_hex(at %% 4294967296))::pg_lsn)`, middle))
 	if err != nil {
@@ -109,19 +109,19 @@ func (c *Cluster) damageWAL(standby string) error {
 	}
 	var segment string
 	var offset int64
-	if _, err := fmt.Sscan(place, &segment, &offset); err != nil {
+	if _, err := fmt.Sscan(location, &segment, &offset); err != nil {
 		return err
 	}
 	unreplayed := fmt.Sprintf("SELECT pg_last_wal_receive_lsn() >= '%s' AND pg_last_wal_replay_lsn() < '%[1]s'", end)
-	if !holdsSoon(func() bool { got, _ := c.tryQuery(standby, unreplayed); return got == "t" }) {
+	if !pollBriefly(func() bool { got, _ := c.tryQuery(standby, unreplayed); return got == "t" }) {
 		return errors.New("the standby has not received the WAL, or has replayed it")
 	}
 	c.walDamaged = true
 	return overwrite(filepath.Join(c.DataDir(standby), "pg_wal", segment), offset-offset%pageSize, make([]byte, pageSize))
 }
 
-// holdsSoon polls a condition for up to queryTimeout.
-func holdsSoon(condition func() bool) bool {
+// pollBriefly polls a condition for up to queryTimeout.
+func pollBriefly(condition func() bool) bool {
 	for deadline := time.Now().Add(queryTimeout); !condition(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			return false
@@ -176,7 +176,7 @@ const (
 func (c *Cluster) failIO(node, calls string) error {
 	postmaster := c.Postmaster(node)
 	if postmaster == 0 {
-		return errors.New("PostgreSQL does not run")
+		return errors.New("PostgreSQL is not running")
 	}
 	args := []string{"-f", "-qq", "-o", os.DevNull, "-e", "trace=" + calls, "-e", "inject=" + calls + ":error=EIO"}
 	for _, p := range c.HostOf(node).Processes() {
@@ -202,14 +202,14 @@ func (c *Cluster) blockFile(node, path string) error {
 	}
 	c.repairs = append(c.repairs, func() { file.Close() })
 	// A lease is not granted while the file is open elsewhere.
-	holdsSoon(func() bool {
+	pollBriefly(func() bool {
 		_, err = unix.FcntlInt(file.Fd(), unix.F_SETLEASE, unix.F_WRLCK)
 		return !errors.Is(err, unix.EAGAIN)
 	})
 	return err
 }
 
-// failInspection keeps ramd from reading a node's data directory. A running PostgreSQL is not affected.
+// failInspection prevents ramd from reading a node's data directory. A running PostgreSQL is not affected.
 func (c *Cluster) failInspection(node string) error { return c.blockFile(node, "PG_VERSION") }
 
 // failSessions terminates ramd's sessions with a node's PostgreSQL, and replaces ramd's Unix socket with one that never

@@ -14,7 +14,7 @@ import (
 // TestFaultsPartial injects each fault of partial.go once. A Round ignores a fault that cannot be injected, so this
 // test checks that each has an effect.
 func TestFaultsPartial(t *testing.T) {
-	thorough(t)
+	skipUnlessAllFaults(t)
 	c := formed(t, threeNodes, Relaxed)
 	c.ExecPrimary(createDamageable)
 	for _, p := range []struct {
@@ -78,10 +78,10 @@ func damagedWALIsNotPromoted(c *Cluster, w *Writer, primary, standby string) {
 	c.awaitServerLog(standby, "invalid magic number 0000")
 }
 
-func (c *Cluster) awaitNode(name, claim string, holds func(status.NodeStatus) bool) {
+func (c *Cluster) awaitNode(name, description string, condition func(status.NodeStatus) bool) {
 	c.T().Helper()
-	c.Await("node "+name+" "+claim, func(s status.Status) error {
-		if !slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool { return n.Name == name && holds(n) }) {
+	c.Await("node "+name+" "+description, func(s status.Status) error {
+		if !slices.ContainsFunc(s.Nodes, func(n status.NodeStatus) bool { return n.Name == name && condition(n) }) {
 			return fmt.Errorf("%+v", s.Nodes)
 		}
 		return nil

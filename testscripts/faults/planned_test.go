@@ -14,9 +14,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsMuchPlannedWorkUnderPoolers writes with pgx through each node's pooler, and with psql through one of them.
-func TestFaultsMuchPlannedWorkUnderPoolers(t *testing.T) {
-	thorough(t)
+// TestFaultsRepeatedPlannedChangesUnderPoolers writes with pgx through each node's pooler, and with psql through one of them.
+func TestFaultsRepeatedPlannedChangesUnderPoolers(t *testing.T) {
+	skipUnlessAllFaults(t)
 	s := threeNodes
 	s.Cluster = "  pooler {\n    hold_timeout = \"30s\"\n  }\n" // longer than a switchover on a busy machine
 	c := formed(t, s, Relaxed)
@@ -57,14 +57,14 @@ func (c *Cluster) startPooledWriter(pooler *Host) *Writer {
 	c.ExecPrimary("GRANT SELECT, INSERT ON " + table + " TO clerk")
 	config := at(c.Superuser(), pooler, c.Client)
 	config.User, config.Password, config.Port = "clerk", "secret", 6432
-	c.until("the pooler of host "+pooler.Name+" lets clients in", func() bool {
+	c.until("the pooler of host "+pooler.Name+" accepts clients", func() bool {
 		conn, err := pgx.ConnectConfig(c.T().Context(), config)
 		if err == nil {
 			err = conn.Close(c.T().Context())
 		}
 		return err == nil
 	})
-	w := c.startWriter(unhurried, table, config, true)
+	w := c.startWriter(longTimeout, table, config, true)
 	c.AwaitAcknowledged(w, 100)
 	return w
 }
@@ -116,7 +116,7 @@ func (c *Cluster) startPsql() (stop func()) {
 		cancel()
 		rows := <-sent
 		if err := psql.Wait(); err != nil || printed.String() != fmt.Sprintln(rows) {
-			c.T().Errorf("psql was to write %d rows, and has ended with %v:\n%s", rows, err, &printed)
+			c.T().Errorf("psql should have written %d rows, but exited with %v:\n%s", rows, err, &printed)
 		}
 		c.T().Logf("%d transactions of psql", rows)
 	}

@@ -31,7 +31,7 @@ func primaryLostUnderPoolers(c *Cluster) {
 	for _, f := range []struct {
 		rule   string
 		short  bool // it runs without RAM_FAULTS_ALL
-		strike func(primary string)
+		inject func(primary string)
 	}{
 		{"postmaster killed", true, c.KillPostmaster},
 		{"host lost", false, func(p string) { c.Net.Cut(p); c.KillHost(p) }},
@@ -39,10 +39,10 @@ func primaryLostUnderPoolers(c *Cluster) {
 	} {
 		c.Part(f.rule, func(t *testing.T) {
 			if !f.short {
-				thorough(t)
+				skipUnlessAllFaults(t)
 			}
 			for range repetitions() {
-				injectUnderPoolers(c, f.strike)
+				injectUnderPoolers(c, f.inject)
 			}
 		})
 	}
@@ -50,26 +50,26 @@ func primaryLostUnderPoolers(c *Cluster) {
 
 // repetitions returns how often to repeat a timing-dependent fault.
 func repetitions() int {
-	if isThorough() {
+	if allFaults() {
 		return 10
 	}
 	return 1
 }
 
-func injectUnderPoolers(c *Cluster, strike func(primary string)) {
+func injectUnderPoolers(c *Cluster, inject func(primary string)) {
 	c.T().Helper()
 	old := c.settled()
 	s := c.openShop(c.Others(old)...)
 	s.awaitSales()
 	idle := s.connect(c.Others(old)[0])
 	defer idle.Close(context.Background())
-	before, struck := c.LastEvent(), time.Now()
-	strike(old)
+	before, injected := c.LastEvent(), time.Now()
+	inject(old)
 	c.AwaitNewPrimary(old)
-	took := time.Since(struck)
+	took := time.Since(injected)
 	s.awaitSales()
-	if err := sell(idle, -1, 0); err != nil {
-		c.T().Errorf("a client that was idle meanwhile: %v", err)
+	if err := insertSale(idle, -1, 0); err != nil {
+		c.T().Errorf("a client that was idle during the failover: %v", err)
 	}
 	c.Repair()
 	s.stop()
@@ -147,8 +147,8 @@ func (c *Cluster) openShop(nodes ...string) *shop {
 	return s
 }
 
-// fillPools opens a transaction on all connections at once, so that PgBouncer needs no new server connections later. A
-// login in progress when the primary fails would fail too.
+// fillPools opens a transaction on all connections simultaneously, so that PgBouncer needs no new server connections
+// later. A login in progress when the primary fails would fail too.
 func fillPools(conns []*pgx.Conn) error {
 	ctx := context.Background()
 	for _, statement := range []string{"BEGIN", "COMMIT"} {
@@ -172,7 +172,7 @@ func (s *shop) configAt(node string) *pgx.ConnConfig {
 func (s *shop) connect(node string) (conn *pgx.Conn) {
 	s.c.T().Helper()
 	config := s.configAt(node)
-	s.c.until("the pooler of node "+node+" lets clients in", func() bool {
+	s.c.until("the pooler of node "+node+" accepts clients", func() bool {
 		var err error
 		conn, err = pgx.ConnectConfig(context.Background(), config)
 		return err == nil
@@ -180,7 +180,7 @@ func (s *shop) connect(node string) (conn *pgx.Conn) {
 	return conn
 }
 
-func sell(conn *pgx.Conn, client, row int) error {
+func insertSale(conn *pgx.Conn, client, row int) error {
 	ctx := context.Background()
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "INSERT INTO sales VALUES ($1, $2)", client, row)
@@ -197,9 +197,9 @@ func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn
 			conn, err = pgx.ConnectConfig(context.Background(), config)
 		}
 		if err == nil {
-			err = sell(conn, client, row)
+			err = insertSale(conn, client, row)
 		}
-		s.note(attempt{client, node, began, time.Now(), err})
+		s.record(attempt{client, node, began, time.Now(), err})
 		if err != nil && conn != nil {
 			_ = conn.Close(context.Background())
 			conn = nil
@@ -211,7 +211,7 @@ func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn
 	}
 }
 
-func (s *shop) note(a attempt) {
+func (s *shop) record(a attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.attempts = append(s.attempts, a)
@@ -235,7 +235,7 @@ func (s *shop) awaitSales() {
 }
 
 // check waits for the stopped clients and counts their failures. Each may have lost the transaction that was running
-// and those that it began during the crash, but no other, unless the failover took so long that PgBouncer gave up.
+// and those that it began during the crash, but no other, unless the failover took so long that PgBouncer timed out.
 //
 // PgBouncer also rejects clients from when it loads the address of the new primary, which was chosen at granted, until
 // its first login there succeeds (see pg/DESIGN.md). The number of these rejections depends only on the
@@ -268,7 +268,7 @@ func (s *shop) check(failover time.Duration, granted time.Time) {
 	if failover > 10*time.Second {
 		return
 	}
-	// A login that was under way at the crash fails, and the next clients with it.
+	// A login that is in progress at the crash fails, and PgBouncer then rejects the next clients too.
 	if rejected > len(failed) {
 		t.Error("clients were rejected although a new primary was available soon")
 	}

@@ -50,14 +50,14 @@ func readersLoseTheirHost(c *Cluster) {
 	}
 	// awaitReads waits until every reader has completed enough further reads at some nodes to have used all
 	// connections of the pool.
-	awaitReads := func(claim string, nodes ...string) {
+	awaitReads := func(description string, nodes ...string) {
 		c.T().Helper()
 		mu.Lock()
 		for _, counts := range reads {
 			clear(counts)
 		}
 		mu.Unlock()
-		c.until(claim, func() bool {
+		c.until(description, func() bool {
 			mu.Lock()
 			defer mu.Unlock()
 			return !slices.ContainsFunc(reads, func(counts map[string]int) bool {
@@ -72,11 +72,11 @@ func readersLoseTheirHost(c *Cluster) {
 	nodes := c.Nodes()
 	next := (slices.Index(nodes, c.Primary()) + 1) % len(nodes)
 	lost := nodes[next] // the standby that readers normally use
-	awaitReads("all clients read at the standby that is next in the spec", lost)
+	awaitReads("all clients read from the standby that is next in the spec", lost)
 	c.Net.Cut(lost)
-	awaitReads("all clients read elsewhere", c.Others(lost)...)
+	awaitReads("all clients read from another server", c.Others(lost)...)
 	c.Net.Heal()
-	awaitReads("all clients return", lost)
+	awaitReads("all clients return to the standby", lost)
 }
 
 // readOnce connects and returns the address of the server that responded.

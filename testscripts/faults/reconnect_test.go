@@ -9,11 +9,11 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// restartInPlace restarts the primary while clients that know only its address connect anew for each transaction.
-// Clients that connect before the new server has started must wait for it, instead of being refused.
+// restartInPlace restarts the primary while clients that have only its address open a new connection for each
+// transaction. Clients that connect before the new server has started must wait for it, instead of being refused.
 //
-// Not every client can: the port is closed for a moment between the two servers. So the clients are staggered, and at
-// least one must have waited. Without the guard's hold none would.
+// Not every client can wait, because the port is closed for a moment between the two servers. So the clients are
+// staggered, and at least one must have waited. If the guard did not hold new connections, none would wait.
 func restartInPlace(c *Cluster) {
 	c.T().Helper()
 	primary := c.settled()
@@ -57,7 +57,7 @@ func restartInPlace(c *Cluster) {
 	awaitServed()
 	c.T().Logf("%d of %d clients waited for the restart", waited.Load(), count)
 	if waited.Load() == 0 {
-		c.T().Error("new clients do not wait for the restart: all were turned away")
+		c.T().Error("new clients do not wait for the restart: all were refused")
 	}
 	c.AwaitConverged()
 }

@@ -28,8 +28,8 @@ func BenchmarkKilledBackend(b *testing.B) {
 // BenchmarkReplayLag compares a failover while one standby has 500 MB of WAL to replay with one after it has replayed
 // that WAL. Target: at most 1.2 times.
 //
-// Three nodes cannot meet it. Commits on the new primary need the lagging standby, and PostgreSQL starts a walreceiver
-// for the new primary only when replay has reached the end of the local WAL.
+// Three nodes cannot meet the target. Commits on the new primary need the lagging standby, and PostgreSQL starts a
+// walreceiver for the new primary only when replay has reached the end of the local WAL.
 func BenchmarkReplayLag(b *testing.B) {
 	for _, nodes := range [][]string{{"a", "b", "c"}, {"a", "b", "c", "d"}} {
 		for _, o := range outages[:2] {
@@ -69,13 +69,13 @@ func (c *Cluster) measureWithBacklog(o outage, size pg.Bytes, lagging bool) time
 			return c.Query(name, "SELECT ("+reached+" >= $1::text::pg_lsn)::text", end)[0] == "true"
 		})
 	}
-	strike := o.inject
-	o.inject = func(c *Cluster, struck string) {
-		if struck != primary {
-			c.T().Fatalf("the load has caused a failover from %s to %s; the machine is too busy", primary, struck)
+	original := o.inject
+	o.inject = func(c *Cluster, target string) {
+		if target != primary {
+			c.T().Fatalf("the load has caused a failover from %s to %s; the machine is too busy", primary, target)
 		}
 		c.runRepairQueries() // resumes replay: the standby is slow, not paused
-		strike(c, struck)
+		original(c, target)
 	}
 	length := c.measure(o)
 	c.ExecPrimary("DROP TABLE backlog")

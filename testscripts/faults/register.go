@@ -12,7 +12,7 @@ import (
 )
 
 // Operation is a client's read or write of a register. A read also modifies a row, so that its commit waits for
-// standbys: a deposed primary serves plain reads until its lease expires.
+// standbys: a former primary serves plain reads until its lease expires.
 type Operation struct {
 	Client   int
 	Write    bool
@@ -149,7 +149,7 @@ func (r *RegisterClient) Stop() []Operation {
 
 func (r *RegisterClient) run(ctx context.Context) {
 	next := int64(0)
-	r.each(ctx, func(conn *pgconn.PgConn) (again bool) {
+	r.each(ctx, func(conn *pgconn.PgConn) (reusable bool) {
 		next++
 		if next%2 == 0 {
 			return r.write(conn, next*int64(r.clients)+int64(r.id))
@@ -158,23 +158,23 @@ func (r *RegisterClient) run(ctx context.Context) {
 	})
 }
 
-func (r *RegisterClient) write(conn *pgconn.PgConn, value int64) (again bool) {
+func (r *RegisterClient) write(conn *pgconn.PgConn, value int64) (reusable bool) {
 	a := r.do(conn, fmt.Sprintf("UPDATE %s SET value = %d", r.table, value))
 	if !a.rejected {
 		r.history = append(r.history, Operation{r.id, true, value, a.sent, a.ended, a.reason != ""})
 	}
-	return a.again
+	return a.reusable
 }
 
-func (r *RegisterClient) read(conn *pgconn.PgConn) (again bool) {
+func (r *RegisterClient) read(conn *pgconn.PgConn) (reusable bool) {
 	a := r.do(conn, fmt.Sprintf("UPDATE %s SET reads = reads + 1 RETURNING value", r.table))
 	if a.reason == "" {
 		var value int64
 		_, err := fmt.Sscan(a.value, &value)
 		if err != nil {
-			panic(errors.Join(errors.New("faults: the register holds no number"), err))
+			panic(errors.Join(errors.New("faults: the register does not contain a number"), err))
 		}
 		r.history = append(r.history, Operation{r.id, false, value, a.sent, a.ended, false})
 	}
-	return a.again
+	return a.reusable
 }

@@ -35,9 +35,9 @@ func BenchmarkRequests(b *testing.B) {
 	}
 	for _, o := range outages[:2] {
 		for _, rate := range []int{200, 0} {
-			name, interval := "as many as are answered", time.Duration(0)
+			name, interval := "maximum rate", time.Duration(0)
 			if rate > 0 {
-				name, interval = fmt.Sprintf("%d a second", rate), time.Second*time.Duration(clients*len(c.Nodes()))/time.Duration(rate)
+				name, interval = fmt.Sprintf("%d per second", rate), time.Second*time.Duration(clients*len(c.Nodes()))/time.Duration(rate)
 			}
 			b.Run(o.name+"/"+name, func(b *testing.B) {
 				reportPairs(b, func(loaded bool) time.Duration {

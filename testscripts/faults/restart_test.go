@@ -11,10 +11,10 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsHostsComeBackInEveryOrder kills all hosts at once and restarts them one by one. A server with every write
-// must become the primary, not simply the first to return.
-func TestFaultsHostsComeBackInEveryOrder(t *testing.T) {
-	thorough(t)
+// TestFaultsHostsRestartInEveryOrder kills all hosts simultaneously and restarts them one by one. A server with every
+// write must become the primary, not simply the first to return.
+func TestFaultsHostsRestartInEveryOrder(t *testing.T) {
+	skipUnlessAllFaults(t)
 	c := formed(t, threeNodes, Defaults)
 	for _, order := range [][]string{{"a", "b", "c"}, {"a", "c", "b"}, {"b", "a", "c"}, {"b", "c", "a"}, {"c", "a", "b"}, {"c", "b", "a"}} {
 		c.Part(strings.Join(order, " "), func(*testing.T) {
@@ -41,11 +41,11 @@ func TestFaultsHostsComeBackInEveryOrder(t *testing.T) {
 
 // TestFaultsTwoOfThreeHosts loses two of three hosts. Writes stop until one returns, and then resume on the two.
 func TestFaultsTwoOfThreeHosts(t *testing.T) {
-	thorough(t)
+	skipUnlessAllFaults(t)
 	c := formed(t, threeNodes, Relaxed)
 	for _, f := range []struct {
 		rule string
-		// lost and back pick from the primary and the two standbys.
+		// lost selects the hosts that fail, and back those that restart first.
 		lost, back func(primary string, standbys []string) []string
 	}{
 		{
@@ -89,7 +89,7 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 
 // TestFaultsFailoverDuringChange injects a fault on the primary during a cluster change.
 func TestFaultsFailoverDuringChange(t *testing.T) {
-	thorough(t)
+	skipUnlessAllFaults(t)
 	base := threeNodes.With("d")
 	c := formed(t, base, Relaxed)
 	replication := func(lines string) func() {
@@ -102,18 +102,18 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 	for _, f := range []struct {
 		rule   string
 		begin  func()
-		then   time.Duration
-		strike func(primary string)
+		delay  time.Duration
+		inject func(primary string)
 	}{
-		{"rolling restart, at its begin", func() { c.detached("restart") }, 100 * time.Millisecond, c.KillPostmaster},
-		{"rolling restart, on its way", func() { c.detached("restart") }, 2 * time.Second, c.KillHost},
-		{"two standbys for each commit, at once", replication("    sync_standbys = 2\n"), 0, c.KillHost},
-		{"one standby for each commit again", replication("    sync_standbys = 1\n"), 50 * time.Millisecond, c.KillPostmaster},
-		{"two standbys for each commit, a little later", replication("    sync_standbys = 2\n"), 150 * time.Millisecond, c.KillPostmaster},
-		{"a standby is being re-cloned", func() { c.detached("reinit", c.Others(c.Primary())[0]) }, time.Second, c.KillHost},
+		{"at the start of a rolling restart", func() { c.detached("restart") }, 100 * time.Millisecond, c.KillPostmaster},
+		{"in the middle of a rolling restart", func() { c.detached("restart") }, 2 * time.Second, c.KillHost},
+		{"immediately after raising sync_standbys", replication("    sync_standbys = 2\n"), 0, c.KillHost},
+		{"shortly after lowering sync_standbys", replication("    sync_standbys = 1\n"), 50 * time.Millisecond, c.KillPostmaster},
+		{"shortly after raising sync_standbys", replication("    sync_standbys = 2\n"), 150 * time.Millisecond, c.KillPostmaster},
+		{"while a standby is re-cloned", func() { c.detached("reinit", c.Others(c.Primary())[0]) }, time.Second, c.KillHost},
 	} {
 		c.Part(f.rule, func(*testing.T) {
-			c.injectDuring(f.begin, f.then, f.strike)
+			c.injectDuring(f.begin, f.delay, f.inject)
 		})
 	}
 	c.Part("a node is removed, and rejoins", func(*testing.T) {
@@ -129,14 +129,14 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 	})
 }
 
-func (c *Cluster) injectDuring(begin func(), then time.Duration, strike func(primary string)) {
+func (c *Cluster) injectDuring(begin func(), delay time.Duration, inject func(primary string)) {
 	c.T().Helper()
 	primary := c.settled()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	begin()
-	time.Sleep(then)
-	strike(primary)
+	time.Sleep(delay)
+	inject(primary)
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Repair()
 	watch.Check()
@@ -149,10 +149,10 @@ func (c *Cluster) detached(args ...string) {
 }
 
 // awaitWarning waits until a warning that contains text is present in the status, or absent from it.
-func (c *Cluster) awaitWarning(text string, there bool) {
+func (c *Cluster) awaitWarning(text string, present bool) {
 	c.T().Helper()
-	c.Await(fmt.Sprintf("status warns of %q: %t", text, there), func(s status.Status) error {
-		if strings.Contains(strings.Join(s.Warnings, "\n"), text) != there {
+	c.Await(fmt.Sprintf("status warns of %q: %t", text, present), func(s status.Status) error {
+		if strings.Contains(strings.Join(s.Warnings, "\n"), text) != present {
 			return errors.New("the warnings are: " + strings.Join(s.Warnings, "; "))
 		}
 		return nil

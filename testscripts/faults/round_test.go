@@ -18,6 +18,6 @@ func TestRoundIsDeterministic(t *testing.T) {
 		}
 	}
 	if len(different) != len(kinds) {
-		t.Errorf("200 seeds use %d sorts of faults of %d", len(different), len(kinds))
+		t.Errorf("200 seeds use %d of %d kinds of fault", len(different), len(kinds))
 	}
 }

@@ -26,7 +26,7 @@ type Fault struct {
 	kind        kind
 	role        role
 	pick        uint64        // selects among several candidates
-	then        time.Duration // delay until the next fault, or the final repair
+	delay       time.Duration // delay until the next fault, or the final repair
 	repairFirst bool          // whether to repair earlier faults first
 }
 
@@ -39,7 +39,7 @@ func (f Fault) String() string {
 	if f.repairFirst {
 		text = "all repaired, then " + text
 	}
-	return fmt.Sprintf("%s; %s pass", text, f.then)
+	return fmt.Sprintf("%s; wait %s", text, f.delay)
 }
 
 // role selects the node that a fault affects.
@@ -73,7 +73,7 @@ func NewRound(seed uint64) Round {
 			// Favor the primary, where faults have the most impact.
 			role:        []role{ofPrimary, ofPrimary, ofPrimary, ofLeader, ofStandby, ofAny}[random.IntN(6)],
 			pick:        random.Uint64(),
-			then:        time.Duration(100+random.IntN(5000)) * time.Millisecond,
+			delay:       time.Duration(100+random.IntN(5000)) * time.Millisecond,
 			repairFirst: i > 0 && random.IntN(3) == 0,
 		})
 	}
@@ -85,7 +85,7 @@ func NewRound(seed uint64) Round {
 func (r Round) String() string {
 	lines := []string{fmt.Sprintf("seed %d", r.Seed)}
 	if r.Flood {
-		lines[0] += ", with an intruder on all ports"
+		lines[0] += ", with a flood on all ports"
 	}
 	for _, f := range r.Faults {
 		lines = append(lines, "  "+f.String())
@@ -111,7 +111,7 @@ func (c *Cluster) Play(r Round) *Ledger {
 		node := c.find(f.role, f.pick)
 		c.T().Logf("%s  %s (%s)", time.Now().Format("15:04:05.000"), f, node)
 		f.kind.inject(c, node, f.pick)
-		time.Sleep(f.then)
+		time.Sleep(f.delay)
 	}
 	c.Repair()
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -162,17 +162,17 @@ var kinds = []kind{
 	{"everything frozen", false, func(c *Cluster, n string, _ uint64) { c.HostOf(n).StopAll() }},
 	{"cut off", false, func(c *Cluster, n string, _ uint64) { c.Net.Cut(n) }},
 	{"cut off from the others", false, func(c *Cluster, n string, _ uint64) { c.Net.Split([]string{n}, c.Others(n)) }},
-	{"not heard by the others", false, func(c *Cluster, n string, _ uint64) {
+	{"packets to the other nodes dropped", false, func(c *Cluster, n string, _ uint64) {
 		for _, other := range c.Others(n) {
 			c.Net.CutOneWay(n, other)
 		}
 	}},
-	{"not hearing the others", false, func(c *Cluster, n string, _ uint64) {
+	{"packets from the other nodes dropped", false, func(c *Cluster, n string, _ uint64) {
 		for _, other := range c.Others(n) {
 			c.Net.CutOneWay(other, n)
 		}
 	}},
-	{"not heard by one other", false, func(c *Cluster, n string, pick uint64) {
+	{"packets to one other node dropped", false, func(c *Cluster, n string, pick uint64) {
 		c.Net.CutOneWay(n, c.Others(n)[pick%uint64(len(c.names)-1)])
 	}},
 	{"20 % of packets lost", false, func(c *Cluster, n string, _ uint64) { c.Net.Loss(n, 20) }},

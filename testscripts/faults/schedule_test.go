@@ -27,7 +27,7 @@ func TestSchedule(t *testing.T) {
 	defer func() {
 		fmt.Printf("faults: %d rounds, %d writes acknowledged, longest outage %s, failed: %t\n", played, acknowledged, longest.Round(time.Millisecond), t.Failed())
 		if t.Failed() {
-			fmt.Printf("faults: again: RAM_FAULTS_SEED=%d go test ./testscripts/faults -run TestSchedule -v\n", seed)
+			fmt.Printf("faults: to reproduce: RAM_FAULTS_SEED=%d go test ./testscripts/faults -run TestSchedule -v\n", seed)
 		}
 	}()
 	for ; hours == 0 && played < 3 || time.Now().Before(end); seed++ {

@@ -48,7 +48,7 @@ type session struct {
 // start runs a client until end is called, or the test ends.
 func (s *session) start(c *Cluster, p Pace, table string, config *pgx.ConnConfig, run func(context.Context)) {
 	ctx, stop := context.WithCancel(context.Background())
-	s.table, s.pace, s.stop, s.hosts = table, p.orDefault(), stop, oneByOne(config)
+	s.table, s.pace, s.stop, s.hosts = table, p.orDefault(), stop, splitByHost(config)
 	for _, h := range s.hosts {
 		h.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 			if n.SeverityUnlocalized == "WARNING" {
@@ -65,8 +65,8 @@ func (s *session) end() {
 	s.ended.Wait()
 }
 
-// oneByOne splits a multi-host configuration into one configuration per host.
-func oneByOne(config *pgx.ConnConfig) []*pgconn.Config {
+// splitByHost splits a multi-host configuration into one configuration per host.
+func splitByHost(config *pgx.ConnConfig) []*pgconn.Config {
 	first := config.Config.Copy()
 	first.Fallbacks = nil
 	hosts := []*pgconn.Config{first}
@@ -79,7 +79,7 @@ func oneByOne(config *pgx.ConnConfig) []*pgconn.Config {
 }
 
 // each calls do at the client's pace whenever it has a connection. do reports whether the connection can be reused.
-func (s *session) each(ctx context.Context, do func(*pgconn.PgConn) (again bool)) {
+func (s *session) each(ctx context.Context, do func(*pgconn.PgConn) (reusable bool)) {
 	var conn *pgconn.PgConn
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -122,7 +122,7 @@ type result struct {
 	// reason is the error or warning of an unacknowledged statement, and empty otherwise.
 	reason   string
 	rejected bool // it certainly had no effect
-	again    bool // the connection can be reused
+	reusable bool // the connection can be reused
 }
 
 // do runs one statement as a transaction. Stopping the client does not interrupt it, so that a pending response is not
@@ -139,13 +139,13 @@ func (s *session) do(conn *pgconn.PgConn, sql string) result {
 	var pgErr *pgconn.PgError
 	switch {
 	case err == nil:
-		a.reason, a.again = s.warned, true
+		a.reason, a.reusable = s.warned, true
 		if len(results[0].Rows) > 0 {
 			a.value = string(results[0].Rows[0][0])
 		}
 		return a
 	case errors.As(err, &pgErr) && pgErr.SeverityUnlocalized == "ERROR":
-		a.rejected, a.again = true, s.keep
+		a.rejected, a.reusable = true, s.keep
 	}
 	a.reason = err.Error()
 	return a

@@ -22,7 +22,7 @@ import (
 // TestFaultsStandbys covers standbys that lag, do not replay, or cannot continue, with and without a loss of the
 // primary.
 func TestFaultsStandbys(t *testing.T) {
-	thorough(t)
+	skipUnlessAllFaults(t)
 	s := threeNodes
 	s.Parameters = "      max_standby_streaming_delay = -1\n      max_slot_wal_keep_size = \"32MB\"\n"
 	c := formed(t, s, Relaxed)
@@ -30,13 +30,13 @@ func TestFaultsStandbys(t *testing.T) {
 		rule string
 		part func(c *Cluster, watch *Watch)
 	}{
-		{"standby with a paused replay is promoted, with all that it received", pausedReplay},
-		{"standby whose replay is held up by a query is promoted", blockedReplay},
+		{"standby with a paused replay is promoted, with all the WAL that it received", pausedReplay},
+		{"standby whose replay is blocked by a query is promoted", blockedReplay},
 		{"only caught-up standby lost with the primary: the one that lags is not promoted", onlyCaughtUpLost},
-		{"lag grows during a switchover: the target catches up while the old primary shuts down", lagThatIsMadeUp},
-		{"lag grows during a switchover, and stays: there is a primary in the end", lagThatStays},
+		{"lag grows during a switchover: the target catches up while the old primary shuts down", temporaryLag},
+		{"lag grows during a switchover, and persists: another node becomes the primary", persistentLag},
 		{"slot lost while the standby is down: re-cloned", slotLost},
-		{"WAL that a rewind needs is gone: re-cloned, and the old copy kept until it streams", rewindWithoutWAL},
+		{"WAL that a rewind needs is gone: re-cloned, and the old data directory kept until it streams", rewindWithoutWAL},
 	} {
 		c.Part(p.rule, func(*testing.T) {
 			c.settled()
@@ -75,7 +75,7 @@ func blockedReplay(c *Cluster, watch *Watch) {
 	c.AwaitAcknowledged(watch.Writer, 100)
 	for _, standby := range c.Others(old) {
 		if held, err := cluster.Column[bool](c.Cluster, standby, "SELECT to_regclass('"+table+"') IS NOT NULL"); err != nil || !held[0] {
-			c.T().Fatalf("replay on %s is not held up: %v, %v", standby, held, err)
+			c.T().Fatalf("replay on %s is not blocked: %v, %v", standby, held, err)
 		}
 	}
 	c.KillPostmaster(old)
@@ -117,9 +117,9 @@ func onlyCaughtUpLost(c *Cluster, watch *Watch) {
 	c.Repair()
 }
 
-func lagThatIsMadeUp(c *Cluster, watch *Watch) {
+func temporaryLag(c *Cluster, watch *Watch) {
 	c.T().Helper()
-	old, to := c.switchToOneThatLags(watch)
+	old, to := c.switchOverToLaggingStandby(watch)
 	c.until("the old primary shuts down", func() bool {
 		text, err := os.ReadFile(filepath.Join(c.DataDir(old), "postmaster.pid"))
 		return err != nil || strings.Contains(string(text), "\nstopping")
@@ -130,10 +130,10 @@ func lagThatIsMadeUp(c *Cluster, watch *Watch) {
 	}
 }
 
-func lagThatStays(c *Cluster, watch *Watch) {
+func persistentLag(c *Cluster, watch *Watch) {
 	c.T().Helper()
 	term := c.status().Term
-	_, to := c.switchToOneThatLags(watch)
+	_, to := c.switchOverToLaggingStandby(watch)
 	s := c.Await("a primary of a later term exists", func(s status.Status) error {
 		if s.Primary == "" || s.Term == term {
 			return fmt.Errorf("primary %q, term %d", s.Primary, s.Term)
@@ -147,8 +147,8 @@ func lagThatStays(c *Cluster, watch *Watch) {
 	c.Repair()
 }
 
-// switchToOneThatLags starts a switchover to a standby that has just stopped receiving WAL.
-func (c *Cluster) switchToOneThatLags(watch *Watch) (old, to string) {
+// switchOverToLaggingStandby starts a switchover to a standby that has just stopped receiving WAL.
+func (c *Cluster) switchOverToLaggingStandby(watch *Watch) (old, to string) {
 	c.T().Helper()
 	old = c.Primary()
 	to = c.Others(old)[0]
@@ -207,7 +207,7 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 	})
 	streaming, err := cluster.Column[string](c.Cluster, next, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
 	if err != nil || !slices.Contains(streaming, pg.ApplicationName(old)) {
-		c.T().Errorf("the old data directory on %s was removed, and %v stream from %s: %v", old, streaming, next, err)
+		c.T().Errorf("the old data directory on %s was removed, but only %v stream from %s: %v", old, streaming, next, err)
 	}
 }
 
@@ -217,7 +217,7 @@ func (c *Cluster) cloneCount(node string) int {
 	return strings.Count(c.Log(node), "old data directory set aside")
 }
 
-// execOn runs statements, separated by "; ", on the server of a node. Each is a transaction of its own.
+// execOn runs statements, separated by "; ", on the server of a node. Each is a separate transaction.
 func (c *Cluster) execOn(node, sql string) {
 	c.T().Helper()
 	c.exec(at(c.Superuser(), c.HostOf(node), c.Client), strings.Split(sql, "; ")...)

@@ -36,7 +36,7 @@ func setUp(fd int, addr netip.Addr) error {
 	}
 	device.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, device); err != nil {
-		return fmt.Errorf("make the device: %w", err)
+		return fmt.Errorf("create the device: %w", err)
 	}
 	address := func(r *unix.Ifreq) error { return r.SetInet4Addr(addr.AsSlice()) }
 	netmask := func(r *unix.Ifreq) error { return r.SetInet4Addr([]byte{255, 255, 255, 0}) }

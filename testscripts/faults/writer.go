@@ -66,11 +66,11 @@ func (w *Writer) Stop() *Ledger {
 
 func (w *Writer) run(ctx context.Context) {
 	next := int64(0)
-	w.each(ctx, func(conn *pgconn.PgConn) (again bool) {
+	w.each(ctx, func(conn *pgconn.PgConn) (reusable bool) {
 		next++
-		done, again := w.write(conn, next)
+		done, reusable := w.write(conn, next)
 		w.ledger.Writes = append(w.ledger.Writes, done)
-		return again
+		return reusable
 	})
 	w.ledger.End = time.Now()
 }
@@ -80,7 +80,7 @@ const insert = `INSERT INTO %s VALUES (%d) RETURNING EXISTS (SELECT FROM %[1]s W
 	' started ' || pg_postmaster_start_time() ||
 	', timeline ' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)`
 
-func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, again bool) {
+func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, reusable bool) {
 	a := w.do(conn, fmt.Sprintf(insert, w.table, number, w.last))
 	done = Write{Number: number, Sent: a.sent, Ended: a.ended, Reason: a.reason}
 	switch {
@@ -92,11 +92,11 @@ func (w *Writer) write(conn *pgconn.PgConn, number int64) (done Write, again boo
 		hasLast, tenure, _ := strings.Cut(a.value, " ")
 		done.Tenure = conn.Conn().RemoteAddr().String() + " " + tenure
 		if hasLast != "true" {
-			done.Lacked = w.last
+			done.Missing = w.last
 		}
 		w.last = number
 	default:
 		w.uncertain.Add(1)
 	}
-	return done, a.again
+	return done, a.reusable
 }

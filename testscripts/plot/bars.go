@@ -61,7 +61,7 @@ func (c chart) draw(measured results) string {
 			end := barsLeft + barsWidth*position(highest)
 			to.text("quiet", "end", barsLeft-10, y+14, r.label)
 			to.rect("c"+strconv.Itoa(r.color), barsLeft, y+3, end-barsLeft, rowHeight-6)
-			to.text("", "start", end+8, y+14, figure(lowest, highest)+" "+g.unit)
+			to.text("", "start", end+8, y+14, formatRange(lowest, highest)+" "+g.unit)
 			y += rowHeight
 		}
 	}
@@ -74,7 +74,7 @@ func (c chart) draw(measured results) string {
 func (g group) measured(measured results) []row {
 	var rows []row
 	for _, r := range g.rows {
-		if _, _, there := measured.span(r.keys); there {
+		if _, _, ok := measured.span(r.keys); ok {
 			rows = append(rows, r)
 		}
 	}
@@ -96,16 +96,16 @@ func logarithmic(value float64) float64 {
 	return max(0.005, math.Log(value/0.05)/math.Log(100/0.05))
 }
 
-// figure formats a range, or a single number if both ends round to the same value.
-func figure(lowest, highest float64) string {
-	if low, high := short(lowest), short(highest); low != high {
+// formatRange formats a range, or a single number if both ends round to the same value.
+func formatRange(lowest, highest float64) string {
+	if low, high := formatValue(lowest), formatValue(highest); low != high {
 		return low + " to " + high
 	}
-	return short(highest)
+	return formatValue(highest)
 }
 
-// short formats a value with up to two decimals, and fewer for larger values.
-func short(value float64) string {
+// formatValue formats a value with up to two decimals, and fewer for larger values.
+func formatValue(value float64) string {
 	digits := 2
 	switch {
 	case value >= 10 && value == math.Trunc(value), value >= 100:

@@ -33,7 +33,7 @@ const (
 	plotHeight  = 90.0
 )
 
-func across(ms float64) float64 { return plotLeft + plotWidth*(ms-from)/(until-from) }
+func xOf(ms float64) float64 { return plotLeft + plotWidth*(ms-from)/(until-from) }
 
 // drawFailover plots the acknowledged writes and the primary over time, for each run.
 func drawFailover(record []byte) (string, error) {
@@ -42,7 +42,7 @@ func drawFailover(record []byte) (string, error) {
 		return "", err
 	}
 	if len(f.Runs) == 0 {
-		return "", errors.New("it has no runs")
+		return "", errors.New("the recording has no runs")
 	}
 	var to canvas
 	to.text("title", "start", 20, 30, "Acknowledged writes of a client that writes every 5 ms, while its primary dies")
@@ -64,12 +64,12 @@ func drawFailover(record []byte) (string, error) {
 func (r recordedRun) draw(to *canvas, top float64) (outage string, err error) {
 	begin, end := r.gap()
 	if math.IsInf(end, 0) || math.IsInf(begin, 0) {
-		return "", errors.New("there are no writes before or after")
+		return "", errors.New("there are no writes before or after the outage")
 	}
 	outage = strconv.FormatFloat((end-begin)/1000, 'f', 2, 64)
 	bottom := top + 30 + plotHeight
 	to.text("strong", "start", 20, top+20, r.Event)
-	to.rect("gap", across(begin), top+30, across(end)-across(begin), plotHeight)
+	to.rect("gap", xOf(begin), top+30, xOf(end)-xOf(begin), plotHeight)
 	for i, node := range slices.Sorted(maps.Keys(r.Writes)) {
 		writes := r.Writes[node]
 		for at := from; at < until; at += bin {
@@ -80,21 +80,21 @@ func (r recordedRun) draw(to *canvas, top float64) (outage string, err error) {
 				}
 			}
 			if height := plotHeight * float64(count) / 7; count > 0 {
-				to.rect("c"+strconv.Itoa(i), across(at)+0.5, bottom-height, plotWidth*bin/(until-from)-1, height)
+				to.rect("c"+strconv.Itoa(i), xOf(at)+0.5, bottom-height, plotWidth*bin/(until-from)-1, height)
 			}
 		}
 		if len(writes) > 0 {
 			first, last := max(from, writes[0]), min(until, writes[len(writes)-1])
-			to.rect("c"+strconv.Itoa(i), across(first), bottom+4, across(last)-across(first), 4)
-			to.text("quiet", "middle", (across(first)+across(last))/2, bottom+23, "primary "+node)
+			to.rect("c"+strconv.Itoa(i), xOf(first), bottom+4, xOf(last)-xOf(first), 4)
+			to.text("quiet", "middle", (xOf(first)+xOf(last))/2, bottom+23, "primary "+node)
 		}
 	}
 	to.line("line", plotLeft, bottom, plotLeft+plotWidth, bottom)
-	to.line("badline", across(0), top+24, across(0), bottom)
-	middle := (across(begin) + across(end)) / 2
+	to.line("badline", xOf(0), top+24, xOf(0), bottom)
+	middle := (xOf(begin) + xOf(end)) / 2
 	to.text("strong", "middle", middle, top+30+plotHeight/2, outage+" s")
 	for ms := from; ms <= until; ms += 500 {
-		to.text("quiet", "middle", across(ms), bottom+42, strconv.FormatFloat(ms/1000, 'f', 1, 64)+" s")
+		to.text("quiet", "middle", xOf(ms), bottom+42, strconv.FormatFloat(ms/1000, 'f', 1, 64)+" s")
 	}
 	return outage, nil
 }

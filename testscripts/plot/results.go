@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// results holds benchmark values by name and unit, one value per run.
+// results contains benchmark values by name and unit, one value per run.
 type results map[string][]float64
 
 // processors matches the GOMAXPROCS suffix of a benchmark name.

@@ -7,9 +7,9 @@
 // It prints each package as it finishes, then the output of failed tests, the skipped tests by reason, and
 // one line with the numbers of passed, failed and skipped tests.
 //
-// The tests run in a temporary directory of their own, and as descendants of this process even if they
-// daemonize. When go test exits or is interrupted, the remaining processes are killed and the directory is
-// removed. After a failure the directory stays, because it holds the logs of the failed tests.
+// The tests run in a new temporary directory, and as descendants of this process even if they daemonize. When go test
+// exits or is interrupted, the remaining processes are killed and the directory is removed. After a failure the
+// directory stays, because it contains the logs of the failed tests.
 //
 // The exit code is 0 if all tests passed, 1 if not, and 130 after an interrupt.
 package main

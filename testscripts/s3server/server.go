@@ -42,7 +42,7 @@ func Env() map[string]string {
 type Server struct {
 	// Endpoint is the server's URL, such as http://127.0.0.1:40123.
 	Endpoint string
-	// Dir holds the objects, as files named Dir/Bucket/key.
+	// Dir contains the objects, as files named Dir/Bucket/key.
 	Dir string
 }
 

@@ -36,8 +36,8 @@ func TestObjectLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Run("the host check finds a bucket without locks", b.testCheck)
-	t.Run("objects are locked when written, and for as long as they stay", b.testLocks)
-	t.Run("a repository is read as it was", b.testAsOf)
+	t.Run("objects are locked when written, and their locks are extended", b.testLocks)
+	t.Run("a repository is read as of an earlier time", b.testAsOf)
 	t.Run("a cluster is restored after everything was deleted", b.testRestore)
 }
 
@@ -65,8 +65,8 @@ func (b lockedBucket) head(t *testing.T, key string) *s3.HeadObjectOutput {
 	return head
 }
 
-// moment returns a time that is after all earlier writes and before all later ones, even at a resolution of one second.
-func moment(t *testing.T) time.Time {
+// separatingTime returns a time that is after all earlier writes and before all later ones, even at a resolution of one second.
+func separatingTime(t *testing.T) time.Time {
 	at := time.Now().Truncate(time.Second).Add(time.Second)
 	s3server.Await(t, func() error {
 		if time.Since(at) <= time.Second {
@@ -157,17 +157,17 @@ func (b lockedBucket) testAsOf(t *testing.T) {
 	if err := r.Delete(t.Context(), commit(t, begin(t, r, "wal/deleted", nil, false)).Object); err != nil {
 		t.Fatal(err)
 	}
-	at := moment(t)
+	at := separatingTime(t)
 	commit(t, begin(t, r, "wal/later", nil, false))
 	b.wipe(t, "asof/")
-	then := open(t, backup.Config{URL: b.url("asof"), AsOf: at, Retry: backup.Retry{For: time.Minute}})
-	wantContent(t, then, "wal/replaced", []byte("second"))
-	if diff := cmp.Diff([]string{"wal/replaced"}, names(t, then, "")); diff != "" {
+	past := open(t, backup.Config{URL: b.url("asof"), AsOf: at, Retry: backup.Retry{For: time.Minute}})
+	wantContent(t, past, "wal/replaced", []byte("second"))
+	if diff := cmp.Diff([]string{"wal/replaced"}, names(t, past, "")); diff != "" {
 		t.Error(diff)
 	}
-	_, err := then.Read(t.Context(), "wal/later")
+	_, err := past.Read(t.Context(), "wal/later")
 	wantError(t, "Read", err, backup.ErrNotFound)
-	wantError(t, "Delete", then.Delete(t.Context(), "wal/replaced.gz"), backup.ErrReadOnly)
+	wantError(t, "Delete", past.Delete(t.Context(), "wal/replaced.gz"), backup.ErrReadOnly)
 }
 
 // testRestore follows the guide to object stores.
@@ -210,7 +210,7 @@ backup "nightly" {
 	if text := c.CtlOK("backup", "point", "archived", "-o", "json"); strings.Contains(text, "warning") {
 		t.Fatal(text)
 	}
-	at := moment(t)
+	at := separatingTime(t)
 	c.Exec("a", "DROP TABLE orders")
 	b.wipe(t, "cluster/")
 	if r := c.Ctl("backup", "list"); r.Code == 0 {

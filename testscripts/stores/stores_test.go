@@ -217,7 +217,7 @@ func testMissingObject(t *testing.T, p location) {
 	}
 }
 
-// A missing segment would end a recovery.
+// A missing bucket must not look like a missing object, because a missing segment ends a recovery.
 func testMissingBucket(t *testing.T, p location) {
 	p.path = "nowhere/x"
 	r := p.open(t, backup.Retry{})
@@ -247,7 +247,7 @@ func testAbort(t *testing.T, p location) {
 	r := p.open(t, backup.Retry{})
 	begin(t, r, "wal/x", sample(3*part), false).Abort()
 	if left := names(t, r, ""); len(left) > 0 {
-		t.Errorf("%v are left", left)
+		t.Errorf("the objects %v remain", left)
 	}
 }
 
@@ -320,7 +320,7 @@ func testServerErrors(t *testing.T, p location) {
 	wantContent(t, r, "wal/x", content)
 }
 
-// The outage begins with the second part, and lasts until the driver has given up.
+// The outage begins with the second part, and lasts until the driver has exhausted its retries.
 func testOutage(t *testing.T, p location) {
 	var parts atomic.Int64
 	var over atomic.Bool

@@ -100,7 +100,7 @@ func BenchmarkPrefetchDistant(b *testing.B) {
 		w.fill(b, used)
 		repository := store.emptied(b).URL(strconv.Itoa(used))
 		benchmark.MustRun(b, w.ram(b, ramd, repository))
-		for _, latency := range []time.Duration{0, distance} {
+		for _, latency := range []time.Duration{0, storeLatency} {
 			b.Run(fmt.Sprintf("used=%dMB/latency=%s", used>>20, latency), func(b *testing.B) {
 				store.latency.Store(int64(latency))
 				b.SetBytes(w.size())
@@ -112,8 +112,8 @@ func BenchmarkPrefetchDistant(b *testing.B) {
 	}
 }
 
-// distance is the round-trip time to a distantStore.
-const distance = 50 * time.Millisecond
+// storeLatency is the round-trip time to a distantStore.
+const storeLatency = 50 * time.Millisecond
 
 // distantStore is an S3 server behind a proxy with TLS, which pgBackRest requires. The proxy delays each request by one
 // round trip, and each new connection by two.
@@ -126,7 +126,7 @@ type distantStore struct {
 func startDistantStore(b *testing.B) *distantStore {
 	b.Helper()
 	s := &distantStore{Server: s3server.Start(b), ca: filepath.Join(benchmark.TempDir(b), "ca.pem")}
-	s.latency.Store(int64(distance))
+	s.latency.Store(int64(storeLatency))
 	server, err := url.Parse(s.Endpoint)
 	if err != nil {
 		b.Fatal(err)
@@ -259,11 +259,11 @@ func (w backlog) archiverCommand(b *testing.B, kind, command, ramd string) *exec
 			b.Fatal(err)
 		}
 	}
-	return exec.Command(w.player, "play", kind, w.dir, command, ramd)
+	return exec.Command(w.archiverBinary, "play", kind, w.dir, command, ramd)
 }
 
-// play archives the backlog of a directory with a command. For ram it also runs the service that the
-// command uses. It waits for all processes that it has started.
+// play is the main function of the archiver process. It archives the backlog in dir with command, or to the repository
+// at that URL if kind is "ram", and waits for all processes that it has started.
 func play(kind, dir, command, ramd string) error {
 	// Also wait for processes that leave the process group, such as pgBackRest's asynchronous one.
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
@@ -313,14 +313,14 @@ func serveArchiver(dir, repository, ramd string) (stop func(), command string, e
 	return stop, strings.ReplaceAll(wal.ArchiveCommand(ramd, socket, markers), "%%", "%"), nil
 }
 
-// backlog has the WAL segments to archive.
+// backlog contains the WAL segments to archive.
 type backlog struct {
-	server  *benchmark.Server
-	dir     string
-	id      pg.SystemID
-	names   []string
-	samples []string // paths of full segments of pgbench
-	player  string   // a copy of the test binary that PostgreSQL's user may run
+	server         *benchmark.Server
+	dir            string
+	id             pg.SystemID
+	names          []string
+	samples        []string // paths of full segments of pgbench
+	archiverBinary string   // a copy of the test binary that PostgreSQL's user may run
 }
 
 // newBacklog runs pgbench to get samples of WAL. The caller must call fill.
@@ -333,7 +333,7 @@ func newBacklog(b *testing.B) backlog {
 	if err != nil {
 		b.Fatal(err)
 	}
-	w := backlog{server: s, dir: filepath.Join(s.Data(), "pg_wal"), id: id, player: filepath.Join(s.Dir, "play")}
+	w := backlog{server: s, dir: filepath.Join(s.Data(), "pg_wal"), id: id, archiverBinary: filepath.Join(s.Dir, "play")}
 	w.samples, err = filepath.Glob(w.dir + "/0000000100000*")
 	if err != nil || len(w.samples) < 2 {
 		b.Fatal("no WAL", err)
@@ -346,7 +346,7 @@ func newBacklog(b *testing.B) backlog {
 	if err != nil {
 		b.Fatal(err)
 	}
-	benchmark.MustRun(b, exec.Command("install", self, w.player))
+	benchmark.MustRun(b, exec.Command("install", self, w.archiverBinary))
 	return w
 }
 

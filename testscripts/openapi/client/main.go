@@ -32,7 +32,7 @@ func run(ctx context.Context, server, token string) error {
 		return err
 	}
 	if status.JSON200 == nil || status.JSON200.Data.Nodes == nil {
-		return fmt.Errorf("the status: %s", status.Body)
+		return fmt.Errorf("unexpected status response: %s", status.Body)
 	}
 	s := status.JSON200.Data
 	fmt.Printf("cluster %s, revision %d, primary %s\n", s.Cluster, s.Revision, s.Primary)
@@ -46,7 +46,7 @@ func run(ctx context.Context, server, token string) error {
 	if err := stopAndStart(ctx, c, standby); err != nil {
 		return err
 	}
-	return isRefused(ctx, c)
+	return checkUnknownNodeRejected(ctx, c)
 }
 
 // stopAndStart stops and restarts replication to a standby.
@@ -67,12 +67,12 @@ func stopAndStart(ctx context.Context, c *ClientWithResponses, standby string) e
 		return err
 	}
 	if replication.JSON200 == nil || replication.JSON200.Data.Standbys == nil {
-		return fmt.Errorf("the replication: %s", replication.Body)
+		return fmt.Errorf("unexpected replication response: %s", replication.Body)
 	}
 	for _, s := range *replication.JSON200.Data.Standbys {
 		fmt.Printf("standby %s: %s, stopped %t\n", s.Node, s.Receiver, s.Stopped)
 		if s.Stopped != (s.Node == standby) {
-			return fmt.Errorf("the replication to %s was to be stopped, and no other", standby)
+			return fmt.Errorf("only the replication to %s should be stopped", standby)
 		}
 	}
 	started, err := c.PostReplicationStartWithResponse(ctx, request)
@@ -85,8 +85,8 @@ func stopAndStart(ctx context.Context, c *ClientWithResponses, standby string) e
 	return nil
 }
 
-// isRefused checks that a request for an unknown node is rejected with status 404.
-func isRefused(ctx context.Context, c *ClientWithResponses) error {
+// checkUnknownNodeRejected checks that a request for an unknown node is rejected with status 404.
+func checkUnknownNodeRejected(ctx context.Context, c *ClientWithResponses) error {
 	var request ReplicationRequest
 	if err := request.NodeId.FromReplicationRequestNodeId0(99); err != nil {
 		return err
@@ -96,7 +96,7 @@ func isRefused(ctx context.Context, c *ClientWithResponses) error {
 		return err
 	}
 	if rejected.JSON404 == nil {
-		return fmt.Errorf("node 99 is not unknown: %s", rejected.Body)
+		return fmt.Errorf("the request for unknown node 99 did not return status 404: %s", rejected.Body)
 	}
 	fmt.Printf("refused: %s\n", rejected.JSON404.Message)
 	return nil

@@ -23,7 +23,7 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	for range 3 {
 		c.Write()
 	}
-	archived(c)
+	archiveWAL(c)
 	c.KillTree(previous)
 	c.Await("the other node is the primary", func(s status.Status) error {
 		if s.Primary != newer || node(s, newer).Role != state.RolePrimary {
@@ -36,7 +36,7 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	begun := time.Now()
 	c.Start(previous, newer)
 
-	c.Part("only the operator decides, and is shown the data loss", func(t *testing.T) {
+	c.Part("a failover requires the operator to accept the data loss", func(t *testing.T) {
 		c.Await("both nodes have reported their data", func(s status.Status) error {
 			for _, name := range []string{previous, newer} {
 				if n := node(s, name); n.State == status.NodeRunning || n.LastSeen < 0 || n.LastSeen >= time.Since(begun).Milliseconds() {
@@ -65,11 +65,11 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 		}
 	})
 	// The backup ends at a segment boundary, with no WAL after it yet.
-	c.Part("its WAL is archived", func(t *testing.T) {
-		archived(c)
+	c.Part("the WAL of the old primary is archived", func(t *testing.T) {
+		archiveWAL(c)
 		c.CtlOK("backup", "verify", backUp(c))
 	})
-	c.Part("and later changes of the primary are as usual", func(t *testing.T) {
+	c.Part("a later switchover works", func(t *testing.T) {
 		c.CtlOK("switchover", "--auto-approve")
 		c.CheckHealthy()
 	})

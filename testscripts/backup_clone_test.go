@@ -45,13 +45,13 @@ func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 	c.Part("from before a restore of the whole cluster", func(t *testing.T) {
 		backUp(c)
 		c.CtlOK("backup", "point", "here")
-		c.Exec(primaryOf(c), "CREATE TABLE given_up (row int)")
-		archived(c)
+		c.Exec(primaryOf(c), "CREATE TABLE abandoned (row int)")
+		archiveWAL(c)
 		restore(t, c, "--to-point", "here")
-		archived(c) // without the new timeline's history, a clone would follow the old timeline and be rewound
+		archiveWAL(c) // without the new timeline's history, a clone would follow the old timeline and be rewound
 		rebuild(t, 1)
 	})
-	c.Part("and from the primary, when the repository is lost meanwhile", func(t *testing.T) {
+	c.Part("from the primary, if the repository is lost during the clone", func(t *testing.T) {
 		node, seq := others(threeNodes.Nodes, primaryOf(c))[0], c.LastEvent()
 		parts, err := filepath.Glob(filepath.Join(dir, "data", "*", "*.pack.*"))
 		if err != nil || len(parts) == 0 {

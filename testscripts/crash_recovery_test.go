@@ -10,18 +10,18 @@ import (
 )
 
 // The only server crashes, and its recovery takes longer than its lease.
-func TestARecoveryMayTakeLongerThanTheLease(t *testing.T) {
+func TestCrashRecoveryMayOutlastTheLease(t *testing.T) {
 	t.Parallel()
 	c := cluster.NewIdle(t, cluster.Spec{Nodes: []string{"a"}}.String())
 	c.Start("a")
 	c.Apply("")
 	c.CheckHealthy()
-	c.Exec("a", "CREATE TABLE much AS SELECT generate_series(1, 3000000) AS n")
+	c.Exec("a", "CREATE TABLE bulk AS SELECT generate_series(1, 3000000) AS n")
 	if err := syscall.Kill(c.Postmaster("a"), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	replaying := 0
-	c.Until("the server that was started again replays", cluster.Timeout, func() bool {
+	c.Until("the restarted server replays WAL", cluster.Timeout, func() bool {
 		for _, p := range c.Processes("a") {
 			if strings.Contains(p.Command, "startup") {
 				replaying = p.PID

@@ -15,9 +15,9 @@ import (
 // nobody is the UID of an unprivileged user.
 const nobody = 65534
 
-// checkHostDecides checks that a spec author cannot gain root privileges through custom binaries, or through
+// checkHostPolicy checks that a spec author cannot gain root privileges through custom binaries, or through
 // directories that only root could create. base is the spec of a cluster whose node a is running.
-func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
+func checkHostPolicy(c *cluster.Cluster, base cluster.Spec) {
 	if os.Geteuid() != 0 {
 		return // ramd then has no more privileges than the spec's author
 	}
@@ -26,7 +26,7 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 		r := c.TryApply(spec)
 		for _, part := range append(parts, "Rejected:", attribute+" = [", cluster.HostFile(filepath.Dir(c.Dir("a")))) {
 			if r.Code != 1 || !strings.Contains(r.Stdout, part) {
-				t.Errorf("%q is not in: %s", part, r)
+				t.Errorf("%q is missing from: %s", part, r)
 			}
 		}
 	}
@@ -57,17 +57,17 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 	})
 
 	const location = "/etc/ram-test/ssh.service.d"
-	notMade := func(t *testing.T) {
+	checkNotCreated := func(t *testing.T) {
 		t.Helper()
 		if _, err := os.Lstat(filepath.Dir(location)); err == nil {
 			os.RemoveAll(filepath.Dir(location))
-			t.Errorf("ramd has made %s", location)
+			t.Errorf("ramd has created %s", location)
 		}
 	}
 	s := base.With("b")
 	s.Cluster = "  replication { mode = \"async\" }\n"
 	s.Node = map[string]string{"a": base.Node["a"], "b": fmt.Sprintf("data_dir = %q", location)}
-	c.Part("directories of root's are not given to PostgreSQL", func(t *testing.T) {
+	c.Part("a data directory in a system directory is not created", func(t *testing.T) {
 		c.WriteSpec("b", s.String())
 		if r := c.TryApply(s.String(), "--detach"); r.Code != 0 { // the host of b cannot be queried yet
 			t.Fatal(r)
@@ -79,13 +79,13 @@ func checkHostDecides(c *cluster.Cluster, base cluster.Spec) {
 			}
 			return nil
 		})
-		notMade(t)
+		checkNotCreated(t)
 	})
 
-	c.Part("repositories and keys are where the host allows them", func(t *testing.T) {
+	c.Part("a repository outside the allowed directories is rejected", func(t *testing.T) {
 		s := base
 		s.Cluster += "  repository \"main\" { url = \"file:///etc/ram-test\" }\n  archive { repository = \"main\" }\n"
 		rejected(t, s.String(), "backup_dirs", "/etc/ram-test")
-		notMade(t)
+		checkNotCreated(t)
 	})
 }

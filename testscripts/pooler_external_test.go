@@ -15,15 +15,15 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// ownPoolers are external PgBouncers, one per node, managed with the commands from the guide.
-type ownPoolers struct {
+// externalPoolers are external PgBouncers, one per node, managed with the commands from the guide.
+type externalPoolers struct {
 	dir string
 	as  sysuser.User // the PostgreSQL system user
 }
 
-func newOwnPoolers(t *testing.T) ownPoolers {
+func newExternalPoolers(t *testing.T) externalPoolers {
 	t.Helper()
-	o := ownPoolers{}
+	o := externalPoolers{}
 	var err error
 	if o.as, err = sysuser.LookUp(""); err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func newOwnPoolers(t *testing.T) ownPoolers {
 }
 
 // fromGuide returns the guide's command whose comment begins with name, adapted to these PgBouncers.
-func (o ownPoolers) fromGuide(t *testing.T, guide, name string) string {
+func (o externalPoolers) fromGuide(t *testing.T, guide, name string) string {
 	t.Helper()
 	for block := range strings.SplitSeq(guide, "```") {
 		if script, ok := strings.CutPrefix(block, "sh\n"); ok && strings.Contains(script, "# "+name) {
@@ -57,7 +57,7 @@ func (o ownPoolers) fromGuide(t *testing.T, guide, name string) string {
 	return ""
 }
 
-func (o ownPoolers) write(t *testing.T, name, text string, mode os.FileMode) {
+func (o externalPoolers) write(t *testing.T, name, text string, mode os.FileMode) {
 	t.Helper()
 	file := filepath.Join(o.dir, name)
 	err := os.WriteFile(file+".new", []byte(text), mode)
@@ -73,7 +73,7 @@ func (o ownPoolers) write(t *testing.T, name, text string, mode os.FileMode) {
 }
 
 // start starts a node's PgBouncer, without the primary's address.
-func (o ownPoolers) start(t *testing.T, c *cluster.Cluster, node string) {
+func (o externalPoolers) start(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	dir := filepath.Join(o.dir, node)
 	err := os.Mkdir(dir, 0o755)
@@ -107,16 +107,16 @@ server_login_retry = 0.1
 	})
 }
 
-func (o ownPoolers) spec(timeout string) string {
+func (o externalPoolers) spec(timeout string) string {
 	return cluster.Spec{
 		Nodes: abc, Postgres: "    hba = [\"host all all 127.0.0.0/8 scram-sha-256\"]\n",
 		Cluster: fmt.Sprintf("  pooler {\n    hold_timeout = %q\n    hook {\n      hold   = [\"%s/hold\"]\n      resume = [\"%[2]s/resume\"]\n    }\n  }\n", timeout, o.dir),
 	}.String()
 }
 
-// hookWarns waits until the status has a hook warning that contains text, or has none if text is empty.
-func hookWarns(c *cluster.Cluster, text string) {
-	c.Await("the warning about the hook: "+text, func(s status.Status) error {
+// awaitHookWarning waits until the status has a hook warning that contains text, or has none if text is empty.
+func awaitHookWarning(c *cluster.Cluster, text string) {
+	c.Await("the warnings about the hook match "+text, func(s status.Status) error {
 		all := strings.Join(s.Warnings, "\n")
 		if strings.Contains(all, "the hook fails on node") != (text != "") || !strings.Contains(all, text) {
 			return fmt.Errorf("warnings: %q", s.Warnings)
@@ -125,18 +125,18 @@ func hookWarns(c *cluster.Cluster, text string) {
 	})
 }
 
-func TestPoolersThatOperatorsRun(t *testing.T) {
+func TestExternalPoolers(t *testing.T) {
 	t.Parallel()
 	cluster.NeedPrograms(t, "pgbouncer")
-	o := newOwnPoolers(t)
+	o := newExternalPoolers(t)
 	c := cluster.New(t, o.spec("30s"))
 	for _, node := range abc {
 		o.start(t, c, node)
 	}
 	c.Start(abc...)
 	c.Apply("")
-	readyShop(t, c)
-	c.Part("clients notice no planned change", func(t *testing.T) {
+	createShop(t, c)
+	c.Part("clients see no errors during planned changes", func(t *testing.T) {
 		s := openShop(t, c, 2, abc...)
 		for range 3 {
 			c.CtlOK("switchover", "--auto-approve")
@@ -144,7 +144,7 @@ func TestPoolersThatOperatorsRun(t *testing.T) {
 		}
 		c.CtlOK("restart", c.AwaitConverged().Primary, "--auto-approve")
 		s.close(t, c)
-		hookWarns(c, "")
+		awaitHookWarning(c, "")
 	})
 	c.Part("a process that was killed during a hold resumes clients when it restarts", func(t *testing.T) {
 		s := openShop(t, c, 2, abc...)
@@ -171,7 +171,7 @@ func TestPoolersThatOperatorsRun(t *testing.T) {
 		{"fails", "exit 3", "the hold command failed at 20"},
 		{"hangs", "sleep 1000", "the hold command was still running"},
 	} {
-		c.Part("a command that "+wrong.name+" stops neither the change nor clients, and is named", func(t *testing.T) {
+		c.Part("a command that "+wrong.name+" blocks neither the change nor clients, and is reported", func(t *testing.T) {
 			o.write(t, "hold", "#!/bin/sh\n"+wrong.command+"\n", 0o755)
 			c.Apply(o.spec("2s"))
 			before := c.AwaitConverged()
@@ -179,10 +179,10 @@ func TestPoolersThatOperatorsRun(t *testing.T) {
 			if now := c.AwaitConverged(); now.Term == before.Term {
 				t.Error("the primary has not changed")
 			}
-			hookWarns(c, wrong.warning)
+			awaitHookWarning(c, wrong.warning)
 			conn := connectPooled(t, c, "a")
 			defer conn.Close(t.Context())
-			if err := buy(conn, 1); err != nil {
+			if err := insertSale(conn, 1); err != nil {
 				t.Error(err)
 			}
 		})
@@ -191,6 +191,6 @@ func TestPoolersThatOperatorsRun(t *testing.T) {
 		o.write(t, "hold", string(hold), 0o755)
 		c.CtlOK("switchover", "--auto-approve")
 		c.AwaitConverged()
-		hookWarns(c, "")
+		awaitHookWarning(c, "")
 	})
 }

@@ -27,8 +27,8 @@ func (c *Cluster) InitCustomized(node, settings string) {
 	c.must(os.Symlink(c.inHome(node, "wal"), wal))
 	c.must(os.Mkdir(c.inHome(node, "disk"), 0o700))
 	c.ChownToOwner(node, c.inHome(node, "disk"))
-	c.Edit(node, "pg_hba.conf", trustHosts)
-	c.Edit(node, "postgresql.conf", "ssl = on\n"+settings)
+	c.Append(node, "pg_hba.conf", trustHosts)
+	c.Append(node, "postgresql.conf", "ssl = on\n"+settings)
 	c.writeCertificate(node)
 	c.StartUnmanaged(node)
 	c.createApp(node)
@@ -39,9 +39,9 @@ func (c *Cluster) InitCustomized(node, settings string) {
 // node name. settings is appended to postgresql.auto.conf.
 func (c *Cluster) CloneCustomized(from, to, settings string) {
 	c.t.Helper()
-	c.cloneManually(from, to, pg.Conninfo{"user": "postgres", "application_name": to}, "-C", "-S", "hand_"+to, "--no-sync",
+	c.cloneManually(from, to, pg.Conninfo{"user": "postgres", "application_name": to}, "-C", "-S", "manual_"+to, "--no-sync",
 		"--waldir", c.inHome(to, "wal"), "-T", c.inHome(from, "disk")+"="+c.inHome(to, "disk"))
-	c.Edit(to, "postgresql.auto.conf", settings)
+	c.Append(to, "postgresql.auto.conf", settings)
 	c.writeCertificate(to)
 	c.StartUnmanaged(to)
 }

@@ -48,8 +48,8 @@ func (c *Cluster) Import(conninfo string, nodes ...string) string {
 func (c *Cluster) InitUnmanaged(node string) {
 	c.t.Helper()
 	c.InitForeign(node)
-	c.Edit(node, "pg_hba.conf", trustHosts)
-	c.Edit(node, "postgresql.auto.conf", "work_mem = '7MB'\n")
+	c.Append(node, "pg_hba.conf", trustHosts)
+	c.Append(node, "postgresql.auto.conf", "work_mem = '7MB'\n")
 	c.StartUnmanaged(node)
 	c.createApp(node)
 }
@@ -59,7 +59,7 @@ const trustHosts = "host all all 127.0.0.0/8 trust\nhost replication all 127.0.0
 // CloneUnmanaged clones a standby with a replication slot from an unmanaged server, and starts it.
 func (c *Cluster) CloneUnmanaged(from, to string) {
 	c.t.Helper()
-	c.cloneManually(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "hand_"+to)
+	c.cloneManually(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "manual_"+to)
 	c.StartUnmanaged(to)
 }
 
@@ -138,7 +138,7 @@ func (c *Cluster) CloneDebian(from, to string) string {
 	c.t.Helper()
 	etc := c.configureDebian(to)
 	c.must(os.RemoveAll(c.DataDir(to)))
-	c.cloneManually(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "hand_"+to)
+	c.cloneManually(from, to, pg.Conninfo{"user": "postgres"}, "-C", "-S", "manual_"+to)
 	c.debian("pg_ctlcluster", filepath.Base(filepath.Dir(etc)), filepath.Base(etc), "start")
 	return etc
 }
@@ -158,9 +158,9 @@ func (c *Cluster) configureDebian(node string) (etc string) {
 	c.must(os.Chmod(socket, 0o777))
 	c.debian("pg_createcluster", "-d", c.DataDir(node), "-s", socket, "-l", filepath.Join(socket, "log"), "-p", "5432", major, name)
 	hba := filepath.Join(etc, "pg_hba.conf")
-	debians, err := os.ReadFile(hba)
+	original, err := os.ReadFile(hba)
 	c.must(err)
-	c.must(os.WriteFile(hba, append([]byte(trustHosts), debians...), 0o640)) // preserves the owner
+	c.must(os.WriteFile(hba, append([]byte(trustHosts), original...), 0o640)) // preserves the owner
 	c.must(appendTo(filepath.Join(etc, "postgresql.conf"), "listen_addresses = '"+c.Host(node)+"'\nexternal_pid_file = '"+pidFile+"'\n"))
 	c.must(os.WriteFile(filepath.Join(etc, "conf.d", "memory.conf"), []byte("shared_buffers = '16MB'\nwork_mem = '7MB'\n"), 0o644))
 	return etc

@@ -10,9 +10,9 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// disturbing lists settings that an operator may apply to all sessions. A session that does not override them fails, or
+// disruptiveSettings lists settings that an operator may apply to all sessions. A session that does not override them fails, or
 // reads and writes values in another format.
-var disturbing = []string{
+var disruptiveSettings = []string{
 	"default_transaction_isolation = 'serializable'", "default_transaction_read_only = 'on'", "default_transaction_deferrable = 'on'",
 	"statement_timeout = '1ms'", "lock_timeout = '1ms'", "idle_in_transaction_session_timeout = '1ms'",
 	"search_path = 'nowhere'", "row_security = 'off'", "session_preload_libraries = 'nowhere'", "local_preload_libraries = 'nowhere'",
@@ -48,7 +48,7 @@ func lockoutIsReverted(t *testing.T, c *cluster.Cluster) {
 
 func TestGlobalSettingsDoNotAffectRamd(t *testing.T) {
 	t.Parallel()
-	spec := cluster.Spec{Nodes: abc, Parameters: strings.ReplaceAll(strings.Join(disturbing, "\n"), "'", `"`)}
+	spec := cluster.Spec{Nodes: abc, Parameters: strings.ReplaceAll(strings.Join(disruptiveSettings, "\n"), "'", `"`)}
 	c := settled(t, withFailover(spec))
 
 	c.Part("an old primary is rewound", func(t *testing.T) {
@@ -59,12 +59,12 @@ func TestGlobalSettingsDoNotAffectRamd(t *testing.T) {
 		spec.Parameters = ""
 		c.Apply(spec.String())
 		conn := c.Connect("b")
-		for _, setting := range append([]string{"role = 'pg_monitor'"}, disturbing...) {
-			for _, of := range []string{"ROLE ALL", "ROLE postgres", "DATABASE postgres"} {
-				if of == "ROLE ALL" && strings.HasPrefix(setting, "default_transaction_read_only") {
+		for _, setting := range append([]string{"role = 'pg_monitor'"}, disruptiveSettings...) {
+			for _, target := range []string{"ROLE ALL", "ROLE postgres", "DATABASE postgres"} {
+				if target == "ROLE ALL" && strings.HasPrefix(setting, "default_transaction_read_only") {
 					continue // it makes the primary unhealthy, which TestConditions checks
 				}
-				if _, err := conn.Exec(t.Context(), fmt.Sprintf("ALTER %s SET %s", of, setting)); err != nil {
+				if _, err := conn.Exec(t.Context(), fmt.Sprintf("ALTER %s SET %s", target, setting)); err != nil {
 					t.Fatal(err)
 				}
 			}

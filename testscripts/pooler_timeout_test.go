@@ -8,13 +8,13 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// changesAreAbandoned keeps a transaction open on a pooler, in a cluster whose planned changes must not terminate
+// openTransactionAbortsChange keeps a transaction open on a pooler, in a cluster whose planned changes must not terminate
 // transactions.
-func changesAreAbandoned(c *cluster.Cluster) func(t *testing.T) {
+func openTransactionAbortsChange(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
-		patient := pooled
-		patient.Cluster = "  pooler {\n    hold_timeout        = \"5s\"\n    hold_timeout_action = \"fail\"\n  }\n"
-		c.Apply(patient.String())
+		failOnTimeout := pooled
+		failOnTimeout.Cluster = "  pooler {\n    hold_timeout        = \"5s\"\n    hold_timeout_action = \"fail\"\n  }\n"
+		c.Apply(failOnTimeout.String())
 		defer c.Apply(pooled.String())
 		before := c.AwaitConverged()
 		s := openShop(t, c, 2, abc...)
@@ -44,10 +44,10 @@ func changesAreAbandoned(c *cluster.Cluster) func(t *testing.T) {
 			t.Errorf("the event is %+v", e)
 		}
 		if _, err := tx.Exec(t.Context(), "DELETE FROM sales WHERE row = -1"); err != nil {
-			t.Errorf("the transaction was ended: %v", err)
+			t.Errorf("the transaction was terminated: %v", err)
 		}
 		if err := tx.Commit(t.Context()); err != nil {
-			t.Errorf("the transaction was ended: %v", err)
+			t.Errorf("the transaction was terminated: %v", err)
 		}
 		ended := time.Now()
 		if r := <-restarted; r.Code != 0 || !strings.Contains(r.Stdout+r.Stderr, "the retry at") {

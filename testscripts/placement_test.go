@@ -27,7 +27,7 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 		r := c.TryApply(spec)
 		for _, part := range append(parts, "Rejected:", "node a") {
 			if r.Code != 1 || !strings.Contains(r.Stdout, part) {
-				t.Errorf("%q is not in: %s", part, r)
+				t.Errorf("%q is missing from: %s", part, r)
 			}
 		}
 	}
@@ -73,7 +73,7 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 			return errors.Is(err, os.ErrNotExist)
 		})
 	})
-	checkHostDecides(c, in(filepath.Join(c.Dir("a"), "second")))
+	checkHostPolicy(c, in(filepath.Join(c.Dir("a"), "second")))
 }
 
 func TestNodesMove(t *testing.T) {
@@ -94,7 +94,7 @@ func TestNodesMove(t *testing.T) {
 			return errors.Is(err, os.ErrNotExist)
 		})
 	})
-	c.Part("that of the primary moves after a switchover", func(t *testing.T) {
+	c.Part("the data of the primary moves after a switchover", func(t *testing.T) {
 		s.Node["a"] = fmt.Sprintf("data_dir = %q", filepath.Join(c.Dir("a"), "moved"))
 		if r := c.TryApply(s.String()); r.Code != 1 || !strings.Contains(r.String(), "run ramctrl switchover") {
 			t.Errorf("apply: %s", r)
@@ -130,7 +130,7 @@ func TestNodesMove(t *testing.T) {
 		restartMoved(c, s, s.Nodes...)
 		c.CheckHealthy()
 	})
-	c.Part("so they do before a spec with them could be applied", func(*testing.T) {
+	c.Part("all nodes get other addresses before the new spec is applied", func(*testing.T) {
 		for _, name := range s.Nodes {
 			c.MoveHost(name)
 		}
@@ -155,10 +155,10 @@ func TestOneOfTwoVotersMoves(t *testing.T) {
 	t.Parallel()
 	s := cluster.Spec{Nodes: []string{"a", "b"}}
 	c := applied(t, s)
-	formerly := c.Text(s.String())
+	oldSpec := c.Text(s.String())
 	c.MoveHost("b")
 	c.Apply(s.String(), "--detach") // from now on a keeps the leadership once it has it, because the plan has a pending step
-	c.WriteSpec("b", formerly)
+	c.WriteSpec("b", oldSpec)
 	for c.Leader() != "a" {
 		c.Kill9("b")
 		c.Await("a takes part in an election", func(now status.Status) error {

@@ -12,11 +12,11 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// switchoverLead is the time that a test has to inject a fault before a scheduled switchover, also on a busy machine.
+// switchoverLead is the time that a test has to inject a fault before a scheduled switchover, even on a busy machine.
 const switchoverLead = 15 * time.Second
 
-// planIn schedules a switchover, and returns its time.
-func planIn(t *testing.T, c *cluster.Cluster, in time.Duration, flags ...string) time.Time {
+// scheduleSwitchover schedules a switchover, and returns its time.
+func scheduleSwitchover(t *testing.T, c *cluster.Cluster, in time.Duration, flags ...string) time.Time {
 	t.Helper()
 	at := time.Now().Add(in).UTC().Truncate(time.Second)
 	flags = append([]string{"switchover", "--at", at.Format(time.RFC3339), "--auto-approve"}, flags...)
@@ -24,8 +24,8 @@ func planIn(t *testing.T, c *cluster.Cluster, in time.Duration, flags ...string)
 	return at
 }
 
-// handedOver waits until a node is the primary and the cluster has converged.
-func handedOver(c *cluster.Cluster, to string) status.Status {
+// awaitSwitchover waits until a node is the primary and the cluster has converged.
+func awaitSwitchover(c *cluster.Cluster, to string) status.Status {
 	return c.Await("node "+to+" is the primary, and no switchover is scheduled", func(s status.Status) error {
 		if s.Primary != to || s.Scheduled != nil {
 			return fmt.Errorf("primary %q, scheduled %+v", s.Primary, s.Scheduled)
@@ -34,13 +34,13 @@ func handedOver(c *cluster.Cluster, to string) status.Status {
 	})
 }
 
-func TestASwitchoverAtATime(t *testing.T) {
+func TestScheduledSwitchover(t *testing.T) {
 	t.Parallel()
 	c := applied(t, pooled)
 	c.Part("the next leader begins the switchover once", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to, seq := others(threeNodes.Nodes, before.Primary)[1], c.LastEvent()
-		at := planIn(t, c, switchoverLead, "--to", to)
+		at := scheduleSwitchover(t, c, switchoverLead, "--to", to)
 		s, _ := c.Status()
 		if s.Scheduled == nil || s.Scheduled.To != to || !s.Scheduled.At.Equal(at) {
 			t.Errorf("status shows the scheduled switchover %+v", s.Scheduled)
@@ -55,7 +55,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 			return nil
 		})
 		c.Start(leader)
-		s = handedOver(c, to)
+		s = awaitSwitchover(c, to)
 		e := c.AwaitEvent(seq, "node "+before.Primary+" shuts down")
 		if s.Term != before.Term+1 || e.At.Before(at) || !strings.Contains(e.Reason, "it was scheduled for "+at.Format(time.RFC3339)) {
 			t.Errorf("term %d after %d, event %+v", s.Term, before.Term, e)
@@ -65,11 +65,11 @@ func TestASwitchoverAtATime(t *testing.T) {
 	c.Part("a leader that is elected shortly afterwards begins the switchover", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to := others(threeNodes.Nodes, before.Primary)[0]
-		at := planIn(t, c, switchoverLead, "--to", to)
+		at := scheduleSwitchover(t, c, switchoverLead, "--to", to)
 		c.Stop(threeNodes.Nodes...)
 		time.Sleep(time.Until(at.Add(time.Second)))
 		c.Start(threeNodes.Nodes...)
-		if s := handedOver(c, to); s.Term != before.Term+1 {
+		if s := awaitSwitchover(c, to); s.Term != before.Term+1 {
 			t.Errorf("term %d after %d", s.Term, before.Term)
 		}
 		c.CheckHealthy()
@@ -77,7 +77,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 	c.Part("a switchover that is rejected at its time is dropped with a reason", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to, seq := others(threeNodes.Nodes, before.Primary)[0], c.LastEvent()
-		planIn(t, c, switchoverLead, "--to", to)
+		scheduleSwitchover(t, c, switchoverLead, "--to", to)
 		c.KillTree(to)
 		e := c.AwaitEvent(seq, "the switchover to node "+to+" scheduled for", "is dropped")
 		if e.Kind != state.EventScheduled || e.Severity != state.Warning || !strings.Contains(e.Reason, "node "+to+" cannot become the primary") {
@@ -91,7 +91,7 @@ func TestASwitchoverAtATime(t *testing.T) {
 	c.Part("a scheduled switchover can be replaced and canceled", func(t *testing.T) {
 		before := c.AwaitConverged()
 		seq := c.LastEvent()
-		planIn(t, c, time.Hour)
+		scheduleSwitchover(t, c, time.Hour)
 		checkContains(t, c.CtlOK("switchover", "--at", time.Now().Add(2*time.Hour).Format(time.RFC3339), "--auto-approve"), "is replaced")
 		checkContains(t, c.CtlOK("switchover", "--cancel"), "Canceled: a switchover at ")
 		c.AwaitEvent(seq, "is canceled")
@@ -120,10 +120,10 @@ func TestASwitchoverAtATime(t *testing.T) {
 			t.Errorf("scheduled %+v, events %+v", s.Scheduled, c.Since(seq))
 		}
 	})
-	clientsNoticeNoPlannedChange(t, c)
+	checkPoolers(t, c)
 }
 
-// failedWith returns nil if a command exited with code 1 and printed why.
+// failedWith returns nil if a command exited with code 1 and printed reason.
 func failedWith(r cluster.Result, reason string) error {
 	if r.Code != 1 || !strings.Contains(r.Stdout+r.Stderr, reason) {
 		return errors.New("want " + reason + " and exit code 1: " + r.String())

@@ -65,9 +65,9 @@ func (c *Cluster) AwaitNewPrimary(old string) string {
 	return c.Await(fmt.Sprintf("there is a primary other than %q", old), func(s status.Status) error {
 		switch s.Primary {
 		case "":
-			return errors.New("there is none")
+			return errors.New("there is no primary")
 		case old:
-			return fmt.Errorf("%s still is", old)
+			return fmt.Errorf("%s is still the primary", old)
 		}
 		return nil
 	}).Primary
@@ -87,9 +87,9 @@ func (c *Cluster) MoveLeaderToPrimary() string {
 	c.T().Helper()
 	for range 20 {
 		primary := c.AwaitConverged().Primary
-		c.CtlOK("pause", "--reason", "the Raft leader goes to the primary's host")
+		c.CtlOK("pause", "--reason", "moving the Raft leader to the primary's host")
 		for leader := c.awaitReports(); leader != primary; leader = c.awaitReports() {
-			c.DeposeLeader(leader)
+			c.ReplaceLeader(leader)
 		}
 		c.CtlOK("resume")
 		if s, ok := c.Status(); ok && s.Raft.Leader == primary && s.Primary == primary {

@@ -30,14 +30,14 @@ func TestOutputMatchesTheServers(t *testing.T) {
 			}
 		}
 	})
-	c.Part("a release that would stop halfway is rejected", func(t *testing.T) {
+	c.Part("a release that could not complete is rejected", func(t *testing.T) {
 		c.AwaitConverged()
 		if r := c.Ctl("release", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "on node a and on node b would need the same Unix socket") {
 			t.Fatalf("release: %s", r)
 		}
 	})
-	c.Part("every time that PostgreSQL prints can be pasted", pastedTimes(c))
-	c.Part("positions and lag in one status fit together", func(t *testing.T) {
+	c.Part("every timestamp format that PostgreSQL prints is parsed", pastedTimes(c))
+	c.Part("positions and lag in one status are consistent", func(t *testing.T) {
 		c.Exec("a", "CREATE TABLE bulk AS SELECT g, repeat('x', 200) AS t FROM generate_series(1, 200000) g")
 		for range 20 {
 			checkLag(t, c)
@@ -55,7 +55,7 @@ func TestOutputMatchesTheServers(t *testing.T) {
 			return planned > pg.Bytes(size)*9/10 && planned < pg.Bytes(size)*11/10
 		})
 	})
-	c.Part("a dead node is not shown as rewound or streaming", func(t *testing.T) {
+	c.Part("a failed node is not shown as rewound or streaming", func(t *testing.T) {
 		seq := c.LastEvent()
 		c.KillTree("a")
 		c.AwaitEvent(seq, "a", "does not respond")
@@ -63,7 +63,7 @@ func TestOutputMatchesTheServers(t *testing.T) {
 			claims := strings.HasPrefix(e.Message, "done: ") || strings.Contains(e.Message, "rewind") ||
 				strings.Contains(e.Message, "connect standby")
 			if e.Node == "a" && e.Kind == state.EventStep && claims {
-				t.Errorf("while everything on a is dead: %s (%s)", e.Message, e.Reason)
+				t.Errorf("while the host of a is down: %s (%s)", e.Message, e.Reason)
 			}
 		}
 		c.Start("a")
@@ -72,7 +72,7 @@ func TestOutputMatchesTheServers(t *testing.T) {
 	})
 	c.Part("an old report does not show that a standby runs", func(t *testing.T) {
 		c.KillTree("c")
-		c.Await("the loss of c is seen", func(s status.Status) error {
+		c.Await("status reports the loss of c", func(s status.Status) error {
 			if s.Converged && s.Nodes[2].LastSeen > 3000 {
 				t.Errorf("converged, although c has not reported for %d ms", s.Nodes[2].LastSeen)
 			}
@@ -88,7 +88,7 @@ func TestOutputMatchesTheServers(t *testing.T) {
 		c.Await("the cluster converges", func(s status.Status) error {
 			stopped := slices.DeleteFunc(slices.Clone(abc), func(node string) bool { return c.Postmaster(node) != 0 })
 			if s.Converged && len(stopped) > 0 {
-				t.Errorf("converged, and PostgreSQL on %s is not running", strings.Join(stopped, ", "))
+				t.Errorf("converged, although PostgreSQL on %s is not running", strings.Join(stopped, ", "))
 			}
 			return cluster.Converged(s)
 		})

@@ -29,8 +29,8 @@ func asPostgres(c *cluster.Cluster, t *testing.T, name string, do func() error) 
 	}
 }
 
-// rootsDirectory creates a root-owned directory like /etc/systemd/system, and returns a function that lists it.
-func rootsDirectory(t *testing.T, c *cluster.Cluster) (dir string, list func() string) {
+// rootOwnedDirectory creates a root-owned directory like /etc/systemd/system, and returns a function that lists it.
+func rootOwnedDirectory(t *testing.T, c *cluster.Cluster) (dir string, list func() string) {
 	t.Helper()
 	dir = filepath.Join(c.Dir("a"), "system")
 	private := filepath.Join(dir, "private")
@@ -67,9 +67,9 @@ func rootsDirectory(t *testing.T, c *cluster.Cluster) (dir string, list func() s
 func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		if os.Geteuid() != 0 {
-			t.Skip("ramd has no rights of root's")
+			t.Skip("needs root")
 		}
-		roots, list := rootsDirectory(t, c)
+		rootOwned, list := rootOwnedDirectory(t, c)
 		before := list()
 
 		// Replace ramd's files with symbolic links while it is stopped.
@@ -81,7 +81,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 				if err := os.Rename(path, path+".moved"); err != nil && !os.IsNotExist(err) {
 					return err
 				}
-				if err := os.Symlink(filepath.Join(roots, target), path); err != nil {
+				if err := os.Symlink(filepath.Join(rootOwned, target), path); err != nil {
 					return err
 				}
 			}
@@ -104,7 +104,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 			if target, err = os.Readlink(link); err != nil {
 				return err
 			}
-			return replaceLink(filepath.Join(roots, "ssh.service.d"), link)
+			return replaceLink(filepath.Join(rootOwned, "ssh.service.d"), link)
 		})
 		c.CtlOK("reinit", "b", "--auto-approve", "--detach")
 		c.AwaitLog("b", "create it manually")
@@ -115,7 +115,7 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 		c.CheckHealthy()
 		// Wait for leadership to leave the primary's node, because an operator's command could fail during the
 		// transfer.
-		c.Until("ramd of b leads again", cluster.Timeout, func() bool { return c.Leader() == "b" })
+		c.Until("node b is the Raft leader again", cluster.Timeout, func() bool { return c.Leader() == "b" })
 	}
 }
 

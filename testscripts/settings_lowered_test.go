@@ -24,7 +24,7 @@ func checkLowered(t *testing.T, c *cluster.Cluster, spec, before, after string) 
 		t.Errorf("the primary runs with %s", got)
 	}
 	if got := c.Query("b", "SHOW max_connections"); got[0] != before {
-		t.Errorf("b, which has not replayed that, runs with %s", got)
+		t.Errorf("b, which has not replayed the change, runs with %s", got)
 	}
 	c.Exec("b", "SELECT pg_wal_replay_resume()::text")
 	c.CheckHealthy()

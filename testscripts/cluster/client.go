@@ -186,7 +186,7 @@ func (c *Cluster) getAny(path string, out any) error {
 			nodes = append([]string{node}, nodes...)
 		}
 	}
-	err := errors.New("no ramd runs")
+	err := errors.New("no ramd is running")
 	for _, name := range nodes {
 		if err = c.Get(name, path, out); err == nil {
 			break
@@ -284,7 +284,7 @@ func (c *Cluster) bestStatus() (s status.Status, node string) {
 	return s, node
 }
 
-// StatusOf returns the cluster status reported by one node.
+// StatusOf returns the cluster status reported by one node, or an error if the request fails.
 func (c *Cluster) StatusOf(node string) (status.Status, error) {
 	var s status.Status
 	err := c.Get(node, "/status", &s)
@@ -313,7 +313,7 @@ func (c *Cluster) Jobs() []state.Job {
 	var response []struct {
 		Job state.Job `json:"job"`
 	}
-	c.Until("a node lists the jobs", Timeout, func() bool { return c.getAny("/jobs", &response) == nil })
+	c.Until("a node returns the list of jobs", Timeout, func() bool { return c.getAny("/jobs", &response) == nil })
 	var jobs []state.Job
 	for _, a := range response {
 		jobs = append(jobs, a.Job)
@@ -344,17 +344,17 @@ func (c *Cluster) MoveLeader(to string) {
 		if leader == to {
 			return
 		}
-		c.DeposeLeader(leader)
+		c.ReplaceLeader(leader)
 		c.AwaitConverged()
 	}
-	c.t.Fatalf("node %s does not become the Raft leader\n%s", to, c.Dump())
+	c.t.Fatalf("node %s did not become the Raft leader\n%s", to, c.Dump())
 }
 
-// DeposeLeader kills the ramd of the Raft leader, waits until another node leads, and starts that ramd again.
-func (c *Cluster) DeposeLeader(leader string) {
+// ReplaceLeader kills the ramd of the Raft leader, waits until another node is elected, and starts that ramd again.
+func (c *Cluster) ReplaceLeader(leader string) {
 	c.t.Helper()
 	c.Kill9(leader)
-	c.Await("another node leads", func(s status.Status) error {
+	c.Await("another node is the Raft leader", func(s status.Status) error {
 		if s.Raft.Leader == "" || s.Raft.Leader == leader {
 			return fmt.Errorf("the leader is %q", s.Raft.Leader)
 		}

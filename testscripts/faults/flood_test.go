@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// idleFloodConns is the total number of connections that BenchmarkIntruder opens to the Raft and API ports of all
+// idleFloodConns is the total number of connections that BenchmarkFlood opens to the Raft and API ports of all
 // nodes.
 const idleFloodConns = 1000
 
-// BenchmarkIntruder compares the duration of a failover and of a rolling restart of all ramds with and without a flood
+// BenchmarkFlood compares the duration of a failover and of a rolling restart of all ramds with and without a flood
 // of idle, unauthenticated connections. It measures RAM_BENCH_RUNS pairs (default 10) on the same cluster, and reports
 // the medians and their ratio.
-func BenchmarkIntruder(b *testing.B) {
+func BenchmarkFlood(b *testing.B) {
 	for _, m := range []struct {
 		name    string
 		measure func(c *Cluster) time.Duration
@@ -23,8 +23,8 @@ func BenchmarkIntruder(b *testing.B) {
 		b.Run(m.name, func(b *testing.B) {
 			c := New(b, threeNodes, Defaults)
 			c.Form()
-			reportPairs(b, func(disturbed bool) time.Duration {
-				if disturbed {
+			reportPairs(b, func(flooded bool) time.Duration {
+				if flooded {
 					count := idleFloodConns / (2 * len(c.names))
 					defer c.startFlood(map[string]int{"7400": count, "8080": count}, []behavior{sendNothing})()
 					time.Sleep(time.Second) // time to connect

@@ -63,7 +63,7 @@ func TestRepositoryFailures(t *testing.T) {
 			if job := listed.Jobs[len(listed.Jobs)-1].Job; job.Kind != state.JobBackup || job.State != state.JobFailed {
 				t.Errorf("the latest job is %+v", job)
 			}
-			pointWarns(t, c, "not-archived", "WAL archiving fails")
+			checkPointWarns(t, c, "not-archived", "WAL archiving fails")
 			c.CtlFails([]string{dir, "is its file system mounted?"}, "backup", "list")
 			c.CtlFails([]string{dir, "is its file system mounted?"}, "backup", "restore", "--auto-approve")
 			if _, err := os.Stat(dir); err == nil {
@@ -76,9 +76,9 @@ func TestRepositoryFailures(t *testing.T) {
 			}
 			return nil
 		})
-		archived(c)
-		if detail := backupOf(c, good); detail.Reach == nil || detail.Reach.Gap != "" || detail.Reach.To <= detail.StopLSN {
-			t.Errorf("reach %+v of %+v", detail.Reach, detail)
+		archiveWAL(c)
+		if detail := backupOf(c, good); detail.Range == nil || detail.Range.Gap != "" || detail.Range.To <= detail.StopLSN {
+			t.Errorf("recovery range %+v of %+v", detail.Range, detail)
 		}
 	})
 	c.Part("the repository is unreadable without the key", func(t *testing.T) {
@@ -95,21 +95,21 @@ func TestRepositoryFailures(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	c.Part("a wrong key, and none", func(t *testing.T) {
-		right, err := os.ReadFile(key)
+	c.Part("a wrong or missing key is reported", func(t *testing.T) {
+		original, err := os.ReadFile(key)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := os.Rename(newKey(t, c), key); err != nil {
 			t.Fatal(err)
 		}
-		// No backup or restore has been requested since.
-		const told = "the newest backup in repository main cannot be restored on a"
+		// The problem is reported although no backup or restore has used the new key.
+		const want = "the newest backup in repository main cannot be restored on a"
 		c.Until("ramctrl health reports that nothing can be restored", cluster.Timeout, func() bool {
 			health := c.Ctl("health")
-			return health.Code == 1 && lineWith(health.Stdout+health.Stderr, []string{told, good, "no matching key"})
+			return health.Code == 1 && lineWith(health.Stdout+health.Stderr, []string{want, good, "no matching key"})
 		})
-		if text := c.CtlOK("status"); !lineWith(text, []string{told}) {
+		if text := c.CtlOK("status"); !lineWith(text, []string{want}) {
 			t.Errorf("ramctrl status:\n%s", text)
 		}
 		c.CtlFails([]string{"failed on a", "no matching key"}, "backup", "verify", good)
@@ -118,27 +118,27 @@ func TestRepositoryFailures(t *testing.T) {
 		}
 		c.CtlFails([]string{key}, "backup", "create")
 		c.CtlFails([]string{key}, "backup", "verify", good)
-		if err := os.WriteFile(key, right, 0o600); err != nil {
+		if err := os.WriteFile(key, original, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		c.CtlOK("backup", "verify", good)
-		c.Until("ramctrl health is content again", cluster.Timeout, func() bool { return c.Ctl("health").Code == 0 })
+		c.Until("ramctrl health succeeds again", cluster.Timeout, func() bool { return c.Ctl("health").Code == 0 })
 	})
-	c.Part("a byte that flipped is found, named, and remembered", func(t *testing.T) {
+	c.Part("a flipped bit is detected, and the backup is marked as invalid", func(t *testing.T) {
 		bad := backUp(c, "--name", "flipped")
 		detail := backupOf(c, bad)
 		if !detail.Encrypted || len(detail.Objects) == 0 {
 			t.Fatalf("backup %+v", detail)
 		}
 		object := detail.Objects[0].Name
-		flip(t, filepath.Join(dir, object))
-		for _, how := range []string{"--quick", "--quick=false"} {
-			c.CtlFails([]string{bad, object, "damaged"}, "backup", "verify", bad, how)
+		flipBit(t, filepath.Join(dir, object))
+		for _, flag := range []string{"--quick", "--quick=false"} {
+			c.CtlFails([]string{bad, object, "damaged"}, "backup", "verify", bad, flag)
 			if detail = backupOf(c, bad); !strings.Contains(detail.Invalid, object) {
-				t.Errorf("after verify %s the backup counts as %q", how, detail.Invalid)
+				t.Errorf("after verify %s the backup has Invalid = %q", flag, detail.Invalid)
 			}
 			if s, _ := c.Status(); s.Backups.Last.ID != good || s.Backups.Count != 2 {
-				t.Errorf("after verify %s the status is %+v", how, s.Backups)
+				t.Errorf("after verify %s the status is %+v", flag, s.Backups)
 			}
 		}
 		if text := c.CtlOK("status"); !lineWith(text, []string{bad, "cannot be restored"}) {
@@ -147,10 +147,10 @@ func TestRepositoryFailures(t *testing.T) {
 		c.CtlFails([]string{bad, object}, "backup", "restore", "--backup", bad, "--to-backup-end", "--auto-approve")
 		checkNoSiblingDirs(t, c)
 	})
-	c.Part("the cluster is restored from the other", func(t *testing.T) {
+	c.Part("the cluster is restored from the intact backup", func(t *testing.T) {
 		want := c.Contents("a")
 		restore(t, c)
-		holds(t, c, want)
+		checkContents(t, c, want)
 	})
 	c.Part("a missing pack breaks the backups that share it, but not the next one", func(t *testing.T) {
 		parent, child := backUp(c, "--name", "parent", "--full"), backUp(c, "--name", "child")
@@ -164,17 +164,17 @@ func TestRepositoryFailures(t *testing.T) {
 		}
 		c.CtlFails([]string{objects[i].Name, "affected backups: " + parent + ", " + child}, "backup", "verify", child, "--quick")
 		if detail := backupOf(c, parent); !strings.Contains(detail.Invalid, objects[i].Name) {
-			t.Errorf("the parent counts as %q", detail.Invalid)
+			t.Errorf("the parent has Invalid = %q", detail.Invalid)
 		}
 		next := backUp(c, "--name", "next")
 		c.CtlOK("backup", "delete", parent, child, "--auto-approve")
 		c.CtlOK("backup", "verify", next, "--quick")
 		c.CtlOK("backup", "delete", next, "--auto-approve")
 	})
-	c.Part("truncated WAL is replaced if possible, and stops a restore in time otherwise", func(t *testing.T) {
+	c.Part("truncated WAL is replaced if possible, and otherwise a restore is rejected in advance", func(t *testing.T) {
 		truncatedWAL(t, c, dir)
 	})
-	c.Part("a forged backup is listed and rejected, and hides no other", forgedBackupsAreRejected(c, url, key))
+	c.Part("a forged backup is listed and rejected, and does not hide an authentic one", forgedBackupsAreRejected(c, url, key))
 	c.Part("the key is changed, and the old one is retired", func(t *testing.T) {
 		old, err := os.ReadFile(key)
 		if err != nil {
@@ -207,12 +207,12 @@ func TestRepositoryFailures(t *testing.T) {
 		mark(t, c, "a", "with the new key")
 		want := c.Contents("a")
 		restore(t, c)
-		holds(t, c, want)
+		checkContents(t, c, want)
 	})
 }
 
-// pointWarns creates a restore point, which must succeed with a warning.
-func pointWarns(t *testing.T, c *cluster.Cluster, name, warning string) {
+// checkPointWarns creates a restore point, which must succeed with a warning.
+func checkPointWarns(t *testing.T, c *cluster.Cluster, name, warning string) {
 	t.Helper()
 	if r := c.Ctl("backup", "point", name); r.Code != 0 || !lineWith(r.Stderr, []string{"cannot be restored", warning}) {
 		t.Errorf("ramctrl backup point should warn of %q: %s", warning, r)
@@ -255,7 +255,7 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	}
 
 	truncate()
-	pointWarns(t, c, "unreachable", segment)
+	checkPointWarns(t, c, "unreachable", segment)
 	started := c.StartedAt("a")
 	for _, flags := range [][]string{nil, {"--to-point", "repaired"}, {"--to-time", time.Now().UTC().Format(time.RFC3339Nano)}} {
 		c.CtlFails([]string{"cannot be reached", segment, "damaged"}, append([]string{"backup", "restore", "--auto-approve"}, flags...)...)
@@ -265,11 +265,11 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	}
 	// A target in the segment before it can be reached, although PostgreSQL reads ahead.
 	restore(t, c, "--to-time", target)
-	holds(t, c, want)
+	checkContents(t, c, want)
 }
 
-// flip flips one bit in the middle of a file.
-func flip(t *testing.T, path string) {
+// flipBit flips one bit in the middle of a file.
+func flipBit(t *testing.T, path string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {

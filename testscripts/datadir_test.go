@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// staysAway checks that no data directory is created on a node. It watches for two reconciliation intervals.
-func staysAway(t *testing.T, c *cluster.Cluster, node string) {
+// checkNoDataDir checks that no data directory is created on a node. It watches for two reconciliation intervals.
+func checkNoDataDir(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	for range 25 {
 		if _, err := os.Stat(c.DataDir(node)); !errors.Is(err, os.ErrNotExist) {
@@ -30,7 +30,7 @@ func moveAway(t *testing.T, c *cluster.Cluster, node string) {
 	}
 }
 
-func TestNothingIsInitializedWhereAnExistingServerWas(t *testing.T) {
+func TestNoInitdbWhereAnExistingServerWas(t *testing.T) {
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes).String())
 	c.Start("a", "b", "c")
@@ -43,7 +43,7 @@ func TestNothingIsInitializedWhereAnExistingServerWas(t *testing.T) {
 			t.Errorf("apply: %s", r)
 		}
 		moveAway(t, c, "a")
-		staysAway(t, c, "a")
+		checkNoDataDir(t, c, "a")
 		if s, _ := c.Status(); s.Revision != 0 {
 			t.Errorf("revision %d was applied", s.Revision)
 		}
@@ -58,7 +58,7 @@ func TestNothingIsInitializedWhereAnExistingServerWas(t *testing.T) {
 		c.Await("the blocker is reported", cluster.Blocked("node d", "already holds a PostgreSQL cluster", "run ramctrl apply"))
 		moveAway(t, c, "d")
 		c.Await("the blocker is reported", cluster.Blocked("node d", "it is now free: run ramctrl apply"))
-		staysAway(t, c, "d")
+		checkNoDataDir(t, c, "d")
 		c.Apply(four)
 		c.CheckHealthy()
 	})

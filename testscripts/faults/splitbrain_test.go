@@ -15,7 +15,7 @@ import (
 // while all ramds and guards are frozen, and the old primary continues with the other standby.
 func TestFaultsManualSplitBrainIsDetected(t *testing.T) {
 	c := formed(t, threeNodes, LongLease)
-	writer, probes := c.StartWriter(unhurried), c.StartProbes()
+	writer, probes := c.StartWriter(longTimeout), c.StartProbes()
 	c.AwaitAcknowledged(writer, 20)
 	primary := c.Primary()
 	second := c.Others(primary)[0]
@@ -42,7 +42,7 @@ func TestFaultsManualSplitBrainIsDetected(t *testing.T) {
 		t.Errorf("two servers accepted writes concurrently, but no violation is detected in %v", ledgers)
 	}
 	if err := ledgers[0].Check(c.numbers(primary, ledgers[0].Table)); err != nil {
-		t.Errorf("the primary lacks nothing: %v", err)
+		t.Errorf("a violation is detected on the primary, which has all writes: %v", err)
 	}
 	if err := ledgers[0].Check(c.numbers(second, ledgers[0].Table)); err == nil {
 		t.Error("the other server lacks writes, but no violation is detected")

@@ -16,11 +16,11 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// tooMuchMemory passes every check before the start.
+// tooMuchMemory is a setting that passes every check, but with which PostgreSQL cannot start.
 const tooMuchMemory = `parameters = { shared_buffers = "8000GB" }`
 
 // Each part changes a setting so that PostgreSQL does not start with it.
-func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
+func TestSettingsThatPreventStartup(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc, Parameters: `wal_level = "logical"`}
 	with := func(parameters string) string {
@@ -31,12 +31,12 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 	c := settled(t, withFailover(base))
 	term := c.AwaitConverged().Term
 	started := c.StartedAt(abc...)
-	// unharmed checks that every server is still running, that only the given nodes were restarted, and that there was
+	// checkOnlyRestarted checks that every server is still running, that only the given nodes were restarted, and that there was
 	// no failover.
-	unharmed := func(t *testing.T, restartedToo ...string) {
+	checkOnlyRestarted := func(t *testing.T, nodes ...string) {
 		t.Helper()
 		now := c.StartedAt(abc...)
-		if diff := cmp.Diff(append([]string{}, restartedToo...), restarted(started, now)); diff != "" {
+		if diff := cmp.Diff(append([]string{}, nodes...), restarted(started, now)); diff != "" {
 			t.Errorf("servers that were started (-want +got):\n%s\n%s", diff, c.Dump())
 		}
 		started = now
@@ -48,8 +48,8 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 	rejected := func(t *testing.T, spec string, parts ...string) {
 		t.Helper()
 		plan := c.Plan(spec)
-		says := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool { return strings.Contains(b.Reason, parts[0]) })
-		if !plan.Rejected() || !says {
+		reported := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool { return strings.Contains(b.Reason, parts[0]) })
+		if !plan.Rejected() || !reported {
 			t.Errorf("the plan does not report the problem: %+v", plan.Blocked)
 		}
 		r := c.TryApply(spec)
@@ -58,7 +58,7 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 				t.Errorf("the output of apply lacks %q: %s", part, r)
 			}
 		}
-		unharmed(t)
+		checkOnlyRestarted(t)
 	}
 
 	c.Part("a plan that lowers wal_level names the logical slots", func(t *testing.T) {
@@ -84,22 +84,22 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		s := base
 		s.Node = map[string]string{"b": fmt.Sprintf("parameters = { shared_preload_libraries = %q }", library)}
 		c.Apply(s.String())
-		unharmed(t, "b")
+		checkOnlyRestarted(t, "b")
 		if err := os.Rename(library, library+".away"); err != nil {
 			t.Fatal(err)
 		}
 		c.CtlOK("restart", "b", "--auto-approve", "--detach")
 		c.Await("status shows the next action", cluster.Blocked("node b", library, "ramctrl restart b"))
-		unharmed(t)
+		checkOnlyRestarted(t)
 		if err := os.Rename(library+".away", library); err != nil {
 			t.Fatal(err)
 		}
 		c.CtlOK("restart", "b", "--auto-approve")
 		c.CheckHealthy()
-		unharmed(t, "b")
+		checkOnlyRestarted(t, "b")
 	})
 
-	c.Part("the rolling restart stops at a standby that does not start, which goes back", func(t *testing.T) {
+	c.Part("the rolling restart stops at a standby that does not start, and its settings are rolled back", func(t *testing.T) {
 		seq := c.LastEvent()
 		s := base
 		s.Parameters += "\nwork_mem = \"9MB\"" // the primary applies this immediately, before waiting for the others
@@ -113,9 +113,9 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		}
 		c.Await("status shows the next action", cluster.Blocked("node b", "shared_buffers", "ramctrl restart b"))
 		c.AwaitEvent(seq, "node b keeps the settings that last worked")
-		unharmed(t, "b")
+		checkOnlyRestarted(t, "b")
 	})
-	c.Part("a server that crashes then starts with its old settings", func(t *testing.T) {
+	c.Part("a server that crashes afterwards starts with its old settings", func(t *testing.T) {
 		seq := c.LastEvent()
 		if err := syscall.Kill(c.Postmaster("c"), syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -127,12 +127,12 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 			}
 			return nil
 		})
-		unharmed(t, "c")
+		checkOnlyRestarted(t, "c")
 	})
-	c.Part("without that setting only the library of b needs a restart", func(t *testing.T) {
+	c.Part("removing the setting restarts only b, to unload its library", func(t *testing.T) {
 		c.Apply(base.String())
 		c.CheckHealthy()
-		unharmed(t, "b")
+		checkOnlyRestarted(t, "b")
 	})
 
 	c.Part("a primary that does not start is rolled back without a failover", func(t *testing.T) {
@@ -140,12 +140,12 @@ func TestSettingsWithWhichPostgreSQLDoesNotStart(t *testing.T) {
 		s.Node = map[string]string{"a": tooMuchMemory}
 		c.Apply(s.String(), "--detach")
 		c.Await("status shows the next action", cluster.Blocked("node a", "shared_buffers", "ramctrl restart a"))
-		unharmed(t, "a")
+		checkOnlyRestarted(t, "a")
 		checkShown(t, c, "shared_buffers", everywhere("16MB"))
 	})
-	c.Part("and needs no restart for a correct value", func(t *testing.T) {
+	c.Part("correcting the value does not restart the primary", func(t *testing.T) {
 		c.Apply(base.String())
 		c.CheckHealthy()
-		unharmed(t)
+		checkOnlyRestarted(t)
 	})
 }

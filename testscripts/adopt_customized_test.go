@@ -15,7 +15,7 @@ import (
 // A heavily customized cluster: c replicates from b, commits wait for x, which does not become a node, and other tools
 // use slots and archive WAL. The primary came from a point-in-time recovery.
 func TestCustomizedClusterIsAdoptedAndReleased(t *testing.T) {
-	cluster.NeedRoot(t) // so that PostgreSQL has a user of its own
+	cluster.NeedRoot(t) // so that PostgreSQL runs as a separate user
 	t.Parallel()
 	c := cluster.New(t, withDefaults(threeNodes.With("x")).String())
 	nodes := threeNodes.Nodes
@@ -27,13 +27,13 @@ shared_preload_libraries = pg_stat_statements
 archive_mode = on
 archive_command = 'cp %%p %s/%%f'
 `, archive))
-	c.Edit("a", "postgresql.auto.conf", "work_mem = '5MB'\nwork_mem = '7MB'\napp.region = 'north'\ntcp_keepalives_idle = 77\n")
+	c.Append("a", "postgresql.auto.conf", "work_mem = '5MB'\nwork_mem = '7MB'\napp.region = 'north'\ntcp_keepalives_idle = 77\n")
 	restore := fmt.Sprintf("restore_command = 'cp %s/%%f %%p'\n", archive)
 	c.CloneCustomized("a", "b", restore)
 	c.CloneCustomized("b", "c", "")
 	c.CloneCustomized("a", "x", "")
-	c.Edit("a", "postgresql.conf", "recovery_target_name = 'before the mistake'\nrecovery_target_timeline = 'current'\n")
-	c.Edit("a", "postgresql.auto.conf", "recovery_target_action = 'promote'\nprimary_conninfo = 'host=gone'\nsynchronous_standby_names = 'x'\n")
+	c.Append("a", "postgresql.conf", "recovery_target_name = 'before the mistake'\nrecovery_target_timeline = 'current'\n")
+	c.Append("a", "postgresql.auto.conf", "recovery_target_action = 'promote'\nprimary_conninfo = 'host=gone'\nsynchronous_standby_names = 'x'\n")
 	c.PgCtl("a", "stop", "-w", "-m", "fast")
 	c.StartUnmanaged("a")
 	c.SQLUnmanaged("a", "postgres", "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
@@ -42,13 +42,13 @@ archive_command = 'cp %%p %s/%%f'
 	c.SQLUnmanaged("a", "postgres", "CREATE EXTENSION pg_stat_statements; ALTER ROLE app SET default_tablespace = disk")
 	before := map[string][]string{}
 	for _, name := range nodes {
-		before[name] = traitsOf(t, c, name)
+		before[name] = customizationsOf(t, c, name)
 	}
-	checkTraits := func(t *testing.T) {
+	checkCustomizations := func(t *testing.T) {
 		t.Helper()
 		for _, name := range nodes {
-			if now := traitsOf(t, c, name); !slices.Equal(now, before[name]) {
-				t.Errorf("node %s has %q, and had %q", name, now, before[name])
+			if now := customizationsOf(t, c, name); !slices.Equal(now, before[name]) {
+				t.Errorf("node %s has %q, want %q as before", name, now, before[name])
 			}
 		}
 	}
@@ -71,9 +71,9 @@ archive_command = 'cp %%p %s/%%f'
 			return slices.Equal(receiversOf(c, "a"), []string{"pg_receivewal", "ram_b", "ram_c", "x"})
 		})
 		c.Until("b has dropped the previous slot of c", cluster.Timeout, func() bool {
-			return len(c.Query("b", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'hand_c'")) == 0
+			return len(c.Query("b", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'manual_c'")) == 0
 		})
-		checkTraits(t)
+		checkCustomizations(t)
 	})
 	stopReceiving()
 	c.PgCtl("x", "stop", "-w", "-m", "immediate")
@@ -89,19 +89,19 @@ archive_command = 'cp %%p %s/%%f'
 		}).Primary
 		c.Start("a")
 		c.CheckHealthy()
-		checkTraits(t) // a new clone would have its WAL in another location
+		checkCustomizations(t) // a new clone would have its WAL in another location
 	})
 	c.Part("the cluster is released with its original settings", func(t *testing.T) {
 		c.CtlOK("release", "--auto-approve")
 		writer.end()
 		writer.checkReleasedLedger(t, c, nodes...)
 		checkNothingLeft(t, c, nodes...)
-		checkTraits(t)
+		checkCustomizations(t)
 		if auto := c.ReadData("b", "postgresql.auto.conf"); !strings.Contains(auto, restore) {
 			t.Errorf("the restore_command of b was not restored:\n%s", auto)
 		}
 		if got := c.SQLUnmanaged("a", "postgres", "SELECT current_setting('recovery_target_timeline') || current_setting('recovery_target_name')"); got[0] != "latest" {
-			t.Errorf("a recovers up to %q", got)
+			t.Errorf("node a has the recovery target %q", got)
 		}
 		if got := c.SQLUnmanaged(primary, "postgres", "SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'standby%' ORDER BY 1"); !slices.Equal(got, []string{"barman", "cdc"}) {
 			t.Errorf("the slots of other programs are %q", got)
@@ -118,8 +118,8 @@ func receiversOf(c *cluster.Cluster, node string) []string {
 	return c.SQLUnmanaged(node, "postgres", "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 }
 
-// traitsOf returns the properties that a server created by InitCustomized must keep.
-func traitsOf(t *testing.T, c *cluster.Cluster, node string) []string {
+// customizationsOf returns the properties that a server created by InitCustomized must keep.
+func customizationsOf(t *testing.T, c *cluster.Cluster, node string) []string {
 	t.Helper()
 	wal, _ := os.Readlink(filepath.Join(c.DataDir(node), "pg_wal"))
 	return append(c.SQLUnmanaged(node, "postgres", `SELECT md5(pg_read_file('server.crt') || pg_read_file('server.key')),

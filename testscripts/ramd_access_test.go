@@ -25,15 +25,15 @@ func sqlIn(t *testing.T, c *cluster.Cluster, node, database string, statements .
 	}
 }
 
-// endOwnSessions terminates ramd's sessions, so that it must log in again.
-func endOwnSessions(c *cluster.Cluster, nodes ...string) {
+// terminateRamdSessions terminates ramd's sessions, so that it must log in again.
+func terminateRamdSessions(c *cluster.Cluster, nodes ...string) {
 	for _, node := range nodes {
 		c.Exec(node, "SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'ramd'")
 	}
 }
 
-// psqlWorks waits until ramctrl psql opens a session that acts as a role.
-func psqlWorks(t *testing.T, c *cluster.Cluster, role string) {
+// awaitPsql waits until ramctrl psql opens a session that acts as a role.
+func awaitPsql(t *testing.T, c *cluster.Cluster, role string) {
 	t.Helper()
 	c.Until("ramctrl psql works", cluster.Timeout, func() bool {
 		r := c.Ctl("psql", "--", "-Atc", "SELECT current_user || ' ' || current_setting('is_superuser')")
@@ -41,8 +41,8 @@ func psqlWorks(t *testing.T, c *cluster.Cluster, role string) {
 	})
 }
 
-// TestAccessOfRamd runs the scenarios in which ramd loses its access to PostgreSQL, on one cluster.
-func TestAccessOfRamd(t *testing.T) {
+// TestRamdRegainsAccess runs the scenarios in which ramd loses its access to PostgreSQL, on one cluster.
+func TestRamdRegainsAccess(t *testing.T) {
 	t.Parallel()
 	c := settled(t, withFailover(threeNodes))
 	c.Part("an upgraded ramd creates its own role", func(t *testing.T) { upgradedRamdCreatesItsRole(t, c) })
@@ -95,23 +95,23 @@ func requiredObjectsAreRepaired(c *cluster.Cluster) {
 
 func superuserMayChange(c *cluster.Cluster) {
 	c.Part("another password", func(t *testing.T) {
-		psqlWorks(t, c, "postgres")
+		awaitPsql(t, c, "postgres")
 		c.Exec("a", "ALTER ROLE postgres PASSWORD 'theirs'")
-		psqlWorks(t, c, "postgres")
+		awaitPsql(t, c, "postgres")
 		c.CtlOK("switchover", "--to", "b", "--auto-approve")
 		c.CheckHealthy()
 	})
 	c.Part("no login", func(t *testing.T) {
 		c.Exec("b", "ALTER ROLE postgres NOLOGIN CONNECTION LIMIT 0 VALID UNTIL '2001-01-01'")
-		endOwnSessions(c, abc...)
+		terminateRamdSessions(c, abc...)
 		c.CtlOK("switchover", "--to", "a", "--auto-approve")
 		c.CheckHealthy()
-		psqlWorks(t, c, "postgres")
+		awaitPsql(t, c, "postgres")
 	})
 	c.Part("another name", func(t *testing.T) {
 		sqlIn(t, c, "a", "postgres", "ALTER ROLE postgres RENAME TO chief")
-		endOwnSessions(c, abc...)
-		psqlWorks(t, c, "chief")
+		terminateRamdSessions(c, abc...)
+		awaitPsql(t, c, "chief")
 		c.CheckHealthy()
 	})
 }
@@ -121,7 +121,7 @@ func upgradedRamdCreatesItsRole(t *testing.T, c *cluster.Cluster) {
 	c.Kill9(abc...)
 	c.Psql("a", "DROP ROLE ram_superuser")
 	for _, node := range abc {
-		forgetNeeds(t, filepath.Join(c.StateDir(node), "settled.json"))
+		downgradeSettledFile(t, filepath.Join(c.StateDir(node), "settled.json"))
 	}
 	c.Start(abc...)
 	c.Until("the role exists on every node", cluster.Timeout, func() bool {
@@ -143,8 +143,8 @@ func upgradedRamdCreatesItsRole(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// forgetNeeds rewrites settled.json in the format of an older ramd.
-func forgetNeeds(t *testing.T, path string) {
+// downgradeSettledFile rewrites settled.json in the format of an older ramd.
+func downgradeSettledFile(t *testing.T, path string) {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 func Need(t testing.TB) {
 	t.Helper()
 	skipIfShort(t)
-	err := possible()
+	err := checkPrerequisites()
 	switch {
 	case err == nil:
 	case os.Geteuid() == 0 && os.Getenv("CI") == "true":
@@ -28,21 +28,21 @@ func skipIfShort(t testing.TB) {
 	}
 }
 
-// thorough skips the test unless RAM_FAULTS_ALL=1, which "make faults" sets.
-func thorough(t testing.TB) {
+// skipUnlessAllFaults skips the test unless RAM_FAULTS_ALL=1, which "make faults" sets.
+func skipUnlessAllFaults(t testing.TB) {
 	t.Helper()
 	skipIfShort(t)
-	if !isThorough() {
+	if !allFaults() {
 		t.Skip("optional: make faults runs it")
 	}
 }
 
-func isThorough() bool { return os.Getenv("RAM_FAULTS_ALL") == "1" }
+func allFaults() bool { return os.Getenv("RAM_FAULTS_ALL") == "1" }
 
-// possible returns an error if hosts cannot be created.
-func possible() error {
+// checkPrerequisites returns an error if hosts cannot be created.
+func checkPrerequisites() error {
 	if os.Geteuid() != 0 {
-		return fmt.Errorf("hosts are network namespaces, which only root can make: run these tests as root")
+		return fmt.Errorf("hosts are network namespaces, which only root can create: run these tests as root")
 	}
 	space, err := newNamespace()
 	if err != nil {

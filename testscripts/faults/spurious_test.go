@@ -12,14 +12,14 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// BenchmarkCalm counts spurious failovers in a cluster without faults. It runs for RAM_BENCH_CALM (default 1m) when
-// idle and as long under pgbench, which saturates all cores, for each timeout in RAM_BENCH_DETECT (default 1s). Target:
-// none.
-func BenchmarkCalm(b *testing.B) {
-	lasting := time.Minute
-	if text := os.Getenv("RAM_BENCH_CALM"); text != "" {
+// BenchmarkSpuriousFailovers counts spurious failovers in a cluster without faults. It runs for RAM_BENCH_DURATION
+// (default 1m) when idle and as long under pgbench, which saturates all cores, for each timeout in RAM_BENCH_DETECT
+// (default 1s). Target: none.
+func BenchmarkSpuriousFailovers(b *testing.B) {
+	duration := time.Minute
+	if text := os.Getenv("RAM_BENCH_DURATION"); text != "" {
 		var err error
-		if lasting, err = time.ParseDuration(text); err != nil {
+		if duration, err = time.ParseDuration(text); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -32,38 +32,38 @@ func BenchmarkCalm(b *testing.B) {
 			name  string
 			under func(*Cluster, func())
 		}{
-			{"at rest", func(_ *Cluster, do func()) { do() }},
+			{"idle", func(_ *Cluster, do func()) { do() }},
 			{"pgbench", (*Cluster).underPgbench},
 		} {
 			b.Run("detect "+detect+"/"+load.name, func(b *testing.B) {
 				c := New(b, threeNodes, detectAfter(b, detect))
 				c.Form()
 				for b.Loop() {
-					load.under(c, func() { c.stayCalm(b, lasting) })
+					load.under(c, func() { c.observe(b, duration) })
 				}
 			})
 		}
 	}
 }
 
-// stayCalm observes the cluster, and reports the number of failovers and Raft leader changes, and the longest wait of
+// observe observes the cluster, and reports the number of failovers and Raft leader changes, and the longest wait of
 // an occasional writer.
-func (c *Cluster) stayCalm(b *testing.B, lasting time.Duration) {
+func (c *Cluster) observe(b *testing.B, duration time.Duration) {
 	before := c.AwaitConverged()
 	w := c.StartWriter(Pace{Every: 50 * time.Millisecond, Timeout: 10 * time.Second})
 	c.AwaitAcknowledged(w, 1)
-	leader, led := before.Raft.Leader, 0
-	for end := time.Now().Add(lasting); time.Now().Before(end); time.Sleep(time.Second) {
+	leader, leaderChanges := before.Raft.Leader, 0
+	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(time.Second) {
 		if s, ok := c.Status(); ok && s.Raft.Leader != "" && s.Raft.Leader != leader {
 			leader = s.Raft.Leader
-			led++
+			leaderChanges++
 		}
 	}
 	l := w.Stop()
 	after := c.AwaitConverged()
 	c.CheckLedger(after.Primary, l)
 	b.ReportMetric(float64(after.Term-before.Term), "failovers")
-	b.ReportMetric(float64(led), "leader-changes")
+	b.ReportMetric(float64(leaderChanges), "leader-changes")
 	b.ReportMetric(float64(l.LongestOutage().Length())/1e6, "longest-wait-ms")
 }
 
