@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -81,12 +80,7 @@ archive_command = 'cp %%p %s/%%f'
 	c.Part("the old primary is rewound after a failover", func(t *testing.T) {
 		awaitArchived(c, "a") // WAL that is unarchived when a primary is lost stays missing
 		c.KillTree("a")
-		primary = c.Await("another node is the primary", func(s status.Status) error {
-			if s.Primary == "" || s.Primary == "a" {
-				return fmt.Errorf("the primary is %q", s.Primary)
-			}
-			return nil
-		}).Primary
+		primary = c.AwaitNewPrimary("a")
 		c.Start("a")
 		c.CheckHealthy()
 		checkCustomizations(t) // a new clone would have its WAL in another location

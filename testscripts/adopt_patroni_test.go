@@ -86,12 +86,7 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		writer.conninfo = direct // the proxy takes 9 s to switch to another primary
 		writer.start(t, "SELECT")
 		c.KillTree("a")
-		c.Await("another node is the primary", func(s status.Status) error {
-			if s.Primary == "" || s.Primary == "a" {
-				return fmt.Errorf("the primary is %q", s.Primary)
-			}
-			return nil
-		})
+		c.AwaitNewPrimary("a")
 		c.Start("a")
 		c.CheckHealthy()
 		writer.end()

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -58,12 +57,7 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 	}
 	c.Part("ram fails over", func(t *testing.T) {
 		c.KillTree("a") // without concurrent writes, because replication is still asynchronous
-		c.Await("the other node is the primary", func(s status.Status) error {
-			if s.Primary != "b" {
-				return fmt.Errorf("the primary is %q", s.Primary)
-			}
-			return nil
-		})
+		c.AwaitPrimary("b")
 		c.Start("a")
 		c.CheckHealthy()
 		writer.start(t, "SELECT")

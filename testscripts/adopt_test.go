@@ -16,7 +16,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -270,12 +269,7 @@ func TestExistingClusterIsAdopted(t *testing.T) {
 	}
 	c.Part("a failover works", func(t *testing.T) {
 		c.KillTree("a")
-		c.Await("another node is the primary", func(s status.Status) error {
-			if s.Primary == "" || s.Primary == "a" {
-				return fmt.Errorf("the primary is %q", s.Primary)
-			}
-			return nil
-		})
+		c.AwaitNewPrimary("a")
 		c.Start("a")
 		c.CheckHealthy()
 		writer.checkLedger(t, c, "a", "b", "c")

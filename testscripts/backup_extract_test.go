@@ -66,7 +66,7 @@ func blockedExtraction(c *cluster.Cluster, statement string, flags ...string) (j
 func TestExtraction(t *testing.T) {
 	t.Parallel()
 	_, repository := emptyRepository(t)
-	c := applied(t, backedUp(threeNodes, repositoryAt(repository)))
+	c := newHealthyCluster(t, backedUp(threeNodes, repositoryAt(repository)))
 	primary := primaryOf(c)
 	fill(c, primary, 10)
 	c.Exec(primary, "CREATE DATABASE spare")

@@ -17,7 +17,7 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 	receiver := newReceiver(t)
 	s := backedUp(threeNodes, repositoryAt(url))
 	s.Cluster += receiver.block()
-	c := applied(t, withFailover(s))
+	c := newHealthyCluster(t, withFailover(s))
 	fill(c, primaryOf(c), 1)
 	first := backUp(c)
 	c.Part("a standby fetches the WAL that it needs for consistency from the archive", func(t *testing.T) {

@@ -97,7 +97,7 @@ func TestBackupsSurviveKills(t *testing.T) {
 	spec := backedUp(threeNodes, repositoryAt(url))
 	// Make a backup take more than two seconds, so that the fault interrupts it.
 	spec.Cluster = strings.Replace(spec.Cluster, "schedule =", "max_rate = \"16MB\"\nschedule =", 1)
-	c := applied(t, withFailover(spec))
+	c := newHealthyCluster(t, withFailover(spec))
 	fill(c, primaryOf(c), 6)
 	first := backUp(c, "--name", "first")
 

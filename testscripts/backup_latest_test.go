@@ -9,7 +9,7 @@ import (
 func TestRestoreReachesTheLastWrite(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
-	c := applied(t, backedUp(threeNodes, repositoryAt(url)))
+	c := newHealthyCluster(t, backedUp(threeNodes, repositoryAt(url)))
 	fill(c, primaryOf(c), 2)
 	backUpOverREST(t, c, "before-migration", others(threeNodes.Nodes, primaryOf(c))[0])
 	c.Part("requests for an unknown node are rejected", func(t *testing.T) { noSuchNode(t, c) })

@@ -104,7 +104,7 @@ func newBackupHistory(t *testing.T, major int) *backupHistory {
 	_, h.url = emptyRepository(t)
 	s := alone
 	s.Version, s.BinDir, s.Parameters = major, h.binDir, "autovacuum = \"off\"\n"
-	h.c = applied(t, backedUp(s, repositoryAt(h.url)))
+	h.c = newHealthyCluster(t, backedUp(s, repositoryAt(h.url)))
 	fill(h.c, "a", 1)
 	newTablespace(t, h.c, "a") // while there is no standby that would create it at the same path
 	h.exec("CREATE SCHEMA data", digestFunction)
@@ -261,12 +261,7 @@ func (h *backupHistory) failOver() {
 		return nil
 	})
 	c.CtlOK("failover", "--to", next, "--auto-approve", "--detach")
-	c.Await("node "+next+" is the primary", func(s status.Status) error {
-		if s.Primary != next {
-			return fmt.Errorf("the primary is %q", s.Primary)
-		}
-		return nil
-	})
+	c.AwaitPrimary(next)
 	c.Start(lost)
 	c.CheckHealthy()
 }

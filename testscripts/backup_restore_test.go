@@ -48,7 +48,7 @@ func TestBackupAndRestore(t *testing.T) {
 
 func backUpAndRestore(t *testing.T, dir, url string) (h history) {
 	t.Helper()
-	c := applied(t, withFailover(backedUp(threeNodes, repositoryAt(url))))
+	c := newHealthyCluster(t, withFailover(backedUp(threeNodes, repositoryAt(url))))
 	primary := primaryOf(c)
 	fill(c, primary, 4)
 

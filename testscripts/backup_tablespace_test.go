@@ -4,7 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -16,17 +15,10 @@ import (
 func newTablespace(t *testing.T, c *cluster.Cluster, node string) (location string) {
 	t.Helper()
 	location = filepath.Join(c.Dir(node), "fast disk")
-	info, err := os.Stat(c.DataDir(node))
-	if err != nil {
-		t.Fatal(err)
-	}
 	if err := os.Mkdir(location, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	owner := info.Sys().(*syscall.Stat_t)
-	if err := os.Chown(location, int(owner.Uid), int(owner.Gid)); err != nil {
-		t.Fatal(err)
-	}
+	c.ChownToOwner(node, location)
 	c.Exec(node, "CREATE TABLESPACE fast LOCATION '"+location+"'")
 	c.Exec(node, "ALTER TABLE accounts SET TABLESPACE fast")
 	return location
@@ -43,7 +35,7 @@ func TestTablespacesAreBackedUpAndCloned(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	one := cluster.Spec{Nodes: []string{"a"}, Cluster: "replication {\n  mode = \"async\"\n}\n"}
-	c := applied(t, withFailover(backedUp(one, repositoryAt(url))))
+	c := newHealthyCluster(t, withFailover(backedUp(one, repositoryAt(url))))
 	fill(c, "a", 2)
 	location := newTablespace(t, c, "a")
 

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ramhq/ram/pg/pgtest"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
@@ -32,12 +31,6 @@ func checkRecoverable(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
-// versioned returns a spec for a major version of PostgreSQL.
-func versioned(t *testing.T, s cluster.Spec, major int) cluster.Spec {
-	s.Version, s.BinDir = major, pgtest.BinDirOf(t, major)
-	return s
-}
-
 // pastState is the contents of a cluster at a time.
 type pastState struct {
 	major    int
@@ -53,7 +46,7 @@ func TestBackupsAcrossAMajorUpgrade(t *testing.T) {
 	for _, past := range states {
 		t.Run(fmt.Sprint("a new cluster is restored to a time on PostgreSQL ", past.major), func(t *testing.T) {
 			_, own := emptyRepository(t)
-			checkContents(t, newEmptyCluster(t, versioned(t, restoredFrom(own, url, past.at), past.major)), past.contents)
+			checkContents(t, newEmptyCluster(t, onMajor(t, restoredFrom(own, url, past.at), past.major)), past.contents)
 		})
 	}
 }
@@ -62,13 +55,13 @@ func TestBackupsAcrossAMajorUpgrade(t *testing.T) {
 func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
 	const from, to = 17, 18
 	spec := backedUp(threeNodes, repositoryAt(url))
-	c := applied(t, versioned(t, spec, from))
+	c := newHealthyCluster(t, onMajor(t, spec, from))
 	c.CtlOK("switchover", "--to", "b", "--auto-approve") // a history file that the new system must not fetch
 	c.AwaitConverged()
 	old := backUp(c)
 	oldContents, oldTime := betweenMarks(t, c)
 	archiveWAL(c)
-	c.Apply(versioned(t, spec, to).String())
+	c.Apply(onMajor(t, spec, to).String())
 	upgraded := backupAfterUpgrade(c, 1)
 
 	c.Part("the new system has its own backups and WAL", func(t *testing.T) {
@@ -99,7 +92,7 @@ func upgradeAndRollBack(t *testing.T, dir, url string) []pastState {
 
 	c.Part("a rollback continues in the old system", func(t *testing.T) {
 		c.CtlOK("upgrade", "rollback", "--auto-approve")
-		c.Apply(versioned(t, spec, from).String())
+		c.Apply(onMajor(t, spec, from).String())
 		again := backupAfterUpgrade(c, 2)
 		checkRecoverable(t, c)
 		if b := backupOf(c, old); b.Range == nil || b.Range.Gap != "" || b.Range.Timeline != backupOf(c, again).Timeline ||

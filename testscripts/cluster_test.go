@@ -42,8 +42,9 @@ func withDefaults(s cluster.Spec) cluster.Spec {
 	return withFailover(s)
 }
 
-// applied returns a healthy cluster with the given spec.
-func applied(t *testing.T, s cluster.Spec) *cluster.Cluster {
+// newHealthyCluster starts a cluster, applies the spec, and checks that the cluster is healthy. Its primary is the
+// first node.
+func newHealthyCluster(t *testing.T, s cluster.Spec) *cluster.Cluster {
 	t.Helper()
 	c := cluster.New(t, s.String())
 	c.Start(s.Nodes...)
@@ -129,7 +130,7 @@ func TestClusterForms(t *testing.T) {
 // Other tests cover clusters of one to four nodes.
 func TestClusterOfSixNodes(t *testing.T) {
 	t.Parallel()
-	c := applied(t, cluster.Spec{Nodes: []string{"a", "b", "c", "d", "w", "e"}, Witnesses: []string{"w"}})
+	c := newHealthyCluster(t, cluster.Spec{Nodes: []string{"a", "b", "c", "d", "w", "e"}, Witnesses: []string{"w"}})
 	s := c.AwaitConverged()
 	if diff := cmp.Diff([]string{"a", "b", "c", "d", "w"}, s.Raft.Voters); diff != "" {
 		t.Errorf("voters (-want +got):\n%s", diff)
@@ -174,13 +175,18 @@ func (s session) checkClosed() {
 }
 
 // nodeState returns a condition that holds if a node is in the given state.
-func nodeState(node string, want status.NodeState) cluster.Condition {
-	return func(s status.Status) error { return stateIs(s, node, want) }
+func nodeState(name string, want status.NodeState) cluster.Condition {
+	return func(s status.Status) error {
+		if n := node(s, name); n.State != want {
+			return fmt.Errorf("node %s is not %s: %+v", name, want, n)
+		}
+		return nil
+	}
 }
 
 func TestClusterOutlivesItsDaemons(t *testing.T) {
 	t.Parallel()
-	c := applied(t, withFailover(threeNodes))
+	c := newHealthyCluster(t, withFailover(threeNodes))
 	const started = "SELECT pg_postmaster_start_time()::text"
 
 	for how, end := range map[string]func(...string){"is stopped": c.Stop, "is killed": c.Kill9} {

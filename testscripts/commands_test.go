@@ -22,22 +22,12 @@ import (
 func TestCommandsOnARunningCluster(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc}
-	with := func(parameters string) string {
-		s := base
-		s.Parameters = parameters
-		return s.String()
-	}
-	c := settled(t, withFailover(base))
-	specFile := func(t *testing.T, name, spec string) string {
-		t.Helper()
-		path := filepath.Join(t.TempDir(), name)
-		writeFile(t, path, c.Text(spec))
-		return path
-	}
+	with := base.WithParameters
+	c := newHealthyCluster(t, withFailover(base))
 
 	c.Part("a saved plan is applied as shown", func(t *testing.T) {
 		saved := filepath.Join(t.TempDir(), "next.plan")
-		shownPlan := c.CtlOK("plan", specFile(t, "next.hcl", with(`work_mem = "5MB"`)), "--out", saved)
+		shownPlan := c.CtlOK("plan", writeTempSpec(t, c, with(`work_mem = "5MB"`)), "--out", saved)
 		checkAltered(t, c, saved)
 		applied := c.CtlOK("apply", saved, "--auto-approve")
 		if !strings.Contains(applied, strings.TrimSpace(shownPlan)) {
@@ -49,19 +39,17 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 	})
 	c.Part("a saved plan is rejected after another revision", func(t *testing.T) {
 		saved := filepath.Join(t.TempDir(), "next.plan")
-		c.CtlOK("plan", specFile(t, "next.hcl", with(`work_mem = "6MB"`)), "--out", saved)
+		c.CtlOK("plan", writeTempSpec(t, c, with(`work_mem = "6MB"`)), "--out", saved)
 		c.Apply(with(`work_mem = "7MB"`))
 		checkStale(t, c, saved)
 		checkShown(t, c, "work_mem", everywhere("7MB"))
 	})
 	c.Part("a saved plan is rejected after a node has changed", func(t *testing.T) {
 		saved := filepath.Join(t.TempDir(), "next.plan")
-		c.CtlOK("plan", specFile(t, "next.hcl", with(`work_mem = "6MB"`)), "--out", saved)
+		c.CtlOK("plan", writeTempSpec(t, c, with(`work_mem = "6MB"`)), "--out", saved)
 		c.CtlOK("pause")
 		c.PgCtl("b", "stop", "-m", "fast")
-		c.Await("node b is reported as stopped", func(s status.Status) error {
-			return stateIs(s, "b", status.NodeStopped)
-		})
+		c.Await("node b is reported as stopped", nodeState("b", status.NodeStopped))
 		checkStale(t, c, saved)
 		c.CtlOK("resume")
 		c.CheckHealthy()
@@ -98,7 +86,7 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 	})
 	c.Part("status --watch", statusIsWatched(c))
 	c.Part("plans list the state that a switchover or a restart loses", func(t *testing.T) {
-		checkLostState(t, c, specFile(t, "next.hcl", with(`max_connections = 120`)))
+		checkLostState(t, c, writeTempSpec(t, c, with(`max_connections = 120`)))
 	})
 	c.Part("restart of one node restarts no other", func(t *testing.T) {
 		before := c.StartedAt(abc...)
@@ -231,25 +219,6 @@ func checkStale(t *testing.T, c *cluster.Cluster, saved string) {
 	if after, _ := c.Status(); after.Revision != before.Revision {
 		t.Errorf("revision %d became %d", before.Revision, after.Revision)
 	}
-}
-
-func stateIs(s status.Status, node string, want status.NodeState) error {
-	for _, n := range s.Nodes {
-		if n.Name == node && n.State == want {
-			return nil
-		}
-	}
-	return &notYet{s.Nodes, want}
-}
-
-type notYet struct {
-	nodes []status.NodeStatus
-	want  status.NodeState
-}
-
-func (e *notYet) Error() string {
-	b, _ := json.Marshal(e.nodes)
-	return "no node is " + string(e.want) + " that should be: " + string(b)
 }
 
 // checkReinit re-clones a node whose server initially fails to start.

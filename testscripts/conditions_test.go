@@ -17,7 +17,7 @@ import (
 // TestConditions breaks a server in ways that leave it running. pg_resetwal would break standbys, so there are none.
 func TestConditions(t *testing.T) {
 	t.Parallel()
-	c := applied(t, cluster.Spec{
+	c := newHealthyCluster(t, cluster.Spec{
 		Cluster:    "drift { report = [\"postgres.parameters.jit\"] }\n",
 		Nodes:      []string{"a"},
 		Parameters: "jit = false\nwork_mem = \"8MB\"\nwal_level = \"logical\"\nautovacuum_naptime = \"2s\"\nlogging_collector = true\n",

@@ -66,7 +66,7 @@ func TestNoInitdbWhereAnExistingServerWas(t *testing.T) {
 
 func TestPreseededStandbyIsUsed(t *testing.T) {
 	t.Parallel()
-	c := applied(t, threeNodes)
+	c := newHealthyCluster(t, threeNodes)
 	c.Write()
 	c.CloneManually("a", "d")
 	c.Mark("d")

@@ -18,7 +18,7 @@ func TestRaftUsesChangedDetectTimeout(t *testing.T) {
 	s := threeNodes
 	notifyBlock := "notify \"page\" {\n  command = [\"" + daemonizingCommand(t) + "\"]\n  events  = [\"all\"]\n}\n"
 	s.Cluster = notifyBlock
-	c := applied(t, withDefaults(s))
+	c := newHealthyCluster(t, withDefaults(s))
 	primary, seq := primaryOf(c), c.LastEvent()
 	var checks []*healthChecks
 	for _, node := range s.Nodes {

@@ -16,7 +16,7 @@ import (
 // of the standby's WAL matches the primary's.
 func TestDivergedStandbyDoesNotConfirmCommits(t *testing.T) {
 	t.Parallel()
-	c := applied(t, cluster.Spec{
+	c := newHealthyCluster(t, cluster.Spec{
 		AutoFailover: true,
 		Nodes:        []string{"a", "b", "c", "v", "w"}, Witnesses: []string{"v", "w"},
 		Parameters: "      wal_receiver_status_interval = \"1s\"\n",

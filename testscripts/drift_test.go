@@ -97,7 +97,7 @@ func edit(node, file, text string) func(*testing.T, *cluster.Cluster) {
 
 func TestConfigurationDrift(t *testing.T) {
 	t.Parallel()
-	c := settled(t, cluster.Spec{Nodes: abc})
+	c := newHealthyCluster(t, cluster.Spec{Nodes: abc})
 	for _, d := range []drift{
 		{
 			name: "ALTER SYSTEM on the primary", do: alterSystem("a"),
@@ -204,7 +204,7 @@ func TestConfigurationDrift(t *testing.T) {
 
 func TestServerDrift(t *testing.T) {
 	t.Parallel()
-	c := settled(t, withFailover(cluster.Spec{Nodes: abc}))
+	c := newHealthyCluster(t, withFailover(cluster.Spec{Nodes: abc}))
 	var postmaster int // before the part
 	guarded := func(node string) func(*testing.T, *cluster.Cluster) {
 		return func(t *testing.T, c *cluster.Cluster) {
@@ -353,14 +353,7 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 	if manual == 0 {
 		t.Fatal("the manually started server is not running")
 	}
-	c.Await("status shows a manually started server", func(s status.Status) error {
-		for _, n := range s.Nodes {
-			if n.Name == node && n.State == status.NodeRunning {
-				return nil
-			}
-		}
-		return fmt.Errorf("node %s is not running: %+v", node, s.Nodes)
-	})
+	c.Await("status shows a manually started server", nodeState(node, status.NodeRunning))
 	c.CtlOK("resume")
 	c.Until("the manually started server is replaced", cluster.Timeout, func() bool {
 		pid := c.Postmaster(node)

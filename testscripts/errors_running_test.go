@@ -14,11 +14,7 @@ import (
 // checkErrorMessages makes impossible requests to a healthy cluster, and leaves it healthy.
 func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	t.Helper()
-	with := func(parameters string) string {
-		s := base
-		s.Parameters = parameters
-		return s.String()
-	}
+	with := base.WithParameters
 	c.Part("a spec of another cluster", func(t *testing.T) {
 		other := strings.Replace(base.String(), `cluster "`+cluster.Name+`"`, `cluster "other"`, 1)
 		r := c.TryApply(other)
@@ -31,7 +27,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		c.CtlOK("pause", "--reason", "moving the rack")
 		for _, args := range [][]string{{"apply", "--auto-approve"}, {"restart", "b", "--auto-approve"}} {
 			if args[0] == "apply" {
-				args = append(args, specOf(t, c, with(`work_mem = "9MB"`)))
+				args = append(args, writeTempSpec(t, c, with(`work_mem = "9MB"`)))
 			}
 			if r := c.Ctl(args...); r.Code != 1 || !strings.Contains(r.Stderr, "paused") || !strings.Contains(r.Stderr, "ramctrl resume") {
 				t.Errorf("%q: %s", args, r)
@@ -51,7 +47,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		if r := c.Ctl("status"); !strings.Contains(r.Stdout, "no majority") {
 			t.Errorf("status: %s", r)
 		}
-		if r := c.Ctl("apply", specOf(t, c, with(`work_mem = "9MB"`)), "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "leader") {
+		if r := c.Ctl("apply", writeTempSpec(t, c, with(`work_mem = "9MB"`)), "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "leader") {
 			t.Errorf("apply: %s", r)
 		}
 		c.CtlOK("history")
@@ -83,7 +79,7 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 	})
 }
 
-func specOf(t *testing.T, c *cluster.Cluster, spec string) string {
+func writeTempSpec(t *testing.T, c *cluster.Cluster, spec string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "cluster.hcl")
 	writeFile(t, path, c.Text(spec))

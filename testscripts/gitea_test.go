@@ -45,7 +45,7 @@ func TestGitea(t *testing.T) {
 		g.startFromGit(server.sshURL, server.sshFlags()...)
 		g.wait(first)
 		g.awaitCommitStatus(first, "success")
-		mustContain(t, g.CtlOK("notify", "test"), "200")
+		checkContains(t, g.CtlOK("notify", "test"), "200")
 	})
 	g.Part("a push is applied after the webhook", g.webhook)
 	g.Part("an invalid commit gets a failure status", g.invalid)
@@ -91,7 +91,7 @@ func (g giteaScenario) webhook(t *testing.T) {
 func (g giteaScenario) invalid(t *testing.T) {
 	g.blocks = "nonsense {}\n"
 	bad := g.push("add an unknown block")
-	mustContain(t, g.awaitCommitStatus(bad, "failure"), gitSpecDir+"/cluster.hcl")
+	checkContains(t, g.awaitCommitStatus(bad, "failure"), gitSpecDir+"/cluster.hcl")
 	g.blocks = "slot \"cdc\" {}\n"
 	good := g.push("add a slot instead")
 	g.wait(good)
@@ -112,11 +112,11 @@ func (g giteaScenario) pullRequest(t *testing.T) {
 	g.repo.Git("pull", "--quiet", "--ff-only", "origin", "main")
 	merge := g.repo.Git("rev-parse", "HEAD")
 	g.awaitSource(gitsync.AwaitingApproval, "destroys replication slot cdc")
-	mustContain(t, g.awaitCommitStatus(merge, "pending"), "approv")
+	checkContains(t, g.awaitCommitStatus(merge, "pending"), "approv")
 	g.CtlOK("source", "approve", merge, "--auto-approve")
 	g.wait(merge)
 	g.awaitCommitStatus(merge, "success")
-	mustContain(t, g.CtlOK("history"), "Drop the slot")
+	checkContains(t, g.CtlOK("history"), "Drop the slot")
 }
 
 func (g giteaScenario) https(t *testing.T) {

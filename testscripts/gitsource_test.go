@@ -93,15 +93,6 @@ func (g *gitCluster) syncTo(want gitsync.State, reason string) {
 	}
 }
 
-func mustContain(t *testing.T, text string, parts ...string) {
-	t.Helper()
-	for _, part := range parts {
-		if !strings.Contains(text, part) {
-			t.Errorf("%q is missing from:\n%s", part, text)
-		}
-	}
-}
-
 // fakeForge serves a repository over HTTPS, and receives commit statuses over HTTP.
 type fakeForge struct {
 	git, api       *httptest.Server
@@ -253,14 +244,14 @@ func (g gitScenario) webhook(t *testing.T) {
 	g.wait(commit) // an ancestor of the head
 	checkShown(t, g.Cluster, "work_mem", everywhere("6MB"))
 	g.awaitCommitStatus(head, "success")
-	mustContain(t, g.CtlOK("notify", "test"), "200")
+	checkContains(t, g.CtlOK("notify", "test"), "200")
 
 	for _, command := range [][]string{{"status"}, {"source", "status"}, {"history"}, {"events"}, {"audit", "-o", "json"}} {
-		mustContain(t, g.CtlOK(command...), head[:10], "Ann Author", "document")
+		checkContains(t, g.CtlOK(command...), head[:10], "Ann Author", "document")
 	}
-	mustContain(t, g.CtlOK("history", "--diff", "1", "2"), `work_mem = "5MB" -> "6MB"`, "~ "+gitSpecDir+"/app.hba", "10.2.0.0/16")
+	checkContains(t, g.CtlOK("history", "--diff", "1", "2"), `work_mem = "5MB" -> "6MB"`, "~ "+gitSpecDir+"/app.hba", "10.2.0.0/16")
 	_, metrics := g.request(t, http.MethodGet, "http://"+g.Host(leader)+":9090/metrics", "")
-	mustContain(t, metrics, `commit="`+head+`"`, `state="synced"} 1`)
+	checkContains(t, metrics, `commit="`+head+`"`, `state="synced"} 1`)
 }
 
 func (g gitScenario) approval(t *testing.T) {
@@ -277,8 +268,8 @@ func (g gitScenario) approval(t *testing.T) {
 	if err := g.Get("a", "/overview", &overview); err != nil {
 		t.Fatal(err)
 	}
-	mustContain(t, overview.Source, "awaiting_approval", "slot cdc")
-	mustContain(t, overview.History, "add a slot")
+	checkContains(t, overview.Source, "awaiting_approval", "slot cdc")
+	checkContains(t, overview.History, "add a slot")
 
 	g.blocks = ""
 	second := g.commit("keep the protection")
@@ -312,11 +303,11 @@ func (g gitScenario) override(t *testing.T) {
 		}
 		g.awaitSource(gitsync.OutOfSync, "overridden by admin")
 	}
-	mustContain(t, g.CtlOK("plan", filepath.Join(g.repo.Dir, gitSpecDir)), "No changes")
+	checkContains(t, g.CtlOK("plan", filepath.Join(g.repo.Dir, gitSpecDir)), "No changes")
 	apply("20MB")
 	g.repo.Commit("a change for another cluster")
 	g.syncTo(gitsync.OutOfSync, "overridden by admin")
-	mustContain(t, g.CtlOK("source", "status"), "Not applied from commit", `"20MB" -> "7MB"`)
+	checkContains(t, g.CtlOK("source", "status"), "Not applied from commit", `"20MB" -> "7MB"`)
 	g.CtlOK("source", "resume", "--auto-approve")
 	g.awaitSource(gitsync.Synced, "")
 	checkShown(t, g.Cluster, "work_mem", everywhere("7MB"))
@@ -429,7 +420,7 @@ func (g gitScenario) signatures(t *testing.T) {
 	g.syncTo(gitsync.Failed, "the commit is not signed")
 	g.sync(g.commit("stop requiring signatures", "--amend", ann))
 	for _, command := range [][]string{{"status"}, {"history"}, {"events"}} {
-		mustContain(t, strings.ReplaceAll(g.CtlOK(command...), "<ann@example.org>", ""), "ann@example.org")
+		checkContains(t, strings.ReplaceAll(g.CtlOK(command...), "<ann@example.org>", ""), "ann@example.org")
 	}
 }
 
@@ -501,12 +492,7 @@ func (g gitScenario) suspended(t *testing.T) {
 		return !strings.Contains(g.ReadData(before.Primary, "postgresql.auto.conf"), "99MB")
 	})
 	g.KillTree(before.Primary)
-	g.Await("another node is the primary", func(s status.Status) error {
-		if s.Primary == "" || s.Primary == before.Primary {
-			return fmt.Errorf("the primary is %q", s.Primary)
-		}
-		return nil
-	})
+	g.AwaitNewPrimary(before.Primary)
 	g.Start(before.Primary)
 	g.CheckHealthy()
 	checkShown(t, g.Cluster, "work_mem", everywhere("9MB"))
@@ -522,7 +508,7 @@ func (g gitScenario) detach(t *testing.T) {
 	g.hang()
 	s := g.spec
 	s.Postgres, s.Parameters = "hba = [\"host app app 10.2.0.0/16 scram-sha-256\"]\n", "max_connections = 120"
-	mustContain(t, g.Apply(s.String()).Stderr, "stops following")
+	checkContains(t, g.Apply(s.String()).Stderr, "stops following")
 	g.CtlFails([]string{"follows no Git source"}, "source", "status")
 
 	g.forge.hangs.Store(false)

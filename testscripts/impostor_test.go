@@ -102,7 +102,6 @@ func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string)
 	cmd := exec.CommandContext(t.Context(), program)
 	cmd.Dir, cmd.Env = "/", cluster.Environment(impostorVariable+"="+string(config))
 	if os.Geteuid() == 0 {
-		const nobody = 65534
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	}
 	cmd.Stderr = os.Stderr

@@ -210,7 +210,7 @@ func awaitNoTemporaryDirs(t *testing.T, c *cluster.Cluster, nodes []string) {
 
 func TestKillAfterTheLogWasCompacted(t *testing.T) {
 	t.Parallel()
-	c := applied(t, withFailover(threeNodes))
+	c := newHealthyCluster(t, withFailover(threeNodes))
 	floodLog(t, c, 9000)
 	snapshots := func(name string) []string {
 		found, _ := filepath.Glob(filepath.Join(c.StateDir(name), "raft", "snapshots", "*", "state.bin"))

@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"maps"
 	"path"
 	"path/filepath"
 	"slices"
@@ -49,10 +50,7 @@ var connecting = map[string][]string{
 }
 
 func TestLayeringOnlyTransportOpensConnections(t *testing.T) {
-	unused := make(map[string]string)
-	for name, reason := range ownConnections {
-		unused[name] = reason
-	}
+	unused := maps.Clone(ownConnections)
 	for _, p := range listPackages(t) {
 		if p.name() == transportPackage || isTestOnly(p.name()) {
 			continue

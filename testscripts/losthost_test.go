@@ -19,7 +19,7 @@ func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
 	t.Parallel()
 	nodes := []string{"a", "b", "c", "d"}
 	s := cluster.Spec{Nodes: nodes}
-	c := settled(t, withFailover(s))
+	c := newHealthyCluster(t, withFailover(s))
 	before := c.StartedAt("a", "c", "d")
 	seq := c.LastEvent()
 	s.Parameters = "max_files_per_process = 900"
@@ -58,7 +58,7 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 			return strings.Contains(reported.String(), what)
 		}
 	}
-	c := settled(t, cluster.Spec{
+	c := newHealthyCluster(t, cluster.Spec{
 		AutoFailover: true,
 		Nodes:        []string{"a", "b", "w"}, Witnesses: []string{"w"}, Cluster: "notify \"page\" {\n  url = \"" + receiver.URL + "\"\n}\n",
 	})

@@ -81,7 +81,7 @@ func TestMainPathCluster(t *testing.T) {
 func TestMainPathBackup(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
-	c := applied(t, backedUp(threeNodes, repositoryAt(url)))
+	c := newHealthyCluster(t, backedUp(threeNodes, repositoryAt(url)))
 	fill(c, primaryOf(c), 1)
 
 	c.Part("backup and verify", func(t *testing.T) {
@@ -120,6 +120,6 @@ func TestMainPathGitSource(t *testing.T) {
 		if s := g.awaitSource(gitsync.Synced, ""); s.Source.Commit != commit || s.Source.Head != commit || s.Revision != 2 {
 			t.Errorf("revision %d has the source %+v", s.Revision, s.Source)
 		}
-		mustContain(t, g.CtlOK("history"), commit[:10], gittest.Author, "raise work_mem")
+		checkContains(t, g.CtlOK("history"), commit[:10], gittest.Author, "raise work_mem")
 	})
 }

@@ -36,7 +36,7 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 	t.Parallel()
 	cluster.NeedPrograms(t, "pgbouncer")
 	old, next := onMajor(t, pooled, 17), onMajor(t, pooled, 18)
-	c := applied(t, old)
+	c := newHealthyCluster(t, old)
 	createShop(t, c)
 	c.Exec("a", "CREATE TABLE notes AS SELECT 'before' AS note")
 

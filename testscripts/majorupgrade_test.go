@@ -44,7 +44,7 @@ type upgradeLoad struct {
 }
 
 func newUpgradeLoad(t *testing.T, s cluster.Spec) upgradeLoad {
-	c := applied(t, s)
+	c := newHealthyCluster(t, s)
 	primary := primaryOf(c)
 	fill(c, primary, 2)
 	c.Exec(primary, "CREATE ROLE app LOGIN")
@@ -231,7 +231,7 @@ func TestMajorUpgradeOfOneNodeDoesNotWaitForAHungArchiver(t *testing.T) {
 	// The command runs in the data directory, which the upgrade replaces.
 	on15.Parameters = "archive_mode = \"on\"\narchive_command = \"while test -e hang; do sleep 1; done\"\n"
 	on18 := onMajor(t, on15, 18)
-	c := applied(t, on15)
+	c := newHealthyCluster(t, on15)
 	space := filepath.Join(c.Dir("a"), "space")
 	user, err := sysuser.LookUp("")
 	if err == nil {

@@ -26,7 +26,7 @@ func TestMinorUpgrade(t *testing.T) {
 	installed := pgtest.CopyInstallation(t)
 	s := pooled
 	s.BinDir = installed.BinDir
-	c := applied(t, withFailover(s))
+	c := newHealthyCluster(t, withFailover(s))
 	createShop(t, c)
 	runs := func(version string) cluster.Condition {
 		return func(s status.Status) error {

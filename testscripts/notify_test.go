@@ -73,15 +73,7 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 	if err := failedWith(c.Ctl("notify", "test", "tester"), "returned HTTP 503 Service Unavailable"); err != nil {
 		t.Error(err)
 	}
-	leader := c.Leader()
-	c.Kill9(leader)
-	c.Await("another node leads", func(s status.Status) error {
-		if s.Raft.Leader == "" || s.Raft.Leader == leader {
-			return fmt.Errorf("the leader is %q", s.Raft.Leader)
-		}
-		return nil
-	})
-	c.Start(leader)
+	c.ReplaceLeader(c.Leader())
 	r.mu.Lock()
 	r.up = true
 	r.mu.Unlock()

@@ -65,16 +65,6 @@ func withMissingExtension(text string) (rejected, position string) {
 	return rejected, fmt.Sprintf("cluster.hcl:%d:", strings.Count(before, "\n")+2)
 }
 
-// inDatabase runs statements in a database of a node.
-func inDatabase(t *testing.T, c *cluster.Cluster, node, database, sql string) {
-	t.Helper()
-	conn := c.ConnectTo(node, database)
-	defer conn.Close(t.Context())
-	if _, err := conn.Exec(t.Context(), sql); err != nil {
-		t.Fatalf("%s: %v", sql, err)
-	}
-}
-
 // importsObjects adds the output of ramctrl import --objects to a spec without objects, and requires a plan without SQL.
 func importsObjects(t *testing.T, c *cluster.Cluster, s cluster.Spec, blocks ...string) {
 	role, err := c.Credentials()
@@ -83,7 +73,7 @@ func importsObjects(t *testing.T, c *cluster.Cluster, s cluster.Spec, blocks ...
 	}
 	imported := c.CtlOK("import", "--objects",
 		fmt.Sprintf("host=%s dbname=postgres user=%s password=%s", c.Host(primaryOf(c)), role.User, role.Password))
-	mustContain(t, imported, blocks...)
+	checkContains(t, imported, blocks...)
 	s.Cluster += imported
 	plan := c.Plan(s.String())
 	if len(plan.Blocked) > 0 || slices.ContainsFunc(plan.Steps, func(s reconcile.Step) bool { return len(s.SQL) > 0 }) {
@@ -96,7 +86,7 @@ func importsObjects(t *testing.T, c *cluster.Cluster, s cluster.Spec, blocks ...
 // failoverDuringSQL kills the primary after it has created a role, while a lock blocks the GRANT to that role.
 func failoverDuringSQL(t *testing.T, c *cluster.Cluster, next cluster.Spec) {
 	old := primaryOf(c)
-	inDatabase(t, c, old, "orders", "SET ROLE app; CREATE TABLE sales.invoices ()")
+	execIn(t, c, old, "orders", "SET ROLE app; CREATE TABLE sales.invoices ()")
 	if _, err := c.ConnectTo(old, "orders").Exec(t.Context(), "BEGIN; GRANT INSERT ON sales.invoices TO unlisted"); err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +106,7 @@ func failoverDuringSQL(t *testing.T, c *cluster.Cluster, next cluster.Spec) {
 	})
 	c.Start(old)
 	c.CheckHealthy()
-	inDatabase(t, c, primaryOf(c), "orders",
+	execIn(t, c, primaryOf(c), "orders",
 		"CREATE TABLE audit.log (); GRANT USAGE ON SCHEMA sales TO auditors; SET ROLE auditors; TABLE sales.invoices")
 }
 
@@ -126,11 +116,11 @@ func restoresDroppedDatabase(t *testing.T, c *cluster.Cluster, absent cluster.Sp
 		return len(c.Query(primaryOf(c), "SELECT datname::text FROM pg_database WHERE datname = 'scratch'")) > 0
 	}
 	backUp(c)
-	inDatabase(t, c, primaryOf(c), "scratch", "CREATE TABLE public.precious ()")
+	execIn(t, c, primaryOf(c), "scratch", "CREATE TABLE public.precious ()")
 	c.ConnectTo(primaryOf(c), "scratch") // a session does not prevent the drop
 	point := state.DropRestorePoint(c.AwaitConverged().Revision + 1)
 	rejected := c.TryApply(absent.String())
-	mustContain(t, rejected.String(), `DROP DATABASE "scratch"`, "the database has ", point, "--allow-destroy")
+	checkContains(t, rejected.String(), `DROP DATABASE "scratch"`, "the database has ", point, "--allow-destroy")
 	if rejected.Code != 1 || !exists() {
 		t.Fatalf("the drop did not require approval: %s", rejected)
 	}
@@ -141,8 +131,8 @@ func restoresDroppedDatabase(t *testing.T, c *cluster.Cluster, absent cluster.Sp
 	archiveWAL(c)
 	restore(t, c, "--to-point", point)
 	c.CheckHealthy()
-	inDatabase(t, c, primaryOf(c), "scratch", "TABLE public.precious")
-	mustContain(t, c.CtlOK("plan"), "database.scratch is declared absent but exists")
+	execIn(t, c, primaryOf(c), "scratch", "TABLE public.precious")
+	checkContains(t, c.CtlOK("plan"), "database.scratch is declared absent but exists")
 }
 
 // declaresObjects declares one object of each type, reverts drift, and imports the result. It ends with the spec base.
@@ -159,10 +149,10 @@ func declaresObjects(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
     }`)
 	c.Apply(s.String())
 	primary := primaryOf(c)
-	inDatabase(t, c, primary, "orders", "CREATE TABLE sales.invoices (); GRANT ALL ON sales.invoices TO readers; REVOKE readers FROM app")
+	execIn(t, c, primary, "orders", "CREATE TABLE sales.invoices (); GRANT ALL ON sales.invoices TO readers; REVOKE readers FROM app")
 	// An apply could race with the periodic check for drift, so the test waits for that.
 	c.Until("the drift is reverted", cluster.Timeout, func() bool { return c.Ctl("plan", "--detailed-exitcode").Code == 0 })
-	inDatabase(t, c, primary, "orders", `DO $$ BEGIN
+	execIn(t, c, primary, "orders", `DO $$ BEGIN
 		ASSERT has_table_privilege('app', 'sales.invoices', 'select') AND NOT has_table_privilege('app', 'sales.invoices', 'insert');
 		ASSERT NOT has_database_privilege('readers', 'orders', 'temporary') AND to_regtype('sales.hstore') IS NOT NULL;
 		ASSERT (SELECT count(*) = 1 FROM pg_publication_tables);

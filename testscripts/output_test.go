@@ -17,7 +17,7 @@ import (
 func TestOutputMatchesTheServers(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc}
-	c := settled(t, withFailover(base))
+	c := newHealthyCluster(t, withFailover(base))
 
 	c.Part("a node that waited to join logs that it has joined", func(t *testing.T) {
 		for _, node := range abc {

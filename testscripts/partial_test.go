@@ -1,7 +1,6 @@
 package testscripts
 
 import (
-	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -10,7 +9,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -19,7 +17,7 @@ func TestPartialFailures(t *testing.T) {
 	t.Parallel()
 	s := threeNodes
 	s.Parameters = "logging_collector = true\nlog_filename = \"server.log\"\n"
-	c := applied(t, withFailover(s))
+	c := newHealthyCluster(t, withFailover(s))
 
 	c.Part("a killed backend causes a failover, and the log survives the rewind", func(t *testing.T) {
 		old, seq := primaryOf(c), c.LastEvent()
@@ -28,7 +26,7 @@ func TestPartialFailures(t *testing.T) {
 		backend := int(c.Connect(old).PgConn().PID())
 		signalProcess(t, backend, syscall.SIGKILL)
 		c.AwaitEvent(seq, "a PostgreSQL process on node "+old+" has crashed")
-		awaitOtherPrimary(c, old)
+		c.AwaitNewPrimary(old)
 		c.CheckHealthy()
 		log, err := os.ReadFile(filepath.Join(c.DataDir(old), "log", "server.log"))
 		if want := "(PID " + strconv.Itoa(backend) + ") was terminated by signal 9"; !strings.Contains(string(log), want) {
@@ -69,7 +67,7 @@ func TestPartialFailures(t *testing.T) {
 			t.Fatal(err)
 		}
 		signalProcess(t, postmaster, syscall.SIGKILL)
-		awaitOtherPrimary(c, old)
+		c.AwaitNewPrimary(old)
 		for _, path := range []string{"/primary", "/replica", "/health"} {
 			if code := healthCheckStatus(t, c, old, path); code != http.StatusServiceUnavailable {
 				t.Errorf("%s of %s returns %d", path, old, code)
@@ -89,15 +87,6 @@ func signalProcess(t *testing.T, pid int, signal syscall.Signal) {
 	if err := syscall.Kill(pid, signal); err != nil {
 		t.Fatal(err)
 	}
-}
-
-func awaitOtherPrimary(c *cluster.Cluster, old string) {
-	c.Await("another node is the primary", func(s status.Status) error {
-		if s.Primary == "" || s.Primary == old {
-			return fmt.Errorf("the primary is %q", s.Primary)
-		}
-		return nil
-	})
 }
 
 func healthCheckStatus(t *testing.T, c *cluster.Cluster, node, path string) int {

@@ -1,12 +1,10 @@
 package testscripts
 
 import (
-	"fmt"
 	"net"
 	"testing"
 
 	"github.com/ramhq/ram/pg/pgtest"
-	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
@@ -32,12 +30,7 @@ func passwordIsNotDisclosed(c *cluster.Cluster) func(t *testing.T) {
 			t.Error("an impostor was accepted as the primary")
 		}
 		c.CtlOK("resume")
-		c.Await("the cluster has a primary", func(s status.Status) error {
-			if s.Primary == "" {
-				return fmt.Errorf("there is no primary")
-			}
-			return nil
-		})
+		c.AwaitNewPrimary("")
 		c.CheckHealthy()
 	}
 }

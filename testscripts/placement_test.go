@@ -78,7 +78,7 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 
 func TestNodesMove(t *testing.T) {
 	t.Parallel()
-	c := applied(t, withFailover(threeNodes))
+	c := newHealthyCluster(t, withFailover(threeNodes))
 	s := threeNodes
 	s.Node = map[string]string{}
 
@@ -154,7 +154,7 @@ func restartMoved(c *cluster.Cluster, s cluster.Spec, names ...string) {
 func TestOneOfTwoVotersMoves(t *testing.T) {
 	t.Parallel()
 	s := cluster.Spec{Nodes: []string{"a", "b"}}
-	c := applied(t, s)
+	c := newHealthyCluster(t, s)
 	oldSpec := c.Text(s.String())
 	c.MoveHost("b")
 	c.Apply(s.String(), "--detach") // from now on a keeps the leadership once it has it, because the plan has a pending step

@@ -79,7 +79,7 @@ func followRun(c *cluster.Cluster, trigger state.Trigger) cluster.Result {
 
 func TestPlannedWork(t *testing.T) {
 	t.Parallel()
-	c := applied(t, plannedSpec(abc, 30, time.Hour))
+	c := newHealthyCluster(t, plannedSpec(abc, 30, time.Hour))
 	for _, part := range []struct {
 		name string
 		run  func(*testing.T, *cluster.Cluster)

@@ -17,7 +17,7 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	t.Parallel()
 	_, url := emptyRepository(t)
 	spec := backedUp(cluster.Spec{Nodes: []string{"a", "b", "w"}, Witnesses: []string{"w"}}, repositoryAt(url))
-	c := applied(t, withFailover(spec))
+	c := newHealthyCluster(t, withFailover(spec))
 	previous := primaryOf(c)
 	newer := others([]string{"a", "b"}, previous)[0]
 	for range 3 {

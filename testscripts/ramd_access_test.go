@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// sqlIn runs statements sequentially in the given database, as the superuser that initdb created.
-func sqlIn(t *testing.T, c *cluster.Cluster, node, database string, statements ...string) {
+// execIn runs statements sequentially in the given database, as the superuser that initdb created.
+func execIn(t *testing.T, c *cluster.Cluster, node, database string, statements ...string) {
 	t.Helper()
 	conn := c.ConnectTo(node, database)
 	defer conn.Close(context.Background())
@@ -44,7 +44,7 @@ func awaitPsql(t *testing.T, c *cluster.Cluster, role string) {
 // TestRamdRegainsAccess runs the scenarios in which ramd loses its access to PostgreSQL, on one cluster.
 func TestRamdRegainsAccess(t *testing.T) {
 	t.Parallel()
-	c := settled(t, withFailover(threeNodes))
+	c := newHealthyCluster(t, withFailover(threeNodes))
 	c.Part("an upgraded ramd creates its own role", func(t *testing.T) { upgradedRamdCreatesItsRole(t, c) })
 	c.Part("a setting that locks ramd out is reverted", func(t *testing.T) { lockoutIsReverted(t, c) })
 	c.Part("required roles and databases are repaired", func(*testing.T) { requiredObjectsAreRepaired(c) })
@@ -61,7 +61,7 @@ func requiredObjectsAreRepaired(c *cluster.Cluster) {
 	} {
 		c.Part(change.name, func(t *testing.T) {
 			seq := c.LastEvent()
-			sqlIn(t, c, "a", "template1", change.sql)
+			execIn(t, c, "a", "template1", change.sql)
 			c.AwaitEvent(seq, "a", "changed manually", change.shows)
 			c.AwaitConverged()
 		})
@@ -71,13 +71,13 @@ func requiredObjectsAreRepaired(c *cluster.Cluster) {
 	c.Part("the database postgres is dropped while the cluster is paused", func(t *testing.T) {
 		rows, seq := c.Query("a", "SELECT max(row)::text FROM ledger")[0], c.LastEvent()
 		c.CtlOK("pause")
-		sqlIn(t, c, "a", "template1", "DROP DATABASE postgres WITH (FORCE)")
+		execIn(t, c, "a", "template1", "DROP DATABASE postgres WITH (FORCE)")
 		plan := c.Ctl("plan")
 		c.Until("the plan shows the repair", cluster.Timeout, func() bool {
 			plan = c.Ctl("plan")
 			return strings.Contains(plan.Stdout, "postgres (database)")
 		})
-		sqlIn(t, c, "a", "template1", "CREATE DATABASE orders") // ramd's use of template1 must not block this
+		execIn(t, c, "a", "template1", "CREATE DATABASE orders") // ramd's use of template1 must not block this
 		s, _ := c.Status()
 		for _, n := range s.Nodes {
 			if n.Reason != "" {
@@ -109,7 +109,7 @@ func superuserMayChange(c *cluster.Cluster) {
 		awaitPsql(t, c, "postgres")
 	})
 	c.Part("another name", func(t *testing.T) {
-		sqlIn(t, c, "a", "postgres", "ALTER ROLE postgres RENAME TO chief")
+		execIn(t, c, "a", "postgres", "ALTER ROLE postgres RENAME TO chief")
 		terminateRamdSessions(c, abc...)
 		awaitPsql(t, c, "chief")
 		c.CheckHealthy()

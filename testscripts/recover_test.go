@@ -100,7 +100,7 @@ func checkContains(t *testing.T, text string, parts ...string) {
 
 func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 	t.Parallel()
-	c := applied(t, withFailover(threeNodes))
+	c := newHealthyCluster(t, withFailover(threeNodes))
 	s, _ := c.Status()
 	survivor := s.Primary
 	lost := others(threeNodes.Nodes, survivor)
@@ -191,12 +191,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 	})
 	c.Part("the new group survives the loss of its first node", func(t *testing.T) {
 		c.KillTree(survivor)
-		c.Await("another primary", func(s status.Status) error {
-			if s.Primary == "" || s.Primary == survivor {
-				return errors.New("not yet")
-			}
-			return nil
-		})
+		c.AwaitNewPrimary(survivor)
 		c.Start(survivor)
 		c.CheckHealthy()
 	})
@@ -207,7 +202,7 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 
 func TestStandbySurvivesLossOfMajority(t *testing.T) {
 	t.Parallel()
-	c := applied(t, withFailover(threeNodes))
+	c := newHealthyCluster(t, withFailover(threeNodes))
 	s, _ := c.Status()
 	survivor := others(threeNodes.Nodes, s.Primary)[0]
 	lost := others(threeNodes.Nodes, survivor)
@@ -235,12 +230,7 @@ func TestStandbySurvivesLossOfMajority(t *testing.T) {
 			t.Errorf("a failover without --old-primary-stopped: %s", r)
 		}
 		c.CtlOK("failover", "--accept-data-loss", "--old-primary-stopped", "--auto-approve")
-		c.Await("the node is the primary", func(s status.Status) error {
-			if s.Primary != survivor {
-				return errors.New("not yet")
-			}
-			return nil
-		})
+		c.AwaitPrimary(survivor)
 	})
 	c.Part("a spec with this node alone works", func(t *testing.T) {
 		c.Apply(cluster.Spec{Nodes: []string{survivor}, Cluster: "  replication { sync_standbys = 0 }"}.String(), "--allow-destroy")
@@ -277,12 +267,7 @@ func checkLossIsAccepted(t *testing.T, c *cluster.Cluster, first string) {
 		t.Errorf("the siblings of the raft directory are %v, want only the old directory (%v)", found, err)
 	}
 	c.Start(survivor)
-	c.Await("the node is the primary", func(s status.Status) error {
-		if s.Primary != survivor {
-			return errors.New("not yet")
-		}
-		return nil
-	})
+	c.AwaitPrimary(survivor)
 	c.Start(lost...)
 	c.CheckHealthy()
 }

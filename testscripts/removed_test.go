@@ -11,7 +11,7 @@ import (
 func TestRemovedNodeReportsRetainedFiles(t *testing.T) {
 	t.Parallel()
 	one := cluster.Spec{Nodes: []string{"a"}}
-	c := applied(t, one.With("b"))
+	c := newHealthyCluster(t, one.With("b"))
 	applied := c.Apply(one.String(), "--allow-destroy")
 	checkRemoved(t, c, "b")
 	remove := fmt.Sprintf("ramd stop --data-dir %s && rm -r %[1]s", c.StateDir("b"))

@@ -16,7 +16,7 @@ import (
 // has committed, so that each commit needs the other standby.
 func TestFailoverWithUnreplayedWAL(t *testing.T) {
 	t.Parallel()
-	c := applied(t, withFailover(threeNodes))
+	c := newHealthyCluster(t, withFailover(threeNodes))
 	c.Exec(primaryOf(c), "CREATE TABLE backlog (n int)")
 	rows := 0
 

@@ -21,7 +21,7 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
     report = ["postgres.parameters.log_*", "postgres.hba"]
     ignore = ["postgres.parameters.work_mem"]
   }`, (time.Now().UTC().Hour()+12)%24)}
-	c := settled(t, s)
+	c := newHealthyCluster(t, s)
 	const line = "host app app 10.0.0.0/8 scram-sha-256"
 
 	c.Part("drift is reverted, reported or ignored", func(t *testing.T) {

@@ -30,7 +30,7 @@ variable "fallback" {
 func TestSensitiveValuesReachNoOutput(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: []string{"a"}}
-	c := settled(t, base)
+	c := newHealthyCluster(t, base)
 
 	planted := base
 	planted.Parameters = `"myext.key" = var.planted` + "\n"

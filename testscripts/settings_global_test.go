@@ -49,7 +49,7 @@ func lockoutIsReverted(t *testing.T, c *cluster.Cluster) {
 func TestGlobalSettingsDoNotAffectRamd(t *testing.T) {
 	t.Parallel()
 	spec := cluster.Spec{Nodes: abc, Parameters: strings.ReplaceAll(strings.Join(disruptiveSettings, "\n"), "'", `"`)}
-	c := settled(t, withFailover(spec))
+	c := newHealthyCluster(t, withFailover(spec))
 
 	c.Part("an old primary is rewound", func(t *testing.T) {
 		c.CtlOK("switchover", "--to", "b", "--auto-approve")
@@ -69,9 +69,7 @@ func TestGlobalSettingsDoNotAffectRamd(t *testing.T) {
 				}
 			}
 		}
-		for _, node := range abc {
-			c.Exec(node, "SELECT pg_terminate_backend(pid)::text FROM pg_stat_activity WHERE application_name = 'ramd'")
-		}
+		terminateRamdSessions(c, abc...)
 		c.CtlOK("switchover", "--to", "a", "--auto-approve")
 		c.CheckHealthy()
 	})

@@ -23,12 +23,8 @@ const tooMuchMemory = `parameters = { shared_buffers = "8000GB" }`
 func TestSettingsThatPreventStartup(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc, Parameters: `wal_level = "logical"`}
-	with := func(parameters string) string {
-		s := base
-		s.Parameters = parameters
-		return s.String()
-	}
-	c := settled(t, withFailover(base))
+	with := base.WithParameters
+	c := newHealthyCluster(t, withFailover(base))
 	term := c.AwaitConverged().Term
 	started := c.StartedAt(abc...)
 	// checkOnlyRestarted checks that every server is still running, that only the given nodes were restarted, and that there was

@@ -18,20 +18,6 @@ import (
 
 var abc = []string{"a", "b", "c"}
 
-// settled returns a healthy three-node cluster whose primary is a.
-func settled(t *testing.T, s cluster.Spec, flags ...string) *cluster.Cluster {
-	t.Helper()
-	c := cluster.New(t, s.String())
-	for _, name := range s.Nodes {
-		c.StartWith(name, flags...)
-	}
-	if !slices.Contains(flags, "--watch") {
-		c.Apply("")
-	}
-	c.CheckHealthy()
-	return c
-}
-
 // plannedRestarts returns the nodes that a plan restarts, in order.
 func plannedRestarts(p reconcile.Plan) []string {
 	nodes := []string{}
@@ -99,12 +85,8 @@ func checkShown(t *testing.T, c *cluster.Cluster, name string, want map[string]s
 func TestSettings(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc}
-	with := func(parameters string) string {
-		s := base
-		s.Parameters = parameters
-		return s.String()
-	}
-	c := settled(t, withFailover(base))
+	with := base.WithParameters
+	c := newHealthyCluster(t, withFailover(base))
 
 	c.Part("a parameter that needs only a reload restarts nothing", func(t *testing.T) {
 		change(t, c, with(`work_mem = "5MB"`))
@@ -263,7 +245,7 @@ func TestSynchronousCommit(t *testing.T) {
 		s.Cluster = "replication {\n" + attributes + "\n}"
 		return s.String()
 	}
-	c := settled(t, s)
+	c := newHealthyCluster(t, s)
 	names := func() string { return c.Query("a", "SHOW synchronous_standby_names")[0] }
 	checkNames := func(t *testing.T, want string) {
 		t.Helper()

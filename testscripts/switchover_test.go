@@ -36,7 +36,7 @@ func awaitSwitchover(c *cluster.Cluster, to string) status.Status {
 
 func TestScheduledSwitchover(t *testing.T) {
 	t.Parallel()
-	c := applied(t, pooled)
+	c := newHealthyCluster(t, pooled)
 	c.Part("the next leader begins the switchover once", func(t *testing.T) {
 		before := c.AwaitConverged()
 		to, seq := others(threeNodes.Nodes, before.Primary)[1], c.LastEvent()
@@ -46,15 +46,7 @@ func TestScheduledSwitchover(t *testing.T) {
 			t.Errorf("status shows the scheduled switchover %+v", s.Scheduled)
 		}
 		checkContains(t, c.CtlOK("status"), "scheduled: a switchover to "+to+" at "+at.Format("2006-01-02 15:04:05"))
-		leader := c.Leader()
-		c.Kill9(leader)
-		c.Await("another node leads", func(s status.Status) error {
-			if s.Raft.Leader == "" || s.Raft.Leader == leader {
-				return fmt.Errorf("leader %q", s.Raft.Leader)
-			}
-			return nil
-		})
-		c.Start(leader)
+		c.ReplaceLeader(c.Leader())
 		s = awaitSwitchover(c, to)
 		e := c.AwaitEvent(seq, "node "+before.Primary+" shuts down")
 		if s.Term != before.Term+1 || e.At.Before(at) || !strings.Contains(e.Reason, "it was scheduled for "+at.Format(time.RFC3339)) {

@@ -17,7 +17,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -175,13 +174,7 @@ func signCertificates(t *testing.T, c *cluster.Cluster, caID string, key crypto.
 		if err := os.WriteFile(path, text, mode); err != nil {
 			t.Fatal(err)
 		}
-		if info, err := os.Stat(c.DataDir("a")); err == nil { // owned by the PostgreSQL user
-			stat := info.Sys().(*syscall.Stat_t)
-			err = os.Chown(path, int(stat.Uid), int(stat.Gid))
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
+		c.ChownToOwner("a", path)
 	}
 	write(filepath.Join(c.Dir("a"), "ca.pem"), ca, key.Public(), nil)
 	for i, node := range abc {

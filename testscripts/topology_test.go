@@ -55,7 +55,7 @@ func checkRemoved(t *testing.T, c *cluster.Cluster, name string) {
 
 func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
 	t.Parallel()
-	c := applied(t, withFailover(threeNodes))
+	c := newHealthyCluster(t, withFailover(threeNodes))
 	four := threeNodes.With("d")
 
 	c.Part("a node is added and removed in SQL", func(t *testing.T) { changesNodesInSQL(t, c) })
@@ -99,12 +99,7 @@ func TestTopologyNodesAreAddedAndRemoved(t *testing.T) {
 	for how, end := range map[string]func(...string){"its host is down": c.KillTree, "only its ramd is down": c.Kill9} {
 		c.Part("a node is removed while "+how+", and leaves when it restarts", func(t *testing.T) {
 			end("d")
-			c.Await("node d is reported as unreachable", func(s status.Status) error {
-				if n := node(s, "d"); n.State != status.NodeUnreachable {
-					return fmt.Errorf("node d: %+v", n)
-				}
-				return nil
-			})
+			c.Await("node d is reported as unreachable", nodeState("d", status.NodeUnreachable))
 			checkAuditReportsMissingNode(t, c, "d")
 			c.Apply(threeNodes.String(), "--allow-destroy")
 			replacesSecrets(t, c)

@@ -17,7 +17,7 @@ import (
 func TestOneVersion(t *testing.T) {
 	t.Parallel()
 	base := cluster.Spec{Nodes: abc}
-	c := settled(t, withDefaults(base)) // ramd needs the real initdb to install the extension pgraft
+	c := newHealthyCluster(t, withDefaults(base)) // ramd needs the real initdb to install the extension pgraft
 	t.Logf("PostgreSQL %s", c.Query("a", "SHOW server_version")[0])
 
 	c.Part("TLS is turned off and on again while clients write", changesTLS(c, base))

@@ -53,6 +53,28 @@ func (c *Cluster) AwaitFormed() {
 	})
 }
 
+// AwaitNewPrimary waits until the status shows a primary other than old, and returns it.
+func (c *Cluster) AwaitNewPrimary(old string) string {
+	c.t.Helper()
+	return c.Await(fmt.Sprintf("there is a primary other than %q", old), func(s status.Status) error {
+		if s.Primary == "" || s.Primary == old {
+			return fmt.Errorf("the primary is %q", s.Primary)
+		}
+		return nil
+	}).Primary
+}
+
+// AwaitPrimary waits until the status shows node as the primary.
+func (c *Cluster) AwaitPrimary(node string) {
+	c.t.Helper()
+	c.Await("node "+node+" is the primary", func(s status.Status) error {
+		if s.Primary != node {
+			return fmt.Errorf("the primary is %q", s.Primary)
+		}
+		return nil
+	})
+}
+
 // AwaitToken waits until a node has joined and received the cluster state, which includes the admin token.
 func (c *Cluster) AwaitToken(node string) {
 	c.t.Helper()

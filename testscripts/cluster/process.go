@@ -135,7 +135,7 @@ func (c *Cluster) FindProcess(node string, parts ...string) Process {
 	var found Process
 	c.Until(fmt.Sprintf("node %s has a process with %q", node, parts), Timeout, func() bool {
 		for _, p := range c.Processes(node) {
-			if !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(p.Command, part) }) {
+			if containsAll(p.Command, parts) {
 				found = p
 				return true
 			}

@@ -77,6 +77,12 @@ func (s Spec) With(names ...string) Spec {
 	return s
 }
 
+// WithParameters is like String, but replaces Parameters.
+func (s Spec) WithParameters(parameters string) string {
+	s.Parameters = parameters
+	return s.String()
+}
+
 // String returns the spec as HCL, with "@a" for the address of node a.
 func (s Spec) String() string {
 	version := s.Version

@@ -59,20 +59,6 @@ func (c *Cluster) endFaults() {
 	}
 }
 
-// AwaitNewPrimary waits until the status shows a primary other than old, and returns it.
-func (c *Cluster) AwaitNewPrimary(old string) string {
-	c.T().Helper()
-	return c.Await(fmt.Sprintf("there is a primary other than %q", old), func(s status.Status) error {
-		switch s.Primary {
-		case "":
-			return errors.New("there is no primary")
-		case old:
-			return fmt.Errorf("%s is still the primary", old)
-		}
-		return nil
-	}).Primary
-}
-
 // AwaitAcknowledged waits until the given number of additional writes of w have been acknowledged.
 func (c *Cluster) AwaitAcknowledged(w *Writer, more int64) {
 	c.T().Helper()
