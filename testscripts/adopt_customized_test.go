@@ -69,9 +69,7 @@ archive_command = 'cp %%p %s/%%f'
 		c.Until("all receivers stream", cluster.Timeout, func() bool {
 			return slices.Equal(receiversOf(c, "a"), []string{"pg_receivewal", "ram_b", "ram_c", "x"})
 		})
-		c.Until("b has dropped the previous slot of c", cluster.Timeout, func() bool {
-			return len(c.Query("b", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'manual_c'")) == 0
-		})
+		awaitSlotsDropped(c, "b", "manual_c")
 		checkCustomizations(t)
 	})
 	stopReceiving()

@@ -60,9 +60,10 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, h := range checks() {
-		if path := map[string]string{"a": "/primary"}[name]; !patroni.Healthy(name, cmp.Or(path, "/replica")) {
-			t.Errorf("ramd on node %s does not serve Patroni's health checks", name)
-		}
+		path := cmp.Or(map[string]string{"a": "/primary"}[name], "/replica")
+		c.Until("ramd on node "+name+" serves Patroni's health checks", cluster.Timeout, func() bool {
+			return patroni.Healthy(name, path)
+		})
 		t.Logf("health checks on port 8008 of node %s: %+v", name, *h)
 		if h.Outages > 2 { // the restart of its server, and the handover of the port
 			t.Errorf("health checks of node %s failed in %d periods", name, h.Outages)
@@ -75,9 +76,7 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 	writer.checkPause(t)
 	writer.checkLedger(t, c, three.Nodes...)
 	for _, name := range three.Nodes {
-		if patroni.Runs(name) {
-			t.Errorf("Patroni still runs on node %s", name)
-		}
+		c.Until("Patroni on node "+name+" has exited", cluster.Timeout, func() bool { return !patroni.Runs(name) })
 	}
 	if config := patroni.Ctl("a", "show-config"); !strings.Contains(config, "pause: true") {
 		t.Errorf("Patroni is no longer paused, and would act if it were started:\n%s", config)

@@ -44,17 +44,13 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 	writer.checkPause(t)
 	writer.checkLedger(t, c, "a", "b")
 	for _, name := range []string{"a", "b"} {
-		if repmgr.Runs(name) {
-			t.Errorf("repmgrd still runs on node %s", name)
-		}
+		c.Until("repmgrd on node "+name+" has exited", cluster.Timeout, func() bool { return !repmgr.Runs(name) })
 	}
 	// Until it reconnects, repmgrd has lost its paused state.
 	if log := repmgr.Log("b"); !strings.Contains(log, `reconnected to node "b"`) {
 		t.Errorf("the primary was restarted before the repmgrd of its restarted standby was paused again:\n%s", log)
 	}
-	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'repmgr%'"); len(left) > 0 {
-		t.Errorf("the previous slots %s retain WAL", left)
-	}
+	awaitSlotsDropped(c, "a", "repmgr")
 	c.Part("ram fails over", func(t *testing.T) {
 		c.KillTree("a") // without concurrent writes, because replication is still asynchronous
 		c.AwaitPrimary("b")

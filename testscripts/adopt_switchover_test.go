@@ -50,7 +50,5 @@ func TestAdoptionWithSwitchover(t *testing.T) {
 	if _, err := os.Stat(mark); err != nil {
 		t.Errorf("the old primary was re-cloned: %v", err)
 	}
-	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'manual%'"); len(left) > 0 {
-		t.Errorf("the previous slots %s retain WAL", left)
-	}
+	awaitSlotsDropped(c, "a", "manual")
 }

@@ -168,14 +168,23 @@ func (w *client) checkPause(t *testing.T) {
 	}
 }
 
-// checkLedger checks that the nodes have every acknowledged row.
+// checkLedger waits until the nodes have every acknowledged row. A standby may not have replayed the last ones yet.
 func (w *client) checkLedger(t *testing.T, c *cluster.Cluster, names ...string) {
 	t.Helper()
+	const count = "SELECT count(*)::text FROM acknowledged WHERE id <= $1::int"
 	for _, name := range names {
-		if got := c.Query(name, "SELECT count(*)::text FROM acknowledged WHERE id <= $1::int", w.acknowledged); !slices.Equal(got, []string{fmt.Sprint(w.acknowledged)}) {
-			t.Errorf("node %s has %s of %d acknowledged rows", name, got, w.acknowledged)
-		}
+		c.Until(fmt.Sprintf("node %s has all %d acknowledged rows", name, w.acknowledged), cluster.Timeout, func() bool {
+			return c.Query(name, count, w.acknowledged)[0] == fmt.Sprint(w.acknowledged)
+		})
 	}
+}
+
+// awaitSlotsDropped waits until a node has no replication slot whose name begins with prefix.
+func awaitSlotsDropped(c *cluster.Cluster, node, prefix string) {
+	c.T().Helper()
+	c.Until("node "+node+" has dropped the previous slots "+prefix+"*", cluster.Timeout, func() bool {
+		return len(c.Query(node, "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE '"+prefix+"%'")) == 0
+	})
 }
 
 // existing returns a spec that adopts existing servers, with the pg_hba.conf lines that their clients need.
@@ -264,9 +273,7 @@ func TestExistingClusterIsAdopted(t *testing.T) {
 			t.Errorf("node %s was re-cloned: %v", name, err)
 		}
 	}
-	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'manual%'"); len(left) > 0 {
-		t.Errorf("the previous slots %s retain WAL", left)
-	}
+	awaitSlotsDropped(c, "a", "manual")
 	c.Part("a failover works", func(t *testing.T) {
 		c.KillTree("a")
 		c.AwaitNewPrimary("a")
@@ -328,7 +335,5 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	}
 	c.CheckMark("b")
 	c.CheckMark("c")
-	if left := c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'manual%'"); len(left) > 0 {
-		t.Errorf("the previous slots %s retain WAL", left)
-	}
+	awaitSlotsDropped(c, "a", "manual")
 }

@@ -124,7 +124,7 @@ func damagedPage(t *testing.T, c *cluster.Cluster) {
 	c.Exec("a", "DROP TABLE damaged")
 	c.Exec("a", "SELECT pg_stat_reset()::text")
 	c.CheckHealthy()
-	if out := c.CtlOK("health"); !strings.Contains(out, "has logged an invalid page") {
-		t.Errorf("health does not report the error in the log:\n%s", out)
-	}
+	c.Until("health reports the error in the log", cluster.Timeout, func() bool {
+		return strings.Contains(c.CtlOK("health"), "has logged an invalid page")
+	})
 }

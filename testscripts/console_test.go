@@ -149,9 +149,14 @@ func checkExtension(t *testing.T, c *cluster.Cluster) {
 			"SELECT (count(*) > 0)::text FROM pgraft.events WHERE at > now() - interval '1 day'":                          "true",
 			"SELECT count(*)::text FROM pgraft.backups":                                                                   "0",
 		} {
-			if got := request(query); got != want {
-				t.Errorf("node %s (%d): %s: %s, want %s", node, id+1, query, got, want)
-			}
+			// A late report makes a node unhealthy for a moment.
+			c.Until(fmt.Sprintf("%s returns %q on node %s", query, want, node), cluster.Timeout, func() bool {
+				got := request(query)
+				if got != want {
+					t.Logf("node %s (%d): %s: %s", node, id+1, query, got)
+				}
+				return got == want || t.Failed()
+			})
 		}
 		// A caller's settings must not affect functions that run with their owner's privileges.
 		request("SELECT set_config('search_path', 'pg_temp, public', false)")

@@ -232,8 +232,7 @@ func TestServerDrift(t *testing.T) {
 		{
 			name: "a slot is dropped on the primary while its standby is down",
 			do: func(_ *testing.T, c *cluster.Cluster) {
-				c.PgCtl("b", "stop", "-m", "fast")
-				c.Exec("a", "SELECT pg_drop_replication_slot('ram_b')::text")
+				stopStandbyAndDropSlot(c)
 			},
 			shows: []string{"ram_b (slot)", "dropped"},
 			event: []string{"a", "changed manually", "ram_b (slot)"},
@@ -274,8 +273,7 @@ func TestServerDrift(t *testing.T) {
 		{
 			name: "WAL that a standby needs is gone",
 			do: func(_ *testing.T, c *cluster.Cluster) {
-				c.PgCtl("b", "stop", "-m", "fast")
-				c.Exec("a", "SELECT pg_drop_replication_slot('ram_b')::text")
+				stopStandbyAndDropSlot(c)
 				recycleWAL(c)
 			},
 			shows: []string{"ram_b (slot)", "dropped"},
@@ -312,6 +310,16 @@ func TestServerDrift(t *testing.T) {
 	c.Part("a primary without a guard is restarted under one", func(t *testing.T) {
 		checkUnguarded(t, c, "a")
 	})
+}
+
+// stopStandbyAndDropSlot stops standby b and drops its slot on primary a. The slot stays active until the walsender has
+// noticed the disconnection.
+func stopStandbyAndDropSlot(c *cluster.Cluster) {
+	c.PgCtl("b", "stop", "-m", "fast")
+	c.Until("the slot of b is inactive", cluster.Timeout, func() bool {
+		return len(c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE slot_name = 'ram_b' AND active")) == 0
+	})
+	c.Exec("a", "SELECT pg_drop_replication_slot('ram_b')::text")
 }
 
 // recycleWAL writes WAL on the primary until all existing segments are recycled.
