@@ -15,7 +15,7 @@ func TestLayeringRulesReject(t *testing.T) {
 		{"spec may import pg", "spec", ram + "pg", ""},
 		{"pg must not import spec", "pg", ram + "spec", "pg imports spec, which is above it: imports go down only"},
 		{"instance uses guard", "pg/instance", ram + "pg/guard", ""},
-		{"parts of instance do not use the whole", "pg/instance/datadir", ram + "pg/instance", "pg/instance/datadir imports pg/instance, which is above it: imports go down only"},
+		{"subpackages of instance do not import instance", "pg/instance/datadir", ram + "pg/instance", "pg/instance/datadir imports pg/instance, which is above it: imports go down only"},
 		{"guard does not use instance", "pg/guard", ram + "pg/instance", "pg/guard imports pg/instance, which is above it: imports go down only"},
 		{"packages of one level do not import each other", "raftstore", ram + "spec/hclspec", "raftstore imports spec/hclspec beside it: let a package above join the two"},
 		{"a higher level must not be imported", "reconcile", ram + "pg/instance", "reconcile imports pg/instance, which is above it: imports go down only"},
