@@ -44,7 +44,8 @@ func BenchmarkAdoption(b *testing.B) {
 func adoptOnce(b *testing.B, s cluster.Spec, report func(unit string, value float64)) {
 	c := cluster.New(b, s.String())
 	c.InitUnmanaged("a")
-	c.SQLUnmanaged("a", "postgres", "CREATE TABLE filler AS SELECT i, repeat('x', 1000) AS text FROM generate_series(1, 200000) i")
+	c.SQLUnmanaged("a", "postgres",
+		"CREATE TABLE filler AS SELECT i, repeat('x', 1000) AS text FROM generate_series(1, 200000) i")
 	c.CloneUnmanaged("a", "b")
 	spec := existing(c, s, "a")
 	c.SetSpec(spec)

@@ -26,13 +26,15 @@ shared_preload_libraries = pg_stat_statements
 archive_mode = on
 archive_command = 'cp %%p %s/%%f'
 `, archive))
-	c.Append("a", "postgresql.auto.conf", "work_mem = '5MB'\nwork_mem = '7MB'\napp.region = 'north'\ntcp_keepalives_idle = 77\n")
+	c.Append("a", "postgresql.auto.conf",
+		"work_mem = '5MB'\nwork_mem = '7MB'\napp.region = 'north'\ntcp_keepalives_idle = 77\n")
 	restore := fmt.Sprintf("restore_command = 'cp %s/%%f %%p'\n", archive)
 	c.CloneCustomized("a", "b", restore)
 	c.CloneCustomized("b", "c", "")
 	c.CloneCustomized("a", "x", "")
 	c.Append("a", "postgresql.conf", "recovery_target_name = 'before the mistake'\nrecovery_target_timeline = 'current'\n")
-	c.Append("a", "postgresql.auto.conf", "recovery_target_action = 'promote'\nprimary_conninfo = 'host=gone'\nsynchronous_standby_names = 'x'\n")
+	c.Append("a", "postgresql.auto.conf",
+		"recovery_target_action = 'promote'\nprimary_conninfo = 'host=gone'\nsynchronous_standby_names = 'x'\n")
 	c.PgCtl("a", "stop", "-w", "-m", "fast")
 	c.StartUnmanaged("a")
 	c.SQLUnmanaged("a", "postgres", "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
@@ -57,7 +59,10 @@ archive_command = 'cp %%p %s/%%f'
 	c.Start(nodes...)
 	c.AwaitFormed()
 	output := spec + c.CtlOK("plan", c.SpecFile("a"))
-	for _, part := range []string{"Left out: restore_command", "Left out: recovery_target_name", `slot "barman"`, `slot "cdc"`, "x (from a)", "commits wait for x now"} {
+	for _, part := range []string{
+		"Left out: restore_command", "Left out: recovery_target_name", `slot "barman"`,
+		`slot "cdc"`, "x (from a)", "commits wait for x now",
+	} {
 		if !strings.Contains(output, part) {
 			t.Errorf("neither the spec nor the plan contains %q:\n%s", part, output)
 		}
@@ -92,10 +97,13 @@ archive_command = 'cp %%p %s/%%f'
 		if auto := c.ReadData("b", "postgresql.auto.conf"); !strings.Contains(auto, restore) {
 			t.Errorf("the restore_command of b was not restored:\n%s", auto)
 		}
-		if got := c.SQLUnmanaged("a", "postgres", "SELECT current_setting('recovery_target_timeline') || current_setting('recovery_target_name')"); got[0] != "latest" {
+		got := c.SQLUnmanaged("a", "postgres",
+			"SELECT current_setting('recovery_target_timeline') || current_setting('recovery_target_name')")
+		if got[0] != "latest" {
 			t.Errorf("node a has the recovery target %q", got)
 		}
-		if got := c.SQLUnmanaged(primary, "postgres", "SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'standby%' ORDER BY 1"); !slices.Equal(got, []string{"barman", "cdc"}) {
+		const otherSlots = "SELECT slot_name FROM pg_replication_slots WHERE slot_name NOT LIKE 'standby%' ORDER BY 1"
+		if got := c.SQLUnmanaged(primary, "postgres", otherSlots); !slices.Equal(got, []string{"barman", "cdc"}) {
 			t.Errorf("the slots of other programs are %q", got)
 		}
 		checkNoGap(t, archive, awaitArchived(c, primary))
@@ -107,7 +115,8 @@ archive_command = 'cp %%p %s/%%f'
 }
 
 func receiversOf(c *cluster.Cluster, node string) []string {
-	return c.SQLUnmanaged(node, "postgres", "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
+	return c.SQLUnmanaged(node, "postgres",
+		"SELECT application_name FROM pg_stat_replication WHERE state = 'streaming' ORDER BY 1")
 }
 
 // customizationsOf returns the properties that a server created by InitCustomized must keep.
@@ -117,14 +126,16 @@ func customizationsOf(t *testing.T, c *cluster.Cluster, node string) []string {
 	return append(c.SQLUnmanaged(node, "postgres", `SELECT md5(pg_read_file('server.crt') || pg_read_file('server.key')),
 		(SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'disk'),
 		(SELECT string_agg(setting, ',' ORDER BY name) FROM pg_settings WHERE name IN ('archive_command', 'shared_preload_libraries', 'ssl')),
-		(SELECT string_agg(setting, ',' ORDER BY name) FROM pg_file_settings WHERE applied AND name IN ('app.region', 'tcp_keepalives_idle', 'work_mem'))`), wal)
+		(SELECT string_agg(setting, ',' ORDER BY name) FROM pg_file_settings
+			WHERE applied AND name IN ('app.region', 'tcp_keepalives_idle', 'work_mem'))`), wal)
 }
 
 // awaitArchived switches the primary's WAL segment, waits until it is archived, and returns its name.
 func awaitArchived(c *cluster.Cluster, primary string) string {
 	segment := c.SQLUnmanaged(primary, "postgres", "SELECT pg_walfile_name(pg_switch_wal())")[0]
 	c.Until("segment "+segment+" is archived", cluster.Timeout, func() bool {
-		return c.SQLUnmanaged(primary, "postgres", "SELECT coalesce(last_archived_wal >= '"+segment+"', false) FROM pg_stat_archiver")[0] == "t"
+		return c.SQLUnmanaged(primary, "postgres",
+			"SELECT coalesce(last_archived_wal >= '"+segment+"', false) FROM pg_stat_archiver")[0] == "t"
 	})
 	return segment
 }

@@ -47,7 +47,8 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(c.DataDir("a"), "pg_ident.conf"), []byte(unused), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	spec := c.Import(fmt.Sprintf("host=%s,%s user=postgres", filepath.Join(c.Dir("a"), "outside"), filepath.Join(c.Dir("b"), "outside")), "a", "b")
+	spec := c.Import(fmt.Sprintf("host=%s,%s user=postgres", filepath.Join(c.Dir("a"), "outside"),
+		filepath.Join(c.Dir("b"), "outside")), "a", "b")
 	if !strings.Contains(spec, "# conf.d/memory.conf:2") {
 		t.Errorf("the spec does not name the source of work_mem:\n%s", spec)
 	}
@@ -57,7 +58,10 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	c.AwaitFormed()
 
 	plan := c.CtlOK("plan", c.SpecFile("a"))
-	for _, part := range []string{"instead of " + filepath.Join(c.Dir("a"), "outside", "log"), "writes disabled into " + filepath.Join(etc, "start.conf")} {
+	for _, part := range []string{
+		"instead of " + filepath.Join(c.Dir("a"), "outside", "log"),
+		"writes disabled into " + filepath.Join(etc, "start.conf"),
+	} {
 		if !strings.Contains(plan, part) {
 			t.Errorf("the plan does not contain %q:\n%s", part, plan)
 		}
@@ -96,7 +100,8 @@ func TestDebianServersAreAdoptedAndReleased(t *testing.T) {
 	c.CtlOK("release", "--auto-approve", "--detach")
 	c.Until("ramctrl status reports why the server was not released", cluster.Timeout, func() bool {
 		status := c.Ctl("status").Stdout
-		return strings.Contains(status, "failed to start on its own") && strings.Contains(status, `invalid value for parameter "work_mem"`)
+		return strings.Contains(status, "failed to start on its own") &&
+			strings.Contains(status, `invalid value for parameter "work_mem"`)
 	})
 	if after := files(etc); !slices.Equal(before[2:], after[2:]) {
 		t.Errorf("after a failed release, Debian's files are %q, want %q as before", after, before)

@@ -23,7 +23,8 @@ import (
 func checkRunsWithoutRamd(t *testing.T, c *cluster.Cluster, node string) {
 	t.Helper()
 	before := c.Postmaster(node)
-	if r := c.StopPostgres(node); r.Code != 0 || c.Postmaster(node) != before || !strings.Contains(r.Stdout, "PostgreSQL keeps running") {
+	r := c.StopPostgres(node)
+	if r.Code != 0 || c.Postmaster(node) != before || !strings.Contains(r.Stdout, "PostgreSQL keeps running") {
 		t.Errorf("ramd stopped a server that it does not manage: %s", r)
 	}
 	c.Start(node)
@@ -59,7 +60,8 @@ func TestAdoptionRestoresOriginalConfigurationIfStartFails(t *testing.T) {
 		// Only starting the server reveals the lack of memory.
 		c.Apply(strings.Replace(spec, `"16MB"`, `"900GB"`, 1), "--detach")
 		c.Await("the reason is reported", cluster.Blocked("node a", "runs as it did before", "memory"))
-		if got := c.ReadData("a", "postgresql.auto.conf"); !strings.Contains(got, "7MB") || c.ReadData("a", "ram.conf") != "" {
+		got := c.ReadData("a", "postgresql.auto.conf")
+		if !strings.Contains(got, "7MB") || c.ReadData("a", "ram.conf") != "" {
 			t.Errorf("the configuration was not restored: %q", got)
 		}
 		checkRunsWithoutRamd(t, c, "a")

@@ -26,7 +26,8 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 	patroni := c.StartPatroni(three.Nodes...)
 	// Other tests share the machine, so a CPU-starved host must not count as failed.
 	imported := c.CtlOK("import", patroni.File("b"), "--name", cluster.Name)
-	spec := strings.Replace(imported, "  bootstrap {\n", "  failover {\n    detect = \"3s\"\n    lease  = \"9s\"\n  }\n\n  bootstrap {\n", 1)
+	spec := strings.Replace(imported, "  bootstrap {\n",
+		"  failover {\n    detect = \"3s\"\n    lease  = \"9s\"\n  }\n\n  bootstrap {\n", 1)
 	c.SetSpec(spec)
 	c.Start(three.Nodes...)
 	c.AwaitFormed()
@@ -42,7 +43,8 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		}
 	})
 	patroni.Pause("a")
-	checkImported(t, c, imported, []string{"synchronous_standby_names"}, `node "a" {`, `node "b" {`, `node "c" {`, "health = 8008", `on_standby_loss = "degrade"`)
+	checkImported(t, c, imported, []string{"synchronous_standby_names"}, `node "a" {`, `node "b" {`, `node "c" {`,
+		"health = 8008", `on_standby_loss = "degrade"`)
 	if strings.Contains(imported, "slot ") {
 		t.Error("a slot of Patroni was imported as a slot block")
 	}
@@ -111,7 +113,9 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		}
 		names := watchSyncNames(t, c, primary)
 		patroni.RunReleaseCommands(printed)
-		c.Until("Patroni has left maintenance mode", cluster.Timeout, func() bool { return !strings.Contains(patroni.Ctl(primary, "list"), "Maintenance") })
+		c.Until("Patroni has left maintenance mode", cluster.Timeout, func() bool {
+			return !strings.Contains(patroni.Ctl(primary, "list"), "Maintenance")
+		})
 		writer.end()
 		names.end(t)
 		writer.checkPause(t)
@@ -123,7 +127,8 @@ func TestPatroniClusterIsAdopted(t *testing.T) {
 		}
 		writer.start(t, "SELECT")
 		c.Until("Patroni switches over", cluster.Timeout, func() bool { // Patroni rejects this while it changes the synchronous standby
-			return strings.Contains(patroni.Ctl(primary, "switchover", "--force", "--leader", primary, cluster.Name), "Successfully switched over")
+			return strings.Contains(patroni.Ctl(primary, "switchover", "--force", "--leader", primary, cluster.Name),
+				"Successfully switched over")
 		})
 		c.Until("the old primary replicates", cluster.Timeout, func() bool { return patroni.Healthy(primary, "/replica") })
 		writer.end()

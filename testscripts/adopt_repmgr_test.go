@@ -18,7 +18,8 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 	imported := c.CtlOK("import", fmt.Sprintf("host=%s user=repmgr dbname=postgres", c.Host("b")), "--name", cluster.Name)
 	witness := fmt.Sprintf("  node \"w\" {\n    host    = %q\n    witness = true\n  }\n\n", c.Host("w"))
 	// Other tests share the machine, so a CPU-starved host must not count as failed.
-	spec := strings.Replace(imported, "  bootstrap {\n", witness+"  failover {\n    detect = \"3s\"\n    lease  = \"9s\"\n  }\n\n  bootstrap {\n", 1)
+	spec := strings.Replace(imported, "  bootstrap {\n",
+		witness+"  failover {\n    detect = \"3s\"\n    lease  = \"9s\"\n  }\n\n  bootstrap {\n", 1)
 	c.SetSpec(spec)
 	c.Start("a", "b", "w")
 	c.AwaitFormed()
@@ -26,7 +27,9 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 
 	c.Part("a repmgrd that is not paused blocks the adoption", func(t *testing.T) {
 		r := c.TryApply(spec)
-		pause := regexp.MustCompile(`repmgrd \(process ` + fmt.Sprint(repmgr.PID("a")) + `\).*: run (runuser .* service pause), and plan again`).FindStringSubmatch(strings.Join(strings.Fields(r.Stdout), " "))
+		advice := regexp.MustCompile(`repmgrd \(process ` + fmt.Sprint(repmgr.PID("a")) +
+			`\).*: run (runuser .* service pause), and plan again`)
+		pause := advice.FindStringSubmatch(strings.Join(strings.Fields(r.Stdout), " "))
 		if r.Code != 1 || pause == nil {
 			t.Fatalf("apply: %s", r)
 		}
@@ -34,8 +37,10 @@ func TestRepmgrClusterIsAdopted(t *testing.T) {
 			t.Fatalf("%s: %v\n%s", pause[1], err, out)
 		}
 	})
-	checkImported(t, c, imported, nil, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`, "Keep the repmgr packages installed")
-	if plan := c.CtlOK("plan", c.SpecFile("a")); !strings.Contains(plan, fmt.Sprintf("leaves repmgrd (process %d) paused", repmgr.PID("b"))) {
+	checkImported(t, c, imported, nil, `node "a" {`, `node "b" {`, `shared_preload_libraries = "repmgr"`,
+		"Keep the repmgr packages installed")
+	plan := c.CtlOK("plan", c.SpecFile("a"))
+	if !strings.Contains(plan, fmt.Sprintf("leaves repmgrd (process %d) paused", repmgr.PID("b"))) {
 		t.Errorf("the plan does not describe what happens to repmgrd:\n%s", plan)
 	}
 	c.Apply(spec)

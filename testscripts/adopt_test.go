@@ -82,7 +82,8 @@ func writeTo(t testing.TB, c *cluster.Cluster, names ...string) *client {
 }
 
 func conninfoOf(hosts, port string) string {
-	return fmt.Sprintf("host=%s port=%s user=app dbname=postgres target_session_attrs=read-write connect_timeout=2", hosts, port)
+	return fmt.Sprintf("host=%s port=%s user=app dbname=postgres target_session_attrs=read-write connect_timeout=2",
+		hosts, port)
 }
 
 // start executes the SQL statement first, and then starts writing. Row numbers continue from any earlier run.
@@ -207,7 +208,10 @@ func TestRunningServerIsAdopted(t *testing.T) {
 	checkRunsWithoutRamd(t, c, "a")
 	before := c.Postmaster("a")
 	plan := c.CtlOK("plan", c.SpecFile("a"))
-	for _, part := range []string{"adopt PostgreSQL on node a", "work_mem", `"7MB" -> "4MB"`, "postgresql.auto.conf", "before-ram", "interrupts: writes"} {
+	for _, part := range []string{
+		"adopt PostgreSQL on node a", "work_mem", `"7MB" -> "4MB"`, "postgresql.auto.conf",
+		"before-ram", "interrupts: writes",
+	} {
 		if !strings.Contains(plan, part) {
 			t.Errorf("%q is not in the plan:\n%s", part, plan)
 		}
@@ -221,7 +225,8 @@ func TestRunningServerIsAdopted(t *testing.T) {
 	if c.Postmaster("a") == before {
 		t.Error("the server was not restarted")
 	}
-	if kept, err := os.ReadFile(filepath.Join(c.StateDir("a"), "before-ram", "postgresql.auto.conf")); err != nil || !strings.Contains(string(kept), "7MB") {
+	kept, err := os.ReadFile(filepath.Join(c.StateDir("a"), "before-ram", "postgresql.auto.conf"))
+	if err != nil || !strings.Contains(string(kept), "7MB") {
 		t.Errorf("the original configuration was not saved: %q, %v", kept, err)
 	}
 	c.Part("the plan no longer advises starting the server without ram", func(t *testing.T) {
@@ -289,7 +294,7 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c := cluster.New(t, withDefaults(one).String())
 	c.InitUnmanaged("a")
 	c.CloneUnmanaged("a", "b")
-	first, both, all := existing(c, one, "a"), existing(c, cluster.Spec{Nodes: []string{"a", "b"}}, "a"), existing(c, threeNodes, "a")
+	first, both, all := existing(c, one, "a"), existing(c, one.With("b"), "a"), existing(c, threeNodes, "a")
 	c.SetSpec(first)
 	c.Start("a")
 	c.AwaitFormed()
@@ -309,7 +314,8 @@ func TestStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.WriteSpec("a", both)
 	c.Part("the server is untouched when its node is removed again", func(t *testing.T) {
 		follow := func(conninfo string) {
-			c.SQLUnmanaged("b", "postgres", "ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(conninfo, "'", "''")+"'")
+			c.SQLUnmanaged("b", "postgres",
+				"ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(conninfo, "'", "''")+"'")
 			c.SQLUnmanaged("b", "postgres", "SELECT pg_reload_conf()")
 		}
 		conninfo, before := c.SQLUnmanaged("b", "postgres", "SHOW primary_conninfo"), c.Postmaster("b")

@@ -53,7 +53,10 @@ func TestAlertsAndDashboard(t *testing.T) {
 	r.up = true
 	s.Cluster += pooled.Cluster + r.block()
 	repo := gittest.New(t) // the metrics of a Git source exist only if the cluster has one
-	g := &gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: withFailover(s), source: fmt.Sprintf("url = %q", repo.URL())}
+	g := &gitCluster{
+		Cluster: cluster.New(t, ""), repo: repo, spec: withFailover(s),
+		source: fmt.Sprintf("url = %q", repo.URL()),
+	}
 	first := g.commit("create the cluster")
 	g.startFromGit(repo.URL())
 	g.wait(first)
@@ -109,7 +112,8 @@ func checkWithPromtool(t *testing.T) {
 		{"promtool", "test", "rules", monitoring + "alerts_test.yml"},
 		{"amtool", "check-config", monitoring + "alertmanager.yml"},
 	} {
-		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil && !errors.Is(err, exec.ErrNotFound) {
+		if out, err := exec.CommandContext(t.Context(), args[0], args[1:]...).CombinedOutput(); err != nil &&
+			!errors.Is(err, exec.ErrNotFound) {
 			t.Errorf("%s: %v\n%s", strings.Join(args, " "), err, out)
 		}
 	}
@@ -142,12 +146,14 @@ type prometheus struct {
 func startPrometheus(t *testing.T, c *cluster.Cluster) prometheus {
 	t.Helper()
 	dir, p := t.TempDir(), prometheus{t, c.Host("a") + ":9091"}
-	config := strings.NewReplacer("interval: 10s", "interval: 1s", "localhost:9093", c.Host("a")+":9093").Replace(readExample(t, "prometheus.yml"))
+	config := strings.NewReplacer("interval: 10s", "interval: 1s", "localhost:9093",
+		c.Host("a")+":9093").Replace(readExample(t, "prometheus.yml"))
 	for i, node := range abc {
 		config = strings.ReplaceAll(config, fmt.Sprintf("10.0.0.1%d:", i+1), c.Host(node)+":")
 	}
 	for name, text := range map[string]string{
-		"prometheus.yml": config, "alerts.yml": regexp.MustCompile(`\n +for: .*`).ReplaceAllString(readExample(t, "alerts.yml"), ""),
+		"prometheus.yml": config,
+		"alerts.yml":     regexp.MustCompile(`\n +for: .*`).ReplaceAllString(readExample(t, "alerts.yml"), ""),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)

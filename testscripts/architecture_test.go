@@ -117,7 +117,8 @@ func TestArchitectureNamesInCommentsExist(t *testing.T) {
 			continue
 		}
 		positions := token.NewFileSet()
-		parsed, err := parser.ParseFile(positions, filepath.Join("..", file), nil, parser.ParseComments|parser.SkipObjectResolution)
+		parsed, err := parser.ParseFile(positions, filepath.Join("..", file), nil,
+			parser.ParseComments|parser.SkipObjectResolution)
 		if os.IsNotExist(err) {
 			continue // deleted, and not committed yet
 		}
@@ -128,7 +129,8 @@ func TestArchitectureNamesInCommentsExist(t *testing.T) {
 			for _, comment := range group.List {
 				for _, match := range inComment.FindAllStringSubmatch(comment.Text, -1) {
 					if packages[match[1]] && !names[match[0]] {
-						t.Errorf("%s: the comment names %s, which does not exist", positions.Position(comment.Pos()), match[0])
+						t.Errorf("%s: the comment names %s, which does not exist",
+							positions.Position(comment.Pos()), match[0])
 					}
 				}
 			}

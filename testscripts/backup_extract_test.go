@@ -42,7 +42,8 @@ func extractsDroppedTable(t *testing.T, c *cluster.Cluster) {
 	c.Exec(primary, "CREATE TABLE orders AS SELECT generate_series(1, 100) AS n")
 	at := c.Query(primary, "SELECT clock_timestamp()::text")[0]
 	c.Exec(primary, "DROP TABLE orders")
-	if job := extract(c, "--table", "orders", "--to-time", at); job.Node == primary || !strings.Contains(job.Result.Text, "100 rows") {
+	job := extract(c, "--table", "orders", "--to-time", at)
+	if job.Node == primary || !strings.Contains(job.Result.Text, "100 rows") {
 		t.Errorf("the primary is %s; unexpected job %+v", primary, job)
 	}
 	checkValue(t, c, "SELECT sum(n)::text FROM orders_restored", "5050")
@@ -58,7 +59,8 @@ func blockedExtraction(c *cluster.Cluster, statement string, flags ...string) (j
 	blocker.Query(statement)
 	job = extract(c, append(flags, "--detach")...)
 	c.Until("the extraction waits", 5*time.Minute, func() bool {
-		return len(c.Query(primary, "SELECT query FROM pg_stat_activity WHERE application_name = 'ramd extract' AND wait_event = 'transactionid'")) > 0
+		return len(c.Query(primary,
+			"SELECT query FROM pg_stat_activity WHERE application_name = 'ramd extract' AND wait_event = 'transactionid'")) > 0
 	})
 	return job, func() { blocker.Query("ROLLBACK"); blocker.Close() }
 }
@@ -74,7 +76,8 @@ func TestExtraction(t *testing.T) {
 	c.Exec(primary, "UPDATE accounts SET balance = 7 WHERE id = 1")
 
 	c.Part("a table is extracted at a time after the last commit, on the primary's host", func(t *testing.T) {
-		extract(c, "--table", "accounts", "--node", primary, "--to-time", c.Query(primary, "SELECT clock_timestamp()::text")[0])
+		extract(c, "--table", "accounts", "--node", primary, "--to-time",
+			c.Query(primary, "SELECT clock_timestamp()::text")[0])
 		checkValue(t, c, "SELECT count(*) || ' ' || sum(balance) FROM accounts_restored", "9000 7")
 	})
 	c.Part("invalid requests are rejected", func(t *testing.T) {
@@ -97,10 +100,12 @@ func TestExtraction(t *testing.T) {
 	})
 	c.Part("a killed and canceled job leaves no files or databases", func(t *testing.T) {
 		c.AwaitConverged()
-		job, release := blockedExtraction(c, "ALTER DATABASE spare RENAME TO back", "--database", "postgres", "--as", "back", "--trust-owners")
+		job, release := blockedExtraction(c, "ALTER DATABASE spare RENAME TO back", "--database", "postgres", "--as",
+			"back", "--trust-owners")
 		c.Kill9(job.Node)
 		release()
-		// The node may have been the Raft leader. If the election is slow, the job fails because its node is unreachable.
+		// The node may have been the Raft leader. If the election is slow, the job fails because its node is
+		// unreachable.
 		c.Until("the job is canceled or has failed", 2*time.Minute, func() bool {
 			r := c.Ctl("backup", "cancel", "--detach")
 			return r.Code == 0 || strings.Contains(r.Stderr, "no such job is in progress")
@@ -118,7 +123,8 @@ func TestExtraction(t *testing.T) {
 		c.AwaitConverged()
 		extract(c, "--database", "postgres", "--trust-owners")
 		var rows int
-		if err := c.ConnectTo(primary, "postgres_restored").QueryRow(t.Context(), "SELECT count(*) FROM accounts").Scan(&rows); rows != 9000 {
+		err := c.ConnectTo(primary, "postgres_restored").QueryRow(t.Context(), "SELECT count(*) FROM accounts").Scan(&rows)
+		if rows != 9000 {
 			t.Errorf("%d rows: %v", rows, err)
 		}
 		checkNoSiblingDirs(t, c)
@@ -132,7 +138,8 @@ func downloadsDump(t *testing.T, c *cluster.Cluster) {
 	awaitJob(c)
 	var created struct{ Token string }
 	c.CtlJSON(&created, "token", "create", "night-shift", "--role", "operator")
-	if r := c.CtlAs(created.Token, "backup", "download", id, filepath.Join(dir, "first")); r.Code == 0 || !strings.Contains(r.Stderr, "admin") {
+	r := c.CtlAs(created.Token, "backup", "download", id, filepath.Join(dir, "first"))
+	if r.Code == 0 || !strings.Contains(r.Stderr, "admin") {
 		t.Errorf("an operator's download: %s", r)
 	}
 	c.CtlOK("backup", "download", id, filepath.Join(dir, "first"))
@@ -166,10 +173,10 @@ func (w countingWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// BenchmarkExtract compares the download of ramctrl backup extract for a table of 50,000 rows with that of a full restore,
-// on one node with RAM_BENCH_SCALE units of data like pgbench's (135 by default, or 2 GB). The full restore is that of
-// ramctrl backup verify, because ramctrl backup restore reuses the node's blocks. A proxy counts all bytes that the object
-// store sends during each command, including listings, WAL, and the checks before the confirmation. A second
+// BenchmarkExtract compares the download of ramctrl backup extract for a table of 50,000 rows with that of a full
+// restore, on one node with RAM_BENCH_SCALE units of data like pgbench's (135 by default, or 2 GB). The full restore is
+// that of ramctrl backup verify, because ramctrl backup restore reuses the node's blocks. A proxy counts all bytes that
+// the object store sends during each command, including listings, WAL, and the checks before the confirmation. A second
 // extraction, after updates of another table, shows how many times the WAL is downloaded.
 func BenchmarkExtract(b *testing.B) {
 	server := s3server.Start(b)

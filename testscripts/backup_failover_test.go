@@ -64,7 +64,8 @@ func TestArchiveHasNoGapAfterFailovers(t *testing.T) {
 		s := c.AwaitConverged()
 		detail := backupOf(c, first)
 		if r := detail.Range; r == nil || r.Gap != "" || r.Timeline != s.Timeline || detail.Timeline >= s.Timeline {
-			t.Errorf("the recovery range of the backup of timeline %d is %+v, the cluster is on timeline %d", detail.Timeline, r, s.Timeline)
+			t.Errorf("the recovery range of the backup of timeline %d is %+v, the cluster is on timeline %d",
+				detail.Timeline, r, s.Timeline)
 		}
 	})
 	c.Part("a backup from before the failovers is restored to a time after them", func(t *testing.T) {

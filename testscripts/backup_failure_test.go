@@ -44,15 +44,18 @@ func TestRepositoryFailures(t *testing.T) {
 				c.Query("a", "SELECT pg_switch_wal()::text")
 			}
 			c.Await("status reports the problem", func(s status.Status) error {
-				if a := s.Backups.Archive; a == nil || a.Backlog < 5 || !strings.Contains(a.Failure, "is its file system mounted?") {
+				a := s.Backups.Archive
+				if a == nil || a.Backlog < 5 || !strings.Contains(a.Failure, "is its file system mounted?") {
 					return fmt.Errorf("archive %+v", a)
 				}
 				return nil
 			})
-			if text := c.CtlOK("status"); !lineWith(text, []string{"archive", "not archived yet", "is its file system mounted?"}) {
+			text := c.CtlOK("status")
+			if !lineWith(text, []string{"archive", "not archived yet", "is its file system mounted?"}) {
 				t.Errorf("ramctrl status:\n%s", text)
 			}
-			c.CtlFails([]string{"failed on a", dir, "is its file system mounted?", "ramctrl backup create"}, "backup", "create")
+			c.CtlFails([]string{"failed on a", dir, "is its file system mounted?", "ramctrl backup create"},
+				"backup", "create")
 			c.AwaitEvent(0, "failed: back up nightly", "is its file system mounted?")
 			var listed struct {
 				Jobs []struct {
@@ -162,7 +165,8 @@ func TestRepositoryFailures(t *testing.T) {
 		if err := os.Remove(filepath.Join(dir, objects[i].Name)); err != nil {
 			t.Fatal(err)
 		}
-		c.CtlFails([]string{objects[i].Name, "affected backups: " + parent + ", " + child}, "backup", "verify", child, "--quick")
+		c.CtlFails([]string{objects[i].Name, "affected backups: " + parent + ", " + child}, "backup", "verify", child,
+			"--quick")
 		if detail := backupOf(c, parent); !strings.Contains(detail.Invalid, objects[i].Name) {
 			t.Errorf("the parent has Invalid = %q", detail.Invalid)
 		}
@@ -174,7 +178,8 @@ func TestRepositoryFailures(t *testing.T) {
 	c.Part("truncated WAL is replaced if possible, and otherwise a restore is rejected in advance", func(t *testing.T) {
 		truncatedWAL(t, c, dir)
 	})
-	c.Part("a forged backup is listed and rejected, and does not hide an authentic one", forgedBackupsAreRejected(c, url, key))
+	c.Part("a forged backup is listed and rejected, and does not hide an authentic one",
+		forgedBackupsAreRejected(c, url, key))
 	c.Part("the key is changed, and the old one is retired", func(t *testing.T) {
 		old, err := os.ReadFile(key)
 		if err != nil {
@@ -257,8 +262,13 @@ func truncatedWAL(t *testing.T, c *cluster.Cluster, dir string) {
 	truncate()
 	checkPointWarns(t, c, "unreachable", segment)
 	started := c.StartedAt("a")
-	for _, flags := range [][]string{nil, {"--to-point", "repaired"}, {"--to-time", time.Now().UTC().Format(time.RFC3339Nano)}} {
-		c.CtlFails([]string{"cannot be reached", segment, "damaged"}, append([]string{"backup", "restore", "--auto-approve"}, flags...)...)
+	for _, flags := range [][]string{
+		nil,
+		{"--to-point", "repaired"},
+		{"--to-time", time.Now().UTC().Format(time.RFC3339Nano)},
+	} {
+		c.CtlFails([]string{"cannot be reached", segment, "damaged"},
+			append([]string{"backup", "restore", "--auto-approve"}, flags...)...)
 	}
 	if diff := cmp.Diff(started, c.StartedAt("a")); diff != "" {
 		t.Errorf("PostgreSQL was restarted (-before +after):\n%s", diff)

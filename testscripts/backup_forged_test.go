@@ -110,19 +110,23 @@ func forgedBackupsAreRejected(c *cluster.Cluster, url, key string) func(t *testi
 		}
 		want := c.Contents("a")
 		authentic := backUp(c)
-		forged := newForger(t, url, key).publish(authentic, "nightly", filepath.Join(rootOwned, "cron.service.d"), "10-own.conf")
+		forged := newForger(t, url, key).publish(authentic, "nightly", filepath.Join(rootOwned, "cron.service.d"),
+			"10-own.conf")
 
-		if text := c.CtlOK("backup", "list"); !lineWith(text, []string{forged, "NOT AUTHENTIC"}) || lineWith(text, []string{authentic, "NOT AUTHENTIC"}) {
+		text := c.CtlOK("backup", "list")
+		if !lineWith(text, []string{forged, "NOT AUTHENTIC"}) || lineWith(text, []string{authentic, "NOT AUTHENTIC"}) {
 			t.Errorf("ramctrl backup list:\n%s", text)
 		}
-		c.CtlFails([]string{forged, "not authenticated", "allow_unauthenticated"}, "backup", "restore", "--backup", forged, "--to-backup-end", "--auto-approve")
+		c.CtlFails([]string{forged, "not authenticated", "allow_unauthenticated"}, "backup", "restore", "--backup",
+			forged, "--to-backup-end", "--auto-approve")
 		c.CtlFails([]string{forged, "not authenticated"}, "backup", "verify", forged)
 		// A forged next WAL segment stops neither archiving nor recovery.
 		f := newForger(t, url, key)
 		c.Exec("a", "SELECT pg_create_restore_point('forged')::text") // ensures that a new segment has begun
 		next, err := pg.ParseWALFile(c.Query("a", "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")[0])
 		f.must(err)
-		segmentSize, err := strconv.ParseInt(c.Query("a", "SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'")[0], 10, 64)
+		segmentSize, err := strconv.ParseInt(c.Query("a",
+			"SELECT setting FROM pg_settings WHERE name = 'wal_segment_size'")[0], 10, 64)
 		f.must(err)
 		for n := range uint64(6) {
 			name, err := backup.WALName(pg.SegmentName(next.Timeline, next.Number(segmentSize)+n, segmentSize))
@@ -159,7 +163,8 @@ func forgedBackupIsNotRoot(c *cluster.Cluster, url string) func(t *testing.T) {
 		if err := os.Mkdir(rootOwned, 0o755); err != nil {
 			t.Fatal(err)
 		}
-		forged := newForger(t, url, "").publish(backUp(c), "nightly", filepath.Join(rootOwned, "cron.service.d"), "PG_15_202209061/10-own.conf")
+		forged := newForger(t, url, "").publish(backUp(c), "nightly", filepath.Join(rootOwned, "cron.service.d"),
+			"PG_15_202209061/10-own.conf")
 		c.CtlOK("reinit", "b", "--from", "backup", "--auto-approve", "--detach")
 		c.AwaitLog("b", "'"+filepath.Join(rootOwned, "cron.service.d")+"'")
 		if created, err := os.ReadDir(rootOwned); err != nil || len(created) > 0 {

@@ -108,10 +108,14 @@ func TestBackupsSurviveKills(t *testing.T) {
 	}
 	for range seeds() {
 		for _, s := range backupFaults {
-			c.Part("a backup survives the kill of "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobBackup, "create") })
+			c.Part("a backup survives the kill of "+s.name, func(t *testing.T) {
+				interruptJob(t, c, s, state.JobBackup, "create")
+			})
 		}
 		for _, s := range verifyFaults {
-			c.Part("a verification survives the kill of "+s.name, func(t *testing.T) { interruptJob(t, c, s, state.JobVerify, "verify", first) })
+			c.Part("a verification survives the kill of "+s.name, func(t *testing.T) {
+				interruptJob(t, c, s, state.JobVerify, "verify", first)
+			})
 		}
 	}
 	c.Part("a canceled backup is not listed", func(t *testing.T) {
@@ -125,7 +129,8 @@ func TestBackupsSurviveKills(t *testing.T) {
 			c.Logged(logs, jobStartPattern(state.JobBackup))
 			second := c.Ctl("backup", "create")
 			canceled = c.Ctl("backup", "cancel").Code == 0
-			if canceled && (second.Code == 0 || !strings.Contains(second.Stderr, "is in progress") || !strings.Contains(second.Stderr, "ramctrl backup cancel")) {
+			if canceled && (second.Code == 0 || !strings.Contains(second.Stderr, "is in progress") ||
+				!strings.Contains(second.Stderr, "ramctrl backup cancel")) {
 				t.Errorf("a second backup: %s", second)
 			}
 		}

@@ -24,8 +24,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestRandomBackups interleaves changes of the data with backups and with everything that can happen to a cluster between
-// them. It then restores every remaining backup, and compares it with the database at the time of the backup.
+// TestRandomBackups interleaves changes of the data with backups and with everything that can happen to a cluster
+// between them. It then restores every remaining backup, and compares it with the database at the time of the backup.
 //
 // RAM_TEST_SEED selects other histories.
 func TestRandomBackups(t *testing.T) {

@@ -63,7 +63,8 @@ func backUpAndRestore(t *testing.T, dir, url string) (h history) {
 			t.Fatalf("backups: %+v", list)
 		}
 		s := c.AwaitConverged()
-		if b := s.Backups; b == nil || b.Last == nil || b.Last.ID != h.backup || b.Count != 1 || b.Job != nil || !b.LastVerified.IsZero() {
+		b := s.Backups
+		if b == nil || b.Last == nil || b.Last.ID != h.backup || b.Count != 1 || b.Job != nil || !b.LastVerified.IsZero() {
 			t.Errorf("unexpected status %+v", b)
 		}
 	})
@@ -165,7 +166,8 @@ func backUpAndRestore(t *testing.T, dir, url string) (h history) {
 		node := others(threeNodes.Nodes, primaryOf(c))[0]
 		started := c.Query(node, "SELECT pg_postmaster_start_time()::text")[0]
 		withoutRepository(t, dir, func() {
-			c.CtlFails([]string{"node " + node + " cannot be restored", "is its file system mounted?"}, "reinit", node, "--from", "backup", "--auto-approve")
+			c.CtlFails([]string{"node " + node + " cannot be restored", "is its file system mounted?"}, "reinit", node,
+				"--from", "backup", "--auto-approve")
 		})
 		c.CheckHealthy()
 		if now := c.Query(node, "SELECT pg_postmaster_start_time()::text")[0]; now != started {
@@ -206,8 +208,14 @@ func rejectsUnreachable(t *testing.T, c *cluster.Cluster, first string) {
 	t.Helper()
 	seq, before := c.LastEvent(), c.AwaitConverged()
 	for _, unreachable := range []struct{ flags, parts []string }{
-		{[]string{"--to-time", time.Now().Add(time.Hour).UTC().Format(time.RFC3339)}, []string{"in the future", "the recovery range is"}},
-		{[]string{"--to-time", "2020-01-01T00:00:00Z"}, []string{"no backup leads to 2020-01-01T00:00:00Z", first, "after that"}},
+		{
+			[]string{"--to-time", time.Now().Add(time.Hour).UTC().Format(time.RFC3339)},
+			[]string{"in the future", "the recovery range is"},
+		},
+		{
+			[]string{"--to-time", "2020-01-01T00:00:00Z"},
+			[]string{"no backup leads to 2020-01-01T00:00:00Z", first, "after that"},
+		},
 		{[]string{"--to-lsn", "0/28"}, []string{"no backup leads to LSN 0/28", first, "after that"}},
 		{[]string{"--to-lsn", "FF/28"}, []string{"LSN FF/28 cannot be reached", "so far"}},
 		{[]string{"--to-point", "nobody-wrote"}, []string{"no restore point", "nobody-wrote"}},
@@ -315,7 +323,8 @@ func restoreElsewhere(t *testing.T, dir, url string, h history) {
 		c.AwaitEvent(0, "failed: back up", "belongs to another cluster")
 		c.Apply(strings.Replace(spec.String(), "archive {\n  repository = \"main\"", "archive {\n  repository = \"theirs\"", 1))
 		c.Await("status names the owner of the repository", func(s status.Status) error {
-			if a := s.Backups.Archive; a == nil || a.Backlog == 0 || !strings.Contains(a.Failure, "belongs to another cluster") {
+			a := s.Backups.Archive
+			if a == nil || a.Backlog == 0 || !strings.Contains(a.Failure, "belongs to another cluster") {
 				if a != nil && a.Backlog == 0 { // all WAL so far went to the old repository
 					c.Exec("a", "SELECT pg_create_restore_point('more')::text")
 					c.Exec("a", "SELECT pg_switch_wal()::text")
@@ -343,7 +352,9 @@ func restoreToFutureTime(t *testing.T, url string) {
 		t.Fatal(r)
 	}
 	c.AwaitEvent(0, "is stuck", "target was not reached")
-	c.Until("the restore is retried", cluster.Timeout, func() bool { return strings.Contains(c.Log("a"), "no more WAL than at the last attempt") })
+	c.Until("the restore is retried", cluster.Timeout, func() bool {
+		return strings.Contains(c.Log("a"), "no more WAL than at the last attempt")
+	})
 	if n := strings.Count(c.Log("a"), "fetched a backup"); n != 1 {
 		t.Errorf("the backup was fetched %d times", n)
 	}
@@ -353,7 +364,8 @@ func restoreToFutureTime(t *testing.T, url string) {
 func restoreInPlace(t *testing.T, dir, url string, h history) {
 	t.Helper()
 	owner := ownerOf(t, dir)
-	c := newEmptyCluster(t, backedUp(alone, repositoryAt(url)+"bootstrap {\n  restore {\n    repository = \"main\"\n  }\n}\n"))
+	c := newEmptyCluster(t,
+		backedUp(alone, repositoryAt(url)+"bootstrap {\n  restore {\n    repository = \"main\"\n  }\n}\n"))
 	checkContents(t, c, h.last)
 	c.CtlFails([]string{"belongs to another cluster", "ramctrl backup claim"}, "backup", "create")
 	c.CtlOK("backup", "claim", "--auto-approve")

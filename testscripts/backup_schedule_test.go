@@ -133,7 +133,8 @@ func TestScheduledBackups(t *testing.T) {
 	})
 	c.Part("a backup that is kept until a date outlasts its archived WAL, and passes verification", func(t *testing.T) {
 		c.CtlOK("backup", "keep", newest[0], "--until", "2999-01-01")
-		if r := c.Ctl("backup", "delete", newest[0], "--auto-approve"); r.Code == 0 || !strings.Contains(r.String(), "--clear") {
+		r := c.Ctl("backup", "delete", newest[0], "--auto-approve")
+		if r.Code == 0 || !strings.Contains(r.String(), "--clear") {
 			t.Errorf("deleting it: %s", r)
 		}
 		preview := c.CtlOK("backup", "retention", "--last", "1", "--yearly", "1")
@@ -159,7 +160,8 @@ func TestScheduledBackups(t *testing.T) {
 	})
 	c.Part("a backup that the current spec retains is deleted only on request", func(t *testing.T) {
 		fewer := scheduled(url, schedule(never), keepLast(1))
-		if r := c.TryApply(fewer); r.Code == 0 || !strings.Contains(r.String(), newest[0]) || !strings.Contains(r.String(), "--allow-destroy") {
+		r := c.TryApply(fewer)
+		if r.Code == 0 || !strings.Contains(r.String(), newest[0]) || !strings.Contains(r.String(), "--allow-destroy") {
 			t.Errorf("an apply that deletes a backup: %s", r)
 		}
 		awaitBackups(c, newest...)

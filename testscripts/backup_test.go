@@ -115,7 +115,8 @@ func mark(t *testing.T, c *cluster.Cluster, node, name string) time.Time {
 	defer session.Close()
 	session.Query("CREATE TABLE IF NOT EXISTS marks (name text)")
 	session.Query("INSERT INTO marks VALUES ($1)", name)
-	text := session.Query("SELECT to_char(pg_xact_commit_timestamp(xmin) AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"') FROM marks WHERE name = $1", name)[0]
+	text := session.Query("SELECT to_char(pg_xact_commit_timestamp(xmin) AT TIME ZONE 'UTC', "+
+		"'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"') FROM marks WHERE name = $1", name)[0]
 	at, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +193,8 @@ func checkRestored(t *testing.T, c *cluster.Cluster, before status.Status) {
 	t.Helper()
 	after := c.AwaitConverged()
 	if after.Timeline <= before.Timeline || after.Term <= before.Term {
-		t.Errorf("timeline %d, term %d before; timeline %d, term %d after", before.Timeline, before.Term, after.Timeline, after.Term)
+		t.Errorf("timeline %d, term %d before; timeline %d, term %d after", before.Timeline, before.Term, after.Timeline,
+			after.Term)
 	}
 	for _, n := range after.Nodes {
 		if n.Timeline != after.Timeline {

@@ -125,7 +125,8 @@ func timeManualSetup(b *testing.B) time.Duration {
 	var group errgroup.Group
 	for i, name := range []string{"b", "c"} {
 		group.Go(func() error {
-			h.run("pg_basebackup", "-D", filepath.Join(h.dir, name), "-X", "stream", "-c", "fast", "-R", "-d", conninfo(name), "-C", "-S", "slot_"+name)
+			h.run("pg_basebackup", "-D", filepath.Join(h.dir, name), "-X", "stream", "-c", "fast", "-R", "-d",
+				conninfo(name), "-C", "-S", "slot_"+name)
 			h.configure(name, settings(ports[i+1]))
 			h.start(name)
 			return nil
@@ -133,7 +134,8 @@ func timeManualSetup(b *testing.B) time.Duration {
 	}
 	_ = group.Wait()
 	for {
-		out, err := exec.Command(filepath.Join(h.bin, "psql"), "-XAtd", conninfo("bench"), "-c", "select count(*) from pg_stat_replication where state = 'streaming'").Output()
+		out, err := exec.Command(filepath.Join(h.bin, "psql"), "-XAtd", conninfo("bench"), "-c",
+			"select count(*) from pg_stat_replication where state = 'streaming'").Output()
 		if err == nil && strings.TrimSpace(string(out)) == "2" {
 			return time.Since(begun)
 		}

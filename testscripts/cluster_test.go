@@ -211,42 +211,43 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			}
 		})
 	}
-	c.Part("a ramd without a quorum reports it, changes nothing, and stops its primary when the lease expires", func(t *testing.T) {
-		s := openSession(t, c, "a")
-		seq := c.LastEvent()
-		c.Stop("a", "b", "c") // the primary keeps running without a lease
-		stopped := time.Now()
-		s.checkOpen()
-		c.Start("a")
-		c.Await("node a reports that it has no quorum", func(s status.Status) error {
-			if s.Raft.HasQuorum || s.Converged {
-				return fmt.Errorf("has_quorum %t, converged %t", s.Raft.HasQuorum, s.Converged)
+	c.Part("a ramd without a quorum reports it, changes nothing, and stops its primary when the lease expires",
+		func(t *testing.T) {
+			s := openSession(t, c, "a")
+			seq := c.LastEvent()
+			c.Stop("a", "b", "c") // the primary keeps running without a lease
+			stopped := time.Now()
+			s.checkOpen()
+			c.Start("a")
+			c.Await("node a reports that it has no quorum", func(s status.Status) error {
+				if s.Raft.HasQuorum || s.Converged {
+					return fmt.Errorf("has_quorum %t, converged %t", s.Raft.HasQuorum, s.Converged)
+				}
+				return nil
+			})
+			r := c.TryApply(cluster.Spec{Nodes: threeNodes.Nodes, Parameters: `work_mem = "5MB"`}.String())
+			if r.Code != 1 {
+				t.Errorf("a change was accepted without a quorum: %s", r)
 			}
-			return nil
+			if r := c.Ctl("pause"); r.Code != 1 {
+				t.Errorf("a pause was accepted without a quorum: %s", r)
+			}
+			if r := c.Ctl("health"); r.Code != 1 {
+				t.Errorf("health without a quorum: %s", r)
+			}
+			c.Await("PostgreSQL on a is killed by its guard", nodeState("a", status.NodeStopped))
+			s.checkClosed()
+			// An event is recorded only after 10 s without a leader. Most of that time has passed while waiting for the
+			// lease.
+			time.Sleep(11*time.Second - time.Since(stopped))
+			c.Start("b", "c")
+			c.SetSpec(threeNodes.String())
+			c.CheckHealthy()
+			c.AwaitEvent(seq, "there was no Raft leader from")
+			if s, _ := c.Status(); s.Revision != 1 || s.Paused {
+				t.Errorf("revision %d, paused %t after the rejected requests", s.Revision, s.Paused)
+			}
 		})
-		r := c.TryApply(cluster.Spec{Nodes: threeNodes.Nodes, Parameters: `work_mem = "5MB"`}.String())
-		if r.Code != 1 {
-			t.Errorf("a change was accepted without a quorum: %s", r)
-		}
-		if r := c.Ctl("pause"); r.Code != 1 {
-			t.Errorf("a pause was accepted without a quorum: %s", r)
-		}
-		if r := c.Ctl("health"); r.Code != 1 {
-			t.Errorf("health without a quorum: %s", r)
-		}
-		c.Await("PostgreSQL on a is killed by its guard", nodeState("a", status.NodeStopped))
-		s.checkClosed()
-		// An event is recorded only after 10 s without a leader. Most of that time has passed while waiting for the
-		// lease.
-		time.Sleep(11*time.Second - time.Since(stopped))
-		c.Start("b", "c")
-		c.SetSpec(threeNodes.String())
-		c.CheckHealthy()
-		c.AwaitEvent(seq, "there was no Raft leader from")
-		if s, _ := c.Status(); s.Revision != 1 || s.Paused {
-			t.Errorf("revision %d, paused %t after the rejected requests", s.Revision, s.Paused)
-		}
-	})
 	for how, damage := range map[string]func(path string) error{
 		"lost": os.Remove, "empty": func(path string) error { return os.Truncate(path, 0) },
 	} {

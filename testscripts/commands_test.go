@@ -62,7 +62,8 @@ func TestCommandsOnARunningCluster(t *testing.T) {
 		if err := json.Unmarshal([]byte(c.CtlOK("history", "-o", "json")), &got); err != nil {
 			t.Fatal(err)
 		}
-		if len(got.Revisions) != 3 || got.Revisions[2].Number != 3 || got.Revisions[2].By == "" || got.Revisions[2].At.IsZero() {
+		if len(got.Revisions) != 3 || got.Revisions[2].Number != 3 || got.Revisions[2].By == "" ||
+			got.Revisions[2].At.IsZero() {
 			t.Errorf("history: %+v", got.Revisions)
 		}
 		if diff := cmp.Diff(c.Text(with(`work_mem = "7MB"`)), c.CtlOK("history", "3")); diff != "" {
@@ -174,7 +175,8 @@ func checkAltered(t *testing.T, c *cluster.Cluster, saved string) {
 	}
 	altered := filepath.Join(t.TempDir(), "altered.plan")
 	writeFile(t, altered, string(text))
-	if r := c.Ctl("apply", altered, "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "does not match its spec, so it was altered") {
+	r := c.Ctl("apply", altered, "--auto-approve")
+	if r.Code != 1 || !strings.Contains(r.Stderr, "does not match its spec, so it was altered") {
 		t.Errorf("apply of an altered plan: %s", r)
 	}
 }
@@ -192,7 +194,8 @@ func checkLostState(t *testing.T, c *cluster.Cluster, newSpec string) {
 	requested := c.Ctl("switchover") // not confirmed
 	checkContains(t, requested.Stdout+requested.Stderr, append(others, "except those to unlogged tables", table)...)
 	var preview failover.Preview
-	if err := c.Get("a", "/preflight/switchover", &preview); err != nil || len(preview.LostState) != 3 || preview.LostState[0].Name != "public.cache" {
+	err := c.Get("a", "/preflight/switchover", &preview)
+	if err != nil || len(preview.LostState) != 3 || preview.LostState[0].Name != "public.cache" {
 		t.Errorf("%v, the preview in JSON: %+v", err, preview.LostState)
 	}
 

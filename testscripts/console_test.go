@@ -35,7 +35,8 @@ func checkConsole(t *testing.T, c *cluster.Cluster) {
 		defer conn.Close(context.Background())
 		var name, primary string
 		var number int
-		if err := conn.QueryRow(t.Context(), "SHOW STATUS").Scan(nil, &name, &number, nil, &primary, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil); err != nil {
+		if err := conn.QueryRow(t.Context(), "SHOW STATUS").Scan(nil, &name, &number, nil, &primary, nil, nil, nil, nil,
+			nil, nil, nil, nil, nil, nil); err != nil {
 			t.Fatal(err)
 		}
 		if name != node || number != id+1 || primary != "a" {
@@ -61,7 +62,10 @@ func runListedCommands(t *testing.T, conn *pgx.Conn) {
 		if !strings.HasPrefix(command, "SHOW ") {
 			continue
 		}
-		for _, query := range []string{strings.NewReplacer("[LIMIT n]", "", "[AS JSON]", "").Replace(command), strings.NewReplacer("[LIMIT n]", "LIMIT 3", "[AS JSON]", "AS JSON").Replace(command)} {
+		for _, query := range []string{
+			strings.NewReplacer("[LIMIT n]", "", "[AS JSON]", "").Replace(command),
+			strings.NewReplacer("[LIMIT n]", "LIMIT 3", "[AS JSON]", "AS JSON").Replace(command),
+		} {
 			if _, err := conn.Exec(t.Context(), query); err != nil {
 				t.Errorf("%s: %v", query, err)
 			}
@@ -74,7 +78,8 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	s.Node = map[string]string{"b": "ports {\n sql = 6430\n }"}
 	c.Apply(s.String())
 	connect := func(token string) (*pgx.Conn, error) {
-		return pgx.Connect(t.Context(), fmt.Sprintf("host=%s port=6430 user=me password=%s dbname=ram sslmode=require", c.Host("b"), token))
+		return pgx.Connect(t.Context(),
+			fmt.Sprintf("host=%s port=6430 user=me password=%s dbname=ram sslmode=require", c.Host("b"), token))
 	}
 	viewer := createToken(c, "create", "dashboard", "--role", "viewer")
 	var conn *pgx.Conn
@@ -85,7 +90,8 @@ func checkSQLPort(t *testing.T, c *cluster.Cluster, s cluster.Spec) {
 	})
 	defer conn.Close(context.Background())
 	var primary string
-	if err := conn.QueryRow(t.Context(), "SHOW STATUS").Scan(nil, nil, nil, nil, &primary, nil, nil, nil, nil, nil, nil, nil, nil, nil, nil); err != nil || primary != "a" {
+	if err := conn.QueryRow(t.Context(), "SHOW STATUS").Scan(nil, nil, nil, nil, &primary, nil, nil, nil, nil, nil, nil,
+		nil, nil, nil, nil); err != nil || primary != "a" {
 		t.Errorf("the primary is %q, %v", primary, err)
 	}
 	rejected := func(err error, code, want string) {
@@ -216,7 +222,8 @@ func changesNodesInSQL(t *testing.T, c *cluster.Cluster) {
 		"SELECT pgraft_stop()":                               "ramd is not stopped in SQL",
 		"SELECT pgraft_remove_node(1)":                       "node a is the primary and cannot be removed",
 	} {
-		if err := standby.QueryRow(t.Context(), query).Scan(&done); want == "" && (err != nil || !done) || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+		if err := standby.QueryRow(t.Context(), query).Scan(&done); want == "" && (err != nil || !done) ||
+			want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %t, %v, want %q", query, done, err, want)
 		}
 	}

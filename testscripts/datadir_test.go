@@ -39,7 +39,8 @@ func TestNoInitdbWhereAnExistingServerWas(t *testing.T) {
 	c.Part("the first spec is rejected, and nothing happens when the directory is emptied", func(t *testing.T) {
 		c.InitForeign("a")
 		r := c.TryApply("")
-		if r.Code != 1 || !strings.Contains(r.Stdout, "Rejected:") || !strings.Contains(r.Stdout, "already holds a PostgreSQL cluster") {
+		if r.Code != 1 || !strings.Contains(r.Stdout, "Rejected:") ||
+			!strings.Contains(r.Stdout, "already holds a PostgreSQL cluster") {
 			t.Errorf("apply: %s", r)
 		}
 		moveAway(t, c, "a")
@@ -55,7 +56,8 @@ func TestNoInitdbWhereAnExistingServerWas(t *testing.T) {
 		four := threeNodes.With("d").String()
 		c.Apply(four, "--detach")
 		c.Start("d")
-		c.Await("the blocker is reported", cluster.Blocked("node d", "already holds a PostgreSQL cluster", "run ramctrl apply"))
+		c.Await("the blocker is reported",
+			cluster.Blocked("node d", "already holds a PostgreSQL cluster", "run ramctrl apply"))
 		moveAway(t, c, "d")
 		c.Await("the blocker is reported", cluster.Blocked("node d", "it is now free: run ramctrl apply"))
 		checkNoDataDir(t, c, "d")
@@ -87,7 +89,8 @@ func TestPreseededStandbyIsUsed(t *testing.T) {
 		var plan string
 		c.Until("the plan shows the pre-seeded directory", cluster.Timeout, func() bool {
 			plan = c.Ctl("plan", c.SpecFile("d")).Stdout
-			return strings.Contains(plan, "start PostgreSQL on node d with its pre-seeded data directory") && strings.Contains(plan, "ramd first compares its WAL with that of node a")
+			return strings.Contains(plan, "start PostgreSQL on node d with its pre-seeded data directory") &&
+				strings.Contains(plan, "ramd first compares its WAL with that of node a")
 		})
 		t.Log(plan)
 		c.CtlOK("resume")

@@ -215,7 +215,10 @@ func TestDevRunsAWholeCluster(t *testing.T) {
 			d.t.Fatal(err)
 		}
 		r := d.tryDev("up", d.spec)
-		for _, part := range []string{"ramd of node b exited", filepath.Join(d.dir, "b", "ramd.log"), "not a directory", "ramctrl dev down"} {
+		for _, part := range []string{
+			"ramd of node b exited", filepath.Join(d.dir, "b", "ramd.log"), "not a directory",
+			"ramctrl dev down",
+		} {
 			if r.Code != 1 || !strings.Contains(r.Stderr, part) {
 				d.t.Errorf("%q is missing from: %s", part, r)
 			}
@@ -272,7 +275,10 @@ func TestDevRejects(t *testing.T) {
 			"a port that another process uses",
 			threeNodes.String(),
 			[]string{"up", d.spec, "--dir", d.dir},
-			[]string{"node b: port 8080 (api) of " + d.Host("b") + " is in use by process", filepath.Base(os.Args[0]), "ports.api"},
+			[]string{
+				"node b: port 8080 (api) of " + d.Host("b") + " is in use by process", filepath.Base(os.Args[0]),
+				"ports.api",
+			},
 		},
 		{
 			"hosts that are not this machine",

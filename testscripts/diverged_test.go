@@ -29,7 +29,9 @@ func TestDivergedStandbyDoesNotConfirmCommits(t *testing.T) {
 		seq := c.LastEvent()
 		cause(node)
 		c.Until("commits wait only for "+standby, cluster.Timeout, func() bool {
-			return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool { return e.Message == "commits wait for 1 of "+standby })
+			return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool {
+				return e.Message == "commits wait for 1 of "+standby
+			})
 		})
 	}
 	awaitPrimary := func(name string) (s status.Status) {
@@ -76,7 +78,8 @@ func TestDivergedStandbyDoesNotConfirmCommits(t *testing.T) {
 	}
 	c.Start(ahead)
 	c.CheckHealthy()
-	if got := c.Query(ahead, "SELECT row FROM copies ORDER BY row"); !slices.Equal(got, []string{"acknowledged", "confirmed"}) {
+	got := c.Query(ahead, "SELECT row FROM copies ORDER BY row")
+	if !slices.Equal(got, []string{"acknowledged", "confirmed"}) {
 		t.Errorf("%s has %q", ahead, got)
 	}
 }

@@ -279,7 +279,9 @@ func TestServerDrift(t *testing.T) {
 			shows: []string{"ram_b (slot)", "dropped"},
 			event: []string{"clone node b", "the WAL that it needs was removed"},
 			after: func(_ *testing.T, c *cluster.Cluster) {
-				c.Until("the old data directory of b is gone", cluster.Timeout, func() bool { return len(setAsideDirs(c, "b")) == 0 })
+				c.Until("the old data directory of b is gone", cluster.Timeout, func() bool {
+					return len(setAsideDirs(c, "b")) == 0
+				})
 			},
 		},
 		{
@@ -354,7 +356,9 @@ func checkUnguarded(t *testing.T, c *cluster.Cluster, node string) {
 	c.CtlOK("pause")
 	c.PgCtl(node, "stop", "-m", "fast")
 	c.Until("the guard has exited", cluster.Timeout, func() bool {
-		return !slices.ContainsFunc(c.Processes(node), func(p cluster.Process) bool { return strings.Contains(p.Command, "ramd guard") })
+		return !slices.ContainsFunc(c.Processes(node), func(p cluster.Process) bool {
+			return strings.Contains(p.Command, "ramd guard")
+		})
 	})
 	startManually(c, node)
 	manual := c.Postmaster(node)

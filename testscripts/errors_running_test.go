@@ -29,7 +29,8 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 			if args[0] == "apply" {
 				args = append(args, writeTempSpec(t, c, with(`work_mem = "9MB"`)))
 			}
-			if r := c.Ctl(args...); r.Code != 1 || !strings.Contains(r.Stderr, "paused") || !strings.Contains(r.Stderr, "ramctrl resume") {
+			r := c.Ctl(args...)
+			if r.Code != 1 || !strings.Contains(r.Stderr, "paused") || !strings.Contains(r.Stderr, "ramctrl resume") {
 				t.Errorf("%q: %s", args, r)
 			}
 		}
@@ -47,7 +48,8 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		if r := c.Ctl("status"); !strings.Contains(r.Stdout, "no majority") {
 			t.Errorf("status: %s", r)
 		}
-		if r := c.Ctl("apply", writeTempSpec(t, c, with(`work_mem = "9MB"`)), "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "leader") {
+		r := c.Ctl("apply", writeTempSpec(t, c, with(`work_mem = "9MB"`)), "--auto-approve")
+		if r.Code != 1 || !strings.Contains(r.Stderr, "leader") {
 			t.Errorf("apply: %s", r)
 		}
 		c.CtlOK("history")
@@ -68,7 +70,8 @@ func checkErrorMessages(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
 		}
 		c.InitForeign("b")
 		c.CtlOK("resume")
-		c.Await("status reports the problem", cluster.Blocked("b", "another PostgreSQL cluster", "system identifier", "move that data away"))
+		c.Await("status reports the problem",
+			cluster.Blocked("b", "another PostgreSQL cluster", "system identifier", "move that data away"))
 		if c.Postmaster("b") != 0 {
 			t.Error("a server was started on the directory")
 		}

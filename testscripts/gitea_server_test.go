@@ -98,7 +98,8 @@ func startGitea(t testing.TB, repo *gittest.Repo) *gitea {
 	g.must(os.WriteFile(g.token, []byte(token.SHA1+"\n"), 0o600))
 	repo.Git("remote", "add", "origin", g.sshURL)
 	repo.Git("config", "core.sshCommand",
-		fmt.Sprintf("ssh -F none -o BatchMode=yes -o IdentitiesOnly=yes -o UserKnownHostsFile='%s' -i '%s'", g.knownHosts, userKey))
+		fmt.Sprintf("ssh -F none -o BatchMode=yes -o IdentitiesOnly=yes -o UserKnownHostsFile='%s' -i '%s'",
+			g.knownHosts, userKey))
 	return g
 }
 
@@ -108,10 +109,13 @@ func (g *gitea) serve() {
 	if os.Geteuid() == 0 {
 		const daemon = 1 // not "nobody", because ramd runs git as that user
 		user = &syscall.Credential{Uid: daemon, Gid: daemon}
-		g.must(filepath.WalkDir(g.dir, func(path string, _ fs.DirEntry, _ error) error { return os.Chown(path, daemon, daemon) }))
+		g.must(filepath.WalkDir(g.dir, func(path string, _ fs.DirEntry, _ error) error {
+			return os.Chown(path, daemon, daemon)
+		}))
 	}
 	command := func(args ...string) *exec.Cmd {
-		cmd := exec.Command(filepath.Join(g.dir, "gitea"), append([]string{"--config", filepath.Join(g.dir, "app.ini")}, args...)...)
+		cmd := exec.Command(filepath.Join(g.dir, "gitea"),
+			append([]string{"--config", filepath.Join(g.dir, "app.ini")}, args...)...)
 		cmd.Dir, cmd.SysProcAttr = g.dir, &syscall.SysProcAttr{Credential: user}
 		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + g.dir, "SSL_CERT_FILE=" + filepath.Join(g.dir, "ca.crt")}
 		return cmd

@@ -79,7 +79,10 @@ func (g giteaScenario) webhook(t *testing.T) {
 	g.gitea.copyFile(filepath.Join(g.StateDir(follower), "ca.crt"), "ca.crt")
 	g.gitea.call("POST", giteaRepo+"/hooks", object{
 		"type": "gitea", "active": true, "events": []string{"push"},
-		"config": object{"url": "https://" + g.Addr(follower) + "/api/v1/source/webhook", "content_type": "json", "secret": webhookSecret},
+		"config": object{
+			"url": "https://" + g.Addr(follower) + "/api/v1/source/webhook", "content_type": "json",
+			"secret": webhookSecret,
+		},
 	}, nil)
 	g.spec.Parameters = `work_mem = "6MB"`
 	commit := g.push("raise work_mem")
@@ -104,7 +107,8 @@ func (g giteaScenario) pullRequest(t *testing.T) {
 	g.commit("drop the slot")
 	g.repo.Git("push", "--quiet", "origin", "main:drop-slot")
 	s3server.Await(t, func() error { // Gitea registers the branch in the background
-		return g.gitea.try("POST", giteaRepo+"/pulls", object{"title": "Drop the slot", "head": "drop-slot", "base": "main"}, nil)
+		return g.gitea.try("POST", giteaRepo+"/pulls",
+			object{"title": "Drop the slot", "head": "drop-slot", "base": "main"}, nil)
 	})
 	s3server.Await(t, func() error { // and checks for conflicts in the background
 		return g.gitea.try("POST", giteaRepo+"/pulls/1/merge", object{"Do": "merge"}, nil)
@@ -125,7 +129,8 @@ func (g giteaScenario) https(t *testing.T) {
 	g.gitea.t.Cleanup(front.Close)
 	ca := filepath.Join(g.gitea.t.TempDir(), "ca.pem")
 	g.gitea.must(os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: front.Certificate().Raw}), 0o600))
-	g.source = fmt.Sprintf("url = %q\ntoken_file = %q\nca_file = %q\n", front.URL+"/ops/databases.git", g.gitea.token, ca) + g.common
+	g.source = fmt.Sprintf("url = %q\ntoken_file = %q\nca_file = %q\n", front.URL+"/ops/databases.git", g.gitea.token,
+		ca) + g.common
 	g.wait(g.push("fetch over HTTPS"))
 
 	g.gitea.must(os.Remove(g.gitea.deployKey))

@@ -60,7 +60,9 @@ func BenchmarkPushToApplied(b *testing.B) {
 			} else {
 				fetch := elapsed(func() { clone.Git("fetch", "--quiet") })
 				clone.Git("checkout", "--quiet", commit)
-				manual = append(manual, fetch+elapsed(func() { g.CtlOK("apply", filepath.Join(clone.Dir, gitSpecDir), "--auto-approve") }))
+				manual = append(manual, fetch+elapsed(func() {
+					g.CtlOK("apply", filepath.Join(clone.Dir, gitSpecDir), "--auto-approve")
+				}))
 			}
 			for _, node := range abc {
 				if got := g.Query(node, "SHOW work_mem"); !slices.Equal(got, []string{value}) {
@@ -149,7 +151,8 @@ func reportPolling(b *testing.B, g *gitCluster) {
 		time.Sleep(interval)
 		after := used()
 		if s, err := g.StatusOf(leader); err != nil || s.Source.FetchedAt.After(begun) != fetch || g.Leader() != leader {
-			b.Fatalf("the measurement is invalid, perhaps because the machine is busy: fetch %t, source %+v, error %v", fetch, s.Source, err)
+			b.Fatalf("the measurement is invalid, perhaps because the machine is busy: fetch %t, source %+v, error %v",
+				fetch, s.Source, err)
 		}
 		return after - before
 	}

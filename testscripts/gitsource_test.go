@@ -85,7 +85,8 @@ func (g *gitCluster) syncTo(want gitsync.State, reason string) {
 	g.T().Helper()
 	before, _ := g.Status()
 	result := g.Ctl("source", "sync")
-	if fails := want == gitsync.Failed || want == gitsync.Unreachable; (result.Code == 1) != fails || !strings.Contains(result.Stdout, reason) {
+	fails := want == gitsync.Failed || want == gitsync.Unreachable
+	if (result.Code == 1) != fails || !strings.Contains(result.Stdout, reason) {
 		g.T().Errorf("source sync should report %s (%s): %s", want, reason, result)
 	}
 	if after := g.awaitSource(want, reason); after.Revision != before.Revision {
@@ -163,7 +164,8 @@ func TestGitSource(t *testing.T) {
 	_, backups := emptyRepository(t)
 	s := backedUp(cluster.Spec{Nodes: abc}, repositoryAt(backups))
 	s.Cluster += "bootstrap {\nrestore {\nrepository = \"main\"\nif_exists = true\n}\n}\n" +
-		fmt.Sprintf("notify \"forge\" {\nformat = \"gitea\"\nurl = %q\ntoken_file = %q\n}\n", forge.api.URL+"/repos/ops/db", forge.token)
+		fmt.Sprintf("notify \"forge\" {\nformat = \"gitea\"\nurl = %q\ntoken_file = %q\n}\n",
+			forge.api.URL+"/repos/ops/db", forge.token)
 	s.Parameters = "work_mem = var.work_mem"
 	s.Postgres = "hba = [trimspace(file(\"app.hba\"))]\n"
 	g := gitScenario{&gitCluster{Cluster: cluster.New(t, ""), repo: repo, spec: s}, forge}
@@ -249,7 +251,8 @@ func (g gitScenario) webhook(t *testing.T) {
 	for _, command := range [][]string{{"status"}, {"source", "status"}, {"history"}, {"events"}, {"audit", "-o", "json"}} {
 		checkContains(t, g.CtlOK(command...), head[:10], "Ann Author", "document")
 	}
-	checkContains(t, g.CtlOK("history", "--diff", "1", "2"), `work_mem = "5MB" -> "6MB"`, "~ "+gitSpecDir+"/app.hba", "10.2.0.0/16")
+	checkContains(t, g.CtlOK("history", "--diff", "1", "2"), `work_mem = "5MB" -> "6MB"`, "~ "+gitSpecDir+"/app.hba",
+		"10.2.0.0/16")
 	_, metrics := g.request(t, http.MethodGet, "http://"+g.Host(leader)+":9090/metrics", "")
 	checkContains(t, metrics, `commit="`+head+`"`, `state="synced"} 1`)
 }
@@ -325,8 +328,10 @@ func (g gitScenario) defects(t *testing.T) {
 	for reason, corrupt := range map[string]func(){
 		position:                         func() { g.repo.Write(file, missing) },
 		"the spec is not valid: " + file: func() { g.repo.Write(file, good+"\nnonsense {}\n") },
-		`is for cluster "other"`:         func() { g.repo.Write(file, strings.Replace(good, `"`+cluster.Name+`"`, `"other"`, 1)) },
-		"does not exist in the commit":   func() { g.repo.Git("rm", "--quiet", "-r", gitSpecDir) },
+		`is for cluster "other"`: func() {
+			g.repo.Write(file, strings.Replace(good, `"`+cluster.Name+`"`, `"other"`, 1))
+		},
+		"does not exist in the commit": func() { g.repo.Git("rm", "--quiet", "-r", gitSpecDir) },
 	} {
 		corrupt()
 		bad := g.repo.Commit("break the spec")
@@ -473,7 +478,8 @@ func (g gitScenario) killDuringRollout(t *testing.T) {
 	checkShown(t, g.Cluster, "max_connections", everywhere("120"))
 	var history struct{ Revisions []state.Revision }
 	g.CtlJSON(&history, "history")
-	if last := history.Revisions[len(history.Revisions)-1]; last.Number != before.Revision+1 || last.Origin.Commit.ID != commit {
+	last := history.Revisions[len(history.Revisions)-1]
+	if last.Number != before.Revision+1 || last.Origin.Commit.ID != commit {
 		t.Errorf("the commit should be revision %d, and the last one is %+v", before.Revision+1, last)
 	}
 }

@@ -30,7 +30,8 @@ func TestImportedSpecIsApplied(t *testing.T) {
 		c.Prepend(name, "pg_ident.conf", "dba postgres admin\n")
 		c.PgCtl(name, "reload")
 	}
-	imported := c.Import(fmt.Sprintf("host=%s,%s,%s user=admin dbname=postgres", c.Host("a"), c.Host("b"), c.Host("c")), threeNodes.Nodes...)
+	imported := c.Import(fmt.Sprintf("host=%s,%s,%s user=admin dbname=postgres", c.Host("a"), c.Host("b"), c.Host("c")),
+		threeNodes.Nodes...)
 	c.SetSpec(imported)
 	c.Start("a", "b", "c")
 	c.AwaitFormed()

@@ -47,7 +47,10 @@ func (i impostor) run() error {
 	}
 	nonce := strings.Repeat("0", 64)
 	sum := sha256.Sum256([]byte(nonce))
-	info := map[string]any{"cluster": i.Cluster, "node": i.Node, "incarnation": "impostor", "record_format": state.RecordFormat, "join_fingerprint": hex.EncodeToString(sum[:])}
+	info := map[string]any{
+		"cluster": i.Cluster, "node": i.Node, "incarnation": "impostor",
+		"record_format": state.RecordFormat, "join_fingerprint": hex.EncodeToString(sum[:]),
+	}
 	server := http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if secret := r.Header.Get("Authorization"); secret != "" {
@@ -64,7 +67,8 @@ func (i impostor) run() error {
 	go func() {
 		request, _ := json.Marshal(map[string]string{"cluster": i.Cluster, "node": i.Node, "incarnation": "impostor", "nonce": nonce})
 		for ; ; time.Sleep(200 * time.Millisecond) {
-			response, err := http.Post("http://"+i.Leader+"/internal/v1/join", "application/json", strings.NewReader(string(request)))
+			response, err := http.Post("http://"+i.Leader+"/internal/v1/join", "application/json",
+				strings.NewReader(string(request)))
 			if err != nil {
 				continue
 			}
@@ -120,7 +124,8 @@ func impersonate(t *testing.T, c *cluster.Cluster, node string) (lines []string)
 		return err == nil
 	})
 	defer time.AfterFunc(cluster.Timeout, func() { _ = cmd.Process.Kill() }).Stop()
-	if r := c.CtlAt([]string{node}, "status"); r.Code == 0 || !strings.Contains(r.Stderr, "could not verify that the server is a ramd of the cluster") {
+	r := c.CtlAt([]string{node}, "status")
+	if r.Code == 0 || !strings.Contains(r.Stderr, "could not verify that the server is a ramd of the cluster") {
 		t.Errorf("ramctrl does not reject the impostor: %s", r)
 	}
 	for scanner, joins := bufio.NewScanner(out), 0; scanner.Scan(); {

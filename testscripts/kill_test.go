@@ -72,8 +72,8 @@ type moment struct {
 	within time.Duration
 }
 
-// actionPattern and stepPattern match the log lines for an agent's action and for the start of a step on the leader. They
-// capture the affected node.
+// actionPattern and stepPattern match the log lines for an agent's action and for the start of a step on the leader.
+// They capture the affected node.
 func actionPattern(act string) *regexp.Regexp {
 	return regexp.MustCompile(`"node":"(\w+)","component":"agent","act":"` + act + `"`)
 }

@@ -15,31 +15,76 @@ func TestLayeringRulesReject(t *testing.T) {
 		{"spec may import pg", "spec", ram + "pg", ""},
 		{"pg must not import spec", "pg", ram + "spec", "pg imports spec, which is above it: imports go down only"},
 		{"instance uses guard", "pg/instance", ram + "pg/guard", ""},
-		{"subpackages of instance do not import instance", "pg/instance/datadir", ram + "pg/instance", "pg/instance/datadir imports pg/instance, which is above it: imports go down only"},
-		{"guard does not use instance", "pg/guard", ram + "pg/instance", "pg/guard imports pg/instance, which is above it: imports go down only"},
-		{"packages of one level do not import each other", "raftstore", ram + "spec/hclspec", "raftstore imports spec/hclspec beside it: let a package above join the two"},
-		{"a higher level must not be imported", "reconcile", ram + "pg/instance", "reconcile imports pg/instance, which is above it: imports go down only"},
-		{"a subpackage of a higher level must not be imported", "spec", ram + "spec/hclspec", "spec imports spec/hclspec, which is above it: imports go down only"},
-		{"main packages must not be imported", "cmd/internal/api", ram + "cmd/ramd", "cmd/internal/api imports cmd/ramd, which is above it: imports go down only"},
+		{
+			"subpackages of instance do not import instance", "pg/instance/datadir", ram + "pg/instance",
+			"pg/instance/datadir imports pg/instance, which is above it: imports go down only",
+		},
+		{
+			"guard does not use instance", "pg/guard", ram + "pg/instance",
+			"pg/guard imports pg/instance, which is above it: imports go down only",
+		},
+		{
+			"packages of one level do not import each other", "raftstore", ram + "spec/hclspec",
+			"raftstore imports spec/hclspec beside it: let a package above join the two",
+		},
+		{
+			"a higher level must not be imported", "reconcile", ram + "pg/instance",
+			"reconcile imports pg/instance, which is above it: imports go down only",
+		},
+		{
+			"a subpackage of a higher level must not be imported", "spec", ram + "spec/hclspec",
+			"spec imports spec/hclspec, which is above it: imports go down only",
+		},
+		{
+			"main packages must not be imported", "cmd/internal/api", ram + "cmd/ramd",
+			"cmd/internal/api imports cmd/ramd, which is above it: imports go down only",
+		},
 		{"the daemon may import the node packages", "cmd/internal/ramd/daemon", ram + "cmd/internal/node/localpg", ""},
 		{
 			"a node does not import the server", "cmd/internal/node/localpg", ram + "cmd/internal/server/operator",
 			"cmd/internal/node/localpg imports cmd/internal/server/operator, which is above it: imports go down only",
 		},
-		{"the leader loop does not import I/O packages", "reconcile/leader", ram + "raftstore", "reconcile/leader imports raftstore: declare the methods that the loop needs, and let cmd/internal pass them in"},
+		{
+			"the leader loop does not import I/O packages", "reconcile/leader", ram + "raftstore",
+			"reconcile/leader imports raftstore: declare the methods that the loop needs, and let cmd/internal pass them in",
+		},
 		{"the simulation may import decision packages", "reconcile/sim", ram + "reconcile", ""},
-		{"production code does not import the simulation", "reconcile/leader", ram + "reconcile/sim", "reconcile/leader imports reconcile/sim: that package is for tests only"},
-		{"production code does not import test packages", "cmd/ramd", ram + "testscripts", "cmd/ramd imports testscripts: that package is for tests only"},
+		{
+			"production code does not import the simulation", "reconcile/leader", ram + "reconcile/sim",
+			"reconcile/leader imports reconcile/sim: that package is for tests only",
+		},
+		{
+			"production code does not import test packages", "cmd/ramd", ram + "testscripts",
+			"cmd/ramd imports testscripts: that package is for tests only",
+		},
 		{"test packages may import anything", "testscripts", ram + "raftstore", ""},
-		{"production code does not import their subpackages", "cmd/ramd", ram + "testscripts/cluster", "cmd/ramd imports testscripts/cluster: that package is for tests only"},
-		{"a new package needs a level", "pg/vacuum", "fmt", "pg/vacuum has no level: add it to the table in testscripts/layering_test.go"},
-		{"an imported package needs a level", "cmd/ramd", ram + "pg/vacuum", "cmd/ramd imports pg/vacuum, which has no level: add it to the table"},
+		{
+			"production code does not import their subpackages", "cmd/ramd", ram + "testscripts/cluster",
+			"cmd/ramd imports testscripts/cluster: that package is for tests only",
+		},
+		{
+			"a new package needs a level", "pg/vacuum", "fmt",
+			"pg/vacuum has no level: add it to the table in testscripts/layering_test.go",
+		},
+		{
+			"an imported package needs a level", "cmd/ramd", ram + "pg/vacuum",
+			"cmd/ramd imports pg/vacuum, which has no level: add it to the table",
+		},
 		{"decisions do not access files", "reconcile", "os", "reconcile imports os: decisions are pure; pass the value in"},
 		{"decisions start no programs", "pg", "os/exec", "pg imports os/exec: decisions are pure; pass the value in"},
 		{"decisions do not access the network", "spec", "net", "spec imports net: decisions are pure; pass the value in"},
-		{"decisions serve no requests", "reconcile", "net/http", "reconcile imports net/http: decisions are pure; pass the value in"},
-		{"decisions do not log", "reconcile", "github.com/rs/zerolog", "reconcile imports github.com/rs/zerolog: decisions are pure; pass the value in"},
-		{"decisions use no randomness", "reconcile", "math/rand/v2", "reconcile imports math/rand/v2: decisions are pure; pass the value in"},
+		{
+			"decisions serve no requests", "reconcile", "net/http",
+			"reconcile imports net/http: decisions are pure; pass the value in",
+		},
+		{
+			"decisions do not log", "reconcile", "github.com/rs/zerolog",
+			"reconcile imports github.com/rs/zerolog: decisions are pure; pass the value in",
+		},
+		{
+			"decisions use no randomness", "reconcile", "math/rand/v2",
+			"reconcile imports math/rand/v2: decisions are pure; pass the value in",
+		},
 		{"the simulation may use seeded randomness", "reconcile/sim", "math/rand/v2", ""},
 		{"addresses may be parsed", "spec", "net/netip", ""},
 		{"embedded data is not file access", "pg", "embed", ""},
@@ -61,19 +106,49 @@ func TestLayeringPurityRejects(t *testing.T) {
 		rule, source, want string
 		seeded             bool
 	}{
-		{rule: "the time may be an argument", source: "import \"time\"\nfunc f(now time.Time) time.Time { return now.Add(time.Second) }"},
+		{
+			rule:   "the time may be an argument",
+			source: "import \"time\"\nfunc f(now time.Time) time.Time { return now.Add(time.Second) }",
+		},
 		{rule: "no clock", source: "import \"time\"\nvar t = time.Now()", want: "f.go:3: uses time.Now" + passIn},
-		{rule: "no clock under another name", source: "import clock \"time\"\nvar now = clock.Now", want: "f.go:3: uses clock.Now" + passIn},
-		{rule: "no elapsed time", source: "import \"time\"\nfunc f(t time.Time) any { return time.Since(t) }", want: "f.go:3: uses time.Since" + passIn},
-		{rule: "no timers", source: "import \"time\"\nfunc f() { <-time.After(1) }", want: "f.go:3: uses time.After" + passIn},
+		{
+			rule: "no clock under another name", source: "import clock \"time\"\nvar now = clock.Now",
+			want: "f.go:3: uses clock.Now" + passIn,
+		},
+		{
+			rule: "no elapsed time", source: "import \"time\"\nfunc f(t time.Time) any { return time.Since(t) }",
+			want: "f.go:3: uses time.Since" + passIn,
+		},
+		{
+			rule: "no timers", source: "import \"time\"\nfunc f() { <-time.After(1) }",
+			want: "f.go:3: uses time.After" + passIn,
+		},
 		{rule: "no files", source: "import \"os\"\nvar _ = os.Args", want: "f.go:3: uses os.Args" + passIn},
-		{rule: "no goroutines", source: "\nfunc f() { go f() }", want: "f.go:3: starts a goroutine: decisions are pure; leave concurrency to the caller"},
-		{rule: "nothing printed", source: "import \"fmt\"\nfunc f() { fmt.Println(1) }", want: "f.go:3: uses fmt.Println" + passIn},
+		{
+			rule: "no goroutines", source: "\nfunc f() { go f() }",
+			want: "f.go:3: starts a goroutine: decisions are pure; leave concurrency to the caller",
+		},
+		{
+			rule: "nothing printed", source: "import \"fmt\"\nfunc f() { fmt.Println(1) }",
+			want: "f.go:3: uses fmt.Println" + passIn,
+		},
 		{rule: "strings may be formatted", source: "import \"fmt\"\nvar s = fmt.Sprint(1)"},
-		{rule: "no dot imports", source: "import . \"time\"\nvar t = Now()", want: `f.go:2: dot import of "time": it hides where names come from`},
-		{rule: "no randomness", source: "import \"math/rand/v2\"\nvar n = rand.New(rand.NewPCG(1, 2))", want: "f.go:3: uses rand.New" + passIn + "\nf.go:3: uses rand.NewPCG" + passIn},
-		{rule: "seeded randomness in the simulation", source: "import \"math/rand/v2\"\nvar n = rand.New(rand.NewPCG(1, 2))", seeded: true},
-		{rule: "no unseeded randomness in the simulation", source: "import \"math/rand/v2\"\nvar n = rand.IntN(6)", seeded: true, want: "f.go:3: uses rand.IntN" + passIn},
+		{
+			rule: "no dot imports", source: "import . \"time\"\nvar t = Now()",
+			want: `f.go:2: dot import of "time": it hides where names come from`,
+		},
+		{
+			rule: "no randomness", source: "import \"math/rand/v2\"\nvar n = rand.New(rand.NewPCG(1, 2))",
+			want: "f.go:3: uses rand.New" + passIn + "\nf.go:3: uses rand.NewPCG" + passIn,
+		},
+		{
+			rule:   "seeded randomness in the simulation",
+			source: "import \"math/rand/v2\"\nvar n = rand.New(rand.NewPCG(1, 2))", seeded: true,
+		},
+		{
+			rule: "no unseeded randomness in the simulation", source: "import \"math/rand/v2\"\nvar n = rand.IntN(6)",
+			seeded: true, want: "f.go:3: uses rand.IntN" + passIn,
+		},
 	}
 	for _, c := range cases {
 		t.Run(c.rule, func(t *testing.T) {

@@ -24,11 +24,17 @@ const modulePath = "github.com/ramhq/ram"
 // levels lists the packages from the bottom up: a package imports only packages of levels before its own.
 // A name that ends in "/..." stands for everything below it.
 var levels = [][]string{
-	0:  {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/backup/objstore"},
-	1:  {"spec", "reconcile/access", "pg/clock", "pg/internal/...", "pg/backup/ident", "pg/backup/internal/manifest", "pg/backup/objstore/..."},
-	2:  {"reconcile/state", "reconcile/pooling"},
-	3:  {"reconcile/pgconf"},
-	4:  {"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify", "reconcile/objects"},
+	0: {"pg", "pg/backoff", "pg/flock", "pg/sysuser", "pg/secretfile", "pg/backup/objstore"},
+	1: {
+		"spec", "reconcile/access", "pg/clock", "pg/internal/...", "pg/backup/ident", "pg/backup/internal/manifest",
+		"pg/backup/objstore/...",
+	},
+	2: {"reconcile/state", "reconcile/pooling"},
+	3: {"reconcile/pgconf"},
+	4: {
+		"reconcile/backups", "reconcile/failover", "reconcile/filechange", "reconcile/nodeplan", "reconcile/notify",
+		"reconcile/objects",
+	},
 	5:  {"reconcile/operation"},
 	6:  {"reconcile/operation/..."},
 	7:  {"reconcile"},
@@ -73,12 +79,33 @@ var testOnly = []string{"reconcile/sim", "reconcile/reconciletest", "pg/pgtest",
 // pure lists the packages whose results depend only on their arguments. The value true permits seeded randomness, which
 // the simulation needs.
 var pure = map[string]bool{
-	"spec": false, "pg": false, "pg/backoff": false, "reconcile": false, "reconcile/access": false, "reconcile/state": false, "reconcile/pooling": false, "reconcile/pgconf": false, "reconcile/nodeplan": false,
-	"reconcile/backups": false, "reconcile/failover": false, "reconcile/filechange": false, "reconcile/notify": false, "reconcile/status": false, "reconcile/preview": false, "reconcile/sim": true,
-	"reconcile/gitsync": false, "reconcile/objects": false, "reconcile/operation": false, "reconcile/operation/minorupgrade": false,
-	"reconcile/operation/majorupgrade": false, "reconcile/operation/restore": false,
-	"reconcile/operation/secrets": false, "reconcile/operation/tlsrollout": false,
-	"reconcile/operation/release": false, "reconcile/operation/adopt": false, "reconcile/operation/switchover": false,
+	"spec":                             false,
+	"pg":                               false,
+	"pg/backoff":                       false,
+	"reconcile":                        false,
+	"reconcile/access":                 false,
+	"reconcile/state":                  false,
+	"reconcile/pooling":                false,
+	"reconcile/pgconf":                 false,
+	"reconcile/nodeplan":               false,
+	"reconcile/backups":                false,
+	"reconcile/failover":               false,
+	"reconcile/filechange":             false,
+	"reconcile/notify":                 false,
+	"reconcile/status":                 false,
+	"reconcile/preview":                false,
+	"reconcile/sim":                    true,
+	"reconcile/gitsync":                false,
+	"reconcile/objects":                false,
+	"reconcile/operation":              false,
+	"reconcile/operation/minorupgrade": false,
+	"reconcile/operation/majorupgrade": false,
+	"reconcile/operation/restore":      false,
+	"reconcile/operation/secrets":      false,
+	"reconcile/operation/tlsrollout":   false,
+	"reconcile/operation/release":      false,
+	"reconcile/operation/adopt":        false,
+	"reconcile/operation/switchover":   false,
 }
 
 // goPackage is a subset of the output of `go list -json`.

@@ -25,7 +25,8 @@ func TestRollingRestartContinuesWithoutALostHost(t *testing.T) {
 	s.Parameters = "max_files_per_process = 900"
 	c.KillTree("b") // the first to restart; a restart is too quick to interrupt
 	c.Apply(s.String(), "--detach")
-	c.Await("status reports that node b blocks the other restarts", cluster.Blocked("node b blocks the restart of node c and node d and node a", "remove it from the spec"))
+	c.Await("status reports that node b blocks the other restarts",
+		cluster.Blocked("node b blocks the restart of node c and node d and node a", "remove it from the spec"))
 	c.AwaitEvent(seq, "done: restart PostgreSQL on node a")
 	if diff := cmp.Diff([]string{"c", "d", "a"}, restarted(before, c.StartedAt("a", "c", "d"))); diff != "" {
 		t.Errorf("servers that restarted without b, in order (-want +got):\n%s", diff)
@@ -60,7 +61,8 @@ func TestBlockedWritesAreReportedEverywhere(t *testing.T) {
 	}
 	c := newHealthyCluster(t, cluster.Spec{
 		AutoFailover: true,
-		Nodes:        []string{"a", "b", "w"}, Witnesses: []string{"w"}, Cluster: "notify \"page\" {\n  url = \"" + receiver.URL + "\"\n}\n",
+		Nodes:        []string{"a", "b", "w"}, Witnesses: []string{"w"},
+		Cluster: "notify \"page\" {\n  url = \"" + receiver.URL + "\"\n}\n",
 	})
 	const waits = "WRITES WAIT: commits need 1 of b, and 0 of them replicate"
 	seq := c.LastEvent()

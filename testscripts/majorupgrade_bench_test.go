@@ -118,7 +118,9 @@ func (u upgradeCase) upgradeCluster(b *testing.B, keep string) (pause, estimate 
 	}
 	estimate, _ = time.ParseDuration(match[1])
 	pause = commitGap(b, conn.Config(), func() {
-		c.Until("the new primary runs", time.Hour, func() bool { return strings.Contains(c.Log(primary), "updated the extensions") })
+		c.Until("the new primary runs", time.Hour, func() bool {
+			return strings.Contains(c.Log(primary), "updated the extensions")
+		})
 	})
 	if match := bundleSent.FindStringSubmatch(c.Log(primary)); match != nil {
 		received, _ = strconv.ParseFloat(match[1], 64)
@@ -143,10 +145,12 @@ func upgradeBare(b *testing.B, old manualServer) time.Duration {
 	defer os.RemoveAll(old.dir)
 	next := old
 	old.bin, next.bin = pgtest.BinDirOf(b, 15), pgtest.BinDirOf(b, 18)
-	next.run("initdb", "-D", "new", "--data-checksums", "--encoding=UTF8", "--locale=C.UTF-8", "-A", "trust", "-U", "postgres",
+	next.run("initdb", "-D", "new", "--data-checksums", "--encoding=UTF8", "--locale=C.UTF-8", "-A", "trust", "-U",
+		"postgres",
 		"--wal-segsize=4") // as in ram's data directories
 	path := func(name string) string { return filepath.Join(old.dir, "old", name) }
-	config := fmt.Appendf(nil, "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nport = %d\n", pgtest.FreePort(b))
+	config := fmt.Appendf(nil, "listen_addresses = '127.0.0.1'\nunix_socket_directories = ''\nport = %d\n",
+		pgtest.FreePort(b))
 	err := errors.Join(os.Remove(path("standby.signal")), os.WriteFile(path("postgresql.conf"), config, 0o600),
 		os.WriteFile(path("pg_hba.conf"), []byte("local all all trust\n"), 0o600))
 	if err != nil {

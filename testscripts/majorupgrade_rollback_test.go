@@ -51,8 +51,10 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 	})
 	c.Part("clients of the poolers wait, and readers continue", func(t *testing.T) {
 		shop, readers := openShop(t, c, 1, abc...), openReaders(t, c, abc...)
-		checkContains(t, c.Apply(next.String()).String(), "the rehearsal predicts a write pause of", "standby c stays on PostgreSQL 17")
-		readers.await("no reader stays on the old version", map[string][]string{"a": {"a", "b"}, "b": {"a", "b"}, "c": {"a", "b"}})
+		checkContains(t, c.Apply(next.String()).String(), "the rehearsal predicts a write pause of",
+			"standby c stays on PostgreSQL 17")
+		readers.await("no reader stays on the old version",
+			map[string][]string{"a": {"a", "b"}, "b": {"a", "b"}, "c": {"a", "b"}})
 		shop.close(t, c)
 		readers.close(t)
 		checkServerVersion(t, c, "18", "a", "b")
@@ -65,7 +67,8 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 	})
 	c.Part("the old spec is rejected, because it would discard writes", func(t *testing.T) {
 		c.Exec("a", "INSERT INTO notes VALUES ('after')")
-		if r := c.TryApply(old.String(), "--allow-destroy"); r.Code == 0 || !strings.Contains(r.String(), "ramctrl upgrade rollback") {
+		r := c.TryApply(old.String(), "--allow-destroy")
+		if r.Code == 0 || !strings.Contains(r.String(), "ramctrl upgrade rollback") {
 			t.Errorf("the spec was not rejected: %s", r)
 		}
 	})

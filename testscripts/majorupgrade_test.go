@@ -313,6 +313,8 @@ func TestMajorUpgradeSurvivesTheLossOfAHostInEachPhase(t *testing.T) {
 	kill(standbys[1])
 	reach("clean-up")
 	kill(u.Leader())
-	u.Until("the upgrade is done", cluster.Timeout, func() bool { return upgradeOperation(u.Cluster).Outcome == state.OutcomeDone })
+	u.Until("the upgrade is done", cluster.Timeout, func() bool {
+		return upgradeOperation(u.Cluster).Outcome == state.OutcomeDone
+	})
 	u.check(t, on18)
 }

@@ -79,8 +79,11 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 			}
 			c.CtlOK("resume", "--primary", "a")
 			c.Await("b is stopped, and the choices are shown", func(s status.Status) error {
-				n, suggestsReinit := node(s, "b"), func(o reconcile.Blocker) bool { return strings.Contains(o.Reason, "ramctrl reinit b") }
-				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") || !slices.ContainsFunc(s.Blocked, suggestsReinit) {
+				n, suggestsReinit := node(s, "b"), func(o reconcile.Blocker) bool {
+					return strings.Contains(o.Reason, "ramctrl reinit b")
+				}
+				if n.State != status.NodeStopped || !strings.Contains(n.Reason, "it was promoted manually") ||
+					!slices.ContainsFunc(s.Blocked, suggestsReinit) {
 					return fmt.Errorf("node b is %s: %s; %+v", n.State, n.Reason, s.Blocked)
 				}
 				return nil
@@ -89,7 +92,8 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 		checkRows := func(ids, writer string, want string) {
 			t.Helper()
 			for _, name := range []string{"a", "b"} {
-				if got := c.Query(name, "SELECT count(*)::text FROM orders WHERE id "+ids+" AND taken_by = '"+writer+"'"); !slices.Equal(got, []string{want}) {
+				got := c.Query(name, "SELECT count(*)::text FROM orders WHERE id "+ids+" AND taken_by = '"+writer+"'")
+				if !slices.Equal(got, []string{want}) {
 					t.Errorf("node %s has %s rows of %s, want %s", name, got, writer, want)
 				}
 			}
@@ -97,7 +101,8 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 
 		promote(1)
 		seq := c.LastEvent()
-		if output := c.CtlOK("failover", "--to", "b", "--accept-data-loss", "--auto-approve"); !strings.Contains(output, "written to node a since node b was promoted manually") {
+		output := c.CtlOK("failover", "--to", "b", "--accept-data-loss", "--auto-approve")
+		if !strings.Contains(output, "written to node a since node b was promoted manually") {
 			t.Errorf("failover does not show the data loss:\n%s", output)
 		}
 		c.CheckHealthy()
@@ -125,7 +130,9 @@ func promotedManually(c *cluster.Cluster) func(t *testing.T) {
 		if kept := awaitKeptFiles(c, "b"); len(kept) != 1 || kept[0].WAL == nil || kept[0].WAL.Transactions < 500 {
 			t.Errorf("the data directory of b is not kept: %+v", kept)
 		}
-		if rows := c.SingleUser("b", awaitKeptFiles(c, "b")[0].Path, "SELECT count(*) AS n FROM orders WHERE id >= 1000 AND taken_by = 'b'"); !strings.Contains(rows, `n = "500"`) {
+		rows := c.SingleUser("b", awaitKeptFiles(c, "b")[0].Path,
+			"SELECT count(*) AS n FROM orders WHERE id >= 1000 AND taken_by = 'b'")
+		if !strings.Contains(rows, `n = "500"`) {
 			t.Errorf("the rows cannot be read from the kept directory:\n%s", rows)
 		}
 		cleanNode(t, c, "b")

@@ -78,7 +78,8 @@ func TestMinorUpgrade(t *testing.T) {
 		}
 		after := c.Await("every server runs the new version", runs(installed.Version))
 		if after.Primary == before.Primary || after.Term != before.Term+1 {
-			t.Errorf("%s is the primary of term %d after %s of term %d", after.Primary, after.Term, before.Primary, before.Term)
+			t.Errorf("%s is the primary of term %d after %s of term %d", after.Primary, after.Term, before.Primary,
+				before.Term)
 		}
 		for _, node := range abc {
 			if got := c.Query(node, "SHOW server_version"); got[0] != installed.Version {

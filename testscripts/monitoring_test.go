@@ -49,7 +49,8 @@ func checkPatroni(t *testing.T, c *cluster.Cluster) {
 		}
 		fetch(t, c, node, "/patroni", &own)
 		position := map[bool]string{true: "location", false: "replayed_location"}[node == "a"]
-		if own.Patroni.Name != node || own.XLog[position] == nil || own.ServerVersion < 130000 || own.Timeline == 0 || own.DCSLastSeen == 0 {
+		if own.Patroni.Name != node || own.XLog[position] == nil || own.ServerVersion < 130000 || own.Timeline == 0 ||
+			own.DCSLastSeen == 0 {
 			t.Errorf("node %s reports %+v", node, own)
 		}
 	}
@@ -82,7 +83,10 @@ func checkStream(t *testing.T, c *cluster.Cluster) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.Header = http.Header{"Accept": {"text/event-stream"}, "Authorization": {"Bearer " + c.Token()}, "Last-Event-Id": {last}}
+		r.Header = http.Header{
+			"Accept": {"text/event-stream"}, "Authorization": {"Bearer " + c.Token()},
+			"Last-Event-Id": {last},
+		}
 		response, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
@@ -109,7 +113,8 @@ func checkStream(t *testing.T, c *cluster.Cluster) {
 
 // inheritedNames lists the metrics whose names come from other projects and do not follow Prometheus conventions.
 var inheritedNames = []string{
-	"ramd_cluster_nodes_total", "ramd_cluster_healthy_nodes_total", "ramd_postgresql_connections_total", "pg_stat_activity_count", "pg_locks_count",
+	"ramd_cluster_nodes_total", "ramd_cluster_healthy_nodes_total", "ramd_postgresql_connections_total",
+	"pg_stat_activity_count", "pg_locks_count",
 }
 
 // metricsOf returns one value for each metric at an address. The value is 0 only if all of the metric's series are.
@@ -132,7 +137,8 @@ func metricsOf(t *testing.T, address string) map[string]string {
 				continue
 			}
 			kind = text
-			if isTotal := strings.HasSuffix(name, "_total"); help == "" || isTotal != (kind == "counter") && !slices.Contains(inheritedNames, name) {
+			isTotal := strings.HasSuffix(name, "_total")
+			if help == "" || isTotal != (kind == "counter") && !slices.Contains(inheritedNames, name) {
 				t.Errorf("%s is a %s, and its help is %q", name, kind, help)
 			}
 			continue
@@ -157,26 +163,32 @@ func checkMetrics(t *testing.T, c *cluster.Cluster) {
 			// The statistics query has a 500 ms timeout, which a busy machine can exceed.
 			c.Until("node "+node+" has PostgreSQL's statistics", cluster.Timeout, func() bool {
 				found = metricsOf(t, address)
-				return found["pg_settings_max_connections"] != "" && found["pg_database_size_bytes"] != "" && found["ramd_postgresql_replication_lag_seconds"] != ""
+				return found["pg_settings_max_connections"] != "" && found["pg_database_size_bytes"] != "" &&
+					found["ramd_postgresql_replication_lag_seconds"] != ""
 			})
 			isPrimary := map[bool]string{true: "1", false: "0"}[node == "a"]
 			for name, want := range map[string]string{
-				"ramd_postgresql_running": "1", "ramd_postgresql_primary": isPrimary, "patroni_primary": isPrimary, "patroni_postgres_running": "1", "pg_up": "1",
+				"ramd_postgresql_running": "1", "ramd_postgresql_primary": isPrimary, "patroni_primary": isPrimary,
+				"patroni_postgres_running": "1", "pg_up": "1",
 			} {
 				if found[name] != want {
 					t.Errorf("%s: %s is %q, want %s", address, name, found[name], want)
 				}
 			}
 			for _, name := range []string{
-				"ramd_api_requests_total", "ramd_certificate_expiry_timestamp_seconds", "ramd_postgresql_connections_total", "ramd_postgresql_queries_total",
-				"ramd_postgresql_replication_lag_seconds", "pg_stat_database_xact_commit", "pg_stat_activity_count", "pg_stat_bgwriter_buffers_alloc_total",
-				"pg_database_size_bytes", "pg_settings_max_connections", "pg_settings_shared_buffers_bytes", "process_resident_memory_bytes", "go_goroutines",
+				"ramd_api_requests_total", "ramd_certificate_expiry_timestamp_seconds",
+				"ramd_postgresql_connections_total", "ramd_postgresql_queries_total",
+				"ramd_postgresql_replication_lag_seconds", "pg_stat_database_xact_commit", "pg_stat_activity_count",
+				"pg_stat_bgwriter_buffers_alloc_total",
+				"pg_database_size_bytes", "pg_settings_max_connections", "pg_settings_shared_buffers_bytes",
+				"process_resident_memory_bytes", "go_goroutines",
 			} {
 				if value := found[name]; value == "" || value == "0" && name != "ramd_postgresql_replication_lag_seconds" {
 					t.Errorf("%s: %s is %q", address, name, value)
 				}
 			}
-			for _, name := range []string{"pg_stat_bgwriter_buffers_checkpoint_total", "pg_stat_checkpointer_buffers_written_total"} { // one of them has moved to another view
+			// PostgreSQL 17 moved this counter to another view. Both names are exported.
+			for _, name := range []string{"pg_stat_bgwriter_buffers_checkpoint_total", "pg_stat_checkpointer_buffers_written_total"} {
 				if found[name] == "" {
 					t.Errorf("%s: %s is missing", address, name)
 				}

@@ -91,8 +91,8 @@ func checkNotified(t *testing.T, c *cluster.Cluster, r *receiver, since uint64) 
 	})
 }
 
-// checkNotifiedWithoutQuorum kills a majority of the ramds. The remaining one must report the loss of quorum, and the next
-// leader the recovery.
+// checkNotifiedWithoutQuorum kills a majority of the ramds. The remaining one must report the loss of quorum, and the
+// next leader the recovery.
 func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	seq, survivor := c.LastEvent(), others(abc, c.Leader())[0]
 	killed := others(abc, survivor)
@@ -106,11 +106,14 @@ func checkNotifiedWithoutQuorum(t *testing.T, c *cluster.Cluster, r *receiver) {
 	c.Until("the next leader resolves the alert", cluster.Timeout, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool { return e.Kind == state.EventLeader && r.received[e.Seq] })
+		return slices.ContainsFunc(c.Since(seq), func(e state.Event) bool {
+			return e.Kind == state.EventLeader && r.received[e.Seq]
+		})
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.leaderless) != 1 || r.leaderless[0].From != survivor || r.leaderless[0].ID == "" || !strings.Contains(r.leaderless[0].Text, "node "+survivor+" has had no Raft leader") {
+	if len(r.leaderless) != 1 || r.leaderless[0].From != survivor || r.leaderless[0].ID == "" ||
+		!strings.Contains(r.leaderless[0].Text, "node "+survivor+" has had no Raft leader") {
 		t.Errorf("the receiver got %+v", r.leaderless)
 	}
 }

@@ -49,7 +49,8 @@ func BenchmarkObjects(b *testing.B) {
 		login, file := conn.Config(), c.ApplyFile(base.String())
 		plan := medianTime(func() { c.CtlOK("plan", "--detailed-exitcode", file) })
 		dump := medianTime(func() {
-			cmd := exec.Command(program, "--schema-only", "--no-sync", "-h", login.Host, "-p", fmt.Sprint(login.Port), "-U", login.User, "-f", os.DevNull)
+			cmd := exec.Command(program, "--schema-only", "--no-sync", "-h", login.Host, "-p", fmt.Sprint(login.Port),
+				"-U", login.User, "-f", os.DevNull)
 			cmd.Env = append(os.Environ(), "PGPASSWORD="+login.Password)
 			if out, err := cmd.CombinedOutput(); err != nil {
 				b.Fatalf("%v: %s", err, out)

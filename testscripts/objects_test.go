@@ -87,7 +87,8 @@ func importsObjects(t *testing.T, c *cluster.Cluster, s cluster.Spec, blocks ...
 func failoverDuringSQL(t *testing.T, c *cluster.Cluster, next cluster.Spec) {
 	old := primaryOf(c)
 	execIn(t, c, old, "orders", "SET ROLE app; CREATE TABLE sales.invoices ()")
-	if _, err := c.ConnectTo(old, "orders").Exec(t.Context(), "BEGIN; GRANT INSERT ON sales.invoices TO unlisted"); err != nil {
+	_, err := c.ConnectTo(old, "orders").Exec(t.Context(), "BEGIN; GRANT INSERT ON sales.invoices TO unlisted")
+	if err != nil {
 		t.Fatal(err)
 	}
 	c.Apply(next.String(), "--detach")
@@ -149,7 +150,8 @@ func declaresObjects(t *testing.T, c *cluster.Cluster, base cluster.Spec) {
     }`)
 	c.Apply(s.String())
 	primary := primaryOf(c)
-	execIn(t, c, primary, "orders", "CREATE TABLE sales.invoices (); GRANT ALL ON sales.invoices TO readers; REVOKE readers FROM app")
+	execIn(t, c, primary, "orders",
+		"CREATE TABLE sales.invoices (); GRANT ALL ON sales.invoices TO readers; REVOKE readers FROM app")
 	// An apply could race with the periodic check for drift, so the test waits for that.
 	c.Until("the drift is reverted", cluster.Timeout, func() bool { return c.Ctl("plan", "--detailed-exitcode").Code == 0 })
 	execIn(t, c, primary, "orders", `DO $$ BEGIN
@@ -176,8 +178,9 @@ func TestDeclaredObjects(t *testing.T) {
 	_, url := emptyRepository(t)
 	version := func(contents, more string) cluster.Spec {
 		return backedUp(cluster.Spec{
-			Nodes: abc, Initdb: true, Cluster: fmt.Sprintf(ordersBlocks, file, contents) + more, Parameters: `work_mem = "5MB"` + "\n",
-			Postgres: `hba = ["host all all 127.0.0.0/8 scram-sha-256"]` + "\n",
+			Nodes: abc, Initdb: true, Cluster: fmt.Sprintf(ordersBlocks, file, contents) + more,
+			Parameters: `work_mem = "5MB"` + "\n",
+			Postgres:   `hba = ["host all all 127.0.0.0/8 scram-sha-256"]` + "\n",
 		}, repositoryAt(url))
 	}
 	c := cluster.New(t, version("", "").String())
@@ -222,15 +225,18 @@ func TestDeclaredObjects(t *testing.T) {
 			fmt.Sprintf("role \"etl\" {\nlogin = true\npassword = %q\n}\n", encrypted(t, c.CtlEnv(), "2"))+
 				cdcSlot)
 		r := c.Apply(next.String())
-		checkOutput(t, r, 0, `CREATE ROLE "etl" LOGIN;`, `ALTER ROLE "etl" PASSWORD '(sensitive)';`, `CREATE EXTENSION "pg_stat_statements"`,
+		checkOutput(t, r, 0, `CREATE ROLE "etl" LOGIN;`, `ALTER ROLE "etl" PASSWORD '(sensitive)';`,
+			`CREATE EXTENSION "pg_stat_statements"`,
 			"pg_create_logical_replication_slot('cdc'")
 		var statements int
-		err := c.ConnectTo("a", "orders").QueryRow(t.Context(), "SELECT count(*) FROM public.pg_stat_statements WHERE query LIKE '%SCRAM-%'").Scan(&statements)
+		err := c.ConnectTo("a", "orders").QueryRow(t.Context(),
+			"SELECT count(*) FROM public.pg_stat_statements WHERE query LIKE '%SCRAM-%'").Scan(&statements)
 		if err != nil || statements > 0 || !canLogIn("etl", "2") || slotsOf(c, "a") != "cdc" {
 			t.Errorf("%v; %d statements with a verifier; slots %q", err, statements, slotsOf(c, "a"))
 		}
 		checkOutput(t, c.Ctl("plan", "--detailed-exitcode"), 0, "")
-		checkOutput(t, c.TryApply(version(`extension "no_such" {}`, "").String()), 1, ".hcl:", "extension no_such is not installed")
+		checkOutput(t, c.TryApply(version(`extension "no_such" {}`, "").String()), 1, ".hcl:",
+			"extension no_such is not installed")
 	})
 	c.Part("drift is shown, and reverted by a new primary", func(t *testing.T) {
 		c.CtlOK("switchover", "--to", "b", "--auto-approve")
@@ -238,7 +244,8 @@ func TestDeclaredObjects(t *testing.T) {
 		c.CtlOK("pause")
 		c.Exec("b", "ALTER ROLE app NOLOGIN")
 		c.Exec("b", "CREATE ROLE unlisted")
-		checkOutput(t, c.Ctl("plan", "--undeclared"), 0, `ALTER ROLE "app" LOGIN;`, "role.app  # drift", "role.unlisted is not declared")
+		checkOutput(t, c.Ctl("plan", "--undeclared"), 0, `ALTER ROLE "app" LOGIN;`, "role.app  # drift",
+			"role.unlisted is not declared")
 		seq := c.LastEvent()
 		c.CtlOK("resume")
 		c.AwaitEvent(seq, "reverted a manual change of role.app")
@@ -282,7 +289,8 @@ func TestDeclaredObjects(t *testing.T) {
 			t.Error("the role was dropped without approval")
 		}
 		c.Apply(absent, "--allow-destroy")
-		if got := c.Query("b", "SELECT rolname::text FROM pg_roles WHERE rolname = 'etl' OR rolname = 'readers' AND NOT rolcreatedb"); len(got) > 0 {
+		got := c.Query("b", "SELECT rolname::text FROM pg_roles WHERE rolname = 'etl' OR rolname = 'readers' AND NOT rolcreatedb")
+		if len(got) > 0 {
 			t.Errorf("etl is not dropped, or the drift of readers is not kept: %q", got)
 		}
 		checkOutput(t, c.Ctl("drift", "--detailed-exitcode"), 2, "role.readers", `ALTER ROLE "readers" NOCREATEDB`)
@@ -309,8 +317,12 @@ func TestDeclaredObjects(t *testing.T) {
 		c.Apply(version("", cdcSlot+`database "scratch" {}`+"\n").String())
 		restoresDroppedDatabase(t, c, version("", cdcSlot+`database "scratch" { ensure = "absent" }`+"\n"))
 	})
-	for _, text := range []string{c.Log("a"), c.Log("b"), c.Log("c"), c.CtlOK("events"), c.CtlOK("status", "-o", "json"), c.CtlOK("nodes", "-o", "json")} {
-		if checkNoMarker(t, "a log or response", text); strings.Contains(text, "SCRAM-SHA-256$") || strings.Contains(text, "AGE-SECRET-KEY") {
+	for _, text := range []string{
+		c.Log("a"), c.Log("b"), c.Log("c"), c.CtlOK("events"), c.CtlOK("status", "-o", "json"),
+		c.CtlOK("nodes", "-o", "json"),
+	} {
+		if checkNoMarker(t, "a log or response", text); strings.Contains(text, "SCRAM-SHA-256$") ||
+			strings.Contains(text, "AGE-SECRET-KEY") {
 			t.Errorf("the output contains a verifier or the key:\n%s", text)
 		}
 	}

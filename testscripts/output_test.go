@@ -22,7 +22,8 @@ func TestOutputMatchesTheServers(t *testing.T) {
 	c.Part("a node that waited to join logs that it has joined", func(t *testing.T) {
 		for _, node := range abc {
 			log := c.Log(node)
-			if strings.Contains(log, "not a member of the cluster yet") && !strings.Contains(log, "is a member of the cluster now") {
+			if strings.Contains(log, "not a member of the cluster yet") &&
+				!strings.Contains(log, "is a member of the cluster now") {
 				t.Errorf("node %s never logs that it has joined:\n%s", node, log)
 			}
 			if strings.Contains(log, "does not confirm the join request") {
@@ -32,7 +33,8 @@ func TestOutputMatchesTheServers(t *testing.T) {
 	})
 	c.Part("a release that could not complete is rejected", func(t *testing.T) {
 		c.AwaitConverged()
-		if r := c.Ctl("release", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "on node a and on node b would need the same Unix socket") {
+		r := c.Ctl("release", "--auto-approve")
+		if r.Code != 1 || !strings.Contains(r.Stdout, "on node a and on node b would need the same Unix socket") {
 			t.Fatalf("release: %s", r)
 		}
 	})
@@ -112,7 +114,8 @@ func checkLag(t *testing.T, c *cluster.Cluster) {
 	}
 	for _, n := range s.Nodes {
 		if want := ends[n.Name].Behind(ends[s.Primary]); n.LagBytes != int64(want) {
-			t.Errorf("node %s is at %s and %s at %s, and its lag is %d", n.Name, n.LSN, s.Primary, ends[s.Primary], n.LagBytes)
+			t.Errorf("node %s is at %s and %s at %s, and its lag is %d", n.Name, n.LSN, s.Primary, ends[s.Primary],
+				n.LagBytes)
 		}
 	}
 }
@@ -122,8 +125,9 @@ func pastedTimes(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		for _, zone := range []string{"UTC", "Europe/Berlin", "America/New_York", "Asia/Kathmandu", "America/Sao_Paulo"} {
 			for _, style := range []string{"ISO", "SQL, MDY", "SQL, DMY", "Postgres, MDY", "Postgres, DMY", "German"} {
-				printed := c.Query("a", "SELECT set_config('TimeZone', '"+zone+"', false) || set_config('DateStyle', '"+style+"', false) || '|' || "+
-					"(to_timestamp(1784729100.123)::text) || '|' || to_char(to_timestamp(1784729100.123), 'YYYY-MM-DD HH24:MI:SS.MS TZ')")
+				printed := c.Query("a",
+					"SELECT set_config('TimeZone', '"+zone+"', false) || set_config('DateStyle', '"+style+"', false) || '|' || "+
+						"(to_timestamp(1784729100.123)::text) || '|' || to_char(to_timestamp(1784729100.123), 'YYYY-MM-DD HH24:MI:SS.MS TZ')")
 				texts := strings.Split(printed[0], "|")[1:]
 				for _, text := range texts {
 					at, err := pg.ParseTimestamp(text, nil)

@@ -39,7 +39,8 @@ func TestPlanDryRunsTheSpecOnTheHosts(t *testing.T) {
 
 	key := filepath.Join(c.Dir("a"), "backup.key")
 	archived := base
-	archived.Cluster += fmt.Sprintf("  repository \"main\" {\n    url = \"file://%s\"\n    encryption { key_file = %q }\n  }\n  archive { repository = \"main\" }\n", filepath.Join(c.Dir("a"), "backups"), key)
+	archived.Cluster += fmt.Sprintf("  repository \"main\" {\n    url = \"file://%s\"\n    encryption { key_file = %q }\n  }\n"+
+		"  archive { repository = \"main\" }\n", filepath.Join(c.Dir("a"), "backups"), key)
 	rejected(archived.String(), "repository main", key, "does not exist")
 	rejected(in("/proc/nowhere/data").String(), "/proc/nowhere/data", "data_dir")
 	listener, err := net.Listen("tcp", c.Host("a")+":5432")
@@ -177,7 +178,9 @@ func TestOneOfTwoVotersMoves(t *testing.T) {
 	})
 	c.Kill9("b")
 	// The request returns when a steps down for lack of followers.
-	if err := c.RequestAs(c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": "unconfirmed", "role": "viewer"}, nil); err == nil {
+	err := c.RequestAs(c.Token(), "a", http.MethodPost, "/tokens/create",
+		map[string]string{"name": "unconfirmed", "role": "viewer"}, nil)
+	if err == nil {
 		t.Fatal("one of two voters has committed a change")
 	}
 	c.WriteSpec("b", s.String())

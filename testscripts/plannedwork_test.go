@@ -22,8 +22,10 @@ const plannedLease = 6 * time.Second
 // plannedSpec returns a spec with automatic failover. Changing connections requires a restart of all servers.
 func plannedSpec(nodes []string, connections int, restartTimeout time.Duration) cluster.Spec {
 	s := cluster.Spec{
-		Nodes: nodes, UseDefaults: true, Node: map[string]string{}, Parameters: fmt.Sprintf("max_connections = %d", connections),
-		Cluster: fmt.Sprintf("failover {\ndetect = \"3s\"\nlease = %q\nrestart_timeout = %q\n}", plannedLease, restartTimeout),
+		Nodes: nodes, UseDefaults: true, Node: map[string]string{},
+		Parameters: fmt.Sprintf("max_connections = %d", connections),
+		Cluster: fmt.Sprintf("failover {\ndetect = \"3s\"\nlease = %q\nrestart_timeout = %q\n}", plannedLease,
+			restartTimeout),
 	}
 	for _, name := range nodes {
 		s.Node[name] = fmt.Sprintf("id = %d", name[0]-'a'+1)
@@ -151,7 +153,8 @@ func cancelsQueuedRestart(t *testing.T, c *cluster.Cluster) {
 	c.AwaitEvent(seq, "node "+queued+" is the primary of term")
 	release()
 	c.AwaitConverged()
-	if err := failedWith(followRun(c, state.TriggerRestart), "canceled, because the node has become the primary"); err != nil {
+	err := failedWith(followRun(c, state.TriggerRestart), "canceled, because the node has become the primary")
+	if err != nil {
 		t.Error(err)
 	}
 	if c.Postmaster(queued) != postmaster {

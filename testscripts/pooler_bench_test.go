@@ -44,7 +44,8 @@ func BenchmarkPooledReads(b *testing.B) {
 	h := newManualServer(b)
 	pgbench := func(port int, args ...string) string {
 		cmd := exec.Command(filepath.Join(h.bin, "pgbench"), append(args, "shop")...)
-		cmd.Env = append(os.Environ(), "PGHOST="+c.Host(primary), "PGPORT="+strconv.Itoa(port), "PGUSER=app", "PGPASSWORD=secret", "PGSSLMODE=disable")
+		cmd.Env = append(os.Environ(), "PGHOST="+c.Host(primary), "PGPORT="+strconv.Itoa(port), "PGUSER=app",
+			"PGPASSWORD=secret", "PGSSLMODE=disable")
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			b.Fatalf("pgbench: %v\n%s", err, out)
@@ -94,7 +95,10 @@ func BenchmarkPooledReads(b *testing.B) {
 // startManualPooler runs a separate PgBouncer until the benchmark ends.
 func startManualPooler(b *testing.B, h manualServer, host string, port int) {
 	users, config := filepath.Join(h.dir, "users"), filepath.Join(h.dir, "pgbouncer.ini")
-	for path, text := range map[string]string{users: `"app" "secret"`, config: fmt.Sprintf(manualPooler, host, host, port, users)} {
+	for path, text := range map[string]string{
+		users:  `"app" "secret"`,
+		config: fmt.Sprintf(manualPooler, host, host, port, users),
+	} {
 		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 			b.Fatal(err)
 		}

@@ -50,7 +50,8 @@ func (o externalPoolers) fromGuide(t *testing.T, guide, name string) string {
 	t.Helper()
 	for block := range strings.SplitSeq(guide, "```") {
 		if script, ok := strings.CutPrefix(block, "sh\n"); ok && strings.Contains(script, "# "+name) {
-			return strings.NewReplacer("/var/run/postgresql", o.dir+"/$RAM_NODE", "/etc/pgbouncer", o.dir+"/$RAM_NODE").Replace(script)
+			return strings.NewReplacer("/var/run/postgresql", o.dir+"/$RAM_NODE", "/etc/pgbouncer",
+				o.dir+"/$RAM_NODE").Replace(script)
 		}
 	}
 	t.Fatalf("the guide has no command %s", name)
@@ -110,7 +111,8 @@ server_login_retry = 0.1
 func (o externalPoolers) spec(timeout string) string {
 	return cluster.Spec{
 		Nodes: abc, Postgres: "    hba = [\"host all all 127.0.0.0/8 scram-sha-256\"]\n",
-		Cluster: fmt.Sprintf("  pooler {\n    hold_timeout = %q\n    hook {\n      hold   = [\"%s/hold\"]\n      resume = [\"%[2]s/resume\"]\n    }\n  }\n", timeout, o.dir),
+		Cluster: fmt.Sprintf("  pooler {\n    hold_timeout = %q\n    hook {\n"+
+			"      hold   = [\"%s/hold\"]\n      resume = [\"%[2]s/resume\"]\n    }\n  }\n", timeout, o.dir),
 	}.String()
 }
 

@@ -65,7 +65,8 @@ func (r *readers) read(conn *pgx.Conn, node string) (stopped bool) {
 	defer r.mu.Unlock()
 	took := time.Since(began)
 	r.longest = max(r.longest, took)
-	if rejection := new(pgconn.PgError); errors.As(err, &rejection) && rejection.Code == "57P01" && took > 250*time.Millisecond {
+	rejection := new(pgconn.PgError)
+	if errors.As(err, &rejection) && rejection.Code == "57P01" && took > 250*time.Millisecond {
 		return true
 	}
 	if err != nil {
@@ -119,7 +120,8 @@ func clientsReadAtStandbys(c *cluster.Cluster) func(t *testing.T) {
 		}
 		c.Exec(primary, "CREATE TABLE bulk AS SELECT repeat(i::text, 300) FROM generate_series(1, 30000) AS i")
 		onlyPrimary := []string{primary}
-		r.await("all readers use the primary while the standbys are far behind", map[string][]string{"a": onlyPrimary, "b": onlyPrimary, "c": onlyPrimary})
+		r.await("all readers use the primary while the standbys are far behind",
+			map[string][]string{"a": onlyPrimary, "b": onlyPrimary, "c": onlyPrimary})
 		for _, node := range standbys {
 			c.Exec(node, "SELECT pg_wal_replay_resume()")
 		}
@@ -128,7 +130,8 @@ func clientsReadAtStandbys(c *cluster.Cluster) func(t *testing.T) {
 		c.CtlOK("switchover", "--to", standbys[0], "--auto-approve")
 		c.AwaitConverged()
 		now := []string{primary, standbys[1]}
-		r.await("the readers leave the new primary", map[string][]string{standbys[0]: now, primary: now[:1], standbys[1]: now[1:]})
+		r.await("the readers leave the new primary",
+			map[string][]string{standbys[0]: now, primary: now[:1], standbys[1]: now[1:]})
 
 		c.CtlOK("reinit", standbys[1], "--auto-approve")
 		c.AwaitConverged()

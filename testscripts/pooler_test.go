@@ -152,7 +152,9 @@ func createShop(t *testing.T, c *cluster.Cluster) {
 	primary := c.AwaitConverged().Primary
 	c.Exec(primary, "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	c.Exec(primary, "CREATE DATABASE shop OWNER app TEMPLATE template0")
-	if _, err := c.ConnectTo(primary, "shop").Exec(t.Context(), "CREATE TABLE sales (row bigint); ALTER TABLE sales OWNER TO app"); err != nil {
+	_, err := c.ConnectTo(primary, "shop").Exec(t.Context(),
+		"CREATE TABLE sales (row bigint); ALTER TABLE sales OWNER TO app")
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -240,7 +242,8 @@ func poolerStartsAgain(c *cluster.Cluster) func(t *testing.T) {
 			return false
 		})
 		c.Await("status names the process that has the pooler's port", func(s status.Status) error {
-			if !strings.Contains(strings.Join(s.Warnings, "\n"), "applications cannot use the pooler of node b: port 6432 is taken by process "+strconv.Itoa(os.Getpid())) {
+			if !strings.Contains(strings.Join(s.Warnings, "\n"),
+				"applications cannot use the pooler of node b: port 6432 is taken by process "+strconv.Itoa(os.Getpid())) {
 				return fmt.Errorf("warnings: %q", s.Warnings)
 			}
 			return nil
@@ -269,7 +272,8 @@ func applyAwaitsPoolers(c *cluster.Cluster) func(t *testing.T) {
 			}
 			conn.Close()
 		}
-		if r.Code != 0 || strings.Count(r.Stderr, "applications cannot use") != 1 || !strings.Contains(r.Stderr, "cannot use port 6434 of node b") {
+		if r.Code != 0 || strings.Count(r.Stderr, "applications cannot use") != 1 ||
+			!strings.Contains(r.Stderr, "cannot use port 6434 of node b") {
 			t.Errorf("apply: %s", r)
 		}
 		moved.Cluster = pooled.Cluster
@@ -285,7 +289,8 @@ func switchOverWithSlowCheckpoint(t *testing.T, c *cluster.Cluster) {
 	defer conn.Close(context.Background())
 	var checkpointer int
 	var began time.Time
-	if err := conn.QueryRow(t.Context(), "SELECT pid, clock_timestamp() FROM pg_stat_activity WHERE backend_type = 'checkpointer'").Scan(&checkpointer, &began); err != nil {
+	const query = "SELECT pid, clock_timestamp() FROM pg_stat_activity WHERE backend_type = 'checkpointer'"
+	if err := conn.QueryRow(t.Context(), query).Scan(&checkpointer, &began); err != nil {
 		t.Fatal(err)
 	}
 	before := countHolds(c, abc...)
@@ -297,7 +302,8 @@ func switchOverWithSlowCheckpoint(t *testing.T, c *cluster.Cluster) {
 	ended := make(chan cluster.Result, 1)
 	go func() { ended <- c.Ctl("switchover", "--auto-approve") }()
 	c.Until("the primary runs a checkpoint for the switchover", cluster.Timeout, func() (runs bool) {
-		err := conn.QueryRow(t.Context(), "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND state = 'active' AND query_start > $1)", began).Scan(&runs)
+		err := conn.QueryRow(t.Context(),
+			"SELECT EXISTS (SELECT FROM pg_stat_activity WHERE query = 'CHECKPOINT' AND state = 'active' AND query_start > $1)", began).Scan(&runs)
 		if err != nil {
 			t.Fatal(err)
 		}

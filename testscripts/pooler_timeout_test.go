@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// openTransactionAbortsChange keeps a transaction open on a pooler, in a cluster whose planned changes must not terminate
-// transactions.
+// openTransactionAbortsChange keeps a transaction open on a pooler, in a cluster whose planned changes must not
+// terminate transactions.
 func openTransactionAbortsChange(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
 		failOnTimeout := pooled
@@ -31,7 +31,9 @@ func openTransactionAbortsChange(c *cluster.Cluster) func(t *testing.T) {
 			return r.Code == 0 || strings.Contains(r.Stdout+r.Stderr, ") since 20")
 		})
 		for _, part := range []string{
-			"nothing has changed, and clients have resumed", "user app in database shop on node " + before.Primary + " (pid ", ") since 20", "through the pooler of node b",
+			"nothing has changed, and clients have resumed",
+			"user app in database shop on node " + before.Primary + " (pid ", ") since 20",
+			"through the pooler of node b",
 		} {
 			if err := failedWith(r, part); err != nil {
 				t.Error(err)
@@ -40,7 +42,8 @@ func openTransactionAbortsChange(c *cluster.Cluster) func(t *testing.T) {
 		seq := c.LastEvent()
 		restarted := make(chan cluster.Result, 1)
 		go func() { restarted <- c.Ctl("restart", before.Primary, "--auto-approve") }()
-		if e := c.AwaitEvent(seq, "a planned change of the primary was aborted"); !strings.Contains(e.Reason, "user app in database shop") {
+		e := c.AwaitEvent(seq, "a planned change of the primary was aborted")
+		if !strings.Contains(e.Reason, "user app in database shop") {
 			t.Errorf("the event is %+v", e)
 		}
 		if _, err := tx.Exec(t.Context(), "DELETE FROM sales WHERE row = -1"); err != nil {

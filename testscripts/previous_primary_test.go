@@ -39,7 +39,8 @@ func TestOnlyThePreviousPrimaryHasData(t *testing.T) {
 	c.Part("a failover requires the operator to accept the data loss", func(t *testing.T) {
 		c.Await("both nodes have reported their data", func(s status.Status) error {
 			for _, name := range []string{previous, newer} {
-				if n := node(s, name); n.State == status.NodeRunning || n.LastSeen < 0 || n.LastSeen >= time.Since(begun).Milliseconds() {
+				n := node(s, name)
+				if n.State == status.NodeRunning || n.LastSeen < 0 || n.LastSeen >= time.Since(begun).Milliseconds() {
 					return fmt.Errorf("node %s is %s: %s", name, n.State, n.Reason)
 				}
 			}

@@ -76,7 +76,10 @@ func superuserIsNotRoot(c *cluster.Cluster) func(t *testing.T) {
 		c.Stop("b")
 		run := filepath.Join(c.StateDir("b"), "run")
 		asPostgres(c, t, "b", func() error {
-			for name, target := range map[string]string{"wal-ahead": "private", "wal.shut": "nologin", "password.ram-tmp": "private/key", "trial": "private"} {
+			for name, target := range map[string]string{
+				"wal-ahead": "private", "wal.shut": "nologin",
+				"password.ram-tmp": "private/key", "trial": "private",
+			} {
 				path := filepath.Join(run, name)
 				if err := os.Rename(path, path+".moved"); err != nil && !os.IsNotExist(err) {
 					return err

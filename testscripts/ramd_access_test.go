@@ -53,11 +53,17 @@ func TestRamdRegainsAccess(t *testing.T) {
 
 func requiredObjectsAreRepaired(c *cluster.Cluster) {
 	for _, change := range []struct{ name, sql, shows string }{
-		{"ramd's own role has other attributes", "ALTER ROLE ram_superuser NOLOGIN NOSUPERUSER PASSWORD 'x'", "ram_superuser (role)"},
+		{
+			"ramd's own role has other attributes", "ALTER ROLE ram_superuser NOLOGIN NOSUPERUSER PASSWORD 'x'",
+			"ram_superuser (role)",
+		},
 		{"ramd's own role is dropped", "DROP ROLE ram_superuser", "ram_superuser (role)"},
 		{"the replication role may not connect", "ALTER ROLE ram_replication CONNECTION LIMIT 0", "ram_replication (role)"},
 		{"the replication role has another name", "ALTER ROLE ram_replication RENAME TO other", "ram_replication (role)"},
-		{"the database postgres rejects connections", "ALTER DATABASE postgres ALLOW_CONNECTIONS false", "postgres (database)"},
+		{
+			"the database postgres rejects connections", "ALTER DATABASE postgres ALLOW_CONNECTIONS false",
+			"postgres (database)",
+		},
 	} {
 		c.Part(change.name, func(t *testing.T) {
 			seq := c.LastEvent()

@@ -29,7 +29,8 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 	if err := os.MkdirAll(filepath.Dir(log), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if r := c.Ramd("b", "stop", "--force", "-o", "json"); r.Code != 0 || !strings.Contains(r.Stdout, "PostgreSQL keeps running") {
+	if r := c.Ramd("b", "stop", "--force", "-o", "json"); r.Code != 0 ||
+		!strings.Contains(r.Stdout, "PostgreSQL keeps running") {
 		t.Fatalf("%s", r)
 	}
 	c.AwaitExit("b")
@@ -38,7 +39,8 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 			t.Errorf("ramd %s, while ramd is not running: %s", command, r)
 		}
 	}
-	if r := c.Ramd("b", "config", "validate", "--spec", c.SpecFile("b"), "--node-id", "2"); r.Code != 0 || !strings.Contains(r.Stdout, "node b of cluster test") {
+	if r := c.Ramd("b", "config", "validate", "--spec", c.SpecFile("b"), "--node-id", "2"); r.Code != 0 ||
+		!strings.Contains(r.Stdout, "node b of cluster test") {
 		t.Errorf("%s", r)
 	}
 	c.StartWith("b", "--foreground", "--node-id", "2", "--log-file", log)
@@ -71,7 +73,8 @@ func checkRamdCommands(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("process %d of %s became %d of %s", before.PID, before.Started, after.PID, after.Started)
 	}
 	text, err := os.ReadFile(log)
-	if err != nil || !strings.Contains(string(text), `"component":"daemon"`) || !strings.Contains(string(text), `"message":"ramd starts"`) {
+	if err != nil || !strings.Contains(string(text), `"component":"daemon"`) ||
+		!strings.Contains(string(text), `"message":"ramd starts"`) {
 		t.Errorf("%v, the log file after logrotate and a restart:\n%s", err, text)
 	}
 	if diff := cmp.Diff(server, c.StartedAt("b")); diff != "" {
@@ -103,16 +106,19 @@ user = app
 	c.Setenv("RAMD_CLUSTER_NAME", "test")
 	c.Setenv("RAMD_API_PORT", "8080")
 	c.Setenv("RAMD_NODE_ID", "2")
-	if r := c.Ramd("node1", "config", "validate", "--config", file); r.Code != 1 || !strings.Contains(r.Stderr, "RAMD_NODE_ID") {
+	r := c.Ramd("node1", "config", "validate", "--config", file)
+	if r.Code != 1 || !strings.Contains(r.Stderr, "RAMD_NODE_ID") {
 		t.Errorf("%s", r)
 	}
 	c.Setenv("RAMD_NODE_ID", "1")
-	if r := c.Ramd("node1", "config", "validate", "--config", file); r.Code != 0 || !strings.Contains(r.Stdout, "node node1 of cluster test") {
+	if r := c.Ramd("node1", "config", "validate", "--config", file); r.Code != 0 ||
+		!strings.Contains(r.Stdout, "node node1 of cluster test") {
 		t.Errorf("%s", r)
 	}
 	c.StartWith("node1", "--config", file)
 	imported := c.Ctl("config", "import", file)
-	if imported.Code != 0 || !strings.Contains(imported.Stderr, "[api] auth_token") || strings.Contains(imported.String(), "hidden") {
+	if imported.Code != 0 || !strings.Contains(imported.Stderr, "[api] auth_token") ||
+		strings.Contains(imported.String(), "hidden") {
 		t.Errorf("%s", imported)
 	}
 	c.Apply(imported.Stdout)

@@ -144,7 +144,8 @@ func TestPrimarySurvivesLossOfMajority(t *testing.T) {
 	c.Part("the known state and the possible loss are shown", func(t *testing.T) {
 		checkContains(t, runRecover(t, c, survivor),
 			"Node "+survivor+" of cluster test", "revision 1, nodes a, b, c", "this node, of term 1", survivor+" (this node)",
-			"commits       wait for 1 of "+strings.Join(lost, ", "), "ago", "Acknowledged writes, if the lost nodes promoted another node",
+			"commits       wait for 1 of "+strings.Join(lost, ", "), "ago",
+			"Acknowledged writes, if the lost nodes promoted another node",
 			strings.Join(lost, " or ")+" started again", "is the only voter of cluster test now", "raft.lost-1", "identity-")
 		again := runRecover(t, c, survivor)
 		checkContains(t, again, "there is nothing to recover")
@@ -216,7 +217,9 @@ func TestStandbySurvivesLossOfMajority(t *testing.T) {
 	c.Part("the standby is not promoted automatically, since acknowledged writes may be missing", func(t *testing.T) {
 		c.Start(survivor)
 		c.Await("status shows the next action", func(s status.Status) error {
-			if o := s.Failover; o == nil || !strings.Contains(o.WaitingFor, "must disconnect from the old primary") || !strings.Contains(o.WaitingFor, "ramctrl failover --accept-data-loss") {
+			o := s.Failover
+			if o == nil || !strings.Contains(o.WaitingFor, "must disconnect from the old primary") ||
+				!strings.Contains(o.WaitingFor, "ramctrl failover --accept-data-loss") {
 				return fmt.Errorf("not yet: %+v", o)
 			}
 			if s.Primary != "" {
@@ -226,14 +229,16 @@ func TestStandbySurvivesLossOfMajority(t *testing.T) {
 		})
 	})
 	c.Part("the standby is promoted when an operator accepts the loss", func(t *testing.T) {
-		if r := c.Ctl("failover", "--accept-data-loss", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stdout, "there would be two primaries") {
+		r := c.Ctl("failover", "--accept-data-loss", "--auto-approve")
+		if r.Code != 1 || !strings.Contains(r.Stdout, "there would be two primaries") {
 			t.Errorf("a failover without --old-primary-stopped: %s", r)
 		}
 		c.CtlOK("failover", "--accept-data-loss", "--old-primary-stopped", "--auto-approve")
 		c.AwaitPrimary(survivor)
 	})
 	c.Part("a spec with this node alone works", func(t *testing.T) {
-		c.Apply(cluster.Spec{Nodes: []string{survivor}, Cluster: "  replication { sync_standbys = 0 }"}.String(), "--allow-destroy")
+		c.Apply(cluster.Spec{Nodes: []string{survivor}, Cluster: "  replication { sync_standbys = 0 }"}.String(),
+			"--allow-destroy")
 		c.CheckHealthy()
 	})
 	c.Part("a spec with a new node works", func(t *testing.T) {
@@ -263,7 +268,8 @@ func checkLossIsAccepted(t *testing.T, c *cluster.Cluster, first string) {
 	if text := runRecover(t, c, survivor, "--accept-data-loss"); !strings.Contains(text, "there is nothing to recover") {
 		checkContains(t, text, "whatever it lacks (--accept-data-loss)")
 	}
-	if found, err := filepath.Glob(filepath.Join(c.StateDir(survivor), "raft?*")); err != nil || len(found) != 1 || !strings.HasSuffix(found[0], "/raft.lost-1") {
+	found, err := filepath.Glob(filepath.Join(c.StateDir(survivor), "raft?*"))
+	if err != nil || len(found) != 1 || !strings.HasSuffix(found[0], "/raft.lost-1") {
 		t.Errorf("the siblings of the raft directory are %v, want only the old directory (%v)", found, err)
 	}
 	c.Start(survivor)

@@ -21,7 +21,8 @@ import (
 func withSockets(c *cluster.Cluster, s cluster.Spec) cluster.Spec {
 	s.Node = map[string]string{}
 	for _, name := range s.Nodes {
-		s.Node[name] = fmt.Sprintf("    parameters = { unix_socket_directories = %q }\n", filepath.Join(c.Dir(name), "outside"))
+		s.Node[name] = fmt.Sprintf("    parameters = { unix_socket_directories = %q }\n",
+			filepath.Join(c.Dir(name), "outside"))
 	}
 	return s
 }
@@ -38,12 +39,15 @@ func checkNothingLeft(t *testing.T, c *cluster.Cluster, names ...string) {
 			if strings.HasPrefix(entry.Name(), "ram") {
 				t.Errorf("%s remains in the data directory of node %s", entry.Name(), name)
 			}
-			if strings.HasSuffix(entry.Name(), ".conf") && strings.Contains(strings.NewReplacer(c.Dir(name), "", "scram_", "").Replace(c.ReadData(name, entry.Name())), "ram_") {
+			if strings.HasSuffix(entry.Name(), ".conf") &&
+				strings.Contains(strings.NewReplacer(c.Dir(name), "", "scram_", "").Replace(c.ReadData(name, entry.Name())), "ram_") {
 				t.Errorf("%s of node %s still refers to ram:\n%s", entry.Name(), name, c.ReadData(name, entry.Name()))
 			}
 		}
-		left := c.SQLUnmanaged(name, "postgres", "SELECT rolname::text FROM pg_roles WHERE rolname LIKE 'ram%' UNION ALL SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'ram%' "+
-			"UNION ALL SELECT name FROM pg_settings WHERE name LIKE 'ram.%' OR setting LIKE '%ramd%' OR setting LIKE '%ram_%ram_%'")
+		left := c.SQLUnmanaged(name, "postgres",
+			"SELECT rolname::text FROM pg_roles WHERE rolname LIKE 'ram%' "+
+				"UNION ALL SELECT slot_name::text FROM pg_replication_slots WHERE slot_name LIKE 'ram%' "+
+				"UNION ALL SELECT name FROM pg_settings WHERE name LIKE 'ram.%' OR setting LIKE '%ramd%' OR setting LIKE '%ram_%ram_%'")
 		if len(left) > 0 {
 			t.Errorf("%q remain in the server of node %s", left, name)
 		}
@@ -55,7 +59,8 @@ func (w *client) checkReleasedLedger(t *testing.T, c *cluster.Cluster, names ...
 	t.Helper()
 	for _, name := range names {
 		c.Until("node "+name+" has every row", cluster.Timeout, func() bool {
-			got := c.SQLUnmanaged(name, "postgres", fmt.Sprintf("SELECT count(*) FROM acknowledged WHERE id <= %d", w.acknowledged))
+			got := c.SQLUnmanaged(name, "postgres",
+				fmt.Sprintf("SELECT count(*) FROM acknowledged WHERE id <= %d", w.acknowledged))
 			return slices.Equal(got, []string{fmt.Sprint(w.acknowledged)})
 		})
 	}
@@ -100,7 +105,9 @@ func TestAdoptedServerIsReleased(t *testing.T) {
 		now := c.Postmaster("a")
 		return now != 0 && now != before
 	})
-	c.Until("the server accepts clients", cluster.Timeout, func() bool { return asHelper("ALTER ROLE postgres LOGIN") == nil })
+	c.Until("the server accepts clients", cluster.Timeout, func() bool {
+		return asHelper("ALTER ROLE postgres LOGIN") == nil
+	})
 	for pause := range 8 { // the release completes although ramd is killed repeatedly
 		time.Sleep(time.Duration(pause) * 40 * time.Millisecond)
 		c.Kill9("a")
@@ -151,38 +158,44 @@ func TestClusterIsReleasedUnderLoad(t *testing.T) {
 	c.Exec("a", "CREATE ROLE app LOGIN")
 	c.Exec("a", "GRANT ALL ON SCHEMA public TO app")
 
-	c.Part("a standby that cannot start without ram continues, and no slot retains WAL for it needlessly", func(t *testing.T) {
-		chmod := func(mode os.FileMode) {
-			if err := os.Chmod(filepath.Join(c.Dir("b"), "outside"), mode); err != nil {
-				t.Fatal(err)
+	c.Part("a standby that cannot start without ram continues, and no slot retains WAL for it needlessly",
+		func(t *testing.T) {
+			chmod := func(mode os.FileMode) {
+				if err := os.Chmod(filepath.Join(c.Dir("b"), "outside"), mode); err != nil {
+					t.Fatal(err)
+				}
 			}
-		}
-		chmod(0o555)
-		defer chmod(0o777)
-		c.CtlOK("release", "--auto-approve", "--detach")
-		c.Until("ramctrl status shows PostgreSQL's error", cluster.Timeout, func() bool {
-			status := c.Ctl("status").Stdout
-			return strings.Contains(status, "failed to start on its own") && strings.Contains(status, "Permission denied")
+			chmod(0o555)
+			defer chmod(0o777)
+			c.CtlOK("release", "--auto-approve", "--detach")
+			c.Until("ramctrl status shows PostgreSQL's error", cluster.Timeout, func() bool {
+				status := c.Ctl("status").Stdout
+				return strings.Contains(status, "failed to start on its own") && strings.Contains(status, "Permission denied")
+			})
+			c.Until("each slot that keeps WAL is in use", cluster.Timeout, func() bool {
+				return len(c.Query("a",
+					"SELECT slot_name::text FROM pg_replication_slots WHERE restart_lsn IS NOT NULL AND NOT active")) == 0
+			})
 		})
-		c.Until("each slot that keeps WAL is in use", cluster.Timeout, func() bool {
-			return len(c.Query("a", "SELECT slot_name::text FROM pg_replication_slots WHERE restart_lsn IS NOT NULL AND NOT active")) == 0
-		})
-	})
 	writer := writeTo(t, c, "a", "b", "c")
 	t.Log(c.CtlOK("release", "--auto-approve"))
 	writer.end()
 	writer.checkPause(t)
 	for _, name := range []string{"b", "c"} { // with the default, commits would wait for 5 s after the restart of the primary
-		if got := c.SQLUnmanaged(name, "postgres", "SHOW wal_retrieve_retry_interval"); !slices.Equal(got, []string{"100ms"}) {
+		got := c.SQLUnmanaged(name, "postgres", "SHOW wal_retrieve_retry_interval")
+		if !slices.Equal(got, []string{"100ms"}) {
 			t.Errorf("node %s has wal_retrieve_retry_interval = %s", name, got)
 		}
 	}
 	writer.checkReleasedLedger(t, c, "a", "b", "c")
 	checkNothingLeft(t, c, "a", "b", "c")
-	if got := c.SQLUnmanaged("a", "postgres", "SELECT application_name || '-' || state || '-' || sync_state FROM pg_stat_replication ORDER BY 1"); !slices.Equal(got, []string{"standby_b-streaming-quorum", "standby_c-streaming-quorum"}) {
-		t.Errorf("the standbys are %q", got)
+	const states = "SELECT application_name || '-' || state || '-' || sync_state FROM pg_stat_replication ORDER BY 1"
+	standbys := c.SQLUnmanaged("a", "postgres", states)
+	if !slices.Equal(standbys, []string{"standby_b-streaming-quorum", "standby_c-streaming-quorum"}) {
+		t.Errorf("the standbys are %q", standbys)
 	}
-	if got := c.SQLUnmanaged("a", "postgres", "SELECT count(*) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE ssl"); !slices.Equal(got, []string{"2"}) {
+	const withTLS = "SELECT count(*) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid) WHERE ssl"
+	if got := c.SQLUnmanaged("a", "postgres", withTLS); !slices.Equal(got, []string{"2"}) {
 		t.Errorf("%s standbys of 2 replicate with TLS", got)
 	}
 	c.Stop("a", "b", "c")

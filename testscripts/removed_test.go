@@ -21,7 +21,9 @@ func TestRemovedNodeReportsRetainedFiles(t *testing.T) {
 	if !showsFiles(applied.Stdout) {
 		t.Errorf("apply does not show the location of the data, and %q:\n%s", remove, applied)
 	}
-	c.Until("ramd status on b shows the files too", cluster.Timeout, func() bool { return showsFiles(c.Ramd("b", "status").Stderr) })
+	c.Until("ramd status on b shows the files too", cluster.Timeout, func() bool {
+		return showsFiles(c.Ramd("b", "status").Stderr)
+	})
 	if r := c.Ramd("b", "stop"); r.Code != 0 {
 		t.Errorf("stop: %s", r)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// These failovers begin while standbys have WAL that they have not replayed. The old primary stays down until the new one
-// has committed, so that each commit needs the other standby.
+// These failovers begin while standbys have WAL that they have not replayed. The old primary stays down until the new
+// one has committed, so that each commit needs the other standby.
 func TestFailoverWithUnreplayedWAL(t *testing.T) {
 	t.Parallel()
 	c := newHealthyCluster(t, withFailover(threeNodes))

@@ -81,10 +81,12 @@ func reportsHealth(t *testing.T, c *cluster.Cluster) {
 // isHealthy queries a node's health endpoints, two of them without a token.
 func isHealthy(c *cluster.Cluster, node string) error {
 	var ramd, own, whole healthResponse
-	if err := c.RequestAs("", node, http.MethodGet, "/health", nil, &ramd); err != nil || !ramd.Healthy || !slices.Contains(abc, ramd.Leader) {
+	err := c.RequestAs("", node, http.MethodGet, "/health", nil, &ramd)
+	if err != nil || !ramd.Healthy || !slices.Contains(abc, ramd.Leader) {
 		return fmt.Errorf("its ramd is not healthy: %+v, %v", ramd, err)
 	}
-	if err := c.RequestAs("", node, http.MethodGet, "/node/health", nil, &own); err != nil || !own.Healthy || own.Node != node {
+	if err := c.RequestAs("", node, http.MethodGet, "/node/health", nil, &own); err != nil || !own.Healthy ||
+		own.Node != node {
 		return fmt.Errorf("its PostgreSQL is not healthy: %+v, %v", own, err)
 	}
 	if err := c.Get(node, "/cluster/health", &whole); err != nil || !whole.Healthy || len(whole.Reasons) > 0 {
@@ -106,7 +108,9 @@ func isDescribed(c *cluster.Cluster, node string) error {
 	}
 	role := map[bool]state.Role{true: state.RolePrimary, false: state.RoleStandby}[node == "a"]
 	err := c.Get(node, "/node/info", &info)
-	if h := info.Host; err != nil || info.Node != node || info.Role != role || info.Uptime <= 0 || h.CPUs == 0 || h.Memory == 0 || len(h.Disks) == 0 {
+	h := info.Host
+	if err != nil || info.Node != node || info.Role != role || info.Uptime <= 0 || h.CPUs == 0 || h.Memory == 0 ||
+		len(h.Disks) == 0 {
 		return fmt.Errorf("unexpected node info: %+v, %v", info, err)
 	}
 	return nil
@@ -121,7 +125,8 @@ func replicatesFromA(c *cluster.Cluster, node string) error {
 			streaming++
 		}
 	}
-	if err != nil || replication.Primary != "a" || streaming != 2 || len(replication.Slots) < 2 || replication.SyncStandbys != 1 {
+	if err != nil || replication.Primary != "a" || streaming != 2 || len(replication.Slots) < 2 ||
+		replication.SyncStandbys != 1 {
 		return fmt.Errorf("unexpected replication status: %+v, %v", replication, err)
 	}
 	return nil
@@ -163,8 +168,12 @@ func changesNodesOverREST(t *testing.T, c *cluster.Cluster) {
 		}
 		return nil
 	})
-	for body, want := range map[any]string{8: "404 Not Found: the spec has no node 8", "nobody": "404", 1: "409 Conflict: node a is the primary"} {
-		if _, err := send(http.MethodPost, "remove-node", map[string]any{"node_id": body}); err == nil || !strings.Contains(err.Error(), want) {
+	for body, want := range map[any]string{
+		8: "404 Not Found: the spec has no node 8", "nobody": "404",
+		1: "409 Conflict: node a is the primary",
+	} {
+		_, err := send(http.MethodPost, "remove-node", map[string]any{"node_id": body})
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("remove-node %v: %v, want %s", body, err, want)
 		}
 	}
@@ -182,7 +191,9 @@ func changesNodesOverREST(t *testing.T, c *cluster.Cluster) {
 func backUpOverREST(t *testing.T, c *cluster.Cluster, name, from string) {
 	t.Helper()
 	var begun, now struct{ Job state.Job }
-	if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/create", map[string]any{"backup_name": name, "node_id": from}, &begun); err != nil {
+	err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/create",
+		map[string]any{"backup_name": name, "node_id": from}, &begun)
+	if err != nil {
 		t.Fatal(err)
 	}
 	c.Until("the backup is done", cluster.Timeout, func() bool {
@@ -197,8 +208,12 @@ func backUpOverREST(t *testing.T, c *cluster.Cluster, name, from string) {
 func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 	t.Helper()
 	before := c.AwaitConverged()
-	for rejected, want := range map[string]any{"404 Not Found: there is no node 9": map[string]any{"backup_name": name, "target_node": 9}, `there is no backup "other"`: map[string]any{"backup_name": "other"}} {
-		if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", want, nil); err == nil || !strings.Contains(err.Error(), rejected) {
+	for rejected, want := range map[string]any{
+		"404 Not Found: there is no node 9": map[string]any{"backup_name": name, "target_node": 9},
+		`there is no backup "other"`:        map[string]any{"backup_name": "other"},
+	} {
+		err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", want, nil)
+		if err == nil || !strings.Contains(err.Error(), rejected) {
 			t.Errorf("a restore of %v: %v, want %s", want, err, rejected)
 		}
 	}
@@ -206,7 +221,8 @@ func restoreOverREST(t *testing.T, c *cluster.Cluster, name string, node int) {
 		Node   string
 		Backup state.CatalogBackup
 	}
-	if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore", map[string]any{"backup_name": name, "target_node": node}, &begun); err != nil {
+	if err := c.RequestAs(c.Token(), c.Leader(), http.MethodPost, "/backup/restore",
+		map[string]any{"backup_name": name, "target_node": node}, &begun); err != nil {
 		t.Fatal(err)
 	}
 	if begun.Node != threeNodes.Nodes[node-1] || begun.Backup.Name != name {
@@ -227,7 +243,8 @@ func (w *watched) followREST(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.awaitWatch("node a", "stale copy", "ramctrl spec pull")
-		if r := w.Ctl("plan", file); !strings.Contains(r.String(), fmt.Sprintf("but the current revision is %d:", revision+1)) {
+		r := w.Ctl("plan", file)
+		if !strings.Contains(r.String(), fmt.Sprintf("but the current revision is %d:", revision+1)) {
 			t.Errorf("the plan does not report that the file is outdated: %s", r)
 		}
 		w.CtlOK("spec", "pull", file)
@@ -249,7 +266,8 @@ func (w *watched) followREST(t *testing.T) {
 	}
 	change(http.MethodPost, "add-node", map[string]any{"node_id": "later", "address": w.Host("d")})
 	change(http.MethodDelete, "remove-node?node_id=4", nil)
-	if after, err := os.ReadFile(w.SpecFile("a")); err != nil || strings.TrimSpace(string(after)) != strings.TrimSpace(string(before)) {
+	if after, err := os.ReadFile(w.SpecFile("a")); err != nil ||
+		strings.TrimSpace(string(after)) != strings.TrimSpace(string(before)) {
 		t.Errorf("the file was\n%s\nand is\n%s\n%v", before, after, err)
 	}
 }
@@ -277,7 +295,8 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	if err := set("stop", "3"); err != nil {
 		t.Fatal(err)
 	}
-	if r := c.Ctl("secrets", "rotate", "--auto-approve"); r.Code != 1 || !strings.Contains(r.Stderr, "replication to node c, which an operator has stopped") {
+	if r := c.Ctl("secrets", "rotate", "--auto-approve"); r.Code != 1 ||
+		!strings.Contains(r.Stderr, "replication to node c, which an operator has stopped") {
 		t.Errorf("secrets rotate while replication to c is stopped: %s", r)
 	}
 	c.Until("c has no WAL receiver", cluster.Timeout, func() bool { return receiver("c") == "stopped true" })

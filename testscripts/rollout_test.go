@@ -35,7 +35,11 @@ func TestWindowsAndDriftPolicy(t *testing.T) {
 		c.AwaitEvent(seq, "b", "has drift that is kept", "pg_hba.conf")
 		shown("a", "random_page_cost", "4")(t, c)
 		r := c.Ctl("drift", "--detailed-exitcode")
-		for _, parts := range [][]string{{"reverted", "random_page_cost", "2"}, {"reported", "log_min_duration_statement", "5000"}, {"reported", "postgres.hba", line}} {
+		for _, parts := range [][]string{
+			{"reverted", "random_page_cost", "2"},
+			{"reported", "log_min_duration_statement", "5000"},
+			{"reported", "postgres.hba", line},
+		} {
 			if r.Code != 2 || !lineWith(r.Stdout, parts) || strings.Contains(r.Stdout, "work_mem") {
 				t.Errorf("no line with %q: %s", parts, r)
 			}

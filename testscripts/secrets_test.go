@@ -71,8 +71,14 @@ func (s secrets) accepted(t *testing.T, c *cluster.Cluster) (valid []string) {
 	if strings.Contains(string(identity), s.peer) {
 		valid = append(valid, "peer token")
 	}
-	for user, password := range map[string]string{"postgres": s.superuser, "ram_superuser": s.superuser, "ram_replication": s.replication} {
-		to := pg.Conninfo{"host": c.Host("a"), "port": "5432", "user": user, "password": password, "dbname": "postgres", "sslmode": "require"}
+	for user, password := range map[string]string{
+		"postgres": s.superuser, "ram_superuser": s.superuser,
+		"ram_replication": s.replication,
+	} {
+		to := pg.Conninfo{
+			"host": c.Host("a"), "port": "5432", "user": user, "password": password, "dbname": "postgres",
+			"sslmode": "require",
+		}
 		if user == "ram_replication" {
 			to["replication"] = "yes"
 		}
@@ -104,7 +110,9 @@ func writeWhileStandbysReconnect(t *testing.T, c *cluster.Cluster, primary strin
 		var slowest time.Duration
 		for ctx.Err() == nil {
 			begun := time.Now()
-			if _, err := writer.Exec(t.Context(), "CREATE TABLE IF NOT EXISTS changes (at timestamptz); INSERT INTO changes VALUES (now())"); err != nil {
+			_, err := writer.Exec(t.Context(),
+				"CREATE TABLE IF NOT EXISTS changes (at timestamptz); INSERT INTO changes VALUES (now())")
+			if err != nil {
 				t.Errorf("a write failed: %v", err)
 				break
 			}
@@ -174,7 +182,10 @@ func replacesSecrets(t *testing.T, c *cluster.Cluster) {
 		t.Errorf("only these new secrets are valid: %q", valid)
 	}
 	for _, file := range []string{cas, filepath.Join(c.StateDir("a"), "ca.crt")} {
-		to := pg.Conninfo{"host": c.Host("a"), "port": "5432", "user": "postgres", "password": current.superuser, "dbname": "postgres", "sslmode": "verify-full", "sslrootcert": file}
+		to := pg.Conninfo{
+			"host": c.Host("a"), "port": "5432", "user": "postgres", "password": current.superuser,
+			"dbname": "postgres", "sslmode": "verify-full", "sslrootcert": file,
+		}
 		conn, err := pgconn.Connect(t.Context(), to.String())
 		if err != nil {
 			t.Errorf("a client that checks the server with %s: %v", file, err)

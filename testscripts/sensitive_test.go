@@ -37,7 +37,8 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 	planted.Postgres = `hba = ["host all ${var.planted} all reject"]` + "\n" + `ident = ["m ${var.fallback} nobody"]` + "\n"
 	planted.Node = map[string]string{"a": `parameters = { "myext.node" = "x-${var.planted}" }`}
 	dir := t.TempDir()
-	specFile, planFile, observedFile := filepath.Join(dir, "c.hcl"), filepath.Join(dir, "plan"), filepath.Join(dir, "observed")
+	specFile, planFile, observedFile := filepath.Join(dir, "c.hcl"), filepath.Join(dir, "plan"), filepath.Join(dir,
+		"observed")
 	writeFile(t, specFile, c.Text(plantedVariables+planted.String()))
 	first, second := "--var=planted="+plantedMarker+"1", "--var=planted="+plantedMarker+"2"
 
@@ -69,7 +70,8 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 		awaitValue(plantedMarker + "1")
 		c.AwaitConverged()
 		ctl(t, "plan", specFile, first, "--detailed-exitcode", "--save-observed", observedFile)
-		checkContains(t, ctl(t, "plan", specFile, first, "--detailed-exitcode", "--observed", observedFile), "were not compared")
+		checkContains(t, ctl(t, "plan", specFile, first, "--detailed-exitcode", "--observed", observedFile),
+			"were not compared")
 		checkContains(t, ctl(t, "spec", "pull", specFile, first), "already matches the current revision")
 	})
 	c.Part("errors of PostgreSQL are redacted", func(t *testing.T) {
@@ -103,7 +105,13 @@ func TestSensitiveValuesReachNoOutput(t *testing.T) {
 			checkNoMarker(t, fmt.Sprint(command), c.CtlAs(viewer, command...).String())
 			checkNoMarker(t, fmt.Sprint(command), c.CtlAs(viewer, append(command, "-o", "json")...).String())
 		}
-		for _, command := range [][]string{{"history", "2"}, {"history", "3"}, {"history", "4"}, {"audit"}, {"validate", specFile, first}} {
+		for _, command := range [][]string{
+			{"history", "2"},
+			{"history", "3"},
+			{"history", "4"},
+			{"audit"},
+			{"validate", specFile, first},
+		} {
 			ctl(t, command...)
 			ctl(t, append(command, "-o", "json")...)
 		}
@@ -164,10 +172,12 @@ func searchRoutes(t *testing.T, c *cluster.Cluster, token, method string) {
 	var document struct {
 		Paths map[string]map[string]json.RawMessage
 	}
-	if err := json.Unmarshal([]byte(request(http.MethodGet, "/api/v1/openapi.json")), &document); err != nil || document.Paths["/api/v1/spec"] == nil {
+	if err := json.Unmarshal([]byte(request(http.MethodGet, "/api/v1/openapi.json")), &document); err != nil ||
+		document.Paths["/api/v1/spec"] == nil {
 		t.Fatalf("the OpenAPI document has no routes: %v", err)
 	}
-	examples := strings.NewReplacer("{number}", "2", "{action}", "restart", "{cause}", "switchover", "{event}", "latest", "{id}", "latest")
+	examples := strings.NewReplacer("{number}", "2", "{action}", "restart", "{cause}", "switchover", "{event}", "latest",
+		"{id}", "latest")
 	for path, methods := range document.Paths {
 		if methods[strings.ToLower(method)] != nil {
 			checkNoMarker(t, method+" "+path, request(method, examples.Replace(path)))

@@ -10,14 +10,17 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// disruptiveSettings lists settings that an operator may apply to all sessions. A session that does not override them fails, or
-// reads and writes values in another format.
+// disruptiveSettings lists settings that an operator may apply to all sessions. A session that does not override them
+// fails, or reads and writes values in another format.
 var disruptiveSettings = []string{
-	"default_transaction_isolation = 'serializable'", "default_transaction_read_only = 'on'", "default_transaction_deferrable = 'on'",
+	"default_transaction_isolation = 'serializable'", "default_transaction_read_only = 'on'",
+	"default_transaction_deferrable = 'on'",
 	"statement_timeout = '1ms'", "lock_timeout = '1ms'", "idle_in_transaction_session_timeout = '1ms'",
-	"search_path = 'nowhere'", "row_security = 'off'", "session_preload_libraries = 'nowhere'", "local_preload_libraries = 'nowhere'",
+	"search_path = 'nowhere'", "row_security = 'off'", "session_preload_libraries = 'nowhere'",
+	"local_preload_libraries = 'nowhere'",
 	"DateStyle = 'German'", "IntervalStyle = 'sql_standard'", "bytea_output = 'escape'", "extra_float_digits = '-15'",
-	"standard_conforming_strings = 'off'", "transform_null_equals = 'on'", "quote_all_identifiers = 'on'", "exit_on_error = 'on'",
+	"standard_conforming_strings = 'off'", "transform_null_equals = 'on'", "quote_all_identifiers = 'on'",
+	"exit_on_error = 'on'",
 	"log_statement = 'all'", "log_duration = 'on'", "log_min_duration_statement = '0'",
 }
 

@@ -27,8 +27,8 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 	c := newHealthyCluster(t, withFailover(base))
 	term := c.AwaitConverged().Term
 	started := c.StartedAt(abc...)
-	// checkOnlyRestarted checks that every server is still running, that only the given nodes were restarted, and that there was
-	// no failover.
+	// checkOnlyRestarted checks that every server is still running, that only the given nodes were restarted, and that
+	// there was no failover.
 	checkOnlyRestarted := func(t *testing.T, nodes ...string) {
 		t.Helper()
 		now := c.StartedAt(abc...)
@@ -44,7 +44,9 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 	rejected := func(t *testing.T, spec string, parts ...string) {
 		t.Helper()
 		plan := c.Plan(spec)
-		reported := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool { return strings.Contains(b.Reason, parts[0]) })
+		reported := slices.ContainsFunc(plan.Blocked, func(b reconcile.Blocker) bool {
+			return strings.Contains(b.Reason, parts[0])
+		})
 		if !plan.Rejected() || !reported {
 			t.Errorf("the plan does not report the problem: %+v", plan.Blocked)
 		}
@@ -65,11 +67,13 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 	})
 
 	c.Part("a plan reports a library that is not installed", func(t *testing.T) {
-		rejected(t, with("wal_level = \"logical\"\nshared_preload_libraries = \"pg_cron\""), "node b: PostgreSQL would not start", `could not access file "pg_cron"`)
+		rejected(t, with("wal_level = \"logical\"\nshared_preload_libraries = \"pg_cron\""),
+			"node b: PostgreSQL would not start", `could not access file "pg_cron"`)
 	})
 
 	c.Part("a library that is lost later prevents the restart", func(t *testing.T) {
-		content, err := os.ReadFile(filepath.Join(c.Query("a", "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")[0], "auto_explain.so"))
+		content, err := os.ReadFile(filepath.Join(c.Query("a",
+			"SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")[0], "auto_explain.so"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -95,22 +99,23 @@ func TestSettingsThatPreventStartup(t *testing.T) {
 		checkOnlyRestarted(t, "b")
 	})
 
-	c.Part("the rolling restart stops at a standby that does not start, and its settings are rolled back", func(t *testing.T) {
-		seq := c.LastEvent()
-		s := base
-		s.Parameters += "\nwork_mem = \"9MB\"" // the primary applies this immediately, before waiting for the others
-		s.Node = map[string]string{}
-		for _, node := range abc {
-			s.Node[node] = tooMuchMemory
-		}
-		r := c.TryApply(s.String())
-		if r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, "could not map anonymous shared memory") {
-			t.Errorf("apply does not show PostgreSQL's error: %s", r)
-		}
-		c.Await("status shows the next action", cluster.Blocked("node b", "shared_buffers", "ramctrl restart b"))
-		c.AwaitEvent(seq, "node b keeps the settings that last worked")
-		checkOnlyRestarted(t, "b")
-	})
+	c.Part("the rolling restart stops at a standby that does not start, and its settings are rolled back",
+		func(t *testing.T) {
+			seq := c.LastEvent()
+			s := base
+			s.Parameters += "\nwork_mem = \"9MB\"" // the primary applies this immediately, before waiting for the others
+			s.Node = map[string]string{}
+			for _, node := range abc {
+				s.Node[node] = tooMuchMemory
+			}
+			r := c.TryApply(s.String())
+			if r.Code == 0 || !strings.Contains(r.Stdout+r.Stderr, "could not map anonymous shared memory") {
+				t.Errorf("apply does not show PostgreSQL's error: %s", r)
+			}
+			c.Await("status shows the next action", cluster.Blocked("node b", "shared_buffers", "ramctrl restart b"))
+			c.AwaitEvent(seq, "node b keeps the settings that last worked")
+			checkOnlyRestarted(t, "b")
+		})
 	c.Part("a server that crashes afterwards starts with its old settings", func(t *testing.T) {
 		seq := c.LastEvent()
 		if err := syscall.Kill(c.Postmaster("c"), syscall.SIGKILL); err != nil {

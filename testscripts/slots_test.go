@@ -22,7 +22,8 @@ const declaredSlots = `  slot "barman" {
 
 // slotsOf returns a node's slots other than ram's own.
 func slotsOf(c *cluster.Cluster, node string) string {
-	return strings.Join(c.Query(node, `SELECT slot_name::text FROM pg_replication_slots WHERE slot_name NOT LIKE 'ram\_%' AND NOT temporary ORDER BY 1`), " ")
+	return strings.Join(c.Query(node,
+		`SELECT slot_name::text FROM pg_replication_slots WHERE slot_name NOT LIKE 'ram\_%' AND NOT temporary ORDER BY 1`), " ")
 }
 
 // removeDeclaredSlot adds a slot block to the spec of a cluster whose primary is a, and removes it again.
@@ -56,7 +57,8 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 			c.Exec("a", "INSERT INTO changed VALUES ('consumed')")
 			c.Exec("a", "SELECT pg_log_standby_snapshot()::text")
 			c.Exec("a", "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
-			return slotsOf(c, "b") == "barman changes" && !strings.Contains(c.CtlOK("status"), "has no copy of logical slot changes")
+			return slotsOf(c, "b") == "barman changes" &&
+				!strings.Contains(c.CtlOK("status"), "has no copy of logical slot changes")
 		})
 	}
 	c.Exec("a", "INSERT INTO changed VALUES ('not yet consumed')")
@@ -68,14 +70,16 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	}
 	c.Exec("b", "INSERT INTO changed VALUES ('written later')")
 	changes := strings.Join(c.Query("b", "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)"), "\n")
-	if kept := strings.Contains(changes, "not yet consumed"); kept != (major >= 17) || !strings.Contains(changes, "written later") {
+	kept := strings.Contains(changes, "not yet consumed")
+	if kept != (major >= 17) || !strings.Contains(changes, "written later") {
 		t.Errorf("PostgreSQL %d: the consumer gets:\n%s", major, changes)
 	}
 
 	c.Await("the slot that remains on a is shown with the WAL that it retains", func(s status.Status) error {
 		i := slices.IndexFunc(s.Nodes, func(n status.NodeStatus) bool { return n.Name == "a" })
 		slots := s.Nodes[i].UndeclaredSlots
-		if len(slots) != 1 || slots[0].Name != "forgotten" || slots[0].Kind != "physical" || slots[0].Active || slots[0].HeldBytes == 0 {
+		if len(slots) != 1 || slots[0].Name != "forgotten" || slots[0].Kind != "physical" || slots[0].Active ||
+			slots[0].HeldBytes == 0 {
 			return fmt.Errorf("%+v", slots)
 		}
 		return nil
@@ -87,6 +91,7 @@ func switchoverWithSlots(t *testing.T, c *cluster.Cluster) {
 	c.Exec("b", "SELECT pg_replication_slot_advance('barman', pg_current_wal_flush_lsn())::text")
 	received := c.Query("b", "SELECT restart_lsn::text FROM pg_replication_slots WHERE slot_name = 'barman'")[0]
 	c.Until("the old primary retains no WAL for the declared slot", cluster.Timeout, func() bool {
-		return c.Query("a", "SELECT (restart_lsn >= $1::text::pg_lsn)::text FROM pg_replication_slots WHERE slot_name = 'barman'", received)[0] == "true"
+		return c.Query("a", "SELECT (restart_lsn >= $1::text::pg_lsn)::text "+
+			"FROM pg_replication_slots WHERE slot_name = 'barman'", received)[0] == "true"
 	})
 }

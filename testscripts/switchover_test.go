@@ -20,7 +20,8 @@ func scheduleSwitchover(t *testing.T, c *cluster.Cluster, in time.Duration, flag
 	t.Helper()
 	at := time.Now().Add(in).UTC().Truncate(time.Second)
 	flags = append([]string{"switchover", "--at", at.Format(time.RFC3339), "--auto-approve"}, flags...)
-	checkContains(t, c.CtlOK(flags...), "Scheduled: a switchover", at.Format("2006-01-02 15:04:05"), "ramctrl switchover --cancel")
+	checkContains(t, c.CtlOK(flags...), "Scheduled: a switchover", at.Format("2006-01-02 15:04:05"),
+		"ramctrl switchover --cancel")
 	return at
 }
 
@@ -49,7 +50,8 @@ func TestScheduledSwitchover(t *testing.T) {
 		c.ReplaceLeader(c.Leader())
 		s = awaitSwitchover(c, to)
 		e := c.AwaitEvent(seq, "node "+before.Primary+" shuts down")
-		if s.Term != before.Term+1 || e.At.Before(at) || !strings.Contains(e.Reason, "it was scheduled for "+at.Format(time.RFC3339)) {
+		if s.Term != before.Term+1 || e.At.Before(at) ||
+			!strings.Contains(e.Reason, "it was scheduled for "+at.Format(time.RFC3339)) {
 			t.Errorf("term %d after %d, event %+v", s.Term, before.Term, e)
 		}
 		c.CheckHealthy()
@@ -72,19 +74,22 @@ func TestScheduledSwitchover(t *testing.T) {
 		scheduleSwitchover(t, c, switchoverLead, "--to", to)
 		c.KillTree(to)
 		e := c.AwaitEvent(seq, "the switchover to node "+to+" scheduled for", "is dropped")
-		if e.Kind != state.EventScheduled || e.Severity != state.Warning || !strings.Contains(e.Reason, "node "+to+" cannot become the primary") {
+		if e.Kind != state.EventScheduled || e.Severity != state.Warning ||
+			!strings.Contains(e.Reason, "node "+to+" cannot become the primary") {
 			t.Errorf("%+v", e)
 		}
 		c.Start(to)
 		if s := c.AwaitConverged(); s.Term != before.Term || s.Primary != before.Primary || s.Scheduled != nil {
-			t.Errorf("primary %s of term %d after %s of %d, scheduled %+v", s.Primary, s.Term, before.Primary, before.Term, s.Scheduled)
+			t.Errorf("primary %s of term %d after %s of %d, scheduled %+v", s.Primary, s.Term, before.Primary,
+				before.Term, s.Scheduled)
 		}
 	})
 	c.Part("a scheduled switchover can be replaced and canceled", func(t *testing.T) {
 		before := c.AwaitConverged()
 		seq := c.LastEvent()
 		scheduleSwitchover(t, c, time.Hour)
-		checkContains(t, c.CtlOK("switchover", "--at", time.Now().Add(2*time.Hour).Format(time.RFC3339), "--auto-approve"), "is replaced")
+		checkContains(t, c.CtlOK("switchover", "--at", time.Now().Add(2*time.Hour).Format(time.RFC3339),
+			"--auto-approve"), "is replaced")
 		checkContains(t, c.CtlOK("switchover", "--cancel"), "Canceled: a switchover at ")
 		c.AwaitEvent(seq, "is canceled")
 		if s := c.AwaitConverged(); s.Scheduled != nil || s.Term != before.Term {
@@ -105,7 +110,9 @@ func TestScheduledSwitchover(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		if err := failedWith(c.Ctl("switchover", "--to", "x", "--at", time.Now().Add(time.Hour).Format(time.RFC3339), "--auto-approve"), "there is no node"); err != nil {
+		err := failedWith(c.Ctl("switchover", "--to", "x", "--at", time.Now().Add(time.Hour).Format(time.RFC3339),
+			"--auto-approve"), "there is no node")
+		if err != nil {
 			t.Error(err)
 		}
 		if s, _ := c.Status(); s.Scheduled != nil || c.LastEvent() != seq {

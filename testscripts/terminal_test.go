@@ -77,7 +77,8 @@ func openTerminal(t *testing.T, c *cluster.Cluster, node string, args ...string)
 
 func (term *terminal) resize(t *testing.T, width, height uint16) {
 	t.Helper()
-	if err := unix.IoctlSetWinsize(int(term.keyboard.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Col: width, Row: height}); err != nil {
+	err := unix.IoctlSetWinsize(int(term.keyboard.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Col: width, Row: height})
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -155,7 +156,9 @@ func statusIsWatched(c *cluster.Cluster) func(t *testing.T) {
 			t.Error("the terminal is cleared before it is written, and flickers")
 		}
 		term = openTerminal(t, c, requested, "status", "--watch")
-		c.Until("the terminal shows the cluster", cluster.Timeout, func() bool { return strings.Contains(term.screen(), "converged") })
+		c.Until("the terminal shows the cluster", cluster.Timeout, func() bool {
+			return strings.Contains(term.screen(), "converged")
+		})
 		term.quit(t, "\x03") // Ctrl-C
 	}
 }

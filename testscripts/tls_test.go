@@ -54,7 +54,9 @@ func changesTLS(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 	t.Helper()
 	c.Until(fmt.Sprintf("the standbys replicate with TLS: %t", on), cluster.Timeout, func() bool {
-		got := c.Query(primary, "SELECT concat(string_agg(DISTINCT s.ssl::text, ' '), count(*)) FROM pg_stat_replication r JOIN pg_stat_ssl s USING (pid) WHERE r.state = 'streaming'")
+		got := c.Query(primary,
+			"SELECT concat(string_agg(DISTINCT s.ssl::text, ' '), count(*)) "+
+				"FROM pg_stat_replication r JOIN pg_stat_ssl s USING (pid) WHERE r.state = 'streaming'")
 		return got[0] == fmt.Sprintf("%t%d", on, len(abc)-1)
 	})
 	c.Until("all servers have applied the change", cluster.Timeout, func() bool {
@@ -68,7 +70,8 @@ func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 		if got := c.Query(node, "SHOW ssl")[0]; got != want {
 			t.Errorf("ssl is %s on node %s", got, node)
 		}
-		verifies := node == primary || c.Query(node, "SELECT (current_setting('primary_conninfo') LIKE '%sslmode=verify-full%')::text")[0] == fmt.Sprint(on)
+		verifies := node == primary ||
+			c.Query(node, "SELECT (current_setting('primary_conninfo') LIKE '%sslmode=verify-full%')::text")[0] == fmt.Sprint(on)
 		if !verifies {
 			t.Errorf("node %s verifies its primary's certificate: want %t", node, on)
 		}
@@ -77,7 +80,8 @@ func checkTLS(t *testing.T, c *cluster.Cluster, primary string, on bool) {
 
 // requiresTLS reports whether a server requires TLS from the other nodes.
 func requiresTLS(c *cluster.Cluster, node string) bool {
-	return c.Query(node, "SELECT bool_and(type = 'hostssl')::text FROM pg_hba_file_rules WHERE type <> 'local' AND auth_method <> 'reject' AND user_name && '{ram_replication,ram_superuser}'")[0] == "true"
+	return c.Query(node, "SELECT bool_and(type = 'hostssl')::text FROM pg_hba_file_rules "+
+		"WHERE type <> 'local' AND auth_method <> 'reject' AND user_name && '{ram_replication,ram_superuser}'")[0] == "true"
 }
 
 // ownCertificates switches the servers to certificates from an operator's CA, and back.
@@ -121,7 +125,8 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 		}
 
 		signCertificates(t, c, "theirs", edKey)
-		if r := c.TryApply(own.String()); r.Code == 0 || !strings.Contains(r.Stdout, "prevents PostgreSQL clients from using SCRAM") {
+		r := c.TryApply(own.String())
+		if r.Code == 0 || !strings.Contains(r.Stdout, "prevents PostgreSQL clients from using SCRAM") {
 			t.Errorf("certificates that SCRAM cannot use: %s", r)
 		}
 		signCertificates(t, c, "theirs", ecdsaKey)
@@ -154,8 +159,9 @@ func ownCertificates(c *cluster.Cluster, base cluster.Spec) func(t *testing.T) {
 func signCertificates(t *testing.T, c *cluster.Cluster, caID string, key crypto.Signer) {
 	t.Helper()
 	ca := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: caID}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: caID}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().Add(time.Hour),
+		IsCA:     true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	write := func(path string, template *x509.Certificate, public any, private crypto.Signer) {
 		der, err := x509.CreateCertificate(rand.Reader, template, ca, public, key)
@@ -183,7 +189,8 @@ func signCertificates(t *testing.T, c *cluster.Cluster, caID string, key crypto.
 			t.Fatal(err)
 		}
 		write(filepath.Join(c.Dir(node), "own.pem"), &x509.Certificate{
-			SerialNumber: big.NewInt(int64(i) + 2), Subject: pkix.Name{CommonName: node}, NotBefore: ca.NotBefore, NotAfter: ca.NotAfter,
+			SerialNumber: big.NewInt(int64(i) + 2), Subject: pkix.Name{CommonName: node}, NotBefore: ca.NotBefore,
+			NotAfter: ca.NotAfter,
 			DNSNames: []string{c.Host(node)}, IPAddresses: []net.IP{net.ParseIP(c.Host(node))},
 		}, own.Public(), own)
 	}

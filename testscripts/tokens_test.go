@@ -64,16 +64,19 @@ func createToken(c *cluster.Cluster, args ...string) string {
 // tokensHaveRoles creates tokens and uses them on every node, including for requests forwarded to the leader.
 func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 	return func(t *testing.T) {
-		viewer, operator := createToken(c, "create", "eve", "--role", "viewer"), createToken(c, "create", "oscar", "--role", "operator", "--expires", "90d")
+		viewer := createToken(c, "create", "eve", "--role", "viewer")
+		operator := createToken(c, "create", "oscar", "--role", "operator", "--expires", "90d")
 		leader := c.Leader()
 		for _, node := range c.Running() {
 			rejected := func(token, method, path, want string) {
 				t.Helper()
-				if err := c.RequestAs(token, node, method, path, struct{}{}, nil); err == nil || !strings.Contains(err.Error(), want) {
+				err := c.RequestAs(token, node, method, path, struct{}{}, nil)
+				if err == nil || !strings.Contains(err.Error(), want) {
 					t.Errorf("node %s, %s %s: %v, want %q", node, method, path, err, want)
 				}
 			}
-			rejected(viewer, http.MethodPost, "/reload", "403 Forbidden: this needs a token with the role operator, and token eve has the role viewer")
+			rejected(viewer, http.MethodPost, "/reload",
+				"403 Forbidden: this needs a token with the role operator, and token eve has the role viewer")
 			rejected(operator, http.MethodGet, "/credentials", "the role admin, and token oscar has the role operator")
 			rejected(operator, http.MethodPost, "/tokens/create", "the role admin")
 			if err := c.RequestAs(viewer, node, http.MethodGet, "/status", nil, nil); err != nil {
@@ -83,7 +86,8 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		if r := c.CtlAs(viewer, "status"); r.Code != 0 {
 			t.Errorf("ramctrl does not work with a new token: %s", r)
 		}
-		if r := c.CtlAs(viewer, "plan", c.SpecFile(leader)); r.Code != 0 || !strings.Contains(r.String(), "host checks were skipped: that needs a token with the role admin") {
+		r := c.CtlAs(viewer, "plan", c.SpecFile(leader))
+		if r.Code != 0 || !strings.Contains(r.String(), "host checks were skipped: that needs a token with the role admin") {
 			t.Errorf("plan with a viewer's token: %s", r)
 		}
 		if r := c.CtlAs(viewer, "reload"); r.Code != 1 || !strings.Contains(r.Stderr, "the role operator") {
@@ -93,7 +97,9 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 		if r := c.CtlAs(operator, "reload"); r.Code != 0 {
 			t.Errorf("an operator cannot reload: %s", r)
 		}
-		if got := auditAfter(t, c, before.Latest).Entries; len(got) != 2 || got[0].Path != "/api/v1/audit" || got[1].Path != "/api/v1/reload" || got[1].Who != "oscar" || got[1].By == "" {
+		got := auditAfter(t, c, before.Latest).Entries
+		if len(got) != 2 || got[0].Path != "/api/v1/audit" || got[1].Path != "/api/v1/reload" || got[1].Who != "oscar" ||
+			got[1].By == "" {
 			t.Errorf("after one query and a reload, the audit logs have %+v", got)
 		}
 		// The leader records the caller and its address, even for a forwarded request.
@@ -102,7 +108,8 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 			lines := audited(t, c, "oscar")
 			last := lines[len(lines)-1]
 			forwarded := strings.HasPrefix(last.Client, "127.")
-			if last.Node != leader || last.Path != "/api/v1/switchover/cancel" || forwarded != (node != leader) || !forwarded && last.Client != "" {
+			if last.Node != leader || last.Path != "/api/v1/switchover/cancel" || forwarded != (node != leader) ||
+				!forwarded && last.Client != "" {
 				t.Errorf("the request went to node %s, and the leader is %s: the audit log has %+v", node, leader, last)
 			}
 		}
@@ -122,14 +129,16 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 					t.Errorf("node %s rejects the %s token after a rotation: %v", node, name, err)
 				}
 			}
-			if err := c.RequestAs(viewer, node, http.MethodGet, "/status", nil, nil); err == nil || !strings.Contains(err.Error(), "token eve was revoked") {
+			err := c.RequestAs(viewer, node, http.MethodGet, "/status", nil, nil)
+			if err == nil || !strings.Contains(err.Error(), "token eve was revoked") {
 				t.Errorf("node %s, with a revoked token: %v", node, err)
 			}
 		}
 		if r := c.CtlAs(viewer, "status"); r.Code != 1 || !strings.Contains(r.Stderr, "token eve was revoked") {
 			t.Errorf("ramctrl with a revoked token: %s", r)
 		}
-		if list := c.CtlOK("token", "list"); !strings.Contains(list, "admin.token") || !strings.Contains(list, "oscar") || strings.Contains(list, "\neve") {
+		list := c.CtlOK("token", "list")
+		if !strings.Contains(list, "admin.token") || !strings.Contains(list, "oscar") || strings.Contains(list, "\neve") {
 			t.Errorf("the list of tokens:\n%s", list)
 		}
 		c.CtlFails([]string{"ramctrl secrets rotate"}, "token", "revoke", "admin.token")
@@ -141,7 +150,8 @@ func tokensHaveRoles(c *cluster.Cluster) func(t *testing.T) {
 // sendWithForgedClient sends a request that falsely claims to have been forwarded by another ramd.
 func sendWithForgedClient(t *testing.T, c *cluster.Cluster, node, token string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.Addr(node)+"/api/v1/switchover/cancel", strings.NewReader("{}"))
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.Addr(node)+"/api/v1/switchover/cancel",
+		strings.NewReader("{}"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +183,8 @@ func hashIsSecret(t *testing.T, c *cluster.Cluster, token string) {
 func checkAuditReportsMissingNode(t *testing.T, c *cluster.Cluster, down string) {
 	t.Helper()
 	r := c.Ctl("audit", "--since", "1h")
-	if r.Code != 0 || !strings.Contains(r.Stderr, "the entries of node "+down+" are missing") || !strings.Contains(r.Stdout, "admin.token") {
+	if r.Code != 0 || !strings.Contains(r.Stderr, "the entries of node "+down+" are missing") ||
+		!strings.Contains(r.Stdout, "admin.token") {
 		t.Errorf("while node %s is down: %s", down, r)
 	}
 }

@@ -220,7 +220,8 @@ func TestTopologyWipedDisks(t *testing.T) {
 	})
 	afterWipe("only the Raft directory of the primary, as ramd advises when it is damaged", "a", func() {
 		c.Kill9("a")
-		if err := os.Rename(filepath.Join(c.StateDir("a"), "raft"), filepath.Join(c.StateDir("a"), "raft-damaged")); err != nil {
+		err := os.Rename(filepath.Join(c.StateDir("a"), "raft"), filepath.Join(c.StateDir("a"), "raft-damaged"))
+		if err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -314,7 +315,8 @@ func TestTopologyForeignDataIsNeverTouched(t *testing.T) {
 			before := fingerprint(t, c.DataDir("a"))
 			c.Until("the plan is blocked", cluster.Timeout, func() bool {
 				return slices.ContainsFunc(c.Plan("").Blocked, func(b reconcile.Blocker) bool {
-					return b.Node == "a" && strings.Contains(b.Reason, c.DataDir("a")) || strings.Contains(b.Reason, "data directory")
+					return b.Node == "a" && strings.Contains(b.Reason, c.DataDir("a")) ||
+						strings.Contains(b.Reason, "data directory")
 				})
 			})
 			if r := c.TryApply("", "--timeout", "20s"); r.Code != 1 {

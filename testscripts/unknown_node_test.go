@@ -26,13 +26,15 @@ func noSuchNode(t *testing.T, c *cluster.Cluster) {
 	rejects := func(described openapi.Request, query string, in any) {
 		requested++
 		path := strings.TrimPrefix(strings.ReplaceAll(described.Path, "{cause}", "switchover"), "/api/v1") + query
-		if err := c.RequestAs(c.Token(), c.Leader(), described.Method, path, in, nil); err == nil || !strings.HasPrefix(err.Error(), "404 ") || !strings.Contains(err.Error(), nobody) {
+		err := c.RequestAs(c.Token(), c.Leader(), described.Method, path, in, nil)
+		if err == nil || !strings.HasPrefix(err.Error(), "404 ") || !strings.Contains(err.Error(), nobody) {
 			t.Errorf("%s %s with %v: %v", described.Method, path, in, err)
 		}
 	}
 	for _, described := range requests {
 		for _, p := range described.Parameters {
-			if p.Value.In == "query" && slices.Contains(nodeFields, p.Value.Name) && p.Value.Schema.Value.Type.Includes("string") {
+			if p.Value.In == "query" && slices.Contains(nodeFields, p.Value.Name) &&
+				p.Value.Schema.Value.Type.Includes("string") {
 				rejects(described, "?"+p.Value.Name+"="+nobody, nil)
 			}
 		}

@@ -86,9 +86,12 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 	})
 	c.Part("the hba lines of the spec do not apply to ram's own roles", func(t *testing.T) {
-		const first = "SELECT (array_agg(auth_method ORDER BY line_number))[1] FROM pg_hba_file_rules WHERE type <> 'local' AND address = 'all' AND user_name && '{all,ram_superuser}'"
+		const first = "SELECT (array_agg(auth_method ORDER BY line_number))[1] FROM pg_hba_file_rules " +
+			"WHERE type <> 'local' AND address = 'all' AND user_name && '{all,ram_superuser}'"
 		for _, node := range threeNodes.Nodes {
-			c.Until("node "+node+" requires their password", cluster.Timeout, func() bool { return c.Query(node, first)[0] == "scram-sha-256" })
+			c.Until("node "+node+" requires their password", cluster.Timeout, func() bool {
+				return c.Query(node, first)[0] == "scram-sha-256"
+			})
 		}
 	})
 	c.Part("replication uses TLS, and no server is restarted", func(t *testing.T) {
@@ -112,7 +115,9 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 	c.Part("the peer token is rejected in clear text", func(*testing.T) {
 		c.Until("all nodes reject the request", cluster.Timeout, func() bool {
-			return !slices.ContainsFunc(threeNodes.Nodes, func(node string) bool { return callInClearText(t, c, node) != http.StatusUnauthorized })
+			return !slices.ContainsFunc(threeNodes.Nodes, func(node string) bool {
+				return callInClearText(t, c, node) != http.StatusUnauthorized
+			})
 		})
 	})
 	c.Part("unauthenticated backups need permission", unauthenticatedBackups(c, url, key, oldBackup, spec(7)))
@@ -150,7 +155,8 @@ func callInClearText(t *testing.T, c *cluster.Cluster, node string) int {
 	if err := json.Unmarshal(text, &identity); err != nil || identity.Token == "" {
 		t.Fatalf("the identity of node %s has no peer token: %v", node, err)
 	}
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.Addr(node)+"/internal/v1/primary-only", strings.NewReader("{}"))
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.Addr(node)+"/internal/v1/primary-only",
+		strings.NewReader("{}"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,9 @@ func TestOneVersion(t *testing.T) {
 	c.Part("programs written for Patroni read the cluster", func(t *testing.T) { checkPatroni(t, c) })
 	c.Part("Prometheus gets the metrics", func(t *testing.T) { checkMetrics(t, c) })
 	c.Part("events are streamed", func(t *testing.T) { checkStream(t, c) })
-	c.Part("roles, databases and their contents are declared and imported", func(t *testing.T) { declaresObjects(t, c, base) })
+	c.Part("roles, databases and their contents are declared and imported", func(t *testing.T) {
+		declaresObjects(t, c, base)
+	})
 	c.Part("a spec that preloads pgraft has its parameters", func(t *testing.T) {
 		s, started := base, c.StartedAt(abc...)
 		s.Parameters = `shared_preload_libraries = "pgraft"`
@@ -72,7 +74,9 @@ func TestOneVersion(t *testing.T) {
 		c.Apply(s.String(), "--allow-destroy")
 		c.CheckHealthy()
 		for _, node := range abc {
-			c.Until("node "+node+" has no slot of another program", cluster.Timeout, func() bool { return slotsOf(c, node) == "" })
+			c.Until("node "+node+" has no slot of another program", cluster.Timeout, func() bool {
+				return slotsOf(c, node) == ""
+			})
 		}
 		checkShown(t, c, "wal_level", everywhere("replica"))
 		checkShown(t, c, "authentication_timeout", everywhere("10s"))

@@ -48,7 +48,8 @@ func (w *watched) withstandHostileFiles(spec string) {
 		}
 		checkUnchanged(t, revision)
 		for _, command := range []string{"validate", "plan"} {
-			if r := w.Ctl(command, w.SpecFile("a")); r.Code != 1 || !strings.Contains(r.Stderr, "expressions cannot be evaluated") {
+			r := w.Ctl(command, w.SpecFile("a"))
+			if r.Code != 1 || !strings.Contains(r.Stderr, "expressions cannot be evaluated") {
 				t.Errorf("ramctrl %s: %s", command, r)
 			}
 		}
@@ -59,7 +60,8 @@ func (w *watched) withstandHostileFiles(spec string) {
 		for reason, text := range map[string]string{
 			"expressions cannot be evaluated": doublingLocals() + spec,
 			"this node belongs to cluster":    strings.Replace(spec, `cluster "test"`, `cluster "other"`, 1),
-			"makes node c a witness":          strings.Replace(spec, "    host = \"@c\"\n", "    host = \"@c\"\n    witness = true\n", 1),
+			"makes node c a witness": strings.Replace(spec, "    host = \"@c\"\n",
+				"    host = \"@c\"\n    witness = true\n", 1),
 		} {
 			w.Stop("c")
 			w.write(t, text, "c")
@@ -80,7 +82,10 @@ func (w *watched) withstandHostileFiles(spec string) {
 		if err := os.WriteFile(secret, []byte("s3cret"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		for value, reason := range map[string]string{`file("rootsecret")`: "only root may read it", `file("/etc/shadow")`: "in the spec's directory and below"} {
+		for value, reason := range map[string]string{
+			`file("rootsecret")`:  "only root may read it",
+			`file("/etc/shadow")`: "in the spec's directory and below",
+		} {
 			w.write(t, tagged(value), "a")
 			w.awaitWatch("node a", reason)
 		}

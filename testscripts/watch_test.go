@@ -224,9 +224,18 @@ func TestWatch(t *testing.T) {
 		node string
 	}{
 		{"a file edited in place", func(t *testing.T, spec string) { t.Helper(); w.write(t, spec, "a") }, "a"},
-		{"a file that is replaced", func(t *testing.T, spec string) { t.Helper(); replace(t, w.SpecFile("a"), w.Text(spec)) }, "a"},
-		{"a link to a directory, as git-sync swaps it", func(t *testing.T, spec string) { t.Helper(); w.write(t, spec, "b") }, "b"},
-		{"a link to a link, as Kubernetes swaps it", func(t *testing.T, spec string) { t.Helper(); w.write(t, spec, "c") }, "c"},
+		{
+			"a file that is replaced",
+			func(t *testing.T, spec string) { t.Helper(); replace(t, w.SpecFile("a"), w.Text(spec)) }, "a",
+		},
+		{
+			"a link to a directory, as git-sync swaps it",
+			func(t *testing.T, spec string) { t.Helper(); w.write(t, spec, "b") }, "b",
+		},
+		{
+			"a link to a link, as Kubernetes swaps it",
+			func(t *testing.T, spec string) { t.Helper(); w.write(t, spec, "c") }, "c",
+		},
 	} {
 		w.Part(first.name+" is applied when a second copy has the edit", func(t *testing.T) {
 			revision, spec := w.revision(), memory(10+n)

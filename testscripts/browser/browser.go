@@ -115,7 +115,8 @@ func (p *Page) Await(description, expression string) {
 	p.t.Helper()
 	for deadline := time.Now().Add(timeout); p.Eval("!!("+expression+")") != "true"; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			p.t.Fatalf("timed out after %s waiting until %s\nThe page shows:\n%s", timeout, description, p.Eval("document.body.innerText"))
+			p.t.Fatalf("timed out after %s waiting until %s\nThe page shows:\n%s", timeout, description,
+				p.Eval("document.body.innerText"))
 		}
 	}
 }

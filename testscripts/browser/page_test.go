@@ -26,7 +26,8 @@ func TestLivePage(t *testing.T) {
 		t.Fatal("Chromium was not found: install Debian's package chromium")
 	}
 	spec := cluster.Spec{Nodes: []string{"a", "b", "c"}, AutoFailover: true, Cluster: fmt.Sprintf(
-		"repository \"main\" {\n  url = \"file://%s\"\n}\narchive {\n  repository = \"main\"\n}\nbackup \"nightly\" {\n  repository = \"main\"\n  schedule = \"0 3 * * *\"\n}\n", t.TempDir(),
+		"repository \"main\" {\n  url = \"file://%s\"\n}\narchive {\n  repository = \"main\"\n}\n"+
+			"backup \"nightly\" {\n  repository = \"main\"\n  schedule = \"0 3 * * *\"\n}\n", t.TempDir(),
 	)}.String()
 	c := cluster.New(t, strings.Replace(spec, cluster.Name, "orders", 1)) // the guide uses one of the screenshots
 	c.Start("a", "b", "c")
@@ -58,17 +59,20 @@ func TestLivePage(t *testing.T) {
 	page.Await("the backup is listed", "document.querySelector('#backups').textContent.includes('nightly, ')")
 
 	s.act("Restart c", "Restart PostgreSQL on c of cluster")
-	page.Await("the restart is shown as an event", "document.querySelector('#events').textContent.includes('done: restart PostgreSQL on node c')")
+	page.Await("the restart is shown as an event",
+		"document.querySelector('#events').textContent.includes('done: restart PostgreSQL on node c')")
 	c.AwaitConverged()
 
 	s.act("Pause", "it starts no steps, corrects no drift")
-	page.Await("the page shows that the cluster is paused", "document.querySelector('#verdict').textContent.includes('paused')")
+	page.Await("the page shows that the cluster is paused",
+		"document.querySelector('#verdict').textContent.includes('paused')")
 	s.act("Resume", "Resume the cluster?")
 	page.Await("the cluster is not paused", "!document.querySelector('#verdict').textContent.includes('paused')")
 
 	s.act("Switch over to b", "Make node b the primary instead of a?")
 	s.awaitPrimary("b")
-	page.Await("the event is shown", "document.querySelector('#events').textContent.includes('node b is the primary of term 2')")
+	page.Await("the event is shown",
+		"document.querySelector('#events').textContent.includes('node b is the primary of term 2')")
 	c.AwaitConverged()
 
 	s.act("Switch over to a", "Make node a the primary instead of b?")
@@ -79,9 +83,11 @@ func TestLivePage(t *testing.T) {
 	}
 
 	c.KillTree("a")
-	page.Await("the page shows that its node is lost", "document.querySelector('#connection').textContent.includes('is not responding')")
+	page.Await("the page shows that its node is lost",
+		"document.querySelector('#connection').textContent.includes('is not responding')")
 	s.save("lost", Screen{Width: 1280, Height: 900})
-	page.Await("a standby is the primary", "['b', 'c'].includes(document.querySelector('.node.primary.healthy h2')?.textContent)")
+	page.Await("a standby is the primary",
+		"['b', 'c'].includes(document.querySelector('.node.primary.healthy h2')?.textContent)")
 	s.save("failover", Screen{Width: 1280, Height: 900})
 	c.Start("a")
 	page.Await("the page returns to its own node", "document.querySelector('#connection').hidden")
@@ -100,7 +106,9 @@ type pageUser struct {
 func (s pageUser) token(name, role string) string {
 	s.t.Helper()
 	var created struct{ Token string }
-	if err := s.c.RequestAs(s.c.Token(), "a", http.MethodPost, "/tokens/create", map[string]string{"name": name, "role": role}, &created); err != nil {
+	err := s.c.RequestAs(s.c.Token(), "a", http.MethodPost, "/tokens/create",
+		map[string]string{"name": name, "role": role}, &created)
+	if err != nil {
 		s.t.Fatal(err)
 	}
 	return created.Token
@@ -115,7 +123,8 @@ func (s pageUser) logIn(token string) {
 
 func (s pageUser) awaitPrimary(node string) {
 	s.t.Helper()
-	s.page.Await("node "+node+" is the primary", fmt.Sprintf("!document.querySelector('#cluster').hidden && document.querySelector('.node.primary.healthy h2')?.textContent == %q", node))
+	s.page.Await("node "+node+" is the primary",
+		fmt.Sprintf("!document.querySelector('#cluster').hidden && document.querySelector('.node.primary.healthy h2')?.textContent == %q", node))
 }
 
 // act activates the labeled button with the keyboard and confirms the prompt.
@@ -124,7 +133,8 @@ func (s pageUser) act(label, prompt string) {
 	s.page.Await(label+" is offered", fmt.Sprintf("document.querySelector('button[aria-label=%q]')", label))
 	s.page.Eval(fmt.Sprintf("document.querySelector('button[aria-label=%q]').focus()", label))
 	s.page.Press("Enter")
-	s.page.Await("the page prompts: "+prompt, fmt.Sprintf("document.querySelector('#dialog-prompt').textContent.includes(%q)", prompt))
+	s.page.Await("the page prompts: "+prompt,
+		fmt.Sprintf("document.querySelector('#dialog-prompt').textContent.includes(%q)", prompt))
 	s.save("dialog-"+strings.ToLower(strings.ReplaceAll(label, " ", "-")), Screen{Width: 1280, Height: 900})
 	for range 5 {
 		if s.page.Eval("document.activeElement.id") == "dialog-go" {
@@ -154,7 +164,10 @@ func TestLivePageOfAGitSource(t *testing.T) {
 		t.Fatal("Chromium was not found: install Debian's package chromium")
 	}
 	repo, c := gittest.New(t), cluster.New(t, "")
-	spec := cluster.Spec{Nodes: []string{"a"}, Cluster: fmt.Sprintf("source \"git\" {\nurl = %q\nrequire_approval_for = \"all\"\n}", repo.URL())}
+	spec := cluster.Spec{
+		Nodes:   []string{"a"},
+		Cluster: fmt.Sprintf("source \"git\" {\nurl = %q\nrequire_approval_for = \"all\"\n}", repo.URL()),
+	}
 	repo.Write("cluster.hcl", c.Text(spec.String()))
 	first := repo.Commit("create the cluster")
 	c.StartWith("a", "--git-url", repo.URL())
@@ -171,9 +184,11 @@ func TestLivePageOfAGitSource(t *testing.T) {
 	page.Goto("https://" + c.Addr("a") + "/")
 	s.logIn(s.token("eve", "viewer"))
 	for selector, text := range map[string]string{
-		"#verdict": "awaiting_approval", "#source": "<b>now</b>", "#source-section:not([hidden])": "64MB", "#history": first[:10],
+		"#verdict": "awaiting_approval", "#source": "<b>now</b>", "#source-section:not([hidden])": "64MB",
+		"#history": first[:10],
 	} {
-		page.Await(selector+" shows "+text, fmt.Sprintf("document.querySelector(%q)?.textContent.includes(%q) ?? false", selector, text))
+		page.Await(selector+" shows "+text,
+			fmt.Sprintf("document.querySelector(%q)?.textContent.includes(%q) ?? false", selector, text))
 	}
 	s.save("git", Screen{Width: 1280, Height: 1200})
 }

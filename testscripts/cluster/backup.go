@@ -30,7 +30,8 @@ func (c *Cluster) CtlFails(parts []string, args ...string) {
 	}
 }
 
-// ResetExpectedRows resets the rows that CheckHealthy expects to those on the primary. Call it after a point-in-time restore.
+// ResetExpectedRows resets the rows that CheckHealthy expects to those on the primary. Call it after a point-in-time
+// restore.
 func (c *Cluster) ResetExpectedRows() {
 	c.t.Helper()
 	s, _ := c.Status()

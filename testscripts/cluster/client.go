@@ -156,9 +156,9 @@ func (c *Cluster) Get(node, path string, out any) error {
 	return c.RequestAs(c.Token(), node, http.MethodGet, path, nil, out)
 }
 
-// RequestAs sends an API request with the given token and a JSON body. If the request is unsuccessful, the error contains
-// the HTTP status and message. Like ramctrl, it retries a request that had no effect because the Raft leader was
-// changing.
+// RequestAs sends an API request with the given token and a JSON body. If the request is unsuccessful, the error
+// contains the HTTP status and message. Like ramctrl, it retries a request that had no effect because the Raft leader
+// was changing.
 func (c *Cluster) RequestAs(token, node, method, path string, in, out any) error {
 	ctx, cancel := c.context(15 * time.Second)
 	defer cancel()

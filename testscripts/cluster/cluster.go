@@ -269,7 +269,8 @@ func (c *Cluster) ramd(name string, args ...string) *exec.Cmd {
 // Environment returns the test's environment without the variables that affect ram or PostgreSQL, plus add.
 func Environment(add ...string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
-		return strings.HasPrefix(v, "RAM_") || strings.HasPrefix(v, "RAMD_") || strings.HasPrefix(v, "PG") || strings.HasPrefix(v, "GOGC=")
+		return strings.HasPrefix(v, "RAM_") || strings.HasPrefix(v, "RAMD_") || strings.HasPrefix(v, "PG") ||
+			strings.HasPrefix(v, "GOGC=")
 	})
 	return append(env, add...)
 }

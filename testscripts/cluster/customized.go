@@ -17,8 +17,8 @@ import (
 
 // This file creates customized servers, like those that have been in production for years. It requires CreateHomes.
 
-// InitCustomized is like InitUnmanaged, but adds a tablespace named disk, a symlinked pg_wal, a certificate, and settings in
-// postgresql.conf.
+// InitCustomized is like InitUnmanaged, but adds a tablespace named disk, a symlinked pg_wal, a certificate, and
+// settings in postgresql.conf.
 func (c *Cluster) InitCustomized(node, settings string) {
 	c.t.Helper()
 	c.InitForeign(node)
@@ -35,8 +35,8 @@ func (c *Cluster) InitCustomized(node, settings string) {
 	c.SQLUnmanaged(node, "postgres", "CREATE TABLESPACE disk OWNER app LOCATION '"+c.inHome(node, "disk")+"'")
 }
 
-// CloneCustomized is like CloneUnmanaged for a server created by InitCustomized or CloneCustomized. The standby's application_name is its
-// node name. settings is appended to postgresql.auto.conf.
+// CloneCustomized is like CloneUnmanaged for a server created by InitCustomized or CloneCustomized. The standby's
+// application_name is its node name. settings is appended to postgresql.auto.conf.
 func (c *Cluster) CloneCustomized(from, to, settings string) {
 	c.t.Helper()
 	c.cloneManually(from, to, pg.Conninfo{"user": "postgres", "application_name": to}, "-C", "-S", "manual_"+to, "--no-sync",
@@ -72,8 +72,8 @@ func (c *Cluster) writeCertificate(node string) {
 	}
 }
 
-// ReceiveWALUnmanaged runs pg_receivewal with a slot against a server created by InitCustomized, until stop is called. It
-// reconnects after a server restart.
+// ReceiveWALUnmanaged runs pg_receivewal with a slot against a server created by InitCustomized, until stop is called.
+// It reconnects after a server restart.
 func (c *Cluster) ReceiveWALUnmanaged(node, slot string) (stop func()) {
 	c.t.Helper()
 	c.SQLUnmanaged(node, "postgres", "SELECT pg_create_physical_replication_slot('"+slot+"', true)")

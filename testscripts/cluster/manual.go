@@ -40,7 +40,8 @@ func (c *Cluster) PgCtl(node string, args ...string) {
 // Psql runs a statement as the owner of a node's data directory, over the Unix socket and without a password.
 func (c *Cluster) Psql(node, sql string) string {
 	c.t.Helper()
-	cmd := c.asOwner(node, "psql", "-XAtw", "-h", filepath.Join(c.StateDir(node), "run"), "-U", "postgres", "-c", sql, "postgres")
+	cmd := c.asOwner(node, "psql", "-XAtw", "-h", filepath.Join(c.StateDir(node), "run"), "-U", "postgres", "-c", sql,
+		"postgres")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		c.t.Fatalf("psql on node %s: %v\n%s", node, err, out)
@@ -51,7 +52,8 @@ func (c *Cluster) Psql(node, sql string) string {
 // Console runs a command in a node's SQL console, using psql as the owner of the data directory.
 func (c *Cluster) Console(node, command string) string {
 	c.t.Helper()
-	cmd := c.asOwner(node, "psql", "-XAtw", "-h", filepath.Join(c.StateDir(node), "sql"), "-p", "5432", "-U", "me", "-c", command, "ram")
+	cmd := c.asOwner(node, "psql", "-XAtw", "-h", filepath.Join(c.StateDir(node), "sql"), "-p", "5432", "-U", "me", "-c",
+		command, "ram")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		c.t.Fatalf("psql with the console of node %s: %v\n%s", node, err, out)
@@ -66,7 +68,8 @@ func (c *Cluster) AdvanceXID(node string, next uint32) {
 	segment := filepath.Join(c.DataDir(node), "pg_xact", fmt.Sprintf("%04X", next/xidsPerSegment))
 	c.must(os.WriteFile(segment, make([]byte, segmentSize), 0o600))
 	c.ChownToOwner(node, segment)
-	if out, err := c.asOwner(node, "pg_resetwal", "-x", fmt.Sprint(next), "-D", c.DataDir(node)).CombinedOutput(); err != nil {
+	out, err := c.asOwner(node, "pg_resetwal", "-x", fmt.Sprint(next), "-D", c.DataDir(node)).CombinedOutput()
+	if err != nil {
 		c.t.Fatalf("pg_resetwal on node %s: %v\n%s", node, err, out)
 	}
 }
@@ -137,7 +140,8 @@ func (c *Cluster) ReceiveWAL(node, application string) (stop func()) {
 	})
 	c.t.Cleanup(stop)
 	c.Until(application+" streams from "+node, Timeout, func() bool {
-		return len(c.Query(node, "SELECT pid::text FROM pg_stat_replication WHERE state = 'streaming' AND application_name = $1", application)) == 1
+		return len(c.Query(node,
+			"SELECT pid::text FROM pg_stat_replication WHERE state = 'streaming' AND application_name = $1", application)) == 1
 	})
 	return stop
 }
@@ -290,7 +294,8 @@ func (c *Cluster) AwaitEvent(seq uint64, parts ...string) state.Event {
 // CloneManually clones one node's data directory to another with pg_basebackup, bypassing ram.
 func (c *Cluster) CloneManually(from, to string) {
 	c.t.Helper()
-	c.cloneManually(from, to, pg.Conninfo{"user": state.ReplicationRole, "passfile": filepath.Join(c.StateDir(from), "run", "password")})
+	c.cloneManually(from, to,
+		pg.Conninfo{"user": state.ReplicationRole, "passfile": filepath.Join(c.StateDir(from), "run", "password")})
 }
 
 func (c *Cluster) cloneManually(from, to string, source pg.Conninfo, args ...string) {

@@ -83,10 +83,14 @@ func NeedRoot(t testing.TB) {
 func (c *Cluster) StartPatroni(nodes ...string) *Patroni {
 	c.t.Helper()
 	NeedPrograms(c.t, "etcd", "patroni", "patronictl", "haproxy")
-	p := &Patroni{c: c, etcd: c.Host("etcd") + ":2379", dir: filepath.Join(c.dir, "patroni"), leader: nodes[0], processes: map[string]*exec.Cmd{}}
+	p := &Patroni{
+		c: c, etcd: c.Host("etcd") + ":2379", dir: filepath.Join(c.dir, "patroni"), leader: nodes[0],
+		processes: map[string]*exec.Cmd{},
+	}
 	p.makeDir(p.dir)
 	client, peer := "http://"+p.etcd, "http://"+c.Host("etcd")+":2380"
-	p.start("etcd", "etcd", "--data-dir", filepath.Join(p.dir, "etcd"), "--listen-client-urls", client, "--advertise-client-urls", client,
+	p.start("etcd", "etcd", "--data-dir", filepath.Join(p.dir, "etcd"), "--listen-client-urls", client,
+		"--advertise-client-urls", client,
 		"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", "default="+peer, "--unsafe-no-fsync")
 	for i, node := range nodes {
 		p.startMember(node)
@@ -106,7 +110,8 @@ func (p *Patroni) startMember(node string) {
 	p.c.must(os.MkdirAll(p.c.StateDir(node), 0o755))
 	p.makeDir(socket)
 	p.makeDir(p.c.DataDir(node))
-	text := fmt.Sprintf(patroniConfig, node, p.c.Host(node), p.etcd, p.c.DataDir(node), filepath.Dir(p.c.program("postgres")), p.dir, socket)
+	text := fmt.Sprintf(patroniConfig, node, p.c.Host(node), p.etcd, p.c.DataDir(node),
+		filepath.Dir(p.c.program("postgres")), p.dir, socket)
 	p.c.must(os.WriteFile(p.File(node), []byte(text), 0o644))
 	p.processes[node] = p.start(node, "patroni", p.File(node))
 }
@@ -176,7 +181,8 @@ func (p *Patroni) start(name, program string, args ...string) *exec.Cmd {
 	defer log.Close()
 	cmd, home := exec.Command(program, args...), filepath.Join(p.dir, "home-"+name)
 	p.makeDir(home)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = p.dir, append(Environment(), "HOME="+home, "ETCD_UNSUPPORTED_ARCH="+runtime.GOARCH), log, log
+	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = p.dir, append(Environment(), "HOME="+home,
+		"ETCD_UNSUPPORTED_ARCH="+runtime.GOARCH), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: p.owner(), Setpgid: true}
 	p.c.must(cmd.Start())
 	ended := make(chan struct{})
@@ -292,8 +298,8 @@ func (p *Patroni) Runs(node string) bool {
 // printedCommand matches a host and a command in the output of "ramctrl release --to patroni".
 var printedCommand = regexp.MustCompile(`(?m)^   on (\S+):  (.+)$`)
 
-// RunReleaseCommands hands the servers to Patroni by running the commands that ramctrl printed, in order. It emulates Debian's
-// service without systemd, and substitutes each node's file for /etc/patroni/config.yml.
+// RunReleaseCommands hands the servers to Patroni by running the commands that ramctrl printed, in order. It emulates
+// Debian's service without systemd, and substitutes each node's file for /etc/patroni/config.yml.
 func (p *Patroni) RunReleaseCommands(printed string) {
 	p.c.t.Helper()
 	for _, found := range printedCommand.FindAllStringSubmatch(printed, -1) {

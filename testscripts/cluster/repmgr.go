@@ -49,13 +49,15 @@ func (c *Cluster) StartRepmgr(nodes ...string) *Repmgr {
 	c.InitForeign(primary)
 	c.ChownToOwner(primary, r.dir)
 	c.Append(primary, "pg_hba.conf", trustHosts)
-	c.Append(primary, "postgresql.auto.conf", "cluster_name = 'test'\nwal_log_hints = on\nshared_preload_libraries = 'repmgr'\n")
+	c.Append(primary, "postgresql.auto.conf",
+		"cluster_name = 'test'\nwal_log_hints = on\nshared_preload_libraries = 'repmgr'\n")
 	c.StartUnmanaged(primary)
 	c.createApp(primary)
 	c.SQLUnmanaged(primary, "postgres", "CREATE ROLE repmgr SUPERUSER LOGIN")
 	c.SQLUnmanaged(primary, "postgres", "CREATE DATABASE repmgr OWNER repmgr")
 	for i, node := range nodes {
-		text := fmt.Sprintf(repmgrConfig, i+1, node, c.Host(node), c.DataDir(node), filepath.Dir(c.program("postgres")), r.dir)
+		text := fmt.Sprintf(repmgrConfig, i+1, node, c.Host(node), c.DataDir(node),
+			filepath.Dir(c.program("postgres")), r.dir)
 		c.must(os.WriteFile(r.File(node), []byte(text), 0o644))
 		if i == 0 {
 			r.Run(node, "primary", "register")
@@ -105,7 +107,8 @@ func (r *Repmgr) Log(node string) string { return Tail(filepath.Join(r.dir, node
 // Run runs repmgr with the configuration of a node.
 func (r *Repmgr) Run(node string, args ...string) {
 	r.c.t.Helper()
-	if out, err := r.c.asOwner(node, "repmgr", append([]string{"-f", r.File(node)}, args...)...).CombinedOutput(); err != nil {
+	out, err := r.c.asOwner(node, "repmgr", append([]string{"-f", r.File(node)}, args...)...).CombinedOutput()
+	if err != nil {
 		r.c.t.Fatalf("repmgr %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
 }

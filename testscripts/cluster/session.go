@@ -129,7 +129,8 @@ func (c *Cluster) connect(node, database string) (*pgx.Conn, error) {
 
 // sessionSettings override, in the harness's sessions, any cluster-wide settings that a test has changed.
 var sessionSettings = map[string]string{
-	"role": "none", "default_transaction_isolation": "read committed", "default_transaction_read_only": "off", "search_path": "public",
+	"role": "none", "default_transaction_isolation": "read committed", "default_transaction_read_only": "off",
+	"search_path":       "public",
 	"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0", "exit_on_error": "off",
 	"session_preload_libraries": "", "local_preload_libraries": "", "standard_conforming_strings": "on",
 }

@@ -79,7 +79,8 @@ func (c *Cluster) LeaveNetwork(node string) {
 func (c *Cluster) startUnmanagedAt(node, addresses string) {
 	c.t.Helper()
 	dir := c.unmanagedDir(node)
-	c.PgCtl(node, "start", "-w", "-l", filepath.Join(dir, "log"), "-o", "-c listen_addresses="+addresses+" -c unix_socket_directories="+dir)
+	c.PgCtl(node, "start", "-w", "-l", filepath.Join(dir, "log"), "-o",
+		"-c listen_addresses="+addresses+" -c unix_socket_directories="+dir)
 }
 
 // unmanagedDir returns the directory for the socket and log of an unmanaged server.
@@ -156,12 +157,14 @@ func (c *Cluster) configureDebian(node string) (etc string) {
 	socket := filepath.Join(c.Dir(node), "outside")
 	c.must(os.Mkdir(socket, 0o777))
 	c.must(os.Chmod(socket, 0o777))
-	c.debian("pg_createcluster", "-d", c.DataDir(node), "-s", socket, "-l", filepath.Join(socket, "log"), "-p", "5432", major, name)
+	c.debian("pg_createcluster", "-d", c.DataDir(node), "-s", socket, "-l", filepath.Join(socket, "log"), "-p", "5432",
+		major, name)
 	hba := filepath.Join(etc, "pg_hba.conf")
 	original, err := os.ReadFile(hba)
 	c.must(err)
 	c.must(os.WriteFile(hba, append([]byte(trustHosts), original...), 0o640)) // preserves the owner
-	c.must(appendTo(filepath.Join(etc, "postgresql.conf"), "listen_addresses = '"+c.Host(node)+"'\nexternal_pid_file = '"+pidFile+"'\n"))
+	c.must(appendTo(filepath.Join(etc, "postgresql.conf"),
+		"listen_addresses = '"+c.Host(node)+"'\nexternal_pid_file = '"+pidFile+"'\n"))
 	c.must(os.WriteFile(filepath.Join(etc, "conf.d", "memory.conf"), []byte("shared_buffers = '16MB'\nwork_mem = '7MB'\n"), 0o644))
 	return etc
 }

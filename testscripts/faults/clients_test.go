@@ -17,8 +17,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// clientsAreRestricted restricts access to the test's client and a monitoring system. Other clients are rejected. The nodes'
-// own addresses are not listed, but the nodes keep working.
+// clientsAreRestricted restricts access to the test's client and a monitoring system. Other clients are rejected. The
+// nodes' own addresses are not listed, but the nodes keep working.
 func clientsAreRestricted(c *Cluster) {
 	c.T().Helper()
 	monitoring, untrusted := c.newClient("monitoring", 201), c.newClient("untrusted", 202)
@@ -28,7 +28,8 @@ func clientsAreRestricted(c *Cluster) {
 	untrusted.want(c, primary, "8080/primary", http.StatusOK)
 
 	plain := &http.Client{Transport: &http.Transport{DialContext: c.Client.Dial, DisableKeepAlives: true}}
-	err := cluster.Request(c.T().Context(), plain, c.Token(), http.MethodGet, "http://"+c.Addr(primary)+"/api/v1/status", nil, nil)
+	err := cluster.Request(c.T().Context(), plain, c.Token(), http.MethodGet,
+		"http://"+c.Addr(primary)+"/api/v1/status", nil, nil)
 	if err == nil || !strings.Contains(err.Error(), "403 Forbidden: token admin.token was sent over the network in clear text") {
 		c.T().Errorf("a token in clear text: %v", err)
 	}
@@ -36,7 +37,8 @@ func clientsAreRestricted(c *Cluster) {
 	limited := c.base
 	limited.Cluster += fmt.Sprintf("  api {\n    allow = [%q]\n    rate_limit = 100\n  }\n", monitoring.Addr)
 	c.UseSpec(limited)
-	if r := c.Ctl("plan", c.ApplyFile("")); !strings.Contains(r.Stdout, "this spec blocks your own address, "+c.Client.Addr.String()) {
+	r := c.Ctl("plan", c.ApplyFile(""))
+	if !strings.Contains(r.Stdout, "this spec blocks your own address, "+c.Client.Addr.String()) {
 		c.T().Errorf("plan does not warn the operator who locks themselves out: %s", r)
 	}
 	limited.Cluster = strings.Replace(limited.Cluster, "allow = [", fmt.Sprintf("allow = [%q, ", c.Client.Addr), 1)
@@ -85,7 +87,8 @@ func replaceClusterKey(c *Cluster) {
 		c.until("the status of the cluster key is: "+want, func() bool {
 			s, ok := c.Status()
 			warnings := strings.Join(s.Warnings, "; ")
-			return ok && (want == "" && !strings.Contains(warnings, "cluster key") || want != "" && strings.Contains(warnings, want))
+			return ok && (want == "" && !strings.Contains(warnings, "cluster key") ||
+				want != "" && strings.Contains(warnings, want))
 		})
 	}
 	c.settled()
@@ -112,7 +115,10 @@ func (c *Cluster) newClient(name string, number byte) client {
 	c.T().Helper()
 	host, err := NewHost(c.Net, name, netip.AddrFrom4([4]byte{10, 77, 1, number}))
 	c.must(err)
-	return client{host, &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: host.Dial, MaxIdleConnsPerHost: 8}}}
+	return client{host, &http.Client{
+		Timeout:   5 * time.Second,
+		Transport: &http.Transport{DialContext: host.Dial, MaxIdleConnsPerHost: 8},
+	}}
 }
 
 // Close releases the host.
@@ -124,7 +130,8 @@ func (cl client) Close() {
 // get returns the HTTP status of a request. path begins with the port.
 func (cl client) get(c *Cluster, node, path string) (int, error) {
 	port, path, _ := strings.Cut(path, "/")
-	r, err := http.NewRequestWithContext(context.Background(), http.MethodGet, "http://"+net.JoinHostPort(c.Host(node), port)+"/"+path, nil)
+	r, err := http.NewRequestWithContext(context.Background(), http.MethodGet,
+		"http://"+net.JoinHostPort(c.Host(node), port)+"/"+path, nil)
 	if err != nil {
 		return 0, err
 	}

@@ -60,7 +60,8 @@ func (c *Cluster) startFlood(counts map[string]int, behaviors []behavior) (stop 
 
 // prefixes contains the first bytes of a valid request for each port.
 var prefixes = map[string]string{
-	"7400": "ram-raft\x01\x04test", "8080": joinRequest, "9090": "GET /metrics HTTP/1.1\r\nX: ", "5432": "\x00\x00\x20\x00\x00\x03\x00\x00user\x00",
+	"7400": "ram-raft\x01\x04test", "8080": joinRequest, "9090": "GET /metrics HTTP/1.1\r\nX: ",
+	"5432": "\x00\x00\x20\x00\x00\x03\x00\x00user\x00",
 }
 
 const joinRequest = "POST /internal/v1/join HTTP/1.1\r\nHost: a\r\nContent-Length: 16000000\r\n\r\n{\"node\":\""

@@ -118,8 +118,8 @@ func strayHistory(c *Cluster) {
 	c.CheckRecovered()
 }
 
-// promoteAndWrite manually promotes a standby and writes rows to a new table that no other node has. It returns the table's
-// name.
+// promoteAndWrite manually promotes a standby and writes rows to a new table that no other node has. It returns the
+// table's name.
 func (c *Cluster) promoteAndWrite(node string) (table string) {
 	c.T().Helper()
 	c.tables++
@@ -141,8 +141,8 @@ func (c *Cluster) discardFork(fork string) {
 	c.CtlOK("reinit", fork, "--auto-approve")
 }
 
-// checkForkDiscarded checks that the cluster is healthy, has all acknowledged writes, and has none of the writes made on the
-// fork.
+// checkForkDiscarded checks that the cluster is healthy, has all acknowledged writes, and has none of the writes made
+// on the fork.
 func (c *Cluster) checkForkDiscarded(writer *Writer, table string) {
 	c.T().Helper()
 	ledger := writer.Stop()

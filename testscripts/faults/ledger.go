@@ -87,9 +87,11 @@ func (l *Ledger) Check(present []int64) error {
 		}
 		switch {
 		case w.Outcome == Acknowledged && times == 0:
-			problems = append(problems, fmt.Sprintf("write %d, acknowledged at %s by %s, is lost", w.Number, clock(w.Ended), w.Tenure))
+			problems = append(problems,
+				fmt.Sprintf("write %d, acknowledged at %s by %s, is lost", w.Number, clock(w.Ended), w.Tenure))
 		case w.Outcome == Rejected && times > 0:
-			problems = append(problems, fmt.Sprintf("write %d, refused at %s (%s), is present", w.Number, clock(w.Ended), w.Reason))
+			problems = append(problems,
+				fmt.Sprintf("write %d, refused at %s (%s), is present", w.Number, clock(w.Ended), w.Reason))
 		case times > 1:
 			problems = append(problems, fmt.Sprintf("write %d is present %d times", w.Number, times))
 		}
@@ -107,7 +109,8 @@ func summarizeErrors(subject string, problems []string) error {
 		return nil
 	}
 	slices.Sort(problems)
-	return fmt.Errorf("%s: %d violations:\n  %s", subject, len(problems), strings.Join(problems[:min(limit, len(problems))], "\n  "))
+	return fmt.Errorf("%s: %d violations:\n  %s", subject, len(problems),
+		strings.Join(problems[:min(limit, len(problems))], "\n  "))
 }
 
 func clock(t time.Time) string { return t.Format("15:04:05.000000") }

@@ -49,14 +49,34 @@ func TestLedgerCheck(t *testing.T) {
 		want    string // part of the error; empty for none
 	}{
 		{"acknowledged writes are present", []string{"ack 1 a 0-1", "ack 2 a 1-2"}, []int64{2, 1}, ""},
-		{"a lost write is detected", []string{"ack 1 a 0-1", "ack 2 a 1-2"}, []int64{1}, "write 2, acknowledged at 00:00:00.002000 by a, is lost"},
-		{"a lost write is detected if it is the only one", []string{"ack 1 a 0-1"}, nil, "write 1, acknowledged at 00:00:00.001000 by a, is lost"},
+		{
+			"a lost write is detected",
+			[]string{"ack 1 a 0-1", "ack 2 a 1-2"},
+			[]int64{1},
+			"write 2, acknowledged at 00:00:00.002000 by a, is lost",
+		},
+		{
+			"a lost write is detected if it is the only one",
+			[]string{"ack 1 a 0-1"},
+			nil,
+			"write 1, acknowledged at 00:00:00.001000 by a, is lost",
+		},
 		{"a write with an unknown outcome may be present", []string{"maybe 1 0-1"}, []int64{1}, ""},
 		{"a write with an unknown outcome may be absent", []string{"maybe 1 0-1"}, nil, ""},
 		{"a rejected write is absent", []string{"no 1 0-1"}, nil, ""},
-		{"a rejected write that is present is detected", []string{"no 1 0-1"}, []int64{1}, "write 1, refused at 00:00:00.001000 (read-only), is present"},
+		{
+			"a rejected write that is present is detected",
+			[]string{"no 1 0-1"},
+			[]int64{1},
+			"write 1, refused at 00:00:00.001000 (read-only), is present",
+		},
 		{"a duplicate is detected", []string{"ack 1 a 0-1"}, []int64{1, 1}, "write 1 is present 2 times"},
-		{"a number that no client wrote is detected", []string{"ack 1 a 0-1"}, []int64{1, 7}, "number 7 is present, but no client wrote it"},
+		{
+			"a number that no client wrote is detected",
+			[]string{"ack 1 a 0-1"},
+			[]int64{1, 7},
+			"number 7 is present, but no client wrote it",
+		},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			checkError(t, parseLedger(t, c.ledger...).Check(c.present), c.want)
@@ -81,7 +101,11 @@ func TestLedgerLongestOutage(t *testing.T) {
 		want   time.Duration
 	}{
 		{"between two acknowledgements", []string{"ack 1 a 0-1", "ack 2 a 1-9", "ack 3 a 9-10"}, 8 * time.Millisecond},
-		{"other outcomes do not end it", []string{"ack 1 a 0-1", "maybe 2 1-5", "no 3 5-6", "ack 4 b 6-9"}, 8 * time.Millisecond},
+		{
+			"other outcomes do not end it",
+			[]string{"ack 1 a 0-1", "maybe 2 1-5", "no 3 5-6", "ack 4 b 6-9"},
+			8 * time.Millisecond,
+		},
 		{"before the first", []string{"no 1 0-7", "ack 2 a 7-8", "ack 3 a 8-9"}, 8 * time.Millisecond},
 		{"after the last", []string{"ack 1 a 0-1", "maybe 2 1-9"}, 8 * time.Millisecond},
 	} {
@@ -110,18 +134,48 @@ func TestCheckOnePrimary(t *testing.T) {
 		other []string
 		want  string
 	}{
-		{"consecutive primaries", []string{"ack 1 a 0-1", "ack 2 a 1-2", "ack 3 b 5-6"}, []string{"ack 1 b 4-5", "ack 2 b 7-8"}, ""},
+		{
+			"consecutive primaries",
+			[]string{"ack 1 a 0-1", "ack 2 a 1-2", "ack 3 b 5-6"},
+			[]string{"ack 1 b 4-5", "ack 2 b 7-8"},
+			"",
+		},
 		{
 			"overlapping primaries",
 			[]string{"ack 1 a 0-1", "ack 2 a 7-8"},
 			[]string{"ack 1 b 4-5", "ack 2 b 9-10"},
 			"a accepted writes from 00:00:00.001000 to 00:00:00.007000, and b from 00:00:00.005000 to 00:00:00.009000",
 		},
-		{"a single write while another server is the primary", []string{"ack 1 a 0-1", "ack 2 a 7-8"}, []string{"ack 1 b 4-5"}, "b accepted one at 00:00:00.005000"},
-		{"a write that may have preceded the other tenure", []string{"ack 1 a 2-3", "ack 2 a 7-8"}, []string{"ack 1 b 1-5"}, ""},
-		{"a write that may have followed the other tenure", []string{"ack 1 a 0-1", "ack 2 a 5-8"}, []string{"ack 1 b 4-9"}, ""},
-		{"a restarted primary counts as a new one", []string{"ack 1 a 0-1", "ack 2 a 2-3", "ack 3 A 7-8"}, []string{"ack 1 b 4-5"}, ""},
-		{"writes that are not acknowledged prove nothing", []string{"ack 1 a 0-1", "ack 2 a 7-8"}, []string{"maybe 1 4-5", "no 2 5-6"}, ""},
+		{
+			"a single write while another server is the primary",
+			[]string{"ack 1 a 0-1", "ack 2 a 7-8"},
+			[]string{"ack 1 b 4-5"},
+			"b accepted one at 00:00:00.005000",
+		},
+		{
+			"a write that may have preceded the other tenure",
+			[]string{"ack 1 a 2-3", "ack 2 a 7-8"},
+			[]string{"ack 1 b 1-5"},
+			"",
+		},
+		{
+			"a write that may have followed the other tenure",
+			[]string{"ack 1 a 0-1", "ack 2 a 5-8"},
+			[]string{"ack 1 b 4-9"},
+			"",
+		},
+		{
+			"a restarted primary counts as a new one",
+			[]string{"ack 1 a 0-1", "ack 2 a 2-3", "ack 3 A 7-8"},
+			[]string{"ack 1 b 4-5"},
+			"",
+		},
+		{
+			"writes that are not acknowledged prove nothing",
+			[]string{"ack 1 a 0-1", "ack 2 a 7-8"},
+			[]string{"maybe 1 4-5", "no 2 5-6"},
+			"",
+		},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			checkError(t, CheckOnePrimary(parseLedger(t, c.one...), parseLedger(t, c.other...)), c.want)

@@ -68,7 +68,8 @@ func (c *Cluster) measureManual(inject func(*Cluster, string)) time.Duration {
 	go func() {
 		_ = sessions[primary].PgConn().WaitForNotification(ctx)
 		go func() { promoted <- do(next, "SELECT pg_promote(false)", "SELECT pg_reload_conf()") }()
-		promoted <- do(other, "ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(upstream, "'", "''")+"'", "SELECT pg_reload_conf()")
+		promoted <- do(other, "ALTER SYSTEM SET primary_conninfo = '"+strings.ReplaceAll(upstream, "'", "''")+"'",
+			"SELECT pg_reload_conf()")
 	}()
 	inject(c, primary)
 	for range cap(promoted) {

@@ -51,12 +51,15 @@ func TestFaultsPartial(t *testing.T) {
 			c.must(c.failSessions(primary))
 			c.AwaitNewPrimary(primary)
 		}},
-		{"read errors on a standby do not block commits after the primary dies", func(c *Cluster, w *Writer, primary, standby string) {
-			c.must(c.failIO(standby, readCalls))
-			c.awaitServerLog(standby, "Input/output error")
-			c.AwaitAcknowledged(w, 20)
-			c.KillPostmaster(primary)
-		}},
+		{
+			"read errors on a standby do not block commits after the primary dies",
+			func(c *Cluster, w *Writer, primary, standby string) {
+				c.must(c.failIO(standby, readCalls))
+				c.awaitServerLog(standby, "Input/output error")
+				c.AwaitAcknowledged(w, 20)
+				c.KillPostmaster(primary)
+			},
+		},
 	} {
 		c.Part(p.rule, func(*testing.T) {
 			primary := c.settled()

@@ -14,7 +14,8 @@ import (
 	"github.com/ramhq/ram/testscripts/cluster"
 )
 
-// TestFaultsRepeatedPlannedChangesUnderPoolers writes with pgx through each node's pooler, and with psql through one of them.
+// TestFaultsRepeatedPlannedChangesUnderPoolers writes with pgx through each node's pooler, and with psql through one of
+// them.
 func TestFaultsRepeatedPlannedChangesUnderPoolers(t *testing.T) {
 	skipUnlessAllFaults(t)
 	s := threeNodes

@@ -22,7 +22,8 @@ func primaryLostUnderPoolers(c *Cluster) {
 		c.T().Fatalf("%v: run .ci/prerequisites.sh --integration", err)
 	}
 	c.UseSpec(withPoolers(c.base))
-	if plan := c.Ctl("plan", c.ApplyFile("")); !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {
+	plan := c.Ctl("plan", c.ApplyFile(""))
+	if !strings.Contains(plan.Stdout, "LISTEN") || strings.Contains(plan.Stdout, "not installed") {
 		c.T().Errorf("the plan that adds poolers: %s", plan)
 	}
 	c.usePoolers(true)

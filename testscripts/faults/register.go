@@ -51,7 +51,10 @@ func CheckRegister(history []Operation) error {
 	for i, o := range settled {
 		// Use relative times to preserve the monotonic clock readings.
 		begun, ended := o.From.Sub(settled[0].From), o.To.Sub(settled[0].From)
-		operations[i] = porcupine.Operation{ClientId: o.Client, Input: o, Output: o.Value, Call: int64(begun), Return: int64(ended)}
+		operations[i] = porcupine.Operation{
+			ClientId: o.Client, Input: o, Output: o.Value, Call: int64(begun),
+			Return: int64(ended),
+		}
 	}
 	switch porcupine.CheckOperationsTimeout(register, operations, checkTimeout) {
 	case porcupine.Ok:
@@ -59,7 +62,8 @@ func CheckRegister(history []Operation) error {
 	case porcupine.Unknown:
 		return fmt.Errorf("register: a history of %d operations was not decided within %s", len(operations), checkTimeout)
 	default:
-		return fmt.Errorf("register: a history of %d operations is not linearizable%s", len(operations), staleReads(operations))
+		return fmt.Errorf("register: a history of %d operations is not linearizable%s", len(operations),
+			staleReads(operations))
 	}
 }
 
@@ -106,7 +110,8 @@ func staleReads(history []porcupine.Operation) string {
 		}
 		from, known := written[in.Value]
 		over := slices.IndexFunc(history, func(o porcupine.Operation) bool {
-			return o.Input.(Operation).Write && o.Return < read.Call && (!known && in.Value == 0 || known && from.Return < o.Call)
+			return o.Input.(Operation).Write && o.Return < read.Call &&
+				(!known && in.Value == 0 || known && from.Return < o.Call)
 		})
 		if over >= 0 {
 			stale = append(stale, fmt.Sprintf("\n  read of %d at %s, after %d was written",

@@ -36,13 +36,29 @@ func TestCheckRegister(t *testing.T) {
 		{"a read sees the last write", []string{"r 0 0-1", "w 1 1-2", "r 1 3-4", "w 2 4-5", "r 2 6-7"}, ""},
 		{"a read during a write sees either", []string{"w 1 0-1", "w 2 2-5", "r 1 2-3", "r 2 3-4"}, ""},
 		{"a read never returns to the older value", []string{"w 1 0-1", "w 2 2-6", "r 2 2-3", "r 1 4-5"}, "not linearizable"},
-		{"a stale read is found", []string{"w 1 0-1", "w 2 2-3", "r 1 4-5"}, "read of 1 at 00:00:00.005000, after 2 was written"},
+		{
+			"a stale read is found",
+			[]string{"w 1 0-1", "w 2 2-3", "r 1 4-5"},
+			"read of 1 at 00:00:00.005000, after 2 was written",
+		},
 		{"a lost write is found", []string{"w 1 0-1", "r 0 2-3"}, "read of 0 at 00:00:00.003000, after 1 was written"},
 		{"a write with an unknown outcome may take effect", []string{"w 1 0-1", "? 2 2-3", "r 2 4-5"}, ""},
 		{"a write with an unknown outcome may take effect late", []string{"w 1 0-1", "? 2 2-3", "r 1 4-5", "r 2 6-7"}, ""},
-		{"a write with an unknown outcome may never take effect", []string{"w 1 0-1", "? 2 2-3", "r 1 4-5", "w 3 5-6", "r 3 7-8"}, ""},
-		{"a write with an unknown outcome is not undone", []string{"w 1 0-1", "? 2 2-3", "r 2 4-5", "r 1 6-7"}, "not linearizable"},
-		{"a write with an unknown outcome is not read before it was sent", []string{"r 2 0-1", "? 2 2-3"}, "not linearizable"},
+		{
+			"a write with an unknown outcome may never take effect",
+			[]string{"w 1 0-1", "? 2 2-3", "r 1 4-5", "w 3 5-6", "r 3 7-8"},
+			"",
+		},
+		{
+			"a write with an unknown outcome is not undone",
+			[]string{"w 1 0-1", "? 2 2-3", "r 2 4-5", "r 1 6-7"},
+			"not linearizable",
+		},
+		{
+			"a write with an unknown outcome is not read before it was sent",
+			[]string{"r 2 0-1", "? 2 2-3"},
+			"not linearizable",
+		},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			checkError(t, CheckRegister(operations(t, c.history...)), c.want)

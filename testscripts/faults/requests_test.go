@@ -37,7 +37,8 @@ func BenchmarkRequests(b *testing.B) {
 		for _, rate := range []int{200, 0} {
 			name, interval := "maximum rate", time.Duration(0)
 			if rate > 0 {
-				name, interval = fmt.Sprintf("%d per second", rate), time.Second*time.Duration(clients*len(c.Nodes()))/time.Duration(rate)
+				name, interval = fmt.Sprintf("%d per second",
+					rate), time.Second*time.Duration(clients*len(c.Nodes()))/time.Duration(rate)
 			}
 			b.Run(o.name+"/"+name, func(b *testing.B) {
 				reportPairs(b, func(loaded bool) time.Duration {
@@ -82,7 +83,8 @@ type load struct {
 func (c *Cluster) startLoad(clients int, interval time.Duration, paths ...string) *load {
 	ctx, cancel := context.WithCancel(context.Background())
 	l := &load{cancel: cancel, begun: time.Now(), http: &http.Client{Timeout: time.Second, Transport: &http.Transport{
-		DialContext: c.Client.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, MaxIdleConnsPerHost: clients * len(paths),
+		DialContext: c.Client.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+		MaxIdleConnsPerHost: clients * len(paths),
 	}}}
 	token := c.Token()
 	for i := range clients {

@@ -16,7 +16,14 @@ import (
 func TestFaultsHostsRestartInEveryOrder(t *testing.T) {
 	skipUnlessAllFaults(t)
 	c := formed(t, threeNodes, Defaults)
-	for _, order := range [][]string{{"a", "b", "c"}, {"a", "c", "b"}, {"b", "a", "c"}, {"b", "c", "a"}, {"c", "a", "b"}, {"c", "b", "a"}} {
+	for _, order := range [][]string{
+		{"a", "b", "c"},
+		{"a", "c", "b"},
+		{"b", "a", "c"},
+		{"b", "c", "a"},
+		{"c", "a", "b"},
+		{"c", "b", "a"},
+	} {
 		c.Part(strings.Join(order, " "), func(*testing.T) {
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
@@ -108,8 +115,14 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 		{"at the start of a rolling restart", func() { c.detached("restart") }, 100 * time.Millisecond, c.KillPostmaster},
 		{"in the middle of a rolling restart", func() { c.detached("restart") }, 2 * time.Second, c.KillHost},
 		{"immediately after raising sync_standbys", replication("    sync_standbys = 2\n"), 0, c.KillHost},
-		{"shortly after lowering sync_standbys", replication("    sync_standbys = 1\n"), 50 * time.Millisecond, c.KillPostmaster},
-		{"shortly after raising sync_standbys", replication("    sync_standbys = 2\n"), 150 * time.Millisecond, c.KillPostmaster},
+		{
+			"shortly after lowering sync_standbys", replication("    sync_standbys = 1\n"), 50 * time.Millisecond,
+			c.KillPostmaster,
+		},
+		{
+			"shortly after raising sync_standbys", replication("    sync_standbys = 2\n"), 150 * time.Millisecond,
+			c.KillPostmaster,
+		},
 		{"while a standby is re-cloned", func() { c.detached("reinit", c.Others(c.Primary())[0]) }, time.Second, c.KillHost},
 	} {
 		c.Part(f.rule, func(*testing.T) {

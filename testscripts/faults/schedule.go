@@ -140,8 +140,14 @@ func (c *Cluster) find(r role, pick uint64) string {
 var kinds = []kind{
 	{"postmaster killed", false, func(c *Cluster, n string, _ uint64) { c.signalPostmaster(n, syscall.SIGKILL) }},
 	{"postmaster frozen", false, func(c *Cluster, n string, _ uint64) { c.signalPostmaster(n, syscall.SIGSTOP) }},
-	{"process of PostgreSQL killed", false, func(c *Cluster, n string, pick uint64) { c.signalOne(n, syscall.SIGKILL, "postgres: ", pick) }},
-	{"process of PostgreSQL frozen", false, func(c *Cluster, n string, pick uint64) { c.signalOne(n, syscall.SIGSTOP, "postgres: ", pick) }},
+	{
+		"process of PostgreSQL killed", false,
+		func(c *Cluster, n string, pick uint64) { c.signalOne(n, syscall.SIGKILL, "postgres: ", pick) },
+	},
+	{
+		"process of PostgreSQL frozen", false,
+		func(c *Cluster, n string, pick uint64) { c.signalOne(n, syscall.SIGSTOP, "postgres: ", pick) },
+	},
 	{"guard killed", false, func(c *Cluster, n string, _ uint64) { c.HostOf(n).Signal(syscall.SIGKILL, "ramd guard") }},
 	{"guard frozen", false, func(c *Cluster, n string, _ uint64) { c.HostOf(n).Signal(syscall.SIGSTOP, "ramd guard") }},
 	{"ramd killed", false, func(c *Cluster, n string, _ uint64) {
@@ -241,7 +247,9 @@ func (c *Cluster) signalPostmaster(node string, sig syscall.Signal) {
 
 // signalOne sends sig to one of a node's processes whose command line contains text.
 func (c *Cluster) signalOne(node string, sig syscall.Signal, text string, pick uint64) {
-	found := slices.DeleteFunc(c.HostOf(node).Processes(), func(p cluster.Process) bool { return !strings.Contains(p.Command, text) })
+	found := slices.DeleteFunc(c.HostOf(node).Processes(), func(p cluster.Process) bool {
+		return !strings.Contains(p.Command, text)
+	})
 	if len(found) > 0 {
 		_ = syscall.Kill(found[pick%uint64(len(found))].PID, sig)
 	}

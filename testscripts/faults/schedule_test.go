@@ -25,7 +25,8 @@ func TestSchedule(t *testing.T) {
 
 	played, acknowledged, longest := 0, 0, time.Duration(0)
 	defer func() {
-		fmt.Printf("faults: %d rounds, %d writes acknowledged, longest outage %s, failed: %t\n", played, acknowledged, longest.Round(time.Millisecond), t.Failed())
+		fmt.Printf("faults: %d rounds, %d writes acknowledged, longest outage %s, failed: %t\n", played, acknowledged,
+			longest.Round(time.Millisecond), t.Failed())
 		if t.Failed() {
 			fmt.Printf("faults: to reproduce: RAM_FAULTS_SEED=%d go test ./testscripts/faults -run TestSchedule -v\n", seed)
 		}

@@ -107,7 +107,8 @@ func (c *Cluster) pgbench(ctx context.Context, args ...string) *exec.Cmd {
 		hosts = append(hosts, f.Host)
 	}
 	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Env = append(os.Environ(), "PGHOST="+strings.Join(hosts, ","), "PGPORT="+strconv.Itoa(int(config.Port)), "PGUSER="+config.User,
+	cmd.Env = append(os.Environ(), "PGHOST="+strings.Join(hosts, ","), "PGPORT="+strconv.Itoa(int(config.Port)),
+		"PGUSER="+config.User,
 		"PGPASSWORD="+config.Password, "PGDATABASE="+config.Database, "PGTARGETSESSIONATTRS=read-write", "PGCONNECT_TIMEOUT=5")
 	return cmd
 }

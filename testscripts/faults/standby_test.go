@@ -74,7 +74,8 @@ func blockedReplay(c *Cluster, watch *Watch) {
 	c.ExecPrimary("DROP TABLE " + table)
 	c.AwaitAcknowledged(watch.Writer, 100)
 	for _, standby := range c.Others(old) {
-		if held, err := cluster.Column[bool](c.Cluster, standby, "SELECT to_regclass('"+table+"') IS NOT NULL"); err != nil || !held[0] {
+		held, err := cluster.Column[bool](c.Cluster, standby, "SELECT to_regclass('"+table+"') IS NOT NULL")
+		if err != nil || !held[0] {
 			c.T().Fatalf("replay on %s is not blocked: %v, %v", standby, held, err)
 		}
 	}
@@ -82,7 +83,8 @@ func blockedReplay(c *Cluster, watch *Watch) {
 	c.AwaitNewPrimary(old)
 	c.AwaitAcknowledged(watch.Writer, 20)
 	for _, name := range c.Nodes() {
-		_, _ = cluster.Column[bool](c.Cluster, name, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'idle in transaction' AND query LIKE '%"+table+"'")
+		_, _ = cluster.Column[bool](c.Cluster, name,
+			"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'idle in transaction' AND query LIKE '%"+table+"'")
 	}
 }
 
@@ -111,7 +113,8 @@ func onlyCaughtUpLost(c *Cluster, watch *Watch) {
 	time.Sleep(c.timing.Detect + time.Second) // the duration of the fault
 	c.Start(caughtUp)
 	if next := c.AwaitNewPrimary(primary); next != caughtUp {
-		c.T().Fatalf("the primary is %s, which was cut off when the last writes were acknowledged, not %s\n%s", next, caughtUp, c.Dump())
+		c.T().Fatalf("the primary is %s, which was cut off when the last writes were acknowledged, not %s\n%s", next,
+			caughtUp, c.Dump())
 	}
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Repair()
@@ -171,7 +174,8 @@ func slotLost(c *Cluster, watch *Watch) {
 	}
 	c.until("the slot of the standby is lost", func() bool {
 		c.execOn(primary, "CHECKPOINT")
-		status, err := cluster.Column[string](c.Cluster, primary, "SELECT wal_status FROM pg_replication_slots WHERE slot_name = '"+pg.SlotName(standby)+"'")
+		status, err := cluster.Column[string](c.Cluster, primary,
+			"SELECT wal_status FROM pg_replication_slots WHERE slot_name = '"+pg.SlotName(standby)+"'")
 		return err == nil && slices.Equal(status, []string{"lost"})
 	})
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -205,7 +209,8 @@ func rewindWithoutWAL(c *Cluster, watch *Watch) {
 		aside, err := filepath.Glob(c.DataDir(old) + ".ram-aside-*")
 		return err == nil && len(aside) == 0
 	})
-	streaming, err := cluster.Column[string](c.Cluster, next, "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
+	streaming, err := cluster.Column[string](c.Cluster, next,
+		"SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'")
 	if err != nil || !slices.Contains(streaming, pg.ApplicationName(old)) {
 		c.T().Errorf("the old data directory on %s was removed, but only %v stream from %s: %v", old, streaming, next, err)
 	}

@@ -26,7 +26,8 @@ var charts = []chart{
 		},
 	},
 	{
-		file: "plans.svg", title: "How long ram needs to plan a change", note: "One changed parameter, a few nodes that can be promoted",
+		file: "plans.svg", title: "How long ram needs to plan a change",
+		note:   "One changed parameter, a few nodes that can be promoted",
 		groups: []group{{name: "Nodes in the cluster", unit: "ms", per: 1e6, rows: []row{plan(10), plan(100), plan(1000)}}},
 	},
 }

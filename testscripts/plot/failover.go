@@ -57,7 +57,8 @@ func drawFailover(record []byte) (string, error) {
 		outages = append(outages, fmt.Sprintf("%s: %s s", r.Event, outage))
 		y += plotHeight + 82
 	}
-	return to.picture(chartWidth, y+8, "Acknowledged writes while a primary is lost. Without a write: "+strings.Join(outages, "; ")), nil
+	return to.picture(chartWidth, y+8,
+		"Acknowledged writes while a primary is lost. Without a write: "+strings.Join(outages, "; ")), nil
 }
 
 // draw plots one run and returns its outage in seconds.

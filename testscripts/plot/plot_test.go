@@ -43,7 +43,8 @@ func TestPicturesAreCurrent(t *testing.T) {
 
 func TestResultsAreReadFromBenchmarks(t *testing.T) {
 	r := results{}
-	r.add("cpu: a processor\nBenchmarkOutage/detect_1s/switchover-2 \t 1\t240000000 ns/op\t 251.5 p95-ms\nBenchmarkOutage/detect_1s/switchover \t 1\t250000000 ns/op\nPASS\n")
+	r.add("cpu: a processor\nBenchmarkOutage/detect_1s/switchover-2 \t 1\t240000000 ns/op\t 251.5 p95-ms\n" +
+		"BenchmarkOutage/detect_1s/switchover \t 1\t250000000 ns/op\nPASS\n")
 	want := results{
 		"Outage/detect_1s/switchover ns/op":  {240000000, 250000000},
 		"Outage/detect_1s/switchover p95-ms": {251.5},
@@ -60,7 +61,8 @@ func TestChartsOmitMissingMeasurements(t *testing.T) {
 	}
 	r.add("BenchmarkOutage/detect_1s/switchover-2 1 240000000 ns/op")
 	svg := charts[0].draw(r)
-	if !strings.Contains(svg, "Switchover") || !strings.Contains(svg, "0.24 s") || strings.Contains(svg, "Patroni") || strings.Contains(svg, "killed") {
+	if !strings.Contains(svg, "Switchover") || !strings.Contains(svg, "0.24 s") || strings.Contains(svg, "Patroni") ||
+		strings.Contains(svg, "killed") {
 		t.Errorf("want one bar for the switchover, got:\n%s", svg)
 	}
 }

@@ -37,7 +37,8 @@ func (c *canvas) line(class string, x1, y1, x2, y2 float64) {
 
 // text draws text at x. anchor is "start", "middle" or "end".
 func (c *canvas) text(class, anchor string, x, y float64, text string) {
-	fmt.Fprintf(c, `<text class="%s" text-anchor="%s" x="%.1f" y="%.1f">%s</text>`+"\n", class, anchor, x, y, html.EscapeString(text))
+	fmt.Fprintf(c, `<text class="%s" text-anchor="%s" x="%.1f" y="%.1f">%s</text>`+"\n", class, anchor, x, y,
+		html.EscapeString(text))
 }
 
 // picture returns the complete SVG. description is its accessible title.

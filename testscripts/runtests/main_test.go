@@ -57,7 +57,8 @@ func TestReport(t *testing.T) {
 			last:     "1 passed, 0 failed, 3 skipped",
 		},
 		{
-			name: "strict mode allows only optional tests to skip", options: options{strict: true}, args: []string{"-skip=Fails"},
+			name: "strict mode allows only optional tests to skip", options: options{strict: true},
+			args:     []string{"-skip=Fails"},
 			contains: []string{"must run, but skipped: needs root\n", "1 skipped: optional: make browser\n"},
 			last:     "1 passed, 2 failed, 1 skipped",
 		},

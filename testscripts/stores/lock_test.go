@@ -31,7 +31,8 @@ func TestObjectLock(t *testing.T) {
 	s3server.Setenv(t)
 	b := lockedBucket{address: startMinIO(t, "")}
 	b.client = s3Client(b.address)
-	_, err := b.client.CreateBucket(t.Context(), &s3.CreateBucketInput{Bucket: new(lockedName), ObjectLockEnabledForBucket: new(true)})
+	_, err := b.client.CreateBucket(t.Context(),
+		&s3.CreateBucketInput{Bucket: new(lockedName), ObjectLockEnabledForBucket: new(true)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +66,8 @@ func (b lockedBucket) head(t *testing.T, key string) *s3.HeadObjectOutput {
 	return head
 }
 
-// separatingTime returns a time that is after all earlier writes and before all later ones, even at a resolution of one second.
+// separatingTime returns a time that is after all earlier writes and before all later ones, even at a resolution of one
+// second.
 func separatingTime(t *testing.T) time.Time {
 	at := time.Now().Truncate(time.Second).Add(time.Second)
 	s3server.Await(t, func() error {
@@ -80,15 +82,18 @@ func separatingTime(t *testing.T) time.Time {
 // wipe overwrites and deletes every object below a prefix, and tries to delete all their versions that were locked.
 func (b lockedBucket) wipe(t *testing.T, prefix string) {
 	t.Helper()
-	list, err := b.client.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: new(lockedName), Prefix: &prefix})
+	list, err := b.client.ListObjectVersions(t.Context(),
+		&s3.ListObjectVersionsInput{Bucket: new(lockedName), Prefix: &prefix})
 	if err != nil || len(list.Versions) == 0 || aws.ToBool(list.IsTruncated) {
 		t.Fatalf("versions of %s: %+v, %v", prefix, list, err)
 	}
 	for _, v := range list.Versions {
-		if _, err := b.client.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: new(lockedName), Key: v.Key, VersionId: v.VersionId}); err == nil {
+		if _, err := b.client.DeleteObject(t.Context(),
+			&s3.DeleteObjectInput{Bucket: new(lockedName), Key: v.Key, VersionId: v.VersionId}); err == nil {
 			t.Errorf("a version of %s was not locked", *v.Key)
 		}
-		_, err := b.client.PutObject(t.Context(), &s3.PutObjectInput{Bucket: new(lockedName), Key: v.Key, Body: strings.NewReader("gone")})
+		_, err := b.client.PutObject(t.Context(),
+			&s3.PutObjectInput{Bucket: new(lockedName), Key: v.Key, Body: strings.NewReader("gone")})
 		if err == nil {
 			_, err = b.client.DeleteObject(t.Context(), &s3.DeleteObjectInput{Bucket: new(lockedName), Key: v.Key})
 		}
@@ -104,7 +109,8 @@ func (b lockedBucket) testCheck(t *testing.T) {
 		t.Error(err)
 	}
 	plain := fmt.Sprintf(s3URL, bucket+"/check", b.address)
-	wantError(t, "without locks", open(t, backup.Config{URL: plain, Lock: lock}).CheckWritable(t.Context()), backup.ErrUnavailable)
+	wantError(t, "without locks", open(t, backup.Config{URL: plain, Lock: lock}).CheckWritable(t.Context()),
+		backup.ErrUnavailable)
 	err := open(t, backup.Config{URL: plain, StorageClass: "UNKNOWN"}).CheckWritable(t.Context())
 	wantError(t, "an unknown storage class", err, backup.ErrUnavailable)
 }
@@ -127,9 +133,11 @@ func (b lockedBucket) testLocks(t *testing.T) {
 		for key, class := range map[string]string{"ram.json": "", "data/x/1.pack.gz": reduced, "system-2/wal/x.gz": ""} {
 			head := b.head(t, "locks/"+key)
 			until := aws.ToTime(head.ObjectLockRetainUntilDate)
-			if head.ObjectLockMode != "COMPLIANCE" || until.Before(from.AddDate(0, 0, days)) || until.After(from.AddDate(0, 0, days+3)) ||
+			if head.ObjectLockMode != "COMPLIANCE" || until.Before(from.AddDate(0, 0, days)) ||
+				until.After(from.AddDate(0, 0, days+3)) ||
 				string(head.StorageClass) != class {
-				t.Errorf("%s has storage class %q, and a %s lock until %s", key, head.StorageClass, head.ObjectLockMode, until)
+				t.Errorf("%s has storage class %q, and a %s lock until %s", key, head.StorageClass,
+					head.ObjectLockMode, until)
 			}
 		}
 	}
@@ -217,7 +225,8 @@ backup "nightly" {
 		t.Errorf("the emptied repository is listed: %s", r)
 	}
 
-	earlier := fmt.Sprintf("repository \"before\" {\n  url = %q\n  as_of = %q\n}\n", b.url("cluster"), at.Format(time.RFC3339))
+	earlier := fmt.Sprintf("repository \"before\" {\n  url = %q\n  as_of = %q\n}\n", b.url("cluster"),
+		at.Format(time.RFC3339))
 	c.Apply(spec("replacement", earlier), "--allow-destroy")
 	if list := c.CtlOK("backup", "list", "--repository", "before"); strings.Count(list, "Z-nightly") != 1 {
 		t.Errorf("the earlier repository has:\n%s", list)

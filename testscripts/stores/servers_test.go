@@ -119,7 +119,8 @@ func startVersitygw(t *testing.T, _ string) string {
 func startMinIO(t *testing.T, _ string) string {
 	address := loopback(freePort(t))
 	env := []string{
-		"MINIO_ROOT_USER=" + s3server.AccessKey, "MINIO_ROOT_PASSWORD=" + s3server.SecretKey, "MINIO_UPDATE=off", "MINIO_BROWSER=off",
+		"MINIO_ROOT_USER=" + s3server.AccessKey, "MINIO_ROOT_PASSWORD=" + s3server.SecretKey, "MINIO_UPDATE=off",
+		"MINIO_BROWSER=off",
 	}
 	serve(t, env, condaProgram(t, "minio"), "server", "--address", address, "--certs-dir", t.TempDir(), t.TempDir())
 	createS3Bucket(t, address)
@@ -183,10 +184,12 @@ api_bind_addr = %q
 func startAzurite(t *testing.T, _ string) string {
 	port := freePort(t)
 	// The SDK requests a newer API version than Azurite lists.
-	serve(t, []string{"AZURITE_ACCOUNTS=" + azureAccount + ":" + azureKey}, program(t, "azurite-blob"), "--blobHost", "127.0.0.1",
+	serve(t, []string{"AZURITE_ACCOUNTS=" + azureAccount + ":" + azureKey}, program(t, "azurite-blob"), "--blobHost",
+		"127.0.0.1",
 		"--blobPort", port, "--location", t.TempDir(), "--silent", "--disableTelemetry", "--skipApiVersionCheck")
 	client, err := container.NewClientFromConnectionString(
-		fmt.Sprintf("AccountName=%s;AccountKey=%s;BlobEndpoint=http://%s/%[1]s", azureAccount, azureKey, loopback(port)), bucket, nil)
+		fmt.Sprintf("AccountName=%s;AccountKey=%s;BlobEndpoint=http://%s/%[1]s", azureAccount, azureKey,
+			loopback(port)), bucket, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,10 +202,12 @@ func startAzurite(t *testing.T, _ string) string {
 
 func startFakeGCS(t *testing.T, public string) string {
 	port := freePort(t)
-	serve(t, nil, program(t, "fake-gcs-server"), "-scheme", "http", "-host", "127.0.0.1", "-port", port, "-log-level", "error",
+	serve(t, nil, program(t, "fake-gcs-server"), "-scheme", "http", "-host", "127.0.0.1", "-port", port,
+		"-log-level", "error",
 		"-filesystem-root", t.TempDir(), "-external-url", "http://"+public, "-public-host", public)
 	s3server.Await(t, func() error {
-		response, err := http.Post("http://"+loopback(port)+"/storage/v1/b", "application/json", strings.NewReader(`{"name": "`+bucket+`"}`))
+		response, err := http.Post("http://"+loopback(port)+"/storage/v1/b", "application/json",
+			strings.NewReader(`{"name": "`+bucket+`"}`))
 		if err != nil {
 			return err
 		}

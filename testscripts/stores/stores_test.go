@@ -114,7 +114,8 @@ type location struct {
 
 func (p location) open(t *testing.T, retry backup.Retry) *backup.Repository {
 	t.Helper()
-	r, err := backup.Open(t.Context(), backup.Config{URL: fmt.Sprintf(p.url, p.path, p.address), Compression: "none", Retry: retry})
+	r, err := backup.Open(t.Context(),
+		backup.Config{URL: fmt.Sprintf(p.url, p.path, p.address), Compression: "none", Retry: retry})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,12 +188,14 @@ func testRoundTrip(t *testing.T, p location) {
 	if err := r.Claim(t.Context(), backup.Owner{ClusterID: "1", SystemID: 1}); err != nil {
 		t.Fatal(err)
 	}
-	wantError(t, "Claim by another cluster", r.Claim(t.Context(), backup.Owner{ClusterID: "2", SystemID: 1}), backup.ErrForeign)
+	wantError(t, "Claim by another cluster", r.Claim(t.Context(), backup.Owner{ClusterID: "2", SystemID: 1}),
+		backup.ErrForeign)
 	for _, size := range []int{0, 5000, 2*part + 12345} { // each replaces the previous one
 		content := sample(size)
 		stored := commit(t, begin(t, r, "wal/a/x", content, false))
 		wantContent(t, r, "wal/a/x", content)
-		if o, err := r.Stat(t.Context(), "wal/a/x"); err != nil || o.Size != stored.Size || time.Since(o.At).Abs() > time.Hour {
+		o, err := r.Stat(t.Context(), "wal/a/x")
+		if err != nil || o.Size != stored.Size || time.Since(o.At).Abs() > time.Hour {
 			t.Errorf("Stat: %+v, %v; want %d bytes, written now", o, err, stored.Size)
 		}
 	}

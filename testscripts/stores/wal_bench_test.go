@@ -195,7 +195,8 @@ func (w backlog) pgBackRest(b *testing.B, home string, store []string, options .
 	p := w.server.PgBackRest()
 	benchmark.MustRun(b, p.Command(b, home, "stanza-create", append(store, "--no-online")...))
 	args := slices.Concat(p.Args(home), store, options, []string{
-		"--archive-async", "--compress-type=zst", "--spool-path=" + filepath.Join(home, "spool"), "archive-push", w.dir + "/%f",
+		"--archive-async", "--compress-type=zst", "--spool-path=" + filepath.Join(home, "spool"), "archive-push",
+		w.dir + "/%f",
 	})
 	cmd := w.archiverCommand(b, "command", "exec pgbackrest "+strings.Join(args, " "), "")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: benchmark.Account(b)}
