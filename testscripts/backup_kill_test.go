@@ -49,7 +49,7 @@ func interruptJob(t *testing.T, c *cluster.Cluster, s killFault, kind state.JobK
 	t.Helper()
 	logs, before := c.MarkLogs(), len(backups(c))
 	c.CtlOK(append(append([]string{"backup"}, command...), "--detach")...)
-	node, _ := c.Logged(logs, jobStartPattern(kind))
+	node, _ := c.AwaitLogMatch(logs, jobStartPattern(kind))
 	sleepRandomly(t, time.Second)
 	s.kill(c, node)
 	job := awaitJob(c)
@@ -126,7 +126,7 @@ func TestBackupsSurviveKills(t *testing.T) {
 			logs := c.MarkLogs()
 			before = len(backups(c))
 			c.CtlOK("backup", "create", "--detach")
-			c.Logged(logs, jobStartPattern(state.JobBackup))
+			c.AwaitLogMatch(logs, jobStartPattern(state.JobBackup))
 			second := c.Ctl("backup", "create")
 			canceled = c.Ctl("backup", "cancel").Code == 0
 			if canceled && (second.Code == 0 || !strings.Contains(second.Stderr, "is in progress") ||
@@ -151,7 +151,7 @@ func TestBackupsSurviveKills(t *testing.T) {
 		c.CtlFails([]string{"(restore) is in progress", "operation cancel"}, "backup", "restore", "--auto-approve")
 		c.CtlFails([]string{"(restore) is in progress"}, "backup", "create")
 		for _, s := range []killFault{killFaults[0], killFaults[2]} {
-			node, _ := c.Logged(logs, actionPattern("restore"))
+			node, _ := c.AwaitLogMatch(logs, actionPattern("restore"))
 			sleepRandomly(t, time.Second/2)
 			logs = c.MarkLogs()
 			s.kill(c, node)
@@ -163,7 +163,7 @@ func TestBackupsSurviveKills(t *testing.T) {
 		want := c.Contents(primaryOf(c))
 		logs := c.MarkLogs()
 		c.CtlOK("backup", "restore", "--to-backup-end", "--backup", first, "--auto-approve", "--detach")
-		c.Logged(logs, actionPattern("restore"))
+		c.AwaitLogMatch(logs, actionPattern("restore"))
 		c.CtlOK("backup", "restore", "--abort", "--auto-approve")
 		checkContents(t, c, want)
 	})

@@ -173,7 +173,7 @@ func (ch interruptedChange) runWithFaults(t *testing.T, c *cluster.Cluster, s ki
 		ch.begin(c)
 	}
 	for _, m := range ch.moments {
-		_, node := c.Logged(mark, m.logged)
+		_, node := c.AwaitLogMatch(mark, m.logged)
 		delay := time.Duration(random.Int64N(int64(m.within)))
 		time.Sleep(delay)
 		t.Logf("%s on %s: injecting the fault after %s", m.step, node, delay.Round(time.Millisecond))

@@ -48,7 +48,7 @@ func TestMainPathCluster(t *testing.T) {
 	})
 	c.Part("a rolling restart follows the plan", func(t *testing.T) {
 		s.Parameters = "max_connections = 120"
-		change(t, c, s.String(), "b", "c", "a")
+		applyAndCheckRestarts(t, c, s.String(), "b", "c", "a")
 		checkShown(t, c, "max_connections", everywhere("120"))
 	})
 	c.Part("switchover", func(t *testing.T) {

@@ -50,12 +50,12 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 		c.CtlFails([]string{"no major upgrade is in progress"}, "upgrade", "rollback", "--auto-approve")
 	})
 	c.Part("clients of the poolers wait, and readers continue", func(t *testing.T) {
-		shop, readers := openShop(t, c, 1, abc...), openReaders(t, c, abc...)
+		writers, readers := startPooledClients(t, c, 1, abc...), startReaders(t, c, abc...)
 		checkContains(t, c.Apply(next.String()).String(), "the rehearsal predicts a write pause of",
 			"standby c stays on PostgreSQL 17")
 		readers.await("no reader stays on the old version",
 			map[string][]string{"a": {"a", "b"}, "b": {"a", "b"}, "c": {"a", "b"}})
-		shop.close(t, c)
+		writers.close(t, c)
 		readers.close(t)
 		checkServerVersion(t, c, "18", "a", "b")
 		checkServerVersion(t, c, "17", "c")
@@ -94,10 +94,10 @@ func TestMajorUpgradeCanBeRolledBack(t *testing.T) {
 		if _, err := c.ConnectTo("c", "shop").Exec(t.Context(), "TRUNCATE sales"); err != nil { // the rollback undid the last one
 			t.Fatal(err)
 		}
-		shop := openShop(t, c, 1, abc...)
+		writers := startPooledClients(t, c, 1, abc...)
 		c.CtlOK("upgrade", "retry", "--auto-approve")
 		c.CtlOK("upgrade", "finalize", "--auto-approve")
-		shop.close(t, c)
+		writers.close(t, c)
 		checkServerVersion(t, c, "18", abc...)
 		c.CheckHealthy()
 	})

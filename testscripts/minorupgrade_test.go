@@ -59,7 +59,7 @@ func TestMinorUpgrade(t *testing.T) {
 		c.CtlOK("health")
 	})
 	c.Part("clients see no errors during the upgrade", func(t *testing.T) {
-		shop, readers := openShop(t, c, 2, abc...), openReaders(t, c, abc...)
+		writers, readers := startPooledClients(t, c, 2, abc...), startReaders(t, c, abc...)
 		before := c.AwaitConverged()
 		var result struct {
 			Outcome string
@@ -86,19 +86,19 @@ func TestMinorUpgrade(t *testing.T) {
 				t.Errorf("node %s runs %s", node, got)
 			}
 		}
-		shop.close(t, c)
+		writers.close(t, c)
 		readers.close(t)
 		checkContains(t, c.CtlOK("upgrade", "--minor", "--auto-approve"), "Nothing to do")
 	})
 	c.Part("the upgrade continues without its client", func(t *testing.T) {
 		upgradePackages(t)
-		shop := openShop(t, c, 2, abc...)
+		writers := startPooledClients(t, c, 2, abc...)
 		c.CtlOK("upgrade", "--minor", "--auto-approve", "--detach")
 		c.Await("every server runs the new version", runs(installed.Version))
 		checkContains(t, c.CtlOK("operation", "follow"), "every server runs the installed release")
 		checkContains(t, c.CtlOK("operation", "show"), "minor-upgrade", "restarting the standbys", "upgrading the primary")
 		checkContains(t, c.CtlOK("operation", "list"), "minor-upgrade  done")
-		shop.close(t, c)
+		writers.close(t, c)
 	})
 	c.Part("the upgrade continues under a new leader", func(t *testing.T) {
 		upgradePackages(t)

@@ -188,7 +188,10 @@ func checkMetrics(t *testing.T, c *cluster.Cluster) {
 				}
 			}
 			// PostgreSQL 17 moved this counter to another view. Both names are exported.
-			for _, name := range []string{"pg_stat_bgwriter_buffers_checkpoint_total", "pg_stat_checkpointer_buffers_written_total"} {
+			for _, name := range []string{
+				"pg_stat_bgwriter_buffers_checkpoint_total",
+				"pg_stat_checkpointer_buffers_written_total",
+			} {
 				if found[name] == "" {
 					t.Errorf("%s: %s is missing", address, name)
 				}

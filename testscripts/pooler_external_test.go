@@ -139,7 +139,7 @@ func TestExternalPoolers(t *testing.T) {
 	c.Apply("")
 	createShop(t, c)
 	c.Part("clients see no errors during planned changes", func(t *testing.T) {
-		s := openShop(t, c, 2, abc...)
+		s := startPooledClients(t, c, 2, abc...)
 		for range 3 {
 			c.CtlOK("switchover", "--auto-approve")
 			c.AwaitConverged()
@@ -149,7 +149,7 @@ func TestExternalPoolers(t *testing.T) {
 		awaitHookWarning(c, "")
 	})
 	c.Part("a process that was killed during a hold resumes clients when it restarts", func(t *testing.T) {
-		s := openShop(t, c, 2, abc...)
+		s := startPooledClients(t, c, 2, abc...)
 		now := c.AwaitConverged()
 		busy := others(abc, now.Primary)[0]
 		ended := whileClientsWait(t, c, busy, func() {

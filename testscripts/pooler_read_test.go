@@ -27,7 +27,7 @@ type readers struct {
 	longest  time.Duration
 }
 
-func openReaders(t *testing.T, c *cluster.Cluster, nodes ...string) *readers {
+func startReaders(t *testing.T, c *cluster.Cluster, nodes ...string) *readers {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &readers{c: c, cancel: cancel, at: map[string]string{}}
@@ -112,7 +112,7 @@ func clientsReadAtStandbys(c *cluster.Cluster) func(t *testing.T) {
 		primary := c.AwaitConverged().Primary
 		standbys := others(abc, primary)
 		local := map[string][]string{primary: standbys, standbys[0]: standbys[:1], standbys[1]: standbys[1:]}
-		r := openReaders(t, c, abc...)
+		r := startReaders(t, c, abc...)
 		r.await("each standby serves the readers of its node", local)
 
 		for _, node := range standbys {

@@ -23,8 +23,8 @@ import (
 // pooled is a spec with poolers. Its hold_timeout is long enough for a busy machine.
 var pooled = cluster.Spec{Nodes: abc, Cluster: "  pooler {\n    read_port    = 6433\n    hold_timeout = \"30s\"\n  }\n"}
 
-// shop is a set of clients that each write rows sequentially through a node's pooler.
-type shop struct {
+// pooledClients is a set of clients that each write rows sequentially through a node's pooler.
+type pooledClients struct {
 	cancel  context.CancelFunc
 	clients sync.WaitGroup
 
@@ -34,11 +34,11 @@ type shop struct {
 	longest      time.Duration
 }
 
-// openShop starts the given number of clients on each node's pooler.
-func openShop(t *testing.T, c *cluster.Cluster, clients int, nodes ...string) *shop {
+// startPooledClients starts the given number of clients on each node's pooler.
+func startPooledClients(t *testing.T, c *cluster.Cluster, clients int, nodes ...string) *pooledClients {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	s := &shop{cancel: cancel}
+	s := &pooledClients{cancel: cancel}
 	t.Cleanup(func() { cancel(); s.clients.Wait() })
 	for i := range clients * len(nodes) {
 		node := nodes[i%len(nodes)]
@@ -103,7 +103,7 @@ func insertSale(conn *pgx.Conn, row int64) error {
 	})
 }
 
-func (s *shop) record(row int64, took time.Duration, node string, err error) {
+func (s *pooledClients) record(row int64, took time.Duration, node string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.longest = max(s.longest, took)
@@ -115,7 +115,7 @@ func (s *shop) record(row int64, took time.Duration, node string, err error) {
 }
 
 // close stops the clients, and checks that none saw an error and that each row is present exactly once.
-func (s *shop) close(t *testing.T, c *cluster.Cluster) {
+func (s *pooledClients) close(t *testing.T, c *cluster.Cluster) {
 	t.Helper()
 	s.cancel()
 	s.clients.Wait()
@@ -164,7 +164,7 @@ func checkPoolers(t *testing.T, c *cluster.Cluster) {
 	cluster.NeedPrograms(t, "pgbouncer")
 	createShop(t, c)
 	c.Part("clients of poolers see no errors during a switchover", func(t *testing.T) {
-		s := openShop(t, c, 2, abc...)
+		s := startPooledClients(t, c, 2, abc...)
 		c.CtlOK("switchover", "--auto-approve")
 		c.AwaitConverged()
 		switchOverWithSlowCheckpoint(t, c)
@@ -186,7 +186,7 @@ func checkPoolers(t *testing.T, c *cluster.Cluster) {
 		}
 	})
 	c.Part("clients see no errors during a restart of every server", func(t *testing.T) {
-		s, r := openShop(t, c, 2, abc...), openReaders(t, c, abc...)
+		s, r := startPooledClients(t, c, 2, abc...), startReaders(t, c, abc...)
 		changed := pooled
 		changed.Parameters = "max_connections = 123"
 		c.Apply(changed.String())
@@ -205,7 +205,7 @@ func checkPoolers(t *testing.T, c *cluster.Cluster) {
 		leader := now.Raft.Leader
 		other := others(others(abc, now.Primary), leader)[0]
 		for _, killed := range []string{other, leader} {
-			s := openShop(t, c, 2, abc...)
+			s := startPooledClients(t, c, 2, abc...)
 			busy := others(others(abc, now.Primary), killed)[0]
 			switchedOver := whileClientsWait(t, c, busy, func() { c.Kill9(killed) })
 			c.Start(killed)

@@ -17,7 +17,7 @@ func openTransactionAbortsChange(c *cluster.Cluster) func(t *testing.T) {
 		c.Apply(failOnTimeout.String())
 		defer c.Apply(pooled.String())
 		before := c.AwaitConverged()
-		s := openShop(t, c, 2, abc...)
+		s := startPooledClients(t, c, 2, abc...)
 		tx, err := connectPooled(t, c, "b").Begin(t.Context())
 		if err != nil {
 			t.Fatal(err)

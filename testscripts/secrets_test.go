@@ -207,7 +207,7 @@ func rotateWithFaults(t *testing.T, c *cluster.Cluster, s killFault, random *ran
 	old, mark := secretsOf(t, c), c.MarkLogs()
 	c.CtlOK("secrets", "rotate", "--auto-approve", "--detach")
 	for _, step := range []string{"use", "forget"} {
-		c.Logged(mark, regexp.MustCompile(`"component":"leader","step":"secrets/(`+step+`)"`))
+		c.AwaitLogMatch(mark, regexp.MustCompile(`"component":"leader","step":"secrets/(`+step+`)"`))
 		delay := time.Duration(random.Int64N(int64(time.Second)))
 		node := threeNodes.Nodes[random.IntN(len(threeNodes.Nodes))]
 		time.Sleep(delay)

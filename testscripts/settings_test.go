@@ -43,9 +43,9 @@ func restarted(before, after map[string]time.Time) []string {
 	return nodes
 }
 
-// change applies a spec, and checks that exactly the planned servers restart, in the planned order, and that the
-// cluster is healthy afterwards.
-func change(t *testing.T, c *cluster.Cluster, spec string, wantRestarts ...string) {
+// applyAndCheckRestarts applies a spec, and checks that exactly the planned servers restart, in the planned order, and
+// that the cluster is healthy afterwards.
+func applyAndCheckRestarts(t *testing.T, c *cluster.Cluster, spec string, wantRestarts ...string) {
 	t.Helper()
 	before := c.StartedAt(abc...)
 	plan := c.Plan(spec)
@@ -89,30 +89,30 @@ func TestSettings(t *testing.T) {
 	c := newHealthyCluster(t, withFailover(base))
 
 	c.Part("a parameter that needs only a reload restarts nothing", func(t *testing.T) {
-		change(t, c, with(`work_mem = "5MB"`))
+		applyAndCheckRestarts(t, c, with(`work_mem = "5MB"`))
 		checkShown(t, c, "work_mem", everywhere("5MB"))
 	})
 	c.Part("a parameter of one node overrides that of the cluster", func(t *testing.T) {
 		s := base
 		s.Parameters = `work_mem = "5MB"`
 		s.Node = map[string]string{"b": `parameters = { work_mem = "7MB" }`}
-		change(t, c, s.String())
+		applyAndCheckRestarts(t, c, s.String())
 		checkShown(t, c, "work_mem", map[string]string{"a": "5MB", "b": "7MB", "c": "5MB"})
 	})
 	c.Part("a removed parameter reverts to PostgreSQL's default", func(t *testing.T) {
-		change(t, c, with(""))
+		applyAndCheckRestarts(t, c, with(""))
 		checkShown(t, c, "work_mem", everywhere("4MB"))
 	})
 	c.Part("a parameter that needs a restart is applied to the standbys before the primary", func(t *testing.T) {
-		change(t, c, with(`max_files_per_process = 900`), "b", "c", "a")
+		applyAndCheckRestarts(t, c, with(`max_files_per_process = 900`), "b", "c", "a")
 		checkShown(t, c, "max_files_per_process", everywhere("900"))
 	})
 	c.Part("limits that standbys must match are raised on them first", func(t *testing.T) {
-		change(t, c, with(`max_connections = 120`), "b", "c", "a")
+		applyAndCheckRestarts(t, c, with(`max_connections = 120`), "b", "c", "a")
 		checkShown(t, c, "max_connections", everywhere("120"))
 	})
 	c.Part("limits that standbys must match are lowered on the primary first", func(t *testing.T) {
-		change(t, c, with(`max_connections = 110`), "a", "b", "c")
+		applyAndCheckRestarts(t, c, with(`max_connections = 110`), "a", "b", "c")
 		checkShown(t, c, "max_connections", everywhere("110"))
 	})
 	c.Part("a standby keeps its limit until it has replayed the primary's change", func(t *testing.T) {
@@ -141,14 +141,14 @@ func TestSettings(t *testing.T) {
 	c.Part("changes of pg_hba.conf need only a reload", func(t *testing.T) {
 		s := base
 		s.Postgres = "hba = [\"host all nobody 127.0.0.0/8 reject\"]\n"
-		change(t, c, s.String())
+		applyAndCheckRestarts(t, c, s.String())
 		for _, node := range abc {
 			got := c.Query(node, "SELECT auth_method FROM pg_hba_file_rules WHERE user_name = '{nobody}'")
 			if diff := cmp.Diff([]string{"reject"}, got); diff != "" {
 				t.Errorf("rules on node %s (-want +got):\n%s", node, diff)
 			}
 		}
-		change(t, c, base.String())
+		applyAndCheckRestarts(t, c, base.String())
 	})
 	checkPorts(t, c, base)
 	c.Part("the server's system user needs no password", func(t *testing.T) {
@@ -300,7 +300,7 @@ func TestSynchronousCommit(t *testing.T) {
 		c.CheckHealthy()
 	})
 	c.Part("commits wait for both standbys", func(t *testing.T) {
-		change(t, c, replication("sync_standbys = 2"))
+		applyAndCheckRestarts(t, c, replication("sync_standbys = 2"))
 		checkNames(t, `ANY 2 ("ram_b","ram_c")`)
 		down("c")
 		ended := hang(t, 2)
@@ -310,7 +310,7 @@ func TestSynchronousCommit(t *testing.T) {
 		c.CheckHealthy()
 	})
 	c.Part("commits wait for no standby", func(t *testing.T) {
-		change(t, c, replication(`mode = "async"`))
+		applyAndCheckRestarts(t, c, replication(`mode = "async"`))
 		checkNames(t, "")
 		down("b", "c")
 		c.Write()
@@ -321,7 +321,7 @@ func TestSynchronousCommit(t *testing.T) {
 		}
 	})
 	c.Part("commits wait for one of two standbys again", func(t *testing.T) {
-		change(t, c, replication("sync_standbys = 1"))
+		applyAndCheckRestarts(t, c, replication("sync_standbys = 1"))
 		checkNames(t, `ANY 1 ("ram_b","ram_c")`)
 		if s := c.AwaitConverged(); s.Nodes[1].Sync != "quorum" {
 			t.Errorf("status has sync %q of a standby in quorum mode", s.Nodes[1].Sync)

@@ -61,7 +61,7 @@ func TestOneVersion(t *testing.T) {
 	c.Part("limits that standbys must match are raised on them first", func(t *testing.T) {
 		s := base
 		s.Parameters, s.Cluster = "max_locks_per_transaction = 200", declaredSlots
-		change(t, c, s.String(), "b", "c", "a")
+		applyAndCheckRestarts(t, c, s.String(), "b", "c", "a")
 	})
 	c.Part("switchover", func(t *testing.T) {
 		switchoverWithSlots(t, c)
@@ -84,7 +84,7 @@ func TestOneVersion(t *testing.T) {
 	c.Part("failover", func(t *testing.T) {
 		before := c.AwaitConverged()
 		c.KillTree("b")
-		c.Await("another primary", func(s status.Status) error {
+		c.Await("another node is the primary", func(s status.Status) error {
 			if s.Primary == "" || s.Primary == "b" || s.Term <= before.Term {
 				return fmt.Errorf("primary %q, term %d", s.Primary, s.Term)
 			}

@@ -184,9 +184,9 @@ func (c *Cluster) AwaitLog(node, text string) {
 	})
 }
 
-// Logged waits until any ramd logs a line that matches pattern after mark, a result of MarkLogs. It returns the node
-// and the last submatch. It polls every 2 ms, for tests that inject a fault at that exact moment.
-func (c *Cluster) Logged(mark map[string]int, pattern *regexp.Regexp) (node, group string) {
+// AwaitLogMatch waits until any ramd logs a line that matches pattern after mark, a result of MarkLogs. It returns the
+// node and the last submatch. It polls every 2 ms, for tests that inject a fault at that exact moment.
+func (c *Cluster) AwaitLogMatch(mark map[string]int, pattern *regexp.Regexp) (node, group string) {
 	c.t.Helper()
 	deadline := time.Now().Add(Timeout)
 	for time.Now().Before(deadline) {

@@ -24,7 +24,7 @@ func clientsAreRestricted(c *Cluster) {
 	monitoring, untrusted := c.newClient("monitoring", 201), c.newClient("untrusted", 202)
 	defer monitoring.Close()
 	defer untrusted.Close()
-	primary := c.settled()
+	primary := c.awaitStablePrimary()
 	untrusted.want(c, primary, "8080/primary", http.StatusOK)
 
 	plain := &http.Client{Transport: &http.Transport{DialContext: c.Client.Dial, DisableKeepAlives: true}}
@@ -57,7 +57,7 @@ func clientsAreRestricted(c *Cluster) {
 	}
 	monitoring.exceedLimit(c, primary)
 
-	old := c.settled()
+	old := c.awaitStablePrimary()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.Net.Cut(old)
@@ -66,7 +66,7 @@ func clientsAreRestricted(c *Cluster) {
 	c.Repair()
 	watch.Check()
 
-	isolated := c.Others(c.settled())[0]
+	isolated := c.Others(c.awaitStablePrimary())[0]
 	c.Kill9(isolated)
 	c.Net.Split([]string{isolated}, c.Others(isolated))
 	c.Start(isolated) // with the file from before the change
@@ -91,7 +91,7 @@ func replaceClusterKey(c *Cluster) {
 				want != "" && strings.Contains(warnings, want))
 		})
 	}
-	c.settled()
+	c.awaitStablePrimary()
 	awaitKeyWarning("")
 	c.CtlOK("keygen", "--rotate", c.clientFile(keyFile))
 	c.InstallKey("a")

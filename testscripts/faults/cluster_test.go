@@ -116,7 +116,7 @@ func ramdReplaced(c *Cluster) {
 
 func ramdFrozen(c *Cluster) {
 	c.T().Helper()
-	primary := c.settled()
+	primary := c.awaitStablePrimary()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	c.HostOf(primary).Signal(syscall.SIGSTOP, "ramd start")

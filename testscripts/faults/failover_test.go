@@ -41,7 +41,7 @@ func TestFaultsFailover(t *testing.T) {
 			if !f.short {
 				skipUnlessAllFaults(t)
 			}
-			old := c.settled()
+			old := c.awaitStablePrimary()
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
 			f.inject(old)
@@ -73,7 +73,7 @@ func TestFaultsClients(t *testing.T) {
 // postgresHangs suspends every process of the primary's server and never resumes them. The guard must kill them.
 func postgresHangs(c *Cluster) {
 	c.T().Helper()
-	old := c.settled()
+	old := c.awaitStablePrimary()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	if c.HostOf(old).Signal(syscall.SIGSTOP, "postgres") < 5 {
@@ -88,7 +88,7 @@ func twoFailovers(c *Cluster) {
 	c.T().Helper()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
-	first := c.settled()
+	first := c.awaitStablePrimary()
 	c.KillPostmaster(first)
 	second := c.AwaitNewPrimary(first)
 	c.AwaitAcknowledged(watch.Writer, 20)
@@ -99,9 +99,9 @@ func twoFailovers(c *Cluster) {
 	watch.Check()
 }
 
-// settled waits until the Raft leader has left the primary's host, and returns the primary. A primary that fails during
-// a leadership transfer might be restarted in place.
-func (c *Cluster) settled() string {
+// awaitStablePrimary waits until the Raft leader has left the primary's host, and returns the primary. A primary that
+// fails during a leadership transfer might be restarted in place.
+func (c *Cluster) awaitStablePrimary() string {
 	c.T().Helper()
 	c.AwaitConverged()
 	return c.Await("the Raft leader is not on the primary's host", func(s status.Status) error {
@@ -143,7 +143,7 @@ func switchovers(c *Cluster) {
 // every command must succeed exactly once: a second token with the same name would be rejected.
 func commandsDuringTransfer(c *Cluster) {
 	c.T().Helper()
-	c.settled()
+	c.awaitStablePrimary()
 	leader := c.awaitReports()
 	c.CtlOK("switchover", "--to", leader, "--auto-approve")
 	var moved atomic.Bool
@@ -163,5 +163,5 @@ func commandsDuringTransfer(c *Cluster) {
 			}
 		})
 	}
-	c.settled()
+	c.awaitStablePrimary()
 }

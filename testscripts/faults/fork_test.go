@@ -36,7 +36,7 @@ func TestFaultsFork(t *testing.T) {
 // clonedManually replaces one standby with a copy of the other, including the source's configuration, name and slot.
 func clonedManually(c *Cluster) {
 	c.T().Helper()
-	primary := c.settled()
+	primary := c.awaitStablePrimary()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	from, to := c.Others(primary)[0], c.Others(primary)[1]
@@ -60,7 +60,7 @@ func clonedManually(c *Cluster) {
 // overlapping primaries would fail here.
 func promotedManually(c *Cluster) {
 	c.T().Helper()
-	primary := c.settled()
+	primary := c.awaitStablePrimary()
 	writer := c.StartWriter(Pace{})
 	c.AwaitAcknowledged(writer, 20)
 	fork := c.Others(primary)[0]
@@ -75,7 +75,7 @@ func promotedManually(c *Cluster) {
 // forkOnThreeNodes manually promotes a standby whose ramd is down, while the primary fails over to the other standby.
 func forkOnThreeNodes(c *Cluster) {
 	c.T().Helper()
-	primary := c.settled()
+	primary := c.awaitStablePrimary()
 	writer := c.StartWriter(Pace{})
 	c.AwaitAcknowledged(writer, 20)
 	fork, next := c.Others(primary)[0], c.Others(primary)[1]
@@ -108,7 +108,7 @@ func (c *Cluster) awaitSoleSyncStandby(seq uint64, node string) {
 // strayHistory gives a standby the history file of a timeline that branched off before its data.
 func strayHistory(c *Cluster) {
 	c.T().Helper()
-	stray := c.Others(c.settled())[0]
+	stray := c.Others(c.awaitStablePrimary())[0]
 	timeline, err := cluster.Column[int64](c.Cluster, stray, "SELECT timeline_id FROM pg_control_checkpoint()")
 	c.must(err)
 	c.stopRamd(stray, "--postgres")

@@ -19,7 +19,7 @@ func TestFaultsAsync(t *testing.T) {
 	s.Cluster = "  replication { mode = \"async\" }\n"
 	c := formed(t, s, Relaxed)
 	c.Part("postmaster killed: restarted in place, and nothing is lost", func(t *testing.T) {
-		primary := c.settled()
+		primary := c.awaitStablePrimary()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		term := c.status().Term
@@ -32,7 +32,7 @@ func TestFaultsAsync(t *testing.T) {
 		}
 	})
 	c.Part("host cut off: a standby is promoted only after the lease has expired", func(t *testing.T) {
-		old := c.settled()
+		old := c.awaitStablePrimary()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		cut := time.Now()
@@ -47,7 +47,7 @@ func TestFaultsAsync(t *testing.T) {
 		watch.CheckOnePrimary()
 	})
 	c.Part("switchover: nothing is lost", func(*testing.T) {
-		old := c.settled()
+		old := c.awaitStablePrimary()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.detached("switchover")
@@ -57,7 +57,7 @@ func TestFaultsAsync(t *testing.T) {
 		watch.Check()
 	})
 	c.Part("the primary is lost during a change to quorum mode", func(*testing.T) {
-		old := c.settled()
+		old := c.awaitStablePrimary()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.applyDetached(threeNodes)
@@ -77,7 +77,7 @@ func TestFaultsWitnesses(t *testing.T) {
 	s := cluster.Spec{Nodes: []string{"a", "b", "c", "w", "x"}, Witnesses: []string{"w", "x"}}
 	c := formed(t, s, Relaxed)
 	c.Part("witness lost, then the primary", func(*testing.T) {
-		old := c.settled()
+		old := c.awaitStablePrimary()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		c.KillHost("w")
@@ -100,7 +100,7 @@ func TestFaultsWitnesses(t *testing.T) {
 		s.Cluster = "  replication { on_standby_loss = \"degrade\" }\n"
 		c.UseSpec(s)
 		c.Apply("")
-		primary := c.settled()
+		primary := c.awaitStablePrimary()
 		watch := c.Watch(Pace{})
 		c.AwaitAcknowledged(watch.Writer, 20)
 		before := c.LastEvent()

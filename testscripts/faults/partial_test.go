@@ -62,7 +62,7 @@ func TestFaultsPartial(t *testing.T) {
 		},
 	} {
 		c.Part(p.rule, func(*testing.T) {
-			primary := c.settled()
+			primary := c.awaitStablePrimary()
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
 			p.part(c, watch.Writer, primary, c.Others(primary)[0])

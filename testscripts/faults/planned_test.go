@@ -29,10 +29,10 @@ func TestFaultsRepeatedPlannedChangesUnderPoolers(t *testing.T) {
 	stopPsql, began := c.startPsql(), time.Now()
 
 	for range 20 {
-		c.settled()
+		c.awaitStablePrimary()
 		c.CtlOK("switchover", "--auto-approve")
 	}
-	c.settled()
+	c.awaitStablePrimary()
 	c.CtlOK("restart", "--auto-approve")
 	s.Parameters = "max_connections = 150"
 	c.UseSpec(s)

@@ -59,16 +59,16 @@ func repetitions() int {
 
 func injectUnderPoolers(c *Cluster, inject func(primary string)) {
 	c.T().Helper()
-	old := c.settled()
-	s := c.openShop(c.Others(old)...)
-	s.awaitSales()
+	old := c.awaitStablePrimary()
+	s := c.startPooledClients(c.Others(old)...)
+	s.awaitWrites()
 	idle := s.connect(c.Others(old)[0])
 	defer idle.Close(context.Background())
 	before, injected := c.LastEvent(), time.Now()
 	inject(old)
 	c.AwaitNewPrimary(old)
 	took := time.Since(injected)
-	s.awaitSales()
+	s.awaitWrites()
 	if err := insertSale(idle, -1, 0); err != nil {
 		c.T().Errorf("a client that was idle during the failover: %v", err)
 	}
@@ -101,7 +101,7 @@ func (c *Cluster) usePoolers(pooled bool) string {
 	}
 	c.UseSpec(s)
 	c.Apply("")
-	return c.settled()
+	return c.awaitStablePrimary()
 }
 
 func withPoolers(s cluster.Spec) cluster.Spec {
@@ -109,8 +109,8 @@ func withPoolers(s cluster.Spec) cluster.Spec {
 	return s
 }
 
-// shop is a set of clients that write through the poolers of some nodes.
-type shop struct {
+// pooledClients is a set of clients that write through the poolers of some nodes.
+type pooledClients struct {
 	c       *Cluster
 	config  *pgx.ConnConfig
 	nodes   []string
@@ -122,7 +122,7 @@ type shop struct {
 	attempts []attempt
 }
 
-// attempt is one transaction of a shop's client, including the connection if it needed a new one.
+// attempt is one transaction of a pooled client, including the connection if it needed a new one.
 type attempt struct {
 	client       int
 	node         string
@@ -130,10 +130,10 @@ type attempt struct {
 	err          error
 }
 
-func (c *Cluster) openShop(nodes ...string) *shop {
+func (c *Cluster) startPooledClients(nodes ...string) *pooledClients {
 	c.T().Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	s := &shop{c: c, config: c.Superuser(), nodes: nodes, stop: stop, sales: map[string]int{}}
+	s := &pooledClients{c: c, config: c.Superuser(), nodes: nodes, stop: stop, sales: map[string]int{}}
 	c.T().Cleanup(func() { stop(); s.clients.Wait() })
 	s.config.User, s.config.Password = "clerk", "secret"
 	s.config.DefaultQueryExecMode = pgx.QueryExecModeExec
@@ -163,14 +163,14 @@ func fillPools(conns []*pgx.Conn) error {
 }
 
 // configAt returns the configuration for connecting to a node's pooler.
-func (s *shop) configAt(node string) *pgx.ConnConfig {
+func (s *pooledClients) configAt(node string) *pgx.ConnConfig {
 	config := at(s.config, s.c.HostOf(node), s.c.Client)
 	config.Port, config.ConnectTimeout = 6432, 0
 	return config
 }
 
 // connect waits until a node's pooler accepts the client. The role may not have reached it yet.
-func (s *shop) connect(node string) (conn *pgx.Conn) {
+func (s *pooledClients) connect(node string) (conn *pgx.Conn) {
 	s.c.T().Helper()
 	config := s.configAt(node)
 	s.c.until("the pooler of node "+node+" accepts clients", func() bool {
@@ -190,7 +190,7 @@ func insertSale(conn *pgx.Conn, client, row int) error {
 }
 
 // work writes rows until ctx is done, reconnecting after an error.
-func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn) {
+func (s *pooledClients) work(ctx context.Context, client int, node string, conn *pgx.Conn) {
 	config := s.configAt(node)
 	for row := 0; ctx.Err() == nil; row++ {
 		began, err := time.Now(), error(nil)
@@ -212,7 +212,7 @@ func (s *shop) work(ctx context.Context, client int, node string, conn *pgx.Conn
 	}
 }
 
-func (s *shop) record(a attempt) {
+func (s *pooledClients) record(a attempt) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.attempts = append(s.attempts, a)
@@ -221,17 +221,17 @@ func (s *shop) record(a attempt) {
 	}
 }
 
-// awaitSales waits until clients have written through each pooler.
-func (s *shop) awaitSales() {
+// awaitWrites waits until clients have written through each pooler.
+func (s *pooledClients) awaitWrites() {
 	s.c.T().Helper()
 	for _, node := range s.nodes {
-		sold := func() int {
+		written := func() int {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			return s.sales[node]
 		}
-		enough := sold() + 50
-		s.c.until("clients write through the pooler of node "+node, func() bool { return sold() >= enough })
+		enough := written() + 50
+		s.c.until("clients write through the pooler of node "+node, func() bool { return written() >= enough })
 	}
 }
 
@@ -241,7 +241,7 @@ func (s *shop) awaitSales() {
 // PgBouncer also rejects clients from when it loads the address of the new primary, which was chosen at granted, until
 // its first login there succeeds (see pg/DESIGN.md). The number of these rejections depends only on the
 // speed of the machine, so they are not counted.
-func (s *shop) check(failover time.Duration, granted time.Time) {
+func (s *pooledClients) check(failover time.Duration, granted time.Time) {
 	t := s.c.T()
 	t.Helper()
 	s.clients.Wait()

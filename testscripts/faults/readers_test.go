@@ -26,7 +26,7 @@ func readersLoseTheirHost(c *Cluster) {
 		c.Apply("")
 	}()
 	c.ExecPrimary("CREATE ROLE reader LOGIN PASSWORD 'secret'")
-	config := at(c.Superuser(), c.HostOf(c.settled()), c.Client)
+	config := at(c.Superuser(), c.HostOf(c.awaitStablePrimary()), c.Client)
 	config.User, config.Password, config.Port, config.ConnectTimeout = "reader", "secret", 6433, 0
 	config.DefaultQueryExecMode = pgx.QueryExecModeExec
 

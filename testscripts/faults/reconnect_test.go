@@ -16,7 +16,7 @@ import (
 // staggered, and at least one must have waited. If the guard did not hold new connections, none would wait.
 func restartInPlace(c *Cluster) {
 	c.T().Helper()
-	primary := c.settled()
+	primary := c.awaitStablePrimary()
 	config := at(c.Superuser(), c.HostOf(primary), c.Client)
 	config.ConnectTimeout = 0
 	ctx, stop := context.WithCancel(c.T().Context())

@@ -46,7 +46,7 @@ func BenchmarkReplayLag(b *testing.B) {
 // fault happens. They have also replayed it, except for one if lagging is set.
 func (c *Cluster) measureWithBacklog(o outage, size pg.Bytes, lagging bool) time.Duration {
 	c.T().Helper()
-	primary := c.settled()
+	primary := c.awaitStablePrimary()
 	c.execOn(primary, "CREATE TABLE backlog (n int, filler text) WITH (autovacuum_enabled = off); CHECKPOINT")
 	paused := ""
 	if lagging {

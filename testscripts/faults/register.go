@@ -46,11 +46,11 @@ const checkTimeout = 2 * time.Minute
 // CheckRegister returns an error unless history is linearizable for a register with the initial value 0. Every write
 // must have a distinct value.
 func CheckRegister(history []Operation) error {
-	settled := settle(history)
-	operations := make([]porcupine.Operation, len(settled))
-	for i, o := range settled {
+	bounded := boundUnknownWrites(history)
+	operations := make([]porcupine.Operation, len(bounded))
+	for i, o := range bounded {
 		// Use relative times to preserve the monotonic clock readings.
-		begun, ended := o.From.Sub(settled[0].From), o.To.Sub(settled[0].From)
+		begun, ended := o.From.Sub(bounded[0].From), o.To.Sub(bounded[0].From)
 		operations[i] = porcupine.Operation{
 			ClientId: o.Client, Input: o, Output: o.Value, Call: int64(begun),
 			Return: int64(ended),
@@ -67,16 +67,16 @@ func CheckRegister(history []Operation) error {
 	}
 }
 
-// settle bounds the writes with an unknown outcome, because open-ended operations slow down the search. A write that
-// was read took effect before that read ended; one that was never read is omitted.
-func settle(history []Operation) []Operation {
+// boundUnknownWrites bounds the writes with an unknown outcome, because open-ended operations slow down the search. A
+// write that was read took effect before that read ended; one that was never read is omitted.
+func boundUnknownWrites(history []Operation) []Operation {
 	seen := map[int64]time.Time{}
 	for _, o := range history {
 		if first, ok := seen[o.Value]; !o.Write && (!ok || o.To.Before(first)) {
 			seen[o.Value] = o.To
 		}
 	}
-	var settled []Operation
+	var bounded []Operation
 	for i, o := range history {
 		if o.Unknown {
 			end, ok := seen[o.Value]
@@ -89,9 +89,9 @@ func settle(history []Operation) []Operation {
 				o.To = o.From // read before it was written; porcupine reports this
 			}
 		}
-		settled = append(settled, o)
+		bounded = append(bounded, o)
 	}
-	return settled
+	return bounded
 }
 
 // staleReads lists the reads of values that were overwritten before the read began, the most common violation.

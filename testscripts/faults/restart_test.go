@@ -70,7 +70,7 @@ func TestFaultsTwoOfThreeHosts(t *testing.T) {
 		},
 	} {
 		c.Part(f.rule, func(*testing.T) {
-			primary := c.settled()
+			primary := c.awaitStablePrimary()
 			standbys := c.Others(primary)
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
@@ -144,7 +144,7 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 
 func (c *Cluster) injectDuring(begin func(), delay time.Duration, inject func(primary string)) {
 	c.T().Helper()
-	primary := c.settled()
+	primary := c.awaitStablePrimary()
 	watch := c.Watch(Pace{})
 	c.AwaitAcknowledged(watch.Writer, 20)
 	begin()

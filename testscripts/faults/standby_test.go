@@ -39,7 +39,7 @@ func TestFaultsStandbys(t *testing.T) {
 		{"WAL that a rewind needs is gone: re-cloned, and the old data directory kept until it streams", rewindWithoutWAL},
 	} {
 		c.Part(p.rule, func(*testing.T) {
-			c.settled()
+			c.awaitStablePrimary()
 			watch := c.Watch(Pace{})
 			c.AwaitAcknowledged(watch.Writer, 20)
 			p.part(c, watch)
