@@ -87,10 +87,10 @@ func (w *Writer) AddFile(path string, size int64, content io.Reader) (crc32c uin
 	return crc32c, f.finish(tail)
 }
 
-// AddChanges adds a file whose length in blocks is given. content supplies only the blocks listed in changed, in
-// ascending order. Any other block is taken from the parent if its number is below keep and the parent has it, and is
-// otherwise filled with zeros. CanInherit must be true. AddChanges returns an error if the parent lacks the file or any
-// of its blocks, or if changed is out of range or out of order.
+// AddChanges adds a file with a length of blocks. content supplies only the blocks listed in changed, in ascending
+// order. Any other block is taken from the parent if its number is below keep and the parent has it, and is otherwise
+// filled with zeros. CanInherit must be true. AddChanges returns an error if the parent lacks the file or any of its
+// blocks, or if changed is out of range or out of order.
 func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, content io.Reader) error {
 	f, found, err := w.beginFile(path, int64(blocks)*Size)
 	if err != nil {
@@ -112,7 +112,7 @@ func (w *Writer) AddChanges(path string, blocks, keep uint32, changed []uint32, 
 			*c = candidate{digest: zeroDigest}
 		case block >= keep:
 			*c = candidate{digest: zeroDigest}
-		case c.pack != nil && w.compaction.takes(*c):
+		case c.pack != nil && w.compaction.rewrites(*c):
 			pending, moved = append(pending, block), append(moved, block)
 		}
 		if len(moved) == regionBlocks || block == blocks-1 {
@@ -185,7 +185,7 @@ func (b *Buffer) WriteAt(p []byte, offset int64) (int, error) {
 func (f *fileWriter) put(block uint32, digest Digest, data []byte, byLSN bool) error {
 	if old := f.blocks[block]; old.pack != nil {
 		same := old.digest == digest || byLSN && f.samePage(old.digest, digest)
-		if same && !f.compaction.takes(old) {
+		if same && !f.compaction.rewrites(old) {
 			return nil
 		}
 		if !same {

@@ -35,7 +35,7 @@ type Backup struct {
 	repository *backup.Repository
 	id         string
 	list       backup.PackList
-	packs      []backup.Pack // of list
+	packs      []backup.Pack // list.Packs
 	indexes    []loadedIndex // parallel to packs
 	spool      spool
 }
@@ -46,7 +46,7 @@ type loadedIndex struct {
 	frameBlocks uint32
 	frames      []uint32 // nil until the index is read
 	spooled     bool     // the slots are in the spool
-	offset      int64    // of the slots in the spool
+	offset      int64    // the position of the slots in the spool
 }
 
 // Open reads the list of a backup's packs. The caller must call Close. Open returns ErrNoMap for a backup of format 1,

@@ -12,8 +12,9 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// BenchmarkMemory reports the largest live heap during a full backup, a backup after 1 % of the blocks have changed, and
-// a read of the latter. The blocks are nearly empty, so that the benchmark needs little time and space.
+// BenchmarkMemory reports the peak live heap during a full backup, during an incremental backup after 1 % of the blocks
+// have changed, and while that backup is read. The blocks are nearly empty, so that the benchmark needs little time and
+// space.
 func BenchmarkMemory(b *testing.B) {
 	for _, c := range []struct {
 		files int

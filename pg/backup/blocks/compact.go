@@ -34,7 +34,7 @@ const (
 type span struct {
 	path       string
 	first, end uint32
-	position   int64 // of the first block, counting the blocks of all files in the order of the map
+	position   int64 // the number of blocks that precede the span, counting all files in the order of the map
 	cost       int64 // stored bytes
 }
 
@@ -164,7 +164,7 @@ type compaction struct {
 	parent   *parent
 	spans    map[string][]span // by path
 	forPacks int64             // stored bytes that may still be moved out of retired packs
-	cursor   int64             // for the next backup
+	cursor   int64             // where the next backup continues, as a span.position
 }
 
 // mark sets the rewrite flag of those blocks of a file that were chosen for compaction.
@@ -176,8 +176,8 @@ func (c *compaction) mark(path string, blocks []candidate) {
 	}
 }
 
-// takes reports whether to store an unchanged block again.
-func (c *compaction) takes(block candidate) bool {
+// rewrites reports whether to store an unchanged block again. A block of a retired pack is charged to the allowance.
+func (c *compaction) rewrites(block candidate) bool {
 	if block.rewrite || !block.pack.retired {
 		return block.rewrite
 	}

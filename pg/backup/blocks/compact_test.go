@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// decoded returns the number of blocks that a restore decompresses.
-func (r *testRepository) decoded(e backup.Entry) (blocks int) {
+// decompressedBlocks returns the number of blocks that a restore decompresses.
+func (r *testRepository) decompressedBlocks(e backup.Entry) (blocks int) {
 	b, files, err := r.open(e)
 	must(r.t, err)
 	var requests []Request
@@ -23,8 +23,8 @@ func (r *testRepository) decoded(e backup.Entry) (blocks int) {
 	return blocks
 }
 
-// Without compaction, a restore of the last backup would decompress 1.6 times its size. The limit is higher than
-// the 1.2 of a large database, because each pack has partly used frames at its ends.
+// Without compaction, a restore of the last backup would decompress 1.6 times its size. A large database reaches 1.2;
+// the test allows 1.4, because its small packs have partly used frames at both ends.
 func TestCompactionBoundsBothTheBackupAndTheRestore(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes many backups")
@@ -57,7 +57,7 @@ func TestCompactionBoundsBothTheBackupAndTheRestore(t *testing.T) {
 			t.Errorf("backup %d added %d bytes, the full one %d", round, e.Added, full.Added)
 		}
 	}
-	if n := r.decoded(e); n > blocks*14/10 {
+	if n := r.decompressedBlocks(e); n > blocks*14/10 {
 		t.Errorf("a restore decompresses %d blocks for %d", n, blocks)
 	}
 	r.wantFiles(e, files)

@@ -25,7 +25,7 @@ type testRepository struct {
 	t      testing.TB
 	dir    string
 	config backup.Config
-	count  int // of the backups that have begun
+	count  int // the number of backups begun
 }
 
 func newRepository(t testing.TB, compression string, encrypted bool) *testRepository {
@@ -109,7 +109,8 @@ func (r *testRepository) addAll(w *Writer, files tree) {
 	}
 }
 
-// addChanges adds the files as WAL summaries would: the blocks that differ from old, and new or odd files entirely.
+// addChanges adds files as a backup with WAL summaries would: only the blocks that differ from old are sent. New files,
+// and those with a partial block, are sent whole.
 func (r *testRepository) addChanges(w *Writer, old, files tree) {
 	r.t.Helper()
 	for _, path := range slices.Sorted(maps.Keys(files)) {
@@ -153,7 +154,7 @@ func (r *testRepository) publish(w *Writer) backup.Entry {
 	return e
 }
 
-// backUp takes a backup by comparison.
+// backUp takes a backup that compares all blocks with the parent.
 func (r *testRepository) backUp(parent *backup.Entry, files tree) backup.Entry {
 	r.t.Helper()
 	w := r.begin(parent)
@@ -201,7 +202,7 @@ func (r *testRepository) wantFiles(e backup.Entry, want tree) {
 	r.t.Helper()
 	got, err := r.restore(e)
 	if err != nil || !maps.EqualFunc(got, want, bytes.Equal) {
-		r.t.Fatalf("backup %s has other content, or fails: %v", e.ID, err)
+		r.t.Fatalf("backup %s restores to the wrong content (error: %v)", e.ID, err)
 	}
 }
 
@@ -254,7 +255,7 @@ func (r *testRepository) edit(object string, change func([]byte) []byte) {
 
 func flipMiddle(b []byte) []byte { b[len(b)/2] ^= 1; return b }
 
-// sample returns two relations and some files of unusual shapes.
+// sample returns two relations, several small files, and edge cases: empty, all zeros, and a name that is not UTF-8.
 func sample(random *rand.Rand) tree {
 	files := tree{
 		"base/5/100": pages(random, 600), "base/5/200": append(pages(random, 40), make([]byte, 3*Size)...),

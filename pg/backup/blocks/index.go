@@ -26,7 +26,7 @@ type indexHead struct {
 	Data        backup.Stored `json:"data"`
 	Encoding    string        `json:"encoding"` // see backup.Repository.Encoding
 	FrameBlocks uint32        `json:"frame_blocks"`
-	// Files lists, in the order of the slots, the files for which the blocks were stored. It is only used to resume.
+	// Files lists the files to which the blocks belong, in slot order. It is only used to resume an interrupted backup.
 	Files []indexFile `json:"files"`
 }
 

@@ -34,8 +34,7 @@ type candidate struct {
 	rewrite bool // compaction stores the block again
 }
 
-// unusable reports whether an error is a permanent property of the stored objects, as opposed to a transient failure to
-// read them.
+// unusable reports whether err is permanent, as opposed to a transient failure to read the stored objects.
 func unusable(err error) bool {
 	return slices.ContainsFunc(
 		[]error{backup.ErrDamaged, backup.ErrKey, backup.ErrUnauthenticated, backup.ErrFormat, ErrNoMap},

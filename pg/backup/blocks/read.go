@@ -38,14 +38,14 @@ const maxJobFrames = 256
 type job struct {
 	pack    uint32
 	index   *loadedIndex
-	numbers []uint32 // of the frames
+	numbers []uint32 // the frame numbers
 	frames  []backup.Frame
-	pieces  [][]piece // of each frame; none extends beyond its frame
+	pieces  [][]piece // parallel to frames; no piece extends beyond its frame
 }
 
-// Read downloads the frames that contain the requested blocks, with a number of concurrent workers, and writes the
-// blocks. Whole files are verified against their CRC-32C, and single blocks against their digests. After an error, the
-// written data must be discarded.
+// Read downloads the frames that contain the requested blocks, using up to workers goroutines, and writes the blocks.
+// Whole files are verified against their CRC-32C, and single blocks against their digests. A mismatch is
+// backup.ErrDamaged. After an error, the written data must be discarded.
 //
 // Each call reads each pack once, so files should be requested in large batches. Memory use is proportional to the
 // number of extents and frames.

@@ -33,7 +33,7 @@ func TestSingleBlocksAreReadWithoutTheRestOfThePack(t *testing.T) {
 			}
 		}
 		if size, err := b.DownloadSize(t.Context(), requests); err != nil || size < 3*frameBlocks*Size || size > e.Stored/2 {
-			t.Errorf("downloads %d of %d bytes, %v", size, e.Stored, err)
+			t.Errorf("DownloadSize() = %d of %d bytes, %v", size, e.Stored, err)
 		}
 	}
 }
@@ -71,17 +71,17 @@ func TestDamagedOrForgedPackIsRejected(t *testing.T) {
 
 func TestInvalidLineOfAMapIsRejected(t *testing.T) {
 	for rule, line := range map[string]mapLine{
-		"a path outside":          {Path: "../x"},
-		"an absolute path":        {Path: "/x"},
-		"an encoded path outside": {Path: "x", HexPath: "2e2e2f78"},
-		"a very deep path":        {Path: string(bytes.Repeat([]byte("a/"), maxPath)) + "x"},
-		"no path":                 {},
-		"a negative size":         {Path: "x", Size: -1},
-		"too many blocks":         {Path: "x", Size: Size, Runs: []int32{2, 0, 0}},
-		"an incomplete run":       {Path: "x", Size: Size, Runs: []int32{1, 0}},
-		"an unknown pack":         {Path: "x", Size: Size, Runs: []int32{1, 1, 0}},
-		"a slot before the pack":  {Path: "x", Size: Size, Runs: []int32{1, 0, -1}},
-		"a slot after the pack":   {Path: "x", Size: Size, Runs: []int32{1, 0, 4}},
+		"a path outside the directory":          {Path: "../x"},
+		"an absolute path":                      {Path: "/x"},
+		"an encoded path outside the directory": {Path: "x", HexPath: "2e2e2f78"},
+		"a very deep path":                      {Path: string(bytes.Repeat([]byte("a/"), maxPath)) + "x"},
+		"no path":                               {},
+		"a negative size":                       {Path: "x", Size: -1},
+		"too many blocks":                       {Path: "x", Size: Size, Runs: []int32{2, 0, 0}},
+		"an incomplete run":                     {Path: "x", Size: Size, Runs: []int32{1, 0}},
+		"an unknown pack":                       {Path: "x", Size: Size, Runs: []int32{1, 1, 0}},
+		"a slot before the pack":                {Path: "x", Size: Size, Runs: []int32{1, 0, -1}},
+		"a slot after the pack":                 {Path: "x", Size: Size, Runs: []int32{1, 0, 4}},
 	} {
 		if f, err := line.decode([]backup.Pack{{Blocks: 4}}); err == nil {
 			t.Errorf("%s: decoded as %+v", rule, f)

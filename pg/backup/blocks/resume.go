@@ -20,11 +20,11 @@ type leftovers struct {
 // leftoverRun is a run of slots that hold blocks of one file.
 type leftoverRun struct {
 	pack         *packRef
-	offset       int64 // of the pack's slots in the spool
+	offset       int64 // the position of the pack's slots in the spool
 	first, count uint32
 }
 
-// load reads the indexes that the backups wrote, and skips packs that are unusable.
+// load reads the indexes that the backups in ids have written, and skips unusable packs.
 func (l *leftovers) load(ctx context.Context, r *backup.Repository, inventory backup.Inventory, ids []string, dir string) error {
 	l.runs = map[string][]leftoverRun{}
 	group, ctx := errgroup.WithContext(ctx)

@@ -21,7 +21,8 @@ const DefaultPackSize = 128 * pg.MB
 type Options struct {
 	// ID is the new backup's identifier.
 	ID string
-	// Parent is the backup whose blocks are reused, or nil for a full backup. Any backup is a correct parent for AddFile.
+	// Parent is the backup whose blocks are reused, or nil for a full backup. With AddFile, any backup is a valid
+	// parent.
 	Parent *backup.Entry
 	// PackSize is the uncompressed size of a pack. Zero means DefaultPackSize.
 	PackSize pg.Bytes
@@ -69,7 +70,7 @@ func Begin(ctx context.Context, r *backup.Repository, o Options) (*Writer, error
 	if o.PackSize <= 0 {
 		o.PackSize = DefaultPackSize
 	}
-	r = r.Strict() // the new backup would authenticate whatever it reuses
+	r = r.Strict() // the new backup's HMAC would authenticate any forged object that it reused
 	w := &Writer{ctx: ctx, repository: r, options: o, packs: newPackWriter(ctx, r, o), buffer: make([]byte, bufferBlocks*Size)}
 	if err := w.begin(); err != nil {
 		w.Close()
@@ -215,9 +216,9 @@ func (w *Writer) Finish() (err error) {
 // Backup returns the backup that Finish has stored. It is valid until Close.
 func (w *Writer) Backup() *Backup { return w.written }
 
-// Publish makes the backup visible after Finish. It sets the ID, parent, sizes, encoding and map of e, and the method
-// if that is empty or there is no parent, and returns the result. It returns an error if one of the backup's objects is
-// missing or damaged, or if another job has deleted the backup as incomplete.
+// Publish makes the backup visible; call it after Finish. It returns e with the ID, parent, sizes, encoding and map
+// filled in, and with the method if e has none or there is no parent. It returns an error if one of the backup's
+// objects is missing or damaged, or if another job has deleted the backup as incomplete.
 func (w *Writer) Publish(e backup.Entry) (backup.Entry, error) {
 	e = w.complete(e)
 	if err := w.checkStored(); err != nil {

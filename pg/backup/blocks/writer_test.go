@@ -45,8 +45,8 @@ func mutate(random *rand.Rand, files tree) {
 	}
 }
 
-// TestEveryBackupSurvivesEveryDeletion interleaves backups by both methods and with any parent, interruptions, and
-// deletions, also of the parent of a running backup.
+// TestEveryBackupSurvivesEveryDeletion randomly interleaves backups (both methods, any parent), interruptions and
+// deletions, including that of a running backup's parent.
 func TestEveryBackupSurvivesEveryDeletion(t *testing.T) {
 	for seed, compression := range []string{"zstd", "lz4", "gzip", "none"} {
 		t.Run(compression, func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestOnlyChangedBlocksAreStored(t *testing.T) {
 	r.wantFiles(e, files)
 }
 
-func TestBlocksFromKeepOnAreZerosUnlessChanged(t *testing.T) {
+func TestUnchangedBlocksBeyondKeepAreZeroed(t *testing.T) {
 	random := newRandom(1)
 	r, old, page := newRepository(t, "zstd", false), pages(random, 4), pages(random, 1)
 	w := r.begin(new(r.backUp(nil, tree{"f": old})))
@@ -210,7 +210,7 @@ func TestUnusableParentYieldsAFullBackup(t *testing.T) {
 		"a damaged map":       func(r *testRepository, e *backup.Entry) { r.edit(e.Map.Object, flipMiddle) },
 		"a new key":           func(r *testRepository, _ *backup.Entry) { r.addKey() },
 		"another compression": func(r *testRepository, _ *backup.Entry) { r.config.Compression = "lz4" },
-		"a map without a MAC, although that may be restored": func(r *testRepository, e *backup.Entry) {
+		"a map without an HMAC, even with AllowUnauthenticated": func(r *testRepository, e *backup.Entry) {
 			forger, err := backup.Open(r.t.Context(), backup.Config{URL: r.config.URL})
 			must(r.t, err)
 			defer forger.Close()
@@ -268,7 +268,7 @@ func TestNextBackupDoesNotDependOnALostPack(t *testing.T) {
 	}
 }
 
-func TestUnreadableListOfPacksRetainsThem(t *testing.T) {
+func TestPacksAreRetainedIfTheirListIsUnreadable(t *testing.T) {
 	for _, records := range [][]string{{"packs.json"}, {"packs.json", "begin.json"}} {
 		random := newRandom(1)
 		r := newRepository(t, "zstd", false)
@@ -286,7 +286,7 @@ func TestUnreadableListOfPacksRetainsThem(t *testing.T) {
 	}
 }
 
-func TestListOfPacksThatCannotBeReadIsNotStored(t *testing.T) {
+func TestOversizedPackListIsNotStored(t *testing.T) {
 	list := backup.PackList{Packs: []backup.Pack{{Data: backup.Stored{Object: strings.Repeat("x", 64<<20)}}}}
 	err := newRepository(t, "zstd", false).SavePacks(t.Context(), "20260101T000000Z-test", list)
 	if err == nil || !strings.Contains(err.Error(), "the limit is") {

@@ -45,7 +45,7 @@ func nextAction(err error, role string) string {
 }
 
 // serverAction chooses the next action by SQLSTATE, which is independent of the server's locale. Only the promotion
-// error also needs the message, because it has no SQLSTATE of its own. See
+// error also needs the message, because it shares its SQLSTATE with other errors. See
 // https://www.postgresql.org/docs/current/errcodes-appendix.html.
 func serverAction(err *pgconn.PgError, role string) string {
 	switch err.Code {

@@ -12,10 +12,10 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
 )
 
-// BenchmarkTake compares ram with pgBackRest and pg_basebackup. They back up a pgbench database with the
-// scale RAM_BENCH_SCALE (15 MB per unit, 40 by default; 135 is 2 GB). It reports the rate, the CPU time
-// of client and server, the memory of all processes but the server, and the size of the backup. All use
-// zstd at level 1, which is comparable to ram's level, and pgBackRest also at its default level 3.
+// BenchmarkTake compares ram with pgBackRest and pg_basebackup. Each backs up a pgbench database with the scale
+// RAM_BENCH_SCALE (15 MB per unit, 40 by default; 135 is 2 GB). The benchmark reports the rate, the CPU time of client
+// and server, the memory of all processes except the server, and the size of the backup. The other tools use zstd at
+// level 1, which is comparable to ram's level; pgBackRest also runs at its default level 3.
 func BenchmarkTake(b *testing.B) {
 	s := benchServer(b)
 	c := benchmark.Comparison{Size: s.Size(b), Reference: "pgbackrest/zst-1", ServerCPU: s.CPU}

@@ -84,7 +84,7 @@ func connConfig(c pg.Conninfo, password string) (*pgconn.Config, error) {
 	if password != "" {
 		config.RequireAuth = pg.SCRAM // do not reveal the password to an impostor on a stopped server's port
 	}
-	// The server sends files in 8 kB messages. A large buffer reads many of them at once.
+	// The server sends files in 8 kB messages. A large buffer reads many of them with one system call.
 	config.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		return pgproto3.NewFrontend(bufio.NewReaderSize(r, 256<<10), w)
 	}
@@ -153,9 +153,8 @@ func (s *source) queryRow(ctx context.Context, command string, columns int) ([]s
 	return row, nil
 }
 
-// createSlot creates a temporary replication slot, which retains the WAL that the backup needs from the last checkpoint
-// until the connection closes. The slot name must not begin with ram_, because agents drop such slots unless they
-// belong to a member.
+// createSlot creates a temporary replication slot, which retains WAL from the last checkpoint until the connection
+// closes. The slot name must not begin with ram_, because agents drop such slots unless they belong to a member.
 func (s *source) createSlot(ctx context.Context) error {
 	var random [8]byte
 	_, _ = rand.Read(random[:]) // never fails

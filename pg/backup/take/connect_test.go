@@ -9,8 +9,8 @@ import (
 )
 
 // With a tcp_user_timeout, the server's kernel closes the connection while the backup waits for its repository.
-func TestServerWaitsForABackupThatDoesNotRead(t *testing.T) {
-	pid := os.Getpid() // for an address that no other test process has
+func TestBackupConnectionDisablesTCPUserTimeout(t *testing.T) {
+	pid := os.Getpid() // gives an address that no other test process uses
 	host := fmt.Sprintf("127.%d.%d.%d", 128|pid>>16, pid>>8&0xFF, pid&0xFF)
 	startPrimary(t, "listen_addresses="+host, "tcp_user_timeout=20000")
 	src, err := connect(t.Context(), pg.Conninfo{"host": host, "port": "5432", "user": "postgres"}, "")

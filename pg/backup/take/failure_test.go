@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// during calls act once, when the first bytes of the backup have arrived.
+// during returns a progress callback that calls act once, when the first bytes of the backup have arrived.
 func during(act func()) func(done, total pg.Bytes) {
 	var called bool
 	return func(done, total pg.Bytes) {
@@ -28,42 +28,42 @@ func during(act func()) func(done, total pg.Bytes) {
 	}
 }
 
-// wantNothing checks that a failed backup is not visible, and that deleting it leaves nothing in the repository.
-func wantNothing(t *testing.T, repository *backup.Repository, entry backup.Entry) {
+// wantNoBackup checks that a failed backup is not visible, and that deleting it leaves no objects in the repository.
+func wantNoBackup(t *testing.T, repository *backup.Repository, entry backup.Entry) {
 	t.Helper()
 	if entry.ID != "" {
 		t.Errorf("an entry was returned: %+v", entry)
 	}
 	list, err := repository.Backups(t.Context())
 	if err != nil || len(list) != 0 {
-		t.Errorf("visible: %v %v", list, err)
+		t.Errorf("Backups() = %v, %v; want none", list, err)
 	}
 	if _, err := repository.DeleteIncomplete(t.Context()); err != nil {
 		t.Error(err)
 	}
 	objects, err := repository.List(t.Context(), "")
 	if err != nil || len(objects) != 1 {
-		t.Errorf("left: %v %v", objects, err)
+		t.Errorf("remaining objects: %v, %v", objects, err)
 	}
 }
 
-func wantError(t *testing.T, err, is error, says ...string) {
+func wantError(t *testing.T, err, target error, substrings ...string) {
 	t.Helper()
-	if err == nil || is != nil && !errors.Is(err, is) {
-		t.Fatalf("got %v, want %v", err, is)
+	if err == nil || target != nil && !errors.Is(err, target) {
+		t.Fatalf("got %v, want %v", err, target)
 	}
-	for _, words := range says {
-		if !strings.Contains(err.Error(), words) {
-			t.Errorf("%q does not contain %q", err, words)
+	for _, substring := range substrings {
+		if !strings.Contains(err.Error(), substring) {
+			t.Errorf("%q does not contain %q", err, substring)
 		}
 	}
 }
 
-func TestFailureInTheMiddle(t *testing.T) {
+func TestFailureDuringABackup(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
-	t.Run("cancel leaves nothing", func(t *testing.T) {
+	t.Run("cancellation leaves no backup", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)
@@ -78,12 +78,12 @@ func TestFailureInTheMiddle(t *testing.T) {
 		}
 		entry, err := Take(ctx, o)
 		wantError(t, err, cause, testID, "was canceled")
-		wantNothing(t, repository, entry)
-		waitFor(t, "walsender and slot to go", func() bool {
+		wantNoBackup(t, repository, entry)
+		waitFor(t, "the walsender to exit and its slot to be dropped", func() bool {
 			return s.sql(t, "SELECT (SELECT count(*) FROM pg_stat_replication) + (SELECT count(*) FROM pg_replication_slots)") == "0"
 		})
 	})
-	t.Run("a server that dies", func(t *testing.T) {
+	t.Run("a server that crashes", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)
@@ -91,9 +91,9 @@ func TestFailureInTheMiddle(t *testing.T) {
 		o.Progress = during(s.kill)
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, nil, "lost the connection to PostgreSQL", "make sure that the server is running")
-		wantNothing(t, repository, entry)
+		wantNoBackup(t, repository, entry)
 	})
-	t.Run("a server that ends the connection", func(t *testing.T) {
+	t.Run("a server that terminates the connection", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, _ := newRepository(t, "zstd", false)
 		o := options(t, s, repository)
@@ -101,9 +101,9 @@ func TestFailureInTheMiddle(t *testing.T) {
 		o.Progress = during(func() { s.sql(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication") })
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, nil, "take another backup")
-		wantNothing(t, repository, entry)
+		wantNoBackup(t, repository, entry)
 	})
-	t.Run("WAL that outgrows max_slot_wal_keep_size", func(t *testing.T) {
+	t.Run("WAL that exceeds max_slot_wal_keep_size", func(t *testing.T) {
 		s := startPrimary(t, "max_slot_wal_keep_size=16MB", "max_wal_size=32MB")
 		s.sql(t, "CREATE TABLE t AS SELECT repeat('x', 1000) FROM generate_series(1, 60000)")
 		repository, _ := newRepository(t, "zstd", false)
@@ -117,10 +117,10 @@ func TestFailureInTheMiddle(t *testing.T) {
 		})
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, nil, "take another backup")
-		wantNothing(t, repository, entry)
-		ended := regexp.MustCompile("terminating process [0-9]+ (to release|because) replication slot")
-		if log, err := os.ReadFile(filepath.Join(s.dir, "log")); err != nil || !ended.Match(log) {
-			t.Errorf("the server did not end it for its WAL: %v", err)
+		wantNoBackup(t, repository, entry)
+		terminated := regexp.MustCompile("terminating process [0-9]+ (to release|because) replication slot")
+		if log, err := os.ReadFile(filepath.Join(s.dir, "log")); err != nil || !terminated.Match(log) {
+			t.Errorf("the server did not terminate the walsender to release its slot: %v", err)
 		}
 	})
 	t.Run("a standby that is promoted", func(t *testing.T) {
@@ -132,19 +132,19 @@ func TestFailureInTheMiddle(t *testing.T) {
 		o.Progress = during(func() { s.sql(t, "SELECT pg_promote()") })
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, nil, "promoted during", "take another backup")
-		wantNothing(t, repository, entry)
+		wantNoBackup(t, repository, entry)
 	})
 	t.Run("a repository that disappears", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, c := newRepository(t, "zstd", false)
-		place := strings.TrimPrefix(c.URL, "file://")
+		dir := strings.TrimPrefix(c.URL, "file://")
 		o := options(t, s, repository)
 		o.MaxRate = 8 * pg.MB
 		o.Progress = during(func() {
-			if err := os.RemoveAll(place); err != nil {
+			if err := os.RemoveAll(dir); err != nil {
 				t.Error(err)
 			}
-			if err := os.WriteFile(place, nil, 0o600); err != nil {
+			if err := os.WriteFile(dir, nil, 0o600); err != nil {
 				t.Error(err)
 			}
 		})
@@ -153,7 +153,7 @@ func TestFailureInTheMiddle(t *testing.T) {
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, backup.ErrUnavailable, "make sure that the repository can be reached")
 		if entry.ID != "" || strings.Contains(log.String(), context.DeadlineExceeded.Error()) {
-			t.Errorf("%v is listed, or its deletion ran into the timeout: %s", entry, &log)
+			t.Errorf("%v is listed, or its deletion timed out: %s", entry, &log)
 		}
 	})
 	t.Run("a pack that is deleted", func(t *testing.T) {
@@ -173,16 +173,16 @@ func TestFailureInTheMiddle(t *testing.T) {
 		}
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, nil, "has disappeared from the repository", "take another backup")
-		wantNothing(t, repository, entry)
+		wantNoBackup(t, repository, entry)
 	})
-	t.Run("a full disk is freed, and loses no earlier backup", func(t *testing.T) {
+	t.Run("on a full disk, only the failed backup is deleted", func(t *testing.T) {
 		s := startPrimary(t)
 		repository, c := newRepository(t, "none", false)
-		place := strings.TrimPrefix(c.URL, "file://")
-		if err := syscall.Mount("tmpfs", place, "tmpfs", 0, "size=32m"); err != nil {
+		dir := strings.TrimPrefix(c.URL, "file://")
+		if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=32m"); err != nil {
 			t.Skipf("cannot mount a small file system: %v", err)
 		}
-		t.Cleanup(func() { _ = syscall.Unmount(place, syscall.MNT_DETACH) })
+		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
 		if err := repository.Claim(t.Context(), backup.Owner{ClusterID: "1", SystemID: 1}); err != nil {
 			t.Fatal(err)
 		}
@@ -196,7 +196,7 @@ func TestFailureInTheMiddle(t *testing.T) {
 		_, err = Take(t.Context(), o)
 		wantError(t, err, syscall.ENOSPC, "has free space")
 		if left, err := repository.List(t.Context(), "data/"+o.ID); err != nil || len(left) > 0 {
-			t.Errorf("left: %v %v", left, err)
+			t.Errorf("remaining objects: %v, %v", left, err)
 		}
 		restore(t, repository, first).sql(t, "SELECT 1")
 	})
@@ -210,7 +210,7 @@ func TestFailureInTheMiddle(t *testing.T) {
 		o.Logger = zerolog.New(&log)
 		entry, err := Take(t.Context(), o)
 		wantError(t, err, nil, "checksum", "data pages of the server are damaged")
-		wantNothing(t, repository, entry)
+		wantNoBackup(t, repository, entry)
 		if !strings.Contains(log.String(), "checksum verification failed in file") {
 			t.Errorf("the log does not name the file: %s", &log)
 		}
@@ -236,21 +236,21 @@ func TestKilledBackupIsIncompleteAndDeletable(t *testing.T) {
 
 	list, err := repository.Backups(t.Context())
 	if err != nil || len(list) != 0 {
-		t.Errorf("visible: %v %v", list, err)
+		t.Errorf("Backups() = %v, %v; want none", list, err)
 	}
 	remains, err := repository.IncompleteBackups(t.Context())
 	if diff := cmp.Diff([]string{testID}, remains); diff != "" || err != nil {
-		t.Errorf("remains: %v %s", err, diff)
+		t.Errorf("incomplete backups: %v %s", err, diff)
 	}
-	t.Run("another backup with its ID is refused", func(t *testing.T) {
+	t.Run("another backup with the same ID is rejected", func(t *testing.T) {
 		_, err := Take(t.Context(), options(t, s, repository))
 		wantError(t, err, backup.ErrExists)
 	})
 	if err := repository.DeleteBackup(t.Context(), testID); err != nil {
 		t.Fatal(err)
 	}
-	wantNothing(t, repository, backup.Entry{})
-	waitFor(t, "walsender and slot to go", func() bool {
+	wantNoBackup(t, repository, backup.Entry{})
+	waitFor(t, "the walsender to exit and its slot to be dropped", func() bool {
 		return s.sql(t, "SELECT (SELECT count(*) FROM pg_stat_replication) + (SELECT count(*) FROM pg_replication_slots)") == "0"
 	})
 	if _, err := Take(t.Context(), options(t, s, repository)); err != nil {

@@ -196,7 +196,7 @@ func (r *receiver) receiveFile(tablespace uint32, prefix string, h *tar.Header, 
 	return err
 }
 
-// receiveLabel parses backup_label, and stores it as that of a full backup.
+// receiveLabel parses backup_label, and stores it without the lines that mark an incremental backup.
 func (r *receiver) receiveLabel(content io.Reader) error {
 	const name = "backup_label"
 	text, err := io.ReadAll(content)

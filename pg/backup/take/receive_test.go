@@ -13,7 +13,7 @@ import (
 
 func TestResponseIsVerifiedInBothProtocols(t *testing.T) {
 	file := func(s *script, n int) *scriptFile { return &s.archives[1].files[n] }
-	// afterManifest changes a file after the manifest was made.
+	// afterManifest applies a change after the manifest has been generated.
 	afterManifest := func(change func(s *script)) func(s *script) {
 		return func(s *script) {
 			text := s.manifestText()
@@ -46,10 +46,10 @@ func TestResponseIsVerifiedInBothProtocols(t *testing.T) {
 		}
 	}
 	for _, test := range []struct {
-		rule   string
-		only   string // the protocol that the case applies to; empty means both
-		change func(s *script)
-		says   string // part of the error; empty means that the backup is valid
+		name    string
+		only    string // the protocol that the case applies to; empty means both
+		change  func(s *script)
+		wantErr string // part of the error; empty means that the backup is valid
 	}{
 		{"a valid backup", "", nil, ""},
 		{"a manifest in another order", "", func(s *script) {
@@ -70,36 +70,38 @@ func TestResponseIsVerifiedInBothProtocols(t *testing.T) {
 		{"a missing last file", "", afterManifest(func(s *script) { s.archives[1].files = s.archives[1].files[:6] }), `.done" did not arrive`},
 		{"an additional file at the end", "", afterManifest(func(s *script) { s.archives[1].files = append(s.archives[1].files, scriptFile{"more", ""}) }), `"more" is not in the manifest`},
 		{"an additional file in the middle", "", afterManifest(func(s *script) { s.archives[0].files = append(s.archives[0].files, scriptFile{"more", ""}) }), `"pg_tblspc/16385/more" is not in the manifest`},
-		{"a file twice", "", afterManifest(func(s *script) { s.archives[1].files = append(s.archives[1].files, *file(s, 1)) }), `"base/1/1259" is not in the manifest`},
+		{"a duplicate file", "", afterManifest(func(s *script) { s.archives[1].files = append(s.archives[1].files, *file(s, 1)) }), `"base/1/1259" is not in the manifest`},
 		{"many wrong files", "", afterManifest(func(s *script) {
 			for n := range 30 {
 				s.archives[1].files = append(s.archives[1].files, scriptFile{fmt.Sprintf("more%02d", n), ""})
 			}
 		}), `"more04" is not in the manifest and 25 more; take another backup`},
-		{"a file outside", "", func(s *script) { file(s, 2).name = "../base/1/x" }, "outside of its directory"},
+		{"a file outside the directory", "", func(s *script) { file(s, 2).name = "../base/1/x" }, "outside of its directory"},
 		{"a missing segment", "", func(s *script) { file(s, 5).name = "pg_wal/000000020000000000000003" }, "WAL segment 000000020000000000000002, which the backup needs, arrived with 0 bytes"},
 		{"a short segment", "", func(s *script) { file(s, 4).content = "short" }, "000000020000000000000001, which the backup needs, arrived with 5 bytes instead of 65536"},
 		{"a changed manifest", "", func(s *script) {
 			s.manifest = func(text string) string { return strings.Replace(text, `"x"`, `"y"`, 1) }
 		}, "it was damaged on the way from the server"},
-		{"a cut manifest", "", func(s *script) { s.manifest = func(text string) string { return text[:len(text)/2] } }, "manifest: unexpected EOF"},
+		{"a truncated manifest", "", func(s *script) { s.manifest = func(text string) string { return text[:len(text)/2] } }, "manifest: unexpected EOF"},
 		{"an empty manifest", "", func(s *script) { s.manifest = func(string) string { return "" } }, "manifest: EOF"},
 		{"a manifest of a later version", "", func(s *script) {
-			s.manifest = func(text string) string { return resum(strings.Replace(text, `Version": 2`, `Version": 3`, 1)) }
+			s.manifest = func(text string) string {
+				return updateChecksum(strings.Replace(text, `Version": 2`, `Version": 3`, 1))
+			}
 		}, "it has version 3, and this ram reads versions 1 to 2; update ram"},
-		{"other checksums than requested", "", func(s *script) {
-			s.manifest = func(text string) string { return resum(strings.Replace(text, `"CRC32C"`, `"SHA224"`, 1)) }
+		{"a different checksum algorithm", "", func(s *script) {
+			s.manifest = func(text string) string { return updateChecksum(strings.Replace(text, `"CRC32C"`, `"SHA224"`, 1)) }
 		}, "instead of CRC32C"},
 		{"a manifest without files", "", func(s *script) {
-			s.manifest = func(text string) string { return resum(strings.Replace(text, `"Files"`, `"Filed"`, 1)) }
+			s.manifest = func(text string) string { return updateChecksum(strings.Replace(text, `"Files"`, `"Filed"`, 1)) }
 		}, "it lists no files"},
 		{"another system identifier in the manifest", "", func(s *script) { s.systemID = 8 }, "manifest has system identifier 8, but the server has 7"},
 		{"a new timeline at the end", "", func(s *script) { s.stop.timeline = 3 }, "timeline changed during the backup"},
 		{"two timelines in the manifest", "", func(s *script) {
 			s.ranges += `, { "Timeline": 1, "Start-LSN": "0/0", "End-LSN": "0/10000" }`
 		}, "timeline changed during the backup"},
-		{"another end in the manifest", "", func(s *script) { s.ranges = strings.Replace(s.ranges, "20100", "20200", 1) }, "the manifest lists the WAL ranges"},
-		{"another beginning in backup_label", "", func(s *script) {
+		{"a different end LSN in the manifest", "", func(s *script) { s.ranges = strings.Replace(s.ranges, "20100", "20200", 1) }, "the manifest lists the WAL ranges"},
+		{"a different start LSN in backup_label", "", func(s *script) {
 			file(s, 0).content = strings.Replace(file(s, 0).content, "0/10028", "0/10030", 1)
 		}, "backup_label shows that the backup started at 0/10030"},
 		{"a backup_label without a role", "", func(s *script) {
@@ -122,28 +124,28 @@ func TestResponseIsVerifiedInBothProtocols(t *testing.T) {
 			}
 		}, "instead of the beginning of a COPY"},
 		{"an error in the middle", "", insertInData(&pgproto3.ErrorResponse{Code: "58P01", Message: "no such file"}), "PostgreSQL aborted the backup: : no such file"},
-		{"something else in the middle", "", insertInData(&pgproto3.BindComplete{}), "instead of backup data"},
-		{"a kind of message that is not known", "one COPY", insertInData(&pgproto3.CopyData{Data: []byte("x")}), `of unknown kind 'x'; update ram`},
+		{"an unexpected message among the data", "", insertInData(&pgproto3.BindComplete{}), "instead of backup data"},
+		{"an unknown message type", "one COPY", insertInData(&pgproto3.CopyData{Data: []byte("x")}), `of unknown kind 'x'; update ram`},
 		{"an empty message", "one COPY", insertInData(&pgproto3.CopyData{}), "an empty message"},
 		{"lost data", "", drop(func(m pgproto3.BackendMessage) bool {
 			d, ok := m.(*pgproto3.CopyData)
 			return ok && len(d.Data) >= 10000
 		}), "the server's archive: "},
-		{"an end in the middle", "", func(s *script) {
+		{"a connection lost among the data", "", func(s *script) {
 			s.messages = func(m []pgproto3.BackendMessage) []pgproto3.BackendMessage { return m[:len(m)/2] }
 		}, "lost the connection to PostgreSQL"},
-		{"an end before the last message", "", func(s *script) {
+		{"a connection lost before the last message", "", func(s *script) {
 			s.messages = func(m []pgproto3.BackendMessage) []pgproto3.BackendMessage { return m[:len(m)-1] }
 		}, "lost the connection to PostgreSQL"},
 		{"no data directory", "", func(s *script) { s.tablespaces = nil }, "announced no data directory"},
-		{"a tablespace without a place", "", func(s *script) { s.tablespaces[0].location = "" }, "announced an invalid tablespace"},
+		{"a tablespace without a location", "", func(s *script) { s.tablespaces[0].location = "" }, "announced an invalid tablespace"},
 		{"no position", "", func(s *script) { s.start.lsn = 0 }, "invalid position for the start or end"},
 	} {
 		for _, protocol := range []string{"one COPY", "many COPYs"} {
 			if test.only != "" && test.only != protocol {
 				continue
 			}
-			t.Run(test.rule+", "+protocol, func(t *testing.T) {
+			t.Run(test.name+", "+protocol, func(t *testing.T) {
 				s := validScript()
 				if test.change != nil {
 					test.change(&s)
@@ -151,8 +153,8 @@ func TestResponseIsVerifiedInBothProtocols(t *testing.T) {
 				messages := messageQueue(s.response(protocol == "one COPY"))
 				repository, _ := newRepository(t, "zstd", false)
 				r, err := receiveMessages(t, &messages, protocol == "one COPY", &source{systemID: 7, segmentSize: scriptSegment}, repository)
-				if test.says != "" {
-					wantError(t, err, nil, test.says)
+				if test.wantErr != "" {
+					wantError(t, err, nil, test.wantErr)
 					return
 				}
 				if err != nil {
@@ -166,8 +168,8 @@ func TestResponseIsVerifiedInBothProtocols(t *testing.T) {
 	}
 }
 
-// resum replaces the manifest's own checksum after a change.
-func resum(text string) string {
+// updateChecksum recomputes the manifest's checksum after a change.
+func updateChecksum(text string) string {
 	text = text[:strings.LastIndex(text, `"Manifest-Checksum"`)]
 	return text + fmt.Sprintf("\"Manifest-Checksum\": \"%x\"}\n", sha256.Sum256([]byte(text)))
 }

@@ -26,7 +26,7 @@ func TestRejectedBeforeAnythingIsStored(t *testing.T) {
 			for _, conn := range held {
 				conn.Close(context.Background())
 			}
-			waitFor(t, "the walsenders to go", func() bool { return s.sql(t, "SELECT count(*) FROM pg_stat_replication") == "0" })
+			waitFor(t, "the walsenders to exit", func() bool { return s.sql(t, "SELECT count(*) FROM pg_stat_replication") == "0" })
 		})
 		waitFor(t, "all walsenders to be in use", func() bool {
 			conn, err := pgx.Connect(t.Context(), s.conninfo("postgres").String()+" replication=yes sslmode=disable default_query_exec_mode=simple_protocol")
@@ -37,10 +37,10 @@ func TestRejectedBeforeAnythingIsStored(t *testing.T) {
 		})
 	}
 	for _, test := range []struct {
-		rule    string
+		name    string
 		prepare func(t *testing.T)
 		change  func(o *Options)
-		says    []string
+		wantErr []string
 	}{
 		{"another cluster's server", nil, func(o *Options) { o.SystemID++ }, []string{"belongs to another cluster", s.dir}},
 		{"a wrong password", nil, func(o *Options) { o.Conninfo, o.Password = s.conninfo("guarded"), "wrong" }, []string{"check the password of role guarded"}},
@@ -48,12 +48,12 @@ func TestRejectedBeforeAnythingIsStored(t *testing.T) {
 		{"no server", nil, func(o *Options) { o.Conninfo = pg.Conninfo{"host": s.dir, "port": "5433", "user": "postgres"} }, []string{"make sure that the server is running"}},
 		{"no slot", holdSlot, nil, []string{"raise max_replication_slots"}},
 		{"no walsender", holdSenders, nil, []string{"raise max_wal_senders"}},
-		{"a rate below PostgreSQL's", nil, func(o *Options) { o.MaxRate = 31 * pg.KB }, []string{"max_rate 31kB", "32kB to 1GB"}},
-		{"a rate above PostgreSQL's", nil, func(o *Options) { o.MaxRate = 2 * pg.GB }, []string{"max_rate 2GB"}},
+		{"a rate below PostgreSQL's minimum", nil, func(o *Options) { o.MaxRate = 31 * pg.KB }, []string{"max_rate 31kB", "32kB to 1GB"}},
+		{"a rate above PostgreSQL's maximum", nil, func(o *Options) { o.MaxRate = 2 * pg.GB }, []string{"max_rate 2GB"}},
 		{"an ID that leads to another directory", nil, func(o *Options) { o.ID = "../x" }, []string{"not the identifier of a backup"}},
 		{"an unknown system identifier", nil, func(o *Options) { o.SystemID = 0 }, []string{"not known yet"}},
 	} {
-		t.Run(test.rule, func(t *testing.T) {
+		t.Run(test.name, func(t *testing.T) {
 			repository, _ := newRepository(t, "zstd", false)
 			o := options(t, s, repository)
 			if test.prepare != nil {
@@ -63,8 +63,8 @@ func TestRejectedBeforeAnythingIsStored(t *testing.T) {
 				test.change(&o)
 			}
 			entry, err := Take(t.Context(), o)
-			wantError(t, err, nil, test.says...)
-			wantNothing(t, repository, entry)
+			wantError(t, err, nil, test.wantErr...)
+			wantNoBackup(t, repository, entry)
 			if strings.Contains(err.Error(), "wrong") {
 				t.Errorf("the password is in %q", err)
 			}
@@ -77,13 +77,13 @@ func TestRejectedBeforeAnythingIsStored(t *testing.T) {
 		if _, err := Take(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}
-		t.Run("an ID is used once", func(t *testing.T) {
+		t.Run("an ID cannot be reused", func(t *testing.T) {
 			before, _ := repository.List(t.Context(), "")
 			_, err := Take(t.Context(), o)
 			wantError(t, err, backup.ErrExists, "use another name")
 			after, _ := repository.List(t.Context(), "")
 			if diff := cmp.Diff(before, after); diff != "" {
-				t.Errorf("the first backup was touched: %s", diff)
+				t.Errorf("the first backup was modified: %s", diff)
 			}
 		})
 	})

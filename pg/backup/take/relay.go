@@ -23,7 +23,7 @@ import (
 // RelayOptions are the options of Relay.
 type RelayOptions struct {
 	delta.Request
-	// Source has host, port and user of the server, and any other libpq option except the password.
+	// Source contains the server's host, port and user, and any other libpq options except the password.
 	Source   pg.Conninfo
 	Password string
 	Logger   zerolog.Logger

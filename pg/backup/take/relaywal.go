@@ -69,8 +69,8 @@ func (r *walRelay) run(o RelayOptions, w *delta.Writer) error {
 		return fmt.Errorf("stream WAL: %w", err)
 	}
 	for previous := r.next; ; {
-		// The slot keeps the previous segment, because the standby requests a record that is incomplete at the end of
-		// its WAL again from its beginning.
+		// The slot retains the previous segment: if the standby's WAL ends in an incomplete record, the standby
+		// requests that record again from its beginning.
 		if err := r.advanceSlot(previous); err != nil {
 			return fmt.Errorf("stream WAL: %w", err)
 		}

@@ -27,7 +27,7 @@ func restore(t *testing.T, repository *backup.Repository, e backup.Entry, settin
 	}
 	// The restored server recovers to the end of the backup and does not become a standby.
 	if err := os.Remove(filepath.Join(s.data(), "standby.signal")); (err == nil) != (e.Role == "standby") {
-		t.Errorf("of a %s, standby.signal: %v", e.Role, err)
+		t.Errorf("removing standby.signal from the backup of a %s: %v", e.Role, err)
 	}
 	return s.start(t, settings...)
 }
@@ -40,7 +40,7 @@ func mkdir(t *testing.T, path string, mode os.FileMode) {
 	chown(t, path)
 }
 
-// chown gives a file to PostgreSQL's user.
+// chown makes PostgreSQL's user the owner of a file.
 func chown(t *testing.T, path string) {
 	t.Helper()
 	if account := owner(t); account != nil {

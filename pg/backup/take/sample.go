@@ -40,13 +40,13 @@ type Sample struct {
 	Since, Start pg.LSN
 	// Size is the size of the backup in bytes.
 	Size int64
-	// Recent also requires a page that is empty on the server to be empty or new in the backup. A truncation after Start
-	// can violate that.
+	// Recent adds a check: a page that is empty on the server must be empty in the backup, or not older than Since. Set
+	// it only immediately after the backup, because a later truncation can fail the check.
 	Recent bool
 }
 
-// Compare returns the number of pages that it has read from the server. It stops at the first difference and returns
-// ErrStale.
+// Compare compares a sample of b's pages, and returns the number of pages that it has read from the server. It returns
+// ErrStale at the first difference, and another error if either side cannot be read.
 func (s Sample) Compare(ctx context.Context, b *blocks.Backup) (pages int, err error) {
 	stride := s.Size/blocks.Size/sampledBlocks + 1
 	next, files := rand.Int64N(stride), 0

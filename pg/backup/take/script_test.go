@@ -170,7 +170,7 @@ func (s script) response(singleCopy bool) []pgproto3.BackendMessage {
 	return m
 }
 
-// messageQueue returns messages one after the other.
+// messageQueue is a messageReader that returns its elements in order.
 type messageQueue []pgproto3.BackendMessage
 
 func (q *messageQueue) Receive() (pgproto3.BackendMessage, error) {
@@ -182,7 +182,7 @@ func (q *messageQueue) Receive() (pgproto3.BackendMessage, error) {
 	return m, nil
 }
 
-// receiveMessages receives a backup that consists of messages.
+// receiveMessages runs a receiver on messages, and stores the backup in repository.
 func receiveMessages(t *testing.T, messages messageReader, singleCopy bool, src *source, repository *backup.Repository) (*receiver, error) {
 	t.Helper()
 	o := Options{Repository: repository, ID: testID, PackSize: 4 * pg.MB, Workers: 1, Now: time.Now}

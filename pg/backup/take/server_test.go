@@ -90,7 +90,7 @@ func takeRequested() int {
 type server struct {
 	dir     string // holds data and the socket
 	process *os.Process
-	ended   chan struct{} // closed when the postmaster exits
+	exited  chan struct{} // closed when the postmaster exits
 }
 
 // template is an initialized data directory. Tests copy it, because initdb is slow.
@@ -105,8 +105,7 @@ local replication,all postgres trust
 host replication postgres 127.0.0.0/8 trust
 `
 
-// owner returns the user that PostgreSQL runs as, because it refuses to run as root. Nil means
-// the user of this process.
+// owner returns the user that runs PostgreSQL, which cannot run as root. It returns nil for the user of this process.
 func owner(t testing.TB) *syscall.Credential {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -212,10 +211,10 @@ func (s *server) start(t testing.TB, settings ...string) *server {
 	cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: owner(t), Pdeathsig: syscall.SIGQUIT, Setpgid: true}
 	started := make(chan error)
-	s.ended = make(chan struct{})
+	s.exited = make(chan struct{})
 	go func() {
 		runtime.LockOSThread()
-		defer close(s.ended)
+		defer close(s.exited)
 		err := cmd.Start()
 		started <- err
 		if err == nil {
@@ -246,7 +245,7 @@ func (s *server) start(t testing.TB, settings ...string) *server {
 // kill kills the postmaster and its children without a shutdown, and waits for the postmaster to exit.
 func (s *server) kill() {
 	select {
-	case <-s.ended:
+	case <-s.exited:
 		return
 	default:
 	}
@@ -259,7 +258,7 @@ func (s *server) kill() {
 		}
 	}
 	_ = syscall.Kill(pid, syscall.SIGKILL)
-	<-s.ended
+	<-s.exited
 	_ = guard.KillLeftovers(context.Background(), s.data()) // removes the shared memory
 }
 
@@ -274,7 +273,7 @@ func (s *server) connect(t testing.TB) *pgx.Conn {
 	return conn
 }
 
-// sql runs statements in a session of their own. It returns the first value of the last result.
+// sql runs statements in a new session. It returns the first value of the last result.
 func (s *server) sql(t testing.TB, statements ...string) string {
 	t.Helper()
 	conn := s.connect(t)
@@ -303,9 +302,9 @@ func (s *server) systemID(t testing.TB) pg.SystemID {
 	return id
 }
 
-func waitFor(t testing.TB, what string, holds func() bool) {
+func waitFor(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out waiting for %s", what)
 		}

@@ -32,9 +32,9 @@ func withoutStaleWAL(name string, size int64, content io.Reader) io.Reader {
 // segmentReader reads a WAL segment, and returns zeros for each page whose address does not match its position.
 type segmentReader struct {
 	from       io.Reader
-	start      uint64 // the address of the first page
-	address    uint64 // of the next page
-	understood bool   // the first page is current, and has the size that is assumed here
+	start      uint64 // the WAL address of the first page
+	address    uint64 // the WAL address of the next page
+	recognized bool   // the first page is current, and its page size is blocks.Size
 	page       [blocks.Size]byte
 	rest       []byte // the part of page that has not been returned
 }
@@ -47,9 +47,9 @@ func (r *segmentReader) Read(p []byte) (int, error) {
 		}
 		current := binary.NativeEndian.Uint64(r.page[pageAddressOffset:]) == r.address
 		if r.address == r.start {
-			r.understood = current && binary.NativeEndian.Uint32(r.page[pageSizeOffset:]) == blocks.Size
+			r.recognized = current && binary.NativeEndian.Uint32(r.page[pageSizeOffset:]) == blocks.Size
 		}
-		if r.understood && !current {
+		if r.recognized && !current {
 			clear(r.page[:])
 		}
 		r.rest, r.address = r.page[:], r.address+blocks.Size

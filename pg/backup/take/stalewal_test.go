@@ -24,7 +24,7 @@ func TestOnlyStalePagesOfWALAreReplaced(t *testing.T) {
 		replaced   bool
 	}{
 		{"a recycled segment", segment, page(start, blocks.Size), true},
-		{"another size of pages", segment, page(start, 2*blocks.Size), false},
+		{"a different page size", segment, page(start, 2*blocks.Size), false},
 		{"a first page with another address", segment, page(0, blocks.Size), false},
 		{"not a segment", "base/000000010000000000000005", page(start, blocks.Size), false},
 	} {
@@ -35,7 +35,7 @@ func TestOnlyStalePagesOfWALAreReplaced(t *testing.T) {
 		}
 		got, err := io.ReadAll(withoutStaleWAL(c.name, int64(len(content)), bytes.NewReader(content)))
 		if err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s: the content differs, or %v", c.rule, err)
+			t.Errorf("%s: wrong content (error: %v)", c.rule, err)
 		}
 	}
 }

@@ -30,7 +30,7 @@ var ErrSummaries = errors.New("WAL summaries cannot be used")
 
 // Summaries makes the server send only the blocks that its WAL summaries list as changed since the parent's start.
 type Summaries struct {
-	// SegmentBlocks is the number of blocks in a full file of a relation.
+	// SegmentBlocks is the number of blocks in a full segment file of a relation (segment_size).
 	SegmentBlocks uint32
 	// Check is called once the backup has started. It returns the truncations since the start of the parent, or an error
 	// if the summaries up to that position cannot be trusted.

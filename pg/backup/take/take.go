@@ -43,8 +43,8 @@ type Options struct {
 	SystemID pg.SystemID
 	// MaxRate limits the transfer rate in bytes per second, from 32kB to 1GB. Zero means no limit.
 	MaxRate pg.Bytes
-	// Parent is the backup whose blocks are reused, or nil for a full backup. Any backup is a correct parent, and the new
-	// backup does not depend on it. If it cannot be read, Take logs a warning and takes a full backup.
+	// Parent is the backup whose blocks are reused, or nil for a full backup. Any backup is valid as a parent, and the
+	// new backup does not depend on it. If it cannot be read, Take logs a warning and takes a full backup.
 	Parent *backup.Entry
 	// Descendant, if not zero, is a timeline whose history includes all WAL of Parent. If the backup starts on it, pages
 	// may be compared by their LSNs. The server's pages must be of blocks.Size.
@@ -68,9 +68,9 @@ type Options struct {
 }
 
 // Take takes a base backup, publishes it in the repository's catalog and returns its entry. If it fails or ctx is
-// canceled, no backup becomes visible. The repository then lists it as incomplete, and the next backup reuses the blocks
-// that it has stored; only if a disk is full are they deleted. If the ID is in use, Take returns backup.ErrExists and
-// leaves the existing backup unchanged.
+// canceled, no backup becomes visible. The repository then lists it as incomplete, and the next backup reuses its
+// blocks; they are deleted only if the disk is full. If the ID is in use, Take returns backup.ErrExists and leaves the
+// existing backup unchanged.
 func Take(ctx context.Context, o Options) (backup.Entry, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -113,7 +113,6 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// take takes and publishes the backup.
 func (o Options) take(ctx context.Context, started time.Time) (entry backup.Entry, err error) {
 	src, err := connect(ctx, o.Conninfo, o.Password)
 	if err != nil {
@@ -206,8 +205,8 @@ func (o Options) entry(src *source, r result) backup.Entry {
 // deleteTimeout limits the deletion of a failed backup's objects.
 const deleteTimeout = 30 * time.Second
 
-// deleteFailed deletes the objects of a failed backup, even if ctx is done, so that they do not keep WAL from being
-// archived. If the deletion fails, the repository lists the backup as incomplete.
+// deleteFailed deletes the objects of a failed backup, even if ctx is done, to free space for WAL archiving. If the
+// deletion fails, the repository lists the backup as incomplete.
 func (o Options) deleteFailed(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(backup.WithoutRetry(context.WithoutCancel(ctx)), deleteTimeout)
 	defer cancel()

@@ -24,12 +24,12 @@ const testID = "20260102T020000Z-nightly"
 // newRepository returns a new repository in a temporary directory.
 func newRepository(t testing.TB, compression string, encrypted bool) (*backup.Repository, backup.Config) {
 	t.Helper()
-	place, err := os.MkdirTemp("", "ramtakerepository")
+	dir, err := os.MkdirTemp("", "ramtakerepository")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { os.RemoveAll(place) })
-	c := backup.Config{URL: "file://" + place, Compression: compression}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	c := backup.Config{URL: "file://" + dir, Compression: compression}
 	if encrypted {
 		identity, err := age.GenerateX25519Identity()
 		if err != nil {
@@ -60,7 +60,7 @@ func options(t testing.TB, s *server, repository *backup.Repository) Options {
 	}
 }
 
-// fill creates the tables that a restore must recover: one larger than a part, one in a tablespace, an unlogged one,
+// fill creates the tables that a restore must recover: one larger than a pack, one in a tablespace, an unlogged one,
 // and one for load to write to.
 func fill(t *testing.T, s *server) {
 	t.Helper()
@@ -70,7 +70,7 @@ func fill(t *testing.T, s *server) {
 		t, "CREATE TABLE large AS SELECT g, md5(g::text) FROM generate_series(1, 150000) g",
 		"CREATE TABLESPACE elsewhere LOCATION '"+space+"'",
 		"CREATE TABLE away TABLESPACE elsewhere AS SELECT g, md5(g::text) FROM generate_series(1, 1000) g",
-		"CREATE UNLOGGED TABLE fleeting AS SELECT generate_series(1, 1000) g",
+		"CREATE UNLOGGED TABLE unlogged_rows AS SELECT generate_series(1, 1000) g",
 		"CREATE TABLE load (n int PRIMARY KEY)",
 		"CHECKPOINT",
 	)
@@ -111,7 +111,7 @@ func TestBackupRestoresToItsEnd(t *testing.T) {
 	}
 	primary := startPrimary(t)
 	fill(t, primary)
-	// The clone has its tablespace in a directory of its own.
+	// The standby maps the tablespace to a separate directory.
 	standby := newServer(t)
 	mkdir(t, filepath.Join(standby.dir, "space"), 0o700)
 	run(t, "pg_basebackup", "-D", standby.data(), "-d", primary.conninfo("postgres").String(), "-R", "-c", "fast", "-N",
@@ -121,7 +121,7 @@ func TestBackupRestoresToItsEnd(t *testing.T) {
 	want := contents(t, primary)
 
 	for _, test := range []struct {
-		of          string
+		role        string
 		server      *server
 		compression string
 		encrypted   bool
@@ -131,7 +131,7 @@ func TestBackupRestoresToItsEnd(t *testing.T) {
 		{"standby", standby, "gzip", true},
 		{"standby", standby, "none", false},
 	} {
-		t.Run(fmt.Sprintf("%s, %s, encrypted %v", test.of, test.compression, test.encrypted), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%s, %s, encrypted %v", test.role, test.compression, test.encrypted), func(t *testing.T) {
 			repository, _ := newRepository(t, test.compression, test.encrypted)
 			o := options(t, test.server, repository)
 			seen := func() int64 {
@@ -147,13 +147,13 @@ func TestBackupRestoresToItsEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 			after := committed() + 1 // one may be committed and not yet counted
-			checkEntry(t, test.server, o, entry, test.of, test.compression, test.encrypted)
+			checkEntry(t, test.server, o, entry, test.role, test.compression, test.encrypted)
 
 			restored := restore(t, repository, entry)
 			if got := contents(t, restored); got != want {
 				t.Error("the tables differ")
 			}
-			if got := restored.sql(t, "SELECT count(*) FROM fleeting"); got != "0" {
+			if got := restored.sql(t, "SELECT count(*) FROM unlogged_rows"); got != "0" {
 				t.Errorf("an unlogged table was restored with %s rows", got)
 			}
 			var n, last int64
@@ -205,18 +205,18 @@ func checkEntry(t *testing.T, s *server, o Options, e backup.Entry, role, compre
 	var stored int64
 	for _, object := range objects {
 		if stored += object.Size; object.Plain > int64(o.PackSize) {
-			t.Errorf("%s holds %d bytes", object.Object, object.Plain)
+			t.Errorf("%s contains %d bytes, more than PackSize", object.Object, object.Plain)
 		}
 	}
 	if err != nil || e.Stored != stored || e.Added != stored || e.PackCount < 5 || e.Method != backup.MethodFull {
 		t.Errorf("%d packs with %d bytes, %v: %+v", e.PackCount, stored, err, e)
 	}
 	if got := s.sql(t, "SELECT count(*) FROM pg_replication_slots"); got != "0" {
-		waitFor(t, "the slot to go", func() bool { return s.sql(t, "SELECT count(*) FROM pg_replication_slots") == "0" })
+		waitFor(t, "the slot to be dropped", func() bool { return s.sql(t, "SELECT count(*) FROM pg_replication_slots") == "0" })
 	}
 }
 
-func TestMaxRateHoldsAtTheServer(t *testing.T) {
+func TestServerEnforcesMaxRate(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -228,7 +228,7 @@ func TestMaxRateHoldsAtTheServer(t *testing.T) {
 	var last, total pg.Bytes
 	o.Progress = func(d, of pg.Bytes) {
 		if d < last || d > of {
-			t.Errorf("%s of %s were done after %s", d, of, last)
+			t.Errorf("progress is %s of %s; the previous report was %s", d, of, last)
 		}
 		reports, last, total = reports+1, d, of
 	}
@@ -239,7 +239,7 @@ func TestMaxRateHoldsAtTheServer(t *testing.T) {
 	}
 	took := time.Since(begun)
 	if atLeast := time.Duration(float64(entry.Size) / float64(16*pg.MB) * 0.8 * float64(time.Second)); took < atLeast {
-		t.Errorf("%d bytes came within %s, faster than allowed", entry.Size, took)
+		t.Errorf("%d bytes arrived in %s, faster than allowed", entry.Size, took)
 	}
 	if atMost := int(took/progressInterval) + 1; reports > atMost {
 		t.Errorf("progress was reported %d times in %s", reports, took)
