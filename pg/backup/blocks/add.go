@@ -159,7 +159,7 @@ func (f *fileWriter) fetch(blocks []uint32) ([]byte, error) {
 	}
 	to := &Buffer{Blocks: blocks, Data: make([]byte, len(blocks)*Size)}
 	err := f.parent.Read(f.ctx, []Request{{File: f.old, Blocks: blocks, To: to}}, concurrentFetches)
-	if failed := (*PackError)(nil); errors.As(err, &failed) && errors.Is(err, backup.ErrDamaged) {
+	if failed, ok := errors.AsType[*PackError](err); ok && errors.Is(err, backup.ErrDamaged) {
 		err = errors.Join(err, f.repository.MarkDamaged(f.ctx, failed.Pack.Data.Object, err))
 	}
 	return to.Data, err

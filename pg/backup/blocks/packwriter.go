@@ -82,10 +82,11 @@ func (p *packWriter) add(path string, s slot, content []byte) (location, error) 
 		c.index.Files = append(c.index.Files, indexFile{Path: path})
 	}
 	c.index.Files[len(c.index.Files)-1].Blocks++
+	at := location{c.ref, uint32(len(c.index.slots))}
 	if c.index.slots = append(c.index.slots, s); len(c.index.slots) == p.limit {
-		defer p.flush()
+		p.flush()
 	}
-	return location{c.ref, uint32(len(c.index.slots) - 1)}, nil
+	return at, nil
 }
 
 // begin starts a pack, waiting until fewer than maxOpenPacks are open.

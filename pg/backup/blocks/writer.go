@@ -1,6 +1,7 @@
 package blocks
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -254,13 +255,10 @@ func (w *Writer) complete(e backup.Entry) backup.Entry {
 			e.Added += pack.Data.Size + pack.Index.Size
 		}
 	}
-	switch {
-	case w.parent == nil:
+	if w.parent == nil {
 		e.Parent, e.Method = "", backup.MethodFull
-	case e.Method == "":
-		e.Parent, e.Method = w.parent.id, backup.MethodPages
-	default:
-		e.Parent = w.parent.id
+	} else {
+		e.Parent, e.Method = w.parent.id, cmp.Or(e.Method, backup.MethodPages)
 	}
 	return e
 }

@@ -18,9 +18,6 @@ var errTimelineChanged = errors.New("the server's timeline changed during the ba
 // advise appends the operator's next action to a server, connection or repository error. The role argument is the
 // database role of the connection.
 func advise(err error, role string) error {
-	if err == nil {
-		return nil
-	}
 	if action := nextAction(err, role); action != "" {
 		return fmt.Errorf("%w; %s", err, action)
 	}
@@ -32,13 +29,11 @@ func nextAction(err error, role string) string {
 	if errors.Is(err, backup.ErrUnavailable) {
 		return "make sure that the repository can be reached and has free space, then take another backup"
 	}
-	var serverError *pgconn.PgError
-	if errors.As(err, &serverError) {
+	if serverError, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return serverAction(serverError, role)
 	}
-	var network net.Error
-	switch {
-	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed), errors.As(err, &network):
+	_, isNetwork := errors.AsType[net.Error](err)
+	if isNetwork || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
 		return "make sure that the server is running (see its log for why it stopped), then take another backup"
 	}
 	return ""
@@ -62,7 +57,7 @@ func serverAction(err *pgconn.PgError, role string) string {
 			"max_slot_wal_keep_size allows; in the second case raise that setting, then take another backup"
 	case "57P02", "57P03":
 		return "take another backup when the server is running"
-	case "XX001":
+	case dataCorrupted:
 		return "data pages of the server are damaged: see its log and the warnings above, and restore them from an " +
 			"older backup or another node"
 	case "55000":
@@ -70,8 +65,5 @@ func serverAction(err *pgconn.PgError, role string) string {
 			return "take another backup: this standby was promoted"
 		}
 	}
-	if err.Hint != "" {
-		return err.Hint
-	}
-	return ""
+	return err.Hint
 }

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -191,29 +190,18 @@ func (s *source) close() {
 	_ = s.conn.Close(ctx)
 }
 
-// baseBackupCommand returns the BASE_BACKUP command in the syntax of the given major version.
-func baseBackupCommand(major int, label string, maxRate pg.Bytes, incremental bool) string {
-	type option struct{ keyword, value string }
-	options := []option{{"LABEL", "'" + label + "'"}, {"PROGRESS", ""}}
-	fast, noWait := option{"CHECKPOINT", "'fast'"}, option{"WAIT", "false"}
-	if major < singleCopyMajor {
-		fast, noWait = option{"FAST", ""}, option{"NOWAIT", ""}
-	}
-	options = append(options, fast, option{"WAL", ""}, noWait)
-	if incremental {
-		options = append(options, option{"INCREMENTAL", ""})
-	}
+// baseBackupCommand returns the BASE_BACKUP command in the syntax of the given major version. maxRate is in bytes per
+// second and is clamped to the valid range; zero means no limit. The options must be valid in that version.
+func baseBackupCommand(major int, label string, maxRate pg.Bytes, options ...string) string {
+	options = append([]string{"LABEL '" + label + "'", "PROGRESS"}, options...)
 	if maxRate > 0 {
-		options = append(options, option{"MAX_RATE", strconv.FormatInt(int64(maxRate/pg.KB), 10)})
-	}
-	options = append(options, option{"TABLESPACE_MAP", ""}, option{"MANIFEST", "'yes'"}, option{"MANIFEST_CHECKSUMS", "'CRC32C'"})
-
-	var words []string
-	for _, o := range options {
-		words = append(words, strings.TrimSpace(o.keyword+" "+o.value))
+		options = append(options, fmt.Sprintf("MAX_RATE %d", int64(min(max(maxRate, minMaxRate), maxMaxRate)/pg.KB)))
 	}
 	if major < singleCopyMajor {
-		return "BASE_BACKUP " + strings.Join(words, " ")
+		return "BASE_BACKUP " + strings.Join(options, " ") + " FAST NOWAIT"
 	}
-	return "BASE_BACKUP (" + strings.Join(words, ", ") + ")"
+	return "BASE_BACKUP (" + strings.Join(options, ", ") + ", CHECKPOINT 'fast', WAIT false)"
 }
+
+// repositoryOptions are the BASE_BACKUP options of a backup that is stored in a repository. A clone needs none of them.
+var repositoryOptions = []string{"WAL", "TABLESPACE_MAP", "MANIFEST 'yes'", "MANIFEST_CHECKSUMS 'CRC32C'"}

@@ -24,7 +24,7 @@ func TestProtocolBeforeVersion15(t *testing.T) {
 	if err := src.createSlot(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	frontend, err := src.startBackup(baseBackupCommand(src.major, "test", 0, false))
+	frontend, err := src.startBackup(baseBackupCommand(src.major, "test", 0, repositoryOptions...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,12 +87,12 @@ func TestBaseBackupCommandOfEachVersion(t *testing.T) {
 		rate  pg.Bytes
 		want  string
 	}{
-		{13, 0, "BASE_BACKUP LABEL 'ram x' PROGRESS FAST WAL NOWAIT TABLESPACE_MAP MANIFEST 'yes' MANIFEST_CHECKSUMS 'CRC32C'"},
-		{14, 32 * pg.KB, "BASE_BACKUP LABEL 'ram x' PROGRESS FAST WAL NOWAIT MAX_RATE 32 TABLESPACE_MAP MANIFEST 'yes' MANIFEST_CHECKSUMS 'CRC32C'"},
-		{15, 0, "BASE_BACKUP (LABEL 'ram x', PROGRESS, CHECKPOINT 'fast', WAL, WAIT false, TABLESPACE_MAP, MANIFEST 'yes', MANIFEST_CHECKSUMS 'CRC32C')"},
-		{18, pg.GB, "BASE_BACKUP (LABEL 'ram x', PROGRESS, CHECKPOINT 'fast', WAL, WAIT false, MAX_RATE 1048576, TABLESPACE_MAP, MANIFEST 'yes', MANIFEST_CHECKSUMS 'CRC32C')"},
+		{13, 0, "BASE_BACKUP LABEL 'ram x' PROGRESS WAL FAST NOWAIT"},
+		{14, pg.KB, "BASE_BACKUP LABEL 'ram x' PROGRESS WAL MAX_RATE 32 FAST NOWAIT"},
+		{15, 0, "BASE_BACKUP (LABEL 'ram x', PROGRESS, WAL, CHECKPOINT 'fast', WAIT false)"},
+		{18, 2 * pg.GB, "BASE_BACKUP (LABEL 'ram x', PROGRESS, WAL, MAX_RATE 1048576, CHECKPOINT 'fast', WAIT false)"},
 	} {
-		if got := baseBackupCommand(test.major, "ram x", test.rate, false); got != test.want {
+		if got := baseBackupCommand(test.major, "ram x", test.rate, "WAL"); got != test.want {
 			t.Errorf("%d: %s", test.major, got)
 		}
 	}

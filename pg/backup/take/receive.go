@@ -10,6 +10,7 @@ import (
 	"io"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -43,12 +44,14 @@ func (o Options) receive(w *blocks.Writer, src *source) (result, error) {
 
 // receiveInto reads the server's entire response. Reading is interrupted when the writer's context is done.
 func (o Options) receiveInto(w *blocks.Writer, src *source) (result, error) {
+	options := slices.Clone(repositoryOptions)
 	if o.Summaries != nil {
 		if err := o.uploadManifest(w, src); err != nil {
 			return result{}, err
 		}
+		options = append(options, "INCREMENTAL")
 	}
-	frontend, err := src.startBackup(baseBackupCommand(src.major, "ram "+o.ID, o.MaxRate, o.Summaries != nil))
+	frontend, err := src.startBackup(baseBackupCommand(src.major, "ram "+o.ID, o.MaxRate, options...))
 	if err != nil {
 		return result{}, fmt.Errorf("begin the backup: %w", err)
 	}

@@ -41,8 +41,7 @@ func Relay(ctx context.Context, stream io.ReadWriteCloser, o RelayOptions) error
 	o.Source["wal_sender_timeout"] = "0" // a slow receiver delays the replies; package delta detects a lost one
 	return delta.Send(ctx, stream, func(ctx context.Context, to *delta.Sender) error {
 		err := o.relay(ctx, to)
-		serverError := new(pgconn.PgError)
-		if errors.As(err, &serverError) && serverError.Code == dataCorrupted {
+		if hasSQLState(err, dataCorrupted) {
 			return fmt.Errorf("%w; the source has damaged pages: see its log, and switch over to another node", err)
 		}
 		return err
@@ -54,6 +53,11 @@ const (
 	dataCorrupted = "XX001"
 	objectInUse   = "55006"
 )
+
+func hasSQLState(err error, code string) bool {
+	serverError, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && serverError.Code == code
+}
 
 func (o RelayOptions) relay(ctx context.Context, to *delta.Sender) error {
 	src, err := connect(ctx, o.Source, o.Password)
@@ -69,7 +73,7 @@ func (o RelayOptions) relay(ctx context.Context, to *delta.Sender) error {
 			return err
 		}
 	}
-	frontend, err := src.startBackup(relayCommand(src.major, o.MaxRate))
+	frontend, err := src.startBackup(baseBackupCommand(src.major, "ram clone", o.MaxRate))
 	if err != nil {
 		return fmt.Errorf("begin the base backup: %w", err)
 	}
@@ -103,19 +107,6 @@ func (o RelayOptions) relay(ctx context.Context, to *delta.Sender) error {
 		return nil
 	})
 	return group.Wait()
-}
-
-// relayCommand returns the BASE_BACKUP command for a clone, which needs neither a manifest nor the archived WAL.
-func relayCommand(major int, maxRate pg.Bytes) string {
-	format, limit := "BASE_BACKUP (LABEL 'ram clone', PROGRESS, CHECKPOINT 'fast', WAIT false%s)", ", MAX_RATE %d"
-	if major < singleCopyMajor {
-		format, limit = "BASE_BACKUP LABEL 'ram clone' PROGRESS FAST NOWAIT%s", " MAX_RATE %d"
-	}
-	if maxRate == 0 {
-		return fmt.Sprintf(format, "")
-	}
-	// PostgreSQL accepts 32 kB to 1 GB per second.
-	return fmt.Sprintf(format, fmt.Sprintf(limit, int64(min(max(maxRate/pg.KB, 32), 1<<20))))
 }
 
 // isLinked reports whether a tablespace is outside the data directory. In-place tablespaces have relative locations.

@@ -121,9 +121,7 @@ func (r *walRelay) start(slot string) error {
 	command := fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, r.next, r.timeline)
 	for deadline := time.Now().Add(slotTimeout); ; {
 		err := r.beginCopy(command)
-		serverError := new(pgconn.PgError)
-		if !errors.As(err, &serverError) || serverError.Code != objectInUse || time.Now().After(deadline) ||
-			!clock.Sleep(r.ctx, 250*time.Millisecond) {
+		if !hasSQLState(err, objectInUse) || time.Now().After(deadline) || !clock.Sleep(r.ctx, 250*time.Millisecond) {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -110,7 +111,7 @@ func parseTablespace(row [][]byte) (tablespace, error) {
 	}
 	if row[2] != nil {
 		kilobytes, err := strconv.ParseInt(string(row[2]), 10, 64)
-		if err != nil || kilobytes < 0 || kilobytes > int64(1<<63-1)/int64(pg.KB) {
+		if err != nil || kilobytes < 0 || kilobytes > math.MaxInt64/int64(pg.KB) {
 			return tablespace{}, fmt.Errorf("the server estimated a size of %q kilobytes, which is not a size", row[2])
 		}
 		t.size = pg.Bytes(kilobytes) * pg.KB

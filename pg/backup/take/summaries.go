@@ -48,7 +48,7 @@ func (e summariesError) Unwrap() []error { return []error{ErrSummaries, e.error}
 // SummariesReason returns the reason for an ErrSummaries, without the context of the failed backup. It returns "" for
 // any other error.
 func SummariesReason(err error) string {
-	if found := (summariesError{}); errors.As(err, &found) {
+	if found, ok := errors.AsType[summariesError](err); ok {
 		return found.Error()
 	}
 	return ""
@@ -117,7 +117,7 @@ func (o Options) uploadManifest(w *blocks.Writer, src *source) error {
 // rejectedSummaries turns the server's rejection of an incremental backup into an ErrSummaries. Errors that end the
 // session have other causes.
 func rejectedSummaries(err error) error {
-	if rejection := (*pgconn.PgError)(nil); errors.As(err, &rejection) && rejection.SeverityUnlocalized == "ERROR" {
+	if rejection, ok := errors.AsType[*pgconn.PgError](err); ok && rejection.SeverityUnlocalized == "ERROR" {
 		return summariesError{errors.New(rejection.Message)}
 	}
 	return err

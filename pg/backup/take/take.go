@@ -76,8 +76,7 @@ func Take(ctx context.Context, o Options) (backup.Entry, error) {
 	if err != nil {
 		return backup.Entry{}, err
 	}
-	started := o.Now()
-	entry, err := o.take(ctx, started)
+	entry, err := o.take(ctx)
 	if err == nil {
 		return entry, nil
 	}
@@ -113,7 +112,8 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-func (o Options) take(ctx context.Context, started time.Time) (entry backup.Entry, err error) {
+func (o Options) take(ctx context.Context) (entry backup.Entry, err error) {
+	started := o.Now()
 	src, err := connect(ctx, o.Conninfo, o.Password)
 	if err != nil {
 		return entry, err
