@@ -34,8 +34,8 @@ const (
 
 // origin is the context that a MAC binds to an object's content.
 type origin struct {
-	system pg.SystemID // in ram.json
-	object string      // the full name, with the prefix of a later system
+	system pg.SystemID // the system identifier in ram.json
+	object string      // the full name, including the prefix of its system
 }
 
 // mac returns the MAC of content.
@@ -57,7 +57,6 @@ func authenticationKey(identity age.Identity) ([]byte, error) {
 	return hkdf.Key(sha256.New, []byte(secret.String()), nil, "ram repository authentication", sha256.Size)
 }
 
-// origin returns the origin of an object in this repository.
 func (r *Repository) origin(ctx context.Context, object string) (origin, error) {
 	object = r.prefix + object
 	if id := r.first.Load(); id != 0 {
@@ -143,9 +142,8 @@ func (i authenticIdentity) check(stanzas []*age.Stanza, code []byte) error {
 // quarantinePrefix is the prefix of the copies made by Quarantine.
 const quarantinePrefix = "refused/"
 
-// Quarantine saves a copy of a damaged or unauthenticated object under "refused/", before the caller replaces the object.
-// ram never reads the copy. The name has no encoding extensions. Quarantine returns ErrNotFound if there is no such
-// object.
+// Quarantine saves a copy of a damaged or unauthenticated object under "refused/", before the caller replaces the
+// object. ram never reads the copy. name is the plain name. Quarantine returns ErrNotFound if there is no such object.
 func (r *Repository) Quarantine(ctx context.Context, name string) error {
 	object, err := r.Stat(ctx, name)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/backup/ident"
 )
 
-// keyed returns a new repository with a key, and its directory.
-func keyed(t *testing.T) (Config, string) {
+// encryptedConfig returns the configuration of a new encrypted repository, and its directory.
+func encryptedConfig(t *testing.T) (Config, string) {
 	t.Helper()
 	c := inDirectory(t)
 	c.KeyFile = writeKey(t)
@@ -81,7 +81,7 @@ func writeWithoutMAC(t *testing.T, c Config, name string, content []byte) {
 }
 
 func TestUnauthenticatedObjectsAreRejected(t *testing.T) {
-	c, dir := keyed(t)
+	c, dir := encryptedConfig(t)
 	put(t, repository(t, c), "wal/x", []byte("x"))
 	elsewhere := missingDirectory(t)
 	elsewhere.KeyFile = c.KeyFile
@@ -98,7 +98,7 @@ func TestUnauthenticatedObjectsAreRejected(t *testing.T) {
 	for _, test := range []struct {
 		rule    string
 		forge   func(name string)
-		allowed bool // with AllowUnauthenticated
+		allowed bool // the object can be read with AllowUnauthenticated
 	}{
 		{"an object under the name of another", func(name string) {
 			copyFile(t, filepath.Join(dir, "wal/x.zst.age"), filepath.Join(dir, name+".zst.age"))
@@ -106,8 +106,8 @@ func TestUnauthenticatedObjectsAreRejected(t *testing.T) {
 		{"an object of another cluster with the same key", func(name string) {
 			copyFile(t, filepath.Join(directoryOf(elsewhere), "wal/x.zst.age"), filepath.Join(dir, name+".zst.age"))
 		}, false},
-		{"one that was encrypted with the public key", func(name string) { writeWithoutMAC(t, c, name, []byte("forged")) }, true},
-		{"one that is not encrypted", func(name string) { put(t, repository(t, plain), name, []byte("forged")) }, true},
+		{"an object that was encrypted with the public key", func(name string) { writeWithoutMAC(t, c, name, []byte("forged")) }, true},
+		{"an unencrypted object", func(name string) { put(t, repository(t, plain), name, []byte("forged")) }, true},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			name := "wal/" + strings.ReplaceAll(test.rule, " ", "-")
@@ -115,7 +115,7 @@ func TestUnauthenticatedObjectsAreRejected(t *testing.T) {
 			got, err := get(repository(t, c), name)
 			wantError(t, "Read", err, ErrUnauthenticated)
 			if len(got) > 0 || err == nil || !strings.Contains(err.Error(), name) {
-				t.Errorf("%q was read, with %v", got, err)
+				t.Errorf("Read() = %q, %v; want no content and an error that names the object", got, err)
 			}
 			if authentic, err := repository(t, c).IsAuthentic(t.Context(), name); authentic || err != nil {
 				t.Errorf("IsAuthentic: %t, %v", authentic, err)
@@ -129,7 +129,7 @@ func TestUnauthenticatedObjectsAreRejected(t *testing.T) {
 		})
 	}
 	if got, err := get(repository(t, c), "wal/x"); err != nil || string(got) != "x" {
-		t.Errorf("the authentic one reads as %q, %v", got, err)
+		t.Errorf("the authentic object reads as %q, %v", got, err)
 	}
 	// The age command and earlier versions of ram ignore the MAC.
 	stored, err := os.Open(filepath.Join(dir, "wal/x.zst.age"))
@@ -167,7 +167,7 @@ func publish(t *testing.T, r *Repository, at time.Time) Entry {
 }
 
 func TestForgedCatalogEntriesAreShownAndRejected(t *testing.T) {
-	c, dir := keyed(t)
+	c, dir := encryptedConfig(t)
 	r := repository(t, c)
 	authentic := publish(t, r, exampleStart)
 	original, err := os.ReadFile(filepath.Join(dir, entryName(authentic.ID)))
@@ -204,8 +204,8 @@ func TestForgedCatalogEntriesAreShownAndRejected(t *testing.T) {
 	wantError(t, "an entry that was changed", err, ErrUnauthenticated)
 }
 
-func TestBackupsOfEarlierVersionsAreUsedOnlyIfThatIsAllowed(t *testing.T) {
-	c, _ := keyed(t)
+func TestBackupWithoutMACRequiresAllowUnauthenticated(t *testing.T) {
+	c, _ := encryptedConfig(t)
 	plain := c
 	plain.KeyFile = ""
 	old := publish(t, repository(t, plain), exampleStart)
@@ -226,8 +226,8 @@ func TestBackupsOfEarlierVersionsAreUsedOnlyIfThatIsAllowed(t *testing.T) {
 	}
 }
 
-func TestTheKeyCheckOfAnEarlierVersionBecomesAuthentic(t *testing.T) {
-	c, _ := keyed(t)
+func TestVerifyKeyAddsAMissingMAC(t *testing.T) {
+	c, _ := encryptedConfig(t)
 	writeWithoutMAC(t, c, keyObject, nil)
 	r := repository(t, c)
 	if err := r.VerifyKey(t.Context()); err != nil {
@@ -239,8 +239,8 @@ func TestTheKeyCheckOfAnEarlierVersionBecomesAuthentic(t *testing.T) {
 }
 
 func TestReencryptDoesNotAuthenticate(t *testing.T) {
-	c, _ := keyed(t)
-	writeWithoutMAC(t, c, "wal/x", []byte("without a code"))
+	c, _ := encryptedConfig(t)
+	writeWithoutMAC(t, c, "wal/x", []byte("without a MAC"))
 	old, err := os.ReadFile(c.KeyFile)
 	if err != nil {
 		t.Fatal(err)

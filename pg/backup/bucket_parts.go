@@ -24,7 +24,7 @@ const (
 
 // parts is an io.Writer that performs a multipart upload. Content that fits in one part is sent in a single request.
 type parts struct {
-	ctx     context.Context // of the upload
+	ctx     context.Context // the upload's context
 	client  objstore.Bucket
 	key     string
 	options objstore.WriteOptions

@@ -23,7 +23,8 @@ func (c *slowContext) Err() error {
 	return c.Context.Err()
 }
 
-// The upload is canceled after a part has begun, and before the writer has taken the buffer of the previous one.
+// Canceling an upload must not deadlock if a part has been started and the writer has not yet reclaimed the previous
+// part's buffer.
 func TestCanceledUploadReturnsAllBuffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -25,7 +25,7 @@ func init() {
 	})
 }
 
-// inBucket returns a repository in a new bucket.
+// inBucket returns the configuration of a repository in a new bucket.
 func inBucket(t *testing.T, store *fakeStore) Config {
 	name := rand.Text()
 	store.objects = map[string][]byte{}
@@ -35,9 +35,9 @@ func inBucket(t *testing.T, store *fakeStore) Config {
 }
 
 func TestBucket(t *testing.T) {
-	newPlace := func(t *testing.T) Config { return inBucket(t, &fakeStore{}) }
-	t.Run("repository", func(t *testing.T) { testRepository(t, newPlace) })
-	t.Run("a large object goes in parts", func(t *testing.T) { testLargeObject(t, newPlace(t)) })
+	newConfig := func(t *testing.T) Config { return inBucket(t, &fakeStore{}) }
+	t.Run("repository", func(t *testing.T) { testRepository(t, newConfig) })
+	t.Run("a large object is uploaded in parts", func(t *testing.T) { testLargeObject(t, newConfig(t)) })
 }
 
 func testLargeObject(t *testing.T, c Config) {

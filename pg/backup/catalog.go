@@ -207,7 +207,7 @@ func damagedEntry(id string, err error) Entry {
 }
 
 // rejectedEntry keeps only the numeric fields and timestamps of an unauthenticated entry. They determine which WAL the
-// backup needs. That WAL must be retained, because the backup may be a genuine one from an earlier version of ram.
+// backup needs, and that WAL must be retained in case the backup is a genuine one from an earlier version of ram.
 func rejectedEntry(id string, e Entry, err error) Entry {
 	_, name, _ := strings.Cut(id, "-")
 	return Entry{

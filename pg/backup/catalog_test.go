@@ -33,7 +33,7 @@ func testClaim(t *testing.T, c Config) {
 	if err := r.Claim(ctx, other); !strings.Contains(err.Error(), `cluster "mine"`) {
 		t.Errorf("the error does not name the owner: %v", err)
 	}
-	wantError(t, "taking over with another system identifier", r.TransferOwnership(ctx, other), ErrForeign)
+	wantError(t, "a transfer to a cluster with another system identifier", r.TransferOwnership(ctx, other), ErrForeign)
 	mine.Format = formatVersion
 	if got, err := r.Owner(ctx); err != nil || got != mine {
 		t.Errorf("owner is %+v, %v; want %+v", got, err, mine)
@@ -87,20 +87,20 @@ func testCatalog(t *testing.T, c Config) {
 		}
 	}
 	wantError(t, "a second Publish", r.Publish(ctx, first), ErrExists)
-	proof := Verification{Format: formatVersion, At: first.Finished, Node: "b", OK: true, Took: time.Minute, RestoredLSN: first.StopLSN, Timeline: 1, Pages: 5}
+	verification := Verification{Format: formatVersion, At: first.Finished, Node: "b", OK: true, Took: time.Minute, RestoredLSN: first.StopLSN, Timeline: 1, Pages: 5}
 	for range 2 {
-		if err := r.SaveVerification(ctx, second.ID, proof); err != nil {
+		if err := r.SaveVerification(ctx, second.ID, verification); err != nil {
 			t.Error(err)
 		}
 	}
-	second.Verification = &proof
+	second.Verification = &verification
 	checkCatalog(t, r, first, second)
 	if err := r.DeleteBackup(ctx, first.ID); err != nil {
 		t.Error(err)
 	}
 	checkCatalog(t, r, second)
 	if left := names(t, r, backupsPrefix+first.ID+"/"); len(left) > 0 {
-		t.Errorf("left of a deleted backup: %q", left)
+		t.Errorf("objects of a deleted backup remain: %q", left)
 	}
 	// This is the state after the first step of a deletion.
 	if err := r.Delete(ctx, entryName(second.ID)); err != nil {
@@ -111,7 +111,7 @@ func testCatalog(t *testing.T, c Config) {
 		t.Error(err)
 	}
 	if left := names(t, r, backupsPrefix); len(left) > 0 {
-		t.Errorf("left of a deletion that was interrupted: %q", left)
+		t.Errorf("objects remain after completing an interrupted deletion: %q", left)
 	}
 }
 

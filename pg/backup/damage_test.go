@@ -27,15 +27,15 @@ func (c Config) label() string {
 	return c.Compression
 }
 
-// stored is a stored object that tests damage.
-type stored struct {
+// storedSample is a stored object that tests damage.
+type storedSample struct {
 	t    *testing.T
 	r    *Repository
 	path string
 	good []byte
 }
 
-func storeSample(t *testing.T, c Config, content []byte) stored {
+func storeSample(t *testing.T, c Config, content []byte) storedSample {
 	t.Helper()
 	c.URL = inDirectory(t).URL
 	r := repository(t, c)
@@ -45,11 +45,11 @@ func storeSample(t *testing.T, c Config, content []byte) stored {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return stored{t: t, r: r, path: path, good: good}
+	return storedSample{t: t, r: r, path: path, good: good}
 }
 
-// reads replaces the stored bytes and reads the object.
-func (s stored) reads(bytes []byte) ([]byte, error) {
+// readAs replaces the stored bytes and reads the object.
+func (s storedSample) readAs(bytes []byte) ([]byte, error) {
 	s.t.Helper()
 	if err := os.WriteFile(s.path, bytes, 0o600); err != nil {
 		s.t.Fatal(err)
@@ -57,11 +57,11 @@ func (s stored) reads(bytes []byte) ([]byte, error) {
 	return get(s.r, "wal/x")
 }
 
-func TestDamageOfAnyByteOrLengthIsFound(t *testing.T) {
+func TestEveryChangedByteAndTruncationIsDetected(t *testing.T) {
 	content := bytes.Repeat([]byte("ram "), 20)
 	for _, c := range encodings(t) {
 		if c.KeyFile != "" && c.Compression != "zstd" {
-			continue // the age layer is the same for every compression method, and slow
+			continue // the age layer is the same forevery compression method, and slow
 		}
 		t.Run(c.label(), func(t *testing.T) {
 			t.Parallel()
@@ -69,34 +69,34 @@ func TestDamageOfAnyByteOrLengthIsFound(t *testing.T) {
 			for i := range s.good {
 				damaged := bytes.Clone(s.good)
 				damaged[i] ^= 0x10
-				if _, err := s.reads(damaged); !damageOf(c, err) {
+				if _, err := s.readAs(damaged); !isDamage(c, err) {
 					t.Errorf("byte %d of %d changed: %v", i, len(s.good), err)
 				}
-				if _, err := s.reads(s.good[:i]); !damageOf(c, err) {
-					t.Errorf("cut off after %d bytes of %d: %v", i, len(s.good), err)
+				if _, err := s.readAs(s.good[:i]); !isDamage(c, err) {
+					t.Errorf("truncated after %d bytes of %d: %v", i, len(s.good), err)
 				}
 			}
 			for _, tail := range [][]byte{{0}, s.good} {
-				if _, err := s.reads(append(bytes.Clone(s.good), tail...)); !damageOf(c, err) {
+				if _, err := s.readAs(append(bytes.Clone(s.good), tail...)); !isDamage(c, err) {
 					t.Errorf("%d bytes added: %v", len(tail), err)
 				}
 			}
-			if got, err := s.reads(s.good); err != nil || !bytes.Equal(got, content) {
-				t.Errorf("the object as it was written: %d bytes, %v", len(got), err)
+			if got, err := s.readAs(s.good); err != nil || !bytes.Equal(got, content) {
+				t.Errorf("the undamaged object: %d bytes, %v", len(got), err)
 			}
 		})
 	}
 }
 
-// damageOf reports whether an error means damage. If the header of an encrypted object is damaged, the
-// error is ErrKey or ErrUnauthenticated.
-func damageOf(c Config, err error) bool {
+// isDamage reports whether err indicates damage. A damaged header of an encrypted object causes ErrKey or
+// ErrUnauthenticated instead of ErrDamaged.
+func isDamage(c Config, err error) bool {
 	return errors.Is(err, ErrDamaged) || c.KeyFile != "" && (errors.Is(err, ErrKey) || errors.Is(err, ErrUnauthenticated))
 }
 
-// TestDamageTable damages objects with many frames. The content that is read before the error must be
+// TestDamageInAMultiFrameObjectIsDetected damages objects with many frames. The content that is read before the error must be
 // correct.
-func TestDamageTable(t *testing.T) {
+func TestDamageInAMultiFrameObjectIsDetected(t *testing.T) {
 	content := sample(5*testChunk + 100)
 	for _, c := range encodings(t) {
 		t.Run(c.label(), func(t *testing.T) {
@@ -113,22 +113,22 @@ func TestDamageTable(t *testing.T) {
 				damaged []byte
 			}{
 				{"an empty object", nil},
-				{"cut off before the end mark", s.good[:n-markSize(s.r.codec.ext)]},
-				{"cut off inside the end mark", s.good[:n-1]},
-				{"cut off in the middle", s.good[:n/2]},
+				{"truncated before the end mark", s.good[:n-markSize(s.r.codec.ext)]},
+				{"truncated inside the end mark", s.good[:n-1]},
+				{"truncated in the middle", s.good[:n/2]},
 				{"first byte changed", flip(0)},
 				{"byte in the middle changed", flip(n / 2)},
 				{"last byte changed", flip(n - 1)},
-				{"zeros at the end, as a file system leaves them", append(bytes.Clone(s.good[:n/2]), make([]byte, n-n/2)...)},
+				{"zeros at the end, as after a crash", append(bytes.Clone(s.good[:n/2]), make([]byte, n-n/2)...)},
 			}
 			for i, end := range s.boundaries(content) {
 				cases = append(cases, struct {
 					rule    string
 					damaged []byte
-				}{fmt.Sprintf("cut off after frame %d", i+1), s.good[:end]})
+				}{fmt.Sprintf("truncated after frame %d", i+1), s.good[:end]})
 			}
 			for _, k := range cases {
-				got, err := s.reads(k.damaged)
+				got, err := s.readAs(k.damaged)
 				if !errors.Is(err, ErrDamaged) {
 					t.Errorf("%s: %v", k.rule, err)
 				}
@@ -141,7 +141,7 @@ func TestDamageTable(t *testing.T) {
 }
 
 // boundaries returns the ends of the frames, or of the chunks if the object is encrypted.
-func (s stored) boundaries(content []byte) (ends []int) {
+func (s storedSample) boundaries(content []byte) (ends []int) {
 	if s.r.key.recipient != nil {
 		const ageChunk = 64<<10 + 16
 		for end := bytes.Index(s.good, []byte("\n---")) + 49 + 16 + ageChunk; end < len(s.good); end += ageChunk {
@@ -159,12 +159,12 @@ func (s stored) boundaries(content []byte) (ends []int) {
 		ends = append(ends, end)
 	}
 	if end+markSize(s.r.codec.ext) != len(s.good) {
-		s.t.Fatalf("frames end at %d of %d, which leaves no mark", end, len(s.good))
+		s.t.Fatalf("frames end at %d of %d, which leaves no room for the end mark", end, len(s.good))
 	}
 	return ends
 }
 
-func TestDamageLostOrExchangedFramesAreFound(t *testing.T) {
+func TestMissingOrReorderedFramesAreDetected(t *testing.T) {
 	content := sample(4 * testChunk)
 	for _, compression := range compressions {
 		t.Run(compression, func(t *testing.T) {
@@ -175,10 +175,10 @@ func TestDamageLostOrExchangedFramesAreFound(t *testing.T) {
 			for rule, damaged := range map[string][]byte{
 				"the first frame is lost":   bytes.Join([][]byte{second, rest}, nil),
 				"a frame is duplicated":     bytes.Join([][]byte{first, first, second, rest}, nil),
-				"two frames are exchanged":  bytes.Join([][]byte{second, first, rest}, nil),
+				"two frames are swapped":  bytes.Join([][]byte{second, first, rest}, nil),
 				"only the end mark is left": s.good[ends[3]:],
 			} {
-				if _, err := s.reads(damaged); !errors.Is(err, ErrDamaged) {
+				if _, err := s.readAs(damaged); !errors.Is(err, ErrDamaged) {
 					t.Errorf("%s: %v", rule, err)
 				}
 			}
@@ -201,7 +201,7 @@ func TestWrongOrMissingKeyIsReported(t *testing.T) {
 	}
 }
 
-func TestDamagedRecordsAreFound(t *testing.T) {
+func TestDamagedRecordsAreDetected(t *testing.T) {
 	c := inDirectory(t)
 	r := repository(t, c)
 	e := exampleEntry(t, exampleStart)
@@ -219,7 +219,7 @@ func TestDamagedRecordsAreFound(t *testing.T) {
 	for i := range good {
 		damaged := bytes.Clone(good)
 		damaged[i] ^= 1
-		for what, text := range map[string][]byte{"changed": damaged, "cut off": good[:i]} {
+		for what, text := range map[string][]byte{"changed": damaged, "truncated": good[:i]} {
 			if err := os.WriteFile(path, text, 0o600); err != nil {
 				t.Fatal(err)
 			}
@@ -233,14 +233,14 @@ func TestDamagedRecordsAreFound(t *testing.T) {
 		t.Fatalf("%d entries, %v", len(entries), err)
 	}
 	if got := entries[0]; got.Damaged == "" || got.ID != e.ID || !got.Started.Equal(e.Started) || got.Verification == nil {
-		t.Errorf("the catalog has %+v; want it damaged, with its ID, start and proof", got)
+		t.Errorf("the catalog has %+v; want it damaged, with its ID, start and verification", got)
 	}
 	if err := r.DeleteBackup(t.Context(), e.ID); err != nil {
 		t.Errorf("a damaged backup cannot be deleted: %v", err)
 	}
 }
 
-func TestStateOfANewerFormatIsNotRead(t *testing.T) {
+func TestNewerFormatIsRejected(t *testing.T) {
 	c := missingDirectory(t)
 	r := repository(t, c)
 	if err := r.writeRecord(t.Context(), ownerObject, true, Owner{Format: formatVersion + 1, ClusterID: "1", SystemID: 1}); err != nil {

@@ -90,7 +90,7 @@ func (r *Repository) DeleteIncomplete(ctx context.Context) ([]string, error) {
 	return deleted, r.DeleteUnusedPacks(ctx)
 }
 
-// sweepAttempts limits how often DeleteUnusedPacks reads the references while the set of backups keeps changing.
+// sweepAttempts limits how often DeleteUnusedPacks rereads the references if backups are added or deleted meanwhile.
 const sweepAttempts = 10
 
 // DeleteUnusedPacks deletes the packs that no complete backup refers to and no incomplete one has pinned. It returns
@@ -115,7 +115,7 @@ func (r *Repository) DeleteUnusedPacks(ctx context.Context) error {
 			return err
 		}
 		if maps.EqualFunc(before, after, slices.Equal) {
-			return r.deleteAll(ctx, used.without(objects))
+			return r.deleteAll(ctx, used.unused(objects))
 		}
 		before = after // a parent may have been deleted after a new backup pinned its packs
 	}
@@ -127,11 +127,11 @@ func (r *Repository) DeleteUnusedPacks(ctx context.Context) error {
 type references struct {
 	all     bool            // a backup's references are unknown
 	packs   map[string]bool // by name
-	writers map[string]bool // the IDs of backups, for all packs that they wrote
+	writers map[string]bool // IDs of backups; every pack that they wrote is retained
 }
 
-// without returns the full names of the unreferenced objects.
-func (used references) without(objects []Object) []string {
+// unused returns the full names of the objects that are not referenced.
+func (used references) unused(objects []Object) []string {
 	var unused []string
 	for _, o := range objects {
 		writer := writerOf(o.Stored)
@@ -150,7 +150,7 @@ func (r *Repository) readReferences(ctx context.Context, backups map[string][]st
 		complete := slices.Contains(files, entryFile)
 		hasMap := slices.ContainsFunc(files, func(file string) bool { return file == packsFile || plainName(file) == mapFile })
 		if !slices.Contains(files, pinFile) && !(complete && hasMap) {
-			continue // of format 1, or partly deleted
+			continue // the backup has format 1, or is partly deleted
 		}
 		var list PackList
 		var pinned pin

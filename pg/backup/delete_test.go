@@ -38,8 +38,9 @@ func (s *hookedStore) remove(ctx context.Context, name string) error {
 
 const parentID, childID = "20260101T000000Z-parent", "20260102T000000Z-child"
 
-// racing returns two clients of a repository with one backup of one pack. The store of the first has a hook.
-func racing(t *testing.T) (r, other *Repository, hooked *hookedStore, packs []Pack) {
+// racingClients returns two clients of a repository that contains one backup with one pack. The first client uses
+// hooked as its store.
+func racingClients(t *testing.T) (r, other *Repository, hooked *hookedStore, packs []Pack) {
 	t.Helper()
 	c := inDirectory(t)
 	r, other = repository(t, c), repository(t, c)
@@ -60,7 +61,7 @@ func noError(t *testing.T, err error) {
 }
 
 func TestSweepKeepsPacksThatArePinnedWhileItRuns(t *testing.T) {
-	r, other, hooked, packs := racing(t)
+	r, other, hooked, packs := racingClients(t)
 	hooked.name, hooked.hook = backupObject(parentID, packsFile), func() {
 		_, err := other.BeginBackup(t.Context(), childID, parentID, packs)
 		noError(t, err)
@@ -68,20 +69,20 @@ func TestSweepKeepsPacksThatArePinnedWhileItRuns(t *testing.T) {
 	}
 	noError(t, r.DeleteUnusedPacks(t.Context()))
 	if left := names(t, r, dataPrefix); len(left) != 2 || hooked.hook != nil {
-		t.Errorf("left: %v", left)
+		t.Errorf("remaining objects: %v", left)
 	}
 }
 
 func TestParentThatIsDeletedBeforeThePinIsNotUsed(t *testing.T) {
-	r, other, hooked, packs := racing(t)
+	r, other, hooked, packs := racingClients(t)
 	hooked.name, hooked.hook = backupObject(childID, pinFile), func() { noError(t, other.DeleteBackup(t.Context(), parentID)) }
 	if pinned, err := r.BeginBackup(t.Context(), childID, parentID, packs); err != nil || pinned.Parent {
 		t.Errorf("pinned %+v, %v", pinned, err)
 	}
 }
 
-func TestBackupThatCompletesDuringItsDeletionAsIncompleteRemains(t *testing.T) {
-	r, other, hooked, packs := racing(t)
+func TestDeleteIncompleteKeepsABackupThatCompletesConcurrently(t *testing.T) {
+	r, other, hooked, packs := racingClients(t)
 	_, err := other.BeginBackup(t.Context(), childID, parentID, packs)
 	noError(t, err)
 	noError(t, other.DeleteBackup(t.Context(), parentID))

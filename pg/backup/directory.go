@@ -89,7 +89,7 @@ func (d *directory) openRange(ctx context.Context, name string, part objstore.Ra
 		return nil, err
 	}
 	root, err := d.root()
-	if errors.Is(err, errNoRepository) && strings.HasPrefix(name, systemsPrefix) { // read to re-create ram.json
+	if errors.Is(err, errNoRepository) && strings.HasPrefix(name, systemsPrefix) { // needed to re-create a lost ram.json
 		if root, err = d.rootWith(name); errors.Is(err, errNoRepository) {
 			return nil, d.failure(name, fs.ErrNotExist)
 		}

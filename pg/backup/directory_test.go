@@ -19,7 +19,7 @@ func TestDirectory(t *testing.T) {
 
 func directoryOf(c Config) string { return strings.TrimPrefix(c.URL, "file://") }
 
-func TestDirectoryIsReadByItsOwnerOnly(t *testing.T) {
+func TestDirectoryIsAccessibleOnlyToItsOwner(t *testing.T) {
 	c := inDirectory(t)
 	r := repository(t, c)
 	put(t, r, "wal/a/b", []byte("x"))
@@ -52,8 +52,8 @@ func TestDirectoryWithoutAnOwnerIsUnavailable(t *testing.T) {
 	if err := os.Rename(dir, dir+".away"); err != nil {
 		t.Fatal(err)
 	}
-	for _, newRepository := range []string{"a directory that is not there", "an empty mount point"} {
-		t.Run(newRepository, func(t *testing.T) {
+	for _, state := range []string{"a missing directory", "an empty mount point"} {
+		t.Run(state, func(t *testing.T) {
 			_, err := r.Read(t.Context(), "wal/x")
 			wantError(t, "Read", err, ErrUnavailable)
 			_, err = r.Backups(t.Context())
@@ -61,13 +61,13 @@ func TestDirectoryWithoutAnOwnerIsUnavailable(t *testing.T) {
 			_, err = r.Create(t.Context(), "wal/y", CreateOptions{})
 			wantError(t, "Create", err, ErrUnavailable)
 			_, err = r.store.create(t.Context(), "wal/y", false)
-			wantError(t, "Create after looking for other encodings", err, ErrUnavailable)
+			wantError(t, "store.create", err, ErrUnavailable)
 			wantError(t, "Delete", r.Delete(t.Context(), "wal/x"), ErrUnavailable)
 			_, err = r.Owner(t.Context())
-			wantError(t, "Owner, which Claim then makes", err, ErrNotFound)
+			wantError(t, "Owner", err, ErrNotFound)
 		})
 		if entries, err := os.ReadDir(dir); err == nil && len(entries) > 0 {
-			t.Errorf("written into %s: %v", newRepository, entries)
+			t.Errorf("written into %s: %v", state, entries)
 		}
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			t.Fatal(err)
@@ -125,7 +125,7 @@ func TestDirectoryWriterLeavesNoTemporaryFile(t *testing.T) {
 	wantError(t, "Create", err, ErrExists)
 	entries, err := os.ReadDir(filepath.Join(directoryOf(c), tempDir))
 	if err != nil || len(entries) > 0 {
-		t.Errorf("left: %v, %v", entries, err)
+		t.Errorf("remaining objects: %v, %v", entries, err)
 	}
 }
 
@@ -148,7 +148,7 @@ func TestDirectoryDoesNotFollowLinksToOtherDirectories(t *testing.T) {
 	if err == nil {
 		_, err = w.Commit()
 	}
-	if _, there := os.Stat(filepath.Join(outside, "new.zst")); err == nil || there == nil {
+	if _, statErr := os.Stat(filepath.Join(outside, "new.zst")); err == nil || statErr == nil {
 		t.Errorf("written through a link out of the repository: %v", err)
 	}
 }

@@ -33,7 +33,7 @@ type Entry struct {
 	Checksums bool `json:"checksums"` // the source had data checksums; always false in format 1
 
 	Method Method `json:"method"`
-	// Parent is the backup with which the source was compared. The backup does not depend on it.
+	// Parent is the ID of the backup with which the source was compared. This backup does not depend on it.
 	Parent string `json:"parent,omitempty"`
 	// ParentStartLSN is the parent's StartLSN if the parent is known to be in the backup's history, and otherwise zero.
 	ParentStartLSN pg.LSN `json:"parent_start_lsn,omitempty"`
@@ -52,8 +52,7 @@ type Entry struct {
 	Parts    []Part `json:"parts,omitempty"`
 	Manifest Stored `json:"manifest,omitzero"`
 
-	// Verification is the result of the last verification, or nil. It is stored as a separate
-	// object.
+	// Verification is the result of the last verification, or nil. It is stored as a separate object.
 	Verification *Verification `json:"proof,omitempty"`
 	// Retention is stored as a separate object.
 	Retention Retention `json:"-"`
@@ -69,10 +68,10 @@ type Entry struct {
 	Rejected string `json:"-"`
 }
 
-// Method is the way in which a backup found the blocks that it had to store.
+// Method identifies how a backup determined which blocks to store.
 type Method string
 
-// The methods. All yield a complete backup.
+// The backup methods. Each yields a backup that can be restored independently of others.
 const (
 	MethodFull      Method = "full"      // stored every block
 	MethodPages     Method = "pages"     // read every block and compared it with the parent's
@@ -127,6 +126,6 @@ type Verification struct {
 	Pages            int64  `json:"pages"`             // pages with a valid checksum
 	Indexes          int64  `json:"indexes"`           // indexes that passed amcheck
 	AmcheckDatabases int    `json:"amcheck_databases"` // databases with the amcheck extension
-	// Located is set if the failure was traced to damaged objects, to which no new backup will refer.
+	// Located is set if the failure was traced to specific damaged objects. New backups do not reuse those.
 	Located bool `json:"located,omitempty"`
 }

@@ -47,11 +47,11 @@ func readKey(path string) (keyring, error) {
 	}
 	keys := keyring{file: path, identities: identities, recipient: recipient}
 	for _, identity := range identities {
-		codeKey, err := authenticationKey(identity)
+		macKey, err := authenticationKey(identity)
 		if err != nil {
 			return keyring{}, fmt.Errorf("key file %s: %w: %w", path, ErrKey, err)
 		}
-		keys.macKeys = append(keys.macKeys, codeKey)
+		keys.macKeys = append(keys.macKeys, macKey)
 	}
 	return keys, nil
 }
@@ -71,14 +71,14 @@ func recipientOf(identity age.Identity) (age.Recipient, error) {
 // first key is used for encryption. A fingerprint is 16 hexadecimal digits of the SHA-256 of the public key, and
 // reveals nothing about the secret key.
 func (r *Repository) KeyFingerprints() []string {
-	var prints []string
+	var fingerprints []string
 	for _, identity := range r.key.identities {
 		if public, err := recipientOf(identity); err == nil {
 			sum := sha256.Sum256([]byte(fmt.Sprint(public)))
-			prints = append(prints, hex.EncodeToString(sum[:8]))
+			fingerprints = append(fingerprints, hex.EncodeToString(sum[:8]))
 		}
 	}
-	return prints
+	return fingerprints
 }
 
 // VerifyKey verifies that this node has the same key as the other nodes, which could otherwise not restore its backups

@@ -24,9 +24,9 @@ func TestInvalidKeyFilesAreRejected(t *testing.T) {
 	}{
 		{"others can read it", key, 0o644, "chmod 0600 "},
 		{"its group can read it", key, 0o640, "chmod 0600 "},
-		{"no key in it", "# nothing\n", 0o600, "age identities"},
-		{"a public key in it", "age1qqqq\n", 0o600, "age identities"},
-		{"a key that was cut off", secret[:len(secret)-5], 0o600, "age identities"},
+		{"it contains no key", "# nothing\n", 0o600, "age identities"},
+		{"it contains a public key", "age1qqqq\n", 0o600, "age identities"},
+		{"it contains a truncated key", secret[:len(secret)-5], 0o600, "age identities"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			path := filepath.Join(dir, strings.ReplaceAll(c.rule, " ", "-"))
@@ -83,9 +83,9 @@ func TestOldObjectsAreReadableAfterAKeyChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = get(repository(t, c), "wal/new")
-	wantError(t, "with the old key alone, the new object", err, ErrKey)
+	wantError(t, "reading the new object with only the old key", err, ErrKey)
 
-	put(t, repository(t, c), "wal/history", []byte("kept for ever"))
+	put(t, repository(t, c), "wal/history", []byte("kept forever"))
 	if err := r.Reencrypt(t.Context(), "wal/history"); err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestOldObjectsAreReadableAfterAKeyChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	r = repository(t, c)
-	if got, err := get(r, "wal/history"); err != nil || string(got) != "kept for ever" {
+	if got, err := get(r, "wal/history"); err != nil || string(got) != "kept forever" {
 		t.Errorf("with the new key alone, the re-encrypted object reads as %q, %v", got, err)
 	}
 	if err := r.Reencrypt(t.Context(), "wal/old"); err != nil {
@@ -108,7 +108,7 @@ func TestNodesWithDifferentKeysAreRejected(t *testing.T) {
 	second.KeyFile = writeKey(t)
 	plain := first
 	plain.KeyFile = ""
-	put(t, repository(t, first), "wal/x", nil) // makes the directory
+	put(t, repository(t, first), "wal/x", nil) // creates the directory
 	for range 2 {
 		if err := repository(t, first).VerifyKey(t.Context()); err != nil {
 			t.Errorf("the first node: %v", err)

@@ -23,15 +23,15 @@ type ObjectLock struct {
 
 const day = 24 * time.Hour
 
-// at returns the lock for objects that are in use at the given time. Its expiry is rounded up to a multiple of a step,
-// so that locks need to be extended only once per step. The step is a quarter of Days, but at least a day and at most a
-// week.
+// at returns the lock for objects that are in use at the given time. Its expiry is rounded up to a multiple of an
+// interval, so that locks need to be extended only once per interval. The interval is a quarter of Days, but at least a
+// day and at most a week.
 func (l ObjectLock) at(now time.Time) objstore.Lock {
 	if l.Days == 0 {
 		return objstore.Lock{}
 	}
-	step := time.Duration(min(max(l.Days/4, 1), 7)) * day
-	return objstore.Lock{Compliance: l.Compliance, Until: now.UTC().Add(time.Duration(l.Days) * day).Truncate(step).Add(step)}
+	interval := time.Duration(min(max(l.Days/4, 1), 7)) * day
+	return objstore.Lock{Compliance: l.Compliance, Until: now.UTC().Add(time.Duration(l.Days) * day).Truncate(interval).Add(interval)}
 }
 
 const (
@@ -80,8 +80,8 @@ func (b *bucket) extendLock(ctx context.Context, name string, l objstore.Lock) e
 	return nil
 }
 
-// checkLock returns an error unless the lock of a new test object can be extended. That also finds a server that
-// ignores locks in uploads.
+// checkLock returns an error unless the lock of a new test object can be extended. That also detects a server that
+// ignores the lock requested with an upload.
 func (b *bucket) checkLock(ctx context.Context, name string) error {
 	l := b.writeOptions(name, false).Lock
 	if l.Until.IsZero() {
@@ -94,7 +94,7 @@ func (b *bucket) checkLock(ctx context.Context, name string) error {
 func newCheckName() string { return checkPrefix + rand.Text() }
 
 // ExtendLocks locks every object of the repository, in all systems, for at least Config.Lock.Days from now. An object
-// is locked when it is written, but backups, shared packs, WAL and ram.json are needed for longer than that lock lasts.
+// is locked when it is written, but backups, shared packs, WAL and ram.json must outlive that initial lock.
 //
 // ExtendLocks returns the number of objects, which is zero if no lock is configured or an earlier call has locked them
 // long enough. It returns an error if the objects cannot be listed or a lock cannot be extended. It calls progress with

@@ -46,7 +46,7 @@ func TestIDs(t *testing.T) {
 	}
 	for _, id := range []string{"", "latest", "20260102T020405Z", "20260102T020405Z-", "20261302T020405Z-a", "20260102T020405Z-a/..", "../20260102T020405Z-a", "20260102T020405Z-A"} {
 		if ident.ValidID(id) == nil {
-			t.Errorf("ident.ValidID(%q) accepts it", id)
+			t.Errorf("ident.ValidID(%q) = nil, want an error", id)
 		}
 	}
 }

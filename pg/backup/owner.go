@@ -33,7 +33,8 @@ func (r *Repository) Owner(ctx context.Context) (Owner, error) {
 	return o, nil
 }
 
-// hasMoved reports whether r's system belongs at another place under the given ram.json than when r was opened.
+// hasMoved reports whether the given content of ram.json implies a different prefix for r's system than the one that r
+// was opened with.
 func (r *Repository) hasMoved(holder Owner) bool {
 	return r.systemID != 0 && (holder.SystemID == r.systemID) != (r.prefix == "")
 }

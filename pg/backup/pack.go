@@ -70,10 +70,10 @@ type PackList struct {
 
 // Compaction is the state from which the next backup plans which blocks to store again. A restore does not need it.
 type Compaction struct {
-	Blocks int64 `json:"blocks"` // the blocks of the backup that are not zeros
+	Blocks int64 `json:"blocks"` // the number of nonzero blocks in the backup
 	// Cursor is the position at which to continue, counting the blocks of all files in the order of the map.
 	Cursor int64 `json:"cursor"`
-	// Changed holds the numbers of blocks that this backup and its parent have replaced.
+	// Changed is the number of blocks that this backup replaced, followed by the number that its parent replaced.
 	Changed [2]int64 `json:"changed"`
 }
 

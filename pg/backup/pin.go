@@ -51,7 +51,8 @@ func (r *Repository) BeginBackup(ctx context.Context, id, parent string, parentP
 	if err := r.writePin(ctx, id, slices.Compact(writers)); err != nil {
 		return Pinned{}, err
 	}
-	// A concurrent DeleteUnusedPacks that missed the pin has read the references of every backup that still exists now.
+	// If a concurrent DeleteUnusedPacks missed the pin, it has at least read the references of every backup in this
+	// listing, so their packs are safe.
 	after, err := r.listFiles(ctx, "")
 	if err != nil {
 		return Pinned{}, err

@@ -22,8 +22,8 @@ type Frame struct {
 
 func (f Frame) end() int64 { return f.Offset + f.Size }
 
-// readOver is the largest gap between two frames, in bytes, that is downloaded to save a request.
-const readOver = 64 << 10
+// maxGap is the largest gap between two frames, in bytes, that is downloaded to save a request.
+const maxGap = 64 << 10
 
 // An encrypted object consists of a header and of chunks that each carry a tag. See https://age-encryption.org/v1.
 const (
@@ -35,7 +35,7 @@ const (
 
 // nextSpan returns the range that one request reads, and the number of leading frames that it contains.
 func nextSpan(frames []Frame) (span Frame, n int) {
-	for n = 1; n < len(frames) && frames[n].Offset-frames[n-1].end() <= readOver; {
+	for n = 1; n < len(frames) && frames[n].Offset-frames[n-1].end() <= maxGap; {
 		n++
 	}
 	return Frame{Offset: frames[0].Offset, Size: frames[n-1].end() - frames[0].Offset}, n
@@ -129,8 +129,8 @@ type rangeReader struct {
 	limit  int64 // the end of the next request
 
 	body    io.ReadCloser
-	at, end int64 // the range that body has yet to return
-	err     error // of the store
+	at, end int64 // the range that body has not returned yet
+	err     error // the store's error, if any
 }
 
 // decrypt returns the compressed content, which is authenticated if the repository has a key.

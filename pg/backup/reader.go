@@ -24,7 +24,7 @@ type reader struct {
 	frame      *bytes.Buffer // the last frame, with its header
 	chunk      []byte        // the content of the frame
 	rest       []byte        // the part of chunk that Read has not returned yet
-	err        error         // returned after rest; io.EOF at the end of a valid object
+	err        error         // returned once rest is empty; io.EOF at the end of a valid object
 
 	size               int64
 	plainCRC, frameCRC hash.Hash32

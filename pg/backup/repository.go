@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Repository stores backups and WAL. It is safe for concurrent use, and several processes and hosts may use the same
-// repository at once. A Repository gives access to the objects of one database system; see System.
+// Repository stores backups and WAL. It is safe for concurrent use, also by several processes and hosts. A Repository
+// gives access to the objects of one database system; see System.
 //
 // An object has a full name, which includes the extensions of its encoding (such as ".zst.age"), and a plain name,
 // which does not. Methods that access the store return ErrUnavailable if it is unreachable or rejects the request.
@@ -29,7 +29,8 @@ type Repository struct {
 	key      keyring
 	// allowUnauthenticated allows reading objects without a MAC even though there is a key.
 	allowUnauthenticated bool
-	// systemID is the system for which System returned the Repository, or zero. prefix is empty for the first system.
+	// systemID is the argument of the System call that returned the Repository, or zero. prefix is empty for the first
+	// system.
 	systemID pg.SystemID
 	prefix   string
 	// first caches the system identifier in ram.json, and is zero until first needed. Later changes to that file do not
@@ -80,7 +81,7 @@ func openStore(l location, c Config) (store, error) {
 	if l.scheme != "s3" && (c.Lock.Days > 0 || !c.AsOf.IsZero()) {
 		return nil, fmt.Errorf("repository %s: object_lock and as_of require an s3 URL", l)
 	}
-	if c.AsOf.After(time.Now()) { // its content would still change
+	if c.AsOf.After(time.Now()) { // the view could still change
 		return nil, fmt.Errorf("repository %s: as_of is in the future; specify a time before the damage", l)
 	}
 	if l.scheme == "file" {

@@ -10,7 +10,8 @@ const retentionFile = "retention.json"
 
 func retentionName(id string) string { return backupsPrefix + id + "/" + retentionFile }
 
-// Retention holds the retention settings of one backup, which outlive the cluster. The zero value has no effect.
+// Retention holds the retention settings of one backup. They are stored in the repository, so they outlive the cluster.
+// The zero value has no effect.
 type Retention struct {
 	Format int `json:"format"` // set by UpdateRetention
 	// KeepUntil is the time before which the backup must not be deleted, and By identifies who requested that.

@@ -18,11 +18,11 @@ import (
 
 // outage describes how a fakeStore fails.
 type outage struct {
-	at     string // the operation with which it begins
+	at     string // the operation that triggers the outage
 	length time.Duration
 	// applied means that the operation takes effect, and only its response is lost.
 	applied bool
-	// err is the error of all operations during the outage. With nil they hang until they are canceled.
+	// err is returned by all operations during the outage. If it is nil, they hang until they are canceled.
 	err error
 }
 
@@ -156,7 +156,7 @@ func (u *fakeUpload) Finish(ctx context.Context, number int, last []byte) error 
 
 const testRetryFor = 15 * time.Minute
 
-// withOutage returns a repository that retries, in a store that has an outage.
+// withOutage returns a repository with retries enabled, whose store has the given outage.
 func withOutage(t *testing.T, o outage) (*Repository, *fakeStore) {
 	t.Helper()
 	store := &fakeStore{outage: o, objects: map[string][]byte{}}
@@ -180,7 +180,7 @@ func write(ctx context.Context, r *Repository, name string, content []byte, ifAb
 	return err
 }
 
-func TestEveryOperationSurvivesTenMinutesWithoutTheStore(t *testing.T) {
+func TestEveryOperationSurvivesATenMinuteOutage(t *testing.T) {
 	small, large := sample(5000), sample(uploadPart+1)
 	for _, c := range []struct {
 		at                string
@@ -230,9 +230,9 @@ func TestRetriesAreBounded(t *testing.T) {
 		want     error
 		min, max time.Duration
 	}{
-		{"when their time is over", objstore.ErrTemporary, time.Hour, ErrUnavailable, testRetryFor, testRetryFor + maxRetryDelay},
-		{"at once if the store refuses the request", objstore.ErrDenied, time.Hour, ErrUnavailable, 0, 0},
-		{"with the context", objstore.ErrTemporary, time.Minute, context.DeadlineExceeded, time.Minute, time.Minute},
+		{"they stop after Retry.For", objstore.ErrTemporary, time.Hour, ErrUnavailable, testRetryFor, testRetryFor + maxRetryDelay},
+		{"they stop immediately after a permanent error", objstore.ErrDenied, time.Hour, ErrUnavailable, 0, 0},
+		{"they stop when the context expires", objstore.ErrTemporary, time.Minute, context.DeadlineExceeded, time.Minute, time.Minute},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

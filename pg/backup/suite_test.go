@@ -40,10 +40,10 @@ func repository(t *testing.T, c Config) *Repository {
 	return r
 }
 
-// inDirectory returns a new repository that has an owner.
+// inDirectory returns the configuration of a new, claimed directory repository.
 func inDirectory(t *testing.T) Config { return claimed(t, missingDirectory(t)) }
 
-// missingDirectory returns a repository whose directory does not exist yet.
+// missingDirectory returns the configuration of a repository whose directory does not exist yet.
 func missingDirectory(t *testing.T) Config {
 	return Config{URL: "file://" + t.TempDir() + "/repository"}
 }
@@ -139,10 +139,10 @@ func testRepository(t *testing.T, newRepository func(t *testing.T) Config) {
 	}{
 		{"objects round-trip in every encoding and length", testRoundTrip},
 		{"a missing object is not found", testNotFound},
-		{"an object is created once with IfAbsent", testIfAbsent},
-		{"of two that create one object the first to commit wins", testCreateRace},
+		{"IfAbsent does not replace an existing object", testIfAbsent},
+		{"the first of two concurrent writers to commit wins", testCreateRace},
 		{"an object that is replaced in another encoding exists only once", testReplace},
-		{"a writer that does not commit leaves nothing", testUncommitted},
+		{"an uncommitted writer leaves no object", testUncommitted},
 		{"a list is sorted and filtered by prefix", testList},
 		{"a deleted object is gone, and deleting it again is not an error", testDelete},
 		{"names cannot lead out of the repository", testNames},
@@ -215,7 +215,7 @@ func testNotFound(t *testing.T, c Config) {
 	const id = "20260102T030405Z-nightly"
 	_, err = r.Backup(t.Context(), id)
 	wantError(t, "Backup", err, ErrNotFound)
-	wantError(t, "Prove", r.SaveVerification(t.Context(), id, Verification{}), ErrNotFound)
+	wantError(t, "SaveVerification", r.SaveVerification(t.Context(), id, Verification{}), ErrNotFound)
 	wantError(t, "DeleteBackup", r.DeleteBackup(t.Context(), id), ErrNotFound)
 }
 
@@ -280,10 +280,10 @@ func testUncommitted(t *testing.T, c Config) {
 		with func(w *Writer, cancel context.CancelFunc)
 	}{
 		{"Abort", func(w *Writer, _ context.CancelFunc) { w.Abort() }},
-		{"its context", func(w *Writer, cancel context.CancelFunc) {
+		{"cancellation", func(w *Writer, cancel context.CancelFunc) {
 			cancel()
 			if _, err := w.Commit(); !errors.Is(err, context.Canceled) {
-				t.Errorf("Commit after its context ended: %v", err)
+				t.Errorf("Commit after cancellation: %v", err)
 			}
 		}},
 	} {
@@ -299,7 +299,7 @@ func testUncommitted(t *testing.T, c Config) {
 		cancel()
 		w.Abort()
 		if diff := cmp.Diff([]string{"wal/other.gz"}, names(t, r, "wal/")); diff != "" {
-			t.Errorf("ended by %s (-want +got):\n%s", end.name, diff)
+			t.Errorf("after %s (-want +got):\n%s", end.name, diff)
 		}
 	}
 }
@@ -347,7 +347,7 @@ func testNames(t *testing.T, c Config) {
 		_, stat := r.Stat(ctx, name)
 		for what, err := range map[string]error{"Create": created, "Read": read, "ReadStored": raw, "Stat": stat, "Delete": r.Delete(ctx, name)} {
 			if err == nil || errors.Is(err, ErrNotFound) {
-				t.Errorf("%s(%q): %v; want it refused", what, name, err)
+				t.Errorf("%s(%q): %v; want a validation error", what, name, err)
 			}
 		}
 	}

@@ -38,9 +38,10 @@ type systemRecord struct {
 	First pg.SystemID `json:"first_system_id"`
 }
 
-// System returns the part of the repository that holds the backups and WAL of a database system. No object of another
-// system can be read, listed, written or deleted through the result. It is empty if the repository has no such system;
-// Claim adds it. The zero identifier selects the first system, as Open does.
+// System returns the part of the repository that contains the backups and WAL of a database system. No object of
+// another system can be read, listed, written or deleted through the result. It is empty if the repository has no such
+// system; Claim adds it. The zero identifier selects the first system, as Open does. System returns an error if
+// ram.json exists but cannot be read.
 //
 // The result shares its connections with r, so only one of the two needs to be closed.
 func (r *Repository) System(ctx context.Context, id pg.SystemID) (*Repository, error) {

@@ -22,7 +22,7 @@ func system(t *testing.T, r *Repository, id pg.SystemID) *Repository {
 	return s
 }
 
-// upgraded returns a system that the owner from claimed has added to a repository.
+// upgraded adds a system to a repository, as its owner does after a major upgrade, and returns it.
 func upgraded(t *testing.T, r *Repository, id pg.SystemID) *Repository {
 	t.Helper()
 	s := system(t, r, id)
@@ -66,9 +66,9 @@ func testSystems(t *testing.T, c Config) {
 func TestOneClusterOwnsAllSystems(t *testing.T) {
 	r := repository(t, inDirectory(t))
 	second := upgraded(t, r, 2)
-	untrusted, restored := Owner{ClusterID: "other", SystemID: 3}, Owner{ClusterID: "restored", SystemID: 2}
-	wantError(t, "a claim by another cluster", system(t, r, 3).Claim(t.Context(), untrusted), ErrForeign)
-	wantError(t, "a transfer to another cluster", system(t, r, 3).TransferOwnership(t.Context(), untrusted), ErrForeign)
+	unrelated, restored := Owner{ClusterID: "other", SystemID: 3}, Owner{ClusterID: "restored", SystemID: 2}
+	wantError(t, "a claim by another cluster", system(t, r, 3).Claim(t.Context(), unrelated), ErrForeign)
+	wantError(t, "a transfer to another cluster", system(t, r, 3).TransferOwnership(t.Context(), unrelated), ErrForeign)
 	wantError(t, "a claim by a restored cluster", second.Claim(t.Context(), restored), ErrForeign)
 	if err := second.TransferOwnership(t.Context(), restored); err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ func TestOneClusterOwnsAllSystems(t *testing.T) {
 }
 
 func TestObjectsCannotBeMovedBetweenSystems(t *testing.T) {
-	c, dir := keyed(t)
+	c, dir := encryptedConfig(t)
 	first := repository(t, c)
 	second := upgraded(t, first, 2)
 	object := put(t, first, historyObject, []byte("first")).Object
@@ -99,7 +99,7 @@ func TestObjectsCannotBeMovedBetweenSystems(t *testing.T) {
 }
 
 func TestALostOwnerRecordIsRecreatedForTheFirstSystem(t *testing.T) {
-	c, dir := keyed(t)
+	c, dir := encryptedConfig(t)
 	put(t, repository(t, c), historyObject, []byte("first"))
 	put(t, upgraded(t, repository(t, c), 2), historyObject, []byte("second"))
 	if err := os.Remove(filepath.Join(dir, ownerObject)); err != nil {

@@ -39,7 +39,7 @@ func (w *watchdog) end()   { w.timer.Stop() }
 
 // watchedBody is a download with a timeout on each Read.
 type watchedBody struct {
-	ctx   context.Context // of the download
+	ctx   context.Context // the download's context
 	watch *watchdog
 	r     io.ReadCloser
 }

@@ -10,13 +10,13 @@ import (
 	"filippo.io/age"
 )
 
-// TestStandardToolsReadObjects tests what README.md promises: the data can be read without ram.
+// TestStandardToolsReadObjects verifies the claim in README.md that objects can be read without ram.
 func TestStandardToolsReadObjects(t *testing.T) {
 	commands := map[string]string{"zstd": "zstd -dc", "lz4": "lz4 -dc", "gzip": "gzip -dc", "none": "gzip -dc"}
 	for _, c := range encodings(t) {
 		command := strings.Fields(commands[c.Compression])
 		if _, err := exec.LookPath(command[0]); err != nil {
-			t.Logf("without %s: %v", command[0], err)
+			t.Logf("skipping %s: %v", command[0], err)
 			continue
 		}
 		for _, content := range [][]byte{nil, []byte("x"), sample(3*testChunk + 1)} {

@@ -7,27 +7,27 @@ import (
 	"time"
 )
 
-func TestCheckWritableLeavesNothing(t *testing.T) {
+func TestCheckWritableLeavesNoFiles(t *testing.T) {
 	parent := t.TempDir()
-	newRepository := filepath.Join(parent, "backups", "prod")
-	r, err := Open(t.Context(), Config{URL: "file://" + newRepository})
+	repositoryDir := filepath.Join(parent, "backups", "prod")
+	r, err := Open(t.Context(), Config{URL: "file://" + repositoryDir})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	names := func(dir string) int {
+	countEntries := func(dir string) int {
 		entries, _ := os.ReadDir(dir)
 		return len(entries)
 	}
-	if err := r.CheckWritable(t.Context()); err != nil || names(parent) != 0 {
-		t.Errorf("before the first write: %v, %d names are left", err, names(parent))
+	if err := r.CheckWritable(t.Context()); err != nil || countEntries(parent) != 0 {
+		t.Errorf("before the first write: %v, %d entries remain", err, countEntries(parent))
 	}
 	if err := r.Claim(t.Context(), Owner{Cluster: "c", ClusterID: "1", SystemID: 7, At: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
-	before := names(newRepository)
-	if err := r.CheckWritable(t.Context()); err != nil || names(newRepository) != before {
-		t.Errorf("in a repository in use: %v, %d names are left, %d before", err, names(newRepository), before)
+	before := countEntries(repositoryDir)
+	if err := r.CheckWritable(t.Context()); err != nil || countEntries(repositoryDir) != before {
+		t.Errorf("in a repository in use: %v, %d entries remain, %d before", err, countEntries(repositoryDir), before)
 	}
 	if err := os.WriteFile(filepath.Join(parent, "file"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -38,6 +38,6 @@ func TestCheckWritableLeavesNothing(t *testing.T) {
 	}
 	defer impossible.Close()
 	if err := impossible.CheckWritable(t.Context()); err == nil {
-		t.Error("below a file: no error")
+		t.Error("CheckWritable succeeded for a path below a regular file")
 	}
 }

@@ -49,7 +49,7 @@ type Writer struct {
 	// beforeCommit is CreateOptions.BeforeCommit.
 	beforeCommit func(size int64) error
 
-	ctx       context.Context // of the upload, from Create to Commit or Abort
+	ctx       context.Context // the upload's context, from Create to Commit or Abort
 	cancel    context.CancelCauseFunc
 	upload    upload
 	encrypted io.WriteCloser // writes to stored, encrypted if there is a key

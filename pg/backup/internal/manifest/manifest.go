@@ -160,7 +160,7 @@ func (p *parser) complete() error {
 	case !p.hasFiles:
 		return errors.New("it lists no files")
 	case p.checksum == "":
-		return errors.New("it has no checksum of its own")
+		return errors.New("it has no Manifest-Checksum")
 	}
 	return nil
 }
@@ -202,7 +202,7 @@ type contentSum struct {
 // bytes. Without the limit, an attacker with write access to the repository could exhaust memory with a single line.
 const maxLine = 1 << 20
 
-// Write fails if a line is too long.
+// Write implements io.Writer. It returns an error if a line is longer than maxLine.
 func (s *contentSum) Write(p []byte) (int, error) {
 	s.tail = append(s.tail, p...)
 	if end := bytes.LastIndexByte(s.tail, '\n'); end >= 0 {

@@ -24,13 +24,13 @@ const content = `{ "PostgreSQL-Backup-Manifest-Version": 2,
 ],
 `
 
-// signed returns a manifest with its own checksum.
-func signed(content string) string {
+// withChecksum appends the Manifest-Checksum member to content.
+func withChecksum(content string) string {
 	return content + fmt.Sprintf("\"Manifest-Checksum\": \"%x\"}\n", sha256.Sum256([]byte(content)))
 }
 
 func TestReadIsTheSameInPiecesOfAnySize(t *testing.T) {
-	text := signed(content)
+	text := withChecksum(content)
 	wantFiles := []File{{"backup_label", 5, 0x04030201}, {"b\xff", 0, 0}}
 	want := Manifest{SystemID: 7, WALRanges: []WALRange{{2, 0x10028, 0x20100}}}
 	for _, size := range []int{1, 2, 7, 100, len(text) - 1, len(text)} {
@@ -43,22 +43,22 @@ func TestReadIsTheSameInPiecesOfAnySize(t *testing.T) {
 }
 
 func TestReadRejectsInvalidManifests(t *testing.T) {
-	for _, c := range []struct{ rule, text, says string }{
-		{"a changed file name", strings.Replace(signed(content), "backup_label", "backup_lapel", 1), "does not match its own checksum"},
-		{"a manifest that is cut off", signed(content)[:200], "unexpected EOF"},
-		{"a later version", signed(strings.Replace(content, "Version\": 2", "Version\": 3", 1)), "version 3"},
-		{"other checksums", signed(strings.Replace(content, "CRC32C", "SHA224", 1)), "instead of CRC32C"},
-		{"a path that fills the memory", signed(strings.Replace(content, "backup_label", strings.Repeat("x", 3*maxLine), 1)), "a line of more than"},
-		{"a manifest without files", signed(strings.Replace(content, "Files", "Filez", 1)), "lists no files"},
-		{"a manifest without a checksum", strings.TrimSuffix(content, ",\n") + "}\n", "no checksum of its own"},
+	for _, c := range []struct{ rule, text, wantErr string }{
+		{"a changed file name", strings.Replace(withChecksum(content), "backup_label", "backup_lapel", 1), "does not match its own checksum"},
+		{"a truncated manifest", withChecksum(content)[:200], "unexpected EOF"},
+		{"a later version", withChecksum(strings.Replace(content, "Version\": 2", "Version\": 3", 1)), "version 3"},
+		{"another checksum algorithm", withChecksum(strings.Replace(content, "CRC32C", "SHA224", 1)), "instead of CRC32C"},
+		{"an oversized line", withChecksum(strings.Replace(content, "backup_label", strings.Repeat("x", 3*maxLine), 1)), "a line of more than"},
+		{"a manifest without files", withChecksum(strings.Replace(content, "Files", "Filez", 1)), "lists no files"},
+		{"a manifest without a checksum", strings.TrimSuffix(content, ",\n") + "}\n", "no Manifest-Checksum"},
 	} {
-		if _, err := Read(strings.NewReader(c.text), func(File) error { return nil }); err == nil || !strings.Contains(err.Error(), c.says) {
+		if _, err := Read(strings.NewReader(c.text), func(File) error { return nil }); err == nil || !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: %v", c.rule, err)
 		}
 	}
 	stop := errors.New("stop")
-	if _, err := Read(strings.NewReader(signed(content)), func(File) error { return stop }); !errors.Is(err, stop) {
-		t.Errorf("an error of the caller does not end the reading: %v", err)
+	if _, err := Read(strings.NewReader(withChecksum(content)), func(File) error { return stop }); !errors.Is(err, stop) {
+		t.Errorf("Read did not return the callback's error: %v", err)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestExpectedIsCompleteWithItsFilesAndWAL(t *testing.T) {
 	}
 }
 
-// pieces returns text in pieces of a size.
+// pieces is an io.Reader that returns at most size bytes of text per call.
 type pieces struct {
 	text string
 	size int
