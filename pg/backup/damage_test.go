@@ -175,7 +175,7 @@ func TestMissingOrReorderedFramesAreDetected(t *testing.T) {
 			for rule, damaged := range map[string][]byte{
 				"the first frame is lost":   bytes.Join([][]byte{second, rest}, nil),
 				"a frame is duplicated":     bytes.Join([][]byte{first, first, second, rest}, nil),
-				"two frames are swapped":  bytes.Join([][]byte{second, first, rest}, nil),
+				"two frames are swapped":    bytes.Join([][]byte{second, first, rest}, nil),
 				"only the end mark is left": s.good[ends[3]:],
 			} {
 				if _, err := s.readAs(damaged); !errors.Is(err, ErrDamaged) {

@@ -30,9 +30,9 @@ func hashFiles(t *testing.T, dir string) map[string][32]byte {
 	return hashes
 }
 
-// restoresOverBasis checks Options.Basis with a backup of a server, whose repository is in the directory repository.
-// table is the path of a file of several blocks in its tablespace.
-func restoresOverBasis(t *testing.T, r *backup.Repository, repository string, e backup.Entry, table string) {
+// testBasis tests Options.Basis with a backup of a real server. repository is the repository's directory, and table is
+// the path of a file of several blocks in the server's tablespace.
+func testBasis(t *testing.T, r *backup.Repository, repository string, e backup.Entry, table string) {
 	// fetch returns a new data directory, and the files in it and in the tablespace.
 	fetch := func(basis string) (string, map[string][32]byte, error) {
 		parent := tempDir(t)
@@ -47,7 +47,7 @@ func restoresOverBasis(t *testing.T, r *backup.Repository, repository string, e 
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Run("blocks that it has are not downloaded", func(t *testing.T) {
+	t.Run("matching blocks are not downloaded", func(t *testing.T) {
 		list, err := r.Packs(t.Context(), e)
 		if err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func restoresOverBasis(t *testing.T, r *backup.Repository, repository string, e 
 			t.Error("the files differ:", err)
 		}
 	})
-	t.Run("damaged, missing and additional data is not used, and stays as it is", func(t *testing.T) {
+	t.Run("damaged, missing and extra data is neither used nor modified", func(t *testing.T) {
 		err := errors.Join(
 			change(filepath.Join(basis, table), func(b []byte) []byte { b[len(b)/2+100] ^= 1; return b[:len(b)-10_000] }),
 			change(filepath.Join(basis, "global/1262"), func(b []byte) []byte { return append(b, b...) }),

@@ -20,10 +20,10 @@ import (
 	"github.com/ramhq/ram/pg/pgtest/benchmark"
 )
 
-// BenchmarkFetch compares ram with pgBackRest, and with tar on the files of pg_basebackup. They restore a
-// backup of a pgbench database with the scale RAM_BENCH_SCALE (15 MB per unit, 40 by default; 135 is
-// 2 GB). It reports the rate, the CPU time, the memory and the size. All flush the files to disk. The
-// backups are compressed with zstd at level 1 or a comparable level.
+// BenchmarkFetch compares ram with pgBackRest, and with tar on the output of pg_basebackup. Each restores a backup of a
+// pgbench database with the scale RAM_BENCH_SCALE (15 MB per unit, 40 by default; 135 is 2 GB), and flushes the files
+// to disk. The benchmark reports the rate, the CPU time, the memory and the size. The backups are compressed with zstd
+// at level 1 or a comparable level.
 func BenchmarkFetch(b *testing.B) {
 	s := benchmark.StartServer(b, benchmark.IntFromEnv("RAM_BENCH_SCALE", 40))
 	c := benchmark.Comparison{Size: s.Size(b), Reference: "pgbackrest/zst-1"}
@@ -59,7 +59,7 @@ func BenchmarkIncremental(b *testing.B) {
 	psql := func(statement string) {
 		benchmark.MustRun(b, benchmark.Program(b, "psql", "-h", s.Dir, "-U", "postgres", "-qc", statement, "postgres"))
 	}
-	// With room in every page, an update changes one page. pgbench fills them completely.
+	// Leave free space in every page, so that an update changes only one page. By default pgbench fills them.
 	s.Pgbench(b, "-i", "-q", "-s", strconv.Itoa(scale), "--fillfactor=95")
 	last := benchBackup(b, s, "zstd")
 	full := last.Entry

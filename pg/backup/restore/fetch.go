@@ -40,9 +40,9 @@ type Options struct {
 	// "base/5/1259" or "pg_tblspc/16400/PG_18_202506291/5/16401". It may be called several times for a file, and
 	// concurrently. Directories are always created. A backup of format 1 is downloaded entirely in any case.
 	Select func(path string, size int64) Choice
-	// Basis is an older data directory. Blocks that it has in the same place are copied from it instead of downloaded.
-	// It is only read, and may be damaged or absent, but no server may be running on it. Empty means none. A backup of
-	// format 1 does not use it.
+	// Basis is the path of an older data directory, or empty. Blocks that have the same content and position there are
+	// copied instead of downloaded. The directory is only read, and may be damaged or absent, but no server may be
+	// running on it. A backup of format 1 does not use it.
 	Basis string
 	// Workers is the number of concurrent downloads. Zero means twice the number of processors, up to 4.
 	Workers int
@@ -59,9 +59,8 @@ const maxDefaultWorkers = 4
 // message includes the required and available bytes, if known.
 var ErrNoSpace = errors.New("not enough free space")
 
-// Fetch creates a data directory from a backup. Every file must match the size and CRC-32C that the backup lists, or the
-// digests of its blocks; missing and extra files are errors.
-// When Fetch returns nil, all files are durable.
+// Fetch creates a data directory from a backup. Every file must match the size and CRC-32C that the backup lists, or
+// the digests of its blocks; missing and extra files are errors. When Fetch returns nil, all files are durable.
 //
 // PG_VERSION and the control file are written last, so PostgreSQL rejects a directory left by a failed or canceled
 // call. The caller must remove such a directory.

@@ -103,28 +103,28 @@ func TestFilesAreReadableByTheirOwnerOnly(t *testing.T) {
 // Tablespace locations and contents come from the repository, and an attacker could use them to escalate to root.
 func TestTablespacesAreRestoredWithoutRootPrivileges(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root has rights to lend")
+		t.Skip("requires root")
 	}
-	roots := filepath.Join(tempDir(t), "system")
-	if err := errors.Join(os.Mkdir(roots, 0o755), os.Chmod(filepath.Dir(roots), 0o755), os.Mkdir(filepath.Join(roots, "empty"), 0o755)); err != nil {
+	rootOwned := filepath.Join(tempDir(t), "system")
+	if err := errors.Join(os.Mkdir(rootOwned, 0o755), os.Chmod(filepath.Dir(rootOwned), 0o755), os.Mkdir(filepath.Join(rootOwned, "empty"), 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	for _, place := range []string{"cron.service.d", "empty", "new/dir"} {
+	for _, location := range []string{"cron.service.d", "empty", "new/dir"} {
 		r, e, _ := store(t, backup.Config{}, sample())
-		e.Tablespaces[0].Location = filepath.Join(roots, place)
+		e.Tablespaces[0].Location = filepath.Join(rootOwned, location)
 		o := options(t, r, e)
 		o.Tablespace, o.User = nil, userOf(4711, 4712)
 		if err := os.Chown(filepath.Dir(o.Dir), 4711, 4712); err != nil {
 			t.Fatal(err)
 		}
 		wantError(t, Fetch(t.Context(), o), fs.ErrPermission)
-		unusable(t, o.Dir)
+		wantNoDataDir(t, o.Dir)
 	}
-	if diff := cmp.Diff(map[string]string{"./": "", "empty/": ""}, tree(t, roots)); diff != "" {
+	if diff := cmp.Diff(map[string]string{"./": "", "empty/": ""}, tree(t, rootOwned)); diff != "" {
 		t.Errorf("root's directory has changed:\n%s", diff)
 	}
-	if info, err := os.Stat(filepath.Join(roots, "empty")); err != nil || info.Sys().(*syscall.Stat_t).Uid != 0 {
-		t.Error("root's directory was given away", err)
+	if info, err := os.Stat(filepath.Join(rootOwned, "empty")); err != nil || info.Sys().(*syscall.Stat_t).Uid != 0 {
+		t.Error("the owner of root's directory was changed", err)
 	}
 }
 
@@ -163,11 +163,11 @@ func TestTablespacesReturnToTheirOriginalLocation(t *testing.T) {
 func TestInvalidTablespaceLocationsAreRejected(t *testing.T) {
 	r, e, _ := store(t, backup.Config{}, sample())
 	for name, location := range map[string]func(o Options) string{
-		"inside the data directory": func(o Options) string { return filepath.Join(o.Dir, "x") },
-		"the data directory itself": func(o Options) string { return o.Dir },
-		"around the data directory": func(o Options) string { return filepath.Dir(o.Dir) },
-		"relative":                  func(Options) string { return "x" },
-		"none":                      func(Options) string { return "" },
+		"inside the data directory":    func(o Options) string { return filepath.Join(o.Dir, "x") },
+		"the data directory itself":    func(o Options) string { return o.Dir },
+		"parent of the data directory": func(o Options) string { return filepath.Dir(o.Dir) },
+		"relative":                     func(Options) string { return "x" },
+		"none":                         func(Options) string { return "" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := options(t, r, e)
@@ -182,24 +182,24 @@ func TestInvalidTablespaceLocationsAreRejected(t *testing.T) {
 
 func TestInvalidArchivesAreRejected(t *testing.T) {
 	for name, test := range map[string]struct {
-		item item
-		says string
+		item    item
+		wantErr string
 	}{
-		"path upwards":              {item{name: "base/../../escape", content: "x"}, "is outside the directory"},
-		"absolute path":             {item{name: "/tmp/escape", content: "x"}, "is outside the directory"},
-		"directory upwards":         {item{name: "../escape/"}, "is outside the directory"},
-		"link":                      {item{name: "base/link", kind: tar.TypeSymlink, link: "/etc"}, "not to a tablespace of the backup"},
-		"link of no tablespace":     {item{name: "pg_tblspc/16999", kind: tar.TypeSymlink, link: "/etc"}, "not to a tablespace of the backup"},
-		"hard link":                 {item{name: "base/5/9", kind: tar.TypeLink, link: "base/5/1259"}, "which no base backup contains"},
-		"device":                    {item{name: "base/5/9", kind: tar.TypeChar}, "which no base backup contains"},
-		"pipe":                      {item{name: "base/5/9", kind: tar.TypeFifo}, "which no base backup contains"},
-		"file through a tablespace": {item{name: "pg_tblspc/16400/PG_15_202209061/5/x", content: "x"}, "file exists"},
-		"file that is not listed":   {item{name: "base/5/9", content: "x", unlisted: true}, "is not in the manifest"},
-		"same file twice":           {item{name: "base/5/1259", content: strings.Repeat("page", 1<<16), unlisted: true}, "twice"},
-		"other size":                {item{name: "base/5/9", content: "x", listed: "xy"}, "has 1 bytes, the manifest lists 2"},
-		"other content":             {item{name: "base/5/9", content: "xx", listed: "xy"}, "has CRC32C"},
-		"half a WAL segment":        {item{name: "pg_wal/000000010000000000000009", content: "x", unlisted: true}, "has 1 bytes instead of"},
-		"something in pg_wal":       {item{name: "pg_wal/xlogtemp.1", content: "x", unlisted: true}, "is not in the manifest"},
+		"file in a parent directory":      {item{name: "base/../../escape", content: "x"}, "is outside the directory"},
+		"absolute path":                   {item{name: "/tmp/escape", content: "x"}, "is outside the directory"},
+		"directory in a parent directory": {item{name: "../escape/"}, "is outside the directory"},
+		"link":                            {item{name: "base/link", kind: tar.TypeSymlink, link: "/etc"}, "not to a tablespace of the backup"},
+		"link to an unknown tablespace":   {item{name: "pg_tblspc/16999", kind: tar.TypeSymlink, link: "/etc"}, "not to a tablespace of the backup"},
+		"hard link":                       {item{name: "base/5/9", kind: tar.TypeLink, link: "base/5/1259"}, "which no base backup contains"},
+		"device":                          {item{name: "base/5/9", kind: tar.TypeChar}, "which no base backup contains"},
+		"pipe":                            {item{name: "base/5/9", kind: tar.TypeFifo}, "which no base backup contains"},
+		"file through a tablespace":       {item{name: "pg_tblspc/16400/PG_15_202209061/5/x", content: "x"}, "file exists"},
+		"file that is not listed":         {item{name: "base/5/9", content: "x", unlisted: true}, "is not in the manifest"},
+		"same file twice":                 {item{name: "base/5/1259", content: strings.Repeat("page", 1<<16), unlisted: true}, "twice"},
+		"wrong size":                      {item{name: "base/5/9", content: "x", listed: "xy"}, "has 1 bytes, the manifest lists 2"},
+		"wrong content":                   {item{name: "base/5/9", content: "xx", listed: "xy"}, "has CRC32C"},
+		"half a WAL segment":              {item{name: "pg_wal/000000010000000000000009", content: "x", unlisted: true}, "has 1 bytes instead of"},
+		"unlisted file in pg_wal":         {item{name: "pg_wal/xlogtemp.1", content: "x", unlisted: true}, "is not in the manifest"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			parts := sample()
@@ -208,11 +208,11 @@ func TestInvalidArchivesAreRejected(t *testing.T) {
 			o := options(t, r, e)
 			o.Workers = 1 // so that the bad entry comes last
 			err := Fetch(t.Context(), o)
-			wantError(t, err, nil, test.says)
+			wantError(t, err, nil, test.wantErr)
 			if name != "file through a tablespace" {
 				wantError(t, err, backup.ErrDamaged, "part-00003.tar.zst")
 			}
-			unusable(t, o.Dir)
+			wantNoDataDir(t, o.Dir)
 			if _, err := os.Lstat(filepath.Join(filepath.Dir(o.Dir), "escape")); err == nil {
 				t.Error("the file was written outside of the directory")
 			}
@@ -237,19 +237,19 @@ func TestMissingFilesAreNamed(t *testing.T) {
 		e.Manifest = put(t, r, backup.ManifestName(testID), manifestOf(sample()))
 		o := options(t, r, e)
 		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "1 files of the manifest are missing from its parts", `"base/5/2600"`)
-		unusable(t, o.Dir)
+		wantNoDataDir(t, o.Dir)
 	})
 	t.Run("WAL", func(t *testing.T) {
-		r, e, _ := store(t, backup.Config{}, without(2, wal(2).name))
+		r, e, _ := store(t, backup.Config{}, without(2, walSegment(2).name))
 		o := options(t, r, e)
 		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "WAL segment 000000010000000000000002")
-		unusable(t, o.Dir)
+		wantNoDataDir(t, o.Dir)
 	})
 	t.Run("control file", func(t *testing.T) {
 		r, e, _ := store(t, backup.Config{}, without(2, "global/pg_control"))
 		o := options(t, r, e)
 		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "global/pg_control")
-		unusable(t, o.Dir)
+		wantNoDataDir(t, o.Dir)
 	})
 	t.Run("part", func(t *testing.T) {
 		r, e, _ := store(t, backup.Config{}, sample())
@@ -258,7 +258,7 @@ func TestMissingFilesAreNamed(t *testing.T) {
 		}
 		o := options(t, r, e)
 		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, "part-00002.tar")
-		unusable(t, o.Dir)
+		wantNoDataDir(t, o.Dir)
 		wantError(t, CheckStored(t.Context(), r, e, nil), backup.ErrDamaged, "part-00002.tar.zst")
 	})
 	t.Run("manifest", func(t *testing.T) {
@@ -272,7 +272,7 @@ func TestMissingFilesAreNamed(t *testing.T) {
 	})
 }
 
-func TestDamageIsFoundAndNamed(t *testing.T) {
+func TestErrorNamesTheDamagedObject(t *testing.T) {
 	object := func(e backup.Entry, n int) string {
 		if n < 0 {
 			return e.Manifest.Object
@@ -282,9 +282,9 @@ func TestDamageIsFoundAndNamed(t *testing.T) {
 	for name, damage := range map[string]func(path string) error{
 		"flipped byte in the middle": func(path string) error { return change(path, func(b []byte) []byte { b[len(b)/2] ^= 1; return b }) },
 		"flipped last byte":          func(path string) error { return change(path, func(b []byte) []byte { b[len(b)-1] ^= 1; return b }) },
-		"cut off":                    func(path string) error { return change(path, func(b []byte) []byte { return b[:len(b)/2] }) },
+		"truncated":                  func(path string) error { return change(path, func(b []byte) []byte { return b[:len(b)/2] }) },
 		"empty":                      func(path string) error { return change(path, func([]byte) []byte { return nil }) },
-		"something appended":         func(path string) error { return change(path, func(b []byte) []byte { return append(b, 1) }) },
+		"trailing byte":              func(path string) error { return change(path, func(b []byte) []byte { return append(b, 1) }) },
 	} {
 		for _, n := range []int{-1, 0, 2} {
 			t.Run(fmt.Sprintf("%s, object %d", name, n), func(t *testing.T) {
@@ -294,7 +294,7 @@ func TestDamageIsFoundAndNamed(t *testing.T) {
 				}
 				o := options(t, r, e)
 				wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, object(e, n))
-				unusable(t, o.Dir)
+				wantNoDataDir(t, o.Dir)
 				wantError(t, CheckStored(t.Context(), r, e, nil), backup.ErrDamaged, object(e, n))
 			})
 		}
@@ -312,20 +312,20 @@ func change(path string, f func([]byte) []byte) error {
 func TestInvalidManifestsAreRejected(t *testing.T) {
 	for name, test := range map[string]struct {
 		from, to string
-		says     string
+		wantErr  string
 	}{
-		"changed line":      {`"Path": "empty"`, `"Path": "emptY"`, "does not match its own checksum"},
-		"newer version":     {`Version": 1`, `Version": 3`, "update ram"},
-		"no JSON":           {`"Files": [`, `"Files": (`, "invalid character"},
-		"other checksums":   {`"CRC32C"`, `"SHA256"`, "instead of CRC32C"},
-		"no files":          {`"Files"`, `"Filez"`, "lists no files"},
-		"file listed twice": {`"Path": "empty"`, `"Path": "PG_VERSION"`, `"PG_VERSION" twice`},
+		"changed line":               {`"Path": "empty"`, `"Path": "emptY"`, "does not match its own checksum"},
+		"newer version":              {`Version": 1`, `Version": 3`, "update ram"},
+		"invalid JSON":               {`"Files": [`, `"Files": (`, "invalid character"},
+		"another checksum algorithm": {`"CRC32C"`, `"SHA256"`, "instead of CRC32C"},
+		"no files":                   {`"Files"`, `"Filez"`, "lists no files"},
+		"file listed twice":          {`"Path": "empty"`, `"Path": "PG_VERSION"`, `"PG_VERSION" twice`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, e, _ := store(t, backup.Config{}, sample())
 			text := strings.Replace(string(manifestOf(sample())), test.from, test.to, 1)
 			put(t, r, backup.ManifestName(testID), []byte(text))
-			wantError(t, Fetch(t.Context(), options(t, r, e)), backup.ErrDamaged, "manifest", test.says)
+			wantError(t, Fetch(t.Context(), options(t, r, e)), backup.ErrDamaged, "manifest", test.wantErr)
 		})
 	}
 }
@@ -364,17 +364,17 @@ func TestWrongKeyIsReported(t *testing.T) {
 
 func TestInvalidCatalogEntriesAreRejected(t *testing.T) {
 	r, good, _ := store(t, backup.Config{}, sample())
-	for name, spoil := range map[string]func(e *backup.Entry){
-		"identifier with a path":     func(e *backup.Entry) { e.ID = "../" + e.ID },
-		"part of another backup":     func(e *backup.Entry) { e.Parts[0].Object = "wal/history/00000002.history.zst" },
-		"tablespace that is unknown": func(e *backup.Entry) { e.Parts[0].Tablespace = 5 },
-		"tablespace listed twice":    func(e *backup.Entry) { e.Tablespaces = append(e.Tablespaces, e.Tablespaces[0]) },
-		"record that is damaged":     func(e *backup.Entry) { e.Damaged = "its JSON is cut off" },
+	for name, corrupt := range map[string]func(e *backup.Entry){
+		"identifier with a path":  func(e *backup.Entry) { e.ID = "../" + e.ID },
+		"part of another backup":  func(e *backup.Entry) { e.Parts[0].Object = "wal/history/00000002.history.zst" },
+		"unknown tablespace":      func(e *backup.Entry) { e.Parts[0].Tablespace = 5 },
+		"tablespace listed twice": func(e *backup.Entry) { e.Tablespaces = append(e.Tablespaces, e.Tablespaces[0]) },
+		"damaged record":          func(e *backup.Entry) { e.Damaged = "its JSON is truncated" },
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := good
 			e.Parts = append([]backup.Part(nil), good.Parts...)
-			spoil(&e)
+			corrupt(&e)
 			wantError(t, Fetch(t.Context(), options(t, r, e)), nil)
 			wantError(t, CheckStored(t.Context(), r, e, nil), nil)
 		})
@@ -390,5 +390,5 @@ func TestCanceledFetchLeavesNoDataDirectory(t *testing.T) {
 		return filepath.Join(filepath.Dir(o.Dir), "elsewhere")
 	}
 	wantError(t, Fetch(ctx, o), context.Canceled)
-	unusable(t, o.Dir)
+	wantNoDataDir(t, o.Dir)
 }

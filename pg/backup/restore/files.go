@@ -19,7 +19,7 @@ import (
 // Choice is the result of Options.Select for one file.
 type Choice int
 
-// The choices.
+// The ways to restore a file.
 const (
 	Whole  Choice = iota // restore the file
 	Sparse               // create the file with its size, but without content or disk space
@@ -165,7 +165,7 @@ type fileFetcher struct {
 	done    atomic.Int64 // bytes of the selected files that have been restored
 
 	batch batch
-	open  []*countedFile // of the batch
+	open  []*countedFile // the files of the batch
 }
 
 func (f *fileFetcher) run(ctx context.Context) error {

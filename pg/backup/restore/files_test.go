@@ -18,9 +18,9 @@ import (
 	"github.com/ramhq/ram/pg/backup/blocks"
 )
 
-// storeMap stores the files of parts as a backup of format 2, with small packs. like supplies the positions and the
-// tablespaces.
-func storeMap(t *testing.T, r *backup.Repository, like backup.Entry, id string, parent *backup.Entry, parts []part) backup.Entry {
+// storeMap stores the files of parts as a backup of format 2, with small packs. It copies the WAL positions and the
+// tablespaces from template.
+func storeMap(t *testing.T, r *backup.Repository, template backup.Entry, id string, parent *backup.Entry, parts []part) backup.Entry {
 	t.Helper()
 	w, err := blocks.Begin(t.Context(), r, blocks.Options{ID: id, Parent: parent, PackSize: 16 * blocks.Size})
 	if err != nil {
@@ -46,8 +46,8 @@ func storeMap(t *testing.T, r *backup.Repository, like backup.Entry, id string, 
 		t.Fatal(err)
 	}
 	e, err := w.Publish(backup.Entry{
-		Timeline: like.Timeline, SegmentSize: like.SegmentSize, StartLSN: like.StartLSN, StopLSN: like.StopLSN,
-		Tablespaces: like.Tablespaces,
+		Timeline: template.Timeline, SegmentSize: template.SegmentSize, StartLSN: template.StartLSN, StopLSN: template.StopLSN,
+		Tablespaces: template.Tablespaces,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -107,7 +107,7 @@ func TestRepositoryOfFormat1RemainsUsable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if left, err := r.List(t.Context(), "backups/"+old.ID); err != nil || len(left) > 0 {
-		t.Errorf("left: %v, %v", left, err)
+		t.Errorf("remaining: %v, %v", left, err)
 	}
 	if diff := cmp.Diff(want, fetched(t, options(t, r, next))); diff != "" {
 		t.Errorf("format 2 differs from format 1: %s", diff)
@@ -133,14 +133,14 @@ func TestSelectLeavesFilesOut(t *testing.T) {
 }
 
 func TestInvalidMapIsRejectedBeforeAnythingIsCreated(t *testing.T) {
-	for says, parts := range map[string][]part{
+	for wantErr, parts := range map[string][]part{
 		"is in a tablespace":                   append(sample(), part{16400, []item{{name: "10-own.conf", content: "x"}}}),
 		"WAL segment 000000010000000000000001": sample()[:2],
 	} {
-		r, like, _ := store(t, backup.Config{}, nil)
-		o := options(t, r, storeMap(t, r, like, laterID, nil, parts))
-		wantError(t, Check(t.Context(), r, o.Entry), backup.ErrDamaged, says)
-		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, says)
+		r, template, _ := store(t, backup.Config{}, nil)
+		o := options(t, r, storeMap(t, r, template, laterID, nil, parts))
+		wantError(t, Check(t.Context(), r, o.Entry), backup.ErrDamaged, wantErr)
+		wantError(t, Fetch(t.Context(), o), backup.ErrDamaged, wantErr)
 		if created := tree(t, o.Dir); len(created) > 0 {
 			t.Errorf("created %v", created)
 		}
@@ -148,10 +148,10 @@ func TestInvalidMapIsRejectedBeforeAnythingIsCreated(t *testing.T) {
 }
 
 func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
-	r, like, dir := store(t, backup.Config{}, nil)
-	first := storeMap(t, r, like, laterID, nil, sample())
-	second := storeMap(t, r, like, lastID, &first, sample())
-	separate := storeMap(t, r, like, "20260105T020000Z-full", nil, sample())
+	r, template, dir := store(t, backup.Config{}, nil)
+	first := storeMap(t, r, template, laterID, nil, sample())
+	second := storeMap(t, r, template, lastID, &first, sample())
+	separate := storeMap(t, r, template, "20260105T020000Z-full", nil, sample())
 	list, err := r.Packs(t.Context(), second)
 	if err != nil {
 		t.Fatal(err)
@@ -172,7 +172,7 @@ func TestDamageIsRecordedForAllBackupsThatShareAnObject(t *testing.T) {
 			t.Errorf("backup %s has the verification %+v, %v", id, e.Verification, err)
 		}
 	}
-	next := storeMap(t, r, like, "20260106T020000Z-nightly", &second, sample())
+	next := storeMap(t, r, template, "20260106T020000Z-nightly", &second, sample())
 	if err := CheckStored(t.Context(), r, next, nil); err != nil || next.Parent != second.ID {
 		t.Errorf("the next backup has the parent %q: %v", next.Parent, err)
 	}

@@ -42,8 +42,8 @@ type item struct {
 	content string
 	kind    byte // type in the archive; zero means a file or a directory
 	link    string
-	// unlisted items are not in the manifest. For others the manifest describes listed, if it is
-	// set, and the content otherwise.
+	// unlisted omits the item from the manifest. listed, if set, is the content that the manifest describes instead of
+	// the real one.
 	unlisted bool
 	listed   string
 }
@@ -65,8 +65,8 @@ type part struct {
 	items      []item
 }
 
-// wal returns a WAL segment. No manifest lists them.
-func wal(n int) item {
+// walSegment returns a WAL segment. Manifests do not list those.
+func walSegment(n int) item {
 	return item{name: fmt.Sprintf("pg_wal/00000001%016X", n), content: strings.Repeat("w", testSegment), unlisted: true}
 }
 
@@ -83,7 +83,7 @@ func sample() []part {
 			{name: "global/"},
 			{name: "global/pg_control", content: "control"},
 			{name: "pg_wal/archive_status/000000010000000000000001.done"},
-			wal(1), wal(2),
+			walSegment(1), walSegment(2),
 		}},
 	}
 }
@@ -178,7 +178,7 @@ func manifestOf(parts []part) []byte {
 	return fmt.Appendf(text.Bytes(), "\"Manifest-Checksum\": \"%x\"}\n", sha256.Sum256(text.Bytes()))
 }
 
-// userOf returns the user with an ID. -1 stands for the process's own.
+// userOf returns the user with the given IDs. A negative uid selects the process's own user.
 func userOf(uid, gid int) sysuser.User {
 	if uid < 0 {
 		return sysuser.User{}
@@ -225,21 +225,21 @@ func tree(t *testing.T, dir string) map[string]string {
 	return found
 }
 
-func wantError(t *testing.T, err, is error, says ...string) {
+func wantError(t *testing.T, err, target error, substrings ...string) {
 	t.Helper()
-	if err == nil || is != nil && !errors.Is(err, is) {
-		t.Errorf("got %v, want %v", err, is)
+	if err == nil || target != nil && !errors.Is(err, target) {
+		t.Errorf("got %v, want %v", err, target)
 		return
 	}
-	for _, words := range says {
-		if !strings.Contains(err.Error(), words) {
-			t.Errorf("%q does not contain %q", err, words)
+	for _, substring := range substrings {
+		if !strings.Contains(err.Error(), substring) {
+			t.Errorf("%q does not contain %q", err, substring)
 		}
 	}
 }
 
-// unusable checks that no server accepts a directory as a data directory.
-func unusable(t *testing.T, dir string) {
+// wantNoDataDir checks that PostgreSQL would not accept dir as a data directory.
+func wantNoDataDir(t *testing.T, dir string) {
 	t.Helper()
 	for _, name := range []string{"PG_VERSION", "global/pg_control"} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {

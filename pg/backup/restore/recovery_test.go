@@ -163,8 +163,8 @@ func takeBackup(t *testing.T) (a *server, r *backup.Repository, dir string, e ba
 	return a, r, dir, e, a.sql(t, contents)
 }
 
-// fetchTo returns the function that package instance needs to fetch a backup. tablespaces returns
-// the parent directory of the tablespaces for a data directory.
+// fetchTo returns the function with which package recovery fetches a backup. tablespaces returns the parent directory
+// of the tablespaces for a data directory.
 func fetchTo(r *backup.Repository, e backup.Entry, tablespaces func(dir string) string) func(context.Context, string, int, int) error {
 	return func(ctx context.Context, dir string, uid, gid int) error {
 		return Fetch(ctx, Options{
@@ -206,14 +206,14 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 	}
 	b.start(t)
 	if got := b.sql(t, contents); got != want {
-		t.Error("the restored server has other contents")
+		t.Error("the restored server has the wrong contents")
 	}
 	if got := b.sql(t, "SELECT pg_tablespace_location(oid) FROM pg_tablespace WHERE spcname = 'elsewhere'"); !strings.HasPrefix(got, tablespaces) {
 		t.Errorf("the tablespace is at %s", got)
 	}
 
 	inScratch := recovery.VerifyOptions{SystemID: e.SystemID, Fetch: fetchTo(r, e, func(dir string) string { return filepath.Join(filepath.Dir(dir), "tablespaces") })}
-	t.Run("verified beside the server", func(t *testing.T) {
+	t.Run("verified while the server runs", func(t *testing.T) {
 		checked, err := a.Recovery.Verify(t.Context(), inScratch)
 		if err != nil {
 			t.Fatal(err)
@@ -223,10 +223,10 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 		}
 		beside, _ := filepath.Glob(a.DataDir() + ".*")
 		if len(beside) != 0 {
-			t.Errorf("left: %v", beside)
+			t.Errorf("remaining: %v", beside)
 		}
 	})
-	t.Run("tablespace that would be the server's own", func(t *testing.T) {
+	t.Run("verification does not overwrite the server's tablespace", func(t *testing.T) {
 		o := inScratch
 		o.Fetch = func(ctx context.Context, dir string, uid, gid int) error {
 			return Fetch(ctx, Options{Repository: r, Entry: e, Dir: dir, User: userOf(uid, gid), Logger: zerolog.Nop()})
@@ -234,11 +234,11 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 		_, err := a.Recovery.Verify(t.Context(), o)
 		wantError(t, err, nil, "is not empty")
 		if got := a.sql(t, contents); got != want {
-			t.Error("the server has other contents now")
+			t.Error("the server's contents have changed")
 		}
 	})
 	t.Run("over an old directory", func(t *testing.T) {
-		restoresOverBasis(t, r, repository, e, a.sql(t, "SELECT pg_relation_filepath('away')"))
+		testBasis(t, r, repository, e, a.sql(t, "SELECT pg_relation_filepath('away')"))
 	})
 	t.Run("damaged pack", func(t *testing.T) {
 		list, err := r.Packs(t.Context(), e)
@@ -261,7 +261,7 @@ func TestBackupOfAServerIsRestoredAndVerified(t *testing.T) {
 		_, err = c.Recovery.Restore(t.Context(), o)
 		wantError(t, err, backup.ErrDamaged, damaged)
 		if _, err := os.Lstat(c.DataDir()); err == nil {
-			t.Error("a data directory is in place")
+			t.Error("the failed restore left a data directory")
 		}
 	})
 }

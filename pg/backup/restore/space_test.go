@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// smallDisk mounts a file system of a size in bytes.
+// smallDisk mounts a tmpfs of size bytes and returns its path.
 func smallDisk(t *testing.T, size int) string {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -41,11 +41,11 @@ func TestFullDiskIsReportedBeforeAnythingIsWritten(t *testing.T) {
 	}
 }
 
-func TestDiskThatFillsUpMeanwhileIsReported(t *testing.T) {
+func TestDiskThatFillsUpDuringTheRestoreIsReported(t *testing.T) {
 	r, e, _ := store(t, backup.Config{}, sample())
 	o := options(t, r, e)
 	o.Dir = filepath.Join(smallDisk(t, 128<<10), "data")
-	for n := range o.Entry.Parts { // the backup looks smaller than it is
+	for n := range o.Entry.Parts { // make the backup appear smaller than it is
 		o.Entry.Parts[n].Plain = 1
 	}
 	err := Fetch(t.Context(), o)
@@ -53,5 +53,5 @@ func TestDiskThatFillsUpMeanwhileIsReported(t *testing.T) {
 	if !strings.Contains(err.Error(), filepath.Base(o.Dir)) {
 		t.Errorf("%q does not name the directory", err)
 	}
-	unusable(t, o.Dir)
+	wantNoDataDir(t, o.Dir)
 }

@@ -114,7 +114,7 @@ func (t *targets) checkEmpty() error {
 			return err
 		}
 		if len(entries) == 0 {
-			continue // if the user cannot read it, it cannot become the user's directory either
+			continue // an unreadable directory is rejected later, when it is opened
 		}
 		if oid == 0 {
 			return fmt.Errorf("%s is not empty; remove its content or choose another directory", d.path)
@@ -213,7 +213,7 @@ func (d *target) create(name string, size int64) (targetFile, error) {
 	return f, nil
 }
 
-// leaveOut creates a sparse file if that is the choice.
+// leaveOut handles a file whose content is not restored. For Sparse it creates an empty file of the given size.
 func (d *target) leaveOut(name string, size int64, choice Choice) error {
 	if choice == Omit || d.tablespaces != nil && isOmitted(name) {
 		return nil
@@ -281,8 +281,8 @@ func (f *diskFile) allocate(size int64) error {
 	return nil
 }
 
-// WriteAt implements io.WriterAt. It starts the writeback of each range once that is complete, so that scattered blocks do
-// not cause scattered I/O. It ignores errors from that, because finish flushes everything.
+// WriteAt implements io.WriterAt. It starts writeback for a range only once the range is complete, so that scattered
+// blocks do not cause scattered I/O. Writeback errors are ignored here, because finish flushes everything.
 func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
 	n, err := f.File.WriteAt(p, offset)
 	for at, end := offset, offset+int64(n); at < end && at/writeBackInterval < int64(len(f.written)); {

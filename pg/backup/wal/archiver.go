@@ -39,7 +39,7 @@ var (
 	// ErrNoRole is returned while the node's role is NoRole.
 	ErrNoRole = errors.New("the role of this node in the cluster is not confirmed at the moment; PostgreSQL will try again")
 	// ErrContentMismatch is returned if the repository has a file with the same name but different content.
-	ErrContentMismatch = errors.New("the repository has a file of this name with other content")
+	ErrContentMismatch = errors.New("the repository has a file with this name and different content")
 	// ErrClosed is returned once Run has stopped.
 	ErrClosed = errors.New("ramd is shutting down; PostgreSQL will try again")
 )
@@ -59,8 +59,7 @@ type ArchiverConfig struct {
 	MarkerDir string
 	// User is PostgreSQL's system user, which owns MarkerDir. The zero value is ramd's own user.
 	User sysuser.User
-	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means
-	// five seconds.
+	// Wait is how long a standby waits for the primary before Push returns ErrNotYetArchived. Zero means five seconds.
 	Wait   time.Duration
 	Logger zerolog.Logger
 }
@@ -122,9 +121,9 @@ func clearMarkers(as sysuser.User, dir string) error {
 // Before uploading, it verifies that the file belongs to this system and that its content matches its name. Backup
 // history files are accepted but not stored.
 //
-// Depending on the node's role, Push may return ErrNotYetArchived, ErrNoRole or ErrStopping. It returns ErrContentMismatch if the
-// repository has a conflicting file, and ErrClosed once Run has stopped. After an error the upload may continue in the
-// background, and the next Push of the file uses its result.
+// Depending on the node's role, Push may return ErrNotYetArchived, ErrNoRole or ErrStopping. It returns
+// ErrContentMismatch if the repository has a conflicting file, and ErrClosed once Run has stopped. After an error the
+// upload may continue in the background, and the next Push of the file uses its result.
 func (a *Archiver) Push(ctx context.Context, file string) error {
 	f, err := pg.ParseWALFile(file)
 	if err != nil {

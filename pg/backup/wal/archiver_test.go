@@ -73,7 +73,7 @@ func TestSecondPartialSegmentIsNotStored(t *testing.T) {
 }
 
 // With archive_mode = always, every standby has an incomplete segment when its primary is replaced.
-func TestSecondSegmentInWhichATimelineWasLeftIsNotStored(t *testing.T) {
+func TestSecondCopyOfASwitchpointSegmentIsNotStored(t *testing.T) {
 	b := newTestArchiver(t, Primary)
 	b.write(t, "00000002.history", []byte("1\t0/380000\tno recovery target specified\n"))
 	for _, file := range []string{"00000002.history", segmentFile(2), segmentFile(3)} {
@@ -116,9 +116,9 @@ func TestFileWithAWrongNameIsRejected(t *testing.T) {
 	for _, c := range []struct {
 		rule, file string
 		content    []byte
-		says       string
+		wantErr    string
 	}{
-		{"a segment of another place", segmentFile(4), good, "its WAL starts at 0/300000, but its name implies 0/400000"},
+		{"a segment from another position", segmentFile(4), good, "its WAL starts at 0/300000, but its name implies 0/400000"},
 		{"a segment of a later timeline", segmentFile(3), segment(t, pg.SegmentName(2, 3, 1<<20), systemID, 1), "has WAL of timeline 2"},
 		{"a segment of another system", segmentFile(3), segment(t, segmentFile(3), systemID+1, 1), "has system identifier 7300000000000000002"},
 		{"a truncated segment", segmentFile(3), good[:1<<19], "has 524288 bytes"},
@@ -129,17 +129,17 @@ func TestFileWithAWrongNameIsRejected(t *testing.T) {
 		{"a history of a later timeline", "00000003.history", []byte("3\t0/5000000\twhy\n"), "timelines must increase"},
 		{"a history that is too long", "00000003.history", make([]byte, maxHistorySize+1), "too large for a timeline history file"},
 		{"a path", "../pg_wal/" + segmentFile(3), good, "not the name of a WAL segment"},
-		{"small letters", "00000001000000000000000a", good, "not the name of a WAL segment"},
-		{"a name with more after it", segmentFile(3) + "\n", good, "not the name of a WAL segment"},
+		{"lowercase letters", "00000001000000000000000a", good, "not the name of a WAL segment"},
+		{"a name with a trailing newline", segmentFile(3) + "\n", good, "not the name of a WAL segment"},
 		{"timeline 0", "000000000000000000000003", good, "timeline 0"},
-		{"nothing", "", nil, "not the name of a WAL segment"},
+		{"an empty name", "", nil, "not the name of a WAL segment"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			b := newTestArchiver(t, Primary)
 			if _, err := pg.ParseWALFile(c.file); err == nil {
 				b.write(t, c.file, c.content)
 			}
-			wantError(t, b.Push(t.Context(), c.file), nil, c.says)
+			wantError(t, b.Push(t.Context(), c.file), nil, c.wantErr)
 			if got := names(t, b.repo, "wal/"); len(got) > 0 {
 				t.Error("stored", got)
 			}
@@ -187,7 +187,7 @@ func TestBacklogIsUploadedBeforePostgreSQLRequestsIt(t *testing.T) {
 		t.Error("a marker file remains for a file that PostgreSQL has requested")
 	}
 	if err := b.Push(t.Context(), segmentFile(1)); err != nil || marked(1) {
-		t.Error(err, "or the marker file still exists")
+		t.Errorf("Push: %v; the marker file still exists: %t", err, marked(1))
 	}
 	for n := range 20 {
 		if err := os.Remove(filepath.Join(statusDir(b.dir), segmentFile(n)+readySuffix)); err != nil {
@@ -207,7 +207,7 @@ func TestBacklogIsUploadedBeforePostgreSQLRequestsIt(t *testing.T) {
 }
 
 func TestNewArchiverDeletesOldMarkerFiles(t *testing.T) {
-	dir := filepath.Join(tempDir(t), "ahead")
+	dir := filepath.Join(tempDir(t), "markers")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +232,7 @@ func TestStandbyConfirmsOnlyStoredFiles(t *testing.T) {
 		t.Errorf("timed out too early, after %s", took)
 	}
 	if s := b.State(); s.Error != "" {
-		t.Errorf("waiting for the primary is no error: %+v", s)
+		t.Errorf("waiting for the primary is reported as an error: %+v", s)
 	}
 	if len(names(t, b.repo, "wal/")) > 0 {
 		t.Error("a standby has uploaded a file")
@@ -245,7 +245,7 @@ func TestStandbyConfirmsOnlyStoredFiles(t *testing.T) {
 	}
 }
 
-func TestPromotedStandbyUploadsAtOnce(t *testing.T) {
+func TestPromotedStandbyUploadsImmediately(t *testing.T) {
 	b := newTestArchiver(t, Standby, func(c *ArchiverConfig) { c.Wait = time.Hour })
 	b.put(t, segmentFile(3), 1)
 	done := make(chan error)
@@ -285,7 +285,7 @@ func TestStoppingInterruptsEveryWait(t *testing.T) {
 	}
 }
 
-func TestUnmountedRepositoryAcceptsNothing(t *testing.T) {
+func TestPushFailsWhileTheRepositoryIsUnmounted(t *testing.T) {
 	b := newTestArchiver(t, Primary)
 	b.put(t, segmentFile(3), 1)
 	b.put(t, segmentFile(4), 1)

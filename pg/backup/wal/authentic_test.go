@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// keyedOpener opens a repository with a new key. Objects stored through openRepository are then unauthenticated, like
-// those of an earlier version of ram or of an attacker.
+// keyedOpener returns a function that opens a repository with a new key. It treats objects stored through
+// openRepository as unauthenticated, like those of an earlier version of ram or of an attacker.
 func keyedOpener(t *testing.T, repo string) func(context.Context) (*backup.Repository, error) {
 	t.Helper()
 	text, err := ident.GenerateKey()
@@ -43,7 +43,7 @@ func TestForgedWALIsNotFetched(t *testing.T) {
 	wantError(t, err, backup.ErrUnauthenticated, segmentFile(0))
 }
 
-func TestForgedWALDoesNotStopTheArchiving(t *testing.T) {
+func TestForgedWALDoesNotStopArchiving(t *testing.T) {
 	repo := newRepository(t, systemID)
 	open := keyedOpener(t, repo)
 	b := &testArchiver{}
@@ -84,15 +84,15 @@ func TestForgedWALAtTheEndIsNotInTheRecoveryWindow(t *testing.T) {
 	}
 	window, err := FindRecoveryWindow(t.Context(), r, entries(t, "1:5-6")[0])
 	if err != nil || window.To != 8<<20 {
-		t.Errorf("the archive reaches to %s, %v; want %s", window.To, err, pg.LSN(8<<20))
+		t.Errorf("the window ends at %s, %v; want %s", window.To, err, pg.LSN(8<<20))
 	}
 }
 
-// A host that lacks the newest key would otherwise restore to where the key was changed, and report success.
+// Otherwise, a host that lacks the newest key would recover only up to the key change, and report success.
 func TestWALOfAnUnknownKeyIsInTheRecoveryWindow(t *testing.T) {
 	repo := newRepository(t, systemID)
 	var r *backup.Repository
-	for _, file := range segments(t, "1:8 1:7") { // each with another key
+	for _, file := range segments(t, "1:8 1:7") { // each with a different key
 		var err error
 		if r, err = keyedOpener(t, repo)(t.Context()); err != nil {
 			t.Fatal(err)
@@ -102,11 +102,11 @@ func TestWALOfAnUnknownKeyIsInTheRecoveryWindow(t *testing.T) {
 	}
 	window, err := FindRecoveryWindow(t.Context(), r, entries(t, "1:5-7")[0])
 	if err != nil || window.To != 9<<20 {
-		t.Errorf("the archive reaches to %s, %v; want %s", window.To, err, pg.LSN(9<<20))
+		t.Errorf("the window ends at %s, %v; want %s", window.To, err, pg.LSN(9<<20))
 	}
 }
 
-func TestHistoriesOfAnEarlierVersionBecomeAuthenticIfTheServerHasThem(t *testing.T) {
+func TestHistoriesThatMatchTheServerGetAMAC(t *testing.T) {
 	repo, dir := newRepository(t, systemID), t.TempDir()
 	texts := historyTexts(t, "2<1:6 3<2:8<1:6")
 	stored := map[pg.Timeline]string{2: texts[2], 3: texts[3], 4: "1\t0/100000\tforged\n"}

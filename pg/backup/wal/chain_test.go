@@ -101,7 +101,7 @@ func TestVerifyChain(t *testing.T) {
 		t.Errorf("with damage before the end of the backup: %+v", c)
 	}
 	if c := verify(time.Nanosecond); c.To != 7<<20 || c.Unread != 3 {
-		t.Errorf("without time: %+v", c)
+		t.Errorf("with an expired time limit: %+v", c)
 	}
 	truncateObject(t, repo, pg.SegmentName(2, 8, 1<<20), half)
 	if c := verify(0); !errors.Is(c.Damage, backup.ErrDamaged) || c.To != 8<<20 {
@@ -111,9 +111,9 @@ func TestVerifyChain(t *testing.T) {
 	if c := verify(0); !errors.Is(c.Damage, backup.ErrDamaged) || c.To != 4<<20 {
 		t.Errorf("with an intact object of a short segment: %+v", c)
 	}
-	ended, cancel := context.WithCancel(t.Context())
+	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if c, err := VerifyChain(ended, r, e, window, Target{}, 0); err == nil || c.Damage != nil {
+	if c, err := VerifyChain(canceled, r, e, window, Target{}, 0); err == nil || c.Damage != nil {
 		t.Errorf("without access to the repository: %+v, %v", c, err)
 	}
 }

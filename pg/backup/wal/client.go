@@ -29,18 +29,18 @@ const (
 // the exit code: 0 on success, 255 if the server is shutting down, and 1 otherwise. An error is written to stderr as
 // one line, which appears in the PostgreSQL log.
 func PushVia(socket, file string, stderr io.Writer) int {
-	a, err := client{socket, responseTimeout}.exchange(request{V: protocolVersion, Op: opPush, File: file}, nil)
+	resp, err := client{socket, responseTimeout}.exchange(request{V: protocolVersion, Op: opPush, File: file}, nil)
 	switch {
 	case err != nil:
 		printError(stderr, "push", file, err.Error()+"; PostgreSQL keeps the file and will try again")
 		return exitFailed
-	case a.Code == codeOK:
+	case resp.Code == codeOK:
 		return exitOK
-	case a.Code == codeStopping:
-		printError(stderr, "push", file, a.Error)
+	case resp.Code == codeStopping:
+		printError(stderr, "push", file, resp.Error)
 		return exitFatal
 	}
-	printError(stderr, "push", file, a.Error)
+	printError(stderr, "push", file, resp.Error)
 	return exitFailed
 }
 
@@ -48,25 +48,25 @@ func PushVia(socket, file string, stderr io.Writer) int {
 // the path to, and returns the exit code. If the archive does not contain the file, which is normal, it returns 1 and
 // prints nothing.
 //
-// Any other failure is printed to stderr. If mustKnow is false, FetchVia then returns 1, as for a missing file. If
-// mustKnow is true, it retries for a minute and then returns 255, which stops the server.
-func FetchVia(socket, file, to string, mustKnow bool, stderr io.Writer) int {
+// Any other failure is printed to stderr. If strict is false, FetchVia then returns 1, as for a missing file. If strict
+// is true, it retries for a minute and then returns 255, which stops the server.
+func FetchVia(socket, file, to string, strict bool, stderr io.Writer) int {
 	printed := ""
 	for end := time.Now().Add(retryTimeout); ; time.Sleep(retryInterval) {
-		a, err := client{socket, responseTimeout}.exchange(request{V: protocolVersion, Op: opFetch, File: file},
+		resp, err := client{socket, responseTimeout}.exchange(request{V: protocolVersion, Op: opFetch, File: file},
 			func(content io.Reader) error {
 				return writeFile(to, content)
 			})
-		reason := a.Error
+		reason := resp.Error
 		switch {
 		case err != nil:
 			reason = err.Error()
-		case a.Code == codeOK:
+		case resp.Code == codeOK:
 			return exitOK
-		case a.Code == codeMissing:
+		case resp.Code == codeMissing:
 			return exitFailed
 		}
-		if !mustKnow {
+		if !strict {
 			printError(stderr, "fetch", file, reason)
 			return exitFailed
 		}
@@ -105,20 +105,20 @@ func (c client) exchange(r request, content func(io.Reader) error) (response, er
 	}
 	lines := bufio.NewReader(conn)
 	for {
-		a, err := c.receive(conn, lines)
+		resp, err := c.receive(conn, lines)
 		if err != nil {
 			return response{}, fmt.Errorf("no response from ramd, which was stopped or is unresponsive: %w", err)
 		}
-		if a.Code == codeWait {
+		if resp.Code == codeWait {
 			continue
 		}
-		if a.Code == codeOK && content != nil {
+		if resp.Code == codeOK && content != nil {
 			if err := conn.SetReadDeadline(time.Now().Add(3 * sendTimeout)); err != nil {
 				return response{}, err
 			}
-			return a, content(&exactReader{lines, a.Size})
+			return resp, content(&exactReader{lines, resp.Size})
 		}
-		return a, nil
+		return resp, nil
 	}
 }
 
@@ -130,8 +130,8 @@ func (c client) receive(conn net.Conn, lines *bufio.Reader) (response, error) {
 	if err != nil {
 		return response{}, err
 	}
-	var a response
-	return a, json.Unmarshal(line, &a)
+	var resp response
+	return resp, json.Unmarshal(line, &resp)
 }
 
 // exactReader reads a fixed number of bytes. It returns io.ErrUnexpectedEOF if the input is shorter.

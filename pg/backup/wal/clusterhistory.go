@@ -25,7 +25,7 @@ type ClusterHistory struct {
 
 // ParseClusterHistory parses the history file of timeline t, and returns an error if it is malformed. The known result
 // is false if the file has no entries; such a file only reserves the timeline ID.
-func ParseClusterHistory(t pg.Timeline, text string) (l ClusterHistory, known bool, err error) {
+func ParseClusterHistory(t pg.Timeline, text string) (c ClusterHistory, known bool, err error) {
 	h, err := pg.ParseTimelineHistory(t, text)
 	return ClusterHistory{history: h}, err == nil && len(h.Ancestors) > 0, err
 }
@@ -33,12 +33,12 @@ func ParseClusterHistory(t pg.Timeline, text string) (l ClusterHistory, known bo
 // IsAbandoned reports whether a WAL segment contains WAL that the cluster has abandoned. The size argument is the
 // segment size in bytes. A standby that replays such a segment before it discovers the later timeline can no longer
 // follow that timeline. IsAbandoned reports false for other kinds of files and for timelines beyond the history.
-func (l ClusterHistory) IsAbandoned(file string, size int64) bool {
+func (c ClusterHistory) IsAbandoned(file string, size int64) bool {
 	f, err := pg.ParseWALFile(file)
-	if err != nil || f.Kind != pg.WALSegment || f.Timeline >= l.history.Timeline || !pg.ValidSegmentSize(size) {
+	if err != nil || f.Kind != pg.WALSegment || f.Timeline >= c.history.Timeline || !pg.ValidSegmentSize(size) {
 		return false
 	}
-	return !l.history.Contains(f.Timeline, f.StartLSN(size)+pg.LSN(size))
+	return !c.history.Contains(f.Timeline, f.StartLSN(size)+pg.LSN(size))
 }
 
 // ReadClusterHistory reads the cluster's timeline history from a repository. If t is zero, it returns the history of
@@ -65,9 +65,9 @@ func ReadClusterHistory(ctx context.Context, r *backup.Repository, t pg.Timeline
 // ReachableFrom reports whether a server at the given position on timeline t can recover to the end of the history. For
 // a timeline later than the history's last one, it reports true unless the cluster has switched away from that last
 // timeline.
-func (l ClusterHistory) ReachableFrom(t pg.Timeline, at pg.LSN) bool {
-	if t > l.history.Timeline {
-		return !l.superseded
+func (c ClusterHistory) ReachableFrom(t pg.Timeline, at pg.LSN) bool {
+	if t > c.history.Timeline {
+		return !c.superseded
 	}
-	return l.history.Contains(t, at)
+	return c.history.Contains(t, at)
 }

@@ -26,7 +26,7 @@ func TestIsAbandoned(t *testing.T) {
 		"000000010000000000000004.partial": false,
 	} {
 		if got := l.IsAbandoned(file, size); got != want {
-			t.Errorf("%s strays: %t, want %t", file, got, want)
+			t.Errorf("IsAbandoned(%s) = %t, want %t", file, got, want)
 		}
 	}
 	for _, at := range []struct {
@@ -47,10 +47,10 @@ func TestIsAbandoned(t *testing.T) {
 		}
 	}
 	if l.superseded = true; l.ReachableFrom(5, 0x9000000) || !l.ReachableFrom(4, 0x9000000) {
-		t.Error("a superseded history must continue on its own timeline only")
+		t.Error("a superseded history must be reachable from its last timeline, but not from a later one")
 	}
 	if !(ClusterHistory{}).ReachableFrom(1, 0x100) {
-		t.Error("the only timeline does not continue itself")
+		t.Error("an unknown history must be reachable from timeline 1")
 	}
 	if _, known, err := ParseClusterHistory(4, "# reserved\n"); known || err != nil {
 		t.Errorf("a history file without entries: known %t, %v", known, err)

@@ -22,25 +22,25 @@ type RestoreSwitch struct {
 func NewRestoreSwitch(as sysuser.User, flag string) RestoreSwitch { return RestoreSwitch{as, flag} }
 
 // Disable disables restore_command. It is idempotent, and fails if the flag file cannot be created.
-func (g RestoreSwitch) Disable() error {
-	if err := g.as.CreateFlag(g.flag); err != nil {
+func (s RestoreSwitch) Disable() error {
+	if err := s.as.CreateFlag(s.flag); err != nil {
 		return fmt.Errorf("disable restore_command: %w", err)
 	}
 	return nil
 }
 
 // Enable enables restore_command. It is idempotent, and fails if the flag file cannot be removed.
-func (g RestoreSwitch) Enable() error {
-	if err := g.as.Remove(g.flag); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (s RestoreSwitch) Enable() error {
+	if err := s.as.Remove(s.flag); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("enable restore_command: %w", err)
 	}
 	return nil
 }
 
 // Disabled reports whether restore_command is disabled.
-func (g RestoreSwitch) Disabled() bool {
-	_, err := g.as.Lstat(g.flag)
-	return g.flag != "" && err == nil
+func (s RestoreSwitch) Disabled() bool {
+	_, err := s.as.Lstat(s.flag)
+	return s.flag != "" && err == nil
 }
 
 // ArchiveCommand returns the value of archive_command. The command sends a request to the ramd listening on socket,

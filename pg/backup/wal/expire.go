@@ -55,8 +55,9 @@ func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry) (Exp
 	return expired, nil
 }
 
-// ExpireAll deletes all WAL but the history files. It is for a system that no longer runs and has no backup left. The
-// history files remain, so that no timeline number is used twice if the cluster returns to the system.
+// ExpireAll deletes all WAL except the history files. It is for a system that no longer runs and has no backup left.
+// The history files remain, so that no timeline ID is reused if the cluster returns to the system. ExpireAll returns an
+// error if the repository is unavailable.
 func ExpireAll(ctx context.Context, r *backup.Repository) (Expired, error) {
 	objects, err := r.List(ctx, "wal/")
 	if err != nil {
@@ -68,8 +69,7 @@ func ExpireAll(ctx context.Context, r *backup.Repository) (Expired, error) {
 	}))
 }
 
-// deleteAll deletes objects in batches, so that an interruption leaves a gap of at most one
-// batch.
+// deleteAll deletes objects in batches, so that an interruption leaves a gap of at most one batch.
 func deleteAll(ctx context.Context, r *backup.Repository, objects []backup.Object) (Expired, error) {
 	var expired Expired
 	for len(objects) > 0 {

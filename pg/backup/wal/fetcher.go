@@ -142,8 +142,7 @@ func (f *Fetcher) Open(ctx context.Context, name string) (*os.File, error) {
 	return f.openStored(ctx, name, parsed)
 }
 
-// openPrefetched returns a segment that was prefetched. It returns nil if there is none, or if
-// prefetching has failed.
+// openPrefetched returns a prefetched segment. It returns nil if there is none, or if prefetching has failed.
 func (f *Fetcher) openPrefetched(ctx context.Context, name string) (*os.File, error) {
 	f.mu.Lock()
 	p := f.prefetches[name]
@@ -187,8 +186,7 @@ func (f *Fetcher) openStored(ctx context.Context, name string, parsed pg.WALFile
 	return file, err
 }
 
-// copyStored copies a file of the repository to another file, and checks that its content matches
-// its name.
+// copyStored copies a file from the repository into to, and checks that its content matches its name.
 func (f *Fetcher) copyStored(ctx context.Context, name string, parsed pg.WALFile, to *os.File) error {
 	object, err := backup.WALName(name)
 	if err != nil {

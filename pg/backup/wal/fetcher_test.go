@@ -42,7 +42,7 @@ func storeFile(t *testing.T, repo, file string, content []byte) {
 	storeIn(t, openRepository(t, repo), file, content)
 }
 
-// storeIn is storeFile for a repository that is open, perhaps with a key.
+// storeIn is like storeFile, but uses an open repository, which may have a key.
 func storeIn(t *testing.T, r *backup.Repository, file string, content []byte) {
 	t.Helper()
 	name, err := backup.WALName(file)
@@ -71,7 +71,7 @@ func fetch(t *testing.T, f *Fetcher, name string, want []byte) {
 	}
 	got, err := os.ReadFile(to)
 	if err != nil || !bytes.Equal(got, want) {
-		t.Fatalf("%s has other content, %d bytes (%v)", name, len(got), err)
+		t.Fatalf("%s has the wrong content, %d bytes (%v)", name, len(got), err)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestSpoolIsEmptiedAtStartAndEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := spooled(t, f); n != 0 {
-		t.Errorf("%d segments of an earlier run", n)
+		t.Errorf("%d segments remain from an earlier run", n)
 	}
 	stop := run(t, again.Run)
 	fetch(t, again, segmentFile(0), segment(t, segmentFile(0), systemID, 0))
@@ -165,7 +165,7 @@ func TestFetchRejectsFilesWithAWrongName(t *testing.T) {
 	for _, c := range []struct {
 		rule, file string
 		content    []byte
-		says       string
+		wantErr    string
 	}{
 		{"a segment under another name", segmentFile(1), segment(t, segmentFile(0), systemID, 1), "its WAL starts at 0/0"},
 		{"a segment of another system", segmentFile(1), segment(t, segmentFile(1), systemID+1, 1), "system identifier 7300000000000000002"},
@@ -178,9 +178,9 @@ func TestFetchRejectsFilesWithAWrongName(t *testing.T) {
 			storeFile(t, repo, c.file, c.content)
 			to := filepath.Join(tempDir(t), "RECOVERYXLOG")
 			err := f.Fetch(t.Context(), c.file, to)
-			wantError(t, err, nil, "does not match its name", c.says)
+			wantError(t, err, nil, "does not match its name", c.wantErr)
 			if errors.Is(err, ErrNotFound) {
-				t.Error("the archive has the file")
+				t.Error("an invalid file is reported as missing")
 			}
 			if _, err := os.Stat(to); err == nil {
 				t.Error("the file was written")
@@ -257,7 +257,7 @@ func TestConcurrentFetches(t *testing.T) {
 				content, err := io.ReadAll(file)
 				file.Close()
 				if err != nil || !bytes.Equal(content, want[n]) {
-					t.Error("other content", err)
+					t.Error("wrong content:", err)
 				}
 			}
 		})

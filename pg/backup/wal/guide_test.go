@@ -32,13 +32,13 @@ func TestManualRestoreChoosesABackupThatLeadsToTheLastTimeline(t *testing.T) {
 	script := `set -e; age() { cat "$4"; }; key=unused; ` + strings.ReplaceAll(string(commands[1]), ".zst.age", ".zst")
 	for _, c := range []struct {
 		rule, histories, backups string
-		backup                   int // index of the right one
+		backup                   int // index of the backup that must be chosen
 		timeline                 pg.Timeline
 	}{
-		{"the newest if there is one timeline", "", "1:2-3 1:8-9", 1, 1},
-		{"not one after the switchpoint", "2<1:5", "1:2-3 1:16-17", 0, 2},
-		{"not one of a timeline that is no ancestor", "2<1:5 11<1:4", "1:2-3 2:6-7", 0, 11},
-		{"the newest of the last timeline", "2<1:5", "1:2-3 1:8-9 2:6-7", 2, 2},
+		{"the newest backup if there is one timeline", "", "1:2-3 1:8-9", 1, 1},
+		{"skips a backup after the switchpoint", "2<1:5", "1:2-3 1:16-17", 0, 2},
+		{"skips a backup on a timeline that is not an ancestor", "2<1:5 11<1:4", "1:2-3 2:6-7", 0, 11},
+		{"the newest backup on the last timeline", "2<1:5", "1:2-3 1:8-9 2:6-7", 2, 2},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			repo := newRepository(t, systemID)

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "serve" {
 		os.Exit(serve(os.Args[2], os.Args[3], os.Args[4], os.Args[5]))
 	}
-	// With the race detector, every client would need a second to exit.
+	// Otherwise the race detector delays the exit of every client by a second.
 	os.Setenv("GORACE", "atexit_sleep_ms=0")
 	code := m.Run()
 	for _, dir := range shared.dirs {
@@ -41,22 +41,22 @@ func TestMain(m *testing.M) {
 
 // runClient parses the arguments that ArchiveCommand, RestoreCommand and RecoveryCommand write.
 func runClient(args []string) int {
-	mustKnow := false
+	strict := false
 	if args[0] == "fetch" && args[1] == "--strict" {
-		mustKnow = true
+		strict = true
 		args = append(args[:1], args[2:]...)
 	}
 	if args[0] == "push" {
 		return PushVia(args[2], args[3], os.Stderr)
 	}
-	return FetchVia(args[2], args[3], args[4], mustKnow, os.Stderr)
+	return FetchVia(args[2], args[3], args[4], strict, os.Stderr)
 }
 
 // serve archives as on a primary until it is killed.
 func serve(home, repo, wal, uid string) int {
 	a, err := NewArchiver(ArchiverConfig{
 		Open: opener(repo), Dir: func() string { return wal }, Role: func() Role { return Primary },
-		MarkerDir: filepath.Join(home, "ahead"), Logger: zerolog.Nop(),
+		MarkerDir: filepath.Join(home, "markers"), Logger: zerolog.Nop(),
 	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -73,7 +73,7 @@ func serve(home, repo, wal, uid string) int {
 	return 0
 }
 
-// shared has directories that several tests use. TestMain deletes them.
+// shared lists the directories that several tests use. TestMain deletes them.
 var shared struct {
 	sync.Mutex
 	dirs []string
@@ -177,7 +177,7 @@ func newTestArchiver(t testing.TB, s Role, change ...func(*ArchiverConfig)) *tes
 	return b
 }
 
-// open starts another archiver on a repository, with a pg_wal of its own.
+// open starts the archiver on a repository, with a new pg_wal.
 func (b *testArchiver) open(t testing.TB, s Role, repo string, change ...func(*ArchiverConfig)) {
 	t.Helper()
 	b.repo = repo
@@ -189,7 +189,7 @@ func (b *testArchiver) open(t testing.TB, s Role, repo string, change ...func(*A
 	}
 	cfg := ArchiverConfig{
 		Open: opener(repo), Dir: func() string { return b.dir }, Role: b.role.get,
-		MarkerDir: filepath.Join(home, "ahead"), Wait: 300 * time.Millisecond, Logger: zerolog.Nop(),
+		MarkerDir: filepath.Join(home, "markers"), Wait: 300 * time.Millisecond, Logger: zerolog.Nop(),
 	}
 	for _, f := range change {
 		f(&cfg)
@@ -266,24 +266,24 @@ func (b *testArchiver) ready(t testing.TB, name string) {
 // segmentFile returns the name of a segment of 1 MB on timeline 1.
 func segmentFile(n int) string { return pg.SegmentName(1, uint64(n), 1<<20) }
 
-func waitFor(t testing.TB, what string, holds func() bool) {
+func waitFor(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out waiting for %s", what)
 		}
 	}
 }
 
-func wantError(t testing.TB, err, is error, says ...string) {
+func wantError(t testing.TB, err, target error, substrings ...string) {
 	t.Helper()
-	if err == nil || is != nil && !errors.Is(err, is) {
-		t.Errorf("got %v, want %v", err, is)
+	if err == nil || target != nil && !errors.Is(err, target) {
+		t.Errorf("got %v, want %v", err, target)
 		return
 	}
-	for _, words := range says {
-		if !strings.Contains(err.Error(), words) {
-			t.Errorf("%q does not contain %q", err, words)
+	for _, substring := range substrings {
+		if !strings.Contains(err.Error(), substring) {
+			t.Errorf("%q does not contain %q", err, substring)
 		}
 	}
 }

@@ -20,7 +20,7 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 	s := newServer(t)
 	d := newDaemon(t, s, newRepository(t, s.systemID(t)), NoRole)
 	s.start(t, d.archiving(t)...)
-	s.switches(t, 200)
+	s.switchWAL(t, 200)
 	waitFor(t, "PostgreSQL to run archive_command", func() bool { return strings.Contains(s.log(), ErrNoRole.Error()) })
 	if n := d.stored(t); n != 0 {
 		t.Errorf("a node without a confirmed role has archived %d segments", n)
@@ -30,7 +30,7 @@ func TestPostgreSQLArchivesABacklog(t *testing.T) {
 	}
 	d.role.set(Primary)
 	waitFor(t, "the backlog in the repository", func() bool { return d.stored(t) >= 200 })
-	s.switches(t, 1) // this wakes the archiver, which sleeps for a minute after three failures
+	s.switchWAL(t, 1) // this wakes the archiver, which sleeps for a minute after three failures
 	waitFor(t, "PostgreSQL to record the archived files", func() bool { return d.State().Backlog == 0 })
 	if n := s.sql(t, "SELECT (archived_count >= 201)::text FROM pg_stat_archiver"); n != "true" {
 		t.Error("PostgreSQL counts", s.sql(t, "SELECT archived_count::text FROM pg_stat_archiver"))
@@ -46,13 +46,13 @@ func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 	s := newServer(t)
 	d := newDaemon(t, s, newRepository(t, s.systemID(t)), Primary)
 	s.start(t, d.archiving(t)...)
-	s.switches(t, 3)
+	s.switchWAL(t, 3)
 	waitFor(t, "the first segments", func() bool { return d.stored(t) >= 3 })
 
 	if err := os.Rename(d.repo, d.repo+".away"); err != nil {
 		t.Fatal(err)
 	}
-	s.switches(t, 10)
+	s.switchWAL(t, 10)
 	waitFor(t, "the archiver's error", func() bool {
 		return strings.Contains(s.log(), "is its file system mounted?") || strings.Contains(s.log(), "ram.json")
 	})
@@ -62,13 +62,13 @@ func TestPostgreSQLRunsWithoutRepositoryAndWithoutRamd(t *testing.T) {
 	if err := os.Rename(d.repo+".away", d.repo); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "the backlog to drain by itself", func() bool { return d.stored(t) >= 13 })
+	waitFor(t, "the backlog to drain without a request", func() bool { return d.stored(t) >= 13 })
 	waitFor(t, "the error to disappear", func() bool { return d.State().Error == "" })
 
 	d.stop()
-	s.switches(t, 3)
+	s.switchWAL(t, 3)
 	waitFor(t, "the archiver's error", func() bool { return strings.Contains(s.log(), "is it running?") })
-	d.begin(t, s)
+	d.start(t, s)
 	waitFor(t, "the missed segments", func() bool { return d.stored(t) >= 16 })
 	s.signal(t, syscall.SIGINT)
 }
@@ -86,10 +86,10 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	standby.run(t, "pg_basebackup", "-D", standby.data(), "-h", s.dir, "-p", "5432", "-U", "postgres", "-X", "stream", "-c", "fast", "--no-sync", "-R")
 	f := newDaemon(t, standby, repo, Standby)
 	standby.start(t, append(f.archiving(t), "hot_standby=on")...)
-	waitFor(t, "the primary to have nothing left", func() bool { return d.State().Backlog == 0 })
+	waitFor(t, "the primary's backlog to be empty", func() bool { return d.State().Backlog == 0 })
 	d.role.set(NoRole) // the primary does not archive for a while
 	before := d.stored(t)
-	s.switches(t, 2)
+	s.switchWAL(t, 2)
 	waitFor(t, "the standby to run archive_command", func() bool { return strings.Contains(standby.log(), ErrNotYetArchived.Error()) })
 	if n := f.stored(t); n != before {
 		t.Errorf("%d segments were archived", n-before)
@@ -100,15 +100,15 @@ func TestStandbyConfirmsFilesArchivedByThePrimary(t *testing.T) {
 	}
 	d.role.set(Primary)
 	waitFor(t, "the primary to archive", func() bool { return d.stored(t) >= before+2 })
-	s.switches(t, 1)
-	waitFor(t, "the standby to have nothing left", func() bool { return f.State().Backlog == 0 })
+	s.switchWAL(t, 1)
+	waitFor(t, "the standby's backlog to be empty", func() bool { return f.State().Backlog == 0 })
 
 	// After promotion, the standby archives the WAL that no other server has.
 	d.role.set(Stopping)
 	s.signal(t, syscall.SIGINT)
 	f.role.set(Primary)
 	standby.sql(t, "SELECT pg_promote()::text")
-	standby.switches(t, 2)
+	standby.switchWAL(t, 2)
 	waitFor(t, "the new timeline in the repository", func() bool {
 		all := strings.Join(names(t, repo, "wal/"), " ")
 		return strings.Contains(all, "00000002.history") && strings.Contains(all, "00000002000000") && f.State().Backlog == 0
@@ -123,21 +123,21 @@ func TestShutdownDoesNotWaitForTheArchiver(t *testing.T) {
 		t.Skip("integration test")
 	}
 	t.Parallel()
-	for _, standing := range []Role{NoRole, Stopping} {
+	for _, role := range []Role{NoRole, Stopping} {
 		s := newServer(t)
 		d := newDaemon(t, s, newRepository(t, s.systemID(t)), NoRole)
 		s.start(t, d.archiving(t)...)
-		s.switches(t, 20)
+		s.switchWAL(t, 20)
 		waitFor(t, "PostgreSQL to run archive_command", func() bool { return strings.Contains(s.log(), ErrNoRole.Error()) })
-		d.role.set(standing)
+		d.role.set(role)
 		s.signal(t, syscall.SIGINT)
-		if stopped := strings.Contains(s.log(), "archive command failed with exit code 255"); stopped != (standing == Stopping) {
+		if stopped := strings.Contains(s.log(), "archive command failed with exit code 255"); stopped != (role == Stopping) {
 			t.Error("unexpected exit code in the log\n", s.log())
 		}
 		// PostgreSQL reports a fatal error, which terminates the archiver, instead of a failure that it retries.
-		ended := strings.Contains(s.log(), "FATAL:  archive command failed")
-		if ended != (standing == Stopping) {
-			t.Errorf("the archiver ended at the first failure: %t\n%s", ended, s.log())
+		exited := strings.Contains(s.log(), "FATAL:  archive command failed")
+		if exited != (role == Stopping) {
+			t.Errorf("the archiver exited after the first failure: %t\n%s", exited, s.log())
 		}
 		if !strings.Contains(s.log(), "database system is shut down") {
 			t.Error("not a clean shutdown")
@@ -192,7 +192,7 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 	copied := newEmptyServer(t)
 	copied.run(t, "pg_basebackup", "-D", copied.data(), "-h", s.dir, "-p", "5432", "-U", "postgres", "-X", "none", "-c", "fast", "--no-sync", "--no-manifest")
 	s.sql(t, "CREATE TABLE t AS SELECT 1 AS n")
-	s.switches(t, 3)
+	s.switchWAL(t, 3)
 	waitFor(t, "everything in the repository", func() bool { return d.State().Backlog == 0 })
 	s.signal(t, syscall.SIGINT)
 
@@ -231,7 +231,7 @@ func TestRecoveryWaitsForAnUnavailableArchive(t *testing.T) {
 	if err := os.Rename(repo+".away", repo); err != nil {
 		t.Fatal(err)
 	}
-	f.begin(t, copied)
+	f.start(t, copied)
 	waitFor(t, "the end of recovery", func() bool { return strings.Contains(copied.log(), "archive recovery complete") })
 	if strings.Contains(copied.log(), "FATAL:  could not restore") {
 		t.Error(copied.log())
@@ -254,22 +254,22 @@ func TestKilledServiceLosesNothing(t *testing.T) {
 	killed := 0
 	for range 4 {
 		kill := startService(t, s, d)
-		s.switches(t, 22)
+		s.switchWAL(t, 22)
 		waitFor(t, "some more segments", func() bool { return d.stored(t) >= killed+3 })
 		kill()
 		killed = d.stored(t)
 		t.Logf("%d segments were archived when the service was killed", killed)
 	}
-	s.switches(t, 2)
+	s.switchWAL(t, 2)
 	d.role.set(Primary)
-	d.begin(t, s)
+	d.start(t, s)
 	waitFor(t, "everything in the repository", func() bool { return d.stored(t) >= 90 })
 	for _, name := range names(t, d.repo, "wal/") { // every file is complete
 		if err := d.Fetch(t.Context(), name, filepath.Join(d.home, "fetched")); err != nil {
 			t.Error(err)
 		}
 	}
-	s.switches(t, 1)
+	s.switchWAL(t, 1)
 	waitFor(t, "PostgreSQL to record the archived files", func() bool { return d.State().Backlog == 0 })
 	s.signal(t, syscall.SIGINT)
 }

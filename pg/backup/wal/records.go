@@ -15,7 +15,7 @@ import (
 // The layout of WAL pages and records, which is the same in all supported versions. See xlog_internal.h, xlogrecord.h
 // and xact.h in https://github.com/postgres/postgres/tree/master/src/include/access.
 const (
-	shortHeaderSize  = 24     // of every page but the first of a segment
+	shortHeaderSize  = 24     // on every page except the first of a segment
 	continuesRecord  = 0x0001 // XLP_FIRST_IS_CONTRECORD
 	recordAlignment  = 8
 	recordHeaderSize = 24 // length uint32, XID uint32, previous uint64, info uint8, resource manager uint8, CRC
@@ -97,8 +97,7 @@ func scanSegment(in io.Reader, file string, id pg.SystemID) (segmentSummary, err
 // recordScanner scans the records in consecutive WAL pages.
 type recordScanner struct {
 	summary segmentSummary
-	// start is the position of a record that continues on the next page, or zero. The prefix field holds its first
-	// bytes.
+	// start is the position of a record that continues on the next page, or zero. prefix holds its first bytes.
 	start  pg.LSN
 	prefix []byte
 }

@@ -36,8 +36,8 @@ type reachableSegment struct {
 	end pg.LSN
 }
 
-// StoredUpTo estimates the stored bytes of the segments that a recovery to a target reads. For a time, these end with the
-// first one that was stored after it.
+// StoredUpTo estimates the stored bytes of the segments that a recovery to target reads. For a target time, it counts
+// the segments up to and including the first one stored after that time.
 func (w RecoveryWindow) StoredUpTo(target Target) (size int64) {
 	for _, s := range w.segments {
 		size += s.Size

@@ -32,13 +32,13 @@ type cachedRepository struct {
 	users   int
 	dropped bool // the last user must close it
 
-	// ownerReads counts the reads of the owner that checkOwner has begun.
+	// ownerReads is the number of reads of ram.json that checkOwner has started.
 	ownerReads atomic.Uint64
 	// lastCheck has capacity 1. It holds the latest result of checkOwner, and is empty during a read.
 	lastCheck chan ownerCheck
 }
 
-// ownerCheck is the result of the read of the owner with the given number.
+// ownerCheck is the result of one read of ram.json. read is its sequence number.
 type ownerCheck struct {
 	read uint64
 	err  error
@@ -147,8 +147,8 @@ func (c *repositoryCache) close() {
 	}
 }
 
-// checkOwner returns an error unless the repository exists and still belongs to the same cluster.
-// Only then does a stored file count as archived, and a missing one as not archived.
+// checkOwner returns an error unless the repository exists and still belongs to the same cluster. Only then does a
+// stored file count as archived, and a missing one as not archived.
 //
 // Concurrent callers share one request, but each gets the result of a request that began after its call.
 func (r *cachedRepository) checkOwner(ctx context.Context) error {

@@ -18,7 +18,7 @@ import (
 type RequiredWAL struct {
 	segmentSize int64 // zero means that nothing may be deleted
 	histories   histories
-	starts      []startPoint // of the backups
+	starts      []startPoint // one for each backup
 	// unauthenticated holds the WAL needed by each unauthenticated backup. That WAL is retained too, because an earlier
 	// version of ram may have taken the backup, but such a backup never allows WAL to expire.
 	unauthenticated []RequiredWAL

@@ -15,9 +15,11 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 )
 
-// The test cases have segments of 1 MB. "2:5" is segment 5 of timeline 2. The backup "2:5-6" starts
-// in this segment and ends in segment 6. In the history "2<1:4", timeline 2 begins in the middle of
-// segment 4 of timeline 1. In "3<2:6<1:4", timeline 3 begins in segment 6 of that timeline 2.
+// entries returns the catalog entries for a text such as "1:3-4 2:5-6".
+//
+// The tests in this file use 1 MB segments and the following notation. "2:5" is segment 5 of timeline 2. The backup
+// "2:5-6" starts in that segment and ends in segment 6. In the history "2<1:4", timeline 2 begins in the middle of
+// segment 4 of timeline 1. In "3<2:6<1:4", timeline 3 then begins in segment 6 of timeline 2.
 
 func entries(t *testing.T, text string) []backup.Entry {
 	t.Helper()
@@ -42,7 +44,7 @@ func parseHistories(texts map[pg.Timeline]string) histories {
 	return all
 }
 
-// historyTexts returns the contents of history files. That of "3<?" cannot be read.
+// historyTexts returns the contents of history files. "3<?" is an unreadable history of timeline 3.
 func historyTexts(t *testing.T, text string) map[pg.Timeline]string {
 	t.Helper()
 	all := map[pg.Timeline]string{}
@@ -94,17 +96,17 @@ func TestWALThatTheKeptBackupsNeed(t *testing.T) {
 	for _, c := range []struct{ rule, backups, histories, stored, expired string }{
 		{"without a backup nothing expires", "", "", "1:1-9", ""},
 		{"WAL before the only backup expires", "1:5-6", "", "1:1-9", "1:1-4"},
-		{"the oldest of several counts", "1:7-8 1:5-5 1:9-9", "", "1:1-12", "1:1-4"},
+		{"the oldest of several backups determines the start", "1:7-8 1:5-5 1:9-9", "", "1:1-12", "1:1-4"},
 		{"a backup needs the timelines that descend from it", "1:3-4", "2<1:6", "1:1-9 2:6-9", "1:1-2"},
 		{"a backup needs indirect descendants too", "1:3-4", "2<1:6 3<2:8<1:6", "1:1-9 2:6-9 3:8-12", "1:1-2"},
 		{"an earlier timeline expires up to the oldest backup", "2:7-8", "2<1:6", "1:1-9 2:6-12", "1:1-6 2:6"},
 		{"an abandoned timeline expires when all backups are newer", "2:12-13", "2<1:6", "1:1-9 2:6-14", "1:1-9 2:6-11"},
 		{"after a point-in-time restore each timeline expires up to its own backup", "1:9-9 2:5-6", "2<1:4", "1:1-12 2:4-20", "1:1-8 2:4"},
-		{"a new timeline without a backup is kept as a whole", "1:9-9", "2<1:4", "1:1-12 2:4-20", "1:1-8"},
-		{"a new timeline without a history is kept as a whole", "1:9-9", "", "1:1-12 2:4-20", "1:1-8"},
+		{"a new timeline without a backup is kept entirely", "1:9-9", "2<1:4", "1:1-12 2:4-20", "1:1-8"},
+		{"a new timeline without a history is kept entirely", "1:9-9", "", "1:1-12 2:4-20", "1:1-8"},
 		{"a timeline without backups is kept from the oldest backup on", "1:3-3 3:9-9", "2<1:4 3<1:6", "1:1-6 2:4-20 3:6-12", "1:1-2"},
 		{"a timeline whose history cannot be read may descend from any backup", "1:5-5 3:9-9", "3<?", "1:3-6 3:3-12", "1:3-4 3:3-4"},
-		{"the newest timeline is kept as a whole if its history is unreadable", "1:5-5", "3<?", "1:3-6 3:3-12", "1:3-4"},
+		{"the newest timeline is kept entirely if its history is unreadable", "1:5-5", "3<?", "1:3-6 3:3-12", "1:3-4"},
 		{"a timeline with a missing history is kept from the oldest backup on", "1:5-5 3:9-9", "3<1:6", "2:4-8 3:6-12", "2:4"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -121,12 +123,12 @@ func TestWALThatTheKeptBackupsNeed(t *testing.T) {
 	}
 }
 
-func TestBackupsThatAreNotAuthenticOnlyKeepMoreWAL(t *testing.T) {
+func TestUnauthenticatedBackupsNeverExpireWAL(t *testing.T) {
 	known := parseHistories(historyTexts(t, "2<1:6 3<?"))
 	for _, c := range []struct{ rule, authentic, others, expired string }{
 		{"an unauthenticated backup of an earlier version keeps the WAL that it needs", "1:5-5", "1:3-3", "1:1-2"},
 		{"a forged backup on a later timeline expires no additional WAL", "1:5-5", "3:9-9", "1:1-4"},
-		{"without an authentic one nothing goes", "", "1:5-5", ""},
+		{"without an authentic backup nothing expires", "", "1:5-5", ""},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			kept := entries(t, c.others)
@@ -161,7 +163,7 @@ func TestPartialSegmentsExpireAndHistoriesStay(t *testing.T) {
 	}
 }
 
-func TestNothingExpiresWhileTheNeedsOfABackupAreUnknown(t *testing.T) {
+func TestNothingExpiresIfACatalogEntryIsInvalid(t *testing.T) {
 	damaged := entries(t, "1:5-6")
 	damaged[0].Damaged = "unexpected end"
 	blank := entries(t, "1:5-6")
@@ -169,9 +171,9 @@ func TestNothingExpiresWhileTheNeedsOfABackupAreUnknown(t *testing.T) {
 	mixed := entries(t, "1:5-6 1:7-8")
 	mixed[1].SegmentSize = 16 << 20
 	for _, c := range []struct {
-		rule string
-		kept []backup.Entry
-		says string
+		rule    string
+		kept    []backup.Entry
+		wantErr string
 	}{
 		{"a damaged entry", damaged, "damaged"},
 		{"an entry without its start", blank, "has no valid start"},
@@ -179,7 +181,7 @@ func TestNothingExpiresWhileTheNeedsOfABackupAreUnknown(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			required, err := requiredBy(c.kept, histories{})
-			wantError(t, err, nil, c.says)
+			wantError(t, err, nil, c.wantErr)
 			if !required.Contains(segmentFile(1)) {
 				t.Error("a segment could be deleted")
 			}
@@ -252,12 +254,12 @@ func TestStandbyNeedNotArchiveExpiredWAL(t *testing.T) {
 func TestRecoveryWindowOfABackup(t *testing.T) {
 	for _, c := range []struct{ rule, backup, histories, stored, want string }{
 		{"to the end of the archive", "1:3-4", "", "1:1-9", "timeline 1, 4 to 10, until 9"},
-		{"to its own end without an archive", "1:3-4", "", "", "timeline 1, 4 alone"},
-		{"to its own end when the next segment is missing", "1:3-4", "", "1:1-3 1:5-6", "timeline 1, 4 alone, missing 1:4"},
+		{"only to the end of the backup without an archive", "1:3-4", "", "", "timeline 1, 4 only"},
+		{"only to the end of the backup when the next segment is missing", "1:3-4", "", "1:1-3 1:5-6", "timeline 1, 4 only, missing 1:4"},
 		{"up to the first gap", "1:3-4", "", "1:1-5 1:8-9 1:12", "timeline 1, 4 to 6, until 5, missing 1:6-7 1:10-11"},
 		{"gaps before the backup do not matter", "1:3-4", "", "1:1 1:4-5", "timeline 1, 4 to 6, until 5"},
 		{"across a promotion", "1:3-4", "2<1:6", "1:1-9 2:6-8", "timeline 2, 4 to 9, until 8"},
-		{"across two", "1:3-4", "2<1:6 3<2:8<1:6", "1:1-6 2:6-9 3:8-10", "timeline 3, 4 to 11, until 10"},
+		{"across two promotions", "1:3-4", "2<1:6 3<2:8<1:6", "1:1-6 2:6-9 3:8-10", "timeline 3, 4 to 11, until 10"},
 		{"the segment with the switchpoint must be on the new timeline", "1:3-4", "2<1:6", "1:1-9 2:7-8", "timeline 2, 4 to 6, until 5, missing 2:6"},
 		{"a timeline that begins before the end of the backup does not count", "1:3-7", "2<1:6", "1:1-9 2:6-20", "timeline 1, 7 to 10, until 9"},
 		{"the newest of two timelines", "1:3-4", "2<1:6 3<1:5", "1:1-6 2:6-20 3:5-7", "timeline 3, 4 to 8, until 7"},
@@ -281,7 +283,7 @@ func TestRecoveryWindowOfABackup(t *testing.T) {
 func windowNotation(r RecoveryWindow) string {
 	text := fmt.Sprintf("timeline %d, %d", r.Timeline, r.From>>20)
 	if r.To == r.From {
-		text += " alone"
+		text += " only"
 	} else {
 		text += fmt.Sprintf(" to %d, until %d", r.To>>20, r.Until.Unix())
 	}

@@ -73,7 +73,7 @@ func (a account) own(t testing.TB, dir string) {
 // server is a PostgreSQL server with WAL segments of 1 MB.
 type server struct {
 	account account
-	dir     string // with data, log and its socket
+	dir     string // contains the data directory, the log and the socket
 	cmd     *exec.Cmd
 	exited  chan error
 	conn    *pgx.Conn
@@ -185,7 +185,7 @@ func (s *server) await(t testing.TB) error {
 		s.cmd = nil
 		return err
 	case <-time.After(2 * time.Minute):
-		t.Fatalf("the server does not end\n%s", s.log())
+		t.Fatalf("the server did not exit\n%s", s.log())
 		return nil
 	}
 }
@@ -222,8 +222,8 @@ func (s *server) sql(t testing.TB, statement string) string {
 	return value
 }
 
-// switches forces count WAL segment switches.
-func (s *server) switches(t testing.TB, count int) {
+// switchWAL forces count WAL segment switches.
+func (s *server) switchWAL(t testing.TB, count int) {
 	t.Helper()
 	for range count {
 		s.sql(t, "SELECT pg_logical_emit_message(false, 'test', 'something')::text")
@@ -250,7 +250,7 @@ func (s *server) systemID(t testing.TB) pg.SystemID {
 	return 0
 }
 
-// daemon has the parts of this package that ramd runs for one server.
+// daemon contains the parts of this package that ramd runs for one server.
 type daemon struct {
 	*Archiver
 	*Fetcher
@@ -262,21 +262,20 @@ type daemon struct {
 }
 
 // newDaemon returns a running daemon for a server.
-func newDaemon(t testing.TB, s *server, repo string, standing Role) *daemon {
+func newDaemon(t testing.TB, s *server, repo string, role Role) *daemon {
 	t.Helper()
 	home := tempDir(t)
 	d := &daemon{home: home, repo: repo, socket: filepath.Join(home, "it's.sock")}
-	d.role.set(standing)
-	d.begin(t, s)
+	d.role.set(role)
+	d.start(t, s)
 	return d
 }
 
-// begin starts the daemon.
-func (d *daemon) begin(t testing.TB, s *server) {
+func (d *daemon) start(t testing.TB, s *server) {
 	t.Helper()
 	var err error
 	d.Archiver, err = NewArchiver(ArchiverConfig{
-		Open: opener(d.repo), Dir: s.wal, Role: d.role.get, MarkerDir: filepath.Join(d.home, "ahead"),
+		Open: opener(d.repo), Dir: s.wal, Role: d.role.get, MarkerDir: filepath.Join(d.home, "markers"),
 		Wait: 300 * time.Millisecond, Logger: zerolog.Nop(),
 	})
 	if err != nil {
@@ -302,7 +301,7 @@ func (d *daemon) begin(t testing.TB, s *server) {
 
 // archiving returns the settings with which a server archives through the daemon.
 func (d *daemon) archiving(t testing.TB) []string {
-	return []string{"archive_mode=always", "archive_command=" + ArchiveCommand(testBinary(t), d.socket, filepath.Join(d.home, "ahead"))}
+	return []string{"archive_mode=always", "archive_command=" + ArchiveCommand(testBinary(t), d.socket, filepath.Join(d.home, "markers"))}
 }
 
 // stored returns the number of segments in the repository.

@@ -53,7 +53,7 @@ func Listen(cfg ServiceConfig) (*Service, error) {
 	listener, err := socket.Listen(cfg.Socket, cfg.User)
 	if errors.Is(err, socket.ErrInUse) {
 		return nil, fmt.Errorf("listen for PostgreSQL's archiver: another ramd uses the socket %s; "+
-			"give each ramd a data directory of its own (--data-dir)", cfg.Socket)
+			"give each ramd a separate data directory (--data-dir)", cfg.Socket)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("listen for PostgreSQL's archiver: %w", err)
@@ -116,12 +116,12 @@ func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 		cancel()
 	}()
 	stop := sendKeepalives(conn)
-	a, content := s.handle(ctx, r)
+	resp, content := s.handle(ctx, r)
 	stop()
 	if content != nil {
 		defer content.Close()
 	}
-	if send(conn, a) == nil && content != nil {
+	if send(conn, resp) == nil && content != nil {
 		_ = conn.SetWriteDeadline(time.Now().Add(sendTimeout))
 		_, _ = io.Copy(conn, content)
 	}

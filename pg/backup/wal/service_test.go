@@ -32,14 +32,14 @@ func newTestService(t *testing.T, push func(context.Context, string) error, get 
 
 func TestExitCodesOfPush(t *testing.T) {
 	for _, c := range []struct {
-		rule string
-		err  error
-		code int
-		says string
+		rule    string
+		err     error
+		code    int
+		wantErr string
 	}{
 		{"archived", nil, 0, ""},
 		{"failed", errors.New("the disk is full"), 1, "ramd wal push: " + segmentFile(1) + ": the disk is full\n"},
-		{"not yet", ErrNotYetArchived, 1, "the primary has not archived this file yet"},
+		{"not yet archived", ErrNotYetArchived, 1, "the primary has not archived this file yet"},
 		{"stopping", ErrStopping, 255, "the server is shutting down"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -50,7 +50,7 @@ func TestExitCodesOfPush(t *testing.T) {
 				return c.err
 			}, nil)
 			var stderr bytes.Buffer
-			if code := PushVia(socket, segmentFile(1), &stderr); code != c.code || !strings.Contains(stderr.String(), c.says) || strings.Count(stderr.String(), "\n") > 1 {
+			if code := PushVia(socket, segmentFile(1), &stderr); code != c.code || !strings.Contains(stderr.String(), c.wantErr) || strings.Count(stderr.String(), "\n") > 1 {
 				t.Errorf("%d: %s", code, stderr.String())
 			}
 		})
@@ -66,11 +66,11 @@ func TestExitCodesOfFetch(t *testing.T) {
 		return os.Open(path)
 	}
 	for _, c := range []struct {
-		rule     string
-		get      func(context.Context, string) (*os.File, error)
-		code     int
-		says     string
-		mustKnow bool
+		rule    string
+		get     func(context.Context, string) (*os.File, error)
+		code    int
+		wantErr string
+		strict  bool
 	}{
 		{"fetched", content, 0, "", false},
 		{"fetched with --strict", content, 0, "", true},
@@ -82,8 +82,8 @@ func TestExitCodesOfFetch(t *testing.T) {
 			socket := newTestService(t, nil, c.get)
 			to := filepath.Join(tempDir(t), "RECOVERYXLOG")
 			var stderr bytes.Buffer
-			code := FetchVia(socket, segmentFile(1), to, c.mustKnow, &stderr)
-			if code != c.code || c.says == "" && stderr.Len() > 0 || !strings.Contains(stderr.String(), c.says) {
+			code := FetchVia(socket, segmentFile(1), to, c.strict, &stderr)
+			if code != c.code || c.wantErr == "" && stderr.Len() > 0 || !strings.Contains(stderr.String(), c.wantErr) {
 				t.Errorf("%d: %s", code, stderr.String())
 			}
 			got, err := os.ReadFile(to)
@@ -181,7 +181,7 @@ func TestOnlyRamdAndPostgreSQLMayUseTheSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code := push(65534); code != 1 {
-		t.Error("the mode of the socket lets other users in")
+		t.Error("another user was accepted after the socket's mode was relaxed")
 	}
 }
 
@@ -246,9 +246,9 @@ func TestCommandsAreQuotedForPostgreSQLAndTheShell(t *testing.T) {
 			t.Errorf("%s: called with %q, exit code %d", command, got, c)
 		}
 	}
-	const asked = "wal fetch --socket DIR/sock%p " + "000000010000000000000001 pg_wal/RECOVERYXLOG"
-	check(RestoreCommand(ramd, socket, ""), asked, 0)
-	check(RestoreCommand(ramd, socket, flag), asked, 0)
+	const fetchArgs = "wal fetch --socket DIR/sock%p " + "000000010000000000000001 pg_wal/RECOVERYXLOG"
+	check(RestoreCommand(ramd, socket, ""), fetchArgs, 0)
+	check(RestoreCommand(ramd, socket, flag), fetchArgs, 0)
 	check(RecoveryCommand(ramd, socket), "wal fetch --strict --socket DIR/sock%p 000000010000000000000001 pg_wal/RECOVERYXLOG", 0)
 	restoreSwitch := NewRestoreSwitch(sysuser.User{}, flag)
 	for range 2 {
@@ -262,7 +262,7 @@ func TestCommandsAreQuotedForPostgreSQLAndTheShell(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	check(RestoreCommand(ramd, socket, flag), asked, 0)
+	check(RestoreCommand(ramd, socket, flag), fetchArgs, 0)
 
 	const push = "wal push --socket DIR/sock%p 000000010000000000000001"
 	check(ArchiveCommand(ramd, socket, ""), push, 0)

@@ -56,8 +56,8 @@ func (a *Archiver) store(ctx context.Context, file string, workers int) error {
 var errNotAuthentic = errors.New("the stored object is not authentic")
 
 // checkExisting returns nil if the existing object for a file makes an upload unnecessary. It returns errNotAuthentic
-// or backup.ErrDamaged if the object is unusable. It returns ErrContentMismatch if the content differs, even if the object is
-// also damaged after the first difference.
+// or backup.ErrDamaged if the object is unusable. It returns ErrContentMismatch if the content differs, even if the
+// object is also damaged after the first difference.
 func checkExisting(ctx context.Context, r *cachedRepository, name pg.WALFile, file, object string, f *os.File) error {
 	authentic, err := r.IsAuthentic(ctx, object)
 	if err != nil {
@@ -151,7 +151,7 @@ func (a *Archiver) create(ctx context.Context, r *cachedRepository, object strin
 	}
 	w, err := r.Create(ctx, object, o)
 	if err != nil {
-		return cmp.Or(r.checkOwner(ctx), err) // a foreign or unmounted repository explains the error
+		return cmp.Or(r.checkOwner(ctx), err) // a foreign or unmounted repository is the more useful error
 	}
 	defer w.Abort()
 	if memory, err = a.throttle.reserve(ctx); err != nil {

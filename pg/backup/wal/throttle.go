@@ -12,8 +12,8 @@ const (
 	compressors = 4
 	// maxUploads is the highest limit on concurrent uploads.
 	maxUploads = 32
-	// uploadMemory is the most that one upload buffers, in bytes: three parts of a multipart upload, and the chunks
-	// that are being compressed.
+	// uploadMemory is the maximum buffer size of one upload, in bytes: three parts of a multipart upload, and the
+	// chunks that are being compressed.
 	uploadMemory = 28 << 20
 	// totalMemory limits the buffers of all uploads, in bytes. The number of full reservations that fit in it equals
 	// compressors.
@@ -23,9 +23,9 @@ const (
 // throttle adapts the number of concurrent uploads to the latency of the store, and limits their memory. It is safe for
 // concurrent use.
 //
-// An upload reserves memory before it compresses its file, and returns most of it afterwards. If memory is available at
-// once, the other uploads are waiting for responses, so the limit is raised by one. Otherwise compression or bandwidth
-// is the bottleneck, and the limit is lowered by one.
+// An upload reserves memory before it compresses its file, and releases most of it afterwards. If memory is available
+// immediately, the other uploads are waiting for responses, so the limit is raised by one. Otherwise compression or
+// bandwidth is the bottleneck, and the limit is lowered by one.
 type throttle struct {
 	memory *semaphore.Weighted
 
@@ -72,7 +72,7 @@ type reservation struct {
 	bytes  int64
 }
 
-// shrink keeps only the memory for an encoded file of size bytes, whose buffer has grown by doubling.
+// shrink reduces the reservation to twice the size of the encoded file, because its buffer grows by doubling.
 func (r *reservation) shrink(size int64) {
 	keep := min(2*size, r.bytes)
 	r.memory.Release(r.bytes - keep)

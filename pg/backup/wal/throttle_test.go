@@ -153,7 +153,7 @@ func TestOwnerCheckIgnoresAReadThatBeganEarlier(t *testing.T) {
 		err := cache.use(t.Context(), func(r *cachedRepository) error {
 			earlier := make(chan error, 1)
 			go func() { earlier <- r.checkOwner(t.Context()) }()
-			time.Sleep(75 * time.Millisecond) // the response is on its way
+			time.Sleep(75 * time.Millisecond) // the response is in transit
 			bucket.locked(func() { clear(bucket.objects) })
 			defer func() {
 				if err := <-earlier; err != nil {
