@@ -8,10 +8,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"filippo.io/age"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 // age encrypts to a public key and therefore does not authenticate the writer. When a key file is configured, objects
@@ -124,19 +126,14 @@ func (i authenticIdentity) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 }
 
 func (i authenticIdentity) check(stanzas []*age.Stanza, code []byte) error {
-	for _, s := range stanzas {
-		switch {
-		case s.Type != macStanza:
-		case hmac.Equal(s.Body, code):
-			return nil
-		default:
-			return errWrongMAC
-		}
+	n := slices.IndexFunc(stanzas, func(s *age.Stanza) bool { return s.Type == macStanza })
+	switch {
+	case n >= 0 && !hmac.Equal(stanzas[n].Body, code):
+		return errWrongMAC
+	case n < 0 && !i.allowUnauthenticated:
+		return errNoMAC
 	}
-	if i.allowUnauthenticated {
-		return nil
-	}
-	return errNoMAC
+	return nil
 }
 
 // quarantinePrefix is the prefix of the copies made by Quarantine.
@@ -149,7 +146,7 @@ func (r *Repository) Quarantine(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	from, err := r.store.open(ctx, object.Stored)
+	from, err := r.store.open(ctx, object.Stored, objstore.Range{})
 	if err != nil {
 		return err
 	}

@@ -60,14 +60,7 @@ func benchRepository(b *testing.B, compression string, encrypted bool) *Reposito
 
 func benchCreate(b *testing.B, r *Repository, workers int, content []byte) Stored {
 	b.Helper()
-	w, err := r.Create(b.Context(), "backups/x", CreateOptions{Workers: workers})
-	if err != nil {
-		b.Fatal(err)
-	}
-	if _, err := w.Write(content); err != nil {
-		b.Fatal(err)
-	}
-	stored, err := w.Commit()
+	stored, err := r.Write(b.Context(), "backups/x", content, CreateOptions{Workers: workers})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -84,11 +84,7 @@ func (b *bucket) noBucket() error {
 	return fmt.Errorf("repository %s: %w: there is no such bucket; create it, or correct the URL", b.location, ErrUnavailable)
 }
 
-func (b *bucket) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	return b.openRange(ctx, name, objstore.Range{})
-}
-
-func (b *bucket) openRange(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
+func (b *bucket) open(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
 	ctx, watch := withWatchdog(ctx, b.timeouts.request)
 	watch.begin()
 	r, err := b.client.Get(ctx, b.prefix+name, part)
@@ -114,10 +110,10 @@ func (r *bucketReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (b *bucket) list(ctx context.Context, prefix string) ([]storedObject, error) {
+func (b *bucket) list(ctx context.Context, prefix string) ([]objstore.Object, error) {
 	ctx, watch := withWatchdog(ctx, b.timeouts.request)
 	defer watch.cancel(nil)
-	var objects []storedObject
+	var objects []objstore.Object
 	for page := ""; ; {
 		watch.begin()
 		found, next, err := b.client.List(ctx, b.prefix+prefix, page)
@@ -130,7 +126,7 @@ func (b *bucket) list(ctx context.Context, prefix string) ([]storedObject, error
 		}
 		for _, o := range found {
 			if name, ours := strings.CutPrefix(o.Key, b.prefix); ours {
-				objects = append(objects, storedObject{name: name, size: o.Size, at: o.At})
+				objects = append(objects, objstore.Object{Key: name, Size: o.Size, At: o.At})
 			}
 		}
 		if next == "" {
@@ -141,11 +137,9 @@ func (b *bucket) list(ctx context.Context, prefix string) ([]storedObject, error
 }
 
 func (b *bucket) remove(ctx context.Context, name string) error {
-	ctx, watch := withWatchdog(ctx, b.timeouts.request)
-	defer watch.cancel(nil)
-	watch.begin()
+	ctx, cancel := context.WithTimeoutCause(ctx, b.timeouts.request, errTimeout)
+	defer cancel()
 	err := b.client.Delete(ctx, b.prefix+name)
-	watch.end()
 	if err == nil {
 		return nil
 	}
@@ -158,5 +152,5 @@ func (b *bucket) remove(ctx context.Context, name string) error {
 // exists reports whether an object exists. It is used for servers without conditional requests.
 func (b *bucket) exists(ctx context.Context, name string) (bool, error) {
 	objects, err := b.list(ctx, name)
-	return slices.ContainsFunc(objects, func(o storedObject) bool { return o.name == name }), err
+	return slices.ContainsFunc(objects, func(o objstore.Object) bool { return o.Key == name }), err
 }

@@ -65,24 +65,11 @@ func TestBucketWithoutConditionalWrites(t *testing.T) {
 	wantError(t, "a claim by another cluster", r.Claim(t.Context(), Owner{ClusterID: "2", SystemID: 1}), ErrForeign)
 	// A newly opened repository fails once, and then stops sending the condition.
 	fresh := repository(t, c)
-	wantError(t, "the first attempt", createAbsent(t, fresh, "wal/x"), ErrUnavailable)
-	if err := createAbsent(t, fresh, "wal/x"); err != nil {
+	wantError(t, "the first attempt", write(t.Context(), fresh, "wal/x", []byte("x"), true), ErrUnavailable)
+	if err := write(t.Context(), fresh, "wal/x", []byte("x"), true); err != nil {
 		t.Errorf("the second attempt: %v", err)
 	}
-	wantError(t, "the third attempt", createAbsent(t, fresh, "wal/x"), ErrExists)
-}
-
-func createAbsent(t *testing.T, r *Repository, name string) error {
-	t.Helper()
-	w, err := r.Create(t.Context(), name, CreateOptions{IfAbsent: true})
-	if err != nil {
-		return err
-	}
-	if _, err := w.Write([]byte("x")); err != nil {
-		t.Fatal(err)
-	}
-	_, err = w.Commit()
-	return err
+	wantError(t, "the third attempt", write(t.Context(), fresh, "wal/x", []byte("x"), true), ErrExists)
 }
 
 func TestBucketThatFailsIsUnavailable(t *testing.T) {

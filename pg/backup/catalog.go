@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,10 +48,7 @@ func (r *Repository) Backups(ctx context.Context) ([]Entry, error) {
 	// A backup may have been deleted since the listing.
 	entries = slices.DeleteFunc(entries, func(e Entry) bool { return e.ID == "" })
 	slices.SortFunc(entries, func(a, b Entry) int {
-		if order := a.Started.Compare(b.Started); order != 0 {
-			return order
-		}
-		return strings.Compare(a.ID, b.ID)
+		return cmp.Or(a.Started.Compare(b.Started), cmp.Compare(a.ID, b.ID))
 	})
 	return entries, nil
 }

@@ -79,48 +79,29 @@ func newCodec(compression string) (*codec, error) {
 // level needs twice the CPU time and saves a few percent of space (see DESIGN.md). The encoder allocates its
 // whole window, and no frame is larger than a chunk.
 func newZstdEncoder() any {
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
-		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(defaultChunk))
-	if err != nil {
-		return err
-	}
-	return encoder
+	return must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderCRC(true),
+		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(defaultChunk)))
 }
 
 func newLZ4Encoder() any {
-	encoder := lz4.NewWriter(nil)
-	if err := encoder.Apply(lz4.ConcurrencyOption(1), lz4.ChecksumOption(true), lz4.BlockSizeOption(lz4.Block1Mb)); err != nil {
-		return err
-	}
-	return encoder
+	e := lz4.NewWriter(nil)
+	return must(e, e.Apply(lz4.ConcurrencyOption(1), lz4.ChecksumOption(true), lz4.BlockSizeOption(lz4.Block1Mb)))
 }
 
 func gzipEncoders(level int) func() any {
-	return func() any {
-		encoder, err := gzip.NewWriterLevel(nil, level)
-		if err != nil {
-			return err
-		}
-		return encoder
-	}
+	return func() any { return must(gzip.NewWriterLevel(nil, level)) }
 }
 
-// encoder returns an encoder from the pool. The pool yields an error value if it cannot create one.
-func encoder[E any](c *codec) (E, error) {
-	v := c.encoders.Get()
-	if e, ok := v.(E); ok {
-		return e, nil
+// must returns a new encoder or decoder. Their constructors fail only for invalid options, and the options are constant.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
 	}
-	var none E
-	return none, fmt.Errorf("compression: %v", v)
+	return v
 }
 
 func (c *codec) zstdFrame(frame *bytes.Buffer, chunk []byte) error {
-	e, err := encoder[*zstd.Encoder](c)
-	if err != nil {
-		return err
-	}
-	start := frame.Len()
+	e, start := c.encoders.Get().(*zstd.Encoder), frame.Len()
 	frame.Write(e.EncodeAll(chunk, appendSkippableHead(frame.AvailableBuffer())))
 	c.encoders.Put(e)
 	setSkippableSize(frame.Bytes()[start:])
@@ -128,14 +109,10 @@ func (c *codec) zstdFrame(frame *bytes.Buffer, chunk []byte) error {
 }
 
 func (c *codec) lz4Frame(frame *bytes.Buffer, chunk []byte) error {
-	e, err := encoder[*lz4.Writer](c)
-	if err != nil {
-		return err
-	}
-	start := frame.Len()
+	e, start := c.encoders.Get().(*lz4.Writer), frame.Len()
 	frame.Write(appendSkippableHead(nil))
 	e.Reset(frame)
-	if err := c.finish(e, e, chunk); err != nil {
+	if err := c.encode(e, chunk); err != nil {
 		return err
 	}
 	setSkippableSize(frame.Bytes()[start:])
@@ -143,27 +120,24 @@ func (c *codec) lz4Frame(frame *bytes.Buffer, chunk []byte) error {
 }
 
 func (c *codec) gzipMember(frame *bytes.Buffer, chunk []byte) error {
-	e, err := encoder[*gzip.Writer](c)
-	if err != nil {
-		return err
-	}
-	start := frame.Len()
+	e, start := c.encoders.Get().(*gzip.Writer), frame.Len()
 	e.Reset(frame)
 	e.Extra = []byte(memberExtra + "\x00\x00\x00\x00")
-	if err := c.finish(e, e, chunk); err != nil {
+	if err := c.encode(e, chunk); err != nil {
 		return err
 	}
 	setMemberSize(frame.Bytes()[start:])
 	return nil
 }
 
-func (c *codec) finish(pooled any, e io.WriteCloser, chunk []byte) error {
+// encode writes a chunk to a streaming encoder, completes the frame, and returns the encoder to the pool.
+func (c *codec) encode(e io.WriteCloser, chunk []byte) error {
 	if _, err := e.Write(chunk); err != nil {
 		return err
 	}
 	if err := e.Close(); err != nil {
 		return err
 	}
-	c.encoders.Put(pooled)
+	c.encoders.Put(e)
 	return nil
 }

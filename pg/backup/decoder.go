@@ -14,9 +14,7 @@ import (
 
 // decoder decompresses a frame, verifies its checksum and appends the content to dst. The frame
 // includes its header. A decoder is not safe for concurrent use.
-type decoder interface {
-	decode(dst, frame []byte) ([]byte, error)
-}
+type decoder func(dst, frame []byte) ([]byte, error)
 
 // decoders pools decoders, which are expensive to create. It is safe for concurrent use.
 type decoders struct{ zstd, lz4, gzip sync.Pool }
@@ -42,39 +40,31 @@ func (d *decoders) get(ext string) (decoder, error) {
 	if pooled, ok := pool.Get().(decoder); ok {
 		return pooled, nil
 	}
-	switch ext {
-	case zstdExt:
-		z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxFrame))
-		return zstdDecoder{z}, err
-	case lz4Ext:
-		z := lz4.NewReader(nil)
-		return lz4Decoder{z}, z.Apply(lz4.ConcurrencyOption(1))
-	}
-	return gzipDecoder{new(gzip.Reader)}, nil
+	return newDecoder(ext), nil
 }
 
 func (d *decoders) put(ext string, used decoder) { d.pool(ext).Put(used) }
 
-type zstdDecoder struct{ z *zstd.Decoder }
-
-func (d zstdDecoder) decode(dst, frame []byte) ([]byte, error) {
-	return d.z.DecodeAll(frame[skippableHead:], dst)
-}
-
-type lz4Decoder struct{ z *lz4.Reader }
-
-func (d lz4Decoder) decode(dst, frame []byte) ([]byte, error) {
-	d.z.Reset(bytes.NewReader(frame[skippableHead:]))
-	return appendAll(dst, d.z)
-}
-
-type gzipDecoder struct{ z *gzip.Reader }
-
-func (d gzipDecoder) decode(dst, frame []byte) ([]byte, error) {
-	if err := d.z.Reset(bytes.NewReader(frame)); err != nil {
-		return dst, err
+func newDecoder(ext string) decoder {
+	switch ext {
+	case zstdExt:
+		z := must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxFrame)))
+		return func(dst, frame []byte) ([]byte, error) { return z.DecodeAll(frame[skippableHead:], dst) }
+	case lz4Ext:
+		z := lz4.NewReader(nil)
+		must(z, z.Apply(lz4.ConcurrencyOption(1)))
+		return func(dst, frame []byte) ([]byte, error) {
+			z.Reset(bytes.NewReader(frame[skippableHead:]))
+			return appendAll(dst, z)
+		}
 	}
-	return appendAll(dst, d.z)
+	z := new(gzip.Reader)
+	return func(dst, frame []byte) ([]byte, error) {
+		if err := z.Reset(bytes.NewReader(frame)); err != nil {
+			return dst, err
+		}
+		return appendAll(dst, z)
+	}
 }
 
 // appendAll appends the content of a frame to dst. It fails if the result exceeds maxFrame bytes.

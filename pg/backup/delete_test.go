@@ -5,6 +5,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 // hookedStore calls a function once, before the first request for an object.
@@ -21,9 +23,9 @@ func (s *hookedStore) reach(name string) {
 	}
 }
 
-func (s *hookedStore) open(ctx context.Context, name string) (io.ReadCloser, error) {
+func (s *hookedStore) open(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
 	s.reach(name)
-	return s.store.open(ctx, name)
+	return s.store.open(ctx, name, part)
 }
 
 func (s *hookedStore) create(ctx context.Context, name string, ifAbsent bool) (upload, error) {

@@ -29,8 +29,6 @@ type directory struct {
 	sweep sync.Once // removes stale temporary files before the first write
 }
 
-func newDirectory(path string) *directory { return &directory{path: path} }
-
 func (d *directory) close() error { return nil }
 
 // root opens the directory. It returns errNoRepository if ram.json is missing, because the directory is then probably
@@ -80,11 +78,7 @@ func (d *directory) failure(name string, err error) error {
 	return fmt.Errorf("object %s in %s: %w: %w", name, d.path, ErrUnavailable, err)
 }
 
-func (d *directory) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	return d.openRange(ctx, name, objstore.Range{})
-}
-
-func (d *directory) openRange(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
+func (d *directory) open(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -132,7 +126,7 @@ func (r *fileReader) Read(p []byte) (int, error) {
 
 func (r *fileReader) Close() error { return r.f.Close() }
 
-func (d *directory) list(ctx context.Context, prefix string) ([]storedObject, error) {
+func (d *directory) list(ctx context.Context, prefix string) ([]objstore.Object, error) {
 	root, err := d.root()
 	if err != nil {
 		return nil, err
@@ -142,7 +136,7 @@ func (d *directory) list(ctx context.Context, prefix string) ([]storedObject, er
 	if end := strings.LastIndexByte(prefix, '/'); end >= 0 {
 		top = prefix[:end]
 	}
-	var objects []storedObject
+	var objects []objstore.Object
 	err = fs.WalkDir(root.FS(), top, func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -168,7 +162,7 @@ func (d *directory) list(ctx context.Context, prefix string) ([]storedObject, er
 		if err != nil {
 			return err
 		}
-		objects = append(objects, storedObject{name: name, size: info.Size(), at: info.ModTime()})
+		objects = append(objects, objstore.Object{Key: name, Size: info.Size(), At: info.ModTime()})
 		return nil
 	})
 	if err != nil {

@@ -179,7 +179,7 @@ func TestDirectoryWriterSurvivesAConcurrentDeletion(t *testing.T) {
 }
 
 func TestConcurrentDeletionsInOneDirectory(t *testing.T) {
-	d := newDirectory(directoryOf(inDirectory(t)))
+	d := &directory{path: directoryOf(inDirectory(t))}
 	for range 300 {
 		if err := os.MkdirAll(filepath.Join(d.path, "backups", "x"), 0o700); err != nil {
 			t.Fatal(err)

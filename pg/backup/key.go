@@ -90,10 +90,11 @@ func (r *Repository) VerifyKey(ctx context.Context) error {
 	}
 	_, err := r.readAll(ctx, keyObject, r.allowUnauthenticated)
 	if errors.Is(err, ErrUnauthenticated) {
-		return r.write(ctx, keyObject, nil, false) // written by an earlier version; the content is irrelevant
+		_, err = r.Write(ctx, keyObject, nil, CreateOptions{}) // written by an earlier version; the content is irrelevant
+		return err
 	}
 	if errors.Is(err, ErrNotFound) {
-		if err = r.write(ctx, keyObject, nil, true); errors.Is(err, ErrExists) {
+		if _, err = r.Write(ctx, keyObject, nil, CreateOptions{IfAbsent: true}); errors.Is(err, ErrExists) {
 			_, err = r.readAll(ctx, keyObject, r.allowUnauthenticated)
 		}
 	}
@@ -132,22 +133,9 @@ func (r *Repository) Reencrypt(ctx context.Context, name string) error {
 	if errors.Is(err, ErrKey) || errors.Is(err, ErrUnauthenticated) {
 		return nil
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		_, err = r.Write(ctx, name, content, CreateOptions{})
 	}
-	return r.write(ctx, name, content, false)
-}
-
-func (r *Repository) write(ctx context.Context, name string, content []byte, ifAbsent bool) error {
-	w, err := r.Create(ctx, name, CreateOptions{IfAbsent: ifAbsent})
-	if err != nil {
-		return err
-	}
-	defer w.Abort()
-	if _, err := w.Write(content); err != nil {
-		return err
-	}
-	_, err = w.Commit()
 	return err
 }
 

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
@@ -90,8 +89,6 @@ func (b *bucket) checkLock(ctx context.Context, name string) error {
 	l.Until = l.Until.Add(time.Minute)
 	return b.extendLock(ctx, name, l)
 }
-
-func newCheckName() string { return checkPrefix + rand.Text() }
 
 // ExtendLocks locks every object of the repository, in all systems, for at least Config.Lock.Days from now. An object
 // is locked when it is written, but backups, shared packs, WAL and ram.json must outlive that initial lock.

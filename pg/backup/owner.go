@@ -95,13 +95,14 @@ func (r *Repository) Claim(ctx context.Context, o Owner) error {
 }
 
 func (r *Repository) foreignError(ctx context.Context, holder, o Owner) error {
-	text := fmt.Sprintf("repository %s: %%w: cluster %q (system identifier %s, cluster identifier %s) claimed it at %s",
-		r.view(0, 0).location, holder.Cluster, holder.SystemID, holder.ClusterID, holder.At.UTC().Format(time.RFC3339))
+	advice := "give this cluster a separate repository URL"
 	if related, _ := r.HasSystem(ctx, o.SystemID); related { // an error only makes the advice less specific
-		return fmt.Errorf(text+"; both clusters have the same origin: give this cluster a repository URL of its own, "+
-			"or, if the other cluster no longer exists, run ramctrl backup claim", ErrForeign)
+		advice = "both clusters have the same origin: " + advice +
+			", or, if the other cluster no longer exists, run ramctrl backup claim"
 	}
-	return fmt.Errorf(text+"; give this cluster a repository URL of its own", ErrForeign)
+	return fmt.Errorf("repository %s: %w: cluster %q (system identifier %s, cluster identifier %s) claimed it at %s; %s",
+		r.view(0, 0).location, ErrForeign, holder.Cluster, holder.SystemID, holder.ClusterID,
+		holder.At.UTC().Format(time.RFC3339), advice)
 }
 
 // TransferOwnership makes o the owner of the repository, with all its systems. The previous owner must no longer exist,

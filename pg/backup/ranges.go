@@ -88,7 +88,7 @@ func (r *Repository) ReadFrames(ctx context.Context, object Stored, frames []Fra
 			var plain []byte
 			err := readFrameAfter(from, frames[next].Offset-at, frames[next].Size, ext, buffer)
 			if err == nil {
-				plain, err = decoder.decode((*content)[:0], buffer.Bytes())
+				plain, err = decoder((*content)[:0], buffer.Bytes())
 			}
 			if err != nil {
 				return ranges.explain(err)
@@ -167,7 +167,7 @@ func (s *rangeReader) ReadAt(p []byte, offset int64) (int, error) {
 	if s.body == nil || offset != s.at || end > s.end {
 		s.close()
 		s.at, s.end = offset, min(max(end, s.limit), s.object.Size)
-		s.body, s.err = s.r.store.openRange(s.ctx, s.object.Object, objstore.Range{Offset: offset, Length: s.end - offset})
+		s.body, s.err = s.r.store.open(s.ctx, s.object.Object, objstore.Range{Offset: offset, Length: s.end - offset})
 		if s.err != nil {
 			return 0, s.err
 		}
@@ -203,5 +203,5 @@ func (s *rangeReader) explain(err error) error {
 // end.
 func (s *rangeReader) truncated() bool {
 	listed, err := s.r.store.list(WithoutRetry(s.ctx), s.object.Object)
-	return err == nil && len(listed) == 1 && listed[0].size < s.object.Size
+	return err == nil && len(listed) == 1 && listed[0].Size < s.object.Size
 }

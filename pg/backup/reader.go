@@ -102,7 +102,7 @@ func (r *Repository) keyError(object string, err error) error {
 	if errors.Is(err, ErrUnauthenticated) {
 		return fmt.Errorf("object %s: %w", object, err)
 	}
-	if noMatch := (*age.NoIdentityMatchError)(nil); errors.As(err, &noMatch) {
+	if _, noMatch := errors.AsType[*age.NoIdentityMatchError](err); noMatch {
 		return fmt.Errorf("object %s: %w: it was encrypted with a key that is not in %s, "+
 			"or its first bytes are damaged; add the key that it was written with to that file", object, ErrKey, r.key.file)
 	}
@@ -148,7 +148,7 @@ func (r *reader) next() error {
 	if mark {
 		return r.checkEnd()
 	}
-	r.chunk, err = r.decoder.decode(r.chunk[:0], r.frame.Bytes())
+	r.chunk, err = r.decoder(r.chunk[:0], r.frame.Bytes())
 	if err != nil {
 		return r.explain(err)
 	}

@@ -10,6 +10,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 // formatVersion is the format version of the records that this package writes.
@@ -97,7 +99,7 @@ func (r *Repository) writeRecord(ctx context.Context, name string, ifAbsent bool
 		return fmt.Errorf("object %s would have %d bytes, but the limit is %d", name, len(text), maxRecord)
 	}
 	for range recordAttempts {
-		err = r.putRecord(ctx, name, ifAbsent, text)
+		err = r.putRaw(ctx, name, ifAbsent, text)
 		if !errors.Is(err, errConflict) && !errors.Is(err, errNoConditions) {
 			return err
 		}
@@ -105,7 +107,8 @@ func (r *Repository) writeRecord(ctx context.Context, name string, ifAbsent bool
 	return err
 }
 
-func (r *Repository) putRecord(ctx context.Context, name string, ifAbsent bool, text []byte) error {
+// putRaw stores text without compression or encryption.
+func (r *Repository) putRaw(ctx context.Context, name string, ifAbsent bool, text []byte) error {
 	u, err := r.store.create(ctx, name, ifAbsent)
 	if err != nil {
 		return err
@@ -135,7 +138,7 @@ const largeRecord = 1 << 20
 // readRecord reads a record and decodes it into v. If the error is ErrUnauthenticated, v still holds the decoded,
 // untrusted content.
 func (r *Repository) readRecord(ctx context.Context, name string, v any) error {
-	f, err := r.store.open(ctx, name)
+	f, err := r.store.open(ctx, name, objstore.Range{})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -8,12 +9,12 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/backup/objstore"
 )
 
 // Repository stores backups and WAL. It is safe for concurrent use, also by several processes and hosts. A Repository
@@ -85,7 +86,7 @@ func openStore(l location, c Config) (store, error) {
 		return nil, fmt.Errorf("repository %s: as_of is in the future; specify a time before the damage", l)
 	}
 	if l.scheme == "file" {
-		return newDirectory(l.path), nil
+		return &directory{path: l.path}, nil
 	}
 	return openBucket(l, c)
 }
@@ -99,7 +100,7 @@ func (r *Repository) ReadStored(ctx context.Context, object string) (io.ReadClos
 	if err := validObject(object); err != nil {
 		return nil, err
 	}
-	return r.store.open(ctx, object)
+	return r.store.open(ctx, object, objstore.Range{})
 }
 
 // Describe downloads the object with the given full name, and returns its size and SHA-256. Plain remains zero.
@@ -149,16 +150,10 @@ func (r *Repository) versions(ctx context.Context, name string) ([]Object, error
 		return nil, err
 	}
 	objects = slices.DeleteFunc(objects, func(o Object) bool { return o.Name != name })
-	slices.SortStableFunc(objects, func(a, b Object) int {
-		own := name + r.ext
-		if (a.Stored == own) != (b.Stored == own) {
-			if a.Stored == own {
-				return -1
-			}
-			return 1
-		}
-		return b.At.Compare(a.At)
-	})
+	slices.SortStableFunc(objects, func(a, b Object) int { return b.At.Compare(a.At) })
+	if i := slices.IndexFunc(objects, func(o Object) bool { return o.Stored == name+r.ext }); i > 0 {
+		objects = slices.Concat(objects[i:i+1], objects[:i], objects[i+1:])
+	}
 	return objects, nil
 }
 
@@ -174,15 +169,12 @@ func (r *Repository) List(ctx context.Context, prefix string) ([]Object, error) 
 	}
 	objects := make([]Object, 0, len(stored))
 	for _, o := range stored {
-		if validObject(o.name) == nil {
-			objects = append(objects, Object{Name: plainName(o.name), Stored: o.name, Size: o.size, At: o.at})
+		if validObject(o.Key) == nil {
+			objects = append(objects, Object{Name: plainName(o.Key), Stored: o.Key, Size: o.Size, At: o.At})
 		}
 	}
 	slices.SortFunc(objects, func(a, b Object) int {
-		if order := strings.Compare(a.Name, b.Name); order != 0 {
-			return order
-		}
-		return strings.Compare(a.Stored, b.Stored)
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stored, b.Stored))
 	})
 	return objects, nil
 }
@@ -212,6 +204,19 @@ func (r *Repository) Create(ctx context.Context, name string, o CreateOptions) (
 		return nil, fmt.Errorf("object %s: %w", others[0].Stored, ErrExists)
 	}
 	return newWriter(ctx, r, name+r.ext, others, o)
+}
+
+// Write stores content as the object with the given plain name. It returns the errors of Create and Writer.Commit.
+func (r *Repository) Write(ctx context.Context, name string, content []byte, o CreateOptions) (Stored, error) {
+	w, err := r.Create(ctx, name, o)
+	if err != nil {
+		return Stored{}, err
+	}
+	defer w.Abort()
+	if _, err := w.Write(content); err != nil {
+		return Stored{}, err
+	}
+	return w.Commit()
 }
 
 // Read returns the decoded content of the object with the given plain name, in whichever encoding it is stored. The
@@ -279,14 +284,14 @@ func (r *Repository) read(ctx context.Context, name string, allowUnauthenticated
 		return nil, err
 	}
 	object := name + r.ext
-	stored, err := r.store.open(ctx, object)
+	stored, err := r.store.open(ctx, object, objstore.Range{})
 	if errors.Is(err, ErrNotFound) {
 		var found Object
 		if found, err = r.Stat(ctx, name); err != nil {
 			return nil, err
 		}
 		object = found.Stored
-		stored, err = r.store.open(ctx, object)
+		stored, err = r.store.open(ctx, object, objstore.Range{})
 	}
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 
 const retentionFile = "retention.json"
 
-func retentionName(id string) string { return backupsPrefix + id + "/" + retentionFile }
+func retentionName(id string) string { return backupObject(id, retentionFile) }
 
 // Retention holds the retention settings of one backup. They are stored in the repository, so they outlive the cluster.
 // The zero value has no effect.

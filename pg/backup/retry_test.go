@@ -168,15 +168,7 @@ func withOutage(t *testing.T, o outage) (*Repository, *fakeStore) {
 }
 
 func write(ctx context.Context, r *Repository, name string, content []byte, ifAbsent bool) error {
-	w, err := r.Create(ctx, name, CreateOptions{IfAbsent: ifAbsent})
-	if err != nil {
-		return err
-	}
-	defer w.Abort()
-	if _, err := w.Write(content); err != nil {
-		return err
-	}
-	_, err = w.Commit()
+	_, err := r.Write(ctx, name, content, CreateOptions{IfAbsent: ifAbsent})
 	return err
 }
 

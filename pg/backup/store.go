@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"io"
-	"time"
 
 	"github.com/ramhq/ram/pg/backup/objstore"
 )
@@ -14,11 +13,10 @@ type store interface {
 	// create starts an upload. The object becomes visible on commit. With ifAbsent, commit returns ErrExists if the
 	// object exists by then. Canceling ctx cancels the upload.
 	create(ctx context.Context, name string, ifAbsent bool) (upload, error)
-	open(ctx context.Context, name string) (io.ReadCloser, error)
-	// openRange is like open for a range that lies within the object.
-	openRange(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error)
+	// open reads a range that lies within an object. The zero Range is the whole object.
+	open(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error)
 	// list returns the objects whose names begin with the prefix, in any order.
-	list(ctx context.Context, prefix string) ([]storedObject, error)
+	list(ctx context.Context, prefix string) ([]objstore.Object, error)
 	// remove deletes an object. It returns nil if there is no such object.
 	remove(ctx context.Context, name string) error
 	close() error
@@ -31,10 +29,4 @@ type upload interface {
 	commit() error
 	// abort cancels the upload. After commit it does nothing.
 	abort()
-}
-
-type storedObject struct {
-	name string
-	size int64
-	at   time.Time
 }

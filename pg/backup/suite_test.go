@@ -87,14 +87,7 @@ func sample(n int) []byte {
 
 func put(t *testing.T, r *Repository, name string, content []byte) Stored {
 	t.Helper()
-	w, err := r.Create(t.Context(), name, CreateOptions{Workers: 2})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.Write(content); err != nil {
-		t.Fatal(err)
-	}
-	stored, err := w.Commit()
+	stored, err := r.Write(t.Context(), name, content, CreateOptions{Workers: 2})
 	if err != nil {
 		t.Fatal(err)
 	}

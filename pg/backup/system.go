@@ -152,18 +152,14 @@ func (s prefixedStore) create(ctx context.Context, name string, ifAbsent bool) (
 	return s.whole.create(ctx, s.path(name), ifAbsent)
 }
 
-func (s prefixedStore) open(ctx context.Context, name string) (io.ReadCloser, error) {
-	return s.whole.open(ctx, s.path(name))
+func (s prefixedStore) open(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
+	return s.whole.open(ctx, s.path(name), part)
 }
 
-func (s prefixedStore) openRange(ctx context.Context, name string, part objstore.Range) (io.ReadCloser, error) {
-	return s.whole.openRange(ctx, s.path(name), part)
-}
-
-func (s prefixedStore) list(ctx context.Context, prefix string) ([]storedObject, error) {
+func (s prefixedStore) list(ctx context.Context, prefix string) ([]objstore.Object, error) {
 	objects, err := s.whole.list(ctx, s.path(prefix))
 	for i := range objects {
-		objects[i].name = strings.TrimPrefix(objects[i].name, s.prefix)
+		objects[i].Key = strings.TrimPrefix(objects[i].Key, s.prefix)
 	}
 	return objects, err
 }

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,16 +23,9 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 		}
 		root.Close()
 	}
-	name := newCheckName()
-	u, err := r.store.create(ctx, name, false)
+	name := checkPrefix + rand.Text()
+	err := r.putRaw(ctx, name, false, []byte("write test by ram; this object can be deleted\n"))
 	if err != nil {
-		return err
-	}
-	defer u.abort()
-	if _, err := u.Write([]byte("write test by ram; this object can be deleted\n")); err != nil {
-		return err
-	}
-	if err := u.commit(); err != nil {
 		return err
 	}
 	if b, is := r.store.(*bucket); is {
@@ -43,22 +37,18 @@ func (r *Repository) CheckWritable(ctx context.Context) error {
 // checkCreatable checks that the first write would be able to create the directory.
 func (d *directory) checkCreatable() error {
 	dir := d.path
-	for {
-		info, err := os.Stat(dir)
-		if err == nil && !info.IsDir() {
-			return fmt.Errorf("repository %s: %w: %s is not a directory", d.path, ErrUnavailable, dir)
-		}
-		if err == nil {
-			break
-		}
-		if !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
-			return fmt.Errorf("repository %s: %w: %w", d.path, ErrUnavailable, err)
-		}
+	info, err := os.Stat(dir)
+	for errors.Is(err, fs.ErrNotExist) && dir != filepath.Dir(dir) {
 		dir = filepath.Dir(dir)
+		info, err = os.Stat(dir)
 	}
-	test, err := os.MkdirTemp(dir, ".ram-check-")
+	if err == nil && !info.IsDir() {
+		err = fmt.Errorf("%s is not a directory", dir)
+	}
 	if err == nil {
-		err = os.Remove(test)
+		if dir, err = os.MkdirTemp(dir, ".ram-check-"); err == nil {
+			err = os.Remove(dir)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("repository %s: %w: %w", d.path, ErrUnavailable, err)

@@ -189,9 +189,8 @@ func (w *Writer) compress(chunk []byte) result {
 		}
 		r.sizes = append(r.sizes, uint32(r.frame.Len()-start))
 	}
-	if chunk = chunk[:0]; cap(chunk) > 0 {
-		codec.chunks.Put(&chunk)
-	}
+	chunk = chunk[:0]
+	codec.chunks.Put(&chunk)
 	return r
 }
 
@@ -272,7 +271,7 @@ func (w *Writer) resolveCommit(commitErr error) error {
 		return commitErr
 	}
 	hash := sha256.New()
-	stored, err := w.r.store.open(w.ctx, w.object)
+	stored, err := w.r.store.open(w.ctx, w.object, objstore.Range{})
 	if err == nil {
 		defer stored.Close()
 		_, err = io.Copy(hash, io.LimitReader(stored, w.stored.size+1))

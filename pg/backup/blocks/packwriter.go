@@ -133,16 +133,8 @@ func (p *packWriter) commit(c *openPack) (err error) {
 	if err != nil {
 		return err
 	}
-	object, err := p.repository.Create(p.ctx, c.name+backup.IndexSuffix, backup.CreateOptions{})
-	if err != nil {
-		return err
-	}
-	defer object.Abort()
-	if _, err := object.Write(content); err != nil {
-		return err
-	}
 	c.ref.Data, c.ref.Blocks = c.index.Data, uint32(len(c.index.slots))
-	c.ref.Index, err = object.Commit()
+	c.ref.Index, err = p.repository.Write(p.ctx, c.name+backup.IndexSuffix, content, backup.CreateOptions{})
 	return err
 }
 

@@ -133,14 +133,7 @@ func store(t *testing.T, c backup.Config, parts []part) (*backup.Repository, bac
 
 func put(t *testing.T, r *backup.Repository, name string, text []byte) backup.Stored {
 	t.Helper()
-	w, err := r.Create(t.Context(), name, backup.CreateOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.Write(text); err != nil {
-		t.Fatal(err)
-	}
-	stored, err := w.Commit()
+	stored, err := r.Write(t.Context(), name, text, backup.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

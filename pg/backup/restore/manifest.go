@@ -7,6 +7,7 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
@@ -20,7 +21,7 @@ func readManifest(ctx context.Context, r *backup.Repository, e backup.Entry) (*m
 		return nil, err
 	}
 	defer object.Close()
-	from := &objectReader{from: object}
+	from := &objectReader{from: object, done: new(atomic.Int64)}
 	files := manifest.NewExpected(e.SegmentSize)
 	if _, err := manifest.Read(from, files.Add); err != nil {
 		return nil, from.explain(name, err)
@@ -31,11 +32,13 @@ func readManifest(ctx context.Context, r *backup.Repository, e backup.Entry) (*m
 // objectReader saves any read error, so that explain can distinguish it from invalid content.
 type objectReader struct {
 	from io.Reader
+	done *atomic.Int64 // incremented by the bytes read
 	err  error
 }
 
 func (r *objectReader) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p)
+	r.done.Add(int64(n))
 	if err != nil && err != io.EOF {
 		r.err = err
 	}

@@ -1,10 +1,10 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -101,11 +101,10 @@ func checkStored(ctx context.Context, r *backup.Repository, e backup.Entry, prog
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	first := slices.IndexFunc(faults, func(err error) bool { return err != nil })
-	if first < 0 {
+	damage := &DamageError{First: cmp.Or(faults...)}
+	if damage.First == nil {
 		return nil
 	}
-	damage := &DamageError{First: faults[first]}
 	for i, fault := range faults {
 		if fault != nil {
 			damage.Objects = append(damage.Objects, objects[i].Object)

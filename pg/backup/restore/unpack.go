@@ -40,8 +40,8 @@ func (u *unpacker) run(ctx context.Context) error {
 		return err
 	}
 	defer object.Close()
-	from := &objectReader{from: object}
-	archive := tar.NewReader(&countingReader{from: from, done: u.done})
+	from := &objectReader{from: object, done: u.done}
+	archive := tar.NewReader(from)
 	buffer := make([]byte, bufferSize)
 	count := 0
 	for {
@@ -52,7 +52,7 @@ func (u *unpacker) run(ctx context.Context) error {
 		if err == nil {
 			err = u.unpack(header, archive, buffer)
 		}
-		if local := (*writeError)(nil); errors.As(err, &local) || ctx.Err() != nil && err != nil {
+		if _, local := errors.AsType[*writeError](err); local || ctx.Err() != nil && err != nil {
 			return err
 		}
 		if err != nil {
@@ -167,18 +167,6 @@ func (u *unpacker) unpackFile(name string, size int64, content io.Reader, buffer
 type writeError struct{ error }
 
 func (e *writeError) Unwrap() error { return e.error }
-
-// countingReader adds the number of bytes that are read through it to done.
-type countingReader struct {
-	from io.Reader
-	done *atomic.Int64
-}
-
-func (c *countingReader) Read(p []byte) (int, error) {
-	n, err := c.from.Read(p)
-	c.done.Add(int64(n))
-	return n, err
-}
 
 // isWrittenLast reports whether a file of the data directory is written after all others.
 func isWrittenLast(name string) bool {

@@ -75,8 +75,10 @@ type Archiver struct {
 	requests   chan pushRequest
 	done       chan struct{} // closed by Run
 
-	mu     sync.Mutex
-	status archiveStatus
+	mu sync.Mutex
+	// status contains the results of archiving; its backlog fields are unused. failedFile caused status.Error.
+	status     State
+	failedFile string
 }
 
 // pushRequest is a request from PostgreSQL to archive a file.

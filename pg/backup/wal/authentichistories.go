@@ -59,15 +59,7 @@ func authenticateHistory(ctx context.Context, r *backup.Repository, name string,
 	if err != nil || !isConsistent(stored, local) {
 		return nil // leave the file unauthenticated
 	}
-	w, err := r.Create(ctx, name, backup.CreateOptions{})
-	if err != nil {
-		return err
-	}
-	defer w.Abort()
-	if _, err := w.Write([]byte(text)); err != nil {
-		return err
-	}
-	_, err = w.Commit()
+	_, err = r.Write(ctx, name, []byte(text), backup.CreateOptions{})
 	return err
 }
 

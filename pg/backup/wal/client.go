@@ -2,10 +2,12 @@ package wal
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"time"
 )
 
@@ -150,4 +152,22 @@ func (e *exactReader) Read(p []byte) (int, error) {
 		err = io.ErrUnexpectedEOF
 	}
 	return n, err
+}
+
+// writeFile writes a temporary file next to the path and renames it.
+func writeFile(to string, in io.Reader) error {
+	temp := to + ".ram-tmp"
+	if err := os.Remove(temp); err != nil && !os.IsNotExist(err) {
+		return err
+	}
+	out, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	defer os.Remove(temp) // has no effect after the rename
+	_, err = io.Copy(out, in)
+	if err := cmp.Or(err, out.Close()); err != nil {
+		return err
+	}
+	return os.Rename(temp, to)
 }

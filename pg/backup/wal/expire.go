@@ -35,52 +35,38 @@ func Expire(ctx context.Context, r *backup.Repository, kept []backup.Entry) (Exp
 	if err != nil {
 		return Expired{}, fmt.Errorf("expire WAL: %w", err)
 	}
-	objects, err := r.List(ctx, "wal/")
-	if err != nil {
-		return Expired{}, fmt.Errorf("expire WAL: %w", err)
-	}
-	var unneeded []backup.Object
-	for _, o := range objects {
-		if !required.Contains(path.Base(o.Name)) {
-			unneeded = append(unneeded, o)
-		}
-	}
-	expired, err := deleteAll(ctx, r, unneeded)
+	expired, err := deleteAll(ctx, r, func(file string) bool { return !required.Contains(file) })
 	if problem := required.histories.check(0, true); problem != nil {
 		expired.Unreadable = problem.Error()
 	}
-	if err != nil {
-		return expired, fmt.Errorf("expire WAL: %w", err)
-	}
-	return expired, nil
+	return expired, err
 }
 
 // ExpireAll deletes all WAL except the history files. It is for a system that no longer runs and has no backup left.
 // The history files remain, so that no timeline ID is reused if the cluster returns to the system. ExpireAll returns an
 // error if the repository is unavailable.
 func ExpireAll(ctx context.Context, r *backup.Repository) (Expired, error) {
-	objects, err := r.List(ctx, "wal/")
-	if err != nil {
-		return Expired{}, fmt.Errorf("expire WAL: %w", err)
-	}
-	return deleteAll(ctx, r, slices.DeleteFunc(objects, func(o backup.Object) bool {
-		f, err := pg.ParseWALFile(path.Base(o.Name))
-		return err != nil || f.Kind == pg.TimelineHistoryFile
-	}))
+	return deleteAll(ctx, r, func(file string) bool {
+		f, err := pg.ParseWALFile(file)
+		return err == nil && f.Kind != pg.TimelineHistoryFile
+	})
 }
 
-// deleteAll deletes objects in batches, so that an interruption leaves a gap of at most one batch.
-func deleteAll(ctx context.Context, r *backup.Repository, objects []backup.Object) (Expired, error) {
-	var expired Expired
-	for len(objects) > 0 {
-		batch := objects[:min(concurrentDeletions, len(objects))]
-		objects = objects[len(batch):]
+// deleteAll deletes the archived files for which unneeded is true. It deletes them in batches, oldest first, so that an
+// interruption leaves a gap of at most one batch.
+func deleteAll(ctx context.Context, r *backup.Repository, unneeded func(file string) bool) (expired Expired, err error) {
+	objects, err := r.List(ctx, "wal/")
+	if err != nil {
+		return expired, fmt.Errorf("expire WAL: %w", err)
+	}
+	objects = slices.DeleteFunc(objects, func(o backup.Object) bool { return !unneeded(path.Base(o.Name)) })
+	for batch := range slices.Chunk(objects, concurrentDeletions) {
 		g, ctx := errgroup.WithContext(ctx)
 		for _, o := range batch {
 			g.Go(func() error { return r.Delete(ctx, o.Stored) })
 		}
 		if err := g.Wait(); err != nil {
-			return expired, err
+			return expired, fmt.Errorf("expire WAL: %w", err)
 		}
 		for _, o := range batch {
 			expired.Objects++

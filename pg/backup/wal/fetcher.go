@@ -24,12 +24,7 @@ type FetcherConfig struct {
 	Open func(context.Context) (*backup.Repository, error)
 	// Spool is the directory for fetched files, for the Fetcher's exclusive use. NewFetcher creates and empties it. Its
 	// files are readable only by ramd's user.
-	Spool string
-	// Workers is the number of segments that are prefetched concurrently. Zero means 4.
-	Workers int
-	// Window is the number of segments to prefetch. Zero means 8. The window is capped at 128 MB, but always includes
-	// at least one segment.
-	Window int
+	Spool  string
 	Logger zerolog.Logger
 }
 
@@ -57,12 +52,6 @@ type prefetch struct {
 // NewFetcher returns a Fetcher without accessing the repository. It returns an error if the spool directory cannot be
 // created or emptied.
 func NewFetcher(cfg FetcherConfig) (*Fetcher, error) {
-	if cfg.Workers == 0 {
-		cfg.Workers = 4
-	}
-	if cfg.Window == 0 {
-		cfg.Window = 8
-	}
 	f := &Fetcher{cfg: cfg, repository: newRepositoryCache(cfg.Open), plans: make(chan plan, 1), prefetches: map[string]*prefetch{}}
 	if err := f.emptySpool(); err != nil {
 		return nil, fmt.Errorf("spool of fetched WAL: %w", err)
@@ -75,56 +64,15 @@ func (f *Fetcher) emptySpool() error {
 		return err
 	}
 	entries, err := os.ReadDir(f.cfg.Spool)
-	if err != nil {
-		return err
-	}
 	for _, e := range entries {
-		if err := os.Remove(filepath.Join(f.cfg.Spool, e.Name())); err != nil {
-			return err
-		}
+		err = errors.Join(err, os.Remove(filepath.Join(f.cfg.Spool, e.Name())))
 	}
-	return nil
-}
-
-// Fetch writes an archived file to the path to, replacing any existing file. On error, the path is unchanged. Fetch
-// returns ErrNotFound if the repository is available but does not contain the file. After any other error, it is
-// unknown whether the file exists.
-func (f *Fetcher) Fetch(ctx context.Context, name, to string) error {
-	in, err := f.Open(ctx, name)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	return writeFile(to, in)
-}
-
-// writeFile writes a temporary file next to the path and renames it.
-func writeFile(to string, in io.Reader) (err error) {
-	temp := to + ".ram-tmp"
-	if err := os.Remove(temp); err != nil && !os.IsNotExist(err) {
-		return err
-	}
-	out, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			os.Remove(temp)
-		}
-	}()
-	if _, err := io.Copy(out, in); err != nil {
-		out.Close()
-		return err
-	}
-	if err := out.Close(); err != nil {
-		return err
-	}
-	return os.Rename(temp, to)
+	return err
 }
 
 // Open fetches an archived file, verifies that its content matches its name, and returns it. The returned file is
-// already unlinked, so closing it frees its space. Open returns the same errors as Fetch.
+// already unlinked, so closing it frees its space. Open returns ErrNotFound if the repository is available but does
+// not contain the file. After any other error, it is unknown whether the file exists.
 func (f *Fetcher) Open(ctx context.Context, name string) (*os.File, error) {
 	parsed, err := pg.ParseWALFile(name)
 	if err != nil {

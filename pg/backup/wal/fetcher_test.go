@@ -18,16 +18,13 @@ import (
 )
 
 // newTestFetcher returns a fetcher for a new repository with segments 0 to n-1.
-func newTestFetcher(t *testing.T, n int, change ...func(*FetcherConfig)) (f *Fetcher, repo string) {
+func newTestFetcher(t *testing.T, n int) (f *Fetcher, repo string) {
 	t.Helper()
 	repo = newRepository(t, systemID)
 	for i := range n {
 		storeFile(t, repo, segmentFile(i), segment(t, segmentFile(i), systemID, uint64(i)))
 	}
 	cfg := FetcherConfig{Open: opener(repo), Spool: filepath.Join(tempDir(t), "spool"), Logger: zerolog.Nop()}
-	for _, c := range change {
-		c(&cfg)
-	}
 	f, err := NewFetcher(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -49,17 +46,19 @@ func storeIn(t *testing.T, r *backup.Repository, file string, content []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := r.Create(t.Context(), name, backup.CreateOptions{})
+	if _, err := r.Write(t.Context(), name, content, backup.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Fetch writes an archived file to a path, as the client does.
+func (f *Fetcher) Fetch(ctx context.Context, name, to string) error {
+	in, err := f.Open(ctx, name)
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
-	defer w.Abort()
-	if _, err := w.Write(content); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := w.Commit(); err != nil {
-		t.Fatal(err)
-	}
+	defer in.Close()
+	return writeFile(to, in)
 }
 
 // fetch fetches a file and compares its content.

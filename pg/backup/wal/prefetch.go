@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -11,7 +12,9 @@ import (
 )
 
 const (
-	// maxPrefetchBytes limits the total size of the prefetched segments.
+	// prefetchWindow is the number of segments to prefetch, and prefetchWorkers the number fetched concurrently.
+	prefetchWindow, prefetchWorkers = 8, 4
+	// maxPrefetchBytes limits the total size of the prefetched segments. At least one segment is always prefetched.
 	maxPrefetchBytes = 128 << 20
 	// idleTimeout is how long prefetched segments are kept after the last request.
 	idleTimeout = 30 * time.Second
@@ -62,7 +65,7 @@ func (f *Fetcher) observe(segment pg.WALFile) {
 		return
 	}
 	size := f.sequence.segmentSize
-	p := plan{current: pg.SegmentName(segment.Timeline, segment.Number(size), size), next: f.sequence.next(f.cfg.Window)}
+	p := plan{current: pg.SegmentName(segment.Timeline, segment.Number(size), size), next: f.sequence.next(prefetchWindow)}
 	select {
 	case <-f.plans: // discard the pending plan
 	default:
@@ -117,7 +120,7 @@ func (p *prefetcher) awaitAll() {
 
 // startAll assigns queued segments to idle workers.
 func (p *prefetcher) startAll(ctx context.Context) {
-	for len(p.queue) > 0 && p.running < p.cfg.Workers {
+	for len(p.queue) > 0 && p.running < prefetchWorkers {
 		name := p.queue[0]
 		p.queue = p.queue[1:]
 		started := &prefetch{done: make(chan struct{})}
@@ -151,7 +154,7 @@ func (p *prefetcher) run(ctx context.Context, name string, started *prefetch) er
 }
 
 // writeSpool fetches a segment to the spool. The segment appears there when it is complete.
-func (f *Fetcher) writeSpool(ctx context.Context, name string) (err error) {
+func (f *Fetcher) writeSpool(ctx context.Context, name string) error {
 	parsed, err := pg.ParseWALFile(name)
 	if err != nil {
 		return err
@@ -160,16 +163,8 @@ func (f *Fetcher) writeSpool(ctx context.Context, name string) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if err != nil {
-			os.Remove(file.Name())
-		}
-	}()
-	if err := f.copyStored(ctx, name, parsed, file); err != nil {
-		file.Close()
-		return err
-	}
-	if err := file.Close(); err != nil {
+	defer os.Remove(file.Name()) // has no effect after the rename
+	if err := cmp.Or(f.copyStored(ctx, name, parsed, file), file.Close()); err != nil {
 		return err
 	}
 	return os.Rename(file.Name(), filepath.Join(f.cfg.Spool, name))

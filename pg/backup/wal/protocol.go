@@ -71,8 +71,8 @@ func send(conn net.Conn, v any) error {
 	return err
 }
 
-// CheckSocketPath returns an error if a path is too long for a socket.
-func CheckSocketPath(path string) error {
+// checkSocketPath returns an error if a path is too long for a socket.
+func checkSocketPath(path string) error {
 	if len(path) > maxSocketPath {
 		return fmt.Errorf("the path of the WAL socket has %d bytes, but only %d are possible: %s; "+
 			"give ramd a shorter --data-dir", len(path), maxSocketPath, path)

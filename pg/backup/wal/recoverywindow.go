@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -73,22 +74,7 @@ func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.En
 		return RecoveryWindow{}, fmt.Errorf("cannot determine how far backup %s can be recovered, "+
 			"because its catalog entry is damaged", e.ID)
 	}
-	known, err := readHistories(ctx, r)
-	if err != nil {
-		return RecoveryWindow{}, fmt.Errorf("recovery window of backup %s: %w", e.ID, err)
-	}
-	newest := t == 0
-	if newest {
-		t = newestDescendant(e, known)
-	}
-	if err := known.check(t, newest); err != nil {
-		return RecoveryWindow{}, fmt.Errorf("recovery window of backup %s: %w", e.ID, err)
-	}
-	objects, err := r.List(ctx, "wal/")
-	if err != nil {
-		return RecoveryWindow{}, fmt.Errorf("recovery window of backup %s: %w", e.ID, err)
-	}
-	window, err := windowBeforeForged(ctx, r, e, known.of(t), objects)
+	window, err := readRecoveryWindow(ctx, r, e, t)
 	if err != nil {
 		return RecoveryWindow{}, fmt.Errorf("recovery window of backup %s: %w", e.ID, err)
 	}
@@ -98,11 +84,21 @@ func FindRecoveryWindowOn(ctx context.Context, r *backup.Repository, e backup.En
 // maxForged limits the number of forged segments that are skipped at the end of the archive.
 const maxForged = 1000
 
-// windowBeforeForged returns the recovery window up to the last segment that is not forged. An attacker without the key
+// readRecoveryWindow returns the recovery window up to the last segment that is not forged. An attacker without the key
 // may have appended segments, which would prevent any recovery from completing.
-func windowBeforeForged(
-	ctx context.Context, r *backup.Repository, e backup.Entry, history pg.TimelineHistory, objects []backup.Object,
-) (RecoveryWindow, error) {
+func readRecoveryWindow(ctx context.Context, r *backup.Repository, e backup.Entry, t pg.Timeline) (RecoveryWindow, error) {
+	known, err := readHistories(ctx, r)
+	if err != nil {
+		return RecoveryWindow{}, err
+	}
+	history := known.of(cmp.Or(t, newestDescendant(e, known)))
+	if err := known.check(history.Timeline, t == 0); err != nil {
+		return RecoveryWindow{}, err
+	}
+	objects, err := r.List(ctx, "wal/")
+	if err != nil {
+		return RecoveryWindow{}, err
+	}
 	for range maxForged {
 		window := recoveryWindow(e, history, objects)
 		if window.To == window.From {

@@ -67,10 +67,9 @@ func (c *repositoryCache) use(ctx context.Context, f func(*cachedRepository) err
 
 // needsReopening reports whether reopening the repository might fix err.
 func needsReopening(ctx context.Context, err error) bool {
-	var ofFile fileError
-	return err != nil && ctx.Err() == nil && !errors.As(err, &ofFile) && !errors.Is(err, backup.ErrNotFound) &&
-		!errors.Is(err, ErrNotFound) &&
-		!errors.Is(err, backup.ErrUnauthenticated)
+	_, ofFile := errors.AsType[fileError](err)
+	return err != nil && ctx.Err() == nil && !ofFile && !errors.Is(err, backup.ErrNotFound) &&
+		!errors.Is(err, ErrNotFound) && !errors.Is(err, backup.ErrUnauthenticated)
 }
 
 func (c *repositoryCache) acquire(ctx context.Context) (*cachedRepository, error) {
@@ -134,16 +133,8 @@ func (c *repositoryCache) release(r *cachedRepository, reopen bool) {
 
 // close closes the repository once it is no longer in use.
 func (c *repositoryCache) close() {
-	c.mu.Lock()
-	r := c.current
-	c.current = nil
-	if r != nil {
-		r.dropped = true
-	}
-	last := r != nil && r.users == 0
-	c.mu.Unlock()
-	if last {
-		r.Close()
+	if r := c.acquireOpen(); r != nil {
+		c.release(r, true)
 	}
 }
 

@@ -47,7 +47,7 @@ const maxConnections = 32
 // killed ramd. It returns an error if the path is too long or another process is listening on it. Connections are
 // queued until Serve is called.
 func Listen(cfg ServiceConfig) (*Service, error) {
-	if err := CheckSocketPath(cfg.Socket); err != nil {
+	if err := checkSocketPath(cfg.Socket); err != nil {
 		return nil, err
 	}
 	listener, err := socket.Listen(cfg.Socket, cfg.User)
@@ -176,7 +176,7 @@ func sendKeepalives(conn net.Conn) (stop func()) {
 func (s *Service) handle(ctx context.Context, r request) (response, *os.File) {
 	switch r.Op {
 	case opPush:
-		return pushResponse(s.cfg.Push(ctx, r.File)), nil
+		return responseFor(s.cfg.Push(ctx, r.File)), nil
 	case opFetch:
 		return s.fetch(ctx, r.File)
 	}
@@ -184,28 +184,28 @@ func (s *Service) handle(ctx context.Context, r request) (response, *os.File) {
 		"restore_command start the same version of ramd", r.Op)}, nil
 }
 
-func pushResponse(err error) response {
+// responseFor returns the final response for the result of a push or fetch.
+func responseFor(err error) response {
 	switch {
 	case err == nil:
 		return response{Code: codeOK}
 	case errors.Is(err, ErrStopping):
 		return response{Code: codeStopping, Error: err.Error()}
+	case errors.Is(err, ErrNotFound):
+		return response{Code: codeMissing, Error: err.Error()}
 	}
 	return response{Code: codeFailed, Error: err.Error()}
 }
 
 func (s *Service) fetch(ctx context.Context, file string) (response, *os.File) {
 	content, err := s.cfg.Fetch(ctx, file)
-	if errors.Is(err, ErrNotFound) {
-		return response{Code: codeMissing, Error: err.Error()}, nil
-	}
 	if err != nil {
-		return response{Code: codeFailed, Error: err.Error()}, nil
+		return responseFor(err), nil
 	}
 	info, err := content.Stat()
 	if err != nil {
 		content.Close()
-		return response{Code: codeFailed, Error: err.Error()}, nil
+		return responseFor(err), nil
 	}
 	return response{Code: codeOK, Size: info.Size()}, content
 }

@@ -31,20 +31,11 @@ type State struct {
 	ErrorSince time.Time
 }
 
-// archiveStatus holds the archiving results that State reports. It is guarded by the Archiver's mutex.
-type archiveStatus struct {
-	last       string
-	lastAt     time.Time
-	failedFile string
-	err        string
-	errSince   time.Time
-}
-
 // State returns the state of archiving. Each call lists pg_wal/archive_status; if that fails, the backlog is reported
 // as empty.
 func (a *Archiver) State() State {
 	a.mu.Lock()
-	s := State{Last: a.status.last, LastAt: a.status.lastAt, Error: a.status.err, ErrorSince: a.status.errSince}
+	s := a.status
 	a.mu.Unlock()
 	dir := a.cfg.Dir()
 	ready, err := readyFiles(a.cfg.User, dir)
@@ -73,7 +64,7 @@ func (a *Archiver) AwaitBacklog(ctx context.Context) error {
 			continue
 		}
 		a.mu.Lock()
-		failure := a.status.err
+		failure := a.status.Error
 		a.mu.Unlock()
 		if failure != "" {
 			return errors.New("WAL archiving fails: " + failure)
@@ -164,11 +155,11 @@ func (a *Archiver) recordUpload(file string, err error) {
 func (a *Archiver) recordFailure(file string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.status.err == "" {
-		a.status.errSince = time.Now()
+	if a.status.Error == "" {
+		a.status.ErrorSince = time.Now()
 		a.cfg.Logger.Warn().Str("file", file).Err(err).Msg("WAL archiving is failing; retrying")
 	}
-	a.status.failedFile, a.status.err = file, err.Error()
+	a.failedFile, a.status.Error = file, err.Error()
 }
 
 // recordSuccess records an archived file and may clear the error. PostgreSQL retries the same file until it is
@@ -177,10 +168,10 @@ func (a *Archiver) recordFailure(file string, err error) {
 func (a *Archiver) recordSuccess(file string, requested bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.status.last, a.status.lastAt = file, time.Now()
-	if a.status.err == "" || !requested && file != a.status.failedFile {
+	a.status.Last, a.status.LastAt = file, time.Now()
+	if a.status.Error == "" || !requested && file != a.failedFile {
 		return
 	}
-	a.cfg.Logger.Info().Str("file", file).Dur("failed_for", time.Since(a.status.errSince)).Msg("WAL archiving works again")
-	a.status.err, a.status.failedFile, a.status.errSince = "", "", time.Time{}
+	a.cfg.Logger.Info().Str("file", file).Dur("failed_for", time.Since(a.status.ErrorSince)).Msg("WAL archiving works again")
+	a.status.Error, a.failedFile, a.status.ErrorSince = "", "", time.Time{}
 }

@@ -210,7 +210,7 @@ func (b *Backend) ClaimRepository(ctx context.Context, r api.ClaimRepositoryRequ
 	}
 	if !related && !resp.Own {
 		return resp, api.Conflictf(state.CodeWrongCluster, "repository %s belongs to another PostgreSQL cluster "+
-			"(none of its backups has system identifier %s): give this cluster a URL of its own", found.Name, self.SystemID)
+			"(none of its backups has system identifier %s): give this cluster a separate repository URL", found.Name, self.SystemID)
 	}
 	if r.DryRun || resp.Own {
 		return resp, nil

@@ -116,8 +116,7 @@ func (p *parser) value(key json.Token) error {
 	case "Manifest-Checksum":
 		return p.json.Decode(&p.checksum)
 	}
-	var unknown json.RawMessage
-	return p.json.Decode(&unknown)
+	return p.json.Decode(new(json.RawMessage))
 }
 
 func (p *parser) files() error {
