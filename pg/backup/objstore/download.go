@@ -8,8 +8,7 @@ import (
 )
 
 const (
-	// maxResumes limits the number of times an interrupted download is resumed without advancing by resumeAdvance
-	// bytes.
+	// maxResumes limits how often an interrupted download is resumed before it has advanced by resumeAdvance bytes.
 	maxResumes    = 3
 	resumeAdvance = 1 << 20
 )
@@ -35,8 +34,8 @@ func (r Range) Header() string {
 	return fmt.Sprintf("bytes=%d-%d", r.Offset, r.Offset+r.Length-1)
 }
 
-// begins reports whether the content begins at an offset of the object. A server may ignore the Range header.
-func (c Content) begins(offset int64) bool {
+// beginsAt reports whether the content begins at the given offset of the object. A server may ignore the Range header.
+func (c Content) beginsAt(offset int64) bool {
 	return offset == 0 || strings.HasPrefix(c.ContentRange, fmt.Sprintf("bytes %d-", offset))
 }
 
@@ -48,7 +47,7 @@ func Download(ctx context.Context, r Range, fetch func(Range) (Content, error)) 
 	if err != nil {
 		return nil, err
 	}
-	if !content.begins(r.Offset) {
+	if !content.beginsAt(r.Offset) {
 		content.Body.Close()
 		return nil, &Error{text: "the server does not support range requests"}
 	}
@@ -63,7 +62,7 @@ type download struct {
 	etag    string
 	at      int64 // bytes read
 	resumes int
-	since   int64 // value of at when resumes was zero
+	since   int64 // the value of at when resumes was last reset
 }
 
 // Read implements io.Reader.
@@ -104,7 +103,7 @@ func (d *download) resume(broken error) error {
 	if err != nil {
 		return err
 	}
-	if rest.ETag != d.etag || !rest.begins(remaining.Offset) {
+	if rest.ETag != d.etag || !rest.beginsAt(remaining.Offset) {
 		rest.Body.Close()
 		return failure
 	}

@@ -13,7 +13,8 @@ const (
 	dialTimeout = 5 * time.Second
 	// responseTimeout limits the wait for a response after a request was sent.
 	responseTimeout = time.Minute
-	// connections is the number of idle connections kept per host. It suffices for the most concurrent WAL uploads.
+	// connections is the number of idle connections kept per host. It covers the maximum number of concurrent WAL
+	// uploads.
 	connections = 40
 	// bufferSize saves system calls for objects of many megabytes.
 	bufferSize = 64 << 10

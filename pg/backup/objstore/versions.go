@@ -12,8 +12,8 @@ import (
 // Versioned is a Bucket that keeps the earlier versions of its objects, and can lock them.
 type Versioned interface {
 	Bucket
-	// Versions is like List, but returns all versions and delete markers. The entries of one key are distributed over
-	// the pages from newest to oldest. Within a page, the order is defined only for versions, not for delete markers.
+	// Versions is like List, but returns all versions and delete markers. The entries of one key can span pages, and
+	// earlier pages have the newer ones. Within a page, the order is defined only for versions, not for delete markers.
 	Versions(ctx context.Context, prefix, page string) (versions []Version, next string, err error)
 	// GetVersion is like Get for one version.
 	GetVersion(ctx context.Context, key, version string, r Range) (io.ReadCloser, error)
@@ -65,8 +65,8 @@ func (b *asOf) List(ctx context.Context, prefix, page string) ([]Object, string,
 		if v.Key == decided || v.At.After(b.at) || strings.Contains(v.Key, "\n") {
 			continue
 		}
-		// Times may have a resolution of a second. In a tie, the object is considered to exist, because that cannot end
-		// a recovery early.
+		// Timestamps may have a resolution of one second. In a tie, the object is considered to exist, because a
+		// wrongly missing segment would end a recovery early.
 		if c, found := current[v.Key]; !found || v.At.After(c.At) || v.At.Equal(c.At) && c.Deleted {
 			current[v.Key], last = v, max(last, v.Key)
 		}

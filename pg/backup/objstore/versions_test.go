@@ -35,7 +35,7 @@ func (h history) GetVersion(_ context.Context, _, version string, _ Range) (io.R
 
 func TestAsOf(t *testing.T) {
 	var versions []Version
-	// Each word is a key, a time, and - for a delete marker.
+	// Each word has the form key:time, followed by "-" for a delete marker.
 	for word := range strings.FieldsSeq("a:9- a:8 a:5 a:2 a:1 aa:3 b:7 b:4- b:1 c:6 d:9 d:3 d:2- d:1") {
 		key, rest, _ := strings.Cut(word, ":")
 		at := time.Unix(int64(rest[0]-'0'), 0)

@@ -20,7 +20,7 @@ import (
 // account holds the address and credentials of a storage account. Without a connection string, key or shared access
 // signature, requests use a Microsoft Entra ID token.
 type account struct {
-	connection string   // if set, the other fields are not
+	connection string   // a connection string; if it is set, the other fields are empty
 	service    *url.URL // its query is the shared access signature, if any
 	name, key  string
 }

@@ -58,28 +58,28 @@ func openWith(t *testing.T, environment, query string, transport http.RoundTripp
 func TestAccounts(t *testing.T) {
 	for _, test := range []struct{ rule, environment, query, want string }{
 		{"an account with its key", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=" + key, "", "https://a.blob.core.windows.net SharedKey"},
-		{"a signature", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_SAS_TOKEN=?sv=1&sig=geheim", "", "https://a.blob.core.windows.net sig"},
-		{"a signature stays with its service", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_SAS_TOKEN=sig=geheim", "domain=example.com", "cannot name another service"},
+		{"a signature", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_SAS_TOKEN=?sv=1&sig=hunter2", "", "https://a.blob.core.windows.net sig"},
+		{"a signature is not sent to another service", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_SAS_TOKEN=sig=hunter2", "domain=example.com", "cannot name another service"},
 		{"a connection string", "AZURE_STORAGE_CONNECTION_STRING=AccountName=a;AccountKey=" + key + ";EndpointSuffix=core.chinacloudapi.cn", "", "https://a.blob.core.chinacloudapi.cn SharedKey"},
-		{"a connection string with a signature", "AZURE_STORAGE_CONNECTION_STRING=BlobEndpoint=https://x.example/;SharedAccessSignature=sig=geheim", "", "https://x.example sig"},
+		{"a connection string with a signature", "AZURE_STORAGE_CONNECTION_STRING=BlobEndpoint=https://x.example/;SharedAccessSignature=sig=hunter2", "", "https://x.example sig"},
 		{"a token", "AZURE_STORAGE_ACCOUNT=a", "storage_account=b", "https://b.blob.core.windows.net Bearer"},
 		{"an emulator", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=" + key, "domain=localhost:10000&protocol=http", "http://localhost:10000/a SharedKey"},
 		{"a CDN", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=" + key, "domain=cdn.example&cdn=true", "https://cdn.example SharedKey"},
 		{"an access tier", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=" + key, "", "SharedKey Cool"},
-		{"an incomplete connection string", "AZURE_STORAGE_CONNECTION_STRING=AccountKey=geheim", "", "needs AccountName"},
+		{"an incomplete connection string", "AZURE_STORAGE_CONNECTION_STRING=AccountKey=hunter2", "", "needs AccountName"},
 		{"no account", "", "", "AZURE_STORAGE_ACCOUNT"},
-		{"a parameter that is not known", "AZURE_STORAGE_ACCOUNT=a", "key=geheim", `"key"`},
-		{"a damaged key", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=geheim!", "", "not base64"},
+		{"an unknown parameter", "AZURE_STORAGE_ACCOUNT=a", "key=hunter2", `"key"`},
+		{"a damaged key", "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_KEY=hunter2!", "", "not base64"},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			var got string
 			b, err := openWith(t, test.environment, test.query, handler(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/metadata/identity/oauth2/token" {
-					fmt.Fprint(w, `{"access_token": "geheim", "expires_in": 3600, "token_type": "Bearer"}`)
+					fmt.Fprint(w, `{"access_token": "hunter2", "expires_in": 3600, "token_type": "Bearer"}`)
 					return
 				}
 				kind, _, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-				if r.URL.Query().Get("sig") == "geheim" {
+				if r.URL.Query().Get("sig") == "hunter2" {
 					kind = "sig"
 				}
 				account := r.URL.Scheme + "://" + r.URL.Host + strings.TrimSuffix(r.URL.Path, "/c/x")
@@ -93,7 +93,7 @@ func TestAccounts(t *testing.T) {
 			if err != nil {
 				got = err.Error()
 			}
-			if !strings.Contains(got, test.want) || strings.Contains(got, "geheim") {
+			if !strings.Contains(got, test.want) || strings.Contains(got, "hunter2") {
 				t.Errorf("%s; want %s", got, test.want)
 			}
 		})
@@ -122,19 +122,19 @@ func TestListingFollowsMarkersAndOmitsDirectories(t *testing.T) {
 
 func TestUnreachableAccountIsTemporaryAndKeepsTheSignatureSecret(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := openWith(t, "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_SAS_TOKEN=sig=geheim", "", &http.Transport{
+		b, err := openWith(t, "AZURE_STORAGE_ACCOUNT=a AZURE_STORAGE_SAS_TOKEN=sig=hunter2", "", &http.Transport{
 			DialContext: func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED },
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := b.Delete(t.Context(), "x"); !errors.Is(err, objstore.ErrTemporary) || strings.Contains(err.Error(), "geheim") {
+		if err := b.Delete(t.Context(), "x"); !errors.Is(err, objstore.ErrTemporary) || strings.Contains(err.Error(), "hunter2") {
 			t.Error(err)
 		}
 	})
 }
 
-func TestFailureOfTheTokenServiceIsNoMissingObject(t *testing.T) {
+func TestFailureOfTheTokenServiceIsNotAMissingObject(t *testing.T) {
 	for status, temporary := range map[int]bool{http.StatusNotFound: false, http.StatusServiceUnavailable: true} {
 		synctest.Test(t, func(t *testing.T) {
 			// Tokens are cached for the whole process, by client ID.

@@ -119,7 +119,7 @@ func TestReplacedCredentialsFileIsReadAgain(t *testing.T) {
 	})
 }
 
-func TestFailureOfTheTokenServiceIsNoMissingObject(t *testing.T) {
+func TestFailureOfTheTokenServiceIsNotAMissingObject(t *testing.T) {
 	writeCredentials(t, map[string]string{"type": "authorized_user", "client_id": "a", "client_secret": "b", "refresh_token": "c"})
 	for status, temporary := range map[int]bool{http.StatusNotFound: false, http.StatusServiceUnavailable: true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -162,7 +162,7 @@ func (s *session) begin(t *testing.T) objstore.Upload {
 	return u
 }
 
-func TestUploadContinuesAfterTenMinutesWithoutTheStore(t *testing.T) {
+func TestUploadContinuesAfterATenMinuteOutage(t *testing.T) {
 	content := make([]byte, 3*chunkSize+5)
 	rand.Read(content)
 	for request := 1; request <= 5; request++ { // the first starts the session
@@ -219,8 +219,8 @@ func TestParameters(t *testing.T) {
 	t.Setenv("STORAGE_EMULATOR_HOST", "")
 	for query, want := range map[string]string{
 		"anonymous=true&grpc=false": "", "access_id=-": "", "universe_domain=example.com": "",
-		"grpc=true": "no longer supported", "zonal=true": "no longer supported", "other=geheim": "other",
-		"storage_class=geheim": "storage_class",
+		"grpc=true": "no longer supported", "zonal=true": "no longer supported", "other=hunter2": "other",
+		"storage_class=hunter2": "storage_class",
 	} {
 		parameters, err := url.ParseQuery(query)
 		if err != nil {
@@ -230,7 +230,7 @@ func TestParameters(t *testing.T) {
 		if err == nil {
 			s.Close()
 		}
-		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "geheim")) {
+		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2")) {
 			t.Errorf("%s: %v; want %q", query, err, want)
 		}
 	}

@@ -28,14 +28,14 @@ const (
 // failures, the goroutine pauses until Send or Finish has returned the error to its caller, which decides whether to
 // retry.
 type upload struct {
-	buffers  chan []byte   // from Read, to be filled
-	filled   chan int      // to Read: the number of bytes in the buffer
+	buffers  chan []byte   // Read sends the buffer that Send is to fill
+	filled   chan int      // Send replies with the number of bytes that it has copied
 	eof      chan struct{} // closed when the last part has been read
 	failures chan error    // temporary errors
 	ctx      context.Context
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when the goroutine exits
-	err      error         // its result
+	err      error         // the goroutine's result
 
 	copied   int // bytes of the current part that the client has read
 	complete bool

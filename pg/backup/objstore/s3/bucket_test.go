@@ -24,7 +24,7 @@ import (
 )
 
 const configText = `
-# written by hand
+# a comment
 [default]
 region = eu-north-1
 [profile  static]
@@ -36,11 +36,11 @@ s3 =
 role_arn = arn:aws:iam::1:role/backup
 source_profile = static
 external_id = 42
-[profile program]
-credential_process = echo '{"Version": 1, "AccessKeyId": "from-program", "SecretAccessKey": "s", "Expiration": "2100-01-02T03:04:05Z"}'
+[profile process]
+credential_process = echo '{"Version": 1, "AccessKeyId": "from-process", "SecretAccessKey": "s", "Expiration": "2100-01-02T03:04:05Z"}'
 [profile garbled]
-credential_process = echo '{"Version": 1, "SecretAccessKey": "geheim"'
-[profile person]
+credential_process = echo '{"Version": 1, "SecretAccessKey": "hunter2"'
+[profile sso]
 sso_start_url = https://example.com
 sso_region = eu-north-1
 sso_account_id = 1
@@ -65,7 +65,7 @@ func services(w http.ResponseWriter, r *http.Request) {
 		id := strings.Split(r.Header.Get("Authorization"), "/")[0]
 		id = id[strings.Index(id, "=")+1:] + "+" + r.Form.Get("RoleArn") + "+" + r.Form.Get("ExternalId")
 		fmt.Fprintf(w, `<AssumeRoleResponse xmlns="x"><AssumeRoleResult><Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken><Expiration>2100-01-02T03:04:05Z</Expiration></Credentials></AssumeRoleResult></AssumeRoleResponse>`, id)
-	case r.Form.Get("Action") == "AssumeRoleWithWebIdentity" && r.Form.Get("WebIdentityToken") == "proof":
+	case r.Form.Get("Action") == "AssumeRoleWithWebIdentity" && r.Form.Get("WebIdentityToken") == "jwt":
 		fmt.Fprintf(w, `<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>from-token</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>t</SessionToken><Expiration>2100-01-02T03:04:05Z</Expiration></Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`)
 	case r.URL.Path == "/federation/credentials" && r.Header.Get("X-Amz-Sso_bearer_token") == "signed-in":
 		fmt.Fprint(w, `{"roleCredentials": {"accessKeyId": "from-sso", "secretAccessKey": "s", "sessionToken": "t", "expiration": 4102444800000}}`)
@@ -110,7 +110,7 @@ func setenv(t *testing.T, settings string) {
 	}
 }
 
-const staticKeys = "AWS_ACCESS_KEY_ID=from-env AWS_SECRET_ACCESS_KEY=geheim"
+const staticKeys = "AWS_ACCESS_KEY_ID=from-env AWS_SECRET_ACCESS_KEY=hunter2"
 
 func openURL(t *testing.T, name, query string) (*bucket, error) {
 	t.Helper()
@@ -146,7 +146,7 @@ func openWith(t *testing.T, query string, h handler) *bucket {
 	return b
 }
 
-// sentBy returns the request with which a bucket creates an object.
+// sentBy opens a bucket, creates an object, and returns the HTTP request that was sent.
 func sentBy(t *testing.T, name, query string) (sent *http.Request, err error) {
 	t.Helper()
 	b, err := openURL(t, name, query)
@@ -163,31 +163,31 @@ func keyOf(r *http.Request) string {
 	return regexp.MustCompile(`/\d{8}/.*`).ReplaceAllString(credential, "")
 }
 
-func TestCredentialsAreFoundWhereTheCommandLineFindsThem(t *testing.T) {
+func TestCredentialSourcesMatchTheAWSCLI(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(services))
 	defer server.Close()
 	const role = "arn:aws:iam::1:role/backup"
 	container := "AWS_CONTAINER_AUTHORIZATION_TOKEN=pass AWS_CONTAINER_CREDENTIALS_FULL_URI=" + server.URL
 	for _, test := range []struct{ rule, environment, query, key, failure string }{
-		{rule: "the environment is first", environment: staticKeys + " AWS_PROFILE=static", key: "from-env"},
+		{rule: "environment variables take precedence over AWS_PROFILE", environment: staticKeys + " AWS_PROFILE=static", key: "from-env"},
 		{rule: "a profile in the URL takes precedence over the environment", environment: staticKeys, query: "profile=static", key: "from-config"},
-		{rule: "a profile of the environment", environment: "AWS_PROFILE=both", key: "from-credentials"},
+		{rule: "a profile from AWS_PROFILE", environment: "AWS_PROFILE=both", key: "from-credentials"},
 		{rule: "a missing profile", query: "profile=none", failure: "profile, none"},
-		{rule: "a role of a profile", query: "profile=role", key: "from-config+" + role + "+42"},
+		{rule: "a role in a profile", query: "profile=role", key: "from-config+" + role + "+42"},
 		{rule: "a role in the URL", query: "profile=static&role=" + role, key: "from-config+" + role + "+"},
-		{rule: "a program", query: "profile=program", key: "from-program"},
-		{rule: "the output of a program is not quoted", query: "profile=garbled", failure: "not valid JSON"},
-		{rule: "single sign-on", query: "profile=person", key: "from-sso"},
-		{rule: "a token of Kubernetes", environment: "AWS_WEB_IDENTITY_TOKEN_FILE=~/.aws/token AWS_ROLE_ARN=" + role, key: "from-token"},
+		{rule: "credential_process", query: "profile=process", key: "from-process"},
+		{rule: "errors omit the output of credential_process", query: "profile=garbled", failure: "not valid JSON"},
+		{rule: "single sign-on", query: "profile=sso", key: "from-sso"},
+		{rule: "a web identity token", environment: "AWS_WEB_IDENTITY_TOKEN_FILE=~/.aws/token AWS_ROLE_ARN=" + role, key: "from-token"},
 		{rule: "the role of a container", environment: container + "/container", key: "from-container"},
-		{rule: "a missing credential service is no missing object", environment: container + "/missing", failure: "credentials: "},
-		{rule: "the role of the instance is last", key: "from-instance"},
+		{rule: "a missing credential service is not a missing object", environment: container + "/missing", failure: "credentials: "},
+		{rule: "the instance role is the last resort", key: "from-instance"},
 		{rule: "the instance role can be disabled", environment: "AWS_EC2_METADATA_DISABLED=true", failure: "credentials: "},
-		{rule: "anonymous requests need none", environment: "AWS_EC2_METADATA_DISABLED=true", query: "anonymous=true"},
+		{rule: "anonymous requests need no credentials", environment: "AWS_EC2_METADATA_DISABLED=true", query: "anonymous=true"},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			home := isolate(t, map[string]string{
-				"config": configText, "credentials": "[both]\naws_access_key_id=from-credentials\naws_secret_access_key=s\n", "token": "proof",
+				"config": configText, "credentials": "[both]\naws_access_key_id=from-credentials\naws_secret_access_key=s\n", "token": "jwt",
 				fmt.Sprintf("sso/cache/%x.json", sha1.Sum([]byte("https://example.com"))): `{"accessToken": "signed-in", "expiresAt": "2100-01-01T00:00:00Z"}`,
 			})
 			for _, name := range []string{"AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL_SSO", "AWS_EC2_METADATA_SERVICE_ENDPOINT"} {
@@ -199,7 +199,7 @@ func TestCredentialsAreFoundWhereTheCommandLineFindsThem(t *testing.T) {
 			case err == nil && (test.failure != "" || keyOf(sent) != test.key):
 				t.Errorf("signed with %q; want %q%s", keyOf(sent), test.key, test.failure)
 			case err != nil && (test.failure == "" || !strings.Contains(err.Error(), test.failure) ||
-				strings.Contains(err.Error(), "geheim") || errors.Is(err, objstore.ErrNotFound)):
+				strings.Contains(err.Error(), "hunter2") || errors.Is(err, objstore.ErrNotFound)):
 				t.Errorf("%v; want %s%q", err, test.key, test.failure)
 			}
 		})
@@ -227,7 +227,7 @@ func TestReplacedCredentialsFileIsReadAgain(t *testing.T) {
 	}
 }
 
-func TestProfileNamesThePrivateStoreAndItsCA(t *testing.T) {
+func TestProfileSetsEndpointAndCA(t *testing.T) {
 	var requests atomic.Int64
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -395,14 +395,14 @@ func TestOptions(t *testing.T) {
 		"":                                                              "no region",
 		"region=x&rate_limiter_capacity=5":                              "rate_limiter_capacity",
 		"region=x&request_checksum_calculation=never":                   "request_checksum_calculation",
-		"region=x&secret_access_key=geheim":                             "secret_access_key",
+		"region=x&secret_access_key=hunter2":                            "secret_access_key",
 		"region=x&use_path_style=maybe":                                 "use_path_style",
 		"region=x&storage_class=GLACIER":                                "in the repository block",
-		"region=x&access_point=geheim":                                  "not an ARN",
+		"region=x&access_point=hunter2":                                 "not an ARN",
 		"endpoint=minio.example:9000":                                   "not a URL",
 	} {
 		_, err := openURL(t, "b", query)
-		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "geheim")) {
+		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2")) {
 			t.Errorf("%s: %v; want %q", query, err, want)
 		}
 	}

@@ -72,8 +72,8 @@ func (b *bucket) contentMD5(content []byte, o objstore.WriteOptions) *string {
 	return new(base64.StdEncoding.EncodeToString(sum[:]))
 }
 
-// ExtendLock implements objstore.Versioned. Servers refuse to shorten a lock or to change its mode, with differing
-// errors, so the lock is read first. An active lock keeps its mode.
+// ExtendLock implements objstore.Versioned. Servers reject a request that shortens a lock or changes its mode, each
+// with a different error, so the lock is read first. An active lock keeps its mode.
 func (b *bucket) ExtendLock(ctx context.Context, key string, l objstore.Lock) error {
 	return b.session.Do(ctx, func(c *s3.Client) error {
 		head, err := c.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &b.options.bucket, Key: &key})
