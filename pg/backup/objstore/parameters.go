@@ -1,7 +1,9 @@
 package objstore
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -15,13 +17,7 @@ type Parameters struct {
 }
 
 // NewParameters returns the parameters of a query.
-func NewParameters(query url.Values) *Parameters {
-	p := &Parameters{query: url.Values{}}
-	for key, values := range query {
-		p.query[key] = values
-	}
-	return p
-}
+func NewParameters(query url.Values) *Parameters { return &Parameters{query: maps.Clone(query)} }
 
 // Has reports whether a parameter is present and not yet consumed.
 func (p *Parameters) Has(key string) bool { return p.query.Has(key) }
@@ -30,9 +26,7 @@ func (p *Parameters) Has(key string) bool { return p.query.Has(key) }
 func (p *Parameters) Text(keys ...string) string {
 	var text string
 	for _, key := range keys {
-		if text == "" {
-			text = p.query.Get(key)
-		}
+		text = cmp.Or(text, p.query.Get(key))
 		p.query.Del(key)
 	}
 	return text
@@ -72,9 +66,7 @@ func (p *Parameters) Reject(key, reason string) {
 }
 
 func (p *Parameters) fail(format string, values ...any) {
-	if p.err == nil {
-		p.err = fmt.Errorf(format, values...)
-	}
+	p.err = cmp.Or(p.err, fmt.Errorf(format, values...))
 }
 
 // Err returns the first error recorded, or else an error for a parameter that was not consumed.
