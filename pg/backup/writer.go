@@ -141,11 +141,12 @@ func (w *Writer) Write(p []byte) (int, error) {
 		if w.chunk == nil {
 			w.chunk = *w.r.codec.chunks.Get().(*[]byte)
 		}
-		take := min(cap(w.chunk)-len(w.chunk), len(p)-n)
+		// A reader may have enlarged the buffer. Filling it to its capacity would produce a short frame.
+		take := min(w.r.codec.chunk-len(w.chunk), len(p)-n)
 		w.chunk = append(w.chunk, p[n:n+take]...)
 		w.crc.Write(p[n : n+take]) // while the bytes are in the processor's cache
 		n += take
-		if len(w.chunk) == cap(w.chunk) {
+		if len(w.chunk) == w.r.codec.chunk {
 			if err := w.flush(); err != nil {
 				return n, err
 			}

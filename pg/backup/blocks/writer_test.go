@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -291,5 +292,21 @@ func TestOversizedPackListIsNotStored(t *testing.T) {
 	err := newRepository(t, "zstd", false).SavePacks(t.Context(), "20260101T000000Z-test", list)
 	if err == nil || !strings.Contains(err.Error(), "the limit is") {
 		t.Errorf("got %v", err)
+	}
+}
+
+// A reader can enlarge a pooled buffer. A pack must have frames of frameBlocks even if it is written through that buffer.
+func TestBackupAfterReadingALargeObjectIsRestorable(t *testing.T) {
+	for _, compression := range []string{"zstd", "lz4", "gzip", "none"} {
+		t.Run(compression, func(t *testing.T) {
+			r, files := newRepository(t, compression, false), tree{"f": pages(newRandom(1), 256)}
+			_, err := r.Write(t.Context(), "large", files["f"][:1<<20], backup.CreateOptions{})
+			must(t, err)
+			object, err := r.Read(t.Context(), "large")
+			must(t, err)
+			_, err = io.Copy(io.Discard, object)
+			must(t, errors.Join(err, object.Close()))
+			r.wantFiles(r.backUp(nil, files), files)
+		})
 	}
 }
