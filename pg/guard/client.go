@@ -130,14 +130,15 @@ func (c *Client) Last() Status {
 }
 
 // Stop requests a shutdown of PostgreSQL and does not wait for it. After timeout the guard escalates to an immediate
-// shutdown and then to a kill, even if the caller has exited. Zero means no timeout.
+// shutdown and then to a kill, even if the caller has exited. Zero means no timeout. Stop returns an error if the mode
+// is invalid, the postmaster cannot be signaled or the guard does not respond.
 func (c *Client) Stop(ctx context.Context, mode Mode, timeout time.Duration) error {
 	_, err := c.call(ctx, request{Op: opStop, Mode: mode, TimeoutMS: timeout.Milliseconds()})
 	return err
 }
 
-// KillTree kills the postmaster and all its descendants without a shutdown. It returns once they have been signaled.
-// Done is closed when they have exited.
+// KillTree kills the postmaster and all its descendants without a shutdown. It returns once they have been signaled;
+// Done is closed when they have exited. If signaling fails, KillTree returns the error and the guard keeps retrying.
 func (c *Client) KillTree(ctx context.Context) error {
 	_, err := c.call(ctx, request{Op: opKill})
 	return err
@@ -160,7 +161,7 @@ func (c *Client) Hold(ctx context.Context, h Hold) error {
 }
 
 // HoldAfterCrash makes new clients wait, as Hold does, if the server exits unexpectedly. This is appropriate only if no
-// other node could become the primary. A nil h cancels the request.
+// other node could become the primary. A nil h cancels the request. It returns the same errors as Hold.
 func (c *Client) HoldAfterCrash(ctx context.Context, h *Hold) error {
 	_, err := c.call(ctx, request{Op: opCrash, Hold: h})
 	return err
@@ -199,8 +200,7 @@ func (c *Client) call(ctx context.Context, r request) (Status, error) {
 	reply := make(chan message, 1)
 	if err := c.send(ctx, &r, reply); err != nil {
 		if errors.Is(err, syscall.EPIPE) {
-			// The guard has closed the connection, perhaps after an exit event that read has
-			// yet to process.
+			// The guard has closed the connection, perhaps after an exit event that read has yet to process.
 			select {
 			case <-c.done:
 			case <-ctx.Done():

@@ -41,7 +41,7 @@ func TestStaleResponseDoesNotUndoExitEvent(t *testing.T) {
 	<-c.PostmasterExited()
 	<-c.Done()
 	if s := c.Last().State; s != KillingOrphans {
-		t.Errorf("the exit event is %s", s)
+		t.Errorf("the state is %s, want KillingOrphans", s)
 	}
 }
 

@@ -13,12 +13,11 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// maxSocketPath is the maximum length of a unix socket's path: sun_path without the terminating
-// zero.
+// maxSocketPath is the maximum length of a Unix socket's path in bytes: sun_path without the terminating zero.
 const maxSocketPath = 107
 
-// Config is everything that a guard needs to start a postmaster. Spawn writes it to the guard's
-// standard input, so that it does not appear in the process list.
+// Config is everything that a guard needs to start a postmaster. Spawn writes it to the guard's standard input, so that
+// it does not appear in the process list.
 type Config struct {
 	// Version is the version of the ramd that starts the guard. It is only shown in Status.
 	Version string `json:"version,omitempty"`
@@ -27,10 +26,9 @@ type Config struct {
 	Args   []string `json:"args,omitempty"`
 	// Env is the complete environment of the postmaster.
 	Env []string `json:"env,omitempty"`
-	// DataDir is the data directory. The guard locks it, and it is the working directory of the
-	// postmaster.
+	// DataDir is the data directory. The guard locks it, and it is the working directory of the postmaster.
 	DataDir string `json:"data_dir"`
-	// Credential is the system user of the postmaster. Nil is the guard's own user.
+	// Credential is the system user of the postmaster. Nil means the guard's own user.
 	Credential *Credential `json:"credential,omitempty"`
 	// Socket is the guard's control socket. ExitFile is where the guard records the postmaster's exit status. The
 	// output of the postmaster is appended to ServerLog.
@@ -42,9 +40,8 @@ type Config struct {
 	// StopTimeout applies when the guard itself receives SIGTERM or SIGINT. It limits the fast shutdown, after which
 	// the guard escalates to an immediate one. The default is one minute.
 	StopTimeout time.Duration `json:"stop_timeout,omitempty"`
-	// Lease is how long the server may run, counted from the call of Spawn, until the first
-	// renewal. Term is the term of the lease. Zero starts the server without a lease, as a
-	// standby.
+	// Lease is how long the server may run without a renewal, counted from the call of Spawn. Zero starts the server
+	// without a lease, as a standby. Term is the term of the lease.
 	Lease time.Duration `json:"lease,omitempty"`
 	Term  uint64        `json:"term,omitempty"`
 	// Watchdog is the path of a kernel watchdog such as /dev/watchdog, or empty. It resets the machine if the guard

@@ -23,8 +23,7 @@ type call struct {
 	reply   chan message // buffered for one response
 }
 
-// controlServer accepts connections on the control socket and passes their requests to the
-// guard's loop.
+// controlServer accepts connections on the control socket and passes their requests to the guard's loop.
 type controlServer struct {
 	listener *net.UnixListener
 	path     string
@@ -46,7 +45,7 @@ func listenControl(path string) (*controlServer, error) {
 	listener, err := socket.Listen(path, sysuser.User{})
 	if errors.Is(err, socket.ErrInUse) {
 		return nil, fmt.Errorf("open the guard's control socket: the guard of another data directory uses %s; "+
-			"give each ramd a directory of its own (--data-dir)", path)
+			"give each ramd a separate directory (--data-dir)", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the guard's control socket: %w", err)
@@ -60,9 +59,9 @@ func listenControl(path string) (*controlServer, error) {
 }
 
 // serve accepts connections until stopListening.
-func (d *controlServer) serve() {
+func (s *controlServer) serve() {
 	for {
-		conn, err := d.listener.Accept()
+		conn, err := s.listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -70,91 +69,89 @@ func (d *controlServer) serve() {
 			time.Sleep(10 * time.Millisecond)
 			continue
 		}
-		go d.handle(&clientConn{conn: conn})
+		go s.handle(&clientConn{conn: conn})
 	}
 }
 
 // handle sends the hello event on a connection and then serves its requests.
-func (d *controlServer) handle(v *clientConn) {
-	defer v.conn.Close()
-	hello, ok := d.submit(request{Op: opStatus})
+func (s *controlServer) handle(client *clientConn) {
+	defer client.conn.Close()
+	hello, ok := s.submit(request{Op: opStatus})
 	if !ok {
 		return
 	}
 	hello.Event = eventHello
-	d.mu.Lock()
-	d.conns[v] = struct{}{}
-	d.mu.Unlock()
+	s.mu.Lock()
+	s.conns[client] = struct{}{}
+	s.mu.Unlock()
 	defer func() {
-		d.mu.Lock()
-		delete(d.conns, v)
-		d.mu.Unlock()
+		s.mu.Lock()
+		delete(s.conns, client)
+		s.mu.Unlock()
 	}()
-	v.send(hello)
-	lines := bufio.NewScanner(v.conn)
+	client.send(hello)
+	lines := bufio.NewScanner(client.conn)
 	for lines.Scan() {
 		var r request
 		if json.Unmarshal(lines.Bytes(), &r) != nil {
 			return
 		}
-		response, ok := d.submit(r)
+		response, ok := s.submit(r)
 		if !ok {
 			return
 		}
-		v.send(response)
+		client.send(response)
 	}
 }
 
 // submit passes a request to the guard's loop and returns the response, or false if the guard is exiting.
-func (d *controlServer) submit(r request) (message, bool) {
+func (s *controlServer) submit(r request) (message, bool) {
 	c := call{request: r, reply: make(chan message, 1)}
 	select {
-	case d.calls <- c:
+	case s.calls <- c:
 		return <-c.reply, true
-	case <-d.closed:
+	case <-s.closed:
 		return message{}, false
 	}
 }
 
-func (v *clientConn) send(m message) {
+func (client *clientConn) send(m message) {
 	line, err := json.Marshal(m)
 	if err != nil {
 		return
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	_ = v.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if _, err := v.conn.Write(append(line, '\n')); err != nil {
-		v.conn.Close()
+	client.mu.Lock()
+	defer client.mu.Unlock()
+	_ = client.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	if _, err := client.conn.Write(append(line, '\n')); err != nil {
+		client.conn.Close()
 	}
 }
 
-// stopListening removes the socket's path and accepts no new connections. Existing connections
-// stay open.
-func (d *controlServer) stopListening() {
-	_ = os.Remove(d.path)
-	d.listener.Close()
+// stopListening removes the socket's path and accepts no new connections. Existing connections stay open.
+func (s *controlServer) stopListening() {
+	_ = os.Remove(s.path)
+	s.listener.Close()
 }
 
-// broadcast sends a message to all connections at the same time, so that a client that does not
-// read delays no other.
-func (d *controlServer) broadcast(m message) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+// broadcast sends a message to all connections concurrently, so that a client that is not reading delays no other.
+func (s *controlServer) broadcast(m message) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	var sent sync.WaitGroup
-	for v := range d.conns {
-		sent.Go(func() { v.send(m) })
+	for client := range s.conns {
+		sent.Go(func() { client.send(m) })
 	}
 	sent.Wait()
 }
 
 // close closes all connections.
-func (d *controlServer) close() {
-	d.stopListening()
-	close(d.closed)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for v := range d.conns {
-		v.conn.Close()
+func (s *controlServer) close() {
+	s.stopListening()
+	close(s.closed)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for client := range s.conns {
+		client.conn.Close()
 	}
 }

@@ -26,7 +26,7 @@ func listen(t *testing.T, w *testServer) (conn net.Conn, next func() message) {
 		t.Helper()
 		_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 		if !lines.Scan() {
-			t.Fatal("the guard hung up")
+			t.Fatal("the guard closed the connection")
 		}
 		var m message
 		if err := json.Unmarshal(lines.Bytes(), &m); err != nil {
@@ -44,13 +44,13 @@ func TestGuardToleratesOtherProtocolVersions(t *testing.T) {
 	w.spawn(t)
 	conn, next := listen(t, w)
 	if m := next(); m.Event != eventHello || m.Version != Protocol {
-		t.Errorf("greeted with %+v", m)
+		t.Errorf("the first message is %+v, want the hello event", m)
 	}
-	fmt.Fprintln(conn, `{"v":9,"id":1,"op":"sing","term":4}`)
+	fmt.Fprintln(conn, `{"v":9,"id":1,"op":"unknown","term":4}`)
 	if m := next(); m.ID != 1 || m.Error == nil || m.Error.Code != CodeUnknownOp {
 		t.Errorf("unknown operation: %+v", m)
 	}
-	fmt.Fprintln(conn, `{"v":9,"id":2,"op":"stop","mode":"sideways"}`)
+	fmt.Fprintln(conn, `{"v":9,"id":2,"op":"stop","mode":"unknown"}`)
 	if m := next(); m.ID != 2 || m.Error == nil || m.Error.Code != CodeBadMode {
 		t.Errorf("unknown mode: %+v", m)
 	}
@@ -75,23 +75,23 @@ func TestSocketPaths(t *testing.T) {
 			t.Errorf("%v, %v; want mode 0600", info, err)
 		}
 	})
-	t.Run("another guard's socket is not", func(t *testing.T) {
+	t.Run("a running guard's socket is not replaced", func(t *testing.T) {
 		first, second := newTestServer(t), newTestServer(t)
 		first.spawn(t)
 		second.cfg.Socket = first.cfg.Socket
-		refused(t, second, "the guard of another data directory uses")
+		wantSpawnError(t, second, "the guard of another data directory uses")
 	})
 	t.Run("a file is not a socket", func(t *testing.T) {
 		w := newTestServer(t)
 		if err := os.WriteFile(w.cfg.Socket, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		refused(t, w, "is not a socket; move it away")
+		wantSpawnError(t, w, "is not a socket; move it away")
 	})
 	t.Run("too long", func(t *testing.T) {
 		w := newTestServer(t)
 		w.cfg.Socket = filepath.Join(w.dir, strings.Repeat("x", 100))
-		if _, err := Spawn(t.Context(), as("guard"), w.cfg); !errors.Is(err, ErrSocketPath) {
+		if _, err := Spawn(t.Context(), helperCommand("guard"), w.cfg); !errors.Is(err, ErrSocketPath) {
 			t.Errorf("%v, want ErrSocketPath", err)
 		}
 	})
@@ -105,7 +105,7 @@ func TestOneGuardPerDataDirectory(t *testing.T) {
 	w.spawn(t)
 	other := w.cfg
 	other.Socket = filepath.Join(w.dir, "other.sock")
-	if _, err := Spawn(t.Context(), as("guard"), other); !errors.Is(err, ErrBusy) {
+	if _, err := Spawn(t.Context(), helperCommand("guard"), other); !errors.Is(err, ErrBusy) {
 		t.Errorf("second guard: %v, want ErrBusy", err)
 	}
 }
@@ -119,9 +119,9 @@ func reachable(t *testing.T, w *testServer) bool {
 	return Postmaster(w.cfg.DataDir) != 0
 }
 
-func refused(t *testing.T, w *testServer, reason string) {
+func wantSpawnError(t *testing.T, w *testServer, reason string) {
 	t.Helper()
-	_, err := Spawn(t.Context(), as("guard"), w.cfg)
+	_, err := Spawn(t.Context(), helperCommand("guard"), w.cfg)
 	if err == nil || !strings.Contains(err.Error(), reason) {
 		t.Errorf("%v, want an error with %q", err, reason)
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 )
 
-// killAfterImmediate is how long an immediate shutdown may take before all processes are
-// killed. The postmaster itself kills its children after 5 s.
+// killAfterImmediate is how long an immediate shutdown may take before all processes are killed. The postmaster itself
+// kills its children after 5 s.
 const killAfterImmediate = 6 * time.Second
 
 // killRetryInterval is the retry interval for killing a server that has not exited.
@@ -98,11 +98,11 @@ func (g *guard) start() error {
 }
 
 // loop handles one event at a time until all server processes have exited. It checks the lease before each event,
-// because after a suspension several events are ready at once and select picks one at random.
+// because after a suspension several events are ready and select picks one at random.
 func (g *guard) loop(signals <-chan os.Signal) {
 	go g.control.serve()
-	feeding := time.NewTicker(watchdogFeedInterval)
-	defer feeding.Stop()
+	feedTicker := time.NewTicker(watchdogFeedInterval)
+	defer feedTicker.Stop()
 	orphaned := g.server.postmasterGone
 	for {
 		select {
@@ -116,7 +116,7 @@ func (g *guard) loop(signals <-chan os.Signal) {
 			g.control.broadcast(message{Version: Protocol, Event: eventClearing, Status: g.snapshot()})
 		case <-g.lease.expired:
 			g.fence()
-		case <-feeding.C:
+		case <-feedTicker.C:
 			g.fence()
 			g.feedWatchdog()
 		case sig := <-signals:

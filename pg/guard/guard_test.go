@@ -22,7 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-var whenAndWho = cmpopts.IgnoreFields(Exit{}, "At", "PID")
+var ignoreTimeAndPID = cmpopts.IgnoreFields(Exit{}, "At", "PID")
 
 func TestFastStopExitsCleanlyAndIsReported(t *testing.T) {
 	w := newTestServer(t)
@@ -42,7 +42,7 @@ func TestFastStopExitsCleanlyAndIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(Exit{Requested: "fast"}, exit, whenAndWho); diff != "" || !exit.Clean() {
+	if diff := cmp.Diff(Exit{Requested: "fast"}, exit, ignoreTimeAndPID); diff != "" || !exit.Clean() {
 		t.Errorf("exit, clean %v: %s", exit.Clean(), diff)
 	}
 	recorded, err := ReadExit(w.cfg.ExitFile)
@@ -59,10 +59,10 @@ func TestFastStopExitsCleanlyAndIsReported(t *testing.T) {
 		t.Errorf("the socket is left: %v", err)
 	}
 	if _, err := Connect(t.Context(), w.cfg.Socket); !errors.Is(err, ErrNoGuard) {
-		t.Errorf("connected to an ended guard: %v", err)
+		t.Errorf("Connect after the guard's exit: %v", err)
 	}
 	if _, err := c.Status(t.Context()); err != nil {
-		t.Errorf("status after the end: %v", err)
+		t.Errorf("Status after the guard's exit: %v", err)
 	}
 }
 
@@ -132,14 +132,14 @@ func TestPostmasterExitIsReportedAndOrphansAreKilled(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(test.want, exit, whenAndWho, cmpopts.IgnoreFields(Exit{}, "Cleared")); diff != "" {
+			if diff := cmp.Diff(test.want, exit, ignoreTimeAndPID, cmpopts.IgnoreFields(Exit{}, "Cleared")); diff != "" {
 				t.Error(diff)
 			}
 			if exit.Clean() {
-				t.Error("called a clean shutdown")
+				t.Error("the exit is reported as clean")
 			}
 			if test.want.Requested == "" && exit.Cleared == 0 {
-				t.Error("no survivor was cleared, so this test shows nothing")
+				t.Error("no orphan was killed, so the test is inconclusive")
 			}
 		})
 	}
@@ -173,7 +173,7 @@ func TestServerQuitsWhenItsGuardIsKilled(t *testing.T) {
 	if _, err := c.Exit(); !errors.Is(err, ErrLost) {
 		t.Errorf("Exit: %v, want ErrLost", err)
 	}
-	waitFor(t, "the end of all processes", func() bool { return w.processes(t) == 0 })
+	waitFor(t, "all processes to exit", func() bool { return w.processes(t) == 0 })
 	if _, err := ReadExit(w.cfg.ExitFile); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("an exit record exists: %v", err)
 	}
@@ -187,9 +187,9 @@ func TestGuardClearsLeftoversOfPreviousServer(t *testing.T) {
 	kill(t, c.Last().GuardPID, syscall.SIGSTOP) // so that it cannot clean up
 	kill(t, c.Last().PID, syscall.SIGKILL)
 	kill(t, c.Last().GuardPID, syscall.SIGKILL)
-	waitFor(t, "the postmaster's end", func() bool { return Postmaster(w.cfg.DataDir) == 0 })
+	waitFor(t, "the postmaster to exit", func() bool { return Postmaster(w.cfg.DataDir) == 0 })
 	if w.processes(t) == 0 {
-		t.Fatal("no session survived, so this test shows nothing")
+		t.Fatal("no session survived, so the test is inconclusive")
 	}
 	w.spawn(t)
 	if left := memory(); len(left) > 0 {
@@ -230,16 +230,16 @@ func TestServerThatCannotStart(t *testing.T) {
 	t.Run("no program", func(t *testing.T) {
 		w := newTestServer(t)
 		w.cfg.Binary = "/nonexistent/postgres"
-		refused(t, w, "no such file")
+		wantSpawnError(t, w, "no such file")
 	})
 	t.Run("no data directory", func(t *testing.T) {
 		w := newTestServer(t)
 		w.cfg.DataDir = filepath.Join(w.dir, "none")
-		refused(t, w, "open the data directory")
+		wantSpawnError(t, w, "open the data directory")
 	})
 	t.Run("bad setting", func(t *testing.T) {
 		w := newTestServer(t, "-c", "nonsense=1")
-		c, err := Spawn(t.Context(), as("guard"), w.cfg)
+		c, err := Spawn(t.Context(), helperCommand("guard"), w.cfg)
 		if err != nil {
 			if exit, _ := ReadExit(w.cfg.ExitFile); exit.Code == 0 {
 				t.Errorf("%v, and the exit record is %+v", err, exit)
@@ -284,12 +284,12 @@ func TestLogCollectorWritesTheLastLines(t *testing.T) {
 	}
 }
 
-// The log collector may run longer than the postmaster. Here it is stopped.
+// The logging collector may outlive the postmaster. The test suspends it to force that.
 func TestPostmasterExitIsReportedBeforeOrphansExit(t *testing.T) {
 	w := newTestServer(t, "-c", "logging_collector=on", "-c", "log_directory=log")
 	c := w.spawn(t)
 	_, next := listen(t, w)
-	next() // the greeting
+	next() // the hello event
 	collectors := 0
 	for _, pid := range childrenOf(c.Last().PID) {
 		if isLogCollector(pid) {
@@ -302,7 +302,7 @@ func TestPostmasterExitIsReportedBeforeOrphansExit(t *testing.T) {
 	}
 	kill(t, c.Last().PID, syscall.SIGKILL)
 	if m := next(); m.Event != eventClearing || m.Status.State != KillingOrphans || m.Status.Exit.Signal != "killed" {
-		t.Errorf("the first word is %+v", m)
+		t.Errorf("the first event is %+v", m)
 	}
 	if m := next(); m.Event != eventEnded || m.Status.State != Ended {
 		t.Errorf("the exit event is %+v", m)
@@ -348,7 +348,7 @@ func startRamd(t *testing.T, w *testServer) *exec.Cmd {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := as("ramd")
+	command := helperCommand("ramd")
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stdin = strings.NewReader(string(text))
 	if err := cmd.Start(); err != nil {
@@ -358,13 +358,13 @@ func startRamd(t *testing.T, w *testServer) *exec.Cmd {
 	return cmd
 }
 
-// beRamd runs in the process that startRamd starts.
-func beRamd() int {
+// fakeRamd is the main function of the process that startRamd starts.
+func fakeRamd() int {
 	cfg, err := readConfig(os.Stdin)
 	if err != nil {
 		return 1
 	}
-	if _, err := Spawn(context.Background(), as("guard"), cfg); err != nil {
+	if _, err := Spawn(context.Background(), helperCommand("guard"), cfg); err != nil {
 		return 1
 	}
 	time.Sleep(time.Minute)
@@ -374,11 +374,11 @@ func beRamd() int {
 // sharedMemory records the shared memory of a server. The returned function lists the segments that remain.
 func sharedMemory(t *testing.T, dataDir string, postmaster int) func() []string {
 	t.Helper()
-	block, there := blockOf(dataDir)
+	block, exists := blockOf(dataDir)
 	maps, err := os.ReadFile("/proc/" + strconv.Itoa(postmaster) + "/maps")
 	segments := regexp.MustCompile(sharedMemoryDir+`/PostgreSQL\.\d+`).FindAllString(string(maps), -1)
-	if !there || err != nil || len(segments) == 0 {
-		t.Fatalf("the server has block %d (%t) and segments %s: %v", block, there, segments, err)
+	if !exists || err != nil || len(segments) == 0 {
+		t.Fatalf("the server has block %d (%t) and segments %s: %v", block, exists, segments, err)
 	}
 	return func() (left []string) {
 		var info unix.SysvShmDesc

@@ -132,7 +132,7 @@ func (h *hold) coverUntilReady(pid int, dataDir string) error {
 	complete := false
 	for ; !h.isOver(); time.Sleep(holdPollInterval) {
 		lock := readLock(filepath.Join(dataDir, "postmaster.pid"))
-		started := lock.PID == pid && lock.Status != "" // it has opened all sockets
+		started := lock.PID == pid && lock.Status != "" // the postmaster has opened all its sockets
 		if started && (lock.Status == "ready" || lock.Status == "standby") {
 			return nil
 		}

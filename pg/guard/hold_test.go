@@ -14,10 +14,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shortly is how long a test waits where nothing is expected to happen.
-const shortly = 150 * time.Millisecond
+// quietPeriod is how long a test waits to verify that nothing happens.
+const quietPeriod = 150 * time.Millisecond
 
-// connects reports whether a client at an address is accepted within a time. A client that is refused gets an error.
+// connects reports whether a connection from one address to another is accepted within a timeout. It returns an error
+// if the connection is refused.
 func connects(t *testing.T, from, to string, within time.Duration) (bool, error) {
 	t.Helper()
 	local, err := net.ResolveTCPAddr("tcp", net.JoinHostPort(from, "0"))
@@ -48,12 +49,12 @@ func TestDropNewClients(t *testing.T) {
 		"a standby does not wait":        {"127.0.0.1", []string{"127.0.0.2", "::1", "127.0.0.3"}, "127.0.0.3", false},
 		"IPv4 address in IPv6 notation":  {"127.0.0.1", []string{"::ffff:127.0.0.3"}, "127.0.0.3", false},
 		"IPv6, similar addresses wait":   {"::1", []string{"::2", "1::1", "0:0:1::1", "0:0:0:0:1::1", "127.0.0.1"}, "::1", true},
-		"IPv6, a standby does not":       {"::1", []string{"fd00::1", "::1", "fd00::2"}, "::1", false},
+		"IPv6, a standby does not wait":  {"::1", []string{"fd00::1", "::1", "fd00::2"}, "::1", false},
 		"IPv6, many nodes, the last one": {"::1", append(manyAddresses(60), "::1"), "::1", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var plain net.ListenConfig
-			plain.SetMultipathTCP(false) // as PostgreSQL
+			plain.SetMultipathTCP(false) // like PostgreSQL
 			listener, err := plain.Listen(t.Context(), "tcp", net.JoinHostPort(test.listen, "0"))
 			if err != nil {
 				t.Skipf("this machine has no address %s: %v", test.listen, err)
@@ -73,7 +74,7 @@ func TestDropNewClients(t *testing.T) {
 			}
 			within := 30 * time.Second
 			if test.waits {
-				within = shortly
+				within = quietPeriod
 			}
 			if ok, err := connects(t, test.from, listener.Addr().String(), within); err != nil || ok == test.waits {
 				t.Errorf("connected: %t, %v", ok, err)
@@ -95,7 +96,7 @@ func manyAddresses(n int) (addresses []string) {
 	return addresses
 }
 
-// newTCPServer is a server that listens on a port of 127.0.0.1.
+// newTCPServer returns a server that listens on a free port of 127.0.0.1.
 func newTCPServer(t *testing.T) (w *testServer, address string) {
 	t.Helper()
 	free, err := net.Listen("tcp", "127.0.0.1:0")
@@ -123,8 +124,8 @@ func needSocketFilters(t *testing.T) {
 	}
 }
 
-// mayCopy skips a test where the guard may not copy the postmaster's sockets, as in many containers.
-func mayCopy(t *testing.T, postmaster int) {
+// needSocketAccess skips a test if the guard may not duplicate the postmaster's sockets, as in many containers.
+func needSocketAccess(t *testing.T, postmaster int) {
 	t.Helper()
 	needSocketFilters(t)
 	sockets, err := copyListeners(postmaster)
@@ -137,10 +138,10 @@ func mayCopy(t *testing.T, postmaster int) {
 func TestNewClientsWaitWhileServerRestarts(t *testing.T) {
 	w, address := newTCPServer(t)
 	c := w.spawn(t)
-	mayCopy(t, c.Last().PID)
+	needSocketAccess(t, c.Last().PID)
 	waits := func(when string) {
 		t.Helper()
-		if ok, err := connects(t, "127.0.0.1", address, shortly); ok || err != nil {
+		if ok, err := connects(t, "127.0.0.1", address, quietPeriod); ok || err != nil {
 			t.Errorf("%s: a new client is connected: %t, %v", when, ok, err)
 		}
 	}
@@ -182,7 +183,7 @@ func TestNewClientsWaitWhileServerRestarts(t *testing.T) {
 func TestPortStaysOpenAfterCrash(t *testing.T) {
 	w, address := newTCPServer(t)
 	c := w.spawn(t)
-	mayCopy(t, c.Last().PID)
+	needSocketAccess(t, c.Last().PID)
 	if err := c.HoldAfterCrash(t.Context(), &Hold{Limit: time.Minute}); err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +192,7 @@ func TestPortStaysOpenAfterCrash(t *testing.T) {
 	}
 	kill(t, c.Last().PID, syscall.SIGKILL)
 	waitDone(t, c)
-	if ok, err := connects(t, "127.0.0.1", address, shortly); ok || err != nil {
+	if ok, err := connects(t, "127.0.0.1", address, quietPeriod); ok || err != nil {
 		t.Errorf("after the crash a new client is connected: %t, %v", ok, err)
 	}
 	c = w.spawn(t)
@@ -211,10 +212,10 @@ func TestPortStaysOpenAfterCrash(t *testing.T) {
 	}
 }
 
-func TestHandshakesUnderWayAtACrashAreDisconnected(t *testing.T) {
+func TestHandshakesInProgressAtACrashAreDisconnected(t *testing.T) {
 	needSocketFilters(t)
 	var plain net.ListenConfig
-	plain.SetMultipathTCP(false) // as PostgreSQL
+	plain.SetMultipathTCP(false) // like PostgreSQL
 	listener, err := plain.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -230,8 +231,8 @@ func TestHandshakesUnderWayAtACrashAreDisconnected(t *testing.T) {
 		t.Fatal(err)
 	}
 	go h.disconnectQueued()
-	time.Sleep(shortly)
-	// The filter passes the last packet of a handshake. Here the whole handshake passes.
+	time.Sleep(quietPeriod)
+	// The filter lets the last packet of a handshake pass. To simulate that, remove the filter.
 	if err := admitNewClients(sockets[0]); err != nil {
 		t.Fatal(err)
 	}
@@ -254,9 +255,9 @@ func TestHoldEnds(t *testing.T) {
 		limit time.Duration
 		end   func(t *testing.T, w *testServer, c *Client)
 	}{
-		"time over at once":          {-time.Second, func(*testing.T, *testServer, *Client) {}},
-		"time over, the server runs": {200 * time.Millisecond, func(*testing.T, *testServer, *Client) {}},
-		"time over, no next server": {2 * time.Second, func(t *testing.T, _ *testServer, c *Client) {
+		"expired on arrival":            {-time.Second, func(*testing.T, *testServer, *Client) {}},
+		"expires while the server runs": {200 * time.Millisecond, func(*testing.T, *testServer, *Client) {}},
+		"expires without a next server": {2 * time.Second, func(t *testing.T, _ *testServer, c *Client) {
 			if err := c.Stop(t.Context(), Fast, 0); err != nil {
 				t.Fatal(err)
 			}
@@ -293,13 +294,13 @@ func TestHoldEnds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w, address := newTCPServer(t)
 			c := w.spawn(t)
-			mayCopy(t, c.Last().PID)
+			needSocketAccess(t, c.Last().PID)
 			if err := c.Hold(t.Context(), Hold{Limit: test.limit}); err != nil {
 				t.Fatal(err)
 			}
 			test.end(t, w, c)
-			waitFor(t, "an error for new clients", func() bool {
-				ok, err := connects(t, "127.0.0.1", address, shortly)
+			waitFor(t, "new clients to be accepted or refused", func() bool {
+				ok, err := connects(t, "127.0.0.1", address, quietPeriod)
 				return ok || errors.Is(err, syscall.ECONNREFUSED)
 			})
 			if KeepsPort(w.cfg.Socket) {

@@ -30,7 +30,7 @@ func wantFenced(t *testing.T, w *testServer, c *Client) {
 		t.Fatal(err)
 	}
 	want := Exit{Signal: "killed", Requested: "lease"}
-	if diff := cmp.Diff(want, exit, whenAndWho, cmpopts.IgnoreFields(Exit{}, "Cleared")); diff != "" {
+	if diff := cmp.Diff(want, exit, ignoreTimeAndPID, cmpopts.IgnoreFields(Exit{}, "Cleared")); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -42,10 +42,10 @@ func renew(t *testing.T, c *Client, term uint64, ttl time.Duration) {
 	}
 }
 
-// shortLease is the first duration that tests use for a lease that is to expire.
+// shortLease is the initial duration of a lease that a test lets expire.
 const shortLease = 300 * time.Millisecond
 
-// renewShortly grants a lease that expires soon. A renewal that a stall has delayed beyond its end is sent again.
+// renewShortly grants a lease that expires soon. It retries if a stall has delayed the renewal beyond that expiry.
 func renewShortly(t *testing.T, c *Client, term uint64) {
 	t.Helper()
 	waitFor(t, "a renewal that arrives in time", func() bool {
@@ -90,7 +90,7 @@ func TestServerIsKilledWhenItsLeaseExpires(t *testing.T) {
 			w := newTestServer(t)
 			w.cfg.Lease, w.cfg.Term = ttl, 1
 			begun := time.Now()
-			c, err := Spawn(t.Context(), as("guard"), w.cfg)
+			c, err := Spawn(t.Context(), helperCommand("guard"), w.cfg)
 			if err != nil && time.Since(begun) >= ttl {
 				t.Logf("a lease of %s is too short for this machine: %v", ttl, err)
 				continue
@@ -107,8 +107,8 @@ func TestServerIsKilledWhenItsLeaseExpires(t *testing.T) {
 		}
 	})
 	for name, act := range map[string]func(*testServer, *Client) error{
-		"that began with a renewal": func(*testServer, *Client) error { return nil },
-		"and the postmaster hangs": func(_ *testServer, c *Client) error {
+		"a lease acquired by a renewal": func(*testServer, *Client) error { return nil },
+		"while the postmaster hangs": func(_ *testServer, c *Client) error {
 			return syscall.Kill(c.Last().PID, syscall.SIGSTOP)
 		},
 		"during a shutdown that waits for a session": func(_ *testServer, c *Client) error {
@@ -126,7 +126,7 @@ func TestKillThatFailsIsRepeated(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
-	const stubborn = "guard whose first kills fail"
+	const failingGuard = "guard whose first kills fail"
 	checkLog := func(t *testing.T, w *testServer) {
 		t.Helper()
 		text, err := os.ReadFile(w.cfg.GuardLog)
@@ -137,9 +137,9 @@ func TestKillThatFailsIsRepeated(t *testing.T) {
 			t.Errorf("the log has %d failures, want 1", got)
 		}
 	}
-	t.Run("when the lease has run out", func(t *testing.T) {
+	t.Run("when the lease has expired", func(t *testing.T) {
 		w := newTestServer(t)
-		c := w.spawnAs(t, stubborn)
+		c := w.spawnAs(t, failingGuard)
 		w.keepCommitting(t)
 		renewShortly(t, c, 1)
 		waitFor(t, "the first attempt to kill", func() bool {
@@ -154,7 +154,7 @@ func TestKillThatFailsIsRepeated(t *testing.T) {
 	})
 	t.Run("at ramd's request", func(t *testing.T) {
 		w := newTestServer(t)
-		c := w.spawnAs(t, stubborn)
+		c := w.spawnAs(t, failingGuard)
 		if err := c.KillTree(t.Context()); err == nil {
 			t.Error("the failure of the first attempt is not reported")
 		}
@@ -163,8 +163,8 @@ func TestKillThatFailsIsRepeated(t *testing.T) {
 	})
 	t.Run("when a shutdown took too long", func(t *testing.T) {
 		w := newTestServer(t)
-		c := w.spawnAs(t, stubborn)
-		kill(t, c.Last().PID, syscall.SIGSTOP) // it shuts down only when it is killed
+		c := w.spawnAs(t, failingGuard)
+		kill(t, c.Last().PID, syscall.SIGSTOP) // the suspended postmaster exits only when it is killed
 		if err := c.Stop(t.Context(), Immediate, 0); err != nil {
 			t.Fatal(err)
 		}
@@ -190,7 +190,7 @@ func TestRenewedLeaseHolds(t *testing.T) {
 	renewShortly(t, c, 7)
 	wantFenced(t, w, c)
 	if got := c.Last().Lease; got == nil || got.Left != 0 {
-		t.Errorf("in the end the lease is %+v", got)
+		t.Errorf("after the exit, the lease is %+v", got)
 	}
 }
 
@@ -203,9 +203,9 @@ func TestRejectedRenewals(t *testing.T) {
 		ttl  time.Duration
 		want error
 	}{
-		"for a lower term":      {4, 2 * time.Minute, ErrStaleTerm},
-		"for no time":           {5, 0, ErrLate},
-		"for less than no time": {6, -time.Second, ErrLate},
+		"for a lower term":    {4, 2 * time.Minute, ErrStaleTerm},
+		"with a zero TTL":     {5, 0, ErrLate},
+		"with a negative TTL": {6, -time.Second, ErrLate},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := c.Renew(t.Context(), test.term, test.ttl); !errors.Is(err, test.want) {
@@ -216,7 +216,7 @@ func TestRejectedRenewals(t *testing.T) {
 			}
 		})
 	}
-	t.Run("on the way for longer than the lease", func(t *testing.T) {
+	t.Run("delayed for longer than its TTL", func(t *testing.T) {
 		_, err := c.call(t.Context(), request{Op: opRenew, Term: 5, TTLMS: 1000, SentNS: int64(clock.SinceBoot() - 2*time.Second)})
 		if !errors.Is(err, ErrLate) || errors.Is(err, ErrStaleTerm) {
 			t.Errorf("%v, want ErrLate", err)
@@ -240,12 +240,12 @@ func TestLeaseCountsFromSendTime(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
 	for name, test := range map[string]struct {
-		sent time.Duration // relative to now; zero is not sent at all
+		sent time.Duration // relative to now; zero omits the send time
 		most time.Duration
 	}{
-		"a renewal that was underway for a while": {-20 * time.Second, 40 * time.Second},
-		"a lease without a send time":             {0, time.Minute},
-		"one from the future":                     {time.Hour, time.Minute},
+		"a delayed renewal":           {-20 * time.Second, 40 * time.Second},
+		"a lease without a send time": {0, time.Minute},
+		"a send time in the future":   {time.Hour, time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			begun := time.Now()
@@ -264,7 +264,7 @@ func TestLeaseCountsFromSendTime(t *testing.T) {
 	}
 }
 
-func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
+func TestResumedGuardFencesBeforeItHandlesRequests(t *testing.T) {
 	var conn net.Conn
 	w, c, expired := duringShortLease(t, func(w *testServer, c *Client) error {
 		dialed, err := net.Dial("unix", w.cfg.Socket)
@@ -273,7 +273,7 @@ func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
 		}
 		t.Cleanup(func() { dialed.Close() })
 		conn = dialed
-		if _, err := conn.Read(make([]byte, 1)); err != nil { // the greeting: the guard has accepted the connection
+		if _, err := conn.Read(make([]byte, 1)); err != nil { // the hello event shows that the guard has accepted the connection
 			return err
 		}
 		return suspend(t, c.Last().GuardPID)
@@ -281,13 +281,13 @@ func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
 	guardPID := c.Last().GuardPID
 	time.Sleep(time.Until(expired))
 	if w.processes(t) == 0 {
-		t.Fatal("the server is gone already, so this test shows nothing")
+		t.Fatal("the server has already exited, so the test is inconclusive")
 	}
 	responded := make(chan error, 1)
 	go func() { responded <- c.Renew(t.Context(), 1, time.Minute) }()
 	// An old ramd does not include the time at which it sent the renewal.
 	fmt.Fprintln(conn, `{"v":1,"id":1,"op":"renew","term":2,"ttl_ms":60000}`)
-	time.Sleep(50 * time.Millisecond) // both are in the socket
+	time.Sleep(50 * time.Millisecond) // let both renewals reach the socket
 	kill(t, guardPID, syscall.SIGCONT)
 	if err := <-responded; !errors.Is(err, ErrEnded) {
 		t.Errorf("the renewal that waited: %v, want ErrEnded", err)
@@ -298,7 +298,7 @@ func TestGuardThatWasStoppedFencesBeforeItListens(t *testing.T) {
 func TestServerIsNotStartedUnderExpiredLease(t *testing.T) {
 	w := newTestServer(t)
 	w.cfg.Lease, w.cfg.Term = time.Nanosecond, 1
-	refused(t, w, "the lease expired before")
+	wantSpawnError(t, w, "the lease expired before")
 	if n := w.processes(t); n != 0 {
 		t.Errorf("%d processes run", n)
 	}
@@ -333,7 +333,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 		if err := raw.Control(func(fd uintptr) { n, _ = unix.Read(int(fd), all) }); err != nil {
 			t.Fatal(err)
 		}
-		n = max(n, 0) // the pipe does not block, and an empty one gives -1
+		n = max(n, 0) // reading an empty nonblocking pipe returns -1
 		return string(all[:n])
 	}
 	t.Run("not without a lease", func(t *testing.T) {
@@ -348,7 +348,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 			t.Errorf("wrote %q", got)
 		}
 	})
-	t.Run("until the server has ended", func(t *testing.T) {
+	t.Run("until the server has exited", func(t *testing.T) {
 		w := newTestServer(t)
 		f := pipe(t, w)
 		c := w.spawn(t)
@@ -380,7 +380,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 		}
 		kill(t, c.Last().GuardPID, syscall.SIGCONT)
 	})
-	t.Run("one that is missing is warned of", func(t *testing.T) {
+	t.Run("a missing device causes one warning", func(t *testing.T) {
 		w := newTestServer(t)
 		w.cfg.Watchdog = filepath.Join(w.dir, "none")
 		w.cfg.Lease, w.cfg.Term = time.Minute, 1
@@ -396,7 +396,7 @@ func TestWatchdogIsFedWhileTheLeaseHolds(t *testing.T) {
 func TestOlderGuardIsDistinguishedFromRejection(t *testing.T) {
 	w := newTestServer(t)
 	c := w.spawn(t)
-	_, err := c.call(t.Context(), request{Op: "what a later ramd wants"})
+	_, err := c.call(t.Context(), request{Op: "future_operation"})
 	if !errors.Is(err, ErrUnknownOp) || errors.Is(err, ErrEnded) {
 		t.Errorf("%v, want ErrUnknownOp", err)
 	}

@@ -128,8 +128,8 @@ func runsOn(dataDir string, pid int) bool {
 	return ok
 }
 
-// readLock reads postmaster.pid or the lock file of a socket, which begin with the same lines.
-// It returns the zero value if there is none.
+// readLock reads postmaster.pid or the lock file of a socket, which begin with the same lines. It returns the zero
+// value if there is none.
 func readLock(path string) pg.PostmasterPID {
 	text, exists, err := sysuser.User{}.ReadFile(path)
 	if err != nil || !exists {
@@ -177,7 +177,7 @@ func removeLocks(as sysuser.User, path string, lock pg.PostmasterPID) error {
 	return as.Remove(path)
 }
 
-// pidInUse reports whether a process ID is in use. It gives a zombie a moment to be reaped.
+// pidInUse reports whether a process ID is in use. It waits up to 250 ms for a zombie to be reaped.
 func pidInUse(pid int) bool {
 	for range 50 {
 		if syscall.Kill(pid, 0) != nil {
@@ -215,8 +215,8 @@ func KillLeftovers(ctx context.Context, dataDir string) error {
 	}
 }
 
-// killTrees first stops the topmost processes, so that they cannot fork, and then kills all
-// processes from the bottom up.
+// killTrees first stops the topmost processes, so that they cannot fork, and then kills all processes from the bottom
+// up.
 func killTrees(dataDir string, found []Process) {
 	member := make(map[int]bool, len(found))
 	for _, p := range found {
@@ -239,9 +239,9 @@ func killTrees(dataDir string, found []Process) {
 	}
 }
 
-// signalIn signals a process that is not the caller's child. It uses a pidfd to make sure that
-// the process ID still belongs to a process of this data directory. Kernels before 5.3 have no
-// pidfds, so there a small risk remains.
+// Signal signals a PostgreSQL process that uses a data directory, such as its walreceiver. It returns false if the
+// process has exited. It uses a pidfd, so that it never signals another process that has reused the process ID. Kernels
+// before 5.3 have no pidfds, so a small risk remains there.
 func signalIn(dataDir string, pid int, sig syscall.Signal) (sent bool) {
 	fd, openErr := unix.PidfdOpen(pid, 0)
 	if openErr == nil {

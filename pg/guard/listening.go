@@ -115,7 +115,7 @@ func newClientsFilter(ipv6 bool, except []netip.Addr) []unix.SockFilter {
 		bytes := address.AsSlice()
 		words := len(bytes) / 4
 		for n := range words {
-			skip := uint8(2*(words-1-n) + 1) // the rest of this address
+			skip := uint8(2*(words-1-n) + 1) // the remaining instructions for this address
 			program = append(program,
 				unix.SockFilter{Code: loadWord, K: at + uint32(4*n)},
 				unix.SockFilter{Code: jumpIfEqual, K: binary.BigEndian.Uint32(bytes[4*n:]), Jf: skip})

@@ -31,7 +31,7 @@ type report struct {
 // in the process, because Main reaps all children and handles all signals.
 func Main(in io.Reader, out, logs io.Writer) int { return run(in, out, logs, syscall.Kill) }
 
-// run is Main with the function that sends signals to the postmaster.
+// run is like Main, but signals the postmaster with sendSignal.
 func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal) error) int {
 	logger := zerolog.New(logs).With().Str("component", "guard").Int("guard", os.Getpid()).Logger().Hook(timestamp{})
 	cfg, err := readConfig(in)
@@ -118,7 +118,8 @@ func lockDataDir(as sysuser.User, path string) (*os.File, error) {
 	return dir, nil
 }
 
-// orphanExitTimeout is longer than a postmaster needs to exit after its guard was killed: it kills its own children after 5 s.
+// orphanExitTimeout is how long a postmaster may take to exit after its guard was killed. It kills its own children
+// after 5 s.
 const orphanExitTimeout = 8 * time.Second
 
 // clearLeftovers ensures that no process of a previous server uses the data directory. If a guard was killed, its

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	case "guard whose first kills fail":
 		os.Exit(run(os.Stdin, os.Stdout, os.Stderr, failFirstKills(failingKills)))
 	case "ramd":
-		os.Exit(beRamd())
+		os.Exit(fakeRamd())
 	}
 	code := m.Run()
 	os.RemoveAll(template.dir)
@@ -52,7 +52,7 @@ func failFirstKills(attempts int) func(int, syscall.Signal) error {
 	}
 }
 
-func as(r string) []string { return []string{"/usr/bin/env", role + "=" + r, os.Args[0]} }
+func helperCommand(r string) []string { return []string{"/usr/bin/env", role + "=" + r, os.Args[0]} }
 
 // postgresUser returns the system user for PostgreSQL, or nil if the tests do not run as root.
 func postgresUser(t *testing.T) *Credential {
@@ -69,7 +69,7 @@ func postgresUser(t *testing.T) *Credential {
 	return &Credential{UID: uint32(uid), GID: uint32(gid)}
 }
 
-// template is an initialized data directory that tests copy, because initdb takes long.
+// template is an initialized data directory that tests copy, because initdb is slow.
 var template struct {
 	once sync.Once
 	dir  string
@@ -82,14 +82,14 @@ func templateDir(t *testing.T) string {
 			t.Fatal(err)
 		}
 		template.dir = dir
-		own(t, dir)
+		chown(t, dir)
 		asPostgres(t, filepath.Join(installed.BinDir(t), "initdb"), "-D", filepath.Join(dir, "data"),
 			"-A", "trust", "-U", "postgres", "--no-sync", "--wal-segsize=1", "--locale=C", "-E", "UTF8")
 	})
 	return filepath.Join(template.dir, "data")
 }
 
-func own(t *testing.T, path string) {
+func chown(t *testing.T, path string) {
 	t.Helper()
 	if u := postgresUser(t); u != nil {
 		if err := os.Chown(path, int(u.UID), int(u.GID)); err != nil {
@@ -138,7 +138,7 @@ func newTestServer(t *testing.T, args ...string) *testServer {
 	if err := os.Mkdir(run, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	own(t, run)
+	chown(t, run)
 	w := &testServer{dir: dir, cfg: Config{
 		Version: "test", Binary: filepath.Join(installed.BinDir(t), "postgres"), DataDir: data, Credential: postgresUser(t),
 		Args:   append([]string{"-D", data, "-c", "listen_addresses=", "-c", "unix_socket_directories=" + run, "-c", "fsync=off"}, args...),
@@ -156,7 +156,7 @@ func (w *testServer) end(t *testing.T) {
 	if err := KillLeftovers(ctx, w.cfg.DataDir); err != nil {
 		t.Error(err)
 	}
-	// A guard that was not killed may still be writing its record. Then it releases the lock.
+	// A guard that was not killed may still be writing its exit record. It releases the lock afterwards.
 	if lock, err := lockDataDir(sysuser.User{}, w.cfg.DataDir); err == nil {
 		lock.Close()
 	}
@@ -176,7 +176,7 @@ func (w *testServer) spawn(t *testing.T) *Client {
 
 func (w *testServer) spawnAs(t *testing.T, role string) *Client {
 	t.Helper()
-	c, err := Spawn(t.Context(), as(role), w.cfg)
+	c, err := Spawn(t.Context(), helperCommand(role), w.cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,9 +249,9 @@ func (w *testServer) processes(t *testing.T) int {
 	return len(found)
 }
 
-func waitFor(t *testing.T, what string, holds func() bool) {
+func waitFor(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out waiting for %s", what)
 		}

@@ -72,8 +72,8 @@ type Exit struct {
 	Cleared int `json:"cleared,omitempty"`
 }
 
-// Clean reports whether the server was shut down cleanly, so that the next start needs no crash
-// recovery. PostgreSQL exits with 0 after a smart or fast shutdown.
+// Clean reports whether the server was shut down cleanly, so that the next start needs no crash recovery. PostgreSQL
+// exits with 0 after a smart or fast shutdown.
 func (e Exit) Clean() bool { return e.Signal == "" && e.Code == 0 && e.Requested != string(Immediate) }
 
 // String describes the exit in words.
@@ -152,8 +152,7 @@ var (
 	ErrEnded = errors.New("the guarded server has exited")
 	// ErrStaleTerm is returned for a renewal whose term is lower than that of the lease.
 	ErrStaleTerm = errors.New("the lease belongs to a later term")
-	// ErrLate is returned for a renewal that had expired when it arrived. The lease is
-	// unchanged.
+	// ErrLate is returned for a renewal that had expired when it arrived. The lease is unchanged.
 	ErrLate = errors.New("the renewal arrived too late")
 )
 

@@ -14,9 +14,8 @@ import (
 
 // server is the postmaster with all its descendants.
 //
-// Invariant: a signal is only sent while mu is held and pid is not zero. pid becomes zero, also
-// under mu, before the kernel can give the process ID to another process. So no unrelated
-// process is ever signalled.
+// Invariant: a signal is sent only while mu is held and pid is not zero. pid is set to zero, also under mu, before the
+// kernel can reuse the process ID. No unrelated process is therefore ever signaled.
 type server struct {
 	// postmasterGone is closed when the postmaster has been reaped, and gone when all server processes have exited.
 	postmasterGone, gone chan struct{}
@@ -58,7 +57,7 @@ func (s *server) run(cfg Config, startedCh chan<- started) {
 		if err == unix.EINTR {
 			continue
 		}
-		if err != nil { // ECHILD: no child is left, and orphans become the guard's children
+		if err != nil { // ECHILD: no descendant is left either, because orphans become the guard's children
 			return
 		}
 		s.reap()
@@ -149,8 +148,8 @@ func (s *server) signal(sig syscall.Signal) error {
 	return s.sendSignal(s.pid, sig)
 }
 
-// kill kills all processes of the server. It stops the postmaster first, so that it can neither
-// fork nor reap, then kills its children and then the postmaster. reap kills the rest.
+// kill kills all processes of the server. It stops the postmaster first, so that it can neither fork nor reap, then
+// kills its children and then the postmaster. reap kills the rest.
 func (s *server) kill() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

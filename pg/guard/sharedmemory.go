@@ -15,18 +15,17 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// The beginning of PostgreSQL's System V shared memory block, and of the segment that lists its
-// dynamic shared memory (PGShmemHeader and dsm_control_header in PostgreSQL's source), on
-// 64-bit machines.
+// The layout, on 64-bit machines, of PostgreSQL's System V shared memory block (PGShmemHeader), and of the control
+// segment that lists its dynamic shared memory (dsm_control_header).
 const (
 	blockMagic   = 679834894
 	controlMagic = 0x9a503d32
 	blockSize    = 48 // minimum
 	// Offsets in the block. The inode follows the device.
 	atControl, atDevice, atDevice19 = 24, 40, 32
-	// Offsets in the list: the number of used items, the number of available items, and the
-	// first item. An item begins with its handle and its reference count.
-	atCount, atRoom, atFirst = 4, 8, 16
+	// Offsets in the control segment: the number of used items, the capacity, and the first item. An item begins with
+	// its handle and its reference count.
+	atCount, atCapacity, atFirst = 4, 8, 16
 )
 
 // sharedMemoryDir is Linux's directory for POSIX shared memory.
@@ -65,8 +64,7 @@ func clearSharedMemory(dataDir string) error {
 	return nil
 }
 
-// blockOf returns the ID of the System V block that postmaster.pid names. A server that was
-// shut down cleanly has none.
+// blockOf returns the ID of the System V block that postmaster.pid names. A server that was shut down cleanly has none.
 func blockOf(dataDir string) (id int, exists bool) {
 	keyAndID := strings.Fields(readLock(filepath.Join(dataDir, "postmaster.pid")).SharedMemoryKey)
 	if len(keyAndID) != 2 {
@@ -76,8 +74,8 @@ func blockOf(dataDir string) (id int, exists bool) {
 	return id, err == nil
 }
 
-// readBlock returns the handle of the segment that lists the dynamic shared memory. It also
-// reports whether the block belongs to the data directory, because IDs are reused.
+// readBlock returns the handle of the control segment. It also reports whether the block belongs to the data directory,
+// because IDs are reused.
 func readBlock(id int, dataDir string) (control uint32, ours bool, err error) {
 	dir, err := os.Stat(dataDir)
 	if err != nil {
@@ -107,12 +105,12 @@ func removeDynamic(as sysuser.User, control uint32) {
 		return
 	}
 	order := binary.NativeEndian
-	count, room := int(order.Uint32(list[atCount:])), int(order.Uint32(list[atRoom:]))
-	if order.Uint32(list) != controlMagic || count > room {
+	count, capacity := int(order.Uint32(list[atCount:])), int(order.Uint32(list[atCapacity:]))
+	if order.Uint32(list) != controlMagic || count > capacity {
 		return
 	}
 	for n := range count {
-		size := (len(list) - atFirst) / room // items are larger since version 14
+		size := (len(list) - atFirst) / capacity // items are larger since version 14
 		item := list[atFirst+n*size:]
 		if size >= 8 && order.Uint32(item[4:]) != 0 {
 			_ = as.Remove(path(order.Uint32(item)))

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// childrenOf returns the children of a process. It uses the kernel's list if there is one, and
-// otherwise reads the parent of every process.
+// childrenOf returns the children of a process. It uses the kernel's list if there is one, and otherwise reads the
+// parent of every process.
 func childrenOf(pid int) []int {
 	tasks, err := os.ReadDir("/proc/" + strconv.Itoa(pid) + "/task")
 	if err != nil {
@@ -82,8 +82,8 @@ func readStat(pid int) (procStat, bool) {
 	return procStat{command: string(text[open+1 : end]), state: fields[0][0], parent: parent}, err == nil
 }
 
-// isLogCollector recognizes PostgreSQL's log collector by its process title: "postgres:
-// logger", or "postgres: CLUSTER_NAME: logger". Titles of sessions have more words.
+// isLogCollector recognizes PostgreSQL's logging collector by its process title: "postgres: logger" or "postgres:
+// CLUSTER_NAME: logger". The titles of sessions have more words.
 func isLogCollector(pid int) bool {
 	title, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline")
 	if err != nil {

@@ -7,13 +7,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// watchdogFeedInterval is the interval between writes to the watchdog. Kernel watchdogs have a timeout of 15 to 60 s by default,
-// and of at least one second.
+// watchdogFeedInterval is the interval between writes to the watchdog. Kernel watchdogs have a timeout of 15 to 60 s by
+// default, and of at least one second.
 const watchdogFeedInterval = 500 * time.Millisecond
 
-// watchdog is a kernel watchdog (Documentation/watchdog/watchdog-api.rst). Once it is open, the
-// kernel resets the machine if nothing is written to it in time. Only the guard's loop uses it.
-// If the guard is killed the watchdog stays armed, on purpose.
+// watchdog is a kernel watchdog (Documentation/watchdog/watchdog-api.rst). Once it is open, the kernel resets the
+// machine if nothing is written to it in time. It deliberately stays armed if the guard is killed. Only the guard's
+// loop uses it.
 type watchdog struct {
 	path   string
 	logger zerolog.Logger
