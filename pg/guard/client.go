@@ -229,14 +229,10 @@ func (c *Client) send(ctx context.Context, r *request, reply chan message) error
 	defer c.mu.Unlock()
 	c.nextID++
 	r.Version, r.ID = Protocol, c.nextID
-	line, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
 	c.waiting[r.ID] = reply
 	deadline, _ := ctx.Deadline() // the zero time means no deadline
 	_ = c.conn.SetWriteDeadline(deadline)
-	if _, err := c.conn.Write(append(line, '\n')); err != nil {
+	if err := json.NewEncoder(c.conn).Encode(r); err != nil {
 		delete(c.waiting, r.ID)
 		return err
 	}

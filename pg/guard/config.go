@@ -1,6 +1,7 @@
 package guard
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -80,9 +81,7 @@ func readConfig(r io.Reader) (Config, error) {
 	if err := json.NewDecoder(r).Decode(&cfg); err != nil {
 		return Config{}, fmt.Errorf("read the guard's configuration from standard input: %w; a guard is started by ramd, not manually", err)
 	}
-	if cfg.StopTimeout == 0 {
-		cfg.StopTimeout = defaultStopTimeout
-	}
+	cfg.StopTimeout = cmp.Or(cfg.StopTimeout, defaultStopTimeout)
 	return cfg, cfg.check()
 }
 

@@ -116,14 +116,10 @@ func (s *controlServer) submit(r request) (message, bool) {
 }
 
 func (client *clientConn) send(m message) {
-	line, err := json.Marshal(m)
-	if err != nil {
-		return
-	}
 	client.mu.Lock()
 	defer client.mu.Unlock()
 	_ = client.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if _, err := client.conn.Write(append(line, '\n')); err != nil {
+	if json.NewEncoder(client.conn).Encode(m) != nil {
 		client.conn.Close()
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -60,7 +61,7 @@ func (g *guard) start() error {
 		return fmt.Errorf("become the parent of orphaned PostgreSQL processes: %w", err)
 	}
 	cfg := g.cfg
-	cfg.Env = append(append([]string(nil), cfg.Env...), protectFromOOM()...)
+	cfg.Env = slices.Concat(cfg.Env, protectFromOOM())
 	// The exit record of a previous server must not be mistaken for this one's.
 	if err := os.Remove(cfg.ExitFile); err != nil && !os.IsNotExist(err) {
 		return err

@@ -296,16 +296,9 @@ func ReleasePort(ctx context.Context, controlSocket string) error {
 
 // killListener kills the process that listens on the other end of a connection.
 func killListener(conn *net.UnixConn) error {
-	raw, err := conn.SyscallConn()
+	peer, err := socket.Peer(conn)
 	if err != nil {
 		return err
-	}
-	var peer *unix.Ucred
-	var peerErr error
-	if err := raw.Control(func(fd uintptr) {
-		peer, peerErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	}); err != nil || peerErr != nil {
-		return errors.Join(err, peerErr)
 	}
 	// The peer is alive, or the connection would have closed, so its process ID has not been reused.
 	if err := unix.Kill(int(peer.Pid), unix.SIGKILL); err != nil {

@@ -29,10 +29,10 @@ type Process struct {
 // Processes scans all of /proc, which takes a few milliseconds. A missing directory is not an error.
 func Processes(dataDir string) ([]Process, error) {
 	dir, err := os.Stat(dataDir)
+	if os.IsNotExist(err) {
+		return nil, nil
+	}
 	if err != nil {
-		if os.IsNotExist(err) {
-			return nil, nil
-		}
 		return nil, err
 	}
 	var found []Process
@@ -49,7 +49,7 @@ func DataDirs() ([]string, error) {
 	var dirs []string
 	for _, pid := range processes() {
 		stat, ok := readStat(pid)
-		if !ok || stat.state == 'Z' || (stat.command != "postgres" && stat.command != "postmaster") {
+		if !ok || !stat.isLivePostgres() {
 			continue
 		}
 		dir, err := workingDir(pid, os.Readlink)
@@ -68,7 +68,7 @@ func DataDirs() ([]string, error) {
 
 func worksIn(pid int, dir os.FileInfo) (Process, bool) {
 	stat, ok := readStat(pid)
-	if !ok || stat.state == 'Z' || (stat.command != "postgres" && stat.command != "postmaster") {
+	if !ok || !stat.isLivePostgres() {
 		return Process{}, false
 	}
 	cwd, err := workingDir(pid, os.Stat)
@@ -226,23 +226,23 @@ func killTrees(dataDir string, found []Process) {
 	for _, p := range found {
 		if !member[p.Parent] {
 			tops = append(tops, p.PID)
-			signalIn(dataDir, p.PID, unix.SIGSTOP)
+			Signal(dataDir, p.PID, unix.SIGSTOP)
 		}
 	}
 	for _, p := range found {
 		if member[p.Parent] {
-			signalIn(dataDir, p.PID, unix.SIGKILL)
+			Signal(dataDir, p.PID, unix.SIGKILL)
 		}
 	}
 	for _, pid := range tops {
-		signalIn(dataDir, pid, unix.SIGKILL)
+		Signal(dataDir, pid, unix.SIGKILL)
 	}
 }
 
 // Signal signals a PostgreSQL process that uses a data directory, such as its walreceiver. It returns false if the
 // process has exited. It uses a pidfd, so that it never signals another process that has reused the process ID. Kernels
 // before 5.3 have no pidfds, so a small risk remains there.
-func signalIn(dataDir string, pid int, sig syscall.Signal) (sent bool) {
+func Signal(dataDir string, pid int, sig syscall.Signal) (sent bool) {
 	fd, openErr := unix.PidfdOpen(pid, 0)
 	if openErr == nil {
 		defer unix.Close(fd)
@@ -254,10 +254,4 @@ func signalIn(dataDir string, pid int, sig syscall.Signal) (sent bool) {
 		return unix.PidfdSendSignal(fd, sig, nil, 0) == nil
 	}
 	return syscall.Kill(pid, sig) == nil
-}
-
-// Signal signals a PostgreSQL process that uses a data directory, such as its walreceiver. It returns false if the
-// process has exited, and never signals another process that has reused the process ID.
-func Signal(dataDir string, pid int, sig syscall.Signal) (sent bool) {
-	return signalIn(dataDir, pid, sig)
 }

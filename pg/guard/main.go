@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"strconv"
 	"syscall"
 	"time"
 
@@ -68,7 +67,7 @@ func run(in io.Reader, out, logs io.Writer, sendSignal func(int, syscall.Signal)
 		control.close()
 		return failStartup(out, logger, err)
 	}
-	writeLine(out, report{Status: g.snapshot()})
+	_ = json.NewEncoder(out).Encode(report{Status: g.snapshot()}) // the reader may have exited
 	g.loop(signals)
 	return 0
 }
@@ -83,16 +82,8 @@ func (timestamp) Run(e *zerolog.Event, _ zerolog.Level, _ string) {
 
 func failStartup(out io.Writer, logger zerolog.Logger, err error) int {
 	logger.Error().Err(err).Msg("the guard did not start")
-	writeLine(out, report{Error: err.Error(), Busy: errors.Is(err, ErrBusy)})
+	_ = json.NewEncoder(out).Encode(report{Error: err.Error(), Busy: errors.Is(err, ErrBusy)})
 	return 1
-}
-
-// writeLine ignores errors, because the reader may have exited.
-func writeLine(w io.Writer, v any) {
-	line, err := json.Marshal(v)
-	if err == nil {
-		_, _ = w.Write(append(line, '\n'))
-	}
 }
 
 // ErrBusy is returned when another guard has locked the data directory.
@@ -157,7 +148,7 @@ func clearLeftovers(as sysuser.User, dataDir string, logger zerolog.Logger) erro
 // See https://www.postgresql.org/docs/current/kernel-resources.html#LINUX-MEMORY-OVERCOMMIT.
 func protectFromOOM() []string {
 	const own = "/proc/self/oom_score_adj"
-	if err := os.WriteFile(own, []byte(strconv.Itoa(-900)), 0); err != nil {
+	if err := os.WriteFile(own, []byte("-900"), 0); err != nil {
 		return nil
 	}
 	return []string{"PG_OOM_ADJUST_FILE=" + own, "PG_OOM_ADJUST_VALUE=0"}

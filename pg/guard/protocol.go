@@ -167,15 +167,8 @@ func (e *Error) Error() string { return "guard: " + e.Message }
 
 // Is compares the code with ErrUnknownOp, ErrEnded, ErrStaleTerm and ErrLate.
 func (e *Error) Is(target error) bool {
-	switch e.Code {
-	case CodeUnknownOp:
-		return target == ErrUnknownOp
-	case CodeEnded:
-		return target == ErrEnded
-	case CodeStaleTerm:
-		return target == ErrStaleTerm
-	case CodeLate:
-		return target == ErrLate
+	sentinels := map[string]error{
+		CodeUnknownOp: ErrUnknownOp, CodeEnded: ErrEnded, CodeStaleTerm: ErrStaleTerm, CodeLate: ErrLate,
 	}
-	return false
+	return sentinels[e.Code] == target
 }

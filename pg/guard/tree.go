@@ -3,6 +3,7 @@ package guard
 import (
 	"bytes"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -21,23 +22,16 @@ func childrenOf(pid int) []int {
 		if err != nil {
 			return childrenByParent(pid)
 		}
-		for _, field := range strings.Fields(string(text)) {
-			if child, err := strconv.Atoi(field); err == nil {
-				children = append(children, child)
-			}
-		}
+		children = append(children, parsePIDs(strings.Fields(string(text)))...)
 	}
 	return children
 }
 
 func childrenByParent(pid int) []int {
-	var children []int
-	for _, p := range processes() {
-		if s, ok := readStat(p); ok && s.parent == pid {
-			children = append(children, p)
-		}
-	}
-	return children
+	return slices.DeleteFunc(processes(), func(p int) bool {
+		s, ok := readStat(p)
+		return !ok || s.parent != pid
+	})
 }
 
 // processes returns the IDs of all processes of the machine or container.
@@ -48,7 +42,11 @@ func processes() []int {
 	}
 	defer dir.Close()
 	names, _ := dir.Readdirnames(-1)
-	pids := make([]int, 0, len(names))
+	return parsePIDs(names)
+}
+
+// parsePIDs returns the names that are numbers.
+func parsePIDs(names []string) (pids []int) {
 	for _, name := range names {
 		if pid, err := strconv.Atoi(name); err == nil {
 			pids = append(pids, pid)
@@ -62,6 +60,10 @@ type procStat struct {
 	command string
 	state   byte // 'Z' for a zombie
 	parent  int
+}
+
+func (s procStat) isLivePostgres() bool {
+	return s.state != 'Z' && (s.command == "postgres" || s.command == "postmaster")
 }
 
 func readStat(pid int) (procStat, bool) {

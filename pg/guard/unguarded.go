@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"syscall"
 	"time"
 )
@@ -20,7 +21,7 @@ func StopUnguarded(ctx context.Context, dataDir string, mode Mode, timeout time.
 		return fmt.Errorf("stop mode %q is not smart, fast or immediate", mode)
 	}
 	if timeout == 0 {
-		timeout = 1<<63 - 1
+		timeout = math.MaxInt64
 	}
 	for _, try := range []struct {
 		sig     syscall.Signal
@@ -30,7 +31,7 @@ func StopUnguarded(ctx context.Context, dataDir string, mode Mode, timeout time.
 		if pid == 0 {
 			break
 		}
-		signalIn(dataDir, pid, try.sig)
+		Signal(dataDir, pid, try.sig)
 		if err := awaitPostmaster(ctx, dataDir, pid, try.timeout); err != nil {
 			return err
 		}
@@ -63,6 +64,6 @@ func Reload(dataDir string) error {
 	if pid == 0 {
 		return fmt.Errorf("%w %s", ErrNotRunning, dataDir)
 	}
-	signalIn(dataDir, pid, syscall.SIGHUP)
+	Signal(dataDir, pid, syscall.SIGHUP)
 	return nil
 }

@@ -60,15 +60,10 @@ const (
 
 // send writes a value as one line of JSON.
 func send(conn net.Conn, v any) error {
-	line, err := json.Marshal(v)
-	if err != nil {
-		return err
-	}
 	if err := conn.SetWriteDeadline(time.Now().Add(sendTimeout)); err != nil {
 		return err
 	}
-	_, err = conn.Write(append(line, '\n'))
-	return err
+	return json.NewEncoder(conn).Encode(v)
 }
 
 // checkSocketPath returns an error if a path is too long for a socket.

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
-	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg/internal/socket"
 	"github.com/ramhq/ram/pg/sysuser"
@@ -129,19 +128,9 @@ func (s *Service) serve(ctx context.Context, conn *net.UnixConn) {
 
 // authorize returns an error unless the client runs as root, ramd's own user or PostgreSQL's.
 func (s *Service) authorize(conn *net.UnixConn) error {
-	raw, err := conn.SyscallConn()
+	peer, err := socket.Peer(conn)
 	if err != nil {
 		return err
-	}
-	var peer *unix.Ucred
-	var credErr error
-	if err := raw.Control(func(fd uintptr) {
-		peer, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	}); err != nil {
-		return err
-	}
-	if credErr != nil {
-		return credErr
 	}
 	if uid := int(peer.Uid); uid != 0 && uid != os.Geteuid() && (!s.cfg.User.Other || uid != int(s.cfg.User.UID)) {
 		return fmt.Errorf("user %d may not archive or fetch WAL: only root, ramd's user and PostgreSQL's user may", uid)

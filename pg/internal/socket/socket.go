@@ -67,3 +67,16 @@ func removeStale(path string, as sysuser.User) error {
 	}
 	return as.Remove(path)
 }
+
+// Peer returns the credentials that the process at the other end of a connection had when it connected or listened. It
+// returns an error if the connection is closed. See SO_PEERCRED in https://man7.org/linux/man-pages/man7/unix.7.html.
+func Peer(conn *net.UnixConn) (peer *syscall.Ucred, err error) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	controlErr := raw.Control(func(fd uintptr) {
+		peer, err = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
+	})
+	return peer, errors.Join(controlErr, err)
+}
