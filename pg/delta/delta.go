@@ -1,9 +1,9 @@
 // Package delta transfers the files of a data directory over a stream. It compresses them, and omits the parts that the
-// receiver already has in an older directory or from an interrupted transfer. The result is the sender's files byte for
-// byte, whatever the receiver had before; pg/DESIGN.md has the argument.
+// receiver already has in an older directory or from an interrupted transfer. The result is a byte-for-byte copy of the
+// sender's files, regardless of what the receiver had before; pg/DESIGN.md explains why.
 //
-// The sender cuts the files into batches of extents. For each batch there are three messages, and several batches are
-// in flight at once:
+// The sender splits the files into batches of extents. For each batch there are three messages, and several batches are
+// in flight concurrently:
 //
 //  1. The sender offers the extents: their paths, offsets and lengths.
 //  2. The receiver reads these ranges of its own files, and returns the digests of their blocks.
@@ -43,8 +43,8 @@ type Request struct {
 
 // Header describes the data directory that is about to be sent.
 type Header struct {
-	// Tablespaces has the locations of the tablespaces outside the data directory, by OID. Their files are sent with
-	// paths below TablespacePath.
+	// Tablespaces maps the OIDs of the tablespaces outside the data directory to their locations. Their files are sent
+	// with paths below TablespacePath.
 	Tablespaces map[uint32]string
 	// Size is the estimated size of the files, without WAL.
 	Size pg.Bytes
@@ -58,12 +58,12 @@ func TablespacePath(oid uint32) string {
 // message is sent in both directions. One group of its fields is set; an empty message is a heartbeat.
 type message struct {
 	Header *Header
-	Key    []byte // of the digests
+	Key    []byte // the key for computing digests
 
 	Offer []extent
 
-	// Digests has an element for each extent of the oldest unanswered offer: the digests of the leading blocks that
-	// the receiver has.
+	// Digests is the reply to the oldest outstanding offer. For each extent, it contains the digests of the leading
+	// blocks that the receiver has.
 	Digests [][]byte
 
 	Patch *patch

@@ -31,7 +31,7 @@ func noise(seed byte, size int) []byte {
 	return content
 }
 
-// heap returns pages of random tuples. The variant determines the bytes in which a standby may differ.
+// heap returns heap pages of random tuples. variant sets the volatile bytes, in which a standby may differ.
 func heap(pages int, variant byte) []byte {
 	const tuples, length, stride = 60, 125, 128
 	content, order := noise(1, pages*blockSize), binary.LittleEndian
@@ -77,11 +77,11 @@ func (f files) check(t *testing.T, dir string) {
 		return err
 	})
 	if err != nil || !maps.EqualFunc(f, got, bytes.Equal) {
-		t.Errorf("other files or contents: %q, %v", slices.Sorted(maps.Keys(got)), err)
+		t.Errorf("wrong files or contents: %q, %v", slices.Sorted(maps.Keys(got)), err)
 	}
 }
 
-// produce sends the files, and then returns end.
+// produce returns a function for Send that sends the files and then returns end.
 func (f files) produce(end error) func(context.Context, *Sender) error {
 	return func(_ context.Context, s *Sender) error {
 		return errors.Join(s.Begin(Header{Size: pg.MB}), s.Write(func(w *Writer) error {
@@ -134,8 +134,8 @@ func TestOnlyDifferencesAreTransferred(t *testing.T) {
 		{"equal blocks", files{"f": random}, files{"f": random}, nil, size / 100},
 		{"pages of a standby", files{"f": table}, files{"f": heap(300, 0)}, nil, size / 100},
 		{"a damaged page with the same LSN", files{"f": table}, files{"f": flipped}, nil, size / 100},
-		{"a page that is zero here", files{"f": table}, files{"f": zeroed}, nil, size / 100},
-		{"a page that is zero there", files{"f": make([]byte, size)}, files{"f": table}, nil, size / 100},
+		{"a page that is zero on the receiver", files{"f": table}, files{"f": zeroed}, nil, size / 100},
+		{"a page that is zero on the sender", files{"f": make([]byte, size)}, files{"f": table}, nil, size / 100},
 		{"a longer file", files{"f": random[:size-5]}, files{"f": random}, nil, size / 100},
 		{"a shorter file", files{"f": random}, files{"f": random[:size-5]}, nil, size / 100},
 		{"another file of the same name", files{"f": random}, files{"f": table}, nil, size + size/100},
@@ -164,7 +164,7 @@ func TestOnlyDifferencesAreTransferred(t *testing.T) {
 	}
 }
 
-// faulty is a stream that calls fault with the data that is read after a number of bytes.
+// faulty is a stream that passes all data after a number of bytes to fault, which may modify it or fail the read.
 type faulty struct {
 	net.Conn
 	after int
@@ -198,11 +198,11 @@ func TestFailures(t *testing.T) {
 			})
 		})
 	}
-	fails("of the sender, after all files", "damaged source", source.produce(errors.New("damaged source")), nil)
-	fails("of the connection", "lost the connection", source.produce(nil),
+	fails("the sender fails after all files", "damaged source", source.produce(errors.New("damaged source")), nil)
+	fails("the connection breaks", "lost the connection", source.produce(nil),
 		after(4*batchSize, func([]byte) error { return io.ErrClosedPipe }))
 	var flipped bool
-	fails("of a bit", "checksum", source.produce(nil), after(batchSize/2+5000, func(data []byte) error {
+	fails("a bit is flipped", "checksum", source.produce(nil), after(batchSize/2+5000, func(data []byte) error {
 		if !flipped {
 			data[0], flipped = data[0]^1, true
 		}
@@ -211,7 +211,7 @@ func TestFailures(t *testing.T) {
 	fails("a path outside the directory", "invalid part", files{"../f": nil}.produce(nil), nil)
 }
 
-func TestLostHostIsNoticedAndASlowOneIsNot(t *testing.T) {
+func TestLostHostTimesOutButASlowOneDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := func() net.Conn {
 			near, far := net.Pipe()

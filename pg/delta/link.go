@@ -50,7 +50,7 @@ func newLink(ctx context.Context, stream io.ReadWriteCloser) *link {
 		for {
 			select {
 			case <-ticker.C:
-				_ = l.send(message{}) // the next receive fails too
+				_ = l.send(message{}) // if this fails, so does the next receive
 			case <-l.ctx.Done():
 				return
 			}

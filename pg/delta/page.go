@@ -6,8 +6,9 @@ import "encoding/binary"
 // reproduce hint bits, command IDs and unused space. These bytes, and the header fields that change with them, are the
 // volatile part of a page; the rest is its stable part.
 //
-// The choice of the volatile bytes affects only the size of a transfer. Correctness needs just that joinVolatile undoes
-// splitVolatile for any input. It does, because their positions depend only on bytes of the stable part.
+// The choice of the volatile bytes affects only the size of a transfer. Correctness requires only that joinVolatile
+// undoes splitVolatile for any input. That holds because the positions of the volatile bytes depend only on the stable
+// part.
 //
 // See https://www.postgresql.org/docs/current/storage-page-layout.html.
 

@@ -54,7 +54,7 @@ func Receive(ctx context.Context, stream io.ReadWriteCloser, o Options) (Stats, 
 	return Stats{Size: r.done, Transferred: pg.Bytes(r.link.bytes.Load())}, err
 }
 
-// receiver is the receiving side of a transfer. One goroutine answers offers, and another applies patches.
+// receiver is the receiving side of a transfer. One goroutine replies to offers, and another applies patches.
 type receiver struct {
 	Options
 	link *link
@@ -98,13 +98,14 @@ func (r *receiver) receive() error {
 			return err
 		})
 	}
-	run(r.answerOffers)
+	run(r.handleOffers)
 	run(r.applyPatches)
 	return group.Wait()
 }
 
-// answerOffers reads the messages up to the end of the transfer, and passes on each batch with its patch.
-func (r *receiver) answerOffers(patched chan *incoming) error {
+// handleOffers reads the messages up to the end of the transfer. It replies to each offer, and sends each batch with
+// its patch on patched.
+func (r *receiver) handleOffers(patched chan *incoming) error {
 	d, err := newDiffer(r.key)
 	if err != nil {
 		return err
@@ -116,7 +117,7 @@ func (r *receiver) answerOffers(patched chan *incoming) error {
 		case err != nil:
 			return err
 		case m.Offer != nil && len(pending) < window:
-			b, err := r.answer(m.Offer, d)
+			b, err := r.sendDigests(m.Offer, d)
 			if err != nil {
 				return err
 			}
@@ -138,8 +139,8 @@ func (r *receiver) answerOffers(patched chan *incoming) error {
 	}
 }
 
-// answer reads the local content of the offered extents, and sends its digests.
-func (r *receiver) answer(offer []extent, d *differ) (*incoming, error) {
+// sendDigests reads the local content of the offered extents, and sends its digests.
+func (r *receiver) sendDigests(offer []extent, d *differ) (*incoming, error) {
 	size := int64(0)
 	for _, e := range offer {
 		if !filepath.IsLocal(e.Path) || e.Path != filepath.Clean(e.Path) || e.Length < 0 || e.Length > batchSize-size {

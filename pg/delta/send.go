@@ -18,11 +18,11 @@ type Sender struct {
 	link    *link
 	key     []byte
 	encoder *zstd.Encoder
-	differs chan *differ // limits the batches that are compared and compressed at once
+	differs chan *differ // limits the number of batches that are compared and compressed concurrently
 
-	offering sync.Mutex // keeps the offers on the link in the order of offered
+	offering sync.Mutex // ensures that offers are sent in the order in which they enter the offered channel
 	// A batch passes through these channels in turn. There are window batches, so sending to a channel never blocks.
-	free, offered, answered chan *outgoing
+	free, offered, replied chan *outgoing
 
 	background sync.WaitGroup
 }
@@ -78,7 +78,7 @@ func newSender(l *link) (*Sender, error) {
 	s := &Sender{
 		link: l, key: make([]byte, keySize), encoder: encoder, differs: make(chan *differ, workers),
 		free: make(chan *outgoing, window), offered: make(chan *outgoing, window),
-		answered: make(chan *outgoing, window),
+		replied: make(chan *outgoing, window),
 	}
 	_, _ = rand.Read(s.key) // never fails
 	for range workers {
@@ -94,7 +94,7 @@ func newSender(l *link) (*Sender, error) {
 	return s, nil
 }
 
-// Begin sends the header.
+// Begin sends the header. It returns an error if the transfer has failed.
 func (s *Sender) Begin(h Header) error { return s.link.send(message{Header: &h, Key: s.key}) }
 
 // await returns the next value of a channel, or the reason why ctx is done.
@@ -107,7 +107,7 @@ func await[T any](ctx context.Context, from <-chan T) (value T, err error) {
 	}
 }
 
-// receiveDigests begins a patch for each answered offer, until the link fails.
+// receiveDigests starts computing a patch for each reply to an offer, until the link fails.
 func (s *Sender) receiveDigests() error {
 	for {
 		m, err := s.link.receive()
@@ -129,14 +129,14 @@ func (s *Sender) receiveDigests() error {
 			b.patch <- d.diff(&b.batch, m.Digests, s.encoder)
 			s.differs <- d
 		})
-		s.answered <- b
+		s.replied <- b
 	}
 }
 
 // sendPatches sends the patches in the order of their offers, until the link fails.
 func (s *Sender) sendPatches() error {
 	for {
-		b, err := await(s.link.ctx, s.answered)
+		b, err := await(s.link.ctx, s.replied)
 		if err != nil {
 			return err
 		}
@@ -157,8 +157,8 @@ func (s *Sender) drain() error {
 	return nil
 }
 
-// Write calls add with a Writer, and sends the files that it adds. A few calls may run concurrently, for different
-// files; their order is then undefined.
+// Write calls add with a Writer, and sends the files that it adds. It returns the error of add or of the transfer. A
+// few calls may run concurrently, for different files; their order is then undefined.
 func (s *Sender) Write(add func(*Writer) error) error {
 	w := &Writer{sender: s}
 	if err := add(w); err != nil {
@@ -174,7 +174,7 @@ type Writer struct {
 	current *outgoing // nil, or a batch with at least one extent
 }
 
-// Dir adds a directory.
+// Dir adds a directory. It returns an error if the transfer has failed.
 func (w *Writer) Dir(path string, mode fs.FileMode) error {
 	return w.File(path, mode|fs.ModeDir, 0, nil)
 }

@@ -27,7 +27,8 @@ func newTree(dir, basis string, h Header) *tree {
 }
 
 // read fills the beginning of content with whole blocks of an extent. It reads from the file of an interrupted transfer
-// up to its end, and then from the basis. inPlace reports whether the former file contained the entire extent.
+// up to its end, and then from the basis. inPlace reports whether the interrupted transfer's file contained the entire
+// extent.
 func (t *tree) read(e extent, content []byte) (n int, inPlace bool) {
 	n = readBlocks(filepath.Join(t.dir, e.Path), content, e.Offset)
 	if n == len(content) || t.basis == "" {
@@ -78,8 +79,8 @@ func (t *tree) write(e extent, content []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// finish removes everything that was not received, and flushes the rest. That includes the files that an interrupted
-// transfer has written.
+// finish removes everything that was not received, and flushes the rest, including files that were kept from an
+// interrupted transfer.
 func (t *tree) finish(ctx context.Context) error {
 	for name, kind := range t.received {
 		if err := ctx.Err(); err != nil {

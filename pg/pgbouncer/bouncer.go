@@ -50,11 +50,11 @@ const (
 // PgBouncer could hold clients forever.
 func (b *bouncer) run(ctx context.Context, command func(context.Context) ([]string, error)) {
 	runtime.LockOSThread()
-	if made, err := makeSockets(b.log); err != nil {
+	if intercepted, err := interceptSockets(b.log); err != nil {
 		b.log.Info().Err(err).Msg(noSocketFilterMessage)
 	} else {
-		defer made.close()
-		go made.serve()
+		defer intercepted.close()
+		go intercepted.serve()
 	}
 	for retry := 0; ctx.Err() == nil; retry++ {
 		began := time.Now()
@@ -118,28 +118,28 @@ func (b *bouncer) restart() {
 	b.kill()
 }
 
-// ownLogin is the message that PgBouncer logs whenever this process uses its console, which is every second. It cannot
-// be disabled.
-const ownLogin = "pgbouncer access from unix socket"
+// consoleLoginMessage is the message that PgBouncer logs whenever this process uses its console, which is every second.
+// It cannot be disabled.
+const consoleLoginMessage = "pgbouncer access from unix socket"
 
 // Write receives PgBouncer's log output and records errors. It never fails, because PgBouncer must keep running when
 // the log's disk is full.
 func (b *bouncer) Write(text []byte) (int, error) {
 	for line := range bytes.Lines(text) {
-		if bytes.Contains(line, []byte(ownLogin)) {
+		if bytes.Contains(line, []byte(consoleLoginMessage)) {
 			continue
 		}
 		_, _ = b.logs.Write(line)
-		if b.note(strings.TrimSpace(string(line))) {
+		if b.handleLogLine(strings.TrimSpace(string(line))) {
 			b.kill()
 		}
 	}
 	return len(text), nil
 }
 
-// note processes a line of PgBouncer's log. It reports whether PgBouncer has started without its TCP port, in which
-// case it would continue with only its Unix socket and never retry.
-func (b *bouncer) note(line string) (useless bool) {
+// handleLogLine processes a line of PgBouncer's log. It reports whether PgBouncer has started without its TCP port, in
+// which case it would continue with only its Unix socket and never retry.
+func (b *bouncer) handleLogLine(line string) (lacksPort bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	fields := strings.SplitN(line, " ", 6) // date, time, zone, process ID, level, message

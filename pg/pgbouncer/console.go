@@ -72,8 +72,8 @@ func resume(ctx context.Context, c pooling.Config) error {
 	return ignoreServerError(err)
 }
 
-// ignoreServerError returns nil for PgBouncer's error responses to PAUSE and RESUME: "already suspended/paused" and "pooler
-// is not paused/suspended".
+// ignoreServerError returns nil for PgBouncer's error responses to PAUSE and RESUME: "already suspended/paused" and
+// "pooler is not paused/suspended".
 func ignoreServerError(err error) error {
 	var pgErr *pgconn.PgError
 	if errors.As(err, &pgErr) {
@@ -87,7 +87,7 @@ func loadOf(ctx context.Context, c pooling.Config) (Load, error) {
 	return sum(pools), err
 }
 
-// sum adds up the rows of SHOW POOLS, without that of PgBouncer's console.
+// sum adds up the rows of SHOW POOLS, excluding the row for PgBouncer's console.
 func sum(pools []map[string]string) (all Load) {
 	for _, pool := range pools {
 		if pool["database"] == pooling.ConsoleDatabase {

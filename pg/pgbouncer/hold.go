@@ -13,7 +13,7 @@ import (
 
 // hold is a period in which clients wait for a planned change of the primary.
 type hold struct {
-	// idle is closed when all transactions have finished, and ended when clients are resumed.
+	// idle is closed when all transactions have finished. ended is closed when clients are resumed.
 	idle, ended chan struct{}
 	idleOnce    sync.Once
 	// cancel is closed when the change is canceled.
@@ -122,12 +122,12 @@ func (p *process) resumeClients() {
 // keepHold begins a hold, waits for the new primary, and ends the hold.
 func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 	p.mu.Lock()
-	settings, had := p.settings, p.target
+	settings, current := p.settings, p.target
 	p.mu.Unlock()
 	w := watchServers(ctx, settings, whileClientsWait, settings.Servers...)
 	defer w.close()
-	to := had
-	if p.awaitFirstObservation(h, w, had, limit) {
+	to := current
+	if p.awaitFirstObservation(h, w, current, limit) {
 		p.mu.Lock()
 		h.begun = true
 		p.mu.Unlock()
@@ -136,14 +136,14 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 		pausing, stopPausing := context.WithCancel(ctx)
 		var paused sync.WaitGroup
 		paused.Go(func() { p.keepPaused(pausing, h) })
-		to = p.awaitPrimary(ctx, h, w, before, had)
+		to = p.awaitPrimary(ctx, h, w, before, current)
 		p.mu.Lock()
 		h.ending = true
 		p.mu.Unlock()
 		stopPausing()
 		paused.Wait() // a PAUSE after the hold would block clients forever
 	} else {
-		p.log.Warn().Str("server", had.Node).Msg("clients are not held, because their server is not the primary, " +
+		p.log.Warn().Str("server", current.Node).Msg("clients are not held, because their server is not the primary, " +
 			"or does not respond to the pooler")
 	}
 	p.endHold(ctx, h, to)
@@ -152,13 +152,13 @@ func (p *process) keepHold(ctx context.Context, h *hold, limit time.Duration) {
 // awaitFirstObservation waits until the current primary has been observed once, so that it can be distinguished from
 // the next primary. It returns false if that takes longer than limit, the change is canceled, or another server has
 // become the primary.
-func (p *process) awaitFirstObservation(h *hold, w *watch, had pooling.Server, limit time.Duration) bool {
+func (p *process) awaitFirstObservation(h *hold, w *watch, current pooling.Server, limit time.Duration) bool {
 	timeout := time.After(limit)
 	for {
-		if w.observation(had.Node).Primary {
+		if w.observation(current.Node).Primary {
 			return true
 		}
-		if pooling.Replaced(w.observations(), had) {
+		if pooling.Replaced(w.observations(), current) {
 			return false
 		}
 		select {
@@ -196,7 +196,7 @@ func (p *process) keepPaused(ctx context.Context, h *hold) {
 
 // awaitPrimary waits until there is a new primary, the change is canceled, or the hold expires. It returns the server
 // to which clients should be routed.
-func (p *process) awaitPrimary(ctx context.Context, h *hold, w *watch, before pooling.Hold, had pooling.Server) pooling.Server {
+func (p *process) awaitPrimary(ctx context.Context, h *hold, w *watch, before pooling.Hold, current pooling.Server) pooling.Server {
 	for {
 		if to, ok := before.NewPrimary(w.observations()); ok {
 			return to
@@ -205,15 +205,15 @@ func (p *process) awaitPrimary(ctx context.Context, h *hold, w *watch, before po
 		left := time.Until(h.deadline)
 		p.mu.Unlock()
 		if left <= 0 {
-			to := pooling.Fallback(w.observations(), had)
+			to := pooling.Fallback(w.observations(), current)
 			p.log.Warn().Str("server", to.Node).Msg("the hold timed out; resuming clients without a new primary")
 			return to
 		}
 		select {
 		case <-ctx.Done():
-			return had
+			return current
 		case <-h.cancel:
-			return had
+			return current
 		case <-w.changed:
 		case <-time.After(left):
 		}

@@ -42,7 +42,7 @@ func ensureLogin(t *testing.T, server *pgtest.Node) {
 	}
 }
 
-// host has a running primary, node a.
+// host is a test fixture with a running primary, node a.
 type host struct{ server *pgtest.Node }
 
 func newHost(t *testing.T) *host {
@@ -55,7 +55,7 @@ func newHost(t *testing.T) *host {
 	return h
 }
 
-// newTestProcess returns a supervisor for the host's server, in a directory of its own. Its PgBouncer does not run yet.
+// newTestProcess returns a supervisor for the host's server, in a new directory. It does not start PgBouncer.
 func (h *host) newTestProcess(t *testing.T, change func(*Settings)) *process {
 	t.Helper()
 	s := Settings{
@@ -86,8 +86,8 @@ func newDir(t *testing.T) string {
 	return dir
 }
 
-// runInstead runs an idle process in place of PgBouncer.
-func runInstead(t *testing.T, p *process) {
+// runFakeBouncer runs an idle process in place of PgBouncer.
+func runFakeBouncer(t *testing.T, p *process) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -126,7 +126,7 @@ func TestHoldOfAProcess(t *testing.T) {
 	})
 	t.Run("readers on a standby are not held", func(t *testing.T) {
 		p := h.newTestProcess(t, func(s *Settings) { s.Config.Reads = true })
-		runInstead(t, p)
+		runFakeBouncer(t, p)
 		p.target = pooling.Server{Node: "b"}
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil || p.hold != nil {
 			t.Errorf("idle %t, %v, hold %v", idle, err, p.hold)
@@ -136,7 +136,7 @@ func TestHoldOfAProcess(t *testing.T) {
 		lost := pooling.Server{Node: "lost", Host: "127.0.0.1", Port: pgtest.FreePort(t)}
 		p := h.newTestProcess(t, func(s *Settings) { s.Servers, s.Primary = append(s.Servers, lost), lost.Node })
 		if _, err := p.holdClients(t.Context(), testTimeout); err == nil {
-			t.Error("clients are held although nothing would release them")
+			t.Error("clients are held although the primary is unreachable")
 		}
 		s := p.settings
 		s.Primary = "a"
@@ -149,18 +149,18 @@ func TestHoldOfAProcess(t *testing.T) {
 		full := pooling.Server{Node: "full", Host: "127.0.0.1", Port: pgtest.FreePort(t)}
 		p := h.newTestProcess(t, func(s *Settings) { s.Servers, s.Primary = []pooling.Server{full}, full.Node })
 		if idle, err := p.holdClients(t.Context(), time.Second); idle || err == nil {
-			t.Errorf("idle %t, %v: transactions are reported as the cause", idle, err)
+			t.Errorf("idle %t, %v; want an error", idle, err)
 		}
 	})
 	t.Run("PAUSE never comes after RESUME", func(t *testing.T) {
 		p := h.newTestProcess(t, nil)
-		runInstead(t, p)
+		runFakeBouncer(t, p)
 		c := listenAsPgBouncer(t, p.settings.Config)
 		held := make(chan struct{})
 		go func() {
 			defer close(held)
 			if idle, err := p.holdClients(t.Context(), testTimeout); idle || err != nil {
-				t.Errorf("idle %t, %v: another change has resumed clients, whose transactions may still run", idle, err)
+				t.Errorf("idle %t, %v; want false and no error after another change has resumed clients", idle, err)
 			}
 		}()
 		pgtest.WaitClosed(t, "the login before PAUSE", c.firstLogin)
@@ -171,7 +171,7 @@ func TestHoldOfAProcess(t *testing.T) {
 			t.Errorf("PgBouncer received %q", got)
 		}
 	})
-	t.Run("clients in sessions are not waited for, but the primary is", func(t *testing.T) {
+	t.Run("in session mode the request returns early, and the hold begins once the primary responds", func(t *testing.T) {
 		h.server.MustStop(t)
 		p := h.newTestProcess(t, func(s *Settings) { s.Config.Pooler.Mode = spec.PoolSessions })
 		if idle, err := p.holdClients(t.Context(), testTimeout); idle || err != nil {
@@ -188,16 +188,16 @@ func TestHoldOfAProcess(t *testing.T) {
 	})
 }
 
-func TestSettingsThatPgBouncerCouldNotLoadAreLoadedAgain(t *testing.T) {
+func TestFailedReloadIsRetried(t *testing.T) {
 	s := Settings{Config: pooling.Config{Pooler: spec.NewPooler(), Dir: newDir(t)}}
 	p := newProcess(s, io.Discard, zerolog.Nop())
-	runInstead(t, p)
+	runFakeBouncer(t, p)
 	s.Password = "new"
 	if err := p.apply(t.Context(), s); err == nil {
 		t.Fatal("no error although PgBouncer does not respond")
 	}
 	c := listenAsPgBouncer(t, s.Config)
-	c.goOn()
+	c.unblock()
 	for range 2 {
 		if err := p.apply(t.Context(), s); err != nil {
 			t.Fatal(err)
@@ -208,10 +208,10 @@ func TestSettingsThatPgBouncerCouldNotLoadAreLoadedAgain(t *testing.T) {
 	}
 }
 
-// fakeConsole simulates PgBouncer's console. The first login blocks until a RESUME arrives or goOn is called.
+// fakeConsole simulates PgBouncer's console. The first login blocks until a RESUME arrives or unblock is called.
 type fakeConsole struct {
 	firstLogin, firstEnded chan struct{}
-	goOn                   func()
+	unblock                func()
 
 	mu       sync.Mutex // guards the following fields
 	commands []string
@@ -223,8 +223,8 @@ func listenAsPgBouncer(t *testing.T, config pooling.Config) *fakeConsole {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mayGoOn := make(chan struct{})
-	c := &fakeConsole{firstLogin: make(chan struct{}), firstEnded: make(chan struct{}), goOn: sync.OnceFunc(func() { close(mayGoOn) })}
+	unblocked := make(chan struct{})
+	c := &fakeConsole{firstLogin: make(chan struct{}), firstEnded: make(chan struct{}), unblock: sync.OnceFunc(func() { close(unblocked) })}
 	var sessions sync.WaitGroup
 	sessions.Go(func() {
 		for first := true; ; first = false {
@@ -236,7 +236,7 @@ func listenAsPgBouncer(t *testing.T, config pooling.Config) *fakeConsole {
 				defer conn.Close()
 				if first {
 					close(c.firstLogin)
-					<-mayGoOn
+					<-unblocked
 					defer close(c.firstEnded)
 				}
 				c.serve(conn)
@@ -245,7 +245,7 @@ func listenAsPgBouncer(t *testing.T, config pooling.Config) *fakeConsole {
 	})
 	t.Cleanup(func() {
 		listener.Close()
-		c.goOn()
+		c.unblock()
 		sessions.Wait()
 	})
 	return c
@@ -271,7 +271,7 @@ func (c *fakeConsole) serve(conn net.Conn) {
 		c.commands = append(c.commands, query.String)
 		c.mu.Unlock()
 		if query.String == "RESUME" {
-			c.goOn()
+			c.unblock()
 			<-c.firstEnded // a PAUSE in flight arrives now
 		}
 		b.Send(&pgproto3.CommandComplete{CommandTag: []byte(query.String)})
@@ -284,7 +284,7 @@ func (c *fakeConsole) received() []string {
 	return slices.Clone(c.commands)
 }
 
-// An error would stop the copying of PgBouncer's output, and all later messages would be lost.
+// If Write returned an error, the copying of PgBouncer's output would stop, and all later messages would be lost.
 func TestPgBouncerErrorsAreReportedWithoutAWritableLog(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {

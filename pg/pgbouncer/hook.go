@@ -60,8 +60,8 @@ func (p *process) keepHeld(ctx context.Context, h *hold) {
 	case ctx.Err() != nil:
 		err = errors.New("the hold command was still running when clients had to be resumed")
 	}
-	if !isClosed(h.cancel) { // otherwise it was canceled, perhaps because of a long transaction
-		p.hook.noteHold(err)
+	if !isClosed(h.cancel) { // otherwise the failure is due to the cancellation
+		p.hook.recordHold(err)
 	}
 	if err != nil {
 		h.cancelOnce.Do(func() { close(h.cancel) })
@@ -106,7 +106,7 @@ func (p *process) resumeAt(ctx context.Context, to pooling.Server) error {
 	p.mu.Unlock()
 	err := p.hook.run(ctx, "resume", command, resumeCommandTimeout, to)
 	if ctx.Err() == nil {
-		p.hook.noteResume(err)
+		p.hook.recordResume(err)
 	}
 	return err
 }
@@ -144,15 +144,15 @@ func (h *hook) run(ctx context.Context, what string, command program.Line, limit
 	return nil
 }
 
-func (h *hook) noteHold(err error) {
+func (h *hook) recordHold(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.holdProblem = err
 }
 
-// noteResume records the result of the resume command. While the error stays the same, it keeps the first failure and
+// recordResume records the result of the resume command. While the error stays the same, it keeps the first failure and
 // its time; otherwise every retry would cause a notification.
-func (h *hook) noteResume(err error) {
+func (h *hook) recordResume(err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var before, now *commandError

@@ -38,7 +38,7 @@ func hooked(t *testing.T, h *host, hold, resume string) (p *process, called func
 
 func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 	h := newHost(t)
-	t.Run("until the primary was restarted", func(t *testing.T) {
+	t.Run("clients are held until the primary has restarted", func(t *testing.T) {
 		p, called := hooked(t, h, "", "")
 		if err := p.apply(t.Context(), p.settings); err != nil {
 			t.Fatal(err)
@@ -57,7 +57,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 			t.Error(problem)
 		}
 	})
-	t.Run("not if the command fails", func(t *testing.T) {
+	t.Run("clients are resumed if the hold command fails", func(t *testing.T) {
 		p, called := hooked(t, h, "exit 3", "")
 		if idle, err := p.holdClients(t.Context(), testTimeout); idle || err == nil {
 			t.Errorf("idle %t, %v", idle, err)
@@ -69,7 +69,7 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 			t.Errorf("the problem is %q", problem)
 		}
 	})
-	t.Run("for twice the timeout if the command hangs", func(t *testing.T) {
+	t.Run("clients are resumed after twice the timeout if the command hangs", func(t *testing.T) {
 		var p *process
 		for limit := time.Second; ; limit *= 2 {
 			var called func() string
@@ -89,9 +89,9 @@ func TestCommandsHoldTheClientsOfOtherPoolers(t *testing.T) {
 			}
 			break
 		}
-		pgtest.WaitFor(t, "the problem is named", func() bool { return strings.Contains(p.status(t.Context()).Problem, "was still running") })
+		pgtest.WaitFor(t, "the problem is reported", func() bool { return strings.Contains(p.status(t.Context()).Problem, "was still running") })
 	})
-	t.Run("again for a change that begins while clients resume", func(t *testing.T) {
+	t.Run("clients are held again if a change begins while they are being resumed", func(t *testing.T) {
 		p, called := hooked(t, h, "", "sleep 0.5")
 		if idle, err := p.holdClients(t.Context(), testTimeout); !idle || err != nil {
 			t.Fatalf("idle %t, %v", idle, err)

@@ -35,16 +35,17 @@ type process struct {
 	// is set if PgBouncer must be restarted to load them.
 	outdated, restart bool
 	hold              *hold // nil while clients are not held
-	// stopFollowing stops the goroutine that waits for the primary in awaited; nil if there is none.
+	// stopFollowing stops the goroutine that waits for awaited to become the primary. It is nil if there is no such
+	// goroutine.
 	stopFollowing context.CancelFunc
 	awaited       awaited
-	// watched are the settings with which that goroutine selects a standby instead, and progress is the replay
-	// progress that it has observed.
+	// With Config.Reads, that goroutine selects a standby instead. watched holds the settings that it uses, and
+	// progress the replay progress that it has observed.
 	watched  Settings
 	progress pooling.Progress
-	// awaitsReturn is set while reconnectWhenAvailable waits for a server.
-	awaitsReturn bool
-	background   sync.WaitGroup
+	// awaitsReconnect is set while reconnectWhenAvailable waits for a server.
+	awaitsReconnect bool
+	background      sync.WaitGroup
 }
 
 // awaited is a new primary to which clients will be routed, with the parameters for checking that it accepts writes.
@@ -120,7 +121,7 @@ func identify(c pooling.Config) (text string) {
 }
 
 // execute runs a request from ramd.
-func (p *process) execute(ctx context.Context, r request) (a Response) {
+func (p *process) execute(ctx context.Context, r request) (resp Response) {
 	var err error
 	switch {
 	case r.Op == opStatus:
@@ -128,8 +129,8 @@ func (p *process) execute(ctx context.Context, r request) (a Response) {
 		p.extendHold(r.Settings.ExtendHold)
 		err = p.apply(ctx, *r.Settings)
 	case r.Op == opHold:
-		if a.Idle, err = p.holdClients(ctx, r.HoldNS); err == nil && !a.Idle && p.hook == nil {
-			a.Open = p.openTransactions(ctx)
+		if resp.Idle, err = p.holdClients(ctx, r.HoldNS); err == nil && !resp.Idle && p.hook == nil {
+			resp.Open = p.openTransactions(ctx)
 		}
 	case r.Op == opResume:
 		p.resumeClients()
@@ -137,11 +138,11 @@ func (p *process) execute(ctx context.Context, r request) (a Response) {
 		err = fmt.Errorf("the pooler process of an older ramd does not support operation %q", r.Op)
 	}
 	if err != nil {
-		a.Error = err.Error()
+		resp.Error = err.Error()
 	}
-	a.Status = p.status(ctx)
-	p.reconnectWhenAvailable(ctx, a.Status.Load)
-	return a
+	resp.Status = p.status(ctx)
+	p.reconnectWhenAvailable(ctx, resp.Status.Load)
+	return resp
 }
 
 func (p *process) status(ctx context.Context) Status {
@@ -185,8 +186,8 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 		}
 		return nil
 	}
-	startsAnew := pooling.NeedsRestart(before.Config, s.Config) || before.Binary != s.Binary
-	p.restart = p.restart || startsAnew
+	needsRestart := pooling.NeedsRestart(before.Config, s.Config) || before.Binary != s.Binary
+	p.restart = p.restart || needsRestart
 	p.outdated = p.outdated || before.Config != s.Config || before.Password != s.Password || p.certificate != identify(s.Config)
 	if moved, ok := s.server(p.target.Node); ok && moved != p.target && p.hold == nil {
 		p.target, p.outdated = moved, true
@@ -196,7 +197,7 @@ func (p *process) apply(ctx context.Context, s Settings) error {
 	}
 	switch {
 	case !p.bouncer.running(): // it reads its files when it starts
-		if startsAnew {
+		if needsRestart {
 			p.bouncer.restart() // clear the startup error of the previous settings
 		}
 		return nil
@@ -289,7 +290,7 @@ func (p *process) connectTo(ctx context.Context, to pooling.Server) error {
 	return p.retarget(ctx, to)
 }
 
-// retarget is connectTo for a caller that holds mu.
+// retarget is like connectTo, but the caller holds mu and a hold does not prevent it.
 func (p *process) retarget(ctx context.Context, to pooling.Server) error {
 	before := p.target
 	p.target = to

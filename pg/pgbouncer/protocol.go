@@ -27,8 +27,8 @@ type Settings struct {
 	Servers []pooling.Server `json:"servers"`
 	// Primary is the node of the primary. It is empty while there is none.
 	Primary string `json:"primary,omitempty"`
-	// ExtendHold keeps clients that are held waiting for at least this long from now; zero changes nothing. ramd repeats
-	// it during a major upgrade, which takes longer than the timeout of a hold.
+	// ExtendHold extends the current hold, if any, to at least this long from now; zero changes nothing. ramd sends it
+	// repeatedly during a major upgrade, which takes longer than the timeout of a hold.
 	ExtendHold time.Duration `json:"extend_hold_ns,omitempty"`
 	// Readers selects the server for clients if Config.Reads is set.
 	Readers pooling.Readers `json:"readers,omitzero"`
@@ -106,27 +106,27 @@ type Response struct {
 }
 
 // MaxResponse limits the size of a response in bytes. The peer is not trusted, because PostgreSQL's user could replace
-// the supervisor with a process of its own.
+// the supervisor with another process.
 const MaxResponse = 64 << 10
 
 // call sends a request to the process that uses a directory.
-func call(ctx context.Context, dir string, r request) (a Response, err error) {
+func call(ctx context.Context, dir string, r request) (resp Response, err error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", SocketPath(dir))
 	if err != nil {
-		return a, err
+		return resp, err
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
 	if err := json.NewEncoder(conn).Encode(r); err != nil {
-		return a, err
+		return resp, err
 	}
-	if err := json.NewDecoder(io.LimitReader(conn, MaxResponse)).Decode(&a); err != nil {
-		return a, err
+	if err := json.NewDecoder(io.LimitReader(conn, MaxResponse)).Decode(&resp); err != nil {
+		return resp, err
 	}
-	if a.Error != "" {
-		return a, errors.New(a.Error)
+	if resp.Error != "" {
+		return resp, errors.New(resp.Error)
 	}
-	return a, nil
+	return resp, nil
 }
 
 // Client controls the supervisor that uses Dir. Each call opens a new connection, so a Client is safe for concurrent

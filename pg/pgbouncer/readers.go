@@ -20,12 +20,12 @@ func (p *process) followStandbys(ctx context.Context) {
 	p.watched = settings
 	ctx, p.stopFollowing = context.WithCancel(ctx)
 	w := newWatch(forReaders)
-	w.lead = func(ctx context.Context) error { return p.routeReaders(ctx, settings, w) }
+	w.reroute = func(ctx context.Context) error { return p.routeReaders(ctx, settings, w) }
 	p.background.Go(func() {
 		w.start(ctx, settings, settings.Servers)
 		defer w.close()
 		for ctx.Err() == nil {
-			_ = w.lead(ctx) // retried after the next response
+			_ = w.reroute(ctx) // retried after the next response
 			select {
 			case <-ctx.Done():
 			case <-w.changed:

@@ -37,15 +37,15 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 		})
 		return time.Since(began)
 	}
-	pgtest.WaitFor(t, "the pooler reports at once that readers have left", func() bool {
-		pgtest.WaitFor(t, "clients read at the standby", func() bool { return readAt("b") })
+	pgtest.WaitFor(t, "the pooler reports promptly that readers have left", func() bool {
+		pgtest.WaitFor(t, "clients read from the standby", func() bool { return readAt("b") })
 		took := leave()
 		t.Logf("readers left within %s", took)
 		return took < time.Second && readAt("a")
 	})
 
 	pgtest.WaitFor(t, "the readers return", func() bool { return readAt("b") })
-	runInstead(t, p)
+	runFakeBouncer(t, p)
 	c := listenAsPgBouncer(t, s.Config)
 	left := make(chan time.Duration, 1)
 	go func() { left <- leave() }()
@@ -55,10 +55,10 @@ func TestAStandbyStopsWhenItsReadersHaveLeft(t *testing.T) {
 		if took < time.Second {
 			t.Errorf("the standby stops after %s, although PgBouncer still routes readers to it", took)
 		}
-		c.goOn()
+		c.unblock()
 	case <-time.After(500 * time.Millisecond):
-		c.goOn()
+		c.unblock()
 		<-left
 	}
-	pgtest.WaitFor(t, "clients read at the primary", func() bool { return readAt("a") })
+	pgtest.WaitFor(t, "clients read from the primary", func() bool { return readAt("a") })
 }

@@ -30,12 +30,12 @@ var architectures = map[string]uint32{"amd64": unix.AUDIT_ARCH_X86_64, "arm64": 
 // socketType masks the type of a socket in an argument that also has flags.
 const socketType = 0xf
 
-// makeSockets intercepts the creation of TCP sockets in all child processes that this thread starts from now on. The
-// caller must have locked its goroutine to the thread, and must call serve before starting a child and close after all
-// have exited. The thread itself can no longer create TCP sockets.
+// interceptSockets intercepts the creation of TCP sockets in all child processes that this thread starts from now on.
+// The caller must have locked its goroutine to the thread, and must call serve before starting a child and close after
+// all have exited. The thread itself can no longer create TCP sockets.
 //
 // See https://man7.org/linux/man-pages/man2/seccomp_unotify.2.html.
-func makeSockets(log zerolog.Logger) (*sockets, error) {
+func interceptSockets(log zerolog.Logger) (*sockets, error) {
 	const (
 		atNumber, atArchitecture, atArguments, argumentSize = 0, 4, 16, 8 // in struct seccomp_data
 
@@ -107,7 +107,7 @@ const ioctlAddFile = 0x40182103
 // serve creates sockets until close is called.
 func (s *sockets) serve() {
 	calls, err := s.calls.SyscallConn()
-	explained := false
+	logged := false
 	for err == nil {
 		var call systemCall
 		var received unix.Errno
@@ -123,8 +123,8 @@ func (s *sockets) serve() {
 		}
 		var failed error
 		err = calls.Control(func(listener uintptr) { failed = call.respond(listener) })
-		if failed != nil && !explained {
-			explained = true
+		if failed != nil && !logged {
+			logged = true
 			s.log.Info().Err(failed).Msg(noSocketFilterMessage)
 		}
 	}

@@ -40,13 +40,13 @@ func TestChildWaitsForClosedPort(t *testing.T) {
 	connected := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread() // never unlocked: nothing else may run in this thread
-		made, err := makeSockets(zerolog.New(t.Output()))
+		intercepted, err := interceptSockets(zerolog.New(t.Output()))
 		if err != nil {
 			connected <- err
 			return
 		}
-		defer made.close()
-		go made.serve()
+		defer intercepted.close()
+		go intercepted.serve()
 		connected <- exec.Command("bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/"+port).Run()
 	}()
 	select {
@@ -64,13 +64,13 @@ func TestChildWaitsForClosedPort(t *testing.T) {
 	}
 }
 
-// PgBouncer would detect it by itself, but only after several seconds.
+// Without RECONNECT, PgBouncer would reconnect only after several seconds.
 func TestPgBouncerReconnectsWhenServerReturns(t *testing.T) {
 	h := newHost(t)
 	p := h.newTestProcess(t, nil)
-	runInstead(t, p)
+	runFakeBouncer(t, p)
 	c := listenAsPgBouncer(t, p.settings.Config)
-	c.goOn()
+	c.unblock()
 	h.server.MustStop(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel) // before the process closes

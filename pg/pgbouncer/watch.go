@@ -37,8 +37,8 @@ var (
 	forReaders       = pace{500 * time.Millisecond, time.Second}
 )
 
-// readerAvoidPeriod is how long readers avoid a server that has terminated the pooler's session but accepts a new one. Such a
-// server is about to stop. See instance.Clients.DrainReaders, which may wait almost as long.
+// readerAvoidPeriod is how long readers avoid a server that has terminated the pooler's session but accepts a new one.
+// Such a server is about to stop. See instance.Clients.DrainReaders, which may wait almost as long.
 const readerAvoidPeriod = 3 * time.Second
 
 // observeQuery needs no privileges. The name of a WAL file begins with the timeline.
@@ -53,8 +53,8 @@ type watch struct {
 	loops  sync.WaitGroup
 	// changed receives a value when an observation has changed. It has a buffer of one.
 	changed chan struct{}
-	// lead reroutes readers after a server has terminated the session. It may be nil.
-	lead func(context.Context) error
+	// reroute routes readers to another server after a server has terminated the session. It may be nil.
+	reroute func(context.Context) error
 
 	mu   sync.Mutex
 	seen map[string]pooling.Observation // by node; only servers that have been polled
@@ -114,17 +114,17 @@ func (w *watch) set(s pooling.Observation) {
 
 func (w *watch) poll(ctx context.Context, s Settings, server pooling.Server) {
 	respondedAt := time.Now()
-	left := false // readers have just left the server because it closed the session
+	rerouted := false // readers were just routed away from the server, because it closed the session
 	for ctx.Err() == nil {
 		conn, err := s.connect(ctx, server)
-		if left && err == nil {
-			err = w.pause(ctx, conn, readerAvoidPeriod) // the server sees this session and may then stop
-			left = err != nil
+		if rerouted && err == nil {
+			err = w.pause(ctx, conn, readerAvoidPeriod) // the new session signals to the server that it may stop
+			rerouted = err != nil
 		}
 		for err == nil {
-			var sight pooling.Observation
-			if sight, err = observe(ctx, conn, server); err == nil {
-				w.set(sight)
+			var observed pooling.Observation
+			if observed, err = observe(ctx, conn, server); err == nil {
+				w.set(observed)
 				respondedAt = time.Now()
 				err = w.pause(ctx, conn, w.pace.poll)
 			}
@@ -136,7 +136,7 @@ func (w *watch) poll(ctx context.Context, s Settings, server pooling.Server) {
 			return
 		}
 		w.set(pooling.Observation{Server: server})
-		if left = !left && conn != nil && w.lead != nil && w.lead(ctx) == nil; left {
+		if rerouted = !rerouted && conn != nil && w.reroute != nil && w.reroute(ctx) == nil; rerouted {
 			continue
 		}
 		pause := w.pace.reconnect

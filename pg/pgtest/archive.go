@@ -21,8 +21,7 @@ type ArchivedPrimary struct {
 	Backup  string
 }
 
-// NewArchivedPrimary starts a primary that archives into a directory.
-// settings are additional lines of postgresql.conf.
+// NewArchivedPrimary starts a primary that archives into a directory. settings are additional lines of postgresql.conf.
 func NewArchivedPrimary(t *testing.T, settings ...string) *ArchivedPrimary {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "ram-archive")
@@ -69,10 +68,10 @@ func (w *ArchivedPrimary) Fetch(ctx context.Context, dir string, uid, gid int) e
 	return copyBackup(w.Backup)(ctx, dir, uid, gid)
 }
 
-// RestoreCommand fetches WAL from the archive.
+// RestoreCommand returns a restore_command that fetches WAL from the archive.
 func (w *ArchivedPrimary) RestoreCommand() string { return "cp " + w.Archive + "/%f %p" }
 
-// RestoreOptions restore the backup as generation 2.
+// RestoreOptions returns the options that restore the backup as generation 2.
 func (w *ArchivedPrimary) RestoreOptions(target recovery.Target) recovery.RestoreOptions {
 	return recovery.RestoreOptions{
 		Generation: 2, Fetch: w.Fetch, Files: Files(),
@@ -91,8 +90,7 @@ func (w *ArchivedPrimary) AwaitArchive(t *testing.T) {
 	})
 }
 
-// At returns the server's time, at least 2 ms after any earlier commit and before any later
-// one.
+// At returns the server's time, at least 2 ms after any earlier commit and before any later one.
 func (w *ArchivedPrimary) At(t *testing.T) time.Time {
 	t.Helper()
 	time.Sleep(2 * time.Millisecond)

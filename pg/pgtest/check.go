@@ -32,7 +32,7 @@ func NoLeftovers(t *testing.T, n *Node) {
 	beside, _ := filepath.Glob(n.DataDir() + "*")
 	secrets, _ := filepath.Glob(filepath.Join(n.SocketDir(), "*password*"))
 	if len(beside) != 1 || len(secrets) != 0 {
-		t.Errorf("left: %v %v", beside, secrets)
+		t.Errorf("leftover files: %v %v", beside, secrets)
 	}
 	err := filepath.WalkDir(n.DataDir(), func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
@@ -75,10 +75,10 @@ func Probe(t *testing.T, n *Node, names ...string) pg.Server {
 	return s
 }
 
-// WaitFor waits until holds returns true.
-func WaitFor(t *testing.T, what string, holds func() bool) {
+// WaitFor waits until cond returns true. It fails the test after two minutes.
+func WaitFor(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); !cond(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out waiting for %s", what)
 		}
@@ -95,16 +95,16 @@ func WaitClosed(t *testing.T, what string, c <-chan struct{}) {
 	}
 }
 
-// WantError checks that err is not nil, that it wraps is unless that is nil, and that it contains each substring.
-func WantError(t *testing.T, err, is error, substrings ...string) {
+// WantError checks that err is not nil, that it wraps target unless that is nil, and that it contains each substring.
+func WantError(t *testing.T, err, target error, substrings ...string) {
 	t.Helper()
-	if err == nil || is != nil && !errors.Is(err, is) {
-		t.Errorf("got %v, want %v", err, is)
+	if err == nil || target != nil && !errors.Is(err, target) {
+		t.Errorf("got %v, want %v", err, target)
 		return
 	}
-	for _, words := range substrings {
-		if !strings.Contains(err.Error(), words) {
-			t.Errorf("%q does not contain %q", err, words)
+	for _, substring := range substrings {
+		if !strings.Contains(err.Error(), substring) {
+			t.Errorf("%q does not contain %q", err, substring)
 		}
 	}
 }

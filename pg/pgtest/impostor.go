@@ -70,12 +70,12 @@ func (i *Impostor) Clients() (connected, passwords map[string]int) {
 }
 
 // Distrusted is the key in Clients for clients that rejected the impostor's certificate.
-const Distrusted = "saw through it"
+const Distrusted = "certificate rejected"
 
 // serve implements the startup phase of PostgreSQL's protocol.
 func (i *Impostor) serve(conn net.Conn) {
 	const (
-		encryption = 80877103 // SSLRequest; the next one is GSSENCRequest
+		encryption = 80877103 // SSLRequest; the next code is GSSENCRequest
 		clearText  = 3        // AuthenticationCleartextPassword
 		maxLength  = 10000
 	)

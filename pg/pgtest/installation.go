@@ -89,7 +89,8 @@ func Replace(t *testing.T, path string, content []byte) {
 	}
 }
 
-// Compared compares the running binaries with the installed ones, without waiting for the next periodic comparison.
+// Compared returns the versions of the running and the installed binaries, without waiting for the next periodic
+// comparison.
 func (n *Node) Compared(t *testing.T) *pg.BinaryVersions {
 	t.Helper()
 	pid, running := Probe(t, n).PID, n.SQL(t, "SHOW server_version")

@@ -1,5 +1,5 @@
-// Package pgtest starts real PostgreSQL servers for tests of the packages below pg. A test
-// package that uses it calls Main in its TestMain.
+// Package pgtest starts real PostgreSQL servers for tests of the packages below pg. A test package that uses it calls
+// Main in its TestMain.
 package pgtest
 
 import (
@@ -49,7 +49,7 @@ func Major(t *testing.T) int {
 	return 0
 }
 
-// Node is an instance in a directory of its own.
+// Node is an instance in a temporary directory.
 type Node struct {
 	*instance.Instance
 	// Config is the configuration with which the instance was opened.
@@ -64,10 +64,10 @@ type Node struct {
 
 // Session returns the parameters for logging in to the node as a superuser.
 func (n *Node) Session() session.Config {
-	entrance := new(session.LoginCache)
-	entrance.ExpectNew() // most of these servers have no pg.OwnSuperuser
+	logins := new(session.LoginCache)
+	logins.ExpectNew() // most of these servers have no pg.OwnSuperuser
 	return session.Config{
-		SocketDir: n.SocketDir(), Port: n.Config.Port, Password: n.Config.SuperuserPassword, Major: n.Config.Major, LoginCache: entrance,
+		SocketDir: n.SocketDir(), Port: n.Config.Port, Password: n.Config.SuperuserPassword, Major: n.Config.Major, LoginCache: logins,
 	}
 }
 
@@ -93,7 +93,7 @@ func New(t *testing.T, name string, change ...func(*instance.Config)) *Node {
 		Cluster: "test", Name: name, Major: Major(t), BinDir: binDir(),
 		DataDir: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "state"),
 		Host: "127.0.0.1", Port: FreePort(t), SuperuserPassword: Password,
-		GuardCommand: as("guard"), Version: "test", Logger: zerolog.Nop(),
+		GuardCommand: helperCommand("guard"), Version: "test", Logger: zerolog.Nop(),
 	}
 	for _, f := range change {
 		f(&cfg)
@@ -179,7 +179,7 @@ func Files(settings ...string) pg.ConfigFiles {
 	}
 }
 
-// template is an initialized data directory that tests copy, because initdb takes long.
+// template is an initialized data directory that tests copy, because initdb is slow.
 var template struct {
 	once sync.Once
 	dir  string

@@ -20,32 +20,32 @@ import (
 	"github.com/ramhq/ram/pg/instance/standby"
 )
 
-// DieAt runs a task in a process that kills itself at a step.
+// DieAt runs a task in a process that kills itself at the step e.DieAt. It fails the test if that step is not reached.
 func DieAt(t *testing.T, e RamdTask) {
 	t.Helper()
 	err := StartRamd(t, e).Wait()
 	if err == nil || !strings.Contains(err.Error(), "killed") {
-		t.Fatalf("ramd did not come to %q: %v", e.DieAt, err)
+		t.Fatalf("ramd did not reach step %q: %v", e.DieAt, err)
 	}
 }
 
 // role is the environment variable that makes the test binary run as a guard or as ramd.
 const role = "RAM_INSTANCE_TEST_ROLE"
 
-// Main runs the tests of a package. The processes that they start also begin here.
+// Main runs the tests of a package. It is also the entry point of the helper processes that they start.
 func Main(m *testing.M) {
 	switch os.Getenv(role) {
 	case "guard":
 		os.Exit(guard.Main(os.Stdin, os.Stdout, os.Stderr))
 	case "ramd":
-		os.Exit(beRamd())
+		os.Exit(fakeRamd())
 	}
 	code := m.Run()
 	os.RemoveAll(template.dir)
 	os.Exit(code)
 }
 
-func as(r string, env ...string) []string {
+func helperCommand(r string, env ...string) []string {
 	return append(append([]string{"/usr/bin/env", role + "=" + r}, env...), os.Args[0])
 }
 
@@ -74,7 +74,7 @@ func StartRamd(t *testing.T, e RamdTask) *exec.Cmd {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := as("ramd")
+	command := helperCommand("ramd")
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stdin = strings.NewReader(string(text))
 	cmd.Stderr = os.Stderr
@@ -85,8 +85,8 @@ func StartRamd(t *testing.T, e RamdTask) *exec.Cmd {
 	return cmd
 }
 
-// beRamd runs in the process that StartRamd starts.
-func beRamd() int {
+// fakeRamd is the main function of the process that StartRamd starts.
+func fakeRamd() int {
 	var e RamdTask
 	if err := json.NewDecoder(os.Stdin).Decode(&e); err != nil {
 		return 2

@@ -38,8 +38,7 @@ func Pair(t *testing.T, settings ...string) (a, b *Node) {
 	return a, b
 }
 
-// SetUpstream makes the node a standby of a, in its configuration and, if it runs, in its
-// server.
+// SetUpstream configures the node as a standby of a, and reloads the server if it is running.
 func (n *Node) SetUpstream(t *testing.T, a *Node, settings ...string) {
 	t.Helper()
 	f := StandbyFiles(a, "ram_b")
@@ -83,7 +82,7 @@ func StandbyFiles(upstream *Node, slot string) pg.ConfigFiles {
 	return f
 }
 
-// CloneOptions clone a node from a primary as generation 2.
+// CloneOptions returns the options that clone a node from a primary as generation 2.
 func CloneOptions(t *testing.T, from *Node) standby.CloneOptions {
 	t.Helper()
 	o := standby.CloneOptions{
@@ -115,7 +114,7 @@ func (n *Node) MustClone(t *testing.T, from *Node) *Node {
 	return n
 }
 
-// Promote promotes a standby.
+// Promote promotes a standby, and checks that it accepts writes.
 func Promote(t *testing.T, n *Node) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MakeDir creates a directory that belongs to the user and has mode 0700. It changes owner and
-// mode of an existing one.
+// MakeDir creates a directory that belongs to the user and has mode 0700. If the directory exists, MakeDir changes its
+// owner and mode. It returns an error if path is a symbolic link.
 func (u User) MakeDir(path string) error {
 	return u.At(path, func(path string) error {
 		if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -25,7 +25,7 @@ func (u User) MakeDir(path string) error {
 			return err
 		}
 		defer dir.Close()
-		if err := u.own(dir); err != nil {
+		if err := u.chown(dir); err != nil {
 			return err
 		}
 		return dir.Chmod(0o700)
@@ -48,7 +48,7 @@ func (u User) MakeParents(path string) error {
 	return err
 }
 
-// CheckWritable returns an error if nothing can be created in a directory.
+// CheckWritable returns an error if files cannot be created in a directory.
 func (u User) CheckWritable(dir string) error {
 	return u.At(filepath.Join(dir, "new"), func(path string) error {
 		return unix.Faccessat(unix.AT_FDCWD, filepath.Dir(path), unix.W_OK|unix.X_OK, unix.AT_EACCESS)
@@ -137,12 +137,12 @@ func (u User) Rename(from, to string) error {
 }
 
 func (u User) rename(from, to string) error {
-	source, isRoots, err := u.openParent(from)
+	source, rootOnly, err := u.openParent(from)
 	if err != nil {
 		return err
 	}
 	defer source.Close()
-	target, isRootsToo, err := u.openParent(to)
+	target, targetRootOnly, err := u.openParent(to)
 	if err != nil {
 		return err
 	}
@@ -150,19 +150,19 @@ func (u User) rename(from, to string) error {
 	move := func() error {
 		return unix.Renameat(int(source.Fd()), filepath.Base(from), int(target.Fd()), filepath.Base(to))
 	}
-	if !isRoots && !isRootsToo {
+	if !rootOnly && !targetRootOnly {
 		return u.Do(move)
 	}
 	// Root privileges are needed if root owns one of the directories. The user must then own the other one, so that
 	// root never moves anything that the user could not.
-	if err := errors.Join(u.checkOwns(source, isRoots), u.checkOwns(target, isRootsToo)); err != nil {
+	if err := errors.Join(u.checkOwns(source, rootOnly), u.checkOwns(target, targetRootOnly)); err != nil {
 		return err
 	}
 	return move()
 }
 
-func (u User) checkOwns(dir *os.File, isRoots bool) error {
-	if isRoots {
+func (u User) checkOwns(dir *os.File, rootOnly bool) error {
+	if rootOnly {
 		return nil
 	}
 	info, err := dir.Stat()
@@ -173,13 +173,13 @@ func (u User) checkOwns(dir *os.File, isRoots bool) error {
 }
 
 // openParent opens the parent directory of path, and reports whether only root can modify it.
-func (u User) openParent(path string) (dir *os.File, isRoots bool, err error) {
+func (u User) openParent(path string) (dir *os.File, rootOnly bool, err error) {
 	parent := filepath.Dir(path)
 	if !u.Other {
 		dir, err = os.Open(parent)
 		return dir, true, err
 	}
-	if real, ok := u.outOfReach(parent); ok && !u.neverRoot {
+	if real, ok := u.resolveProtected(parent); ok && !u.neverRoot {
 		dir, err = os.Open(real)
 		return dir, true, err
 	}

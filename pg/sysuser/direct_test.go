@@ -11,9 +11,9 @@ import (
 	"testing"
 )
 
-// direct lists the functions that may use files without a User, and why that is safe.
+// direct lists the functions that may access files without a User, each with the reason why that is safe.
 var direct = map[string]string{
-	"pg/backup/wal/fetcher.go":                           "ramd's directory, or already the user",
+	"pg/backup/wal/fetcher.go":                           "ramd's directory, or running as the user",
 	"pg/backup/wal/prefetch.go":                          "ramd's directory",
 	"pg/guard/control.go stopListening":                  "ramd's directory",
 	"pg/guard/guard.go ReadExit":                         "ramd's directory",
@@ -21,7 +21,7 @@ var direct = map[string]string{
 	"pg/guard/leftover.go Processes":                     "compares inode numbers",
 	"pg/guard/leftover.go DataDirs":                      "/proc",
 	"pg/guard/leftover.go worksIn":                       "/proc",
-	"pg/guard/watchdog.go open":                          "a device that root has named",
+	"pg/guard/watchdog.go open":                          "a device that root has configured",
 	"pg/guard/leftover.go runsOn":                        "compares inode numbers",
 	"pg/guard/leftover.go workingDir":                    "/proc",
 	"pg/guard/listening.go copyListeners":                "/proc",
@@ -49,7 +49,7 @@ var direct = map[string]string{
 	"pg/instance/diagnose.go NewLoggedFault":             "ramd's directory",
 	"pg/instance/outside/server.go openLog":              "within User.At, /dev/null",
 	"pg/instance/outside/service.go removeDropIn":        "/run/systemd",
-	"pg/instance/outside/service.go runToFile":           "a temporary file of its own",
+	"pg/instance/outside/service.go runToFile":           "its own temporary file",
 	"pg/instance/port.go":                                "/proc",
 	"pg/instance/program/binaries.go CheckFiles":         "PostgreSQL's programs",
 	"pg/instance/program/loaded.go Refresh":              "PostgreSQL's programs",
@@ -82,7 +82,7 @@ var usesFiles = regexp.MustCompile(`^(os\.(Chmod|Chown|Chtimes|Create|CreateTemp
 	`ReadDir|ReadFile|Readlink|Remove|RemoveAll|Rename|Stat|Symlink|Truncate|WriteFile)|filepath\.(EvalSymlinks|Glob|Walk|WalkDir)|` +
 	`(unix|syscall)\.(Access|Chmod|Chown|Lchown|Link|Mkdir|Mkfifo|Open|Rename|Rmdir|Symlink|Truncate|Unlink))$`)
 
-func TestPostgreSQLsDirectoriesAreUsedWithItsRights(t *testing.T) {
+func TestPostgreSQLsDirectoriesAreAccessedWithItsPrivileges(t *testing.T) {
 	top, used := filepath.Join("..", ".."), map[string]bool{}
 	for _, dir := range []string{"pg/guard", "pg/instance", "pg/backup/wal"} {
 		err := filepath.WalkDir(filepath.Join(top, dir), func(path string, entry os.DirEntry, err error) error {
@@ -99,13 +99,13 @@ func TestPostgreSQLsDirectoriesAreUsedWithItsRights(t *testing.T) {
 			}
 			for _, declaration := range parsed.Decls {
 				for _, call := range fileCalls(declaration) {
-					place := name
+					site := name
 					if function, ok := declaration.(*ast.FuncDecl); ok && direct[name] == "" {
-						place += " " + function.Name.Name
+						site += " " + function.Name.Name
 					}
-					used[place] = true
-					if direct[place] == "" {
-						t.Errorf("%s calls %s: PostgreSQL's user could redirect root with a symbolic link; use the methods of sysuser.User, or explain in this test why it is safe", place, call)
+					used[site] = true
+					if direct[site] == "" {
+						t.Errorf("%s calls %s: PostgreSQL's user could redirect root with a symbolic link; use the methods of sysuser.User, or explain in this test why it is safe", site, call)
 					}
 				}
 			}
@@ -115,9 +115,9 @@ func TestPostgreSQLsDirectoriesAreUsedWithItsRights(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for place := range direct {
-		if !used[place] {
-			t.Errorf("%s no longer accesses files: remove it from the list", place)
+	for site := range direct {
+		if !used[site] {
+			t.Errorf("%s no longer accesses files: remove it from the list", site)
 		}
 	}
 }

@@ -14,8 +14,8 @@ import (
 // leftover of a killed process.
 const TempSuffix = ".ram-tmp"
 
-// WriteFile replaces a file atomically and durably: after a crash it has either the old content
-// or the new. The file belongs to the user and has mode 0600.
+// WriteFile replaces a file atomically and durably: after a crash it has either the old content or the new. The file
+// belongs to the user and has mode 0600.
 func (u User) WriteFile(path string, content []byte) error {
 	return u.At(path, func(path string) error {
 		temp := path + TempSuffix
@@ -41,7 +41,7 @@ func create(path string) (*os.File, error) {
 }
 
 func (u User) fill(f *os.File, content []byte) error {
-	if err := u.own(f); err != nil {
+	if err := u.chown(f); err != nil {
 		return err
 	}
 	if _, err := f.Write(content); err != nil {
@@ -69,7 +69,7 @@ func (u User) CreateFlag(path string) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(u.own(f), f.Close())
+		return errors.Join(u.chown(f), f.Close())
 	})
 }
 
@@ -86,7 +86,7 @@ func (u User) CopyFile(from, to string) error {
 			return err
 		}
 		_, err = io.Copy(out, in)
-		return errors.Join(err, u.own(out), out.Sync(), out.Close())
+		return errors.Join(err, u.chown(out), out.Sync(), out.Close())
 	})
 }
 
@@ -145,8 +145,8 @@ func (u User) OpenRegular(path string) (f *os.File, err error) {
 // maxFile limits the size of a file for ReadFile. The largest such files are rule lists and timeline histories.
 const maxFile = 64 << 20
 
-// ReadFile reads a regular file. For a missing file, and for anything else such as a symbolic
-// link, it returns false and no error.
+// ReadFile reads a regular file. If the path is missing or has another type, such as a symbolic link, it returns false
+// and no error. It returns an error for a file of more than 64 MB.
 func (u User) ReadFile(path string) (content []byte, exists bool, err error) {
 	f, err := u.OpenRegular(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errNotRegular) {

@@ -68,7 +68,7 @@ func (u User) At(path string, fn func(path string) error) error {
 	if !u.Other {
 		return fn(path)
 	}
-	if parent, ok := u.outOfReach(filepath.Dir(path)); ok && !u.neverRoot {
+	if parent, ok := u.resolveProtected(filepath.Dir(path)); ok && !u.neverRoot {
 		return fn(filepath.Join(parent, filepath.Base(path)))
 	}
 	return u.Do(func() error { return fn(path) })
@@ -77,9 +77,9 @@ func (u User) At(path string, fn func(path string) error) error {
 // maxLinks limits the number of symbolic links in a path, as in the kernel.
 const maxLinks = 40
 
-// outOfReach reports whether the user cannot change how a path resolves: the user neither owns nor can write any
+// resolveProtected reports whether the user cannot change how a path resolves: the user neither owns nor can write any
 // directory in it, and root owns every link. It returns the directory with symbolic links resolved.
-func (u User) outOfReach(dir string) (real string, ok bool) {
+func (u User) resolveProtected(dir string) (real string, ok bool) {
 	if info, err := os.Lstat(dir); err == nil && !u.cannotModify(info, true) {
 		return "", false // the usual case
 	}
@@ -94,7 +94,7 @@ func (u User) CanRedirect(path string) bool {
 }
 
 // follow resolves a path from the root directory, including its symbolic links. It returns false as soon as the user
-// could change the next element. The final directory is checked only if whole is set.
+// could change the next element. The last element itself is checked only if whole is set.
 func (u User) follow(path string, whole bool) (real string, ok bool) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -108,7 +108,7 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 		info, err := os.Lstat(next)
 		isLink := err == nil && info.Mode().Type() == fs.ModeSymlink
 		if !whole && (errors.Is(err, fs.ErrNotExist) || !isLink && len(rest) == 0) {
-			info, err = os.Lstat(at) // the directory in which a link could replace it
+			info, err = os.Lstat(at) // if the user can modify the parent, the user could replace the element with a link
 			return next, err == nil && u.cannotModify(info, true)
 		}
 		if err != nil {
@@ -134,8 +134,8 @@ func (u User) follow(path string, whole bool) (real string, ok bool) {
 }
 
 // cannotModify reports whether the user cannot modify an element of a path. For all but the last element, it is enough
-// that the user cannot replace the entries of others (the sticky bit, as in /tmp). Directories may belong to a third
-// user, such as /home/ann: ann could move ramd's own directory anyway.
+// that the user cannot replace the entries of others (the sticky bit, as in /tmp). A directory may belong to a third
+// user, such as /home/ann, because that user could move ramd's own directory anyway.
 func (u User) cannotModify(info fs.FileInfo, last bool) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok || stat.Uid == u.UID {
@@ -157,7 +157,7 @@ type identity struct {
 	groups   []uint32
 }
 
-// assume gives the identity to the calling thread. The other threads of the process keep theirs.
+// assume switches the calling thread to the identity. The other threads of the process keep theirs.
 func (i identity) assume() error {
 	dumpable := isDumpable()
 	if _, _, errno := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(i.groups)),

@@ -79,24 +79,24 @@ func TestRootFollowsNoLinkInADirectoryOfTheUser(t *testing.T) {
 	at := func(name string) string { return filepath.Join(users, name) }
 	before := tree(t, roots)
 	operations := map[string]func() error{
-		"remove":         func() error { return u.Remove(at("link/secret")) },
-		"remove all":     func() error { return u.RemoveAll(at("link/empty")) },
-		"remove own dir": func() error { return u.RemoveOwnDir(at("link/empty")) },
-		"write":          func() error { return u.WriteFile(at("link/secret"), nil) },
-		"open":           func() error { _, err := u.OpenOrCreate(at("to-secret")); return err },
-		"make a flag":    func() error { return u.CreateFlag(at("link/flag")) },
-		"make a dir":     func() error { return u.MakeDir(at("link/dir")) },
-		"take a dir":     func() error { return u.MakeDir(at("link/empty")) },
-		"make parents":   func() error { return u.MakeParents(at("link/a/b/c")) },
-		"link":           func() error { return u.Symlink("/", at("link/link")) },
-		"chmod":          func() error { return u.Chmod(at("link"), 0o777) },
-		"move out":       func() error { return u.Rename(at("link/secret"), at("mine")) },
-		"move in":        func() error { return u.Rename(at("file"), at("link/file")) },
-		"move far":       func() error { return u.Rename(at("link/secret"), filepath.Join(dir, "mine")) },
-		"copy":           func() error { return u.CopyFile(at("link/secret"), at("copy")) },
-		"copy a link":    func() error { return u.Copy(at("link/secret"), at("copy")) },
-		"copy to a link": func() error { return u.Copy(at("file"), at("link/file")) },
-		"list":           func() error { _, err := u.ReadDir(at("link")); return err },
+		"remove":             func() error { return u.Remove(at("link/secret")) },
+		"remove all":         func() error { return u.RemoveAll(at("link/empty")) },
+		"remove own dir":     func() error { return u.RemoveOwnDir(at("link/empty")) },
+		"write":              func() error { return u.WriteFile(at("link/secret"), nil) },
+		"open":               func() error { _, err := u.OpenOrCreate(at("to-secret")); return err },
+		"make a flag":        func() error { return u.CreateFlag(at("link/flag")) },
+		"make a dir":         func() error { return u.MakeDir(at("link/dir")) },
+		"take over a dir":    func() error { return u.MakeDir(at("link/empty")) },
+		"make parents":       func() error { return u.MakeParents(at("link/a/b/c")) },
+		"link":               func() error { return u.Symlink("/", at("link/link")) },
+		"chmod":              func() error { return u.Chmod(at("link"), 0o777) },
+		"move out":           func() error { return u.Rename(at("link/secret"), at("mine")) },
+		"move in":            func() error { return u.Rename(at("file"), at("link/file")) },
+		"move to root's dir": func() error { return u.Rename(at("link/secret"), filepath.Join(dir, "mine")) },
+		"copy":               func() error { return u.CopyFile(at("link/secret"), at("copy")) },
+		"copy a link":        func() error { return u.Copy(at("link/secret"), at("copy")) },
+		"copy to a link":     func() error { return u.Copy(at("file"), at("link/file")) },
+		"list":               func() error { _, err := u.ReadDir(at("link")); return err },
 		"read": func() error {
 			text, exists, err := u.ReadFile(at("link/secret"))
 			return fmt.Errorf("%q, %t, %w", text, exists, err)
@@ -134,7 +134,7 @@ func TestCanRedirect(t *testing.T) {
 	}
 }
 
-func TestRootHelpsInItsOwnDirectories(t *testing.T) {
+func TestRootPrivilegesAreUsedInDirectoriesOfRoot(t *testing.T) {
 	u, dir := nobody(t), openTempDir(t)
 	build, data := filepath.Join(dir, "new"), filepath.Join(dir, "data")
 	must(t, u.MakeDir(build), u.MakeDir(filepath.Join(build, "data")), u.Rename(filepath.Join(build, "data"), data), u.MakeParents(filepath.Join(dir, "a", "b", "c")))
@@ -142,12 +142,12 @@ func TestRootHelpsInItsOwnDirectories(t *testing.T) {
 		t.Error("wrong owner")
 	}
 	must(t, u.RemoveOwnDir(data), u.RemoveAll(build))
-	// A previous ramd has worked as root in the user's directory.
+	// An earlier ramd has created files as root in the user's directory.
 	run := filepath.Join(dir, "run")
 	must(t, u.MakeDir(run), os.Mkdir(filepath.Join(run, "flags"), 0o755), os.WriteFile(filepath.Join(run, "flags", "1"), nil, 0o644))
 	must(t, u.RemoveAll(filepath.Join(run, "flags")), u.MakeDir(filepath.Join(run, "flags")))
 	if !u.Owns(filepath.Join(run, "flags")) {
-		t.Error("the directory still is root's")
+		t.Error("the directory is still owned by root")
 	}
 }
 
@@ -171,7 +171,7 @@ func TestOtherThreadsStayRoot(t *testing.T) {
 					t.Error("the user may read root's file:", inside)
 				}
 				if err := read(); err != nil {
-					t.Error("root may not:", err)
+					t.Error("root cannot read the file:", err)
 				}
 			}
 		})
@@ -182,7 +182,7 @@ func TestOtherThreadsStayRoot(t *testing.T) {
 	}
 }
 
-func TestServersSeeTheUserAtASocket(t *testing.T) {
+func TestAsPeerSetsThePeerCredentials(t *testing.T) {
 	as := nobody(t)
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: filepath.Join(openTempDir(t), "socket"), Net: "unix"})
 	if err != nil {

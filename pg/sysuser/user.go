@@ -29,7 +29,7 @@ type User struct {
 	neverRoot bool
 }
 
-// defaultUser is the system user that distributions make for PostgreSQL.
+// defaultUser is the system user that distributions create for PostgreSQL.
 const defaultUser = "postgres"
 
 // LookUp finds the system user for PostgreSQL; an empty name means "postgres". If ramd is not root it cannot change
@@ -75,9 +75,9 @@ func LookUp(name string) (User, error) {
 	return u, nil
 }
 
-// PeerAuthUsers returns the names of ramd's user and of PostgreSQL's user. Both have full control over
-// the server anyway, so they may log in as superuser without a password. It returns nil if one
-// of them has no name, because PostgreSQL could not identify it.
+// PeerAuthUsers returns the names of ramd's user and of PostgreSQL's user. Both have full control over the server
+// anyway, so they may log in as superuser without a password. It returns nil if one of them has no name, because
+// PostgreSQL could not identify it.
 func (u User) PeerAuthUsers() []string {
 	var names []string
 	for _, uid := range []uint32{uint32(os.Geteuid()), u.UID} {
@@ -103,8 +103,8 @@ func (u User) Credential() *syscall.Credential {
 	return &syscall.Credential{Uid: u.UID, Gid: u.GID, Groups: u.Groups}
 }
 
-// own gives an open file or directory to the user.
-func (u User) own(f *os.File) error {
+// chown makes the user the owner of an open file or directory.
+func (u User) chown(f *os.File) error {
 	if !u.Other {
 		return nil
 	}

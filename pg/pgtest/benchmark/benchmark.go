@@ -1,5 +1,5 @@
-// Package benchmark compares programs that do the same work, such as ram and pgBackRest. It runs them
-// alternately and measures whole processes, including the ones that they start. It is for tests only.
+// Package benchmark compares programs that do the same work, such as ram and pgBackRest. It runs them alternately and
+// measures whole processes, including their children. It is for tests only.
 package benchmark
 
 import (
@@ -22,9 +22,8 @@ import (
 // Candidate is one of the programs to compare.
 type Candidate struct {
 	Name string
-	// Command returns the command to measure, which runs in a process group of its own. The
-	// preparation in Command is not measured. dir is an empty directory. The files that the
-	// command adds to it count as stored.
+	// Command returns the command to measure, which runs in a new process group. The preparation in Command is not
+	// measured. dir is an empty directory; the files that the command adds to it count as stored.
 	Command func(b *testing.B, dir string) *exec.Cmd
 }
 
@@ -47,9 +46,9 @@ type measurement struct {
 	peak, stored            float64 // MB
 }
 
-// Run runs all candidates once in each round, in changing order, and reports the medians. Rates are
-// compared within a round, because other programs use the machine too. RAM_BENCH_ONLY is a regular
-// expression for the names of the candidates to run.
+// Run runs all candidates once in each round, in rotating order, and reports the medians. Rates are compared within a
+// round, because other programs use the machine too. RAM_BENCH_ONLY is a regular expression for the names of the
+// candidates to run.
 func (c Comparison) Run(b *testing.B, candidates []Candidate) {
 	b.Helper()
 	only, err := regexp.Compile(os.Getenv("RAM_BENCH_ONLY"))
@@ -140,9 +139,9 @@ func IntFromEnv(variable string, defaultValue int) int {
 	return defaultValue
 }
 
-// TempDir returns a new directory that PostgreSQL's user owns. It is in RAM_BENCH_DIR, or in the
-// default directory for temporary files, and not in memory, because the disk is part of the
-// measurement. It is deleted after the benchmark.
+// TempDir returns a new directory that PostgreSQL's user owns, and deletes it after the benchmark. It is in
+// RAM_BENCH_DIR, or in the default directory for temporary files. That should be on disk, because the disk is part of
+// the measurement.
 func TempDir(b *testing.B) string {
 	b.Helper()
 	dir, err := os.MkdirTemp(os.Getenv("RAM_BENCH_DIR"), "rambench")
@@ -176,8 +175,7 @@ func Repository(b *testing.B, dir, compression string) backup.Config {
 	return c
 }
 
-// size returns the size of all files below a directory. It ignores files that a running server deletes
-// meanwhile.
+// size returns the size of all files below a directory. It ignores files that a running server deletes meanwhile.
 func size(b *testing.B, dir string) (bytes int64) {
 	b.Helper()
 	_ = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {

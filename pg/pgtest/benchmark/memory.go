@@ -35,7 +35,7 @@ func watchMemory(group int) (peak func() int64) {
 	}
 }
 
-// groupMemory returns the memory of a process group. It ignores processes that have ended meanwhile.
+// groupMemory returns the proportional set size of a process group. It ignores processes that exit meanwhile.
 func groupMemory(group int) (kilobytes int64) {
 	processes, _ := procfs.AllProcs()
 	for _, p := range processes {

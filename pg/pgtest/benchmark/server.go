@@ -18,8 +18,7 @@ import (
 	"github.com/ramhq/ram/pg/internal/installed"
 )
 
-// Account returns the user that PostgreSQL runs as, because it refuses to run as root. Nil means the
-// user of this process.
+// Account returns the user that runs PostgreSQL, which cannot run as root. It returns nil for the user of this process.
 func Account(b *testing.B) *syscall.Credential {
 	b.Helper()
 	if os.Geteuid() != 0 {
@@ -61,8 +60,7 @@ func MustRun(b *testing.B, cmd *exec.Cmd) {
 // Unix socket makes a backup take 20% longer.
 const Address = "127.0.0.61"
 
-// Server is a PostgreSQL server with the tables of pgbench. It listens on a Unix socket in Dir and on
-// Address.
+// Server is a PostgreSQL server with the tables of pgbench. It listens on a Unix socket in Dir and on Address.
 type Server struct {
 	Dir string
 	pid int
@@ -114,7 +112,7 @@ func (s *Server) Pgbench(b *testing.B, args ...string) {
 // Data returns the data directory.
 func (s *Server) Data() string { return filepath.Join(s.Dir, "data") }
 
-// Size returns the size of the data directory without WAL, which a backup must contain.
+// Size returns the size of the data directory in bytes, excluding WAL. A backup must contain at least that much.
 func (s *Server) Size(b *testing.B) int64 {
 	return size(b, s.Data()) - size(b, filepath.Join(s.Data(), "pg_wal"))
 }

@@ -50,7 +50,7 @@ func (p PgBackRest) Prepare(b *testing.B, dir string) {
 	MustRun(b, p.Command(b, dir, "stanza-create", "--no-online"))
 }
 
-// Backup returns the command for a full backup with two processes. It includes no WAL: pgBackRest
+// Backup returns the command for a full backup with two processes. The backup includes no WAL, because pgBackRest
 // leaves that to the archive, and there is none here.
 func (p PgBackRest) Backup(b *testing.B, dir string, args ...string) *exec.Cmd {
 	b.Helper()

@@ -17,31 +17,31 @@ const reconnectInterval = 100 * time.Millisecond
 func (p *process) reconnectWhenAvailable(ctx context.Context, load Load) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	onlyLogsIn := load.Waiting > 0 && load.loggingIn > 0 && load.loggingIn == load.Connections
-	if p.hook != nil || p.hold != nil || p.awaitsReturn || !onlyLogsIn {
+	allLoggingIn := load.Waiting > 0 && load.loggingIn > 0 && load.loggingIn == load.Connections
+	if p.hook != nil || p.hold != nil || p.awaitsReconnect || !allLoggingIn {
 		return
 	}
-	p.awaitsReturn = true
+	p.awaitsReconnect = true
 	settings, server := p.settings, p.target
 	p.background.Go(func() {
-		wasAway := false
+		wasUnavailable := false
 		for ctx.Err() == nil && p.awaits(server) {
 			conn, err := settings.connect(ctx, server)
 			if err == nil {
 				_ = conn.Close(ctx)
 				break
 			}
-			wasAway = true
+			wasUnavailable = true
 			clock.Sleep(ctx, reconnectInterval)
 		}
-		if wasAway && p.awaits(server) {
+		if wasUnavailable && p.awaits(server) {
 			if _, err := command(ctx, settings.Config, "RECONNECT"); err != nil {
 				p.log.Debug().Err(err).Msg("could not make PgBouncer reconnect to a server that is available again")
 			}
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.awaitsReturn = false
+		p.awaitsReconnect = false
 	})
 }
 
