@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ramhq/ram/pg/clock"
 )
 
 // Each side sends heartbeats, so that a lost or suspended host is detected even during a long checkpoint. The sender
@@ -45,15 +47,8 @@ func newLink(ctx context.Context, stream io.ReadWriteCloser) *link {
 		stream.Close()
 	})
 	l.background.Go(func() {
-		ticker := time.NewTicker(heartbeatInterval)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-ticker.C:
-				_ = l.send(message{}) // if this fails, so does the next receive
-			case <-l.ctx.Done():
-				return
-			}
+		for clock.Sleep(l.ctx, heartbeatInterval) {
+			_ = l.send(message{}) // if this fails, so does the next receive
 		}
 	})
 	return l

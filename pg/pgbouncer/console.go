@@ -75,16 +75,10 @@ func resume(ctx context.Context, c pooling.Config) error {
 // ignoreServerError returns nil for PgBouncer's error responses to PAUSE and RESUME: "already suspended/paused" and
 // "pooler is not paused/suspended".
 func ignoreServerError(err error) error {
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) {
+	if _, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return nil
 	}
 	return err
-}
-
-func loadOf(ctx context.Context, c pooling.Config) (Load, error) {
-	pools, err := command(ctx, c, "SHOW POOLS")
-	return sum(pools), err
 }
 
 // sum adds up the rows of SHOW POOLS, excluding the row for PgBouncer's console.

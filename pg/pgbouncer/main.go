@@ -138,8 +138,4 @@ func serve(ctx context.Context, listener net.Listener, handle func(request) Resp
 }
 
 // writeLine ignores errors, because the reader may have exited.
-func writeLine(w io.Writer, v any) {
-	if line, err := json.Marshal(v); err == nil {
-		_, _ = w.Write(append(line, '\n'))
-	}
-}
+func writeLine(w io.Writer, r Response) { _ = json.NewEncoder(w).Encode(r) }

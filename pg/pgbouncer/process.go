@@ -159,13 +159,13 @@ func (p *process) status(ctx context.Context) Status {
 	if pid == 0 {
 		return s
 	}
-	load, err := loadOf(ctx, config)
+	pools, err := command(ctx, config, "SHOW POOLS")
 	if err != nil {
 		return s
 	}
 	s.Problem = ""
 	s.Version = fmt.Sprintf("%d.%d", version.Major, version.Minor)
-	s.Load = load
+	s.Load = sum(pools)
 	return s
 }
 

@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"encoding/binary"
 	"io"
+	"maps"
 	"math/big"
 	"net"
 	"sync"
@@ -59,14 +60,7 @@ func Impersonate(t *testing.T, address string) (i *Impostor, stop func()) {
 func (i *Impostor) Clients() (connected, passwords map[string]int) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	connected, passwords = map[string]int{}, map[string]int{}
-	for name, n := range i.clients {
-		connected[name] = n
-	}
-	for name, n := range i.passwords {
-		passwords[name] = n
-	}
-	return connected, passwords
+	return maps.Clone(i.clients), maps.Clone(i.passwords)
 }
 
 // Distrusted is the key in Clients for clients that rejected the impostor's certificate.

@@ -45,9 +45,7 @@ func Main(m *testing.M) {
 	os.Exit(code)
 }
 
-func helperCommand(r string, env ...string) []string {
-	return append(append([]string{"/usr/bin/env", role + "=" + r}, env...), os.Args[0])
-}
+func helperCommand(r string) []string { return []string{"/usr/bin/env", role + "=" + r, os.Args[0]} }
 
 // RamdTask is the task of a process that simulates ramd.
 type RamdTask struct {

@@ -56,26 +56,14 @@ func (u User) CheckWritable(dir string) error {
 }
 
 // OpenDir opens a directory. It returns an error if path is a symbolic link.
-func (u User) OpenDir(path string) (dir *os.File, err error) {
-	err = u.At(path, func(path string) (err error) {
-		dir, err = openDir(path)
-		return err
-	})
-	return dir, err
-}
+func (u User) OpenDir(path string) (*os.File, error) { return valueAt(u, path, openDir) }
 
 func openDir(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
 }
 
 // ReadDir lists a directory, sorted by name.
-func (u User) ReadDir(path string) (entries []fs.DirEntry, err error) {
-	err = u.At(path, func(path string) (err error) {
-		entries, err = os.ReadDir(path)
-		return err
-	})
-	return entries, err
-}
+func (u User) ReadDir(path string) ([]fs.DirEntry, error) { return valueAt(u, path, os.ReadDir) }
 
 // PathsWithPrefix returns the paths that start with prefix, whose last element is a partial file name. A missing parent
 // directory is not an error.
@@ -107,25 +95,21 @@ func syncDir(path string) error {
 }
 
 // IsEmptyOrAbsent reports whether a path does not exist or is an empty directory.
-func (u User) IsEmptyOrAbsent(path string) (empty bool, err error) {
-	err = u.At(path, func(path string) error {
+func (u User) IsEmptyOrAbsent(path string) (bool, error) {
+	return valueAt(u, path, func(path string) (bool, error) {
 		dir, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 		if errors.Is(err, fs.ErrNotExist) {
-			empty = true
-			return nil
+			return true, nil
 		}
 		if err != nil {
-			return err
+			return false, err
 		}
 		defer dir.Close()
-		_, err = dir.Readdirnames(1)
-		empty = errors.Is(err, io.EOF)
-		if empty || errors.Is(err, syscall.ENOTDIR) {
-			return nil
+		if _, err = dir.Readdirnames(1); errors.Is(err, io.EOF) || errors.Is(err, syscall.ENOTDIR) {
+			return errors.Is(err, io.EOF), nil
 		}
-		return err
+		return false, err
 	})
-	return empty, err
 }
 
 // Rename renames a file or directory. Like rename(2), it replaces an empty directory at the new path.

@@ -13,7 +13,8 @@ import (
 
 // direct lists the functions that may access files without a User, each with the reason why that is safe.
 var direct = map[string]string{
-	"pg/backup/wal/fetcher.go":                           "ramd's directory, or running as the user",
+	"pg/backup/wal/fetcher.go":                           "ramd's directory",
+	"pg/backup/wal/client.go writeFile":                  "runs as the user",
 	"pg/backup/wal/prefetch.go":                          "ramd's directory",
 	"pg/guard/control.go stopListening":                  "ramd's directory",
 	"pg/guard/guard.go ReadExit":                         "ramd's directory",

@@ -51,12 +51,10 @@ func (u User) fill(f *os.File, content []byte) error {
 }
 
 // OpenOrCreate opens a file for writing. A new one gets mode 0600.
-func (u User) OpenOrCreate(path string) (f *os.File, err error) {
-	err = u.At(path, func(path string) (err error) {
-		f, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o600)
-		return err
+func (u User) OpenOrCreate(path string) (*os.File, error) {
+	return valueAt(u, path, func(path string) (*os.File, error) {
+		return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o600)
 	})
-	return f, err
 }
 
 // CreateFlag creates an empty, world-readable file, unless the path exists.
@@ -124,10 +122,9 @@ var errNotRegular = errors.New("is not a regular file")
 
 // OpenRegular opens a regular file for reading, and returns an error for any other file type. It does not block on a
 // named pipe.
-func (u User) OpenRegular(path string) (f *os.File, err error) {
-	err = u.At(path, func(path string) (err error) {
-		f, err = os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
-		return err
+func (u User) OpenRegular(path string) (*os.File, error) {
+	f, err := valueAt(u, path, func(path string) (*os.File, error) {
+		return os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	})
 	if errors.Is(err, syscall.ELOOP) {
 		return nil, fmt.Errorf("%s %w", path, errNotRegular)
@@ -164,13 +161,7 @@ func (u User) ReadFile(path string) (content []byte, exists bool, err error) {
 }
 
 // Lstat describes a file, or a symbolic link itself.
-func (u User) Lstat(path string) (info fs.FileInfo, err error) {
-	err = u.At(path, func(path string) (err error) {
-		info, err = os.Lstat(path)
-		return err
-	})
-	return info, err
-}
+func (u User) Lstat(path string) (fs.FileInfo, error) { return valueAt(u, path, os.Lstat) }
 
 // Remove removes a file or an empty directory.
 func (u User) Remove(path string) error { return u.At(path, os.Remove) }
@@ -219,13 +210,7 @@ func (u User) RemoveOwnDir(path string) error {
 }
 
 // Readlink returns the target of a symbolic link.
-func (u User) Readlink(path string) (target string, err error) {
-	err = u.At(path, func(path string) (err error) {
-		target, err = os.Readlink(path)
-		return err
-	})
-	return target, err
-}
+func (u User) Readlink(path string) (string, error) { return valueAt(u, path, os.Readlink) }
 
 // Chmod changes the mode of a file or directory.
 func (u User) Chmod(path string, mode fs.FileMode) error {

@@ -74,6 +74,15 @@ func (u User) At(path string, fn func(path string) error) error {
 	return u.Do(func() error { return fn(path) })
 }
 
+// valueAt is like User.At for a function that also returns a value.
+func valueAt[T any](u User, path string, fn func(path string) (T, error)) (value T, err error) {
+	err = u.At(path, func(path string) (err error) {
+		value, err = fn(path)
+		return err
+	})
+	return value, err
+}
+
 // maxLinks limits the number of symbolic links in a path, as in the kernel.
 const maxLinks = 40
 

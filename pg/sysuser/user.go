@@ -7,6 +7,7 @@
 package sysuser
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
@@ -44,9 +45,7 @@ func LookUp(name string) (User, error) {
 		}
 		return User{Name: own.Username, UID: uint32(uid), GID: uint32(os.Getegid())}, nil
 	}
-	if name == "" {
-		name = defaultUser
-	}
+	name = cmp.Or(name, defaultUser)
 	found, err := user.Lookup(name)
 	if err != nil {
 		return User{}, fmt.Errorf("system user %q for PostgreSQL does not exist; "+

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/backup"
 	"github.com/ramhq/ram/pg/backup/ident"
 	"github.com/ramhq/ram/pg/backup/internal/manifest"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -176,24 +178,16 @@ func reportProgress(report func(done, total pg.Bytes), done *atomic.Int64, total
 	if report == nil {
 		return func() {}
 	}
-	reportNow := func() { report(pg.Bytes(min(done.Load(), total)), pg.Bytes(total)) }
-	end, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		tick := time.NewTicker(progressInterval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				reportNow()
-			case <-end:
-				reportNow()
-				return
-			}
+	ctx, cancel := context.WithCancel(context.Background())
+	var reporter sync.WaitGroup
+	reporter.Go(func() {
+		for more := true; more; {
+			more = clock.Sleep(ctx, progressInterval)
+			report(pg.Bytes(min(done.Load(), total)), pg.Bytes(total))
 		}
-	}()
+	})
 	return func() {
-		close(end)
-		<-ended
+		cancel()
+		reporter.Wait()
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ramhq/ram/pg/backoff"
 	"github.com/ramhq/ram/pg/backup"
+	"github.com/ramhq/ram/pg/clock"
 )
 
 // A standby that is waiting for the primary to archive a file polls the repository with exponential backoff.
@@ -71,20 +72,13 @@ func (a *Archiver) checkExpired(ctx context.Context, file string) error {
 
 // sleepAs sleeps for d. It returns errRoleChanged as soon as the node no longer has the given role.
 func (a *Archiver) sleepAs(ctx context.Context, role Role, d time.Duration) error {
-	tick := time.NewTicker(rolePollInterval)
-	defer tick.Stop()
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	for {
-		select {
-		case <-timer.C:
-			return nil
-		case <-ctx.Done():
+	for end := time.Now().Add(d); time.Now().Before(end); {
+		if !clock.Sleep(ctx, min(rolePollInterval, time.Until(end))) {
 			return ctx.Err()
-		case <-tick.C:
-			if a.cfg.Role() != role {
-				return errRoleChanged
-			}
+		}
+		if a.cfg.Role() != role {
+			return errRoleChanged
 		}
 	}
+	return nil
 }

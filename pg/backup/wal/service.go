@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/internal/socket"
 	"github.com/ramhq/ram/pg/sysuser"
 )
@@ -140,25 +141,18 @@ func (s *Service) authorize(conn *net.UnixConn) error {
 
 // sendKeepalives sends codeWait periodically until stop is called.
 func sendKeepalives(conn net.Conn) (stop func()) {
-	done, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		tick := time.NewTicker(keepaliveInterval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-done:
+	ctx, cancel := context.WithCancel(context.Background())
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		for clock.Sleep(ctx, keepaliveInterval) {
+			if send(conn, response{Code: codeWait}) != nil {
 				return
-			case <-tick.C:
-				if send(conn, response{Code: codeWait}) != nil {
-					return
-				}
 			}
 		}
-	}()
+	})
 	return func() {
-		close(done)
-		<-ended
+		cancel()
+		sender.Wait()
 	}
 }
 

@@ -4,7 +4,6 @@ package benchmark
 
 import (
 	"bytes"
-	"cmp"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -87,7 +86,7 @@ func median(results []measurement, value func(n int, m measurement) float64) flo
 	for n, m := range results {
 		values[n] = value(n, m)
 	}
-	slices.SortFunc(values, cmp.Compare[float64])
+	slices.Sort(values)
 	return values[len(values)/2]
 }
 

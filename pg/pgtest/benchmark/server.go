@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,21 +15,17 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ramhq/ram/pg/internal/installed"
+	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // Account returns the user that runs PostgreSQL, which cannot run as root. It returns nil for the user of this process.
 func Account(b *testing.B) *syscall.Credential {
 	b.Helper()
-	if os.Geteuid() != 0 {
-		return nil
-	}
-	account, err := user.Lookup("postgres")
+	u, err := sysuser.LookUp("")
 	if err != nil {
-		b.Fatal("as root, these benchmarks need the system user postgres")
+		b.Fatal(err)
 	}
-	uid, _ := strconv.ParseUint(account.Uid, 10, 32)
-	gid, _ := strconv.ParseUint(account.Gid, 10, 32)
-	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
+	return u.Credential()
 }
 
 // Program returns a command that runs one of PostgreSQL's programs as PostgreSQL's user.
