@@ -30,8 +30,8 @@ type appliedCommand struct {
 	Command string
 }
 
-// commandLog is a Machine that keeps every command in order. The result of a command is the number of
-// commands so far. It rejects "reject ...", and is too old for "newer ..." unless newVersion is set.
+// commandLog is a Machine that keeps every command in order. The result of a command is the number of commands so far.
+// It rejects "reject ...", and returns ErrIncompatible for "newer ..." unless newVersion is set.
 type commandLog struct {
 	newVersion bool
 	// restoreErr makes Restore fail.
@@ -94,8 +94,8 @@ type cluster struct {
 	t       *testing.T
 	network *network
 	log     *logSink
-	nodes   map[string]*node // the nodes still under test
-	made    []*node          // all nodes
+	nodes   map[string]*node // the nodes that the test still uses
+	all     []*node          // every node that was added
 }
 
 // logSink keeps the log, which is printed if the test fails.
@@ -142,7 +142,7 @@ func newClusterOn(t *testing.T, network *network, names ...string) *cluster {
 	c := &cluster{t: t, network: network, log: &logSink{}, nodes: map[string]*node{}}
 	t.TempDir() // the first call registers the cleanup, which must run after the stores are closed
 	t.Cleanup(func() {
-		for _, n := range c.made {
+		for _, n := range c.all {
 			n.Close()
 		}
 		if t.Failed() {
@@ -169,7 +169,7 @@ func (c *cluster) add(name string) *node {
 		Listen:     c.network.listen, Dial: c.network.dialFrom(name), tick: c.network.tick,
 	}}
 	c.nodes[name] = n
-	c.made = append(c.made, n)
+	c.all = append(c.all, n)
 	c.open(n)
 	return n
 }
@@ -242,7 +242,7 @@ func bootstrappedOn(t *testing.T, network *network, names ...string) *cluster {
 	return c
 }
 
-// leader waits for a leader that the others confirm and whose machine is up to date.
+// leader waits until there is a verified leader whose machine is up to date, and returns it.
 func (c *cluster) leader() *node {
 	c.t.Helper()
 	var leader *node
@@ -275,7 +275,7 @@ func (c *cluster) follower() *node {
 func (c *cluster) propose(commands ...string) {
 	c.t.Helper()
 	for _, command := range commands {
-		unknown := false // whether an earlier attempt was accepted
+		unknown := false // whether an earlier attempt may have been applied
 		c.eventually("acceptance of "+command, func() bool {
 			leader := c.leader()
 			if unknown && slices.Contains(leader.machine.commands(), command) {
@@ -319,7 +319,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// wantError checks an error with errors.Is, and that its text contains all words.
+// wantError checks an error with errors.Is, and that its text contains each of mentions.
 func wantError(t *testing.T, err, is error, mentions ...string) {
 	t.Helper()
 	if !errors.Is(err, is) {

@@ -64,8 +64,8 @@ type Config struct {
 // Timeouts holds the Raft timeouts. Shorter timeouts replace a failed leader sooner but use more CPU in an idle
 // cluster. A zero field selects its default. The values must satisfy Lease <= Heartbeat <= Election.
 type Timeouts struct {
-	// Heartbeat is how long a follower waits for contact from the leader before it starts an election. The default is 1
-	// s.
+	// Heartbeat is how long a follower waits for contact from the leader before it starts an election. The default is
+	// one second.
 	Heartbeat time.Duration
 	// Election is how long a candidate waits for votes. The default is 1 s, or Heartbeat if that is longer.
 	Election time.Duration

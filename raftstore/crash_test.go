@@ -69,39 +69,39 @@ func proposeUntilKilled(text string) error {
 		for {
 			number++
 			command := fmt.Sprintf("%s-%d-%d", store.name, os.Getpid(), number)
-			place, err := store.Propose(ctx, []byte(command))
+			position, err := store.Propose(ctx, []byte(command))
 			if ctx.Err() != nil || err != nil {
 				return ErrNotLeader // makes Lead retry
 			}
-			fmt.Printf("%d %s\n", place, command)
+			fmt.Printf("%d %s\n", position, command)
 		}
 	})
 }
 
 // acknowledged collects the sequence numbers and commands printed by the children.
 type acknowledged struct {
-	mu     sync.Mutex
-	places map[int]string
-	twice  []string
+	mu        sync.Mutex
+	positions map[int]string
+	twice     []string
 }
 
-// read reads a child's lines. The kill may have cut the last one short; it does not count as acknowledged.
+// read reads a child's lines. A last line that the kill has truncated does not count as acknowledged.
 func (a *acknowledged) read(out io.Reader) {
 	for lines := bufio.NewReader(out); ; {
 		text, err := lines.ReadString('\n')
 		if err != nil {
 			return
 		}
-		var place int
+		var position int
 		var command string
-		if _, err := fmt.Sscanf(text, "%d %s\n", &place, &command); err != nil {
+		if _, err := fmt.Sscanf(text, "%d %s\n", &position, &command); err != nil {
 			continue
 		}
 		a.mu.Lock()
-		if before, ok := a.places[place]; ok {
-			a.twice = append(a.twice, fmt.Sprintf("place %d: %s and %s", place, before, command))
+		if before, ok := a.positions[position]; ok {
+			a.twice = append(a.twice, fmt.Sprintf("position %d: %s and %s", position, before, command))
 		}
-		a.places[place] = command
+		a.positions[position] = command
 		a.mu.Unlock()
 	}
 }
@@ -109,7 +109,7 @@ func (a *acknowledged) read(out io.Reader) {
 func (a *acknowledged) count() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return len(a.places)
+	return len(a.positions)
 }
 
 // child is a running process.
@@ -144,18 +144,18 @@ func (c *child) kill() {
 	_ = c.cmd.Wait()
 }
 
-// makeMembers makes the directory of each child, and with it the child's incarnation.
-func makeMembers(t *testing.T, names []string) []childConfig {
+// createMembers creates the directory of each child, and thus its incarnation.
+func createMembers(t *testing.T, names []string) []childConfig {
 	t.Helper()
 	configs := make([]childConfig, len(names))
 	var members []Member
 	for i, name := range names {
 		dir := filepath.Join(t.TempDir(), "raft")
-		made, err := openDirectory(dir, "demo", name)
+		created, err := openDirectory(dir, "demo", name)
 		must(t, err)
-		made.close()
+		created.close()
 		configs[i] = childConfig{Dir: dir, Self: i}
-		members = append(members, Member{Name: name, Incarnation: made.Incarnation, Address: freeAddress(t)})
+		members = append(members, Member{Name: name, Incarnation: created.Incarnation, Address: freeAddress(t)})
 	}
 	for i := range configs {
 		configs[i].Members = members
@@ -168,18 +168,18 @@ func TestNoAcknowledgedCommandIsLostByKill(t *testing.T) {
 		t.Skip("integration test")
 	}
 	for _, tc := range []struct {
-		name  string
-		nodes []string
-		kills int
-		all   bool // kill all at once
+		name     string
+		nodes    []string
+		kills    int
+		allNodes bool // kill all nodes simultaneously
 	}{
-		{"of a single node", []string{"a"}, 12, true},
-		{"of one of three at a time", []string{"a", "b", "c"}, 12, false},
-		{"of all three at once", []string{"a", "b", "c"}, 6, true},
+		{"a single node", []string{"a"}, 12, true},
+		{"one of three nodes at a time", []string{"a", "b", "c"}, 12, false},
+		{"all three nodes simultaneously", []string{"a", "b", "c"}, 6, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			configs := makeMembers(t, tc.nodes)
-			acks := &acknowledged{places: map[int]string{}}
+			configs := createMembers(t, tc.nodes)
+			acks := &acknowledged{positions: map[int]string{}}
 			children := make([]*child, len(configs))
 			t.Cleanup(func() {
 				for _, child := range children {
@@ -190,7 +190,7 @@ func TestNoAcknowledgedCommandIsLostByKill(t *testing.T) {
 			})
 			victims := func() []int {
 				hit := rand.Perm(len(configs))
-				if tc.all {
+				if tc.allNodes {
 					return hit
 				}
 				return hit[:1]
@@ -227,12 +227,12 @@ func awaitProgress(t *testing.T, acks *acknowledged) {
 	deadline := time.Now().Add(testTimeout)
 	for enough := acks.count() + 20; acks.count() < enough; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("the processes acknowledge nothing any more")
+			t.Fatal("the processes have stopped acknowledging commands")
 		}
 	}
 }
 
-// wantAcknowledged opens the directories again and compares.
+// wantAcknowledged reopens the directories, and checks that every node has each acknowledged command exactly once.
 func wantAcknowledged(t *testing.T, configs []childConfig, acks *acknowledged) {
 	t.Helper()
 	if len(acks.twice) > 0 {
@@ -251,9 +251,9 @@ func wantAcknowledged(t *testing.T, configs []childConfig, acks *acknowledged) {
 	for i, store := range stores {
 		awaitApplied(t, store, applied)
 		commands := machines[i].commands()
-		for place, command := range acks.places {
-			if place > len(commands) || commands[place-1] != command {
-				t.Errorf("%s: command %s was acknowledged at position %d and is missing", store.name, command, place)
+		for position, command := range acks.positions {
+			if position > len(commands) || commands[position-1] != command {
+				t.Errorf("%s: command %s was acknowledged at position %d and is missing", store.name, command, position)
 			}
 		}
 		slices.Sort(commands)
@@ -261,7 +261,7 @@ func wantAcknowledged(t *testing.T, configs []childConfig, acks *acknowledged) {
 			t.Errorf("%s has applied %d commands twice", store.name, len(commands)-len(unique))
 		}
 	}
-	t.Logf("%d acknowledged commands", len(acks.places))
+	t.Logf("%d acknowledged commands", len(acks.positions))
 }
 
 // awaitBarrier waits for a leader that has applied everything.

@@ -52,7 +52,7 @@ func openDurableLog(d *directory) (*durableLog, error) {
 }
 
 // logReserve is the disk space, in bytes, preallocated beyond the end of the log. hashicorp/raft panics when it cannot
-// write its term or log, and on a full disk operators need ramd to find out what is using the space. An idle cluster
+// write its term or log, and ramd must keep running on a full disk so that operators can diagnose it. An idle cluster
 // writes little.
 const logReserve = 4 << 20
 
@@ -90,11 +90,11 @@ func (j *durableLog) saveApplied(index uint64) error {
 	case err != nil:
 		return err
 	}
-	var note [appliedRecordSize]byte
-	binary.BigEndian.PutUint64(note[:], index)
-	binary.BigEndian.PutUint64(note[8:], entry.Term)
-	binary.BigEndian.PutUint32(note[16:], crc32.ChecksumIEEE(note[:16]))
-	_, err := j.applied.WriteAt(note[:], 0)
+	var record [appliedRecordSize]byte
+	binary.BigEndian.PutUint64(record[:], index)
+	binary.BigEndian.PutUint64(record[8:], entry.Term)
+	binary.BigEndian.PutUint32(record[16:], crc32.ChecksumIEEE(record[:16]))
+	_, err := j.applied.WriteAt(record[:], 0)
 	return err
 }
 
@@ -106,16 +106,16 @@ func (j *durableLog) saveApplied(index uint64) error {
 // regardless of what happened to the disk. This is the Log Matching Property; see section 5.3 of
 // https://raft.github.io/raft.pdf.
 func (j *durableLog) knownCommitted() uint64 {
-	var note [appliedRecordSize]byte
-	if _, err := j.applied.ReadAt(note[:], 0); err != nil {
+	var record [appliedRecordSize]byte
+	if _, err := j.applied.ReadAt(record[:], 0); err != nil {
 		return 0
 	}
-	if crc32.ChecksumIEEE(note[:16]) != binary.BigEndian.Uint32(note[16:]) {
+	if crc32.ChecksumIEEE(record[:16]) != binary.BigEndian.Uint32(record[16:]) {
 		return 0
 	}
-	index := binary.BigEndian.Uint64(note[:])
+	index := binary.BigEndian.Uint64(record[:])
 	var entry raft.Log
-	if err := j.GetLog(index, &entry); err != nil || entry.Term != binary.BigEndian.Uint64(note[8:]) {
+	if err := j.GetLog(index, &entry); err != nil || entry.Term != binary.BigEndian.Uint64(record[8:]) {
 		return 0
 	}
 	return index

@@ -35,8 +35,8 @@ var (
 	// ErrNewerFormat indicates that a newer ramd created the directory.
 	ErrNewerFormat = errors.New("it was written by a newer ramd")
 
-	// ErrDamaged indicates that files in the directory are corrupt or missing, and that the remaining files cannot make
-	// up for them.
+	// ErrDamaged indicates that files in the directory are corrupt or missing, and that the state cannot be rebuilt
+	// from the remaining files.
 	ErrDamaged = errors.New("it is damaged")
 )
 

@@ -17,7 +17,7 @@ func TestNodeStartsAndWritesOnAFullDisk(t *testing.T) {
 		t.Skip("only root can mount a small disk")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		_, n := closed(t)
+		_, n := closedNode(t)
 		disk := t.TempDir()
 		must(t, unix.Mount("raft", disk, "tmpfs", 0, "size=16m"))
 		t.Cleanup(func() { _ = unix.Unmount(disk, unix.MNT_DETACH) })

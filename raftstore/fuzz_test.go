@@ -9,10 +9,10 @@ import (
 // untrustedConn is a connection on which an unauthenticated peer has sent bytes without waiting for a response.
 type untrustedConn struct {
 	io.Reader
-	answer bytes.Buffer
+	response bytes.Buffer
 }
 
-func (s *untrustedConn) Write(b []byte) (int, error) { return s.answer.Write(b) }
+func (s *untrustedConn) Write(b []byte) (int, error) { return s.response.Write(b) }
 
 // FuzzServerHandshake sends arbitrary client input to the Raft port.
 func FuzzServerHandshake(f *testing.F) {
@@ -32,7 +32,7 @@ func FuzzServerHandshake(f *testing.F) {
 		if _, err := b.serverHandshake(conn); err == nil {
 			t.Errorf("%q is accepted", sent)
 		}
-		if n := conn.answer.Len(); n > 2+nonceSize+proofSize+1 {
+		if n := conn.response.Len(); n > 2+nonceSize+proofSize+1 {
 			t.Errorf("the response has %d bytes", n)
 		}
 	})
@@ -50,8 +50,8 @@ func FuzzClientHandshake(f *testing.F) {
 		}
 		var hello bytes.Buffer
 		_ = clientHello{cluster: a.cluster, from: a.id, to: "b#1"}.write(&hello)
-		if conn.answer.Len() != hello.Len() {
-			t.Errorf("%d bytes are sent, more than a hello", conn.answer.Len())
+		if conn.response.Len() != hello.Len() {
+			t.Errorf("%d bytes are sent, more than a hello", conn.response.Len())
 		}
 	})
 }

@@ -48,16 +48,16 @@ func TestHandshake(t *testing.T) {
 		to                   string
 		clientErr, serverErr string
 	}{
-		{"of members that share the secret succeeds", a, b, "b#1", "", ""},
-		{"with a client of another secret fails", with(a, func(e *endpoint) { e.secret = other }), b, "b#1", errWrongSecret.Error(), errWrongSecret.Error()},
-		{"with a server of another secret fails", a, with(b, func(e *endpoint) { e.secret = other }), "b#1", errWrongSecret.Error(), errWrongSecret.Error()},
-		{"with a server without secret fails", a, with(b, func(e *endpoint) { e.secret = secret("") }), "b#1", "has not received", errNoSecret.Error()},
-		{"with a server of a guessable secret fails", a, with(b, func(e *endpoint) { e.secret = secret("short") }), "b#1", "has not received", errNoSecret.Error()},
-		{"with a client that has a new secret already succeeds", with(a, func(e *endpoint) { e.secret, e.otherSecret = other, good }), with(b, func(e *endpoint) { e.otherSecret = other }), "b#1", "", ""},
-		{"with a server that has a new secret already succeeds", with(a, func(e *endpoint) { e.otherSecret = other }), with(b, func(e *endpoint) { e.secret, e.otherSecret = other, good }), "b#1", "", ""},
-		{"with a server that never had the new secret fails", with(a, func(e *endpoint) { e.secret, e.otherSecret = other, secret("") }), b, "b#1", errWrongSecret.Error(), errWrongSecret.Error()},
-		{"with another incarnation fails", a, b, "b#2", "after it has lost its raft directory", `it expects member "b#2" at this address, and this node is b#1`},
-		{"with another cluster fails", a, with(b, func(e *endpoint) { e.cluster = "orders" }), "b#1", "another cluster", `it belongs to cluster "demo", and this node to cluster "orders"`},
+		{"members that share the secret connect", a, b, "b#1", "", ""},
+		{"a client with another secret is rejected", with(a, func(e *endpoint) { e.secret = other }), b, "b#1", errWrongSecret.Error(), errWrongSecret.Error()},
+		{"a server with another secret is rejected", a, with(b, func(e *endpoint) { e.secret = other }), "b#1", errWrongSecret.Error(), errWrongSecret.Error()},
+		{"a server without a secret rejects clients", a, with(b, func(e *endpoint) { e.secret = secret("") }), "b#1", "has not received", errNoSecret.Error()},
+		{"a server with a short secret rejects clients", a, with(b, func(e *endpoint) { e.secret = secret("short") }), "b#1", "has not received", errNoSecret.Error()},
+		{"a client that already uses the new secret connects", with(a, func(e *endpoint) { e.secret, e.otherSecret = other, good }), with(b, func(e *endpoint) { e.otherSecret = other }), "b#1", "", ""},
+		{"a server that already uses the new secret is accepted", with(a, func(e *endpoint) { e.otherSecret = other }), with(b, func(e *endpoint) { e.secret, e.otherSecret = other, good }), "b#1", "", ""},
+		{"a server that lacks the new secret is rejected", with(a, func(e *endpoint) { e.secret, e.otherSecret = other, secret("") }), b, "b#1", errWrongSecret.Error(), errWrongSecret.Error()},
+		{"another incarnation rejects the client", a, b, "b#2", "after it has lost its raft directory", `it expects member "b#2" at this address, and this node is b#1`},
+		{"another cluster rejects the client", a, with(b, func(e *endpoint) { e.cluster = "orders" }), "b#1", "another cluster", `it belongs to cluster "demo", and this node to cluster "orders"`},
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
@@ -90,18 +90,18 @@ func TestRecordedHandshakeCannotBeReplayed(t *testing.T) {
 	a := endpoint{cluster: "demo", id: "a#1", secret: secret("0123456789abcdef")}
 	b := endpoint{cluster: "demo", id: "b#1", secret: secret("0123456789abcdef")}
 	near, far := net.Pipe()
-	overheard := &bytes.Buffer{}
+	recorded := &bytes.Buffer{}
 	done := make(chan error, 1)
 	go func() {
 		_, err := b.serverHandshake(struct {
 			io.Reader
 			io.Writer
-		}{io.TeeReader(far, overheard), far})
+		}{io.TeeReader(far, recorded), far})
 		done <- err
 	}()
 	must(t, a.clientHandshake(near, "b#1", a.usableSecret()))
 	must(t, <-done)
-	replay := &script{Reader: bytes.NewReader(overheard.Bytes())}
+	replay := &script{Reader: bytes.NewReader(recorded.Bytes())}
 	if _, err := b.serverHandshake(replay); !errors.Is(err, errWrongSecret) {
 		t.Errorf("the replayed handshake got %v", err)
 	}
@@ -134,7 +134,7 @@ func TestHandshakeOfAnotherVersionIsRejected(t *testing.T) {
 	}
 	untrusted := &script{Reader: bytes.NewReader([]byte("GET / HTTP/1.1\r\n\r\n"))}
 	if _, err := b.serverHandshake(untrusted); !errors.Is(err, errNotHandshake) {
-		t.Errorf("a browser gets %v", err)
+		t.Errorf("an HTTP request returned %v", err)
 	}
 }
 
@@ -142,7 +142,7 @@ func TestNodeWithAnotherSecretCannotConnectInEitherDirection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		untrusted := c.add("s")
-		untrusted.config.Secret = secret("a secret of somebody else's tests")
+		untrusted.config.Secret = secret("the secret of an unrelated cluster")
 		c.reopen(untrusted)
 		a := c.nodes["a"]
 		dial := func(from, to *node) error {
@@ -220,17 +220,17 @@ func TestMemberCannotImpersonateAnother(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a, b := c.nodes["a"], c.add("b")
 		for _, test := range []struct {
-			proven  string
-			want    error
-			timeout time.Duration
+			authenticated string
+			want          error
+			timeout       time.Duration
 		}{{"b", os.ErrDeadlineExceeded, 200 * time.Millisecond}, {"", os.ErrDeadlineExceeded, 200 * time.Millisecond}, {"c", io.EOF, testTimeout}} {
-			a.config.NodeOf = func(net.Conn) string { return test.proven }
+			a.config.NodeOf = func(net.Conn) string { return test.authenticated }
 			c.reopen(a)
 			conn, err := b.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout)
 			must(t, err)
 			_ = conn.SetReadDeadline(time.Now().Add(test.timeout)) // fails if node a has closed the pipe already
 			if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, test.want) {
-				t.Errorf("node b authenticated as %q: %v", test.proven, err)
+				t.Errorf("node b authenticated as %q: %v", test.authenticated, err)
 			}
 			conn.Close()
 		}

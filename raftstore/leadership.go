@@ -49,8 +49,8 @@ const (
 	raftHeartbeatFactor  = 3.5
 )
 
-// runHeartbeats sends heartbeats to all members at once while this node is the leader. hashicorp/raft uses one timer
-// per member, and those timers would account for most of the CPU time of an idle cluster.
+// runHeartbeats sends heartbeats to all members from a single timer while this node is the leader. hashicorp/raft uses
+// one timer per member, and those timers would account for most of the CPU time of an idle cluster.
 func (s *Store) runHeartbeats() {
 	for closing := false; !closing; {
 		changed := s.leadershipChanges.changed()

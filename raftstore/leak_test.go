@@ -32,7 +32,7 @@ func wantNoGoroutines(t *testing.T) {
 	deadline := time.Now().Add(testTimeout)
 	for len(goroutines()) > 0 {
 		if time.Now().After(deadline) {
-			t.Fatalf("left behind:\n%s", strings.Join(goroutines(), "\n\n"))
+			t.Fatalf("leaked goroutines:\n%s", strings.Join(goroutines(), "\n\n"))
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -55,10 +55,10 @@ func descriptors(t *testing.T, under string) []string {
 	return open
 }
 
-func TestCloseLeavesNothingBehind(t *testing.T) {
+func TestCloseLeaksNothing(t *testing.T) {
 	wantNoGoroutines(t)
 	cases := map[string]func(t *testing.T, c *cluster){
-		"of a cluster at work": func(t *testing.T, c *cluster) {
+		"during proposals": func(t *testing.T, c *cluster) {
 			for _, n := range c.nodes {
 				for range 4 {
 					go func() {
@@ -76,7 +76,7 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 			}
 			c.eventually("some commands to be applied", func() bool { return len(c.nodes["a"].machine.commands()) > 10 })
 		},
-		"of a leader without a majority": func(t *testing.T, c *cluster) {
+		"on a leader without a majority": func(t *testing.T, c *cluster) {
 			leader := c.leader()
 			c.network.cutOff(leader.name)
 			for range 4 {
@@ -105,16 +105,16 @@ func TestCloseLeavesNothingBehind(t *testing.T) {
 	}
 }
 
-func TestFailedOpenLeavesNothingBehind(t *testing.T) {
+func TestFailedOpenLeaksNothing(t *testing.T) {
 	wantNoGoroutines(t)
 	synctest.Test(t, func(t *testing.T) {
-		c, a := closed(t)
+		c, a := closedNode(t)
 		occupied, err := a.config.Listen(a.config.Bind)
 		must(t, err)
 		defer occupied.Close()
 		err = a.open(t.Context())
 		if err == nil || !strings.Contains(err.Error(), a.config.Bind) || !strings.Contains(err.Error(), "ports.raft") {
-			t.Fatalf("an occupied port gives %v", err)
+			t.Fatalf("Open on an occupied port returned %v", err)
 		}
 		if open := descriptors(t, a.config.Dir); len(open) > 0 {
 			t.Errorf("open: %v", open)
@@ -136,7 +136,7 @@ func TestLeaderTransfersLeadershipWhenItCloses(t *testing.T) {
 		old := c.leader()
 		must(t, old.Close())
 		delete(c.nodes, old.name)
-		c.eventually("another to lead", func() bool {
+		c.eventually("another leader", func() bool {
 			for _, n := range c.nodes {
 				if n.IsLeader() {
 					return true
@@ -145,7 +145,7 @@ func TestLeaderTransfersLeadershipWhenItCloses(t *testing.T) {
 			return false
 		})
 		if c.log.count("rejecting") > 0 {
-			t.Log("the hand-over was not smooth")
+			t.Log("a request was rejected during the transfer")
 		}
 		c.propose("one")
 	})

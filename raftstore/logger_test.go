@@ -12,11 +12,11 @@ import (
 	"github.com/rs/zerolog"
 )
 
-func TestRaftErrorsAreLoggedOncePerPeerAndTheRestIsForDebugging(t *testing.T) {
+func TestRaftErrorsAreWarningsOncePerPeerAndTheRestIsDebug(t *testing.T) {
 	rejected := fmt.Errorf("dial: %w", &rejectedError{peer: "b", err: errWrongSecret})
 	cases := []struct {
 		name string
-		say  func(hclog.Logger)
+		log  func(hclog.Logger)
 		want []string
 	}{
 		{"an info", func(l hclog.Logger) { l.Info("entering follower state", "term", 7) }, []string{"debug term=7 raft: entering follower state"}},
@@ -37,9 +37,9 @@ func TestRaftErrorsAreLoggedOncePerPeerAndTheRestIsForDebugging(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			var out bytes.Buffer
 			logger := newRaftLogger(zerolog.New(plain(&out)))
-			tc.say(logger)
+			tc.log(logger)
 			logger.close()
-			tc.say(logger)
+			tc.log(logger)
 			got := strings.Split(strings.TrimSpace(out.String()), "\n")
 			if diff := cmp.Diff(tc.want, got); diff != "" {
 				t.Errorf("log (-want +got):\n%s", diff)

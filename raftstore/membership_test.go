@@ -89,7 +89,7 @@ func TestLastVoterCannotBeRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		if err := c.leader().RemoveMember(t.Context(), "a"); err == nil || errors.Is(err, ErrNotLeader) {
-			t.Errorf("removing the only voter gives %v", err)
+			t.Errorf("removing the only voter returned %v", err)
 		}
 		c.propose("one")
 	})
@@ -102,8 +102,8 @@ func TestTwoMembersCannotHaveTheSameAddress(t *testing.T) {
 		if err == nil {
 			t.Fatal("b became a member at a's address")
 		}
-		if err := c.leader().Promote(t.Context(), "nobody"); err == nil {
-			t.Error("a node that is no member was promoted")
+		if err := c.leader().Promote(t.Context(), "unknown"); err == nil {
+			t.Error("a node that is not a member was promoted")
 		}
 		for _, wrong := range []Member{
 			{Name: "b#1", Incarnation: "00000000", Address: "127.0.0.1:1"},
@@ -164,24 +164,24 @@ func TestWipedNodeDoesNotCountAsTheMemberThatItWas(t *testing.T) {
 				others = append(others, n)
 			}
 		}
-		away, wiped := others[0], others[1]
-		must(t, away.Close())
+		stopped, wiped := others[0], others[1]
+		must(t, stopped.Close())
 		must(t, wiped.Close())
 		must(t, os.RemoveAll(wiped.config.Dir))
 		c.open(wiped)
 		if _, err := leader.Propose(t.Context(), []byte("two")); err == nil {
-			t.Fatal("one of three committed with a wiped one's help")
+			t.Fatal("the wiped node counted towards a majority")
 		}
 		c.eventually("the leader to lose its majority", func() bool { return !leader.IsLeader() })
 		c.eventually("the rejection to be logged", func() bool { return c.log.count("raft connection rejected") > 0 })
 		if has, err := wiped.HasState(); has || err != nil {
 			t.Errorf("the wiped node has state before it was added (%v)", err)
 		}
-		c.open(away)
+		c.open(stopped)
 		c.change(func(leader *node) error { return leader.AddVoter(t.Context(), wiped.Self()) })
 		c.propose("three")
 		for _, n := range c.nodes {
-			c.eventually(n.name+" to have all", func() bool {
+			c.eventually(n.name+" to have all commands", func() bool {
 				got := n.machine.commands()
 				return len(got) > 1 && got[0] == "one" && got[len(got)-1] == "three"
 			})
@@ -207,7 +207,7 @@ func TestRemovedMemberRejoinsAfterItsDirectoryWasRenamed(t *testing.T) {
 			newPath, err := RenameRemoved(removed.config.Dir)
 			must(t, err)
 			if newPath != removed.config.Dir+want {
-				t.Errorf("directory number %d was set aside as %s", n, newPath)
+				t.Errorf("directory number %d was renamed to %s", n, newPath)
 			}
 			c.open(removed)
 			if removed.ID() == before {
@@ -218,8 +218,8 @@ func TestRemovedMemberRejoinsAfterItsDirectoryWasRenamed(t *testing.T) {
 		c.open(removed)
 		c.change(func(leader *node) error { return leader.AddVoter(t.Context(), removed.Self()) })
 		c.converge("one", "two")
-		if newPath, err := RenameRemoved(removed.config.Dir + "-that-never-was"); newPath != "" || err != nil {
-			t.Errorf("forgetting nothing gives %q, %v", newPath, err)
+		if newPath, err := RenameRemoved(removed.config.Dir + "-missing"); newPath != "" || err != nil {
+			t.Errorf("renaming a missing directory returned %q, %v", newPath, err)
 		}
 	})
 }

@@ -18,12 +18,12 @@ type network struct {
 	dial   func(ctx context.Context, address, node string) (net.Conn, error)
 	tick   func(context.Context, time.Duration) bool // see Config
 
-	mu    sync.Mutex
-	names map[string]string        // address to node
-	cut   map[string]bool          // partitioned nodes
-	conns map[net.Conn][2]string   // the two endpoints of each connection
-	late  map[string]*late         // nodes whose incoming responses are delayed
-	hung  map[string]chan struct{} // nodes that do not respond until the channel is closed
+	mu      sync.Mutex
+	names   map[string]string        // address to node
+	cut     map[string]bool          // partitioned nodes
+	conns   map[net.Conn][2]string   // the two endpoints of each connection
+	delayed map[string]*delayed      // nodes whose incoming responses are delayed
+	hung    map[string]chan struct{} // nodes that do not respond until the channel is closed
 }
 
 // newNetwork returns a network in memory, which works in a synctest bubble.
@@ -32,7 +32,7 @@ func newNetwork() *network {
 	return &network{
 		listen: p.listen, dial: p.dial, tick: clock.Sleep,
 		names: map[string]string{}, cut: map[string]bool{}, conns: map[net.Conn][2]string{},
-		late: map[string]*late{}, hung: map[string]chan struct{}{},
+		delayed: map[string]*delayed{}, hung: map[string]chan struct{}{},
 	}
 }
 
@@ -122,18 +122,18 @@ func (n *network) hang(node string) (resume func()) {
 	}
 }
 
-// late withholds the responses to a node until over is closed. Anything that the node sends after lost is closed is
+// delayed withholds the responses to a node until over is closed. Anything that the node sends after lost is closed is
 // dropped.
-type late struct {
+type delayed struct {
 	held       chan struct{} // receives one value per response
 	lost, over chan struct{}
 }
 
-func (n *network) delay(node string) *late {
-	l := &late{held: make(chan struct{}, 100), lost: make(chan struct{}), over: make(chan struct{})}
+func (n *network) delay(node string) *delayed {
+	l := &delayed{held: make(chan struct{}, 100), lost: make(chan struct{}), over: make(chan struct{})}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.late[node] = l
+	n.delayed[node] = l
 	return l
 }
 
@@ -144,10 +144,10 @@ type testConn struct {
 	from, to string
 }
 
-func (w testConn) late() *late {
+func (w testConn) delayed() *delayed {
 	w.network.mu.Lock()
 	defer w.network.mu.Unlock()
-	return w.network.late[w.from]
+	return w.network.delayed[w.from]
 }
 
 func (w testConn) Read(p []byte) (int, error) {
@@ -157,9 +157,9 @@ func (w testConn) Read(p []byte) (int, error) {
 	w.network.mu.Unlock()
 	if over != nil {
 		<-over
-		return 0, errors.New("the answer came too late")
+		return 0, errors.New("the response arrived too late")
 	}
-	if l := w.late(); l != nil && n > 0 {
+	if l := w.delayed(); l != nil && n > 0 {
 		select {
 		case l.held <- struct{}{}:
 		default:
@@ -170,7 +170,7 @@ func (w testConn) Read(p []byte) (int, error) {
 }
 
 func (w testConn) Write(p []byte) (int, error) {
-	if l := w.late(); l != nil {
+	if l := w.delayed(); l != nil {
 		select {
 		case <-l.lost:
 			return len(p), nil
@@ -184,9 +184,9 @@ func (n *network) dialFrom(from string) func(context.Context, string, string) (n
 	return func(ctx context.Context, address, _ string) (net.Conn, error) {
 		n.mu.Lock()
 		to := n.names[address]
-		dark := n.cut[from] || n.cut[to]
+		partitioned := n.cut[from] || n.cut[to]
 		n.mu.Unlock()
-		if dark {
+		if partitioned {
 			return nil, fmt.Errorf("no route from %s to %s", from, to)
 		}
 		conn, err := n.dial(ctx, address, to)

@@ -18,9 +18,9 @@ import (
 func holdIdleConnections(t *testing.T, n *node, connections int) {
 	address := n.Address()
 	ctx, stop := context.WithCancel(t.Context())
-	var strangers sync.WaitGroup
+	var clients sync.WaitGroup
 	for range connections {
-		strangers.Go(func() {
+		clients.Go(func() {
 			for ctx.Err() == nil {
 				if conn, err := net.Dial("tcp", address); err == nil {
 					end := context.AfterFunc(ctx, func() { conn.Close() })
@@ -32,7 +32,7 @@ func holdIdleConnections(t *testing.T, n *node, connections int) {
 			}
 		})
 	}
-	t.Cleanup(func() { stop(); strangers.Wait() })
+	t.Cleanup(func() { stop(); clients.Wait() })
 }
 
 func TestIdleUnauthenticatedClientsDoNotPreventAnElection(t *testing.T) {
@@ -58,8 +58,8 @@ func TestEvictionOfPendingHandshakes(t *testing.T) {
 		{"x y z", "", "0"},
 		{"x y z y", "", "1"},  // the host with the most connections
 		{"x y y x", "", "0"},  // the oldest
-		{"m x m m", "m", "1"}, // a member's connections outrank any number of others
-		{"m m n", "m n", "0"}, // unless there are none
+		{"m x m m", "m", "1"}, // a member's connections are evicted last
+		{"m m n", "m n", "0"}, // unless all connections are from members
 		{"m x y y x y", "m", "2"},
 	} {
 		var conns []pendingConn

@@ -78,8 +78,8 @@ func (s *Store) Barrier(ctx context.Context) error {
 	return s.appendEntry(ctx, func() raft.Future { return s.raft.Barrier(0) })
 }
 
-// Snapshot writes a snapshot now and removes the log entries that are no longer needed. It does nothing
-// if nothing was applied since the last snapshot.
+// Snapshot writes a snapshot now and removes the log entries that are no longer needed. It does nothing if nothing was
+// applied since the last snapshot. It fails if the snapshot cannot be written, ctx is done or the store has stopped.
 func (s *Store) Snapshot(ctx context.Context) error {
 	stored, err := s.snapshots.List()
 	if err != nil {

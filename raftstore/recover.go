@@ -181,7 +181,8 @@ type NewGroup struct {
 
 // CreateGroup creates a new group in a directory next to the old one. Its only voter is this node, with a new
 // incarnation and the given host:port. The content function returns the initial state, encoded as by Machine.Snapshot.
-// The old directory remains in use until NewGroup.Activate is called.
+// The old directory remains in use until NewGroup.Activate is called. CreateGroup fails if content fails or the
+// directory cannot be written.
 func (r *Recovery) CreateGroup(address string, content func(self Member) ([]byte, error)) (_ *NewGroup, err error) {
 	path := r.dir + recoveringSuffix
 	if err := os.Mkdir(path, 0o700); err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 // lostMajority returns a group of three nodes, its only surviving node, which is closed, and the proposed commands.
-func lostMajority(t *testing.T, compacting bool) (c *cluster, left *node, want []string) {
+func lostMajority(t *testing.T, compacting bool) (c *cluster, survivor *node, want []string) {
 	t.Helper()
 	c = bootstrappedCluster(t, "a", "b", "c")
 	if compacting {
@@ -24,12 +24,12 @@ func lostMajority(t *testing.T, compacting bool) (c *cluster, left *node, want [
 	want = commands("x", 20)
 	c.propose(want...)
 	c.converge(want...)
-	left = c.follower()
+	survivor = c.follower()
 	for _, n := range c.nodes {
 		must(t, n.Close())
 	}
-	c.nodes = map[string]*node{left.name: left}
-	return c, left, want
+	c.nodes = map[string]*node{survivor.name: survivor}
+	return c, survivor, want
 }
 
 // openRecovery opens the directory of a stopped node for recovery.
@@ -125,52 +125,52 @@ func TestRecoveryKeepsEntriesThatMayBeCommittedWithoutMarkingThemCommitted(t *te
 	})
 }
 
-// A node that was down for long receives a snapshot, and its log lacks the entries before it.
+// A node that was down for a long time receives a snapshot, and its log lacks the entries before it.
 func TestNodeThatOnceReceivedASnapshotIsRecovered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		want := commands("before", 5)
 		c.propose(want...)
 		c.converge(want...)
-		left := c.follower()
-		must(t, left.Close())
-		delete(c.nodes, left.name)
+		survivor := c.follower()
+		must(t, survivor.Close())
+		delete(c.nodes, survivor.name)
 		c.compacting()
 		missed := commands("missed", 30)
 		c.propose(missed...)
 		c.compacted(c.leader())
-		c.nodes[left.name] = left
-		c.open(left)
+		c.nodes[survivor.name] = survivor
+		c.open(survivor)
 		c.propose("together")
 		want = append(append(want, missed...), "together")
 		c.converge(want...)
 		for _, n := range c.nodes {
 			must(t, n.Close())
 		}
-		c.nodes = map[string]*node{left.name: left}
+		c.nodes = map[string]*node{survivor.name: survivor}
 
-		r, machine := openRecovery(t, left)
+		r, machine := openRecovery(t, survivor)
 		if diff := cmp.Diff(want, machine.commands()); diff != "" {
 			t.Errorf("commands (-want +got):\n%s", diff)
 		}
 		_, err := createGroup(t, r, machine, "recovered").Activate()
 		must(t, err)
 		must(t, r.Close())
-		c.wantWorkingGroup(left, append(want, "recovered")...)
+		c.wantWorkingGroup(survivor, append(want, "recovered")...)
 	})
 }
 
 func TestOldMembersAndTheNewGroupCannotConnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, n, want := lostMajority(t, false)
-		made := c.made
+		all := c.all
 		r, machine := openRecovery(t, n)
 		_, err := createGroup(t, r, machine, "recovered").Activate()
 		must(t, err)
 		must(t, r.Close())
 		c.open(n)
 		c.leader()
-		for _, old := range made {
+		for _, old := range all {
 			if old.name == n.name {
 				continue
 			}
@@ -205,10 +205,10 @@ func TestOldMembersAndTheNewGroupCannotConnect(t *testing.T) {
 func TestKilledRecoveryIsCompletedOrRolledBack(t *testing.T) {
 	for _, killed := range []struct {
 		name string
-		// at leaves the directories as a process killed at that point would.
+		// at puts the directories in the state in which a kill at that point would leave them.
 		at func(t *testing.T, r *Recovery, machine *commandLog)
-		// inForce is set if the new group is the active one.
-		inForce bool
+		// active is set if the new group is the active one.
+		active bool
 	}{
 		{"when the new directory is empty", func(t *testing.T, r *Recovery, _ *commandLog) {
 			must(t, os.Mkdir(r.dir+recoveringSuffix, 0o700))
@@ -226,7 +226,7 @@ func TestKilledRecoveryIsCompletedOrRolledBack(t *testing.T) {
 		{"before the directories are exchanged", func(t *testing.T, r *Recovery, m *commandLog) {
 			createGroup(t, r, m, "recovered")
 		}, false},
-		{"after the exchange, before the old directory has its name", func(t *testing.T, r *Recovery, m *commandLog) {
+		{"after the exchange, before the old directory is renamed", func(t *testing.T, r *Recovery, m *commandLog) {
 			createGroup(t, r, m, "recovered")
 			between := r.dir + ".between"
 			must(t, os.Rename(r.dir, between))
@@ -246,10 +246,10 @@ func TestKilledRecoveryIsCompletedOrRolledBack(t *testing.T) {
 			must(t, r.Close())
 
 			r, machine = openRecovery(t, n)
-			if r.OnlyVoter() != killed.inForce {
-				t.Fatalf("the new group is active: %v, want %v", r.OnlyVoter(), killed.inForce)
+			if r.OnlyVoter() != killed.active {
+				t.Fatalf("the new group is active: %v, want %v", r.OnlyVoter(), killed.active)
 			}
-			if !killed.inForce {
+			if !killed.active {
 				_, err := createGroup(t, r, machine, "recovered").Activate()
 				must(t, err)
 			}
@@ -290,23 +290,23 @@ func TestDirectoryWithoutStateCannotBeRecovered(t *testing.T) {
 		}
 		return err
 	}
-	runInBubble(t, "from a directory that is not there", func(t *testing.T) {
+	runInBubble(t, "a missing directory", func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "raft")
 		wantError(t, open(dir), ErrNoState)
 		if _, err := os.Lstat(dir); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("the directory was made: %v", err)
+			t.Errorf("the directory was created: %v", err)
 		}
 	})
-	runInBubble(t, "of a node that was never a member", func(t *testing.T) {
+	runInBubble(t, "a node that was never a member", func(t *testing.T) {
 		c := newCluster(t, "a")
 		must(t, c.nodes["a"].Close())
 		wantError(t, open(c.nodes["a"].config.Dir), ErrNoState)
 	})
-	runInBubble(t, "while a store has it open", func(t *testing.T) {
+	runInBubble(t, "a directory that a store has open", func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		wantError(t, open(c.nodes["a"].config.Dir), ErrLocked)
 	})
-	runInBubble(t, "beside a directory that has nothing to do with it", func(t *testing.T) {
+	runInBubble(t, "a directory next to an unrelated interrupted recovery", func(t *testing.T) {
 		_, n, _ := lostMajority(t, false)
 		_, other, _ := lostMajority(t, false)
 		must(t, os.Rename(other.config.Dir, n.config.Dir+recoveringSuffix))
@@ -314,7 +314,7 @@ func TestDirectoryWithoutStateCannotBeRecovered(t *testing.T) {
 			t.Errorf("error is %v", err)
 		}
 	})
-	runInBubble(t, "when the log is of a newer ramd", func(t *testing.T) {
+	runInBubble(t, "a log that a newer ramd wrote", func(t *testing.T) {
 		c := newCluster(t, "a")
 		n := c.nodes["a"]
 		n.machine.newVersion = true

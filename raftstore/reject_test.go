@@ -23,8 +23,8 @@ func overwrite(t *testing.T, path string, offset int64, value byte) {
 	must(t, err)
 }
 
-// closed returns a single closed node that has applied some commands.
-func closed(t *testing.T) (*cluster, *node) {
+// closedNode returns a single closed node that has applied some commands.
+func closedNode(t *testing.T) (*cluster, *node) {
 	t.Helper()
 	c := bootstrappedCluster(t, "a")
 	c.propose("one", "two")
@@ -34,10 +34,10 @@ func closed(t *testing.T) (*cluster, *node) {
 
 func TestUnusableDirectoryIsRejected(t *testing.T) {
 	cases := []struct {
-		name    string
-		prepare func(t *testing.T, n *node)
-		is      error
-		says    []string
+		name     string
+		prepare  func(t *testing.T, n *node)
+		is       error
+		mentions []string
 	}{
 		{"of another node", func(_ *testing.T, n *node) { n.config.Name = "b" }, ErrForeign, []string{"node a", "node b", "--data-dir"}},
 		{"of another cluster", func(_ *testing.T, n *node) { n.config.Cluster = "orders" }, ErrForeign, []string{"demo", "orders"}},
@@ -56,16 +56,16 @@ func TestUnusableDirectoryIsRejected(t *testing.T) {
 		{"with an empty log", func(t *testing.T, n *node) {
 			must(t, os.Truncate(n.directory.file(logFile), 0))
 		}, ErrDamaged, []string{logFile, "rename"}},
-		{"with half an identity", func(t *testing.T, n *node) {
+		{"with an incomplete identity", func(t *testing.T, n *node) {
 			must(t, os.WriteFile(n.directory.file(identityFile), []byte(`{"format":1,"cluster":"demo","node":"a"}`), 0o600))
 		}, ErrDamaged, []string{identityFile}},
 	}
 	for _, tc := range cases {
 		runInBubble(t, tc.name, func(t *testing.T) {
-			_, n := closed(t)
+			_, n := closedNode(t)
 			tc.prepare(t, n)
 			err := n.open(t.Context())
-			wantError(t, err, tc.is, append(tc.says, n.config.Dir)...)
+			wantError(t, err, tc.is, append(tc.mentions, n.config.Dir)...)
 		})
 	}
 }
@@ -102,20 +102,20 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		"no name":            func(c *Config) { c.Name = "" },
 		"name with #":        func(c *Config) { c.Name = "a#b" },
 		"name with @":        func(c *Config) { c.Name = "a@b" },
-		"endless name":       func(c *Config) { c.Name = strings.Repeat("a", 300) },
+		"long name":          func(c *Config) { c.Name = strings.Repeat("a", 300) },
 		"no machine":         func(c *Config) { c.Machine = nil },
 		"no secret":          func(c *Config) { c.Secret = nil },
 		"no listener":        func(c *Config) { c.Listen = nil },
 		"no dialer":          func(c *Config) { c.Dial = nil },
-		"address no port":    func(c *Config) { c.Bind = "127.0.0.1" },
-		"advertised no port": func(c *Config) { c.Advertise = "host" },
+		"no port":            func(c *Config) { c.Bind = "127.0.0.1" },
+		"no advertised port": func(c *Config) { c.Advertise = "host" },
 		"lease > heartbeat":  func(c *Config) { c.Timeouts = Timeouts{Heartbeat: time.Second, Lease: time.Minute} },
-		"address of others":  func(c *Config) { c.Bind = "192.0.2.1:7400" },
+		"foreign address":    func(c *Config) { c.Bind = "192.0.2.1:7400" },
 	}
-	for name, spoil := range cases {
+	for name, invalidate := range cases {
 		t.Run(name, func(t *testing.T) {
 			config := good
-			spoil(&config)
+			invalidate(&config)
 			if store, err := Open(t.Context(), config); err == nil {
 				store.Close()
 				t.Fatal("the configuration was accepted")
@@ -149,13 +149,13 @@ func TestCommandOfANewerVersionStopsTheStore(t *testing.T) {
 		case err := <-ended:
 			wantError(t, err, ErrIncompatible, "upgrade ramd on this node", "entry")
 		case <-time.After(testTimeout):
-			t.Fatal("the store runs on")
+			t.Fatal("the store is still running")
 		}
 		wantError(t, old.Err(), ErrIncompatible)
 		_, err := old.Propose(t.Context(), []byte("x"))
 		wantError(t, err, ErrIncompatible)
 		if got := old.machine.commands(); len(got) != 1 {
-			t.Errorf("the old one has applied %v", got)
+			t.Errorf("the node with the old version has applied %v", got)
 		}
 		must(t, old.Close())
 
@@ -230,8 +230,8 @@ func rewriteSnapshot(t *testing.T, n *node, change func([]byte) []byte) {
 }
 
 func TestDamagedSnapshot(t *testing.T) {
-	type place struct{ file, what string }
-	for _, at := range []place{{"state.bin", "content"}, {"meta.json", "raft's own note"}} {
+	type part struct{ file, what string }
+	for _, at := range []part{{"state.bin", "damaged content"}, {"meta.json", "damaged metadata"}} {
 		damage := func(t *testing.T, n *node) {
 			stored, err := n.snapshots.List()
 			must(t, err)
@@ -249,7 +249,7 @@ func TestDamagedSnapshot(t *testing.T) {
 			damage(t, a)
 			wantError(t, a.open(t.Context()), ErrDamaged, a.config.Dir, "rename", "rejoins")
 		})
-		runInBubble(t, at.what+" is made up for by a log that still holds all", func(t *testing.T) {
+		runInBubble(t, at.what+" is tolerated if the log is complete", func(t *testing.T) {
 			c := bootstrappedCluster(t, "a")
 			a := c.nodes["a"]
 			c.propose("one")
@@ -285,7 +285,7 @@ func TestLostSnapshotIsReported(t *testing.T) {
 
 func TestHalfWrittenSnapshotIsRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, a := closed(t)
+		_, a := closedNode(t)
 		half := filepath.Join(a.directory.file(snapshotsDir), "9-99-1.tmp")
 		must(t, os.MkdirAll(half, 0o700))
 		must(t, a.open(t.Context()))

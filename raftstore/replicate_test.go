@@ -24,7 +24,7 @@ func TestCommandsReachEveryMemberInOrder(t *testing.T) {
 		}
 		c.converge("one", "two", "three")
 		if diff := cmp.Diff(c.nodes["a"].machine.applied, c.nodes["b"].machine.applied); diff != "" {
-			t.Errorf("b holds other indexes than a:\n%s", diff)
+			t.Errorf("a and b have different indexes:\n%s", diff)
 		}
 	})
 }
@@ -143,7 +143,7 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		}
 		c.eventually("the cut-off leader to step down", func() bool { return !old.IsLeader() && !old.HasQuorum() })
 		if _, err := old.Propose(ctx, []byte("late")); !errors.Is(err, ErrNotLeader) {
-			t.Errorf("without a majority a proposal gives %v", err)
+			t.Errorf("a proposal without a majority returned %v", err)
 		}
 		c.propose("two")
 		if diff := cmp.Diff([]string{"one"}, old.machine.commands()); diff != "" {
@@ -164,8 +164,8 @@ func TestLeadershipIsTransferredToTheNamedVoter(t *testing.T) {
 		must(t, c.leader().TransferLeadership(t.Context(), target.name))
 		c.eventually(target.name+" to lead", target.IsLeader)
 		must(t, target.TransferLeadership(t.Context(), target.name))
-		if err := c.leader().TransferLeadership(t.Context(), "nobody"); err == nil {
-			t.Error("leadership was handed to a node that does not exist")
+		if err := c.leader().TransferLeadership(t.Context(), "unknown"); err == nil {
+			t.Error("leadership was transferred to a node that does not exist")
 		}
 		c.propose("one")
 		c.converge("one")
@@ -209,7 +209,7 @@ func TestLeaderWorksAfterFailedTransfers(t *testing.T) {
 		c.propose("one")
 		for range 3 {
 			if err := leader.TransferLeadership(t.Context(), target.name); err == nil {
-				t.Fatal("leadership was handed to a node that hangs")
+				t.Fatal("leadership was transferred to a node that hangs")
 			}
 		}
 		c.propose("two")
@@ -305,7 +305,7 @@ func TestLeadRunsOnlyOnTheLeader(t *testing.T) {
 		}
 		for name, still := range leading {
 			if still {
-				t.Errorf("%s leads on after the end", name)
+				t.Errorf("%s is still leading after Lead has returned", name)
 			}
 		}
 	})
@@ -363,7 +363,7 @@ func TestClosedStoreRejectsCalls(t *testing.T) {
 	})
 }
 
-func TestCanceledProposalHasAnUnknownOutcome(t *testing.T) {
+func TestProposalThatIsCanceledBeforeSubmissionIsNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		ctx, cancel := context.WithCancel(t.Context())
@@ -375,7 +375,7 @@ func TestCanceledProposalHasAnUnknownOutcome(t *testing.T) {
 	})
 }
 
-func TestFollowersSoonApplyACommandThatNothingFollows(t *testing.T) {
+func TestFollowersApplyTheLastCommandWithoutTheCommitTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b", "c")
 		for _, n := range c.nodes {

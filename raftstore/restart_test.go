@@ -91,13 +91,13 @@ func TestRestartedNodeHasCommittedEntriesBeforeItReachesAnyMember(t *testing.T) 
 				t.Errorf("applied is %d, was %d", a.Applied(), applied)
 			}
 			if a.IsLeader() || a.HasQuorum() {
-				t.Error("one of three believes in a majority")
+				t.Error("one of three nodes reports a quorum")
 			}
 		})
 	}
 }
 
-func TestUncommittedEntryIsNotShownAfterRestart(t *testing.T) {
+func TestUncommittedEntryIsNotAppliedAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a", "b")
 		c.propose("one")

@@ -53,7 +53,7 @@ func TestMembersChangeToAnotherSecret(t *testing.T) {
 			t.Errorf("the old connection ends with %v", err)
 		}
 		if _, err := removed.stream.Dial(targetOf(a.id, raft.ServerAddress(a.Address())), testTimeout); !errors.Is(err, errWrongSecret) {
-			t.Errorf("the old secret gets a new one: %v", err)
+			t.Errorf("a new connection with the old secret returned %v", err)
 		}
 	})
 }

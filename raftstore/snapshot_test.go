@@ -23,11 +23,11 @@ func TestDamagedSnapshotIsNotDecoded(t *testing.T) {
 		is     error
 	}{
 		{"an intact snapshot", func(b []byte) []byte { return b }, nil},
-		{"cut short", func(b []byte) []byte { return b[:len(b)-1] }, ErrDamaged},
+		{"truncated", func(b []byte) []byte { return b[:len(b)-1] }, ErrDamaged},
 		{"trailing bytes", func(b []byte) []byte { return append(b, 'x') }, ErrDamaged},
 		{"with a changed byte", replace("record", "recorD"), ErrDamaged},
 		{"without a header", func(b []byte) []byte { return b[bytes.IndexByte(b, '\n')+1:] }, ErrDamaged},
-		{"with an endless header", func([]byte) []byte { return []byte(strings.Repeat("{", 1<<20)) }, ErrDamaged},
+		{"with an oversized header", func([]byte) []byte { return []byte(strings.Repeat("{", 1<<20)) }, ErrDamaged},
 		{"empty", func([]byte) []byte { return nil }, ErrDamaged},
 		{"without a format", replace(`"format":1`, `"format":0`), ErrDamaged},
 		{"of a newer format", replace(`"format":1`, `"format":2`), ErrIncompatible},
@@ -75,7 +75,7 @@ func TestOldSnapshotsAndRepeatedEntriesAreSkipped(t *testing.T) {
 	want(t, second, "one", "two", "three")
 }
 
-func TestFailedFSMDoesNothingMore(t *testing.T) {
+func TestFailedFSMRejectsAllFurtherCalls(t *testing.T) {
 	machine := &commandLog{}
 	a := newFSM(machine, snapshotCodec{cluster: "demo"}, func(uint64) {})
 	a.Apply(entry(1, "one"))

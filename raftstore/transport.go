@@ -34,12 +34,12 @@ type heartbeatGate struct {
 	closed bool
 }
 
-func (h *heartbeatGate) wrap(resp func(raft.RPC)) func(raft.RPC) {
+func (h *heartbeatGate) wrap(handle func(raft.RPC)) func(raft.RPC) {
 	return func(rpc raft.RPC) {
 		h.mu.RLock()
 		defer h.mu.RUnlock()
 		if !h.closed {
-			resp(rpc)
+			handle(rpc)
 		}
 	}
 }
@@ -62,8 +62,8 @@ func newTransport(stream *stream, cfg Config, logger *raftLogger) transport {
 }
 
 // SetHeartbeatHandler implements raft.Transport.
-func (t transport) SetHeartbeatHandler(resp func(raft.RPC)) {
-	t.NetworkTransport.SetHeartbeatHandler(t.gate.wrap(resp))
+func (t transport) SetHeartbeatHandler(handle func(raft.RPC)) {
+	t.NetworkTransport.SetHeartbeatHandler(t.gate.wrap(handle))
 }
 
 // Close implements raft.WithClose. After it returns, no connection is open or using the log. It is idempotent.

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Patroni's synchronous_mode is on_standby_loss = "degrade".
+// on_standby_loss = "degrade" corresponds to Patroni's synchronous_mode.
 func TestDegradingPrimaryStaysSynchronousWhileItHasStandbys(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		c := newAdoption(t)
@@ -20,7 +20,7 @@ func TestDegradingPrimaryStaysSynchronousWhileItHasStandbys(t *testing.T) {
 		c.obs.Nodes["a"] = a
 		var waits []string
 		for range 20 {
-			c.lead()
+			c.runLeader()
 			if now := c.rec.Assignments["a"]; now.Role == state.RolePrimary {
 				waits = append(waits, now.Settings["synchronous_standby_names"])
 				for _, name := range []string{"b", "c"} {
@@ -29,7 +29,7 @@ func TestDegradingPrimaryStaysSynchronousWhileItHasStandbys(t *testing.T) {
 					c.obs.Nodes[name] = v
 				}
 			}
-			c.act()
+			c.runAgents()
 		}
 		want := []string{`ANY 1 ("*")`, `ANY 1 ("ram_b","ram_c")`}
 		if lost {

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestPlanNamesReceiversWithoutANode(t *testing.T) {
+func TestPlanWarnsOfReceiversWithoutANode(t *testing.T) {
 	for _, rule := range []struct {
 		name string
 		// ofA and ofB are the receivers of the two servers, as NAME or NAME:SYNC_STATE.
@@ -22,8 +22,8 @@ func TestPlanNamesReceiversWithoutANode(t *testing.T) {
 		{"standbys with nodes are not named", "b:sync c", "", nil},
 		{"a cascaded standby is not affected", "b", "c", nil},
 		{"a cascade does not hide another standby", "b x", "c", []string{"1 WAL receiver among x (from a)"}},
-		{"a standby of a standby is named", "b c", "x", []string{"among x (from b)"}},
-		{"two standbys may have one name", "b b c", "", []string{"1 WAL receiver among b (from a)"}},
+		{"a cascaded standby without a node is named", "b c", "x", []string{"among x (from b)"}},
+		{"two standbys may have the same name", "b b c", "", []string{"1 WAL receiver among b (from a)"}},
 		{"commits no longer wait for the receiver", "b:quorum c x:quorum y:potential", "", []string{"2 WAL receivers", "commits wait for x now"}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -44,7 +44,7 @@ func TestPlanNamesReceiversWithoutANode(t *testing.T) {
 	}
 }
 
-func TestPlanNamesStandbysThatWouldNotArchive(t *testing.T) {
+func TestPlanWarnsOfStandbysThatWouldNotArchive(t *testing.T) {
 	c := newAdoption(t)
 	desired := *c.rec.Spec
 	desired.Postgres.Parameters = map[string]string{"archive_mode": "on", "archive_command": "true"}
@@ -55,15 +55,15 @@ func TestPlanNamesStandbysThatWouldNotArchive(t *testing.T) {
 	}
 }
 
-// The primary has kept no WAL for a standby of a standby.
+// The primary has retained no WAL for a cascaded standby.
 func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
 	c := newAdoption(t)
 	view := c.obs.Nodes["c"]
 	view.Report.Server.Receiver.Host = "10.0.1.2"
 	run := func() {
 		for range 20 {
-			c.lead()
-			c.act()
+			c.runLeader()
+			c.runAgents()
 			for i := range c.obs.Nodes["a"].Report.Server.Slots {
 				c.obs.Nodes["a"].Report.Server.Slots[i].RestartLSN = 2000
 			}
@@ -71,7 +71,7 @@ func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
 	}
 	run()
 	if ofB, ofC := c.rec.Assignments["b"], c.rec.Assignments["c"]; ofB.KeepsOriginalUpstream() || !ofC.KeepsOriginalUpstream() {
-		t.Fatalf("follows as before: b %v, c %v", ofB.KeepsOriginalUpstream(), ofC.KeepsOriginalUpstream())
+		t.Fatalf("keeps its original upstream: b %v, c %v", ofB.KeepsOriginalUpstream(), ofC.KeepsOriginalUpstream())
 	}
 	view = c.obs.Nodes["c"]
 	view.Report.Server.LSN = 2000
@@ -85,10 +85,10 @@ func TestStandbyInACascadeCatchesUpBeforeItFollowsThePrimary(t *testing.T) {
 func TestPreviousSlotOfAReconnectingStandbyIsRecorded(t *testing.T) {
 	c := newAdoption(t)
 	view := c.obs.Nodes["b"]
-	view.Report.Server.Receiver, view.Report.Server.Settings["primary_slot_name"] = nil, "hand_b"
+	view.Report.Server.Receiver, view.Report.Server.Settings["primary_slot_name"] = nil, "old_b"
 	c.obs.Nodes["b"] = view
-	c.lead()
-	if got := c.rec.Assignments["b"].Adoption.PreviousSlot; got != "hand_b" {
+	c.runLeader()
+	if got := c.rec.Assignments["b"].Adoption.PreviousSlot; got != "old_b" {
 		t.Errorf("the previous slot is %q", got)
 	}
 }
@@ -115,7 +115,7 @@ func TestAdoptionNeedsASpareSlotPerStandby(t *testing.T) {
 	}
 }
 
-func TestDelayedStandbyIsNotWaitedFor(t *testing.T) {
+func TestAdoptionRejectsADelayedStandbyThatCommitsWouldWaitFor(t *testing.T) {
 	for delay, want := range map[string]bool{"1h": true, "0s": false} {
 		c := newAdoption(t)
 		desired := *c.rec.Spec

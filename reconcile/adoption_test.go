@@ -47,15 +47,15 @@ func newAdoptionWith(t *testing.T, nodes string) *adopted {
 	for _, n := range desired.Nodes {
 		formed.Members = append(formed.Members, state.Member{Name: n.Name, Incarnation: n.Name, Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft})
 		c.obs.Raft = append(c.obs.Raft, state.RaftMember{Name: n.Name, Incarnation: n.Name, Voter: true})
-		c.obs.Nodes[n.Name] = outsideView(n.Name)
+		c.obs.Nodes[n.Name] = externalView(n.Name)
 	}
 	c.propose(state.Command{Bootstrap: &formed})
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Spec: desired, Trigger: state.TriggerApply}})
 	return c
 }
 
-// outsideView is ramd's report of a server before its adoption.
-func outsideView(name string) state.NodeView {
+// externalView returns ramd's report of a server before its adoption.
+func externalView(name string) state.NodeView {
 	r := state.Report{
 		Node: name, Incarnation: name, RecordFormat: state.RecordFormat,
 		Data:   pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 999, Timeline: 1, ControlState: "in production"},
@@ -63,9 +63,9 @@ func outsideView(name string) state.NodeView {
 	}
 	if name != "a" {
 		r.Data.Standby, r.Data.ControlState = true, "in archive recovery"
-		r.Server.Recovery, r.Server.Receiver = true, &pg.WALReceiver{Status: "streaming", Timeline: 1, Host: "10.0.1.1", Port: 5432, Slot: "hand_" + name}
+		r.Server.Recovery, r.Server.Receiver = true, &pg.WALReceiver{Status: "streaming", Timeline: 1, Host: "10.0.1.1", Port: 5432, Slot: "old_" + name}
 	} else {
-		r.Server.Slots = []pg.Slot{{Name: "hand_b", Active: true}, {Name: "hand_c", Active: true}}
+		r.Server.Slots = []pg.Slot{{Name: "old_b", Active: true}, {Name: "old_c", Active: true}}
 	}
 	return state.NodeView{Report: r, Reported: true, Reachable: true}
 }
@@ -80,8 +80,8 @@ func (c *adopted) propose(cmd state.Command) {
 	c.rec = next
 }
 
-// lead lets the leader decide once, and returns the steps that it begins. Of two that change the same node, it begins one.
-func (c *adopted) lead() (began []string) {
+// runLeader plans once, begins the ready steps, at most one for each node, and returns their IDs.
+func (c *adopted) runLeader() (began []string) {
 	c.t.Helper()
 	changed := map[string]bool{}
 	for _, s := range reconcile.ReadySteps(reconcile.Diff(c.rec.Spec, c.rec, c.obs)) {
@@ -93,8 +93,8 @@ func (c *adopted) lead() (began []string) {
 	return began
 }
 
-// act lets the agent of every node carry out its assignment.
-func (c *adopted) act() {
+// runAgents updates each node's report as if its agent had applied its assignment.
+func (c *adopted) runAgents() {
 	for name, a := range c.rec.Assignments {
 		v := c.obs.Nodes[name]
 		r := &v.Report
@@ -136,7 +136,7 @@ func TestExistingClusterIsAdoptedStandbysFirst(t *testing.T) {
 	c := newAdoption(t)
 	var order []string
 	for range 20 {
-		order = append(order, strings.Join(c.lead(), " "))
+		order = append(order, strings.Join(c.runLeader(), " "))
 		if c.rec.SystemID == 0 {
 			// There is no failover while the primary has not been adopted.
 			lost := state.Observed{Nodes: maps.Clone(c.obs.Nodes), Raft: c.obs.Raft, Primary: state.PrimaryHealth{SinceContact: time.Hour, ProbesFailed: true}}
@@ -145,15 +145,15 @@ func TestExistingClusterIsAdoptedStandbysFirst(t *testing.T) {
 				t.Fatalf("after %q a failover begins: %+v", order, next)
 			}
 		}
-		c.act()
+		c.runAgents()
 	}
 	order = slices.DeleteFunc(order, func(s string) bool { return s == "" })
 	want := []string{
-		"adopt/b", "adopt/c", "adopt/a", // one after the other
+		"adopt/b", "adopt/c", "adopt/a", // one at a time
 		"adopt/a",                 // records the system identifier
-		"configure/b configure/c", // replication by ram's own role and slots
+		"configure/b configure/c", // switches to ram's replication role and slots
 		"configure/a",             // drops the previous slots
-		"configure/a",             // forgets them
+		"configure/a",             // removes them from the assignment
 		"sync/a",
 		"sync/a", // records that commits wait for standbys
 	}
@@ -161,14 +161,15 @@ func TestExistingClusterIsAdoptedStandbysFirst(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !plan.Empty() || len(plan.Blocked) > 0 {
-		t.Errorf("left to do: %q", sim.PlanLines(plan))
+		t.Errorf("remaining steps: %q", sim.PlanLines(plan))
 	}
-	if slots := c.obs.Nodes["a"].Report.Server.Slots; slices.ContainsFunc(slots, func(s pg.Slot) bool { return strings.HasPrefix(s.Name, "hand") }) {
+	if slots := c.obs.Nodes["a"].Report.Server.Slots; slices.ContainsFunc(slots, func(s pg.Slot) bool { return strings.HasPrefix(s.Name, "old_") }) {
 		t.Errorf("previous slots remain: %+v", slots)
 	}
 }
 
-// An imported spec has PostgreSQL's default, with which commits would wait for 5 s after the restart of the primary.
+// An imported spec has PostgreSQL's default retry interval, with which commits would wait for 5 s after the primary's
+// restart.
 func TestStandbysReconnectQuicklyDuringAnAdoption(t *testing.T) {
 	c := newAdoption(t)
 	desired := existingSpec(t, "a b c")
@@ -178,8 +179,8 @@ func TestStandbysReconnectQuicklyDuringAnAdoption(t *testing.T) {
 		if round == 10 {
 			t.Fatal("the primary was not adopted")
 		}
-		c.lead()
-		c.act()
+		c.runLeader()
+		c.runAgents()
 	}
 	for _, name := range []string{"b", "c"} {
 		if got := c.rec.Assignments[name].Settings["wal_retrieve_retry_interval"]; got != "100ms" {
@@ -188,10 +189,11 @@ func TestStandbysReconnectQuicklyDuringAnAdoption(t *testing.T) {
 	}
 }
 
-// A new run makes the agent retry. If the run arrived before the corrected settings, it would retry with the old ones.
-func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
+// A new run triggers a retry. If the agent received the run before the corrected settings, it would retry with the old
+// ones.
+func TestRetryOfAnAdoptionUsesTheCorrectedSettings(t *testing.T) {
 	c := newAdoption(t)
-	c.lead()
+	c.runLeader()
 	before := c.rec.Assignments["b"]
 	corrected := *c.rec.Spec
 	corrected.Postgres.Parameters = map[string]string{"work_mem": "8MB"}
@@ -201,7 +203,7 @@ func TestNewRunComesWithTheCorrectedSettings(t *testing.T) {
 	if now := c.rec.Assignments["b"]; !now.Equal(before) {
 		t.Fatalf("the agent received the run before the settings: %+v", now.Adoption)
 	}
-	c.lead()
+	c.runLeader()
 	if now := c.rec.Assignments["b"]; now.Adoption.Run <= before.Adoption.Run || now.Settings["work_mem"] != "8MB" {
 		t.Errorf("assigned in run %d after run %d, with work_mem %q", now.Adoption.Run, before.Adoption.Run, now.Settings["work_mem"])
 	}
@@ -212,38 +214,38 @@ func TestOnlyAppliedSpecsRepeatAnAdoption(t *testing.T) {
 	c := newAdoption(t)
 	steps := []state.RunStep{{ID: "adopt/b"}}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
-	c.lead()
+	c.runLeader()
 	applied := c.rec.Assignments["b"].Adoption.Run
 	for range 60 { // the cluster state drops the oldest runs
 		c.propose(state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReload, Nodes: []string{"b"}}})
-		c.lead()
+		c.runLeader()
 	}
 	if now := c.rec.Assignments["b"].Adoption.Run; applied == 0 || now != applied {
-		t.Errorf("after run %d was applied, a reload is run %d for the agent", applied, now)
+		t.Errorf("a reload changed the assignment's run from %d to %d", applied, now)
 	}
 	c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: c.rec.Spec, Trigger: state.TriggerApply, Steps: steps}})
-	c.lead()
+	c.runLeader()
 	if now := c.rec.Assignments["b"].Adoption.Run; now != c.rec.LastRun {
 		t.Errorf("applied in run %d, but the assignment has run %d", c.rec.LastRun, now)
 	}
 }
 
-// The first primary may come back after a standby was promoted in its place.
-func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
+// The original primary may return after a standby has been promoted.
+func TestPrimaryStaysStoppedWhileAnotherNodeMayBeThePrimary(t *testing.T) {
 	c := newAdoption(t)
 	for c.rec.Primary == "" {
-		c.lead()
-		c.act()
+		c.runLeader()
+		c.runAgents()
 	}
 	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "" {
-		t.Fatalf("a must not start because of %s, a standby", other)
+		t.Fatalf("standby %s prevents a from starting", other)
 	}
 	running, standby := c.obs.Nodes["a"], c.obs.Nodes["b"]
 	lost, stopped := standby, running
 	lost.Reachable, stopped.Report.Server = false, pg.Server{State: pg.ServerStopped}
 	c.obs.Nodes["b"] = lost
 	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "" {
-		t.Errorf("a runs, and has to stop because of %s", other)
+		t.Errorf("%s would stop a, which is running", other)
 	}
 	c.obs.Nodes["a"] = stopped // b may have been promoted since
 	if other, certain := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "b" || certain {
@@ -274,34 +276,35 @@ func TestPrimaryStaysDownWhileAnotherNodeHasOne(t *testing.T) {
 	}
 	c.propose(state.Command{BeginStep: &state.BeginStep{Change: state.StateChange{Revision: c.rec.Revision, SystemID: 999}}})
 	if other, _ := adopt.OtherPrimary(c.rec, c.obs, "a"); other != "" {
-		t.Errorf("a is kept from starting by %s, although leases are active", other)
+		t.Errorf("%s prevents a from starting, although leases are active", other)
 	}
 }
 
-// A restarted ramd reports the state that it finds. It may have died before it recorded that the adoption is final.
-func TestServerBelongsToRamWhenItsAgentHasNotedThat(t *testing.T) {
+// A restarted ramd reports the state that it finds, and may have crashed before it recorded the adoption as final.
+func TestFailoverIsEnabledOnlyAfterTheAgentConfirmsTheAdoption(t *testing.T) {
 	c := newAdoption(t)
 	for c.rec.Primary == "" {
-		c.lead()
-		c.act()
+		c.runLeader()
+		c.runAgents()
 	}
 	found := c.obs.Nodes["a"]
 	found.Report.Serial, found.Report.AppliedSerial = 0, 0
 	c.obs.Nodes["a"] = found
-	c.lead()
+	c.runLeader()
 	if c.rec.SystemID != 0 {
 		t.Error("failovers are already enabled")
 	}
 }
 
-// There is no failover before the primary belongs to ram. If it is lost then, an operator promotes a standby, which may be ram's.
+// Failover is disabled until the primary is adopted. If the primary is lost before that, an operator promotes a
+// standby, which may already have been adopted.
 func TestPromotedStandbyIsAdoptedAsThePrimary(t *testing.T) {
 	for _, granted := range []bool{false, true} {
 		c := newAdoption(t)
 		for len(c.rec.Assignments) < 2 || granted && c.rec.Primary == "" {
-			c.lead()
+			c.runLeader()
 			if c.rec.Primary == "" {
-				c.act()
+				c.runAgents()
 			}
 		}
 		delete(c.obs.Nodes, "a")
@@ -320,7 +323,7 @@ func TestPromotedStandbyIsAdoptedAsThePrimary(t *testing.T) {
 		generation := c.rec.Assignments["b"].Generation
 		c.propose(state.Command{AcceptSpec: &state.AcceptSpec{Base: c.rec.Revision, Spec: &desired, Trigger: state.TriggerApply}})
 		for range 3 {
-			c.lead()
+			c.runLeader()
 		}
 		if now := c.rec.Assignments["b"]; c.rec.Primary != "b" || now.Role != state.RolePrimary || now.Generation != generation {
 			t.Errorf("granted before: %v: the primary is %q, and b is a %s with generation %d after %d", granted, c.rec.Primary, now.Role, now.Generation, generation)
@@ -336,25 +339,25 @@ func TestSynchronousPrimaryStaysSynchronousDuringAdoption(t *testing.T) {
 	var waits []string
 	for range 20 {
 		if a := c.obs.Nodes["a"]; c.rec.Primary == "" {
-			a.Report.Server.Senders = nil // its last report is from the restart of a standby
+			a.Report.Server.Senders = nil // its last report was sent while a standby was restarting
 			c.obs.Nodes["a"] = a
 		}
-		c.lead()
+		c.runLeader()
 		if now := c.rec.Assignments["a"]; now.Role == state.RolePrimary {
 			waits = append(waits, now.Settings["synchronous_standby_names"])
 		}
-		c.act()
+		c.runAgents()
 	}
 	if diff := cmp.Diff([]string{`ANY 1 ("*")`, `ANY 1 ("ram_b","ram_c")`}, slices.Compact(waits)); diff != "" {
 		t.Errorf("commits wait for (-want +got):\n%s", diff)
 	}
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !plan.Empty() || len(plan.Blocked) > 0 {
-		t.Errorf("left to do: %q", sim.PlanLines(plan))
+		t.Errorf("remaining steps: %q", sim.PlanLines(plan))
 	}
 }
 
 func TestArchiveOfAnAdoptedServerGetsNoGap(t *testing.T) {
-	const refused = "leave a gap in the archive"
+	const rejection = "leave a gap in the archive"
 	for _, rule := range []struct {
 		name       string
 		parameters map[string]string
@@ -364,7 +367,7 @@ func TestArchiveOfAnAdoptedServerGetsNoGap(t *testing.T) {
 		{"a spec without the command is rejected", map[string]string{"archive_mode": "on"}, true},
 		{"the previous command is kept", map[string]string{"archive_mode": "on", "archive_command": "true"}, false},
 		{"an operator may disable archiving", map[string]string{"archive_mode": "off"}, false},
-		{"in any spelling that PostgreSQL accepts", map[string]string{"archive_mode": "no"}, false},
+		{"any spelling of off is accepted", map[string]string{"archive_mode": "no"}, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			c := newAdoption(t)
@@ -375,7 +378,7 @@ func TestArchiveOfAnAdoptedServerGetsNoGap(t *testing.T) {
 				HBA:      []string{"host all all 10.0.0.0/8 md5"},
 			}}}
 			plan := reconcile.Diff(&desired, c.rec, c.obs)
-			if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && strings.Contains(o.Reason, refused) }); got != rule.want {
+			if got := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool { return o.Rejected && strings.Contains(o.Reason, rejection) }); got != rule.want {
 				t.Errorf("rejected: %v, %+v", got, plan.Blocked)
 			}
 			losesRule := func(s reconcile.Step) bool {
@@ -394,15 +397,15 @@ func TestOnlyOnePrimaryIsAdopted(t *testing.T) {
 		change func(*adopted)
 		want   string
 	}{
-		{"two servers that take writes are left alone", func(c *adopted) { c.obs.Nodes["b"] = outsideView("a") }, "both belong to a primary"},
-		{"standbys are left alone while the primary is unknown", func(c *adopted) { c.obs.Nodes["a"] = state.NodeView{} }, "ramd on node a has not yet reported"},
-		{"standbys are left alone without their primary", func(c *adopted) { c.obs.Nodes["a"] = outsideView("b") }, "add its node to the spec"},
+		{"two primaries are not adopted", func(c *adopted) { c.obs.Nodes["b"] = externalView("a") }, "both belong to a primary"},
+		{"standbys are not adopted while the primary is unknown", func(c *adopted) { c.obs.Nodes["a"] = state.NodeView{} }, "ramd on node a has not yet reported"},
+		{"standbys are not adopted without their primary", func(c *adopted) { c.obs.Nodes["a"] = externalView("b") }, "add its node to the spec"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			c := newAdoption(t)
 			rule.change(c)
 			plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs)
-			if lines := strings.Join(sim.PlanLines(plan), "\n"); !strings.Contains(lines, rule.want) || len(c.lead()) > 0 {
+			if lines := strings.Join(sim.PlanLines(plan), "\n"); !strings.Contains(lines, rule.want) || len(c.runLeader()) > 0 {
 				t.Errorf("planned:\n%s", lines)
 			}
 		})

@@ -19,20 +19,20 @@ import (
 type assigner struct {
 	*cluster
 	preview bool // the spec has not been accepted yet
-	// slots has the replication slot of every member with data, and the physical ones that the spec
-	// declares, sorted by slot name.
+	// slots lists the physical replication slots, sorted by name: one for each member with data, and those that the
+	// spec declares.
 	slots []memberSlot
 	// absentSlots is the Assignment.AbsentSlots of all nodes.
 	absentSlots []string
-	// hbaFor has the nodes that pg_hba.conf admits. hba caches its lines for each phase of TLS; they are the same on
-	// all nodes.
+	// hbaFor lists the nodes that pg_hba.conf admits. hba caches its lines by TLS phase; they are the same on all
+	// nodes.
 	hbaFor *spec.Cluster
 	hba    map[state.TLSPhase][]string
 	tls    tlsrollout.Rollout
 }
 
-// targetAssignment returns the assignment that the node has when the plan has been carried
-// out. Its serials are still those of the current assignment.
+// targetAssignment returns the assignment that the node will have when the plan is complete. Its serials are still
+// those of the current assignment.
 func (d *assigner) targetAssignment(n spec.Node) state.Assignment {
 	current := d.rec.Assignments[n.Name]
 	a := state.Assignment{
@@ -163,17 +163,15 @@ func (d *cluster) diverged(node string) bool {
 		s.Timeline >= up.Timeline || s.Receiver.Streaming() {
 		return false
 	}
-	// When the standby is more than one timeline behind, the point where its own timeline
-	// ended is not known here. pg_rewind finds it.
+	// If the standby is more than one timeline behind, the end of its timeline is unknown here. pg_rewind finds it.
 	unknown := s.Timeline+1 < up.Timeline && view.HasApplied(current) && view.Report.Serial == current.Serial &&
 		!d.canCatchUpFromArchive(view)
 	return s.LSN > up.SwitchPoint || unknown
 }
 
-// primaryPort returns the port on which the primary accepts connections now. A standby that
-// connected to a new port too early would lose its stream, and then the primary could not be
-// restarted on that port, because a restart waits until all standbys are healthy. Until the
-// primary has reported its port, standbys keep the port that they have.
+// primaryPort returns the port on which the primary accepts connections now. A standby that switched to a new port too
+// early would stop streaming, which would block the primary's restart on that port: a restart requires all standbys to
+// be healthy. Until the primary has reported its port, standbys keep their current one.
 func (d *restartPlanner) primaryPort(followed *state.Upstream) int {
 	current := d.rec.Assignments[d.primary.Name]
 	port, err := strconv.Atoi(d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.PortSetting])
@@ -270,7 +268,7 @@ func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.A
 	a.DropSlots = d.noLongerDeclared(*a, current)
 }
 
-// noLongerDeclared returns the slots that the spec declared, and that the node still has or may have.
+// noLongerDeclared returns the slots that the spec no longer declares and that may still exist on the node.
 func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 	var names []string
 	add := func(name string) {
@@ -294,18 +292,18 @@ func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
 	return slices.Compact(names)
 }
 
-// preAdoptionSlots returns the slots on a node that standbys used before their adoption and no longer need. They are on the
-// node that was the primary at that time.
+// preAdoptionSlots returns the slots on a node that standbys used before their adoption and no longer need. They exist
+// on the node that was the primary at that time.
 func (d *assigner) preAdoptionSlots(node string) (names []string) {
 	for _, n := range d.nodes {
-		taken, r := d.rec.Assignments[n.Name].Adoption, d.obs.Nodes[n.Name].Report.Server.Receiver
+		adoption, r := d.rec.Assignments[n.Name].Adoption, d.obs.Nodes[n.Name].Report.Server.Receiver
 		hasOwn := n.Name == d.primary.Name || r.Streaming() && r.Slot == pg.SlotName(n.Name)
-		if taken == nil || taken.PreviousSlot == "" || !hasOwn {
+		if adoption == nil || adoption.PreviousSlot == "" || !hasOwn {
 			continue
 		}
-		unused := func(s pg.Slot) bool { return s.Name == taken.PreviousSlot && (node == d.primary.Name || !s.Active) }
+		unused := func(s pg.Slot) bool { return s.Name == adoption.PreviousSlot && (node == d.primary.Name || !s.Active) }
 		if slices.ContainsFunc(d.obs.Nodes[node].Report.Server.Slots, unused) {
-			names = append(names, taken.PreviousSlot)
+			names = append(names, adoption.PreviousSlot)
 		}
 	}
 	return names
@@ -323,7 +321,7 @@ func (d *assigner) slotsToDrop(current state.Assignment) []string {
 	})
 }
 
-// awaitsSlots reports whether a node can have its new wal_level only after the last logical slot is gone.
+// awaitsSlots reports whether a node's lower wal_level must be withheld until all logical slots have been dropped.
 func (d *cluster) awaitsSlots(current, target state.Assignment) bool {
 	if !pgconf.LowersWALLevel(current.Settings, target.Settings) {
 		return false

@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A server that is not yet consistent accepts no connections. Its missing WAL would go undetected, and it can neither
+// A server that is not yet consistent accepts no connections, so no query shows that it lacks WAL. It can neither
 // confirm commits nor be promoted.
 func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 	const here, gone = "c awaits 0/F0000000", "a without-sender c; c awaits 0/1"
@@ -18,7 +18,7 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 		name, seen string
 		archive    bool
 		cloned     bool
-		says       string
+		text       string
 	}{
 		{"the primary has the WAL", here, true, false, "it waits for WAL from primary a, and accepts no connections until it arrives"},
 		{"the primary sends the WAL slowly", here + ", apart 2m", false, false, "it waits for WAL from primary a, and accepts no connections until it arrives"},
@@ -27,9 +27,9 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 		{"without an archive", gone, false, true, "it needs WAL that primary a no longer has, and there is no archive: ramd will re-clone it"},
 		{"the archive may have the WAL", gone, true, false, "it needs WAL that primary a no longer has, and requests it from the archive"},
 		{"the archive has the WAL", gone + ", fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
-		{"the archive has had the WAL for a long time", gone + ", apart 1h, fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
+		{"the archive has supplied WAL for a long time", gone + ", apart 1h, fetched 1s", true, false, "it needs WAL that primary a no longer has, and gets it from the archive"},
 		{"the archive lacks the WAL", gone + ", apart 2m", true, true, "if the archive lacks it too, ramd will re-clone it"},
-		{"the archive had only a part", gone + ", apart 1h, fetched 2m", true, true, "no longer has"},
+		{"the archive has only part of the WAL", gone + ", apart 1h, fetched 2m", true, true, "no longer has"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")
@@ -49,7 +49,7 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 				t.Errorf("cloned: %v; the plan is %+v", cloned, plan.Steps)
 			}
 			c := status.Of(&rec, obs, plan, status.RaftStatus{HasQuorum: true}).Nodes[2]
-			if c.State != status.NodeStarting || !strings.Contains(c.Reason, rule.says) {
+			if c.State != status.NodeStarting || !strings.Contains(c.Reason, rule.text) {
 				t.Errorf("%s: %s", c.State, c.Reason)
 			}
 		})
@@ -57,7 +57,7 @@ func TestAStandbyThatLacksWALToBecomeConsistent(t *testing.T) {
 }
 
 // A new clone would defeat the purpose of a delayed standby.
-func TestAStandbyThatReplaysItsOwnWALLacksNone(t *testing.T) {
+func TestAStandbyThatReplaysLocalWALIsNotRecloned(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "a without-sender c; c replaying, apart 2h")
 	plan := reconcile.Diff(w.Record.Spec, w.Record, obs)

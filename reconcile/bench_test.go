@@ -12,9 +12,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// BenchmarkDiff plans clusters of 10, 100 and 1,000 nodes. With star, all but the
-// first two have priority 0 and keep no slots. With mesh, each node
-// may become primary and keeps a slot for every other.
+// BenchmarkDiff plans clusters of 10, 100 and 1,000 nodes. In a star, all nodes but the first two have priority 0 and
+// no slots. In a mesh, every node is promotable and has a slot for every other node.
 func BenchmarkDiff(b *testing.B) {
 	for _, nodes := range []int{10, 100, 1000} {
 		for _, shape := range []string{"star", "mesh"} {
@@ -53,7 +52,7 @@ func manyNodes(n int, shape, clauses string) string {
 	return strings.Join(names, " ") + clauses
 }
 
-// stored is the cluster state as read back from disk, with no shared memory.
+// stored returns a deep copy of the cluster state, as if it had been read from disk.
 func stored(b *testing.B, rec *state.Record) *state.Record {
 	text, err := json.Marshal(rec)
 	if err != nil {

@@ -20,7 +20,7 @@ type builder struct {
 	windowKnown bool
 }
 
-// newBuilder returns a builder whose plan has the changes of the spec, and no steps.
+// newBuilder returns a builder whose plan lists the changes to the spec and has no steps yet.
 func newBuilder(c *cluster) *builder {
 	plan := Plan{
 		Format: PlanFormat, Cluster: c.desired.Name,
@@ -60,8 +60,7 @@ func (d *builder) addStep(s Step) {
 	d.ids[s.ID] = true
 }
 
-// planned filters ids to the steps that are in the plan. Step.After is built with it, and so never names a step that is
-// already done.
+// planned returns the IDs that are steps of the plan. Step.After is built with it, so it never names a completed step.
 func (d *builder) planned(ids ...string) []string {
 	var found []string
 	for _, id := range ids {

@@ -26,9 +26,9 @@ func TestAStandbyCatchesUpWithAPrimaryThatIsAlwaysAhead(t *testing.T) {
 		want             state.StepKind
 	}{
 		{"the target is the primary's next position", 0x100, 0x500, false, state.StepFollow},
-		{"the standby is short of it", 0x400, 0x600, false, state.StepFollow},
+		{"the standby has not reached the target", 0x400, 0x600, false, state.StepFollow},
 		{"a restarted server gets a new target", 0x500, 0x700, true, state.StepFollow},
-		{"the standby reaches it while the primary moves on", 0x700, 0x900, false, state.StepConfigure},
+		{"the standby reaches the target while the primary advances", 0x700, 0x900, false, state.StepConfigure},
 	} {
 		standby, primary := obs.Nodes["b"], obs.Nodes["a"]
 		standby.Report.Server.LSN, primary.Report.Server.LSN = round.standby, round.primary
@@ -45,10 +45,10 @@ func TestAStandbyCatchesUpWithAPrimaryThatIsAlwaysAhead(t *testing.T) {
 			t.Fatalf("%s: want one step of kind %s, got %+v", round.name, round.want, steps)
 		}
 		if change := steps[0].Change(); change != nil && change.Assignments[0].Assignment.CatchingUp {
-			t.Errorf("%s: the node is still marked", round.name)
+			t.Errorf("%s: CatchingUp is still set", round.name)
 		}
 	}
 	if lsn := senders.CatchUpLSN("b", "c"); lsn != 0 {
-		t.Errorf("a position of a counts for another primary: %s", lsn)
+		t.Errorf("a position of node a is used for another primary: %s", lsn)
 	}
 }

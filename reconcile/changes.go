@@ -56,7 +56,7 @@ func specChanges(before, after *spec.Cluster) []Change {
 	return changes
 }
 
-// idAttribute is the number of a node.
+// idAttribute is the attribute that holds a node's ID.
 const idAttribute = "id"
 
 // renumberedNodes returns the objects of the nodes whose ID changed only because earlier nodes in the spec were added
@@ -92,8 +92,8 @@ func positionalIDs(c *spec.Cluster) map[string]int {
 	return ids
 }
 
-// defaultObjects returns a function that gives the default attributes of an object. A plan does
-// not list those when the object is created or destroyed.
+// defaultObjects returns a function that returns the default attributes of the named object. A plan omits defaults when
+// an object is created or destroyed.
 func defaultObjects(c *spec.Cluster) func(name string) attributes {
 	plain := spec.NewCluster(c.Name)
 	for _, n := range c.Nodes {
@@ -148,7 +148,7 @@ type attributes map[string]string
 // nodeObject is the prefix of a node's object name.
 const nodeObject = "node "
 
-// specObjects returns the objects of a spec by the name that plans give them.
+// specObjects returns the objects of a spec, keyed by their names in a plan.
 func specObjects(c *spec.Cluster) map[string]any {
 	if c == nil {
 		return nil
@@ -205,8 +205,8 @@ func specObjects(c *spec.Cluster) map[string]any {
 	return objects
 }
 
-// objectOrder returns the names of objects in the order in which a plan lists them: those of
-// the whole cluster, then nodes by ID with removed ones last, then the rest by name.
+// objectOrder returns object names in plan order: cluster-wide objects, then nodes by ID with removed nodes last, then
+// the rest by name.
 func objectOrder(before, after *spec.Cluster, oldObjects, newObjects map[string]any) []string {
 	order := []string{"cluster", "postgres", "replication", "failover"}
 	for _, n := range spec.NodesByID(after.Nodes) {
@@ -236,7 +236,7 @@ func (m marks) has(attribute string) bool {
 	return marked
 }
 
-// marksOf returns the marks of a spec, which may be nil, by the name of the object.
+// marksOf returns the marks of a spec, keyed by object name. c may be nil.
 func marksOf(c *spec.Cluster) map[string]marks {
 	if c == nil || len(c.Sensitive) == 0 {
 		return nil
@@ -260,8 +260,8 @@ func marksOf(c *spec.Cluster) map[string]marks {
 	return all
 }
 
-// mask replaces the sensitive values of an attribute. Both values of a parameter are masked if one is sensitive. Lines
-// move within their list, so the old and the new line at an index are judged separately: a reviewer has to see a rule
+// mask replaces the sensitive values of an attribute. Both values of a parameter are masked if either is sensitive. The
+// old and the new line at a list index are masked independently, because lines can move: a reviewer must see a rule
 // that is inserted before a sensitive one.
 func (a *Attribute) mask(before, after marks) {
 	name := strings.TrimPrefix(a.Name, "parameters.")
@@ -357,7 +357,7 @@ func flattenInto(out attributes, path string, v any) {
 	}
 }
 
-// addSettingChanges adds the settings of a running server that change to the plan.
+// addSettingChanges adds the changed settings of a running server to the plan.
 func (d *builder) addSettingChanges(name string, changed []pgconf.ChangedSetting) {
 	c := Change{Action: ActionUpdate, Object: "PostgreSQL on " + name, Attributes: []Attribute{}}
 	marked := marks{}

@@ -13,8 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/sim"
 )
 
-// changeLines writes changes with one line for each attribute: ~ updated,
-// + created, - destroyed.
+// changeLines formats changes with one line for each attribute: ~ updated, + created, - destroyed.
 func changeLines(changes []reconcile.Change) string {
 	signs := map[reconcile.Action]string{
 		reconcile.ActionCreate: "+", reconcile.ActionUpdate: "~", reconcile.ActionDestroy: "-",
@@ -48,7 +47,7 @@ func TestChangesShowTheirDisruption(t *testing.T) {
 		{"a parameter with a password", "a b; my.password=one", "a b; my.password=two", "~~ postgres parameters.my.password: (sensitive) -> (sensitive) # reload"},
 		{"a line of pg_hba.conf with a password", "a b", "a b; hba host all all all ldap ldapbindpasswd=x", "~+ postgres hba[0]:  -> (sensitive) # reload"},
 		{"a connection string with a password", "a b; my.dsn=password=x", "a b", "~- postgres parameters.my.dsn: (sensitive) ->  # reload"},
-		{"the encryption of passwords is no secret", "a b", "a b; password_encryption=md5", "~+ postgres parameters.password_encryption:  -> md5 # reload"},
+		{"password_encryption is not sensitive", "a b", "a b; password_encryption=md5", "~+ postgres parameters.password_encryption:  -> md5 # reload"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, rule.before)
@@ -86,7 +85,7 @@ func TestANewObjectListsOnlyNonDefaultAttributes(t *testing.T) {
 	}
 }
 
-func TestObjectsAreListedClusterFirstThenNodesByNumber(t *testing.T) {
+func TestObjectsAreListedClusterFirstThenNodesByID(t *testing.T) {
 	w := sim.New(1, reconciletest.MustSpec(t, "b(id=2) a(id=1)"))
 	want := reconciletest.MustSpec(t, "b(id=2) a(id=1)")
 	want.Protect, want.Replication.MaxLag, want.Failover.Automatic = []string{"none"}, 0, false
@@ -101,14 +100,14 @@ func TestObjectsAreListedClusterFirstThenNodesByNumber(t *testing.T) {
 	w = reconciletest.ConvergedWorld(t, "a b c")
 	plan = reconcile.Diff(reconciletest.MustSpec(t, "a b"), w.Record, w.Observed())
 	if len(plan.Changes) != 1 || plan.Changes[0].Object != "node c" || plan.Changes[0].Action != reconcile.ActionDestroy {
-		t.Errorf("a node that leaves: %+v", plan.Changes)
+		t.Errorf("removing a node: %+v", plan.Changes)
 	}
 	if !plan.Summary.Destructive || plan.Summary.Destroy != 1 {
 		t.Errorf("summary %+v", plan.Summary)
 	}
 }
 
-func TestANodeLessChangesNothingOfTheOthers(t *testing.T) {
+func TestRemovingANodeDoesNotChangeTheOthers(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c d")
 	next := *w.Record.Spec
 	next.Nodes = slices.Clone(next.Nodes)
@@ -121,7 +120,7 @@ func TestANodeLessChangesNothingOfTheOthers(t *testing.T) {
 	}
 	next.Nodes[0].ID, next.Nodes[1].ID = 2, 1
 	if got := changeLines(reconcile.Diff(&next, w.Record, w.Observed()).Changes); !strings.Contains(got, "~~ node a id: 1 -> 2") {
-		t.Errorf("another order is a change: %s", got)
+		t.Errorf("the reordering is not shown: %s", got)
 	}
 }
 

@@ -57,8 +57,8 @@ func (d *dataPlanner) planStandby(n spec.Node) {
 	d.servers.planExisting(n)
 }
 
-// manualPromotionWrites returns the writes of a manually promoted standby, until an operator discards them. Nothing is planned
-// for such a node.
+// manualPromotionWrites returns the writes of a manually promoted standby, or nil if there are none or an operator has
+// discarded them. No steps are planned for a node with such writes.
 func (d *dataPlanner) manualPromotionWrites(n spec.Node, view state.NodeView, current state.Assignment) *pg.DivergedWAL {
 	data := view.Report.Data
 	if d.rec.Requests[n.Name].Reinit || data.Generation < current.Generation || d.rec.PredatesRestore(data) {
@@ -185,8 +185,8 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 	case data.State == pg.DirUnknown && data.Generation == 0 && view.Report.Problem == nil:
-		// An agent inspects the data directory before its first report, unless its node was
-		// a witness when ramd was started.
+		// An agent inspects the data directory before its first report, unless its node was a witness when ramd
+		// started.
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to be restarted with this spec", n.Name)
 		d.out.block(state.CodeRamdRestartRequired, n.Name, "ramd on node %s was started when the node was a "+
 			"witness: restart ramd there with this spec", n.Name)
@@ -241,9 +241,9 @@ func (d *dataPlanner) setCloneSource(n spec.Node, view state.NodeView, current s
 	}
 }
 
-// cloneSourceChanged reports whether an operator has requested a different source than that of the clone in progress. That
-// clone may never succeed, for example because the repository's key is lost. A request for a full copy excludes the old
-// data directory as a source.
+// cloneSourceChanged reports whether an operator has requested a source other than that of the clone in progress, which
+// may never succeed: the repository's key may be lost, for example. Requesting a full copy also changes the source,
+// because it excludes the old data directory.
 func cloneSourceChanged(request state.Request, current state.Assignment) bool {
 	if request.FullCopy && !current.FullCopy {
 		return true

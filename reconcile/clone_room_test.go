@@ -10,8 +10,8 @@ import (
 )
 
 func TestNoCloneBeginsWithoutDiskSpace(t *testing.T) {
-	disk := func(free pg.Bytes, holds ...state.DiskUse) state.FileSystem {
-		return state.FileSystem{Contents: holds, Size: 100 * pg.GB, Free: free}
+	disk := func(free pg.Bytes, uses ...state.DiskUse) state.FileSystem {
+		return state.FileSystem{Contents: uses, Size: 100 * pg.GB, Free: free}
 	}
 	for _, rule := range []struct {
 		name  string

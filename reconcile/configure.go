@@ -27,8 +27,8 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	applied := isConfigured(view, current)
 	drift := slotDrift(current, r)
 	if r.Server.State == pg.ServerRunning {
-		// The agent writes all files before it starts a server anyway. Those of a fresh clone always differ, because
-		// they are still the source node's.
+		// Files count as drift only while the server runs. The agent rewrites them before every start, and a new clone
+		// always has the source node's files.
 		drift = slices.Concat(r.Drift, drift)
 	}
 	switch {
@@ -82,7 +82,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 	d.out.addStep(s)
 }
 
-// changesUpstream reports whether a standby gets a different upstream, or gets one after having none.
+// changesUpstream reports whether a standby is assigned a first or a different upstream.
 func changesUpstream(from, to state.Assignment) bool {
 	return to.Upstream != nil && (from.Upstream == nil || from.Upstream.Node != to.Upstream.Node)
 }

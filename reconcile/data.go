@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// dataPlanner determines how each node gets its data: by initdb, a restore, a clone or a pre-seeded directory. Nodes
-// that have usable data are passed to servers.
+// dataPlanner determines the source of each node's data: initdb, a restore, a clone or a pre-seeded directory. Nodes
+// that already have usable data are passed on to serverPlanner.
 type dataPlanner struct {
 	*cluster
 	out        *builder
@@ -48,8 +48,7 @@ func (d *dataPlanner) planData() {
 	}
 }
 
-// planInit plans the first data directory of the cluster, made by initdb or restored from a
-// backup.
+// planInit plans the first data directory of the cluster, which is created by initdb or restored from a backup.
 func (d *dataPlanner) planInit() {
 	if adopt.Pending(d.rec, d.desired) { // planned here, because the clones of other nodes depend on its steps
 		d.operations.planOperations(func(op activeOperation) bool { return op.Kind == adopt.Name })
@@ -191,7 +190,7 @@ func (d *serverPlanner) blockUnreachable(n spec.Node, view state.NodeView) {
 }
 
 // planStart adds a step for a server that should be running and is not, or that has just started and has not applied
-// its assignment yet. The agent starts or rewinds such a server on its own.
+// its assignment yet. The agent starts or rewinds such a server without a command from the leader.
 func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current state.Assignment) {
 	r := view.Report
 	serverState := r.Server.State
@@ -220,8 +219,8 @@ func (d *serverPlanner) planStart(n spec.Node, view state.NodeView, current stat
 	})
 }
 
-// planFollow adds a step for a standby that is running but not streaming. The agent and PostgreSQL connect it on their
-// own.
+// planFollow adds a step for a standby that is running but not streaming. It reconnects without a command from the
+// leader.
 func (d *serverPlanner) planFollow(n spec.Node, view state.NodeView, current state.Assignment) {
 	if n.Name == d.primary.Name || !view.Running() || view.Follows(current) {
 		return
@@ -249,8 +248,7 @@ func (d *serverPlanner) planCatchUp(n spec.Node, view state.NodeView, current st
 	})
 }
 
-// primaryTakesWrites reports whether the primary runs and is not in recovery, as of its last
-// report.
+// primaryTakesWrites reports whether the primary was running and not in recovery at its last report.
 func (d *cluster) primaryTakesWrites() bool {
 	view := d.obs.Nodes[d.primary.Name]
 	return view.Running() && !view.Report.Server.Recovery

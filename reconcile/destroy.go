@@ -14,9 +14,9 @@ import (
 
 // markDestructiveChanges sets Change.Destroys where accepting the spec destroys something that no step shows.
 //
-// Approval is checked once, when the spec is accepted, and the leader plans further steps later. The need for approval
-// must therefore not depend on which steps are possible now: a blocked node gets none, and none are planned during a
-// failover or a restore.
+// Approval is checked once, when the spec is accepted, but the leader plans further steps later. The need for approval
+// must therefore not depend on the steps that are possible now: no steps are planned for a blocked node, or during a
+// failover or restore.
 func (d *reviewer) markDestructiveChanges() {
 	if d.rec.Spec == nil {
 		return
@@ -65,7 +65,7 @@ func (d *reviewer) markMovedRetention() {
 	}
 }
 
-// hasServers reports whether ram manages a server, which may have replication slots.
+// hasServers reports whether ram manages any server, so that replication slots may exist.
 func (d *reviewer) hasServers() bool { return d.rec.SystemID != 0 || d.rec.Primary != "" }
 
 // destroyedBackups describes the backups and the WAL in p that the current spec would keep. It is empty if there are
@@ -93,7 +93,7 @@ func (d *cluster) protected(isBackup bool) bool {
 	return d.desired.Protects(what) || d.rec.Spec != nil && d.rec.Spec.Protects(what)
 }
 
-// warnOfIrreversible warns of changes that delete nothing by themselves, but whose effect a rollback cannot undo.
+// warnOfIrreversible warns of changes that delete nothing directly, but whose effect a rollback cannot undo.
 func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 	if d.rec.SystemID == 0 {
 		return

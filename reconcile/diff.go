@@ -49,8 +49,8 @@ func Diff(desired *spec.Cluster, rec *state.Record, obs state.Observed) Plan {
 	return out.plan
 }
 
-// planSteps runs the passes that add steps. A failover suspends ordinary planning, and so does an operation in a
-// phase that does not permit it.
+// planSteps runs the passes that add steps. Ordinary planning is suspended during a failover, and during some phases of
+// operations.
 func planSteps(c *cluster, out *builder) {
 	targets := &assigner{cluster: c, preview: out.isPreview(), hbaFor: c.desired, hba: map[state.TLSPhase][]string{}}
 	operations := &operationPlanner{cluster: c, out: out, targets: targets, pending: c.activeOperations()}
@@ -60,7 +60,7 @@ func planSteps(c *cluster, out *builder) {
 		return
 	}
 
-	// The remaining passes plan for the nodes as they can be reached now.
+	// The remaining passes use the current primary and the current addresses, even if the spec has replaced them.
 	if extended := keepRemovedPrimary(c.rec, c.desired); extended != c.desired {
 		c.setDesired(extended)
 		out.block(state.CodeSwitchoverRequired, c.rec.Primary, "node %s is no longer in the spec, but it is still the "+
@@ -98,7 +98,8 @@ func planSteps(c *cluster, out *builder) {
 // cluster is the input of one call of Diff. Its methods are the queries that several passes share; none of them reads
 // or changes the plan. Only planSteps changes the input.
 type cluster struct {
-	// written is the spec as it was passed to Diff. desired is the part of it that can be reached now.
+	// written is the spec as passed to Diff. desired is the spec that is planned for now: it keeps the running major
+	// version, a removed primary, and addresses that have yet to change.
 	written, desired *spec.Cluster
 	rec              *state.Record
 	obs              state.Observed
@@ -106,7 +107,7 @@ type cluster struct {
 	// primary is the current primary or, before there is one, the node that is to become
 	// the first primary.
 	primary spec.Node
-	// libraries is Record.Libraries as it is once desired is accepted.
+	// libraries is the value of Record.Libraries after desired is accepted.
 	libraries []string
 
 	// These cache the results of removedNodes and defaultMinimum, and are nil until the first call.
@@ -123,7 +124,7 @@ func (d *cluster) setDesired(desired *spec.Cluster) {
 // inProgress is the reason of a step that an agent is already executing.
 const inProgress = "in progress"
 
-// firstPrimary is primaryNode, except during an adoption that has no primary in the spec yet: then it is the node
+// firstPrimary returns primaryNode, except during an adoption without a primary in the spec. It then returns the node
 // whose existing server is a primary.
 func (d *cluster) firstPrimary() spec.Node {
 	if _, stays := d.desired.Node(d.rec.Primary); stays || !adopt.Pending(d.rec, d.desired) {
@@ -141,8 +142,8 @@ func (d *cluster) firstPrimary() spec.Node {
 // primary: the one with the highest priority, with ties going to the lowest ID.
 func primaryNode(rec *state.Record, desired *spec.Cluster) spec.Node {
 	if rec.Primary != "" {
-		holder, _ := desired.Node(rec.Primary)
-		return holder
+		primary, _ := desired.Node(rec.Primary)
+		return primary
 	}
 	var first spec.Node
 	for _, n := range spec.NodesByID(desired.Nodes) {

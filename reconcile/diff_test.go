@@ -19,44 +19,44 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected plans in testdata")
 
-// TestPlans runs the stories in testdata/*.txt. A story begins with # and the rule that it
-// shows. Then come commands and, after ----, the expected plan in the notation of sim.PlanLines.
+// TestPlans runs the cases in testdata/*.txt. A case begins with # and its name, followed by commands and, after ----,
+// the expected plan in the notation of sim.PlanLines.
 //
-//	cluster SPEC     a converged cluster of that spec
-//	fresh SPEC       a cluster that has been formed and has no spec yet
-//	change SPEC      the spec that the plan is made for
-//	accept           makes the change the current spec
-//	accept now       the same with --now
-//	clock 2h30m      advances the wall clock to that time of day; it is midnight at first
-//	settle           runs until nothing more can be done
-//	pause            pauses the cluster
-//	alter NODE LINE  ALTER SYSTEM
-//	turns N          lets the leader and every agent act N times
-//	ask CAUSE NODE   an operator's request
-//	break NODE FAULT injects a fault
-//	see TEXT         the leader's observations, as in World.ObservedWith
+//	cluster SPEC          a cluster that has converged to the spec
+//	fresh SPEC            a cluster that has been formed and has no spec yet
+//	change SPEC           sets the desired spec
+//	accept                accepts the desired spec
+//	accept now            the same with --now
+//	clock 2h30m           advances the wall clock to that time of day; it starts at midnight
+//	settle                runs until no further progress is possible
+//	pause                 pauses the cluster
+//	alter NODE LINE       runs ALTER SYSTEM
+//	turns N               runs the leader and every agent N times
+//	request TRIGGER NODE  submits an operator's request
+//	break NODE FAULT      injects a fault
+//	see TEXT              modifies the leader's observations, as in World.ObservedWith
 func TestPlans(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
-		t.Fatalf("no stories: %v", err)
+		t.Fatalf("no cases: %v", err)
 	}
 	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runStories(t, file) })
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runCases(t, file) })
 	}
 }
 
-func runStories(t *testing.T, file string) {
+func runCases(t *testing.T, file string) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var rewritten []string
-	for story := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n\n") {
-		script, want, _ := strings.Cut(story, "\n----")
+	for testCase := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n\n") {
+		script, want, _ := strings.Cut(testCase, "\n----")
 		rule, commands, _ := strings.Cut(script, "\n")
 		got := "(nothing)"
 		t.Run(strings.TrimPrefix(rule, "# "), func(t *testing.T) {
-			s := &scene{}
+			s := &planCase{}
 			for line := range strings.SplitSeq(commands, "\n") {
 				if err := s.do(line); err != nil {
 					t.Fatalf("%s: %v", line, err)
@@ -78,15 +78,15 @@ func runStories(t *testing.T, file string) {
 	}
 }
 
-// scene is the state that the commands of a story change.
-type scene struct {
+// planCase is the state that the commands of a case modify.
+type planCase struct {
 	world  *sim.World
 	want   string
 	seen   string
 	change bool
 }
 
-func (s *scene) do(line string) error {
+func (s *planCase) do(line string) error {
 	command, rest, _ := strings.Cut(line, " ")
 	switch command {
 	case "cluster", "fresh":
@@ -120,9 +120,9 @@ func (s *scene) do(line string) error {
 		n, err := strconv.Atoi(rest)
 		s.world.Rounds(n)
 		return err
-	case "ask":
-		cause, node, _ := strings.Cut(rest, " ")
-		return s.world.RequestAction(state.Trigger(cause), strings.Fields(node)...)
+	case "request":
+		trigger, node, _ := strings.Cut(rest, " ")
+		return s.world.RequestAction(state.Trigger(trigger), strings.Fields(node)...)
 	case "break":
 		node, fault, _ := strings.Cut(rest, " ")
 		s.world.InjectFault(sim.Fault(fault), node)
@@ -131,10 +131,10 @@ func (s *scene) do(line string) error {
 		s.seen = rest
 		return nil
 	}
-	return fmt.Errorf("no command %q", command)
+	return fmt.Errorf("unknown command %q", command)
 }
 
-func (s *scene) cluster(command, text string) error {
+func (s *planCase) cluster(command, text string) error {
 	c, err := sim.ParseSpec(text)
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func (s *scene) cluster(command, text string) error {
 	return s.world.Converge(200)
 }
 
-func (s *scene) plan() reconcile.Plan {
+func (s *planCase) plan() reconcile.Plan {
 	want, err := sim.ParseSpec(s.want)
 	if err != nil {
 		panic(err)

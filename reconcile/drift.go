@@ -116,8 +116,8 @@ func unusableSlots(current state.Assignment, r state.Report) []state.Drift {
 	return drift
 }
 
-// staysAbsent reports whether a physical slot of the spec was dropped on the primary, and the drift policy leaves it
-// dropped. The slot then counts as undeclared until it exists on the primary again: its copies on the standbys are
+// staysAbsent reports whether a declared physical slot was dropped on the primary, and the drift policy keeps that
+// change. The slot then counts as undeclared until it exists on the primary again. Its copies on the standbys are
 // dropped, because they would retain WAL indefinitely.
 func (d *cluster) staysAbsent(slot string) bool {
 	current, r := d.rec.Assignments[d.primary.Name], d.obs.Nodes[d.primary.Name].Report
@@ -149,8 +149,8 @@ func (d *builder) addDrift(n spec.Node, drift []state.Drift) {
 	d.plan.Changes = append(d.plan.Changes, c)
 }
 
-// warnOfOverrides names the role and database settings that conflict with the desired spec. Those that the current spec
-// reverts are drift instead.
+// warnOfOverrides warns of role and database settings that conflict with the desired spec, except those that are
+// already reported as drift.
 func (d *reviewer) warnOfOverrides() {
 	r := d.obs.Nodes[d.primary.Name].Report
 	if r.Diagnostics == nil {

@@ -12,13 +12,13 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// fingerprint returns Base.Observed, the digest by which a plan is rejected if the cluster has changed since it was
-// made (S10). It covers the planner's conclusions instead of its inputs, so a new field of a report needs no code here:
-// if the field changes what the plan does, it changes the digest. It also covers the identity and condition of each
-// node, which an operator takes into account even if the steps are the same.
+// fingerprint returns Base.Observed. This digest is used to reject a plan if the cluster has changed since it was
+// computed (S10). It covers the planner's output instead of its input, so a new report field needs no code here: if the
+// field changes the plan, it changes the digest. It also covers the identity and condition of each node, which matter
+// to an operator even if the steps are the same.
 //
-// Explanatory texts and sizes are left out because they change continuously, and values of the spec because they may be
-// sensitive; Plan.Spec identifies those.
+// Explanations and sizes are omitted because they change continuously. Spec values are omitted because they may be
+// sensitive; Plan.Spec identifies them.
 func fingerprint(p Plan, rec *state.Record, obs state.Observed) string {
 	hash := sha256.New()
 	for _, c := range p.Changes {

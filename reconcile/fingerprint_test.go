@@ -29,18 +29,18 @@ func TestAPlanIsStaleWhenItsBaseHasChanged(t *testing.T) {
 		}
 	}
 	if digest("b problem one") != digest("b problem two") {
-		t.Error("the words of a problem make a plan stale")
+		t.Error("the text of a problem makes a plan stale")
 	}
 	w.Rounds(3)
 	if digest("") != before {
 		t.Error("time alone makes a plan stale")
 	}
-	// The leader's own report is not sent to it; another leader gets it in JSON.
+	// A leader's own report is not encoded. Another leader receives it as JSON, which does not preserve empty lists.
 	obs := reconciletest.Observe(t, w, "")
 	v := obs.Nodes["a"]
 	v.Report.Server.PendingRestart, v.Report.Drift = []string{}, []state.Drift{}
 	obs.Nodes["a"] = v
 	if reconcile.Diff(w.Record.Spec, w.Record, obs).Base.Observed != before {
-		t.Error("another leader makes a plan stale")
+		t.Error("a change of leader makes a plan stale")
 	}
 }

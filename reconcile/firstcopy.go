@@ -16,9 +16,9 @@ func hasNoData(rec *state.Record, node string) bool {
 	return rec.Assignments[node].Role == "" || rec.SystemID == 0
 }
 
-// awaitsApply reports whether a node must not get a data directory yet, and adds the blocker: the path is occupied, or
-// was when the spec was applied. Moving those files away is not a request for a new server on the same port, so an
-// operator must apply the spec again.
+// awaitsApply reports whether a node's data directory must not be created yet, and if so adds a blocker. That is the
+// case if the path is occupied, or was when the spec was applied. An operator who moves those files away does not
+// necessarily want a new server on the same port, and so must apply the spec again.
 func (d *dataPlanner) awaitsApply(n spec.Node) bool {
 	if reason := d.dataDirBlocker(n); reason != "" {
 		d.out.plan.Blocked = append(d.out.plan.Blocked, Blocker{
@@ -62,7 +62,7 @@ func (d *cluster) dataDirBlocker(n spec.Node) string {
 	return ""
 }
 
-// noMarker is the blocker for a directory that was neither created by ramd nor copied from one of its servers.
+// noMarker is the blocker for a directory that was neither created by ramd nor copied from a server that ramd manages.
 const noMarker = "it has neither ram.json nor backup_label, so it may be incomplete"
 
 // preseedBlocker returns why a node cannot replicate with a pre-seeded data directory, or an empty string. Such a
@@ -94,14 +94,13 @@ func (d *cluster) preseedBlocker(data pg.DataDirectory) string {
 // the agent stops that server.
 func (d *dataPlanner) isPreseeded(n spec.Node, view state.NodeView, current state.Assignment) bool {
 	r := view.Report
-	there := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
-	return there && current.Role == state.RoleStandby && current.Release == nil && current.Server.DataDir == n.DataDir &&
+	preseeded := !r.Server.Guarded && r.Data.Copied && !r.Data.Rewinding && r.Data.SystemID == d.rec.SystemID
+	return preseeded && current.Role == state.RoleStandby && current.Release == nil && current.Server.DataDir == n.DataDir &&
 		!current.ReplacesCopy && !d.rec.Requests[n.Name].Reinit
 }
 
 // isExternalStandby reports whether a node of a managed cluster runs an externally created standby that can be adopted
-// in place. Replicating from a node of the cluster shows that its data is complete and that it has no writes of its
-// own.
+// in place. If it replicates from a node of the cluster, its data is complete and has not diverged.
 func (d *cluster) isExternalStandby(r state.Report) bool {
 	s, primary := r.Server, d.obs.Nodes[d.rec.Primary].Report.Server
 	isCopy := d.rec.SystemID != 0 && r.Data.SystemID == d.rec.SystemID && r.Data.Version == d.major() && r.Data.Standby
@@ -170,8 +169,8 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 	}
 }
 
-// addFirstAssignment adds step s, which gives assignment a to a standby with existing data once the primary has a slot
-// for it.
+// addFirstAssignment adds step s for a standby with existing data. The step assigns a as soon as the primary has a slot
+// for the standby.
 func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 	view, current := d.obs.Nodes[s.Node], d.rec.Assignments[s.Node]
 	switch {

@@ -14,18 +14,18 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// newcomer is a settled cluster of three to which a fourth node, d, has just been added.
-type newcomer struct {
+// grownCluster is a converged cluster of three nodes to which a fourth node, d, has just been added.
+type grownCluster struct {
 	*testing.T
 	world *sim.World
 	rec   *state.Record
 	spec  *spec.Cluster
 }
 
-func addNode(t *testing.T) *newcomer {
+func addNode(t *testing.T) *grownCluster {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, "a b c")
-	c := &newcomer{T: t, world: w, rec: w.Record, spec: reconciletest.MustSpec(t, "a b c d")}
+	c := &grownCluster{T: t, world: w, rec: w.Record, spec: reconciletest.MustSpec(t, "a b c d")}
 	c.accept()
 	d, _ := c.spec.Node("d")
 	c.rec = reconciletest.Apply(t, c.rec, state.Command{AddMember: &state.AddMember{Member: state.Member{
@@ -34,19 +34,19 @@ func addNode(t *testing.T) *newcomer {
 	return c
 }
 
-func (c *newcomer) accept() {
+func (c *grownCluster) accept() {
 	c.Helper()
 	c.rec = reconciletest.Apply(c.T, c.rec, state.Command{AcceptSpec: &state.AcceptSpec{Spec: c.spec, Base: c.rec.Revision}})
 }
 
-// plan returns the plan when d has this in the place of its data directory.
-func (c *newcomer) plan(data pg.DataDirectory) reconcile.Plan {
+// plan returns the plan for the given content of d's data directory.
+func (c *grownCluster) plan(data pg.DataDirectory) reconcile.Plan {
 	obs := c.world.Observed()
 	obs.Nodes["d"] = state.NodeView{Reported: true, Reachable: true, Report: state.Report{Node: "d", Data: data}}
 	return reconcile.Diff(c.rec.Spec, c.rec, obs)
 }
 
-// stepsOf returns the IDs of the steps that give d its data.
+// stepsOf returns the IDs of the steps that provide d's data.
 func stepsOf(p reconcile.Plan) string {
 	var ids []string
 	for _, s := range p.Steps {
@@ -67,24 +67,24 @@ func TestAnOccupiedDirectoryGetsNoDataUntilTheNextApply(t *testing.T) {
 	if got := stepsOf(c.plan(free)); got != "clone/d" {
 		t.Fatalf("steps with an empty directory: %q", got)
 	}
-	taken := c.plan(pg.DataDirectory{State: pg.DirCluster, SystemID: 99})
-	if got := stepsOf(taken); got != "" || !blocks(taken, "already holds a PostgreSQL cluster") {
-		t.Errorf("steps %q, blocked %v", got, taken.Blocked)
+	occupied := c.plan(pg.DataDirectory{State: pg.DirCluster, SystemID: 99})
+	if got := stepsOf(occupied); got != "" || !blocks(occupied, "already holds a PostgreSQL cluster") {
+		t.Errorf("steps %q, blocked %v", got, occupied.Blocked)
 	}
 	obs := c.world.Observed()
 	obs.Now = c.rec.History[len(c.rec.History)-1].At.Add(time.Second)
-	if early := reconcile.UpdateRun(c.rec, obs, taken); len(early.AwaitApply) > 0 {
+	if early := reconcile.UpdateRun(c.rec, obs, occupied); len(early.AwaitApply) > 0 {
 		t.Error("a report from just after the apply counts, although it may predate the operator's cleanup")
 	}
 	obs.Now = obs.Now.Add(time.Minute)
-	progress := reconcile.UpdateRun(c.rec, obs, taken)
+	progress := reconcile.UpdateRun(c.rec, obs, occupied)
 	c.rec = reconciletest.Apply(t, c.rec, state.Command{Progress: &progress})
-	if again := reconcile.UpdateRun(c.rec, obs, taken); len(again.AwaitApply) > 0 {
+	if again := reconcile.UpdateRun(c.rec, obs, occupied); len(again.AwaitApply) > 0 {
 		t.Errorf("the wait is recorded twice: %v", again)
 	}
-	gone := c.plan(free)
-	if got := stepsOf(gone); got != "" || !blocks(gone, "run ramctrl apply") {
-		t.Errorf("steps %q with an empty directory, blocked %v", got, gone.Blocked)
+	freed := c.plan(free)
+	if got := stepsOf(freed); got != "" || !blocks(freed, "run ramctrl apply") {
+		t.Errorf("steps %q with an empty directory, blocked %v", got, freed.Blocked)
 	}
 	c.accept()
 	if got := stepsOf(c.plan(free)); got != "clone/d" {
@@ -129,10 +129,10 @@ func TestEveryNodeCanReadWhatTheOthersEncrypt(t *testing.T) {
 	with.Repositories = []spec.Repository{spec.NewRepository("main")}
 	with.Repositories[0].URL = "file:///srv/backups"
 	with.Repositories[0].Encryption = &spec.Encryption{KeyFile: "/etc/ram/backup.key"}
-	for _, test := range []struct{ a, b, c, refused string }{
+	for _, test := range []struct{ a, b, c, rejection string }{
 		{"1", "1", "1", ""},
 		{"1", "2", "1", "nodes a, c: repository main: /etc/ram/backup.key lacks the key with which node b encrypts: copy the same file to all nodes"},
-		{"2 1", "1 2", "2 1", ""}, // while the key is changed, the files have both
+		{"2 1", "1 2", "2 1", ""}, // during a key rotation, the files contain both keys
 		{"2 1", "1", "2 1", "node b: repository main: /etc/ram/backup.key lacks the key with which node a encrypts: copy the same file to all nodes"},
 	} {
 		obs := w.Observed()
@@ -141,7 +141,7 @@ func TestEveryNodeCanReadWhatTheOthersEncrypt(t *testing.T) {
 			obs.HostChecks[node] = state.HostCheck{Keys: map[string][]string{"main": strings.Fields(keys)}}
 		}
 		p := reconcile.Diff(&with, w.Record, obs)
-		if p.Rejected() != (test.refused != "") || p.Rejected() && p.Blocked[0].Reason != test.refused {
+		if p.Rejected() != (test.rejection != "") || p.Rejected() && p.Blocked[0].Reason != test.rejection {
 			t.Errorf("%+v: %+v", test, p.Blocked)
 		}
 	}

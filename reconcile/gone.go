@@ -12,17 +12,17 @@ import (
 // standby takes to detect a broken connection and reconnect.
 const goneAfter = 15 * time.Second
 
-// isGone reports whether a standby's host is lost: its ramd has not reported, and the primary has not sent it WAL, for
-// goneAfter. While the primary sends it WAL, only its ramd is down, and the server must still match the primary's
-// settings. The same applies just after a restart of the primary.
+// isGone reports whether a standby's host is lost: for goneAfter, its ramd has not reported and the primary has not
+// sent it WAL. If the primary still sends it WAL, only its ramd is down, and its server must still match the primary's
+// settings. A standby is not considered lost just after a restart of the primary either.
 func (d *restartPlanner) isGone(name string) bool {
 	view := d.obs.Nodes[name]
 	return name != d.primary.Name && !view.Reachable && view.SinceReport >= goneAfter &&
 		d.obs.Nodes[d.primary.Name].Running() && view.NotSentWALFor >= goneAfter
 }
 
-// enoughStandbysWithout reports whether enough standbys stream while the given node restarts: as many as commits wait
-// for, and at least one that can be promoted.
+// enoughStandbysWithout reports whether enough promotable standbys would stream while node restarts: as many as commits
+// wait for, and at least one.
 func (d *restartPlanner) enoughStandbysWithout(node string) bool {
 	left := 0
 	for _, n := range d.nodes {

@@ -113,7 +113,7 @@ func addressOf(n spec.Node) state.RamdAddress {
 // so that it listens on the new address; then the leader records that address. Until then, everything else is planned
 // with the old address.
 //
-// It returns the spec with the addresses at which the nodes are reachable, and a spec whose nodes have all addresses
+// It returns two variants of the spec: reachable has the current addresses of the nodes, and admitted has all addresses
 // that pg_hba.conf must admit.
 func (d *memberPlanner) planMoves() (reachable, admitted *spec.Cluster) {
 	nodes := slices.Clone(d.desired.Nodes)

@@ -50,7 +50,7 @@ func (d *cluster) defaultMinimum(name string) int64 {
 	return d.defaults.Of(name)
 }
 
-// runningOnPrimary returns the value with which the primary runs, as of its last report.
+// runningOnPrimary returns the value of a setting in the primary's last report, and whether it was reported.
 func (d *cluster) runningOnPrimary(name string) (int64, bool) {
 	v, ok := d.obs.Nodes[d.primary.Name].Report.Server.Settings[name]
 	if !ok {
@@ -83,11 +83,9 @@ func (d *cluster) onlyLowersMinimums() bool {
 	return lowers && !raises
 }
 
-// minimumFor returns the lowest value of a setting that a standby may have. It is the highest of
-// these: the value with which the primary runs, the value that the primary would have if it
-// restarted now, and the value that the primary had in the WAL that the standby replayed last.
-// As long as the primary has not reported the first two, a standby also keeps at least the value
-// of its current assignment.
+// minimumFor returns the lowest value of a setting that a standby may have. That is the highest of three values on the
+// primary: the running one, the one that a restart would apply, and the one in the WAL that the standby replayed last.
+// Until the primary has reported the first two, the standby's current value is not lowered either.
 func (d *restartPlanner) minimumFor(name, node string, current state.Assignment) int64 {
 	primary := d.rec.Assignments[d.primary.Name]
 	if primary.Role != state.RolePrimary {
@@ -113,9 +111,9 @@ func (d *restartPlanner) raiseToMinimums(n spec.Node, settings map[string]string
 	}
 }
 
-// raiseForReplay gives a standby that is restored from a backup the highest values of HotStandbyMinimums that the
-// cluster has had since that backup: it replays WAL of that period, and would not start with lower ones. They are
-// lowered once it has caught up.
+// raiseForReplay raises the HotStandbyMinimums of a standby that is restored from a backup to the highest values that
+// the cluster has had since the backup. The standby replays the WAL of that period, and would not start with lower
+// values. They are lowered once it has caught up.
 func (d *dataPlanner) raiseForReplay(a *state.Assignment, view state.NodeView, current state.Assignment) {
 	inProgress := current.Generation > view.Report.Data.Generation
 	since := d.backupStarted(*a.Restore)
@@ -158,8 +156,8 @@ func (d *dataPlanner) highestSince(name string, since time.Time) int64 {
 	return highest
 }
 
-// awaitsReplay reports whether the only thing that keeps a standby from lowering a setting is that it has yet to replay
-// the WAL in which the primary lowered it.
+// awaitsReplay reports whether a standby cannot lower a setting only because it has yet to replay the WAL in which the
+// primary lowered it.
 func (d *serverPlanner) awaitsReplay(n spec.Node, target state.Assignment) bool {
 	for _, name := range pgconf.HotStandbyMinimums {
 		least := d.obs.Nodes[n.Name].Report.Data.StandbyMinimum.Of(name)
@@ -171,10 +169,9 @@ func (d *serverPlanner) awaitsReplay(n spec.Node, target state.Assignment) bool 
 	return false
 }
 
-// standbysNotReady reports whether the primary must still wait for the standbys before it gets
-// those settings of its target assignment that need a restart. It waits while a standby is to
-// be restarted first, while a standby has not reported yet whether it needs a restart, and
-// while a standby has a lower value than the primary would have.
+// standbysNotReady reports whether the primary's settings that need a restart must still be withheld. That is the case
+// while any standby must be restarted first, has not reported whether it needs a restart, or has a lower value than the
+// primary would have.
 func (d *restartPlanner) standbysNotReady(target state.Assignment) bool {
 	if len(d.out.planned(d.standbyRestarts...)) > 0 {
 		return true
@@ -188,7 +185,7 @@ func (d *restartPlanner) standbysNotReady(target state.Assignment) bool {
 	for _, n := range d.nodes {
 		current := d.rec.Assignments[n.Name]
 		if current.Role != state.RoleStandby || n.Name == d.primary.Name || d.isGone(n.Name) && d.enoughStandbysWithout(d.primary.Name) {
-			continue // a standby that is gone gets its settings before it starts
+			continue // a lost standby receives its settings before it starts
 		}
 		view := d.obs.Nodes[n.Name]
 		if view.Running() && view.Report.LoadedSerial != current.Serial {
@@ -216,8 +213,8 @@ func (d *restartPlanner) raisedMinimums(target state.Assignment) map[string]int6
 	return needs
 }
 
-// hasAtLeast reports whether a standby runs with at least the needed value of a setting or, if it
-// does not run, will have it as soon as it starts.
+// hasAtLeast reports whether a standby runs with at least the needed value of a setting or, if it is stopped, will
+// start with it.
 func (d *restartPlanner) hasAtLeast(view state.NodeView, current state.Assignment, name string, need int64) bool {
 	r := view.Report
 	if view.Running() {
@@ -229,7 +226,7 @@ func (d *restartPlanner) hasAtLeast(view state.NodeView, current state.Assignmen
 }
 
 // filesUncertain reports whether the configuration files of a stopped server may differ from its assignment although
-// they have the same serial. pg_rewind copies the primary's files.
+// they have the same serial. This can happen because pg_rewind copies the primary's files.
 func filesUncertain(view state.NodeView, current state.Assignment) bool {
 	return !view.Running() && (view.Report.Serial != current.Serial || len(view.Report.Drift) > 0)
 }

@@ -10,7 +10,7 @@ import (
 
 // An unknown PostgreSQL version may have different defaults. A standby's minimum settings follow from the default that
 // its primary reports, not from a guess that no restart could satisfy.
-func TestDefaultsAreThoseOfTheServers(t *testing.T) {
+func TestMinimumsUseTheDefaultsThatServersReport(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	for name, v := range obs.Nodes {

@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// planFailover is the whole plan while a failover or a switchover is in progress: there is no
-// primary, and nothing else is done until there is one.
+// planFailover adds the step for a failover or switchover in progress. Ordinary planning is suspended until there is a
+// new primary.
 func (d *builder) planFailover() {
 	f := d.rec.Failover
 	s := Step{

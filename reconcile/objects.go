@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The primary compares and changes the declared SQL objects by itself (package objects). The planner only shows that
-// work as steps, and tracks it until the primary reports that it is done.
+// The primary's agent compares and changes the declared SQL objects (package objects). The planner only shows that work
+// as steps, and tracks it until the primary reports completion.
 
 // objectChanges compares the role and database blocks of two specs. before is nil for a cluster without a spec, and
 // revision is the number that after will have.
@@ -66,7 +66,7 @@ func objectChanges(before, after *spec.Cluster, revision uint64) (changes []Chan
 	return changes, warnings
 }
 
-// libraryWarnings describes what happens to the libraries of extensions that the desired spec no longer declares.
+// libraryWarnings returns warnings about the libraries of extensions that the desired spec no longer declares.
 func (d *cluster) libraryWarnings() (warnings []string) {
 	listed := pg.SplitList(d.desired.Parameter(spec.Node{}, spec.LibrariesParameter))
 	for _, library := range d.rec.Libraries {
@@ -88,7 +88,8 @@ func unmanaged(o spec.Object) Change {
 	return Change{Action: ActionUpdate, Object: o.Title, Attributes: []Attribute{managed}}
 }
 
-// superseded reports whether an object has lost its block because it is renamed, or its database is renamed or dropped.
+// superseded reports whether an object's block was removed because the object is renamed, or its database is renamed or
+// dropped.
 func superseded(o spec.Object, after *spec.Cluster) bool {
 	within := func(path string) bool { return o.Path == path || strings.HasPrefix(o.Path, path+".") }
 	return slices.ContainsFunc(after.Roles, func(r spec.Role) bool {
@@ -99,7 +100,7 @@ func superseded(o spec.Object, after *spec.Cluster) bool {
 	})
 }
 
-// pendingObjects returns Record.PendingObjects as it is once the desired spec is accepted.
+// pendingObjects returns the value of Record.PendingObjects after the desired spec is accepted.
 func (d *builder) pendingObjects() []string {
 	if !d.isPreview() {
 		return d.rec.PendingObjects
@@ -107,8 +108,8 @@ func (d *builder) pendingObjects() []string {
 	return spec.PendingObjects(d.rec.Spec, d.written, d.rec.PendingObjects)
 }
 
-// objectReport returns the primary's comparison with the desired spec, or nil if there is none. For an operator's plan
-// it has just been made; the leader's own plans use the latest report.
+// objectReport returns the primary's comparison of its catalog with the desired spec, or nil if there is none. An
+// operator's plan uses the comparison from the host checks; the leader's plans use the latest report.
 func (d *builder) objectReport() *state.ObjectReport {
 	if checked := d.obs.HostChecks[d.rec.Primary].Objects; checked != nil {
 		return checked
@@ -196,8 +197,8 @@ func (d *builder) planObjects() {
 	d.addObjectFindings(r)
 }
 
-// planUncompared adds steps without SQL while the primary has not compared its catalog with the spec: the unfinished
-// ones of the current run or, if objects are pending, the first.
+// planUncompared adds steps without SQL while the primary has not compared its catalog with the spec. It adds those of
+// first and later that are unfinished in the current run. If there are none and objects are pending, it adds first.
 func (d *builder) planUncompared(first, later Step) {
 	steps := slices.DeleteFunc([]Step{first, later}, func(s Step) bool {
 		if d.isPreview() || d.rec.Run == nil || !d.desired.HasObjects() {

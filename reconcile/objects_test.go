@@ -61,7 +61,7 @@ func TestAnExtensionWaitsForTheWindowAndOtherObjectsDoNot(t *testing.T) {
 
 	report.Changes[0].SQL = "ALTER DATABASE"
 	if reconcile.Diff(&next, w.Record, obs).Base == plan.Base {
-		t.Error("other SQL does not make the plan stale")
+		t.Error("different SQL does not make the plan stale")
 	}
 	report.Conflicts = []state.ObjectConflict{{Path: "database.orders", Text: "encoding cannot change"}}
 	if !reconcile.Diff(&next, w.Record, obs).Rejected() {

@@ -22,7 +22,8 @@ var OperationKinds = []*operation.Kind{
 	&switchover.Kind, &switchover.ScheduledKind, &switchover.FailoverKind,
 }
 
-// CancelOperation returns the change that cancels an operation, or the reason why it cannot be canceled.
+// CancelOperation returns the change that cancels an operation. It returns an error if the operation has ended, follows
+// from the spec, or cannot be canceled in its current phase.
 func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, by string) (state.StateChange, error) {
 	i := slices.IndexFunc(OperationKinds, func(k *operation.Kind) bool { return k.Name == op.Kind })
 	switch {
@@ -37,7 +38,7 @@ func CancelOperation(rec *state.Record, obs state.Observed, op state.Operation, 
 	return OperationKinds[i].Cancel(operation.Input{Operation: op, Spec: rec.Spec, Record: rec, Observed: obs}, by)
 }
 
-// activeOperation is an operation that takes part in a plan.
+// activeOperation is an operation that contributes steps to a plan.
 type activeOperation struct {
 	kind *operation.Kind
 	state.Operation

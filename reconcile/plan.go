@@ -22,14 +22,14 @@ type Plan struct {
 	Base    Base   `json:"base"`
 	// Revision is the spec's revision after the plan has been applied.
 	Revision uint64 `json:"revision"`
-	// Spec is the digest of the spec that the plan leads to. In outputs it does not depend on sensitive values.
+	// Spec is the digest of the desired spec. In command and API output, it does not depend on sensitive values.
 	Spec    string   `json:"spec"`
 	Changes []Change `json:"changes"`
 	Steps   []Step   `json:"steps"`
 	// Blocked lists the problems that prevent progress, with reasons for the operator.
 	Blocked  []Blocker `json:"blocked"`
 	Warnings []string  `json:"warnings"`
-	// Undeclared has the paths of the roles and databases without a block, and of such objects in declared databases.
+	// Undeclared lists the paths of roles, databases, and objects in declared databases that exist but have no block.
 	Undeclared []string `json:"undeclared,omitempty"`
 	// Window is the maintenance window for which the deferred steps wait; nil if no step is deferred.
 	Window *state.WindowWait `json:"window,omitempty"`
@@ -38,7 +38,7 @@ type Plan struct {
 	LostState []failover.LostState `json:"lost_state,omitempty"`
 	Summary   Summary              `json:"summary"`
 
-	// operationChanges are the changes by operations that belong to no step. UpdateRun records them.
+	// operationChanges are the state changes that operations make outside of any step. UpdateRun records them.
 	operationChanges []state.StateChange
 }
 
@@ -57,8 +57,8 @@ func (p Plan) Rejected() bool {
 	return slices.ContainsFunc(p.Blocked, func(b Blocker) bool { return b.Rejected })
 }
 
-// Locate prefixes each reason for rejecting a block of the spec with its file and line. positions has those by
-// Blocker.Object, and may be nil.
+// Locate prefixes each rejection of a spec block with the block's file and line. positions maps Blocker.Object to that
+// prefix, and may be nil.
 func (p *Plan) Locate(positions map[string]string) {
 	for i, b := range p.Blocked {
 		if at := positions[b.Object]; at != "" {
@@ -83,8 +83,8 @@ func (p Plan) Restarts(node string) bool {
 	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Kind == state.StepRestart && s.Node == node })
 }
 
-// redact removes the sensitive values of a spec from the texts that can quote it: findings of the hosts, and lines of
-// pg_hba.conf. Texts from reports are redacted by the node that sends them.
+// redact removes the sensitive values of a spec from texts that can quote them: the findings of host checks, and lines
+// of pg_hba.conf. Texts from reports are redacted by the node that sends them.
 func (p *Plan) redact(c *spec.Cluster) {
 	redactor := sync.OnceValue(func() *spec.Redactor { return spec.NewRedactor(c.Values()) }) // most plans have no such text
 	for i, text := range p.Warnings {
@@ -142,7 +142,8 @@ type Step struct {
 	Node    string         `json:"node,omitempty"`
 	Summary string         `json:"summary"`
 	Reason  string         `json:"reason"`
-	// From is the source of a clone or restore: a node or a repository. Bytes is its size, or zero if unknown.
+	// From is the source of a clone or restore: a node or a repository. Bytes is the size of the source, or zero if
+	// unknown.
 	From  string   `json:"from,omitempty"`
 	Bytes pg.Bytes `json:"bytes,omitempty"`
 	// Interrupts describes the step's effect on clients. It is empty if there is none.
@@ -157,14 +158,14 @@ type Step struct {
 	Details []string `json:"details,omitempty"`
 	// SQL are the statements of a step for roles, databases or logical slots, in order.
 	SQL []state.ObjectChange `json:"sql,omitempty"`
-	// After has the IDs of the steps that have to be done first.
+	// After lists the IDs of the steps that must complete first.
 	After []string `json:"after,omitempty"`
 	// WaitingFor is any other condition that the step waits for. It completes the sentence "The step waits for ...".
 	WaitingFor string `json:"waiting_for,omitempty"`
 
 	change *state.StateChange
-	// elective is set for a step that maintenance windows apply to: it rolls out a change, and is neither a repair,
-	// nor requested by an operator, nor in progress.
+	// elective is set if maintenance windows apply to the step. Such a step rolls out a change; it is not a repair, an
+	// operator's request or a step in progress.
 	elective bool
 }
 
@@ -182,8 +183,8 @@ type Blocker struct {
 	Object string `json:"object,omitempty"`
 	// Rejected is set if the spec is rejected because of this problem.
 	Rejected bool `json:"rejected,omitempty"`
-	// AwaitsApply is set if the node gets no data until an operator applies a spec. Its data directory is occupied by
-	// other files, and removing those must not start a new server.
+	// AwaitsApply is set if the node's data directory is not created until an operator applies a spec. Its path is
+	// occupied by other files, whose removal must not start a new server.
 	AwaitsApply bool `json:"awaits_apply,omitempty"`
 	// StartFails is set if PostgreSQL on the node does not start with the settings of the spec.
 	StartFails bool `json:"start_fails,omitempty"`

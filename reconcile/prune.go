@@ -14,9 +14,9 @@ import (
 // pruneRetryDelay is the time between a prune job that failed and the next one.
 const pruneRetryDelay = time.Minute
 
-// planPrune plans the deletion of backups that have expired, and of the WAL after those that only a calendar rule keeps.
-// The operator has to allow it when a change of the spec causes it. When they expire because time has passed, the
-// operator agreed by accepting the spec.
+// planPrune plans the deletion of expired backups, and of the WAL that follows backups which only a calendar rule
+// keeps. A deletion that a spec change causes needs the operator's approval. Expiry over time was approved with the
+// spec.
 func (d *builder) planPrune() {
 	for _, b := range d.desired.Backups {
 		p := d.pruning(b)
@@ -49,7 +49,7 @@ func (d *builder) planPrune() {
 	}
 }
 
-// pruning returns what a backup block of the desired spec no longer keeps.
+// pruning returns the backups and WAL that a backup block of the desired spec no longer keeps.
 func (d *cluster) pruning(b spec.Backup) backups.Pruning {
 	catalog, _ := d.catalog(b.Repository)
 	return backups.Prune(b, catalog.Backups, d.obs.Now)
@@ -101,7 +101,7 @@ func repositoryURL(c *spec.Cluster, name string) string {
 	return ""
 }
 
-// keptByCurrentSpec returns the part of p that the current spec would not do.
+// keptByCurrentSpec returns the deletions in p that the current spec would not make.
 func (d *cluster) keptByCurrentSpec(b spec.Backup, p backups.Pruning) backups.Pruning {
 	if d.rec.Spec == nil || d.rec.Spec == d.desired {
 		return backups.Pruning{}

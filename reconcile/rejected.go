@@ -71,7 +71,7 @@ func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) 
 	desired = rec.RunningSpec(desired)
 	d := &cluster{desired: desired, rec: rec, obs: obs}
 	d.libraries = spec.ExtensionLibraries(rec.Spec, desired, rec.Libraries, rec.PendingObjects)
-	trials := map[string]state.Assignment{}
+	dryRuns := map[string]state.Assignment{}
 	for _, n := range desired.Nodes {
 		a := rec.Assignments[n.Name]
 		settings := d.settingsFor(n)
@@ -80,10 +80,10 @@ func StartDryRuns(desired *spec.Cluster, rec *state.Record, obs state.Observed) 
 				a.Node, a.Server = n.Name, state.ServerOf(d.desired, n)
 			}
 			a.Settings, a.Server.Port = settings, n.Ports.Postgres
-			trials[n.Name] = a
+			dryRuns[n.Name] = a
 		}
 	}
-	return trials
+	return dryRuns
 }
 
 // Reject returns p as the plan of a spec that is rejected because PostgreSQL does not start with it. reasons is keyed

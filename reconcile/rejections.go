@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// reviewer checks a change of the spec: it rejects it, adds warnings, and marks changes that destroy data. It adds no
-// steps.
+// reviewer checks a spec change. It finds the reasons to reject it, adds warnings, and marks changes that destroy data.
+// It adds no steps.
 type reviewer struct {
 	*cluster
 	out *builder
@@ -48,7 +48,7 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 			reject(state.CodeUnsupportedChange, "", "%s", reason)
 		}
 	}
-	if primary, there := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !there && !adopt.Pending(rec, desired) {
+	if primary, inSpec := keepRemovedPrimary(rec, desired).Node(rec.Primary); rec.Primary != "" && !inSpec && !adopt.Pending(rec, desired) {
 		reject(state.CodeSwitchoverRequired, rec.Primary, "node %s is the primary and cannot be removed: "+
 			"make another node the primary first (ramctrl switchover)", rec.Primary)
 	} else if rec.Primary != "" && primary.Witness {
@@ -84,8 +84,8 @@ func checkSlotChanges(before, after []spec.Slot) string {
 	return ""
 }
 
-// keepRemovedPrimary returns desired or, while the primary is a node that the current spec no longer has, desired with
-// that node added. A failover can choose such a node if it has more WAL than the others.
+// keepRemovedPrimary returns desired, with the primary added if both desired and the current spec lack it. A failover
+// can choose a removed node if it has more WAL than the others.
 func keepRemovedPrimary(rec *state.Record, desired *spec.Cluster) *spec.Cluster {
 	if rec.Spec == nil || rec.Primary == "" || adopt.Pending(rec, desired) {
 		return desired
@@ -104,9 +104,8 @@ func keepRemovedPrimary(rec *state.Record, desired *spec.Cluster) *spec.Cluster 
 	return desired
 }
 
-// tooFewSyncCandidates returns the reason why there can never be enough synchronous standbys,
-// or an empty string. Only standbys that can become primary count: a commit that only other
-// standbys have would be lost with the primary.
+// tooFewSyncCandidates returns the reason why there can never be enough synchronous standbys, or an empty string. Only
+// promotable standbys count, because a commit that no promotable standby has would be lost with the primary.
 func tooFewSyncCandidates(rec *state.Record, desired *spec.Cluster) string {
 	k := desired.Replication.SyncStandbys
 	if desired.Replication.Mode != spec.ModeQuorum || k == 0 {
@@ -138,7 +137,7 @@ func hasSuccessor(desired *spec.Cluster, primary string) bool {
 // that is new in the spec, and replaceable is true if another node can be the primary instead.
 func checkNodeChange(rec *state.Record, before spec.Node, had bool, n spec.Node, replaceable bool) []string {
 	var reasons []string
-	const again = "remove the node, apply, then add it again"
+	const remedy = "remove the node, apply, then add it again"
 	if !had || rec.Assignments[n.Name].Role == "" {
 		return reasons
 	}
@@ -147,7 +146,7 @@ func checkNodeChange(rec *state.Record, before spec.Node, had bool, n spec.Node,
 			"primary in the meantime: add one first", n.Name))
 	}
 	if n.Witness && !before.Witness {
-		reasons = append(reasons, fmt.Sprintf("node %s holds data and cannot become a witness: %s", n.Name, again))
+		reasons = append(reasons, fmt.Sprintf("node %s holds data and cannot become a witness: %s", n.Name, remedy))
 	}
 	return reasons
 }
@@ -288,7 +287,8 @@ func (d *reviewer) dataDirRejection(n spec.Node, check state.HostCheck) Blocker 
 	}
 }
 
-// withoutPreparedStatements returns the nodes whose PgBouncer is too old for prepared statements in transaction mode.
+// withoutPreparedStatements returns the nodes whose PgBouncer is too old to support prepared statements in transaction
+// mode.
 func (d *reviewer) withoutPreparedStatements() (nodes []string) {
 	for _, n := range d.nodes {
 		if found := d.obs.HostChecks[n.Name].PgBouncer; found != nil && found.Problem == "" && !found.KeepsPreparedStatements {

@@ -20,11 +20,11 @@ func (d *reviewer) releaseRejections() []Blocker {
 	reject := func(format string, args ...any) []Blocker {
 		return []Blocker{{Code: state.CodeOperationBlocked, Rejected: true, Reason: fmt.Sprintf(format, args...)}}
 	}
-	if given := d.rec.ToRelease(); len(given) > 0 {
-		released := slices.DeleteFunc(slices.Clone(given), func(name string) bool { return d.obs.Nodes[name].Report.ReleasedTo == "" })
+	if releasing := d.rec.ToRelease(); len(releasing) > 0 {
+		released := slices.DeleteFunc(slices.Clone(releasing), func(name string) bool { return d.obs.Nodes[name].Report.ReleasedTo == "" })
 		if len(released) == 0 {
 			return reject("ram has begun to release PostgreSQL on %s, which cannot be rolled back: "+
-				"fix any blocker that ramctrl status shows, and run ramctrl release again", strings.Join(given, ", "))
+				"fix any blocker that ramctrl status shows, and run ramctrl release again", strings.Join(releasing, ", "))
 		}
 		return reject("PostgreSQL on %s is no longer managed by ram, so the spec has no effect: to adopt the "+
 			"servers again, stop ramd on all nodes, and start over with ramctrl import and new directories for "+

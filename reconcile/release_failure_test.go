@@ -20,8 +20,8 @@ import (
 func (c *adopted) releaseUntil(step string) {
 	c.t.Helper()
 	for range 10 {
-		began := c.lead()
-		c.act()
+		began := c.runLeader()
+		c.runAgents()
 		if slices.Contains(began, step) {
 			return
 		}
@@ -37,12 +37,12 @@ func (c *adopted) change(node string, change func(*state.NodeView)) {
 
 func lost(v *state.NodeView) { v.Reachable, v.SinceReport = false, time.Minute }
 
-// ended is a server that has ended although it was to run.
-func ended(v *state.NodeView) {
+// exited reports that a server which should be running has exited.
+func exited(v *state.NodeView) {
 	v.Report.Server, v.Report.UsedStartPermit, v.Report.ReleasedTo = pg.Server{State: pg.ServerStopped}, v.Report.Serial, ""
 }
 
-func TestPrimaryStartsAgainDuringReleaseOnlyIfThereIsNoOther(t *testing.T) {
+func TestPrimaryRestartsDuringReleaseOnlyIfNoStandbyWasPromoted(t *testing.T) {
 	promoted := func(v *state.NodeView) { v.Report.Server.Recovery, v.Report.Data.Standby = false, false }
 	for name, test := range map[string]struct {
 		until  string
@@ -52,14 +52,14 @@ func TestPrimaryStartsAgainDuringReleaseOnlyIfThereIsNoOther(t *testing.T) {
 		"no standby was promoted":                                                {"release/b", func(*state.NodeView) {}, true},
 		"a standby was promoted":                                                 {"release/b", promoted, false},
 		"a standby may have been promoted":                                       {"release/b", lost, false},
-		"a standby that is ram's cannot be lost":                                 {"configure/a", lost, true},
+		"a lost standby that was not released cannot have been promoted":         {"configure/a", lost, true},
 		"the release of the primary was interrupted":                             {"release/a", func(*state.NodeView) {}, true},
 		"the release of the primary was interrupted, and a standby was promoted": {"release/a", promoted, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, _ := newReleased(t)
 			c.releaseUntil(test.until)
-			c.change("a", ended)
+			c.change("a", exited)
 			c.change("b", test.b)
 			next := failover.Decide(c.rec, c.obs)
 			if starts := next.Restart != nil; starts != test.starts || starts == (next.WaitingFor != "") || next.Begin != nil {
@@ -80,7 +80,7 @@ func TestPrimaryStartsAgainDuringReleaseOnlyIfThereIsNoOther(t *testing.T) {
 	}
 }
 
-// An operator may have requested a restart while a was healthy, lost its host later, and promoted b. Then a returns.
+// An operator requested a restart while a was healthy, and promoted b after a's host was lost. Then a returns.
 func TestOldRequestStartsNoSecondPrimaryDuringRelease(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
@@ -89,11 +89,11 @@ func TestOldRequestStartsNoSecondPrimaryDuringRelease(t *testing.T) {
 			t.Errorf("%s runs, and is restarted: %q", node, reason)
 		}
 	}
-	c.propose(state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"a"}}}) // as an older ramd does
-	c.change("a", ended)
+	c.propose(state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"a"}}}) // as an earlier version of ramd would
+	c.change("a", exited)
 	c.change("b", func(v *state.NodeView) { v.Report.Server.Recovery, v.Report.Data.Standby = false, false })
 	if next := failover.Decide(c.rec, c.obs); next.Restart != nil || !strings.Contains(next.WaitingFor, "PostgreSQL on node b is a primary now") {
-		t.Errorf("a starts beside b: %+v", next)
+		t.Errorf("a starts although b is a primary: %+v", next)
 	}
 }
 
@@ -129,13 +129,13 @@ func TestReleaseContinuesAfterAManualPromotion(t *testing.T) {
 	})
 	disconnected := func(v *state.NodeView) { v.Report.Server.Receiver = nil }
 	c.change("c", disconnected)
-	if began := c.lead(); !slices.Equal(began, []string{"release/c"}) {
+	if began := c.runLeader(); !slices.Equal(began, []string{"release/c"}) {
 		t.Fatalf("%q begin: %q", began, sim.PlanLines(reconcile.Diff(c.rec.Spec, c.rec, c.obs)))
 	}
 	if text := failover.Decide(c.rec, c.obs).WaitingFor; !strings.Contains(text, "PostgreSQL on node b is a primary now") || strings.Contains(text, "pg_ctl promote") {
 		t.Errorf("the output advises promoting another standby: %q", text)
 	}
-	c.act()
+	c.runAgents()
 	replicating := c.obs.Nodes["c"]
 	c.change("c", disconnected)
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); len(plan.Steps) != 1 || plan.Steps[0].WaitingFor != "PostgreSQL on node c to replicate from node b" {
@@ -147,7 +147,7 @@ func TestReleaseContinuesAfterAManualPromotion(t *testing.T) {
 	}
 }
 
-// Nothing starts PostgreSQL on b after a boot, for example because Patroni is to do so.
+// PostgreSQL on b is not started after a reboot, for example because Patroni was expected to start it.
 func TestReleaseReportsAStoppedReleasedStandby(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
@@ -162,27 +162,27 @@ func TestReleaseContinuesWithoutALostStandby(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/b")
 	c.change("c", lost)
-	if began := c.lead(); !slices.Equal(began, []string{"configure/a"}) {
+	if began := c.runLeader(); !slices.Equal(began, []string{"configure/a"}) {
 		t.Errorf("%q", began)
 	}
 	if slices.Contains(c.rec.Assignments["a"].Slots, pg.SlotName("b")) {
-		t.Error("the slot that b has no longer holds WAL while the others wait for c")
+		t.Error("the unused slot of b still retains WAL while the release waits for c")
 	}
-	c.act()
+	c.runAgents()
 	c.change("c", lost)
-	if began := c.lead(); len(began) > 0 {
+	if began := c.runLeader(); len(began) > 0 {
 		t.Errorf("%q begin while c may return", began)
 	}
 	c.change("c", func(v *state.NodeView) { v.SinceReport = time.Hour })
-	if began := c.lead(); !slices.Equal(began, []string{"release/c", "release/a"}) {
+	if began := c.runLeader(); !slices.Equal(began, []string{"release/c", "release/a"}) {
 		t.Errorf("%q", began)
 	}
 }
 
-func TestReleaseKeepsCommitsGoingIfTheSpecDegrades(t *testing.T) {
+func TestReleaseHonorsOnStandbyLoss(t *testing.T) {
 	both := `ANY 1 ("standby_b","standby_c")`
 	for _, rule := range []struct {
-		whenShort        spec.OnStandbyLoss
+		onLoss           spec.OnStandbyLoss
 		lost             []string
 		during, released string
 	}{
@@ -191,48 +191,48 @@ func TestReleaseKeepsCommitsGoingIfTheSpecDegrades(t *testing.T) {
 		{spec.OnStandbyLossWait, []string{"b", "c"}, `ANY 1 ("ram_b","ram_c","standby_b","standby_c")`, both},
 	} {
 		c, before := newReleased(t)
-		before.Replication.OnStandbyLoss, c.rec.Spec.Replication.OnStandbyLoss = rule.whenShort, rule.whenShort
+		before.Replication.OnStandbyLoss, c.rec.Spec.Replication.OnStandbyLoss = rule.onLoss, rule.onLoss
 		c.releaseUntil("release/b")
 		waits := func() string { return c.rec.Assignments["a"].Settings[pgconf.SyncNamesSetting] }
 		for _, name := range rule.lost {
 			c.change(name, lost)
 		}
-		c.lead()
+		c.runLeader()
 		if got := waits(); got != rule.during {
-			t.Errorf("%s: while %q are lost, commits wait for %s", rule.whenShort, rule.lost, got)
+			t.Errorf("%s: while %q are lost, commits wait for %s", rule.onLoss, rule.lost, got)
 		}
-		c.act()
+		c.runAgents()
 		for _, name := range rule.lost {
 			c.change(name, func(v *state.NodeView) { v.SinceReport = time.Hour })
 		}
 		c.releaseUntil("release/a")
 		if got := waits(); got != rule.released {
-			t.Errorf("%s: after the release without %q, commits wait for %s", rule.whenShort, rule.lost, got)
+			t.Errorf("%s: after the release without %q, commits wait for %s", rule.onLoss, rule.lost, got)
 		}
 	}
 }
 
 func TestPlanOfAReleaseWarnsThatPostgreSQLDoesNotDegrade(t *testing.T) {
-	for _, whenShort := range []spec.OnStandbyLoss{spec.OnStandbyLossWait, spec.OnStandbyLossDegrade} {
+	for _, onLoss := range []spec.OnStandbyLoss{spec.OnStandbyLossWait, spec.OnStandbyLossDegrade} {
 		c, before := newReleased(t)
-		before.Replication.OnStandbyLoss = whenShort
+		before.Replication.OnStandbyLoss = onLoss
 		next, rec := *before, *c.rec
 		next.ReleaseTo, rec.Spec = spec.ReleaseToService, before
 		plan := reconcile.Diff(&next, &rec, c.obs)
 		warned := slices.ContainsFunc(plan.Warnings, func(text string) bool { return strings.Contains(text, "synchronous_standby_names") })
-		if plan.Rejected() || warned != (whenShort == spec.OnStandbyLossDegrade) {
-			t.Errorf("%s: %q, %q", whenShort, plan.Warnings, sim.PlanLines(plan))
+		if plan.Rejected() || warned != (onLoss == spec.OnStandbyLossDegrade) {
+			t.Errorf("%s: %q, %q", onLoss, plan.Warnings, sim.PlanLines(plan))
 		}
 	}
 }
 
-func TestPrimaryIsNotReleasedWhileAStandbyIsAway(t *testing.T) {
+func TestPrimaryIsNotReleasedWhileAStandbyIsUnreachable(t *testing.T) {
 	c, _ := newReleased(t)
 	c.releaseUntil("release/c")
-	c.lead()
-	c.act()
+	c.runLeader()
+	c.runAgents()
 	c.change("b", lost)
-	if began := c.lead(); len(began) > 0 {
+	if began := c.runLeader(); len(began) > 0 {
 		t.Errorf("%q", began)
 	}
 }
@@ -256,7 +256,7 @@ func TestReleaseAndFailoverExcludeEachOther(t *testing.T) {
 	reconcile.Diff(release, &during, c.obs) // a leader of an earlier version may have accepted it
 	c.releaseUntil("release/b")
 	if err := accept(c.rec, before); !errors.Is(err, state.ErrStale) {
-		t.Errorf("ram has servers back that were released: %v", err)
+		t.Errorf("the previous spec is accepted although servers were released: %v", err)
 	}
 }
 
@@ -265,7 +265,7 @@ func TestFailedReleaseIsRepeatedOnlyByAnOperator(t *testing.T) {
 	c.releaseUntil("release/b")
 	c.change("b", func(v *state.NodeView) { v.Report.ReleasedTo = "" })
 	if plan := reconcile.Diff(before, c.rec, c.obs); !plan.Rejected() || !strings.Contains(plan.Blocked[0].Reason, "run ramctrl release again") || strings.Contains(plan.Blocked[0].Reason, "ramctrl import") {
-		t.Errorf("ram has every server, and an operator reads: %+v", plan.Blocked)
+		t.Errorf("wrong advice while ram still manages every server: %+v", plan.Blocked)
 	}
 	serial := c.rec.Assignments["b"].Serial
 	for _, test := range []struct {
@@ -276,7 +276,7 @@ func TestFailedReleaseIsRepeatedOnlyByAnOperator(t *testing.T) {
 		rec.LastRun += 5
 		rec.Run = &state.Run{ID: rec.LastRun, Trigger: test.trigger}
 		c.rec = &rec
-		c.lead()
+		c.runLeader()
 		if again := c.rec.Assignments["b"].Serial > serial; again != test.again {
 			t.Errorf("after %s the release begins again: %t", test.trigger, again)
 		}

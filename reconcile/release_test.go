@@ -17,13 +17,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// newReleased is a cluster of a, the primary, and two standbys, with a spec that releases the servers.
+// newReleased returns a cluster of primary a and two standbys that has accepted a spec with release_to, and the
+// previous spec.
 func newReleased(t *testing.T) (c *adopted, before *spec.Cluster) {
 	t.Helper()
 	c = newAdoption(t)
 	for range 20 {
-		c.lead()
-		c.act()
+		c.runLeader()
+		c.runAgents()
 	}
 	before = c.rec.Spec
 	next := *before
@@ -37,8 +38,8 @@ func newReleased(t *testing.T) (c *adopted, before *spec.Cluster) {
 
 func TestAPartialAdoptionIsCompletedBeforeTheRelease(t *testing.T) {
 	c := newAdoption(t)
-	c.lead()
-	c.act()
+	c.runLeader()
+	c.runAgents()
 	next := *c.rec.Spec
 	next.ReleaseTo = spec.ReleaseToService
 	plan := reconcile.Diff(&next, c.rec, c.obs)
@@ -51,7 +52,7 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 	c, before := newReleased(t)
 	var order []string
 	for range 10 {
-		order = append(order, c.lead()...)
+		order = append(order, c.runLeader()...)
 		names := c.rec.Assignments["a"].Settings[pgconf.SyncNamesSetting]
 		for _, name := range []string{"b", "c"} {
 			known := c.obs.Nodes[name].Report.Server.Receiver.Slot
@@ -67,22 +68,22 @@ func TestServersAreReleasedStandbysFirst(t *testing.T) {
 		if a := c.rec.Assignments["b"]; a.Upstream.Slot != "ram_b" {
 			t.Errorf("if its release fails, b uses slot %s, and ram_b retains WAL needlessly", a.Upstream.Slot)
 		}
-		c.act()
+		c.runAgents()
 	}
 	if diff := cmp.Diff([]string{"configure/a", "release/b", "configure/a", "release/c", "configure/a", "release/a"}, order); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !plan.Empty() || len(plan.Blocked) > 0 {
-		t.Errorf("left to do: %q", sim.PlanLines(plan))
+		t.Errorf("remaining steps: %q", sim.PlanLines(plan))
 	}
 	if plan := reconcile.Diff(before, c.rec, c.obs); !plan.Rejected() {
-		t.Errorf("a spec counts for servers that are not ram's: %q", sim.PlanLines(plan))
+		t.Errorf("a spec is accepted for released servers: %q", sim.PlanLines(plan))
 	} else if reason := plan.Blocked[0].Reason; !strings.Contains(reason, "KEEP") || strings.Contains(reason, "remove its directories") {
-		t.Errorf("people delete their data when they read: %s", reason)
+		t.Errorf("the message could lead an operator to delete data: %s", reason)
 	}
 }
 
-func TestReleaseBeginsOnlyInOrder(t *testing.T) {
+func TestReleaseRequiresAHealthyClusterAndNoOtherChange(t *testing.T) {
 	c, before := newReleased(t)
 	if plan := reconcile.Diff(before, c.rec, c.obs); plan.Rejected() {
 		t.Errorf("the release cannot be reverted before its first step: %q", sim.PlanLines(plan))

@@ -61,9 +61,9 @@ func (d *memberPlanner) addressConflict(n spec.Node) string {
 	return ""
 }
 
-// canBeDropped reports whether a removed node no longer needs anything from the others, such as its replication slot:
-// it never held data, has stopped PostgreSQL permanently, has data that belongs to another cluster or was not adopted,
-// or has been unreachable for RemovalTimeout.
+// canBeDropped reports whether the other nodes no longer need to keep anything for a removed node, such as its
+// replication slot. That is the case if it never had data, has stopped PostgreSQL permanently, has data that belongs to
+// another cluster or was not adopted, or has been unreachable for RemovalTimeout.
 func (d *cluster) canBeDropped(name string) bool {
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
 	data := view.Report.Data
@@ -81,9 +81,8 @@ func (d *cluster) notAdopted(name string) bool {
 
 func removalTimedOut(v state.NodeView) bool { return !v.Reachable && v.SinceReport >= RemovalTimeout }
 
-// planRemovals plans the removal of nodes that the spec no longer has. First commits no longer
-// wait for the node, then it stops PostgreSQL and renames its data directory, then it leaves
-// the Raft group.
+// planRemovals plans the removal of nodes that are no longer in the spec. Such a node leaves the sync set, then stops
+// PostgreSQL and renames its data directory, and then leaves the Raft group.
 func (d *memberPlanner) planRemovals() {
 	for _, name := range d.removedNodes() {
 		if !d.canBeDropped(name) {
@@ -125,8 +124,8 @@ func (d *memberPlanner) planRetire(name string) {
 	d.out.addStep(s)
 }
 
-// clonesBeforeRetiring returns the IDs of the steps that give new nodes their first copy of the data. A removed standby
-// that works keeps running until then, so that a replacement never reduces the number of copies.
+// clonesBeforeRetiring returns the IDs of the steps that provide new nodes with their data. A healthy standby that was
+// removed keeps running until they complete, so that a replacement never reduces the number of copies.
 func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 	view := d.obs.Nodes[name]
 	// Do not wait if the primary needs a restart for the new slots: that restart itself waits for the removal.
@@ -155,7 +154,7 @@ func (d *memberPlanner) conflictsWith(n spec.Node, removed string) bool {
 		server.Port == n.Ports.Postgres || n.DataDir != "" && server.DataDir == n.DataDir)
 }
 
-// planLeave plans to take a removed node out of the cluster's members.
+// planLeave plans to end the membership of a removed node.
 func (d *memberPlanner) planLeave(name string) {
 	s := Step{
 		ID: state.StepLeave.ID(name), Kind: state.StepLeave, Node: name,
@@ -181,8 +180,7 @@ func (d *memberPlanner) planLeave(name string) {
 	d.out.addStep(s)
 }
 
-// remains describes the secrets and files that a departing node leaves on its host, and the commands that clean them
-// up.
+// remains describes the secrets and files that stay on the host of a removed node, and the commands that clean them up.
 func (d *memberPlanner) remains(name string) string {
 	return "it still has the cluster's tokens and passwords, which ramctrl secrets rotate replaces, and its key, " +
 		"which ramctrl keygen --rotate replaces; " + d.remainingFiles(name)

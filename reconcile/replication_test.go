@@ -69,7 +69,7 @@ func TestAStandbyWhoseReplicationIsStoppedIsLeftAlone(t *testing.T) {
 	}
 }
 
-func TestNothingIsPlannedForCommitsWhenTheOnlyStandbyIsStopped(t *testing.T) {
+func TestNoSyncStepIsPlannedWhenTheOnlyStandbyIsStopped(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b; on_standby_loss=degrade")
 	stopped, err := state.Transition(w.Record, state.Command{SetReplication: &state.SetReplication{Node: "b", Stopped: true}})
 	if err != nil {
@@ -103,7 +103,7 @@ func TestWhenReplicationMayBeStopped(t *testing.T) {
 	}
 }
 
-// A script stops one after the other, faster than the nodes report.
+// A script may stop replication to two standbys before the first one has reported.
 func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, err := state.Transition(w.Record, state.Command{At: time.Unix(1, 0), By: "ann", SetReplication: &state.SetReplication{Node: "b", Stopped: true}})
@@ -111,7 +111,7 @@ func TestAStandbyThatIsAboutToStopIsNotCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := reconcile.StopReplicationBlocker(rec, reconciletest.Observe(t, w, ""), "c"); !strings.Contains(got, "commits would wait forever") {
-		t.Errorf("the replication to c may be stopped right after that to b: %q", got)
+		t.Errorf("replication to c can be stopped immediately after replication to b: %q", got)
 	}
 }
 

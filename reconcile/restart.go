@@ -27,8 +27,7 @@ func (d *cluster) settingsNeedingRestart(from, to map[string]string) []string {
 	})
 }
 
-// deferRestartSettings returns to, but with the old value, that of from, for each setting that
-// needs a restart.
+// deferRestartSettings returns a copy of to in which each setting that needs a restart keeps its value in from.
 func (d *restartPlanner) deferRestartSettings(from, to map[string]string) map[string]string {
 	settings := maps.Clone(to)
 	for _, name := range d.settingsNeedingRestart(from, to) {
@@ -52,13 +51,13 @@ func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current st
 	if view.Report.Server.State != pg.ServerRunning && step != state.StepRunning && step != state.StepPending {
 		return false // the server was restarted and has exited since
 	}
-	back := view.HasApplied(current) && view.Report.StartedSerial >= current.Restart
+	complete := view.HasApplied(current) && view.Report.StartedSerial >= current.Restart
 	if n.Name != d.primary.Name && step == state.StepRunning {
-		// Only while the run still shows the restart as running: if the stream is lost later, that
-		// is not part of the restart.
-		back = back && view.Follows(current)
+		// Streaming is required only while the run shows the restart as running. A later disconnection is not part of
+		// the restart.
+		complete = complete && view.Follows(current)
 	}
-	return !back && view.Report.Data.State == pg.DirCluster
+	return !complete && view.Report.Data.State == pg.DirCluster
 }
 
 // stateInRun returns the state of a step in the current run, or an empty value if the run has no such step.
@@ -183,7 +182,7 @@ func portChanged(current state.Assignment, r state.Report) bool {
 	return known && port != strconv.Itoa(current.Server.Port)
 }
 
-// requestRestart returns the change that makes a node's agent restart the server: the same assignment with the next
+// requestRestart returns the change that requests a restart from a node's agent: the same assignment with the next
 // serial, and Restart set to that serial.
 func requestRestart(node string, a state.Assignment) *state.StateChange {
 	a.Serial++

@@ -78,9 +78,9 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	}
 }
 
-// restartsBefore returns the IDs of the restart steps that come directly before that of n.
-// Standbys are restarted one after the other, the primary after all of them or before all of
-// them. A restart s that is not elective overtakes those that wait for a maintenance window.
+// restartsBefore returns the IDs of the restart steps that directly precede step s of node n. Standbys restart one at a
+// time, and the primary restarts before or after all of them. A step that is not elective does not wait for restarts
+// that are deferred to a maintenance window.
 func (d *restartPlanner) restartsBefore(n spec.Node, s Step) []string {
 	relevant := func(ids ...string) []string {
 		return slices.DeleteFunc(d.out.planned(ids...), func(id string) bool { return !s.elective && d.out.isDeferred(id) })

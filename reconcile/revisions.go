@@ -8,8 +8,8 @@ import (
 )
 
 // RevisionChanges returns the differences between the specs of two revisions, with sensitive values masked, and between
-// their inputs. Files are listed without their digests. Neither result is nil. Inputs are compared only if both revisions
-// have recorded some: a rollback or a change over the API has none.
+// their inputs. Files are listed without their digests. Neither result is nil. Inputs are compared only if both
+// revisions recorded them, which a rollback or a change through the API does not.
 func RevisionChanges(from, to state.Revision) (changes, inputs []Change) {
 	changes, inputs = allChanges(from.Spec, to.Spec), []Change{}
 	recorded := func(r state.Revision) bool { return r.Origin != nil || len(r.Inputs.Variables)+len(r.Inputs.Files) > 0 }

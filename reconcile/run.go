@@ -9,14 +9,14 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// ReadySteps returns the steps of a plan that the leader can begin now: no other step comes
-// first, and they wait for nothing else.
+// ReadySteps returns the steps of a plan that the leader can begin now, because they wait for no other step or
+// condition.
 func ReadySteps(p Plan) []Step {
 	var steps []Step
 	for _, s := range p.Steps {
 		if s.change != nil && len(s.After) == 0 && s.WaitingFor == "" {
 			if s.change.BeginFailover != nil {
-				return []Step{s} // no other step may begin while clients are held for the switchover
+				return []Step{s} // no other step may begin while client connections are paused for the switchover
 			}
 			steps = append(steps, s)
 		}
@@ -78,7 +78,7 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	}
 	incomplete := map[string]string{}
 	for _, k := range known {
-		// A step that has begun and is deferred now has done the part that needs no window.
+		// A running step that is now deferred has completed the part that needs no window.
 		begun := k.State == state.StepRunning
 		planned := slices.ContainsFunc(p.Steps, func(s Step) bool { return s.ID == k.ID && !(s.Deferred && begun) })
 		if planned || completing[k.ID] {
@@ -120,13 +120,12 @@ func hasAssignment(s Step, rec *state.Record, obs state.Observed) bool {
 	return s.Kind == state.StepFailover || obs.Nodes[s.Node].Report.Serial == rec.Assignments[s.Node].Serial
 }
 
-// reportsAfterApply is how long after a spec was applied reports of an occupied data directory begin to be trusted. An
-// earlier report may show files that an operator moved away just before ramctrl apply. A node that joined later has no
-// such reports.
+// reportsAfterApply is how long after an apply the reports of an occupied data directory are ignored. An earlier report
+// may show files that an operator moved away just before ramctrl apply. This does not apply to a node that joined
+// later.
 const reportsAfterApply = 3 * time.Second
 
-// newlyAwaitingApply returns the nodes that get no data until an operator applies a spec, and that are not yet marked
-// so in the cluster state.
+// newlyAwaitingApply returns the nodes that must be added to Record.AwaitingApply.
 func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []string) {
 	if len(rec.History) == 0 {
 		return nil
@@ -142,8 +141,8 @@ func newlyAwaitingApply(rec *state.Record, obs state.Observed, p Plan) (nodes []
 	return nodes
 }
 
-// needsNoCommand has the kinds of steps that agents carry out without a command of the leader.
-// Such a step may be done before the leader has seen it begin.
+// needsNoCommand is the set of step kinds that agents execute without a command from the leader. Such a step may
+// complete before the leader has seen it begin.
 var needsNoCommand = map[state.StepKind]bool{
 	state.StepJoin: true, state.StepStart: true, state.StepFollow: true,
 	state.StepSlots: true, state.StepObjects: true, state.StepFailover: true, state.StepRewind: true,

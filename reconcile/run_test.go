@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// run reads a run from words such as "configure/b:running restart/b:pending".
+// run parses a run such as "configure/b:running restart/b:pending".
 func run(words string) *state.Run {
 	r := &state.Run{ID: 3, State: state.RunRunning}
 	for word := range strings.FieldsSeq(words) {
@@ -23,8 +23,7 @@ func run(words string) *state.Run {
 	return r
 }
 
-// planOf reads a plan whose steps need no command of the leader, such as "configure/b
-// restart/b<configure/b".
+// planOf parses a plan such as "configure/b restart/b<configure/b". Its steps need no command from the leader.
 func planOf(words string) reconcile.Plan {
 	var p reconcile.Plan
 	for word := range strings.FieldsSeq(words) {
@@ -66,18 +65,18 @@ func progressLine(p state.Progress) string {
 func TestUpdateRun(t *testing.T) {
 	for _, rule := range []struct{ name, run, plan, want string }{
 		{"without a run and steps nothing happens", "none", "", ""},
-		{"steps without a run open one", "none", "start/b", "open reconcile; add start/b; started start/b"},
-		{"a step that is under way has begun", "configure/b:pending", "configure/b", "started configure/b"},
+		{"steps without a run begin one", "none", "start/b", "open reconcile; add start/b; started start/b"},
+		{"a step that an agent executes has begun", "configure/b:pending", "configure/b", "started configure/b"},
 		{"a step that waits for another has not begun", "configure/b:running restart/b:pending", "configure/b restart/b<configure/b", ""},
 		{"a step that is no longer in the plan is done", "configure/b:running restart/b:pending", "restart/b", "started restart/b; done configure/b"},
-		{"a step that is out of sight is not dropped while others are left", "configure/b:running restart/b:pending", "configure/b", ""},
+		{"a step that is missing from the plan is not dropped while others remain", "configure/b:running restart/b:pending", "configure/b", ""},
 		{"a step that was never needed is dropped in the end", "configure/b:running restart/b:pending", "", "done configure/b; dropped restart/b; finish"},
 		{"a step that needs no command is done, not dropped", "join/d:pending start/d:pending configure/b:running", "configure/b", "done join/d start/d"},
 		{"a step that reappears begins again", "start/b:done", "start/b", "started start/b"},
 		{"a clone includes the start of its standby", "clone/c:running", "start/c", ""},
 		{"a start after a finished clone is a new step", "clone/c:done", "start/c", "add start/c; started start/c"},
 		{"an unplanned step is added", "configure/b:running", "configure/b clone/c", "add clone/c; started clone/c"},
-		{"nothing new is nothing to record", "configure/b:running", "configure/b", ""},
+		{"nothing is recorded without a change", "configure/b:running", "configure/b", ""},
 		{"an empty plan finishes the run", "configure/b:done", "", "finish"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -117,13 +116,13 @@ func TestACloneIsDoneWhenItsStandbyRuns(t *testing.T) {
 	}
 }
 
-// A step also leaves the plan when its node dies, or when a failover comes first.
+// A step also disappears from the plan when its node fails, or when a failover intervenes.
 func TestAStepIsDoneOnlyWhenItsOutcomeIsObserved(t *testing.T) {
 	for _, rule := range []struct{ name, run, seen, want string }{
 		{"a standby that streams", "start/c:running rewind/c:running follow/c:running", "", "done start/c rewind/c follow/c"},
 		{"a dead host is neither rewound nor streaming", "start/c:pending rewind/c:running follow/c:running", "c silent", ""},
-		{"a stopped server neither", "start/c:running rewind/c:running follow/c:running", "c stopped", ""},
-		{"a server that has not connected runs, and does not stream", "start/c:running follow/c:running", "c idle", "done start/c"},
+		{"a stopped server is neither rewound nor streaming", "start/c:running rewind/c:running follow/c:running", "c stopped", ""},
+		{"a disconnected server has started but does not stream", "start/c:running follow/c:running", "c idle", "done start/c"},
 		{"a clone that the failover has interrupted", "clone/c:running", "c absent", ""},
 		{"a complete clone", "clone/c:running", "c stopped", "done clone/c"},
 		{"a configuration that is not loaded", "configure/c:running", "c unwritten", ""},

@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// withSlots returns a cluster of a, b and the witness w that has reached a spec with these slots.
+// withSlots returns a cluster of a, b and the witness w that has converged to a spec with the given slots.
 func withSlots(t *testing.T, version int, slots ...spec.Slot) *sim.World {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, "a b w(witness)")
@@ -34,7 +34,7 @@ func withSlots(t *testing.T, version int, slots ...spec.Slot) *sim.World {
 			}
 		}
 	}
-	t.Fatal("the plan does not end")
+	t.Fatal("the cluster does not converge")
 	return nil
 }
 
@@ -73,7 +73,7 @@ func TestEveryNodeThatCanBecomePrimaryKeepsTheDeclaredPhysicalSlots(t *testing.T
 	}
 }
 
-func TestASlotThatIsDeclaredNoMoreIsDroppedOnce(t *testing.T) {
+func TestASlotThatIsNoLongerDeclaredIsDroppedOnce(t *testing.T) {
 	w := withSlots(t, 15, barman)
 	before := observedWithSlots(t, w)
 	without := *w.Record.Spec
@@ -105,11 +105,11 @@ func TestASlotThatIsDeclaredNoMoreIsDroppedOnce(t *testing.T) {
 		w.Record.Assignments[change.Node] = change.Assignment
 	}
 	if plan := reconcile.Diff(&without, w.Record, observedWithSlots(t, w)); !plan.Empty() {
-		t.Errorf("the plan does not end: %+v", plan.Steps)
+		t.Errorf("the cluster does not converge: %+v", plan.Steps)
 	}
 }
 
-func TestThePrimaryGetsTheLogicalSlotsThatItLacks(t *testing.T) {
+func TestMissingLogicalSlotsAreCreatedOnThePrimary(t *testing.T) {
 	w := withSlots(t, 15, changes)
 	obs := observedWithSlots(t, w)
 	if plan := reconcile.Diff(w.Record.Spec, w.Record, obs); !plan.Empty() {

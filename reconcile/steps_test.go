@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestAPrimaryThatTheSpecNoLongerHasIsNotRemovedYet(t *testing.T) {
+func TestAPrimaryThatIsNoLongerInTheSpecIsNotRetired(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec := *w.Record
 	next := *rec.Spec
@@ -35,7 +35,7 @@ func TestAPrimaryThatTheSpecNoLongerHasIsNotRemovedYet(t *testing.T) {
 }
 
 // The primary was promoted although the spec no longer has it. A switchover to another node follows.
-func TestASpecMustHaveStandbysForAPrimaryThatItNoLongerHas(t *testing.T) {
+func TestASpecWithoutThePrimaryNeedsEnoughOtherNodes(t *testing.T) {
 	rec := *reconciletest.ConvergedWorld(t, "a b c").Record
 	without := func(name string) *spec.Cluster {
 		next := *rec.Spec
@@ -108,18 +108,18 @@ func TestPruningIsAStepOfThePlan(t *testing.T) {
 	rec.Spec = keeping(1)
 	rec.Jobs = []state.Job{{Kind: state.JobPrune, Schedule: "nightly", State: state.JobFailed, Finished: obs.Now}}
 	if steps := prunes(rec.Spec); steps[0].Change() != nil {
-		t.Errorf("a failed deletion is repeated at once: %+v", steps)
+		t.Errorf("a failed deletion is retried immediately: %+v", steps)
 	}
 	obs.Now = obs.Now.Add(time.Minute)
 	if steps := prunes(rec.Spec); steps[0].Change() == nil {
-		t.Errorf("a failed deletion is not repeated: %+v", steps)
+		t.Errorf("a failed deletion is not retried: %+v", steps)
 	}
 }
 
 func TestACloneFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
-	order := state.RestoreSource{Repository: "main", Backup: "x"}
-	rec := reconciletest.Apply(t, w.Record, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"b"}, Restore: &order}})
+	source := state.RestoreSource{Repository: "main", Backup: "x"}
+	rec := reconciletest.Apply(t, w.Record, state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerReinit, Nodes: []string{"b"}, Restore: &source}})
 	obs := reconciletest.Observe(t, w, "a lsn 0/500")
 	// next returns the assignment of b after the next steps.
 	next := func() state.Assignment {
@@ -148,7 +148,7 @@ func TestACloneFromABackupIsMarkedUntilItHasCaughtUp(t *testing.T) {
 	}
 }
 
-func TestAFirstKeyMakesTheBackupsUseless(t *testing.T) {
+func TestEnablingEncryptionWarnsOfUnencryptedBackups(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	rec, plain, keyed := *w.Record, *w.Record.Spec, *w.Record.Spec
 	plain.Repositories = []spec.Repository{{Name: "main", URL: "file:///srv"}}
@@ -183,7 +183,7 @@ func TestACloneFromAnotherSourceReplacesARunningOne(t *testing.T) {
 	if lost.Restore == nil || next.Restore != nil || next.Generation != lost.Generation+1 {
 		t.Errorf("first %+v\nthen %+v", lost, next)
 	}
-	// The new generation keeps the node from resuming with the blocks that it has taken from its old directory.
+	// The new generation prevents the node from resuming with the blocks that it copied from its old directory.
 	if full := reinit(nil, true); next.FullCopy || !full.FullCopy || full.Generation != next.Generation+1 {
 		t.Errorf("first %+v\nthen %+v", next, full)
 	}
@@ -258,9 +258,9 @@ func TestACloneFromABackupCanReplayLaterWAL(t *testing.T) {
 		backup state.CatalogBackup
 		want   string
 	}{
-		"of a time with a higher setting": {state.CatalogBackup{ID: "x", Started: lowered.Add(-time.Millisecond)}, "5"},
-		"of a later time":                 {state.CatalogBackup{ID: "x", Started: lowered.Add(time.Millisecond)}, ""},
-		"of an unknown time":              {state.CatalogBackup{ID: "y"}, "5"},
+		"a backup from before the setting was lowered": {state.CatalogBackup{ID: "x", Started: lowered.Add(-time.Millisecond)}, "5"},
+		"a later backup":                      {state.CatalogBackup{ID: "x", Started: lowered.Add(time.Millisecond)}, ""},
+		"a backup that is not in the catalog": {state.CatalogBackup{ID: "y"}, "5"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			rec := *w.Record
@@ -301,10 +301,10 @@ func TestAManuallyPromotedNodeWaitsForTheOperator(t *testing.T) {
 				steps = append(steps, s.ID)
 			}
 		}
-		says := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool {
+		text := slices.ContainsFunc(plan.Blocked, func(o reconcile.Blocker) bool {
 			return o.Node == "b" && strings.Contains(o.Reason, "500 transactions") && strings.Contains(o.Reason, "ramctrl failover --to b --accept-data-loss")
 		})
-		if slices.Contains(steps, "clone/b") != requested || says == requested || !requested && len(steps) > 0 {
+		if slices.Contains(steps, "clone/b") != requested || text == requested || !requested && len(steps) > 0 {
 			t.Errorf("a clone is requested: %v; steps %v, blocked %+v", requested, steps, plan.Blocked)
 		}
 	}
@@ -331,7 +331,7 @@ func TestTLSChangesWhileReplicationContinues(t *testing.T) {
 		for range 100 {
 			w.Rounds(1)
 			if low, high := phases(); high-low > 1 {
-				t.Fatalf("nodes in phase %d and %d do not understand each other", low, high)
+				t.Fatalf("nodes are in the incompatible phases %d and %d", low, high)
 			}
 		}
 		if err := w.Converge(200); err != nil {
@@ -370,11 +370,11 @@ func TestAReplacedStandbyIsRetiredAfterTheNewClone(t *testing.T) {
 		sameAddress bool
 		waits       bool
 	}{
-		{"a healthy standby", "", false, true},
-		{"a standby that cannot stream", "c idle", false, true},
-		{"not a broken standby", "c problem no space left on device", false, false},
-		{"not a standby that is down", "c stopped", false, false},
-		{"not if the new node needs its address", "", true, false},
+		{"a healthy standby waits", "", false, true},
+		{"a standby that cannot stream waits", "c idle", false, true},
+		{"a standby with a problem does not wait", "c problem no space left on device", false, false},
+		{"a stopped standby does not wait", "c stopped", false, false},
+		{"a standby whose address the new node needs does not wait", "", true, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")

@@ -48,9 +48,9 @@ func (d *syncPlanner) planSync() {
 		current.Settings = maps.Clone(current.Settings)
 		pgconf.SetSyncSet(current.Settings, d.desired, next)
 		if current.Adoption != nil {
-			taken := *current.Adoption
-			taken.SyncStandbys = 0
-			current.Adoption = &taken
+			adoption := *current.Adoption
+			adoption.SyncStandbys = 0
+			current.Adoption = &adoption
 		}
 		s.Summary = "make " + describeSyncSet(next)
 		s.change = &state.StateChange{Sync: &next, Assignments: []state.NodeAssignment{{Node: primary, Assignment: current}}}
@@ -94,9 +94,9 @@ func (d *syncPlanner) fullSyncSet() state.SyncSet {
 // the current set that are not lost.
 //
 // ready is false while it is better to wait: there are too few members, another standby has its data and is about to
-// start, or a node has yet to report to a new leader. It does not wait for standbys that are being cloned, or that run
-// without streaming: commits are safer with the other standbys than with none. Nor does it wait for a starting standby
-// while commits are blocked because too few members of the current set stream.
+// start, or a node has yet to report to a new leader. The change does not wait for standbys that are being cloned or
+// that run without streaming, because some synchronous standbys are safer than none. Nor does it wait for a starting
+// standby while too few members of the current set stream, because commits are blocked then.
 //
 // With fewer members than replication.sync_standbys, the set is unchanged and commits wait, unless the spec has
 // on_standby_loss = "degrade" and no other standby is about to stream.
@@ -150,8 +150,8 @@ func (d *syncPlanner) isNamed(name string) bool {
 	return d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
 }
 
-// syncSetOnStandbyLoss returns the sync set while there are fewer standbys than commits have to
-// wait for. connecting is set if another one runs and may stream in a moment.
+// syncSetOnStandbyLoss returns the results of nextSyncSet while there are fewer standbys than commits must wait for.
+// connecting is set if another standby is running and may stream soon.
 func (d *syncPlanner) syncSetOnStandbyLoss(next state.SyncSet, remaining []string, connecting bool) (state.SyncSet, bool) {
 	if d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade {
 		next.K = len(next.Members)
@@ -183,10 +183,10 @@ func (d *cluster) standbyLost(name string) bool {
 	return d.streamLost(name)
 }
 
-// streamLost reports whether a standby has received no WAL for state.StreamLossLimit although the primary has reported
-// since then that it is running. Without such a report, the primary itself may be lost. Its standbys then receive
-// nothing either, and as long as the sync set is unchanged, their promises prove that they have every commit. Nor is a
-// standby lost because a restart or failover has left it without a primary.
+// streamLost reports whether a standby has received no WAL for state.StreamLossLimit, although the primary has since
+// reported that it is running. Without such a report, the primary itself may be lost. The sync set must then stay
+// unchanged, so that the standbys' promises prove that they have every commit. Time in which a restart or failover left
+// the standby without a primary does not count either.
 func (d *cluster) streamLost(name string) bool {
 	standby, primary := d.obs.Nodes[name], d.obs.Nodes[d.primary.Name]
 	lostFor := standby.Report.NotStreamingFor + standby.SinceReport - primary.SinceReport // as of the primary's last report

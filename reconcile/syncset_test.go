@@ -35,7 +35,7 @@ func TestAStandbyWithUnreadableDataLeavesTheSyncSet(t *testing.T) {
 	}
 }
 
-// newSyncSet returns the sync set that the next steps bring into force, or nil if they change none.
+// newSyncSet returns the sync set that the ready steps assign, or nil if they do not change it.
 func newSyncSet(rec *state.Record, obs state.Observed) (set *state.SyncSet) {
 	for _, s := range reconcile.ReadySteps(reconcile.Diff(rec.Spec, rec, obs)) {
 		if e := s.Change(); e.Sync != nil {
@@ -45,7 +45,8 @@ func newSyncSet(rec *state.Record, obs state.Observed) (set *state.SyncSet) {
 	return set
 }
 
-// After a failover, the first sync set has the lost primary, here b, and lacks standbys that are late.
+// After a failover, the first sync set includes the lost primary, here b, and lacks the standbys that promised too
+// late.
 func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 	for _, rule := range []struct {
 		name, spec, seen string
@@ -53,12 +54,12 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 		want             *state.SyncSet
 	}{
 		{
-			"a standby that recovers for long is not waited for", "a b c d e; k=2", "b silent 1m; e starting",
+			"a recovering standby is not waited for while commits are blocked", "a b c d e; k=2", "b silent 1m; e starting",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			&state.SyncSet{K: 2, Members: []string{"c", "d"}},
 		},
 		{
-			"not while the lost primary's last report is recent", "a b c d e; k=2", "b stopped; e starting",
+			"the lost primary stays a member while its last report is recent", "a b c d e; k=2", "b stopped; e starting",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			&state.SyncSet{K: 2, Members: []string{"b", "c", "d"}},
 		},
@@ -68,12 +69,12 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 			nil,
 		},
 		{
-			"commits wait for no fewer standbys while one is about to stream", "a b c d; k=2; on_standby_loss=degrade", "b silent 1m; d idle",
+			"the set is not degraded while a standby is about to stream", "a b c d; k=2; on_standby_loss=degrade", "b silent 1m; d idle",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			nil,
 		},
 		{
-			"commits wait for fewer standbys when that one does not begin to stream", "a b c d; k=2; on_standby_loss=degrade", "b silent 1m; d idle, apart 3s",
+			"the set is degraded if that standby does not begin to stream", "a b c d; k=2; on_standby_loss=degrade", "b silent 1m; d idle, apart 3s",
 			state.SyncSet{K: 2, Members: []string{"b", "c"}},
 			&state.SyncSet{K: 1, Members: []string{"c"}},
 		},
@@ -94,7 +95,7 @@ func TestTheFirstSyncSetIsReplacedAsSoonAsCommitsWait(t *testing.T) {
 	}
 }
 
-// A standby that has diverged has to be rewound, which may take long.
+// A diverged standby must be rewound, which can take a long time.
 func TestADegradedSyncSetWaitsForNoStandbyThatHasDiverged(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c d; k=2; on_standby_loss=degrade")
 	rec, obs := *w.Record, reconciletest.Observe(t, w, "b silent 1m; d idle")
@@ -107,7 +108,7 @@ func TestADegradedSyncSetWaitsForNoStandbyThatHasDiverged(t *testing.T) {
 	}
 }
 
-// With a long detect, the standbys report that they receive nothing before the primary counts as lost.
+// With a long failover.detect, the standbys report that they receive no WAL before the primary is considered lost.
 func TestTheSyncSetStaysWhileThePrimaryMayBeLost(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c; on_standby_loss=degrade")
 	obs := reconciletest.Observe(t, w, "b idle, apart 4s; c idle, apart 4s")
@@ -124,7 +125,7 @@ func TestTheSyncSetStaysWhileThePrimaryMayBeLost(t *testing.T) {
 	}
 }
 
-// The time for which the primary was down is not the fault of its standbys.
+// The primary's downtime does not count as time in which its standbys failed to stream.
 func TestASlowRestartOfThePrimaryDoesNotDegradeTheSyncSet(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c; on_standby_loss=degrade")
 	obs := reconciletest.Observe(t, w, "b idle, apart 30s; c idle, apart 30s")

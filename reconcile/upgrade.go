@@ -40,8 +40,8 @@ func (d *builder) blockHaltedUpgrade() {
 	}
 }
 
-// hasOtherSystem reports whether, during an upgrade, a node's data directory belongs to the system that the cluster
-// does not run. The node's agent converts or replaces such a directory.
+// hasOtherSystem reports whether a node's data directory belongs to the inactive one of an upgrade's two systems. The
+// node's agent converts or replaces such a directory.
 func (d *cluster) hasOtherSystem(node string) bool {
 	r := d.obs.Nodes[node].Report
 	return d.rec.Upgrade != nil && r.Data.State == pg.DirCluster && r.Data.SystemID != d.rec.SystemID &&

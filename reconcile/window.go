@@ -22,7 +22,7 @@ func (p Plan) AwaitsWindow() bool {
 func (d *builder) closedWindow() *state.WindowWait {
 	if !d.windowKnown {
 		windows := d.rec.Windows(d.written, d.obs.IgnoreWindows)
-		// As for a restart, a major upgrade may take twice as long as was measured.
+		// Allow twice the measured duration for a major upgrade, as for a restart.
 		expected := max(d.rec.ExpectedRestart(), (2 * majorupgrade.ExpectedPause(d.written, d.rec, d.obs)).Round(time.Second))
 		d.window, d.windowKnown = state.AwaitWindow(windows, d.obs.Now, expected), true
 	}
@@ -58,9 +58,9 @@ func (d *builder) isDeferred(id string) bool {
 	return d.plan.Window != nil && slices.ContainsFunc(d.plan.Steps, func(s Step) bool { return s.ID == id && s.Deferred })
 }
 
-// assignableNow returns next, the node's next assignment, without the changes that need a restart if that has to wait
-// for a window. Withholding them keeps them out of the configuration files: a server that restarts after a crash
-// does not pick them up, and a later revision can withdraw them without a restart.
+// assignableNow returns the node's next assignment without the changes that need a restart, if that restart must wait
+// for a window. Such changes stay out of the configuration files, so that a restart after a crash does not apply them,
+// and a later revision can withdraw them without a restart.
 func (d *restartPlanner) assignableNow(n spec.Node, next state.Assignment) state.Assignment {
 	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
 	if len(d.settingsNeedingRestart(current.Settings, next.Settings)) == 0 || d.out.closedWindow() == nil {
@@ -95,7 +95,7 @@ func (d *restartPlanner) listensElsewhere(n spec.Node) bool {
 	return listens != "" && pgconf.ReachableAt(listens, n.Host) != n.Host
 }
 
-// disruptionBy returns the class of a step that stops the server of n.
+// disruptionBy returns the disruption that stopping the server of n causes.
 func (d *cluster) disruptionBy(n spec.Node) state.Disruption {
 	if d.interruptionBy(n) != "" {
 		return state.DisruptsWrites
@@ -103,7 +103,7 @@ func (d *cluster) disruptionBy(n spec.Node) state.Disruption {
 	return state.DisruptsStandby
 }
 
-// classify sets the class of a step for which the planner has set none.
+// classify sets Step.Disruption, unless the planner has set it.
 func classify(s *Step) {
 	switch {
 	case s.Disruption != state.DisruptsNothing:
@@ -114,8 +114,8 @@ func classify(s *Step) {
 	}
 }
 
-// trackWindow adds to progress whether the current run has begun or ceased to wait for a window, and the end of the
-// revision's rollout.
+// trackWindow records in progress whether the current run has started or stopped waiting for a window, and whether the
+// revision's rollout is complete.
 func trackWindow(progress *state.Progress, rec *state.Record, p Plan) {
 	var recorded *state.WindowWait
 	if rec.Run != nil {

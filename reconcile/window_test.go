@@ -14,7 +14,7 @@ import (
 
 const withWindow = "a b c; window=0 2 * * * for 2h"
 
-// waitingWorld returns a cluster at midnight whose restarts wait for two o'clock.
+// waitingWorld returns a cluster at midnight whose restarts wait for a window that opens at 02:00.
 func waitingWorld(t *testing.T) *sim.World {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, withWindow)
@@ -27,7 +27,7 @@ func waitingWorld(t *testing.T) *sim.World {
 	return w
 }
 
-func TestTheClockMakesNoPlanStale(t *testing.T) {
+func TestOpeningAWindowDoesNotMakeAPlanStale(t *testing.T) {
 	w := waitingWorld(t)
 	obs := w.Observed()
 	closed := reconcile.Diff(w.Record.Spec, w.Record, obs)

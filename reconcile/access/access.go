@@ -35,8 +35,8 @@ type Holder struct {
 	Role  Role
 }
 
-// AdminToken is the name of the built-in token, which every ramd writes to a file of the same name. It is not one of
-// Tokens, because the cluster must store it in clear text.
+// AdminToken is the name of the built-in token, which every ramd writes to a file of the same name. It is not in
+// Tokens, which stores only hashes, because ramd needs it in clear text.
 const AdminToken = "admin.token"
 
 const maxName = 63

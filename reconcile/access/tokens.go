@@ -92,7 +92,8 @@ func (ts Tokens) Holder(secret string, now time.Time) (Holder, error) {
 
 func stamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 UTC") }
 
-// SecretOf returns the secret with the given CA ID, even if it is no longer valid, or the zero Secret if there is none.
+// SecretOf returns the secret with the given CA ID, even if it is no longer valid. It returns the zero Secret if there
+// is none.
 func (ts Tokens) SecretOf(caID string) Secret {
 	for _, t := range ts {
 		for _, s := range []Secret{t.Secret, t.Previous} {
@@ -109,7 +110,7 @@ func (ts Tokens) Find(name string) int {
 	return slices.IndexFunc(ts, func(t Token) bool { return t.Name == name && !t.Revoked() })
 }
 
-// Change changes the tokens. Exactly one of its fields is set.
+// Change is a modification of Tokens. Exactly one of its fields is set.
 type Change struct {
 	Create *Create `json:"create,omitempty"`
 	Rotate *Rotate `json:"rotate,omitempty"`

@@ -12,7 +12,7 @@ var start = time.Date(2026, 12, 24, 1, 0, 0, 0, time.UTC)
 
 func secretOf(text string) Secret { return Secret{Hash: HashOf(text), CAID: "of " + text} }
 
-// changed applies changes, one a minute.
+// changed applies changes at intervals of one minute.
 func changed(t *testing.T, ts Tokens, changes ...Change) Tokens {
 	t.Helper()
 	for i, c := range changes {
@@ -33,32 +33,32 @@ func rotate(name, secret string, keepOld time.Duration) Change {
 }
 
 func TestHolder(t *testing.T) {
-	made := create("ci", Operator, "s1", 0)
-	brief := create("ci", Operator, "s1", time.Hour)
+	permanent := create("ci", Operator, "s1", 0)
+	expiring := create("ci", Operator, "s1", time.Hour)
 	for _, c := range []struct {
 		rule    string
 		changes []Change
 		secret  string
 		after   time.Duration
-		want    string // the role, or a part of the reason
+		want    string // the role, or a substring of the error
 	}{
-		{"a token has its role", []Change{made}, "s1", 24 * time.Hour, "operator"},
-		{"an unknown secret has no role", []Change{made}, "s2", 0, ErrUnknown.Error()},
-		{"an empty secret has no role", []Change{made}, "", 0, ErrUnknown.Error()},
-		{"the hash of a secret has no role", []Change{made}, HashOf("s1"), 0, ErrUnknown.Error()},
-		{"a token is valid until it expires", []Change{brief}, "s1", time.Hour - 1, "operator"},
-		{"an expired token is invalid", []Change{brief}, "s1", time.Hour, "expired at"},
-		{"a revoked one is invalid", []Change{made, {Revoke: "ci"}}, "s1", time.Minute, "was revoked"},
-		{"after a rotation the new one is valid", []Change{made, rotate("ci", "s2", time.Hour)}, "s2", time.Minute, "operator"},
-		{"the old secret is valid during the grace period", []Change{made, rotate("ci", "s2", time.Hour)}, "s1", time.Hour, "operator"},
-		{"the old secret is invalid after the grace period", []Change{made, rotate("ci", "s2", time.Hour)}, "s1", time.Hour + time.Minute, "was replaced"},
-		{"the old secret is invalid without a grace period", []Change{made, rotate("ci", "s2", 0)}, "s1", time.Minute, "was replaced"},
-		{"a rotation makes no token live longer", []Change{brief, rotate("ci", "s2", 24*time.Hour)}, "s1", time.Hour, "was replaced"},
-		{"a rotated token gets the same lifetime again", []Change{brief, rotate("ci", "s2", 0)}, "s2", time.Hour + time.Minute - 1, "operator"},
-		{"a rotated token expires too", []Change{brief, rotate("ci", "s2", 0)}, "s2", time.Hour + time.Minute, "expired at"},
-		{"a rotation renews one that has expired", []Change{create("ci", Viewer, "s1", time.Second), rotate("ci", "s2", 0)}, "s2", time.Minute, "viewer"},
-		{"revocation invalidates both secrets", []Change{made, rotate("ci", "s2", time.Hour), {Revoke: "ci"}}, "s1", 2 * time.Minute, "was revoked"},
-		{"the name can be used again", []Change{made, {Revoke: "ci"}, create("ci", Viewer, "s3", 0)}, "s3", time.Hour, "viewer"},
+		{"a token has its role", []Change{permanent}, "s1", 24 * time.Hour, "operator"},
+		{"an unknown secret has no role", []Change{permanent}, "s2", 0, ErrUnknown.Error()},
+		{"an empty secret has no role", []Change{permanent}, "", 0, ErrUnknown.Error()},
+		{"the hash of a secret has no role", []Change{permanent}, HashOf("s1"), 0, ErrUnknown.Error()},
+		{"a token is valid until it expires", []Change{expiring}, "s1", time.Hour - 1, "operator"},
+		{"an expired token is invalid", []Change{expiring}, "s1", time.Hour, "expired at"},
+		{"a revoked token is invalid", []Change{permanent, {Revoke: "ci"}}, "s1", time.Minute, "was revoked"},
+		{"the new secret is valid after a rotation", []Change{permanent, rotate("ci", "s2", time.Hour)}, "s2", time.Minute, "operator"},
+		{"the old secret is valid during the grace period", []Change{permanent, rotate("ci", "s2", time.Hour)}, "s1", time.Hour, "operator"},
+		{"the old secret is invalid after the grace period", []Change{permanent, rotate("ci", "s2", time.Hour)}, "s1", time.Hour + time.Minute, "was replaced"},
+		{"the old secret is invalid without a grace period", []Change{permanent, rotate("ci", "s2", 0)}, "s1", time.Minute, "was replaced"},
+		{"the grace period does not extend the old secret's lifetime", []Change{expiring, rotate("ci", "s2", 24*time.Hour)}, "s1", time.Hour, "was replaced"},
+		{"a rotated token gets the same lifetime again", []Change{expiring, rotate("ci", "s2", 0)}, "s2", time.Hour + time.Minute - 1, "operator"},
+		{"a rotated token expires too", []Change{expiring, rotate("ci", "s2", 0)}, "s2", time.Hour + time.Minute, "expired at"},
+		{"a rotation renews an expired token", []Change{create("ci", Viewer, "s1", time.Second), rotate("ci", "s2", 0)}, "s2", time.Minute, "viewer"},
+		{"revocation invalidates both secrets", []Change{permanent, rotate("ci", "s2", time.Hour), {Revoke: "ci"}}, "s1", 2 * time.Minute, "was revoked"},
+		{"the name can be used again", []Change{permanent, {Revoke: "ci"}, create("ci", Viewer, "s3", 0)}, "s3", time.Hour, "viewer"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			holder, err := changed(t, nil, c.changes...).Holder(c.secret, start.Add(c.after))
@@ -83,17 +83,17 @@ func TestInvalidTokenChangesAreRejected(t *testing.T) {
 		change Change
 		want   error
 	}{
-		{"two of a name", create("ci", Admin, "s2", 0), ErrNameTaken},
+		{"a duplicate name", create("ci", Admin, "s2", 0), ErrNameTaken},
 		{"no name", create("", Admin, "s2", 0), ErrInvalid},
 		{"the name of ramd's token", create(AdminToken, Viewer, "s2", 0), ErrInvalid},
-		{"a name that looks like another line of the log", create("ci\nann", Viewer, "s2", 0), ErrInvalid},
+		{"a name that could forge a log line", create("ci\nann", Viewer, "s2", 0), ErrInvalid},
 		{"a name that looks like a flag", create("-ci", Viewer, "s2", 0), ErrInvalid},
 		{"an unknown role", create("x", "root", "s2", 0), ErrInvalid},
 		{"no role", create("x", "", "s2", 0), ErrInvalid},
-		{"a time that is over", create("x", Viewer, "s2", -1), ErrInvalid},
+		{"a negative lifetime", create("x", Viewer, "s2", -1), ErrInvalid},
 		{"rotating an unknown token", rotate("x", "s2", 0), ErrNoToken},
 		{"revoking an unknown token", Change{Revoke: "x"}, ErrNoToken},
-		{"nothing", Change{}, ErrNoToken},
+		{"an empty change", Change{}, ErrNoToken},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			if _, err := ts.Changed(c.change, start, ""); !errors.Is(err, c.want) {
@@ -120,7 +120,7 @@ func TestTheListOfTokensIsBounded(t *testing.T) {
 	}
 }
 
-func TestRolesIncludeTheLesserOnes(t *testing.T) {
+func TestRolesIncludeTheLessPrivilegedOnes(t *testing.T) {
 	for i, role := range Roles() {
 		for j, needed := range Roles() {
 			if role.Includes(needed) != (i >= j) {

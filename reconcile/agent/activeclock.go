@@ -6,8 +6,8 @@ import (
 )
 
 // activeClock measures how long this process has been running. It does not advance while the process is stopped or its
-// host is frozen, because silence during that time is no evidence that the other side has failed. The zero value is a
-// clock that has not started.
+// host is frozen, because a missing response during that time is no evidence that the peer has failed. The zero value
+// is a clock that has not started.
 type activeClock struct {
 	mu     sync.Mutex // guards the fields below
 	last   time.Time

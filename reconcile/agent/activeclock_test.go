@@ -11,7 +11,7 @@ func TestActiveTimeDoesNotAdvanceWhileTheProcessIsStopped(t *testing.T) {
 	for _, observe := range []struct{ after, want time.Duration }{
 		{0, 0},
 		{time.Second, time.Second},
-		{500 * time.Millisecond, time.Second}, // from a goroutine that was overtaken
+		{500 * time.Millisecond, time.Second}, // a concurrent call that read the clock earlier
 		{2 * time.Second, 2 * time.Second},
 		{time.Minute, 2 * time.Second},
 		{time.Minute + time.Second, 3 * time.Second},

@@ -22,7 +22,7 @@ type Host interface {
 	Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error)
 	// Execute executes one action. When ctx is done, it returns promptly and leaves a state that Observe recognizes.
 	Execute(ctx context.Context, a state.Assignment, action nodeplan.Action, progress func(done, total pg.Bytes)) error
-	// Exited receives a value when the server has exited on its own, or one of its processes may have crashed.
+	// Exited receives a value when the server has exited unexpectedly, or one of its processes may have crashed.
 	Exited() <-chan struct{}
 	// RenewLease allows the server to run as the primary of a term until the given time,
 	// which is compared on the monotonic clock. It may be called at any time.
@@ -52,13 +52,13 @@ type LeaderClient interface {
 type Instructions struct {
 	// Receiver is the incarnation of the node to which a push is addressed.
 	Receiver string `json:"receiver,omitempty"`
-	// Assignment is the desired state of the node. In a reply, a majority of the voters
-	// has confirmed that the sender still leads.
+	// Assignment is the desired state of the node. Before it replies to a report, the sender has confirmed its
+	// leadership with a majority of the voters.
 	Assignment state.Assignment `json:"assignment"`
-	// Paused is set while the cluster is paused: the agent observes and changes nothing.
+	// Paused is set while the cluster is paused. The agent keeps observing the host, but changes nothing.
 	Paused bool `json:"paused,omitempty"`
-	// OtherPrimary is set if another server is a primary and no lease arbitrates between the two. Paused is then set
-	// too, and even a restart in progress is not completed.
+	// OtherPrimary is set if another server is a primary and no lease fences either of the two. Paused is then set too,
+	// and even a restart in progress is not completed.
 	OtherPrimary bool `json:"other_primary,omitempty"`
 	// LatestRun is the number of the latest run. When it increases, a failed action is retried immediately: an operator
 	// may have started the run after a repair.
@@ -87,7 +87,7 @@ type Config struct {
 	JobRunner JobRunner
 	// AddToReport adds further information about the host to a report. It may be nil.
 	AddToReport func(*state.Report)
-	// Ticker sets the pace of the heartbeats. An ordinary timer is used when it is nil.
+	// Ticker schedules the heartbeats. If it is nil, an ordinary timer is used.
 	Ticker Ticker
 	// Timeouts returns the current timeouts. The result is not cached, since a new spec may change them.
 	Timeouts func() Timeouts
@@ -201,7 +201,7 @@ func (a *Agent) Assign(pushed Instructions) {
 		a.follow(pushed)
 	}
 	if pushed.Job != nil {
-		signal(a.reportSignal) // a job begins only with the response to a report, which cannot be out of order
+		signal(a.reportSignal) // a job starts only from the response to a report, because pushes may arrive out of order
 	}
 }
 
@@ -218,7 +218,7 @@ func (a *Agent) SetSpecFileProblem(text string) {
 // SyncNow wakes the sync loop.
 func (a *Agent) SyncNow() { signal(a.syncSignal) }
 
-// ReportNow sends a report at once, because there is a new leader.
+// ReportNow sends a report immediately. Call it when there is a new leader.
 func (a *Agent) ReportNow() {
 	signal(a.newLeaderSignal)
 	signal(a.reportSignal)
@@ -281,8 +281,7 @@ func (a *Agent) retryForNewRun(run uint64) {
 	}
 }
 
-// stillWanted reports whether an action that was begun for the old assignment also serves
-// the new one.
+// stillWanted reports whether an action that was begun for the old assignment is still needed for the new one.
 func stillWanted(old, next state.Assignment, paused bool) bool {
 	return !paused && !next.Upgrade.Interrupts(old.Upgrade) &&
 		old.Role == next.Role && old.Generation == next.Generation && old.ShutDownCleanly == next.ShutDownCleanly &&

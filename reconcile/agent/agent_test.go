@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestNothingIsDoneUntilALeaderHasGivenAnAssignment(t *testing.T) {
+func TestNothingIsDoneWithoutAnAssignmentFromALeader(t *testing.T) {
 	h, l := newHost(), &leader{absent: true}
 	run(t, h, l, func(*agent.Agent) {
 		wait(time.Minute)
@@ -34,7 +34,7 @@ func TestAPushedAssignmentIsIgnoredBeforeALeaderHasReplied(t *testing.T) {
 	h, l := newHost(), &leader{absent: true}
 	run(t, h, l, func(a *agent.Agent) {
 		wait(time.Second)
-		a.Assign(agent.Instructions{Assignment: standby(1)}) // its sender may no longer lead
+		a.Assign(agent.Instructions{Assignment: standby(1)}) // its sender may no longer be the leader
 		wait(time.Minute)
 		if got := h.actions(); got != nil {
 			t.Errorf("on a pushed assignment the agent executed %v", got)
@@ -49,7 +49,7 @@ func TestAPushedAssignmentIsIgnoredBeforeALeaderHasReplied(t *testing.T) {
 	})
 }
 
-func TestAPushedJobIsRequestedAtOnce(t *testing.T) {
+func TestAPushedJobTriggersAReport(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	run(t, h, l, func(a *agent.Agent) {
 		wait(time.Minute)
@@ -96,9 +96,9 @@ func TestAPrimaryIsStartedOnlyWithAConfirmedLease(t *testing.T) {
 // ramd or its host may have crashed after stopping the server for a release. Heartbeats grant no lease while the server
 // is stopped.
 func TestAnInterruptedReleaseOfAPrimaryGetsALease(t *testing.T) {
-	given := primary(1)
-	given.Release = &state.Release{}
-	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: given}}
+	assigned := primary(1)
+	assigned.Release = &state.Release{}
+	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: assigned}}
 	h.state.Data = pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 1, ControlState: "shut down"}
 	h.state.ReleasePrepared, h.noLease = true, true
 	run(t, h, l, func(*agent.Agent) {
@@ -124,7 +124,7 @@ func TestThePrimarysLeaseIsRenewedDuringRecoveryAndPromotion(t *testing.T) {
 		state  string
 	}{
 		{"recovery after a crash", nodeplan.ActStart, pg.Server{State: pg.ServerStopped}, "in production"},
-		{"a promotion with much to replay", nodeplan.ActPromote, pg.Server{State: pg.ServerRunning, PID: 7, Guarded: true, Recovery: true}, "in archive recovery"},
+		{"a promotion with a long replay", nodeplan.ActPromote, pg.Server{State: pg.ServerRunning, PID: 7, Guarded: true, Recovery: true}, "in archive recovery"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			h, l := newHost(), &leader{reply: agent.Instructions{Assignment: primary(1)}}
@@ -141,7 +141,7 @@ func TestThePrimarysLeaseIsRenewedDuringRecoveryAndPromotion(t *testing.T) {
 	}
 }
 
-func TestAnAssignmentIsAppliedOneActionAfterTheOther(t *testing.T) {
+func TestAnAssignmentIsAppliedOneActionAtATime(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	run(t, h, l, func(*agent.Agent) {
 		wait(5 * time.Second)
@@ -187,7 +187,7 @@ func TestAPausedClusterIsObservedAndNotChanged(t *testing.T) {
 	})
 }
 
-func TestAPauseDoesNotLeaveAServerDownThatIsRestarted(t *testing.T) {
+func TestAPauseLetsARestartComplete(t *testing.T) {
 	for _, rule := range []struct {
 		name         string
 		otherPrimary bool
@@ -352,7 +352,7 @@ func TestAnOlderAssignmentThatArrivesLateIsIgnored(t *testing.T) {
 	})
 }
 
-func TestAnExitedServerIsReportedAndRestartedAtOnce(t *testing.T) {
+func TestAnExitedServerIsReportedAndRestartedImmediately(t *testing.T) {
 	h, l := newHost(), &leader{reply: agent.Instructions{Assignment: standby(1)}}
 	run(t, h, l, func(*agent.Agent) {
 		wait(5 * time.Second)

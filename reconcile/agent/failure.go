@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// failure is an action that failed, or a state in which no action is possible. It is nil
-// when there is none.
+// failure describes an action that failed, or a state in which no action is possible. A nil *failure means that there
+// is none.
 type failure struct {
 	action   nodeplan.ActionKind
 	step     state.StepKind

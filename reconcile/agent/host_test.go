@@ -30,14 +30,14 @@ type host struct {
 	// observeHangs makes Observe block until its context is done. probeErr is returned by Probe.
 	observeHangs bool
 	probeErr     error
-	// errs are the errors that actions return. Actions in blocking run until their
-	// context ends, those in durations take longer than the usual 100 ms.
+	// errs are the errors that actions return. Actions in blocking run until their context is done. durations overrides
+	// the default of 100 ms for an action.
 	errs      map[nodeplan.ActionKind]error
 	blocking  map[nodeplan.ActionKind]bool
 	durations map[nodeplan.ActionKind]time.Duration
 	// noLease makes all voters but one reject the lease.
 	noLease bool
-	// leaseEnd is when the lease ends; expired is set when that happened during an action.
+	// leaseEnd is when the lease expires. expired is set if that happened during an action.
 	leaseEnd time.Time
 	expired  bool
 }
@@ -95,7 +95,7 @@ func (h *host) Execute(ctx context.Context, a state.Assignment, action nodeplan.
 	case nodeplan.ActFinish:
 		l.AppliedSerial = a.Serial
 	case nodeplan.ActRelease:
-		if h.leaseEnd.After(time.Now()) { // as localpg does: a lease of an earlier server may be over
+		if h.leaseEnd.After(time.Now()) { // like localpg, require a valid lease; that of an earlier server may have expired
 			l.ReleasedTo = "postgresql.service"
 		}
 	}
@@ -142,7 +142,7 @@ func (h *host) Ping(ctx context.Context) pg.ServerState {
 	return server
 }
 
-// voters are three. The first always grants the lease, the others unless noLease is set.
+// voters simulates three voters. The first always grants the lease; the others do unless noLease is set.
 type voters struct{ *host }
 
 func (voters) Names() []string { return []string{"a", "b", "c"} }
@@ -203,7 +203,7 @@ func standby(serial uint64) state.Assignment {
 func run(t *testing.T, h *host, l *leader, test func(a *agent.Agent)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		h.exited = make(chan struct{}, 1) // it has to be made within the synctest bubble
+		h.exited = make(chan struct{}, 1) // it must be created inside the synctest bubble
 		a := agent.New(agent.Config{
 			Name: "b", Incarnation: "1", Host: h, Voters: voters{h}, Timeouts: timeouts, Leader: l, Logger: zerolog.Nop(), Interval: time.Second,
 		})
@@ -218,7 +218,7 @@ func run(t *testing.T, h *host, l *leader, test func(a *agent.Agent)) {
 	})
 }
 
-// wait lets time pass until all goroutines are idle.
+// wait advances the virtual time by d, and waits until all goroutines are idle.
 func wait(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()

@@ -9,14 +9,14 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// JobRunner runs the backup jobs that the leader gives to a node.
+// JobRunner runs the backup jobs that the leader assigns to a node.
 type JobRunner interface {
 	// RunJob runs one job to completion and may call progress any number of times. When ctx is done, it returns
 	// promptly and leaves nothing that could be mistaken for a complete backup.
 	RunJob(ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes)) (state.JobResult, error)
 }
 
-// runningJob is the job that this process began last. It may have ended.
+// runningJob is the latest job that this process started. It may have finished.
 type runningJob struct {
 	job     state.Job
 	started time.Time

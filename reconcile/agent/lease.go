@@ -33,7 +33,7 @@ type Timeouts struct {
 // heartbeat does not count as a failure.
 const heartbeatsPerDetect = 4
 
-// Ticker sets the pace of the heartbeats.
+// Ticker schedules the heartbeats.
 type Ticker interface {
 	// Wait returns true when the next heartbeat is due, or false when ctx is done.
 	Wait(ctx context.Context, interval time.Duration) bool
@@ -50,7 +50,7 @@ func (sleeper) Wait(ctx context.Context, interval time.Duration) bool {
 
 func (sleeper) Close() {}
 
-// maxPendingRenewals limits the renewals that wait for slow voters at the same time.
+// maxPendingRenewals limits the number of concurrent renewals, which accumulate if voters are slow.
 const maxPendingRenewals = 4
 
 // leaseLoop sends the heartbeats of a primary, each of which requests a lease renewal from all voters. On other nodes
@@ -93,8 +93,8 @@ func (a *Agent) heartbeatInterval() time.Duration {
 	return max(a.cfg.Timeouts().Detect/heartbeatsPerDetect, 10*time.Millisecond)
 }
 
-// activeTime returns how long this process has been running, without the time in which it was
-// stopped. A gap of three heartbeat intervals shows that it was stopped.
+// activeTime returns how long this process has been running, excluding the time for which it was stopped. A gap of more
+// than three heartbeat intervals between two calls counts as stopped.
 func (a *Agent) activeTime() time.Duration {
 	return a.clock.elapsed(time.Now(), 3*a.heartbeatInterval())
 }

@@ -37,8 +37,8 @@ func (a *Agent) probeLoop(ctx context.Context) error {
 	}
 }
 
-// probeInterval is short enough that an unresponsive server has failed two probes, each of which may take as long as a
-// lease, soon after its lease expires.
+// probeInterval returns the time between probes. Each probe may take as long as a lease, and the interval is short
+// enough that an unresponsive server has failed two of them soon after its lease expires.
 func (a *Agent) probeInterval() time.Duration { return max(a.cfg.Timeouts().Lease/2, time.Second) }
 
 // hasRunningPrimary reports whether the local server is a primary that should respond. That includes a server that was
@@ -58,7 +58,7 @@ func (a *Agent) recordResponse() {
 	a.lastResponse, a.lastKnown = time.Now(), a.activeTime()
 }
 
-// recordProbe stores the result of a probe. A failure is reported to the leader at once.
+// recordProbe stores the result of a probe. A failure is reported to the leader immediately.
 func (a *Agent) recordProbe(succeeded bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -21,11 +21,11 @@ func TestRateFollowsRecentProgress(t *testing.T) {
 		seconds     int
 		rate, shown pg.Bytes
 	}{
-		{"there is none before the first byte", 60, 0, 0},
+		{"the rate is zero before the first byte", 60, 0, 0},
 		{"one sample is not enough", 1, 100, 0},
 		{"the wait for the first byte does not count", 3, 100, 100},
 		{"an earlier rate is forgotten", 20, 700, 700},
-		{"a stalled action has none", 20, 0, 0},
+		{"the rate of a stalled action is zero", 20, 0, 0},
 	} {
 		if advance(c.seconds, c.rate); p.rate(now) != c.shown {
 			t.Errorf("%s: the rate is %d, want %d", c.rule, p.rate(now), c.shown)

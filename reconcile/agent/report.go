@@ -108,8 +108,8 @@ func (a *Agent) CurrentReport() state.Report {
 
 var errOverdue = errors.New("the inspection of PostgreSQL and its data directory hangs: check the disks of the host")
 
-// maxObservationAge is how long an observation is reported while no newer one can be made. It is several times what
-// an observation takes on an overloaded host, and more than the interval of the write probe.
+// maxObservationAge returns how long an observation stays valid if no newer one succeeds. It is several times the
+// duration of an observation on an overloaded host, and longer than the interval of the write probe.
 func (a *Agent) maxObservationAge() time.Duration {
 	return max(2*a.cfg.Timeouts().Lease, 10*time.Second)
 }
@@ -126,7 +126,7 @@ func (a *Agent) observationOverdue() bool {
 
 var stableHosts = state.StableEqual[nodeplan.HostState]()
 
-// isSignificant reports whether two observations differ enough that the leader needs a report at once.
+// isSignificant reports whether two observations differ enough to require an immediate report.
 func isSignificant(a, b nodeplan.HostState) bool {
 	return !stableHosts(&a, &b) || a.Data != b.Data || a.SyncEffectiveLSN != b.SyncEffectiveLSN ||
 		state.ServerCrossedThreshold(a.Server, b.Server, b.SyncEffectiveLSN)

@@ -30,14 +30,14 @@ func (a *Agent) syncLoop(ctx context.Context) error {
 	}
 }
 
-// syncOnce observes the host once and executes at most one action. It reports whether to
-// continue at once with the next one.
+// syncOnce observes the host once and executes at most one action. It reports whether to continue immediately with the
+// next one.
 func (a *Agent) syncOnce(ctx context.Context) bool {
 	a.mu.Lock()
 	assignment, confirmed := a.assignment, a.confirmed
 	a.observingSince = time.Now()
 	if a.hostState.Server.State != pg.ServerUnknown {
-		a.lastKnown = a.activeTime() // the time of an action since the last observation does not count
+		a.lastKnown = a.activeTime() // exclude the duration of any action since the last observation
 	}
 	a.mu.Unlock()
 
@@ -119,8 +119,8 @@ func (a *Agent) JustPromoted() bool {
 	return a.promoted
 }
 
-// longAction is how long an action may run before it is reported to the leader. Shorter
-// ones are reported when they have ended.
+// longAction is how long an action may run before it is reported as in progress. Shorter actions are reported only when
+// they have finished.
 const longAction = 100 * time.Millisecond
 
 // While the server is in a transient state, the next observation follows after a delay
@@ -168,11 +168,10 @@ func isTransient(a state.Assignment, l nodeplan.HostState) bool {
 	case l.Server.Recovery:
 		return l.Server.Replaying()
 	}
-	return l.SyncEffectiveLSN == 0 || hasFollowerBehind(l)
+	return l.SyncEffectiveLSN == 0 || hasStandbyBehind(l)
 }
 
-// recordHostState stores an observation, and wakes the report loop if it has to be reported
-// at once.
+// recordHostState stores an observation, and wakes the report loop if a report is due.
 func (a *Agent) recordHostState(host nodeplan.HostState) {
 	a.mu.Lock()
 	before := a.hostState
@@ -268,7 +267,7 @@ func (a *Agent) execute(ctx context.Context, assignment state.Assignment, action
 	return false
 }
 
-// isStopToRestart reports whether an action stops a server that is to be started again at once.
+// isStopToRestart reports whether an action stops a server as the first half of a restart.
 func isStopToRestart(action nodeplan.Action) bool {
 	return action.Kind == nodeplan.ActAdopt || action.Kind == nodeplan.ActStop &&
 		(action.Step == state.StepRestart || action.Step == state.StepStart)
@@ -315,9 +314,9 @@ func (a *Agent) recordProgress(done, total pg.Bytes) {
 	signal(a.reportSignal)
 }
 
-// hasFollowerBehind reports whether a standby has yet to receive WAL that was written before
-// the current sync set took effect. The leader waits for that.
-func hasFollowerBehind(l nodeplan.HostState) bool {
+// hasStandbyBehind reports whether a standby has yet to receive WAL that was written before the current sync set took
+// effect. The leader waits for that.
+func hasStandbyBehind(l nodeplan.HostState) bool {
 	return l.SyncEffectiveLSN != 0 && slices.ContainsFunc(l.Server.Senders,
 		func(s pg.WALSender) bool { return s.FlushLSN < l.SyncEffectiveLSN })
 }

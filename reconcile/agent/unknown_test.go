@@ -65,7 +65,7 @@ func TestTheFirstObservationOfAPrimaryMayWaitForACheckpoint(t *testing.T) {
 	}{
 		{"after a start", nodeplan.ActStart, nil, false},
 		{"after a promotion", nodeplan.ActPromote, nil, false},
-		{"but not without a response to the write probe", nodeplan.ActStart, agent.ErrNoConnection, true},
+		{"not if the write probe gets no response", nodeplan.ActStart, agent.ErrNoConnection, true},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			assigned := primary(1)

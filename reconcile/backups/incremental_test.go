@@ -89,7 +89,7 @@ func TestChooseMethod(t *testing.T) {
 		{"an old version needs no explanation", late, func(s *source) { s.CanSummarize = false }, 0x50, backups.Method{}},
 		{"summaries are off", late, func(s *source) { s.Summarizes = false }, 0x50, fallback("summarize_wal is off")},
 		{
-			"a parent that ended on the losing side", parentAt("p", 1, 0x20, 0x31), nil, 0x50,
+			"a parent that ended beyond the switchpoint", parentAt("p", 1, 0x20, 0x31), nil, 0x50,
 			fallback("backup p ended on a part of timeline 1 that a failover or restore has abandoned"),
 		},
 		{

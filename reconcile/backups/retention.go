@@ -41,7 +41,7 @@ func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdi
 	}
 	zone, err := spec.LoadTimezone(b.Timezone)
 	if err != nil {
-		return nil // a missing time zone database must not move the boundaries of days
+		return nil // without the time zone, days would have different boundaries
 	}
 	sorted := slices.SortedStableFunc(slices.Values(backups), func(a, b state.CatalogBackup) int { return a.Started.Compare(b.Started) })
 	firstOwn := slices.IndexFunc(sorted, func(c state.CatalogBackup) bool { return !c.OtherSystem && !c.Unauthenticated })
@@ -73,7 +73,7 @@ func Retain(b spec.Backup, backups []state.CatalogBackup, now time.Time) []Verdi
 	return verdicts
 }
 
-// Unmanaged returns the verdict on a backup whose name is not that of a backup block. It never expires.
+// Unmanaged returns the verdict on a backup whose name matches no backup block. Such a backup never expires.
 func Unmanaged(c state.CatalogBackup, now time.Time) Verdict {
 	return Verdict{ID: c.ID, Reasons: append(holdReasons(c, now), "no backup block applies"), Standalone: c.Standalone}
 }
@@ -166,14 +166,15 @@ func (rules calendar) reasons(c state.CatalogBackup, zone *time.Location) (reaso
 	return reasons
 }
 
-// Pruning is the work that a retention policy requires, as IDs of backups, oldest first. The zero value is none.
+// Pruning is the work that a retention policy requires, as backup IDs, oldest first. The zero value means that there is
+// none.
 type Pruning struct {
 	Delete []string
 	// Standalone are the backups that no longer keep archived WAL.
 	Standalone []string
 }
 
-// Prune returns what has to be done to bring a catalog in line with the verdicts of Retain.
+// Prune returns the work that is needed for a catalog to match the verdicts of Retain.
 func Prune(b spec.Backup, backups []state.CatalogBackup, now time.Time) (p Pruning) {
 	for _, v := range Retain(b, backups, now) {
 		marked := func(c state.CatalogBackup) bool { return c.ID == v.ID && c.Standalone }
@@ -188,8 +189,8 @@ func Prune(b spec.Backup, backups []state.CatalogBackup, now time.Time) (p Pruni
 }
 
 // DeletionForbidden returns why an operator may not delete the backups with the given IDs, or an empty string. backups
-// is the catalog of the repository, oldest first. Neither the newest usable backup that passed a restore test nor the
-// last usable one can be deleted (S7), nor one that is kept until after now.
+// is the catalog of the repository, oldest first. The newest usable backup that passed a restore test and the last
+// usable backup cannot be deleted (S7), nor can a backup whose KeepUntil is after now.
 func DeletionForbidden(backups []state.CatalogBackup, ids []string, now time.Time) string {
 	deleted := func(b state.CatalogBackup) bool { return slices.Contains(ids, b.ID) }
 	for _, b := range backups {
@@ -200,13 +201,13 @@ func DeletionForbidden(backups []state.CatalogBackup, ids []string, now time.Tim
 	remaining := slices.DeleteFunc(slices.Clone(backups), deleted)
 	useful := state.CatalogBackup.Useful
 	if !slices.ContainsFunc(backups, useful) {
-		// Unauthenticated backups and those of another system are better than none.
+		// Without a usable backup, protect unauthenticated backups and those of another system.
 		useful = func(b state.CatalogBackup) bool { b.Unauthenticated, b.OtherSystem = false, false; return b.Useful() }
 	}
 	newestVerified, own := "", false
 	for _, b := range backups {
 		other := b.OtherSystem
-		b.OtherSystem = own && other // one from before an upgrade counts until a later one has been verified
+		b.OtherSystem = own && other // a backup from before an upgrade counts until a later one has been verified
 		if useful(b) && !b.VerifiedAt.IsZero() {
 			newestVerified, own = b.ID, !other
 		}

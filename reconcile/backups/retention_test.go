@@ -73,7 +73,7 @@ func TestCalendarRules(t *testing.T) {
 			[]string{"n32: monthly 2026-10 (no WAL)", "n31~: monthly 2026-10 (no WAL)", "n0: last 1, monthly 2026-11"},
 		},
 		{
-			"the newest verified backup keeps its WAL, and a held one does not", "UTC", "n9! n2+ n0",
+			"the newest verified backup keeps its WAL, and one with KeepUntil does not", "UTC", "n9! n2+ n0",
 			spec.Keep{Last: 1},
 			[]string{"n9!: until 2026-11-24T12:00:00Z (no WAL)", "n2+: newest verified", "n0: last 1"},
 		},

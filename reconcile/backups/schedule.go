@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	// nodeTimeout is how long the node that runs a job may be silent before the job counts as
-	// failed.
+	// nodeTimeout is how long the node that runs a job may be unreachable before the job counts as failed.
 	nodeTimeout = 30 * time.Second
 	// maxClockDifference is how far the clocks of two leaders may differ.
 	maxClockDifference = time.Hour
@@ -92,7 +91,7 @@ func due(rec *state.Record, b spec.Backup, kind state.JobKind, cron, name string
 		return 0
 	}
 	if since.After(now.Add(maxClockDifference)) {
-		since = now.Add(-time.Minute) // the clock of an earlier leader was wrong: without this no job would run until that time
+		since = now.Add(-time.Minute) // an earlier leader's clock was ahead; otherwise no job would run until that time
 	}
 	if next := schedule.Next(since); !next.IsZero() && !next.After(now) {
 		return 1
@@ -112,7 +111,7 @@ func dueBackup(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 	}
 	node, note, err := SourceNode(rec, obs, b.From)
 	if err != nil {
-		return nil // the job stays due until a node can do it
+		return nil // the job stays due until a node can run it
 	}
 	return &state.BeginJob{
 		Job: state.Job{
@@ -126,9 +125,10 @@ func dueBackup(rec *state.Record, obs state.Observed, b spec.Backup) *state.Begi
 // ByUpgrade is Job.By of the backup that follows a major upgrade or its rollback.
 const ByUpgrade = "upgrade"
 
-// dueAfterUpgrade returns a backup if the newest one in a repository is of another system, as after a major upgrade or
-// its rollback. Until then, the cluster cannot be restored to the present. A failed backup is therefore repeated without
-// a limit, but a canceled one is not. The backup has the attributes of the repository's first backup block, if any.
+// dueAfterUpgrade returns a backup job if the newest backup in a repository belongs to another system, as after a major
+// upgrade or its rollback. Until that job succeeds, the cluster cannot be restored to the present. A failed job is
+// therefore retried indefinitely, but a canceled one is not. The backup has the attributes of the repository's first
+// backup block, if any.
 func dueAfterUpgrade(rec *state.Record, obs state.Observed, repository string) *state.BeginJob {
 	var newest state.CatalogBackup
 	for _, b := range rec.Catalogs[repository].Backups {
@@ -258,7 +258,7 @@ func verifyNodeExcept(rec *state.Record, obs state.Observed, b state.CatalogBack
 	type candidate struct {
 		name string
 		rank int
-		room pg.Bytes
+		free pg.Bytes
 	}
 	var list []candidate
 	for _, n := range spec.NodesByID(rec.Spec.Nodes) {
@@ -279,7 +279,7 @@ func verifyNodeExcept(rec *state.Record, obs state.Observed, b state.CatalogBack
 		return "", fmt.Errorf("no reachable node has the %s of free disk space that restoring %s needs", neededSpace(b.Size).Human(), b.ID)
 	}
 	slices.SortStableFunc(list, func(a, b candidate) int {
-		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(b.room, a.room))
+		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(b.free, a.free))
 	})
 	return list[0].name, nil
 }

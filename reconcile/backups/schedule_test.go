@@ -15,17 +15,17 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// clock is a record with a backup schedule, and the time.
-type clock struct {
+// scheduler is a cluster state with a backup schedule, and the observations that include the current time.
+type scheduler struct {
 	t   *testing.T
 	rec *state.Record
 	obs state.Observed
 }
 
 // scheduled returns a cluster with a backup block, in which a is the primary and b streams.
-func scheduled(t *testing.T, at string, b spec.Backup) *clock {
+func scheduled(t *testing.T, at string, b spec.Backup) *scheduler {
 	t.Helper()
-	c := &clock{t: t}
+	c := &scheduler{t: t}
 	want := reconciletest.MustSpec(t, "a b")
 	want.Repositories = []spec.Repository{spec.NewRepository("main")}
 	b.Repository = "main"
@@ -50,7 +50,7 @@ func scheduled(t *testing.T, at string, b spec.Backup) *clock {
 	return c
 }
 
-func (c *clock) do(cmd state.Command) {
+func (c *scheduler) do(cmd state.Command) {
 	c.t.Helper()
 	cmd.At = c.obs.Now
 	next, err := state.Transition(c.rec, cmd)
@@ -60,8 +60,8 @@ func (c *clock) do(cmd state.Command) {
 	c.rec = next
 }
 
-// look applies the result of NextJob, and returns it as text.
-func (c *clock) look() string {
+// step applies the result of NextJob, and returns it as text.
+func (c *scheduler) step() string {
 	c.t.Helper()
 	begin, end := backups.NextJob(c.rec, c.obs)
 	switch {
@@ -75,14 +75,14 @@ func (c *clock) look() string {
 	return ""
 }
 
-func (c *clock) at(text string) string {
+func (c *scheduler) at(text string) string {
 	c.t.Helper()
 	c.obs.Now = reconciletest.ParseTime(c.t, text)
-	return c.look()
+	return c.step()
 }
 
 // report makes the job's node report how the job ended.
-func (c *clock) report(current state.JobState, catalog ...state.CatalogBackup) {
+func (c *scheduler) report(current state.JobState, catalog ...state.CatalogBackup) {
 	v := c.obs.Nodes[c.rec.Job.Node]
 	v.Report.Job = &state.JobReport{ID: c.rec.Job.ID, State: current, Error: "the disk is full"}
 	if current == state.JobDone {
@@ -92,18 +92,18 @@ func (c *clock) report(current state.JobState, catalog ...state.CatalogBackup) {
 	c.obs.Nodes[c.rec.Job.Node] = v
 }
 
-func (c *clock) want(step, got, want string) {
+func (c *scheduler) want(step, got, want string) {
 	c.t.Helper()
 	if got != want {
 		c.t.Errorf("%s: got %q, want %q", step, got, want)
 	}
 }
 
-func TestAScheduledBackupIsDoneOnceAndAtItsTime(t *testing.T) {
+func TestAScheduledBackupRunsOnceAndOnTime(t *testing.T) {
 	b := reconciletest.NightlyBackup()
 	b.MaxRate = 5 * pg.MB
 	c := scheduled(t, "2026-11-22 12:00:00", b)
-	c.want("when it has just been written", c.look(), "")
+	c.want("after the spec is accepted", c.step(), "")
 	c.want("before its time", c.at("2026-11-23 01:59:59"), "")
 	c.want("at its time", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
 	c.want("while it runs", c.at("2026-11-23 02:00:01"), "")
@@ -116,7 +116,7 @@ func TestAScheduledBackupIsDoneOnceAndAtItsTime(t *testing.T) {
 	c.want("the day after", c.at("2026-11-24 02:00:30"), "backup nightly on b, attempt 1")
 }
 
-func TestSeveralMissedRunsAreMadeUpByOne(t *testing.T) {
+func TestSeveralMissedRunsCauseOneBackup(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("after five days without a leader", c.at("2026-11-27 09:00:00"), "backup nightly on b, attempt 1")
 	c.report(state.JobDone)
@@ -129,7 +129,7 @@ func TestAFailedRunIsTriedThreeTimes(t *testing.T) {
 	c.want("first", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
 	c.report(state.JobFailed)
 	c.want("its end", c.at("2026-11-23 02:01:00"), "ended: failed the disk is full")
-	c.want("at once", c.at("2026-11-23 02:01:30"), "")
+	c.want("before the retry delay", c.at("2026-11-23 02:01:30"), "")
 	c.want("a minute later", c.at("2026-11-23 02:02:00"), "backup nightly on b, attempt 2")
 	c.report(state.JobFailed)
 	c.want("its end", c.at("2026-11-23 02:03:00"), "ended: failed the disk is full")
@@ -140,16 +140,16 @@ func TestAFailedRunIsTriedThreeTimes(t *testing.T) {
 	c.want("the day after", c.at("2026-11-24 02:00:00"), "backup nightly on b, attempt 1")
 }
 
-func TestAJobOfALostNodeEndsAndIsDoneElsewhere(t *testing.T) {
+func TestAJobOnALostNodeFailsAndIsRetriedElsewhere(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("first", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
 	v := c.obs.Nodes["b"]
 	v.Reachable, v.SinceReport = false, 20*time.Second
 	c.obs.Nodes["b"] = v
-	c.want("after a short silence", c.look(), "")
+	c.want("before the node timeout", c.step(), "")
 	v.SinceReport = 31 * time.Second
 	c.obs.Nodes["b"] = v
-	c.want("after a long one", c.look(), "ended: failed node b has been unreachable for 30s")
+	c.want("after the node timeout", c.step(), "ended: failed node b has been unreachable for 30s")
 	c.want("the next attempt", c.at("2026-11-23 02:02:00"), "backup nightly on a, attempt 2")
 	if note := c.rec.Job.Note; !strings.Contains(note, "no standby is streaming") {
 		t.Errorf("the note is %q", note)
@@ -177,7 +177,7 @@ func TestTheNewestBackupIsVerifiedOnANodeWithSpace(t *testing.T) {
 	c.at("2026-11-22 02:00:00")
 	c.report(
 		state.JobDone, state.CatalogBackup{ID: "old", Name: "nightly"}, state.CatalogBackup{ID: "new", Name: "nightly", Size: pg.GB},
-		state.CatalogBackup{ID: "by-hand", Name: "before-upgrade"},
+		state.CatalogBackup{ID: "manual", Name: "before-upgrade"},
 		state.CatalogBackup{ID: "abandoned", Name: "nightly", OnAbandonedTimeline: true},
 	)
 	c.want("the backup's end", c.at("2026-11-22 02:10:00"), "ended: done")
@@ -194,11 +194,11 @@ func TestAScheduleRunsAgainAfterALeaderWhoseClockWasWrong(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.want("with a clock that is a year ahead", c.at("2027-11-22 12:00:00"), "backup nightly on b, attempt 1")
 	c.report(state.JobDone)
-	c.want("when it has ended", c.look(), "ended: done")
-	c.want("with the right one", c.at("2026-11-22 12:00:00"), "")
+	c.want("when it has ended", c.step(), "ended: done")
+	c.want("with a correct clock", c.at("2026-11-22 12:00:00"), "")
 	c.want("at its time", c.at("2026-11-23 02:00:00"), "backup nightly on b, attempt 1")
 	c.report(state.JobDone)
-	c.want("when that has ended", c.look(), "ended: done")
+	c.want("when that has ended", c.step(), "ended: done")
 	c.want("a moment later", c.at("2026-11-23 02:00:30"), "")
 }
 
@@ -206,15 +206,24 @@ func TestAScheduleIsNotRepeatedWhenTheSpecChangesElsewhere(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	again := *c.rec.Spec
 	again.Failover.Detect *= 2
-	c.obs.Now = reconciletest.ParseTime(t, "2026-11-23 03:00:00") // two o'clock has passed, unnoticed
+	c.obs.Now = reconciletest.ParseTime(t, "2026-11-23 03:00:00") // the run at 02:00 is due, but has not started
 	c.do(state.Command{AcceptSpec: &state.AcceptSpec{Spec: &again, Base: 1, Trigger: state.TriggerApply}})
-	c.want("after the change", c.look(), "backup nightly on b, attempt 1")
+	c.want("after the change", c.step(), "backup nightly on b, attempt 1")
 }
 
-// catalogOf parses backups such as "n3 n2+ n1- n1/ x0": the name, then the age in days, then + for one that passed a
-// restore test, - for one that failed it, / for one that passed it and is on an abandoned timeline, ~ for one that is
-// not authentic, * for one that is not authentic and claims to have passed, ! for one that is kept until tomorrow. The name o is like n, but of
-// another system, and r of the system to which an upgrade can be rolled back.
+// catalogOf parses backups such as "n3 n2+ n1- n1/ x0". Each word is a letter, the age in days, and an optional suffix:
+//
+//	n  named nightly
+//	x  another name
+//	o  like n, but of another system
+//	r  like o, and the upgrade from that system can still be rolled back
+//
+//	+  passed a restore test
+//	-  failed a restore test
+//	/  passed a restore test, and is on an abandoned timeline
+//	~  unauthenticated
+//	*  unauthenticated, and marked as having passed a restore test
+//	!  kept until tomorrow
 func catalogOf(words string, now time.Time) []state.CatalogBackup {
 	var list []state.CatalogBackup
 	for word := range strings.FieldsSeq(words) {
@@ -248,22 +257,22 @@ func catalogOf(words string, now time.Time) []state.CatalogBackup {
 func TestBackupsThatAnOperatorMayNotDelete(t *testing.T) {
 	now := reconciletest.ParseTime(t, "2026-11-22 12:00:00")
 	for _, rule := range []struct{ name, backups, delete, want string }{
-		{"an old one may go", "n9 n8 n7", "n9", ""},
-		{"the last one of all stays", "n9 n8", "n9 n8", "no backup would be left"},
+		{"an old backup may be deleted", "n9 n8 n7", "n9", ""},
+		{"the last backup is kept", "n9 n8", "n9 n8", "no backup would be left"},
 		{"a broken backup does not count as remaining", "n9- n8", "n8", "no backup would be left"},
-		{"one that is broken may go", "n9- n8", "n9-", ""},
+		{"a broken backup may be deleted", "n9- n8", "n9-", ""},
 		{"the newest verified backup is kept", "n9+ n8+ n7", "n8+", "n8+ is the newest"},
 		{"an older verified backup may be deleted", "n9+ n8+ n7", "n9+", ""},
 		{"a verified backup on an abandoned timeline does not count", "n9+ n8/ n7", "n9+", "n9+ is the newest"},
 		{"a backup on an abandoned timeline may be deleted", "n9+ n8/ n7", "n8/", ""},
 		{"an unauthenticated backup does not count as remaining", "n9 n8~", "n9", "no backup would be left"},
 		{"an unauthenticated backup may always be deleted", "n9+ n8*", "n8*", ""},
-		{"one that is kept until a date stays", "n9! n8", "n9!", "--clear first"},
+		{"a backup with KeepUntil is kept", "n9! n8", "n9!", "--clear first"},
 		{"a backup from before an upgrade may be deleted", "o9 n8", "o9", ""},
 		{"the newest verified backup stays even if it is from before an upgrade", "o9+ n8", "o9+", "o9+ is the newest"},
 		{"a backup from before an upgrade does not replace the only later one", "o9 n8", "n8", "no backup would be left"},
 		{"a backup from an upgrade that was rolled back does not count", "n9+ o8+ n7", "n9+", "n9+ is the newest"},
-		{"those of an earlier version of ram are better than none", "n9~ n8~", "n9~ n8~", "no backup would be left"},
+		{"the last backups are kept even if they are unauthenticated", "n9~ n8~", "n9~ n8~", "no backup would be left"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			got := backups.DeletionForbidden(catalogOf(rule.backups, now), strings.Fields(rule.delete), now)
@@ -282,12 +291,12 @@ func TestExpired(t *testing.T) {
 		backups    string
 		want       string
 	}{
-		{"the last ones stay", 2, 0, "n9 n8 n7 n6", "n9 n8"},
-		{"young ones stay besides", 1, 8, "n9 n8 n7 n6", "n9 n8"},
+		{"the last backups are kept", 2, 0, "n9 n8 n7 n6", "n9 n8"},
+		{"recent backups are kept as well", 1, 8, "n9 n8 n7 n6", "n9 n8"},
 		{"old backups are kept while there are too few", 3, 1, "n90 n80", ""},
 		{"other names are not touched", 1, 0, "x90 n8 n7", "n8"},
 		{"the newest verified backup is kept", 1, 0, "n9+ n8+ n7 n6", "n9+ n7"},
-		{"broken ones do not count", 2, 0, "n9 n8 n7-", ""},
+		{"broken backups do not count", 2, 0, "n9 n8 n7-", ""},
 		{"broken backups expire after enough newer ones", 2, 0, "n9- n8 n7", "n9-"},
 		{"broken backups expire after as many newer broken ones", 2, 0, "n10 n9- n8- n7-", "n9-"},
 		{"a broken backup does not count as verified", 1, 0, "n9+ n8- n7", "n8-"},
@@ -297,12 +306,12 @@ func TestExpired(t *testing.T) {
 		{"an unauthenticated backup expires after enough newer ones", 1, 0, "n9~ n8", "n9~"},
 		{"an unauthenticated backup stays if it is the newest verified one", 1, 0, "n9* n8 n7", "n8"},
 		{"a verified unauthenticated backup expires once another is verified", 1, 0, "n9* n8+ n7", "n9*"},
-		{"one that is kept until a date stays", 1, 0, "n9! n8 n7", "n8"},
-		{"those from before an upgrade count", 2, 0, "o9 o8 n7", "o9"},
+		{"a backup with KeepUntil is kept", 1, 0, "n9! n8 n7", "n8"},
+		{"backups from before an upgrade count", 2, 0, "o9 o8 n7", "o9"},
 		{"a backup from before an upgrade counts as the newest verified one", 1, 0, "o9+ o8 n7", "o8"},
-		{"the newest of them stays until the upgrade is finalized", 1, 0, "r9 r8 n7", "r9"},
-		{"those from an upgrade that was rolled back do not count", 1, 0, "n9+ o8 o7+", "o8"},
-		{"nothing to keep, nothing to delete", 1, 0, "", ""},
+		{"the newest backup from before an upgrade is kept until it is finalized", 1, 0, "r9 r8 n7", "r9"},
+		{"backups from an upgrade that was rolled back do not count", 1, 0, "n9+ o8 o7+", "o8"},
+		{"an empty catalog", 1, 0, "", ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			b := spec.NewBackup("nightly")
@@ -312,18 +321,18 @@ func TestExpired(t *testing.T) {
 				t.Errorf("got %q, want %q", got, rule.want)
 			}
 			if list := backups.Prune(b, catalogOf(rule.backups, now), time.Time{}).Delete; len(list) > 0 {
-				t.Errorf("without a clock %v would go", list)
+				t.Errorf("%v would be deleted although the time is unknown", list)
 			}
 		})
 	}
 }
 
-// A year of nightly backups and weekly restore tests, hour by hour. On each day the repository holds the backups that
-// the retention rule requires, and always the newest one that passed a restore test.
+// This simulates a year of nightly backups and weekly restore tests, hour by hour. On each day the repository contains
+// the backups that the retention rule requires, including the newest one that passed a restore test.
 func TestAYearOfSchedules(t *testing.T) {
 	b := reconciletest.NightlyBackup()
 	b.Timezone = "Europe/Stockholm"
-	b.Schedule = "30 2 * * *" // does not exist on one night, and comes twice on another
+	b.Schedule = "30 2 * * *" // daylight saving time skips this time on one night, and repeats it on another
 	b.Keep = spec.Keep{Last: 3, Days: 10}
 	b.Verify = &spec.Verify{Schedule: "0 5 * * 0"}
 	c := scheduled(t, "2026-01-01 00:00:00", b)
@@ -332,7 +341,7 @@ func TestAYearOfSchedules(t *testing.T) {
 	days := map[string]int{}
 	for hour := range 365 * 24 {
 		c.obs.Now = reconciletest.ParseTime(t, "2026-01-01 00:00:00").Add(time.Duration(hour)*time.Hour + 59*time.Minute)
-		for c.look() != "" {
+		for c.step() != "" {
 			job := c.rec.Job
 			if job == nil {
 				break
@@ -348,14 +357,14 @@ func TestAYearOfSchedules(t *testing.T) {
 			c.report(state.JobDone, catalog...)
 		}
 		var kept []state.CatalogBackup
-		gone := backups.Prune(b, catalog, c.obs.Now).Delete
+		expired := backups.Prune(b, catalog, c.obs.Now).Delete
 		for _, x := range catalog {
-			if !strings.Contains(strings.Join(gone, " "), x.ID) {
+			if !strings.Contains(strings.Join(expired, " "), x.ID) {
 				kept = append(kept, x)
 			}
 		}
 		catalog = kept
-		// Nine in the hour in which the clocks have gone back and the night's has not begun.
+		// There are only nine when daylight saving time ends, in the hour before that night's backup.
 		if day := hour / 24; day > 20 && (len(catalog) < 9 || len(catalog) > 12) {
 			t.Fatalf("on day %d there are %d backups", day, len(catalog))
 		}
@@ -371,7 +380,7 @@ func TestAYearOfSchedules(t *testing.T) {
 	}
 }
 
-func TestARestorePointIsRemembered(t *testing.T) {
+func TestARestorePointIsRecorded(t *testing.T) {
 	c := scheduled(t, "2026-11-22 12:00:00", reconciletest.NightlyBackup())
 	c.do(state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobRestorePoint, Name: "before-upgrade", Node: "a"}}})
 	c.do(state.Command{EndJob: &state.EndJob{ID: 1, State: state.JobDone, Result: state.JobResult{LSN: 0x300}}})
@@ -384,13 +393,13 @@ func TestARestorePointIsRemembered(t *testing.T) {
 }
 
 // becomeSystem changes the system identifier, as a major upgrade or its rollback does, and reads the catalog again.
-func (c *clock) becomeSystem(id pg.SystemID) {
+func (c *scheduler) becomeSystem(id pg.SystemID) {
 	c.do(state.Command{BeginJob: &state.BeginJob{Job: state.Job{Kind: state.JobVerify, Repository: "main", Node: "a"}}})
 	changed := *c.rec
 	changed.SystemID = id
 	c.rec = &changed
 	c.report(state.JobDone, c.rec.Catalogs["main"].Backups...)
-	c.look()
+	c.step()
 }
 
 func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
@@ -398,7 +407,7 @@ func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
 	before, after := state.CatalogBackup{ID: "before", SystemID: 7}, state.CatalogBackup{ID: "after", SystemID: 8}
 	c.at("2026-11-23 02:00:00")
 	c.report(state.JobDone, before)
-	c.look()
+	c.step()
 	c.becomeSystem(8)
 	if newest, ok := c.rec.Catalogs["main"].Newest(); ok {
 		t.Errorf("the upgraded cluster counts on backup %s", newest.ID)
@@ -406,19 +415,19 @@ func TestABackupFollowsAMajorUpgradeAndItsRollback(t *testing.T) {
 	for attempt := 1; attempt <= 4; attempt++ {
 		c.want("until it succeeds", c.at(fmt.Sprintf("2026-11-23 0%d:00:00", 2+attempt)), fmt.Sprint("backup  on b, attempt ", attempt))
 		c.report(state.JobFailed)
-		c.look()
-		c.want("right after a failure", c.look(), "")
+		c.step()
+		c.want("right after a failure", c.step(), "")
 	}
 	c.at("2026-11-23 08:00:00")
 	if c.rec.Job.Name != "nightly" {
 		t.Errorf("the backup is named %q, so no retention rule applies to it", c.rec.Job.Name)
 	}
 	c.report(state.JobDone, before, after)
-	c.look()
+	c.step()
 	c.want("after the backup", c.at("2026-11-23 09:00:00"), "")
 	c.becomeSystem(7)
-	c.want("after the rollback", c.look(), "backup  on b, attempt 1")
+	c.want("after the rollback", c.step(), "backup  on b, attempt 1")
 	c.report(state.JobCanceled)
-	c.look()
+	c.step()
 	c.want("after it was canceled", c.at("2026-11-23 12:00:00"), "")
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// HasSteppedDown reports whether an adopted primary has stopped and stays down so that a standby can replace it. Until the
-// cluster has a system identifier, its agent must confirm this. Afterwards the agent does not start the server without
-// a permit, and may itself have been restarted.
+// HasSteppedDown reports whether an adopted primary has stopped, and stays stopped so that a standby can replace it.
+// Until the cluster has a system identifier, the primary's agent must confirm this. Afterwards no confirmation is
+// required: the agent does not start the server without a permit, and a restarted agent would not repeat it.
 func HasSteppedDown(rec *state.Record, obs state.Observed) bool {
 	view, assigned := obs.Nodes[rec.Primary], rec.Assignments[rec.Primary]
 	r := view.Report

@@ -9,9 +9,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// chooseByLease chooses when synchronous replication was not active: in async mode, or while a sync set required no
-// standby. The old primary may be the only node with an acknowledged write, and may still accept more. It must
-// therefore be fenced first, and max_lag bounds the loss.
+// chooseByLease chooses the primary when synchronous replication was not active: in async mode, or while a sync set
+// required no standby. The old primary may be the only node with an acknowledged write, and may still accept more. It
+// must therefore be fenced first, and max_lag bounds the loss.
 func (c *chooser) chooseByLease() {
 	old, mayCommit := c.in.OldPrimary, c.mayCommitWithoutLease()
 	strict := c.in.Mode == spec.ModeQuorum && c.in.OnStandbyLoss != spec.OnStandbyLossDegrade && !c.in.AcceptLoss

@@ -22,19 +22,19 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected decisions in testdata")
 
-// TestChoosePrimary runs the cases in testdata/*.txt. A case begins with the rule that it shows,
-// after a #. The expected decision follows ----: the chosen node or the reason to wait, the possible
-// data loss, and why each other node was not chosen. These lines describe the input; all but those
-// of the nodes are optional:
+// TestChoosePrimary runs the cases in testdata/*.txt. A case begins with # and its name, followed by the input. The
+// expected decision follows ----: the chosen node or the reason to wait, the possible data loss, and why each other
+// node was not chosen. In the input, only the NODE lines are required:
 //
-//	sets K of NODE..., K of NODE...     sync sets of the present term; "0 of" requires no standby
-//	earlier K of NODE..., ...           sync sets of earlier terms
-//	request WORD...                     switchover, async, degrade, accept-loss, target=NODE, max_lag=N, waited=5s
-//	old NODE WORD...                    the old primary: dead, intact, clean (shut down cleanly on timeline 1),
-//	                                    lease-expired, lsn=L, timeline=N or N:L (switch point L), zone=Z
-//	NODE [T:LSN] WORD...                promised at LSN of timeline T, or reachable; needs-rewind,
-//	                                    former-primary=T (on timeline T), by-hand, removed, catching-up, short-of-space, priority=N, zone=Z,
-//	                                    unreplayed=SIZE, damaged-up-to=L
+//	sets K of NODE..., K of NODE...  sync sets of the current term; "0 of" requires no standby
+//	earlier K of NODE..., ...        sync sets of earlier terms
+//	request WORD...                  switchover, async, degrade, accept-loss, target=NODE, max_lag=N, waited=5s
+//	old NODE WORD...                 the old primary: dead, intact, clean (shut down cleanly on timeline 1),
+//	                                 lease-expired, lsn=L, timeline=N or N:L (switch point L), zone=Z
+//	NODE [T:LSN] WORD...             promised at LSN of timeline T, or reachable; needs-rewind,
+//	                                 previous-primary=T (on timeline T), manually-promoted, removed, catching-up,
+//	                                 low-disk-space, storage-fault, certificate-rejected, priority=N, zone=Z,
+//	                                 unreplayed=SIZE, damaged-up-to=L
 func TestChoosePrimary(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
@@ -75,8 +75,8 @@ func runCases(t *testing.T, file string) {
 	}
 }
 
-// checkInvariants checks that a decision does not depend on the order of the nodes, and that the same
-// decision follows from the recorded input.
+// checkInvariants checks that a decision does not depend on the order of the nodes, and that the input yields the same
+// decision after a JSON round trip.
 func checkInvariants(t *testing.T, in state.FailoverInput) {
 	t.Helper()
 	want := failover.ChoosePrimary(in)
@@ -103,7 +103,7 @@ func decisionText(v state.Decision) string {
 		lines[0] = v.Chosen + ": " + v.Reason
 	}
 	if v.PromoteDiverged != "" {
-		lines[0] = "promote former primary " + v.PromoteDiverged + ": " + v.Reason
+		lines[0] = "promote previous primary " + v.PromoteDiverged + ": " + v.Reason
 	}
 	if v.PossibleLoss != "" {
 		lines = append(lines, "may lose: "+v.PossibleLoss)
@@ -241,7 +241,7 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 			n.Reachable = true
 		case key == "needs-rewind":
 			n.Promised, n.NeedsRewind, n.LSN = true, true, 0
-		case key == "former-primary":
+		case key == "previous-primary":
 			var number int
 			number, err = strconv.Atoi(value)
 			n.Promised, n.NeedsRewind, n.IntactOldPrimary, n.Timeline = true, true, true, pg.Timeline(number)
@@ -251,11 +251,11 @@ func parseCandidate(name, text string) (n state.Candidate, err error) {
 			n.DamagedUpTo, err = pg.ParseLSN(value)
 		case key == "storage-fault":
 			n.StorageFault = "PostgreSQL has found pages with a wrong checksum"
-		case key == "short-of-space":
+		case key == "low-disk-space":
 			n.LowDiskSpace = true
-		case key == "certificate-refused":
+		case key == "certificate-rejected":
 			n.CertificateRejected = true
-		case key == "by-hand":
+		case key == "manually-promoted":
 			n.ManualPromotion = true
 		case key == "catching-up":
 			n.CatchingUp = true

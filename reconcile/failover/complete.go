@@ -24,7 +24,7 @@ func complete(rec *state.Record, obs state.Observed, in state.FailoverInput, dec
 		primary.Server.DataDir, primary.MovedFrom = *primary.MovedFrom, nil
 	}
 	primary.Generation = present
-	// Likewise, a restart that was assigned to the standby must not interrupt the primary.
+	// Likewise, a restart that was assigned to the standby must not interrupt the new primary.
 	if started := obs.Nodes[node].Report.StartedSerial; started != 0 {
 		primary.Restart = min(primary.Restart, started)
 	}

@@ -22,7 +22,7 @@ type NextAction struct {
 	Evict *state.BeginFailover
 	// Urgent is set if Evict cannot wait for client transactions.
 	Urgent bool
-	// Restart makes the primary start its server again in the same term.
+	// Restart restarts the primary's server in the same term.
 	Restart *state.StateChange
 	// ProbePrimary is set if other nodes should probe the primary's PostgreSQL.
 	ProbePrimary bool

@@ -35,7 +35,7 @@ func newCluster(t *testing.T, text, seenText string, broken ...string) *cluster 
 	return s
 }
 
-// runAgents lets the agents carry out their assignments and report.
+// runAgents applies the assignments, and updates the reports.
 func (s *cluster) runAgents() {
 	for name, v := range s.obs.Nodes {
 		a, r := s.rec.Assignments[name], &v.Report
@@ -67,7 +67,7 @@ func (s *cluster) runAgents() {
 	s.obs.Primary.FailoverFor, s.obs.Primary.PromisesRequestedFor, s.obs.Primary.LeasesRevokedFor = time.Minute, time.Minute, time.Minute
 }
 
-// next carries out the next decision and describes it in a line; the line is empty for none.
+// next applies the next decision and describes it in one line, which is empty if there is nothing to do.
 func (s *cluster) next() string {
 	s.t.Helper()
 	d := failover.Decide(s.rec, s.obs)
@@ -112,10 +112,10 @@ func (s *cluster) lines(n int) []string {
 func TestAPrimaryThatCannotStartIsReplaced(t *testing.T) {
 	for _, rule := range []struct {
 		name, spec string
-		ends       pg.LSN // of the primary's WAL
+		endOfWAL   pg.LSN // the end of the primary's WAL
 		want       []string
 	}{
-		{"at once in quorum mode", "a b c", 0x400, []string{
+		{"immediately in quorum mode", "a b c", 0x400, []string{
 			"begin: PostgreSQL on node a has stopped",
 			"choose c: it has the most WAL of the standbys that can be promoted",
 		}},
@@ -133,7 +133,7 @@ func TestAPrimaryThatCannotStartIsReplaced(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			s := newCluster(t, rule.spec, "b lsn 0/300", "a")
-			s.obs.Primary.LSN = rule.ends
+			s.obs.Primary.LSN = rule.endOfWAL
 			if diff := cmp.Diff(rule.want, s.lines(8)); diff != "" {
 				t.Error(diff)
 			}
@@ -223,7 +223,7 @@ func TestDataFromBeforeARestoreIsNeverPromoted(t *testing.T) {
 }
 
 // Node c is removed from the spec, and the primary fails while commits still wait for b or c.
-func TestTheSyncSetStillNeedsTheRemovedNode(t *testing.T) {
+func TestARemovedMemberOfTheSyncSetStillPromises(t *testing.T) {
 	s := newCluster(t, "a b c d", "a silent 1m; d silent 1m")
 	s.rec.Sync = state.SyncState{Current: state.SyncSet{K: 1, Members: []string{"b", "c"}}}
 	next := *s.rec.Spec
@@ -239,7 +239,7 @@ func TestTheSyncSetStillNeedsTheRemovedNode(t *testing.T) {
 	}
 }
 
-// The first report that a new leader gets is that of the primary.
+// A new leader receives the primary's report first.
 func TestANewLeaderWaitsForAllReports(t *testing.T) {
 	for _, rule := range []struct {
 		name, spec string
@@ -316,7 +316,7 @@ func TestAPrimaryThatCannotBePromotedIsReplaced(t *testing.T) {
 		t.Error(diff)
 	}
 	c := s.obs.Nodes["c"]
-	c.Report.Server.LSN = 0x400 // it receives that from b
+	c.Report.Server.LSN = 0x400 // received from b
 	s.obs.Nodes["c"] = c
 	want = []string{
 		"begin: PostgreSQL on node b cannot be promoted: no space left on device",
@@ -390,7 +390,7 @@ func TestANewTimelineSkipsANumberIfItDoesNotContinueTheLastOne(t *testing.T) {
 		s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "c", true)})
 		s.runAgents()
 		if line := s.next(); line != "choose c: requested by an operator" || s.rec.Timeline != rule.want {
-			t.Errorf("with another one on timeline %d: %s, timeline %d, want %d", rule.ahead, line, s.rec.Timeline, rule.want)
+			t.Errorf("with another standby on timeline %d: %s, timeline %d, want %d", rule.ahead, line, s.rec.Timeline, rule.want)
 		}
 	}
 }

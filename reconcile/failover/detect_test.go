@@ -54,7 +54,7 @@ func TestAPrimaryThatCannotBeObserved(t *testing.T) {
 }
 
 func TestAPrimaryInCrashRecovery(t *testing.T) {
-	const farAhead = pg.LSN(pg.GB) // of the standbys' replay
+	const farAhead = pg.LSN(pg.GB) // relative to the standbys' replay position
 	for _, rule := range []struct {
 		name, spec string
 		crashes    int
@@ -62,11 +62,11 @@ func TestAPrimaryInCrashRecovery(t *testing.T) {
 		checkpoint pg.LSN
 		want       string
 	}{
-		{"is replaced at once in quorum mode", "a b c", 1, 1, 0, "begin: a PostgreSQL process on node a has crashed"},
+		{"is replaced immediately in quorum mode", "a b c", 1, 1, 0, "begin: a PostgreSQL process on node a has crashed"},
 		{"recovers if the standbys have more to replay", "a b c", 1, time.Second, farAhead, ""},
-		{"waiting for that recovery lasts only for a lease", "a b c", 1, 5 * time.Second, farAhead, "begin: PostgreSQL on node a has been in crash recovery for more than 5s"},
+		{"is replaced if that recovery outlasts the lease", "a b c", 1, 5 * time.Second, farAhead, "begin: PostgreSQL on node a has been in crash recovery for more than 5s"},
 		{"recovers in async mode", "a b; async", 2, 30 * time.Second, 0, ""},
-		{"recovery in async mode lasts only for a minute", "a b; async", 1, time.Minute, 0, "begin: PostgreSQL on node a has been in crash recovery for more than 1m0s"},
+		{"is replaced in async mode if recovery takes a minute", "a b; async", 1, time.Minute, 0, "begin: PostgreSQL on node a has been in crash recovery for more than 1m0s"},
 		{"is replaced in a crash loop", "a b; async", 3, 1, 0, "begin: PostgreSQL on node a has crashed 3 times in a row"},
 		{"is not interrupted without a successor", "a", 3, time.Hour, 0, "wait: PostgreSQL on node a has crashed 3 times in a row; no standby can be promoted"},
 		{"stays once it has recovered", "a b c", 3, 0, 0, ""},
@@ -100,11 +100,11 @@ func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
 		{name: "a startup that hangs", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
 		{name: "a startup that hangs in async mode", spec: "a b; async", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
 		{
-			name: "a later unplanned start gets a lease", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Second,
+			name: "a later unplanned start is limited to the lease", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Second,
 			unplanned: true, want: "PostgreSQL on node a has been starting for more than 5s",
 		},
 		{
-			name: "a lost host is detected as always", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: time.Second,
+			name: "a lost host is still detected", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: time.Second,
 			lost: true, want: "no heartbeat from node a for more than 1s, and no other node can reach its PostgreSQL",
 		},
 	} {

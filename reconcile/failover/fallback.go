@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// canRestartOldPrimary reports whether the old primary can be started again. It is the one server
-// that is sure to have every write that it acknowledged.
+// canRestartOldPrimary reports whether the old primary can be started again. It is the only server that is certain to
+// have every write that it acknowledged.
 func (c *chooser) canRestartOldPrimary() bool {
 	return c.in.OldPrimary.Dead && c.in.OldPrimary.DataIntact
 }

@@ -16,7 +16,7 @@ func TestAPrimaryWithAFullDiskStepsDown(t *testing.T) {
 		name, spec, seen string
 		want             []string
 	}{
-		{"to a standby with room", "a b c", "a free 1GB", []string{toB}},
+		{"to a standby with free space", "a b c", "a free 1GB", []string{toB}},
 		{"not to a node that is also filling up, regardless of priority", "a b(priority=50) c", "a free 1GB; c free 4GB", nil},
 		{"if commits on the target need no standby with a full disk", "a b c d", "a free 1GB; c free 4GB", []string{toB}},
 		{"if commits on the target wait for no standby", "a b; async", "a free 1GB", []string{toB}},
@@ -37,7 +37,7 @@ func TestAPrimaryWithAFullDiskStepsDown(t *testing.T) {
 			t.Errorf("%q", got)
 		}
 	})
-	t.Run("not against the operator's will", func(t *testing.T) {
+	t.Run("not while paused or with automatic failover disabled", func(t *testing.T) {
 		s := newCluster(t, "a b c", "a free 1GB")
 		reconciletest.PauseRecord(s.rec)
 		if got := s.lines(1); got != nil {

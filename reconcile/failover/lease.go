@@ -61,7 +61,7 @@ type CampaignDelay struct {
 	Retry time.Duration // from one election to the next
 }
 
-// CampaignDelayOf returns the delay of the voter named own. It returns false for the leader and for non-voters.
+// CampaignDelayOf returns the delay of the voter own. It returns false if own is the leader or not a voter.
 func CampaignDelayOf(voters []string, own, leader string, detect time.Duration) (CampaignDelay, bool) {
 	if own == leader || !slices.Contains(voters, own) {
 		return CampaignDelay{}, false

@@ -18,7 +18,7 @@ func TestVotersStaggerTheirElections(t *testing.T) {
 	}{
 		{"the first voter starts an election after half of detect", "a", "d", detect / 2},
 		{"the next voter starts a sixth of detect later", "b", "d", detect/2 + detect/6},
-		{"the leader itself has no turn", "b", "a", detect / 2},
+		{"the leader does not count in the order", "b", "a", detect / 2},
 		{"the last of three voters starts before detect expires", "d", "a", detect/2 + 2*detect/6},
 		{"a leader does not replace itself", "a", "a", 0},
 		{"a nonvoter starts no election", "e", "a", 0},

@@ -14,7 +14,7 @@ func TestLostState(t *testing.T) {
 	full := pg.PrimaryOnly{
 		Databases: []pg.PrimaryOnlyObjects{
 			{Database: "app", UnloggedTables: []pg.UnloggedTable{{Name: "public.cache", Size: 12 * pg.MB}, {Name: `public."Locked"`}}, TemporaryObjects: 3},
-			{Database: "slow", Problem: "no answer within 2s"},
+			{Database: "slow", Problem: "no response within 2s"},
 		},
 		ListeningSessions: 1, LockingSessions: 2, LogicalSlots: []string{"debezium"},
 	}
@@ -28,7 +28,7 @@ func TestLostState(t *testing.T) {
 	unlogged := []string{"content of unlogged table public.cache in database app (12 MB)", `content of unlogged table public."Locked" in database app`}
 	sessions := []string{
 		"3 temporary objects in database app",
-		"unknown for database slow: no answer within 2s",
+		"unknown for database slow: no response within 2s",
 		"LISTEN of 1 session", "advisory locks of 2 sessions",
 	}
 	cases := []struct {
@@ -36,11 +36,11 @@ func TestLostState(t *testing.T) {
 		lost []failover.LostState
 		want []string
 	}{
-		{"another primary has nothing that is not replicated", failover.LostWithPrimary(full), append(append(unlogged, sessions...), "logical replication slot debezium, which no standby has")},
+		{"a change of primary loses all unreplicated state", failover.LostWithPrimary(full), append(append(unlogged, sessions...), "logical replication slot debezium, which no standby has")},
 		{"unlogged tables and slots survive a restart", failover.LostByRestart(full), sessions},
 		{"a primary without unreplicated state loses nothing", failover.LostWithPrimary(pg.PrimaryOnly{}), nil},
 		{"a primary that was not inspected may lose state", failover.LostByRestart(pg.PrimaryOnly{Problem: "its ramd is too old for that"}), []string{"unknown: its ramd is too old for that"}},
-		{"small tables of many are counted", failover.LostWithPrimary(many)[10:], []string{"content of 2 more unlogged tables in database app (2.0 MB)"}},
+		{"tables beyond the limit are summarized", failover.LostWithPrimary(many)[10:], []string{"content of 2 more unlogged tables in database app (2.0 MB)"}},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -58,9 +58,9 @@ func TestLostState(t *testing.T) {
 func TestManyUnresponsiveDatabasesAreSummarized(t *testing.T) {
 	var found pg.PrimaryOnly
 	for _, name := range []string{"d1", "d2", "d3", "d4"} {
-		found.Databases = append(found.Databases, pg.PrimaryOnlyObjects{Database: name, Problem: "no answer within 2s"})
+		found.Databases = append(found.Databases, pg.PrimaryOnlyObjects{Database: name, Problem: "no response within 2s"})
 	}
-	if lost := failover.LostByRestart(found); len(lost) != 1 || lost[0].Text != "unknown for 4 databases, such as d1: no answer within 2s" {
+	if lost := failover.LostByRestart(found); len(lost) != 1 || lost[0].Text != "unknown for 4 databases, such as d1: no response within 2s" {
 		t.Errorf("%+v", lost)
 	}
 }

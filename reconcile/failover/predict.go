@@ -97,8 +97,8 @@ func (p *previewer) expectedInput() state.FailoverInput {
 		in.Nodes[i] = n
 	}
 	if p.Kind == state.KindSwitchover {
-		// The old primary stops only when its standbys have all of its WAL, including the last record. Their current
-		// lag merely reflects when each of them reported.
+		// The old primary stops only after its standbys have received all its WAL, including the last record, so their
+		// current lag is irrelevant.
 		for i := range in.Nodes {
 			if in.Nodes[i].Promised {
 				in.Nodes[i].LSN = end
@@ -213,7 +213,7 @@ func (p *previewer) checkOldPrimary(in state.FailoverInput) {
 	}
 }
 
-// checkChosen checks how soon the new primary could accept writes.
+// checkChosen adds the rejections and warnings that concern the node that would become the primary.
 func (p *previewer) checkChosen(node string) {
 	for _, n := range p.Nodes {
 		if lag := pg.Bytes(n.Lag); n.Node == node && p.Kind == state.KindSwitchover && lag > maxSwitchoverLag {

@@ -74,7 +74,7 @@ type Loss struct {
 	Text    string `json:"text"`
 }
 
-// Consent holds the risks that an operator accepts for a failover.
+// Consent lists the risks that an operator accepts for a failover.
 type Consent struct {
 	// Loss accepts that acknowledged writes may be lost.
 	Loss bool

@@ -13,12 +13,12 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// previewCase is a request of an operator. Ask is "failover" or "switchover", with "to NODE" for a
-// target and "lossy" for --accept-data-loss and "stopped" for --old-primary-stopped.
+// previewCase is an operator's request and its expected preview. request is "failover" or "switchover", optionally
+// followed by "to NODE" for a target, "lossy" for --accept-data-loss, and "stopped" for --old-primary-stopped.
 type previewCase struct {
-	name, spec, seen, ask string
-	prepare               func(*state.Record)
-	look                  func(state.Observed) state.Observed
+	name, spec, seen, request string
+	prepare                   func(*state.Record)
+	modify                    func(state.Observed) state.Observed
 	// want are the lines that previewLines returns.
 	want []string
 }
@@ -30,14 +30,14 @@ func previewOf(t *testing.T, c previewCase) failover.Preview {
 	if c.prepare != nil {
 		c.prepare(&rec)
 	}
-	words := strings.Fields(c.ask)
+	words := strings.Fields(c.request)
 	target := ""
 	if i := slices.Index(words, "to"); i > 0 {
 		target = words[i+1]
 	}
 	obs := reconciletest.Observe(t, w, c.seen)
-	if c.look != nil {
-		obs = c.look(obs)
+	if c.modify != nil {
+		obs = c.modify(obs)
 	}
 	return failover.PreviewOf(&rec, obs, state.FailoverKind(words[0]), target, failover.Consent{
 		Loss: slices.Contains(words, "lossy"), OldPrimaryStopped: slices.Contains(words, "stopped"),
@@ -65,78 +65,78 @@ func previewLines(p failover.Preview) []string {
 func TestPreviewRejects(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
-			name: "a node that does not exist is rejected", spec: "a b w(witness)", ask: "switchover to x",
+			name: "a node that does not exist is rejected", spec: "a b w(witness)", request: "switchover to x",
 			want: []string{"rejected: there is no node \"x\": name one of b"},
 		},
 		{
-			name: "a witness is rejected", spec: "a b w(witness)", seen: "a silent", ask: "failover to w",
+			name: "a witness is rejected", spec: "a b w(witness)", seen: "a silent", request: "failover to w",
 			want: []string{"rejected: node w is a witness and holds no data: name one of b"},
 		},
 		{
-			name: "priority 0 is rejected", spec: "a b c(priority=0)", seen: "a silent", ask: "failover to c",
+			name: "priority 0 is rejected", spec: "a b c(priority=0)", seen: "a silent", request: "failover to c",
 			want: []string{"rejected: the priority of node c is 0, so it is never promoted: raise it in the spec, or name another node"},
 		},
 		{
-			name: "the primary itself is rejected", spec: "a b c", ask: "switchover to a",
+			name: "the primary itself is rejected", spec: "a b c", request: "switchover to a",
 			want: []string{"rejected: node a is already the primary"},
 		},
 		{
-			name: "a silent node is rejected", spec: "a b c", seen: "b silent", ask: "switchover to b",
+			name: "an unreachable node is rejected", spec: "a b c", seen: "b silent", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: its ramd does not respond; see ramctrl status"},
 		},
 		{
-			name: "a stopped node is rejected", spec: "a b c", seen: "b stopped", ask: "switchover to b",
+			name: "a stopped node is rejected", spec: "a b c", seen: "b stopped", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: its PostgreSQL is stopped; see ramctrl status"},
 		},
 		{
-			name: "a node without data is rejected", spec: "a b c", seen: "b absent", ask: "switchover to b",
+			name: "a node without data is rejected", spec: "a b c", seen: "b absent", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: it has no usable data directory; see ramctrl status"},
 		},
 		{
-			name: "data of another cluster is rejected", spec: "a b c", seen: "b other-system", ask: "switchover to b",
+			name: "data of another cluster is rejected", spec: "a b c", seen: "b other-system", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: its data belongs to another cluster; see ramctrl status"},
 		},
 		{
-			name: "the fallback of an upgrade is rejected", spec: "a b c", seen: "b other-system", ask: "switchover to b",
+			name: "the fallback of an upgrade is rejected", spec: "a b c", seen: "b other-system", request: "switchover to b",
 			prepare: func(rec *state.Record) {
 				rec.Upgrade = &state.Upgrade{From: state.System{Version: 14}, To: state.System{ID: rec.SystemID}, Fallback: "b"}
 			},
 			want: []string{"rejected: node b cannot become the primary: it is kept on PostgreSQL 14 until the upgrade is finalized; see ramctrl status"},
 		},
 		{
-			name: "a node with a problem is rejected", spec: "a b c", seen: "b problem disk full", ask: "switchover to b",
+			name: "a node with a problem is rejected", spec: "a b c", seen: "b problem disk full", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: disk full; see ramctrl status"},
 		},
 		{
-			name: "a standby that does not stream cannot be promoted in a switchover", spec: "a b c", seen: "b idle", ask: "switchover to b",
+			name: "a standby that does not stream cannot be promoted in a switchover", spec: "a b c", seen: "b idle", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: it does not stream from the primary, so it would lack the last writes; see ramctrl status"},
 		},
 		{
-			name: "a standby that is far behind cannot be promoted in a switchover", spec: "a b c", seen: "a lsn 0/9000000", ask: "switchover",
+			name: "a standby that is far behind cannot be promoted in a switchover", spec: "a b c", seen: "a lsn 0/9000000", request: "switchover",
 			want: []string{"rejected: node b is 144 MB behind, and clients would have to wait until it has caught up: try again when it is less than 16 MB behind (ramctrl status)"},
 		},
 		{
-			name: "a switchover needs the primary", spec: "a b c", seen: "a silent", ask: "switchover",
+			name: "a switchover needs the primary", spec: "a b c", seen: "a silent", request: "switchover",
 			want: []string{"rejected: the primary a does not respond, but a switchover needs it: use ramctrl failover instead"},
 		},
 		{
-			name: "a switchover loses nothing", spec: "a b", ask: "switchover lossy",
+			name: "a switchover loses nothing", spec: "a b", request: "switchover lossy",
 			want: []string{"rejected: a switchover loses no data: omit --accept-data-loss"},
 		},
 		{
-			name: "nothing is decided while paused", spec: "a b", ask: "failover", prepare: reconciletest.PauseRecord,
+			name: "nothing is decided while paused", spec: "a b", request: "failover", prepare: reconciletest.PauseRecord,
 			want: []string{"rejected: the cluster is paused by ann: run ramctrl resume first"},
 		},
 		{
-			name: "a failover cannot begin twice", spec: "a b c", seen: "a silent", ask: "failover", prepare: reconciletest.BeginFailover,
+			name: "a failover cannot begin twice", spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.BeginFailover,
 			want: []string{"rejected: a failover is already in progress (term 2), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for"},
 		},
 		{
-			name: "a switchover cannot begin during a failover", spec: "a b c", seen: "a silent", ask: "switchover", prepare: reconciletest.BeginFailover,
+			name: "a switchover cannot begin during a failover", spec: "a b c", seen: "a silent", request: "switchover", prepare: reconciletest.BeginFailover,
 			want: []string{"rejected: a failover is already in progress (term 2): wait until it is complete (ramctrl status), or intervene with ramctrl failover"},
 		},
 		{
-			name: "the old primary cannot be the target", spec: "a b c", seen: "a silent", ask: "failover to a", prepare: reconciletest.BeginFailover,
+			name: "the old primary cannot be the target", spec: "a b c", seen: "a silent", request: "failover to a", prepare: reconciletest.BeginFailover,
 			want: []string{"rejected: node a was the primary until now, and is restarted automatically if no standby can be promoted: name another node"},
 		},
 	})
@@ -155,7 +155,7 @@ func runPreviews(t *testing.T, cases []previewCase) {
 }
 
 func TestThePreviewExplainsEveryNode(t *testing.T) {
-	p := previewOf(t, previewCase{spec: "a b c(priority=0) w(witness)", seen: "c silent", ask: "switchover"})
+	p := previewOf(t, previewCase{spec: "a b c(priority=0) w(witness)", seen: "c silent", request: "switchover"})
 	if p.Clients == "" || p.Reason == "" {
 		t.Errorf("the preview lacks the effect on clients or the reason: %+v", p)
 	}
@@ -169,7 +169,7 @@ func TestThePreviewExplainsEveryNode(t *testing.T) {
 	}
 }
 
-// Scripts rely on this: no list is null.
+// Scripts rely on empty lists being encoded as [], not as null.
 func TestAnEmptyPreviewAsJSON(t *testing.T) {
 	text, err := json.Marshal(failover.PreviewOf(&state.Record{}, state.Observed{}, state.KindFailover, "", failover.Consent{}))
 	if err != nil {

@@ -15,7 +15,7 @@ func TestWorkQueuedForAStandbyIsCanceledByItsPromotion(t *testing.T) {
 		trigger  state.Trigger
 		nodes    []string
 		assigned bool // the restart is in the assignment already
-		// canceled is the step that the run reports as incomplete, and left the remaining request.
+		// canceled is the step that the run reports as incomplete, and left is the request that remains.
 		canceled string
 		left     state.Request
 	}{

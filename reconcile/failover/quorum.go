@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// chooseByPromises chooses when synchronous replication was active. No acknowledged write is lost, and no clock is
-// involved.
+// chooseByPromises chooses the primary when synchronous replication was active. No acknowledged write is lost, and no
+// clock is involved.
 //
 // In each applicable sync set, n - k + 1 of the n members must have promised. The old primary can then no longer
 // commit, because fewer than k members remain to acknowledge. Also, at least one of the k members that acknowledged a
@@ -92,9 +92,8 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 	return ""
 }
 
-// reachedOldTimeline reports whether the best standby has WAL of the timeline that the old
-// primary began, and so everything that was written before it. A standby that cannot be chosen
-// does not help.
+// reachedOldTimeline reports whether the best standby can be chosen and has WAL of the old primary's timeline. It then
+// has everything that was written on earlier timelines.
 func (c *chooser) reachedOldTimeline() bool {
 	return c.in.OldPrimary.Timeline != 0 && len(c.promised) > 0 &&
 		c.promised[0].CanBeChosen() && !c.promised[0].Damaged() && c.promised[0].Timeline >= c.in.OldPrimary.Timeline
@@ -143,8 +142,7 @@ func (c *chooser) furthestMember() state.Candidate {
 	return furthest
 }
 
-// chooseWithoutFurthest decides when furthest, which cannot be chosen normally, has more WAL than
-// the best standby.
+// chooseWithoutFurthest decides the case in which furthest, which is not eligible, has more WAL than the best standby.
 func (c *chooser) chooseWithoutFurthest(best, furthest state.Candidate) {
 	switch {
 	case furthest.Removed && !c.canRestartOldPrimary():

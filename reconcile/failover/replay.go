@@ -11,7 +11,7 @@ import (
 // break a tie; otherwise the timing of two reports would override the priorities in the spec.
 const negligibleBacklog = pg.MB
 
-// backlog returns the unreplayed WAL of n as far as it counts in the order of preference.
+// backlog returns the unreplayed WAL of n for the order of preference, or zero if it is negligible.
 func (c *chooser) backlog(n state.Candidate) pg.Bytes {
 	if n.Unreplayed <= negligibleBacklog && c.in.WaitedFor < c.in.WaitLimit {
 		return 0

@@ -14,18 +14,18 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 	for _, rule := range []struct {
 		name, seen, keep string
 		promoted         bool
-		// refusal is a substring of the expected error. Otherwise primary is the primary after the command; empty in a
-		// failover.
-		refusal, primary string
+		// wantErr is a substring of the expected error. If there is none, primary is the primary after the command, or
+		// empty if a failover has begun.
+		wantErr, primary string
 	}{
 		{name: "needs no choice without a promotion", seen: "a stopped", primary: "a"},
-		{name: "offers the promoted node", seen: "a stopped", promoted: true, refusal: "ramctrl resume --primary b"},
-		{name: "offers the primary", promoted: true, refusal: "ramctrl resume --primary a"},
-		{name: "also if the promoted node is silent", seen: "b silent", promoted: true, refusal: "stays paused"},
+		{name: "offers the promoted node", seen: "a stopped", promoted: true, wantErr: "ramctrl resume --primary b"},
+		{name: "offers the primary", promoted: true, wantErr: "ramctrl resume --primary a"},
+		{name: "needs a choice even if the promoted node is unreachable", seen: "b silent", promoted: true, wantErr: "stays paused"},
 		{name: "continues with the primary", seen: "a stopped", keep: "a", promoted: true, primary: "a"},
 		{name: "never starts the primary that was not chosen", seen: "a stopped", keep: "b", promoted: true},
-		{name: "rejects another node", keep: "c", promoted: true, refusal: "node c is not the primary"},
-		{name: "rejects a failover that cannot succeed", seen: "b silent", keep: "b", promoted: true, refusal: "does not respond"},
+		{name: "rejects another node", keep: "c", promoted: true, wantErr: "node c is not the primary"},
+		{name: "rejects a failover that cannot succeed", seen: "b silent", keep: "b", promoted: true, wantErr: "does not respond"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")
@@ -36,9 +36,9 @@ func TestResumeAfterAManualPromotion(t *testing.T) {
 				obs.Nodes["b"] = b
 			}
 			cmd, err := failover.Resume(rec, obs, rule.keep, false)
-			if rule.refusal != "" || err != nil {
-				if err == nil || rule.refusal == "" || !strings.Contains(err.Error(), rule.refusal) {
-					t.Errorf("got %v, want %q", err, rule.refusal)
+			if rule.wantErr != "" || err != nil {
+				if err == nil || rule.wantErr == "" || !strings.Contains(err.Error(), rule.wantErr) {
+					t.Errorf("got %v, want %q", err, rule.wantErr)
 				}
 				return
 			}

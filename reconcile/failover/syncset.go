@@ -58,7 +58,7 @@ func mayHaveDiverged(in state.FailoverInput, primary, node string) bool {
 	return !in.Nodes[i].NeedsRewind && !canFollow(in.Nodes[i], in, primary)
 }
 
-// promiseDelay is how long a failover waits for promises that it does not need.
+// promiseDelay is how long a failover waits for further promises once it has enough to choose a primary.
 const promiseDelay = 100 * time.Millisecond
 
 // latePromise returns a standby that will probably promise in a few milliseconds, or an empty string. Without its promise

@@ -18,11 +18,11 @@ func TestANewPrimaryWaitsForNoStandbyThatMayHaveDiverged(t *testing.T) {
 		earlier          []state.SyncSet
 		want             string
 	}{
-		{"none, if all have stopped replicating", "a b c d; k=2", "", nil, "2 of [a c d]"},
-		{"an unreachable standby", "a b c d; k=2", "d silent 1m", nil, "2 of [a c]"},
-		{"more than may be missing", "a b c; k=2", "c silent 1m", nil, "2 of [a]"},
-		{"the old primary, if it may not have been promoted", "a b c", "", unproven, "1 of [c]"},
-		{"the only other node", "a b", "", []state.SyncSet{{K: 1, Members: []string{"b"}}}, "2 of [b]"},
+		{"all standbys are members if all have stopped replicating", "a b c d; k=2", "", nil, "2 of [a c d]"},
+		{"an unreachable standby is excluded", "a b c d; k=2", "d silent 1m", nil, "2 of [a c]"},
+		{"a standby is excluded even if too few remain", "a b c; k=2", "c silent 1m", nil, "2 of [a]"},
+		{"the old primary is excluded if it may not have been promoted", "a b c", "", unproven, "1 of [c]"},
+		{"the only other node is excluded", "a b", "", []state.SyncSet{{K: 1, Members: []string{"b"}}}, "2 of [b]"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			s := newCluster(t, rule.spec, "a silent 1m; b lsn 0/9000; "+rule.seen)
@@ -40,8 +40,9 @@ func TestANewPrimaryWaitsForNoStandbyThatMayHaveDiverged(t *testing.T) {
 	}
 }
 
-// Of four nodes, commits wait for two. Two promises are enough to choose a primary, but its commits need the third standby.
-func TestAFailoverWaitsAMomentForTheLastPromise(t *testing.T) {
+// Commits wait for two of three standbys. Two promises suffice to choose a primary, but its commits need the third
+// standby.
+func TestAFailoverWaitsBrieflyForTheLastPromise(t *testing.T) {
 	s := newCluster(t, "a b c d; k=2", "b lsn 0/9000", "a")
 	if got := s.next(); got != "begin: PostgreSQL on node a has stopped" {
 		t.Fatal(got)
@@ -75,7 +76,7 @@ func TestAFailoverDoesNotCountOnAStandbyThatWillNotStream(t *testing.T) {
 	}
 }
 
-// Of five nodes, three promises are enough to choose a primary, and two standbys to confirm its commits.
+// With five nodes, three promises suffice to choose a primary, and two standbys suffice to confirm its commits.
 func TestAFailoverWaitsForNoPromiseThatCommitsDoNotNeed(t *testing.T) {
 	s := newCluster(t, "a b c d e; k=2", "b lsn 0/9000", "a")
 	if got := s.next(); got != "begin: PostgreSQL on node a has stopped" {

@@ -1,8 +1,8 @@
 // Package filechange decides when a spec file that ramd watches (ramd start --watch) is applied.
 //
-// Several hosts can watch copies of the file, and each is updated at its own time. A version is applied when it is a new
-// edit ([Decide]) on a majority of the watching hosts ([Majority]). So a single copy that is late, or on another branch,
-// changes nothing, and a manual change of the spec lasts until the next edit.
+// Several hosts can watch copies of the file, which are updated at different times. A version is applied when it is a
+// new edit ([Decide]) on a majority of the watching hosts ([Majority]). A single copy that is outdated or on another
+// branch therefore changes nothing, and a manual change of the spec lasts until the next edit.
 package filechange
 
 import (
@@ -29,9 +29,9 @@ type Baseline struct {
 	Revision uint64 `json:"revision,omitempty"`
 }
 
-// Decide classifies a spec file that has the digest now, and returns the next baseline. A return to earlier content, as
-// by git revert, is an edit too, unless that content was applied and replaced after the baseline's revision: the file is
-// then only catching up.
+// Decide classifies a spec file whose current digest is now, and returns the next baseline. A return to earlier
+// content, as by git revert, is an edit too. The exception is content that was applied and replaced after the
+// baseline's revision: the file then merely lags behind the other copies.
 func Decide(rec *state.Record, base Baseline, now string) (Decision, Baseline) {
 	switch {
 	case rec.Spec == nil:
@@ -50,10 +50,10 @@ func Decide(rec *state.Record, base Baseline, now string) (Decision, Baseline) {
 	return Edited, base
 }
 
-// Majority reports whether more than half of the watching members have the edit that a node proposes, identified as in
-// [state.Report.SpecFileEdit]. Missing are the sorted names of the others. An unreachable member that is known to watch
-// counts against the edit, and so does any member whose first report a new leader still expects. The first spec needs no
-// majority.
+// Majority reports whether more than half of the watching members have the edit that proposer has, identified as in
+// [state.Report.SpecFileEdit]. missing lists the other watching members, sorted by name. An unreachable member that is
+// known to watch counts against the edit, and so does a member that has yet to report to a new leader. The first spec
+// needs no majority.
 func Majority(rec *state.Record, obs state.Observed, proposer, edit string) (agreed bool, missing []string) {
 	agreeing := 1
 	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {

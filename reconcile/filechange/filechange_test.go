@@ -16,26 +16,26 @@ func TestAWatchedFileIsProposedWhenItWasEdited(t *testing.T) {
 		t.Fatal(err)
 	}
 	digests := map[string]string{
-		"": "", "older": one.Digest(), "in force": two.Digest(), "new": three.Digest(), "strange": "sha256:00",
+		"": "", "older": one.Digest(), "current": two.Digest(), "new": three.Digest(), "unknown": "sha256:00",
 	}
 	agreed := func(version string) filechange.Baseline {
-		revisions := map[string]uint64{"older": 1, "in force": 2}
+		revisions := map[string]uint64{"older": 1, "current": 2}
 		return filechange.Baseline{Digest: digests[version], Revision: revisions[version]}
 	}
 	for _, rule := range []struct {
 		name, before, now string
 		want              filechange.Decision
 	}{
-		{"the current version", "", "in force", filechange.Current},
-		{"the current version after an older one", "older", "in force", filechange.Current},
-		{"an edit", "in force", "new", filechange.Edited},
-		{"an edit back to an older version", "in force", "older", filechange.Edited},
+		{"the current version", "", "current", filechange.Current},
+		{"the current version after an older one", "older", "current", filechange.Current},
+		{"an edit", "current", "new", filechange.Edited},
+		{"an edit back to an older version", "current", "older", filechange.Edited},
 		{"an old copy at startup", "", "older", filechange.Stale},
 		{"an old copy that lags behind", "older", "older", filechange.Stale},
 		{"a new version of unknown origin", "", "new", filechange.Stale},
 		{"an edit after a manual change", "older", "new", filechange.Edited},
-		{"an edit of a version that was never applied", "strange", "new", filechange.Edited},
-		{"an edit of a rejected edit", "new", "strange", filechange.Edited},
+		{"an edit of a version that was never applied", "unknown", "new", filechange.Edited},
+		{"an edit of a rejected edit", "new", "unknown", filechange.Edited},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			if got, _ := filechange.Decide(w.Record, agreed(rule.before), digests[rule.now]); got != rule.want {
@@ -49,7 +49,7 @@ func TestAWatchedFileIsProposedWhenItWasEdited(t *testing.T) {
 }
 
 // Otherwise a host that reports an edit later than the other hosts would reapply it after it was reverted.
-func TestAnEditThatWasRevertedMeanwhileIsNoEdit(t *testing.T) {
+func TestAnEditThatWasAppliedAndRevertedIsStale(t *testing.T) {
 	one, two := reconciletest.MustSpec(t, "a b"), reconciletest.MustSpec(t, "a b; work_mem=1MB")
 	w := reconciletest.ConvergedWorld(t, "a b")
 	agreed := filechange.Baseline{Digest: one.Digest(), Revision: w.Record.Revision}
@@ -94,15 +94,15 @@ func TestAnEditNeedsAMajorityOfTheWatchingNodes(t *testing.T) {
 		b, c state.NodeView
 		want bool
 	}{
-		"the only watcher":           {notWatching, notWatching, true},
-		"one of three":               {watching("", true), watching("", true), false},
-		"two of three":               {watching("x", true), watching("", true), true},
-		"three different edits":      {watching("y", true), watching("z", true), false},
-		"one of two":                 {watching("", true), notWatching, false},
-		"two while the third is off": {watching("x", true), watching("", false), true},
-		"an old report":              {watching("x", false), notWatching, false},
-		"a new leader":               {state.NodeView{}, notWatching, false},
-		"a node that never reported": {state.NodeView{SinceReport: state.FirstReportLimit}, notWatching, true},
+		"the only watcher":            {notWatching, notWatching, true},
+		"one of three":                {watching("", true), watching("", true), false},
+		"two of three":                {watching("x", true), watching("", true), true},
+		"three different edits":       {watching("y", true), watching("z", true), false},
+		"one of two":                  {watching("", true), notWatching, false},
+		"two while the third is down": {watching("x", true), watching("", false), true},
+		"an old report":               {watching("x", false), notWatching, false},
+		"a new leader":                {state.NodeView{}, notWatching, false},
+		"a node that never reported":  {state.NodeView{SinceReport: state.FirstReportLimit}, notWatching, true},
 	} {
 		obs := state.Observed{Nodes: map[string]state.NodeView{"b": c.b, "c": c.c}}
 		if got, missing := filechange.Majority(rec, obs, "a", "x"); got != c.want {

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Effects that do not depend on the plan's details. An approval is bound to the texts of effects, so none may contain a
-// value that changes by itself, such as a size or a time.
+// These effects do not depend on the plan's details. An approval is bound to the text of each effect, so a text must
+// not contain a value that changes over time, such as a size.
 const (
 	effectDisrupts = "restarts PostgreSQL or interrupts clients"
 	effectChanges  = "changes the spec"
@@ -69,8 +69,8 @@ func ruleEffects(current, next *spec.Cluster) (effects []string) {
 	return effects
 }
 
-// disrupts reports whether a plan causes a restart or an interruption that the current run does not have already. The
-// attributes count as well as the steps, because no steps are planned during a failover or for a stopped server.
+// disrupts reports whether a plan causes a restart or an interruption that is not already part of the current run. It
+// checks the attributes as well as the steps, because no steps are planned during a failover or for a stopped server.
 func disrupts(rec *state.Record, plan reconcile.Plan) bool {
 	for _, c := range plan.Changes {
 		if !c.Drift && slices.ContainsFunc(c.Attributes, func(a reconcile.Attribute) bool { return a.Forces == "restart" }) {
@@ -87,7 +87,8 @@ func disrupts(rec *state.Record, plan reconcile.Plan) bool {
 	})
 }
 
-// approved reports whether an operator has approved all effects of the commit. Otherwise it holds the commit.
+// approved reports whether an operator has approved all effects of the commit. If not, it marks the commit as awaiting
+// approval.
 func (u *update) approved(c Candidate, effects []string) bool {
 	s := &u.Source
 	if len(effects) == 0 || s.Approval != nil && s.Approval.Commit == c.Commit.ID && isSubset(effects, s.Approval.Effects) {

@@ -63,7 +63,7 @@ func Track(rec *state.Record, obs state.Observed, now time.Time) *state.UpdateSo
 	}
 	plan := reconcile.Diff(rec.Spec, rec, obs)
 	i := slices.IndexFunc(plan.Blocked, func(o reconcile.Blocker) bool {
-		// An older report is about the settings of the previous commit.
+		// An older report concerns the settings of the previous commit.
 		return o.StartFails && obs.Nodes[o.Node].Report.WrittenSerial >= rec.Assignments[o.Node].Serial
 	})
 	switch {

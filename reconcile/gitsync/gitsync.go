@@ -59,7 +59,7 @@ type Candidate struct {
 	Signers string
 }
 
-// Current reports whether the inspection of the candidate is valid for the cluster state.
+// Current reports whether the candidate was inspected against the applied commit, so that the result is still valid.
 func (c Candidate) Current(rec *state.Record) bool {
 	return c.Base == rec.Source.Applied.ID || c.Commit.ID == rec.Source.Applied.ID
 }
@@ -72,8 +72,8 @@ func (c Candidate) Applied(rec *state.Record) bool {
 // Planner returns the plan for a spec, including the checks on the hosts. Decide calls it at most once.
 type Planner func(*spec.Cluster) reconcile.Plan
 
-// Decide returns the consequence of a successful fetch, or nil if nothing changes. The candidate must have been inspected
-// under the current Rules.
+// Decide returns the update that follows from a successful fetch, or nil if nothing changes. The candidate must have
+// been inspected under the current Rules.
 func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.UpdateSource {
 	if !c.Current(rec) {
 		return nil
@@ -103,7 +103,7 @@ func Decide(rec *state.Record, c Candidate, plan Planner, now time.Time) *state.
 	return u.command()
 }
 
-// FetchFailed returns the consequence of a failed fetch, or nil if that failure is already recorded.
+// FetchFailed returns the update that follows from a failed fetch, or nil if that failure is already recorded.
 func FetchFailed(rec *state.Record, message string, unreachable bool, now time.Time) *state.UpdateSource {
 	u, before := newUpdate(rec), rec.Source.FetchError
 	u.Source.FetchError = &state.FetchError{Message: message, Unreachable: unreachable, Since: now}
@@ -170,7 +170,7 @@ func (u *update) reject(reason string) {
 	u.Source.Rejection, u.Source.Unapproved = reason, nil
 }
 
-// consider applies, rejects or holds a commit that has a valid spec.
+// consider applies or rejects a commit that has a valid spec, or marks it as awaiting approval.
 func (u *update) consider(c Candidate, plan Planner) {
 	s, digest := &u.Source, c.Spec.Digest()
 	unchanged := u.rec.Spec != nil && u.rec.Spec.Digest() == digest
@@ -190,7 +190,7 @@ func (u *update) consider(c Candidate, plan Planner) {
 		if s.Failed.Commit != c.Commit.ID {
 			u.reject(fmt.Sprintf("it has the same spec as commit %s, which failed: %s", state.ShortID(s.Failed.Commit), s.Failed.Reason))
 		}
-	case len(s.Unapproved) > 0 && s.Approval == nil: // planning again would repeat the trial starts after every fetch
+	case len(s.Unapproved) > 0 && s.Approval == nil: // planning again would repeat the dry runs after every fetch
 	default:
 		u.apply(c, plan(c.Spec))
 	}
@@ -236,7 +236,7 @@ func (u *update) apply(c Candidate, plan reconcile.Plan) {
 	s := &u.Source
 	plan.Locate(c.Positions)
 	rejections := slices.DeleteFunc(slices.Clone(plan.Blocked), func(o reconcile.Blocker) bool { return !o.Rejected })
-	// An occupied data directory needs an approval, so that emptying it does not by itself create a server.
+	// An occupied data directory needs an approval, so that merely emptying it does not create a server.
 	if i := slices.IndexFunc(rejections, func(o reconcile.Blocker) bool { return !o.AwaitsApply }); i >= 0 {
 		u.reject(rejections[i].Reason)
 		if rejections[i].StartFails {

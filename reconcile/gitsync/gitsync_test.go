@@ -14,22 +14,22 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// story is a simulated cluster that follows a branch. The test drives the leader's loop.
-type story struct {
+// cluster is a simulated cluster that follows a branch. The test drives the leader's loop.
+type cluster struct {
 	*testing.T
 	w       *sim.World
 	now     time.Time
 	commits int
 	head    gitsync.Candidate
 	level   string // require_approval_for of the next commits
-	// startFails makes the trial start on b fail. plans counts the plans that were made for commits.
+	// startFails makes the dry run on b fail. plans counts the plans that were computed for commits.
 	startFails bool
 	plans      int
 }
 
-// newStory returns a cluster that is synced with commit 1, whose spec is text in the notation of package sim.
-func newStory(t *testing.T, text, level string) *story {
-	s := &story{T: t, w: reconciletest.ConvergedWorld(t, text), now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), level: level}
+// newCluster returns a cluster that is synced with commit 1, whose spec is text in the notation of package sim.
+func newCluster(t *testing.T, text, level string) *cluster {
+	s := &cluster{T: t, w: reconciletest.ConvergedWorld(t, text), now: time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC), level: level}
 	s.apply(text)
 	s.want(gitsync.OutOfSync, 0, "no commit has been fetched")
 	s.push(text)
@@ -40,22 +40,22 @@ func newStory(t *testing.T, text, level string) *story {
 
 func id(n int) string { return strings.Repeat(fmt.Sprint(n), 40) }
 
-func (s *story) spec(text string) *spec.Cluster {
+func (s *cluster) spec(text string) *spec.Cluster {
 	c := reconciletest.MustSpec(s, text)
 	c.Source = new(spec.NewSource())
 	c.Source.URL, c.Source.RequireApprovalFor = "file:///specs.git", s.level
 	return c
 }
 
-// apply is ramctrl apply.
-func (s *story) apply(text string) {
+// apply simulates ramctrl apply.
+func (s *cluster) apply(text string) {
 	s.Helper()
 	if err := s.w.Accept(s.spec(text)); err != nil {
 		s.Fatal(err)
 	}
 }
 
-func (s *story) propose(u *state.UpdateSource) {
+func (s *cluster) propose(u *state.UpdateSource) {
 	s.Helper()
 	if u == nil {
 		return
@@ -66,7 +66,7 @@ func (s *story) propose(u *state.UpdateSource) {
 }
 
 // push makes the next commit the head, and fetches it.
-func (s *story) push(text string, edits ...func(*gitsync.Candidate)) {
+func (s *cluster) push(text string, edits ...func(*gitsync.Candidate)) {
 	s.Helper()
 	s.commits++
 	s.head = gitsync.Candidate{Commit: state.Commit{ID: id(s.commits), Author: "Ann", Subject: "change"}, Spec: s.spec(text)}
@@ -78,7 +78,7 @@ func (s *story) push(text string, edits ...func(*gitsync.Candidate)) {
 
 func rewritten(c *gitsync.Candidate) { c.Rewritten = true }
 
-func (s *story) decide() *state.UpdateSource {
+func (s *cluster) decide() *state.UpdateSource {
 	s.head.Base = s.w.Record.Source.Applied.ID
 	return gitsync.Decide(s.w.Record, s.head, func(c *spec.Cluster) reconcile.Plan {
 		s.plans++
@@ -91,7 +91,7 @@ func (s *story) decide() *state.UpdateSource {
 }
 
 // fetch processes the head, and checks that doing so again changes nothing.
-func (s *story) fetch() {
+func (s *cluster) fetch() {
 	s.Helper()
 	s.propose(s.decide())
 	if again := s.decide(); again != nil {
@@ -99,12 +99,12 @@ func (s *story) fetch() {
 	}
 }
 
-func (s *story) track(observation string) {
+func (s *cluster) track(observation string) {
 	s.Helper()
 	s.propose(gitsync.Track(s.w.Record, reconciletest.Observe(s, s.w, observation), s.now))
 }
 
-func (s *story) settle() {
+func (s *cluster) settle() {
 	s.Helper()
 	if err := s.w.Converge(400); err != nil {
 		s.Fatal(err)
@@ -112,7 +112,7 @@ func (s *story) settle() {
 	s.track("")
 }
 
-func (s *story) approve(commit int) {
+func (s *cluster) approve(commit int) {
 	s.Helper()
 	u, err := gitsync.Approve(s.w.Record, id(commit)[:7], nil, "admin")
 	if err != nil {
@@ -121,12 +121,12 @@ func (s *story) approve(commit int) {
 	s.propose(u)
 }
 
-func (s *story) plan() reconcile.Plan {
+func (s *cluster) plan() reconcile.Plan {
 	return reconcile.Diff(s.w.Record.Spec, s.w.Record, s.w.Observed())
 }
 
 // want checks the state, the number of the applied commit, and a part of the reason.
-func (s *story) want(want gitsync.State, applied int, reason string) {
+func (s *cluster) want(want gitsync.State, applied int, reason string) {
 	s.Helper()
 	got := gitsync.StatusOf(s.w.Record, s.w.Record.Spec.Source, s.plan(), s.now)
 	if got.State != want || applied > 0 && got.Commit != id(applied) || !strings.Contains(got.Reason, reason) {
@@ -135,7 +135,7 @@ func (s *story) want(want gitsync.State, applied int, reason string) {
 }
 
 // wantCommit checks the outcome of a commit of a linear history.
-func (s *story) wantCommit(commit int, want state.CommitState) {
+func (s *cluster) wantCommit(commit int, want state.CommitState) {
 	s.Helper()
 	src := s.w.Record.Source
 	in := gitsync.Ancestry{OfApplied: id(commit) <= src.Applied.ID, OfHead: id(commit) <= src.Head.ID}
@@ -144,7 +144,7 @@ func (s *story) wantCommit(commit int, want state.CommitState) {
 	}
 }
 
-func (s *story) wantWorkMem(want string) {
+func (s *cluster) wantWorkMem(want string) {
 	s.Helper()
 	if got := s.w.Record.Spec.Postgres.Parameters["work_mem"]; got != want {
 		s.Fatalf("work_mem is %q, want %q", got, want)
@@ -152,7 +152,7 @@ func (s *story) wantWorkMem(want string) {
 }
 
 func TestACommitBecomesARevision(t *testing.T) {
-	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s := newCluster(t, "a b c", spec.ApproveDestructive)
 	s.wantCommit(2, state.CommitPending)
 	s.push("a b c; max_connections=200")
 	s.want(gitsync.OutOfSync, 2, "being rolled out")
@@ -170,7 +170,7 @@ func TestACommitBecomesARevision(t *testing.T) {
 	s.push("a b c; max_connections=200") // a commit for another cluster of the repository
 	s.want(gitsync.Synced, 3, "")
 	if s.w.Record.Revision != revision.Number {
-		t.Error("a commit that does not change the spec made a revision")
+		t.Error("a commit that does not change the spec created a revision")
 	}
 }
 
@@ -182,7 +182,7 @@ func TestRejectedCommitsChangeNothing(t *testing.T) {
 		"cannot be removed":   func(c *gitsync.Candidate) { c.Spec.Nodes = c.Spec.Nodes[1:] },
 	} {
 		t.Run(reason, func(t *testing.T) {
-			s := newStory(t, "a b c", spec.ApproveDestructive)
+			s := newCluster(t, "a b c", spec.ApproveDestructive)
 			s.push("a b c; work_mem=8MB", edit)
 			s.want(gitsync.Failed, 1, reason)
 			s.wantWorkMem("")
@@ -206,7 +206,7 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 		{spec.ApproveAll, base + "; work_mem=8MB", "changes the spec"},
 	} {
 		t.Run(c.level+" "+c.next, func(t *testing.T) {
-			s := newStory(t, base, c.level)
+			s := newCluster(t, base, c.level)
 			if c.effect != "" {
 				s.level = spec.ApproveDestructive // a commit cannot relax the rules by which it is judged
 			}
@@ -230,7 +230,7 @@ func TestEffectsThatNeedApproval(t *testing.T) {
 }
 
 func TestWeakerRulesForApprovalNeedApproval(t *testing.T) {
-	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s := newCluster(t, "a b c", spec.ApproveDestructive)
 	s.push("a b c", func(c *gitsync.Candidate) { c.Spec.Protect = []string{spec.ProtectData} })
 	s.want(gitsync.AwaitingApproval, 1, `removes "backups" from protect`)
 	s.level = spec.ApproveDisruptive
@@ -243,7 +243,7 @@ func TestWeakerRulesForApprovalNeedApproval(t *testing.T) {
 }
 
 func TestAnApprovalIsBoundToTheCommitAndItsEffects(t *testing.T) {
-	s := newStory(t, "a b c; slot=cdc", spec.ApproveDestructive)
+	s := newCluster(t, "a b c; slot=cdc", spec.ApproveDestructive)
 	s.push("a b c")
 	if _, err := gitsync.Approve(s.w.Record, id(1), nil, "admin"); err == nil {
 		t.Error("another commit was approved")
@@ -256,7 +256,7 @@ func TestAnApprovalIsBoundToTheCommitAndItsEffects(t *testing.T) {
 	s.want(gitsync.AwaitingApproval, 1, "slot cdc")
 
 	s.approve(3)
-	s.head.Spec.Nodes = s.head.Spec.Nodes[:2] // stands for a plan that has changed since
+	s.head.Spec.Nodes = s.head.Spec.Nodes[:2] // simulates a plan that has changed since the approval
 	s.fetch()
 	s.want(gitsync.AwaitingApproval, 1, "the data on node c")
 
@@ -267,7 +267,7 @@ func TestAnApprovalIsBoundToTheCommitAndItsEffects(t *testing.T) {
 
 func TestAForcePushNeedsApproval(t *testing.T) {
 	for _, next := range []string{"a b c", "a b c; work_mem=8MB"} {
-		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s := newCluster(t, "a b c", spec.ApproveDestructive)
 		s.push(next, rewritten)
 		s.want(gitsync.AwaitingApproval, 1, "force-push")
 		s.approve(2)
@@ -278,8 +278,8 @@ func TestAForcePushNeedsApproval(t *testing.T) {
 }
 
 func TestOverride(t *testing.T) {
-	overridden := func(t *testing.T) *story {
-		s := newStory(t, "a b c; work_mem=4MB", spec.ApproveDestructive)
+	overridden := func(t *testing.T) *cluster {
+		s := newCluster(t, "a b c; work_mem=4MB", spec.ApproveDestructive)
 		s.apply("a b c; work_mem=9MB")
 		s.fetch()
 		s.push("a b c; work_mem=4MB") // does not change this cluster's spec
@@ -290,13 +290,13 @@ func TestOverride(t *testing.T) {
 		return s
 	}
 	for name, end := range map[string]struct {
-		do      func(*story)
+		do      func(*cluster)
 		workMem string
 	}{
-		"resume":           {func(s *story) { s.propose(gitsync.Resume(s.w.Record, "admin")); s.fetch() }, "4MB"},
-		"a change":         {func(s *story) { s.push("a b c; work_mem=5MB") }, "5MB"},
-		"its own commit":   {func(s *story) { s.push("a b c; work_mem=9MB") }, "9MB"},
-		"a manual reverse": {func(s *story) { s.apply("a b c; work_mem=4MB") }, "4MB"},
+		"resume":                   {func(s *cluster) { s.propose(gitsync.Resume(s.w.Record, "admin")); s.fetch() }, "4MB"},
+		"a commit with a change":   {func(s *cluster) { s.push("a b c; work_mem=5MB") }, "5MB"},
+		"a commit of the override": {func(s *cluster) { s.push("a b c; work_mem=9MB") }, "9MB"},
+		"a manual revert":          {func(s *cluster) { s.apply("a b c; work_mem=4MB") }, "4MB"},
 	} {
 		t.Run("ends with "+name, func(t *testing.T) {
 			s := overridden(t)
@@ -307,7 +307,7 @@ func TestOverride(t *testing.T) {
 		})
 	}
 	t.Run("outlasts a commit that was waiting", func(t *testing.T) {
-		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s := newCluster(t, "a b c", spec.ApproveDestructive)
 		s.propose(gitsync.Suspend(s.w.Record, state.Suspension{By: "ann", Until: s.now.Add(time.Hour)}))
 		s.push("a b c; work_mem=5MB")
 		s.apply("a b c; work_mem=9MB")
@@ -317,7 +317,7 @@ func TestOverride(t *testing.T) {
 		s.wantWorkMem("9MB")
 	})
 	t.Run("is not undone destructively without approval", func(t *testing.T) {
-		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s := newCluster(t, "a b c", spec.ApproveDestructive)
 		s.apply("a b c; slot=cdc")
 		s.propose(gitsync.Resume(s.w.Record, "admin"))
 		s.fetch()
@@ -326,7 +326,7 @@ func TestOverride(t *testing.T) {
 }
 
 func TestSuspension(t *testing.T) {
-	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s := newCluster(t, "a b c", spec.ApproveDestructive)
 	s.propose(gitsync.Suspend(s.w.Record, state.Suspension{By: "ann", Reason: "incident", Until: s.now.Add(time.Hour)}))
 	s.push("a b c; work_mem=8MB")
 	s.want(gitsync.StateSuspended, 1, "incident")
@@ -337,12 +337,12 @@ func TestSuspension(t *testing.T) {
 }
 
 func TestADecisionFromAnOlderStateIsRejected(t *testing.T) {
-	for name, intervene := range map[string]func(*story){
-		"suspension": func(s *story) { s.propose(gitsync.Suspend(s.w.Record, state.Suspension{By: "ann"})) },
-		"override":   func(s *story) { s.apply("a b c; work_mem=9MB") },
-		"pause":      func(s *story) { s.w.Pause(true) },
+	for name, intervene := range map[string]func(*cluster){
+		"suspension": func(s *cluster) { s.propose(gitsync.Suspend(s.w.Record, state.Suspension{By: "ann"})) },
+		"override":   func(s *cluster) { s.apply("a b c; work_mem=9MB") },
+		"pause":      func(s *cluster) { s.w.Pause(true) },
 	} {
-		s := newStory(t, "a b c", spec.ApproveDestructive)
+		s := newCluster(t, "a b c", spec.ApproveDestructive)
 		s.head = gitsync.Candidate{Commit: state.Commit{ID: id(2)}, Spec: s.spec("a b c; work_mem=8MB")}
 		late := s.decide()
 		intervene(s)
@@ -353,10 +353,10 @@ func TestADecisionFromAnOlderStateIsRejected(t *testing.T) {
 }
 
 func TestAFetchFailureIsReportedOnce(t *testing.T) {
-	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s := newCluster(t, "a b c", spec.ApproveDestructive)
 	s.propose(gitsync.FetchFailed(s.w.Record, "timeout after 1 ms", true, s.now))
 	if u := gitsync.FetchFailed(s.w.Record, "timeout after 2 ms", true, s.now.Add(time.Minute)); len(u.Events) > 0 || u.Source.FetchError.Since != s.now {
-		t.Errorf("a repeated failure gives %+v", u)
+		t.Errorf("a repeated failure returned %+v", u)
 	}
 	s.want(gitsync.Unreachable, 1, "timeout")
 	s.wantCommit(1, state.CommitSuccess)
@@ -367,7 +367,7 @@ func TestAFetchFailureIsReportedOnce(t *testing.T) {
 }
 
 func TestAFailedDryRunIsNotRetried(t *testing.T) {
-	s := newStory(t, "a b c", spec.ApproveDestructive)
+	s := newCluster(t, "a b c", spec.ApproveDestructive)
 	s.startFails = true
 	s.push("a b c; shared_buffers=1TB")
 	s.startFails = false
@@ -384,8 +384,8 @@ func TestAFailedDryRunIsNotRetried(t *testing.T) {
 
 func TestAFailedRollout(t *testing.T) {
 	const rejects = "b rejects shared_buffers"
-	failed := func(t *testing.T) *story {
-		s := newStory(t, "a b c", spec.ApproveDestructive)
+	failed := func(t *testing.T) *cluster {
+		s := newCluster(t, "a b c", spec.ApproveDestructive)
 		s.push("a b c; shared_buffers=1TB")
 		if err := s.w.Converge(400); err != nil { // the simulation's servers start with any settings
 			t.Fatal(err)
@@ -431,7 +431,7 @@ func TestAFailedRollout(t *testing.T) {
 }
 
 func TestARolloutWaitsForTheWindowOfThePreviousRevision(t *testing.T) {
-	s := newStory(t, "a b c; window=0 2 29 2 * for 1h", spec.ApproveDestructive)
+	s := newCluster(t, "a b c; window=0 2 29 2 * for 1h", spec.ApproveDestructive)
 	s.push("a b c; max_connections=200")
 	s.w.Rounds(20)
 	s.track("")

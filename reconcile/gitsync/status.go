@@ -79,7 +79,8 @@ func StatusOf(rec *state.Record, rules *spec.Source, plan reconcile.Plan, now ti
 	return s
 }
 
-// headState returns the state that keeps the head from being applied, or "" if there is none.
+// headState returns the state that prevents the head from being applied, and its reason. Both are empty if there is
+// none.
 func headState(rec *state.Record, now time.Time) (State, string) {
 	s := rec.Source
 	switch {
@@ -105,7 +106,7 @@ func headState(rec *state.Record, now time.Time) (State, string) {
 	return "", ""
 }
 
-// rolloutState returns how far the cluster matches the applied commit.
+// rolloutState returns the state of the applied commit's rollout, and its reason.
 func rolloutState(rec *state.Record, plan reconcile.Plan) (State, string) {
 	s := rec.Source
 	switch {
@@ -176,7 +177,7 @@ func CommitStatusOf(rec *state.Record, commit string, in Ancestry, plan reconcil
 	return c
 }
 
-// lastOutcome returns the latest event with a status of the commit; the zero Event if there is none.
+// lastOutcome returns the latest event that has a status for the commit, or the zero Event.
 func lastOutcome(rec *state.Record, commit string) state.Event {
 	for _, e := range slices.Backward(rec.Events) {
 		if HasPrefix(e.Commit, commit) {

@@ -17,15 +17,16 @@ type Poolers interface {
 	// CheckpointPrimary runs a checkpoint on the primary before clients are held, so that the shutdown checkpoint is
 	// short. It has its own timeout.
 	CheckpointPrimary(ctx context.Context)
-	// Hold holds all clients. It returns when no transaction is open, or after hold_timeout with those that still are.
+	// Hold pauses all clients. It returns when no transaction is open or, after hold_timeout, returns the transactions
+	// that still are.
 	Hold(ctx context.Context) []pooling.OpenTransaction
 	// Resume resumes all clients after the change was aborted.
 	Resume(ctx context.Context)
 }
 
-// PrepareChange does the slow preparation for a change that an operator has requested, before clients are held. Until
-// done is called, this node does not transfer its leadership: the change could not be committed, and clients would be
-// held needlessly.
+// PrepareChange runs the checkpoint for an operator's planned change of the primary, before clients are held. Until
+// done is called, this node does not transfer its leadership; otherwise the change could not be committed, and clients
+// would be held needlessly.
 func (l *Leader) PrepareChange(ctx context.Context) (done func()) {
 	l.holds.Add(1)
 	if l.hasPoolers(l.cfg.Store.Record()) {
@@ -59,9 +60,9 @@ func (l *Leader) hasPoolers(rec *state.Record) bool {
 }
 
 // clientsHeld reports whether a planned change of the primary may begin. If the checkpoint or the hold is still needed,
-// it starts that in the background and returns false. The loop must not block, since the primary may fail or the change
-// may be withdrawn meanwhile; it is woken afterwards. An urgent change terminates long transactions regardless of the
-// spec. Other changes may be postponed.
+// it starts that in the background and returns false; the loop is woken when it completes. The loop must not block,
+// because the primary may fail or the change may be withdrawn in the meantime. An urgent change terminates long
+// transactions regardless of the spec. Other changes may be postponed.
 func (l *leadership) clientsHeld(ctx context.Context, rec *state.Record, urgent bool) bool {
 	if !l.hasPoolers(rec) {
 		return true
@@ -70,14 +71,14 @@ func (l *leadership) clientsHeld(ctx context.Context, rec *state.Record, urgent 
 	if l.checkpoint == nil {
 		l.checkpoint = l.callPoolers(func() { l.cfg.Poolers.CheckpointPrimary(ctx) })
 	}
-	if l.held == nil && ended(l.checkpoint) {
+	if l.held == nil && finished(l.checkpoint) {
 		l.held = l.callPoolers(func() {
 			l.holdMu.Lock()
 			defer l.holdMu.Unlock()
 			l.open = l.cfg.Poolers.Hold(ctx)
 		})
 	}
-	if !ended(l.held) {
+	if !finished(l.held) {
 		return false
 	}
 	l.checkpoint, l.held = nil, nil
@@ -101,8 +102,8 @@ func (l *leadership) callPoolers(call func()) <-chan struct{} {
 	return done
 }
 
-// ended reports whether a call has returned. A nil channel is a call that has not begun.
-func ended(call <-chan struct{}) bool {
+// finished reports whether a call of callPoolers has returned. A nil channel is a call that has not begun.
+func finished(call <-chan struct{}) bool {
 	select {
 	case <-call:
 		return true
@@ -114,7 +115,7 @@ func ended(call <-chan struct{}) bool {
 // endUnusedHold resumes clients if the change for which they are held was not requested in this round. They stay held
 // if an operator has begun another change.
 func (l *leadership) endUnusedHold(ctx context.Context) {
-	if l.changeWanted || !ended(l.checkpoint) || l.held != nil && !ended(l.held) {
+	if l.changeWanted || !finished(l.checkpoint) || l.held != nil && !finished(l.held) {
 		return
 	}
 	held := l.held != nil

@@ -17,12 +17,12 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// slowPoolers take time to drain their transactions, and the primary takes time for its checkpoint.
+// slowPoolers simulates poolers that take time to drain their transactions, and a primary with a slow checkpoint.
 type slowPoolers struct {
 	checkpoint    time.Duration
-	need          time.Duration
+	drain         time.Duration
 	held, resumed atomic.Int32
-	busy          atomic.Bool // whether a transaction still runs then
+	busy          atomic.Bool // whether a transaction is still open after drain
 }
 
 func (p *slowPoolers) CheckpointPrimary(ctx context.Context) {
@@ -35,7 +35,7 @@ func (p *slowPoolers) CheckpointPrimary(ctx context.Context) {
 func (p *slowPoolers) Hold(ctx context.Context) (open []pooling.OpenTransaction) {
 	p.held.Add(1)
 	select {
-	case <-time.After(p.need):
+	case <-time.After(p.drain):
 	case <-ctx.Done():
 	}
 	if p.busy.Load() {
@@ -53,13 +53,13 @@ func withPooler(s *store) {
 }
 
 func TestClientsWaitBeforeASwitchoverBegins(t *testing.T) {
-	p := &slowPoolers{need: 700 * time.Millisecond}
+	p := &slowPoolers{drain: 700 * time.Millisecond}
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
 		for p.held.Load() == 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
-		time.Sleep(p.need - 50*time.Millisecond)
+		time.Sleep(p.drain - 50*time.Millisecond)
 		synctest.Wait()
 		if rec := s.Record(); rec.Failover != nil {
 			t.Fatal("the switchover began while a transaction was running")
@@ -90,7 +90,7 @@ func TestClientsDoNotWaitForTheCheckpointOfThePrimary(t *testing.T) {
 }
 
 func TestClientsResumeIfTheChangeIsWithdrawn(t *testing.T) {
-	p := &slowPoolers{need: time.Second}
+	p := &slowPoolers{drain: time.Second}
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
 		for p.held.Load() == 0 {
@@ -131,7 +131,7 @@ func TestClientsAreNotHeldIfTheClusterIsPausedDuringTheCheckpoint(t *testing.T) 
 }
 
 func TestClientsResumeOnPauseAndAreHeldForTheNextChange(t *testing.T) {
-	p := &slowPoolers{need: time.Second}
+	p := &slowPoolers{drain: time.Second}
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
 		for p.held.Load() == 0 {
@@ -178,7 +178,7 @@ func removePrimary(s *store, action spec.HoldTimeoutAction) {
 }
 
 func TestAChangePostponedForTransactionsIsRetried(t *testing.T) {
-	p := &slowPoolers{need: time.Second}
+	p := &slowPoolers{drain: time.Second}
 	p.busy.Store(true)
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		removePrimary(s, spec.HoldFail)
@@ -216,12 +216,12 @@ func setPooler(s *store, pooler *spec.Pooler) {
 
 func TestAChangeDoesNotInheritAnotherChangesDelay(t *testing.T) {
 	for rule, change := range map[string]func(*store){
-		"transactions may be ended now": func(s *store) {
+		"the spec now permits terminating transactions": func(s *store) {
 			pooler := spec.NewPooler()
 			setPooler(s, &pooler)
 		},
 		"the pooler was removed": func(s *store) { setPooler(s, nil) },
-		"the spec is another one": func(s *store) {
+		"the spec has a new revision": func(s *store) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			rec := *s.rec
@@ -230,7 +230,7 @@ func TestAChangeDoesNotInheritAnotherChangesDelay(t *testing.T) {
 		},
 	} {
 		t.Run(rule, func(t *testing.T) {
-			p := &slowPoolers{need: time.Second}
+			p := &slowPoolers{drain: time.Second}
 			p.busy.Store(true)
 			leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 				removePrimary(s, spec.HoldFail)
@@ -248,7 +248,7 @@ func TestAChangeDoesNotInheritAnotherChangesDelay(t *testing.T) {
 }
 
 func TestEachPostponedChangeHasAnEvent(t *testing.T) {
-	p := &slowPoolers{need: time.Second}
+	p := &slowPoolers{drain: time.Second}
 	p.busy.Store(true)
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		pooler := spec.NewPooler()
@@ -271,8 +271,8 @@ func TestEachPostponedChangeHasAnEvent(t *testing.T) {
 	})
 }
 
-func TestAChangeEndsTransactionsByDefault(t *testing.T) {
-	p := &slowPoolers{need: time.Second}
+func TestAChangeTerminatesTransactionsByDefault(t *testing.T) {
+	p := &slowPoolers{drain: time.Second}
 	p.busy.Store(true)
 	leadConverged(t, &peers{poolers: p, pooler: true}, nil, func(s *store) {
 		removePrimary(s, "")
@@ -285,7 +285,7 @@ func TestAChangeEndsTransactionsByDefault(t *testing.T) {
 }
 
 func TestAPrimaryThatFailsWhileClientsWaitIsReplaced(t *testing.T) {
-	p := &peers{poolers: &slowPoolers{need: time.Minute}, pooler: true}
+	p := &peers{poolers: &slowPoolers{drain: time.Minute}, pooler: true}
 	leadConverged(t, p, []string{"a"}, func(s *store) {
 		schedule(t, s, "b", 10*time.Second)
 		time.Sleep(12 * time.Second)

@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// handleFailover checks the primary and commits the next decision of a failover, if there is
-// one. It reports whether to call it again at once.
+// handleFailover checks the primary and commits the next decision of a failover, if there is one. It reports whether it
+// should be called again immediately.
 func (l *leadership) handleFailover(ctx context.Context) (more bool) {
 	rec := l.cfg.Store.Record()
 	if !rec.Formed() || rec.Spec == nil {
@@ -102,8 +102,8 @@ const (
 	maxFailureCheck = 10 * time.Second
 )
 
-// untilFailureCheck returns the time until the silence of the primary, or the duration of a
-// failover, may lead to another decision.
+// untilFailureCheck returns the time until a missing heartbeat, or the duration of a failover, may lead to another
+// decision.
 func (l *leadership) untilFailureCheck() time.Duration {
 	rec := l.cfg.Store.Record()
 	if l.cfg.Peers == nil || rec.Spec == nil || rec.Pause != nil {
@@ -119,7 +119,7 @@ func (l *leadership) untilFailureCheck() time.Duration {
 	silent, _ := l.cfg.Peers.LastHeartbeat(rec.Primary)
 	switch {
 	case silent <= failover.ProbeAfter(detect):
-		return maxFailureCheck // Peers calls Wake when the silence lasts longer than that
+		return maxFailureCheck // Peers calls Wake when the heartbeat is overdue
 	case silent <= detect:
 		return max(minFailureCheck, detect-silent+time.Millisecond)
 	}

@@ -19,16 +19,16 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// peers are the other nodes, as they see a primary whose heartbeats stop at some time.
+// peers simulates the other nodes' view of a primary whose heartbeats can be stopped.
 type peers struct {
 	poolers       leader.Poolers // may be nil
-	pooler        bool           // whether the spec has a pooler from the beginning
-	held          func() bool    // whether clients wait at the pooler of node c; may be nil
+	pooler        bool           // whether the initial spec has a pooler
+	held          func() bool    // whether the pooler of node c holds its clients; may be nil
 	mu            sync.Mutex
 	lastHeartbeat func() time.Time
 	reachPrimary  bool              // the result of the other nodes' probes
-	asked         []string          // the nodes that were asked to probe the primary
-	revoked       map[string]uint64 // a voter rejects leases of earlier terms
+	probers       []string          // the nodes that have probed the primary
+	revoked       map[string]uint64 // by voter, the term before which it rejects leases
 	wake          func()
 }
 
@@ -41,8 +41,8 @@ func (p *peers) LastHeartbeat(string) (time.Duration, pg.LSN) {
 func (p *peers) ProbePrimary(_ context.Context, node string, _ state.Upstream) (bool, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !slices.Contains(p.asked, node) {
-		p.asked = append(p.asked, node)
+	if !slices.Contains(p.probers, node) {
+		p.probers = append(p.probers, node)
 	}
 	return p.reachPrimary, nil
 }
@@ -63,8 +63,7 @@ func (p *peers) stopHeartbeats() {
 	time.AfterFunc(failover.ProbeAfter(time.Second)+time.Millisecond, p.wake)
 }
 
-// leadConverged runs the leader of a cluster that matches its spec. All nodes but the silent ones
-// send a report each second.
+// leadConverged runs the leader of a converged cluster. Every node that is not in silent sends a report each second.
 func leadConverged(t *testing.T, p *peers, silent []string, test func(s *store)) {
 	t.Helper()
 	c, err := sim.ParseSpec("a b c")
@@ -148,8 +147,8 @@ func TestAPrimaryThatSendsNoHeartbeatsIsReplaced(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		if len(p.asked) != 2 || slices.Contains(p.asked, "a") {
-			t.Errorf("the nodes %v were probed, want the two others", p.asked)
+		if len(p.probers) != 2 || slices.Contains(p.probers, "a") {
+			t.Errorf("the nodes %v probed the primary, want the two others", p.probers)
 		}
 		if len(p.revoked) != 3 || p.revoked["b"] != 2 {
 			t.Errorf("leases were revoked at %v", p.revoked)
@@ -196,7 +195,7 @@ func TestNoFailoverBeginsWithoutAPromotableStandby(t *testing.T) {
 		p.stopHeartbeats()
 		time.Sleep(time.Minute)
 		if rec := s.Record(); rec.Failover != nil || rec.Primary != "a" {
-			t.Errorf("a failover began although one of two standbys is silent: %+v", rec.Failover)
+			t.Errorf("a failover began although one of two standbys is unreachable: %+v", rec.Failover)
 		}
 	})
 }
@@ -222,8 +221,8 @@ func TestAnEventReportsBlockedWrites(t *testing.T) {
 	})
 }
 
-// Anything else that is recorded while clients wait for a primary makes them wait longer.
-func TestAfterADecisionAboutThePrimaryOtherStepsWait(t *testing.T) {
+// Any other command that is committed while clients wait for a primary prolongs the outage.
+func TestOtherStepsWaitAfterADecisionAboutThePrimary(t *testing.T) {
 	p := &peers{}
 	leadConverged(t, p, []string{"a"}, func(s *store) {
 		time.Sleep(10 * time.Second)

@@ -37,8 +37,8 @@ type Group interface {
 	Remove(ctx context.Context, node string) error
 }
 
-// ErrLeadershipTransferred is returned by Group.Remove when this node has given its leadership
-// to another one. Run will end soon.
+// ErrLeadershipTransferred is returned by Group.Remove when this node has transferred its leadership. Run then returns
+// soon.
 var ErrLeadershipTransferred = errors.New("the Raft leadership was transferred to another node")
 
 // Config configures a Leader. All fields except Push, Peers and Poolers are required.
@@ -47,11 +47,11 @@ type Config struct {
 	Store  Store
 	Group  Group
 	Logger zerolog.Logger
-	// Push sends a new assignment to its node at once. It must not block. If the push fails, the node gets the
+	// Push sends a new assignment to its node immediately. It must not block. If the push fails, the node receives the
 	// assignment in the response to its next report.
 	Push func(node string, a state.Assignment)
-	// Peers watches the primary through the other nodes. If it is nil, the failure of a
-	// primary is seen in its own reports only.
+	// Peers monitors the primary through the other nodes. If it is nil, a failure is detected only from the primary's
+	// reports.
 	Peers Peers
 	// Poolers hold their clients during a planned change of the primary. It may be nil.
 	Poolers Poolers
@@ -66,8 +66,8 @@ type Config struct {
 // whether or not Run is running.
 type Leader struct {
 	cfg     Config
-	reports atomic.Pointer[nodeReports]    // nil while this node does not lead
-	monitor atomic.Pointer[primaryMonitor] // nil while this node does not lead
+	reports atomic.Pointer[nodeReports]    // nil while this node is not the leader
+	monitor atomic.Pointer[primaryMonitor] // nil while this node is not the leader
 	holds   atomic.Int32                   // calls of PrepareChange that are not done
 	// postponed is the latest aborted planned change, or nil if another has begun since. See postponedFor.
 	postponed atomic.Pointer[postponement]
@@ -76,7 +76,7 @@ type Leader struct {
 // New returns a Leader that does nothing until Run is called.
 func New(cfg Config) *Leader { return &Leader{cfg: cfg} }
 
-// Report stores the report of an agent. It returns false if this node does not lead.
+// Report stores the report of an agent. It returns false if this node is not the leader.
 func (l *Leader) Report(r state.Report) bool {
 	reports := l.reports.Load()
 	if reports == nil {
@@ -86,7 +86,7 @@ func (l *Leader) Report(r state.Report) bool {
 	return true
 }
 
-// Wake starts a round of the loop now. It does nothing if this node does not lead.
+// Wake starts a round of the loop immediately. It does nothing if this node is not the leader.
 func (l *Leader) Wake() {
 	if reports := l.reports.Load(); reports != nil {
 		reports.wake()
@@ -96,7 +96,7 @@ func (l *Leader) Wake() {
 // IsRunning reports whether Run is running, that is, whether this node is the leader and collects reports.
 func (l *Leader) IsRunning() bool { return l.reports.Load() != nil }
 
-// Observed returns the latest state of all members. It is empty if this node does not lead.
+// Observed returns the latest state of all members. It is empty if this node is not the leader.
 func (l *Leader) Observed() state.Observed {
 	reports := l.reports.Load()
 	if reports == nil {
@@ -143,7 +143,8 @@ func (l *Leader) Plan(desired *spec.Cluster) reconcile.Plan {
 	return reconcile.Diff(desired, l.cfg.Store.Record(), l.Observed())
 }
 
-// ReadyToDecide reports whether every member has reported to this leader or has had time to. No step begins until then.
+// ReadyToDecide reports whether every member has reported to this leader, or Config.UnreachableAfter has passed. No
+// step begins until then.
 func (l *Leader) ReadyToDecide() bool {
 	reports := l.reports.Load()
 	if reports == nil {

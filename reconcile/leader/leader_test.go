@@ -22,7 +22,7 @@ type store struct {
 	mu      sync.Mutex
 	rec     *state.Record
 	changed chan struct{}
-	begun   int // steps
+	begun   int // the number of steps begun
 }
 
 func (s *store) Record() *state.Record {
@@ -242,7 +242,7 @@ func TestEventsReportAnUnreachableAndAReturningNode(t *testing.T) {
 			c.report(emptyNode("a"))
 		}
 		if v := c.leader.Observed().Nodes["b"]; !v.Reported || v.Reachable {
-			t.Errorf("after eight seconds of silence: %+v", v)
+			t.Errorf("after eight seconds without a report: %+v", v)
 		}
 		c.report(emptyNode("b"))
 		var messages []string
@@ -257,7 +257,7 @@ func TestEventsReportAnUnreachableAndAReturningNode(t *testing.T) {
 	})
 }
 
-// The host of the old leader is often the one that was lost.
+// A node often fails together with the previous leader, which ran on the same host.
 func TestANewLeaderReportsChangesFromTheLeaderlessPeriod(t *testing.T) {
 	lead(t, func(c *cluster) {
 		for range 7 {

@@ -44,9 +44,9 @@ type leadership struct {
 	holdMu    sync.Mutex     // orders the calls that hold and resume clients
 }
 
-// quietAfterDecision is the pause after a decision about the primary, in which no step begins
-// and no progress is recorded. Clients are waiting for the new primary, and anything else would
-// take processor and disk time from it. The first report after the pause continues the plan.
+// quietAfterDecision is the pause after a decision about the primary, in which no step begins and no progress is
+// recorded. Clients are waiting for the new primary, and other work would compete with it for CPU and disk. The first
+// report after the pause continues the plan.
 const quietAfterDecision = 300 * time.Millisecond
 
 // leaderlessPeriod is how long a new leader checks for a preceding period without a leader. The first reports may date
@@ -99,8 +99,8 @@ func (l *Leader) Run(ctx context.Context) error {
 	}
 }
 
-// reconcile makes a plan and begins the steps that are ready. An error ends the round; the next round plans again from
-// the latest cluster state and reports.
+// reconcile computes a plan and begins the steps that are ready. An error ends the round; the next round plans again
+// from the latest cluster state and reports.
 func (l *leadership) reconcile(ctx context.Context) {
 	rec := l.cfg.Store.Record()
 	if !rec.Formed() || rec.Spec == nil {
@@ -136,7 +136,7 @@ func (l *leadership) reconcile(ctx context.Context) {
 	l.endUnusedHold(ctx)
 }
 
-// writesWaitFor returns for how long this leader has seen that commits wait because too few standbys replicate.
+// writesWaitFor returns how long this leader has observed commits waiting because too few standbys replicate.
 func (l *leadership) writesWaitFor(rec *state.Record, obs state.Observed) time.Duration {
 	switch {
 	case !status.WritesWait(rec, obs):
@@ -205,7 +205,7 @@ func changeKey(step string, c state.StateChange) string {
 	return fmt.Sprintf("%s %x", step, sha256.Sum256(text))
 }
 
-// changeMembership applies the part of a change that is about the Raft group.
+// changeMembership applies the part of a change that concerns the Raft group.
 func (l *leadership) changeMembership(ctx context.Context, c state.StateChange) error {
 	switch {
 	case c.Voter != "":
@@ -235,7 +235,7 @@ func (l *leadership) push(assignments []state.NodeAssignment) {
 	}
 }
 
-// logError logs that a decision was not committed, unless that is because the leadership ends.
+// logError logs that a decision was not committed, unless the cause is the loss of leadership.
 func (l *leadership) logError(ctx context.Context, action string, err error) {
 	switch {
 	case errors.Is(err, ErrLeadershipTransferred), ctx.Err() != nil:

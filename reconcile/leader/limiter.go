@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/pg/backoff"
 )
 
-// limiter limits how often the leader repeats a step that has no lasting effect. The first
-// attempts follow each other at once, and then the delay doubles each time.
+// limiter limits how often the leader repeats a step that has no lasting effect. The first attempts are not delayed;
+// after them, the delay doubles each time.
 type limiter struct {
 	attempts map[string]attempts
 }

@@ -20,7 +20,7 @@ type Peers interface {
 	// LastHeartbeat returns the time since the last heartbeat of a primary that this node has
 	// received, as a voter or as the leader, and the end of WAL that it contained.
 	LastHeartbeat(node string) (age time.Duration, lsn pg.LSN)
-	// ProbePrimary has a node probe a PostgreSQL server, and reports whether the server responded.
+	// ProbePrimary requests that node probe a PostgreSQL server, and reports whether the server responded.
 	ProbePrimary(ctx context.Context, node string, server state.Upstream) (bool, error)
 	// RevokeLeases makes a voter reject all lease requests for terms before the given one.
 	RevokeLeases(ctx context.Context, voter string, term uint64) error
@@ -119,8 +119,8 @@ func (m *primaryMonitor) probePrimary(ctx context.Context, rec *state.Record) {
 				continue
 			}
 			probes.Go(func() {
-				responses, err := m.peers.ProbePrimary(ctx, node, state.Upstream{Node: primary, Host: server.Host, Port: server.Port})
-				if err == nil && responses {
+				responded, err := m.peers.ProbePrimary(ctx, node, state.Upstream{Node: primary, Host: server.Host, Port: server.Port})
+				if err == nil && responded {
 					reached.Store(true)
 					cancel() // one response is enough
 				}
@@ -144,8 +144,8 @@ const (
 	revocationRetryDelay = 100 * time.Millisecond
 )
 
-// revokeLeases makes the voters reject leases of earlier terms, until a majority does. It returns immediately, and
-// wakes the leader when the voters have responded.
+// revokeLeases requests that the voters reject leases of earlier terms, unless a majority already does. It returns
+// immediately, and wakes the leader when the voters have responded.
 func (m *primaryMonitor) revokeLeases(ctx context.Context, rec *state.Record, voters []string) {
 	now := time.Now()
 	m.mu.Lock()

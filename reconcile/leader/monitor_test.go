@@ -19,8 +19,8 @@ func (silentPeers) ProbePrimary(context.Context, string, state.Upstream) (bool, 
 
 func (silentPeers) RevokeLeases(context.Context, string, uint64) error { return nil }
 
-// Otherwise the standbys would have no time left to promise when an old primary takes long to
-// shut down, and the switchover would end with the old primary.
+// If the timeout included a slow shutdown of the old primary, the standbys would have no time left to promise, and the
+// switchover would choose the old primary again.
 func TestTheTimeForPromisesBeginsAfterTheOldPrimaryHasShutDown(t *testing.T) {
 	m := &primaryMonitor{peers: silentPeers{}}
 	stopping := &state.Record{Term: 2, Failover: &state.Failover{OldPrimary: "a", StoppingOldPrimary: true}}

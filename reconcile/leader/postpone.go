@@ -34,7 +34,7 @@ func (l *Leader) postponedFor(rec *state.Record) *state.Postponed {
 	return &p.Postponed
 }
 
-// postpone delays planned changes of the primary, with a backoff that grows until one begins. Only the first
+// postpone delays planned changes of the primary, with a backoff that grows until such a change begins. Only the first
 // postponement records an event.
 func (l *leadership) postpone(ctx context.Context, rec *state.Record, reason string) {
 	now, pause := time.Now(), firstPostponement

@@ -23,7 +23,7 @@ type HostState struct {
 	// Drift has the differences between Files and the files that ramd wrote (pgconf.FindDrift). KeptDrift has those
 	// that the drift policy keeps.
 	Drift, KeptDrift []state.Drift
-	// FilesOutdated is set if ramd wrote the files for this assignment under other conditions; see pgconf.Outdated.
+	// FilesOutdated is set if the files have the serial of this assignment, but must be rewritten; see pgconf.Outdated.
 	FilesOutdated bool
 	// The following fields are as in state.Report.
 	Rejected *state.RejectedSettings
@@ -34,14 +34,14 @@ type HostState struct {
 	SyncEffectiveLSN pg.LSN
 	// Promoting is set if promotion was requested and the server is still in recovery.
 	Promoting bool
-	// NoSpace names the disk on which PostgreSQL has no space left. It is empty if there is none.
+	// NoSpace names the disk that PostgreSQL has filled up. It is empty if there is none.
 	NoSpace string
 	// ManuallyPromoted is as in state.Report.
 	ManuallyPromoted *pg.DivergedWAL
-	// AdoptionFailed is why the server did not start during its adoption. It is empty if it did, or if an operator has
-	// requested a retry.
+	// AdoptionFailed is why the server did not start during its adoption. It is empty if it started, or if an operator
+	// has requested a retry.
 	AdoptionFailed string
-	// RolledBack is set once that server has run again with its previous configuration.
+	// RolledBack is set once the server of a failed adoption has run again with its previous configuration.
 	RolledBack bool
 	// Unarchived is set if a primary that steps down for a standby stopped before archiving all its WAL. No other
 	// server would archive that WAL.
@@ -53,7 +53,7 @@ type HostState struct {
 	ReleasedTo, ReleaseFailed string
 	// ReleasePrepared is set once ramd has determined how the server starts without ram.
 	ReleasePrepared bool
-	// ManagerReturns is set if the Manager has exited but may start again at the next boot.
+	// ManagerReturns is set if that Patroni or repmgrd has exited, but may start again at the next boot.
 	ManagerReturns bool
 	// HasReplacedDataDir is set while a data directory that a clone replaced is still on disk.
 	HasReplacedDataDir bool
@@ -73,22 +73,22 @@ const (
 	ActNone           ActionKind = ""
 	ActInit           ActionKind = "init"            // initdb
 	ActAdopt          ActionKind = "adopt"           // restart an externally started server with ramd's configuration
-	ActRollBack       ActionKind = "give-back"       // roll back a failed adoption
-	ActStepDown       ActionKind = "make-way"        // leave an adopted primary stopped, so that a standby is promoted
-	ActStopManager    ActionKind = "end-manager"     // stop the Patroni or repmgrd that managed the server
+	ActRollBack       ActionKind = "roll-back"       // roll back a failed adoption
+	ActStepDown       ActionKind = "step-down"       // leave an adopted primary stopped, so that a standby is promoted
+	ActStopManager    ActionKind = "stop-manager"    // stop the Patroni or repmgrd that managed the server
 	ActRelease        ActionKind = "release"         // restart the server without a guard, and stop managing it
 	ActClone          ActionKind = "clone"           // copy the upstream's data directory
-	ActUsePreseeded   ActionKind = "use-copy"        // accept a pre-seeded data directory
+	ActUsePreseeded   ActionKind = "use-preseeded"   // accept a pre-seeded data directory
 	ActRestore        ActionKind = "restore"         // restore the data directory from a backup
-	ActWrite          ActionKind = "write"           // write the configuration files, and have a running server load them
+	ActWrite          ActionKind = "write"           // write the configuration files, and reload a running server
 	ActStart          ActionKind = "start"           // start PostgreSQL
 	ActStop           ActionKind = "stop"            // stop PostgreSQL
-	ActReload         ActionKind = "reload"          // make PostgreSQL reload its configuration
+	ActReload         ActionKind = "reload"          // reload the configuration
 	ActSlots          ActionKind = "slots"           // create and drop replication slots
 	ActFinish         ActionKind = "finish"          // set up the replication role; then the assignment is applied
 	ActRetireData     ActionKind = "retire-data"     // rename the data directory of a removed node and keep it
 	ActDeleteReplaced ActionKind = "delete-replaced" // delete the data directory that a clone replaced
-	ActKill           ActionKind = "kill"            // kill every process of the server at once
+	ActKill           ActionKind = "kill"            // kill all processes of the server immediately
 	ActShutDown       ActionKind = "shut-down"       // shut down cleanly for a switchover, after a checkpoint
 	ActDetach         ActionKind = "detach"          // stop replicating from the old primary
 	ActReplay         ActionKind = "replay"          // unblock WAL replay, and wait briefly for it
@@ -97,13 +97,13 @@ const (
 	ActFail           ActionKind = "fail"            // no action is possible; see Reason
 )
 
-// Action is the next thing that an agent does. The zero Action means that there is nothing to do.
+// Action is a single action of an agent. The zero Action means that there is nothing to do.
 type Action struct {
 	Kind ActionKind
 	// Step is the kind of plan step to which the action belongs. Progress and problems are
 	// reported with it.
 	Step state.StepKind
-	// Reason is logged. With ActFail the operator sees it, as the node's problem.
+	// Reason is logged. With ActFail, it is also reported as the node's problem.
 	Reason string
 	// Create and Drop are names of replication slots, for ActSlots.
 	Create, Drop []string
@@ -217,8 +217,7 @@ func provideData(a state.Assignment, host HostState) Action {
 	if a.Detached() {
 		return Action{}
 	}
-	// A primary is restored only before its first start on the restored data. If that data is
-	// lost later, another node has it.
+	// A primary is restored only before its first start. If it loses the restored data later, a standby has newer data.
 	if a.Restore != nil && (a.Role == state.RoleStandby || host.UsedStartPermit < a.StartPermit) {
 		if host.Server.State != pg.ServerStopped {
 			return Action{Kind: ActStop, Step: state.StepRestore, Reason: "its data is replaced from a backup"}

@@ -20,7 +20,7 @@ func assigned(role state.Role) state.Assignment {
 	switch role {
 	case state.RoleStandby:
 		a.Upstream = &state.Upstream{Node: "b"}
-	case "frozen":
+	case "detached":
 		a.Role = state.RoleStandby
 	case "stopping":
 		a.Role, a.ShutDownCleanly = state.RoleStandby, true
@@ -30,17 +30,17 @@ func assigned(role state.Role) state.Assignment {
 		a.Role, a.Upstream, a.Restore = state.RoleStandby, &state.Upstream{Node: "b"}, &state.RestoreSource{Repository: "main", Backup: "x"}
 	case "existing":
 		a.Role, a.SystemID, a.Adoption = state.RolePrimary, 0, &state.Adoption{SystemID: 7, Superuser: "postgres"}
-	case "making-way":
+	case "stepping-down":
 		a.Role, a.SystemID, a.StartPermit, a.Restart = state.RolePrimary, 0, 0, 0
 		a.Adoption = &state.Adoption{SystemID: 7, Superuser: "postgres", SwitchoverTo: "b"}
 	case "existing-standby":
 		a.Role, a.SystemID, a.Adoption = state.RoleStandby, 0, &state.Adoption{SystemID: 7, Superuser: "postgres", KeepUpstreamTerm: 2}
 		a.Upstream = &state.Upstream{Node: "b"}
-	case "taken-over":
+	case "adopted":
 		a.Role, a.Adoption = state.RolePrimary, &state.Adoption{SystemID: 7, Superuser: "postgres"}
-	case "taken-over-standby":
+	case "adopted-standby":
 		a.Role, a.Upstream, a.Adoption = state.RoleStandby, &state.Upstream{Node: "b"}, &state.Adoption{SystemID: 7, Superuser: "postgres"}
-	case "taken-over-restored":
+	case "adopted-restored":
 		a.Role, a.Restore, a.Adoption = state.RolePrimary, &state.RestoreSource{Repository: "main", Backup: "x"}, &state.Adoption{SystemID: 7, Superuser: "postgres"}
 	case "rewound":
 		a.Role, a.Upstream, a.Rewind = state.RoleStandby, &state.Upstream{Node: "b"}, true
@@ -51,7 +51,7 @@ func assigned(role state.Role) state.Assignment {
 // hostWith returns a host that matches its assignment, except for the deviations that the keywords describe.
 func hostWith(t *testing.T, role state.Role, words string) nodeplan.HostState {
 	t.Helper()
-	primary := role == state.RolePrimary || role == state.RoleRetired || role == "existing" || role == "making-way" || role == "taken-over" || role == "taken-over-restored"
+	primary := role == state.RolePrimary || role == state.RoleRetired || role == "existing" || role == "stepping-down" || role == "adopted" || role == "adopted-restored"
 	l := nodeplan.HostState{
 		Data:          pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: 7, Generation: 2, Standby: !primary},
 		Server:        pg.Server{State: pg.ServerRunning, Guarded: true, Recovery: !primary},
@@ -83,17 +83,17 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		l.Data.SystemID = 8
 	case "other-version":
 		l.Data.Version = 14
-	case "outside":
+	case "external":
 		l.Data.Generation, l.Server.Guarded = 0, false
 	case "did-not-start":
 		l.AdoptionFailed = "no memory"
 	case "unarchived":
 		l.Unarchived = true
-	case "given-back":
+	case "rolled-back":
 		l.AdoptionFailed, l.RolledBack = "no memory", true
-	case "manager-ended":
+	case "manager-exited":
 		l.ManagerReturns = true
-	case "older-copy":
+	case "older-generation":
 		l.Data.Generation = 1
 	case "stopped", "starting", "stopping", "hung":
 		l.Server = pg.Server{State: pg.ServerState(word), Guarded: word != "stopped"}
@@ -109,18 +109,18 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		}
 	case "recovering":
 		l.Server.Recovery, l.Data.Standby = true, true
-	case "refuses":
+	case "login-fails":
 		l.Refusal, l.LoadedSerial, l.AppliedSerial = "role missing", 0, 0
 		l.Server = pg.Server{State: pg.ServerRunning, Guarded: true}
 	case "other-sync":
 		l.Server.Settings = map[string]string{"synchronous_standby_names": "ANY 1 (other)"}
 	case "promoting":
 		l.Promoting = true
-	case "launched":
+	case "permit-used":
 		l.UsedStartPermit = 5
 	case "was-primary":
 		l.Data.ControlState = "in production"
-	case "by-hand":
+	case "manually-promoted":
 		l.ManuallyPromoted = &pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1}
 	case "rewound":
 		l.Data.RewoundForTerm = 2
@@ -130,7 +130,7 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		l.WrittenSerial, l.LoadedSerial, l.AppliedSerial = 4, 4, 4
 	case "unloaded":
 		l.LoadedSerial, l.AppliedSerial = 4, 4
-	case "unsettled":
+	case "unapplied":
 		l.AppliedSerial = 4
 	case "drift":
 		l.Drift = []state.Drift{{Name: "work_mem"}}
@@ -138,7 +138,7 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		l.StartedSerial = 2
 	case "no-space":
 		l.NoSpace = "the disk with WAL"
-	case "aside":
+	case "replaced-dir":
 		l.HasReplacedDataDir = true
 	case "idle":
 		l.Server.Receiver = nil
@@ -146,12 +146,12 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		l.Server.Slots = nil
 	case "lost-slot":
 		l.Server.Slots[1].WALStatus = "lost"
-	case "left-slot":
+	case "obsolete-slot":
 		l.Server.Slots = append(l.Server.Slots, pg.Slot{Name: "ram_gone"})
-	case "strange-slot":
+	case "foreign-slot":
 		l.Server.Slots = append(l.Server.Slots, pg.Slot{Name: "theirs", WALStatus: "lost"})
 	default:
-		t.Fatalf("no word %q", word)
+		t.Fatalf("unknown keyword %q", word)
 	}
 }
 
@@ -179,17 +179,17 @@ func TestNextAction(t *testing.T) {
 		{"no action while the server starts", "standby", "starting", ""},
 		{"no action while the server stops", "primary", "stopping", ""},
 		{"write the new upstream of a standby that is not consistent yet", "standby", "unwritten starting", "write"},
-		{"keep the old upstream of a starting standby until there is a new one", "frozen", "unwritten starting", ""},
+		{"keep the old upstream of a starting standby until there is a new one", "detached", "unwritten starting", ""},
 
 		{"never run initdb once the cluster has data", "primary", "absent stopped", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
 		{"restore a primary from a backup", "restored-primary", "absent stopped", "restore"},
-		{"stop a primary before a backup replaces its data", "restored-primary", "older-copy", "stop"},
-		{"restore a primary over older data", "restored-primary", "older-copy stopped", "restore"},
-		{"no second restore when a primary's data is lost", "restored-primary", "absent stopped launched", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
+		{"stop a primary before a backup replaces its data", "restored-primary", "older-generation", "stop"},
+		{"restore a primary over older data", "restored-primary", "older-generation stopped", "restore"},
+		{"no second restore when a primary's data is lost", "restored-primary", "absent stopped permit-used", "fail: the data directory of the primary is missing: restore it, or make another node the primary (ramctrl failover)"},
 		{"restore a standby from a backup", "restored-standby", "absent stopped", "restore"},
 		{"clone a standby that has no data", "standby", "absent stopped", "clone"},
-		{"re-clone a standby when the leader assigns a newer generation", "standby", "older-copy stopped", "clone"},
-		{"stop before the data is replaced", "standby", "older-copy", "stop"},
+		{"re-clone a standby when the leader assigns a newer generation", "standby", "older-generation stopped", "clone"},
+		{"stop before the data is replaced", "standby", "older-generation", "stop"},
 		{"never touch a directory that is not a data directory", "standby", "foreign stopped", "fail: the data directory is not empty and is not a PostgreSQL data directory: empty it, or choose another data_dir"},
 		{"never touch another cluster's data", "standby", "other-system stopped", "fail: the data directory belongs to another PostgreSQL cluster (system identifier 8, this cluster has 7): move it away"},
 		{"never touch another cluster's server", "primary", "other-system", "fail: the data directory belongs to another PostgreSQL cluster (system identifier 8, this cluster has 7): move it away"},
@@ -200,37 +200,37 @@ func TestNextAction(t *testing.T) {
 		{"start a stopped server", "primary", "stopped", "start"},
 		{"do not restart a standby repeatedly on a full disk", "standby", "no-space stopped", "fail: no space is left on the disk with WAL: free some, and PostgreSQL starts automatically"},
 		{"do not begin a rewind on a full disk", "standby", "no-space was-primary stopped", "fail: no space is left on the disk with WAL: free some, and PostgreSQL starts automatically"},
-		{"start a standby on a full disk when a failover needs it", "frozen", "no-space stopped", "start"},
+		{"start a standby on a full disk when a failover needs it", "detached", "no-space stopped", "start"},
 		{"start the primary on a full disk", "primary", "no-space stopped", "start"},
 		{"report a hung server", "primary", "hung", "fail: PostgreSQL accepts connections but does not respond: check its log and the host's disk"},
 
 		{"stop a server that has no guard", "primary", "unguarded", "stop"},
 		{"kill a standby that accepts writes", "standby", "writable", "kill"},
 		{"kill a starting standby that would accept writes", "standby", "writable starting", "kill"},
-		{"kill a hung server that would accept writes", "frozen", "writable hung", "kill"},
+		{"kill a hung server that would accept writes", "detached", "writable hung", "kill"},
 		{"promote the chosen standby", "primary", "recovering", "promote"},
 		{"write the configuration before promoting", "primary", "recovering unwritten other-sync", "write"},
 		{"load the sync set before promoting", "primary", "recovering unloaded other-sync", "reload"},
 		{"start a chosen standby that is down", "primary", "recovering stopped", "start"},
-		{"do not restart an exited primary automatically", "primary", "launched stopped", ""},
+		{"do not restart an exited primary automatically", "primary", "permit-used stopped", ""},
 
-		{"persist a promise before giving it", "frozen", "unwritten", "write"},
-		{"disconnect from the upstream for a promise", "frozen", "unloaded", "detach"},
-		{"load the configuration that keeps a standby disconnected", "frozen", "unloaded", "detach"},
-		{"start a standby so that it can promise", "frozen", "stopped", "start"},
-		{"no clone while there is no primary", "frozen", "absent stopped", ""},
-		{"promise with the existing data directory", "frozen", "older-copy", ""},
-		{"kill a primary of an earlier term", "frozen", "writable", "kill"},
-		{"never start a former primary's data without an upstream", "frozen", "was-primary stopped", ""},
-		{"kill a standby that was being promoted in an earlier term", "frozen", "promoting unwritten", "kill"},
+		{"persist a promise before giving it", "detached", "unwritten", "write"},
+		{"disconnect from the upstream for a promise", "detached", "unloaded", "detach"},
+		{"load the configuration that keeps a standby disconnected", "detached", "unloaded", "detach"},
+		{"start a standby so that it can promise", "detached", "stopped", "start"},
+		{"no clone while there is no primary", "detached", "absent stopped", ""},
+		{"promise with the existing data directory", "detached", "older-generation", ""},
+		{"kill a primary of an earlier term", "detached", "writable", "kill"},
+		{"never start a previous primary's data without an upstream", "detached", "was-primary stopped", ""},
+		{"kill a standby that was being promoted in an earlier term", "detached", "promoting unwritten", "kill"},
 		{"shut down the old primary cleanly for a switchover", "stopping", "writable", "shut-down"},
 
-		{"rewind a former primary before it follows the new one", "standby", "was-primary stopped", "rewind"},
-		{"kill a manually promoted server too", "standby", "writable was-primary by-hand", "kill"},
-		{"do not rewind a manually promoted server automatically", "standby", "was-primary by-hand stopped", "fail: " + state.DescribeManualPromotion("a", "b", pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1})},
-		{"re-clone a manually promoted server once an operator has discarded its writes", "standby", "was-primary by-hand older-copy stopped", "clone"},
-		{"no action on a manually promoted server while there is no primary", "frozen", "was-primary by-hand stopped", ""},
-		{"start a former primary that is rewound", "standby", "was-primary rewound stopped", "start"},
+		{"rewind a previous primary before it follows the new one", "standby", "was-primary stopped", "rewind"},
+		{"kill a manually promoted server too", "standby", "writable was-primary manually-promoted", "kill"},
+		{"do not rewind a manually promoted server automatically", "standby", "was-primary manually-promoted stopped", "fail: " + state.DescribeManualPromotion("a", "b", pg.DivergedWAL{Timeline: 2, From: 0x3000000, To: 0x3000400, Transactions: 1})},
+		{"re-clone a manually promoted server once an operator has discarded its writes", "standby", "was-primary manually-promoted older-generation stopped", "clone"},
+		{"no action on a manually promoted server while there is no primary", "detached", "was-primary manually-promoted stopped", ""},
+		{"start a previous primary that is rewound", "standby", "was-primary rewound stopped", "start"},
 		{"stop a standby that is ahead", "rewound", "", "stop"},
 		{"rewind a standby that is ahead", "rewound", "stopped", "rewind"},
 		{"no action on a rewound standby", "rewound", "rewound", ""},
@@ -242,22 +242,22 @@ func TestNextAction(t *testing.T) {
 		{"stop for a requested restart", "primary", "started-before", "stop"},
 		{"reload before a restart", "primary", "unloaded started-before", "reload"},
 
-		{"write the configuration when ramd cannot log in", "standby", "refuses unwritten", "write"},
-		{"revert drift when ramd cannot log in", "primary", "refuses drift", "write"},
-		{"reload when ramd cannot log in", "primary", "refuses", "reload"},
-		{"restart on request when ramd cannot log in", "standby", "refuses started-before", "stop"},
-		{"kill a standby whose control file shows a primary when ramd cannot log in", "standby", "refuses was-primary", "kill"},
-		{"shut down cleanly for a switchover when ramd cannot log in", "stopping", "refuses was-primary", "shut-down"},
+		{"write the configuration when ramd cannot log in", "standby", "login-fails unwritten", "write"},
+		{"revert drift when ramd cannot log in", "primary", "login-fails drift", "write"},
+		{"reload when ramd cannot log in", "primary", "login-fails", "reload"},
+		{"restart on request when ramd cannot log in", "standby", "login-fails started-before", "stop"},
+		{"kill a standby whose control file shows a primary when ramd cannot log in", "standby", "login-fails was-primary", "kill"},
+		{"shut down cleanly for a switchover when ramd cannot log in", "stopping", "login-fails was-primary", "shut-down"},
 
-		{"create slots", "primary", "unsettled no-slots", "slots +ram_b +ram_c"},
-		{"create slots on a standby too", "standby", "unsettled no-slots", "slots +ram_b +ram_c"},
-		{"re-create a lost slot", "primary", "unsettled lost-slot", "slots +ram_c -ram_c"},
-		{"drop the slot of a removed node", "primary", "unsettled left-slot", "slots -ram_gone"},
-		{"keep slots that are not ram's", "primary", "unsettled strange-slot", "finish"},
-		{"finish when the slots are correct", "primary", "unsettled", "finish"},
+		{"create slots", "primary", "unapplied no-slots", "slots +ram_b +ram_c"},
+		{"create slots on a standby too", "standby", "unapplied no-slots", "slots +ram_b +ram_c"},
+		{"re-create a lost slot", "primary", "unapplied lost-slot", "slots +ram_c -ram_c"},
+		{"drop the slot of a removed node", "primary", "unapplied obsolete-slot", "slots -ram_gone"},
+		{"keep slots that are not ram's", "primary", "unapplied foreign-slot", "finish"},
+		{"finish when the slots are correct", "primary", "unapplied", "finish"},
 
-		{"keep the replaced data directory until the clone streams", "standby", "aside idle", ""},
-		{"delete the replaced data directory when the clone streams", "standby", "aside", "delete-replaced"},
+		{"keep the replaced data directory until the clone streams", "standby", "replaced-dir idle", ""},
+		{"delete the replaced data directory when the clone streams", "standby", "replaced-dir", "delete-replaced"},
 
 		{"stop a retired server", "retired", "", "stop"},
 		{"rename a retired node's data directory", "retired", "stopped", "retire-data"},
@@ -304,27 +304,26 @@ func TestTheFirstPrimaryIsInitializedOnce(t *testing.T) {
 	}
 }
 
-// Whatever a host looks like, its agent has nothing left to do after a few actions: no action
-// leads back to a state in which it is the next action.
+// From any state of the host, the agent has nothing left to do after a few actions: the actions never form a cycle.
 func TestActionsConverge(t *testing.T) {
 	words := []string{
-		"", "absent", "older-copy", "stopped", "unguarded", "writable", "unwritten", "unloaded", "unsettled",
-		"drift", "started-before", "aside", "idle", "no-slots", "lost-slot", "left-slot", "launched", "was-primary",
+		"", "absent", "older-generation", "stopped", "unguarded", "writable", "unwritten", "unloaded", "unapplied",
+		"drift", "started-before", "replaced-dir", "idle", "no-slots", "lost-slot", "obsolete-slot", "permit-used", "was-primary",
 	}
-	for _, role := range []state.Role{state.RolePrimary, state.RoleStandby, state.RoleRetired, "frozen", "stopping", "rewound"} {
+	for _, role := range []state.Role{state.RolePrimary, state.RoleStandby, state.RoleRetired, "detached", "stopping", "rewound"} {
 		for i, one := range words {
 			for _, two := range words[i:] {
 				host := one + " " + two
 				if strings.Contains(host, "stopped") && strings.Contains(host, "slot") || host == "no-slots lost-slot" {
 					continue // a stopped server has no slots to lose
 				}
-				restEventually(t, role, host)
+				checkConverges(t, role, host)
 			}
 		}
 	}
 }
 
-func restEventually(t *testing.T, role state.Role, host string) {
+func checkConverges(t *testing.T, role state.Role, host string) {
 	t.Helper()
 	a, l := assigned(role), hostWith(t, role, host)
 	var acts []string
@@ -339,7 +338,7 @@ func restEventually(t *testing.T, role state.Role, host string) {
 	t.Errorf("%s %q: %s", role, host, fmt.Sprint(acts))
 }
 
-// after returns the host as it is when the action is done.
+// after returns the state of the host after the action.
 func after(a state.Assignment, l nodeplan.HostState, act nodeplan.Action) nodeplan.HostState {
 	switch act.Kind {
 	case nodeplan.ActClone:

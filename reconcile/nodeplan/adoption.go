@@ -20,9 +20,9 @@ func isLateAdoption(a state.Assignment, host HostState) bool {
 }
 
 // adopt returns the next action to adopt an externally started server. Its data directory is never initialized or
-// replaced. If the server does not start with ramd's configuration, it is rolled back to its own, once; a later stop is
-// assumed to be deliberate. begun is set if ramd has begun to restart the server, in which case the ordinary actions
-// continue.
+// replaced. If the server does not start with ramd's configuration, it is restarted once with its original one; a later
+// stop is assumed to be deliberate. begun is set if ramd has begun to restart the server, in which case the ordinary
+// actions apply.
 func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 	fail := func(reason string) (Action, bool) {
 		return Action{Kind: ActFail, Step: state.StepAdopt, Reason: reason}, false
@@ -64,13 +64,13 @@ func adopt(a state.Assignment, host HostState) (next Action, begun bool) {
 // OtherRole returns why a server must not be adopted: it was promoted, or made a standby, after the leader assigned its
 // role. It is empty if the server has the assigned role.
 func OtherRole(a state.Assignment, host HostState) string {
-	responses := host.Server.State == pg.ServerRunning && host.Refusal == ""
+	queryable := host.Server.State == pg.ServerRunning && host.Refusal == ""
 	switch {
-	case a.Role == state.RoleStandby && (!host.Data.Standby || responses && !host.Server.Recovery):
+	case a.Role == state.RoleStandby && (!host.Data.Standby || queryable && !host.Server.Recovery):
 		return fmt.Sprintf("PostgreSQL is a primary now, but was to be adopted as a standby of %s: ram leaves it "+
 			"untouched. Decide which of the two has the right data, and remove the other node from the spec",
 			upstreamName(a))
-	case a.Role == state.RolePrimary && (host.Data.Standby || responses && host.Server.Recovery):
+	case a.Role == state.RolePrimary && (host.Data.Standby || queryable && host.Server.Recovery):
 		return "PostgreSQL is a standby now, but was to be adopted as the primary: ram leaves it untouched. " +
 			"Make it the primary again, as you did before"
 	}

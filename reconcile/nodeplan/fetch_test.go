@@ -12,29 +12,29 @@ func TestWhenAStandbyMayFetchArchivedWAL(t *testing.T) {
 	stopped := assigned(state.RoleStandby)
 	stopped.StopReceiver = true
 	for _, rule := range []struct {
-		name       string
-		assignment state.Assignment
-		host       string
-		lacksFor   time.Duration
-		want       bool
+		name            string
+		assignment      state.Assignment
+		host            string
+		notStreamingFor time.Duration
+		want            bool
 	}{
 		{"a standby that streams", assigned(state.RoleStandby), "", 0, false},
 		{"a standby that lost its stream a moment ago", assigned(state.RoleStandby), "idle", fetchDelay / 2, false},
 		{"a standby without a stream", assigned(state.RoleStandby), "idle", fetchDelay, true},
 		{"a standby that waits for WAL to become consistent", assigned(state.RoleStandby), "starting awaits", fetchDelay, true},
 		{"a standby that has just begun to wait for WAL", assigned(state.RoleStandby), "starting awaits", fetchDelay / 2, false},
-		{"a standby that replays its own WAL", assigned(state.RoleStandby), "starting", time.Hour, false},
+		{"a standby that replays its local WAL", assigned(state.RoleStandby), "starting", time.Hour, false},
 		{"a standby that is being rewound", assigned(state.RoleStandby), "stopped rewinding", 0, true},
 		{"a stopped standby", assigned(state.RoleStandby), "stopped", time.Hour, false},
-		{"a standby that has disconnected for a failover", assigned("frozen"), "idle", time.Hour, false},
-		{"one that has to disconnect, and is not consistent yet", assigned("frozen"), "starting awaits", time.Hour, false},
+		{"a standby that has disconnected for a failover", assigned("detached"), "idle", time.Hour, false},
+		{"a standby that must disconnect and is not consistent yet", assigned("detached"), "starting awaits", time.Hour, false},
 		{"a standby whose replication an operator has stopped", stopped, "idle", time.Hour, false},
-		{"one that is not consistent yet", stopped, "starting awaits", time.Hour, false},
+		{"a standby with stopped replication that is not consistent yet", stopped, "starting awaits", time.Hour, false},
 		{"a standby that is being promoted", assigned(state.RolePrimary), "recovering", time.Hour, false},
 		{"a primary that recovers from a crash", assigned(state.RolePrimary), "starting awaits", time.Hour, false},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			if got := nodeplan.MayFetchWAL(rule.assignment, hostWith(t, rule.assignment.Role, rule.host), rule.lacksFor); got != rule.want {
+			if got := nodeplan.MayFetchWAL(rule.assignment, hostWith(t, rule.assignment.Role, rule.host), rule.notStreamingFor); got != rule.want {
 				t.Errorf("got %v", got)
 			}
 		})

@@ -8,9 +8,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Partial returns the state of a host whose observation failed with err, given the state observed before the failure.
-// Only facts that do not depend on the data directory remain, and the generation from its marker. Data.State is
-// pg.DirUnknown, and Server.State is pg.ServerUnknown unless the probe of the server succeeded.
+// Partial returns the state of a host whose observation failed with err, given the part that was observed before the
+// failure. It keeps only the facts that do not depend on the data directory, and the generation in the directory's
+// ram.json. Data.State is pg.DirUnknown, and Server.State is pg.ServerUnknown unless the probe of the server succeeded.
 func (h HostState) Partial(err error) HostState {
 	partial := HostState{
 		Failure: err.Error(), Server: h.Server, Refusal: h.Refusal, UsedStartPermit: h.UsedStartPermit,

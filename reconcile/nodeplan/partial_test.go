@@ -22,14 +22,14 @@ func TestActionsOnAnUnreadableDataDirectory(t *testing.T) {
 		{"a primary keeps running", "primary", primary, 2, nodeplan.ActFail},
 		{"a primary is not started", "primary", stopped, 2, nodeplan.ActFail},
 		{"a primary is not replaced", "primary", stopped, 1, nodeplan.ActFail},
-		{"an old primary is killed", "frozen", primary, 0, nodeplan.ActKill},
+		{"an old primary is killed", "detached", primary, 0, nodeplan.ActKill},
 		{"an unguarded server is left alone", "standby", pg.Server{State: pg.ServerRunning}, 0, nodeplan.ActFail},
 		{"a server in an unknown state is left alone", "standby", pg.Server{}, 0, nodeplan.ActFail},
 		{"the assigned generation is not replaced", "standby", stopped, 2, nodeplan.ActFail},
 		{"an unidentified directory is not replaced", "standby", stopped, 0, nodeplan.ActFail},
 		{"a standby is stopped for a newer generation", "standby", standby, 1, nodeplan.ActStop},
 		{"an older generation is replaced", "standby", stopped, 1, nodeplan.ActClone},
-		{"nothing is replaced during a failover", "frozen", stopped, 1, nodeplan.ActFail},
+		{"nothing is replaced during a failover", "detached", stopped, 1, nodeplan.ActFail},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			a := assigned(state.Role(rule.role))

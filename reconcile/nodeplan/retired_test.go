@@ -8,7 +8,7 @@ import (
 )
 
 func TestUnadoptedServerStaysOnARetiredNode(t *testing.T) {
-	for _, host := range []string{"outside", "outside stopped"} {
+	for _, host := range []string{"external", "external stopped"} {
 		if got := actionLine(nodeplan.NextAction(assigned(state.RoleRetired), hostWith(t, state.RoleRetired, host))); got != "" {
 			t.Errorf("%s: %s", host, got)
 		}

@@ -55,7 +55,7 @@ func convert(a state.Assignment, host HostState) (next Action, decided bool) {
 	switch {
 	case local.Progress == "" && old:
 		if stopped && a.Detached() && host.Data.Checkpoint < task.Checkpoint && !host.Data.WasPrimary() {
-			return Action{}, false // it is started to replay the WAL that it has
+			return Action{}, false // start it, so that it replays its local WAL
 		}
 		return upgradeAction(ActStopForUpgrade, "the cluster is being upgraded"), true
 	case !stopped:

@@ -11,7 +11,7 @@ import (
 // stoppedForUpgrade returns a stopped standby in an upgrade from system 7 to system 8, whose checkpoint is 100.
 func stoppedForUpgrade(stage state.UpgradeStage, data pg.SystemID, local state.LocalUpgrade) (state.Assignment, nodeplan.HostState) {
 	u := state.Upgrade{From: state.System{Version: 15, ID: 7}, To: state.System{Version: 18, ID: 8}, Attempt: 3, Checkpoint: 100}
-	a := assigned("frozen")
+	a := assigned("detached")
 	a.Upgrade = u.Task(stage)
 	return a, nodeplan.HostState{
 		Data:   pg.DataDirectory{State: pg.DirCluster, Version: 15, SystemID: data, Generation: 2, Checkpoint: 100},
@@ -19,7 +19,7 @@ func stoppedForUpgrade(stage state.UpgradeStage, data pg.SystemID, local state.L
 	}
 }
 
-func TestAnUpgradeTouchesNoThirdSystem(t *testing.T) {
+func TestAnUpgradeNeverTouchesAnotherClustersData(t *testing.T) {
 	for _, stage := range []state.UpgradeStage{
 		state.UpgradeConvert, state.UpgradeStop, state.UpgradeLink, state.UpgradeHold, state.UpgradeKeep,
 		state.UpgradeCleanUp, state.UpgradeRevert,
@@ -40,8 +40,8 @@ func TestAStandbyLinksOnlyAtTheLastCheckpointOfThePrimary(t *testing.T) {
 		want  nodeplan.ActionKind
 	}{
 		{"the same checkpoint", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped, Checkpoint: 100}, nodeplan.ActLink},
-		{"an earlier one", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped, Checkpoint: 99}, nodeplan.ActNone},
-		{"a later one", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped, Checkpoint: 101}, nodeplan.ActNone},
+		{"an earlier checkpoint", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped, Checkpoint: 99}, nodeplan.ActNone},
+		{"a later checkpoint", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped, Checkpoint: 101}, nodeplan.ActNone},
 		{"no clean shutdown", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeStopped}, nodeplan.ActNone},
 		{"another attempt", state.LocalUpgrade{Attempt: 2, Progress: state.UpgradeStopped, Checkpoint: 100}, nodeplan.ActNone},
 		{"interrupted", state.LocalUpgrade{Attempt: 3, Progress: state.UpgradeIncomplete, Checkpoint: 100}, nodeplan.ActNone},

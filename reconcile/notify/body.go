@@ -44,7 +44,7 @@ func (m Message) alerts() []alert {
 	if m.Dropped > 0 {
 		alerts = append(alerts, alert{
 			Labels:      label("RamdEventsLeftOut", "warning"),
-			Annotations: map[string]string{"summary": m.leftOut()},
+			Annotations: map[string]string{"summary": m.describeDropped()},
 		})
 	}
 	active := slices.Concat(without(m.Firing, m.Events), without(m.Events, m.Resolved))

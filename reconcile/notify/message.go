@@ -31,8 +31,8 @@ type Message struct {
 	// Resolves is the ID of the earlier message that this one resolves, when the node has a leader again.
 	Resolves string `json:"resolves,omitempty"`
 
-	// Firing are the events of open problems, and Resolved those of problems that were found to be resolved at
-	// ResolvedAt. Only the Alertmanager format has them; see WithAlerts.
+	// Firing lists the events of open problems, and Resolved those of problems that were found resolved at ResolvedAt.
+	// Only the Alertmanager format uses them; see WithAlerts.
 	Firing, Resolved []state.Event `json:"-"`
 	ResolvedAt       time.Time     `json:"-"`
 	// Statuses replace Events for a Git forge, oldest first.
@@ -117,7 +117,7 @@ func Test(cluster string, n spec.Notify, by string) Message {
 
 func (m Message) lines() (lines []string) {
 	if m.Dropped > 0 {
-		lines = append(lines, fmt.Sprintf("%s: %s", m.Cluster, m.leftOut()))
+		lines = append(lines, fmt.Sprintf("%s: %s", m.Cluster, m.describeDropped()))
 	}
 	for _, e := range m.Events {
 		line := m.Cluster + ": "
@@ -133,7 +133,7 @@ func (m Message) lines() (lines []string) {
 	return lines
 }
 
-func (m Message) leftOut() string {
+func (m Message) describeDropped() string {
 	return fmt.Sprintf("%s before this could not be delivered; ramctrl events shows the latest 1000 events",
 		state.Count(m.Dropped, "event"))
 }

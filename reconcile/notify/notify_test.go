@@ -34,16 +34,16 @@ func apply(t *testing.T, rec *state.Record, cmd state.Command) *state.Record {
 	return next
 }
 
-func happen(t *testing.T, rec *state.Record, events ...state.Event) *state.Record {
+func withEvents(t *testing.T, rec *state.Record, events ...state.Event) *state.Record {
 	t.Helper()
 	return apply(t, rec, state.Command{Progress: &state.Progress{Events: events}})
 }
 
 var (
-	diskFull  = state.Event{Kind: state.EventDisk, Severity: state.Failure, Node: "a", Message: "a disk of node a is full", Reason: "no\nroom"}
-	nodeGone  = state.Event{Kind: state.EventNode, Severity: state.Warning, Node: "b", Message: "node b does not answer"}
-	backupOff = state.Event{Kind: state.EventJob, Severity: state.Failure, Message: "job 4 failed"}
-	backupOn  = state.Event{Kind: state.EventJob, Severity: state.Info, Message: "job 5 done"}
+	diskFull     = state.Event{Kind: state.EventDisk, Severity: state.Failure, Node: "a", Message: "a disk of node a is full", Reason: "no\nroom"}
+	nodeGone     = state.Event{Kind: state.EventNode, Severity: state.Warning, Node: "b", Message: "node b does not respond"}
+	backupFailed = state.Event{Kind: state.EventJob, Severity: state.Failure, Message: "job 4 failed"}
+	backupDone   = state.Event{Kind: state.EventJob, Severity: state.Info, Message: "job 5 done"}
 )
 
 func messages(m notify.Message) string {
@@ -60,7 +60,7 @@ func TestSubscribedEventsAreDeliveredOnce(t *testing.T) {
 	if m, _, ok := notify.Next(rec, oncall, rec.Notified["oncall"]); ok {
 		t.Errorf("a new receiver gets past events: %s", m.Text)
 	}
-	rec = happen(t, rec, diskFull, nodeGone, backupOff, backupOn)
+	rec = withEvents(t, rec, diskFull, nodeGone, backupFailed, backupDone)
 	m, after, ok := notify.Next(rec, oncall, rec.Notified["oncall"])
 	if got := messages(m); !ok || got != "a disk of node a is full, job 4 failed" {
 		t.Errorf("delivered: %s", got)
@@ -86,13 +86,13 @@ func TestANewSubscriptionSkipsPastEvents(t *testing.T) {
 		events []state.Event
 		want   string
 	}{
-		{"nothing waits", []state.Event{nodeGone, backupOn}, "revision 2 accepted"},
-		{"an event waits", []state.Event{nodeGone, diskFull, backupOn}, "a disk of node a is full, job 5 done, revision 2 accepted"},
+		{"no undelivered event", []state.Event{nodeGone, backupDone}, "revision 2 accepted"},
+		{"an undelivered event", []state.Event{nodeGone, diskFull, backupDone}, "a disk of node a is full, job 5 done, revision 2 accepted"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			oncall := spec.NewNotify("oncall")
 			rec := record(t, oncall)
-			rec = happen(t, rec, rule.events...)
+			rec = withEvents(t, rec, rule.events...)
 			c := *rec.Spec
 			oncall.Events = []string{spec.NotifyAll}
 			c.Notify = []spec.Notify{oncall}
@@ -118,15 +118,15 @@ func TestSwitchoversAreSentOnlyToSubscribers(t *testing.T) {
 
 // A receiver that was down for a long time gets the latest events, and an exact count of the others, including those
 // that were dropped from the log.
-func TestALongBacklogIsCut(t *testing.T) {
+func TestALongBacklogIsTruncated(t *testing.T) {
 	oncall := spec.NewNotify("oncall")
 	rec := record(t, oncall)
 	for range 700 {
-		rec = happen(t, rec, diskFull, nodeGone)
+		rec = withEvents(t, rec, diskFull, nodeGone)
 	}
 	m, after, _ := notify.Next(rec, oncall, rec.Notified["oncall"])
 	if len(m.Events) != 50 || m.Dropped != 650 || m.Events[49].Seq != rec.LastEvent-1 {
-		t.Errorf("%d events, and %d left out", len(m.Events), m.Dropped)
+		t.Errorf("%d events, and %d dropped", len(m.Events), m.Dropped)
 	}
 	if first, _, _ := strings.Cut(m.Text, "\n"); !strings.HasPrefix(first, "orders: 650 events before this could not be delivered") {
 		t.Error(first)
@@ -139,7 +139,7 @@ func TestALongBacklogIsCut(t *testing.T) {
 
 func TestBodyFormats(t *testing.T) {
 	oncall := spec.NewNotify("oncall")
-	rec := happen(t, record(t, oncall), state.Event{Kind: state.EventArchive, Severity: state.Failure, Node: "a", Message: "<!channel> & more", Reason: "why"})
+	rec := withEvents(t, record(t, oncall), state.Event{Kind: state.EventArchive, Severity: state.Failure, Node: "a", Message: "<!channel> & more", Reason: "why"})
 	m, _, _ := notify.Next(rec, oncall, rec.Notified["oncall"])
 	for format, want := range map[string]string{
 		spec.NotifySlack: `{"text":"orders: error: &lt;!channel&gt; &amp; more (why), 2026-12-20 12:00:00 UTC"}`,
@@ -195,17 +195,17 @@ func TestLeaderlessNodesSendTheSameAlert(t *testing.T) {
 	if diff := cmp.Diff(labels[0], labels[1]); diff != "" {
 		t.Error(diff)
 	}
-	later, _ := notify.Leaderless(happen(t, rec, diskFull), spec.NewNotify("oncall"), "a", noon)
+	later, _ := notify.Leaderless(withEvents(t, rec, diskFull), spec.NewNotify("oncall"), "a", noon)
 	if first, _ := notify.Leaderless(rec, spec.NewNotify("oncall"), "a", noon); first.ID == later.ID {
 		t.Errorf("two outages have the ID %s", first.ID)
 	}
 }
 
-func TestAnAlertEndsWhenThereIsALeaderAgain(t *testing.T) {
+func TestAnAlertIsResolvedWhenThereIsALeaderAgain(t *testing.T) {
 	alerts := spec.NewNotify("alerts")
 	alerts.Format = spec.NotifyAlertmanager
 	before := record(t, alerts)
-	after := happen(t, before, state.Event{Kind: state.EventLeader, Severity: state.Warning, Message: "there was no Raft leader"})
+	after := withEvents(t, before, state.Event{Kind: state.EventLeader, Severity: state.Warning, Message: "there was no Raft leader"})
 	begin, _ := notify.Leaderless(before, alerts, "a", noon)
 	end, ok := notify.LeaderRestored(before, after, alerts, "a", noon.Add(time.Hour))
 	if !ok || end.Resolves != begin.ID || end.ID == begin.ID {

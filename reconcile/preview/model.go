@@ -27,7 +27,8 @@ const (
 	lsn      = pg.LSN(0x3000060)
 )
 
-// NewModel returns a cluster whose ramds have formed a Raft group, and which has neither a spec nor data.
+// NewModel returns a cluster whose ramds have formed a Raft group, and which has neither a spec nor data. It returns an
+// error if state.Transition rejects the nodes of c as members.
 func NewModel(c *spec.Cluster) (*Model, error) {
 	m := &Model{Record: &state.Record{}, Observed: state.Observed{Nodes: map[string]state.NodeView{}}}
 	bootstrap := state.Bootstrap{Cluster: c.Name, ClusterID: "0f1e2d3c"}
@@ -38,7 +39,8 @@ func NewModel(c *spec.Cluster) (*Model, error) {
 	return m, m.apply(state.Command{Bootstrap: &bootstrap})
 }
 
-// Join starts ramd on the nodes of c that are not members yet.
+// Join starts ramd on the nodes of c that are not members yet. It returns an error if state.Transition rejects one of
+// them.
 func (m *Model) Join(c *spec.Cluster) error {
 	voters := c.Voters()
 	for _, n := range c.Nodes {
@@ -73,7 +75,8 @@ func (m *Model) apply(cmd state.Command) (err error) {
 	return err
 }
 
-// Converge accepts the spec with which the Model was made, and executes plans until one is empty.
+// Converge accepts c, which must be the spec passed to NewModel, and executes plans until one is empty. It returns an
+// error if a plan is blocked or a step does not finish.
 func (m *Model) Converge(c *spec.Cluster) error {
 	accept := state.AcceptSpec{Spec: c, Base: m.Record.Revision, Trigger: state.TriggerApply}
 	if err := m.apply(state.Command{AcceptSpec: &accept}); err != nil {
@@ -90,7 +93,7 @@ func (m *Model) Converge(c *spec.Cluster) error {
 			}
 		}
 		for _, a := range m.Record.Assignments {
-			m.obey(a)
+			m.applyAssignment(a)
 		}
 		if err := m.apply(state.Command{Progress: &state.Progress{Objects: &state.ObjectProgress{Revision: m.Record.Revision}}}); err != nil {
 			return err
@@ -106,8 +109,8 @@ func (m *Model) Converge(c *spec.Cluster) error {
 	return nil
 }
 
-// obey makes the report of a node show that its assignment is applied.
-func (m *Model) obey(a state.Assignment) {
+// applyAssignment updates a node's report to show that its assignment is applied.
+func (m *Model) applyAssignment(a state.Assignment) {
 	view := m.Observed.Nodes[a.Node]
 	r := &view.Report
 	if r.StartedSerial == 0 || r.StartedSerial < a.Restart {

@@ -11,12 +11,13 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Plan returns the plan that a healthy cluster with the spec before would make for the spec after. A nil before is a
-// new cluster on empty hosts. Both specs must be valid, and are not modified.
+// Plan returns the plan with which a healthy cluster would change from the spec before to the spec after. A nil before
+// is a new cluster on empty hosts. Both specs must be valid, and are not modified. Plan returns an error if the model
+// cannot converge to before.
 //
-// The plan assumes that the primary is the node with the highest priority among those that can remain primary, and
-// that ramd runs on new nodes. It cannot show what depends on the state of a real cluster: drift, sizes, the checks of
-// hosts, and backups that expire. Its revision numbers are those of the model, and it cannot be applied.
+// The plan assumes that the primary is the node with the highest priority among those that can remain primary, and that
+// ramd runs on new nodes. It omits everything that depends on the state of a real cluster: drift, sizes, host checks
+// and expiring backups. Its revision numbers are those of the model, and it cannot be applied.
 func Plan(before, after *spec.Cluster) (reconcile.Plan, error) {
 	model, err := NewModel(cmp.Or(before, after))
 	if err != nil {
@@ -47,9 +48,8 @@ func Plan(before, after *spec.Cluster) (reconcile.Plan, error) {
 	return plan, nil
 }
 
-// running returns the spec with which the model is initialized to stand for a running cluster with the spec before. It
-// clears Bootstrap, ReleaseTo and MaintenanceWindows, and adjusts the priorities to prefer a primary that is also
-// promotable in after.
+// running returns the spec that initializes the model of a running cluster whose spec is before. It clears Bootstrap,
+// ReleaseTo and MaintenanceWindows, and adjusts the priorities to prefer a primary that is also promotable in after.
 func running(before, after *spec.Cluster) *spec.Cluster {
 	c := *before
 	c.Bootstrap, c.ReleaseTo, c.MaintenanceWindows, c.Nodes = nil, "", nil, slices.Clone(before.Nodes)

@@ -15,23 +15,23 @@ import (
 func ComparedFields[T any](base T, differ func(before, after T) bool) map[string]bool {
 	all := fieldWalk{change: -1}
 	all.walk(reflect.ValueOf(&base).Elem(), "")
-	counts := map[string]bool{}
+	compared := map[string]bool{}
 	for i := range all.visited {
 		after := base
 		one := fieldWalk{change: i}
 		one.walk(reflect.ValueOf(&after).Elem(), "")
-		counts[one.path] = differ(base, after)
+		compared[one.path] = differ(base, after)
 	}
-	return counts
+	return compared
 }
 
-// CheckFieldList fails the test for every field that a hand-written comparison omits. counts is the result of
+// CheckFieldList fails the test for every field that a hand-written comparison omits. compared is the result of
 // ComparedFields. exceptions maps the path of a deliberately ignored field or struct to the reason. An exception that
 // is compared after all, or that no longer exists, also fails the test.
-func CheckFieldList(t *testing.T, counts map[string]bool, exceptions map[string]string) {
+func CheckFieldList(t *testing.T, compared map[string]bool, exceptions map[string]string) {
 	t.Helper()
 	used := map[string]bool{}
-	for _, path := range slices.Sorted(maps.Keys(counts)) {
+	for _, path := range slices.Sorted(maps.Keys(compared)) {
 		exception := ""
 		for name := range exceptions {
 			if path == name || strings.HasPrefix(path, name+".") {
@@ -40,10 +40,10 @@ func CheckFieldList(t *testing.T, counts map[string]bool, exceptions map[string]
 		}
 		used[exception] = true
 		switch {
-		case !counts[path] && exception == "":
+		case !compared[path] && exception == "":
 			t.Errorf("a change of %s is not detected: compare the field, or add it to the exceptions of this test", path)
-		case counts[path] && exception != "":
-			t.Errorf("a change of %s counts: take %s from the exceptions of this test", path, exception)
+		case compared[path] && exception != "":
+			t.Errorf("a change of %s is detected: remove %s from the exceptions of this test", path, exception)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(exceptions)) {

@@ -19,12 +19,12 @@ func TestLateStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	a.Report.Server.Senders = []pg.WALSender{{Application: "b", State: "streaming"}, {Application: "other", State: "streaming"}}
 	c.obs.Nodes["a"] = a
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); len(plan.Warnings) != 1 || !strings.Contains(plan.Warnings[0], "1 WAL receiver among b (from a), other (from a)") {
-		t.Errorf("no warning of the standby that is left out: %q", plan.Warnings)
+		t.Errorf("no warning about the standby without a node: %q", plan.Warnings)
 	}
-	c.obs.Nodes["c"] = outsideView("c")
+	c.obs.Nodes["c"] = externalView("c")
 	for range 20 {
-		c.lead()
-		c.act()
+		c.runLeader()
+		c.runAgents()
 	}
 
 	desired := existingSpec(t, "a b c")
@@ -43,21 +43,21 @@ func TestLateStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 	c.obs.Nodes["c"] = running
 	var order []string
 	for range 20 {
-		order = append(order, c.lead()...)
+		order = append(order, c.runLeader()...)
 		if slices.Contains(order, "adopt/c") && c.obs.Nodes["c"].Report.Data.Generation == 0 {
-			if again := c.lead(); slices.Contains(again, "adopt/c") || slices.Contains(again, "clone/c") {
+			if again := c.runLeader(); slices.Contains(again, "adopt/c") || slices.Contains(again, "clone/c") {
 				t.Fatalf("the agent gets another assignment before it has acted: %q", again)
 			}
 		}
-		c.act()
+		c.runAgents()
 	}
 	if !slices.Contains(order, "adopt/c") || slices.Contains(order, "clone/c") {
 		t.Errorf("steps: %q", order)
 	}
 	if plan := reconcile.Diff(c.rec.Spec, c.rec, c.obs); !plan.Empty() || len(plan.Blocked) > 0 {
-		t.Errorf("left to do: %q", sim.PlanLines(plan))
+		t.Errorf("remaining steps: %q", sim.PlanLines(plan))
 	}
-	if slots := c.obs.Nodes["a"].Report.Server.Slots; slices.ContainsFunc(slots, func(s pg.Slot) bool { return strings.HasPrefix(s.Name, "hand") }) {
+	if slots := c.obs.Nodes["a"].Report.Server.Slots; slices.ContainsFunc(slots, func(s pg.Slot) bool { return strings.HasPrefix(s.Name, "old_") }) {
 		t.Errorf("previous slots remain: %+v", slots)
 	}
 }
@@ -66,8 +66,8 @@ func TestLateStandbyIsAdoptedAfterItsPrimary(t *testing.T) {
 func TestUnadoptedServerStaysWhenItsNodeIsRemoved(t *testing.T) {
 	c := newAdoption(t)
 	for c.rec.SystemID == 0 {
-		c.lead()
-		c.act()
+		c.runLeader()
+		c.runAgents()
 	}
 	for _, assigned := range []bool{false, true} {
 		rec, before := *c.rec, c.rec.Assignments["c"]
@@ -77,7 +77,7 @@ func TestUnadoptedServerStaysWhenItsNodeIsRemoved(t *testing.T) {
 		}
 		obs := c.obs
 		obs.Nodes = maps.Clone(obs.Nodes)
-		obs.Nodes["c"] = outsideView("c")
+		obs.Nodes["c"] = externalView("c")
 		plan := reconcile.Diff(existingSpec(t, "a b"), &rec, obs)
 		lines := strings.Join(sim.PlanLines(plan), "\n")
 		for _, s := range plan.Steps {
@@ -91,7 +91,7 @@ func TestUnadoptedServerStaysWhenItsNodeIsRemoved(t *testing.T) {
 	}
 }
 
-func TestPlanNamesTheTransactionThatAnAdoptionAborts(t *testing.T) {
+func TestPlanShowsTheTransactionThatAnAdoptionAborts(t *testing.T) {
 	for age, want := range map[time.Duration]bool{time.Second: false, time.Hour: true} {
 		c := newAdoption(t)
 		a := c.obs.Nodes["a"]

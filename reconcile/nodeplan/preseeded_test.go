@@ -16,14 +16,14 @@ func TestPreseededData(t *testing.T) {
 		act              string
 	}{
 		{"no action until the leader has recorded that the copy may lack commits", "standby", "stopped", func(*state.Assignment) {}, ""},
-		{"use the copy afterwards", "standby", "stopped", catchingUp, "use-copy"},
-		{"use the copy regardless of its generation", "standby", "older-copy stopped", catchingUp, "use-copy"},
-		{"use a copy of a primary without rewinding or starting it", "standby", "was-primary stopped", catchingUp, "use-copy"},
+		{"use the copy afterwards", "standby", "stopped", catchingUp, "use-preseeded"},
+		{"use the copy regardless of its generation", "standby", "older-generation stopped", catchingUp, "use-preseeded"},
+		{"use a copy of a primary without rewinding or starting it", "standby", "was-primary stopped", catchingUp, "use-preseeded"},
 		{"stop a server that was started manually on the copy", "standby", "unguarded", catchingUp, "stop"},
-		{"no action during a failover", "frozen", "stopped", catchingUp, ""},
-		{"no action on a copy of a primary during a failover", "frozen", "was-primary stopped", catchingUp, ""},
-		{"replace the copy as assigned", "standby", "older-copy stopped", func(a *state.Assignment) { a.ReplacesCopy = true }, "clone"},
-		{"replace the copy from a backup", "restored-standby", "older-copy stopped", catchingUp, "restore"},
+		{"no action during a failover", "detached", "stopped", catchingUp, ""},
+		{"no action on a copy of a primary during a failover", "detached", "was-primary stopped", catchingUp, ""},
+		{"replace the copy as assigned", "standby", "older-generation stopped", func(a *state.Assignment) { a.ReplacesCopy = true }, "clone"},
+		{"replace the copy from a backup", "restored-standby", "older-generation stopped", catchingUp, "restore"},
 		{"leave a copy of another cluster untouched", "standby", "other-system stopped", catchingUp, "fail: the data directory belongs to another PostgreSQL cluster (system identifier 8, this cluster has 7): move it away"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -15,14 +15,14 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// newSuccession is a cluster whose primary, a, has stopped after a shutdown checkpoint at 1000, because the spec
-// requires a switchover to b.
-func newSuccession(t *testing.T) *adopted {
+// newAdoptionSwitchover returns a cluster that is adopted by a switchover to b. Its primary, a, has stopped after a
+// shutdown checkpoint at LSN 1000.
+func newAdoptionSwitchover(t *testing.T) *adopted {
 	t.Helper()
 	c := newAdoption(t)
 	c.rec.Spec.Bootstrap.Existing.SwitchoverTo = "b"
-	for c.lead(); c.rec.Primary == ""; c.lead() {
-		c.act()
+	for c.runLeader(); c.rec.Primary == ""; c.runLeader() {
+		c.runAgents()
 	}
 	if now := c.rec.Assignments["a"]; !now.StepsDown() || c.rec.SystemID != 0 {
 		t.Fatalf("the assignment of a is %+v", now)
@@ -35,7 +35,8 @@ func newSuccession(t *testing.T) *adopted {
 	return c
 }
 
-// promise lets the agents confirm their assignments: the standbys have disconnected, and have WAL up to some position.
+// promise reports that the agents have applied their assignments: the standbys have disconnected, and have WAL up to
+// the given positions.
 func (c *adopted) promise(upTo map[string]pg.LSN) {
 	for name, a := range c.rec.Assignments {
 		c.change(name, func(v *state.NodeView) {
@@ -49,7 +50,7 @@ func (c *adopted) promise(upTo map[string]pg.LSN) {
 	c.obs.Primary = state.PrimaryHealth{FailoverFor: time.Minute, PromisesRequestedFor: time.Minute}
 }
 
-// decide carries out the next decision about the primary, and returns it in a word.
+// decide applies the next result of failover.Decide, and returns a short description of it.
 func (c *adopted) decide() string {
 	c.t.Helper()
 	switch next := failover.Decide(c.rec, c.obs); {
@@ -74,26 +75,26 @@ func TestStandbyReplacesAPrimaryDuringItsAdoption(t *testing.T) {
 		upTo   map[string]pg.LSN
 		want   []string
 	}{
-		{"the one that the spec names", nil, map[string]pg.LSN{"b": 1100, "c": 1100}, []string{"begin", "choose b"}},
-		{"another one if only that has the last WAL", nil, map[string]pg.LSN{"b": 900, "c": 1100}, []string{"begin", "choose c"}},
-		{"none without the last WAL", nil, map[string]pg.LSN{"b": 900, "c": 900}, []string{"begin", "choose a"}},
-		{"none if the standby is lost", func(c *adopted) { c.change("b", lost) }, nil, []string{"restart a"}},
-		{"none after a crash", func(c *adopted) {
+		{"the standby named in the spec is promoted", nil, map[string]pg.LSN{"b": 1100, "c": 1100}, []string{"begin", "choose b"}},
+		{"another standby is promoted if only it has the last WAL", nil, map[string]pg.LSN{"b": 900, "c": 1100}, []string{"begin", "choose c"}},
+		{"no standby is promoted without the last WAL", nil, map[string]pg.LSN{"b": 900, "c": 900}, []string{"begin", "choose a"}},
+		{"the primary restarts if the named standby is lost", func(c *adopted) { c.change("b", lost) }, nil, []string{"restart a"}},
+		{"the primary restarts after a crash", func(c *adopted) {
 			c.change("a", func(v *state.NodeView) { v.Report.Data.ControlState = "in production" })
 		}, nil, []string{"restart a"}},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
-			c := newSuccession(t)
-			if got := c.decide(); got != "" || len(c.lead()) > 0 {
+			c := newAdoptionSwitchover(t)
+			if got := c.decide(); got != "" || len(c.runLeader()) > 0 {
 				t.Fatalf("before a has reported that its server stays down: %q, %+v", got, c.rec)
 			}
 			c.change("a", func(v *state.NodeView) {
 				v.Report.Serial = c.rec.Assignments["a"].Serial
 				v.Report.AppliedSerial = v.Report.Serial
 			})
-			c.lead()
+			c.runLeader()
 			if c.rec.SystemID == 0 {
-				t.Fatal("the cluster is not ram's yet")
+				t.Fatal("the cluster has no system identifier yet")
 			}
 			if rule.change != nil {
 				rule.change(c)
@@ -116,15 +117,15 @@ func TestStandbyReplacesAPrimaryDuringItsAdoption(t *testing.T) {
 	}
 }
 
-// The agent of a may be the first to confirm its assignment. Restarting a would then be safe, but is not wanted.
-func TestASuccessionWaitsForTheStandbyThatTheSpecNames(t *testing.T) {
-	c := newSuccession(t)
+// The agent of a may be the first to confirm its assignment. Restarting a would then be safe, but the spec requires b.
+func TestAdoptionSwitchoverWaitsForItsTarget(t *testing.T) {
+	c := newAdoptionSwitchover(t)
 	confirm := func(v *state.NodeView) {
 		v.Report.Serial = c.rec.Assignments[v.Report.Node].Serial
 		v.Report.AppliedSerial, v.Report.LoadedSerial = v.Report.Serial, v.Report.Serial
 	}
 	c.change("a", confirm)
-	c.lead()
+	c.runLeader()
 	c.decide()
 	c.change("a", confirm)
 	const waits = "the reachable standbys must disconnect from node a first"
@@ -146,19 +147,19 @@ func TestASuccessionWaitsForTheStandbyThatTheSpecNames(t *testing.T) {
 
 // The leader is lost right after it has recorded the system identifier. The next one receives the nodes' reports one at
 // a time.
-func TestASuccessionContinuesUnderTheNextLeader(t *testing.T) {
-	c := newSuccession(t)
+func TestAdoptionSwitchoverContinuesUnderTheNextLeader(t *testing.T) {
+	c := newAdoptionSwitchover(t)
 	c.change("a", func(v *state.NodeView) {
 		v.Report.Serial = c.rec.Assignments["a"].Serial
 		v.Report.AppliedSerial = v.Report.Serial
 	})
-	c.lead()
+	c.runLeader()
 	c.change("a", func(v *state.NodeView) { v.Report.Serial, v.Report.AppliedSerial = 0, 0 }) // its ramd was restarted, too
 	if got := c.decide(); got != "ramd on node a has yet to report whether PostgreSQL has stopped" {
 		t.Errorf("before a has its assignment again: %q", got)
 	}
-	if c.lead(); !c.rec.Assignments["a"].StepsDown() {
-		t.Error("the plan has a started again meanwhile")
+	if c.runLeader(); !c.rec.Assignments["a"].StepsDown() {
+		t.Error("the plan restarts a in the meantime")
 	}
 	c.change("a", func(v *state.NodeView) { v.Report.Serial = c.rec.Assignments["a"].Serial })
 	b := c.obs.Nodes["b"]
@@ -172,16 +173,16 @@ func TestASuccessionContinuesUnderTheNextLeader(t *testing.T) {
 	}
 }
 
-// The standby could not take its place, and a runs again: an apply must not stop it once more.
-func TestASuccessionThatHasEndedIsNotRepeated(t *testing.T) {
-	c := newSuccession(t)
+// The standby could not be promoted, and a is running again. A later apply must not stop it a second time.
+func TestAFailedAdoptionSwitchoverIsNotRepeated(t *testing.T) {
+	c := newAdoptionSwitchover(t)
 	c.change("a", func(v *state.NodeView) {
 		v.Report.Serial = c.rec.Assignments["a"].Serial
 		v.Report.AppliedSerial = v.Report.Serial
 	})
-	c.lead()
+	c.runLeader()
 	c.change("a", func(v *state.NodeView) { v.Report.Server = pg.Server{State: pg.ServerRunning, Guarded: true} })
-	c.lead()
+	c.runLeader()
 	if now := c.rec.Assignments["a"]; now.StepsDown() {
 		t.Errorf("the assignment of a is still %+v", now)
 	}
@@ -196,7 +197,7 @@ func TestPlanShowsHowThePrimaryIsAdopted(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			c := newAdoptionWith(t, rule.nodes)
-			if v, there := c.obs.Nodes["d"]; there {
+			if v, ok := c.obs.Nodes["d"]; ok {
 				v.Report.Data, v.Report.Server = pg.DataDirectory{State: pg.DirAbsent}, pg.Server{State: pg.ServerStopped}
 				c.obs.Nodes["d"] = v
 			}

@@ -11,7 +11,7 @@ import (
 
 // While b was down, its data directory was replaced with a clone of the old primary. It may lack commits that b has
 // acknowledged.
-func TestAPreseededStandbyConfirmsNothing(t *testing.T) {
+func TestAPreseededStandbyDoesNotPromise(t *testing.T) {
 	s := newCluster(t, "a b c", "a silent 1m")
 	s.rec = reconciletest.Apply(t, s.rec, state.Command{BeginFailover: failover.BeginRequested(s.rec, state.KindFailover, "", false)})
 	s.runAgents()

@@ -12,14 +12,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// copies are pre-seeded data directories. The primary is on timeline 3, which began at 0/5000000, and has WAL from
-// 0/6000000 to 0/9000000. Each starts as a copy of one of its standbys.
+// copies are pre-seeded data directories, each a modified copy of a standby's. The primary is on timeline 3, which
+// began at 0/5000000, and has the WAL from 0/6000000 to 0/9000000.
 var copies = map[string]struct {
 	change   func(*pg.DataDirectory)
-	says     string // of a copy that is used, in the details of its step
+	text     string // expected in the step's details if the copy is usable
 	unusable string
 }{
-	"of a standby": {func(*pg.DataDirectory) {}, "32 MB of WAL behind primary a", ""},
+	"a copy of a standby": {func(*pg.DataDirectory) {}, "32 MB of WAL behind primary a", ""},
 	"a base backup without standby.signal": {func(d *pg.DataDirectory) {
 		d.ControlState, d.Standby, d.BackupLabel = "in production", false, true
 	}, "", ""},
@@ -32,11 +32,11 @@ var copies = map[string]struct {
 	}, "compares its WAL with that of node a", ""},
 	"from before the last failover": {func(d *pg.DataDirectory) { d.Timeline, d.Checkpoint = 2, 0x4000000 }, "", ""},
 
-	"without ram.json":           {func(d *pg.DataDirectory) { d.Generation = 0 }, "", "neither ram.json nor backup_label"},
-	"of another version":         {func(d *pg.DataDirectory) { d.Version = 13 }, "", "created by PostgreSQL 13"},
-	"of a later timeline":        {func(d *pg.DataDirectory) { d.Timeline = 9 }, "", "on timeline 9, which is not in the primary's history"},
-	"beyond the end of timeline": {func(d *pg.DataDirectory) { d.Timeline = 2 }, "", "on timeline 2, which the primary left at 0/5000000"},
-	"too old":                    {func(d *pg.DataDirectory) { d.NextWAL = 0x3000000 }, "", "a has removed the WAL from 0/3000000 to 0/6000000"},
+	"without ram.json":               {func(d *pg.DataDirectory) { d.Generation = 0 }, "", "neither ram.json nor backup_label"},
+	"of another version":             {func(d *pg.DataDirectory) { d.Version = 13 }, "", "created by PostgreSQL 13"},
+	"of a later timeline":            {func(d *pg.DataDirectory) { d.Timeline = 9 }, "", "on timeline 9, which is not in the primary's history"},
+	"beyond the end of its timeline": {func(d *pg.DataDirectory) { d.Timeline = 2 }, "", "on timeline 2, which the primary left at 0/5000000"},
+	"too old":                        {func(d *pg.DataDirectory) { d.NextWAL = 0x3000000 }, "", "a has removed the WAL from 0/3000000 to 0/6000000"},
 }
 
 func copied(t *testing.T, like pg.DataDirectory, name string) pg.DataDirectory {
@@ -77,7 +77,7 @@ func TestPreseededDataOnANewNode(t *testing.T) {
 			if _, cloned := stepOf(p, "clone/d"); cloned || used != (test.unusable == "") {
 				t.Fatalf("steps %q", stepsOf(p))
 			}
-			if used && !strings.Contains(strings.Join(step.Details, "\n"), test.says) {
+			if used && !strings.Contains(strings.Join(step.Details, "\n"), test.text) {
 				t.Errorf("details %q", step.Details)
 			}
 			if !used && !(blocks(p, test.unusable) && blocks(p, "move it away, and run ramctrl apply")) {
@@ -107,7 +107,7 @@ func TestPreseededDataOnAnExistingNode(t *testing.T) {
 	}
 }
 
-// PostgreSQL was started on that directory without ram. The agent stops it when it has a new assignment.
+// PostgreSQL was started manually on the pre-seeded directory. The agent stops it when it receives a new assignment.
 func TestPreseededDataIsDetectedWhileAServerRuns(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	for guarded, want := range map[bool]bool{false: true, true: false} {
@@ -121,7 +121,7 @@ func TestPreseededDataIsDetectedWhileAServerRuns(t *testing.T) {
 	}
 }
 
-func TestPreseededDataWithItsOwnWritesIsNotReplaced(t *testing.T) {
+func TestDivergedPreseededDataIsNotReplaced(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := withOldPrimary(w.Observed())
 	b := obs.Nodes["b"]
@@ -140,7 +140,7 @@ func TestPreseededDataWithItsOwnWritesIsNotReplaced(t *testing.T) {
 	}
 }
 
-// An operator has added the node when the copy lacked WAL, and has got that from an archive since.
+// The copy lacked WAL when the node was added. An operator has since restored that WAL from an archive.
 func TestPreseededDataIsUsedAsSoonAsPossible(t *testing.T) {
 	c := addNode(t)
 	c.rec.AwaitingApply = []string{"d"}
