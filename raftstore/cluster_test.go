@@ -177,15 +177,15 @@ func (c *cluster) add(name string) *node {
 // open opens the node with an empty machine, as a new process would.
 func (c *cluster) open(n *node) {
 	c.t.Helper()
-	if err := n.open(c.t.Context()); err != nil {
+	if err := n.open(); err != nil {
 		c.t.Fatalf("open %s: %v", n.name, err)
 	}
 }
 
-func (n *node) open(ctx context.Context) (err error) {
+func (n *node) open() (err error) {
 	n.machine = &commandLog{}
 	n.config.Machine = n.machine
-	n.Store, err = Open(ctx, n.config)
+	n.Store, err = Open(n.config)
 	return err
 }
 

@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,22 +97,15 @@ type Compaction struct {
 const minSecret = 16
 
 func (c Config) withDefaults() Config {
-	setDefault(&c.Timeouts.Heartbeat, time.Second)
-	setDefault(&c.Timeouts.Election, max(time.Second, c.Timeouts.Heartbeat))
-	setDefault(&c.Timeouts.Lease, min(500*time.Millisecond, c.Timeouts.Heartbeat))
-	setDefault(&c.Timeouts.Commit, 500*time.Millisecond)
-	setDefault(&c.Timeouts.Handshake, 5*time.Second)
-	setDefault(&c.Compaction.Threshold, 4096)
-	setDefault(&c.Compaction.Trailing, 4096)
-	setDefault(&c.Compaction.Interval, 30*time.Second)
+	c.Timeouts.Heartbeat = cmp.Or(c.Timeouts.Heartbeat, time.Second)
+	c.Timeouts.Election = cmp.Or(c.Timeouts.Election, max(time.Second, c.Timeouts.Heartbeat))
+	c.Timeouts.Lease = cmp.Or(c.Timeouts.Lease, min(500*time.Millisecond, c.Timeouts.Heartbeat))
+	c.Timeouts.Commit = cmp.Or(c.Timeouts.Commit, 500*time.Millisecond)
+	c.Timeouts.Handshake = cmp.Or(c.Timeouts.Handshake, 5*time.Second)
+	c.Compaction.Threshold = cmp.Or(c.Compaction.Threshold, 4096)
+	c.Compaction.Trailing = cmp.Or(c.Compaction.Trailing, 4096)
+	c.Compaction.Interval = cmp.Or(c.Compaction.Interval, 30*time.Second)
 	return c
-}
-
-func setDefault[T comparable](field *T, value T) {
-	var zero T
-	if *field == zero {
-		*field = value
-	}
 }
 
 func (c Config) validate() error {

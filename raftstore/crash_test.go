@@ -57,7 +57,7 @@ func proposeUntilKilled(text string) error {
 		return err
 	}
 	ctx := context.Background()
-	store, err := Open(ctx, child.config(&commandLog{}))
+	store, err := Open(child.config(&commandLog{}))
 	if err != nil {
 		return err
 	}
@@ -242,7 +242,7 @@ func wantAcknowledged(t *testing.T, configs []childConfig, acks *acknowledged) {
 	var stores []*Store
 	for _, config := range configs {
 		machine := &commandLog{}
-		store, err := Open(t.Context(), config.config(machine))
+		store, err := Open(config.config(machine))
 		must(t, err)
 		defer store.Close()
 		machines, stores = append(machines, machine), append(stores, store)

@@ -1,7 +1,6 @@
 package raftstore
 
 import (
-	"bytes"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -10,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 
 	"github.com/ramhq/ram/pg/flock"
 )
@@ -167,7 +165,7 @@ func writeDurably(path string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = bytes.NewReader(content).WriteTo(file)
+	_, err = file.Write(content)
 	err = errors.Join(err, file.Sync(), file.Close())
 	if err == nil {
 		err = os.Rename(temporary, path)
@@ -214,15 +212,8 @@ func RenameRemoved(dir string) (newPath string, err error) {
 		return "", err
 	}
 	defer func() { _ = lock.Close() }()
-	for n := 1; ; n++ {
-		newPath = dir + ".removed-" + strconv.Itoa(n)
-		_, err := os.Lstat(newPath)
-		if errors.Is(err, fs.ErrNotExist) {
-			break
-		}
-		if err != nil {
-			return "", fmt.Errorf("rename raft directory: %w", err)
-		}
+	if newPath, err = freeName(dir + ".removed-"); err != nil {
+		return "", fmt.Errorf("rename raft directory: %w", err)
 	}
 	if err := os.Rename(dir, newPath); err != nil {
 		return "", fmt.Errorf("rename raft directory: %w", err)

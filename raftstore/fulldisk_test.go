@@ -24,7 +24,7 @@ func TestNodeStartsAndWritesOnAFullDisk(t *testing.T) {
 		before := n.config.Dir
 		n.config.Dir = filepath.Join(disk, "raft")
 		must(t, os.CopyFS(n.config.Dir, os.DirFS(before)))
-		must(t, n.open(t.Context()))
+		must(t, n.open())
 		must(t, n.Close())
 
 		filler, err := os.Create(filepath.Join(disk, "filler"))
@@ -35,7 +35,7 @@ func TestNodeStartsAndWritesOnAFullDisk(t *testing.T) {
 		if !errors.Is(errors.Join(err, filler.Close()), unix.ENOSPC) {
 			t.Fatal(err)
 		}
-		must(t, n.open(t.Context()))
+		must(t, n.open())
 		defer n.Close()
 		for range 200 {
 			for !n.IsLeader() {

@@ -185,7 +185,7 @@ func (s *Store) IsLeader() bool { return s.raft.State() == raft.Leader }
 // leader is unknown.
 func (s *Store) Leader() (name, address string, ok bool) {
 	addr, id := s.raft.LeaderWithID()
-	name, _ = splitID(string(id))
+	name = nameFromID(string(id))
 	return name, string(addr), name != ""
 }
 

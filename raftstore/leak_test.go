@@ -112,7 +112,7 @@ func TestFailedOpenLeaksNothing(t *testing.T) {
 		occupied, err := a.config.Listen(a.config.Bind)
 		must(t, err)
 		defer occupied.Close()
-		err = a.open(t.Context())
+		err = a.open()
 		if err == nil || !strings.Contains(err.Error(), a.config.Bind) || !strings.Contains(err.Error(), "ports.raft") {
 			t.Fatalf("Open on an occupied port returned %v", err)
 		}

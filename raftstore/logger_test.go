@@ -31,7 +31,7 @@ func TestRaftErrorsAreWarningsOncePerPeerAndTheRestIsDebug(t *testing.T) {
 		{"an unrelated error", func(l hclog.Logger) { l.Error("failed", "error", errors.New("disk")) }, []string{"warn error=disk raft: failed"}},
 		{"a format", func(l hclog.Logger) { l.Info("got", "bytes", hclog.Fmt("%d / %d", 1, 2)) }, []string{`debug bytes="1 / 2" raft: got`}},
 		{"a child", func(l hclog.Logger) { l.With("id", 1).Named("snapshot").Info("done") }, []string{"debug id=1 raft.snapshot: done"}},
-		{"a standard logger", func(l hclog.Logger) { l.StandardLogger(nil).Print("words") }, []string{"trace raft: words"}},
+		{"a standard logger", func(l hclog.Logger) { l.StandardLogger(nil).Print("words") }, []string{"debug raft: words"}},
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {

@@ -1,10 +1,10 @@
 package raftstore
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -49,31 +49,18 @@ type fsm struct {
 	onApplied func(index uint64)
 
 	applied atomic.Uint64
-	failed  chan struct{} // closed by fail
-
-	mu  sync.Mutex // guards err
-	err error
+	// failed is canceled by fail, with the first error as its cause.
+	failed context.Context
+	fail   context.CancelCauseFunc
 }
 
 func newFSM(machine Machine, codec snapshotCodec, onApplied func(uint64)) *fsm {
-	return &fsm{machine: machine, codec: codec, onApplied: onApplied, failed: make(chan struct{})}
-}
-
-func (a *fsm) fail(err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.err == nil {
-		a.err = err
-		close(a.failed)
-	}
+	failed, fail := context.WithCancelCause(context.Background())
+	return &fsm{machine: machine, codec: codec, onApplied: onApplied, failed: failed, fail: fail}
 }
 
 // failure returns the error with which the fsm failed, or nil.
-func (a *fsm) failure() error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.err
-}
+func (a *fsm) failure() error { return context.Cause(a.failed) }
 
 func (a *fsm) setApplied(index uint64) {
 	a.applied.Store(index)

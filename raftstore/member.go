@@ -67,16 +67,11 @@ func (m Member) server() raft.Server {
 }
 
 func memberOf(server raft.Server) Member {
-	name, incarnation := splitID(string(server.ID))
+	name, incarnation, _ := strings.Cut(string(server.ID), idSeparator)
 	return Member{
 		Name: name, Incarnation: incarnation,
 		Address: string(server.Address), Voter: server.Suffrage == raft.Voter,
 	}
-}
-
-func splitID(id string) (name, incarnation string) {
-	name, incarnation, _ = strings.Cut(id, idSeparator)
-	return name, incarnation
 }
 
 // membersOf returns the servers as members, sorted by name.

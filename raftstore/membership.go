@@ -115,21 +115,21 @@ func (s *Store) addMember(ctx context.Context, member Member) error {
 
 // Promote makes the named member a voter. It is idempotent. It returns a *NotLeaderError if this node is not the
 // leader, and fails if there is no such member.
-func (s *Store) Promote(ctx context.Context, name string) error { return s.setVote(ctx, name, true) }
+func (s *Store) Promote(ctx context.Context, name string) error {
+	return s.change(ctx, name, func(m *Member) { m.Voter = true })
+}
 
 // Demote makes the named member a nonvoter. It is idempotent. It returns a *NotLeaderError if this node is not the
 // leader. If name is the leader itself, Demote transfers leadership and returns a *NotLeaderError; retry on the new
 // leader.
-func (s *Store) Demote(ctx context.Context, name string) error { return s.setVote(ctx, name, false) }
+func (s *Store) Demote(ctx context.Context, name string) error {
+	return s.change(ctx, name, func(m *Member) { m.Voter = false })
+}
 
 // SetAddress changes the host:port of the named member after its ramd was restarted on a new address. It returns a
 // *NotLeaderError if this node is not the leader, and fails if there is no such member.
 func (s *Store) SetAddress(ctx context.Context, name, address string) error {
 	return s.change(ctx, name, func(m *Member) { m.Address = address })
-}
-
-func (s *Store) setVote(ctx context.Context, name string, voter bool) error {
-	return s.change(ctx, name, func(m *Member) { m.Voter = voter })
 }
 
 func (s *Store) change(ctx context.Context, name string, change func(*Member)) error {

@@ -78,23 +78,6 @@ func (s *Store) Barrier(ctx context.Context) error {
 	return s.appendEntry(ctx, func() raft.Future { return s.raft.Barrier(0) })
 }
 
-// Snapshot writes a snapshot now and removes the log entries that are no longer needed. It does nothing if nothing was
-// applied since the last snapshot. It fails if the snapshot cannot be written, ctx is done or the store has stopped.
-func (s *Store) Snapshot(ctx context.Context) error {
-	stored, err := s.snapshots.List()
-	if err != nil {
-		return fmt.Errorf("raft snapshots: %w", err)
-	}
-	if len(stored) > 0 && stored[0].Index >= s.Applied() {
-		return nil
-	}
-	_, err = s.await(ctx, func() raft.Future { return s.raft.Snapshot() })
-	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
-		return nil
-	}
-	return s.translate(err)
-}
-
 // Applied returns the index of the last applied log entry, or zero if there is none. It increases with every command
 // and every membership change.
 func (s *Store) Applied() uint64 { return s.fsm.applied.Load() }

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -152,24 +153,12 @@ func (r *Recovery) readLog(configuration raft.Configuration) (raft.Configuration
 
 // OnlyVoter reports whether this member is already the only voter.
 func (r *Recovery) OnlyVoter() bool {
-	voters := 0
-	for _, m := range r.Members {
-		if m.Voter {
-			voters++
-		}
-	}
-	return voters == 1 && r.Self.Voter
+	return r.Self.Voter && !slices.ContainsFunc(r.Others(), func(m Member) bool { return m.Voter })
 }
 
 // Others returns the other members.
 func (r *Recovery) Others() []Member {
-	var others []Member
-	for _, m := range r.Members {
-		if m.ID() != r.Self.ID() {
-			others = append(others, m)
-		}
-	}
-	return others
+	return slices.DeleteFunc(slices.Clone(r.Members), func(m Member) bool { return m.ID() == r.Self.ID() })
 }
 
 // NewGroup is a new Raft group with this node as its only voter. It takes effect when Activate is called.

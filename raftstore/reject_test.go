@@ -64,7 +64,7 @@ func TestUnusableDirectoryIsRejected(t *testing.T) {
 		runInBubble(t, tc.name, func(t *testing.T) {
 			_, n := closedNode(t)
 			tc.prepare(t, n)
-			err := n.open(t.Context())
+			err := n.open()
 			wantError(t, err, tc.is, append(tc.mentions, n.config.Dir)...)
 		})
 	}
@@ -75,7 +75,7 @@ func TestDirectoryIsLockedByOneProcess(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		second := c.nodes["a"].config
 		second.Machine = &commandLog{}
-		_, err := Open(t.Context(), second)
+		_, err := Open(second)
 		wantError(t, err, ErrLocked, "already using it", second.Dir)
 		c.propose("one")
 	})
@@ -116,13 +116,13 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			config := good
 			invalidate(&config)
-			if store, err := Open(t.Context(), config); err == nil {
+			if store, err := Open(config); err == nil {
 				store.Close()
 				t.Fatal("the configuration was accepted")
 			}
 		})
 	}
-	store, err := Open(t.Context(), good)
+	store, err := Open(good)
 	must(t, err)
 	must(t, store.Close())
 }
@@ -160,7 +160,7 @@ func TestCommandOfANewerVersionStopsTheStore(t *testing.T) {
 		must(t, old.Close())
 
 		// The same version stops again as soon as the command is known to be committed. A newer version continues.
-		if err := old.open(t.Context()); err == nil {
+		if err := old.open(); err == nil {
 			err = old.Run(t.Context())
 			wantError(t, err, ErrIncompatible)
 			must(t, old.Close())
@@ -169,7 +169,7 @@ func TestCommandOfANewerVersionStopsTheStore(t *testing.T) {
 		}
 		old.machine = &commandLog{newVersion: true}
 		old.config.Machine = old.machine
-		old.Store, err = Open(t.Context(), old.config)
+		old.Store, err = Open(old.config)
 		must(t, err)
 		c.converge("one", "newer command", "after")
 	})
@@ -180,12 +180,12 @@ func TestSnapshotOfANewerFormatIsRejected(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a := c.nodes["a"]
 		c.propose("one")
-		must(t, a.Snapshot(t.Context()))
+		must(t, a.snapshot())
 		must(t, a.Close())
 		rewriteSnapshot(t, a, func(content []byte) []byte {
 			return bytes.Replace(content, []byte(`"format":1,"writer":"0.1"`), []byte(`"format":7,"writer":"9.9"`), 1)
 		})
-		wantError(t, a.open(t.Context()), ErrIncompatible, "9.9", "format 7", "up to 1", "upgrade ramd")
+		wantError(t, a.open(), ErrIncompatible, "9.9", "format 7", "up to 1", "upgrade ramd")
 	})
 }
 
@@ -194,11 +194,11 @@ func TestSnapshotThatTheMachineRejectsStopsTheStart(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a := c.nodes["a"]
 		c.propose("one")
-		must(t, a.Snapshot(t.Context()))
+		must(t, a.snapshot())
 		must(t, a.Close())
 		for _, reason := range []error{errors.New("record of version 9"), ErrIncompatible} {
 			a.config.Machine = &commandLog{restoreErr: reason}
-			_, err := Open(t.Context(), a.config)
+			_, err := Open(a.config)
 			wantError(t, err, reason)
 		}
 		c.open(a)
@@ -244,18 +244,18 @@ func TestDamagedSnapshot(t *testing.T) {
 			c.reopen(a)
 			c.leader()
 			c.propose(commands("x", 10)...)
-			must(t, a.Snapshot(t.Context()))
+			must(t, a.snapshot())
 			must(t, a.Close())
 			damage(t, a)
-			wantError(t, a.open(t.Context()), ErrDamaged, a.config.Dir, "rename", "rejoins")
+			wantError(t, a.open(), ErrDamaged, a.config.Dir, "rename", "rejoins")
 		})
 		runInBubble(t, at.what+" is tolerated if the log is complete", func(t *testing.T) {
 			c := bootstrappedCluster(t, "a")
 			a := c.nodes["a"]
 			c.propose("one")
-			must(t, a.Snapshot(t.Context()))
+			must(t, a.snapshot())
 			c.propose("two")
-			must(t, a.Snapshot(t.Context()))
+			must(t, a.snapshot())
 			must(t, a.Close())
 			damage(t, a)
 			c.open(a)
@@ -276,10 +276,10 @@ func TestLostSnapshotIsReported(t *testing.T) {
 		c.reopen(a)
 		c.leader()
 		c.propose(commands("x", 10)...)
-		must(t, a.Snapshot(t.Context()))
+		must(t, a.snapshot())
 		must(t, a.Close())
 		must(t, os.RemoveAll(a.directory.file(snapshotsDir)))
-		wantError(t, a.open(t.Context()), ErrDamaged, "begins at")
+		wantError(t, a.open(), ErrDamaged, "begins at")
 	})
 }
 
@@ -288,7 +288,7 @@ func TestHalfWrittenSnapshotIsRemoved(t *testing.T) {
 		_, a := closedNode(t)
 		half := filepath.Join(a.directory.file(snapshotsDir), "9-99-1.tmp")
 		must(t, os.MkdirAll(half, 0o700))
-		must(t, a.open(t.Context()))
+		must(t, a.open())
 		if _, err := os.Stat(half); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("the partial snapshot remains (%v)", err)
 		}

@@ -156,19 +156,16 @@ func TestNewMemberReceivesASnapshotAfterCompactionAndRestart(t *testing.T) {
 	})
 }
 
-func TestSnapshotOnRequest(t *testing.T) {
+func TestNodeRestartsFromASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrappedCluster(t, "a")
 		a := c.nodes["a"]
 		c.propose(commands("x", 5)...)
-		must(t, a.Snapshot(t.Context()))
-		must(t, a.Snapshot(t.Context()))
-		stored, err := a.snapshots.List()
-		must(t, err)
-		if len(stored) != 1 {
-			t.Fatalf("%d snapshots of one state", len(stored))
-		}
+		must(t, a.snapshot())
 		c.reopen(a)
 		c.converge(commands("x", 5)...)
 	})
 }
+
+// snapshot writes a snapshot and compacts the log, which otherwise happens only at Compaction.Threshold.
+func (n *node) snapshot() error { return n.raft.Snapshot().Error() }

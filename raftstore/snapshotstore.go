@@ -40,15 +40,7 @@ func (s *snapshotStore) close(limit time.Duration) {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	written := make(chan struct{})
-	go func() {
-		s.writing.Wait()
-		close(written)
-	}()
-	select {
-	case <-written:
-	case <-time.After(limit):
-	}
+	waitAtMost(&s.writing, limit)
 }
 
 // pendingSnapshot is a snapshot that is being written.

@@ -62,7 +62,7 @@ type Store struct {
 //
 // If the directory cannot be used, the error wraps ErrLocked, ErrForeign, ErrNewerFormat, ErrIncompatible or ErrDamaged
 // where one of these applies.
-func Open(ctx context.Context, cfg Config) (_ *Store, err error) {
+func Open(cfg Config) (_ *Store, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func Open(ctx context.Context, cfg Config) (_ *Store, err error) {
 		cfg = cfg.withDefaults()
 		s.timeouts = cfg.Timeouts
 	}
-	if err := s.start(ctx, cfg); err != nil {
+	if err := s.start(cfg); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -132,7 +132,7 @@ func (s *Store) restoreCommitted(snapshot storedSnapshot, committed uint64) erro
 }
 
 // start opens the listener and starts Raft.
-func (s *Store) start(ctx context.Context, cfg Config) error {
+func (s *Store) start(cfg Config) error {
 	listener, err := cfg.Listen(cfg.Bind)
 	if err != nil {
 		return fmt.Errorf("raft cannot listen on %s: %w; check the node's host and ports.raft", cfg.Bind, err)
@@ -186,7 +186,7 @@ func (s *Store) recordApplied(index uint64) {
 
 // watchRaft handles notifications of hashicorp/raft until the store has stopped.
 func (s *Store) watchRaft() {
-	failed := s.fsm.failed
+	failed := s.fsm.failed.Done()
 	for {
 		select {
 		case leading := <-s.raftLeading:
@@ -260,7 +260,7 @@ func (s *Store) shutdown() error {
 	s.setLeading(false)
 	close(s.done)
 	s.background.Wait()
-	s.waitCalls(time.Second)
+	waitAtMost(&s.pendingCalls, time.Second)
 	if s.log != nil {
 		err = errors.Join(err, s.log.close())
 	}
@@ -282,20 +282,19 @@ func (s *Store) finishCalls() {
 		s.setHeartbeatRate(false)
 		_ = s.TransferLeadership(context.Background(), "") // bounded by two election timeouts
 	}
-	s.waitCalls(2*s.timeouts.Election + s.timeouts.Lease)
+	waitAtMost(&s.pendingCalls, 2*s.timeouts.Election+s.timeouts.Lease)
 }
 
-func (s *Store) waitCalls(limit time.Duration) {
+// waitAtMost waits until the counter of wg is zero or limit has passed.
+func waitAtMost(wg *sync.WaitGroup, limit time.Duration) {
 	done := make(chan struct{})
 	go func() {
-		s.pendingCalls.Wait()
+		wg.Wait()
 		close(done)
 	}()
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
 	select {
 	case <-done:
-	case <-timer.C:
+	case <-time.After(limit):
 	}
 }
 

@@ -270,23 +270,16 @@ func (d *assigner) assignSlots(a *state.Assignment, n spec.Node, current state.A
 
 // noLongerDeclared returns the slots that the spec no longer declares and that may still exist on the node.
 func (d *assigner) noLongerDeclared(a, current state.Assignment) []string {
-	var names []string
-	add := func(name string) {
-		if !strings.HasPrefix(name, pg.SlotPrefix) && !a.Declares(name) {
-			names = append(names, name)
-		}
-	}
-	for _, name := range current.Slots {
-		add(name)
-	}
+	var logical, names []string
 	for _, s := range current.LogicalSlots {
-		add(s.Name)
+		logical = append(logical, s.Name)
 	}
-	for _, name := range d.slotsToDrop(current) {
-		add(name)
-	}
-	for _, name := range d.preAdoptionSlots(current.Node) {
-		add(name)
+	for _, list := range [][]string{current.Slots, logical, d.slotsToDrop(current), d.preAdoptionSlots(current.Node)} {
+		for _, name := range list {
+			if !strings.HasPrefix(name, pg.SlotPrefix) && !a.Declares(name) {
+				names = append(names, name)
+			}
+		}
 	}
 	slices.Sort(names)
 	return slices.Compact(names)

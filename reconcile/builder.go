@@ -46,6 +46,25 @@ func (d *builder) block(code state.Code, node, format string, args ...any) {
 	d.plan.Blocked = append(d.plan.Blocked, Blocker{Code: code, Node: node, Reason: fmt.Sprintf(format, args...)})
 }
 
+// blockOnProblem adds a blocker if a reachable node reports a problem.
+func (d *builder) blockOnProblem(node string) {
+	if view := d.obs.Nodes[node]; view.Reachable && view.Report.Problem != nil {
+		d.block(view.Report.Problem.Code, node, "node %s: %s", node, view.Report.Problem.Text)
+	}
+}
+
+func (d *builder) warn(format string, args ...any) {
+	d.plan.Warnings = append(d.plan.Warnings, fmt.Sprintf(format, args...))
+}
+
+// ramdToRespond returns Step.WaitingFor for a step whose node is unreachable.
+func ramdToRespond(node string) string { return fmt.Sprintf("ramd on node %s to respond", node) }
+
+// assign returns the change that gives a node the assignment a.
+func assign(node string, a state.Assignment) *state.StateChange {
+	return &state.StateChange{Assignments: []state.NodeAssignment{{Node: node, Assignment: a}}}
+}
+
 func (d *builder) addStep(s Step) {
 	classify(&s)
 	d.gate(&s)

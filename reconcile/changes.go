@@ -280,15 +280,10 @@ func (a *Attribute) mask(before, after marks) {
 
 // attributeChanges returns the attributes whose value or mark differs. The values are not masked yet.
 func attributeChanges(before, after attributes, oldMarks, newMarks marks) []Attribute {
-	names := slices.Collect(maps.Keys(before))
-	for name := range after {
-		if _, both := before[name]; !both {
-			names = append(names, name)
-		}
-	}
-	var list []Attribute
+	names := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(after))
 	slices.SortFunc(names, compareAttributes)
-	for _, name := range names {
+	var list []Attribute
+	for _, name := range slices.Compact(names) {
 		a := Attribute{Action: ActionUpdate, Name: name, Old: before[name], New: after[name]}
 		_, existed := before[name]
 		_, wanted := after[name]

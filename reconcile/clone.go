@@ -119,10 +119,9 @@ func MissingWAL(node string, v, upstream state.NodeView) bool {
 		return false
 	}
 	up, server := upstream.Report.Server, v.Report.Server
-	slot := pg.SlotName(node)
-	i, found := slices.BinarySearchFunc(up.Slots, slot, func(s pg.Slot, name string) int { return strings.Compare(s.Name, name) })
+	slot, _ := slotOf(up, node)
 	switch {
-	case found && up.Slots[i].WALStatus == "lost":
+	case slot.WALStatus == "lost":
 		return true
 	case server.State == pg.ServerStarting:
 		return server.AwaitedWAL != 0 && !up.SendsTo(node) && (server.AwaitedWAL < up.OldestWAL ||
@@ -183,7 +182,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
+		s.WaitingFor = ramdToRespond(n.Name)
 	case data.State == pg.DirUnknown && data.Generation == 0 && view.Report.Problem == nil:
 		// An agent inspects the data directory before its first report, unless its node was a witness when ramd
 		// started.
@@ -194,33 +193,36 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(n.Name), d.primary.Name)
 	case current.Generation > data.Generation && current.Equal(a):
 	default:
-		a.Serial = d.nextSerial(n.Name)
-		complete := current.Generation <= data.Generation || data.Copied && !current.ReplacesCopy
-		if complete || cloneSourceChanged(d.rec.Requests[n.Name], current) {
-			a.Generation = max(current.Generation, data.Generation, d.rec.MinGeneration) + 1
-			if complete && a.Server.DataDir == current.Server.DataDir {
-				a.MovedFrom = nil // that move is complete
-			}
-		}
-		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
+		s.change = d.assignClone(a, current, data)
 	}
 	if view.StreamingFrom(current.Upstream) {
 		s.Interrupts, s.Disruption = d.interruptionBy(n), d.disruptionBy(n)
 	}
 	d.out.addStep(s)
 	if later := d.settingsNeedingRestart(a.Settings, target.Settings); len(later) > 0 {
-		d.restarts.addAfterClones(Step{
-			ID: state.StepRestart.ID(n.Name), Kind: state.StepRestart, Node: n.Name,
-			Summary: fmt.Sprintf("restart PostgreSQL on node %s", n.Name),
-			Reason:  strings.Join(later, ", "),
-			After:   []string{s.ID}, elective: true,
-		})
+		restart := restartStep(n.Name)
+		restart.Reason, restart.After, restart.elective = strings.Join(later, ", "), []string{s.ID}, true
+		d.restarts.addAfterClones(restart)
 	}
 	// The clone is the remedy for a damaged directory, so that problem does not block the plan.
 	damaged := data.State == pg.DirUnknown && data.Generation != 0
-	if p := view.Report.Problem; view.Reachable && p != nil && !(damaged && p.Step == "") {
-		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
+	if p := view.Report.Problem; p != nil && !(damaged && p.Step == "") {
+		d.out.blockOnProblem(n.Name)
 	}
+}
+
+// assignClone returns the change that gives a standby the assignment a for a clone. A clone in progress keeps its
+// generation, and thus resumes, unless its source has changed.
+func (d *dataPlanner) assignClone(a, current state.Assignment, data pg.DataDirectory) *state.StateChange {
+	a.Serial = d.nextSerial(a.Node)
+	complete := current.Generation <= data.Generation || data.Copied && !current.ReplacesCopy
+	if complete || cloneSourceChanged(d.rec.Requests[a.Node], current) {
+		a.Generation = max(current.Generation, data.Generation, d.rec.MinGeneration) + 1
+	}
+	if complete && a.Server.DataDir == current.Server.DataDir {
+		a.MovedFrom = nil // that move is complete
+	}
+	return assign(a.Node, a)
 }
 
 // setCloneSource sets the source of a clone: the primary or, if an operator requested it, a backup.
@@ -261,13 +263,17 @@ func (d *cluster) readyToClone(node string) bool {
 	if d.rec.SystemID == 0 || !view.Running() || view.Report.Server.Recovery || view.Report.AppliedSerial == 0 && view.Report.Serial > 0 {
 		return false
 	}
-	slot := pg.SlotName(node)
-	i, found := slices.BinarySearchFunc(view.Report.Server.Slots, slot, func(s pg.Slot,
-		name string,
-	) int {
-		return strings.Compare(s.Name, name)
-	})
-	return found && view.Report.Server.Slots[i].WALStatus != "lost"
+	slot, found := slotOf(view.Report.Server, node)
+	return found && slot.WALStatus != "lost"
+}
+
+// slotOf returns the replication slot that a server has for a node.
+func slotOf(server pg.Server, node string) (slot pg.Slot, found bool) {
+	byName := func(s pg.Slot, name string) int { return strings.Compare(s.Name, name) }
+	if i, found := slices.BinarySearchFunc(server.Slots, pg.SlotName(node), byName); found {
+		return server.Slots[i], true
+	}
+	return pg.Slot{}, false
 }
 
 // NoRoomToClone returns why a node has too little disk space for a clone of the primary, or an empty string. The

@@ -76,7 +76,7 @@ func (d *serverPlanner) planConfigure(n spec.Node, view state.NodeView, current,
 		return
 	}
 	if !view.Reachable {
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
+		s.WaitingFor = ramdToRespond(n.Name)
 		s.change = nil
 	}
 	d.out.addStep(s)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -77,7 +78,7 @@ func (d *dataPlanner) planInit() {
 	switch {
 	case !d.isMember(name):
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", name)
+		s.WaitingFor = ramdToRespond(name)
 	case current.Role == state.RolePrimary:
 		s.change = d.continueInit(view, current, source)
 	case view.Report.Data.State == "":
@@ -92,9 +93,7 @@ func (d *dataPlanner) planInit() {
 		}
 	}
 	d.out.addStep(s)
-	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.out.block(p.Code, name, "node %s: %s", name, p.Text)
-	}
+	d.out.blockOnProblem(name)
 }
 
 // continueInit returns the next change while the first data directory is being created: a new assignment if the spec
@@ -108,8 +107,7 @@ func (d *dataPlanner) continueInit(view state.NodeView, current state.Assignment
 	data := view.Report.Data
 	switch {
 	case !current.Equal(a):
-		a.Serial++
-		return &state.StateChange{Assignments: []state.NodeAssignment{{Node: a.Node, Assignment: a}}}
+		return operation.Reissue(a.Node, a)
 	case data.State == pg.DirCluster && data.Generation >= current.Generation && view.HasApplied(current):
 		return &state.StateChange{SystemID: data.SystemID}
 	}
@@ -161,9 +159,8 @@ func (d *serverPlanner) planExisting(n spec.Node) {
 	}
 	if !view.Reachable {
 		d.blockUnreachable(n, view)
-	} else if p := view.Report.Problem; p != nil {
-		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
 	}
+	d.out.blockOnProblem(n.Name)
 	if problem := view.Report.TLSProblem; problem != "" && current.TLS != state.TLSOff {
 		d.out.block(state.CodeTLSProblem, n.Name, "node %s: %s", n.Name, problem)
 	}

@@ -99,8 +99,8 @@ func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 		return
 	}
 	if before.Archive != nil && (d.desired.Archive == nil || *d.desired.Archive != *before.Archive) {
-		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf("repository %s gets no more WAL: "+
-			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository))
+		d.out.warn("repository %s gets no more WAL: "+
+			"its backups can never be recovered to a later time, even if archiving is resumed", before.Archive.Repository)
 	}
 	// value returns a parameter of the primary as SHOW prints it, or an empty string for the default.
 	value := func(c *spec.Cluster, name string) string {
@@ -113,7 +113,7 @@ func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 	}
 	const timestamps = "track_commit_timestamp"
 	if value(before, timestamps) == "on" && value(d.desired, timestamps) != "on" {
-		d.out.plan.Warnings = append(d.out.plan.Warnings, "PostgreSQL deletes all commit timestamps when it starts without "+timestamps)
+		d.out.warn("PostgreSQL deletes all commit timestamps when it starts without %s", timestamps)
 	}
 	for _, limit := range []struct {
 		name      string
@@ -121,8 +121,7 @@ func (d *reviewer) warnOfIrreversible(before *spec.Cluster) {
 	}{{"max_slot_wal_keep_size", -1}, {"idle_replication_slot_timeout", 0}} {
 		next := value(d.desired, limit.name)
 		if len(d.desired.Slots) > 0 && next != "" && next != strconv.Itoa(limit.unlimited) && next != value(before, limit.name) {
-			d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(
-				"PostgreSQL invalidates a slot that exceeds the new %s, and its consumer loses its position", limit.name))
+			d.out.warn("PostgreSQL invalidates a slot that exceeds the new %s, and its consumer loses its position", limit.name)
 		}
 	}
 }

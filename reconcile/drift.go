@@ -158,7 +158,7 @@ func (d *reviewer) warnOfOverrides() {
 	}
 	for _, o := range pgconf.Overrides(d.desired, r.Diagnostics.RoleSettings) {
 		if !slices.ContainsFunc(r.Drift, func(x state.Drift) bool { return x.Where == o.Scope && x.Name == o.Name }) {
-			d.out.plan.Warnings = append(d.out.plan.Warnings, o.Describe())
+			d.out.warn("%s", o.Describe())
 		}
 	}
 }

@@ -142,9 +142,7 @@ func (d *dataPlanner) planLateAdoption(n spec.Node, view state.NodeView, current
 	s.Details = details
 	d.out.addSettingChanges(n.Name, settings)
 	d.addFirstAssignment(s, a)
-	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
-	}
+	d.out.blockOnProblem(n.Name)
 }
 
 // planPreseeded plans to start a standby on a pre-seeded data directory, such as one from pg_basebackup or a disk
@@ -164,8 +162,8 @@ func (d *dataPlanner) planPreseeded(n spec.Node, view state.NodeView, current st
 	if p := view.Report.Problem; view.Reachable && p != nil && p.Impossible {
 		d.out.block(p.Code, n.Name, "node %s: %s: move it away so that ram clones the node, or run ramctrl reinit "+
 			"%s to replace it", n.Name, p.Text, n.Name)
-	} else if view.Reachable && p != nil {
-		d.out.block(p.Code, n.Name, "node %s: %s", n.Name, p.Text)
+	} else {
+		d.out.blockOnProblem(n.Name)
 	}
 }
 
@@ -176,12 +174,12 @@ func (d *dataPlanner) addFirstAssignment(s Step, a state.Assignment) {
 	switch {
 	case len(s.After) > 0:
 	case !view.Reachable:
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", s.Node)
+		s.WaitingFor = ramdToRespond(s.Node)
 	case !d.readyToClone(s.Node):
 		s.WaitingFor = fmt.Sprintf("replication slot %s on node %s", pg.SlotName(s.Node), d.primary.Name)
 	case current.Role == "":
 		a.Serial = d.nextSerial(s.Node)
-		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: s.Node, Assignment: a}}}
+		s.change = assign(s.Node, a)
 	case !current.Equal(a):
 		s.change = operation.Reissue(s.Node, a)
 	}

@@ -22,10 +22,7 @@ func (d *memberPlanner) planMembers() {
 	for _, m := range d.obs.Raft {
 		raft[m.Name] = m
 	}
-	voters := map[string]bool{}
-	for _, n := range d.nodes[:min(len(d.nodes), spec.MaxVoters)] {
-		voters[n.Name] = true
-	}
+
 	for _, n := range d.nodes {
 		if !d.isMember(n.Name) {
 			d.out.addStep(Step{
@@ -37,24 +34,15 @@ func (d *memberPlanner) planMembers() {
 			})
 		}
 	}
-	for _, n := range d.nodes {
-		if d.isMember(n.Name) && voters[n.Name] {
-			d.planVote(n.Name, raft, true)
-		}
-	}
-	for _, n := range d.nodes {
-		if d.isMember(n.Name) && !voters[n.Name] {
-			d.planVote(n.Name, raft, false)
+	for i, n := range d.nodes { // voters come first, because they have the lowest IDs
+		if m, known := raft[n.Name]; known && d.isMember(n.Name) && m.Voter != (i < spec.MaxVoters) {
+			d.planVote(n.Name, !m.Voter)
 		}
 	}
 }
 
 // planVote plans to make a Raft member a voter or a non-voter.
-func (d *memberPlanner) planVote(node string, raft map[string]state.RaftMember, vote bool) {
-	m, known := raft[node]
-	if !known || m.Voter == vote {
-		return
-	}
+func (d *memberPlanner) planVote(node string, vote bool) {
 	s := Step{
 		ID: state.StepVoter.ID(node), Kind: state.StepVoter, Node: node,
 		Summary: fmt.Sprintf("make node %s a voter of the Raft group", node),
@@ -68,7 +56,7 @@ func (d *memberPlanner) planVote(node string, raft map[string]state.RaftMember, 
 		d.awaitQuorumWithout(node, &s)
 	case !d.obs.Nodes[node].Reachable:
 		// An unreachable voter makes a majority harder to reach.
-		s.WaitingFor, s.change = fmt.Sprintf("ramd on node %s to respond", node), nil
+		s.WaitingFor, s.change = ramdToRespond(node), nil
 	default:
 		d.voterChanges = append(d.voterChanges, s.ID)
 	}

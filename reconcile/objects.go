@@ -201,11 +201,8 @@ func (d *builder) planObjects() {
 // first and later that are unfinished in the current run. If there are none and objects are pending, it adds first.
 func (d *builder) planUncompared(first, later Step) {
 	steps := slices.DeleteFunc([]Step{first, later}, func(s Step) bool {
-		if d.isPreview() || d.rec.Run == nil || !d.desired.HasObjects() {
-			return true
-		}
-		i := d.rec.Run.Step(s.ID)
-		return i < 0 || d.rec.Run.Steps[i].State == state.StepDone
+		progress := stateInRun(d.rec, s.ID)
+		return d.isPreview() || !d.desired.HasObjects() || progress == "" || progress == state.StepDone
 	})
 	if len(steps) == 0 && len(d.pendingObjects()) > 0 {
 		steps = append(steps, first)

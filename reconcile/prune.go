@@ -36,7 +36,7 @@ func (d *builder) planPrune() {
 		case d.rec.Job != nil:
 			s.WaitingFor = fmt.Sprintf("job %d (%s) to finish", d.rec.Job.ID, d.rec.Job.Title())
 		case !d.obs.Nodes[d.primary.Name].Reachable:
-			s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", d.primary.Name)
+			s.WaitingFor = ramdToRespond(d.primary.Name)
 		case last.State == state.JobFailed && since.Abs() < pruneRetryDelay:
 			s.WaitingFor = fmt.Sprintf("the next attempt, a minute after job %d failed: %s", last.ID, last.Error)
 		default:

@@ -42,9 +42,7 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 			reject(state.CodeUnsupportedChange, "", "postgres.user cannot change from %q to %q, because the data "+
 				"directories belong to %[1]q", before.Postgres.User, desired.Postgres.User)
 		}
-	}
-	if rec.Spec != nil {
-		if reason := checkSlotChanges(rec.Spec.Slots, desired.Slots); reason != "" {
+		if reason := checkSlotChanges(before.Slots, desired.Slots); reason != "" {
 			reject(state.CodeUnsupportedChange, "", "%s", reason)
 		}
 	}
@@ -57,19 +55,34 @@ func Rejections(rec *state.Record, desired *spec.Cluster) []Blocker {
 	if short := tooFewSyncCandidates(rec, desired); short != "" {
 		reject(state.CodeTooFewStandbys, "", "%s", short)
 	}
-	before := map[string]spec.Node{}
-	if rec.Spec != nil {
-		for _, n := range rec.Spec.Nodes {
-			before[n.Name] = n
-		}
-	}
+	before := nodesByName(rec.Spec)
 	for _, n := range spec.NodesByID(desired.Nodes) {
 		was, had := before[n.Name]
-		for _, reason := range checkNodeChange(rec, was, had, n, n.Name != rec.Primary || hasSuccessor(desired, n.Name)) {
-			reject(state.CodeUnsupportedChange, n.Name, "%s", reason)
+		if !had || rec.Assignments[n.Name].Role == "" {
+			continue
+		}
+		replaceable := n.Name != rec.Primary || hasSuccessor(desired, n.Name)
+		if was.DataDir != n.DataDir && !hasNoData(rec, n.Name) && !replaceable {
+			reject(state.CodeUnsupportedChange, n.Name, "data_dir of node %s cannot change, because no other node can "+
+				"become primary in the meantime: add one first", n.Name)
+		}
+		if n.Witness && !was.Witness {
+			reject(state.CodeUnsupportedChange, n.Name, "node %s holds data and cannot become a witness: "+
+				"remove the node, apply, then add it again", n.Name)
 		}
 	}
 	return rejected
+}
+
+// nodesByName returns the nodes of a spec, which may be nil.
+func nodesByName(c *spec.Cluster) map[string]spec.Node {
+	nodes := map[string]spec.Node{}
+	if c != nil {
+		for _, n := range c.Nodes {
+			nodes[n.Name] = n
+		}
+	}
+	return nodes
 }
 
 // checkSlotChanges returns why the slots cannot change from before to after, or an empty string.
@@ -131,24 +144,6 @@ func tooFewSyncCandidates(rec *state.Record, desired *spec.Cluster) string {
 // hasSuccessor reports whether a node other than primary can be promoted.
 func hasSuccessor(desired *spec.Cluster, primary string) bool {
 	return slices.ContainsFunc(desired.Nodes, func(n spec.Node) bool { return n.Promotable() && n.Name != primary })
-}
-
-// checkNodeChange returns the reasons why a node cannot change from before to n. The argument had is false for a node
-// that is new in the spec, and replaceable is true if another node can be the primary instead.
-func checkNodeChange(rec *state.Record, before spec.Node, had bool, n spec.Node, replaceable bool) []string {
-	var reasons []string
-	const remedy = "remove the node, apply, then add it again"
-	if !had || rec.Assignments[n.Name].Role == "" {
-		return reasons
-	}
-	if before.DataDir != n.DataDir && !hasNoData(rec, n.Name) && !replaceable {
-		reasons = append(reasons, fmt.Sprintf("data_dir of node %s cannot change, because no other node can become "+
-			"primary in the meantime: add one first", n.Name))
-	}
-	if n.Witness && !before.Witness {
-		reasons = append(reasons, fmt.Sprintf("node %s holds data and cannot become a witness: %s", n.Name, remedy))
-	}
-	return reasons
 }
 
 // withCheckedData returns obs with the data directories that the host checks found for the desired spec. It applies to
@@ -228,7 +223,7 @@ func (d *reviewer) hostRejections() (rejected []Blocker) {
 				Rejected: true, Reason: reason,
 			})
 		} else {
-			d.out.plan.Warnings = append(d.out.plan.Warnings, reason)
+			d.out.warn("%s", reason)
 		}
 	}
 	return rejected
@@ -309,30 +304,25 @@ func (d *reviewer) addWarnings() {
 		return
 	}
 	d.warnOfIrreversible(before)
-	warn := func(format string, args ...any) {
-		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(format, args...))
-	}
+
 	if before.Failover.Detect != d.desired.Failover.Detect {
-		warn("failover.detect: Raft's election timeout changes only after each ramd is restarted with this spec")
+		d.out.warn("failover.detect: Raft's election timeout changes only after each ramd is restarted with this spec")
 	}
 	if d.desired.Bootstrap != nil && !reflect.DeepEqual(before.Bootstrap, d.desired.Bootstrap) && d.rec.SystemID != 0 {
-		warn("bootstrap has no effect, because this cluster already has data: to restore a backup, use ramctrl backup restore")
+		d.out.warn("bootstrap has no effect, because this cluster already has data: to restore a backup, use ramctrl backup restore")
 	}
 	for _, r := range d.desired.Repositories {
 		i := slices.IndexFunc(before.Repositories, func(old spec.Repository) bool { return old.Name == r.Name && old.URL == r.URL })
 		stored := slices.ContainsFunc(d.rec.Catalogs[r.Name].Backups, state.CatalogBackup.Useful)
 		if i >= 0 && stored && before.Repositories[i].Encryption == nil && r.Encryption != nil {
-			warn("the existing backups in repository %s can no longer be restored, because they are not encrypted: "+
+			d.out.warn("the existing backups in repository %s can no longer be restored, because they are not encrypted: "+
 				"take a new one with ramctrl backup create", r.Name)
 		}
 	}
-	was := map[string]spec.Node{}
-	for _, n := range before.Nodes {
-		was[n.Name] = n
-	}
+	was := nodesByName(before)
 	for _, n := range d.nodes {
 		if old, had := was[n.Name]; had && old.Ports.Metrics != n.Ports.Metrics {
-			warn("ports.metrics of node %s takes effect after ramd on that node is restarted with this spec", n.Name)
+			d.out.warn("ports.metrics of node %s takes effect after ramd on that node is restarted with this spec", n.Name)
 		}
 	}
 }

@@ -48,9 +48,9 @@ func (d *reviewer) releaseRejections() []Blocker {
 	if unchanged.Digest() != current.Digest() {
 		return reject("release_to cannot be combined with other changes to the spec: apply those first")
 	}
-	before := d.obs
-	before.HostChecks = nil
-	now := Diff(&current, withSpec(d.rec, &current), before)
+	rec, obs := *d.rec, d.obs
+	rec.Spec, obs.HostChecks = &current, nil
+	now := Diff(&current, &rec, obs)
 	switch {
 	case len(now.Blocked) > 0:
 		return reject("the cluster must be healthy first: %s", now.Blocked[0].Reason)
@@ -87,12 +87,6 @@ func sharedSocket(c *spec.Cluster) (a, b string, found bool) {
 		owners[socket] = n.Name
 	}
 	return "", "", false
-}
-
-func withSpec(rec *state.Record, c *spec.Cluster) *state.Record {
-	next := *rec
-	next.Spec = c
-	return &next
 }
 
 // releasedEvent returns the event for a released server. Its reason names the remaining work on the host.

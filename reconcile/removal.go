@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile/operation"
 	"github.com/ramhq/ram/reconcile/pgconf"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
@@ -89,9 +90,8 @@ func (d *memberPlanner) planRemovals() {
 			d.planRetire(name)
 		}
 		d.planLeave(name)
-		d.out.plan.Warnings = append(d.out.plan.Warnings, fmt.Sprintf(
-			"the host of node %s keeps the cluster's tokens, passwords and key, which stay valid: when the node has "+
-				"left, replace them with ramctrl secrets rotate, and the key with ramctrl keygen --rotate", name))
+		d.out.warn("the host of node %s keeps the cluster's tokens, passwords and key, which stay valid: when the node has "+
+			"left, replace them with ramctrl secrets rotate, and the key with ramctrl keygen --rotate", name)
 	}
 }
 
@@ -114,9 +114,8 @@ func (d *memberPlanner) planRetire(name string) {
 			s.WaitingFor = outOfSyncNames(name)
 		}
 	case current.Role != state.RoleRetired:
-		current.Serial++
 		current.Role = state.RoleRetired
-		s.change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: name, Assignment: current}}}
+		s.change = operation.Reissue(name, current)
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond; "+
 			"after %s without a report, the node is removed anyway", name, RemovalTimeout)

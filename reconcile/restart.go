@@ -47,7 +47,7 @@ func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current st
 	if current.Restart == 0 || current.Restart != current.Serial || !view.Reachable {
 		return false
 	}
-	step := d.stateInRun(state.StepRestart.ID(n.Name))
+	step := stateInRun(d.rec, state.StepRestart.ID(n.Name))
 	if view.Report.Server.State != pg.ServerRunning && step != state.StepRunning && step != state.StepPending {
 		return false // the server was restarted and has exited since
 	}
@@ -60,17 +60,6 @@ func (d *cluster) restartInProgress(n spec.Node, view state.NodeView, current st
 	return !complete && view.Report.Data.State == pg.DirCluster
 }
 
-// stateInRun returns the state of a step in the current run, or an empty value if the run has no such step.
-func (d *cluster) stateInRun(id string) state.StepState {
-	if d.rec.Run == nil {
-		return ""
-	}
-	if i := d.rec.Run.Step(id); i >= 0 {
-		return d.rec.Run.Steps[i].State
-	}
-	return ""
-}
-
 // planRestart plans a restart of a node's server, when a setting or the port needs one or when an
 // operator requested it. scheduleRestart decides when it may begin.
 func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, target state.Assignment) {
@@ -79,11 +68,8 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 		return
 	}
 	r := view.Report
-	s := Step{
-		ID: state.StepRestart.ID(n.Name), Kind: state.StepRestart, Node: n.Name,
-		Summary:    fmt.Sprintf("restart PostgreSQL on node %s", n.Name),
-		Interrupts: d.interruptionBy(n),
-	}
+	s := restartStep(n.Name)
+	s.Interrupts = d.interruptionBy(n)
 	needing := d.settingsNeedingRestart(current.Settings, target.Settings)
 	urgent := d.rec.UrgentRestart(n.Name) || d.restartIsRepair(n)
 	if urgent && d.out.closedWindow() != nil {
@@ -107,7 +93,7 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	case inRestart, current.Restart > r.StartedSerial:
 		s.Reason, s.elective = inProgress, false
 		if !view.Reachable {
-			s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
+			s.WaitingFor = ramdToRespond(n.Name)
 		}
 	case r.LoadedSerial >= current.Serial && portChanged(current, r):
 		// The port is on the server's command line, which a reload does not change.
@@ -142,6 +128,13 @@ func (d *restartPlanner) planRestart(n spec.Node, view state.NodeView, current, 
 	d.out.addStep(s)
 	if n.Name != d.primary.Name && !d.isGone(n.Name) {
 		d.standbyRestarts = append(d.standbyRestarts, s.ID)
+	}
+}
+
+func restartStep(node string) Step {
+	return Step{
+		ID: state.StepRestart.ID(node), Kind: state.StepRestart, Node: node,
+		Summary: fmt.Sprintf("restart PostgreSQL on node %s", node),
 	}
 }
 
@@ -187,7 +180,7 @@ func portChanged(current state.Assignment, r state.Report) bool {
 func requestRestart(node string, a state.Assignment) *state.StateChange {
 	a.Serial++
 	a.Restart = a.Serial
-	return &state.StateChange{Assignments: []state.NodeAssignment{{Node: node, Assignment: a}}}
+	return assign(node, a)
 }
 
 // interruptionBy describes how a restart of n affects writes. It is empty if it does not.

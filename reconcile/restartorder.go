@@ -52,7 +52,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		return
 	}
 	if !d.obs.Nodes[n.Name].Reachable {
-		s.WaitingFor, s.change = fmt.Sprintf("ramd on node %s to respond", n.Name), nil
+		s.WaitingFor, s.change = ramdToRespond(n.Name), nil
 		return
 	}
 	other := d.anotherRestarting(n.Name)

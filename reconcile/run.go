@@ -109,9 +109,18 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 // isCloning reports whether the clone of a node is a running step of the current run. That step includes the first
 // start of the standby, which the plan that the operator reviewed does not show separately.
 func isCloning(rec *state.Record, node string) bool {
-	return rec.Run != nil && slices.ContainsFunc(rec.Run.Steps, func(s state.RunStep) bool {
-		return s.ID == state.StepClone.ID(node) && s.State == state.StepRunning
-	})
+	return stateInRun(rec, state.StepClone.ID(node)) == state.StepRunning
+}
+
+// stateInRun returns the state of a step in the current run, or an empty value if the run has no such step.
+func stateInRun(rec *state.Record, id string) state.StepState {
+	if rec.Run == nil {
+		return ""
+	}
+	if i := rec.Run.Step(id); i >= 0 {
+		return rec.Run.Steps[i].State
+	}
+	return ""
 }
 
 // hasAssignment reports whether the node that executes a step has its current assignment. If its latest report is

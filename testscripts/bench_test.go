@@ -369,7 +369,7 @@ func bareRaft(b *testing.B) func() time.Duration {
 	var members []raftstore.Member
 	var stores []*raftstore.Store
 	for _, name := range []string{"x", "y", "z"} {
-		s, err := raftstore.Open(context.Background(), raftstore.Config{
+		s, err := raftstore.Open(raftstore.Config{
 			Dir: filepath.Join(b.TempDir(), name), Cluster: "bench", Name: name, Bind: "127.0.0.1:0",
 			Machine: noopMachine{}, Secret: func() []byte { return []byte("0123456789abcdef0123456789abcdef") },
 			Logger: zerolog.Nop(),

@@ -278,10 +278,9 @@ func verifyNodeExcept(rec *state.Record, obs state.Observed, b state.CatalogBack
 	if len(list) == 0 {
 		return "", fmt.Errorf("no reachable node has the %s of free disk space that restoring %s needs", neededSpace(b.Size).Human(), b.ID)
 	}
-	slices.SortStableFunc(list, func(a, b candidate) int {
+	return slices.MinFunc(list, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(b.free, a.free))
-	})
-	return list[0].name, nil
+	}).name, nil
 }
 
 // neededSpace returns the disk space that a restored backup takes, with some room for WAL.

@@ -125,11 +125,16 @@ func (c *chooser) expectsPromises() bool {
 
 // promisedTarget returns the node that the operator requested, if it has promised and is eligible.
 func (c *chooser) promisedTarget() (state.Candidate, bool) {
-	i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == c.in.Target && n.CanBeChosen() })
-	if i < 0 {
-		return state.Candidate{}, false
+	target, promised := c.promiseOf(c.in.Target)
+	return target, promised && target.CanBeChosen()
+}
+
+// promiseOf returns the named node if it has promised, and the zero Candidate otherwise.
+func (c *chooser) promiseOf(node string) (n state.Candidate, promised bool) {
+	if i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == node }); i >= 0 {
+		return c.promised[i], true
 	}
-	return c.promised[i], true
+	return state.Candidate{}, false
 }
 
 func (c *chooser) isReachable(node string) bool {
@@ -143,8 +148,8 @@ func (c *chooser) oldPrimaryIsFenced() bool {
 // hasAllOfUnpromoted reports whether the old primary is a standby that has promised, because it
 // was never promoted, and n has at least as much WAL.
 func (c *chooser) hasAllOfUnpromoted(n state.Candidate) bool {
-	i := slices.IndexFunc(c.promised, func(p state.Candidate) bool { return p.Node == c.in.OldPrimary.Node })
-	return i >= 0 && covers(n, c.promised[i])
+	old, promised := c.promiseOf(c.in.OldPrimary.Node)
+	return promised && covers(n, old)
 }
 
 func (c *chooser) choose(node, reason string) { c.decision.Chosen, c.decision.Reason = node, reason }

@@ -66,12 +66,10 @@ func (c *chooser) oldPrimaryReason() string {
 
 // notChosenReason compares n with the chosen node, in the order of preference.
 func (c *chooser) notChosenReason(n state.Candidate) string {
-	i := slices.IndexFunc(c.promised, func(p state.Candidate) bool { return p.Node == c.decision.Chosen })
-	if i < 0 {
-		return "the old primary is restarted"
-	}
-	chosen := c.promised[i]
+	chosen, promised := c.promiseOf(c.decision.Chosen)
 	switch {
+	case !promised:
+		return "the old primary is restarted"
 	case n.Timeline != chosen.Timeline:
 		return fmt.Sprintf("it is on timeline %d, node %s is on %d", n.Timeline, chosen.Node, chosen.Timeline)
 	case n.LSN != chosen.LSN:

@@ -50,9 +50,8 @@ func (c *chooser) restartOldOrPromotePrevious(problem string) {
 // targetIsManuallyPromoted reports whether an operator has chosen a manually promoted node, and accepted the loss of the
 // writes made elsewhere since.
 func (c *chooser) targetIsManuallyPromoted() bool {
-	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && slices.ContainsFunc(c.promised, func(n state.Candidate) bool {
-		return n.Node == c.in.Target && n.ManualPromotion && n.IntactOldPrimary && n.Priority > 0
-	})
+	n, _ := c.promiseOf(c.in.Target)
+	return c.in.AcceptLoss && c.in.Kind == state.KindFailover && n.ManualPromotion && n.IntactOldPrimary && n.Priority > 0
 }
 
 // chooseManuallyPromoted lets a manually promoted node take part in the failover with its own history, once the old

@@ -67,7 +67,7 @@ func withTransactions(obs state.Observed, transactions pg.Transactions) state.Ob
 	return obs
 }
 
-func TestPreviewPredicts(t *testing.T) {
+func TestPreviewPredictsTheNewPrimary(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
 			name: "a switchover goes to the first of equal standbys", spec: "a b c", request: "switchover",
@@ -129,6 +129,11 @@ func TestPreviewPredicts(t *testing.T) {
 				"warning: --accept-data-loss is not needed: no data would be lost in the current state",
 			},
 		},
+	})
+}
+
+func TestPreviewWithTooFewStandbys(t *testing.T) {
+	runPreviews(t, []previewCase{
 		{
 			name: "too few standbys: only the primary may have a write", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", request: "failover",
 			want: []string{"rejected: the failover could not complete now: b, c must disconnect from the old primary (missing: b); start a missing node or node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node c would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
@@ -171,6 +176,11 @@ func TestPreviewPredicts(t *testing.T) {
 				"warning: sync_standbys is 1, but no standby would replicate from node b: writes will be acknowledged without them (on_standby_loss is degrade), and may be lost in another failover",
 			},
 		},
+	})
+}
+
+func TestPreviewWithoutASyncQuorum(t *testing.T) {
+	runPreviews(t, []previewCase{
 		{
 			name: "without a sync set, only the primary has every write", spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.WithoutSyncQuorum,
 			want: []string{"rejected: the failover could not complete now: synchronous replication was not active, so only node a is sure to have every acknowledged write; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: only the WAL that node a wrote after its last heartbeat, an unknown amount"},
@@ -226,6 +236,11 @@ func TestPreviewPredicts(t *testing.T) {
 				"loss: an unknown amount, because the last WAL position of node a is not known",
 			},
 		},
+	})
+}
+
+func TestPreviewWarnings(t *testing.T) {
+	runPreviews(t, []previewCase{
 		{
 			name: "a switchover warns of long transactions", spec: "a b c", request: "switchover", modify: longTransactions,
 			want: []string{

@@ -62,7 +62,7 @@ func previewLines(p failover.Preview) []string {
 	return parts
 }
 
-func TestPreviewRejects(t *testing.T) {
+func TestPreviewRejectsUnsuitableTargets(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
 			name: "a node that does not exist is rejected", spec: "a b w(witness)", request: "switchover to x",
@@ -115,6 +115,11 @@ func TestPreviewRejects(t *testing.T) {
 			name: "a standby that is far behind cannot be promoted in a switchover", spec: "a b c", seen: "a lsn 0/9000000", request: "switchover",
 			want: []string{"rejected: node b is 144 MB behind, and clients would have to wait until it has caught up: try again when it is less than 16 MB behind (ramctrl status)"},
 		},
+	})
+}
+
+func TestPreviewRejectsRequestsThatTheClusterStateForbids(t *testing.T) {
+	runPreviews(t, []previewCase{
 		{
 			name: "a switchover needs the primary", spec: "a b c", seen: "a silent", request: "switchover",
 			want: []string{"rejected: the primary a does not respond, but a switchover needs it: use ramctrl failover instead"},

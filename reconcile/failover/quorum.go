@@ -62,15 +62,15 @@ func (c *chooser) missingFrom(sets []state.SyncSet, counts func(state.Candidate)
 		var absent []string
 		var damaged state.Candidate
 		for _, member := range s.Members {
-			i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == member })
+			n, promised := c.promiseOf(member)
 			// A manually promoted standby may be the only one with a write that it acknowledged earlier.
-			if i >= 0 && !c.promised[i].CatchingUp && !c.promised[i].ManualPromotion && counts(c.promised[i]) {
+			if promised && !n.CatchingUp && !n.ManualPromotion && counts(n) {
 				have++
 				continue
 			}
 			absent = append(absent, member)
-			if i >= 0 && c.promised[i].Damaged() && !counts(c.promised[i]) {
-				damaged = c.promised[i]
+			if promised && n.Damaged() && !counts(n) {
+				damaged = n
 			}
 		}
 		if have >= need {

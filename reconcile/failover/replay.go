@@ -1,8 +1,6 @@
 package failover
 
 import (
-	"slices"
-
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
 )
@@ -22,11 +20,10 @@ func (c *chooser) backlog(n state.Candidate) pg.Bytes {
 // awaitReplay postpones the choice of a standby until it has replayed its WAL. Only replay proves that the WAL is intact:
 // a promotion ends recovery at the first invalid record, and reports no error.
 func (c *chooser) awaitReplay() {
-	i := slices.IndexFunc(c.promised, func(n state.Candidate) bool { return n.Node == c.decision.Chosen })
-	if i < 0 || c.promised[i].Unreplayed == 0 {
+	n, promised := c.promiseOf(c.decision.Chosen)
+	if !promised || n.Unreplayed == 0 {
 		return
 	}
-	n := c.promised[i]
 	c.decision.Chosen, c.decision.PossibleLoss, c.decision.AwaitReplay = "", "", n.Node
 	c.wait("node %s must replay %s of WAL before it can be promoted", n.Node, n.Unreplayed.Human())
 }

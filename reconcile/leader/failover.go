@@ -1,10 +1,8 @@
 package leader
 
 import (
-	"cmp"
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -143,25 +141,17 @@ func (l *leadership) leavePrimaryHost(ctx context.Context) {
 	if len(candidates) == 0 {
 		return
 	}
-	slices.SortFunc(candidates, func(a, b string) int {
-		return cmp.Or(compareWitness(rec, a, b), strings.Compare(a, b))
-	})
+	// Prefer a witness, because no primary will ever run on its host.
+	slices.Sort(candidates)
+	to := candidates[max(0, slices.IndexFunc(candidates, func(name string) bool {
+		n, _ := rec.Spec.Node(name)
+		return n.Witness
+	}))]
 	if !l.limiter.try("transfer leadership", time.Now()) {
 		return
 	}
-	l.cfg.Logger.Info().Str("to", candidates[0]).Msg("transferring the Raft leadership, because the primary runs on this host")
-	if err := l.cfg.Group.TransferLeadership(ctx, candidates[0]); err != nil && ctx.Err() == nil {
-		l.cfg.Logger.Warn().Err(err).Str("to", candidates[0]).Msg("could not transfer the Raft leadership; retrying")
+	l.cfg.Logger.Info().Str("to", to).Msg("transferring the Raft leadership, because the primary runs on this host")
+	if err := l.cfg.Group.TransferLeadership(ctx, to); err != nil && ctx.Err() == nil {
+		l.cfg.Logger.Warn().Err(err).Str("to", to).Msg("could not transfer the Raft leadership; retrying")
 	}
-}
-
-// compareWitness sorts witnesses first, because no primary will ever run on their hosts.
-func compareWitness(rec *state.Record, a, b string) int {
-	witness := func(name string) int {
-		if n, ok := rec.Spec.Node(name); ok && n.Witness {
-			return 0
-		}
-		return 1
-	}
-	return cmp.Compare(witness(a), witness(b))
 }

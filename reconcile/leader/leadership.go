@@ -22,7 +22,7 @@ import (
 // leadership is the state that one call of Run keeps between rounds.
 type leadership struct {
 	*Leader
-	limiter *limiter
+	limiter limiter
 	monitor *primaryMonitor
 	// waitingFor is what the failover was waiting for in the last round, so that it is
 	// logged once.
@@ -68,7 +68,7 @@ func (l *Leader) Run(ctx context.Context) error {
 	defer monitor.calls.Wait()
 	defer l.monitor.Store(nil)
 
-	lead := leadership{Leader: l, limiter: newLimiter(), monitor: monitor, began: reports.since}
+	lead := leadership{Leader: l, limiter: limiter{}, monitor: monitor, began: reports.since}
 	defer lead.calls.Wait()
 	ticker := time.NewTicker(l.cfg.Interval)
 	defer ticker.Stop()
@@ -83,19 +83,16 @@ func (l *Leader) Run(ctx context.Context) error {
 			lead.reconcile(ctx)
 		}
 		planToo = true
-		failureCheck := time.NewTimer(lead.untilFailureCheck())
 		select {
 		case <-ctx.Done():
-			failureCheck.Stop()
 			return nil
 		case <-reports.changed:
 		case <-changed:
-		case <-failureCheck.C:
+		case <-time.After(lead.untilFailureCheck()):
 			planToo = false // without a new report, the plan is unchanged
 		case <-ticker.C:
 			lead.leavePrimaryHost(ctx)
 		}
-		failureCheck.Stop()
 	}
 }
 

@@ -9,9 +9,7 @@ import (
 
 // limiter limits how often the leader repeats a step that has no lasting effect. The first attempts are not delayed;
 // after them, the delay doubles each time.
-type limiter struct {
-	attempts map[string]attempts
-}
+type limiter map[string]attempts
 
 type attempts struct {
 	count int
@@ -26,20 +24,18 @@ const (
 	forgetAfter = 5 * time.Minute
 )
 
-func newLimiter() *limiter { return &limiter{attempts: map[string]attempts{}} }
-
 // allows reports whether the step may be attempted now.
-func (b *limiter) allows(step string, now time.Time) bool {
-	maps.DeleteFunc(b.attempts, func(_ string, a attempts) bool { return now.Sub(a.last) > forgetAfter })
-	a := b.attempts[step]
+func (l limiter) allows(step string, now time.Time) bool {
+	maps.DeleteFunc(l, func(_ string, a attempts) bool { return now.Sub(a.last) > forgetAfter })
+	a := l[step]
 	return a.count < freeAttempts || now.Sub(a.last) >= backoff.Delay(firstDelay, maxDelay, a.count-freeAttempts)
 }
 
 // try reports whether the step may be attempted now, and if so counts the attempt.
-func (b *limiter) try(step string, now time.Time) bool {
-	if !b.allows(step, now) {
+func (l limiter) try(step string, now time.Time) bool {
+	if !l.allows(step, now) {
 		return false
 	}
-	b.attempts[step] = attempts{b.attempts[step].count + 1, now}
+	l[step] = attempts{l[step].count + 1, now}
 	return true
 }

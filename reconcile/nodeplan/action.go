@@ -147,15 +147,7 @@ func NextAction(a state.Assignment, host HostState) Action {
 	if action := provideData(a, host); action.Kind != ActNone {
 		return action
 	}
-	switch host.Server.State {
-	case pg.ServerStarting, pg.ServerUnresponsive:
-		if a.Role == state.RoleStandby && host.Data.State == pg.DirCluster && !host.Data.Standby {
-			return Action{
-				Kind: ActKill, Step: state.StepFailover,
-				Reason: "the server is starting as a primary, but this node is a standby now",
-			}
-		}
-	}
+
 	switch host.Server.State {
 	case pg.ServerStopped:
 		return startServer(a, host)
@@ -164,26 +156,36 @@ func NextAction(a state.Assignment, host HostState) Action {
 			return adjustUnqueryable(a, host)
 		}
 		return adjustServer(a, host)
-	case pg.ServerUnresponsive:
-		if !host.Server.Guarded {
-			return Action{
-				Kind: ActStop, Step: state.StepStart,
-				Reason: "PostgreSQL does not respond, and it was not started by ramd's guard",
-			}
+	case pg.ServerStarting, pg.ServerUnresponsive:
+		return adjustUnavailable(a, host)
+	}
+	return Action{}
+}
+
+// adjustUnavailable returns the next action for a server that is starting or does not respond.
+func adjustUnavailable(a state.Assignment, host HostState) Action {
+	unresponsive := host.Server.State == pg.ServerUnresponsive
+	switch {
+	case a.Role == state.RoleStandby && host.Data.State == pg.DirCluster && !host.Data.Standby:
+		return Action{
+			Kind: ActKill, Step: state.StepFailover,
+			Reason: "the server is starting as a primary, but this node is a standby now",
 		}
+	case unresponsive && !host.Server.Guarded:
+		return Action{
+			Kind: ActStop, Step: state.StepStart,
+			Reason: "PostgreSQL does not respond, and it was not started by ramd's guard",
+		}
+	case unresponsive:
 		return Action{
 			Kind: ActFail, Step: state.StepStart,
 			Reason: "PostgreSQL accepts connections but does not respond: check its log and the host's disk",
 		}
-	case pg.ServerStarting:
-		if a.Role == state.RoleStandby && !a.Detached() && !a.StopReceiver && host.mustWrite(a) {
-			// It may need WAL from its new upstream to become consistent.
-			return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
-		}
-		return Action{}
-	default:
-		return Action{}
+	case a.Role == state.RoleStandby && !a.Detached() && !a.StopReceiver && host.mustWrite(a):
+		// It may need WAL from its new upstream to become consistent.
+		return Action{Kind: ActWrite, Step: state.StepConfigure, Reason: "the node has a new assignment"}
 	}
+	return Action{}
 }
 
 // foreignData returns the reason why the agent must not touch the data directory (S6), or an

@@ -114,6 +114,15 @@ func change(t *testing.T, l *nodeplan.HostState, word string) {
 		l.Server = pg.Server{State: pg.ServerRunning, Guarded: true}
 	case "other-sync":
 		l.Server.Settings = map[string]string{"synchronous_standby_names": "ANY 1 (other)"}
+	default:
+		changeProgress(t, l, word)
+	}
+}
+
+// changeProgress handles the keywords about the agent's earlier actions and the server's slots.
+func changeProgress(t *testing.T, l *nodeplan.HostState, word string) {
+	t.Helper()
+	switch word {
 	case "promoting":
 		l.Promoting = true
 	case "permit-used":
@@ -205,6 +214,11 @@ func TestNextAction(t *testing.T) {
 		{"report a hung server", "primary", "hung", "fail: PostgreSQL accepts connections but does not respond: check its log and the host's disk"},
 
 		{"stop a server that has no guard", "primary", "unguarded", "stop"},
+	})
+}
+
+func TestNextActionDuringAFailover(t *testing.T) {
+	checkActions(t, []actionRule{
 		{"kill a standby that accepts writes", "standby", "writable", "kill"},
 		{"kill a starting standby that would accept writes", "standby", "writable starting", "kill"},
 		{"kill a hung server that would accept writes", "detached", "writable hung", "kill"},
@@ -235,6 +249,11 @@ func TestNextAction(t *testing.T) {
 		{"rewind a standby that is ahead", "rewound", "stopped", "rewind"},
 		{"no action on a rewound standby", "rewound", "rewound", ""},
 		{"do not start after an interrupted rewind", "standby", "rewinding stopped", "fail: pg_rewind was interrupted, which leaves the data unusable: ramd re-clones the node"},
+	})
+}
+
+func TestNextActionOnConfigurationAndRemoval(t *testing.T) {
+	checkActions(t, []actionRule{
 		{"stop a hung server that has no guard", "primary", "hung unguarded", "stop"},
 		{"write a new assignment", "standby", "unwritten", "write"},
 		{"leave drift for the leader to record while the server runs", "standby", "drift", ""},

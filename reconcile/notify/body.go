@@ -56,9 +56,9 @@ func (m Message) alerts() []alert {
 		if m.Resolves != "" { // the labels must match those of the alert being resolved
 			e.Severity, from, to = state.Failure, time.Time{}, e.At
 		}
-		severity := map[state.Severity]string{state.Failure: "critical"}[e.Severity]
-		if severity == "" {
-			severity = string(e.Severity)
+		severity := string(e.Severity)
+		if e.Severity == state.Failure {
+			severity = "critical"
 		}
 		a := alert{Labels: label("RamdEvent", severity), Annotations: map[string]string{"summary": e.Message}, StartsAt: from, EndsAt: to}
 		// Alertmanager deduplicates alerts with identical labels.

@@ -1,6 +1,7 @@
 package notify
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -52,7 +53,7 @@ const (
 // receiver has accepted it (see state.SetNotified). It returns false if there is nothing to deliver.
 func Next(rec *state.Record, n spec.Notify, position state.DeliveryPosition) (m Message, after state.DeliveryPosition, ok bool) {
 	from, _ := slices.BinarySearchFunc(rec.Events, position.Event+1, func(e state.Event, seq uint64) int {
-		return int(int64(e.Seq) - int64(seq))
+		return cmp.Compare(e.Seq, seq)
 	})
 	var events []state.Event
 	for _, e := range rec.Events[from:] {

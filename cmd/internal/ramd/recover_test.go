@@ -158,7 +158,7 @@ func dirWithoutQuorum(t *testing.T) string {
 	if err := id.Save(dir); err != nil {
 		t.Fatal(err)
 	}
-	store, err := raftstore.Open(t.Context(), raftstore.Config{
+	store, err := raftstore.Open(raftstore.Config{
 		Dir: filepath.Join(dir, "raft"), Cluster: "demo", Name: "a", Bind: transport.Address("127.0.0.1", pgtest.FreePort(t)), Version: "test", Machine: m,
 		Secret: func() []byte { return []byte(id.PeerToken) }, Logger: zerolog.Nop(), Listen: transport.Listen,
 		Dial: func(ctx context.Context, addr, _ string) (net.Conn, error) { return transport.Dial(ctx, addr) },

@@ -18,7 +18,7 @@ import (
 
 // A leader whose membership has ended, and whose Raft still runs, would keep the others from electing another one.
 func TestAReceiverNeverKeepsRaftOpen(t *testing.T) {
-	store, err := raftstore.Open(t.Context(), raftstore.Config{
+	store, err := raftstore.Open(raftstore.Config{
 		Dir: t.TempDir(), Cluster: "orders", Name: "a", Bind: "127.0.0.1:0", Version: "test", Machine: statestore.NewFSM(),
 		Secret: func() []byte { return []byte("secret") }, Logger: zerolog.Nop(), Listen: transport.Listen,
 		Dial: func(ctx context.Context, addr, _ string) (net.Conn, error) { return transport.Dial(ctx, addr) },

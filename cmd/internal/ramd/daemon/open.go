@@ -59,7 +59,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	fsm := statestore.NewFSM()
 	dialer := memberDialer{start: d.start.Spec, record: fsm.Record}
 	m.client = peer.NewClient(&http.Client{Transport: d.transport}, m.identity, dialer.to(apiPort, d.credentials.DialMember))
-	if err := m.openRaft(ctx, fsm, dialer, d.instruments.ObserveCommit); err != nil {
+	if err := m.openRaft(fsm, dialer, d.instruments.ObserveCommit); err != nil {
 		return nil, err
 	}
 	name := d.start.Node.Name
@@ -137,10 +137,10 @@ func (m *membership) addresses() []string {
 	return addrs
 }
 
-func (m *membership) openRaft(ctx context.Context, fsm *statestore.FSM, dialer memberDialer, onCommit func(time.Duration)) (err error) {
+func (m *membership) openRaft(fsm *statestore.FSM, dialer memberDialer, onCommit func(time.Duration)) (err error) {
 	n := m.start.Node
 	var lost error
-	m.raft, err = raftstore.Open(ctx, raftstore.Config{
+	m.raft, err = raftstore.Open(raftstore.Config{
 		Dir: filepath.Join(m.dataDir, "raft"), Cluster: m.start.Spec.Name, Name: n.Name,
 		Bind: transport.Address(n.Host, n.Ports.Raft), Advertise: transport.Address(n.Host, n.Ports.Raft),
 		Version: buildinfo.Version, Machine: fsm,

@@ -23,7 +23,7 @@ func leading(t *testing.T, spec string) *Backend {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, spec)
 	fsm := statestore.NewFSM()
-	raft, err := raftstore.Open(t.Context(), raftstore.Config{
+	raft, err := raftstore.Open(raftstore.Config{
 		Dir: t.TempDir(), Cluster: "demo", Name: "a", Bind: "127.0.0.1:0", Machine: fsm,
 		Secret: func() []byte { return []byte(strings.Repeat("secret", 6)) }, Logger: zerolog.Nop(), Listen: transport.Listen,
 		Dial: func(ctx context.Context, addr, _ string) (net.Conn, error) { return transport.Dial(ctx, addr) },
