@@ -163,21 +163,18 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		s.Details = []string{fmt.Sprintf("if node %s already has a running standby or a pre-seeded data directory "+
 			"when it joins, ram uses that instead", n.Name)}
 	}
-	if len(d.cloneSteps) >= MaxClones {
+	// Moving the data directory of a working standby is no repair, so it is scheduled like a restart.
+	moves := current.Role == state.RoleStandby && current.Server.DataDir != n.DataDir && d.restarts.healthy(n)
+	if moves {
+		s.After = append(s.After, d.cloneSteps...)
+	} else if len(d.cloneSteps) >= MaxClones {
 		s.After = append(s.After, d.cloneSteps[len(d.cloneSteps)-MaxClones])
 	}
 	if view.Reachable && view.Report.Problem == nil {
 		// A clone that cannot begin, or that fails, does not count towards MaxClones.
 		d.cloneSteps = append(d.cloneSteps, s.ID)
 	}
-	target := d.targets.targetAssignment(n)
-	target.Rewind = false // the data that would have to be rewound is replaced
-	a := d.restarts.nextAssignment(n, target)
-	if current.Role == state.RoleStandby { // a new node has no earlier settings to keep
-		a = d.restarts.assignableNow(n, a)
-	}
-	a.Server.DataDir, a.Adoption = target.Server.DataDir, nil
-	a.ReplacesCopy = data.Copied
+	a, target := d.cloneAssignments(n, current, data)
 	d.setCloneSource(n, view, current, &a, &s)
 	switch {
 	case len(s.After) > 0:
@@ -195,6 +192,9 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	default:
 		s.change = d.assignClone(a, current, data)
 	}
+	if moves {
+		d.restarts.scheduleRestart(n, &s)
+	}
 	if view.StreamingFrom(current.Upstream) {
 		s.Interrupts, s.Disruption = d.interruptionBy(n), d.disruptionBy(n)
 	}
@@ -209,6 +209,18 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 	if p := view.Report.Problem; p != nil && !(damaged && p.Step == "") {
 		d.out.blockOnProblem(n.Name)
 	}
+}
+
+// cloneAssignments returns the next assignment of a standby that is to be cloned, and its target assignment.
+func (d *dataPlanner) cloneAssignments(n spec.Node, current state.Assignment, data pg.DataDirectory) (next, target state.Assignment) {
+	target = d.targets.targetAssignment(n)
+	target.Rewind = false // the data that would have to be rewound is replaced
+	next = d.restarts.nextAssignment(n, target)
+	if current.Role == state.RoleStandby { // a new node has no earlier settings to keep
+		next = d.restarts.assignableNow(n, next)
+	}
+	next.Server.DataDir, next.Adoption, next.ReplacesCopy = target.Server.DataDir, nil, data.Copied
+	return next, target
 }
 
 // assignClone returns the change that gives a standby the assignment a for a clone. A clone in progress keeps its

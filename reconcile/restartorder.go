@@ -44,8 +44,8 @@ func (d *restartPlanner) holdConfigure(node string, awaitsReplay bool) {
 // addAfterClones queues the restart of a node that is cloned first. orderSteps adds it to the plan.
 func (d *restartPlanner) addAfterClones(s Step) { d.laterRestarts = append(d.laterRestarts, s) }
 
-// scheduleRestart makes a restart wait until it may begin: ramd restarts no server while
-// another one is being restarted or is not healthy.
+// scheduleRestart makes a step that stops the server of n wait until it may begin: ramd stops no server while another
+// one is being restarted or is not healthy, nor while a standby that commits would need is catching up.
 func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	if s.change == nil {
 		s.After = append(s.After, d.restartsBefore(n, *s)...)
@@ -64,18 +64,51 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 		// could deadlock.
 		s.After = append(s.After, d.restartsNow...)
 	}
+	joining := ""
+	if len(s.After) == 0 {
+		joining = d.awaitedSyncStandby(n)
+	}
 	switch {
 	case d.rec.OnOldVersion(other):
 		s.WaitingFor, s.change = "the major upgrade to be finalized (ramctrl upgrade finalize)", nil
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil
+	case joining != "":
+		s.WaitingFor, s.change = fmt.Sprintf("standby %s to catch up and confirm commits", joining), nil
 	case n.Name == d.primary.Name && !d.out.isPreview() && d.obs.Postponed.Waits(d.obs.Now): // a new spec is attempted immediately
 		s.WaitingFor, s.change = fmt.Sprintf("the retry at %s, because %s",
 			d.obs.Postponed.Until.UTC().Format(time.RFC3339), d.obs.Postponed.Reason), nil
 	case len(s.After) == 0 && !(s.elective && d.out.closedWindow() != nil):
 		d.restartsNow = append(d.restartsNow, s.ID)
 	}
+}
+
+// awaitedSyncStandby returns a standby that streams but cannot confirm commits yet, if commits would block without it
+// while the healthy standby n is down. Otherwise it returns an empty string. A standby that has just been cloned,
+// upgraded or restarted confirms commits only once it is in the sync set and its WAL sender has left the catchup state.
+//
+// See https://www.postgresql.org/docs/current/warm-standby.html#SYNCHRONOUS-REPLICATION-HA.
+func (d *restartPlanner) awaitedSyncStandby(n spec.Node) (awaited string) {
+	set, senders := d.rec.Sync.Target(), d.obs.Nodes[d.primary.Name].Report.Server.Senders
+	if !slices.Contains(set.Members, n.Name) || !d.healthy(n) {
+		return ""
+	}
+	confirming := 0
+	for _, name := range d.fullSyncSet().Members {
+		caughtUp := func(s pg.WALSender) bool { return s.Application == pg.ApplicationName(name) && s.State == "streaming" }
+		switch {
+		case name == n.Name || !d.canJoinSyncSet(name):
+		case !slices.Contains(set.Members, name) || !slices.ContainsFunc(senders, caughtUp):
+			awaited = cmp.Or(awaited, name)
+		default:
+			confirming++
+		}
+		if confirming >= set.K {
+			return ""
+		}
+	}
+	return awaited
 }
 
 // restartsBefore returns the IDs of the restart steps that directly precede step s of node n. Standbys restart one at a
@@ -95,10 +128,12 @@ func (d *restartPlanner) restartsBefore(n spec.Node, s Step) []string {
 	return relevant(state.StepRestart.ID(d.primary.Name))
 }
 
-// healthy reports whether, as of its last report, a node is a running primary or a streaming standby.
+// healthy reports whether, as of its last report, a node is a running primary, or a streaming standby whose data is not
+// about to be replaced by a clone.
 func (d *restartPlanner) healthy(n spec.Node) bool {
-	view := d.obs.Nodes[n.Name]
-	return view.Running() && (n.Name == d.primary.Name || view.Follows(d.rec.Assignments[n.Name]))
+	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+	return view.Running() &&
+		(n.Name == d.primary.Name || view.Follows(current) && view.Report.Data.Generation >= current.Generation)
 }
 
 // anotherUnhealthy returns the name of an unhealthy node other than the given one, or an empty

@@ -77,7 +77,7 @@ func (d *syncPlanner) syncWaitReason(full, next state.SyncSet, after []string) s
 
 // fullSyncSet returns the sync set that applies once all standbys stream, except those whose replication was stopped
 // and those that a major upgrade keeps on the old version.
-func (d *syncPlanner) fullSyncSet() state.SyncSet {
+func (d *cluster) fullSyncSet() state.SyncSet {
 	set := failover.AllSyncCandidates(d.desired, d.primary.Name)
 	all := len(set.Members)
 	set.Members = slices.DeleteFunc(set.Members, func(name string) bool {
@@ -111,8 +111,7 @@ func (d *syncPlanner) nextSyncSet(full state.SyncSet) (next state.SyncSet, ready
 		view := d.obs.Nodes[name]
 		member := slices.Contains(members, name)
 		unreported = unreported || d.isMember(name) && !view.Reported && view.SinceReport < state.FirstReportLimit
-		// A standby whose data directory is unreadable cannot promise, so as a member it would block a failover.
-		streams := d.streamsOnTimeline(name) && d.isNamed(name) && view.Report.Data.State == pg.DirCluster
+		streams := d.canJoinSyncSet(name)
 		if member && streams {
 			confirming++
 		}
@@ -144,10 +143,12 @@ func (d *cluster) streamsOnTimeline(name string) bool {
 		view.Report.Server.Receiver.Timeline == d.obs.Nodes[d.primary.Name].Report.Server.Timeline
 }
 
-// isNamed reports whether a standby is connected under the application_name that sync sets use. An adopted standby has
-// another name until it reconnects.
-func (d *syncPlanner) isNamed(name string) bool {
-	return d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
+// canJoinSyncSet reports whether a standby streams on the primary's timeline, under the application_name that sync sets
+// use. An adopted standby has another name until it reconnects. A standby whose data directory is unreadable is
+// excluded: it cannot promise, so as a member it would block a failover.
+func (d *cluster) canJoinSyncSet(name string) bool {
+	named := d.rec.Assignments[name].Adoption == nil || d.obs.Nodes[d.primary.Name].Report.Server.SendsTo(name)
+	return named && d.streamsOnTimeline(name) && d.obs.Nodes[name].Report.Data.State == pg.DirCluster
 }
 
 // syncSetOnStandbyLoss returns the results of nextSyncSet while there are fewer standbys than commits must wait for.

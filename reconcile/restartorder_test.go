@@ -1,0 +1,86 @@
+package reconcile_test
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/reconcile"
+	"github.com/ramhq/ram/reconcile/reconciletest"
+	"github.com/ramhq/ram/reconcile/state"
+)
+
+// Node c has just been cloned or upgraded. It streams, but a commit does not count on it yet.
+func TestAStandbyRestartsOnlyWhenAnotherCanConfirmCommits(t *testing.T) {
+	const waits = "standby c to catch up and confirm commits"
+	for _, rule := range []struct {
+		name, spec string
+		members    []string
+		senderOfC  string
+		want       string
+	}{
+		{"c is not in the sync set yet", "a b c", []string{"b"}, "streaming", waits},
+		{"c is catching up", "a b c", []string{"b", "c"}, "catchup", waits},
+		{"c confirms commits", "a b c", []string{"b", "c"}, "streaming", ""},
+		{"another standby confirms commits", "a b c d", []string{"b", "d"}, "catchup", ""},
+		{"commits do not wait for b", "a b c", []string{"c"}, "catchup", ""},
+		{"c can never confirm commits", "a b c(priority=0)", []string{"b"}, "streaming", ""},
+	} {
+		t.Run(rule.name, func(t *testing.T) {
+			w := reconciletest.ConvergedWorld(t, rule.spec)
+			request := &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"b"}}
+			rec, obs := reconciletest.Apply(t, w.Record, state.Command{RequestAction: request}), w.Observed()
+			rec.Sync = state.SyncState{Current: state.SyncSet{K: 1, Members: rule.members}}
+			senders := obs.Nodes["a"].Report.Server.Senders
+			isC := func(s pg.WALSender) bool { return s.Application == pg.ApplicationName("c") }
+			senders[slices.IndexFunc(senders, isC)].State = rule.senderOfC
+
+			s, _ := stepOf(reconcile.Diff(rec.Spec, rec, obs), "restart/b")
+			if s.WaitingFor != rule.want || (s.Change() != nil) != (rule.want == "") {
+				t.Errorf("the restart waits for %q, want %q: %+v", s.WaitingFor, rule.want, s)
+			}
+		})
+	}
+}
+
+func TestARestartThatWaitsForACloneAlsoWaitsForTheSyncSet(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b")
+	if err := w.Accept(reconciletest.MustSpec(t, "a b c")); err != nil {
+		t.Fatal(err)
+	}
+	for w.Record.Assignments["c"].Role == "" {
+		w.Rounds(1)
+	}
+	if err := w.RequestAction(state.TriggerRestart, "b"); err != nil {
+		t.Fatal(err)
+	}
+	for range 100 {
+		rec := w.Record
+		ready := reconcile.ReadySteps(reconcile.Diff(rec.Spec, rec, w.Observed()))
+		restarts := slices.ContainsFunc(ready, func(s reconcile.Step) bool { return s.ID == "restart/b" })
+		if set := rec.Sync.Target(); restarts && !slices.Contains(set.Members, "c") {
+			t.Fatalf("b restarts while the sync set is %+v", set)
+		}
+		if rec.Assignments["b"].Restart != 0 {
+			return
+		}
+		w.Rounds(1)
+	}
+	t.Error("b is never restarted")
+}
+
+func TestMovingAllStandbysAlwaysLeavesOneRunning(t *testing.T) {
+	w := reconciletest.ConvergedWorld(t, "a b c")
+	if err := w.Accept(reconciletest.MustSpec(t, "a b(dir=/new) c(dir=/new); shared_buffers=1GB")); err != nil {
+		t.Fatal(err)
+	}
+	for range 100 {
+		w.Rounds(1)
+		if nodes := w.Observed().Nodes; !nodes["b"].Running() && !nodes["c"].Running() {
+			t.Fatal("both standbys are down")
+		}
+	}
+	if plan := reconcile.Diff(w.Record.Spec, w.Record, w.Observed()); !plan.Empty() {
+		t.Errorf("remaining steps: %+v", plan.Steps)
+	}
+}
