@@ -174,7 +174,7 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 		// A clone that cannot begin, or that fails, does not count towards MaxClones.
 		d.cloneSteps = append(d.cloneSteps, s.ID)
 	}
-	a, target := d.cloneAssignments(n, current, data)
+	a, target := d.cloneAssignments(n, current)
 	d.setCloneSource(n, view, current, &a, &s)
 	switch {
 	case len(s.After) > 0:
@@ -212,14 +212,15 @@ func (d *dataPlanner) planClone(n spec.Node, view state.NodeView, current state.
 }
 
 // cloneAssignments returns the next assignment of a standby that is to be cloned, and its target assignment.
-func (d *dataPlanner) cloneAssignments(n spec.Node, current state.Assignment, data pg.DataDirectory) (next, target state.Assignment) {
+func (d *dataPlanner) cloneAssignments(n spec.Node, current state.Assignment) (next, target state.Assignment) {
 	target = d.targets.targetAssignment(n)
 	target.Rewind = false // the data that would have to be rewound is replaced
 	next = d.restarts.nextAssignment(n, target)
 	if current.Role == state.RoleStandby { // a new node has no earlier settings to keep
 		next = d.restarts.assignableNow(n, next)
 	}
-	next.Server.DataDir, next.Adoption, next.ReplacesCopy = target.Server.DataDir, nil, data.Copied
+	next.Server.DataDir, next.Adoption = target.Server.DataDir, nil
+	next.ReplacesCopy = d.obs.Nodes[n.Name].Report.Data.Copied
 	return next, target
 }
 

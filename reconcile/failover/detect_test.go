@@ -100,11 +100,13 @@ func TestAPlannedRestartHasItsOwnTimeout(t *testing.T) {
 		{name: "a startup that hangs", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
 		{name: "a startup that hangs in async mode", spec: "a b; async", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Minute, want: timedOut},
 		{
-			name: "a later unplanned start is limited to the lease", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Second,
+			name: "a later unplanned start is limited to the lease",
+			spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: 5 * time.Second,
 			unplanned: true, want: "PostgreSQL on node a has been starting for more than 5s",
 		},
 		{
-			name: "a lost host is still detected", spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: time.Second,
+			name: "a lost host is still detected",
+			spec: "a b c", seen: "a stopped", step: state.StepStart, elapsed: time.Second,
 			lost: true, want: "no heartbeat from node a for more than 1s, and no other node can reach its PostgreSQL",
 		},
 	} {

@@ -78,15 +78,18 @@ func TestPreviewPredictsTheNewPrimary(t *testing.T) {
 			want: []string{"a -> c"},
 		},
 		{
-			name: "a switchover goes to the target although another standby has reported more WAL", spec: "a b c", seen: "c lsn 0/9000", request: "switchover to b",
+			name: "a switchover goes to the target although another standby has reported more WAL",
+			spec: "a b c", seen: "c lsn 0/9000", request: "switchover to b",
 			want: []string{"a -> b"},
 		},
 		{
-			name: "priority decides between equal standbys", spec: "a(priority=300) b c(priority=200)", request: "switchover",
+			name: "priority decides between equal standbys",
+			spec: "a(priority=300) b c(priority=200)", request: "switchover",
 			want: []string{"a -> c"},
 		},
 		{
-			name: "a standby that does not stream can be promoted if the primary has failed", spec: "a b c", seen: "a silent; b idle", request: "failover to b",
+			name: "a standby that does not stream can be promoted if the primary has failed",
+			spec: "a b c", seen: "a silent; b idle", request: "failover to b",
 			want: []string{"a -> b"},
 		},
 		{
@@ -98,18 +101,21 @@ func TestPreviewPredictsTheNewPrimary(t *testing.T) {
 			want: []string{"a -> b"},
 		},
 		{
-			name: "the standby with the most WAL is chosen", spec: "a b c", seen: "a silent; c lsn 0/9000000", request: "failover",
+			name: "the standby with the most WAL is chosen",
+			spec: "a b c", seen: "a silent; c lsn 0/9000000", request: "failover",
 			want: []string{"a -> c"},
 		},
 		{
-			name: "a target that is behind is not chosen", spec: "a b c", seen: "a silent; c lsn 0/9000000", request: "failover to b",
+			name: "a target that is behind is not chosen",
+			spec: "a b c", seen: "a silent; c lsn 0/9000000", request: "failover to b",
 			want: []string{
 				"a -> c",
 				"warning: node c would be chosen instead of node b: its WAL ends at 0/780, that of node c at 0/9000000",
 			},
 		},
 		{
-			name: "a target that is behind is chosen if data loss is accepted", spec: "a b c", seen: "a silent; c lsn 0/9000000", request: "failover to b lossy",
+			name: "a target that is behind is chosen if data loss is accepted",
+			spec: "a b c", seen: "a silent; c lsn 0/9000000", request: "failover to b lossy",
 			want: []string{
 				"a -> b",
 				"loss: at most 144 MB of WAL, which node c has and node b lacks",
@@ -135,11 +141,13 @@ func TestPreviewPredictsTheNewPrimary(t *testing.T) {
 func TestPreviewWithTooFewStandbys(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
-			name: "too few standbys: only the primary may have a write", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", request: "failover",
+			name: "too few standbys: only the primary may have a write",
+			spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", request: "failover",
 			want: []string{"rejected: the failover could not complete now: b, c must disconnect from the old primary (missing: b); start a missing node or node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node c would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
 		},
 		{
-			name: "too few standbys, with accepted data loss: the old primary may still accept writes", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", request: "failover lossy",
+			name: "too few standbys, with accepted data loss: the old primary may still accept writes",
+			spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", request: "failover lossy",
 			want: []string{
 				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
 				"rejected: PostgreSQL on node a may still run and accept writes, and then there would be two primaries: stop it there, or switch the host off, and then add --old-primary-stopped; writes made on node a until then are lost",
@@ -147,7 +155,8 @@ func TestPreviewWithTooFewStandbys(t *testing.T) {
 			},
 		},
 		{
-			name: "too few standbys, with accepted data loss and a stopped primary", spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", request: "failover lossy stopped",
+			name: "too few standbys, with accepted data loss and a stopped primary",
+			spec: "a b c", seen: "a silent, lsn 0/9000000; b silent", request: "failover lossy stopped",
 			want: []string{
 				"a -> c",
 				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
@@ -163,14 +172,16 @@ func TestPreviewWithTooFewStandbys(t *testing.T) {
 			want: []string{"rejected: node a would become the primary again: b must disconnect from the old primary (missing: b); see ramctrl status, and try again when this is resolved"},
 		},
 		{
-			name: "writes wait if no standby follows the new primary", spec: "a b", seen: "a silent", request: "failover",
+			name: "writes wait if no standby follows the new primary",
+			spec: "a b", seen: "a silent", request: "failover",
 			want: []string{
 				"a -> b",
 				"warning: sync_standbys is 1, but no standby would replicate from node b: writes will wait until more do",
 			},
 		},
 		{
-			name: "writes do not wait if on_standby_loss is degrade", spec: "a b", seen: "a silent", request: "failover", prepare: degradeAllowed,
+			name: "writes do not wait if on_standby_loss is degrade",
+			spec: "a b", seen: "a silent", request: "failover", prepare: degradeAllowed,
 			want: []string{
 				"a -> b",
 				"warning: sync_standbys is 1, but no standby would replicate from node b: writes will be acknowledged without them (on_standby_loss is degrade), and may be lost in another failover",
@@ -182,22 +193,26 @@ func TestPreviewWithTooFewStandbys(t *testing.T) {
 func TestPreviewWithoutASyncQuorum(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
-			name: "without a sync set, only the primary has every write", spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.WithoutSyncQuorum,
+			name: "without a sync set, only the primary has every write",
+			spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.WithoutSyncQuorum,
 			want: []string{"rejected: the failover could not complete now: synchronous replication was not active, so only node a is sure to have every acknowledged write; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: only the WAL that node a wrote after its last heartbeat, an unknown amount"},
 		},
 		{
-			name: "without a sync set, a switchover is rejected", spec: "a b c", request: "switchover", prepare: reconciletest.WithoutSyncQuorum,
+			name: "without a sync set, a switchover is rejected",
+			spec: "a b c", request: "switchover", prepare: reconciletest.WithoutSyncQuorum,
 			want: []string{"rejected: node a would become the primary again: synchronous replication was not active, so only this node is sure to have every acknowledged write; see ramctrl status, and try again when this is resolved"},
 		},
 		{
-			name: "without a sync set, with accepted data loss", spec: "a b c", seen: "a silent, lsn 0/9000000", request: "failover lossy", prepare: reconciletest.WithoutSyncQuorum,
+			name: "without a sync set, with accepted data loss",
+			spec: "a b c", seen: "a silent, lsn 0/9000000", request: "failover lossy", prepare: reconciletest.WithoutSyncQuorum,
 			want: []string{
 				"a -> b",
 				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
 			},
 		},
 		{
-			name: "with on_standby_loss = degrade, writes may be lost", spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.AllowDegraded,
+			name: "with on_standby_loss = degrade, writes may be lost",
+			spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.AllowDegraded,
 			want: []string{
 				"a -> b",
 				"loss: only the WAL that node a wrote after its last heartbeat, an unknown amount",
@@ -211,11 +226,13 @@ func TestPreviewWithoutASyncQuorum(t *testing.T) {
 			},
 		},
 		{
-			name: "async mode rejects a loss of more than max_lag", spec: "a b c; async", seen: "a silent, lsn 0/9000000", request: "failover",
+			name: "async mode rejects a loss of more than max_lag",
+			spec: "a b c; async", seen: "a silent, lsn 0/9000000", request: "failover",
 			want: []string{"rejected: the failover could not complete now: node b, the standby with the most WAL, is 144 MB behind, more than max_lag (16 MB); start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat"},
 		},
 		{
-			name: "a loss of more than max_lag can be accepted", spec: "a b c; async", seen: "a silent, lsn 0/9000000", request: "failover lossy",
+			name: "a loss of more than max_lag can be accepted",
+			spec: "a b c; async", seen: "a silent, lsn 0/9000000", request: "failover lossy",
 			want: []string{
 				"a -> b",
 				"loss: 144 MB of WAL that node a is known to have written, and an unknown amount that it wrote after its last heartbeat",
@@ -226,11 +243,13 @@ func TestPreviewWithoutASyncQuorum(t *testing.T) {
 			want: []string{"a -> c"},
 		},
 		{
-			name: "an unknown last position means an unknown loss", spec: "a b c; async", request: "failover", modify: withoutPrimaryReport,
+			name: "an unknown last position means an unknown loss",
+			spec: "a b c; async", request: "failover", modify: withoutPrimaryReport,
 			want: []string{"rejected: the failover could not complete now: the last WAL position of node a is unknown, so the lag cannot be compared with max_lag; start node a, or accept data loss (ramctrl failover --accept-data-loss); with --accept-data-loss, node b would become the primary, and this may be lost: an unknown amount, because the last WAL position of node a is not known"},
 		},
 		{
-			name: "an unknown loss can be accepted", spec: "a b c; async", request: "failover lossy", modify: withoutPrimaryReport,
+			name: "an unknown loss can be accepted",
+			spec: "a b c; async", request: "failover lossy", modify: withoutPrimaryReport,
 			want: []string{
 				"a -> b",
 				"loss: an unknown amount, because the last WAL position of node a is not known",
@@ -242,7 +261,8 @@ func TestPreviewWithoutASyncQuorum(t *testing.T) {
 func TestPreviewWarnings(t *testing.T) {
 	runPreviews(t, []previewCase{
 		{
-			name: "a switchover warns of long transactions", spec: "a b c", request: "switchover", modify: longTransactions,
+			name: "a switchover warns of long transactions",
+			spec: "a b c", request: "switchover", modify: longTransactions,
 			want: []string{
 				"a -> b",
 				"warning: the transaction of user report on node a (pid 4711) has been open for 2h0m3s, and would be rolled back: let it finish first",
@@ -250,26 +270,31 @@ func TestPreviewWarnings(t *testing.T) {
 			},
 		},
 		{
-			name: "a switchover does not warn of short transactions", spec: "a b c", request: "switchover", modify: shortTransactions,
+			name: "a switchover does not warn of short transactions",
+			spec: "a b c", request: "switchover", modify: shortTransactions,
 			want: []string{"a -> b"},
 		},
 		{
-			name: "a failover does not warn of transactions on a failed primary", spec: "a b c", seen: "a silent", request: "failover", modify: longTransactions,
+			name: "a failover does not warn of transactions on a failed primary",
+			spec: "a b c", seen: "a silent", request: "failover", modify: longTransactions,
 			want: []string{"a -> b"},
 		},
 		{
-			name: "a switchover warns of WAL that is not archived", spec: "a b c", request: "switchover", modify: unarchived,
+			name: "a switchover warns of WAL that is not archived",
+			spec: "a b c", request: "switchover", modify: unarchived,
 			want: []string{
 				"a -> b",
 				"warning: some WAL of node a is not archived yet, and the new primary has to archive it: access denied; waiting in pg_wal: 3 files (48 MB), the oldest for 4m0s; the disk will keep filling up until archiving succeeds",
 			},
 		},
 		{
-			name: "a failover in progress can get a target", spec: "a b c", seen: "a silent", request: "failover to c", prepare: reconciletest.BeginFailover,
+			name: "a failover in progress can get a target",
+			spec: "a b c", seen: "a silent", request: "failover to c", prepare: reconciletest.BeginFailover,
 			want: []string{"a -> c"},
 		},
 		{
-			name: "data loss can be accepted for a failover in progress", spec: "a b c", seen: "a silent; b silent", request: "failover lossy stopped", prepare: reconciletest.BeginFailover,
+			name: "data loss can be accepted for a failover in progress",
+			spec: "a b c", seen: "a silent; b silent", request: "failover lossy stopped", prepare: reconciletest.BeginFailover,
 			want: []string{
 				"a -> c",
 				"loss: only the WAL that node a wrote after its last heartbeat, an unknown amount",
@@ -277,26 +302,31 @@ func TestPreviewWarnings(t *testing.T) {
 			},
 		},
 		{
-			name: "a switchover warns of a gap in an external WAL archive", spec: "a b c; archive_mode=on; archive_command=false", request: "switchover", modify: unarchived,
+			name: "a switchover warns of a gap in an external WAL archive",
+			spec: "a b c; archive_mode=on; archive_command=false", request: "switchover", modify: unarchived,
 			want: []string{
 				"a -> b",
 				"warning: archive_command on node a has yet to archive 3 WAL files, the oldest for 4m0s. The new primary will not archive them, so the archive will have a gap if the command keeps failing: fix it first",
 			},
 		},
 		{
-			name: "a node from which the others could not replicate is not chosen", spec: "a b c", request: "switchover", modify: expiredCertificate,
+			name: "a node from which the others could not replicate is not chosen",
+			spec: "a b c", request: "switchover", modify: expiredCertificate,
 			want: []string{"a -> c"},
 		},
 		{
-			name: "such a node is chosen on an operator's request", spec: "a b c", request: "switchover to b", modify: expiredCertificate,
+			name: "such a node is chosen on an operator's request",
+			spec: "a b c", request: "switchover to b", modify: expiredCertificate,
 			want: []string{"a -> b", "warning: other nodes do not accept the certificate of node b, so they cannot replicate from it: replace it first (ramctrl status)"},
 		},
 		{
-			name: "certificates are ignored in a cluster without TLS", spec: "a b c", request: "switchover", modify: expiredCertificate, prepare: withoutTLS,
+			name: "certificates are ignored in a cluster without TLS",
+			spec: "a b c", request: "switchover", modify: expiredCertificate, prepare: withoutTLS,
 			want: []string{"a -> b"},
 		},
 		{
-			name: "a failover warns of WAL that must be replayed", spec: "a b c", seen: "a silent", request: "failover to b", modify: replayPaused,
+			name: "a failover warns of WAL that must be replayed",
+			spec: "a b c", seen: "a silent", request: "failover to b", modify: replayPaused,
 			want: []string{
 				"a -> b",
 				"warning: WAL replay is paused on node b; the promotion resumes it",

@@ -93,26 +93,31 @@ func TestPreviewRejectsUnsuitableTargets(t *testing.T) {
 			want: []string{"rejected: node b cannot become the primary: it has no usable data directory; see ramctrl status"},
 		},
 		{
-			name: "data of another cluster is rejected", spec: "a b c", seen: "b other-system", request: "switchover to b",
+			name: "data of another cluster is rejected",
+			spec: "a b c", seen: "b other-system", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: its data belongs to another cluster; see ramctrl status"},
 		},
 		{
-			name: "the fallback of an upgrade is rejected", spec: "a b c", seen: "b other-system", request: "switchover to b",
+			name: "the fallback of an upgrade is rejected",
+			spec: "a b c", seen: "b other-system", request: "switchover to b",
 			prepare: func(rec *state.Record) {
 				rec.Upgrade = &state.Upgrade{From: state.System{Version: 14}, To: state.System{ID: rec.SystemID}, Fallback: "b"}
 			},
 			want: []string{"rejected: node b cannot become the primary: it is kept on PostgreSQL 14 until the upgrade is finalized; see ramctrl status"},
 		},
 		{
-			name: "a node with a problem is rejected", spec: "a b c", seen: "b problem disk full", request: "switchover to b",
+			name: "a node with a problem is rejected",
+			spec: "a b c", seen: "b problem disk full", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: disk full; see ramctrl status"},
 		},
 		{
-			name: "a standby that does not stream cannot be promoted in a switchover", spec: "a b c", seen: "b idle", request: "switchover to b",
+			name: "a standby that does not stream cannot be promoted in a switchover",
+			spec: "a b c", seen: "b idle", request: "switchover to b",
 			want: []string{"rejected: node b cannot become the primary: it does not stream from the primary, so it would lack the last writes; see ramctrl status"},
 		},
 		{
-			name: "a standby that is far behind cannot be promoted in a switchover", spec: "a b c", seen: "a lsn 0/9000000", request: "switchover",
+			name: "a standby that is far behind cannot be promoted in a switchover",
+			spec: "a b c", seen: "a lsn 0/9000000", request: "switchover",
 			want: []string{"rejected: node b is 144 MB behind, and clients would have to wait until it has caught up: try again when it is less than 16 MB behind (ramctrl status)"},
 		},
 	})
@@ -129,19 +134,23 @@ func TestPreviewRejectsRequestsThatTheClusterStateForbids(t *testing.T) {
 			want: []string{"rejected: a switchover loses no data: omit --accept-data-loss"},
 		},
 		{
-			name: "nothing is decided while paused", spec: "a b", request: "failover", prepare: reconciletest.PauseRecord,
+			name: "nothing is decided while paused",
+			spec: "a b", request: "failover", prepare: reconciletest.PauseRecord,
 			want: []string{"rejected: the cluster is paused by ann: run ramctrl resume first"},
 		},
 		{
-			name: "a failover cannot begin twice", spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.BeginFailover,
+			name: "a failover cannot begin twice",
+			spec: "a b c", seen: "a silent", request: "failover", prepare: reconciletest.BeginFailover,
 			want: []string{"rejected: a failover is already in progress (term 2), and only --to or --accept-data-loss would change it: ramctrl status shows what it waits for"},
 		},
 		{
-			name: "a switchover cannot begin during a failover", spec: "a b c", seen: "a silent", request: "switchover", prepare: reconciletest.BeginFailover,
+			name: "a switchover cannot begin during a failover",
+			spec: "a b c", seen: "a silent", request: "switchover", prepare: reconciletest.BeginFailover,
 			want: []string{"rejected: a failover is already in progress (term 2): wait until it is complete (ramctrl status), or intervene with ramctrl failover"},
 		},
 		{
-			name: "the old primary cannot be the target", spec: "a b c", seen: "a silent", request: "failover to a", prepare: reconciletest.BeginFailover,
+			name: "the old primary cannot be the target",
+			spec: "a b c", seen: "a silent", request: "failover to a", prepare: reconciletest.BeginFailover,
 			want: []string{"rejected: node a was the primary until now, and is restarted automatically if no standby can be promoted: name another node"},
 		},
 	})
