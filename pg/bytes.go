@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Bytes is an amount of data. In text and in JSON it is written like PostgreSQL's memory sizes: a whole
-// number and one of the units B, kB, MB, GB and TB. Each is 1024 times the one before.
+// Bytes is an amount of data. In text and in JSON it is written like PostgreSQL's memory sizes: a whole number and one
+// of the units B, kB, MB, GB and TB. The multiplier between units is 1024.
 type Bytes int64
 
 const (

@@ -58,8 +58,8 @@ func quoteConf(value string) string {
 // words and numbers, and doubled quotes and backslash escapes inside quotes. The entries are in file order. Names may
 // be repeated. Include directives are returned as entries and not followed.
 //
-// PostgreSQL rejects a file with a syntax error. In that case the error lists every invalid line, and the entries of
-// the valid lines are still returned.
+// If the file has syntax errors, the error lists every invalid line. The entries of the valid lines are still returned,
+// although PostgreSQL would reject the whole file.
 //
 // See https://www.postgresql.org/docs/current/config-setting.html.
 func ParseConf(text string) ([]ConfEntry, error) {

@@ -35,7 +35,7 @@ work_mem = '64MB'
 	}
 }
 
-// confCases are files, with their entries as name=value@line or their error.
+// confCases are configuration files. want has the entries in the form name=value@line, or the error.
 var confCases = []struct{ rule, text, want string }{
 	{"an empty file has no settings", "", ""},
 	{"comments and blank lines are ignored", "# a\n\n  \t# b\r\n", ""},
@@ -46,18 +46,18 @@ var confCases = []struct{ rule, text, want string }{
 	{"extension parameters have one dot", "plpgsql.check_asserts = on", "plpgsql.check_asserts=on@1"},
 	{"more dots are an error", "a.b.c = 1", "line 1: a.b.c is not a parameter name"},
 	{"numbers take units", "a = 5min\nb = -1\nc = 0x1F\nd = 0.5\ne = .5e-3\nf = +7kB", "a=5min@1 b=-1@2 c=0x1F@3 d=0.5@4 e=.5e-3@5 f=+7kB@6"},
-	{"a fraction takes no unit without quotes", "a = 0.5GB", "line 1: unexpected GB after the value of a; write the value in single quotes"},
-	{"words have punctuation when they begin with a letter", "a = C.UTF-8\nb = x/y:z", "a=C.UTF-8@1 b=x/y:z@2"},
+	{"a fraction with a unit needs quotes", "a = 0.5GB", "line 1: unexpected GB after the value of a; write the value in single quotes"},
+	{"a word that begins with a letter may contain punctuation", "a = C.UTF-8\nb = x/y:z", "a=C.UTF-8@1 b=x/y:z@2"},
 	{"a word like a.b needs quotes", "a = server.crt", "line 1: write the value server.crt in single quotes"},
 	{"an address needs quotes", "a = 127.0.0.1", "line 1: unexpected .0 after the value of a; write the value in single quotes"},
 	{"quotes are doubled or escaped", `a = 'it''s' ` + "\n" + `b = 'it\'s'`, "a=it's@1 b=it's@2"},
 	{"C escapes are decoded", `a = '\b\f\n\r\t\\\q\101\7x'`, "a=\b\f\n\r\t\\qA\ax@1"},
-	{"a quoted value ends on its line", "a = 'x\ny'", "line 1: a quoted value has no closing quote\nline 2: a quoted value has no closing quote"},
-	{"a value is needed", "a\nb =\nc", "line 1: a has no value\nline 2: b has no value\nline 3: c has no value"},
-	{"one value only", "a = 1 2", "line 1: unexpected 2 after the value of a; write the value in single quotes"},
-	{"one equals sign only", "a == 1", "line 1: a has two equals signs"},
-	{"a name comes first", "= 1\n'a' = 1\n5 = 1", "line 1: = is not a parameter name\nline 2: 'a' is not a parameter name\nline 3: 5 is not a parameter name"},
-	{"no punctuation outside quotes", "a = $x", "line 1: syntax error near \"$x\"; write the value in single quotes"},
+	{"a quoted value cannot span lines", "a = 'x\ny'", "line 1: a quoted value has no closing quote\nline 2: a quoted value has no closing quote"},
+	{"a value is required", "a\nb =\nc", "line 1: a has no value\nline 2: b has no value\nline 3: c has no value"},
+	{"a second value is an error", "a = 1 2", "line 1: unexpected 2 after the value of a; write the value in single quotes"},
+	{"a second equals sign is an error", "a == 1", "line 1: a has two equals signs"},
+	{"a line must begin with a name", "= 1\n'a' = 1\n5 = 1", "line 1: = is not a parameter name\nline 2: 'a' is not a parameter name\nline 3: 5 is not a parameter name"},
+	{"other punctuation needs quotes", "a = $x", "line 1: syntax error near \"$x\"; write the value in single quotes"},
 	{"include directives are entries", "include 'ram.conf'\ninclude_dir = 'conf.d'", "include=ram.conf@1 include_dir=conf.d@2"},
 }
 
@@ -82,7 +82,7 @@ func TestParseConfFollowsPostgreSQLsRules(t *testing.T) {
 	}
 }
 
-func TestLastEntryOfASettingCounts(t *testing.T) {
+func TestLastEntryOfASettingWins(t *testing.T) {
 	entries, err := ParseConf("Work_Mem = 1\ninclude = 'x'\nport = 5\nwork_mem = '2'\n")
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func TestLastEntryOfASettingCounts(t *testing.T) {
 	}
 }
 
-func FuzzRenderConfIsParsedByParseConf(f *testing.F) {
+func FuzzRenderConfRoundTrip(f *testing.F) {
 	f.Add("note", "work_mem", "64MB", "ram.x", `it's \n a "test" # 1`)
 	f.Add("two\nlines", "a", "\r\n\t\v\\", "b_1", "é'\\'")
 	f.Fuzz(func(t *testing.T, header, name1, value1, name2, value2 string) {
@@ -136,7 +136,7 @@ func FuzzParseConfNeverPanics(f *testing.F) {
 // checkConf compares ParseConf with the server's parsing of the same files.
 func (s *scratch) checkConf(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
-	texts := []string{RenderConf("nasty", nastySettings)}
+	texts := []string{RenderConf("unusual values", unusualSettings)}
 	for _, c := range confCases {
 		texts = append(texts, c.text)
 	}
@@ -148,8 +148,8 @@ func (s *scratch) checkConf(t *testing.T) {
 		if slices.ContainsFunc(entries, ConfEntry.Include) {
 			continue
 		}
-		found, sound := s.fileSettings(t, text)
-		if sound != (err == nil) {
+		found, valid := s.fileSettings(t, text)
+		if valid != (err == nil) {
 			t.Errorf("ParseConf returned %v, unlike the server, for\n%s", err, text)
 			continue
 		}
@@ -159,7 +159,7 @@ func (s *scratch) checkConf(t *testing.T) {
 	}
 }
 
-var nastySettings = map[string]string{
+var unusualSettings = map[string]string{
 	"ram.quote":     `it's "quoted" and \escaped\`,
 	"ram.lines":     "one\ntwo\r\nthree\ttab",
 	"ram.comment":   "# none",
@@ -185,8 +185,8 @@ func confMutation(random *rand.Rand, text string) string {
 	return string(runes)
 }
 
-// fileSettings returns the settings that the server parses from the file. sound is false on a syntax error.
-func (s *scratch) fileSettings(t *testing.T, text string) (entries []ConfEntry, sound bool) {
+// fileSettings returns the settings that the server parses from the file. valid is false on a syntax error.
+func (s *scratch) fileSettings(t *testing.T, text string) (entries []ConfEntry, valid bool) {
 	file := filepath.Join(s.data(), "postgresql.conf")
 	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 		t.Fatal(err)

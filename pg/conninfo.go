@@ -26,16 +26,17 @@ func (c Conninfo) VerifyServer(caFile string) {
 }
 
 // RequireAuth is the parameter that restricts the authentication methods that a server may request. libpq supports it
-// since version 16. With SCRAM the server does not receive the password, and must prove that it has the verifier.
+// since version 16. With the method SCRAM, the server does not receive the password, and must prove that it has the
+// verifier.
 const (
 	RequireAuth = "require_auth"
 	SCRAM       = "scram-sha-256"
 )
 
-// RequireSCRAMVariable is the environment variable for RequireAuth and SCRAM. An older libpq ignores it.
+// RequireSCRAMVariable is the environment variable that sets RequireAuth to SCRAM. libpq before version 16 ignores it.
 const RequireSCRAMVariable = "PGREQUIREAUTH=" + SCRAM
 
-// conninfoOrder returns the keywords that come first. The others follow in alphabetical order.
+// conninfoOrder lists the keywords that are written first. The others follow in alphabetical order.
 func conninfoOrder() []string {
 	return []string{"host", "hostaddr", "port", "user", "dbname", "password", "passfile", "application_name"}
 }
@@ -57,8 +58,8 @@ func (c Conninfo) keywords() []string {
 	return append(first, rest...)
 }
 
-// String returns keyword=value pairs for libpq, quoted where necessary. The order is always the same. The
-// text includes the password.
+// String returns keyword=value pairs for libpq in a fixed order, quoted where necessary. The result includes the
+// password.
 func (c Conninfo) String() string {
 	var pairs []string
 	for _, keyword := range c.keywords() {
@@ -144,36 +145,36 @@ func conninfoValue(text string) (value, rest string, err error) {
 func (c Conninfo) URI() string {
 	var uri strings.Builder
 	uri.WriteString("postgresql://")
-	inPlace := []string{"user", "password", "dbname"}
+	notInQuery := []string{"user", "password", "dbname"}
 	if user := c["user"]; user != "" {
-		uri.WriteString(percent(user, ""))
+		uri.WriteString(percentEncode(user, ""))
 		if password := c["password"]; password != "" {
-			uri.WriteString(":" + percent(password, ""))
+			uri.WriteString(":" + percentEncode(password, ""))
 		}
 		uri.WriteString("@")
 	}
 	if hosts, ok := c.authority(); ok {
 		uri.WriteString(hosts)
-		inPlace = append(inPlace, "host", "port")
+		notInQuery = append(notInQuery, "host", "port")
 	}
 	if name := c["dbname"]; name != "" {
-		uri.WriteString("/" + percent(name, ""))
+		uri.WriteString("/" + percentEncode(name, ""))
 	} else {
 		uri.WriteString("/")
 	}
 	separator := "?"
 	for _, keyword := range c.keywords() {
-		if slices.Contains(inPlace, keyword) && (keyword != "password" || c["user"] != "") {
+		if slices.Contains(notInQuery, keyword) && (keyword != "password" || c["user"] != "") {
 			continue
 		}
-		uri.WriteString(separator + percent(keyword, "") + "=" + percent(c[keyword], "/,:"))
+		uri.WriteString(separator + percentEncode(keyword, "") + "=" + percentEncode(c[keyword], "/,:"))
 		separator = "&"
 	}
 	return uri.String()
 }
 
-// authority returns the hosts and ports as the authority component of a URI. The ok result is false if a host is empty
-// or a socket directory, or unless there is either one port per host or a single port for all.
+// authority returns the hosts and ports as the authority component of a URI. It returns false if a host is empty or a
+// socket directory, or if there are several ports and their number differs from that of the hosts.
 func (c Conninfo) authority() (text string, ok bool) {
 	hosts, ports := strings.Split(c["host"], ","), strings.Split(c["port"], ",")
 	if len(ports) != 1 && len(ports) != len(hosts) {
@@ -183,9 +184,9 @@ func (c Conninfo) authority() (text string, ok bool) {
 		if host == "" || strings.HasPrefix(host, "/") || strings.HasPrefix(host, "@") {
 			return "", false
 		}
-		hosts[i] = percent(host, "")
+		hosts[i] = percentEncode(host, "")
 		if strings.Contains(host, ":") {
-			hosts[i] = "[" + percent(host, ":") + "]"
+			hosts[i] = "[" + percentEncode(host, ":") + "]"
 		}
 		if port := ports[min(i, len(ports)-1)]; port != "" {
 			hosts[i] += ":" + port
@@ -194,9 +195,9 @@ func (c Conninfo) authority() (text string, ok bool) {
 	return strings.Join(hosts, ","), true
 }
 
-// percent encodes all bytes except letters, digits, - . _ ~ and the given ones. A space becomes %20, because
-// libpq reads a plus sign as a plus sign.
-func percent(text, also string) string {
+// percentEncode encodes all bytes except letters, digits, - . _ ~ and those in also. A space becomes %20, because libpq
+// does not decode a plus sign as a space.
+func percentEncode(text, also string) string {
 	var b strings.Builder
 	for _, c := range []byte(text) {
 		plain := decimalDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'z' && c < 0x80 || strings.IndexByte("-._~"+also, c) >= 0

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-func TestConninfoIsRenderedInOneOrder(t *testing.T) {
+func TestConninfoStringHasFixedOrder(t *testing.T) {
 	for _, c := range []struct {
 		rule string
 		info Conninfo
@@ -19,11 +19,11 @@ func TestConninfoIsRenderedInOneOrder(t *testing.T) {
 	}{
 		{"nothing set", nil, ""},
 		{
-			"the usual keywords come first, others by alphabet",
+			"the usual keywords come first, the others in alphabetical order",
 			Conninfo{"sslmode": "require", "connect_timeout": "2", "dbname": "postgres", "user": "ram", "port": "5432", "host": "a,b"},
 			"host=a,b port=5432 user=ram dbname=postgres connect_timeout=2 sslmode=require",
 		},
-		{"empty and spaced values are quoted", Conninfo{"host": "", "user": "a b"}, "host='' user='a b'"},
+		{"values that are empty or contain spaces are quoted", Conninfo{"host": "", "user": "a b"}, "host='' user='a b'"},
 		{"quotes and backslashes are escaped", Conninfo{"password": `it's \ x`}, `password='it\'s \\ x'`},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -35,7 +35,7 @@ func TestConninfoIsRenderedInOneOrder(t *testing.T) {
 }
 
 func TestRedactedConninfoContainsNoSecret(t *testing.T) {
-	info := Conninfo{"host": "a", "password": "hush", "sslpassword": "hush"}
+	info := Conninfo{"host": "a", "password": "s3cret", "sslpassword": "s3cret"}
 	if got, want := info.Redacted(), "host=a password=******** sslpassword=********"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -56,7 +56,7 @@ func TestParseConninfoFollowsLibpq(t *testing.T) {
 		{text: "host", err: "connection string does not consist of keyword=value pairs"},
 		{text: "a b=c", err: "connection string does not consist of keyword=value pairs"},
 		{text: "=c", err: "connection string does not consist of keyword=value pairs"},
-		{text: "password='hush", err: "connection string: password has a quoted value without a closing quote"},
+		{text: "password='s3cret", err: "connection string: password has a quoted value without a closing quote"},
 	} {
 		got, err := ParseConninfo(c.text)
 		if diff := cmp.Diff(c.want, got); diff != "" {
@@ -128,7 +128,7 @@ func TestPgxReadsBothForms(t *testing.T) {
 	}
 }
 
-// checkConninfo connects with libpq itself.
+// checkConninfo checks that libpq accepts both forms, by connecting with psql.
 func (s *scratch) checkConninfo(t *testing.T) {
 	psql, err := exec.LookPath("psql")
 	if err != nil {
@@ -145,7 +145,7 @@ func (s *scratch) checkConninfo(t *testing.T) {
 	}
 }
 
-func FuzzConninfoIsParsedAgain(f *testing.F) {
+func FuzzConninfoRoundTrip(f *testing.F) {
 	f.Add("host", "a", "user", `it's \ `)
 	f.Add("a", "", "b", "\n\t'\\")
 	f.Fuzz(func(t *testing.T, k1, v1, k2, v2 string) {
@@ -192,8 +192,8 @@ func TestPassfileLinesAreEscaped(t *testing.T) {
 			t.Errorf("got %q (%v), want %q", got, err, c.want)
 		}
 	}
-	if line, err := (PassfileEntry{Password: "hush\nx"}).Line(); err == nil || strings.Contains(err.Error(), "hush") {
-		t.Errorf("a line end in a password: %q, %v", line, err)
+	if line, err := (PassfileEntry{Password: "s3cret\nx"}).Line(); err == nil || strings.Contains(err.Error(), "s3cret") {
+		t.Errorf("a newline in a password: %q, %v", line, err)
 	}
 }
 

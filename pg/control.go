@@ -16,8 +16,8 @@ type ControlData struct {
 	// State is the "Database cluster state" of pg_controldata: "shut down", "shut down in recovery",
 	// "in production", "in archive recovery" and so on.
 	State string
-	// Checkpoint is the position of the latest checkpoint's record, and CheckpointRedo the one where recovery
-	// begins. Timeline and PrevTimeline are those of the checkpoint.
+	// Checkpoint is the position of the latest checkpoint record, and CheckpointRedo is the position at which recovery
+	// begins. Timeline and PrevTimeline are the timelines recorded in that checkpoint.
 	Checkpoint     LSN
 	CheckpointRedo LSN
 	Timeline       Timeline
@@ -31,8 +31,8 @@ type ControlData struct {
 	// ChecksumVersion is zero if data pages have no checksums.
 	ChecksumVersion int
 	SegmentSize     Bytes // of WAL
-	// Settings are the values that the primary had when it wrote the WAL, by parameter name. A standby refuses
-	// to start if its own max_connections, for instance, is lower.
+	// Settings are the values that the primary had when it wrote the WAL, by parameter name. For example, a standby
+	// does not start if its own max_connections is lower.
 	Settings map[string]string
 }
 
@@ -159,7 +159,7 @@ func ParseControlData(content []byte) (ControlData, error) {
 	}, nil
 }
 
-// common returns the content of a control file without the ranges that controlFile does not have.
+// common returns the content of a control file without the ranges in f.added.
 func (f controlFormat) common(content []byte) []byte {
 	if len(f.added) == 0 {
 		return content
@@ -173,7 +173,7 @@ func (f controlFormat) common(content []byte) []byte {
 	return append(kept, content[from:]...)
 }
 
-// The names of the values of DBState, as pg_controldata prints them, and of WalLevel.
+// controlStates names the values of DBState as pg_controldata prints them, and walLevels those of WalLevel.
 var (
 	controlStates = []string{
 		"starting up", "shut down", "shut down in recovery", "shutting down", "in crash recovery", "in archive recovery", "in production",

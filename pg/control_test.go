@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/internal/installed"
 )
 
-// skip skips a test if a program is missing. In CI it fails instead.
+// skip skips a test whose prerequisite is missing. In CI the test fails instead.
 func skip(t *testing.T, reason string) {
 	t.Helper()
 	if os.Getenv("CI") != "" {
@@ -68,7 +68,7 @@ func (s *scratch) checkControlData(t *testing.T) {
 	s.checkControlDump(t, got)
 }
 
-// checkControlDump compares ParseControlDump of pg_controldata's output with the data of the same file.
+// checkControlDump checks that the output of pg_controldata parses to want, which was read from the same control file.
 func (s *scratch) checkControlDump(t *testing.T, want ControlData) {
 	program := filepath.Join(installed.BinDir(t), "pg_controldata")
 	if _, err := os.Stat(program); err != nil {
@@ -102,18 +102,18 @@ func TestControlDumpMustBeComplete(t *testing.T) {
 	}
 }
 
-// checkDamage checks that every changed file is rejected.
+// checkDamage checks that modified and truncated control files are rejected.
 func (s *scratch) checkDamage(t *testing.T, content []byte) {
 	for name, test := range map[string]struct {
 		damage func(f []byte) []byte
 		want   string
 	}{
-		"a bit of the state":     {func(f []byte) []byte { f[16] ^= 1; return f }, "checksum"},
-		"a bit of the checksums": {func(f []byte) []byte { f[252] ^= 1; return f }, "checksum"},
-		"another format":         {func(f []byte) []byte { f[8]++; return f }, "its format"},
-		"cut off":                {func(f []byte) []byte { return f[:100] }, "only 100 bytes"},
-		"cut off later":          {func(f []byte) []byte { return f[:290] }, "checksum"},
-		"empty":                  {func([]byte) []byte { return nil }, "only 0 bytes"},
+		"a flipped bit in the state":                 {func(f []byte) []byte { f[16] ^= 1; return f }, "checksum"},
+		"a flipped bit in the data checksum version": {func(f []byte) []byte { f[252] ^= 1; return f }, "checksum"},
+		"another format":                             {func(f []byte) []byte { f[8]++; return f }, "its format"},
+		"truncated":                                  {func(f []byte) []byte { return f[:100] }, "only 100 bytes"},
+		"truncated within the checksum":              {func(f []byte) []byte { return f[:290] }, "checksum"},
+		"empty":                                      {func([]byte) []byte { return nil }, "only 0 bytes"},
 	} {
 		if c, err := ParseControlData(test.damage(slices.Clone(content))); err == nil || !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%s: %v, %+v", name, err, c)
@@ -121,19 +121,19 @@ func (s *scratch) checkDamage(t *testing.T, content []byte) {
 	}
 }
 
-func TestPostmasterPIDGrowsWhileTheServerStarts(t *testing.T) {
+func TestParsePostmasterPIDAcceptsPartialFiles(t *testing.T) {
 	whole := "4711\n/srv/pg\n1795308569\n5432\n/run/postgresql\n127.0.0.1\n  5432001         4\nready   \n"
 	for _, c := range []struct{ rule, text, want string }{
 		{"a running server", whole, "4711 false /srv/pg 1795308569 5432 /run/postgresql 127.0.0.1 [5432001 4] ready"},
 		{"no socket and no address", "4711\n/srv/pg\n1795308569\n5432\n\n\n  1 2\nstandby \n", "4711 false /srv/pg 1795308569 5432   [1 2] standby"},
 		{"the first lines only", "4711\n/srv/pg\n1795308569\n5432\n/run/postgresql\n", "4711 false /srv/pg 1795308569 5432 /run/postgresql  [] "},
-		{"the process only", "4711", "4711 false  none 0   [] "},
+		{"the process ID only", "4711", "4711 false  none 0   [] "},
 		{"a single-user server", "-4711\n/srv/pg\n", "4711 true /srv/pg none 0   [] "},
-		{"nothing yet", "", `postmaster.pid begins with "", which is not a process ID`},
-		{"something else", "x\n", `postmaster.pid begins with "x", which is not a process ID`},
-		{"process zero", "0\n", `postmaster.pid begins with "0", which is not a process ID`},
-		{"a broken start time", "1\n/d\nsoon\n", `postmaster.pid: start time "soon" is not a number`},
-		{"a broken port", "1\n/d\n1\n99999\n", `postmaster.pid: port "99999" is not a port`},
+		{"an empty file", "", `postmaster.pid begins with "", which is not a process ID`},
+		{"an invalid process ID", "x\n", `postmaster.pid begins with "x", which is not a process ID`},
+		{"process ID zero", "0\n", `postmaster.pid begins with "0", which is not a process ID`},
+		{"an invalid start time", "1\n/d\nsoon\n", `postmaster.pid: start time "soon" is not a number`},
+		{"an invalid port", "1\n/d\n1\n99999\n", `postmaster.pid: port "99999" is not a port`},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			if got := pidNotation(ParsePostmasterPID(c.text)); got != c.want {
@@ -177,7 +177,7 @@ func (s *scratch) checkPostmasterPID(t *testing.T) {
 	if err := s.conn.QueryRow(t.Context(), "SELECT date_trunc('second', pg_postmaster_start_time())").Scan(&want.StartedAt); err != nil {
 		t.Fatal(err)
 	}
-	// The file's time is taken a moment before the function's.
+	// The postmaster writes the file shortly before it records pg_postmaster_start_time.
 	if early := want.StartedAt.Sub(got.StartedAt); early < 0 || early.Minutes() > 2 {
 		t.Errorf("started at %s, the file has %s", want.StartedAt, got.StartedAt)
 	}

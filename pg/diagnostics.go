@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// Diagnostics are the results of the periodic checks of a running server: whether it can write, whether it has found
-// damage, and which settings its sessions get. The zero value has no findings.
+// Diagnostics are the results of the periodic checks of a running server: whether it can write, whether it has detected
+// corruption, and which settings its sessions inherit. The zero value has no findings.
 type Diagnostics struct {
 	// XID and MultiXact describe the database that is closest to the wraparound of each counter.
 	XID       DatabaseAge `json:"xid,omitzero"`
 	MultiXact DatabaseAge `json:"multixact,omitzero"`
 	// Horizon is the object that prevents VACUUM from freezing. It is nil if there is none, or if XID is not overdue.
 	Horizon *Horizon `json:"horizon,omitempty"`
-	// CommitWait is a lower bound of how long the oldest pending commit has waited for synchronous standbys.
+	// CommitWait is a lower bound on the time for which the oldest pending commit has waited for synchronous standbys.
 	CommitWait time.Duration `json:"commit_wait_ns,omitempty"`
 	// WriteError is the error with which a primary rejected the latest test transaction; empty if it committed.
 	WriteError string `json:"write_error,omitempty"`
-	// ChecksumFailures is the sum of pg_stat_database.checksum_failures, and ChecksumDatabase the database with the
-	// most of them. That is empty for the shared catalogs.
+	// ChecksumFailures is the sum of pg_stat_database.checksum_failures. ChecksumDatabase is the database with the most
+	// failures, or empty for the shared catalogs.
 	ChecksumFailures int64  `json:"checksum_failures,omitempty"`
 	ChecksumDatabase string `json:"checksum_database,omitempty"`
 	// LoggedFault names the kind of the latest I/O or corruption error that the server has logged within the last hour,
@@ -30,7 +30,8 @@ type Diagnostics struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Ages in transaction IDs or multixact IDs. PostgreSQL assigns no more of either shortly before WraparoundAge.
+// These ages are numbers of transaction IDs or multixact IDs. PostgreSQL stops assigning IDs shortly before an age
+// reaches WraparoundAge.
 //
 // See https://www.postgresql.org/docs/current/routine-vacuuming.html#VACUUM-FOR-WRAPAROUND.
 const (
@@ -66,7 +67,7 @@ const (
 	HorizonSlot     HorizonKind = "slot"
 	// HorizonSlotFeedback is a physical slot that stores the xmin of a standby with hot_standby_feedback.
 	HorizonSlotFeedback HorizonKind = "slot_feedback"
-	// HorizonFeedback is such a standby without a slot.
+	// HorizonFeedback is a standby with hot_standby_feedback that uses no slot.
 	HorizonFeedback HorizonKind = "feedback"
 )
 
@@ -80,7 +81,7 @@ type Horizon struct {
 	Age      int64  `json:"age"`
 }
 
-// String names the object and how to remove it.
+// String describes the object and the action that removes it.
 func (h Horizon) String() string {
 	switch h.Kind {
 	case HorizonSession:
@@ -115,5 +116,5 @@ const AllRolesScope = "ALTER ROLE ALL"
 // Global reports whether the setting applies to every session.
 func (s RoleSetting) Global() bool { return s.Role == "" && s.Database == "" }
 
-// String describes the setting in the form of the statement that makes it. The value is not quoted.
+// String returns the SQL statement that creates the setting, except that the value is not quoted.
 func (s RoleSetting) String() string { return fmt.Sprintf("%s SET %s = %s", s.Scope, s.Name, s.Value) }

@@ -24,18 +24,18 @@ func (h TimelineHistory) Fork(other TimelineHistory) (Switchpoint, bool) {
 			break
 		}
 	}
-	return last, last.LSN != 0 && last.LSN != endless
+	return last, last.LSN != 0 && last.LSN != maxLSN
 }
 
 // endless is the end position of the last timeline of a history.
-const endless = LSN(math.MaxUint64)
+const maxLSN = LSN(math.MaxUint64)
 
 // ranges returns all timelines of a history, oldest first, with their ends.
 func (h TimelineHistory) ranges() []Switchpoint {
-	return append(h.Ancestors[:len(h.Ancestors):len(h.Ancestors)], Switchpoint{Timeline: h.Timeline, LSN: endless})
+	return append(h.Ancestors[:len(h.Ancestors):len(h.Ancestors)], Switchpoint{Timeline: h.Timeline, LSN: maxLSN})
 }
 
-// After returns the part of the history that follows fork, oldest first. Each element holds a timeline and the position
+// After returns the part of the history that follows fork, oldest first. Each element has a timeline and the position
 // at which it begins, or fork.LSN if that is later.
 func (h TimelineHistory) After(fork Switchpoint) []Switchpoint {
 	var parts []Switchpoint
@@ -51,7 +51,8 @@ func (h TimelineHistory) After(fork Switchpoint) []Switchpoint {
 
 // DivergedWAL describes WAL that one server has and another lacks, because their histories have diverged.
 type DivergedWAL struct {
-	// Timeline is the timeline on which this WAL ends. From is its start, and To the start of its last record.
+	// Timeline is the timeline on which this WAL ends. From is the start of the WAL, and To is the start of its last
+	// record.
 	Timeline Timeline `json:"timeline"`
 	From     LSN      `json:"from"`
 	To       LSN      `json:"to"`
@@ -103,10 +104,10 @@ func (d *WALDump) Add(line string) {
 	}
 	d.To = lsn
 	id, _ := strconv.ParseUint(match[2], 10, 64)
-	switch kind, what := match[1], match[4]; {
-	case kind == "Transaction" && strings.HasPrefix(what, "COMMIT"):
+	switch kind, operation := match[1], match[4]; {
+	case kind == "Transaction" && strings.HasPrefix(operation, "COMMIT"):
 		d.commit(id, match[5])
-	case kind == "Transaction" && strings.HasPrefix(what, "ABORT"):
+	case kind == "Transaction" && strings.HasPrefix(operation, "ABORT"):
 		delete(d.writing, id)
 	case kind == "Transaction", kind == "LogicalMessage", kind == "Standby", kind == "XLOG", id == 0:
 		// These records change no data. ramd itself commits logical messages to check that a primary is writable.

@@ -17,23 +17,23 @@ func TestFork(t *testing.T) {
 		rule          string
 		server, other TimelineHistory
 		fork          Switchpoint
-		parted        bool
+		diverged      bool
 		own           []Switchpoint
 	}{
-		{"the same timeline", one, one, Switchpoint{1, endless}, false, nil},
+		{"the same timeline", one, one, Switchpoint{1, maxLSN}, false, nil},
 		{"a former primary", one, two, Switchpoint{1, 100}, true, []Switchpoint{{1, 100}}},
 		{"promoted manually", two, one, Switchpoint{1, 100}, true, []Switchpoint{{2, 100}}},
-		{"promoted manually later than the primary was", three, otherTwo, Switchpoint{1, 70}, true, []Switchpoint{{1, 70}, {2, 100}, {3, 200}}},
-		{"two that began the same timeline", two, otherTwo, Switchpoint{1, 70}, true, []Switchpoint{{1, 70}, {2, 100}}},
-		{"both continued from the second one", manual, three, Switchpoint{2, 150}, true, []Switchpoint{{4, 150}}},
+		{"promoted manually after the other server", three, otherTwo, Switchpoint{1, 70}, true, []Switchpoint{{1, 70}, {2, 100}, {3, 200}}},
+		{"two servers created the same timeline", two, otherTwo, Switchpoint{1, 70}, true, []Switchpoint{{1, 70}, {2, 100}}},
+		{"both branched off from timeline 2", manual, three, Switchpoint{2, 150}, true, []Switchpoint{{4, 150}}},
 		{"nothing in common", TimelineHistory{Timeline: 5}, one, Switchpoint{}, false, nil},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
-			fork, parted := c.server.Fork(c.other)
-			if fork != c.fork || parted != c.parted {
-				t.Fatalf("got %v, %v", fork, parted)
+			fork, diverged := c.server.Fork(c.other)
+			if fork != c.fork || diverged != c.diverged {
+				t.Fatalf("got %v, %v", fork, diverged)
 			}
-			if !parted {
+			if !diverged {
 				return
 			}
 			if diff := cmp.Diff(c.own, c.server.After(fork)); diff != "" {
@@ -43,8 +43,8 @@ func TestFork(t *testing.T) {
 	}
 }
 
-// The lines are those of PostgreSQL 15.
-func TestTransactionsInADumpOfWAL(t *testing.T) {
+// The sample is output of pg_waldump 15.
+func TestWALDumpCountsTransactions(t *testing.T) {
 	const dump = `rmgr: XLOG        len (rec/tot):    114/   114, tx:          0, lsn: 0/03000028, prev 0/02000100, desc: CHECKPOINT_SHUTDOWN redo 0/3000028
 rmgr: Heap        len (rec/tot):     59/    59, tx:        735, lsn: 0/030000A0, prev 0/03000028, desc: INSERT off 1 flags 0x00, blkref #0: rel 1663/5/16384 blk 0
 rmgr: LogicalMessage len (rec/tot):     58/    58, tx:        736, lsn: 0/030000E0, prev 0/030000A0, desc: MESSAGE transactional, prefix "ram"; payload (0 bytes):

@@ -10,9 +10,9 @@ import (
 )
 
 // CheckHBA returns an error if the given major version of PostgreSQL would reject a line of pg_hba.conf. Blank lines
-// and comments are valid. Where versions differ in anything but the methods, a line is valid if any version from 13 to
-// 19 accepts it. The server's own check (pg_hba_file_rules) is authoritative; this function cannot detect, for
-// instance, whether the server was built with GSSAPI or LDAP.
+// and comments are valid. Only the authentication method is checked against that version; the rest of a line is valid
+// if any version from 13 to 19 accepts it. The server's own check (pg_hba_file_rules) is authoritative; this function
+// cannot detect, for instance, whether the server was built with GSSAPI or LDAP.
 //
 // Some lines are rejected although PostgreSQL accepts them, because they refer to files outside the spec or are
 // probably mistakes: include directives, lists in other files (@file), unterminated quotes, abbreviated IP addresses
@@ -52,7 +52,7 @@ func parseHBA(line string, major int) (hbaRule, error) {
 // hbaToken is one item of a list, without its quotes.
 type hbaToken struct {
 	text   string
-	quoted bool // it begins with a quote, so that it is not a keyword
+	quoted bool // a token that begins with a quote is not a keyword
 }
 
 // hbaField is a list of tokens joined by commas.
@@ -102,8 +102,8 @@ func WithoutComment(line string) string {
 	return line
 }
 
-// hbaNextToken reads a token, which ends at white space, a comma or a comment outside of quotes. Two quotes inside
-// quotes mean one.
+// hbaNextToken reads a token, which ends at unquoted white space, a comma or a comment. Inside quotes, a doubled quote
+// stands for a literal one.
 func hbaNextToken(line string) (token hbaToken, rest string, comma bool, err error) {
 	var text strings.Builder
 	quoting, wasQuote := false, false
@@ -228,8 +228,8 @@ func (r *hbaRule) checkAddress() error {
 }
 
 // parseHBAAddr parses an IP address or a mask. PostgreSQL uses getaddrinfo, which also accepts the short forms of
-// inet_aton(3). Of those only zero is accepted here, as in 0/0: the address in 10/8 is 0.0.0.10, which is never
-// intended.
+// inet_aton(3). The only short form accepted here is zero, as in 0/0. The others are misleading: the address in 10/8 is
+// 0.0.0.10.
 func parseHBAAddr(text string) (netip.Addr, error) {
 	if text == "0" || text == "0.0" || text == "0.0.0" {
 		return netip.IPv4Unspecified(), nil

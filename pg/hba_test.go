@@ -12,8 +12,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// hbaCases are lines with the error of CheckHBA. The server accepts and rejects the same lines, unless
-// stricter is set.
+// hbaCases are lines with the expected error of CheckHBA. stricter marks the lines that CheckHBA rejects although the
+// server accepts them.
 var hbaCases = []struct {
 	line, want string
 	stricter   bool
@@ -166,11 +166,11 @@ func TestOAuthOptionsAreChecked(t *testing.T) {
 
 func TestErrorsOfCheckHBAContainNoSecrets(t *testing.T) {
 	for _, line := range []string{
-		"host all all 10.0.0.0/8 md5 ldapbindpasswd=hush",
-		"host all all 10.0.0.0/8 radius radiussecrets=hush",
-		"host all all 10.0.0.0/8 ldap ldapbindpasswd=hush",
+		"host all all 10.0.0.0/8 md5 ldapbindpasswd=s3cret",
+		"host all all 10.0.0.0/8 radius radiussecrets=s3cret",
+		"host all all 10.0.0.0/8 ldap ldapbindpasswd=s3cret",
 	} {
-		if err := CheckHBA(line, 18); err == nil || strings.Contains(err.Error(), "hush") {
+		if err := CheckHBA(line, 18); err == nil || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%s: %v", line, err)
 		}
 	}
@@ -190,8 +190,8 @@ func (s *scratch) checkHBA(t *testing.T) {
 	for i, line := range lines {
 		err := CheckHBA(line, s.major)
 		rejection, rejected := rejections[i+1]
-		// Errors about features that the build omits or a setting disables are not caused by the line, and mask its
-		// other errors.
+		// An error about a feature that is disabled or not compiled in does not indicate an invalid line, and hides any
+		// other error in that line.
 		masked := strings.Contains(rejection, "not supported by this build") || strings.Contains(rejection, "cannot match because")
 		switch {
 		case err == nil && rejected && !masked:

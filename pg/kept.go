@@ -2,10 +2,10 @@ package pg
 
 import "time"
 
-// KeptFiles are files of a node that its server no longer uses.
+// KeptFiles are files that a node retains although its server no longer uses them.
 type KeptFiles struct {
 	Path string `json:"path"`
-	// At is when the files were last used, and Reason is why they are kept.
+	// At is the time at which the files were last used. Reason explains why they are kept.
 	At     time.Time `json:"at,omitzero"`
 	Reason string    `json:"reason"`
 	// Size includes the tablespaces of a data directory. It is zero while unknown.

@@ -36,7 +36,7 @@ func (l LSN) String() string {
 	return fmt.Sprintf("%X/%X", uint32(l>>32), uint32(l))
 }
 
-// Behind returns how many bytes l is behind other, or zero if it is not behind.
+// Behind returns the number of bytes by which l trails other, or zero if l is not less than other.
 func (l LSN) Behind(other LSN) Bytes {
 	if l >= other {
 		return 0

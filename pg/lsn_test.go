@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestLSNsHavePostgreSQLsForm(t *testing.T) {
+func TestParseLSN(t *testing.T) {
 	for text, want := range map[string]LSN{
 		"":                  0,
 		"0/0":               0,
@@ -22,7 +22,7 @@ func TestLSNsHavePostgreSQLsForm(t *testing.T) {
 	}
 	for _, text := range []string{"16", "/", "0/", "/0", "x/0", "0/x", "-1/0", "0/100000000", "0/0/0", " 0/0"} {
 		if got, err := ParseLSN(text); err == nil {
-			t.Errorf("%q was read as %s", text, got)
+			t.Errorf("%q was parsed as %s", text, got)
 		}
 	}
 }
@@ -38,7 +38,7 @@ func TestBehindIsNeverNegative(t *testing.T) {
 	}
 }
 
-func TestValuesSurviveJSON(t *testing.T) {
+func TestJSONRoundTrip(t *testing.T) {
 	type values struct {
 		LSN    LSN      `json:"lsn"`
 		System SystemID `json:"system"`
@@ -65,12 +65,12 @@ func TestValuesSurviveJSON(t *testing.T) {
 func TestSystemIdentifiersAreDecimal(t *testing.T) {
 	for _, text := range []string{"x", "-1", "0x10", "18446744073709551616"} {
 		if id, err := ParseSystemID(text); err == nil {
-			t.Errorf("%q was read as %s", text, id)
+			t.Errorf("%q was parsed as %s", text, id)
 		}
 	}
 }
 
-func TestSizesAreWrittenAsPostgreSQLWritesThem(t *testing.T) {
+func TestBytesUsePostgreSQLSyntax(t *testing.T) {
 	for text, want := range map[string]Bytes{
 		"0": 0, "16MB": 16 * MB, " 1 kB ": KB, "5B": 5, "100": 100, "8388607TB": 8388607 * TB,
 	} {
@@ -101,7 +101,7 @@ func TestSizesAreWrittenAsPostgreSQLWritesThem(t *testing.T) {
 	}
 }
 
-func FuzzLSNTextIsReadAgain(f *testing.F) {
+func FuzzLSNRoundTrip(f *testing.F) {
 	f.Add("16/B374D848")
 	f.Fuzz(func(t *testing.T, text string) {
 		lsn, err := ParseLSN(text)
@@ -114,7 +114,7 @@ func FuzzLSNTextIsReadAgain(f *testing.F) {
 	})
 }
 
-func FuzzSizeTextIsReadAgain(f *testing.F) {
+func FuzzBytesRoundTrip(f *testing.F) {
 	f.Add("1536kB")
 	f.Fuzz(func(t *testing.T, text string) {
 		size, err := ParseBytes(text)

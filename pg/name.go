@@ -19,10 +19,12 @@ const SlotPrefix = "ram_"
 // hash of the node's name.
 func SlotName(node string) string { return nameFor(SlotPrefix, node) }
 
-// ReleasedName returns the replication slot name and application_name of a node whose server has been released.
+// ReleasedName returns the replication slot name and application_name that a node's server uses after it has been
+// released from ram's management.
 func ReleasedName(node string) string { return nameFor("standby_", node) }
 
-// PatroniSlotName returns the name that Patroni gives to the replication slot of a member. Its application_name is the plain name.
+// PatroniSlotName returns the name that Patroni gives to the replication slot of a member. Patroni uses the unmodified
+// member name as the application_name.
 func PatroniSlotName(member string) string { return nameFor("", member) }
 
 func nameFor(prefix, node string) string {
@@ -44,6 +46,6 @@ func nameFor(prefix, node string) string {
 }
 
 // ApplicationName returns the application_name of a node's walreceiver, by which synchronous_standby_names refers to
-// the node. It is the same as the name of its slot, and not the plain name of the node: PostgreSQL would also count a
-// subscription or pg_receivewal with that name as the standby.
+// the node. It equals the slot name. The bare node name is avoided, because PostgreSQL would count a subscription or
+// pg_receivewal with that name as the standby.
 func ApplicationName(node string) string { return SlotName(node) }

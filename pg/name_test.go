@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestNamesOfNodesInsidePostgreSQL(t *testing.T) {
+func TestSlotName(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	for _, c := range []struct{ node, slot string }{
 		{"a", "ram_a"},
@@ -37,10 +37,10 @@ func FuzzSlotNamesAreValidInPostgreSQL(f *testing.F) {
 // checkSlotNames checks that the server accepts the names.
 func (s *scratch) checkSlotNames(t *testing.T) {
 	for _, node := range []string{"a", "db-1", "UPPER.example", strings.Repeat("n", 100)} {
-		var kept string
-		err := s.conn.QueryRow(t.Context(), "SELECT slot_name FROM pg_create_physical_replication_slot($1)", SlotName(node)).Scan(&kept)
-		if err != nil || kept != SlotName(node) {
-			t.Errorf("%s: kept %q, %v", SlotName(node), kept, err)
+		var created string
+		err := s.conn.QueryRow(t.Context(), "SELECT slot_name FROM pg_create_physical_replication_slot($1)", SlotName(node)).Scan(&created)
+		if err != nil || created != SlotName(node) {
+			t.Errorf("%s: the server created %q, %v", SlotName(node), created, err)
 		}
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// ObjectName names a database, a schema in a database, or a table in a schema. The fields hold names as they are stored
-// in the catalogs, without quotes. Table is empty for a schema, and Schema too for a database.
+// ObjectName names a database, a schema in a database, or a table in a schema. The fields contain names as they are
+// stored in the catalogs, without quotes. Table is empty for a schema. Table and Schema are empty for a database.
 type ObjectName struct {
 	Database string `json:"database"`
 	Schema   string `json:"schema,omitempty"`
@@ -17,7 +17,7 @@ type ObjectName struct {
 // IsDatabase reports whether n names a whole database.
 func (n ObjectName) IsDatabase() bool { return n.Schema == "" }
 
-// Innermost returns the field of n that holds the object's own name.
+// Innermost returns a pointer to the most specific non-empty field of n, which has the unqualified name of the object.
 func (n *ObjectName) Innermost() *string {
 	switch {
 	case n.Table != "":

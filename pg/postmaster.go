@@ -16,8 +16,8 @@ type PostmasterPID struct {
 	DataDir    string
 	StartedAt  time.Time // to the second
 	Port       int
-	SocketDir  string // of the first socket; empty when there is none
-	ListenAddr string // the first address, with * for all; empty when there is none
+	SocketDir  string // directory of the first socket; empty if there is none
+	ListenAddr string // first listen address, or * for all; empty if there is none
 	// SharedMemoryKey is the key and the ID of the System V shared memory segment that prevents a second server from
 	// starting; empty if there is none.
 	SharedMemoryKey string

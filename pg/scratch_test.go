@@ -24,20 +24,20 @@ import (
 // RAM_TEST_BINDIR.
 func TestAgainstPostgreSQL(t *testing.T) {
 	srv := startScratch(t)
-	t.Run("settings are those of pg_settings", srv.checkTable)
-	t.Run("values are read as the server reads them", srv.checkValues)
-	t.Run("configuration files are read as the server reads them", srv.checkConf)
-	t.Run("pg_hba.conf lines are judged as the server judges them", srv.checkHBA)
-	t.Run("libpq reads connection strings and URIs", srv.checkConninfo)
-	t.Run("synchronous_standby_names are judged as the server judges them", srv.checkSyncNames)
-	t.Run("slot names are kept whole", srv.checkSlotNames)
-	t.Run("control data are those of the server", srv.checkControlData)
-	t.Run("postmaster.pid is that of the server", srv.checkPostmasterPID)
+	t.Run("the settings table matches pg_settings", srv.checkTable)
+	t.Run("values are parsed as by the server", srv.checkValues)
+	t.Run("configuration files are parsed as by the server", srv.checkConf)
+	t.Run("pg_hba.conf lines are validated as by the server", srv.checkHBA)
+	t.Run("libpq accepts connection strings and URIs", srv.checkConninfo)
+	t.Run("synchronous_standby_names is validated as by the server", srv.checkSyncNames)
+	t.Run("slot names are not truncated", srv.checkSlotNames)
+	t.Run("the control file matches the server", srv.checkControlData)
+	t.Run("postmaster.pid matches the server", srv.checkPostmasterPID)
 }
 
 // scratch is a temporary server that listens only on a Unix socket.
 type scratch struct {
-	dir   string // holds data and the socket
+	dir   string // contains the data directory and the socket
 	major int
 	pid   int
 	conn  *pgx.Conn
@@ -102,8 +102,8 @@ func serverOwner(t *testing.T, dir string) *syscall.Credential {
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 }
 
-// runChild starts the server and stops it at the end of the test. The parent
-// death signal follows the thread that forked, so that thread is kept.
+// runChild starts the server and stops it at the end of the test. The kernel sends the parent-death signal when the
+// forking thread exits, so that thread stays locked until the server has exited.
 func runChild(t *testing.T, cmd *exec.Cmd) {
 	t.Helper()
 	started, ended := make(chan error), make(chan struct{})

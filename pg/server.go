@@ -9,8 +9,8 @@ import (
 type DirState string
 
 const (
-	DirUnknown DirState = ""        // not inspected yet, or it cannot be read
-	DirAbsent  DirState = "absent"  // nothing, or an empty directory
+	DirUnknown DirState = ""        // not inspected yet, or unreadable
+	DirAbsent  DirState = "absent"  // the path does not exist, or is an empty directory
 	DirForeign DirState = "foreign" // files that are not a data directory
 	DirCluster DirState = "cluster" // a complete data directory
 )
@@ -33,8 +33,9 @@ type DataDirectory struct {
 	// StandbyMinimum holds the smallest values with which a standby can start on this directory.
 	StandbyMinimum StandbyMinimum `json:"standby_minimum,omitzero"`
 	// Generation is the number that the leader assigned to this data directory when it was created. Each new data
-	// directory of a node has a higher one; zero means that it has none. It is the only field that can be set while
-	// State is DirUnknown: the directory is then damaged, but its marker shows that it belongs to this node.
+	// directory of a node has a higher generation; zero means that none was assigned. It is the only field that can be
+	// set while State is DirUnknown: the directory is then damaged, but its ram.json shows that it belongs to this
+	// node.
 	Generation uint64 `json:"generation,omitempty"`
 	// Rewinding is set if pg_rewind was interrupted. The directory is then unusable and must be re-cloned.
 	Rewinding bool `json:"rewinding,omitempty"`
@@ -48,8 +49,8 @@ type DataDirectory struct {
 	NextWAL LSN `json:"next_wal,omitempty"`
 }
 
-// WasPrimary reports whether the last server on this data directory was a primary, according to the control file. This
-// holds even if the server was killed. It returns false if the role is unknown.
+// WasPrimary reports whether the last server on this data directory was a primary, according to the control file. The
+// result is correct even if the server was killed. It returns false if the role is unknown.
 func (d DataDirectory) WasPrimary() bool {
 	switch d.ControlState {
 	case "in production", "shutting down", "shut down", "in crash recovery":
@@ -97,8 +98,8 @@ func (l StandbyMinimum) Of(setting string) int64 {
 	return 0
 }
 
-// DefaultStandbyMinimum returns the values that a server of a major version has if its configuration does not set them.
-// A running server reports its own (Server.Defaults).
+// DefaultStandbyMinimum returns the built-in defaults of these settings in a major version. For a running server, use
+// Server.Defaults.
 func DefaultStandbyMinimum(major int) StandbyMinimum {
 	defaults := StandbyMinimum{MaxConnections: 100, MaxLocksPerTransaction: 64, MaxWALSenders: 10, MaxWorkerProcesses: 8}
 	if major >= 19 {
@@ -114,7 +115,7 @@ const (
 	ServerStopped      ServerState = "stopped"  // no process
 	ServerStarting     ServerState = "starting" // a postmaster that does not accept connections yet
 	ServerRunning      ServerState = "running"  // a query has succeeded
-	ServerStopping     ServerState = "stopping" // it is shutting down
+	ServerStopping     ServerState = "stopping" // the server is shutting down
 	ServerUnresponsive ServerState = "hung"     // a postmaster that should accept connections does not respond
 	ServerUnknown      ServerState = "unknown"  // the latest probe failed or is overdue; the server may be in any state
 )
@@ -137,8 +138,8 @@ type Server struct {
 	// AllWALRead is set if LSN is the end of all WAL that a standby has. After a start this is not known until the
 	// standby has read all WAL on its disk.
 	AllWALRead bool `json:"all_wal_read,omitempty"`
-	// SwitchPoint is the position at which the primary's timeline branched off from the one before; zero on the
-	// first timeline.
+	// SwitchPoint is the position at which the primary's timeline branched off from its parent; zero on the first
+	// timeline.
 	SwitchPoint  LSN  `json:"switch_point,omitempty"`
 	ReplayLSN    LSN  `json:"replay_lsn,omitempty"`
 	ReplayPaused bool `json:"replay_paused,omitempty"`
@@ -157,8 +158,8 @@ type Server struct {
 	LogicalSlots []Slot `json:"logical_slots,omitempty"`
 	// OldestWAL is the beginning of the oldest WAL that the server still has; zero if it is not known.
 	OldestWAL LSN `json:"oldest_wal,omitempty"`
-	// AwaitedWAL is set while State is ServerStarting and the server waits for WAL, without which it does not become
-	// consistent. It is the beginning of the segment that the server needs next.
+	// AwaitedWAL is set while State is ServerStarting and the server waits for WAL that it needs to reach consistency.
+	// It is the beginning of the segment that the server needs next.
 	AwaitedWAL LSN `json:"awaited_wal,omitempty"`
 	// Crashes is the number of child process crashes under this postmaster, each of which makes PostgreSQL terminate
 	// all sessions and run crash recovery. It is reset ten minutes after the last crash, and when ramd or the
@@ -168,7 +169,7 @@ type Server struct {
 	CrashRecoveryFor time.Duration `json:"crash_recovery_for_ns,omitempty"`
 	// Settings are the current values of the requested settings, as SHOW prints them.
 	Settings map[string]string `json:"settings,omitempty"`
-	// Defaults are the values of these settings if the configuration does not set them.
+	// Defaults are the server's built-in defaults of the settings in StandbyMinimum.
 	Defaults StandbyMinimum `json:"defaults,omitzero"`
 	// PendingRestart lists the settings whose new value needs a restart, sorted by name.
 	PendingRestart []string `json:"pending_restart,omitempty"`
@@ -179,7 +180,7 @@ type Server struct {
 	StartedAt     time.Time        `json:"started_at,omitzero"`
 	// Version is the server's version as a number, such as 150018 for 15.18.
 	Version int `json:"version,omitempty"`
-	// BinaryVersions compares the running binaries with the installed ones; nil if unknown. It is updated periodically.
+	// Binaries compares the running binaries with the installed ones; nil if unknown. It is updated periodically.
 	Binaries *BinaryVersions `json:"binaries,omitempty"`
 	// Transactions are the oldest open transactions. They are updated periodically.
 	Transactions Transactions `json:"transactions,omitzero" compare:"-"`
@@ -192,9 +193,9 @@ func (s Server) Replaying() bool {
 		(s.ReplayPending || s.ReplayPaused || !s.AllWALRead)
 }
 
-// StuckAtDamage reports whether a standby has found damage in WAL that it received since it was started. PostgreSQL then
-// rereads the damaged file forever. Only after a restart does it receive that WAL again.
-// Damage beyond LSN does not count: the standby is already requesting that WAL.
+// StuckAtDamage reports whether a standby has found damage in WAL that it received since it was started. PostgreSQL
+// then rereads the damaged file forever, and does not request that WAL again until it is restarted. Damage beyond LSN
+// does not count, because the standby is already requesting that WAL.
 func (s Server) StuckAtDamage() bool {
 	return s.DamagedUpTo != 0 && s.LSN > s.ReplayLSN && s.LSN >= s.DamagedUpTo
 }
@@ -221,7 +222,7 @@ type WALReceiver struct {
 	Timeline Timeline `json:"timeline,omitempty"`
 }
 
-// Streaming reports whether the standby receives WAL. A nil receiver does not.
+// Streaming reports whether the standby is receiving WAL. It returns false if r is nil.
 func (r *WALReceiver) Streaming() bool { return r != nil && r.Status == "streaming" }
 
 // WALSender is the connection of one standby or other client that receives WAL (pg_stat_replication).
@@ -256,7 +257,7 @@ type Slot struct {
 	Synced bool `json:"synced,omitempty"`
 }
 
-// ConfigFiles are the texts of a server's configuration files. ramd writes all of them.
+// ConfigFiles are the contents of a server's configuration files. ramd writes all of them.
 type ConfigFiles struct {
 	Main    string `json:"main"`    // postgresql.conf, which only includes ram.conf
 	Managed string `json:"managed"` // ram.conf, with all settings

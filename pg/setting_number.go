@@ -13,8 +13,8 @@ type unit struct {
 	size float64
 }
 
-// The largest unit comes first. SHOW prints a value in the first unit in which it is a whole number, and a fraction is
-// rounded to the next smaller unit.
+// The largest unit comes first. SHOW prints a value in the first unit in which it is a whole number. On input, a
+// fraction is rounded to a multiple of the next smaller unit.
 var (
 	memoryUnits = []unit{{"TB", 1 << 40}, {"GB", 1 << 30}, {"MB", 1 << 20}, {"kB", 1 << 10}, {"B", 1}}
 	timeUnits   = []unit{{"d", 86400e6}, {"h", 3600e6}, {"min", 60e6}, {"s", 1e6}, {"ms", 1e3}, {"us", 1}}
@@ -46,7 +46,7 @@ func unitNames(base string) string {
 	return strings.Join(names, ", ")
 }
 
-// cSpace are the white space characters of C's isspace.
+// cSpace contains the characters for which C's isspace is true.
 const cSpace = " \t\n\v\f\r"
 
 // number reads a value as PostgreSQL does: a number in C's notation (010 is eight and 0x10 is sixteen) and an optional
@@ -190,7 +190,7 @@ func scanMantissa(text string, from int, isDigit func(byte) bool) (end int, foun
 	return end, found
 }
 
-// scanExponent reads an exponent. The letter counts only if digits follow it.
+// scanExponent reads an optional exponent, which consists of the given letter, an optional sign and at least one digit.
 func scanExponent(text string, from int, letter byte) (end int, found bool) {
 	if from >= len(text) || text[from]|0x20 != letter {
 		return from, false
@@ -238,7 +238,7 @@ func (s Setting) numberText(v float64) string {
 		for _, u := range units {
 			scaled := v * base / u.size
 			word = u.name
-			if s.fits(scaled) || u.size <= base && s.Type == SettingInteger || u.size == 1 {
+			if s.isWhole(scaled) || u.size <= base && s.Type == SettingInteger || u.size == 1 {
 				v = scaled
 				break
 			}
@@ -247,8 +247,8 @@ func (s Setting) numberText(v float64) string {
 	return s.digits(v) + word
 }
 
-// fits reports whether a number is whole. For settings of type real, rounding errors are ignored.
-func (s Setting) fits(v float64) bool {
+// isWhole reports whether v is a whole number. For settings of type real, rounding errors are ignored.
+func (s Setting) isWhole(v float64) bool {
 	if s.Type == SettingInteger {
 		return v == math.Trunc(v)
 	}

@@ -39,14 +39,14 @@ const (
 	ContextUser             Context = "user"              // at reload, or in any session
 )
 
-// NeedsRestart reports whether a change takes effect only when the server is restarted. For the others a reload is enough.
+// NeedsRestart reports whether a change takes effect only when the server is restarted. Otherwise a reload is enough.
 func (c Context) NeedsRestart() bool { return c == ContextPostmaster }
 
 // Setting describes a configuration parameter in one major version of PostgreSQL. Callers must not change its slices.
 type Setting struct {
 	Name    string // spelled as in pg_settings, such as DateStyle
 	Type    SettingType
-	Unit    string // of a number that is written without one: B, kB, 8kB, MB, ms, s, min or empty
+	Unit    string // implicit unit of a number: B, kB, 8kB, MB, ms, s, min or empty
 	Context Context
 	Min     string // smallest number, as in pg_settings; empty for other types
 	Max     string // largest number, as in pg_settings; empty for other types
@@ -55,7 +55,7 @@ type Setting struct {
 	// Context is a guess: only the server can determine whether a change needs a restart.
 	Custom bool
 
-	synonyms map[string]string // values of an enum that the server accepts and prints differently
+	synonyms map[string]string // maps alternative spellings of enum values to the spelling that SHOW prints
 }
 
 // The range of major versions in the settings table. Other versions use the settings of the nearest known one, so that
@@ -68,7 +68,7 @@ const (
 //go:embed settings.tsv
 var settingsText string
 
-// majorSettings holds the settings of one major by lower-case name.
+// majorSettings holds the settings of one major version by lower-case name.
 type majorSettings map[string]Setting
 
 var settingsTable = sync.OnceValue(func() map[int]majorSettings {

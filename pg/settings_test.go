@@ -46,10 +46,10 @@ func (s *scratch) checkTable(t *testing.T) {
 	}
 }
 
-// optionalSettings are those that a server of a major version in the table may lack.
+// optionalSettings are in the table, but may be missing from a server of the same major version.
 var optionalSettings = []string{
-	"extension_destdir", // Debian's packages have it
-	// These came with minor releases.
+	"extension_destdir", // added by Debian's packages
+	// These were added in minor releases.
 	"allow_in_place_tablespaces", "composite_type_mismatch", "file_extend_method", "output_plugin_libraries", "restrict_nonsystem_relation_kind",
 }
 
@@ -270,7 +270,7 @@ func TestCheckSuggestsCorrection(t *testing.T) {
 	}
 }
 
-func TestEqualComparesMeaning(t *testing.T) {
+func TestEqualIgnoresSpelling(t *testing.T) {
 	for _, c := range []struct {
 		name, a, b string
 		want       bool
@@ -300,7 +300,7 @@ func TestEqualComparesMeaning(t *testing.T) {
 	}
 }
 
-func FuzzNormalizeIsAFixedPointThatMeansTheSame(f *testing.F) {
+func FuzzNormalizeIsIdempotentAndPreservesValue(f *testing.F) {
 	for _, value := range spellings {
 		f.Add("work_mem", value)
 		f.Add("vacuum_cost_delay", value)

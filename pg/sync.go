@@ -18,7 +18,7 @@ type SyncNames struct {
 }
 
 // String returns the form ANY k ("a","b") with sorted members, or an empty string if K is not positive or there are no
-// members. Equal sets have equal texts.
+// members. Equal sets yield equal strings.
 func (s SyncNames) String() string {
 	if s.K < 1 || len(s.Members) == 0 {
 		return ""
@@ -115,8 +115,8 @@ func doubleQuotedLength(text string) int {
 	return 0
 }
 
-// syncName returns the name that a word means. An unquoted number is a name too. An unquoted * means all standbys and
-// is not a name.
+// syncName returns the standby name that a word denotes. An unquoted number is a valid name. An unquoted * matches all
+// standbys and is not a name.
 func syncName(word string) (string, bool) {
 	if word[0] == '"' {
 		name := strings.ReplaceAll(word[1:len(word)-1], `""`, `"`)

@@ -7,18 +7,18 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-func TestSyncNamesHaveOneText(t *testing.T) {
+func TestSyncNamesStringIsCanonical(t *testing.T) {
 	for _, c := range []struct {
 		rule  string
 		names SyncNames
 		want  string
 	}{
 		{"no synchronous standby", SyncNames{}, ""},
-		{"no members, no wait", SyncNames{K: 1}, ""},
-		{"zero of some is no wait", SyncNames{Members: []string{"a"}}, ""},
+		{"no members", SyncNames{K: 1}, ""},
+		{"K is zero", SyncNames{Members: []string{"a"}}, ""},
 		{"members are sorted and quoted", SyncNames{K: 1, Members: []string{"b", "a"}}, `ANY 1 ("a","b")`},
-		{"a member counts once", SyncNames{K: 2, Members: []string{"a", "b", "a"}}, `ANY 2 ("a","b")`},
-		{"names may hold anything", SyncNames{K: 1, Members: []string{`db-1 "x", *`}}, `ANY 1 ("db-1 ""x"", *")`},
+		{"duplicate members are removed", SyncNames{K: 2, Members: []string{"a", "b", "a"}}, `ANY 2 ("a","b")`},
+		{"names may contain any character", SyncNames{K: 1, Members: []string{`db-1 "x", *`}}, `ANY 1 ("db-1 ""x"", *")`},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			if got := c.names.String(); got != c.want {
@@ -28,7 +28,7 @@ func TestSyncNamesHaveOneText(t *testing.T) {
 	}
 }
 
-func TestSyncNamesAreReadInAnySpelling(t *testing.T) {
+func TestParseSyncNames(t *testing.T) {
 	const form = " is not of the form ANY k (names)"
 	for _, c := range []struct {
 		text, err string
@@ -76,7 +76,7 @@ func (s *scratch) checkSyncNames(t *testing.T) {
 	}
 }
 
-func FuzzSyncNamesAreReadAgain(f *testing.F) {
+func FuzzSyncNamesRoundTrip(f *testing.F) {
 	f.Add(`ANY 1 ("a","b")`)
 	f.Add("any 2 (b,a, \"x\"\"y\")")
 	f.Fuzz(func(t *testing.T, text string) {

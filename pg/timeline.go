@@ -14,17 +14,16 @@ type Switchpoint struct {
 	LSN      LSN
 }
 
-// TimelineHistory is a timeline with the ones that it descends from, as its history file
-// lists them. The zero TimelineHistory is unknown.
+// TimelineHistory is a timeline with its ancestors, as listed in its history file. The zero TimelineHistory is unknown.
 type TimelineHistory struct {
 	Timeline Timeline
 	// Ancestors are the earlier timelines, oldest first. Timeline 1 has none.
 	Ancestors []Switchpoint
 }
 
-// ParseTimelineHistory parses the history file of timeline t as PostgreSQL does. Each line holds an earlier timeline,
-// its switchpoint and the reason for the switch. It returns an error if a line is malformed, or unless the timelines
-// are in increasing order and lower than t.
+// ParseTimelineHistory parses the history file of timeline t as PostgreSQL does. Each line has an earlier timeline, its
+// switchpoint and the reason for the switch. It returns an error if a line is malformed, or if the timelines are not in
+// increasing order and lower than t.
 func ParseTimelineHistory(t Timeline, text string) (TimelineHistory, error) {
 	h := TimelineHistory{Timeline: t}
 	var previous Timeline
@@ -65,7 +64,7 @@ func (h TimelineHistory) Switchpoint(t Timeline) (LSN, bool) {
 	return 0, false
 }
 
-// Begin returns where the timeline begins. It is zero for a timeline without ancestors.
+// Begin returns the position at which the timeline begins. It is zero for a timeline without ancestors.
 func (h TimelineHistory) Begin() LSN {
 	if len(h.Ancestors) == 0 {
 		return 0
@@ -83,8 +82,8 @@ func (h TimelineHistory) Contains(t Timeline, lsn LSN) bool {
 	return ok && lsn <= end
 }
 
-// SegmentTimeline returns the timeline whose WAL segment recovery reads for a segment
-// number. When a segment contains a switchpoint, that is the newer timeline.
+// SegmentTimeline returns the timeline from which recovery reads the WAL segment with the given number. If the segment
+// contains a switchpoint, that is the newer timeline. segmentSize is in bytes.
 func (h TimelineHistory) SegmentTimeline(number uint64, segmentSize int64) Timeline {
 	i, _ := slices.BinarySearchFunc(h.Ancestors, number, func(a Switchpoint, n uint64) int {
 		return cmp.Or(cmp.Compare(uint64(a.LSN)/uint64(segmentSize), n), -1)

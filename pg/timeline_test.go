@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-func TestTimelineHistoryIsReadAsPostgreSQLWritesIt(t *testing.T) {
+func TestParseTimelineHistory(t *testing.T) {
 	for _, c := range []struct {
 		rule, text string
 		want       []Switchpoint
@@ -16,8 +16,8 @@ func TestTimelineHistoryIsReadAsPostgreSQLWritesIt(t *testing.T) {
 		{"comments are skipped", "# reserved by ramd\n", nil, true},
 		{"timelines must increase", "2\t0/1\tx\n1\t0/2\ty\n", nil, false},
 		{"a timeline is not its own parent", "5\t0/1\tx\n", nil, false},
-		{"a switchpoint is needed", "1\n", nil, false},
-		{"a timeline is needed", "x\t0/1\n", nil, false},
+		{"a switchpoint is required", "1\n", nil, false},
+		{"a timeline is required", "x\t0/1\n", nil, false},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			h, err := ParseTimelineHistory(5, c.text)
@@ -79,13 +79,13 @@ func TestWALFileNames(t *testing.T) {
 	}
 	f, _ := ParseWALFile("000000020000000A000000FE")
 	if got := SegmentName(2, f.Number(16<<20), 16<<20); got != "000000020000000A000000FE" {
-		t.Errorf("the number of a segment leads to %s", got)
+		t.Errorf("the segment number yields the name %s", got)
 	}
 	if got := f.StartLSN(16 << 20); got != 0xAFE000000 {
 		t.Errorf("the segment starts at %s", got)
 	}
 	if !f.Fits(16<<20) || f.Fits(32<<20) {
-		t.Error("a segment size of 16 MB fits the name, and 32 MB does not")
+		t.Error("the name must be valid for a segment size of 16 MB, but not for 32 MB")
 	}
 	if got := Timeline(18).HistoryFileName(); got != "00000012.history" {
 		t.Errorf("the history of timeline 18 is %s", got)

@@ -44,7 +44,7 @@ func ParseTimestamp(text string, local *time.Location) (time.Time, error) {
 var (
 	// epochForm is log_line_prefix's %n.
 	epochForm = regexp.MustCompile(`^[0-9]{9,11}(\.[0-9]{1,9})?$`)
-	// timestampForm has a date, the time of day, AM or PM, the year if it comes last, and the zone.
+	// timestampForm captures the date, the time of day, AM or PM, the year if it follows the time, and the zone.
 	timestampForm = regexp.MustCompile(`^(.*?) ?([0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]{1,9})?)?)` +
 		`( [AP]M)?( [0-9]{4})? ?([+-][0-9:]+|[A-Za-z][A-Za-z0-9_/+-]*)?$`)
 	// slashedDate is DateStyle SQL, in which the day or the month comes first.
@@ -62,8 +62,8 @@ func parseEpoch(text string) (time.Time, error) {
 	return time.Unix(whole, nanoseconds).UTC(), err
 }
 
-// Forms of dates: DateStyle ISO, German and Postgres, the last also with the day first, and as
-// programs print it.
+// dateLayouts are the date formats of DateStyle ISO, German and Postgres. The last one has a variant with the day
+// first, which PostgreSQL's programs also print.
 var dateLayouts = []string{"2006-01-02", "02.01.2006", "Mon Jan 2 2006", "Mon 2 Jan 2006"}
 
 var errDate = errors.New("write the date as in 2006-01-02")

@@ -26,7 +26,7 @@ func TestParseTimestamp(t *testing.T) {
 		"22.11.2026 14:05:00.5 CET":           "2026-11-22T13:05:00.5Z",
 		"11/10/2026 14:05:00 CET":             "either 11 or 10 may be the month",
 		"Sun Nov 22 14:05:00 2026 -03":        "2026-11-22T17:05:00Z",
-		// its log
+		// the server log
 		"2026-11-22 14:05:00.123 CET":   "2026-11-22T13:05:00.123Z",
 		"2026-07-22 14:05:00 CEST":      "2026-07-22T12:05:00Z",
 		"2026-07-22 14:05:00.123 UTC":   "2026-07-22T14:05:00.123Z",
@@ -34,7 +34,7 @@ func TestParseTimestamp(t *testing.T) {
 		"2026-07-22 14:05:00.123 +0545": "2026-07-22T08:20:00.123Z",
 		"2026-07-22 14:05:00.123 IST":   "several time zones are called IST",
 		"1784729100.123":                "2026-07-22T14:05:00.123Z",
-		// its programs
+		// PostgreSQL's command-line programs
 		"Sun Nov 22 14:05:00 2026":        "2026-11-22T13:05:00Z",
 		"Sun 22 Nov 2026 02:05:00 PM UTC": "2026-11-22T14:05:00Z",
 		// human input

@@ -59,13 +59,14 @@ type BinaryVersions struct {
 	Replaced []string `json:"replaced,omitempty"`
 }
 
-// CompareProgramsInterval is the interval at which a node refreshes Programs.
+// CompareProgramsInterval is the interval at which a node refreshes its BinaryVersions.
 const CompareProgramsInterval = 10 * time.Second
 
 // Outdated reports whether a restart would load different files. It returns false for a nil receiver.
 func (p *BinaryVersions) Outdated() bool { return p != nil && len(p.Replaced) > 0 }
 
-// ReleaseOf returns the release in a version of Programs: 15.18 of "15.18 (Debian 15.18-0+deb12u1)".
+// ReleaseOf returns the release number in a value of server_version, such as 15.18 for "15.18 (Debian
+// 15.18-0+deb12u1)".
 func ReleaseOf(version string) string {
 	release, _, _ := strings.Cut(version, " ")
 	return release

@@ -64,6 +64,6 @@ func TestBinaryVersionsString(t *testing.T) {
 		}
 	}
 	if unknown := (*BinaryVersions)(nil); unknown.Outdated() || unknown.String() != "" {
-		t.Error("a server of which nothing is known is outdated")
+		t.Error("nil BinaryVersions are reported as outdated")
 	}
 }

@@ -63,8 +63,8 @@ func parseHex32(digits string) uint32 {
 	return uint32(v)
 }
 
-// Number returns the segment number: how many segments of this size, in bytes, precede the
-// file in the write-ahead log.
+// Number returns the segment number, which is the number of segments that precede the file in the write-ahead log.
+// segmentSize is in bytes.
 func (f WALFile) Number(segmentSize int64) uint64 {
 	return uint64(f.high)*segmentsPerID(segmentSize) + uint64(f.low)
 }
@@ -86,10 +86,10 @@ func SegmentName(t Timeline, number uint64, segmentSize int64) string {
 	return fmt.Sprintf("%08X%08X%08X", uint32(t), uint32(number/perID), uint32(number%perID))
 }
 
-// segmentsPerID returns how many segments have the same middle part in their names.
+// segmentsPerID returns the number of segments whose names share the middle eight digits.
 func segmentsPerID(segmentSize int64) uint64 { return 1 << 32 / uint64(segmentSize) }
 
-// ValidSegmentSize reports whether PostgreSQL supports WAL segments of that many bytes.
+// ValidSegmentSize reports whether PostgreSQL supports WAL segments of the given size in bytes.
 func ValidSegmentSize(size int64) bool {
 	return size >= 1<<20 && size <= 1<<30 && size&(size-1) == 0
 }
@@ -104,8 +104,8 @@ const (
 	walSegmentHeader = 40
 )
 
-// RecordEnd returns the end of a WAL record that begins at a position and has that many bytes. The headers of the pages that it
-// crosses are not part of its length.
+// RecordEnd returns the end of the WAL record that begins at the position at. length is the size of the record in
+// bytes, which excludes the headers of the pages that it spans.
 func RecordEnd(at LSN, length, segmentSize int64) LSN {
 	for {
 		room := walPage - int64(at%walPage)

@@ -15,7 +15,7 @@ const (
 	// RecordIncomplete means that the WAL ends before the record does. This is normal after the loss of a primary, and
 	// no commit depends on such a record.
 	RecordIncomplete
-	// RecordDamaged means that the record, or a page that holds it, is invalid or unreadable.
+	// RecordDamaged means that the record, or a page that contains it, is invalid or unreadable.
 	RecordDamaged
 )
 

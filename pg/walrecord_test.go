@@ -49,25 +49,25 @@ func TestCheckRecord(t *testing.T) {
 		want            pg.RecordState
 	}{
 		{"a record within a page", at, 104, at + 104, nil, pg.RecordValid},
-		{"one that begins a page", page, 104, page + 128, nil, pg.RecordValid},
-		{"one over several pages", at, 3 * page, 5 * page, nil, pg.RecordValid},
-		{"one whose header is split", 2*page - 8, 104, 3 * page, nil, pg.RecordValid},
+		{"a record at the start of a page", page, 104, page + 128, nil, pg.RecordValid},
+		{"a record that spans several pages", at, 3 * page, 5 * page, nil, pg.RecordValid},
+		{"a record whose header spans two pages", 2*page - 8, 104, 3 * page, nil, pg.RecordValid},
 		{"WAL that ends within a record", at, 3 * page, 3 * page, nil, pg.RecordIncomplete},
 		{"WAL that ends within a header", 2*page - 8, 104, 2 * page, nil, pg.RecordIncomplete},
 		{"a record that the primary has overwritten", at, 3 * page, 5 * page, func(w []byte) {
 			binary.NativeEndian.PutUint16(w[2*page+2:], 8)
 		}, pg.RecordValid},
-		{"one that version 19 has overwritten", at, 3 * page, 5 * page, func(w []byte) {
+		{"a record that version 19 has overwritten", at, 3 * page, 5 * page, func(w []byte) {
 			for start := 0; start < len(w); start += page {
 				binary.NativeEndian.PutUint16(w[start:], 0xD120)
 			}
 			binary.NativeEndian.PutUint16(w[2*page+2:], 4)
 		}, pg.RecordValid},
-		{"one on a new timeline after a segment switch", 3 * page, 104, 4 * page, func(w []byte) {
+		{"a record on a new timeline after a segment switch", 3 * page, 104, 4 * page, func(w []byte) {
 			binary.NativeEndian.PutUint32(w[3*page+4:], 3)
 		}, pg.RecordValid},
 		{"a wrong magic number", at, 3 * page, 5 * page, func(w []byte) { w[2*page] ^= 1 }, pg.RecordDamaged},
-		{"one after a segment switch", 3 * page, 104, 4 * page, func(w []byte) { w[3*page] ^= 1 }, pg.RecordDamaged},
+		{"a wrong magic number after a segment switch", 3 * page, 104, 4 * page, func(w []byte) { w[3*page] ^= 1 }, pg.RecordDamaged},
 		{"an unknown flag", at, 3 * page, 5 * page, func(w []byte) { w[2*page+2] |= 0x10 }, pg.RecordDamaged},
 		{"an earlier timeline", page, 104, 2 * page, func(w []byte) {
 			binary.NativeEndian.PutUint32(w[page+4:], 1)

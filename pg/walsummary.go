@@ -29,7 +29,7 @@ type BackupSource struct {
 	// Redo is the redo position of the last checkpoint or restartpoint. No backup starts before it.
 	Redo    LSN
 	Standby bool
-	// Checksums and Summarizes are the settings data_checksums and summarize_wal.
+	// Checksums and Summarizes are the values of data_checksums and summarize_wal.
 	Checksums, Summarizes bool
 	// BlockSize is the size of a page in bytes, and SegmentBlocks the number of pages in a full file of a relation.
 	BlockSize, SegmentBlocks uint32

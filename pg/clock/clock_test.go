@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-func TestTicksComeAtTheirInterval(t *testing.T) {
-	ticking(t)
+func TestTickerKeepsItsInterval(t *testing.T) {
+	testTicker(t)
 }
 
-// Without a free file descriptor it uses a timer of Go's runtime.
+// Without a free file descriptor, a Ticker falls back to a timer of Go's runtime.
 func TestTicksWithoutFileDescriptors(t *testing.T) {
 	var before syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &before); err != nil {
@@ -26,10 +26,10 @@ func TestTicksWithoutFileDescriptors(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	ticking(t)
+	testTicker(t)
 }
 
-func ticking(t *testing.T) {
+func testTicker(t *testing.T) {
 	t.Helper()
 	var m Ticker
 	defer m.Close()
@@ -47,12 +47,12 @@ func ticking(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(5*time.Millisecond, cancel)
 	if m.Wait(ctx, time.Hour) {
-		t.Error("a tick of a context that has ended")
+		t.Error("Wait returned true although the context was canceled during the call")
 	}
 	if m.Wait(ctx, time.Millisecond) {
-		t.Error("a tick after the context was canceled")
+		t.Error("Wait returned true although the context was already canceled")
 	}
 	if !m.Wait(t.Context(), time.Millisecond) {
-		t.Error("no tick after another context has ended")
+		t.Error("no tick with a new context after a cancellation")
 	}
 }

@@ -17,8 +17,9 @@ var ErrLocked = errors.New("locked by another process")
 
 const pollInterval = 5 * time.Millisecond
 
-// Lock takes the exclusive lock of f, and waits up to timeout for its holder; zero means one attempt. It returns
-// ErrLocked after that, or the error of the system call, for example if the file system has no locks.
+// Lock takes an exclusive lock on f, waiting up to timeout for it to be released; zero means one attempt. It returns
+// ErrLocked if the timeout expires, or the error of the system call, for example if the file system does not support
+// locks.
 func Lock(f *os.File, timeout time.Duration) error {
 	for deadline := time.Now().Add(timeout); ; time.Sleep(pollInterval) {
 		if err := try(f, unix.LOCK_EX); !errors.Is(err, ErrLocked) || !time.Now().Before(deadline) {

@@ -26,9 +26,9 @@ type crashDetector struct {
 	lastCrash    time.Time
 }
 
-// add records the result err of a connection attempt to the postmaster with the given process ID. lock must have been
-// read before the attempt, so that a server that completes a normal start in between is not mistaken for one in crash
-// recovery.
+// add records the result err of a connection attempt to the postmaster with the given process ID. lock is the content
+// of postmaster.pid. It must have been read before the attempt, so that a server that completes a normal start in
+// between is not mistaken for one in crash recovery.
 func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.Time) {
 	if pid != c.pid {
 		*c = crashDetector{pid: pid}
@@ -54,7 +54,7 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 	}
 }
 
-// recent returns the value for pg.Server.Crashes.
+// recent returns the number of crashes, or zero if the last one was more than crashResetAfter ago.
 func (c *crashDetector) recent(now time.Time) int {
 	if now.Sub(c.lastCrash) > crashResetAfter {
 		return 0

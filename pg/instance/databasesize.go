@@ -18,8 +18,8 @@ import (
 type databaseSize struct {
 	// bytes is zero if the size is unknown.
 	bytes pg.Bytes
-	// each maps database names to sizes. The map is replaced, never modified.
-	each map[string]pg.Bytes
+	// byDatabase maps database names to sizes. The map is replaced, never modified.
+	byDatabase map[string]pg.Bytes
 	// readAt is the end of WAL when the size was read.
 	readAt pg.LSN
 	// attempted is the time of the latest attempt. failures counts consecutive failed attempts, normally timeouts.
@@ -34,8 +34,8 @@ const (
 	sizeInterval    = time.Minute
 	sizeMinInterval = 2 * time.Second // minimum interval between attempts, regardless of WAL volume
 	sizeAccuracy    = 20
-	// sizeTimeout is the statement timeout of the query. The server may merely be busy, so a failed query is retried with
-	// exponential backoff from firstSizeRetry to lastSizeRetry.
+	// sizeTimeout is the statement timeout of the query. The server may merely be busy, so a failed query is retried
+	// with exponential backoff from firstSizeRetry to lastSizeRetry.
 	sizeTimeout    = "200ms"
 	firstSizeRetry = 10 * time.Second
 	lastSizeRetry  = 10 * time.Minute
@@ -49,7 +49,7 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 	case s.failures > 0:
 		pause = backoff.Delay(firstSizeRetry, lastSizeRetry, s.failures-1)
 		if outdated {
-			s.bytes, s.each = 0, nil
+			s.bytes, s.byDatabase = 0, nil
 		}
 	case outdated:
 		pause = sizeMinInterval
@@ -61,12 +61,12 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 	batch := &pgx.Batch{}
 	batch.Queue("SET statement_timeout = '" + sizeTimeout + "'")
 	var total pg.Bytes
-	each := map[string]pg.Bytes{}
+	byDatabase := map[string]pg.Bytes{}
 	batch.Queue(sizeQuery).Query(func(rows pgx.Rows) error {
 		var name string
 		var size int64
 		_, err := pgx.ForEachRow(rows, []any{&name, &size}, func() error {
-			each[name] = pg.Bytes(size)
+			byDatabase[name] = pg.Bytes(size)
 			total += pg.Bytes(size)
 			return nil
 		})
@@ -78,7 +78,7 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 	case errors.As(err, &pgErr):
 		s.failures++
 	case err == nil:
-		s.bytes, s.each, s.readAt, s.failures = total, each, end, 0
+		s.bytes, s.byDatabase, s.readAt, s.failures = total, byDatabase, end, 0
 	}
 	if !conn.IsClosed() {
 		_, _ = conn.Exec(ctx, "SET statement_timeout = 0")

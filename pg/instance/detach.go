@@ -16,8 +16,7 @@ import (
 
 // DetachedEnd is the end of WAL on a standby that has been disconnected from its primary.
 type DetachedEnd struct {
-	// LSN is the last received or replayed position, whichever is higher. It is final if
-	// AllWALRead is set.
+	// LSN is the last received or replayed position, whichever is higher. It is final if AllWALRead is set.
 	LSN      pg.LSN
 	Timeline pg.Timeline
 	// AllWALRead is false if the server has not yet read all WAL on its disk since it started.
@@ -36,9 +35,9 @@ const (
 	detachPoll = 2 * time.Millisecond
 	// reloadTimeout is how long a session may take to show the reloaded configuration.
 	reloadTimeout = 2 * time.Second
-	// provokeAfter is how long Detach waits for evidence that the startup process has reloaded the configuration before
-	// it calls provokeRead.
-	provokeAfter = 150 * time.Millisecond
+	// forceReloadAfter is how long Detach waits for evidence that the startup process has reloaded the configuration before
+	// it calls forceReload.
+	forceReloadAfter = 150 * time.Millisecond
 )
 
 // Detach disconnects a running standby from its primary and returns the end of its WAL. The configuration files must
@@ -66,8 +65,8 @@ func (repl *Replication) Detach(ctx context.Context) (end DetachedEnd, err error
 type detacher struct {
 	*Replication
 	conn *pgx.Conn // for queries
-	// pausing is set once the pause state of replay has been changed; wasPaused is the original state.
-	wasPaused, pausing bool
+	// pauseChanged is set once the pause state of replay has been changed; wasPaused is the original state.
+	wasPaused, pauseChanged bool
 }
 
 // walReaders is the state of the two processes of a standby that read WAL: the startup process,
@@ -186,7 +185,7 @@ func (repl *Replication) reloadStartup(ctx context.Context, conn *pgx.Conn) erro
 // See WaitForWALToBecomeAvailable in PostgreSQL's source.
 func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 	begin, proven := time.Now(), false
-	for provoked := false; ; {
+	for forced := false; ; {
 		r, err := readWALReaders(ctx, f.conn)
 		if err != nil {
 			return err
@@ -194,7 +193,7 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 		if !r.recovery {
 			return ErrNotStandby
 		}
-		if f.pausing && !proven {
+		if f.pauseChanged && !proven {
 			if proven, err = f.hasPaused(ctx); err != nil {
 				return err
 			}
@@ -209,9 +208,9 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 		} else if r.status == "" && proven {
 			return nil
 		}
-		if !provoked && !proven && time.Since(begin) > provokeAfter {
-			provoked = true
-			if err := f.provokeRead(ctx, r); err != nil {
+		if !forced && !proven && time.Since(begin) > forceReloadAfter {
+			forced = true
+			if err := f.forceReload(ctx, r); err != nil {
 				return err
 			}
 		}
@@ -221,16 +220,16 @@ func (f *detacher) awaitNoReceiver(ctx context.Context) error {
 	}
 }
 
-// provokeRead forces a busy startup process to show that it has reloaded the configuration. PostgreSQL reports that
+// forceReload forces a busy startup process to show that it has reloaded the configuration. PostgreSQL reports that
 // replay has paused at a point where it also reloads. Version 13 does not report the pause state, so there a paused
 // replay is resumed until it waits for WAL. If client sessions block replay, they are terminated.
-func (f *detacher) provokeRead(ctx context.Context, r walReaders) error {
+func (f *detacher) forceReload(ctx context.Context, r walReaders) error {
 	if r.blocked() {
 		return f.terminateClients(ctx, f.conn, "they blocked WAL replay while the standby was being disconnected from its primary")
 	}
 	f.wasPaused = r.paused
 	if r.paused {
-		f.pausing = true
+		f.pauseChanged = true
 		if _, err := f.conn.Exec(ctx, "SELECT pg_wal_replay_resume()"); err != nil {
 			return err
 		}
@@ -238,7 +237,7 @@ func (f *detacher) provokeRead(ctx context.Context, r walReaders) error {
 	if f.cfg.Major < 14 {
 		return nil
 	}
-	f.pausing = true
+	f.pauseChanged = true
 	_, err := f.conn.Exec(ctx, "SELECT pg_wal_replay_pause()")
 	return err
 }
@@ -254,7 +253,7 @@ func (f *detacher) hasPaused(ctx context.Context) (paused bool, err error) {
 // restorePause restores the original pause state of replay. It opens a new session if the cancellation of ctx has
 // closed the current one.
 func (f *detacher) restorePause(ctx context.Context) {
-	if !f.pausing {
+	if !f.pauseChanged {
 		return
 	}
 	statement := "SELECT pg_wal_replay_resume()"
@@ -296,8 +295,8 @@ const standbyTimelineExpression = `greatest((SELECT received_tli FROM pg_stat_wa
 func readEnd(ctx context.Context, conn *pgx.Conn) (DetachedEnd, error) {
 	var received, replayed string
 	var timeline int32
-	var frozen DetachedEnd
-	if err := conn.QueryRow(ctx, endQuery).Scan(&frozen.AllWALRead, &received, &replayed, &timeline); err != nil {
+	var end DetachedEnd
+	if err := conn.QueryRow(ctx, endQuery).Scan(&end.AllWALRead, &received, &replayed, &timeline); err != nil {
 		return DetachedEnd{}, fmt.Errorf("read the position of the standby: %w", err)
 	}
 	for _, text := range []string{received, replayed} {
@@ -305,24 +304,24 @@ func readEnd(ctx context.Context, conn *pgx.Conn) (DetachedEnd, error) {
 		if err != nil {
 			return DetachedEnd{}, err
 		}
-		frozen.LSN = max(frozen.LSN, lsn)
+		end.LSN = max(end.LSN, lsn)
 	}
-	frozen.Timeline = pg.Timeline(timeline)
-	return frozen, nil
+	end.Timeline = pg.Timeline(timeline)
+	return end, nil
 }
 
-// terminateClients terminates all client sessions except ramd's.
+// terminateClients terminates all client sessions except ramd's. reason is logged.
 func (repl *Replication) terminateClients(ctx context.Context, conn *pgx.Conn, reason string) error {
-	var ended int
+	var terminated int
 	err := conn.QueryRow(ctx, `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
 		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
 		AND NOT (application_name = 'ramd' AND usename = ANY($1) AND client_addr IS NULL)`,
-		[]string{pg.OwnSuperuser, pg.Superuser}).Scan(&ended)
+		[]string{pg.OwnSuperuser, pg.Superuser}).Scan(&terminated)
 	if err != nil {
 		return fmt.Errorf("terminate the client sessions on the standby: %w", err)
 	}
-	if ended > 0 {
-		repl.logger.Warn().Int("sessions", ended).Str("why", reason).Msg("terminated client sessions on the standby")
+	if terminated > 0 {
+		repl.logger.Warn().Int("sessions", terminated).Str("why", reason).Msg("terminated client sessions on the standby")
 	}
 	return nil
 }

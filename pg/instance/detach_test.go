@@ -16,8 +16,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// acknowledged returns the highest position that a standby has reported to the primary as
-// flushed.
+// acknowledged returns the highest position that a standby has reported to the primary as flushed.
 func acknowledged(t *testing.T, a *pgtest.Node) pg.LSN {
 	t.Helper()
 	lsn, err := pg.ParseLSN(a.SQL(t, `SELECT coalesce(max(flush_lsn), '0/0')::text FROM pg_stat_replication`))
@@ -27,8 +26,8 @@ func acknowledged(t *testing.T, a *pgtest.Node) pg.LSN {
 	return lsn
 }
 
-// writing writes to a primary until the test ends.
-func writing(t *testing.T, a *pgtest.Node) {
+// startWriter inserts rows on a primary in the background until the test ends.
+func startWriter(t *testing.T, a *pgtest.Node) {
 	t.Helper()
 	var stop atomic.Bool
 	done := make(chan struct{})
@@ -66,23 +65,23 @@ func blockReplay(t *testing.T, a, b *pgtest.Node) {
 	}
 	a.SQL(t, "DROP TABLE public.t")
 	a.SQL(t, "CREATE TABLE public.t AS SELECT 1 AS n")
-	pgtest.WaitFor(t, "a blocked replay", func() bool { return reading(t, b).Blocked })
+	pgtest.WaitFor(t, "a blocked replay", func() bool { return readWALReaders(t, b).Blocked })
 }
 
-func reading(t *testing.T, n *pgtest.Node) instance.Reading {
+func readWALReaders(t *testing.T, n *pgtest.Node) instance.WALReaders {
 	t.Helper()
-	r, err := n.ReadWALReading(t.Context())
+	r, err := n.ReadWALReaders(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	return r
 }
 
-func TestDetachedStandbyAcknowledgesNothing(t *testing.T) {
+func TestDetachedStandbyAcknowledgesNoWAL(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
-	patient := "max_standby_streaming_delay = -1"
+	noDelayLimit := "max_standby_streaming_delay = -1"
 	for name, prepare := range map[string]func(t *testing.T, a, b *pgtest.Node){
 		"streaming": func(*testing.T, *pgtest.Node, *pgtest.Node) {},
 		"paused replay": func(t *testing.T, _, b *pgtest.Node) {
@@ -90,37 +89,37 @@ func TestDetachedStandbyAcknowledgesNothing(t *testing.T) {
 			pgtest.WaitFor(t, "the pause", func() bool { return pgtest.Probe(t, b).ReplayPaused })
 		},
 		"blocked replay": blockReplay,
-		"blocked replay, the receiver gone already": func(t *testing.T, a, b *pgtest.Node) {
+		"blocked replay, after the walreceiver has exited": func(t *testing.T, a, b *pgtest.Node) {
 			blockReplay(t, a, b)
-			if err := b.Data.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
+			if err := b.Data.WriteConfig(pgtest.DetachedFiles(noDelayLimit)); err != nil {
 				t.Fatal(err)
 			}
 			if err := b.Process.Reload(); err != nil {
 				t.Fatal(err)
 			}
-			pgtest.Kill(t, reading(t, b).Receiver, syscall.SIGTERM)
-			pgtest.WaitFor(t, "no receiver", func() bool { return reading(t, b).Receiver == 0 })
+			pgtest.Kill(t, readWALReaders(t, b).Receiver, syscall.SIGTERM)
+			pgtest.WaitFor(t, "no receiver", func() bool { return readWALReaders(t, b).Receiver == 0 })
 		},
-		"paused replay, the receiver gone already": func(t *testing.T, a, b *pgtest.Node) {
+		"paused replay, after the walreceiver has exited": func(t *testing.T, a, b *pgtest.Node) {
 			b.SQL(t, "SELECT pg_wal_replay_pause()")
-			if err := b.Data.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
+			if err := b.Data.WriteConfig(pgtest.DetachedFiles(noDelayLimit)); err != nil {
 				t.Fatal(err)
 			}
 			if err := b.Process.Reload(); err != nil {
 				t.Fatal(err)
 			}
-			if pid := reading(t, b).Receiver; pid != 0 {
+			if pid := readWALReaders(t, b).Receiver; pid != 0 {
 				pgtest.Kill(t, pid, syscall.SIGTERM)
 			}
-			pgtest.WaitFor(t, "no receiver", func() bool { return reading(t, b).Receiver == 0 })
+			pgtest.WaitFor(t, "no receiver", func() bool { return readWALReaders(t, b).Receiver == 0 })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a, b := pgtest.Pair(t, patient)
+			a, b := pgtest.Pair(t, noDelayLimit)
 			prepare(t, a, b)
 			paused := pgtest.Probe(t, b).ReplayPaused
-			writing(t, a)
-			if err := b.Data.WriteConfig(pgtest.DetachedFiles(patient)); err != nil {
+			startWriter(t, a)
+			if err := b.Data.WriteConfig(pgtest.DetachedFiles(noDelayLimit)); err != nil {
 				t.Fatal(err)
 			}
 			first := pgtest.Detach(t, b)
@@ -132,7 +131,7 @@ func TestDetachedStandbyAcknowledgesNothing(t *testing.T) {
 			}
 			pgtest.WaitFor(t, "WAL that the standby lacks", func() bool { return pgtest.Probe(t, a).LSN > first.LSN })
 			time.Sleep(1500 * time.Millisecond) // longer than a walreceiver takes to restart
-			if pid := reading(t, b).Receiver; pid != 0 {
+			if pid := readWALReaders(t, b).Receiver; pid != 0 {
 				t.Errorf("a WAL receiver is running: %d", pid)
 			}
 			if again := pgtest.Detach(t, b); again != first {
@@ -154,7 +153,7 @@ func TestDetachedStandbyFollowsWhenReconfigured(t *testing.T) {
 	pgtest.Detach(t, b)
 	b.SetUpstream(t, a)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
-	writing(t, a)
+	startWriter(t, a)
 	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +172,7 @@ func TestRestartedStandbyReportsEndAfterReadingAllWAL(t *testing.T) {
 	pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
 	want := pgtest.Probe(t, b).LSN
 	pgtest.Kill(t, pgtest.Probe(t, b).PID, syscall.SIGKILL)
-	pgtest.WaitClosed(t, "its end", b.Process.Exited())
+	pgtest.WaitClosed(t, "the server to exit", b.Process.Exited())
 	b.Write(t, pgtest.DetachedFiles())
 	b.MustStart(t)
 	got := pgtest.Detach(t, b)
@@ -191,7 +190,7 @@ func TestRestartedStandbyReportsEndAfterReadingAllWAL(t *testing.T) {
 // The postmaster may be busy forking sessions for clients. Here it is stopped.
 func TestDetachingDoesNotWaitForThePostmaster(t *testing.T) {
 	a, b := pgtest.Pair(t)
-	writing(t, a)
+	startWriter(t, a)
 	postmaster := pgtest.Probe(t, b).PID
 	if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 		t.Fatal(err)
@@ -202,7 +201,7 @@ func TestDetachingDoesNotWaitForThePostmaster(t *testing.T) {
 	pgtest.WaitFor(t, "a new session that shows the postmaster's settings", func() bool { return b.SQL(t, "SHOW primary_conninfo") == "" })
 	time.Sleep(300 * time.Millisecond) // three times the standby's retry interval
 	if now := pgtest.Detach(t, b); now != got {
-		t.Errorf("frozen at %+v, then at %+v", got, now)
+		t.Errorf("detached at %+v, then at %+v", got, now)
 	}
 }
 
@@ -248,7 +247,7 @@ func TestCanceledDetachRestoresPauseState(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
 	if _, err := b.Replication.Detach(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("%v, want the deadline", err)
+		t.Errorf("%v, want context.DeadlineExceeded", err)
 	}
 	if paused := b.SQL(t, "SELECT pg_is_wal_replay_paused()::text"); paused != "false" {
 		t.Errorf("replay is paused: %s", paused)

@@ -68,8 +68,8 @@ SELECT kind, name, coalesce(database, ''), age FROM (
 // RoleSettingFilter selects the entries of pg_db_role_setting for Diagnose. The built-in settings of ALTER ROLE ALL are
 // always selected.
 type RoleSettingFilter struct {
-	// Important and Other are lower-case names of settings. If there are too many entries, Important ones are kept, in
-	// this order.
+	// Important and Other are lower-case names of settings. If the result must be truncated, the entries for Important
+	// take precedence, in the order of that list.
 	Important, Other []string
 	// Roles lists the roles for which all settings are selected.
 	Roles []string
@@ -94,7 +94,7 @@ func (mon *Monitor) Diagnose(ctx context.Context, filter RoleSettingFilter) (pg.
 	})
 	err := mon.sessions.withCachedSession(ctx, func(conn *pgx.Conn) (err error) {
 		if err = conn.SendBatch(ctx, batch).Close(); err == nil && d.XID.Overdue() {
-			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // younger holders still let VACUUM halve the age
+			d.Horizon, err = horizon(ctx, conn, d.XID.Age/2) // VACUUM can still halve the age despite a younger holder
 		}
 		return err
 	})
@@ -133,7 +133,8 @@ func (w *waitingCommits) update(xids []string, now time.Time) (longest time.Dura
 	return longest
 }
 
-// ResetRoleSetting removes a setting that Diagnose has returned. It succeeds if the setting is already gone.
+// ResetRoleSetting removes a setting that Diagnose has returned. It succeeds if the setting no longer exists, and
+// returns an error if the connection or the statement fails.
 func (mon *Monitor) ResetRoleSetting(ctx context.Context, s pg.RoleSetting) error {
 	return mon.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, s.Scope+" RESET "+pgx.Identifier{s.Name}.Sanitize()); err != nil {

@@ -102,7 +102,7 @@ func TestDiagnose(t *testing.T) {
 			t.Errorf("got %.1100v", got)
 		}
 	})
-	t.Run("multixacts age a database", func(t *testing.T) {
+	t.Run("multixacts increase the age of a database", func(t *testing.T) {
 		begin(t, a, "CREATE TABLE public.shared AS SELECT 1 AS x")
 		before := diagnose(t, a).MultiXact.Age
 		for range 2 {
@@ -112,7 +112,7 @@ func TestDiagnose(t *testing.T) {
 			t.Errorf("got %+v, want age %d", got, before+1)
 		}
 	})
-	t.Run("an invalid database has no age", func(t *testing.T) {
+	t.Run("the age of an invalid database is ignored", func(t *testing.T) {
 		for limit, counts := range map[int]bool{-1: true, -2: false} {
 			begin(t, a, fmt.Sprintf("UPDATE pg_database SET datfrozenxid = '3', datconnlimit = %d WHERE datname = 'template0'", limit))
 			if got := diagnose(t, a).XID; (got.Database == "template0") != counts {

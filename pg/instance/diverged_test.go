@@ -9,8 +9,8 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// The standby already has the history of the new primary's timeline when it is killed. Left to itself, PostgreSQL would
-// replay all of the standby's WAL and then stream on the new timeline, missing the writes in between.
+// The standby already has the history of the new primary's timeline when it is killed. Without ram's intervention,
+// PostgreSQL would replay all of the standby's WAL and then stream on the new timeline, missing the writes in between.
 func TestStandbyDetectsDivergenceAfterCrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -21,7 +21,7 @@ func TestStandbyDetectsDivergenceAfterCrash(t *testing.T) {
 	c.Write(t, pgtest.StandbyFiles(a, ""))
 	b.MustStart(t)
 	c.MustStart(t)
-	a.SQL(t, "SELECT pg_switch_wal()::text") // all three write in the same segment from here on
+	a.SQL(t, "SELECT pg_switch_wal()::text") // all three servers use the same segment from here on
 	a.SQL(t, "CREATE TABLE public.everywhere ()")
 	has := func(n *pgtest.Node, table string) func() bool {
 		return func() bool { return n.SQL(t, "SELECT to_regclass('public."+table+"') IS NOT NULL") == "true" }
@@ -38,7 +38,7 @@ func TestStandbyDetectsDivergenceAfterCrash(t *testing.T) {
 	for _, start := range []string{"first", "second"} {
 		logged := serverlog.Size(c.LogFile())
 		c.MustStart(t)
-		pgtest.WaitFor(t, "the "+start+" server to notice it", func() bool {
+		pgtest.WaitFor(t, "the divergence to be detected after the "+start+" start", func() bool {
 			log, err := os.ReadFile(c.LogFile())
 			return err == nil && strings.Contains(string(log[logged:]), "new timeline 2 forked off current database system timeline 1 before current recovery point")
 		})

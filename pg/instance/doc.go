@@ -2,6 +2,7 @@
 // it. Its subpackages operate on the data directory.
 //
 // The package provides mechanisms only and has no notion of a cluster. Other packages decide which server is the
-// primary, how to configure it and when to clone. Every method may be interrupted at any point and called again. Start
-// reading at Instance, then pg/DESIGN.md. Like package guard, it supports only Linux.
+// primary, how to configure it and when to clone. Every method may be interrupted at any point and called again. A
+// method that executes SQL returns an error if it cannot connect or a statement fails. Start reading at Instance, then
+// pg/DESIGN.md. Like package guard, it supports only Linux.
 package instance

@@ -20,26 +20,26 @@ func (i *Instance) Horizon(ctx context.Context, minAge int64) (h *pg.Horizon, er
 	return h, err
 }
 
-// Reading is the state of a standby's processes that read WAL.
-type Reading struct {
+// WALReaders is the state of a standby's processes that read WAL.
+type WALReaders struct {
 	Receiver int
 	Event    string
 	Blocked  bool
 }
 
-func (i *Instance) ReadWALReading(ctx context.Context) (reading Reading, err error) {
+func (i *Instance) ReadWALReaders(ctx context.Context) (state WALReaders, err error) {
 	err = i.Sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		r, err := readWALReaders(ctx, conn)
-		reading = Reading{Receiver: r.receiver, Event: r.event, Blocked: r.blocked()}
+		state = WALReaders{Receiver: r.receiver, Event: r.event, Blocked: r.blocked()}
 		return err
 	})
-	return reading, err
+	return state, err
 }
 
 func (i *Instance) Guard() *guard.Client { return i.Process.runningGuard() }
 
-// OccupyProber blocks all probes until the returned function is called.
-func (i *Instance) OccupyProber() (leave func()) {
+// BlockProbes blocks all probes until the returned function is called.
+func (i *Instance) BlockProbes() (unblock func()) {
 	i.Sessions.cached.busy <- struct{}{}
 	return i.Sessions.cached.unlock
 }

@@ -23,9 +23,9 @@ const (
 	shortestGrace = 50 * time.Millisecond
 	longestGrace  = 300 * time.Millisecond
 	// readersGrace is how long poolers may take to redirect read-only clients to another server. A server that does not
-	// respond within watchersTimeout is assumed to have no poolers.
-	readersGrace    = 2 * time.Second
-	watchersTimeout = time.Second
+	// respond within poolerQueryTimeout is assumed to have no poolers.
+	readersGrace       = 2 * time.Second
+	poolerQueryTimeout = time.Second
 	// restartCheckpointTimeout bounds the wait for the checkpoint that precedes a restart. A server with a hung disk may never
 	// complete one, which may be the very reason for the restart.
 	restartCheckpointTimeout = time.Minute
@@ -58,25 +58,25 @@ func (c *Clients) HoldClients(ctx context.Context, h guard.Hold) error {
 	return nil
 }
 
-// DrainReaders makes poolers redirect their read-only clients to other servers before this one stops, and gives
-// short transactions time to finish. It does nothing on a primary.
+// DrainReaders makes poolers redirect their read-only clients to other servers before this one stops, and gives short
+// transactions time to finish. It does nothing on a primary.
 //
-// Poolers monitor the server through sessions of the role watcher with the application_name "ramd". DrainReaders
-// terminates these sessions, which the poolers treat as the loss of the server. Each pooler reconnects once its clients
-// have moved.
-func (c *Clients) DrainReaders(ctx context.Context, watcher string) error {
+// Poolers monitor the server through sessions of poolerRole with the application_name "ramd". DrainReaders terminates
+// these sessions, which the poolers treat as the loss of the server. Each pooler reconnects once its clients have
+// moved.
+func (c *Clients) DrainReaders(ctx context.Context, poolerRole string) error {
 	const sessions = "FROM pg_stat_activity WHERE usename = $1 AND application_name = 'ramd' AND "
-	var ended []int32
-	limited, stop := context.WithTimeout(ctx, watchersTimeout)
+	var terminated []int32
+	limited, stop := context.WithTimeout(ctx, poolerQueryTimeout)
 	defer stop()
 	err := c.sessions.withSession(limited, func(conn *pgx.Conn) error {
 		return conn.QueryRow(limited,
-			"SELECT array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)) "+sessions+"pg_is_in_recovery()", watcher).Scan(&ended)
+			"SELECT array_agg(pid) FILTER (WHERE pg_terminate_backend(pid)) "+sessions+"pg_is_in_recovery()", poolerRole).Scan(&terminated)
 	})
-	if err != nil || len(ended) == 0 {
+	if err != nil || len(terminated) == 0 {
 		return err
 	}
-	c.await(ctx, readersGrace, "SELECT count(*) >= cardinality($2::int[]) "+sessions+"pid <> ALL ($2)", watcher, ended)
+	c.await(ctx, readersGrace, "SELECT count(*) >= cardinality($2::int[]) "+sessions+"pid <> ALL ($2)", poolerRole, terminated)
 	c.awaitTransactions(ctx)
 	return ctx.Err()
 }
@@ -145,8 +145,7 @@ func (c *Clients) AdmitClients(ctx context.Context) error {
 	return guard.ReleasePort(ctx, c.guardSocket())
 }
 
-// KeepsPort reports whether the port of a restarting server is kept open. stateDir is
-// Config.StateDir.
+// KeepsPort reports whether a guard is keeping the port of a restarting server open. stateDir is Config.StateDir.
 func KeepsPort(stateDir string) bool {
 	return guard.KeepsPort(filepath.Join(stateDir, guardSocketName))
 }

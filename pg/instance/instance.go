@@ -35,7 +35,7 @@ type Config struct {
 	User string
 	// DataDir is PostgreSQL's data directory.
 	DataDir string
-	// StateDir is ramd's own directory. It contains sockets, logs and password files.
+	// StateDir is ramd's private directory. It contains sockets, logs and password files.
 	StateDir string
 	// Host and Port are the address for clients and other nodes.
 	Host string
@@ -83,7 +83,7 @@ type installation struct {
 	peers  []string
 	// requiresSCRAM reports whether libpq supports pg.RequireAuth. The first call runs a subprocess.
 	requiresSCRAM func() bool
-	supportsTLS   func() bool // likewise
+	supportsTLS   func() bool // the first call runs a subprocess
 }
 
 // Open locates PostgreSQL's binaries and system user, and validates the configuration. It modifies nothing. It returns
@@ -107,7 +107,7 @@ func Open(cfg Config) (*Instance, error) {
 	if programs.User, err = program.LookUpUser(cfg.User); err != nil {
 		return nil, err
 	}
-	if programs.User.CanRedirect(named) { // that user could have planted a symlink to a directory owned by root
+	if programs.User.CanRedirect(named) { // the user could have created a symlink to a directory owned by root
 		programs.User = programs.User.WithoutRoot()
 	}
 	if programs.Binaries, err = program.Find(cfg.BinDir, cfg.Major, programs.User); err != nil {
@@ -144,8 +144,7 @@ func assemble(cfg Config, programs program.Runner) *Instance {
 // maxSocketPath is the maximum length of a unix socket's path, in the kernel and in PostgreSQL.
 const maxSocketPath = 107
 
-// CheckStateDir returns an error if the path of ramd's directory is too long for the unix
-// sockets in it.
+// CheckStateDir returns an error if the path of ramd's directory is too long for the Unix sockets in it.
 func CheckStateDir(dir string, port int) error {
 	i := installation{cfg: Config{StateDir: dir, Port: port}, dir: datadir.New(datadir.Config{StateDir: dir})}
 	longest := max(len(i.serverSocket()), len(i.guardSocket()))
@@ -207,8 +206,8 @@ func (in *installation) exitFile() string { return filepath.Join(in.cfg.StateDir
 
 func (in *installation) guardLog() string { return filepath.Join(in.cfg.StateDir, "guard.log") }
 
-// PrepareStateDir creates the directories below StateDir. Call it before creating other sockets in
-// SocketDir.
+// PrepareStateDir creates the directories below StateDir. Call it before creating other sockets in SocketDir. It
+// returns an error if they cannot be created, or if PostgreSQL's user cannot reach them.
 func (in *installation) PrepareStateDir() error { return in.dir.Locked(in.dir.PrepareState) }
 
 // PasswordFile returns the path of the file that WritePasswordFile writes. Only ramd and
@@ -216,7 +215,7 @@ func (in *installation) PrepareStateDir() error { return in.dir.Locked(in.dir.Pr
 func (in *installation) PasswordFile() string { return filepath.Join(in.SocketDir(), "password") }
 
 // WritePasswordFile writes a password file for use as the passfile of a connection string. It does not rewrite a file
-// that is up to date.
+// that is up to date. It returns an error if the entry is invalid or the file cannot be written.
 //
 // See https://www.postgresql.org/docs/current/libpq-pgpass.html.
 func (in *installation) WritePasswordFile(entry pg.PassfileEntry) error {
@@ -251,8 +250,8 @@ func (i *Instance) Close() error {
 	return client.Close()
 }
 
-// hasLockFile reports whether postmaster.pid may exist: a postmaster runs, or did not shut down
-// cleanly. An unreadable directory does not prove that the file is absent.
+// hasLockFile reports whether postmaster.pid may exist, which means that a postmaster is running or did not shut down
+// cleanly. It returns true if the directory is unreadable.
 func (in *installation) hasLockFile() bool {
 	_, err := in.dir.User.Lstat(filepath.Join(in.cfg.DataDir, "postmaster.pid"))
 	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR)

@@ -14,13 +14,13 @@ import (
 func TestOpenRejectsInvalidConfig(t *testing.T) {
 	good := pgtest.New(t, "a").Plain()
 	for name, test := range map[string]struct {
-		change func(*instance.Config)
-		root   bool
-		says   []string
+		change  func(*instance.Config)
+		root    bool
+		message []string
 	}{
 		"no such version":     {func(c *instance.Config) { c.Major = 3 }, false, []string{"version 3", "/usr/lib/postgresql/3/bin", "apt-get install postgresql-3"}},
 		"no such directory":   {func(c *instance.Config) { c.BinDir = "/nonexistent" }, false, []string{"/nonexistent (not there)", "bin_dir"}},
-		"a program missing":   {func(c *instance.Config) { c.BinDir = "/bin" }, false, []string{"/bin (no postgres)"}},
+		"a missing program":   {func(c *instance.Config) { c.BinDir = "/bin" }, false, []string{"/bin (no postgres)"}},
 		"state path too long": {func(c *instance.Config) { c.StateDir = "/tmp/" + strings.Repeat("x", 90) }, false, []string{"too long", "--data-dir"}},
 		"no port":             {func(c *instance.Config) { c.Port = 0 }, false, []string{"port 0"}},
 		"no data directory":   {func(c *instance.Config) { c.DataDir = "" }, false, []string{"set data_dir"}},
@@ -29,12 +29,12 @@ func TestOpenRejectsInvalidConfig(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if test.root && os.Geteuid() != 0 {
-				t.Skip("who is not root runs PostgreSQL as themselves")
+				t.Skip("needs root, because other users run PostgreSQL as themselves")
 			}
 			cfg := good
 			test.change(&cfg)
 			_, err := instance.Open(cfg)
-			pgtest.WantError(t, err, nil, test.says...)
+			pgtest.WantError(t, err, nil, test.message...)
 		})
 	}
 	t.Run("another version in the given directory", func(t *testing.T) {

@@ -41,10 +41,10 @@ const poolerDatabases = `SELECT datname, has_database_privilege($1, oid, 'CONNEC
 WHERE datallowconn AND datconnlimit <> -2 AND NOT pg_is_in_recovery() ORDER BY datname`
 
 // EnsurePoolerLogin creates the missing parts of login if the server is a primary. done lists the databases that are
-// known to have the function. A new database usually inherits it from its template.
+// known to have the function. A new database usually inherits the function from its template.
 //
 // It returns the databases that now have the function. A failure in one database does not affect the others, so the
-// list may accompany an error.
+// list is valid even if the error is not nil.
 func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done []string) (now []string, err error) {
 	state, err := r.RoleState(ctx, login.Role)
 	if err != nil {
@@ -55,7 +55,7 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 			return nil, err
 		}
 	}
-	var found, rejected []string
+	var found, withoutConnect []string
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		rows, err := conn.Query(ctx, poolerDatabases, login.Role.Name)
 		if err != nil {
@@ -66,7 +66,7 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 		_, err = pgx.ForEachRow(rows, []any{&name, &mayConnect}, func() error {
 			found = append(found, name)
 			if !mayConnect {
-				rejected = append(rejected, name)
+				withoutConnect = append(withoutConnect, name)
 			}
 			return nil
 		})
@@ -76,7 +76,7 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 		return nil, fmt.Errorf("list the databases: %w", err)
 	}
 	for _, name := range found {
-		if !slices.Contains(done, name) || slices.Contains(rejected, name) {
+		if !slices.Contains(done, name) || slices.Contains(withoutConnect, name) {
 			if failed := r.ensurePoolerFunction(ctx, login, name); failed != nil {
 				err = errors.Join(err, fmt.Errorf("let poolers look up roles in database %s: %w", name, failed))
 				continue
@@ -112,7 +112,8 @@ func (r *Roles) ensurePoolerFunction(ctx context.Context, login PoolerLogin, dat
 	return err
 }
 
-// removePoolerLogin runs in one transaction, so that the function exists for as long as anything remains to be removed.
+// removePoolerLogin runs as one transaction. HasPoolerLogin checks only for the function, so that must not be dropped
+// before the role.
 const removePoolerLogin = `DO $$ DECLARE name text; BEGIN
   FOR name IN SELECT DISTINCT d.datname FROM pg_database d, aclexplode(d.datacl) a JOIN pg_roles r ON r.oid = a.grantee WHERE r.rolname = '%[2]s' LOOP
     EXECUTE format('REVOKE ALL ON DATABASE %%I FROM %[2]s', name);

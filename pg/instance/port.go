@@ -100,8 +100,8 @@ func programName(p procfs.Proc) string {
 var socketTables = []string{"/proc/net/tcp", "/proc/net/tcp6"}
 
 // listening returns the sockets in table that listen on the port at host or at the wildcard address, in the format of
-// the links in /proc/PID/fd. Listening sockets come first in the table, so it stops at the first other entry, unlike
-// procfs.FS.NetTCP, which parses every connection.
+// the links in /proc/PID/fd. The table lists listening sockets first, so reading stops at the first socket in another
+// state. procfs.FS.NetTCP would parse every connection.
 func listening(table, host string, number int) (sockets []string) {
 	const listen, lineLength = "0A", 256
 	f, err := os.Open(table)

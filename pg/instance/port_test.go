@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/pg/instance"
 )
 
-func TestProcessListensAtSomeAddressesOnly(t *testing.T) {
+func TestMayListenComparesAddresses(t *testing.T) {
 	for _, c := range []struct {
 		listens string
 		want    map[string]bool

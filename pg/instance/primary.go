@@ -31,10 +31,10 @@ func (repl *Replication) RestorePoint(ctx context.Context, name string) (pg.LSN,
 // position from which it applies.
 //
 // It reads the value in a new session. The postmaster does not fork while it propagates a reload, so all WAL senders
-// have been signaled by then. Whether commits wait at all is determined by the checkpointer. If settled is true,
+// have been signaled by then. However, the checkpointer determines whether commits wait at all. If checkpoint is true,
 // EffectiveSyncNames also performs a checkpoint, which makes the checkpointer reload its configuration. This is
 // required if synchronous replication was previously off.
-func (repl *Replication) EffectiveSyncNames(ctx context.Context, settled bool) (names string, end pg.LSN, err error) {
+func (repl *Replication) EffectiveSyncNames(ctx context.Context, checkpoint bool) (names string, end pg.LSN, err error) {
 	conn, err := repl.sessions.login().Connect(ctx)
 	if err != nil {
 		return "", 0, fmt.Errorf("open a session: %w", err)
@@ -43,7 +43,7 @@ func (repl *Replication) EffectiveSyncNames(ctx context.Context, settled bool) (
 	if err := conn.QueryRow(ctx, "SHOW synchronous_standby_names").Scan(&names); err != nil {
 		return "", 0, fmt.Errorf("read synchronous_standby_names: %w", err)
 	}
-	if settled {
+	if checkpoint {
 		if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
 			return "", 0, fmt.Errorf("checkpoint: %w", err)
 		}

@@ -35,7 +35,7 @@ func TestPrimaryOnly(t *testing.T) {
 		}
 		return conn
 	}
-	// On a busy machine, other databases than the blocked ones may time out too.
+	// On a busy machine, queries in databases that are not blocked may also time out.
 	find := func(stuck int) (found pg.PrimaryOnly) {
 		t.Helper()
 		pgtest.WaitFor(t, "results from the other databases", func() bool {
@@ -43,13 +43,13 @@ func TestPrimaryOnly(t *testing.T) {
 			if found, err = n.Monitor.PrimaryOnly(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			silent := 0
+			failed := 0
 			for _, d := range found.Databases {
 				if d.Problem != "" {
-					silent++
+					failed++
 				}
 			}
-			return silent <= stuck
+			return failed <= stuck
 		})
 		return found
 	}

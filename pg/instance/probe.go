@@ -31,7 +31,7 @@ type Monitor struct {
 
 // cachedSession caches one session with the server and the results of slow queries. Its fields are guarded by busy.
 type cachedSession struct {
-	// busy is a lock. It holds one value while a probe is running.
+	// busy is a lock that can be acquired with a context. It contains one value while the lock is held.
 	busy chan struct{}
 	// sessionPID is the result of Monitor.SessionPID. Any goroutine may read it.
 	sessionPID atomic.Uint32

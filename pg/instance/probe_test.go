@@ -74,7 +74,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 			t.Errorf("oldest WAL %s of %s", got.OldestWAL, got.LSN)
 		}
 		if replayed := pgtest.Probe(t, b).ReplayedAt; got.Version/10000 != a.Config.Major || !got.ReplayedAt.IsZero() || replayed.Before(got.StartedAt) {
-			t.Errorf("version %d, the standby has replayed a transaction of %s", got.Version, replayed)
+			t.Errorf("version %d, the standby last replayed a commit at %s", got.Version, replayed)
 		}
 	})
 	t.Run("statistics, even after their session has ended", func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	})
 	t.Run("paused replay", func(t *testing.T) {
 		b.SQL(t, "SELECT pg_wal_replay_pause()")
-		pgtest.WaitFor(t, "the pause to show", func() bool { return pgtest.Probe(t, b).ReplayPaused })
+		pgtest.WaitFor(t, "the pause to be reported", func() bool { return pgtest.Probe(t, b).ReplayPaused })
 		b.SQL(t, "SELECT pg_wal_replay_resume()")
 	})
 	t.Run("promotion", func(t *testing.T) {
@@ -162,7 +162,7 @@ func TestProbeSeesOpenTransactions(t *testing.T) {
 	// Transactions are reread when the caller requests other settings.
 	got := pgtest.Probe(t, n, "work_mem").Transactions
 	if got.PID != int(sessions[0].PgConn().PID()) || got.User != "postgres" || got.Age <= 0 || got.Age > time.Minute {
-		t.Errorf("the oldest is not the one of pid %d: %+v", sessions[0].PgConn().PID(), got)
+		t.Errorf("the oldest transaction is not that of process %d: %+v", sessions[0].PgConn().PID(), got)
 	}
 	if got.Prepared != 1 || got.PreparedBy != "postgres" || got.PreparedAge <= 0 {
 		t.Errorf("prepared: %+v", got)
@@ -171,7 +171,7 @@ func TestProbeSeesOpenTransactions(t *testing.T) {
 		s.Close(t.Context())
 	}
 	n.SQL(t, "ROLLBACK PREPARED 'kept'")
-	pgtest.WaitFor(t, "none to be open", func() bool {
+	pgtest.WaitFor(t, "all transactions to end", func() bool {
 		n.ForgetSettings()
 		return pgtest.Probe(t, n, "work_mem").Transactions == pg.Transactions{}
 	})
@@ -196,8 +196,8 @@ func TestProbeSurvivesTheServersRestart(t *testing.T) {
 
 func TestHungServerIsDetectedAtTheDeadline(t *testing.T) {
 	for name, observe := range map[string]func(t *testing.T, n *pgtest.Node){
-		"over the kept session": func(t *testing.T, n *pgtest.Node) { pgtest.Probe(t, n) },
-		"over a fresh one":      func(*testing.T, *pgtest.Node) {},
+		"with the cached session": func(t *testing.T, n *pgtest.Node) { pgtest.Probe(t, n) },
+		"with a new session":      func(*testing.T, *pgtest.Node) {},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := pgtest.NewPrimary(t).MustStart(t)
@@ -242,7 +242,7 @@ func TestRejectedProbeReportsCause(t *testing.T) {
 	}
 }
 
-func TestServerThatStopsIsStopping(t *testing.T) {
+func TestProbeDuringShutdownReportsStopping(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	conn, err := n.Session().Connect(t.Context())
 	if err != nil {
@@ -258,7 +258,7 @@ func TestServerThatStopsIsStopping(t *testing.T) {
 }
 
 // An operator may repair a data directory in single-user mode while ramd is paused.
-func TestSingleUserServerIsLeftAlone(t *testing.T) {
+func TestSingleUserServerIsNotKilled(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	cmd := exec.Command(n.Programs.Binaries.Path("postgres"), "--single", "-D", n.Config.DataDir, "postgres")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: n.Programs.User.Credential(), Pdeathsig: syscall.SIGKILL}
@@ -272,7 +272,7 @@ func TestSingleUserServerIsLeftAlone(t *testing.T) {
 	}
 	pgtest.WaitFor(t, "the single-user server", func() bool { return n.PostmasterPID().Standalone })
 	if got := pgtest.Probe(t, n); got.State == pg.ServerStopped || got.PID != cmd.Process.Pid {
-		t.Errorf("%s, process %d of %d", got.State, got.PID, cmd.Process.Pid)
+		t.Errorf("%s, process %d, want %d", got.State, got.PID, cmd.Process.Pid)
 	}
 	// The same happens if the single-user server starts right after Probe has found no
 	// postmaster.
@@ -303,7 +303,7 @@ func TestADatabaseWithoutFilesDoesNotHideTheSizeOfTheOthers(t *testing.T) {
 	})
 }
 
-// A spec may allow only PostgreSQL's system user to log in, before ramd's role exists.
+// The spec's pg_hba.conf may admit only PostgreSQL's system user, and ramd's own role does not exist at first.
 func TestRamdLogsInAsPostgreSQLsSystemUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root, so that PostgreSQL runs as a different user")

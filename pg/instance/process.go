@@ -175,7 +175,7 @@ func (p *Process) KillTree(ctx context.Context) error {
 // ErrNotAdopted is returned on an attempt to stop a server that ram has neither created nor adopted.
 var ErrNotAdopted = errors.New("ram does not stop a PostgreSQL server that it has neither created nor adopted")
 
-// checkStoppable returns ErrNotAdopted if a server runs that does not belong to ram.
+// checkStoppable returns ErrNotAdopted if a server is running that ram does not manage.
 func (p *Process) checkStoppable() error {
 	if p.IsManaged() {
 		return nil
@@ -234,8 +234,8 @@ func (p *Process) Renew(ctx context.Context, term uint64, ttl time.Duration) err
 	return client.Renew(ctx, term, ttl)
 }
 
-// Lease returns the lease that the guard reported last. It returns false if the server runs
-// without a lease or has no guard.
+// Lease returns the lease that the guard reported last. It returns false if the server runs without a lease or has no
+// guard.
 func (p *Process) Lease() (lease guard.Lease, is bool) {
 	client := p.runningGuard()
 	if client == nil {

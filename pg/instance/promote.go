@@ -33,9 +33,9 @@ const (
 	sqlStateNotInRecovery = "55000" // object_not_in_prerequisite_state
 )
 
-// Promote promotes a running standby and waits until it accepts writes or ctx is done. The standby first replays all
-// its WAL; Promote terminates sessions that block replay. It does nothing if the server is already a primary, and may
-// be repeated after an interruption.
+// Promote promotes a running standby and waits until it accepts writes. The standby first replays all its WAL; Promote
+// terminates sessions that block replay. It does nothing if the server is already a primary, and may be repeated after
+// an interruption. If ctx is done first, the error includes the replay position and the wait event.
 func (repl *Replication) Promote(ctx context.Context) error {
 	conn, err := repl.sessions.acquireSession(ctx)
 	if err != nil {
@@ -54,8 +54,8 @@ func (repl *Replication) Promote(ctx context.Context) error {
 type promotion struct {
 	*Replication
 	conn           *pgx.Conn
-	promotionState // the latest progress, observed at time moved
-	moved          time.Time
+	promotionState // the latest observed progress
+	progressedAt   time.Time
 }
 
 func (p *promotion) run(ctx context.Context) error {
@@ -67,7 +67,7 @@ func (p *promotion) run(ctx context.Context) error {
 	if err := p.trigger(ctx, r); err != nil {
 		return err
 	}
-	for p.moved = begin; ; {
+	for p.progressedAt = begin; ; {
 		done, err := p.check(ctx)
 		if err != nil {
 			return err
@@ -86,11 +86,11 @@ func (p *promotion) run(ctx context.Context) error {
 // replay first, because after the request the pause could last up to another second.
 func (p *promotion) trigger(ctx context.Context, r walReaders) error {
 	if r.paused {
-		if err := p.inRecovery(ctx, "SELECT pg_wal_replay_resume()"); err != nil {
+		if err := p.execInRecovery(ctx, "SELECT pg_wal_replay_resume()"); err != nil {
 			return err
 		}
 	}
-	if err := p.inRecovery(ctx, "SELECT pg_promote(false)"); err != nil {
+	if err := p.execInRecovery(ctx, "SELECT pg_promote(false)"); err != nil {
 		return err
 	}
 	if r.receiver != 0 {
@@ -99,9 +99,8 @@ func (p *promotion) trigger(ctx context.Context, r walReaders) error {
 	return nil
 }
 
-// inRecovery executes a statement that fails if the server is not in recovery, and ignores that
-// failure.
-func (p *promotion) inRecovery(ctx context.Context, statement string) error {
+// execInRecovery executes a statement that requires the server to be in recovery, and ignores the error if it is not.
+func (p *promotion) execInRecovery(ctx context.Context, statement string) error {
 	_, err := p.conn.Exec(ctx, statement)
 	var pgErr *pgconn.PgError
 	if errors.As(err, &pgErr) && pgErr.Code == sqlStateNotInRecovery {
@@ -112,23 +111,23 @@ func (p *promotion) inRecovery(ctx context.Context, statement string) error {
 
 // check reports whether the promotion has finished. If it has stalled, check removes possible blockers.
 func (p *promotion) check(ctx context.Context) (done bool, err error) {
-	at, err := readPromoting(ctx, p.conn)
+	at, err := readPromotionState(ctx, p.conn)
 	if err != nil || !at.recovery {
 		return !at.recovery, err
 	}
 	if at.event == "WalSummaryReady" { // a server that archives waits until the old timeline is summarized
 		p.promotionState = at
-		_, err := p.tendSummarizer(ctx, p.conn)
+		_, err := p.wakeSummarizer(ctx, p.conn)
 		return false, err
 	}
 	if at.replayed != p.replayed || at.event != p.event {
-		p.promotionState, p.moved = at, time.Now()
+		p.promotionState, p.progressedAt = at, time.Now()
 		return false, nil
 	}
-	if time.Since(p.moved) < promoteGrace {
+	if time.Since(p.progressedAt) < promoteGrace {
 		return false, nil
 	}
-	p.moved = time.Now()
+	p.progressedAt = time.Now()
 	return false, p.unblock(ctx, at.eventType)
 }
 
@@ -139,12 +138,12 @@ type promotionState struct {
 	event, eventType string // the wait event of the startup process
 }
 
-const promotingQuery = `
+const promotionStateQuery = `
 SELECT pg_is_in_recovery(), coalesce(pg_last_wal_replay_lsn()::text, ''), coalesce(s.wait_event, ''), coalesce(s.wait_event_type, '')
 FROM (SELECT 1) one LEFT JOIN pg_stat_activity s ON s.backend_type = 'startup'`
 
-func readPromoting(ctx context.Context, conn *pgx.Conn) (p promotionState, err error) {
-	err = conn.QueryRow(ctx, promotingQuery).Scan(&p.recovery, &p.replayed, &p.event, &p.eventType)
+func readPromotionState(ctx context.Context, conn *pgx.Conn) (p promotionState, err error) {
+	err = conn.QueryRow(ctx, promotionStateQuery).Scan(&p.recovery, &p.replayed, &p.event, &p.eventType)
 	return p, err
 }
 
@@ -156,12 +155,12 @@ func (p *promotion) unblock(ctx context.Context, eventType string) error {
 		}
 	}
 	if p.event == "RecoveryPause" { // an operator has paused it again
-		if err := p.inRecovery(ctx, "SELECT pg_wal_replay_resume()"); err != nil {
+		if err := p.execInRecovery(ctx, "SELECT pg_wal_replay_resume()"); err != nil {
 			return err
 		}
 	}
 	// A request is lost if the startup process was not ready for it.
-	if err := p.inRecovery(ctx, "SELECT pg_promote(false)"); err != nil {
+	if err := p.execInRecovery(ctx, "SELECT pg_promote(false)"); err != nil {
 		return err
 	}
 	return p.process.Reload()

@@ -19,41 +19,41 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 	for name, test := range map[string]struct {
 		settings []string
 		prepare  func(t *testing.T, a, b *pgtest.Node)
-		frozen   bool
+		detached bool
 	}{
-		"plain":  {nil, func(*testing.T, *pgtest.Node, *pgtest.Node) {}, false},
-		"frozen": {nil, func(*testing.T, *pgtest.Node, *pgtest.Node) {}, true},
+		"plain":    {nil, func(*testing.T, *pgtest.Node, *pgtest.Node) {}, false},
+		"detached": {nil, func(*testing.T, *pgtest.Node, *pgtest.Node) {}, true},
 		"the primary has just failed": {[]string{"wal_retrieve_retry_interval = '5s'"}, func(t *testing.T, a, b *pgtest.Node) {
 			pgtest.Kill(t, pgtest.Probe(t, a).PID, syscall.SIGKILL)
-			pgtest.WaitFor(t, "the end of streaming", func() bool { return reading(t, b).Receiver == 0 })
+			pgtest.WaitFor(t, "the end of streaming", func() bool { return readWALReaders(t, b).Receiver == 0 })
 		}, false},
 		"detached, and the primary has just failed": {[]string{"wal_retrieve_retry_interval = '5s'"}, func(t *testing.T, a, b *pgtest.Node) {
 			pgtest.Kill(t, pgtest.Probe(t, a).PID, syscall.SIGKILL)
-			pgtest.WaitFor(t, "the end of streaming", func() bool { return reading(t, b).Receiver == 0 })
+			pgtest.WaitFor(t, "the end of streaming", func() bool { return readWALReaders(t, b).Receiver == 0 })
 		}, true},
 		"paused replay": {nil, func(t *testing.T, a, b *pgtest.Node) {
 			b.SQL(t, "SELECT pg_wal_replay_pause()")
 			pgtest.WaitFor(t, "the pause", func() bool {
 				a.SQL(t, "SELECT pg_switch_wal()::text") // before 14, replay pauses at the next record
-				return reading(t, b).Event == "RecoveryPause"
+				return readWALReaders(t, b).Event == "RecoveryPause"
 			})
 			a.SQL(t, "INSERT INTO public.t SELECT generate_series(1, 1000)")
 			end := pgtest.Probe(t, a).LSN
 			pgtest.WaitFor(t, "all WAL at the standby", func() bool { return pgtest.Probe(t, b).LSN >= end })
 		}, true},
-		"blocked replay":             {[]string{"max_standby_streaming_delay = -1"}, blockReplay, true},
-		"blocked replay, not frozen": {[]string{"max_standby_streaming_delay = -1"}, blockReplay, false},
+		"blocked replay":               {[]string{"max_standby_streaming_delay = -1"}, blockReplay, true},
+		"blocked replay, not detached": {[]string{"max_standby_streaming_delay = -1"}, blockReplay, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, b := pgtest.Pair(t, test.settings...)
 			test.prepare(t, a, b)
 			received := pgtest.Probe(t, b).LSN
-			if test.frozen {
+			if test.detached {
 				if err := b.Data.WriteConfig(pgtest.DetachedFiles(test.settings...)); err != nil {
 					t.Fatal(err)
 				}
 				if got := pgtest.Detach(t, b); got.LSN < received || !got.AllWALRead {
-					t.Errorf("frozen at %+v, received %s", got, received)
+					t.Errorf("detached at %+v, received %s", got, received)
 				}
 			}
 			pgtest.Promote(t, b)
@@ -64,7 +64,7 @@ func TestPromotedStandbyAcceptsWritesAndReplaysAllWAL(t *testing.T) {
 			if pgtest.Inspect(t, b).Standby {
 				t.Error("standby.signal still exists")
 			}
-			t.Run("again is once", func(t *testing.T) {
+			t.Run("a second promotion does nothing", func(t *testing.T) {
 				pgtest.Promote(t, b)
 				if got := pgtest.Probe(t, b).Timeline; got != 2 {
 					t.Errorf("timeline %d", got)
@@ -84,7 +84,7 @@ func TestInterruptedPromotionIsRepeated(t *testing.T) {
 			if err := b.Data.WriteConfig(pgtest.DetachedFiles()); err != nil {
 				t.Fatal(err)
 			}
-			frozen := pgtest.Detach(t, b)
+			detached := pgtest.Detach(t, b)
 			pid := pgtest.Probe(t, b).PID
 			if err := b.History.RecordStart(1, 2); err != nil {
 				t.Fatal(err)
@@ -95,20 +95,20 @@ func TestInterruptedPromotionIsRepeated(t *testing.T) {
 			go func() { done <- b.Replication.Promote(ctx) }()
 			time.Sleep(after)
 			pgtest.Kill(t, pid, syscall.SIGKILL)
-			<-done // either way
-			pgtest.WaitClosed(t, "its end", b.Process.Exited())
+			<-done // the promotion may have succeeded or failed
+			pgtest.WaitClosed(t, "the server to exit", b.Process.Exited())
 			b.MustStart(t)
 			pgtest.Promote(t, b)
 			server := pgtest.Probe(t, b)
-			if server.Recovery || server.Timeline != 2 || server.SwitchPoint < frozen.LSN {
-				t.Errorf("%+v, frozen at %+v", server, frozen)
+			if server.Recovery || server.Timeline != 2 || server.SwitchPoint < detached.LSN {
+				t.Errorf("%+v, detached at %+v", server, detached)
 			}
 		})
 	}
 }
 
-// The promotion is killed after PostgreSQL has removed standby.signal and before the new
-// timeline begins. In between PostgreSQL runs the restore_command, which kills it.
+// The server is killed after PostgreSQL has removed standby.signal and before the new timeline begins. PostgreSQL runs
+// restore_command between these steps, so that command sends the signal.
 func TestPromotionKilledBeforeTimelineSwitch(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -116,17 +116,17 @@ func TestPromotionKilledBeforeTimelineSwitch(t *testing.T) {
 	const end = "{ kill -KILL $(head -n 1 postmaster.pid) $PPID; sleep 1; }"
 	for name, test := range map[string]struct {
 		setting string
-		history bool // whether the history file, the next step, has been written
+		history bool // whether the history file has been written, which is PostgreSQL's next step
 		begun   bool
 	}{
-		"no history yet":          {"restore_command = 'test -e standby.signal || " + end + "; false'", false, false},
-		"a history":               {"restore_command = 'test -e standby.signal || " + end + "; false'", true, false},
-		"the first record is out": {"recovery_end_command = '" + end + "'", false, true},
+		"before the history file is written": {"restore_command = 'test -e standby.signal || " + end + "; false'", false, false},
+		"after the history file is written":  {"restore_command = 'test -e standby.signal || " + end + "; false'", true, false},
+		"after the first record is written":  {"recovery_end_command = '" + end + "'", false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, b := pgtest.Pair(t, test.setting)
 			b.Write(t, pgtest.DetachedFiles(test.setting))
-			frozen := pgtest.Detach(t, b)
+			detached := pgtest.Detach(t, b)
 			launch := func() {
 				t.Helper()
 				if err := errors.Join(b.History.RecordStart(1, 3), b.History.ReserveTimelines(3)); err != nil {
@@ -135,14 +135,14 @@ func TestPromotionKilledBeforeTimelineSwitch(t *testing.T) {
 			}
 			launch()
 			if err := b.Replication.Promote(t.Context()); err == nil {
-				t.Fatal("the promotion was not cut short")
+				t.Fatal("the promotion was not interrupted")
 			}
-			pgtest.WaitClosed(t, "its end", b.Process.Exited())
+			pgtest.WaitClosed(t, "the server to exit", b.Process.Exited())
 			if pgtest.Inspect(t, b).Standby {
 				t.Fatal("standby.signal still exists")
 			}
 			if test.history {
-				text := fmt.Sprintf("1\t%s\tno recovery target specified\n", frozen.LSN)
+				text := fmt.Sprintf("1\t%s\tno recovery target specified\n", detached.LSN)
 				if err := b.Programs.User.WriteFile(history.Path(b.Config.DataDir, 3), []byte(text)); err != nil {
 					t.Fatal(err)
 				}
@@ -160,14 +160,14 @@ func TestPromotionKilledBeforeTimelineSwitch(t *testing.T) {
 			}
 			launch()
 			pgtest.Promote(t, b)
-			if server = pgtest.Probe(t, b); server.Timeline != 3 || server.SwitchPoint < frozen.LSN {
-				t.Errorf("promoted: %+v, frozen at %+v", server, frozen)
+			if server = pgtest.Probe(t, b); server.Timeline != 3 || server.SwitchPoint < detached.LSN {
+				t.Errorf("promoted: %+v, detached at %+v", server, detached)
 			}
 		})
 	}
 }
 
-func TestStandbyWhosePromotionWasReservedAndNotDoneStartsAgain(t *testing.T) {
+func TestStandbyRestartsWithReservedTimelines(t *testing.T) {
 	_, b := pgtest.Pair(t)
 	if err := b.History.ReserveTimelines(4); err != nil {
 		t.Fatal(err)
@@ -184,7 +184,7 @@ func TestStandbyWhosePromotionWasReservedAndNotDoneStartsAgain(t *testing.T) {
 	}
 }
 
-func TestPromotionOfAServerThatDoesNotRun(t *testing.T) {
+func TestPromotionOfStoppedServerFails(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	pgtest.WantError(t, n.Replication.Promote(t.Context()), nil, "promote")
 }
@@ -208,7 +208,7 @@ func TestStandbyReportsTimelineAfterLosingPrimary(t *testing.T) {
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() && pgtest.Probe(t, c).Receiver.Streaming() })
 	a.MustStop(t) // a clean shutdown sends all WAL to the standbys
 	b.SetUpstream(t, c)
-	pgtest.WaitFor(t, "streaming from the next", func() bool {
+	pgtest.WaitFor(t, "streaming from the next primary", func() bool {
 		s := pgtest.Probe(t, b)
 		return s.Receiver.Streaming() && s.Receiver.Port == c.Config.Port
 	})
@@ -218,7 +218,7 @@ func TestStandbyReportsTimelineAfterLosingPrimary(t *testing.T) {
 	c.SQL(t, "CREATE TABLE public.after AS SELECT 1 AS n")
 	pgtest.WaitFor(t, "the table", func() bool { return b.SQL(t, "SELECT to_regclass('public.after') IS NOT NULL") == "true" })
 	c.End(t)
-	pgtest.WaitFor(t, "no receiver", func() bool { return reading(t, b).Receiver == 0 })
+	pgtest.WaitFor(t, "no receiver", func() bool { return readWALReaders(t, b).Receiver == 0 })
 	if s := pgtest.Probe(t, b); s.Timeline != 2 {
 		t.Errorf("the WAL ends at %s of timeline %d", s.LSN, s.Timeline)
 	}

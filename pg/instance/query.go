@@ -21,9 +21,9 @@ type cachedFacts struct {
 	loadedAt    time.Time
 	settingsDue time.Time
 
-	// pending and the fields below are read together with the settings, except on a standby
-	// without a walreceiver: it may be about to be promoted and must not be delayed. pendingOf
-	// is the value of loadedAt when they were read.
+	// pending and the fields below are read together with the settings, except on a standby without a walreceiver,
+	// which may be about to be promoted and must not be delayed. pendingOf is the value of loadedAt when they were
+	// read.
 	pending      []string
 	defaults     pg.StandbyMinimum
 	pendingOf    time.Time
@@ -85,7 +85,7 @@ WHERE name IN ('max_connections', 'max_locks_per_transaction', 'max_prepared_tra
 SELECT coalesce(min(substr(name, 9)), ''), (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
 FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'`
 
-	// Only client sessions count, because a base backup has a transaction as well.
+	// Only client sessions are considered, because the WAL sender of a base backup also has an open transaction.
 	transactionsQuery = `
 SELECT coalesce(a.pid, 0), coalesce(a.usename, ''), coalesce(extract(epoch FROM clock_timestamp() - a.xact_start), 0)::float8,
   p.number, coalesce(extract(epoch FROM clock_timestamp() - p.first), 0)::float8, coalesce(p.owner, '')
@@ -144,7 +144,7 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	server.Defaults = m.slow.defaults
 	server.OldestWAL, server.Transactions = m.slow.oldestWAL, m.slow.transactions
 	server.Binaries = m.programs.Of(pid)
-	server.Size, server.DatabaseSizes = m.size.bytes, m.size.each
+	server.Size, server.DatabaseSizes = m.size.bytes, m.size.byDatabase
 	if server.Recovery {
 		if !urgent {
 			mon.warmUp(ctx)
@@ -305,8 +305,8 @@ func segmentStart(name string, size int64) (pg.LSN, error) {
 	return pg.LSN(high<<32 + low*uint64(size)), nil
 }
 
-// timelineSwitchPoint returns where the timeline of a primary branched off. It reads the
-// history file once for each timeline.
+// timelineSwitchPoint returns the position at which the timeline of a primary branched off. It reads the history file
+// once for each timeline.
 func (m *cachedSession) timelineSwitchPoint(as program.User, dataDir string, timeline pg.Timeline) (pg.LSN, error) {
 	if timeline == m.slow.switchPointOf || timeline <= 1 {
 		return m.slow.switchPointFor(timeline), nil
@@ -346,7 +346,7 @@ func (mon *Monitor) warmUp(ctx context.Context) {
 		_, err = readEnd(ctx, m.conn)
 	}
 	if err == nil {
-		_, err = readPromoting(ctx, m.conn)
+		_, err = readPromotionState(ctx, m.conn)
 	}
 	if err != nil {
 		mon.logger.Debug().Err(err).Msg("could not prepare the session for a failover, which may take a little longer")

@@ -48,7 +48,7 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 		}
 	case pg.RecordDamaged:
 		// Confirm with PostgreSQL: replay may have advanced in the meantime, and the segment may have been recycled.
-		now, err := readPromoting(ctx, mon.sessions.cached.conn)
+		now, err := readPromotionState(ctx, mon.sessions.cached.conn)
 		if err != nil {
 			return err
 		}

@@ -14,8 +14,8 @@ import (
 
 const walPage = 8192
 
-// pausedWithBacklog returns a detached standby whose replay is paused before a record of many pages, and a page in the
-// middle of that record.
+// pausedWithBacklog returns a detached standby whose replay is paused before a record that spans many pages, and the
+// position of a page in the middle of that record.
 func pausedWithBacklog(t *testing.T) (b *pgtest.Node, middle pg.LSN) {
 	t.Helper()
 	a, b := pgtest.Pair(t)
@@ -23,7 +23,7 @@ func pausedWithBacklog(t *testing.T) (b *pgtest.Node, middle pg.LSN) {
 	pgtest.WaitFor(t, "the pause", func() bool {
 		a.SQL(t, "SELECT pg_switch_wal()::text") // before 14, replay pauses at the next record
 		a.SQL(t, "INSERT INTO public.t VALUES (1)")
-		return reading(t, b).Event == "RecoveryPause"
+		return readWALReaders(t, b).Event == "RecoveryPause"
 	})
 	a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 200000))::text")
 	end := pgtest.Probe(t, a).LSN
@@ -96,14 +96,14 @@ func TestProbeDistinguishesDamagedWALFromEndOfWAL(t *testing.T) {
 	})
 	t.Run("a primary that was lost within a record", func(t *testing.T) {
 		a, b := pgtest.Pair(t)
-		receiver := reading(t, b).Receiver
+		receiver := readWALReaders(t, b).Receiver
 		sender, err := strconv.Atoi(a.SQL(t, "SELECT pid::text FROM pg_stat_replication"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		pgtest.Kill(t, receiver, syscall.SIGSTOP)
 		within := pgtest.Probe(t, a).LSN + 2*walPage
-		a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 40000000))::text") // more than sockets buffer
+		a.SQL(t, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 40000000))::text") // exceeds the socket buffers
 		pgtest.WaitFor(t, "a part of the record to be sent", func() bool {
 			return pgtest.Probe(t, a).Senders[0].SentLSN > within+32*walPage
 		})

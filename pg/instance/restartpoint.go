@@ -24,8 +24,8 @@ const (
 // no restartpoint on it. In that case AwaitRestartpoint requests a checkpoint on the primary and waits until the
 // standby has replayed it; it returns an error if that takes more than five minutes. On a primary it does nothing.
 //
-// The restartpoint must also begin at or after earliest, which may be zero. It cannot be required to begin later: if the
-// primary is idle, its next checkpoint begins exactly where the standby's previous backup ended.
+// The restartpoint must also begin at or after earliest, which may be zero. Equality must be accepted: if the primary
+// is idle, its next checkpoint begins exactly where the standby's previous backup ended.
 func (repl *Replication) AwaitRestartpoint(ctx context.Context, primary pg.Conninfo, earliest pg.LSN) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		isBehind, err := restartpointIsBehind(ctx, conn, earliest)

@@ -30,7 +30,7 @@ func TestAwaitRestartpoint(t *testing.T) {
 	a.SQL(t, "CREATE TABLE public.large AS SELECT repeat('x', 1000) FROM generate_series(1, 20000)")
 	end := pgtest.Probe(t, a).LSN
 	for _, n := range []*pgtest.Node{b, c} {
-		pgtest.WaitFor(t, "an even standby", func() bool { return pgtest.Probe(t, n).ReplayLSN >= end })
+		pgtest.WaitFor(t, "the standby to catch up", func() bool { return pgtest.Probe(t, n).ReplayLSN >= end })
 	}
 	pgtest.Crash(t, a)
 	pgtest.Promote(t, b)
@@ -38,8 +38,8 @@ func TestAwaitRestartpoint(t *testing.T) {
 	end = pgtest.Probe(t, b).LSN
 	pgtest.WaitFor(t, "the new timeline", func() bool { return pgtest.Probe(t, c).ReplayLSN >= end })
 
-	nobody := pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(pgtest.FreePort(t))}
-	if err := c.Replication.AwaitRestartpoint(t.Context(), nobody, 0); err == nil {
+	unreachable := pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(pgtest.FreePort(t))}
+	if err := c.Replication.AwaitRestartpoint(t.Context(), unreachable, 0); err == nil {
 		t.Error("no checkpoint was requested from the primary")
 	}
 	primary := pg.Conninfo{"host": "127.0.0.1", "port": strconv.Itoa(b.Config.Port)}
@@ -50,7 +50,7 @@ func TestAwaitRestartpoint(t *testing.T) {
 		t.Errorf("the last restartpoint is on timeline %s", got)
 	}
 	for _, n := range []*pgtest.Node{b, c} {
-		if err := n.Replication.AwaitRestartpoint(t.Context(), nobody, 0); err != nil {
+		if err := n.Replication.AwaitRestartpoint(t.Context(), unreachable, 0); err != nil {
 			t.Errorf("%s needs another checkpoint: %v", n.Config.Name, err)
 		}
 	}
@@ -60,10 +60,10 @@ func TestAwaitRestartpoint(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Replication.AwaitRestartpoint(t.Context(), nobody, source.Redo); err != nil {
+	if err := c.Replication.AwaitRestartpoint(t.Context(), unreachable, source.Redo); err != nil {
 		t.Errorf("a restartpoint at the earliest position was not accepted: %v", err)
 	}
-	if err := c.Replication.AwaitRestartpoint(t.Context(), nobody, source.Redo+1); err == nil {
+	if err := c.Replication.AwaitRestartpoint(t.Context(), unreachable, source.Redo+1); err == nil {
 		t.Error("a restartpoint before the earliest position was accepted")
 	}
 }

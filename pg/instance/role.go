@@ -29,7 +29,7 @@ func (r *Roles) EnsureReplicationRole(ctx context.Context, name, password string
 	return r.EnsureRole(ctx, session.Role{Name: name, Password: password})
 }
 
-// EnsureRole creates or corrects a role.
+// EnsureRole creates a role, or corrects its attributes and password.
 func (r *Roles) EnsureRole(ctx context.Context, role session.Role) error {
 	return r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		changed, err := role.Ensure(ctx, conn)

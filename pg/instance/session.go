@@ -17,7 +17,7 @@ type Sessions struct {
 	*installation
 	process *Process
 
-	password     atomic.Pointer[string] // of the superuser; never nil
+	password     atomic.Pointer[string] // password of the superuser; never nil
 	externalRole atomic.Pointer[string] // see SetExternalRole; nil for none
 	loginCache   session.LoginCache
 	cached       cachedSession

@@ -45,7 +45,7 @@ func TestReplicationRole(t *testing.T) {
 	}
 	first := stored()
 	if !strings.HasPrefix(first, "SCRAM-SHA-256$1:") {
-		t.Errorf("a standby wastes time on the iterations of %s", first)
+		t.Errorf("the verifier %s has more than one iteration, which slows down standbys", first)
 	}
 	ensure("first päss")
 	if stored() != first {
@@ -62,7 +62,7 @@ func TestReplicationRole(t *testing.T) {
 		t.Error("the role's attributes were not restored")
 	}
 	if stored() == second {
-		t.Error("this test does not see a write")
+		t.Error("the verifier did not change, so this test cannot detect a rewrite")
 	}
 	log, err := os.ReadFile(n.LogFile())
 	if err != nil || strings.Contains(string(log), "first p") || strings.Contains(string(log), "second") || strings.Contains(string(log), "SCRAM") {
@@ -81,7 +81,7 @@ func TestSlots(t *testing.T) {
 		}
 		return nil
 	}
-	t.Run("creating and dropping twice is once", func(t *testing.T) {
+	t.Run("creating and dropping are idempotent", func(t *testing.T) {
 		for range 2 {
 			if err := a.Slots.CreateSlot(t.Context(), "ram_x"); err != nil {
 				t.Fatal(err)
@@ -102,13 +102,13 @@ func TestSlots(t *testing.T) {
 
 	b := pgtest.New(t, "b").MustClone(t, a).MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
-	t.Run("one in use is not dropped", func(t *testing.T) {
+	t.Run("an active slot is not dropped", func(t *testing.T) {
 		pgtest.WantError(t, a.Slots.DropSlot(t.Context(), "ram_b"), instance.ErrSlotActive, "ram_b", "stop the standby")
 		if err := a.Slots.AdvanceSlot(t.Context(), "ram_b", 1<<40); err != nil {
 			t.Errorf("advance the slot: %v", err)
 		}
 	})
-	t.Run("a standby's slot advances up to replay, and never back", func(t *testing.T) {
+	t.Run("a standby's slot advances up to the replay position, and never backwards", func(t *testing.T) {
 		if err := b.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
 			t.Fatal(err)
 		}
@@ -139,7 +139,7 @@ func TestSlots(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	t.Run("a bad name", func(t *testing.T) {
+	t.Run("an invalid name", func(t *testing.T) {
 		pgtest.WantError(t, a.Slots.CreateSlot(t.Context(), "Not OK"), nil, "create replication slot")
 	})
 }

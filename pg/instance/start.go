@@ -19,8 +19,8 @@ import (
 
 // StartOptions are the options of Process.Start.
 type StartOptions struct {
-	// Args are settings for the command line, where neither files nor ALTER SYSTEM can change
-	// them. Port and socket directory are added.
+	// Args are settings for the command line, which take precedence over the configuration files and ALTER SYSTEM.
+	// Start adds the port and the socket directories.
 	Args map[string]string
 	// SocketDirs lists additional socket directories for clients. The server fails to start if any of them is unusable;
 	// see UnusableSocketDirs.
@@ -83,8 +83,8 @@ func (p *Process) Start(ctx context.Context, o StartOptions) error {
 	return p.awaitReady(ctx, p.keepGuard(client), logged, o.ReturnOnWALWait)
 }
 
-// checkStartable returns an error if the server must not be started: it runs already, its port
-// is in use, or its data directory is unusable.
+// checkStartable returns an error if the server must not be started: it is already running, its port is in use, or its
+// data directory is unusable.
 func (p *Process) checkStartable(ctx context.Context) error {
 	if err := p.Attach(ctx); err != nil {
 		return err

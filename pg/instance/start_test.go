@@ -32,35 +32,35 @@ func TestStartErrorReportsCause(t *testing.T) {
 		prepare   func(t *testing.T, n *pgtest.Node)
 		reason    error
 		parameter string
-		says      string
+		message   string
 	}{
-		"unknown parameter in a file":      {settings: []string{"nonsense = 1"}, reason: serverlog.ErrConfiguration, parameter: "nonsense", says: "ram.conf"},
-		"invalid value in a file":          {settings: []string{"work_mem = 'much'"}, reason: serverlog.ErrConfiguration, parameter: "work_mem", says: "much"},
-		"value out of range":               {settings: []string{"max_connections = 99999999"}, reason: serverlog.ErrConfiguration, parameter: "max_connections"},
-		"unknown parameter on the line":    {args: map[string]string{"nonsense": "1"}, reason: serverlog.ErrConfiguration, parameter: "nonsense"},
-		"settings that do not go together": {settings: []string{"wal_level = minimal", "max_wal_senders = 5"}, reason: serverlog.ErrConfiguration, says: "WAL streaming"},
-		"broken hba": {prepare: func(t *testing.T, n *pgtest.Node) {
+		"unknown parameter in a file":           {settings: []string{"nonsense = 1"}, reason: serverlog.ErrConfiguration, parameter: "nonsense", message: "ram.conf"},
+		"invalid value in a file":               {settings: []string{"work_mem = 'much'"}, reason: serverlog.ErrConfiguration, parameter: "work_mem", message: "much"},
+		"value out of range":                    {settings: []string{"max_connections = 99999999"}, reason: serverlog.ErrConfiguration, parameter: "max_connections"},
+		"unknown parameter on the command line": {args: map[string]string{"nonsense": "1"}, reason: serverlog.ErrConfiguration, parameter: "nonsense"},
+		"conflicting settings":                  {settings: []string{"wal_level = minimal", "max_wal_senders = 5"}, reason: serverlog.ErrConfiguration, message: "WAL streaming"},
+		"invalid pg_hba.conf": {prepare: func(t *testing.T, n *pgtest.Node) {
 			f := pgtest.Files()
 			f.HBA = "local all nonsense\n"
 			if err := n.Data.WriteConfig(f); err != nil {
 				t.Fatal(err)
 			}
-		}, reason: serverlog.ErrConfiguration, says: "pg_hba.conf"},
-		"syntax error":               {settings: []string{"this is not it"}, reason: serverlog.ErrConfiguration, says: "syntax error"},
-		"an address of no interface": {settings: []string{"listen_addresses = '192.0.2.1'"}, reason: serverlog.ErrPortInUse, says: "could not"},
-		"too much memory":            {settings: []string{"shared_buffers = '8000GB'"}, reason: serverlog.ErrMemory},
-		"open data directory":        {prepare: func(t *testing.T, n *pgtest.Node) { chmod(t, n.DataDir(), 0o777) }, reason: serverlog.ErrPermissions, says: "0750"},
+		}, reason: serverlog.ErrConfiguration, message: "pg_hba.conf"},
+		"syntax error":                           {settings: []string{"this is not it"}, reason: serverlog.ErrConfiguration, message: "syntax error"},
+		"an address that the host does not have": {settings: []string{"listen_addresses = '192.0.2.1'"}, reason: serverlog.ErrPortInUse, message: "could not"},
+		"too much memory":                        {settings: []string{"shared_buffers = '8000GB'"}, reason: serverlog.ErrMemory},
+		"world-writable data directory":          {prepare: func(t *testing.T, n *pgtest.Node) { chmod(t, n.DataDir(), 0o777) }, reason: serverlog.ErrPermissions, message: "0750"},
 		"a history that forks before the end of the data": {prepare: func(t *testing.T, n *pgtest.Node) {
 			f := pgtest.Files()
 			f.Standby = true
 			user, path := n.Programs.User, history.Path(n.DataDir(), 2)
-			segment := filepath.Join(filepath.Dir(path), "0000000200000000000000F0") // otherwise the server is started without that history
+			segment := filepath.Join(filepath.Dir(path), "0000000200000000000000F0") // without a segment on timeline 2, Start would remove the history file
 			if err := errors.Join(n.Data.WriteConfig(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")), user.WriteFile(segment, nil)); err != nil {
 				t.Fatal(err)
 			}
-		}, reason: serverlog.ErrHistory, says: "not a child"},
+		}, reason: serverlog.ErrHistory, message: "not a child"},
 		"lock file of another postmaster": {prepare: func(t *testing.T, n *pgtest.Node) {
-			// The lock file names a running process: this one.
+			// The lock file names a running process that is not a server.
 			lock := n.ServerSocket() + ".lock"
 			if err := n.PrepareStateDir(); err != nil {
 				t.Fatal(err)
@@ -69,7 +69,7 @@ func TestStartErrorReportsCause(t *testing.T) {
 			if err := os.WriteFile(lock, []byte(strconv.Itoa(pid)+"\n/x\n"), 0o644); err != nil {
 				t.Fatal(err)
 			}
-		}, reason: serverlog.ErrLockFile, says: "lock file"},
+		}, reason: serverlog.ErrLockFile, message: "lock file"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := pgtest.NewPrimary(t, test.settings...)
@@ -77,7 +77,7 @@ func TestStartErrorReportsCause(t *testing.T) {
 				test.prepare(t, n)
 			}
 			err := n.Process.Start(t.Context(), instance.StartOptions{Args: test.args})
-			pgtest.WantError(t, err, test.reason, test.says, n.LogFile())
+			pgtest.WantError(t, err, test.reason, test.message, n.LogFile())
 			var failure *instance.StartError
 			if !errors.As(err, &failure) || failure.Parameter != test.parameter {
 				t.Errorf("%+v; want parameter %q", failure, test.parameter)
@@ -96,7 +96,7 @@ func chmod(t *testing.T, path string, mode os.FileMode) {
 	}
 }
 
-func TestErrorOfAnOldStartIsNotShownAgain(t *testing.T) {
+func TestStartErrorOmitsEarlierFailures(t *testing.T) {
 	n := pgtest.NewPrimary(t, "nonsense = 1")
 	if err := n.Process.Start(t.Context(), instance.StartOptions{}); err == nil {
 		t.Fatal("the server started")
@@ -171,7 +171,7 @@ func TestStopAndExitStatus(t *testing.T) {
 	exited := n.Process.Exited()
 	pgtest.WantError(t, n.Process.Start(t.Context(), instance.StartOptions{}), datadir.ErrRunning)
 	n.MustStop(t)
-	pgtest.WaitClosed(t, "the event", exited)
+	pgtest.WaitClosed(t, "the exit event", exited)
 	if exit, err := n.Process.Exit(); err != nil || !exit.Clean() {
 		t.Errorf("%+v, %v", exit, err)
 	}
@@ -226,10 +226,10 @@ func TestControlFileIsNotCachedByModTime(t *testing.T) {
 	}
 }
 
-func TestPostmasterThatDiesIsAnEvent(t *testing.T) {
+func TestDeathOfPostmasterIsReported(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	pgtest.Kill(t, pgtest.Probe(t, n).PID, syscall.SIGKILL)
-	pgtest.WaitClosed(t, "the event", n.Process.Exited())
+	pgtest.WaitClosed(t, "the exit event", n.Process.Exited())
 	if exit, err := n.Process.Exit(); err != nil || exit.Signal != "killed" || exit.Requested != "" {
 		t.Errorf("%+v, %v", exit, err)
 	}
@@ -255,17 +255,17 @@ func TestServerOutlivesRamdAndIsFoundAgain(t *testing.T) {
 		t.Errorf("%s, process %d, guarded %v; want process %d", got.State, got.PID, got.Guarded, pid)
 	}
 	next.MustStop(t)
-	pgtest.WaitClosed(t, "the event at the first instance", n.Process.Exited())
+	pgtest.WaitClosed(t, "the first instance to see the exit", n.Process.Exited())
 }
 
 func TestLostGuard(t *testing.T) {
 	n := pgtest.NewPrimary(t).MustStart(t)
 	pgtest.Kill(t, n.Guard().Last().GuardPID, syscall.SIGKILL)
-	pgtest.WaitClosed(t, "the event", n.Process.Exited())
+	pgtest.WaitClosed(t, "the exit event", n.Process.Exited())
 	if _, err := n.Process.Exit(); !errors.Is(err, guard.ErrLost) {
 		t.Errorf("%v, want ErrLost", err)
 	}
-	pgtest.WaitFor(t, "the end of the server", func() bool { return pgtest.Probe(t, n).State == pg.ServerStopped })
+	pgtest.WaitFor(t, "the server to exit", func() bool { return pgtest.Probe(t, n).State == pg.ServerStopped })
 	n.MustStart(t)
 }
 
@@ -285,15 +285,15 @@ func TestOrphansOfDeadPostmasterAreKilled(t *testing.T) {
 	pgtest.Kill(t, status.GuardPID, syscall.SIGSTOP) // so that the guard does not clean up
 	pgtest.Kill(t, status.PID, syscall.SIGKILL)
 	pgtest.Kill(t, status.GuardPID, syscall.SIGKILL)
-	pgtest.WaitClosed(t, "the guard's end", n.Process.Exited())
+	pgtest.WaitClosed(t, "the guard to exit", n.Process.Exited())
 	if pgtest.Processes(t, n) == 0 {
-		t.Fatal("nothing is left, so this test shows nothing")
+		t.Fatal("no orphaned processes remain, so the test is inconclusive")
 	}
 	pgtest.WaitFor(t, "a stopped server", func() bool { return pgtest.Probe(t, n).State == pg.ServerStopped })
 	if left := pgtest.Processes(t, n); left != 0 {
 		t.Errorf("%d processes are left", left)
 	}
-	pgtest.WaitClosed(t, "the busy session's end", busy)
+	pgtest.WaitClosed(t, "the busy session to end", busy)
 }
 
 func TestServerWithoutAGuard(t *testing.T) {
@@ -327,17 +327,17 @@ func TestServerWithoutAGuard(t *testing.T) {
 	if err := os.Rename(marker, marker+".away"); err != nil {
 		t.Fatal(err)
 	}
-	// Without it, the server cannot be identified as ram's.
+	// Without the marker, ram cannot identify the server as its own.
 	pgtest.WantError(t, n.Process.Stop(t.Context(), guard.Fast, time.Minute), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
 	pgtest.WantError(t, n.Process.KillTree(t.Context()), instance.ErrNotAdopted, strconv.Itoa(cmd.Process.Pid))
 	if err := os.Rename(marker+".away", marker); err != nil {
 		t.Fatal(err)
 	}
 	if got := pgtest.Probe(t, n); got.State != pg.ServerRunning || got.PID != cmd.Process.Pid {
-		t.Errorf("%s, process %d of %d", got.State, got.PID, cmd.Process.Pid)
+		t.Errorf("%s, process %d, want %d", got.State, got.PID, cmd.Process.Pid)
 	}
 	n.MustStop(t)
-	pgtest.WaitClosed(t, "its end", ended)
+	pgtest.WaitClosed(t, "the server to exit", ended)
 	if !cmd.ProcessState.Success() {
 		t.Errorf("the server exited with %s", cmd.ProcessState)
 	}

@@ -47,13 +47,13 @@ FROM pg_get_wal_summarizer_state() s`
 // ErrSummarizer is returned if the WAL summarizer is waiting to retry after an error.
 var ErrSummarizer = errors.New("the WAL summarizer has failed")
 
-// TendSummarizer wakes the WAL summarizer. If the summarizer has failed, it repairs the only cause known to arise in a
-// cluster, a missing last segment of an earlier timeline. A failed summarizer prevents the removal of WAL, and a
-// promotion waits for it. Even after a repair, TendSummarizer returns ErrSummarizer until the summarizer retries. The
-// server's version must be pg.WALSummaryMajor or later.
-func (repl *Replication) TendSummarizer(ctx context.Context) error {
+// WakeSummarizer wakes the WAL summarizer. If the summarizer has failed, WakeSummarizer repairs the only cause known to
+// arise in a cluster: the last segment of an earlier timeline is missing. A failed summarizer prevents the removal of
+// WAL, and a promotion waits for it. Even after a repair, WakeSummarizer returns ErrSummarizer until the summarizer
+// retries. The server's version must be pg.WALSummaryMajor or later.
+func (repl *Replication) WakeSummarizer(ctx context.Context) error {
 	return repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
-		s, err := repl.tendSummarizer(ctx, conn)
+		s, err := repl.wakeSummarizer(ctx, conn)
 		if err == nil && s.failed {
 			err = fmt.Errorf("%w at %s on timeline %d", ErrSummarizer, s.summarized, s.timeline)
 		}
@@ -61,7 +61,7 @@ func (repl *Replication) TendSummarizer(ctx context.Context) error {
 	})
 }
 
-func (repl *Replication) tendSummarizer(ctx context.Context, conn *pgx.Conn) (s summarizer, err error) {
+func (repl *Replication) wakeSummarizer(ctx context.Context, conn *pgx.Conn) (s summarizer, err error) {
 	err = conn.QueryRow(ctx, summarizerQuery).
 		Scan(&s.pid, &s.timeline, &s.summarized, &s.pending, &s.failed, &s.end, &s.segmentSize)
 	if err != nil {
@@ -79,11 +79,11 @@ func (repl *Replication) tendSummarizer(ctx context.Context, conn *pgx.Conn) (s 
 	return s, nil
 }
 
-// completeTimelines provides the last segment of each earlier timeline that the summarizer has yet to read.
+// completeTimelines creates the missing last segment of each earlier timeline that the summarizer has yet to read.
 //
 // Recovery reads a segment that contains a switchpoint from the later timeline, so a standby that catches up from the
-// archive never gets the earlier timeline's segment. The summarizer of PostgreSQL 17.10 needs that one, and retries
-// forever.
+// archive never fetches the earlier timeline's segment. The summarizer of PostgreSQL 17.10 needs that segment, and
+// retries forever without it.
 func (repl *Replication) completeTimelines(s summarizer) error {
 	h, err := repl.newestHistory()
 	for _, end := range h.Ancestors {
@@ -104,7 +104,7 @@ func (repl *Replication) completeSegment(h pg.TimelineHistory, end pg.Switchpoin
 	if have, _ := repl.readSegment(name, length); !ok || bytes.Equal(have, want) {
 		return nil
 	}
-	// The copy must not be archived. PostgreSQL would do so for a segment without a status.
+	// The copy must not be archived, and PostgreSQL archives every segment that has no status file.
 	if err := repl.dir.User.WriteFile(repl.walPath("archive_status", name+".done"), nil); err != nil {
 		return err
 	}
@@ -162,14 +162,14 @@ func (repl *Replication) readHistory(t pg.Timeline) (pg.TimelineHistory, error) 
 func (repl *Replication) AwaitSummaries(ctx context.Context, redo pg.LSN) error {
 	return repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		var pending pg.LSN
-		for moved := time.Now(); time.Since(moved) < summarizerTimeout; {
-			s, err := repl.tendSummarizer(ctx, conn)
-			// No summary ends at redo if the summarizer has begun there, as on a new clone.
+		for progressedAt := time.Now(); time.Since(progressedAt) < summarizerTimeout; {
+			s, err := repl.wakeSummarizer(ctx, conn)
+			// If the summarizer started at redo, as on a new clone, no summary will ever end there.
 			if err != nil || s.summarized >= redo || s.pending > redo || s.pid == 0 {
 				return err
 			}
 			if s.pending > pending {
-				pending, moved = s.pending, time.Now()
+				pending, progressedAt = s.pending, time.Now()
 			}
 			if err := sleep(ctx, summarizerPoll); err != nil {
 				return err
@@ -186,8 +186,8 @@ SELECT s.system_identifier, r, (c.redo_lsn - '0/0')::int8,
 	i.database_block_size, i.blocks_per_segment
 FROM pg_control_system() s, pg_control_init() i, pg_control_checkpoint() c, pg_is_in_recovery() r`
 
-// BackupSource returns the state of the running server on which the method of a backup depends. The timeline of a
-// standby is that of its last restartpoint; see AwaitRestartpoint.
+// BackupSource returns the state of the running server that determines the method of a backup. For a standby, it
+// reports the timeline of the last restartpoint; see AwaitRestartpoint.
 func (repl *Replication) BackupSource(ctx context.Context) (pg.BackupSource, error) {
 	s := pg.BackupSource{CanSummarize: repl.cfg.Major >= pg.WALSummaryMajor}
 	err := repl.sessions.withSession(ctx, func(conn *pgx.Conn) (err error) {

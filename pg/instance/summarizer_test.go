@@ -27,7 +27,7 @@ func TestSummarizerCrossesTimelinesFromArchive(t *testing.T) {
 	c.Write(t, pgtest.DetachedFiles("summarize_wal = on", "restore_command = 'cp "+b.DataDir()+"/pg_wal/%f %p'"))
 	c.MustStart(t)
 	pgtest.WaitFor(t, "summaries of the earlier timelines", func() bool {
-		if err := c.Replication.TendSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
+		if err := c.Replication.WakeSummarizer(t.Context()); err != nil && !errors.Is(err, instance.ErrSummarizer) {
 			t.Fatal(err)
 		}
 		return c.SQL(t, "SELECT count(DISTINCT tli)::text FROM pg_available_wal_summaries() WHERE tli < 3") == "2"

@@ -66,7 +66,7 @@ func (repl *Replication) PrepareShutdown(ctx context.Context) error {
 const shutdownPoll = 2 * time.Millisecond
 
 // catchUpTimeout is how long a standby may take to receive the last WAL. It is slightly shorter than the time for which
-// the leader waits for the standbys' promises.
+// the leader waits for the standbys to detach.
 const catchUpTimeout = 4 * time.Second
 
 // CatchUpTo waits until a standby has received its primary's shutdown checkpoint, which begins at the position last. It
@@ -75,10 +75,10 @@ const catchUpTimeout = 4 * time.Second
 func (repl *Replication) CatchUpTo(ctx context.Context, last pg.LSN) error {
 	err := repl.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
 		for deadline := time.Now().Add(catchUpTimeout); time.Now().Before(deadline); {
-			var over bool
+			var done bool
 			err := conn.QueryRow(ctx, `SELECT coalesce(pg_last_wal_receive_lsn() > $1::pg_lsn, false)
-				OR NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver')`, last.String()).Scan(&over)
-			if over || err != nil {
+				OR NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'walreceiver')`, last.String()).Scan(&done)
+			if done || err != nil {
 				return err
 			}
 			if err := sleep(ctx, shutdownPoll); err != nil {

@@ -14,12 +14,12 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// If a standby receives the last WAL slowly, the primary's WAL sender keeps running. The
-// switchover need not wait for it.
+// If a standby receives the last WAL slowly, the primary's WAL sender keeps running. The switchover need not wait for
+// it.
 func TestSwitchoverShutdownReturnsBeforeWALSenderExits(t *testing.T) {
 	a, b := pgtest.Pair(t)
-	writing(t, a)
-	receiver := reading(t, b).Receiver
+	startWriter(t, a)
+	receiver := readWALReaders(t, b).Receiver
 	if !guard.Signal(b.DataDir(), receiver, syscall.SIGSTOP) {
 		t.Fatal("the walreceiver cannot be stopped")
 	}
@@ -43,7 +43,7 @@ func TestSwitchoverShutdownReturnsBeforeWALSenderExits(t *testing.T) {
 	if end := pgtest.Detach(t, b); end.LSN <= last {
 		t.Errorf("the standby ends at %s, the last record begins at %s", end.LSN, last)
 	}
-	pgtest.WaitClosed(t, "the end of the old primary", a.Process.Exited())
+	pgtest.WaitClosed(t, "the old primary to exit", a.Process.Exited())
 
 	if err := b.Replication.CatchUpTo(t.Context(), last+pg.LSN(pg.GB)); err != nil {
 		t.Errorf("for WAL that is no longer sent: %v", err)
@@ -57,7 +57,7 @@ func TestSwitchoverShutdownOfStoppedServer(t *testing.T) {
 }
 
 // During a long checkpoint, clients dirty more pages.
-func TestALongCheckpointBeforeAShutdownIsFollowedByAnother(t *testing.T) {
+func TestPrepareShutdownRepeatsSlowCheckpoint(t *testing.T) {
 	a := pgtest.StartPrimary(t, "log_checkpoints = on")
 	checkpoints := func() int {
 		text, err := os.ReadFile(a.LogFile())

@@ -19,8 +19,8 @@ import (
 var (
 	// ErrWouldNotStart is returned by TryStart if PostgreSQL would certainly fail to start.
 	ErrWouldNotStart = errors.New("PostgreSQL would not start")
-	// ErrDryRunFailed is returned by TryStart if the dry run failed for an unknown reason, which may be specific to dry
-	// runs. If a dry run with other settings succeeds, the settings are the cause.
+	// ErrDryRunFailed is returned by TryStart if the dry run failed for an unknown reason, which may not affect a real
+	// start. The settings are the cause only if a dry run with other settings succeeds.
 	ErrDryRunFailed = errors.New("a dry run of PostgreSQL's startup failed")
 )
 

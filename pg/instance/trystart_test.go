@@ -18,27 +18,27 @@ func TestDryRunWhileServerIsRunning(t *testing.T) {
 	before := pgtest.Probe(t, n)
 	for name, test := range map[string]struct {
 		settings []string
-		says     string // empty if the server would start
+		message  string // empty if the server would start
 	}{
 		"the current settings":            {},
 		"a setting that needs a restart":  {settings: []string{"max_connections = 50"}},
 		"an installed library":            {settings: []string{"shared_preload_libraries = 'pg_stat_statements'"}},
-		"a library that is not installed": {settings: []string{"shared_preload_libraries = 'pg_cron'"}, says: `could not access file "pg_cron"`},
-		"settings that do not go together": {
-			settings: []string{"max_connections = 5", "superuser_reserved_connections = 5"}, says: "must be less than max_connections",
+		"a library that is not installed": {settings: []string{"shared_preload_libraries = 'pg_cron'"}, message: `could not access file "pg_cron"`},
+		"conflicting settings": {
+			settings: []string{"max_connections = 5", "superuser_reserved_connections = 5"}, message: "must be less than max_connections",
 		},
-		"certificates that are missing": {settings: []string{"ssl = on", "ssl_cert_file = 'none.crt'"}, says: "none.crt"},
+		"certificates that are missing": {settings: []string{"ssl = on", "ssl_cert_file = 'none.crt'"}, message: "none.crt"},
 		"huge pages that the kernel does not have": {
-			settings: []string{"huge_pages = on", "shared_buffers = '7TB'"}, says: "vm.nr_hugepages",
+			settings: []string{"huge_pages = on", "shared_buffers = '7TB'"}, message: "vm.nr_hugepages",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := n.Process.TryStart(t.Context(), pgtest.Files(test.settings...))
 			switch {
-			case test.says == "" && err != nil:
+			case test.message == "" && err != nil:
 				t.Errorf("the dry run failed: %v", err)
-			case test.says != "" && (!errors.Is(err, instance.ErrWouldNotStart) || !strings.Contains(err.Error(), test.says)):
-				t.Errorf("%v; want %q", err, test.says)
+			case test.message != "" && (!errors.Is(err, instance.ErrWouldNotStart) || !strings.Contains(err.Error(), test.message)):
+				t.Errorf("%v; want %q", err, test.message)
 			}
 		})
 	}

@@ -25,8 +25,8 @@ const (
 type walWait struct {
 	reads startupProcess
 	since time.Time // when the process was first seen sleeping at this segment; zero while it is active
-	// awake is set if the process was active at the last scan. It wakes periodically to retry, so a single such
-	// observation is inconclusive.
+	// awake is set if the process was active at the last scan. A waiting process wakes periodically to retry, so one
+	// active scan does not prove that the wait has ended.
 	awake     bool
 	scannedAt time.Time
 	// waited is the process ID of the last startup process that waited for WAL. It may need more WAL before the server

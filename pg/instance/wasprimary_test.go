@@ -9,9 +9,9 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// After a power failure, a primary may have WAL that no other server has. This remains true if it is killed before it
-// has recovered.
-func TestAServerThatIsKilledWhileItRecovers(t *testing.T) {
+// After a power failure, a primary may have WAL that no other server has. It must still be recognized as a former
+// primary if it is killed during crash recovery.
+func TestWasPrimaryAfterKillDuringRecovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -36,7 +36,7 @@ func TestAServerThatIsKilledWhileItRecovers(t *testing.T) {
 			if pgtest.Inspect(t, server.Node).ControlState != "in production" {
 				break
 			}
-			server.MustStart(t) // it had recovered before it was killed
+			server.MustStart(t) // it finished recovery before it was killed, so repeat with more WAL
 			server.SQL(t, "INSERT INTO public.rows SELECT max(n) + generate_series(1, 300000) FROM public.rows")
 			crashInRecovery(t, server.Node)
 		}
@@ -60,5 +60,5 @@ func crashInRecovery(t *testing.T, n *pgtest.Node) {
 		return strings.Contains(strings.Join(serverlog.Read(n.LogFile(), logged), "\n"), "redo starts at")
 	})
 	pgtest.Crash(t, n)
-	pgtest.WaitClosed(t, "the end of the start", ended)
+	pgtest.WaitClosed(t, "Start to return", ended)
 }

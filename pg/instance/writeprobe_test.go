@@ -29,11 +29,11 @@ func TestWriteProbe(t *testing.T) {
 				t.Fatal(err)
 			}
 			if n == a && pgtest.Probe(t, n).LSN <= before {
-				t.Error("nothing reached the disk")
+				t.Error("no WAL was flushed")
 			}
 		})
 	}
-	t.Run("waits for no standby", func(t *testing.T) {
+	t.Run("does not wait for a standby", func(t *testing.T) {
 		a.Write(t, pgtest.Files("synchronous_standby_names = 'nobody'"))
 		pgtest.WaitFor(t, "the setting", func() bool {
 			return pgtest.Probe(t, a, "synchronous_standby_names").Settings["synchronous_standby_names"] == "nobody"
@@ -42,22 +42,22 @@ func TestWriteProbe(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	t.Run("shares nothing with a probe under way", func(t *testing.T) {
-		defer a.OccupyProber()()
+	t.Run("is not blocked by a running probe", func(t *testing.T) {
+		defer a.BlockProbes()()
 		if err := writeProbe(t, a, 2*time.Minute); err != nil {
 			t.Error(err)
 		}
 	})
-	t.Run("a postmaster that hangs is seen, though kept sessions work", func(t *testing.T) {
+	t.Run("a hung postmaster is detected although existing sessions work", func(t *testing.T) {
 		pgtest.Probe(t, a)
 		pid := a.Guard().Last().PID
 		pgtest.Kill(t, pid, syscall.SIGSTOP)
 		defer pgtest.Kill(t, pid, syscall.SIGCONT)
 		if got := pgtest.Probe(t, a).State; got != pg.ServerRunning {
-			t.Errorf("over the kept session the server is %s", got)
+			t.Errorf("with the cached session, the server is %s", got)
 		}
 		if err := writeProbe(t, a, 200*time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v, want the deadline", err)
+			t.Errorf("%v, want context.DeadlineExceeded", err)
 		}
 	})
 	t.Run("a hung commit is detected although sessions respond", func(t *testing.T) {
@@ -96,7 +96,7 @@ func TestLeasedServer(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	pgtest.WantError(t, n.Process.Renew(t.Context(), 1, time.Minute), guard.ErrNotRunning)
 	if got, is := n.Process.Lease(); is {
-		t.Errorf("a server that does not run has %+v", got)
+		t.Errorf("a stopped server has the lease %+v", got)
 	}
 	if err := n.Process.Start(t.Context(), instance.StartOptions{Lease: time.Minute, Term: 3}); err != nil {
 		t.Fatal(err)
@@ -108,7 +108,7 @@ func TestLeasedServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, promoted, err := n.History.LastStart(); promoted != n.Guard().Last().PID || err != nil {
-		t.Errorf("the server that runs is not noted: %d, %v", promoted, err)
+		t.Errorf("the running server was not recorded: %d, %v", promoted, err)
 	}
 	pgtest.WantError(t, n.Process.Renew(t.Context(), 2, time.Minute), guard.ErrStaleTerm)
 	pgtest.WaitFor(t, "a short renewal that arrives in time", func() bool {
@@ -118,7 +118,7 @@ func TestLeasedServer(t *testing.T) {
 		}
 		return err == nil
 	})
-	pgtest.WaitClosed(t, "its end", n.Process.Exited())
+	pgtest.WaitClosed(t, "the server to exit", n.Process.Exited())
 	if exit, err := n.Process.Exit(); err != nil || exit.Requested != "lease" {
 		t.Errorf("%+v, %v", exit, err)
 	}
@@ -127,7 +127,7 @@ func TestLeasedServer(t *testing.T) {
 func TestRecordStart(t *testing.T) {
 	n := pgtest.New(t, "a")
 	if got, _, err := n.History.LastStart(); got != 0 || err != nil {
-		t.Errorf("before the first: %d, %v", got, err)
+		t.Errorf("before the first start: %d, %v", got, err)
 	}
 	for _, serial := range []uint64{7, 1<<63 + 1, 3} {
 		if err := n.History.RecordStart(serial, 0); err != nil {

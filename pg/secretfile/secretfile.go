@@ -35,7 +35,7 @@ func Read(path string) ([]byte, error) { return read(path, 0o077) }
 func ReadShared(path string) ([]byte, error) { return read(path, 0) }
 
 func read(path string, forbidden os.FileMode) ([]byte, error) {
-	// With O_NONBLOCK, a named pipe cannot block this process.
+	// With O_NONBLOCK, opening a named pipe cannot block this process.
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err

@@ -1,7 +1,7 @@
 // Package catalog reads a server's catalogs for package objects, and executes the statements of its plans.
 //
-// The sessions are a superuser's, in databases that untrusted roles may own. They rely on pg.SessionSettings, which take
-// precedence over ALTER DATABASE SET and pin search_path.
+// It uses superuser sessions in databases that untrusted roles may own. The sessions rely on pg.SessionSettings, which
+// take precedence over ALTER DATABASE SET and pin search_path.
 package catalog
 
 import (
@@ -22,7 +22,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Connect opens a superuser's session with pg.SessionSettings in a database. An empty name stands for any database.
+// Connect opens a superuser session with pg.SessionSettings in a database. An empty name stands for any database.
 type Connect func(ctx context.Context, database string) (*pgx.Conn, error)
 
 // Server manages the objects of a primary. Its methods are safe for concurrent use. They keep no session open between
@@ -31,12 +31,12 @@ type Server struct {
 	Connect Connect
 	// Password returns the declared password of a role. Its errors must not contain the password.
 	Password func(spec.Role) (string, error)
-	// Verifies is session.Verifies, or the method of session.VerifierCache.
+	// Verifies is session.Verifies or session.VerifierCache.Verifies.
 	Verifies func(verifier, password string) bool
 	// BeforeDrop, if not nil, is called before the first destructive statement of a call to Converge. If it fails, the
 	// statement is not executed.
 	BeforeDrop func(context.Context) error
-	// LockTimeout, if not zero, replaces the 2 seconds for which a statement in a transaction waits for a lock.
+	// LockTimeout is how long a statement in a transaction may wait for a lock. Zero means 2 seconds.
 	LockTimeout time.Duration
 }
 
@@ -54,7 +54,7 @@ func (c Connect) with(ctx context.Context, database string, use func(*pgx.Conn) 
 	if _, err = conn.Exec(ctx, prepareSession); err == nil {
 		err = use(conn)
 	}
-	if ctx.Err() != nil { // the server would continue the statement
+	if ctx.Err() != nil { // otherwise the server would continue to execute the statement
 		stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 		_ = conn.PgConn().CancelRequest(stop)
@@ -80,7 +80,8 @@ func (c Connect) Reader(ctx context.Context) objects.Reader {
 	}
 }
 
-// Plan returns the plan for a spec, and changes nothing. pending is objects.Input.Pending.
+// Plan returns the plan for a spec, and changes nothing. pending is as in objects.Input. Plan returns an error if the
+// server's catalogs cannot be read.
 func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (objects.Plan, error) {
 	catalog, err := objects.Observe(c, s.Connect.Reader(ctx))
 	if err != nil {
@@ -106,8 +107,9 @@ func (s Server) Plan(ctx context.Context, c *spec.Cluster, pending []string) (ob
 	return plan, nil
 }
 
-// unknownLocales returns the locales that the server's operating system lacks. It tries them as lc_time, which is checked
-// like the locale of a new database. pg_collation is no substitute: it has only the locales that initdb has found.
+// unknownLocales returns the locales that the server's operating system lacks. It tries each as a value of lc_time,
+// which is validated like the locale of a new database. pg_collation cannot be used, because it lists only the locales
+// that existed when initdb ran.
 func (c Connect) unknownLocales(ctx context.Context, locales []string) (unknown []string, err error) {
 	const invalidParameterValue = "22023"
 	for _, locale := range locales {
@@ -162,14 +164,15 @@ type execution struct {
 	spec *spec.Cluster
 	done []objects.Statement
 
-	// The failures of the current pass: their messages, whether one was transient, and the objects and databases that
-	// they have left unfinished.
+	// These fields describe the failures of the current pass: their messages, whether any was transient, and the
+	// affected objects and databases.
 	problems                     []string
 	transient                    bool
 	failedPaths, failedDatabases map[string]bool
 }
 
-// execute runs one pass. A failure postpones only the statements in the same database, and those that need the object.
+// execute runs one pass. A failure postpones only the statements in the same database, and those that depend on the
+// failed object.
 func (e *execution) execute(ctx context.Context, statements []objects.Statement, unreadable []string) {
 	e.problems, e.transient, e.failedPaths, e.failedDatabases = nil, false, map[string]bool{}, map[string]bool{}
 	for _, path := range unreadable {
@@ -187,7 +190,7 @@ func (e *execution) execute(ctx context.Context, statements []objects.Statement,
 	}
 }
 
-// postpones reports whether a statement must wait because of an earlier failure, and records that.
+// postpones reports whether a statement must wait because of an earlier failure. If so, it marks its object as failed.
 func (e *execution) postpones(s objects.Statement) bool {
 	i := slices.IndexFunc(s.Needs, func(path string) bool { return e.failedPaths[path] })
 	if i >= 0 && s.Needs[i] != s.Path {
@@ -198,13 +201,14 @@ func (e *execution) postpones(s objects.Statement) bool {
 	return postponed
 }
 
-// transient has the SQLSTATEs after which a transaction is retried: internal_error, which is the code of "tuple
+// transient lists the SQLSTATEs after which a transaction is retried: internal_error, which is the code of "tuple
 // concurrently updated", lock_not_available, deadlock_detected, serialization_failure, and undefined_table for a table
-// that was dropped after the plan was made.
+// that was dropped after planning.
 var transient = []string{"XX000", "55P03", "40P01", "40001", "42P01"}
 
-// commit executes one transaction. If it fails, commit returns the statements that can be executed without the failed
-// one: none in a database, whose changes are atomic, and otherwise those of the other roles.
+// commit executes one transaction. If it fails, commit returns the statements to retry without the failed one. Within a
+// database there are none, because its changes are atomic. In a batch for roles, they are the statements for the other
+// roles.
 func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest []objects.Statement) {
 	at := batch[0]
 	err := e.beforeDrop(ctx, batch)
@@ -233,7 +237,7 @@ func (e *execution) commit(ctx context.Context, batch []objects.Statement) (rest
 	})
 }
 
-// beforeDrop calls Server.BeforeDrop if a batch is destructive, unless it has succeeded already.
+// beforeDrop calls Server.BeforeDrop if a batch is destructive, unless an earlier call has succeeded.
 func (e *execution) beforeDrop(ctx context.Context, batch []objects.Statement) error {
 	if e.BeforeDrop == nil || !slices.ContainsFunc(batch, func(s objects.Statement) bool { return s.Destructive }) {
 		return nil

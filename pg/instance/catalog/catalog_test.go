@@ -21,7 +21,7 @@ import (
 
 func TestMain(m *testing.M) { pgtest.Main(m) }
 
-// marker is part of every password.
+// marker is a substring of every password, so that leaks can be detected.
 const marker = "zq7marker"
 
 // server is one PostgreSQL server, with the spec that was applied last.
@@ -120,15 +120,15 @@ func (s *server) exec(database, sql string) {
 	}
 }
 
-// holds requires boolean expressions to be true.
-func (s *server) holds(database string, claims ...string) {
+// wantTrue checks that SQL expressions are true.
+func (s *server) wantTrue(database string, expectations ...string) {
 	s.t.Helper()
 	conn := s.session(database)
 	defer conn.Close(s.t.Context())
-	for _, claim := range claims {
+	for _, expression := range expectations {
 		var ok bool
-		if err := conn.QueryRow(s.t.Context(), "SELECT "+claim).Scan(&ok); err != nil || !ok {
-			s.t.Errorf("%s: %v, %v", claim, ok, err)
+		if err := conn.QueryRow(s.t.Context(), "SELECT "+expression).Scan(&ok); err != nil || !ok {
+			s.t.Errorf("%s: %v, %v", expression, ok, err)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func database(name string, contents ...string) string {
 	return fmt.Sprintf("database %q {\n%s\n}\n", name, strings.Join(contents, "\n"))
 }
 
-// grant returns a block for the schema public, or for the database.
+// grant returns a grant block for objects in the schema public, or for the database.
 func grant(role, on string, privileges ...string) string {
 	schema, list := `schema = "public"`, strings.ReplaceAll(fmt.Sprintf("%q", privileges), " ", ", ")
 	if on == spec.OnDatabase {
@@ -159,16 +159,17 @@ func grant(role, on string, privileges ...string) string {
 	return fmt.Sprintf("grant {\nrole = %q\non = %q\n%s\nprivileges = %s\n}\n", role, on, schema, list)
 }
 
-// Each part is a workflow, or a class of bug that users of other tools have reported.
+// Each subtest covers a workflow, or a class of bug that users of other tools have reported.
 func TestObjectsOnARealServer(t *testing.T) {
-	// Without autovacuum, a statement waits only for the locks that a part takes, so a short lock timeout is deterministic.
+	// Without autovacuum, a statement waits only for the locks that a subtest takes, so a short lock timeout is
+	// deterministic.
 	s := start(t, "shared_preload_libraries = 'pg_stat_statements'", "wal_level = logical", "autovacuum = off")
 	s.apply(s.parse(database("d")))
 	s.part("a concurrent GRANT is retried", concurrentGrant)
-	s.part("clients see no gap while their grants change", noGapForClients)
-	s.part("ALL, later objects, overlapping blocks and the defaults of PUBLIC settle", grantsSettle)
-	s.part("memberships of other grantors and automatic ones", membershipRows)
-	s.part("passwords leave no trace", passwordsLeaveNoTrace)
+	s.part("clients keep their access while their grants change", noGapForClients)
+	s.part("ALL, later objects, overlapping blocks and the defaults of PUBLIC converge", grantsConverge)
+	s.part("memberships that are automatic or have other grantors", membershipRows)
+	s.part("passwords appear in no log or output", passwordsAreNotLogged)
 	s.part("custom parameters converge in any spelling", customParameters)
 	s.part("drops, with objects in other databases", drops)
 	s.part("DROP OWNED keeps an object that is newer than the plan", objectCreatedBeforeDrop)
@@ -195,17 +196,18 @@ func concurrentGrant(t *testing.T, s *server) {
 		}
 		result <- err
 	}()
-	pgtest.WaitFor(t, "the statement waits", func() bool { return s.node.SQL(t, "SELECT count(*)::text FROM pg_locks WHERE NOT granted") != "0" })
+	pgtest.WaitFor(t, "the statement to block", func() bool { return s.node.SQL(t, "SELECT count(*)::text FROM pg_locks WHERE NOT granted") != "0" })
 	if _, err := other.Exec(t.Context(), "COMMIT"); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-result; err != nil {
 		t.Error(err)
 	}
-	s.holds("d", "has_table_privilege('c1', 'public.busy', 'select')", "has_table_privilege('migration', 'public.busy', 'select')")
+	s.wantTrue("d", "has_table_privilege('c1', 'public.busy', 'select')", "has_table_privilege('migration', 'public.busy', 'select')")
 }
 
-// The client always has SELECT, but from alternating groups and among other privileges.
+// The client has the SELECT privilege in every version of the spec, but the group that grants it and the other
+// privileges change.
 func noGapForClients(t *testing.T, s *server) {
 	s.exec("d", "CREATE TABLE public.hot ()")
 	version := func(i int) *spec.Cluster {
@@ -243,7 +245,7 @@ func noGapForClients(t *testing.T, s *server) {
 	}
 }
 
-func grantsSettle(t *testing.T, s *server) {
+func grantsConverge(t *testing.T, s *server) {
 	c := s.parse(role("r") + role("w") + database("settle", `owner = "w"`, `schema "empty" {}`, `extension "pgcrypto" {}`,
 		grant("r", "tables", "select"), grant("r", "tables", "insert"), grant("w", "sequences", "all"), grant("r", "functions", "execute"),
 		grant("pg_monitor", "tables", "all"), strings.ReplaceAll(grant("r", "tables", "select"), "public", "empty"),
@@ -256,7 +258,7 @@ func grantsSettle(t *testing.T, s *server) {
 	s.exec("settle", `CREATE ROLE outsider SUPERUSER; SET ROLE outsider; CREATE TABLE public.of_another ();
 		CREATE PROCEDURE public.q(public.later) LANGUAGE sql AS 'SELECT'`)
 	contains(t, s.applyAsPlanned(c), `GRANT INSERT, SELECT ON TABLE "public".of_another TO "r"`)
-	s.holds("settle", "has_table_privilege('r', 'public.later', 'select')", "has_table_privilege('r', 'public.later', 'insert')",
+	s.wantTrue("settle", "has_table_privilege('r', 'public.later', 'select')", "has_table_privilege('r', 'public.later', 'insert')",
 		"has_table_privilege('pg_monitor', 'public.of_another', 'trigger')", "NOT has_database_privilege('r', 'settle', 'connect')",
 		"NOT has_function_privilege('public', 'public.p(int)', 'execute')", "NOT has_schema_privilege('r', 'public', 'usage')",
 		"has_function_privilege('r', 'public.q(public.later)', 'execute')",
@@ -271,14 +273,14 @@ func membershipRows(_ *testing.T, s *server) {
 		options = "inherit = false"
 	}
 	s.applyAsPlanned(s.parse(role("team") + role("dev") + role("lead", "createrole = true", "membership \"team\" {\nadmin = true\n"+options+"\n}")))
-	s.holds("", "NOT pg_has_role('dev', 'team', 'member')", "pg_has_role('lead', 'team', 'member with admin option')")
+	s.wantTrue("", "NOT pg_has_role('dev', 'team', 'member')", "pg_has_role('lead', 'team', 'member with admin option')")
 	if s.major >= 16 {
-		s.holds("", "pg_has_role('lead', 'made', 'member with admin option')", "NOT pg_has_role('lead', 'team', 'usage')")
+		s.wantTrue("", "pg_has_role('lead', 'made', 'member with admin option')", "NOT pg_has_role('lead', 'team', 'usage')")
 	}
-	s.applyAsPlanned(s.parse(role("team", `member_of = ["lead"]`) + role("lead"))) // the reverse must not fail as a cycle
+	s.applyAsPlanned(s.parse(role("team", `member_of = ["lead"]`) + role("lead"))) // reversing the membership must not fail as a cycle
 }
 
-func passwordsLeaveNoTrace(t *testing.T, s *server) {
+func passwordsAreNotLogged(t *testing.T, s *server) {
 	version := func(file, more string) *spec.Cluster {
 		return s.parse(role("secret", "login = true", `password_file = "`+file+`"`, more) + database("d", `extension "pg_stat_statements" {}`))
 	}
@@ -303,7 +305,7 @@ func passwordsLeaveNoTrace(t *testing.T, s *server) {
 	if err != nil || len(rest.Problems) != 1 {
 		t.Fatalf("%v, %q", err, rest.Problems)
 	}
-	s.holds("d", "NOT EXISTS (SELECT FROM public.pg_stat_statements WHERE query ~* 'ALTER ROLE.*PASSWORD')")
+	s.wantTrue("d", "NOT EXISTS (SELECT FROM public.pg_stat_statements WHERE query ~* 'ALTER ROLE.*PASSWORD')")
 	log, err := os.ReadFile(s.node.LogFile())
 	if err != nil {
 		t.Fatal(err)
@@ -320,7 +322,7 @@ func customParameters(_ *testing.T, s *server) {
 	s.exec("", `CREATE ROLE tuned; ALTER ROLE tuned SET "app.tenantId" = 1; ALTER ROLE tuned SET "app.Region" = 1;
 		ALTER ROLE tuned SET `+long+` = 1`)
 	s.applyAsPlanned(s.parse(role("tuned", `parameters = { "app.region" = "2" }`)))
-	s.holds("", "(SELECT rolconfig = '{app.Region=2}' FROM pg_roles WHERE rolname = 'tuned')")
+	s.wantTrue("", "(SELECT rolconfig = '{app.Region=2}' FROM pg_roles WHERE rolname = 'tuned')")
 }
 
 func objectCreatedBeforeDrop(t *testing.T, s *server) {
@@ -335,7 +337,7 @@ func objectCreatedBeforeDrop(t *testing.T, s *server) {
 		t.Fatal(err)
 	}
 	contains(t, fmt.Sprint(rest.Problems), "owns 1 object in database d")
-	s.holds("d", "to_regclass('public.recent') IS NOT NULL")
+	s.wantTrue("d", "to_regclass('public.recent') IS NOT NULL")
 	s.exec("d", "DROP OWNED BY active; DROP ROLE active")
 }
 
@@ -354,13 +356,13 @@ func drops(t *testing.T, s *server) {
 	points := 0
 	s.BeforeDrop = func(context.Context) error {
 		points++
-		s.holds("d", "to_regclass('old.t') IS NOT NULL")
+		s.wantTrue("d", "to_regclass('old.t') IS NOT NULL")
 		return nil
 	}
 	contains(t, script(s.plan(c).Statements), "friend loses the privileges", "heir receives 1 object", "the database has ",
 		"view public.outside", "table old.t", `DROP EXTENSION "citext" ["no dependent objects"]`)
 	s.apply(c)
-	s.holds("undeclared", "to_regrole('leaver') IS NULL", "has_table_privilege('heir', 'public.owned', 'select')",
+	s.wantTrue("undeclared", "to_regrole('leaver') IS NULL", "has_table_privilege('heir', 'public.owned', 'select')",
 		"NOT EXISTS (SELECT FROM pg_database WHERE datname = 'doomed')")
 
 	s.exec("d", "CREATE SCHEMA old")
@@ -376,7 +378,7 @@ func newOwner(_ *testing.T, s *server) {
 	s.exec("d", "REVOKE CREATE ON SCHEMA public FROM PUBLIC") // the default before PostgreSQL 15
 	s.applyAsPlanned(version("o1", "o2"))
 	s.applyAsPlanned(version("o2", "o1"))
-	s.holds("d", "has_schema_privilege('o2', 'public', 'create')", "NOT has_schema_privilege('o1', 'public', 'create')",
+	s.wantTrue("d", "has_schema_privilege('o2', 'public', 'create')", "NOT has_schema_privilege('o1', 'public', 'create')",
 		"(SELECT nspacl @> 'o1=U/o2'::aclitem FROM pg_namespace WHERE nspname = 'public')")
 }
 
@@ -386,7 +388,7 @@ func pinnedSession(_ *testing.T, s *server) {
 	s.exec("tenant", `SET ROLE tenant; CREATE TABLE public.pg_namespace (); ALTER DATABASE tenant SET search_path = public, pg_catalog;
 		ALTER DATABASE tenant SET default_transaction_read_only = on; ALTER DATABASE tenant SET role = tenant`)
 	s.applyAsPlanned(s.parse(role("guest") + database("tenant", `schema "s" {}`, grant("guest", "tables", "select"))))
-	s.holds("tenant", "has_table_privilege('guest', 'public.pg_namespace', 'select')", "to_regnamespace('s') IS NOT NULL")
+	s.wantTrue("tenant", "has_table_privilege('guest', 'public.pg_namespace', 'select')", "to_regnamespace('s') IS NOT NULL")
 }
 
 func lockedObjects(t *testing.T, s *server) {
@@ -402,23 +404,23 @@ func lockedObjects(t *testing.T, s *server) {
 	c := s.parse(groups + role("mover", `member_of = ["new"]`) + role("stubborn", "createdb = true") + role("fired") +
 		role("gone", absent) + role("entangled", absent) + database("trash", absent) +
 		database("locked", grant("new", "tables", "select")) + database("d", `schema "unblocked" {}`))
-	impatient := s.Server
-	impatient.LockTimeout = 50 * time.Millisecond
-	rest, _, err := impatient.Converge(t.Context(), c, spec.PendingObjects(s.spec, c, nil))
+	shortTimeout := s.Server
+	shortTimeout.LockTimeout = 50 * time.Millisecond
+	rest, _, err := shortTimeout.Converge(t.Context(), c, spec.PendingObjects(s.spec, c, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
 	contains(t, fmt.Sprint(rest.Problems), "role.stubborn: ALTER ROLE", "lock timeout",
 		`REVOKE "old" FROM "mover" waits for database.locked.grant.new`)
-	s.holds("d", "NOT pg_has_role('fired', 'old', 'member')", "to_regrole('gone') IS NULL", "to_regnamespace('unblocked') IS NOT NULL",
+	s.wantTrue("d", "NOT pg_has_role('fired', 'old', 'member')", "to_regrole('gone') IS NULL", "to_regnamespace('unblocked') IS NOT NULL",
 		"NOT EXISTS (SELECT FROM pg_roles WHERE rolname IN ('fired', 'entangled') AND rolcanlogin)",
 		"NOT EXISTS (SELECT FROM pg_database WHERE datname = 'trash')")
-	s.holds("locked", "has_table_privilege('mover', 'public.t', 'select')")
+	s.wantTrue("locked", "has_table_privilege('mover', 'public.t', 'select')")
 	if _, err := holder.Exec(t.Context(), "ROLLBACK"); err != nil {
 		t.Fatal(err)
 	}
 	s.apply(c)
-	s.holds("locked", "has_table_privilege('mover', 'public.t', 'select')", "NOT pg_has_role('mover', 'old', 'member')")
+	s.wantTrue("locked", "has_table_privilege('mover', 'public.t', 'select')", "NOT pg_has_role('mover', 'old', 'member')")
 }
 
 func acceptedDrift(t *testing.T, s *server) {
@@ -486,7 +488,7 @@ func unusualNames(t *testing.T, s *server) {
 	renamed := version(second, first)
 	renamed.Slots = []spec.Slot{{Name: "cdc", Plugin: "pgoutput", Database: second}}
 	contains(t, s.applyAsPlanned(renamed), `ADD TABLE ONLY "public"."t"`, "ALTER ROLE", "ALTER SCHEMA", "RENAME TO", "UPDATE TO '1.7'")
-	s.holds(second, "(SELECT database = current_database() FROM pg_replication_slots WHERE slot_name = 'cdc')")
+	s.wantTrue(second, "(SELECT database = current_database() FROM pg_replication_slots WHERE slot_name = 'cdc')")
 	renamed.Databases[0].Encoding = "LATIN1"
 	contains(t, fmt.Sprint(s.plan(renamed).Conflicts), `encoding is "UTF8" and cannot change`)
 }

@@ -13,7 +13,7 @@ import (
 var (
 	someRoles   = []string{"r0", "r1", "r2", "r3"}
 	someSchemas = []string{"s0", "s1"}
-	// someObjects are in each schema, by spec.Grant.On. Their owner is none of someRoles.
+	// someObjects lists the objects in each schema, keyed by spec.Grant.On. None is owned by one of someRoles.
 	someObjects = map[string][]string{
 		spec.OnTables: {"t", "u", "v"}, spec.OnSequences: {"q"}, spec.OnFunctions: {"f(int)", "p()"},
 	}
@@ -23,15 +23,15 @@ var (
 	}
 )
 
-type dice struct {
+type generator struct {
 	*rand.Rand
 	major int
 }
 
-func (d dice) chance() bool               { return d.IntN(3) == 0 }
-func (d dice) pick(list ...string) string { return list[d.IntN(len(list))] }
+func (d generator) chance() bool               { return d.IntN(3) == 0 }
+func (d generator) pick(list ...string) string { return list[d.IntN(len(list))] }
 
-func (d dice) some(list []string) []string {
+func (d generator) some(list []string) []string {
 	return slices.DeleteFunc(slices.Clone(list), func(string) bool { return !d.chance() })
 }
 
@@ -49,7 +49,7 @@ func objectsOf(on, schema string) (names []string) {
 }
 
 // declare fills a spec with grants for every role and target, so that it determines every privilege.
-func (d dice) declare(c *spec.Cluster) {
+func (d generator) declare(c *spec.Cluster) {
 	order := slices.Clone(someRoles)
 	d.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
 	for i, name := range order {
@@ -68,7 +68,7 @@ func (d dice) declare(c *spec.Cluster) {
 	}
 	for _, role := range append(order, spec.Public) {
 		for _, on := range targets {
-			for _, schema := range someSchemas { // two blocks for the database
+			for _, schema := range someSchemas { // the database deliberately gets two overlapping blocks
 				g := spec.Grant{Role: role, On: on, Schema: schema, Privileges: d.some(spec.Privileges(on, d.major))}
 				if g.GrantOption = role != spec.Public && d.chance(); on == spec.OnDatabase {
 					g.Schema = ""
@@ -83,8 +83,8 @@ func (d dice) declare(c *spec.Cluster) {
 	c.Databases = []spec.Database{db}
 }
 
-// manualChange returns statements, which may fail.
-func (d dice) manualChange() string {
+// manualChange returns random SQL statements, which may fail.
+func (d generator) manualChange() string {
 	a, b, on, schema := d.pick(someRoles...), d.pick(someRoles...), d.pick(targets...), d.pick(someSchemas...)
 	what := d.pick(spec.Privileges(on, d.major)...) + " ON " + keyword[on] + " " + d.pick(objectsOf(on, schema)...)
 	return d.pick(
@@ -103,8 +103,9 @@ func (d dice) manualChange() string {
 	)
 }
 
-// claims returns what has_*_privilege must report for every role, object and privilege, derived from the spec alone.
-func claims(c *spec.Cluster) (list []string) {
+// expectations returns the expected result of has_*_privilege for every role, object and privilege, as SQL expressions.
+// It is derived from the spec alone.
+func expectations(c *spec.Cluster) (list []string) {
 	db := c.Databases[0]
 	var inherited func(name string) []string
 	inherited = func(name string) []string {
@@ -139,7 +140,7 @@ func claims(c *spec.Cluster) (list []string) {
 	return list
 }
 
-// After random manual changes, a random spec is applied exactly as planned, and PostgreSQL agrees with it.
+// After random manual changes, a random spec is applied exactly as planned, and the resulting privileges match it.
 func TestRandomSpecsAndManualChanges(t *testing.T) {
 	s := start(t, "log_statement = none")
 	s.exec("", "CREATE DATABASE p")
@@ -154,7 +155,7 @@ func TestRandomSpecsAndManualChanges(t *testing.T) {
 	}
 	manual := s.session("p")
 	for seed := range rounds {
-		d, c := dice{rand.New(rand.NewPCG(seed, 34)), s.major}, s.spec
+		d, c := generator{rand.New(rand.NewPCG(seed, 34)), s.major}, s.spec
 		var changes []string
 		for range 20 {
 			sql := d.manualChange()
@@ -169,11 +170,11 @@ func TestRandomSpecsAndManualChanges(t *testing.T) {
 		done := s.applyAsPlanned(c)
 		var wrong []string
 		cases := "NULL"
-		for _, claim := range claims(c) {
-			cases += ", CASE WHEN NOT " + claim + " THEN $$" + claim + "$$ END"
+		for _, expression := range expectations(c) {
+			cases += ", CASE WHEN NOT " + expression + " THEN $$" + expression + "$$ END"
 		}
 		if err := manual.QueryRow(t.Context(), "SELECT array_remove(ARRAY["+cases+"], NULL)").Scan(&wrong); err != nil || len(wrong) > 0 {
-			t.Fatalf("seed %d: %v; false are %q\nmanual: %q\n%s", seed, err, wrong, changes, done)
+			t.Fatalf("seed %d: %v; unmet expectations: %q\nmanual: %q\n%s", seed, err, wrong, changes, done)
 		}
 	}
 }

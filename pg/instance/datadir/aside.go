@@ -60,7 +60,7 @@ func (d *Dir) HasReplaced() bool {
 	return err == nil && len(paths) > 0 || interrupted
 }
 
-// KeepWAL controls whether the diverged WAL of a replaced data directory is preserved. WAL is diverged if it contains
+// KeepWAL controls whether the diverged WAL of a replaced data directory is preserved. Diverged WAL is WAL with
 // transactions that the cluster lacks.
 type KeepWAL struct {
 	// Reason is recorded with the WAL. If it is empty, no WAL is preserved.
@@ -72,8 +72,9 @@ type KeepWAL struct {
 }
 
 // RemoveReplaced removes the replaced data directories, after preserving their diverged WAL as specified by keep. Call
-// it once the new directory is known to be streaming. It never removes a directory renamed by Retire. It also
-// removes an interrupted clone, which is left if the node has continued with its old directory.
+// it once the server on the new directory is streaming. It never removes a directory renamed by Retire. It also removes
+// an interrupted clone, which remains if the node has resumed using its old directory. It returns an error if the WAL
+// cannot be preserved or a file cannot be removed.
 func (d *Dir) RemoveReplaced(ctx context.Context, keep KeepWAL) error {
 	d.changing.Lock()
 	defer d.changing.Unlock()

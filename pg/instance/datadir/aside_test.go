@@ -38,7 +38,7 @@ func TestRetiredDirectoryIsKept(t *testing.T) {
 		t.Errorf("the data directory is %s, want absent", got)
 	}
 	if again, err := n.Data.Retire(t.Context(), at, "again"); again != "" || err != nil {
-		t.Errorf("nothing to set aside: %q, %v", again, err)
+		t.Errorf("without a data directory: %q, %v", again, err)
 	}
 	if err := errors.Join(n.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{})); err != nil || !pgtest.HasGeneration(path, 1) {
 		t.Errorf("%v; the directory is kept: %v", err, pgtest.HasGeneration(path, 1))

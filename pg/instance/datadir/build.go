@@ -22,8 +22,9 @@ import (
 type Build struct {
 	// Marker identifies the owner of the directory. Fill may modify it.
 	Marker *Marker
-	// Fill writes the data into the directory dir. That is empty, unless Marker.Cloned is set and a clone of the same
-	// generation was interrupted. It then has the files of that clone except pg_wal, in any condition.
+	// Fill writes the data into the directory dir. The directory is empty, unless Marker.Cloned is set and a clone of
+	// the same generation was interrupted. In that case it has the files of that clone except pg_wal, and they may be
+	// incomplete.
 	Fill func(dir string) error
 	// Files is the configuration. It replaces any configuration files written by Fill.
 	Files pg.ConfigFiles
@@ -56,13 +57,13 @@ func (d *Dir) Replace(b Build) error {
 // scratch, and the disk space may be needed in the meantime.
 func (d *Dir) DiscardFailed() error {
 	if err := d.clearTablespaces(); err != nil {
-		return err // the marker lists them
+		return err // keep the marker, which lists the tablespaces
 	}
 	return d.discardBuild()
 }
 
-// buildDir is the directory in which a new data directory is built. It contains the marker and,
-// as buildData, the new data directory: initdb needs an empty one.
+// buildDir is the staging directory for a new data directory. It contains the marker. The data is in the subdirectory
+// buildData, because initdb needs an empty directory.
 func (d *Dir) buildDir() string { return d.Path + ".ram-new" }
 
 func (d *Dir) buildData() string { return filepath.Join(d.buildDir(), "data") }
@@ -107,13 +108,13 @@ func (d *Dir) prepareBuild(m *Marker) error {
 	return d.User.MakeDir(d.buildData())
 }
 
-// interruptedClone returns the marker of buildDir, if that holds a clone for this node.
+// interruptedClone returns the marker of buildDir, and whether that directory contains a clone for this node.
 func (d *Dir) interruptedClone() (Marker, bool) {
 	m, _, err := ReadMarker(d.User, d.buildDir())
 	return m, err == nil && m.Cloned && d.isOwn(m)
 }
 
-// resumeBuild takes over the files of an interrupted clone. It first replaces the marker, which may show the build as
+// resumeBuild reuses the files of an interrupted clone. It first replaces the marker, which may show the build as
 // complete.
 func (d *Dir) resumeBuild(m Marker) (err error) {
 	if d.buildLock, err = Lock(d.User, d.buildDir()); err != nil {
@@ -127,7 +128,6 @@ func (d *Dir) resumeBuild(m Marker) (err error) {
 	return errors.Join(d.User.MakeDir(d.buildData()), d.User.RemoveAll(filepath.Join(d.buildData(), walDir)))
 }
 
-// unlockBuild releases the build lock.
 func (d *Dir) unlockBuild() {
 	if d.buildLock != nil {
 		d.buildLock.Close()

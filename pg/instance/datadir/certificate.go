@@ -10,9 +10,8 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// By default, an operator's certificate and key are in the data directory. They are specific to this host, but
-// pg_rewind and clones would replace them with those of the source, so they are saved in ramd's directory in the
-// meantime.
+// By default, an operator's certificate and key are in the data directory. They are specific to this host, but a rewind
+// or clone would replace them with those of the source, so they are saved in ramd's directory during those operations.
 
 // certificateDefaults are the settings that name these files, with PostgreSQL's defaults.
 var certificateDefaults = map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}

@@ -21,8 +21,8 @@ const (
 	StandbySignal = "standby.signal"
 )
 
-// ReadConfig reads the configuration files of the data directory. A missing file, or one that
-// is not a regular file, counts as empty.
+// ReadConfig reads the configuration files of the data directory. A missing file, or one that is not a regular file,
+// counts as empty. It returns an error if a file exists but cannot be read.
 func (d *Dir) ReadConfig() (pg.ConfigFiles, error) {
 	var files pg.ConfigFiles
 	for _, file := range configTexts(&files) {
@@ -55,8 +55,9 @@ func configTexts(files *pg.ConfigFiles) []configText {
 	}
 }
 
-// WriteConfig writes the configuration files that differ from files, each atomically, with the
-// right owner and mode 0600. A running server needs a reload to see the change.
+// WriteConfig atomically writes each configuration file that differs from files, with PostgreSQL's user as the owner
+// and mode 0600. A running server needs a reload to see the change. After an error, some of the files may have been
+// written.
 func (d *Dir) WriteConfig(files pg.ConfigFiles) error {
 	d.changing.Lock()
 	defer d.changing.Unlock()
@@ -98,7 +99,7 @@ func (d *Dir) SetSignalFile(signal string, present bool) error {
 	return d.User.SyncDir(filepath.Dir(signal))
 }
 
-// isUpToDate reports whether a file has this content, the right owner and mode 0600.
+// isUpToDate reports whether a file has the given content, PostgreSQL's user as its owner, and mode 0600.
 func (d *Dir) isUpToDate(path string, content []byte) bool {
 	have, exists, err := d.User.ReadFile(path)
 	if err != nil || !exists || !bytes.Equal(have, content) {

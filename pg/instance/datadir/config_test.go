@@ -14,7 +14,7 @@ import (
 func TestConfigurationFiles(t *testing.T) {
 	n := pgtest.NewPrimary(t)
 	f := pgtest.Files("work_mem = '5MB'")
-	f.Auto, f.Standby = "# by hand\nport = 1\n", true
+	f.Auto, f.Standby = "# edited manually\nport = 1\n", true
 	if err := n.Data.WriteConfig(f); err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestConfigurationFiles(t *testing.T) {
 			t.Error("the file was rewritten")
 		}
 	})
-	t.Run("a wrong mode is put right", func(t *testing.T) {
+	t.Run("a wrong mode is corrected", func(t *testing.T) {
 		if err := os.Chmod(path, 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +82,7 @@ func TestConfigurationFiles(t *testing.T) {
 			t.Errorf("victim %q, read %+v", text, got)
 		}
 	})
-	t.Run("standby.signal goes", func(t *testing.T) {
+	t.Run("standby.signal is removed", func(t *testing.T) {
 		f.Standby = false
 		if err := n.Data.WriteConfig(f); err != nil {
 			t.Fatal(err)

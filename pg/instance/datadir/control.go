@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// ReadControl reads the control file of the data directory.
+// ReadControl reads the control file of the data directory; see ReadControlIn.
 func (d *Dir) ReadControl(ctx context.Context) (pg.ControlData, error) {
 	return d.ReadControlIn(ctx, d.Path)
 }

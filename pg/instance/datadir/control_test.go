@@ -19,7 +19,7 @@ func TestDamagedControlFileOfUnknownFormatIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file[8]++ // the format
+	file[8]++ // the format version
 	if err := os.WriteFile(path, file, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -29,7 +29,7 @@ type Config struct {
 	Node    string
 	// Path is the path of the data directory, with symbolic links resolved (see Resolve).
 	Path string
-	// StateDir is ramd's own directory, for state files, sockets and password files.
+	// StateDir is ramd's private directory, for state files, sockets and password files.
 	StateDir string
 	// Major is PostgreSQL's major version.
 	Major int
@@ -44,7 +44,8 @@ type Config struct {
 	Step func(name string)
 }
 
-// Dir is one data directory. Its methods are safe for concurrent use.
+// Dir is one data directory. Its methods are safe for concurrent use. In addition to the documented errors, they return
+// any error from accessing files.
 type Dir struct {
 	Config
 
@@ -85,8 +86,7 @@ var (
 	ErrForeign = errors.New("is not empty and is not a PostgreSQL data directory")
 	// ErrExists is returned by Init when a data directory already exists.
 	ErrExists = errors.New("already holds a PostgreSQL cluster")
-	// ErrWrongSystem is returned for a server or data directory of another cluster. ram does
-	// not touch it.
+	// ErrWrongSystem is returned for a server or data directory of another cluster. ram does not modify it.
 	ErrWrongSystem = errors.New("belongs to another cluster")
 	// ErrRunning is returned when a server runs on a data directory that must not be in use.
 	ErrRunning = errors.New("a server is running on the data directory")
@@ -95,7 +95,8 @@ var (
 )
 
 // Resolve returns an absolute path in which the symbolic links of all existing elements are resolved. A data directory
-// may be renamed later, and the rename must apply to the directory rather than to a link to it.
+// may be renamed later, and the rename must apply to the directory rather than to a link to it. Resolve returns an
+// error if path is empty or an existing element cannot be accessed.
 func Resolve(path string) (string, error) {
 	if path == "" {
 		return "", errors.New("no data directory is specified; set data_dir")
@@ -172,7 +173,8 @@ func (d *Dir) checkRenamable() error {
 	return d.User.CheckTraversal(parent)
 }
 
-// CheckCreatable returns an error if a data directory cannot be created at Path. It leaves no files behind.
+// CheckCreatable returns an error if a data directory cannot be created at Path. It removes the test directory that it
+// creates.
 func (d *Dir) CheckCreatable() error {
 	parent := filepath.Dir(d.Path)
 	for {

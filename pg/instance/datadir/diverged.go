@@ -16,9 +16,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// HistoryIn returns the history of the current timeline of the data directory dir. The checkpoint in the control file
-// has a new timeline only after the first checkpoint on it, so the timeline of the minimum recovery point is considered
-// too.
+// HistoryIn returns the history of the current timeline of the data directory dir. The control file shows a new
+// timeline only after the first checkpoint on it, so the timeline of the minimum recovery point is considered too.
 func (d *Dir) HistoryIn(ctx context.Context, dir string) (pg.TimelineHistory, error) {
 	control, err := d.ReadControlIn(ctx, dir)
 	if err != nil {

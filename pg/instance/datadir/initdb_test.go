@@ -18,11 +18,10 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// ramd may have been killed before the marker was complete, or after it was removed and before
-// the directory was.
+// ramd may have been killed while it wrote the marker, or between removing the marker and removing the directory.
 func TestUnmarkedBuildDirectoryIsRemoved(t *testing.T) {
 	n := pgtest.New(t, "a")
-	for file, removed := range map[string]bool{"": true, datadir.MarkerFile + sysuser.TempSuffix: true, "strange": false} {
+	for file, removed := range map[string]bool{"": true, datadir.MarkerFile + sysuser.TempSuffix: true, "unrelated": false} {
 		if err := os.MkdirAll(n.BuildDir(), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -50,14 +49,14 @@ func TestInit(t *testing.T) {
 	if err := n.Init(t.Context(), options); err != nil {
 		t.Fatal(err)
 	}
-	made := pgtest.Inspect(t, n)
+	created := pgtest.Inspect(t, n)
 	want := pg.DataDirectory{State: pg.DirCluster, Version: n.Config.Major, Timeline: 1, ControlState: "shut down", Generation: 7}
-	want.StandbyMinimum = pg.StandbyMinimum{MaxConnections: 100, MaxLocksPerTransaction: 64, MaxWALSenders: 10, MaxWorkerProcesses: 8} // initdb's
-	if diff := cmp.Diff(want, made, cmpopts.IgnoreFields(pg.DataDirectory{}, "SystemID", "Checkpoint")); diff != "" {
+	want.StandbyMinimum = pg.StandbyMinimum{MaxConnections: 100, MaxLocksPerTransaction: 64, MaxWALSenders: 10, MaxWorkerProcesses: 8} // initdb's defaults
+	if diff := cmp.Diff(want, created, cmpopts.IgnoreFields(pg.DataDirectory{}, "SystemID", "Checkpoint")); diff != "" {
 		t.Error(diff)
 	}
-	if made.SystemID == 0 || made.Checkpoint == 0 {
-		t.Errorf("system identifier %s, checkpoint %s", made.SystemID, made.Checkpoint)
+	if created.SystemID == 0 || created.Checkpoint == 0 {
+		t.Errorf("system identifier %s, checkpoint %s", created.SystemID, created.Checkpoint)
 	}
 	if got, err := n.Data.ReadConfig(); err != nil || got != options.Files {
 		t.Errorf("configuration: %v: %s", err, cmp.Diff(options.Files, got))
@@ -73,12 +72,12 @@ func TestInit(t *testing.T) {
 		}
 		n.MustStop(t)
 	})
-	t.Run("the same once more changes nothing", func(t *testing.T) {
+	t.Run("repeating the call changes nothing", func(t *testing.T) {
 		if err := n.Init(t.Context(), options); err != nil {
 			t.Error(err)
 		}
-		if got := pgtest.Inspect(t, n).SystemID; got != made.SystemID {
-			t.Error("another cluster was made")
+		if got := pgtest.Inspect(t, n).SystemID; got != created.SystemID {
+			t.Error("another cluster was created")
 		}
 	})
 	t.Run("a second initialization is rejected", func(t *testing.T) {
@@ -185,25 +184,25 @@ func mount(t *testing.T, path string, flags uintptr) {
 	}
 }
 
-// Debian's data directories are in one that belongs to PostgreSQL's user.
+// On Debian, the parent of the data directory belongs to PostgreSQL's user.
 func TestInitDoesNotFollowUntrustedSymlinkAsRoot(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("there are no rights of root's")
+		t.Skip("needs root")
 	}
-	roots, target := "", ""
+	rootOwned, target := "", ""
 	n := pgtest.New(t, "a", func(c *instance.Config) {
 		user, err := sysuser.LookUp(c.User)
 		dir := filepath.Dir(c.DataDir)
-		roots = filepath.Join(dir, "system")
-		target = filepath.Join(roots, "ssh.service.d")
+		rootOwned = filepath.Join(dir, "system")
+		target = filepath.Join(rootOwned, "ssh.service.d")
 		c.DataDir = filepath.Join(dir, "postgresql", "main")
-		if err := errors.Join(err, os.Mkdir(roots, 0o755), os.Mkdir(target, 0o755), user.MakeDir(filepath.Dir(c.DataDir)), user.Symlink(target, c.DataDir)); err != nil {
+		if err := errors.Join(err, os.Mkdir(rootOwned, 0o755), os.Mkdir(target, 0o755), user.MakeDir(filepath.Dir(c.DataDir)), user.Symlink(target, c.DataDir)); err != nil {
 			t.Fatal(err)
 		}
 	})
 	err := n.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: pgtest.Files()})
-	there, readErr := os.ReadDir(roots)
-	if err == nil || readErr != nil || len(there) != 1 || n.Programs.User.Owns(target) {
-		t.Errorf("%v; root's directory has %v", err, there)
+	entries, readErr := os.ReadDir(rootOwned)
+	if err == nil || readErr != nil || len(entries) != 1 || n.Programs.User.Owns(target) {
+		t.Errorf("%v; root's directory has %v", err, entries)
 	}
 }

@@ -17,7 +17,8 @@ import (
 )
 
 // Inspect describes the data directory. It modifies nothing, except that it first finishes a swap if ramd was killed
-// between the two renames. It does not wait for a concurrent replacement, but describes the state at that moment.
+// between the two renames. It does not wait for a concurrent replacement, but describes the state at that moment. It
+// returns the errors of Describe.
 func (d *Dir) Inspect(ctx context.Context) (pg.DataDirectory, error) {
 	if d.changing.TryLock() {
 		err := d.finishSwap()
@@ -42,7 +43,7 @@ func (d *Dir) Read(ctx context.Context) (pg.DataDirectory, error) {
 }
 
 // StateOf classifies the contents of path, as seen by PostgreSQL's user. initdb and clones write to a staging
-// directory, so a directory that has PG_VERSION is complete.
+// directory, so a directory that has PG_VERSION is complete. StateOf returns an error if path cannot be read.
 func StateOf(as sysuser.User, path string) (pg.DirState, error) {
 	empty, err := as.IsEmptyOrAbsent(path)
 	if err != nil {
@@ -68,7 +69,8 @@ func VersionOf(as sysuser.User, dir string) int {
 	return major
 }
 
-// Describe reads the version, marker and control file of a data directory.
+// Describe reads the version, marker and control file of a data directory. For another major version, it sets only
+// State and Version. It returns an error if PG_VERSION is malformed, and the errors of ReadControlIn.
 func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error) {
 	version, _, err := d.User.ReadFile(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
@@ -89,12 +91,12 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 	}
 	found.Generation, found.RewoundForTerm, found.Copied = mark.Generation, mark.RewoundForTerm, !d.isOwn(mark)
 	if dir == d.Path {
-		note, is, err := d.Rewinding(mark)
+		state, is, err := d.Rewinding(mark)
 		if err != nil {
 			return pg.DataDirectory{}, err
 		}
 		if is { // pg_rewind may have overwritten the marker with the primary's
-			found.Rewinding, found.Generation, found.RewoundForTerm, found.SystemID = true, note.Before, 0, note.SystemID
+			found.Rewinding, found.Generation, found.RewoundForTerm, found.SystemID = true, state.Before, 0, state.SystemID
 		}
 	}
 	if _, err := d.User.Lstat(filepath.Join(dir, StandbySignal)); err == nil {

@@ -51,13 +51,13 @@ func (d *Dir) Kept() ([]pg.KeptFiles, error) {
 			kept = append(kept, k)
 		}
 	}
-	left, err := d.leftTablespaces()
+	left, err := d.leftoverTablespaces()
 	if err != nil {
 		return nil, err
 	}
 	for tsDir, at := range left {
 		what := "a tablespace"
-		if d.holdsWAL(tsDir) {
+		if d.isWALDir(tsDir) {
 			what = "the WAL"
 		}
 		kept = append(kept, pg.KeptFiles{Path: tsDir, At: at, Reason: what + " of a data directory that was replaced"})
@@ -115,7 +115,7 @@ func (d *Dir) removeKept(path string) error {
 			return err
 		}
 	}
-	if err := d.Locked(func() error { return d.updateLeftTablespaces(nil, tsDirs) }); err != nil || !d.isSibling(path) {
+	if err := d.Locked(func() error { return d.updateLeftoverTablespaces(nil, tsDirs) }); err != nil || !d.isSibling(path) {
 		return err
 	}
 	return d.User.RemoveAll(path)

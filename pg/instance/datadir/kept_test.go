@@ -14,8 +14,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/datadir"
 )
 
-// needReadableServers skips a test if another user runs PostgreSQL on this host. That server might use any
-// tablespace, so none is deleted.
+// needReadableServers skips a test if another user runs PostgreSQL on this host. ram cannot see which tablespaces that
+// server uses, and therefore deletes none.
 func needReadableServers(t *testing.T) {
 	t.Helper()
 	if _, err := guard.DataDirs(); os.Geteuid() != 0 && err != nil {
@@ -54,9 +54,9 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 	needReadableServers(t)
 	dir := t.TempDir()
 	d := datadir.New(datadir.Config{Cluster: "x", Node: "b", Path: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "state"), Major: 15, Logger: zerolog.Nop()})
-	filled, made, other := filepath.Join(dir, "filled"), filepath.Join(dir, "fast.ram-b-2"), filepath.Join(dir, "other")
+	filled, created, other := filepath.Join(dir, "filled"), filepath.Join(dir, "fast.ram-b-2"), filepath.Join(dir, "other")
 	fakeDataDir(t, d, d.Path, datadir.Marker{Generation: 3})
-	fakeDataDir(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2, Tablespaces: []string{filled}}, filled, made, other)
+	fakeDataDir(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2, Tablespaces: []string{filled}}, filled, created, other)
 	if err := os.MkdirAll(filepath.Join(filled, "PG_13_202007201"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +70,7 @@ func TestTablespacesOfAReplacedDirectory(t *testing.T) {
 		}
 		return found
 	}
-	// One is shared with a server of another version, and the other may have unknown users.
+	// "filled" is shared with a server of another version, and an unknown server may be using "other".
 	if want := []string{"filled/PG_13_202007201", "other/PG_15_202209061"}; !slices.Equal(left(), want) {
 		t.Errorf("left: %q", left())
 	}

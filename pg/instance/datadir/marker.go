@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// MarkerFile is the name of the file in a data directory that holds its Marker. While a new data directory is being
-// built, its parent has one too.
+// MarkerFile is the name of the file in a data directory that contains its Marker. While a new data directory is being
+// built, the staging directory has such a file too.
 const MarkerFile = "ram.json"
 
 // Marker records which node a data directory belongs to and how it was created.
@@ -28,10 +28,10 @@ type Marker struct {
 	// They no longer match once a server has run on the directory as a primary.
 	RewoundState      string `json:"rewound_state,omitempty"`
 	RewoundCheckpoint pg.LSN `json:"rewound_checkpoint,omitempty"`
-	// LinkedAt is the checkpoint at which a standby's directory was built in a major upgrade. Its control file is the
-	// primary's until the first start, although the directory has never been that of a primary.
+	// LinkedAt is the checkpoint at which a standby's directory was built in a major upgrade. Until the first start,
+	// the directory has a copy of the primary's control file, and would otherwise be mistaken for that of a primary.
 	LinkedAt pg.LSN `json:"linked_at,omitempty"`
-	// Restored is where the recovery of a restored directory ended.
+	// Restored is the point at which the recovery of a restored directory ended.
 	Restored *Recovered `json:"restored,omitempty"`
 	// Cloned is set for a clone of another server. An interrupted build of a clone is resumed.
 	Cloned bool `json:"cloned,omitempty"`
@@ -56,8 +56,8 @@ func (d *Dir) OwnGeneration() uint64 {
 	return m.Generation
 }
 
-// ReadMarker reads the marker of a directory. It returns false if there is none or if it is
-// damaged. The generation is then unknown, so the directory does not count as up to date.
+// ReadMarker reads the marker of a directory. It returns false if the marker is missing or malformed. The generation is
+// then unknown, so the directory does not count as up to date. It returns an error if the file cannot be read.
 func ReadMarker(as sysuser.User, dir string) (Marker, bool, error) {
 	text, exists, err := as.ReadFile(filepath.Join(dir, MarkerFile))
 	if err != nil || !exists {
@@ -70,7 +70,7 @@ func ReadMarker(as sysuser.User, dir string) (Marker, bool, error) {
 	return m, true, nil
 }
 
-// WriteMarker writes the marker of a directory.
+// WriteMarker atomically writes the marker of a directory.
 func (d *Dir) WriteMarker(dir string, m Marker) error {
 	text, err := json.Marshal(m)
 	if err != nil {
@@ -84,10 +84,10 @@ func (d *Dir) WriteMarker(dir string, m Marker) error {
 
 // Recovered is the point at which a recovery ended.
 type Recovered struct {
-	// LSN is the end of the last replayed record, where Timeline begins.
+	// LSN is the end of the last replayed record, which is also the start of Timeline.
 	LSN pg.LSN `json:"lsn"`
-	// Timeline is the new timeline that the recovered server has begun. After a failed recovery
-	// it is the timeline at that time, or zero.
+	// Timeline is the new timeline of the recovered server. After a failed recovery, it is the timeline at the time of
+	// the failure, or zero.
 	Timeline pg.Timeline `json:"timeline"`
 	// Time is the time of the last replayed commit, or zero if there was none.
 	Time time.Time `json:"time,omitzero"`

@@ -29,7 +29,7 @@ func ReserveOf(as sysuser.User, dir string) (r Reserve, taken pg.Bytes) {
 	if err != nil || unix.Stat(dir, &inside) != nil || unix.Stat(filepath.Dir(dir), &beside) != nil || inside.Dev != beside.Dev {
 		return Reserve{}, 0
 	}
-	if !as.Owns(dir) { // pg_wal may be a link to anywhere
+	if !as.Owns(dir) { // pg_wal may be a symlink to any location
 		as = as.WithoutRoot()
 	}
 	r = Reserve{dir + reserveSuffix, as}
@@ -53,7 +53,8 @@ func (r Reserve) Allocate(size int64) error {
 	return nil
 }
 
-// Free frees the reserved space. It does nothing if the file does not exist.
+// Free releases the reserved space by removing the file. It does nothing if the file does not exist, and returns an
+// error if it cannot be removed.
 func (r Reserve) Free() error {
 	if err := r.as.Remove(r.Path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("free reserved disk space: %w", err)

@@ -22,18 +22,18 @@ type RewindState struct {
 // Rewinding returns the RewindState and reports whether a rewind of the data directory was interrupted. It reports
 // false if the state refers to an earlier directory or to a finished rewind. If the state file cannot be read, it
 // reports true along with the error.
-func (d *Dir) Rewinding(mark Marker) (note RewindState, is bool, err error) {
-	is, err = d.ReadState(rewindFile, &note)
+func (d *Dir) Rewinding(mark Marker) (state RewindState, is bool, err error) {
+	is, err = d.ReadState(rewindFile, &state)
 	if err != nil {
-		return note, true, err
+		return state, true, err
 	}
-	if is && note == (RewindState{}) {
-		return note, true, nil // the file is damaged, but it exists only during a rewind
+	if is && state == (RewindState{}) {
+		return state, true, nil // the file is damaged, but it exists only during a rewind
 	}
 	own := d.isOwn(mark)
-	replaced := own && mark.Generation != note.Before && mark.Generation != note.After
-	finished := own && note.Term != 0 && mark.RewoundForTerm == note.Term
-	return note, is && !replaced && !finished, nil
+	replaced := own && mark.Generation != state.Before && mark.Generation != state.After
+	finished := own && state.Term != 0 && mark.RewoundForTerm == state.Term
+	return state, is && !replaced && !finished, nil
 }
 
 // BeginRewind durably records that a rewind for term is starting. It also clears the term in the marker, so that a

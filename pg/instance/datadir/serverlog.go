@@ -10,14 +10,14 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// With logging_collector the server's log is in the data directory by default (log_directory). pg_rewind and
-// clones treat it as data and replace it with the primary's log, just when an operator needs it to find the cause
-// of a failure. So the log directory is moved beside the data directory in the meantime.
+// With logging_collector, the server's log is in the data directory by default (log_directory). A rewind or clone
+// treats it as data and replaces it with the primary's log, just when an operator needs it to find the cause of a
+// failure. The log directory is therefore moved next to the data directory during those operations.
 
 func (d *Dir) savedLog() string { return d.Path + ".ram-log" }
 
-// logDir returns the log directory of a configuration. It returns false if that is outside the data directory, or is
-// one that may also hold data.
+// logDir returns the log directory of a configuration. It returns false if the directory is outside the data directory,
+// or may also contain data.
 func (d *Dir) logDir(files pg.ConfigFiles) (path string, inside bool) {
 	entries, err := pg.ParseConf(files.Managed + "\n" + files.Auto)
 	if err != nil {
@@ -29,11 +29,12 @@ func (d *Dir) logDir(files pg.ConfigFiles) (path string, inside bool) {
 	}
 	relative, inside := d.relative(filepath.Clean(path))
 	top, _, _ := strings.Cut(relative, "/")
-	holdsData := top == "." || top == "base" || top == "global" || strings.HasPrefix(top, "pg_") && !isLogName(top)
-	return filepath.Join(d.Path, relative), inside && !holdsData
+	mayContainData := top == "." || top == "base" || top == "global" || strings.HasPrefix(top, "pg_") && !isLogName(top)
+	return filepath.Join(d.Path, relative), inside && !mayContainData
 }
 
-// isLogName reports whether a name that begins with pg_ is a customary one for logs. pg_logical is PostgreSQL's own.
+// isLogName reports whether a name that begins with pg_ is customary for a log directory. A prefix match would include
+// PostgreSQL's pg_logical.
 func isLogName(name string) bool { return name == "pg_log" || name == "pg_logs" }
 
 // WithLogPreserved calls replace, which may overwrite or replace the data directory of the stopped server, and preserves the

@@ -81,9 +81,9 @@ func (d *Dir) finishSwap() error {
 	}
 	if !marked {
 		if d.checkOwnBuild() != nil {
-			return nil // not ram's; this is an error only when a build starts
+			return nil // ram did not create it; prepareBuild reports that
 		}
-		return d.discardBuild() // ramd was killed right after creating or before removing it
+		return d.discardBuild() // ramd was killed just after creating the directory, or just before removing it
 	}
 	if !m.Complete {
 		d.killOrphans()

@@ -56,8 +56,8 @@ func (d *Dir) siblingPrefix(location string) string {
 	return location + ".ram-"
 }
 
-// LinkTablespaces creates the tablespace directories of a clone and its links to them. locations has the directories
-// of the source, by OID. A resumed clone keeps the directories that it has. LinkTablespaces must be called by
+// LinkTablespaces creates the tablespace directories of a clone and the symlinks to them. locations maps OIDs to the
+// directories on the source. A resumed clone keeps its existing directories. LinkTablespaces must be called by
 // Build.Fill with Build.Marker, whose Tablespaces it updates.
 func (d *Dir) LinkTablespaces(m *Marker, locations map[uint32]string) error {
 	linkDir := filepath.Join(d.buildData(), "pg_tblspc")
@@ -125,7 +125,7 @@ func (d *Dir) ownsSibling(tsDir string) bool {
 }
 
 // TablespaceLinks returns the targets of the symlinks in pg_tblspc, keyed by link name. It returns nil if pg_tblspc
-// does not exist.
+// does not exist, and an error if it cannot be read.
 func TablespaceLinks(as sysuser.User, dir string) (map[string]string, error) {
 	entries, err := as.ReadDir(filepath.Join(dir, "pg_tblspc"))
 	if errors.Is(err, os.ErrNotExist) {
@@ -148,8 +148,9 @@ func TablespaceLinks(as sysuser.User, dir string) (map[string]string, error) {
 	return links, nil
 }
 
-// AllowTablespaces allows or prevents the creation of tablespaces in a data directory. Replay of CREATE TABLESPACE uses
-// the original location, which may hold the files of another server on this host.
+// AllowTablespaces allows or prevents the creation of tablespaces in a data directory, by changing the mode of
+// pg_tblspc, and returns an error if that fails. Replay of CREATE TABLESPACE uses the original location, which may
+// contain the files of another server on this host.
 func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 	mode := os.FileMode(0o500)
 	if open {
@@ -158,8 +159,8 @@ func AllowTablespaces(as sysuser.User, dir string, open bool) error {
 	return as.Chmod(filepath.Join(dir, "pg_tblspc"), mode)
 }
 
-// TablespacesInUse returns the tablespace directories of the current and all replaced data directories, other than
-// except. The target of a symlinked pg_wal counts as a tablespace.
+// TablespacesInUse returns the tablespace directories of the current and all replaced data directories, ignoring the
+// data directory at the path except. The target of a symlinked pg_wal counts as a tablespace.
 func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 	dirs, err := d.User.PathsWithPrefix(d.Path + ".ram-")
 	if err != nil {
@@ -184,7 +185,7 @@ func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 // versionDir matches the directory that PostgreSQL creates in a tablespace's directory.
 var versionDir = regexp.MustCompile(`^PG_\d+_\d+$`)
 
-// TablespacePrefix returns how the name of that directory begins for a major version.
+// TablespacePrefix returns the prefix of the name of the directory that a major version creates in a tablespace.
 func TablespacePrefix(major int) string { return fmt.Sprintf("PG_%d_", major) }
 
 // clearTablespaces removes the tablespace files of an interrupted clone or restore, from directories that were empty

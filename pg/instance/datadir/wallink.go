@@ -46,8 +46,8 @@ func externalDirs(as sysuser.User, dir string) (tsDirs []string, err error) {
 	return tsDirs, err
 }
 
-// linkWAL moves the WAL of a new data directory to the disk that holds the WAL of the current one. If the copy fails,
-// the WAL stays in the data directory, so that the node can still start.
+// linkWAL moves the WAL of a new data directory to the disk that has the WAL of the current one. If the copy fails, the
+// WAL stays in the data directory, so that the node can still start.
 func (d *Dir) linkWAL(dir string, generation uint64) error {
 	previous := LinkedWAL(d.User, d.Path)
 	if d.isAbsent() {
@@ -83,9 +83,9 @@ func (d *Dir) isAbsent() bool {
 	return absent && err == nil
 }
 
-// unfinishedMark is a file in a WAL directory that is being populated. It holds the path of the data directory, which
-// is the only way to distinguish it from similarly named WAL directories of other servers on the host. Its name sorts
-// last, so it is removed last.
+// unfinishedMark is a file in a WAL directory that is being populated. It contains the path of the data directory,
+// which is the only way to distinguish the WAL directory from similarly named ones of other servers on the host. Its
+// name sorts last, so it is removed last.
 const unfinishedMark = "unfinished-copy"
 
 // copyWALTo copies a pg_wal directory to tsDir, which must be empty or absent.
@@ -153,8 +153,8 @@ func (d *Dir) copyTree(from, to string) error {
 // removed after them.
 const archiveStatus = "archive_status"
 
-// holdsWAL reports whether a directory is or was the pg_wal of a server.
-func (d *Dir) holdsWAL(tsDir string) bool {
+// isWALDir reports whether a directory is or was the pg_wal of a server.
+func (d *Dir) isWALDir(tsDir string) bool {
 	_, err := d.User.WithoutRoot().Lstat(filepath.Join(tsDir, archiveStatus))
 	return err == nil
 }

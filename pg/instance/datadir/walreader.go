@@ -15,7 +15,7 @@ type WALReader struct {
 	segmentSize int64
 	timelines   map[uint64]pg.Timeline // by segment number
 	newest      pg.Timeline
-	file        *os.File // of the segment number opened; nil before the first read
+	file        *os.File // the open segment, whose number is opened; nil before the first read
 	opened      uint64
 }
 
@@ -77,7 +77,7 @@ func (r *WALReader) Timeline() pg.Timeline { return r.newest }
 // Close closes the segment that was read last.
 func (r *WALReader) Close() {
 	if r.file != nil {
-		_ = r.file.Close() // it was only read
+		_ = r.file.Close() // the file is read-only
 		r.file = nil
 	}
 }

@@ -13,10 +13,10 @@ import (
 
 // table is a table of the recovered database. The fields are in the order of tablesQuery.
 type table struct {
-	// Root is the table whose copy receives this table's rows: itself, or an ancestor.
+	// Root is the table whose copy receives this table's rows: either the table itself or an ancestor.
 	Root, OID    uint32
 	Schema, Name string
-	// Kind is relkind: "r" for a table with rows of its own, "p" for a partitioned and "f" for a foreign table.
+	// Kind is relkind: "r" for an ordinary, "p" for a partitioned and "f" for a foreign table.
 	Kind                  string
 	Unlogged, RowSecurity bool
 	Partition             bool
@@ -28,8 +28,9 @@ func (t table) String() string { return pg.ObjectName{Schema: t.Schema, Table: t
 
 func (t table) quoted() string { return pgx.Identifier{t.Schema, t.Name}.Sanitize() }
 
-// tablesQuery lists table $2 of schema $1, each followed by its partitions and children. Without $2 it lists all tables
-// of the schema, except that a partition appears only below its topmost ancestor there. Without $1 it covers all schemas.
+// tablesQuery lists table $2 of schema $1, followed by its partitions and children. If $2 is empty, it lists all tables
+// of the schema in that way, and a partition appears only below its topmost ancestor in the schema. If $1 is empty, it
+// covers all schemas.
 const tablesQuery = `
 WITH RECURSIVE tree(root, oid) AS (
     SELECT c.oid, c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace

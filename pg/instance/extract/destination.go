@@ -19,7 +19,7 @@ type Destination struct {
 	Primary func(context.Context) (pg.Conninfo, error)
 	// Major is the primary's major version.
 	Major int
-	// Name is of the same kind as the extracted object.
+	// Name is the name of the new object, which must be of the same kind as the extracted one.
 	Name pg.ObjectName
 	// Comment becomes the object's comment. It must be unique to this extraction: Run succeeds immediately if the
 	// object already exists with this comment, so that it can be repeated after a crash.
@@ -28,7 +28,8 @@ type Destination struct {
 	Staging string
 }
 
-// commitTimeout limits a commit, which is not canceled with the extraction, and the cleanup after a failure.
+// commitTimeout limits the duration of a commit and of the cleanup after a failure. Canceling the extraction does not
+// interrupt either.
 const commitTimeout = time.Minute
 
 // connect opens a session in which triggers do not fire and commits wait for the synchronous standbys.
@@ -42,7 +43,7 @@ func (d Destination) connect(ctx context.Context, database string) (*pgx.Conn, e
 		return nil, err
 	}
 	if !strings.HasPrefix(config.Host, "/") {
-		config.RequireAuth = pg.SCRAM // the password must not be sent to whatever listens on the port
+		config.RequireAuth = pg.SCRAM // another process may be listening on the port, and must not receive the password
 	}
 	config.Database, config.RuntimeParams = database, pg.SessionSettings(d.Major)
 	maps.Copy(config.RuntimeParams, map[string]string{
@@ -73,7 +74,8 @@ func (d Destination) connectParent(ctx context.Context) (*pgx.Conn, error) {
 	return conn, err
 }
 
-// destinationQuery returns whether schema $2 exists, and the comment of the object, which is null if it does not exist.
+// destinationQuery returns whether schema $2 exists, and the comment of the object. The comment is null if the object
+// does not exist.
 const destinationQuery = `
 SELECT n.oid IS NOT NULL, CASE
   WHEN $2 = '' THEN (SELECT coalesce(shobj_description(oid, 'pg_database'), '') FROM pg_database WHERE datname::text = $1)
@@ -112,7 +114,7 @@ func (d Destination) transaction(ctx context.Context, create func(*pgx.Conn) err
 	if err != nil {
 		return err
 	}
-	defer session.Close(conn) // rolls back
+	defer session.Close(conn) // rolls back an uncommitted transaction
 	if _, err := conn.Exec(ctx, "BEGIN"); err != nil {
 		return err
 	}
@@ -160,10 +162,10 @@ type role struct {
 // name must not gain access to the data.
 const ownerQuery = `SELECT pg_get_userbyid(coalesce((SELECT oid FROM pg_roles WHERE oid = $1 AND rolname::text = $2), 10))`
 
-// finish sets the owner and the comment of a new object, given as in "TABLE t".
-func (d Destination) finish(ctx context.Context, conn *pgx.Conn, object string, was role) error {
+// finish sets the owner and the comment of a new object. object is in SQL syntax, such as "TABLE t".
+func (d Destination) finish(ctx context.Context, conn *pgx.Conn, object string, original role) error {
 	var owner string
-	if err := conn.QueryRow(ctx, ownerQuery, was.oid, was.name).Scan(&owner); err != nil {
+	if err := conn.QueryRow(ctx, ownerQuery, original.oid, original.name).Scan(&owner); err != nil {
 		return err
 	}
 	_, err := conn.Exec(ctx, fmt.Sprintf("ALTER %[1]s OWNER TO %[2]s; COMMENT ON %[1]s IS %[3]s",

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// maxStatement is how long pg_dump and pg_restore may be idle, as they are while the server builds an index.
+// maxStatement is how long pg_dump and pg_restore may be idle, for example while the server builds an index.
 const maxStatement = 24 * time.Hour
 
 // dump writes the object to w in pg_dump's custom format. Unlike a script, it cannot contain commands for psql.
@@ -98,7 +98,7 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 			err = errors.Join(fmt.Errorf("load %s: %w", d.Name, err), d.DropStaging(ctx))
 		}
 	}()
-	if err := d.DropStaging(ctx); err != nil { // of an earlier run that was killed
+	if err := d.DropStaging(ctx); err != nil { // a killed run may have left it
 		return err
 	}
 	if err := d.execute(ctx, "CREATE DATABASE "+staging+" TEMPLATE template0 CONNECTION LIMIT 0 "+options); err != nil {
@@ -108,7 +108,8 @@ func (e *extraction) loadDatabase(ctx context.Context) (err error) {
 	dump := func(ctx context.Context, w io.Writer) error {
 		return e.dump(ctx, io.MultiWriter(w, progress), "--compress=0", "--no-subscriptions")
 	}
-	// The session begins first, so that a failover ends it. A new primary may lack a part of what pg_restore has written.
+	// The transaction begins before pg_restore, so that a failover aborts it. A new primary may lack some of the data
+	// that pg_restore has written.
 	return d.transaction(ctx, func(conn *pgx.Conn) error {
 		if err := pipe(ctx, dump, e.restoreStaging); err != nil {
 			return err
@@ -132,14 +133,15 @@ func (e *extraction) restoreStaging(ctx context.Context, dump io.Reader) error {
 	}
 	to := maps.Clone(primary)
 	to["dbname"] = e.Destination.Staging
-	delete(to, "password") // S8
+	delete(to, "password") // passwords must not appear on a command line (S8)
 	return e.Dir.Run(ctx, program.Command{
 		Program: "pg_restore", Args: []string{"--exit-on-error", "--no-password", "--dbname=" + to.String()},
 		Env: []string{"PGPASSWORD=" + primary["password"]}, Stdin: dump, MinStallTimeout: maxStatement,
 	})
 }
 
-// DropStaging drops the staging database if it exists. One remains if a node was lost during an extraction.
+// DropStaging drops the staging database if it exists, as it does after a node was lost during an extraction. It
+// returns an error if the connection or the statement fails.
 func (d Destination) DropStaging(ctx context.Context) error {
 	return d.execute(ctx, "DROP DATABASE IF EXISTS "+quote(d.Staging)+" WITH (FORCE)")
 }

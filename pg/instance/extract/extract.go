@@ -101,8 +101,8 @@ type extraction struct {
 	Options
 	selection *Selection
 	workspace *recovery.Workspace
-	source    *pgx.Conn // in the recovered database; nil until it is known to have its catalogs
-	tables    []table   // of the object
+	source    *pgx.Conn // session in the recovered database; nil until its catalogs are known to be restored
+	tables    []table   // the tables of the object
 	result    Result
 }
 
@@ -195,7 +195,7 @@ func (e *extraction) selectRecoveredCatalogs(ctx context.Context) error {
 		for _, dir := range files.catalogDirs(database) {
 			before := s.selected
 			_, err := s.addCatalogs(ctx, files, database, dir)
-			if s.selected > before { // pg_class itself may have been left out
+			if s.selected > before { // pg_class itself may not have been restored
 				return s.addOriginalCatalogs(ctx, database)
 			}
 			if err != nil {

@@ -70,9 +70,9 @@ TRUNCATE live;`
 func newFixture(t *testing.T) (f *fixture, digests map[string]string) {
 	f = &fixture{ArchivedPrimary: pgtest.NewArchivedPrimary(t, "max_prepared_transactions = 1")}
 	location := f.WithTablespace(t, "fast")
-	f.in(t, "", "CREATE ROLE clerk", "CREATE DATABASE shop", "CREATE DATABASE model OWNER clerk")
-	f.in(t, "shop", beforeBackup, "VACUUM FULL pg_class, pg_namespace, pg_attribute, pg_inherits, pg_index, pg_database")
-	f.in(t, "model", "CREATE TABLE t (n serial PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 400); SELECT lo_from_bytea(7, 'x')")
+	f.exec(t, "", "CREATE ROLE clerk", "CREATE DATABASE shop", "CREATE DATABASE model OWNER clerk")
+	f.exec(t, "shop", beforeBackup, "VACUUM FULL pg_class, pg_namespace, pg_attribute, pg_inherits, pg_index, pg_database")
+	f.exec(t, "model", "CREATE TABLE t (n serial PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 400); SELECT lo_from_bytea(7, 'x')")
 	if err := f.Programs.User.MakeDir(location + "-backup"); err != nil {
 		t.Fatal(err)
 	}
@@ -81,18 +81,18 @@ func newFixture(t *testing.T) (f *fixture, digests map[string]string) {
 	if f.Config.Major >= 15 {
 		copying += " STRATEGY FILE_COPY"
 	}
-	f.in(t, "", copying, "REVOKE CONNECT ON DATABASE copied FROM PUBLIC", "ALTER DATABASE model RENAME TO swap",
+	f.exec(t, "", copying, "REVOKE CONNECT ON DATABASE copied FROM PUBLIC", "ALTER DATABASE model RENAME TO swap",
 		"ALTER DATABASE template1 RENAME TO model", "ALTER DATABASE swap RENAME TO template1")
-	f.in(t, "shop", afterBackup, "VACUUM FULL pg_type, pg_depend")
-	digests = map[string]string{"t": f.in(t, "copied", digest("t"))}
+	f.exec(t, "shop", afterBackup, "VACUUM FULL pg_type, pg_depend")
+	digests = map[string]string{"t": f.exec(t, "copied", digest("t"))}
 	for _, table := range []string{"orders", "trapped", "live", "sales.events", "sales.rewritten", `sales."New *"`} {
-		digests[table] = f.in(t, "shop", digest(table))
+		digests[table] = f.exec(t, "shop", digest(table))
 	}
-	f.in(t, "shop", "BEGIN; TRUNCATE orders; PREPARE TRANSACTION 'it''s locked'", "SELECT pg_create_restore_point('target')",
+	f.exec(t, "shop", "BEGIN; TRUNCATE orders; PREPARE TRANSACTION 'it''s locked'", "SELECT pg_create_restore_point('target')",
 		"COMMIT PREPARED 'it''s locked'", afterTarget, "SELECT pg_create_restore_point('dropped')")
-	f.in(t, "", "DROP DATABASE copied")
+	f.exec(t, "", "DROP DATABASE copied")
 	f.WithTablespace(t, "later")
-	f.in(t, "", "SELECT pg_create_restore_point('tablespace')")
+	f.exec(t, "", "SELECT pg_create_restore_point('tablespace')")
 	f.AwaitArchive(t)
 	return f, digests
 }
@@ -109,11 +109,11 @@ func TestExtract(t *testing.T) {
 		{"a dropped table with TOAST, locked by a prepared transaction, after VACUUM FULL of catalogs", testDroppedTable},
 		{"no code of the owner runs, in a backup that is restored entirely", testNoCodeRuns},
 		{"the owner of the schema cannot substitute another table for the copy", testSchemaIsLocked},
-		{"files that were left out are fetched", testLeftOutFiles},
+		{"omitted files are fetched in another attempt", testOmittedFiles},
 		{"a schema with partitions, a tablespace, new and unlogged tables", testSchema},
 		{"a dump", testDump},
 		{"a database that was copied after the backup", testDatabase},
-		{"failures leave nothing", testFailures},
+		{"failures leave no objects", testFailures},
 	} {
 		t.Run(part.name, func(t *testing.T) { part.test(t, f, digests) })
 	}
@@ -129,14 +129,14 @@ func testDroppedTable(t *testing.T, f *fixture, digests map[string]string) {
 		ORDER BY attnum) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0)) FROM pg_class c WHERE relname = 'orders_restored'`,
 		"clerk t integer text numeric(8,2) mood[]")
 	selection, err := extract.Select(t.Context(), f, o.Object, false)
-	if err != nil || !selection.Found || selection.Contains(f.in(t, "shop", "SELECT pg_relation_filepath('ballast')")) {
+	if err != nil || !selection.Found || selection.Contains(f.exec(t, "shop", "SELECT pg_relation_filepath('ballast')")) {
 		t.Errorf("the selection lacks the table or has another one: %v", err)
 	}
 	if size := selection.Size(); int64(size) != f.fetched {
 		t.Errorf("%d bytes were predicted, and %d fetched", size, f.fetched)
 	}
 
-	f.mustRun(t, o, 0) // as after a crash of ramd
+	f.mustRun(t, o, 0) // repeated, as after a crash of ramd
 	o.Destination.Comment = "another job"
 	_, err = f.run(t.Context(), t, o)
 	pgtest.WantError(t, err, extract.ErrExists, "table public.orders_restored", "--as")
@@ -144,7 +144,7 @@ func testDroppedTable(t *testing.T, f *fixture, digests map[string]string) {
 
 func testNoCodeRuns(t *testing.T, f *fixture, digests map[string]string) {
 	o := f.options(t, "shop.public.trapped", "shop.sales.trapped", "target")
-	o.Backup = nil // as for format 1
+	o.Backup = nil // backups in format 1 can only be restored as a whole
 	result := f.mustRun(t, o, 1)
 	f.want(t, "shop", digest("sales.trapped"), digests["trapped"])
 	want := []string{"columns were loaded as text, because their types are gone or can run code: trapped.a, trapped.p, trapped.s"}
@@ -154,7 +154,7 @@ func testNoCodeRuns(t *testing.T, f *fixture, digests map[string]string) {
 }
 
 func testSchemaIsLocked(t *testing.T, f *fixture, digests map[string]string) {
-	f.in(t, "shop", "CREATE SCHEMA mine AUTHORIZATION clerk")
+	f.exec(t, "shop", "CREATE SCHEMA mine AUTHORIZATION clerk")
 	o := f.options(t, "shop.public.orders", "shop.mine.orders", "target")
 	attacker, err := f.Session().ConnectTo(t.Context(), "shop")
 	if err != nil {
@@ -175,10 +175,11 @@ func testSchemaIsLocked(t *testing.T, f *fixture, digests map[string]string) {
 	f.want(t, "shop", digest("mine.orders"), digests["orders"])
 }
 
-func testLeftOutFiles(t *testing.T, f *fixture, digests map[string]string) {
+func testOmittedFiles(t *testing.T, f *fixture, digests map[string]string) {
 	f.mustRun(t, f.options(t, "shop.public.live", "shop.public.renamed", "target"), 2)
 	f.want(t, "shop", digest("renamed"), digests["live"])
-	// The database was renamed into place, so first its catalogs are missing, and then the table.
+	// The database got its name after the backup, so the first attempt lacks its catalogs, and the second lacks the
+	// table.
 	f.mustRun(t, f.options(t, "template1.public.t", "shop.public.t", "target"), 3)
 	f.want(t, "shop", digest("t"), digests["t"])
 }
@@ -216,7 +217,7 @@ func testDump(t *testing.T, f *fixture, digests map[string]string) {
 }
 
 func testDatabase(t *testing.T, f *fixture, digests map[string]string) {
-	f.in(t, "", "CREATE DATABASE staging") // as a killed run leaves it
+	f.exec(t, "", "CREATE DATABASE staging") // left by a killed run
 	f.mustRun(t, f.options(t, "copied", "Copied again", "target"), 2)
 	f.want(t, "Copied again", digest("t"), digests["t"])
 	f.want(t, "Copied again", "SELECT lo_get(7) || ' ' || 't_pkey'::regclass::text::bytea = 'x t_pkey'", "t")
@@ -228,12 +229,12 @@ func testDatabase(t *testing.T, f *fixture, digests map[string]string) {
 func testFailures(t *testing.T, f *fixture, _ map[string]string) {
 	const objects = `SELECT concat_ws(' ', (SELECT count(*) FROM pg_class WHERE relname <> 'taken'),
 		(SELECT count(*) FROM pg_namespace), (SELECT count(*) FROM pg_database))`
-	before := f.in(t, "shop", objects)
+	before := f.exec(t, "shop", objects)
 	for _, test := range []struct {
 		name, object, as, point string
 		change                  func(t *testing.T, o *extract.Options, cancel func())
 		is                      error
-		says                    string
+		message                 string
 	}{
 		{"target after the drop", "shop.public.orders", "shop.public.x", "dropped", nil, extract.ErrNoObject, "before it was dropped"},
 		{"unlogged table", "shop.sales.cache", "shop.public.x", "target", nil, extract.ErrNoObject, "is unlogged"},
@@ -262,7 +263,7 @@ func testFailures(t *testing.T, f *fixture, _ map[string]string) {
 			"name taken meanwhile", "shop.public.orders", "shop.public.taken", "target",
 			func(t *testing.T, o *extract.Options, _ func()) {
 				o.Fetch = func(ctx context.Context, dir string, s *extract.Selection) error {
-					f.in(t, "shop", "CREATE TABLE taken ()")
+					f.exec(t, "shop", "CREATE TABLE taken ()")
 					return f.fetch(ctx, dir, s)
 				}
 			}, nil, "already exists",
@@ -278,7 +279,7 @@ func testFailures(t *testing.T, f *fixture, _ map[string]string) {
 				test.change(t, &o, cancel)
 			}
 			_, err := f.run(ctx, t, o)
-			pgtest.WantError(t, err, test.is, test.says)
+			pgtest.WantError(t, err, test.is, test.message)
 			f.want(t, "shop", objects, before)
 		})
 	}

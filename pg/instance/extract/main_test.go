@@ -98,7 +98,7 @@ func (f *fixture) fetch(_ context.Context, dir string, s *extract.Selection) err
 	})
 }
 
-// options returns the options that extract an object at a restore point and under another name. The object is given as
+// options returns the options that extract an object at a restore point, under the name as. Both names have the form
 // "database[.schema[.table]]".
 func (f *fixture) options(t *testing.T, object, as, point string) extract.Options {
 	primary := pg.Conninfo{
@@ -131,7 +131,7 @@ func (f *fixture) run(ctx context.Context, t *testing.T, o extract.Options) (ext
 	return result, err
 }
 
-// mustRun also checks how many times the backup was restored.
+// mustRun is like run, but requires success and checks how many times the backup was restored.
 func (f *fixture) mustRun(t *testing.T, o extract.Options, attempts int) extract.Result {
 	t.Helper()
 	result, err := f.run(t.Context(), t, o)
@@ -144,8 +144,8 @@ func (f *fixture) mustRun(t *testing.T, o extract.Options, attempts int) extract
 	return result
 }
 
-// in runs scripts in a database, each as one transaction, and returns the first value of the last statement.
-func (f *fixture) in(t *testing.T, database string, scripts ...string) (value string) {
+// exec runs scripts in a database, each as one transaction, and returns the first value of the last statement.
+func (f *fixture) exec(t *testing.T, database string, scripts ...string) (value string) {
 	t.Helper()
 	conn, err := f.Session().ConnectTo(t.Context(), database)
 	if err != nil {
@@ -166,7 +166,7 @@ func (f *fixture) in(t *testing.T, database string, scripts ...string) (value st
 
 func (f *fixture) want(t *testing.T, database, query, want string) {
 	t.Helper()
-	if got := f.in(t, database, query); got != want {
+	if got := f.exec(t, database, query); got != want {
 		t.Errorf("%s: got %q, want %q", query, got, want)
 	}
 }

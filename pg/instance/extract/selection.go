@@ -27,7 +27,7 @@ type Selection struct {
 	// relations has an entry for each relation of the backup, which is true if it is selected.
 	relations map[relation]bool
 	selected  int
-	// dirs has the directory with the catalogs of each database of the backup.
+	// dirs maps the OID of each database in the backup to the directory with its catalogs.
 	dirs map[uint32]string
 	// Found is false if the backup has no object of the requested name. It may have been created or renamed later.
 	Found bool
@@ -163,11 +163,12 @@ func (s *Selection) addOriginalCatalogs(ctx context.Context, database uint32) er
 	return nil
 }
 
-// catalogFiles has the file numbers that each catalog of a database has or once had, by OID.
+// catalogFiles maps the OID of each catalog of a database to its current and previous file numbers.
 type catalogFiles map[uint32][]uint32
 
-// addCatalogs selects the catalogs of the database in a directory of files, except the content of large objects. Their
-// file numbers are arbitrary after VACUUM FULL. If pg_class is unreadable, the mapped catalogs are still selected.
+// addCatalogs selects the catalogs of a database, except the content of large objects. It reads their file numbers,
+// which are arbitrary after VACUUM FULL, from the directory dir. If pg_class is unreadable, the catalogs in
+// pg_filenode.map are still selected.
 func (s *Selection) addCatalogs(ctx context.Context, files Files, database uint32, dir string) (catalogFiles, error) {
 	mapped, err := readFilenodeMap(ctx, files, dir)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// reservedHistory is the content of a history file that only blocks a timeline number. It names
-// no parent timeline, and PostgreSQL does not use the number for a new timeline.
+// reservedHistory is the content of a history file that only reserves a timeline number. It names no parent timeline.
+// PostgreSQL does not use the number for a new timeline while the file exists.
 const reservedHistory = "# reserved by ramd: this timeline was given to another server\n"
 
 // IsReserved reports whether a history file was written by Reserve.
@@ -19,7 +19,7 @@ func IsReserved(history []byte) bool { return string(history) == reservedHistory
 
 // Reserve ensures that the next promotion creates timeline next or a later one. PostgreSQL chooses the first number
 // that has no history file, so Reserve writes one for each free number below next. If next is zero, it reserves
-// nothing.
+// nothing. It returns an error if a file cannot be written.
 func Reserve(user program.User, dataDir string, next pg.Timeline) error {
 	for timeline := pg.Timeline(2); timeline < next; timeline++ {
 		path := Path(dataDir, timeline)
@@ -37,8 +37,8 @@ func Reserve(user program.User, dataDir string, next pg.Timeline) error {
 	return nil
 }
 
-// RemoveUnfollowed removes the history files of timelines that are later than both the timeline followed and every WAL
-// segment in the data directory.
+// RemoveUnfollowed removes the history files of timelines that are later than both followed and the timeline of every
+// WAL segment in the data directory. It returns an error if pg_wal cannot be read or modified.
 //
 // At startup, a standby would follow the newest of these timelines, which fails if Reserve has blocked it. Worse, if
 // the standby has WAL beyond the switchpoint of that timeline, PostgreSQL would replay this WAL and then continue as if
@@ -73,13 +73,14 @@ func RemoveUnfollowed(user program.User, dataDir string, followed pg.Timeline) e
 }
 
 // Remove removes the files of a timeline that PostgreSQL has prepared but not switched to: a copy of the last WAL
-// segment, and possibly the history file. A standby would otherwise try to follow that timeline.
+// segment, and possibly the history file. A standby would otherwise try to follow that timeline. Remove returns an
+// error if pg_wal cannot be read or modified.
 func Remove(user program.User, dataDir string, timeline pg.Timeline) error {
-	made, err := user.PathsWithPrefix(filepath.Join(dataDir, "pg_wal", fmt.Sprintf("%08X", uint32(timeline))))
+	paths, err := user.PathsWithPrefix(filepath.Join(dataDir, "pg_wal", fmt.Sprintf("%08X", uint32(timeline))))
 	if err != nil {
 		return err
 	}
-	for _, path := range made {
+	for _, path := range paths {
 		if err := user.Remove(path); err != nil {
 			return err
 		}

@@ -7,15 +7,16 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// ConfigFile is a configuration file to be written when a server is released from ram's management.
+// ConfigFile is a configuration file to be written when a server is released from ram's management. Its methods return
+// an error if a file cannot be written.
 type ConfigFile struct {
 	Path string      `json:"path"`
 	Text []byte      `json:"text,omitempty"`
 	Mode fs.FileMode `json:"mode,omitempty"`
-	// Former, if set, is the path of the file saved before the adoption. It is copied to Path instead of Text.
+	// SavedPath, if set, is the path of the file saved before the adoption. It is copied to Path instead of Text.
 	SavedPath string `json:"saved_path,omitempty"`
-	// Replaced is the user's content that Write overwrites. It is nil if there is none, and empty but not nil for an
-	// empty file.
+	// Replaced is the operator's content that Write overwrites. It is nil if there is none, and empty but not nil for
+	// an empty file.
 	Replaced []byte `json:"replaced"`
 }
 

@@ -34,10 +34,10 @@ func TestUserConfigFilesAreNeverLost(t *testing.T) {
 				t.Errorf("written: %q, %v", read(path), err)
 			}
 			if err := f.Restore(sysuser.User{}); err != nil || read(path) != c.before {
-				t.Errorf("put back: %q, %v", read(path), err)
+				t.Errorf("restored: %q, %v", read(path), err)
 			}
 			if err := f.SaveReplaced(sysuser.User{}); err != nil || read(path+".before-ram") != c.beside {
-				t.Errorf("beside: %q, %v", read(path+".before-ram"), err)
+				t.Errorf("saved: %q, %v", read(path+".before-ram"), err)
 			}
 			if info, err := os.Stat(path); err != nil || info.Mode() != 0o640 {
 				t.Errorf("mode: %v, %v", info, err)

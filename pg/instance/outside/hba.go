@@ -35,7 +35,7 @@ FROM pg_hba_file_rules ORDER BY `
 )
 
 // HBARules returns the rules in the order in which the server evaluates them. PostgreSQL has expanded included files
-// and removed all quotes.
+// and removed all quotes. HBARules returns an error if the query fails.
 func HBARules(ctx context.Context, conn *pgx.Conn, major int) (rules []HBARule, err error) {
 	query := strings.Replace(hbaQuery, "FILE", "current_setting('hba_file')", 1) + "line_number"
 	if major >= includesSince {

@@ -104,10 +104,10 @@ func enabledUnit(ctx context.Context, pattern string) string {
 
 // Suspend stops a paused manager with SIGSTOP while the primary is restarted. With no standby connected, Patroni would
 // otherwise disable synchronous replication and overwrite the new configuration. Its responses to load balancers are
-// delayed in the meantime.
+// delayed in the meantime. Suspend returns an error if the process exists and cannot be signaled.
 func (m Manager) Suspend() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGSTOP)) }
 
-// Resume resumes a manager after Suspend.
+// Resume undoes Suspend. It returns an error if the process exists and cannot be signaled.
 func (m Manager) Resume() error { return ignoreGone(syscall.Kill(m.PID, syscall.SIGCONT)) }
 
 func ignoreGone(err error) error {
@@ -157,7 +157,8 @@ func (m Manager) signal(signal syscall.Signal) error {
 	return fmt.Errorf("%s did not exit", m)
 }
 
-// Disable disables the manager's service, so that it is not started again. It does not stop the running process.
+// Disable disables the manager's service, so that it is not started again. It does not stop the running process. An
+// error includes the command that the operator must run instead.
 func (m Manager) Disable(ctx context.Context) error {
 	if m.Name == repmgrd {
 		if err := disableInDebian(m.ConfigFile); err != nil {
@@ -167,8 +168,9 @@ func (m Manager) Disable(ctx context.Context) error {
 	return m.disableUnit(ctx)
 }
 
-// disableUnit disables and masks the systemd service. It ignores two failures after which nothing starts the service at
-// boot either: a unit file installed by an administrator cannot be masked, and the unit file may no longer exist.
+// disableUnit disables and masks the systemd service. It ignores two harmless failures: a unit file installed by an
+// administrator cannot be masked, and the unit file may no longer exist. In both cases the service does not start at
+// boot.
 func (m Manager) disableUnit(ctx context.Context) error {
 	if m.Unit == "" {
 		return nil

@@ -98,7 +98,8 @@ func (p process) blocker(isParent bool) string {
 	return ""
 }
 
-// unitOf returns the systemd service in which a process runs. It is empty if there is none, or if it is that of ramd.
+// unitOf returns the systemd service in which a process runs. It returns an empty string if there is none, or if ramd
+// runs in the same service.
 func unitOf(pid int) string {
 	groups := controlGroups(pid)
 	if slices.Equal(groups, controlGroups(os.Getpid())) {

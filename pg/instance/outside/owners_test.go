@@ -9,7 +9,7 @@ func TestSupervisorsBlockAdoption(t *testing.T) {
 	for _, c := range []struct{ name, got, want string }{
 		{"a service that an administrator has enabled", unitBlocker("pg.service", map[string]string{"UnitFileState": "enabled", "Restart": "no"}), "systemctl disable pg.service"},
 		{"a service that restarts it", unitBlocker("pg.service", map[string]string{"Restart": "on-failure"}), "/run/systemd/system/pg.service.d/ram.conf"},
-		{"a service whose ExecStop finds the next server", unitBlocker("pg.service", map[string]string{"Restart": "no", "ExecStop": "{ path=/usr/bin/pg_ctlcluster }"}), "ExecStop="},
+		{"a service whose ExecStop would stop the next server", unitBlocker("pg.service", map[string]string{"Restart": "no", "ExecStop": "{ path=/usr/bin/pg_ctlcluster }"}), "ExecStop="},
 		{"a Patroni that is not paused", Manager{Name: patroni, PID: 7, pauseCommand: "patronictl pause --wait"}.blocker(), "patronictl pause --wait"},
 		{"a stopped Patroni that starts at the next boot", enabledUnitBlocker(patroni, "patroni.service"), "systemctl disable patroni.service"},
 		{"no blocker without a service", enabledUnitBlocker(patroni, ""), ""},
@@ -18,7 +18,7 @@ func TestSupervisorsBlockAdoption(t *testing.T) {
 		{"no blocker for an unknown service", unitBlocker("pg.service", nil), ""},
 	} {
 		if c.want == "" && c.got != "" || !strings.Contains(c.got, c.want) {
-			t.Errorf("%s: %q does not have %q", c.name, c.got, c.want)
+			t.Errorf("%s: %q does not contain %q", c.name, c.got, c.want)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func TestConfigurationFileOfRepmgrd(t *testing.T) {
 }
 
 // A clone inherits the state file of its source.
-func TestPauseOfRepmgrdIsThatOfTheNode(t *testing.T) {
+func TestRepmgrdPauseStateMustMatchNodeID(t *testing.T) {
 	as, err := sysuser.LookUp("")
 	if err != nil {
 		t.Fatal(err)
@@ -34,12 +34,12 @@ func TestPauseOfRepmgrdIsThatOfTheNode(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "pg_stat"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for noted, want := range map[string]bool{"2:1\x00": true, "2:0\x00": false, "1:1\x00": false, "": false} {
-		if err := os.WriteFile(filepath.Join(dir, "pg_stat", "repmgrd_state.txt"), []byte(noted), 0o600); err != nil {
+	for content, want := range map[string]bool{"2:1\x00": true, "2:0\x00": false, "1:1\x00": false, "": false} {
+		if err := os.WriteFile(filepath.Join(dir, "pg_stat", "repmgrd_state.txt"), []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if got := isRepmgrdPaused(as, dir, "2"); got != want {
-			t.Errorf("%q: paused is %t", noted, got)
+			t.Errorf("%q: paused is %t", content, got)
 		}
 	}
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// DropRoles drops the named roles, if they exist. Their objects in all databases are reassigned to the current user.
+// DropRoles drops the named roles, if they exist. Their objects in all databases are reassigned to the current user. It
+// returns an error if a connection or a statement fails.
 func DropRoles(ctx context.Context, conn *pgx.Conn, wanted ...string) error {
 	rows, err := conn.Query(ctx, "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname = ANY($1)", wanted)
 	if err != nil {

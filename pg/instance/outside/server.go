@@ -38,7 +38,7 @@ type Server struct {
 	// started is set by Start, and logged is the size of Log at that time.
 	started time.Time
 	logged  int64
-	// Ready is set once the server has bound its port, and is a standby or accepts connections.
+	// Ready is set once the server has bound its port, and either is a standby or accepts connections.
 	Ready bool `json:"-"`
 }
 
@@ -166,8 +166,8 @@ func (s *Server) Start(ctx context.Context, as sysuser.User, dataDir string) err
 	return nil
 }
 
-// exitedAfter is how long the server must be absent to count as exited. It cannot be found while it is writing its lock
-// file.
+// exitedAfter is how long the server must be absent before it is considered to have exited. Find briefly misses a
+// server that is writing its lock file.
 const exitedAfter = time.Second
 
 // AwaitReady waits until a server started by Start is ready, and returns it. find must return the server while it is

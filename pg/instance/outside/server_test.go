@@ -40,7 +40,7 @@ func TestCommandOfAServerWorksInAnyDirectory(t *testing.T) {
 func TestServerThatExitsDuringStartupIsNotReady(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		found []Server // 20 ms apart; afterwards it has exited
+		found []Server // the results of successive polls, 20 ms apart; after the last one the server has exited
 		want  string
 	}{
 		{"the server starts", []Server{{PID: 7}, {PID: 7, Ready: true}}, ""},

@@ -32,7 +32,7 @@ func DebianClusterOf(configFile string) DebianCluster {
 	return DebianCluster{}
 }
 
-// Unit returns the name of its systemd service.
+// Unit returns the name of the cluster's systemd service.
 func (c DebianCluster) Unit() string { return "postgresql@" + c.Version + "-" + c.Name + ".service" }
 
 // StartConf returns the path of start.conf, which controls whether the server is started at boot.
@@ -50,7 +50,7 @@ func (c DebianCluster) StartsAtBoot(as sysuser.User) bool {
 const pgCtlClusterTimeout = 5 * time.Minute
 
 // Start starts the server with pg_ctlcluster and returns control of it to the host: it calls Enable, and removes the
-// drop-in file that prevented systemd from stopping the server.
+// drop-in file that prevented systemd from stopping the server. An error includes the output of the failed command.
 func (c DebianCluster) Start(ctx context.Context, as sysuser.User) error {
 	if err := c.Enable(as); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (c DebianCluster) Start(ctx context.Context, as sysuser.User) error {
 }
 
 // Disable prevents the host from starting the server at boot while ram manages it. It does nothing for the zero
-// DebianCluster.
+// DebianCluster, and returns an error if start.conf cannot be updated.
 func (c DebianCluster) Disable(as sysuser.User) error {
 	return c.changeStartConf(as, "auto", "disabled")
 }

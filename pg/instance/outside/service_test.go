@@ -3,8 +3,8 @@ package outside
 import "testing"
 
 func TestHostStartsTheServerAtBootOnlyWithoutRam(t *testing.T) {
-	const withRam = "# auto: at boot\n# disabled: never\n\ndisabled # ram has it\n"
-	const without = "# auto: at boot\n# disabled: never\n\nauto # ram has it\n"
+	const withRam = "# auto: at boot\n# disabled: never\n\ndisabled # a comment\n"
+	const without = "# auto: at boot\n# disabled: never\n\nauto # a comment\n"
 	if got := withStart(withRam, "disabled", "auto"); got != without {
 		t.Errorf("a server that ram releases has start.conf\n%s", got)
 	}

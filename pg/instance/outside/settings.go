@@ -22,7 +22,8 @@ SELECT name, setting, '', true FROM pg_file_settings f
 WHERE name LIKE '%.%' AND applied AND NOT EXISTS (SELECT FROM pg_settings s WHERE lower(s.name) = lower(f.name))
 ORDER BY 1`
 
-// Settings returns the current settings of a server. The session must not override any of them.
+// Settings returns the current settings of a server, or an error if the query fails. The session must not override any
+// of them.
 func Settings(ctx context.Context, conn *pgx.Conn) ([]pg.RunningSetting, error) {
 	rows, err := conn.Query(ctx, settingsQuery)
 	var settings []pg.RunningSetting

@@ -9,7 +9,8 @@ import (
 
 // TransferSlot replaces the target replication slot (to) with a copy of the source slot (from), so that the target
 // retains the same WAL. It does nothing if the target is active or already retains WAL, or if the source retains none.
-// The standby that uses the slots may be offline, and would have to be re-cloned without that WAL.
+// The standby that uses the slots may be offline, and would have to be re-cloned without that WAL. TransferSlot returns
+// an error if a statement fails.
 func TransferSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 	var needed bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND restart_lsn IS NOT NULL)
@@ -26,7 +27,8 @@ func TransferSlot(ctx context.Context, conn *pgx.Conn, from, to string) error {
 	return nil
 }
 
-// DropIdleSlots drops the named physical replication slots that are inactive.
+// DropIdleSlots drops the named physical replication slots that are inactive. It returns an error if the statement
+// fails.
 func DropIdleSlots(ctx context.Context, conn *pgx.Conn, names []string) error {
 	const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical' " +
 		"AND NOT active AND slot_name::text = ANY ($1::text[])"
@@ -37,7 +39,7 @@ func DropIdleSlots(ctx context.Context, conn *pgx.Conn, names []string) error {
 }
 
 // DropSlots drops the replication slots whose names begin with prefix, except those in keep. It terminates the
-// connections that are using them.
+// connections that are using them, and returns an error if a slot is still in use after that.
 func DropSlots(ctx context.Context, conn *pgx.Conn, prefix string, keep ...string) error {
 	const ofPrefix = " FROM pg_replication_slots WHERE starts_with(slot_name::text, $1) " +
 		"AND coalesce(slot_name::text <> ALL ($2::text[]), true)"

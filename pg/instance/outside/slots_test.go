@@ -16,14 +16,14 @@ func TestSlotsOfOfflineStandbys(t *testing.T) {
 	a := pgtest.StartPrimary(t)
 	slots := func() string {
 		t.Helper()
-		return a.SQL(t, "SELECT coalesce(string_agg(slot_name || CASE WHEN restart_lsn IS NULL THEN ' keeps nothing' ELSE '' END, ', ' ORDER BY slot_name), '') FROM pg_replication_slots")
+		return a.SQL(t, "SELECT coalesce(string_agg(slot_name || CASE WHEN restart_lsn IS NULL THEN ' retains no WAL' ELSE '' END, ', ' ORDER BY slot_name), '') FROM pg_replication_slots")
 	}
 	for _, name := range []string{"standby_b", "standby_c"} {
 		if err := a.Slots.CreateUnusedSlot(t.Context(), name); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := slots(); got != "ram_b, standby_b keeps nothing, standby_c keeps nothing" {
+	if got := slots(); got != "ram_b, standby_b retains no WAL, standby_c retains no WAL" {
 		t.Errorf("before they are released: %s", got)
 	}
 	conn, err := a.Session().Connect(t.Context())
@@ -42,13 +42,13 @@ func TestSlotsOfOfflineStandbys(t *testing.T) {
 	if err := outside.DropSlots(t.Context(), conn, "ram_", "ram_1"); err != nil {
 		t.Fatal(err)
 	}
-	if got := slots(); got != "ram_1, standby_b, standby_c keeps nothing" {
+	if got := slots(); got != "ram_1, standby_b, standby_c retains no WAL" {
 		t.Errorf("afterwards: %s", got)
 	}
 	if err := outside.DropSlots(t.Context(), conn, "ram_"); err != nil {
 		t.Fatal(err)
 	}
-	if got := slots(); got != "standby_b, standby_c keeps nothing" {
-		t.Errorf("with nothing to keep: %s", got)
+	if got := slots(); got != "standby_b, standby_c retains no WAL" {
+		t.Errorf("without exceptions: %s", got)
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// inBackground is a script that leaves behind a process that keeps its output open. It exits once that process has
-// written its process ID.
+// inBackground is a script that starts a background process, which keeps the script's output open. The script exits
+// once that process has written its process ID.
 const inBackground = `#!/bin/sh
 $SESSION sh -c 'echo $$ > "$0.tmp"; mv "$0.tmp" "$0"; exec sleep 60' "$1" &
 until [ -s "$1" ]; do sleep 0.01; done
@@ -25,9 +25,9 @@ echo some trouble >&2
 exit "$2"
 `
 
-// runInBackground runs a program that leaves a process behind. It returns the program's output, and whether that
-// process was still running when Run returned.
-func runInBackground(t *testing.T, session, status string, c program.Command) (output string, runs bool, err error) {
+// runInBackground runs the script inBackground. It returns the script's output, and whether the background process was
+// still running when Run returned.
+func runInBackground(t *testing.T, session, status string, c program.Command) (output string, running bool, err error) {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "page"), []byte(inBackground), 0o755); err != nil {
@@ -43,14 +43,14 @@ func runInBackground(t *testing.T, session, status string, c program.Command) (o
 	text, _ := os.ReadFile(file)
 	pid, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 	if pid == 0 {
-		t.Fatalf("the process has not begun: %v", err)
+		t.Fatalf("the process has not started: %v", err)
 	}
 	return stdout.String(), kill(pid), err
 }
 
 // kill kills a process, and reports whether it was still running.
 func kill(pid int) bool {
-	line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // it is empty before the process closes its files
+	line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // an exiting process has an empty command line
 	return len(line) > 0 && syscall.Kill(pid, syscall.SIGKILL) == nil
 }
 
@@ -59,8 +59,8 @@ func TestAProcessInAnotherSessionIsNotWaitedFor(t *testing.T) {
 	for status, want := range map[string]string{"0": "", "3": "page: exit status 3: some trouble"} {
 		t.Run("exit status "+status, func(t *testing.T) {
 			t.Parallel()
-			_, runs, err := runInBackground(t, "setsid", status, program.Command{})
-			if !runs {
+			_, running, err := runInBackground(t, "setsid", status, program.Command{})
+			if !running {
 				t.Error("Run waited for the process to exit")
 			}
 			if (err == nil) != (want == "") || err != nil && err.Error() != want {
@@ -77,8 +77,8 @@ func TestProcessInAnotherSessionIsNotWaitedForOnCancel(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "page"), []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	ctx, end := context.WithCancel(t.Context())
-	defer end()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
 	pid, ended := 0, make(chan error, 1)
 	go func() {
 		ended <- program.Runner{Binaries: program.Binaries{Dir: dir}}.Run(ctx, program.Command{Program: "page", Args: []string{filepath.Join(dir, "pid")}})
@@ -90,12 +90,12 @@ func TestProcessInAnotherSessionIsNotWaitedForOnCancel(t *testing.T) {
 			break
 		}
 		if time.Now().After(deadline) {
-			t.Fatal("the process has not begun")
+			t.Fatal("the process has not started")
 		}
 	}
-	end()
+	cancel()
 	if err := <-ended; err == nil {
-		t.Error("the program has succeeded")
+		t.Error("Run succeeded despite the cancellation")
 	}
 	if !kill(pid) {
 		t.Error("Run waited for the process to exit")
@@ -104,12 +104,12 @@ func TestProcessInAnotherSessionIsNotWaitedForOnCancel(t *testing.T) {
 
 func TestBackgroundProcessesSurviveOnlyIfAllowed(t *testing.T) {
 	t.Parallel()
-	for _, may := range []bool{false, true} {
-		t.Run(strconv.FormatBool(may), func(t *testing.T) {
+	for _, allowed := range []bool{false, true} {
+		t.Run(strconv.FormatBool(allowed), func(t *testing.T) {
 			t.Parallel()
-			output, runs, err := runInBackground(t, "", "0", program.Command{LeavesProcesses: may})
-			if runs != may || err != nil || may && output != "some output\n" {
-				t.Errorf("the process runs: %t; output %q, error %v", runs, output, err)
+			output, running, err := runInBackground(t, "", "0", program.Command{LeavesProcesses: allowed})
+			if running != allowed || err != nil || allowed && output != "some output\n" {
+				t.Errorf("the process is running: %t; output %q, error %v", running, output, err)
 			}
 		})
 	}

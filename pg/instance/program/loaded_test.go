@@ -46,12 +46,12 @@ func startedByScript(t *testing.T) (r program.Runner, pid int, path string) {
 	}
 	t.Cleanup(func() {
 		input.Close()
-		_ = server.Wait() // the shell has read no line
+		_ = server.Wait() // read fails at the end of its input
 	})
 	return r, server.Process.Pid, path
 }
 
-func TestAProgramThatAScriptStartsIsReplacedWhenItsOwnFileIs(t *testing.T) {
+func TestReplacedBinaryIsDetectedBehindWrapperScript(t *testing.T) {
 	r, pid, path := startedByScript(t)
 	compare := func(want pg.BinaryVersions) {
 		t.Helper()

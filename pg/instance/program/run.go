@@ -34,8 +34,8 @@ type Command struct {
 	// Stdin is the standard input. Nil means no input.
 	Stdin  io.Reader
 	Stdout io.Writer
-	// Line is called with each line of the standard error stream. It returns false
-	// for a line that an error message does not need. It may be nil.
+	// Line, if not nil, is called with each line of the standard error stream. If it returns false, the line is omitted
+	// from the error that Run returns.
 	Line func(text string) bool
 	// DeathSignal is the signal that the process receives when ramd dies. Zero means SIGKILL.
 	DeathSignal syscall.Signal
@@ -60,13 +60,13 @@ type Runner struct {
 const (
 	// keptLines is the number of trailing lines of a failed program's output that are included in the error.
 	keptLines = 6
-	// outputDelay bounds the wait for output after a program has exited, in case a process that it left behind in
-	// another session keeps the pipe open.
+	// outputDelay bounds the wait for output after a program has exited, in case a background process in another
+	// session keeps the pipe open.
 	outputDelay = 5 * time.Second
 )
 
-// Environment returns the environment of a program: a fixed PATH and locale, Env, and more (of
-// the form name=value).
+// Environment returns the environment of a program: a fixed PATH and locale, r.Env, and the variables in more, which
+// have the form name=value.
 func (r Runner) Environment(more ...string) []string {
 	env := []string{"PATH=" + r.Binaries.Dir + ":/usr/local/bin:/usr/bin:/bin", "LC_ALL=C"}
 	return slices.Concat(env, r.Env, more)

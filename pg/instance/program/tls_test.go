@@ -9,18 +9,18 @@ import (
 )
 
 func TestAServerWithoutOpenSSLIsRecognized(t *testing.T) {
-	for says, want := range map[string]bool{
+	for message, want := range map[string]bool{
 		"on": true,
-		"FATAL:  SSL is not supported by this build":       false,
-		"FATAL:  something else that says nothing of that": true,
+		"FATAL:  SSL is not supported by this build": false,
+		"FATAL:  an unrelated error":                 true,
 	} {
 		dir := t.TempDir()
-		script := "#!/bin/sh\n[ \"$2\" = ssl ] || exit 2\necho '" + says + "' >&2\n[ '" + says + "' = on ]\n"
+		script := "#!/bin/sh\n[ \"$2\" = ssl ] || exit 2\necho '" + message + "' >&2\n[ '" + message + "' = on ]\n"
 		if err := os.WriteFile(filepath.Join(dir, "postgres"), []byte(script), 0o755); err != nil {
 			t.Fatal(err)
 		}
 		if got := (program.Runner{Binaries: program.Binaries{Dir: dir}}).SupportsTLS(); got != want {
-			t.Errorf("%s: %t", says, got)
+			t.Errorf("%s: %t", message, got)
 		}
 	}
 }

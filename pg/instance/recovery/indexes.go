@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
-// indexesQuery lists the B-tree indexes that have pages of their own, the largest first. It
-// leaves out temporary tables, whose sessions have ended.
+// indexesQuery lists the B-tree indexes that have storage, the largest first. It omits those of temporary tables, whose
+// sessions have ended.
 const indexesQuery = `
 SELECT i.indexrelid, format('%I.%I', n.nspname, c.relname)
 FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_class t ON t.oid = i.indrelid
@@ -23,7 +23,7 @@ WHERE a.amname = 'btree' AND i.indisvalid AND i.indisready AND c.relkind = 'i'
   AND t.relkind IN ('r', 't', 'm') AND c.relpersistence <> 't'
 ORDER BY c.relpages DESC, i.indexrelid`
 
-type indexOf struct {
+type btreeIndex struct {
 	oid  uint32
 	name string
 }
@@ -109,7 +109,7 @@ func (s *tempServer) checkDatabase(
 	if err != nil {
 		return nil, asCorrupt(fmt.Errorf("database %s: %w", database, err))
 	}
-	indexes, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (x indexOf, err error) {
+	indexes, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (x btreeIndex, err error) {
 		err = row.Scan(&x.oid, &x.name)
 		return x, err
 	})
@@ -161,7 +161,7 @@ JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname = 'amcheck'`).Scan
 // structure.
 //
 // See https://www.postgresql.org/docs/current/amcheck.html.
-func checkIndex(ctx context.Context, conn *pgx.Conn, function string, index indexOf) error {
+func checkIndex(ctx context.Context, conn *pgx.Conn, function string, index btreeIndex) error {
 	_, err := conn.Exec(ctx, "SELECT "+function+"($1::pg_catalog.oid::pg_catalog.regclass, true)", index.oid)
 	if err == nil || isCorrupt(err) || ctx.Err() != nil || conn.IsClosed() {
 		return err

@@ -86,7 +86,7 @@ func TestKilledRestoreStartsOverOrIsFinished(t *testing.T) {
 // noTempServer waits until no server is using a directory. A server takes a moment to exit after ramd is killed.
 func noTempServer(t *testing.T, dir string) {
 	t.Helper()
-	pgtest.WaitFor(t, "the private server to go", func() bool {
+	pgtest.WaitFor(t, "the temporary server to exit", func() bool {
 		found, err := guard.Processes(dir)
 		return err == nil && len(found) == 0
 	})
@@ -141,7 +141,7 @@ func listFiles(t *testing.T, dir string) string {
 	return list.String()
 }
 
-func TestKilledRestoreDoesNotLeaveItsTablespacesInTheWay(t *testing.T) {
+func TestTablespacesOfKilledRestoreAreCleared(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -155,7 +155,7 @@ func TestKilledRestoreDoesNotLeaveItsTablespacesInTheWay(t *testing.T) {
 	w.BackUp(t, "--tablespace-mapping="+first+"="+second)
 	oid := w.SQL(t, "SELECT oid::text FROM pg_tablespace WHERE spcname = 'first'")
 
-	// The state after a restore was killed.
+	// Create the state that a killed restore leaves.
 	b := pgtest.New(t, "b")
 	o := w.RestoreOptions(recovery.Target{Kind: recovery.TargetImmediate})
 	pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Restore: &o, Backup: w.Backup, DieAt: "fetched"})

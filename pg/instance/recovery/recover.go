@@ -49,9 +49,9 @@ type RecoveryOptions struct {
 	// MinTimeline is the lowest number that the new timeline may have. Lower numbers are
 	// reserved (see history.Reserve). Zero sets no limit.
 	MinTimeline pg.Timeline
-	// BackupEnded is the end time of the backup, by the clock of its server. An earlier target time is rejected,
-	// because PostgreSQL would stop at the first commit after the backup and report success. The zero value disables
-	// this check.
+	// BackupEnded is the end time of the backup, according to the clock of its server. An earlier target time is
+	// rejected, because PostgreSQL would stop at the first commit after the backup and report success. The zero value
+	// disables this check.
 	BackupEnded time.Time
 	// AtLeast is a position that the recovery must reach, regardless of the target. Zero disables this check.
 	AtLeast pg.LSN
@@ -182,7 +182,7 @@ func (r *Recoverer) promoteAtEnd(ctx context.Context, s *tempServer, timeline pg
 	return r.promoteAtTarget(ctx, s, settings, Target{})
 }
 
-// setSuperuserPassword makes sure that ramd can log in.
+// setSuperuserPassword creates or corrects pg.OwnSuperuser, so that ramd can log in.
 func (s *tempServer) setSuperuserPassword(ctx context.Context) error {
 	conn, err := s.session(ctx, "")
 	if err != nil {
@@ -193,19 +193,19 @@ func (s *tempServer) setSuperuserPassword(ctx context.Context) error {
 	return err
 }
 
-// beginLaterTimeline promotes the directory again, so that its timeline number is not lower than least. The lower
+// beginLaterTimeline promotes the directory again, so that its timeline number is at least minTimeline. The lower
 // numbers cannot be reserved before the first recovery, because a recovery to the latest timeline would follow the
 // reserved ones.
-func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, least pg.Timeline) (pg.ControlData, error) {
-	if err := history.Reserve(r.dir.User, s.dir, least); err != nil {
+func (r *Recoverer) beginLaterTimeline(ctx context.Context, s *tempServer, minTimeline pg.Timeline) (pg.ControlData, error) {
+	if err := history.Reserve(r.dir.User, s.dir, minTimeline); err != nil {
 		return pg.ControlData{}, err
 	}
 	if _, err := r.promoteAtEnd(ctx, s, 0); err != nil {
 		return pg.ControlData{}, err
 	}
 	control, err := r.dir.ReadControlIn(ctx, s.dir)
-	if err == nil && control.Timeline < least {
-		err = fmt.Errorf("the new timeline is %d, but must be %d or later", control.Timeline, least)
+	if err == nil && control.Timeline < minTimeline {
+		err = fmt.Errorf("the new timeline is %d, but must be %d or later", control.Timeline, minTimeline)
 	}
 	return control, err
 }
@@ -236,7 +236,7 @@ func controlSettings(c pg.ControlData) map[string]string {
 	return set
 }
 
-// timelineStart returns where the timeline of a promoted directory begins.
+// timelineStart returns the position at which the timeline of a promoted directory begins.
 func (r *Recoverer) timelineStart(dir string, timeline pg.Timeline) (pg.LSN, error) {
 	text, exists, err := r.dir.User.ReadFile(history.Path(dir, timeline))
 	if err == nil && !exists {

@@ -22,7 +22,8 @@ type Recoverer struct {
 
 	// usingScratch is held while a scratch directory is in use.
 	usingScratch sync.Mutex
-	// sweeping is held by RemoveAbandonedScratch, so that other users wait for it instead of failing.
+	// sweeping is held by RemoveAbandonedScratch, so that other users of the scratch directory wait for it instead of
+	// failing.
 	sweeping sync.Mutex
 }
 

@@ -46,14 +46,14 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		// The recovery must end between from and to.
 		from, to pg.LSN
 	}{
-		"latest":                          {recovery.Target{}, "1 2 3", second, end},
-		"time between two transactions":   {recovery.Target{Kind: recovery.TargetTime, Time: between}, "1", 0, second},
-		"LSN, inclusive":                  {recovery.Target{Kind: recovery.TargetLSN, LSN: second, Inclusive: true}, "1 2", second, point},
-		"LSN":                             {recovery.Target{Kind: recovery.TargetLSN, LSN: second}, "1 2", second, second},
-		"LSN at the end of the archive":   {recovery.Target{Kind: recovery.TargetLSN, LSN: end / segment * segment, Inclusive: true}, "1 2 3", second, end},
-		"restore point":                   {recovery.Target{Kind: recovery.TargetName, Name: "before the third"}, "1 2", point, point},
-		"end of the backup":               {recovery.Target{Kind: recovery.TargetImmediate}, "", 0, second},
-		"LSN on a timeline that is named": {recovery.Target{Kind: recovery.TargetLSN, LSN: second, Timeline: 1}, "1 2", second, second},
+		"latest":                        {recovery.Target{}, "1 2 3", second, end},
+		"time between two transactions": {recovery.Target{Kind: recovery.TargetTime, Time: between}, "1", 0, second},
+		"LSN, inclusive":                {recovery.Target{Kind: recovery.TargetLSN, LSN: second, Inclusive: true}, "1 2", second, point},
+		"LSN":                           {recovery.Target{Kind: recovery.TargetLSN, LSN: second}, "1 2", second, second},
+		"LSN at the end of the archive": {recovery.Target{Kind: recovery.TargetLSN, LSN: end / segment * segment, Inclusive: true}, "1 2 3", second, end},
+		"restore point":                 {recovery.Target{Kind: recovery.TargetName, Name: "before the third"}, "1 2", point, point},
+		"end of the backup":             {recovery.Target{Kind: recovery.TargetImmediate}, "", 0, second},
+		"LSN on an explicit timeline":   {recovery.Target{Kind: recovery.TargetLSN, LSN: second, Timeline: 1}, "1 2", second, second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := pgtest.New(t, "b")
@@ -75,18 +75,18 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 				t.Errorf("recovered to %s on timeline %d, want %s to %s on 2", done.LSN, done.Timeline, test.from, test.to)
 			}
 			if (test.rows == "") != done.Time.IsZero() || done.Time.After(before) || !done.Time.IsZero() && done.Time.Before(early) {
-				t.Errorf("the last commit is of %s", done.Time)
+				t.Errorf("the last commit was at %s", done.Time)
 			}
 			if diff := cmp.Diff([]string{recovery.PhaseFetch, recovery.PhaseRecover, recovery.PhaseFlush}, phases); diff != "" {
 				t.Error(diff)
 			}
-			made := pgtest.Inspect(t, b)
+			restored := pgtest.Inspect(t, b)
 			want := pg.DataDirectory{State: pg.DirCluster, Version: b.Config.Major, SystemID: pgtest.Inspect(t, w.Node).SystemID, Timeline: 2, ControlState: "shut down", Generation: 2}
-			if diff := cmp.Diff(want, made, cmpopts.IgnoreFields(pg.DataDirectory{}, "Checkpoint", "StandbyMinimum")); diff != "" {
+			if diff := cmp.Diff(want, restored, cmpopts.IgnoreFields(pg.DataDirectory{}, "Checkpoint", "StandbyMinimum")); diff != "" {
 				t.Error(diff)
 			}
-			if !atMost(made.StandbyMinimum, pgtest.Inspect(t, w.Node).StandbyMinimum) {
-				t.Errorf("standbys would need %+v, more than those of the original primary", made.StandbyMinimum)
+			if !atMost(restored.StandbyMinimum, pgtest.Inspect(t, w.Node).StandbyMinimum) {
+				t.Errorf("standbys would need %+v, more than those of the original primary", restored.StandbyMinimum)
 			}
 			if got, err := b.Data.ReadConfig(); err != nil || got != o.Files {
 				t.Errorf("configuration: %v: %s", err, cmp.Diff(o.Files, got))
@@ -94,7 +94,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 			pgtest.NoLeftovers(t, b)
 			again, err := b.Recovery.Restore(t.Context(), recovery.RestoreOptions{Generation: 2})
 			if diff := cmp.Diff(done, again); diff != "" || err != nil {
-				t.Errorf("the same again: %v %s", err, diff)
+				t.Errorf("a repeated restore: %v %s", err, diff)
 			}
 			b.MustStart(t)
 			if got := pgtest.Rows(t, b); got != test.rows {
@@ -107,7 +107,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		for name, target := range map[string]recovery.Target{
 			"time":          {Kind: recovery.TargetTime, Time: before.Add(time.Hour)},
 			"LSN":           {Kind: recovery.TargetLSN, LSN: end + 1<<30},
-			"restore point": {Kind: recovery.TargetName, Name: "never made"},
+			"restore point": {Kind: recovery.TargetName, Name: "never created"},
 		} {
 			t.Run(name, func(t *testing.T) {
 				b := pgtest.New(t, "b")
@@ -117,7 +117,7 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 				if !errors.As(err, &missed) || missed.Early || missed.Reached.LSN < second || missed.Reached.Time.After(before) || missed.Reached.Time.Before(between) {
 					t.Errorf("unexpected error %+v", missed)
 				}
-				absent(t, b)
+				wantAbsent(t, b)
 			})
 		}
 	})
@@ -127,10 +127,10 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		o.BackupEnded = ended
 		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, recovery.ErrTarget, "before the end of the backup", "earlier backup")
-		absent(t, b)
+		wantAbsent(t, b)
 		_, err = b.Recovery.Restore(t.Context(), w.RestoreOptions(recovery.Target{Kind: recovery.TargetLSN, LSN: 1 << 20}))
 		pgtest.WantError(t, err, recovery.ErrTarget, "before the end of the backup", "earlier backup")
-		absent(t, b)
+		wantAbsent(t, b)
 	})
 	t.Run("recovery that ends before the required position", func(t *testing.T) {
 		b := pgtest.New(t, "b")
@@ -138,17 +138,17 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		o.AtLeast = end + 1<<30
 		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, recovery.ErrTarget, "before "+o.AtLeast.String())
-		absent(t, b)
+		wantAbsent(t, b)
 	})
-	t.Run("archive that fails rather than lacks a file", func(t *testing.T) {
+	t.Run("restore_command that fails with a fatal error", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{})
 		o.RestoreCommand = "exit 200"
 		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "could not restore file", "exit code 200")
-		absent(t, b)
+		wantAbsent(t, b)
 	})
-	t.Run("new timeline is not below the least", func(t *testing.T) {
+	t.Run("new timeline is at least MinTimeline", func(t *testing.T) {
 		b := pgtest.New(t, "b")
 		o := w.RestoreOptions(recovery.Target{Kind: recovery.TargetName, Name: "before the third"})
 		o.MinTimeline = 5
@@ -179,8 +179,8 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 		if _, err := b.Recovery.Restore(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}
-		if made := pgtest.Inspect(t, b); !made.Standby || !made.BackupLabel || made.Generation != 2 {
-			t.Errorf("made %+v", made)
+		if restored := pgtest.Inspect(t, b); !restored.Standby || !restored.BackupLabel || restored.Generation != 2 {
+			t.Errorf("the restored directory is %+v", restored)
 		}
 		pgtest.NoLeftovers(t, b)
 		b.MustStart(t)
@@ -189,8 +189,8 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 	})
 }
 
-// absent checks that a failed restore has left nothing.
-func absent(t *testing.T, n *pgtest.Node) {
+// wantAbsent checks that a failed restore has left no files or processes.
+func wantAbsent(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	if got := pgtest.Inspect(t, n).State; got != pg.DirAbsent {
 		t.Errorf("the data directory is %s", got)
@@ -217,7 +217,7 @@ func TestRestoreErrors(t *testing.T) {
 		o.SystemID = id + 1
 		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, datadir.ErrWrongSystem, "the backup", id.String())
-		absent(t, b)
+		wantAbsent(t, b)
 	})
 	t.Run("data directory of another cluster", func(t *testing.T) {
 		b := pgtest.New(t, "b")
@@ -234,13 +234,13 @@ func TestRestoreErrors(t *testing.T) {
 			}
 		}
 	})
-	t.Run("server that runs", func(t *testing.T) {
+	t.Run("running server", func(t *testing.T) {
 		o := w.RestoreOptions(recovery.Target{})
 		o.Generation = 9
 		_, err := w.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, datadir.ErrRunning, "stop it first")
 	})
-	t.Run("target that makes no sense", func(t *testing.T) {
+	t.Run("invalid target", func(t *testing.T) {
 		for _, target := range []recovery.Target{{Kind: "yesterday"}, {Kind: recovery.TargetTime}, {Kind: recovery.TargetLSN}, {Kind: recovery.TargetName}, {Kind: recovery.TargetName, Name: strings.Repeat("x", 64)}} {
 			_, err := pgtest.New(t, "b").Recovery.Restore(t.Context(), w.RestoreOptions(target))
 			pgtest.WantError(t, err, nil)
@@ -257,7 +257,7 @@ func TestRestoreErrors(t *testing.T) {
 		}
 		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "the backup is of PostgreSQL 99", "this node has")
-		absent(t, b)
+		wantAbsent(t, b)
 	})
 	t.Run("directory without a backup label", func(t *testing.T) {
 		b := pgtest.New(t, "b")
@@ -270,7 +270,7 @@ func TestRestoreErrors(t *testing.T) {
 		}
 		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, nil, "no backup_label")
-		absent(t, b)
+		wantAbsent(t, b)
 	})
 	t.Run("fetch that fails", func(t *testing.T) {
 		b := pgtest.New(t, "b")
@@ -279,7 +279,7 @@ func TestRestoreErrors(t *testing.T) {
 		o.Fetch = func(context.Context, string, int, int) error { return broken }
 		_, err := b.Recovery.Restore(t.Context(), o)
 		pgtest.WantError(t, err, broken)
-		absent(t, b)
+		wantAbsent(t, b)
 	})
 	t.Run("canceled while waiting for the archive", func(t *testing.T) {
 		b := pgtest.New(t, "b")
@@ -298,7 +298,7 @@ func TestRestoreErrors(t *testing.T) {
 		})
 		_, err := b.Recovery.Restore(ctx, o)
 		pgtest.WantError(t, err, context.Canceled)
-		absent(t, b)
+		wantAbsent(t, b)
 		text, _ := os.ReadFile(waiting)
 		pid, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 		pgtest.WaitFor(t, "the restore_command to end", func() bool { return syscall.Kill(pid, 0) != nil })
@@ -329,7 +329,7 @@ func TestRestoreKeepsReplacedDirectory(t *testing.T) {
 	}
 }
 
-// atMost reports whether no setting that standbys need is higher in a than in b.
+// atMost reports whether each value in a is less than or equal to the corresponding value in b.
 func atMost(a, b pg.StandbyMinimum) bool {
 	for _, name := range []string{"max_connections", "max_locks_per_transaction", "max_prepared_transactions", "max_wal_senders", "max_worker_processes"} {
 		if a.Of(name) > b.Of(name) {
@@ -339,7 +339,7 @@ func atMost(a, b pg.StandbyMinimum) bool {
 	return true
 }
 
-func TestPreparedTransactionsAreRestoredThatWereNotAllowedAtTheBackup(t *testing.T) {
+func TestRestoreAfterMaxPreparedTransactionsWasRaised(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

@@ -75,7 +75,8 @@ func (r *Recoverer) useScratch(ctx context.Context, path string, use func(*scrat
 }
 
 // RemoveAbandonedScratch removes the default scratch directory and its processes if a killed ramd has left them, and
-// reports whether it did. It leaves a directory that is in use, and returns an error for one that is not this node's.
+// reports whether it did. It does not remove a directory that is in use, and returns an error for one that belongs to
+// another node.
 func (r *Recoverer) RemoveAbandonedScratch(ctx context.Context) (removed bool, err error) {
 	r.sweeping.Lock()
 	defer r.sweeping.Unlock()
@@ -133,8 +134,8 @@ func (s *scratchDir) prepare() error {
 	return dir.User.MakeDir(s.data())
 }
 
-// acquire creates the directory if necessary, and locks it. Its previous owner may remove it
-// between the two steps, so acquire checks that it has locked the directory that is there now.
+// acquire creates the directory if necessary, and locks it. Its previous owner may remove it between the two steps, so
+// acquire checks that the locked directory is still the one at the path.
 func (s *scratchDir) acquire() error {
 	for range 10 {
 		if err := s.r.dir.User.MakeDir(s.path); err != nil && !errors.Is(err, os.ErrNotExist) {

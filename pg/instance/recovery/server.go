@@ -28,7 +28,7 @@ type tempServer struct {
 	dir string // the data directory
 	// aux is a directory beside the data directory for the server's configuration.
 	aux string
-	// name is the name of the log file, port the number in the name of the socket.
+	// name is the base name of the log file. port appears only in the name of the socket.
 	name string
 	port int
 	// settings are added to isolationSettings.

@@ -20,7 +20,7 @@ const (
 	TargetImmediate TargetKind = "immediate" // the end of the backup itself; needs no archive
 	TargetTime      TargetKind = "time"
 	TargetLSN       TargetKind = "lsn"
-	TargetName      TargetKind = "name" // made by pg_create_restore_point
+	TargetName      TargetKind = "name" // a restore point created by pg_create_restore_point
 )
 
 // Target is the point at which a recovery ends. The zero value is the end of all WAL on the latest timeline.
@@ -28,7 +28,7 @@ const (
 // See the recovery target settings in https://www.postgresql.org/docs/current/runtime-config-wal.html.
 type Target struct {
 	Kind TargetKind `json:"kind"`
-	// Time, LSN and Name belong to the kinds of the same name.
+	// Time, LSN and Name are used with TargetTime, TargetLSN and TargetName, respectively.
 	Time time.Time `json:"time,omitzero"`
 	LSN  pg.LSN    `json:"lsn,omitzero"`
 	Name string    `json:"name,omitempty"`
@@ -69,11 +69,11 @@ func (t Target) Check() error {
 // otherwise. PostgreSQL detects that it has reached TargetImmediate or TargetLSN only when it reads the next record,
 // which may not exist.
 func (t Target) mayBeAtEnd(missed error) *TargetError {
-	var short *TargetError
-	if !errors.As(missed, &short) || short.Early || t.Kind != TargetImmediate && t.Kind != TargetLSN {
+	var targetErr *TargetError
+	if !errors.As(missed, &targetErr) || targetErr.Early || t.Kind != TargetImmediate && t.Kind != TargetLSN {
 		return nil
 	}
-	return short
+	return targetErr
 }
 
 // TimeLayout is the format of PostgreSQL's timestamps in time zone UTC.
@@ -141,16 +141,16 @@ func (e *TargetError) Error() string {
 		return fmt.Sprintf("%v: %s is before the end of the backup; restore an earlier backup or choose a later target",
 			ErrTarget, e.Target)
 	}
-	far := "before any record was replayed"
+	position := "before any record was replayed"
 	if e.Reached.LSN != 0 {
-		far = "after LSN " + e.Reached.LSN.String()
+		position = "after LSN " + e.Reached.LSN.String()
 	}
 	last := "no commit was replayed"
 	if !e.Reached.Time.IsZero() {
 		last = "the last replayed commit was at " + e.Reached.Time.UTC().Format(TimeLayout)
 	}
 	return fmt.Sprintf("%v: WAL ends %s, and %s, without %s; choose an earlier target, or check that the archive has the missing WAL",
-		ErrTarget, far, last, e.Target)
+		ErrTarget, position, last, e.Target)
 }
 
 // Unwrap returns ErrTarget.

@@ -40,10 +40,10 @@ func TestRestoreFollowsTargetTimeline(t *testing.T) {
 		rows   string
 		from   pg.LSN
 	}{
-		"latest":           {recovery.Target{}, "1 3", fork},
-		"the first":        {recovery.Target{Timeline: 1}, "1 2", fork},
-		"the second":       {recovery.Target{Timeline: 2}, "1 3", fork},
-		"that of a backup": {recovery.Target{Kind: recovery.TargetImmediate}, "", 0},
+		"latest":                 {recovery.Target{}, "1 3", fork},
+		"timeline 1":             {recovery.Target{Timeline: 1}, "1 2", fork},
+		"timeline 2":             {recovery.Target{Timeline: 2}, "1 3", fork},
+		"timeline of the backup": {recovery.Target{Kind: recovery.TargetImmediate}, "", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := pgtest.New(t, "c")
@@ -61,7 +61,7 @@ func TestRestoreFollowsTargetTimeline(t *testing.T) {
 			}
 		})
 	}
-	t.Run("with a number that leaves others out", func(t *testing.T) {
+	t.Run("MinTimeline skips timeline numbers", func(t *testing.T) {
 		c := &pgtest.ArchivedPrimary{Node: pgtest.New(t, "c"), Archive: w.Archive, Backup: w.Backup}
 		o := w.RestoreOptions(recovery.Target{Timeline: 1})
 		o.MinTimeline = 6
@@ -91,6 +91,6 @@ func TestRestoreFollowsTargetTimeline(t *testing.T) {
 		c := pgtest.New(t, "c")
 		_, err := c.Recovery.Restore(t.Context(), w.RestoreOptions(recovery.Target{Timeline: 7}))
 		pgtest.WantError(t, err, nil, "recovery target timeline 7 does not exist")
-		absent(t, c)
+		wantAbsent(t, c)
 	})
 }

@@ -31,12 +31,12 @@ type VerifyOptions struct {
 // Checked is the result of a verification.
 type Checked struct {
 	datadir.Recovered
-	// Checksums is false if the cluster has no page checksums. Pages were not checked then.
+	// Checksums is false if the cluster has no page checksums, in which case pages were not checked.
 	Checksums bool `json:"checksums"`
 	// Pages and Files count the pages and files whose checksums were verified.
 	Pages int64 `json:"pages"`
 	Files int64 `json:"files"`
-	// Indexes counts the indexes that match their tables, in Databases databases.
+	// Indexes is the number of indexes that match their tables, and Databases is the number of databases checked.
 	Indexes   int64 `json:"indexes"`
 	Databases int   `json:"databases"`
 	// Skipped lists the databases whose indexes were not checked, because amcheck is not

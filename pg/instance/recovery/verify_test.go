@@ -24,7 +24,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// noScratch checks that a verification has left nothing.
+// noScratch checks that a verification has left no files or processes.
 func noScratch(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	beside, _ := filepath.Glob(n.DataDir() + ".*")
@@ -75,7 +75,7 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 	}
 	noScratch(t, w.Node)
 
-	t.Run("and further on with an archive", func(t *testing.T) {
+	t.Run("beyond the end of the backup, with an archive", func(t *testing.T) {
 		o := recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true, RecoveryOptions: recovery.RecoveryOptions{
 			Target: recovery.Target{Kind: recovery.TargetLatest}, RestoreCommand: w.RestoreCommand(),
 		}}
@@ -121,7 +121,7 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 		pgtest.WantError(t, err, recovery.ErrScratchBusy, "wait for it or cancel it")
 		noScratch(t, w.Node)
 	})
-	t.Run("unrelated files are left alone", func(t *testing.T) {
+	t.Run("unrelated files are not removed", func(t *testing.T) {
 		dir := filepath.Join(w.Dir, "precious")
 		if err := os.MkdirAll(filepath.Join(dir, "photos"), 0o755); err != nil {
 			t.Fatal(err)
@@ -141,7 +141,7 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 		noScratch(t, w.Node)
 	})
 	if got := pgtest.Probe(t, w.Node); got.Recovery {
-		t.Error("the own server was touched")
+		t.Error("the node's own server is in recovery")
 	}
 }
 
@@ -263,7 +263,7 @@ func TestKilledVerificationIsCleanedUp(t *testing.T) {
 			t.Errorf("a directory that is in use was removed: %t, %v", removed, err)
 		}
 		if found, _ := guard.Processes(data); len(found) == 0 {
-			t.Error("a verification that is under way was removed")
+			t.Error("the processes of a running verification were killed")
 		}
 		pgtest.Kill(t, cmd.Process.Pid, syscall.SIGKILL)
 		_ = cmd.Wait()
@@ -301,7 +301,7 @@ func TestTemporaryServerIsIsolated(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(w.Archive, "mine")); err == nil {
-		t.Error("the private server has archived")
+		t.Error("the temporary server has archived WAL")
 	}
 	if seen == 0 {
 		t.Error("the server was not inspected")

@@ -74,7 +74,7 @@ func (w *Workspace) watchDisk(ctx context.Context) error {
 	return nil
 }
 
-// CheckDisk returns ErrDiskLimit unless the workspace has room for the given number of additional bytes. Only the
+// CheckDisk returns ErrDiskLimit if the workspace has no room for the given number of additional bytes. Only the
 // allocated blocks of sparse files count. It may be called concurrently with other methods.
 func (w *Workspace) CheckDisk(more pg.Bytes) error {
 	needed := more
@@ -107,7 +107,7 @@ func (w *Workspace) Path() string { return w.dir.path }
 // DataDir returns the path of the temporary server's data directory.
 func (w *Workspace) DataDir() string { return w.dir.data() }
 
-// Clear kills the server and empties the directory.
+// Clear kills the server and empties the directory. It returns an error if the files cannot be removed.
 func (w *Workspace) Clear(ctx context.Context) error {
 	w.kill()
 	if err := w.dir.clear(ctx); err != nil {
@@ -137,7 +137,8 @@ func (w *Workspace) Restore(
 }
 
 // Connect opens a superuser session in a database of the restored server, which it starts if necessary. Triggers do not
-// fire, and search_path is pg_catalog. The caller must close the session.
+// fire, and search_path is pg_catalog. The caller must close the session. Connect returns an error if the server does
+// not start or rejects the connection.
 func (w *Workspace) Connect(ctx context.Context, database string) (*pgx.Conn, error) {
 	if !w.running {
 		if err := w.server.start(ctx); err != nil {

@@ -15,11 +15,11 @@ const maxScan = 1 << 20
 // Tail finds I/O and corruption errors in logs that grow and are rotated. The zero value is ready to use.
 type Tail struct {
 	started bool
-	seen    []os.FileInfo // the files of the previous scan, with their sizes then
+	seen    []os.FileInfo // the files of the previous scan, with their sizes at that time
 }
 
-// Scan returns the kind of the last such error that was appended to the files since the previous call, such as
-// "an invalid page", or an empty string. The first call only records their sizes. Unreadable files are skipped.
+// Scan returns the kind of the last I/O or corruption error that was appended to the files since the previous call,
+// such as "an invalid page", or an empty string. The first call only records their sizes. Unreadable files are skipped.
 func (t *Tail) Scan(files []*os.File) (fault string) {
 	var seen []os.FileInfo
 	for _, f := range files {
@@ -67,7 +67,7 @@ var faults = []struct {
 // faultIn returns the kind of error in a line of a log, or an empty string.
 func faultIn(line []byte) string {
 	severe := bytes.Contains(line, []byte("ERROR")) || bytes.Contains(line, []byte("FATAL")) || bytes.Contains(line, []byte("PANIC"))
-	if !severe || line[0] == '\t' { // a tab continues a message
+	if !severe || line[0] == '\t' { // a line that begins with a tab continues the previous message
 		return ""
 	}
 	m := messageStart.FindSubmatchIndex(line)

@@ -95,8 +95,7 @@ func aboutConfiguration(text string) bool {
 	return reason != nil
 }
 
-// diagnoses are tried in this order. The first pattern that matches anywhere in the text
-// decides.
+// diagnoses are tried in order. The first pattern that matches anywhere in the text determines the result.
 var diagnoses = []struct {
 	pattern *regexp.Regexp
 	reason  error

@@ -45,24 +45,25 @@ const roleQuery = `SELECT r.rolpassword,
     WHERE s.setrole = r.oid AND s.setdatabase = 0 AND 'role=' || ` + bootstrapSuperuser + ` = ANY(s.setconfig)))
 FROM pg_authid r WHERE r.rolname = $1`
 
-// State reads the state of the role on a server. verifies is either Verifies or VerifierCache.Verifies.
+// State reads the state of the role on a server. verifies is either Verifies or VerifierCache.Verifies. State returns
+// an error if the query fails.
 func (r Role) State(ctx context.Context, conn *pgx.Conn, verifies func(verifier, password string) bool) (RoleState, error) {
 	var have *string
-	var right bool
-	err := conn.QueryRow(ctx, roleQuery, r.Name, r.Superuser, r.OnlyLogin).Scan(&have, &right)
+	var valid bool
+	err := conn.QueryRow(ctx, roleQuery, r.Name, r.Superuser, r.OnlyLogin).Scan(&have, &valid)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return RoleMissing, nil
 	case err != nil:
 		return "", fmt.Errorf("look up role %s: %w", r.Name, err)
-	case right && have != nil && verifies(*have, r.Password):
+	case valid && have != nil && verifies(*have, r.Password):
 		return RoleValid, nil
 	}
 	return RoleChanged, nil
 }
 
 // Ensure creates or corrects the role, and reports whether it changed anything. It sends a SCRAM-SHA-256 verifier, so
-// the password reaches neither the server nor its log.
+// the password reaches neither the server nor its log. It returns an error if a statement fails.
 func (r Role) Ensure(ctx context.Context, conn *pgx.Conn) (changed bool, err error) {
 	state, err := r.State(ctx, conn, Verifies)
 	if err != nil || state == RoleValid {
@@ -76,18 +77,18 @@ func (r Role) Ensure(ctx context.Context, conn *pgx.Conn) (changed bool, err err
 	if err != nil {
 		return false, err
 	}
-	verb, right := "ALTER", "REPLICATION CONNECTION LIMIT -1"
+	verb, attributes := "ALTER", "REPLICATION CONNECTION LIMIT -1"
 	if state == RoleMissing {
 		verb = "CREATE"
 	}
 	switch {
 	case r.Superuser:
-		right = "SUPERUSER"
+		attributes = "SUPERUSER"
 	case r.OnlyLogin:
-		right = "NOSUPERUSER NOREPLICATION CONNECTION LIMIT -1"
+		attributes = "NOSUPERUSER NOREPLICATION CONNECTION LIMIT -1"
 	}
 	name := pgx.Identifier{r.Name}.Sanitize()
-	statement := fmt.Sprintf("%s ROLE %s LOGIN %s VALID UNTIL 'infinity' PASSWORD '%s'", verb, name, right, verifier)
+	statement := fmt.Sprintf("%s ROLE %s LOGIN %s VALID UNTIL 'infinity' PASSWORD '%s'", verb, name, attributes, verifier)
 	if _, err = conn.Exec(ctx, statement); err != nil {
 		return false, fmt.Errorf("%s role %s: %w", strings.ToLower(verb), r.Name, err)
 	}

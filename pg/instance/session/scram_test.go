@@ -7,20 +7,19 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-func TestVerifierIsPostgreSQLsOwn(t *testing.T) {
+func TestVerifiesAcceptsVerifierFromPostgreSQL(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
-	// Made by PostgreSQL 15 for the password "secret".
 	n := pgtest.NewPrimary(t).MustStart(t)
 	n.SQL(t, "CREATE ROLE other PASSWORD 'secret'")
-	theirs := n.SQL(t, "SELECT rolpassword FROM pg_authid WHERE rolname = 'other'")
-	if !session.Verifies(theirs, "secret") || session.Verifies(theirs, "Secret") {
-		t.Errorf("%s is not recognized", theirs)
+	stored := n.SQL(t, "SELECT rolpassword FROM pg_authid WHERE rolname = 'other'")
+	if !session.Verifies(stored, "secret") || session.Verifies(stored, "Secret") {
+		t.Errorf("%s is not recognized", stored)
 	}
 	for _, broken := range []string{"", "md5abc", "SCRAM-SHA-256$x:y$z", "SCRAM-SHA-256$0:AAAA$a:b", "SCRAM-SHA-256$4096:%$a:b"} {
 		if session.Verifies(broken, "secret") {
-			t.Errorf("%q passes", broken)
+			t.Errorf("%q is accepted", broken)
 		}
 	}
 }

@@ -35,19 +35,20 @@ type Config struct {
 	// server rejects a login with ramd's own identity.
 	As sysuser.User
 	// OriginalRole is the superuser that an adopted server had before its adoption. Until the primary has been adopted,
-	// its standbys have no other role for ramd. It may be empty.
+	// it is the only role with which ramd can log in to a standby. It may be empty.
 	OriginalRole string
 	// Plain omits pg.SessionSettings, so that the session shows the server's own settings.
 	Plain bool
 }
 
-// ConnConfig returns the configuration for a superuser connection over the Unix socket, with pg.SessionSettings.
+// ConnConfig returns the configuration for a superuser connection over the Unix socket, with pg.SessionSettings. It
+// returns an error if the port or the socket directory is invalid.
 func (c Config) ConnConfig(role, database string) (*pgx.ConnConfig, error) {
 	return c.connConfig(c.SocketDir, "disable", role, database, pg.SCRAM+",none") // peer authentication has no password exchange
 }
 
 func (c Config) connConfig(host, sslmode, role, database, requireAuth string) (*pgx.ConnConfig, error) {
-	// Every value is given, so that libpq's environment variables cannot change one.
+	// Every parameter is specified, so that libpq's environment variables have no effect.
 	config, err := pgx.ParseConfig(fmt.Sprintf(
 		"host='%s' port=%d user=unset dbname=unset password=unset sslmode=%s target_session_attrs=any connect_timeout=0",
 		conninfoEscape.Replace(host), c.Port, sslmode))
@@ -138,7 +139,7 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 }
 
 // ConnectTo opens a superuser session in the given database, or in the same one as Connect if the name is empty. The
-// caller must close it.
+// caller must close it. Errors are as for Connect.
 func (c Config) ConnectTo(ctx context.Context, database string) (*pgx.Conn, error) {
 	known, err := c.Connect(ctx)
 	if err != nil || database == "" {

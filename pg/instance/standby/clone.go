@@ -23,15 +23,14 @@ type CloneOptions struct {
 	// SystemID is the system identifier of the cluster. Clone fails with datadir.ErrWrongSystem
 	// if the source, or the data directory to be replaced, has another one.
 	SystemID pg.SystemID
-	// Source has host, port and user of the source, and any other libpq option except the
-	// password.
+	// Source has the host, port and user of the source server, and any other libpq option except the password.
 	Source   pg.Conninfo
 	Password string
-	// Connect sends a request to the node of the source, and returns the stream on which that serves it; see
+	// Connect sends a request to the ramd on the source host, and returns the stream that carries the base backup; see
 	// take.Relay.
 	Connect func(context.Context, delta.Request) (io.ReadWriteCloser, error) `json:"-"`
-	// Basis is an older data directory of this node, usually the one to be replaced. The blocks that it has are not
-	// transferred. It is only read, and may be in any condition or absent. Empty means none.
+	// Basis is an older data directory of this node, usually the one to be replaced. Blocks that it already contains
+	// are not transferred. It is never modified, and may be damaged or absent. Empty means none.
 	Basis string
 	// Slot is an existing physical replication slot on the source, which retains WAL until the clone starts streaming.
 	// It may be empty.

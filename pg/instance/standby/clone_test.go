@@ -26,9 +26,9 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 	a.SQL(t, "CREATE TABLE public.t AS SELECT 42 AS n")
 	b := pgtest.New(t, "b").MustClone(t, a)
 
-	made := pgtest.Inspect(t, b)
-	if made.SystemID != pgtest.Inspect(t, a).SystemID || made.Generation != 2 || !made.Standby {
-		t.Errorf("made %+v", made)
+	cloned := pgtest.Inspect(t, b)
+	if cloned.SystemID != pgtest.Inspect(t, a).SystemID || cloned.Generation != 2 || !cloned.Standby {
+		t.Errorf("the clone is %+v", cloned)
 	}
 	if got, err := b.Data.ReadConfig(); err != nil || got != pgtest.StandbyFiles(a, "ram_b") {
 		t.Errorf("configuration: %v: %s", err, cmp.Diff(pgtest.StandbyFiles(a, "ram_b"), got))
@@ -37,7 +37,7 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 	b.MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })
 	if got := b.SQL(t, "SELECT n FROM public.t"); got != "42" {
-		t.Errorf("the copy has %s", got)
+		t.Errorf("the clone has %s", got)
 	}
 	source := pgtest.CloneOptions(t, a)
 	for password, want := range map[string]bool{source.Password: true, "another": false} {
@@ -47,7 +47,7 @@ func TestCloneStreamsFromItsSource(t *testing.T) {
 	}
 	a.MustStop(t)
 	if _, err := standby.AcceptsPassword(t.Context(), source.Source, source.Password); err == nil {
-		t.Error("a server that is stopped refuses no password")
+		t.Error("AcceptsPassword returned no error for a stopped server")
 	}
 }
 
@@ -66,7 +66,7 @@ func TestCloneKeepsOldDirectoryUntilRemoved(t *testing.T) {
 	if err != nil || !marked || old.Generation != 2 {
 		t.Errorf("set aside: %+v, %v", old, err)
 	}
-	t.Run("the same generation is done already", func(t *testing.T) {
+	t.Run("a clone of the same generation does nothing", func(t *testing.T) {
 		options.Source = pg.Conninfo{"host": "127.0.0.1", "port": "1"}
 		if err := b.Clone(t.Context(), options); err != nil {
 			t.Error(err)
@@ -115,7 +115,7 @@ func TestCloneErrors(t *testing.T) {
 		pgtest.WantError(t, b.Clone(t.Context(), pgtest.CloneOptions(t, a)), datadir.ErrWrongSystem, "move "+b.DataDir()+" away")
 		untouched(t, b, 5)
 	})
-	t.Run("server that runs", func(t *testing.T) {
+	t.Run("running server", func(t *testing.T) {
 		pgtest.WantError(t, a.Clone(t.Context(), pgtest.CloneOptions(t, a)), datadir.ErrRunning, "stop it first")
 		untouched(t, a, 1)
 	})
@@ -180,8 +180,8 @@ func TestCanceledCloneReleasesItsSource(t *testing.T) {
 	})
 }
 
-// For PostgreSQL, any client that receives WAL and reports what it has flushed is a synchronous
-// standby if it has the right name.
+// PostgreSQL counts any client that receives WAL and reports a flush position as a synchronous standby, provided that
+// its name matches.
 func TestCloneAcknowledgesNoCommit(t *testing.T) {
 	a := pgtest.StartPrimary(t, "synchronous_standby_names = 'ANY 1 (b)'")
 	b := pgtest.New(t, "b")
@@ -197,10 +197,10 @@ func TestCloneAcknowledgesNoCommit(t *testing.T) {
 		}
 	}
 	if err := b.Clone(ctx, o); !errors.Is(err, context.Canceled) {
-		t.Fatalf("the copy ended before it was looked at: %v", err)
+		t.Fatalf("the clone ended before it was inspected: %v", err)
 	}
 	if states != "async" {
-		t.Errorf("the copy that is being made is a standby of kind %q", states)
+		t.Errorf("the clone in progress has sync_state %q", states)
 	}
 }
 
@@ -213,8 +213,8 @@ func awaitFiles(t *testing.T, n *pgtest.Node) {
 	})
 }
 
-// swapSteps are the steps at which a replacement can be killed, in order, and whether Inspect
-// must then find the new directory.
+// swapSteps are the steps at which a replacement can be killed, in order. inPlace is set if Inspect must then find the
+// new directory.
 var swapSteps = []struct {
 	name    string
 	inPlace bool
@@ -245,14 +245,14 @@ func TestReplacementSurvivesKillAtAnyStep(t *testing.T) {
 			pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o, DieAt: step.name})
 
 			if !pgtest.HasGeneration(b.DataDir(), 1) && !pgtest.HasGeneration(b.DataDir()+".ram-aside-1", 1) {
-				t.Error("the old copy is lost")
+				t.Error("the old data directory is lost")
 			}
 			want := uint64(1)
 			if step.inPlace {
 				want = 2
 			}
 			if got := pgtest.Inspect(t, b); got.State != pg.DirCluster || got.Generation != want {
-				t.Errorf("the next look finds %s of generation %d, want %d", got.State, got.Generation, want)
+				t.Errorf("the next inspection finds %s of generation %d, want %d", got.State, got.Generation, want)
 			}
 			b.MustClone(t, a)
 			if got := pgtest.Inspect(t, b); got.Generation != 2 || !pgtest.HasGeneration(b.DataDir()+".ram-aside-1", 1) {
@@ -266,7 +266,7 @@ func TestReplacementSurvivesKillAtAnyStep(t *testing.T) {
 	}
 	for _, step := range swapSteps {
 		if step.name == "old directory aside" {
-			continue // there is none
+			continue // Init has no old directory
 		}
 		t.Run("init/"+step.name, func(t *testing.T) {
 			n := pgtest.New(t, "a")
@@ -275,7 +275,7 @@ func TestReplacementSurvivesKillAtAnyStep(t *testing.T) {
 			if step.name == "new directory complete" {
 				// There is no old directory, so Inspect finishes the swap.
 				if got := pgtest.Inspect(t, n).State; got != pg.DirCluster {
-					t.Errorf("the next look finds %s", got)
+					t.Errorf("the next inspection finds %s", got)
 				}
 			}
 			if err := n.Init(t.Context(), options); err != nil {
@@ -298,7 +298,7 @@ func TestRemovalOfLeftoversCanBeKilled(t *testing.T) {
 	b.MustClone(t, a)
 }
 
-func TestBuildOfAnotherProcessIsLeftAlone(t *testing.T) {
+func TestBuildOfAnotherProcessIsNotRemoved(t *testing.T) {
 	a := pgtest.StartPrimary(t)
 	b := pgtest.New(t, "b")
 	o := slowly(pgtest.CloneOptions(t, a))
@@ -310,7 +310,7 @@ func TestBuildOfAnotherProcessIsLeftAlone(t *testing.T) {
 	awaitFiles(t, b)
 	pgtest.Kill(t, cmd.Process.Pid, syscall.SIGSTOP)
 	if got := pgtest.Inspect(t, b).State; got != pg.DirAbsent {
-		t.Errorf("half a copy counts as %s", got)
+		t.Errorf("a partial clone is reported as %s", got)
 	}
 	pgtest.WantError(t, b.Clone(t.Context(), pgtest.CloneOptions(t, a)), datadir.ErrBuilding)
 	if _, err := os.Stat(filepath.Join(b.BuildData(), "base")); err != nil {

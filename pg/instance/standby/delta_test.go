@@ -72,8 +72,8 @@ func runBlock(t *testing.T, n *pgtest.Node, statements string) {
 // randomSize is the size of the random data in each of the tables of loadRandom.
 const randomSize = 8 * pg.MB
 
-// loadRandom creates tables that do not compress. Each row is inserted by its own statement and has hint bits, so that
-// no page has the same bytes on a standby.
+// loadRandom creates tables of incompressible data. Each row is inserted by a separate statement and has hint bits set,
+// so that every page differs from its copy on a standby.
 func loadRandom(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	const rows = randomSize / 256
@@ -126,7 +126,7 @@ func wantEqual(t *testing.T, n, primary *pgtest.Node) {
 	}
 }
 
-// flipBit damages the last row of a page of a stopped server, and leaves the page's LSN as it is.
+// flipBit damages the last row of a page of a stopped server, without changing the page's LSN.
 func flipBit(t *testing.T, n *pgtest.Node, file string, page int) {
 	t.Helper()
 	path := filepath.Join(n.DataDir(), file)
@@ -140,7 +140,7 @@ func flipBit(t *testing.T, n *pgtest.Node, file string, page int) {
 	}
 }
 
-func TestCloneReusesWhatIsThere(t *testing.T) {
+func TestCloneReusesExistingBlocks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
@@ -162,7 +162,7 @@ func TestCloneReusesWhatIsThere(t *testing.T) {
 	catchUp(t, b, a)
 	b.MustStop(t)
 	file := a.SQL(t, "SELECT pg_relation_filepath('public.spaced')")
-	// wantSmall fails if a transfer is much more than the digests and a few pages.
+	// wantSmall fails if much more than the block hashes and a few pages was transferred.
 	wantSmall := func(t *testing.T, transferred pg.Bytes) {
 		t.Helper()
 		if transferred > randomSize/8 {
@@ -232,7 +232,8 @@ func resumesAfterKill(t *testing.T, n, from *pgtest.Node, file string) {
 	from.SQL(t, "CREATE TABLE public.dropped TABLESPACE first AS SELECT 1 AS n")
 	dropped := from.SQL(t, "SELECT pg_relation_filepath('public.dropped')")
 	size, _ := strconv.ParseInt(from.SQL(t, "SELECT pg_relation_size('public.spaced')::text"), 10, 64)
-	// The server sends tablespaces first. The process cannot finish, however late the signal arrives.
+	// The server sends tablespaces first. DieAt keeps the process from finishing, even if the signal below arrives
+	// late.
 	o := recloneOptions(t, n, from)
 	o.Basis, o.MaxRate = "", 8*pg.MB
 	cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: n.Plain(), Clone: &o, DieAt: "new directory built"})

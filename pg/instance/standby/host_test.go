@@ -14,9 +14,9 @@ import (
 
 const keyTarget = "tls/2026.key"
 
-// giveCertificate creates symlinks to a read-only key in the node's data directory and to a certificate elsewhere. No
+// createCertificate creates symlinks to a read-only key in the node's data directory and to a certificate elsewhere. No
 // server reads them.
-func giveCertificate(t *testing.T, n *pgtest.Node) {
+func createCertificate(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	as, key := n.SystemUser(), filepath.Join(n.DataDir(), keyTarget)
 	if err := errors.Join(as.MakeParents(key), as.WriteFile(key, []byte(n.Config.Name)), as.Chmod(key, 0o400), as.Symlink(keyTarget, filepath.Join(n.DataDir(), "server.key")),
@@ -33,7 +33,7 @@ func wantCertificate(t *testing.T, n *pgtest.Node) {
 		t.Errorf("node %s has the key of %q and the certificate %q", n.Config.Name, key, link)
 	}
 	if to, err := os.Readlink(filepath.Join(n.DataDir(), "server.key")); to != keyTarget {
-		t.Errorf("a key that is renewed at %s would not be used: server.key leads to %q, %v", keyTarget, to, err)
+		t.Errorf("a key that is renewed at %s would not be used: server.key points to %q, %v", keyTarget, to, err)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestNodeKeepsItsCertificate(t *testing.T) {
 	}
 	for name, replace := range map[string]func(t *testing.T, a, b *pgtest.Node){
 		"in a rewind": rewind,
-		"in a new copy after a rewind that was interrupted": func(t *testing.T, a, b *pgtest.Node) {
+		"in a clone after an interrupted rewind": func(t *testing.T, a, b *pgtest.Node) {
 			interrupted := rewindOptions(t, a, b)
 			pgtest.DieAt(t, pgtest.RamdTask{Config: a.Plain(), Rewind: &interrupted, DieAt: "rewinding"})
 			o := pgtest.CloneOptions(t, b)
@@ -61,8 +61,8 @@ func TestNodeKeepsItsCertificate(t *testing.T) {
 				a.SQL(t, "INSERT INTO public.t VALUES (66)")
 				a.MustStop(t)
 			})
-			giveCertificate(t, a)
-			giveCertificate(t, b)
+			createCertificate(t, a)
+			createCertificate(t, b)
 			files := pgtest.Files()
 			files.Managed += withCertificate
 			if err := a.Data.WriteConfig(files); err != nil {
@@ -92,12 +92,12 @@ func TestCloneKeepsWALOnItsDisk(t *testing.T) {
 		if err := errors.Join(b.Clone(t.Context(), o), b.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{})); err != nil {
 			t.Fatal(err)
 		}
-		there, _ := filepath.Glob(first + "*")
-		if diff := cmp.Diff(want, there); diff != "" {
+		found, _ := filepath.Glob(first + "*")
+		if diff := cmp.Diff(want, found); diff != "" {
 			t.Errorf("directories with WAL (-want +got):\n%s", diff)
 		}
 		if to, err := os.Readlink(link); to != want[len(want)-1] {
-			t.Errorf("pg_wal leads to %q: %v", to, err)
+			t.Errorf("pg_wal points to %q: %v", to, err)
 		}
 		b.MustStart(t)
 		pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, b).Receiver.Streaming() })

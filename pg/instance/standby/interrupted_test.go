@@ -17,8 +17,9 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// stall returns a port that forwards to a server and stops after a number of bytes.
-func stall(t *testing.T, to *pgtest.Node, after int64) (port string) {
+// stallingProxy returns the port of a proxy to a server. The proxy stops forwarding responses after the given number of
+// bytes.
+func stallingProxy(t *testing.T, to *pgtest.Node, after int64) (port string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -49,7 +50,7 @@ func stall(t *testing.T, to *pgtest.Node, after int64) (port string) {
 						return
 					}
 					if left.Add(-int64(n)) < 0 {
-						select {} // as if the network was cut
+						select {} // simulates a network failure
 					}
 					if _, err := client.Write(block[:n]); err != nil {
 						return
@@ -78,7 +79,7 @@ func TestPartiallyRewoundDirectoryNeedsClone(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); pgtest.Crash(t, a) })
 	o := rewindOptions(t, a, b)
-	o.Source["port"] = stall(t, b, 4<<20)
+	o.Source["port"] = stallingProxy(t, b, 4<<20)
 	copying := make(chan struct{})
 	a.OnStep = func(name string) {
 		if name == "rewinding" {
@@ -112,7 +113,7 @@ func TestPartiallyRewoundDirectoryNeedsClone(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := pgtest.Inspect(t, a); got.Rewinding || got.RewoundForTerm != 0 || got.Generation != 2 {
-		t.Errorf("the copy is %+v", got)
+		t.Errorf("the clone is %+v", got)
 	}
 	a.MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, a).Receiver.Streaming() })
@@ -126,7 +127,7 @@ func TestRewindDuringWhichRamdIsKilled(t *testing.T) {
 		at        string
 		rewinding bool
 	}{
-		{"recovering", false}, {"rewind noted", true}, {"rewinding", true}, {"rewound", false},
+		{"recovering", false}, {"rewind recorded", true}, {"rewinding", true}, {"rewound", false},
 	} {
 		t.Run(test.at, func(t *testing.T) {
 			a, b := pgtest.Pair(t)
@@ -134,11 +135,11 @@ func TestRewindDuringWhichRamdIsKilled(t *testing.T) {
 			o := rewindOptions(t, a, b)
 			cmd := pgtest.StartRamd(t, pgtest.RamdTask{Config: a.Plain(), Rewind: &o, DieAt: test.at})
 			if err := cmd.Wait(); err == nil || !strings.Contains(err.Error(), "killed") {
-				t.Fatalf("it ended with %v", err)
+				t.Fatalf("ramd exited with %v", err)
 			}
-			pgtest.WaitFor(t, "the end of pg_rewind", func() bool { return pgRewind(a) == 0 })
+			pgtest.WaitFor(t, "pg_rewind to exit", func() bool { return pgRewind(a) == 0 })
 			if got := pgtest.Inspect(t, a).Rewinding; got != test.rewinding {
-				t.Errorf("it is half rewound: %v", got)
+				t.Errorf("Rewinding is %v", got)
 			}
 			if !test.rewinding {
 				rewind(t, a, b)
@@ -155,7 +156,7 @@ func TestAHungRewindIsKilled(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); a.MustStop(t) })
 	o := rewindOptions(t, a, b)
-	o.Source["port"] = stall(t, b, 4<<20)
+	o.Source["port"] = stallingProxy(t, b, 4<<20)
 	config := a.Config
 	config.StallTimeout = 3 * time.Second
 	err := pgtest.Open(t, config).Rewind(t.Context(), o)

@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/pg/pgtest"
 )
 
-// The WAL that an old primary wrote without its standby can be replayed on an earlier clone.
+// WAL that an old primary wrote after losing its standby can be replayed on an earlier clone.
 func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
@@ -45,7 +45,7 @@ func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
 
 	c.Write(t, pgtest.DetachedFiles(`restore_command = 'cp "`+kept[0].Path+`/%f" "%p"'`, "recovery_target_timeline = 'current'"))
 	c.MustStart(t)
-	pgtest.WaitFor(t, "the transactions on the copy", func() bool {
+	pgtest.WaitFor(t, "the transactions on the earlier clone", func() bool {
 		return c.SQL(t, "SELECT count(*)::text FROM public.t WHERE n = 66") == "3"
 	})
 }

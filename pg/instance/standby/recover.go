@@ -19,7 +19,7 @@ import (
 // would overlook WAL that was received but not replayed, and the next start would replay that WAL past the switchpoint
 // to the primary's timeline.
 //
-// The recovery writes a checkpoint of its own, so the directory must be rewound afterwards.
+// The recovery writes a checkpoint that no other server has, so the directory must be rewound afterwards.
 func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) error {
 	if control.State == "shut down" {
 		return nil

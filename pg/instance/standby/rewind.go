@@ -19,8 +19,8 @@ type RewindOptions struct {
 	Password string
 	// Generation is the generation of the data directory, which a rewind does not change.
 	Generation uint64
-	// Term is the term of the primary. It is written into the marker, and a directory that was
-	// already rewound for this term is left alone. Zero is not written.
+	// Term is the term of the primary. If it is not zero, it is written into the marker, and a directory that was
+	// already rewound for this term is not modified.
 	Term uint64
 	// RestoreWAL lets pg_rewind fetch missing WAL with the restore_command of the directory's
 	// configuration.
@@ -28,7 +28,7 @@ type RewindOptions struct {
 	// KeepWAL, if not empty, preserves WAL with transactions that the primary lacks, next to the data directory. Its
 	// value is recorded as the reason.
 	KeepWAL string
-	// Progress is called from time to time with the copied bytes and the total. It may be nil.
+	// Progress is called periodically with the number of copied bytes and the total. It may be nil.
 	Progress func(done, total pg.Bytes) `json:"-"`
 }
 
@@ -124,7 +124,7 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if err := d.BeginRewind(o.Generation, o.Term, control.SystemID); err != nil {
 		return fmt.Errorf("record the start of the rewind: %w", err)
 	}
-	d.Step("rewind noted")
+	d.Step("rewind recorded")
 	if err := d.RemoveCertificate(files); err != nil {
 		return errors.Join(err, d.cancelRewind(files))
 	}
@@ -145,8 +145,8 @@ func sourceHasAllWAL(source rewindSource, control pg.ControlData) (bool, error) 
 	if err != nil {
 		return false, err
 	}
-	left, parted := h.Switchpoint(control.Timeline)
-	return parted && left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord, nil
+	left, isAncestor := h.Switchpoint(control.Timeline)
+	return isAncestor && left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord, nil
 }
 
 // keepDiverged preserves the WAL that the primary lacks, if it contains transactions. It must precede crash recovery,
@@ -196,8 +196,8 @@ func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindS
 
 // checkSameTimeline handles a directory whose timeline has the same number as the primary's, in which case pg_rewind
 // would do nothing. A standby on that timeline has followed this primary and needs no rewind. A previous primary has
-// WAL of its own: two servers created a timeline with the same number, which can happen when a promotion is interrupted
-// and another server is promoted.
+// diverged: two servers created a timeline with the same number, which can happen when a promotion is interrupted and
+// another server is promoted.
 func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.ControlData, source rewindSource) error {
 	own, _, err := d.User.ReadFile(history.Path(d.Path, source.timeline))
 	if err != nil {

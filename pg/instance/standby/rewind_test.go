@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// rewindOptions rewind a node to a primary for term 7.
+// rewindOptions returns the options for rewinding node n to the primary of term 7.
 func rewindOptions(t *testing.T, n, to *pgtest.Node) standby.RewindOptions {
 	t.Helper()
 	return standby.RewindOptions{
@@ -44,26 +44,26 @@ func failOver(t *testing.T, a, b *pgtest.Node, diverge func()) {
 // wantFollows starts a rewound node and checks that it has the same data as its primary.
 func wantFollows(t *testing.T, n, primary *pgtest.Node, generation uint64) {
 	t.Helper()
-	there := pgtest.Inspect(t, n)
-	if there.Rewinding || there.RewoundForTerm != 7 || there.Generation != generation || !there.Standby {
-		t.Errorf("the directory is %+v", there)
+	found := pgtest.Inspect(t, n)
+	if found.Rewinding || found.RewoundForTerm != 7 || found.Generation != generation || !found.Standby {
+		t.Errorf("the directory is %+v", found)
 	}
 	mark, _, err := datadir.ReadMarker(sysuser.User{}, n.DataDir())
 	if err != nil || mark.Node != n.Config.Name {
-		t.Errorf("it is marked %+v, %v", mark, err)
+		t.Errorf("the marker is %+v, %v", mark, err)
 	}
 	n.SetUpstream(t, primary)
 	n.MustStart(t)
 	pgtest.WaitFor(t, "streaming", func() bool { return pgtest.Probe(t, n).Receiver.Streaming() })
 	primary.SQL(t, "INSERT INTO public.t VALUES (101)")
 	end := pgtest.Probe(t, primary).LSN
-	pgtest.WaitFor(t, "an even standby", func() bool { return pgtest.Probe(t, n).ReplayLSN >= end })
+	pgtest.WaitFor(t, "the standby to catch up", func() bool { return pgtest.Probe(t, n).ReplayLSN >= end })
 	const contents = "SELECT string_agg(n::text, ',' ORDER BY n) FROM public.t"
 	if got, want := n.SQL(t, contents), primary.SQL(t, contents); got != want || !strings.Contains(got, "100") {
-		t.Errorf("it has %s, its primary %s", got, want)
+		t.Errorf("the standby has %s, and its primary has %s", got, want)
 	}
 	if got := pgtest.Probe(t, n).Timeline; got != pgtest.Probe(t, primary).Timeline {
-		t.Errorf("it is on timeline %d", got)
+		t.Errorf("the standby is on timeline %d", got)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestOldPrimaryIsRewound(t *testing.T) {
 				t.Fatal(err)
 			}
 			pgtest.Crash(t, a)
-			pgtest.WaitClosed(t, "the server's end", a.Process.Exited())
+			pgtest.WaitClosed(t, "the server to exit", a.Process.Exited())
 			// PostgreSQL checks only whether a process of its own user has the ID.
 			_, rest, _ := strings.Cut(string(lock), "\n")
 			other := pgtest.OrdinaryProcess(t, a)
@@ -96,7 +96,7 @@ func TestOldPrimaryIsRewound(t *testing.T) {
 				t.Fatal(err)
 			}
 		},
-		"crashed after a checkpoint of its own": func(t *testing.T, a *pgtest.Node) {
+		"crashed after a checkpoint that the standby lacks": func(t *testing.T, a *pgtest.Node) {
 			a.SQL(t, "INSERT INTO public.t VALUES (66)")
 			a.SQL(t, "CHECKPOINT")
 			a.SQL(t, "INSERT INTO public.t VALUES (67)")
@@ -117,9 +117,9 @@ func TestOldPrimaryIsRewound(t *testing.T) {
 			rewind(t, a, b)
 			before.Standby = true
 			if got, err := a.Data.ReadConfig(); err != nil || got != before {
-				t.Errorf("it has another configuration than before: %v, %+v", err, got)
+				t.Errorf("the configuration has changed: %v, %+v", err, got)
 			}
-			// The work is done already, so no server is needed.
+			// The rewind is already complete, so repeating it needs no connection.
 			o := rewindOptions(t, a, b)
 			o.Source["port"] = "1"
 			if err := a.Rewind(t.Context(), o); err != nil {
@@ -142,7 +142,7 @@ func TestFullyReplicatedOldPrimaryNeedsNoRewind(t *testing.T) {
 	before := pgtest.Inspect(t, a)
 	rewind(t, a, b)
 	if got := pgtest.Inspect(t, a); got.Checkpoint != before.Checkpoint || got.ControlState != "shut down" {
-		t.Errorf("it was changed: %+v", got)
+		t.Errorf("the data directory was modified: %+v", got)
 	}
 	wantFollows(t, a, b, 1)
 }
@@ -179,7 +179,7 @@ func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
 				}
 				a.SQL(t, "INSERT INTO public.t VALUES (66)")
 				end := pgtest.Probe(t, a).LSN
-				pgtest.WaitFor(t, "WAL at the third", func() bool {
+				pgtest.WaitFor(t, "the WAL on c", func() bool {
 					s := pgtest.Probe(t, c)
 					return s.LSN >= end && (test.paused || s.ReplayLSN >= end)
 				})
@@ -187,7 +187,7 @@ func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
 				pgtest.Crash(t, a)
 			})
 			if got := pgtest.Inspect(t, c).ControlState; got != test.state {
-				t.Fatalf("it is left %q", got)
+				t.Fatalf("the control state is %q", got)
 			}
 			rewind(t, c, b)
 			wantFollows(t, c, b, 3)
@@ -195,8 +195,8 @@ func TestStandbyAheadOfTheForkIsRewound(t *testing.T) {
 	}
 }
 
-// The recovery would write a checkpoint at a position where the other servers have something
-// else, and pg_rewind would not notice.
+// The recovery would write a checkpoint at a position where the other servers have different WAL, and pg_rewind would
+// not detect that.
 func TestStandbyThatEndsBeforeTheForkIsNotRewound(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	if err := a.Slots.CreateSlot(t.Context(), "ram_c"); err != nil {
@@ -213,24 +213,24 @@ func TestStandbyThatEndsBeforeTheForkIsNotRewound(t *testing.T) {
 	c.MustStop(t)
 	a.SQL(t, "INSERT INTO public.t SELECT generate_series(1000, 9999)")
 	end := pgtest.Probe(t, a).LSN
-	pgtest.WaitFor(t, "WAL at the second", func() bool { return pgtest.Probe(t, b).ReplayLSN >= end })
+	pgtest.WaitFor(t, "the WAL on b", func() bool { return pgtest.Probe(t, b).ReplayLSN >= end })
 	failOver(t, a, b, func() { pgtest.Crash(t, a) })
 	if err := c.Rewind(t.Context(), rewindOptions(t, c, b)); !errors.Is(err, standby.ErrRewindImpossible) {
 		t.Errorf("got %v", err)
 	}
 	if !pgtest.Inspect(t, c).Rewinding {
-		t.Error("it may be started as it is")
+		t.Error("the directory is not marked as unusable")
 	}
 }
 
-func TestStandbyOfThePrimarysTimelineIsLeftAsItIs(t *testing.T) {
+func TestStandbyOnPrimarysTimelineIsNotModified(t *testing.T) {
 	a, b := pgtest.Pair(t)
 	a.SQL(t, "INSERT INTO public.t VALUES (100)")
 	b.MustStop(t)
 	before := pgtest.Inspect(t, b)
 	rewind(t, b, a)
 	if got := pgtest.Inspect(t, b); got.ControlState != before.ControlState || got.Checkpoint != before.Checkpoint {
-		t.Errorf("it was changed: %+v", got)
+		t.Errorf("the data directory was modified: %+v", got)
 	}
 	wantFollows(t, b, a, 2)
 }
@@ -262,7 +262,7 @@ func TestPermanentRewindErrors(t *testing.T) {
 	for name, test := range map[string]struct {
 		prepare func(t *testing.T, a, b *pgtest.Node)
 		damaged bool
-		says    string
+		message string
 	}{
 		"its own WAL is gone": {func(t *testing.T, a, b *pgtest.Node) {
 			failOver(t, a, b, func() { advance(t, a); a.MustStop(t) })
@@ -273,14 +273,14 @@ func TestPermanentRewindErrors(t *testing.T) {
 			advance(t, b)
 			removeWAL(t, b, 1)
 		}, true, "the primary no longer has the WAL"},
-		"no page has a checksum or hint": {func(t *testing.T, a, b *pgtest.Node) {
+		"neither data checksums nor wal_log_hints": {func(t *testing.T, a, b *pgtest.Node) {
 			failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); a.MustStop(t) })
 			err := a.Programs.Run(t.Context(), program.Command{Program: "pg_checksums", Args: []string{"--disable", "-D", a.DataDir()}})
 			if err != nil {
 				t.Fatal(err)
 			}
 		}, false, "data checksums"},
-		"two were promoted to the same timeline": {func(t *testing.T, a, b *pgtest.Node) {
+		"two servers were promoted to the same timeline": {func(t *testing.T, a, b *pgtest.Node) {
 			failOver(t, a, b, func() {
 				a.MustStop(t)
 				a.Write(t, pgtest.DetachedFiles())
@@ -293,7 +293,7 @@ func TestPermanentRewindErrors(t *testing.T) {
 				t.Fatalf("timelines %d and %d", x, y)
 			}
 		}, false, "began at a different position"},
-		"a copy that never started": {func(t *testing.T, a, b *pgtest.Node) {
+		"a clone that was never started": {func(t *testing.T, a, b *pgtest.Node) {
 			b.MustStop(t)
 			if err := a.Clone(t.Context(), standby.CloneOptions{}); err == nil {
 				t.Fatal("a running server was replaced")
@@ -314,9 +314,9 @@ func TestPermanentRewindErrors(t *testing.T) {
 			a, b := pgtest.Pair(t)
 			test.prepare(t, a, b)
 			err := a.Rewind(t.Context(), rewindOptions(t, a, b))
-			pgtest.WantError(t, err, standby.ErrRewindImpossible, test.says)
+			pgtest.WantError(t, err, standby.ErrRewindImpossible, test.message)
 			if got := pgtest.Inspect(t, a).Rewinding; got != test.damaged {
-				t.Errorf("it is half rewound: %v", got)
+				t.Errorf("Rewinding is %v", got)
 			}
 		})
 	}
@@ -324,30 +324,30 @@ func TestPermanentRewindErrors(t *testing.T) {
 
 func TestRetryableRewindErrors(t *testing.T) {
 	a, b := pgtest.Pair(t)
-	untrusted := pgtest.New(t, "x")
-	if err := untrusted.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: pgtest.Files()}); err != nil {
+	otherCluster := pgtest.New(t, "x")
+	if err := otherCluster.Init(t.Context(), datadir.InitOptions{Generation: 1, Files: pgtest.Files()}); err != nil {
 		t.Fatal(err)
 	}
-	untrusted.MustStart(t)
+	otherCluster.MustStart(t)
 	pgtest.WantError(t, a.Rewind(t.Context(), rewindOptions(t, a, b)), datadir.ErrRunning, "stop it first")
 	failOver(t, a, b, func() { a.SQL(t, "INSERT INTO public.t VALUES (66)"); pgtest.Crash(t, a) })
 	for name, test := range map[string]struct {
-		change func(o *standby.RewindOptions)
-		is     error
-		says   string
+		change  func(o *standby.RewindOptions)
+		is      error
+		message string
 	}{
 		"unreachable source": {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(pgtest.FreePort(t)) }, nil, "refused"},
 		"wrong password":     {func(o *standby.RewindOptions) { o.Password = "wrong" }, nil, "password authentication failed"},
-		"another cluster":    {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(untrusted.Config.Port) }, datadir.ErrWrongSystem, "the server at 127.0.0.1"},
+		"another cluster":    {func(o *standby.RewindOptions) { o.Source["port"] = strconv.Itoa(otherCluster.Config.Port) }, datadir.ErrWrongSystem, "the server at 127.0.0.1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := rewindOptions(t, a, b)
 			test.change(&o)
 			before := pgtest.Inspect(t, a)
 			err := a.Rewind(t.Context(), o)
-			pgtest.WantError(t, err, test.is, test.says)
+			pgtest.WantError(t, err, test.is, test.message)
 			if got := pgtest.Inspect(t, a); got.Rewinding || got.RewoundForTerm != 0 || got.Checkpoint != before.Checkpoint {
-				t.Errorf("it was touched: %+v, %+v", got, before)
+				t.Errorf("the data directory was modified: %+v, %+v", got, before)
 			}
 		})
 	}

@@ -15,7 +15,7 @@ import (
 
 // rewindSource describes the primary that is the source of a rewind.
 type rewindSource struct {
-	role, database string // with which ramd logged in
+	role, database string // used by ramd to log in
 	systemID       pg.SystemID
 	timeline       pg.Timeline
 	history        string // the history file of the timeline; empty for timeline 1
@@ -77,7 +77,8 @@ func (o RewindOptions) connect(ctx context.Context, major int) (*pgx.Conn, error
 	})
 }
 
-// CheckpointPrimary connects to the primary as a superuser and performs an immediate checkpoint.
+// CheckpointPrimary connects to the primary as a superuser and performs an immediate checkpoint. It returns an error if
+// either step fails.
 func CheckpointPrimary(ctx context.Context, major int, primary pg.Conninfo, password string) error {
 	conn, err := RewindOptions{Source: primary, Password: password}.connect(ctx, major)
 	if err != nil {

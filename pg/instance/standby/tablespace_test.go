@@ -43,7 +43,7 @@ func TestCloneOfTablespaces(t *testing.T) {
 	second, third := clone(2), ""
 	t.Run("a tablespace is cloned beside another server's directory", func(t *testing.T) {
 		if want := first + ".ram-b-2"; second != want {
-			t.Errorf("it is in %s, want %s", second, want)
+			t.Errorf("the tablespace is in %s, want %s", second, want)
 		}
 	})
 	t.Run("a re-clone uses a new tablespace directory, and the replaced one is removed with its data directory", func(t *testing.T) {
@@ -52,7 +52,7 @@ func TestCloneOfTablespaces(t *testing.T) {
 		pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Clone: &o, DieAt: "new directory built"})
 		third = clone(3)
 		if want := first + ".ram-b-3"; third != want {
-			t.Errorf("it is in %s, want %s", third, want)
+			t.Errorf("the tablespace is in %s, want %s", third, want)
 		}
 		if err := b.Data.RemoveReplaced(t.Context(), datadir.KeepWAL{}); err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func TestCloneOfTablespaces(t *testing.T) {
 			t.Errorf("tablespaces:\n%s", diff)
 		}
 	})
-	t.Run("other servers' tablespaces stay", func(t *testing.T) {
+	t.Run("other servers' tablespaces are kept", func(t *testing.T) {
 		if got := a.SQL(t, "SELECT n::text FROM public.t"); got != "1" {
 			t.Errorf("the source has %q", got)
 		}

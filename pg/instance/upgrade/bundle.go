@@ -38,10 +38,10 @@ const (
 	tablespaceDir = "pg_tblspc"
 )
 
-// header identifies the data from which a bundle was made.
+// header identifies the data from which a bundle was created.
 type header struct {
 	Attempt uint64 `json:"attempt"`
-	// From is the old system, and Checkpoint the shutdown checkpoint of its primary.
+	// From is the system identifier before the upgrade, and Checkpoint is the shutdown checkpoint of the old primary.
 	From       pg.SystemID `json:"from"`
 	Checkpoint pg.LSN      `json:"checkpoint"`
 }
@@ -51,8 +51,8 @@ type header struct {
 // See https://www.postgresql.org/docs/current/storage-file-layout.html.
 var relationFile = regexp.MustCompile(`^(\d+)(_fsm|_vm|_init)?(\.\d+)?$`)
 
-// linkedFork returns the relation of a file that pg_upgrade would link, or an empty string. pg_upgrade creates a new
-// initialization fork.
+// linkedFork returns the relation of a file that pg_upgrade would link, or an empty string. pg_upgrade does not link
+// initialization forks.
 func linkedFork(name string) (relation string) {
 	match := relationFile.FindStringSubmatch(name)
 	if match == nil || match[2] == "_init" {
@@ -163,8 +163,8 @@ type packer struct {
 	old  map[inode]string
 	out  *tar.Writer
 	buf  []byte
-	// flush receives each file that is packed. written lists the directories, and the other files that pg_upgrade has
-	// written, as opposed to linked.
+	// flush receives each file that is packed. written lists what must be flushed in addition: the directories, and the
+	// files that pg_upgrade has written but that are not packed.
 	flush   *flusher
 	written []string
 }

@@ -22,7 +22,7 @@ func TestProblemsAreFoundBeforeTheUpgrade(t *testing.T) {
 		return h.Rehearse(t.Context(), upgrade.Target{Binaries: to.Binaries}, n.Sessions.ConnectTo, func(string) {})
 	}
 
-	t.Run("the rehearsal finds a schema that passes the checks of pg_upgrade", func(t *testing.T) {
+	t.Run("the rehearsal finds a problem that the checks of pg_upgrade miss", func(t *testing.T) {
 		exec(t, n, "CREATE VIEW public.checkpoints AS SELECT checkpoints_timed FROM pg_stat_bgwriter")
 		_, err := rehearse()
 		wantText(t, []string{fmt.Sprint(err)}, "checkpoints_timed does not exist")

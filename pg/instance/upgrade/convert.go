@@ -22,7 +22,7 @@ import (
 
 // Convert upgrades the data directory of a primary after RecordStop, and creates the bundle. When it returns nil, the
 // directory of the new version is in place and durable, with the configuration files of the old one. After an error or
-// an interruption the only possible step is Revert.
+// an interruption, the caller must call Revert.
 func (h *Host) Convert(ctx context.Context, to Target) error {
 	return h.convert(ctx, to.Binaries.Major, func(r record, old pg.ControlData, _ *datadir.Marker) error {
 		if old.InRecovery() {
@@ -58,7 +58,8 @@ func (h *Host) convert(ctx context.Context, to int, build func(record, pg.Contro
 	})
 }
 
-// Fail records that the conversion after RecordStop has failed, or was interrupted if reason is nil.
+// Fail records that the conversion after RecordStop has failed, or was interrupted if reason is nil. It returns an
+// error if the state cannot be read or written.
 func (h *Host) Fail(reason error) error {
 	r, err := h.read()
 	if err != nil {
@@ -129,7 +130,8 @@ func (h *Host) checkUnused(to int) error {
 
 // swap moves the old data directory to oldDir, and the new one into its place.
 func (h *Host) swap() error {
-	// pg_upgrade has done this on a primary. A server on the old directory would corrupt the new one.
+	// Disable the old directory, because a server on it would corrupt the new one. On a primary, pg_upgrade has done
+	// so.
 	if control := filepath.Join(h.dir.Path, controlFile); h.exists(control) {
 		if err := h.rename(control, filepath.Join(h.dir.Path, disabledControlFile)); err != nil {
 			return err

@@ -25,11 +25,12 @@ import (
 //
 // See https://www.postgresql.org/docs/current/continuous-archiving.html#BACKUP-LOWLEVEL-BASE-BACKUP.
 
-// dataRelations selects the relations whose content pg_upgrade does not read: those of users except for sequences, and
+// dataRelations selects the relations whose content pg_upgrade does not read: user relations other than sequences, and
 // pg_largeobject with its index.
 const dataRelations = `(oid >= 16384 AND relkind IN ('r', 'm', 't', 'i') OR oid IN (2613, 2683))`
 
-// copySchema makes a schema-only copy of the running primary in the directory to. Its tablespaces are next to it.
+// copySchema creates a schema-only copy of the running primary in the directory to. The tablespaces of the copy are
+// placed next to that directory.
 func (h *Host) copySchema(ctx context.Context, connect Connector, to string) error {
 	return inSession(ctx, connect, "", func(conn *pgx.Conn) error {
 		tablespaces, err := datadir.TablespaceLinks(h.dir.User, h.dir.Path)

@@ -22,10 +22,10 @@ import (
 // of the server.
 type Host struct {
 	dir *datadir.Dir
-	// socketDir and port name the Unix-domain socket of the private servers, which do not listen on TCP.
+	// socketDir and port name the Unix socket of the private servers, which do not listen on TCP.
 	socketDir string
 	port      int
-	// upgraded is when pg_upgrade ended in Convert.
+	// upgraded is the time at which pg_upgrade finished in Convert.
 	upgraded time.Time
 }
 
@@ -36,8 +36,9 @@ const (
 	rehearsalPort = 14
 )
 
-// New returns the Host for a data directory. The programs of dir must be those of the old version, except for State,
-// OpenBundle, Revert, SetAside and CleanUp, which run none. New does not access the file system.
+// New returns the Host for a data directory. The programs of dir must be those of the old version, unless the caller
+// uses only State, OpenBundle, Revert, SetAside and CleanUp, which run no programs. New does not access the file
+// system.
 func New(dir *datadir.Dir) *Host {
 	return &Host{dir: dir, socketDir: dir.SocketDir(), port: upgradePort}
 }
@@ -58,7 +59,7 @@ func (h *Host) programs(to Target) program.Runner {
 	return r
 }
 
-// workDir holds the record, the bundle, and the new data directory until it is in place. It is next to the data
+// workDir contains the state file, the bundle, and the new data directory until it is in place. It is next to the data
 // directory, because hard links cannot cross file systems.
 func (h *Host) workDir() string { return h.dir.Path + ".ram-upgrade" }
 
@@ -125,7 +126,8 @@ func (h *Host) makeWorkDir() error {
 	return h.dir.User.SyncDir(filepath.Dir(h.workDir()))
 }
 
-// State returns the state of the upgrade, or the zero value if there is none.
+// State returns the state of the upgrade, or the zero value if there is none. It returns an error if the state file is
+// unreadable or malformed.
 func (h *Host) State() (state.LocalUpgrade, error) {
 	r, err := h.read()
 	if err == nil && r.Progress == state.UpgradeConverted {
@@ -168,7 +170,7 @@ func (h *Host) RecordStop(ctx context.Context, attempt uint64) error {
 	return h.write(r)
 }
 
-// checkpointRecordSize is an upper bound of the WAL that a checkpoint record takes, including a page header.
+// checkpointRecordSize is an upper bound on the size of a checkpoint record in bytes, including a page header.
 const checkpointRecordSize = 256
 
 // endsAtCheckpoint reports whether the relation files are exactly those of the latest checkpoint.

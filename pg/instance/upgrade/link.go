@@ -34,7 +34,7 @@ var ErrOtherCheckpoint = errors.New("this standby did not stop at the last check
 
 // Link upgrades the data directory of a standby after RecordStop. It reads no relation file. When it returns nil, the
 // directory of the new version is in place and durable, with the configuration files of the old one. After an error or
-// an interruption the only possible step is Revert.
+// an interruption, the caller must call Revert.
 func (h *Host) Link(ctx context.Context, o LinkOptions) error {
 	return h.convert(ctx, o.To.Binaries.Major, func(r record, old pg.ControlData, marker *datadir.Marker) error {
 		if err := h.forgetPrepared(); err != nil { // the node may have been the primary

@@ -57,7 +57,7 @@ func wantSQL(t *testing.T, n *pgtest.Node, query, want string) {
 	}
 }
 
-// onVersion returns the same node with the programs of the target.
+// onVersion returns a copy of the node that uses the programs of the target version.
 func onVersion(t *testing.T, n *pgtest.Node, to upgrade.Target) *pgtest.Node {
 	t.Helper()
 	next := *n

@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// preparedFile exists only while newDir is an unused result of initdb.
+// preparedFile exists only while newDir has been initialized and not yet used by pg_upgrade.
 const preparedFile = "prepared.json"
 
 // prepared is the content of preparedFile.
@@ -113,8 +113,8 @@ func (h *Host) initdb(ctx context.Context, to Target, connect Connector) error {
 	return h.dir.User.WriteFile(h.work(preparedFile), text)
 }
 
-// DiscardPrepared removes the files of Prepare and of an interrupted rehearsal. It does nothing if there are none, or
-// if an upgrade has begun. It must not run concurrently with Prepare or Rehearse.
+// DiscardPrepared removes the files of Prepare and of an interrupted rehearsal, and returns an error if that fails. It
+// does nothing if there are none, or if an upgrade has begun. It must not run concurrently with Prepare or Rehearse.
 func (h *Host) DiscardPrepared(ctx context.Context) error {
 	if r, err := h.read(); err != nil || r.Progress != "" {
 		return err

@@ -20,10 +20,11 @@ import (
 
 // Rehearsal is the result of a successful upgrade of a schema-only copy.
 type Rehearsal struct {
-	// Pause is the time from the shutdown of the copy until it accepted connections with the new version. The part
-	// after pg_upgrade counts twice, because a standby then writes the same files and starts too.
+	// Pause estimates the write pause: the time from the shutdown of the copy until it accepted connections with the
+	// new version. The part after pg_upgrade is counted twice, because a standby must then write the same files and
+	// start.
 	Pause time.Duration
-	// Warnings describe differences between the versions that need attention. Each ends with the next action.
+	// Warnings describe differences between the versions that need attention. Each ends with the action to take.
 	Warnings []string
 }
 
@@ -53,16 +54,16 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	}
 	defer func() { err = errors.Join(err, h.removeRehearsal(context.WithoutCancel(ctx))) }()
 	progress("copying the schema")
-	trial := h.rehearsal()
-	settings, err := h.createCopy(ctx, connect, trial)
+	clone := h.rehearsal()
+	settings, err := h.createCopy(ctx, connect, clone)
 	if err != nil {
 		return Rehearsal{}, fmt.Errorf("copy the schema: %w", err)
 	}
 	var before, after environment
 	var stopping time.Time
-	err = trial.withServer(ctx, trial.dir.Runner, settings, func(connect Connector) (err error) {
+	err = clone.withServer(ctx, clone.dir.Runner, settings, func(connect Connector) (err error) {
 		if before, err = readEnvironment(ctx, connect, h.dir.Major); err == nil {
-			err = trial.Prepare(ctx, to, connect)
+			err = clone.Prepare(ctx, to, connect)
 		}
 		stopping = time.Now()
 		return err
@@ -71,14 +72,14 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 		return Rehearsal{}, fmt.Errorf("start the copy of the schema: %w", err)
 	}
 	progress("running pg_upgrade on the copy of the schema")
-	if err := trial.RecordStop(ctx, 1); err != nil {
+	if err := clone.RecordStop(ctx, 1); err != nil {
 		return Rehearsal{}, err
 	}
-	if err := trial.Convert(ctx, to); err != nil {
+	if err := clone.Convert(ctx, to); err != nil {
 		return Rehearsal{}, err
 	}
-	err = trial.withServer(ctx, trial.programs(to), inheritedFrom(to.Settings), func(connect Connector) (err error) {
-		r.Pause = time.Since(stopping) + time.Since(trial.upgraded)
+	err = clone.withServer(ctx, clone.programs(to), inheritedFrom(to.Settings), func(connect Connector) (err error) {
+		r.Pause = time.Since(stopping) + time.Since(clone.upgraded)
 		after, err = readEnvironment(ctx, connect, to.Binaries.Major)
 		return err
 	})
@@ -89,35 +90,35 @@ func (h *Host) Rehearse(ctx context.Context, to Target, connect Connector, progr
 	return r, nil
 }
 
-// createCopy creates the data directory of trial, and returns the settings with which it can be recovered.
-func (h *Host) createCopy(ctx context.Context, connect Connector, trial *Host) (map[string]string, error) {
+// createCopy creates the data directory of clone, and returns the settings with which it can be recovered.
+func (h *Host) createCopy(ctx context.Context, connect Connector, clone *Host) (map[string]string, error) {
 	settings, err := h.oldSettings()
 	if err = errors.Join(err, h.dir.User.MakeDir(h.rehearsalDir())); err != nil {
 		return nil, err
 	}
-	if err := h.copySchema(ctx, connect, trial.dir.Path); err != nil {
+	if err := h.copySchema(ctx, connect, clone.dir.Path); err != nil {
 		return nil, err
 	}
-	err = trial.dir.WriteConfig(pg.ConfigFiles{Managed: pg.RenderConf("written by ramd for a rehearsal", settings)})
+	err = clone.dir.WriteConfig(pg.ConfigFiles{Managed: pg.RenderConf("written by ramd for a rehearsal", settings)})
 	// Without wal_log_hints, some records refer to a page without an image of it.
 	settings["ignore_invalid_pages"], settings["fsync"] = "on", "off"
 	return settings, err
 }
 
-// removeRehearsal ends the processes of a rehearsal and removes its files.
+// removeRehearsal terminates the processes of a rehearsal and removes its files.
 func (h *Host) removeRehearsal(ctx context.Context) error {
 	if !h.exists(h.rehearsalDir()) {
 		return nil
 	}
-	trial := h.rehearsal()
+	clone := h.rehearsal()
 	if h.dir.User.Owns(h.rehearsalDir()) { // ramd may have been killed while it created the directory
-		lock, err := trial.lock(ctx)
+		lock, err := clone.lock(ctx)
 		if err != nil {
 			return err
 		}
 		defer lock.Close()
 	}
-	if err := errors.Join(guard.KillLeftovers(ctx, trial.dir.Path), guard.KillLeftovers(ctx, trial.newDir())); err != nil {
+	if err := errors.Join(guard.KillLeftovers(ctx, clone.dir.Path), guard.KillLeftovers(ctx, clone.newDir())); err != nil {
 		return err
 	}
 	return h.dir.User.RemoveAll(h.rehearsalDir())
@@ -125,9 +126,9 @@ func (h *Host) removeRehearsal(ctx context.Context) error {
 
 // environment holds the properties of an installation that pg_upgrade does not compare.
 type environment struct {
-	// collations has the library's version of each collation that an index uses, by description.
+	// collations maps a description of each collation that an index uses to its version in the collation library.
 	collations map[string]string
-	// defaults has the built-in value of each parameter.
+	// defaults maps the name of each parameter to its built-in default.
 	defaults map[string]string
 }
 
@@ -149,7 +150,7 @@ func readEnvironment(ctx context.Context, connect Connector, major int) (environ
 	if err != nil {
 		return environment{}, err
 	}
-	// A negative number requests a computed value, and strings are mostly paths.
+	// Negative defaults stand for computed values, and string defaults are mostly paths, so both are skipped.
 	err = inSession(ctx, connect, "", func(conn *pgx.Conn) (err error) {
 		e.defaults, err = pairs(ctx, conn, `SELECT lower(name), boot_val || coalesce(' ' || unit, '') FROM pg_settings
 			WHERE context <> 'internal' AND vartype <> 'string' AND boot_val NOT LIKE '-%'`)

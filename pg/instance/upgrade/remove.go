@@ -44,7 +44,7 @@ func (h *Host) Revert(ctx context.Context) error {
 	})
 }
 
-// revert undoes each step of a conversion that has taken place.
+// revert undoes the completed steps of a conversion.
 func (h *Host) revert(ctx context.Context, r record) error {
 	as, path := h.dir.User, h.dir.Path
 	if r.Progress = state.UpgradeIncomplete; datadir.VersionOf(as, path) == r.To {
@@ -66,7 +66,7 @@ func (h *Host) revert(ctx context.Context, r record) error {
 		}
 	}
 	h.dir.Step("old version in place")
-	// A killed server leaves its shared memory.
+	// A killed server does not remove its shared memory.
 	if err := guard.KillLeftovers(ctx, h.newDir()); err != nil {
 		return err
 	}
@@ -122,10 +122,10 @@ func (h *Host) SetAside(attempt uint64) error {
 	})
 }
 
-// Abandon leaves the host without a data directory, so that it can be cloned with the old version. A directory whose
-// major version differs from the argument from is kept permanently, as by datadir.Dir.Retire, because it may have
-// writes that exist nowhere else (S7). The old directory is removed, unless it is in place. Abandon returns
-// datadir.ErrRunning if a server is running.
+// Abandon leaves the host without a data directory, so that it can be cloned with the old version, from. A directory of
+// any other major version is kept permanently, as by datadir.Dir.Retire, because it may have writes that exist nowhere
+// else (S7). The directory of the old version is removed if it has been moved away. Abandon returns datadir.ErrRunning
+// if a server is running.
 func (h *Host) Abandon(ctx context.Context, from int, reason string) error {
 	if version := datadir.VersionOf(h.dir.User, h.dir.Path); version != 0 && version != from {
 		if err := h.dir.Change(h.dir.SaveLayout); err != nil {

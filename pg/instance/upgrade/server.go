@@ -112,12 +112,12 @@ const (
 	shutdownTimeout = time.Minute
 )
 
-// lock ends all processes that an earlier call has left behind, and returns a lock for new ones to inherit. The caller
-// must close it.
+// lock terminates all processes that remain from an earlier call, and returns a lock for new processes to inherit. The
+// caller must close it.
 //
-// The servers that pg_upgrade starts outlive it and ramd, as may a pg_ctl that is about to start one. They all inherit
-// the lock, so acquiring it proves that none is left. The servers are shut down cleanly if possible, because crash
-// recovery would empty the unlogged tables of the old data directory.
+// The servers that pg_upgrade starts can outlive both pg_upgrade and ramd, and so can a pg_ctl that is about to start
+// one. They all inherit the lock, so acquiring it proves that none is left. The servers are shut down cleanly if
+// possible, because crash recovery would empty the unlogged tables of the old data directory.
 func (h *Host) lock(ctx context.Context) (*os.File, error) {
 	if err := h.makeWorkDir(); err != nil {
 		return nil, err
@@ -153,7 +153,8 @@ func (h *Host) lock(ctx context.Context) (*os.File, error) {
 	return file, nil
 }
 
-// Connector opens a superuser session in a database, or in ramd's own if the name is empty. The caller closes it.
+// Connector opens a superuser session in a database, or in ramd's default database if the name is empty. The caller
+// must close the session.
 type Connector = func(ctx context.Context, database string) (*pgx.Conn, error)
 
 // withServer starts a private server on the data directory, calls fn once it accepts connections, and shuts it down.

@@ -33,7 +33,7 @@ const digest = `SELECT concat_ws(' ', (SELECT sum(hashtext(t::text)) FROM public
 type cluster struct {
 	a, b, c *pgtest.Node
 	to      upgrade.Target
-	// oldFiles is the result of files for b before the upgrade.
+	// oldFiles lists the files of b before the upgrade.
 	oldFiles []string
 	digest   string
 	bundle   string
@@ -79,10 +79,10 @@ func TestUpgrade(t *testing.T) {
 	part(t, "a rehearsal under load changes nothing", cl.rehearse)
 	part(t, "a killed pg_upgrade is reverted", cl.killUpgrade)
 	part(t, "the primary is converted", cl.convert)
-	part(t, "pg_upgrade is not run on a standby", cl.refuseToConvertStandby)
-	part(t, "a standby that stopped early is refused", cl.refuseEarlyStandby)
-	part(t, "a wrong bundle is refused", cl.refuseBundle)
-	part(t, "a killed link or reversal is reverted", cl.killLink)
+	part(t, "pg_upgrade is not run on a standby", cl.rejectStandbyConversion)
+	part(t, "a standby that stopped early is rejected", cl.rejectEarlyStandby)
+	part(t, "a wrong bundle is rejected", cl.rejectBundle)
+	part(t, "a killed Link or Revert can be reverted", cl.killLink)
 	part(t, "the standby is linked", cl.link)
 	part(t, "a failed start can be reverted", cl.failStart)
 	cl.a, cl.b = onVersion(t, cl.a, cl.to), onVersion(t, cl.b, cl.to)
@@ -100,7 +100,7 @@ func (cl *cluster) rehearse(t *testing.T) {
 			t.Errorf("%s: %+v", n.Config.Name, found)
 		}
 	}
-	// The copy has to replay changes to tables of which it has no data.
+	// The copy must replay changes to tables whose data it lacks.
 	connect := func(ctx context.Context, database string) (*pgx.Conn, error) {
 		exec(t, cl.a, "UPDATE public.near SET s = 'x' WHERE i % 100 = 0", "VACUUM public.near")
 		return cl.a.Sessions.ConnectTo(ctx, database)
@@ -132,7 +132,7 @@ func (cl *cluster) killUpgrade(t *testing.T) {
 	checkpoint := stop(t, cl.a)
 	pgtest.WaitFor(t, "replay", func() bool { return pgtest.Probe(t, cl.c).ReplayLSN > checkpoint })
 	stop(t, cl.c)
-	// This pg_dumpall keeps pg_upgrade at that point.
+	// A fake pg_dumpall blocks pg_upgrade while the old server is running.
 	stuck := cl.to
 	stuck.Binaries.Dir = filepath.Join(cl.a.Dir, "bin")
 	must(t, os.Mkdir(stuck.Binaries.Dir, 0o755))
@@ -148,7 +148,7 @@ while [ -e %s/postmaster.pid ]; do sleep 0.1; done
 exit 1
 `, cl.to.Binaries.Path("pg_dumpall"), reached, cl.a.DataDir()))
 	ramd := pgtest.StartRamd(t, pgtest.RamdTask{Config: cl.a.Plain(), Upgrade: &pgtest.UpgradeTask{Method: "Convert", To: stuck}})
-	pgtest.WaitFor(t, "pg_upgrade dumps the schema", func() bool { _, err := os.Stat(reached); return err == nil })
+	pgtest.WaitFor(t, "pg_upgrade to dump the schema", func() bool { _, err := os.Stat(reached); return err == nil })
 	must(t, ramd.Process.Kill())
 	_ = ramd.Wait()
 	if guard.Postmaster(cl.a.DataDir()) == 0 {
@@ -218,7 +218,7 @@ func (cl *cluster) convert(t *testing.T) {
 	}
 }
 
-func (cl *cluster) refuseToConvertStandby(t *testing.T) {
+func (cl *cluster) rejectStandbyConversion(t *testing.T) {
 	h := upgrade.New(cl.c.Data)
 	before := wantProgress(t, cl.c, state.UpgradeStopped)
 	wantText(t, []string{fmt.Sprint(h.Convert(t.Context(), cl.to))}, "is that of a standby")
@@ -245,12 +245,12 @@ func (cl *cluster) revertLink(t *testing.T) {
 	wantFiles(t, cl.b, slices.Insert(slices.Clone(cl.oldFiles), 1, "data.ram-upgrade")...)
 }
 
-func (cl *cluster) refuseEarlyStandby(t *testing.T) {
+func (cl *cluster) rejectEarlyStandby(t *testing.T) {
 	pgtest.WantError(t, cl.linkTask().Run(t.Context(), cl.c.Instance), upgrade.ErrOtherCheckpoint)
 	must(t, upgrade.New(cl.c.Data).Revert(t.Context()))
 }
 
-func (cl *cluster) refuseBundle(t *testing.T) {
+func (cl *cluster) rejectBundle(t *testing.T) {
 	whole, err := os.ReadFile(cl.bundle)
 	must(t, err)
 	damaged := bytes.Clone(whole)
@@ -298,7 +298,7 @@ func (cl *cluster) link(t *testing.T) {
 	}
 	_, relayed := saveBundle(t, cl.b)
 	if _, original := saveBundle(t, cl.a); !bytes.Equal(relayed, original) {
-		t.Error("the standby has another bundle than the primary")
+		t.Error("the standby's bundle differs from the primary's")
 	}
 }
 
@@ -386,7 +386,7 @@ func (cl *cluster) abandon(t *testing.T) {
 	wantSQL(t, cl.a, "SELECT count(*) FROM public.new", "1")
 }
 
-// A server that was down has not prepared the new data directory.
+// Prepare is not called, as if the server had been down before the upgrade.
 func TestUpgradeOfStoppedServerWithoutChecksums(t *testing.T) {
 	t.Parallel()
 	settings := map[string]string{"wal_level": "logical", "max_slot_wal_keep_size": "1GB"}

@@ -35,7 +35,7 @@ func (s *Summarizer) Watch(ctx context.Context) error {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, summarizerInterval)
-		err := inst.Replication.TendSummarizer(limited)
+		err := inst.Replication.WakeSummarizer(limited)
 		cancel()
 		if !errors.Is(err, instance.ErrSummarizer) {
 			failures = 0

@@ -18,7 +18,7 @@ import (
 const templateDatabase = "template1"
 
 // The roles and databases for logging in, in order of preference. Operators may alter or drop any of them, but rarely
-// all at once, and ramd on the primary repairs them.
+// all of them, and ramd on the primary repairs them.
 var (
 	roles     = []string{pg.OwnSuperuser, pg.Superuser}
 	databases = []string{pg.Database, templateDatabase}

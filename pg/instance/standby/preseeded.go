@@ -22,8 +22,8 @@ var ErrPreseededUnusable = errors.New("the pre-seeded data directory cannot be u
 
 // UsePreseeded turns a pre-seeded data directory, one that was not created by ramd, into this node's standby.
 // PostgreSQL itself checks whether a base backup or a copy of a standby can follow the primary. It would not detect
-// that a copy of a primary, such as a disk snapshot, has been started and has writes of its own, so UsePreseeded
-// compares its WAL with the primary's.
+// that a copy of a primary, such as a disk snapshot, has been started and has diverged, so UsePreseeded compares its
+// WAL with the primary's.
 //
 // It returns ErrPreseededUnusable if a retry would fail too. The directory is unchanged in that case.
 func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
@@ -104,7 +104,7 @@ func (d dir) endOfWAL(ctx context.Context, control pg.ControlData) (pg.LSN, erro
 	return pg.RecordEnd(dump.To, int64(binary.NativeEndian.Uint32(length[:])), int64(control.SegmentSize)), nil
 }
 
-// readWAL reads WAL of the directory that does not cross a segment.
+// readWAL fills into with the directory's WAL at the given position. The range must be within one segment.
 func (d dir) readWAL(control pg.ControlData, at pg.LSN, into []byte) error {
 	size := uint64(control.SegmentSize)
 	file, err := d.User.OpenRegular(filepath.Join(d.Path, "pg_wal", pg.SegmentName(control.Timeline, uint64(at)/size, int64(size))))

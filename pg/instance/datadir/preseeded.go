@@ -17,6 +17,7 @@ import (
 var labelStart = regexp.MustCompile(`(?m)^START WAL LOCATION: (\S+) `)
 
 // LabelStart returns the position at which recovery begins according to backup_label, or zero if there is no such file.
+// It returns an error if the file is unreadable or malformed.
 func (d *Dir) LabelStart() (pg.LSN, error) {
 	label, exists, err := d.User.ReadFile(filepath.Join(d.Path, "backup_label"))
 	if err != nil || !exists {
@@ -30,10 +31,10 @@ func (d *Dir) LabelStart() (pg.LSN, error) {
 }
 
 // nextWAL returns the start of the segment from which a standby would begin streaming. That is the last of its
-// contiguous segments, because that segment may be incomplete.
-func (d *Dir) nextWAL(control pg.ControlData, labelled bool) (pg.LSN, error) {
+// contiguous segments, because that segment may be incomplete. hasLabel is set if backup_label exists.
+func (d *Dir) nextWAL(control pg.ControlData, hasLabel bool) (pg.LSN, error) {
 	at := control.CheckpointRedo
-	if labelled {
+	if hasLabel {
 		var err error
 		if at, err = d.LabelStart(); err != nil {
 			return 0, err
@@ -143,8 +144,8 @@ func (d *Dir) preseededTablespaces() (tsDirs []string, err error) {
 }
 
 // UsePreseeded turns a stopped, pre-seeded data directory into this node's standby. The marker is written last, so an
-// interrupted call must be repeated. term is nonzero for a primary's directory that can follow the primary of that term
-// without a rewind.
+// interrupted call must be repeated. If the directory was copied from a primary and needs no rewind, term is the term
+// of the primary that it can follow; otherwise it is zero.
 func (d *Dir) UsePreseeded(generation, term uint64, control pg.ControlData) error {
 	if err := d.SetSignalFile(filepath.Join(d.Path, StandbySignal), true); err != nil {
 		return err

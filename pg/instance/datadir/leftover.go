@@ -16,22 +16,22 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 )
 
-// leftFile is the state file that lists the tablespace directories left behind by replaced data directories, each with
-// a timestamp.
-const leftFile = "tablespaces-left.json"
+// leftoverFile is the state file that lists the tablespace directories that remain from replaced data directories, each
+// with a timestamp.
+const leftoverFile = "tablespaces-left.json"
 
-func (d *Dir) leftTablespaces() (map[string]time.Time, error) {
+func (d *Dir) leftoverTablespaces() (map[string]time.Time, error) {
 	left := map[string]time.Time{}
-	if _, err := d.ReadState(leftFile, &left); err != nil {
+	if _, err := d.ReadState(leftoverFile, &left); err != nil {
 		return nil, err
 	}
 	maps.DeleteFunc(left, func(tsDir string, _ time.Time) bool { return d.isFree(tsDir) })
 	return left, nil
 }
 
-// updateLeftTablespaces adds and removes entries in leftFile. The caller must hold changing.
-func (d *Dir) updateLeftTablespaces(add, remove []string) error {
-	left, err := d.leftTablespaces()
+// updateLeftoverTablespaces adds and removes entries in leftoverFile. The caller must hold changing.
+func (d *Dir) updateLeftoverTablespaces(add, remove []string) error {
+	left, err := d.leftoverTablespaces()
 	if err != nil {
 		return err
 	}
@@ -43,11 +43,11 @@ func (d *Dir) updateLeftTablespaces(add, remove []string) error {
 	if maps.Equal(before, left) {
 		return nil
 	}
-	return d.WriteState(leftFile, left)
+	return d.WriteState(leftoverFile, left)
 }
 
 // removeTablespaces removes those tablespaces of a replaced data directory whose directories this node created or found
-// empty. The others may be in use by another server on this host, and are recorded in leftFile.
+// empty. The others may be in use by another server on this host, and are recorded in leftoverFile.
 func (d *Dir) removeTablespaces(dir string) error {
 	links, err := externalDirs(d.User, dir)
 	if err != nil || len(links) == 0 {
@@ -75,7 +75,7 @@ func (d *Dir) removeTablespaces(dir string) error {
 			left = append(left, tsDir)
 		}
 	}
-	return d.updateLeftTablespaces(left, nil)
+	return d.updateLeftoverTablespaces(left, nil)
 }
 
 // majorOf returns the major version of a data directory, or Major if it has none.
@@ -85,7 +85,7 @@ func (d *Dir) majorOf(dir string) int { return cmp.Or(VersionOf(d.User, dir), d.
 // directory if that leaves it empty, unless it is a mount point.
 func (d *Dir) RemoveTablespace(tsDir string, major int) error {
 	version := TablespacePrefix(major)
-	wal := d.holdsWAL(tsDir)
+	wal := d.isWALDir(tsDir)
 	if wal {
 		if r, taken := ReserveOf(d.User, tsDir); taken > 0 {
 			_ = r.Free() // a failure only wastes space

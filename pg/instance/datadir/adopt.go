@@ -47,7 +47,7 @@ func (d *Dir) saveOriginalConfig(names []string) error {
 	if err := d.PrepareState(); err != nil {
 		return err
 	}
-	own := d.User.WithRoot() // the directory is ramd's, even if root privileges are not used for the data directory
+	own := d.User.WithRoot() // OriginalConfigDir belongs to ramd, even if root privileges are not used for the data directory
 	dir := d.OriginalConfigDir() + ".new"
 	if err := errors.Join(own.RemoveAll(dir), own.MakeDir(dir)); err != nil {
 		return err
@@ -57,7 +57,7 @@ func (d *Dir) saveOriginalConfig(names []string) error {
 			return err
 		}
 	}
-	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.OriginalConfigDir())); err != nil { // left by a failed attempt
+	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.OriginalConfigDir())); err != nil { // a failed attempt may have left the directory
 		return err
 	}
 	if err := own.Rename(dir, d.OriginalConfigDir()); err != nil {

@@ -10,7 +10,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/history"
 )
 
-// History records starts and promotions in the data directory, and inspects its timelines and WAL.
+// History records starts and promotions in ramd's directory, and inspects the timelines and WAL of the data directory.
+// Its methods return an error if a file cannot be read or written.
 type History struct {
 	*installation
 	process *Process
@@ -57,8 +58,8 @@ func (hist *History) RecordStandby(timeline pg.Timeline) error {
 	return hist.dir.WriteState(launchFile, l)
 }
 
-// ForgetTimelines durably discards the timelines recorded by RecordStart and RecordStandby. A major upgrade restarts
-// their numbers at 1.
+// ForgetTimelines durably discards the timelines recorded by RecordStart and RecordStandby. Call it after a major
+// upgrade, which resets the timeline to 1.
 func (hist *History) ForgetTimelines() error {
 	var l launch
 	if _, err := hist.dir.ReadState(launchFile, &l); err != nil || l.Timeline == 0 && l.StandbyTimeline == 0 {

@@ -99,8 +99,8 @@ func TestDivergedPreseededDirectoryIsRejected(t *testing.T) {
 		pgtest.Crash(t, c)
 	}
 	for name, test := range map[string]struct {
-		copy func(t *testing.T, a *pgtest.Node) *pgtest.Node
-		says string
+		copy    func(t *testing.T, a *pgtest.Node) *pgtest.Node
+		message string
 	}{
 		"a snapshot": {func(t *testing.T, a *pgtest.Node) *pgtest.Node {
 			c := copyOf(t, a)
@@ -126,11 +126,11 @@ func TestDivergedPreseededDirectoryIsRejected(t *testing.T) {
 			return c
 		}, "which the server in"},
 		"a snapshot whose tablespace is the primary's": {func(t *testing.T, a *pgtest.Node) *pgtest.Node {
-			place := filepath.Join(a.Dir, "tablespace")
-			if err := a.Programs.User.MakeDir(place); err != nil {
+			location := filepath.Join(a.Dir, "tablespace")
+			if err := a.Programs.User.MakeDir(location); err != nil {
 				t.Fatal(err)
 			}
-			a.SQL(t, "CREATE TABLESPACE other LOCATION '"+place+"'")
+			a.SQL(t, "CREATE TABLESPACE other LOCATION '"+location+"'")
 			return copyOf(t, a)
 		}, "another server on this host uses its tablespace"},
 	} {
@@ -139,7 +139,7 @@ func TestDivergedPreseededDirectoryIsRejected(t *testing.T) {
 			c := test.copy(t, a)
 			a.SQL(t, "INSERT INTO public.t VALUES (100)")
 			before := pgtest.Inspect(t, c)
-			pgtest.WantError(t, c.UsePreseeded(t.Context(), rewindOptions(t, c, a)), standby.ErrPreseededUnusable, test.says)
+			pgtest.WantError(t, c.UsePreseeded(t.Context(), rewindOptions(t, c, a)), standby.ErrPreseededUnusable, test.message)
 			if after := pgtest.Inspect(t, c); after != before || !after.Copied || after.Standby {
 				t.Errorf("the directory was modified: %+v, %+v", before, after)
 			}
