@@ -306,7 +306,7 @@ func octalLength(text string) int {
 func octalByte(digits string) byte {
 	var b byte
 	for _, c := range []byte(digits) {
-		b = b<<3 | c - '0'
+		b = b<<3 | (c - '0')
 	}
 	return b
 }

@@ -52,6 +52,7 @@ var confCases = []struct{ rule, text, want string }{
 	{"an address needs quotes", "a = 127.0.0.1", "line 1: unexpected .0 after the value of a; write the value in single quotes"},
 	{"quotes are doubled or escaped", `a = 'it''s' ` + "\n" + `b = 'it\'s'`, "a=it's@1 b=it's@2"},
 	{"C escapes are decoded", `a = '\b\f\n\r\t\\\q\101\7x'`, "a=\b\f\n\r\t\\qA\ax@1"},
+	{"octal escapes are decoded", `a = 'x\040\047\176'`, "a=x '~@1"},
 	{"a quoted value cannot span lines", "a = 'x\ny'", "line 1: a quoted value has no closing quote\nline 2: a quoted value has no closing quote"},
 	{"a value is required", "a\nb =\nc", "line 1: a has no value\nline 2: b has no value\nline 3: c has no value"},
 	{"a second value is an error", "a = 1 2", "line 1: unexpected 2 after the value of a; write the value in single quotes"},
