@@ -1,6 +1,7 @@
 package outside
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,8 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
@@ -134,23 +134,15 @@ func (m Manager) Terminate(ctx context.Context) error {
 
 // signal sends a signal to a manager and waits for it to exit. After exitTimeout, it sends SIGKILL.
 func (m Manager) signal(signal syscall.Signal) error {
-	process, err := unix.PidfdOpen(m.PID, 0)
-	if errors.Is(err, unix.ESRCH) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("terminate %s: %w", m, err)
-	}
-	defer unix.Close(process)
 	for _, signal := range []syscall.Signal{signal, syscall.SIGKILL} {
-		if err := unix.PidfdSendSignal(process, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
+		// A suspended process handles the signal only once it is resumed.
+		if err := cmp.Or(ignoreGone(syscall.Kill(m.PID, signal)), m.Resume()); err != nil {
 			return fmt.Errorf("terminate %s: %w: terminate it manually", m, err)
 		}
-		if err := m.Resume(); err != nil { // a suspended process handles the signal only once it is resumed
-			return fmt.Errorf("terminate %s: %w", m, err)
-		}
-		ended := []unix.PollFd{{Fd: int32(process), Events: unix.POLLIN}}
-		if n, err := unix.Poll(ended, int(exitTimeout.Milliseconds())); n > 0 && err == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), exitTimeout)
+		err := guard.AwaitExit(ctx, m.PID)
+		cancel()
+		if err == nil {
 			return nil
 		}
 	}

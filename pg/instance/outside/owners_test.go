@@ -1,6 +1,8 @@
 package outside
 
 import (
+	"errors"
+	"os/exec"
 	"strings"
 	"testing"
 )
@@ -32,5 +34,20 @@ func TestServiceOfAProcess(t *testing.T) {
 		if got := serviceIn(strings.Fields(text)); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
+	}
+}
+
+func TestSuspendedManagerIsTerminated(t *testing.T) {
+	cmd := exec.Command("sleep", "600")
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer cmd.Process.Kill()
+	m := Manager{Name: patroni, PID: cmd.Process.Pid, Paused: true}
+	if err := errors.Join(m.Suspend(), m.Terminate(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Wait(); err == nil || !strings.Contains(err.Error(), "terminated") {
+		t.Errorf("the manager exited with %v, want SIGTERM", err)
 	}
 }
