@@ -2,6 +2,7 @@ package pg
 
 import (
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 )
@@ -25,29 +26,23 @@ var byteUnits = []struct {
 // ParseBytes parses a size such as "16MB". A number without a unit means bytes. Units are case-sensitive, as in
 // PostgreSQL. It returns an error for a malformed, negative or overflowing size.
 func ParseBytes(s string) (Bytes, error) {
-	text := strings.TrimSpace(s)
+	number, size := strings.TrimSpace(s), Bytes(1)
 	for _, unit := range byteUnits {
-		number, found := strings.CutSuffix(text, unit.name)
-		if !found {
-			continue
+		if rest, found := strings.CutSuffix(number, unit.name); found {
+			number, size = strings.TrimSpace(rest), unit.size
+			break
 		}
-		return scaleBytes(s, strings.TrimSpace(number), unit.size)
 	}
-	return scaleBytes(s, text, 1)
-}
-
-func scaleBytes(text, number string, unit Bytes) (Bytes, error) {
 	n, err := strconv.ParseInt(number, 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("size %q is not a whole number with a unit of B, kB, MB, GB or TB", text)
+	switch {
+	case err != nil:
+		return 0, fmt.Errorf("size %q is not a whole number with a unit of B, kB, MB, GB or TB", s)
+	case n < 0:
+		return 0, fmt.Errorf("size %q is negative", s)
+	case n > math.MaxInt64/int64(size):
+		return 0, fmt.Errorf("size %q is too large", s)
 	}
-	if n < 0 {
-		return 0, fmt.Errorf("size %q is negative", text)
-	}
-	if n > int64(1<<63-1)/int64(unit) {
-		return 0, fmt.Errorf("size %q is too large", text)
-	}
-	return Bytes(n) * unit, nil
+	return Bytes(n) * size, nil
 }
 
 // String returns the shortest exact form, such as 16MB, 1536kB or 0B.

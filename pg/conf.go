@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -33,26 +34,17 @@ func RenderConf(header string, settings map[string]string) string {
 	for line := range strings.Lines(header) {
 		text.WriteString(strings.TrimRight("# "+strings.TrimRight(line, "\r\n"), " ") + "\n")
 	}
-	names := make([]string, 0, len(settings))
-	for name := range settings {
-		names = append(names, name)
-	}
-	slices.SortFunc(names, func(a, b string) int {
+	names := slices.SortedFunc(maps.Keys(settings), func(a, b string) int {
 		return cmp.Or(strings.Compare(strings.ToLower(a), strings.ToLower(b)), strings.Compare(a, b))
 	})
 	for _, name := range names {
-		fmt.Fprintf(&text, "%s = %s\n", name, quoteConf(settings[name]))
+		fmt.Fprintf(&text, "%s = '%s'\n", name, confEscaper.Replace(settings[name]))
 	}
 	return text.String()
 }
 
-// quoteConf quotes a value. A quoted value must be on one line, so newlines are escaped.
-func quoteConf(value string) string {
-	if !strings.ContainsAny(value, "'\\\n\r") {
-		return "'" + value + "'"
-	}
-	return "'" + strings.NewReplacer(`'`, `''`, `\`, `\\`, "\n", `\n`, "\r", `\r`).Replace(value) + "'"
-}
+// confEscaper escapes a value for use in single quotes. A quoted value must be on one line, so newlines are escaped.
+var confEscaper = strings.NewReplacer(`'`, `''`, `\`, `\\`, "\n", `\n`, "\r", `\r`)
 
 // ParseConf parses a configuration file as PostgreSQL does: it accepts comments, an optional equals sign, unquoted
 // words and numbers, and doubled quotes and backslash escapes inside quotes. The entries are in file order. Names may
@@ -209,9 +201,9 @@ func nameLength(text string) int {
 	return n
 }
 
-func confLetter(c byte) bool {
-	return c == '_' || c >= 0x80 || 'a' <= c|0x20 && c|0x20 <= 'z'
-}
+func asciiLetter(c byte) bool { return 'a' <= c|0x20 && c|0x20 <= 'z' }
+
+func confLetter(c byte) bool { return c == '_' || c >= 0x80 || asciiLetter(c) }
 
 // quotedLength returns the length of the quoted text at the beginning of a line, or zero if it has no
 // closing quote.
@@ -244,7 +236,7 @@ func integerLength(line string) int {
 	if n == start {
 		return 0
 	}
-	for n < len(line) && 'a' <= line[n]|0x20 && line[n]|0x20 <= 'z' {
+	for n < len(line) && asciiLetter(line[n]) {
 		n++
 	}
 	return n
@@ -283,37 +275,26 @@ func unquoteConf(quoted string) string {
 			i++
 		case c == '\\':
 			i++
-			if octal := octalLength(inner[i:]); octal > 0 {
-				c = octalByte(inner[i : i+octal])
-				i += octal - 1
-				break
-			}
-			c = escapedByte(inner[i])
+			var length int
+			c, length = escapedByte(inner[i:])
+			i += length - 1
 		}
 		value.WriteByte(c)
 	}
 	return value.String()
 }
 
-func octalLength(text string) int {
-	n := 0
-	for n < len(text) && n < 3 && '0' <= text[n] && text[n] <= '7' {
-		n++
+// escapedByte decodes the escape sequence at the beginning of text, which follows a backslash.
+func escapedByte(text string) (c byte, length int) {
+	for length < min(len(text), 3) && digitValue(text[length]) < 8 {
+		c = c<<3 | (text[length] - '0')
+		length++
 	}
-	return n
-}
-
-func octalByte(digits string) byte {
-	var b byte
-	for _, c := range []byte(digits) {
-		b = b<<3 | (c - '0')
+	if length > 0 {
+		return c, length
 	}
-	return b
-}
-
-func escapedByte(c byte) byte {
-	if i := strings.IndexByte("bfnrt", c); i >= 0 {
-		return "\b\f\n\r\t"[i]
+	if i := strings.IndexByte("bfnrt", text[0]); i >= 0 {
+		return "\b\f\n\r\t"[i], 1
 	}
-	return c
+	return text[0], 1
 }

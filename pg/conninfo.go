@@ -3,6 +3,7 @@ package pg
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,25 +38,17 @@ const (
 const RequireSCRAMVariable = "PGREQUIREAUTH=" + SCRAM
 
 // conninfoOrder lists the keywords that are written first. The others follow in alphabetical order.
-func conninfoOrder() []string {
-	return []string{"host", "hostaddr", "port", "user", "dbname", "password", "passfile", "application_name"}
-}
+var conninfoOrder = []string{"host", "hostaddr", "port", "user", "dbname", "password", "passfile", "application_name"}
 
 // keywords returns the keywords that are set, in the order in which they are written.
 func (c Conninfo) keywords() []string {
-	var first, rest []string
-	for _, keyword := range conninfoOrder() {
-		if _, ok := c[keyword]; ok {
-			first = append(first, keyword)
+	var keywords []string
+	for _, keyword := range slices.Concat(conninfoOrder, slices.Sorted(maps.Keys(c))) {
+		if _, set := c[keyword]; set && !slices.Contains(keywords, keyword) {
+			keywords = append(keywords, keyword)
 		}
 	}
-	for keyword := range c {
-		if !slices.Contains(first, keyword) {
-			rest = append(rest, keyword)
-		}
-	}
-	slices.Sort(rest)
-	return append(first, rest...)
+	return keywords
 }
 
 // String returns keyword=value pairs for libpq in a fixed order, quoted where necessary. The result includes the
@@ -157,11 +150,7 @@ func (c Conninfo) URI() string {
 		uri.WriteString(hosts)
 		notInQuery = append(notInQuery, "host", "port")
 	}
-	if name := c["dbname"]; name != "" {
-		uri.WriteString("/" + percentEncode(name, ""))
-	} else {
-		uri.WriteString("/")
-	}
+	uri.WriteString("/" + percentEncode(c["dbname"], ""))
 	separator := "?"
 	for _, keyword := range c.keywords() {
 		if slices.Contains(notInQuery, keyword) && (keyword != "password" || c["user"] != "") {
@@ -200,8 +189,7 @@ func (c Conninfo) authority() (text string, ok bool) {
 func percentEncode(text, also string) string {
 	var b strings.Builder
 	for _, c := range []byte(text) {
-		plain := decimalDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'z' && c < 0x80 || strings.IndexByte("-._~"+also, c) >= 0
-		if plain {
+		if decimalDigit(c) || asciiLetter(c) || strings.IndexByte("-._~"+also, c) >= 0 {
 			b.WriteByte(c)
 		} else {
 			fmt.Fprintf(&b, "%%%02X", c)
@@ -226,17 +214,13 @@ func (e PassfileEntry) Line() (string, error) {
 		if strings.ContainsAny(field, "\r\n\x00") {
 			return "", errors.New("password file entry: a field contains a newline; choose another password or name")
 		}
-		if field == "" && i < len(fields)-1 {
-			fields[i] = "*"
-			continue
-		}
 		fields[i] = strings.NewReplacer(`\`, `\\`, `:`, `\:`).Replace(field)
-	}
-	// A line that begins with # is a comment, and a lone * matches anything.
-	for i, field := range fields[:4] {
-		original := []string{e.Host, e.Port, e.Database, e.User}[i]
-		if original == "*" || i == 0 && strings.HasPrefix(field, "#") {
-			fields[i] = `\` + field
+		switch {
+		case i == len(fields)-1: // the password has no wildcard
+		case field == "":
+			fields[i] = "*"
+		case field == "*", i == 0 && field[0] == '#': // otherwise a wildcard or a comment
+			fields[i] = `\` + fields[i]
 		}
 	}
 	return strings.Join(fields, ":") + "\n", nil

@@ -40,10 +40,7 @@ type ControlData struct {
 // zero.
 func (c ControlData) StandbyMinimum() StandbyMinimum {
 	value := func(name string) int64 {
-		n, err := strconv.ParseInt(c.Settings[name], 10, 64)
-		if err != nil {
-			return 0
-		}
+		n, _ := strconv.ParseInt(c.Settings[name], 10, 64)
 		return n
 	}
 	return StandbyMinimum{
@@ -148,8 +145,8 @@ func ParseControlData(content []byte) (ControlData, error) {
 		ChecksumVersion: int(f.ChecksumVersion), SegmentSize: Bytes(f.SegmentSize),
 		Settings: map[string]string{
 			"wal_level":                 nameOf(walLevels, f.WALLevel),
-			"wal_log_hints":             onOff(f.WALLogHints),
-			"track_commit_timestamp":    onOff(f.TrackCommitTimestamp),
+			"wal_log_hints":             boolText(f.WALLogHints),
+			"track_commit_timestamp":    boolText(f.TrackCommitTimestamp),
 			"max_connections":           strconv.Itoa(int(f.MaxConnections)),
 			"max_worker_processes":      strconv.Itoa(int(f.MaxWorkerProcesses)),
 			"max_wal_senders":           strconv.Itoa(int(f.MaxWALSenders)),
@@ -161,9 +158,6 @@ func ParseControlData(content []byte) (ControlData, error) {
 
 // common returns the content of a control file without the ranges in f.added.
 func (f controlFormat) common(content []byte) []byte {
-	if len(f.added) == 0 {
-		return content
-	}
 	var kept []byte
 	from := 0
 	for _, r := range f.added {
@@ -186,11 +180,4 @@ func nameOf(names []string, number uint32) string {
 		return fmt.Sprintf("unknown (%d)", number)
 	}
 	return names[number]
-}
-
-func onOff(on bool) string {
-	if on {
-		return "on"
-	}
-	return "off"
 }

@@ -167,15 +167,11 @@ func (r *hbaRule) form() string {
 	return "write: host DATABASE USER ADDRESS METHOD [OPTIONS]"
 }
 
-func hbaKinds() []string {
-	return []string{"local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc"}
-}
+var hbaKinds = []string{"local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc"}
 
-func hbaMethods() []string {
-	return []string{
-		"trust", "reject", "scram-sha-256", "md5", "password", "peer", "ident",
-		"cert", "gss", "ldap", "radius", "pam", "oauth", "sspi", "bsd",
-	}
+// hbaMethods lists the authentication methods that exist on Linux.
+var hbaMethods = []string{
+	"trust", "reject", "scram-sha-256", "md5", "password", "peer", "ident", "cert", "gss", "ldap", "radius", "pam", "oauth",
 }
 
 func (r *hbaRule) checkType() error {
@@ -187,8 +183,8 @@ func (r *hbaRule) checkType() error {
 	case "include", "include_if_exists", "include_dir":
 		return fmt.Errorf("%s is not supported; write the lines themselves", token.text)
 	}
-	if !slices.Contains(hbaKinds(), token.text) {
-		return fmt.Errorf("unknown connection type %q; use one of %s", token.text, strings.Join(hbaKinds(), ", "))
+	if !slices.Contains(hbaKinds, token.text) {
+		return fmt.Errorf("unknown connection type %q; use one of %s", token.text, strings.Join(hbaKinds, ", "))
 	}
 	r.kind = token.text
 	return nil
@@ -265,7 +261,7 @@ func (r *hbaRule) checkCIDR(text string) error {
 
 func checkHostname(name string) error {
 	for _, c := range []byte(name) {
-		if !confLetter(c) && !decimalDigit(c) && c != '-' && c != '.' || c >= 0x80 {
+		if !asciiLetter(c) && !decimalDigit(c) && c != '_' && c != '-' && c != '.' {
 			return fmt.Errorf("address %q is neither an IP address nor a host name", name)
 		}
 	}
@@ -284,7 +280,7 @@ func abbreviatedIP(name string) bool {
 }
 
 func (r *hbaRule) checkMask(addr netip.Addr) error {
-	if len(r.fields) > 0 && slices.Contains(hbaMethods(), r.fields[0][0].text) || len(r.fields) == 0 {
+	if len(r.fields) == 0 || slices.Contains(hbaMethods, r.fields[0][0].text) {
 		return fmt.Errorf("address %q has no mask; write %s/%d for this address alone", addr, addr, addr.BitLen())
 	}
 	token, err := r.next("mask")
@@ -313,8 +309,8 @@ func (r *hbaRule) checkMethod() error {
 	switch {
 	case r.method == "sspi" || r.method == "bsd":
 		return fmt.Errorf("method %s does not exist on Linux; use scram-sha-256", r.method)
-	case !slices.Contains(hbaMethods(), r.method):
-		return fmt.Errorf("unknown method %q; use one of %s", r.method, strings.Join(hbaMethods()[:13], ", "))
+	case !slices.Contains(hbaMethods, r.method):
+		return fmt.Errorf("unknown method %q; use one of %s", r.method, strings.Join(hbaMethods, ", "))
 	case r.method == "oauth" && r.major < 18, r.method == "radius" && r.major > 18:
 		return fmt.Errorf("PostgreSQL %d has no method %s; use scram-sha-256", r.major, r.method)
 	case r.kind == "local" && r.method == "ident":

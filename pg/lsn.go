@@ -16,16 +16,10 @@ func ParseLSN(s string) (LSN, error) {
 	if s == "" {
 		return 0, nil
 	}
-	high, low, ok := strings.Cut(s, "/")
-	if !ok {
-		return 0, fmt.Errorf("LSN %q is not of the form 0/16B3748", s)
-	}
-	h, err := strconv.ParseUint(high, 16, 32)
-	if err != nil {
-		return 0, fmt.Errorf("LSN %q is not of the form 0/16B3748", s)
-	}
-	l, err := strconv.ParseUint(low, 16, 32)
-	if err != nil {
+	high, low, _ := strings.Cut(s, "/")
+	h, highErr := strconv.ParseUint(high, 16, 32)
+	l, lowErr := strconv.ParseUint(low, 16, 32)
+	if highErr != nil || lowErr != nil {
 		return 0, fmt.Errorf("LSN %q is not of the form 0/16B3748", s)
 	}
 	return LSN(h<<32 | l), nil
@@ -60,4 +54,13 @@ func (l *LSN) UnmarshalText(text []byte) error {
 	}
 	*l = v
 	return nil
+}
+
+// Scan implements sql.Scanner for a pg_lsn or its text. NULL yields the zero LSN.
+func (l *LSN) Scan(value any) error {
+	text, ok := value.(string)
+	if !ok && value != nil {
+		return fmt.Errorf("cannot scan %T into an LSN", value)
+	}
+	return l.UnmarshalText([]byte(text))
 }

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// MaxNameBytes is the maximum length of database, role, replication slot and application names. PostgreSQL truncates
-// longer ones.
+// MaxNameBytes is the maximum length of identifiers, replication slot names and application names. PostgreSQL
+// silently truncates longer ones.
 const MaxNameBytes = 63
 
 // SlotPrefix is the prefix of the replication slots that nodes keep for each other.
@@ -29,11 +29,8 @@ func PatroniSlotName(member string) string { return nameFor("", member) }
 
 func nameFor(prefix, node string) string {
 	name := prefix + strings.Map(func(c rune) rune {
-		switch {
-		case 'a' <= c && c <= 'z' || '0' <= c && c <= '9':
+		if c = foldASCII(c); 'a' <= c && c <= 'z' || '0' <= c && c <= '9' {
 			return c
-		case 'A' <= c && c <= 'Z':
-			return c | 0x20
 		}
 		return '_'
 	}, node)

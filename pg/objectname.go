@@ -39,9 +39,6 @@ func (n ObjectName) String() string {
 	return "database " + displayIdentifier(n.Database)
 }
 
-// MaxIdentifier is the maximum length of an identifier in bytes. PostgreSQL silently truncates longer ones.
-const MaxIdentifier = 63
-
 var (
 	plainIdentifier = regexp.MustCompile(`^[a-z_][a-z0-9_]*$`)
 	// nextIdentifier matches a quoted or an unquoted identifier, and the dot after it.
@@ -54,7 +51,7 @@ func displayIdentifier(name string) string {
 	if plainIdentifier.MatchString(name) {
 		return name
 	}
-	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
+	return QuoteListItem(name)
 }
 
 // ParseIdentifiers splits a qualified name in SQL syntax, such as public."Order lines". Unquoted ASCII letters are

@@ -25,6 +25,9 @@ type PostmasterPID struct {
 	Status string
 }
 
+// Ready reports whether the server has finished starting: it accepts connections, or is a standby.
+func (p PostmasterPID) Ready() bool { return p.Status == "ready" || p.Status == "standby" }
+
 // ParsePostmasterPID parses the content of postmaster.pid. It returns an error for malformed content, and for an empty
 // file, which a server has created but not yet written.
 func ParsePostmasterPID(text string) (PostmasterPID, error) {

@@ -196,10 +196,7 @@ func scanExponent(text string, from int, letter byte) (end int, found bool) {
 		return from, false
 	}
 	start := from + 1 + signLength(text[from+1:])
-	end = start
-	for end < len(text) && decimalDigit(text[end]) {
-		end++
-	}
+	end = start + digitsLength(text[start:])
 	if end == start {
 		return from, false
 	}

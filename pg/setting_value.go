@@ -125,19 +125,16 @@ func (s Setting) enum(value string) (string, bool) {
 
 // parseBool parses on, off, true, false, yes and no, their unambiguous prefixes, and 1 and 0.
 func parseBool(value string) (v, ok bool) {
-	if value == "1" || value == "0" {
-		return value == "1", true
-	}
 	word := strings.ToLower(value)
 	if word == "" || word == "o" {
 		return false, false
 	}
-	for _, known := range []string{"true", "yes", "on"} {
+	for _, known := range []string{"true", "yes", "on", "1"} {
 		if strings.HasPrefix(known, word) {
 			return true, true
 		}
 	}
-	for _, known := range []string{"false", "no", "off"} {
+	for _, known := range []string{"false", "no", "off", "0"} {
 		if strings.HasPrefix(known, word) {
 			return false, true
 		}

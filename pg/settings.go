@@ -71,16 +71,13 @@ var settingsText string
 // majorSettings holds the settings of one major version by lower-case name.
 type majorSettings map[string]Setting
 
+// settingsTable returns the settings by major version.
 var settingsTable = sync.OnceValue(func() map[int]majorSettings {
-	return parseSettings(settingsText)
-})
-
-func parseSettings(text string) map[int]majorSettings {
 	table := map[int]majorSettings{}
 	for major := OldestKnownMajor; major <= NewestKnownMajor; major++ {
 		table[major] = majorSettings{}
 	}
-	for line := range strings.Lines(text) {
+	for line := range strings.Lines(settingsText) {
 		if strings.HasPrefix(line, "#") {
 			continue
 		}
@@ -90,7 +87,7 @@ func parseSettings(text string) map[int]majorSettings {
 		}
 	}
 	return table
-}
+})
 
 // parseSetting parses one line of the table. A test verifies that the table is well formed.
 func parseSetting(line string) (setting Setting, since, until int) {
@@ -158,30 +155,18 @@ func customName(name string) bool {
 	return class != "" && nameLength(class) == len(class) && parameter != "" && nameLength(parameter) == len(parameter)
 }
 
-// settingSuccessor returns the replacement of a removed parameter. It covers the names that differ too much for
-// NearestSetting to match them by spelling.
-func settingSuccessor(name string) string {
-	switch name {
-	case "checkpoint_segments":
-		return "max_wal_size"
-	case "wal_keep_segments":
-		return "wal_keep_size"
-	case "sort_mem":
-		return "work_mem"
-	case "vacuum_mem":
-		return "maintenance_work_mem"
-	case "force_parallel_mode":
-		return "debug_parallel_query"
-	case "debug_parallel_query":
-		return "force_parallel_mode"
-	case "ssl_ecdh_curve":
-		return "ssl_groups"
-	case "ssl_groups":
-		return "ssl_ecdh_curve"
-	case "trigger_file":
-		return "promote_trigger_file"
-	}
-	return ""
+// settingSuccessors maps removed parameters to their replacements. It covers the names that differ too much for
+// NearestSetting to match them by spelling. A renamed parameter is listed in both directions.
+var settingSuccessors = map[string]string{
+	"checkpoint_segments":  "max_wal_size",
+	"wal_keep_segments":    "wal_keep_size",
+	"sort_mem":             "work_mem",
+	"vacuum_mem":           "maintenance_work_mem",
+	"force_parallel_mode":  "debug_parallel_query",
+	"debug_parallel_query": "force_parallel_mode",
+	"ssl_ecdh_curve":       "ssl_groups",
+	"ssl_groups":           "ssl_ecdh_curve",
+	"trigger_file":         "promote_trigger_file",
 }
 
 // NearestSetting returns the parameter that a misspelt name most likely means, or an empty string. It returns only
@@ -189,7 +174,7 @@ func settingSuccessor(name string) string {
 func NearestSetting(name string, major int) string {
 	wanted := strings.ToLower(strings.ReplaceAll(name, "-", "_"))
 	settings := settingsOf(major)
-	if successor, ok := settings[settingSuccessor(wanted)]; ok {
+	if successor, ok := settings[settingSuccessors[wanted]]; ok {
 		return successor.Name
 	}
 	nearest, least := "", math.MaxInt

@@ -1,9 +1,7 @@
 package pg
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -26,7 +24,6 @@ type TimelineHistory struct {
 // increasing order and lower than t.
 func ParseTimelineHistory(t Timeline, text string) (TimelineHistory, error) {
 	h := TimelineHistory{Timeline: t}
-	var previous Timeline
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		if line == "" || strings.HasPrefix(line, "#") {
@@ -45,11 +42,10 @@ func ParseTimelineHistory(t Timeline, text string) (TimelineHistory, error) {
 			return TimelineHistory{}, fmt.Errorf("line %q: %w", line, err)
 		}
 		ancestor := Timeline(number)
-		if ancestor >= t || len(h.Ancestors) > 0 && ancestor <= previous {
+		if ancestor >= t || len(h.Ancestors) > 0 && ancestor <= h.Ancestors[len(h.Ancestors)-1].Timeline {
 			return TimelineHistory{}, fmt.Errorf("line %q: the timelines must increase and be lower than %d", line, t)
 		}
 		h.Ancestors = append(h.Ancestors, Switchpoint{Timeline: ancestor, LSN: lsn})
-		previous = ancestor
 	}
 	return h, nil
 }
@@ -85,11 +81,10 @@ func (h TimelineHistory) Contains(t Timeline, lsn LSN) bool {
 // SegmentTimeline returns the timeline from which recovery reads the WAL segment with the given number. If the segment
 // contains a switchpoint, that is the newer timeline. segmentSize is in bytes.
 func (h TimelineHistory) SegmentTimeline(number uint64, segmentSize int64) Timeline {
-	i, _ := slices.BinarySearchFunc(h.Ancestors, number, func(a Switchpoint, n uint64) int {
-		return cmp.Or(cmp.Compare(uint64(a.LSN)/uint64(segmentSize), n), -1)
-	})
-	if i < len(h.Ancestors) {
-		return h.Ancestors[i].Timeline
+	for _, a := range h.Ancestors {
+		if uint64(a.LSN)/uint64(segmentSize) > number {
+			return a.Timeline
+		}
 	}
 	return h.Timeline
 }

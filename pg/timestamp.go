@@ -30,7 +30,7 @@ func ParseTimestamp(text string, local *time.Location) (time.Time, error) {
 	}
 	if zone == "" {
 		if local == nil {
-			return time.Time{}, fmt.Errorf("%q has no time zone: add the offset, as in %s+00", text, at.Format("2006-01-02 15:04:05"))
+			return time.Time{}, fmt.Errorf("%q has no time zone: add the offset, as in %s+00", text, at.Format(time.DateTime))
 		}
 		return inLocation(text, at, local)
 	}
@@ -95,7 +95,7 @@ func parseWallTime(date, clock string) (time.Time, error) {
 // of a daylight saving transition.
 func inLocation(text string, wall time.Time, local *time.Location) (time.Time, error) {
 	t := time.Date(wall.Year(), wall.Month(), wall.Day(), wall.Hour(), wall.Minute(), wall.Second(), wall.Nanosecond(), local)
-	const layout = "2006-01-02 15:04:05"
+	const layout = time.DateTime
 	switch shown := t.Format(layout); {
 	case shown != wall.Format(layout):
 		return t, fmt.Errorf("%q: clocks in %s were put forward and never showed this time; add the offset, as in %s",
@@ -128,10 +128,10 @@ func zoneOffset(zone string, wall time.Time, local *time.Location) (time.Duratio
 		return time.Duration(offsets[0]) * time.Minute, nil
 	default:
 		return 0, fmt.Errorf("several time zones are called %s: write the offset instead, as in %s%s", zone,
-			wall.Format("2006-01-02 15:04:05"), formatOffset(offsets[0]))
+			wall.Format(time.DateTime), formatOffset(offsets[0]))
 	}
 	if location, err := time.LoadLocation(zone); err == nil && strings.Contains(zone, "/") {
-		t, err := inLocation(wall.Format("2006-01-02 15:04:05")+" "+zone, wall, location)
+		t, err := inLocation(wall.Format(time.DateTime)+" "+zone, wall, location)
 		return wall.Sub(t), err
 	}
 	return 0, fmt.Errorf("unknown time zone %s: write its offset, such as +02", zone)

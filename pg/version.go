@@ -34,16 +34,8 @@ func ParseVersion(text string) (Version, error) {
 	if m == nil {
 		return Version{}, fmt.Errorf("%q is not the --version output of a PostgreSQL program; check bin_dir", text)
 	}
-	major, err := strconv.Atoi(m[2])
-	if err != nil {
-		return Version{}, fmt.Errorf("version %q: %w", m[1], err)
-	}
-	minor := 0
-	if m[3] != "" {
-		if minor, err = strconv.Atoi(m[3]); err != nil {
-			return Version{}, fmt.Errorf("version %q: %w", m[1], err)
-		}
-	}
+	major, _ := strconv.Atoi(m[2])
+	minor, _ := strconv.Atoi(m[3]) // zero if it is absent
 	return Version{Major: major, Minor: minor, Text: m[1]}, nil
 }
 

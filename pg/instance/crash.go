@@ -33,8 +33,7 @@ func (c *crashDetector) add(pid int, lock pg.PostmasterPID, err error, now time.
 	if pid != c.pid {
 		*c = crashDetector{pid: pid}
 	}
-	var pgErr *pgconn.PgError
-	rejected := errors.As(err, &pgErr)
+	pgErr, rejected := errors.AsType[*pgconn.PgError](err)
 	crashed := false
 	switch {
 	case rejected && pgErr.Code == sqlStateCannotConnectNow:

@@ -73,9 +73,8 @@ func (s *databaseSize) refresh(ctx context.Context, conn *pgx.Conn, end pg.LSN) 
 		return err
 	})
 	err := conn.SendBatch(ctx, batch).Close()
-	var pgErr *pgconn.PgError
-	switch {
-	case errors.As(err, &pgErr):
+	switch _, fromServer := errors.AsType[*pgconn.PgError](err); {
+	case fromServer:
 		s.failures++
 	case err == nil:
 		s.bytes, s.byDatabase, s.readAt, s.failures = total, byDatabase, end, 0

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/session"
 )
@@ -278,7 +279,7 @@ func (f *detacher) restorePause(ctx context.Context) {
 
 // endQuery must check whether all WAL has been read before it reads the position.
 const endQuery = `
-SELECT c.complete, coalesce(pg_last_wal_receive_lsn()::text, ''), coalesce(pg_last_wal_replay_lsn()::text, ''), c.timeline
+SELECT c.complete, pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn(), c.timeline
 FROM (SELECT ` + completeExpression + ` AS complete, ` + standbyTimelineExpression + ` AS timeline OFFSET 0) c`
 
 // completeExpression is true once a standby has read all WAL on its disk, which it does before it starts streaming. The
@@ -292,21 +293,12 @@ const standbyTimelineExpression = `greatest((SELECT received_tli FROM pg_stat_wa
   (SELECT timeline_id FROM pg_control_checkpoint()), (SELECT min_recovery_end_timeline FROM pg_control_recovery()),
   (SELECT ('x' || max(substr(name, 1, 8)))::bit(32)::int FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'))`
 
-func readEnd(ctx context.Context, conn *pgx.Conn) (DetachedEnd, error) {
-	var received, replayed string
-	var timeline int32
-	var end DetachedEnd
-	if err := conn.QueryRow(ctx, endQuery).Scan(&end.AllWALRead, &received, &replayed, &timeline); err != nil {
+func readEnd(ctx context.Context, conn *pgx.Conn) (end DetachedEnd, err error) {
+	var received, replayed pg.LSN
+	if err := conn.QueryRow(ctx, endQuery).Scan(&end.AllWALRead, &received, &replayed, &end.Timeline); err != nil {
 		return DetachedEnd{}, fmt.Errorf("read the position of the standby: %w", err)
 	}
-	for _, text := range []string{received, replayed} {
-		lsn, err := pg.ParseLSN(text)
-		if err != nil {
-			return DetachedEnd{}, err
-		}
-		end.LSN = max(end.LSN, lsn)
-	}
-	end.Timeline = pg.Timeline(timeline)
+	end.LSN = max(received, replayed)
 	return end, nil
 }
 
@@ -328,10 +320,8 @@ func (repl *Replication) terminateClients(ctx context.Context, conn *pgx.Conn, r
 
 // sleep waits for d. It returns ctx.Err() if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
+	if !clock.Sleep(ctx, d) {
 		return ctx.Err()
 	}
+	return nil
 }

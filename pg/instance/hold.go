@@ -111,13 +111,10 @@ func (c *Clients) await(ctx context.Context, limit time.Duration, query string, 
 func (c *Clients) TransactionStarts(ctx context.Context, pids []int) (map[int]time.Time, error) {
 	starts := map[int]time.Time{}
 	err := c.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		rows, err := conn.Query(ctx, "SELECT pid, xact_start FROM pg_stat_activity WHERE pid = ANY($1) AND xact_start IS NOT NULL", pids)
-		if err != nil {
-			return err
-		}
+		rows, _ := conn.Query(ctx, "SELECT pid, xact_start FROM pg_stat_activity WHERE pid = ANY($1) AND xact_start IS NOT NULL", pids)
 		var pid int
 		var start time.Time
-		_, err = pgx.ForEachRow(rows, []any{&pid, &start}, func() error {
+		_, err := pgx.ForEachRow(rows, []any{&pid, &start}, func() error {
 			starts[pid] = start
 			return nil
 		})

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -146,8 +145,8 @@ const maxSocketPath = 107
 
 // CheckStateDir returns an error if the path of ramd's directory is too long for the Unix sockets in it.
 func CheckStateDir(dir string, port int) error {
-	i := installation{cfg: Config{StateDir: dir, Port: port}, dir: datadir.New(datadir.Config{StateDir: dir})}
-	longest := max(len(i.serverSocket()), len(i.guardSocket()))
+	server := datadir.New(datadir.Config{StateDir: dir}).SocketPath(port)
+	longest := max(len(server), len(filepath.Join(dir, guardSocketName)))
 	if longest <= maxSocketPath {
 		return nil
 	}
@@ -193,10 +192,6 @@ func (in *installation) LogFile() string { return LogFileIn(in.cfg.StateDir) }
 
 // LogFileIn returns the path that LogFile returns for an Instance with the given Config.StateDir.
 func LogFileIn(stateDir string) string { return filepath.Join(stateDir, "postgresql.log") }
-
-func (in *installation) serverSocket() string {
-	return filepath.Join(in.SocketDir(), ".s.PGSQL."+strconv.Itoa(in.cfg.Port))
-}
 
 const guardSocketName = "guard.sock"
 
@@ -259,15 +254,7 @@ func (in *installation) hasLockFile() bool {
 
 // readPostmasterPID returns the zero value if the file does not exist or is incomplete.
 func (in *installation) readPostmasterPID() pg.PostmasterPID {
-	text, exists, err := in.dir.User.ReadFile(filepath.Join(in.cfg.DataDir, "postmaster.pid"))
-	if err != nil || !exists {
-		return pg.PostmasterPID{}
-	}
-	file, err := pg.ParsePostmasterPID(string(text))
-	if err != nil {
-		return pg.PostmasterPID{}
-	}
-	return file
+	return datadir.ReadPostmasterPID(in.dir.User, in.cfg.DataDir)
 }
 
 // UnusableSocketDirs returns the directories among dirs in which PostgreSQL cannot create a socket. Names that begin

@@ -57,13 +57,10 @@ func (r *Roles) EnsurePoolerLogin(ctx context.Context, login PoolerLogin, done [
 	}
 	var found, withoutConnect []string
 	err = r.sessions.withCachedSession(ctx, func(conn *pgx.Conn) error {
-		rows, err := conn.Query(ctx, poolerDatabases, login.Role.Name)
-		if err != nil {
-			return err
-		}
+		rows, _ := conn.Query(ctx, poolerDatabases, login.Role.Name)
 		var name string
 		var mayConnect bool
-		_, err = pgx.ForEachRow(rows, []any{&name, &mayConnect}, func() error {
+		_, err := pgx.ForEachRow(rows, []any{&name, &mayConnect}, func() error {
 			found = append(found, name)
 			if !mayConnect {
 				withoutConnect = append(withoutConnect, name)
@@ -157,8 +154,7 @@ func (r *Roles) RemovePoolerLogin(ctx context.Context, login PoolerLogin, done [
 	}
 	return now, r.sessions.withSession(ctx, func(conn *pgx.Conn) error {
 		_, err := conn.Exec(ctx, fmt.Sprintf(removePoolerLogin, login.Function, login.Role.Name))
-		var pgErr *pgconn.PgError
-		if errors.As(err, &pgErr) && pgErr.Detail != "" {
+		if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Detail != "" {
 			return fmt.Errorf("drop role %s: %w: %s", login.Role.Name, err, strings.ReplaceAll(pgErr.Detail, "\n", "; "))
 		}
 		if err != nil {

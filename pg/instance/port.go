@@ -20,14 +20,26 @@ import (
 )
 
 // CheckPort returns an error wrapping serverlog.ErrPortInUse if the address is in use by any process other than a
-// server on one of dataDirs. The error names that process.
+// server on one of dataDirs. The error names that process, which PostgreSQL's own error would not. An address that
+// this machine does not have, for example behind NAT, is accepted.
 func CheckPort(host string, port int, dataDirs ...string) error {
 	for _, dir := range dataDirs {
 		if guard.Port(dir) == port && mayListen(guard.Postmaster(dir), host, port) {
 			return nil
 		}
 	}
-	return checkPort(host, port)
+	address := net.JoinHostPort(host, strconv.Itoa(port))
+	listener, err := net.Listen("tcp", address)
+	if err == nil {
+		return listener.Close()
+	}
+	if !errors.Is(err, syscall.EADDRINUSE) {
+		return nil
+	}
+	if holder := PortHolder(host, port); holder != "" {
+		address += " (" + holder + ")"
+	}
+	return fmt.Errorf("%w: %s; stop it or change ports.postgres", serverlog.ErrPortInUse, address)
 }
 
 // mayListen reports whether a process listens on the address, and returns true if that cannot be determined. Comparing
@@ -45,25 +57,6 @@ func mayListen(pid int, host string, port int) bool {
 
 func overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(s string) bool { return slices.Contains(b, s) })
-}
-
-// checkPort returns an error if another process uses the server's address. The error names that
-// process, which PostgreSQL's own error would not. An address that this machine does not have,
-// for example behind NAT, is accepted.
-func checkPort(host string, port int) error {
-	address := net.JoinHostPort(host, strconv.Itoa(port))
-	listener, err := net.Listen("tcp", address)
-	if err == nil {
-		return listener.Close()
-	}
-	if !errors.Is(err, syscall.EADDRINUSE) {
-		return nil
-	}
-	holder := PortHolder(host, port)
-	if holder != "" {
-		holder = " (" + holder + ")"
-	}
-	return fmt.Errorf("%w: %s%s; stop it or change ports.postgres", serverlog.ErrPortInUse, address, holder)
 }
 
 // PortHolder describes the process that listens on an address, for example "process 4711, postgres". It returns an
@@ -111,10 +104,8 @@ func listening(table, host string, number int) (sockets []string) {
 	defer f.Close()
 	lines := bufio.NewScanner(f)
 	lines.Buffer(make([]byte, lineLength), bufio.MaxScanTokenSize) // the kernel scans until the buffer is full
-	for heading := true; lines.Scan(); heading = false {
-		if heading {
-			continue
-		}
+	lines.Scan()                                                   // the heading
+	for lines.Scan() {
 		fields := strings.Fields(lines.Text())
 		if len(fields) < 10 || fields[3] != listen {
 			break

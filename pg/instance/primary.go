@@ -12,10 +12,9 @@ import (
 
 // RestorePoint creates a named restore point on a primary and returns its position. It also
 // switches to a new WAL segment, so that the restore point is archived soon.
-func (repl *Replication) RestorePoint(ctx context.Context, name string) (pg.LSN, error) {
-	var text string
-	err := repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
-		if err := conn.QueryRow(ctx, "SELECT pg_create_restore_point($1)::text", name).Scan(&text); err != nil {
+func (repl *Replication) RestorePoint(ctx context.Context, name string) (at pg.LSN, err error) {
+	err = repl.sessions.withSession(ctx, func(conn *pgx.Conn) error {
+		if err := conn.QueryRow(ctx, "SELECT pg_create_restore_point($1)", name).Scan(&at); err != nil {
 			return err
 		}
 		_, err := conn.Exec(ctx, "SELECT pg_switch_wal()")
@@ -24,7 +23,7 @@ func (repl *Replication) RestorePoint(ctx context.Context, name string) (pg.LSN,
 	if err != nil {
 		return 0, fmt.Errorf("write restore point %s: %w", name, err)
 	}
-	return pg.ParseLSN(text)
+	return at, nil
 }
 
 // EffectiveSyncNames returns the value of synchronous_standby_names that is in effect for all sessions, and a WAL
@@ -48,10 +47,8 @@ func (repl *Replication) EffectiveSyncNames(ctx context.Context, checkpoint bool
 			return "", 0, fmt.Errorf("checkpoint: %w", err)
 		}
 	}
-	var position string
-	if err := conn.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()::text").Scan(&position); err != nil {
+	if err := conn.QueryRow(ctx, "SELECT pg_current_wal_flush_lsn()").Scan(&end); err != nil {
 		return "", 0, fmt.Errorf("read the end of WAL: %w", err)
 	}
-	end, err = pg.ParseLSN(position)
-	return names, end, err
+	return names, end, nil
 }

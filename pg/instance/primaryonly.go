@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -71,21 +71,20 @@ func (mon *Monitor) PrimaryOnly(ctx context.Context) (found pg.PrimaryOnly, err 
 		return pg.PrimaryOnly{}, describeTimeout(ctx, err)
 	}
 	objects := make([]pg.PrimaryOnlyObjects, len(databases))
-	free := make(chan struct{}, primaryOnlySessions)
-	var wg sync.WaitGroup
+	var group errgroup.Group
+	group.SetLimit(primaryOnlySessions)
 	for n, database := range databases {
-		wg.Go(func() {
-			free <- struct{}{}
-			defer func() { <-free }()
+		group.Go(func() error {
 			inDatabase, err := mon.primaryOnlyObjects(ctx, role, database)
 			if err != nil {
 				inDatabase = pg.PrimaryOnlyObjects{Problem: describeTimeout(ctx, err).Error()}
 			}
 			inDatabase.Database = database
 			objects[n] = inDatabase
+			return nil
 		})
 	}
-	wg.Wait()
+	_ = group.Wait()
 	found.Databases = slices.DeleteFunc(objects, func(o pg.PrimaryOnlyObjects) bool {
 		return len(o.UnloggedTables) == 0 && o.TemporaryObjects == 0 && o.Problem == ""
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/session"
@@ -97,9 +98,7 @@ func (mon *Monitor) Probe(ctx context.Context, names []string) (pg.Server, error
 			return server, err
 		}
 		// The postmaster may have just died. Retry, and report the error only if the connection is refused again.
-		select {
-		case <-time.After(refusedRetryDelay):
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, refusedRetryDelay) {
 			return server, err
 		}
 		if pid, _ := mon.process.postmaster(); pid == server.PID {
@@ -115,7 +114,7 @@ func (mon *Monitor) Ping(ctx context.Context) pg.ServerState {
 	if pid, _ := mon.process.postmaster(); pid == 0 {
 		return pg.ServerStopped
 	}
-	if client := mon.process.runningGuard(); client != nil && client.Last().State != guard.Running {
+	if mon.process.guardState() != guard.Running {
 		return pg.ServerStopping // a new session would delay the shutdown
 	}
 	conn, err := mon.sessions.login().Connect(ctx)
@@ -141,14 +140,9 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 		mon.sessions.cached.drop()
 		return mon.probeStopped(ctx)
 	}
-	if client := mon.process.runningGuard(); client != nil && client.Last().State == guard.KillingOrphans {
-		mon.sessions.cached.drop()
-		server.State, server.KillingOrphans = pg.ServerStopping, true
-		return server, nil
-	}
-	if client := mon.process.runningGuard(); client != nil && client.Last().State == guard.Stopping {
-		mon.sessions.cached.drop()
-		server.State = pg.ServerStopping // a new session would delay the shutdown
+	if state := mon.process.guardState(); state == guard.Stopping || state == guard.KillingOrphans {
+		mon.sessions.cached.drop() // a session would delay the shutdown
+		server.State, server.KillingOrphans = pg.ServerStopping, state == guard.KillingOrphans
 		return server, nil
 	}
 	result, err := mon.queryServer(ctx, server.PID, names)
@@ -165,7 +159,7 @@ func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, e
 		return server, err
 	}
 	result.State, result.PID, result.Guarded = pg.ServerRunning, server.PID, server.Guarded
-	if client := mon.process.runningGuard(); client != nil && client.Last().State != guard.Running {
+	if mon.process.guardState() != guard.Running {
 		result.State = pg.ServerStopping
 	}
 	mon.sessions.cached.crashes.describe(&result, time.Now())
@@ -233,29 +227,22 @@ const (
 // classifyFailure derives the state of a server from a failed query and the status in postmaster.pid. It returns an
 // error only for problems that an operator must correct, not for a server that is starting, stopping or hung.
 func (mon *Monitor) classifyFailure(ctx context.Context, failure error) (pg.ServerState, error) {
-	status := mon.readPostmasterPID().Status
-	if client := mon.process.runningGuard(); status == "stopping" || client != nil && client.Last().State != guard.Running {
+	file := mon.readPostmasterPID()
+	if file.Status == "stopping" || mon.process.guardState() != guard.Running {
 		return pg.ServerStopping, nil
 	}
-	var pgErr *pgconn.PgError
-	if errors.As(failure, &pgErr) {
-		rejections := []string{sqlStateCannotConnectNow, sqlStateAdminShutdown, sqlStateCrashShutdown}
-		if slices.Contains(rejections, pgErr.Code) {
-			// The status is also "ready" while the server recovers from a backend crash.
-			return pg.ServerStarting, nil
-		}
+	if session.HasCode(failure, sqlStateCannotConnectNow, sqlStateAdminShutdown, sqlStateCrashShutdown) {
+		return pg.ServerStarting, nil // the status is also "ready" while the server recovers from a backend crash
+	}
+	if _, fromServer := errors.AsType[*pgconn.PgError](failure); fromServer {
 		return pg.ServerRunning, fmt.Errorf("probe PostgreSQL: %w", failure)
 	}
-	if ctx.Err() != nil || errors.Is(failure, os.ErrDeadlineExceeded) || isTimeout(failure) {
+	netErr, isNetErr := errors.AsType[net.Error](failure)
+	if ctx.Err() != nil || errors.Is(failure, os.ErrDeadlineExceeded) || isNetErr && netErr.Timeout() {
 		return pg.ServerUnresponsive, nil
 	}
-	if status == "ready" || status == "standby" {
+	if file.Ready() {
 		return pg.ServerUnresponsive, fmt.Errorf("%w: %w", errRefused, failure)
 	}
 	return pg.ServerStarting, nil
-}
-
-func isTimeout(err error) bool {
-	var timeout net.Error
-	return errors.As(err, &timeout) && timeout.Timeout()
 }

@@ -50,38 +50,48 @@ func (p *Process) Attach(ctx context.Context) error {
 func (p *Process) keepGuard(client *guard.Client) *guard.Client {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.server == nil {
-		p.server = client
-		return client
+	if p.server != nil && !isDone(p.server) && p.server.Last().GuardPID == client.Last().GuardPID {
+		client.Close()
+		return p.server
 	}
-	surplus := p.server
-	select {
-	case <-p.server.Done():
-		p.server = client
-	default:
-		if p.server.Last().GuardPID == client.Last().GuardPID {
-			surplus = client
-		} else {
-			p.server = client
-		}
+	if p.server != nil {
+		p.server.Close()
 	}
-	surplus.Close()
+	p.server = client
+	return client
+}
+
+// knownGuard returns the connection to the latest guard, whose server may have exited, or nil if there is none.
+func (p *Process) knownGuard() *guard.Client {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	return p.server
 }
 
 // runningGuard returns the connection to the guard, or nil if there is no guard or its server has exited.
 func (p *Process) runningGuard() *guard.Client {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.server == nil {
-		return nil
+	if client := p.knownGuard(); client != nil && !isDone(client) {
+		return client
 	}
+	return nil
+}
+
+// isDone reports whether a guard's server has exited, or the guard was killed.
+func isDone(client *guard.Client) bool {
 	select {
-	case <-p.server.Done():
-		return nil
+	case <-client.Done():
+		return true
 	default:
-		return p.server
+		return false
 	}
+}
+
+// guardState returns the state that the guard reported last, or guard.Running if no guard is running.
+func (p *Process) guardState() guard.State {
+	if client := p.runningGuard(); client != nil {
+		return client.Last().State
+	}
+	return guard.Running
 }
 
 // postmaster returns the process ID of the running postmaster, or zero, and whether it has a
@@ -96,37 +106,26 @@ func (p *Process) postmaster() (pid int, isGuarded bool) {
 // PostmasterExited returns a channel that is closed as soon as the postmaster exits. Other server processes may still
 // be running. The channel is nil if no guard is known.
 func (p *Process) PostmasterExited() <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.server == nil {
-		return nil
+	if client := p.knownGuard(); client != nil {
+		return client.PostmasterExited()
 	}
-	return p.server.PostmasterExited()
+	return nil
 }
 
 // Exited returns a channel that is closed when all processes of the current server have exited or its guard has been
 // killed; Exit distinguishes the two. The channel is nil if no guard is known.
 func (p *Process) Exited() <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.server == nil {
-		return nil
+	if client := p.knownGuard(); client != nil {
+		return client.Done()
 	}
-	return p.server.Done()
+	return nil
 }
 
 // Exit returns how the server last exited, according to its guard or the guard's exit file. It returns guard.ErrLost if
 // the guard was killed, and fs.ErrNotExist if no exit is recorded.
 func (p *Process) Exit() (guard.Exit, error) {
-	p.mu.Lock()
-	client := p.server
-	p.mu.Unlock()
-	if client != nil {
-		select {
-		case <-client.Done():
-			return client.Exit()
-		default:
-		}
+	if client := p.knownGuard(); client != nil && isDone(client) {
+		return client.Exit()
 	}
 	return guard.ReadExit(p.exitFile())
 }
@@ -202,8 +201,8 @@ func (p *Process) IsManaged() bool {
 }
 
 func isExited(err error) bool {
-	var pgErr *guard.Error
-	return errors.As(err, &pgErr) && pgErr.Code == guard.CodeEnded
+	guardErr, ok := errors.AsType[*guard.Error](err)
+	return ok && guardErr.Code == guard.CodeEnded
 }
 
 // awaitExit waits until the guard reports that the server has exited. If the guard was killed, awaitExit kills the

@@ -2,14 +2,13 @@ package instance
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/session"
 )
@@ -102,8 +101,7 @@ func (p *promotion) trigger(ctx context.Context, r walReaders) error {
 // execInRecovery executes a statement that requires the server to be in recovery, and ignores the error if it is not.
 func (p *promotion) execInRecovery(ctx context.Context, statement string) error {
 	_, err := p.conn.Exec(ctx, statement)
-	var pgErr *pgconn.PgError
-	if errors.As(err, &pgErr) && pgErr.Code == sqlStateNotInRecovery {
+	if session.HasCode(err, sqlStateNotInRecovery) {
 		return nil // the promotion may have finished; check detects that
 	}
 	return err
@@ -134,12 +132,12 @@ func (p *promotion) check(ctx context.Context) (done bool, err error) {
 // promotionState is the progress of a promotion.
 type promotionState struct {
 	recovery         bool
-	replayed         string
+	replayed         pg.LSN
 	event, eventType string // the wait event of the startup process
 }
 
 const promotionStateQuery = `
-SELECT pg_is_in_recovery(), coalesce(pg_last_wal_replay_lsn()::text, ''), coalesce(s.wait_event, ''), coalesce(s.wait_event_type, '')
+SELECT pg_is_in_recovery(), pg_last_wal_replay_lsn(), coalesce(s.wait_event, ''), coalesce(s.wait_event_type, '')
 FROM (SELECT 1) one LEFT JOIN pg_stat_activity s ON s.backend_type = 'startup'`
 
 func readPromotionState(ctx context.Context, conn *pgx.Conn) (p promotionState, err error) {

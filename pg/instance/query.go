@@ -41,9 +41,9 @@ const settingsInterval = 10 * time.Second
 const (
 	serverQuery = `
 SELECT s.r, pg_postmaster_start_time(), pg_conf_load_time(),
-  CASE WHEN s.r THEN '' ELSE pg_current_wal_flush_lsn()::text END,
-  CASE WHEN s.r THEN coalesce(pg_last_wal_receive_lsn()::text, '') ELSE '' END,
-  CASE WHEN s.r THEN coalesce(pg_last_wal_replay_lsn()::text, '') ELSE '' END,
+  CASE WHEN NOT s.r THEN pg_current_wal_flush_lsn() END,
+  CASE WHEN s.r THEN pg_last_wal_receive_lsn() END,
+  CASE WHEN s.r THEN pg_last_wal_replay_lsn() END,
   CASE WHEN s.r THEN pg_is_wal_replay_paused() ELSE false END,
   CASE WHEN s.r THEN coalesce(w.received_tli, ` + standbyTimelineExpression + `)
        ELSE ('x' || substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8))::bit(32)::int END,
@@ -53,14 +53,13 @@ FROM (SELECT pg_is_in_recovery() AS r, CASE WHEN pg_is_in_recovery() THEN ` + co
 LEFT JOIN pg_stat_wal_receiver w ON true`
 
 	sendersQuery = `
-SELECT application_name, coalesce(state, ''), coalesce(sync_state, ''),
-  coalesce(sent_lsn::text, ''), coalesce(flush_lsn::text, ''), coalesce(replay_lsn::text, ''),
+SELECT application_name, coalesce(state, ''), coalesce(sync_state, ''), sent_lsn, flush_lsn, replay_lsn,
   coalesce(extract(epoch FROM replay_lag), 0)::float8, coalesce(host(client_addr), '')
 FROM pg_stat_replication ORDER BY application_name, pid`
 
 	// The column synced was added in PostgreSQL 17.
 	slotsQuery = `
-SELECT slot_name, active, coalesce(restart_lsn::text, ''), coalesce(wal_status, ''), slot_type = 'logical',
+SELECT slot_name, active, restart_lsn, coalesce(wal_status, ''), slot_type = 'logical',
   coalesce((to_jsonb(s) ->> 'synced')::boolean, false)
 FROM pg_replication_slots s WHERE NOT temporary ORDER BY slot_name`
 
@@ -102,27 +101,23 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	var loadedAt time.Time
 	var received pg.LSN
 	batch := &pgx.Batch{}
-	batch.Queue(serverQuery).QueryRow(func(row pgx.Row) error {
-		var err error
+	batch.Queue(serverQuery).QueryRow(func(row pgx.Row) (err error) {
 		server, received, loadedAt, err = scanServer(row)
 		return err
 	})
 	// The first batch of a session prepares the statements. After that a batch is one round
 	// trip.
-	var senders []pg.WALSender
 	batch.Queue(sendersQuery).Query(func(rows pgx.Rows) (err error) {
-		senders, err = pgx.CollectRows(rows, scanSender)
+		server.Senders, err = pgx.CollectRows(rows, scanSender)
 		return err
 	})
-	var slots, logicalSlots []pg.Slot
 	batch.Queue(slotsQuery).Query(func(rows pgx.Rows) (err error) {
-		slots, logicalSlots, err = scanSlots(rows)
+		server.Slots, server.LogicalSlots, err = scanSlots(rows)
 		return err
 	})
 	if err := m.conn.SendBatch(ctx, batch).Close(); err != nil {
 		return pg.Server{}, err
 	}
-	server.Senders, server.Slots, server.LogicalSlots = senders, slots, logicalSlots
 	urgent := server.Recovery && !server.Receiver.Streaming()
 	if urgent {
 		if err := mon.inspectReplay(ctx, &server, received); err != nil {
@@ -155,65 +150,43 @@ func (mon *Monitor) query(ctx context.Context, names []string) (pg.Server, error
 	return server, err
 }
 
-func scanServer(row pgx.Row) (server pg.Server, receivedLSN pg.LSN, loadedAt time.Time, err error) {
-	var flushed, received, replayed string
-	var timeline, receivedTimeline int32
+func scanServer(row pgx.Row) (server pg.Server, received pg.LSN, loadedAt time.Time, err error) {
+	var flushed pg.LSN
 	var receiver pg.WALReceiver
 	var replayedAt *time.Time
-	err = row.Scan(&server.Recovery, &server.StartedAt, &loadedAt, &flushed, &received, &replayed,
-		&server.ReplayPaused, &timeline,
-		&receiver.Status, &receiver.Host, &receiver.Port, &receiver.Slot, &receivedTimeline, &server.AllWALRead,
+	err = row.Scan(&server.Recovery, &server.StartedAt, &loadedAt, &flushed, &received, &server.ReplayLSN,
+		&server.ReplayPaused, &server.Timeline,
+		&receiver.Status, &receiver.Host, &receiver.Port, &receiver.Slot, &receiver.Timeline, &server.AllWALRead,
 		&server.Version, &replayedAt)
-	if err != nil {
-		return pg.Server{}, 0, time.Time{}, err
-	}
+	server.LSN = max(flushed, received, server.ReplayLSN)
 	if replayedAt != nil {
 		server.ReplayedAt = *replayedAt
 	}
-	var positions [3]pg.LSN
-	for n, text := range []string{flushed, received, replayed} {
-		if positions[n], err = pg.ParseLSN(text); err != nil {
-			return pg.Server{}, 0, time.Time{}, err
-		}
-	}
-	server.Timeline = pg.Timeline(timeline)
-	server.LSN, server.ReplayLSN = max(positions[0], positions[1], positions[2]), positions[2]
 	if receiver.Status != "" {
-		receiver.Timeline = pg.Timeline(receivedTimeline)
 		server.Receiver = &receiver
 	}
-	return server, positions[1], loadedAt, nil
+	return server, received, loadedAt, err
 }
 
-func scanSender(row pgx.CollectableRow) (sender pg.WALSender, err error) {
-	var positions [3]string
+func scanSender(row pgx.CollectableRow) (s pg.WALSender, err error) {
 	var lag float64 // in seconds
-	err = row.Scan(&sender.Application, &sender.State, &sender.SyncState, &positions[0], &positions[1], &positions[2], &lag,
-		&sender.ClientAddr)
-	sender.ReplayLag = time.Duration(lag * float64(time.Second))
-	for n, to := range []*pg.LSN{&sender.SentLSN, &sender.FlushLSN, &sender.ReplayLSN} {
-		if err == nil {
-			*to, err = pg.ParseLSN(positions[n])
-		}
-	}
-	return sender, err
+	err = row.Scan(&s.Application, &s.State, &s.SyncState, &s.SentLSN, &s.FlushLSN, &s.ReplayLSN, &lag, &s.ClientAddr)
+	s.ReplayLag = time.Duration(lag * float64(time.Second))
+	return s, err
 }
 
 func scanSlots(rows pgx.Rows) (physical, logical []pg.Slot, err error) {
-	var slot pg.Slot
-	var position string
+	var s pg.Slot
 	var isLogical bool
 	physical = []pg.Slot{}
-	_, err = pgx.ForEachRow(rows, []any{&slot.Name, &slot.Active, &position, &slot.WALStatus, &isLogical, &slot.Synced},
-		func() (err error) {
-			slot.RestartLSN, err = pg.ParseLSN(position)
-			if isLogical {
-				logical = append(logical, slot)
-			} else {
-				physical = append(physical, slot)
-			}
-			return err
-		})
+	_, err = pgx.ForEachRow(rows, []any{&s.Name, &s.Active, &s.RestartLSN, &s.WALStatus, &isLogical, &s.Synced}, func() error {
+		if isLogical {
+			logical = append(logical, s)
+		} else {
+			physical = append(physical, s)
+		}
+		return nil
+	})
 	return physical, logical, err
 }
 
@@ -238,14 +211,11 @@ func (m *cachedSession) refreshSettings(ctx context.Context, names []string, loa
 }
 
 func (m *cachedSession) readSettings(ctx context.Context, names []string) error {
-	rows, err := m.conn.Query(ctx, settingsQuery, names)
-	if err != nil {
-		return err
-	}
+	rows, _ := m.conn.Query(ctx, settingsQuery, names)
 	settings := make(map[string]string, len(names))
 	var name string
 	var value *string
-	_, err = pgx.ForEachRow(rows, []any{&name, &value}, func() error {
+	_, err := pgx.ForEachRow(rows, []any{&name, &value}, func() error {
 		if value != nil { // NULL for a setting that this version does not have
 			settings[name] = *value
 		}
@@ -308,26 +278,18 @@ func segmentStart(name string, size int64) (pg.LSN, error) {
 // timelineSwitchPoint returns the position at which the timeline of a primary branched off. It reads the history file
 // once for each timeline.
 func (m *cachedSession) timelineSwitchPoint(as program.User, dataDir string, timeline pg.Timeline) (pg.LSN, error) {
-	if timeline == m.slow.switchPointOf || timeline <= 1 {
-		return m.slow.switchPointFor(timeline), nil
+	if timeline == m.slow.switchPointOf {
+		return m.slow.switchPoint, nil
 	}
-	text, exists, err := as.ReadFile(history.Path(dataDir, timeline))
+	if timeline <= 1 {
+		return 0, nil
+	}
+	h, exists, err := history.Read(as, dataDir, timeline)
 	if err != nil || !exists {
 		return 0, err
 	}
-	h, err := pg.ParseTimelineHistory(timeline, string(text))
-	if err != nil {
-		return 0, fmt.Errorf("history of timeline %d: %w", timeline, err)
-	}
 	m.slow.switchPoint, m.slow.switchPointOf = h.Begin(), timeline
 	return h.Begin(), nil
-}
-
-func (s *cachedFacts) switchPointFor(timeline pg.Timeline) pg.LSN {
-	if timeline != s.switchPointOf {
-		return 0
-	}
-	return s.switchPoint
 }
 
 // warmUp runs the queries needed for a failover, once per cached session of a standby. The first execution of a

@@ -52,7 +52,7 @@ func (mon *Monitor) inspectReplay(ctx context.Context, s *pg.Server, received pg
 		if err != nil {
 			return err
 		}
-		if now.replayed == s.ReplayLSN.String() && now.event == retryWaitEvent {
+		if now.replayed == s.ReplayLSN && now.event == retryWaitEvent {
 			s.ReplayPending, s.DamagedUpTo = false, received
 		}
 	}

@@ -97,10 +97,10 @@ func (ss *Sessions) acquireSession(ctx context.Context) (*pgx.Conn, error) {
 	conn := m.conn
 	m.conn = nil
 	m.unlock()
-	if conn != nil && conn.Ping(ctx) == nil {
-		return conn, nil
-	}
 	if conn != nil {
+		if conn.Ping(ctx) == nil {
+			return conn, nil
+		}
 		session.Close(conn)
 	}
 	return ss.login().Connect(ctx)

@@ -1,6 +1,7 @@
 package instance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,11 +54,8 @@ const startPollInterval = 5 * time.Millisecond
 // ErrStillStarting and startup continues. The server is not started if the error is datadir.ErrRunning,
 // datadir.ErrForeign, datadir.ErrRewinding or serverlog.ErrPortInUse.
 func (p *Process) Start(ctx context.Context, o StartOptions) error {
-	if o.Timeout == 0 {
-		o.Timeout = defaultStartTimeout
-	}
 	begin := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(o.Timeout, defaultStartTimeout))
 	defer cancel()
 	if err := p.checkStartable(ctx); err != nil {
 		return err
@@ -92,13 +90,8 @@ func (p *Process) checkStartable(ctx context.Context) error {
 	if pid, _ := p.postmaster(); pid != 0 {
 		return fmt.Errorf("%w %s (process %d)", datadir.ErrRunning, p.cfg.DataDir, pid)
 	}
-	switch state, err := datadir.StateOf(p.dir.User, p.cfg.DataDir); {
-	case err != nil:
-		return err
-	case state == pg.DirAbsent:
-		return fmt.Errorf("there is no data directory at %s", p.cfg.DataDir)
-	case state == pg.DirForeign:
-		return fmt.Errorf("%s %w; move it away or change data_dir", p.cfg.DataDir, datadir.ErrForeign)
+	if exists, err := p.dir.Exists(); !exists {
+		return cmp.Or(err, fmt.Errorf("there is no data directory at %s", p.cfg.DataDir))
 	}
 	mark, _, err := datadir.ReadMarker(p.dir.User, p.cfg.DataDir)
 	if err != nil {
@@ -118,10 +111,8 @@ func (p *Process) checkStartable(ctx context.Context) error {
 }
 
 func (p *Process) guardConfig(o StartOptions) guard.Config {
-	settings := maps.Clone(o.Args)
-	if settings == nil {
-		settings = make(map[string]string)
-	}
+	settings := map[string]string{}
+	maps.Copy(settings, o.Args)
 	settings["port"] = strconv.Itoa(p.cfg.Port)
 	settings["unix_socket_directories"] = pg.JoinList(append([]string{p.SocketDir()}, o.SocketDirs...))
 	args := []string{"-D", p.cfg.DataDir}
@@ -149,7 +140,7 @@ func (p *Process) awaitReady(ctx context.Context, client *guard.Client, logged i
 	defer tick.Stop()
 	for {
 		file := p.readPostmasterPID()
-		if file.PID == client.Last().PID && (file.Status == "ready" || file.Status == "standby") {
+		if file.PID == client.Last().PID && file.Ready() {
 			return nil
 		}
 		if returnOnWALWait && wait.isWaiting(p.cfg.DataDir) {

@@ -117,10 +117,7 @@ func (s *statistics) read(ctx context.Context, query string) ([]Statistic, error
 	if s.conn == nil {
 		return nil, errNoSession
 	}
-	rows, err := s.conn.Query(ctx, query)
-	if err != nil {
-		return nil, err
-	}
+	rows, _ := s.conn.Query(ctx, query)
 	return pgx.CollectRows(rows, scanStatistic)
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/history"
 )
 
 const (
@@ -38,9 +39,9 @@ type summarizer struct {
 }
 
 const summarizerQuery = `
-SELECT coalesce(s.summarizer_pid, 0), s.summarized_tli, (s.summarized_lsn - '0/0')::int8, (s.pending_lsn - '0/0')::int8,
+SELECT coalesce(s.summarizer_pid, 0), s.summarized_tli, s.summarized_lsn, s.pending_lsn,
 	coalesce((SELECT wait_event = 'WalSummarizerError' FROM pg_stat_get_activity(coalesce(s.summarizer_pid, 0))), false),
-	(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - '0/0')::int8,
+	CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END,
 	pg_size_bytes(current_setting('wal_segment_size'))
 FROM pg_get_wal_summarizer_state() s`
 
@@ -140,21 +141,12 @@ func (repl *Replication) newestHistory() (pg.TimelineHistory, error) {
 	newest := pg.TimelineHistory{Timeline: 1}
 	for _, entry := range entries {
 		if f, err := pg.ParseWALFile(entry.Name()); err == nil && f.Kind == pg.TimelineHistoryFile && f.Timeline > newest.Timeline {
-			if h, err := repl.readHistory(f.Timeline); err == nil && len(h.Ancestors) > 0 {
+			if h, _, err := history.Read(repl.dir.User, repl.cfg.DataDir, f.Timeline); err == nil && len(h.Ancestors) > 0 {
 				newest = h
 			}
 		}
 	}
 	return newest, nil
-}
-
-// readHistory reads a history file from pg_wal. As in PostgreSQL, a timeline without one has no ancestors.
-func (repl *Replication) readHistory(t pg.Timeline) (pg.TimelineHistory, error) {
-	text, _, err := repl.dir.User.ReadFile(repl.walPath(t.HistoryFileName()))
-	if err != nil {
-		return pg.TimelineHistory{}, err
-	}
-	return pg.ParseTimelineHistory(t, string(text))
 }
 
 // AwaitSummaries waits until the WAL before a checkpoint's redo position is summarized. It also returns nil if the
@@ -180,7 +172,7 @@ func (repl *Replication) AwaitSummaries(ctx context.Context, redo pg.LSN) error 
 }
 
 const backupSourceQuery = `
-SELECT s.system_identifier, r, (c.redo_lsn - '0/0')::int8,
+SELECT s.system_identifier, r, c.redo_lsn,
 	CASE WHEN r THEN c.timeline_id ELSE ('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::int END,
 	current_setting('data_checksums') = 'on', coalesce(current_setting('summarize_wal', true) = 'on', false),
 	i.database_block_size, i.blocks_per_segment
@@ -199,11 +191,10 @@ func (repl *Replication) BackupSource(ctx context.Context) (pg.BackupSource, err
 			return err
 		}
 		s.SystemID = pg.SystemID(id)
-		if s.History, err = repl.readHistory(timeline); err != nil || !s.Summarizes {
+		if s.History, _, err = history.Read(repl.dir.User, repl.cfg.DataDir, timeline); err != nil || !s.Summarizes {
 			return err
 		}
-		rows, _ := conn.Query(ctx, `SELECT tli, (start_lsn - '0/0')::int8, (end_lsn - '0/0')::int8
-			FROM pg_available_wal_summaries() ORDER BY 2, 1`)
+		rows, _ := conn.Query(ctx, "SELECT tli, start_lsn, end_lsn FROM pg_available_wal_summaries() ORDER BY 2, 1")
 		s.Summaries, err = pgx.CollectRows(rows, pgx.RowToStructByPos[pg.WALSummary])
 		return err
 	})

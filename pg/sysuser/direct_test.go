@@ -41,7 +41,6 @@ var direct = map[string]string{
 	"pg/instance/datadir/state.go PrepareState":          "ramd's directory",
 	"pg/instance/datadir/state.go ReadState":             "ramd's directory",
 	"pg/instance/datadir/state.go WriteState":            "ramd's directory",
-	"pg/instance/datadir/state.go removeState":           "ramd's directory",
 	"pg/instance/datadir/wallink.go LinkedWAL":           "within User.Do",
 	"pg/instance/outside/repmgrd.go disableInDebian":     "/etc/default",
 	"pg/instance/outside/repmgrd.go pauseCommand":        "/proc",

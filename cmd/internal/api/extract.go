@@ -81,8 +81,8 @@ func (r ExtractRequest) Names(database string) (object, as pg.ObjectName, err er
 	}
 	as = object
 	*as.Innermost() += "_restored"
-	if len(*as.Innermost()) > pg.MaxIdentifier {
-		err = fmt.Errorf("the name of %s is longer than %d bytes: choose one with --as", as, pg.MaxIdentifier)
+	if len(*as.Innermost()) > pg.MaxNameBytes {
+		err = fmt.Errorf("the name of %s is longer than %d bytes: choose one with --as", as, pg.MaxNameBytes)
 	}
 	return object, as, err
 }
@@ -107,8 +107,8 @@ func (r ExtractRequest) rename(from pg.ObjectName, text string) (to pg.ObjectNam
 	default:
 		to = pg.ObjectName{Database: text}
 	}
-	if max(len(to.Database), len(to.Schema), len(to.Table)) > pg.MaxIdentifier {
-		err = fmt.Errorf("a name in %s is longer than PostgreSQL's limit of %d bytes", to, pg.MaxIdentifier)
+	if max(len(to.Database), len(to.Schema), len(to.Table)) > pg.MaxNameBytes {
+		err = fmt.Errorf("a name in %s is longer than PostgreSQL's limit of %d bytes", to, pg.MaxNameBytes)
 	}
 	return to, err
 }

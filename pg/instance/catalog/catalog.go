@@ -117,7 +117,7 @@ func (c Connect) unknownLocales(ctx context.Context, locales []string) (unknown 
 			_, err := conn.Exec(ctx, "SELECT set_config('lc_time', $1, true)", locale)
 			return err
 		})
-		if server, ok := errors.AsType[*pgconn.PgError](err); ok && server.Code == invalidParameterValue {
+		if session.HasCode(err, invalidParameterValue) {
 			unknown = append(unknown, locale)
 		} else if err != nil {
 			return nil, fmt.Errorf("check locale %q: %w", locale, err)

@@ -86,17 +86,17 @@ func (d *Dir) RollBackAdoption(names []string) error {
 		}
 		for _, file := range configTexts(&pg.ConfigFiles{}) {
 			path := filepath.Join(d.Path, file.name)
-			err := error(nil)
+			var err error
 			if slices.Contains(names, file.name) {
 				err = d.User.Copy(filepath.Join(d.OriginalConfigDir(), file.name), path)
-			} else if err = d.User.Remove(path); errors.Is(err, fs.ErrNotExist) {
-				err = nil
+			} else {
+				err = RemoveIfExists(d.User, path)
 			}
 			if err != nil {
 				return err
 			}
 		}
-		if err := d.User.Remove(filepath.Join(d.Path, MarkerFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := RemoveIfExists(d.User, filepath.Join(d.Path, MarkerFile)); err != nil {
 			return err
 		}
 		return d.User.SyncDir(d.Path)

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -14,43 +12,27 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-var asidePattern = regexp.MustCompile(`\.ram-aside-(\d+)$`)
+// asideInfix separates the path of the data directory from the sequence number in the name of a replaced one.
+const asideInfix = ".ram-aside-"
 
 // asides returns the paths of the replaced data directories, and the highest sequence number in their names.
-func (d *Dir) asides() (paths []string, highest int, err error) {
-	parent, base := filepath.Split(d.Path)
-	entries, err := d.User.ReadDir(filepath.Clean(parent))
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, 0, nil
-	}
-	if err != nil {
-		return nil, 0, err
-	}
-	for _, entry := range entries {
-		rest, found := strings.CutPrefix(entry.Name(), base)
-		match := asidePattern.FindStringSubmatch(rest)
-		if !found || match == nil || match[0] != rest {
-			continue
+func (d *Dir) asides() (paths []string, highest uint64, err error) {
+	all, err := d.User.PathsWithPrefix(d.Path + asideInfix)
+	for _, path := range all {
+		if n, err := strconv.ParseUint(strings.TrimPrefix(path, d.Path+asideInfix), 10, 63); err == nil {
+			paths, highest = append(paths, path), max(highest, n)
 		}
-		n, err := strconv.Atoi(match[1])
-		if err != nil {
-			continue
-		}
-		paths, highest = append(paths, filepath.Join(parent, entry.Name())), max(highest, n)
 	}
-	return paths, highest, nil
+	return paths, highest, err
 }
 
-func (d *Dir) asideName() (string, error) {
-	if d.retain != nil && d.retain.Retain != "" {
-		now := time.Now()
-		if err := d.markRemoved(now, d.retain.Retain, d.retain.Diverged); err != nil {
-			return "", err
-		}
-		return d.freeName(d.Path+removedData, now)
+// asideName returns the path to which the data directory is moved when b replaces it.
+func (d *Dir) asideName(b Build) (string, error) {
+	if b.Retain != "" {
+		return d.markRemoved(time.Now(), b.Retain, b.Diverged)
 	}
 	_, highest, err := d.asides()
-	return fmt.Sprintf("%s.ram-aside-%d", d.Path, highest+1), err
+	return fmt.Sprintf("%s%s%d", d.Path, asideInfix, highest+1), err
 }
 
 // HasReplaced reports whether a replaced data directory or an interrupted clone is awaiting RemoveReplaced.
@@ -169,10 +151,10 @@ func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, 
 	if err := errors.Join(d.CheckStopped(), d.checkRenamable()); err != nil {
 		return "", err
 	}
-	if err := errors.Join(d.freeReserves(d.Path), d.markRemoved(at, reason, nil)); err != nil {
+	if err := d.freeReserves(d.Path); err != nil {
 		return "", err
 	}
-	path, err := d.freeName(d.Path+removedData, at)
+	path, err := d.markRemoved(at, reason, nil)
 	if err != nil {
 		return "", err
 	}
@@ -183,14 +165,17 @@ func (d *Dir) Retire(ctx context.Context, at time.Time, reason string) (string, 
 	return path, errors.Join(d.User.SyncDir(filepath.Dir(path)), d.removeState(rewindFile))
 }
 
-// markRemoved records in the marker when and why the data directory is retired.
-func (d *Dir) markRemoved(at time.Time, reason string, diverged *pg.DivergedWAL) error {
+// markRemoved records in the marker when and why the data directory is retired, and returns the path to move it to.
+func (d *Dir) markRemoved(at time.Time, reason string, diverged *pg.DivergedWAL) (string, error) {
 	m, _, err := ReadMarker(d.User, d.Path)
 	if err != nil {
-		return err
+		return "", err
 	}
 	m.Removed, m.Diverged = removedText(at, reason), diverged
-	return d.WriteMarker(d.Path, m)
+	if err := d.WriteMarker(d.Path, m); err != nil {
+		return "", err
+	}
+	return d.freeName(d.Path+removedData, at)
 }
 
 // freeName returns an unused path that consists of prefix and a timestamp.

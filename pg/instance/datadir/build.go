@@ -48,9 +48,7 @@ func (d *Dir) Replace(b Build) error {
 	if err := b.Fill(d.buildData()); err != nil {
 		return err
 	}
-	d.retain = &b
-	defer func() { d.retain = nil }()
-	return d.install(*b.Marker, b.Files)
+	return d.Install(d.buildData(), *b.Marker, b.Files, func() error { return d.swapIn(b) })
 }
 
 // DiscardFailed removes the files written by a failed Fill, including tablespaces. The next attempt starts from
@@ -70,7 +68,7 @@ func (d *Dir) buildData() string { return filepath.Join(d.buildDir(), "data") }
 
 // prepareBuild checks that the data directory can be replaced and creates an empty one in buildDir, unless it
 // resumes a clone. The caller must hold changing.
-func (d *Dir) prepareBuild(m *Marker) error {
+func (d *Dir) prepareBuild(m *Marker) (err error) {
 	if err := d.finishSwap(); err != nil {
 		return err
 	}
@@ -90,8 +88,7 @@ func (d *Dir) prepareBuild(m *Marker) error {
 		m.Tablespaces = earlier.Tablespaces
 		return d.resumeBuild(*m)
 	}
-	err := d.DiscardFailed()
-	if err != nil {
+	if err := d.DiscardFailed(); err != nil {
 		return err
 	}
 	if err := d.User.MakeDir(d.buildDir()); err != nil {
@@ -135,11 +132,6 @@ func (d *Dir) unlockBuild() {
 	}
 }
 
-// install completes the new data directory and swaps it in.
-func (d *Dir) install(m Marker, files pg.ConfigFiles) error {
-	return d.Install(d.buildData(), m, files, func() error { return d.swapIn(m) })
-}
-
 // Install writes the configuration and the marker into the new data directory dir, and calls swap, which must move it
 // to Path. The new directory inherits the certificate, the server log and the WAL file system of the old one. Install
 // must be called within Change.
@@ -178,7 +170,7 @@ func (d *Dir) SaveLayout() error {
 // discardBuild removes buildDir. The marker is removed last, so that the remaining files can always be identified as
 // ram's. It retries for a second, because a process from a killed attempt may still be writing.
 func (d *Dir) discardBuild() error {
-	if err := d.checkOwnBuild(); err != nil {
+	if err := d.CheckOwn(d.buildDir()); err != nil {
 		return err
 	}
 	d.Step("removing leftovers")
@@ -194,27 +186,23 @@ func (d *Dir) discardBuild() error {
 	return fmt.Errorf("remove the files of an earlier attempt: %w", err)
 }
 
-// checkOwnBuild returns an error if buildDir exists and was not created for this node. A directory that contains only a
-// partially written marker counts as this node's.
-func (d *Dir) checkOwnBuild() error {
-	entries, err := d.User.ReadDir(d.buildDir())
+// CheckOwn returns an error if the working directory dir exists and was not created for this node. A directory that is
+// empty or contains only a partially written marker counts as this node's.
+func (d *Dir) CheckOwn(dir string) error {
+	entries, err := d.User.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	m, marked, err := ReadMarker(d.User, d.buildDir())
-	if err != nil {
+	if m, marked, err := ReadMarker(d.User, dir); err != nil || marked && d.isOwn(m) {
 		return err
-	}
-	if marked && d.isOwn(m) {
-		return nil
 	}
 	for _, entry := range entries {
 		if entry.Name() != MarkerFile+sysuser.TempSuffix {
 			return fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away",
-				d.buildDir(), d.Node, d.Cluster)
+				dir, d.Node, d.Cluster)
 		}
 	}
 	return nil

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
 	"path/filepath"
 
 	"github.com/ramhq/ram/pg"
@@ -53,7 +52,7 @@ func (d *Dir) SaveCertificate(files pg.ConfigFiles) error {
 	for name, relative := range d.certificateFiles(files) {
 		target := d.followInside(relative)
 		path, copied := filepath.Join(d.Path, target), filepath.Join(saved, name)
-		if _, missing := d.User.Lstat(path); missing == nil && err == nil {
+		if err == nil && d.has(path) {
 			err = errors.Join(d.User.WithRoot().MakeDir(saved), d.copyPrivately(path, copied))
 			if target != relative {
 				err = errors.Join(err, d.User.WriteFile(copied+targetSuffix, []byte(target)))
@@ -106,15 +105,8 @@ func (d *Dir) relative(path string) (relative string, inside bool) {
 // read-only files and on symlinks.
 func (d *Dir) RemoveCertificate(files pg.ConfigFiles) error {
 	return d.withSavedCertificate(d.Path, files, func(_, path, target string) error {
-		return errors.Join(d.removeIfExists(path), d.removeIfExists(target))
+		return errors.Join(RemoveIfExists(d.User, path), RemoveIfExists(d.User, target))
 	})
-}
-
-func (d *Dir) removeIfExists(path string) error {
-	if err := d.User.Remove(path); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
 }
 
 // RestoreCertificate copies the files saved by SaveCertificate back into the data directory.
@@ -128,7 +120,7 @@ func (d *Dir) restoreCertificateTo(dir string, files pg.ConfigFiles) error {
 			return err
 		}
 		link, err := filepath.Rel(filepath.Dir(path), target)
-		return errors.Join(err, d.User.MakeParents(path), d.removeIfExists(path), d.User.Symlink(link, path))
+		return errors.Join(err, d.User.MakeParents(path), RemoveIfExists(d.User, path), d.User.Symlink(link, path))
 	})
 }
 
@@ -137,7 +129,7 @@ func (d *Dir) restoreCertificateTo(dir string, files pg.ConfigFiles) error {
 func (d *Dir) withSavedCertificate(dir string, files pg.ConfigFiles, fn func(saved, path, target string) error) error {
 	for name, relative := range d.certificateFiles(files) {
 		saved, target := filepath.Join(d.savedCertificateDir(), name), relative
-		if _, err := d.User.Lstat(saved); err != nil {
+		if !d.has(saved) {
 			continue
 		}
 		text, _, err := d.User.ReadFile(saved + targetSuffix)

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // The configuration files that ramd writes.
@@ -89,14 +90,25 @@ func (d *Dir) SetSignalFile(signal string, present bool) error {
 	if present {
 		return d.writeIfChanged(signal, nil)
 	}
-	err := d.User.Remove(signal)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
+	return RemoveDurably(d.User, signal)
+}
+
+// RemoveIfExists removes a file. It returns an error only if the file exists and cannot be removed.
+func RemoveIfExists(as sysuser.User, path string) error {
+	if err := as.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return d.User.SyncDir(filepath.Dir(signal))
+	return nil
+}
+
+// RemoveDurably is like RemoveIfExists, but also flushes the parent directory if the file existed.
+func RemoveDurably(as sysuser.User, path string) error {
+	if err := as.Remove(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return as.SyncDir(filepath.Dir(path))
 }
 
 // isUpToDate reports whether a file has the given content, PostgreSQL's user as its owner, and mode 0600.

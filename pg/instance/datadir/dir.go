@@ -52,7 +52,6 @@ type Dir struct {
 	// changing is held while the data directory is written, built or renamed.
 	changing  sync.Mutex
 	buildLock *os.File // excludes builds by other processes; nil when no build is in progress
-	retain    *Build   // the build being installed, for its Retain field; guarded by changing
 }
 
 // New returns a Dir for c. It does not access the file system.
@@ -106,19 +105,17 @@ func Resolve(path string) (string, error) {
 		return "", err
 	}
 	real, err := filepath.EvalSymlinks(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("data directory %s: %w; check the directories above it, or change data_dir", path, err)
-	}
 	if err == nil {
 		return real, nil
 	}
-	if parent := filepath.Dir(path); parent != path {
-		if parent, err = Resolve(parent); err != nil {
-			return "", err
-		}
-		return filepath.Join(parent, filepath.Base(path)), nil
+	if !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("data directory %s: %w; check the directories above it, or change data_dir", path, err)
 	}
-	return path, nil
+	parent, err := Resolve(filepath.Dir(path)) // the recursion ends at the root, which exists
+	if err != nil {
+		return "", err
+	}
+	return filepath.Join(parent, filepath.Base(path)), nil
 }
 
 // ErrBuilding is returned when another process is building a data directory at the same path.
@@ -230,12 +227,8 @@ func (d *Dir) IsReplaceableDamage(err error, generation uint64) bool {
 // directory must not be replaced: ErrForeign if it is not a data directory, and ErrWrongSystem if its system identifier
 // is not system.
 func (d *Dir) CheckReplaceable(ctx context.Context, generation uint64, system pg.SystemID) (done bool, err error) {
-	state, err := StateOf(d.User, d.Path)
-	if err != nil || state == pg.DirAbsent {
+	if exists, err := d.Exists(); !exists {
 		return false, err
-	}
-	if state == pg.DirForeign {
-		return false, fmt.Errorf("%s %w; move it away or change data_dir", d.Path, ErrForeign)
 	}
 	current, err := d.Describe(ctx, d.Path)
 	if d.IsReplaceableDamage(err, generation) {

@@ -26,16 +26,13 @@ func (d *Dir) HistoryIn(ctx context.Context, dir string) (pg.TimelineHistory, er
 	return d.readHistory(dir, max(control.Timeline, control.MinRecoveryEndTimeline))
 }
 
+// readHistory is like history.Read, but requires the file of every timeline after the first.
 func (d *Dir) readHistory(dir string, timeline pg.Timeline) (pg.TimelineHistory, error) {
-	path := history.Path(dir, timeline)
-	text, exists, err := d.User.ReadFile(path)
+	h, exists, err := history.Read(d.User, dir, timeline)
 	if err == nil && !exists && timeline > 1 {
-		err = fmt.Errorf("%s does not exist", path)
+		return pg.TimelineHistory{}, fmt.Errorf("%s does not exist", history.Path(dir, timeline))
 	}
-	if err != nil {
-		return pg.TimelineHistory{}, err
-	}
-	return pg.ParseTimelineHistory(timeline, string(text))
+	return h, err
 }
 
 // Diverged summarizes the WAL that the data directory dir has written since its history diverged from other. If the

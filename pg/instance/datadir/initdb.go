@@ -1,6 +1,7 @@
 package datadir
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -32,7 +33,11 @@ func (d *Dir) Init(ctx context.Context, o InitOptions) error {
 			return err
 		}
 		return d.Replace(Build{Marker: &m, Files: o.Files, Fill: func(dir string) error {
-			return d.initdb(ctx, dir, o.Locale)
+			err := d.initdb(ctx, dir, cmp.Or(o.Locale, "C.UTF-8"))
+			if o.Locale == "" && err != nil && strings.Contains(err.Error(), "invalid locale") {
+				return d.initdb(ctx, dir, "C")
+			}
+			return err
 		}})
 	})
 }
@@ -40,15 +45,8 @@ func (d *Dir) Init(ctx context.Context, o InitOptions) error {
 // checkFree reports whether an earlier call has already created the directory. It returns an error if the path contains
 // anything else.
 func (d *Dir) checkFree(m Marker) (done bool, err error) {
-	state, err := StateOf(d.User, d.Path)
-	if err != nil {
+	if exists, err := d.Exists(); !exists {
 		return false, err
-	}
-	switch state {
-	case pg.DirAbsent:
-		return false, nil
-	case pg.DirForeign:
-		return false, fmt.Errorf("%s %w; move it away or change data_dir", d.Path, ErrForeign)
 	}
 	current, _, err := ReadMarker(d.User, d.Path)
 	if err != nil {
@@ -61,25 +59,13 @@ func (d *Dir) checkFree(m Marker) (done bool, err error) {
 	return false, fmt.Errorf("%s %w; move it away or change data_dir", d.Path, ErrExists)
 }
 
-func (d *Dir) initdb(ctx context.Context, dir, locale string) error {
-	if locale != "" {
-		return d.initdbWith(ctx, dir, locale)
-	}
-	err := d.initdbWith(ctx, dir, "C.UTF-8")
-	if err != nil && strings.Contains(err.Error(), "invalid locale") {
-		return d.initdbWith(ctx, dir, "C")
-	}
-	return err
-}
-
 // walSegment is initdb's --wal-segsize in MB. A promotion copies a WAL segment, and the first
 // standby creates one before any commit is acknowledged. With PostgreSQL's default of 16 MB
 // that takes a third of a failover.
 const walSegment = 4
 
-// initdbWith passes the password in a file that only PostgreSQL's user can read, and removes it
-// afterwards.
-func (d *Dir) initdbWith(ctx context.Context, dir, locale string) error {
+// initdb runs initdb. It passes the password in a temporary file that only PostgreSQL's user can read.
+func (d *Dir) initdb(ctx context.Context, dir, locale string) error {
 	password := filepath.Join(d.SocketDir(), "initdb-password")
 	if err := d.User.WriteFile(password, []byte(d.SuperuserPassword()+"\n")); err != nil {
 		return err

@@ -62,6 +62,23 @@ func StateOf(as sysuser.User, path string) (pg.DirState, error) {
 	return pg.DirCluster, nil
 }
 
+// Exists reports whether there is a data directory at Path. It returns ErrForeign if there is something else.
+func (d *Dir) Exists() (bool, error) {
+	state, err := StateOf(d.User, d.Path)
+	if state == pg.DirForeign {
+		err = fmt.Errorf("%s %w; move it away or change data_dir", d.Path, ErrForeign)
+	}
+	return state == pg.DirCluster, err
+}
+
+// ReadPostmasterPID reads postmaster.pid in a data directory. It returns the zero value if the file is missing,
+// unreadable or incomplete.
+func ReadPostmasterPID(as sysuser.User, dir string) pg.PostmasterPID {
+	text, _, _ := as.ReadFile(filepath.Join(dir, "postmaster.pid"))
+	file, _ := pg.ParsePostmasterPID(string(text))
+	return file
+}
+
 // VersionOf returns the major version of a data directory, or zero if it cannot be read.
 func VersionOf(as sysuser.User, dir string) int {
 	text, _, _ := as.ReadFile(filepath.Join(dir, "PG_VERSION"))
@@ -99,14 +116,10 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 			found.Rewinding, found.Generation, found.RewoundForTerm, found.SystemID = true, state.Before, 0, state.SystemID
 		}
 	}
-	if _, err := d.User.Lstat(filepath.Join(dir, StandbySignal)); err == nil {
-		found.Standby = true
-	}
+	found.Standby = d.has(filepath.Join(dir, StandbySignal))
 	// Check the label before reading the control file, because the server updates the control file first and then
 	// removes the label.
-	if _, err := d.User.Lstat(filepath.Join(dir, "backup_label")); err == nil {
-		found.BackupLabel = true
-	}
+	found.BackupLabel = d.has(filepath.Join(dir, "backup_label"))
 	control, err := d.ReadControlIn(ctx, dir)
 	if err != nil && found.SystemID != 0 {
 		return found, nil // pg_rewind 13 empties the file before it writes it
@@ -127,4 +140,10 @@ func (d *Dir) Describe(ctx context.Context, dir string) (pg.DataDirectory, error
 		found.NextWAL, err = d.nextWAL(control, found.BackupLabel)
 	}
 	return found, err
+}
+
+// has reports whether a file is known to exist.
+func (d *Dir) has(path string) bool {
+	_, err := d.User.Lstat(path)
+	return err == nil
 }

@@ -114,14 +114,5 @@ func (d *Dir) usedOnHost(except string) (map[string]bool, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, dir := range dirs {
-		links, err := externalDirs(d.User, dir)
-		if err != nil {
-			return nil, err
-		}
-		for _, tsDir := range links {
-			used[tsDir] = true
-		}
-	}
-	return used, nil
+	return used, d.addExternalDirs(used, dirs)
 }

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -137,10 +139,7 @@ func (d *Dir) preseededTablespaces() (tsDirs []string, err error) {
 		return tsDirs, nil
 	}
 	links, err := TablespaceLinks(d.User, d.Path)
-	for _, tsDir := range links {
-		tsDirs = append(tsDirs, tsDir)
-	}
-	return tsDirs, err
+	return slices.Collect(maps.Values(links)), err
 }
 
 // UsePreseeded turns a stopped, pre-seeded data directory into this node's standby. The marker is written last, so an
@@ -152,7 +151,7 @@ func (d *Dir) UsePreseeded(generation, term uint64, control pg.ControlData) erro
 	}
 	// These files belong to the source server.
 	for _, name := range []string{"recovery.signal", "postmaster.pid"} {
-		if err := d.User.Remove(filepath.Join(d.Path, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := RemoveIfExists(d.User, filepath.Join(d.Path, name)); err != nil {
 			return err
 		}
 	}

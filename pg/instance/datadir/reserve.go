@@ -3,7 +3,6 @@ package datadir
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
@@ -56,7 +55,7 @@ func (r Reserve) Allocate(size int64) error {
 // Free releases the reserved space by removing the file. It does nothing if the file does not exist, and returns an
 // error if it cannot be removed.
 func (r Reserve) Free() error {
-	if err := r.as.Remove(r.Path); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := RemoveIfExists(r.as, r.Path); err != nil {
 		return fmt.Errorf("free reserved disk space: %w", err)
 	}
 	return nil

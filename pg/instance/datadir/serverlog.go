@@ -54,7 +54,7 @@ func (d *Dir) WithLogPreserved(files pg.ConfigFiles, replace func() error) error
 // RestoreLog moves back a log directory that WithLogPreserved has set aside, replacing the one copied from the primary. It
 // does nothing if there is none. The server must be stopped.
 func (d *Dir) RestoreLog() {
-	if _, err := d.User.Lstat(d.savedLog()); err != nil {
+	if !d.has(d.savedLog()) {
 		return
 	}
 	files, err := d.ReadConfig()

@@ -7,18 +7,20 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // SocketDir is the directory of the server's unix socket. Only ramd and PostgreSQL's user may
 // enter it.
 func (d *Dir) SocketDir() string { return filepath.Join(d.StateDir, "run") }
 
-// SocketDirSetting is SocketDir as a value of unix_socket_directories. That setting is a list,
-// so the name is quoted: it may contain a comma or a space.
-func (d *Dir) SocketDirSetting() string { return pg.QuoteListItem(d.SocketDir()) }
+// SocketPath returns the path of the Unix socket that a server with the given port creates in SocketDir.
+func (d *Dir) SocketPath(port int) string {
+	return filepath.Join(d.SocketDir(), ".s.PGSQL."+strconv.Itoa(port))
+}
 
 // PrepareState creates the directories below StateDir. PostgreSQL's user owns SocketDir, and may traverse StateDir but
 // not list it.
@@ -79,12 +81,5 @@ func (d *Dir) ReadState(name string, value any) (bool, error) {
 
 // removeState removes a state file durably.
 func (d *Dir) removeState(name string) error {
-	err := os.Remove(filepath.Join(d.StateDir, name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return program.User{}.SyncDir(d.StateDir)
+	return RemoveDurably(sysuser.User{}, filepath.Join(d.StateDir, name))
 }

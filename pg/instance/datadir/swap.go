@@ -11,7 +11,8 @@ import (
 
 // swapIn renames the old data directory and moves the new one into place. ramd may be killed after any step;
 // pg/DESIGN.md explains why the order is safe.
-func (d *Dir) swapIn(m Marker) error {
+func (d *Dir) swapIn(b Build) error {
+	m := *b.Marker
 	m.Complete = true
 	d.Step("new directory built")
 	if err := d.WriteMarker(d.buildDir(), m); err != nil {
@@ -26,15 +27,15 @@ func (d *Dir) swapIn(m Marker) error {
 		return err
 	}
 	if !empty {
-		if err := d.moveAside(); err != nil {
+		if err := d.moveAside(b); err != nil {
 			return err
 		}
 	}
 	return d.moveIn()
 }
 
-func (d *Dir) moveAside() error {
-	aside, err := d.asideName()
+func (d *Dir) moveAside(b Build) error {
+	aside, err := d.asideName(b)
 	if err != nil {
 		return err
 	}
@@ -80,7 +81,7 @@ func (d *Dir) finishSwap() error {
 		return err
 	}
 	if !marked {
-		if d.checkOwnBuild() != nil {
+		if d.CheckOwn(d.buildDir()) != nil {
 			return nil // ram did not create it; prepareBuild reports that
 		}
 		return d.discardBuild() // ramd was killed just after creating the directory, or just before removing it

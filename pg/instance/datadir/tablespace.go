@@ -167,19 +167,23 @@ func (d *Dir) TablespacesInUse(except string) (map[string]bool, error) {
 		return nil, err
 	}
 	used := make(map[string]bool)
-	for _, dir := range append(dirs, d.Path) {
-		if dir == d.buildDir() || dir == d.Path+reserveSuffix || dir == except {
-			continue
-		}
+	return used, d.addExternalDirs(used, slices.DeleteFunc(append(dirs, d.Path), func(dir string) bool {
+		return dir == d.buildDir() || dir == d.Path+reserveSuffix || dir == except
+	}))
+}
+
+// addExternalDirs adds the tablespace and WAL directories of the given data directories to used.
+func (d *Dir) addExternalDirs(used map[string]bool, dataDirs []string) error {
+	for _, dir := range dataDirs {
 		tsDirs, err := externalDirs(d.User, dir)
 		if err != nil {
-			return nil, err
+			return err
 		}
-		for _, target := range tsDirs {
-			used[target] = true
+		for _, tsDir := range tsDirs {
+			used[tsDir] = true
 		}
 	}
-	return used, nil
+	return nil
 }
 
 // versionDir matches the directory that PostgreSQL creates in a tablespace's directory.

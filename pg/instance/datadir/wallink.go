@@ -2,7 +2,7 @@ package datadir
 
 import (
 	"errors"
-	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 
@@ -36,9 +36,7 @@ func LinkedWAL(as sysuser.User, dir string) (tsDir string) {
 // externalDirs returns the directories of a data directory's tablespaces, and that of its WAL if pg_wal is a link.
 func externalDirs(as sysuser.User, dir string) (tsDirs []string, err error) {
 	links, err := TablespaceLinks(as, dir)
-	for _, tsDir := range links {
-		tsDirs = append(tsDirs, tsDir)
-	}
+	tsDirs = slices.Collect(maps.Values(links))
 	if wal := LinkedWAL(as, dir); wal != "" {
 		tsDirs = append(tsDirs, wal)
 	}
@@ -104,10 +102,7 @@ func (d *Dir) copyWALTo(from, tsDir string) error {
 
 // finishWAL removes unfinishedMark once the new data directory is in place.
 func (d *Dir) finishWAL() error {
-	if err := d.User.WithoutRoot().Remove(filepath.Join(d.Path, walDir, unfinishedMark)); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return RemoveIfExists(d.User.WithoutRoot(), filepath.Join(d.Path, walDir, unfinishedMark))
 }
 
 // clearUnfinishedWAL removes the partial copies that interrupted attempts have left next to a WAL directory.

@@ -61,13 +61,13 @@ func (d Destination) connect(ctx context.Context, database string) (*pgx.Conn, e
 func (d Destination) connectParent(ctx context.Context) (*pgx.Conn, error) {
 	if d.Name.IsDatabase() {
 		conn, err := d.connect(ctx, pg.Database)
-		if hasCode(err, invalidCatalogName) {
+		if session.HasCode(err, invalidCatalogName) {
 			return d.connect(ctx, "template1")
 		}
 		return conn, err
 	}
 	conn, err := d.connect(ctx, d.Name.Database)
-	if hasCode(err, invalidCatalogName) {
+	if session.HasCode(err, invalidCatalogName) {
 		err = fmt.Errorf("the primary has no %s; create it, extract the whole database, or use --file",
 			pg.ObjectName{Database: d.Name.Database})
 	}
@@ -145,11 +145,9 @@ func (d Destination) SwitchWAL(ctx context.Context) (pg.LSN, error) {
 	if _, err := conn.Exec(ctx, "SET synchronous_commit = local; SELECT pg_current_xact_id()"); err != nil {
 		return 0, err
 	}
-	var end string
-	if err := conn.QueryRow(ctx, "SELECT pg_switch_wal()::text").Scan(&end); err != nil {
-		return 0, err
-	}
-	return pg.ParseLSN(end)
+	var end pg.LSN
+	err = conn.QueryRow(ctx, "SELECT pg_switch_wal()").Scan(&end)
+	return end, err
 }
 
 // role is a role of the recovered cluster.

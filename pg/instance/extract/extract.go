@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -165,7 +164,7 @@ func (e *extraction) inspect(ctx context.Context) error {
 		return err
 	}
 	var err error
-	if e.source, err = e.workspace.Connect(ctx, e.Object.Database); hasCode(err, invalidCatalogName) {
+	if e.source, err = e.workspace.Connect(ctx, e.Object.Database); session.HasCode(err, invalidCatalogName) {
 		return e.absent(pg.ObjectName{Database: e.Object.Database})
 	} else if err != nil {
 		return err
@@ -259,10 +258,5 @@ func (d directory) catalogDirs(database uint32) (dirs []string) {
 	return dirs
 }
 
-// SQLSTATE codes. See https://www.postgresql.org/docs/current/errcodes-appendix.html.
+// invalidCatalogName is the SQLSTATE for a database that does not exist.
 const invalidCatalogName = "3D000"
-
-func hasCode(err error, code string) bool {
-	pgErr, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pgErr.Code == code
-}

@@ -14,9 +14,6 @@ import (
 // PostgreSQL does not use the number for a new timeline while the file exists.
 const reservedHistory = "# reserved by ramd: this timeline was given to another server\n"
 
-// IsReserved reports whether a history file was written by Reserve.
-func IsReserved(history []byte) bool { return string(history) == reservedHistory }
-
 // Reserve ensures that the next promotion creates timeline next or a later one. PostgreSQL chooses the first number
 // that has no history file, so Reserve writes one for each free number below next. If next is zero, it reserves
 // nothing. It returns an error if a file cannot be written.
@@ -24,13 +21,10 @@ func Reserve(user program.User, dataDir string, next pg.Timeline) error {
 	for timeline := pg.Timeline(2); timeline < next; timeline++ {
 		path := Path(dataDir, timeline)
 		_, err := user.Lstat(path)
-		if err == nil {
-			continue
+		if errors.Is(err, fs.ErrNotExist) {
+			err = user.WriteFile(path, []byte(reservedHistory))
 		}
-		if !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("reserve timelines: %w", err)
-		}
-		if err := user.WriteFile(path, []byte(reservedHistory)); err != nil {
+		if err != nil {
 			return fmt.Errorf("reserve timelines: %w", err)
 		}
 	}

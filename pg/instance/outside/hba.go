@@ -3,11 +3,14 @@ package outside
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"regexp"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/ramhq/ram/pg"
 )
 
 // HBARule is a rule of pg_hba.conf as parsed by the server, with included name lists expanded.
@@ -41,11 +44,8 @@ func HBARules(ctx context.Context, conn *pgx.Conn, major int) (rules []HBARule, 
 	if major >= includesSince {
 		query = strings.Replace(hbaQuery, "FILE", "file_name", 1) + "rule_number"
 	}
-	rows, err := conn.Query(ctx, query)
-	if err == nil {
-		rules, err = pgx.CollectRows(rows, scanHBARule)
-	}
-	if err != nil {
+	rows, _ := conn.Query(ctx, query)
+	if rules, err = pgx.CollectRows(rows, scanHBARule); err != nil {
 		return nil, fmt.Errorf("read pg_hba.conf of the running PostgreSQL: %w", err)
 	}
 	return rules, nil
@@ -81,7 +81,7 @@ func hbaWord(word string) string {
 	if plainWord.MatchString(word) {
 		return word
 	}
-	return `"` + strings.ReplaceAll(word, `"`, `""`) + `"`
+	return pg.QuoteListItem(word)
 }
 
 // hbaAddress returns an address in CIDR notation if the mask is contiguous, or followed by the mask otherwise.
@@ -89,21 +89,10 @@ func hbaAddress(address, mask string) string {
 	if mask == "" {
 		return address
 	}
-	parsed, err := netip.ParseAddr(mask)
-	if err != nil {
+	parsed, _ := netip.ParseAddr(mask)
+	ones, bits := net.IPMask(parsed.AsSlice()).Size()
+	if bits == 0 { // the mask is invalid or not contiguous
 		return address + " " + mask
 	}
-	bits, ended := 0, false
-	for _, b := range parsed.AsSlice() {
-		for bit := byte(0x80); bit > 0; bit >>= 1 {
-			if b&bit == 0 {
-				ended = true
-			} else if ended {
-				return address + " " + mask
-			} else {
-				bits++
-			}
-		}
-	}
-	return netip.PrefixFrom(netip.MustParseAddr(address), bits).String()
+	return netip.PrefixFrom(netip.MustParseAddr(address), ones).String()
 }

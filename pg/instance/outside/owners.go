@@ -42,7 +42,10 @@ func Blockers(ctx context.Context, as sysuser.User, s Server, dataDir string, se
 		parent = all[i].parent
 	}
 	for _, p := range all {
-		add(p.blocker(parent == p.pid))
+		if p.pid == parent && slices.Contains(supervisors, p.name) {
+			add(fmt.Sprintf("%s (process %d) would start the server again: configure it not to manage PostgreSQL, "+
+				"start PostgreSQL with pg_ctl, and plan again", p.name, p.pid))
+		}
 	}
 	// The manager's own service does not act on the server unless the manager does.
 	if unit := unitOf(s.PID); unit != "" && unit != manager.Unit {
@@ -74,6 +77,17 @@ func processes() (found []process) {
 	return found
 }
 
+// lookupEnv is like os.LookupEnv for another process.
+func lookupEnv(proc procfs.Proc, name string) (value string, set bool) {
+	env, _ := proc.Environ()
+	for _, variable := range env {
+		if value, set := strings.CutPrefix(variable, name+"="); set {
+			return value, true
+		}
+	}
+	return "", false
+}
+
 // scriptOf returns the name of the script that an interpreter runs: its first non-option argument.
 func scriptOf(proc procfs.Proc) string {
 	args, _ := proc.CmdLine()
@@ -85,18 +99,8 @@ func scriptOf(proc procfs.Proc) string {
 	return ""
 }
 
-// blocker returns the reason why a process blocks an adoption, or an empty string. isParent is set if it is the parent of
-// the postmaster.
-func (p process) blocker(isParent bool) string {
-	switch p.name {
-	case "pg_autoctl", "supervisord", "runsv", "s6-supervise":
-		if isParent {
-			return fmt.Sprintf("%s (process %d) would start the server again: configure it not to manage PostgreSQL, "+
-				"start PostgreSQL with pg_ctl, and plan again", p.name, p.pid)
-		}
-	}
-	return ""
-}
+// supervisors are the programs that restart a postmaster if they are its parent.
+var supervisors = []string{"pg_autoctl", "supervisord", "runsv", "s6-supervise"}
 
 // unitOf returns the systemd service in which a process runs. It returns an empty string if there is none, or if ramd
 // runs in the same service.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/prometheus/procfs"
@@ -55,11 +54,8 @@ func managedBy(as sysuser.User, pid int) string {
 	if err != nil {
 		return ""
 	}
-	env, _ := proc.Environ()
-	for _, variable := range env {
-		if dir, is := strings.CutPrefix(variable, "PATRONI_POSTGRESQL_DATA_DIR="); is {
-			return dir
-		}
+	if dir, set := lookupEnv(proc, "PATRONI_POSTGRESQL_DATA_DIR"); set {
+		return dir
 	}
 	workingDir, _ := proc.Cwd()
 	args, _ := proc.CmdLine()
@@ -91,7 +87,6 @@ func configFiles(as sysuser.User, path string) []string {
 			files = append(files, filepath.Join(path, entry.Name()))
 		}
 	}
-	slices.Sort(files)
 	return files
 }
 

@@ -60,12 +60,9 @@ func configOfRepmgrd(as sysuser.User, pid int) string {
 		return ""
 	}
 	args, _ := proc.CmdLine()
-	env, _ := proc.Environ()
-	startedIn := "/" // its working directory has changed since it started
-	for _, variable := range env {
-		if dir, is := strings.CutPrefix(variable, "PWD="); is {
-			startedIn = dir
-		}
+	startedIn, set := lookupEnv(proc, "PWD") // its working directory has changed since it started
+	if !set {
+		startedIn = "/"
 	}
 	if file := configOption(args); file != "" {
 		if !filepath.IsAbs(file) {

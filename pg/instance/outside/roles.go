@@ -11,17 +11,12 @@ import (
 // DropRoles drops the named roles, if they exist. Their objects in all databases are reassigned to the current user. It
 // returns an error if a connection or a statement fails.
 func DropRoles(ctx context.Context, conn *pgx.Conn, wanted ...string) error {
-	rows, err := conn.Query(ctx, "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname = ANY($1)", wanted)
-	if err != nil {
-		return err
-	}
+	rows, _ := conn.Query(ctx, "SELECT quote_ident(rolname) FROM pg_roles WHERE rolname = ANY($1)", wanted)
 	roles, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil || len(roles) == 0 {
 		return err
 	}
-	if rows, err = conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2"); err != nil {
-		return err
-	}
+	rows, _ = conn.Query(ctx, "SELECT datname::text FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
 	databases, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return err

@@ -16,9 +16,9 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/instance/session"
 	"github.com/ramhq/ram/pg/sysuser"
@@ -44,17 +44,12 @@ type Server struct {
 
 // Find returns the server that is running on dataDir, regardless of how it was started, and whether there is one.
 func Find(as sysuser.User, dataDir string) (Server, bool) {
-	s := Server{PID: guard.Postmaster(dataDir)}
-	text, exists, err := as.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
-	if s.PID == 0 || err != nil || !exists {
+	pid := guard.Postmaster(dataDir)
+	lock := datadir.ReadPostmasterPID(as, dataDir)
+	if pid == 0 || lock.PID != pid {
 		return Server{}, false
 	}
-	lock, err := pg.ParsePostmasterPID(string(text))
-	if err != nil || lock.PID != s.PID {
-		return Server{}, false
-	}
-	s.Port, s.SocketDir, s.Ready = lock.Port, lock.SocketDir, lock.Status == "ready" || lock.Status == "standby"
-	return s, true
+	return Server{PID: pid, Port: lock.Port, SocketDir: lock.SocketDir, Ready: lock.Ready()}, true
 }
 
 // Login returns the connection parameters for the server: ramd connects as the system user, with a role that needs no

@@ -25,11 +25,8 @@ ORDER BY 1`
 // Settings returns the current settings of a server, or an error if the query fails. The session must not override any
 // of them.
 func Settings(ctx context.Context, conn *pgx.Conn) ([]pg.RunningSetting, error) {
-	rows, err := conn.Query(ctx, settingsQuery)
-	var settings []pg.RunningSetting
-	if err == nil {
-		settings, err = pgx.CollectRows(rows, pgx.RowToStructByPos[pg.RunningSetting])
-	}
+	rows, _ := conn.Query(ctx, settingsQuery)
+	settings, err := pgx.CollectRows(rows, pgx.RowToStructByPos[pg.RunningSetting])
 	if err != nil {
 		return nil, fmt.Errorf("read the settings of the running PostgreSQL: %w", err)
 	}

@@ -40,7 +40,19 @@ var programs = []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_
 // If the search fails, the error wraps ErrNoBinaries, and lists the problem with each directory and the package to
 // install.
 func Find(binDir string, major int, as User) (Binaries, error) {
-	return find(searchPath(binDir, major), major, as)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	var searched []string
+	for _, dir := range searchPath(binDir, major) {
+		found, err := check(ctx, dir, major, as)
+		if err == nil {
+			return found, nil
+		}
+		searched = append(searched, fmt.Sprintf("%s (%v)", dir, err))
+	}
+	return Binaries{}, fmt.Errorf("%w, version %d; searched %s; install them (apt-get install postgresql-%d, "+
+		"or dnf install postgresql%d-server) or set bin_dir",
+		ErrNoBinaries, major, strings.Join(searched, ", "), major, major)
 }
 
 func searchPath(binDir string, major int) []string {
@@ -59,22 +71,6 @@ func searchPath(binDir string, major int) []string {
 		dirs = append(dirs, filepath.Dir(path))
 	}
 	return dirs
-}
-
-func find(dirs []string, major int, as User) (Binaries, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	var searched []string
-	for _, dir := range dirs {
-		found, err := check(ctx, dir, major, as)
-		if err == nil {
-			return found, nil
-		}
-		searched = append(searched, fmt.Sprintf("%s (%v)", dir, err))
-	}
-	return Binaries{}, fmt.Errorf("%w, version %d; searched %s; install them (apt-get install postgresql-%d, "+
-		"or dnf install postgresql%d-server) or set bin_dir",
-		ErrNoBinaries, major, strings.Join(searched, ", "), major, major)
 }
 
 // check returns the installation in one directory.

@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"path/filepath"
 
@@ -17,18 +16,14 @@ import (
 func (r *Recoverer) markForArchive(dir string, control pg.ControlData, first pg.Timeline) error {
 	end := control.Checkpoint
 	for timeline := control.Timeline; timeline >= first && timeline > 1; timeline-- {
-		text, exists, err := r.dir.User.ReadFile(history.Path(dir, timeline))
+		h, _, err := history.Read(r.dir.User, dir, timeline)
 		if err != nil {
 			return err
 		}
-		if !exists || history.IsReserved(text) {
+		if len(h.Ancestors) == 0 { // the number is unused or reserved
 			continue
 		}
-		h, err := pg.ParseTimelineHistory(timeline, string(text))
-		if err != nil {
-			return fmt.Errorf("history of timeline %d: %w", timeline, err)
-		}
-		if err := r.markReady(dir, filepath.Base(history.Path(dir, timeline))); err != nil {
+		if err := r.markReady(dir, timeline.HistoryFileName()); err != nil {
 			return err
 		}
 		begin, size := h.Begin(), uint64(control.SegmentSize)

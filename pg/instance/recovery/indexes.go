@@ -24,8 +24,8 @@ WHERE a.amname = 'btree' AND i.indisvalid AND i.indisready AND c.relkind = 'i'
 ORDER BY c.relpages DESC, i.indexrelid`
 
 type btreeIndex struct {
-	oid  uint32
-	name string
+	OID  uint32
+	Name string
 }
 
 // session opens a superuser session on the temporary server, in a default database if database is empty. It leaves
@@ -50,7 +50,7 @@ func (s *tempServer) session(ctx context.Context, database string) (*pgx.Conn, e
 
 // checkAllIndexes compares every index in every database with its table.
 func (s *tempServer) checkAllIndexes(ctx context.Context, progress func(RecoveryProgress), checked *Checked) error {
-	reportPhase(progress, PhaseIndexes)
+	report(progress, RecoveryProgress{Phase: PhaseIndexes})
 	databases, err := s.databases(ctx)
 	if err != nil {
 		return err
@@ -80,10 +80,7 @@ func (s *tempServer) databases(ctx context.Context) (names []string, err error) 
 		return nil, err
 	}
 	defer session.Close(conn)
-	rows, err := conn.Query(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY datname")
-	if err != nil {
-		return nil, err
-	}
+	rows, _ := conn.Query(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY datname")
 	return pgx.CollectRows(rows, pgx.RowTo[string])
 }
 
@@ -105,33 +102,24 @@ func (s *tempServer) checkDatabase(
 		s.r.dir.Logger.Warn().Str("database", database).Msg("extension amcheck is not available: the indexes of the backup are not checked")
 		return nil, nil
 	}
-	rows, err := conn.Query(ctx, indexesQuery)
-	if err != nil {
-		return nil, asCorrupt(fmt.Errorf("database %s: %w", database, err))
-	}
-	indexes, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (x btreeIndex, err error) {
-		err = row.Scan(&x.oid, &x.name)
-		return x, err
-	})
+	rows, _ := conn.Query(ctx, indexesQuery)
+	indexes, err := pgx.CollectRows(rows, pgx.RowToStructByPos[btreeIndex])
 	if err != nil {
 		return nil, asCorrupt(fmt.Errorf("database %s: %w", database, err))
 	}
 	for n, index := range indexes {
 		err := checkIndex(ctx, conn, function, index)
-		var pgErr *pgconn.PgError
-		switch {
+		switch pgErr, fromServer := errors.AsType[*pgconn.PgError](err); {
 		case err == nil:
 			checked.Indexes++
 		case ctx.Err() != nil:
 			return nil, ctx.Err()
-		case errors.As(err, &pgErr):
-			damaged = append(damaged, fmt.Sprintf("database %s, index %s: %s", database, index.name, describePgError(pgErr)))
+		case fromServer:
+			damaged = append(damaged, fmt.Sprintf("database %s, index %s: %s", database, index.Name, describePgError(pgErr)))
 		default:
-			return nil, fmt.Errorf("database %s, index %s: %w", database, index.name, err)
+			return nil, fmt.Errorf("database %s, index %s: %w", database, index.Name, err)
 		}
-		if progress != nil {
-			progress(RecoveryProgress{Phase: PhaseIndexes, Done: int64(n + 1), Total: int64(len(indexes))})
-		}
+		report(progress, RecoveryProgress{Phase: PhaseIndexes, Done: int64(n + 1), Total: int64(len(indexes))})
 	}
 	checked.Databases++
 	return damaged, nil
@@ -162,19 +150,16 @@ JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname = 'amcheck'`).Scan
 //
 // See https://www.postgresql.org/docs/current/amcheck.html.
 func checkIndex(ctx context.Context, conn *pgx.Conn, function string, index btreeIndex) error {
-	_, err := conn.Exec(ctx, "SELECT "+function+"($1::pg_catalog.oid::pg_catalog.regclass, true)", index.oid)
+	_, err := conn.Exec(ctx, "SELECT "+function+"($1::pg_catalog.oid::pg_catalog.regclass, true)", index.OID)
 	if err == nil || isCorrupt(err) || ctx.Err() != nil || conn.IsClosed() {
 		return err
 	}
-	_, err = conn.Exec(ctx, "SELECT "+function+"($1::pg_catalog.oid::pg_catalog.regclass, false)", index.oid)
+	_, err = conn.Exec(ctx, "SELECT "+function+"($1::pg_catalog.oid::pg_catalog.regclass, false)", index.OID)
 	return err
 }
 
 // isCorrupt reports whether an error is data_corrupted or index_corrupted.
-func isCorrupt(err error) bool {
-	var pgErr *pgconn.PgError
-	return errors.As(err, &pgErr) && (pgErr.Code == "XX001" || pgErr.Code == "XX002")
-}
+func isCorrupt(err error) bool { return session.HasCode(err, "XX001", "XX002") }
 
 func asCorrupt(err error) error {
 	if isCorrupt(err) {

@@ -4,21 +4,18 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/pg/instance/serverlog"
 )
 
 // recoveryLog reads the log of a recovering server. The server accepts no connections during recovery, so the log is
-// the only source of progress information.
+// the only source of progress information. The results may be read only after the server has exited.
 type recoveryLog struct {
 	file     *os.File // the server's log file
 	progress func(RecoveryProgress)
 
-	mu      sync.Mutex
 	lines   []string // the last lines of the log
 	reached datadir.Recovered
 	early   bool
@@ -43,23 +40,12 @@ const (
 
 // line processes one line of the log.
 func (l *recoveryLog) line(text string) bool {
-	if l.file != nil {
-		_, _ = l.file.WriteString(text + "\n")
-	}
-	at, report := l.note(text)
-	if report && l.progress != nil {
-		l.progress(RecoveryProgress{Phase: PhaseRecover, LSN: at})
-	}
-	return true
-}
-
-func (l *recoveryLog) note(text string) (at pg.LSN, report bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	_, _ = l.file.WriteString(text + "\n")
 	l.lines = append(l.lines, text)
 	if len(l.lines) > 2*keptLog {
 		l.lines = append([]string(nil), l.lines[keptLog:]...)
 	}
+	var at pg.LSN
 	if match := redoDone.FindStringSubmatch(text); match != nil {
 		l.reached.LSN, _ = pg.ParseLSN(match[1])
 	} else if match := redoProgress.FindStringSubmatch(text); match != nil {
@@ -71,20 +57,14 @@ func (l *recoveryLog) note(text string) (at pg.LSN, report bool) {
 	}
 	l.missed = l.missed || strings.Contains(text, targetMissed)
 	l.early = l.early || strings.Contains(text, targetEarly)
-	return at, at != 0 || restoredFile.MatchString(text)
-}
-
-// commit returns the time of the last replayed commit.
-func (l *recoveryLog) commit() time.Time {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.reached.Time
+	if at != 0 || restoredFile.MatchString(text) {
+		report(l.progress, RecoveryProgress{Phase: PhaseRecover, LSN: at})
+	}
+	return true
 }
 
 // targetError returns a *TargetError if the log shows that the recovery target was not reached, and nil otherwise.
 func (l *recoveryLog) targetError(t Target) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	switch {
 	case l.early:
 		return &TargetError{Target: t, Early: true}
@@ -94,16 +74,7 @@ func (l *recoveryLog) targetError(t Target) error {
 	return nil
 }
 
-// errorLines returns the lines that explain a failure.
-func (l *recoveryLog) errorLines() []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return serverlog.ErrorLines(l.lines)
-}
-
 // contains reports whether the retained lines contain the given text.
 func (l *recoveryLog) contains(words string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	return strings.Contains(strings.Join(l.lines, "\n"), words)
 }

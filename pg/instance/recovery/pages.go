@@ -36,9 +36,7 @@ func (b *badPages) line(text string) bool {
 	if match := pagesProgress.FindStringSubmatch(text); match != nil {
 		done, _ := strconv.ParseInt(match[1], 10, 64)
 		total, _ := strconv.ParseInt(match[2], 10, 64)
-		if b.progress != nil {
-			b.progress(RecoveryProgress{Phase: PhasePages, Done: done << 20, Total: total << 20})
-		}
+		report(b.progress, RecoveryProgress{Phase: PhasePages, Done: done << 20, Total: total << 20})
 		return false
 	}
 	match := badPage.FindStringSubmatch(text)
@@ -66,7 +64,7 @@ func (r *Recoverer) checkPages(ctx context.Context, dir string, progress func(Re
 		return fmt.Errorf("%s has no pg_checksums, which belongs to PostgreSQL's server package; install it",
 			filepath.Clean(r.dir.Binaries.Dir))
 	}
-	reportPhase(progress, PhasePages)
+	report(progress, RecoveryProgress{Phase: PhasePages})
 	var out bytes.Buffer
 	bad := &badPages{dir: dir, progress: progress}
 	err = r.dir.Run(ctx, program.Command{

@@ -1,12 +1,14 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -81,14 +83,10 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 		return datadir.Recovered{}, err
 	}
 	s.settings = controlSettings(control)
-	command := o.RestoreCommand
-	if command == "" {
-		command = "false"
-	}
 	promote := func() (time.Time, error) {
 		withTarget := maps.Clone(s.settings)
 		maps.Copy(withTarget, o.Target.settings())
-		withTarget["restore_command"] = command
+		withTarget["restore_command"] = cmp.Or(o.RestoreCommand, "false")
 		return r.promoteAtTarget(ctx, s, withTarget, o.Target)
 	}
 	commit, missedTarget := promote()
@@ -122,14 +120,14 @@ func (r *Recoverer) recoverTo(ctx context.Context, s *tempServer, o RecoveryOpti
 		return done, fmt.Errorf("%w: WAL ends at LSN %s, before %s; check that the archive has the missing WAL",
 			ErrTarget, done.LSN, o.AtLeast)
 	}
-	if first := done.Timeline; first < o.MinTimeline {
+	first := done.Timeline
+	if first < o.MinTimeline {
 		if control, err = r.beginLaterTimeline(ctx, s, o.MinTimeline); err != nil {
 			return done, err
 		}
 		done.Timeline = control.Timeline
-		return done, r.markForArchive(s.dir, control, first)
 	}
-	return done, r.markForArchive(s.dir, control, done.Timeline)
+	return done, r.markForArchive(s.dir, control, first)
 }
 
 // promoteAtTarget starts the server with a recovery.signal. PostgreSQL promotes itself at the
@@ -153,9 +151,7 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 	}
 	if err != nil {
 		if run.log != nil {
-			if targetError := run.log.targetError(t); targetError != nil {
-				err = targetError
-			}
+			err = cmp.Or(run.log.targetError(t), err)
 		}
 		return time.Time{}, fmt.Errorf("recover to %s: %w", t, err)
 	}
@@ -164,7 +160,7 @@ func (r *Recoverer) promoteAtTarget(ctx context.Context, s *tempServer, settings
 		err = fmt.Errorf("recover to %s: the data directory is %q and not \"shut down\" afterwards; see %s", t,
 			control.State, run.logFile())
 	}
-	return run.log.commit(), err
+	return run.log.reached.Time, err
 }
 
 // promoteAtEnd promotes a directory that has already replayed all WAL. A zero timeline means its current one.
@@ -238,28 +234,20 @@ func controlSettings(c pg.ControlData) map[string]string {
 
 // timelineStart returns the position at which the timeline of a promoted directory begins.
 func (r *Recoverer) timelineStart(dir string, timeline pg.Timeline) (pg.LSN, error) {
-	text, exists, err := r.dir.User.ReadFile(history.Path(dir, timeline))
+	h, exists, err := history.Read(r.dir.User, dir, timeline)
 	if err == nil && !exists {
-		err = errors.New("the file does not exist")
+		err = fmt.Errorf("%s does not exist", history.Path(dir, timeline))
 	}
-	if err != nil {
-		return 0, fmt.Errorf("history of timeline %d: %w", timeline, err)
-	}
-	h, err := pg.ParseTimelineHistory(timeline, string(text))
 	return h.Begin(), err
 }
 
 // flushTree flushes the file systems of a data directory and of its tablespaces to disk.
 func (r *Recoverer) flushTree(dir string) error {
-	paths := []string{dir}
 	links, err := datadir.TablespaceLinks(r.dir.User, dir)
 	if err != nil {
 		return err
 	}
-	for _, target := range links {
-		paths = append(paths, target)
-	}
-	for _, path := range paths {
+	for _, path := range slices.AppendSeq([]string{dir}, maps.Values(links)) {
 		f, err := r.dir.User.OpenDir(path)
 		if err != nil {
 			return err

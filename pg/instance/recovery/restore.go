@@ -1,6 +1,7 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,10 @@ func New(dir *datadir.Dir, login func() session.Config) *Recoverer {
 	return &Recoverer{dir: dir, login: login}
 }
 
+// FetchFunc copies the files of a base backup, including backup_label, into the empty directory dir. They must belong
+// to uid and gid. Both are -1 if the owner need not be changed.
+type FetchFunc = func(ctx context.Context, dir string, uid, gid int) error
+
 // RestoreOptions specify the backup to restore and the recovery target.
 type RestoreOptions struct {
 	// Generation is written into the marker. If the data directory already has this generation,
@@ -41,9 +46,7 @@ type RestoreOptions struct {
 	// datadir.ErrWrongSystem if the backup, or the data directory to be replaced, has another
 	// one. Zero accepts any backup.
 	SystemID pg.SystemID
-	// Fetch copies the files of a base backup, including backup_label, into the empty directory
-	// dir. They must belong to uid and gid. Both are -1 if the owner need not be changed.
-	Fetch func(ctx context.Context, dir string, uid, gid int) error `json:"-"`
+	Fetch    FetchFunc `json:"-"`
 	RecoveryOptions
 	// Standby skips the recovery: the server recovers when it starts, and then follows the primary configured in Files.
 	// All RecoveryOptions except Progress are ignored.
@@ -64,8 +67,7 @@ type RestoreOptions struct {
 // available WAL does not contain the target.
 func (r *Recoverer) Restore(ctx context.Context, o RestoreOptions) (datadir.Recovered, error) {
 	if o.Standby {
-		progress := o.Progress
-		o.RecoveryOptions = RecoveryOptions{Progress: progress}
+		o.RecoveryOptions = RecoveryOptions{Progress: o.Progress}
 	}
 	if err := o.check(); err != nil {
 		return datadir.Recovered{}, err
@@ -119,11 +121,7 @@ func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (foun
 		found.system = current.SystemID
 		found.recovered = datadir.Recovered{LSN: current.Checkpoint, Timeline: current.Timeline}
 	}
-	want := o.SystemID
-	if want == 0 {
-		want = found.system
-	}
-	done, err = r.dir.CheckReplaceable(ctx, o.Generation, want)
+	done, err = r.dir.CheckReplaceable(ctx, o.Generation, cmp.Or(o.SystemID, found.system))
 	if !done || err != nil {
 		return found, done, err
 	}
@@ -137,13 +135,8 @@ func (r *Recoverer) checkRestorable(ctx context.Context, o RestoreOptions) (foun
 // restore fetches the backup into the directory data, checks which cluster it belongs to, and
 // recovers it. system is the system identifier of the directory to be replaced, or zero.
 func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, system pg.SystemID, done *datadir.Recovered) error {
-	reportPhase(o.Progress, PhaseFetch)
-	uid, gid := r.fileOwner()
-	if err := o.Fetch(ctx, data, uid, gid); err != nil {
-		return err
-	}
-	r.dir.Step("fetched")
-	if err := r.checkFetched(ctx, data, o.SystemID, system); err != nil {
+	report(o.Progress, RecoveryProgress{Phase: PhaseFetch})
+	if err := r.fetch(ctx, data, o.Fetch, o.SystemID, system); err != nil {
 		return err
 	}
 	if o.Standby {
@@ -158,7 +151,7 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 			return err
 		}
 	}
-	reportPhase(o.Progress, PhaseRecover)
+	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
 	server := &tempServer{
 		r: r, dir: data, aux: filepath.Dir(data), name: "restore", port: r.tempPort(restorePort),
 		progress: o.Progress, setPassword: true,
@@ -173,24 +166,17 @@ func (r *Recoverer) restore(ctx context.Context, data string, o RestoreOptions, 
 	if err := datadir.AllowTablespaces(r.dir.User, data, true); err != nil {
 		return err
 	}
-	reportPhase(o.Progress, PhaseFlush)
+	report(o.Progress, RecoveryProgress{Phase: PhaseFlush})
 	r.dir.Logger.Info().Stringer("target", o.Target).Stringer("lsn", done.LSN).Uint32("timeline", uint32(done.Timeline)).
 		Time("last_commit", done.Time).Msg("recovered a backup")
 	return r.flushTree(data)
 }
 
-func reportPhase(progress func(RecoveryProgress), phase string) {
+// report calls progress, unless it is nil.
+func report(progress func(RecoveryProgress), p RecoveryProgress) {
 	if progress != nil {
-		progress(RecoveryProgress{Phase: phase})
+		progress(p)
 	}
-}
-
-// fileOwner returns the owner for new files, or -1 if it need not be changed.
-func (r *Recoverer) fileOwner() (uid, gid int) {
-	if !r.dir.User.Other {
-		return -1, -1
-	}
-	return int(r.dir.User.UID), int(r.dir.User.GID)
 }
 
 // tempPort returns the port of a temporary server. It must differ from that of the node's own
@@ -202,9 +188,17 @@ func (r *Recoverer) tempPort(port int) int {
 	return port
 }
 
-// checkFetched returns an error if a backup has the wrong version or system identifier, or
+// fetch fetches a backup into dir. It returns an error if the backup has the wrong version or system identifier, or
 // cannot be recovered. It ignores wanted identifiers that are zero.
-func (r *Recoverer) checkFetched(ctx context.Context, dir string, wanted ...pg.SystemID) error {
+func (r *Recoverer) fetch(ctx context.Context, dir string, fetch FetchFunc, wanted ...pg.SystemID) error {
+	uid, gid := -1, -1
+	if r.dir.User.Other {
+		uid, gid = int(r.dir.User.UID), int(r.dir.User.GID)
+	}
+	if err := fetch(ctx, dir, uid, gid); err != nil {
+		return err
+	}
+	r.dir.Step("fetched")
 	copied, err := r.dir.Describe(ctx, dir)
 	if err != nil {
 		return err

@@ -6,13 +6,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
 
-	"github.com/ramhq/ram/pg/flock"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
-	"github.com/ramhq/ram/pg/sysuser"
 )
 
 // scratchDir is the directory in which a backup is verified or an object is extracted. Its owner holds a lock on it,
@@ -68,10 +65,7 @@ func (r *Recoverer) useScratch(ctx context.Context, path string, use func(*scrat
 		return err
 	}
 	err = use(s)
-	if removeErr := s.remove(ctx); removeErr != nil {
-		return errors.Join(err, removeErr)
-	}
-	return err
+	return errors.Join(err, s.remove(ctx))
 }
 
 // RemoveAbandonedScratch removes the default scratch directory and its processes if a killed ramd has left them, and
@@ -141,51 +135,28 @@ func (s *scratchDir) acquire() error {
 		if err := s.r.dir.User.MakeDir(s.path); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return fmt.Errorf("create the scratch directory: %w", err)
 		}
-		dir, err := s.r.dir.User.OpenDir(s.path)
-		if errors.Is(err, os.ErrNotExist) {
+		dir, err := datadir.Lock(s.r.dir.User, s.path)
+		switch {
+		case errors.Is(err, os.ErrNotExist):
 			continue
-		}
-		if err != nil {
-			return fmt.Errorf("%w; move it away", err)
-		}
-		if err := flock.Lock(dir, 0); err != nil {
-			dir.Close()
-			if errors.Is(err, flock.ErrLocked) {
-				return fmt.Errorf("%w (%s); wait for it or cancel it", ErrScratchBusy, s.path)
-			}
+		case errors.Is(err, datadir.ErrBuilding):
+			return fmt.Errorf("%w (%s); wait for it or cancel it", ErrScratchBusy, s.path)
+		case err != nil:
 			return err
 		}
 		locked, err := dir.Stat()
 		current, currentErr := s.r.dir.User.Lstat(s.path)
 		if err == nil && currentErr == nil && os.SameFile(locked, current) {
+			if err := s.r.dir.CheckOwn(s.path); err != nil {
+				dir.Close()
+				return err
+			}
 			s.lock = dir
-			return s.checkOwn()
+			return nil
 		}
 		dir.Close()
 	}
 	return fmt.Errorf("another process keeps creating and removing %s", s.path)
-}
-
-// checkOwn returns an error unless the directory is empty or has this node's marker.
-func (s *scratchDir) checkOwn() error {
-	m, marked, err := datadir.ReadMarker(s.r.dir.User, s.path)
-	if err == nil && marked && m.Cluster == s.r.dir.Cluster && m.Node == s.r.dir.Node {
-		return nil
-	}
-	entries, listErr := s.lock.Readdirnames(-1)
-	if err = errors.Join(err, listErr); err == nil {
-		for _, name := range entries {
-			if name != datadir.MarkerFile+sysuser.TempSuffix {
-				err = fmt.Errorf("%s already exists and was not created for node %s of cluster %s; move it away",
-					s.path, s.r.dir.Node, s.r.dir.Cluster)
-				break
-			}
-		}
-	}
-	if err != nil {
-		s.lock.Close()
-	}
-	return err
 }
 
 // clear kills the processes that are using the directory and removes its contents, the marker last.
@@ -193,7 +164,7 @@ func (s *scratchDir) clear(ctx context.Context) error {
 	if err := guard.KillLeftovers(ctx, s.data()); err != nil {
 		return err
 	}
-	socket := filepath.Join(s.r.dir.SocketDir(), ".s.PGSQL."+strconv.Itoa(s.r.tempPort(verifyPort)))
+	socket := s.r.dir.SocketPath(s.r.tempPort(verifyPort))
 	_, _ = s.r.dir.User.Remove(socket), s.r.dir.User.Remove(socket+".lock")
 	_ = datadir.AllowTablespaces(s.r.dir.User, s.data(), true) // otherwise its content cannot be removed
 	var err error

@@ -2,9 +2,7 @@ package recovery
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -17,6 +15,7 @@ import (
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/pg/instance/serverlog"
 	"github.com/ramhq/ram/pg/instance/session"
 )
 
@@ -55,7 +54,7 @@ const (
 func (s *tempServer) isolationSettings() map[string]string {
 	set := map[string]string{
 		"listen_addresses": "", "port": strconv.Itoa(s.port),
-		"unix_socket_directories": s.r.dir.SocketDirSetting(), "unix_socket_permissions": "0700",
+		"unix_socket_directories": pg.QuoteListItem(s.r.dir.SocketDir()), "unix_socket_permissions": "0700",
 		"hba_file": filepath.Join(s.aux, "private_hba.conf"), "ident_file": filepath.Join(s.aux, "private_ident.conf"),
 		"ssl": "off", "hot_standby": "off", "max_connections": "30", "shared_buffers": "128MB", "huge_pages": "off",
 		"archive_mode": "off", "archive_cleanup_command": "", "recovery_end_command": "",
@@ -108,7 +107,7 @@ func (s *tempServer) prepare(ctx context.Context) error {
 		return err
 	}
 	for _, path := range []string{filepath.Join(s.dir, "postmaster.pid"), s.socket() + ".lock", s.socket()} {
-		if err := s.r.dir.User.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := datadir.RemoveIfExists(s.r.dir.User, path); err != nil {
 			return err
 		}
 	}
@@ -126,9 +125,7 @@ func (s *tempServer) prepare(ctx context.Context) error {
 	return nil
 }
 
-func (s *tempServer) socket() string {
-	return filepath.Join(s.r.dir.SocketDir(), ".s.PGSQL."+strconv.Itoa(s.port))
-}
+func (s *tempServer) socket() string { return s.r.dir.SocketPath(s.port) }
 
 // tempPollInterval is the interval at which the status of a recovering server is polled.
 const tempPollInterval = 10 * time.Millisecond
@@ -136,11 +133,7 @@ const tempPollInterval = 10 * time.Millisecond
 func (s *tempServer) awaitReady(ctx context.Context) error {
 	tick := time.NewTicker(tempPollInterval)
 	defer tick.Stop()
-	for {
-		text, _, _ := s.r.dir.User.ReadFile(filepath.Join(s.dir, "postmaster.pid"))
-		if file, err := pg.ParsePostmasterPID(string(text)); err == nil && file.Status == "ready" {
-			return nil
-		}
+	for datadir.ReadPostmasterPID(s.r.dir.User, s.dir).Status != "ready" {
 		select {
 		case <-tick.C:
 		case <-s.exited:
@@ -150,11 +143,12 @@ func (s *tempServer) awaitReady(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+	return nil
 }
 
 // failure returns an error that explains why the server exited unexpectedly.
 func (s *tempServer) failure() error {
-	messages := s.log.errorLines()
+	messages := serverlog.ErrorLines(s.log.lines)
 	if len(messages) == 0 && s.err == nil {
 		return fmt.Errorf("the temporary server was stopped by another process; see %s", s.logFile())
 	}

@@ -38,39 +38,34 @@ type Target struct {
 	Timeline pg.Timeline `json:"timeline,omitempty"`
 }
 
-// maxPointName is the maximum length of a restore point's name in bytes.
-const maxPointName = 63
-
 // Check returns an error if the target is incomplete or invalid.
 func (t Target) Check() error {
 	switch t.Kind {
 	case "", TargetLatest, TargetImmediate:
-		return nil
 	case TargetTime:
 		if t.Time.IsZero() {
 			return errors.New("the recovery target has no time")
 		}
-		return nil
 	case TargetLSN:
 		if t.LSN == 0 {
 			return errors.New("the recovery target has no LSN")
 		}
-		return nil
 	case TargetName:
-		if t.Name == "" || len(t.Name) > maxPointName || strings.ContainsAny(t.Name, "\x00\n\r") {
-			return fmt.Errorf("restore point name %q is invalid; it must have 1 to %d bytes on one line", t.Name, maxPointName)
+		if t.Name == "" || len(t.Name) > pg.MaxNameBytes || strings.ContainsAny(t.Name, "\x00\n\r") {
+			return fmt.Errorf("restore point name %q is invalid; it must have 1 to %d bytes on one line", t.Name, pg.MaxNameBytes)
 		}
-		return nil
+	default:
+		return fmt.Errorf("recovery target %q is not latest, immediate, time, lsn or name", t.Kind)
 	}
-	return fmt.Errorf("recovery target %q is not latest, immediate, time, lsn or name", t.Kind)
+	return nil
 }
 
 // mayBeAtEnd returns the *TargetError in missed if the recovery may have reached the target despite that error, and nil
 // otherwise. PostgreSQL detects that it has reached TargetImmediate or TargetLSN only when it reads the next record,
 // which may not exist.
 func (t Target) mayBeAtEnd(missed error) *TargetError {
-	var targetErr *TargetError
-	if !errors.As(missed, &targetErr) || targetErr.Early || t.Kind != TargetImmediate && t.Kind != TargetLSN {
+	targetErr, ok := errors.AsType[*TargetError](missed)
+	if !ok || targetErr.Early || t.Kind != TargetImmediate && t.Kind != TargetLSN {
 		return nil
 	}
 	return targetErr

@@ -19,13 +19,11 @@ type VerifyOptions struct {
 	Dir string
 	// SystemID is the system identifier of the cluster. Zero accepts any backup.
 	SystemID pg.SystemID
-	// Fetch is as in RestoreOptions. Tablespaces must be placed below the parent of dir, which is the scratch
-	// directory; Verify rejects others before it starts a server.
-	Fetch func(ctx context.Context, dir string, uid, gid int) error `json:"-"`
+	// Fetch must place tablespaces below the parent of dir, which is the scratch directory. Verify rejects other
+	// locations before it starts a server.
+	Fetch FetchFunc `json:"-"`
 	// RecoveryOptions specify the recovery target. Unlike in Restore, the default is the end of the backup.
 	RecoveryOptions
-	// SkipIndexes skips the check of indexes.
-	SkipIndexes bool
 }
 
 // Checked is the result of a verification.
@@ -67,7 +65,7 @@ func (r *Recoverer) Verify(ctx context.Context, o VerifyOptions) (checked Checke
 		if checked.Recovered, err = s.restore(ctx, server, o.SystemID, o.Fetch, o.RecoveryOptions); err != nil {
 			return r.explainTablespaces(err, s.data())
 		}
-		if err := r.checkPages(ctx, s.data(), o.Progress, &checked); err != nil || o.SkipIndexes {
+		if err := r.checkPages(ctx, s.data(), o.Progress, &checked); err != nil {
 			return err
 		}
 		return r.checkIndexes(ctx, server, o.Progress, &checked)
@@ -82,22 +80,16 @@ func (s *scratchDir) server(name string, progress func(RecoveryProgress)) *tempS
 
 // restore fetches a backup into the empty directory, recovers it and shuts the server down.
 func (s *scratchDir) restore(
-	ctx context.Context, server *tempServer, id pg.SystemID, fetch func(context.Context, string, int, int) error,
-	o RecoveryOptions,
+	ctx context.Context, server *tempServer, id pg.SystemID, fetch FetchFunc, o RecoveryOptions,
 ) (datadir.Recovered, error) {
-	reportPhase(o.Progress, PhaseFetch)
-	uid, gid := s.r.fileOwner()
-	if err := fetch(ctx, s.data(), uid, gid); err != nil {
-		return datadir.Recovered{}, err
-	}
-	s.r.dir.Step("fetched")
-	if err := s.r.checkFetched(ctx, s.data(), id); err != nil {
+	report(o.Progress, RecoveryProgress{Phase: PhaseFetch})
+	if err := s.r.fetch(ctx, s.data(), fetch, id); err != nil {
 		return datadir.Recovered{}, err
 	}
 	if err := s.checkTablespaces(); err != nil {
 		return datadir.Recovered{}, err
 	}
-	reportPhase(o.Progress, PhaseRecover)
+	report(o.Progress, RecoveryProgress{Phase: PhaseRecover})
 	recovered, err := s.r.recoverTo(ctx, server, o)
 	if err != nil {
 		return recovered, err

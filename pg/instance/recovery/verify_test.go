@@ -76,14 +76,14 @@ func TestVerifyChecksAllPagesAndIndexesWhileServerRuns(t *testing.T) {
 	noScratch(t, w.Node)
 
 	t.Run("beyond the end of the backup, with an archive", func(t *testing.T) {
-		o := recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true, RecoveryOptions: recovery.RecoveryOptions{
+		o := recovery.VerifyOptions{Fetch: w.Fetch, RecoveryOptions: recovery.RecoveryOptions{
 			Target: recovery.Target{Kind: recovery.TargetLatest}, RestoreCommand: w.RestoreCommand(),
 		}}
 		further, err := w.Recovery.Verify(t.Context(), o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if further.LSN <= got.LSN || further.Time.IsZero() || further.Indexes != 0 {
+		if further.LSN <= got.LSN || further.Time.IsZero() || further.Indexes == 0 {
 			t.Errorf("checked %+v", further)
 		}
 	})
@@ -211,7 +211,7 @@ func TestVerifyReportsDisabledChecksums(t *testing.T) {
 	w.BackUp(t)
 	var messages strings.Builder
 	b := pgtest.New(t, "b", func(c *instance.Config) { c.Logger = zerolog.New(&messages) })
-	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true})
+	checked, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch})
 	if err != nil || checked.Checksums || checked.Pages != 0 {
 		t.Errorf("%+v, %v", checked, err)
 	}
@@ -240,7 +240,7 @@ func TestKilledVerificationIsCleanedUp(t *testing.T) {
 			b := pgtest.New(t, "b")
 			pgtest.DieAt(t, pgtest.RamdTask{Config: b.Plain(), Verify: &recovery.VerifyOptions{}, Backup: w.Backup, DieAt: step})
 			if step == "fetched" {
-				if _, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch, SkipIndexes: true}); err != nil {
+				if _, err := b.Recovery.Verify(t.Context(), recovery.VerifyOptions{Fetch: w.Fetch}); err != nil {
 					t.Error(err)
 				}
 			} else {

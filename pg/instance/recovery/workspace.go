@@ -119,7 +119,7 @@ func (w *Workspace) Clear(ctx context.Context) error {
 // Restore fetches a backup into the empty workspace and recovers it. The server is shut down afterwards. The arguments
 // and errors are as in Verify, except that the default target is the end of all WAL.
 func (w *Workspace) Restore(
-	ctx context.Context, id pg.SystemID, fetch func(ctx context.Context, dir string, uid, gid int) error, o RecoveryOptions,
+	ctx context.Context, id pg.SystemID, fetch FetchFunc, o RecoveryOptions,
 ) (datadir.Recovered, error) {
 	if err := o.check(); err != nil {
 		return datadir.Recovered{}, err

@@ -73,26 +73,18 @@ func ErrorLines(lines []string) []string {
 		level, text := match[1], match[2]
 		switch level {
 		case "PANIC", "FATAL", "ERROR":
-			follows = !isRejectedClient(text)
+			// Skip errors that merely reject a client that connected too early.
+			follows = !strings.HasPrefix(text, "the database system is ")
 		case "HINT", "DETAIL":
 		default:
-			follows = aboutConfiguration(text)
+			_, reason := Diagnose(text)
+			follows = reason != nil
 		}
 		if follows {
 			picked = append(picked, level+": "+text)
 		}
 	}
 	return picked[max(0, len(picked)-maxErrorLines):]
-}
-
-// isRejectedClient reports whether an error merely rejects a client that connected too early.
-func isRejectedClient(text string) bool {
-	return strings.HasPrefix(text, "the database system is ")
-}
-
-func aboutConfiguration(text string) bool {
-	_, reason := Diagnose(text)
-	return reason != nil
 }
 
 // diagnoses are tried in order. The first pattern that matches anywhere in the text determines the result.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
 )
@@ -48,13 +47,13 @@ func (e *LoginCache) Connect(ctx context.Context, connect func(ctx context.Conte
 		case err == nil:
 			e.remember(role, database)
 			return conn, nil
-		case rejectedWith(err, roleRejected) && rolesLeft > 0:
+		case HasCode(err, roleRejected...) && rolesLeft > 0:
 			rolesLeft--
 			role = (role + 1) % len(roles)
-		case rejectedWith(err, databaseRejected) && databasesLeft > 0:
+		case HasCode(err, databaseRejected...) && databasesLeft > 0:
 			databasesLeft--
 			database = (database + 1) % len(databases)
-		case rejectedWith(err, roleRejected), rejectedWith(err, databaseRejected):
+		case HasCode(err, roleRejected...), HasCode(err, databaseRejected...):
 			return nil, errors.Join(append(rejections, err)...)
 		default:
 			return nil, err
@@ -71,11 +70,6 @@ var (
 	// The database does not exist, or accepts no connections.
 	databaseRejected = []string{"3D000", "55000"}
 )
-
-func rejectedWith(err error, codes []string) bool {
-	var pgErr *pgconn.PgError
-	return errors.As(err, &pgErr) && slices.Contains(codes, pgErr.Code)
-}
 
 func (e *LoginCache) last() (role, database int) {
 	e.mu.Lock()

@@ -35,9 +35,7 @@ func Verifier(password string) (string, error) { return makeVerifier(password, s
 // See https://www.rfc-editor.org/rfc/rfc5803.
 func makeVerifier(password string, iterations int) (string, error) {
 	salt := make([]byte, scramSaltSize)
-	if _, err := rand.Read(salt); err != nil {
-		return "", err
-	}
+	_, _ = rand.Read(salt) // never fails
 	return verifierWith(password, salt, iterations)
 }
 

@@ -3,13 +3,14 @@ package session
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net"
-	"strings"
+	"slices"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/sysuser"
@@ -49,9 +50,10 @@ func (c Config) ConnConfig(role, database string) (*pgx.ConnConfig, error) {
 
 func (c Config) connConfig(host, sslmode, role, database, requireAuth string) (*pgx.ConnConfig, error) {
 	// Every parameter is specified, so that libpq's environment variables have no effect.
-	config, err := pgx.ParseConfig(fmt.Sprintf(
-		"host='%s' port=%d user=unset dbname=unset password=unset sslmode=%s target_session_attrs=any connect_timeout=0",
-		conninfoEscape.Replace(host), c.Port, sslmode))
+	config, err := pgx.ParseConfig(pg.Conninfo{
+		"host": host, "port": strconv.Itoa(c.Port), "user": "unset", "dbname": "unset", "password": "unset",
+		"sslmode": sslmode, "target_session_attrs": "any", "connect_timeout": "0",
+	}.String())
 	if err != nil {
 		return nil, err
 	}
@@ -61,8 +63,6 @@ func (c Config) connConfig(host, sslmode, role, database, requireAuth string) (*
 	return config, nil
 }
 
-var conninfoEscape = strings.NewReplacer(`\`, `\\`, `'`, `\'`)
-
 // Connect opens a superuser session. The caller must close it. If the server rejects every candidate role or database,
 // the error joins all rejections.
 func (c Config) Connect(ctx context.Context) (*pgx.Conn, error) {
@@ -70,7 +70,7 @@ func (c Config) Connect(ctx context.Context) (*pgx.Conn, error) {
 		return c.connectExternal(ctx)
 	}
 	conn, err := c.LoginCache.Connect(ctx, c.open)
-	if c.OriginalRole == "" || !rejectedWith(err, roleRejected) {
+	if c.OriginalRole == "" || !HasCode(err, roleRejected...) {
 		return conn, err
 	}
 	conn, originalErr := c.open(ctx, c.OriginalRole, pg.Database)
@@ -84,7 +84,7 @@ func (c Config) Connect(ctx context.Context) (*pgx.Conn, error) {
 // connectExternal opens a session on an externally created server.
 func (c Config) connectExternal(ctx context.Context) (conn *pgx.Conn, err error) {
 	for _, database := range databases {
-		if conn, err = c.openAsPeer(ctx, c.Role, database); !rejectedWith(err, databaseRejected) {
+		if conn, err = c.openAsPeer(ctx, c.Role, database); !HasCode(err, databaseRejected...) {
 			break
 		}
 	}
@@ -120,7 +120,7 @@ func (c Config) open(ctx context.Context, role, database string) (*pgx.Conn, err
 		return nil, err
 	}
 	conn, err := pgx.ConnectConfig(ctx, config)
-	if role != pg.OwnSuperuser && c.As.Name != "" && rejectedWith(err, roleRejected) {
+	if role != pg.OwnSuperuser && c.As.Name != "" && HasCode(err, roleRejected...) {
 		// The spec's pg_hba.conf rules may allow only PostgreSQL's system user to log in as the bootstrap superuser.
 		if conn, peerErr := c.openAsPeer(ctx, role, database); peerErr == nil {
 			return conn, nil
@@ -154,4 +154,12 @@ func Close(conn *pgx.Conn) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()
 	_ = conn.Close(ctx)
+}
+
+// HasCode reports whether err is an error from the server with one of the given SQLSTATE codes.
+//
+// See https://www.postgresql.org/docs/current/errcodes-appendix.html.
+func HasCode(err error, codes ...string) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && slices.Contains(codes, pgErr.Code)
 }

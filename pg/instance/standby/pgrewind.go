@@ -39,7 +39,7 @@ func (d dir) runRewind(ctx context.Context, o RewindOptions, files pg.ConfigFile
 				begun = true // pg_rewind prints this right before its first change
 				d.Step("rewinding")
 			}
-			return !copied && isDiagnostic(text)
+			return !copied && (!strings.HasPrefix(text, "pg_rewind: ") || diagnosticLine.MatchString(text))
 		},
 	})
 	switch {
@@ -64,20 +64,8 @@ func (d dir) cancelRewind(files pg.ConfigFiles) error {
 	return d.CancelRewind()
 }
 
-// isDiagnostic reports whether a line of pg_rewind's output is an error, a warning or a detail
-// of one.
-func isDiagnostic(text string) bool {
-	rest, tagged := strings.CutPrefix(text, "pg_rewind: ")
-	if !tagged {
-		return true
-	}
-	for _, kind := range []string{"error:", "fatal:", "detail:", "hint:", "warning:"} {
-		if strings.HasPrefix(rest, kind) {
-			return true
-		}
-	}
-	return false
-}
+// diagnosticLine matches an error, a warning or a detail in pg_rewind's output.
+var diagnosticLine = regexp.MustCompile(`^pg_rewind: (?:error|fatal|detail|hint|warning):`)
 
 // cannotRewind matches the permanent errors of pg_rewind, in all versions since 13.
 var cannotRewind = regexp.MustCompile(`could not find common ancestor|could not find previous WAL record|` +

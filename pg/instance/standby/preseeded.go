@@ -6,11 +6,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"path/filepath"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
@@ -67,24 +65,20 @@ func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.Contr
 	if control.SystemID != source.systemID {
 		return datadir.WrongSystem("the server at "+o.Source["host"]+":"+o.Source["port"], source.systemID, control.SystemID)
 	}
-	history, err := pg.ParseTimelineHistory(source.timeline, source.history)
-	if err != nil {
-		return err
-	}
 	end, err := d.endOfWAL(ctx, control)
 	if err != nil {
 		return err
 	}
-	if !history.Contains(control.Timeline, end) {
+	if !source.history.Contains(control.Timeline, end) {
 		return fmt.Errorf("%w: it has WAL up to %s on timeline %d, which the primary left at an earlier position",
 			ErrPreseededUnusable, end, control.Timeline)
 	}
 	conn, err := o.connect(ctx, d.Major)
 	if err != nil {
-		return fmt.Errorf("connect to the primary: %w", err)
+		return err
 	}
 	defer session.Close(conn)
-	return d.compareWAL(ctx, conn, control, history, end)
+	return d.compareWAL(ctx, conn, control, source.history, end)
 }
 
 // endOfWAL returns the end of the last valid record in the WAL that follows the latest checkpoint.
@@ -112,7 +106,7 @@ func (d dir) readWAL(control pg.ControlData, at pg.LSN, into []byte) error {
 		return err
 	}
 	defer file.Close()
-	_, err = io.ReadFull(io.NewSectionReader(file, int64(uint64(at)%size), int64(len(into))), into)
+	_, err = file.ReadAt(into, int64(uint64(at)%size))
 	return err
 }
 
@@ -134,7 +128,7 @@ func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlD
 		var sum []byte
 		err := conn.QueryRow(ctx, "SELECT sha256(pg_read_binary_file($1, $2, $3))", "pg_wal/"+name, int64(at%size),
 			int64(next-at)).Scan(&sum)
-		if pgErr := (*pgconn.PgError)(nil); errors.As(err, &pgErr) && pgErr.Code == undefinedFile {
+		if session.HasCode(err, undefinedFile) {
 			return fmt.Errorf("%w: the primary does not have its WAL from %s on, so it may have writes of its own", ErrPreseededUnusable, at)
 		}
 		if err != nil {

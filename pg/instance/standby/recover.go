@@ -21,9 +21,6 @@ import (
 //
 // The recovery writes a checkpoint that no other server has, so the directory must be rewound afterwards.
 func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) error {
-	if control.State == "shut down" {
-		return nil
-	}
 	_, err := d.User.Lstat(filepath.Join(d.Path, "backup_label"))
 	if err == nil {
 		return fmt.Errorf("%w: it is a base backup that was never started", ErrRewindImpossible)
@@ -42,7 +39,12 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 	}
 	d.Step("recovering")
 	d.Logger.Info().Str("state", control.State).Msg("recovering the data directory before pg_rewind")
-	err = d.Run(ctx, program.Command{Program: "postgres", Args: append([]string{"--single", "-D", d.Path}, singleUserSettings()...)})
+	err = d.Run(ctx, program.Command{Program: "postgres", Args: []string{
+		"--single", "-D", d.Path,
+		// Override the settings that would disturb the recovery.
+		"-c", "synchronous_standby_names=", "-c", "archive_cleanup_command=", "-c", "recovery_end_command=",
+		"-c", "log_destination=stderr", "-c", "log_min_messages=warning", "template1",
+	}})
 	if err != nil {
 		if serverlog.CannotRecover.MatchString(err.Error()) {
 			err = fmt.Errorf("%w: %w", ErrRewindImpossible, err)
@@ -54,12 +56,4 @@ func (d dir) recoverSingleUser(ctx context.Context, control pg.ControlData) erro
 		err = fmt.Errorf("recover the data directory: its state afterwards is %q and not \"shut down\"", after.State)
 	}
 	return err
-}
-
-// singleUserSettings override settings of the data directory that would disturb the recovery.
-func singleUserSettings() []string {
-	return []string{
-		"-c", "synchronous_standby_names=", "-c", "archive_cleanup_command=", "-c", "recovery_end_command=",
-		"-c", "log_destination=stderr", "-c", "log_min_messages=warning", "template1",
-	}
 }

@@ -112,8 +112,8 @@ func (d dir) rewindTo(ctx context.Context, o RewindOptions, source rewindSource,
 	if timeline == source.timeline {
 		return d.checkSameTimeline(ctx, o, control, source)
 	}
-	if complete, err := sourceHasAllWAL(source, control); complete || err != nil {
-		return err
+	if sourceHasAllWAL(source, control) {
+		return nil
 	}
 	if err := d.keepDiverged(ctx, o, source); err != nil {
 		return err
@@ -137,16 +137,10 @@ const maxCheckpointRecord = 256
 // sourceHasAllWAL reports whether the primary left the directory's timeline immediately after the directory's shutdown
 // checkpoint, as in a switchover. There is nothing to rewind in that case. pg_rewind would reach the same conclusion,
 // but rejects servers that have neither data checksums nor wal_log_hints.
-func sourceHasAllWAL(source rewindSource, control pg.ControlData) (bool, error) {
-	if control.State != "shut down" {
-		return false, nil
-	}
-	h, err := pg.ParseTimelineHistory(source.timeline, source.history)
-	if err != nil {
-		return false, err
-	}
-	left, isAncestor := h.Switchpoint(control.Timeline)
-	return isAncestor && left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord, nil
+func sourceHasAllWAL(source rewindSource, control pg.ControlData) bool {
+	left, isAncestor := source.history.Switchpoint(control.Timeline)
+	return control.State == "shut down" && isAncestor &&
+		left > control.Checkpoint && left < control.Checkpoint+maxCheckpointRecord
 }
 
 // keepDiverged preserves the WAL that the primary lacks, if it contains transactions. It must precede crash recovery,
@@ -155,11 +149,7 @@ func (d dir) keepDiverged(ctx context.Context, o RewindOptions, source rewindSou
 	if o.KeepWAL == "" {
 		return nil
 	}
-	primary, err := pg.ParseTimelineHistory(source.timeline, source.history)
-	if err != nil {
-		return err
-	}
-	wal, err := d.Diverged(ctx, d.Path, primary)
+	wal, err := d.Diverged(ctx, d.Path, source.history)
 	if err != nil || wal.Transactions == 0 {
 		return err
 	}
@@ -186,12 +176,11 @@ func (d dir) makeRewindable(ctx context.Context, o RewindOptions, source rewindS
 	if err != nil {
 		return err
 	}
-	h, err := pg.ParseTimelineHistory(source.timeline, source.history)
-	if left, ok := h.Switchpoint(timeline); ok && after.Checkpoint < left {
-		err = fmt.Errorf("%w: its WAL ends at %s, before %s where the primary left timeline %d", ErrRewindImpossible,
+	if left, ok := source.history.Switchpoint(timeline); ok && after.Checkpoint < left {
+		return fmt.Errorf("%w: its WAL ends at %s, before %s where the primary left timeline %d", ErrRewindImpossible,
 			after.Checkpoint, left, timeline)
 	}
-	return err
+	return nil
 }
 
 // checkSameTimeline handles a directory whose timeline has the same number as the primary's, in which case pg_rewind
@@ -203,11 +192,10 @@ func (d dir) checkSameTimeline(ctx context.Context, o RewindOptions, control pg.
 	if err != nil {
 		return err
 	}
-	if string(own) != source.history && (len(own) > 0 || control.Timeline == source.timeline) {
+	if string(own) != source.historyFile && (len(own) > 0 || control.Timeline == source.timeline) {
 		return fmt.Errorf("%w: its timeline %d began at a different position than the primary's", ErrRewindImpossible, source.timeline)
 	}
-	switch control.State {
-	case "shut down in recovery", "in archive recovery":
+	if control.InRecovery() {
 		return nil
 	}
 	if err := d.checkFollows(ctx, o, control); !errors.Is(err, ErrPreseededUnusable) {

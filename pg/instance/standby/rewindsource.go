@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 	"time"
 
@@ -18,18 +19,17 @@ type rewindSource struct {
 	role, database string // used by ramd to log in
 	systemID       pg.SystemID
 	timeline       pg.Timeline
-	history        string // the history file of the timeline; empty for timeline 1
+	// historyFile is the content of the timeline's history file, which is empty for timeline 1.
+	historyFile string
+	history     pg.TimelineHistory
 }
 
 // conninfo returns Source with default timeouts and ramd's session settings. The source has the same major version as
 // this node.
 func (o RewindOptions) conninfo(major int) pg.Conninfo {
 	c := pg.Conninfo{"application_name": "ramd rewind", "options": pg.CommandLineOptions(pg.SessionSettings(major))}
-	for _, from := range []pg.Conninfo{sourceTimeouts, o.Source} {
-		for keyword, value := range from {
-			c[keyword] = value
-		}
-	}
+	maps.Copy(c, sourceTimeouts)
+	maps.Copy(c, o.Source)
 	delete(c, "password")
 	return c
 }
@@ -40,19 +40,18 @@ var errSourceStandby = errors.New("the source is in recovery; the source of a re
 // readRewindSource reads the primary's system identifier, timeline and history, after requesting a checkpoint if
 // necessary. After a promotion, the control file has the old timeline until the next checkpoint, and pg_rewind before
 // version 16 would wrongly conclude that no rewind is needed.
-func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (found rewindSource, err error) {
+func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (rewindSource, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	conn, err := o.connect(ctx, d.Major)
 	if err != nil {
-		return rewindSource{}, fmt.Errorf("connect to the primary: %w", err)
+		return rewindSource{}, err
 	}
 	defer session.Close(conn)
-	defer func() { found.role, found.database = conn.Config().User, conn.Config().Database }()
 	source, upToDate, err := queryRewindSource(ctx, conn)
 	if err == nil && !upToDate {
-		if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
-			return rewindSource{}, fmt.Errorf("checkpoint on the primary: %w", err)
+		if err := checkpoint(ctx, conn); err != nil {
+			return rewindSource{}, err
 		}
 		source, upToDate, err = queryRewindSource(ctx, conn)
 		if err == nil && !upToDate {
@@ -65,16 +64,18 @@ func (d dir) readRewindSource(ctx context.Context, o RewindOptions) (found rewin
 // connect opens a superuser session. It omits libpq-specific options, which pgx would send to the server as settings.
 func (o RewindOptions) connect(ctx context.Context, major int) (*pgx.Conn, error) {
 	c := o.conninfo(major)
-	for keyword := range c {
-		if strings.HasPrefix(keyword, "keepalives") || keyword == "tcp_user_timeout" || keyword == "gssencmode" {
-			delete(c, keyword)
-		}
-	}
+	maps.DeleteFunc(c, func(keyword, _ string) bool {
+		return strings.HasPrefix(keyword, "keepalives") || keyword == "tcp_user_timeout" || keyword == "gssencmode"
+	})
 	c["password"], c[pg.RequireAuth] = o.Password, pg.SCRAM
-	return new(session.LoginCache).Connect(ctx, func(ctx context.Context, role, database string) (*pgx.Conn, error) {
+	conn, err := new(session.LoginCache).Connect(ctx, func(ctx context.Context, role, database string) (*pgx.Conn, error) {
 		c["user"], c["dbname"] = role, database
 		return pgx.Connect(ctx, c.String())
 	})
+	if err != nil {
+		return nil, fmt.Errorf("connect to the primary: %w", err)
+	}
+	return conn, nil
 }
 
 // CheckpointPrimary connects to the primary as a superuser and performs an immediate checkpoint. It returns an error if
@@ -82,9 +83,13 @@ func (o RewindOptions) connect(ctx context.Context, major int) (*pgx.Conn, error
 func CheckpointPrimary(ctx context.Context, major int, primary pg.Conninfo, password string) error {
 	conn, err := RewindOptions{Source: primary, Password: password}.connect(ctx, major)
 	if err != nil {
-		return fmt.Errorf("connect to the primary: %w", err)
+		return err
 	}
 	defer session.Close(conn)
+	return checkpoint(ctx, conn)
+}
+
+func checkpoint(ctx context.Context, conn *pgx.Conn) error {
 	if _, err := conn.Exec(ctx, "CHECKPOINT"); err != nil {
 		return fmt.Errorf("checkpoint on the primary: %w", err)
 	}
@@ -104,12 +109,14 @@ func queryRewindSource(ctx context.Context, conn *pgx.Conn) (source rewindSource
 	if recovery {
 		return source, false, errSourceStandby
 	}
+	source.role, source.database = conn.Config().User, conn.Config().Database
 	source.systemID, source.timeline = pg.SystemID(id), pg.Timeline(inWAL)
 	if source.timeline > 1 {
-		err = conn.QueryRow(ctx, "SELECT pg_read_file($1)", fmt.Sprintf("pg_wal/%08X.history", uint32(inWAL))).Scan(&source.history)
+		err = conn.QueryRow(ctx, "SELECT pg_read_file($1)", "pg_wal/"+source.timeline.HistoryFileName()).Scan(&source.historyFile)
 		if err != nil {
 			return source, false, fmt.Errorf("read the history of the primary's timeline: %w", err)
 		}
 	}
-	return source, inControl == inWAL, nil
+	source.history, err = pg.ParseTimelineHistory(source.timeline, source.historyFile)
+	return source, inControl == inWAL, err
 }

@@ -2,14 +2,15 @@ package standby
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/datadir"
+	"github.com/ramhq/ram/pg/instance/session"
 )
 
 // sourceTimeouts let libpq detect that the source host has become unreachable.
@@ -46,9 +47,8 @@ func (d dir) checkSource(ctx context.Context, o CloneOptions) error {
 // error if the connection fails for any reason other than a wrong password.
 func AcceptsPassword(ctx context.Context, source pg.Conninfo, password string) (bool, error) {
 	conn, err := connectToReplicate(ctx, source, password)
-	var pgErr *pgconn.PgError
 	switch {
-	case errors.As(err, &pgErr) && pgErr.Code == invalidPassword:
+	case session.HasCode(err, invalidPassword):
 		return false, nil
 	case err != nil:
 		return false, err
@@ -64,9 +64,7 @@ func connectToReplicate(ctx context.Context, to pg.Conninfo, password string) (*
 		"replication": "yes", "dbname": "replication", "sslmode": "prefer", "password": password,
 		pg.RequireAuth: pg.SCRAM,
 	}
-	for keyword, value := range to {
-		source[keyword] = value
-	}
+	maps.Copy(source, to)
 	delete(source, "gssencmode") // pgx does not support GSSAPI encryption, and would send this as a setting
 	return pgconn.Connect(ctx, source.String())
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -65,15 +66,12 @@ func linkedFork(name string) (relation string) {
 // It follows the links to tablespaces, in which it visits only the files of the given major version. visit returns the
 // entries into which walk may descend.
 func walk(root, dir string, major int, visit func(dir string, entries []fs.DirEntry) ([]fs.DirEntry, error)) error {
-	all, err := os.ReadDir(filepath.Join(root, dir))
+	entries, err := os.ReadDir(filepath.Join(root, dir))
 	if err != nil {
 		return err
 	}
-	var entries []fs.DirEntry
-	for _, entry := range all {
-		if filepath.Dir(dir) != tablespaceDir || strings.HasPrefix(entry.Name(), datadir.TablespacePrefix(major)) {
-			entries = append(entries, entry)
-		}
+	if filepath.Dir(dir) == tablespaceDir {
+		entries = only(entries, func(name string) bool { return strings.HasPrefix(name, datadir.TablespacePrefix(major)) })
 	}
 	if entries, err = visit(dir, entries); err != nil {
 		return err
@@ -120,14 +118,9 @@ func indexRelations(root string, major int) (map[inode]string, error) {
 	})
 }
 
-// only returns the entries whose names satisfy keep.
-func only(entries []fs.DirEntry, keep func(name string) bool) (kept []fs.DirEntry) {
-	for _, entry := range entries {
-		if keep(entry.Name()) {
-			kept = append(kept, entry)
-		}
-	}
-	return kept
+// only returns the entries whose names satisfy keep. It modifies its argument.
+func only(entries []fs.DirEntry, keep func(name string) bool) []fs.DirEntry {
+	return slices.DeleteFunc(entries, func(entry fs.DirEntry) bool { return !keep(entry.Name()) })
 }
 
 // flusher flushes files concurrently, so that the file system can combine their commits. It opens no file itself, and

@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/ramhq/ram/pg"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
@@ -61,13 +61,7 @@ func (h *Host) readPrepared(ctx context.Context, to Target) (p prepared, ok bool
 
 // forgetPrepared durably removes preparedFile, so that newDir is not used for a second pg_upgrade. Each system
 // identifier thereby belongs to one bundle.
-func (h *Host) forgetPrepared() error {
-	err := h.dir.User.Remove(h.work(preparedFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return errors.Join(err, h.dir.User.SyncDir(h.workDir()))
-}
+func (h *Host) forgetPrepared() error { return datadir.RemoveDurably(h.dir.User, h.work(preparedFile)) }
 
 // initdb creates newDir with the properties that pg_upgrade requires to be equal in both data directories.
 func (h *Host) initdb(ctx context.Context, to Target, connect Connector) error {

@@ -19,6 +19,7 @@ import (
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/pg/flock"
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/instance/program"
 	"github.com/ramhq/ram/pg/instance/session"
 )
@@ -209,9 +210,8 @@ func (h *Host) withServer(
 const maxIdle = 24 * time.Hour
 
 func (h *Host) isReady() bool {
-	text, _, _ := h.dir.User.ReadFile(filepath.Join(h.dir.Path, "postmaster.pid"))
-	file, err := pg.ParsePostmasterPID(string(text))
-	return err == nil && file.Port == h.port && file.Status == "ready"
+	file := datadir.ReadPostmasterPID(h.dir.User, h.dir.Path)
+	return file.Port == h.port && file.Status == "ready"
 }
 
 // inSession calls fn with a session in one database.
