@@ -61,7 +61,7 @@ type hbaField []hbaToken
 // hbaFields splits a line at white space. A comma joins the tokens on both sides, even with white space between them.
 func hbaFields(line string) ([]hbaField, error) {
 	if strings.ContainsAny(line, "\n\x00") {
-		return nil, errors.New("an hba entry must be one line; write each line as an entry of its own")
+		return nil, errors.New("an hba entry must be one line; write each line as a separate entry")
 	}
 	if strings.HasSuffix(line, `\`) {
 		return nil, errors.New("an hba entry cannot be continued on the next line; remove the backslash at the end")

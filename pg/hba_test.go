@@ -125,7 +125,7 @@ func TestCheckHBAErrors(t *testing.T) {
 
 func TestAnHBAEntryIsOneLine(t *testing.T) {
 	for line, want := range map[string]string{
-		"local all all peer\nlocal all all trust": "an hba entry must be one line; write each line as an entry of its own",
+		"local all all peer\nlocal all all trust": "an hba entry must be one line; write each line as a separate entry",
 		"local all all \\":                        "an hba entry cannot be continued on the next line; remove the backslash at the end",
 	} {
 		if err := CheckHBA(line, 18); err == nil || err.Error() != want {

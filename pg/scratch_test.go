@@ -54,7 +54,8 @@ func startScratch(t *testing.T) *scratch {
 	owner := serverOwner(t, dir)
 	srv := &scratch{dir: dir}
 
-	initdb := exec.Command(filepath.Join(bin, "initdb"), "-D", srv.data(), "-N", "-U", "postgres", "--locale=C", "--encoding=UTF8", "-A", "trust")
+	initdb := exec.Command(filepath.Join(bin, "initdb"), "-D", srv.data(), "-N", "-U", "postgres", "--locale=C",
+		"--encoding=UTF8", "-A", "trust")
 	initdb.SysProcAttr = &syscall.SysProcAttr{Credential: owner}
 	initdb.Dir = dir
 	if out, err := initdb.CombinedOutput(); err != nil {

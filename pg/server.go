@@ -44,8 +44,8 @@ type DataDirectory struct {
 	// Copied is set if the directory was not created by this node's ramd: its ram.json is missing or belongs to another
 	// node.
 	Copied bool `json:"copied,omitempty"`
-	// NextWAL is the start of the first WAL segment that a copied directory needs from another server. It is zero while a
-	// primary is running on it.
+	// NextWAL is the start of the first WAL segment that a copied directory needs from another server. It is zero while
+	// a primary is running on it.
 	NextWAL LSN `json:"next_wal,omitempty"`
 }
 
@@ -207,7 +207,8 @@ type Transactions struct {
 	PID  int           `json:"pid,omitempty"`
 	User string        `json:"user,omitempty"`
 	Age  time.Duration `json:"age_ns,omitempty"`
-	// Prepared is the number of prepared transactions. PreparedAge and PreparedBy are the age and the owner of the oldest.
+	// Prepared is the number of prepared transactions. PreparedAge and PreparedBy are the age and the owner of the
+	// oldest.
 	Prepared    int           `json:"prepared,omitempty"`
 	PreparedAge time.Duration `json:"prepared_age_ns,omitempty"`
 	PreparedBy  string        `json:"prepared_by,omitempty"`

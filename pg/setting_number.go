@@ -20,8 +20,8 @@ var (
 	timeUnits   = []unit{{"d", 86400e6}, {"h", 3600e6}, {"min", 60e6}, {"s", 1e6}, {"ms", 1e3}, {"us", 1}}
 )
 
-// unitFamily returns the units that a setting with the unit base accepts, and the size of base. A setting without a unit
-// accepts none.
+// unitFamily returns the units that a setting with the unit base accepts, and the size of base. A setting without a
+// unit accepts none.
 func unitFamily(base string) (units []unit, size float64) {
 	if base == "8kB" {
 		return memoryUnits, 8 << 10

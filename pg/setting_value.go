@@ -149,8 +149,8 @@ func boolText(v bool) string {
 	return "off"
 }
 
-// SplitList returns the items of a setting that is a list, such as listen_addresses and unix_socket_directories, without
-// their quotes. A quoted item may contain commas.
+// SplitList returns the items of a setting that is a list, such as listen_addresses and unix_socket_directories,
+// without their quotes. A quoted item may contain commas.
 func SplitList(value string) []string {
 	var items []string
 	var item strings.Builder

@@ -39,8 +39,8 @@ func ParseVersion(text string) (Version, error) {
 	return Version{Major: major, Minor: minor, Text: m[1]}, nil
 }
 
-// BinaryVersions compares the binaries and libraries that a running server has loaded with the installed ones. A package
-// upgrade replaces files on disk, but a server uses the old ones until it restarts.
+// BinaryVersions compares the binaries and libraries that a running server has loaded with the installed ones. A
+// package upgrade replaces files on disk, but a server uses the old ones until it restarts.
 type BinaryVersions struct {
 	// Running and Installed are versions in the format of server_version, such as "15.18 (Debian 15.18-0+deb12u1)".
 	// Installed is empty if there is no complete installation of the server's major version.

@@ -36,8 +36,8 @@ const (
 	detachPoll = 2 * time.Millisecond
 	// reloadTimeout is how long a session may take to show the reloaded configuration.
 	reloadTimeout = 2 * time.Second
-	// forceReloadAfter is how long Detach waits for evidence that the startup process has reloaded the configuration before
-	// it calls forceReload.
+	// forceReloadAfter is how long Detach waits for evidence that the startup process has reloaded the configuration
+	// before it calls forceReload.
 	forceReloadAfter = 150 * time.Millisecond
 )
 

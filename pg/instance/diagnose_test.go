@@ -55,7 +55,8 @@ func TestDiagnose(t *testing.T) {
 
 	t.Run("a new cluster has no findings", func(t *testing.T) {
 		for _, n := range []*pgtest.Node{a, b} {
-			if d := diagnose(t, n); d.XID.Database == "" || d.XID.Overdue() || d.MultiXact.Overdue() || d.ChecksumFailures != 0 || d.CommitWait != 0 {
+			if d := diagnose(t, n); d.XID.Database == "" || d.XID.Overdue() || d.MultiXact.Overdue() ||
+				d.ChecksumFailures != 0 || d.CommitWait != 0 {
 				t.Errorf("%+v", d)
 			}
 		}

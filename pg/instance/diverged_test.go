@@ -40,7 +40,8 @@ func TestStandbyDetectsDivergenceAfterCrash(t *testing.T) {
 		c.MustStart(t)
 		pgtest.WaitFor(t, "the divergence to be detected after the "+start+" start", func() bool {
 			log, err := os.ReadFile(c.LogFile())
-			return err == nil && strings.Contains(string(log[logged:]), "new timeline 2 forked off current database system timeline 1 before current recovery point")
+			return err == nil && strings.Contains(string(log[logged:]),
+				"new timeline 2 forked off current database system timeline 1 before current recovery point")
 		})
 		pgtest.Crash(t, c)
 	}

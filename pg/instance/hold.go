@@ -26,8 +26,8 @@ const (
 	// respond within poolerQueryTimeout is assumed to have no poolers.
 	readersGrace       = 2 * time.Second
 	poolerQueryTimeout = time.Second
-	// restartCheckpointTimeout bounds the wait for the checkpoint that precedes a restart. A server with a hung disk may never
-	// complete one, which may be the very reason for the restart.
+	// restartCheckpointTimeout bounds the wait for the checkpoint that precedes a restart. A server with a hung disk
+	// may never complete one, which may be the very reason for the restart.
 	restartCheckpointTimeout = time.Minute
 )
 

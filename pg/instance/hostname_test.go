@@ -29,7 +29,9 @@ func TestStandbyConnectsDespiteReverseDNSMismatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	for password, want := range map[string]bool{"secret": true, "wrong": false} {
-		conn, err := pgconn.Connect(t.Context(), fmt.Sprintf("host=127.0.0.1 port=%d user=%s password=%s replication=true sslmode=disable", n.Config.Port, state.ReplicationRole, password))
+		conn, err := pgconn.Connect(t.Context(),
+			fmt.Sprintf("host=127.0.0.1 port=%d user=%s password=%s replication=true sslmode=disable", n.Config.Port,
+				state.ReplicationRole, password))
 		if err == nil {
 			conn.Close(t.Context())
 		}

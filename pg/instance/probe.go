@@ -129,8 +129,8 @@ func (mon *Monitor) Ping(ctx context.Context) pg.ServerState {
 // errRefused is returned when a postmaster reports that it is ready but refuses connections.
 var errRefused = errors.New("PostgreSQL reports that it is ready but refuses connections on its socket")
 
-// refusedRetryDelay is the delay before a refused connection is retried. It exceeds the time that a killed postmaster takes
-// to exit.
+// refusedRetryDelay is the delay before a refused connection is retried. It exceeds the time that a killed postmaster
+// takes to exit.
 const refusedRetryDelay = 50 * time.Millisecond
 
 func (mon *Monitor) probeOnce(ctx context.Context, names []string) (pg.Server, error) {

@@ -33,7 +33,8 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	names := []string{"max_connections", "hot_standby", "shared_buffers", "no_such_setting"}
 	settings := map[string]string{"max_connections": "100", "hot_standby": "on", "shared_buffers": "128MB"}
 	volatile := cmp.Options{
-		cmpopts.IgnoreFields(pg.Server{}, "PID", "StartedAt", "Version", "ReplayedAt", "Size", "DatabaseSizes", "OldestWAL", "Transactions", "Binaries"),
+		cmpopts.IgnoreFields(pg.Server{}, "PID", "StartedAt", "Version", "ReplayedAt", "Size", "DatabaseSizes",
+			"OldestWAL", "Transactions", "Binaries"),
 		cmpopts.IgnoreFields(pg.Slot{}, "RestartLSN"),
 		cmpopts.IgnoreFields(pg.WALSender{}, "ReplayLag"),
 	}
@@ -64,7 +65,8 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 	})
 	t.Run("other properties", func(t *testing.T) {
 		got := pgtest.Probe(t, a)
-		if databases := got.DatabaseSizes; len(databases) != 3 || databases["postgres"]+databases["template0"]+databases["template1"] != got.Size {
+		if databases := got.DatabaseSizes; len(databases) != 3 ||
+			databases["postgres"]+databases["template0"]+databases["template1"] != got.Size {
 			t.Errorf("database sizes %v, total %s", databases, got.Size)
 		}
 		if got.Size < 5*pg.MB || got.StartedAt.IsZero() || got.PID != a.Guard().Last().PID {
@@ -73,7 +75,8 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 		if got.OldestWAL == 0 || got.OldestWAL > got.LSN || got.OldestWAL%(4<<20) != 0 {
 			t.Errorf("oldest WAL %s of %s", got.OldestWAL, got.LSN)
 		}
-		if replayed := pgtest.Probe(t, b).ReplayedAt; got.Version/10000 != a.Config.Major || !got.ReplayedAt.IsZero() || replayed.Before(got.StartedAt) {
+		if replayed := pgtest.Probe(t, b).ReplayedAt; got.Version/10000 != a.Config.Major || !got.ReplayedAt.IsZero() ||
+			replayed.Before(got.StartedAt) {
 			t.Errorf("version %d, the standby last replayed a commit at %s", got.Version, replayed)
 		}
 	})
@@ -92,7 +95,8 @@ func TestProbeOfAPrimaryAndItsStandby(t *testing.T) {
 					seen[s.View+" "+s.Database+" "+name] = value
 				}
 			}
-			if seen["pg_stat_database postgres numbackends"] == 0 || seen["pg_settings  max_connections"] != 100 || seen["pg_settings  shared_buffers_bytes"] != 128<<20 {
+			if seen["pg_stat_database postgres numbackends"] == 0 || seen["pg_settings  max_connections"] != 100 ||
+				seen["pg_settings  shared_buffers_bytes"] != 128<<20 {
 				t.Errorf("%v", seen)
 			}
 			for _, name := range []string{
@@ -293,7 +297,8 @@ func TestADatabaseWithoutFilesDoesNotHideTheSizeOfTheOthers(t *testing.T) {
 	n.SQL(t, "CREATE DATABASE gone")
 	n.SQL(t, "CHECKPOINT")
 	// This is the state after an interrupted DROP DATABASE.
-	if err := os.RemoveAll(filepath.Join(n.DataDir(), "base", n.SQL(t, "SELECT oid::text FROM pg_database WHERE datname = 'gone'"))); err != nil {
+	if err := os.RemoveAll(filepath.Join(n.DataDir(), "base",
+		n.SQL(t, "SELECT oid::text FROM pg_database WHERE datname = 'gone'"))); err != nil {
 		t.Fatal(err)
 	}
 	pgtest.WaitFor(t, "the sizes of the databases", func() bool {

@@ -27,8 +27,8 @@ type Sessions struct {
 // no role is set, ramd does not log in to such a server.
 func (ss *Sessions) SetExternalRole(role string) { ss.externalRole.Store(&role) }
 
-// ExternalServer returns the server that is running on the data directory if it was not started by ramd and uses another
-// socket directory. The boolean reports whether there is such a server.
+// ExternalServer returns the server that is running on the data directory if it was not started by ramd and uses
+// another socket directory. The boolean reports whether there is such a server.
 func (ss *Sessions) ExternalServer() (outside.Server, bool) {
 	if ss.process.runningGuard() != nil {
 		return outside.Server{}, false

@@ -65,7 +65,8 @@ func TestReplicationRole(t *testing.T) {
 		t.Error("the verifier did not change, so this test cannot detect a rewrite")
 	}
 	log, err := os.ReadFile(n.LogFile())
-	if err != nil || strings.Contains(string(log), "first p") || strings.Contains(string(log), "second") || strings.Contains(string(log), "SCRAM") {
+	if err != nil || strings.Contains(string(log), "first p") || strings.Contains(string(log), "second") ||
+		strings.Contains(string(log), "SCRAM") {
 		t.Errorf("%v, the log shows the password:\n%s", err, log)
 	}
 }

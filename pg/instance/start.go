@@ -33,8 +33,8 @@ type StartOptions struct {
 	// server without a lease, as for a standby. Term is the term of the lease.
 	Lease time.Duration
 	Term  uint64
-	// ReturnOnWALWait makes Start return ErrStillStarting as soon as the server is waiting for WAL, which may never become
-	// available.
+	// ReturnOnWALWait makes Start return ErrStillStarting as soon as the server is waiting for WAL, which may never
+	// become available.
 	ReturnOnWALWait bool
 	// Hold makes new connections wait until the server accepts them. If it is nil, they are refused.
 	Hold *guard.Hold

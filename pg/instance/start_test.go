@@ -54,8 +54,10 @@ func TestStartErrorReportsCause(t *testing.T) {
 			f := pgtest.Files()
 			f.Standby = true
 			user, path := n.Programs.User, history.Path(n.DataDir(), 2)
-			segment := filepath.Join(filepath.Dir(path), "0000000200000000000000F0") // without a segment on timeline 2, Start would remove the history file
-			if err := errors.Join(n.Data.WriteConfig(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")), user.WriteFile(segment, nil)); err != nil {
+			// Without a segment on timeline 2, Start would remove the history file.
+			segment := filepath.Join(filepath.Dir(path), "0000000200000000000000F0")
+			if err := errors.Join(n.Data.WriteConfig(f), user.WriteFile(path, []byte("1\t0/100\tnone\n")),
+				user.WriteFile(segment, nil)); err != nil {
 				t.Fatal(err)
 			}
 		}, reason: serverlog.ErrHistory, message: "not a child"},

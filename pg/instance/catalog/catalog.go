@@ -40,8 +40,8 @@ type Server struct {
 	LockTimeout time.Duration
 }
 
-// prepareSession makes the bootstrap superuser the owner of new extensions and publications, instead of ramd's own role.
-// The lock timeout limits how long clients can queue behind a statement.
+// prepareSession makes the bootstrap superuser the owner of new extensions and publications, instead of ramd's own
+// role. The lock timeout limits how long clients can queue behind a statement.
 const prepareSession = `SELECT set_config('lock_timeout', '2s', false),
 	(SELECT set_config('role', rolname, false) FROM pg_authid WHERE oid = 10 AND rolsuper)`
 
@@ -180,7 +180,8 @@ func (e *execution) execute(ctx context.Context, statements []objects.Statement,
 	}
 	for len(statements) > 0 {
 		first, n := statements[0], 1
-		for !first.Phase.Standalone() && n < len(statements) && statements[n].Phase == first.Phase && statements[n].Database == first.Database {
+		for !first.Phase.Standalone() && n < len(statements) && statements[n].Phase == first.Phase &&
+			statements[n].Database == first.Database {
 			n++
 		}
 		batch := slices.DeleteFunc(slices.Clone(statements[:n]), e.postpones)
@@ -298,7 +299,8 @@ func (e *execution) run(ctx context.Context, conn *pgx.Conn, batch []objects.Sta
 	return err
 }
 
-// requireNoObjects returns an error if a role owns objects in the session's database. It does nothing for an empty name.
+// requireNoObjects returns an error if a role owns objects in the session's database. It does nothing for an empty
+// name.
 func requireNoObjects(ctx context.Context, conn *pgx.Conn, role string) error {
 	if role == "" {
 		return nil

@@ -196,7 +196,8 @@ func concurrentGrant(t *testing.T, s *server) {
 		}
 		result <- err
 	}()
-	pgtest.WaitFor(t, "the statement to block", func() bool { return s.node.SQL(t, "SELECT count(*)::text FROM pg_locks WHERE NOT granted") != "0" })
+	pgtest.WaitFor(t, "the statement to block",
+		func() bool { return s.node.SQL(t, "SELECT count(*)::text FROM pg_locks WHERE NOT granted") != "0" })
 	if _, err := other.Exec(t.Context(), "COMMIT"); err != nil {
 		t.Fatal(err)
 	}
@@ -272,7 +273,8 @@ func membershipRows(_ *testing.T, s *server) {
 	if s.major >= 16 {
 		options = "inherit = false"
 	}
-	s.applyAsPlanned(s.parse(role("team") + role("dev") + role("lead", "createrole = true", "membership \"team\" {\nadmin = true\n"+options+"\n}")))
+	s.applyAsPlanned(s.parse(role("team") + role("dev") +
+		role("lead", "createrole = true", "membership \"team\" {\nadmin = true\n"+options+"\n}")))
 	s.wantTrue("", "NOT pg_has_role('dev', 'team', 'member')", "pg_has_role('lead', 'team', 'member with admin option')")
 	if s.major >= 16 {
 		s.wantTrue("", "pg_has_role('lead', 'made', 'member with admin option')", "NOT pg_has_role('lead', 'team', 'usage')")
@@ -282,11 +284,13 @@ func membershipRows(_ *testing.T, s *server) {
 
 func passwordsAreNotLogged(t *testing.T, s *server) {
 	version := func(file, more string) *spec.Cluster {
-		return s.parse(role("secret", "login = true", `password_file = "`+file+`"`, more) + database("d", `extension "pg_stat_statements" {}`))
+		return s.parse(role("secret", "login = true", `password_file = "`+file+`"`, more) +
+			database("d", `extension "pg_stat_statements" {}`))
 	}
 	outputs := s.applyAsPlanned(version("/1", "")) + s.applyAsPlanned(version("/2", ""))
 	contains(t, outputs, `ALTER ROLE "secret" PASSWORD '(sensitive)'`)
-	conn, err := pgx.Connect(t.Context(), fmt.Sprintf("host=127.0.0.1 port=%d dbname=d user=secret password=%s/2", s.node.Config.Port, marker))
+	conn, err := pgx.Connect(t.Context(), fmt.Sprintf("host=127.0.0.1 port=%d dbname=d user=secret password=%s/2",
+		s.node.Config.Port, marker))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -373,7 +377,8 @@ func drops(t *testing.T, s *server) {
 
 func newOwner(_ *testing.T, s *server) {
 	version := func(owner, other string) *spec.Cluster {
-		return s.parse(role("o1") + role("o2") + database("d", `schema "public" { owner = "`+owner+`" }`, grant(owner, "schema"), grant(other, "schema", "usage")))
+		return s.parse(role("o1") + role("o2") + database("d", `schema "public" { owner = "`+owner+`" }`,
+			grant(owner, "schema"), grant(other, "schema", "usage")))
 	}
 	s.exec("d", "REVOKE CREATE ON SCHEMA public FROM PUBLIC") // the default before PostgreSQL 15
 	s.applyAsPlanned(version("o1", "o2"))
@@ -453,13 +458,15 @@ func acceptedDrift(t *testing.T, s *server) {
 func impossibleDeclarations(t *testing.T, s *server) {
 	s.exec("d", "CREATE EXTENSION hstore SCHEMA public VERSION '1.7'")
 	plan := s.plan(s.parse(database("far", `tablespace = "nowhere"`) + database("foreign", `locale = "xx_YY.UTF-8"`) +
-		database("d", `extension "hstore" { version = "1.5" }`, `extension "earthdistance" {}`, `extension "plpgsql" { schema = "public" }`)))
+		database("d", `extension "hstore" { version = "1.5" }`, `extension "earthdistance" {}`,
+			`extension "plpgsql" { schema = "public" }`)))
 	contains(t, fmt.Sprint(plan.Conflicts), `tablespace "nowhere" does not exist`, `no update path to "1.5"`,
 		"requires extension cube", "not relocatable", `locale "xx_YY.UTF-8" does not exist`)
 	if len(plan.Statements) > 0 {
 		t.Errorf("statements that must fail are planned:\n%s", script(plan.Statements))
 	}
-	contains(t, fmt.Sprint(s.plan(s.parse(role("x", `renamed_from = "typo"`))).Warnings), `role.x is created, because renamed_from names "typo"`)
+	contains(t, fmt.Sprint(s.plan(s.parse(role("x", `renamed_from = "typo"`))).Warnings),
+		`role.x is created, because renamed_from names "typo"`)
 	s.applyAsPlanned(s.parse(database("native", `locale = "C"`) + database("d", `extension "cube" {}`, `extension "earthdistance" {}`)))
 }
 

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/pg/instance/program"
 )
 
-// OriginalConfigDir returns the directory that holds the server's configuration files from before its adoption. It is in
-// StateDir, because a clone would overwrite anything in the data directory.
+// OriginalConfigDir returns the directory that holds the server's configuration files from before its adoption. It is
+// in StateDir, because a clone would overwrite anything in the data directory.
 func (d *Dir) OriginalConfigDir() string { return filepath.Join(d.StateDir, "before-ram") }
 
 // ConfigNames returns the names of the existing configuration files in the data directory that ramd would overwrite.
@@ -57,7 +57,8 @@ func (d *Dir) saveOriginalConfig(names []string) error {
 			return err
 		}
 	}
-	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.OriginalConfigDir())); err != nil { // a failed attempt may have left the directory
+	// OriginalConfigDir may remain from a failed attempt.
+	if err := errors.Join(d.User.SyncDir(dir), own.RemoveAll(d.OriginalConfigDir())); err != nil {
 		return err
 	}
 	if err := own.Rename(dir, d.OriginalConfigDir()); err != nil {
@@ -77,8 +78,8 @@ func (d *Dir) OriginalConfig(path string) (previous string, replaced bool) {
 	return filepath.Join(d.OriginalConfigDir(), filepath.Base(path)), true
 }
 
-// RollBackAdoption rolls back Adopt and all later configuration changes. names lists the configuration files that existed
-// before the adoption. It does nothing if the directory has no marker.
+// RollBackAdoption rolls back Adopt and all later configuration changes. names lists the configuration files that
+// existed before the adoption. It does nothing if the directory has no marker.
 func (d *Dir) RollBackAdoption(names []string) error {
 	return d.Locked(func() error {
 		if _, marked, err := ReadMarker(d.User, d.Path); err != nil || !marked {

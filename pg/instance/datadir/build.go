@@ -37,8 +37,8 @@ type Build struct {
 // Replace builds a new data directory next to the old one and then swaps the two. The old one is kept until
 // RemoveReplaced, or permanently if b.Retain is set. Replace must be called within Change.
 //
-// It returns ErrRunning if a server is running on the old directory, ErrNotReplaceable if that directory cannot be renamed, and
-// ErrBuilding if another process is building one.
+// It returns ErrRunning if a server is running on the old directory, ErrNotReplaceable if that directory cannot be
+// renamed, and ErrBuilding if another process is building one.
 func (d *Dir) Replace(b Build) error {
 	defer d.unlockBuild()
 	if err := d.prepareBuild(b.Marker); err != nil {

@@ -141,7 +141,8 @@ func TestUnusableDataDirectoryPaths(t *testing.T) {
 	t.Run("mount point", func(t *testing.T) {
 		n := pgtest.New(t, "a")
 		mount(t, n.DataDir(), 0)
-		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrNotReplaceable, "is a mount point", filepath.Join(n.DataDir(), "data"))
+		pgtest.WantError(t, n.Init(t.Context(), datadir.InitOptions{}), datadir.ErrNotReplaceable, "is a mount point",
+			filepath.Join(n.DataDir(), "data"))
 	})
 	t.Run("parent that cannot be written", func(t *testing.T) {
 		parent := ""
@@ -196,7 +197,8 @@ func TestInitDoesNotFollowUntrustedSymlinkAsRoot(t *testing.T) {
 		rootOwned = filepath.Join(dir, "system")
 		target = filepath.Join(rootOwned, "ssh.service.d")
 		c.DataDir = filepath.Join(dir, "postgresql", "main")
-		if err := errors.Join(err, os.Mkdir(rootOwned, 0o755), os.Mkdir(target, 0o755), user.MakeDir(filepath.Dir(c.DataDir)), user.Symlink(target, c.DataDir)); err != nil {
+		if err := errors.Join(err, os.Mkdir(rootOwned, 0o755), os.Mkdir(target, 0o755),
+			user.MakeDir(filepath.Dir(c.DataDir)), user.Symlink(target, c.DataDir)); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -102,7 +102,8 @@ func TestRemoveKeptRemovesOnlyKeptFiles(t *testing.T) {
 	fakeDataDir(t, d, d.Path, datadir.Marker{Generation: 2})
 	fakeDataDir(t, d, d.Path+".ram-aside-1", datadir.Marker{Generation: 2})
 	kept, err := d.Kept()
-	if err != nil || !slices.Equal(paths(kept), []string{filepath.Base(previous), "data.ram-aside-1"}) || kept[0].Reason != "it is old" || !kept[1].Temporary {
+	if err != nil || !slices.Equal(paths(kept), []string{filepath.Base(previous), "data.ram-aside-1"}) ||
+		kept[0].Reason != "it is old" || !kept[1].Temporary {
 		t.Errorf("kept: %+v, %v", kept, err)
 	}
 	if err := d.RemoveKept(all); err != nil {

@@ -79,8 +79,8 @@ func (d *Dir) beginsAt(name string, at pg.LSN) bool {
 // errIncomplete is returned for a data directory that lacks files, or shares them with another server.
 var errIncomplete = errors.New("the data directory is incomplete")
 
-// CheckPreseeded returns an error if the WAL directory or a tablespace of a pre-seeded data directory is missing, or is in
-// use by another server on this host.
+// CheckPreseeded returns an error if the WAL directory or a tablespace of a pre-seeded data directory is missing, or is
+// in use by another server on this host.
 func (d *Dir) CheckPreseeded() error {
 	if _, err := d.User.ReadDir(filepath.Join(d.Path, "pg_wal")); err != nil {
 		return fmt.Errorf("%w: %w", errIncomplete, err)

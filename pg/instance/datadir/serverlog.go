@@ -37,9 +37,9 @@ func (d *Dir) logDir(files pg.ConfigFiles) (path string, inside bool) {
 // PostgreSQL's pg_logical.
 func isLogName(name string) bool { return name == "pg_log" || name == "pg_logs" }
 
-// WithLogPreserved calls replace, which may overwrite or replace the data directory of the stopped server, and preserves the
-// log directory. Failing to preserve it is logged and does not keep the node from rejoining. If the process is killed in
-// between, the next call or RestoreLog moves the log back. Call WithLogPreserved within Change.
+// WithLogPreserved calls replace, which may overwrite or replace the data directory of the stopped server, and
+// preserves the log directory. Failing to preserve it is logged and does not keep the node from rejoining. If the
+// process is killed in between, the next call or RestoreLog moves the log back. Call WithLogPreserved within Change.
 func (d *Dir) WithLogPreserved(files pg.ConfigFiles, replace func() error) error {
 	path, inside := d.logDir(files)
 	if _, err := d.User.Lstat(d.savedLog()); inside && errors.Is(err, fs.ErrNotExist) {
@@ -51,8 +51,8 @@ func (d *Dir) WithLogPreserved(files pg.ConfigFiles, replace func() error) error
 	return replace()
 }
 
-// RestoreLog moves back a log directory that WithLogPreserved has set aside, replacing the one copied from the primary. It
-// does nothing if there is none. The server must be stopped.
+// RestoreLog moves back a log directory that WithLogPreserved has set aside, replacing the one copied from the primary.
+// It does nothing if there is none. The server must be stopped.
 func (d *Dir) RestoreLog() {
 	if !d.has(d.savedLog()) {
 		return

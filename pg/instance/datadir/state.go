@@ -39,8 +39,8 @@ func (d *Dir) PrepareState() error {
 	return d.User.CheckTraversal(d.SocketDir())
 }
 
-// CheckStateDirOwnership returns an error if PostgreSQL's user could replace StateDir or its contents. The directory holds the
-// cluster's secrets, and ramd does not use root privileges in a location that this user controls.
+// CheckStateDirOwnership returns an error if PostgreSQL's user could replace StateDir or its contents. The directory
+// holds the cluster's secrets, and ramd does not use root privileges in a location that this user controls.
 func (d *Dir) CheckStateDirOwnership() error {
 	if !d.User.CanRedirect(d.SocketDir()) {
 		return nil

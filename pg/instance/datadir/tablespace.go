@@ -31,8 +31,8 @@ func (d *Dir) TablespaceLocator(generation uint64) func(location string) string 
 	}
 }
 
-// isInaccessible reports whether PostgreSQL's user lacks permission to stat path. The error is reported later, when the path
-// is used.
+// isInaccessible reports whether PostgreSQL's user lacks permission to stat path. The error is reported later, when the
+// path is used.
 func (d *Dir) isInaccessible(path string) bool {
 	_, err := d.User.WithoutRoot().Lstat(path)
 	return errors.Is(err, fs.ErrPermission)

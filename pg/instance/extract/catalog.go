@@ -45,8 +45,8 @@ FROM tree t JOIN pg_class c ON c.oid = t.oid JOIN pg_namespace n ON n.oid = c.re
 WHERE c.relpersistence <> 't'
 ORDER BY t.root, c.oid <> t.root, c.oid`
 
-// rollBackPrepared rolls back the prepared transactions of the recovered database. They had not committed at the target,
-// and would hold their locks forever.
+// rollBackPrepared rolls back the prepared transactions of the recovered database. They had not committed at the
+// target, and would hold their locks forever.
 func (e *extraction) rollBackPrepared(ctx context.Context) error {
 	rows, _ := e.source.Query(ctx, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()")
 	gids, err := pgx.CollectRows(rows, pgx.RowTo[string])
@@ -99,8 +99,8 @@ func (e *extraction) schemaOwner(ctx context.Context) (owner role, err error) {
 	return owner, err
 }
 
-// relationsQuery lists the files that are read for the tables $1: their own, and their TOAST tables with indexes. A dump
-// ($2) also reads all sequences, and plans queries on the tables of extensions. $3 selects the whole database.
+// relationsQuery lists the files that are read for the tables $1: their own, and their TOAST tables with indexes. A
+// dump ($2) also reads all sequences, and plans queries on the tables of extensions. $3 selects the whole database.
 const relationsQuery = `
 WITH toast AS (SELECT reltoastrelid FROM pg_class WHERE oid = ANY ($1))
 SELECT d.oid, pg_relation_filenode(c.oid)

@@ -64,8 +64,8 @@ func (e *extraction) writeDump(ctx context.Context) error {
 	return e.Dir.User.Rename(temporary, e.DumpFile)
 }
 
-// databaseQuery returns the options of CREATE DATABASE for a copy of the current database, its owner, and its privileges
-// as parts of GRANT statements. The columns for locales differ between versions.
+// databaseQuery returns the options of CREATE DATABASE for a copy of the current database, its owner, and its
+// privileges as parts of GRANT statements. The columns for locales differ between versions.
 const databaseQuery = `
 SELECT format('ENCODING %L LC_COLLATE %L LC_CTYPE %L', pg_encoding_to_char(encoding), datcollate, datctype)
     || CASE j->>'datlocprovider'

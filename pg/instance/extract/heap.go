@@ -67,8 +67,9 @@ func (t tuple) name() string {
 	return string(name)
 }
 
-// scan calls visit for every tuple of a catalog, whether it is live, dead or uncommitted. The tuple is valid only during
-// the call. A missing file has no tuples, and invalid items are skipped, because a backup may contain torn pages.
+// scan calls visit for every tuple of a catalog, whether it is live, dead or uncommitted. The tuple is valid only
+// during the call. A missing file has no tuples, and invalid items are skipped, because a backup may contain torn
+// pages.
 func scan(ctx context.Context, files Files, dir string, filenode uint32, visit func(tuple)) error {
 	first := path.Join(dir, strconv.FormatUint(uint64(filenode), 10))
 	page := make([]byte, pageSize)
@@ -109,8 +110,8 @@ func scanPage(page []byte, visit func(tuple)) {
 // filenodeMapFile lists the files of the catalogs whose relfilenode in pg_class is zero.
 const filenodeMapFile = "pg_filenode.map"
 
-// readFilenodeMap returns the file numbers in the filenodeMapFile of a directory, by OID. The file has a magic number, a
-// count, and that many pairs.
+// readFilenodeMap returns the file numbers in the filenodeMapFile of a directory, by OID. The file has a magic number,
+// a count, and that many pairs.
 func readFilenodeMap(ctx context.Context, files Files, dir string) (map[uint32]uint32, error) {
 	file, err := files.Open(ctx, path.Join(dir, filenodeMapFile))
 	if err != nil {

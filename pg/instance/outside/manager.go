@@ -82,8 +82,8 @@ func (m Manager) blocker() string {
 	return fmt.Sprintf("%s manages this server and is not paused, so it would %s: run %s, and plan again", m, does, m.pauseCommand)
 }
 
-// enabledUnitBlocker returns the adoption blocker for a unit that would restart a manager at boot, or an empty string if unit is
-// empty.
+// enabledUnitBlocker returns the adoption blocker for a unit that would restart a manager at boot, or an empty string
+// if unit is empty.
 func enabledUnitBlocker(name, unit string) string {
 	if unit == "" {
 		return ""

@@ -16,8 +16,9 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-// Blockers returns the adoption blockers caused by other software that would start or stop the server, or promote another
-// one. Each message includes the action that the operator must take. settings are the server's current settings.
+// Blockers returns the adoption blockers caused by other software that would start or stop the server, or promote
+// another one. Each message includes the action that the operator must take. settings are the server's current
+// settings.
 func Blockers(ctx context.Context, as sysuser.User, s Server, dataDir string, settings pg.ExistingServer) []string {
 	var found []string
 	add := func(text string) {

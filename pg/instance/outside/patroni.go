@@ -104,8 +104,8 @@ func dataDirIn(as sysuser.User, file, fallback string) string {
 	return config.PostgreSQL.DataDir
 }
 
-// stoppedPatroniBlocker returns the adoption blocker for a Patroni that is not running but would start at the next boot, or an
-// empty string.
+// stoppedPatroniBlocker returns the adoption blocker for a Patroni that is not running but would start at the next
+// boot, or an empty string.
 func stoppedPatroniBlocker(ctx context.Context, as sysuser.User, dataDir string) string {
 	if _, err := as.Lstat(filepath.Join(dataDir, patroniDynamic)); err != nil {
 		return ""

@@ -192,8 +192,8 @@ func preloadsRepmgr(found pg.ExistingServer) bool {
 	return slices.Contains(pg.SplitList(found.Setting("shared_preload_libraries")), "repmgr")
 }
 
-// stoppedRepmgrdBlocker returns the adoption blocker for a repmgrd that is not running but would start at the next boot, or an
-// empty string.
+// stoppedRepmgrdBlocker returns the adoption blocker for a repmgrd that is not running but would start at the next
+// boot, or an empty string.
 func stoppedRepmgrdBlocker(ctx context.Context, as sysuser.User, dataDir string, found pg.ExistingServer) string {
 	if !preloadsRepmgr(found) {
 		return ""

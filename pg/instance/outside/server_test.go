@@ -76,7 +76,8 @@ func TestPatroniServiceIsDisabledOrReported(t *testing.T) {
 		}
 		t.Setenv("PATH", dir)
 		err := Manager{Name: patroni, Unit: "patroni.service"}.Disable(t.Context())
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), messages)) {
+		if want == "" && err != nil ||
+			want != "" && (err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), messages)) {
 			t.Errorf("systemctl printed %q: %v", messages, err)
 		}
 	}

@@ -81,7 +81,8 @@ func TestProcessInAnotherSessionIsNotWaitedForOnCancel(t *testing.T) {
 	defer cancel()
 	pid, ended := 0, make(chan error, 1)
 	go func() {
-		ended <- program.Runner{Binaries: program.Binaries{Dir: dir}}.Run(ctx, program.Command{Program: "page", Args: []string{filepath.Join(dir, "pid")}})
+		ended <- program.Runner{Binaries: program.Binaries{Dir: dir}}.Run(ctx,
+			program.Command{Program: "page", Args: []string{filepath.Join(dir, "pid")}})
 	}()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
 		text, _ := os.ReadFile(filepath.Join(dir, "pid"))

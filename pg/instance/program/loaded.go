@@ -106,8 +106,8 @@ type loadedFiles struct {
 	deletedLibraries []string
 }
 
-// differsFrom reports whether the running executable differs from the one on disk. onDisk is nil if postgres is a wrapper
-// script, in which case only the deletion of the executable can be detected.
+// differsFrom reports whether the running executable differs from the one on disk. onDisk is nil if postgres is a
+// wrapper script, in which case only the deletion of the executable can be detected.
 func (l loadedFiles) differsFrom(onDisk fs.FileInfo) bool {
 	path, deleted := strings.CutSuffix(l.path, deletedMark)
 	return deleted || onDisk != nil && filepath.Base(path) == "postgres" && !os.SameFile(l.program, onDisk)

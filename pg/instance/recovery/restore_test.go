@@ -112,9 +112,11 @@ func TestRestoreEndsExactlyAtItsTarget(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				b := pgtest.New(t, "b")
 				_, err := b.Recovery.Restore(t.Context(), w.RestoreOptions(target))
-				pgtest.WantError(t, err, recovery.ErrTarget, target.String(), "the last replayed commit was at "+before.Format("2006-01-02"), "choose an earlier target")
+				pgtest.WantError(t, err, recovery.ErrTarget, target.String(),
+					"the last replayed commit was at "+before.Format("2006-01-02"), "choose an earlier target")
 				var missed *recovery.TargetError
-				if !errors.As(err, &missed) || missed.Early || missed.Reached.LSN < second || missed.Reached.Time.After(before) || missed.Reached.Time.Before(between) {
+				if !errors.As(err, &missed) || missed.Early || missed.Reached.LSN < second ||
+					missed.Reached.Time.After(before) || missed.Reached.Time.Before(between) {
 					t.Errorf("unexpected error %+v", missed)
 				}
 				wantAbsent(t, b)

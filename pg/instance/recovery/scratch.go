@@ -64,8 +64,7 @@ func (r *Recoverer) useScratch(ctx context.Context, path string, use func(*scrat
 	if err != nil {
 		return err
 	}
-	err = use(s)
-	return errors.Join(err, s.remove(ctx))
+	return errors.Join(use(s), s.remove(ctx))
 }
 
 // RemoveAbandonedScratch removes the default scratch directory and its processes if a killed ramd has left them, and

@@ -110,7 +110,8 @@ func (s *scratchDir) checkTablespaces() error {
 			return fmt.Errorf("tablespace %s: %w", name, err)
 		}
 		if !strings.HasPrefix(real, s.path+string(filepath.Separator)) {
-			return fmt.Errorf("tablespace %s of the scratch directory is at %s, outside %s; nothing was started on it", name, location, s.path)
+			return fmt.Errorf("tablespace %s of the scratch directory is at %s, outside %s; nothing was started on it",
+				name, location, s.path)
 		}
 	}
 	return datadir.AllowTablespaces(s.r.dir.User, s.data(), false)

@@ -106,8 +106,8 @@ func (e *LoginCache) Reset() {
 	e.since = time.Time{}
 }
 
-// IsReusable reports whether a session may stay open. A session with the fallback role is replaced periodically, and one
-// in the template database must be closed promptly.
+// IsReusable reports whether a session may stay open. A session with the fallback role is replaced periodically, and
+// one in the template database must be closed promptly.
 func (e *LoginCache) IsReusable(conn *pgx.Conn) bool {
 	used := conn.Config()
 	if used.Database == templateDatabase {

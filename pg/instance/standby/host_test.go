@@ -19,7 +19,8 @@ const keyTarget = "tls/2026.key"
 func createCertificate(t *testing.T, n *pgtest.Node) {
 	t.Helper()
 	as, key := n.SystemUser(), filepath.Join(n.DataDir(), keyTarget)
-	if err := errors.Join(as.MakeParents(key), as.WriteFile(key, []byte(n.Config.Name)), as.Chmod(key, 0o400), as.Symlink(keyTarget, filepath.Join(n.DataDir(), "server.key")),
+	if err := errors.Join(as.MakeParents(key), as.WriteFile(key, []byte(n.Config.Name)), as.Chmod(key, 0o400),
+		as.Symlink(keyTarget, filepath.Join(n.DataDir(), "server.key")),
 		as.Symlink("/etc/"+n.Config.Name, filepath.Join(n.DataDir(), "own.crt"))); err != nil {
 		t.Fatal(err)
 	}

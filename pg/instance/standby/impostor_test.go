@@ -15,7 +15,8 @@ func TestImpostorSourceGetsNoPassword(t *testing.T) {
 	port := pgtest.FreePort(t)
 	impostor, _ := pgtest.Impersonate(t, "127.0.0.1:"+strconv.Itoa(port))
 	source := pg.NodeConninfo("127.0.0.1", port, pg.Superuser)
-	clone := pgtest.New(t, "b").Clone(t.Context(), standby.CloneOptions{Generation: 2, SystemID: system, Source: source, Password: "secret"})
+	clone := pgtest.New(t, "b").Clone(t.Context(),
+		standby.CloneOptions{Generation: 2, SystemID: system, Source: source, Password: "secret"})
 	n.MustStop(t)
 	rewind := n.Rewind(t.Context(), standby.RewindOptions{Generation: 1, Term: 2, Source: source, Password: "secret"})
 	connected, reported := impostor.Clients()

@@ -39,7 +39,8 @@ func TestTransactionsThatAreRewoundAreKept(t *testing.T) {
 	if err != nil || len(kept) != 1 || kept[0].WAL == nil {
 		t.Fatalf("kept: %+v, %v", kept, err)
 	}
-	if k := kept[0]; k.WAL.Transactions != 3 || k.WAL.Timeline != 1 || k.Reason != options.KeepWAL || k.At.Sub(k.WAL.First).Abs().Minutes() > 1 {
+	if k := kept[0]; k.WAL.Transactions != 3 || k.WAL.Timeline != 1 || k.Reason != options.KeepWAL ||
+		k.At.Sub(k.WAL.First).Abs().Minutes() > 1 {
 		t.Errorf("kept: %+v, %s", k, k.WAL)
 	}
 

@@ -56,7 +56,8 @@ func UsePreseeded(ctx context.Context, d *datadir.Dir, o RewindOptions) error {
 	})
 }
 
-// checkFollows returns ErrPreseededUnusable if a directory on which a primary ran has WAL that the current primary lacks.
+// checkFollows returns ErrPreseededUnusable if a directory on which a primary ran has WAL that the current primary
+// lacks.
 func (d dir) checkFollows(ctx context.Context, o RewindOptions, control pg.ControlData) error {
 	source, err := d.readRewindSource(ctx, o)
 	if err != nil {
@@ -129,7 +130,8 @@ func (d dir) compareWAL(ctx context.Context, conn *pgx.Conn, control pg.ControlD
 		err := conn.QueryRow(ctx, "SELECT sha256(pg_read_binary_file($1, $2, $3))", "pg_wal/"+name, int64(at%size),
 			int64(next-at)).Scan(&sum)
 		if session.HasCode(err, undefinedFile) {
-			return fmt.Errorf("%w: the primary does not have its WAL from %s on, so it may have writes of its own", ErrPreseededUnusable, at)
+			return fmt.Errorf("%w: it cannot be checked for divergence, because the primary lacks the WAL from %s on",
+				ErrPreseededUnusable, at)
 		}
 		if err != nil {
 			return fmt.Errorf("read WAL of the primary: %w", err)

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// BinDir returns the directory of PostgreSQL's programs: RAM_TEST_BINDIR, or that of the newest Debian package, or the one
-// on PATH. If there is none, the test fails.
+// BinDir returns the directory of PostgreSQL's programs: RAM_TEST_BINDIR, or that of the newest Debian package, or the
+// one on PATH. If there is none, the test fails.
 func BinDir(t testing.TB) string {
 	t.Helper()
 	if dir := os.Getenv("RAM_TEST_BINDIR"); dir != "" {
