@@ -279,6 +279,9 @@ func unquoteConf(quoted string) string {
 			c, length = escapedByte(inner[i:])
 			i += length - 1
 		}
+		if c == 0 {
+			break // PostgreSQL stores the value as a C string
+		}
 		value.WriteByte(c)
 	}
 	return value.String()
