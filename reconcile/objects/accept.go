@@ -207,8 +207,9 @@ func Accept(c *spec.Cluster, d state.Drift) bool {
 	return ok
 }
 
-// replace returns a copy of blocks in which the one with the path of d is replaced by d.Found, or removed. keep, if not
-// nil, copies what d.Found lacks. replace clears *ok if d.Found cannot be decoded.
+// replace returns a copy of blocks in which the block with the path of d is replaced by d.Found, or removed if the
+// object was dropped. keep, if not nil, copies the attributes that d.Found omits. replace clears *ok if d.Found cannot
+// be decoded.
 func replace[T any](blocks []T, d state.Drift, ok *bool, path func(T) string, keep func(found *T, declared T)) []T {
 	blocks = slices.Clone(blocks)
 	i := slices.IndexFunc(blocks, func(block T) bool { return path(block) == d.Path })

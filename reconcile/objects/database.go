@@ -102,7 +102,8 @@ func (databases) diff(s *scope) {
 	listUndeclared(s.differ, s.Catalog.Databases, known, spec.DatabasePath)
 }
 
-// createDatabase copies template0, because any session in template1 would make the statement fail.
+// createDatabase returns the CREATE DATABASE statement. It copies template0, because any session in template1 would
+// make the statement fail.
 func createDatabase(want spec.Database, owner string) string {
 	sql := "CREATE DATABASE " + ident(want.Name) + " OWNER " + ident(owner) + " TEMPLATE template0"
 	for _, option := range [][2]string{
@@ -164,7 +165,7 @@ func (s *scope) checkImmutable(want spec.Database, have database) {
 	}
 }
 
-// unreadable reports a database that could not be observed. Any of its pending objects may have work left.
+// unreadable reports a database that could not be observed, and marks all its pending objects as unfinished.
 func (d *differ) unreadable(db spec.Database, reason string) {
 	path := spec.DatabasePath(db.Name)
 	d.problem(path, "%s", reason)
@@ -175,7 +176,7 @@ func (d *differ) unreadable(db spec.Database, reason string) {
 	}
 	for _, g := range db.Grants {
 		if len(g.Privileges) > 0 {
-			d.gives(db.Path("grant", g.Role), d.role(g.Role))
+			d.recordGain(db.Path("grant", g.Role), d.role(g.Role))
 		}
 	}
 }
@@ -191,7 +192,7 @@ func (d *differ) diffDatabase(want spec.Database, have database, inside *content
 	if owner := s.role(want.Owner); owner != "" && owner != have.Owner &&
 		s.emit(PhaseContents, path, "ALTER DATABASE %s OWNER TO %s", name, ident(owner)) {
 		s.owner = owner
-		s.gives(path, owner)
+		s.recordGain(path, owner)
 	}
 	if limit := valueOr(want.ConnectionLimit, -1); limit != have.ConnectionLimit {
 		s.emit(PhaseContents, path, "ALTER DATABASE %s CONNECTION LIMIT %d", name, limit)

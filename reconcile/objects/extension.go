@@ -30,7 +30,8 @@ type availableExtension struct {
 
 func (e availableExtension) objectName() string { return e.Name }
 
-// observeAvailable reads the control files, which is slow, only if one of the extensions is not installed.
+// observeAvailable returns the query for the control files. Reading them is slow, so the query does so only if one of
+// the wanted extensions is not installed.
 func observeAvailable(into *[]availableExtension, wanted []spec.Extension, installed string) Query {
 	names := []string{}
 	for _, e := range wanted {
@@ -81,8 +82,8 @@ func (extensions) diff(s *scope) {
 	listUndeclared(s.differ, s.have.Extensions, known, func(name string) string { return s.db.Path("extension", name) })
 }
 
-// createExtension creates an extension. waiting has those of the earlier blocks that are to be created, and whether
-// they wait for a restart; createExtension adds this one.
+// createExtension adds the statement that creates an extension, and an entry to waiting. That map has the extensions
+// that earlier blocks create, and whether each waits for a restart.
 func (s *scope) createExtension(want spec.Extension, waiting map[string]bool) {
 	path := s.db.Path("extension", want.Name)
 	control, _ := find(slices.Concat(s.have.Available, s.Catalog.Available), want.Name, "")

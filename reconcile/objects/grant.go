@@ -15,7 +15,7 @@ import (
 // See https://www.postgresql.org/docs/current/ddl-priv.html.
 type grants struct{}
 
-// aclGroup is all objects of one kind and schema that have the same owner and ACL, or one row of pg_default_acl.
+// aclGroup is the set of objects of one kind and schema that have the same owner and ACL, or one row of pg_default_acl.
 type aclGroup struct {
 	// On is a value of spec.Grant.On. Schema is empty for the database, and for global default privileges.
 	On, Schema, Owner string
@@ -91,7 +91,7 @@ func (p privileges) add(g spec.Grant, major int) {
 	}
 }
 
-// target is the sum of the grant blocks for one role on one kind of object in one schema, with observed names.
+// target is the union of the grant blocks for one role on one kind of object in one schema, with observed names.
 type target struct {
 	path, role, on, schema string
 	want                   privileges
@@ -127,8 +127,8 @@ func (s *scope) targets() (targets []*target) {
 	return targets
 }
 
-// aclsAfterOwnerChanges returns the ACLs as they will be once the plan has created schemas and changed owners. A new owner
-// takes the place of the old one in every item.
+// aclsAfterOwnerChanges returns the ACLs as they will be once the plan has created schemas and changed owners. A new
+// owner replaces the old one in every item.
 func (s *scope) aclsAfterOwnerChanges() []aclGroup {
 	owners := map[string]string{"": s.owner}
 	for _, name := range slices.Sorted(maps.Keys(s.schemas)) {
@@ -300,7 +300,7 @@ func (grants) diff(s *scope) {
 	slices.SortStableFunc(list, func(a, b aclStatement) int { return cmp.Compare(b.depth(), a.depth()) })
 	for _, a := range list {
 		if a.verb == "GRANT" {
-			s.gives(a.path, a.role)
+			s.recordGain(a.path, a.role)
 		}
 		if a.grantor == "" {
 			s.emit(PhaseContents, a.path, "%s", a.sql(s.name))
@@ -366,7 +366,7 @@ func (c *contents) defaults(on, schema, creator string) (g aclGroup, exists bool
 	return c.DefaultACLs[i], true
 }
 
-// diffDefaults makes the future objects of the target's creators get its privileges.
+// diffDefaults adds the statements that grant the target's privileges on objects that its creators create later.
 //
 // See https://www.postgresql.org/docs/current/sql-alterdefaultprivileges.html.
 func (s *scope) diffDefaults(t *target, lostExecute map[string]bool) {

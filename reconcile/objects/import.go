@@ -193,7 +193,8 @@ func (im *importer) grants() {
 	}
 }
 
-// grant returns the blocks that give a role its privileges in sample, if it has the same on all objects of that target.
+// grant returns the blocks that give a role the privileges that it has in sample. It returns nil unless the role has
+// the same privileges on all objects of that kind and schema.
 func (im *importer) grant(database string, have *contents, sample aclGroup, role string) (blocks []spec.Grant) {
 	t := target{role: role, on: sample.On, schema: sample.Schema, want: privileges{}}
 	for _, item := range sample.Items {

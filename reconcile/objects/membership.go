@@ -68,7 +68,8 @@ func (memberships) diff(s *scope) {
 	}
 }
 
-// revokeTarget names one row. Without GRANTED BY, REVOKE succeeds and leaves the rows of other grantors.
+// revokeTarget returns the part of a REVOKE statement that selects one row. Without GRANTED BY, REVOKE succeeds but
+// leaves the rows of other grantors.
 func (s *scope) revokeTarget(row membership) string {
 	target := ident(row.Role) + " FROM " + ident(row.Member)
 	if !row.Primary {
@@ -97,7 +98,7 @@ func (s *scope) grantMembership(member spec.Role, want spec.Membership, rows []m
 	grant := "GRANT " + ident(granted) + " TO " + ident(s.role(member.Name))
 	inherit, set := valueOr(want.Inherit, valueOr(member.Inherit, true)), valueOr(want.Set, true)
 	if i < 0 {
-		s.gives(path, s.role(member.Name))
+		s.recordGain(path, s.role(member.Name))
 	}
 	switch missing := i < 0 || want.Admin && !have.Admin; {
 	case hasOptions && (missing || have.Inherit != inherit || have.Set != set):
@@ -120,16 +121,16 @@ func closure(graph map[string][]string, from []string) (roles []string) {
 	return roles
 }
 
-// gives records that the statements of an object give privileges to a role. Reverted drift does not count, because
-// the owner of a table could cause it at will.
-func (d *differ) gives(path, role string) {
+// recordGain records that the statements of an object grant privileges to a role. Reverted drift is excluded, because
+// the owner of a table can cause drift at any time.
+func (d *differ) recordGain(path, role string) {
 	if d.pending[path] && !slices.Contains(d.gains[role], path) {
 		d.gains[role] = append(d.gains[role], path)
 	}
 }
 
-// addNeeds makes each declared loss of inherited privileges depend on the objects that may replace them. Those are
-// the objects that give privileges to an affected role, or to a role from which that one inherits.
+// addNeeds makes each statement that removes inherited privileges depend on the objects that may replace them: those
+// that grant privileges to an affected role, or to a role from which it inherits.
 func (d *differ) addNeeds() {
 	members := map[string][]string{}
 	for member, roles := range d.memberOf {

@@ -1,11 +1,11 @@
 // Package objects computes the SQL that makes a server's roles, databases and their contents match a spec.
 //
-// Each type of object is a [resource] in a file of its own, with the queries that observe it and the comparison that
-// yields statements. [Observe] runs the queries through a function of the caller, [Diff] is pure, and
-// pg/instance/catalog applies the statements of all types in the same way.
+// Each type of object is a [resource] in a separate file, with the queries that observe it and the comparison that
+// yields statements. [Observe] runs the queries through the caller's [Reader], [Diff] is pure, and pg/instance/catalog
+// applies the statements of all types in the same way.
 //
-// Statements run as a superuser with search_path set to pg_catalog, and qualify and quote every name. Renames come last,
-// so all other statements use the name that an object has when it is observed.
+// Statements run as a superuser with search_path set to pg_catalog, and qualify and quote every name. Renames come
+// last, so all other statements use the name that an object has when it is observed.
 package objects
 
 import (
@@ -53,7 +53,7 @@ type Catalog struct {
 	Databases    []database
 	Tablespaces  []struct{ Name string }
 	Slots        []struct{ Name string }
-	// Available has the extensions of the declared databases that do not exist.
+	// Available has the control files of the extensions in declared databases that do not exist yet.
 	Available []availableExtension
 	// Contents has the declared databases that exist, by their observed name.
 	Contents map[string]*contents
@@ -137,8 +137,8 @@ type Input struct {
 	UnknownLocales []string
 }
 
-// Phase orders statements. Privileges are granted in earlier phases than memberships are revoked, so a role that moves
-// from one group to another never lacks a privilege that it has before and after.
+// Phase orders statements. Privileges are granted before memberships are revoked, so a role that moves from one group
+// to another never temporarily lacks a privilege that both groups have.
 type Phase int
 
 // The phases. Consecutive statements with the same phase and database form one transaction, unless the phase is Standalone.
@@ -155,7 +155,7 @@ const (
 	PhaseSlots
 )
 
-// Standalone reports whether each statement of the phase runs by itself.
+// Standalone reports whether each statement of the phase runs in a separate transaction.
 func (p Phase) Standalone() bool {
 	return p == PhaseCreateDatabases || p == PhaseDropDatabases || p >= PhaseRenames
 }
@@ -175,7 +175,7 @@ type Statement struct {
 	// revoked membership. The failure of any other object does not postpone the statement.
 	Needs []string
 
-	// disinherits has the roles that lose the privileges of another role by the statement.
+	// disinherits lists the roles that lose inherited privileges through the statement.
 	disinherits []string
 	// found is state.Drift.Found for the object of a statement that reverts drift.
 	found string
@@ -356,7 +356,7 @@ func (s *scope) emit(phase Phase, path, format string, args ...any) bool {
 	return s.add(s.statement(phase, path, format, args...))
 }
 
-// addLast adds a statement to the end of the database's transaction, before those that were added this way earlier.
+// addLast adds a statement to the end of the database's transaction. Such statements run in reverse order of addition.
 func (s *scope) addLast(statement Statement) {
 	if s.admit(statement) {
 		s.last = slices.Insert(s.last, 0, statement)
@@ -372,7 +372,8 @@ func (d *differ) mayDrop(path string) bool {
 	return d.pending[path]
 }
 
-// warnOfNoRename warns that an object is created because its former name, which may be empty, does not exist either.
+// warnOfNoRename warns that an object is created because its previous name does not exist either. It does nothing if
+// previous is empty.
 func (d *differ) warnOfNoRename(path, previous string) {
 	if previous != "" {
 		d.warn("%s is created, because renamed_from names %q, which does not exist", path, previous)

@@ -17,7 +17,7 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-var update = flag.Bool("update", false, "write the golden files again")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 // Each file of testdata has three parts: the inside of a cluster block, the rest of an objects.Input as JSON, and the
 // plan. Without Pending in the JSON, all declared objects are pending.
@@ -43,7 +43,7 @@ func TestGoldenPlans(t *testing.T) {
 			}
 			got := describe(objects.Diff(in))
 			if again := describe(objects.Diff(in)); again != got {
-				t.Errorf("the same input gives another plan:\n%s", cmp.Diff(got, again))
+				t.Errorf("the same input gives a different plan:\n%s", cmp.Diff(got, again))
 			}
 			if *update {
 				archive.Files[2].Data = []byte(got)

@@ -30,7 +30,7 @@ type dependents struct {
 }
 
 // dependentsQuery follows pg_depend from the schemas in $1 and the extensions in $2. It lists the objects that DROP
-// would report, and sums the sizes of all.
+// would report, and sums the sizes of all dependent objects.
 const dependentsQuery = `WITH RECURSIVE found(kind, name, classid, objid, objsubid, listed) AS (
 		SELECT * FROM (SELECT 'schema', nspname, tableoid, oid, 0, false FROM pg_namespace WHERE nspname = ANY($1::text[]::name[])
 			UNION ALL SELECT 'extension', extname, tableoid, oid, 0, false FROM pg_extension WHERE extname = ANY($2::text[]::name[])) roots
@@ -108,7 +108,7 @@ func (schemas) diff(s *scope) {
 		case owner != "" && owner != have.Owner:
 			if s.emit(PhaseContents, path, "ALTER SCHEMA %s OWNER TO %s", ident(have.Name), ident(owner)) {
 				have.Owner = owner
-				s.gives(path, owner)
+				s.recordGain(path, owner)
 			}
 		}
 		s.schemas[want.Name] = have

@@ -23,11 +23,11 @@ type Kind struct {
 	Phases []state.Phase
 	// Next returns the steps of an operation in progress, and its next phase.
 	Next func(Input) Result
-	// Cancel returns the change that cancels the operation, or the reason why it is too late. It is called only in
-	// phases that permit canceling, and may be nil if there are none.
+	// Cancel returns the change that cancels the operation, or an error if it is too late. It is called only in phases
+	// that permit canceling, and may be nil if there are none.
 	Cancel func(in Input, by string) (state.StateChange, error)
-	// Implied is set for a kind that the spec starts, instead of a request. It returns the summary of the operation
-	// while the spec requires one, and an empty string otherwise. Input.Operation is not set.
+	// Implied is set for a kind that is started by the spec rather than by a request. It returns the summary of the
+	// operation while the spec requires one, and an empty string otherwise. Input.Operation is not set.
 	Implied func(Input) (summary string)
 	// NeverSuspended is set if Next is also called during a failover, and while another operation forbids planning.
 	NeverSuspended bool
@@ -39,8 +39,8 @@ type Input struct {
 	Operation state.Operation
 	// Spec is the desired spec. It differs from Record.Spec in the preview of a change.
 	Spec *spec.Cluster
-	// Written is Spec as the operator wrote it. Spec has the major version that the cluster runs, and Written may have
-	// a higher one.
+	// Written is Spec as the operator wrote it. The two differ during a major upgrade: Spec has the version that the
+	// cluster runs, and Written the target version.
 	Written  *spec.Cluster
 	Record   *state.Record
 	Observed state.Observed
@@ -91,7 +91,7 @@ type Step struct {
 	Interrupts      string
 	Details, After  []string
 	WaitingFor      string
-	// Settings are the settings of Node that the step changes, if the spec does not show that.
+	// Settings lists the settings of Node that the step changes, unless the difference between the specs shows them.
 	Settings []pgconf.ChangedSetting
 	// Change begins the step. It is nil while an agent works on the step, or while the step waits.
 	Change *state.StateChange
@@ -142,7 +142,8 @@ func (in Input) Enter(phase state.Phase) *state.OperationUpdate {
 	return &state.OperationUpdate{ID: in.Operation.ID, From: in.Operation.Phase.Name, Phase: phase}
 }
 
-// Observe is Enter for a phase that follows from the observations. It returns nil if there is nothing to record.
+// Observe is like Enter, for a phase that is derived from the observations. It returns nil if the recorded operation is
+// already in that phase.
 func (in Input) Observe(phase state.Phase) *state.OperationUpdate {
 	if in.Operation.ID != 0 && in.In(phase) {
 		return nil
@@ -158,7 +159,7 @@ func (in Input) Finish(outcome state.Outcome, message string) *state.OperationUp
 // In reports whether the operation is in a phase.
 func (in Input) In(phase state.Phase) bool { return in.Operation.Phase.Name == phase.Name }
 
-// Serves reports whether a node has its role: the primary accepts writes, a standby replicates on its timeline.
+// Serves reports whether a node performs its role: the primary accepts writes, and a standby replicates as assigned.
 func (in Input) Serves(node string) bool {
 	view, assigned := in.Observed.Nodes[node], in.Record.Assignments[node]
 	if node == in.Record.Primary {

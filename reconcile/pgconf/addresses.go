@@ -31,8 +31,8 @@ func listenAddresses(host, named string) string {
 	return strings.Join(append(items, host), ",")
 }
 
-// ReachableAt returns the address at which other nodes reach a server, given its listen_addresses. That is wanted,
-// unless the server does not listen there: after its node moves, it keeps the old address until it is restarted.
+// ReachableAt returns the address at which other nodes reach a server whose listen_addresses is listens. That is
+// normally wanted. After a node has moved, however, its server keeps the old address until it is restarted.
 func ReachableAt(listens, wanted string) string {
 	items := pg.SplitList(listens)
 	for _, item := range items {

@@ -9,17 +9,17 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The nodes reach each other at their hosts, whatever else a server listens on.
+// The nodes connect to each other's hosts, so a server must listen on its host in addition to any other addresses.
 func TestServerListensOnItsHostAndTheSpecsAddresses(t *testing.T) {
 	for _, c := range []struct{ rule, host, named, want, moved string }{
-		{"nothing else", "10.0.0.11", "", "10.0.0.11", "10.0.0.11"},
+		{"no other addresses", "10.0.0.11", "", "10.0.0.11", "10.0.0.11"},
 		{"another address", "10.0.0.11", "localhost, 192.168.0.5", "localhost,192.168.0.5,10.0.0.11", "10.0.0.11"},
-		{"the host once", "10.0.0.11", "10.0.0.11,localhost", "localhost,10.0.0.11", "10.0.0.11"},
+		{"the host is listed only once", "10.0.0.11", "10.0.0.11,localhost", "localhost,10.0.0.11", "10.0.0.11"},
 		{"all addresses", "10.0.0.11", "*", "*", "10.0.0.99"},
-		{"all of the host's kind", "10.0.0.11", "0.0.0.0", "0.0.0.0", "10.0.0.99"},
-		{"all of another kind", "10.0.0.11", "::", "::,10.0.0.11", "10.0.0.99"},
+		{"all addresses of the host's family", "10.0.0.11", "0.0.0.0", "0.0.0.0", "10.0.0.99"},
+		{"all addresses of another family", "10.0.0.11", "::", "::,10.0.0.11", "10.0.0.99"},
 		{"all IPv6 addresses", "fd00::11", "::", "::", "10.0.0.99"},
-		{"a name may be of either kind", "db-1", "0.0.0.0", "0.0.0.0,db-1", "10.0.0.99"},
+		{"a host name may resolve to either family", "db-1", "0.0.0.0", "0.0.0.0,db-1", "10.0.0.99"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			cluster := spec.NewCluster("demo")
@@ -44,7 +44,7 @@ func TestServerListensOnItsHostAndTheSpecsAddresses(t *testing.T) {
 }
 
 // Archiving by another tool continues, even if it includes the WAL of standbys.
-func TestAnotherProgramMayArchive(t *testing.T) {
+func TestAnExternalArchiverIsKept(t *testing.T) {
 	host := pgconf.HostValues{ArchiveCommand: "ramd wal push", RestoreCommand: "ramd wal fetch"}
 	files := func(c *spec.Cluster) string {
 		return pgconf.FilesFor(state.Assignment{Settings: pgconf.SettingsFor(c, spec.NewNode("a", 1))}, host).Managed

@@ -21,8 +21,8 @@ var notShown = []string{
 	"primary_conninfo", "primary_slot_name",
 }
 
-// Adopted returns the settings that change when an externally created server is restarted with an assignment, in the
-// order of running.
+// Adopted returns the settings that change when an externally created server is restarted with an assignment. They are
+// in the same order as in running.
 func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 	const ownCertificate = "a certificate of the cluster"
 	entries, err := pg.ParseConf(FilesFor(a, HostValues{
@@ -30,10 +30,10 @@ func Adopted(a state.Assignment, running []pg.RunningSetting) []ChangedSetting {
 		RestoreCommand: "ramd",
 	}).Managed)
 	if err != nil {
-		panic("reconcile: what RenderConf wrote always parses: " + err.Error())
+		panic("pgconf: cannot parse the output of RenderConf: " + err.Error())
 	}
 	next := pg.EffectiveConf(entries)
-	next[SocketDirsSetting] = cmp.Or(a.Settings[SocketDirsSetting], "that of ramd") // which always exists
+	next[SocketDirsSetting] = cmp.Or(a.Settings[SocketDirsSetting], "that of ramd") // ramd's socket directory always exists
 	var changed []ChangedSetting
 	for _, s := range running {
 		to, set := next[strings.ToLower(s.Name)]
@@ -101,15 +101,15 @@ func lostVariables(names []string) []string {
 func addedRules(a state.Assignment, running []string) (added []string) {
 	for _, line := range a.HBA {
 		if !hbaNames(line, pg.OwnSuperuser) && !hbaNames(line, state.ReplicationRole) && !hbaNames(line,
-			pooling.LoginRole) && !slices.ContainsFunc(running, func(rule string) bool { return repeats(line, rule) }) {
+			pooling.LoginRole) && !slices.ContainsFunc(running, func(rule string) bool { return containsRule(line, rule) }) {
 			added = append(added, line)
 		}
 	}
 	return added
 }
 
-// repeats reports whether a line of pg_hba.conf contains the given rule, with or without additional options.
-func repeats(line, rule string) bool {
+// containsRule reports whether a line of pg_hba.conf contains the given rule, with or without additional options.
+func containsRule(line, rule string) bool {
 	words := strings.Fields(line)
 	if len(words) > 3 && words[0] == "local" && words[3] == "ident" {
 		words[3] = "peer" // as PostgreSQL interprets it
@@ -121,7 +121,7 @@ func repeats(line, rule string) bool {
 // running must not include options.
 func LostRules(a state.Assignment, running []string) (lost []string) {
 	for _, rule := range running {
-		if !slices.ContainsFunc(a.HBA, func(line string) bool { return repeats(line, rule) }) {
+		if !slices.ContainsFunc(a.HBA, func(line string) bool { return containsRule(line, rule) }) {
 			lost = append(lost, rule)
 		}
 	}

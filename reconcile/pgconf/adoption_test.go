@@ -41,7 +41,7 @@ func TestRulesThatAnAdoptedServerLoses(t *testing.T) {
 	a := state.Assignment{HBA: []string{"local all postgres peer map=ramd", "host  all\tapp 10.0.0.0/8 scram-sha-256", "host all all samenet md5", "local app all ident map=staff"}}
 	running := []string{
 		"local app all peer",      // PostgreSQL reports ident as peer
-		"local all postgres peer", // with a map by which ramd gets in
+		"local all postgres peer", // the assignment adds the map for ramd
 		"local all all peer",
 		"host all app 10.0.0.0/8 scram-sha-256",
 		"host all all samenet md",

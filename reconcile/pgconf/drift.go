@@ -87,8 +87,9 @@ func keepDrift(a state.Assignment, files, found pg.ConfigFiles) pg.ConfigFiles {
 // keptSettings returns, verbatim, the lines of a configuration file that set a parameter which the drift policy keeps.
 //
 // It omits invalid values, with which PostgreSQL would not start. It also omits values that equal the assigned one:
-// they are now part of the spec, and would override its next change of the parameter. If the effective value equals the
-// assigned one, all lines for that parameter are omitted, because an overridden line would otherwise take effect.
+// they are now part of the spec, and would override the next change of the parameter in the spec. If the effective
+// value equals the assigned one, all lines for that parameter are omitted, because an overridden line would otherwise
+// take effect.
 func keptSettings(a state.Assignment, text string, effective map[string]string) string {
 	var kept strings.Builder
 	for line := range strings.Lines(text) {
@@ -141,7 +142,7 @@ func confDrift(a state.Assignment, where, want, have string) []state.Drift {
 	}
 	wanted, err := pg.ParseConf(want)
 	if err != nil {
-		panic("reconcile: the files that ramd writes always parse: " + err.Error())
+		panic("pgconf: cannot parse a generated configuration file: " + err.Error())
 	}
 	found, err := pg.ParseConf(have)
 	if err != nil {
@@ -206,8 +207,8 @@ func masked(d state.Drift) state.Drift {
 	return d
 }
 
-func presence(there bool) string {
-	if there {
+func presence(exists bool) string {
+	if exists {
 		return "present"
 	}
 	return "absent"

@@ -70,18 +70,18 @@ func TestOutdatedFilesAreNotDrift(t *testing.T) {
 	a, host := standbyAssignment(), pgconf.HostValues{PeerAuthUsers: []string{"root"}}
 	files := pgconf.FilesFor(a, host)
 	if pgconf.Outdated(a, host, files) {
-		t.Error("today's files pass for old ones")
+		t.Error("current files are reported as outdated")
 	}
 	host.RequireSCRAM = true // libpq was upgraded
 	if drift, _ := pgconf.FindDrift(a, host, files); !pgconf.Outdated(a, host, files) || len(drift) > 0 {
-		t.Errorf("the files from before an upgrade of libpq pass for edited ones: %+v", drift)
+		t.Errorf("the files from before an upgrade of libpq are reported as drift: %+v", drift)
 	}
 	if now := pgconf.FilesFor(a, host); !strings.Contains(now.Managed, "require_auth=scram-sha-256") || pgconf.Outdated(a, host, now) {
 		t.Errorf("standbys may send their password: %s", now.Managed)
 	}
 	files.HBA += "local all all trust\n"
 	if drift, _ := pgconf.FindDrift(a, host, files); pgconf.Outdated(a, host, files) || len(drift) == 0 {
-		t.Error("edited files pass for old ones")
+		t.Error("edited files are reported as outdated")
 	}
 }
 
@@ -115,7 +115,7 @@ func TestDriftIsAManualChange(t *testing.T) {
 				{Path: "postgres.parameters.primary_conninfo", Where: "ALTER SYSTEM", Name: "primary_conninfo", Have: "(sensitive)"},
 			},
 		},
-		{"ALTER SYSTEM taken back", func(f *pg.ConfigFiles) { f.Auto += "# a comment\n" }, nil},
+		{"ALTER SYSTEM that was reset", func(f *pg.ConfigFiles) { f.Auto += "# a comment\n" }, nil},
 		{
 			"an edited setting", func(f *pg.ConfigFiles) { f.Managed = strings.Replace(f.Managed, "4MB", "8MB", 1) },
 			[]state.Drift{{Path: "postgres.parameters.work_mem", Where: "ram.conf", Name: "work_mem", Have: "8MB", Want: "4MB"}},
@@ -157,7 +157,7 @@ func TestDriftIsAManualChange(t *testing.T) {
 	}
 }
 
-func TestMapsOfTheSpecComeAfterThatOfRamd(t *testing.T) {
+func TestIdentMapsOfTheSpecFollowThoseOfRamd(t *testing.T) {
 	a := standbyAssignment()
 	a.Ident = []string{"admins ann postgres"}
 	files := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}})

@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// The name server need not lead from a standby's address back to its name.
+// A reverse DNS lookup of a standby's address may not return its host name.
 func TestStandbysWithHostNamesMayConnectFromAnyAddressOfTheNetwork(t *testing.T) {
 	for _, c := range []struct {
 		rule  string
@@ -113,9 +113,9 @@ func TestLinesOfTheSpecDoNotApplyToRamsOwnRoles(t *testing.T) {
 			for _, role := range []string{"ram_superuser", "ram_replication", "ram_pooler"} {
 				for _, database := range []string{"all", "replication"} {
 					for _, connection := range []string{"local", "hostssl", "hostnossl"} {
-						line := deciding(lines, connection, database, role)
+						line := firstMatch(lines, connection, database, role)
 						if method := line[strings.LastIndex(line, " ")+1:]; method != "scram-sha-256" && (method != "reject" || connection != "hostnossl") {
-							t.Errorf("TLS phase %v, hba_first %t: %s gets to %s by %s with %q", phase, first, role, database, connection, line)
+							t.Errorf("TLS phase %v, hba_first %t: %s connects to %s by %s with %q", phase, first, role, database, connection, line)
 						}
 					}
 				}
@@ -124,8 +124,8 @@ func TestLinesOfTheSpecDoNotApplyToRamsOwnRoles(t *testing.T) {
 	}
 }
 
-// deciding returns the first line that matches a login from some address that is not a node's.
-func deciding(lines []string, connection, database, role string) string {
+// firstMatch returns the first line that matches a login from an address that is not a node's.
+func firstMatch(lines []string, connection, database, role string) string {
 	for _, line := range lines {
 		fields := strings.Fields(line)
 		matches := fields[0] == connection || fields[0] == "host" && connection != "local"
@@ -137,7 +137,7 @@ func deciding(lines []string, connection, database, role string) string {
 	return "nothing reject"
 }
 
-func TestRamdReachesAStandbyThatHasNoRoleForItYet(t *testing.T) {
+func TestRamdCanConnectToAStandbyThatLacksItsRole(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
 	a := state.Assignment{
@@ -147,7 +147,7 @@ func TestRamdReachesAStandbyThatHasNoRoleForItYet(t *testing.T) {
 	const line = "\nlocal all admin peer map=ramd\n"
 	text := pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}})
 	if at := strings.Index(text.HBA, line); at < 0 || at > strings.Index(text.HBA, "\nlocal all all peer\n") || !strings.Contains(text.Ident, "ramd \"root\" admin\n") {
-		t.Errorf("while the primary is not ram's:\n%s%s", text.HBA, text.Ident)
+		t.Errorf("before the primary is adopted:\n%s%s", text.HBA, text.Ident)
 	}
 	a.Adoption.KeepUpstreamTerm = 0
 	if text = pgconf.FilesFor(a, pgconf.HostValues{PeerAuthUsers: []string{"root"}}); strings.Contains(text.HBA, line) {
@@ -155,25 +155,25 @@ func TestRamdReachesAStandbyThatHasNoRoleForItYet(t *testing.T) {
 	}
 }
 
-// The role that initdb made is the only one at first, and PostgreSQL's system user may have another name.
+// Initially the role that initdb created is the only one, and PostgreSQL's system user may have a different name.
 func TestRamdCanConnectToANewServerWithAnySpec(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version, cluster.Postgres.HBAFirst, cluster.Postgres.HBA = 15, true, []string{"local all all peer"}
 	a := state.Assignment{Role: state.RolePrimary, Term: 1, HBA: pgconf.HBAFor(cluster, state.TLSOff)}
 	host := pgconf.HostValues{PeerAuthUsers: []string{"root", "pgsql"}}
-	opensFirst := func(files pg.ConfigFiles) bool {
+	peerRuleFirst := func(files pg.ConfigFiles) bool {
 		before, _, _ := strings.Cut(files.HBA, "\nlocal all all peer\n")
 		return strings.Contains(before, "\nlocal all postgres peer map=ramd")
 	}
 	first := pgconf.FilesFor(a, host)
-	if !opensFirst(first) {
+	if !peerRuleFirst(first) {
 		t.Errorf("ramd cannot create its own role:\n%s", first.HBA)
 	}
-	a.SystemID = 7 // which is recorded when the role exists
-	if files := pgconf.FilesFor(a, host); opensFirst(files) {
-		t.Errorf("the line of the spec does not count:\n%s", files.HBA)
+	a.SystemID = 7 // the identifier is recorded once ramd's role exists
+	if files := pgconf.FilesFor(a, host); peerRuleFirst(files) {
+		t.Errorf("the line of the spec is overridden:\n%s", files.HBA)
 	}
 	if drift, _ := pgconf.FindDrift(a, host, first); !pgconf.Outdated(a, host, first) || len(drift) > 0 {
-		t.Errorf("the first files are not replaced, or pass for edited ones: %+v", drift)
+		t.Errorf("the first files are not replaced, or are reported as drift: %+v", drift)
 	}
 }

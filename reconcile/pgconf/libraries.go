@@ -13,8 +13,8 @@ func HasLibrary(items []string, library string) bool {
 	return slices.ContainsFunc(items, func(item string) bool { return spec.LibraryName(item) == library })
 }
 
-// setForExtensions appends the libraries of extensions to shared_preload_libraries, and leaves the order of
-// those that the spec lists itself.
+// setForExtensions appends the libraries of extensions to shared_preload_libraries. The libraries that the spec lists
+// there keep their order.
 func setForExtensions(settings map[string]string, libraries []string) {
 	for _, library := range libraries {
 		if list := settings[spec.LibrariesParameter]; !HasLibrary(pg.SplitList(list), library) {

@@ -14,8 +14,8 @@ import (
 // ReadOnlySetting makes new transactions read-only.
 const ReadOnlySetting = "default_transaction_read_only"
 
-// GuardedSettings returns the settings with which a role or a database can void a guarantee or stop writes, the most
-// important first.
+// GuardedSettings returns the role and database settings that can break a guarantee or stop writes, the most important
+// first.
 func GuardedSettings() []string {
 	return []string{"synchronous_commit", "ignore_checksum_failure", "zero_damaged_pages", ReadOnlySetting}
 }
@@ -39,7 +39,7 @@ func ParameterNames(c *spec.Cluster) []string {
 // Override is a role or database setting that makes sessions differ from the spec.
 type Override struct {
 	pg.RoleSetting
-	// Want is the spec's value if that differs on any node; empty otherwise.
+	// Want is the spec's value if it differs from the setting on any node; empty otherwise.
 	Want string
 	// Unsafe is how the setting can lose or damage data; empty if it cannot.
 	Unsafe string
@@ -50,12 +50,12 @@ type Override struct {
 	Revert, Kept bool
 }
 
-// Overrides returns those role and database settings that matter for a spec, in their order.
+// Overrides returns the role and database settings that are relevant to a spec, in their original order.
 //
-// A setting of one role or database is deliberate, so it is never reverted. ALTER ROLE ALL is a second configuration
-// file: it is drift if it contradicts the spec or is unsafe. Otherwise applications may depend on it, for example in an
-// adopted cluster. Every setting of ramd's own roles is reverted. Parameters that the drift policy ignores are omitted,
-// unless they make all sessions read-only.
+// A setting of one role or database is deliberate, so it is never reverted. ALTER ROLE ALL acts like a second
+// configuration file, so it is drift if it contradicts the spec or is unsafe. If it does neither, it is kept, because
+// applications may depend on it, for example in an adopted cluster. Every setting of ramd's own roles is reverted.
+// Parameters that the drift policy ignores are omitted, unless they make all sessions read-only.
 func Overrides(c *spec.Cluster, settings []pg.RoleSetting) []Override {
 	var list []Override
 	for _, s := range settings {

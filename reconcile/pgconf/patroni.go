@@ -87,8 +87,8 @@ func patroniConfig(a state.Assignment, c *spec.Cluster, host ReleasedHost, setti
 	addReplication(dcs, c)
 	addSlots(dcs, c, host.Patroni.Slots)
 	var text strings.Builder
-	fmt.Fprintf(&text, "# With this file, Patroni takes over PostgreSQL on node %s as it runs. It has a password: "+
-		"keep it from others.\n", a.Node)
+	fmt.Fprintf(&text, "# With this file, Patroni adopts the running PostgreSQL server on node %s. It contains a password: "+
+		"restrict access to it.\n", a.Node)
 	writeYAML(&text, "", map[string]any{"scope": c.Name, "name": a.Node})
 	fmt.Fprintf(&text, "\n# Write the addresses of your etcd here, such as 10.0.0.21:2379,10.0.0.22:2379.\netcd3:\n "+
 		" hosts: %s\n\n", PatroniStore)
@@ -159,7 +159,7 @@ func writeYAML(text *strings.Builder, indent string, values map[string]any) {
 		}
 		value, err := json.Marshal(values[name])
 		if err != nil {
-			panic("reconcile: texts, numbers and maps of them always become JSON: " + err.Error())
+			panic("pgconf: cannot encode a value for Patroni: " + err.Error())
 		}
 		text.WriteString(indent + name + ": " + string(value) + "\n")
 	}
@@ -172,8 +172,8 @@ func hostPort(host string, port int) string {
 	return host + ":" + strconv.Itoa(port)
 }
 
-// hbaForPatroni returns the lines of pg_hba.conf for Patroni, from those of the standbys: pg_rewind connects to a database, and
-// Patroni itself over the Unix socket.
+// hbaForPatroni extends the standbys' lines of pg_hba.conf for Patroni: pg_rewind connects to a database, and Patroni
+// itself uses the Unix socket.
 func hbaForPatroni(lines []string) []string {
 	for i, line := range lines {
 		lines[i] = strings.Replace(line, " replication ", " replication,postgres ", 1)

@@ -28,7 +28,7 @@ func TestConfigurationForPatroni(t *testing.T) {
 		Running: []pg.RunningSetting{
 			{Name: "listen_addresses", Value: "localhost, 10.0.0.1", Configured: true},
 			{Name: "port", Value: "5433", Configured: true},
-			{Name: "max_connections", Value: "130"}, // Patroni would take its own default
+			{Name: "max_connections", Value: "130"}, // otherwise Patroni would apply its own default
 			{Name: "work_mem", Value: "8MB", Configured: true},
 			{Name: "shared_buffers", Value: "1GB", Configured: true},
 			{Name: "log_directory", Value: "/data/log", Configured: true},
@@ -73,7 +73,7 @@ func TestConfigurationForPatroni(t *testing.T) {
 	}
 }
 
-func TestStandbysHavePatronisNamesBeforeItTakesThemOver(t *testing.T) {
+func TestStandbysReleasedToPatroniUseItsNames(t *testing.T) {
 	c := spec.NewCluster("shop")
 	for _, want := range [][3]string{{spec.ReleaseToPatroni, "db-1", "db_1"}, {spec.ReleaseToService, "standby_db_1", "standby_db_1"}} {
 		c.ReleaseTo = want[0]

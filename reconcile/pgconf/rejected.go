@@ -7,17 +7,15 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// RejectedSettings are assigned settings with which PostgreSQL does not start on a host, for
-// example because a library is not installed there. Until other values are assigned, or a new
-// restart is requested, the host keeps the values with which PostgreSQL last started. So its
-// server runs, and also starts again after a crash.
+// RejectedSettings are assigned settings with which PostgreSQL does not start on a host, for example because a library
+// is not installed there. Until other values are assigned, or a new restart is requested, the host keeps the values
+// with which PostgreSQL last started. The server thus keeps running, and can restart after a crash.
 type RejectedSettings struct {
-	// Assigned has all assigned settings that take effect when the server starts. PostgreSQL
-	// does not start with them together.
+	// Assigned has all assigned settings that take effect at server start. PostgreSQL fails to start with this
+	// combination.
 	Assigned map[string]string `json:"assigned"`
-	// Kept has the same settings with the values with which PostgreSQL last started. A setting
-	// that is missing has PostgreSQL's default. Kept is nil if those values are not known; then
-	// the assigned ones stay in the files.
+	// Kept has the values of those settings with which PostgreSQL last started. A missing setting has PostgreSQL's
+	// default. Kept is nil if the values are unknown; the assigned ones then stay in the files.
 	Kept map[string]string `json:"kept,omitempty"`
 	// Restart is the assignment's Restart.
 	Restart uint64 `json:"restart,omitempty"`

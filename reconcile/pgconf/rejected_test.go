@@ -40,15 +40,15 @@ func TestRejectedSettingsKeepTheirLastWorkingValues(t *testing.T) {
 
 	a.Settings["work_mem"] = "9MB"
 	if !rejected.AppliesTo(a) {
-		t.Error("a setting that needs no restart makes the node try the others again")
+		t.Error("a change that needs no restart retries the rejected settings")
 	}
 	a.Restart = 5
 	if rejected.AppliesTo(a) {
-		t.Error("a requested restart does not try the assigned settings")
+		t.Error("a requested restart does not retry the assigned settings")
 	}
 	a.Restart, a.Settings["shared_preload_libraries"] = 4, ""
 	if rejected.AppliesTo(a) {
-		t.Error("other settings are not tried")
+		t.Error("corrected settings are still rejected")
 	}
 	if diff := cmp.Diff(a.Settings, written()); diff != "" {
 		t.Errorf("written settings after the correction (-want +got):\n%s", diff)
@@ -83,13 +83,13 @@ func TestStartBlockers(t *testing.T) {
 	}{
 		{"wal_level without logical slots", running, map[string]string{"wal_level": "replica"}, 15, 0},
 		{"wal_level too low for logical slots", withLogical, map[string]string{"wal_level": "Replica"}, 15, 1},
-		{"wal_level that is enough", withLogical, map[string]string{"wal_level": "logical"}, 15, 0},
-		{"wal_level that rises by itself", withLogical, map[string]string{"wal_level": "replica"}, 19, 0},
+		{"wal_level high enough for logical slots", withLogical, map[string]string{"wal_level": "logical"}, 15, 0},
+		{"wal_level is raised automatically", withLogical, map[string]string{"wal_level": "replica"}, 19, 0},
 		{"as many slots as allowed", withLogical, map[string]string{"max_replication_slots": "4"}, 15, 0},
 		{"more slots than allowed", withLogical, map[string]string{"max_replication_slots": "3"}, 15, 1},
 		{"prepared transactions and the default", prepared, nil, 15, 1},
 		{"as many prepared transactions as allowed", prepared, map[string]string{"max_prepared_transactions": "2"}, 15, 0},
-		{"nothing is known of a stopped server", stopped, map[string]string{"wal_level": "replica"}, 15, 0},
+		{"a stopped server is not checked", stopped, map[string]string{"wal_level": "replica"}, 15, 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			if got := pgconf.StartBlockers(test.settings, test.server, test.major); len(got) != test.want {

@@ -66,7 +66,7 @@ func ReleasedFilesFor(a state.Assignment, c *spec.Cluster, host ReleasedHost) Re
 	}
 	files.Effective = pg.RenderConf(releasedHeader, settings)
 	if host.Original == nil {
-		if settings["logging_collector"] == "" { // its output went to a file of ramd
+		if settings["logging_collector"] == "" { // under ram, its log went to a file of ramd
 			settings["logging_collector"] = "on"
 		}
 		files.Main = pg.RenderConf(releasedHeader, settings)
@@ -140,11 +140,11 @@ func releasedSettings(a state.Assignment, host ReleasedHost) map[string]string {
 	settings := map[string]string{}
 	for _, s := range withAssigned(host.Running, a) {
 		name := strings.ToLower(s.Name)
-		_, inFormer := host.originalValue(name)
+		_, inOriginal := host.originalValue(name)
 		ofRam := slices.Contains(notReleased, name) || strings.HasPrefix(name, "ram.") || archivesWAL(a) &&
 			strings.HasPrefix(name, "archive_")
 		unset := s.Value == "" && strings.HasPrefix(name, "lc_") // the default, which is not valid in a file
-		if !ofRam && !unset && (s.Configured || inFormer) {
+		if !ofRam && !unset && (s.Configured || inOriginal) {
 			settings[name] = s.Value
 		}
 	}
@@ -219,7 +219,7 @@ func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba
 	return hba + peer + "\n" + joinLines(rest), ident
 }
 
-// hasLines reports whether a file has the given lines, and no others but comments.
+// hasLines reports whether a file consists of exactly the given lines, apart from comments and spacing.
 func hasLines(text string, lines []string) bool {
 	var have []string
 	for line := range strings.Lines(text) {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestConfigurationOfAReleasedServer(t *testing.T) {
-	const formerHBA = "# Administrators\nlocal   all  postgres  peer  # no password\nhost all \"app #2\" 10.0.0.0/8 md5\n"
+	const originalHBA = "# Administrators\nlocal   all  postgres  peer  # no password\nhost all \"app #2\" 10.0.0.0/8 md5\n"
 	c := spec.NewCluster("shop")
 	c.Postgres.Version = 15
 	c.Postgres.HBA = []string{"local all postgres peer", `host all "app #2" 10.0.0.0/8 md5`}
@@ -34,7 +34,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 			{Name: "synchronized_standby_slots", Value: "ram_b", Configured: true}, // consumers of logical slots would wait for it forever
 		},
 		OwnCertificate: "/run/server.pem", Passfile: "/data/standby.pgpass", SystemUser: "postgres",
-		Original: &pgconf.OriginalFiles{Values: map[string]string{"shared_buffers": "16384", "work_mem": "4096", "jit": "off"}, HBA: formerHBA},
+		Original: &pgconf.OriginalFiles{Values: map[string]string{"shared_buffers": "16384", "work_mem": "4096", "jit": "off"}, HBA: originalHBA},
 	}
 	settings := func(text string) map[string]string {
 		entries, err := pg.ParseConf(text)
@@ -53,7 +53,7 @@ func TestConfigurationOfAReleasedServer(t *testing.T) {
 	if diff := cmp.Diff(map[string]string{"work_mem": "8MB", "jit": "on", "wal_retrieve_retry_interval": "100ms", "primary_slot_name": "standby_b"}, got); diff != "" {
 		t.Errorf("only settings that differ from the original files are set (-want +got):\n%s", diff)
 	}
-	if files.Main != "" || !strings.HasSuffix(files.HBA, formerHBA) || strings.Contains(files.HBA, "ram_") || !strings.Contains(files.HBA, "host replication standby_replication 10.0.0.1/32") {
+	if files.Main != "" || !strings.HasSuffix(files.HBA, originalHBA) || strings.Contains(files.HBA, "ram_") || !strings.Contains(files.HBA, "host replication standby_replication 10.0.0.1/32") {
 		t.Errorf("the original files are not used again: %q, %q", files.Main, files.HBA)
 	}
 
@@ -92,16 +92,16 @@ func TestStandbysOfReleasedServersKeepTLS(t *testing.T) {
 		Upstream: &state.Upstream{Node: "a", Host: "10.0.0.1", Port: 5432, Slot: "standby_b"},
 		HBA:      []string{"hostssl replication ram_replication 10.0.0.1/32 scram-sha-256"},
 	}
-	for cas, want := range map[string][]string{
+	for caFile, want := range map[string][]string{
 		// The certificates that ramd issued are not renewed after a release.
 		"":                {"sslmode=require", "channel_binding=require"},
 		"/etc/ssl/ca.pem": {"sslmode=verify-full", "sslrootcert=/etc/ssl/ca.pem"},
 	} {
-		a.TLSCAFile = cas
+		a.TLSCAFile = caFile
 		files := pgconf.ReleasedFilesFor(a, c, pgconf.ReleasedHost{Passfile: "/data/standby.pgpass", SystemUser: "postgres"})
 		for _, parameter := range want {
 			if !strings.Contains(files.Auto, parameter) {
-				t.Errorf("CA file %q: %s is missing from %s", cas, parameter, files.Auto)
+				t.Errorf("CA file %q: %s is missing from %s", caFile, parameter, files.Auto)
 			}
 		}
 		if !strings.Contains(files.HBA, "hostssl replication standby_replication 10.0.0.1/32 scram-sha-256") {
@@ -120,7 +120,7 @@ func TestReleasedServerRegainsSettingsThatASpecCannotHave(t *testing.T) {
 		assigned, want map[string]string
 	}{
 		{
-			"the server's own archiving follows ram's",
+			"the original archiver replaces ram's",
 			map[string]string{"archive_mode": "always"},
 			map[string]string{"restore_command": "fetch", "archive_mode": "on", "archive_command": "push", "recovery_target_timeline": "latest"},
 		},

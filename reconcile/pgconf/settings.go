@@ -37,9 +37,8 @@ const (
 
 	archiveModeSetting    = "archive_mode"
 	archiveCommandSetting = "archive_command"
-	// archiveAlways makes standbys archive as well: they keep WAL until it is in the
-	// repository, so that none is missing when the primary is lost before it has archived
-	// everything.
+	// archiveAlways makes standbys archive as well. They keep WAL until it is in the repository, so that the archive
+	// has no gap if the primary is lost with unarchived WAL.
 	archiveAlways = "always"
 )
 
@@ -53,7 +52,8 @@ func WatchedSettings() []string {
 }
 
 // SettingsFor returns the settings of one node's postgresql.conf. FilesFor adds those that depend on the node's role or
-// host. libraries are preloaded before those that only the extension blocks of c need; see spec.ExtensionLibraries.
+// host. libraries are preloaded before the other libraries that the extension blocks of c need; see
+// spec.ExtensionLibraries.
 func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]string {
 	s := map[string]string{
 		// Changing these requires a restart, so they leave room for more nodes.
@@ -79,7 +79,7 @@ func SettingsFor(c *spec.Cluster, n spec.Node, libraries ...string) map[string]s
 	}
 	if c.Archive != nil {
 		s[archiveModeSetting] = archiveAlways
-		// This gets WAL into the repository within a minute, even on a primary with few writes.
+		// WAL reaches the repository within a minute, even on a primary with few writes.
 		s["archive_timeout"] = "60s"
 	}
 	if len(c.Repositories) > 0 && c.Postgres.Version >= pg.WALSummaryMajor {

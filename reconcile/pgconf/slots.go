@@ -15,8 +15,8 @@ const (
 	// syncSlotsSetting makes standbys copy the primary's logical slots, from PostgreSQL 17 on.
 	syncSlotsSetting = "sync_replication_slots"
 	feedbackSetting  = "hot_standby_feedback"
-	// standbySlotsSetting has the slots of the standbys that must have WAL before the consumer of a
-	// logical slot gets it.
+	// standbySlotsSetting lists the slots of the standbys that must receive WAL before it is sent to the consumer of a
+	// logical slot.
 	standbySlotsSetting = "synchronized_standby_slots"
 )
 
@@ -50,8 +50,8 @@ func LowersWALLevel(from, to map[string]string) bool {
 	return from[walLevelSetting] == logicalLevel && to[walLevelSetting] != logicalLevel
 }
 
-// KeepForSlots keeps those current settings that logical slots need. Without them servers that still have
-// such slots do not start, and standbys do not drop their copies.
+// KeepForSlots copies the current settings that logical slots need into settings. Without them, a server that still has
+// such slots does not start, and standbys do not drop their synchronized slots.
 func KeepForSlots(settings, current map[string]string) {
 	for _, name := range []string{walLevelSetting, syncSlotsSetting, feedbackSetting} {
 		if v, ok := current[name]; ok {

@@ -13,18 +13,18 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestLogicalSlotsBringTheirSettings(t *testing.T) {
+func TestLogicalSlotsImplyTheirSettings(t *testing.T) {
 	logical := []spec.Slot{{Name: "changes", Plugin: "pgoutput", Database: "app"}}
 	for _, c := range []struct {
 		rule    string
 		version int
 		slots   []spec.Slot
-		want    string // of the settings below
+		want    string // the values of the settings that the test reads
 	}{
 		{"without slots", 17, nil, "replica|-|-|-|-"},
-		{"with a physical one", 17, []spec.Slot{{Name: "barman"}}, "replica|-|-|-|-"},
-		{"before standbys could copy them", 16, logical, "logical|-|-|-|-"},
-		{"with copies on the standbys", 17, logical, "logical|on|on|ram_b, ram_c|postgres"},
+		{"with a physical slot", 17, []spec.Slot{{Name: "barman"}}, "replica|-|-|-|-"},
+		{"with a logical slot, before PostgreSQL 17", 16, logical, "logical|-|-|-|-"},
+		{"with a logical slot that standbys synchronize", 17, logical, "logical|on|on|ram_b, ram_c|postgres"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			cluster := spec.NewCluster("demo")
@@ -52,9 +52,9 @@ func TestLogicalSlotsBringTheirSettings(t *testing.T) {
 			if diff := cmp.Diff(c.want, strings.Join(got, "|")); diff != "" {
 				t.Error(diff)
 			}
-			asksForSlots := slices.ContainsFunc(pgconf.HBAFor(cluster, state.TLSOff), func(line string) bool { return strings.HasPrefix(line, "host postgres ram_replication ") })
-			if asksForSlots != (c.version >= 17) {
-				t.Errorf("standbys synchronize slots from the primary: %v", asksForSlots)
+			syncsSlots := slices.ContainsFunc(pgconf.HBAFor(cluster, state.TLSOff), func(line string) bool { return strings.HasPrefix(line, "host postgres ram_replication ") })
+			if syncsSlots != (c.version >= 17) {
+				t.Errorf("standbys synchronize slots from the primary: %v", syncsSlots)
 			}
 		})
 	}

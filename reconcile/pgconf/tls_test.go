@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// A standby and a server that are one phase apart, in whichever direction, must understand each other.
-func TestNeighbouringPhasesOfTLSUnderstandEachOther(t *testing.T) {
+// A standby must be able to connect to a server that is one phase ahead of it or behind it.
+func TestAdjacentTLSPhasesAreCompatible(t *testing.T) {
 	cluster := spec.NewCluster("demo")
 	cluster.Postgres.Version = 17
 	cluster.Nodes = []spec.Node{spec.NewNode("a", 1), spec.NewNode("b", 2)}
@@ -28,7 +28,7 @@ func TestNeighbouringPhasesOfTLSUnderstandEachOther(t *testing.T) {
 	for server := state.TLSOff; server <= state.TLSRequired; server++ {
 		lines := pgconf.HBAFor(cluster, server)
 		offers := settings(state.Assignment{Role: state.RolePrimary, TLS: server})["ssl"] == "on"
-		lets := func(role string, encrypted bool) bool {
+		admits := func(role string, encrypted bool) bool {
 			return slices.ContainsFunc(lines, func(line string) bool {
 				return strings.Contains(line, " "+role+" 10.0.0.2/32 ") && (strings.HasPrefix(line, "host ") || encrypted && strings.HasPrefix(line, "hostssl "))
 			})
@@ -41,12 +41,12 @@ func TestNeighbouringPhasesOfTLSUnderstandEachOther(t *testing.T) {
 				t.Fatal(err)
 			}
 			encrypted := info["sslmode"] == "verify-full"
-			if encrypted != (info["sslrootcert"] == "/ca.crt") || encrypted && !offers || !lets(state.ReplicationRole, encrypted) || !lets(pg.OwnSuperuser, encrypted) {
-				t.Errorf("a standby in phase %d is kept out by a server in phase %d: %v, %q", standby, server, info, lines)
+			if encrypted != (info["sslrootcert"] == "/ca.crt") || encrypted && !offers || !admits(state.ReplicationRole, encrypted) || !admits(pg.OwnSuperuser, encrypted) {
+				t.Errorf("a standby in phase %d is rejected by a server in phase %d: %v, %q", standby, server, info, lines)
 			}
 		}
-		if server == state.TLSRequired && (lets(state.ReplicationRole, false) || lets(pg.OwnSuperuser, false)) {
-			t.Errorf("other nodes get in without TLS: %q", lines)
+		if server == state.TLSRequired && (admits(state.ReplicationRole, false) || admits(pg.OwnSuperuser, false)) {
+			t.Errorf("other nodes can connect without TLS: %q", lines)
 		}
 	}
 }

@@ -40,9 +40,9 @@ type Config struct {
 	// Host is the address that PgBouncer listens on.
 	Host   string      `json:"host"`
 	Pooler spec.Pooler `json:"pooler"`
-	// Reads is set for the PgBouncer of read_port. Port in Pooler is that port then.
+	// Reads is set for the PgBouncer that serves read_port. Pooler.Port is then that port.
 	Reads bool `json:"reads,omitempty"`
-	// Dir is the directory for PgBouncer's files and its Unix socket. Only the system user that it runs as can enter it.
+	// Dir is the directory for PgBouncer's files and its Unix socket. Only PgBouncer's system user can access it.
 	Dir string `json:"dir"`
 	// Certificate and Key are PgBouncer's server certificate and key files. They are empty without TLS.
 	Certificate string `json:"certificate,omitempty"`
@@ -61,7 +61,7 @@ func (v Version) AtLeast(major, minor int) bool {
 	return v.Major > major || v.Major == major && v.Minor >= minor
 }
 
-// KeepsPreparedStatements reports whether clients can use the prepared statements of PostgreSQL's protocol in transaction mode.
+// KeepsPreparedStatements reports whether clients can use protocol-level prepared statements in transaction mode.
 func (v Version) KeepsPreparedStatements() bool { return v.AtLeast(1, 21) }
 
 // ParseVersion parses the first line of the output of pgbouncer --version. It returns an error if that has no version.
@@ -82,7 +82,9 @@ func (c Config) File() string { return path.Join(c.Dir, "pgbouncer.ini") }
 // preparedStatements is how many prepared statements PgBouncer keeps for each connection to PostgreSQL.
 const preparedStatements = 200
 
-// Text returns the configuration file for a version of PgBouncer, which connects its clients to a server.
+// Text returns the configuration file for a version of PgBouncer that connects its clients to the given server.
+//
+// See https://www.pgbouncer.org/config.html.
 func (c Config) Text(to Server, v Version) string {
 	lines := []string{
 		"; Written by ramd from the cluster's spec.",
@@ -123,7 +125,7 @@ func (c Config) Text(to Server, v Version) string {
 	set("tcp_keepintvl", interval)
 	set("tcp_keepcnt", "3")
 	if v.AtLeast(1, 13) {
-		// Keepalives are not sent while a query is not acknowledged. Without this its client would wait for a quarter of an hour.
+		// TCP sends no keepalives while data is unacknowledged, and by default retransmits it for 15 minutes.
 		set("tcp_user_timeout", unacknowledged)
 	}
 	// Java drivers send extra_float_digits, with a value equivalent to PostgreSQL's default. Some drivers forward
@@ -159,7 +161,7 @@ func (c Config) Text(to Server, v Version) string {
 // RequiresTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that
 // for pooled clients, because it sees only the pooler's connection.
 func RequiresTLS(hba []string) bool {
-	insists := false
+	required := false
 	for _, line := range hba {
 		fields := strings.Fields(line)
 		if len(fields) == 0 || fields[0] == "local" || fields[len(fields)-1] == "reject" || strings.HasPrefix(fields[0], "#") {
@@ -168,9 +170,9 @@ func RequiresTLS(hba []string) bool {
 		if fields[0] != "hostssl" {
 			return false
 		}
-		insists = true
+		required = true
 	}
-	return insists
+	return required
 }
 
 // Users returns the content of UsersFile.

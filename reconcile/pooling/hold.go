@@ -40,12 +40,12 @@ func NewHold(seen []Observation) Hold {
 	return h
 }
 
-// Replaced reports whether another server is the primary while the clients' current server, had, is a standby or does
-// not respond. There is then no change left to wait for. seen contains only servers that have been probed.
-func Replaced(seen []Observation, had Server) bool {
+// Replaced reports whether another server is the primary while the clients' current server is a standby or does not
+// respond. There is then no change left to wait for. seen contains only servers that have been probed.
+func Replaced(seen []Observation, current Server) bool {
 	lost, other := false, false
 	for _, s := range seen {
-		if s.Node == had.Node {
+		if s.Node == current.Node {
 			lost = !s.Primary
 		} else {
 			other = other || s.Primary
@@ -54,8 +54,8 @@ func Replaced(seen []Observation, had Server) bool {
 	return lost && other
 }
 
-// NewPrimary returns the server that has become the primary since the hold began, or that was restarted and is the primary
-// again; false if there is none yet.
+// NewPrimary returns the server that has become the primary since the hold began, or that was restarted and is the
+// primary again. It returns false if there is none yet.
 func (h Hold) NewPrimary(seen []Observation) (Server, bool) {
 	return newest(seen, func(s Observation) bool {
 		started, known := h.Before[s.Node]
@@ -63,20 +63,20 @@ func (h Hold) NewPrimary(seen []Observation) (Server, bool) {
 	})
 }
 
-// Fallback returns the server for clients when a hold ends without a new primary: the current primary if there is
-// one, and otherwise had.
-func Fallback(seen []Observation, had Server) Server {
+// Fallback returns the server for clients when a hold ends without a new primary: the primary if there is one, and
+// otherwise their current server.
+func Fallback(seen []Observation, current Server) Server {
 	if to, ok := newest(seen, func(Observation) bool { return true }); ok {
 		return to
 	}
-	return had
+	return current
 }
 
 // newest returns the matching primary with the highest timeline, which is the one promoted last.
-func newest(seen []Observation, suits func(Observation) bool) (to Server, ok bool) {
+func newest(seen []Observation, match func(Observation) bool) (to Server, ok bool) {
 	var highest pg.Timeline
 	for _, s := range seen {
-		if s.Primary && suits(s) && (!ok || s.Timeline > highest) {
+		if s.Primary && match(s) && (!ok || s.Timeline > highest) {
 			to, highest, ok = s.Server, s.Timeline, true
 		}
 	}

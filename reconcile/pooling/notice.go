@@ -33,9 +33,9 @@ func ClientsNotice(c *spec.Cluster) string {
 // Warnings returns the restrictions and disconnections that a change of the spec causes for pooled clients. before is
 // nil for a new cluster. tooOld lists the nodes whose PgBouncer does not support prepared statements.
 func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) {
-	was, will := ownPooler(before), ownPooler(after)
-	for i, port := range ports(was) {
-		if port != 0 && port != ports(will)[i] {
+	old, next := ownPooler(before), ownPooler(after)
+	for i, port := range ports(old) {
+		if port != 0 && port != ports(next)[i] {
 			warnings = append(warnings, fmt.Sprintf("pooler: connections to port %d are closed, and the port is no "+
 				"longer served as before: give its clients another address first", port))
 		}
@@ -43,10 +43,10 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 	if tooMany := connectionLimitWarning(after); tooMany != "" && tooMany != connectionLimitWarning(before) {
 		warnings = append(warnings, tooMany)
 	}
-	if will == nil || was != nil && was.Mode == will.Mode {
+	if next == nil || old != nil && old.Mode == next.Mode {
 		return warnings
 	}
-	if will.Mode == spec.PoolSessions {
+	if next.Mode == spec.PoolSessions {
 		return append(warnings, `pooler: in session mode, a switchover or a restart of the primary `+
 			`disconnects existing clients, and only new ones wait: with mode = "transaction" all wait`)
 	}
@@ -60,7 +60,7 @@ func Warnings(before, after *spec.Cluster, tooOld []string) (warnings []string) 
 	return warnings
 }
 
-// ownPooler returns the pooler block of a spec with which ramd runs PgBouncer, or nil.
+// ownPooler returns the pooler block of a spec if ramd runs PgBouncer for it, and otherwise nil.
 func ownPooler(c *spec.Cluster) *spec.Pooler {
 	if c == nil || c.Pooler == nil || c.Pooler.Hook != nil {
 		return nil

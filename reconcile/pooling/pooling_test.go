@@ -11,9 +11,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// parseSights parses probe results such as "a primary 100 1, b standby 90, c -": the node, its role, its start time,
+// parseProbes parses probe results such as "a primary 100 1, b standby 90, c -": the node, its role, its start time,
 // and the timeline of a primary. A minus stands for a server that does not respond.
-func parseSights(t *testing.T, text string) []pooling.Observation {
+func parseProbes(t *testing.T, text string) []pooling.Observation {
 	t.Helper()
 	var list []pooling.Observation
 	for part := range strings.SplitSeq(text, ", ") {
@@ -30,25 +30,25 @@ func parseSights(t *testing.T, text string) []pooling.Observation {
 	return list
 }
 
-func TestWhereClientsGo(t *testing.T) {
+func TestClientsAreRoutedToTheNewPrimary(t *testing.T) {
 	const before = "a primary 100 1, b standby 90, c standby 95"
-	for _, c := range []struct{ rule, before, now, next, lastResort string }{
-		{"nowhere while the old primary is still running", before, before, "", "a"},
-		{"nowhere while there is no primary", before, "a -, b standby 90, c standby 95", "", "a"},
-		{"to the standby that was promoted", before, "a -, b primary 90 2, c standby 95", "b", "b"},
-		{"to the promoted standby even if the old primary has returned", before, "a standby 200, b primary 90 2, c standby 95", "b", "b"},
-		{"back to a primary that was restarted", before, "a primary 200 1, b standby 90, c standby 95", "a", "a"},
-		{"not to a server that was promoted manually before", "a primary 100 1, c primary 95 2", "a -, c primary 95 2", "", "c"},
-		{"to the one that was promoted last", before, "b primary 90 2, c primary 95 3", "c", "c"},
+	for _, c := range []struct{ rule, before, now, next, fallback string }{
+		{"no new primary while the old one is still running", before, before, "", "a"},
+		{"no new primary before a promotion", before, "a -, b standby 90, c standby 95", "", "a"},
+		{"the promoted standby", before, "a -, b primary 90 2, c standby 95", "b", "b"},
+		{"the promoted standby, even if the old primary has returned", before, "a standby 200, b primary 90 2, c standby 95", "b", "b"},
+		{"a restarted primary", before, "a primary 200 1, b standby 90, c standby 95", "a", "a"},
+		{"not a server that was promoted manually before the hold", "a primary 100 1, c primary 95 2", "a -, c primary 95 2", "", "c"},
+		{"the server that was promoted last", before, "b primary 90 2, c primary 95 3", "c", "c"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
-			seen := parseSights(t, c.now)
-			next, found := pooling.NewHold(parseSights(t, c.before)).NewPrimary(seen)
+			seen := parseProbes(t, c.now)
+			next, found := pooling.NewHold(parseProbes(t, c.before)).NewPrimary(seen)
 			if next.Node != c.next || found != (c.next != "") {
-				t.Errorf("to %q, want %q", next.Node, c.next)
+				t.Errorf("new primary %q, want %q", next.Node, c.next)
 			}
-			if last := pooling.Fallback(seen, pooling.Server{Node: "a"}); last.Node != c.lastResort {
-				t.Errorf("after the timeout: to %q, want %q", last.Node, c.lastResort)
+			if last := pooling.Fallback(seen, pooling.Server{Node: "a"}); last.Node != c.fallback {
+				t.Errorf("after the timeout: server %q, want %q", last.Node, c.fallback)
 			}
 		})
 	}
@@ -66,7 +66,7 @@ func TestClientsOfAServerThatWasReplacedAreNotHeld(t *testing.T) {
 		{"its probe is still pending", "b primary 90 2", false},
 		{"b was promoted manually while it is still a primary", "a primary 100 1, b primary 90 2", false},
 	} {
-		if got := pooling.Replaced(parseSights(t, c.seen), pooling.Server{Node: "a"}); got != c.want {
+		if got := pooling.Replaced(parseProbes(t, c.seen), pooling.Server{Node: "a"}); got != c.want {
 			t.Errorf("%s: %v", c.rule, got)
 		}
 	}
@@ -96,11 +96,11 @@ func TestConfigurationFitsTheVersion(t *testing.T) {
 		t.Errorf("the read port lacks its shorter TCP timeout:\n%s", text)
 	}
 	if _, err := pooling.ParseVersion("bash: pgbouncer: command not found"); err == nil {
-		t.Error("an error message counts as a version")
+		t.Error("an error message was parsed as a version")
 	}
 }
 
-func TestPoolersInsistOnTLSWhenPostgreSQLDoes(t *testing.T) {
+func TestPoolersRequireTLSWhenPostgreSQLDoes(t *testing.T) {
 	for _, test := range []struct {
 		hba  string // its lines, separated by semicolons
 		want bool

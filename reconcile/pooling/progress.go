@@ -9,7 +9,7 @@ import (
 // Progress tracks the WAL positions of the servers, including those that no longer respond. The zero value is ready to
 // use.
 type Progress struct {
-	// primary is the last successful probe of a primary, and answered is its time.
+	// primary is the last successful probe of a primary, and respondedAt is its time.
 	primary     Observation
 	respondedAt time.Time
 	standbys    map[string]position // by node
@@ -60,8 +60,8 @@ func (p *Progress) written(seen []Observation, hasPrimary bool) pg.LSN {
 	return lsn
 }
 
-// stalledFor returns how long a lagging standby had made no progress when a primary last responded. Without a primary, there
-// is nothing to replay.
+// stalledFor returns how long a lagging standby had made no progress when a primary last responded. Time without a
+// primary is excluded, because there is no WAL to replay then.
 func (p *Progress) stalledFor(node string) time.Duration {
 	return p.respondedAt.Sub(p.standbys[node].current)
 }

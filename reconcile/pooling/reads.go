@@ -25,7 +25,7 @@ func NewReaders(c *spec.Cluster, node string) Readers {
 	r := Readers{MaxLag: c.Pooler.ReadLag()}
 	own := max(0, slices.IndexFunc(c.Nodes, func(n spec.Node) bool { return n.Name == node }))
 	order := slices.Concat(c.Nodes[own:], c.Nodes[:own])
-	far := func(n spec.Node) int {
+	distance := func(n spec.Node) int {
 		switch {
 		case n.Name == node:
 			return 0
@@ -34,7 +34,7 @@ func NewReaders(c *spec.Cluster, node string) Readers {
 		}
 		return 2
 	}
-	slices.SortStableFunc(order, func(a, b spec.Node) int { return cmp.Compare(far(a), far(b)) })
+	slices.SortStableFunc(order, func(a, b spec.Node) int { return cmp.Compare(distance(a), distance(b)) })
 	for _, n := range order {
 		if !n.Witness && n.Tags["noloadbalance"] != "true" && !delayed(c, n) {
 			r.Standbys = append(r.Standbys, n.Name)
@@ -56,29 +56,29 @@ func delayed(c *spec.Cluster, n spec.Node) bool {
 const maxStall = time.Minute
 
 // Server returns the server for read-only clients: the first standby that is not too far behind, or else the primary.
-// While there is no primary, clients stay on had, unless it is unusable and another standby is usable. p must already
-// include seen.
-func (r Readers) Server(seen []Observation, p Progress, had Server) Server {
-	sights := map[string]Observation{}
+// While there is no primary, clients stay on their current server, unless it is unusable and another standby is usable.
+// p must already include seen.
+func (r Readers) Server(seen []Observation, p Progress, current Server) Server {
+	byNode := map[string]Observation{}
 	for _, s := range seen {
-		sights[s.Node] = s
+		byNode[s.Node] = s
 	}
 	otherwise, found := newest(seen, func(Observation) bool { return true })
 	written := p.written(seen, found)
 	usable := func(node string) bool {
-		s := sights[node]
+		s := byNode[node]
 		lag := s.LSN.Behind(written)
-		return s.isStandby() && r.permits(lag, node == had.Node) && (lag == 0 || p.stalledFor(node) < maxStall)
+		return s.isStandby() && r.permits(lag, node == current.Node) && (lag == 0 || p.stalledFor(node) < maxStall)
 	}
 	if !found {
-		otherwise = had
-		if usable(had.Node) {
-			return had
+		otherwise = current
+		if usable(current.Node) {
+			return current
 		}
 	}
 	for _, node := range r.Standbys {
 		if usable(node) {
-			return sights[node].Server
+			return byNode[node].Server
 		}
 	}
 	return otherwise
@@ -86,8 +86,8 @@ func (r Readers) Server(seen []Observation, p Progress, had Server) Server {
 
 // permits reports whether a lag is acceptable. To avoid flapping, a standby that clients are not using yet may have
 // only half of MaxLag.
-func (r Readers) permits(lag pg.Bytes, has bool) bool {
-	return lag <= r.MaxLag/2 || has && lag <= r.MaxLag
+func (r Readers) permits(lag pg.Bytes, inUse bool) bool {
+	return lag <= r.MaxLag/2 || inUse && lag <= r.MaxLag
 }
 
 // isStandby reports whether the server responded and is a standby.

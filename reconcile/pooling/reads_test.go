@@ -22,7 +22,7 @@ func parsePositions(t *testing.T, text string) []pooling.Observation {
 		var role string
 		var position pg.Bytes
 		if n, _ := fmt.Sscan(part, &s.Node, &role, &position); n < 3 && role != "-" {
-			t.Fatalf("%q is no position", part)
+			t.Fatalf("invalid probe result %q", part)
 		}
 		if role != "-" {
 			s.Started, s.Primary = 1, role == "primary"
@@ -34,7 +34,7 @@ func parsePositions(t *testing.T, text string) []pooling.Observation {
 	return list
 }
 
-// progressing returns a Progress in which each of some standbys has just replayed something.
+// progressing returns a Progress in which every standby in seen has just replayed WAL.
 func progressing(seen []pooling.Observation, now time.Time) (p pooling.Progress) {
 	before := slices.Clone(seen)
 	for i := range before {
@@ -45,32 +45,32 @@ func progressing(seen []pooling.Observation, now time.Time) (p pooling.Progress)
 	return p
 }
 
-func TestWhereClientsRead(t *testing.T) {
+func TestReadersAreRoutedToAUsableServer(t *testing.T) {
 	r := pooling.Readers{Standbys: []string{"b", "c", "a"}, MaxLag: 16 * pg.MB}
 	const before = "a primary 30, b standby 12, c standby 12"
-	for _, c := range []struct{ rule, had, seen, want string }{
-		{"at the standby of the same node", "a", "a primary 30, b standby 30, c standby 30", "b"},
-		{"at another standby when that one is lost", "b", "a primary 30, b -, c standby 30", "c"},
-		{"at another standby when that one is too far behind", "b", "a primary 30, b standby 13, c standby 30", "c"},
-		{"where they are while it lags no more than max_lag", "b", "a primary 30, b standby 14, c standby 30", "b"},
-		{"at a standby that has fallen behind only when it has half of that left", "c", "a primary 30, b standby 21, c standby 30", "c"},
-		{"at that one then", "c", "a primary 30, b standby 22, c standby 30", "b"},
-		{"at the primary when no standby is usable", "b", "a primary 30, b -, c standby 1", "a"},
-		{"at another standby when that one was promoted", "b", "a -, b primary 30, c standby 30", "c"},
-		{"at the new primary when there is no other server", "b", "a -, b primary 30, c -", "b"},
-		{"where they are while there is no primary", "c", "a -, b standby 30, c standby 30", "c"},
-		{"at a standby when the primary is lost", "a", "a -, b -, c standby 29", "c"},
-		{"at the lost primary rather than at a standby that lacks much of its WAL", "a", "a -, b standby 13, c -", "a"},
-		{"at another standby when theirs lacks much of it", "b", "a -, b standby 13, c standby 30", "c"},
-		{"at another standby when theirs lacks much of what that one has", "b", "a -, b standby 30, c standby 47", "c"},
+	for _, c := range []struct{ rule, current, seen, want string }{
+		{"the first standby is preferred", "a", "a primary 30, b standby 30, c standby 30", "b"},
+		{"readers leave a lost standby", "b", "a primary 30, b -, c standby 30", "c"},
+		{"readers leave a standby whose lag exceeds max_lag", "b", "a primary 30, b standby 13, c standby 30", "c"},
+		{"readers stay while the lag is within max_lag", "b", "a primary 30, b standby 14, c standby 30", "b"},
+		{"readers do not return while the lag exceeds half of max_lag", "c", "a primary 30, b standby 21, c standby 30", "c"},
+		{"readers return at half of max_lag", "c", "a primary 30, b standby 22, c standby 30", "b"},
+		{"readers use the primary if no standby is usable", "b", "a primary 30, b -, c standby 1", "a"},
+		{"readers leave a promoted standby", "b", "a -, b primary 30, c standby 30", "c"},
+		{"readers stay on a promoted standby if there is no other server", "b", "a -, b primary 30, c -", "b"},
+		{"readers stay while there is no primary", "c", "a -, b standby 30, c standby 30", "c"},
+		{"readers leave a lost primary", "a", "a -, b -, c standby 29", "c"},
+		{"readers do not leave a lost primary for a standby that is far behind", "a", "a -, b standby 13, c -", "a"},
+		{"readers leave a standby that is far behind the lost primary", "b", "a -, b standby 13, c standby 30", "c"},
+		{"readers leave a standby that is far behind another one", "b", "a -, b standby 30, c standby 47", "c"},
 		{"readers stay on their server while no server responds", "b", "a -, b -, c -", "b"},
 	} {
 		now := time.Now()
 		seen := parsePositions(t, c.seen)
 		p := progressing(parsePositions(t, before), now)
 		p.Add(seen, now)
-		if got := r.Server(seen, p, pooling.Server{Node: c.had}); got.Node != c.want {
-			t.Errorf("%s: at %s", c.rule, got.Node)
+		if got := r.Server(seen, p, pooling.Server{Node: c.current}); got.Node != c.want {
+			t.Errorf("%s: got %s, want %s", c.rule, got.Node, c.want)
 		}
 	}
 }
@@ -87,24 +87,24 @@ func TestClientsLeaveAStandbyThatReplaysNothing(t *testing.T) {
 	}{
 		{"it lacks WAL, and no replay progress was observed", 0, "a primary 30, b standby 20", "a"},
 		{"it replays WAL", 1, "a primary 30, b standby 29", "b"},
-		{"it has everything", 2, "a primary 30, b standby 30", "b"},
-		{"it had everything an hour ago, and not much is written", 3600, "a primary 30, b standby 30", "b"},
+		{"it has caught up", 2, "a primary 30, b standby 30", "b"},
+		{"nothing is written for an hour", 3600, "a primary 30, b standby 30", "b"},
 		{"its replication has just stopped", 3601, "a primary 31, b standby 30", "b"},
-		{"that was a minute ago", 3660, "a primary 31, b standby 30", "a"},
+		{"it has been stalled for a minute", 3660, "a primary 31, b standby 30", "a"},
 		{"it is restarted", 3670, "a primary 31, b -", "a"},
-		{"it replays again what it had before", 3671, "a primary 31, b standby 29", "a"},
-		{"it has that now", 3672, "a primary 31, b standby 30", "a"},
+		{"it replays WAL that it had replayed before", 3671, "a primary 31, b standby 29", "a"},
+		{"it reaches its previous position", 3672, "a primary 31, b standby 30", "a"},
 		{"the primary is lost", 3673, "a -, b standby 30", "a"},
-		{"that was long ago", 9000, "a -, b standby 30", "a"},
+		{"the primary has been lost for a long time", 9000, "a -, b standby 30", "a"},
 		{"the primary is back", 9001, "a primary 31, b standby 30", "a"},
 		{"it replicates again", 9002, "a primary 32, b standby 31", "b"},
 		{"the primary is lost with WAL that it has not sent", 9003, "a -, b standby 31", "b"},
-		{"that was long ago too", 9999, "a -, b standby 31", "b"},
+		{"the primary is still lost much later", 9999, "a -, b standby 31", "b"},
 	} {
 		now, seen := began.Add(time.Duration(step.seconds)*time.Second), parsePositions(t, step.seen)
 		p.Add(seen, now)
 		if at = r.Server(seen, p, at); at.Node != step.want {
-			t.Fatalf("%s: clients read at %s", step.rule, at.Node)
+			t.Fatalf("%s: clients read from %s", step.rule, at.Node)
 		}
 	}
 }
@@ -115,11 +115,11 @@ func TestABusyPrimaryDoesNotMakeStandbysLag(t *testing.T) {
 	seen[0].LSN += pg.LSN(pg.GB)
 	p := progressing(seen, time.Now())
 	if got := (pooling.Readers{Standbys: []string{"b"}, MaxLag: pg.MB}).Server(seen, p, pooling.Server{Node: "b"}); got.Node != "b" {
-		t.Errorf("clients read at %s", got.Node)
+		t.Errorf("clients read from %s", got.Node)
 	}
 }
 
-func TestWhichStandbysReadersPrefer(t *testing.T) {
+func TestReadersPreferNearbyStandbys(t *testing.T) {
 	c := spec.NewCluster("demo")
 	pooler := spec.NewPooler()
 	c.Pooler = &pooler

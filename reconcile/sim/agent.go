@@ -65,7 +65,7 @@ func (h *host) report() state.Report {
 	r.Diagnostics = h.diagnostics()
 	h.reportUpgrade(&r)
 	if rec := h.appliedRecord(); rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
-		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // SQL takes no time here
+		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // the simulation applies SQL objects instantly
 	}
 	r.TLSVerified = h.server != nil && h.server.settings["ssl"] == "on"
 	switch {

@@ -53,7 +53,7 @@ func (w *World) quorumLeader() *host {
 }
 
 // A promotion takes so long that the next failover chooses another node.
-func TestALatePromotionMakesNoSecondPrimary(t *testing.T) {
+func TestALatePromotionCreatesNoSecondPrimary(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newConverged(t, seed, "a b c; async")
 		w.crashHost(w.byName[w.Record.Primary])
@@ -112,7 +112,7 @@ func TestAStandbyThatCannotBePromotedIsReplaced(t *testing.T) {
 			}
 			return p != nil && p != old
 		})
-		w.runUntil(t, "another one accepts writes", func() bool {
+		w.runUntil(t, "another standby accepts writes", func() bool {
 			p := w.byName[w.Record.Primary]
 			return p != nil && p.server.writable()
 		})
@@ -125,14 +125,14 @@ func TestAStandbyThatCannotBePromotedIsReplaced(t *testing.T) {
 // The primary's ramd shuts down gracefully, so PostgreSQL keeps running without a lease. Before this is detected, the
 // mode changes to async, which only that ramd could apply. Then the primary and one standby are partitioned from the
 // others.
-func TestASuspendedLeaseMakesNoSecondPrimary(t *testing.T) {
+func TestASuspendedLeaseCreatesNoSecondPrimary(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newConverged(t, seed, "a b c d e")
 		old := w.byName[w.Record.Primary]
 		if old.ramd.leadership != nil {
 			w.moveLeader(w.hosts[(slices.Index(w.hosts, old)+1)%len(w.hosts)])
 		}
-		w.runUntil(t, "another node leads and knows the primary", func() bool {
+		w.runUntil(t, "another node is the leader and has a report from the primary", func() bool {
 			h := w.quorumLeader()
 			return h != nil && h != old && h.observed().Nodes[old.name].Running()
 		})
@@ -192,7 +192,7 @@ func TestAPrimaryThatIsKilledWhileItRecoversIsRewound(t *testing.T) {
 
 // A standby's ramd stops before the standby gets a higher max_wal_senders, so the primary must wait for it. A freshly
 // restarted primary sends no WAL to that standby, but only because it has not reconnected yet.
-func TestARestartedPrimaryDoesNotOutgrowAStandbyWhoseRamdIsDown(t *testing.T) {
+func TestAPrimaryKeepsItsLimitsWhileAStandbysRamdIsDown(t *testing.T) {
 	for seed := range uint64(10) {
 		w := newConverged(t, seed, "a b c d; async")
 		higher := *w.Record.Spec

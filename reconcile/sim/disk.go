@@ -28,7 +28,7 @@ type timelineStart struct {
 type disk struct {
 	state      pg.DirState
 	systemID   pg.SystemID
-	version    int // zero for major
+	version    int // zero stands for the constant major
 	generation uint64
 	wal        []walRecord
 	flushed    int
@@ -44,7 +44,7 @@ type disk struct {
 	damaged, beyondDamage int
 	page                  pageDamage
 
-	// The other fields are as in pg.DataDirectory.
+	// The remaining fields are as in pg.DataDirectory.
 	controlState   string
 	checkpoint     pg.LSN
 	backupLabel    bool
@@ -52,7 +52,7 @@ type disk struct {
 	rewinding      bool
 }
 
-// fileSystemWith returns a 100 GB file system that holds the data, the WAL and ramd's directory.
+// fileSystemWith returns a 100 GB file system that contains the data, the WAL and ramd's directory.
 func fileSystemWith(free pg.Bytes) state.FileSystem {
 	return state.FileSystem{Contents: []state.DiskUse{state.UseData, state.UseWAL, state.UseRamd}, Size: 100 * pg.GB, Free: free}
 }
@@ -75,8 +75,8 @@ func (d *disk) timeline() pg.Timeline {
 
 // canConnect reports whether a walsender on up would serve a standby on d, even a diverged one.
 func canConnect(d, up *disk) bool {
-	knows := slices.ContainsFunc(up.history, func(b timelineStart) bool { return b.timeline == d.timeline() })
-	return d.systemID == up.systemID && len(d.wal) >= up.oldest && knows && (d.timeline() != up.timeline() || len(d.wal) <= up.flushed)
+	hasTimeline := slices.ContainsFunc(up.history, func(b timelineStart) bool { return b.timeline == d.timeline() })
+	return d.systemID == up.systemID && len(d.wal) >= up.oldest && hasTimeline && (d.timeline() != up.timeline() || len(d.wal) <= up.flushed)
 }
 
 // canFollow reports whether a connected standby on d can continue with the WAL of up. Like PostgreSQL, it compares

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/sim"
 )
 
-// The drift policy exempts as much as possible, while files are edited, specs change and hosts fail.
+// The drift policy keeps as many changes as possible, while files are edited, specs change and hosts fail.
 func TestADriftPolicyBreaksNoRule(t *testing.T) {
 	for seed := range seeds(t, 32, 10) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
@@ -58,7 +58,7 @@ func TestADroppedSlotStaysAbsentWhileThePolicyKeepsIt(t *testing.T) {
 			}
 		}
 		if copies != 0 || reported != 0 {
-			t.Fatalf("%s: %d copies and %d reports too few\n%s", when, copies, reported, w.Transcript(40))
+			t.Fatalf("%s: missing %d copies of the slot and %d drift reports\n%s", when, copies, reported, w.Transcript(40))
 		}
 	}
 	w.DropSlot("b", "barman")

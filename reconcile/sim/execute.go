@@ -40,7 +40,7 @@ func (h *host) begin(a state.Assignment, action nodeplan.Action) (problem string
 		h.disk.rewinding = true
 	}
 	repeated := action.Kind == nodeplan.ActReplay || action.Kind == nodeplan.ActStopForUpgrade && h.server != nil ||
-		h.server != nil && h.server.promotedAt != 0 // until the server is done
+		h.server != nil && h.server.promotedAt != 0 // these actions repeat until the server has finished
 	if !repeated {
 		h.w.logf("%s: %s for assignment %d (%s)", h.name, action.Kind, a.Serial, action.Reason)
 	}
@@ -171,7 +171,7 @@ func (h *host) copyData(a state.Assignment, action nodeplan.Action) (problem str
 		d.rewinding, d.rewoundForTerm = false, a.Term
 	}
 	d.copyFrom(from)
-	w.logf("%s: %s has ended at %s of timeline %d", h.name, action.Kind, lsn(d.flushed), d.timeline())
+	w.logf("%s: %s has completed at %s of timeline %d", h.name, action.Kind, lsn(d.flushed), d.timeline())
 	return ""
 }
 

@@ -11,7 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// seeds returns the number of seeds to test: standard, a sixteenth of it with -short, or a share of RAM_SIM_SEEDS.
+// seeds returns the number of seeds to test: standard, a sixteenth of it with -short, or RAM_SIM_SEEDS divided by
+// share.
 func seeds(t *testing.T, standard, share uint64) uint64 {
 	t.Helper()
 	text := os.Getenv("RAM_SIM_SEEDS")

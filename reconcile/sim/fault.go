@@ -13,7 +13,7 @@ type Fault string
 // Faults that tests can select with InjectFault and OnlyFaults.
 const (
 	RamdDies      Fault = "ramd dies"
-	RamdShutsDown Fault = "ramd ends in an orderly way"
+	RamdShutsDown Fault = "ramd shuts down gracefully"
 	RamdStarts    Fault = "ramd starts"
 	RamdWiped     Fault = "ramd is wiped"
 	ServerDies    Fault = "server dies"
@@ -134,13 +134,13 @@ func (w *World) startHost(h *host) {
 }
 
 func (w *World) stopHost(h *host) {
-	w.logf("FAULT %s: the whole host is stopped", h.name)
+	w.logf("FAULT %s: the host is suspended", h.name)
 	h.stopped = true
 }
 
 func (w *World) resumeHost(h *host) {
 	if h.stopped {
-		w.logf("%s: the whole host continues", h.name)
+		w.logf("%s: the host resumes", h.name)
 		h.stopped = false
 		h.runGuard()
 	}
@@ -156,9 +156,9 @@ func (w *World) shutDownRamd(h *host) {
 	if h.ramd == nil || h.ramd.stopped || !h.isRunning() {
 		return
 	}
-	w.logf("FAULT %s: ramd ends in an orderly way", h.name)
+	w.logf("FAULT %s: ramd shuts down gracefully", h.name)
 	if h.guard != nil && h.ramd.lease.term != 0 && failover.MayRunWithoutLease(h.appliedRecord(), h.name) {
-		w.logf("%s: PostgreSQL runs on without a lease", h.name)
+		w.logf("%s: PostgreSQL keeps running without a lease", h.name)
 		h.guard.lease = lease{h.ramd.lease.term, suspendedLease}
 	}
 	h.ramd = nil
@@ -173,7 +173,7 @@ func (w *World) startRamd(h *host) {
 
 func (w *World) stopRamd(h *host) {
 	if h.ramd != nil {
-		w.logf("FAULT %s: ramd is stopped", h.name)
+		w.logf("FAULT %s: ramd is suspended", h.name)
 		h.ramd.stopped = true
 	}
 }
@@ -186,7 +186,7 @@ func (w *World) resumeRamd(h *host) {
 
 func (w *World) killServer(h *host) {
 	if h.server != nil && h.guard != nil {
-		w.logf("FAULT %s: the postmaster dies, and its guard ends the other processes", h.name)
+		w.logf("FAULT %s: the postmaster dies, and its guard terminates the other processes", h.name)
 		h.terminateServer()
 	}
 }
@@ -226,7 +226,7 @@ func (w *World) killGuard(h *host) {
 
 func (w *World) stopGuard(h *host) {
 	if h.guard != nil {
-		w.logf("FAULT %s: the guard is stopped", h.name)
+		w.logf("FAULT %s: the guard is suspended", h.name)
 		h.guard.stopped = true
 	}
 }
@@ -293,7 +293,7 @@ func (w *World) fillDisk(h *host) {
 
 // repairFaults repairs all faults.
 func (w *World) repairFaults() {
-	w.logf("all faults end")
+	w.logf("all faults are repaired")
 	clear(w.blocked)
 	w.lossPercent = 0
 	for _, h := range w.hosts {

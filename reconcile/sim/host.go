@@ -34,8 +34,8 @@ type host struct {
 	slowStart    bool   // PostgreSQL takes up to 15 s to start
 	loggedFault  string // as in pg.Diagnostics
 	upgradeFault UpgradeFault
-	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when it last counted as
-	// lost; see noteLost.
+	// noticedAt is when a leader or the primary last had contact with the host, and lostAt is when it was last
+	// considered lost; see noteLost.
 	noticedAt, lostAt time.Duration
 
 	// The following fields are the durable state of Raft, PostgreSQL and the agent.
@@ -126,7 +126,7 @@ func (h *host) runGuard() {
 		return
 	}
 	if g.lease.until != 0 && h.clock() >= g.lease.until {
-		h.w.logf("%s: the lease of term %d has ended, and the guard kills the server", h.name, g.lease.term)
+		h.w.logf("%s: the lease of term %d has expired, and the guard kills the server", h.name, g.lease.term)
 		h.terminateServer()
 		return
 	}

@@ -159,8 +159,9 @@ func (w *World) checkGroup(leader *host, change string) {
 	}
 }
 
-// noteLost marks the standbys that were recently out of contact with both the leader and any walsender for so long that
-// the primary's settings may have been raised without them. Replay on such a standby pauses until ramd restarts it.
+// noteLost marks the standbys that were recently out of contact with both the leader and any walsender. If that lasted
+// long enough, the primary's settings may have been raised without theirs, and their replay pauses until ramd restarts
+// them.
 func (w *World) noteLost() {
 	const untilLost, restartOfPrimary = 14 * time.Second, 10 * time.Second
 	for _, h := range w.hosts {
@@ -226,8 +227,8 @@ func (w *World) checkServers() {
 }
 
 func (w *World) inSpec(h *host) bool {
-	_, is := w.Record.Spec.Node(h.name)
-	return is
+	_, ok := w.Record.Spec.Node(h.name)
+	return ok
 }
 
 // checkPlan checks the sync members of every plan. For a sample of plans it also checks that planning is deterministic
@@ -293,11 +294,11 @@ func (w *World) CheckReplay() error {
 		rec = next
 	}
 	if string(encode(rec)) != string(encode(w.Record)) {
-		w.violation("replay gave another record:\n%s\n%s", encode(w.Record), encode(rec))
+		w.violation("replay gave a different cluster state:\n%s\n%s", encode(w.Record), encode(rec))
 	}
 	restored := &state.Record{}
 	if err := json.Unmarshal(encode(w.Record), restored); err != nil || string(encode(restored)) != string(encode(w.Record)) {
-		w.violation("a restored record differs: %v", err)
+		w.violation("the cluster state differs after encoding and decoding: %v", err)
 	}
 	return w.Err()
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/sim"
 )
 
-func TestALargeClusterConvergesAtOnce(t *testing.T) {
+func TestNewConvergedCreatesALargeCluster(t *testing.T) {
 	for _, option := range []string{"", "(priority=0)"} {
 		text := "a b"
 		for i := range 60 {

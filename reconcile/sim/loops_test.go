@@ -23,7 +23,7 @@ import (
 // The Go runtime schedules the goroutines, so a seed does not determine all events.
 type realLoops struct {
 	w  *World
-	mu sync.Mutex // guards the World, which holds it except in wait
+	mu sync.Mutex // guards the World; the simulation holds it except during wait
 
 	ctx       context.Context
 	cancel    context.CancelFunc
@@ -177,8 +177,8 @@ func (l *realLoops) assign(h *host, in instructions) {
 }
 
 var (
-	errEnded    = errors.New("this ramd has ended")
-	errNoAnswer = errors.New("the node does not answer")
+	errExited     = errors.New("this ramd has exited")
+	errNoResponse = errors.New("the node does not respond")
 )
 
 // pause sleeps for d, and longer while the ramd is suspended. The caller holds mu before and after.
@@ -191,7 +191,7 @@ func (p *process) pause(ctx context.Context, d time.Duration) error {
 		case !awake:
 			return ctx.Err()
 		case p.h.ramd != p.ramd:
-			return errEnded
+			return errExited
 		case p.h.responsive():
 			return nil
 		}
@@ -206,15 +206,15 @@ func (p *process) lock(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case p.h.ramd != p.ramd:
-		return errEnded
+		return errExited
 	case p.h.responsive():
 		return nil
 	}
 	return p.pause(ctx, tick)
 }
 
-// call sends a request to a ramd, possibly this one. The caller must not hold mu.
-func (p *process) call(ctx context.Context, node string, resp func(o *process) error) error {
+// call sends a request to a ramd, possibly this one, and runs handle there. The caller must not hold mu.
+func (p *process) call(ctx context.Context, node string, handle func(o *process) error) error {
 	err := p.lock(ctx)
 	defer p.mu.Unlock()
 	if err != nil {
@@ -230,9 +230,9 @@ func (p *process) call(ctx context.Context, node string, resp func(o *process) e
 		}
 	}
 	if o == nil || o.h.ramd != o.ramd {
-		return errNoAnswer
+		return errNoResponse
 	}
-	if err := resp(o); err != nil {
+	if err := handle(o); err != nil {
 		return err
 	}
 	return p.transmit(ctx, node, p.h.name)

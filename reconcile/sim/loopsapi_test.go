@@ -26,7 +26,7 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 	}
 	if len(leaders) == 0 {
 		p.mu.Unlock()
-		return reply, errNoAnswer
+		return reply, errNoResponse
 	}
 	to := leaders[p.w.random.IntN(len(leaders))]
 	p.mu.Unlock()
@@ -34,10 +34,10 @@ func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instr
 		rec := o.record()
 		if rec.Formed() && rec.Members[r.Node].Incarnation != r.Incarnation {
 			o.h.handleNonMember(r.Node)
-			return errNoAnswer
+			return errNoResponse
 		}
 		if o.ramd.leadership == nil || !o.leader.Report(r) || !o.w.hasQuorum(o.h) {
-			return errNoAnswer
+			return errNoResponse
 		}
 		o.ramd.leadership.add(r, o.h.clock()) // for World.PendingWork
 		reply = agent.Instructions{Assignment: rec.Assignments[r.Node], Paused: rec.Pause != nil, LatestRun: rec.LastRun}
@@ -146,7 +146,7 @@ func (p *process) TransferLeadership(ctx context.Context, node string) error {
 	defer cancel()
 	return p.call(ctx, node, func(o *process) error {
 		if !p.w.hasQuorum(p.h) || !p.w.electable(o.h) {
-			return errNoAnswer
+			return errNoResponse
 		}
 		p.ramd.leadership = nil
 		o.h.becomeLeader()
@@ -169,12 +169,12 @@ func (p *process) LastHeartbeat(node string) (time.Duration, pg.LSN) {
 	return p.h.clock() - p.ramd.lastHeartbeat, p.ramd.heartbeatLSN[node]
 }
 
-func (p *process) ProbePrimary(ctx context.Context, node string, server state.Upstream) (responses bool, err error) {
+func (p *process) ProbePrimary(ctx context.Context, node string, server state.Upstream) (responds bool, err error) {
 	err = p.call(ctx, node, func(o *process) error {
-		responses = o.h.reachesServer(server.Node)
+		responds = o.h.reachesServer(server.Node)
 		return nil
 	})
-	return responses, err
+	return responds, err
 }
 
 func (p *process) RevokeLeases(ctx context.Context, voter string, term uint64) error {
@@ -231,7 +231,7 @@ func (l localHost) Probe(ctx context.Context) error {
 	return err
 }
 
-// Ping is only displayed, so the simulation does not model it.
+// Ping is not modeled, because its result is only displayed.
 func (localHost) Ping(context.Context) pg.ServerState { return pg.ServerUnknown }
 
 // Execute performs an action and waits for it to take effect.
@@ -271,7 +271,7 @@ func (l localHost) Execute(ctx context.Context, a state.Assignment, action nodep
 		case action.Kind == nodeplan.ActStart, action.Kind == nodeplan.ActPromote, action.Kind == nodeplan.ActDetach:
 			switch {
 			case ended:
-				return errors.New("the server has ended")
+				return errors.New("the server has exited")
 			case action.Kind == nodeplan.ActStart && s.running, action.Kind == nodeplan.ActPromote && !s.recovery:
 				return nil
 			case action.Kind == nodeplan.ActDetach && l.ramd.appliedSerial == a.Serial:

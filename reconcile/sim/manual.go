@@ -36,7 +36,7 @@ func (w *World) wipeRamd(h *host) {
 	}
 	w.logf("FAULT %s: ramd has lost its data directory", h.name)
 	h.usedStartPermit = 0
-	h.forget()
+	h.deleteRamdDir()
 }
 
 // loseData deletes a data directory and kills its server. It affects at most one host, and only while another host has

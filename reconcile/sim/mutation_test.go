@@ -13,9 +13,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// allConfirmAtOnce makes a new primary accept confirmations from all its standbys immediately, including those that may
-// have diverged.
-func allConfirmAtOnce(r *state.Record) {
+// confirmFromAllStandbys makes a new primary accept confirmations from all its standbys immediately, including those
+// that may have diverged.
+func confirmFromAllStandbys(r *state.Record) {
 	if len(r.Sync.Previous) == 0 || r.Sync.Next != nil || r.Primary == "" {
 		return
 	}
@@ -69,7 +69,7 @@ var mutations = []struct {
 	spec     string
 	// violation is a substring of the expected violation.
 	violation string
-	first     uint64      // the first seed to try; currently it detects the mutation
+	first     uint64      // the first seed to try, which is known to detect the mutation
 	faults    []sim.Fault // the faults that expose it; all if empty
 }{
 	{"the leader does not wait for promises", sim.Mutation{Observed: allPromised}, "a b c d e; k=2", "S2", 18, nil},
@@ -88,8 +88,8 @@ var mutations = []struct {
 			r.Sync = state.SyncState{Current: r.Sync.Target(), Previous: r.Sync.Previous}
 		}
 	}}, "a b c d; k=2", "S2", 269, nil},
-	{"the sync sets of earlier terms are forgotten", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Previous = nil }}, "a b c d", "S2", 10, nil},
-	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: allConfirmAtOnce}, "a b c d; k=2", "S2", 148, nil},
+	{"the sync sets of earlier terms are discarded", sim.Mutation{Transition: func(r *state.Record) { r.Sync.Previous = nil }}, "a b c d", "S2", 10, nil},
+	{"a standby that may have diverged confirms commits", sim.Mutation{Transition: confirmFromAllStandbys}, "a b c d; k=2", "S2", 148, nil},
 	{"a sync set is active before the checkpointer has read it", sim.Mutation{NoCheckpoint: true}, "a b c; async", "S2", 6, nil},
 	{"an agent acts on its old assignment after a restart", sim.Mutation{TrustOldAssignment: true}, "a b c; async", "S", 0, nil},
 	{"the reported position is from before the promise", sim.Mutation{PositionBeforeDetach: true}, "a b c", "S2", 5, nil},
@@ -98,7 +98,7 @@ var mutations = []struct {
 	{"an agent follows a push before a leader has replied", sim.Mutation{TrustPushes: true}, "a b c", "S4", 4, nil},
 	{"a lease counts from the reply", sim.Mutation{LeaseFromReply: true}, "a b c; async", "S", 13, []sim.Fault{sim.Isolated, sim.MessagesLost, sim.NetworkWorks}},
 	{"voters grant leases of earlier terms", sim.Mutation{GrantAnyTerm: true}, "a b c; async", "S", 21, []sim.Fault{sim.BlockedOneWay, sim.Operator}},
-	{"the leader does not wait for the end of the lease", sim.Mutation{Observed: func(_ *state.Record, obs *state.Observed) {
+	{"the leader does not wait for the lease to expire", sim.Mutation{Observed: func(_ *state.Record, obs *state.Observed) {
 		obs.Primary.LeasesRevokedFor = 1 << 40
 	}}, "a b c; async", "S", 5, nil},
 }
@@ -141,7 +141,7 @@ func TestEveryMutationIsDetected(t *testing.T) {
 				}
 				others[fmt.Sprintf("%.100s", text)] = true
 			}
-			t.Errorf("not found with %d seeds; found was: %v", mutationSeeds, others)
+			t.Errorf("not detected with %d seeds; other violations: %v", mutationSeeds, others)
 		})
 	}
 }
@@ -158,7 +158,7 @@ func TestNothingIsFoundWithoutAMutation(t *testing.T) {
 	}
 }
 
-// Partial failures lose no write in isolation either. The other tests mix them with many more faults.
+// Partial failures lose no write when they are the only faults. The other tests mix them with many more faults.
 func TestPartialFailuresLoseNoWrite(t *testing.T) {
 	faults := []sim.Fault{sim.BackendDies, sim.ProbesFail, sim.PageDamaged, sim.IOErrors, sim.StartsSlowly}
 	faults = append(faults, replayFaults...)

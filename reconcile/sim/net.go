@@ -19,7 +19,7 @@ type message struct {
 	revocation   *revocation
 	probe        *probe
 	removed      bool // the receiver is no longer a member
-	membership   int  // of the receiver, when this was sent
+	membership   int  // the receiver's host.memberships when the message was sent
 	// requestedAt is when the request was sent, on the sender's clock; the reply echoes it. It is zero for pushed
 	// instructions.
 	requestedAt time.Duration

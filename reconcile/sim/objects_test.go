@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Whichever node is the primary after the faults, the library is preloaded everywhere, and the run ends without
-// leaving the approval of the drop in the record.
+// Whichever node is the primary after the faults, every node preloads the library, the run ends, and no object remains
+// pending.
 func TestDeclaredObjectsSettleDespiteFaults(t *testing.T) {
 	for seed := range seeds(t, 24, 6) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 type leadership struct {
 	raftTerm uint64
 	since    time.Duration
-	waits    bool // for the reports of all nodes before it decides
+	waits    bool // it waits for the reports of all nodes before it decides
 	reports  map[string]receivedReport
 	senders  state.WALSenders
 	// failoverSince is when this leader first saw the failover of failoverTerm, and promisesRequestedSince is when it first

@@ -13,8 +13,8 @@ import (
 // A Starter returns the change that starts an operation, as the Start function of its kind does.
 type Starter func(rec *state.Record, obs state.Observed) (state.StateChange, error)
 
-// Operate starts or cancels an operation through a node that considers itself the leader. The simulated leader needs
-// no other driver, because reconcile.Diff plans all operations.
+// Operate starts or cancels an operation through a node that considers itself the leader. It returns an error if there
+// is no such node, if start fails, or if the change is not committed.
 func (w *World) Operate(start Starter) error {
 	h := w.anyLeader()
 	if h == nil {
@@ -44,15 +44,15 @@ func (w *World) InstallRelease() { w.release++ }
 // OutdatedServers returns the hosts whose servers run an older release than the installed one.
 func (w *World) OutdatedServers() (names []string) {
 	for _, h := range w.hosts {
-		if h.programs().Outdated() {
+		if h.binaries().Outdated() {
 			names = append(names, h.name)
 		}
 	}
 	return names
 }
 
-// programs compares the running server with the installed release. It returns nil before the first InstallRelease.
-func (h *host) programs() *pg.BinaryVersions {
+// binaries compares the running server with the installed release. It returns nil before the first InstallRelease.
+func (h *host) binaries() *pg.BinaryVersions {
 	if h.server == nil || h.w.release == 0 {
 		return nil
 	}

@@ -48,7 +48,7 @@ func operationCases() map[state.OperationKind]operationCase {
 			func(w *sim.World) bool { return len(w.OutdatedServers()) == 0 },
 		},
 		majorupgrade.Name: {
-			respecified(func(c *spec.Cluster) { c.Postgres.Version, c.Postgres.RollbackWindow = 18, spec.Duration(time.Second) }),
+			impliedBy(func(c *spec.Cluster) { c.Postgres.Version, c.Postgres.RollbackWindow = 18, spec.Duration(time.Second) }),
 			func(w *sim.World) bool {
 				return w.Versions()["a"] == 18 && w.Versions()["b"] == 18 && w.Versions()["c"] == 18
 			},
@@ -75,7 +75,7 @@ func operationCases() map[state.OperationKind]operationCase {
 			replaced,
 		},
 		release.Name: {
-			respecified(func(c *spec.Cluster) { c.ReleaseTo = spec.ReleaseToService }),
+			impliedBy(func(c *spec.Cluster) { c.ReleaseTo = spec.ReleaseToService }),
 			func(w *sim.World) bool { return w.Unmanaged() == 3 && w.KeptAllWrites() },
 		},
 		adopt.Name: {
@@ -89,7 +89,7 @@ func operationCases() map[state.OperationKind]operationCase {
 			},
 		},
 		tlsrollout.Name: {
-			respecified(func(c *spec.Cluster) { c.Postgres.TLS = spec.TLSOff }),
+			impliedBy(func(c *spec.Cluster) { c.Postgres.TLS = spec.TLSOff }),
 			func(w *sim.World) bool { return w.Record.Assignments["c"].TLS == state.TLSOff },
 		},
 	}
@@ -110,8 +110,8 @@ func running(prepare func(*sim.World), starter sim.Starter) func(*testing.T, *si
 	}
 }
 
-// respecified returns a start function for an operation that is implied by a spec change.
-func respecified(change func(*spec.Cluster)) func(*testing.T, *sim.World) {
+// impliedBy returns a start function for an operation that is implied by a spec change.
+func impliedBy(change func(*spec.Cluster)) func(*testing.T, *sim.World) {
 	return func(t *testing.T, w *sim.World) {
 		accept(t, w, parse(t, operationSpec))
 		converge(t, w)
@@ -191,7 +191,7 @@ func TestEveryOperationSurvivesFaults(t *testing.T) {
 				}
 				switch op := ended(t, w, kind); {
 				case op.Outcome == state.OutcomeCanceled && seed%3 == 0:
-				case op.Outcome != state.OutcomeDone && kind.NeverSuspended: // faults may defeat a change of the primary
+				case op.Outcome != state.OutcomeDone && kind.NeverSuspended: // faults may make a switchover or failover fail
 				case op.Outcome != state.OutcomeDone || !c.reached(w):
 					t.Errorf("%+v\n%s", op, w.Transcript(150))
 				}

@@ -179,13 +179,14 @@ func (w *World) acceptFrom(h *host, next *spec.Cluster, what string) {
 	_ = w.decide(h, state.Command{AcceptSpec: &state.AcceptSpec{Spec: next, Base: rec.Revision, Trigger: state.TriggerApply}}, "OPERATOR "+what)
 }
 
-// RequestAction commits an operator's request for an action, such as a restart, on the given nodes.
+// RequestAction commits an operator's request for an action, such as a restart, on the given nodes. It returns an error
+// if the request is rejected or not committed.
 func (w *World) RequestAction(cause state.Trigger, nodes ...string) error {
 	w.SeenSteps = nil
 	return w.propose(w.electedLeader(), state.Command{RequestAction: &state.RequestAction{Trigger: cause, Nodes: nodes}})
 }
 
-// Propose commits a command through the leader.
+// Propose commits a command through the leader. It returns an error if the command is rejected or not committed.
 func (w *World) Propose(cmd state.Command) error { return w.propose(w.electedLeader(), cmd) }
 
 // Pause pauses or resumes the cluster.

@@ -26,7 +26,7 @@ type probeFault int
 const (
 	probesWork probeFault = iota
 	filesUnreadable
-	serverUnobservable // and the files as well
+	serverUnobservable // the files are unreadable too
 )
 
 var errProbe = errors.New("input/output error")

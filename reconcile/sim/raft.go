@@ -115,7 +115,7 @@ func (w *World) mustPropose(cmd state.Command) {
 }
 
 // errTransferred means that the leader has transferred leadership so that it can be removed or demoted.
-var errTransferred = errors.New("another node leads now")
+var errTransferred = errors.New("leadership was transferred")
 
 // setVoter makes a member of the Raft group a voter or a non-voter.
 func (w *World) setVoter(leader *host, node string, voter bool) error {
@@ -228,7 +228,7 @@ func (w *World) replicateLog(leader *host) {
 
 // runElections makes deposed leaders step down, replicates the log, and elects a leader if there is none.
 func (w *World) runElections() {
-	led := false
+	hasLeader := false
 	for _, h := range w.hosts {
 		if !h.responsive() || h.ramd.leadership == nil {
 			continue
@@ -241,16 +241,16 @@ func (w *World) runElections() {
 		switch {
 		case superseded && w.chance(20), !w.hasQuorum(h) && w.chance(4):
 			h.ramd.leadership = nil
-			w.logf("%s no longer leads", h.name)
+			w.logf("%s is no longer the leader", h.name)
 			continue
 		}
 		if !w.hasQuorum(h) {
 			continue
 		}
-		led = true
+		hasLeader = true
 		w.replicateLog(h)
 	}
-	if led || !w.chance(10) {
+	if hasLeader || !w.chance(10) {
 		return
 	}
 	if h := w.hosts[w.random.IntN(len(w.hosts))]; w.electable(h) {
@@ -294,11 +294,11 @@ func (h *host) endMembership() {
 		h.terminateServer()
 		h.disk = disk{}
 	}
-	h.forget()
+	h.deleteRamdDir()
 }
 
-// forget deletes ramd's data directory. The next ramd on the host is a new incarnation.
-func (h *host) forget() {
+// deleteRamdDir deletes ramd's data directory. The next ramd on the host is a new incarnation.
+func (h *host) deleteRamdDir() {
 	h.ramd, h.lastAssignment, h.parsed = nil, state.Assignment{}, parsedFiles{}
 	h.raftTerm, h.acked, h.snapshot = 0, 0, 0
 	h.memberships++

@@ -17,7 +17,7 @@ type ramd struct {
 
 	// Agent state.
 	confirmed, paused bool
-	leaderContacted   bool // since ramd has started
+	leaderContacted   bool // set once a leader has replied to this process
 	assignment        state.Assignment
 	appliedSerial     uint64
 	sync              observedSync

@@ -38,7 +38,7 @@ func newRealWorld(t *testing.T, seed uint64, text string, m Mutation) *World {
 	return runSpec(t, seed, c, m)
 }
 
-// runSpec is newRealWorld for a spec.
+// runSpec is like newRealWorld, but takes a parsed spec.
 func runSpec(t *testing.T, seed uint64, c *spec.Cluster, m Mutation) *World {
 	t.Helper()
 	w := New(seed, c)
@@ -150,7 +150,7 @@ func TestAMutationIsDetectedWithTheRealLoops(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("not found with %d seeds", seeds)
+			t.Errorf("not detected with %d seeds", seeds)
 		})
 	}
 }

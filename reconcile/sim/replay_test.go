@@ -26,11 +26,11 @@ func (w *World) pauseWithBacklog(t *testing.T, names ...string) {
 	}
 }
 
-// crashInStep crashes the host of the primary when its standbys have all of its WAL.
-func (w *World) crashInStep(t *testing.T, primary string, standbys ...string) {
+// crashWhenReplicated crashes the host of the primary once its standbys have all of its WAL.
+func (w *World) crashWhenReplicated(t *testing.T, primary string, standbys ...string) {
 	t.Helper()
 	p := w.byName[primary]
-	w.runUntil(t, "the standbys have everything", func() bool {
+	w.runUntil(t, "the standbys have all WAL", func() bool {
 		return !slices.ContainsFunc(standbys, func(name string) bool { return len(w.byName[name].disk.wal) < len(p.disk.wal) })
 	})
 	w.crashHost(p)
@@ -42,7 +42,7 @@ func TestAStandbyWithDamagedWALIsNotPromotedAndIsRepaired(t *testing.T) {
 	generation := b.disk.generation
 	w.pauseWithBacklog(t, "b")
 	b.disk.damaged = b.server.replayed + 2
-	w.crashInStep(t, "a", "b", "c")
+	w.crashWhenReplicated(t, "a", "b", "c")
 	w.runUntil(t, "c commits, which needs b", w.commitsOn("c"))
 	if b.disk.generation != generation {
 		t.Error("b was cloned, although c has the WAL")
@@ -53,7 +53,7 @@ func TestAChosenStandbyThatLosesWALInARestartIsReplaced(t *testing.T) {
 	w := newConverged(t, 1, "a b c")
 	b := w.byName["b"]
 	w.runUntil(t, "there is WAL", func() bool { return b.disk.flushed > 30 })
-	w.crashInStep(t, "a", "b", "c")
+	w.crashWhenReplicated(t, "a", "b", "c")
 	w.runUntil(t, "b is chosen", func() bool { return w.Record.Primary == "b" })
 	b.disk.damaged = b.disk.flushed - 10
 	w.killServer(b)
@@ -63,7 +63,7 @@ func TestAChosenStandbyThatLosesWALInARestartIsReplaced(t *testing.T) {
 func TestPausedReplayDoesNotBlockCommitsAfterAFailover(t *testing.T) {
 	w := newConverged(t, 1, "a b c")
 	w.pauseWithBacklog(t, "b", "c")
-	w.crashInStep(t, "a", "b", "c")
+	w.crashWhenReplicated(t, "a", "b", "c")
 	w.runUntil(t, "there is a new primary", func() bool { return w.Record.Primary != "" && w.Record.Primary != "a" })
 	w.runUntil(t, "it commits", w.commitsOn(w.Record.Primary))
 }
@@ -78,7 +78,7 @@ func TestPausedReplayDoesNotBlockCommitsAfterALostConnection(t *testing.T) {
 func TestAFailoverLeavesAStandbyOfPriorityZeroPaused(t *testing.T) {
 	w := newConverged(t, 1, "a b c d(priority=0) w(witness)")
 	w.pauseWithBacklog(t, "d")
-	w.crashInStep(t, "a", "b", "c", "d")
+	w.crashWhenReplicated(t, "a", "b", "c", "d")
 	w.runUntil(t, "b commits", w.commitsOn("b"))
 	if !w.byName["d"].server.paused {
 		t.Error("replay on d was resumed")

@@ -17,7 +17,7 @@ import (
 // leader, the spec is rejected, or the commit fails.
 func (w *World) Accept(desired *spec.Cluster) error { return w.accept(desired, false) }
 
-// AcceptNow is Accept with --now.
+// AcceptNow is like Accept, for "ramctrl apply --now".
 func (w *World) AcceptNow(desired *spec.Cluster) error { return w.accept(desired, true) }
 
 // SetClock advances the wall clock to the next occurrence of a time of day in UTC, given as the time since midnight.

@@ -316,7 +316,7 @@ func (h *host) probeServer() pg.Server {
 		AllWALRead: s.recovery && s.walComplete, OldestWAL: lsn(d.oldest), Slots: d.reportedSlots(),
 		PendingRestart: slices.Clone(s.pendingRestart), Settings: map[string]string{}, Size: 1 << 20, Crashes: s.crashes,
 	}
-	out.Binaries = h.programs()
+	out.Binaries = h.binaries()
 	if s.recovery {
 		h.probeReplay(&out)
 	}

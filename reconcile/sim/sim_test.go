@@ -262,12 +262,12 @@ func TestARemovedNodeCanBeAddedAgain(t *testing.T) {
 		accept(t, w, parse(t, "a b"))
 		converge(t, w)
 		if ids := w.SystemIDs(); len(ids) != 2 {
-			t.Fatalf("data directories that are left: %v", ids)
+			t.Fatalf("remaining data directories: %v", ids)
 		}
 		accept(t, w, parse(t, "a b c"))
 		converge(t, w)
 		if ids := w.SystemIDs(); ids["c"] != ids["a"] {
-			t.Fatalf("data: %v", ids)
+			t.Fatalf("system identifiers: %v", ids)
 		}
 	}
 }
@@ -279,7 +279,7 @@ func TestARamdThatLostItsDataKeepsItsPostgreSQL(t *testing.T) {
 		converge(t, w)
 	}
 	if slices.ContainsFunc(w.SeenSteps, func(id string) bool { return strings.HasPrefix(id, "clone/") && id != "clone/b" && id != "clone/c" }) {
-		t.Errorf("seen %v", w.SeenSteps)
+		t.Errorf("executed steps: %v", w.SeenSteps)
 	}
 }
 
@@ -288,7 +288,7 @@ func TestAManuallyPromotedStandbyIsRecloned(t *testing.T) {
 	w.InjectFault(sim.Promoted, "b")
 	converge(t, w)
 	if !slices.Contains(w.SeenSteps, "clone/b") {
-		t.Errorf("seen %v", w.SeenSteps)
+		t.Errorf("executed steps: %v", w.SeenSteps)
 	}
 }
 
@@ -298,7 +298,7 @@ func TestAPermanentlyLostHostIsRemovedAfterATimeout(t *testing.T) {
 	accept(t, w, parse(t, "a b c"))
 	w.Rounds(100)
 	if _, member := w.Record.Members["d"]; !member {
-		t.Fatal("node d was removed after 10 seconds already")
+		t.Fatal("node d was removed after only 10 seconds")
 	}
 	w.InjectFault(sim.LeaderMoves, "a")
 	w.Rounds(310)

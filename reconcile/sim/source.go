@@ -44,7 +44,8 @@ func (g *gitRemote) push(parent *gitCommit, c *spec.Cluster) {
 }
 
 // FollowGit adds a source block to the current spec, and commits that spec. From then on leaders follow the repository,
-// and Run injects commits, force-pushes, outages of the remote and an operator's commands.
+// and Run injects commits, force-pushes, outages of the remote and an operator's commands. The errors are those of
+// Accept.
 func (w *World) FollowGit() error {
 	first := *w.Record.Spec
 	first.Source = new(spec.NewSource())
@@ -171,8 +172,8 @@ func (w *World) SyncGit(rounds int) error {
 	return fmt.Errorf("the source is not synced: %+v; %s\n%s", s, w.PendingWork(), w.Transcript(80))
 }
 
-// CheckGit checks every committed change against the rules of a Git source. It returns the number of revisions that came
-// from commits.
+// CheckGit checks every committed change against the rules of a Git source. It returns the number of revisions that
+// came from commits, and the first rule violation.
 func (w *World) CheckGit() (revisions int, err error) {
 	for i, after := range w.records[1:] {
 		before := w.records[i]

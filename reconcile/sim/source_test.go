@@ -8,7 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/sim"
 )
 
-// Commits, force-pushes, approvals, suspensions and overrides arrive while leaders die, are cut off and are replaced.
+// Commits, force-pushes, approvals, suspensions and overrides arrive while leaders crash, are partitioned and are
+// replaced.
 func TestGitSourceKeepsItsRulesWhileLeadersChange(t *testing.T) {
 	revisions := 0
 	for seed := range seeds(t, 24, 4) {
@@ -17,7 +18,7 @@ func TestGitSourceKeepsItsRulesWhileLeadersChange(t *testing.T) {
 			w := sim.New(seed, c)
 			accept(t, w, c)
 			converge(t, w)
-			w.OnlyFaults(sim.LeaderMoves, sim.RamdDies, "ramd starts", sim.Isolated, sim.NetworkWorks, sim.MessagesLost)
+			w.OnlyFaults(sim.LeaderMoves, sim.RamdDies, sim.RamdStarts, sim.Isolated, sim.NetworkWorks, sim.MessagesLost)
 			if err := w.FollowGit(); err != nil {
 				t.Fatal(err)
 			}

@@ -32,7 +32,7 @@ func (w *World) StartExistingCluster(id pg.SystemID) {
 	}
 }
 
-func (h *host) previousSlot() string { return "former_" + h.name }
+func (h *host) previousSlot() string { return "previous_" + h.name }
 
 // runService starts a server that ram does not manage, as the host's service manager does.
 func (h *host) runService() {

@@ -32,7 +32,8 @@ type hostUpgrade struct {
 	state.LocalUpgrade
 	// old is the data directory of the old system, from the beginning of its conversion.
 	old disk
-	// bundle is the primary's new data directory before its first start, and bundleFrom the WAL that it was made from.
+	// bundle is the primary's new data directory before its first start, and bundleFrom the WAL from which it was
+	// created.
 	bundle     *disk
 	bundleFrom []walRecord
 }
@@ -174,7 +175,7 @@ func (h *host) convert(a state.Assignment, kind nodeplan.ActionKind) (problem st
 	if kind == nodeplan.ActLink {
 		h.disk.controlState = "shut down in recovery"
 	}
-	w.logf("%s: %s has ended with system %s", h.name, kind, h.disk.systemID)
+	w.logf("%s: %s has completed with system %s", h.name, kind, h.disk.systemID)
 	return ""
 }
 

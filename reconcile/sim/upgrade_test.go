@@ -259,7 +259,7 @@ func TestAFailoverNeverPromotesTheFallback(t *testing.T) {
 	if err := w.Run(4000, 0); err != nil || w.Record.Primary == "c" || w.Versions()["c"] != 15 {
 		t.Fatalf("%v\n%s", err, w.Transcript(50))
 	}
-	if err := w.Operate(rollBack); err != nil { // the way back needs neither of the upgraded nodes
+	if err := w.Operate(rollBack); err != nil { // a rollback needs neither of the upgraded nodes
 		t.Fatal(err)
 	}
 	acknowledgesWrites(t, w)
@@ -315,7 +315,8 @@ func TestRollbackSurvivesTheLossOfAnyHost(t *testing.T) {
 	}
 }
 
-// Other tools have run pg_upgrade on a standby, on a cluster that was down, or not at all because a standby was late.
+// Other tools have run pg_upgrade on a standby or on a cluster that was down, or have skipped it because a standby was
+// lagging.
 func TestUpgradeWaitsForAHealthyClusterAndRunsOnItsPrimary(t *testing.T) {
 	for _, node := range []string{"a", "b"} {
 		w := runningCluster(t, 1, operationSpec)
@@ -459,7 +460,7 @@ func TestASwitchoverKeepsTheFallback(t *testing.T) {
 	}
 }
 
-func TestUpgradeEndsWhenAHostThatIsLostForGoodIsRemoved(t *testing.T) {
+func TestUpgradeEndsWhenAHostThatIsPermanentlyLostIsRemoved(t *testing.T) {
 	for _, phase := range []string{"rehearse", "convert", "start-primary", "trial", "finalize", "clean-up"} {
 		for lost, others := range map[string]string{"a": "b(id=2) c(id=3)", "b": "a c(id=3)", "c": "a b"} {
 			t.Run(phase+"/"+lost, func(t *testing.T) {

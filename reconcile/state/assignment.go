@@ -113,9 +113,9 @@ type Assignment struct {
 	// it.
 	DropSlots []string `json:"drop_slots,omitempty"`
 	// AbsentSlots are physical slots of the spec that were dropped on the primary, and that the drift policy does not
-	// create again. They are not in Slots. Every node has the list, so that it survives a failover.
+	// re-create. They are not in Slots. Every node has the list, so that it survives a failover.
 	AbsentSlots []string `json:"absent_slots,omitempty"`
-	// DropUndeclaredSlots is set if a standby drops the slots that it should not have.
+	// DropUndeclaredSlots is set if a standby drops the slots that the spec does not declare.
 	DropUndeclaredSlots bool `json:"drop_undeclared_slots,omitempty"`
 	// Restart is the Serial at which a restart was last requested. A server that was started for a
 	// lower serial is restarted.
@@ -130,8 +130,8 @@ type Adoption struct {
 	// PreviousSlot is the replication slot that a standby used before the adoption, if any. The primary drops it once the
 	// standby uses its new slot.
 	PreviousSlot string `json:"previous_slot,omitempty"`
-	// KeepUpstreamTerm is the term in which a standby keeps its original primary_conninfo and slot, because its primary
-	// has not been adopted yet, or only just has. Zero means none.
+	// KeepUpstreamTerm is the term in which a standby keeps its original primary_conninfo and slot, because the
+	// adoption of its primary is pending or recent. Zero means none.
 	KeepUpstreamTerm uint64 `json:"keep_upstream_term,omitempty"`
 	// SyncStandbys is set for a primary that used synchronous replication. That many standbys, of any name, must
 	// acknowledge each commit until the first sync set, which requires ram's application names, takes effect.
@@ -226,8 +226,7 @@ type Upstream struct {
 	Slot string `json:"slot"`
 }
 
-// MayStart reports whether the server may be started as a primary, if usedPermit is the last permit
-// that was used.
+// MayStart reports whether the server may be started as a primary, given the last permit that was used.
 func (a Assignment) MayStart(usedPermit uint64) bool {
 	return usedPermit < max(a.StartPermit, a.Restart)
 }

@@ -79,7 +79,7 @@ const (
 	CodeSettingsRejected Code = "settings_rejected"
 	// CodeTooFewStandbys: the change leaves too few standbys.
 	CodeTooFewStandbys Code = "too_few_standbys"
-	// CodeDestructive: the change destroys data and was not allowed to.
+	// CodeDestructive: the change destroys data, and the operator has not approved that.
 	CodeDestructive Code = "destructive"
 	// CodeSwitchoverRequired: another node must become the primary first.
 	CodeSwitchoverRequired Code = "switchover_required"

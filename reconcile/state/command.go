@@ -63,7 +63,7 @@ type AcceptSpec struct {
 	Trigger Trigger `json:"trigger"`
 	// Immediate exempts the steps of this revision from maintenance windows.
 	Immediate bool `json:"immediate,omitempty"`
-	// Steps are the steps of the plan that the operator saw.
+	// Steps are the steps of the plan that the operator reviewed.
 	Steps []RunStep `json:"steps,omitempty"`
 }
 

@@ -28,8 +28,8 @@ type FailoverInput struct {
 	MaxLag        pg.Bytes           `json:"max_lag"`
 	// SyncSets are the sync sets that apply to the old primary's term.
 	SyncSets []SyncSet `json:"sync_sets"`
-	// PreviousSyncSets are the sync sets of earlier terms. They apply unless a standby has reached the timeline that
-	// the old primary created, because the old primary had every write that they acknowledged.
+	// PreviousSyncSets are the sync sets of earlier terms. They no longer apply once a standby has reached the timeline
+	// that the old primary created, because the old primary had every write that was acknowledged under them.
 	PreviousSyncSets []SyncSet `json:"previous_sync_sets,omitempty"`
 
 	OldPrimary OldPrimary `json:"old_primary"`
@@ -75,7 +75,7 @@ type OldPrimary struct {
 	RestartedBefore bool `json:"restarted_before,omitempty"`
 }
 
-// Candidate is a node that may become the primary, or whose promise may count.
+// Candidate is a node that may become the primary, or whose promise may count toward a quorum.
 type Candidate struct {
 	Node     string `json:"node"`
 	Zone     string `json:"zone,omitempty"`
@@ -109,7 +109,8 @@ type Candidate struct {
 	CertificateRejected bool `json:"certificate_rejected,omitempty"`
 	// StorageFault is the evidence that its storage or data is damaged; empty for none. Another node is preferred.
 	StorageFault string `json:"storage_fault,omitempty"`
-	// SuspectedFault is such evidence from its log only. Any database user can forge that, so it ranks below priority.
+	// SuspectedFault is evidence of such damage that appears only in its log. Any database user can forge a log
+	// message, so the node's priority takes precedence.
 	SuspectedFault string `json:"suspected_fault,omitempty"`
 	// LowDiskSpace is set if a disk of the node is almost full. Another node is preferred.
 	LowDiskSpace bool `json:"low_disk_space,omitempty"`

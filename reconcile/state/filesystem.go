@@ -92,13 +92,13 @@ func (f FileSystem) ForPostgres() bool {
 	})
 }
 
-// Uses returns Holds as a comma-separated list.
+// Uses returns Contents as a comma-separated list.
 func (f FileSystem) Uses() string {
-	holds := make([]string, len(f.Contents))
+	uses := make([]string, len(f.Contents))
 	for i, use := range f.Contents {
-		holds[i] = string(use)
+		uses[i] = string(use)
 	}
-	return strings.Join(holds, ", ")
+	return strings.Join(uses, ", ")
 }
 
 // Name identifies the file system by its contents, for messages.

@@ -9,7 +9,7 @@ import (
 
 func TestLimitsOfDiskSpace(t *testing.T) {
 	for _, c := range []struct {
-		size, warn, room, full pg.Bytes // each the least free space above the limit
+		size, warn, room, full pg.Bytes // the warning threshold, and the least free space for HasRoom and for !IsFull
 	}{
 		{256 * pg.MB, 80 * pg.MB, 80 * pg.MB, 32 * pg.MB},
 		{pg.GB, 320 * pg.MB, 320 * pg.MB, 128 * pg.MB},
@@ -18,10 +18,10 @@ func TestLimitsOfDiskSpace(t *testing.T) {
 	} {
 		at := func(free pg.Bytes) state.FileSystem { return state.FileSystem{Size: c.size, Free: free} }
 		if got := at(0).WarnBelow(); got != c.warn {
-			t.Errorf("%s: warns below %s, not %s", c.size, got, c.warn)
+			t.Errorf("%s: warning threshold %s, want %s", c.size, got, c.warn)
 		}
 		if !at(c.room).HasRoom() || at(c.room-1).HasRoom() {
-			t.Errorf("%s: %s is not the least room", c.size, c.room)
+			t.Errorf("%s: HasRoom must be true only from %s", c.size, c.room)
 		}
 		if at(c.full).IsFull() || !at(c.full-1).IsFull() {
 			t.Errorf("%s: the disk must be full only below %s", c.size, c.full)
@@ -40,9 +40,9 @@ func TestTheReserveIsCreatedInTimeAndDeletedOnce(t *testing.T) {
 		{14 * pg.GB, reserve},
 		{60 * pg.GB, reserve},
 		{2 * pg.GB, reserve},
-		{2*pg.GB - 1, 0}, // PostgreSQL has 1 GB left, and gets another one
+		{2*pg.GB - 1, 0}, // deleting the reserve adds 1 GB to the remaining 1 GB
 		{2 * pg.GB, 0},
-		{4 * pg.GB, 0}, // it would soon be needed again
+		{4 * pg.GB, 0}, // a new reserve would soon have to be deleted again
 		{5 * pg.GB, reserve},
 	} {
 		have = state.FileSystem{Size: size, Free: step.free, Reserve: have}.WantedReserve()

@@ -51,7 +51,7 @@ type Job struct {
 	Full bool `json:"full,omitempty"`
 	// Delete lists the backups that the job deletes.
 	Delete []string `json:"delete,omitempty"`
-	// Standalone lists the backups that stay, but whose archived WAL the job deletes.
+	// Standalone lists the backups that are kept, but whose archived WAL the job deletes.
 	Standalone []string `json:"standalone,omitempty"`
 	// KeepUntil is the time that a keep job sets; zero clears it.
 	KeepUntil time.Time `json:"keep_until,omitzero"`
@@ -200,8 +200,8 @@ type CatalogBackup struct {
 	Unauthenticated bool `json:"unauthenticated,omitempty"`
 }
 
-// Useful reports whether the cluster can be restored from a backup: no restore test has failed, it is authentic,
-// it is of the cluster's system, and it does not lead to a timeline that a restore of the cluster has abandoned.
+// Useful reports whether the cluster can be restored from a backup: no restore test has failed, it is authenticated, it
+// has the cluster's system identifier, and it is not on a timeline that a restore has abandoned.
 func (b CatalogBackup) Useful() bool {
 	return b.Invalid == "" && !b.OnAbandonedTimeline && !b.Unauthenticated && !b.OtherSystem
 }

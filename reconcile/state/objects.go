@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// ObjectReport is the primary's comparison of its roles, databases and their contents with a spec. In a HostCheck it has
-// the exact statements. In a Report they are shortened, so that its size does not depend on the number of tables.
+// ObjectReport is the primary's comparison of its roles, databases and their contents with a spec. In a HostCheck it
+// has the exact statements. In a Report they are shortened, so that the size of a report does not depend on the number
+// of tables.
 type ObjectReport struct {
 	// Revision is the revision that was compared, and Run the last run that had begun by then. Both are zero in a HostCheck.
 	Revision uint64 `json:"revision,omitempty"`
@@ -18,15 +19,15 @@ type ObjectReport struct {
 	// Unfinished has the pending objects for which work remains; see Record.PendingObjects.
 	Unfinished []string         `json:"unfinished,omitempty"`
 	Conflicts  []ObjectConflict `json:"conflicts,omitempty"`
-	// Problems are failures and obstacles, which the primary retries.
+	// Problems are failures and blockers that may be temporary. The primary retries.
 	Problems []string `json:"problems,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 	// Drift has the first manual changes that are yet to be reverted. It is not set in a HostCheck.
 	Drift []Drift `json:"drift,omitempty"`
 	// Reverted is the latest drift that this ramd has reverted.
 	Reverted []RevertedDrift `json:"reverted,omitempty"`
-	// RestorePoint is set, whatever Revision is, while the primary waits to drop objects until the cluster state has this
-	// restore point. Its At is zero.
+	// RestorePoint is set while the primary postpones dropping objects until the cluster state has this restore point.
+	// It is valid for any Revision, and its At is zero.
 	RestorePoint *RestorePoint `json:"restore_point,omitempty"`
 	// Undeclared has the paths of objects without a block. It is only set in a HostCheck.
 	Undeclared []string `json:"undeclared,omitempty"`
@@ -47,7 +48,7 @@ type ObjectChange struct {
 	AfterRestart bool `json:"after_restart,omitempty"`
 }
 
-// ObjectConflict is a declaration that ram cannot bring about, such as another encoding for an existing database.
+// ObjectConflict is a declaration that no statement can satisfy, such as a different encoding for an existing database.
 type ObjectConflict struct {
 	Path string `json:"path"`
 	Text string `json:"text"`
@@ -56,8 +57,8 @@ type ObjectConflict struct {
 // DropRestorePoint returns the name of the restore point that precedes the drops of a revision.
 func DropRestorePoint(revision uint64) string { return fmt.Sprintf("before-drop-%d", revision) }
 
-// NextDropRestorePoint returns the name for a new restore point before the drops of the current revision. A primary that
-// continues those drops adds a number, so that the first point still precedes all of them.
+// NextDropRestorePoint returns the name for a new restore point before the drops of the current revision. If a primary
+// resumes those drops, the name gets a numeric suffix, so that the first restore point still precedes all of them.
 func (r *Record) NextDropRestorePoint() string {
 	name := DropRestorePoint(r.Revision)
 	for n := 2; ; n++ {

@@ -26,7 +26,7 @@ type Report struct {
 	PreviousKeyID string `json:"previous_key_id,omitempty"`
 	// LacksPasswordKey is set if the host has a cluster key file, but Secrets.PasswordKey is not in it.
 	LacksPasswordKey bool `json:"lacks_password_key,omitempty"`
-	// Ramd is the version of the reporting ramd, and RecordFormat the newest format of the record that it
+	// Ramd is the version of the reporting ramd, and RecordFormat the newest format of the cluster state that it
 	// supports.
 	Ramd         string `json:"ramd,omitempty"`
 	RecordFormat int    `json:"record_format,omitempty"`
@@ -44,8 +44,8 @@ type Report struct {
 	// UsedStartPermit is the last StartPermit with which the server was started, or promoted, as a
 	// primary.
 	UsedStartPermit uint64 `json:"used_start_permit,omitempty"`
-	// SyncEffectiveLSN is the end of WAL when a new session first showed the
-	// synchronous_standby_names that the server runs; zero until then.
+	// SyncEffectiveLSN is the end of WAL at the time when a new session first observed the current value of
+	// synchronous_standby_names; zero until then.
 	SyncEffectiveLSN pg.LSN `json:"sync_effective_lsn,omitempty"`
 	// NotStreamingFor is how long a standby has run without receiving WAL, or has tried to become consistent; zero if
 	// it receives WAL.
@@ -58,8 +58,8 @@ type Report struct {
 	// UnknownFor is how long the state of the server has been unknown, if Server.State is pg.ServerUnknown. It counts only
 	// time in which the ramd of a primary was running.
 	UnknownFor time.Duration `json:"unknown_for_ns,omitempty"`
-	// WrittenSerial is the serial in the configuration on disk, LoadedSerial the one that the running
-	// server shows, and StartedSerial the one that it was started for.
+	// WrittenSerial is the serial in the configuration on disk, LoadedSerial the one that the running server has
+	// loaded, and StartedSerial the one with which it was started.
 	WrittenSerial uint64 `json:"written_serial"`
 	LoadedSerial  uint64 `json:"loaded_serial"`
 	StartedSerial uint64 `json:"started_serial"`
@@ -99,7 +99,7 @@ type Report struct {
 	UpgradeCheck *UpgradeCheck `json:"upgrade_check,omitempty"`
 	// UpgradeAnalyzed is the Upgrade.Attempt after which this primary has updated extensions and planner statistics.
 	UpgradeAnalyzed uint64 `json:"upgrade_analyzed,omitempty"`
-	// Retired is set if a node that is being removed has nothing left to do.
+	// Retired is set if a node that is being removed has stopped its server and moved its data aside.
 	Retired bool `json:"retired,omitempty"`
 	// Leftovers lists the files that a retired node leaves on its host; nil for other nodes.
 	Leftovers *Leftovers `json:"leftovers,omitempty"`
@@ -221,9 +221,9 @@ type Activity struct {
 	Server pg.ServerState `json:"server,omitempty"`
 }
 
-// Current returns the report for health checks, status and metrics. An agent does not observe its host during an
-// activity, so Report.Server predates that; Current discards it if the server has ceased to run since. Decisions use
-// the report itself, because only a full observation proves that a server has stopped.
+// Current returns the report as health checks, status and metrics should show it. An agent does not observe its host
+// during an activity, so Report.Server predates the activity; Current discards it if the server has stopped since.
+// Decisions use the unmodified report, because only a full observation proves that a server has stopped.
 func (r Report) Current() Report {
 	if a := r.Activity; a != nil && a.Server != "" && a.Server != pg.ServerRunning {
 		r.Server = pg.Server{State: a.Server}
@@ -380,8 +380,8 @@ type Observed struct {
 	Now time.Time `json:"now,omitzero"`
 	// Primary is the leader's information about the primary from sources other than its reports.
 	Primary PrimaryHealth `json:"primary,omitzero"`
-	// HostChecks holds, by node, the results of checking a proposed spec on the hosts. It is nil for the plans that the
-	// leader makes on its own.
+	// HostChecks holds, by node, the results of checking a proposed spec on the hosts. It is nil for the leader's
+	// periodic plans.
 	HostChecks map[string]HostCheck `json:"host_checks,omitempty"`
 	// IgnoreWindows is set for the plan of ramctrl apply --now. Like Now, it never makes a plan stale.
 	IgnoreWindows bool `json:"ignore_windows,omitempty"`

@@ -106,7 +106,7 @@ type Record struct {
 	// Events are the latest events, oldest first.
 	Events    []Event `json:"events,omitempty"`
 	LastEvent uint64  `json:"last_event"`
-	// DeliveryPosition is the delivery position of each notify block in the spec, by block name.
+	// Notified is the delivery position of each notify block in the spec, by block name.
 	Notified map[string]DeliveryPosition `json:"notified,omitempty"`
 }
 

@@ -16,11 +16,11 @@ type RestoreSource struct {
 	// Backup is the ID of a backup, or BackupLatest.
 	Backup string         `json:"backup"`
 	Target RecoveryTarget `json:"target,omitzero"`
-	// Timeline is the timeline to recover along, if the cluster has abandoned it since. Zero is the
-	// newest one.
+	// Timeline is the timeline to recover along, if the cluster has since abandoned it. Zero selects the newest
+	// timeline.
 	Timeline pg.Timeline `json:"timeline,omitempty"`
-	// ArchivedUpTo is the last WAL position of the previous primary, which must be archived before
-	// the restore can begin. Zero waits for nothing.
+	// ArchivedUpTo is the last WAL position of the previous primary, which must be archived before the restore can
+	// begin. If it is zero, the restore does not wait.
 	ArchivedUpTo pg.LSN `json:"archived_up_to,omitempty"`
 	// FullCopy is Assignment.FullCopy for the node on which the cluster is restored.
 	FullCopy bool `json:"full_copy,omitempty"`
@@ -93,8 +93,8 @@ type Restored struct {
 	Abandoned   pg.Timeline `json:"abandoned,omitempty"`
 }
 
-// PastRestore is a completed restore of the cluster. Until Restored, the cluster was on Timeline,
-// which it left at LSN.
+// PastRestore is a completed restore of the cluster. The cluster was on Timeline until the time Restored, and its new
+// timeline branched off at LSN.
 type PastRestore struct {
 	LSN      pg.LSN      `json:"lsn"`
 	Timeline pg.Timeline `json:"timeline,omitempty"`

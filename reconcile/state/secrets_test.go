@@ -34,7 +34,7 @@ func TestMembersAcceptEachOthersSecretsDuringRotation(t *testing.T) {
 	}
 	rec = next(Command{By: "ann", Operate: &StateChange{NextSecrets: new(generation("2")), BeginRun: TriggerRotate}})
 	if rec.Secrets != generation("1") || rec.Run == nil {
-		t.Errorf("the new secrets are used at once, or no run has begun: %+v", rec.Run)
+		t.Errorf("the new secrets are used immediately, or no run has begun: %+v", rec.Run)
 	}
 	for _, stale := range []Command{advance(7), {Operate: &StateChange{NextSecrets: new(generation("3")), BeginRun: TriggerRotate}}} {
 		if _, err := Transition(rec, stale); !errors.Is(err, ErrStale) {
@@ -44,7 +44,7 @@ func TestMembersAcceptEachOthersSecretsDuringRotation(t *testing.T) {
 	rec = next(advance(1))
 	rec = next(advance(2))
 	if got := rec.AcceptedSecrets(); !slices.Equal(got, []Secrets{generation("2")}) || rec.Rotation.InProgress() {
-		t.Errorf("in the end %d secrets are valid", len(got))
+		t.Errorf("%d sets of secrets are valid after the rotation", len(got))
 	}
 	if !slices.Equal(rec.Rotation.Replaced, []string{ReplacedMark("peer1")}) {
 		t.Errorf("a removed node cannot detect that its token was replaced: %q", rec.Rotation.Replaced)
@@ -53,7 +53,7 @@ func TestMembersAcceptEachOthersSecretsDuringRotation(t *testing.T) {
 		t.Error("the previous password is not retained, or not masked")
 	}
 	if _, err := Transition(rec, advance(3)); !errors.Is(err, ErrStale) {
-		t.Errorf("a change after the end: %v", err)
+		t.Errorf("advancing a complete rotation: %v", err)
 	}
 }
 
@@ -61,7 +61,7 @@ func TestHolderOfAcceptsAdminAndOperatorTokens(t *testing.T) {
 	next := generation("2")
 	rec := &Record{Format: RecordFormat, Secrets: generation("1"), Rotation: Rotation{Version: 1, Next: &next}}
 	create := Command{At: time.Unix(1, 0), By: "ann", ChangeTokens: &access.Change{
-		Create: &access.Create{Name: "ci", Role: access.Viewer, Secret: access.Secret{Hash: access.HashOf("made")}},
+		Create: &access.Create{Name: "ci", Role: access.Viewer, Secret: access.Secret{Hash: access.HashOf("ci-secret")}},
 	}}
 	rec, err := Transition(rec, create)
 	if err != nil {
@@ -69,7 +69,7 @@ func TestHolderOfAcceptsAdminAndOperatorTokens(t *testing.T) {
 	}
 	for secret, want := range map[string]access.Holder{
 		"admin1": {Token: access.AdminToken, Role: access.Admin}, "admin2": {Token: access.AdminToken, Role: access.Admin},
-		"made": {Token: "ci", Role: access.Viewer}, "peer1": {}, "": {}, "admin3": {},
+		"ci-secret": {Token: "ci", Role: access.Viewer}, "peer1": {}, "": {}, "admin3": {},
 	} {
 		if got, err := rec.HolderOf(secret, time.Unix(2, 0)); got != want || (err == nil) != (want.Role != "") {
 			t.Errorf("%q belongs to %+v, %v", secret, got, err)

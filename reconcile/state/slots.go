@@ -17,7 +17,7 @@ type UndeclaredSlot struct {
 	// Kind is "physical" or "logical".
 	Kind   string `json:"kind"`
 	Active bool   `json:"active"`
-	// HeldBytes is how much WAL the server keeps for the slot.
+	// HeldBytes is how much WAL the server retains for the slot.
 	HeldBytes pg.Bytes `json:"held_bytes"`
 }
 
@@ -41,8 +41,7 @@ func (a Assignment) UndeclaredSlots(s pg.Server) []UndeclaredSlot {
 	return list
 }
 
-// heldBytes returns how much WAL a server keeps for a slot. A lost slot, and one that was never used,
-// keeps none.
+// heldBytes returns how much WAL a server retains for a slot: none for a lost slot, or for one that was never used.
 func heldBytes(slot pg.Slot, s pg.Server) pg.Bytes {
 	if slot.RestartLSN == 0 || slot.WALStatus == "lost" {
 		return 0

@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// slotsAssignment is that of a node that keeps a slot for node b and the declared slots barman and changes.
-// The spec no longer declares old.
+// slotsAssignment returns an assignment with a slot for node b and the declared slots "barman" and "changes". The spec
+// no longer declares the slot "old".
 func slotsAssignment(role state.Role) state.Assignment {
 	return state.Assignment{
 		Node: "a", Role: role, Slots: []string{"barman", "ram_b"}, DropSlots: []string{"old"},
@@ -29,16 +29,16 @@ func TestSlotClassification(t *testing.T) {
 	}{
 		{"a node's slot stays", "ram_b", "", ""},
 		{"a removed node's slot is dropped", "ram_d", "unwanted", "unwanted"},
-		{"a declared physical one stays", "barman", "", ""},
+		{"a declared physical slot stays", "barman", "", ""},
 		{"a slot that has lost its WAL is re-created", "barman lost", "unwanted", "unwanted"},
-		{"one that is declared no more is dropped", "old", "unwanted", "unwanted"},
-		{"one of an unknown program is left alone", "their", "undeclared", "undeclared"},
-		{"a declared logical one belongs to the primary", "changes logical", "", "unwanted"},
-		{"PostgreSQL's own copy of it stays", "changes logical synced", "", ""},
-		{"a logical one that is declared no more is dropped", "old logical", "unwanted", "unwanted"},
-		{"PostgreSQL drops its own copies", "old logical synced", "unwanted", ""},
-		{"a logical one of an unknown program is left alone", "their logical", "undeclared", "undeclared"},
-		{"PostgreSQL's copy of that belongs to the primary", "their logical synced", "undeclared", ""},
+		{"a slot that is no longer declared is dropped", "old", "unwanted", "unwanted"},
+		{"an undeclared slot is not dropped", "external", "undeclared", "undeclared"},
+		{"a declared logical slot stays only on the primary", "changes logical", "", "unwanted"},
+		{"a synchronized declared slot stays", "changes logical synced", "", ""},
+		{"a logical slot that is no longer declared is dropped", "old logical", "unwanted", "unwanted"},
+		{"PostgreSQL itself drops a synchronized slot on a standby", "old logical synced", "unwanted", ""},
+		{"an undeclared logical slot is not dropped", "external logical", "undeclared", "undeclared"},
+		{"a synchronized undeclared slot is reported only on the primary", "external logical synced", "undeclared", ""},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			for role, want := range map[state.Role]string{state.RolePrimary: c.onPrimary, state.RoleStandby: c.onStandby} {
@@ -67,7 +67,7 @@ func TestSlotClassification(t *testing.T) {
 	}
 }
 
-func TestAnUndeclaredSlotIsShownWithTheWALThatItHolds(t *testing.T) {
+func TestAnUndeclaredSlotIsShownWithTheWALThatItRetains(t *testing.T) {
 	server := pg.Server{
 		State: pg.ServerRunning, Recovery: true, LSN: 1000,
 		Slots:        []pg.Slot{{Name: "fresh"}, {Name: "lost", RestartLSN: 10, WALStatus: "lost"}, {Name: "used", Active: true, RestartLSN: 900, WALStatus: "reserved"}},

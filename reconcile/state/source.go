@@ -101,7 +101,7 @@ type FetchError struct {
 	Since time.Time `json:"since"`
 }
 
-// FailedCommit is a commit with whose settings PostgreSQL does not start. No commit with the same spec is tried again.
+// FailedCommit is a commit whose settings prevent PostgreSQL from starting. Commits with the same spec are not retried.
 type FailedCommit struct {
 	Commit string `json:"commit"`
 	Digest string `json:"digest,omitempty"`

@@ -333,7 +333,7 @@ func (r *Record) assign(a NodeAssignment) error {
 	a.Assignment.HBA = Intern(a.Assignment.HBA, r.Assignments[r.Primary].HBA)
 	r.Assignments = withEntry(r.Assignments, a.Node, a.Assignment)
 
-	// Drop the requests that the new assignment fulfils.
+	// Drop the requests that the new assignment fulfills.
 	request := r.Requests[a.Node]
 	unfulfilled := Request{
 		Restart: request.Restart && a.Assignment.Restart == before.Restart,
@@ -401,7 +401,7 @@ func (r *Record) syncEvent() Event {
 	return e
 }
 
-func (r *Record) removeMember(at time.Time, node, remains string) {
+func (r *Record) removeMember(at time.Time, node, leftovers string) {
 	if _, known := r.Members[node]; !known {
 		return
 	}
@@ -413,7 +413,7 @@ func (r *Record) removeMember(at time.Time, node, remains string) {
 	r.clearStoppedReplication(node)
 	r.addEvent(at, Event{
 		Kind: EventMember, Severity: Info, Node: node,
-		Message: fmt.Sprintf("node %s left the cluster", node), Reason: remains,
+		Message: fmt.Sprintf("node %s left the cluster", node), Reason: leftovers,
 	})
 }
 
@@ -440,7 +440,7 @@ func (r *Record) requestAction(at time.Time, by string, cmd RequestAction) error
 				"ramctrl switchover first", node)
 		}
 		if r.Spec != nil {
-			if n, there := r.Spec.Node(node); !there || n.Witness {
+			if n, inSpec := r.Spec.Node(node); !inSpec || n.Witness {
 				return fmt.Errorf("node %s holds no data", node)
 			}
 		}

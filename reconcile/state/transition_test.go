@@ -26,19 +26,19 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 	for _, rule := range []struct {
 		name    string
 		cmd     state.Command
-		because string
+		wantErr string
 	}{
 		{"empty", state.Command{}, "empty"},
 		{"a second bootstrap", state.Command{Bootstrap: &state.Bootstrap{}}, "already been formed"},
 		{"no spec", state.Command{AcceptSpec: &state.AcceptSpec{Base: 1}}, "no spec"},
-		{"a spec that was made from another revision", state.Command{AcceptSpec: &state.AcceptSpec{Base: 7, Spec: rec.Spec}}, "has changed"},
+		{"a spec that was planned for another revision", state.Command{AcceptSpec: &state.AcceptSpec{Base: 7, Spec: rec.Spec}}, "has changed"},
 		{"the spec of another cluster", state.Command{AcceptSpec: &state.AcceptSpec{Base: 1, Spec: reconciletest.MustSpec(t, "a; name=other")}}, "other"},
 		{"a member without a name", state.Command{AddMember: &state.AddMember{}}, "needs a name"},
 		{"a step of another revision", change(state.StateChange{Revision: 9}), "has changed"},
 		{"an assignment that skips a serial", change(state.StateChange{Revision: 1, Assignments: next(serial + 2)}), "has changed"},
-		{"an assignment that repeats one", change(state.StateChange{Revision: 1, Assignments: next(serial)}), "has changed"},
+		{"an assignment that repeats a serial", change(state.StateChange{Revision: 1, Assignments: next(serial)}), "has changed"},
 		{"an assignment for an unknown node", change(state.StateChange{Revision: 1, Assignments: []state.NodeAssignment{{Node: "z", Assignment: state.Assignment{Serial: 1}}}}), "not a member"},
-		{"a term that does not follow", change(state.StateChange{Revision: 1, GrantPrimary: &state.GrantPrimary{Node: "b", Term: 9}}), "has changed"},
+		{"a term that is not the next one", change(state.StateChange{Revision: 1, GrantPrimary: &state.GrantPrimary{Node: "b", Term: 9}}), "has changed"},
 		{"another system identifier", change(state.StateChange{Revision: 1, SystemID: 9}), "system identifier"},
 		{"activating a sync set that was never the next one", change(state.StateChange{Revision: 1, SyncActivated: true}), "has changed"},
 		{"restarting an unknown node", state.Command{RequestAction: &state.RequestAction{Trigger: state.TriggerRestart, Nodes: []string{"z"}}}, "not a member"},
@@ -47,17 +47,17 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		{"an unknown request", state.Command{RequestAction: &state.RequestAction{Trigger: "dance", Nodes: []string{"b"}}}, "dance"},
 		{"progress of another run", state.Command{Progress: &state.Progress{Run: 99}}, "has changed"},
 	} {
-		t.Run(rule.name, func(t *testing.T) { reconciletest.WantRejected(t, rec, rule.cmd, rule.because) })
+		t.Run(rule.name, func(t *testing.T) { reconciletest.WantRejected(t, rec, rule.cmd, rule.wantErr) })
 	}
 	t.Run("anything before the cluster is formed", func(t *testing.T) {
 		reconciletest.WantRejected(t, &state.Record{}, state.Command{HoldSpec: &state.HoldSpec{}}, "not been formed")
 	})
 	t.Run("activating a sync set while another is pending", func(t *testing.T) {
-		coming, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &two}))
+		pending, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &two}))
 		if err != nil {
 			t.Fatal(err)
 		}
-		reconciletest.WantRejected(t, coming, change(state.StateChange{Revision: 1, SyncActivated: true, Sync: &state.SyncSet{K: 1}}), "not the next")
+		reconciletest.WantRejected(t, pending, change(state.StateChange{Revision: 1, SyncActivated: true, Sync: &state.SyncSet{K: 1}}), "not the next")
 	})
 	t.Run("a step while paused", func(t *testing.T) {
 		paused, err := state.Transition(rec, state.Command{Pause: &state.SetPause{Paused: true}})
@@ -76,7 +76,7 @@ func TestAStaleCommandIsErrStale(t *testing.T) {
 	}
 }
 
-func TestAcceptingTheSameSpecMakesNoRevision(t *testing.T) {
+func TestAcceptingTheSameSpecCreatesNoRevision(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	next, err := state.Transition(w.Record, state.Command{AcceptSpec: &state.AcceptSpec{Base: 1, Spec: reconciletest.MustSpec(t, "a b")}})
 	if err != nil || next.Revision != 1 || len(next.History) != 1 {
@@ -123,11 +123,11 @@ func TestRequestsEndWhenTheyAreFulfilled(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(w.Record.Requests) != 0 {
-			t.Errorf("%s: left %+v", cause, w.Record.Requests)
+			t.Errorf("%s: remaining requests %+v", cause, w.Record.Requests)
 		}
 		kind := map[state.Trigger]string{state.TriggerRestart: "restart/c", state.TriggerReload: "configure/c", state.TriggerReinit: "clone/c"}[cause]
 		if !slices.Contains(w.SeenSteps, kind) {
-			t.Errorf("%s: seen %v", cause, w.SeenSteps)
+			t.Errorf("%s: executed steps %v", cause, w.SeenSteps)
 		}
 	}
 }
@@ -161,13 +161,13 @@ func TestASupersededSyncSetStillApplies(t *testing.T) {
 		rec = next
 	}
 	if diff := cmp.Diff([]state.SyncSet{{}, first, second}, rec.Sync.All()); diff != "" {
-		t.Errorf("sync sets that count (-want +got):\n%s", diff)
+		t.Errorf("sync sets that apply (-want +got):\n%s", diff)
 	}
 	rec, err := state.Transition(rec, change(state.StateChange{Revision: 1, Sync: &second, SyncActivated: true}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]state.SyncSet{second}, rec.Sync.All()); diff != "" {
-		t.Errorf("sync sets that count after the activation (-want +got):\n%s", diff)
+		t.Errorf("sync sets that apply after the activation (-want +got):\n%s", diff)
 	}
 }

@@ -71,10 +71,11 @@ type Upgrade struct {
 	Fallback string `json:"fallback,omitempty"`
 	// StoppedAt is when writes on the old version stopped.
 	StoppedAt time.Time `json:"stopped_at,omitzero"`
-	// Stage is the stage of the nodes whose assignment names Record.SystemID, outside the write pause: UpgradeKeep,
+	// Stage is the stage, outside the write pause, of the nodes that are assigned to Record.SystemID: UpgradeKeep,
 	// UpgradeCleanUp or UpgradeRevert. It is empty while they have no task.
 	Stage UpgradeStage `json:"stage,omitempty"`
-	// Halted is why the upgrade was rolled back. While it is set, the cluster runs From although the spec has To.
+	// Halted is why the upgrade was rolled back. While it is set, the cluster runs the system From, although the spec
+	// has the version of To.
 	Halted string `json:"halted,omitempty"`
 }
 
@@ -104,7 +105,8 @@ const (
 )
 
 // UpgradeTask is a node's part in a major upgrade. The other fields of its assignment describe the new system in
-// UpgradeKeep and UpgradeCleanUp, and in UpgradeStop once the cluster has moved to it. Otherwise they describe the old one.
+// UpgradeKeep and UpgradeCleanUp, and in UpgradeStop once the cluster has switched to it. Otherwise they describe the
+// old system.
 type UpgradeTask struct {
 	Stage UpgradeStage `json:"stage"`
 	// Attempt, From, To and Checkpoint are as in Upgrade.
@@ -198,7 +200,8 @@ func (c *UpgradeCheck) Redacted(r *spec.Redactor) *UpgradeCheck {
 type SetUpgrade struct {
 	// Upgrade is nil when the upgrade has ended.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
-	// Switch makes Upgrade.From or Upgrade.To the cluster, by its identifier. Zero keeps the current system.
+	// Switch is the identifier of the system that the cluster runs from now on, Upgrade.From or Upgrade.To. Zero keeps
+	// the current system.
 	Switch pg.SystemID `json:"switch,omitempty"`
 }
 
@@ -242,7 +245,7 @@ func (r *Record) UpgradeFor(next *spec.Cluster) *Upgrade {
 	return nil
 }
 
-// UpgradeTask returns the task of the nodes whose assignment names Record.SystemID; nil for none.
+// UpgradeTask returns the task of the nodes that are assigned to Record.SystemID; nil for none.
 func (r *Record) UpgradeTask() *UpgradeTask {
 	if r.Upgrade == nil {
 		return nil

@@ -18,7 +18,7 @@ func TestStatusReportsAPendingAdoption(t *testing.T) {
 	}
 }
 
-func TestAReleasedStandbyIsNotMissedUnderItsOldName(t *testing.T) {
+func TestAReleasedStandbyIsHealthyUnderANewApplicationName(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "a without-sender c")
 	for _, released := range []string{"", "pg_ctl"} {

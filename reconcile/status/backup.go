@@ -28,10 +28,10 @@ type BackupStatus struct {
 	// Failed is the latest scheduled job, if it failed.
 	Failed *state.Job `json:"failed,omitempty"`
 	// Unusable lists the repositories whose newest backup cannot be restored, with reasons. Unauthenticated backups
-	// appear only in Status.Warnings: they are expected after an upgrade, and only call for a new backup.
+	// appear only in Status.Warnings: they are expected after an upgrade of ram, and the remedy is a new backup.
 	Unusable []string `json:"unusable,omitempty"`
-	// Archive describes the archiving of the primary's WAL; nil if it has not reported, and without
-	// an archive.
+	// Archive describes the archiving of the primary's WAL; nil if the primary has not reported, or there is no
+	// archive.
 	Archive *state.ArchiveReport `json:"archive,omitempty"`
 }
 
@@ -78,7 +78,7 @@ func backupStatus(rec *state.Record, obs state.Observed) *BackupStatus {
 // failures if unauthenticated is set, and all other reasons otherwise. Nodes with the same reason are grouped.
 func unusableBackups(rec *state.Record, obs state.Observed, unauthenticated bool) (list []string) {
 	for _, r := range rec.Spec.Repositories {
-		nodes := map[string][]string{} // by the reason
+		nodes := map[string][]string{} // by reason
 		for name, view := range obs.Nodes {
 			if problem := view.Report.UnusableBackups[r.Name]; problem.Reason != "" &&
 				problem.Unauthenticated == unauthenticated && view.Reachable {

@@ -17,17 +17,17 @@ func TestStatusReportsAnUnusableBackup(t *testing.T) {
 	const advice = ". If the key was changed, add the old key after the new one in the key file, or take a new backup with ramctrl backup create"
 	for _, rule := range []struct {
 		name  string
-		nodes map[string]string // the nodes' reports
+		nodes map[string]string // the problem that each node reports
 		want  []string
 	}{
-		{"nothing while all can", nil, nil},
-		{"on all for the same reason", map[string]string{"b": "no key opens it", "a": "no key opens it"}, []string{"the newest backup in repository main cannot be restored on a, b: no key opens it" + advice}},
-		{"on each for its own", map[string]string{"a": "no key opens it", "b": "key file /k: missing"}, []string{
+		{"all nodes can restore it", nil, nil},
+		{"nodes with the same reason are grouped", map[string]string{"b": "no key decrypts it", "a": "no key decrypts it"}, []string{"the newest backup in repository main cannot be restored on a, b: no key decrypts it" + advice}},
+		{"nodes with different reasons are listed separately", map[string]string{"a": "no key decrypts it", "b": "key file /k: missing"}, []string{
 			"the newest backup in repository main cannot be restored on b: key file /k: missing" + advice,
-			"the newest backup in repository main cannot be restored on a: no key opens it" + advice,
+			"the newest backup in repository main cannot be restored on a: no key decrypts it" + advice,
 		}},
-		{"one that is not authentic is only a warning", map[string]string{"a": "not authenticated"}, nil},
-		{"a lost node's report is ignored", map[string]string{"c": "no key opens it"}, nil},
+		{"an unauthenticated backup is only a warning", map[string]string{"a": "not authenticated"}, nil},
+		{"a lost node's report is ignored", map[string]string{"c": "no key decrypts it"}, nil},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, "a b c")

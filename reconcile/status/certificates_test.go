@@ -15,19 +15,19 @@ func TestStatusReportsExpiringCertificates(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	obs := reconciletest.Observe(t, w, "")
 	now := time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)
-	show := func(ends time.Time) status.Status {
+	show := func(expires time.Time) status.Status {
 		v := obs.Nodes["b"]
-		v.Report.CertificateProblem = "/etc/ram/b.crt: it ends"
-		v.Report.Certificates = []state.Certificate{state.NewCertificate(state.ForClients, "/etc/ram/b.crt", ends, now)}
+		v.Report.CertificateProblem = "/etc/ram/b.crt: it expires soon"
+		v.Report.Certificates = []state.Certificate{state.NewCertificate(state.ForClients, "/etc/ram/b.crt", expires, now)}
 		obs.Nodes["b"] = v
 		return status.Of(w.Record, obs, reconcile.Plan{}, status.RaftStatus{HasQuorum: true})
 	}
 	s := show(now.Add(time.Hour))
-	if got := strings.Join(s.Certificates, "; "); got != "node b: /etc/ram/b.crt: it ends" || len(s.Problems()) > 0 {
-		t.Errorf("one that ends soon: %q, %q", got, s.Problems())
+	if got := strings.Join(s.Certificates, "; "); got != "node b: /etc/ram/b.crt: it expires soon" || len(s.Problems()) > 0 {
+		t.Errorf("a certificate that expires soon: %q, %q", got, s.Problems())
 	}
 	s = show(now)
 	if got := strings.Join(s.Problems(), "; "); got != "node b: the certificate /etc/ram/b.crt expired on 2026-01-31 12:00:00" || !s.Nodes[1].Healthy {
-		t.Errorf("one that has expired: %q", got)
+		t.Errorf("an expired certificate: %q", got)
 	}
 }

@@ -26,7 +26,7 @@ const (
 	ChecksFailing ConditionType = "checks_failing"
 )
 
-// Condition is a problem of a node whose server runs.
+// Condition is a problem of a running server.
 type Condition struct {
 	Type ConditionType `json:"type"`
 	// Severity is state.Warning, or state.Failure if the condition makes the node unhealthy.
@@ -38,7 +38,7 @@ type Condition struct {
 // conditionRule defines one type of condition.
 type conditionRule struct {
 	name ConditionType
-	// begins and ends complete the messages of events after "node NAME".
+	// begins and ends are the texts that follow "node NAME" in the events for the start and the end of the condition.
 	begins, ends string
 	primaryOnly  bool
 	// check returns an empty message if the node does not have the condition. r.Diagnostics is not nil.
@@ -104,7 +104,7 @@ func checkWrites(c *spec.Cluster, r state.Report) (state.Severity, string) {
 	if failure := r.Diagnostics.WriteError; failure != "" {
 		return state.Failure, "PostgreSQL rejects writes: " + failure
 	}
-	// The first source that sets the parameter decides: ALTER ROLE ALL, ALTER SYSTEM, postgresql.conf, the spec.
+	// The source with the highest precedence applies: ALTER ROLE ALL, ALTER SYSTEM, postgresql.conf, then the spec.
 	for _, o := range pgconf.Overrides(c, r.Diagnostics.RoleSettings) {
 		if o.Global() && o.Name == pgconf.ReadOnlySetting {
 			if !o.ReadOnly {

@@ -42,7 +42,7 @@ func TestDiagnosticsReachStatusAndHealth(t *testing.T) {
 		{"a", pg.Diagnostics{XID: aged(21e8), Horizon: &pg.Horizon{Kind: pg.HorizonSlot, Name: "cdc"}}, "held back by replication slot cdc", ""},
 		{"b", pg.Diagnostics{XID: aged(21e8)}, "", ""}, // the primary reports it
 		{"a", pg.Diagnostics{MultiXact: aged(21e8)}, "multixact IDs", ""},
-		{"a", pg.Diagnostics{WriteError: "no way"}, "rejects writes: no way", ""},
+		{"a", pg.Diagnostics{WriteError: "test error"}, "rejects writes: test error", ""},
 		{"a", pg.Diagnostics{CommitWait: time.Minute}, "WRITES WAIT", "no confirmation for 1m"},
 		{"b", pg.Diagnostics{ChecksumFailures: 1, ChecksumDatabase: "shop"}, "ramctrl reinit b", ""},
 		{"b", pg.Diagnostics{LoggedFault: "an I/O error"}, "", "has logged an I/O error"},

@@ -27,13 +27,13 @@ func diskWarnings(node string, v state.NodeView) []string {
 }
 
 // diskFinding returns the state of a node's fullest disk: Failure if it is full, Warning if it is low on space, and
-// Info if all disks have enough. The severity is empty if the state is unknown, and just above the warning threshold,
-// so that small fluctuations do not cause events.
+// Info if all disks have enough. The severity is empty if the state is unknown. It is also empty while the free space
+// is just above the warning threshold, so that small fluctuations do not cause events.
 func diskFinding(r state.Report) (severity state.Severity, reason string) {
 	if len(r.FileSystems) == 0 {
 		return "", ""
 	}
-	// The disk that is furthest below its limit counts.
+	// Choose the disk with the least free space relative to its threshold.
 	fullest := slices.MinFunc(r.FileSystems, func(a, b state.FileSystem) int {
 		return cmp.Compare(float64(a.Free)/float64(a.WarnBelow()), float64(b.Free)/float64(b.WarnBelow()))
 	})

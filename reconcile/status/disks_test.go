@@ -26,7 +26,7 @@ func TestStatusReportsDiskConsumers(t *testing.T) {
 		{"nothing while there is enough space", state.FileSystem{Contents: data.Contents, Size: 100 * pg.GB, Free: 16 * pg.GB}, func(*state.Report) {}, ""},
 		{"nothing on a large disk with 20 GB", state.FileSystem{Contents: data.Contents, Size: 4 * pg.TB, Free: 20 * pg.GB}, func(*state.Report) {}, ""},
 		{"the databases", data, func(r *state.Report) { r.Server.Size = 80 * pg.GB }, "node a: 10 GB free of 100 GB on the disk with data: the databases take 80 GB"},
-		{"the slot that keeps WAL", wal, func(r *state.Report) {
+		{"a slot that retains WAL", wal, func(r *state.Report) {
 			r.Server.OldestWAL, r.Server.LSN = 10*gb, 55*gb
 			r.Server.Slots = []pg.Slot{{Name: "ram_b", Active: true, RestartLSN: 55 * gb}, {Name: "barman", RestartLSN: 11 * gb}}
 		}, "node a: 3.0 GB free of 50 GB on the disk with WAL: WAL takes 45 GB, of which replication slot barman keeps 44 GB, and nothing is connected to it"},

@@ -112,7 +112,8 @@ func AcceptDrift(c *spec.Cluster, drift []NodeDrift) (accepted *spec.Cluster, no
 	return &next, notes
 }
 
-// acceptOther applies a change of a line, a slot or a SQL object, and reports whether that is possible.
+// acceptOther adds a change of a pg_hba.conf or pg_ident.conf line, a slot or a SQL object to c. It returns false if
+// the spec cannot express the change.
 func acceptOther(c *spec.Cluster, x state.Drift) bool {
 	switch {
 	case x.Where == state.InSQL:
@@ -128,7 +129,8 @@ func acceptOther(c *spec.Cluster, x state.Drift) bool {
 	return false
 }
 
-// acceptLine appends an added line, or removes a deleted one. It fails for a line that is not in the spec.
+// acceptLine appends a line that was added manually, or removes one that was deleted manually. It returns false if the
+// deleted line is not in the spec.
 func acceptLine(lines *[]string, x state.Drift) bool {
 	i := slices.IndexFunc(*lines, func(line string) bool { return slices.Equal(strings.Fields(line), strings.Fields(x.Have+x.Want)) })
 	switch {

@@ -35,9 +35,9 @@ func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 const leaderlessLimit = 10 * time.Second
 
 // Leaderless returns an event if a long period without a Raft leader preceded the current leader, unless that event has
-// already been logged. The argument led is the time since the current leader was elected. A leader needs a majority of
-// the voters, so there was no leader while a majority had none.
-func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []state.Event {
+// already been logged. sinceElection is the time since the current leader was elected. A leader needs a majority of the
+// voters, so there was no leader while a majority observed none.
+func Leaderless(rec *state.Record, obs state.Observed, sinceElection time.Duration) []state.Event {
 	voters, known, since := 0, 0, time.Duration(math.MaxInt64)
 	for _, m := range obs.Raft {
 		if !m.Voter {
@@ -49,17 +49,17 @@ func Leaderless(rec *state.Record, obs state.Observed, led time.Duration) []stat
 			since = min(since, v.Report.SincePreviousLeader+v.SinceReport)
 		}
 	}
-	if known <= voters/2 || since-led < leaderlessLimit {
+	if known <= voters/2 || since-sinceElection < leaderlessLimit {
 		return nil
 	}
-	from, to := obs.Now.Add(-since), obs.Now.Add(-led)
+	from, to := obs.Now.Add(-since), obs.Now.Add(-sinceElection)
 	if slices.ContainsFunc(rec.Events, func(e state.Event) bool { return e.Kind == state.EventLeader && e.At.After(from) }) {
 		return nil
 	}
 	return []state.Event{{
 		Kind: state.EventLeader, Severity: state.Warning,
 		Message: fmt.Sprintf("there was no Raft leader from %s to %s (%s)", from.UTC().Format(time.RFC3339),
-			to.UTC().Format(time.RFC3339), (since - led).Round(time.Second)),
+			to.UTC().Format(time.RFC3339), (since - sinceElection).Round(time.Second)),
 		Reason: "no majority of the voters was running and connected, so the cluster could neither fail over nor change",
 	}}
 }
@@ -97,8 +97,8 @@ func WaitingWrites(rec *state.Record, obs state.Observed, waited time.Duration) 
 	return []state.Event{e}
 }
 
-// writesWaitReported reports whether the latest notification about synchronous replication is that writes are blocked.
-// It is the only one with severity Failure; the others are warnings, or report that there are enough standbys.
+// writesWaitReported reports whether the latest event about synchronous replication reports blocked writes. No other
+// event of that kind has the severity Failure.
 func writesWaitReported(rec *state.Record) bool { return lastSyncReport(rec).Severity == state.Failure }
 
 // lastSyncReport returns the latest event that begins or ends a problem of synchronous replication, or the zero Event.

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// eventLines writes events as node, message and reason.
+// eventLines formats the message and reason of each event.
 func eventLines(events []state.Event) string {
 	var lines []string
 	for _, e := range events {
@@ -74,7 +74,7 @@ func TestEveryObservationIsReportedOnce(t *testing.T) {
 	}
 }
 
-// Here, too, any observation may be made by a new leader.
+// As above, any observation may be made by a new leader.
 func TestWritesThatWaitAreReportedOnce(t *testing.T) {
 	const waiting = "WRITES WAIT: commits need 1 of b, and 0 of them replicate (commits block until enough standbys replicate: start the others)"
 	w := reconciletest.ConvergedWorld(t, "a b w(witness)")
@@ -123,7 +123,7 @@ func TestDroppedEventsAreNotRepeated(t *testing.T) {
 	rec := *w.Record
 	rec.Events = []state.Event{{Seq: 5000, At: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), Kind: state.EventJob, Message: "a backup"}}
 	if events := status.EventsOf(&rec, reconciletest.Observe(t, w, "")); len(events) > 0 {
-		t.Errorf("all is as before: %s", eventLines(events))
+		t.Errorf("nothing has changed, but the events are: %s", eventLines(events))
 	}
 	if got := eventLines(status.EventsOf(&rec, reconciletest.Observe(t, w, "b stopped"))); got != "PostgreSQL on node b is stopped" {
 		t.Errorf("%q", got)

@@ -25,8 +25,8 @@ type FailoverStatus struct {
 	AcceptLoss bool  `json:"accept_data_loss,omitempty"`
 	// StoppingOldPrimary is set while the old primary shuts down cleanly.
 	StoppingOldPrimary bool `json:"stopping_old_primary,omitempty"`
-	// Disconnected are the nodes that have disconnected from the old primary. Standbys is the number
-	// of nodes that could.
+	// Disconnected lists the standbys that have disconnected from the old primary. Standbys is the total number of
+	// standbys.
 	Disconnected []string `json:"disconnected"`
 	Standbys     int      `json:"standbys"`
 	// WaitingFor describes the current blocker; empty if there is none, or without a Raft quorum.

@@ -14,13 +14,13 @@ import (
 // and the nodes that still have the previous key.
 func keyWarnings(rec *state.Record, obs state.Observed) []string {
 	var without, behind, keeping []string
-	ids, previous, silent := map[string]bool{}, map[string]bool{}, false
+	ids, previous, unreachable := map[string]bool{}, map[string]bool{}, false
 	members := slices.Sorted(maps.Keys(rec.Members))
 	for _, name := range members {
 		v := obs.Nodes[name]
 		switch {
 		case !v.Reachable:
-			silent = true
+			unreachable = true
 		case v.Report.KeyID == "":
 			without = append(without, name)
 		default:
@@ -52,7 +52,7 @@ func keyWarnings(rec *state.Record, obs state.Observed) []string {
 		}
 	case len(ids) > 1:
 		return []string{fmt.Sprintf("the nodes have different cluster keys: copy the latest file, usually %s, to every host", file)}
-	case len(keeping) > 0 && !silent:
+	case len(keeping) > 0 && !unreachable:
 		return []string{
 			fmt.Sprintf("all nodes have the new cluster key, and %s the old one too, which a host that joins with "+
 				"such a file would trust: run ramctrl keygen --drop-old %s on %s", have(keeping), file,

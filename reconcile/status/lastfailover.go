@@ -11,8 +11,8 @@ import (
 // CompletedFailover is a failover or switchover that has a new primary.
 type CompletedFailover struct {
 	Kind state.FailoverKind
-	// Began is when the replacement of the old primary was decided. Took is the time from then until the leader
-	// observed the new primary accepting writes; zero if it has not.
+	// Began is when the leader decided to replace the old primary. Took is the time from then until the leader observed
+	// the new primary accepting writes; zero if it has not yet.
 	Began time.Time
 	Took  time.Duration
 }

@@ -14,7 +14,7 @@ func TestAProblemIsOpenUntilItEnds(t *testing.T) {
 	sync := func(severity state.Severity) state.Event {
 		return state.Event{Kind: state.EventSync, Severity: severity}
 	}
-	down := state.Event{Kind: state.EventNode, Severity: state.Warning, Node: "b", Message: "node b does not answer"}
+	down := state.Event{Kind: state.EventNode, Severity: state.Warning, Node: "b", Message: "node b does not respond"}
 	for name, c := range map[string]struct {
 		event      state.Event
 		begin, end func(*state.Record)

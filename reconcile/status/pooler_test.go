@@ -37,10 +37,10 @@ func TestPoolersMissing(t *testing.T) {
 	}{
 		{"it listens", status.NodeRunning, &state.PoolerReport{Port: 6432}, false, false},
 		{"its node has not received the spec yet", status.NodeRunning, nil, true, true},
-		{"it has its former port", status.NodeRunning, &state.PoolerReport{Port: 6000}, true, true},
-		{"it could not have its former port", status.NodeRunning, &state.PoolerReport{Port: 6000, Problem: "taken"}, true, true},
-		{"it starts", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: state.PoolerStarting}, true, true},
-		{"it cannot start", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: "taken"}, true, false},
+		{"it still listens on its previous port", status.NodeRunning, &state.PoolerReport{Port: 6000}, true, true},
+		{"it failed to listen on its previous port", status.NodeRunning, &state.PoolerReport{Port: 6000, Problem: "port in use"}, true, true},
+		{"it is starting", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: state.PoolerStarting}, true, true},
+		{"it cannot start", status.NodeRunning, &state.PoolerReport{Port: 6432, Problem: "port in use"}, true, false},
 		{"its node does not respond", status.NodeUnreachable, nil, false, false},
 	} {
 		pooler := spec.NewPooler()

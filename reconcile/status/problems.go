@@ -66,8 +66,8 @@ func (s Status) ProblemReasons() state.Reasons {
 	return reasons
 }
 
-// archiveProblem returns why WAL is not archived; empty when it is. Unlike the warnings of status, it
-// does not wait for a failure to last.
+// archiveProblem returns why WAL is not being archived, or an empty string. Unlike state.ArchiveProblem, it reports a
+// failure immediately.
 func archiveProblem(a *state.ArchiveReport) string {
 	if a != nil && a.Failure != "" {
 		return a.Failure

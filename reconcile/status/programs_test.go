@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// servers reads nodes such as "a:15.17/15.18": the release that runs, and the installed one. An underscore is a space.
-// The first node is the primary. A node without releases does not run.
+// servers parses a list of nodes such as "a:15.17/15.18", which gives the running and the installed release. An
+// underscore stands for a space. The first node is the primary. A node without releases is unreachable.
 func servers(text string) status.Status {
 	s := status.Status{Cluster: "demo"}
 	for i, part := range strings.Fields(text) {

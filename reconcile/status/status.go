@@ -65,7 +65,7 @@ type Status struct {
 	SyncStandbys SyncStandbys `json:"-"`
 }
 
-// RaftStatus is the Raft group as this ramd sees it.
+// RaftStatus is this ramd's view of the Raft group.
 type RaftStatus struct {
 	Leader    string   `json:"leader"`
 	Voters    []string `json:"voters"`
@@ -97,13 +97,11 @@ type NodeStatus struct {
 	Host     string      `json:"host"`
 	Port     int         `json:"port"`
 	Timeline pg.Timeline `json:"timeline"`
-	// LSN is where the node's WAL ends, and LagBytes how much WAL of the primary it has not received. Both are
-	// from the same moment, that of the primary's last report, if the standby replicates. LSN is text, so
-	// that an unknown position is an empty string. LagBytes is -1 if it is not known.
+	// LSN is the end of the node's WAL; empty if unknown. LagBytes is how much of the primary's WAL the node has not
+	// received; -1 if unknown. For a replicating standby, both are taken from the primary's last report.
 	LSN      string `json:"lsn"`
 	LagBytes int64  `json:"lag_bytes"`
-	// ReplayLagBytes is how much WAL of the primary a standby has not replayed, including LagBytes. It is -1 if
-	// it is not known.
+	// ReplayLagBytes is how much of the primary's WAL a standby has not replayed, including LagBytes; -1 if unknown.
 	ReplayLagBytes int64 `json:"replay_lag_bytes"`
 	// ReplayPaused is set if WAL replay is paused on a standby.
 	ReplayPaused bool   `json:"replay_paused,omitempty"`
@@ -122,7 +120,7 @@ type NodeStatus struct {
 	Tags     map[string]string `json:"tags,omitempty"`
 	// ManualPromotion is the WAL that a standby has written since a manual promotion; nil for none.
 	ManualPromotion *pg.DivergedWAL `json:"manual_promotion,omitempty"`
-	// Kept are files that the node has on disk and does not use.
+	// Kept lists the files that the node retains although its server no longer uses them.
 	Kept []pg.KeptFiles `json:"kept,omitempty"`
 	// UndeclaredSlots are replication slots of other clients that the spec does not declare.
 	UndeclaredSlots []state.UndeclaredSlot `json:"undeclared_slots,omitempty"`
@@ -132,7 +130,7 @@ type NodeStatus struct {
 	Pooler *state.PoolerReport `json:"pooler,omitempty"`
 	// ReadPooler is the state of the PgBouncer on the pooler's read_port; nil if the spec has none.
 	ReadPooler *state.PoolerReport `json:"read_pooler,omitempty"`
-	// BinaryVersions compares the running PostgreSQL binaries with the installed ones; nil if unknown.
+	// Binaries compares the running PostgreSQL binaries with the installed ones; nil if unknown.
 	Binaries *pg.BinaryVersions `json:"binaries,omitempty"`
 	// Activity is set during a long-running action.
 	Activity *state.Activity `json:"activity,omitempty"`
@@ -302,7 +300,7 @@ func outdatedReason(node NodeStatus, rec *state.Record, obs state.Observed) stri
 		return fmt.Sprintf("its last report is %s old", age.Round(100*time.Millisecond))
 	case node.Name == rec.Primary && rec.Spec != nil && silence > rec.Spec.Failover.Detect.Std()/2:
 		return fmt.Sprintf("it has sent no heartbeat for %s", silence.Round(10*time.Millisecond))
-	case obs.Nodes[node.Name].Report.ReleasedTo != "": // it replicates under another name
+	case obs.Nodes[node.Name].Report.ReleasedTo != "": // a released standby replicates under another application name
 	case node.Role == state.RoleStandby && primary.Running() && primary.SinceReport < age && !primary.Report.Server.SendsTo(node.Name):
 		return fmt.Sprintf("primary %s sends it no WAL", rec.Primary)
 	}

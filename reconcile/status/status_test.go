@@ -46,22 +46,22 @@ func TestStatusDescribesNodes(t *testing.T) {
 		want             string
 	}{
 		{"a healthy cluster", "a b c w(witness)", "", true, "a primary running; b standby running quorum; c standby running quorum; w witness absent"},
-		{"that nothing is synchronous", "a b; async", "", true, "a primary running; b standby running async"},
-		{"that a standby of priority 0 is not in the set", "a b c(priority=0)", "", true, "a primary running; b standby running quorum; c standby running async"},
-		{"that a node is silent", "a b", "b silent", false, "a primary running; b unknown unreachable unhealthy: its ramd does not respond"},
-		{"that a node has not reported", "a b", "b unheard", false, "a primary running; b unknown unreachable unhealthy: its ramd has not reported yet"},
-		{"that a server is stopped", "a b", "b stopped", false, "a primary running; b unknown stopped unhealthy"},
-		{"that a server starts", "a b", "b starting", false, "a primary running; b unknown starting unhealthy"},
-		{"that a server hangs", "a b", "b hung", false, "a primary running; b unknown starting unhealthy"},
-		{"that a probe has failed", "a b", "b unknown, unreadable", false, "a primary running; b unknown unknown unhealthy: pg_control is damaged"},
-		{"that a stopped server has unreadable data", "a b", "b stopped, unreadable", false, "a primary running; b unknown stopped unhealthy: pg_control is damaged"},
-		{"that a running server has unreadable data", "a b", "a unreadable", false, "a primary running unhealthy: pg_control is damaged; b standby running quorum"},
+		{"asynchronous replication", "a b; async", "", true, "a primary running; b standby running async"},
+		{"a standby with priority 0 is not synchronous", "a b c(priority=0)", "", true, "a primary running; b standby running quorum; c standby running async"},
+		{"an unreachable node", "a b", "b silent", false, "a primary running; b unknown unreachable unhealthy: its ramd does not respond"},
+		{"a node that has not reported", "a b", "b unheard", false, "a primary running; b unknown unreachable unhealthy: its ramd has not reported yet"},
+		{"a stopped server", "a b", "b stopped", false, "a primary running; b unknown stopped unhealthy"},
+		{"a starting server", "a b", "b starting", false, "a primary running; b unknown starting unhealthy"},
+		{"an unresponsive server", "a b", "b hung", false, "a primary running; b unknown starting unhealthy"},
+		{"a failed probe", "a b", "b unknown, unreadable", false, "a primary running; b unknown unknown unhealthy: pg_control is damaged"},
+		{"a stopped server with unreadable data", "a b", "b stopped, unreadable", false, "a primary running; b unknown stopped unhealthy: pg_control is damaged"},
+		{"a running server with unreadable data", "a b", "a unreadable", false, "a primary running unhealthy: pg_control is damaged; b standby running quorum"},
 		{"missing data", "a b", "b absent", false, "a primary running; b unknown absent unhealthy"},
-		{"that a standby does not stream", "a b", "b idle", false, "a primary running; b standby running quorum unhealthy: it does not replicate from node a"},
-		{"why a node cannot continue", "a b", "b problem disk full", false, "a primary running; b standby running quorum: disk full"},
-		{"that the primary's disk is full", "a b", "a free 1GB", false, "a primary running unhealthy: only 1.0 GB free of 100 GB on the disk with data, WAL, ramd; b standby running quorum"},
-		{"that a disk which only fills up keeps nothing from working", "a b", "a free 3GB", true, "a primary running; b standby running quorum"},
-		{"that a setting waits for a restart", "a b", "b pending shared_buffers", false, "a primary running; b standby running quorum pending-restart"},
+		{"a standby that does not stream", "a b", "b idle", false, "a primary running; b standby running quorum unhealthy: it does not replicate from node a"},
+		{"a problem that the agent reports", "a b", "b problem disk full", false, "a primary running; b standby running quorum: disk full"},
+		{"a full disk on the primary", "a b", "a free 1GB", false, "a primary running unhealthy: only 1.0 GB free of 100 GB on the disk with data, WAL, ramd; b standby running quorum"},
+		{"low disk space does not affect health", "a b", "a free 3GB", true, "a primary running; b standby running quorum"},
+		{"a pending restart", "a b", "b pending shared_buffers", false, "a primary running; b standby running quorum pending-restart"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			w := reconciletest.ConvergedWorld(t, rule.spec)
@@ -122,7 +122,7 @@ func failoverFromA(rec *state.Record) {
 func TestStatusDuringAFailover(t *testing.T) {
 	s := statusOf(t, "a b c", "a silent", failoverFromA)
 	if s.Failover == nil || s.Primary != "" || s.Converged {
-		t.Fatalf("primary %q, converged %v, opening %+v", s.Primary, s.Converged, s.Failover)
+		t.Fatalf("primary %q, converged %v, failover %+v", s.Primary, s.Converged, s.Failover)
 	}
 	if s.Failover.OldPrimary != "a" || s.Failover.Standbys != 2 || len(s.Failover.Disconnected) != 0 || !strings.HasPrefix(s.Failover.WaitingFor, "b, c must disconnect from the old primary") {
 		t.Errorf("%+v", s.Failover)
@@ -203,14 +203,14 @@ func TestStatusWarns(t *testing.T) {
 		prepare          func(*state.Record)
 		want             string
 	}{
-		{"of writes that wait because of an operator", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their notes above. An operator has stopped replication to c, until ramctrl replication start c"},
-		{"of synchronous replication that is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade)"},
-		{"of synchronous replication that is not on yet", "a b c", "", reconciletest.WithoutSyncQuorum, "SYNCHRONOUS REPLICATION IS NOT ON YET"},
-		{"of too few synchronous standbys", "a b c", "", two, "SYNCHRONOUS REPLICATION IS REDUCED: commits wait for 1 standby, but sync_standbys is 2"},
-		{"of nothing in async mode", "a b c; async", "", reconciletest.WithoutSyncQuorum, ""},
-		{"of writes that wait", "a b c", "b idle; c silent; a without-sender c", func(*state.Record) {}, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate"},
-		{"of writes that wait for the first standby after a failover", "a b c", "b idle; c idle", noneConfirms, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate"},
-		{"of a pause", "a b c", "", reconciletest.PauseRecord, "paused by ann: nothing is changed and no failover happens until ramctrl resume"},
+		{"writes wait because an operator has stopped replication", "a b c", "b silent; c idle; a without-sender b", stopped, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate: start the others, or see their notes above. An operator has stopped replication to c, until ramctrl replication start c"},
+		{"synchronous replication is off", "a b c", "", reconciletest.AllowDegraded, "SYNCHRONOUS REPLICATION IS OFF: commits wait for no standby (on_standby_loss is degrade)"},
+		{"synchronous replication is not on yet", "a b c", "", reconciletest.WithoutSyncQuorum, "SYNCHRONOUS REPLICATION IS NOT ON YET"},
+		{"too few synchronous standbys", "a b c", "", two, "SYNCHRONOUS REPLICATION IS REDUCED: commits wait for 1 standby, but sync_standbys is 2"},
+		{"no warning in async mode", "a b c; async", "", reconciletest.WithoutSyncQuorum, ""},
+		{"writes wait", "a b c", "b idle; c silent; a without-sender c", func(*state.Record) {}, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate"},
+		{"writes wait for the first standby after a failover", "a b c", "b idle; c idle", noneConfirms, "WRITES WAIT: commits need 1 of b, c, and 0 of them replicate"},
+		{"the cluster is paused", "a b c", "", reconciletest.PauseRecord, "paused by ann: nothing is changed and no failover happens until ramctrl resume"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			got := strings.Join(statusOf(t, rule.spec, rule.seen, rule.prepare).Warnings, "; ")
@@ -284,17 +284,17 @@ func TestStatusExplainsWhyAFailedPrimaryIsNotReplaced(t *testing.T) {
 }
 
 // Two nodes report at different times. Only the primary's report has both positions at the same time.
-func TestLagAndPositionAreOfOneMoment(t *testing.T) {
+func TestLagAndPositionComeFromOneReport(t *testing.T) {
 	for _, rule := range []struct {
 		name, seen string
-		// flushed is where the WAL of b ends, as the primary sees it.
+		// flushed is where the WAL of b ends, according to the primary.
 		flushed pg.LSN
 		lsn     string
 		lag     int64
 	}{
-		{"an old report of a standby that has everything", "a lsn 0/C00; b lsn 0/400", 0xC00, "0/C00", 0},
+		{"an old report of a standby that has caught up", "a lsn 0/C00; b lsn 0/400", 0xC00, "0/C00", 0},
 		{"a newer report of a standby that was behind", "a lsn 0/C00; b lsn 0/D00", 0xA00, "0/A00", 0x200},
-		{"a standby that the primary does not see", "a lsn 0/C00; b lsn 0/400, idle", 0, "0/400", 0x800},
+		{"a standby without a walsender", "a lsn 0/C00; b lsn 0/400, idle", 0, "0/400", 0x800},
 		{"an unreachable standby", "a lsn 0/C00; b lsn 0/400, silent", 0, "0/400", -1},
 		{"an unreachable primary", "a lsn 0/400, silent; b lsn 0/400", 0x400, "0/400", -1},
 		{"a primary that is stopped", "a stopped; b lsn 0/400", 0, "0/400", -1},
@@ -313,7 +313,7 @@ func TestLagAndPositionAreOfOneMoment(t *testing.T) {
 	}
 }
 
-func TestAnUnhealthyNodeIsNeverOnlyRunning(t *testing.T) {
+func TestAnUnhealthyRunningNodeHasAReason(t *testing.T) {
 	for _, rule := range []struct {
 		seen    string
 		prepare func(*state.Record)
@@ -349,7 +349,7 @@ func TestAnOldReportDoesNotShowThatANodeIsHealthy(t *testing.T) {
 		change     func(*state.Observed)
 	}{
 		{"recent reports", "", func(*state.Observed) {}},
-		{"a report of before the host was lost", "its last report is 3.5s old", func(obs *state.Observed) {
+		{"a report from before the host was lost", "its last report is 3.5s old", func(obs *state.Observed) {
 			b := obs.Nodes["b"]
 			b.SinceReport = 3500 * time.Millisecond
 			obs.Nodes["b"] = b

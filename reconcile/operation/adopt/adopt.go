@@ -1,7 +1,8 @@
 // Package adopt brings running servers under the management of ram, once the spec has bootstrap.existing.
 //
-// Each server is restarted in place on its own data: the standbys one at a time, then the primary. Until then the
-// standbys replicate as before, and the cluster has no system identifier, without which there is no failover.
+// Each server is restarted in place on its own data: the standbys one at a time, then the primary. Until the primary is
+// adopted, the standbys replicate as before. The cluster state has no system identifier during that time, which
+// disables failover.
 package adopt
 
 import (
@@ -71,8 +72,8 @@ func next(in operation.Input) operation.Result {
 	return d.Result
 }
 
-// complete returns the change that records the system identifier. It also ends the operation, because a switchover
-// may have to follow at once.
+// complete returns the change that records the system identifier. It also ends the operation, because a switchover may
+// have to follow immediately.
 func (d *planner) complete(id pg.SystemID) *state.StateChange {
 	change := &state.StateChange{SystemID: id}
 	if d.in.Operation.ID != 0 && d.in.In(adoptPrimary) {
@@ -117,9 +118,9 @@ func (d *planner) isMember(node string) bool {
 }
 
 // OtherPrimary returns another node on which a primary of the existing cluster runs while the primary on node is being
-// adopted, or an empty string. An operator may have promoted that server because node was lost. Until the operator
-// chooses between them, no other primary may start, because no lease arbitrates. The result certain is false if the
-// returned node is unreachable, so that its role is not confirmed.
+// adopted, or an empty string. An operator may have promoted that server because node was lost. No lease applies yet,
+// so no other primary may start until the operator chooses between them. certain is false if the returned node is
+// unreachable, so that its role is not confirmed.
 func OtherPrimary(rec *state.Record, obs state.Observed, node string) (other string, certain bool) {
 	if rec.Assignments[node].Role != state.RolePrimary || !Pending(rec, rec.Spec) {
 		return "", false

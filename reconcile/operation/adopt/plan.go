@@ -70,22 +70,22 @@ func (d *planner) blocker(existing state.Adoption) string {
 
 // Mismatch returns how a node's data directory contradicts bootstrap.existing, or an empty string.
 func Mismatch(n spec.Node, data pg.DataDirectory, existing state.Adoption) string {
-	place := fmt.Sprintf("%s on node %s", state.DataDirName(n), n.Name)
+	dir := fmt.Sprintf("%s on node %s", state.DataDirName(n), n.Name)
 	switch {
 	case data.State == "":
 		return ""
 	case data.State != pg.DirCluster:
-		return place + " holds no PostgreSQL cluster, but the spec expects one: " +
+		return dir + " holds no PostgreSQL cluster, but the spec expects one: " +
 			"correct data_dir, or remove bootstrap.existing to begin with an empty cluster"
 	case data.SystemID != existing.SystemID:
 		return fmt.Sprintf("%s has the system identifier %s, but the spec expects %s: "+
-			"correct data_dir, or bootstrap.existing", place, data.SystemID, existing.SystemID)
+			"correct data_dir, or bootstrap.existing", dir, data.SystemID, existing.SystemID)
 	}
 	return ""
 }
 
-// isManaged reports whether an adopted server runs as assigned. By then its agent has recorded that the adoption can no
-// longer be rolled back; just after the server starts, that may not be recorded yet.
+// isManaged reports whether an adopted server runs as assigned, and its agent has recorded that the adoption can no
+// longer be rolled back. The agent records that shortly after the server starts.
 func isManaged(view state.NodeView, current state.Assignment) bool {
 	return view.Report.Server.Guarded && view.HasApplied(current) && view.Report.AppliedSerial >= current.Serial
 }
@@ -242,9 +242,9 @@ func (d *planner) explainMethod(successor string) []string {
 
 // logicalSlotsWithout returns the logical slots of the primary that a standby lacks.
 func (d *planner) logicalSlotsWithout(standby string) (names []string) {
-	there := d.obs.Nodes[standby].Report.Server.LogicalSlots
+	onStandby := d.obs.Nodes[standby].Report.Server.LogicalSlots
 	for _, slot := range d.obs.Nodes[d.primary.Name].Report.Server.LogicalSlots {
-		if !slices.ContainsFunc(there, func(s pg.Slot) bool { return s.Name == slot.Name }) {
+		if !slices.ContainsFunc(onStandby, func(s pg.Slot) bool { return s.Name == slot.Name }) {
 			names = append(names, slot.Name)
 		}
 	}
@@ -280,7 +280,7 @@ func (d *planner) standbysToWaitFor(current state.Assignment) int {
 	return min(r.SyncStandbys, max(streaming, following))
 }
 
-// standbysLeft returns the number of standbys that stream or can be expected to do so in a moment.
+// standbysLeft returns the number of standbys that are streaming or are expected to reconnect soon.
 func (d *planner) standbysLeft() (n int) {
 	for name, a := range d.rec.Assignments {
 		if a.Role == state.RoleStandby && !d.in.Planner.StandbyLost(name) {
@@ -315,7 +315,7 @@ func (d *planner) continueAdoption(view state.NodeView, current, target state.As
 }
 
 // Remaining returns the Adoption for the next assignment of a node whose current assignment has one. A standby switches
-// to ram's role and slot once ownSlot is set. On the primary, the first sync set replaces SyncStandbys.
+// to ram's role and slot once ownSlot is set. On the primary, the first sync set replaces Adoption.SyncStandbys.
 func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlot bool) *state.Adoption {
 	d := newPlanner(in)
 	next := *current.Adoption

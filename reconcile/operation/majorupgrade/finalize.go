@@ -78,7 +78,7 @@ func (p *planner) finalizeReason() string {
 		return fmt.Sprintf("node %s is no longer in the spec", fallback)
 	}
 	if !p.Serves(p.Record.Primary) {
-		return "" // the fallback may be the only way to a working cluster
+		return "" // a rollback to the fallback may be the only remedy
 	}
 	if !p.Observed.Now.Before(Deadline(p.Record)) {
 		return "postgres.rollback_window has passed"

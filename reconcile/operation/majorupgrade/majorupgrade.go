@@ -62,7 +62,7 @@ var Kind = operation.Kind{
 	},
 }
 
-// Params are the parameters of a major upgrade. The facts that nodes need are in state.Record.Upgrade.
+// Params are the parameters of a major upgrade. The values that nodes need are in state.Record.Upgrade.
 type Params struct {
 	// Checked is the revision for which the latest check was requested.
 	Checked uint64 `json:"checked,omitempty"`

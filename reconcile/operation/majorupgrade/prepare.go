@@ -97,7 +97,7 @@ func (p *planner) planPreparation() {
 	case p.awaited() != "":
 		stop.WaitingFor = p.awaited()
 	case expired:
-		stop.Change = p.requestCheck() // when the window opens
+		stop.Change = p.requestCheck() // the maintenance window delays this check too
 	default:
 		stop.Change = p.stopForUpgrade()
 	}
@@ -156,11 +156,11 @@ func (p *planner) describeConversion() operation.Step {
 	s := p.primaryStep()
 	s.After = []string{checkStep}
 	if p.upgrade.Fallback != "" {
-		s.Details = append(s.Details, fmt.Sprintf("standby %s stays on PostgreSQL %d as the way back, for %s or until "+
+		s.Details = append(s.Details, fmt.Sprintf("standby %s stays on PostgreSQL %d to allow a rollback, for %s or until "+
 			"ramctrl upgrade finalize", p.upgrade.Fallback, p.upgrade.From.Version, p.Written.Postgres.RollbackLimit()))
 	} else {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("no standby can be spared to stay on PostgreSQL %d: after the "+
-			"first write on PostgreSQL %d, only a backup leads back", p.upgrade.From.Version, p.upgrade.To.Version))
+			"first write on PostgreSQL %d, a rollback requires restoring a backup", p.upgrade.From.Version, p.upgrade.To.Version))
 	}
 	p.upgrade.Fallback = p.Record.UpgradeFor(p.Written).Fallback
 	return s

@@ -119,7 +119,8 @@ func (p *planner) planStopWrites() {
 	p.Add(s)
 }
 
-// fenced reports whether the primary of the new system has stopped or, if it is lost, has neither a lease nor a standby.
+// fenced reports whether the primary of the new system can no longer acknowledge writes: it has stopped, or it is lost,
+// its lease has expired and its standbys have disconnected.
 func (p *planner) fenced() bool {
 	in := failover.GatherInput(p.Record, p.Observed)
 	if in.OldPrimary.Dead {

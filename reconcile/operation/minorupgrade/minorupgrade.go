@@ -39,8 +39,9 @@ type params struct {
 	Primaries []string `json:"primaries,omitempty"`
 }
 
-// Start returns the change that starts a minor upgrade, or the reason why it cannot start. Confirmed is the plan
-// that the operator has seen, or nil.
+// Start returns the change that starts a minor upgrade. confirmed is the plan that the operator has reviewed, or nil.
+// Start returns an error if operation.CheckStart fails, if a minor upgrade is in progress, or if plan has rejections or
+// differs from confirmed.
 func Start(rec *state.Record, plan Plan, confirmed *Plan) (state.StateChange, error) {
 	if err := operation.CheckStart(rec); err != nil {
 		return state.StateChange{}, err
@@ -130,8 +131,8 @@ func planSwitchover(in operation.Input, p params, ready bool, r *operation.Resul
 	}
 }
 
-// settled reports whether the primary accepts writes, the given nodes are back from their restarts, and ordinary
-// planning has caught up with that.
+// settled reports whether the primary accepts writes, the given nodes have completed their restarts, and ordinary
+// planning is idle.
 func settled(in operation.Input, restarted []string) bool {
 	rec := in.Record
 	return !in.Busy && !slices.ContainsFunc(append(restarted, rec.Primary), func(node string) bool {
@@ -148,7 +149,7 @@ func enter(in operation.Input, phase state.Phase, p params) *state.OperationUpda
 	return u
 }
 
-// cancel withdraws the restarts that have not begun. A restart or a switchover that has begun runs to its end.
+// cancel withdraws the restarts that have not begun. A restart or a switchover that has begun runs to completion.
 func cancel(in operation.Input, by string) (state.StateChange, error) {
 	u := in.Finish(state.OutcomeCanceled, "canceled by "+by+"; no further server is restarted")
 	return state.StateChange{Operation: u}, nil

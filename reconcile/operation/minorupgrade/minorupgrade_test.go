@@ -18,8 +18,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// servers returns a converged cluster with nodes such as "a:15.17/15.18": the running release and the installed one. An
-// underscore is a space. The first node is the primary, and a node without a colon is unreachable.
+// servers returns a converged cluster with nodes such as "a:15.17/15.18", which gives the running and the installed
+// release. An underscore stands for a space. The first node is the primary, and a node without a colon is unreachable.
 func servers(t *testing.T, text string) (*state.Record, state.Observed) {
 	var names []string
 	for _, part := range strings.Fields(text) {
@@ -44,16 +44,16 @@ func servers(t *testing.T, text string) (*state.Record, state.Observed) {
 
 func TestPlan(t *testing.T) {
 	for _, c := range []struct{ rule, servers, want string }{
-		{"nothing is left", "a:15.18/15.18 b:15.18/15.18", "standbys []"},
+		{"no server is outdated", "a:15.18/15.18 b:15.18/15.18", "standbys []"},
 		{"standbys come first", "a:15.17/15.18 b:15.17/15.18 c:15.17/15.18", "standbys [b c], then a"},
-		{"only old ones restart", "a:15.17/15.18 b:15.18/15.18 c:15.17/15.18", "standbys [c], then a"},
-		{"the primary may be done", "a:15.18/15.18 b:15.17/15.18", "standbys [b]"},
-		{"a lost standby may run anything", "a:15.17/15.18 b:15.17/15.18 c", "standbys [b], then a; ramd on node c is unreachable: start it, or remove the node from the spec"},
+		{"only outdated servers restart", "a:15.17/15.18 b:15.18/15.18 c:15.17/15.18", "standbys [c], then a"},
+		{"the primary is already current", "a:15.18/15.18 b:15.17/15.18", "standbys [b]"},
+		{"the release of an unreachable standby is unknown", "a:15.17/15.18 b:15.17/15.18 c", "standbys [b], then a; ramd on node c is unreachable: start it, or remove the node from the spec"},
 		{"a single server restarts in place", "a:15.17/15.18", "standbys [], then a in place"},
-		{"a lost standby may be promoted later", "a:15.17/15.18 b", "standbys [], then a; ramd on node b is unreachable: start it, or remove the node from the spec"},
-		{"every host has the same release", "a:15.17/15.18 b:15.17/15.17", "standbys [], then a; different releases of PostgreSQL are installed: 15.17 on b, 15.18 on a; install the same one on every host first"},
+		{"an unreachable standby prevents a restart in place", "a:15.17/15.18 b", "standbys [], then a; ramd on node b is unreachable: start it, or remove the node from the spec"},
+		{"every host must have the same release", "a:15.17/15.18 b:15.17/15.17", "standbys [], then a; different releases of PostgreSQL are installed: 15.17 on b, 15.18 on a; install the same one on every host first"},
 		{"distributions may differ", "a:15.17/15.18 b:15.17/15.18_(Debian)", "standbys [b], then a"},
-		{"programs that were removed do not start", "a:15.17/15.18 b:15.17/", "standbys [], then a; the PostgreSQL binaries on node b were removed: reinstall them"},
+		{"the binaries were removed", "a:15.17/15.18 b:15.17/", "standbys [], then a; the PostgreSQL binaries on node b were removed: reinstall them"},
 		{"every ramd must report the installed version", "a:15.17/15.18 b:", "standbys [], then a; node b has not reported its installed release of PostgreSQL: retry in a moment"},
 	} {
 		u := minorupgrade.PlanOf(servers(t, c.servers))
@@ -159,7 +159,8 @@ func TestUpgradeWaitsForAMaintenanceWindow(t *testing.T) {
 	}
 	for _, c := range []struct {
 		rule, nodes string
-		// meanwhile happens while the upgrade waits. Then the steps must have begun, and it must be done or still wait.
+		// meanwhile runs while the upgrade waits. Afterwards, the steps must have begun, and the upgrade must have
+		// finished if done is set, and still wait otherwise.
 		meanwhile func(w *sim.World) error
 		steps     string
 		done      bool
@@ -168,7 +169,7 @@ func TestUpgradeWaitsForAMaintenanceWindow(t *testing.T) {
 		{"closed, one server", "a", func(*sim.World) error { return nil }, "", false},
 		{"open", "a b c", func(w *sim.World) error { w.SetClock(2 * time.Hour); return nil }, "restart/b restart/c switchover", true},
 		{"--now", "a b c", func(w *sim.World) error { return w.Operate(expedite) }, "restart/b restart/c switchover", true},
-		{"the switchover waits by itself", "a b c", func(w *sim.World) error { return w.RequestAction(state.TriggerRestart, "b", "c") }, "restart/b restart/c", false},
+		{"the switchover still waits after manual restarts", "a b c", func(w *sim.World) error { return w.RequestAction(state.TriggerRestart, "b", "c") }, "restart/b restart/c", false},
 	} {
 		w := reconciletest.ConvergedWorld(t, c.nodes+window)
 		w.InstallRelease()

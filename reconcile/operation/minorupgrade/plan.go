@@ -47,11 +47,11 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 		if !view.Running() {
 			continue // it starts with the installed files
 		}
-		programs := view.Report.Server.Binaries
-		release := pg.ReleaseOf(programs.Installed)
+		binaries := view.Report.Server.Binaries
+		release := pg.ReleaseOf(binaries.Installed)
 		installed[release] = append(installed[release], n.Name)
 		switch {
-		case !programs.Outdated():
+		case !binaries.Outdated():
 		case assigned.StopReceiver: // its restart would never count as complete
 			p.Rejections.Add(state.CodeReplicationStopped, "node %s has to be restarted, and %s",
 				n.Name, state.ReplicationStopped)
@@ -76,13 +76,13 @@ func PlanOf(rec *state.Record, obs state.Observed) Plan {
 // unknownRelease returns a reason to reject the upgrade if the release that a node would run after a restart is
 // unknown.
 func unknownRelease(node string, view state.NodeView) string {
-	switch programs := view.Report.Server.Binaries; {
+	switch binaries := view.Report.Server.Binaries; {
 	case !view.Reachable: // its server may run an old release, which could not follow a newer primary
 		return fmt.Sprintf("ramd on node %s is unreachable: start it, or remove the node from the spec", node)
 	case !view.Running():
-	case programs == nil:
+	case binaries == nil:
 		return fmt.Sprintf("node %s has not reported its installed release of PostgreSQL: retry in a moment", node)
-	case programs.Installed == "":
+	case binaries.Installed == "":
 		return fmt.Sprintf("the PostgreSQL binaries on node %s were removed: reinstall them", node)
 	}
 	return ""

@@ -1,7 +1,7 @@
 // Package release hands the servers over to their hosts or to Patroni, once the spec sets release_to.
 //
-// The primary first gets a role and slots that outlive ram. Each server is then restarted in place, the standbys first.
-// There are no failovers from the moment that the spec is accepted, but a primary that exits is restarted.
+// The primary first gets a role and slots that do not depend on ram. Each server is then restarted in place, the
+// standbys first. Failover is disabled as soon as the spec is accepted, but a primary that exits is restarted.
 package release
 
 import (
@@ -119,8 +119,7 @@ func (d *planner) lostDuringRelease(name string) bool {
 	return !v.Reachable && v.SinceReport >= lostStandbyLimit
 }
 
-// lostStandbyLimit is long enough for a host to reboot. It is not longer because failover is disabled while the other
-// servers wait.
+// lostStandbyLimit is long enough for a host to reboot. A longer limit would prolong the time without failover.
 const lostStandbyLimit = 10 * time.Minute
 
 // streamsReleased reports whether a standby was released and is replicating. Once the primary has been assigned its own
@@ -131,8 +130,8 @@ func (d *planner) streamsReleased(name string) bool {
 		d.rec.Assignments[d.primary.Name].Release != nil)
 }
 
-// planPermanentReplication plans to give the primary the role and slots that released standbys need. It returns the ID
-// of the step, or nil if that is done.
+// planPermanentReplication plans to give the primary the role and slots that released standbys need. It returns a list
+// with the ID of the step, or nil if the primary already has them.
 func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
 	name := d.primary.Name
 	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
@@ -166,17 +165,18 @@ func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
 	return []string{s.ID}
 }
 
-// syncNames returns synchronous_standby_names for a released server. While the standbys change their names, the primary
-// lists both: each standby matches one, so commits wait for as many standbys as before.
-func (d *planner) syncNames(of string, standbys []spec.Node, both bool) string {
+// syncNames returns synchronous_standby_names for the released server of a node. With both set, it lists the old and
+// the new name of each standby, for the time in which they change their names. Each standby matches only one, so
+// commits wait for as many standbys as before.
+func (d *planner) syncNames(node string, standbys []spec.Node, both bool) string {
 	set := d.rec.Sync.Target()
 	names := pg.SyncNames{K: set.K}
 	members := slices.Clone(set.Members)
 	switch {
-	case of == d.primary.Name && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade:
-		names.K = min(set.K, len(slices.DeleteFunc(slices.Clone(members), d.confirmsNothing)))
-	case of != d.primary.Name: // for the time after its promotion
-		members = slices.DeleteFunc(members, func(name string) bool { return name == of })
+	case node == d.primary.Name && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade:
+		names.K = min(set.K, len(slices.DeleteFunc(slices.Clone(members), d.cannotConfirm)))
+	case node != d.primary.Name: // the value applies if the standby is promoted later
+		members = slices.DeleteFunc(members, func(name string) bool { return name == node })
 		members = append(members, d.primary.Name)
 	}
 	for _, member := range members {
@@ -189,9 +189,9 @@ func (d *planner) syncNames(of string, standbys []spec.Node, both bool) string {
 	return names.String()
 }
 
-// confirmsNothing reports whether a standby is unreachable or not replicating. One that has yet to report to a new
-// leader may be replicating.
-func (d *planner) confirmsNothing(name string) bool {
+// cannotConfirm reports whether a standby is unreachable or not replicating. One that has yet to report to a new leader
+// may be replicating.
+func (d *planner) cannotConfirm(name string) bool {
 	v := d.obs.Nodes[name]
 	return !v.Reachable && (v.Reported || v.SinceReport >= state.FirstReportLimit) || d.in.Planner.StreamLost(name)
 }
@@ -221,7 +221,7 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 	a.Settings = maps.Clone(current.Settings)
 	a.Settings[pgconf.SyncNamesSetting] = d.syncNames(n.Name, standbys, false)
 	again := current.Release != nil && current.Release.Run < a.Release.Run && view.Report.ReleasedTo == ""
-	lost := current.Role == state.RoleStandby && d.lostDuringRelease(n.Name) // it releases its server when it is back
+	lost := current.Role == state.RoleStandby && d.lostDuringRelease(n.Name) // it releases its server when it reconnects
 	switch {
 	case current.Release == nil && (view.Reachable || lost), again:
 		s.Change = operation.Reissue(n.Name, a)

@@ -73,8 +73,11 @@ func InProgress(rec *state.Record) (Params, bool) {
 	return operation.Params[Params](*op), true
 }
 
-// Start returns the change that starts a restore on a node, or the reason why it cannot start. An empty node stands
-// for the primary. It supersedes a restore that can no longer be canceled, because that one may never finish.
+// Start returns the change that starts a restore on a node. An empty node stands for the primary. The new restore
+// supersedes one that can no longer be canceled, because that one may never finish.
+//
+// Start returns an error if operation.CheckStart fails, the cluster has no data, a backup job is running, a standby
+// still has the old major version, or the node is unreachable or cannot become the primary.
 func Start(rec *state.Record, obs state.Observed, source state.RestoreSource, node, by string) (state.StateChange, error) {
 	node = cmp.Or(node, rec.Primary)
 	if err := check(rec, obs, node); err != nil {
@@ -173,8 +176,8 @@ func next(in operation.Input) (r operation.Result) {
 	return r
 }
 
-// warnOfLateCancel returns the update that reports that the primary put the restored data in place between its last
-// report and the cancellation. It returns nil if it did not, or if that has been reported.
+// warnOfLateCancel returns the update that reports a cancellation that came too late: the primary had installed the
+// restored data since its last report. It returns nil if that did not happen, or has already been reported.
 func warnOfLateCancel(in operation.Input) *state.OperationUpdate {
 	node := operation.Params[Params](in.Operation).Node
 	if !in.In(rollBack) || in.Operation.Warning != "" || node != in.Record.Primary ||
@@ -191,7 +194,7 @@ func warnOfLateCancel(in operation.Input) *state.OperationUpdate {
 	return u
 }
 
-// planRestore is the whole plan until the restored primary accepts writes.
+// planRestore returns all steps of the cluster until the restored primary accepts writes.
 func planRestore(in operation.Input) (r operation.Result) {
 	p := operation.Params[Params](in.Operation)
 	view, assigned := in.Observed.Nodes[p.Node], in.Record.Assignments[p.Node]
@@ -265,7 +268,7 @@ func checkCancel(rec *state.Record, obs state.Observed, p Params) error {
 	return nil
 }
 
-// cancel returns to the previous data in another term. That data is kept until the restored data is in place.
+// cancel returns to the previous data in a new term. That data is kept until the restored data is in place.
 func cancel(in operation.Input, by string) (state.StateChange, error) {
 	rec, p := in.Record, operation.Params[Params](in.Operation)
 	if err := checkCancel(rec, in.Observed, p); err != nil {

@@ -58,7 +58,7 @@ func TestOnlyTheRestoredNodeIsThePrimaryDuringARestore(t *testing.T) {
 			t.Errorf("the old primary does not shut down cleanly, or its data is not kept: %+v", a)
 		}
 		if len(after.Sync.All()) != 1 || after.Sync.Current.K != 0 {
-			t.Errorf("sync sets from before the restore count: %+v", after.Sync)
+			t.Errorf("sync sets from before the restore still apply: %+v", after.Sync)
 		}
 	}
 }
@@ -104,13 +104,13 @@ func TestTheOtherNodesAreClonedAfterARestore(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, early := done.FindRestorePoint("early"); !early {
-		t.Error("a restore point on the new timeline is forgotten")
+		t.Error("a restore point on the new timeline was removed")
 	}
 	if _, late := done.FindRestorePoint("late"); late {
-		t.Error("a restore point on the abandoned timeline is remembered")
+		t.Error("a restore point on the abandoned timeline was kept")
 	}
 	if b := done.Catalogs["main"].Backups; b[0].OnAbandonedTimeline || !b[1].OnAbandonedTimeline {
-		t.Errorf("only the late backup is abandoned, but the catalog has %+v", b)
+		t.Errorf("only the late backup must be abandoned, but the catalog has %+v", b)
 	}
 	for at, timeline := range map[string]pg.Timeline{"2026-11-22 11:59:00": 1, "2026-11-22 13:00:00": 1, "2026-11-22 15:01:00": 0} {
 		if got := done.TimelineAt(reconciletest.ParseTime(t, at)); got != timeline {
@@ -124,11 +124,11 @@ func TestTheOtherNodesAreClonedAfterARestore(t *testing.T) {
 		}
 	}
 	if diff := cmp.Diff([]string{"b", "c"}, clones); diff != "" {
-		t.Errorf("copied (-want +got):\n%s", diff)
+		t.Errorf("cloned nodes (-want +got):\n%s", diff)
 	}
 }
 
-func TestAnAbortedRestoreGoesBackToTheOldData(t *testing.T) {
+func TestAnAbortedRestoreReturnsToThePreviousData(t *testing.T) {
 	before, after, obs := restoring(t, "b")
 	cmd, err := sim.Cancel(restore.Name)(after, obs)
 	if err != nil {

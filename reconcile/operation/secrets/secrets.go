@@ -25,7 +25,8 @@ var (
 // Kind defines the rotation.
 var Kind = operation.Kind{Name: Name, Phases: []state.Phase{distribute, activate}, Next: next}
 
-// Start returns the change that starts a rotation to new secrets, or the reason why it cannot start.
+// Start returns the change that starts a rotation to new secrets. It returns an error if operation.CheckStart fails, if
+// a rotation is in progress, or if a standby could not receive the new passwords by replication.
 func Start(rec *state.Record, to state.Secrets) (state.StateChange, error) {
 	if err := operation.CheckStart(rec); err != nil {
 		return state.StateChange{}, err

@@ -23,32 +23,32 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 		want     string
 		ready    int // steps that begin now
 	}{
-		{"nothing is replaced", state.Rotation{Version: 3}, nil, "", "", 0},
+		{"no rotation is in progress", state.Rotation{Version: 3}, nil, "", "", 0},
 		{
-			"the new ones wait until every node accepts them", accepting,
+			"the new secrets wait until every node accepts them", accepting,
 			map[string]uint64{"a": 4, "b": 4, "c": 3},
 			"",
 			"secrets/use [node c to receive them]: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 0,
 		},
 		{
-			"the new ones wait for a node that is down", accepting,
+			"the new secrets wait for a node that is down", accepting,
 			map[string]uint64{"a": 4, "b": 4, "c": 3},
 			"c silent 1m",
 			"secrets/use [ramd on node c to respond, or the node to be removed from the spec]: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 0,
 		},
 		{
-			"the new ones are used once all nodes accept them", accepting,
+			"the new secrets are used once all nodes accept them", accepting,
 			map[string]uint64{"a": 4, "b": 4, "c": 4},
 			"",
 			"secrets/use !: an operator requested a rotation\nsecrets/forget < secrets/use: an operator requested a rotation", 1,
 		},
 		{
-			"the old ones stay valid while a node uses them", using,
+			"the old secrets stay valid while a node uses them", using,
 			map[string]uint64{"a": 5, "b": 4, "c": 5},
 			"",
 			"secrets/forget [node b to receive them]: an operator requested a rotation", 0,
 		},
-		{"the old ones are dropped once no node uses them", using, map[string]uint64{"a": 5, "b": 5, "c": 5}, "", "secrets/forget !: an operator requested a rotation", 1},
+		{"the old secrets are dropped once no node uses them", using, map[string]uint64{"a": 5, "b": 5, "c": 5}, "", "secrets/forget !: an operator requested a rotation", 1},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			rec, obs := *w.Record, reconciletest.Observe(t, w, c.seen)

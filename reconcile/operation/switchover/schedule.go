@@ -19,7 +19,7 @@ const (
 	Grace = 5 * time.Minute
 )
 
-// Scheduled returns the switchover that waits for its time, or nil.
+// Scheduled returns the scheduled switchover that has not begun yet, or nil.
 func Scheduled(rec *state.Record) *state.ScheduledSwitchover {
 	op := rec.ActiveOperation(ScheduledName)
 	if op == nil || op.Phase.Name != wait.Name {
@@ -29,8 +29,8 @@ func Scheduled(rec *state.Record) *state.ScheduledSwitchover {
 	return &state.ScheduledSwitchover{To: p.To, From: p.From, At: p.At, By: op.By, ID: op.ID}
 }
 
-// Schedule returns the change that schedules a switchover, in place of one that is scheduled already. The caller has
-// checked PreviewScheduled.
+// Schedule returns the change that schedules a switchover, replacing any that is already scheduled. The caller must
+// have checked PreviewScheduled.
 func Schedule(rec *state.Record, to string, at time.Time, by string) state.StateChange {
 	p, when := params{From: rec.Primary, To: to, At: at.UTC()}, at.UTC().Format(time.RFC3339)
 	u := operation.Start(ScheduledName, wait, p.summary()+" at "+when, p)
@@ -99,8 +99,8 @@ func cancel(in operation.Input, by string) (state.StateChange, error) {
 	return state.StateChange{Operation: u}, nil
 }
 
-// CheckScheduled returns an error if a switchover cannot be scheduled for a reason that waiting
-// cannot remove.
+// CheckScheduled returns an error if a switchover cannot be scheduled: the time is in the past or too far ahead, the
+// cluster has no primary, or the target can never become the primary.
 func CheckScheduled(rec *state.Record, to string, at, now time.Time) error {
 	switch rejection := failover.InvalidTarget(rec, to); {
 	case !at.After(now):

@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// At nine an operator schedules a switchover for ten.
+// In these tests, an operator at 09:00 schedules a switchover for 10:00.
 var (
 	nine = time.Date(2026, 1, 31, 9, 0, 0, 0, time.UTC)
 	ten  = nine.Add(time.Hour)
@@ -86,7 +86,7 @@ func TestInvalidSchedulesAreRejected(t *testing.T) {
 		rec     *state.Record
 		to      string
 		at      time.Time
-		because string
+		wantErr string
 	}{
 		{"the past", w.Record, "b", nine, "is in the past: specify a time in the future"},
 		{"the far future", w.Record, "b", nine.Add(7*24*time.Hour + time.Second), "more than 7 days ahead"},
@@ -98,8 +98,8 @@ func TestInvalidSchedulesAreRejected(t *testing.T) {
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			err := switchover.CheckScheduled(rule.rec, rule.to, rule.at, nine)
-			if err == nil || !strings.Contains(err.Error(), rule.because) {
-				t.Errorf("%v; want an error that contains %q", err, rule.because)
+			if err == nil || !strings.Contains(err.Error(), rule.wantErr) {
+				t.Errorf("%v; want an error that contains %q", err, rule.wantErr)
 			}
 		})
 	}
@@ -159,13 +159,12 @@ func TestAScheduledSwitchoverBeginsOrIsDropped(t *testing.T) {
 	}
 }
 
-// primaryIsB makes b the primary.
 func primaryIsB(rec *state.Record) {
 	rec.Primary, rec.Term = "b", rec.Term+2
 	rec.Sync = state.SyncState{Current: state.SyncSet{K: 1, Members: []string{"c"}}}
 }
 
-func TestThePreviewOfAScheduledSwitchoverWarnsOfPresentProblems(t *testing.T) {
+func TestThePreviewOfAScheduledSwitchoverWarnsOfCurrentProblems(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	p := switchover.PreviewScheduled(w.Record, reconciletest.Observe(t, w, "b silent"), "b", ten, nine)
 	if p.Rejected() || len(p.Warnings) != 1 || !strings.HasPrefix(p.Warnings[0], "it would be rejected if it began now: node b cannot become the primary") {
@@ -186,7 +185,7 @@ func TestAnAbortedScheduledSwitchoverIsRetried(t *testing.T) {
 	rec, obs := scheduled(t, "c")
 	for _, c := range []struct {
 		rule            string
-		givenUp, at     time.Duration // after its time
+		aborted, at     time.Duration // relative to the scheduled time
 		begins, dropped bool
 	}{
 		{"no immediate retry", 0, 20 * time.Second, false, false},
@@ -194,10 +193,10 @@ func TestAnAbortedScheduledSwitchoverIsRetried(t *testing.T) {
 		{"an earlier aborted switchover does not delay it", -time.Second, 0, true, false},
 		{"no retry after the grace period", 4 * time.Minute, switchover.Grace + 1, false, true},
 	} {
-		obs.Postponed = &state.Postponed{At: ten.Add(c.givenUp), Until: ten.Add(c.givenUp + 30*time.Second), Reason: "a transaction runs"}
+		obs.Postponed = &state.Postponed{At: ten.Add(c.aborted), Until: ten.Add(c.aborted + 30*time.Second), Reason: "a transaction is open"}
 		begin, next := decide(t, rec, obs, ten.Add(c.at))
 		op := next.Operations[0]
-		if (begin != nil) != c.begins || op.InProgress() == c.dropped || c.dropped && op.Message != "a transaction runs" {
+		if (begin != nil) != c.begins || op.InProgress() == c.dropped || c.dropped && op.Message != "a transaction is open" {
 			t.Errorf("%s: %+v", c.rule, op)
 		}
 	}

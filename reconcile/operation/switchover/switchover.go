@@ -107,21 +107,21 @@ func hasRejoined(in operation.Input, p params) bool {
 
 // conclude returns the update for a primary that accepts writes.
 func conclude(in operation.Input, p params) *state.OperationUpdate {
-	var made state.DecisionRecord
+	var decision state.DecisionRecord
 	for _, d := range in.Record.Decisions {
 		if d.Decision.Term == p.Term {
-			made = d
+			decision = d
 		}
 	}
-	primary, explain := in.Record.Primary, fmt.Sprintf("ramctrl explain %d", made.Event)
+	primary, explain := in.Record.Primary, fmt.Sprintf("ramctrl explain %d", decision.Event)
 	u := in.Enter(rejoin)
 	switch {
 	case primary == p.From:
 		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s is the primary again: %s; see %s",
-			primary, made.Decision.Reason, explain))
+			primary, decision.Decision.Reason, explain))
 	case p.To != "" && primary != p.To:
 		u = in.Finish(state.OutcomeFailed, fmt.Sprintf("node %s became the primary instead of node %s: %s; see %s",
-			primary, p.To, made.Decision.Reason, explain))
+			primary, p.To, decision.Decision.Reason, explain))
 	default:
 		u.Message = fmt.Sprintf("node %s accepts writes as the primary of term %d; %s shows why it was chosen",
 			primary, p.Term, explain)
@@ -129,7 +129,7 @@ func conclude(in operation.Input, p params) *state.OperationUpdate {
 			u.Outcome = state.OutcomeDone
 		}
 	}
-	if loss := made.Decision.PossibleLoss; loss != "" {
+	if loss := decision.Decision.PossibleLoss; loss != "" {
 		u.Warning = "acknowledged writes may have been lost: " + loss
 	}
 	return u

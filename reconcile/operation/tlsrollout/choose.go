@@ -11,8 +11,8 @@ import (
 
 // Rollout is a cluster's progress towards the TLS phase that its spec requires.
 type Rollout struct {
-	// Now is the phase that nodes may already have, and Next the one that all get next. They differ while the condition
-	// in WaitingFor is unmet.
+	// Now is the phase that nodes may be assigned now, and Next the one that they are assigned next. The two differ
+	// until the condition in WaitingFor is met.
 	Now, Next  state.TLSPhase
 	WaitingFor string
 	// KeepsCA is set while nodes keep certificates from a CA other than the spec's.
@@ -25,11 +25,11 @@ type node struct {
 	// Assigned is the phase in the node's assignment. HasAssignment is false for a node that has yet to get one.
 	Assigned      state.TLSPhase
 	HasAssignment bool
-	// OtherCA is set if the assignment has another TLSCAFile than the spec.
+	// OtherCA is set if the assignment's TLSCAFile differs from the spec's.
 	OtherCA bool
 	// Applied is set if the server runs with its assignment.
 	Applied bool
-	// Problem and Proves are as in state.Report.
+	// Problem and Verified are TLSProblem and TLSVerified of the node's report.
 	Problem  string
 	Verified bool
 }
@@ -78,16 +78,16 @@ func choose(wanted state.TLSPhase, nodes []node) Rollout {
 	}
 	next := low.Towards(wanted)
 	for _, n := range assigned {
-		if waits := n.holdsUp(low, next, otherCA); waits != "" {
+		if waits := n.awaited(low, next, otherCA); waits != "" {
 			return Rollout{Now: low, Next: next, WaitingFor: waits, KeepsCA: otherCA && high >= state.TLSOffered}
 		}
 	}
 	return Rollout{Now: next, Next: next, KeepsCA: otherCA && high > state.TLSOffered}
 }
 
-// holdsUp returns the condition that a node must meet before the cluster advances to the next phase or CA, or an empty
+// awaited returns the condition that a node must meet before the cluster advances to the next phase or CA, or an empty
 // string.
-func (n node) holdsUp(now, next state.TLSPhase, otherCA bool) string {
+func (n node) awaited(now, next state.TLSPhase, otherCA bool) string {
 	switch {
 	case now == next && !otherCA:
 		return ""

@@ -8,16 +8,18 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// tlsNodes parses nodes such as "2 3 new 1-late": the phases of their assignments, and their conditions.
+// tlsNodes parses nodes such as "2 3 new 1-late". The number is the phase of the assignment, and "new" is a node
+// without one. The suffix "late" means that the assignment is not applied, "old" that it has the previous CA,
+// "unverified" that the certificate is not verified, and "unable" that the server lacks TLS support.
 func tlsNodes(t *testing.T, text string) (nodes []node) {
 	t.Helper()
 	for i, word := range strings.Fields(text) {
-		phase, but, _ := strings.Cut(word, "-")
-		n := node{Name: string(rune('a' + i)), HasAssignment: phase != "new", Applied: !strings.HasPrefix(but, "late"), Verified: but != "silent"}
-		if but == "unable" {
+		phase, suffix, _ := strings.Cut(word, "-")
+		n := node{Name: string(rune('a' + i)), HasAssignment: phase != "new", Applied: !strings.HasPrefix(suffix, "late"), Verified: suffix != "unverified"}
+		if suffix == "unable" {
 			n.Problem, n.Verified = "PostgreSQL is built without OpenSSL", false
 		}
-		n.OtherCA = strings.HasSuffix(but, "old")
+		n.OtherCA = strings.HasSuffix(suffix, "old")
 		if n.HasAssignment {
 			if _, err := fmt.Sscan(phase, &n.Assigned); err != nil {
 				t.Fatal(err)
@@ -41,11 +43,11 @@ func TestTLSIsIntroducedOnePhaseAtATime(t *testing.T) {
 		{"a cluster continues without TLS if a node does not support it", 3, "0 0 0-unable", "0 0"},
 		{"all nodes follow the one that is ahead", 3, "0 1 0", "1 1"},
 		{"no server requires TLS before all offer it", 3, "1 1 1-late", "1 2 PostgreSQL on node c to run with its configuration"},
-		{"no server requires TLS before all present a valid certificate", 3, "1 1-silent 1", "1 2 PostgreSQL on node b to present a valid certificate"},
+		{"no server requires TLS before all present a valid certificate", 3, "1 1-unverified 1", "1 2 PostgreSQL on node b to present a valid certificate"},
 		{"standbys verify their primary once all servers offer TLS", 3, "1 1 1", "2 2"},
 		{"no server requires TLS before all standbys verify their primary", 3, "2 2-late 2", "2 3 PostgreSQL on node b to run with its configuration"},
 		{"servers require TLS last", 3, "2 2 2", "3 3"},
-		{"the rollout ends when servers require TLS", 3, "3 3-late 3-silent", "3 3"},
+		{"the rollout ends when servers require TLS", 3, "3 3-late 3-unverified", "3 3"},
 		{"a new node starts at the stage of the others", 3, "2 2-late new", "2 3 PostgreSQL on node b to run with its configuration"},
 		{"disabling: servers first stop requiring TLS", 0, "3 3 3", "2 2"},
 		{"disabling: all servers must stop requiring TLS", 0, "2 3 3", "2 2"},

@@ -1,7 +1,7 @@
 // Package tlsrollout turns TLS between the servers on or off, or replaces their CA, without interrupting replication.
 //
-// The operation has no steps of its own. Choose determines the state.TLSPhase of the next assignments, and ordinary
-// planning issues them. A failover keeps that part of an assignment, so it needs no rule here.
+// The operation adds no steps. Choose determines the state.TLSPhase of the next assignments, and ordinary planning
+// issues them. A failover preserves that part of an assignment, so it needs no special handling.
 package tlsrollout
 
 import (
@@ -28,7 +28,7 @@ var phases = []state.Phase{
 // Kind defines the TLS rollout.
 var Kind = operation.Kind{Name: Name, Phases: phases, Next: next, Implied: implied}
 
-// Choose returns the phase that the nodes receive on the way to the desired spec.
+// Choose returns the next stage of the rollout toward the desired spec.
 func Choose(desired *spec.Cluster, rec *state.Record, obs state.Observed) Rollout {
 	return choose(wantedPhase(desired), nodesOf(desired, rec, obs))
 }

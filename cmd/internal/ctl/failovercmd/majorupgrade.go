@@ -107,12 +107,12 @@ func (a app) upgradeAction(
 func (a app) finalizeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "finalize",
-		Short: "Complete a major upgrade, and give up the way back",
+		Short: "Complete a major upgrade, after which it cannot be rolled back",
 		Long: `Upgrade the standby that was kept on the old version, and remove the old data
 directories on all nodes. This restores full redundancy, and does not interrupt
 writes. Afterwards "ramctrl upgrade rollback" is no longer possible.
 
-The cluster does this by itself when postgres.rollback_window has passed.`,
+The cluster does this automatically when postgres.rollback_window has passed.`,
 		Example: "  ramctrl upgrade finalize",
 	}
 	confirm := func(ctx context.Context, _ api.UpgradeResponse, approved bool) error {
