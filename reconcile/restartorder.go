@@ -70,7 +70,7 @@ func (d *restartPlanner) scheduleRestart(n spec.Node, s *Step) {
 	}
 	switch {
 	case d.rec.OnOldVersion(other):
-		s.WaitingFor, s.change = "the major upgrade to be finalized (ramctrl upgrade finalize)", nil
+		s.WaitingFor, s.change = waitingForFinalize, nil
 	case other != "":
 		d.held[other] = append(d.held[other], s.ID)
 		s.WaitingFor, s.change = fmt.Sprintf("node %s to be healthy, because only one server may be down at a time", other), nil

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/reconcile/state"
@@ -11,6 +12,17 @@ import (
 // A major upgrade is an operation (package majorupgrade). It affects ordinary planning in three ways: plans are made
 // for the running version (state.Record.RunningSpec), assignments include the upgrade stage, and nodes with data of the
 // other version are skipped.
+
+// waitingForFinalize is Step.WaitingFor of a restart while a standby is kept on the old version.
+const waitingForFinalize = "the major upgrade to be finalized (ramctrl upgrade finalize)"
+
+// AwaitsFinalize reports whether a restart waits for the major upgrade to be finalized, and all other steps wait for
+// that too, for another step or for a maintenance window. The cluster is then idle, and not stuck.
+func (p Plan) AwaitsFinalize() bool {
+	waits := func(s Step) bool { return s.WaitingFor == waitingForFinalize }
+	return slices.ContainsFunc(p.Steps, waits) &&
+		!slices.ContainsFunc(p.Steps, func(s Step) bool { return !waits(s) && !s.Deferred && len(s.After) == 0 })
+}
 
 // versionRejection returns why the cluster cannot move to the major version of a spec, or an empty string.
 func versionRejection(rec *state.Record, desired *spec.Cluster) string {

@@ -13,8 +13,10 @@ import (
 	"github.com/ramhq/ram/reconcile"
 	"github.com/ramhq/ram/reconcile/failover"
 	"github.com/ramhq/ram/reconcile/operation/majorupgrade"
+	"github.com/ramhq/ram/reconcile/reconciletest"
 	"github.com/ramhq/ram/reconcile/sim"
 	"github.com/ramhq/ram/reconcile/state"
+	"github.com/ramhq/ram/reconcile/status"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -366,6 +368,23 @@ func TestChangesOfTheSpecWhileAStandbyIsKept(t *testing.T) {
 			upgradeEnded(t, w)
 			wantVersion(t, w, 18)
 		})
+	}
+}
+
+func TestARestartThatWaitsForFinalizeIsNotAHealthProblem(t *testing.T) {
+	for _, setting := range []string{"shared_buffers=1GB", "max_connections=300", "max_connections=50"} {
+		w := inTrial(t, 1)
+		w.Rounds(20)
+		accept(t, w, withVersion(t, operationSpec+"; "+setting, 18, time.Hour))
+		w.Rounds(30)
+		for seen, healthy := range map[string]bool{"": true, "b stopped": false, "c silent": false} {
+			obs := reconciletest.Observe(t, w, seen)
+			plan := reconcile.Diff(w.Record.Spec, w.Record, obs)
+			s := status.Of(w.Record, obs, plan, status.RaftStatus{HasQuorum: true})
+			if s.Converged || s.Upgrade.RestartsWait != healthy || (len(s.Problems()) == 0) != healthy {
+				t.Errorf("%s, %q: problems %q with the plan %q", setting, seen, s.Problems(), sim.PlanLines(plan))
+			}
+		}
 	}
 }
 

@@ -54,7 +54,7 @@ func (s Status) ProblemReasons() state.Reasons {
 			reasons.Add(state.CodeBackupUnusable, "%s", problem)
 		}
 	}
-	if s.Converged || s.Window != nil {
+	if s.Converged || s.Window != nil || s.Upgrade != nil && s.Upgrade.RestartsWait {
 		return reasons
 	}
 	if s.Run != 0 {

@@ -185,9 +185,14 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
 		backupWarnings(rec, obs))
 	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs), s.Upgrade.warnings())
-	s.Converged = rec.Revision > 0 && rec.Failover == nil && plan.Empty() && len(plan.Blocked) == 0 && healthy
-	if plan.AwaitsWindow() && len(plan.Blocked) == 0 && healthy {
+	switch {
+	case !healthy || len(plan.Blocked) > 0:
+	case plan.AwaitsWindow():
 		s.Window = plan.Window
+	case s.Upgrade != nil && plan.AwaitsFinalize():
+		s.Upgrade.RestartsWait = true
+	default:
+		s.Converged = rec.Revision > 0 && rec.Failover == nil && plan.Empty()
 	}
 	if rec.PendingSpec != nil {
 		s.Watch = append(s.Watch, "the changed spec file needs approval (ramctrl apply --allow-destroy): "+rec.PendingSpec.Reason)

@@ -16,6 +16,9 @@ type UpgradeStatus struct {
 	// Fallback is the standby that stays on From until Deadline at the latest.
 	Fallback string    `json:"fallback"`
 	Deadline time.Time `json:"deadline"`
+	// RestartsWait is set if the cluster is healthy and differs from its spec only by steps that wait for the upgrade to
+	// be finalized. Status.Converged is false meanwhile.
+	RestartsWait bool `json:"restarts_wait,omitempty"`
 }
 
 // upgradeStatus returns nil unless a standby is kept on the old version.

@@ -83,6 +83,8 @@ func statusVerdict(s status.Status, style Style) string {
 		return style.Good("converged")
 	case s.Window != nil:
 		return style.Notice(fmt.Sprintf("run %d waits for %s", s.Run, s.Window))
+	case s.Upgrade != nil && s.Upgrade.RestartsWait:
+		return style.Notice(fmt.Sprintf("run %d waits for ramctrl upgrade finalize", s.Run))
 	case hasFullDisk(s, func(n status.NodeStatus) bool { return n.Role == state.RolePrimary }):
 		return style.Bad("THE DISK OF THE PRIMARY IS FULL: writes fail, or will soon")
 	case s.Revision == 0:
