@@ -158,7 +158,9 @@ Afterwards, set postgres.version in the spec back to the old version.`,
 		a.Info("%s", describeRollback(*preview.Rollback))
 		return a.ConfirmWord(ctx, "\nType discard to confirm: ", "discard", approved)
 	}
-	return a.upgradeAction(cmd, (*api.Client).RollBackUpgrade, confirm, follow.Operation{Want: state.OutcomeCanceled})
+	// A rollback cancels the upgrade's operation.
+	until := follow.Operation{Want: state.OutcomeCanceled, Verdict: follow.Done}
+	return a.upgradeAction(cmd, (*api.Client).RollBackUpgrade, confirm, until)
 }
 
 func describeRollback(p majorupgrade.RollbackPlan) string {

@@ -36,6 +36,9 @@ func TestRollbackNeedsTheWordDiscard(t *testing.T) {
 			if rolledBack != want || (got.Code == 0) != (want != 0) || !strings.Contains(got.Stdout, "2026-03-01T02:00:00Z (48") {
 				t.Errorf("after %q, operation %d was rolled back: %+v", resp, rolledBack, got)
 			}
+			if strings.Contains(got.Stdout, "Done after") != (want != 0) || strings.Contains(got.Stdout, "Canceled after") {
+				t.Errorf("after %q, the outcome is reported as:\n%s", resp, got.Stdout)
+			}
 		})
 	}
 }

@@ -43,6 +43,8 @@ type Operation struct {
 	Plan any
 	// Want is the outcome that counts as success. The default is state.OutcomeDone.
 	Want state.Outcome
+	// Verdict is the word with which success is reported. The default is the name of the outcome.
+	Verdict string
 }
 
 // Run shows the progress of the operation until it ends or is stuck, and reports the outcome. It returns an error
@@ -83,7 +85,7 @@ func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) erro
 	if end.Outcome != string(cmp.Or(o.Want, state.OutcomeDone)) {
 		return result.Print(a, operationError(op, end))
 	}
-	a.Info("%s after %s: %s.", render.Capital(end.Outcome), render.Elapsed(w.last.Elapsed), end.Reason)
+	a.Info("%s after %s: %s.", render.Capital(cmp.Or(o.Verdict, end.Outcome)), render.Elapsed(w.last.Elapsed), end.Reason)
 	return result.Print(a, nil)
 }
 
