@@ -84,6 +84,16 @@ func (u Upgrade) DescribeHalt() string {
 	return fmt.Sprintf("%s; set postgres.version back to %d, or run ramctrl upgrade retry", u.Halted, u.From.Version)
 }
 
+// SlotUpgradeVersion is the first major version whose logical replication slots pg_upgrade carries over. It discards
+// those of an older server without a message.
+//
+// See https://www.postgresql.org/docs/current/logical-replication-upgrade.html.
+const SlotUpgradeVersion = 17
+
+// LostSlotFormat formats the problem of an undeclared logical slot before SlotUpgradeVersion, given the slot's name.
+const LostSlotFormat = "the logical replication slot %s would be lost, because pg_upgrade keeps such slots only from " +
+	"PostgreSQL 17 on: drop it, and initialize its consumer again after the upgrade"
+
 // UpgradeStage is the part of a major upgrade that a node is assigned.
 type UpgradeStage string
 

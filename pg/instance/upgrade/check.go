@@ -16,6 +16,7 @@ import (
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/instance/program"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Findings are the results of Check. Each message ends with the action to take.
@@ -239,9 +240,8 @@ var rules = []rule{
 		text:  "pg_upgrade cannot carry over the prepared transaction %s: run COMMIT PREPARED or ROLLBACK PREPARED",
 	},
 	{
-		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary", before: 17,
-		text: "the logical replication slot %s would be lost, because pg_upgrade keeps such slots only from PostgreSQL 17 " +
-			"on: drop it, and initialize its consumer again after the upgrade",
+		query: "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary",
+		text:  state.LostSlotFormat, before: state.SlotUpgradeVersion,
 		declared: "the logical replication slot %s is created again, without the changes that its consumer has not " +
 			"received: let the consumer catch up first",
 		onStandby: true,

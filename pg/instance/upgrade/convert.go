@@ -28,6 +28,9 @@ func (h *Host) Convert(ctx context.Context, to Target) error {
 		if old.InRecovery() {
 			return errors.New("the data directory is that of a standby")
 		}
+		if err := h.checkLogicalSlots(to); err != nil {
+			return err
+		}
 		if err := h.runUpgrade(ctx, to); err != nil {
 			return err
 		}

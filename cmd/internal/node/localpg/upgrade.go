@@ -70,6 +70,9 @@ func (u *Upgrades) convert(ctx context.Context, inst *instance.Instance, a state
 		return errors.Join(err, host.Fail(err))
 	}
 	to, began := upgrade.Target{Binaries: binaries, Settings: task.Settings}, time.Now()
+	for _, slot := range a.LogicalSlots {
+		to.Slots = append(to.Slots, slot.Name)
+	}
 	if kind == nodeplan.ActUpgrade {
 		err = host.Convert(ctx, to)
 	} else {
