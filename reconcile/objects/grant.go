@@ -330,7 +330,8 @@ func (s *scope) revokeAsGrantor(a aclStatement, acls []aclGroup) {
 		}
 		sql := func(verb, after string) string {
 			on := &target{on: g.On, schema: g.Schema}
-			return aclStatement{aclChange: aclChange{verb: verb, privileges: privilege, after: after}, target: on, groups: []aclGroup{g}}.sql(s.name)
+			change := aclChange{verb: verb, privileges: privilege, after: after}
+			return aclStatement{aclChange: change, target: on, groups: []aclGroup{g}}.sql(s.name)
 		}
 		to, from, revoke := "TO "+ident(a.grantor), "FROM "+ident(a.grantor), "REVOKE"
 		if grantable {

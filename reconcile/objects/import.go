@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -57,7 +58,7 @@ func unless[T comparable](value, byDefault T) *T {
 }
 
 func importSettings(config []string) map[string]string {
-	settings := parseSettings(config)
+	settings := parseSettings(config, strings.ToLower)
 	maps.DeleteFunc(settings, spec.LooksSecret)
 	if len(settings) == 0 {
 		return nil
@@ -184,7 +185,8 @@ func (im *importer) grants() {
 				grantees = append(grantees, item.Grantee)
 			}
 			for _, role := range grantees {
-				if key := [3]string{role, g.On, g.Schema}; !seen[key] && role != g.Owner && (role == spec.Public || im.reference(role) != "") {
+				key := [3]string{role, g.On, g.Schema}
+				if !seen[key] && role != g.Owner && (role == spec.Public || im.reference(role) != "") {
 					seen[key] = true
 					db.Grants = append(db.Grants, im.grant(db.Name, have, g, role)...)
 				}
@@ -203,8 +205,8 @@ func (im *importer) grant(database string, have *contents, sample aclGroup, role
 		}
 	}
 	if len(t.statements(have.ACLs)) > 0 {
-		im.note("database %s: the privileges of %s on %s %s are omitted, because they differ between objects or were not granted by the owner",
-			database, role, t.on, t.schema)
+		im.note("database %s: the privileges of %s on %s %s are omitted, because they differ between objects or "+
+			"were not granted by the owner", database, role, t.on, t.schema)
 		return nil
 	}
 	plain := spec.Grant{Role: role, On: t.on, Schema: t.schema}

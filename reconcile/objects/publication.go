@@ -103,7 +103,8 @@ func (p publication) members() (members []string) {
 // diffPublication adds and drops single members, because SET would discard the row filters and column lists of others.
 func (s *scope) diffPublication(path string, want, have publication, exists bool) {
 	name := ident(want.Name)
-	options := fmt.Sprintf("(publish = %s, publish_via_partition_root = %t)", literal(strings.Join(want.Publish, ", ")), want.ViaPartitionRoot)
+	options := fmt.Sprintf("(publish = %s, publish_via_partition_root = %t)",
+		literal(strings.Join(want.Publish, ", ")), want.ViaPartitionRoot)
 	switch {
 	case !exists && want.AllTables:
 		s.emit(PhaseContents, path, "CREATE PUBLICATION %s FOR ALL TABLES WITH %s", name, options)

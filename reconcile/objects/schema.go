@@ -77,7 +77,8 @@ func (s *scope) describeDependents(kind, name string) string {
 		if d.Count > len(d.Examples) {
 			d.Examples = append(d.Examples[:len(d.Examples):len(d.Examples)], "...")
 		}
-		return fmt.Sprintf("%s with %s: %s", state.Count(d.Count, "dependent object"), pg.Bytes(d.Size).Human(), strings.Join(d.Examples, ", "))
+		return fmt.Sprintf("%s with %s: %s", state.Count(d.Count, "dependent object"),
+			pg.Bytes(d.Size).Human(), strings.Join(d.Examples, ", "))
 	}
 	return "no dependent objects"
 }

@@ -12,13 +12,13 @@ import (
 // quotedLists are the parameters for which SET quotes each argument as one element (GUC_LIST_QUOTE).
 var quotedLists = []string{"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"}
 
-// parseSettings returns the entries of pg_db_role_setting.setconfig by their name in lower case, without secrets, which
-// a spec cannot declare.
-func parseSettings(config []string) map[string]string {
+// parseSettings returns the entries of pg_db_role_setting.setconfig by key(name). It omits secrets, which a spec cannot
+// declare.
+func parseSettings(config []string, key func(name string) string) map[string]string {
 	settings := map[string]string{}
 	for _, entry := range config {
 		if name, value, _ := strings.Cut(entry, "="); !spec.IsSecretName(name) {
-			settings[strings.ToLower(name)] = value
+			settings[key(name)] = value
 		}
 	}
 	return settings
@@ -27,12 +27,7 @@ func parseSettings(config []string) map[string]string {
 // settingChanges returns the SET and RESET clauses that turn a setconfig into the declared parameters. They name an
 // existing entry as it is stored, because PostgreSQL matches the entries of custom parameters case-sensitively.
 func settingChanges(want map[string]string, config []string) (clauses []string) {
-	have := map[string]string{} // by stored name
-	for _, entry := range config {
-		if name, value, _ := strings.Cut(entry, "="); !spec.IsSecretName(name) {
-			have[name] = value
-		}
-	}
+	have := parseSettings(config, func(name string) string { return name })
 	stored := slices.Sorted(maps.Keys(have))
 	for _, key := range slices.Sorted(maps.Keys(want)) {
 		lower := strings.ToLower(key)

@@ -35,10 +35,8 @@ func listenAddresses(host, named string) string {
 // normally wanted. After a node has moved, however, its server keeps the old address until it is restarted.
 func ReachableAt(listens, wanted string) string {
 	items := pg.SplitList(listens)
-	for _, item := range items {
-		if item == wanted || slices.Contains(anyAddress, item) {
-			return wanted
-		}
+	if slices.ContainsFunc(items, func(item string) bool { return item == wanted || slices.Contains(anyAddress, item) }) {
+		return wanted
 	}
 	if len(items) == 0 {
 		return ""

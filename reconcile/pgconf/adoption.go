@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 )
 
@@ -77,8 +76,8 @@ func AdoptionEffects(a state.Assignment, found pg.ExistingServer) (lines []strin
 		lines = append(lines, line)
 	}
 	if lost := lostVariables(found.Environment); len(lost) > 0 && found.Archives() && a.Settings[archiveCommandSetting] != "" {
-		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost,
-			", ")+": set those that it needs in the command itself")
+		lines = append(lines, "archive_command loses the environment variables "+strings.Join(lost, ", ")+
+			": set those that it needs in the command itself")
 	}
 	if found.StartConf != "" {
 		lines = append(lines, "writes disabled into "+found.StartConf+": from then on only ram starts PostgreSQL at boot")
@@ -100,8 +99,8 @@ func lostVariables(names []string) []string {
 // ram's own roles.
 func addedRules(a state.Assignment, running []string) (added []string) {
 	for _, line := range a.HBA {
-		if !hbaNames(line, pg.OwnSuperuser) && !hbaNames(line, state.ReplicationRole) && !hbaNames(line,
-			pooling.LoginRole) && !slices.ContainsFunc(running, func(rule string) bool { return containsRule(line, rule) }) {
+		exists := slices.ContainsFunc(running, func(rule string) bool { return containsRule(line, rule) })
+		if !exists && !hbaNames(line, OwnRoles()...) {
 			added = append(added, line)
 		}
 	}

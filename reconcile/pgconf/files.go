@@ -3,6 +3,7 @@ package pgconf
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -83,9 +84,7 @@ func Outdated(a state.Assignment, host HostValues, have pg.ConfigFiles) bool {
 // FilesFor returns the configuration files for an assignment on a host.
 func FilesFor(a state.Assignment, host HostValues) pg.ConfigFiles {
 	settings := make(map[string]string, len(a.Settings)+5)
-	for name, v := range a.Settings {
-		settings[name] = v
-	}
+	maps.Copy(settings, a.Settings)
 	if host.Rejected.AppliesTo(a) {
 		host.Rejected.replaceIn(settings)
 	}

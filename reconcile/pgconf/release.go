@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/ramhq/ram/pg"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
@@ -178,8 +177,7 @@ func withAssigned(running []pg.RunningSetting, a state.Assignment) []pg.RunningS
 // HasOwnCertificate reports whether the server uses ramd's certificate, and so needs a copy.
 func (h ReleasedHost) HasOwnCertificate() bool {
 	return slices.ContainsFunc(h.Running, func(s pg.RunningSetting) bool {
-		return s.Name == "ssl_cert_file" &&
-			s.Value == h.OwnCertificate
+		return s.Name == "ssl_cert_file" && s.Value == h.OwnCertificate
 	})
 }
 
@@ -211,10 +209,8 @@ func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba
 		peer += " map=" + peerMap
 		ident = peerMap + " \"" + host.SystemUser + "\" " + a.Release.Superuser + "\n" + ident
 	}
-	ofRam := []string{state.StandbyRole, state.ReplicationRole, pg.OwnSuperuser, pooling.LoginRole}
 	rest := slices.DeleteFunc(slices.Clone(a.HBA), func(line string) bool {
-		return strings.Contains(line, "map="+pg.IdentMap) || slices.ContainsFunc(ofRam,
-			func(role string) bool { return hbaNames(line, role) })
+		return strings.Contains(line, "map="+pg.IdentMap) || hbaNames(line, append(OwnRoles(), state.StandbyRole)...)
 	})
 	return hba + peer + "\n" + joinLines(rest), ident
 }
@@ -223,17 +219,18 @@ func releasedAccess(a state.Assignment, c *spec.Cluster, host ReleasedHost) (hba
 func hasLines(text string, lines []string) bool {
 	var have []string
 	for line := range strings.Lines(text) {
-		if fields := strings.Fields(pg.WithoutComment(line)); len(fields) > 0 {
-			have = append(have, strings.Join(fields, " "))
+		if r := normalRule(pg.WithoutComment(line)); r != "" {
+			have = append(have, r)
 		}
 	}
-	return slices.EqualFunc(have, lines, func(have, line string) bool { return have == strings.Join(strings.Fields(line), " ") })
+	return slices.EqualFunc(have, lines, func(have, line string) bool { return have == normalRule(line) })
 }
 
-// hbaNames reports whether a line of pg_hba.conf names a role.
-func hbaNames(line, role string) bool {
+// hbaNames reports whether a line of pg_hba.conf names one of the roles.
+func hbaNames(line string, roles ...string) bool {
 	fields := strings.Fields(line)
-	return len(fields) > 2 && slices.Contains(strings.Split(fields[2], ","), role)
+	return len(fields) > 2 &&
+		slices.ContainsFunc(strings.Split(fields[2], ","), func(role string) bool { return slices.Contains(roles, role) })
 }
 
 // HBAWithStandbyRole returns lines, preceded by rules that admit state.StandbyRole from the same addresses as

@@ -86,15 +86,12 @@ const preparedStatements = 200
 //
 // See https://www.pgbouncer.org/config.html.
 func (c Config) Text(to Server, v Version) string {
-	lines := []string{
-		"; Written by ramd from the cluster's spec.",
-		"[databases]",
-		fmt.Sprintf("* = host=%s port=%d", to.Host, to.Port),
-		"[pgbouncer]",
-	}
-	set := func(name, value string) { lines = append(lines, name+" = "+value) }
+	var text strings.Builder
+	fmt.Fprintf(&text, "; Written by ramd from the cluster's spec.\n[databases]\n* = host=%s port=%d\n[pgbouncer]\n",
+		to.Host, to.Port)
+	set := func(name string, value any) { fmt.Fprintf(&text, "%s = %v\n", name, value) }
 	set("listen_addr", c.Host)
-	set("listen_port", strconv.Itoa(c.Pooler.Port))
+	set("listen_port", c.Pooler.Port)
 	set("unix_socket_dir", c.Dir)
 	set("unix_socket_mode", "0700")
 	set("auth_type", pg.SCRAM)
@@ -102,41 +99,50 @@ func (c Config) Text(to Server, v Version) string {
 	set("auth_user", LoginRole)
 	set("auth_query", "SELECT * FROM "+LoginFunction+"($1)")
 	set("pool_mode", string(c.Pooler.Mode))
-	set("max_client_conn", strconv.Itoa(c.Pooler.MaxClientConn))
-	set("default_pool_size", strconv.Itoa(c.Pooler.PoolSize))
-	// PgBouncer treats a login that a planned change interrupts as failed. By default it would retry after 15 s, and
-	// reject all clients until then.
-	set("server_login_retry", "0.1")
-	// With the default timeout, unauthenticated clients could lock out others for a minute. The timeout must still
-	// cover the time for which clients are held, because logins wait then too.
-	login := max(20*time.Second+2*c.Pooler.HoldTimeout.Std(), c.LongWait).Seconds()
-	if c.LongWait > 0 {
-		set("query_wait_timeout", strconv.FormatFloat(c.LongWait.Seconds(), 'f', -1, 64))
-	}
-	set("client_login_timeout", strconv.FormatFloat(login, 'f', -1, 64))
-	// A lost host does not respond. Readers can switch to another server immediately, but there may be no new primary
-	// yet, and after a timeout PgBouncer rejects clients that could have waited for one.
-	connect, idle, interval, unacknowledged := "15", "10", "5", "20000"
-	if c.Reads {
-		connect, idle, interval, unacknowledged = "2", "2", "1", "5000"
-	}
-	set("server_connect_timeout", connect)
-	set("tcp_keepidle", idle)
-	set("tcp_keepintvl", interval)
-	set("tcp_keepcnt", "3")
-	if v.AtLeast(1, 13) {
-		// TCP sends no keepalives while data is unacknowledged, and by default retransmits it for 15 minutes.
-		set("tcp_user_timeout", unacknowledged)
-	}
+	set("max_client_conn", c.Pooler.MaxClientConn)
+	set("default_pool_size", c.Pooler.PoolSize)
+	c.setTimeouts(set, v)
 	// Java drivers send extra_float_digits, with a value equivalent to PostgreSQL's default. Some drivers forward
 	// tcp_user_timeout, from ramctrl dsn, instead of using it themselves.
 	set("ignore_startup_parameters", "extra_float_digits,tcp_user_timeout")
 	for _, name := range []string{"log_connections", "log_disconnections", "log_stats"} {
-		set(name, "0")
+		set(name, 0)
 	}
 	if v.KeepsPreparedStatements() && c.Pooler.Mode == spec.PoolTransactions {
-		set("max_prepared_statements", strconv.Itoa(preparedStatements))
+		set("max_prepared_statements", preparedStatements)
 	}
+	c.setTLS(set)
+	return text.String()
+}
+
+func (c Config) setTimeouts(set func(name string, value any), v Version) {
+	seconds := func(d time.Duration) string { return strconv.FormatFloat(d.Seconds(), 'f', -1, 64) }
+	// PgBouncer treats a login that a planned change interrupts as failed. By default it would retry after 15 s, and
+	// reject all clients until then.
+	set("server_login_retry", "0.1")
+	if c.LongWait > 0 {
+		set("query_wait_timeout", seconds(c.LongWait))
+	}
+	// With the default timeout, unauthenticated clients could lock out others for a minute. The timeout must still
+	// cover the time for which clients are held, because logins wait then too.
+	set("client_login_timeout", seconds(max(20*time.Second+2*c.Pooler.HoldTimeout.Std(), c.LongWait)))
+	// A lost host does not respond. Readers can switch to another server immediately. Writers may have no new primary
+	// yet, and after a timeout PgBouncer rejects clients that could have waited for one.
+	connect, idle, interval, unacknowledgedMS := 15, 10, 5, 20000
+	if c.Reads {
+		connect, idle, interval, unacknowledgedMS = 2, 2, 1, 5000
+	}
+	set("server_connect_timeout", connect)
+	set("tcp_keepidle", idle)
+	set("tcp_keepintvl", interval)
+	set("tcp_keepcnt", 3)
+	if v.AtLeast(1, 13) {
+		// TCP sends no keepalives while data is unacknowledged, and by default retransmits it for 15 minutes.
+		set("tcp_user_timeout", unacknowledgedMS)
+	}
+}
+
+func (c Config) setTLS(set func(name string, value any)) {
 	if c.Certificate != "" {
 		mode := "allow"
 		if c.RequireTLS {
@@ -149,13 +155,12 @@ func (c Config) Text(to Server, v Version) string {
 		// those at each change of server, while clients wait.
 		set("client_tls_ca_file", cmp.Or(c.CAFile, c.Certificate))
 	}
-	if c.CAFile != "" {
-		set("server_tls_sslmode", "verify-full")
-		set("server_tls_ca_file", c.CAFile)
-	} else {
+	if c.CAFile == "" {
 		set("server_tls_sslmode", "prefer")
+		return
 	}
-	return strings.Join(lines, "\n") + "\n"
+	set("server_tls_sslmode", "verify-full")
+	set("server_tls_ca_file", c.CAFile)
 }
 
 // RequiresTLS reports whether lines of pg_hba.conf admit remote clients only with TLS. PostgreSQL cannot enforce that

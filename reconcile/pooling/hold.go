@@ -1,6 +1,10 @@
 package pooling
 
-import "github.com/ramhq/ram/pg"
+import (
+	"slices"
+
+	"github.com/ramhq/ram/pg"
+)
 
 // A planned change of the primary has four phases. First the leader runs a checkpoint on the primary, which with many
 // dirty pages takes longer than clients may wait. Second, every pooler holds its clients: open transactions finish, and
@@ -57,28 +61,28 @@ func Replaced(seen []Observation, current Server) bool {
 // NewPrimary returns the server that has become the primary since the hold began, or that was restarted and is the
 // primary again. It returns false if there is none yet.
 func (h Hold) NewPrimary(seen []Observation) (Server, bool) {
-	return newest(seen, func(s Observation) bool {
+	primary, ok := newestPrimary(slices.DeleteFunc(slices.Clone(seen), func(s Observation) bool {
 		started, known := h.Before[s.Node]
-		return !known || started != s.Started
-	})
+		return known && started == s.Started
+	}))
+	return primary.Server, ok
 }
 
 // Fallback returns the server for clients when a hold ends without a new primary: the primary if there is one, and
 // otherwise their current server.
 func Fallback(seen []Observation, current Server) Server {
-	if to, ok := newest(seen, func(Observation) bool { return true }); ok {
-		return to
+	if primary, ok := newestPrimary(seen); ok {
+		return primary.Server
 	}
 	return current
 }
 
-// newest returns the matching primary with the highest timeline, which is the one promoted last.
-func newest(seen []Observation, match func(Observation) bool) (to Server, ok bool) {
-	var highest pg.Timeline
+// newestPrimary returns the primary with the highest timeline, which is the one promoted last.
+func newestPrimary(seen []Observation) (newest Observation, ok bool) {
 	for _, s := range seen {
-		if s.Primary && match(s) && (!ok || s.Timeline > highest) {
-			to, highest, ok = s.Server, s.Timeline, true
+		if s.Primary && (!ok || s.Timeline > newest.Timeline) {
+			newest, ok = s, true
 		}
 	}
-	return to, ok
+	return newest, ok
 }

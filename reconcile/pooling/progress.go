@@ -24,11 +24,9 @@ type position struct {
 
 // Add records the latest probe results.
 func (p *Progress) Add(seen []Observation, now time.Time) {
-	primary, found := newest(seen, func(Observation) bool { return true })
-	for _, s := range seen {
-		if found && s.Node == primary.Node {
-			p.primary, p.respondedAt = s, now
-		}
+	primary, found := newestPrimary(seen)
+	if found {
+		p.primary, p.respondedAt = primary, now
 	}
 	if p.standbys == nil {
 		p.standbys = map[string]position{}

@@ -63,25 +63,22 @@ func (r Readers) Server(seen []Observation, p Progress, current Server) Server {
 	for _, s := range seen {
 		byNode[s.Node] = s
 	}
-	otherwise, found := newest(seen, func(Observation) bool { return true })
+	_, found := newestPrimary(seen)
 	written := p.written(seen, found)
 	usable := func(node string) bool {
 		s := byNode[node]
 		lag := s.LSN.Behind(written)
 		return s.isStandby() && r.permits(lag, node == current.Node) && (lag == 0 || p.stalledFor(node) < maxStall)
 	}
-	if !found {
-		otherwise = current
-		if usable(current.Node) {
-			return current
-		}
+	if !found && usable(current.Node) {
+		return current
 	}
 	for _, node := range r.Standbys {
 		if usable(node) {
 			return byNode[node].Server
 		}
 	}
-	return otherwise
+	return Fallback(seen, current)
 }
 
 // permits reports whether a lag is acceptable. To avoid flapping, a standby that clients are not using yet may have

@@ -33,14 +33,19 @@ func (h *host) refreshObservation() {
 	}
 }
 
-// sendReport sends a report to a random node that considers itself the leader.
-func (h *host) sendReport() {
-	var leaders []string
-	for _, o := range h.w.hosts {
-		if o.ramd != nil && o.ramd.leadership != nil {
-			leaders = append(leaders, o.name)
+// leaders returns the names of the nodes that consider themselves the leader.
+func (w *World) leaders() (names []string) {
+	for _, h := range w.hosts {
+		if h.ramd != nil && h.ramd.leadership != nil {
+			names = append(names, h.name)
 		}
 	}
+	return names
+}
+
+// sendReport sends a report to a random node that considers itself the leader.
+func (h *host) sendReport() {
+	leaders := h.w.leaders()
 	if len(leaders) == 0 || !h.ramd.hasObserved {
 		return
 	}
@@ -53,7 +58,8 @@ func (h *host) report() state.Report {
 	r := state.Report{
 		Node: h.name, Incarnation: h.id, Serial: h.ramd.assignment.Serial, AppliedSerial: l.AppliedSerial,
 		Data: l.Data, Server: l.Server, WrittenSerial: l.WrittenSerial, LoadedSerial: l.LoadedSerial, StartedSerial: l.StartedSerial,
-		UsedStartPermit: l.UsedStartPermit, SyncEffectiveLSN: l.SyncEffectiveLSN, Drift: l.Drift, KeptDrift: l.KeptDrift, Problem: h.ramd.problem,
+		UsedStartPermit: l.UsedStartPermit, SyncEffectiveLSN: l.SyncEffectiveLSN,
+		Drift: l.Drift, KeptDrift: l.KeptDrift, Problem: h.ramd.problem,
 		NotStreamingFor: h.clock() - h.ramd.lastStreaming, FileSystems: []state.FileSystem{fileSystemWith(100 * pg.GB)},
 		Retired: h.ramd.assignment.Role == state.RoleRetired && l.Data.State == pg.DirAbsent && l.Server.State == pg.ServerStopped,
 	}
@@ -64,7 +70,8 @@ func (h *host) report() state.Report {
 	r.SecretsVersion, r.ReleasedTo = h.secretsVersion, l.ReleasedTo
 	r.Diagnostics = h.diagnostics()
 	h.reportUpgrade(&r)
-	if rec := h.appliedRecord(); rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
+	rec := h.appliedRecord()
+	if rec.Primary == h.name && l.Server.State == pg.ServerRunning && !l.Server.Recovery && rec.Spec.HasObjects() {
 		r.Objects = &state.ObjectReport{Revision: rec.Revision, Run: rec.LastRun} // the simulation applies SQL objects instantly
 	}
 	r.TLSVerified = h.server != nil && h.server.settings["ssl"] == "on"

@@ -161,7 +161,8 @@ func (w *World) checkLeases(rec *state.Record) {
 	}
 	for _, h := range w.hosts {
 		g := h.guard
-		if g != nil && h.name != rec.Primary && h.server.writable() && !h.server.syncDefined && g.lease.until > h.clock() && g.lease.term < rec.Term {
+		if g != nil && h.name != rec.Primary && h.server.writable() && !h.server.syncDefined &&
+			g.lease.until > h.clock() && g.lease.term < rec.Term {
 			w.violation("S1: %s holds a lease of term %d, and %s was granted term %d", h.name, g.lease.term, rec.Primary, rec.Term)
 		}
 	}

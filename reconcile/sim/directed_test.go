@@ -42,16 +42,6 @@ func (w *World) runUntil(t *testing.T, condition string, holds func() bool) {
 	t.Fatalf("timed out waiting until %s\n%s", condition, w.Transcript(100))
 }
 
-// quorumLeader returns the leader with a quorum, or nil.
-func (w *World) quorumLeader() *host {
-	for _, h := range w.hosts {
-		if h.responsive() && w.hasQuorum(h) {
-			return h
-		}
-	}
-	return nil
-}
-
 // A promotion takes so long that the next failover chooses another node.
 func TestALatePromotionCreatesNoSecondPrimary(t *testing.T) {
 	for seed := range uint64(20) {

@@ -76,7 +76,8 @@ func (d *disk) timeline() pg.Timeline {
 // canConnect reports whether a walsender on up would serve a standby on d, even a diverged one.
 func canConnect(d, up *disk) bool {
 	hasTimeline := slices.ContainsFunc(up.history, func(b timelineStart) bool { return b.timeline == d.timeline() })
-	return d.systemID == up.systemID && len(d.wal) >= up.oldest && hasTimeline && (d.timeline() != up.timeline() || len(d.wal) <= up.flushed)
+	return d.systemID == up.systemID && len(d.wal) >= up.oldest && hasTimeline &&
+		(d.timeline() != up.timeline() || len(d.wal) <= up.flushed)
 }
 
 // canFollow reports whether a connected standby on d can continue with the WAL of up. Like PostgreSQL, it compares

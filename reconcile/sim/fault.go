@@ -291,8 +291,8 @@ func (w *World) fillDisk(h *host) {
 	w.logf("FAULT %s: ramd's disk is full: %v", h.name, h.diskFull)
 }
 
-// repairFaults repairs all faults.
-func (w *World) repairFaults() {
+// RepairFaults repairs all faults except those set by FailUpgrade.
+func (w *World) RepairFaults() {
 	w.logf("all faults are repaired")
 	clear(w.blocked)
 	w.lossPercent = 0

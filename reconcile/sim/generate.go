@@ -48,12 +48,17 @@ func (g *Generator) addNode(c *spec.Cluster) {
 	c.Nodes = append(c.Nodes, n)
 }
 
-// Change returns a copy of c with a few random changes. The node named keep remains promotable.
-func (g *Generator) Change(c *spec.Cluster, keep string) *spec.Cluster {
+// copySpec returns a copy of c whose nodes, parameters and pg_hba.conf lines can be changed.
+func copySpec(c *spec.Cluster) spec.Cluster {
 	next := *c
 	next.Nodes = slices.Clone(c.Nodes)
-	next.Postgres.Parameters = maps.Clone(c.Postgres.Parameters)
-	next.Postgres.HBA = slices.Clone(c.Postgres.HBA)
+	next.Postgres.Parameters, next.Postgres.HBA = maps.Clone(c.Postgres.Parameters), slices.Clone(c.Postgres.HBA)
+	return next
+}
+
+// Change returns a copy of c with a few random changes. The node named keep remains promotable.
+func (g *Generator) Change(c *spec.Cluster, keep string) *spec.Cluster {
+	next := copySpec(c)
 	for range 1 + g.random.IntN(3) {
 		g.change(&next, keep)
 	}

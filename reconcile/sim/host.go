@@ -97,8 +97,10 @@ func (h *host) startRamd() {
 	if h.ramd != nil || !h.up {
 		return
 	}
-	h.ramd = &ramd{started: h.clock(), applied: h.snapshot, leaseReplies: map[time.Duration]map[string]bool{}, heartbeatLSN: map[string]pg.LSN{}}
-	h.ramd.lastHeartbeat = h.clock()
+	h.ramd = &ramd{
+		started: h.clock(), applied: h.snapshot, lastHeartbeat: h.clock(),
+		leaseReplies: map[time.Duration]map[string]bool{}, heartbeatLSN: map[string]pg.LSN{},
+	}
 	if g := h.guard; g != nil && g.lease.until == suspendedLease {
 		g.lease.until = h.clock() + h.failoverSpec().Lease.Std() + restartGrace
 	}

@@ -83,7 +83,8 @@ func (w *World) checkRemoval(name string) {
 	if slices.Contains(sync.Current.Members, name) || sync.Next != nil && slices.Contains(sync.Next.Members, name) {
 		w.violation("%s is removed while it is in a sync set: %+v", name, sync)
 	}
-	if p := w.byName[w.Record.Primary]; p != nil && p.server.writable() && slices.Contains(p.server.syncNames().Members, pg.ApplicationName(name)) {
+	p := w.byName[w.Record.Primary]
+	if p != nil && p.server.writable() && slices.Contains(p.server.syncNames().Members, pg.ApplicationName(name)) {
 		w.violation("%s is removed while commits wait for it: %+v", name, p.server.syncNames())
 	}
 }

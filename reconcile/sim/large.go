@@ -40,7 +40,8 @@ func (w *World) assignAll() {
 	change := state.StateChange{Revision: w.Record.Revision}
 	for _, n := range w.Record.Spec.Nodes {
 		if _, assigned := w.Record.Assignments[n.Name]; !assigned {
-			change.Assignments = append(change.Assignments, state.NodeAssignment{Node: n.Name, Assignment: assignmentLike(model, primary, n)})
+			a := assignmentLike(model, primary, n)
+			change.Assignments = append(change.Assignments, state.NodeAssignment{Node: n.Name, Assignment: a})
 		}
 	}
 	w.mustPropose(state.Command{BeginStep: &state.BeginStep{Step: "all", Change: change}})
@@ -55,7 +56,8 @@ func assignmentLike(a, primary state.Assignment, n spec.Node) state.Assignment {
 	a.Settings["listen_addresses"] = n.Host
 	a.Slots = nil
 	if n.Promotable() {
-		a.Slots = append(slices.DeleteFunc(slices.Clone(primary.Slots), func(s string) bool { return s == upstream.Slot }), pg.SlotName(primary.Node))
+		others := slices.DeleteFunc(slices.Clone(primary.Slots), func(s string) bool { return s == upstream.Slot })
+		a.Slots = append(others, pg.SlotName(primary.Node))
 		slices.Sort(a.Slots)
 	}
 	return a

@@ -213,5 +213,5 @@ func (h *host) receiveProbe(m message) {
 // reachesServer reports whether the primary's server responds to this host.
 func (h *host) reachesServer(primary string) bool {
 	s := h.w.byName[primary].server
-	return h.w.connected(h.name, primary) && s != nil && s.running && s.postmaster && !s.hung && s.stoppedAt == 0
+	return h.w.connected(h.name, primary) && s != nil && s.listens()
 }

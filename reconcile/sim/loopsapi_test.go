@@ -18,12 +18,7 @@ import (
 // Report sends a report to a node that considers itself the leader.
 func (p *process) Report(ctx context.Context, r state.Report) (reply agent.Instructions, err error) {
 	p.mu.Lock()
-	var leaders []string
-	for _, h := range p.w.hosts {
-		if h.ramd != nil && h.ramd.leadership != nil {
-			leaders = append(leaders, h.name)
-		}
-	}
+	leaders := p.w.leaders()
 	if len(leaders) == 0 {
 		p.mu.Unlock()
 		return reply, errNoResponse

@@ -100,7 +100,8 @@ func (w *World) terminateSlotSender(h *host, name string) {
 	w.logf("FAULT %s: slot %s is dropped or lost", h.name, name)
 	w.tampered = true
 	for _, x := range h.server.senders {
-		if o := w.byName[x.standby]; x.slot == h.disk.slots[name] && o.server != nil && o.server.receiver != nil && o.server.receiver.sender == x {
+		o := w.byName[x.standby]
+		if x.slot == h.disk.slots[name] && o.server != nil && o.server.receiver != nil && o.server.receiver.sender == x {
 			o.terminateReceiver()
 		}
 	}

@@ -152,24 +152,15 @@ func (w *World) ObservedWith(text string) (state.Observed, error) {
 }
 
 // applyPhrase modifies the view of one node according to a phrase.
-func applyPhrase(v *state.NodeView, phrase string) error {
+func applyPhrase(v *state.NodeView, phrase string) (err error) {
 	verb, rest, _ := strings.Cut(phrase, " ")
 	r := &v.Report
-	if applyStatePhrase(r, verb) {
-		return nil
-	}
 	switch verb {
 	case "silent":
-		v.Reachable, v.SinceReport = false, 5*time.Second
-		if rest != "" {
-			d, err := time.ParseDuration(rest)
-			v.SinceReport = d
-			return err
-		}
+		v.Reachable = false
+		v.SinceReport, err = time.ParseDuration(cmp.Or(rest, "5s"))
 	case "unsent": // how long the primary has not sent it WAL
-		d, err := time.ParseDuration(rest)
-		v.NotSentWALFor = d
-		return err
+		v.NotSentWALFor, err = time.ParseDuration(rest)
 	case "unheard":
 		*v = state.NodeView{}
 	case "pending":
@@ -184,40 +175,28 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 			r.Server.LogicalSlots = append(r.Server.LogicalSlots, pg.Slot{Name: name})
 		}
 	case "crashes":
-		n, err := strconv.Atoi(rest)
-		r.Server.Crashes = n
-		return err
+		r.Server.Crashes, err = strconv.Atoi(rest)
 	case "prepared":
-		n, err := strconv.Atoi(rest)
-		r.Server.Transactions.Prepared = n
-		return err
+		r.Server.Transactions.Prepared, err = strconv.Atoi(rest)
 	case "drift":
 		r.Drift = append(r.Drift, state.Drift{Where: "ALTER SYSTEM", Name: rest, Have: "manual"})
 	case "problem", "impossible": // "impossible" means that a retry cannot succeed
 		r.Problem = &state.Problem{Code: state.CodeActionFailed, Text: rest, Attempts: 1, Impossible: verb == "impossible"}
 	case "free": // free space on a 100 GB file system
-		free, err := pg.ParseBytes(rest)
-		r.FileSystems = []state.FileSystem{fileSystemWith(free)}
-		return err
+		r.FileSystems = []state.FileSystem{fileSystemWith(0)}
+		r.FileSystems[0].Free, err = pg.ParseBytes(rest)
 	case "lsn":
-		lsn, err := pg.ParseLSN(rest)
-		if r.Server.LSN = lsn; r.Server.Recovery {
-			r.Server.ReplayLSN = lsn
+		if r.Server.LSN, err = pg.ParseLSN(rest); r.Server.Recovery {
+			r.Server.ReplayLSN = r.Server.LSN
 		}
-		return err
 	case "awaits": // a standby that is not yet consistent waits for WAL from this LSN
-		lsn, err := pg.ParseLSN(rest)
-		r.Server, r.LoadedSerial, r.StartedSerial = pg.Server{State: pg.ServerStarting, AwaitedWAL: lsn}, 0, 0
+		r.Server, r.LoadedSerial, r.StartedSerial = pg.Server{State: pg.ServerStarting}, 0, 0
 		r.NotStreamingFor = 10 * time.Second
-		return err
-	case "apart", "fetched": // the time since it last streamed, or last fetched WAL from the archive
-		d, err := time.ParseDuration(rest)
-		if verb == "apart" {
-			r.NotStreamingFor = d
-		} else {
-			r.SinceArchiveFetch = d
-		}
-		return err
+		r.Server.AwaitedWAL, err = pg.ParseLSN(rest)
+	case "apart": // the time since it last streamed
+		r.NotStreamingFor, err = time.ParseDuration(rest)
+	case "fetched": // the time since it last fetched WAL from the archive
+		r.SinceArchiveFetch, err = time.ParseDuration(rest)
 	case "without-sender":
 		r.Server.Senders = slices.DeleteFunc(slices.Clone(r.Server.Senders), func(s pg.WALSender) bool {
 			return s.Application == pg.ApplicationName(rest)
@@ -225,9 +204,11 @@ func applyPhrase(v *state.NodeView, phrase string) error {
 	case "slot-lost", "slot-dropped":
 		return applySlotPhrase(r, verb, pg.SlotName(rest))
 	default:
-		return fmt.Errorf("%q is not a phrase about a node", phrase)
+		if !applyStatePhrase(r, verb) {
+			return fmt.Errorf("%q is not a phrase about a node", phrase)
+		}
 	}
-	return nil
+	return err
 }
 
 // applyStatePhrase applies a one-word phrase about the server, its data or its applied assignment. It returns false for

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/ramhq/ram/pg"
@@ -84,8 +83,7 @@ func (w *World) forceFailover() {
 // priorities.
 func (w *World) changeReplication(h *host) {
 	rec := h.appliedRecord()
-	next := *rec.Spec
-	next.Nodes = slices.Clone(next.Nodes)
+	next := copySpec(rec.Spec)
 	r := &next.Replication
 	for i := range next.Nodes {
 		n := &next.Nodes[i]
@@ -116,11 +114,10 @@ func (w *World) changeNodes(o *host) {
 		return
 	}
 	rec := h.appliedRecord()
-	next := *rec.Spec
-	next.Nodes = slices.Clone(next.Nodes)
-	is := func(n spec.Node) bool { return n.Name == o.name }
+	next := copySpec(rec.Spec)
+	isTarget := func(n spec.Node) bool { return n.Name == o.name }
 	what := "removes " + o.name
-	switch i := slices.IndexFunc(next.Nodes, is); {
+	switch i := slices.IndexFunc(next.Nodes, isTarget); {
 	case i < 0:
 		next.Nodes, what = append(next.Nodes, o.node), "adds "+o.name+" again"
 	case rec.Failover != nil && rec.Failover.OldPrimary == o.name || w.dataLost:
@@ -140,10 +137,7 @@ func (w *World) changeSettings(*host) {
 		return
 	}
 	rec := h.appliedRecord()
-	next := *rec.Spec
-	next.Nodes = slices.Clone(next.Nodes)
-	next.Postgres.Parameters = maps.Clone(next.Postgres.Parameters)
-	next.Postgres.HBA = slices.Clone(next.Postgres.HBA)
+	next := copySpec(rec.Spec)
 	g := Generator{random: w.random, nodes: 100 + len(w.hosts)}
 	switch n := w.random.IntN(8); {
 	case n < 4:
@@ -176,7 +170,8 @@ func (w *World) acceptFrom(h *host, next *spec.Cluster, what string) {
 	for _, n := range next.Nodes {
 		w.addHost(n)
 	}
-	_ = w.decide(h, state.Command{AcceptSpec: &state.AcceptSpec{Spec: next, Base: rec.Revision, Trigger: state.TriggerApply}}, "OPERATOR "+what)
+	accept := &state.AcceptSpec{Spec: next, Base: rec.Revision, Trigger: state.TriggerApply}
+	_ = w.decide(h, state.Command{AcceptSpec: accept}, "OPERATOR "+what)
 }
 
 // RequestAction commits an operator's request for an action, such as a restart, on the given nodes. It returns an error

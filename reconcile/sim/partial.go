@@ -36,7 +36,8 @@ func (w *World) failProbes(h *host) {
 	if w.chance(50) {
 		h.probeFault = serverUnobservable
 	}
-	w.logf("FAULT %s: the agent cannot read the data directory; the server's probe fails too: %v", h.name, h.probeFault == serverUnobservable)
+	w.logf("FAULT %s: the agent cannot read the data directory; the server's probe fails too: %v",
+		h.name, h.probeFault == serverUnobservable)
 }
 
 func (w *World) repairProbes(h *host) {

@@ -194,13 +194,21 @@ func (h *host) becomeLeader() {
 	w.logf("%s is the leader", h.name)
 }
 
-// electedLeader returns the leader with a quorum, holding an election if there is none. It returns nil if no node can
-// win.
-func (w *World) electedLeader() *host {
+// quorumLeader returns the leader with a quorum, or nil.
+func (w *World) quorumLeader() *host {
 	for _, h := range w.hosts {
 		if h.responsive() && w.hasQuorum(h) {
 			return h
 		}
+	}
+	return nil
+}
+
+// electedLeader returns the leader with a quorum, holding an election if there is none. It returns nil if no node can
+// win.
+func (w *World) electedLeader() *host {
+	if h := w.quorumLeader(); h != nil {
+		return h
 	}
 	for _, h := range w.hosts {
 		if w.electable(h) {

@@ -82,7 +82,8 @@ func (w *World) connectReceiver(h *host) {
 	s := up.server
 	slot := up.disk.slots[want.slot]
 	admitted := s.accepts(h.addr, want.tls) || want.previous && s.listens()
-	if !admitted || s.shuttingDown || s.settings[pgconf.PortSetting] != want.port || slot == nil || slot.lost || !canConnect(&h.disk, &up.disk) {
+	if !admitted || s.shuttingDown || s.settings[pgconf.PortSetting] != want.port ||
+		slot == nil || slot.lost || !canConnect(&h.disk, &up.disk) {
 		return
 	}
 	x := &sender{standby: h.name, application: h.application(), slot: slot, syncNames: s.syncNames()}

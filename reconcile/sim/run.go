@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -92,7 +91,7 @@ func (w *World) Run(n, faults int) error {
 // Recover repairs all faults and runs until there is a primary, all standbys stream from it, and the plan is empty. It
 // returns an error if a rule is violated or that takes more than n ticks.
 func (w *World) Recover(n int) error {
-	w.repairFaults()
+	w.RepairFaults()
 	for i := range n {
 		w.step()
 		if i >= n/2 && i%(n/8) == 0 {
@@ -122,7 +121,7 @@ func (w *World) Rounds(n int) {
 // Converge repairs all faults and runs rounds until the plan stays empty. It returns an error if a rule is violated or
 // that takes more than limit rounds.
 func (w *World) Converge(limit int) error {
-	w.repairFaults()
+	w.RepairFaults()
 	quiet := 0
 	for range limit {
 		idle := w.round()
@@ -232,11 +231,11 @@ func (w *World) converged() bool {
 // PendingWork describes the leader's remaining work, other than steps that await a maintenance window. It returns "" if
 // there is none.
 func (w *World) PendingWork() string {
-	i := slices.IndexFunc(w.hosts, func(h *host) bool { return h.responsive() && w.hasQuorum(h) })
-	if i < 0 {
+	h := w.quorumLeader()
+	if h == nil {
 		return "there is no leader with a quorum"
 	}
-	rec, obs := w.hosts[i].appliedRecord(), w.hosts[i].observed()
+	rec, obs := h.appliedRecord(), h.observed()
 	if rec.Spec == nil {
 		return "there is no spec"
 	}

@@ -139,7 +139,10 @@ func (s *server) apply(f pg.ConfigFiles) {
 		s.minimums = append(s.minimums, int(parseNumber(s.settings[name])))
 	}
 	info, _ := pg.ParseConninfo(s.settings["primary_conninfo"])
-	s.upstream = upstream{info["host"], info["port"], s.settings["primary_slot_name"], info["sslmode"] == "verify-full", info["user"] == previousRole}
+	s.upstream = upstream{
+		host: info["host"], port: info["port"], slot: s.settings["primary_slot_name"],
+		tls: info["sslmode"] == "verify-full", previous: info["user"] == previousRole,
+	}
 	s.reloadPending = true
 	for _, x := range s.senders {
 		x.reloadPending = true
@@ -309,7 +312,10 @@ func (h *host) probeServer() pg.Server {
 	case s.hung:
 		return pg.Server{State: pg.ServerUnresponsive, Guarded: h.guard != nil}
 	case !s.running:
-		return pg.Server{State: pg.ServerStarting, Guarded: h.guard != nil, Crashes: s.crashes, CrashRecoveryFor: s.crashRecoveryFor(h.w.now)}
+		return pg.Server{
+			State: pg.ServerStarting, Guarded: h.guard != nil,
+			Crashes: s.crashes, CrashRecoveryFor: s.crashRecoveryFor(h.w.now),
+		}
 	}
 	out := pg.Server{
 		State: pg.ServerRunning, Guarded: h.guard != nil, Recovery: s.recovery, Timeline: d.timeline(), LSN: lsn(d.flushed),

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -66,8 +65,7 @@ func (w *World) pushCommit(*host) {
 	if parent.parent != nil && w.chance(15) {
 		parent = parent.parent
 	}
-	next := *parent.lastSpec()
-	next.Postgres.Parameters = maps.Clone(next.Postgres.Parameters)
+	next := copySpec(parent.lastSpec())
 	valid := &next
 	switch n := w.random.IntN(8); {
 	case n < 4:
@@ -99,8 +97,7 @@ func (w *World) controlSource(*host) {
 	case n < 6:
 		w.updateSource(h, gitsync.Resume(rec, "operator"), "OPERATOR resumes")
 	default:
-		next := *rec.Spec
-		next.Postgres.Parameters = maps.Clone(next.Postgres.Parameters)
+		next := copySpec(rec.Spec)
 		(&Generator{random: w.random}).parameter(&next)
 		w.acceptFrom(h, &next, "overrides the source")
 	}

@@ -41,9 +41,6 @@ type hostUpgrade struct {
 // FailUpgrade sets the fault of a host; an empty fault repairs it.
 func (w *World) FailUpgrade(node string, fault UpgradeFault) { w.byName[node].upgradeFault = fault }
 
-// RepairFaults clears all faults except those set by FailUpgrade.
-func (w *World) RepairFaults() { w.repairFaults() }
-
 // Versions returns the major versions of the data directories, by node.
 func (w *World) Versions() map[string]int {
 	versions := map[string]int{}

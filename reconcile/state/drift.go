@@ -93,10 +93,7 @@ func (s *SensitiveValues) RedactDrift(d Drift) Drift {
 	return d
 }
 
-func (s *SensitiveValues) redactDrifts(drift []Drift) []Drift {
-	drift = slices.Clone(drift)
-	for i, d := range drift {
-		drift[i] = s.RedactDrift(d)
-	}
-	return drift
+func (s *SensitiveValues) redactReverted(r RevertedDrift) RevertedDrift {
+	r.Drift = s.RedactDrift(r.Drift)
+	return r
 }

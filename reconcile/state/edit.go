@@ -36,12 +36,13 @@ func (e edit) empty() bool {
 	return e.Value == nil && len(e.Fields) == 0 && len(e.Removed) == 0 && e.List == nil
 }
 
-// difference returns the edit that transforms before into after. Both must have the same type.
+// difference returns the edit that transforms before into after. Both must have the same type, unless before is
+// the zero Value, which stands for a missing map entry.
 func difference(before, after reflect.Value) (edit, error) {
-	if same(before, after) {
-		return edit{}, nil
-	}
 	switch kind := after.Kind(); {
+	case !before.IsValid():
+	case same(before, after):
+		return edit{}, nil
 	case encodesItself(after.Type()):
 	case kind == reflect.Struct:
 		return structDifference(before, after)
@@ -108,16 +109,7 @@ func jsonName(f reflect.StructField) string {
 func mapDifference(before, after reflect.Value) (edit, error) {
 	e := edit{Fields: map[string]edit{}}
 	for key, value := range after.Seq2() {
-		old := before.MapIndex(key)
-		if !old.IsValid() {
-			text, err := json.Marshal(value.Interface())
-			if err != nil {
-				return e, err
-			}
-			e.Fields[key.String()] = edit{Value: text}
-			continue
-		}
-		entry, err := difference(old, value)
+		entry, err := difference(before.MapIndex(key), value)
 		if err != nil {
 			return e, err
 		}

@@ -75,15 +75,8 @@ func (r *Record) addEvent(at time.Time, e Event) {
 	r.Events = appendBounded(r.Events, maxEvents, e)
 }
 
-// lastEvent returns the latest event of a kind.
-func (r *Record) lastEvent(kind EventKind) (Event, bool) {
-	for _, e := range slices.Backward(r.Events) {
-		if e.Kind == kind {
-			return e, true
-		}
-	}
-	return Event{}, false
-}
+// LastEventOf returns the latest stored event that matches.
+func (r *Record) LastEventOf(match func(Event) bool) (Event, bool) { return findLast(r.Events, match) }
 
 // EnoughStandbys is the Reason of the event that reports that synchronous replication is back at full strength, or that
 // commits no longer block.

@@ -218,8 +218,7 @@ func (r *Record) replaceSyncSets(cmd CompleteFailover, oldPrimary string) {
 	}
 	r.Sync = SyncState{Current: *cmd.Sync}
 	for _, s := range previous {
-		known := slices.ContainsFunc(r.Sync.Previous, func(earlier SyncSet) bool { return EqualSyncSets(earlier, s) })
-		if cmd.Sync.K > 0 && !known {
+		if cmd.Sync.K > 0 && !containsSyncSet(r.Sync.Previous, s) {
 			r.Sync.Previous = append(r.Sync.Previous, s)
 		}
 	}

@@ -3,7 +3,6 @@ package state
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/pg"
@@ -215,10 +214,7 @@ func (b CatalogBackup) RelativeTo(r *Record) CatalogBackup {
 
 // setCatalog stores the catalog of a repository, with the backups of other systems marked.
 func (r *Record) setCatalog(repository string, c Catalog) {
-	c.Backups = slices.Clone(c.Backups)
-	for i, b := range c.Backups {
-		c.Backups[i] = b.RelativeTo(r)
-	}
+	c.Backups = mapped(c.Backups, func(b CatalogBackup) CatalogBackup { return b.RelativeTo(r) })
 	r.Catalogs = withEntry(r.Catalogs, repository, c)
 }
 
@@ -266,12 +262,7 @@ type RestorePoint struct {
 
 // FindRestorePoint returns the latest restore point with a name in the WAL of the cluster's current system.
 func (r *Record) FindRestorePoint(name string) (RestorePoint, bool) {
-	for _, p := range slices.Backward(r.RestorePoints) {
-		if p.Name == name && p.SystemID == r.SystemID {
-			return p, true
-		}
-	}
-	return RestorePoint{}, false
+	return findLast(r.RestorePoints, func(p RestorePoint) bool { return p.Name == name && p.SystemID == r.SystemID })
 }
 
 // Limits on the finished jobs and restore points kept in the cluster state.
@@ -396,12 +387,5 @@ func (r *Record) cancelJob(by string, cmd CancelJob) error {
 	return nil
 }
 
-// LastJobOf returns the latest finished job for which ok returns true.
-func (r *Record) LastJobOf(ok func(Job) bool) (Job, bool) {
-	for _, j := range slices.Backward(r.Jobs) {
-		if ok(j) {
-			return j, true
-		}
-	}
-	return Job{}, false
-}
+// LastJobOf returns the latest finished job that matches.
+func (r *Record) LastJobOf(match func(Job) bool) (Job, bool) { return findLast(r.Jobs, match) }

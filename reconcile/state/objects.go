@@ -94,7 +94,9 @@ func (r *Record) NewObjectProgress(report *ObjectReport) *ObjectProgress {
 		return nil
 	}
 	p := ObjectProgress{Revision: r.Revision}
-	p.Pending = slices.DeleteFunc(slices.Clone(r.PendingObjects), func(path string) bool { return !slices.Contains(report.Unfinished, path) })
+	p.Pending = slices.DeleteFunc(slices.Clone(r.PendingObjects), func(path string) bool {
+		return !slices.Contains(report.Unfinished, path)
+	})
 	p.Reverted = slices.DeleteFunc(slices.Clone(report.Reverted), func(reported RevertedDrift) bool {
 		evicted := len(r.Reverted) == maxReverted && reported.At.Before(r.Reverted[0].At)
 		return evicted || slices.ContainsFunc(r.Reverted, func(e RevertedDrift) bool {

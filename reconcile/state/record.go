@@ -249,6 +249,10 @@ type SyncSet struct {
 // EqualSyncSets reports whether two sync sets are equal. Their members must be sorted.
 func EqualSyncSets(a, b SyncSet) bool { return a.K == b.K && slices.Equal(a.Members, b.Members) }
 
+func containsSyncSet(sets []SyncSet, set SyncSet) bool {
+	return slices.ContainsFunc(sets, func(s SyncSet) bool { return EqualSyncSets(s, set) })
+}
+
 // SyncState holds the current sync set and, during a change, the next one. As in Raft's joint consensus, both apply
 // until PostgreSQL is observed to use the next one. See section 6 of https://raft.github.io/raft.pdf.
 type SyncState struct {

@@ -125,14 +125,10 @@ func (s *SensitiveValues) assignment(a Assignment) Assignment {
 		}
 		return settings
 	}
-	a.Settings, a.HBA, a.Ident = masked(a.Settings), slices.Clone(a.HBA), slices.Clone(a.Ident)
+	a.Settings = masked(a.Settings)
 	a.Upgrade = edited(a.Upgrade, func(t *UpgradeTask) { t.Settings = masked(t.Settings) })
-	for i, line := range a.HBA {
-		a.HBA[i] = mask(spec.HBAValue, line)
-	}
-	for i, line := range a.Ident {
-		a.Ident[i] = mask(spec.IdentValue, line)
-	}
+	a.HBA = mapped(a.HBA, func(line string) string { return mask(spec.HBAValue, line) })
+	a.Ident = mapped(a.Ident, func(line string) string { return mask(spec.IdentValue, line) })
 	return a
 }
 
@@ -147,14 +143,8 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 	r.TLSProblem, r.CertificateProblem = redact(r.TLSProblem), redact(r.CertificateProblem)
 	r.SpecFileProblem = redact(r.SpecFileProblem)
 	r.Objects = edited(r.Objects, func(o *ObjectReport) {
-		o.Problems = slices.Clone(o.Problems)
-		for i, text := range o.Problems {
-			o.Problems[i] = redact(text)
-		}
-		o.Drift, o.Reverted = s.redactDrifts(o.Drift), slices.Clone(o.Reverted)
-		for i, e := range o.Reverted {
-			o.Reverted[i].Drift = s.RedactDrift(e.Drift)
-		}
+		o.Problems = mapped(o.Problems, redact)
+		o.Drift, o.Reverted = mapped(o.Drift, s.RedactDrift), mapped(o.Reverted, s.redactReverted)
 	})
 	r.Problem = edited(r.Problem, func(p *Problem) { p.Text = redact(p.Text) })
 	r.Upgrade.Failure, r.UpgradeCheck = redact(r.Upgrade.Failure), r.UpgradeCheck.Redacted(s.redactor)
@@ -169,7 +159,7 @@ func (s *SensitiveValues) RedactReport(r *Report) {
 			d.RoleSettings[i].Value = s.RedactDrift(Drift{Name: setting.Name, Have: setting.Value}).Have
 		}
 	})
-	r.Drift, r.KeptDrift = s.redactDrifts(r.Drift), s.redactDrifts(r.KeptDrift)
+	r.Drift, r.KeptDrift = mapped(r.Drift, s.RedactDrift), mapped(r.KeptDrift, s.RedactDrift)
 }
 
 // edited returns a pointer to an edited copy of *p, or nil if p is nil.
@@ -182,6 +172,15 @@ func edited[T any](p *T, edit func(*T)) *T {
 	return &copied
 }
 
+// mapped returns a copy of s with f applied to each element, or nil if s is nil.
+func mapped[T any](s []T, f func(T) T) []T {
+	s = slices.Clone(s)
+	for i := range s {
+		s[i] = f(s[i])
+	}
+	return s
+}
+
 // Redacted returns a copy of the cluster state without secrets and tokens, and with spec.Mask in place of each
 // sensitive value. A redacted spec can be planned against it.
 func (r *Record) Redacted() *Record {
@@ -189,14 +188,8 @@ func (r *Record) Redacted() *Record {
 	out.Secrets, out.Rotation, out.Tokens = Secrets{}, r.Rotation.Masked(), nil
 	out.Spec, out.PendingSpec = r.Spec.Redacted(), s.Proposal(r.PendingSpec, (*spec.Cluster).Redacted)
 	out.Source = r.Source.redacted()
-	out.History, out.Assignments = slices.Clone(r.History), maps.Clone(r.Assignments)
-	for i, revision := range out.History {
-		out.History[i] = s.Revision(revision, (*spec.Cluster).Redacted)
-	}
-	out.Reverted = slices.Clone(r.Reverted)
-	for i, reverted := range out.Reverted {
-		out.Reverted[i].Drift = s.RedactDrift(reverted.Drift)
-	}
+	out.History = mapped(r.History, func(old Revision) Revision { return s.Revision(old, (*spec.Cluster).Redacted) })
+	out.Reverted, out.Assignments = mapped(r.Reverted, s.redactReverted), maps.Clone(r.Assignments)
 	for node, a := range out.Assignments {
 		out.Assignments[node] = s.assignment(a)
 	}

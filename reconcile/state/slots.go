@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -99,7 +98,7 @@ func (r *Record) setReplication(at time.Time, by string, cmd SetReplication) err
 		return nil
 	}
 	message := "replication to node %s is started again"
-	r.clearStoppedReplication(cmd.Node)
+	r.StoppedReplication = withoutEntry(r.StoppedReplication, cmd.Node)
 	if cmd.Stopped {
 		message = "replication to node %s is stopped until an operator starts it again"
 		r.StoppedReplication = withEntry(r.StoppedReplication, cmd.Node, Pause{By: by, At: at})
@@ -121,11 +120,4 @@ func (r *Record) AwaitedReplication(node string) string {
 		return ""
 	}
 	return fmt.Sprintf("replication to node %s, which an operator has stopped: ramctrl replication start %[1]s starts it again", node)
-}
-
-func (r *Record) clearStoppedReplication(node string) {
-	if _, stopped := r.StoppedReplication[node]; stopped {
-		r.StoppedReplication = maps.Clone(r.StoppedReplication)
-		delete(r.StoppedReplication, node)
-	}
 }

@@ -1,5 +1,7 @@
 package state
 
+import "cmp"
+
 // TLSPhase determines how the PostgreSQL servers of a cluster use TLS. A cluster advances to the next phase only when
 // all nodes have applied the current one, and adjacent phases are compatible, so replication continues while TLS is
 // being enabled or disabled.
@@ -18,15 +20,7 @@ const (
 )
 
 // Towards returns the phase adjacent to p in the direction of other, or p if they are equal.
-func (p TLSPhase) Towards(other TLSPhase) TLSPhase {
-	switch {
-	case p < other:
-		return p + 1
-	case p > other:
-		return p - 1
-	}
-	return p
-}
+func (p TLSPhase) Towards(other TLSPhase) TLSPhase { return p + TLSPhase(cmp.Compare(other, p)) }
 
 // DescribeChange describes the effect of entering phase p from the adjacent phase from.
 func (p TLSPhase) DescribeChange(from TLSPhase) string {

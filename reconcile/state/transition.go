@@ -82,9 +82,7 @@ func Transition(rec *Record, cmd Command) (*Record, error) {
 	if err != nil {
 		return rec, err
 	}
-	if _, stopped := next.StoppedReplication[next.Primary]; stopped {
-		next.clearStoppedReplication(next.Primary) // a primary has no upstream
-	}
+	next.StoppedReplication = withoutEntry(next.StoppedReplication, next.Primary) // a primary has no upstream
 	if next.SystemID != rec.SystemID || next.Upgraded() != rec.Upgraded() {
 		for repository, c := range next.Catalogs {
 			next.setCatalog(repository, c)
@@ -354,8 +352,7 @@ func (r *Record) setRequest(node string, request Request) {
 		return
 	}
 	if request == (Request{}) {
-		r.Requests = maps.Clone(r.Requests)
-		delete(r.Requests, node)
+		r.Requests = withoutEntry(r.Requests, node)
 		return
 	}
 	r.Requests = withEntry(r.Requests, node, request)
@@ -366,8 +363,7 @@ func (r *Record) changeSync(at time.Time, change StateChange) error {
 	case change.SyncActivated && (r.Sync.Settled() || change.Sync != nil && !EqualSyncSets(*change.Sync, r.Sync.Target())):
 		return fmt.Errorf("%w: this is not the next sync set", ErrStale)
 	case change.Sync != nil && !change.SyncActivated:
-		if before := r.Sync.Next; before != nil &&
-			!slices.ContainsFunc(r.Sync.Superseded, func(s SyncSet) bool { return EqualSyncSets(s, *before) }) {
+		if before := r.Sync.Next; before != nil && !containsSyncSet(r.Sync.Superseded, *before) {
 			r.Sync.Superseded = append(slices.Clip(r.Sync.Superseded), *before)
 		}
 		r.Sync.Next = change.Sync
@@ -387,7 +383,7 @@ func (r *Record) syncEvent() Event {
 		e.Message = fmt.Sprintf("commits wait for %d of %s", current.K, strings.Join(current.Members, ", "))
 	}
 	if r.Spec == nil || r.Spec.Replication.Mode != spec.ModeQuorum || current.K >= r.Spec.Replication.SyncStandbys {
-		if last, ok := r.lastEvent(EventSync); ok && last.Severity == Warning {
+		if last, _ := r.LastEventOf(func(e Event) bool { return e.Kind == EventSync }); last.Severity == Warning {
 			e.Reason = EnoughStandbys
 		}
 		return e
@@ -405,12 +401,9 @@ func (r *Record) removeMember(at time.Time, node, leftovers string) {
 	if _, known := r.Members[node]; !known {
 		return
 	}
-	r.Members = maps.Clone(r.Members)
-	delete(r.Members, node)
-	r.Assignments = maps.Clone(r.Assignments)
-	delete(r.Assignments, node)
+	r.Members, r.Assignments = withoutEntry(r.Members, node), withoutEntry(r.Assignments, node)
+	r.StoppedReplication = withoutEntry(r.StoppedReplication, node)
 	r.setRequest(node, Request{})
-	r.clearStoppedReplication(node)
 	r.addEvent(at, Event{
 		Kind: EventMember, Severity: Info, Node: node,
 		Message: fmt.Sprintf("node %s left the cluster", node), Reason: leftovers,
@@ -474,4 +467,23 @@ func withEntry[V any](m map[string]V, key string, v V) map[string]V {
 	maps.Copy(next, m)
 	next[key] = v
 	return next
+}
+
+// withoutEntry returns a copy of m without key, or m itself if it has no such key.
+func withoutEntry[V any](m map[string]V, key string) map[string]V {
+	if _, ok := m[key]; ok {
+		m = maps.Clone(m)
+		delete(m, key)
+	}
+	return m
+}
+
+// findLast returns the last element of s that matches.
+func findLast[T any](s []T, match func(T) bool) (found T, ok bool) {
+	for _, v := range slices.Backward(s) {
+		if match(v) {
+			return v, true
+		}
+	}
+	return found, false
 }

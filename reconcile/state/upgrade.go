@@ -197,12 +197,7 @@ type UpgradeCheck struct {
 // Redacted returns a copy of the check without sensitive values, or nil for nil. The messages quote PostgreSQL.
 func (c *UpgradeCheck) Redacted(r *spec.Redactor) *UpgradeCheck {
 	return edited(c, func(c *UpgradeCheck) {
-		c.Problems, c.Warnings = slices.Clone(c.Problems), slices.Clone(c.Warnings)
-		for _, texts := range [][]string{c.Problems, c.Warnings} {
-			for i := range texts {
-				texts[i] = r.Redact(texts[i])
-			}
-		}
+		c.Problems, c.Warnings = mapped(c.Problems, r.Redact), mapped(c.Warnings, r.Redact)
 	})
 }
 

@@ -126,7 +126,8 @@ func upcoming(rec *state.Record, now time.Time) []Upcoming {
 	return list
 }
 
-func backupWarnings(rec *state.Record, obs state.Observed) []string {
+// backupWarnings returns the warnings about archiving, backups and restores. s is the result of backupStatus.
+func backupWarnings(rec *state.Record, obs state.Observed, s *BackupStatus) []string {
 	var list []string
 	if rec.Spec == nil {
 		return nil
@@ -134,7 +135,6 @@ func backupWarnings(rec *state.Record, obs state.Observed) []string {
 	if problem := state.ArchiveProblem(obs.Nodes[rec.Primary].Report.Archive); problem != "" {
 		list = append(list, "WAL is not archived: "+problem)
 	}
-	s := backupStatus(rec, obs)
 	if s != nil {
 		list = append(list, slices.Concat(s.Unusable, unusableBackups(rec, obs, true))...)
 	}

@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/pg"
@@ -210,26 +211,22 @@ func (s Status) ConditionWarnings() []string {
 	return list
 }
 
-// conditionFindings returns one finding for each type of condition, or none if the conditions are unknown.
-func conditionFindings(c *spec.Cluster, name string, v state.NodeView) []finding {
-	conditions, known := Conditions(c, v.Report)
-	if !known || !v.Reachable {
-		return nil
+// addConditions adds one finding for each type of condition, or none if the conditions are unknown.
+func (f *findings) addConditions(c *spec.Cluster, r state.Report) {
+	conditions, known := Conditions(c, r)
+	if !known {
+		return
 	}
-	list := make([]finding, len(conditionRules))
-	for i, rule := range conditionRules {
-		e := state.Event{Kind: state.EventHealth, Severity: state.Info, Node: name, Message: "node " + name + rule.ends}
-		for _, found := range conditions {
-			if found.Type == rule.name {
-				e.Severity, e.Message, e.Reason = found.Severity, "node "+name+rule.begins, found.Message
-			}
+	for _, rule := range conditionRules {
+		severity, message, reason := state.Info, rule.ends, ""
+		if i := slices.IndexFunc(conditions, func(found Condition) bool { return found.Type == rule.name }); i >= 0 {
+			severity, message, reason = conditions[i].Severity, rule.begins, conditions[i].Message
 		}
-		list[i] = finding{topicOf{name, topic(rule.name)}, e}
+		f.add(topic(rule.name), state.EventHealth, severity, "node "+f.node+message, reason)
 	}
-	return list
 }
 
-// conditionTopic returns the topic of an event of conditionFindings.
+// conditionTopic returns the topic of an event about a condition.
 func conditionTopic(e state.Event) topic {
 	for _, rule := range conditionRules {
 		if strings.HasSuffix(e.Message, rule.begins) || strings.HasSuffix(e.Message, rule.ends) {

@@ -20,8 +20,7 @@ func EventsOf(rec *state.Record, obs state.Observed) []state.Event {
 	var events []state.Event
 	reported := latestByTopic(rec.Events)
 	for _, name := range slices.Sorted(maps.Keys(obs.Nodes)) {
-		v := obs.Nodes[name]
-		for _, finding := range slices.Concat(findings(name, v), keptDriftFindings(name, rec, v), conditionFindings(rec.Spec, name, v)) {
+		for _, finding := range findingsOf(name, rec, obs.Nodes[name]) {
 			last, known := reported[finding.topicOf]
 			if known && isChange(last, finding.event) || !known && finding.isInitialChange(rec) {
 				events = append(events, finding.event)
@@ -103,12 +102,10 @@ func writesWaitReported(rec *state.Record) bool { return lastSyncReport(rec).Sev
 
 // lastSyncReport returns the latest event that begins or ends a problem of synchronous replication, or the zero Event.
 func lastSyncReport(rec *state.Record) state.Event {
-	for _, e := range slices.Backward(rec.Events) {
-		if e.Kind == state.EventSync && (e.Severity != state.Info || e.Reason == state.EnoughStandbys) {
-			return e
-		}
-	}
-	return state.Event{}
+	last, _ := rec.LastEventOf(func(e state.Event) bool {
+		return e.Kind == state.EventSync && (e.Severity != state.Info || e.Reason == state.EnoughStandbys)
+	})
+	return last
 }
 
 const keptInfix = " has moved aside "
@@ -275,95 +272,112 @@ func (f finding) isInitialChange(rec *state.Record) bool {
 	return healthy == complete
 }
 
-// findings returns the state of a node, by topic. Topics whose state is unknown are omitted.
-func findings(name string, v state.NodeView) []finding {
-	var list []finding
-	add := func(t topic, kind state.EventKind, severity state.Severity, message, reason string) {
-		list = append(list, finding{
-			topicOf{name, t},
-			state.Event{Kind: kind, Severity: severity, Node: name, Message: message, Reason: reason},
-		})
+// findings collects the observed state of one node, by topic. Topics whose state is unknown are omitted.
+type findings struct {
+	node string
+	list []finding
+}
+
+func (f *findings) add(t topic, kind state.EventKind, severity state.Severity, message, reason string) {
+	e := state.Event{Kind: kind, Severity: severity, Node: f.node, Message: message, Reason: reason}
+	f.list = append(f.list, finding{topicOf{f.node, t}, e})
+}
+
+// findingsOf returns the findings about a node. Only its reachability is known if it is unreachable.
+func findingsOf(name string, rec *state.Record, v state.NodeView) []finding {
+	f := findings{node: name}
+	switch {
+	case v.Reachable:
+		f.add(topicRamd, state.EventNode, state.Info, "node "+name+" responds again", "")
+		f.addServer(v.Report.Server)
+		f.addAgent(v.Report)
+		f.addFiles(v.Report)
+		f.addKeptDrift(rec, v)
+		f.addConditions(rec.Spec, v.Report)
+	case v.Reported || v.SinceReport >= state.FirstReportLimit:
+		f.add(topicRamd, state.EventNode, state.Warning, "node "+name+" does not respond",
+			fmt.Sprintf("the Raft leader has had no report from its ramd for %s: check the host and ramd",
+				v.SinceReport.Round(time.Second)))
 	}
-	if !v.Reachable {
-		if v.Reported || v.SinceReport >= state.FirstReportLimit {
-			add(topicRamd, state.EventNode, state.Warning, fmt.Sprintf("node %s does not respond", name),
-				fmt.Sprintf("the Raft leader has had no report from its ramd for %s: check the host and ramd",
-					v.SinceReport.Round(time.Second)))
-		}
-		return list
-	}
-	add(topicRamd, state.EventNode, state.Info, fmt.Sprintf("node %s responds again", name), "")
-	r := v.Report
-	settled := r.AppliedSerial >= r.Serial // until then, a resolved problem may recur
-	switch r.Server.State {
+	return f.list
+}
+
+func (f *findings) addServer(s pg.Server) {
+	switch s.State {
 	case "": // a witness, or not observed yet
 	case pg.ServerRunning:
-		add(topicServer, state.EventNode, state.Info, serverPrefix+name+" is running", "")
+		f.add(topicServer, state.EventNode, state.Info, serverPrefix+f.node+" is running", "")
 	case pg.ServerUnknown:
-		add(topicServer, state.EventNode, state.Warning, serverPrefix+name+" is in an unknown state", "")
+		f.add(topicServer, state.EventNode, state.Warning, serverPrefix+f.node+" is in an unknown state", "")
 	default:
-		add(topicServer, state.EventNode, state.Warning, fmt.Sprintf("%s%s is %s", serverPrefix, name, r.Server.State), "")
+		f.add(topicServer, state.EventNode, state.Warning, fmt.Sprintf("%s%s is %s", serverPrefix, f.node, s.State), "")
 	}
-	if n := r.Server.Crashes; n > 0 {
-		add(topicCrash, state.EventNode, state.Warning, "node "+name+crashSuffix,
-			fmt.Sprintf("PostgreSQL terminated all sessions and began crash recovery (crash %d in a row); its log has the cause", n))
-	} else if r.Server.State == pg.ServerRunning {
-		add(topicCrash, state.EventNode, state.Info, "node "+name+noCrashSuffix, "")
+	if s.Crashes > 0 {
+		f.add(topicCrash, state.EventNode, state.Warning, "node "+f.node+crashSuffix, fmt.Sprintf("PostgreSQL "+
+			"terminated all sessions and began crash recovery (crash %d in a row); its log has the cause", s.Crashes))
+	} else if s.State == pg.ServerRunning {
+		f.add(topicCrash, state.EventNode, state.Info, "node "+f.node+noCrashSuffix, "")
 	}
+}
+
+// addAgent adds the problems that keep the agent from applying its assignment.
+func (f *findings) addAgent(r state.Report) {
+	node := "node " + f.node
+	settled := r.AppliedSerial >= r.Serial // until then, a resolved problem may recur
 	if r.Problem != nil && r.Problem.Text != "" {
-		add(topicProblem, state.EventNode, state.Failure, "node "+name+stuckSuffix, r.Problem.Text)
+		f.add(topicProblem, state.EventNode, state.Failure, node+stuckSuffix, r.Problem.Text)
 	} else if settled {
-		add(topicProblem, state.EventNode, state.Info, "node "+name+unstuckSuffix, "")
+		f.add(topicProblem, state.EventNode, state.Info, node+unstuckSuffix, "")
 	}
 	if r.Rejected != nil {
-		add(topicSettings, state.EventNode, state.Failure, "node "+name+rejectedSuffix, r.Rejected.Reason)
+		f.add(topicSettings, state.EventNode, state.Failure, node+rejectedSuffix, r.Rejected.Reason)
 	} else if settled {
-		add(topicSettings, state.EventNode, state.Info, "node "+name+assignedSuffix, "")
+		f.add(topicSettings, state.EventNode, state.Info, node+assignedSuffix, "")
 	}
 	if r.ManualPromotion != nil {
-		add(topicManualPromotion, state.EventNode, state.Failure, "node "+name+promotedSuffix,
+		f.add(topicManualPromotion, state.EventNode, state.Failure, node+promotedSuffix,
 			"the primary lacks the writes made on it since: "+r.ManualPromotion.String())
 	} else if settled {
-		add(topicManualPromotion, state.EventNode, state.Info, "node "+name+notPromotedSuffix, "")
+		f.add(topicManualPromotion, state.EventNode, state.Info, node+notPromotedSuffix, "")
 	}
-	if r.SpecFileProblem != "" {
-		add(topicSpecFile, state.EventSpecFile, state.Warning,
-			fmt.Sprintf("the watched spec file on node %s is not applied", name), r.SpecFileProblem)
+}
+
+// addFiles adds the state of the watched spec file, the WAL archive, the configuration files and the disks.
+func (f *findings) addFiles(r state.Report) {
+	node := "node " + f.node
+	if file := "the watched spec file on " + node; r.SpecFileProblem != "" {
+		f.add(topicSpecFile, state.EventSpecFile, state.Warning, file+" is not applied", r.SpecFileProblem)
 	} else {
-		add(topicSpecFile, state.EventSpecFile, state.Info,
-			fmt.Sprintf("the watched spec file on node %s no longer has a problem", name), "")
+		f.add(topicSpecFile, state.EventSpecFile, state.Info, file+" no longer has a problem", "")
 	}
 	if problem := state.ArchiveProblem(r.Archive); problem != "" {
-		add(topicArchive, state.EventArchive, state.Warning, "WAL of node "+name+" is not archived", problem)
+		f.add(topicArchive, state.EventArchive, state.Warning, "WAL of "+node+" is not archived", problem)
 	} else if r.Archive != nil {
-		add(topicArchive, state.EventArchive, state.Info, "WAL of node "+name+" is archived again", "")
+		f.add(topicArchive, state.EventArchive, state.Info, "WAL of "+node+" is archived again", "")
 	}
 	if len(r.Drift) > 0 {
-		add(topicDrift, state.EventDrift, state.Warning, fmt.Sprintf("node %s was changed manually", name), state.DescribeDrift(r.Drift))
-	} else if settled && r.Server.State == pg.ServerRunning {
-		add(topicDrift, state.EventDrift, state.Info, fmt.Sprintf("the manual changes on node %s were reverted", name), "")
+		f.add(topicDrift, state.EventDrift, state.Warning, node+" was changed manually", state.DescribeDrift(r.Drift))
+	} else if r.AppliedSerial >= r.Serial && r.Server.State == pg.ServerRunning {
+		f.add(topicDrift, state.EventDrift, state.Info, "the manual changes on "+node+" were reverted", "")
 	}
 	switch severity, reason := diskFinding(r); severity {
 	case state.Failure:
-		add(topicDisk, state.EventDisk, severity, "a disk of node "+name+" is full", reason)
+		f.add(topicDisk, state.EventDisk, severity, "a disk of "+node+" is full", reason)
 	case state.Warning:
-		add(topicDisk, state.EventDisk, severity, "a disk of node "+name+" is filling up", reason)
+		f.add(topicDisk, state.EventDisk, severity, "a disk of "+node+" is filling up", reason)
 	case state.Info:
-		add(topicDisk, state.EventDisk, severity, "the disks of node "+name+" have enough free space again", "")
+		f.add(topicDisk, state.EventDisk, severity, "the disks of "+node+" have enough free space again", "")
 	}
-	return list
 }
 
 const keptDriftSuffix = " drift that is kept"
 
-// keptDriftFindings returns the finding about the drift that the policy reports, if the node has inspected its files.
-func keptDriftFindings(name string, rec *state.Record, v state.NodeView) []finding {
-	e := state.Event{Kind: state.EventDrift, Severity: state.Info, Node: name, Message: "node " + name + " no longer has" + keptDriftSuffix}
-	switch drift := rec.ReportedDrift(v.Report); {
-	case v.Reachable && len(drift) > 0:
-		e.Severity, e.Message, e.Reason = state.Warning, "node "+name+" has"+keptDriftSuffix, state.DescribeDrift(drift)
-	case !v.Running() || v.Report.Serial == 0 || v.Report.AppliedSerial < v.Report.Serial:
-		return nil
+// addKeptDrift adds the drift that the policy reports, if the node has inspected its files.
+func (f *findings) addKeptDrift(rec *state.Record, v state.NodeView) {
+	node := "node " + f.node
+	if drift := rec.ReportedDrift(v.Report); len(drift) > 0 {
+		f.add(topicKept, state.EventDrift, state.Warning, node+" has"+keptDriftSuffix, state.DescribeDrift(drift))
+	} else if v.Running() && v.Report.Serial != 0 && v.Report.AppliedSerial >= v.Report.Serial {
+		f.add(topicKept, state.EventDrift, state.Info, node+" no longer has"+keptDriftSuffix, "")
 	}
-	return []finding{{topicOf{name, topicKept}, e}}
 }

@@ -25,11 +25,8 @@ func OpenProblems(rec *state.Record) (open []state.Event) {
 		}
 	}
 	addLatest := func(matches func(state.Event) bool) {
-		for _, e := range slices.Backward(rec.Events) {
-			if matches(e) {
-				open = append(open, e)
-				return
-			}
+		if e, ok := rec.LastEventOf(matches); ok {
+			open = append(open, e)
 		}
 	}
 	last := lastSyncReport(rec)

@@ -3,6 +3,7 @@ package status
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -155,21 +156,22 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	s.Timeline, s.Upgrade = primary.Report.Server.Timeline, upgradeStatus(rec)
 	healthy := true
 	for _, n := range statusNodes(rec) {
-		node := nodeStatus(n, rec, obs.Nodes[n.Name], primary, raft)
+		view := obs.Nodes[n.Name]
+		node := nodeStatus(n, rec, view, primary, raft)
 		if outdated := outdatedReason(node, rec, obs); outdated != "" && node.Healthy {
 			node.Healthy, node.Reason = false, outdated
 		}
-		s.Upgrade.describeFallback(&node, obs.Nodes[n.Name])
-		if full, is := obs.Nodes[n.Name].Report.FullDisk(); is && obs.Nodes[n.Name].Reachable {
+		s.Upgrade.describeFallback(&node, view)
+		if full, is := view.Report.FullDisk(); is && view.Reachable {
 			node.Healthy, node.DiskFull, node.Reason = false, true, cmp.Or(node.Reason, "only "+full.String())
 		}
-		node.addConditions(rec.Spec, obs.Nodes[n.Name])
-		s.Disks = append(s.Disks, diskWarnings(n.Name, obs.Nodes[n.Name])...)
+		node.addConditions(rec.Spec, view)
+		s.Disks = append(s.Disks, diskWarnings(n.Name, view)...)
 		healthy = healthy && node.Healthy
-		if problem := obs.Nodes[n.Name].Report.CertificateProblem; problem != "" && obs.Nodes[n.Name].Reachable {
+		if problem := view.Report.CertificateProblem; problem != "" && view.Reachable {
 			s.Certificates = append(s.Certificates, fmt.Sprintf("node %s: %s", n.Name, problem))
 		}
-		if problem := obs.Nodes[n.Name].Report.SpecFileProblem; problem != "" && obs.Nodes[n.Name].Reachable {
+		if problem := view.Report.SpecFileProblem; problem != "" && view.Reachable {
 			s.Watch = append(s.Watch, fmt.Sprintf("node %s: %s", n.Name, problem))
 		}
 		s.Nodes = append(s.Nodes, node)
@@ -183,7 +185,7 @@ func Of(rec *state.Record, obs state.Observed, plan reconcile.Plan, raft RaftSta
 	}
 	s.Warnings = slices.Concat(clusterWarnings(rec, obs, raft), keyWarnings(rec, obs), passwordKeyWarnings(rec, obs),
 		poolerWarnings(rec, obs, s.Nodes), balancerWarnings(obs), slotWarnings(rec, obs, s.Nodes), ProgramWarnings(obs),
-		backupWarnings(rec, obs))
+		backupWarnings(rec, obs, s.Backups))
 	s.Warnings = slices.Concat(s.Warnings, s.ConditionWarnings(), overrideWarnings(rec, obs), s.Upgrade.warnings())
 	switch {
 	case !healthy || len(plan.Blocked) > 0:
@@ -206,15 +208,10 @@ func statusNodes(rec *state.Record) []spec.Node {
 	if rec.Spec != nil {
 		nodes = spec.NodesByID(rec.Spec.Nodes)
 	}
-	var names []string
-	for name := range rec.Members {
+	for _, name := range slices.Sorted(maps.Keys(rec.Members)) {
 		if !slices.ContainsFunc(nodes, func(n spec.Node) bool { return n.Name == name }) {
-			names = append(names, name)
+			nodes = append(nodes, spec.Node{Name: name, Host: rec.Members[name].Host})
 		}
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		nodes = append(nodes, spec.Node{Name: name, Host: rec.Members[name].Host})
 	}
 	return nodes
 }

@@ -37,47 +37,40 @@ func implied(in operation.Input) string {
 
 // planner holds the input and the result of one call of next.
 type planner struct {
+	operation.Input
 	operation.Result
-	in      operation.Input
-	desired *spec.Cluster
-	rec     *state.Record
-	obs     state.Observed
-	nodes   []spec.Node // of desired, by ID
-	primary spec.Node
+	nodes []spec.Node // of the spec, by ID
 }
 
 func newPlanner(in operation.Input) *planner {
-	return &planner{
-		in: in, desired: in.Spec, rec: in.Record, obs: in.Observed, nodes: spec.NodesByID(in.Spec.Nodes),
-		primary: in.Primary,
-	}
+	return &planner{Input: in, nodes: spec.NodesByID(in.Spec.Nodes)}
 }
 
 const adopted = "ram manages the servers"
 
 func next(in operation.Input) operation.Result {
-	d := newPlanner(in)
+	p := newPlanner(in)
 	switch existing := Existing(in.Record, in.Spec); {
 	case in.Record.SystemID != 0:
-		d.Update(in.Finish(state.OutcomeDone, adopted))
+		p.Update(in.Finish(state.OutcomeDone, adopted))
 	case existing == nil:
-		d.Update(in.Finish(state.OutcomeCanceled, "the spec no longer has bootstrap.existing"))
-	case in.Record.Primary == d.primary.Name:
-		d.planAdoption(*existing)
-		d.Update(in.Observe(adoptPrimary))
+		p.Update(in.Finish(state.OutcomeCanceled, "the spec no longer has bootstrap.existing"))
+	case in.Record.Primary == p.Primary.Name:
+		p.planAdoption(*existing)
+		p.Update(in.Observe(adoptPrimary))
 	default:
-		d.planAdoption(*existing)
-		d.Update(in.Observe(adoptStandbys))
+		p.planAdoption(*existing)
+		p.Update(in.Observe(adoptStandbys))
 	}
-	return d.Result
+	return p.Result
 }
 
 // complete returns the change that records the system identifier. It also ends the operation, because a switchover may
 // have to follow immediately.
-func (d *planner) complete(id pg.SystemID) *state.StateChange {
+func (p *planner) complete(id pg.SystemID) *state.StateChange {
 	change := &state.StateChange{SystemID: id}
-	if d.in.Operation.ID != 0 && d.in.In(adoptPrimary) {
-		change.Operation = d.in.Finish(state.OutcomeDone, adopted)
+	if p.Operation.ID != 0 && p.In(adoptPrimary) {
+		change.Operation = p.Finish(state.OutcomeDone, adopted)
 	}
 	return change
 }
@@ -104,16 +97,16 @@ func Covers(rec *state.Record, desired *spec.Cluster, n spec.Node, data pg.DataD
 		data.SystemID == state.ExistingData(desired).SystemID
 }
 
-func (d *planner) isExisting(n spec.Node) bool {
-	return Covers(d.rec, d.desired, n, d.obs.Nodes[n.Name].Report.Data)
+func (p *planner) isExisting(n spec.Node) bool {
+	return Covers(p.Record, p.Spec, n, p.Observed.Nodes[n.Name].Report.Data)
 }
 
-func (d *planner) isExistingPrimary(n spec.Node) bool {
-	return d.isExisting(n) && !d.obs.Nodes[n.Name].Report.Data.Standby
+func (p *planner) isExistingPrimary(n spec.Node) bool {
+	return p.isExisting(n) && !p.Observed.Nodes[n.Name].Report.Data.Standby
 }
 
-func (d *planner) isMember(node string) bool {
-	_, ok := d.rec.Members[node]
+func (p *planner) isMember(node string) bool {
+	_, ok := p.Record.Members[node]
 	return ok
 }
 

@@ -15,55 +15,55 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func (d *planner) planAdoption(existing state.Adoption) {
-	if reason := d.blocker(existing); reason != "" {
-		d.Blocked = append(d.Blocked, operation.Blocker{
-			Node:   d.primary.Name,
-			Reason: reason, Rejected: d.obs.HostChecks != nil && d.unreported() == "",
+func (p *planner) planAdoption(existing state.Adoption) {
+	if reason := p.blocker(existing); reason != "" {
+		p.Blocked = append(p.Blocked, operation.Blocker{
+			Node:   p.Primary.Name,
+			Reason: reason, Rejected: p.Observed.HostChecks != nil && p.unreported() == "",
 		})
 		return
 	}
-	d.warnOfOtherStandbys()
-	d.warnOfStandbysWithoutArchive()
+	p.warnOfOtherStandbys()
+	p.warnOfStandbysWithoutArchive()
 	var before []string
-	for _, n := range d.nodes {
-		if d.rec.Primary != d.primary.Name && n.Name != d.primary.Name && d.isExisting(n) && !d.isAdoptedStandby(n) {
-			before = []string{d.planStandby(n, existing, before)}
+	for _, n := range p.nodes {
+		if p.Record.Primary != p.Primary.Name && n.Name != p.Primary.Name && p.isExisting(n) && !p.isAdoptedStandby(n) {
+			before = []string{p.planStandby(n, existing, before)}
 		}
 	}
-	d.planPrimary(existing, before)
+	p.planPrimary(existing, before)
 }
 
 // blocker returns why the existing cluster cannot be adopted, or an empty string.
-func (d *planner) blocker(existing state.Adoption) string {
-	n := d.primary
-	if _, stays := d.desired.Node(d.rec.Primary); !stays && !d.isExistingPrimary(n) {
-		if missing := d.unreported(); missing != "" {
+func (p *planner) blocker(existing state.Adoption) string {
+	n := p.Primary
+	if _, stays := p.Spec.Node(p.Record.Primary); !stays && !p.isExistingPrimary(n) {
+		if missing := p.unreported(); missing != "" {
 			return fmt.Sprintf("ramd on node %s has not yet reported whether it has the primary of the existing "+
 				"cluster: check that it runs", missing)
 		}
-		if reason := Mismatch(n, d.obs.Nodes[n.Name].Report.Data, existing); reason != "" {
+		if reason := Mismatch(n, p.Observed.Nodes[n.Name].Report.Data, existing); reason != "" {
 			return reason
 		}
 		return "none of the nodes has the primary of the existing cluster: add its node to the spec"
 	}
-	for _, other := range d.nodes {
-		if other.Name != n.Name && d.isExistingPrimary(other) {
+	for _, other := range p.nodes {
+		if other.Name != n.Name && p.isExistingPrimary(other) {
 			return fmt.Sprintf("%s on node %s and %s on node %s both belong to a primary: decide which has the "+
 				"right data, and move the other one away", state.DataDirName(n), n.Name, state.DataDirName(other),
 				other.Name)
 		}
 	}
-	if to, wanted := d.desired.Node(d.successor()); wanted && d.rec.Primary != n.Name &&
-		d.obs.Nodes[to.Name].Report.Data.State != "" && !d.isExisting(to) {
+	if to, wanted := p.Spec.Node(p.successor()); wanted && p.Record.Primary != n.Name &&
+		p.Observed.Nodes[to.Name].Report.Data.State != "" && !p.isExisting(to) {
 		return fmt.Sprintf("node %s has no data of the existing cluster, but switchover_to in bootstrap.existing "+
 			"names it: name an existing standby, or remove switchover_to", to.Name)
 	}
 	if !n.Promotable() {
 		return fmt.Sprintf("node %s has the primary of the existing cluster, and priority 0 in the spec: raise its priority", n.Name)
 	}
-	if d.rec.Assignments[n.Name].Role == "" {
-		return cmp.Or(d.in.Planner.NoRoomForSlots(n), d.delayedStandby())
+	if p.Record.Assignments[n.Name].Role == "" {
+		return cmp.Or(p.Planner.NoRoomForSlots(n), p.delayedStandby())
 	}
 	return ""
 }
@@ -92,60 +92,60 @@ func isManaged(view state.NodeView, current state.Assignment) bool {
 
 // isAdoptedStandby reports whether a standby was adopted and is replicating again. If its primary was lost meanwhile,
 // it cannot replicate until the next primary is adopted, and counts as done.
-func (d *planner) isAdoptedStandby(n spec.Node) bool {
-	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+func (p *planner) isAdoptedStandby(n spec.Node) bool {
+	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
 	s := view.Report.Server
-	lostUpstream := current.Upstream != nil && current.Upstream.Node != d.primary.Name
+	lostUpstream := current.Upstream != nil && current.Upstream.Node != p.Primary.Name
 	return current.Role == state.RoleStandby && isManaged(view, current) && s.Recovery && (s.Receiver.Streaming() || lostUpstream)
 }
 
 // planStandby plans to restart a standby in place. It returns the ID of the step.
-func (d *planner) planStandby(n spec.Node, existing state.Adoption, before []string) string {
-	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+func (p *planner) planStandby(n spec.Node, existing state.Adoption, before []string) string {
+	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
 	s := operation.Step{
 		ID: state.StepAdopt.ID(n.Name), Kind: state.StepAdopt, Node: n.Name,
 		Summary: fmt.Sprintf("adopt PostgreSQL on node %s: restart it in place, as a standby", n.Name),
 		Reason:  "the spec has bootstrap.existing",
 		After:   append([]string{state.StepJoin.ID(n.Name)}, before...),
 	}
-	if names := d.obs.Nodes[d.primary.Name].Report.Server.Settings[pgconf.SyncNamesSetting]; names != "" {
+	if names := p.Observed.Nodes[p.Primary.Name].Report.Server.Settings[pgconf.SyncNamesSetting]; names != "" {
 		s.Interrupts = "commits that wait for this standby, for less than a second"
 	}
-	a := d.in.Planner.TargetAssignment(n)
-	a.Settings = d.withPrimarysMinimums(n, a.Settings)
+	a := p.Planner.TargetAssignment(n)
+	a.Settings = p.withPrimarysMinimums(n, a.Settings)
 	if existing.KeepUpstreamTerm = a.Term; current.Adoption != nil {
 		existing.PreviousSlot = current.Adoption.PreviousSlot
 	} else {
 		existing.PreviousSlot = slotOf(view.Report.Server)
 	}
 	a.Adoption = &existing
-	s.Details, s.Settings = Describe(d.obs, a)
+	s.Details, s.Settings = Describe(p.Observed, a)
 	// With PostgreSQL's default, commits would wait for 5 s after the restart of the primary.
 	a.Settings["wal_retrieve_retry_interval"] = "100ms"
 	switch {
-	case !d.isMember(n.Name):
+	case !p.isMember(n.Name):
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", n.Name)
 	case current.Role == "":
-		a.Generation, a.Serial = view.Report.Data.Generation+1, d.in.Planner.NextSerial(n.Name)
+		a.Generation, a.Serial = view.Report.Data.Generation+1, p.Planner.NextSerial(n.Name)
 		s.Change = &state.StateChange{Assignments: []state.NodeAssignment{{Node: n.Name, Assignment: a}}}
 	case !current.Equal(a):
 		s.Change = operation.Reissue(n.Name, a)
 	}
-	d.Add(s)
-	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.Block(n.Name, "node %s: %s", n.Name, p.Text)
+	p.Add(s)
+	if problem := view.Report.Problem; view.Reachable && problem != nil {
+		p.Block(n.Name, "node %s: %s", n.Name, problem.Text)
 	}
 	return s.ID
 }
 
 // withPrimarysMinimums raises a standby's settings to the HotStandbyMinimums of the primary, which still runs with its
 // previous configuration.
-func (d *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) map[string]string {
+func (p *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) map[string]string {
 	for _, name := range pgconf.HotStandbyMinimums {
-		running, _ := strconv.ParseInt(d.obs.Nodes[d.primary.Name].Report.Server.Settings[name], 10, 64) // zero if unknown
-		least := max(running, d.obs.Nodes[n.Name].Report.Data.StandbyMinimum.Of(name))
-		if d.in.Planner.SettingValue(settings[name], name) < least {
+		running, _ := strconv.ParseInt(p.Observed.Nodes[p.Primary.Name].Report.Server.Settings[name], 10, 64) // zero if unknown
+		least := max(running, p.Observed.Nodes[n.Name].Report.Data.StandbyMinimum.Of(name))
+		if p.Planner.SettingValue(settings[name], name) < least {
 			settings[name] = strconv.FormatInt(least, 10)
 		}
 	}
@@ -154,9 +154,9 @@ func (d *planner) withPrimarysMinimums(n spec.Node, settings map[string]string) 
 
 // successor returns the standby to promote when the primary is adopted. It is empty if the primary is restarted in
 // place: by default, if an operator has already promoted that standby, or if its promotion failed.
-func (d *planner) successor() string {
-	current := d.rec.Assignments[d.primary.Name]
-	if to := d.desired.Bootstrap.Existing.SwitchoverTo; to != d.primary.Name && (current.Role == "" || current.StepsDown()) {
+func (p *planner) successor() string {
+	current := p.Record.Assignments[p.Primary.Name]
+	if to := p.Spec.Bootstrap.Existing.SwitchoverTo; to != p.Primary.Name && (current.Role == "" || current.StepsDown()) {
 		return to
 	}
 	return ""
@@ -164,9 +164,9 @@ func (d *planner) successor() string {
 
 // planPrimary plans to restart the primary in place, or to stop it so that a standby is promoted. Failover is enabled
 // from then on.
-func (d *planner) planPrimary(existing state.Adoption, before []string) {
-	name := d.primary.Name
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+func (p *planner) planPrimary(existing state.Adoption, before []string) {
+	name := p.Primary.Name
+	view, current := p.Observed.Nodes[name], p.Record.Assignments[name]
 	s := operation.Step{
 		ID: state.StepAdopt.ID(name), Kind: state.StepAdopt, Node: name,
 		Summary:    fmt.Sprintf("adopt PostgreSQL on node %s: restart it in place, as the primary", name),
@@ -174,28 +174,28 @@ func (d *planner) planPrimary(existing state.Adoption, before []string) {
 		Interrupts: "writes, for as long as PostgreSQL takes to stop and start: about a second",
 		After:      append([]string{state.StepJoin.ID(name)}, before...),
 	}
-	if existing.SwitchoverTo = d.successor(); existing.SwitchoverTo != "" {
+	if existing.SwitchoverTo = p.successor(); existing.SwitchoverTo != "" {
 		s.Summary = fmt.Sprintf("adopt PostgreSQL on node %s: stop it, and make node %s the primary", name, existing.SwitchoverTo)
 		s.Interrupts = fmt.Sprintf("writes, until node %s is the primary: "+
 			"about a second, and up to ten behind a load balancer with health checks", existing.SwitchoverTo)
 	}
-	a := d.in.Planner.TargetAssignment(d.primary)
-	if existing.SyncStandbys = d.standbysToWaitFor(current); existing.SyncStandbys > 0 {
+	a := p.Planner.TargetAssignment(p.Primary)
+	if existing.SyncStandbys = p.standbysToWaitFor(current); existing.SyncStandbys > 0 {
 		pgconf.KeepSynchronous(a.Settings, existing.SyncStandbys)
 	}
 	a.Adoption = &existing
-	s.Details, s.Settings = Describe(d.obs, a)
-	s.Details = append(d.explainMethod(existing.SwitchoverTo), s.Details...)
+	s.Details, s.Settings = Describe(p.Observed, a)
+	s.Details = append(p.explainMethod(existing.SwitchoverTo), s.Details...)
 	switch {
-	case !d.isMember(name):
+	case !p.isMember(name):
 	case !view.Reachable:
 		s.WaitingFor = fmt.Sprintf("ramd on node %s to respond", name)
 	case current.Role == state.RolePrimary:
-		s.After, s.Change = nil, d.continueAdoption(view, current, a)
-	case d.unreported() != "":
-		s.WaitingFor = fmt.Sprintf("ramd on node %s to report whether it has a standby", d.unreported())
+		s.After, s.Change = nil, p.continueAdoption(view, current, a)
+	case p.unreported() != "":
+		s.WaitingFor = fmt.Sprintf("ramd on node %s to report whether it has a standby", p.unreported())
 	default:
-		a.Term, a.Generation, a.Serial = d.rec.Term+1, view.Report.Data.Generation+1, d.in.Planner.NextSerial(name)
+		a.Term, a.Generation, a.Serial = p.Record.Term+1, view.Report.Data.Generation+1, p.Planner.NextSerial(name)
 		if current.Role == state.RoleStandby { // it was promoted manually, and may already be adopted
 			a.Generation = current.Generation
 		}
@@ -203,47 +203,47 @@ func (d *planner) planPrimary(existing state.Adoption, before []string) {
 			a.StartPermit = a.Serial
 		}
 		s.Change = &state.StateChange{
-			GrantPrimary: &state.GrantPrimary{Node: name, Term: d.rec.Term + 1},
+			GrantPrimary: &state.GrantPrimary{Node: name, Term: p.Record.Term + 1},
 			Assignments:  []state.NodeAssignment{{Node: name, Assignment: a}},
 		}
 	}
-	d.Add(s)
-	if other, certain := OtherPrimary(d.rec, d.obs, name); other != "" && !certain {
-		d.Block(name, "PostgreSQL on node %s is not started, because node %[2]s may have a primary now and its ramd "+
+	p.Add(s)
+	if other, certain := OtherPrimary(p.Record, p.Observed, name); other != "" && !certain {
+		p.Block(name, "PostgreSQL on node %s is not started, because node %[2]s may have a primary now and its ramd "+
 			"is unreachable: start ramd on node %[2]s, or remove node %[2]s from the spec if its host is lost",
 			name, other)
 	}
-	if p := view.Report.Problem; view.Reachable && p != nil {
-		d.Block(name, "node %s: %s", name, p.Text)
+	if problem := view.Report.Problem; view.Reachable && problem != nil {
+		p.Block(name, "node %s: %s", name, problem.Text)
 	}
 }
 
 // explainMethod explains why the primary is restarted in place or replaced by a standby, and how to choose the
 // alternative.
-func (d *planner) explainMethod(successor string) []string {
-	standby := slices.IndexFunc(d.nodes, func(n spec.Node) bool { return n.Name != d.primary.Name && n.Promotable() && d.isExisting(n) })
+func (p *planner) explainMethod(successor string) []string {
+	standby := slices.IndexFunc(p.nodes, func(n spec.Node) bool { return n.Name != p.Primary.Name && n.Promotable() && p.isExisting(n) })
 	switch {
 	case successor != "":
 		reason := []string{fmt.Sprintf("node %s becomes the primary, because the spec sets switchover_to = %[1]q: "+
 			"otherwise node %s is restarted in place, which is less disruptive for clients behind a load balancer",
-			successor, d.primary.Name)}
-		if lost := d.logicalSlotsWithout(successor); len(lost) > 0 {
+			successor, p.Primary.Name)}
+		if lost := p.logicalSlotsWithout(successor); len(lost) > 0 {
 			reason = append(reason, fmt.Sprintf("node %s does not have the logical slots of node %s: "+
-				"their consumers may miss changes (%s)", successor, d.primary.Name, strings.Join(lost, ", ")))
+				"their consumers may miss changes (%s)", successor, p.Primary.Name, strings.Join(lost, ", ")))
 		}
 		return reason
 	case standby >= 0:
 		return []string{fmt.Sprintf("restarts in place, which is least disruptive for clients that use one address "+
 			"or a load balancer: to promote a standby instead, set switchover_to = %q in bootstrap.existing",
-			d.nodes[standby].Name)}
+			p.nodes[standby].Name)}
 	}
 	return nil
 }
 
 // logicalSlotsWithout returns the logical slots of the primary that a standby lacks.
-func (d *planner) logicalSlotsWithout(standby string) (names []string) {
-	onStandby := d.obs.Nodes[standby].Report.Server.LogicalSlots
-	for _, slot := range d.obs.Nodes[d.primary.Name].Report.Server.LogicalSlots {
+func (p *planner) logicalSlotsWithout(standby string) (names []string) {
+	onStandby := p.Observed.Nodes[standby].Report.Server.LogicalSlots
+	for _, slot := range p.Observed.Nodes[p.Primary.Name].Report.Server.LogicalSlots {
 		if !slices.ContainsFunc(onStandby, func(s pg.Slot) bool { return s.Name == slot.Name }) {
 			names = append(names, slot.Name)
 		}
@@ -253,13 +253,13 @@ func (d *planner) logicalSlotsWithout(standby string) (names []string) {
 
 // standbysToWaitFor returns Adoption.SyncStandbys for the primary being adopted. Commits stay synchronous if the spec
 // requires that too. With on_standby_loss = "degrade", they do not wait for lost standbys.
-func (d *planner) standbysToWaitFor(current state.Assignment) int {
-	r, server := d.desired.Replication, d.obs.Nodes[d.primary.Name].Report.Server
+func (p *planner) standbysToWaitFor(current state.Assignment) int {
+	r, server := p.Spec.Replication, p.Observed.Nodes[p.Primary.Name].Report.Server
 	switch {
 	case r.Mode != spec.ModeQuorum:
 		return 0
 	case current.Role == state.RolePrimary && current.Adoption != nil && r.OnStandbyLoss == spec.OnStandbyLossDegrade:
-		return min(current.Adoption.SyncStandbys, r.SyncStandbys, d.standbysLeft())
+		return min(current.Adoption.SyncStandbys, r.SyncStandbys, p.standbysLeft())
 	case current.Role == state.RolePrimary && current.Adoption != nil:
 		return min(current.Adoption.SyncStandbys, r.SyncStandbys)
 	case server.Settings[pgconf.SyncNamesSetting] == "":
@@ -272,8 +272,8 @@ func (d *planner) standbysToWaitFor(current state.Assignment) int {
 		}
 	}
 	following := 0 // the primary's last report may date from a standby's restart
-	for _, n := range d.nodes {
-		if d.isAdoptedStandby(n) && d.obs.Nodes[n.Name].Report.Server.Receiver.Streaming() {
+	for _, n := range p.nodes {
+		if p.isAdoptedStandby(n) && p.Observed.Nodes[n.Name].Report.Server.Receiver.Streaming() {
 			following++
 		}
 	}
@@ -281,9 +281,9 @@ func (d *planner) standbysToWaitFor(current state.Assignment) int {
 }
 
 // standbysLeft returns the number of standbys that are streaming or are expected to reconnect soon.
-func (d *planner) standbysLeft() (n int) {
-	for name, a := range d.rec.Assignments {
-		if a.Role == state.RoleStandby && !d.in.Planner.StandbyLost(name) {
+func (p *planner) standbysLeft() (n int) {
+	for name, a := range p.Record.Assignments {
+		if a.Role == state.RoleStandby && !p.Planner.StandbyLost(name) {
 			n++
 		}
 	}
@@ -291,25 +291,25 @@ func (d *planner) standbysLeft() (n int) {
 }
 
 // unreported returns a node with data that has not reported to this leader, or an empty string.
-func (d *planner) unreported() string {
-	i := slices.IndexFunc(d.nodes, func(n spec.Node) bool { return !n.Witness && !d.obs.Nodes[n.Name].Reported })
+func (p *planner) unreported() string {
+	i := slices.IndexFunc(p.nodes, func(n spec.Node) bool { return !n.Witness && !p.Observed.Nodes[n.Name].Reported })
 	if i < 0 {
 		return ""
 	}
-	return d.nodes[i].Name
+	return p.nodes[i].Name
 }
 
 // continueAdoption returns the next change while the primary is being adopted: a new assignment if the spec has been
 // corrected, or the system identifier once the server runs under its guard or has stepped down for a standby. It
 // returns nil while the agent is working.
-func (d *planner) continueAdoption(view state.NodeView, current, target state.Assignment) *state.StateChange {
+func (p *planner) continueAdoption(view state.NodeView, current, target state.Assignment) *state.StateChange {
 	data := view.Report.Data
 	switch {
 	case !current.Equal(target):
 		return operation.Reissue(target.Node, target)
 	case data.State == pg.DirCluster && data.Generation >= current.Generation && (isManaged(view, current) ||
-		failover.HasSteppedDown(d.rec, d.obs)):
-		return d.complete(data.SystemID)
+		failover.HasSteppedDown(p.Record, p.Observed)):
+		return p.complete(data.SystemID)
 	}
 	return nil
 }
@@ -317,17 +317,17 @@ func (d *planner) continueAdoption(view state.NodeView, current, target state.As
 // Remaining returns the Adoption for the next assignment of a node whose current assignment has one. A standby switches
 // to ram's role and slot once ownSlot is set. On the primary, the first sync set replaces Adoption.SyncStandbys.
 func Remaining(in operation.Input, n spec.Node, current state.Assignment, ownSlot bool) *state.Adoption {
-	d := newPlanner(in)
+	p := newPlanner(in)
 	next := *current.Adoption
-	if !current.StepsDown() || d.obs.Nodes[d.primary.Name].Running() { // no switchover is pending
+	if !current.StepsDown() || p.Observed.Nodes[p.Primary.Name].Running() { // no switchover is pending
 		next.SwitchoverTo = ""
 	}
-	if n.Name != d.primary.Name {
+	if n.Name != p.Primary.Name {
 		next.SyncStandbys = 0
 	} else if next.SyncStandbys > 0 {
-		next.SyncStandbys = d.standbysToWaitFor(current)
+		next.SyncStandbys = p.standbysToWaitFor(current)
 	}
-	if n.Name == d.primary.Name || ownSlot {
+	if n.Name == p.Primary.Name || ownSlot {
 		next.KeepUpstreamTerm = 0
 	}
 	return &next
@@ -362,13 +362,13 @@ func Describe(obs state.Observed, a state.Assignment) ([]string, []pgconf.Change
 
 // warnOfOtherStandbys warns, before an adoption, of standbys that are not in the spec. Other WAL receivers, such as
 // pg_receivewal, cannot be distinguished from them.
-func (d *planner) warnOfOtherStandbys() {
+func (p *planner) warnOfOtherStandbys() {
 	var standbys []string // by their names in pg_stat_replication
 	unnamed := 0
-	for _, n := range d.nodes {
-		found := d.obs.HostChecks[n.Name].Existing
+	for _, n := range p.nodes {
+		found := p.Observed.HostChecks[n.Name].Existing
 		switch {
-		case n.Witness, n.Name == d.primary.Name, d.obs.Nodes[n.Name].Report.Data.State == pg.DirAbsent:
+		case n.Witness, n.Name == p.Primary.Name, p.Observed.Nodes[n.Name].Report.Data.State == pg.DirAbsent:
 		case found != nil && found.Application != "":
 			standbys = append(standbys, found.Application)
 		default:
@@ -376,8 +376,8 @@ func (d *planner) warnOfOtherStandbys() {
 		}
 	}
 	var others, awaited []string
-	for _, n := range d.nodes {
-		for _, s := range d.obs.Nodes[n.Name].Report.Server.Senders {
+	for _, n := range p.nodes {
+		for _, s := range p.Observed.Nodes[n.Name].Report.Server.Senders {
 			if i := slices.Index(standbys, s.Application); i >= 0 {
 				standbys = slices.Delete(standbys, i, i+1)
 			} else if s.State == "streaming" {
@@ -391,39 +391,40 @@ func (d *planner) warnOfOtherStandbys() {
 	if len(others) <= unnamed {
 		return
 	}
-	d.Warnings = append(d.Warnings, fmt.Sprintf("the spec has no node for %s among %s: such a receiver is "+
+	p.Warnings = append(p.Warnings, fmt.Sprintf("the spec has no node for %s among %s: such a receiver is "+
 		"left unchanged. ram never promotes it or points it to a new primary, and after a failover its replication "+
 		"slot is gone unless the spec has a slot block for it. "+
 		"Add the node of a standby now or later, and it is adopted without cloning",
 		state.Count(len(others)-unnamed, "WAL receiver"), strings.Join(others, ", ")))
 	if len(awaited) > 0 && unnamed == 0 {
-		d.Warnings = append(d.Warnings, fmt.Sprintf("commits wait for %s now, and with ram only for nodes of the "+
+		p.Warnings = append(p.Warnings, fmt.Sprintf("commits wait for %s now, and with ram only for nodes of the "+
 			"spec: if a standby has to have every commit, add its node", strings.Join(awaited, ", ")))
 	}
 }
 
 // warnOfStandbysWithoutArchive warns of standbys that would leave a gap in an external WAL archive if they were
 // promoted.
-func (d *planner) warnOfStandbysWithoutArchive() {
-	if !d.in.Planner.HasExternalArchiver(d.primary) {
+func (p *planner) warnOfStandbysWithoutArchive() {
+	if !p.Planner.HasExternalArchiver(p.Primary) {
 		return
 	}
-	for _, n := range d.nodes {
-		if n.Promotable() && !d.in.Planner.HasExternalArchiver(n) {
-			d.Warnings = append(d.Warnings, fmt.Sprintf("node %s archives its WAL, but node %s would not after a "+
-				"failover: give both the same archive_mode and archive_command in parameters", d.primary.Name, n.Name))
+	for _, n := range p.nodes {
+		if n.Promotable() && !p.Planner.HasExternalArchiver(n) {
+			p.Warnings = append(p.Warnings, fmt.Sprintf("node %s archives its WAL, but node %s would not after a "+
+				"failover: give both the same archive_mode and archive_command in parameters", p.Primary.Name, n.Name))
 		}
 	}
 }
 
 // delayedStandby returns why a delayed standby would stall the adoption, or an empty string. After a restart,
 // PostgreSQL replays its local WAL before it connects to the primary, however long the delay is.
-func (d *planner) delayedStandby() string {
+func (p *planner) delayedStandby() string {
 	const name = "recovery_min_apply_delay"
-	known, _ := pg.LookupSetting(name, d.desired.Postgres.Version)
-	for _, n := range d.nodes {
-		delay := d.desired.Parameter(n, name)
-		if n.Name != d.primary.Name && d.isExisting(n) && d.rec.Assignments[n.Name].Role == "" && delay != "" && !known.Equal(delay, "0") {
+	known, _ := pg.LookupSetting(name, p.Spec.Postgres.Version)
+	for _, n := range p.nodes {
+		delay := p.Spec.Parameter(n, name)
+		pending := n.Name != p.Primary.Name && p.isExisting(n) && p.Record.Assignments[n.Name].Role == ""
+		if pending && delay != "" && !known.Equal(delay, "0") {
 			return fmt.Sprintf("PostgreSQL on node %s replays WAL %s late, and would not replicate for that long "+
 				"after its restart: remove its node from the spec, which leaves it unchanged; "+
 				"or remove %s, which makes it catch up", n.Name, delay, name)

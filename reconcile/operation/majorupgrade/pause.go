@@ -52,9 +52,7 @@ func (p *planner) addPausedSteps(primaryStep string) {
 	for _, n := range p.standbys() {
 		p.Add(p.standbyStep(n.Name))
 	}
-	s := p.statisticsStep()
-	s.After = []string{primaryStep}
-	p.Add(s)
+	p.Add(p.statisticsStep(primaryStep))
 }
 
 // failure returns why the conversion cannot succeed, or an empty string.

@@ -3,7 +3,6 @@ package majorupgrade
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/operation"
@@ -205,9 +204,9 @@ func (p *planner) standbyStep(node string) operation.Step {
 	}
 }
 
-func (p *planner) statisticsStep() operation.Step {
+func (p *planner) statisticsStep(after ...string) operation.Step {
 	return operation.Step{
-		ID: state.StepUpgrade.ID("statistics"), Kind: state.StepUpgrade,
+		ID: state.StepUpgrade.ID("statistics"), Kind: state.StepUpgrade, After: after,
 		Summary: "update the extensions and the planner statistics", Reason: "pg_upgrade does not carry all of them over",
 	}
 }
@@ -221,9 +220,7 @@ func (p *planner) addLaterSteps(after string) {
 			p.Add(s)
 		}
 	}
-	s := p.statisticsStep()
-	s.After = []string{after}
-	p.Add(s)
+	p.Add(p.statisticsStep(after))
 }
 
 // awaited describes the condition that must be met before the write pause can begin, or returns an empty string. Every
@@ -256,7 +253,7 @@ func (p *planner) awaited() string {
 // hasRemovedNodes reports whether a node that is no longer in the spec still has an assignment.
 func (p *planner) hasRemovedNodes() bool {
 	for name := range p.Record.Assignments {
-		if !slices.ContainsFunc(p.Spec.Nodes, func(n spec.Node) bool { return n.Name == name }) {
+		if _, inSpec := p.Spec.Node(name); !inSpec {
 			return true
 		}
 	}

@@ -42,80 +42,76 @@ func implied(in operation.Input) string {
 
 // planner holds the input and the result of one call of next.
 type planner struct {
+	operation.Input
 	operation.Result
-	in      operation.Input
-	desired *spec.Cluster
-	rec     *state.Record
-	obs     state.Observed
-	primary spec.Node
 }
 
 func next(in operation.Input) operation.Result {
-	d := planner{in: in, desired: in.Spec, rec: in.Record, obs: in.Observed, primary: in.Primary}
+	p := planner{Input: in}
 	if implied(in) == "" {
-		d.Update(in.Finish(state.OutcomeCanceled, "the spec no longer releases the servers"))
-		return d.Result
+		p.Update(in.Finish(state.OutcomeCanceled, "the spec no longer releases the servers"))
+		return p.Result
 	}
-	d.planRelease()
+	p.planRelease()
 	switch {
-	case len(d.Steps) == 0 && len(d.Blocked) == 0:
-		d.Update(in.Finish(state.OutcomeDone, "ram no longer manages the servers"))
-	case len(d.rec.ToRelease()) == 0:
-		d.Update(in.Observe(prepare))
-	case d.rec.Assignments[d.primary.Name].Release == nil:
-		d.Update(in.Observe(releaseStandbys))
+	case len(p.Steps) == 0 && len(p.Blocked) == 0:
+		p.Update(in.Finish(state.OutcomeDone, "ram no longer manages the servers"))
+	case len(p.Record.ToRelease()) == 0:
+		p.Update(in.Observe(prepare))
+	case p.Record.Assignments[p.Primary.Name].Release == nil:
+		p.Update(in.Observe(releaseStandbys))
 	default:
-		d.Update(in.Observe(releasePrimary))
+		p.Update(in.Observe(releasePrimary))
 	}
-	return d.Result
+	return p.Result
 }
 
 // planRelease plans to release all servers.
-func (d *planner) planRelease() {
-	if d.rec.Assignments[d.rec.Primary].Role != state.RolePrimary {
-		d.Block("", "the cluster has no primary: see ramctrl status")
+func (p *planner) planRelease() {
+	if p.Record.Assignments[p.Record.Primary].Role != state.RolePrimary {
+		p.Block("", "the cluster has no primary: see ramctrl status")
 		return
 	}
-	if d.in.Preview && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade && d.rec.Sync.Target().K > 0 {
-		d.Warnings = append(d.Warnings, `replication.on_standby_loss = "degrade" ends with the release: `+
+	if p.Preview && p.Spec.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade && p.Record.Sync.Target().K > 0 {
+		p.Warnings = append(p.Warnings, `replication.on_standby_loss = "degrade" ends with the release: `+
 			`if too few standbys replicate afterwards, commits wait until synchronous_standby_names is changed manually`)
 	}
 	var standbys []spec.Node
-	for _, n := range spec.NodesByID(d.desired.Nodes) {
-		if kept := d.obs.Nodes[n.Name].Report.KeptDrift; len(kept) > 0 && d.in.Preview {
-			d.Warnings = append(d.Warnings, fmt.Sprintf("the release discards the manual changes that node %s keeps: %s; "+
+	for _, n := range spec.NodesByID(p.Spec.Nodes) {
+		if kept := p.Observed.Nodes[n.Name].Report.KeptDrift; len(kept) > 0 && p.Preview {
+			p.Warnings = append(p.Warnings, fmt.Sprintf("the release discards the manual changes that node %s keeps: %s; "+
 				"add them to the spec first", n.Name, state.DescribeDrift(kept)))
 		}
-		if d.rec.Assignments[n.Name].Role == state.RoleStandby {
+		if p.Record.Assignments[n.Name].Role == state.RoleStandby {
 			standbys = append(standbys, n)
 		}
 	}
-	promoted := failover.PromotedDuringRelease(d.rec, d.obs)
+	promoted := failover.PromotedDuringRelease(p.Record, p.Observed)
 	var before []string
 	if len(standbys) > 0 && promoted == "" {
-		before = d.planPermanentReplication(standbys)
+		before = p.planPermanentReplication(standbys)
 	}
 	for _, n := range standbys {
-		if n.Name == promoted || d.streamsReleased(n.Name) {
+		if n.Name == promoted || p.streamsReleased(n.Name) {
 			continue
 		}
-		if id := d.planReleaseOf(n, before, standbys); !d.lostDuringRelease(n.Name) {
+		if id := p.planReleaseOf(n, before, standbys); !p.lostDuringRelease(n.Name) {
 			before = []string{id}
 		}
 	}
 	switch {
-	case d.obs.Nodes[d.primary.Name].Report.ReleasedTo != "":
+	case p.Observed.Nodes[p.Primary.Name].Report.ReleasedTo != "":
 	case promoted != "":
-		d.Block(d.primary.Name, "PostgreSQL on node %s is a primary now, so node %s is left unchanged: "+
-			"make one of them a standby of the other", promoted, d.primary.Name)
+		p.Block(p.Primary.Name, "PostgreSQL on node %s is a primary now, so node %s is left unchanged: "+
+			"make one of them a standby of the other", promoted, p.Primary.Name)
 	default:
-		d.planReleaseOf(d.primary, before, standbys)
+		p.planReleaseOf(p.Primary, before, standbys)
 	}
 }
 
 // lostDuringRelease reports whether a standby has been unreachable for so long that the others are released without it.
-func (d *planner) lostDuringRelease(name string) bool {
-	v := d.obs.Nodes[name]
+func (p *planner) lostDuringRelease(name string) bool {
+	v := p.Observed.Nodes[name]
 	return !v.Reachable && v.SinceReport >= lostStandbyLimit
 }
 
@@ -124,34 +120,35 @@ const lostStandbyLimit = 10 * time.Minute
 
 // streamsReleased reports whether a standby was released and is replicating. Once the primary has been assigned its own
 // release, which restarts it, the standby need not be replicating.
-func (d *planner) streamsReleased(name string) bool {
-	v := d.obs.Nodes[name]
+func (p *planner) streamsReleased(name string) bool {
+	v := p.Observed.Nodes[name]
 	return v.Report.ReleasedTo != "" && (v.Reachable && v.Report.Server.Receiver.Streaming() ||
-		d.rec.Assignments[d.primary.Name].Release != nil)
+		p.Record.Assignments[p.Primary.Name].Release != nil)
 }
 
 // planPermanentReplication plans to give the primary the role and slots that released standbys need. It returns a list
 // with the ID of the step, or nil if the primary already has them.
-func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
-	name := d.primary.Name
-	view, current := d.obs.Nodes[name], d.rec.Assignments[name]
+func (p *planner) planPermanentReplication(standbys []spec.Node) []string {
+	name := p.Primary.Name
+	view, current := p.Observed.Nodes[name], p.Record.Assignments[name]
 	a := current
 	a.HBA = pgconf.HBAWithStandbyRole(current.HBA)
 	a.Settings = maps.Clone(current.Settings)
-	a.Settings[pgconf.SyncNamesSetting] = d.syncNames(name, standbys, true)
+	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(name, standbys, true)
 	a.Slots = slices.Clone(current.Slots)
 	for _, n := range standbys {
-		_, slot := pgconf.ReleasedNames(d.desired, n.Name)
+		_, slot := pgconf.ReleasedNames(p.Spec, n.Name)
 		a.Slots = append(a.Slots, slot)
 	}
 	slices.Sort(a.Slots)
-	a.Slots = slices.DeleteFunc(slices.Compact(a.Slots), func(slot string) bool { // it would retain WAL until the other standbys are released
-		return slices.ContainsFunc(standbys, func(n spec.Node) bool { return slot == pg.SlotName(n.Name) && d.streamsReleased(n.Name) })
+	// Drop the previous slot of a released standby, which would retain WAL until the other standbys are released.
+	a.Slots = slices.DeleteFunc(slices.Compact(a.Slots), func(slot string) bool {
+		return slices.ContainsFunc(standbys, func(n spec.Node) bool { return slot == pg.SlotName(n.Name) && p.streamsReleased(n.Name) })
 	})
 	if current.Release != nil || current.Equal(a) && view.HasApplied(current) {
 		return nil
 	}
-	_, first := pgconf.ReleasedNames(d.desired, standbys[0].Name)
+	_, first := pgconf.ReleasedNames(p.Spec, standbys[0].Name)
 	s := operation.Step{
 		ID: state.StepConfigure.ID(name), Kind: state.StepConfigure, Node: name,
 		Summary: fmt.Sprintf("prepare primary %s for standbys that ram does not manage", name),
@@ -161,26 +158,26 @@ func (d *planner) planPermanentReplication(standbys []spec.Node) []string {
 	if !current.Equal(a) {
 		s.Change = operation.Reissue(name, a)
 	}
-	d.Add(s)
+	p.Add(s)
 	return []string{s.ID}
 }
 
 // syncNames returns synchronous_standby_names for the released server of a node. With both set, it lists the old and
 // the new name of each standby, for the time in which they change their names. Each standby matches only one, so
 // commits wait for as many standbys as before.
-func (d *planner) syncNames(node string, standbys []spec.Node, both bool) string {
-	set := d.rec.Sync.Target()
+func (p *planner) syncNames(node string, standbys []spec.Node, both bool) string {
+	set := p.Record.Sync.Target()
 	names := pg.SyncNames{K: set.K}
 	members := slices.Clone(set.Members)
 	switch {
-	case node == d.primary.Name && d.desired.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade:
-		names.K = min(set.K, len(slices.DeleteFunc(slices.Clone(members), d.cannotConfirm)))
-	case node != d.primary.Name: // the value applies if the standby is promoted later
+	case node == p.Primary.Name && p.Spec.Replication.OnStandbyLoss == spec.OnStandbyLossDegrade:
+		names.K = min(set.K, len(slices.DeleteFunc(slices.Clone(members), p.cannotConfirm)))
+	case node != p.Primary.Name: // the value applies if the standby is promoted later
 		members = slices.DeleteFunc(members, func(name string) bool { return name == node })
-		members = append(members, d.primary.Name)
+		members = append(members, p.Primary.Name)
 	}
 	for _, member := range members {
-		application, _ := pgconf.ReleasedNames(d.desired, member)
+		application, _ := pgconf.ReleasedNames(p.Spec, member)
 		names.Members = append(names.Members, application)
 		if both {
 			names.Members = append(names.Members, pg.ApplicationName(member))
@@ -191,14 +188,14 @@ func (d *planner) syncNames(node string, standbys []spec.Node, both bool) string
 
 // cannotConfirm reports whether a standby is unreachable or not replicating. One that has yet to report to a new leader
 // may be replicating.
-func (d *planner) cannotConfirm(name string) bool {
-	v := d.obs.Nodes[name]
-	return !v.Reachable && (v.Reported || v.SinceReport >= state.FirstReportLimit) || d.in.Planner.StreamLost(name)
+func (p *planner) cannotConfirm(name string) bool {
+	v := p.Observed.Nodes[name]
+	return !v.Reachable && (v.Reported || v.SinceReport >= state.FirstReportLimit) || p.Planner.StreamLost(name)
 }
 
 // planReleaseOf plans to restart a server in place, outside ram's management. It returns the ID of the step.
-func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.Node) string {
-	view, current := d.obs.Nodes[n.Name], d.rec.Assignments[n.Name]
+func (p *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.Node) string {
+	view, current := p.Observed.Nodes[n.Name], p.Record.Assignments[n.Name]
 	s := operation.Step{
 		ID: state.StepRelease.ID(n.Name), Kind: state.StepRelease, Node: n.Name,
 		Summary: fmt.Sprintf("release PostgreSQL on node %s: restart it in place, as a %s without ram", n.Name, current.Role),
@@ -210,18 +207,18 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 		s.Details = append(s.Details, "drops the roles "+pg.OwnSuperuser+" and "+state.ReplicationRole+", and the replication slots of ram")
 	}
 	switch {
-	case d.desired.ReleaseTo == spec.ReleaseToPatroni:
+	case p.Spec.ReleaseTo == spec.ReleaseToPatroni:
 		s.Details = append(s.Details, "writes a configuration for Patroni, whose path ramctrl prints at the end")
-	case state.ExistingData(d.desired) != nil:
+	case state.ExistingData(p.Spec) != nil:
 		s.Details = append(s.Details, "restores the original postgresql.conf; if the original pg_hba.conf or "+
 			"pg_ident.conf differs from the spec, it is kept beside the new one as NAME.before-ram")
 	}
 	a := current
-	a.Release = &state.Release{Superuser: superuserOf(d.desired), Run: operation.LastApplied(d.rec)}
+	a.Release = &state.Release{Superuser: superuserOf(p.Spec), Run: operation.LastApplied(p.Record)}
 	a.Settings = maps.Clone(current.Settings)
-	a.Settings[pgconf.SyncNamesSetting] = d.syncNames(n.Name, standbys, false)
+	a.Settings[pgconf.SyncNamesSetting] = p.syncNames(n.Name, standbys, false)
 	again := current.Release != nil && current.Release.Run < a.Release.Run && view.Report.ReleasedTo == ""
-	lost := current.Role == state.RoleStandby && d.lostDuringRelease(n.Name) // it releases its server when it reconnects
+	lost := current.Role == state.RoleStandby && p.lostDuringRelease(n.Name) // it releases its server when it reconnects
 	switch {
 	case current.Release == nil && (view.Reachable || lost), again:
 		s.Change = operation.Reissue(n.Name, a)
@@ -230,17 +227,17 @@ func (d *planner) planReleaseOf(n spec.Node, before []string, standbys []spec.No
 			"unreachable for %d minutes", n.Name, lostStandbyLimit/time.Minute)
 	case view.Report.ReleasedTo != "":
 		s.WaitingFor = fmt.Sprintf("PostgreSQL on node %s to replicate", n.Name)
-		if promoted := failover.PromotedDuringRelease(d.rec, d.obs); promoted != "" {
+		if promoted := failover.PromotedDuringRelease(p.Record, p.Observed); promoted != "" {
 			s.WaitingFor += " from node " + promoted
 		}
 	}
-	d.Add(s)
+	p.Add(s)
 	switch r := view.Report; {
 	case !view.Reachable:
 	case r.Problem != nil:
-		d.Block(n.Name, "node %s: %s", n.Name, r.Problem.Text)
+		p.Block(n.Name, "node %s: %s", n.Name, r.Problem.Text)
 	case r.ReleasedTo != "" && r.Server.State == pg.ServerStopped:
-		d.Block(n.Name, "PostgreSQL on node %s has stopped, and is no longer managed by ram: start it on its host", n.Name)
+		p.Block(n.Name, "PostgreSQL on node %s has stopped, and is no longer managed by ram: start it on its host", n.Name)
 	}
 	return s.ID
 }

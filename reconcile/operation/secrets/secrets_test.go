@@ -1,6 +1,7 @@
 package secrets_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -71,14 +72,9 @@ func TestSecretsAreReplacedWhenAllNodesAreReady(t *testing.T) {
 			if text := strings.Join(got, "\n"); text != c.want {
 				t.Errorf("%s\nwant %s", text, c.want)
 			}
-			ready := 0
-			for _, s := range reconcile.ReadySteps(plan) {
-				if s.Kind == state.StepSecrets {
-					ready++
-				}
-			}
-			if ready != c.ready {
-				t.Errorf("%d steps begin", ready)
+			ready := slices.DeleteFunc(reconcile.ReadySteps(plan), func(s reconcile.Step) bool { return s.Kind != state.StepSecrets })
+			if len(ready) != c.ready {
+				t.Errorf("%d steps begin", len(ready))
 			}
 		})
 	}
