@@ -87,7 +87,7 @@ func connectionLimitWarning(c *spec.Cluster) string {
 			pools++
 		}
 	}
-	limit, err := strconv.Atoi(cmp.Or(c.Postgres.Parameters["max_connections"], "100"))
+	limit, err := strconv.Atoi(cmp.Or(c.Parameter(spec.Node{}, "max_connections"), "100"))
 	if err != nil || pools*p.PoolSize < limit {
 		return ""
 	}

@@ -17,6 +17,8 @@ func TestAPlanListsTheLimitationsOfPoolers(t *testing.T) {
 	none, usual := &spec.Cluster{}, with(func(*spec.Pooler) {})
 	sessions := with(func(p *spec.Pooler) { p.Mode = spec.PoolSessions })
 	hook := with(func(p *spec.Pooler) { p.Hook = &spec.PoolerHook{} })
+	raised := with(func(p *spec.Pooler) { p.PoolSize = 50 })
+	raised.Postgres.Parameters = map[string]string{"Max_Connections": "300"}
 	for _, test := range []struct {
 		rule          string
 		before, after *spec.Cluster
@@ -32,6 +34,7 @@ func TestAPlanListsTheLimitationsOfPoolers(t *testing.T) {
 		{"the pooler block is removed", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), none, nil, []string{"port 6432 are closed", "port 6433 are closed"}},
 		{"the ports are swapped", with(func(p *spec.Pooler) { p.ReadPort = 6433 }), with(func(p *spec.Pooler) { p.Port, p.ReadPort = 6433, 6432 }), nil, []string{"port 6432 are closed", "port 6433 are closed"}},
 		{"the pools can exhaust max_connections", usual, with(func(p *spec.Pooler) { p.PoolSize = 50 }), nil, []string{"100 connections"}},
+		{"max_connections is matched in any case", usual, raised, nil, nil},
 		{"external poolers replace the built-in ones", usual, hook, nil, []string{"port 6432 are closed"}},
 		{"external poolers cause no warning", none, hook, nil, nil},
 	} {
