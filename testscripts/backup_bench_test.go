@@ -30,7 +30,8 @@ var changePages = []string{`UPDATE accounts SET abalance = abalance + 1 WHERE ct
 
 // loadAccounts returns the statements that create RAM_BENCH_MB megabytes (2048 by default) of rows like pgbench's.
 func loadAccounts() []string {
-	// FREEZE, which needs the table's creation in the same transaction, saves a VACUUM that would write it all again.
+	// FREEZE, which needs the table's creation in the same transaction, avoids a VACUUM that would write every page
+	// again.
 	return []string{
 		fmt.Sprintf(`CREATE TABLE accounts (aid int NOT NULL, bid int GENERATED ALWAYS AS (aid / 100000) STORED,
 				abalance int DEFAULT 0, filler char(84) DEFAULT '') WITH (fillfactor = 95, autovacuum_enabled = off);
@@ -185,7 +186,7 @@ func megabytesIn(dir string) (total float64) {
 	return total
 }
 
-// benchNode is a cluster of one node with a repository. It does not archive, so the repository holds only backups.
+// benchNode is a cluster of one node with a repository. It does not archive, so the repository contains only backups.
 type benchNode struct {
 	b          *testing.B
 	c          *cluster.Cluster

@@ -319,7 +319,8 @@ func restoreElsewhere(t *testing.T, dir, url string, h history) {
 		c.CtlOK("backup", "verify", id, "--repository", "main")
 	})
 	c.Part("the new cluster may not write to the original repository", func(t *testing.T) {
-		c.CtlFails([]string{"belongs to another cluster", "separate repository URL"}, "backup", "create", "--repository", "theirs")
+		c.CtlFails([]string{"belongs to another cluster", "separate repository URL"}, "backup", "create",
+			"--repository", "theirs")
 		c.AwaitEvent(0, "failed: back up", "belongs to another cluster")
 		c.Apply(strings.Replace(spec.String(), "archive {\n  repository = \"main\"", "archive {\n  repository = \"theirs\"", 1))
 		c.Await("status names the owner of the repository", func(s status.Status) error {

@@ -15,7 +15,7 @@ import (
 const largeTimeout = time.Hour
 
 // loadedCluster starts a cluster, and loads RAM_BENCH_MB megabytes (default 2048) of rows that do not compress. Its
-// standbys receive them as WAL, so their pages do not have the primary's bytes.
+// standbys receive them as WAL, so their pages are not byte-identical to the primary's.
 func loadedCluster(b *testing.B, s cluster.Spec) *cluster.Cluster {
 	s.Parameters += "autovacuum = false\n"
 	c := cluster.New(b, s.String())
@@ -42,7 +42,10 @@ func loadedCluster(b *testing.B, s cluster.Spec) *cluster.Cluster {
 func changeOnePercent(b *testing.B, c *cluster.Cluster) {
 	conn := c.Connect("a")
 	defer conn.Close(b.Context())
-	for _, sql := range []string{"UPDATE accounts SET balance = balance + 1 WHERE id % 7 = 0 AND random() < 0.01", "CHECKPOINT"} {
+	for _, sql := range []string{
+		"UPDATE accounts SET balance = balance + 1 WHERE id % 7 = 0 AND random() < 0.01",
+		"CHECKPOINT",
+	} {
 		if _, err := conn.Exec(b.Context(), sql); err != nil {
 			b.Fatal(err)
 		}

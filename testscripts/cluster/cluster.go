@@ -75,8 +75,8 @@ func (n *node) runs() bool {
 func New(t testing.TB, spec string) *Cluster {
 	t.Helper()
 	prepareOrSkip(t)
-	shared.turn <- struct{}{}
-	t.Cleanup(func() { <-shared.turn })
+	shared.slots <- struct{}{}
+	t.Cleanup(func() { <-shared.slots })
 	return start(t, spec)
 }
 

@@ -29,19 +29,19 @@ func Main(m *testing.M) int {
 var shared struct {
 	once    sync.Once
 	err     error
-	dir     string // holds ramd and ramctrl; empty before they are built
+	dir     string // contains ramd and ramctrl; empty before they are built
 	binDir  string // created by linkTemplateBinDir
 	release func() // unlocks dir
-	turn    chan struct{}
+	slots   chan struct{}
 }
 
 func prepare() error {
 	shared.once.Do(func() {
-		most, err := strconv.Atoi(os.Getenv("RAM_TEST_CLUSTERS"))
-		if err != nil || most < 1 {
-			most = 4
+		limit, err := strconv.Atoi(os.Getenv("RAM_TEST_CLUSTERS"))
+		if err != nil || limit < 1 {
+			limit = 4
 		}
-		shared.turn = make(chan struct{}, most)
+		shared.slots = make(chan struct{}, limit)
 		ClearLeftovers(dirPrefix, func(dir string) {
 			killBelow(dir)
 			UnmountBelow(dir)
@@ -68,8 +68,8 @@ func build() error {
 		return err
 	}
 	shared.dir, shared.release = dir, release
-	if made := os.Getenv("RAM_TEST_PROGRAMS"); made != "" {
-		return os.CopyFS(dir, os.DirFS(made))
+	if prebuilt := os.Getenv("RAM_TEST_PROGRAMS"); prebuilt != "" {
+		return os.CopyFS(dir, os.DirFS(prebuilt))
 	}
 	args := []string{"build", "-buildvcs=false", "-ldflags=-w", "-o", dir + "/"} // -w speeds up linking
 	if raceEnabled {

@@ -26,7 +26,7 @@ type Cluster struct {
 	base    cluster.Spec // passed to New
 	timing  Timing       // passed to New
 	names   []string     // node names, in address order
-	left    []string     // nodes that were removed from the spec
+	removed []string     // nodes that were removed from the spec
 	tables  int          // created by newTable
 	// superuser caches the result of Superuser until the spec changes.
 	superuser *pgx.ConnConfig
@@ -113,13 +113,13 @@ func (c *Cluster) HostOf(node string) *Host { return c.network.host(node) }
 func (c *Cluster) Nodes() []string { return slices.Clone(c.names) }
 
 // Others returns the names of all nodes except the given ones.
-func (c *Cluster) Others(but ...string) []string {
-	return slices.DeleteFunc(c.Nodes(), func(name string) bool { return slices.Contains(but, name) })
+func (c *Cluster) Others(except ...string) []string {
+	return slices.DeleteFunc(c.Nodes(), func(name string) bool { return slices.Contains(except, name) })
 }
 
 // standbys returns the names of the nodes that should follow primary.
 func (c *Cluster) standbys(primary string) []string {
-	return c.Others(slices.Concat([]string{primary}, c.left, c.base.Witnesses)...)
+	return c.Others(slices.Concat([]string{primary}, c.removed, c.base.Witnesses)...)
 }
 
 // runs reports whether a node's ramd is running, even if it is frozen or partitioned.
@@ -147,7 +147,7 @@ func (c *Cluster) must(err error) {
 }
 
 // until is Until with the default timeout.
-func (c *Cluster) until(claim string, holds func() bool) {
+func (c *Cluster) until(description string, condition func() bool) {
 	c.T().Helper()
-	c.Until(claim, cluster.Timeout, holds)
+	c.Until(description, cluster.Timeout, condition)
 }

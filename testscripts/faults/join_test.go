@@ -24,7 +24,7 @@ func TestFaultsFailoverWhileANewNodeClones(t *testing.T) {
 	} {
 		t.Run(f.rule, func(t *testing.T) {
 			c := parallel(t, withNewNode, Relaxed)
-			c.left = []string{"d"}
+			c.removed = []string{"d"}
 			c.UseSpec(threeNodes)
 			c.Start(threeNodes.Nodes...)
 			c.Apply("")
@@ -49,7 +49,7 @@ func TestFaultsFailoverWhileANewNodeClones(t *testing.T) {
 			f.inject(c, primary)
 			c.AwaitNewPrimary(primary)
 			c.AwaitAcknowledged(watch.Writer, 20)
-			c.left = nil
+			c.removed = nil
 			c.Net.Repair("d")
 			c.AwaitCloned("d")
 			c.Repair()

@@ -132,10 +132,10 @@ func TestFaultsFailoverDuringChange(t *testing.T) {
 	c.Part("a node is removed, and rejoins", func(*testing.T) {
 		c.injectDuring(func() {
 			standbys := c.Others(c.Primary())
-			c.left = standbys[len(standbys)-1:]
-			c.applyDetached(base.Without(c.left...), "--allow-destroy")
+			c.removed = standbys[len(standbys)-1:]
+			c.applyDetached(base.Without(c.removed...), "--allow-destroy")
 		}, 100*time.Millisecond, c.KillPostmaster)
-		c.left = nil
+		c.removed = nil
 		c.UseSpec(base)
 		c.Apply("")
 		c.CheckRecovered()
