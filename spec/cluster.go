@@ -25,7 +25,7 @@ import (
 //     has the name of its element type: nodes are node blocks.
 //
 // The tests of this package and of spec/hclspec fail when a rule is broken or when a new field
-// lacks its reader, its writer, an example or a comment, and name the file to edit.
+// lacks a grammar entry, an example or a comment, and name the file to edit.
 //
 // The comment of a field is also its entry in examples/guides/reference.md, written for operators.
 // The reference takes the first paragraph and the lines that begin with "Allowed:" and "Default:".

@@ -16,7 +16,7 @@ import (
 type block struct {
 	r      *reader
 	path   string // as in spec.Problem; empty for the cluster
-	what   string // the block as part of a sentence, such as `node "a"`
+	title  string // the block as part of a sentence, such as `node "a"`
 	header hcl.Range
 	attrs  hclsyntax.Attributes
 	blocks []*hclsyntax.Block
@@ -33,10 +33,10 @@ type block struct {
 // requirement is an attribute that the block must have.
 type requirement struct{ name, example string }
 
-func (r *reader) open(b *hclsyntax.Block, path, what string) *block {
+func (r *reader) open(b *hclsyntax.Block, path, title string) *block {
 	r.places.ranges[path] = headerOf(b)
 	return &block{
-		r: r, path: path, what: what,
+		r: r, path: path, title: title,
 		header: headerOf(b),
 		attrs:  b.Body.Attributes,
 		blocks: b.Body.Blocks,
@@ -66,46 +66,55 @@ func (b *block) require(name, example string) {
 	b.required = append(b.required, requirement{name, example})
 }
 
-// one reads an inner block that has no label and may exist only once. It reports whether the block exists.
-func (b *block) one(kind string, read func(*block)) bool {
+// declare adds a kind of inner block to the grammar, and returns the blocks of that kind. In a grammarOnly block it
+// calls read with an empty block instead.
+func (b *block) declare(kind, article string, read func(*block)) []*hclsyntax.Block {
 	b.knownBlocks = append(b.knownBlocks, kind)
 	if b.grammarOnly {
-		b.describe(kind, "the "+kind+" block", read)
-		return false
+		b.describe(kind, article+" "+kind+" block", read)
 	}
-	var first *hclsyntax.Block
-	for _, inner := range b.blocks {
-		if inner.Type != kind {
+	return blocksOfType(b.blocks, kind)
+}
+
+func (b *block) rejectLabels(inner *hclsyntax.Block) {
+	if len(inner.Labels) > 0 {
+		b.r.errorAt(inner.LabelRanges[0], fmt.Sprintf("write %s { }", inner.Type), "a %s block has no label", inner.Type)
+	}
+}
+
+// readInner calls read with an inner block that has no label, and closes it.
+func (b *block) readInner(inner *hclsyntax.Block, path string, read func(*block)) {
+	child := b.r.open(inner, path, "the "+inner.Type+" block")
+	read(child)
+	child.close()
+}
+
+// one reads an inner block that has no label and may exist only once.
+func (b *block) one(kind string, read func(*block)) {
+	blocks := b.declare(kind, "the", read)
+	for i, inner := range blocks {
+		b.rejectLabels(inner)
+		if i == 0 {
+			b.readInner(inner, b.at(kind), read)
 			continue
 		}
-		if len(inner.Labels) > 0 {
-			b.r.errorAt(inner.LabelRanges[0], fmt.Sprintf("write %s { }", kind), "a %s block has no label", kind)
-		}
-		if first != nil {
-			b.r.errorAt(headerOf(inner), "move its content into the first one, at "+formatPosition(headerOf(first)),
-				"%s has a second %s block", b.what, kind)
-			continue
-		}
-		first = inner
-		child := b.r.open(inner, b.at(kind), "the "+kind+" block")
-		read(child)
-		child.close()
+		b.r.errorAt(headerOf(inner), "move its content into the first one, at "+formatPosition(headerOf(blocks[0])),
+			"%s has a second %s block", b.title, kind)
 	}
-	return first != nil
+}
+
+// repeated reads the inner blocks of a kind that has no label. Their paths are kind[0], kind[1] and so on.
+func (b *block) repeated(kind string, read func(*block)) {
+	for i, inner := range b.declare(kind, "a", read) {
+		b.rejectLabels(inner)
+		b.readInner(inner, fmt.Sprintf("%s[%d]", b.at(kind), i), read)
+	}
 }
 
 // named reads the inner blocks of a kind that are labeled with a name or repeated by for_each.
 func (b *block) named(kind string, read func(name string, inner *block)) {
-	b.knownBlocks = append(b.knownBlocks, kind)
-	if b.grammarOnly {
-		b.describe(kind, "a "+kind+" block", func(inner *block) { read("", inner) })
-		return
-	}
 	seen := map[string]int{}
-	for _, inner := range b.blocks {
-		if inner.Type != kind {
-			continue
-		}
+	for _, inner := range b.declare(kind, "a", func(inner *block) { read("", inner) }) {
 		instances, ok := b.r.instancesOf(inner)
 		if !ok {
 			b.r.places.misnamed[b.at(kind)] = true
@@ -150,54 +159,54 @@ func (b *block) close() {
 			continue
 		}
 		b.r.places.failed[b.at(need.name)] = true
-		b.r.errorAt(b.header, "write "+need.example, "%s has no %s", b.what, need.name)
+		b.r.errorAt(b.header, "write "+need.example, "%s has no %s", b.title, need.name)
 	}
 }
 
-func (b *block) unknownAttribute(attr *hclsyntax.Attribute) (meant string) {
+func (b *block) unknownAttribute(attr *hclsyntax.Attribute) (intended string) {
 	if spec.IsSecretName(attr.Name) || nearest(attr.Name, []string{"password", "secret", "token"}) != "" {
 		b.r.secretAt(attr.NameRange, "remove it, since a spec must not contain secrets; "+
 			"ramd generates the secrets that it needs, and others are read from files (..._file) or with env()",
-			"%s has no attribute %q", b.what, attr.Name)
+			"%s has no attribute %q", b.title, attr.Name)
 		return ""
 	}
 	if slices.Contains(b.knownBlocks, attr.Name) {
 		b.r.errorAt(attr.NameRange, fmt.Sprintf("write %s { ... } without =", attr.Name), "%q is a block, not an attribute", attr.Name)
 		return attr.Name
 	}
-	meant = nearest(attr.Name, slices.Concat(b.knownAttrs, b.knownBlocks))
-	b.r.errorAt(attr.NameRange, b.advice(meant, misplacedHint(attr.Name, false), b.knownAttrs), "%s has no attribute %q", b.what, attr.Name)
-	return meant
+	intended = nearest(attr.Name, slices.Concat(b.knownAttrs, b.knownBlocks))
+	b.r.errorAt(attr.NameRange, b.advice(intended, misplacedHint(attr.Name, false), b.knownAttrs), "%s has no attribute %q", b.title, attr.Name)
+	return intended
 }
 
-func (b *block) unknownBlock(inner *hclsyntax.Block) (meant string) {
+func (b *block) unknownBlock(inner *hclsyntax.Block) (intended string) {
 	if slices.Contains(b.knownAttrs, inner.Type) {
 		b.r.errorAt(inner.TypeRange, fmt.Sprintf("write %s = ...", inner.Type), "%q is an attribute, not a block", inner.Type)
 		return inner.Type
 	}
-	meant = blockSynonyms[strings.TrimSuffix(inner.Type, "s")]
-	if !slices.Contains(b.knownBlocks, meant) {
-		meant = nearest(inner.Type, b.knownBlocks)
+	intended = blockSynonyms[strings.TrimSuffix(inner.Type, "s")]
+	if !slices.Contains(b.knownBlocks, intended) {
+		intended = nearest(inner.Type, b.knownBlocks)
 	}
-	advice := b.advice(meant, misplacedHint(inner.Type, len(inner.Labels) > 0), b.knownBlocks)
-	if attr := nearest(inner.Type, b.knownAttrs); meant == "" && attr != "" && len(inner.Labels) == 0 {
-		meant, advice = attr, fmt.Sprintf("write %s = ...", attr)
+	advice := b.advice(intended, misplacedHint(inner.Type, len(inner.Labels) > 0), b.knownBlocks)
+	if attr := nearest(inner.Type, b.knownAttrs); intended == "" && attr != "" && len(inner.Labels) == 0 {
+		intended, advice = attr, fmt.Sprintf("write %s = ...", attr)
 	}
-	b.r.errorAt(inner.TypeRange, advice, "%s has no block %q", b.what, inner.Type)
-	return meant
+	b.r.errorAt(inner.TypeRange, advice, "%s has no block %q", b.title, inner.Type)
+	return intended
 }
 
-// advice returns the hint for an unknown name: the name that was probably meant, the block in which the name is valid,
+// advice returns the hint for an unknown name: the name that was probably intended, the block in which the name is valid,
 // or else the names that are valid here.
-func (b *block) advice(meant, place string, known []string) string {
-	if meant != "" {
-		return fmt.Sprintf("write %s", meant)
+func (b *block) advice(intended, location string, known []string) string {
+	if intended != "" {
+		return "write " + intended
 	}
-	if place != "" {
-		return place
+	if location != "" {
+		return location
 	}
 	if len(known) == 0 {
 		return "remove it"
 	}
-	return fmt.Sprintf("remove it; %s may have %s", b.what, strings.Join(known, ", "))
+	return fmt.Sprintf("remove it; %s may have %s", b.title, strings.Join(known, ", "))
 }

@@ -8,21 +8,22 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// strings reads a list of strings. If check is not nil, it is called for each element.
-func (b *block) strings(name string, into *[]string, hint string, check func(path string, at hcl.Range, text string, v cty.Value)) {
-	v, attr, ok := b.value(name)
+// list reads a list of strings. An empty list leaves a nil field nil.
+func (b *block) list(a attribute, into *[]string) {
+	name, hint := a.name, a.example
+	v, ok := b.value(name)
 	if !ok {
 		return
 	}
 	bare, marks := v.Unmark()
 	if kind := bare.Type(); !kind.IsTupleType() && !kind.IsListType() && !kind.IsSetType() {
-		b.wrong(name, attr, "write "+hint, "%s must be a list of strings, not %s", name, describeValue(kind))
+		b.invalid(name, "write "+hint, "%s must be a list of strings, not %s", name, describeValue(kind))
 		return
 	}
 	list := make([]string, 0, bare.LengthInt())
-	for i, element := range elements(bare) {
+	for i, element := range bare.AsValueSlice() {
 		path := fmt.Sprintf("%s[%d]", b.at(name), i)
-		at := elementRange(attr.Expr, i)
+		at := elementRange(b.attrs[name].Expr, i)
 		b.r.places.ranges[path] = at
 		element = element.WithMarks(marks)
 		b.r.noteSensitive(path, element)
@@ -34,20 +35,13 @@ func (b *block) strings(name string, into *[]string, hint string, check func(pat
 			continue
 		}
 		list = append(list, text.AsString())
-		if check != nil {
-			check(path, at, text.AsString(), element)
+		if a.checkElement != nil {
+			a.checkElement(b, path, at, text.AsString(), element)
 		}
 	}
-	*into = list
-}
-
-func elements(v cty.Value) []cty.Value {
-	var list []cty.Value
-	for it := v.ElementIterator(); it.Next(); {
-		_, element := it.Element()
-		list = append(list, element)
+	if len(list) > 0 || *into != nil {
+		*into = list
 	}
-	return list
 }
 
 // elementRange returns the range of the ith element, or of the whole expression if it is not a literal list.
@@ -58,28 +52,29 @@ func elementRange(expr hclsyntax.Expression, i int) hcl.Range {
 	return expr.Range()
 }
 
-// table reads a map of strings, numbers or booleans. It calls check for each element, and converts it with asText.
-func (b *block) table(name string, into *map[string]string, hint string, asText func(cty.Value) string,
-	check func(path string, at hcl.Range, key string, v cty.Value),
-) {
-	v, attr, ok := b.value(name)
+// table reads a map of strings, numbers or booleans. Parameters are converted to PostgreSQL's notation.
+func (b *block) table(a attribute, into *map[string]string) {
+	name, hint, asText := a.name, a.example, plainText
+	if name == "parameters" {
+		asText = parameterText
+	}
+	v, ok := b.value(name)
 	if !ok {
 		return
 	}
 	bare, marks := v.Unmark()
 	if kind := bare.Type(); !kind.IsObjectType() && !kind.IsMapType() {
-		b.wrong(name, attr, "write "+hint, "%s must be a map, not %s", name, describeValue(kind))
+		b.invalid(name, "write "+hint, "%s must be a map, not %s", name, describeValue(kind))
 		return
 	}
-	written := b.keyRanges(name, attr.Expr)
+	written := b.keyRanges(name, b.attrs[name].Expr)
 	table := map[string]string{}
-	for it := bare.ElementIterator(); it.Next(); {
-		keyValue, element := it.Element()
+	for keyValue, element := range bare.Elements() {
 		key := keyValue.AsString()
 		path := b.at(name) + "." + key
 		at, found := written[key]
 		if !found {
-			at = attr.Expr.Range()
+			at = b.attrs[name].Expr.Range()
 		}
 		b.r.places.ranges[path] = at
 		element = element.WithMarks(marks)
@@ -94,7 +89,9 @@ func (b *block) table(name string, into *map[string]string, hint string, asText 
 				"%s must be one value, not %s", key, describeValue(text.Type()))
 			continue
 		}
-		check(path, at, key, element)
+		if a.checkElement != nil {
+			a.checkElement(b, path, at, key, element)
+		}
 		table[key] = asText(text)
 	}
 	if len(table) > 0 {

@@ -37,8 +37,8 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 			}
 		}
 		missing(f.attribute != "", "has no JSON name, which is also its name in the spec language")
-		missing(read[path], "has no reader: add it to language.go")
-		missing(written[path], "has no writer: add it to encode.go")
+		missing(read[path], "is not in the grammar: add it to language.go")
+		missing(written[path], "is not written by Encode")
 		missing(generated[path], "never differs from its default in the round trip: add it to roundtrip_test.go")
 		missing(shown[path], "has no example: add it to testscripts/spec/valid-whole-language.txtar")
 		missing(comments[f.owner.Name()+"."+f.Name] != "", "has no comment, which is its text in examples/guides/reference.md")

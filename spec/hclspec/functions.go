@@ -74,7 +74,7 @@ func quantifier(decisive bool) function.Function {
 			if !args[0].IsWhollyKnown() {
 				return cty.UnknownVal(cty.Bool), nil
 			}
-			found := slices.ContainsFunc(elements(args[0]), func(v cty.Value) bool {
+			found := slices.ContainsFunc(args[0].AsValueSlice(), func(v cty.Value) bool {
 				return v.RawEquals(cty.True) == decisive
 			})
 			return cty.BoolVal(found == decisive), nil

@@ -13,17 +13,17 @@ var topLevelBlocks = []string{"cluster", "variable", "locals", "module"}
 // record the names that are read.
 func clusterGrammar() []*block {
 	r := newReader(nil, Options{})
-	cluster := &block{r: r, what: "the cluster block", grammarOnly: true}
+	cluster := &block{r: r, title: "the cluster block", grammarOnly: true}
 	r.readCluster("", cluster)
 	return cluster.withInner()
 }
 
 // describe calls read with an empty inner block.
-func (b *block) describe(kind, what string, read func(*block)) {
+func (b *block) describe(kind, title string, read func(*block)) {
 	if b.path != "" {
-		what += " of " + b.what
+		title += " of " + b.title
 	}
-	inner := &block{r: b.r, path: b.at(kind), what: what, grammarOnly: true}
+	inner := &block{r: b.r, path: b.at(kind), title: title, grammarOnly: true}
 	read(inner)
 	b.inner = append(b.inner, inner)
 }
@@ -45,7 +45,7 @@ func misplacedHint(name string, onlyBlocks bool) string {
 	}
 	for _, b := range clusterGrammar() {
 		if !onlyBlocks && slices.Contains(b.knownAttrs, name) || slices.Contains(b.knownBlocks, name) {
-			return fmt.Sprintf("%s belongs in %s", name, b.what)
+			return fmt.Sprintf("%s belongs in %s", name, b.title)
 		}
 	}
 	if name == "output" {

@@ -2,9 +2,9 @@ package hclspec
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
-	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/zclconf/go-cty/cty"
 
@@ -120,7 +120,7 @@ func (l localValues) compute(name string) {
 // isLiteralString reports whether v is a string written literally in the spec.
 func isLiteralString(v cty.Value) bool {
 	bare, _ := v.Unmark()
-	return !hasMark(v, outside) && !hasMark(v, sensitive) && textOf(bare) != ""
+	return !v.HasMarkDeep(outside) && !v.HasMarkDeep(sensitive) && textOf(bare) != ""
 }
 
 // computeNeeds computes the local values and modules that an expression refers to. It returns false if the references
@@ -148,19 +148,8 @@ func (l localValues) computeNeeds(attr *hclsyntax.Attribute) bool {
 }
 
 func inTextOrder(attrs hclsyntax.Attributes) []*hclsyntax.Attribute {
-	list := make([]*hclsyntax.Attribute, 0, len(attrs))
-	for _, attr := range attrs {
-		list = append(list, attr)
-	}
-	slices.SortFunc(list, func(a, b *hclsyntax.Attribute) int {
-		return compareRanges(a.NameRange, b.NameRange)
+	return slices.SortedFunc(maps.Values(attrs), func(a, b *hclsyntax.Attribute) int {
+		at, other := a.NameRange, b.NameRange
+		return cmp.Or(cmp.Compare(at.Filename, other.Filename), cmp.Compare(at.Start.Byte, other.Start.Byte))
 	})
-	return list
-}
-
-func compareRanges(a, b hcl.Range) int {
-	return cmp.Or(
-		cmp.Compare(a.Filename, b.Filename),
-		cmp.Compare(a.Start.Byte, b.Start.Byte),
-	)
 }

@@ -164,7 +164,7 @@ func containsLiteralString(v cty.Value) bool {
 		return false
 	}
 	if v, _ = v.Unmark(); v.IsKnown() && !v.IsNull() && v.CanIterateElements() {
-		return slices.ContainsFunc(elements(v), containsLiteralString)
+		return slices.ContainsFunc(v.AsValueSlice(), containsLiteralString)
 	}
 	return isLiteralString(v)
 }

@@ -80,11 +80,11 @@ func (r *reader) parseSyntax(sources []Source) bool {
 }
 
 // checkTopLevel reports everything outside of the allowed blocks.
-func (r *reader) checkTopLevel(sources []Source, what string, allowed []string) {
+func (r *reader) checkTopLevel(sources []Source, title string, allowed []string) {
 	for _, source := range sources {
 		f := r.files[source.Name]
 		top := &block{
-			r: r, what: what,
+			r: r, title: title,
 			attrs:       f.body.Attributes,
 			blocks:      f.body.Blocks,
 			knownBlocks: allowed,
@@ -109,7 +109,7 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 	}
 	first := blocks[0]
 	whole := &block{
-		r: r, path: "", what: "the cluster",
+		r: r, path: "", title: "the cluster",
 		header: headerOf(first),
 		attrs:  hclsyntax.Attributes{},
 	}
@@ -131,7 +131,7 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 		whole.merge(b.Body)
 	}
 	c := r.readCluster(first.Labels[0], whole)
-	if !slices.Contains(r.written, "postgres") && !r.places.misnamed["postgres"] {
+	if _, written := r.places.ranges["postgres"]; !written && !r.places.misnamed["postgres"] {
 		r.places.failed["postgres.version"] = true
 		r.errorAt(whole.header, "write postgres { version = 15 }", "the cluster does not specify a PostgreSQL version")
 	}

@@ -117,6 +117,14 @@ func TestNullMeansThatAnAttributeIsMissing(t *testing.T) {
   replication {
     sync_standbys = null
   }
+  pooler {
+    max_lag = null
+  }
+  node "w" {
+    host     = "10.0.0.14"
+    witness  = true
+    priority = null
+  }
 `+threeNodes+`}`, hclspec.Options{})
 	if got.Postgres.User != "postgres" || got.Postgres.HBA != nil || got.Replication.SyncStandbys != 1 {
 		t.Errorf("got %+v, %+v", got.Postgres, got.Replication)

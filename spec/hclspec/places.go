@@ -10,6 +10,8 @@ import (
 // paths as in spec.Problem.
 type places struct {
 	ranges map[string]hcl.Range
+	// set are the attributes whose value is not null.
+	set map[string]bool
 	// failed are the parts with a reported error. Further diagnostics about them or their content are suppressed.
 	failed map[string]bool
 	// misnamed are the parts whose names were reported as misspelled. They are not also reported as missing.
@@ -21,6 +23,7 @@ type places struct {
 func newPlaces() places {
 	return places{
 		ranges:    map[string]hcl.Range{},
+		set:       map[string]bool{},
 		failed:    map[string]bool{},
 		misnamed:  map[string]bool{},
 		sensitive: map[string]bool{},

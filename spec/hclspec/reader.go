@@ -21,8 +21,6 @@ type reader struct {
 	places places
 	secret redactor
 	diags  Diagnostics
-	// written are the paths of the blocks directly inside the cluster.
-	written []string
 
 	// scope is the module's scope during a module call, and the spec's scope otherwise.
 	scope *scope
@@ -166,14 +164,8 @@ func (r *reader) findings() Diagnostics {
 func (r *reader) blocksOf(sources []Source, kind string) []*hclsyntax.Block {
 	var blocks []*hclsyntax.Block
 	for _, source := range sources {
-		f := r.files[source.Name]
-		if f.body == nil {
-			continue
-		}
-		for _, b := range f.body.Blocks {
-			if b.Type == kind {
-				blocks = append(blocks, b)
-			}
+		if body := r.files[source.Name].body; body != nil {
+			blocks = append(blocks, blocksOfType(body.Blocks, kind)...)
 		}
 	}
 	return blocks

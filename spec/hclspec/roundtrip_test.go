@@ -271,6 +271,16 @@ func TestEncodeLeavesOutDefaults(t *testing.T) {
 	}
 }
 
+// A spec that arrives as JSON may lack the key protect.
+func TestEncodeKeepsTheDefaultProtection(t *testing.T) {
+	c := mustParse(t, "cluster \"demo\" {\n postgres { version = 15 }\n"+threeNodes+"}", hclspec.Options{})
+	c.Protect = nil
+	got := mustParse(t, string(hclspec.Encode(c)), hclspec.Options{})
+	if !got.Protects(spec.ProtectData) || !got.Protects(spec.ProtectBackups) {
+		t.Errorf("protect is %q after a round trip", got.Protect)
+	}
+}
+
 // objects adds roles and databases, with the attributes that the cluster's version has.
 func (d dice) objects(c *spec.Cluster) {
 	parameters := map[string]string{"search_path": `"$user", sales`}

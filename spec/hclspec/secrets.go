@@ -56,14 +56,9 @@ func has(marks cty.ValueMarks, m mark) bool {
 	return found
 }
 
-func hasMark(v cty.Value, m mark) bool {
-	_, marks := v.UnmarkDeep()
-	return has(marks, m)
-}
-
 // rejectLiteralSecret reports a probable secret that is written literally in the spec.
 func (b *block) rejectLiteralSecret(path string, at hcl.Range, name string, v cty.Value) {
-	if !spec.IsSecretName(name) || hasMark(v, outside) || hasMark(v, sensitive) {
+	if !spec.IsSecretName(name) || v.HasMarkDeep(outside) || v.HasMarkDeep(sensitive) {
 		return
 	}
 	b.r.places.failed[path] = true
@@ -73,7 +68,7 @@ func (b *block) rejectLiteralSecret(path string, at hcl.Range, name string, v ct
 // rejectPublicSecret is like rejectLiteralSecret for a value that ramd shows to unauthenticated clients. It also
 // rejects possible secrets from files and variables.
 func (b *block) rejectPublicSecret(path string, at hcl.Range, name string, v cty.Value) {
-	if !hasMark(v, private) && !hasMark(v, sensitive) {
+	if !v.HasMarkDeep(private) && !v.HasMarkDeep(sensitive) {
 		b.rejectLiteralSecret(path, at, name, v)
 		return
 	}
@@ -87,7 +82,7 @@ func (b *block) rejectPublicSecret(path string, at hcl.Range, name string, v cty
 // rejectReadableSecret rejects a possible secret in a URL or command. Viewers can read the spec, and unlike a
 // parameter, such a secret can be kept in a file instead.
 func (b *block) rejectReadableSecret(path string, at hcl.Range, name, hint string, v cty.Value) {
-	if !hasMark(v, private) && !hasMark(v, sensitive) {
+	if !v.HasMarkDeep(private) && !v.HasMarkDeep(sensitive) {
 		return
 	}
 	b.r.secret.hide(v)
@@ -95,6 +90,21 @@ func (b *block) rejectReadableSecret(path string, at hcl.Range, name, hint strin
 	b.r.secretAt(at, hint,
 		"%s may be a secret, and viewers can read the spec: it comes from a file, or from a variable that is "+
 			"sensitive or has the name of a secret", name)
+}
+
+func (b *block) rejectSecretArgument(path string, at hcl.Range, _ string, v cty.Value) {
+	b.rejectReadableSecret(path, at, "this argument", "have the command read its secrets itself", v)
+}
+
+// rejectSecretURL returns a check that calls rejectReadableSecret for a URL that is not empty.
+func rejectSecretURL(hint string) func(b *block, name string) {
+	return func(b *block, name string) {
+		expr := b.attrs[name].Expr
+		v, _ := b.r.eval(expr)
+		if bare, _ := v.Unmark(); textOf(bare) != "" {
+			b.rejectReadableSecret(b.at(name), expr.Range(), name, hint, v)
+		}
+	}
 }
 
 func (r *reader) reportLiteralSecret(at hcl.Range, name string, v cty.Value) {
@@ -110,7 +120,7 @@ func (b *block) rejectHBASecret(path string, at hcl.Range, line string, v cty.Va
 		option, _, isOption := strings.Cut(word, "=")
 		return isOption && slices.Contains([]string{"ldapbindpasswd", "radiussecrets", "radiussecret"}, option)
 	})
-	if !holds || hasMark(v, outside) || hasMark(v, sensitive) {
+	if !holds || v.HasMarkDeep(outside) || v.HasMarkDeep(sensitive) {
 		return
 	}
 	b.r.secret.Add(line)

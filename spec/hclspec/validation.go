@@ -15,22 +15,13 @@ type rule struct{ condition, message hclsyntax.Expression }
 
 // readRules reads the validation blocks of a variable block, without evaluating them.
 func readRules(b *block) (rules []rule) {
-	b.knownBlocks = append(b.knownBlocks, "validation")
-	for _, inner := range b.blocks {
-		if inner.Type != "validation" {
-			continue
-		}
-		if len(inner.Labels) > 0 {
-			b.r.errorAt(inner.LabelRanges[0], "write validation { }", "a validation block has no label")
-		}
-		body := b.r.open(inner, b.at("validation"), "the validation block")
+	b.repeated("validation", func(body *block) {
 		body.require("condition", "condition = var.size > 0")
 		body.require("error_message", `error_message = "The size must be positive."`)
 		if condition, message := body.take("condition"), body.take("error_message"); condition != nil && message != nil {
 			rules = append(rules, rule{condition.Expr, message.Expr})
 		}
-		body.close()
-	}
+	})
 	return rules
 }
 
@@ -51,7 +42,7 @@ func (r *reader) validate(v *variable) bool {
 		}
 		if result.False() {
 			report := r.errorAt
-			if hasMark(r.scope.variables[v.name], sensitive) {
+			if r.scope.variables[v.name].HasMarkDeep(sensitive) {
 				report = r.secretAt
 			}
 			report(v.givenAt, fmt.Sprintf("correct the value; the rule is at %s", formatPosition(rule.condition.Range())),
@@ -64,7 +55,7 @@ func (r *reader) validate(v *variable) bool {
 
 func (r *reader) ruleMessage(rule rule) string {
 	message, ok := r.eval(rule.message)
-	if hasMark(message, sensitive) || hasMark(message, private) {
+	if message.HasMarkDeep(sensitive) || message.HasMarkDeep(private) {
 		return "the error message is not shown, because it may contain a secret"
 	}
 	if message, _ = message.UnmarkDeep(); !ok || textOf(message) == "" {

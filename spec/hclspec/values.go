@@ -14,41 +14,44 @@ import (
 )
 
 // value evaluates an attribute. Ok is false if the attribute is missing, null or invalid; an invalid one is reported.
-func (b *block) value(name string) (v cty.Value, attr *hclsyntax.Attribute, ok bool) {
-	attr = b.take(name)
+func (b *block) value(name string) (v cty.Value, ok bool) {
+	attr := b.take(name)
 	if attr == nil {
-		return cty.NilVal, nil, false
+		return cty.NilVal, false
 	}
-	v, ok = b.r.eval(attr.Expr)
-	if !ok {
-		b.fail(name)
-		return cty.NilVal, attr, false
+	path := b.at(name)
+	if v, ok = b.r.eval(attr.Expr); !ok {
+		b.r.places.failed[path] = true
+		return cty.NilVal, false
 	}
-	b.r.noteSensitive(b.at(name), v)
-	bare, _ := v.Unmark()
-	return v, attr, !bare.IsNull()
+	b.r.noteSensitive(path, v)
+	b.r.places.set[path] = !v.IsNull()
+	return v, !v.IsNull()
 }
 
-// fail marks an attribute as invalid, which suppresses further diagnostics about it.
-func (b *block) fail(name string) { b.r.places.failed[b.at(name)] = true }
+// isSet reports whether an attribute that has been read has a valid value other than null.
+func (b *block) isSet(name string) bool {
+	return b.r.places.set[b.at(name)] && !b.r.places.failed[b.at(name)]
+}
 
-func (b *block) wrong(name string, attr *hclsyntax.Attribute, detail, format string, args ...any) {
-	b.fail(name)
-	b.r.errorAt(attr.Expr.Range(), detail, format, args...)
+// invalid reports an error in the value of an attribute, and suppresses further diagnostics about it.
+func (b *block) invalid(name, detail, format string, args ...any) {
+	b.r.places.failed[b.at(name)] = true
+	b.r.errorAt(b.attrs[name].Expr.Range(), detail, format, args...)
 }
 
 // primitive evaluates an attribute that must be a string, a number or a boolean.
-func (b *block) primitive(name string, kind cty.Type, hint string) (cty.Value, *hclsyntax.Attribute, bool) {
-	v, attr, ok := b.value(name)
+func (b *block) primitive(name string, kind cty.Type, hint string) (cty.Value, bool) {
+	v, ok := b.value(name)
 	if !ok {
-		return cty.NilVal, attr, false
+		return cty.NilVal, false
 	}
-	v, _ = v.UnmarkDeep()
-	if v.Type() != kind {
-		b.wrong(name, attr, remedy(attr.Expr, v, kind, hint), "%s must be %s, not %s", name, describeType(kind), describeValue(v.Type()))
-		return cty.NilVal, attr, false
+	if v, _ = v.UnmarkDeep(); v.Type() != kind {
+		b.invalid(name, remedy(b.attrs[name].Expr, v, kind, hint),
+			"%s must be %s, not %s", name, describeType(kind), describeValue(v.Type()))
+		return cty.NilVal, false
 	}
-	return v, attr, true
+	return v, true
 }
 
 // remedy returns the suggested fix for a value of the wrong type.
@@ -95,27 +98,29 @@ const anyText = `"..."`
 
 // text reads a string.
 func (b *block) text(name string, into *string) {
-	if v, _, ok := b.primitive(name, cty.String, anyText); ok {
+	if v, ok := b.primitive(name, cty.String, anyText); ok {
 		*into = v.AsString()
 	}
 }
 
-// boolean reads true or false.
-func (b *block) boolean(name string, into *bool) {
-	if v, _, ok := b.primitive(name, cty.Bool, "true or false"); ok {
+// boolean reads true or false. It reports whether there was a valid value.
+func (b *block) boolean(name string, into *bool) bool {
+	v, ok := b.primitive(name, cty.Bool, "true or false")
+	if ok {
 		*into = v.True()
 	}
+	return ok
 }
 
 // integer reads a whole number. It reports whether there was a valid one.
 func (b *block) integer(name string, into *int) bool {
-	v, attr, ok := b.primitive(name, cty.Number, "a whole number such as 5")
+	v, ok := b.primitive(name, cty.Number, "a whole number such as 5")
 	if !ok {
 		return false
 	}
 	n, accuracy := v.AsBigFloat().Int64()
 	if accuracy != big.Exact || int64(int32(n)) != n {
-		b.wrong(name, attr, "write a whole number", "%s must be a whole number, at most 2147483647", name)
+		b.invalid(name, "write a whole number", "%s must be a whole number, at most 2147483647", name)
 		return false
 	}
 	*into = int(n)
@@ -124,7 +129,7 @@ func (b *block) integer(name string, into *int) bool {
 
 // size reads an amount of data such as "16MB".
 func (b *block) size(name string, into *pg.Bytes) {
-	v, attr, ok := b.primitive(name, cty.String, `"16MB"`)
+	v, ok := b.primitive(name, cty.String, `"16MB"`)
 	if !ok {
 		return
 	}
@@ -135,9 +140,9 @@ func (b *block) size(name string, into *pg.Bytes) {
 		if b.at(name) == "replication.max_lag" {
 			hint += `; use "0" to forbid loss`
 		}
-		b.wrong(name, attr, hint, "%s must not be negative", name)
+		b.invalid(name, hint, "%s must not be negative", name)
 	case err != nil:
-		b.wrong(name, attr, `write a size such as "16MB"`, "%s: %v", name, err)
+		b.invalid(name, `write a size such as "16MB"`, "%s: %v", name, err)
 	default:
 		*into = n
 	}
@@ -145,13 +150,13 @@ func (b *block) size(name string, into *pg.Bytes) {
 
 // duration reads a duration such as "1s".
 func (b *block) duration(name string, into *spec.Duration) {
-	v, attr, ok := b.primitive(name, cty.String, `"1s"`)
+	v, ok := b.primitive(name, cty.String, `"1s"`)
 	if !ok {
 		return
 	}
 	d, err := spec.ParseDuration(v.AsString())
 	if err != nil {
-		b.wrong(name, attr, `write a duration such as "300ms", "1s" or "5m"`, "%s: %v", name, err)
+		b.invalid(name, `write a duration such as "300ms", "1s" or "5m"`, "%s: %v", name, err)
 		return
 	}
 	*into = d
