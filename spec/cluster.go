@@ -122,12 +122,7 @@ type Postgres struct {
 }
 
 // RollbackLimit returns RollbackWindow, or its default.
-func (p Postgres) RollbackLimit() time.Duration {
-	if p.RollbackWindow == 0 {
-		return time.Hour
-	}
-	return p.RollbackWindow.Std()
-}
+func (p Postgres) RollbackLimit() time.Duration { return cmp.Or(p.RollbackWindow.Std(), time.Hour) }
 
 // Node is one host of the cluster. The label is its name.
 type Node struct {
@@ -273,10 +268,7 @@ type Failover struct {
 
 // RestartLimit returns RestartTimeout, or its default.
 func (f Failover) RestartLimit() time.Duration {
-	if f.RestartTimeout == 0 {
-		return max(5*time.Minute, f.Lease.Std())
-	}
-	return f.RestartTimeout.Std()
+	return cmp.Or(f.RestartTimeout.Std(), max(5*time.Minute, f.Lease.Std()))
 }
 
 // Repository is a storage location for backups and archived WAL. The label is its name.
@@ -446,11 +438,26 @@ func (c *Cluster) Node(name string) (Node, bool) {
 // Parameter returns the value that the spec sets for a PostgreSQL parameter on node n, or "" if it sets none. The name
 // is case-insensitive, as in PostgreSQL.
 func (c *Cluster) Parameter(n Node, name string) string {
-	for _, parameters := range []map[string]string{n.Parameters, c.Postgres.Parameters} {
-		for key, value := range parameters {
-			if strings.EqualFold(key, name) {
-				return value
-			}
+	_, value := c.locateParameter(n, name)
+	return value
+}
+
+// locateParameter is like Parameter, and also returns the path of the parameter.
+func (c *Cluster) locateParameter(n Node, name string) (at, value string) {
+	if key := findKeyFold(n.Parameters, name); key != "" {
+		return "node." + n.Name + ".parameters." + key, n.Parameters[key]
+	}
+	if key := findKeyFold(c.Postgres.Parameters, name); key != "" {
+		return ParametersPath + key, c.Postgres.Parameters[key]
+	}
+	return "", ""
+}
+
+// findKeyFold returns the key of parameters that equals name ignoring case, or "".
+func findKeyFold(parameters map[string]string, name string) string {
+	for key := range parameters {
+		if strings.EqualFold(key, name) {
+			return key
 		}
 	}
 	return ""
@@ -470,22 +477,25 @@ const MaxVoters = 5
 // Voters returns the names of the nodes that vote in Raft: the first MaxVoters by ID, witnesses included.
 func (c *Cluster) Voters() []string {
 	var names []string
-	for _, n := range c.nodesByID()[:min(len(c.Nodes), MaxVoters)] {
+	for _, n := range NodesByID(c.Nodes)[:min(len(c.Nodes), MaxVoters)] {
 		names = append(names, n.Name)
 	}
 	return names
 }
 
-// nodesByID returns the nodes sorted by ID. Unless the spec sets IDs, this is their order in the file.
-func (c *Cluster) nodesByID() []Node {
-	return slices.SortedStableFunc(slices.Values(c.Nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
+// NodesByID returns a copy of nodes sorted by ID, which is the order used by every plan. Unless the spec sets IDs, this
+// is their order in the file.
+func NodesByID(nodes []Node) []Node {
+	return slices.SortedFunc(slices.Values(nodes), func(a, b Node) int {
+		return cmp.Or(cmp.Compare(a.ID, b.ID), strings.Compare(a.Name, b.Name))
+	})
 }
 
 // Digest returns a hash of the spec's content, as "sha256:" and 64 hexadecimal digits. It does not depend on comments,
 // formatting, the number of files or the order of Nodes.
 func (c *Cluster) Digest() string {
 	canonical := *c
-	canonical.Nodes = c.nodesByID()
+	canonical.Nodes = NodesByID(c.Nodes)
 	b, err := json.Marshal(canonical)
 	if err != nil {
 		panic("spec: a cluster always encodes: " + err.Error())

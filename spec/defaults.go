@@ -85,26 +85,21 @@ func (c *Cluster) SetDefaultSyncStandbys() {
 }
 
 // Standbys returns the number of standbys when all nodes are up.
-func (c *Cluster) Standbys() int {
-	data := 0
-	for i := range c.Nodes {
-		if !c.Nodes[i].Witness {
-			data++
-		}
-	}
-	return max(0, data-1)
-}
+func (c *Cluster) Standbys() int { return c.countStandbys(func(n Node) bool { return !n.Witness }) }
 
 // MaxSyncStandbys returns the upper bound of SyncStandbys: the number of promotable standbys. Commits do not wait for
 // other standbys, because a write that only they had received would be lost in a failover.
-func (c *Cluster) MaxSyncStandbys() int {
-	electable := 0
+func (c *Cluster) MaxSyncStandbys() int { return c.countStandbys(Node.Promotable) }
+
+// countStandbys returns the number of matching nodes, less one for the primary.
+func (c *Cluster) countStandbys(matches func(Node) bool) int {
+	count := 0
 	for _, n := range c.Nodes {
-		if n.Promotable() {
-			electable++
+		if matches(n) {
+			count++
 		}
 	}
-	return max(0, electable-1)
+	return max(0, count-1)
 }
 
 // The values of Cluster.ReleaseTo. Released servers are managed by a system service on their hosts, or by Patroni.

@@ -31,7 +31,29 @@ func nameProblem(name string) string {
 // IsName reports whether name is valid for a cluster, node, repository or backup.
 func IsName(name string) bool { return nameProblem(name) == "" }
 
-const nameDetail = `use lower-case letters, digits and hyphens, beginning with a letter, such as "db-1"`
+// validateName reports an invalid name of a cluster or block, and returns whether the name is valid.
+func validateName(p *problems, at, noun, name string) bool {
+	reason := nameProblem(name)
+	if reason == "" {
+		return true
+	}
+	hint := `use lower-case letters, digits and hyphens, beginning with a letter, such as "db-1"`
+	if suggestion := SuggestName(name); suggestion != "" {
+		hint = `write "` + suggestion + `"`
+	}
+	p.errorf(at, hint, "%s name %q cannot be used: %s", noun, name, reason)
+	return false
+}
+
+// usedNames detects duplicate names among the blocks of one kind.
+type usedNames map[string]bool
+
+func (used usedNames) claim(p *problems, at, noun, plural, name string) {
+	if used[name] {
+		p.errorf(at, "give each "+noun+" a unique name", "there are two %s named %q", plural, name)
+	}
+	used[name] = true
+}
 
 // SuggestName returns a valid name that is similar to an invalid one, or an empty string.
 func SuggestName(name string) string {
@@ -66,12 +88,9 @@ func IsSecretName(name string) bool {
 	if strings.HasSuffix(lower, "_file") || slices.ContainsFunc(passwordPolicyPrefixes, hasPrefix) {
 		return false
 	}
-	for _, word := range []string{
-		"password", "passwd", "passphrase", "secret", "token", "credential", "private_key", "access_key", "api_key", "apikey",
-	} {
-		if strings.Contains(lower, word) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(secretWords, func(word string) bool { return strings.Contains(lower, word) })
+}
+
+var secretWords = []string{
+	"password", "passwd", "passphrase", "secret", "token", "credential", "private_key", "access_key", "api_key", "apikey",
 }

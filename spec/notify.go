@@ -106,16 +106,11 @@ func (n Notify) validateToken(p *problems, at string) {
 
 func (c *Cluster) validateNotify(p *problems) {
 	paths := blockPaths("notify", c.Notify, func(n Notify) string { return n.Name })
-	names := map[string]bool{}
+	names := usedNames{}
 	for i, n := range c.Notify {
 		at := paths[i]
-		if reason := nameProblem(n.Name); reason != "" {
-			p.errorf(at, nameHint(n.Name), "the name %q of a notify block cannot be used: %s", n.Name, reason)
-		}
-		if names[n.Name] {
-			p.errorf(at, "give each notify block a unique name", "there are two notify blocks named %q", n.Name)
-		}
-		names[n.Name] = true
+		validateName(p, at, "notify block", n.Name)
+		names.claim(p, at, "notify block", "notify blocks", n.Name)
 		n.validateReceiver(p, at)
 		n.validateToken(p, at)
 		n.validateEvents(p, at+".events")

@@ -459,16 +459,10 @@ func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 // DeclaresSetting reports whether a role or database block declares a setting, under its current or previous name.
 func (c *Cluster) DeclaresSetting(s pg.RoleSetting) bool {
 	has := func(have, name, previous string, parameters map[string]string) bool {
-		if have == "" || have != name && have != previous {
-			return false
-		}
-		for key := range parameters {
-			if strings.EqualFold(key, s.Name) {
-				return true
-			}
-		}
-		return false
+		return have != "" && (have == name || have == previous) && findKeyFold(parameters, s.Name) != ""
 	}
-	return s.Database == "" && slices.ContainsFunc(c.Roles, func(r Role) bool { return has(s.Role, r.Name, r.RenamedFrom, r.Parameters) }) ||
-		s.Role == "" && slices.ContainsFunc(c.Databases, func(d Database) bool { return has(s.Database, d.Name, d.RenamedFrom, d.Parameters) })
+	inRole := func(r Role) bool { return has(s.Role, r.Name, r.RenamedFrom, r.Parameters) }
+	inDatabase := func(d Database) bool { return has(s.Database, d.Name, d.RenamedFrom, d.Parameters) }
+	return s.Database == "" && slices.ContainsFunc(c.Roles, inRole) ||
+		s.Role == "" && slices.ContainsFunc(c.Databases, inDatabase)
 }

@@ -42,18 +42,14 @@ var managedParameters = map[string]Managed{
 
 	"ram.*": {"names that begin with ram. are reserved for ramd", "choose another name"},
 
-	"include": {
-		"ramd owns all configuration files, so that the plan shows every setting",
-		"write the parameters in the spec; file() and several spec files can share them",
-	},
-	"include_dir": {
-		"ramd owns all configuration files, so that the plan shows every setting",
-		"write the parameters in the spec; file() and several spec files can share them",
-	},
-	"include_if_exists": {
-		"ramd owns all configuration files, so that the plan shows every setting",
-		"write the parameters in the spec; file() and several spec files can share them",
-	},
+	"include":           managedInclude,
+	"include_dir":       managedInclude,
+	"include_if_exists": managedInclude,
+}
+
+var managedInclude = Managed{
+	"ramd owns all configuration files, so that the plan shows every setting",
+	"write the parameters in the spec; file() and several spec files can share them",
 }
 
 // archiveParameters configure WAL archiving. ramd manages them if the spec has an archive block.

@@ -216,46 +216,27 @@ func (s *Schedule) instants(date time.Time, hour, minute int) []time.Time {
 	year, month, day := date.Date()
 	wall := time.Date(year, month, day, hour, minute, 0, 0, time.UTC)
 	// The same wall time with the offset of the day before and with that of the day after.
-	before := s.at(wall, offsetAt(wall.Add(-24*time.Hour), s.location))
-	after := s.at(wall, offsetAt(wall.Add(24*time.Hour), s.location))
-	shows := func(at time.Time) bool {
+	withOffsetAt := func(t time.Time) time.Time {
+		_, offset := t.In(s.location).Zone()
+		return wall.Add(-time.Duration(offset) * time.Second).In(s.location)
+	}
+	before, after := withOffsetAt(wall.Add(-24*time.Hour)), withOffsetAt(wall.Add(24*time.Hour))
+	matches := func(at time.Time) bool {
 		return at.Hour() == hour && at.Minute() == minute && at.Day() == day
 	}
 	switch {
-	case shows(before) && shows(after) && !before.Equal(after) && s.hours == everyHour:
+	case matches(before) && matches(after) && !before.Equal(after) && s.hours == everyHour:
 		return []time.Time{before, after}
-	case shows(before):
+	case matches(before):
 		return []time.Time{before}
-	case shows(after):
+	case matches(after):
 		return []time.Time{after}
 	case s.hours == everyHour:
 		return nil // the hours before and after the skipped one are 60 minutes apart
 	default:
-		return []time.Time{changeBetween(after, before)}
+		transition, _ := before.ZoneBounds() // with the old offset, a skipped time falls after the transition
+		return []time.Time{transition}
 	}
-}
-
-func (s *Schedule) at(wall time.Time, offset int) time.Time {
-	return wall.Add(-time.Duration(offset) * time.Second).In(s.location)
-}
-
-func offsetAt(t time.Time, location *time.Location) int {
-	_, offset := t.In(location).Zone()
-	return offset
-}
-
-// changeBetween returns the time in (from, to] at which the UTC offset changes.
-func changeBetween(from, to time.Time) time.Time {
-	_, old := from.Zone()
-	for to.Sub(from) > time.Second {
-		middle := from.Add(to.Sub(from) / 2).Truncate(time.Second)
-		if _, offset := middle.Zone(); offset == old {
-			from = middle
-		} else {
-			to = middle
-		}
-	}
-	return to
 }
 
 // LoadTimezone returns an IANA time zone, such as UTC or Europe/Stockholm. It returns an error for an empty or unknown

@@ -77,7 +77,7 @@ func (c *Cluster) validateSlots(p *problems) {
 	}
 	if c.HasLogicalSlots() && c.versionUsable() {
 		c.validateSlotParameters(p, "postgres.parameters", c.Postgres.Parameters)
-		for i, at := range blockPaths("node", c.Nodes, func(n Node) string { return n.Name }) {
+		for i, at := range c.nodePaths() {
 			c.validateSlotParameters(p, at+".parameters", c.Nodes[i].Parameters)
 		}
 	}

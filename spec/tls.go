@@ -26,26 +26,16 @@ func (c *Cluster) ManagesTLS() bool {
 func (c *Cluster) tlsParameters() (paths []string) {
 	add := func(at string, parameters map[string]string) {
 		for _, name := range []string{"ssl", certificateParameter, keyParameter} {
-			if spelled := findKeyFold(parameters, name); spelled != "" {
-				paths = append(paths, at+"."+spelled)
+			if key := findKeyFold(parameters, name); key != "" {
+				paths = append(paths, at+"."+key)
 			}
 		}
 	}
 	add("postgres.parameters", c.Postgres.Parameters)
-	for i, at := range blockPaths("node", c.Nodes, func(n Node) string { return n.Name }) {
+	for i, at := range c.nodePaths() {
 		add(at+".parameters", c.Nodes[i].Parameters)
 	}
 	return paths
-}
-
-// findKeyFold returns the key of parameters that equals name ignoring case, or "".
-func findKeyFold(parameters map[string]string, name string) string {
-	for spelled := range parameters {
-		if strings.EqualFold(spelled, name) {
-			return spelled
-		}
-	}
-	return ""
 }
 
 func (c *Cluster) validateTLS(p *problems) {
@@ -80,14 +70,14 @@ func (c *Cluster) validateCustomCertificates(p *problems) {
 		p.errorf(at, `write an absolute path, such as "/etc/ssl/orders-ca.crt"`,
 			"tls_ca_file %q is not an absolute path", c.Postgres.TLSCAFile)
 	}
-	for _, there := range c.tlsParameters() {
-		if strings.EqualFold(there[strings.LastIndex(there, ".")+1:], "ssl") {
-			p.errorf(there, "remove it", "ramd sets ssl, because the postgres block has tls_ca_file")
+	for _, parameter := range c.tlsParameters() {
+		if strings.EqualFold(parameter[strings.LastIndex(parameter, ".")+1:], "ssl") {
+			p.errorf(parameter, "remove it", "ramd sets ssl, because the postgres block has tls_ca_file")
 		}
 	}
 	for _, n := range c.Nodes {
 		for _, name := range []string{certificateParameter, keyParameter} {
-			if !n.Witness && findKeyFold(n.Parameters, name) == "" && findKeyFold(c.Postgres.Parameters, name) == "" {
+			if found, _ := c.locateParameter(n, name); !n.Witness && found == "" {
 				p.errorf(at, "write "+name+" in the parameters of the postgres block, or of the node, "+
 					"or remove tls_ca_file so that ramd issues the certificates",
 					"node %s has no %s, which is required with tls_ca_file", n.Name, name)

@@ -23,9 +23,7 @@ const (
 // binaries exist. The spec is usable if no problem has SeverityError.
 func (c *Cluster) Validate() []Problem {
 	var p problems
-	if reason := nameProblem(c.Name); reason != "" {
-		p.errorf("name", nameHint(c.Name), "cluster name %q cannot be used: %s", c.Name, reason)
-	}
+	validateName(&p, "name", "cluster", c.Name)
 	if c.Source != nil {
 		c.Source.validate(&p)
 	}
@@ -130,13 +128,6 @@ func (c *Cluster) validateProtect(p *problems) {
 			p.errorf(at, "remove the duplicate", "protect lists %q twice", what)
 		}
 	}
-}
-
-func nameHint(name string) string {
-	if suggestion := SuggestName(name); suggestion != "" {
-		return `write "` + suggestion + `"`
-	}
-	return nameDetail
 }
 
 func quotedList(names []string) string {

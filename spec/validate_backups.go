@@ -12,16 +12,11 @@ import (
 
 func (c *Cluster) validateRepositories(p *problems) {
 	paths := blockPaths("repository", c.Repositories, func(r Repository) string { return r.Name })
-	names, urls := map[string]bool{}, map[string]string{}
+	names, urls := usedNames{}, map[string]string{}
 	for i, r := range c.Repositories {
 		at := paths[i]
-		if reason := nameProblem(r.Name); reason != "" {
-			p.errorf(at, nameHint(r.Name), "repository name %q cannot be used: %s", r.Name, reason)
-		}
-		if names[r.Name] {
-			p.errorf(at, "give each repository a unique name", "there are two repositories named %q", r.Name)
-		}
-		names[r.Name] = true
+		validateName(p, at, "repository", r.Name)
+		names.claim(p, at, "repository", "repositories", r.Name)
 		if owner, taken := urls[r.URL]; taken && r.URL != "" && r.AsOf == "" {
 			p.errorf(at+".url", "give every repository its own directory or bucket prefix", "repository %q has the same URL", owner)
 		} else if r.AsOf == "" {
@@ -153,12 +148,12 @@ func urlHoldsSecret(u *url.URL) bool {
 
 // validateReference checks that a block refers to a repository that exists, and reports whether it does.
 func (c *Cluster) validateReference(p *problems, at, repository string) bool {
-	if slices.ContainsFunc(c.Repositories, func(r Repository) bool { return r.Name == repository }) {
-		return true
-	}
 	var names []string
 	for _, r := range c.Repositories {
 		names = append(names, r.Name)
+	}
+	if slices.Contains(names, repository) {
+		return true
 	}
 	detail := `add repository "` + repository + `" { url = "..." }`
 	if len(names) > 0 {
@@ -189,9 +184,9 @@ func (c *Cluster) validateArchive(p *problems) {
 func (c *Cluster) validateExternalArchive(p *problems) {
 	checked := map[string]bool{}
 	for _, n := range c.Nodes {
-		at, mode := c.parameter(n, "archive_mode")
-		_, command := c.parameter(n, "archive_command")
-		_, library := c.parameter(n, "archive_library")
+		at, mode := c.locateParameter(n, "archive_mode")
+		_, command := c.locateParameter(n, "archive_command")
+		_, library := c.locateParameter(n, "archive_library")
 		known, _ := pg.LookupSetting("archive_mode", c.Postgres.Version)
 		if mode = known.Normalize(mode); checked[at] || mode != "on" && mode != "always" || command != "" || library != "" {
 			continue
@@ -200,21 +195,6 @@ func (c *Cluster) validateExternalArchive(p *problems) {
 		p.errorf(at, "set archive_command, or remove archive_mode; to let ramd archive the WAL, add an archive block",
 			"archive_mode = %s needs an archive_command: without one, PostgreSQL keeps all WAL until the disk is full", mode)
 	}
-}
-
-// parameter returns the path and value of a parameter for node n. The name must be in lower case.
-func (c *Cluster) parameter(n Node, name string) (at, value string) {
-	for _, block := range []struct {
-		at         string
-		parameters map[string]string
-	}{{"node." + n.Name, n.Parameters}, {"postgres", c.Postgres.Parameters}} {
-		for spelled, v := range block.parameters {
-			if strings.ToLower(spelled) == name {
-				return block.at + ".parameters." + spelled, v
-			}
-		}
-	}
-	return "", ""
 }
 
 // maxBackupName leaves room for the time in a backup's identifier.
@@ -230,27 +210,26 @@ const (
 
 func (c *Cluster) validateBackups(p *problems) {
 	paths := blockPaths("backup", c.Backups, func(b Backup) string { return b.Name })
-	names := map[string]bool{}
+	names := usedNames{}
 	for i, b := range c.Backups {
 		at := paths[i]
-		if reason := nameProblem(b.Name); reason != "" {
-			p.errorf(at, nameHint(b.Name), "backup name %q cannot be used: %s", b.Name, reason)
-		} else if len(b.Name) > maxBackupName {
+		if validateName(p, at, "backup", b.Name) && len(b.Name) > maxBackupName {
 			p.errorf(at, "shorten it",
 				"backup name %q has %d characters, more than %d: the identifier of a backup consists of the time and this name",
 				b.Name, len(b.Name), maxBackupName)
 		}
-		if names[b.Name] {
-			p.errorf(at, "give each backup a unique name", "there are two backups named %q", b.Name)
-		}
-		names[b.Name] = true
+		names.claim(p, at, "backup", "backups", b.Name)
 		c.validateReference(p, at+".repository", b.Repository)
 		c.validateBackupSource(p, at+".from", b.From)
 		if b.MaxRate != 0 && (b.MaxRate < minRate || b.MaxRate > maxRate) {
 			p.errorf(at+".max_rate", "leave it out for no limit",
 				"max_rate %s cannot be used: PostgreSQL accepts %s to %s per second", b.MaxRate, minRate, maxRate)
 		}
-		validateSchedules(p, at, b)
+		location := validateTimezone(p, at+".timezone", b.Timezone)
+		validateSchedule(p, at+".schedule", b.Schedule, location)
+		if b.Verify != nil {
+			validateSchedule(p, at+".verify.schedule", b.Verify.Schedule, location)
+		}
 		validateKeep(p, at+".keep", b.Keep)
 	}
 }
@@ -268,15 +247,13 @@ func (c *Cluster) validateBackupSource(p *problems, at, from string) {
 	}
 }
 
-func validateSchedules(p *problems, at string, b Backup) {
-	location, err := LoadTimezone(b.Timezone)
+// validateTimezone returns the named time zone, or nil after reporting an error.
+func validateTimezone(p *problems, at, name string) *time.Location {
+	location, err := LoadTimezone(name)
 	if err != nil {
-		p.errorf(at+".timezone", `the default is "UTC"`, "%v", err)
+		p.errorf(at, `the default is "UTC"`, "%v", err)
 	}
-	validateSchedule(p, at+".schedule", b.Schedule, location)
-	if b.Verify != nil {
-		validateSchedule(p, at+".verify.schedule", b.Verify.Schedule, location)
-	}
+	return location
 }
 
 func validateSchedule(p *problems, at, line string, location *time.Location) {

@@ -15,11 +15,11 @@ func (c *Cluster) validateNodes(p *problems) {
 		p.errorf("node", `write node "a" { host = "10.0.0.11" } and one such block for every host`, "the cluster has no nodes")
 		return
 	}
-	paths := blockPaths("node", c.Nodes, func(n Node) string { return n.Name })
-	taken := newClaims()
+	paths, names := c.nodePaths(), usedNames{}
+	taken := claims{map[int]string{}, map[hostPorts]string{}, map[string]string{}, map[string]string{}}
 	for i, n := range c.Nodes {
 		c.validateNode(p, paths[i], n)
-		taken.claimName(p, paths[i], n)
+		names.claim(p, paths[i], "node", "nodes", n.Name)
 		taken.claimID(p, paths[i], n)
 		taken.claimAddresses(p, paths[i], n)
 		taken.claimDataDir(p, paths[i], n)
@@ -27,10 +27,13 @@ func (c *Cluster) validateNodes(p *problems) {
 	c.validateVoters(p, paths)
 }
 
+func (c *Cluster) nodePaths() []string {
+	return blockPaths("node", c.Nodes, func(n Node) string { return n.Name })
+}
+
 func (c *Cluster) validateNode(p *problems, at string, n Node) {
-	if reason := nameProblem(n.Name); reason != "" {
-		p.errorf(at, nameHint(n.Name), "node name %q cannot be used: %s", n.Name, reason)
-	} else if n.Name == FromPrimary || n.Name == FromStandby {
+	validateName(p, at, "node", n.Name)
+	if n.Name == FromPrimary || n.Name == FromStandby {
 		p.errorf(at, "choose another name", "node name %q is the name of a role, which can change from node to node", n.Name)
 	}
 	if n.ID < 1 {
@@ -77,15 +80,14 @@ func validateWitness(p *problems, at string, n Node) {
 
 // validateVoters checks that some node is promotable, and warns about voters that add no fault tolerance.
 func (c *Cluster) validateVoters(p *problems, paths []string) {
-	electable, voters := false, c.Voters()
+	voters := c.Voters()
 	for i, n := range c.Nodes {
-		electable = electable || n.Promotable()
 		if n.Witness && !slices.Contains(voters, n.Name) {
 			p.warnf(paths[i]+".witness", fmt.Sprintf("move it among the first %d nodes (by id, where ids are written), or remove it", MaxVoters),
 				"witness %q does not vote: only the first %d nodes do", n.Name, MaxVoters)
 		}
 	}
-	if !electable {
+	if !slices.ContainsFunc(c.Nodes, Node.Promotable) {
 		p.errorf("node", "give a node without witness = true a priority above 0",
 			"no node can become the primary: every node is a witness or has priority 0")
 	}
@@ -134,9 +136,8 @@ func (ports Ports) named() []namedPort {
 	return all
 }
 
-// claims records the names, IDs, addresses and directories of the nodes checked so far, to detect duplicates.
+// claims records the IDs, addresses and directories of the nodes checked so far, to detect duplicates.
 type claims struct {
-	names     map[string]bool
 	ids       map[int]string
 	hosts     map[hostPorts]string
 	addresses map[string]string
@@ -147,23 +148,6 @@ type claims struct {
 type hostPorts struct {
 	host  string
 	ports Ports
-}
-
-func newClaims() claims {
-	return claims{
-		names:     map[string]bool{},
-		ids:       map[int]string{},
-		hosts:     map[hostPorts]string{},
-		addresses: map[string]string{},
-		dataDirs:  map[string]string{},
-	}
-}
-
-func (c claims) claimName(p *problems, at string, n Node) {
-	if c.names[n.Name] {
-		p.errorf(at, "give each node a unique name", "there are two nodes named %q", n.Name)
-	}
-	c.names[n.Name] = true
 }
 
 func (c claims) claimID(p *problems, at string, n Node) {
@@ -201,13 +185,13 @@ func (c claims) claimDataDir(p *problems, at string, n Node) {
 	if n.DataDir == "" || n.Witness {
 		return
 	}
-	place := canonicalHost(n.Host) + ":" + path.Clean(n.DataDir)
-	if owner, taken := c.dataDirs[place]; taken {
+	location := canonicalHost(n.Host) + ":" + path.Clean(n.DataDir)
+	if owner, taken := c.dataDirs[location]; taken {
 		p.errorf(at+".data_dir", "give every node its own directory", "node %[3]q already uses data_dir %[1]q on %[2]s",
 			n.DataDir, n.Host, owner)
 		return
 	}
-	c.dataDirs[place] = n.Name
+	c.dataDirs[location] = n.Name
 }
 
 var hostPattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9_-]*[A-Za-z0-9])?)*\.?$`)
@@ -227,8 +211,7 @@ func hostProblem(host string) string {
 		return "it contains a port, which belongs in the ports block"
 	}
 	switch {
-	case strings.Contains(host, "/"):
-		return "it is neither an address nor a host name"
+
 	case len(host) > 253 || !hostPattern.MatchString(host):
 		return "it is neither an address nor a host name"
 	case strings.Trim(host, "0123456789.") == "":

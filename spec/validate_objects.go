@@ -14,9 +14,6 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// maxIdentifier is the length in bytes at which PostgreSQL truncates a name.
-const maxIdentifier = 63
-
 // ReservedRole reports whether a role block cannot have this name, because the role belongs to ram or to PostgreSQL.
 func ReservedRole(name string) bool {
 	return strings.HasPrefix(name, "ram_") || strings.HasPrefix(name, "pg_") ||
@@ -107,8 +104,8 @@ func (v objectRules) identifier(at, name string) {
 	switch {
 	case name == "":
 		v.errorf(at, "write a name", "the name is empty")
-	case len(name) > maxIdentifier:
-		v.errorf(at, "choose a shorter name", "%q has %d bytes, and PostgreSQL truncates names to %d", name, len(name), maxIdentifier)
+	case len(name) > pg.MaxIdentifier:
+		v.errorf(at, "choose a shorter name", "%q has %d bytes, and PostgreSQL truncates names to %d", name, len(name), pg.MaxIdentifier)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
 		v.errorf(at, "remove them", "%q contains control characters", name)
 	}

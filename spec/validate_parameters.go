@@ -27,6 +27,7 @@ func (c *Cluster) validateParameters(p *problems, at string, parameters map[stri
 }
 
 func (c *Cluster) validateParameter(p *problems, at, name, value string, node *Node) {
+	lower := strings.ToLower(name)
 	if managed, ok := c.ManagedParameter(name); ok {
 		nodes := c.Nodes
 		if node != nil {
@@ -37,7 +38,7 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 		}
 		return
 	}
-	if node != nil && slices.Contains(clusterWideParameters, strings.ToLower(name)) {
+	if node != nil && SameOnAllNodes(lower) {
 		p.errorf(at, "write it in postgres { parameters = { ... } }",
 			"%s cannot differ between nodes: a standby stops if its value is smaller than the primary's", name)
 	}
@@ -61,10 +62,10 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 		c.settingReporter(p)(at, detail, "%s", summary)
 		return
 	}
-	validateAddresses(p, at, strings.ToLower(name), value)
-	c.validateSafety(p, at, strings.ToLower(name), setting.Normalize(value))
-	warnCodeExecution(p, at, strings.ToLower(name), value)
-	c.warnPgraft(p, at, strings.ToLower(name), value)
+	validateAddresses(p, at, lower, value)
+	c.validateSafety(p, at, lower, setting.Normalize(value))
+	warnCodeExecution(p, at, lower, value)
+	c.warnPgraft(p, at, lower, value)
 }
 
 // validateAddresses checks listen_addresses and unix_socket_directories. PostgreSQL skips a nonexistent address, and
@@ -89,7 +90,7 @@ func isIP(text string) bool {
 func (c *Cluster) unknownParameter(p *problems, at, name string) {
 	detail := "remove it; parameters of extensions have a dot in their name, such as pg_stat_statements.max"
 	if near := pg.NearestSetting(name, c.Postgres.Version); near != "" {
-		detail = fmt.Sprintf("write %s", near)
+		detail = "write " + near
 	} else if since := versionsOf(name); since != "" {
 		detail = since
 	}

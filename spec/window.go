@@ -28,21 +28,12 @@ const minWindow = 5 * time.Minute
 
 func (c *Cluster) validateWindows(p *problems) {
 	paths := blockPaths("maintenance_window", c.MaintenanceWindows, func(w MaintenanceWindow) string { return w.Name })
-	names := map[string]bool{}
+	names := usedNames{}
 	for i, w := range c.MaintenanceWindows {
 		at := paths[i]
-		if reason := nameProblem(w.Name); reason != "" {
-			p.errorf(at, nameHint(w.Name), "maintenance window name %q cannot be used: %s", w.Name, reason)
-		}
-		if names[w.Name] {
-			p.errorf(at, "give each window a unique name", "there are two maintenance windows named %q", w.Name)
-		}
-		names[w.Name] = true
-		location, err := LoadTimezone(w.Timezone)
-		if err != nil {
-			p.errorf(at+".timezone", `the default is "UTC"`, "%v", err)
-		}
-		validateSchedule(p, at+".schedule", w.Schedule, location)
+		validateName(p, at, "maintenance window", w.Name)
+		names.claim(p, at, "window", "maintenance windows", w.Name)
+		validateSchedule(p, at+".schedule", w.Schedule, validateTimezone(p, at+".timezone", w.Timezone))
 		if w.Duration.Std() < minWindow {
 			p.errorf(at+".duration", `write "5m" or more, such as "2h"`, "a window of %s is too short for a restart", w.Duration)
 		}

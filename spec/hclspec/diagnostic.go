@@ -52,11 +52,7 @@ func (ds Diagnostics) count(severity spec.Severity) int {
 }
 
 // Error implements error. It returns all diagnostics, rendered without color.
-func (ds Diagnostics) Error() string {
-	var text strings.Builder
-	ds.Render(&text, RenderOptions{})
-	return strings.TrimSuffix(text.String(), "\n")
-}
+func (ds Diagnostics) Error() string { return strings.TrimSuffix(ds.Text(false), "\n") }
 
 // maxFirst limits the summary returned by First, in bytes.
 const maxFirst = 300

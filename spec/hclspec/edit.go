@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsyntax"
 	"github.com/hashicorp/hcl/v2/hclwrite"
 
@@ -114,9 +115,9 @@ func (e *editor) encode(name string, c *spec.Cluster) *hclsyntax.Body {
 	return blocksOfType(f.body.Blocks, "cluster")[0].Body
 }
 
-func (e *editor) text(n hclsyntax.Node) string {
-	return string(n.Range().SliceBytes(e.files[n.Range().Filename].Text))
-}
+func (e *editor) text(n hclsyntax.Node) string { return e.textAt(n.Range()) }
+
+func (e *editor) textAt(at hcl.Range) string { return string(at.SliceBytes(e.files[at.Filename].Text)) }
 
 // implicitBlocks exist even if they are not written. Encode omits them while all their attributes have their defaults.
 var implicitBlocks = []string{"replication", "failover", "ports", "keep"}
@@ -124,16 +125,12 @@ var implicitBlocks = []string{"replication", "failover", "ports", "keep"}
 // body edits the blocks that together are written for one object, whose encoding changes from have to want. There are
 // several only for the cluster, and none if the object is generated.
 func (e *editor) body(written []*hclsyntax.Block, path string, have, want *hclsyntax.Body) error {
-	for _, attr := range inTextOrder(want.Attributes) {
-		if err := e.attribute(written, path, attr.Name, have.Attributes[attr.Name], attr); err != nil {
+	removed := slices.DeleteFunc(inTextOrder(have.Attributes), func(a *hclsyntax.Attribute) bool {
+		return want.Attributes[a.Name] != nil
+	})
+	for _, a := range append(inTextOrder(want.Attributes), removed...) {
+		if err := e.attribute(written, path, a.Name, have.Attributes[a.Name], want.Attributes[a.Name]); err != nil {
 			return err
-		}
-	}
-	for _, attr := range inTextOrder(have.Attributes) {
-		if want.Attributes[attr.Name] == nil {
-			if err := e.attribute(written, path, attr.Name, attr, nil); err != nil {
-				return err
-			}
 		}
 	}
 	for _, b := range want.Blocks {

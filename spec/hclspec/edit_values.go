@@ -127,7 +127,7 @@ func (e *editor) merged(written hclsyntax.Expression, have, want []element) (str
 		if p.wanted != nil && len(p.wanted.value.Variables()) > 0 {
 			return "", errSensitive
 		} else if p.wanted != nil {
-			changes = append(changes, string(p.wanted.at.SliceBytes(e.files[p.wanted.at.Filename].Text)))
+			changes = append(changes, e.textAt(p.wanted.at))
 		}
 	}
 	for _, old := range have {
@@ -180,16 +180,15 @@ func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces
 }
 
 func (e *editor) pieceText(p piece) (string, error) {
-	slice := func(at hcl.Range) string { return string(at.SliceBytes(e.files[at.Filename].Text)) }
 	switch {
 	case p.wanted == nil:
-		return slice(p.written.at), nil
+		return e.textAt(p.written.at), nil
 	case len(p.wanted.value.Variables()) > 0:
 		return "", errSensitive
 	case p.written == nil:
-		return slice(p.wanted.at), nil
+		return e.textAt(p.wanted.at), nil
 	}
 	key := p.written.at
 	key.End = p.written.value.Range().Start
-	return slice(key) + e.text(p.wanted.value), nil
+	return e.textAt(key) + e.text(p.wanted.value), nil
 }

@@ -41,7 +41,7 @@ func (r *reader) instancesOf(b *hclsyntax.Block) (instances []instance, ok bool)
 		return nil, false
 	}
 	collection, marks := v.Unmark()
-	if summary, detail := checkForEach(collection, marks); summary != "" {
+	if summary, detail := checkForEach(collection, v.HasMark(sensitive)); summary != "" {
 		r.errorAt(attr.Expr.Range(), detail, "%s", summary)
 		return nil, false
 	}
@@ -53,11 +53,11 @@ func (r *reader) instancesOf(b *hclsyntax.Block) (instances []instance, ok bool)
 }
 
 // checkForEach returns why a value cannot be used for for_each, or empty strings if it can.
-func checkForEach(v cty.Value, marks cty.ValueMarks) (summary, detail string) {
+func checkForEach(v cty.Value, isSensitive bool) (summary, detail string) {
 	kind := v.Type()
 	isSet := kind.IsSetType() && !v.IsNull() && (kind.ElementType() == cty.String || v.LengthInt() == 0)
 	switch {
-	case has(marks, sensitive):
+	case isSensitive:
 		return "for_each cannot be sensitive, because ram reports the names", "use a variable that is not sensitive"
 	case v.IsNull() || !isSet && !kind.IsMapType() && !kind.IsObjectType():
 		return "for_each must be a map or a set of strings", `write { a = "10.0.0.11" }, or convert a list with toset(...)`

@@ -112,20 +112,17 @@ func TestGolden(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txtar"), func(t *testing.T) {
 			g := readGolden(t, path)
 			cluster, diagnostics := hclspec.Parse(g.sources, g.opts)
-			var text strings.Builder
-			if err := diagnostics.Render(&text, hclspec.RenderOptions{}); err != nil {
-				t.Fatal(err)
-			}
+			text := diagnostics.Text(false)
 			if *update {
-				g.update(t, text.String())
-			} else if diff := cmp.Diff(g.files["want"], text.String()); diff != "" {
+				g.update(t, text)
+			} else if diff := cmp.Diff(g.files["want"], text); diff != "" {
 				t.Errorf("diagnostics (-want +got):\n%s", diff)
 			}
 			if (cluster == nil) != diagnostics.HasErrors() {
 				t.Errorf("cluster is nil: %t, errors: %d", cluster == nil, diagnostics.Errors())
 			}
 			if valid := strings.HasPrefix(filepath.Base(path), "valid-"); valid && len(diagnostics) > 0 {
-				t.Errorf("a case named valid has findings:\n%s", text.String())
+				t.Errorf("a case named valid has findings:\n%s", text)
 			}
 		})
 	}

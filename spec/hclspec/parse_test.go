@@ -288,21 +288,14 @@ func TestDiagnosticsAreTheSameAfterJSON(t *testing.T) {
 
 func TestColorAddsOnlyEscapes(t *testing.T) {
 	_, diagnostics := parse("cluster \"demo\" {\n  nod \"a\" {\n  }\n}\n", hclspec.Options{})
-	var plain, colored bytes.Buffer
-	if err := diagnostics.Render(&plain, hclspec.RenderOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	if err := diagnostics.Render(&colored, hclspec.RenderOptions{Color: true}); err != nil {
-		t.Fatal(err)
-	}
-	stripped := colored.String()
+	stripped := diagnostics.Text(true)
 	for _, escape := range []string{"\x1b[0m", "\x1b[1m", "\x1b[1;31m", "\x1b[36m"} {
 		if !strings.Contains(stripped, escape) {
 			t.Errorf("no %q in the colored text", escape)
 		}
 		stripped = strings.ReplaceAll(stripped, escape, "")
 	}
-	if diff := cmp.Diff(plain.String(), stripped); diff != "" {
+	if diff := cmp.Diff(diagnostics.Text(false), stripped); diff != "" {
 		t.Errorf("(-plain +colored without escapes):\n%s", diff)
 	}
 }

@@ -2,7 +2,6 @@ package hclspec
 
 import (
 	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"unicode"
@@ -10,12 +9,6 @@ import (
 
 	"github.com/ramhq/ram/spec"
 )
-
-// RenderOptions are the options of Diagnostics.Render.
-type RenderOptions struct {
-	// Color adds ANSI colors for a terminal.
-	Color bool
-}
 
 const (
 	escapeReset  = "\x1b[0m"
@@ -25,18 +18,17 @@ const (
 	escapeCyan   = "\x1b[36m"
 )
 
-// Render writes the diagnostics in human-readable form: the position and summary, the source line with the offending
-// part underlined, and the suggested fix. It returns any error from w.
-func (ds Diagnostics) Render(w io.Writer, opts RenderOptions) error {
+// Text returns the diagnostics in human-readable form: the position and summary, the source line with the offending
+// part underlined, and the suggested fix. With color, it contains ANSI escape sequences.
+func (ds Diagnostics) Text(color bool) string {
 	var text strings.Builder
 	for i, d := range ds {
 		if i > 0 {
 			text.WriteByte('\n')
 		}
-		d.render(&text, opts)
+		d.render(&text, color)
 	}
-	_, err := io.WriteString(w, text.String())
-	return err
+	return text.String()
 }
 
 // visible replaces characters that could redraw the terminal or reverse the text direction, so that an untrusted spec
@@ -50,10 +42,10 @@ func visible(text string) string {
 	}, text)
 }
 
-func (d Diagnostic) render(text *strings.Builder, opts RenderOptions) {
+func (d Diagnostic) render(text *strings.Builder, color bool) {
 	d.File, d.Summary, d.Snippet, d.Detail = visible(d.File), visible(d.Summary), visible(d.Snippet), visible(d.Detail)
 	paint := func(escape, s string) string {
-		if !opts.Color || s == "" {
+		if !color || s == "" {
 			return s
 		}
 		return escape + s + escapeReset

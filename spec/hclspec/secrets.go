@@ -14,8 +14,7 @@ import (
 // noteSensitive records whether a part of the spec comes from a sensitive variable and must not be shown. A list or map is not
 // sensitive if only one of its elements is.
 func (r *reader) noteSensitive(path string, v cty.Value) {
-	bare, marks := v.Unmark()
-	if has(marks, sensitive) && !bare.IsNull() && !isEmpty(bare) {
+	if bare, _ := v.Unmark(); v.HasMark(sensitive) && !bare.IsNull() && !isEmpty(bare) {
 		r.places.sensitive[path] = true
 		r.secret.hide(v)
 	}
@@ -49,11 +48,6 @@ func (r *reader) markSensitive(c *spec.Cluster) *spec.Cluster {
 			"%s cannot be sensitive, because ram reports its value", path)
 	}
 	return c
-}
-
-func has(marks cty.ValueMarks, m mark) bool {
-	_, found := marks[m]
-	return found
 }
 
 // rejectLiteralSecret reports a probable secret that is written literally in the spec.

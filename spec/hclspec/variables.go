@@ -18,9 +18,10 @@ import (
 
 // variable is the content of a variable block.
 type variable struct {
-	name      string
-	declared  hcl.Range
-	kind      cty.Type // cty.DynamicPseudoType if the block has no type
+	name     string
+	declared hcl.Range
+	kind     cty.Type // cty.DynamicPseudoType if the block has no type
+
 	typed     bool
 	optional  *typeexpr.Defaults // of the optional attributes in kind; nil for none
 	rules     []rule
@@ -106,8 +107,7 @@ func (r *reader) readVariable(b *hclsyntax.Block) *variable {
 	}
 	v := &variable{name: b.Labels[0], declared: headerOf(b), givenAt: headerOf(b), kind: cty.DynamicPseudoType, fallback: cty.NilVal}
 	body := r.open(b, "variable."+v.name, fmt.Sprintf("variable %q", v.name))
-	var description string
-	body.text("description", &description)
+	body.text("description", new(string))
 	body.boolean("sensitive", &v.sensitive)
 	if attr := body.take("type"); attr != nil {
 		kind, optional, diags := typeexpr.TypeConstraintWithDefaults(attr.Expr)
@@ -172,9 +172,7 @@ type given struct {
 func (r *reader) givenValues(variables map[string]*variable) map[string]*given {
 	values := map[string]*given{}
 	for _, source := range r.opts.VarFiles {
-		for name, value := range r.readVarFile(source, variables) {
-			values[name] = value
-		}
+		maps.Copy(values, r.readVarFile(source, variables))
 	}
 	known := slices.Sorted(maps.Keys(variables))
 	for _, name := range slices.Sorted(maps.Keys(r.opts.Vars)) {
@@ -193,7 +191,7 @@ func (r *reader) givenValues(variables map[string]*variable) map[string]*given {
 
 func undeclared(name string, known []string) string {
 	if near := nearest(name, known); near != "" {
-		return fmt.Sprintf("write %s", near)
+		return "write " + near
 	}
 	return fmt.Sprintf("add variable %q { } to the spec, or leave the value out", name)
 }

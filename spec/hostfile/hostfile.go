@@ -4,6 +4,7 @@
 package hostfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -34,10 +35,7 @@ type Host struct {
 
 // New returns the policy of this host. An empty file means DefaultPath.
 func New(file, stateDir string) Host {
-	if file == "" {
-		file = DefaultPath
-	}
-	return Host{Path: file, StateDir: stateDir, Unrestricted: os.Geteuid() != 0}
+	return Host{Path: cmp.Or(file, DefaultPath), StateDir: stateDir, Unrestricted: os.Geteuid() != 0}
 }
 
 // additions are the attributes of the policy file, which extend the defaults. A directory includes everything below it,

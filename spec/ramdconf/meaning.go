@@ -28,8 +28,8 @@ var (
 		o.name = strings.Trim(notInNames.ReplaceAllString(strings.ToLower(v), "-"), "-")
 		return ""
 	}, "the name of the cluster block, with invalid characters replaced by hyphens"}
-	logLevel = meaning{func(o *older, v string) string { o.logLevel = v; return "" }, "--log-level or RAMD_LOG_LEVEL of ramd start"}
-	logFile  = meaning{func(o *older, v string) string { o.logFile = v; return "" }, "--log-file or RAMD_LOG_FILE of ramd start"}
+	logLevel = meaning{text(func(o *older, v string) { o.logLevel = v }), "--log-level or RAMD_LOG_LEVEL of ramd start"}
+	logFile  = meaning{text(func(o *older, v string) { o.logFile = v }), "--log-file or RAMD_LOG_FILE of ramd start"}
 	dataDir  = meaning{
 		absolute(func(o *older, v string) { o.dataDir = v }),
 		"data_dir of the nodes, unless several are on one host. ram initializes a new cluster there, and does not " +
@@ -42,7 +42,7 @@ var (
 		}
 	}), "postgres.bin_dir"}
 	ownHost = meaning{
-		func(o *older, v string) string { o.own.host = v; return "" },
+		text(func(o *older, v string) { o.own.host = v }),
 		"host of the node, if the file names no other servers",
 	}
 	ownPort     = meaning{port(func(o *older, n int) { o.own.port = n }), "ports.postgres of the node, if the file names no other servers"}
@@ -74,7 +74,7 @@ var (
 // empty for keys before the first section.
 var meanings = map[string]meaning{
 	"cluster.node_id": nodeID, "cluster.cluster_name": clusterName, "cluster.name": clusterName,
-	"cluster.primary_host":   {func(o *older, v string) string { o.primary.host = v; return "" }, "host of node1"},
+	"cluster.primary_host":   {text(func(o *older, v string) { o.primary.host = v }), "host of node1"},
 	"cluster.primary_port":   {port(func(o *older, n int) { o.primary.port = n }), "ports.postgres of node1"},
 	"cluster.replica_hosts":  {replicas, "host and ports.postgres of the other nodes"},
 	"cluster.replica_ports":  {replicaPorts, "ports.postgres of the other nodes, on the host of node1"},
@@ -151,22 +151,14 @@ func meaningOf(section, name string) (meaning, bool) {
 }
 
 // numberedNode returns the conversion of keys such as node_1_hostname.
-func numberedNode(n int, what string) meaning {
-	set := func(change func(*server)) func(o *older) {
-		return func(o *older) {
-			if o.numbered == nil {
-				o.numbered = map[int]server{}
-			}
-			s := o.numbered[n]
-			change(&s)
-			o.numbered[n] = s
-		}
-	}
-	switch what {
+func numberedNode(n int, attribute string) meaning {
+	switch attribute {
 	case "hostname":
-		return meaning{func(o *older, v string) string { set(func(s *server) { s.host = v })(o); return "" }, fmt.Sprintf("host of node%d", n)}
+		setHost := func(o *older, v string) { o.numbered[n] = server{v, o.numbered[n].port} }
+		return meaning{text(setHost), fmt.Sprintf("host of node%d", n)}
 	case "port":
-		return meaning{port(func(o *older, p int) { set(func(s *server) { s.port = p })(o) }), fmt.Sprintf("ports.postgres of node%d", n)}
+		setPort := func(o *older, p int) { o.numbered[n] = server{o.numbered[n].host, p} }
+		return meaning{port(setPort), fmt.Sprintf("ports.postgres of node%d", n)}
 	}
 	return meaning{nil, "not needed: the cluster chooses its primary"}
 }
@@ -210,6 +202,10 @@ func blocked(o *older, list string) string {
 		o.api.Block = append(o.api.Block, text)
 	}
 	return ""
+}
+
+func text(set func(*older, string)) func(*older, string) string {
+	return func(o *older, v string) string { set(o, v); return "" }
 }
 
 func port(set func(*older, int)) func(*older, string) string {

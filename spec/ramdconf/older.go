@@ -1,6 +1,7 @@
 package ramdconf
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -46,15 +47,7 @@ func (o *older) servers() ([]server, error) {
 	var all []server
 	switch {
 	case o.primary.host != "" || len(o.replicas) > 0:
-		if o.primary.host == "" {
-			o.primary.host = o.own.host
-		}
 		all = append([]server{o.primary}, o.replicas...)
-		for i := range all { // replica_ports entries have no host
-			if all[i].host == "" {
-				all[i].host = o.primary.host
-			}
-		}
 	case len(o.numbered) > 0:
 		for i := 1; i <= len(o.numbered); i++ {
 			s, ok := o.numbered[i]
@@ -66,13 +59,10 @@ func (o *older) servers() ([]server, error) {
 	default:
 		all = []server{o.own}
 	}
+	// Entries of replica_ports have no host.
+	host := cmp.Or(o.primary.host, o.own.host, defaultHost)
 	for i, s := range all {
-		if s.host == "" {
-			all[i].host = defaultHost
-		}
-		if s.port == 0 {
-			all[i].port = 5432
-		}
+		all[i] = server{cmp.Or(s.host, host), cmp.Or(s.port, 5432)}
 	}
 	return all, nil
 }
@@ -86,22 +76,13 @@ func (o *older) spec() (*spec.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	name := o.name
-	if name == "" {
-		name = defaultName
-	}
-	c := spec.NewCluster(name)
+	c := spec.NewCluster(cmp.Or(o.name, defaultName))
 	c.Postgres.Version, c.Postgres.BinDir = o.version, o.binDir
 	onHost := map[string]int{} // nodes so far
 	for i, s := range servers {
 		n := spec.NewNode("node"+strconv.Itoa(i+1), i+1)
 		n.Host, n.Ports.Postgres = s.host, s.port
-		if o.apiPort != 0 {
-			n.Ports.API = o.apiPort
-		}
-		if o.metricsPort != 0 {
-			n.Ports.Metrics = o.metricsPort
-		}
+		n.Ports.API, n.Ports.Metrics = cmp.Or(o.apiPort, n.Ports.API), cmp.Or(o.metricsPort, n.Ports.Metrics)
 		n.SpreadPorts(onHost[s.host])
 		onHost[s.host]++
 		c.Nodes = append(c.Nodes, n)
@@ -122,25 +103,19 @@ func (o *older) spec() (*spec.Cluster, error) {
 		c.Replication.SyncStandbys = o.syncStandbys
 	}
 	c.Failover.Automatic = !o.manual
-	if rules := o.clientRules(); rules != nil {
-		c.API = rules
-	}
+	c.API = o.clientRules()
 	return c, nil
 }
 
 // clientRules returns the api block, or nil if it would contain only defaults.
 func (o *older) clientRules() *spec.API {
-	rules, usual := o.api, spec.NewAPI()
+	rules, defaults := o.api, spec.NewAPI()
 	set := rules.RateLimit != 0 || rules.MaxConnections != 0 || len(rules.Block) > 0 || rules.TLSCertFile != "" && rules.TLSKeyFile != ""
 	if !set {
 		return nil
 	}
-	if rules.RateLimit == 0 {
-		rules.RateLimit = usual.RateLimit
-	}
-	if rules.MaxConnections == 0 {
-		rules.MaxConnections = usual.MaxConnections
-	}
+	rules.RateLimit = cmp.Or(rules.RateLimit, defaults.RateLimit)
+	rules.MaxConnections = cmp.Or(rules.MaxConnections, defaults.MaxConnections)
 	if rules.TLSCertFile == "" || rules.TLSKeyFile == "" {
 		rules.TLSCertFile, rules.TLSKeyFile = "", ""
 	}

@@ -89,23 +89,24 @@ func Read(text []byte, version int, installed func(dataDir string) int) (Import,
 	if err != nil {
 		return Import{}, fmt.Errorf("read the INI file: %w", err)
 	}
-	r := reading{older: older{version: version}}
+	settings := older{version: version, numbered: map[int]server{}}
+	var keys []Key
 	for _, section := range file.Sections() {
 		for _, key := range section.Keys() {
-			r.take(sectionName(section), key.Name(), strings.TrimSpace(key.Value()))
+			keys = append(keys, settings.convert(sectionName(section), key.Name(), strings.TrimSpace(key.Value())))
 		}
 	}
-	if r.older.version == 0 && installed != nil {
-		r.older.version = installed(r.older.dataDir)
+	if settings.version == 0 && installed != nil {
+		settings.version = installed(settings.dataDir)
 	}
-	if len(r.keys) == 0 {
-		return Import{}, fmt.Errorf("the file has no settings")
+	if len(keys) == 0 {
+		return Import{}, errors.New("the file has no settings")
 	}
-	cluster, err := r.older.spec()
+	cluster, err := settings.spec()
 	if err != nil {
 		return Import{}, err
 	}
-	return Import{Spec: cluster, NodeID: r.older.nodeID, LogLevel: r.older.logLevel, LogFile: r.older.logFile, Keys: r.keys}, nil
+	return Import{Spec: cluster, NodeID: settings.nodeID, LogLevel: settings.logLevel, LogFile: settings.logFile, Keys: keys}, nil
 }
 
 // Alone returns the spec of a single-node cluster on host. An empty name and a zero port select the defaults. It
@@ -126,14 +127,8 @@ func sectionName(s *ini.Section) string {
 	return s.Name()
 }
 
-// reading is the state of a conversion.
-type reading struct {
-	older older
-	keys  []Key
-}
-
-// take converts one setting and records the outcome.
-func (r *reading) take(section, name, value string) {
+// convert stores one setting and returns the outcome.
+func (o *older) convert(section, name, value string) Key {
 	k := Key{Section: section, Name: name}
 	meaning, ok := meaningOf(section, name)
 	switch {
@@ -144,11 +139,11 @@ func (r *reading) take(section, name, value string) {
 	case meaning.use == nil:
 		k.Equivalent = meaning.became
 	default:
-		if problem := meaning.use(&r.older, value); problem != "" {
+		if problem := meaning.use(o, value); problem != "" {
 			k.Equivalent = leftOut + ": " + problem
 			break
 		}
 		k.Used, k.Equivalent = true, meaning.became
 	}
-	r.keys = append(r.keys, k)
+	return k
 }

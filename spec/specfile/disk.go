@@ -97,7 +97,10 @@ func (d *disk) stat(path string) (fs.FileInfo, error) {
 }
 
 func (d *disk) loaded(cluster *spec.Cluster, sources []hclspec.Source) Loaded {
-	l := Loaded{Spec: cluster, Sources: sources, Files: sortedKeys(d.readFiles), Dirs: sortedKeys(d.listed), Older: d.older}
+	l := Loaded{
+		Spec: cluster, Sources: sources, Older: d.older,
+		Files: slices.Sorted(maps.Keys(d.readFiles)), Dirs: slices.Sorted(maps.Keys(d.listed)),
+	}
 	for _, name := range slices.Sorted(maps.Keys(d.modules)) {
 		l.Modules = append(l.Modules, hclspec.Source{Name: name, Text: d.modules[name]})
 	}
@@ -387,13 +390,4 @@ func absolute(path string) string {
 		return filepath.Clean(path)
 	}
 	return abs
-}
-
-func sortedKeys(set map[string]bool) []string {
-	var keys []string
-	for key := range set {
-		keys = append(keys, key)
-	}
-	slices.Sort(keys)
-	return keys
 }

@@ -13,19 +13,15 @@ import (
 
 const examples = "../../examples"
 
-// example is the expected content of a spec under examples.
-type example struct {
-	varFiles []string
-}
-
-func exampleSpecs() map[string]example {
-	return map[string]example{
+// exampleSpecs returns the variable files of each spec under examples.
+func exampleSpecs() map[string][]string {
+	return map[string][]string{
 		"quickstart.hcl": {},
 		"production.hcl": {},
 		"witness.hcl":    {},
 		"five-nodes.hcl": {},
 		"docker":         {},
-		"split":          {varFiles: []string{filepath.Join(examples, "split", "staging.vars")}},
+		"split":          {filepath.Join(examples, "split", "staging.vars")},
 	}
 }
 
@@ -48,10 +44,10 @@ func TestEveryExampleIsTested(t *testing.T) {
 }
 
 func TestExamplesAreValid(t *testing.T) {
-	for name, want := range exampleSpecs() {
+	for name, varFiles := range exampleSpecs() {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(examples, name)
-			loaded, diagnostics, err := specfile.Load(t.Context(), []string{path}, specfile.Options{VarFiles: want.varFiles})
+			loaded, diagnostics, err := specfile.Load(t.Context(), []string{path}, specfile.Options{VarFiles: varFiles})
 			if err != nil || len(diagnostics) > 0 {
 				t.Fatalf("%v\n%s", err, diagnostics.Error())
 			}

@@ -66,15 +66,11 @@ const (
 
 func auditLog(b Backend, r *http.Request) (AuditResponse, error) {
 	q := r.URL.Query()
-	request := AuditRequest{Node: q.Get("node"), Limit: defaultAuditEntries}
-	if text := q.Get("since"); text != "" {
-		since, err := time.Parse(time.RFC3339, text)
-		if err != nil {
-			return AuditResponse{}, Errorf(http.StatusBadRequest,
-				"since must be an RFC 3339 time, such as 2026-01-31T03:00:00Z, not %q", text)
-		}
-		request.Since = since
+	since, err := queryTime(q, "since")
+	if err != nil {
+		return AuditResponse{}, err
 	}
+	request := AuditRequest{Node: q.Get("node"), Since: since, Limit: defaultAuditEntries}
 	for _, text := range q["latest"] {
 		node, at, _ := strings.Cut(text, "=")
 		after, err := time.Parse(time.RFC3339, at)

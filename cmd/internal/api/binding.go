@@ -87,12 +87,42 @@ func read[Out any](f func(Backend, context.Context) (Out, error)) binding {
 // numbered makes a binding on the {number} in the path.
 func numbered[Out any](f func(Backend, context.Context, uint64) (Out, error)) binding {
 	return query(func(b Backend, r *http.Request) (out Out, err error) {
-		n, err := strconv.ParseUint(r.PathValue("number"), 10, 64)
+		n, err := pathNumber(r)
 		if err != nil {
-			return out, Errorf(http.StatusBadRequest, "%q is not a number", r.PathValue("number"))
+			return out, err
 		}
 		return f(b, r.Context(), n)
 	})
+}
+
+func pathNumber(r *http.Request) (uint64, error) {
+	n, err := strconv.ParseUint(r.PathValue("number"), 10, 64)
+	if err != nil {
+		return 0, Errorf(http.StatusBadRequest, "%q is not a number", r.PathValue("number"))
+	}
+	return n, nil
+}
+
+// queryNumber parses a query parameter that is an unsigned number of the given size in bits.
+func queryNumber(q url.Values, name string, bits int, byDefault uint64) (uint64, error) {
+	if q.Get(name) == "" {
+		return byDefault, nil
+	}
+	n, err := strconv.ParseUint(q.Get(name), 10, bits)
+	if err != nil {
+		return 0, Errorf(http.StatusBadRequest, "%s: %q is not a number", name, q.Get(name))
+	}
+	return n, nil
+}
+
+// queryTime parses a query parameter that is a time. The default is the zero time.
+func queryTime(q url.Values, name string) (time.Time, error) {
+	t, err := time.Parse(time.RFC3339, q.Get(name))
+	if err != nil && q.Get(name) != "" {
+		return t, Errorf(http.StatusBadRequest,
+			"%s must be an RFC 3339 time, such as 2026-01-31T03:00:00Z, not %q", name, q.Get(name))
+	}
+	return t, nil
 }
 
 const (
@@ -110,14 +140,15 @@ func body[In, Out any](f func(Backend, context.Context, In) (Out, error)) bindin
 		if err := decodeBody(r, &in); err != nil {
 			return out, err
 		}
-		clientIn(r.Context()).sign(&in)
+
 		return f(b, r.Context(), in)
 	})
 	o.Request = reflect.TypeFor[In]()
 	return o
 }
 
-// decodeBody decodes a JSON request body. An empty body leaves in unchanged.
+// decodeBody decodes a JSON request body into the struct that in points to, and adds the name of the token to its field
+// By. An empty body sets no other field.
 func decodeBody(r *http.Request, in any) error {
 	if sent := r.Header.Get("Content-Type"); sent != "" {
 		if kind, _, err := mime.ParseMediaType(sent); err != nil || kind != "application/json" {
@@ -133,11 +164,11 @@ func decodeBody(r *http.Request, in any) error {
 		err = decoder.Decode(in)
 	}
 	if err == nil || errors.Is(err, io.EOF) {
+		clientIn(r.Context()).sign(in)
 		return nil
 	}
 	_, _ = io.CopyN(io.Discard, r.Body, maxDiscarded)
-	var tooLarge *http.MaxBytesError
-	if errors.As(err, &tooLarge) {
+	if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return Errorf(http.StatusRequestEntityTooLarge, "request body: exceeds the limit of %s", pg.Bytes(tooLarge.Limit).Human())
 	}
 	return Errorf(http.StatusBadRequest, "request body: %s", err)
@@ -178,12 +209,9 @@ func preflight(b Backend, r *http.Request) (failover.Preview, error) {
 		}
 		*field = value
 	}
-	if text := q.Get("at"); text != "" {
-		at, err := time.Parse(time.RFC3339, text)
-		if err != nil {
-			return none, Errorf(http.StatusBadRequest, "at must be an RFC 3339 time, such as 2026-01-31T03:00:00Z, not %q", text)
-		}
-		request.At = at
+	var err error
+	if request.At, err = queryTime(q, "at"); err != nil {
+		return none, err
 	}
 	kind := state.FailoverKind(r.PathValue("cause"))
 	if kind != state.KindFailover && kind != state.KindSwitchover {

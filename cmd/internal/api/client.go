@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -18,9 +19,9 @@ import (
 const DefaultPort = "8080"
 
 const (
-	defaultAttempt   = 15 * time.Second
-	retryPause       = 200 * time.Millisecond
-	maxResponseBytes = 256 << 20 // bytes
+	defaultAttemptTimeout = 15 * time.Second
+	retryDelay            = 200 * time.Millisecond
+	maxResponseBytes      = 256 << 20
 )
 
 // ClientConfig configures a Client.
@@ -77,23 +78,21 @@ func NewClient(config ClientConfig) (*Client, error) {
 		}
 		c.addrs = append(c.addrs, parsed)
 	}
-	if c.config.AttemptTimeout == 0 {
-		c.config.AttemptTimeout = defaultAttempt
-	}
+	c.config.AttemptTimeout = cmp.Or(config.AttemptTimeout, defaultAttemptTimeout)
 	c.auth = c.authFor(config.Token)
 	return c, nil
 }
 
 func (c *Client) authFor(token string) tokenAuth {
 	scheme, connections := transport.ForToken(token)
-	p := tokenAuth{token, scheme, &http.Client{
+	auth := tokenAuth{token, scheme, &http.Client{
 		Transport:     connections,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 	if c.config.Transport != nil {
-		p.http.Transport = c.config.Transport
+		auth.http.Transport = c.config.Transport
 	}
-	return p
+	return auth
 }
 
 // renewToken reloads the token if err is an authentication failure, and reports whether the token changed.
@@ -131,21 +130,21 @@ func (c *Client) do(ctx context.Context, call call, out any) error {
 	if err != nil {
 		return err
 	}
-	repeat := isIdempotent(call.method, call.path)
-	until := time.Now().Add(c.config.RetryFor)
+	idempotent := isIdempotent(call.method, call.path)
+	deadline := time.Now().Add(c.config.RetryFor)
 	for {
-		err := c.tryAll(ctx, call, repeat, body, out)
+		err := c.tryAll(ctx, call, idempotent, body, out)
 		if c.renewToken(err) {
 			continue
 		}
-		again := errors.Is(err, errLeaderChanging) || errors.Is(err, errTooManyRequests) || repeat && errors.Is(err, ErrUnavailable)
-		if !again || time.Now().After(until) {
+		retry := errors.Is(err, errLeaderChanging) || errors.Is(err, errTooManyRequests) || idempotent && errors.Is(err, ErrUnavailable)
+		if !retry || time.Now().After(deadline) {
 			return err
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(retryPause):
+		case <-time.After(retryDelay):
 		}
 	}
 }
@@ -162,7 +161,7 @@ func encodeBody(in any) ([]byte, error) {
 }
 
 // tryAll tries every address once, starting with the one that responded last.
-func (c *Client) tryAll(ctx context.Context, call call, repeat bool, body []byte, out any) error {
+func (c *Client) tryAll(ctx context.Context, call call, idempotent bool, body []byte, out any) error {
 	var noLeader error
 	var failed []*attemptError
 	start := c.preferred()
@@ -175,12 +174,12 @@ func (c *Client) tryAll(ctx context.Context, call call, repeat bool, body []byte
 			return ctx.Err()
 		case errors.Is(err, ErrUnavailable):
 			noLeader = err
-			if !repeat {
+			if !idempotent {
 				return err
 			}
 		case errors.As(err, &attempt):
 			failed = append(failed, attempt)
-			if !repeat && !errors.Is(err, errNotSent) {
+			if !idempotent && attempt.sent() {
 				return fmt.Errorf("%w; the request may have been accepted: see ramctrl status", err)
 			}
 		default:
@@ -230,12 +229,12 @@ func (c *Client) try(ctx context.Context, addr string, call call, body []byte, o
 	}
 	response, err := auth.http.Do(request)
 	if err != nil {
-		return newAttemptError(addr, err)
+		return &attemptError{addr, err}
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	if err != nil {
-		return newAttemptError(addr, err)
+		return &attemptError{addr, err}
 	}
 	return decodeResponse(addr, response.StatusCode, text, out)
 }

@@ -34,8 +34,6 @@ var (
 	errLeaderChanging = errors.New("leader changing")
 	// errTooManyRequests: the request was rate-limited and had no effect.
 	errTooManyRequests = errors.New("too many requests")
-	// errNotSent: no connection was made, so the request had no effect.
-	errNotSent = errors.New("not sent")
 )
 
 var statusErrors = map[int]error{
@@ -79,22 +77,20 @@ func (e *Error) Is(target error) bool {
 type attemptError struct {
 	addr string
 	err  error
-	sent bool // false if no connection was made
-}
-
-func newAttemptError(addr string, err error) *attemptError {
-	var op *net.OpError
-	var unverified *transport.AuthenticationError
-	dialing := errors.As(err, &op) && op.Op == "dial" || errors.As(err, &unverified)
-	return &attemptError{addr: addr, err: err, sent: !dialing}
 }
 
 func (e *attemptError) Error() string { return e.addr + ": " + e.reason() }
 
+// sent reports whether the request may have reached the server. Otherwise it had no effect.
+func (e *attemptError) sent() bool {
+	op, ok := errors.AsType[*net.OpError](e.err)
+	return !(ok && op.Op == "dial") && !e.unverified()
+}
+
 // unverified reports whether the server could not be verified as a ramd of this cluster.
 func (e *attemptError) unverified() bool {
-	var unverified *transport.AuthenticationError
-	return errors.As(e.err, &unverified)
+	_, ok := errors.AsType[*transport.AuthenticationError](e.err)
+	return ok
 }
 
 // reason returns the innermost cause, such as "connection refused".
@@ -105,8 +101,7 @@ func (e *attemptError) reason() string {
 	if isOp && op.Timeout() || errors.As(e.err, &timeout) && timeout.Timeout() {
 		return "timed out"
 	}
-	var unverified *transport.AuthenticationError
-	if errors.As(e.err, &unverified) {
+	if unverified, ok := errors.AsType[*transport.AuthenticationError](e.err); ok {
 		return fmt.Sprintf("could not verify that the server is %s: %s", unverified.Wanted, unverified.Err)
 	}
 	if isOp {
@@ -120,7 +115,7 @@ func (e *attemptError) reason() string {
 }
 
 func (e *attemptError) Is(target error) bool {
-	return target == ErrUnreachable || target == errNotSent && !e.sent
+	return target == ErrUnreachable
 }
 
 // Unwrap returns the connection error.

@@ -3,7 +3,6 @@ package api
 import (
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 )
@@ -31,21 +30,11 @@ const maxWait = time.Minute
 // EventRange parses the query parameters after and limit, which default to zero. It returns an *Error with status 400
 // if either is not a number.
 func EventRange(q url.Values) (after uint64, limit int, err error) {
-	number := func(name string, bits int) (uint64, error) {
-		if q.Get(name) == "" {
-			return 0, nil
-		}
-		n, err := strconv.ParseUint(q.Get(name), 10, bits)
-		if err != nil {
-			return 0, Errorf(http.StatusBadRequest, "%s: %q is not a number", name, q.Get(name))
-		}
-		return n, nil
-	}
-	if after, err = number("after", 64); err != nil {
+	if after, err = queryNumber(q, "after", 64, 0); err != nil {
 		return 0, 0, err
 	}
-	most, err := number("limit", 31)
-	return after, int(most), err
+	n, err := queryNumber(q, "limit", 31, 0)
+	return after, int(n), err
 }
 
 func events(b Backend, r *http.Request) (EventsResponse, error) {

@@ -137,14 +137,13 @@ type DeleteDumpRequest struct {
 }
 
 func readDump(b Backend, r *http.Request) (DumpChunk, error) {
-	job, err := strconv.ParseUint(r.PathValue("number"), 10, 64)
+	job, err := pathNumber(r)
 	if err != nil {
-		return DumpChunk{}, Errorf(http.StatusBadRequest, "%q is not a number", r.PathValue("number"))
+		return DumpChunk{}, err
 	}
-	text := cmp.Or(r.URL.Query().Get("offset"), "0")
-	offset, err := strconv.ParseUint(text, 10, 63)
+	offset, err := queryNumber(r.URL.Query(), "offset", 63, 0)
 	if err != nil {
-		return DumpChunk{}, Errorf(http.StatusBadRequest, "offset: %q is not a number", text)
+		return DumpChunk{}, err
 	}
 	return b.ReadDump(r.Context(), DumpRequest{Job: job, Offset: int64(offset)})
 }
@@ -165,6 +164,5 @@ func (c *Client) ReadDump(ctx context.Context, job, offset uint64) (out DumpChun
 
 // DeleteDump deletes the dump of an extraction from its node.
 func (c *Client) DeleteDump(ctx context.Context, r DeleteDumpRequest) error {
-	_, err := post[struct{}](ctx, c, "/backup/dump/delete", r)
-	return err
+	return c.send(ctx, "/backup/dump/delete", r)
 }

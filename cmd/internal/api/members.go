@@ -78,7 +78,7 @@ func removeNode(b Backend, r *http.Request) (NodesChanged, error) {
 	if err := decodeBody(r, &in); err != nil {
 		return NodesChanged{}, err
 	}
-	clientIn(r.Context()).sign(&in)
+
 	if named := r.URL.Query().Get("node_id"); named != "" {
 		in.Node = NodeRef(named)
 	}

@@ -27,6 +27,12 @@ func post[Out any](ctx context.Context, c *Client, path string, in any) (out Out
 	return out, err
 }
 
+// send is like post for a response without data.
+func (c *Client) send(ctx context.Context, path string, in any) error {
+	_, err := post[struct{}](ctx, c, path, in)
+	return err
+}
+
 // Status returns the state of the cluster.
 func (c *Client) Status(ctx context.Context) (status.Status, error) {
 	return get[status.Status](ctx, c, "/status")
@@ -46,15 +52,15 @@ func (c *Client) StatusWithQuorum(ctx context.Context) (s status.Status, ok bool
 	responses := make(chan result, len(c.addrs))
 	for at, addr := range c.addrs {
 		go func() {
-			a := result{at: at}
-			a.err = c.try(ctx, addr, call{method: http.MethodGet, path: "/status"}, nil, &a.status)
-			responses <- a
+			r := result{at: at}
+			r.err = c.try(ctx, addr, call{method: http.MethodGet, path: "/status"}, nil, &r.status)
+			responses <- r
 		}()
 	}
 	for range c.addrs {
-		if a := <-responses; a.err == nil && a.status.Raft.HasQuorum {
-			c.prefer(a.at)
-			return a.status, true
+		if r := <-responses; r.err == nil && r.status.Raft.HasQuorum {
+			c.prefer(r.at)
+			return r.status, true
 		}
 	}
 	return s, false
@@ -97,14 +103,12 @@ func (c *Client) Replication(ctx context.Context) (status.Replication, error) {
 
 // StopReplication stops replication to a standby until StartReplication is called.
 func (c *Client) StopReplication(ctx context.Context, request ReplicationRequest) error {
-	_, err := post[struct{}](ctx, c, "/replication/stop", request)
-	return err
+	return c.send(ctx, "/replication/stop", request)
 }
 
 // StartReplication resumes replication to a standby.
 func (c *Client) StartReplication(ctx context.Context, request ReplicationRequest) error {
-	_, err := post[struct{}](ctx, c, "/replication/start", request)
-	return err
+	return c.send(ctx, "/replication/start", request)
 }
 
 // AddNode adds a node to the spec and applies it.
@@ -142,8 +146,7 @@ func (c *Client) SetLogLevel(ctx context.Context, request LogLevelRequest) (LogL
 
 // Stop stops the ramd that receives the request.
 func (c *Client) Stop(ctx context.Context, request StopRequest) error {
-	_, err := post[struct{}](ctx, c, "/stop", request)
-	return err
+	return c.send(ctx, "/stop", request)
 }
 
 // Spec returns the current spec.
@@ -199,8 +202,7 @@ func (c *Client) RotateToken(ctx context.Context, request RotateTokenRequest) (T
 
 // RevokeToken revokes a token.
 func (c *Client) RevokeToken(ctx context.Context, request RevokeTokenRequest) error {
-	_, err := post[struct{}](ctx, c, "/tokens/revoke", request)
-	return err
+	return c.send(ctx, "/tokens/revoke", request)
 }
 
 // AuditLog returns the merged audit logs of the nodes.
@@ -255,14 +257,12 @@ func (c *Client) Clean(ctx context.Context, request CleanRequest) (CleanResponse
 
 // Pause suspends automatic cluster management until Resume is called.
 func (c *Client) Pause(ctx context.Context, request PauseRequest) error {
-	_, err := post[struct{}](ctx, c, "/pause", request)
-	return err
+	return c.send(ctx, "/pause", request)
 }
 
 // Resume ends a pause.
 func (c *Client) Resume(ctx context.Context, request ResumeRequest) error {
-	_, err := post[struct{}](ctx, c, "/resume", request)
-	return err
+	return c.send(ctx, "/resume", request)
 }
 
 // Preflight is a dry run of Failover.

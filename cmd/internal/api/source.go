@@ -70,15 +70,13 @@ func commitStatus(b Backend, r *http.Request) (gitsync.CommitStatus, error) {
 }
 
 func revisionDiff(b Backend, r *http.Request) (RevisionDiff, error) {
-	to, err := strconv.ParseUint(r.PathValue("number"), 10, 64)
+	to, err := pathNumber(r)
 	if err != nil {
-		return RevisionDiff{}, Errorf(http.StatusBadRequest, "%q is not a number", r.PathValue("number"))
+		return RevisionDiff{}, err
 	}
-	from := to - min(to, 1)
-	if text := r.URL.Query().Get("from"); text != "" {
-		if from, err = strconv.ParseUint(text, 10, 64); err != nil {
-			return RevisionDiff{}, Errorf(http.StatusBadRequest, "from: %q is not a number", text)
-		}
+	from, err := queryNumber(r.URL.Query(), "from", 64, to-min(to, 1))
+	if err != nil {
+		return RevisionDiff{}, err
 	}
 	return b.RevisionDiff(r.Context(), from, to)
 }
@@ -95,26 +93,22 @@ func (c *Client) CommitStatus(ctx context.Context, commit string) (gitsync.Commi
 
 // SyncSource starts a fetch.
 func (c *Client) SyncSource(ctx context.Context, request SyncSourceRequest) error {
-	_, err := post[struct{}](ctx, c, "/source/sync", request)
-	return err
+	return c.send(ctx, "/source/sync", request)
 }
 
 // SuspendSource keeps new commits from being applied.
 func (c *Client) SuspendSource(ctx context.Context, request SuspendSourceRequest) error {
-	_, err := post[struct{}](ctx, c, "/source/suspend", request)
-	return err
+	return c.send(ctx, "/source/suspend", request)
 }
 
 // ResumeSource ends a suspension and an override.
 func (c *Client) ResumeSource(ctx context.Context, request ResumeSourceRequest) error {
-	_, err := post[struct{}](ctx, c, "/source/resume", request)
-	return err
+	return c.send(ctx, "/source/resume", request)
 }
 
 // ApproveCommit approves the commit that awaits approval.
 func (c *Client) ApproveCommit(ctx context.Context, request ApproveCommitRequest) error {
-	_, err := post[struct{}](ctx, c, "/source/approve", request)
-	return err
+	return c.send(ctx, "/source/approve", request)
 }
 
 // RevisionDiff returns the difference between two revisions.

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/base/transport"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/spec"
-	"github.com/ramhq/ram/spec/hclspec"
+
 	"github.com/ramhq/ram/spec/specfile"
 )
 
@@ -28,10 +28,7 @@ func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, 
 	}
 	// ramctrl plan shows the warnings.
 	if findings.HasErrors() {
-		if err := findings.Render(d.Stderr, hclspec.RenderOptions{Color: d.Style().Color}); err != nil {
-			return nil, err
-		}
-		fmt.Fprintln(d.Stderr)
+		fmt.Fprintln(d.Stderr, findings.Text(d.Style().Color))
 		return nil, errors.New("the spec has errors, so nothing was started: correct the errors above")
 	}
 	return loaded.Spec, nil

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
-	"github.com/ramhq/ram/spec/hclspec"
+
 	"github.com/ramhq/ram/spec/specfile"
 )
 
@@ -56,9 +56,7 @@ func (a app) format(f fmtFlags, args []string) error {
 		}
 	}
 	if len(broken) > 0 {
-		if err := broken.Render(a.Sys.Stderr, hclspec.RenderOptions{Color: a.Style().Color}); err != nil {
-			return err
-		}
+		a.showDiagnostics(broken)
 		return cli.ExitError
 	}
 	if f.check && changed {

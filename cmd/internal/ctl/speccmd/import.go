@@ -171,9 +171,7 @@ func (a app) validateGenerated(text []byte) error {
 	_, findings := hclspec.Parse([]hclspec.Source{{Name: "the spec", Text: text}}, hclspec.Options{})
 	if len(findings) > 0 {
 		fmt.Fprintln(a.Sys.Stderr)
-		if err := findings.Render(a.Sys.Stderr, hclspec.RenderOptions{Color: a.Style().Color}); err != nil {
-			return err
-		}
+		a.showDiagnostics(findings)
 	}
 	if findings.HasErrors() {
 		return fmt.Errorf("the spec needs corrections before it can be used")

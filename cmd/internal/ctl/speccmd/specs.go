@@ -3,6 +3,7 @@ package speccmd
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -64,13 +65,15 @@ func (a app) load(ctx context.Context, path string, f specFlags) (specfile.Loade
 		return loaded, err
 	}
 	if len(findings) > 0 {
-		if err := findings.Render(a.Sys.Stderr, hclspec.RenderOptions{Color: a.Style().Color}); err != nil {
-			return loaded, err
-		}
+		a.showDiagnostics(findings)
 		a.Warn("")
 	}
 	if findings.HasErrors() {
 		return loaded, errors.New("the spec has errors, so nothing was changed: correct the errors above")
 	}
 	return loaded, nil
+}
+
+func (a app) showDiagnostics(ds hclspec.Diagnostics) {
+	fmt.Fprint(a.Sys.Stderr, ds.Text(a.Style().Color))
 }

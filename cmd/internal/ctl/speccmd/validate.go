@@ -130,9 +130,7 @@ func (a app) showValidation(result validation, summary bool) error {
 		if v.Error != "" {
 			a.Warn("%s", v.Error)
 		}
-		if err := v.Diagnostics.Render(a.Sys.Stderr, hclspec.RenderOptions{Color: a.Style().Color}); err != nil {
-			return err
-		}
+		a.showDiagnostics(v.Diagnostics)
 		if !v.Valid {
 			invalid++
 		}

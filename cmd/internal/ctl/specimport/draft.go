@@ -39,10 +39,8 @@ func (f found) draft(name string) (Draft, error) {
 	if d.primary.standby {
 		d.Missing = append(d.Missing, "the primary was not found: the spec is based on its standby")
 	}
-	if name == "" {
-		name = clusterName(d.primary.text("cluster_name"))
-	}
-	d.Spec = spec.NewCluster(name)
+	derived := spec.SuggestName(debianName.ReplaceAllString(d.primary.text("cluster_name"), ""))
+	d.Spec = spec.NewCluster(cmp.Or(name, derived, "postgres"))
 	d.addPostgres()
 	d.addNodes()
 	d.addReplication()
@@ -86,13 +84,6 @@ func (d *drafting) leaveOut(path, what, source, reason string) {
 // debianName matches the version prefix of a Debian cluster name such as 15/main.
 var debianName = regexp.MustCompile(`^\d+/`)
 
-const unnamed = "postgres"
-
-// clusterName makes a name for the spec from the setting cluster_name.
-func clusterName(setting string) string {
-	return cmp.Or(spec.SuggestName(debianName.ReplaceAllString(setting, "")), unnamed)
-}
-
 func (d *drafting) addPostgres() {
 	p := &d.Spec.Postgres
 	p.Version = d.primary.major
@@ -110,7 +101,7 @@ func (d *drafting) addPostgres() {
 // isUsualBinDir reports whether ramd finds binaries in dir without configuration.
 func isUsualBinDir(dir string, major int) bool {
 	n := strconv.Itoa(major)
-	return slices.Contains([]string{"", "/usr/lib/postgresql/" + n + "/bin", "/usr/pgsql-" + n + "/bin"}, path.Clean(dir))
+	return slices.Contains([]string{"/usr/lib/postgresql/" + n + "/bin", "/usr/pgsql-" + n + "/bin"}, path.Clean(dir))
 }
 
 // addNodes adds a node for each server, the primary first.

@@ -167,8 +167,7 @@ func (f *finder) visit(ctx context.Context, at address) error {
 func (f *finder) neighbours(s *server) {
 	if host := s.upstream["host"]; s.standby && host != "" {
 		port, _ := strconv.Atoi(cmp.Or(s.upstream["port"], "5432"))
-		hosts := strings.Split(host, ",")
-		for _, host := range hosts {
+		for host := range strings.SplitSeq(host, ",") {
 			f.add(address{host: host, port: port, reason: fmt.Sprintf("the upstream of the standby at %s: ", s.at())})
 		}
 	}

@@ -93,10 +93,7 @@ func (d *drafting) addParameter(block string, parameters *map[string]string, kno
 		d.leaveOut(block+".parameters", what, is.source, reason)
 		return
 	}
-	if *parameters == nil {
-		*parameters = map[string]string{}
-	}
-	(*parameters)[known.Name] = value
+	put(parameters, known.Name, value)
 	remark := is.source
 	if other, set := usual[strings.ToLower(known.Name)]; set && !known.Equal(other, value) {
 		remark = fmt.Sprintf("%s; ram's default is %s", cmp.Or(is.source, "PostgreSQL's default"), other)
@@ -138,10 +135,7 @@ func (d *drafting) addAddresses() {
 			case i == 0:
 				d.setShared(name, value, s)
 			default:
-				if n.Parameters == nil {
-					n.Parameters = map[string]string{}
-				}
-				n.Parameters[name] = value
+				put(&n.Parameters, name, value)
 				d.after("node."+n.Name+".parameters."+name, s.settings[name].source)
 			}
 		}
@@ -149,11 +143,16 @@ func (d *drafting) addAddresses() {
 }
 
 func (d *drafting) setShared(name, value string, s *server) {
-	if d.Spec.Postgres.Parameters == nil {
-		d.Spec.Postgres.Parameters = map[string]string{}
-	}
-	d.Spec.Postgres.Parameters[name] = value
+	put(&d.Spec.Postgres.Parameters, name, value)
 	d.after("postgres.parameters."+name, cmp.Or(s.settings[name].source, "PostgreSQL's default"))
+}
+
+// put sets an entry of a map that may be nil.
+func put(m *map[string]string, key, value string) {
+	if *m == nil {
+		*m = map[string]string{}
+	}
+	(*m)[key] = value
 }
 
 // addTLS preserves the current TLS configuration.

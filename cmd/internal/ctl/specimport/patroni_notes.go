@@ -37,7 +37,8 @@ func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dyna
 		}
 	}
 	for _, m := range known {
-		if name := slotOf(m.Name); !has(shared.Slots, name) {
+		name := slotOf(m.Name)
+		if _, permanent := shared.Slots[name]; !permanent {
 			f.memberSlots = append(f.memberSlots, name)
 		}
 	}
@@ -83,11 +84,6 @@ func (f *found) addUnread(members []memberConfig, known []apiMember) {
 			f.servers = append(f.servers, s)
 		}
 	}
-}
-
-func has[V any](table map[string]V, name string) bool {
-	_, is := table[name]
-	return is
 }
 
 // slotOf returns the name of the slot that Patroni gives to a member.
@@ -151,10 +147,7 @@ func (f *found) addTags(s *server, m apiMember) {
 		case !known && spec.LooksSecret(name, value.Value):
 			f.leftOut = append(f.leftOut, LeftOut{What: "tag " + name + " of " + m.Name, Why: noSecrets})
 		case !known && value.Kind == yaml.ScalarNode:
-			if s.tags == nil {
-				s.tags = map[string]string{}
-			}
-			s.tags[name] = value.Value
+			put(&s.tags, name, value.Value)
 		case reason != "" && !isOff(value):
 			f.leftOut = append(f.leftOut, LeftOut{What: "tag " + name + " of " + m.Name, Why: reason})
 		}

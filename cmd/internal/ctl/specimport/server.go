@@ -2,7 +2,6 @@ package specimport
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"path"
 	"strconv"
@@ -20,9 +19,9 @@ type server struct {
 	// host and port are the address that ramctrl connected to.
 	host string
 	port int
-	// started and address identify the server, regardless of how it was reached.
+	// started helps to identify the server, regardless of how it was reached. It is zero for a server that is known only
+	// from Patroni's files.
 	started time.Time
-	address string
 
 	major     int
 	systemID  string
@@ -71,11 +70,8 @@ type slot struct {
 	neverUsed              bool // it holds no WAL
 }
 
-// errNotSuperuser indicates that the role lacks the privileges that an import needs.
-var errNotSuperuser = errors.New("is not a superuser, and cannot read the configuration: connect as one, such as user=postgres")
-
 const identityQuery = `
-SELECT pg_postmaster_start_time(), coalesce(host(inet_server_addr()), ''), current_setting('server_version_num')::int / 10000,
+SELECT pg_postmaster_start_time(), current_setting('server_version_num')::int / 10000,
   (SELECT system_identifier::text FROM pg_control_system()), pg_is_in_recovery(), current_setting('is_superuser') = 'on',
   current_user, (SELECT rolname FROM pg_roles WHERE oid = 10)`
 
@@ -84,13 +80,14 @@ func readServer(ctx context.Context, conn *pgx.Conn) (*server, error) {
 	s := &server{host: conn.Config().Host, port: int(conn.Config().Port), priority: spec.DefaultPriority}
 	var isSuperuser bool
 	var role string
-	err := conn.QueryRow(ctx, identityQuery).Scan(&s.started, &s.address, &s.major, &s.systemID, &s.standby,
+	err := conn.QueryRow(ctx, identityQuery).Scan(&s.started, &s.major, &s.systemID, &s.standby,
 		&isSuperuser, &role, &s.superuser)
 	switch {
 	case err != nil:
 		return nil, err
 	case !isSuperuser:
-		return nil, fmt.Errorf("role %s %w", role, errNotSuperuser)
+		return nil, fmt.Errorf(
+			"role %s is not a superuser, and cannot read the configuration: connect as one, such as user=postgres", role)
 	}
 	for _, read := range []func(context.Context, *pgx.Conn) error{s.readSettings, s.readHBA, s.readReceivers, s.readSlots, s.readHost} {
 		if err := read(ctx, conn); err != nil {
@@ -189,7 +186,8 @@ func (s *server) readReceivers(ctx context.Context, conn *pgx.Conn) (err error) 
 		return err
 	}
 	s.receivers, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (r receiver, err error) {
-		return r, row.Scan(&r.address, &r.name, &r.slot, &r.replays)
+		err = row.Scan(&r.address, &r.name, &r.slot, &r.replays)
+		return r, err
 	})
 	return err
 }
@@ -202,7 +200,8 @@ func (s *server) readSlots(ctx context.Context, conn *pgx.Conn) error {
 		return err
 	}
 	s.slots, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (r slot, err error) {
-		return r, row.Scan(&r.name, &r.plugin, &r.database, &r.active, &r.neverUsed)
+		err = row.Scan(&r.name, &r.plugin, &r.database, &r.active, &r.neverUsed)
+		return r, err
 	})
 	return err
 }

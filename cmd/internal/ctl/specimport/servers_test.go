@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -307,12 +308,7 @@ func (b *unmanagedCluster) wantSettings(t *testing.T, c *spec.Cluster) {
 }
 
 func isElsewhere(name string) bool {
-	for _, other := range elsewhere {
-		if other == name && name != "listen_addresses" {
-			return true
-		}
-	}
-	return false
+	return name != "listen_addresses" && slices.Contains(elsewhere, name)
 }
 
 func TestErrorsNameTheNextAction(t *testing.T) {

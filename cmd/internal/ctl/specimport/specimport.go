@@ -7,6 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/ramhq/ram/spec"
@@ -43,12 +45,9 @@ func (l LeftOut) String() string {
 
 // Text returns the spec as HCL, with its comments.
 func (d Draft) Text() []byte {
-	comments := hclspec.Comments{Before: map[string][]string{}, After: d.comments.After}
-	for path, lines := range d.comments.Before {
-		comments.Before[path] = append([]string(nil), lines...)
-	}
+	comments := hclspec.Comments{Before: maps.Clone(d.comments.Before), After: d.comments.After}
 	for _, l := range d.LeftOut {
-		comments.Before[l.path] = append(comments.Before[l.path], l.String())
+		comments.Before[l.path] = append(slices.Clip(comments.Before[l.path]), l.String())
 	}
 	return hclspec.Annotate(hclspec.Encode(d.Spec), comments)
 }
