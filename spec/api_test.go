@@ -20,7 +20,7 @@ func TestAPIPermits(t *testing.T) {
 		{"a single address does not admit its neighbor", list("10.0.0.5"), nil, "10.0.0.6", false},
 		{"block rejects", nil, list("10.66.0.0/16"), "10.66.1.1", false},
 		{"block admits all others", nil, list("10.66.0.0/16"), "10.67.1.1", true},
-		{"block wins over allow", list("10.0.0.0/8"), list("10.66.0.0/16"), "10.66.1.1", false},
+		{"block takes precedence over allow", list("10.0.0.0/8"), list("10.66.0.0/16"), "10.66.1.1", false},
 		{"an IPv4-mapped address is allowed as IPv4", list("10.0.0.0/8"), nil, "::ffff:10.1.2.3", true},
 		{"an IPv4-mapped address is blocked as IPv4", nil, list("10.0.0.0/8"), "::ffff:10.1.2.3", false},
 		{"a network may be IPv4-mapped", list("::ffff:10.0.0.0/104"), nil, "10.1.2.3", true},
@@ -32,7 +32,7 @@ func TestAPIPermits(t *testing.T) {
 	} {
 		a := API{Allow: c.allow, Block: c.block}
 		if got := a.Permits(netip.MustParseAddr(c.addr)); got != c.want {
-			t.Errorf("%s: %s gets %v", c.rule, c.addr, got)
+			t.Errorf("%s: Permits(%s) = %v", c.rule, c.addr, got)
 		}
 	}
 	if (API{Allow: []string{"0.0.0.0/0", "::/0"}}).Permits(netip.Addr{}) {

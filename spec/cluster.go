@@ -286,8 +286,8 @@ type Repository struct {
 	Compression string `json:"compression"`
 	// StorageClass is the object store's storage class or access tier for the data of new backups.
 	//
-	// Allowed: on S3 a class that is readable at once, such as "STANDARD_IA" or "GLACIER_IR"; on Google Cloud Storage
-	// "STANDARD", "NEARLINE", "COLDLINE", "ARCHIVE"; on Azure "Hot", "Cool", "Cold"
+	// Allowed: on S3 a class that can be read without a prior restore, such as "STANDARD_IA" or "GLACIER_IR"; on Google
+	// Cloud Storage "STANDARD", "NEARLINE", "COLDLINE", "ARCHIVE"; on Azure "Hot", "Cool", "Cold"
 	//
 	// Default: the bucket's default
 	StorageClass string `json:"storage_class,omitempty"`
@@ -295,8 +295,8 @@ type Repository struct {
 	//
 	// Default: the bucket's default
 	WALStorageClass string `json:"wal_storage_class,omitempty"`
-	// AsOf shows a versioned S3 bucket as it was at an earlier time, for restoring backups that were deleted or
-	// overwritten since. The repository is then read-only, and may have the URL of another one.
+	// AsOf reads a versioned S3 bucket as it was at an earlier time, for restoring backups that were deleted or
+	// overwritten since. The repository is then read-only, and may have the same URL as another repository.
 	//
 	// Allowed: a timestamp with a time zone, such as "2026-11-20 12:00:00+00"
 	//
@@ -310,12 +310,12 @@ type Repository struct {
 // an attack or a mistake. The bucket must have S3 Object Lock enabled.
 type ObjectLock struct {
 	// Mode is the retention mode. In governance mode, users with a special permission can remove a lock. In compliance
-	// mode nobody can, so the storage must be paid for until the lock ends.
+	// mode no user can, so the storage is billed until the lock expires.
 	//
 	// Allowed: "governance", "compliance"
 	Mode string `json:"mode"`
-	// Days is the minimum number of days for which an object stays locked after it was written, and after each backup
-	// at which it is still in the repository.
+	// Days is the minimum number of days for which an object stays locked. The period begins when the object is
+	// written, and restarts with each backup while the object is still in the repository.
 	//
 	// Allowed: 1 to 36500
 	Days int `json:"days"`
@@ -370,9 +370,10 @@ type Backup struct {
 	Verify  *Verify  `json:"verify,omitempty"`
 }
 
-// Keep is the retention policy. A backup is deleted when no attribute retains it. Last and Days also retain the archived
-// WAL, and so determine how far back point-in-time recovery reaches. A backup that only the other attributes retain can
-// be restored only to its end. Days, weeks, months and years are those of the backup block's time zone.
+// Keep is the retention policy. A backup is deleted when no attribute retains it. Last and Days also retain the
+// archived WAL, and so determine how far back point-in-time recovery reaches. A backup that is retained only by the
+// other attributes can be restored only to the time at which it finished. Days, weeks, months and years are those of
+// the backup block's time zone.
 type Keep struct {
 	// Last is the number of most recent backups to retain.
 	//
@@ -382,19 +383,19 @@ type Keep struct {
 	//
 	// Allowed: 0 or more
 	Days int `json:"days"`
-	// Daily is the number of days of which the last backup is retained. Days without a backup do not count.
+	// Daily is the number of daily backups to retain: the last backup of each day. Days without a backup do not count.
 	//
 	// Allowed: 0 or more
 	Daily int `json:"daily,omitempty"`
-	// Weekly is the number of weeks of which the last backup is retained. A week begins on Monday.
+	// Weekly is the number of weekly backups to retain: the last backup of each week. A week begins on Monday.
 	//
 	// Allowed: 0 or more
 	Weekly int `json:"weekly,omitempty"`
-	// Monthly is the number of months of which the last backup is retained.
+	// Monthly is the number of monthly backups to retain: the last backup of each month.
 	//
 	// Allowed: 0 or more
 	Monthly int `json:"monthly,omitempty"`
-	// Yearly is the number of years of which the last backup is retained.
+	// Yearly is the number of yearly backups to retain: the last backup of each year.
 	//
 	// Allowed: 0 or more
 	Yearly int `json:"yearly,omitempty"`
@@ -464,8 +465,8 @@ func findKeyFold(parameters map[string]string, name string) string {
 }
 
 // Protects reports whether destroying a kind of resource, ProtectData or ProtectBackups, requires --allow-destroy.
-func (c *Cluster) Protects(what string) bool {
-	return c.Protect == nil || slices.Contains(c.Protect, what)
+func (c *Cluster) Protects(kind string) bool {
+	return c.Protect == nil || slices.Contains(c.Protect, kind)
 }
 
 // Promotable reports whether the node can become the primary.
@@ -498,7 +499,7 @@ func (c *Cluster) Digest() string {
 	canonical.Nodes = NodesByID(c.Nodes)
 	b, err := json.Marshal(canonical)
 	if err != nil {
-		panic("spec: a cluster always encodes: " + err.Error())
+		panic("spec: encode cluster: " + err.Error())
 	}
 	sum := sha256.Sum256(b)
 	return "sha256:" + hex.EncodeToString(sum[:])

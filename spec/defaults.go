@@ -122,7 +122,7 @@ const (
 	CompressionZstd = "zstd"
 )
 
-// The values of Backup.From besides the names of nodes.
+// The values of Backup.From other than node names.
 const (
 	FromStandby = "standby"
 	FromPrimary = "primary"

@@ -25,7 +25,7 @@ func TestDigestOfAnOldSpecNeverChanges(t *testing.T) {
 			}
 			var c spec.Cluster
 			if err := json.Unmarshal(old, &c); err != nil {
-				t.Fatalf("a spec that clusters have kept cannot be read any more: %v", err)
+				t.Fatalf("a stored spec can no longer be decoded: %v", err)
 			}
 			now, err := json.MarshalIndent(c, "", "  ")
 			if err != nil {

@@ -8,11 +8,11 @@ import (
 	"github.com/ramhq/ram/pg"
 )
 
-// Drift selects the manual changes to the servers that ram leaves in place. All others are reverted. Patterns match
-// the attribute paths postgres.parameters.NAME, postgres.hba, postgres.ident, slot.NAME, role.NAME, database.NAME and
-// database.NAME.KIND.NAME (for a grant, the name of its role), and * matches any
-// characters. If both lists match, the longer pattern wins. Parameters that need a restart, or that replication,
-// failover or durability depend on, are always reverted.
+// Drift selects the manual changes to the servers that ram leaves in place. All others are reverted. Patterns match the
+// attribute paths postgres.parameters.NAME, postgres.hba, postgres.ident, slot.NAME, role.NAME, database.NAME and
+// database.NAME.KIND.NAME (for a grant, the name of its role). In a pattern, * matches any characters. If both lists
+// match, the longer pattern wins. Parameters that need a restart, or that replication, failover or durability depend
+// on, are always reverted.
 type Drift struct {
 	// Report lists the attributes whose manual changes are kept, and shown in status, events and metrics.
 	Report []string `json:"report,omitempty"`
@@ -23,7 +23,7 @@ type Drift struct {
 // DriftAction is the response to a manual change.
 type DriftAction string
 
-// The responses.
+// The values of DriftAction.
 const (
 	DriftRevert DriftAction = "revert"
 	DriftReport DriftAction = "report"
@@ -77,7 +77,8 @@ func longestMatch(patterns []string, attribute string) (length int) {
 	return length
 }
 
-// matches ignores case, as PostgreSQL does in the names of parameters. A malformed pattern matches nothing.
+// matches reports whether pattern matches an attribute path. It ignores case, as PostgreSQL does in parameter names. A
+// malformed pattern matches nothing.
 func matches(pattern, attribute string) bool {
 	matched, _ := path.Match(strings.ToLower(pattern), strings.ToLower(attribute))
 	return matched
@@ -103,8 +104,8 @@ var criticalParameters = []struct {
 	},
 }
 
-// alwaysRevertedReason returns why no policy can keep a manual change of an attribute, or an empty string if one can.
-// A new kind of attribute is always reverted until it has a case here.
+// alwaysRevertedReason returns the reason why a manual change to an attribute is reverted regardless of the policy, or
+// "" if the policy decides. A new kind of attribute is always reverted until it has a case here.
 func alwaysRevertedReason(attribute string, major int) string {
 	name, isParameter := strings.CutPrefix(strings.ToLower(attribute), ParametersPath)
 	switch {
@@ -119,7 +120,7 @@ func alwaysRevertedReason(attribute string, major int) string {
 	case slices.ContainsFunc(unsafeValues, func(v unsafeValue) bool { return v.parameter == name }):
 		return "some of its values can lose data or break replication"
 	}
-	if managed, is := new(Cluster).ManagedParameter(name); is {
+	if managed, ok := new(Cluster).ManagedParameter(name); ok {
 		return managed.Reason
 	}
 	for _, group := range criticalParameters {

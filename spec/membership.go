@@ -8,9 +8,9 @@ import (
 )
 
 // FindNode returns the node with the given decimal ID or name.
-func (c *Cluster) FindNode(numberOrName string) (Node, bool) {
+func (c *Cluster) FindNode(idOrName string) (Node, bool) {
 	for _, n := range c.Nodes {
-		if n.Name == numberOrName || strconv.Itoa(n.ID) == numberOrName {
+		if n.Name == idOrName || strconv.Itoa(n.ID) == idOrName {
 			return n, true
 		}
 	}
@@ -73,8 +73,8 @@ func (c *Cluster) withNodes(nodes []Node) *Cluster {
 	return &next
 }
 
-func (n Node) describe(byNumber bool) string {
-	if byNumber {
+func (n Node) describe(byID bool) string {
+	if byID {
 		return fmt.Sprintf("%d: %s, with host = %q and ports.postgres = %d", n.ID, n.Name, n.Host, n.Ports.Postgres)
 	}
 	return fmt.Sprintf("%s, with id = %d, host = %q and ports.postgres = %d", n.Name, n.ID, n.Host, n.Ports.Postgres)

@@ -73,8 +73,8 @@ func SuggestName(name string) string {
 	return mapped
 }
 
-// passwordPolicyPrefixes are prefixes of the parameters of PostgreSQL and of its password policy modules that configure how
-// passwords are handled, and hold none.
+// passwordPolicyPrefixes are prefixes of the parameters of PostgreSQL and of its password policy modules that configure
+// how passwords are handled but do not contain one.
 var passwordPolicyPrefixes = []string{
 	"credcheck.", "md5_password_warnings", "password_encryption", "password_expiration_warning_threshold",
 	"passwordcheck.", "ssl_passphrase_command",

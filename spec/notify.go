@@ -151,7 +151,7 @@ func validateCommand(p *problems, at string, command []string) {
 			"%q is not an absolute path", command[0])
 	}
 	for i, argument := range command {
-		if u, err := ParseHTTPURL(argument); err == nil && (urlHoldsSecret(u) || pathHoldsSecret(u.Path)) {
+		if u, err := ParseHTTPURL(argument); err == nil && (urlContainsSecret(u) || pathContainsSecret(u.Path)) {
 			p.secretf(indexPath(at, i), "make the command read it from a file",
 				"this URL appears to contain a secret, and viewers can read the spec")
 		}
@@ -193,7 +193,7 @@ func validateNotifyURL(p *problems, at, text string) {
 	switch {
 	case err != nil:
 		p.secretf(at, `write a URL such as "https://alertmanager.example.org/api/v2/alerts"`, "this is not an HTTP or HTTPS URL")
-	case urlHoldsSecret(u) || pathHoldsSecret(u.Path):
+	case urlContainsSecret(u) || pathContainsSecret(u.Path):
 		p.secretf(at, `store the URL in a file with mode 0600 on every voter, and set url_file = "/etc/ram/slack.url"`,
 			"this URL appears to contain a secret, and viewers can read the spec")
 	}
@@ -203,8 +203,8 @@ func validateNotifyURL(p *problems, at, text string) {
 // characters.
 const secretLength = 16
 
-// pathHoldsSecret reports whether a URL path has a random-looking component, as the webhooks of chat services do.
-func pathHoldsSecret(path string) bool {
+// pathContainsSecret reports whether a URL path has a random-looking component, as the webhooks of chat services do.
+func pathContainsSecret(path string) bool {
 	words := strings.FieldsFunc(path, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	return slices.ContainsFunc(words, func(word string) bool {
 		return len(word) >= secretLength && strings.ContainsFunc(word, unicode.IsLetter) && strings.ContainsFunc(word, unicode.IsDigit)

@@ -22,19 +22,20 @@ const Public = "public"
 // EncryptedPrefix begins an encrypted password. The age ciphertext follows in base64.
 const EncryptedPrefix = "age:"
 
-// Role is a role of PostgreSQL. The label is its name. Its attributes, memberships and parameters become exactly those of
-// the block. Removing the block leaves the role as it is.
+// Role is a PostgreSQL role. The label is its name. ram keeps its attributes, memberships and parameters identical to
+// those in the block. Removing the block does not change or drop the role.
 type Role struct {
 	Name string `json:"name"`
-	// Ensure drops the role if it is "absent", which needs --allow-destroy.
+	// Ensure is whether the role should exist. "absent" drops it, which requires --allow-destroy.
 	//
 	// Allowed: "present", "absent"
 	//
 	// Default: "present"
 	Ensure string `json:"ensure,omitempty"`
-	// RenamedFrom is the former name. A role of that name is renamed, unless the new name exists.
+	// RenamedFrom is the previous name. A role with that name is renamed, unless one with the new name already exists.
 	RenamedFrom string `json:"renamed_from,omitempty"`
-	// ReassignTo is the role that receives the objects of an absent role. A role that owns objects is not dropped without it.
+	// ReassignTo is the role to which this role's objects are reassigned before it is dropped. It is required to drop a
+	// role that owns objects.
 	ReassignTo string `json:"reassign_to,omitempty"`
 	// Login allows the role to connect.
 	Login bool `json:"login,omitempty"`
@@ -60,9 +61,11 @@ type Role struct {
 	//
 	// Default: never
 	ValidUntil string `json:"valid_until,omitempty"`
-	// Password is the output of ramctrl encrypt. Without it and PasswordFile, the password is not managed.
+	// Password is the encrypted password, as printed by ramctrl encrypt. If neither this nor PasswordFile is set, the
+	// password is not managed.
 	Password string `json:"password,omitempty"`
-	// PasswordFile is a file with mode 0600 on every node that contains the password. A change takes effect without an apply.
+	// PasswordFile is the absolute path of a file that contains the password. It must exist on every node and have mode
+	// 0600. A change to the file takes effect without ramctrl apply.
 	PasswordFile string `json:"password_file,omitempty"`
 	// MemberOf lists the roles that this role is a member of, with default options.
 	MemberOf    []string     `json:"member_of,omitempty"`
@@ -71,7 +74,7 @@ type Role struct {
 	Parameters map[string]string `json:"parameters,omitempty"`
 }
 
-// Membership is a membership with options. The label is the role that is granted.
+// Membership is a role membership with non-default options. The label is the name of the role that is granted.
 //
 // See https://www.postgresql.org/docs/current/role-membership.html.
 type Membership struct {
@@ -80,7 +83,7 @@ type Membership struct {
 	Admin bool `json:"admin,omitempty"`
 	// Inherit gives the member the privileges of the role without SET ROLE. It requires PostgreSQL 16.
 	//
-	// Default: the member's own attribute inherit
+	// Default: the inherit attribute of the member
 	Inherit *bool `json:"inherit,omitempty"`
 	// Set allows the member to use SET ROLE. It requires PostgreSQL 16.
 	//
@@ -100,17 +103,19 @@ func (r Role) AllMemberships() []Membership {
 	return all
 }
 
-// Database is a database of PostgreSQL. The label is its name. Encoding, locales and tablespace cannot change after its
-// creation. Removing the block leaves the database as it is.
+// Database is a PostgreSQL database. The label is its name. Its encoding, locales and tablespace cannot be changed
+// after it is created. Removing the block does not change or drop the database.
 type Database struct {
 	Name string `json:"name"`
-	// Ensure drops the database and ends its sessions if it is "absent", which needs --allow-destroy.
+	// Ensure is whether the database should exist. "absent" terminates its sessions and drops it, which requires
+	// --allow-destroy.
 	//
 	// Allowed: "present", "absent"
 	//
 	// Default: "present"
 	Ensure string `json:"ensure,omitempty"`
-	// RenamedFrom is the former name. A database of that name is renamed when it has no sessions, unless the new name exists.
+	// RenamedFrom is the previous name. A database with that name is renamed once it has no sessions, unless one with
+	// the new name already exists.
 	RenamedFrom string `json:"renamed_from,omitempty"`
 	// Owner is the role that owns the database.
 	//
@@ -150,13 +155,15 @@ type Database struct {
 // Schema is a schema of the database. The label is its name.
 type Schema struct {
 	Name string `json:"name"`
-	// Ensure drops the schema and everything that depends on it if it is "absent", which needs --allow-destroy.
+	// Ensure is whether the schema should exist. "absent" drops it and all objects that depend on it, which requires
+	// --allow-destroy.
 	//
 	// Allowed: "present", "absent"
 	//
 	// Default: "present"
 	Ensure string `json:"ensure,omitempty"`
-	// RenamedFrom is the former name. A schema of that name is renamed, unless the new name exists.
+	// RenamedFrom is the previous name. A schema with that name is renamed, unless one with the new name already
+	// exists.
 	RenamedFrom string `json:"renamed_from,omitempty"`
 	// Owner is the role that owns the schema.
 	//
@@ -164,11 +171,12 @@ type Schema struct {
 	Owner string `json:"owner,omitempty"`
 }
 
-// Extension is an extension in the database. The label is its name. Extensions are created in the order of their blocks,
-// so one that another requires comes first.
+// Extension is an extension in the database. The label is its name. Extensions are created in the order of their
+// blocks, so declare an extension before those that depend on it.
 type Extension struct {
 	Name string `json:"name"`
-	// Ensure drops the extension if it is "absent", which needs --allow-destroy, and fails while other objects depend on it.
+	// Ensure is whether the extension should exist. "absent" drops it, which requires --allow-destroy, and fails while
+	// other objects depend on it.
 	//
 	// Allowed: "present", "absent"
 	//
@@ -180,11 +188,12 @@ type Extension struct {
 	Version string `json:"version,omitempty"`
 	// Schema is the schema of the extension's objects.
 	//
-	// Default: not managed; a new extension goes where it requires, or into "public"
+	// Default: not managed; a new extension is created in the schema that it requires, or else in "public"
 	Schema string `json:"schema,omitempty"`
 	// Preload is a library that ram adds to shared_preload_libraries before it creates the extension.
 	//
-	// Default: the extension's name for well-known ones that need it, such as pg_stat_statements, pgaudit and pg_cron
+	// Default: the extension's name for well-known extensions that must be preloaded, such as pg_stat_statements,
+	// pgaudit and pg_cron
 	Preload string `json:"preload,omitempty"`
 }
 
@@ -214,25 +223,26 @@ func (c *Cluster) PreloadedLibraries() (libraries []string) {
 	return libraries
 }
 
-// ExtensionLibraries returns the libraries to preload for extensions once after replaces before, which may be nil.
-// preloaded is the result for before, and pending its PendingObjects.
+// ExtensionLibraries returns the libraries that extensions need preloaded when the spec changes from before, which may
+// be nil, to after. The arguments preloaded and pending are the previous results of ExtensionLibraries and
+// PendingObjects.
 //
-// A library stays, at its position, when the block of its extension is removed, because the extension stays too. It is
-// released if the extension or its database is declared absent, if the removed block was never applied, or if
-// postgres.parameters lists the library, which then controls it.
+// Removing an extension block does not drop the extension, so its library keeps its position in the list. The library
+// is removed from the list if the extension or its database is declared absent, if the removed block was never applied,
+// or if postgres.parameters lists the library, which then controls it.
 func ExtensionLibraries(before, after *Cluster, preloaded, pending []string) (libraries []string) {
-	released := map[string]bool{}
+	unneeded := map[string]bool{}
 	for _, item := range pg.SplitList(after.Parameter(Node{}, LibrariesParameter)) {
-		released[LibraryName(item)] = true
+		unneeded[LibraryName(item)] = true
 	}
 	if before == nil {
 		before = &Cluster{}
 	}
-	applied := map[string]bool{} // by the libraries of the blocks of before
+	applied := map[string]bool{} // for each library that before declares, whether its extension was created
 	for _, db := range slices.Concat(before.Databases, after.Databases) {
 		dropped := slices.ContainsFunc(after.Databases, func(d Database) bool { return d.Name == db.Name && d.Ensure == Absent })
 		for _, e := range db.Extensions {
-			released[e.Library()] = released[e.Library()] || dropped || e.Ensure == Absent
+			unneeded[e.Library()] = unneeded[e.Library()] || dropped || e.Ensure == Absent
 		}
 	}
 	for _, o := range before.Objects() {
@@ -243,7 +253,7 @@ func ExtensionLibraries(before, after *Cluster, preloaded, pending []string) (li
 	needed := after.PreloadedLibraries()
 	for _, l := range slices.Concat(preloaded, needed) {
 		wasApplied, wasDeclared := applied[l]
-		stays := !released[l] && (wasApplied || !wasDeclared)
+		stays := !unneeded[l] && (wasApplied || !wasDeclared)
 		if (stays || slices.Contains(needed, l)) && !slices.Contains(libraries, l) {
 			libraries = append(libraries, l)
 		}
@@ -263,8 +273,9 @@ const (
 	OnFunctions = "functions"
 )
 
-// Grant is the complete list of one role's privileges on one target: others are revoked. Several blocks for the same role
-// and target add up. The privileges of an object's owner, and the objects of extensions, are left as they are.
+// Grant is the complete list of one role's privileges on one target; any other privileges are revoked. Several blocks
+// for the same role and target are combined. The privileges of an object's owner, and those on objects that belong to
+// extensions, are not changed.
 type Grant struct {
 	// Role is the role that receives the privileges, or "public" for all roles.
 	Role string `json:"role"`
@@ -272,14 +283,14 @@ type Grant struct {
 	//
 	// Allowed: "database", "schema", "tables", "sequences", "functions"
 	On string `json:"on"`
-	// Schema is the schema of the target, which all but "database" require.
+	// Schema is the schema of the target. It is required unless the target is "database".
 	Schema string `json:"schema,omitempty"`
-	// Privileges are names in lower case such as "select", or "all". An empty list revokes everything.
+	// Privileges are privilege names in lower case, such as "select", or "all". An empty list revokes everything.
 	Privileges []string `json:"privileges,omitempty"`
 	// GrantOption allows the role to grant the privileges to others.
 	GrantOption bool `json:"grant_option,omitempty"`
 	// Creators are the roles whose future objects get the privileges at creation, through default privileges. Objects
-	// of other roles get them at the next check for drift.
+	// created by other roles get them at the next drift check.
 	//
 	// Default: the owners of the schema and of the database
 	Creators []string `json:"creators,omitempty"`
@@ -313,7 +324,7 @@ func Privileges(on string, major int) []string {
 // Publication is a publication for logical replication. The label is its name.
 type Publication struct {
 	Name string `json:"name"`
-	// Ensure drops the publication if it is "absent", which needs --allow-destroy.
+	// Ensure is whether the publication should exist. "absent" drops it, which requires --allow-destroy.
 	//
 	// Allowed: "present", "absent"
 	//
@@ -323,7 +334,8 @@ type Publication struct {
 	AllTables bool `json:"all_tables,omitempty"`
 	// Schemas are the schemas whose present and future tables are published. They require PostgreSQL 15.
 	Schemas []string `json:"schemas,omitempty"`
-	// Tables are published tables, as "schema.table". One that does not exist yet is added when it does.
+	// Tables are the published tables, each written as "schema.table". A table that does not exist yet is added once it
+	// is created.
 	Tables []string `json:"tables,omitempty"`
 	// Publish lists the published operations.
 	//
@@ -356,7 +368,7 @@ type Object struct {
 	// Title is its name in plans: "role app", "schema orders.sales".
 	Title  string
 	Absent bool
-	// Declaration is the block without the blocks that are objects themselves.
+	// Declaration is the object's block, without any inner blocks that are separate objects.
 	Declaration any
 	// DatabaseRenamedFrom is the RenamedFrom of the database that contains the object, or empty.
 	DatabaseRenamedFrom string
@@ -372,7 +384,7 @@ func (o Object) NewlyAbsent(was Object) bool {
 func (c *Cluster) HasObjects() bool { return c != nil && len(c.Roles)+len(c.Databases) > 0 }
 
 // Objects returns the declared objects in the order of their blocks. All grants to one role in one database are one
-// object. A nil spec has none, and neither has an absent database.
+// object. A nil spec has no objects, and the contents of an absent database are omitted.
 func (c *Cluster) Objects() (objects []Object) {
 	if c == nil {
 		return nil
@@ -434,11 +446,11 @@ func (g Grant) describe() string {
 	return text
 }
 
-// PendingObjects returns the paths of the objects that are yet to be applied once after replaces before, which may be
-// nil: those whose declaration changes, and those of pending that are still declared.
+// PendingObjects returns the paths of the objects that must be applied when the spec changes from before, which may be
+// nil, to after: those whose declaration changes, and those in pending that are still declared.
 //
-// An absent object is pending, and so is dropped, only because of a revision that makes it absent, which an operator had
-// to approve. The first revision never drops anything.
+// An absent object becomes pending, and is therefore dropped, only through the revision that makes it absent, which an
+// operator had to approve. The first revision never drops anything.
 func PendingObjects(before, after *Cluster, pending []string) (paths []string) {
 	old := map[string]Object{}
 	for _, o := range before.Objects() {

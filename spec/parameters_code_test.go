@@ -2,10 +2,10 @@ package spec_test
 
 import "testing"
 
-func TestParametersThatRunProgramsAreMarked(t *testing.T) {
+func TestParametersThatRunCodeCauseAWarning(t *testing.T) {
 	for _, tt := range []struct {
 		name, value string
-		marked      bool
+		warns       bool
 	}{
 		{"ssl_passphrase_command", "/tmp/x.sh", true},
 		{"shared_preload_libraries", "pg_stat_statements", false},
@@ -22,7 +22,7 @@ func TestParametersThatRunProgramsAreMarked(t *testing.T) {
 	} {
 		c := build("a", "b", "c")
 		c.Postgres.Parameters = map[string]string{tt.name: tt.value}
-		if got := brief(c.Validate()); (len(got) == 1 && got[0] == "warning postgres.parameters."+tt.name) != tt.marked || !tt.marked && len(got) > 0 {
+		if got := brief(c.Validate()); (len(got) == 1 && got[0] == "warning postgres.parameters."+tt.name) != tt.warns || !tt.warns && len(got) > 0 {
 			t.Errorf("%s = %s: %s", tt.name, tt.value, got)
 		}
 	}

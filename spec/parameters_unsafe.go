@@ -115,9 +115,9 @@ func (c *Cluster) validateSafety(p *problems, at, name, value string) {
 		if rule.parameter != name {
 			continue
 		}
-		least := rule.value(c.Standbys() + len(c.Slots))
-		if n, err := strconv.Atoi(value); err == nil && n < least {
-			p.errorf(at, fmt.Sprintf("write %d or more, or leave it out", least),
+		required := rule.value(c.Standbys() + len(c.Slots))
+		if n, err := strconv.Atoi(value); err == nil && n < required {
+			p.errorf(at, fmt.Sprintf("write %d or more, or leave it out", required),
 				"%s = %d is too small for this cluster, which needs %s", name, n, rule.reason)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestPgraftIsLeftOutOfTheLibraries(t *testing.T) {
+func TestPgraftIsRemovedFromTheLibraries(t *testing.T) {
 	for given, want := range map[string]string{
 		"": "", "pgraft": "", `"pgraft"`: "", "pg_stat_statements": "pg_stat_statements", "auto_explain , x": "auto_explain , x",
 		"pgraft, pg_stat_statements": "pg_stat_statements", "a,pgraft,b": "a,b", "pgraft2": "pgraft2", "/x/pgraft": "/x/pgraft",
@@ -56,7 +56,7 @@ func TestNodesAreAddedAndRemoved(t *testing.T) {
 	next, err = add(2, "h2")
 	step(next, err, "node1 node2 *") // the default for two nodes
 	if c.Nodes[1].Ports.API != 8088 {
-		t.Errorf("another node has ports %+v, and the first %+v", c.Nodes[1].Ports, c.Nodes[0].Ports)
+		t.Errorf("the new node has ports %+v, want those of the first node, %+v", c.Nodes[1].Ports, c.Nodes[0].Ports)
 	}
 	next, err = add(3, "h3")
 	step(next, err, "node1 node2 node3 *")
@@ -74,13 +74,13 @@ func TestNodesAreAddedAndRemoved(t *testing.T) {
 		t.Errorf("adding an existing node by name: %v, %v", next, err)
 	}
 	if _, err := add(4, "h5"); err == nil {
-		t.Error("a number is given twice")
+		t.Error("a duplicate ID was accepted")
 	}
 	if _, err := c.AddNode("node4", 5, "h4", 5432); err == nil {
-		t.Error("a name is given twice")
+		t.Error("a duplicate name was accepted")
 	}
 	if next, err := c.AddNode("db", 0, "h5", 0); err != nil || next.Nodes[1].Name != "db" || next.Nodes[1].ID != 5 || next.Nodes[1].Ports != c.Nodes[0].Ports {
-		t.Errorf("a name without a number: %+v, %v", next, err)
+		t.Errorf("adding a node without an ID: %+v, %v", next, err)
 	}
 	if _, _, err := c.RemoveNode(5); err == nil {
 		t.Error("an unknown node was removed")

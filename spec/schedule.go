@@ -21,7 +21,8 @@ import (
 // See https://man7.org/linux/man-pages/man5/crontab.5.html.
 type Schedule struct {
 	minutes, hours, days, months, weekdays uint64
-	// eitherDay is set if day of month and day of week are both restricted, so that one of them is enough.
+	// eitherDay is set if day of month and day of week are both restricted, in which case a day needs to match only one
+	// of them.
 	eitherDay bool
 	location  *time.Location
 }
@@ -68,7 +69,7 @@ func ParseSchedule(line string, location *time.Location) (*Schedule, error) {
 		eitherDay: !strings.HasPrefix(words[2], "*") && !strings.HasPrefix(words[4], "*"),
 		location:  location,
 	}
-	if !s.eitherDay && !s.hasDate() {
+	if !s.eitherDay && !s.matchesSomeDate() {
 		return nil, fmt.Errorf("cron line %q never fires: no such day in any of its months", line)
 	}
 	return s, nil
@@ -148,7 +149,7 @@ func (f cronField) value(text string) (int, error) {
 	return n, nil
 }
 
-func (s *Schedule) hasDate() bool {
+func (s *Schedule) matchesSomeDate() bool {
 	longest := [13]int{0, 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31}
 	first := bits.TrailingZeros64(s.days)
 	for month := 1; month <= 12; month++ {
@@ -162,7 +163,7 @@ func (s *Schedule) hasDate() bool {
 // Next returns the first time after t at which the schedule fires, in the schedule's time zone.
 func (s *Schedule) Next(t time.Time) time.Time {
 	local := t.In(s.location)
-	// Begin with the day before: if the clocks skip midnight, its last hour fires when the next day has begun.
+	// Begin with the day before: if the clocks skip the last hour of that day, its times fire after midnight.
 	year, month, day := local.AddDate(0, 0, -1).Date()
 	// The rarest date is 29 February on a given weekday. It occurs at least once in 40 years.
 	for offset := range 40 * 366 {

@@ -125,7 +125,7 @@ var reportedParameters = []string{
 	"wal_log_hints",
 }
 
-// validateSensitive checks Cluster.Sensitive, and removes sensitive values from the problems that were found so far.
+// validateSensitive checks Cluster.Sensitive, and removes sensitive values from the problems found so far.
 func (c *Cluster) validateSensitive(p *problems) {
 	marked, exists, invalid := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	values := c.Values()
@@ -180,7 +180,7 @@ var (
 // name and by its text. Commands, connection strings and lines of pg_hba.conf can contain one.
 func LooksSecret(name, text string) bool {
 	isSecret := func(part []string) bool {
-		return IsSecretName(strings.ReplaceAll(part[1]+part[2], "-", "_")) // --password-file names no secret
+		return IsSecretName(strings.ReplaceAll(part[1]+part[2], "-", "_")) // --password-file is not a secret
 	}
 	return text != "" && (IsSecretName(name) || strings.EqualFold(name, "ssl_passphrase_command") ||
 		slices.ContainsFunc(namedPart.FindAllStringSubmatch(text, -1), isSecret) ||

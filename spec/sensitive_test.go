@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestSecretsInsideOfValuesAreFound(t *testing.T) {
+func TestSecretsInsideValuesAreDetected(t *testing.T) {
 	for value, want := range map[string]bool{
 		"sshpass -p hunter2 scp %p backup@10.0.0.9:/wal/%f":                   true,
 		"sshpass -v -phunter2 scp %p backup:/wal/%f":                          true,
@@ -103,7 +103,7 @@ func TestValidateChecksSensitiveValuesWithoutShowingThem(t *testing.T) {
 	}
 }
 
-func TestARemovedNodeTakesItsMarksAlong(t *testing.T) {
+func TestRemoveNodeRemovesItsSensitivePaths(t *testing.T) {
 	c, _, err := withSensitiveValues().RemoveNode(2)
 	if err != nil || !slices.Equal(c.Sensitive, []string{"postgres.parameters.myext.key"}) {
 		t.Errorf("%+v, %v", c, err)

@@ -64,14 +64,15 @@ type Source struct {
 	//
 	// Default: none; webhook requests are rejected
 	WebhookSecretFile string `json:"webhook_secret_file,omitempty"`
-	// AllowedSigners is a file in the repository with the keys that may sign commits: lines in ssh-keygen's allowed signers
-	// format, and ASCII-armored OpenPGP public keys. Every first-parent commit needs a signature by a key that the commit
-	// before it lists.
+	// AllowedSigners is a file in the repository with the keys that may sign commits: lines in ssh-keygen's allowed
+	// signers format, and ASCII-armored OpenPGP public keys. Every first-parent commit must be signed by a key that is
+	// listed in its parent commit.
 	//
 	// Default: none; signatures are not checked
 	AllowedSigners string `json:"allowed_signers,omitempty"`
-	// RequireApprovalFor selects the commits that wait for ramctrl source approve: those that would need --allow-destroy
-	// ("destructive"), also those that restart PostgreSQL or interrupt clients ("disruptive"), or every change of the spec.
+	// RequireApprovalFor selects the commits that wait for ramctrl source approve: "destructive" selects those that
+	// would need --allow-destroy, "disruptive" also those that restart PostgreSQL or interrupt clients, and "all" every
+	// change to the spec.
 	//
 	// Allowed: "destructive", "disruptive", "all"
 	RequireApprovalFor string `json:"require_approval_for"`

@@ -18,7 +18,8 @@ var (
 )
 
 // GitScheme returns the transport of a Git URL: "ssh", "https" or "file". It rejects every other transport, and URLs
-// with a part that git or ssh could take for an option. The error does not quote the URL, which may contain a password.
+// with a part that git or ssh could interpret as an option. The error does not quote the URL, which may contain a
+// password.
 //
 // See https://git-scm.com/docs/git-fetch#_git_urls.
 func GitScheme(text string) (string, error) {

@@ -74,7 +74,7 @@ func (c *Cluster) validatePostgres(p *problems) {
 		p.errorf("postgres.user", `name a system user, such as "postgres"`, "%q is not the name of a system user", postgres.User)
 	}
 	if postgres.RollbackWindow < 0 {
-		p.errorf("postgres.rollback_window", `write a duration such as "1h", or "1s" to finalize at once`,
+		p.errorf("postgres.rollback_window", `write a duration such as "1h", or "1s" to finalize immediately`,
 			"rollback_window must not be negative")
 	}
 	c.validateTLS(p)
@@ -120,12 +120,12 @@ func (c *Cluster) validateFailover(p *problems) {
 
 func (c *Cluster) validateProtect(p *problems) {
 	known := []string{ProtectData, ProtectBackups}
-	for i, what := range c.Protect {
+	for i, kind := range c.Protect {
 		at := indexPath("protect", i)
-		if !slices.Contains(known, what) {
-			p.errorf(at, `write "data", "backups", both or none`, "%q cannot be protected", what)
-		} else if slices.Contains(c.Protect[:i], what) {
-			p.errorf(at, "remove the duplicate", "protect lists %q twice", what)
+		if !slices.Contains(known, kind) {
+			p.errorf(at, `write "data", "backups", both or none`, "%q cannot be protected", kind)
+		} else if slices.Contains(c.Protect[:i], kind) {
+			p.errorf(at, "remove the duplicate", "protect lists %q twice", kind)
 		}
 	}
 }

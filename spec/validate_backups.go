@@ -52,8 +52,8 @@ func (r Repository) scheme() string {
 	return strings.ToLower(scheme)
 }
 
-// validateStorageClass rejects the classes whose objects must be recalled before they can be read. S3 servers other than
-// Amazon's have their own names, so the host check tests the others.
+// validateStorageClass rejects the classes whose objects must be restored from an archive tier before they can be read.
+// Other S3 class names are accepted here and tested by the host check, because S3-compatible servers define their own.
 func validateStorageClass(p *problems, at string, r Repository, class string) {
 	known := map[string][]string{"gs": {"STANDARD", "NEARLINE", "COLDLINE", "ARCHIVE"}, "azblob": {"Hot", "Cool", "Cold"}}[r.scheme()]
 	switch {
@@ -113,7 +113,7 @@ func validateRepositoryURL(p *problems, at, text string) {
 		p.errorf(at, urlForms, "this is not a URL")
 		return
 	}
-	if urlHoldsSecret(u) {
+	if urlContainsSecret(u) {
 		p.secretf(at, "remove them; ramd takes them from its environment, from files or from the platform (an instance role)",
 			"a repository URL must not hold credentials")
 	}
@@ -132,7 +132,7 @@ func validateRepositoryURL(p *problems, at, text string) {
 	}
 }
 
-func urlHoldsSecret(u *url.URL) bool {
+func urlContainsSecret(u *url.URL) bool {
 	if u.User != nil {
 		return true
 	}

@@ -23,7 +23,7 @@ func ReservedRole(name string) bool {
 // Referable reports whether blocks can refer to a role that no block declares: the superuser, or a predefined role.
 func Referable(name string) bool { return name == pg.Superuser || strings.HasPrefix(name, "pg_") }
 
-// predefinedRoles has the first supported major version of each predefined role.
+// predefinedRoles maps each predefined role to the oldest supported major version that has it.
 //
 // See https://www.postgresql.org/docs/current/predefined-roles.html.
 var predefinedRoles = map[string]int{
@@ -70,11 +70,11 @@ func (v objectRules) distinctPaths() {
 type header struct{ name, ensure, renamedFrom string }
 
 // checkBlocks validates the headers of the blocks of one kind, and returns their paths.
-func checkBlocks[T any](v objectRules, outer, kind string, blocks []T, of func(T) header) []string {
-	paths := blockPaths(outer+kind, blocks, func(b T) string { return of(b).name })
+func checkBlocks[T any](v objectRules, outer, kind string, blocks []T, headerOf func(T) header) []string {
+	paths := blockPaths(outer+kind, blocks, func(b T) string { return headerOf(b).name })
 	taken := map[string]bool{}
 	for i, b := range blocks {
-		h := of(b)
+		h := headerOf(b)
 		v.identifier(paths[i], h.name)
 		if taken[h.name] {
 			v.errorf(paths[i], "merge the blocks", "there are two %s blocks named %q", kind, h.name)
@@ -85,7 +85,7 @@ func checkBlocks[T any](v objectRules, outer, kind string, blocks []T, of func(T
 		}
 	}
 	for i, b := range blocks {
-		h, at := of(b), paths[i]+".renamed_from"
+		h, at := headerOf(b), paths[i]+".renamed_from"
 		switch {
 		case h.renamedFrom == "":
 			continue
@@ -111,7 +111,7 @@ func (v objectRules) identifier(at, name string) {
 	}
 }
 
-// requires reports an attribute that is used although the spec's version of PostgreSQL lacks the feature.
+// requires reports an error if an attribute is used and the spec's PostgreSQL version is older than major.
 func (v objectRules) requires(major int, used bool, at, attribute string) {
 	if used && v.c.versionUsable() && v.c.Postgres.Version < major {
 		v.errorf(at+"."+attribute, "remove it", "%s requires PostgreSQL %d or later", attribute, major)

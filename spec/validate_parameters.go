@@ -14,15 +14,15 @@ import (
 // validateParameters checks the parameters of node, or of the postgres block if node is nil. If the PostgreSQL version
 // is unsupported, it checks only the version-independent rules.
 func (c *Cluster) validateParameters(p *problems, at string, parameters map[string]string, node *Node) {
-	spelled := make(map[string]string, len(parameters))
+	seen := make(map[string]string, len(parameters))
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		here := at + "." + name
+		parameter := at + "." + name
 		lower := strings.ToLower(name)
-		if other, twice := spelled[lower]; twice {
-			p.errorf(here, "keep one of them", "%s and %s are the same parameter", name, other)
+		if other, duplicate := seen[lower]; duplicate {
+			p.errorf(parameter, "keep one of them", "%s and %s are the same parameter", name, other)
 		}
-		spelled[lower] = name
-		c.validateParameter(p, here, name, parameters[name], node)
+		seen[lower] = name
+		c.validateParameter(p, parameter, name, parameters[name], node)
 	}
 }
 
@@ -34,7 +34,7 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 			nodes = []Node{*node}
 		}
 		if !c.repeatsManaged(name, value, nodes) {
-			p.errorf(at, managed.Hint, "%s cannot be set here: %s", name, managed.Reason)
+			p.errorf(at, managed.Hint, "%s cannot be set parameter: %s", name, managed.Reason)
 		}
 		return
 	}
@@ -124,7 +124,7 @@ func (c *Cluster) NormalizeParameterNames() {
 	}
 }
 
-// versionsOf returns advice for a parameter that exists only in other major versions, or an empty string.
+// versionsOf returns a hint for a parameter that exists only in other major versions, or an empty string.
 func versionsOf(name string) string {
 	var majors []string
 	for major := MinVersion; major <= MaxVersion; major++ {
@@ -140,15 +140,15 @@ func versionsOf(name string) string {
 
 func validateHBA(p *problems, at string, lines []string, major int) {
 	for i, line := range lines {
-		here := indexPath(at, i)
+		parameter := indexPath(at, i)
 		if err := pg.CheckHBA(line, major); err != nil {
 			summary, detail, _ := strings.Cut(err.Error(), "; ")
 			if detail == "" {
 				detail = `write type, database, user, address and method, such as "host all all 10.0.0.0/8 scram-sha-256"`
 			}
-			p.errorf(here, detail, "%s", summary)
+			p.errorf(parameter, detail, "%s", summary)
 		} else if pg.TrustsNetwork(line, major) {
-			p.warnf(here, `write scram-sha-256 instead of trust`, "this line lets clients on the network connect without a password")
+			p.warnf(parameter, `write scram-sha-256 instead of trust`, "this line lets clients on the network connect without a password")
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// build makes a cluster from words: "a", "b:witness", "c:priority=0".
+// build returns a cluster with the given nodes, each written like "a", "b:witness", "c:priority=0".
 func build(nodes ...string) *spec.Cluster {
 	c := spec.NewCluster("demo")
 	c.Postgres.Version = 15
@@ -30,7 +30,7 @@ func build(nodes ...string) *spec.Cluster {
 	return c
 }
 
-// brief returns problems in one-line notation.
+// brief returns the severity and path of each problem.
 func brief(problems []spec.Problem) []string {
 	var lines []string
 	for _, p := range problems {
@@ -48,10 +48,10 @@ func TestSizesOfClusters(t *testing.T) {
 	}{
 		{"one node is valid and waits for no standby", "a", 0, nil},
 		{"one node and a witness have no failover candidate", "a w:witness", 0, []string{"warning node"}},
-		{"two nodes survive no loss", "a b", 1, []string{"warning node"}},
+		{"two nodes cannot survive the loss of one", "a b", 1, []string{"warning node"}},
 		{"two nodes and a witness", "a b w:witness", 1, nil},
 		{"three nodes", "a b c", 1, nil},
-		{"standbys that are never primary are not waited for", "a b:priority=0 c:priority=0", 0, nil},
+		{"commits do not wait for standbys that are not promotable", "a b:priority=0 c:priority=0", 0, nil},
 		{"four nodes are an even number of voters", "a b c d", 1, []string{"warning node"}},
 		{"five of six nodes vote", "a b c d e f", 1, nil},
 		{"no node is promotable", "a:priority=0 b:priority=0 w:witness", 0, []string{"error node"}},
@@ -84,7 +84,7 @@ func TestProblemsComeInTheSameOrder(t *testing.T) {
 	}
 	for range 20 {
 		if diff := cmp.Diff(want, broken().Validate()); diff != "" {
-			t.Fatalf("another order:\n%s", diff)
+			t.Fatalf("the order differs:\n%s", diff)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func TestBlocksWithTheSameNameHaveDifferentPaths(t *testing.T) {
 func TestUnsafeSettingsAreRejectedInEverySpelling(t *testing.T) {
 	for _, tt := range []struct {
 		parameter, value string
-		refused          bool
+		rejected         bool
 	}{
 		{"fsync", "off", true},
 		{"fsync", "FALSE", true},
@@ -148,8 +148,8 @@ func TestUnsafeSettingsAreRejectedInEverySpelling(t *testing.T) {
 	} {
 		c := build("a", "b", "c")
 		c.Postgres.Parameters = map[string]string{tt.parameter: tt.value}
-		if got := len(c.Validate()) > 0; got != tt.refused {
-			t.Errorf("%s = %s is rejected: %t, want %t (%v)", tt.parameter, tt.value, got, tt.refused, c.Validate())
+		if got := len(c.Validate()) > 0; got != tt.rejected {
+			t.Errorf("%s = %s is rejected: %t, want %t (%v)", tt.parameter, tt.value, got, tt.rejected, c.Validate())
 		}
 	}
 }
@@ -175,7 +175,7 @@ func TestNamesHaveUniqueSlots(t *testing.T) {
 			t.Errorf("%s and %s share slot %s", name, other, slot)
 		}
 		if slot != "ram_"+strings.ReplaceAll(name, "-", "_") {
-			t.Errorf("%s is %s to PostgreSQL", name, slot)
+			t.Errorf("node %s has the unexpected slot name %s", name, slot)
 		}
 		slots[slot] = name
 	}
@@ -199,7 +199,7 @@ func TestParameterNamesAreNormalized(t *testing.T) {
 	}
 }
 
-func TestIsSecretNames(t *testing.T) {
+func TestIsSecretName(t *testing.T) {
 	for name, want := range map[string]bool{
 		"password": true, "app.api_token": true, "my.Secret": true, "aws_access_key": true, "passphrase": true,
 		"key_file": false, "password_file": false, "password_encryption": false, "ssl_passphrase_command": false, "work_mem": false, "primary": false,

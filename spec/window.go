@@ -3,7 +3,7 @@ package spec
 import "time"
 
 // MaintenanceWindow is a recurring period in which changes of the spec may restart servers. The label is its name.
-// Without such a block, restarts begin at once. Reloads, failovers and repairs never wait for a window.
+// Without such a block, restarts begin immediately. Reloads, failovers and repairs never wait for a window.
 type MaintenanceWindow struct {
 	Name string `json:"name"`
 	// Schedule is the cron expression for the start of the window: minute, hour, day of month, month, day of week.
@@ -40,10 +40,10 @@ func (c *Cluster) validateWindows(p *problems) {
 	}
 }
 
-// NextWindow returns the earliest time, not before now, at which work of the given length can begin and end within
-// the windows, and the name of the window that is open then. A later time is in that window's time zone. Work that
-// begins now may extend into overlapping and adjacent windows. The time is zero if the work cannot begin now and no
-// window is longer than it. Invalid windows are ignored.
+// NextWindow returns the earliest time, not before now, at which work of the given length can begin and end within the
+// windows, and the name of the window that is open then. A time after now is returned in that window's time zone. Work
+// that begins now may extend into overlapping and adjacent windows. The time is zero if the work cannot begin now and
+// no window is longer than it. Invalid windows are ignored.
 func NextWindow(windows []MaintenanceWindow, now time.Time, length time.Duration) (name string, begin time.Time) {
 	var valid []scheduledWindow
 	for _, w := range windows {

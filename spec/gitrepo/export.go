@@ -54,10 +54,10 @@ func (r *Repo) listTree(ctx context.Context, args ...string) ([]treeEntry, error
 	return entries, nil
 }
 
-// Export writes the tree of a commit into dir, which must exist and be empty. Files get mode 0644 and their exact stored
-// content. Submodules are omitted, and so are symbolic links that do not resolve within dir; no path in dir leads out of
-// it. The error wraps ErrTooLarge for more than 100,000 files and directories, or 256 MB. After an error the caller
-// must discard dir.
+// Export writes the tree of a commit into dir, which must exist and be empty. Files get mode 0644 and their exact
+// stored content. Submodules are omitted, and so are symbolic links that do not resolve within dir; no path in dir
+// resolves to a file outside it. The error wraps ErrTooLarge for more than 100,000 files and directories, or 256 MB.
+// After an error the caller must discard dir.
 func (r *Repo) Export(ctx context.Context, commit, dir string) error {
 	entries, err := r.listTree(ctx, "-r", "--end-of-options", commit)
 	if err != nil {

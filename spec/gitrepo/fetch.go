@@ -185,7 +185,8 @@ func (r Remote) fetchArgs() ([]string, error) {
 }
 
 // gitConfig is the configuration of a fetch. Objects stay packed, so the size on disk is the size of the transfer. A
-// redirect could pass the token to another host. The speed limit ends a transfer that has outlived a killed parent.
+// redirect could pass the token to another host. The low-speed limit aborts a stalled transfer whose parent process was
+// killed.
 const gitConfig = `[fetch]
 unpackLimit = 1
 [http]
@@ -213,7 +214,7 @@ const systemCAFile = "/etc/ssl/certs/ca-certificates.crt"
 // caEnv returns the environment that makes git trust one file of CA certificates, or nil to keep its defaults.
 //
 // libcurl trusts both a file and a directory, and setting one leaves the other at its default, so both are set.
-// Debian's default directory would add the system's certificates to Remote.CA. It also holds three copies of each
+// Debian's default directory would add the system's certificates to Remote.CA. It also contains three copies of each
 // certificate, and loading them would be most of the cost of a fetch. See
 // https://curl.se/libcurl/c/CURLOPT_CAPATH.html.
 func (r Remote) caEnv(home string) []string {

@@ -67,7 +67,7 @@ func (r *Repo) git(ctx context.Context, args ...string) (string, error) {
 	return output(ctx, r.command(ctx, "git", args...))
 }
 
-// output runs a command made by Repo.command and returns its standard output.
+// output runs a command created by Repo.command and returns its standard output.
 func output(ctx context.Context, cmd *exec.Cmd) (string, error) {
 	stdout := &limitedBuffer{limit: maxOutputBytes}
 	cmd.Stdout = stdout

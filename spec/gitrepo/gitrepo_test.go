@@ -132,7 +132,7 @@ func TestFetchOverHTTPS(t *testing.T) {
 	}
 }
 
-func TestCAReplacesTheDirectoryOfTheSystem(t *testing.T) {
+func TestCAReplacesTheSystemCAs(t *testing.T) {
 	origin, m := gittest.New(t), newMirror(t)
 	origin.Commit("first")
 	server := httptest.NewTLSServer(origin.Handler(""))
@@ -205,7 +205,7 @@ func TestFirstParentsOmitsMergedBranches(t *testing.T) {
 	}
 }
 
-func TestExportWritesStoredContentAndStaysInside(t *testing.T) {
+func TestExportWritesStoredContentAndOmitsEscapingLinks(t *testing.T) {
 	origin := gittest.New(t)
 	origin.Write("clusters/a.hcl", "$Format:%H$\n")
 	origin.Write(".gitattributes", "*.hcl export-subst export-ignore\n")

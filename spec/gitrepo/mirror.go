@@ -90,8 +90,8 @@ func unprivileged(parent string) (*syscall.Credential, error) {
 // it; otherwise the next OpenMirror does.
 func (m *Mirror) TempDir() (string, error) { return os.MkdirTemp(m.tmp, "") }
 
-// own changes the owner of a file to the user that runs git.
-func (m *Mirror) own(path string) error {
+// chown changes the owner of a file to the user that runs git.
+func (m *Mirror) chown(path string) error {
 	if m.user == nil {
 		return nil
 	}
@@ -107,13 +107,13 @@ func (m *Mirror) home(files map[string][]byte) (dir string, err error) {
 		return "", err
 	}
 	empty := filepath.Join(dir, emptyDir)
-	err = errors.Join(os.Mkdir(empty, 0o700), m.own(empty))
+	err = errors.Join(os.Mkdir(empty, 0o700), m.chown(empty))
 	for name, content := range files {
 		path := filepath.Join(dir, name)
-		err = errors.Join(err, os.WriteFile(path, content, 0o600), m.own(path))
+		err = errors.Join(err, os.WriteFile(path, content, 0o600), m.chown(path))
 	}
 	// The directory changes its owner last, so that root never writes to a directory of another user.
-	if err = errors.Join(err, m.own(dir)); err != nil {
+	if err = errors.Join(err, m.chown(dir)); err != nil {
 		return "", errors.Join(err, os.RemoveAll(dir))
 	}
 	return dir, nil
@@ -130,7 +130,7 @@ func (m *Mirror) create(ctx context.Context, objectFormat string) error {
 	if err := os.RemoveAll(m.dir); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Mkdir(m.dir, 0o700), m.own(m.dir)); err != nil {
+	if err := errors.Join(os.Mkdir(m.dir, 0o700), m.chown(m.dir)); err != nil {
 		return err
 	}
 	_, err := m.git(ctx, "init", "--quiet", "--bare", "--template=", "--object-format="+objectFormat)
@@ -141,7 +141,8 @@ func (m *Mirror) create(ctx context.Context, objectFormat string) error {
 	return err
 }
 
-// scan returns the size of the repository in bytes, and whether it contains files that a killed git has left behind.
+// scan returns the size of the repository in bytes, and whether it contains lock files or temporary files of a git
+// process that was killed.
 func (m *Mirror) scan() (size int64, interrupted bool) {
 	_ = filepath.WalkDir(m.dir, func(_ string, entry fs.DirEntry, err error) error {
 		if err != nil {

@@ -64,7 +64,7 @@ func TestFetchOverSSH(t *testing.T) {
 	want := origin.Commit("first")
 	host, _ := newSSHKey(t)
 	client, key := newSSHKey(t)
-	untrusted, strangersKey := newSSHKey(t)
+	untrusted, untrustedKey := newSSHKey(t)
 	config := &ssh.ServerConfig{PublicKeyCallback: func(_ ssh.ConnMetadata, offered ssh.PublicKey) (*ssh.Permissions, error) {
 		if !bytes.Equal(offered.Marshal(), client.PublicKey().Marshal()) {
 			return nil, errors.New("unknown key")
@@ -91,7 +91,7 @@ func TestFetchOverSSH(t *testing.T) {
 	for message, remote := range map[string]Remote{
 		"host key is unknown": {URL: url, SSHKey: key},
 		"or has changed":      {URL: url, SSHKey: key, KnownHosts: known(untrusted)},
-		"Permission denied":   {URL: url, SSHKey: strangersKey, KnownHosts: known(host)},
+		"Permission denied":   {URL: url, SSHKey: untrustedKey, KnownHosts: known(host)},
 	} {
 		if _, _, err := m.Fetch(t.Context(), remote); err == nil || !strings.Contains(err.Error(), message) {
 			t.Errorf("got error %v, want %q", err, message)

@@ -64,7 +64,7 @@ func (m *Mirror) Verify(ctx context.Context, commit string, signers []byte) (sig
 	return Printable(match[1] + match[2]), nil
 }
 
-// isExit reports whether err is the failure of a program that ran to its end.
+// isExit reports whether err is the failure of a program that exited by itself, and was not killed by a signal.
 func isExit(err error) bool {
 	exit, ok := errors.AsType[*exitError](err)
 	return ok && exit.code > 0

@@ -34,7 +34,7 @@ type block struct {
 type requirement struct{ name, example string }
 
 func (r *reader) open(b *hclsyntax.Block, path, title string) *block {
-	r.places.ranges[path] = headerOf(b)
+	r.sourceMap.ranges[path] = headerOf(b)
 	return &block{
 		r: r, path: path, title: title,
 		header: headerOf(b),
@@ -56,7 +56,7 @@ func (b *block) take(name string) *hclsyntax.Attribute {
 	b.knownAttrs = append(b.knownAttrs, name)
 	attr := b.attrs[name]
 	if attr != nil {
-		b.r.places.ranges[b.at(name)] = attr.Expr.Range()
+		b.r.sourceMap.ranges[b.at(name)] = attr.Expr.Range()
 	}
 	return attr
 }
@@ -117,7 +117,7 @@ func (b *block) named(kind string, read func(name string, inner *block)) {
 	for _, inner := range b.declare(kind, "a", func(inner *block) { read("", inner) }) {
 		instances, ok := b.r.instancesOf(inner)
 		if !ok {
-			b.r.places.misnamed[b.at(kind)] = true
+			b.r.sourceMap.misnamed[b.at(kind)] = true
 		}
 		outer := b.r.each
 		for _, instance := range instances {
@@ -152,13 +152,13 @@ func (b *block) close() {
 		}
 	}
 	for name := range misnamed {
-		b.r.places.misnamed[b.at(name)] = true
+		b.r.sourceMap.misnamed[b.at(name)] = true
 	}
 	for _, need := range b.required {
 		if b.attrs[need.name] != nil || misnamed[need.name] {
 			continue
 		}
-		b.r.places.failed[b.at(need.name)] = true
+		b.r.sourceMap.failed[b.at(need.name)] = true
 		b.r.errorAt(b.header, "write "+need.example, "%s has no %s", b.title, need.name)
 	}
 }

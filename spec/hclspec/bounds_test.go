@@ -7,7 +7,7 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-func TestFunctionsReturnNoMoreThanASpecNeeds(t *testing.T) {
+func TestFunctionResultsAreLimited(t *testing.T) {
 	const megabyte = `format("%01000000d", 1)`
 	for _, expression := range []string{
 		`length(setproduct(range(1000), range(1000), range(1000)))`,

@@ -24,12 +24,12 @@ func (b *block) list(a attribute, into *[]string) {
 	for i, element := range bare.AsValueSlice() {
 		path := fmt.Sprintf("%s[%d]", b.at(name), i)
 		at := elementRange(b.attrs[name].Expr, i)
-		b.r.places.ranges[path] = at
+		b.r.sourceMap.ranges[path] = at
 		element = element.WithMarks(marks)
 		b.r.noteSensitive(path, element)
 		text, _ := element.UnmarkDeep()
 		if text.Type() != cty.String || text.IsNull() {
-			b.r.places.failed[path] = true
+			b.r.sourceMap.failed[path] = true
 			b.r.errorAt(at, "write "+hint, "%s must be a list of strings, but this is %s", name, describeValue(text.Type()))
 			list = append(list, "")
 			continue
@@ -76,7 +76,7 @@ func (b *block) table(a attribute, into *map[string]string) {
 		if !found {
 			at = b.attrs[name].Expr.Range()
 		}
-		b.r.places.ranges[path] = at
+		b.r.sourceMap.ranges[path] = at
 		element = element.WithMarks(marks)
 		b.r.noteSensitive(path, element)
 		text, _ := element.UnmarkDeep()
@@ -84,7 +84,7 @@ func (b *block) table(a attribute, into *map[string]string) {
 			continue
 		}
 		if !text.Type().IsPrimitiveType() {
-			b.r.places.failed[path] = true
+			b.r.sourceMap.failed[path] = true
 			b.r.errorAt(at, `write one value; where PostgreSQL takes a list, that is one string: "a, b"`,
 				"%s must be one value, not %s", key, describeValue(text.Type()))
 			continue

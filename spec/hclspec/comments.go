@@ -25,35 +25,35 @@ func Annotate(text []byte, comments Comments) []byte {
 
 	before, after := map[int][]string{}, map[int][]string{} // by line number, from 1
 	for _, path := range slices.Sorted(maps.Keys(comments.Before)) {
-		if at, found := r.places.find(path); found {
+		if at, found := r.sourceMap.find(path); found {
 			before[at.Start.Line] = append(before[at.Start.Line], comments.Before[path]...)
 		}
 	}
 	for _, path := range slices.Sorted(maps.Keys(comments.After)) {
-		at, found := r.places.find(path)
-		if remark := comments.After[path]; found && !slices.Contains(after[at.Start.Line], remark) {
-			after[at.Start.Line] = append(after[at.Start.Line], remark)
+		at, found := r.sourceMap.find(path)
+		if comment := comments.After[path]; found && !slices.Contains(after[at.Start.Line], comment) {
+			after[at.Start.Line] = append(after[at.Start.Line], comment)
 		}
 	}
 	var out bytes.Buffer
 	number := 0
 	for line := range bytes.Lines(text) {
 		number++
-		if code := bytes.TrimSpace(line); len(before[number]) > 0 || edge(code, '{', '[') {
+		if code := bytes.TrimSpace(line); len(before[number]) > 0 || opens(code) {
 			out.WriteByte('\n') // Format removes it if it is superfluous
 		}
-		for _, remark := range before[number] {
-			out.WriteString(strings.TrimRight("# "+oneLine(remark), " ") + "\n")
+		for _, comment := range before[number] {
+			out.WriteString(strings.TrimRight("# "+oneLine(comment), " ") + "\n")
 		}
 		out.Write(bytes.TrimRight(line, "\n"))
-		if remarks := after[number]; len(remarks) > 0 {
-			out.WriteString(" # " + oneLine(strings.Join(remarks, ", ")))
+		if trailing := after[number]; len(trailing) > 0 {
+			out.WriteString(" # " + oneLine(strings.Join(trailing, ", ")))
 		}
 		out.WriteByte('\n')
 	}
 	formatted, err := Format(source.Name, out.Bytes())
 	if err != nil {
-		panic("hclspec: comments change no syntax: " + err.Error())
+		panic("hclspec: the annotated spec has a syntax error: " + err.Error())
 	}
 	return formatted
 }

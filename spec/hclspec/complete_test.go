@@ -52,7 +52,7 @@ func TestEveryFieldIsAnAttribute(t *testing.T) {
 func TestEveryChangedFieldSurvivesWritingAndReading(t *testing.T) {
 	want := changedCluster()
 	text := hclspec.Encode(want)
-	got, diagnostics := hclspec.ReadWithoutRules(hclspec.Source{Name: "cluster.hcl", Text: text})
+	got, diagnostics := hclspec.ReadWithoutValidation(hclspec.Source{Name: "cluster.hcl", Text: text})
 	if diagnostics.HasErrors() {
 		t.Fatalf("%s\n%s", diagnostics.Error(), text)
 	}
@@ -61,7 +61,7 @@ func TestEveryChangedFieldSurvivesWritingAndReading(t *testing.T) {
 	}
 }
 
-// changedCluster has one block of every kind, in which no attribute has its default.
+// changedCluster returns a cluster with one block of every kind, in which no attribute has its default.
 func changedCluster() *spec.Cluster {
 	c := defaultCluster()
 	for _, f := range specFields() {
@@ -85,12 +85,12 @@ func change(v reflect.Value) {
 	}
 }
 
-// generatedAttributes are the attributes that the random clusters of the round trip set.
+// generatedAttributes returns the attributes that are set in the random clusters of the round-trip test.
 func generatedAttributes(t *testing.T) map[string]bool {
 	t.Helper()
 	all := map[string]bool{}
 	for seed := range uint64(100) {
-		written, _ := writtenIn(t, hclspec.Encode(dice{rand.New(rand.NewPCG(seed, 1))}.cluster()))
+		written, _ := writtenIn(t, hclspec.Encode(generator{rand.New(rand.NewPCG(seed, 1))}.cluster()))
 		for path := range written {
 			all[path] = true
 		}
@@ -98,8 +98,8 @@ func generatedAttributes(t *testing.T) map[string]bool {
 	return all
 }
 
-// wholeLanguage is the text of the golden case that uses every attribute, and a second cluster with the bootstrap
-// block that no cluster can have beside the first one.
+// wholeLanguage returns the text of the golden case that uses every attribute. It appends a second cluster with an
+// existing block, because one cluster cannot have both that and a restore block.
 func wholeLanguage(t *testing.T) []byte {
 	t.Helper()
 	text := func(name string) []byte {

@@ -54,8 +54,8 @@ func (ds Diagnostics) count(severity spec.Severity) int {
 // Error implements error. It returns all diagnostics, rendered without color.
 func (ds Diagnostics) Error() string { return strings.TrimSuffix(ds.Text(false), "\n") }
 
-// maxFirst limits the summary returned by First, in bytes.
-const maxFirst = 300
+// maxSummaryBytes limits the summary returned by First, in bytes.
+const maxSummaryBytes = 300
 
 // First returns the first error on one line, with the number of further errors. It returns "" if there are no errors.
 func (ds Diagnostics) First() string {
@@ -64,8 +64,8 @@ func (ds Diagnostics) First() string {
 			continue
 		}
 		text := d.Summary
-		if len(text) > maxFirst { // it may quote names of any length
-			text = strings.ToValidUTF8(text[:maxFirst], "") + "..."
+		if len(text) > maxSummaryBytes { // it may quote names of any length
+			text = strings.ToValidUTF8(text[:maxSummaryBytes], "") + "..."
 		}
 		if d.File != "" {
 			text = fmt.Sprintf("%s:%d:%d: %s", d.File, d.Line, d.Column, text)

@@ -17,9 +17,9 @@ import (
 // ErrGenerated is wrapped by the error of [Edit] for a block that a module or for_each declares.
 var ErrGenerated = errors.New("it comes from a module or from for_each")
 
-// Edit takes the sources of the spec have, and returns them changed so that they describe want. It compares the
-// encodings of both specs, and changes only the attributes, elements and blocks that differ; comments and other
-// expressions are kept. Sensitive values are neither compared nor written.
+// Edit changes sources, which evaluate to the spec have, so that they evaluate to want. It compares the encodings of
+// both specs, and changes only the attributes, elements and blocks that differ; comments and other expressions are
+// kept. Sensitive values are neither compared nor written.
 //
 // Edit returns an error if the sources cannot be parsed or have no cluster block, if want has a new sensitive value, or
 // if a changed block is generated (ErrGenerated).
@@ -109,7 +109,7 @@ func applyEdits(text []byte, edits []edit) []byte {
 func (e *editor) encode(name string, c *spec.Cluster) *hclsyntax.Body {
 	f := newFile(Source{Name: name, Text: Encode(c.Redacted())})
 	if diags := f.parse(); diags.HasErrors() {
-		panic("hclspec: an encoded spec always parses: " + diags.Error())
+		panic("hclspec: the encoded spec has a syntax error: " + diags.Error())
 	}
 	e.files[name] = f
 	return blocksOfType(f.body.Blocks, "cluster")[0].Body
@@ -122,8 +122,8 @@ func (e *editor) textAt(at hcl.Range) string { return string(at.SliceBytes(e.fil
 // implicitBlocks exist even if they are not written. Encode omits them while all their attributes have their defaults.
 var implicitBlocks = []string{"replication", "failover", "ports", "keep"}
 
-// body edits the blocks that together are written for one object, whose encoding changes from have to want. There are
-// several only for the cluster, and none if the object is generated.
+// body edits the source blocks of one object, whose encoding changes from have to want. Only the cluster can have
+// several source blocks, and a generated object has none.
 func (e *editor) body(written []*hclsyntax.Block, path string, have, want *hclsyntax.Body) error {
 	removed := slices.DeleteFunc(inTextOrder(have.Attributes), func(a *hclsyntax.Attribute) bool {
 		return want.Attributes[a.Name] != nil
@@ -225,8 +225,8 @@ func cannotEdit(path string, reason error) error {
 
 func (e *editor) add(file string, change edit) { e.edits[file] = append(e.edits[file], change) }
 
-// expand spreads a block that is written on one line, which can hold only one attribute, over several lines. It returns
-// the offset at which lines can be appended.
+// expand converts a single-line block, which can contain only one attribute, to a multi-line block. It returns the
+// offset at which lines can be appended.
 func (e *editor) expand(b *hclsyntax.Block) (end int) {
 	name, start, end := b.Range().Filename, b.OpenBraceRange.End.Byte, b.CloseBraceRange.Start.Byte
 	text := e.files[name].Text
@@ -276,7 +276,7 @@ func (e *editor) remove(n hclsyntax.Node, withEmptyLine bool) {
 	at := n.Range()
 	text := e.files[at.Filename].Text
 	from := lineStart(text, at.Start.Byte)
-	if len(bytes.TrimSpace(text[from:at.Start.Byte])) > 0 { // inside a block of one line
+	if len(bytes.TrimSpace(text[from:at.Start.Byte])) > 0 { // inside a single-line block
 		e.add(at.Filename, edit{at.Start.Byte, at.End.Byte, ""})
 		return
 	}

@@ -108,7 +108,7 @@ cluster "shop" {
 		t.Errorf("lines that do not change were formatted:\n%s", got)
 	}
 	if last := edit([]byte(oneLine), want); parse(last).Digest() != want.Digest() {
-		t.Errorf("blocks of one line become\n%s", last)
+		t.Errorf("single-line blocks were edited to\n%s", last)
 	}
 	for _, text := range []string{"", "cluster {", "x = 1"} {
 		if got, err := hclspec.Edit([]hclspec.Source{{Text: []byte(text)}}, want, want); err == nil {
@@ -191,7 +191,7 @@ cluster "shop" {
 	}
 }
 
-func TestEditReachesEveryGeneratedChange(t *testing.T) {
+func TestEditAppliesRandomChanges(t *testing.T) {
 	for seed := range uint64(200) {
 		g := sim.NewGenerator(seed)
 		have := g.Spec(1 + int(seed%5))
@@ -203,7 +203,7 @@ func TestEditReachesEveryGeneratedChange(t *testing.T) {
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
-			got, _ := hclspec.ReadWithoutRules(edited[0])
+			got, _ := hclspec.ReadWithoutValidation(edited[0])
 			if got == nil || got.Digest() != want.Digest() {
 				t.Fatalf("seed %d: from\n%s\ngot\n%s\nwant\n%s", seed, sources[0].Text, edited[0].Text, hclspec.Encode(want))
 			}
@@ -212,7 +212,7 @@ func TestEditReachesEveryGeneratedChange(t *testing.T) {
 	}
 }
 
-func TestEditLeavesGeneratedBlocksAlone(t *testing.T) {
+func TestEditDoesNotChangeGeneratedBlocks(t *testing.T) {
 	source := hclspec.Source{Name: "x.hcl", Text: []byte(`cluster "shop" {
   postgres { version = 15 }
   node {

@@ -101,7 +101,8 @@ func (e *editor) mapPieces(written, have, want []element) (pieces []piece) {
 	return pieces
 }
 
-// listPieces keeps each written element whose value is still wanted in this order.
+// listPieces returns the elements of want. It reuses the source text of those that have also contains, in the same
+// order.
 func (e *editor) listPieces(written, have, want []element) (pieces []piece) {
 	next := 0
 	for i, old := range have {
@@ -120,7 +121,7 @@ func (e *editor) listPieces(written, have, want []element) (pieces []piece) {
 	return pieces
 }
 
-// merged overrides elements of a map that an expression computes. Null removes one.
+// merged returns a call of merge() that overrides elements of a computed map. A null value removes an element.
 func (e *editor) merged(written hclsyntax.Expression, have, want []element) (string, error) {
 	var changes []string
 	for _, p := range e.mapPieces(have, have, want) {
@@ -138,8 +139,8 @@ func (e *editor) merged(written hclsyntax.Expression, have, want []element) (str
 	return fmt.Sprintf("merge(%s, { %s })", e.text(written), strings.Join(changes, ", ")), nil
 }
 
-// rewrite returns the text of a literal list or map with other elements. If each element has lines of its own, it keeps
-// the comments above it and at the end of its line.
+// rewrite returns the text of a literal list or map with its elements replaced by pieces. If no two elements share a
+// line, it keeps the comments above each element and at the end of its line.
 func (e *editor) rewrite(literal hclsyntax.Expression, written []element, pieces []piece, isMap bool) (string, error) {
 	whole := literal.Range()
 	text := e.files[whole.Filename].Text

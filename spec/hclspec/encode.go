@@ -65,7 +65,8 @@ func declareSensitive(body *hclwrite.Body, c *spec.Cluster) *spec.Cluster {
 	})
 }
 
-// expression returns the tokens of an element of a list or map: the reference that text stands for, or literal.
+// expression returns the tokens of an element of a list or map: a variable reference if text begins with
+// variablePrefix, and otherwise literal.
 func expression(text string, literal cty.Value) hclwrite.Tokens {
 	if name, ok := strings.CutPrefix(text, variablePrefix); ok {
 		return hclwrite.TokensForTraversal(hcl.Traversal{hcl.TraverseRoot{Name: "var"}, hcl.TraverseAttr{Name: name}})

@@ -21,12 +21,12 @@ func ClusterGrammar() []BlockGrammar {
 	return all
 }
 
-// ReadWithoutRules reads one source as Parse does, but does not call spec.Cluster.Validate.
-func ReadWithoutRules(source Source) (*spec.Cluster, Diagnostics) {
+// ReadWithoutValidation reads one source as Parse does, but does not call spec.Cluster.Validate.
+func ReadWithoutValidation(source Source) (*spec.Cluster, Diagnostics) {
 	sources := []Source{source}
 	r := newReader(sources, Options{})
 	if !r.parseSyntax(sources) {
-		return nil, r.findings()
+		return nil, r.diagnostics()
 	}
-	return r.mergeAndRead(r.blocksOf(sources, "cluster"), sources), r.findings()
+	return r.mergeAndRead(r.blocksOf(sources, "cluster"), sources), r.diagnostics()
 }

@@ -25,7 +25,7 @@ type field struct {
 	reflect.StructField
 }
 
-// path is the attribute's place in the language, such as "node.ports.postgres".
+// path returns the attribute's path in the language, such as "node.ports.postgres".
 func (f field) path() string { return join(f.block, f.attribute) }
 
 func join(block, name string) string { return strings.TrimPrefix(block+"."+name, ".") }
@@ -64,7 +64,7 @@ func isText(t reflect.Type) bool { return t.Implements(reflect.TypeFor[encoding.
 
 func specFields() []field { return fieldsOf(reflect.TypeFor[spec.Cluster](), "", true) }
 
-// defaultCluster has one block of every kind, with all defaults.
+// defaultCluster returns a cluster with one block of every kind, with all defaults.
 func defaultCluster() *spec.Cluster {
 	c := spec.NewCluster("demo")
 	c.Nodes = []spec.Node{spec.NewNode("a", 1)}
@@ -128,8 +128,8 @@ func valueAt(v reflect.Value, path string) reflect.Value {
 	panic("package spec has no field " + path)
 }
 
-// writtenIn returns the paths of all attributes that a text has inside its cluster blocks, and where
-// the blocks directly inside them stand, by kind.
+// writtenIn returns the paths of all attributes inside the cluster blocks of a text, and the source ranges of the inner
+// blocks, by path.
 func writtenIn(t *testing.T, text []byte) (attributes map[string]bool, blocks map[string][]hcl.Range) {
 	t.Helper()
 	file, diags := hclsyntax.ParseConfig(text, "cluster.hcl", hcl.InitialPos)

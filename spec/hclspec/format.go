@@ -15,7 +15,7 @@ import (
 func Format(name string, text []byte) ([]byte, error) {
 	r := newReader([]Source{{Name: name, Text: text}}, Options{})
 	if !r.parseSyntax([]Source{{Name: name, Text: text}}) {
-		return nil, r.findings()
+		return nil, r.diagnostics()
 	}
 	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
 	return tidyLines(hclwrite.Format(text)), nil
@@ -32,7 +32,7 @@ func tidyLines(text []byte) []byte {
 			continue
 		}
 		line = bytes.TrimRight(line, " \t")
-		if len(line) == 0 && (len(out) == 0 || edge(out[len(out)-1], '{', '[') || len(out[len(out)-1]) == 0) {
+		if len(line) == 0 && (len(out) == 0 || opens(out[len(out)-1]) || len(out[len(out)-1]) == 0) {
 			continue
 		}
 		if closes(line) && len(out) > 0 && len(out[len(out)-1]) == 0 && !verbatim[i] {
@@ -49,8 +49,8 @@ func tidyLines(text []byte) []byte {
 	return append(bytes.Join(out, []byte("\n")), '\n')
 }
 
-func edge(line []byte, marks ...byte) bool {
-	return len(line) > 0 && bytes.IndexByte(marks, line[len(line)-1]) >= 0 && !bytes.HasPrefix(bytes.TrimSpace(line), []byte("#"))
+func opens(line []byte) bool {
+	return len(line) > 0 && bytes.ContainsAny(line[len(line)-1:], "{[") && !bytes.HasPrefix(bytes.TrimSpace(line), []byte("#"))
 }
 
 func closes(line []byte) bool {

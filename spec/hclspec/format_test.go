@@ -12,14 +12,14 @@ import (
 func TestFormat(t *testing.T) {
 	for _, tt := range []struct{ rule, text, want string }{
 		{"indents by two and aligns equals signs", "a {\nb=1\n    long   =  2\n}", "a {\n  b    = 1\n  long = 2\n}\n"},
-		{"keeps one empty line of several", "a = 1\n\n\n\nb = 2\n", "a = 1\n\nb = 2\n"},
+		{"collapses consecutive blank lines", "a = 1\n\n\n\nb = 2\n", "a = 1\n\nb = 2\n"},
 		{"removes empty lines at the edges of blocks and lists", "a {\n\n  b = [\n\n    1,\n\n  ]\n\n}\n", "a {\n  b = [\n    1,\n  ]\n}\n"},
 		{"removes empty lines and blanks at the edges of the file", "\n\na = 1  \n\n\n", "a = 1\n"},
 		{"keeps comments and the empty lines around them", "# one\n\n# two {\n\na = 1 # three\n", "# one\n\n# two {\n\na = 1 # three\n"},
-		{"leaves heredocs alone", "a = <<EOT\n\n\n  x  \n\n}\nEOT\n\n\nb = 1\n", "a = <<EOT\n\n\n  x  \n\n}\nEOT\n\nb = 1\n"},
-		{"leaves comments of several lines alone", "/* a\n\n\n b  \n*/\na = 1\n", "/* a\n\n\n b  \n*/\na = 1\n"},
-		{"writes line ends of one kind", "a = 1\r\nb = 2\r\n", "a = 1\nb = 2\n"},
-		{"makes nothing of nothing", "\n\n", ""},
+		{"preserves heredocs", "a = <<EOT\n\n\n  x  \n\n}\nEOT\n\n\nb = 1\n", "a = <<EOT\n\n\n  x  \n\n}\nEOT\n\nb = 1\n"},
+		{"preserves multi-line comments", "/* a\n\n\n b  \n*/\na = 1\n", "/* a\n\n\n b  \n*/\na = 1\n"},
+		{"converts CRLF to LF", "a = 1\r\nb = 2\r\n", "a = 1\nb = 2\n"},
+		{"returns no text for a blank file", "\n\n", ""},
 	} {
 		t.Run(tt.rule, func(t *testing.T) {
 			got, err := hclspec.Format("x.hcl", []byte(tt.text))
@@ -34,7 +34,7 @@ func TestFormat(t *testing.T) {
 				t.Fatal(err)
 			}
 			if diff := cmp.Diff(string(got), string(again)); diff != "" {
-				t.Errorf("formatting twice changes more:\n%s", diff)
+				t.Errorf("formatting is not idempotent:\n%s", diff)
 			}
 		})
 	}
@@ -62,7 +62,7 @@ func FuzzFormat(f *testing.F) {
 			t.Fatalf("the formatted text does not parse: %v\n%q", err, once)
 		}
 		if string(once) != string(twice) {
-			t.Fatalf("formatting twice changes more:\n%q\n%q", once, twice)
+			t.Fatalf("formatting is not idempotent:\n%q\n%q", once, twice)
 		}
 	})
 }

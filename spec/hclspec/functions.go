@@ -82,19 +82,19 @@ func quantifier(decisive bool) function.Function {
 	})
 }
 
-func textPredicate(holds func(text, part string) bool) function.Function {
+func textPredicate(predicate func(text, part string) bool) function.Function {
 	return function.New(&function.Spec{
 		Params: []function.Parameter{{Name: "text", Type: cty.String}, {Name: "part", Type: cty.String}},
 		Type:   function.StaticReturnType(cty.Bool),
 		Impl: func(args []cty.Value, _ cty.Type) (cty.Value, error) {
-			return cty.BoolVal(holds(args[0].AsString(), args[1].AsString())), nil
+			return cty.BoolVal(predicate(args[0].AsString(), args[1].AsString())), nil
 		},
 	})
 }
 
-// outside marks values from the environment or from a file. Such a value may be a secret, because the spec itself does not
+// external marks values from the environment or from a file. Such a value may be a secret, because the spec itself does not
 // contain it.
-const outside mark = "outside"
+const external mark = "external"
 
 // private marks values that may be secrets although they are not declared sensitive: file contents, and variables whose
 // names suggest a secret.
@@ -123,7 +123,7 @@ func envFunction(lookup func(string) (string, bool)) function.Function {
 			}
 			if lookup != nil {
 				if text, found := lookup(name); found {
-					value := cty.StringVal(text).Mark(outside)
+					value := cty.StringVal(text).Mark(external)
 					if spec.IsSecretName(name) {
 						value = value.Mark(private)
 					}
@@ -139,14 +139,14 @@ func envFunction(lookup func(string) (string, bool)) function.Function {
 	})
 }
 
-// isCredential reports whether an environment variable holds a credential of ramd or ramctrl, such as an object store
+// isCredential reports whether an environment variable contains a credential of ramd or ramctrl, such as an object store
 // key. Permission to change the spec must not give access to it.
 func isCredential(name string) bool {
 	family, _, _ := strings.Cut(strings.ToUpper(name), "_")
-	return slices.Contains([]string{"AWS", "AZURE", "GOOGLE", "RAM", "RAMD"}, family) && holdsSecret.MatchString(name)
+	return slices.Contains([]string{"AWS", "AZURE", "GOOGLE", "RAM", "RAMD"}, family) && credentialName.MatchString(name)
 }
 
-var holdsSecret = regexp.MustCompile(`(?i)secret|token|password|key|sas|credential|connection_string`)
+var credentialName = regexp.MustCompile(`(?i)secret|token|password|key|sas|credential|connection_string`)
 
 // maxIncludedBytes is the size of the largest file that file() reads. Specs are replicated, so they must stay small.
 const maxIncludedBytes = 1 << 20
@@ -175,7 +175,7 @@ func fileFunction(name string, read func(string) ([]byte, error)) function.Funct
 			if len(text) > maxIncludedBytes || !utf8.Valid(text) {
 				return cty.NilVal, function.NewArgErrorf(0, "%s is not a text file of at most 1 MB", path)
 			}
-			return cty.StringVal(string(text)).WithMarks(cty.NewValueMarks(outside, private)), nil
+			return cty.StringVal(string(text)).WithMarks(cty.NewValueMarks(external, private)), nil
 		},
 	})
 }

@@ -122,13 +122,14 @@ func TestGolden(t *testing.T) {
 				t.Errorf("cluster is nil: %t, errors: %d", cluster == nil, diagnostics.Errors())
 			}
 			if valid := strings.HasPrefix(filepath.Base(path), "valid-"); valid && len(diagnostics) > 0 {
-				t.Errorf("a case named valid has findings:\n%s", text)
+				t.Errorf("a case named valid-* has diagnostics:\n%s", text)
 			}
 		})
 	}
 }
 
-// The secrets in the golden cases are the values of sensitive variables, and "geheim" for secrets in wrong places.
+// The secrets in the golden cases are the values of sensitive variables, and "geheim" for secrets that are written
+// where they are not allowed.
 func TestSensitiveValuesNeverAppear(t *testing.T) {
 	secrets := []string{"Hunter", "quoted", "hunter-two", "geheim"}
 	for _, path := range goldenPaths(t) {

@@ -75,7 +75,7 @@ func (l localValues) call(name string) {
 	}
 	l.state["module."+name] = visiting
 	outputs := cty.DynamicVal
-	if slices.ContainsFunc(inTextOrder(b.Body.Attributes), func(a *hclsyntax.Attribute) bool { return !l.computeNeeds(a) }) {
+	if slices.ContainsFunc(inTextOrder(b.Body.Attributes), func(a *hclsyntax.Attribute) bool { return !l.computeDependencies(a) }) {
 		l.r.incomplete = true
 	} else {
 		outputs = l.r.callModule(b)
@@ -104,7 +104,7 @@ func (l localValues) compute(name string) {
 	}
 	l.state["local."+name] = visiting
 	value := cty.DynamicVal
-	if l.computeNeeds(attr) {
+	if l.computeDependencies(attr) {
 		if v, ok := l.r.eval(attr.Expr); ok {
 			value = v
 			if spec.IsSecretName(name) && isLiteralString(v) {
@@ -120,12 +120,12 @@ func (l localValues) compute(name string) {
 // isLiteralString reports whether v is a string written literally in the spec.
 func isLiteralString(v cty.Value) bool {
 	bare, _ := v.Unmark()
-	return !v.HasMarkDeep(outside) && !v.HasMarkDeep(sensitive) && textOf(bare) != ""
+	return !v.HasMarkDeep(external) && !v.HasMarkDeep(sensitive) && textOf(bare) != ""
 }
 
-// computeNeeds computes the local values and modules that an expression refers to. It returns false if the references
+// computeDependencies computes the local values and modules that an expression refers to. It returns false if the references
 // form a cycle.
-func (l localValues) computeNeeds(attr *hclsyntax.Attribute) bool {
+func (l localValues) computeDependencies(attr *hclsyntax.Attribute) bool {
 	for _, reference := range attr.Expr.Variables() {
 		needed, named := attributeOf(reference)
 		kind, compute := "local value", l.compute

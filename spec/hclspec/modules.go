@@ -53,7 +53,7 @@ func (r *reader) callModule(call *hclsyntax.Block) cty.Value {
 	return r.readOutputs(r.blocksOf(sources, "output"))
 }
 
-// loadModule reads and parses the files of the module that call names. Each call gets syntax trees of its own.
+// loadModule reads and parses the files of the module that call names. Each call gets separate syntax trees.
 func (r *reader) loadModule(call *hclsyntax.Block) (dir string, sources []Source, ok bool) {
 	path, at, ok := r.moduleSource(call)
 	if !ok {
@@ -140,14 +140,15 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 			r.secretAt(a.attr.NameRange, detail, "module %q has no variable %q", call.Labels[0], name)
 			continue
 		}
-		// The text of a spec is stored and displayed, so a literal cannot become secret by being passed on.
+		// The text of a spec is stored and displayed, so passing a literal to a sensitive variable does not make it
+		// secret.
 		if v.sensitive && containsLiteralString(a.value) || spec.IsSecretName(name) && isLiteralString(a.value) {
 			r.reportLiteralSecret(a.attr.Range(), name, a.value)
 		}
 		values[name] = &given{value: a.value, at: a.attr.Expr.Range(), from: "the module block"}
 	}
 	for _, name := range r.scope.declaredVariables {
-		if v := declared[name]; values[name] == nil && v.fallback == cty.NilVal && !v.broken {
+		if v := declared[name]; values[name] == nil && v.defaultValue == cty.NilVal && !v.broken {
 			v.broken = true
 			if !misspelled[name] {
 				r.errorAt(headerOf(call), fmt.Sprintf("write %s = ...; it is declared at %s", name, formatPosition(v.declared)),
@@ -160,7 +161,7 @@ func (r *reader) bindArguments(call *hclsyntax.Block, arguments []argument, decl
 
 // containsLiteralString reports whether v, or one of its elements, is a string written literally in the spec.
 func containsLiteralString(v cty.Value) bool {
-	if v.HasMark(outside) || v.HasMark(sensitive) {
+	if v.HasMark(external) || v.HasMark(sensitive) {
 		return false
 	}
 	if v, _ = v.Unmark(); v.IsKnown() && !v.IsNull() && v.CanIterateElements() {

@@ -6,8 +6,9 @@ import (
 	"github.com/agext/levenshtein"
 )
 
-// nearest returns the candidate that a misspelt name most likely means, or an empty string if none is similar enough.
-// It tolerates one edit per three characters, so "role" is not a misspelling of "node". Ties go to the first candidate.
+// nearest returns the candidate that is most similar to a misspelled name, or an empty string if none is similar
+// enough. It tolerates one edit per three characters, so "role" is not a misspelling of "node". Ties go to the first
+// candidate.
 func nearest(name string, candidates []string) string {
 	best, least := "", max(1, len(name)/3)+1
 	for _, candidate := range candidates {

@@ -29,7 +29,8 @@ type Result struct {
 	// SourceVarFiles are the var_files of the source block. They are set despite errors, such as variables that have no
 	// value without these files.
 	SourceVarFiles []string `json:"source_var_files,omitempty"`
-	// Positions has the file and line of each of [spec.Cluster.Objects], by its title. A grant has those of its database.
+	// Positions maps the title of each of [spec.Cluster.Objects] to its position, as "file:line:column". A grant has
+	// the position of its database.
 	Positions map[string]string `json:"positions,omitempty"`
 }
 
@@ -37,13 +38,13 @@ type Result struct {
 func Evaluate(sources []Source, opts Options) Result {
 	r := newReader(sources, opts)
 	if !r.parseSyntax(sources) {
-		return Result{Diagnostics: r.findings()}
+		return Result{Diagnostics: r.diagnostics()}
 	}
 	r.checkTopLevel(sources, "a spec", topLevelBlocks)
 	r.readVariables(r.blocksOf(sources, "variable"), r.givenValues)
 	r.readLocalsAndModules(sources)
 	if r.incomplete {
-		return Result{Diagnostics: r.findings()}
+		return Result{Diagnostics: r.diagnostics()}
 	}
 
 	c := r.mergeAndRead(r.blocksOf(sources, "cluster"), sources)
@@ -51,8 +52,8 @@ func Evaluate(sources []Source, opts Options) Result {
 		c = r.markSensitive(c)
 		r.addProblems(c.Validate())
 	}
-	result := Result{Diagnostics: r.findings()}
-	if c != nil && c.Source != nil && !r.places.failed["source.git.var_files"] {
+	result := Result{Diagnostics: r.diagnostics()}
+	if c != nil && c.Source != nil && !r.sourceMap.failed["source.git.var_files"] {
 		result.SourceVarFiles = c.Source.VarFiles
 	}
 	if result.Diagnostics.HasErrors() {
@@ -64,7 +65,7 @@ func Evaluate(sources []Source, opts Options) Result {
 		result.Positions = map[string]string{}
 	}
 	for _, o := range c.Objects() {
-		if at, found := r.places.find(o.Path); found {
+		if at, found := r.sourceMap.find(o.Path); found {
 			result.Positions[o.Title] = formatPosition(at)
 		}
 	}
@@ -100,7 +101,7 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 			return false
 		}
 		r.errorAt(headerOf(b), `write cluster "name" { }`, "a cluster block must have a name")
-		r.places.misnamed["cluster"] = true
+		r.sourceMap.misnamed["cluster"] = true
 		return true
 	})
 	if len(blocks) == 0 {
@@ -113,8 +114,8 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 		header: headerOf(first),
 		attrs:  hclsyntax.Attributes{},
 	}
-	r.places.ranges[""] = whole.header
-	r.places.ranges["name"] = first.LabelRanges[0]
+	r.sourceMap.ranges[""] = whole.header
+	r.sourceMap.ranges["name"] = first.LabelRanges[0]
 	for _, part := range r.parts {
 		whole.merge(part)
 	}
@@ -131,8 +132,8 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 		whole.merge(b.Body)
 	}
 	c := r.readCluster(first.Labels[0], whole)
-	if _, written := r.places.ranges["postgres"]; !written && !r.places.misnamed["postgres"] {
-		r.places.failed["postgres.version"] = true
+	if _, written := r.sourceMap.ranges["postgres"]; !written && !r.sourceMap.misnamed["postgres"] {
+		r.sourceMap.failed["postgres.version"] = true
 		r.errorAt(whole.header, "write postgres { version = 15 }", "the cluster does not specify a PostgreSQL version")
 	}
 	return c
@@ -150,7 +151,7 @@ func (b *block) merge(body *hclsyntax.Body) {
 }
 
 func (r *reader) missingCluster(sources []Source) {
-	if r.places.misnamed["cluster"] {
+	if r.sourceMap.misnamed["cluster"] {
 		return
 	}
 	const summary, detail = "there is no cluster block", `write cluster "demo" { ... }`

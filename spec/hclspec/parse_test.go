@@ -265,7 +265,7 @@ func TestHostileTextIsRejected(t *testing.T) {
 	}
 }
 
-func TestNamesAreText(t *testing.T) {
+func TestNamesWithInvalidCharactersAreRejected(t *testing.T) {
 	for _, text := range []string{"cluster \"\xff\" {\n}\n", "cluster \"a\x00b\" {\n}\n", "cluster \"a\\nb\" {\n}\n"} {
 		if _, diagnostics := parse(text, hclspec.Options{}); !diagnostics.HasErrors() {
 			t.Errorf("%q is accepted", text)
@@ -273,7 +273,7 @@ func TestNamesAreText(t *testing.T) {
 	}
 }
 
-func TestDiagnosticsAreTheSameAfterJSON(t *testing.T) {
+func TestDiagnosticsAsJSON(t *testing.T) {
 	_, diagnostics := parse("cluster \"demo\" {\n  postgres {\n    version = 12\n  }\n"+threeNodes+"}\n", hclspec.Options{})
 	got, err := json.Marshal(diagnostics)
 	if err != nil {
@@ -300,11 +300,11 @@ func TestColorAddsOnlyEscapes(t *testing.T) {
 	}
 }
 
-func TestCaretsAreUnderTheWrongText(t *testing.T) {
+func TestCaretsMarkTheInvalidText(t *testing.T) {
 	long := strings.Repeat("x", 300)
 	for _, tt := range []struct{ rule, line, marked string }{
 		{"after a tab", "\tversion = \"15\"", `"15"`},
-		{"after wide letters", `  version = ["åäö→", "x"]`, `["åäö→", "x"]`},
+		{"with multibyte characters", `  version = ["åäö→", "x"]`, `["åäö→", "x"]`},
 		{"in a long line", `  version = "` + long + `"`, `"` + long},
 	} {
 		t.Run(tt.rule, func(t *testing.T) {

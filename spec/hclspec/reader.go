@@ -15,12 +15,12 @@ import (
 
 // reader is the state of one call of Parse.
 type reader struct {
-	opts   Options
-	files  map[string]*file
-	order  map[string]int // of files, for sorting
-	places places
-	secret redactor
-	diags  Diagnostics
+	opts      Options
+	files     map[string]*file
+	order     map[string]int // of files, for sorting
+	sourceMap sourceMap
+	secret    redactor
+	diags     Diagnostics
 
 	// scope is the module's scope during a module call, and the spec's scope otherwise.
 	scope *scope
@@ -28,7 +28,7 @@ type reader struct {
 	scopes map[hclsyntax.Expression]*scope
 	// each is the value of "each" inside a block with for_each, and cty.NilVal elsewhere.
 	each cty.Value
-	// functions are the functions for the expressions of each file, made on first use.
+	// functions are the functions for the expressions of each file, created on first use.
 	functions map[string]map[string]function.Function
 	// parts are the contents of the cluster blocks of modules.
 	parts       []*hclsyntax.Body
@@ -43,7 +43,7 @@ func newReader(sources []Source, opts Options) *reader {
 		opts:      opts,
 		files:     make(map[string]*file, len(sources)),
 		order:     make(map[string]int, len(sources)),
-		places:    newPlaces(),
+		sourceMap: newSourceMap(),
 		scope:     newScope(nil),
 		scopes:    map[hclsyntax.Expression]*scope{},
 		functions: map[string]map[string]function.Function{},
@@ -99,8 +99,8 @@ func translateDiagnostic(diag *hcl.Diagnostic) (summary, detail string) {
 			return summary, detail
 		}
 	}
-	if message, meant, ok := strings.Cut(diag.Detail, " Did you mean "); ok {
-		return sentence(strings.TrimSuffix(message, ".")), "write " + strings.Trim(meant, `"?`)
+	if message, suggestion, ok := strings.Cut(diag.Detail, " Did you mean "); ok {
+		return sentence(strings.TrimSuffix(message, ".")), "write " + strings.Trim(suggestion, `"?`)
 	}
 	return sentence(diag.Summary), strings.TrimSuffix(diag.Detail, ".")
 }
@@ -127,11 +127,11 @@ func (r *reader) locate(at hcl.Range, d Diagnostic) Diagnostic {
 // addProblems adds validation problems, except those caused by an error that was already reported.
 func (r *reader) addProblems(problems []spec.Problem) {
 	for _, p := range problems {
-		if r.places.reported(p.Path) {
+		if r.sourceMap.reported(p.Path) {
 			continue
 		}
 		d := Diagnostic{Severity: p.Severity, Path: p.Path, Summary: p.Summary, Detail: p.Detail}
-		if at, ok := r.places.find(p.Path); ok {
+		if at, ok := r.sourceMap.find(p.Path); ok {
 			d = r.locate(at, d)
 		}
 		if p.Secret {
@@ -141,8 +141,8 @@ func (r *reader) addProblems(problems []spec.Problem) {
 	}
 }
 
-// findings returns all diagnostics, sorted and without secrets.
-func (r *reader) findings() Diagnostics {
+// diagnostics returns all diagnostics, sorted and without secrets.
+func (r *reader) diagnostics() Diagnostics {
 	for i := range r.diags {
 		d := &r.diags[i]
 		d.Summary, d.Detail = r.secret.Redact(d.Summary), r.secret.Redact(d.Detail)

@@ -43,18 +43,18 @@ func WithoutSensitiveDefaults(text []byte) []byte {
 		return nil
 	}
 	for _, b := range slices.Backward(f.body.Blocks) {
-		flag, fallback := b.Body.Attributes["sensitive"], b.Body.Attributes["default"]
-		if b.Type != "variable" || flag == nil || fallback == nil {
+		flag, defaultAttr := b.Body.Attributes["sensitive"], b.Body.Attributes["default"]
+		if b.Type != "variable" || flag == nil || defaultAttr == nil {
 			continue
 		}
 		if literal, ok := flag.Expr.(*hclsyntax.LiteralValueExpr); ok && literal.Val.RawEquals(cty.False) {
 			continue
 		}
-		call, isCall := fallback.Expr.(*hclsyntax.FunctionCallExpr)
+		call, isCall := defaultAttr.Expr.(*hclsyntax.FunctionCallExpr)
 		if isCall && (call.Name == "env" || call.Name == "file") && len(call.Args) == 1 {
 			continue
 		}
-		at := fallback.SrcRange
+		at := defaultAttr.SrcRange
 		text = slices.Concat(text[:at.Start.Byte], []byte(omittedDefault), text[at.End.Byte:])
 	}
 	return text
@@ -75,8 +75,8 @@ func WithSensitiveDefaults(text, from []byte) []byte {
 		if b.Type != "variable" || offset < 0 || i < 0 {
 			continue
 		}
-		at, fallback := b.Range().Start.Byte+offset, local.body.Blocks[i].Body.Attributes["default"]
-		text = slices.Concat(text[:at], fallback.SrcRange.SliceBytes(from), text[at+len(omittedDefault):])
+		at, defaultAttr := b.Range().Start.Byte+offset, local.body.Blocks[i].Body.Attributes["default"]
+		text = slices.Concat(text[:at], defaultAttr.SrcRange.SliceBytes(from), text[at+len(omittedDefault):])
 	}
 	return text
 }

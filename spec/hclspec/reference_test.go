@@ -88,7 +88,7 @@ func (r reference) section(text *strings.Builder, b hclspec.BlockGrammar) {
 			example := strings.ReplaceAll(string(at.SliceBytes(r.example)), "\n  ", "\n") + "\n"
 			switch {
 			case i == 0:
-			case strings.HasPrefix(example, kind+" {"): // a cluster has one of those without a label
+			case strings.HasPrefix(example, kind+" {"): // a block without a label can occur only once
 				text.WriteString("```\n\nor\n\n```hcl\n")
 			default:
 				text.WriteString("\n")
@@ -105,7 +105,7 @@ func cutLast(path string) (outer, name string, nested bool) {
 	return path[:max(i, 0)], path[i+1:], i >= 0
 }
 
-// owner is the struct of a block.
+// owner returns the struct type of a block.
 func (r reference) owner(path string) reflect.Type {
 	if path == "" {
 		return r.defaults.Type()
@@ -164,10 +164,10 @@ var (
 )
 
 // attributeNames replaces the Go names of the other fields by the names of their attributes.
-func attributeNames(text string, owner reflect.Type, but string) string {
+func attributeNames(text string, owner reflect.Type, except string) string {
 	return word.ReplaceAllStringFunc(text, func(goName string) string {
 		f, found := owner.FieldByName(goName)
-		if !found || goName == but || but == "" {
+		if !found || goName == except || except == "" {
 			return goName
 		}
 		attribute, _, _ := strings.Cut(f.Tag.Get("json"), ",")

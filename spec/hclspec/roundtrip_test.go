@@ -13,18 +13,18 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// dice makes random valid clusters. Together they use all attributes.
-type dice struct{ *rand.Rand }
+// generator creates random valid clusters. Together they use all attributes.
+type generator struct{ *rand.Rand }
 
-func (d dice) chance() bool { return d.IntN(2) == 0 }
+func (d generator) chance() bool { return d.IntN(2) == 0 }
 
-func pick[T any](d dice, choices ...T) T { return choices[d.IntN(len(choices))] }
+func pick[T any](d generator, choices ...T) T { return choices[d.IntN(len(choices))] }
 
-func (d dice) text() string {
+func (d generator) text() string {
 	return pick(d, "", "north", "with space", `"quoted" \ back`, "${not} %{a template}", "$${x}", "å→日本", "a=b", "#no comment", "'x'")
 }
 
-func (d dice) cluster() *spec.Cluster {
+func (d generator) cluster() *spec.Cluster {
 	c := spec.NewCluster(pick(d, "demo", "a", "orders-2"))
 	c.Postgres.Version = 13 + d.IntN(6)
 	c.Postgres.BinDir = pick(d, "", "/usr/lib/postgresql/15/bin")
@@ -110,7 +110,7 @@ func (d dice) cluster() *spec.Cluster {
 	return c
 }
 
-func (d dice) source() *spec.Source {
+func (d generator) source() *spec.Source {
 	s := spec.NewSource()
 	if d.chance() {
 		s.URL, s.Branch = "git@example.org:ops/db.git", pick(d, "", "main")
@@ -126,7 +126,7 @@ func (d dice) source() *spec.Source {
 	return &s
 }
 
-func (d dice) parameters() map[string]string {
+func (d generator) parameters() map[string]string {
 	if d.chance() {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (d dice) parameters() map[string]string {
 	}
 }
 
-func (d dice) node(i int) spec.Node {
+func (d generator) node(i int) spec.Node {
 	n := spec.NewNode(fmt.Sprintf("n%d", i), i+1)
 	n.Host = fmt.Sprintf("10.0.0.%d", i+1)
 	n.Zone = d.text()
@@ -163,7 +163,7 @@ func (d dice) node(i int) spec.Node {
 	return n
 }
 
-func (d dice) backups(c *spec.Cluster) {
+func (d generator) backups(c *spec.Cluster) {
 	if d.chance() {
 		return
 	}
@@ -211,7 +211,7 @@ func (d dice) backups(c *spec.Cluster) {
 
 func TestParseReadsWhatEncodeWrites(t *testing.T) {
 	for seed := range uint64(100) {
-		want := dice{rand.New(rand.NewPCG(seed, 1))}.cluster()
+		want := generator{rand.New(rand.NewPCG(seed, 1))}.cluster()
 		text := hclspec.Encode(want)
 		got, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "encoded.hcl", Text: text}}, hclspec.Options{})
 		if diagnostics.HasErrors() {
@@ -228,10 +228,10 @@ func TestParseReadsWhatEncodeWrites(t *testing.T) {
 
 func TestEncodeIsCanonical(t *testing.T) {
 	for seed := range uint64(25) {
-		c := dice{rand.New(rand.NewPCG(seed, 2))}.cluster()
+		c := generator{rand.New(rand.NewPCG(seed, 2))}.cluster()
 		text := hclspec.Encode(c)
 		if diff := cmp.Diff(string(text), string(hclspec.Encode(c))); diff != "" {
-			t.Fatalf("seed %d: the same cluster gives different text:\n%s", seed, diff)
+			t.Fatalf("seed %d: the same cluster is encoded differently:\n%s", seed, diff)
 		}
 		formatted, err := hclspec.Format("encoded.hcl", text)
 		if err != nil {
@@ -243,7 +243,7 @@ func TestEncodeIsCanonical(t *testing.T) {
 	}
 }
 
-func TestEncodeLeavesOutDefaults(t *testing.T) {
+func TestEncodeOmitsDefaults(t *testing.T) {
 	c := spec.NewCluster("demo")
 	c.Postgres.Version = 15
 	for i, name := range []string{"a", "b"} {
@@ -282,7 +282,7 @@ func TestEncodeKeepsTheDefaultProtection(t *testing.T) {
 }
 
 // objects adds roles and databases, with the attributes that the cluster's version has.
-func (d dice) objects(c *spec.Cluster) {
+func (d generator) objects(c *spec.Cluster) {
 	parameters := map[string]string{"search_path": `"$user", sales`}
 	app := spec.Role{
 		Name: `the "app"`, RenamedFrom: "former", Login: true, Superuser: d.chance(), CreateDB: d.chance(), CreateRole: d.chance(),

@@ -11,7 +11,7 @@ import (
 	"github.com/zclconf/go-cty/cty"
 )
 
-// scope has the names that the expressions of the spec, or of one call of a module, can refer to.
+// scope contains the names that the expressions of the spec, or of one call of a module, can refer to.
 type scope struct {
 	variables, locals, modules map[string]cty.Value
 	// The declared names, including those without a value because of an error.
@@ -65,8 +65,8 @@ func (r *reader) eval(expr hclsyntax.Expression) (v cty.Value, ok bool) {
 	return v, v.IsWhollyKnown()
 }
 
-// checkReferences reports references to undefined names. Unlike the HCL library, it suggests similar names, and quotes
-// for bare words.
+// checkReferences reports references to undefined names. Unlike the HCL library, it suggests similar names, and
+// suggests quoting a bare word.
 func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
 	ok, s := true, r.scopeOf(expr)
 	for _, reference := range expr.Variables() {
@@ -86,7 +86,7 @@ func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
 			}
 			continue
 		default:
-			r.errorAt(at, s.bareWord(root, len(reference) == 1), "%q is not a value", root)
+			r.errorAt(at, s.bareWordHint(root, len(reference) == 1), "%q is not a value", root)
 			ok = false
 			continue
 		}
@@ -112,7 +112,7 @@ func (r *reader) checkReferences(expr hclsyntax.Expression) bool {
 	return ok
 }
 
-func (s *scope) bareWord(word string, alone bool) string {
+func (s *scope) bareWordHint(word string, alone bool) string {
 	if slices.Contains(s.declaredVariables, word) {
 		return "write var." + word
 	}

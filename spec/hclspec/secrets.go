@@ -15,7 +15,7 @@ import (
 // sensitive if only one of its elements is.
 func (r *reader) noteSensitive(path string, v cty.Value) {
 	if bare, _ := v.Unmark(); v.HasMark(sensitive) && !bare.IsNull() && !isEmpty(bare) {
-		r.places.sensitive[path] = true
+		r.sourceMap.sensitive[path] = true
 		r.secret.hide(v)
 	}
 }
@@ -26,7 +26,7 @@ func isEmpty(v cty.Value) bool { return v.IsKnown() && v.CanIterateElements() &&
 // variable in any other attribute, because status, events or metrics would show its value.
 func (r *reader) markSensitive(c *spec.Cluster) *spec.Cluster {
 	unmarked := map[string]bool{} // the paths in lower case, as spec.Value has them
-	for path := range r.places.sensitive {
+	for path := range r.sourceMap.sensitive {
 		unmarked[strings.ToLower(path)] = true
 	}
 	c = c.MapValues(func(v spec.Value) spec.Value {
@@ -38,12 +38,12 @@ func (r *reader) markSensitive(c *spec.Cluster) *spec.Cluster {
 			delete(unmarked, path)
 		}
 	}
-	for _, path := range slices.Sorted(maps.Keys(r.places.sensitive)) {
-		if !unmarked[strings.ToLower(path)] || within(r.places.failed, path) {
+	for _, path := range slices.Sorted(maps.Keys(r.sourceMap.sensitive)) {
+		if !unmarked[strings.ToLower(path)] || within(r.sourceMap.failed, path) {
 			continue
 		}
-		r.places.failed[path] = true
-		at, _ := r.places.find(path)
+		r.sourceMap.failed[path] = true
+		at, _ := r.sourceMap.find(path)
 		r.errorAt(at, "use a variable that is not sensitive; only parameters, hba and ident can hold secrets",
 			"%s cannot be sensitive, because ram reports its value", path)
 	}
@@ -52,10 +52,10 @@ func (r *reader) markSensitive(c *spec.Cluster) *spec.Cluster {
 
 // rejectLiteralSecret reports a probable secret that is written literally in the spec.
 func (b *block) rejectLiteralSecret(path string, at hcl.Range, name string, v cty.Value) {
-	if !spec.IsSecretName(name) || v.HasMarkDeep(outside) || v.HasMarkDeep(sensitive) {
+	if !spec.IsSecretName(name) || v.HasMarkDeep(external) || v.HasMarkDeep(sensitive) {
 		return
 	}
-	b.r.places.failed[path] = true
+	b.r.sourceMap.failed[path] = true
 	b.r.reportLiteralSecret(at, name, v)
 }
 
@@ -67,7 +67,7 @@ func (b *block) rejectPublicSecret(path string, at hcl.Range, name string, v cty
 		return
 	}
 	b.r.secret.hide(v)
-	b.r.places.failed[path] = true
+	b.r.sourceMap.failed[path] = true
 	b.r.secretAt(at, "write the value itself, since /health shows tags to unauthenticated clients",
 		"%s may be a secret: it comes from a file, or from a variable that is sensitive or has the name of a secret",
 		name)
@@ -80,7 +80,7 @@ func (b *block) rejectReadableSecret(path string, at hcl.Range, name, hint strin
 		return
 	}
 	b.r.secret.hide(v)
-	b.r.places.failed[path] = true
+	b.r.sourceMap.failed[path] = true
 	b.r.secretAt(at, hint,
 		"%s may be a secret, and viewers can read the spec: it comes from a file, or from a variable that is "+
 			"sensitive or has the name of a secret", name)
@@ -110,15 +110,15 @@ func (r *reader) reportLiteralSecret(at hcl.Range, name string, v cty.Value) {
 // rejectHBASecret is like rejectLiteralSecret for the options in a line of pg_hba.conf.
 func (b *block) rejectHBASecret(path string, at hcl.Range, line string, v cty.Value) {
 	words := strings.Fields(line)
-	holds := slices.ContainsFunc(words, func(word string) bool {
+	hasSecret := slices.ContainsFunc(words, func(word string) bool {
 		option, _, isOption := strings.Cut(word, "=")
 		return isOption && slices.Contains([]string{"ldapbindpasswd", "radiussecrets", "radiussecret"}, option)
 	})
-	if !holds || v.HasMarkDeep(outside) || v.HasMarkDeep(sensitive) {
+	if !hasSecret || v.HasMarkDeep(external) || v.HasMarkDeep(sensitive) {
 		return
 	}
 	b.r.secret.Add(line)
-	b.r.places.failed[path] = true
+	b.r.sourceMap.failed[path] = true
 	b.r.secretAt(at, `read it from the environment: "... ldapbindpasswd=${env("NAME")}"`,
 		"this line contains a secret, and a spec must not contain secrets")
 }

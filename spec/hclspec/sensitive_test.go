@@ -42,7 +42,7 @@ cluster "demo" {
 }
 `
 
-func TestTheMarkFollowsASensitiveVariableIntoTheSpec(t *testing.T) {
+func TestValuesFromSensitiveVariablesAreMarked(t *testing.T) {
 	c, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "cluster.hcl", Text: []byte(sensitiveSpec)}}, hclspec.Options{})
 	if diagnostics.HasErrors() {
 		t.Fatal(diagnostics.Error())

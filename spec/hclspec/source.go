@@ -45,7 +45,7 @@ func (f *file) parse() hcl.Diagnostics {
 	}
 	parsed, diags := hclsyntax.ParseConfig(f.Text, f.Name, hcl.InitialPos)
 	for _, diag := range diags {
-		// After a missing quote, the rest of the file is read with strings and code exchanged, so other errors are spurious.
+		// After a missing quote, the lexer reads strings as code and code as strings, so the other errors are spurious.
 		if diag.Summary == "Invalid multi-line string" {
 			return errorDiagnostics(*diag.Subject, "unterminated string",
 				`add the closing quote; for a line break in a string, write \n or use a heredoc`)

@@ -21,22 +21,22 @@ func (b *block) value(name string) (v cty.Value, ok bool) {
 	}
 	path := b.at(name)
 	if v, ok = b.r.eval(attr.Expr); !ok {
-		b.r.places.failed[path] = true
+		b.r.sourceMap.failed[path] = true
 		return cty.NilVal, false
 	}
 	b.r.noteSensitive(path, v)
-	b.r.places.set[path] = !v.IsNull()
+	b.r.sourceMap.set[path] = !v.IsNull()
 	return v, !v.IsNull()
 }
 
 // isSet reports whether an attribute that has been read has a valid value other than null.
 func (b *block) isSet(name string) bool {
-	return b.r.places.set[b.at(name)] && !b.r.places.failed[b.at(name)]
+	return b.r.sourceMap.set[b.at(name)] && !b.r.sourceMap.failed[b.at(name)]
 }
 
 // invalid reports an error in the value of an attribute, and suppresses further diagnostics about it.
 func (b *block) invalid(name, detail, format string, args ...any) {
-	b.r.places.failed[b.at(name)] = true
+	b.r.sourceMap.failed[b.at(name)] = true
 	b.r.errorAt(b.attrs[name].Expr.Range(), detail, format, args...)
 }
 
@@ -47,15 +47,15 @@ func (b *block) primitive(name string, kind cty.Type, hint string) (cty.Value, b
 		return cty.NilVal, false
 	}
 	if v, _ = v.UnmarkDeep(); v.Type() != kind {
-		b.invalid(name, remedy(b.attrs[name].Expr, v, kind, hint),
+		b.invalid(name, typeErrorHint(b.attrs[name].Expr, v, kind, hint),
 			"%s must be %s, not %s", name, describeType(kind), describeValue(v.Type()))
 		return cty.NilVal, false
 	}
 	return v, true
 }
 
-// remedy returns the suggested fix for a value of the wrong type.
-func remedy(expr hclsyntax.Expression, v cty.Value, want cty.Type, hint string) string {
+// typeErrorHint returns the suggested fix for a value of the wrong type.
+func typeErrorHint(expr hclsyntax.Expression, v cty.Value, want cty.Type, hint string) string {
 	got := v.Type()
 	_, literal := expr.(*hclsyntax.TemplateExpr)
 	if literal && got == cty.String {

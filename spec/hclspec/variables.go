@@ -22,13 +22,13 @@ type variable struct {
 	declared hcl.Range
 	kind     cty.Type // cty.DynamicPseudoType if the block has no type
 
-	typed     bool
-	optional  *typeexpr.Defaults // of the optional attributes in kind; nil for none
-	rules     []rule
-	givenAt   hcl.Range // where the value comes from
-	fallback  cty.Value // cty.NilVal if there is no default
-	sensitive bool
-	broken    bool // an error was reported, so a missing value is not reported too
+	typed        bool
+	optional     *typeexpr.Defaults // of the optional attributes in kind; nil for none
+	rules        []rule
+	givenAt      hcl.Range // where the value comes from
+	defaultValue cty.Value // cty.NilVal if there is no default
+	sensitive    bool
+	broken       bool // an error was reported, so a missing value is not reported too
 }
 
 // readVariables adds the values of all variables to the scope. The function assign returns the values that the caller
@@ -105,7 +105,7 @@ func (r *reader) readVariable(b *hclsyntax.Block) *variable {
 		r.errorAt(headerOf(b), `write variable "name" { }`, "a variable block must have a name, which is an identifier")
 		return nil
 	}
-	v := &variable{name: b.Labels[0], declared: headerOf(b), givenAt: headerOf(b), kind: cty.DynamicPseudoType, fallback: cty.NilVal}
+	v := &variable{name: b.Labels[0], declared: headerOf(b), givenAt: headerOf(b), kind: cty.DynamicPseudoType, defaultValue: cty.NilVal}
 	body := r.open(b, "variable."+v.name, fmt.Sprintf("variable %q", v.name))
 	body.text("description", new(string))
 	body.boolean("sensitive", &v.sensitive)
@@ -144,7 +144,7 @@ func (r *reader) readDefault(v *variable, attr *hclsyntax.Attribute) {
 		v.broken = true
 		return
 	}
-	v.fallback = converted
+	v.defaultValue = converted
 }
 
 // checkLiteralDefault reports a literal default: as an error if the variable's name suggests a secret, and as a warning
@@ -231,7 +231,7 @@ func (r *reader) readVarFile(source Source, variables map[string]*variable) map[
 
 // variableValue returns the value that was given, or the default.
 func (r *reader) variableValue(v *variable, given *given) cty.Value {
-	value := v.fallback
+	value := v.defaultValue
 	if given != nil {
 		value = r.convertGiven(v, given)
 	}

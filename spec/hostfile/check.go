@@ -51,7 +51,7 @@ func ReplaceableReason(program string, user uint32) string {
 }
 
 func writableBy(name string, user uint32) string {
-	below := true // name directly protects the executable, so a sticky bit is not enough
+	innermost := true // a sticky bit does not protect the first path, only its parents
 	for {
 		info, err := os.Lstat(name)
 		if err != nil {
@@ -62,13 +62,13 @@ func writableBy(name string, user uint32) string {
 		}
 		// In a directory such as /tmp only the owner of a file can replace it.
 		sticky, link := info.Mode()&os.ModeSticky != 0, info.Mode()&os.ModeSymlink != 0
-		if !link && info.Mode()&0o022 != 0 && (!sticky || below) {
+		if !link && info.Mode()&0o022 != 0 && (!sticky || innermost) {
 			return "other users can write to " + name
 		}
 		if name == filepath.Dir(name) {
 			return ""
 		}
-		name, below = filepath.Dir(name), false
+		name, innermost = filepath.Dir(name), false
 	}
 }
 

@@ -49,7 +49,7 @@ type additions struct {
 	Commands   []string `hcl:"commands,optional"`
 }
 
-// AllowAll is the text of a policy file that allows everything, for trying out one's own spec.
+// AllowAll is the text of a policy file that allows everything, for development clusters.
 const AllowAll = `bin_dirs    = ["/"]
 users       = ["*"]
 data_dirs   = ["/"]

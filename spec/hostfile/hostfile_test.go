@@ -10,9 +10,9 @@ import (
 	"github.com/ramhq/ram/spec/hostfile"
 )
 
-const postgres, mallory = 71, 72 // numbers of users
+const postgres, mallory = 71, 72 // user IDs
 
-// host returns a host on which ramd is root, with a file of the administrator.
+// host returns a host on which ramd runs as root, with the given policy file.
 func host(t *testing.T, text string) hostfile.Host {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -59,21 +59,21 @@ func TestBinDirMustNotBeWritableByOthers(t *testing.T) {
 	}
 	program := filepath.Join(bin, "postgres")
 	write(t, program, "#!/bin/sh")
-	check := func(claim string, allowed bool, change func() error) {
+	check := func(name string, allowed bool, change func() error) {
 		t.Helper()
 		if err := change(); err != nil {
 			t.Fatal(err)
 		}
 		if err := h.CheckBinDir(bin, postgres, false); (err == nil) != allowed {
-			t.Errorf("%s: %v", claim, err)
+			t.Errorf("%s: %v", name, err)
 		}
 	}
-	check("root's", true, func() error { return nil })
-	check("of PostgreSQL's user", true, func() error { return os.Chown(program, postgres, postgres) })
-	check("a program of another user", false, func() error { return os.Chown(program, mallory, 0) })
+	check("owned by root", true, func() error { return nil })
+	check("owned by PostgreSQL's user", true, func() error { return os.Chown(program, postgres, postgres) })
+	check("owned by another user", false, func() error { return os.Chown(program, mallory, 0) })
 	check("in a directory of another user", false, func() error { _ = os.Chown(program, 0, 0); return os.Chown(bin, mallory, 0) })
 	check("below a directory of another user", false, func() error { _ = os.Chown(bin, 0, 0); return os.Chown(filepath.Dir(bin), mallory, 0) })
-	check("below a directory that all can write", false, func() error { _ = os.Chown(filepath.Dir(bin), 0, 0); return os.Chmod(filepath.Dir(bin), 0o777) })
+	check("below a directory that is world-writable", false, func() error { _ = os.Chown(filepath.Dir(bin), 0, 0); return os.Chmod(filepath.Dir(bin), 0o777) })
 	link := filepath.Join(dir, "link")
 	if err := os.Symlink(bin, link); err != nil {
 		t.Fatal(err)
@@ -89,12 +89,12 @@ func TestBinDirMustNotBeWritableByOthers(t *testing.T) {
 		if err := os.Lchown(other, owner, 0); err != nil {
 			t.Fatal(err)
 		}
-		if who := hostfile.ReplaceableReason(filepath.Join(other, "bin", "env"), postgres); (who == "") != allowed {
-			t.Errorf("through a link of user %d: %s", owner, who)
+		if reason := hostfile.ReplaceableReason(filepath.Join(other, "bin", "env"), postgres); (reason == "") != allowed {
+			t.Errorf("through a link of user %d: %s", owner, reason)
 		}
 	}
 	write(t, h.Path, `bin_dirs = ["`+bin+`"]`)
-	check("the administrator agrees", true, func() error { return nil })
+	check("listed in bin_dirs", true, func() error { return nil })
 }
 
 func TestUsersAndRepositoriesAreAllowedByTheHost(t *testing.T) {
@@ -117,7 +117,7 @@ func TestUsersAndRepositoriesAreAllowedByTheHost(t *testing.T) {
 		}
 	}
 	if err := hostfile.CheckRegular("/dev/zero"); err == nil {
-		t.Error("/dev/zero may be a key file")
+		t.Error("/dev/zero is accepted as a key file")
 	}
 }
 
@@ -133,10 +133,10 @@ func TestCommandsAreAllowedByTheHost(t *testing.T) {
 	notRoot := h
 	notRoot.Unrestricted = true
 	if err := notRoot.CheckCommand("/bin/sh", false); err != nil {
-		t.Errorf("as PostgreSQL's user, who can run it from SQL: %v", err)
+		t.Errorf("an unrestricted data node rejects the command: %v", err)
 	}
 	if err := notRoot.CheckCommand("/bin/sh", true); err == nil {
-		t.Error("on a witness, ramd runs any program")
+		t.Error("an unrestricted witness allows any command")
 	}
 }
 
@@ -145,11 +145,11 @@ func TestAFileThatOthersCanWriteAllowsNothing(t *testing.T) {
 	if err := h.CheckDataDir("/etc/x", false); err != nil {
 		t.Error(err)
 	}
-	for claim, change := range map[string]func() error{
-		"writable by all":      func() error { return os.Chmod(h.Path, 0o666) },
-		"of another user":      func() error { return os.Chown(h.Path, mallory, 0) },
-		"with a wrong syntax":  func() error { return os.WriteFile(h.Path, []byte("data_dir = 1"), 0o644) },
-		"with a relative path": func() error { return os.WriteFile(h.Path, []byte(`data_dirs = ["u01"]`), 0o644) },
+	for name, change := range map[string]func() error{
+		"writable by all":           func() error { return os.Chmod(h.Path, 0o666) },
+		"owned by another user":     func() error { return os.Chown(h.Path, mallory, 0) },
+		"with an unknown attribute": func() error { return os.WriteFile(h.Path, []byte("data_dir = 1"), 0o644) },
+		"with a relative path":      func() error { return os.WriteFile(h.Path, []byte(`data_dirs = ["u01"]`), 0o644) },
 	} {
 		if err := os.Chmod(h.Path, 0o644); err != nil {
 			t.Fatal(err)
@@ -161,7 +161,7 @@ func TestAFileThatOthersCanWriteAllowsNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := h.CheckDataDir("/etc/x", false); err == nil || !strings.Contains(err.Error(), "cannot be used: "+h.Path) {
-			t.Errorf("%s: %v", claim, err)
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Package ramdconf converts an INI configuration file of the older ramd, the daemon of the same name that works with
+// Package ramdconf converts an INI configuration file of the legacy ramd, the daemon of the same name that works with
 // the pgraft extension, into a spec. Such a file configures one host and lists the others; the spec describes all of
 // them.
 package ramdconf
@@ -19,7 +19,7 @@ import (
 // hclBlock matches a top-level block of a spec.
 var hclBlock = regexp.MustCompile(`(?m)^\s*(cluster|variable|locals)\b.*\{`)
 
-// Is reports whether a file is a configuration file of the older ramd rather than a spec, judging by its name and
+// Is reports whether a file is a configuration file of the legacy ramd rather than a spec, judging by its name and
 // content.
 func Is(path string, text []byte) bool {
 	return slices.Contains([]string{".conf", ".ini"}, filepath.Ext(path)) && !hclBlock.Match(text)
@@ -89,7 +89,7 @@ func Read(text []byte, version int, installed func(dataDir string) int) (Import,
 	if err != nil {
 		return Import{}, fmt.Errorf("read the INI file: %w", err)
 	}
-	settings := older{version: version, numbered: map[int]server{}}
+	settings := legacyConfig{version: version, numbered: map[int]server{}}
 	var keys []Key
 	for _, section := range file.Sections() {
 		for _, key := range section.Keys() {
@@ -109,14 +109,14 @@ func Read(text []byte, version int, installed func(dataDir string) int) (Import,
 	return Import{Spec: cluster, NodeID: settings.nodeID, LogLevel: settings.logLevel, LogFile: settings.logFile, Keys: keys}, nil
 }
 
-// Alone returns the spec of a single-node cluster on host. An empty name and a zero port select the defaults. It
+// SingleNode returns the spec of a single-node cluster on host. An empty name and a zero port select the defaults. It
 // returns an error if PostgreSQL is not installed.
-func Alone(name, host string, apiPort int) (*spec.Cluster, error) {
-	alone := older{version: Installed(""), name: name, own: server{host: host}, apiPort: apiPort}
-	if alone.version == 0 {
+func SingleNode(name, host string, apiPort int) (*spec.Cluster, error) {
+	config := legacyConfig{version: Installed(""), name: name, own: server{host: host}, apiPort: apiPort}
+	if config.version == 0 {
 		return nil, errors.New("no PostgreSQL was found on this host: install it, or write a spec with bin_dir")
 	}
-	return alone.spec()
+	return config.spec()
 }
 
 // sectionName returns the name of a section, or "" for the keys before the first section.
@@ -128,22 +128,22 @@ func sectionName(s *ini.Section) string {
 }
 
 // convert stores one setting and returns the outcome.
-func (o *older) convert(section, name, value string) Key {
+func (o *legacyConfig) convert(section, name, value string) Key {
 	k := Key{Section: section, Name: name}
-	meaning, ok := meaningOf(section, name)
+	conversion, ok := conversionOf(section, name)
 	switch {
 	case !ok:
 		k.Equivalent = unknown
 	case value == "":
 		k.Equivalent = "empty, left out"
-	case meaning.use == nil:
-		k.Equivalent = meaning.became
+	case conversion.apply == nil:
+		k.Equivalent = conversion.equivalent
 	default:
-		if problem := meaning.use(o, value); problem != "" {
+		if problem := conversion.apply(o, value); problem != "" {
 			k.Equivalent = leftOut + ": " + problem
 			break
 		}
-		k.Used, k.Equivalent = true, meaning.became
+		k.Used, k.Equivalent = true, conversion.equivalent
 	}
 	return k
 }

@@ -14,9 +14,9 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// Each file in testdata has the keys of a known file of the older ramd, with different values. The expected result is
+// Each file in testdata has the keys of a known file of the legacy ramd, with different values. The expected result is
 // next to it.
-func TestFilesOfTheOlderRamd(t *testing.T) {
+func TestLegacyFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.conf")
 	if err != nil || len(files) < 3 {
 		t.Fatal(files, err)
@@ -41,11 +41,11 @@ func TestFilesOfTheOlderRamd(t *testing.T) {
 				}
 			}
 			if strings.Contains(got.String(), "hidden") {
-				t.Error("a secret of the file is in the result")
+				t.Error("the result contains a secret from the file")
 			}
-			_, findings := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: []byte(got.String())}}, hclspec.Options{})
-			if findings.HasErrors() {
-				t.Errorf("the spec is not valid: %v", findings)
+			_, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: []byte(got.String())}}, hclspec.Options{})
+			if diagnostics.HasErrors() {
+				t.Errorf("the spec is not valid: %v", diagnostics)
 			}
 			golden := strings.TrimSuffix(file, ".conf") + ".hcl"
 			if *update {
@@ -66,9 +66,9 @@ func TestFilesOfTheOlderRamd(t *testing.T) {
 
 func TestHostSettings(t *testing.T) {
 	for _, test := range []struct {
-		text string
-		want Import // without the spec
-		says string // a part of the error
+		text    string
+		want    Import // without the spec
+		wantErr string // a part of the error
 	}{
 		{"[cluster]\nNODE_ID = 2\nlog_level = DEBUG\n", Import{NodeID: 2, LogLevel: "DEBUG"}, ""},
 		{"[ramd]\nlog_file = /var/log/ramd.log\n", Import{LogFile: "/var/log/ramd.log"}, ""},
@@ -78,14 +78,14 @@ func TestHostSettings(t *testing.T) {
 		{"node_1_hostname = a\nnode_3_hostname = c\n", Import{}, "node_2_hostname is missing"},
 	} {
 		got, err := Read([]byte(test.text), 15, nil)
-		if err != nil || test.says != "" {
-			if err == nil || test.says == "" || !strings.Contains(err.Error(), test.says) {
-				t.Errorf("%q: %v, want %q", test.text, err, test.says)
+		if err != nil || test.wantErr != "" {
+			if err == nil || test.wantErr == "" || !strings.Contains(err.Error(), test.wantErr) {
+				t.Errorf("%q: %v, want %q", test.text, err, test.wantErr)
 			}
 			continue
 		}
 		if n := got.Spec.Nodes[0]; got.NodeID > 0 && n.ID != got.NodeID {
-			t.Errorf("%q: the only node has the number %d", test.text, n.ID)
+			t.Errorf("%q: the only node has ID %d", test.text, n.ID)
 		}
 		if got.NodeID != test.want.NodeID || got.LogLevel != test.want.LogLevel || got.LogFile != test.want.LogFile {
 			t.Errorf("%q: %+v", test.text, got)
@@ -150,10 +150,10 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		_, findings := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: hclspec.Encode(imported.Spec)}}, hclspec.Options{})
-		for _, finding := range findings {
-			if strings.Contains(finding.Summary, "syntax") {
-				t.Errorf("%+v", finding)
+		_, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: hclspec.Encode(imported.Spec)}}, hclspec.Options{})
+		for _, d := range diagnostics {
+			if strings.Contains(d.Summary, "syntax") {
+				t.Errorf("%+v", d)
 			}
 		}
 	})

@@ -42,8 +42,8 @@ type disk struct {
 	digests  map[string]string // Inputs.Files
 	modules  map[string][]byte // the texts of Loaded.Modules
 	size     int               // of all sources and modules, in bytes
-	// older is the spec converted from a legacy ramd INI file; its Spec is nil if there was none.
-	older ramdconf.Import
+	// legacy is the spec converted from a legacy ramd INI file; its Spec is nil if there was none.
+	legacy ramdconf.Import
 }
 
 func newDisk(opts Options) *disk {
@@ -98,7 +98,7 @@ func (d *disk) stat(path string) (fs.FileInfo, error) {
 
 func (d *disk) loaded(cluster *spec.Cluster, sources []hclspec.Source) Loaded {
 	l := Loaded{
-		Spec: cluster, Sources: sources, Older: d.older,
+		Spec: cluster, Sources: sources, Legacy: d.legacy,
 		Files: slices.Sorted(maps.Keys(d.readFiles)), Dirs: slices.Sorted(maps.Keys(d.listed)),
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.modules)) {
@@ -107,7 +107,7 @@ func (d *disk) loaded(cluster *spec.Cluster, sources []hclspec.Source) Loaded {
 	return l
 }
 
-// read reads a file that the command line names.
+// read reads a file that is named on the command line.
 func (d *disk) read(path string) ([]byte, error) {
 	d.readFiles[d.locate(path)] = true
 	if !d.guarded && !d.confined {
@@ -135,7 +135,7 @@ func (d *disk) include(path string) ([]byte, error) {
 	if d.included[path] = true; len(d.included) > maxIncluded {
 		return nil, denied(path, "the spec reads too many files")
 	}
-	base, inside, err := d.reach(path)
+	base, inside, err := d.checkAccess(path)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func (d *disk) include(path string) ([]byte, error) {
 
 // module reads the *.hcl files of a directory, under the same rules as include.
 func (d *disk) module(dir string) ([]hclspec.Source, error) {
-	base, inside, err := d.reach(dir)
+	base, inside, err := d.checkAccess(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -198,9 +198,9 @@ func isSpecFile(name string) bool {
 
 var errTooManyBytes = fmt.Errorf("the files of the spec exceed %d MB in total; remove files that are not part of the spec", maxTotalBytes>>20)
 
-// reach checks that the spec may read path. It returns the directory that symbolic links must not leave, and the path
-// relative to that directory.
-func (d *disk) reach(path string) (base, inside string, err error) {
+// checkAccess returns an error if the spec may not read path. It returns the directory that symbolic links must not
+// leave, and the path relative to that directory.
+func (d *disk) checkAccess(path string) (base, inside string, err error) {
 	found, hidden := false, true
 	for _, dir := range append(slices.Clip(d.dirs), d.root) {
 		if rel, ok := d.within(dir, path); ok {
@@ -317,10 +317,10 @@ func (d *disk) source(path string) (hclspec.Source, error) {
 		return hclspec.Source{}, fmt.Errorf("read spec: %w", err)
 	}
 	if ramdconf.Is(path, text) {
-		if d.older, err = ramdconf.Read(text, 0, ramdconf.Installed); err != nil {
+		if d.legacy, err = ramdconf.Read(text, 0, ramdconf.Installed); err != nil {
 			return hclspec.Source{}, fmt.Errorf("%s: %w", path, err)
 		}
-		text = hclspec.Encode(d.older.Spec)
+		text = hclspec.Encode(d.legacy.Spec)
 	}
 	return hclspec.Source{Name: path, Text: text}, nil
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-func TestASpecReadsOnlyFilesBesideIt(t *testing.T) {
+func TestASpecReadsOnlyFilesInItsDirectory(t *testing.T) {
 	dir := inDir(t, "-- secret --\ns3cret\n-- spec/zone.txt --\nnorth\n-- spec/.ssh/id --\ns3cret\n-- spec/sub/zone.txt --\nsouth\n")
 	for link, target := range map[string]string{"out": "../secret", "in": "sub/zone.txt", "zero": "/dev/zero", "up": ".."} {
 		if err := os.Symlink(target, filepath.Join(dir, "spec", link)); err != nil {
@@ -64,7 +64,7 @@ func TestGuardedSpecCannotReadRootOnlyFiles(t *testing.T) {
 		}
 	}
 	chmod("backup.key", 0o600, 0)
-	chmod("spec/cluster.hcl", 0o600, 0) // the spec itself is named by root
+	chmod("spec/cluster.hcl", 0o600, 0) // the spec itself may be root-only, because root specifies its path
 	path, guarded := filepath.Join(dir, "spec", "cluster.hcl"), specfile.Options{Guarded: true}
 	for _, c := range []struct {
 		mode    os.FileMode

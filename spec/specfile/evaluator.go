@@ -116,7 +116,7 @@ func (e *evaluation) validFor(request [sha256.Size]byte, opts hclspec.Options) b
 	return true
 }
 
-func readInput(key inputKey, opts hclspec.Options) (a message) {
+func readInput(key inputKey, opts hclspec.Options) message {
 	if key.module != "" {
 		sources, err := opts.ReadModule(key.module)
 		if err != nil {
@@ -162,7 +162,7 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 		return fmt.Errorf("start the spec evaluator subprocess: %w", err)
 	}
 	err = e.exchange(request, stdout, stdin, opts)
-	late := ctx.Err()
+	ctxErr := ctx.Err()
 	cancel() // no further output is expected
 	_ = cmd.Wait()
 	switch {
@@ -172,10 +172,10 @@ func (e *evaluation) run(ctx context.Context, command []string, request []byte, 
 		return errTooSlow
 	case err == nil, errors.Is(err, ErrTooExpensive):
 		return err
-	case errors.Is(late, context.DeadlineExceeded):
+	case errors.Is(ctxErr, context.DeadlineExceeded):
 		return errTooSlow
-	case late != nil:
-		return late
+	case ctxErr != nil:
+		return ctxErr
 	}
 	firstLine, _, _ := strings.Cut(stderr.String(), "\n")
 	return fmt.Errorf("%w: the evaluator subprocess exited (%s)", ErrTooExpensive,
@@ -197,11 +197,11 @@ func (e *evaluation) exchange(request []byte, stdout io.Reader, stdin io.Writer,
 			return nil
 		}
 		key := inputKey{m.ReadFile, m.Env, m.Module}
-		a := readInput(key, opts)
-		if e.inputs[key] = a.digest(); len(e.inputs) > maxInputs {
+		reply := readInput(key, opts)
+		if e.inputs[key] = reply.digest(); len(e.inputs) > maxInputs {
 			return fmt.Errorf("%w: they read more than %d files and variables", ErrTooExpensive, maxInputs)
 		}
-		if err := out.Encode(a); err != nil {
+		if err := out.Encode(reply); err != nil {
 			return err
 		}
 	}
@@ -229,22 +229,22 @@ func ServeEvaluation(stdin io.Reader, stdout io.Writer) int {
 	result, err := Evaluate(context.Background(), request.Sources, hclspec.Options{
 		Vars: request.Vars, VarFiles: request.VarFiles, IgnoreUndeclared: request.IgnoreUndeclared,
 		Env: func(name string) (string, bool) {
-			a := fetch(message{Env: name})
-			return string(a.Text), a.Found
+			reply := fetch(message{Env: name})
+			return string(reply.Text), reply.Found
 		},
 		ReadFile: func(name string) ([]byte, error) {
-			a := fetch(message{ReadFile: name})
-			if !a.Found {
-				return nil, errors.New(a.Error)
+			reply := fetch(message{ReadFile: name})
+			if !reply.Found {
+				return nil, errors.New(reply.Error)
 			}
-			return a.Text, nil
+			return reply.Text, nil
 		},
 		ReadModule: func(dir string) ([]hclspec.Source, error) {
-			a := fetch(message{Module: dir})
-			if !a.Found {
-				return nil, errors.New(a.Error)
+			reply := fetch(message{Module: dir})
+			if !reply.Found {
+				return nil, errors.New(reply.Error)
 			}
-			return a.Sources, nil
+			return reply.Sources, nil
 		},
 	})
 	response := message{Done: true, Result: result}

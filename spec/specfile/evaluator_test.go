@@ -34,8 +34,9 @@ func newEvaluator(t *testing.T) *specfile.Evaluator {
 	return &specfile.Evaluator{Command: []string{program, evaluate}}
 }
 
-// explosions are expressions that no bound on a single function stops.
-var explosions = map[string]string{
+// expensive are expressions that exceed the limits of an evaluation although each function call is within its own
+// limit.
+var expensive = map[string]string{
 	"text that doubles": "locals {\n" + doubled(`"${local.%s}${local.%s}"`, 40) + "}\n",
 	"many variables":    "locals {\n  n0 = [for a in range(1000) : [for b in range(1000) : env(\"${a}_${b}\", \"\")]]\n}\n",
 	"lists that double": "locals {\n" + doubled(`[local.%s, local.%s]`, 60) + "}\n",
@@ -56,7 +57,7 @@ func doubled(expression string, times int) string {
 }
 
 func TestExpensiveSpecFailsInSubprocess(t *testing.T) {
-	for name, text := range explosions {
+	for name, text := range expensive {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			path := filepath.Join(inDir(t, "-- cluster.hcl --\n"+clusterIn(`"x"`)+text), "cluster.hcl")
@@ -70,7 +71,7 @@ func TestExpensiveSpecFailsInSubprocess(t *testing.T) {
 			command := opts.Evaluator.Command
 			opts.Evaluator.Command = []string{"/nonexistent"} // another evaluation would fail with another error
 			if _, _, again := specfile.Load(t.Context(), []string{path}, opts); !errors.Is(again, specfile.ErrTooExpensive) {
-				t.Errorf("the same spec was computed again: %v", again)
+				t.Errorf("the same spec was evaluated again: %v", again)
 			}
 			opts.Evaluator.Command = command
 			if err := os.WriteFile(path, []byte(clusterIn(`"y"`)), 0o600); err != nil {
@@ -92,17 +93,17 @@ func TestSubprocessEvaluatesTheSameSpec(t *testing.T) {
 	dir := inDir(t, "-- cluster.hcl --\n"+clusterIn(`"${env("ZONE")}${file("zone.txt")}${env("NO_SUCH", "-")}"`)+"-- zone.txt --\n1")
 	e := newEvaluator(t)
 	for _, path := range append(examples, "../../examples/split", dir) {
-		here, findings, err := specfile.Load(t.Context(), []string{path}, specfile.Options{})
+		local, localDiagnostics, err := specfile.Load(t.Context(), []string{path}, specfile.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
-			there, found, err := specfile.Load(t.Context(), []string{path}, specfile.Options{Evaluator: e})
-			if diff := cmp.Diff(here, there); err != nil || diff != "" || cmp.Diff(findings, found) != "" {
-				t.Errorf("%s: %v\n%s%s", path, err, diff, cmp.Diff(findings, found))
+			remote, remoteDiagnostics, err := specfile.Load(t.Context(), []string{path}, specfile.Options{Evaluator: e})
+			if diff := cmp.Diff(local, remote); err != nil || diff != "" || cmp.Diff(localDiagnostics, remoteDiagnostics) != "" {
+				t.Errorf("%s: %v\n%s%s", path, err, diff, cmp.Diff(localDiagnostics, remoteDiagnostics))
 			}
-			if here.Spec != nil && here.Spec.Digest() != there.Spec.Digest() {
-				t.Errorf("%s: another digest", path)
+			if local.Spec != nil && local.Spec.Digest() != remote.Spec.Digest() {
+				t.Errorf("%s: the digests differ", path)
 			}
 		}
 	}
@@ -125,12 +126,12 @@ func TestNamedPipeDoesNotBlockLoad(t *testing.T) {
 		t.Errorf("%v %s", err, diagnostics.Error())
 	}
 	if _, _, err := specfile.Load(t.Context(), []string{pipe}, specfile.Options{Guarded: true}); err == nil || !strings.Contains(err.Error(), "not a regular file") {
-		t.Errorf("as the spec of ramd: %v", err)
+		t.Errorf("a pipe as the spec of ramd: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	if _, _, err := specfile.Load(ctx, []string{pipe}, specfile.Options{}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("as the spec of ramctrl: %v", err)
+		t.Errorf("a pipe as the spec of ramctrl: %v", err)
 	}
 	if w, err := os.OpenFile(pipe, os.O_RDWR, 0); err == nil {
 		w.Close() // unblocks the reader

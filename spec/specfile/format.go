@@ -13,8 +13,7 @@ import (
 
 // Formatted is one file before and after Format.
 type Formatted struct {
-	// Path is the path as the caller named it, or of a file in a named directory; "-" is
-	// standard input.
+	// Path is a path passed to Format, or that of a file in a directory passed to it. "-" is standard input.
 	Path          string
 	Before, After []byte
 }
@@ -22,8 +21,8 @@ type Formatted struct {
 // Changed reports whether the file was not in the standard layout.
 func (f Formatted) Changed() bool { return !bytes.Equal(f.Before, f.After) }
 
-// Save replaces the file atomically and keeps its permissions. It does not touch a file without
-// changes, and returns an error for standard input.
+// Save replaces the file atomically and keeps its permissions. It does nothing if the file is unchanged, and returns an
+// error for standard input.
 func (f Formatted) Save() error {
 	if !f.Changed() {
 		return nil
@@ -42,7 +41,7 @@ func (f Formatted) Save() error {
 }
 
 // Format returns the named files in the canonical layout, without writing them. Files with syntax errors are omitted
-// and reported in the diagnostics. It returns an error if a file cannot be read or is an INI file of the older ramd.
+// and reported in the diagnostics. It returns an error if a file cannot be read or is an INI file of the legacy ramd.
 // Only opts.Stdin is used.
 func Format(paths []string, opts Options) ([]Formatted, hclspec.Diagnostics, error) {
 	disk := newDisk(opts)
@@ -57,7 +56,7 @@ func Format(paths []string, opts Options) ([]Formatted, hclspec.Diagnostics, err
 		if err != nil {
 			return nil, nil, err
 		}
-		if disk.older.Spec != nil {
+		if disk.legacy.Spec != nil {
 			return nil, nil, fmt.Errorf(
 				"%s is a configuration file of the older ramd: convert it to a spec with ramctrl config import", path)
 		}

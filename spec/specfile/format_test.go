@@ -53,7 +53,7 @@ func TestSaveKeepsPermissionsAndLinks(t *testing.T) {
 		t.Errorf("permissions are %v, %v", info.Mode(), err)
 	}
 	if info, err := os.Lstat(link); err != nil || info.Mode()&os.ModeSymlink == 0 {
-		t.Errorf("the link is gone: %v, %v", info.Mode(), err)
+		t.Errorf("the link was replaced: %v, %v", info.Mode(), err)
 	}
 }
 

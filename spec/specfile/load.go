@@ -22,11 +22,11 @@ const Stdin = "-"
 // Options are the inputs of Load, mostly from the command line. The zero value has no variables and no standard input,
 // and reads the environment of the process.
 type Options struct {
-	// Vars are "name=value", as --var gives them; later ones win.
+	// Vars are "name=value" pairs from --var. Later ones take precedence.
 	Vars []string
 	// IgnoreUndeclared ignores the Vars that the spec does not declare.
 	IgnoreUndeclared bool
-	// VarFiles are paths of files of HCL attributes; later ones win.
+	// VarFiles are paths of files of HCL attributes. Later ones take precedence.
 	VarFiles []string
 	// Root is the directory inside which file() and modules may read, usually the root of a repository: see [WorkTree].
 	// Symbolic links cannot lead out of it. The directories of the spec's own files are readable in any case.
@@ -56,8 +56,8 @@ type Options struct {
 type Loaded struct {
 	// Spec is nil when a diagnostic is an error.
 	Spec *spec.Cluster
-	// Sources are the files of the spec in the order in which they were read.
-	// They hold no values of variables.
+	// Sources are the files of the spec in the order in which they were read. They do not contain the values of
+	// variables.
 	Sources []hclspec.Source
 	// Modules are the files of the modules that the spec calls, with names as in [Inputs.Files], sorted.
 	Modules []hclspec.Source
@@ -71,8 +71,8 @@ type Loaded struct {
 	Inputs Inputs
 	// Positions is [hclspec.Result.Positions].
 	Positions map[string]string
-	// Older is the result of converting an INI file of the older ramd. Its Spec is nil if there was no such file.
-	Older ramdconf.Import
+	// Legacy is the result of converting an INI file of the legacy ramd. Its Spec is nil if there was no such file.
+	Legacy ramdconf.Import
 }
 
 // Inputs records what an evaluation read. It contains no secrets, so it can be stored with a revision and displayed.
@@ -120,7 +120,7 @@ func (l Loaded) Text() string {
 }
 
 // Load reads one spec from all paths together. A path is a file, "-", or a directory, whose *.hcl files are read in
-// name order. An INI file of the older ramd is converted to a spec.
+// name order. An INI file of the legacy ramd is converted to a spec.
 //
 // Errors in the spec are returned as diagnostics. Load returns an error if a file cannot be read, if ctx is canceled,
 // or if the evaluation exceeds its limits (ErrTooExpensive). Unless ctx is canceled, Loaded lists the files even then.

@@ -100,8 +100,7 @@ also not
 	}
 }
 
-// A directory as Kubernetes mounts it: the names are symbolic links through a
-// hidden directory that is swapped.
+// Kubernetes mounts a ConfigMap as symbolic links into a hidden directory, which it replaces on each update.
 func TestLoadDirectoryOfLinks(t *testing.T) {
 	dir := inDir(t, "-- ..v1/cluster.hcl --\n"+clusterIn(`"north"`))
 	for link, target := range map[string]string{"..data": "..v1", "cluster.hcl": filepath.Join("..data", "cluster.hcl")} {

@@ -30,9 +30,10 @@ type PlanRequest struct {
 type PlanResponse struct {
 	Plan reconcile.Plan `json:"plan"`
 	Spec *spec.Cluster  `json:"spec"`
-	// Override is the warning that applying the spec would override the cluster's Git source.
+	// Override is a warning, set if applying the spec would override the cluster's Git source.
 	Override string `json:"override,omitempty"`
-	// Rehearse is set if the spec implies a major upgrade that the client may rehearse. The next plan has the results.
+	// Rehearse is set if the spec implies a major upgrade that the client may rehearse. A plan that is requested after
+	// the rehearsal includes its results.
 	Rehearse bool `json:"rehearse,omitempty"`
 }
 
@@ -62,7 +63,7 @@ type ApplyResponse struct {
 	// Run is zero if there was nothing to do.
 	Run  uint64         `json:"run"`
 	Plan reconcile.Plan `json:"plan"`
-	// Override is the warning that the revision overrides the cluster's Git source.
+	// Override is a warning, set if the revision overrides the cluster's Git source.
 	Override string `json:"override,omitempty"`
 }
 
@@ -73,8 +74,8 @@ type RunResponse struct {
 	Elapsed time.Duration `json:"elapsed_ns"`
 	// StepElapsed is the same for each step, in the order of Run.Steps.
 	StepElapsed []time.Duration `json:"step_elapsed_ns"`
-	// StepNumbers has the number of each step, in the order of Run.Steps. It is set only for an operation, whose steps
-	// are selected from runs. The steps of a run are numbered from 1, as in its plan.
+	// StepNumbers contains the number of each step, in the order of Run.Steps. It is set only for an operation, whose
+	// steps are selected from runs. The steps of a run are numbered from 1, as in its plan.
 	StepNumbers []int `json:"step_numbers,omitempty"`
 	// Activities and Problems are keyed by node name.
 	Activities map[string]state.Activity `json:"activities,omitempty"`
@@ -82,7 +83,7 @@ type RunResponse struct {
 	// Waits describes the condition that each step is waiting for, keyed by step ID.
 	Waits   map[string]string   `json:"waits,omitempty"`
 	Blocked []reconcile.Blocker `json:"blocked,omitempty"`
-	// Leftovers describes the files that removed nodes left on their hosts, and the commands that delete them.
+	// Leftovers describes the files that remain on the hosts of removed nodes, and the commands that delete them.
 	Leftovers []string `json:"leftovers,omitempty"`
 	// Failovers describes each failover and switchover that was completed during a run that has ended, oldest first.
 	Failovers []string `json:"failovers,omitempty"`
@@ -104,7 +105,7 @@ type SpecResponse struct {
 	Revision uint64        `json:"revision"`
 	Source   string        `json:"source,omitempty"`
 	Spec     *spec.Cluster `json:"spec"`
-	// Waiting is a changed spec file that an operator has to apply, if there is one.
+	// Waiting is a change to a watched spec file that awaits approval, if there is one.
 	Waiting *state.ProposedSpec `json:"waiting,omitempty"`
 	// TLS is set if every PostgreSQL server has a certificate signed by a CA in ca.crt.
 	TLS bool `json:"tls,omitempty"`
@@ -125,7 +126,7 @@ type NodesRequest struct {
 	Nodes []string `json:"nodes,omitempty"`
 	// Restore makes a reinit restore a backup instead of cloning the primary.
 	Restore *state.RestoreSource `json:"restore,omitempty"`
-	// FullCopy makes a reinit transfer all blocks, including those that the node's data directory has.
+	// FullCopy makes a reinit transfer all blocks, including those that are already in the node's data directory.
 	FullCopy bool   `json:"full_copy,omitempty"`
 	By       string `json:"by,omitempty"`
 }
@@ -178,7 +179,7 @@ type PauseRequest struct {
 	By     string `json:"by,omitempty"`
 }
 
-// NodeInfo is one member in detail.
+// NodeInfo is the detailed state of one node.
 type NodeInfo struct {
 	status.NodeStatus
 	ID       int  `json:"id"`

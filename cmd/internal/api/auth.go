@@ -30,9 +30,9 @@ func clientIn(ctx context.Context) *client {
 	return &client{}
 }
 
-// sign prefixes the request's By field, which is unverified, with the name of the token. The result appears in events
-// and in the spec history.
-func (c *client) sign(request any) {
+// setAuthor prefixes the request's By field, which is unverified, with the name of the token. The result appears in
+// events and in the spec history.
+func (c *client) setAuthor(request any) {
 	v := reflect.ValueOf(request).Elem()
 	if v.Kind() != reflect.Struct || c.Token == "" {
 		return

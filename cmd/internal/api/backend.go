@@ -69,8 +69,8 @@ type Backend interface {
 	Preflight(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (failover.Preview, error)
 	Failover(ctx context.Context, cause state.FailoverKind, r FailoverRequest) (FailoverResponse, error)
 	CancelSwitchover(ctx context.Context, r CancelSwitchoverRequest) (CancelSwitchoverResponse, error)
-	// Decision returns the choice of a primary that an event reports. Event zero selects the latest choice, or the one
-	// in progress.
+	// Decision explains the choice of a primary in the given event. Event zero selects the latest choice, or the one in
+	// progress.
 	Decision(ctx context.Context, event uint64) (DecisionResponse, error)
 
 	Backups(ctx context.Context, repository string) ([]BackupInfo, error)

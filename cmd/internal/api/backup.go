@@ -41,7 +41,7 @@ type VerifyBackupRequest struct {
 // DeleteBackupsRequest deletes backups.
 type DeleteBackupsRequest struct {
 	Repository string `json:"repository,omitempty"`
-	// Backups are IDs.
+	// Backups are the IDs of the backups to delete.
 	Backups []string `json:"backups"`
 	By      string   `json:"by,omitempty"`
 }
@@ -102,7 +102,8 @@ type BackupInfo struct {
 	Encrypted   bool   `json:"encrypted"`
 	Parts       int    `json:"parts"` // packs, or the archives of a backup of format 1
 	By          string `json:"by,omitempty"`
-	// Parent is the backup whose blocks it reused. It can be deleted like any other.
+	// Parent is the earlier backup whose unchanged blocks this one shares. Deleting the parent does not affect this
+	// backup.
 	Parent string `json:"parent,omitempty"`
 	// Verification is the result of the latest verification, if there was one.
 	Verification *BackupVerification `json:"verification,omitempty"`
@@ -186,7 +187,7 @@ type RestoreRequest struct {
 	// BackupName is an alias for Backup, and TargetNode for Node.
 	BackupName string  `json:"backup_name,omitempty"`
 	TargetNode NodeRef `json:"target_node,omitempty"`
-	// FullCopy downloads all blocks of the backup, including those that the data directory of Node has.
+	// FullCopy downloads all blocks of the backup, including those that are already in the data directory of Node.
 	FullCopy bool `json:"full_copy,omitempty"`
 	// DryRun only returns the plan.
 	DryRun bool   `json:"dry_run,omitempty"`

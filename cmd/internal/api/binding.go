@@ -64,7 +64,7 @@ func (o binding) withBody(of reflect.Type) binding {
 	return o
 }
 
-// query makes a binding without a body from a function that parses the URL itself.
+// query returns a binding without a body from a function that parses the URL itself.
 func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...string) binding {
 	return binding{
 		Query: parameters, Response: reflect.TypeFor[Out](),
@@ -79,12 +79,12 @@ func query[Out any](f func(Backend, *http.Request) (Out, error), parameters ...s
 	}
 }
 
-// read makes a binding without parameters.
+// read returns a binding without parameters.
 func read[Out any](f func(Backend, context.Context) (Out, error)) binding {
 	return query(func(b Backend, r *http.Request) (Out, error) { return f(b, r.Context()) })
 }
 
-// numbered makes a binding on the {number} in the path.
+// numbered returns a binding whose argument is the {number} in the path.
 func numbered[Out any](f func(Backend, context.Context, uint64) (Out, error)) binding {
 	return query(func(b Backend, r *http.Request) (out Out, err error) {
 		n, err := pathNumber(r)
@@ -133,7 +133,7 @@ const (
 	maxDiscarded = 64 << 20
 )
 
-// body makes a binding with a JSON body. An empty body decodes to the zero value.
+// body returns a binding with a JSON body. An empty body decodes to the zero value.
 func body[In, Out any](f func(Backend, context.Context, In) (Out, error)) binding {
 	o := query(func(b Backend, r *http.Request) (out Out, err error) {
 		var in In
@@ -164,7 +164,7 @@ func decodeBody(r *http.Request, in any) error {
 		err = decoder.Decode(in)
 	}
 	if err == nil || errors.Is(err, io.EOF) {
-		clientIn(r.Context()).sign(in)
+		clientIn(r.Context()).setAuthor(in)
 		return nil
 	}
 	_, _ = io.CopyN(io.Discard, r.Body, maxDiscarded)
@@ -174,7 +174,7 @@ func decodeBody(r *http.Request, in any) error {
 	return Errorf(http.StatusBadRequest, "request body: %s", err)
 }
 
-// command makes a binding with a JSON body and no response data.
+// command returns a binding with a JSON body and no response data.
 func command[In any](f func(Backend, context.Context, In) error) binding {
 	return body(func(b Backend, ctx context.Context, in In) (struct{}, error) { return struct{}{}, f(b, ctx, in) })
 }

@@ -24,20 +24,20 @@ import (
 // hosts is a transport to several ramds, by host:port. It records which ones received requests. A host with a nil
 // response hangs.
 type hosts struct {
-	answers map[string]func() (*http.Response, error)
-	asked   []string
+	responses map[string]func() (*http.Response, error)
+	requested []string
 }
 
 func (h *hosts) RoundTrip(r *http.Request) (*http.Response, error) {
-	h.asked = append(h.asked, r.URL.Host)
-	if resp := h.answers[r.URL.Host]; resp != nil {
+	h.requested = append(h.requested, r.URL.Host)
+	if resp := h.responses[r.URL.Host]; resp != nil {
 		return resp()
 	}
 	<-r.Context().Done()
 	return nil, r.Context().Err()
 }
 
-func answers(status int, data any, message string) func() (*http.Response, error) {
+func respond(status int, data any, message string) func() (*http.Response, error) {
 	return func() (*http.Response, error) {
 		text, err := json.Marshal(data)
 		if err != nil {
@@ -66,7 +66,7 @@ const (
 )
 
 func twoHosts(a, b func() (*http.Response, error)) *hosts {
-	return &hosts{answers: map[string]func() (*http.Response, error){hostA: a, hostB: b}}
+	return &hosts{responses: map[string]func() (*http.Response, error){hostA: a, hostB: b}}
 }
 
 func (h *hosts) client(t *testing.T, timeout time.Duration) *Client {
@@ -79,26 +79,26 @@ func (h *hosts) client(t *testing.T, timeout time.Duration) *Client {
 }
 
 func TestClientTriesAnotherAddressOnlyIfThatIsSafe(t *testing.T) {
-	ok := answers(200, RunStarted{Run: 1}, "")
-	noLeader := answers(503, nil, "there is no leader")
+	ok := respond(200, RunStarted{Run: 1}, "")
+	noLeader := respond(503, nil, "there is no leader")
 	read := func(c *Client) error { _, err := c.Status(context.Background()); return err }
 	write := func(c *Client) error { _, err := c.Apply(context.Background(), ApplyRequest{}); return err }
 	cases := map[string]struct {
-		a, b  func() (*http.Response, error)
-		do    func(*Client) error
-		asked []string
-		is    error
-		says  string
+		a, b      func() (*http.Response, error)
+		do        func(*Client) error
+		requested []string
+		is        error
+		wantText  string
 	}{
-		"a read is repeated after a refused connection": {fails(connectionRefused), ok, read, []string{hostA, hostB}, nil, ""},
-		"a read is repeated after a broken connection":  {fails(connectionReset), ok, read, []string{hostA, hostB}, nil, ""},
-		"a read is repeated if there is no leader":      {noLeader, ok, read, []string{hostA, hostB}, nil, ""},
-		"a write is repeated if it was not sent":        {fails(connectionRefused), ok, write, []string{hostA, hostB}, nil, ""},
-		"a write that may have arrived is not repeated": {fails(connectionReset), ok, write, []string{hostA}, ErrUnreachable, "may have been accepted"},
-		"a write is not repeated without a leader":      {noLeader, ok, write, []string{hostA}, ErrUnavailable, "there is no leader"},
-		"a rejection is not retried":                    {answers(409, nil, "stale"), ok, read, []string{hostA}, ErrConflict, "stale"},
-		"a wrong token is not retried":                  {answers(401, nil, "who?"), ok, read, []string{hostA}, ErrUnauthorized, "who?"},
-		"a not-found error is not retried":              {answers(404, nil, "no run 9"), ok, read, []string{hostA}, ErrNotFound, "no run 9"},
+		"a read is retried after a refused connection": {fails(connectionRefused), ok, read, []string{hostA, hostB}, nil, ""},
+		"a read is retried after a broken connection":  {fails(connectionReset), ok, read, []string{hostA, hostB}, nil, ""},
+		"a read is retried if there is no leader":      {noLeader, ok, read, []string{hostA, hostB}, nil, ""},
+		"a write is retried if it was not sent":        {fails(connectionRefused), ok, write, []string{hostA, hostB}, nil, ""},
+		"a write that may have arrived is not retried": {fails(connectionReset), ok, write, []string{hostA}, ErrUnreachable, "may have been accepted"},
+		"a write is not retried without a leader":      {noLeader, ok, write, []string{hostA}, ErrUnavailable, "there is no leader"},
+		"a rejection is not retried":                   {respond(409, nil, "stale"), ok, read, []string{hostA}, ErrConflict, "stale"},
+		"a wrong token is not retried":                 {respond(401, nil, "invalid token"), ok, read, []string{hostA}, ErrUnauthorized, "invalid token"},
+		"a not-found error is not retried":             {respond(404, nil, "no run 9"), ok, read, []string{hostA}, ErrNotFound, "no run 9"},
 		"the error names every address if none responds": {
 			fails(connectionRefused), fails(connectionReset), read,
 			[]string{hostA, hostB},
@@ -110,31 +110,31 @@ func TestClientTriesAnotherAddressOnlyIfThatIsSafe(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h := twoHosts(c.a, c.b)
 			err := c.do(h.client(t, 0))
-			if diff := cmp.Diff(c.asked, h.asked); diff != "" {
+			if diff := cmp.Diff(c.requested, h.requested); diff != "" {
 				t.Error(diff)
 			}
 			if c.is == nil && err != nil {
 				t.Fatal(err)
 			}
-			if c.is != nil && (!errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says)) {
-				t.Errorf("%v, want %v with %q", err, c.is, c.says)
+			if c.is != nil && (!errors.Is(err, c.is) || !strings.Contains(err.Error(), c.wantText)) {
+				t.Errorf("%v, want %v with %q", err, c.is, c.wantText)
 			}
 		})
 	}
 }
 
 func TestClientReloadsARotatedToken(t *testing.T) {
-	h, token := twoHosts(answers(401, nil, "who?"), answers(200, nil, "")), "t"
+	h, token := twoHosts(respond(401, nil, "invalid token"), respond(200, nil, "")), "t"
 	c := h.client(t, 0)
 	c.config.CurrentToken = func() (string, error) { return token, nil }
 	if _, err := c.Status(t.Context()); !errors.Is(err, ErrUnauthorized) {
 		t.Errorf("with a wrong token: %v", err)
 	}
-	token, h.answers[hostA] = "new", func() (*http.Response, error) {
+	token, h.responses[hostA] = "new", func() (*http.Response, error) {
 		if c.auth.token == "new" {
-			return answers(200, nil, "")()
+			return respond(200, nil, "")()
 		}
-		return answers(401, nil, "who?")()
+		return respond(401, nil, "invalid token")()
 	}
 	if _, err := c.Apply(t.Context(), ApplyRequest{}); err != nil {
 		t.Errorf("when the token was replaced: %v", err)
@@ -151,14 +151,14 @@ func TestAddressesWithTheSameReasonAreNamedTogether(t *testing.T) {
 }
 
 func TestClientPrefersTheAddressThatResponded(t *testing.T) {
-	h := twoHosts(fails(connectionRefused), answers(200, nil, ""))
+	h := twoHosts(fails(connectionRefused), respond(200, nil, ""))
 	c := h.client(t, 0)
 	for range 3 {
 		if _, err := c.Status(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if diff := cmp.Diff([]string{hostA, hostB, hostB, hostB}, h.asked); diff != "" {
+	if diff := cmp.Diff([]string{hostA, hostB, hostB, hostB}, h.requested); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -169,11 +169,11 @@ func TestClientRetriesAWriteWhileLeadershipChanges(t *testing.T) {
 		moving := func() (*http.Response, error) {
 			switch {
 			case time.Since(begin) < time.Second/2:
-				return answers(429, nil, "too many requests")()
+				return respond(429, nil, "too many requests")()
 			case time.Since(begin) < time.Second:
-				return answers(421, nil, "leadership is changing hands")()
+				return respond(421, nil, "leadership is changing")()
 			}
-			return answers(200, nil, "")()
+			return respond(200, nil, "")()
 		}
 		_, err := twoHosts(moving, fails(connectionRefused)).client(t, 3*time.Second).Apply(t.Context(), ApplyRequest{})
 		if err != nil || time.Since(begin) < time.Second {
@@ -182,14 +182,14 @@ func TestClientRetriesAWriteWhileLeadershipChanges(t *testing.T) {
 	})
 }
 
-func TestClientWaitsForAnElectionOnly(t *testing.T) {
+func TestClientRetriesOnlyWhileThereIsNoLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
 		leaderless := func() (*http.Response, error) {
 			if time.Since(begin) < time.Second {
-				return answers(503, nil, "there is no leader")()
+				return respond(503, nil, "there is no leader")()
 			}
-			return answers(200, status.Status{Cluster: "demo"}, "")()
+			return respond(200, status.Status{Cluster: "demo"}, "")()
 		}
 		status, err := twoHosts(leaderless, fails(connectionRefused)).client(t, 3*time.Second).Status(t.Context())
 		if err != nil || status.Cluster != "demo" || time.Since(begin) < time.Second {
@@ -197,14 +197,14 @@ func TestClientWaitsForAnElectionOnly(t *testing.T) {
 		}
 
 		begin = time.Now()
-		never := answers(503, nil, "there is no quorum")
+		never := respond(503, nil, "there is no quorum")
 		if _, err = twoHosts(never, never).client(t, 3*time.Second).Status(t.Context()); !errors.Is(err, ErrUnavailable) || time.Since(begin) < 3*time.Second {
 			t.Errorf("%v after %s", err, time.Since(begin))
 		}
 
 		begin = time.Now()
-		away := fails(connectionRefused)
-		if _, err = twoHosts(away, away).client(t, 3*time.Second).Status(t.Context()); !errors.Is(err, ErrUnreachable) || time.Since(begin) != 0 {
+		unreachable := fails(connectionRefused)
+		if _, err = twoHosts(unreachable, unreachable).client(t, 3*time.Second).Status(t.Context()); !errors.Is(err, ErrUnreachable) || time.Since(begin) != 0 {
 			t.Errorf("%v after %s", err, time.Since(begin))
 		}
 	})
@@ -222,11 +222,11 @@ func TestClientRejectsResponsesFromOtherServers(t *testing.T) {
 
 func TestClientNeedsAnAddress(t *testing.T) {
 	if _, err := NewClient(ClientConfig{}); err == nil {
-		t.Error("a client without addresses is made")
+		t.Error("NewClient accepted an empty list of addresses")
 	}
 }
 
-// Over a real connection: path, method, token, body.
+// The method, path, token and body of a request arrive unchanged over a real connection.
 func TestRequestsOverTheNetwork(t *testing.T) {
 	var seen []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -235,7 +235,7 @@ func TestRequestsOverTheNetwork(t *testing.T) {
 			t.Error(err)
 		}
 		seen = append(seen, strings.TrimSpace(fmt.Sprintf("%s %s %s %s", r.Method, r.URL, r.Header.Get("Authorization"), body)))
-		response, err := answers(200, RunStarted{Run: 7}, "")()
+		response, err := respond(200, RunStarted{Run: 7}, "")()
 		if err != nil {
 			t.Error(err)
 		}
@@ -265,13 +265,13 @@ func TestRequestsOverTheNetwork(t *testing.T) {
 }
 
 // The client tries the next address if a host accepts the connection and never responds.
-func TestClientLeavesAHostThatHangs(t *testing.T) {
+func TestClientSkipsAHostThatHangs(t *testing.T) {
 	hang := make(chan struct{})
 	hung := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-hang }))
 	defer hung.Close()
 	defer close(hang)
 	synctest.Test(t, func(t *testing.T) {
-		h := twoHosts(nil, answers(200, status.Status{Cluster: "demo"}, ""))
+		h := twoHosts(nil, respond(200, status.Status{Cluster: "demo"}, ""))
 		if got, err := h.client(t, 0).Status(t.Context()); err != nil || got.Cluster != "demo" {
 			t.Errorf("%+v, %v", got, err)
 		}

@@ -18,7 +18,7 @@ func TestTheCodeOfAnErrorReachesTheClient(t *testing.T) {
 		"state_changed":  fmt.Errorf("%w: revision 3", state.ErrStale),
 		"leader_changed": state.ErrLeadershipLost,
 		"not_formed":     state.ErrNotFormed,
-		"internal":       errors.New("disk on fire"),
+		"internal":       errors.New("disk failure"),
 	} {
 		w := httptest.NewRecorder()
 		WriteError(w, sent)

@@ -16,8 +16,8 @@ import (
 
 // ExtractRequest recovers one table, schema or database as it was at a point in time.
 type ExtractRequest struct {
-	// Table and Schema are names in SQL syntax, and exclude each other. A table without a schema is in schema public. If
-	// both are empty, the whole database is extracted.
+	// Table and Schema are names in SQL syntax, and are mutually exclusive. A table without a schema is in schema
+	// public. If both are empty, the whole database is extracted.
 	Table  string `json:"table,omitempty"`
 	Schema string `json:"schema,omitempty"`
 	// Database is a name without quotes. For a table or schema it defaults to the spec's only database, or to postgres
@@ -29,7 +29,7 @@ type ExtractRequest struct {
 	Dump bool `json:"dump,omitempty"`
 	// TrustOwners is required to load a whole database, because that runs code of its objects' owners as a superuser.
 	TrustOwners bool `json:"trust_owners,omitempty"`
-	// Repository, Backup and Target are as in a restore.
+	// Repository, Backup and Target are as in RestoreRequest.
 	Repository string               `json:"repository,omitempty"`
 	Backup     string               `json:"backup,omitempty"`
 	Target     state.RecoveryTarget `json:"target,omitzero"`
@@ -120,7 +120,7 @@ type DumpRequest struct {
 	Offset int64 `json:"offset,omitempty"`
 }
 
-// DumpChunk is a part of a dump. The job's result has the size and the SHA-256 of the whole.
+// DumpChunk is a part of a dump. The job's result contains the size and the SHA-256 digest of the whole dump.
 type DumpChunk struct {
 	// Content has at most MaxDumpChunk bytes. It is empty at the end of the dump.
 	Content []byte `json:"content"`

@@ -31,14 +31,14 @@ type FailoverResponse struct {
 	Operation uint64 `json:"operation"`
 	// Term is the term of the new primary, or the current one if the switchover begins later.
 	Term uint64 `json:"term"`
-	// OldPrimary is the old primary.
+	// OldPrimary is the node that is being replaced as the primary.
 	OldPrimary string `json:"old_primary"`
 	// Target is the node that is expected to become the primary, if that is known yet.
 	Target string `json:"target,omitempty"`
-	// Event is the number of the latest event once the failover had started.
+	// Event is the number of the latest event at the time when the failover started.
 	Event   uint64           `json:"event"`
 	Preview failover.Preview `json:"preview"`
-	// Scheduled is the switchover, if it begins later.
+	// Scheduled is set if the switchover begins later.
 	Scheduled *state.ScheduledSwitchover `json:"scheduled_switchover,omitempty"`
 }
 

@@ -59,7 +59,7 @@ type Health struct {
 	Role    state.Role `json:"role"`
 	Running bool       `json:"running"`
 	State   string     `json:"state"`
-	// Sync is true for a synchronous standby, also if it is one of several in a quorum.
+	// Sync is true for a synchronous standby, including each candidate of a quorum.
 	Sync bool `json:"sync"`
 	// Lag is how much of the primary's WAL a standby has yet to replay.
 	Lag pg.Bytes `json:"lag"`
@@ -68,8 +68,8 @@ type Health struct {
 	LagUnknown bool `json:"lag_unknown,omitempty"`
 	// Tags are the node's tags in the spec.
 	Tags map[string]string `json:"tags,omitempty"`
-	// Reason is why the node is not healthy although PostgreSQL runs: its disk is full, or the type of a critical
-	// condition.
+	// Reason explains why the node is unhealthy although PostgreSQL is running. It reports a full disk or names a
+	// critical condition.
 	Reason string `json:"reason,omitempty"`
 }
 

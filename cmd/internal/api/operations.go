@@ -15,8 +15,8 @@ type OperationResponse struct {
 	Operation state.Operation `json:"operation"`
 	// Elapsed is the duration of the operation so far, by the leader's clock.
 	Elapsed time.Duration `json:"elapsed_ns"`
-	// Progress has the steps that the cluster has taken during the operation, and those that remain. They may belong to
-	// several runs, so only the steps of Progress.Run are set, and its Window while the operation waits for one.
+	// Progress contains the completed and remaining steps of the operation. They may belong to several runs, so
+	// Progress.Run has only its Steps, and its Window while the operation waits for a maintenance window.
 	Progress RunResponse `json:"progress"`
 }
 
@@ -32,9 +32,9 @@ type CancelOperationRequest struct {
 type MinorUpgradeRequest struct {
 	// DryRun only returns the plan.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Now exempts the upgrade from maintenance windows, also one that is in progress.
+	// Now exempts the upgrade from maintenance windows, even if it has already started.
 	Now bool `json:"now,omitempty"`
-	// Confirmed is the plan that the operator has seen. If it is set, the request fails unless that is still the plan.
+	// Confirmed is the plan that the operator reviewed. If it is set, the request fails if the plan has changed.
 	Confirmed *minorupgrade.Plan `json:"confirmed,omitempty"`
 	By        string             `json:"by,omitempty"`
 }
@@ -46,7 +46,8 @@ type MinorUpgradeResponse struct {
 	Preflight *failover.Preview `json:"preflight,omitempty"`
 	// Window is the maintenance window that the upgrade waits for; nil if it need not wait.
 	Window *state.WindowWait `json:"window,omitempty"`
-	// Operation is the ID of the upgrade that was started or, in a dry run, is in progress. It is zero for none.
+	// Operation is the ID of the upgrade that was started or, in a dry run, is in progress. It is zero if there is
+	// none.
 	Operation uint64 `json:"operation,omitempty"`
 }
 
@@ -60,7 +61,8 @@ func (c *Client) Operation(ctx context.Context, id uint64) (OperationResponse, e
 	return get[OperationResponse](ctx, c, fmt.Sprintf("/operations/%d", id))
 }
 
-// CancelOperation cancels an operation and returns it. It may first have to roll back, and is still in progress then.
+// CancelOperation cancels an operation and returns it. If the operation must first roll back, it is still in progress
+// when CancelOperation returns.
 func (c *Client) CancelOperation(ctx context.Context, r CancelOperationRequest) (state.Operation, error) {
 	return post[state.Operation](ctx, c, "/operations/cancel", r)
 }

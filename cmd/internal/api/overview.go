@@ -53,7 +53,7 @@ type OverviewLine struct {
 // Action is an action that an operator can preview before confirming it.
 type Action string
 
-// The actions.
+// The values of Action.
 const (
 	ActionSwitchover Action = "switchover"
 	ActionRestart    Action = "restart"

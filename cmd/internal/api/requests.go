@@ -66,7 +66,7 @@ func (c *Client) StatusWithQuorum(ctx context.Context) (s status.Status, ok bool
 	return s, false
 }
 
-// Nodes returns the members in detail.
+// Nodes returns the detailed state of each node.
 func (c *Client) Nodes(ctx context.Context) ([]NodeInfo, error) {
 	return get[[]NodeInfo](ctx, c, "/nodes")
 }
@@ -294,7 +294,7 @@ func (c *Client) CancelSwitchover(ctx context.Context, request CancelSwitchoverR
 	return post[CancelSwitchoverResponse](ctx, c, "/switchover/cancel", request)
 }
 
-// Decision returns the choice of a primary that an event reports. Event zero selects the latest choice, or the one in
+// Decision explains the choice of a primary in the given event. Event zero selects the latest choice, or the one in
 // progress.
 func (c *Client) Decision(ctx context.Context, event uint64) (DecisionResponse, error) {
 	which := latestDecision

@@ -34,7 +34,7 @@ const (
 
 // Route is one endpoint of the API.
 type Route struct {
-	// Method is GET if the request changes nothing, except for POST /plan, which needs a body.
+	// Method is GET if the request changes nothing and needs no body, and POST otherwise.
 	Method string
 	// Path follows Prefix. It is a pattern of http.ServeMux.
 	Path     string

@@ -14,7 +14,7 @@ import (
 )
 
 // Each method of Client is called with examples. Its request and its result type must match a route.
-func TestClientFitsTheRoutes(t *testing.T) {
+func TestClientMatchesTheRoutes(t *testing.T) {
 	used := make(map[string]bool)
 	client := reflect.TypeFor[*Client]()
 	for i := range client.NumMethod() {
@@ -85,7 +85,7 @@ type sentRequest struct {
 
 func (s *sentRequest) RoundTrip(r *http.Request) (*http.Response, error) {
 	s.method, s.path, s.query = r.Method, r.URL.Path, slices.Collect(maps.Keys(r.URL.Query()))
-	return answers(http.StatusOK, nil, "")()
+	return respond(http.StatusOK, nil, "")()
 }
 
 func TestRoutesAreComplete(t *testing.T) {
@@ -128,7 +128,7 @@ func TestRolesOfRoutes(t *testing.T) {
 	}
 }
 
-// pathExample is a path that the pattern of a route matches.
+// pathExample returns a path that the pattern of a route matches.
 func pathExample(r Route) string {
 	return strings.NewReplacer("{number}", "7", "{event}", "7", "{id}", "latest", "{cause}", "failover", "{action}", "restart").Replace(r.Path)
 }

@@ -20,18 +20,19 @@ const WebhookPath = Prefix + "/source/webhook"
 // SourceResponse is the state of the Git source.
 type SourceResponse struct {
 	Source gitsync.Status `json:"source"`
-	// Pending is the plan that leads to the spec of the head commit. It is missing if that is the current spec or is invalid.
+	// Pending is the plan that leads to the spec of the head commit. It is omitted if that spec is invalid or is
+	// already the current one.
 	Pending *reconcile.Plan `json:"pending,omitempty"`
 }
 
-// SyncSourceRequest starts a fetch. The field fetching of the source's status is set until its result is known.
+// SyncSourceRequest starts a fetch. The source's status has fetching = true until the fetch has finished.
 type SyncSourceRequest struct {
 	// Retry permits a failed commit to be tried again.
 	Retry bool   `json:"retry,omitempty"`
 	By    string `json:"by,omitempty"`
 }
 
-// SuspendSourceRequest keeps new commits from being applied.
+// SuspendSourceRequest stops the cluster from applying new commits.
 type SuspendSourceRequest struct {
 	// For is the duration of the suspension, such as "4h". Without it, the suspension lasts until the source is resumed.
 	For    spec.Duration `json:"for,omitempty"`
@@ -39,17 +40,17 @@ type SuspendSourceRequest struct {
 	By     string        `json:"by,omitempty"`
 }
 
-// ResumeSourceRequest ends a suspension and an override. Ending an override needs the role admin.
+// ResumeSourceRequest ends a suspension and an override. Ending an override requires the admin role.
 type ResumeSourceRequest struct {
 	By string `json:"by,omitempty"`
 }
 
 // ApproveCommitRequest approves the commit that awaits approval.
 type ApproveCommitRequest struct {
-	// Commit is its ID, or at least the first seven digits.
+	// Commit is the commit's ID, or at least the first seven digits.
 	Commit string `json:"commit"`
-	// Effects are those that the operator has reviewed. The request is rejected if the commit has others. Without them,
-	// the effects in the source's status are approved.
+	// Effects are the effects that the operator reviewed. The request is rejected if the commit has others. If they are
+	// omitted, the effects in the source's status are approved.
 	Effects []string `json:"effects,omitempty"`
 	By      string   `json:"by,omitempty"`
 }
@@ -96,7 +97,7 @@ func (c *Client) SyncSource(ctx context.Context, request SyncSourceRequest) erro
 	return c.send(ctx, "/source/sync", request)
 }
 
-// SuspendSource keeps new commits from being applied.
+// SuspendSource stops the cluster from applying new commits.
 func (c *Client) SuspendSource(ctx context.Context, request SuspendSourceRequest) error {
 	return c.send(ctx, "/source/suspend", request)
 }

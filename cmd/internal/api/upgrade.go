@@ -31,7 +31,8 @@ type RehearseResponse struct {
 type UpgradeRequest struct {
 	// DryRun only checks the request, and returns its effects.
 	DryRun bool `json:"dry_run,omitempty"`
-	// Operation is the upgrade that the operator has seen. If it is set, the request fails for any other.
+	// Operation is the ID of the upgrade that the operator reviewed. If it is set, the request fails if another upgrade
+	// is current.
 	Operation uint64 `json:"operation,omitempty"`
 	By        string `json:"by,omitempty"`
 }
@@ -40,7 +41,7 @@ type UpgradeRequest struct {
 type UpgradeResponse struct {
 	// Operation is zero in the dry run of a retry that would start a new one.
 	Operation uint64 `json:"operation"`
-	// Rollback has the effects of a rollback; nil for other requests.
+	// Rollback describes the effects of a rollback; nil for other requests.
 	Rollback *majorupgrade.RollbackPlan `json:"rollback,omitempty"`
 }
 

@@ -88,7 +88,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	if err != nil {
 		return err
 	}
-	if loaded.Older.Spec != nil {
+	if loaded.Legacy.Spec != nil {
 		return fmt.Errorf("%s is a legacy ramd.conf, so nothing was changed: convert it with ramctrl config import", path)
 	}
 	digest := loaded.Spec.PublicDigest()

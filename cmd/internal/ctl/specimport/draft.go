@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// drafting builds a Draft.
-type drafting struct {
+// draftBuilder builds a Draft.
+type draftBuilder struct {
 	Draft
 	found
 	primary *server // a standby if the primary was not found
@@ -25,7 +25,7 @@ type drafting struct {
 
 // draft generates the spec for the servers.
 func (f found) draft(name string) (Draft, error) {
-	d := drafting{
+	d := draftBuilder{
 		found: f, primary: f.servers[0],
 		Draft: Draft{comments: hclspec.Comments{Before: map[string][]string{}, After: map[string]string{}}},
 	}
@@ -67,27 +67,29 @@ func (f found) draft(name string) (Draft, error) {
 	return d.Draft, nil
 }
 
-func (d *drafting) before(path string, lines ...string) {
+// before adds comment lines above a part of the spec.
+func (d *draftBuilder) before(path string, lines ...string) {
 	d.comments.Before[path] = append(d.comments.Before[path], lines...)
 }
 
-func (d *drafting) after(path, remark string) {
+// after sets the comment at the end of the first line of a part.
+func (d *draftBuilder) after(path, remark string) {
 	if remark != "" {
 		d.comments.After[path] = remark
 	}
 }
 
-func (d *drafting) leaveOut(path, what, source, reason string) {
+func (d *draftBuilder) leaveOut(path, what, source, reason string) {
 	d.LeftOut = append(d.LeftOut, LeftOut{What: what, Source: source, Why: reason, path: path})
 }
 
 // debianName matches the version prefix of a Debian cluster name such as 15/main.
 var debianName = regexp.MustCompile(`^\d+/`)
 
-func (d *drafting) addPostgres() {
+func (d *draftBuilder) addPostgres() {
 	p := &d.Spec.Postgres
 	p.Version = d.primary.major
-	if !isUsualBinDir(d.primary.binDir, p.Version) {
+	if !isDefaultBinDir(d.primary.binDir, p.Version) {
 		p.BinDir = d.primary.binDir
 	}
 	p.User = cmp.Or(d.primary.osUser, spec.DefaultUser)
@@ -98,14 +100,14 @@ func (d *drafting) addPostgres() {
 	}
 }
 
-// isUsualBinDir reports whether ramd finds binaries in dir without configuration.
-func isUsualBinDir(dir string, major int) bool {
+// isDefaultBinDir reports whether ramd finds binaries in dir without configuration.
+func isDefaultBinDir(dir string, major int) bool {
 	n := strconv.Itoa(major)
 	return slices.Contains([]string{"/usr/lib/postgresql/" + n + "/bin", "/usr/pgsql-" + n + "/bin"}, path.Clean(dir))
 }
 
 // addNodes adds a node for each server, the primary first.
-func (d *drafting) addNodes() {
+func (d *draftBuilder) addNodes() {
 	names := nodeNames(d.servers)
 	onHost := map[string]int{}
 	for i, s := range d.servers {
@@ -115,7 +117,7 @@ func (d *drafting) addNodes() {
 		n.Ports.Health, n.Tags = s.healthPort, s.tags
 		at := "node." + n.Name
 		if s.localOnly() {
-			if n.Host = outside(s); n.Host == "" {
+			if n.Host = externalAddress(s); n.Host == "" {
 				n.Host = loopback(s)
 				d.after(at+".host", "set this to the address that other hosts and clients use")
 			}
@@ -126,15 +128,15 @@ func (d *drafting) addNodes() {
 		}
 		onHost[n.Host]++
 		switch {
-		case s.likeOther != "":
+		case s.copiedFrom != "":
 			d.before(at, "This server was not read. Its settings, including data_dir, "+
-				"were copied from the server at "+s.likeOther+": check it.")
+				"were copied from the server at "+s.copiedFrom+": check it.")
 		case s.standby:
 			d.before(at, "A standby of "+cmp.Or(s.upstream["host"], "an unknown server")+".")
 		case !s.started.IsZero():
 			d.before(at, "The primary.")
 		}
-		if delay := s.text("recovery_min_apply_delay"); s.standby && s.likeOther == "" && delay != "" && delay != "0" {
+		if delay := s.text("recovery_min_apply_delay"); s.standby && s.copiedFrom == "" && delay != "" && delay != "0" {
 			n.Priority = 0
 			d.after(at+".priority", "it has a replay delay of "+delay+", so it is never promoted")
 		}
@@ -142,8 +144,8 @@ func (d *drafting) addNodes() {
 	}
 }
 
-// outside returns an address of the server that other hosts can use, or "".
-func outside(s *server) string {
+// externalAddress returns an address of the server that other hosts can use, or "".
+func externalAddress(s *server) string {
 	for _, address := range pg.SplitList(s.text("listen_addresses")) {
 		if ip := net.ParseIP(address); ip != nil && !ip.IsLoopback() && !ip.IsUnspecified() {
 			return address
@@ -186,7 +188,7 @@ func nodeNames(servers []*server) []string {
 // See https://www.postgresql.org/docs/current/runtime-config-replication.html.
 var quorumForm = regexp.MustCompile(`(?i)^\s*(?:any|first)?\s*(\d+)\s*\(`)
 
-func (d *drafting) addReplication() {
+func (d *draftBuilder) addReplication() {
 	const at = "replication"
 	names := d.primary.settings["synchronous_standby_names"]
 	r := &d.Spec.Replication
@@ -201,7 +203,7 @@ func (d *drafting) addReplication() {
 	case d.replication != nil:
 		*r = *d.replication
 		r.SyncStandbys = min(r.SyncStandbys, d.Spec.MaxSyncStandbys())
-		d.before(at, d.onReplication)
+		d.before(at, d.replicationComment)
 		return
 	case strings.TrimSpace(names.value) == "":
 		r.Mode, r.SyncStandbys = spec.ModeAsync, 0
@@ -219,21 +221,21 @@ func (d *drafting) addReplication() {
 }
 
 // addSlots adds the replication slots of external consumers. ram creates new slots for standbys.
-func (d *drafting) addSlots() {
+func (d *draftBuilder) addSlots() {
 	if d.primary.standby && d.replication == nil { // with Patroni, the slots come from its configuration
 		return
 	}
-	ofStandbys := d.memberSlots
+	standbySlots := d.memberSlots
 	for _, s := range d.servers {
-		ofStandbys = append(ofStandbys, s.ownSlot)
+		standbySlots = append(standbySlots, s.ownSlot)
 	}
 	for _, r := range d.primary.receivers {
 		if r.replays {
-			ofStandbys = append(ofStandbys, r.slot)
+			standbySlots = append(standbySlots, r.slot)
 		}
 	}
 	for _, s := range d.primary.slots {
-		if slices.Contains(ofStandbys, s.name) {
+		if slices.Contains(standbySlots, s.name) {
 			continue
 		}
 		if s.neverUsed {

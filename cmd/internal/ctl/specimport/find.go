@@ -26,7 +26,7 @@ const (
 	readTimeout    = 30 * time.Second
 )
 
-// found holds the discovered servers of one cluster.
+// found contains the discovered servers of one cluster.
 type found struct {
 	// servers are in discovery order, except that the primary comes first.
 	servers []*server
@@ -37,11 +37,11 @@ type found struct {
 	repmgr []repmgrNode
 
 	// The remaining fields come from Patroni or repmgr. replication is nil if it is to be derived from the primary.
-	replication   *spec.Replication
-	onReplication string
-	remarks       []string
-	leftOut       []LeftOut
-	memberSlots   []string // slots of standbys, including stopped ones
+	replication        *spec.Replication
+	replicationComment string
+	remarks            []string
+	leftOut            []LeftOut
+	memberSlots        []string // slots of standbys, including stopped ones
 }
 
 type missing struct {
@@ -55,7 +55,8 @@ type missing struct {
 type address struct {
 	host string
 	port int
-	// why identifies the server that reported the address. isReceiver is set if that server sends WAL to it.
+	// reason is the prefix for errors; it identifies the server that reported the address. isReceiver is set if that
+	// server sends WAL to it.
 	reason     string
 	isReceiver bool
 	// node is the repmgr node with this address, or nil if the address has another origin.
@@ -88,7 +89,7 @@ func find(ctx context.Context, conninfo string, guesses ...address) (found, erro
 		}
 	}
 	f.findRepmgrReceivers()
-	f.recognize()
+	f.matchSocketServers()
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool { return m.isReceiver && f.hasAllStandbys() })
 	return f.found, nil
 }
@@ -124,7 +125,7 @@ func (f *finder) add(at address) {
 	}
 }
 
-// visit reads the server at an address, unless it was read already, and queues its neighbours.
+// visit reads the server at an address, unless it was read already, and queues its upstream and standbys.
 func (f *finder) visit(ctx context.Context, at address) error {
 	conn, err := connect(ctx, f.conninfo, at)
 	if err != nil {
@@ -145,7 +146,7 @@ func (f *finder) visit(ctx context.Context, at address) error {
 			if at.reason != "" && known.localOnly() { // other hosts cannot use the address that ramctrl used
 				known.host = at.host
 			}
-			known.take(at.node)
+			known.setRepmgrNode(at.node)
 			return nil
 		}
 		if known.systemID != s.systemID {
@@ -157,14 +158,14 @@ func (f *finder) visit(ctx context.Context, at address) error {
 	} else {
 		f.servers = append([]*server{s}, f.servers...)
 	}
-	s.take(at.node)
+	s.setRepmgrNode(at.node)
 	f.addRepmgrNodes(ctx, conn, s)
-	f.neighbours(s)
+	f.addNeighbors(s)
 	return nil
 }
 
-// neighbours queues the upstream and the standbys of a server.
-func (f *finder) neighbours(s *server) {
+// addNeighbors queues the upstream and the standbys of a server.
+func (f *finder) addNeighbors(s *server) {
 	if host := s.upstream["host"]; s.standby && host != "" {
 		port, _ := strconv.Atoi(cmp.Or(s.upstream["port"], "5432"))
 		for host := range strings.SplitSeq(host, ",") {
@@ -248,7 +249,7 @@ func cause(err error, at address) error {
 	return errors.New(strings.Join(strings.Fields(err.Error()), " "))
 }
 
-// withAddress returns a connection string with another address.
+// withAddress returns conninfo with its hosts and ports replaced by at.
 func withAddress(conninfo string, at address) (string, error) {
 	if !isURI(conninfo) {
 		c, err := pg.ParseConninfo(conninfo)
@@ -263,7 +264,7 @@ func withAddress(conninfo string, at address) (string, error) {
 	if strings.Contains(conninfo, separator) {
 		separator = "&"
 	}
-	// The last value of a parameter wins, even over the hosts in the URI.
+	// The last value of a parameter takes precedence, even over the hosts in the URI.
 	return conninfo + separator + url.Values{"host": {at.host}, "port": {strconv.Itoa(at.port)}}.Encode(), nil
 }
 

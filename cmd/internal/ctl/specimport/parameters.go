@@ -13,44 +13,44 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// elsewhere lists the parameters that the spec expresses in other ways, or that only reflect how a server was started.
-var elsewhere = []string{
+// handledSeparately lists the parameters that the spec expresses in other ways, or that only reflect how a server was started.
+var handledSeparately = []string{
 	"port", "cluster_name", "data_directory", "config_file", "hba_file", "ident_file", "external_pid_file", "ssl",
 	"primary_conninfo", "primary_slot_name", "synchronous_standby_names", "hot_standby", "listen_addresses", "unix_socket_directories",
 }
 
 // addParameters adds the parameters that would change if omitted: those that differ from PostgreSQL's default, and
 // those for which ram has a different default.
-func (d *drafting) addParameters() {
+func (d *draftBuilder) addParameters() {
 	d.addAddresses()
 	d.addTLS()
 	// The primary's values apply to all nodes. A standby's differing values become overrides.
-	usual := make([]map[string]string, len(d.servers))
+	ramDefaults := make([]map[string]string, len(d.servers))
 	for i, n := range d.Spec.Nodes {
-		usual[i] = pgconf.SettingsFor(d.Spec, n)
-		pgconf.SetLoginTimeout(usual[i])
+		ramDefaults[i] = pgconf.SettingsFor(d.Spec, n)
+		pgconf.SetLoginTimeout(ramDefaults[i])
 	}
 	for _, name := range d.parameterNames() {
-		if slices.Contains(elsewhere, name) {
+		if slices.Contains(handledSeparately, name) {
 			continue
 		}
 		known, _ := pg.LookupSetting(name, d.primary.major)
 		common := d.primary.effective(known, name)
-		if !known.Equal(common, ramDefault(usual[0], d.primary, name)) {
-			d.addParameter("postgres", &d.Spec.Postgres.Parameters, known, common, d.primary, usual[0])
+		if !known.Equal(common, ramDefault(ramDefaults[0], d.primary, name)) {
+			d.addParameter("postgres", &d.Spec.Postgres.Parameters, known, common, d.primary, ramDefaults[0])
 		} else {
-			common = ramDefault(usual[0], d.primary, name)
+			common = ramDefault(ramDefaults[0], d.primary, name)
 		}
 		for i, s := range d.servers[1:] {
-			if own := s.effective(known, name); !known.Equal(own, common) {
+			if override := s.effective(known, name); !known.Equal(override, common) {
 				n := &d.Spec.Nodes[i+1]
-				d.addParameter("node."+n.Name, &n.Parameters, known, own, s, usual[i+1])
+				d.addParameter("node."+n.Name, &n.Parameters, known, override, s, ramDefaults[i+1])
 			}
 		}
 	}
 }
 
-func (d *drafting) parameterNames() []string {
+func (d *draftBuilder) parameterNames() []string {
 	names := map[string]bool{}
 	for _, s := range d.servers {
 		for name := range s.settings {
@@ -63,53 +63,53 @@ func (d *drafting) parameterNames() []string {
 // effective returns the value of a parameter or, if it is unset, PostgreSQL's default. Some defaults depend on the
 // machine or on other parameters, and SHOW prints only the computed value.
 func (s *server) effective(known pg.Setting, name string) string {
-	is := s.settings[name]
-	if !is.set && name != "wal_buffers" { // ram would otherwise set wal_buffers
-		return known.Normalize(is.byDefault)
+	current := s.settings[name]
+	if !current.set && name != "wal_buffers" { // ram would otherwise set wal_buffers
+		return known.Normalize(current.defaultValue)
 	}
-	return is.value
+	return current.value
 }
 
 // ramDefault returns the value that a parameter has if the spec does not mention it.
-func ramDefault(usual map[string]string, s *server, name string) string {
-	if value, set := usual[strings.ToLower(name)]; set {
+func ramDefault(ramDefaults map[string]string, s *server, name string) string {
+	if value, set := ramDefaults[strings.ToLower(name)]; set {
 		return value
 	}
-	return s.settings[name].byDefault
+	return s.settings[name].defaultValue
 }
 
 // addParameter adds a parameter to a block, unless specs do not allow it.
-func (d *drafting) addParameter(block string, parameters *map[string]string, known pg.Setting, value string, s *server, usual map[string]string) {
+func (d *draftBuilder) addParameter(block string, parameters *map[string]string, known pg.Setting, value string, s *server, ramDefaults map[string]string) {
 	at := block + ".parameters." + known.Name
-	is := s.settings[known.Name]
+	current := s.settings[known.Name]
 	if reason := d.omitReason(known.Name, value); reason != "" {
-		if s != d.primary && !is.set {
+		if s != d.primary && !current.set {
 			return // the standby merely lacks the primary's value, which is already reported
 		}
 		what := known.Name
 		if !spec.LooksSecret(known.Name, value) {
 			what += " = " + value
 		}
-		d.leaveOut(block+".parameters", what, is.source, reason)
+		d.leaveOut(block+".parameters", what, current.source, reason)
 		return
 	}
 	put(parameters, known.Name, value)
-	remark := is.source
-	if other, set := usual[strings.ToLower(known.Name)]; set && !known.Equal(other, value) {
-		remark = fmt.Sprintf("%s; ram's default is %s", cmp.Or(is.source, "PostgreSQL's default"), other)
+	remark := current.source
+	if other, set := ramDefaults[strings.ToLower(known.Name)]; set && !known.Equal(other, value) {
+		remark = fmt.Sprintf("%s; ram's default is %s", cmp.Or(current.source, "PostgreSQL's default"), other)
 	}
-	if is.awaits != "" && !spec.LooksSecret(known.Name, is.awaits) {
-		remark += fmt.Sprintf("; a restart would have changed it to %s", is.awaits)
+	if current.pendingValue != "" && !spec.LooksSecret(known.Name, current.pendingValue) {
+		remark += fmt.Sprintf("; a restart would have changed it to %s", current.pendingValue)
 	}
 	d.after(at, remark)
 }
 
 // omitReason returns the reason why a parameter must be omitted from the spec, or "". Validation errors are handled
 // later.
-func (d *drafting) omitReason(name, value string) string {
-	managed, is := d.Spec.ManagedParameter(name)
+func (d *draftBuilder) omitReason(name, value string) string {
+	managed, isManaged := d.Spec.ManagedParameter(name)
 	switch {
-	case is:
+	case isManaged:
 		return managed.Reason
 	case spec.LooksSecret(name, value):
 		return noSecrets
@@ -122,7 +122,7 @@ func (d *drafting) omitReason(name, value string) string {
 const noSecrets = `a spec must not contain secrets; use env("NAME")`
 
 // addAddresses adds the listen addresses and socket directories. ram adds each node's host and its own socket.
-func (d *drafting) addAddresses() {
+func (d *draftBuilder) addAddresses() {
 	for i, s := range d.servers {
 		n := &d.Spec.Nodes[i]
 		addresses := slices.DeleteFunc(pg.SplitList(s.text("listen_addresses")), func(a string) bool { return a == n.Host })
@@ -142,7 +142,7 @@ func (d *drafting) addAddresses() {
 	}
 }
 
-func (d *drafting) setShared(name, value string, s *server) {
+func (d *draftBuilder) setShared(name, value string, s *server) {
 	put(&d.Spec.Postgres.Parameters, name, value)
 	d.after("postgres.parameters."+name, cmp.Or(s.settings[name].source, "PostgreSQL's default"))
 }
@@ -156,7 +156,7 @@ func put(m *map[string]string, key, value string) {
 }
 
 // addTLS preserves the current TLS configuration.
-func (d *drafting) addTLS() {
+func (d *draftBuilder) addTLS() {
 	ssl := cmp.Or(d.primary.text("ssl"), "off")
 	hasCertificate := slices.ContainsFunc(d.servers, func(s *server) bool {
 		return s.settings["ssl_cert_file"].set || s.settings["ssl_key_file"].set
@@ -171,7 +171,7 @@ func (d *drafting) addTLS() {
 }
 
 // addHBA adds the lines of the primary's pg_hba.conf.
-func (d *drafting) addHBA() {
+func (d *draftBuilder) addHBA() {
 	d.Spec.Postgres.HBAFirst = true
 	d.after("postgres.hba_first", "unchanged: these rules precede ram's own client rules")
 	for _, line := range d.primary.hba {

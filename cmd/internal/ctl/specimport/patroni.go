@@ -123,7 +123,7 @@ func FromPatroni(ctx context.Context, p Patroni, version int, name string) (Draf
 		f.remarks = append(f.remarks, "The dynamic configuration is taken from bootstrap.dcs. "+
 			"For the current values, pass the output of patronictl show-config with --dynamic.")
 	}
-	f.replication, f.onReplication = shared.replication()
+	f.replication, f.replicationComment = shared.replication()
 	f.addPatroni(members, api, shared, file)
 	return f.draft(name)
 }
@@ -176,7 +176,7 @@ func decode(file File, into any) error {
 	return nil
 }
 
-// member describes one server from the configuration files.
+// member returns the description of one server, based only on the configuration files.
 func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string, version int) (*server, error) {
 	file, local := c.file, c.PostgreSQL
 	s := &server{
@@ -185,21 +185,21 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 	}
 	at := c.address()
 	s.host, s.port = at.host, at.port
-	isHere := p.hasDataOf(c)
-	if isHere {
+	isLocalMember := p.hasDataOf(c)
+	if isLocalMember {
 		p.readData(s)
 	}
 	if s.major == 0 {
 		return nil, fmt.Errorf("%s does not specify the PostgreSQL version: set it with --postgres-version", file.Name)
 	}
 	for name, value := range defaults(s.major) {
-		s.settings[name] = setting{byDefault: value, value: value}
+		s.settings[name] = setting{defaultValue: value, value: value}
 	}
 	set := func(name, value, source string) {
 		if known, _ := pg.LookupSetting(name, s.major); known.Type == pg.SettingBool {
 			value = known.Normalize(value) // YAML has true and false
 		}
-		s.settings[name] = setting{value: value, byDefault: s.settings[name].byDefault, set: true, source: source}
+		s.settings[name] = setting{value: value, defaultValue: s.settings[name].defaultValue, set: true, source: source}
 	}
 	set("max_locks_per_transaction", "64", "Patroni's default")
 	eachPair(shared.PostgreSQL.Parameters, func(name, value string, line int) { set(name, value, fileLine(sharedName, line)) })
@@ -213,7 +213,7 @@ func (p Patroni) member(c memberConfig, shared dynamicConfig, sharedName string,
 	set("port", strconv.Itoa(s.port), file.Name)
 	set("cluster_name", c.Scope, file.Name)
 	s.hba = firstList(namedNode{file.Name, local.HBA}, namedNode{sharedName, shared.PostgreSQL.HBA})
-	if len(s.hba) == 0 && isHere { // Patroni does not manage the file
+	if len(s.hba) == 0 && isLocalMember { // Patroni does not manage the file
 		s.hba = p.readHBAFile(filepath.Join(cmp.Or(local.ConfigDir, local.DataDir), "pg_hba.conf"))
 	}
 	if len(s.hba) == 0 {

@@ -42,7 +42,7 @@ type (
 	}
 )
 
-// apiResponses holds the responses of a member's REST API. It is empty if no member responds.
+// apiResponses contains the responses of a member's REST API. It is empty if no member responds.
 type apiResponses struct {
 	// config is the dynamic configuration, and members lists the running members.
 	config  *File
@@ -111,8 +111,7 @@ func (p Patroni) get(ctx context.Context, c memberConfig, resource string, into 
 	return yaml.Unmarshal(text, into)
 }
 
-// tlsConfig trusts the same CAs as patronictl. No secrets are sent, so verification is skipped if the member's
-// configuration has no CA.
+// tlsConfig trusts the same CAs as patronictl. Like patronictl, it skips verification if ctl.insecure is set.
 func (p Patroni) tlsConfig(c memberConfig) *tls.Config {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if p.ReadFile == nil {

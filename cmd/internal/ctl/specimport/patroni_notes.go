@@ -37,14 +37,14 @@ func (f *found) addPatroni(members []memberConfig, api apiResponses, shared dyna
 		}
 	}
 	for _, m := range known {
-		name := slotOf(m.Name)
+		name := patroniSlotName(m.Name)
 		if _, permanent := shared.Slots[name]; !permanent {
 			f.memberSlots = append(f.memberSlots, name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(shared.Slots)) {
 		for _, s := range f.servers {
-			if !slices.ContainsFunc(s.slots, func(is slot) bool { return is.name == name }) {
+			if !slices.ContainsFunc(s.slots, func(other slot) bool { return other.name == name }) {
 				s.slots = append(s.slots, slot{
 					name: name, plugin: shared.Slots[name].Plugin,
 					database: shared.Slots[name].Database, active: true,
@@ -79,16 +79,16 @@ func (f *found) addUnread(members []memberConfig, known []apiMember) {
 	}
 	for _, m := range known {
 		if port := cmp.Or(m.Port, defaultPort); m.Host != "" && !isAt(m.Host, port) {
-			s := f.servers[0].twin(m.Host, port)
+			s := f.servers[0].standIn(m.Host, port)
 			s.standby = m.Role != "leader"
 			f.servers = append(f.servers, s)
 		}
 	}
 }
 
-// slotOf returns the name of the slot that Patroni gives to a member.
-func slotOf(member string) string {
-	return otherInSlot.ReplaceAllStringFunc(strings.ToLower(member), func(c string) string {
+// patroniSlotName returns the name of the slot that Patroni gives to a member.
+func patroniSlotName(member string) string {
+	return invalidInSlotName.ReplaceAllStringFunc(strings.ToLower(member), func(c string) string {
 		if strings.Contains("-. ", c) {
 			return "_"
 		}
@@ -96,7 +96,7 @@ func slotOf(member string) string {
 	})
 }
 
-var otherInSlot = regexp.MustCompile(`[^a-z0-9_]`)
+var invalidInSlotName = regexp.MustCompile(`[^a-z0-9_]`)
 
 // part is a part of a member's configuration.
 type part struct {

@@ -27,7 +27,7 @@ func file(t *testing.T, name string) File {
 	return File{Name: name, Text: text}
 }
 
-func TestFilesOfPatroni(t *testing.T) {
+func TestPatroniFiles(t *testing.T) {
 	dynamic := file(t, "dynamic.yml")
 	for golden, p := range map[string]Patroni{
 		"both.hcl":  {Members: []File{file(t, "a.yml"), file(t, "b.yml")}, Dynamic: &dynamic},
@@ -55,15 +55,15 @@ func TestFilesOfPatroni(t *testing.T) {
 				t.Error("a password is in the spec")
 			}
 			// The system identifier is available only from the servers.
-			_, findings := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: got}}, hclspec.Options{})
-			if n := findings.Errors(); n != 1 {
-				t.Errorf("%d errors: %v", n, findings)
+			_, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: got}}, hclspec.Options{})
+			if n := diagnostics.Errors(); n != 1 {
+				t.Errorf("%d errors: %v", n, diagnostics)
 			}
 		})
 	}
 }
 
-func TestFilesOfPatroniThatDoNotBelongTogether(t *testing.T) {
+func TestInvalidPatroniFilesAreRejected(t *testing.T) {
 	a, b := file(t, "a.yml"), file(t, "b.yml")
 	b.Text = []byte(strings.Replace(string(b.Text), "orders_db", "other", 1))
 	for want, p := range map[string]Patroni{
@@ -83,7 +83,7 @@ func TestFilesOfPatroniThatDoNotBelongTogether(t *testing.T) {
 }
 
 // Archiving must not stop just because its command contains a password.
-func TestArchiveWithASecretHasToBeCompleted(t *testing.T) {
+func TestArchiveModeIsKeptIfTheCommandHasASecret(t *testing.T) {
 	dynamic := file(t, "dynamic.yml")
 	dynamic.Text = []byte(strings.Replace(string(dynamic.Text), "pgbackrest ", "env PGPASSWORD=hidden pgbackrest ", 1))
 	draft, err := FromPatroni(t.Context(), Patroni{Members: []File{file(t, "a.yml")}, Dynamic: &dynamic}, 15, "")
@@ -129,18 +129,18 @@ func TestDynamicConfigComesFromPatroniAPI(t *testing.T) {
 }
 
 // Debian's configuration has no password for the superuser: Patroni uses the Unix socket of its host.
-func TestMembersWithoutAPasswordAreLikeTheOneOnThisHost(t *testing.T) {
+func TestUnreadableMembersCopyTheLocalSettings(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
 	if os.Geteuid() != 0 {
-		t.Skip("needs root, so that PostgreSQL has a user of its own")
+		t.Skip("needs root, so that PostgreSQL runs as a separate user")
 	}
 	t.Setenv("PGPASSFILE", "/dev/null")
-	b := newByHand(t)
+	b := newUnmanagedCluster(t)
 	b.run("initdb", "-D", b.path("a"), "-U", "postgres", "-N", "--locale=C", "--encoding=UTF8")
 	b.write("a/pg_hba.conf", "local all all peer\nhost all all 127.0.0.0/8 md5\n")
-	b.start("a", atPrimary, "-c cluster_name=15-main")
+	b.start("a", primaryHost, "-c cluster_name=15-main")
 	member := File{Name: "config.yml", Text: fmt.Appendf(nil, `
 scope: 15-main
 name: db-a
@@ -150,14 +150,14 @@ postgresql:
   data_dir: %[3]s
   authentication: {superuser: {username: postgres, password: }}
   parameters: {unix_socket_directories: %[3]s.run/}
-`, b.port, atPrimary, b.path("a"))}
-	other := File{Name: "b.yml", Text: []byte(strings.NewReplacer("db-a", "db-b", atPrimary, atStandby).Replace(string(member.Text)))}
+`, b.port, primaryHost, b.path("a"))}
+	other := File{Name: "b.yml", Text: []byte(strings.NewReplacer("db-a", "db-b", primaryHost, standbyHost).Replace(string(member.Text)))}
 	draft, err := FromPatroni(t.Context(), Patroni{Members: []File{member, other}, Transport: new(http.Transport), ReadFile: os.ReadFile}, 0, "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	nodes, text := draft.Spec.Nodes, string(draft.Text())
-	if len(nodes) != 2 || nodes[0].Name != "db-a" || nodes[0].Host != atPrimary || nodes[1].Name != "db-b" || nodes[1].Host != atStandby || nodes[1].DataDir != b.path("a") || len(nodes[1].Parameters) > 0 {
+	if len(nodes) != 2 || nodes[0].Name != "db-a" || nodes[0].Host != primaryHost || nodes[1].Name != "db-b" || nodes[1].Host != standbyHost || nodes[1].DataDir != b.path("a") || len(nodes[1].Parameters) > 0 {
 		t.Errorf("%+v", nodes)
 	}
 	if !strings.Contains(text, "This server was not read.") || len(draft.Missing) != 1 {
@@ -170,7 +170,7 @@ postgresql:
 		t.Fatal(err)
 	}
 	if id := draft.Spec.Bootstrap.Existing.SystemIdentifier; id != "" && id != "0" || len(draft.Missing) != 1 {
-		t.Errorf("a server of another cluster is described: %s, missing: %q", id, draft.Missing)
+		t.Errorf("the spec describes a server of another cluster: %s, missing: %q", id, draft.Missing)
 	}
 }
 
@@ -191,7 +191,7 @@ func TestPrioritiesKeepTheirOrder(t *testing.T) {
 }
 
 // The default path may hold another cluster's data on the host where ramctrl runs.
-func TestOnlyDataOfTheSameClusterAreRead(t *testing.T) {
+func TestOnlyTheDataDirectoryOfTheSameClusterIsRead(t *testing.T) {
 	for name, want := range map[string]bool{"orders_db": true, "orders_db2": false, "": false} {
 		p := Patroni{Members: []File{file(t, "a.yml")}, ReadFile: func(path string) ([]byte, error) {
 			switch filepath.Base(path) {

@@ -10,14 +10,14 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// atSystemID is the spec path of the system identifier, which Patroni's files do not contain.
-const atSystemID = "bootstrap.existing.system_identifier"
+// systemIDPath is the spec path of the system identifier, which Patroni's files do not contain.
+const systemIDPath = "bootstrap.existing.system_identifier"
 
 // removeRejected removes the settings that validation rejects, such as fsync = off, and records the reasons.
-func (d *drafting) removeRejected() error {
+func (d *draftBuilder) removeRejected() error {
 	for {
 		problems := slices.DeleteFunc(d.Spec.Validate(), func(p spec.Problem) bool {
-			return p.Severity != spec.SeverityError || p.Path == atSystemID && d.primary.systemID == "" || d.needsSecret(p)
+			return p.Severity != spec.SeverityError || p.Path == systemIDPath && d.primary.systemID == "" || d.needsSecret(p)
 		})
 		if len(problems) == 0 {
 			return nil
@@ -31,20 +31,20 @@ func (d *drafting) removeRejected() error {
 
 // needsSecret reports whether a problem must be fixed manually: the archive command contains a secret. Removing
 // archive_mode would make the spec valid, but would stop archiving.
-func (d *drafting) needsSecret(p spec.Problem) bool {
+func (d *draftBuilder) needsSecret(p spec.Problem) bool {
 	return strings.HasSuffix(p.Path, ".parameters.archive_mode") &&
 		slices.ContainsFunc(d.LeftOut, func(l LeftOut) bool { return l.What == "archive_command" || l.What == "archive_library" })
 }
 
 // remove removes the part of the spec that causes a problem. It returns false if that part is required.
-func (d *drafting) remove(p spec.Problem) bool {
+func (d *draftBuilder) remove(p spec.Problem) bool {
 	reason := p.Summary
-	if name, is := strings.CutPrefix(p.Path, "postgres.parameters."); is {
+	if name, ok := strings.CutPrefix(p.Path, "postgres.parameters."); ok {
 		return d.removeParameter("postgres", d.Spec.Postgres.Parameters, name, reason)
 	}
 	for i := range d.Spec.Nodes {
 		at := "node." + d.Spec.Nodes[i].Name
-		if name, is := strings.CutPrefix(p.Path, at+".parameters."); is {
+		if name, ok := strings.CutPrefix(p.Path, at+".parameters."); ok {
 			return d.removeParameter(at, d.Spec.Nodes[i].Parameters, name, reason)
 		}
 	}
@@ -62,7 +62,7 @@ func (d *drafting) remove(p spec.Problem) bool {
 	return false
 }
 
-func (d *drafting) removeParameter(block string, parameters map[string]string, name, reason string) bool {
+func (d *draftBuilder) removeParameter(block string, parameters map[string]string, name, reason string) bool {
 	value, had := parameters[name]
 	delete(parameters, name)
 	at := block + ".parameters." + name
@@ -73,7 +73,7 @@ func (d *drafting) removeParameter(block string, parameters map[string]string, n
 }
 
 // removeHBA removes a rule, and renumbers the comments of the following rules.
-func (d *drafting) removeHBA(i int, reason string) {
+func (d *draftBuilder) removeHBA(i int, reason string) {
 	at := func(i int) string { return fmt.Sprintf("postgres.hba[%d]", i) }
 	lines := d.Spec.Postgres.HBA
 	d.leaveOut("postgres.hba", lines[i], d.comments.After[at(i)], reason)

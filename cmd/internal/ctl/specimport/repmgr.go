@@ -75,7 +75,7 @@ func (s *server) preloadsRepmgr() bool {
 	return slices.Contains(pg.SplitList(s.text("shared_preload_libraries")), repmgr)
 }
 
-// repmgrNodesIn returns the nodes in a database. There are none if it has no such table.
+// repmgrNodesIn returns the nodes in a database. It returns nil if the database has no table repmgr.nodes.
 func repmgrNodesIn(ctx context.Context, config *pgx.ConnConfig) []repmgrNode {
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
@@ -98,8 +98,8 @@ func repmgrNodesIn(ctx context.Context, config *pgx.ConnConfig) []repmgrNode {
 	return nodes
 }
 
-// take copies the name and priority of a repmgr node to the server.
-func (s *server) take(n *repmgrNode) {
+// setRepmgrNode copies the name and priority of a repmgr node to the server.
+func (s *server) setRepmgrNode(n *repmgrNode) {
 	if n != nil {
 		s.hostname, s.priority = n.name, n.priority
 	}
@@ -111,7 +111,7 @@ func (f *found) addRepmgr() {
 		f.memberSlots = append(f.memberSlots, n.slot)
 		for _, s := range f.servers {
 			if s.host == n.at.host && s.port == n.at.port {
-				s.take(&f.repmgr[i])
+				s.setRepmgrNode(&f.repmgr[i])
 			}
 		}
 		if n.kind == repmgrWitness {

@@ -43,18 +43,18 @@ type server struct {
 
 	// From Patroni: the port of its REST API, and user-defined tags.
 	healthPort int
-	// likeOther is the host whose settings were copied because this server could not be read.
-	likeOther string
-	tags      map[string]string
+	// copiedFrom is the host whose settings were copied because this server could not be read.
+	copiedFrom string
+	tags       map[string]string
 }
 
 // setting is the state of one parameter on a server.
 type setting struct {
-	value     string // as SHOW prints it
-	byDefault string // PostgreSQL's own default
-	set       bool   // by a file, the command line or the environment, and not by default
-	source    string // where it is set; empty for a default
-	awaits    string // a different value in a file, pending a restart
+	value        string // as SHOW prints it
+	defaultValue string // PostgreSQL's own default
+	set          bool   // by a file, the command line or the environment, and not by default
+	source       string // where it is set; empty for a default
+	pendingValue string // a different value in a file, pending a restart
 }
 
 // receiver is a client that streams WAL from a server.
@@ -67,7 +67,7 @@ type receiver struct {
 type slot struct {
 	name, plugin, database string
 	active                 bool
-	neverUsed              bool // it holds no WAL
+	neverUsed              bool // it retains no WAL
 }
 
 const identityQuery = `
@@ -125,24 +125,24 @@ func (s *server) readSettings(ctx context.Context, conn *pgx.Conn) error {
 		var name, source, file, written, writtenIn string
 		var line, writtenAt int
 		var pending bool
-		var is setting
-		if err := rows.Scan(&name, &is.value, &is.byDefault, &source, &file, &line, &pending, &written, &writtenIn, &writtenAt); err != nil {
+		var current setting
+		if err := rows.Scan(&name, &current.value, &current.defaultValue, &source, &file, &line, &pending, &written, &writtenIn, &writtenAt); err != nil {
 			return err
 		}
 		switch source {
 		case "configuration file":
-			is.set, is.source = true, fileLine(file, line)
+			current.set, current.source = true, fileLine(file, line)
 		case "command line":
-			is.set, is.source = true, source
+			current.set, current.source = true, source
 		case "environment variable":
-			is.set, is.source = name != "max_stack_depth", "environment of the server" // max_stack_depth derives from the kernel's limit
+			current.set, current.source = name != "max_stack_depth", "environment of the server" // max_stack_depth derives from the kernel's limit
 		case "database", "user", "database user", "client", "session":
-			is.set, is.source, is.value = writtenIn != "", fileLine(writtenIn, writtenAt), written
+			current.set, current.source, current.value = writtenIn != "", fileLine(writtenIn, writtenAt), written
 		}
 		if pending && writtenIn != "" {
-			is.awaits = written
+			current.pendingValue = written
 		}
-		s.settings[name] = is
+		s.settings[name] = current
 	}
 	return rows.Err()
 }
@@ -160,9 +160,9 @@ func (s *server) shorten() {
 	short := func(source string) string {
 		return strings.TrimPrefix(strings.TrimPrefix(source, s.confDir+"/"), s.text("data_directory")+"/")
 	}
-	for name, is := range s.settings {
-		is.source = short(is.source)
-		s.settings[name] = is
+	for name, current := range s.settings {
+		current.source = short(current.source)
+		s.settings[name] = current
 	}
 	for _, lines := range [][]hbaLine{s.hba, s.ident} {
 		for i := range lines {

@@ -36,14 +36,14 @@ type unmanagedCluster struct {
 }
 
 const (
-	atPrimary = "127.0.0.11"
-	atStandby = "127.0.0.12"
-	secret    = "h1dden" // in whatever an import must not show
+	primaryHost = "127.0.0.11"
+	standbyHost = "127.0.0.12"
+	secret      = "h1dden" // used in every value that an import must not show
 )
 
-func newByHand(t *testing.T) *unmanagedCluster {
+func newUnmanagedCluster(t *testing.T) *unmanagedCluster {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "ram-import-") // t.TempDir is too long for sockets, and closed to other users
+	dir, err := os.MkdirTemp("", "ram-import-") // t.TempDir is too long for sockets, and not accessible to other users
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func (b *unmanagedCluster) path(names ...string) string {
 	return filepath.Join(append([]string{b.dir}, names...)...)
 }
 
-// run runs a program of PostgreSQL as its user.
+// run runs a PostgreSQL program as PostgreSQL's system user.
 func (b *unmanagedCluster) run(program string, args ...string) {
 	b.t.Helper()
 	cmd := exec.Command(filepath.Join(b.bin, program), args...)
@@ -84,7 +84,7 @@ func (b *unmanagedCluster) write(name, text string) {
 	}
 }
 
-// start starts a server until the end of the test.
+// start starts a server, and stops it at the end of the test.
 func (b *unmanagedCluster) start(data, host string, args ...string) {
 	b.t.Helper()
 	log := b.path(data + ".log")
@@ -155,18 +155,18 @@ hostssl all all 10.8.0.0/16 cert map=admins
 host all all 10.9.9.9/32 ldap ldapserver=x ldapbasedn=dc=x ldapbindpasswd=`+secret+`
 `)
 	b.write("a/pg_ident.conf", "# maps\nadmins  ann postgres # she may\n")
-	b.start("a", atPrimary, "-c max_wal_senders=7")
-	b.sql(atPrimary, "ALTER SYSTEM SET statement_timeout = '90s'", "ALTER ROLE postgres SET work_mem = '99MB'", "SELECT pg_reload_conf()",
+	b.start("a", primaryHost, "-c max_wal_senders=7")
+	b.sql(primaryHost, "ALTER SYSTEM SET statement_timeout = '90s'", "ALTER ROLE postgres SET work_mem = '99MB'", "SELECT pg_reload_conf()",
 		"SELECT pg_create_physical_replication_slot('standby_1'), pg_create_physical_replication_slot('barman', true), pg_create_physical_replication_slot('old_archive')")
-	b.run("pg_basebackup", "-D", b.path("b"), "-R", "-S", "standby_1", "-c", "fast", "-d", b.conninfo(atPrimary))
-	b.start("b", atStandby, "-c max_wal_senders=7 -c max_standby_streaming_delay=5min -c archive_mode=off")
+	b.run("pg_basebackup", "-D", b.path("b"), "-R", "-S", "standby_1", "-c", "fast", "-d", b.conninfo(primaryHost))
+	b.start("b", standbyHost, "-c max_wal_senders=7 -c max_standby_streaming_delay=5min -c archive_mode=off")
 	hba, err := os.ReadFile(b.path("a/pg_hba.conf"))
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	b.write("a/pg_hba.conf", string(hba)+"local all eve  rejct\n") // the server keeps its previous rules
 	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		f, err := find(b.t.Context(), b.conninfo(atPrimary))
+		f, err := find(b.t.Context(), b.conninfo(primaryHost))
 		if err == nil && len(f.servers[0].receivers) == 1 {
 			return
 		}
@@ -180,9 +180,9 @@ func TestImportUnmanagedServers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}
-	b := newByHand(t)
+	b := newUnmanagedCluster(t)
 	b.setUp()
-	draft, err := FromServers(t.Context(), b.conninfo(atStandby), "orders")
+	draft, err := FromServers(t.Context(), b.conninfo(standbyHost), "orders")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,9 +191,9 @@ func TestImportUnmanagedServers(t *testing.T) {
 		t.Log("\n" + text)
 	}
 	t.Run("the result is a valid, formatted spec without secrets", func(t *testing.T) {
-		parsed, findings := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: []byte(text)}}, hclspec.Options{})
-		if findings.HasErrors() {
-			t.Fatal(findings)
+		parsed, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "spec", Text: []byte(text)}}, hclspec.Options{})
+		if diagnostics.HasErrors() {
+			t.Fatal(diagnostics)
 		}
 		if parsed.Digest() != draft.Spec.Digest() {
 			t.Error("the text differs from the draft")
@@ -205,9 +205,9 @@ func TestImportUnmanagedServers(t *testing.T) {
 			t.Errorf("the text contains a secret")
 		}
 	})
-	t.Run("the standby led to the primary", func(t *testing.T) {
+	t.Run("the primary is discovered through the standby", func(t *testing.T) {
 		nodes := draft.Spec.Nodes
-		if len(nodes) != 2 || nodes[0].Host != atPrimary || nodes[1].Host != atStandby || nodes[0].DataDir != b.path("a") || strconv.Itoa(nodes[1].Ports.Postgres) != b.port {
+		if len(nodes) != 2 || nodes[0].Host != primaryHost || nodes[1].Host != standbyHost || nodes[0].DataDir != b.path("a") || strconv.Itoa(nodes[1].Ports.Postgres) != b.port {
 			t.Errorf("%+v", nodes)
 		}
 		if len(draft.Missing) > 0 {
@@ -219,13 +219,13 @@ func TestImportUnmanagedServers(t *testing.T) {
 	})
 	t.Run("no setting changes", func(t *testing.T) { b.wantSettings(t, draft.Spec) })
 	t.Run("the defaults are those of this version", func(t *testing.T) {
-		f, err := find(t.Context(), b.conninfo(atPrimary))
+		f, err := find(t.Context(), b.conninfo(primaryHost))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for name, value := range defaults(f.servers[0].major) {
-			if known, _ := pg.LookupSetting(name, f.servers[0].major); !known.Equal(value, f.servers[0].settings[name].byDefault) {
-				t.Errorf("%s is %s by default", name, f.servers[0].settings[name].byDefault)
+			if known, _ := pg.LookupSetting(name, f.servers[0].major); !known.Equal(value, f.servers[0].settings[name].defaultValue) {
+				t.Errorf("%s is %s by default", name, f.servers[0].settings[name].defaultValue)
 			}
 		}
 	})
@@ -242,7 +242,7 @@ func TestImportUnmanagedServers(t *testing.T) {
 			t.Errorf("%s", got)
 		}
 	})
-	t.Run("values are the configured ones, also over a Unix socket", func(t *testing.T) {
+	t.Run("values are the configured ones, even over a Unix socket", func(t *testing.T) {
 		conn, err := pgx.Connect(t.Context(), b.conninfo(b.path("a.run")))
 		if err != nil {
 			t.Fatal(err)
@@ -276,7 +276,7 @@ func TestImportUnmanagedServers(t *testing.T) {
 			}
 		}
 	})
-	t.Run("repmgr has names for the nodes", b.importFromRepmgr)
+	t.Run("node names are taken from repmgr", b.importFromRepmgr)
 }
 
 // wantSettings checks that the servers would keep their settings under ram, except for those that ram needs.
@@ -294,21 +294,21 @@ func (b *unmanagedCluster) wantSettings(t *testing.T, c *spec.Cluster) {
 		}
 		planned := pgconf.SettingsFor(c, n)
 		pgconf.SetLoginTimeout(planned)
-		for name, is := range s.settings {
+		for name, current := range s.settings {
 			known, _ := pg.LookupSetting(name, s.major)
 			value, set := planned[strings.ToLower(name)]
 			if !set {
-				value = is.byDefault
+				value = current.defaultValue
 			}
-			if now := s.effective(known, name); !known.Equal(now, value) && !needed[name] && !strings.HasPrefix(name, "app.password") && !isElsewhere(name) {
+			if now := s.effective(known, name); !known.Equal(now, value) && !needed[name] && !strings.HasPrefix(name, "app.password") && !isHandledSeparately(name) {
 				t.Errorf("node %s: %s would change from %q to %q", n.Name, name, now, value)
 			}
 		}
 	}
 }
 
-func isElsewhere(name string) bool {
-	return name != "listen_addresses" && slices.Contains(elsewhere, name)
+func isHandledSeparately(name string) bool {
+	return name != "listen_addresses" && slices.Contains(handledSeparately, name)
 }
 
 func TestErrorsNameTheNextAction(t *testing.T) {
@@ -347,7 +347,7 @@ func TestEachServerIsReachedWithTheSameConnectionString(t *testing.T) {
 	}
 }
 
-func TestOptionsOfARuleAreTakenAsTheyAreWritten(t *testing.T) {
+func TestHBAOptionsAreCopiedVerbatim(t *testing.T) {
 	lines := strings.Split(`host peer,"all" peer 10.0.0.0 255.0.0.0 peer map=a # x
 host all all all gss include_realm=0,krb_realm="A B"
 hostssl all all all cert \

@@ -32,25 +32,25 @@ func (s *server) isAt(at address) bool {
 		return false
 	}
 	listens := pg.SplitList(s.text("listen_addresses"))
-	return slices.Contains(listens, at.host) || slices.Contains(listens, "*") && isOfThisHost(at.host)
+	return slices.Contains(listens, at.host) || slices.Contains(listens, "*") && isThisHost(at.host)
 }
 
-// isOfThisHost reports whether an address or host name refers to this host.
-func isOfThisHost(host string) bool {
+// isThisHost reports whether an address or host name refers to this host.
+func isThisHost(host string) bool {
 	own, _ := net.InterfaceAddrs()
 	addresses, _ := net.LookupHost(host)
 	return slices.ContainsFunc(addresses, func(address string) bool {
 		ip := net.ParseIP(address)
 		return ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
-			network, is := a.(*net.IPNet)
-			return is && network.IP.Equal(ip)
+			network, ok := a.(*net.IPNet)
+			return ok && network.IP.Equal(ip)
 		})
 	})
 }
 
-// recognize removes from missing the upstreams that were read through their Unix socket, and records their network
+// matchSocketServers removes from missing the upstreams that were read through their Unix socket, and records their network
 // addresses.
-func (f *found) recognize() {
+func (f *found) matchSocketServers() {
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool {
 		i := slices.IndexFunc(f.servers, func(s *server) bool { return m.at.reason != "" && (!m.isReceiver || m.at.node != nil) && s.isAt(m.at) })
 		if i >= 0 {
@@ -66,23 +66,23 @@ func (f *found) addStandbys() {
 	for i, m := range f.missing {
 		switch {
 		case !m.isReceiver:
-		case isOfThisHost(m.at.host), m.at.host == f.servers[0].host: // it cannot share the primary's data directory
+		case isThisHost(m.at.host), m.at.host == f.servers[0].host: // it cannot share the primary's data directory
 			f.missing[i].reason += ". It has no node in this spec: add one if ram should adopt it"
 		default:
-			f.servers = append(f.servers, f.servers[0].twin(m.at.host, m.at.port))
+			f.servers = append(f.servers, f.servers[0].standIn(m.at.host, m.at.port))
 		}
 	}
 }
 
-// twin returns a copy of s with another address, as a stand-in for a standby that could not be read.
-func (s *server) twin(host string, port int) *server {
+// standIn returns a copy of s with another address, as a stand-in for a standby that could not be read.
+func (s *server) standIn(host string, port int) *server {
 	other := *s
-	other.host, other.port, other.standby, other.likeOther = host, port, true, s.host
+	other.host, other.port, other.standby, other.copiedFrom = host, port, true, s.host
 	other.upstream, other.ownSlot, other.receivers = nil, "", nil
 	other.settings = maps.Clone(s.settings)
 	listens := other.settings["listen_addresses"]
 	listens.value = strings.ReplaceAll(listens.value, s.host, host)
-	if own := outside(s); own != "" {
+	if own := externalAddress(s); own != "" {
 		listens.value = strings.ReplaceAll(listens.value, own, host)
 	}
 	other.settings["listen_addresses"], other.settings["port"] = listens, setting{value: strconv.Itoa(port), set: true}

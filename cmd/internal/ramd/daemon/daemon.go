@@ -86,7 +86,7 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 		return err
 	}
 	defer release()
-	if names := s.loaded.Older.LeftOut(); len(names) > 0 {
+	if names := s.loaded.Legacy.LeftOut(); len(names) > 0 {
 		log.Warn().Strs("settings", names).
 			Msg("these settings in the legacy ramd.conf have no effect; run ramctrl config import for the reasons")
 	}

@@ -107,7 +107,7 @@ func (o Options) startAlone() (Start, error) {
 			"Node %d needs the spec of its cluster: ramctrl history REV prints it there; copy it to this host, "+
 			"and use --spec", o.NodeID)
 	}
-	c, err := ramdconf.Alone(o.ClusterName, o.Address, o.Port)
+	c, err := ramdconf.SingleNode(o.ClusterName, o.Address, o.Port)
 	if err != nil {
 		return Start{}, err
 	}
@@ -122,7 +122,7 @@ func (o Options) startAlone() (Start, error) {
 // find adds this node to a Start that has the spec.
 func (o Options) find(s Start) (Start, error) {
 	if o.Node == "" && o.NodeID == 0 && o.Address == "" && o.Port == 0 {
-		o.NodeID = s.loaded.Older.NodeID
+		o.NodeID = s.loaded.Legacy.NodeID
 	}
 	var err error
 	s.Node, err = o.chooseNode(s.Spec)

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// older holds the settings of a file, in the terms of the older ramd.
-type older struct {
+// legacyConfig holds the settings of a file, in the terms of the legacy ramd.
+type legacyConfig struct {
 	version int
 	name    string // of the cluster
 	nodeID  int
@@ -43,7 +43,7 @@ const (
 )
 
 // servers returns the servers of all nodes, ordered by node ID.
-func (o *older) servers() ([]server, error) {
+func (o *legacyConfig) servers() ([]server, error) {
 	var all []server
 	switch {
 	case o.primary.host != "" || len(o.replicas) > 0:
@@ -67,7 +67,7 @@ func (o *older) servers() ([]server, error) {
 	return all, nil
 }
 
-func (o *older) spec() (*spec.Cluster, error) {
+func (o *legacyConfig) spec() (*spec.Cluster, error) {
 	if o.version == 0 {
 		return nil, errors.New(
 			"the file does not specify a PostgreSQL version, and none was found on this host: specify it with --postgres-version")
@@ -108,7 +108,7 @@ func (o *older) spec() (*spec.Cluster, error) {
 }
 
 // clientRules returns the api block, or nil if it would contain only defaults.
-func (o *older) clientRules() *spec.API {
+func (o *legacyConfig) clientRules() *spec.API {
 	rules, defaults := o.api, spec.NewAPI()
 	set := rules.RateLimit != 0 || rules.MaxConnections != 0 || len(rules.Block) > 0 || rules.TLSCertFile != "" && rules.TLSKeyFile != ""
 	if !set {

@@ -7,7 +7,7 @@ import (
 )
 
 // Spilo, Pigsty and Autobase set most of these.
-func TestSettingsThatChangeNothingOrHoldNoSecretAreValid(t *testing.T) {
+func TestCommonSettingsOfOtherToolsAreValid(t *testing.T) {
 	const text = `cluster "demo" {
   postgres {
     version = 18

@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/hcl/v2"
 )
 
-// places records the source range of each part of the spec, and the errors already reported about it. The keys are
+// sourceMap records the source range of each part of the spec, and the errors already reported about it. The keys are
 // paths as in spec.Problem.
-type places struct {
+type sourceMap struct {
 	ranges map[string]hcl.Range
 	// set are the attributes whose value is not null.
 	set map[string]bool
@@ -20,8 +20,8 @@ type places struct {
 	sensitive map[string]bool
 }
 
-func newPlaces() places {
-	return places{
+func newSourceMap() sourceMap {
+	return sourceMap{
 		ranges:    map[string]hcl.Range{},
 		set:       map[string]bool{},
 		failed:    map[string]bool{},
@@ -41,7 +41,7 @@ func outer(path string) (string, bool) {
 
 // find returns the range of path, or of the innermost enclosing part that appears in the source. The empty path is the
 // cluster block.
-func (p places) find(path string) (hcl.Range, bool) {
+func (p sourceMap) find(path string) (hcl.Range, bool) {
 	for ok := true; ok; path, ok = outer(path) {
 		if r, found := p.ranges[path]; found {
 			return r, true
@@ -61,7 +61,7 @@ func within(paths map[string]bool, path string) bool {
 }
 
 // reported reports whether a problem at path was already reported, or follows from one that was.
-func (p places) reported(path string) bool {
+func (p sourceMap) reported(path string) bool {
 	if within(p.failed, path) || p.misnamed[path] {
 		return true
 	}
