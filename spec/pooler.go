@@ -170,8 +170,8 @@ func (c *Cluster) validatePoolerPort(p *problems, name string, number int, hint 
 	}
 	taken := map[string]string{}
 	for _, n := range c.Nodes {
-		for _, port := range n.Ports.named() {
-			taken[canonicalHost(n.Host)+":"+strconv.Itoa(port.number)] = "the " + port.name + " port of node " + n.Name
+		for _, port := range n.Ports.Named() {
+			taken[canonicalHost(n.Host)+":"+strconv.Itoa(port.Number)] = "the " + port.Name + " port of node " + n.Name
 		}
 	}
 	for _, n := range c.Nodes {

@@ -46,9 +46,9 @@ func (c *Cluster) validateNode(p *problems, at string, n Node) {
 		p.errorf(at+".host", `write an address or a host name that the other nodes reach, such as "10.0.0.11"`,
 			"host %q cannot be used: %s", n.Host, reason)
 	}
-	for _, port := range n.Ports.named() {
-		if port.number < 1 || port.number > 65535 {
-			p.errorf(at+".ports."+port.name, "write a port from 1 to 65535", "%s port %d is not a TCP port", port.name, port.number)
+	for _, port := range n.Ports.Named() {
+		if port.Number < 1 || port.Number > 65535 {
+			p.errorf(at+".ports."+port.Name, "write a port from 1 to 65535", "%s port %d is not a TCP port", port.Name, port.Number)
 		}
 	}
 	if n.Witness {
@@ -114,24 +114,25 @@ func (c *Cluster) AdviceForTwoVoters() string {
 	return witness + `. Then writes continue when one host is lost, if the replication block has on_standby_loss = "degrade"`
 }
 
-type namedPort struct {
-	name   string
-	number int
+// NamedPort is a port number and its attribute name in the ports block.
+type NamedPort struct {
+	Name   string
+	Number int
 }
 
-// named returns the ports that the node listens on.
-func (ports Ports) named() []namedPort {
-	all := []namedPort{
+// Named returns the ports that the node listens on.
+func (ports Ports) Named() []NamedPort {
+	all := []NamedPort{
 		{"postgres", ports.Postgres},
 		{"api", ports.API},
 		{"raft", ports.Raft},
 		{"metrics", ports.Metrics},
 	}
 	if ports.SQL != 0 {
-		all = append(all, namedPort{"sql", ports.SQL})
+		all = append(all, NamedPort{"sql", ports.SQL})
 	}
 	if ports.Health != 0 {
-		all = append(all, namedPort{"health", ports.Health})
+		all = append(all, NamedPort{"health", ports.Health})
 	}
 	return all
 }
@@ -170,14 +171,14 @@ func (c claims) claimAddresses(p *problems, at string, n Node) {
 		return
 	}
 	c.hosts[hostPorts{host, n.Ports}] = n.Name
-	for _, port := range n.Ports.named() {
-		address := host + ":" + strconv.Itoa(port.number)
+	for _, port := range n.Ports.Named() {
+		address := host + ":" + strconv.Itoa(port.Number)
 		if owner, taken := c.addresses[address]; taken {
-			p.errorf(at+".ports."+port.name, "choose another port or another host",
-				"%s port %d of node %q is already %s on %s", port.name, port.number, n.Name, owner, n.Host)
+			p.errorf(at+".ports."+port.Name, "choose another port or another host",
+				"%s port %d of node %q is already %s on %s", port.Name, port.Number, n.Name, owner, n.Host)
 			continue
 		}
-		c.addresses[address] = fmt.Sprintf("the %s port of node %q", port.name, n.Name)
+		c.addresses[address] = fmt.Sprintf("the %s port of node %q", port.Name, n.Name)
 	}
 }
 

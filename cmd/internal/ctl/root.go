@@ -8,6 +8,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/backupcmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 	"github.com/ramhq/ram/cmd/internal/ctl/clustercmd"
+	"github.com/ramhq/ram/cmd/internal/ctl/devcluster"
 	"github.com/ramhq/ram/cmd/internal/ctl/failovercmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/nodecmd"
 	"github.com/ramhq/ram/cmd/internal/ctl/operationcmd"
@@ -44,7 +45,7 @@ Exit codes: 0 success, 1 error, 2 invalid usage.`,
 		nodecmd.Commands(a), failovercmd.Commands(a), clustercmd.PauseCommands(a),
 		[]*cobra.Command{backupcmd.Command(a), operationcmd.Command(a)}, clustercmd.SecretsCommands(a),
 	))
-	addGroup(root, "other", "Other:", []*cobra.Command{devCommand(a), versionCommand(a), completionCommand(a)})
+	addGroup(root, "other", "Other:", []*cobra.Command{devcluster.Command(a), versionCommand(a), completionCommand(a)})
 	root.SetHelpCommandGroupID("other")
 	return root
 }

@@ -42,7 +42,7 @@ func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*
 			return waiting, err
 		}
 		if reason != lastReason && time.Now().After(quiet) {
-			d.printf("  ... %s", reason)
+			d.Info("  ... %s", reason)
 			lastReason = reason
 		}
 		select {
@@ -109,20 +109,17 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 // only the voters and the nodes of the applied spec do.
 func expected(ctx context.Context, client *api.Client, c *spec.Cluster, status status.Status, fresh bool) ([]string, error) {
 	names := slices.Clone(status.Raft.Voters)
-	if fresh {
-		for _, n := range c.Nodes {
-			names = append(names, n.Name)
+	if !fresh {
+		if status.Revision == 0 {
+			return names, nil
 		}
-		return names, nil
+		applied, err := client.Spec(ctx)
+		if err != nil {
+			return nil, err
+		}
+		c = applied.Spec
 	}
-	if status.Revision == 0 {
-		return names, nil
-	}
-	resp, err := client.Spec(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, n := range resp.Spec.Nodes {
+	for _, n := range c.Nodes {
 		names = append(names, n.Name)
 	}
 	return names, nil

@@ -6,41 +6,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
+	"regexp"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
-
-// Action is the body of a command. It runs after flags and arguments are validated.
-type Action = func(ctx context.Context, cmd *cobra.Command, args []string) error
-
-// Env holds the commands' dependencies on ramctrl.
-type Env struct {
-	Stdout, Stderr io.Writer
-	// Environ is the environment as name=value; LookupEnv reads it.
-	Environ   []string
-	LookupEnv func(name string) (string, bool)
-	// JSON and Style are called when a command runs, after flags are parsed.
-	JSON  func() bool
-	Style func() render.Style
-	// Do adapts an Action for use as the RunE of a cobra command.
-	Do func(Action) func(*cobra.Command, []string) error
-}
 
 // dev holds the state of one ramctrl dev invocation.
 type dev struct {
-	Env
+	*cli.App
 	dir string // --dir
 }
 
 // Command returns the dev command with its subcommands.
-func Command(s Env) *cobra.Command {
-	d := &dev{Env: s}
+func Command(a *cli.App) *cobra.Command {
+	d := &dev{App: a}
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run a local cluster for development and testing",
@@ -141,29 +125,11 @@ affected. SPEC is optional if there is only one dev cluster.`,
 	return cmd
 }
 
-// printf writes a human-readable line to standard output, or to standard error with -o json.
-func (d *dev) printf(format string, args ...any) {
-	out := d.Stdout
-	if d.JSON() {
-		out = d.Stderr
-	}
-	fmt.Fprintf(out, format+"\n", args...)
-}
-
-// getenv reads the environment; empty when the variable is not set.
-func (d *dev) getenv(name string) string {
-	if v, ok := d.LookupEnv(name); ok {
-		return v
-	}
-	return ""
-}
+var needsNoQuotes = regexp.MustCompile(`^[\w./:,=@%+-]+$`)
 
 // shellWord quotes text for a shell if necessary.
 func shellWord(text string) string {
-	bare := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("_-./:,=@%+", r)
-	}
-	if text != "" && strings.IndexFunc(text, func(r rune) bool { return !bare(r) }) < 0 {
+	if needsNoQuotes.MatchString(text) {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
@@ -179,6 +145,11 @@ func (d *dev) command(words ...string) string {
 		line = append(line, "--dir", shellWord(d.dir))
 	}
 	return strings.Join(line, " ")
+}
+
+// devCommand formats a ramctrl dev command line for the spec of p.
+func (d *dev) devCommand(subcommand string, p *clusterDir) string {
+	return d.command("dev", subcommand, relativePath(p.Spec))
 }
 
 // relativePath shortens a path that is below the working directory.

@@ -60,7 +60,7 @@ func (d *dev) base() (string, error) {
 	if os.Geteuid() == 0 {
 		return "/var/lib/ram-dev", nil
 	}
-	state := d.getenv("XDG_STATE_HOME")
+	state := d.Sys.Env("XDG_STATE_HOME")
 	if state == "" {
 		home, err := os.UserHomeDir()
 		if err != nil {

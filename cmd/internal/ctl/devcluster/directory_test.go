@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
 
 func TestOnlyADirectoryWithItsOwnStateFileIsADevCluster(t *testing.T) {
@@ -94,7 +96,7 @@ func TestEnvUnsetsAnotherToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	d := &dev{dir: dir, Env: Env{Stdout: &out, LookupEnv: func(name string) (string, bool) { return "other", name == "RAM_TOKEN" }}}
+	d := &dev{dir: dir, App: cli.New(cli.System{Stdout: &out, LookupEnv: func(name string) (string, bool) { return "other", name == "RAM_TOKEN" }})}
 	if err := d.env(nil); err != nil {
 		t.Fatal(err)
 	}
@@ -116,7 +118,7 @@ func TestEnvCopiesTheCACertificatesNextToTheToken(t *testing.T) {
 	if err := errors.Join(os.WriteFile(p.tokenFile(), []byte("t"), 0o600), os.MkdirAll(p.data("b"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	d := &dev{dir: dir, Env: Env{Stdout: new(strings.Builder), LookupEnv: func(string) (string, bool) { return "", false }}}
+	d := &dev{dir: dir, App: cli.New(cli.System{Stdout: new(strings.Builder), LookupEnv: func(string) (string, bool) { return "", false }})}
 	for _, want := range []string{"first", "rotated"} {
 		for _, name := range []string{"ca.crt", "admin.token"} {
 			if err := errors.Join(os.WriteFile(filepath.Join(p.data("b"), name), []byte(want), 0o600), d.env(nil)); err != nil {

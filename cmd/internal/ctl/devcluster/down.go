@@ -4,14 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ramhq/ram/pg/guard"
+	"github.com/ramhq/ram/reconcile/state"
 )
 
 // Timeouts for stopping processes.
@@ -34,19 +37,19 @@ func (d *dev) down(ctx context.Context, args []string, keep bool) error {
 	defer release()
 	stopped, err := p.stop(ctx, keep)
 	if err != nil {
-		return fmt.Errorf("%w\nNothing was removed. Try again with: %s", err, d.command("dev", "down", relativePath(p.Spec)))
+		return fmt.Errorf("%w\nNothing was removed. Try again with: %s", err, d.devCommand("down", p))
 	}
 	if keep {
-		d.printf("Dev cluster %s has stopped (%s). Its data is kept in %s. Start it again with: %s", p.Cluster, stopped,
-			p.dir, d.command("dev", "up", relativePath(p.Spec)))
+		d.Info("Dev cluster %s has stopped (%s). Its data is kept in %s. Start it again with: %s", p.Cluster, stopped,
+			p.dir, d.devCommand("up", p))
 		return nil
 	}
 	if err := d.remove(p); err != nil {
 		return err
 	}
-	d.printf("Dev cluster %s has stopped (%s), and %s was deleted.", p.Cluster, stopped, p.dir)
+	d.Info("Dev cluster %s has stopped (%s), and %s was deleted.", p.Cluster, stopped, p.dir)
 	for _, dir := range stopped.outside {
-		d.printf("Not deleted: %s, a data directory that the spec has outside the dev directory.", dir)
+		d.Info("Not deleted: %s, a data directory that the spec has outside the dev directory.", dir)
 	}
 	return nil
 }
@@ -63,7 +66,7 @@ func (s stopped) String() string {
 	if s.ramds == 0 && s.servers == 0 {
 		return "nothing was running"
 	}
-	return fmt.Sprintf("%s, %s", count(s.ramds, "ramd"), count(s.servers, "PostgreSQL server"))
+	return fmt.Sprintf("%s, %s", state.Count(s.ramds, "ramd"), state.Count(s.servers, "PostgreSQL server"))
 }
 
 // stop terminates every process of the dev cluster: first the ramds, which would restart PostgreSQL, then PostgreSQL
@@ -101,21 +104,20 @@ func (p *clusterDir) stopRamds(ctx context.Context, ramds map[string]process) er
 				return fmt.Errorf("stop ramd of node %s (pid %d): %w", q.node, q.pid, err)
 			}
 		}
-		gone := func() bool { return !p.anyLeft(ramds) }
-		if waitFor(ctx, ramdTimeout, gone) {
+		if p.awaitExit(ctx, ramdTimeout, slices.Collect(maps.Values(ramds))...) {
 			return nil
 		}
 	}
 	return fmt.Errorf("a ramd did not exit after SIGKILL: %w", ctx.Err())
 }
 
-func (p *clusterDir) anyLeft(ramds map[string]process) bool {
-	for _, q := range ramds {
-		if now, ok := p.identify(q.pid); ok && now.node == q.node {
-			return true
-		}
+// awaitExit waits until the processes have exited. It returns false after the timeout.
+func (p *clusterDir) awaitExit(ctx context.Context, timeout time.Duration, processes ...process) bool {
+	isRunning := func(q process) bool {
+		now, ok := p.identify(q.pid)
+		return ok && now.node == q.node
 	}
-	return false
+	return waitFor(ctx, timeout, func() bool { return !slices.ContainsFunc(processes, isRunning) })
 }
 
 // waitFor waits until done returns true. It returns false after the timeout.
@@ -201,14 +203,14 @@ func (p *clusterDir) killRest(ctx context.Context) error {
 			continue
 		}
 		// A guard needs a moment to exit after its server has stopped.
-		one := map[string]process{q.node: q}
-		if q.kind == guarding && waitFor(ctx, time.Second, func() bool { return !p.anyLeft(one) }) {
+
+		if q.kind == guarding && p.awaitExit(ctx, time.Second, q) {
 			continue
 		}
 		if err := p.signal(q, syscall.SIGKILL); err != nil {
 			return fmt.Errorf("kill %s (pid %d): %w", q.kind, q.pid, err)
 		}
-		waitFor(ctx, killTimeout, func() bool { return !p.anyLeft(one) })
+		p.awaitExit(ctx, killTimeout, q)
 	}
 	return p.killServers(ctx)
 }

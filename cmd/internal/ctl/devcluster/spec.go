@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"github.com/rs/zerolog"
 
@@ -21,14 +22,14 @@ func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, 
 		return nil, errors.New("the ramds cannot read the spec from standard input: write it to a file")
 	}
 	loaded, findings, err := specfile.Load(ctx, []string{path}, specfile.Options{
-		Vars: f.vars, VarFiles: f.varFiles, Root: specfile.WorkTree(path), LookupEnv: d.LookupEnv,
+		Vars: f.vars, VarFiles: f.varFiles, Root: specfile.WorkTree(path), LookupEnv: d.Sys.LookupEnv,
 	})
 	if err != nil {
 		return nil, err
 	}
 	// ramctrl plan shows the warnings.
 	if findings.HasErrors() {
-		fmt.Fprintln(d.Stderr, findings.Text(d.Style().Color))
+		fmt.Fprintln(d.Sys.Stderr, findings.Text(d.Style().Color))
 		return nil, errors.New("the spec has errors, so nothing was started: correct the errors above")
 	}
 	return loaded.Spec, nil
@@ -64,21 +65,16 @@ func checkHere(c *spec.Cluster, dir string) error {
 // checkPostgres verifies that the PostgreSQL binaries and system user exist. Otherwise only the first apply would
 // detect that they are missing.
 func checkPostgres(c *spec.Cluster, dir string) error {
-	for _, n := range c.Nodes {
-		if n.Witness {
-			continue
-		}
-		state := filepath.Join(dir, n.Name)
-		inst, err := instance.Open(instance.Config{
-			Cluster: c.Name, Name: n.Name, Major: c.Postgres.Version, BinDir: c.Postgres.BinDir, User: c.Postgres.User,
-			DataDir: filepath.Join(state, "postgres"), StateDir: state, Host: n.Host, Port: n.Ports.Postgres,
-			Logger: zerolog.Nop(),
-		})
-		if err != nil {
-			return err
-		}
+	i := slices.IndexFunc(c.Nodes, func(n spec.Node) bool { return !n.Witness })
+	n := c.Nodes[i] // a valid spec has a data node, and all use the same binaries and user
+	state := filepath.Join(dir, n.Name)
+	inst, err := instance.Open(instance.Config{
+		Cluster: c.Name, Name: n.Name, Major: c.Postgres.Version, BinDir: c.Postgres.BinDir, User: c.Postgres.User,
+		DataDir: filepath.Join(state, "postgres"), StateDir: state, Host: n.Host, Port: n.Ports.Postgres,
+		Logger: zerolog.Nop(),
+	})
+	if err == nil {
 		inst.Close()
-		return nil // all nodes use the same binaries and user
 	}
-	return nil
+	return err
 }

@@ -3,6 +3,7 @@ package devcluster
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -32,24 +33,15 @@ func findRamd(own, path string) (string, error) {
 	if real, err := filepath.EvalSymlinks(own); err == nil {
 		own = real
 	}
-	beside := filepath.Join(filepath.Dir(own), "ramd")
-	for _, candidate := range append([]string{beside}, inPath(path)...) {
-		if info, err := os.Stat(candidate); err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
+	for _, dir := range append([]string{filepath.Dir(own)}, filepath.SplitList(path)...) {
+		candidate := filepath.Join(dir, "ramd")
+		info, err := os.Stat(candidate)
+		if err == nil && filepath.IsAbs(dir) && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
 			return candidate, nil
 		}
 	}
 	return "", fmt.Errorf("ramd is neither in the directory of ramctrl (%s) nor in PATH: "+
 		"install both in one directory, or run make build", filepath.Dir(own))
-}
-
-func inPath(path string) []string {
-	var candidates []string
-	for _, dir := range filepath.SplitList(path) {
-		if filepath.IsAbs(dir) {
-			candidates = append(candidates, filepath.Join(dir, "ramd"))
-		}
-	}
-	return candidates
 }
 
 // start runs a ramd in its own session, so that it outlives this process.
@@ -62,7 +54,7 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 		return nil, fmt.Errorf("open the log of node %s: %w", node, err)
 	}
 	defer log.Close()
-	from, err := log.Seek(0, 2)
+	from, err := log.Seek(0, io.SeekEnd)
 	if err != nil {
 		return nil, err
 	}
@@ -91,10 +83,9 @@ func (p *clusterDir) start(program, node string, environ []string) (*started, er
 
 func (p *clusterDir) arguments(node string) []string {
 	args := []string{
-		"start", "--spec", p.Spec, "--node", node, "--data-dir", p.data(node), "--host-file",
-		p.hostFile(), "--log-format", "text",
+		"start", "--spec", p.Spec, "--node", node, "--data-dir", p.data(node),
+		"--host-file", p.hostFile(), "--log-format", "text", "--key-file", p.keyFile(),
 	}
-	args = append(args, "--key-file", p.keyFile())
 	if root := specfile.WorkTree(p.Spec); root != "" {
 		args = append(args, "--spec-root", root)
 	}
@@ -138,11 +129,7 @@ func (s *started) alive() bool {
 // exitError returns an error with the ramd's exit status and last log lines.
 func (p *clusterDir) exitError(s *started) error {
 	how := "exit status 0"
-	var exit *exec.ExitError
-	switch {
-	case errors.As(s.err, &exit):
-		how = exit.String()
-	case s.err != nil:
+	if s.err != nil {
 		how = s.err.Error()
 	}
 	return fmt.Errorf("ramd of node %s exited (%s). Last lines of its log %s:\n%s", s.node, how, p.log(s.node), p.tail(s.node, s.from))

@@ -2,7 +2,6 @@ package devcluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -46,12 +45,10 @@ func (d *dev) status(ctx context.Context, args []string) error {
 	for i, p := range clusters {
 		r := p.report(ctx)
 		if d.JSON() {
-			encoder := json.NewEncoder(d.Stdout)
-			encoder.SetIndent("", "  ")
-			err = encoder.Encode(r)
+			err = d.PrintJSON(r)
 		} else {
 			if i > 0 {
-				d.printf("")
+				d.Info("")
 			}
 			err = d.show(r)
 		}
@@ -103,8 +100,8 @@ func (p *clusterDir) report(ctx context.Context) report {
 
 func (d *dev) show(r report) error {
 	style := d.Style()
-	d.printf("Dev cluster %s  %s", style.Bold(r.Cluster), r.Dir)
-	d.printf("  of %s\n", relativePath(r.Spec))
+	d.Info("Dev cluster %s  %s", style.Bold(r.Cluster), r.Dir)
+	d.Info("  of %s\n", relativePath(r.Spec))
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "  NODE\tPID\tUP\tADDRESS\tLOG")
@@ -120,15 +117,15 @@ func (d *dev) show(r report) error {
 	if err := table.Flush(); err != nil {
 		return err
 	}
-	d.printf("%s", text.String())
+	d.Info("%s", text.String())
 	if stopped {
-		d.printf("%s\n", style.Notice("Some ramds are not running. Start them with: "+d.command("dev", "up", relativePath(r.Spec))))
+		d.Info("%s\n", style.Notice("Some ramds are not running. Start them with: "+d.command("dev", "up", relativePath(r.Spec))))
 	}
 	if r.Status == nil {
-		d.printf("%s", style.Notice("The cluster is not responding: "+r.Reason))
+		d.Info("%s", style.Notice("The cluster is not responding: "+r.Reason))
 		return nil
 	}
-	return render.Status(d.Stdout, *r.Status, style)
+	return render.Status(d.Sys.Stdout, *r.Status, style)
 }
 
 // env prints the shell variables that connect ramctrl to the dev cluster.
@@ -139,16 +136,16 @@ func (d *dev) env(args []string) error {
 	}
 	if !p.formed() {
 		return fmt.Errorf("the ramds of dev cluster %s have not formed a cluster yet: run %s", p.Cluster,
-			d.command("dev", "up", relativePath(p.Spec)))
+			d.devCommand("up", p))
 	}
 	// ramctrl dsn and ramctrl psql look for the CA certificates next to the token.
 	if err := errors.Join(p.keepToken(), p.copyFromNode(transport.CABundleFile)); err != nil {
 		return err
 	}
-	if d.getenv("RAM_TOKEN") != "" { // it would take precedence over the file
-		fmt.Fprintln(d.Stdout, "unset RAM_TOKEN")
+	if d.Sys.Env("RAM_TOKEN") != "" { // it would take precedence over the file
+		fmt.Fprintln(d.Sys.Stdout, "unset RAM_TOKEN")
 	}
-	_, err = fmt.Fprintf(d.Stdout, "export RAM_ADDR=%s\nexport RAM_TOKEN_FILE=%s\n",
+	_, err = fmt.Fprintf(d.Sys.Stdout, "export RAM_ADDR=%s\nexport RAM_TOKEN_FILE=%s\n",
 		shellWord(strings.Join(p.addresses(), ",")), shellWord(p.tokenFile()))
 	return err
 }

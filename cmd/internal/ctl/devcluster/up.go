@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/render"
+	"github.com/ramhq/ram/reconcile/state"
 	"github.com/ramhq/ram/spec"
 )
 
@@ -58,7 +59,7 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	if err != nil {
 		return err
 	}
-	program, err := findRamd(own, d.getenv("PATH"))
+	program, err := findRamd(own, d.Sys.Env("PATH"))
 	if err != nil {
 		return err
 	}
@@ -80,19 +81,18 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	defer cancel()
 	waiting, err := d.await(ctx, p, cluster, run, fresh)
 	if err != nil {
-		return fmt.Errorf("%w\nTo remove what was started, run: %s\nTo try again, run: %s", err, d.command("dev",
-			"down", relativePath(p.Spec)), d.command("dev", "up", relativePath(p.Spec)))
+		return fmt.Errorf("%w\nTo remove what was started, run: %s\nTo try again, run: %s", err, d.devCommand("down", p), d.devCommand("up", p))
 	}
 	switch took := render.Elapsed(time.Since(began)); {
 	case len(run) == 0:
-		d.printf("%s", d.Style().Good("All ramds are already running."))
+		d.Info("%s", d.Style().Good("All ramds are already running."))
 	case fresh:
-		d.printf("%s", d.Style().Good("The cluster has formed, after "+took+"."))
+		d.Info("%s", d.Style().Good("The cluster has formed, after "+took+"."))
 	default:
-		d.printf("%s", d.Style().Good(fmt.Sprintf("%s started after %s.", count(len(run), "ramd"), took)))
+		d.Info("%s", d.Style().Good(fmt.Sprintf("%s started after %s.", state.Count(len(run), "ramd"), took)))
 	}
 	if len(waiting) > 0 {
-		d.printf("Node %s becomes a member when you apply a spec that contains it.", strings.Join(waiting, ", "))
+		d.Info("Node %s becomes a member when you apply a spec that contains it.", strings.Join(waiting, ", "))
 	}
 	d.printNextSteps(p)
 	return nil
@@ -150,23 +150,23 @@ func (d *dev) startMissing(p *clusterDir, c *spec.Cluster, program string) ([]*s
 	if err := p.save(); err != nil {
 		return nil, err
 	}
-	d.printf("Dev cluster %s in %s:", d.Style().Bold(c.Name), p.dir)
+	d.Info("Dev cluster %s in %s:", d.Style().Bold(c.Name), p.dir)
 	var run []*started
 	for _, n := range c.Nodes {
 		if q, runs := running[n.Name]; runs {
-			d.printf("  node %s  is already running at %s (pid %d)%s", n.Name, apiAddress(n), q.pid, p.watchHint(q))
+			d.Info("  node %s  is already running at %s (pid %d)%s", n.Name, apiAddress(n), q.pid, p.watchHint(q))
 			continue
 		}
-		s, err := p.start(program, n.Name, d.Environ)
+		s, err := p.start(program, n.Name, d.Sys.Environ)
 		if err != nil {
 			return run, err
 		}
 		run = append(run, s)
-		d.printf("  node %s  started at %s (pid %d)", n.Name, apiAddress(n), s.pid)
+		d.Info("  node %s  started at %s (pid %d)", n.Name, apiAddress(n), s.pid)
 	}
 	for _, name := range slices.Sorted(maps.Keys(running)) {
 		if _, wanted := c.Node(name); !wanted {
-			d.printf("  node %s  is no longer in the spec; its ramd (pid %d) runs until dev down", name, running[name].pid)
+			d.Info("  node %s  is no longer in the spec; its ramd (pid %d) runs until dev down", name, running[name].pid)
 		}
 	}
 	return run, nil
@@ -221,15 +221,8 @@ func (d *dev) printNextSteps(p *clusterDir) {
 	for _, line := range lines {
 		width = max(width, len(line[0]))
 	}
-	d.printf("\nNext:")
+	d.Info("\nNext:")
 	for _, line := range lines {
-		d.printf("  %-*s  %s", width, line[0], d.Style().Faint("# "+line[1]))
+		d.Info("  %-*s  %s", width, line[0], d.Style().Faint("# "+line[1]))
 	}
-}
-
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return strconv.Itoa(n) + " " + noun + "s"
 }

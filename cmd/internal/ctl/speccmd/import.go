@@ -2,6 +2,7 @@ package speccmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 
@@ -174,7 +175,7 @@ func (a app) validateGenerated(text []byte) error {
 		a.showDiagnostics(findings)
 	}
 	if findings.HasErrors() {
-		return fmt.Errorf("the spec needs corrections before it can be used")
+		return errors.New("the spec needs corrections before it can be used")
 	}
 	return nil
 }

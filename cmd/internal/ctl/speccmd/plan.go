@@ -1,13 +1,13 @@
 package speccmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 
-	"github.com/google/renameio/v2"
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -183,10 +183,7 @@ func planOffline(path string, p proposal) (api.PlanResponse, error) {
 	if file.Format > api.ObservedFormat || file.Record.Format > state.RecordFormat {
 		return api.PlanResponse{}, fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
 	}
-	want := p.spec
-	if want == nil {
-		want = file.Record.Spec
-	}
+	want := cmp.Or(p.spec, file.Record.Spec)
 	if want == nil {
 		return api.PlanResponse{}, cli.Usagef("%s has no applied spec: specify the spec to plan", path)
 	}
@@ -203,11 +200,7 @@ func (a app) saveObserved(ctx context.Context, client *api.Client, path string) 
 	if err != nil {
 		return err
 	}
-	text, err := json.MarshalIndent(file, "", "  ")
-	if err != nil {
-		return fmt.Errorf("encode the state of the cluster: %w", err)
-	}
-	if err := renameio.WriteFile(path, append(text, '\n'), 0o600); err != nil {
+	if err := saveJSON(path, file); err != nil {
 		return fmt.Errorf("save the state of the cluster: %w", err)
 	}
 	a.Warn("Saved the state of the cluster to %s.", path)
@@ -226,8 +219,8 @@ func (a app) showPlan(p reconcile.Plan) error {
 
 func (a app) savePlan(path string, resp api.PlanResponse, source string) error {
 	saved := savedPlan{Kind: savedPlanKind, Format: savedPlanFormat, Plan: resp.Plan, Spec: resp.Spec, Source: source}
-	if err := saved.save(path); err != nil {
-		return err
+	if err := saveJSON(path, saved); err != nil {
+		return fmt.Errorf("save plan: %w", err)
 	}
 	a.Warn("Saved the plan. Apply it with: ramctrl apply %s", path)
 	return nil

@@ -46,15 +46,13 @@ const (
 	savedPlanFormat = 1
 )
 
-func (s savedPlan) save(path string) error {
-	text, err := json.MarshalIndent(s, "", "  ")
+// saveJSON atomically replaces a file with the JSON encoding of v. Only its owner can read it.
+func saveJSON(path string, v any) error {
+	text, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
-		return fmt.Errorf("encode plan: %w", err)
+		return err
 	}
-	if err := renameio.WriteFile(path, append(text, '\n'), 0o600); err != nil {
-		return fmt.Errorf("save plan: %w", err)
-	}
-	return nil
+	return renameio.WriteFile(path, append(text, '\n'), 0o600)
 }
 
 // readSavedPlan reads a saved plan. The second result is false if the file should be read as a spec instead.

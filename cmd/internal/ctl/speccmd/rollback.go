@@ -1,6 +1,7 @@
 package speccmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -48,9 +49,7 @@ func (a app) rollback(ctx context.Context, number uint64, f applyFlags) error {
 	if revision.Spec == nil {
 		return fmt.Errorf("the spec of revision %d is no longer stored: see ramctrl history", number)
 	}
-	p := proposal{spec: revision.Spec, source: revision.Source, cause: state.TriggerRollback, message: f.message}
-	if p.message == "" {
-		p.message = fmt.Sprintf("rollback to revision %d", number)
-	}
+	message := cmp.Or(f.message, fmt.Sprintf("rollback to revision %d", number))
+	p := proposal{spec: revision.Spec, source: revision.Source, cause: state.TriggerRollback, message: message}
 	return a.apply(ctx, p, f)
 }

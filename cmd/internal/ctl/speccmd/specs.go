@@ -1,6 +1,7 @@
 package speccmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,13 +39,11 @@ func (a app) path(f specFlags, args []string) (string, error) {
 	if len(args) > 0 && f.spec != "" {
 		return "", cli.Usagef("the spec is given twice, as %s and as --spec %s: omit one", args[0], f.spec)
 	}
-	switch {
-	case len(args) > 0:
+	if len(args) > 0 {
 		return args[0], nil
-	case f.spec != "":
-		return f.spec, nil
-	case a.Sys.Env("RAM_SPEC") != "":
-		return a.Sys.Env("RAM_SPEC"), nil
+	}
+	if path := cmp.Or(f.spec, a.Sys.Env("RAM_SPEC")); path != "" {
+		return path, nil
 	}
 	if _, err := os.Stat(defaultSpec); err == nil {
 		return defaultSpec, nil

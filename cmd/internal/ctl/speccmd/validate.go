@@ -150,17 +150,11 @@ func (a app) showValidation(result validation, summary bool) error {
 }
 
 func counted(ds hclspec.Diagnostics) string {
-	plural := func(n int, noun string) string {
-		if n == 1 {
-			return "1 " + noun
-		}
-		return fmt.Sprintf("%d %ss", n, noun)
-	}
 	switch {
 	case ds.Warnings() == 0:
-		return plural(ds.Errors(), "error")
+		return state.Count(ds.Errors(), "error")
 	case ds.Errors() == 0:
-		return plural(ds.Warnings(), "warning")
+		return state.Count(ds.Warnings(), "warning")
 	}
-	return plural(ds.Errors(), "error") + ", " + plural(ds.Warnings(), "warning")
+	return state.Count(ds.Errors(), "error") + ", " + state.Count(ds.Warnings(), "warning")
 }
