@@ -27,8 +27,8 @@ const pollInterval = 50 * time.Millisecond
 // quietTime is how long await waits before printing the reason for waiting.
 const quietTime = 4 * time.Second
 
-// await waits until the cluster has a leader and every started ramd has reported to it. It returns, without waiting for
-// them, the nodes that join only on the next apply.
+// await waits until the cluster has a leader and every started ramd has reported to it. It does not wait for nodes that
+// join only on the next apply, and returns their names.
 func (d *dev) await(ctx context.Context, p *clusterDir, c *spec.Cluster, run []*started, fresh bool) (waiting []string, err error) {
 	lastReason, quiet := "", time.Now().Add(quietTime)
 	for {
@@ -67,7 +67,7 @@ func (p *clusterDir) waitError(ctx context.Context, run []*started, reason strin
 
 // notReady returns the reason why the cluster is not ready, or an empty reason if it is.
 func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*started, fresh bool) (waiting []string, reason string, err error) {
-	if err := p.keepToken(); err != nil {
+	if err := p.copyToken(); err != nil {
 		return nil, "", err
 	}
 	if !p.formed() {
@@ -86,7 +86,7 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 	if status.Raft.Leader == "" || !status.Raft.HasQuorum {
 		return nil, "the ramds have no leader yet", nil
 	}
-	members, err := expected(request, client, c, status, fresh)
+	members, err := expectedMembers(request, client, c, status, fresh)
 	if err != nil {
 		return nil, err.Error(), nil
 	}
@@ -105,9 +105,9 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 	return waiting, "", nil
 }
 
-// expected returns the nodes that become members without an apply. In a new cluster, all nodes do. In an existing one,
+// expectedMembers returns the nodes that become members without an apply. In a new cluster, all nodes do. In an existing one,
 // only the voters and the nodes of the applied spec do.
-func expected(ctx context.Context, client *api.Client, c *spec.Cluster, status status.Status, fresh bool) ([]string, error) {
+func expectedMembers(ctx context.Context, client *api.Client, c *spec.Cluster, status status.Status, fresh bool) ([]string, error) {
 	names := slices.Clone(status.Raft.Voters)
 	if !fresh {
 		if status.Revision == 0 {
@@ -158,9 +158,9 @@ func (p *clusterDir) formed() bool {
 	return err == nil
 }
 
-// keepToken copies the admin token out of the directory of its node, which may be removed. Rotating the cluster's
-// secrets replaces the token, so every use of the copy begins with this call.
-func (p *clusterDir) keepToken() error { return p.copyFromNode(statedir.AdminToken) }
+// copyToken copies the admin token out of the directory of its node, which may be removed. Rotating the cluster's
+// secrets replaces the token, so call this before each use of the copy.
+func (p *clusterDir) copyToken() error { return p.copyFromNode(statedir.AdminToken) }
 
 // copyFromNode copies the most recently written of the nodes' files with the given name to the cluster's directory. A
 // stopped node may have an outdated one. It does nothing if no node has the file or the copy is current.
@@ -196,7 +196,7 @@ func (p *clusterDir) client(addrs ...string) (*api.Client, error) {
 	if len(addrs) == 0 {
 		addrs = p.addresses()
 	}
-	if err := p.keepToken(); err != nil {
+	if err := p.copyToken(); err != nil {
 		return nil, err
 	}
 	token, err := os.ReadFile(p.tokenFile())

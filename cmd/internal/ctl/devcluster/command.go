@@ -58,11 +58,12 @@ func (d *dev) upCommand() *cobra.Command {
 		Use:   "up SPEC",
 		Short: "Start a dev cluster",
 		Long: `Start a ramd in the background for each node of the spec, and wait for the
-cluster to form. Running nodes are left alone, so you can rerun this command to
-start a node that was added to the spec or killed. Omitted flags keep their
+cluster to form. Running nodes are not affected, so you can rerun this command
+to start a node that was added to the spec or killed. Omitted flags keep their
 values from the previous run.
 
-PostgreSQL is set up by "ramctrl apply", or immediately with --watch.`,
+This does not create the PostgreSQL servers: run "ramctrl apply" next, or add
+--watch to apply the spec automatically.`,
 		Example: `  ramctrl dev up examples/quickstart.hcl
   ramctrl dev up --watch cluster.hcl
   ramctrl dev up --var version=16 --dir /tmp/try examples/five-nodes.hcl`,
@@ -113,8 +114,8 @@ func (d *dev) downCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "down [SPEC]",
 		Short: "Stop a dev cluster and delete its data",
-		Long: `Stop all ramd and PostgreSQL processes of the dev cluster, including any left
-behind by a killed ramd, and delete its directory with all data. Nothing else is
+		Long: `Stop all ramd and PostgreSQL processes of the dev cluster, including servers
+whose ramd was killed, and delete its directory with all data. Nothing else is
 affected. SPEC is optional if there is only one dev cluster.`,
 		Example: `  ramctrl dev down
   ramctrl dev down --keep examples/quickstart.hcl`,

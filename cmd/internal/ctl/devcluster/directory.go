@@ -38,14 +38,14 @@ type member struct {
 
 const stateFormat = 1
 
-// clusterDir is the directory of one dev cluster. It has a directory for each ramd, and nothing
-// outside of it belongs to the cluster.
+// clusterDir is the directory of one dev cluster. It has a subdirectory for each ramd, and contains all files of the
+// cluster.
 type clusterDir struct {
 	dir string // absolute, without symbolic links
 	savedState
 }
 
-var errNone = errors.New("no dev cluster")
+var errNoCluster = errors.New("no dev cluster")
 
 func statePath(dir string) string           { return filepath.Join(dir, "dev.json") }
 func (p *clusterDir) data(n string) string  { return filepath.Join(p.dir, n) }
@@ -84,7 +84,7 @@ func (d *dev) directory(cluster string) (string, error) {
 	return resolved(dir)
 }
 
-// resolved follows symbolic links as far as the path exists.
+// resolved returns an absolute path, with the symbolic links in its existing part evaluated.
 func resolved(path string) (string, error) {
 	path, err := filepath.Abs(path)
 	if err != nil {
@@ -98,12 +98,12 @@ func resolved(path string) (string, error) {
 	return filepath.Join(parent, filepath.Base(path)), err
 }
 
-// open reads the dev cluster in dir. It returns errNone if dir is missing or empty, and another error if dir was not
+// open reads the dev cluster in dir. It returns errNoCluster if dir is missing or empty, and another error if dir was not
 // created by ramctrl dev.
 func open(dir string) (*clusterDir, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0 {
-		return nil, fmt.Errorf("%w in %s: start one with ramctrl dev up SPEC", errNone, dir)
+		return nil, fmt.Errorf("%w in %s: start one with ramctrl dev up SPEC", errNoCluster, dir)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the dev directory: %w", err)
@@ -157,8 +157,8 @@ func (p *clusterDir) save() error {
 	return nil
 }
 
-// claim locks the directory against concurrent dev up and dev down commands.
-func (p *clusterDir) claim() (release func(), err error) {
+// lock locks the directory against concurrent dev up and dev down commands.
+func (p *clusterDir) lock() (release func(), err error) {
 	dir, err := os.Open(p.dir)
 	if err != nil {
 		return nil, err
@@ -242,10 +242,10 @@ func (d *dev) find(args []string) (*clusterDir, error) {
 		}
 		return nil, fmt.Errorf("there are %d dev clusters: name the spec of one of them (%s)", len(clusters), strings.Join(specs, ", "))
 	case len(args) > 0:
-		return nil, fmt.Errorf("%w was started from %s: start it with %s, or name its directory with --dir", errNone,
+		return nil, fmt.Errorf("%w was started from %s: start it with %s, or name its directory with --dir", errNoCluster,
 			args[0], d.command("dev", "up", args[0]))
 	}
-	return nil, fmt.Errorf("%w was started: start one with ramctrl dev up SPEC, or name its directory with --dir", errNone)
+	return nil, fmt.Errorf("%w was started: start one with ramctrl dev up SPEC, or name its directory with --dir", errNoCluster)
 }
 
 // all returns the dev clusters in the default directory. If args names a spec or a cluster, it returns only those that

@@ -15,11 +15,11 @@ func TestOnlyADirectoryWithItsOwnStateFileIsADevCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	made := filepath.Join(root, "made")
-	if _, err := create(made, savedState{Cluster: "demo", Spec: "/srv/c.hcl"}); err != nil {
+	created := filepath.Join(root, "created")
+	if _, err := create(created, savedState{Cluster: "demo", Spec: "/srv/c.hcl"}); err != nil {
 		t.Fatal(err)
 	}
-	mark, err := os.ReadFile(statePath(made))
+	marker, err := os.ReadFile(statePath(created))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,13 +37,13 @@ func TestOnlyADirectoryWithItsOwnStateFileIsADevCluster(t *testing.T) {
 		rule, dir string
 		want      string // part of the error; empty for none
 	}{
-		{"one that was made", made, ""},
-		{"one that is not there", filepath.Join(root, "absent"), "no dev cluster in"},
-		{"one that is empty", filepath.Join(root, "empty"), "no dev cluster in"},
-		{"one with files and no mark", fill("files", "notes", nil), "was not created by ramctrl dev"},
-		{"one with a damaged mark", fill("damaged", "dev.json", []byte("{")), "was not created by ramctrl dev"},
-		{"one with a mark that was copied", fill("copied", "dev.json", mark), "was not created by ramctrl dev"},
-		{"one of a newer ramctrl", fill("newer", "dev.json", []byte(`{"format":99,"dir":"`+filepath.Join(root, "newer")+`"}`)), "newer ramctrl"},
+		{"a created directory", created, ""},
+		{"a missing directory", filepath.Join(root, "absent"), "no dev cluster in"},
+		{"an empty directory", filepath.Join(root, "empty"), "no dev cluster in"},
+		{"files without a state file", fill("files", "notes", nil), "was not created by ramctrl dev"},
+		{"a damaged state file", fill("damaged", "dev.json", []byte("{")), "was not created by ramctrl dev"},
+		{"a copied state file", fill("copied", "dev.json", marker), "was not created by ramctrl dev"},
+		{"a state file of a newer ramctrl", fill("newer", "dev.json", []byte(`{"format":99,"dir":"`+filepath.Join(root, "newer")+`"}`)), "newer ramctrl"},
 	} {
 		t.Run(test.rule, func(t *testing.T) {
 			p, err := open(test.dir)
@@ -56,29 +56,29 @@ func TestOnlyADirectoryWithItsOwnStateFileIsADevCluster(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("error %v, want %q", err, test.want)
 			}
-			if absent := strings.HasPrefix(test.want, "no dev"); absent != errors.Is(err, errNone) {
-				t.Errorf("errNone is %t for %v", !absent, err)
+			if absent := strings.HasPrefix(test.want, "no dev"); absent != errors.Is(err, errNoCluster) {
+				t.Errorf("errNoCluster is %t for %v", !absent, err)
 			}
 		})
 	}
 }
 
-func TestOnlyOneCommandWorksOnADevCluster(t *testing.T) {
+func TestTheDirectoryLockIsExclusive(t *testing.T) {
 	p, err := create(filepath.Join(t.TempDir(), "dev"), savedState{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	release, err := p.claim()
+	release, err := p.lock()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.claim(); err == nil || !strings.Contains(err.Error(), "running in "+p.dir) {
-		t.Errorf("second claim: %v", err)
+	if _, err := p.lock(); err == nil || !strings.Contains(err.Error(), "running in "+p.dir) {
+		t.Errorf("second lock: %v", err)
 	}
 	release()
-	release, err = p.claim()
+	release, err = p.lock()
 	if err != nil {
-		t.Fatalf("claim after release: %v", err)
+		t.Fatalf("lock after release: %v", err)
 	}
 	release()
 }

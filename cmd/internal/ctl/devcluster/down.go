@@ -30,7 +30,7 @@ func (d *dev) down(ctx context.Context, args []string, keep bool) error {
 	if err != nil {
 		return err
 	}
-	release, err := p.claim()
+	release, err := p.lock()
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (p *clusterDir) stop(ctx context.Context, keep bool) (stopped, error) {
 		if err != nil {
 			return total, err
 		}
-		if err := p.killRest(ctx); err != nil {
+		if err := p.killOrphans(ctx); err != nil {
 			return total, err
 		}
 		if len(left) == 0 && servers == 0 && len(p.processes()) == 0 {
@@ -137,8 +137,7 @@ func waitFor(ctx context.Context, timeout time.Duration, done func() bool) bool 
 	return true
 }
 
-// stopServers stops all servers at once through their guards. Data that will be deleted needs no
-// checkpoint.
+// stopServers stops all servers concurrently through their guards. Data that will be deleted needs no checkpoint.
 func (p *clusterDir) stopServers(ctx context.Context, keep bool) (servers int, outside []string, err error) {
 	nodes, err := p.nodeDirs()
 	if err != nil {
@@ -171,9 +170,9 @@ func (p *clusterDir) stopServers(ctx context.Context, keep bool) (servers int, o
 
 // stopServer stops a node's server and returns its data directory, or "" if the node has no guard.
 func (p *clusterDir) stopServer(ctx context.Context, node string, mode guard.Mode) (dataDir string, err error) {
-	hello, cancel := context.WithTimeout(ctx, 5*time.Second)
+	connectCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	client, err := guard.Connect(hello, p.guard(node))
+	client, err := guard.Connect(connectCtx, p.guard(node))
 	if errors.Is(err, guard.ErrNoGuard) {
 		return "", nil
 	}
@@ -195,16 +194,16 @@ func (p *clusterDir) stopServer(ctx context.Context, node string, mode guard.Mod
 	}
 }
 
-// killRest kills orphaned processes: unresponsive guards, poolers, programs that build a data directory, and servers
+// killOrphans kills orphaned processes: unresponsive guards, poolers, programs that build a data directory, and servers
 // whose guard was killed.
-func (p *clusterDir) killRest(ctx context.Context) error {
+func (p *clusterDir) killOrphans(ctx context.Context) error {
 	for _, q := range p.processes() {
 		if q.kind == ramd {
 			continue
 		}
 		// A guard needs a moment to exit after its server has stopped.
 
-		if q.kind == guarding && p.awaitExit(ctx, time.Second, q) {
+		if q.kind == guardProcess && p.awaitExit(ctx, time.Second, q) {
 			continue
 		}
 		if err := p.signal(q, syscall.SIGKILL); err != nil {

@@ -18,8 +18,8 @@ import (
 type kind string
 
 const (
-	ramd     kind = "ramd"
-	guarding kind = "guard"
+	ramd         kind = "ramd"
+	guardProcess kind = "guard"
 	// pooler runs PgBouncer, which exits with it.
 	pooler kind = "pooler"
 	// program is a PostgreSQL program that builds a data directory.
@@ -62,17 +62,17 @@ func (p *clusterDir) identify(pid int) (process, bool) {
 	q := process{pid: pid, args: args}
 	switch {
 	case len(args) > 1 && args[1] == "start":
-		q.kind, q.node = ramd, p.nodeOf(after(args, "--data-dir"))
-		return q, q.node != "" && p.data(q.node) == after(args, "--data-dir")
+		q.kind, q.node = ramd, p.nodeOf(flagValue(args, "--data-dir"))
+		return q, q.node != "" && p.data(q.node) == flagValue(args, "--data-dir")
 	case len(args) == 2 && args[1] == "guard":
 		log, err := os.Readlink(procPath(pid, "fd/2"))
-		q.kind, q.node = guarding, p.nodeOf(log)
+		q.kind, q.node = guardProcess, p.nodeOf(log)
 		return q, err == nil && q.node != "" && filepath.Base(log) == "guard.log"
 	case len(args) > 1 && args[1] == "pooler":
 		log, err := os.Readlink(procPath(pid, "fd/2"))
 		q.kind, q.node = pooler, p.nodeOf(log)
 		return q, err == nil && q.node != "" && strings.HasPrefix(filepath.Base(log), "pgbouncer")
-	case slices.Contains(builders, filepath.Base(args[0])):
+	case slices.Contains(dataDirPrograms, filepath.Base(args[0])):
 		for _, arg := range args {
 			if i := strings.IndexByte(arg, '/'); i >= 0 {
 				if q.kind, q.node = program, p.nodeOf(arg[i:]); q.node != "" {
@@ -84,9 +84,9 @@ func (p *clusterDir) identify(pid int) (process, bool) {
 	return process{}, false
 }
 
-// builders are the programs that build data directories. They may run for a moment after their
+// dataDirPrograms are the programs that build data directories. They may run for a moment after their
 // ramd was killed.
-var builders = []string{"initdb", "pg_basebackup", "pg_rewind"}
+var dataDirPrograms = []string{"initdb", "pg_basebackup", "pg_rewind"}
 
 // nodeOf returns the node whose directory contains path, or "".
 func (p *clusterDir) nodeOf(path string) string {
@@ -98,7 +98,7 @@ func (p *clusterDir) nodeOf(path string) string {
 	return node
 }
 
-func after(args []string, flag string) string {
+func flagValue(args []string, flag string) string {
 	if i := slices.Index(args, flag); i >= 0 && i+1 < len(args) {
 		return args[i+1]
 	}

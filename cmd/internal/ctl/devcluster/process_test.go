@@ -44,7 +44,7 @@ func standIn(t *testing.T, stderr string, argv ...string) int {
 	return cmd.Process.Pid
 }
 
-func ended(pid int) bool {
+func exited(pid int) bool {
 	stat, err := os.ReadFile(procPath(pid, "stat"))
 	return err != nil || strings.Contains(string(stat), ") Z ")
 }
@@ -66,14 +66,14 @@ func TestOnlyProcessesOfTheDevClusterAreSignalled(t *testing.T) {
 		rule   string
 		stderr string
 		argv   []string
-		want   kind // empty: not ours
+		want   kind // empty if the process does not belong to the cluster
 	}{
 		{"a ramd on a node's directory", "", []string{"ramd", "start", "--node", "a", "--data-dir", p.data("a")}, ramd},
 		{"a ramd on a directory with a longer name", "", []string{"ramd", "start", "--data-dir", p.dir + "-other/a"}, ""},
 		{"a ramd on the dev directory itself", "", []string{"ramd", "start", "--data-dir", p.dir}, ""},
 		{"a ramd on a directory further below", "", []string{"ramd", "start", "--data-dir", p.data("a") + "/x"}, ""},
-		{"another command about a node's directory", "", []string{"ramd", "status", "--data-dir", p.data("a")}, ""},
-		{"a guard that logs to a node's directory", filepath.Join(p.data("a"), "guard.log"), []string{"ramd", "guard"}, guarding},
+		{"another ramd command with a node's directory", "", []string{"ramd", "status", "--data-dir", p.data("a")}, ""},
+		{"a guard that logs to a node's directory", filepath.Join(p.data("a"), "guard.log"), []string{"ramd", "guard"}, guardProcess},
 		{"a guard that logs elsewhere", filepath.Join(root, "guard.log"), []string{"ramd", "guard"}, ""},
 		{"a pooler that logs to a node's directory", filepath.Join(p.data("a"), "pgbouncer-read.log"), []string{"ramd", "pooler", "read"}, pooler},
 		{"a pooler that logs elsewhere", filepath.Join(root, "pgbouncer.log"), []string{"ramd", "pooler", "write"}, ""},
@@ -101,9 +101,9 @@ func TestOnlyProcessesOfTheDevClusterAreSignalled(t *testing.T) {
 			}
 			waitFor(t.Context(), time.Minute, func() bool {
 				stat, _ := os.ReadFile(procPath(pid, "stat"))
-				return ended(pid) || strings.Contains(string(stat), ") T ")
+				return exited(pid) || strings.Contains(string(stat), ") T ")
 			})
-			if got, want := ended(pid), test.want != ""; got != want {
+			if got, want := exited(pid), test.want != ""; got != want {
 				t.Errorf("the process has exited: %t, want %t", got, want)
 			}
 		})

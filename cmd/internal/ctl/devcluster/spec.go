@@ -21,22 +21,22 @@ func (d *dev) load(ctx context.Context, path string, f upFlags) (*spec.Cluster, 
 	if path == specfile.Stdin {
 		return nil, errors.New("the ramds cannot read the spec from standard input: write it to a file")
 	}
-	loaded, findings, err := specfile.Load(ctx, []string{path}, specfile.Options{
+	loaded, diagnostics, err := specfile.Load(ctx, []string{path}, specfile.Options{
 		Vars: f.vars, VarFiles: f.varFiles, Root: specfile.WorkTree(path), LookupEnv: d.Sys.LookupEnv,
 	})
 	if err != nil {
 		return nil, err
 	}
 	// ramctrl plan shows the warnings.
-	if findings.HasErrors() {
-		fmt.Fprintln(d.Sys.Stderr, findings.Text(d.Style().Color))
+	if diagnostics.HasErrors() {
+		fmt.Fprintln(d.Sys.Stderr, diagnostics.Text(d.Style().Color))
 		return nil, errors.New("the spec has errors, so nothing was started: correct the errors above")
 	}
 	return loaded.Spec, nil
 }
 
-// checkHere verifies that all nodes of the spec can run on this machine in dir.
-func checkHere(c *spec.Cluster, dir string) error {
+// checkRunnable verifies that all nodes of the spec can run on this machine in dir.
+func checkRunnable(c *spec.Cluster, dir string) error {
 	var problems []error
 	for _, n := range c.Nodes {
 		if !transport.IsLoopback(n.Host) {

@@ -29,11 +29,11 @@ type started struct {
 }
 
 // findRamd returns the path of the ramd binary next to ramctrl, or else the first one in PATH.
-func findRamd(own, path string) (string, error) {
-	if real, err := filepath.EvalSymlinks(own); err == nil {
-		own = real
+func findRamd(ramctrl, path string) (string, error) {
+	if real, err := filepath.EvalSymlinks(ramctrl); err == nil {
+		ramctrl = real
 	}
-	for _, dir := range append([]string{filepath.Dir(own)}, filepath.SplitList(path)...) {
+	for _, dir := range append([]string{filepath.Dir(ramctrl)}, filepath.SplitList(path)...) {
 		candidate := filepath.Join(dir, "ramd")
 		info, err := os.Stat(candidate)
 		if err == nil && filepath.IsAbs(dir) && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
@@ -41,10 +41,10 @@ func findRamd(own, path string) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("ramd is neither in the directory of ramctrl (%s) nor in PATH: "+
-		"install both in one directory, or run make build", filepath.Dir(own))
+		"install both in one directory, or run make build", filepath.Dir(ramctrl))
 }
 
-// start runs a ramd in its own session, so that it outlives this process.
+// start runs a ramd in a new session, so that it outlives this process.
 func (p *clusterDir) start(program, node string, environ []string) (*started, error) {
 	if err := makeAll(p.data(node)); err != nil {
 		return nil, fmt.Errorf("could not create the directory of node %s: %w", node, err)

@@ -19,7 +19,7 @@ type report struct {
 	Cluster string `json:"cluster"`
 	Dir     string `json:"dir"`
 	Spec    string `json:"spec"`
-	// Ramds are those that were ever started, in the order of the spec.
+	// Ramds lists every ramd that was ever started, in the order of the spec.
 	Ramds []ramdReport `json:"ramds"`
 	// Status is the cluster status. If no ramd responds, it is nil and Reason is set.
 	Status *status.Status `json:"status,omitempty"`
@@ -139,7 +139,7 @@ func (d *dev) env(args []string) error {
 			d.devCommand("up", p))
 	}
 	// ramctrl dsn and ramctrl psql look for the CA certificates next to the token.
-	if err := errors.Join(p.keepToken(), p.copyFromNode(transport.CABundleFile)); err != nil {
+	if err := errors.Join(p.copyToken(), p.copyFromNode(transport.CABundleFile)); err != nil {
 		return err
 	}
 	if d.Sys.Env("RAM_TOKEN") != "" { // it would take precedence over the file

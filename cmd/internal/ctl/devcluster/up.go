@@ -55,11 +55,11 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	if err != nil {
 		return err
 	}
-	own, err := os.Executable()
+	self, err := os.Executable()
 	if err != nil {
 		return err
 	}
-	program, err := findRamd(own, d.Sys.Env("PATH"))
+	program, err := findRamd(self, d.Sys.Env("PATH"))
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	if err != nil {
 		return err
 	}
-	release, err := p.claim()
+	release, err := p.lock()
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, 
 	if err != nil {
 		return nil, err
 	}
-	if err := checkHere(c, dir); err != nil {
+	if err := checkRunnable(c, dir); err != nil {
 		return nil, err
 	}
 	now := savedState{Cluster: c.Name, Vars: f.vars, Watch: f.watch}
@@ -119,7 +119,7 @@ func (d *dev) prepareDir(c *spec.Cluster, path string, f upFlags) (*clusterDir, 
 		now.VarFiles = append(now.VarFiles, abs)
 	}
 	p, err := open(dir)
-	if errors.Is(err, errNone) {
+	if errors.Is(err, errNoCluster) {
 		return create(dir, now)
 	}
 	if err != nil {
@@ -194,8 +194,7 @@ func (p *clusterDir) addNodes(c *spec.Cluster) {
 	}
 }
 
-// removeIfUnused deletes a directory that holds only the state file, after nothing could be
-// started.
+// removeIfUnused deletes the directory if it contains only the state file, that is, if no ramd was ever started in it.
 func (d *dev) removeIfUnused(p *clusterDir) error {
 	entries, err := os.ReadDir(p.dir)
 	if err != nil || len(entries) != 1 {

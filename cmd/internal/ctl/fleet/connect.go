@@ -75,8 +75,8 @@ func readTokens(path string) (tokens, error) {
 	return t, nil
 }
 
-// of returns the token of a cluster. An entry for the path of the spec takes precedence over one for its name.
-func (t tokens) of(s Spec) (string, error) {
+// lookup returns the token of a cluster. An entry for the path of the spec takes precedence over one for its name.
+func (t tokens) lookup(s Spec) (string, error) {
 	value := cmp.Or(t.values[filepath.Clean(s.Path)], t.values[s.Cluster.Name])
 	if value == "" {
 		return "", fmt.Errorf("%s has no token for this cluster: add the line \"%s TOKEN\"", t.path, s.Cluster.Name)
@@ -98,7 +98,7 @@ func (t tokens) connect(a *cli.App, s Spec) (*api.Client, error) {
 	if err := s.Problem(); err != nil {
 		return nil, err
 	}
-	token, err := t.of(s)
+	token, err := t.lookup(s)
 	if err != nil {
 		return nil, err
 	}

@@ -52,11 +52,11 @@ func (a app) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status",
 		Short: "Show the sync status and any pending plan",
-		Long: `Show the state of the source, the current commit, and the head of the branch. If the
-head is not applied, also show the reason and its plan.
+		Long: `Show the state of the source, the current commit, and the head of the branch. If
+the head is not applied, also show the reason and the plan for it.
 
-The state is synced, out_of_sync, awaiting_approval, awaiting_window, suspended, failed
-or unreachable.`,
+The state is synced, out_of_sync, awaiting_approval, awaiting_window, suspended,
+failed or unreachable.`,
 		Example: `  ramctrl source status
   ramctrl source status -o json | jq -r .source.state`,
 		Args: cobra.NoArgs,
@@ -109,7 +109,8 @@ func (a app) syncCommand() *cobra.Command {
 		Use:   "sync",
 		Short: "Fetch the source now",
 		Long: `Fetch the source now and show the result. This does not wait for the rollout;
-use "ramctrl wait" for that. It does not clear a suspension or an override.
+use "ramctrl wait" for that. It does not end a suspension or undo a manual
+change of the spec; use "ramctrl source resume" for that.
 
 The exit code is 1 if the state is failed or unreachable.`,
 		Example: `  git push && ramctrl source sync
@@ -132,8 +133,9 @@ func (a app) suspendCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "suspend",
 		Short: "Stop applying new commits",
-		Long: `Stop applying new commits until ramctrl source resume, or for a limited time. Failover,
-drift repair and a rollout in progress continue; ramctrl pause stops those.`,
+		Long: `Stop applying new commits until "ramctrl source resume", or for a limited time.
+Failover, drift repair and a rollout in progress continue; use "ramctrl pause"
+to stop those too.`,
 		Example: `  ramctrl source suspend --for 4h --reason "incident 4711"`,
 		Args:    cobra.NoArgs,
 	}
@@ -159,9 +161,9 @@ func (a app) resumeCommand() *cobra.Command {
 		Long: `Clear any suspension or override, and apply the head of the branch. The usual
 approval rules apply.
 
-Clearing an override reverts manual spec changes that were not committed, so the
-command first shows the plan and prompts for confirmation. It requires the admin
-role.`,
+An override is a spec change that did not come from Git, such as one made by
+"ramctrl apply". Clearing it reverts that change and requires the admin role,
+and the command first shows the plan and prompts for confirmation.`,
 		Example: `  ramctrl source resume
   ramctrl source resume --auto-approve`,
 		Args: cobra.NoArgs,

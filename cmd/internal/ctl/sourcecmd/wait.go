@@ -24,12 +24,12 @@ func (a app) waitCommand() *cobra.Command {
 		Short: "Wait until a commit is applied on all nodes",
 		Long: `Wait until a commit from the Git source, or one of its descendants, is applied
 on all nodes. The command keeps waiting while the commit awaits a fetch, an
-approval or a maintenance window, and during leader elections. Requires only the
-viewer role.
+approval or a maintenance window, and during leader elections. It requires only
+the viewer role.
 
 The exit code is 0 if the commit is applied, and 1 if it is rejected, it fails,
-or the timeout expires. A commit that was rejected or has failed still exits
-with 1 after a descendant is applied; wait for the descendant instead.`,
+or the timeout expires. For a rejected or failed commit, the exit code is 1 even
+after a descendant is applied; wait for the descendant instead.`,
 		Example: `  ramctrl wait --commit "$(git rev-parse HEAD)" --timeout 10m`,
 		Args:    cobra.NoArgs,
 	}

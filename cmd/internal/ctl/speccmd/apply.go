@@ -41,17 +41,18 @@ func (a app) applyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply [SPEC|PLANFILE]",
 		Short: "Change the cluster to match the spec",
-		Long: `Show the plan, prompt for confirmation, and execute the plan as a run. ramctrl
-follows the run until it finishes, but the run executes in the cluster and
-survives Ctrl-C or the failure of any single node. Afterwards, ramctrl waits for
-new poolers to accept connections, and warns about any that do not.
+		Long: `Show the plan, prompt for confirmation, and execute the plan. The execution is
+called a run, and ramctrl shows its progress until it finishes. The run takes
+place in the cluster, so it continues after Ctrl-C or the failure of any single
+node. Afterwards, ramctrl waits for new poolers to accept connections, and warns
+about any that do not.
 
-SPEC is resolved as in "ramctrl plan". PLANFILE is a plan saved by
+SPEC has the same defaults as in "ramctrl plan". PLANFILE is a plan saved by
 "ramctrl plan --out". A saved plan is applied exactly as shown, and is rejected
 if the cluster or the file has changed since it was created.
 
-If ramd watches a spec file and a destructive change to it awaits approval,
---allow-destroy without SPEC applies that change.
+If ramd watches a spec file (ramd start --watch) and a destructive change to it
+awaits approval, --allow-destroy without SPEC applies that change.
 
 If the spec has maintenance windows, restarts wait for the next one, and ramctrl
 exits with 0 once the other steps are complete. --now restarts immediately, even
@@ -106,7 +107,7 @@ func (a app) followRun(ctx context.Context, run uint64, timeout time.Duration) e
 // maxReplans limits how often apply plans again after the cluster has changed.
 const maxReplans = 10
 
-// apply shows the plan, asks for confirmation, applies the spec and follows the run.
+// apply shows the plan, prompts for confirmation, applies the spec and follows the run.
 func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 	client, err := a.Client()
 	if err != nil {
@@ -161,8 +162,7 @@ func (a app) waitingSpec(ctx context.Context, client *api.Client, p proposal) (p
 	return p, nil
 }
 
-// confirmPlan shows the plan and asks for confirmation. It returns no plan when there is
-// nothing to do.
+// confirmPlan shows the plan and prompts for confirmation. It returns no plan when there is nothing to do.
 func (a app) confirmPlan(ctx context.Context, plan *reconcile.Plan, p proposal, f applyFlags) (*reconcile.Plan, error) {
 	if p.plan != nil {
 		if err := p.checkAgainst(*plan); err != nil {

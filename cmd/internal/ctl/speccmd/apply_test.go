@@ -82,33 +82,33 @@ func TestApplySendsTheSpecWithItsText(t *testing.T) {
 func TestApplyNeedsConfirmation(t *testing.T) {
 	destructive := onePlan("x")
 	destructive.Summary.Destructive = true
-	blocked := reconcile.Plan{Cluster: "demo", Blocked: []reconcile.Blocker{{Reason: "node b is away"}}}
+	blocked := reconcile.Plan{Cluster: "demo", Blocked: []reconcile.Blocker{{Reason: "node b is unreachable"}}}
 	rejected := onePlan("x")
 	rejected.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
 	no, short := "no\n", "y\n"
 	cases := map[string]struct {
-		plan    reconcile.Plan
-		answers *string
-		args    []string
-		code    int
-		says    string
+		plan     reconcile.Plan
+		input    *string
+		args     []string
+		code     int
+		wantText string
 	}{
-		"no terminal":          {onePlan("x"), nil, nil, 1, "add --auto-approve to skip the prompt"},
-		"the user enters no":   {onePlan("x"), &no, nil, 1, "not confirmed: nothing was changed"},
-		"the user enters y":    {onePlan("x"), &short, nil, 1, "not confirmed: nothing was changed"},
-		"it destroys":          {destructive, nil, []string{"--auto-approve"}, 1, "add --allow-destroy to proceed"},
-		"it is refused":        {rejected, nil, []string{"--auto-approve"}, 1, "the cluster rejected this spec"},
-		"all of it is blocked": {blocked, nil, []string{"--auto-approve"}, 1, "nothing can be changed now"},
-		"there is nothing":     {reconcile.Plan{Cluster: "demo", Revision: 3}, nil, nil, 0, ""},
+		"no terminal":        {onePlan("x"), nil, nil, 1, "add --auto-approve to skip the prompt"},
+		"the user enters no": {onePlan("x"), &no, nil, 1, "not confirmed: nothing was changed"},
+		"the user enters y":  {onePlan("x"), &short, nil, 1, "not confirmed: nothing was changed"},
+		"a destructive plan": {destructive, nil, []string{"--auto-approve"}, 1, "add --allow-destroy to proceed"},
+		"a rejected plan":    {rejected, nil, []string{"--auto-approve"}, 1, "the cluster rejected this spec"},
+		"a blocked plan":     {blocked, nil, []string{"--auto-approve"}, 1, "nothing can be changed now"},
+		"an empty plan":      {reconcile.Plan{Cluster: "demo", Revision: 3}, nil, nil, 0, ""},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := planning(t)
 				f.Always("POST /plan", api.PlanResponse{Plan: c.plan, Spec: ctltest.Spec()})
-				got := ctltest.Operator{Cluster: f, Input: c.answers}.Run(t.Context(), append([]string{"apply"}, c.args...)...)
-				if got.Code != c.code || !strings.Contains(got.Stderr, c.says) {
-					t.Errorf("%+v, want code %d and %q", got, c.code, c.says)
+				got := ctltest.Operator{Cluster: f, Input: c.input}.Run(t.Context(), append([]string{"apply"}, c.args...)...)
+				if got.Code != c.code || !strings.Contains(got.Stderr, c.wantText) {
+					t.Errorf("%+v, want code %d and %q", got, c.code, c.wantText)
 				}
 				if n := f.Made("POST /apply"); n != 0 {
 					t.Errorf("%d requests to apply", n)
@@ -167,7 +167,7 @@ func TestAllowDestroyAppliesAWaitingWatchedSpec(t *testing.T) {
 
 // A stale plan is recomputed and shown again. The last plan shown is the one applied.
 func TestApplyPlansAgainWhenThePlanIsStale(t *testing.T) {
-	for name, who := range map[string]func(*ctltest.Cluster) ctltest.Operator{
+	for name, newOperator := range map[string]func(*ctltest.Cluster) ctltest.Operator{
 		"approved beforehand": func(f *ctltest.Cluster) ctltest.Operator { return ctltest.Operator{Cluster: f} },
 		"prompts again":       func(f *ctltest.Cluster) ctltest.Operator { return ctltest.Typing(f, "yes\nyes\n") },
 	} {
@@ -187,7 +187,7 @@ func TestApplyPlansAgainWhenThePlanIsStale(t *testing.T) {
 				if name == "approved beforehand" {
 					args = append(args, "--auto-approve")
 				}
-				got := who(f).Run(t.Context(), args...)
+				got := newOperator(f).Run(t.Context(), args...)
 				var request api.ApplyRequest
 				f.Sent("POST /apply", &request)
 				if got.Code != 0 || request.Base.Observed != "new" || strings.Count(got.Stdout, "Plan: 0 to add") != 2 {
@@ -214,10 +214,10 @@ func TestApplyReportsOtherConflicts(t *testing.T) {
 // A saved plan is rejected if it differs from the cluster's plan for its spec.
 func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 	for name, test := range map[string]struct {
-		now     reconcile.Plan // the plan that the cluster returns when the file is applied
-		refusal error          // of the apply
-		applies int
-		want    string // the command's error message; empty if it succeeds
+		now      reconcile.Plan // the plan that the cluster returns when the file is applied
+		applyErr error          // the response to the apply request
+		applies  int
+		want     string // the command's error message; empty if it succeeds
 	}{
 		"nothing has changed":                    {now: onePlan("x"), applies: 1},
 		"the cluster has changed":                {now: onePlan("later"), want: "the saved plan is stale"},
@@ -246,8 +246,8 @@ func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 					t.Fatalf("%+v", got)
 				}
 				f.Always("POST /plan", api.PlanResponse{Plan: test.now})
-				if test.refusal != nil {
-					f.On("POST /apply", func(int, *http.Request) (any, error) { return nil, test.refusal })
+				if test.applyErr != nil {
+					f.On("POST /apply", func(int, *http.Request) (any, error) { return nil, test.applyErr })
 				}
 				got := ctltest.Operator{Cluster: f}.Run(t.Context(), "apply", "--auto-approve", path)
 				if failed := got.Code != 0; failed != (test.want != "") || !strings.Contains(got.Stderr, test.want) || f.Made("POST /apply") != test.applies {
@@ -286,7 +286,7 @@ func TestApplyJSONReportsWhyNothingWasApplied(t *testing.T) {
 	destructive, rejected := onePlan("x"), onePlan("x")
 	destructive.Summary.Destructive = true
 	rejected.Blocked = []reconcile.Blocker{{Reason: "no major upgrades", Rejected: true}}
-	blocked := reconcile.Plan{Cluster: "demo", Base: reconcile.Base{Revision: 3}, Blocked: []reconcile.Blocker{{Reason: "node b is away"}}}
+	blocked := reconcile.Plan{Cluster: "demo", Base: reconcile.Base{Revision: 3}, Blocked: []reconcile.Blocker{{Reason: "node b is unreachable"}}}
 	for _, test := range []struct {
 		plan reconcile.Plan
 		want string
@@ -304,7 +304,7 @@ func TestApplyJSONReportsWhyNothingWasApplied(t *testing.T) {
 	}
 }
 
-func TestDetachReturnsAtOnce(t *testing.T) {
+func TestDetachReturnsImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := planning(t)
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "apply", "--auto-approve", "--detach")
@@ -360,7 +360,7 @@ func TestCtrlCAtPromptChangesNothing(t *testing.T) {
 			time.AfterFunc(time.Second, cancel)
 			return api.PlanResponse{Plan: onePlan("x")}, nil
 		})
-		sys, stdin := silentOperator()
+		sys, stdin := idleTerminal()
 		code := ctltest.Run(ctx, f, sys)
 		_ = stdin.Close()
 		if code != 1 || f.Made("POST /apply") != 0 {
@@ -369,8 +369,8 @@ func TestCtrlCAtPromptChangesNothing(t *testing.T) {
 	})
 }
 
-// silentOperator sits at a terminal and types nothing.
-func silentOperator() (cli.System, io.Closer) {
+// idleTerminal returns an interactive terminal that never provides input.
+func idleTerminal() (cli.System, io.Closer) {
 	in, out := io.Pipe()
 	return cli.System{Args: []string{"apply"}, Stdin: in, Stdout: io.Discard, Stderr: io.Discard, InteractiveIn: true}, out
 }

@@ -36,8 +36,8 @@ printed to standard output, and the mapping of each key to standard error.
 Secrets are omitted, because ramd generates its own passwords and tokens.
 
 The file from any one host is sufficient, because it lists the others. It has no
-client authentication rules; add those to the spec as hba. Use - as FILE to read
-standard input.`,
+client authentication rules; add yours to the spec's hba attribute. Use - as
+FILE to read standard input.`,
 		Example: `  ramctrl config import /etc/ramd.conf > cluster.hcl
   ramctrl config import ramd.conf --postgres-version 16`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -72,16 +72,16 @@ func (a app) importConfig(path string, version int) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	made := hclspec.Encode(imported.Spec)
+	generated := hclspec.Encode(imported.Spec)
 	if a.JSON() {
-		err = a.PrintJSON(importOutput{cli.OutputFormat, string(made), imported.Keys})
-	} else if _, err = a.Sys.Stdout.Write(made); err == nil {
+		err = a.PrintJSON(importOutput{cli.OutputFormat, string(generated), imported.Keys})
+	} else if _, err = a.Sys.Stdout.Write(generated); err == nil {
 		err = showKeys(a.Sys.Stderr, imported.Keys)
 	}
 	if err != nil {
 		return fmt.Errorf("could not write output: %w", err)
 	}
-	return a.validateGenerated(made)
+	return a.validateGenerated(generated)
 }
 
 func (a app) readConfig(path string) ([]byte, error) {
@@ -94,7 +94,7 @@ func (a app) readConfig(path string) ([]byte, error) {
 // showKeys prints a table of how each key was converted.
 func showKeys(out io.Writer, keys []ramdconf.Key) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "KEY\tNOW")
+	fmt.Fprintln(table, "KEY\tEQUIVALENT")
 	for _, k := range keys {
 		fmt.Fprintf(table, "%s\t%s\n", k, k.Equivalent)
 	}

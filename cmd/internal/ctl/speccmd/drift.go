@@ -40,8 +40,9 @@ value. A change is "reported" if the spec's drift block keeps it, "pending" if
 it is about to be reverted, or "reverted". Ignored changes and changes on
 unreachable nodes are not shown. Sensitive values are masked.
 
-With --patch, print a diff of the spec, in canonical format, that would accept
-the listed changes. Make the same edits in your spec files and apply them.
+With --patch, print the edits that would add the listed changes to the spec. The
+diff is against the spec in canonical format, not against your files; make the
+same edits in your files and apply them.
 
 With --detailed-exitcode, the exit code is 0 if no change is reported or
 pending, 2 if one is, and 1 on error.`,
@@ -91,7 +92,8 @@ func (a app) drift(ctx context.Context, f driftFlags) error {
 	return err
 }
 
-// driftPatch returns the diff of the current spec that accepts drift. It warns of omitted and invalid changes.
+// driftPatch returns a diff that adds the manual changes to the current spec. It warns about changes that are omitted
+// or invalid.
 func (a app) driftPatch(ctx context.Context, client *api.Client, drift []status.NodeDrift) (string, error) {
 	current, err := client.Spec(ctx)
 	if err != nil {

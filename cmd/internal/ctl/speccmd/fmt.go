@@ -51,7 +51,7 @@ func (a app) format(f fmtFlags, args []string) error {
 	changed := false
 	for _, file := range files {
 		changed = changed || file.Changed()
-		if err := a.formatted(f, file); err != nil {
+		if err := a.showAndSave(f, file); err != nil {
 			return err
 		}
 	}
@@ -65,8 +65,8 @@ func (a app) format(f fmtFlags, args []string) error {
 	return nil
 }
 
-// formatted shows the changes to one file, and writes it unless --check or --diff is given.
-func (a app) formatted(f fmtFlags, file specfile.Formatted) error {
+// showAndSave shows the changes to one file, and writes it unless --check or --diff is given.
+func (a app) showAndSave(f fmtFlags, file specfile.Formatted) error {
 	readOnly := f.check || f.diff
 	if file.Path == specfile.Stdin && !readOnly {
 		_, err := a.Sys.Stdout.Write(file.After)

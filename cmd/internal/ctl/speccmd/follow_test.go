@@ -17,32 +17,32 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// trying is a run whose step on node b keeps failing.
-func trying(attempts int) api.RunResponse {
+// failing returns a run whose step on node b keeps failing.
+func failing(attempts int) api.RunResponse {
 	resp := ctltest.Run7(state.RunRunning, state.StepRunning)
 	resp.Problems = map[string]state.Problem{"b": {Text: "disk full", Attempts: attempts}}
 	resp.Blocked = []reconcile.Blocker{{Node: "b", Reason: "node b: disk full"}}
 	return resp
 }
 
-// waiting is a run with no running step.
+// waiting returns a run with no running step.
 func waiting() api.RunResponse {
 	resp := ctltest.Run7(state.RunRunning, state.StepPending)
 	resp.Blocked = []reconcile.Blocker{{Node: "b", Reason: "ramd on node b does not answer"}}
 	return resp
 }
 
-// follows scripts the responses for a run, by the second from which each applies.
-type follows []struct {
-	from   int
-	answer any
+// responses lists the responses for a run, each with the second from which it is returned.
+type responses []struct {
+	from     int
+	response any
 }
 
-func (s follows) at(second int) (any, error) {
+func (s responses) at(second int) (any, error) {
 	var last any
 	for _, entry := range s {
 		if entry.from <= second {
-			last = entry.answer
+			last = entry.response
 		}
 	}
 	if err, failed := last.(error); failed {
@@ -64,71 +64,71 @@ func TestFollowOutcomes(t *testing.T) {
 	failedOver.Run.Steps[0].Started = time.Unix(1, 0)
 	failedOver.Failovers = []string{"node b became the primary: PostgreSQL on a has stopped"}
 	cases := map[string]struct {
-		script follows
+		script responses
 		args   []string
 		code   int
 		stdout string
 		stderr string
 	}{
-		"a leader change is waited for": {
-			script: follows{{0, running}, {2, noLeader}, {30, ctltest.ErrDown}, {60, running}, {61, done}},
+		"polling continues during a leader change": {
+			script: responses{{0, running}, {2, noLeader}, {30, ctltest.ErrDown}, {60, running}, {61, done}},
 			stdout: "the cluster is not responding, retrying: there is no leader\n  the cluster is responding again\n",
 		},
-		"a failure that passes is no failure": {
-			script: follows{{0, trying(5)}, {14, running}, {20, trying(3)}, {34, done}},
+		"a transient failure is not an error": {
+			script: responses{{0, failing(5)}, {14, running}, {20, failing(3)}, {34, done}},
 			stdout: "Done: run 7 of revision 4",
 		},
-		"few attempts are borne for long": {
-			script: follows{{0, trying(2)}, {300, done}},
+		"a step with few failed attempts is not stuck": {
+			script: responses{{0, failing(2)}, {300, done}},
 			stdout: "!     node b: disk full\n",
 		},
-		"a step that keeps failing ends the following": {
-			script: follows{{0, running}, {5, trying(3)}},
+		"a step that keeps failing makes the run stuck": {
+			script: responses{{0, running}, {5, failing(3)}},
 			code:   1,
 			stderr: "ramctrl: run 7 is stuck: node b: disk full\nThe cluster keeps retrying, and continues once this is resolved. Follow it again with: ramctrl apply --follow 7\n",
 		},
-		"a run that is only blocked ends the following": {
-			script: follows{{0, running}, {5, waiting()}},
+		"a blocked run with no running step is stuck": {
+			script: responses{{0, running}, {5, waiting()}},
 			code:   1,
 			stderr: "is stuck: ramd on node b does not answer",
 		},
-		"a run that ended with something in the way is not done": {
-			script: follows{{0, doneBlocked}},
+		"a run that ended with a blocker is not done": {
+			script: responses{{0, doneBlocked}},
 			code:   1,
 			stderr: "is stuck: node c: occupied",
 		},
-		"a run that ended without the outcome of a step is not done": {
-			script: follows{{0, running}, {2, unfinished}},
+		"a run that ended with an incomplete step is not done": {
+			script: responses{{0, running}, {2, unfinished}},
 			code:   1,
 			stdout: "left  1. write and load the configuration of b (not completed in this run)",
 			stderr: "run 7 has ended: not completed: write and load the configuration of b: node b does not answer",
 		},
 		"a run that converged through a failover is done, and reports the failover": {
-			script: follows{{0, running}, {2, failedOver}},
+			script: responses{{0, running}, {2, failedOver}},
 			stdout: "During this run, node b became the primary: PostgreSQL on a has stopped.\nDone: run 7",
 		},
-		"a superseded run is followed into the next": {
-			script: follows{{0, superseded}},
+		"the successor of a superseded run is followed": {
+			script: responses{{0, superseded}},
 			stdout: "run 7 was superseded; following run 8, which has a new plan\n" +
 				"  done  1. write and load the configuration of b [1.2s]\nDone: run 8 of revision 4",
 		},
 		"the timeout expires": {
-			script: follows{{0, running}},
+			script: responses{{0, running}},
 			args:   []string{"--timeout", "90s"},
 			code:   1,
 			stderr: "run 7 did not finish before --timeout, and continues. Follow it again with: ramctrl apply --follow 7",
 		},
 		"a run that is not known yet is polled again": {
-			script: follows{{0, ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no run 7"}}, {2, done}},
+			script: responses{{0, ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no run 7"}}, {2, done}},
 			stdout: "Done",
 		},
 		"a run that stays unknown is an error": {
-			script: follows{{0, ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no run 7"}}},
+			script: responses{{0, ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no run 7"}}},
 			code:   1,
 			stderr: "ramctrl: there is no run 7\n",
 		},
 		"a long step is reported periodically": {
-			script: follows{{0, running}, {25, done}},
+			script: responses{{0, running}, {25, done}},
 			stdout: strings.Repeat("  ...   1. write and load the configuration of b [1.2s]\n", 2) + "  done  1. write",
 		},
 	}

@@ -30,13 +30,13 @@ func (a app) importCommand() *cobra.Command {
 servers are not modified.
 
 CONNINFO is a libpq connection string with one or more hosts and a superuser.
-The remaining servers are discovered through them, and must accept the same
-role.
+ramctrl discovers the other servers through replication, and connects to them as
+the same user.
 
 For a Patroni cluster, pass the Patroni configuration FILE of one host; ramctrl
 queries Patroni and the servers for the rest. If they are unreachable, pass the
-files of all hosts, and the output of "patronictl show-config" with --dynamic. A
-legacy ramd.conf produces a spec for a new cluster.
+files of all hosts, and the output of "patronictl show-config" with --dynamic.
+If FILE is a legacy ramd.conf, the spec describes a new cluster instead.
 
 The spec contains the current parameters and pg_hba.conf rules. Comments record
 the origin of each, and explain anything that could not be imported. Passwords
@@ -81,7 +81,7 @@ cluster block.`,
 	return cmd
 }
 
-// objectsOutput is import --objects -o json.
+// objectsOutput is the JSON output of import --objects.
 type objectsOutput struct {
 	Format int `json:"format"`
 	// Blocks is the text of the role and database blocks.
@@ -169,12 +169,12 @@ func (a app) showDraft(draft specimport.Draft) error {
 
 // validateGenerated validates a generated spec and prints its diagnostics.
 func (a app) validateGenerated(text []byte) error {
-	_, findings := hclspec.Parse([]hclspec.Source{{Name: "the spec", Text: text}}, hclspec.Options{})
-	if len(findings) > 0 {
+	_, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "the spec", Text: text}}, hclspec.Options{})
+	if len(diagnostics) > 0 {
 		fmt.Fprintln(a.Sys.Stderr)
-		a.showDiagnostics(findings)
+		a.showDiagnostics(diagnostics)
 	}
-	if findings.HasErrors() {
+	if diagnostics.HasErrors() {
 		return errors.New("the spec needs corrections before it can be used")
 	}
 	return nil

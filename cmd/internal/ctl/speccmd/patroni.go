@@ -17,13 +17,13 @@ import (
 const patroniFile = "/etc/patroni/config.yml"
 
 // showPatroniHandover prints the commands that hand the released servers to Patroni. With onlyIfDone, it prints nothing
-// while any reachable node has yet to release its server.
+// while ram still manages the server of a reachable node.
 func (a app) showPatroniHandover(ctx context.Context, client *api.Client, c *spec.Cluster, onlyIfDone bool) (shown bool, err error) {
 	nodes, err := client.Nodes(ctx)
 	if err != nil {
 		return false, err
 	}
-	if onlyIfDone && slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.State != status.NodeUnreachable && hasYetToRelease(c, n) }) {
+	if onlyIfDone && slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.State != status.NodeUnreachable && isStillManaged(c, n) }) {
 		return false, nil
 	}
 	primary, err := releasedPrimary(nodes)
@@ -34,10 +34,10 @@ func (a app) showPatroniHandover(ctx context.Context, client *api.Client, c *spe
 	return true, nil
 }
 
-// hasYetToRelease reports whether ram still manages the node's server.
-func hasYetToRelease(c *spec.Cluster, n api.NodeInfo) bool {
-	own, _ := c.Node(n.Name)
-	return !own.Witness && !strings.HasSuffix(n.Report.ReleasedTo, ".yml")
+// isStillManaged reports whether ram still manages the node's server.
+func isStillManaged(c *spec.Cluster, n api.NodeInfo) bool {
+	node, _ := c.Node(n.Name)
+	return !node.Witness && !strings.HasSuffix(n.Report.ReleasedTo, ".yml")
 }
 
 // releasedPrimary returns the node whose server is the primary. Another server may have been promoted manually since
@@ -69,12 +69,12 @@ func patroniHandover(c *spec.Cluster, nodes []api.NodeInfo, primary string) stri
 	for _, n := range nodes {
 		file := n.Report.ReleasedTo
 		start := on(n.Name, stop+" && systemctl unmask patroni && systemctl enable --now patroni")
-		own, _ := c.Node(n.Name)
+		node, _ := c.Node(n.Name)
 		switch {
-		case own.Witness:
+		case node.Witness:
 			starts = append(starts, on(n.Name, stop))
 			continue
-		case hasYetToRelease(c, n):
+		case isStillManaged(c, n):
 			missing = append(missing, n.Name)
 			continue
 		case n.Name == primary:

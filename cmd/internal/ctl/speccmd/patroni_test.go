@@ -24,7 +24,7 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 	text := patroniHandover(c, nodes, "b")
 	var commands []string
 	for line := range strings.Lines(text) {
-		if command, is := strings.CutPrefix(line, "   on "); is {
+		if command, ok := strings.CutPrefix(line, "   on "); ok {
 			commands = append(commands, strings.TrimSpace(command))
 		}
 	}
@@ -47,15 +47,15 @@ func TestPatroniStartsOnThePrimaryFirst(t *testing.T) {
 }
 
 func TestReleasedPrimaryIsTheCurrentOne(t *testing.T) {
-	node := func(name string, standby bool, is status.NodeState) api.NodeInfo {
-		n := api.NodeInfo{NodeStatus: status.NodeStatus{Name: name, State: is}, Report: state.Report{ReleasedTo: "/" + name + "/patroni.yml"}}
+	node := func(name string, standby bool, nodeState status.NodeState) api.NodeInfo {
+		n := api.NodeInfo{NodeStatus: status.NodeStatus{Name: name, State: nodeState}, Report: state.Report{ReleasedTo: "/" + name + "/patroni.yml"}}
 		n.Report.Data = pg.DataDirectory{State: pg.DirCluster, Standby: standby}
-		if is == status.NodeAbsent {
+		if nodeState == status.NodeAbsent {
 			n.Report.Data = pg.DataDirectory{State: pg.DirAbsent}
 		}
 		return n
 	}
-	for _, test := range []struct{ nodes, want, refused string }{
+	for _, test := range []struct{ nodes, want, wantErr string }{
 		{"a:primary b:standby", "a", ""},
 		{"a:standby b:primary", "b", ""}, // promoted manually
 		{"a:lost b:primary", "b", ""},
@@ -66,17 +66,17 @@ func TestReleasedPrimaryIsTheCurrentOne(t *testing.T) {
 		var nodes []api.NodeInfo
 		for _, text := range strings.Fields(test.nodes) {
 			name, role, _ := strings.Cut(text, ":")
-			is := status.NodeRunning
+			nodeState := status.NodeRunning
 			switch role {
 			case "lost":
-				is = status.NodeUnreachable
+				nodeState = status.NodeUnreachable
 			case "empty":
-				is = status.NodeAbsent
+				nodeState = status.NodeAbsent
 			}
-			nodes = append(nodes, node(name, role == "standby", is))
+			nodes = append(nodes, node(name, role == "standby", nodeState))
 		}
 		got, err := releasedPrimary(nodes)
-		if got != test.want || (err == nil) != (test.refused == "") || err != nil && !strings.Contains(err.Error(), test.refused) {
+		if got != test.want || (err == nil) != (test.wantErr == "") || err != nil && !strings.Contains(err.Error(), test.wantErr) {
 			t.Errorf("%s: %q, %v", test.nodes, got, err)
 		}
 	}

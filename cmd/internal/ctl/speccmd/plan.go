@@ -34,19 +34,19 @@ func (a app) planCommand() *cobra.Command {
 		Use:   "plan [SPEC]",
 		Short: "Show the changes required by the spec",
 		Long: `Show what "ramctrl apply" would do, without changing anything. The plan lists
-the changed objects (+ ~ -) and the steps in order, each with its reason. It
-also shows restarts, clones and their sizes, write interruptions, destructive
-changes and blockers.
+the objects to add (+), change (~) or remove (-), and the steps in order, each
+with its reason. It also shows restarts, clones and their sizes, write
+interruptions, destructive changes, and anything that blocks a step.
 
 SPEC is a file or a directory of *.hcl files. It defaults to --spec, RAM_SPEC or
-./cluster.hcl, in that order. If there is none, ramctrl plans the current spec,
-which shows any drift.
+./cluster.hcl, in that order. Without any of these, ramctrl uses the spec that
+was last applied, so the plan shows how the servers differ from it.
 
 With --observed, plan offline against the state saved by --save-observed.
 
 With --base, plan offline by comparing the Git work tree with a branch, tag or
 commit. This assumes a healthy cluster running the spec of that commit, so the
-plan cannot show drift, sizes or expiring backups.
+plan cannot show manual changes, sizes, or the backups that would be deleted.
 
 With --recursive, plan all clusters under a directory in parallel and print one
 summary. Unless --base is given, ramctrl connects to the hosts in each spec,
@@ -70,7 +70,7 @@ are changes, and 1 on error or if all changes are blocked.`,
 	cmd.Flags().StringVar(&f.observed, "observed", "", "plan offline against a `FILE` written by --save-observed")
 	cmd.Flags().StringVar(&f.saveObserved, "save-observed", "", "save the observed cluster state to `FILE`")
 	cmd.Flags().BoolVar(&f.detailed, "detailed-exitcode", false, "exit with 2 if there are changes")
-	cmd.Flags().BoolVar(&f.undeclared, "undeclared", false, "also list the roles, databases and their objects that have no block")
+	cmd.Flags().BoolVar(&f.undeclared, "undeclared", false, "also list the SQL objects that the spec does not declare")
 	cmd.MarkFlagsMutuallyExclusive("observed", "save-observed")
 	cmd.Flags().StringVar(&f.base, "base", "", "plan offline against the specs in Git commit `REF`")
 	f.fleet.Add(cmd)
@@ -169,7 +169,7 @@ func (a app) rehearsedPlan(ctx context.Context, client *api.Client, request api.
 	return client.Plan(ctx, request)
 }
 
-// planOffline plans in this process from a file.
+// planOffline computes the plan in this process, from a file written by --save-observed.
 func planOffline(path string, p proposal) (api.PlanResponse, error) {
 	var file api.ObservedFile
 	text, err := os.ReadFile(path)

@@ -177,21 +177,21 @@ func pairSpecs(before, after []fleet.Spec) []specPair {
 func (p specPair) plan() render.ClusterPlan {
 	switch {
 	case p.after == nil:
-		return unplanned(*p.before, render.OutcomeDeleted, nil)
+		return withoutPlan(*p.before, render.OutcomeDeleted, nil)
 	case p.after.Cluster == nil:
-		return unplanned(*p.after, render.OutcomeFailed, p.after.Problem())
+		return withoutPlan(*p.after, render.OutcomeFailed, p.after.Problem())
 	case p.before == nil:
 		p.before = &fleet.Spec{}
 	case p.before.Cluster == nil: // not a failure: the pull request may be the one that repairs it
-		return unplanned(*p.after, render.OutcomeUnknown, p.before.Problem())
+		return withoutPlan(*p.after, render.OutcomeUnknown, p.before.Problem())
 	case p.before.Cluster.Digest() == p.after.Cluster.Digest():
-		result := unplanned(*p.after, render.OutcomeUnchanged, nil)
+		result := withoutPlan(*p.after, render.OutcomeUnchanged, nil)
 		result.MovedFrom = p.movedFrom()
 		return result
 	}
 	plan, err := preview.Plan(p.before.Cluster, p.after.Cluster)
 	if err != nil {
-		return unplanned(*p.after, render.OutcomeUnknown, err)
+		return withoutPlan(*p.after, render.OutcomeUnknown, err)
 	}
 	result := render.NewClusterPlan(p.after.Path, plan)
 	result.MovedFrom = p.movedFrom()

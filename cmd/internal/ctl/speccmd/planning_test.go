@@ -10,7 +10,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// onePlan is a plan of one step, made from an observation.
+// onePlan returns a plan with one step, whose base has the given observation.
 func onePlan(observed string) reconcile.Plan {
 	return reconcile.Plan{
 		Format: reconcile.PlanFormat, Cluster: "demo", Revision: 4,
@@ -23,7 +23,7 @@ func onePlan(observed string) reconcile.Plan {
 	}
 }
 
-// planning is a cluster that has onePlan to do and does it as run 7.
+// planning returns a fake cluster that plans onePlan and executes it as run 7.
 func planning(t *testing.T) *ctltest.Cluster {
 	f := newCluster(t)
 	f.Always("POST /plan", api.PlanResponse{Plan: onePlan("x"), Spec: ctltest.Spec()})

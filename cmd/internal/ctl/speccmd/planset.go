@@ -14,11 +14,11 @@ func (a app) planRecursive(ctx context.Context, f planFlags) error {
 	plans, err := fleet.Visit(ctx, a.App, f.fleet, a.specOptions(f.fleet.Dir, f.specFlags),
 		func(s fleet.Spec, client *api.Client, err error) render.ClusterPlan {
 			if err != nil {
-				return unplanned(s, render.OutcomeFailed, err)
+				return withoutPlan(s, render.OutcomeFailed, err)
 			}
 			resp, err := client.Plan(ctx, api.PlanRequest{Spec: s.Cluster})
 			if err != nil {
-				return unplanned(s, render.OutcomeFailed, cli.ExplainError(err))
+				return withoutPlan(s, render.OutcomeFailed, cli.ExplainError(err))
 			}
 			resp.Plan.Locate(s.Positions)
 			return render.NewClusterPlan(s.Path, resp.Plan)
@@ -29,8 +29,8 @@ func (a app) planRecursive(ctx context.Context, f planFlags) error {
 	return a.showPlanSet(render.NewPlanSet("", plans), f.detailed)
 }
 
-// unplanned returns the result for a cluster without a plan. The reason may be nil.
-func unplanned(s fleet.Spec, outcome render.Outcome, reason error) render.ClusterPlan {
+// withoutPlan returns the result for a cluster without a plan. The reason may be nil.
+func withoutPlan(s fleet.Spec, outcome render.Outcome, reason error) render.ClusterPlan {
 	p := render.ClusterPlan{Path: s.Path, Outcome: outcome}
 	if s.Cluster != nil {
 		p.Cluster = s.Cluster.Name

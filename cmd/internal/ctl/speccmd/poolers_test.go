@@ -15,10 +15,10 @@ import (
 
 func TestApplyTimesOutWaitingForPoolers(t *testing.T) {
 	for _, test := range []struct {
-		rule  string
-		ctrlC time.Duration
-		code  int
-		says  string
+		rule     string
+		ctrlC    time.Duration
+		code     int
+		wantText string
 	}{
 		{"they never start", time.Hour, 0, "applications cannot use port 6432 of node b"},
 		{"the operator presses Ctrl-C", 5 * time.Second, 1, "stopped waiting for the poolers"},
@@ -31,7 +31,7 @@ func TestApplyTimesOutWaitingForPoolers(t *testing.T) {
 			f.Always("GET /status", ctltest.Status())
 			ctx, cancel := context.WithTimeout(t.Context(), test.ctrlC)
 			defer cancel()
-			if got := (ctltest.Operator{Cluster: f}).Run(ctx, "apply", "--auto-approve"); got.Code != test.code || !strings.Contains(got.Stderr, test.says) {
+			if got := (ctltest.Operator{Cluster: f}).Run(ctx, "apply", "--auto-approve"); got.Code != test.code || !strings.Contains(got.Stderr, test.wantText) {
 				t.Errorf("%s: %+v", test.rule, got)
 			}
 		})

@@ -78,9 +78,9 @@ func readSavedPlan(path string) (savedPlan, bool, error) {
 	return saved, true, nil
 }
 
-// ownSource returns the saved source text, or "" if it cannot be verified against the spec without variables or other
+// verifiedSource returns the saved source text, or "" if it cannot be verified against the spec without variables or other
 // files. The history then shows the spec itself, because it must never show a text that was not applied.
-func (s savedPlan) ownSource(ctx context.Context) string {
+func (s savedPlan) verifiedSource(ctx context.Context) string {
 	written, err := specfile.Evaluate(ctx, []hclspec.Source{{Name: "saved plan", Text: []byte(s.Source)}}, hclspec.Options{})
 	if err != nil || written.Cluster == nil || written.Cluster.Digest() != s.Spec.Digest() {
 		return ""
@@ -98,11 +98,11 @@ func (p proposal) checkAgainst(now reconcile.Plan) error {
 	if err != nil {
 		return fmt.Errorf("encode plan: %w", err)
 	}
-	done, err := json.Marshal([]any{now.Spec, now.Changes, effects(now.Steps)})
+	current, err := json.Marshal([]any{now.Spec, now.Changes, effects(now.Steps)})
 	if err != nil {
 		return fmt.Errorf("encode plan: %w", err)
 	}
-	if !bytes.Equal(shown, done) {
+	if !bytes.Equal(shown, current) {
 		return errors.New("the saved plan does not match its spec, so it was altered or comes from another version " +
 			"of ram: nothing was changed; plan again")
 	}
@@ -128,24 +128,24 @@ func (a app) propose(ctx context.Context, f specFlags, args []string, plans bool
 	if err != nil {
 		return proposal{}, err
 	}
-	valued := len(f.vars)+len(f.varFiles) > 0
-	if path == "" && valued {
+	hasVars := len(f.vars)+len(f.varFiles) > 0
+	if path == "" && hasVars {
 		return proposal{}, cli.Usagef("--var and --var-file require a spec: specify a file or a directory")
 	}
 	if path == "" {
 		return proposal{}, nil
 	}
 	if plans && len(args) > 0 {
-		saved, is, err := readSavedPlan(path)
+		saved, isPlan, err := readSavedPlan(path)
 		if err != nil {
 			return proposal{}, err
 		}
-		if is && valued {
+		if isPlan && hasVars {
 			return proposal{}, cli.Usagef("%s is a saved plan, whose variables are already set: "+
 				"omit --var and --var-file, or plan again", path)
 		}
-		if is {
-			return proposal{spec: saved.Spec, source: saved.ownSource(ctx), plan: &saved.Plan}, nil
+		if isPlan {
+			return proposal{spec: saved.Spec, source: saved.verifiedSource(ctx), plan: &saved.Plan}, nil
 		}
 	}
 	loaded, err := a.load(ctx, path, f)

@@ -107,7 +107,7 @@ func (a app) pull(ctx context.Context, path string, f specFlags, force bool) err
 	return a.write(ctx, path, f, loaded, current)
 }
 
-// write puts the current spec into the files, and changes as little of their text as possible.
+// write updates the files to match the current spec, and changes as little of their text as possible.
 func (a app) write(ctx context.Context, path string, f specFlags, loaded specfile.Loaded, current api.SpecResponse) error {
 	evaluate := func(sources []hclspec.Source) (*spec.Cluster, error) {
 		opts := a.specOptions(path, f)

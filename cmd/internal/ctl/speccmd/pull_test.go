@@ -30,9 +30,9 @@ variable "version" { default = 15 }
 `
 	parse := func(text string) *spec.Cluster {
 		t.Helper()
-		c, findings := hclspec.Parse([]hclspec.Source{{Name: "x", Text: []byte(text)}}, hclspec.Options{})
-		if findings.HasErrors() {
-			t.Fatal(findings)
+		c, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "x", Text: []byte(text)}}, hclspec.Options{})
+		if diagnostics.HasErrors() {
+			t.Fatal(diagnostics)
 		}
 		return c
 	}
@@ -41,49 +41,49 @@ variable "version" { default = 15 }
 	if err != nil {
 		t.Fatal(err)
 	}
-	const memory = "# By hand.\ncluster \"demo\" {\n  postgres {\n    version    = 15\n    parameters = { work_mem = \"8MB\" }\n  }\n  node \"a\" { host = \"10.0.0.1\" }\n}\n"
+	const memory = "# A comment.\ncluster \"demo\" {\n  postgres {\n    version    = 15\n    parameters = { work_mem = \"8MB\" }\n  }\n  node \"a\" { host = \"10.0.0.1\" }\n}\n"
 	withMemory := strings.Replace(file, "{ version = var.version }",
 		"{\n    version = var.version\n    parameters = {\n      work_mem = \"8MB\"\n    }\n  }", 1)
 	forced := strings.NewReplacer("= var.version", "= 15", "default = 15", "default = 16").Replace(withMemory)
 	withSecret := strings.Replace(memory, "work_mem", "ssl_passphrase_command", 1)
 	for name, c := range map[string]struct {
-		file    string
-		inForce *spec.Cluster
-		source  string
-		flags   []string
-		want    string
-		says    string
-		kept    bool
+		file     string
+		current  *spec.Cluster
+		source   string
+		flags    []string
+		want     string
+		wantText string
+		backedUp bool
 	}{
-		"nothing":                      {file, first, file, nil, file, "already matches the current revision 2", false},
-		"a node":                       {file, more, "", nil, strings.Replace(file, "\n  }\n}", "\n  }\n\n  node \"node2\" {\n    host = \"10.0.0.2\"\n  }\n}", 1), "Wrote revision 2", false},
-		"a parameter":                  {file, parse(memory), memory, nil, withMemory, "Wrote revision 2", false},
-		"a new sensitive value":        {file, parse(withSecret).Redacted(), withSecret, nil, withSecret, "Wrote revision 2", true},
-		"one without a source":         {file, parse(withSecret).Redacted(), "", nil, file, "postgres.parameters differs, but it has a new sensitive", false},
-		"unapplied changes":            {strings.Replace(file, "15", "16", 1), more, "", nil, strings.Replace(file, "15", "16", 1), "never applied", false},
-		"unapplied changes, if forced": {strings.Replace(file, "15", "16", 1), parse(memory), memory, []string{"--force"}, forced, "Wrote revision 2", false},
+		"no change":                              {file, first, file, nil, file, "already matches the current revision 2", false},
+		"a node":                                 {file, more, "", nil, strings.Replace(file, "\n  }\n}", "\n  }\n\n  node \"node2\" {\n    host = \"10.0.0.2\"\n  }\n}", 1), "Wrote revision 2", false},
+		"a parameter":                            {file, parse(memory), memory, nil, withMemory, "Wrote revision 2", false},
+		"a new sensitive value":                  {file, parse(withSecret).Redacted(), withSecret, nil, withSecret, "Wrote revision 2", true},
+		"a new sensitive value without a source": {file, parse(withSecret).Redacted(), "", nil, file, "postgres.parameters differs, but it has a new sensitive", false},
+		"unapplied changes":                      {strings.Replace(file, "15", "16", 1), more, "", nil, strings.Replace(file, "15", "16", 1), "never applied", false},
+		"unapplied changes, if forced":           {strings.Replace(file, "15", "16", 1), parse(memory), memory, []string{"--force"}, forced, "Wrote revision 2", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newCluster(t)
-			f.Always("GET /spec", api.SpecResponse{Revision: 2, Spec: c.inForce, Source: c.source})
-			f.Always("GET /history", []state.Revision{{Number: 1, Digest: first.Digest()}, {Number: 2, Digest: c.inForce.Digest()}})
+			f.Always("GET /spec", api.SpecResponse{Revision: 2, Spec: c.current, Source: c.source})
+			f.Always("GET /history", []state.Revision{{Number: 1, Digest: first.Digest()}, {Number: 2, Digest: c.current.Digest()}})
 			path := filepath.Join(t.TempDir(), "cluster.hcl")
 			if err := os.WriteFile(path, []byte(c.file), 0o640); err != nil {
 				t.Fatal(err)
 			}
 			got := ctltest.Operator{Cluster: f}.Run(t.Context(), append([]string{"spec", "pull", path}, c.flags...)...)
 			text, err := os.ReadFile(path)
-			if err != nil || !strings.Contains(got.Stdout+got.Stderr, c.says) {
+			if err != nil || !strings.Contains(got.Stdout+got.Stderr, c.wantText) {
 				t.Errorf("%+v, %v", got, err)
 			}
 			if diff := cmp.Diff(c.want, string(text)); diff != "" {
 				t.Errorf("the file (-want +got):\n%s", diff)
 			}
-			if previous, err := os.ReadFile(path + "~"); (err == nil) != c.kept || c.kept && string(previous) != c.file {
+			if previous, err := os.ReadFile(path + "~"); (err == nil) != c.backedUp || c.backedUp && string(previous) != c.file {
 				t.Errorf("the backup of the file: %v, %s", err, previous)
 			}
 			if files, _ := filepath.Glob(filepath.Join(filepath.Dir(path), ".*")); len(files) > 0 {
-				t.Errorf("left behind: %q", files)
+				t.Errorf("temporary files remain: %q", files)
 			}
 		})
 	}
@@ -105,9 +105,9 @@ func TestPullKeepsTheSensitiveValuesOfTheFile(t *testing.T) {
 				"    parameters = { work_mem = \"4MB\", ssl_passphrase_command = " + c.value + " }\n" +
 				"  }\n  node \"a\" { host = \"10.0.0.1\" }\n}\n"
 			applied := []byte(strings.Replace(file, "4MB", "8MB", 1))
-			current, findings := hclspec.Parse([]hclspec.Source{{Name: "x", Text: applied}}, hclspec.Options{})
-			if findings.HasErrors() {
-				t.Fatal(findings)
+			current, diagnostics := hclspec.Parse([]hclspec.Source{{Name: "x", Text: applied}}, hclspec.Options{})
+			if diagnostics.HasErrors() {
+				t.Fatal(diagnostics)
 			}
 			resp := api.SpecResponse{Revision: 2, Spec: current.Redacted()}
 			if c.withSource {
@@ -129,7 +129,7 @@ func TestPullKeepsTheSensitiveValuesOfTheFile(t *testing.T) {
 	}
 }
 
-func TestPullLeavesAFileOfTheOlderRamd(t *testing.T) {
+func TestPullDoesNotChangeALegacyFile(t *testing.T) {
 	const file = "[cluster]\ncluster_name = demo\n\n[postgresql]\nhost = 10.0.0.1\nbin_dir = /usr/lib/postgresql/15/bin\n"
 	f := newCluster(t)
 	f.Always("GET /spec", api.SpecResponse{Revision: 2, Spec: spec.NewCluster("demo")})
@@ -162,13 +162,13 @@ func TestPullEditsTheFilesOfADirectoryButNoModule(t *testing.T) {
 	if loaded.Spec == nil {
 		t.Fatal(err, diagnostics)
 	}
-	check := func(code int, says string) {
+	check := func(code int, wantText string) {
 		t.Helper()
 		f := newCluster(t)
 		f.Always("GET /spec", api.SpecResponse{Revision: 2, Spec: loaded.Spec})
 		f.Always("GET /history", []state.Revision{})
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "spec", "pull", "db", "--force")
-		if got.Code != code || !strings.Contains(got.Stdout+got.Stderr, says) {
+		if got.Code != code || !strings.Contains(got.Stdout+got.Stderr, wantText) {
 			t.Errorf("%+v", got)
 		}
 		for path, want := range files {

@@ -22,13 +22,13 @@ func (a app) releaseCommand() *cobra.Command {
 		Short: "Stop managing the PostgreSQL servers and leave them running",
 		Long: `Turn the servers into ordinary PostgreSQL servers that keep replicating without
 ram. No data is copied or deleted. Each server restarts once in place, standbys
-first and the primary last. It keeps its current settings, and everything
-specific to ram is removed except its certificate, if ram issued one. Adopted
+first and the primary last. It keeps its current settings, and its certificate
+if ram issued one. Everything else that is specific to ram is removed. Adopted
 servers get their original postgresql.conf back.
 
 Afterwards, ramd no longer starts or stops PostgreSQL, and there is no automatic
 failover. The output lists the remaining steps for each host. To manage the
-servers with ram again, you must adopt them.
+servers with ram again, adopt them with "ramctrl import".
 
 With --to patroni, a Patroni configuration is also written to each host, and the
 output lists the commands that hand the running servers over to Patroni. The

@@ -20,7 +20,8 @@ func (a app) rollbackCommand() *cobra.Command {
 is preserved: the old spec becomes a new revision.
 
 If ramd watches a spec file, revert that file as well. If the cluster follows a
-Git source, the rollback is an override; revert the commit as well.`,
+Git source, revert the commit as well: the rollback overrides the source only
+until a new commit changes the spec.`,
 		Example: `  ramctrl history
   ramctrl rollback 3`,
 		Args: cli.OneArg,

@@ -59,15 +59,15 @@ func (a app) specOptions(path string, f specFlags) specfile.Options {
 
 // load reads a spec and prints its diagnostics to standard error. It returns an error if the spec is invalid.
 func (a app) load(ctx context.Context, path string, f specFlags) (specfile.Loaded, error) {
-	loaded, findings, err := specfile.Load(ctx, []string{path}, a.specOptions(path, f))
+	loaded, diagnostics, err := specfile.Load(ctx, []string{path}, a.specOptions(path, f))
 	if err != nil {
 		return loaded, err
 	}
-	if len(findings) > 0 {
-		a.showDiagnostics(findings)
+	if len(diagnostics) > 0 {
+		a.showDiagnostics(diagnostics)
 		a.Warn("")
 	}
-	if findings.HasErrors() {
+	if diagnostics.HasErrors() {
 		return loaded, errors.New("the spec has errors, so nothing was changed: correct the errors above")
 	}
 	return loaded, nil

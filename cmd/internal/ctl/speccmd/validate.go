@@ -71,7 +71,7 @@ func (a app) validate(ctx context.Context, f specFlags, dir string, args []strin
 		return err
 	}
 	opts := a.specOptions("", f)
-	opts.Root, opts.IgnoreUndeclared = "", dir != "" // each spec has a root of its own
+	opts.Root, opts.IgnoreUndeclared = "", dir != "" // the root of each spec is its own Git work tree
 	result := validation{Format: cli.OutputFormat, Valid: true, Specs: []validatedSpec{}}
 	for _, loaded := range fleet.Load(ctx, paths, opts) {
 		v := validated(loaded)
@@ -136,9 +136,9 @@ func (a app) showValidation(result validation, summary bool) error {
 		}
 		switch {
 		case !v.Valid && v.Error == "":
-			a.Warn("\n%s is not valid: %s.", v.Path, counted(v.Diagnostics))
+			a.Warn("\n%s is not valid: %s.", v.Path, countDiagnostics(v.Diagnostics))
 		case v.Valid && len(v.Diagnostics) > 0:
-			a.Info("%s is valid, with %s: cluster %s.", v.Path, counted(v.Diagnostics), v.Cluster)
+			a.Info("%s is valid, with %s: cluster %s.", v.Path, countDiagnostics(v.Diagnostics), v.Cluster)
 		case v.Valid && !summary:
 			a.Info("%s is valid: cluster %s.", v.Path, v.Cluster)
 		}
@@ -149,7 +149,7 @@ func (a app) showValidation(result validation, summary bool) error {
 	return nil
 }
 
-func counted(ds hclspec.Diagnostics) string {
+func countDiagnostics(ds hclspec.Diagnostics) string {
 	switch {
 	case ds.Warnings() == 0:
 		return state.Count(ds.Errors(), "error")
