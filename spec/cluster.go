@@ -70,7 +70,8 @@ type Cluster struct {
 
 	// Sensitive lists the values that no output may show, by Value.Path, sorted: "postgres.hba[0]",
 	// "node.a.parameters.myext.key". It is not an attribute of the spec language, which derives it from variables with
-	// sensitive = true. Responses contain such values only encrypted, as "(sensitive:...)"; an admin can send them back.
+	// sensitive = true. Responses contain such values only encrypted, as "(sensitive:...)"; an admin can send them
+	// back.
 	Sensitive []string `json:"sensitive,omitempty" spec:"derived"`
 }
 
@@ -306,8 +307,8 @@ type Repository struct {
 	ObjectLock *ObjectLock `json:"object_lock,omitempty"`
 }
 
-// ObjectLock locks every object of an S3 repository against deletion, so that the repository can be read as it was before
-// an attack or a mistake. The bucket must have S3 Object Lock enabled.
+// ObjectLock locks every object of an S3 repository against deletion, so that the repository can be read as it was
+// before an attack or a mistake. The bucket must have S3 Object Lock enabled.
 type ObjectLock struct {
 	// Mode is the retention mode. In governance mode, users with a special permission can remove a lock. In compliance
 	// mode no user can, so the storage is billed until the lock expires.

@@ -132,7 +132,8 @@ func (n Notify) validateReceiver(p *problems, at string) {
 		validateNotifyURL(p, at+".url", n.URL)
 	}
 	if n.URLFile != "" && !path.IsAbs(n.URLFile) {
-		p.errorf(at+".url_file", `write an absolute path, such as "/etc/ram/slack.url"`, "url_file %q is not an absolute path", n.URLFile)
+		p.errorf(at+".url_file", `write an absolute path, such as "/etc/ram/slack.url"`,
+			"url_file %q is not an absolute path", n.URLFile)
 	}
 	validateCommand(p, at+".command", n.Command)
 	switch known := []string{NotifyJSON, NotifySlack, NotifyAlertmanager, NotifyGitHub, NotifyGitLab, NotifyGitea}; {
@@ -207,6 +208,7 @@ const secretLength = 16
 func pathContainsSecret(path string) bool {
 	words := strings.FieldsFunc(path, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	return slices.ContainsFunc(words, func(word string) bool {
-		return len(word) >= secretLength && strings.ContainsFunc(word, unicode.IsLetter) && strings.ContainsFunc(word, unicode.IsDigit)
+		return len(word) >= secretLength && strings.ContainsFunc(word, unicode.IsLetter) &&
+			strings.ContainsFunc(word, unicode.IsDigit)
 	})
 }

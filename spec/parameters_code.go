@@ -13,8 +13,8 @@ var libraryParameters = []string{
 	"local_preload_libraries", "session_preload_libraries", "shared_preload_libraries",
 }
 
-// warnCodeExecution warns about parameters that let the spec's author run arbitrary code as PostgreSQL's user, or write files
-// outside PostgreSQL's directories. They are allowed, but the operator should review them.
+// warnCodeExecution warns about parameters that let the spec's author run arbitrary code as PostgreSQL's user, or write
+// files outside PostgreSQL's directories. They are allowed, but the operator should review them.
 func warnCodeExecution(p *problems, at, name, value string) {
 	const detail = "apply the spec only if you trust its author"
 	switch {

@@ -75,8 +75,8 @@ var minimums = []minimum{
 	},
 }
 
-// clusterWideParameters are the parameters that must be at least as high on a standby as on the primary. Since any node may be
-// promoted, they must be equal on all nodes.
+// clusterWideParameters are the parameters that must be at least as high on a standby as on the primary. Since any node
+// may be promoted, they must be equal on all nodes.
 //
 // See https://www.postgresql.org/docs/current/hot-standby.html.
 var clusterWideParameters = []string{
@@ -87,8 +87,8 @@ var clusterWideParameters = []string{
 // SameOnAllNodes reports whether a parameter cannot be set per node. The name must be in lower case.
 func SameOnAllNodes(name string) bool { return slices.Contains(clusterWideParameters, name) }
 
-// UnsafeReason returns how a value of a parameter could lose or damage data in this cluster, or an empty string. The name
-// is in lower case; the value may have any spelling that PostgreSQL accepts.
+// UnsafeReason returns how a value of a parameter could lose or damage data in this cluster, or an empty string. The
+// name is in lower case; the value may have any spelling that PostgreSQL accepts.
 func (c *Cluster) UnsafeReason(name, value string) string {
 	setting, known := pg.LookupSetting(name, c.Postgres.Version)
 	for _, rule := range unsafeValues {

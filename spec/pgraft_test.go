@@ -79,7 +79,8 @@ func TestNodesAreAddedAndRemoved(t *testing.T) {
 	if _, err := c.AddNode("node4", 5, "h4", 5432); err == nil {
 		t.Error("a duplicate name was accepted")
 	}
-	if next, err := c.AddNode("db", 0, "h5", 0); err != nil || next.Nodes[1].Name != "db" || next.Nodes[1].ID != 5 || next.Nodes[1].Ports != c.Nodes[0].Ports {
+	if next, err := c.AddNode("db", 0, "h5", 0); err != nil || next.Nodes[1].Name != "db" || next.Nodes[1].ID != 5 ||
+		next.Nodes[1].Ports != c.Nodes[0].Ports {
 		t.Errorf("adding a node without an ID: %+v, %v", next, err)
 	}
 	if _, _, err := c.RemoveNode(5); err == nil {

@@ -120,7 +120,8 @@ func (c *Cluster) validatePooler(p *problems) {
 	if pooler.ReadPort != 0 {
 		c.validatePoolerPort(p, "read_port", pooler.ReadPort, "write a port from 1 to 65535, such as 6433")
 		if pooler.ReadPort == pooler.Port {
-			p.errorf("pooler.read_port", "choose another port", "port %d is already used for connections to the primary", pooler.Port)
+			p.errorf("pooler.read_port", "choose another port",
+				"port %d is already used for connections to the primary", pooler.Port)
 		}
 	}
 	if pooler.Hook != nil {

@@ -21,7 +21,10 @@ func TestScheduleFires(t *testing.T) {
 		{"names of months and weekdays", "UTC", "0 0 * Feb Mon-tue", "2026-01-01 00:00 UTC", "02-02 00:00 UTC, 02-03 00:00 UTC, 02-09 00:00 UTC"},
 		{"7 is Sunday too", "UTC", "0 5 * * 7", "2026-11-20 00:00 UTC", "11-22 05:00 UTC, 11-29 05:00 UTC"},
 		{"a range may end in 7", "UTC", "0 5 * * 6-7", "2026-11-20 00:00 UTC", "11-21 05:00 UTC, 11-22 05:00 UTC, 11-28 05:00 UTC"},
-		{"day of month or day of week", "UTC", "0 0 13 * fri", "2026-11-10 00:00 UTC", "11-13 00:00 UTC, 11-20 00:00 UTC, 11-27 00:00 UTC, 12-04 00:00 UTC, 12-11 00:00 UTC, 12-13 00:00 UTC"},
+		{
+			"day of month or day of week", "UTC", "0 0 13 * fri", "2026-11-10 00:00 UTC",
+			"11-13 00:00 UTC, 11-20 00:00 UTC, 11-27 00:00 UTC, 12-04 00:00 UTC, 12-11 00:00 UTC, 12-13 00:00 UTC",
+		},
 		{"with a step after *, both day fields must match", "UTC", "0 0 */10 * mon", "2026-01-01 00:00 UTC", "05-11 00:00 UTC, 06-01 00:00 UTC"},
 		{"29 February fires only in leap years", "UTC", "0 0 29 2 *", "2026-01-01 00:00 UTC", "02-29 00:00 UTC, 02-29 00:00 UTC"},
 		{"31 skips short months", "UTC", "0 0 31 * *", "2026-01-31 00:00 UTC", "03-31 00:00 UTC, 05-31 00:00 UTC"},
@@ -29,8 +32,14 @@ func TestScheduleFires(t *testing.T) {
 		{"a skipped time fires at the transition", "America/New_York", "30 2 * * *", "2026-03-07 12:00 EST", "03-08 03:00 EDT, 03-09 02:30 EDT"},
 		{"all skipped times fire once", "America/New_York", "*/15 2 * * *", "2026-03-08 01:00 EST", "03-08 03:00 EDT, 03-09 02:00 EDT"},
 		{"a repeated time fires at its first occurrence", "America/New_York", "30 1 * * *", "2026-10-31 12:00 EDT", "11-01 01:30 EDT, 11-02 01:30 EST"},
-		{"an hourly schedule fires every 60 minutes when clocks go forward", "America/New_York", "0 * * * *", "2026-03-08 00:30 EST", "03-08 01:00 EST, 03-08 03:00 EDT, 03-08 04:00 EDT"},
-		{"an hourly schedule fires every 60 minutes when clocks go back", "America/New_York", "30 * * * *", "2026-11-01 00:00 EDT", "11-01 00:30 EDT, 11-01 01:30 EDT, 11-01 01:30 EST, 11-01 02:30 EST"},
+		{
+			"an hourly schedule fires every 60 minutes when clocks go forward", "America/New_York", "0 * * * *",
+			"2026-03-08 00:30 EST", "03-08 01:00 EST, 03-08 03:00 EDT, 03-08 04:00 EDT",
+		},
+		{
+			"an hourly schedule fires every 60 minutes when clocks go back", "America/New_York", "30 * * * *",
+			"2026-11-01 00:00 EDT", "11-01 00:30 EDT, 11-01 01:30 EDT, 11-01 01:30 EST, 11-01 02:30 EST",
+		},
 		{"midnight that is skipped", "America/Santiago", "0 0 * * *", "2026-09-05 12:00 -04", "09-06 01:00 -03, 09-07 00:00 -03"},
 		{"a transition of 30 minutes", "Australia/Lord_Howe", "15 2 * * *", "2026-10-03 12:00 +1030", "10-04 02:30 +11, 10-05 02:15 +11"},
 		{"a day that is skipped", "Pacific/Apia", "0 12 30 12 *", "2011-12-01 00:00 -10", "12-31 00:00 +14, 12-30 12:00 +14"},

@@ -147,9 +147,11 @@ func (c *Cluster) validateSensitive(p *problems) {
 		switch {
 		case invalid[v.Path]:
 		case IsPlaceholder(v.Text):
-			p.errorf(v.Path, "supply the value with a sensitive variable", "%s is only the placeholder of a sensitive value", v.Path)
+			p.errorf(v.Path, "supply the value with a sensitive variable",
+				"%s is only the placeholder of a sensitive value", v.Path)
 		case v.Marked && slices.Contains(reportedParameters, v.Name):
-			p.errorf(v.Path, "use a variable that is not sensitive", "%s cannot be sensitive, because ram reports its value", v.Name)
+			p.errorf(v.Path, "use a variable that is not sensitive",
+				"%s cannot be sensitive, because ram reports its value", v.Name)
 		}
 	}
 	for _, path := range c.Sensitive {

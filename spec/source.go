@@ -22,7 +22,8 @@ type Source struct {
 	//
 	// Default: the default branch of the repository
 	Branch string `json:"branch,omitempty"`
-	// Tag is a range of semantic versions. The cluster follows the tag with the highest version in it, instead of a branch.
+	// Tag is a range of semantic versions. The cluster follows the tag with the highest version in it, instead of a
+	// branch.
 	//
 	// Allowed: a range such as "v1.*", "~1.4" or ">=1.2 <2"
 	//

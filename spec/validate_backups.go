@@ -89,7 +89,8 @@ func (c *Cluster) validateAsOf(p *problems, at string, r Repository) {
 	switch {
 	case r.AsOf == "":
 	case r.scheme() != "s3":
-		p.errorf(at, "remove it, and restore the earlier state with the tools of the storage", "as_of is supported only for s3 URLs")
+		p.errorf(at, "remove it, and restore the earlier state with the tools of the storage",
+			"as_of is supported only for s3 URLs")
 	case err != nil:
 		p.errorf(at, `write date, time and offset, such as "2026-11-20 12:00:00+00"`, "%s", err)
 	case c.WritesTo(r.Name):
@@ -179,8 +180,8 @@ func (c *Cluster) validateArchive(p *problems) {
 	}
 }
 
-// validateExternalArchive checks that archive_mode comes with an archive command or library. Otherwise PostgreSQL retains
-// all WAL until the disk is full.
+// validateExternalArchive checks that archive_mode comes with an archive command or library. Otherwise PostgreSQL
+// retains all WAL until the disk is full.
 func (c *Cluster) validateExternalArchive(p *problems) {
 	checked := map[string]bool{}
 	for _, n := range c.Nodes {
@@ -243,7 +244,8 @@ func (c *Cluster) validateBackupSource(p *problems, at, from string) {
 	case !found:
 		p.errorf(at, `write "standby", "primary" or the name of a node`, "there is no node %q to take the backup from", from)
 	case n.Witness:
-		p.errorf(at, `write "standby", "primary" or the name of a node that holds data`, "node %q is a witness and holds no data", from)
+		p.errorf(at, `write "standby", "primary" or the name of a node that holds data`,
+			"node %q is a witness and holds no data", from)
 	}
 }
 
@@ -280,7 +282,8 @@ func (c *Cluster) validateBootstrap(p *problems) {
 	r, existing := c.Bootstrap.Restore, c.Bootstrap.Existing
 	switch {
 	case r != nil && existing != nil:
-		p.errorf("bootstrap", "remove restore or existing", "a cluster is bootstrapped from a backup or from existing data, not both")
+		p.errorf("bootstrap", "remove restore or existing",
+			"a cluster is bootstrapped from a backup or from existing data, not both")
 		return
 	case existing != nil:
 		c.validateExisting(p, existing)

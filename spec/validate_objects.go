@@ -92,7 +92,8 @@ func checkBlocks[T any](v objectRules, outer, kind string, blocks []T, headerOf 
 		case h.ensure == Absent:
 			v.errorf(at, "remove renamed_from", "an absent %s cannot be renamed", kind)
 		case taken[h.renamedFrom]:
-			v.errorf(at, "apply the rename first, and reuse the name in a later revision", "another %s block uses the name %q", kind, h.renamedFrom)
+			v.errorf(at, "apply the rename first, and reuse the name in a later revision",
+				"another %s block uses the name %q", kind, h.renamedFrom)
 		}
 		v.identifier(at, h.renamedFrom)
 		taken[h.renamedFrom] = true
@@ -105,7 +106,8 @@ func (v objectRules) identifier(at, name string) {
 	case name == "":
 		v.errorf(at, "write a name", "the name is empty")
 	case len(name) > pg.MaxIdentifier:
-		v.errorf(at, "choose a shorter name", "%q has %d bytes, and PostgreSQL truncates names to %d", name, len(name), pg.MaxIdentifier)
+		v.errorf(at, "choose a shorter name", "%q has %d bytes, and PostgreSQL truncates names to %d", name, len(name),
+			pg.MaxIdentifier)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
 		v.errorf(at, "remove them", "%q contains control characters", name)
 	}
@@ -157,7 +159,8 @@ func (v objectRules) role(at string, r Role) {
 	}
 	v.connectionLimit(at, r.ConnectionLimit)
 	if _, err := time.Parse(time.RFC3339, r.ValidUntil); err != nil && r.ValidUntil != "" {
-		v.errorf(at+".valid_until", `write a time such as "2030-01-01T00:00:00Z"`, "%q is not a time in RFC 3339 format", r.ValidUntil)
+		v.errorf(at+".valid_until", `write a time such as "2030-01-01T00:00:00Z"`,
+			"%q is not a time in RFC 3339 format", r.ValidUntil)
 	}
 	v.password(at, r)
 	v.parameters(at, r.Parameters)
@@ -191,7 +194,8 @@ func (v objectRules) password(at string, r Role) {
 	ciphertext, err := base64.StdEncoding.DecodeString(encoded)
 	switch {
 	case r.Password != "" && (!encrypted || err != nil || !strings.HasPrefix(string(ciphertext), "age-encryption.org/")):
-		v.secretf(at+".password", "write the output of ramctrl encrypt, or use password_file", "the password of role %q is not encrypted", r.Name)
+		v.secretf(at+".password", "write the output of ramctrl encrypt, or use password_file",
+			"the password of role %q is not encrypted", r.Name)
 	case r.Password != "" && r.PasswordFile != "":
 		v.errorf(at+".password_file", "remove one of them", "role %q has both password and password_file", r.Name)
 	case r.PasswordFile != "" && !path.IsAbs(r.PasswordFile):
@@ -229,7 +233,8 @@ func (v objectRules) parameters(block string, parameters map[string]string) {
 		case setting.Check(value) != nil:
 			v.errorf(at, "correct the value", "%s: %v", name, setting.Check(value))
 		case v.c.UnsafeReason(name, value) != "":
-			v.warnf(at, "remove it, unless these sessions can accept that", "%s = %s: %s", name, value, v.c.UnsafeReason(name, value))
+			v.warnf(at, "remove it, unless these sessions can accept that", "%s = %s: %s", name, value,
+				v.c.UnsafeReason(name, value))
 		}
 		seen[name] = true
 	}
@@ -278,7 +283,8 @@ func (v objectRules) database(at string, d Database) {
 	}
 	v.optionalReference(at+".owner", d.Owner)
 	if d.Encoding != "" && !serverEncoding.MatchString(d.Encoding) {
-		v.errorf(at+".encoding", `write the name that psql -l shows, such as "UTF8" or "LATIN1"`, "%q is not a server encoding", d.Encoding)
+		v.errorf(at+".encoding", `write the name that psql -l shows, such as "UTF8" or "LATIN1"`,
+			"%q is not a server encoding", d.Encoding)
 	}
 	v.requires(15, d.ICULocale != "", at, "icu_locale")
 	v.requires(17, d.BuiltinLocale != "", at, "builtin_locale")
@@ -310,7 +316,8 @@ func (v objectRules) contents(outer string, d Database) {
 			v.schemaReference(at+".schema", d, e.Schema)
 		}
 		if !libraryName.MatchString(e.Preload) {
-			v.errorf(at+".preload", `write one name without a directory, such as "pg_cron"`, "%q is not the name of a library", e.Preload)
+			v.errorf(at+".preload", `write one name without a directory, such as "pg_cron"`,
+				"%q is not the name of a library", e.Preload)
 		}
 	}
 	for i, g := range d.Grants {
@@ -341,7 +348,8 @@ func (v objectRules) grant(at string, d Database, g Grant) {
 	known := Privileges(g.On, v.c.Postgres.Version)
 	switch {
 	case known == nil:
-		v.errorf(at+".on", `write "database", "schema", "tables", "sequences" or "functions"`, "privileges cannot be granted on %q", g.On)
+		v.errorf(at+".on", `write "database", "schema", "tables", "sequences" or "functions"`,
+			"privileges cannot be granted on %q", g.On)
 		return
 	case g.On == OnDatabase && g.Schema != "":
 		v.errorf(at+".schema", "remove it", "a grant on the database has no schema")
@@ -349,8 +357,10 @@ func (v objectRules) grant(at string, d Database, g Grant) {
 		v.errorf(at, `add schema = "public" or another schema`, "a grant on %s needs a schema", g.On)
 	case g.On != OnDatabase:
 		v.schemaReference(at+".schema", d, g.Schema)
-	case d.Name == pg.Database && g.Role == Public && !slices.Contains(g.Privileges, "connect") && !slices.Contains(g.Privileges, "all"):
-		v.errorf(at+".privileges", `add "connect", and restrict access with hba`, "the roles of ram must be able to connect to database postgres")
+	case d.Name == pg.Database && g.Role == Public && !slices.Contains(g.Privileges, "connect") &&
+		!slices.Contains(g.Privileges, "all"):
+		v.errorf(at+".privileges", `add "connect", and restrict access with hba`,
+			"the roles of ram must be able to connect to database postgres")
 	}
 	for i, name := range g.Privileges {
 		if name != "all" && !slices.Contains(known, name) {

@@ -97,8 +97,8 @@ func (c *Cluster) unknownParameter(p *problems, at, name string) {
 	c.settingReporter(p)(at, detail, "PostgreSQL %d has no parameter %s", min(c.Postgres.Version, MaxVersion), name)
 }
 
-// settingReporter returns the function that reports a parameter rejected by the settings table: errorf, or warnf for a version
-// newer than the table, which may accept the parameter.
+// settingReporter returns the function that reports a parameter rejected by the settings table: errorf, or warnf for a
+// version newer than the table, which may accept the parameter.
 func (c *Cluster) settingReporter(p *problems) func(at, detail, format string, args ...any) {
 	if c.versionNew() {
 		return p.warnf
@@ -148,7 +148,8 @@ func validateHBA(p *problems, at string, lines []string, major int) {
 			}
 			p.errorf(parameter, detail, "%s", summary)
 		} else if pg.TrustsNetwork(line, major) {
-			p.warnf(parameter, `write scram-sha-256 instead of trust`, "this line lets clients on the network connect without a password")
+			p.warnf(parameter, `write scram-sha-256 instead of trust`,
+				"this line lets clients on the network connect without a password")
 		}
 	}
 }

@@ -88,7 +88,8 @@ func (r *Repo) Export(ctx context.Context, commit, dir string) error {
 	return nil
 }
 
-// tooLarge reports whether entries exceed the limits of Export. Directories count as files, because they take space too.
+// tooLarge reports whether entries exceed the limits of Export. Directories count as files, because they take space
+// too.
 func tooLarge(entries []treeEntry) bool {
 	var total int64
 	dirs := map[string]bool{}

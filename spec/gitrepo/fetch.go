@@ -31,8 +31,8 @@ const sizeCheckInterval = 200 * time.Millisecond
 // Remote describes what to fetch. Credentials are passed as content, because git may not be able to read their files.
 type Remote struct {
 	URL string // see spec.GitScheme
-	// Branch is the name of a branch. Tags is a version range such as "v1.*" or ">=1.2 <2", which selects the tag with the
-	// highest semantic version. If both are empty, the remote's default branch is fetched.
+	// Branch is the name of a branch. Tags is a version range such as "v1.*" or ">=1.2 <2", which selects the tag with
+	// the highest semantic version. If both are empty, the remote's default branch is fetched.
 	Branch, Tags string
 
 	// SSHKey is a private key without a passphrase. KnownHosts lists host keys in addition to those in
@@ -50,8 +50,8 @@ type Remote struct {
 const headRef = "refs/heads/source"
 
 // Fetch updates the mirror and returns the commit that the remote selects, and the name of its tag if Tags is set. It
-// follows a force-push; use IsAncestor to detect one. The error wraps ErrNotFound if there is no such branch or tag, and
-// ErrTooLarge if the mirror has exceeded MaxBytes, in which case it is emptied.
+// follows a force-push; use IsAncestor to detect one. The error wraps ErrNotFound if there is no such branch or tag,
+// and ErrTooLarge if the mirror has exceeded MaxBytes, in which case it is emptied.
 func (m *Mirror) Fetch(ctx context.Context, remote Remote) (head Commit, tag string, err error) {
 	timeout := cmp.Or(remote.Timeout, DefaultTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("the fetch did not finish within %s", timeout))
@@ -156,7 +156,8 @@ func (m *Mirror) limitSize(ctx context.Context, limit int64, fetch func(context.
 		}
 		switch {
 		case finished && exceeded:
-			err = fmt.Errorf("%w: its history has more than %d MB; keep the specs in a repository of their own", ErrTooLarge, limit>>20)
+			err = fmt.Errorf("%w: its history has more than %d MB; keep the specs in a repository of their own",
+				ErrTooLarge, limit>>20)
 			return errors.Join(err, os.RemoveAll(m.dir))
 		case finished:
 			return err
@@ -255,7 +256,8 @@ func (r Remote) explain(err error) error {
 	return err
 }
 
-// highestTag returns the tag with the highest semantic version in a range. Pre-releases match only if the range has one.
+// highestTag returns the tag with the highest semantic version in a range. Pre-releases match only if the range has
+// one.
 func (m *Mirror) highestTag(ctx context.Context, versions string) (string, error) {
 	constraint, err := semver.NewConstraint(versions)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 // available to SQL superusers, who must neither read the credentials nor alter the repository.
 const nobody = 65534
 
-// Mirror is a private bare repository with the complete history of the commits that were fetched. It is a cache that may
-// be deleted between uses. Fetch must not run concurrently with other methods.
+// Mirror is a private bare repository with the complete history of the commits that were fetched. It is a cache that
+// may be deleted between uses. Fetch must not run concurrently with other methods.
 type Mirror struct {
 	Repo
 	// tmp holds the files of running commands. Only the user of this process can write to it.
@@ -43,8 +43,8 @@ func OpenMirror(dir string) (*Mirror, error) {
 	return m, errors.Join(os.Chmod(dir, 0o711), os.Chmod(m.tmp, 0o711)) // regardless of the umask
 }
 
-// ReadMirror opens the mirror in dir for reading only. It may be used during a Fetch; a command then fails if the mirror
-// is being replaced.
+// ReadMirror opens the mirror in dir for reading only. It may be used during a Fetch; a command then fails if the
+// mirror is being replaced.
 func ReadMirror(dir string) (*Repo, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {

@@ -20,8 +20,8 @@ var (
 )
 
 // Verify checks the signature of the commit with the given ID, and returns the signer: the principal of an SSH key, or
-// the user ID of an OpenPGP key. Signers contains lines in ssh-keygen's allowed signers format and ASCII-armored OpenPGP
-// public keys, in any order. The error wraps ErrBadSignature unless the check itself has failed.
+// the user ID of an OpenPGP key. Signers contains lines in ssh-keygen's allowed signers format and ASCII-armored
+// OpenPGP public keys, in any order. The error wraps ErrBadSignature unless the check itself has failed.
 //
 // See https://man.openbsd.org/ssh-keygen#ALLOWED_SIGNERS.
 func (m *Mirror) Verify(ctx context.Context, commit string, signers []byte) (signer string, err error) {

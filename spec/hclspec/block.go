@@ -171,11 +171,13 @@ func (b *block) unknownAttribute(attr *hclsyntax.Attribute) (intended string) {
 		return ""
 	}
 	if slices.Contains(b.knownBlocks, attr.Name) {
-		b.r.errorAt(attr.NameRange, fmt.Sprintf("write %s { ... } without =", attr.Name), "%q is a block, not an attribute", attr.Name)
+		b.r.errorAt(attr.NameRange, fmt.Sprintf("write %s { ... } without =", attr.Name),
+			"%q is a block, not an attribute", attr.Name)
 		return attr.Name
 	}
 	intended = nearest(attr.Name, slices.Concat(b.knownAttrs, b.knownBlocks))
-	b.r.errorAt(attr.NameRange, b.advice(intended, misplacedHint(attr.Name, false), b.knownAttrs), "%s has no attribute %q", b.title, attr.Name)
+	b.r.errorAt(attr.NameRange, b.advice(intended, misplacedHint(attr.Name, false), b.knownAttrs),
+		"%s has no attribute %q", b.title, attr.Name)
 	return intended
 }
 
@@ -196,8 +198,8 @@ func (b *block) unknownBlock(inner *hclsyntax.Block) (intended string) {
 	return intended
 }
 
-// advice returns the hint for an unknown name: the name that was probably intended, the block in which the name is valid,
-// or else the names that are valid here.
+// advice returns the hint for an unknown name: the name that was probably intended, the block in which the name is
+// valid, or else the names that are valid here.
 func (b *block) advice(intended, location string, known []string) string {
 	if intended != "" {
 		return "write " + intended

@@ -92,8 +92,8 @@ func textPredicate(predicate func(text, part string) bool) function.Function {
 	})
 }
 
-// external marks values from the environment or from a file. Such a value may be a secret, because the spec itself does not
-// contain it.
+// external marks values from the environment or from a file. Such a value may be a secret, because the spec itself does
+// not contain it.
 const external mark = "external"
 
 // private marks values that may be secrets although they are not declared sensitive: file contents, and variables whose
@@ -139,8 +139,8 @@ func envFunction(lookup func(string) (string, bool)) function.Function {
 	})
 }
 
-// isCredential reports whether an environment variable contains a credential of ramd or ramctrl, such as an object store
-// key. Permission to change the spec must not give access to it.
+// isCredential reports whether an environment variable contains a credential of ramd or ramctrl, such as an object
+// store key. Permission to change the spec must not give access to it.
 func isCredential(name string) bool {
 	family, _, _ := strings.Cut(strings.ToUpper(name), "_")
 	return slices.Contains([]string{"AWS", "AZURE", "GOOGLE", "RAM", "RAMD"}, family) && credentialName.MatchString(name)
@@ -151,7 +151,8 @@ var credentialName = regexp.MustCompile(`(?i)secret|token|password|key|sas|crede
 // maxIncludedBytes is the size of the largest file that file() reads. Specs are replicated, so they must stay small.
 const maxIncludedBytes = 1 << 20
 
-// fileFunction returns the function file for expressions in the spec file called name. Paths are relative to its directory.
+// fileFunction returns the function file for expressions in the spec file called name. Paths are relative to its
+// directory.
 func fileFunction(name string, read func(string) ([]byte, error)) function.Function {
 	return function.New(&function.Spec{
 		Description: "the text of a file, whose path is relative to the spec file",

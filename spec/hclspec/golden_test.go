@@ -18,8 +18,8 @@ var update = flag.Bool("update", false, "rewrite the golden cases and the refere
 
 const goldenDir = "../../testscripts/spec"
 
-// golden is one case. The *.hcl files are the spec, except below modules/. The file options has one option per line, and the file want has the text
-// of the diagnostics.
+// golden is one case. The *.hcl files are the spec, except below modules/. The file options has one option per line,
+// and the file want has the text of the diagnostics.
 type golden struct {
 	path    string
 	archive *txtar.Archive

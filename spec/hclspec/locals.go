@@ -123,8 +123,8 @@ func isLiteralString(v cty.Value) bool {
 	return !v.HasMarkDeep(external) && !v.HasMarkDeep(sensitive) && textOf(bare) != ""
 }
 
-// computeDependencies computes the local values and modules that an expression refers to. It returns false if the references
-// form a cycle.
+// computeDependencies computes the local values and modules that an expression refers to. It returns false if the
+// references form a cycle.
 func (l localValues) computeDependencies(attr *hclsyntax.Attribute) bool {
 	for _, reference := range attr.Expr.Variables() {
 		needed, named := attributeOf(reference)

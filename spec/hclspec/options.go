@@ -10,10 +10,10 @@ type Options struct {
 	VarFiles []Source
 	// Env looks up an environment variable for env(). If it is nil, no variable is set.
 	Env func(name string) (value string, found bool)
-	// ReadFile reads a file for the function file(). Like the names of the sources, the name is absolute or relative to the
-	// working directory. Nil means that there are no files.
+	// ReadFile reads a file for the function file(). Like the names of the sources, the name is absolute or relative to
+	// the working directory. Nil means that there are no files.
 	ReadFile func(name string) ([]byte, error)
-	// ReadModule returns the *.hcl files of a directory, for a module block. Their names begin with dir, which is absolute
-	// or relative to the working directory. Nil means that there are no modules.
+	// ReadModule returns the *.hcl files of a directory, for a module block. Their names begin with dir, which is
+	// absolute or relative to the working directory. Nil means that there are no modules.
 	ReadModule func(dir string) ([]Source, error)
 }

@@ -123,7 +123,8 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 	for _, b := range blocks {
 		at := headerOf(b)
 		if earlier, twice := seenIn[at.Filename]; twice {
-			r.errorAt(at, "move its content into the first one, at "+formatPosition(earlier), "this file has a second cluster block")
+			r.errorAt(at, "move its content into the first one, at "+formatPosition(earlier),
+				"this file has a second cluster block")
 		} else if b.Labels[0] != first.Labels[0] {
 			r.errorAt(b.LabelRanges[0], fmt.Sprintf("write cluster %q here too, or move the other cluster to its own directory", first.Labels[0]),
 				"a spec describes one cluster, and its name at %s is %q", formatPosition(first.LabelRanges[0]), first.Labels[0])
@@ -142,7 +143,8 @@ func (r *reader) mergeAndRead(blocks []*hclsyntax.Block, sources []Source) *spec
 func (b *block) merge(body *hclsyntax.Body) {
 	for _, attr := range inTextOrder(body.Attributes) {
 		if first, twice := b.attrs[attr.Name]; twice {
-			b.r.errorAt(attr.NameRange, "remove one of them; the first is at "+formatPosition(first.NameRange), "%s is written twice", attr.Name)
+			b.r.errorAt(attr.NameRange, "remove one of them; the first is at "+formatPosition(first.NameRange),
+				"%s is written twice", attr.Name)
 			continue
 		}
 		b.attrs[attr.Name] = attr

@@ -11,8 +11,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// noteSensitive records whether a part of the spec comes from a sensitive variable and must not be shown. A list or map is not
-// sensitive if only one of its elements is.
+// noteSensitive records whether a part of the spec comes from a sensitive variable and must not be shown. A list or map
+// is not sensitive if only one of its elements is.
 func (r *reader) noteSensitive(path string, v cty.Value) {
 	if bare, _ := v.Unmark(); v.HasMark(sensitive) && !bare.IsNull() && !isEmpty(bare) {
 		r.sourceMap.sensitive[path] = true

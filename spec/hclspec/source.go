@@ -81,7 +81,8 @@ func (f *file) checkBounds() hcl.Diagnostics {
 			operators++
 		}
 		if depth > maxNesting || operators > maxOperators {
-			return errorDiagnostics(token.Range, "the file is nested too deeply or has too many operators", "simplify its expressions")
+			return errorDiagnostics(token.Range, "the file is nested too deeply or has too many operators",
+				"simplify its expressions")
 		}
 	}
 	return nil

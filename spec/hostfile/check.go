@@ -17,7 +17,8 @@ func (h Host) CheckUser(name string, inUse bool) error {
 	if h.Unrestricted || inUse || name == "" || name == defaultUser {
 		return nil
 	}
-	return h.requireListed(name, "users", "is not an allowed system user for PostgreSQL on this host", func(a additions) []string { return a.Users })
+	return h.requireListed(name, "users", "is not an allowed system user for PostgreSQL on this host",
+		func(a additions) []string { return a.Users })
 }
 
 // CheckBinDir returns an error if users other than root and PostgreSQL's user can replace the binaries in dir, unless
@@ -78,7 +79,8 @@ func (h Host) CheckDataDir(dir string, inUse bool) error {
 	if h.Unrestricted || inUse || isBelow(dir, append([]string{h.StateDir}, defaultDataDirs...)) {
 		return nil
 	}
-	return h.requireListed(dir, "data_dirs", "is not an allowed location for a data directory", func(a additions) []string { return a.DataDirs })
+	return h.requireListed(dir, "data_dirs", "is not an allowed location for a data directory",
+		func(a additions) []string { return a.DataDirs })
 }
 
 // CheckRepository returns an error if the policy does not allow the location or the key file of a new backup
@@ -121,7 +123,8 @@ func (h Host) CheckKeyFile(name string) error {
 	if h.Unrestricted || isBelow(real, append([]string{h.StateDir}, defaultKeyFiles...)) {
 		return nil
 	}
-	return h.requireListed(real, "key_files", "is not an allowed location for key files", func(a additions) []string { return a.KeyFiles })
+	return h.requireListed(real, "key_files", "is not an allowed location for key files",
+		func(a additions) []string { return a.KeyFiles })
 }
 
 // ReadKeyFile returns the content of a secret file that a spec refers to. It returns an error if CheckKeyFile does, or
@@ -172,7 +175,8 @@ func (h Host) CheckCommand(program string, witness bool) error {
 	if h.Unrestricted && !witness {
 		return nil
 	}
-	return h.requireListed(program, "commands", "is not an allowed command on this host", func(a additions) []string { return a.Commands })
+	return h.requireListed(program, "commands",
+		"is not an allowed command on this host", func(a additions) []string { return a.Commands })
 }
 
 // resolve evaluates the symbolic links in the part of a path that exists.

@@ -116,7 +116,8 @@ func (h Host) requireListed(value, attribute, reason string, listed func(additio
 		return nil
 	}
 	line := slices.Concat(listed(a), []string{value})
-	return fmt.Errorf("%s %s. To allow it, the host's administrator must write %s = %s into %s", value, reason, attribute, quoted(line), h.Path)
+	return fmt.Errorf("%s %s. To allow it, the host's administrator must write %s = %s into %s", value, reason,
+		attribute, quoted(line), h.Path)
 }
 
 func quoted(list []string) string {

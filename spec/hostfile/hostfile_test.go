@@ -73,7 +73,8 @@ func TestBinDirMustNotBeWritableByOthers(t *testing.T) {
 	check("owned by another user", false, func() error { return os.Chown(program, mallory, 0) })
 	check("in a directory of another user", false, func() error { _ = os.Chown(program, 0, 0); return os.Chown(bin, mallory, 0) })
 	check("below a directory of another user", false, func() error { _ = os.Chown(bin, 0, 0); return os.Chown(filepath.Dir(bin), mallory, 0) })
-	check("below a directory that is world-writable", false, func() error { _ = os.Chown(filepath.Dir(bin), 0, 0); return os.Chmod(filepath.Dir(bin), 0o777) })
+	check("below a directory that is world-writable", false,
+		func() error { _ = os.Chown(filepath.Dir(bin), 0, 0); return os.Chmod(filepath.Dir(bin), 0o777) })
 	link := filepath.Join(dir, "link")
 	if err := os.Symlink(bin, link); err != nil {
 		t.Fatal(err)

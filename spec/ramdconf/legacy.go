@@ -110,7 +110,8 @@ func (o *legacyConfig) spec() (*spec.Cluster, error) {
 // clientRules returns the api block, or nil if it would contain only defaults.
 func (o *legacyConfig) clientRules() *spec.API {
 	rules, defaults := o.api, spec.NewAPI()
-	set := rules.RateLimit != 0 || rules.MaxConnections != 0 || len(rules.Block) > 0 || rules.TLSCertFile != "" && rules.TLSKeyFile != ""
+	set := rules.RateLimit != 0 || rules.MaxConnections != 0 || len(rules.Block) > 0 ||
+		rules.TLSCertFile != "" && rules.TLSKeyFile != ""
 	if !set {
 		return nil
 	}

@@ -74,7 +74,8 @@ func TestGuardedSpecCannotReadRootOnlyFiles(t *testing.T) {
 		chmod("spec/backup.key", c.mode, c.group)
 		loaded, diagnostics, err := specfile.Load(t.Context(), []string{path}, guarded)
 		text := diagnostics.Error()
-		if err != nil || c.allowed != (loaded.Spec != nil) || !c.allowed && !strings.Contains(text, "only root may read it") || strings.Contains(text, "s3cret") {
+		if err != nil || c.allowed != (loaded.Spec != nil) ||
+			!c.allowed && !strings.Contains(text, "only root may read it") || strings.Contains(text, "s3cret") {
 			t.Errorf("mode %o, group %d: %v %s", c.mode, c.group, err, text)
 		}
 	}

@@ -77,7 +77,8 @@ func TestExpensiveSpecFailsInSubprocess(t *testing.T) {
 			if err := os.WriteFile(path, []byte(clusterIn(`"y"`)), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if loaded, _, err := specfile.Load(t.Context(), []string{path}, opts); err != nil || loaded.Spec == nil || loaded.Spec.Nodes[0].Zone != "y" {
+			if loaded, _, err := specfile.Load(t.Context(), []string{path}, opts); err != nil || loaded.Spec == nil ||
+				loaded.Spec.Nodes[0].Zone != "y" {
 				t.Errorf("after the correction: %v", err)
 			}
 		})
@@ -110,7 +111,8 @@ func TestSubprocessEvaluatesTheSameSpec(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "zone.txt"), []byte("2"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if loaded, _, err := specfile.Load(t.Context(), []string{dir}, specfile.Options{Evaluator: e}); err != nil || loaded.Spec.Nodes[0].Zone != "north2-" {
+	if loaded, _, err := specfile.Load(t.Context(), []string{dir}, specfile.Options{Evaluator: e}); err != nil ||
+		loaded.Spec.Nodes[0].Zone != "north2-" {
 		t.Errorf("after an included file has changed: %v %+v", err, loaded.Spec)
 	}
 }
@@ -125,7 +127,8 @@ func TestNamedPipeDoesNotBlockLoad(t *testing.T) {
 	if err != nil || !strings.Contains(diagnostics.Error(), "not a regular file") {
 		t.Errorf("%v %s", err, diagnostics.Error())
 	}
-	if _, _, err := specfile.Load(t.Context(), []string{pipe}, specfile.Options{Guarded: true}); err == nil || !strings.Contains(err.Error(), "not a regular file") {
+	if _, _, err := specfile.Load(t.Context(), []string{pipe}, specfile.Options{Guarded: true}); err == nil ||
+		!strings.Contains(err.Error(), "not a regular file") {
 		t.Errorf("a pipe as the spec of ramd: %v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)

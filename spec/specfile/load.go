@@ -36,9 +36,9 @@ type Options struct {
 	Confined bool
 	// Overlay replaces the text of files of the spec, by [hclspec.Source.Name], to evaluate an edit before it is saved.
 	Overlay map[string][]byte
-	// SourceVarFiles replaces the var_files of the spec's source block if those are not literal strings, and so cannot be
-	// known before the evaluation. Either list is relative to Root, is read before VarFiles, and is ignored without Root.
-	// If it is nil and the load is not Confined, a first evaluation computes the list.
+	// SourceVarFiles replaces the var_files of the spec's source block if those are not literal strings, and so cannot
+	// be known before the evaluation. Either list is relative to Root, is read before VarFiles, and is ignored without
+	// Root. If it is nil and the load is not Confined, a first evaluation computes the list.
 	SourceVarFiles []string
 	// Stdin is read for the path "-". If it is nil, that path is an error.
 	Stdin io.Reader
@@ -77,7 +77,8 @@ type Loaded struct {
 
 // Inputs records what an evaluation read. It contains no secrets, so it can be stored with a revision and displayed.
 type Inputs struct {
-	// Variables are the values of all variables by name, as HCL expressions. A value that may be a secret is [spec.Mask].
+	// Variables are the values of all variables by name, as HCL expressions. A value that may be a secret is
+	// [spec.Mask].
 	Variables map[string]string
 	// Files are the SHA-256 digests, in hexadecimal, of the files that were read by file() or as part of a module. The
 	// keys are paths relative to [Options.Root], or else to the directory of the spec.

@@ -139,7 +139,8 @@ func TestLoadVariablesAndEnvironment(t *testing.T) {
 	if diff := cmp.Diff([]string{spec, vars}, loaded.Files); diff != "" {
 		t.Errorf("files (-want +got):\n%s", diff)
 	}
-	loaded, diagnostics, err = specfile.Load(t.Context(), []string{spec}, specfile.Options{VarFiles: []string{vars}, Vars: []string{"z=a=b"}, LookupEnv: env})
+	loaded, diagnostics, err = specfile.Load(t.Context(), []string{spec},
+		specfile.Options{VarFiles: []string{vars}, Vars: []string{"z=a=b"}, LookupEnv: env})
 	if err != nil || loaded.Spec == nil {
 		t.Fatal(err, diagnostics.Error())
 	}

@@ -86,7 +86,8 @@ func auditLog(b Backend, r *http.Request) (AuditResponse, error) {
 	if text := q.Get("limit"); text != "" {
 		limit, err := strconv.Atoi(text)
 		if err != nil || limit < 1 || limit > maxAuditEntries {
-			return AuditResponse{}, Errorf(http.StatusBadRequest, "limit must be a number from 1 to %d, not %q", maxAuditEntries, text)
+			return AuditResponse{}, Errorf(http.StatusBadRequest,
+				"limit must be a number from 1 to %d, not %q", maxAuditEntries, text)
 		}
 		request.Limit = limit
 	}

@@ -137,7 +137,8 @@ func (c *Client) do(ctx context.Context, call call, out any) error {
 		if c.renewToken(err) {
 			continue
 		}
-		retry := errors.Is(err, errLeaderChanging) || errors.Is(err, errTooManyRequests) || idempotent && errors.Is(err, ErrUnavailable)
+		retry := errors.Is(err, errLeaderChanging) || errors.Is(err, errTooManyRequests) ||
+			idempotent && errors.Is(err, ErrUnavailable)
 		if !retry || time.Now().After(deadline) {
 			return err
 		}

@@ -23,7 +23,8 @@ type RamdHealth struct {
 
 // NodeHealth is the health of PostgreSQL on the node that receives the request.
 type NodeHealth struct {
-	// Healthy is set if PostgreSQL runs, its disk is not full and it has no critical condition, or the node is a witness.
+	// Healthy is set if PostgreSQL runs, its disk is not full and it has no critical condition, or the node is a
+	// witness.
 	Healthy bool `json:"healthy"`
 	Health
 }

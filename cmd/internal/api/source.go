@@ -34,7 +34,8 @@ type SyncSourceRequest struct {
 
 // SuspendSourceRequest stops the cluster from applying new commits.
 type SuspendSourceRequest struct {
-	// For is the duration of the suspension, such as "4h". Without it, the suspension lasts until the source is resumed.
+	// For is the duration of the suspension, such as "4h". Without it, the suspension lasts until the source is
+	// resumed.
 	For    spec.Duration `json:"for,omitempty"`
 	Reason string        `json:"reason,omitempty"`
 	By     string        `json:"by,omitempty"`

@@ -9,7 +9,8 @@ import (
 
 // RehearseRequest starts the checks and the rehearsal of a major upgrade, or returns their state.
 type RehearseRequest struct {
-	// ID is empty to start a rehearsal. Repeat the request with the ID in the response until the rehearsal has finished.
+	// ID is empty to start a rehearsal. Repeat the request with the ID in the response until the rehearsal has
+	// finished.
 	ID string `json:"id,omitempty"`
 	// Spec is the spec with the new version. It defaults to the current spec.
 	Spec *spec.Cluster `json:"spec,omitempty"`

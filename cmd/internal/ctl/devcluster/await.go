@@ -105,8 +105,8 @@ func (p *clusterDir) notReady(ctx context.Context, c *spec.Cluster, run []*start
 	return waiting, "", nil
 }
 
-// expectedMembers returns the nodes that become members without an apply. In a new cluster, all nodes do. In an existing one,
-// only the voters and the nodes of the applied spec do.
+// expectedMembers returns the nodes that become members without an apply. In a new cluster, all nodes do. In an
+// existing one, only the voters and the nodes of the applied spec do.
 func expectedMembers(ctx context.Context, client *api.Client, c *spec.Cluster, status status.Status, fresh bool) ([]string, error) {
 	names := slices.Clone(status.Raft.Voters)
 	if !fresh {

@@ -98,8 +98,8 @@ func resolved(path string) (string, error) {
 	return filepath.Join(parent, filepath.Base(path)), err
 }
 
-// open reads the dev cluster in dir. It returns errNoCluster if dir is missing or empty, and another error if dir was not
-// created by ramctrl dev.
+// open reads the dev cluster in dir. It returns errNoCluster if dir is missing or empty, and another error if dir was
+// not created by ramctrl dev.
 func open(dir string) (*clusterDir, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(entries) == 0 {
@@ -240,7 +240,8 @@ func (d *dev) find(args []string) (*clusterDir, error) {
 		for _, p := range clusters {
 			specs = append(specs, relativePath(p.Spec))
 		}
-		return nil, fmt.Errorf("there are %d dev clusters: name the spec of one of them (%s)", len(clusters), strings.Join(specs, ", "))
+		return nil, fmt.Errorf("there are %d dev clusters: name the spec of one of them (%s)", len(clusters),
+			strings.Join(specs, ", "))
 	case len(args) > 0:
 		return nil, fmt.Errorf("%w was started from %s: start it with %s, or name its directory with --dir", errNoCluster,
 			args[0], d.command("dev", "up", args[0]))

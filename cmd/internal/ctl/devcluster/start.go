@@ -132,7 +132,8 @@ func (p *clusterDir) exitError(s *started) error {
 	if s.err != nil {
 		how = s.err.Error()
 	}
-	return fmt.Errorf("ramd of node %s exited (%s). Last lines of its log %s:\n%s", s.node, how, p.log(s.node), p.tail(s.node, s.from))
+	return fmt.Errorf("ramd of node %s exited (%s). Last lines of its log %s:\n%s", s.node, how, p.log(s.node),
+		p.tail(s.node, s.from))
 }
 
 // tailLines is the number of log lines included in an error.

@@ -81,7 +81,8 @@ func (d *dev) up(ctx context.Context, path string, f upFlags) error {
 	defer cancel()
 	waiting, err := d.await(ctx, p, cluster, run, fresh)
 	if err != nil {
-		return fmt.Errorf("%w\nTo remove what was started, run: %s\nTo try again, run: %s", err, d.devCommand("down", p), d.devCommand("up", p))
+		return fmt.Errorf("%w\nTo remove what was started, run: %s\nTo try again, run: %s", err,
+			d.devCommand("down", p), d.devCommand("up", p))
 	}
 	switch took := render.Elapsed(time.Since(began)); {
 	case len(run) == 0:

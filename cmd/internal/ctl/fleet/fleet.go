@@ -1,5 +1,5 @@
-// Package fleet runs a command of ramctrl on many clusters: it finds and evaluates their specs in parallel, and connects
-// to each cluster through the hosts in its spec.
+// Package fleet runs a command of ramctrl on many clusters: it finds and evaluates their specs in parallel, and
+// connects to each cluster through the hosts in its spec.
 package fleet
 
 import (

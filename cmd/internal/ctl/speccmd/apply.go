@@ -135,7 +135,8 @@ func (a app) apply(ctx context.Context, p proposal, f applyFlags) error {
 			Base: &plan.Base, AllowDestroy: f.allowDestroy, Cause: p.cause, Now: f.now,
 		})
 		if err == nil {
-			if err := a.followApplied(ctx, client, resp, f.Flags); err != nil || f.Detach || !concernsPoolers(resp.Plan, planned.Spec) {
+			if err := a.followApplied(ctx, client, resp, f.Flags); err != nil || f.Detach ||
+				!concernsPoolers(resp.Plan, planned.Spec) {
 				return err
 			}
 			return a.awaitPoolers(ctx, client, planned.Spec, f.Timeout)
@@ -225,7 +226,8 @@ func (a app) followApplied(ctx context.Context, client *api.Client, resp api.App
 		result.Outcome = follow.Done
 		return result.Print(a.App)
 	case f.Detach:
-		a.Info("Applied revision %d. Run %d has started; follow it with: ramctrl apply --follow %d", resp.Revision, resp.Run, resp.Run)
+		a.Info("Applied revision %d. Run %d has started; follow it with: ramctrl apply --follow %d", resp.Revision,
+			resp.Run, resp.Run)
 		result.Outcome = follow.Detached
 		return result.Print(a.App)
 	}

@@ -250,7 +250,8 @@ func TestASavedPlanIsAppliedOnlyAsItWasShown(t *testing.T) {
 					f.On("POST /apply", func(int, *http.Request) (any, error) { return nil, test.applyErr })
 				}
 				got := ctltest.Operator{Cluster: f}.Run(t.Context(), "apply", "--auto-approve", path)
-				if failed := got.Code != 0; failed != (test.want != "") || !strings.Contains(got.Stderr, test.want) || f.Made("POST /apply") != test.applies {
+				if failed := got.Code != 0; failed != (test.want != "") || !strings.Contains(got.Stderr, test.want) ||
+					f.Made("POST /apply") != test.applies {
 					t.Errorf("%+v, applied %d times", got, f.Made("POST /apply"))
 				}
 				if test.applies == 0 {
@@ -324,7 +325,8 @@ func TestApplyReportsThatAnotherRevisionReplacedIt(t *testing.T) {
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), "apply", "--auto-approve", "-o", "json")
 		var result follow.RunResult
 		ctltest.DecodeOnly(t, got.Stdout, &result)
-		if got.Code != 1 || result.Outcome != follow.Superseded || result.Revision != 4 || !strings.Contains(got.Stderr, "revision 4 was replaced by revision 5") {
+		if got.Code != 1 || result.Outcome != follow.Superseded || result.Revision != 4 ||
+			!strings.Contains(got.Stderr, "revision 4 was replaced by revision 5") {
 			t.Errorf("code %d, %+v\n%s", got.Code, result, got.Stderr)
 		}
 	})

@@ -142,7 +142,8 @@ func TestFollowOutcomes(t *testing.T) {
 				f.Always("GET /runs/8", eight)
 				got := ctltest.Operator{Cluster: f}.Run(t.Context(), append([]string{"apply", "--follow", "7"}, c.args...)...)
 				if got.Code != c.code || !strings.Contains(got.Stdout, c.stdout) || !strings.Contains(got.Stderr, c.stderr) {
-					t.Errorf("code %d, want %d\nstdout %q\nwant   %q\nstderr %q\nwant   %q", got.Code, c.code, got.Stdout, c.stdout, got.Stderr, c.stderr)
+					t.Errorf("code %d, want %d\nstdout %q\nwant   %q\nstderr %q\nwant   %q", got.Code, c.code,
+						got.Stdout, c.stdout, got.Stderr, c.stderr)
 				}
 			})
 		})

@@ -16,9 +16,10 @@ import (
 
 // concernsPoolers reports whether the plan may start or restart poolers.
 func concernsPoolers(plan reconcile.Plan, c *spec.Cluster) bool {
-	return c != nil && c.Pooler != nil && c.ReleaseTo == "" && slices.ContainsFunc(plan.Changes, func(change reconcile.Change) bool {
-		return change.Object == "pooler" || strings.HasPrefix(change.Object, "node ")
-	})
+	return c != nil && c.Pooler != nil && c.ReleaseTo == "" &&
+		slices.ContainsFunc(plan.Changes, func(change reconcile.Change) bool {
+			return change.Object == "pooler" || strings.HasPrefix(change.Object, "node ")
+		})
 }
 
 // awaitPoolers waits until the poolers are listening, so that a script can connect right after ramctrl apply. Each node

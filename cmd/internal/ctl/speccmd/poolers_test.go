@@ -31,7 +31,8 @@ func TestApplyTimesOutWaitingForPoolers(t *testing.T) {
 			f.Always("GET /status", ctltest.Status())
 			ctx, cancel := context.WithTimeout(t.Context(), test.ctrlC)
 			defer cancel()
-			if got := (ctltest.Operator{Cluster: f}).Run(ctx, "apply", "--auto-approve"); got.Code != test.code || !strings.Contains(got.Stderr, test.wantText) {
+			if got := (ctltest.Operator{Cluster: f}).Run(ctx, "apply", "--auto-approve"); got.Code != test.code ||
+				!strings.Contains(got.Stderr, test.wantText) {
 				t.Errorf("%s: %+v", test.rule, got)
 			}
 		})

@@ -78,8 +78,8 @@ func readSavedPlan(path string) (savedPlan, bool, error) {
 	return saved, true, nil
 }
 
-// verifiedSource returns the saved source text, or "" if it cannot be verified against the spec without variables or other
-// files. The history then shows the spec itself, because it must never show a text that was not applied.
+// verifiedSource returns the saved source text, or "" if it cannot be verified against the spec without variables or
+// other files. The history then shows the spec itself, because it must never show a text that was not applied.
 func (s savedPlan) verifiedSource(ctx context.Context) string {
 	written, err := specfile.Evaluate(ctx, []hclspec.Source{{Name: "saved plan", Text: []byte(s.Source)}}, hclspec.Options{})
 	if err != nil || written.Cluster == nil || written.Cluster.Digest() != s.Spec.Digest() {

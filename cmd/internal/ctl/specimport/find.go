@@ -150,7 +150,8 @@ func (f *finder) visit(ctx context.Context, at address) error {
 			return nil
 		}
 		if known.systemID != s.systemID {
-			return fmt.Errorf("the server at %s belongs to another cluster (system identifier %s, not %s)", at, s.systemID, known.systemID)
+			return fmt.Errorf("the server at %s belongs to another cluster (system identifier %s, not %s)", at,
+				s.systemID, known.systemID)
 		}
 	}
 	if s.standby {

@@ -13,7 +13,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// handledSeparately lists the parameters that the spec expresses in other ways, or that only reflect how a server was started.
+// handledSeparately lists the parameters that the spec expresses in other ways, or that only reflect how a server was
+// started.
 var handledSeparately = []string{
 	"port", "cluster_name", "data_directory", "config_file", "hba_file", "ident_file", "external_pid_file", "ssl",
 	"primary_conninfo", "primary_slot_name", "synchronous_standby_names", "hot_standby", "listen_addresses", "unix_socket_directories",
@@ -180,7 +181,8 @@ func (d *draftBuilder) addHBA() {
 			continue
 		}
 		if at := hbaSecret.FindStringIndex(line.text); at != nil {
-			d.leaveOut("postgres.hba", line.text[:at[0]]+" ...", line.source, `a spec must not contain secrets; write the line with ${env("NAME")}`)
+			d.leaveOut("postgres.hba", line.text[:at[0]]+" ...", line.source,
+				`a spec must not contain secrets; write the line with ${env("NAME")}`)
 			continue
 		}
 		at := fmt.Sprintf("postgres.hba[%d]", len(d.Spec.Postgres.HBA))

@@ -123,7 +123,8 @@ func TestDynamicConfigComesFromPatroniAPI(t *testing.T) {
 	if n := c.Nodes[0]; n.Name != "db-a" || n.Ports.Health != 8009 || n.Priority != 700 || n.Tags["rack"] != "r1" || len(n.Tags) != 1 {
 		t.Errorf("%+v", n)
 	}
-	if text := string(draft.Text()); !strings.Contains(text, "Left out: tag nosync of db-a: ") || !strings.Contains(text, "Not read: could not connect to 127.0.0.1:1 as ") {
+	if text := string(draft.Text()); !strings.Contains(text, "Left out: tag nosync of db-a: ") ||
+		!strings.Contains(text, "Not read: could not connect to 127.0.0.1:1 as ") {
 		t.Error(text)
 	}
 }
@@ -157,7 +158,8 @@ postgresql:
 		t.Fatal(err)
 	}
 	nodes, text := draft.Spec.Nodes, string(draft.Text())
-	if len(nodes) != 2 || nodes[0].Name != "db-a" || nodes[0].Host != primaryHost || nodes[1].Name != "db-b" || nodes[1].Host != standbyHost || nodes[1].DataDir != b.path("a") || len(nodes[1].Parameters) > 0 {
+	if len(nodes) != 2 || nodes[0].Name != "db-a" || nodes[0].Host != primaryHost || nodes[1].Name != "db-b" ||
+		nodes[1].Host != standbyHost || nodes[1].DataDir != b.path("a") || len(nodes[1].Parameters) > 0 {
 		t.Errorf("%+v", nodes)
 	}
 	if !strings.Contains(text, "This server was not read.") || len(draft.Missing) != 1 {

@@ -55,7 +55,8 @@ func (d *draftBuilder) remove(p spec.Problem) bool {
 			return true
 		}
 	}
-	if i, err := strconv.Atoi(strings.Trim(strings.TrimPrefix(p.Path, "postgres.hba"), "[]")); err == nil && i < len(d.Spec.Postgres.HBA) {
+	if i, err := strconv.Atoi(strings.Trim(strings.TrimPrefix(p.Path, "postgres.hba"), "[]")); err == nil &&
+		i < len(d.Spec.Postgres.HBA) {
 		d.removeHBA(i, reason)
 		return true
 	}

@@ -19,8 +19,8 @@ type server struct {
 	// host and port are the address that ramctrl connected to.
 	host string
 	port int
-	// started helps to identify the server, regardless of how it was reached. It is zero for a server that is known only
-	// from Patroni's files.
+	// started helps to identify the server, regardless of how it was reached. It is zero for a server that is known
+	// only from Patroni's files.
 	started time.Time
 
 	major     int

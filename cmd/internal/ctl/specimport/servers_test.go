@@ -207,7 +207,8 @@ func TestImportUnmanagedServers(t *testing.T) {
 	})
 	t.Run("the primary is discovered through the standby", func(t *testing.T) {
 		nodes := draft.Spec.Nodes
-		if len(nodes) != 2 || nodes[0].Host != primaryHost || nodes[1].Host != standbyHost || nodes[0].DataDir != b.path("a") || strconv.Itoa(nodes[1].Ports.Postgres) != b.port {
+		if len(nodes) != 2 || nodes[0].Host != primaryHost || nodes[1].Host != standbyHost ||
+			nodes[0].DataDir != b.path("a") || strconv.Itoa(nodes[1].Ports.Postgres) != b.port {
 			t.Errorf("%+v", nodes)
 		}
 		if len(draft.Missing) > 0 {
@@ -300,7 +301,8 @@ func (b *unmanagedCluster) wantSettings(t *testing.T, c *spec.Cluster) {
 			if !set {
 				value = current.defaultValue
 			}
-			if now := s.effective(known, name); !known.Equal(now, value) && !needed[name] && !strings.HasPrefix(name, "app.password") && !isHandledSeparately(name) {
+			if now := s.effective(known, name); !known.Equal(now, value) && !needed[name] &&
+				!strings.HasPrefix(name, "app.password") && !isHandledSeparately(name) {
 				t.Errorf("node %s: %s would change from %q to %q", n.Name, name, now, value)
 			}
 		}
@@ -319,7 +321,8 @@ func TestErrorsNameTheNextAction(t *testing.T) {
 	port := closed.Addr().(*net.TCPAddr).Port
 	closed.Close()
 	_, err = FromServers(t.Context(), fmt.Sprintf("host=127.0.0.1 port=%d user=postgres password=%s", port, secret), "")
-	if err == nil || !strings.Contains(err.Error(), "specify a running server of the cluster and a superuser") || strings.Contains(err.Error(), secret) {
+	if err == nil || !strings.Contains(err.Error(), "specify a running server of the cluster and a superuser") ||
+		strings.Contains(err.Error(), secret) {
 		t.Errorf("%v", err)
 	}
 	if _, err = FromServers(t.Context(), "host=127.0.0.1 password="+secret+" port=x", ""); err == nil || strings.Contains(err.Error(), secret) {
@@ -341,7 +344,8 @@ func TestEachServerIsReachedWithTheSameConnectionString(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", conninfo, err)
 		}
-		if config.Host != "fd00::7" || config.Port != 5433 || config.User != "admin" || config.Password != "p w" || config.Database != "postgres" || len(config.Fallbacks) > 0 {
+		if config.Host != "fd00::7" || config.Port != 5433 || config.User != "admin" || config.Password != "p w" ||
+			config.Database != "postgres" || len(config.Fallbacks) > 0 {
 			t.Errorf("%s: %s:%d, user %s, %d more", conninfo, config.Host, config.Port, config.User, len(config.Fallbacks))
 		}
 	}

@@ -48,8 +48,8 @@ func isThisHost(host string) bool {
 	})
 }
 
-// matchSocketServers removes from missing the upstreams that were read through their Unix socket, and records their network
-// addresses.
+// matchSocketServers removes from missing the upstreams that were read through their Unix socket, and records their
+// network addresses.
 func (f *found) matchSocketServers() {
 	f.missing = slices.DeleteFunc(f.missing, func(m missing) bool {
 		i := slices.IndexFunc(f.servers, func(s *server) bool { return m.at.reason != "" && (!m.isReceiver || m.at.node != nil) && s.isAt(m.at) })

@@ -11,7 +11,8 @@ import (
 // importThroughSockets imports without a password, which only the Unix sockets allow.
 func (b *unmanagedCluster) importThroughSockets(t *testing.T) {
 	conninfo := func(hosts string) string { return fmt.Sprintf("host=%s port=%s user=postgres", hosts, b.port) }
-	if _, err := FromServers(t.Context(), conninfo(primaryHost), ""); err == nil || !strings.Contains(err.Error(), `run ramctrl as root on the server's host and connect through the Unix socket: "host=/var/run/postgresql port=`+b.port) {
+	if _, err := FromServers(t.Context(), conninfo(primaryHost), ""); err == nil ||
+		!strings.Contains(err.Error(), `run ramctrl as root on the server's host and connect through the Unix socket: "host=/var/run/postgresql port=`+b.port) {
 		t.Errorf("%v", err)
 	}
 	both, err := FromServers(t.Context(), conninfo(b.path("a.run")+","+b.path("b.run")), "")
@@ -37,7 +38,8 @@ func TestUnreadableRemoteStandbyGetsANode(t *testing.T) {
 	if len(f.servers) != 2 {
 		t.Fatalf("%d servers", len(f.servers))
 	}
-	if s := f.servers[1]; !s.standby || s.host != "198.51.100.2" || s.dataDir != "/data" || s.text("listen_addresses") != "localhost,198.51.100.2" || s.copiedFrom == "" {
+	if s := f.servers[1]; !s.standby || s.host != "198.51.100.2" || s.dataDir != "/data" ||
+		s.text("listen_addresses") != "localhost,198.51.100.2" || s.copiedFrom == "" {
 		t.Errorf("%+v", s)
 	}
 }
