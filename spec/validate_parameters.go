@@ -140,15 +140,15 @@ func versionsOf(name string) string {
 
 func validateHBA(p *problems, at string, lines []string, major int) {
 	for i, line := range lines {
-		parameter := indexPath(at, i)
+		linePath := indexPath(at, i)
 		if err := pg.CheckHBA(line, major); err != nil {
 			summary, detail, _ := strings.Cut(err.Error(), "; ")
 			if detail == "" {
 				detail = `write type, database, user, address and method, such as "host all all 10.0.0.0/8 scram-sha-256"`
 			}
-			p.errorf(parameter, detail, "%s", summary)
+			p.errorf(linePath, detail, "%s", summary)
 		} else if pg.TrustsNetwork(line, major) {
-			p.warnf(parameter, `write scram-sha-256 instead of trust`,
+			p.warnf(linePath, `write scram-sha-256 instead of trust`,
 				"this line lets clients on the network connect without a password")
 		}
 	}
