@@ -34,7 +34,7 @@ func (c *Cluster) validateParameter(p *problems, at, name, value string, node *N
 			nodes = []Node{*node}
 		}
 		if !c.repeatsManaged(name, value, nodes) {
-			p.errorf(at, managed.Hint, "%s cannot be set parameter: %s", name, managed.Reason)
+			p.errorf(at, managed.Hint, "%s cannot be set here: %s", name, managed.Reason)
 		}
 		return
 	}

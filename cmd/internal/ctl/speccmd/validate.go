@@ -2,7 +2,6 @@ package speccmd
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
