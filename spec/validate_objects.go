@@ -105,9 +105,9 @@ func (v objectRules) identifier(at, name string) {
 	switch {
 	case name == "":
 		v.errorf(at, "write a name", "the name is empty")
-	case len(name) > pg.MaxIdentifier:
+	case len(name) > pg.MaxNameBytes:
 		v.errorf(at, "choose a shorter name", "%q has %d bytes, and PostgreSQL truncates names to %d", name, len(name),
-			pg.MaxIdentifier)
+			pg.MaxNameBytes)
 	case !utf8.ValidString(name) || strings.ContainsFunc(name, unicode.IsControl):
 		v.errorf(at, "remove them", "%q contains control characters", name)
 	}
