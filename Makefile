@@ -1,5 +1,5 @@
 # `make` lists the targets. Variables may be set on the command line:
-#   make test PKG=./pg/... RUN=TestLSN      make test-integration AREA=clusters RUN='Patroni|Repmgr'
+#   make test PKG=./pg/... RUN=TestParseLSN    make test-integration AREA=clusters RUN='Patroni|Repmgr'
 #   make bench PKG=./reconcile BENCH=Diff BENCHTIME=2s
 #   make sim SEEDS=10000                    make faults HOURS=1 SEED=7 NODES=5
 #   make install PREFIX=/usr DESTDIR=/tmp/package VERSION=v1.2.0
