@@ -6,8 +6,7 @@ package buildinfo
 
 // Build metadata. Commit and Date are empty if unknown.
 var (
-	// Version is the release that this build is or follows, as git describe
-	// prints it, or "dev".
+	// Version is the output of git describe, or "dev".
 	Version = "dev"
 
 	// Commit is the abbreviated Git commit, with "-dirty" appended if the tree had uncommitted changes.

@@ -1,6 +1,6 @@
 // Package clusterkey reads and writes the key file of a cluster. Hosts that share the file use it to authenticate each
-// other while the cluster is being formed and when a node joins. The file also has the key for the passwords in the spec,
-// so that the public key is known before the cluster exists, and outlives it.
+// other while the cluster is being formed and when a node joins. The file also contains the key that decrypts the
+// passwords in the spec. Passwords can thus be encrypted before the cluster exists, and stay valid if it is re-created.
 package clusterkey
 
 import (

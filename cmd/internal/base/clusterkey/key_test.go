@@ -60,7 +60,7 @@ func TestAKeyIsReplacedWhileRamdRuns(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := f.Keys(); len(got) != 2 || got[0] != latest[0] {
-		t.Error("a file that is of no use takes the keys away")
+		t.Error("an invalid file discarded the previous keys")
 	}
 	if err := f.Problem(); err == nil || !strings.Contains(err.Error(), "is not a cluster key") {
 		t.Errorf("%v", err)

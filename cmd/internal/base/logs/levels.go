@@ -32,7 +32,7 @@ func ParseLevel(name string) (zerolog.Level, error) {
 
 // Levels holds the log level of each component. It is safe for concurrent use.
 type Levels struct {
-	first zerolog.Level
+	initial zerolog.Level
 
 	mu     sync.RWMutex // guards the fields below
 	common zerolog.Level
@@ -41,7 +41,7 @@ type Levels struct {
 
 func newLevels(name string) (*Levels, error) {
 	level, err := ParseLevel(name)
-	return &Levels{first: level, common: level}, err
+	return &Levels{initial: level, common: level}, err
 }
 
 // Check returns an error if the component or the level is unknown. An empty component means all components.
@@ -70,7 +70,7 @@ func (l *Levels) Set(component, name string) error {
 	if err := Check(component, name); err != nil {
 		return err
 	}
-	level := l.first
+	level := l.initial
 	if name != Default {
 		level, _ = ParseLevel(name)
 	}

@@ -128,7 +128,7 @@ func TestLogFileIsReopened(t *testing.T) {
 	daemon.Info().Msg("fourth")
 }
 
-func TestTheLogFollowsNoLinkOfAnotherUser(t *testing.T) {
+func TestSymlinkOfAnotherUserIsNotFollowed(t *testing.T) {
 	link := filepath.Join(t.TempDir(), "ramd.log")
 	if err := os.Symlink(link+".target", link); err != nil {
 		t.Fatal(err)
@@ -139,7 +139,7 @@ func TestTheLogFollowsNoLinkOfAnotherUser(t *testing.T) {
 	}
 	defer own.open.Close()
 	if err := os.Lchown(link, 1, 1); err != nil {
-		t.Skip("only root can give a link to another user")
+		t.Skip("changing the owner of a link requires root")
 	}
 	if err := own.reopen(); err == nil {
 		t.Error("the log followed another user's symbolic link")

@@ -12,8 +12,8 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Redact makes all loggers of the log, including existing ones, remove sensitive values from their fields. The current
-// function is called for each line, concurrently, and must not log.
+// Redact makes all loggers of the log, including existing ones, remove sensitive values from their fields. The argument
+// is called for each line, possibly concurrently, and must not log.
 func (l *Log) Redact(current func() *spec.Redactor) {
 	if l != nil {
 		l.redactor.Store(&current)

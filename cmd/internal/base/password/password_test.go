@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestParseRejectsWhatClientsNormalizeDifferently(t *testing.T) {
+func TestParseRejectsPasswordsThatClientsNormalizeDifferently(t *testing.T) {
 	for text, valid := range map[string]bool{
 		"two words\r\n": true, "Größe-пароль": true, "": false, "a\nb": false,
 		"\ufeffsecret": false, "m\u00b2": false, "10\u00b5s": false, "a\u00a0b": false, "soft\u00adhyphen": false,

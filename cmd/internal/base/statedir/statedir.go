@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// AdminToken is the name of the file in ramd's directory that holds the admin token.
+// AdminToken is the name of the file in ramd's directory that contains the admin token.
 const AdminToken = "admin.token"
 
 // Running describes a running ramd, so that commands can find it.
@@ -23,7 +23,7 @@ type Running struct {
 	Started time.Time `json:"started,omitzero"`
 }
 
-// RunningPath returns the path of the file that holds Running. The file is blank after a clean shutdown.
+// RunningPath returns the path of the file that contains Running. The file is blank after a clean shutdown.
 func RunningPath(dataDir string) string { return filepath.Join(dataDir, "ramd.json") }
 
 // Default returns the parent of ramd's data directories, which are named CLUSTER/NODE unless --data-dir is given. For a

@@ -45,7 +45,7 @@ func FuzzAddressesAreReadAgain(f *testing.F) {
 			t.Errorf("%q is %q, and that is %q, %v", written, addr, again, err)
 		}
 		if parsed, err := url.Parse(URL(addr, "/x")); err != nil || parsed.Host != addr || parsed.RequestURI() != "/x" {
-			t.Errorf("%q leads to %v, %v", written, parsed, err)
+			t.Errorf("%q is parsed as %v, %v", written, parsed, err)
 		}
 	})
 }

@@ -16,8 +16,8 @@ import (
 // CertificateFiles names an operator-supplied certificate and its key. The zero value means none.
 type CertificateFiles struct{ Certificate, Key string }
 
-// ServeClients lets clients that verify host names, such as curl and browsers, authenticate this ramd. They are shown
-// the operator-supplied certificate that files returns, or else a certificate for names that verifies against
+// ServeClients lets clients that verify host names, such as curl and browsers, authenticate this ramd. It presents the
+// operator-supplied certificate that files returns or, if there is none, a certificate for names that verifies against
 // CABundlePEM. ServeClients must be called before the first connection.
 func (c *Credentials) ServeClients(names []string, files func() CertificateFiles) {
 	c.names, c.files = names, files
@@ -50,11 +50,11 @@ func (c *Credentials) Expiry() (Expiry, error) {
 	}
 	e := Expiry{Members: issuers[0].issued.Add(clockTolerance)}
 	e.Clients = e.Members
-	shown := c.forClients(issuers[0])
-	if shown.Leaf != nil {
-		e.Clients = shown.Leaf.NotAfter
+	presented := c.forClients(issuers[0])
+	if presented.Leaf != nil {
+		e.Clients = presented.Leaf.NotAfter
 	}
-	if c.files != nil && shown != issuers[0].forClients && shown != issuers[0].own {
+	if c.files != nil && presented != issuers[0].forClients && presented != issuers[0].own {
 		e.File = c.files().Certificate
 	}
 	return e, nil

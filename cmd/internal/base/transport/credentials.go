@@ -26,7 +26,7 @@ type Credentials struct {
 	// tokenHash returns the token hash from which a CA is derived; see ServeTokenCAs. It may be nil.
 	tokenHash func(caID string) string
 
-	names     []string // see ServeClients, also for the next two fields
+	names     []string // names, files and fromFiles are described at ServeClients
 	files     func() CertificateFiles
 	fromFiles loadedCertificate
 
@@ -57,7 +57,7 @@ func NewCredentials(self Member, secrets func() []string) *Credentials {
 	return &Credentials{self: self, secrets: secrets}
 }
 
-// joinSuffix marks the SNI names that are requested with the credentials of NewJoining.
+// joinSuffix is appended to the SNI name by a client that uses the credentials of NewJoining.
 const joinSuffix = ".join"
 
 // NewJoining returns the credentials with which hosts that hold the cluster key authenticate before they are members.
@@ -172,7 +172,7 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 		MinVersion: tls.VersionTLS13,
 		// The name selects the CA that this ramd trusts, because hosts switch to a new secret one at a time.
 		ServerName: issuers[0].id + c.suffix,
-		// VerifyConnection verifies instead: the certificate names a node, not an address.
+		// The certificate names a node, not an address, so VerifyConnection replaces the standard verification.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			m, _, err := c.verify(issuers, s.PeerCertificates)

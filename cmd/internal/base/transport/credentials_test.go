@@ -26,7 +26,7 @@ func credentials(cluster, node string, secrets ...string) *Credentials {
 	return NewCredentials(Member{cluster, node}, func() []string { return secrets })
 }
 
-// serve starts a server that responds with the name of the calling member, or "nobody".
+// serve starts a server that responds with the name of the calling member, or "anonymous".
 func serve(t *testing.T, c *Credentials, joining ...*Credentials) (addr string) {
 	t.Helper()
 	return serveWithin(t, time.Minute, c, joining...)
@@ -38,7 +38,7 @@ func serveWithin(t *testing.T, timeout time.Duration, c *Credentials, joining ..
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m, ok := CallerOf(r.Context())
 		if !ok {
-			m.Node = "nobody"
+			m.Node = "anonymous"
 		}
 		if InClearText(r.Context()) {
 			m.Node += " in clear text"
@@ -53,8 +53,8 @@ func serveWithin(t *testing.T, timeout time.Duration, c *Credentials, joining ..
 	return s.Listener.Addr().String()
 }
 
-// ask returns the response body or the error.
-func ask(t *testing.T, transport *http.Transport, url string) string {
+// get returns the response body or the error.
+func get(t *testing.T, transport *http.Transport, url string) string {
 	t.Helper()
 	defer transport.CloseIdleConnections()
 	response, err := (&http.Client{Transport: transport}).Get(url)
@@ -88,7 +88,7 @@ func TestMembersAuthenticateEachOther(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.rule, func(t *testing.T) {
 			addr := serve(t, c.server)
-			if got := ask(t, c.client.MemberTransport("b"), "https://"+addr); !strings.Contains(got, c.want) {
+			if got := get(t, c.client.MemberTransport("b"), "https://"+addr); !strings.Contains(got, c.want) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
@@ -105,9 +105,9 @@ func TestClusterKeyAuthenticatesHosts(t *testing.T) {
 		want           string
 	}{
 		// Holding the key does not make a host a member.
-		{"the same key", joining("b", secretA), joining("a", secretA), "nobody"},
-		{"the client has the new key first", joining("b", secretA), joining("a", secretB, secretA), "nobody"},
-		{"the server has the new key first", joining("b", secretB, secretA), joining("a", secretA), "nobody"},
+		{"the same key", joining("b", secretA), joining("a", secretA), "anonymous"},
+		{"the client has the new key first", joining("b", secretA), joining("a", secretB, secretA), "anonymous"},
+		{"the server has the new key first", joining("b", secretB, secretA), joining("a", secretA), "anonymous"},
 		{"another key", joining("b", secretB), joining("a", secretA), "does not belong to this cluster"},
 		{"no key", nil, joining("a", secretA), "as the ramd of node b"},
 		{"another node", joining("c", secretA), joining("a", secretA), "it is node c"},
@@ -115,7 +115,7 @@ func TestClusterKeyAuthenticatesHosts(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			addr := serve(t, credentials("demo", "b"), c.server)
-			if got := ask(t, c.client.MemberTransport("b"), "https://"+addr); !strings.Contains(got, c.want) {
+			if got := get(t, c.client.MemberTransport("b"), "https://"+addr); !strings.Contains(got, c.want) {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})
@@ -124,12 +124,12 @@ func TestClusterKeyAuthenticatesHosts(t *testing.T) {
 
 func TestNonMembersAreServedUnauthenticated(t *testing.T) {
 	addr := serve(t, credentials("demo", "b", secretA))
-	if got := ask(t, New(), "http://"+addr); got != "nobody in clear text" {
+	if got := get(t, New(), "http://"+addr); got != "anonymous in clear text" {
 		t.Errorf("in clear text: %q", got)
 	}
 	anonymous := New()
 	anonymous.TLSClientConfig = &tls.Config{InsecureSkipVerify: true}
-	if got := ask(t, anonymous, "https://"+addr); got != "nobody" {
+	if got := get(t, anonymous, "https://"+addr); got != "anonymous" {
 		t.Errorf("without a certificate: %q", got)
 	}
 	foreign, err := credentials("demo", "a", secretB).issuers()
@@ -140,7 +140,7 @@ func TestNonMembersAreServedUnauthenticated(t *testing.T) {
 		untrusted := New()
 		untrusted.TLSClientConfig = &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }}
 		// The connection may be closed before the client has read the reason.
-		if got := ask(t, untrusted, "https://"+addr); !strings.Contains(got, "bad certificate") && !strings.Contains(got, "connection reset") {
+		if got := get(t, untrusted, "https://"+addr); !strings.Contains(got, "bad certificate") && !strings.Contains(got, "connection reset") {
 			t.Errorf("with a certificate %s: %q", name, got)
 		}
 	}
@@ -221,7 +221,7 @@ func TestDialTimesOutOnASilentServer(t *testing.T) {
 	}
 }
 
-func TestPortOfMembersRejectsClearText(t *testing.T) {
+func TestOnlyTLSRejectsClearText(t *testing.T) {
 	b := credentials("demo", "b", secretA)
 	l, err := Listen("127.0.0.1:0")
 	if err != nil {
@@ -275,7 +275,7 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 	c := credentials("demo", "b", secretA)
 	c.ServeClients([]string{"127.0.0.1", "db-1.example.org"}, func() CertificateFiles { return inUse })
 	addr := serve(t, c)
-	asks := func(secret, name string) string {
+	getTrusting := func(secret, name string) string {
 		cas, err := CABundlePEM([]string{secret})
 		if err != nil {
 			t.Fatal(err)
@@ -283,14 +283,14 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 		client := New()
 		client.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool(), ServerName: name}
 		client.TLSClientConfig.RootCAs.AppendCertsFromPEM(cas)
-		return ask(t, client, "https://"+addr)
+		return get(t, client, "https://"+addr)
 	}
-	for name, want := range map[string]string{"": "nobody", "db-1.example.org": "nobody", "db-2.example.org": "db-2.example.org"} {
-		if got := asks(secretA, name); !strings.Contains(got, want) || name != "db-2.example.org" && got != want {
+	for name, want := range map[string]string{"": "anonymous", "db-1.example.org": "anonymous", "db-2.example.org": "db-2.example.org"} {
+		if got := getTrusting(secretA, name); !strings.Contains(got, want) || name != "db-2.example.org" && got != want {
 			t.Errorf("under the name %q: %q", name, got)
 		}
 	}
-	if got := asks(secretB, ""); got == "nobody" {
+	if got := getTrusting(secretB, ""); got == "anonymous" {
 		t.Error("a certificate of another CA was accepted")
 	}
 	now := time.Now()
@@ -318,10 +318,10 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 	}
 	write(time.Now())
 	inUse = files
-	if got := asks(secretB, ""); got != "nobody" || c.ClientCertificateProblem() != nil {
-		t.Errorf("with a certificate of an operator's: %q, %v", got, c.ClientCertificateProblem())
+	if got := getTrusting(secretB, ""); got != "anonymous" || c.ClientCertificateProblem() != nil {
+		t.Errorf("with an operator-supplied certificate: %q, %v", got, c.ClientCertificateProblem())
 	}
-	if got := ask(t, credentials("demo", "a", secretA).MemberTransport("b"), "https://"+addr); got != "a" {
+	if got := get(t, credentials("demo", "a", secretA).MemberTransport("b"), "https://"+addr); got != "a" {
 		t.Errorf("members are also presented the operator's certificate: %q", got)
 	}
 	write(time.Now().Add(-serverLifetime + expiryNotice/2))
@@ -329,12 +329,12 @@ func TestClientsVerifyTheServerByItsName(t *testing.T) {
 		t.Errorf("no warning about the expiry: %v", err)
 	}
 	if e, err := c.Expiry(); err != nil || e.File != files.Certificate || e.Clients.After(now.Add(expiryNotice)) || e.Members.Before(now.Add(expiryNotice)) {
-		t.Errorf("with one of an operator's: %+v, %v", e, err)
+		t.Errorf("the operator-supplied certificate: %+v, %v", e, err)
 	}
 	if err := os.WriteFile(files.Certificate, []byte("half a fi"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := asks(secretB, ""); got != "nobody" || c.ClientCertificateProblem() == nil {
+	if got := getTrusting(secretB, ""); got != "anonymous" || c.ClientCertificateProblem() == nil {
 		t.Errorf("with a damaged certificate file: %q, %v", got, c.ClientCertificateProblem())
 	}
 }

@@ -23,12 +23,12 @@ func TestTheFirstAddressThatWorksIsUsed(t *testing.T) {
 		within    time.Duration
 		wantError string
 	}{
-		{"the first one alone", map[string]time.Duration{"old": time.Millisecond, "new": 0}, "old", 1, time.Millisecond, ""},
-		{"the next one at once after a refusal", map[string]time.Duration{"old": -1, "new": time.Millisecond}, "new", 2, time.Millisecond, ""},
-		{"the next one beside one that is silent", map[string]time.Duration{"old": time.Hour, "new": time.Millisecond}, "new", 2, nextAddressDelay + time.Millisecond, ""},
-		{"a slow one, if the next one refuses", map[string]time.Duration{"old": time.Second, "new": -1}, "old", 2, time.Second, ""},
-		{"the faster one of two", map[string]time.Duration{"old": time.Second, "new": time.Second - nextAddressDelay - 1}, "new", 2, time.Second, ""},
-		{"none", map[string]time.Duration{"old": -1, "new": -1}, "", 2, 0, "old: connection refused; new: connection refused"},
+		{"only the first address is tried if it works", map[string]time.Duration{"old": time.Millisecond, "new": 0}, "old", 1, time.Millisecond, ""},
+		{"a refusal starts the next attempt immediately", map[string]time.Duration{"old": -1, "new": time.Millisecond}, "new", 2, time.Millisecond, ""},
+		{"a silent address starts a concurrent attempt", map[string]time.Duration{"old": time.Hour, "new": time.Millisecond}, "new", 2, nextAddressDelay + time.Millisecond, ""},
+		{"a slow address is used if the next one refuses", map[string]time.Duration{"old": time.Second, "new": -1}, "old", 2, time.Second, ""},
+		{"the faster of two addresses is used", map[string]time.Duration{"old": time.Second, "new": time.Second - nextAddressDelay - 1}, "new", 2, time.Second, ""},
+		{"all addresses refuse", map[string]time.Duration{"old": -1, "new": -1}, "", 2, 0, "old: connection refused; new: connection refused"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -43,7 +43,7 @@ func TestTheFirstAddressThatWorksIsUsed(t *testing.T) {
 					if c.takes[addr] < 0 {
 						return nil, &net.OpError{Op: addr, Err: rejected}
 					}
-					time.Sleep(min(c.takes[addr], time.Minute)) // a connection can be made although ctx has ended
+					time.Sleep(min(c.takes[addr], time.Minute)) // a dial may succeed even after ctx is done
 					near, far := net.Pipe()
 					mu.Lock()
 					defer mu.Unlock()
@@ -51,7 +51,7 @@ func TestTheFirstAddressThatWorksIsUsed(t *testing.T) {
 					return near, nil
 				})
 				took := time.Since(begun)
-				time.Sleep(time.Hour) // also for slow ones
+				time.Sleep(time.Hour) // let the slow attempts finish
 				mu.Lock()
 				defer mu.Unlock()
 				if took > c.within || !slices.Equal(tried, []string{"old", "new"}[:c.tried]) {

@@ -76,17 +76,17 @@ func (a *CA) IssueServer(names []string, now time.Time, before Replaced) (Server
 	}
 	text := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})
 	text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
-	vouchers := slices.DeleteFunc(slices.Clone(before.Certificate.crossCerts), func(v *x509.Certificate) bool {
+	crossCerts := slices.DeleteFunc(slices.Clone(before.Certificate.crossCerts), func(v *x509.Certificate) bool {
 		return now.After(v.NotAfter) || !a.key.PublicKey.Equal(v.PublicKey)
 	})
-	if before.CA != nil && len(vouchers) == 0 {
-		voucher, err := before.CA.crossSign(a, now)
+	if before.CA != nil && len(crossCerts) == 0 {
+		crossCert, err := before.CA.crossSign(a, now)
 		if err != nil {
 			return ServerCertificate{}, err
 		}
-		vouchers = append(vouchers, voucher)
+		crossCerts = append(crossCerts, crossCert)
 	}
-	for _, v := range vouchers {
+	for _, v := range crossCerts {
 		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: v.Raw})...)
 	}
 	return ParseServerCertificate(text)
@@ -106,7 +106,8 @@ func (a *CA) crossSign(next *CA, now time.Time) (*x509.Certificate, error) {
 	return x509.ParseCertificate(der)
 }
 
-// ParseServerCertificate parses ServerCertificate.PEM. It fails unless text holds a certificate and the matching key.
+// ParseServerCertificate parses ServerCertificate.PEM. It fails unless text contains a certificate and the matching
+// key.
 func ParseServerCertificate(text []byte) (ServerCertificate, error) {
 	pair, err := tls.X509KeyPair(text, text)
 	if err != nil {
@@ -114,11 +115,11 @@ func ParseServerCertificate(text []byte) (ServerCertificate, error) {
 	}
 	c := ServerCertificate{PEM: text, leaf: pair.Leaf}
 	for _, der := range pair.Certificate[1:] {
-		voucher, err := x509.ParseCertificate(der)
+		crossCert, err := x509.ParseCertificate(der)
 		if err != nil {
 			return ServerCertificate{}, err
 		}
-		c.crossCerts = append(c.crossCerts, voucher)
+		c.crossCerts = append(c.crossCerts, crossCert)
 	}
 	return c, nil
 }
@@ -144,15 +145,15 @@ func ParseOperatorCertificate(text, cas []byte, host string) (ServerCertificate,
 	if own.leaf.SignatureAlgorithm == x509.PureEd25519 {
 		return own, errEd25519
 	}
-	roots, between := x509.NewCertPool(), x509.NewCertPool()
+	roots, intermediates := x509.NewCertPool(), x509.NewCertPool()
 	roots.AppendCertsFromPEM(cas)
 	for _, cert := range chain[1:] {
-		between.AddCert(cert)
+		intermediates.AddCert(cert)
 	}
-	ways, err := own.leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, DNSName: host})
-	for _, way := range ways {
-		if ends := chainExpiry(way); ends.After(own.expiry) {
-			own.expiry = ends
+	verified, err := own.leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, DNSName: host})
+	for _, path := range verified {
+		if expiry := chainExpiry(path); expiry.After(own.expiry) {
+			own.expiry = expiry
 		}
 	}
 	return own, err
@@ -160,13 +161,13 @@ func ParseOperatorCertificate(text, cas []byte, host string) (ServerCertificate,
 
 // chainExpiry returns the earliest expiration time in a chain.
 func chainExpiry(chain []*x509.Certificate) time.Time {
-	ends := chain[0].NotAfter
+	expiry := chain[0].NotAfter
 	for _, c := range chain[1:] {
-		if c.NotAfter.Before(ends) {
-			ends = c.NotAfter
+		if c.NotAfter.Before(expiry) {
+			expiry = c.NotAfter
 		}
 	}
-	return ends
+	return expiry
 }
 
 // Expiry returns when the certificate or its chain expires, or the zero time if there is no certificate.
@@ -183,11 +184,11 @@ func (c ServerCertificate) CheckExpiry(now time.Time) error { return checkExpiry
 // expiryNotice is how long before expiration a certificate is reported as a problem. Renewal tools act earlier.
 const expiryNotice = 10 * 24 * time.Hour
 
-func checkExpiry(ends, now time.Time) error {
-	if ends.IsZero() || now.Add(expiryNotice).Before(ends) {
+func checkExpiry(expiry, now time.Time) error {
+	if expiry.IsZero() || now.Add(expiryNotice).Before(expiry) {
 		return nil
 	}
-	return fmt.Errorf("it is valid until %s only", ends.UTC().Format(time.DateTime))
+	return fmt.Errorf("it is valid until %s only", expiry.UTC().Format(time.DateTime))
 }
 
 // Serves reports whether the certificate is signed by a, covers all names, and is not due for renewal.
@@ -210,7 +211,7 @@ func (c ServerCertificate) NamesSignedBy(cas ...*CA) []string {
 	return nil
 }
 
-// CABundleFile is the name of the world-readable file in ramd's directory that holds CABundlePEM.
+// CABundleFile is the name of the world-readable file in ramd's directory that contains CABundlePEM.
 const CABundleFile = "ca.crt"
 
 // CABundlePEM returns the certificates of the CAs derived from secrets, for clients that verify servers. The result
@@ -270,11 +271,11 @@ func VerifyPostgres(ctx context.Context, host string, port int, want ServerCerti
 		return err
 	}
 	defer encrypted.Close() // close cleanly, so that the server does not log a broken connection
-	shown := encrypted.ConnectionState().PeerCertificates[0]
+	presented := encrypted.ConnectionState().PeerCertificates[0]
 	switch {
-	case want.leaf != nil && !bytes.Equal(shown.Raw, want.leaf.Raw):
+	case want.leaf != nil && !bytes.Equal(presented.Raw, want.leaf.Raw):
 		return ErrOtherCertificate
-	case shown.SignatureAlgorithm == x509.PureEd25519:
+	case presented.SignatureAlgorithm == x509.PureEd25519:
 		return errEd25519
 	}
 	return nil

@@ -93,12 +93,12 @@ func TestClientsTrustServersAfterCARotation(t *testing.T) {
 		rule  string
 		cert  ServerCertificate
 		valid bool
-	}{{"during the replacement", during, true}, {"after it", renewed, true}, {"not after the next one", again, false}} {
-		between := x509.NewCertPool()
+	}{{"during the rotation", during, true}, {"after a renewal", renewed, true}, {"after a second rotation", again, false}} {
+		intermediates := x509.NewCertPool()
 		for _, v := range test.cert.crossCerts {
-			between.AddCert(v)
+			intermediates.AddCert(v)
 		}
-		if _, err := test.cert.leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, DNSName: "db1"}); (err == nil) != test.valid {
+		if _, err := test.cert.leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates, DNSName: "db1"}); (err == nil) != test.valid {
 			t.Errorf("%s: %v", test.rule, err)
 		}
 	}
@@ -107,7 +107,7 @@ func TestClientsTrustServersAfterCARotation(t *testing.T) {
 	}
 }
 
-func TestAServersCertificateIsReplacedInTime(t *testing.T) {
+func TestServerCertificateIsReplacedInTime(t *testing.T) {
 	a, c := issued(t, secretA, "10.0.0.1", "b")
 	other, _ := issued(t, secretB, "x")
 	now := time.Now()
@@ -134,11 +134,11 @@ func TestAServersCertificateIsReplacedInTime(t *testing.T) {
 	}
 }
 
-func TestOwnCertificatesAreCheckedBeforehand(t *testing.T) {
-	ends := time.Now().Add(time.Hour).Truncate(time.Second)
+func TestParseOperatorCertificate(t *testing.T) {
+	expiry := time.Now().Add(time.Hour).Truncate(time.Second)
 	signed := func(public any, key crypto.Signer, issuer *x509.Certificate, names ...string) []byte {
 		template := &x509.Certificate{
-			SerialNumber: big.NewInt(1), DNSNames: names, NotBefore: time.Now().Add(-time.Hour), NotAfter: ends,
+			SerialNumber: big.NewInt(1), DNSNames: names, NotBefore: time.Now().Add(-time.Hour), NotAfter: expiry,
 			Subject: pkix.Name{CommonName: "x"}, IsCA: len(names) == 0, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 		}
 		if issuer == nil {
@@ -164,9 +164,9 @@ func TestOwnCertificatesAreCheckedBeforehand(t *testing.T) {
 		host string
 		want string
 	}{
-		{"for its host", ecdsaKey, "db1", ""},
-		{"not for another host", ecdsaKey, "db2", "not db2"},
-		{"not with Ed25519, which breaks SCRAM", edKey, "db1", "SCRAM"},
+		{"valid for its host", ecdsaKey, "db1", ""},
+		{"invalid for another host", ecdsaKey, "db2", "not db2"},
+		{"invalid with Ed25519, which breaks SCRAM", edKey, "db1", "SCRAM"},
 	} {
 		cas := signed(test.key.Public(), test.key, nil)
 		block, _ := pem.Decode(cas)
@@ -174,7 +174,7 @@ func TestOwnCertificatesAreCheckedBeforehand(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ends = ends.Add(time.Minute)
+		expiry = expiry.Add(time.Minute)
 		own, err := ParseOperatorCertificate(signed(ecdsaKey.Public(), test.key, ca, "db1"), cas, test.host)
 		if err == nil && !own.Expiry().Equal(ca.NotAfter) {
 			t.Errorf("%s: the certificate expires on %s, and its CA on %s", test.rule, own.Expiry(), ca.NotAfter)
@@ -199,7 +199,7 @@ func TestServerMustPresentItsCertificate(t *testing.T) {
 	}
 	for _, test := range []struct {
 		rule  string
-		shown *ServerCertificate
+		presented *ServerCertificate
 		want  string
 	}{
 		{"the server's own certificate", &c, ""},
@@ -221,12 +221,12 @@ func TestServerMustPresentItsCertificate(t *testing.T) {
 				}
 				defer conn.Close()
 				var request [8]byte
-				if _, err := conn.Read(request[:]); err != nil || test.shown == nil {
+				if _, err := conn.Read(request[:]); err != nil || test.presented == nil {
 					_, _ = conn.Write([]byte("N"))
 					return
 				}
 				_, _ = conn.Write([]byte("S"))
-				pair, _ := tls.X509KeyPair(test.shown.PEM, test.shown.PEM)
+				pair, _ := tls.X509KeyPair(test.presented.PEM, test.presented.PEM)
 				_ = tls.Server(conn, &tls.Config{Certificates: []tls.Certificate{pair}}).Handshake()
 			}()
 			err = VerifyPostgres(t.Context(), "127.0.0.1", listener.Addr().(*net.TCPAddr).Port, c, cas)

@@ -18,7 +18,7 @@ const tokenSeparator = "."
 // JoinToken returns the token made of a secret and a CA's ID.
 func JoinToken(secret, ca string) string { return secret + tokenSeparator + ca }
 
-// SplitToken returns the parts of a token. The CA ID is empty for tokens of earlier versions.
+// SplitToken returns the parts of a token. The CA ID is empty if the token has only one part.
 func SplitToken(token string) (secret, ca string) {
 	secret, ca, _ = strings.Cut(token, tokenSeparator)
 	return secret, ca
@@ -46,7 +46,7 @@ func dialCluster(ctx context.Context, addr, ca string) (net.Conn, error) {
 	}
 	conn := tls.Client(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13, ServerName: ca,
-		// VerifyConnection verifies instead: only the CA's fingerprint is available.
+		// Only the CA's fingerprint is known, so VerifyConnection replaces the standard verification.
 		InsecureSkipVerify: true,
 		VerifyConnection:   func(s tls.ConnectionState) error { return verifyByID(s.PeerCertificates, ca) },
 	})
@@ -69,7 +69,7 @@ func verifyByID(certs []*x509.Certificate, ca string) error {
 		"copy admin.token from the data directory of a ramd again")
 }
 
-// ServeTokenCAs lets this ramd authenticate itself to clients whose tokens name their own CA. The hashOf function
+// ServeTokenCAs lets this ramd authenticate itself to clients whose tokens have a separate CA. The hashOf function
 // returns the hash of the token that belongs to a CA, or "" if there is none. ServeTokenCAs must be called before the
 // first connection.
 //

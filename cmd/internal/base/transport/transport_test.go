@@ -48,14 +48,14 @@ func TestListenErrors(t *testing.T) {
 	defer l.Close()
 	cases := map[string]struct {
 		is   error
-		says string
+		message string
 	}{
 		l.Addr().String(): {syscall.EADDRINUSE, "choose another port"},
 		"192.0.2.1:0":     {syscall.EADDRNOTAVAIL, "check the node's host"},
 	}
 	for addr, c := range cases {
 		_, err := Listen(addr)
-		if !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says) {
+		if !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.message) {
 			t.Errorf("%s: %v", addr, err)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/failover"
 )
 
-func TestEndOfWALGoesBackOnlyInANewTerm(t *testing.T) {
+func TestEndOfWALDecreasesOnlyInANewTerm(t *testing.T) {
 	h := NewHeartbeats()
 	for _, test := range []struct {
 		term      uint64
@@ -27,7 +27,7 @@ func TestOnlyHeartbeatsOfThePrimaryPostponeTheAlarm(t *testing.T) {
 		const silenceLimit = 300 * time.Millisecond
 		h := NewHeartbeats()
 		h.SetPrimary("a", 1)
-		<-h.Wake() // it fires at once when it is new
+		<-h.Wake() // a new alarm fires immediately
 		h.WakeAfter(silenceLimit, silenceLimit)
 		start := time.Now()
 		fired := make(chan time.Duration)

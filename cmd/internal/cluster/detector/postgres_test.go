@@ -34,7 +34,7 @@ func TestProbesAreNotLoggedByARealServerWithTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cas, err := transport.CABundlePEM([]string{secret}) // those of a client that does not trust the new CA yet
+	cas, err := transport.CABundlePEM([]string{secret}) // the bundle of a client that does not trust the new CA yet
 	if err != nil {
 		t.Fatal(err)
 	}

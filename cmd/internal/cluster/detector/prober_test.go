@@ -14,7 +14,7 @@ type server struct {
 	probes    atomic.Int32
 }
 
-func (s *server) answers(ctx context.Context, _ string) bool {
+func (s *server) responds(ctx context.Context, _ string) bool {
 	s.probes.Add(1)
 	if s.reachable.Load() {
 		return true
@@ -25,8 +25,8 @@ func (s *server) answers(ctx context.Context, _ string) bool {
 
 const timeout = 500 * time.Millisecond
 
-// ask returns the result and the duration of a probe.
-func ask(p *Prober) (responded bool, took time.Duration) {
+// timedProbe returns the result and the duration of a probe.
+func timedProbe(p *Prober) (responded bool, took time.Duration) {
 	start := time.Now()
 	responded = p.Probe(context.Background(), "a:5432", timeout)
 	return responded, time.Since(start)
@@ -35,21 +35,21 @@ func ask(p *Prober) (responded bool, took time.Duration) {
 func TestResultOfAnEarlierProbeIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &server{}
-		p := NewProber(s.answers)
+		p := NewProber(s.responds)
 		defer p.Close()
 		p.StartProbe("a:5432", timeout)
 		time.Sleep(300 * time.Millisecond)
-		if responded, took := ask(p); responded || took != 200*time.Millisecond {
+		if responded, took := timedProbe(p); responded || took != 200*time.Millisecond {
 			t.Errorf("during a probe: %t after %s, want false when the probe ends", responded, took)
 		}
-		if responded, took := ask(p); responded || took != 0 {
-			t.Errorf("after a probe that timed out: %t after %s, want false at once", responded, took)
+		if responded, took := timedProbe(p); responded || took != 0 {
+			t.Errorf("after a probe that timed out: %t after %s, want false immediately", responded, took)
 		}
 		if probes := s.probes.Load(); probes != 1 {
 			t.Errorf("got %d probes, want 1", probes)
 		}
 		time.Sleep(timeout)
-		if responded, took := ask(p); responded || took != timeout {
+		if responded, took := timedProbe(p); responded || took != timeout {
 			t.Errorf("%s after a probe that timed out: %t after %s, want a new probe", timeout, responded, took)
 		}
 	})
@@ -58,7 +58,7 @@ func TestResultOfAnEarlierProbeIsUsed(t *testing.T) {
 func TestRecoveredServerIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &server{}
-		p := NewProber(s.answers)
+		p := NewProber(s.responds)
 		defer p.Close()
 		p.StartProbe("a:5432", timeout)
 		time.Sleep(timeout)
@@ -66,20 +66,20 @@ func TestRecoveredServerIsNoticed(t *testing.T) {
 		time.Sleep(timeout / 2)
 		p.StartProbe("a:5432", timeout)
 		synctest.Wait()
-		if responded, took := ask(p); !responded || took != 0 {
-			t.Errorf("%t after %s, want true at once", responded, took)
+		if responded, took := timedProbe(p); !responded || took != 0 {
+			t.Errorf("%t after %s, want true immediately", responded, took)
 		}
 	})
 }
 
 func TestCloseCancelsProbes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := NewProber(new(server).answers)
+		p := NewProber(new(server).responds)
 		p.StartProbe("a:5432", time.Hour)
 		start := time.Now()
 		p.Close()
-		if responded, took := ask(p); responded || took != 0 || time.Since(start) != 0 {
-			t.Errorf("%t after %s, and %s since Close was called; want false at once", responded, took, time.Since(start))
+		if responded, took := timedProbe(p); responded || took != 0 || time.Since(start) != 0 {
+			t.Errorf("%t after %s, and %s since Close was called; want false immediately", responded, took, time.Since(start))
 		}
 	})
 }

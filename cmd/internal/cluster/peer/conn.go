@@ -14,8 +14,8 @@ import (
 )
 
 // A persistent connection carries the calls of one ramd to another, one at a time. It begins as an HTTP request with an
-// Upgrade header, so it needs no port or handshake of its own, and continues inside TLS without HTTP. A call consists
-// of a path and a body, and a response of a result and data; each is a JSON value.
+// Upgrade header, so it needs no separate port or handshake, and continues inside TLS without HTTP. A call is two JSON
+// values, the path and the body. So is a response: the result and the data.
 
 const (
 	protocol = "ram-line"

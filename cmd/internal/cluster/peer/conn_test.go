@@ -63,7 +63,7 @@ func startRamd(t *testing.T, id Identity, wrap func(http.Handler) http.Handler) 
 		return in.Term, nil
 	}))
 	s.HandleAtLeader(PathReport, Members, Decoded(func(context.Context, struct{}) (struct{}, error) {
-		return struct{}{}, errors.New("a follower takes no report")
+		return struct{}{}, errors.New("a follower does not handle reports")
 	}))
 	HandleStream(s, pathEcho, echo)
 	r.Server = httptest.NewUnstartedServer(wrap(Handler(func() *Server { return s })))
@@ -107,7 +107,7 @@ func TestOneConnectionCarriesManyCalls(t *testing.T) {
 	var all sync.WaitGroup
 	for range 20 {
 		all.Go(func() {
-			err := context.DeadlineExceeded // 2 s are not always enough for twenty connections on a busy machine
+			err := context.DeadlineExceeded // on a busy machine, 20 handshakes may exceed the dial timeout
 			for errors.Is(err, context.DeadlineExceeded) {
 				err = c.CallMember(t.Context(), r.node(), PathRevokeLeases, RevokeLeasesRequest{}, nil)
 			}
@@ -237,9 +237,9 @@ func TestRamdWithoutAMembershipReturnsErrStarting(t *testing.T) {
 }
 
 func TestImpostorReceivesNoToken(t *testing.T) {
-	var shown atomic.Int32
+	var requests atomic.Int32
 	impostor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		shown.Add(1)
+		requests.Add(1)
 		http.Error(w, `{"success": false, "message": "in clear text, please"}`, http.StatusUpgradeRequired)
 	}))
 	defer impostor.Close()
@@ -253,7 +253,7 @@ func TestImpostorReceivesNoToken(t *testing.T) {
 			t.Error("the impostor was accepted as node b")
 		}
 	}
-	if n := shown.Load(); n != 0 {
+	if n := requests.Load(); n != 0 {
 		t.Errorf("%d requests were sent to the impostor", n)
 	}
 }

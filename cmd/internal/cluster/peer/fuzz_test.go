@@ -14,7 +14,7 @@ func FuzzUntrustedResponses(f *testing.F) {
 	f.Add(200, `{"success":true,"data":[[[[]]]]}`)
 	f.Add(200, "<html>")
 	f.Fuzz(func(t *testing.T, status int, body string) {
-		client := Client{HTTP: &http.Client{Transport: answering(func(r *http.Request) *http.Response {
+		client := Client{HTTP: &http.Client{Transport: roundTripFunc(func(r *http.Request) *http.Response {
 			if r.Header.Get("Authorization") != "" {
 				t.Error("the token is sent")
 			}
@@ -26,9 +26,9 @@ func FuzzUntrustedResponses(f *testing.F) {
 	})
 }
 
-type answering func(*http.Request) *http.Response
+type roundTripFunc func(*http.Request) *http.Response
 
-func (a answering) RoundTrip(r *http.Request) (*http.Response, error) { return a(r), nil }
+func (a roundTripFunc) RoundTrip(r *http.Request) (*http.Response, error) { return a(r), nil }
 
 // endless is an infinite reader that counts the bytes read.
 type endless struct{ read int }
@@ -43,7 +43,7 @@ func (e *endless) Read(b []byte) (int, error) {
 
 func TestResponseSizeIsLimited(t *testing.T) {
 	body := &endless{}
-	client := Client{HTTP: &http.Client{Transport: answering(func(*http.Request) *http.Response {
+	client := Client{HTTP: &http.Client{Transport: roundTripFunc(func(*http.Request) *http.Response {
 		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(io.LimitReader(body, 1<<30))}
 	})}}
 	if _, err := client.NodeInfo(t.Context(), "127.0.0.1:8080"); err == nil || body.read > 2*maxRequest {

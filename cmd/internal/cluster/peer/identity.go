@@ -32,7 +32,7 @@ type Identity struct {
 	SystemID pg.SystemID `json:"system_id,omitempty"`
 }
 
-// IdentityPath returns the file that holds the identity in ramd's data directory.
+// IdentityPath returns the path of the identity file in ramd's data directory.
 func IdentityPath(dataDir string) string { return filepath.Join(dataDir, "identity.json") }
 
 // LoadIdentity reads the identity from ramd's data directory. If the file is missing or damaged, it returns the zero

@@ -17,8 +17,8 @@ type JoinRequest struct {
 	Nonce string `json:"nonce"`
 }
 
-// JoinResponse contains the cluster's identity, encrypted with the JoinKey in the node's NodeInfo, because the request
-// may have passed through a process that took the port of another ramd.
+// JoinResponse contains the cluster's identity. It is encrypted with the JoinKey in the node's NodeInfo, because the
+// request may have passed through an impostor that listens on the port of another ramd.
 type JoinResponse struct {
 	Sealed []byte `json:"sealed"`
 }

@@ -26,6 +26,6 @@ func TestOnlyTheJoiningNodeCanOpenTheIdentity(t *testing.T) {
 		t.Errorf("another key decrypted %+v", got)
 	}
 	if _, err := SealIdentity(id, nil); err == nil {
-		t.Error("the identity is handed out without a key")
+		t.Error("the identity was sealed without a key")
 	}
 }

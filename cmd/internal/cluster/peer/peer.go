@@ -97,7 +97,7 @@ type SpecFileChange struct {
 	// Baseline is the content of the file when it last matched the applied spec.
 	Baseline filechange.Baseline `json:"baseline"`
 	Apply    api.ApplyRequest    `json:"apply"`
-	// Positions has the file and line of the blocks; see reconcile.Plan.Locate.
+	// Positions maps blocks to their file and line; see reconcile.Plan.Locate.
 	Positions map[string]string `json:"positions,omitempty"`
 }
 

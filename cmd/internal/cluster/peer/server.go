@@ -14,14 +14,14 @@ import (
 var ErrStarting = api.Errorf(http.StatusServiceUnavailable,
 	"this ramd is starting, or the cluster has no leader; try again in a few seconds")
 
-// CheckReceiver returns an error with HTTP status 412 if a call was meant for another incarnation of this node. A
+// CheckReceiver returns an error with HTTP status 412 if a call was intended for another incarnation of this node. A
 // replaced machine may still be running at its old address, with a valid certificate for the node's name, but it no
-// longer represents the node. If meant is empty, any incarnation matches.
-func CheckReceiver(meant, own string) error {
-	if meant == "" || meant == own {
+// longer represents the node. If intended is empty, any incarnation matches.
+func CheckReceiver(intended, own string) error {
+	if intended == "" || intended == own {
 		return nil
 	}
-	return api.Errorf(http.StatusPreconditionFailed, "the call is for incarnation %s of this node, and this is incarnation %s", meant, own)
+	return api.Errorf(http.StatusPreconditionFailed, "the call is for incarnation %s of this node, and this is incarnation %s", intended, own)
 }
 
 // HandlerFunc handles a call with a JSON body, and returns the response data.
@@ -65,19 +65,19 @@ func NewServer(leader api.Forwarder) *Server {
 }
 
 // Handle registers a call that is handled by the receiving ramd.
-func (s *Server) Handle(path string, level Access, resp HandlerFunc) {
+func (s *Server) Handle(path string, level Access, handler HandlerFunc) {
 	if level == Members {
-		s.calls[path] = memberCall{handler: resp}
+		s.calls[path] = memberCall{handler: handler}
 	}
-	s.http.Handle("POST "+path, s.admit(level, byHTTP(resp)))
+	s.http.Handle("POST "+path, s.admit(level, byHTTP(handler)))
 }
 
 // HandleAtLeader registers a call that is handled by the Raft leader. Other ramds forward it.
-func (s *Server) HandleAtLeader(path string, level Access, resp HandlerFunc) {
+func (s *Server) HandleAtLeader(path string, level Access, handler HandlerFunc) {
 	if level == Members {
-		s.calls[path] = memberCall{handler: resp, atLeader: true}
+		s.calls[path] = memberCall{handler: handler, atLeader: true}
 	}
-	s.http.Handle("POST "+path, s.admit(level, api.ForwardToLeader(s.leader, byHTTP(resp))))
+	s.http.Handle("POST "+path, s.admit(level, api.ForwardToLeader(s.leader, byHTTP(handler))))
 }
 
 // HandleNodeInfo registers the unauthenticated handler for PathNodeInfo.
@@ -115,14 +115,14 @@ func reject(w http.ResponseWriter, err error) {
 	api.WriteError(w, err)
 }
 
-func byHTTP(resp HandlerFunc) http.Handler {
+func byHTTP(handler HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
 			api.WriteError(w, api.Errorf(http.StatusBadRequest, "request body: %s", err))
 			return
 		}
-		out, err := resp(r.Context(), body)
+		out, err := handler(r.Context(), body)
 		if err != nil {
 			api.WriteError(w, err)
 			return

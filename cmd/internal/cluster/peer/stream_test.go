@@ -24,7 +24,7 @@ func echo(_ context.Context, rejection string) (StreamFunc, error) {
 func TestStream(t *testing.T) {
 	id := Identity{PeerToken: secret}
 	r, c := startRamd(t, id, unchanged), newTestClient(t, id)
-	t.Run("carries more than a call in both directions, until its context is done", func(t *testing.T) {
+	t.Run("carries more than maxRequest bytes in both directions, until its context is done", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		stream, err := c.OpenStream(ctx, r.node(), pathEcho, "")

@@ -30,7 +30,7 @@ func TestRestoredMachineMatchesTheOthers(t *testing.T) {
 	select {
 	case <-changed:
 	default:
-		t.Error("the restored state was not announced")
+		t.Error("the change was not signaled")
 	}
 	snapshot, err := leader.Snapshot()
 	if err != nil {

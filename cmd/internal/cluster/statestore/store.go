@@ -77,8 +77,8 @@ func (s Store) encode(ctx context.Context, cmd state.Command) ([]byte, error) {
 }
 
 func proposalError(err error) error {
-	leadsNoMore := errors.Is(err, raftstore.ErrNotLeader) || errors.Is(err, raftstore.ErrClosed)
-	if leadsNoMore && !errors.Is(err, raftstore.ErrOutcomeUnknown) {
+	notLeader := errors.Is(err, raftstore.ErrNotLeader) || errors.Is(err, raftstore.ErrClosed)
+	if notLeader && !errors.Is(err, raftstore.ErrOutcomeUnknown) {
 		return fmt.Errorf("%w: %w", state.ErrLeadershipLost, err)
 	}
 	return err

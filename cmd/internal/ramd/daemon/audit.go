@@ -27,7 +27,7 @@ type auditLog struct {
 	unauthenticated, forbidden rejections
 }
 
-// rejections counts the requests rejected since minute.
+// rejections counts the rejected requests in the current minute.
 type rejections struct {
 	count  int
 	minute time.Time
@@ -47,9 +47,9 @@ func openAudit(path string) (*auditLog, error) {
 // open opens the file at a.path, unless that file is already open.
 func (a *auditLog) open() error {
 	if a.file != nil {
-		there, err := os.Stat(a.path)
-		have, haveErr := a.file.Stat()
-		if err == nil && haveErr == nil && os.SameFile(there, have) {
+		onDisk, err := os.Stat(a.path)
+		opened, openedErr := a.file.Stat()
+		if err == nil && openedErr == nil && os.SameFile(onDisk, opened) {
 			return nil
 		}
 	}
@@ -67,6 +67,7 @@ func (a *auditLog) open() error {
 // maxAudited limits the logged bytes of each client-supplied string.
 const maxAudited = 256
 
+// shorten truncates each string to maxAudited bytes.
 func shorten(texts ...*string) {
 	for _, text := range texts {
 		if len(*text) > maxAudited {

@@ -41,7 +41,7 @@ func TestRequestsWithoutATokenDoNotFillTheAuditLog(t *testing.T) {
 	}
 }
 
-func TestAuditLogIsBoundedAndFollowsItsRotation(t *testing.T) {
+func TestAuditLogTruncatesFieldsAndIsReopenedAfterRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit.log")
 	log, err := openAudit(path)
 	if err != nil {

@@ -64,7 +64,7 @@ func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.Aud
 			case known:
 				resp.Latest[name] = after
 			case err != nil:
-				resp.Latest[name] = time.Now().UTC() // its earlier entries are skipped, also in later requests
+				resp.Latest[name] = time.Now().UTC() // skip its earlier entries, in later requests too
 			}
 			for _, e := range entries {
 				e.Node = name

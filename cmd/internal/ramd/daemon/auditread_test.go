@@ -15,7 +15,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/api"
 )
 
-// logrotate leaves audit.log, audit.log.1 and compressed ones.
+// logrotate produces audit.log, audit.log.1 and older, compressed files.
 func TestAuditLogIsReadWithItsRotatedFiles(t *testing.T) {
 	now := time.Now().Truncate(time.Second)
 	path := filepath.Join(t.TempDir(), auditFile)

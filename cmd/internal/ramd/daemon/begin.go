@@ -124,21 +124,21 @@ func (o Options) readRecord() (s Start, revision uint64, err error) {
 	return s, rec.Revision, err
 }
 
-// existingDataDir finds ramd's directory without reading the spec. Without --data-dir, it is the only default directory
-// that was used with the same spec file and, if --node is given, the same node name.
+// existingDataDir finds ramd's directory without reading the spec. Without --data-dir, exactly one default directory
+// must have been used with the same spec file and, if --node is given, the same node name.
 func (o Options) existingDataDir() (string, error) {
 	if o.DataDir != "" {
 		return filepath.Abs(o.DataDir)
 	}
-	usual, err := statedir.Default()
+	parent, err := statedir.Default()
 	if err != nil {
 		return "", err
 	}
-	return o.existingDataDirIn(usual)
+	return o.existingDataDirIn(parent)
 }
 
-func (o Options) existingDataDirIn(usual string) (string, error) {
-	found, _ := filepath.Glob(filepath.Join(usual, "*", cmp.Or(o.Node, "*"), "raft"))
+func (o Options) existingDataDirIn(parent string) (string, error) {
+	found, _ := filepath.Glob(filepath.Join(parent, "*", cmp.Or(o.Node, "*"), "raft"))
 	found = slices.DeleteFunc(found, func(dir string) bool {
 		path, err := os.ReadFile(filepath.Join(filepath.Dir(dir), specPathFile))
 		return err == nil && string(path) != o.absoluteSpecPath() // earlier versions of ramd did not write the file

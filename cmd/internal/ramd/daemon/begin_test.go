@@ -6,16 +6,16 @@ import (
 	"testing"
 )
 
-func TestTheDirectoryOfANodeIsFoundWithoutItsSpec(t *testing.T) {
-	usual := t.TempDir()
+func TestDataDirIsFoundWithoutReadingTheSpec(t *testing.T) {
+	parent := t.TempDir()
 	for dir, spec := range map[string]string{"orders/a": "/etc/ram/orders.hcl", "stock/a": "/etc/ram/stock.hcl", "stock/b": ""} {
-		if err := os.MkdirAll(filepath.Join(usual, dir, "raft"), 0o700); err != nil {
+		if err := os.MkdirAll(filepath.Join(parent, dir, "raft"), 0o700); err != nil {
 			t.Fatal(err)
 		}
 		if spec == "" {
 			continue
 		}
-		if err := (Options{SpecPath: spec}).noteSpecPath(filepath.Join(usual, dir)); err != nil {
+		if err := (Options{SpecPath: spec}).noteSpecPath(filepath.Join(parent, dir)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -26,8 +26,8 @@ func TestTheDirectoryOfANodeIsFoundWithoutItsSpec(t *testing.T) {
 		{"b", "/etc/ram/stock.hcl", "stock/b"},
 		{"c", "/etc/ram/stock.hcl", ""},
 	} {
-		got, err := Options{Node: tt.node, SpecPath: tt.spec}.existingDataDirIn(usual)
-		if want := filepath.Join(usual, tt.want); (err == nil) != (tt.want != "") || err == nil && got != want {
+		got, err := Options{Node: tt.node, SpecPath: tt.spec}.existingDataDirIn(parent)
+		if want := filepath.Join(parent, tt.want); (err == nil) != (tt.want != "") || err == nil && got != want {
 			t.Errorf("node %s with %s: %s %v", tt.node, tt.spec, got, err)
 		}
 	}

@@ -65,7 +65,7 @@ type Daemon struct {
 
 // Run implements ramd start. It returns when ctx is done, after ramd stop, or on a fatal error such as a locked data
 // directory or a port in use. PostgreSQL keeps running under its guard unless it was requested to stop too.
-func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
+func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
 	s, err := opts.Begin(ctx)
 	if err != nil {
 		return err
@@ -79,8 +79,8 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 			return err
 		}
 	}
-	written = written.OfNode(s.Node.Name)
-	log := written.Component(logs.Daemon)
+	output = output.OfNode(s.Node.Name)
+	log := output.Component(logs.Daemon)
 	release, err := LockDataDir(dataDir, s)
 	if err != nil {
 		return err
@@ -111,11 +111,11 @@ func Run(ctx context.Context, opts Options, written *logs.Log) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	d := &Daemon{
-		opts: opts, start: s, dataDir: dataDir, logs: written, log: log, transport: transport.New(),
+		opts: opts, start: s, dataDir: dataDir, logs: output, log: log, transport: transport.New(),
 		started: time.Now(), audit: audit, cancel: cancel,
 		failovers: metrics.NewFailovers(time.Now()),
 	}
-	written.Redact(func() *spec.Redactor { return d.sensitive.of(d.record()).Redactor() })
+	output.Redact(func() *spec.Redactor { return d.sensitive.of(d.record()).Redactor() })
 	if identity.PeerToken != "" {
 		d.interrupted.Store(&interruption{began: d.started})
 	}
@@ -259,7 +259,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 		}
 		note := removal{Cluster: d.start.Spec.Name, At: time.Now().UTC(), Leftovers: remains}
 		if noteErr := note.save(d.dataDir); noteErr != nil {
-			d.log.Warn().Err(noteErr).Msg("could not record the removal of this node; ramd status will not list the files left behind")
+			d.log.Warn().Err(noteErr).Msg("could not record the removal of this node; ramd status will not list its remaining files")
 		}
 	case m.host == nil:
 	case d.stopPostgres.Load():

@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestAnAddressOfAnotherHostIsNotAProblemOfPorts(t *testing.T) {
+func TestListenErrorForANonLocalAddressNamesTheHost(t *testing.T) {
 	n := spec.NewNode("b", 2)
 	n.Host = "192.0.2.1" // reserved for documentation, so no host has it
 	_, err := transport.Listen(transport.Address(n.Host, 0))

@@ -39,7 +39,7 @@ func TestOnlyNodesThatWatchAFileChangeTheSpec(t *testing.T) {
 		return b.client.CallNode(t.Context(), ramdIn(a.start.Node), peer.PathSpecFile, peer.SpecFileChange{Node: node, Apply: api.ApplyRequest{Spec: &spec.Cluster{}}}, nil)
 	}
 	if err := change("a"); !peer.HasStatus(err, http.StatusForbidden) {
-		t.Errorf("b in the name of a: %v", err)
+		t.Errorf("b on behalf of a: %v", err)
 	}
 	if err := change("b"); !peer.HasStatus(err, http.StatusServiceUnavailable) {
 		t.Errorf("before b has reported: %v", err)
@@ -77,7 +77,7 @@ func TestMembersCannotActForOtherNodes(t *testing.T) {
 	to := ramdIn(a.start.Node)
 	for path, call := range map[string]any{peer.PathReport: state.Report{Node: "c"}, peer.PathLease: failover.LeaseRequest{Node: "c"}} {
 		if err := b.client.CallMember(t.Context(), to, path, call, nil); !peer.HasStatus(err, http.StatusForbidden) {
-			t.Errorf("%s in the name of node c: %v", path, err)
+			t.Errorf("%s on behalf of node c: %v", path, err)
 		}
 	}
 	if err := b.client.CallMember(t.Context(), to, peer.PathReport, state.Report{Node: "b"}, nil); peer.HasStatus(err, http.StatusForbidden) {
@@ -85,7 +85,7 @@ func TestMembersCannotActForOtherNodes(t *testing.T) {
 	}
 }
 
-// Its ramd was down when the others began to encrypt their calls.
+// The node was removed while its ramd was down.
 func TestARemovedIncarnationLearnsOfItsRemoval(t *testing.T) {
 	a, b := formWithTwo(t)
 	report := state.Report{Node: "b", Incarnation: "an earlier one"}

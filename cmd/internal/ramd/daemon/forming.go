@@ -34,7 +34,7 @@ type joiner struct {
 	client   peer.Client
 	identity *peer.IdentityFile
 	log      zerolog.Logger
-	dataDir  string // of ramd
+	dataDir  string // ramd's own directory
 
 	nonce string // see peer.JoinRequest
 	key   peer.JoinKey

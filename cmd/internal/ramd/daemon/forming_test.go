@@ -118,7 +118,7 @@ func form(t testing.TB, m *membership) {
 func TestOnlyTheJoiningNodeReceivesThePeerToken(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
-	for name, nonce := range map[string]string{"without a nonce": "", "with a nonce of its own": peer.NewSecret(), "with the fingerprint that b shows": peer.Fingerprint(b.joiner.nonce)} {
+	for name, nonce := range map[string]string{"without a nonce": "", "with another nonce": peer.NewSecret(), "with the fingerprint that b publishes": peer.Fingerprint(b.joiner.nonce)} {
 		t.Run(name, func(t *testing.T) {
 			shown, err := b.client.NodeInfo(t.Context(), apiAddress(b))
 			if err != nil {
@@ -133,7 +133,7 @@ func TestOnlyTheJoiningNodeReceivesThePeerToken(t *testing.T) {
 	}
 	b.joiner.join(t.Context(), a.start.Node, nil)
 	if b.identity.Get() != a.identity.Get() {
-		t.Error("b itself is not given the identity")
+		t.Error("the real node b did not receive the identity")
 	}
 	if _, ok := a.store.Record().Members["b"]; !ok {
 		t.Error("b is not a member")
@@ -156,7 +156,7 @@ func TestOnlyTheFounderCanGiveAVoterItsPeerToken(t *testing.T) {
 		t.Errorf("an impostor of the founder got %v", err)
 	}
 	if err := offer(id); err != nil || b.identity.Get() != id {
-		t.Errorf("a itself gets %v", err)
+		t.Errorf("the real founder got %v", err)
 	}
 }
 
@@ -204,7 +204,7 @@ func TestForwardedRequestIncludesItsOrigin(t *testing.T) {
 	link := linkTo(t, a, map[string]*httptest.Server{"a": leader})
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/api/v1/pause", nil)
 	r.RemoteAddr = "10.0.0.99:4711"
-	r.Header.Set(api.ClientHeader, "somebody else")
+	r.Header.Set(api.ClientHeader, "forged")
 	if !link.Forward(httptest.NewRecorder(), r) || client != r.RemoteAddr {
 		t.Errorf("the leader received the client address %q", client)
 	}
@@ -221,13 +221,13 @@ func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 		<-r.Context().Done()
 	}))
 	defer lost.Close()
-	next := serveAs(a, "b", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "from the next one") }))
+	next := serveAs(a, "b", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "from the next leader") }))
 	defer next.Close()
 	if err := a.raft.Promote(t.Context(), "b"); err != nil {
 		t.Fatal(err)
 	}
 	link := linkTo(t, b, map[string]*httptest.Server{"a": lost, "b": next})
-	b.leader.active.Store(true) // as soon as it is elected
+	b.leader.active.Store(true) // so that it acts as the leader as soon as it is elected
 	resp := httptest.NewRecorder()
 	done := make(chan bool)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -236,18 +236,18 @@ func TestReadIsRetriedOnTheNextLeader(t *testing.T) {
 		done <- link.Forward(resp, httptest.NewRequestWithContext(ctx, http.MethodGet, "/api/v1/status", nil))
 	}()
 	<-requested
-	for !b.raft.IsLeader() { // a may be elected again, on a busy machine
+	for !b.raft.IsLeader() { // on a busy machine, a may be elected again
 		if err := a.raft.TransferLeadership(t.Context(), "b"); err != nil {
-			t.Logf("trying again: %v", err)
+			t.Logf("retrying: %v", err)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	if !<-done || resp.Body.String() != "from the next one" {
+	if !<-done || resp.Body.String() != "from the next leader" {
 		t.Errorf("HTTP %d: %s", resp.Code, resp.Body)
 	}
 }
 
-// raftstore's advice for a damaged Raft directory is to move it away. The identity stays then.
+// raftstore's error for a damaged Raft directory advises moving it away, which leaves the identity file in place.
 func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
@@ -270,7 +270,7 @@ func TestNodeWhoseRaftDirectoryWasMovedAwayDoesNotCountAsRemoved(t *testing.T) {
 		_, err = b.sendReport(t.Context(), state.Report{Node: "b", Incarnation: "an earlier one"})
 	}
 	if !peer.HasStatus(err, http.StatusGone) || !errors.Is(context.Cause(ctx), errRemoved) {
-		t.Errorf("a member that was removed does not learn so: %v, %v", err, context.Cause(ctx))
+		t.Errorf("a removed member does not detect its removal: %v, %v", err, context.Cause(ctx))
 	}
 }
 
@@ -305,7 +305,7 @@ func TestANodeDetectsItsRemovalAlthoughItsTokenIsRejected(t *testing.T) {
 		t.Errorf("the report got %v", err)
 	}
 	if a.identity.Token() != next.PeerToken || len(a.identity.Accepted()) != 1 {
-		t.Error("the member has not changed to the new token alone")
+		t.Error("the member must accept only the new token")
 	}
 	if !errors.Is(context.Cause(ctx), errRemoved) {
 		t.Errorf("the node does not detect its removal: %v", context.Cause(ctx))

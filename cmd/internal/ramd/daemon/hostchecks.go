@@ -97,7 +97,7 @@ func (m *membership) checkHost(ctx context.Context, c *spec.Cluster) (check stat
 	return check, nil
 }
 
-// checkHook checks on this host the hook commands for external poolers.
+// checkHook checks that this host has and allows the hook commands for external poolers.
 func (m *membership) checkHook(c *spec.Cluster) (findings []state.HostFinding) {
 	if c.Pooler == nil || c.Pooler.Hook == nil {
 		return nil

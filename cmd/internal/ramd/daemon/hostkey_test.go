@@ -24,13 +24,13 @@ func newKeyFile(t *testing.T) string {
 	return path
 }
 
-// TestOnlyHostsWithTheClusterKeyTakePart has two nodes form a cluster, and one join the other's.
-func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
+// Each case is tested twice: two nodes form a cluster, and one node joins the cluster of the other.
+func TestOnlyHostsWithTheClusterKeyBecomeMembers(t *testing.T) {
 	key, other := newKeyFile(t), newKeyFile(t)
 	for _, c := range []struct {
 		rule, a, b string
-		// together is the expected blocker for forming a cluster, and join that for b joining a; empty for none.
-		together, join string
+		// form and join are the expected blockers for forming a cluster and for b joining a; empty for none.
+		form, join string
 	}{
 		{"both have the key", key, key, "", ""},
 		{"neither has a key", "", "", "", ""},
@@ -40,15 +40,15 @@ func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			a, _ := openTwo(t, c.a, c.b)
-			reason, err := joinWithin(t, a)
-			if err != nil || !contains(reason, c.together) {
-				t.Errorf("they form a cluster: %q, %v", reason, err)
+			reason, err := joinWithRetries(t, a)
+			if err != nil || !matchesReason(reason, c.form) {
+				t.Errorf("forming a cluster: %q, %v", reason, err)
 			}
 			a, b := openTwo(t, c.a, c.b)
 			form(t, a)
-			reason, err = joinWithin(t, b)
-			if err != nil || !contains(reason, c.join) {
-				t.Errorf("b joins: %q, %v", reason, err)
+			reason, err = joinWithRetries(t, b)
+			if err != nil || !matchesReason(reason, c.join) {
+				t.Errorf("joining: %q, %v", reason, err)
 			}
 			if joined := b.identity.Token() != ""; joined != (c.join == "") {
 				t.Errorf("b was given the identity of the cluster: %v; %s", joined, reason)
@@ -57,14 +57,14 @@ func TestOnlyHostsWithTheClusterKeyTakePart(t *testing.T) {
 	}
 }
 
-// joinWithin retries joining or forming a cluster after a timeout, as ramd does.
-func joinWithin(t *testing.T, m *membership) (reason string, err error) {
+// joinWithRetries retries joining or forming a cluster after a timeout, as ramd does.
+func joinWithRetries(t *testing.T, m *membership) (reason string, err error) {
 	t.Helper()
 	for range 20 {
 		reason, err = m.joiner.joinOrBootstrap(t.Context())
-		unanswered := strings.HasPrefix(reason, "waiting for ramd") || reason == "the cluster has no leader yet" ||
+		transient := strings.HasPrefix(reason, "waiting for ramd") || reason == "the cluster has no leader yet" ||
 			strings.HasPrefix(reason, "waiting to be admitted") && !strings.Contains(reason, "key") // the leader calls back
-		if err != nil || !unanswered {
+		if err != nil || !transient {
 			break
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -72,7 +72,8 @@ func joinWithin(t *testing.T, m *membership) (reason string, err error) {
 	return reason, err
 }
 
-func contains(text, want string) bool {
+// matchesReason reports whether text contains want or, if want is empty, does not mention a key.
+func matchesReason(text, want string) bool {
 	return want != "" && strings.Contains(text, want) || want == "" && !strings.Contains(text, "key")
 }
 
@@ -85,8 +86,8 @@ func TestMemberReportsWhichKeyIsWrong(t *testing.T) {
 	}
 }
 
-// TestWithTheKeyANodeThatHasLostItsDiskJoinsAgain needs no operator: only root of its host can read the key.
-func TestWithTheKeyANodeThatHasLostItsDiskJoinsAgain(t *testing.T) {
+// No operator action is needed, because the key authenticates the host.
+func TestNodeWithTheKeyRejoinsAfterLosingItsDisk(t *testing.T) {
 	key := newKeyFile(t)
 	a, b := openTwo(t, key, key)
 	form(t, a)
@@ -98,7 +99,7 @@ func TestWithTheKeyANodeThatHasLostItsDiskJoinsAgain(t *testing.T) {
 	}
 }
 
-func TestAddressesThatOthersReachNeedAKey(t *testing.T) {
+func TestNonLoopbackAddressesRequireAKey(t *testing.T) {
 	c := spec.NewCluster("demo")
 	c.Nodes = []spec.Node{{Name: "a", Host: "192.0.2.1"}, {Name: "b", Host: "127.0.0.1"}}
 	for _, o := range []Options{{Node: "a"}, {Node: "b"}, {Node: "a", KeyFile: newKeyFile(t)}, {Node: "b", KeyFile: "/nonexistent/key"}} {
@@ -118,7 +119,7 @@ func TestAMemberStartsWithoutItsKey(t *testing.T) {
 	c.Nodes = []spec.Node{{Name: "a", Host: "192.0.2.1"}}
 	o, start := Options{Node: "a", DataDir: t.TempDir(), KeyFile: filepath.Join(t.TempDir(), "demo.key")}, Start{Spec: c, Node: c.Nodes[0]}
 	if _, err := o.findKey(start); err == nil {
-		t.Error("so does a host that belongs to no cluster")
+		t.Error("a host that belongs to no cluster starts without the key")
 	}
 	if err := (peer.Identity{PeerToken: "token"}).Save(o.DataDir); err != nil {
 		t.Fatal(err)

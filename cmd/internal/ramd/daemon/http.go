@@ -72,11 +72,11 @@ const healthPortInterval = 100 * time.Millisecond
 func (d *Daemon) serveHealthPort(ctx context.Context) error {
 	failedOn := 0
 	for clock.Sleep(ctx, healthPortInterval) {
-		port, isOurs := d.healthPort()
+		port, mayListen := d.healthPort()
 		if port == 0 {
 			clock.Sleep(ctx, time.Second)
 		}
-		if !isOurs {
+		if !mayListen {
 			continue
 		}
 		listener, err := transport.Listen(transport.Address(d.start.Node.Host, port))
@@ -105,13 +105,13 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 	return nil
 }
 
-func (d *Daemon) healthPort() (port int, isOurs bool) {
+func (d *Daemon) healthPort() (port int, mayListen bool) {
 	return healthPort(d.record(), d.start.Spec, d.start.Node.Name)
 }
 
 // healthPort returns ports.health of the applied spec, or of the startup spec until there is one. An existing cluster
-// may run Patroni, which cannot start without its port, so isOurs is false until the cluster is adopted.
-func healthPort(rec *state.Record, started *spec.Cluster, node string) (port int, isOurs bool) {
+// may run Patroni, which cannot start without its port, so mayListen is false until the cluster is adopted.
+func healthPort(rec *state.Record, started *spec.Cluster, node string) (port int, mayListen bool) {
 	c := cmp.Or(rec.Spec, started)
 	n, _ := c.Node(node)
 	return n.Ports.Health, n.Ports.Health != 0 && (rec.SystemID != 0 || state.ExistingData(c) == nil)

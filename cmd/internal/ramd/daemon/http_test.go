@@ -22,7 +22,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// pipes is a listener whose connections are made by a test.
+// pipes is a listener that accepts the connections that a test sends to it.
 type pipes chan net.Conn
 
 func (p pipes) Accept() (net.Conn, error) {
@@ -53,12 +53,12 @@ func TestHealthPortIsLeftToPatroniUntilAdoption(t *testing.T) {
 		want    bool
 	}{
 		{"a new cluster", state.Record{}, plain, true},
-		{"nothing is applied yet", state.Record{}, &existing, false},
-		{"it is being adopted", state.Record{Spec: &existing}, plain, false},
-		{"it is ram's", state.Record{Spec: &existing, SystemID: 7}, &existing, true},
+		{"no spec is applied yet", state.Record{}, &existing, false},
+		{"a cluster that is being adopted", state.Record{Spec: &existing}, plain, false},
+		{"an adopted cluster", state.Record{Spec: &existing, SystemID: 7}, &existing, true},
 	} {
-		if port, isOurs := healthPort(&c.rec, c.started, "a"); port != 8008 || isOurs != c.want {
-			t.Errorf("%s: ramd may listen on port %d: %v, want %v", c.name, port, isOurs, c.want)
+		if port, mayListen := healthPort(&c.rec, c.started, "a"); port != 8008 || mayListen != c.want {
+			t.Errorf("%s: ramd may listen on port %d: %v, want %v", c.name, port, mayListen, c.want)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func TestConnectionThatReadsNoResponseIsClosed(t *testing.T) {
 func TestIdleConnectionIsClosed(t *testing.T) {
 	for name, text := range map[string]string{
 		"in the middle of a request": "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhalf",
-		"after one":                  "GET / HTTP/1.1\r\nHost: a\r\n\r\n",
+		"after a request":             "GET / HTTP/1.1\r\nHost: a\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -130,7 +130,7 @@ func TestPendingRequestIsServedAtShutdown(t *testing.T) {
 		go func() {
 			served <- serve(ctx, listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				time.Sleep(shutdownGrace / 2)
-				_, _ = io.WriteString(w, "answer")
+				_, _ = io.WriteString(w, "response")
 			}), nil)
 		}()
 		ours, theirs := net.Pipe()
@@ -146,7 +146,7 @@ func TestPendingRequestIsServedAtShutdown(t *testing.T) {
 			t.Errorf("ramd exited before responding: %v", err)
 		default:
 		}
-		if resp, _ := io.ReadAll(ours); !strings.Contains(string(resp), "answer") {
+		if resp, _ := io.ReadAll(ours); !strings.Contains(string(resp), "response") {
 			t.Errorf("unexpected response %q", resp)
 		}
 		if err := <-served; err != nil {
@@ -160,7 +160,7 @@ func TestRequestDuringShutdownIsServed(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		listener, served := make(pipes), make(chan error, 1)
 		go func() {
-			served <- serve(ctx, listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "answer") }), nil)
+			served <- serve(ctx, listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "response") }), nil)
 		}()
 		ours, theirs := net.Pipe()
 		listener <- theirs
@@ -170,11 +170,11 @@ func TestRequestDuringShutdownIsServed(t *testing.T) {
 		if _, err := io.WriteString(ours, "GET / HTTP/1.1\r\nHost: a\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		if resp, _ := io.ReadAll(ours); !strings.Contains(string(resp), "answer") {
+		if resp, _ := io.ReadAll(ours); !strings.Contains(string(resp), "response") {
 			t.Errorf("unexpected response %q", resp)
 		}
 		if err := <-served; err != nil || time.Since(begin) >= shutdownGrace {
-			t.Errorf("ramd ends after %v: %v", time.Since(begin), err)
+			t.Errorf("serve returned after %v: %v", time.Since(begin), err)
 		}
 	})
 }

@@ -26,8 +26,8 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 		systemID pg.SystemID
 	}
 	var saved content
-	again := time.NewTicker(secretsInterval)
-	defer again.Stop()
+	recheck := time.NewTicker(secretsInterval)
+	defer recheck.Stop()
 	for {
 		changed := m.store.Changed()
 		rec := m.store.Record()
@@ -41,7 +41,7 @@ func (m *membership) saveSecrets(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-again.C:
+		case <-recheck.C:
 			saved = content{}
 		}
 	}
@@ -61,7 +61,7 @@ func (m *membership) saveIdentity(rec *state.Record) error {
 	if err := m.identity.Update(func(id *peer.Identity) { *id = identityIn(rec, *id) }); err != nil {
 		return err
 	}
-	// The token names the CA derived from the identity.
+	// The admin token contains the ID of the CA that is derived from the identity, so it is saved last.
 	if err := m.saveAdminToken(rec); err != nil {
 		return err
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// inForce returns a membership whose applied spec has an api block. It responds to every client request with status
-// 200.
-func inForce() *membership {
+// appliedMembership returns a membership whose applied spec has an api block. It responds to every client request with
+// status 200.
+func appliedMembership() *membership {
 	s := spec.NewCluster("demo")
 	s.API = &spec.API{Allow: []string{"10.0.0.0/8"}}
 	fsm := statestore.NewFSM()
@@ -34,15 +34,15 @@ func TestRequestsAfterARestartWaitForTheAppliedRules(t *testing.T) {
 		d := &Daemon{}
 		d.start.Spec = spec.NewCluster("demo") // an older file, without an api block
 		d.interrupted.Store(&interruption{began: time.Now()})
-		time.AfterFunc(time.Second, func() { d.membership.Store(inForce()) })
+		time.AfterFunc(time.Second, func() { d.membership.Store(appliedMembership()) })
 		if got := d.requestRules(t.Context()).Allow; len(got) != 1 {
-			t.Errorf("the first request meets the rules %v", got)
+			t.Errorf("the first request is checked against the rules %v", got)
 		}
 		d.membership.Store(nil)
 		d.interrupted.Store(nil)
 		begin := time.Now()
 		if d.requestRules(t.Context()); time.Since(begin) != 0 {
-			t.Error("a ramd that is new waits for a cluster")
+			t.Error("a ramd that has never been a member delays requests")
 		}
 	})
 }
@@ -56,27 +56,27 @@ func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
 		want       int
 		text       string
 		after      time.Duration
-		knowsRules bool
+		hasRules bool
 	}{
-		"a health check waits while Raft is opened again":            {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
+		"a health check waits while Raft is reopened":            {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
 		"a request with a token waits too":                           {errOldTimeouts, time.Second, status, 200, "", time.Second, true},
 		"a health check times out":                                   {errOldTimeouts, time.Minute, check, 503, "", interruptionTimeout, true},
 		"a request that times out does not report a missing cluster": {errOldTimeouts, time.Minute, status, 503, "this ramd is starting", interruptionTimeout, true},
-		"a removed node responds to health checks at once":           {errRemoved, time.Minute, check, 503, "", 0, false},
+		"a removed node responds to health checks immediately":           {errRemoved, time.Minute, check, 503, "", 0, false},
 		"a node that was removed has no cluster":                     {errRemoved, time.Minute, status, 503, "has not been formed", 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d := &Daemon{}
 				d.start.Spec = spec.NewCluster("demo")
-				m := inForce()
+				m := appliedMembership()
 				d.membership.Store(m)
 				d.endMembership(m, test.end)
 				begin := time.Now()
-				opened := time.AfterFunc(test.opened, func() { d.membership.Store(inForce()) })
+				opened := time.AfterFunc(test.opened, func() { d.membership.Store(appliedMembership()) })
 				defer opened.Stop()
-				if hasRules := len(d.clientRules().Allow) == 1; hasRules != test.knowsRules {
-					t.Errorf("the current rules are known: %v", hasRules)
+				if got := len(d.clientRules().Allow) == 1; got != test.hasRules {
+					t.Errorf("the applied rules are in effect: %v, want %v", got, test.hasRules)
 				}
 				resp := httptest.NewRecorder()
 				d.requestHandler().ServeHTTP(resp, httptest.NewRequestWithContext(t.Context(), http.MethodGet, test.path, nil))
@@ -94,7 +94,7 @@ func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
 // A previous membership receives no further events.
 func TestWaitingForEventsEndsWithTheMembership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d, m := &Daemon{}, inForce()
+		d, m := &Daemon{}, appliedMembership()
 		d.membership.Store(m)
 		time.AfterFunc(time.Second, func() { d.endMembership(m, errOldTimeouts) })
 		begin := time.Now()

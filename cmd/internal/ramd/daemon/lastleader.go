@@ -29,7 +29,7 @@ type lastLeader struct {
 const briefLeadership = 5 * time.Second
 
 func openLastLeader(dataDir string) *lastLeader {
-	l := &lastLeader{path: filepath.Join(dataDir, "raft", "leader-seen")} // shares the lifetime of the Raft group
+	l := &lastLeader{path: filepath.Join(dataDir, "raft", "leader-seen")} // deleted together with the Raft directory
 	if info, err := os.Stat(l.path); err == nil && info.ModTime().Before(time.Now()) {
 		l.seen = time.Now().Add(-time.Since(info.ModTime())) // use the monotonic clock from here on
 	}

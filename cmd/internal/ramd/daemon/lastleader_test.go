@@ -20,9 +20,9 @@ func TestNodeMeasuresTimeWithoutALeader(t *testing.T) {
 		want   time.Duration // since the previous leader
 	}{
 		{0, "", 0},
-		{1, "a", 0}, // the first one
+		{1, "a", 0}, // the first leader
 		{5, "a", 0},
-		{9, "b", time.Nanosecond}, // one after the other
+		{9, "b", time.Nanosecond}, // no gap between the leaders
 		{20, "", 0},
 		{50, "a", 30 * time.Second},
 		{51, "", 0},

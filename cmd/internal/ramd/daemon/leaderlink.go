@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// leading is the leader's loop, and whether it runs on this node.
+// leading combines the leader's loop with a flag that is set while the loop runs on this node.
 type leading struct {
 	*leader.Leader
 	active atomic.Bool
@@ -47,17 +47,17 @@ func (l *leaderLink) Leads() bool { return l.leader.Leads() }
 // StillLeads implements api.Forwarder.
 func (l *leaderLink) StillLeads() bool { return l.leader.Leads() && l.leader.IsRunning() }
 
-// ramdOf returns the ramd of a member, for calls.
+// ramdOf returns the name and API address of a member.
 func ramdOf(m state.Member) peer.Node {
 	return peer.Node{Name: m.Name, Addr: transport.Address(m.Host, m.APIPort)}
 }
 
-// ramdIn returns the ramd of a node in the spec.
+// ramdIn returns the name and API address of a node in the spec.
 func ramdIn(n spec.Node) peer.Node {
 	return peer.Node{Name: n.Name, Addr: transport.Address(n.Host, n.Ports.API)}
 }
 
-// ramd returns the leader's ramd; false while no leader is known.
+// ramd returns the name and API address of the leader. The second result is false while no leader is known.
 func (l *leaderLink) ramd() (peer.Node, bool) {
 	name, _, ok := l.raft.Leader()
 	if !ok {

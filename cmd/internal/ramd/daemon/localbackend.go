@@ -106,7 +106,7 @@ func (b localBackend) Info(ctx context.Context) (api.Info, error) {
 	}
 	isPrimary := report.Server.State == pg.ServerRunning && !report.Server.Recovery
 	if isPrimary && !failover.MayRunWithoutLease(m.store.Record(), m.start.Node.Name) {
-		info.Lease = m.limits().Lease
+		info.Lease = m.timeouts().Lease
 	}
 	return info, nil
 }
@@ -148,7 +148,7 @@ func (b localBackend) Health(context.Context) api.Health { return b.localState()
 
 func (b localBackend) localState() httpapi.LocalState {
 	m, rec := b.membership, b.Store.Record()
-	promoted := m.agent.JustPromoted() // read first, so that a report from before the promotion is not taken as newer
+	promoted := m.agent.JustPromoted() // before the report, which could otherwise predate the promotion unnoticed
 	r := m.agent.CurrentReport().Current()
 	r.Server.Recovery = r.Server.Recovery && !promoted
 	h := unknownHealth(m.start.Node.Name)

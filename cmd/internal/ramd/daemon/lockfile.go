@@ -57,7 +57,7 @@ func LockDataDir(dataDir string, s Start) (release func(), err error) {
 	}, nil
 }
 
-// runningSize is the size of the file that holds Running, which is padded with spaces.
+// runningSize is the size in bytes to which the file that contains statedir.Running is padded with spaces.
 const runningSize = 1024
 
 // writeInPlace overwrites a small file without freeing its blocks, so that it can be rewritten when the disk is full.

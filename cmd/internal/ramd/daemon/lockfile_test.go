@@ -14,7 +14,7 @@ import (
 )
 
 // If a ramd is killed while it forks another process, that process holds the lock for a moment.
-func TestClaimWaitsForTheLockOfARamdThatWasKilled(t *testing.T) {
+func TestLockDataDirWaitsForAKilledRamd(t *testing.T) {
 	dir := t.TempDir()
 	lock, err := os.Create(LockPath(dir))
 	if err != nil {
@@ -35,13 +35,13 @@ func TestClaimWaitsForTheLockOfARamdThatWasKilled(t *testing.T) {
 
 func TestFindRunning(t *testing.T) {
 	dir := t.TempDir()
-	says := func(want string) {
+	wantError := func(want string) {
 		t.Helper()
 		if r, err := FindRunning(dir); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v, %v; want %q", r, err, want)
 		}
 	}
-	says("no ramd runs on")
+	wantError("no ramd runs on")
 	for range 2 {
 		release, err := LockDataDir(dir, Start{Spec: &spec.Cluster{Name: "demo"}})
 		if err != nil {
@@ -53,8 +53,8 @@ func TestFindRunning(t *testing.T) {
 		if err := os.Truncate(statedir.RunningPath(dir), 0); err != nil { // as if there had been no space for it
 			t.Fatal(err)
 		}
-		says("its address is not recorded")
+		wantError("its address is not recorded")
 		release()
-		says("no ramd runs on")
+		wantError("no ramd runs on")
 	}
 }

@@ -40,9 +40,9 @@ type membership struct {
 	logs    *logs.Log
 	log     zerolog.Logger
 	audit   httpapi.Auditor
-	// auditedChange is the latest change of a watched spec file in the audit log, for each node.
+	// auditedChange maps each node to the latest audit log entry about its watched spec file.
 	auditedChange sync.Map
-	// specFileEdit holds the string for Report.SpecFileEdit.
+	// specFileEdit is the value of Report.SpecFileEdit.
 	specFileEdit atomic.Value
 	sensitive    sensitiveCache
 
@@ -57,7 +57,7 @@ type membership struct {
 
 	client peer.Client
 	raft   *raftstore.Store
-	// raftTimeouts are those that raft was opened with.
+	// raftTimeouts are the timeouts with which raft was opened.
 	raftTimeouts raftstore.Timeouts
 	store        statestore.Store // the cluster state, replicated by raft
 	joiner       *joiner
@@ -282,8 +282,8 @@ func (m *membership) addToReport(r *state.Report) {
 	}
 }
 
-// limits returns the timeouts of the applied spec, or of the startup spec until there is one.
-func (m *membership) limits() agent.Timeouts {
+// timeouts returns the failover timeouts of the applied spec, or of the startup spec until there is one.
+func (m *membership) timeouts() agent.Timeouts {
 	f := m.start.Spec.Failover
 	if c := m.store.Record().Spec; c != nil {
 		f = c.Failover

@@ -20,10 +20,10 @@ func TestAnIdentityFollowsTheClusterState(t *testing.T) {
 		name       string
 		have, want peer.Identity
 	}{
-		{"completely, if the file was lost", peer.Identity{}, whole},
-		{"newer tokens", peer.Identity{ClusterID: "c1", PeerToken: "old", SecretsVersion: 1, SystemID: 7}, whole},
-		{"no older ones", peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}, peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}},
-		{"not after a recovery that was killed before it replaced the state", recovered, recovered},
+		{"a lost identity is restored completely", peer.Identity{}, whole},
+		{"newer tokens are adopted", peer.Identity{ClusterID: "c1", PeerToken: "old", SecretsVersion: 1, SystemID: 7}, whole},
+		{"older tokens are ignored", peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}, peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}},
+		{"the identity of an interrupted recovery is kept", recovered, recovered},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			if got := identityIn(rec, rule.have); got != rule.want {

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestRamdNoticesThatItsHostHasAnotherAddress(t *testing.T) {
+func TestChangeOfTheHostAddressIsDetected(t *testing.T) {
 	loopback := &net.IPNet{IP: net.IPv4(127, 0, 0, 1), Mask: net.CIDRMask(8, 32)}
 	has := func(last byte) []net.Addr {
 		return []net.Addr{loopback, &net.IPNet{IP: net.IPv4(172, 18, 0, last), Mask: net.CIDRMask(16, 32)}}
@@ -18,21 +18,21 @@ func TestRamdNoticesThatItsHostHasAnotherAddress(t *testing.T) {
 		rule              string
 		listening         string
 		own               []net.Addr
-		leadsTo           string // the name of the host
+		resolvesTo           string // the address of the node's host name
 		want              string
-		mayAskTheResolver bool
+		mayResolve bool
 	}{
-		{"the address is still there", "172.18.0.5", has(5), "172.18.0.7", "<nil>", false},
-		{"a loopback address stays", "127.0.0.11", has(5), "172.18.0.5", "<nil>", false},
-		{"cut off from the network", "172.18.0.5", []net.Addr{loopback}, "172.18.0.5", "<nil>", true},
-		{"another address, and the name leads to it", "172.18.0.5", has(7), "172.18.0.7", "172.18.0.7", true},
-		{"another address, and the name leads elsewhere", "172.18.0.5", has(7), "172.18.0.6", "<nil>", true},
+		{"the address is unchanged", "172.18.0.5", has(5), "172.18.0.7", "<nil>", false},
+		{"a loopback address never changes", "127.0.0.11", has(5), "172.18.0.5", "<nil>", false},
+		{"the host is disconnected", "172.18.0.5", []net.Addr{loopback}, "172.18.0.5", "<nil>", true},
+		{"the name resolves to the new address", "172.18.0.5", has(7), "172.18.0.7", "172.18.0.7", true},
+		{"the name resolves to another host", "172.18.0.5", has(7), "172.18.0.6", "<nil>", true},
 	} {
 		got := newAddress(net.ParseIP(c.listening), c.own, func() []net.IP {
-			if !c.mayAskTheResolver {
+			if !c.mayResolve {
 				t.Errorf("%s: the name server was queried", c.rule)
 			}
-			return []net.IP{net.ParseIP(c.leadsTo)}
+			return []net.IP{net.ParseIP(c.resolvesTo)}
 		})
 		if got.String() != c.want {
 			t.Errorf("%s: %s, want %s", c.rule, got, c.want)
@@ -46,7 +46,7 @@ func TestAMovingMemberIsDialedAtItsNextAddress(t *testing.T) {
 	}
 	for _, c := range []struct {
 		rule           string
-		inForce, start *spec.Cluster
+		applied, start *spec.Cluster
 		want           []string
 	}{
 		{"it has not moved", at("10.0.0.2"), at("10.0.0.2"), []string{"10.0.0.2:7400"}},
@@ -56,7 +56,7 @@ func TestAMovingMemberIsDialedAtItsNextAddress(t *testing.T) {
 		{"there is no current spec", nil, at("10.0.0.2"), []string{"10.0.0.2:7400"}},
 		{"it is being removed", &spec.Cluster{}, &spec.Cluster{}, []string{"10.0.0.2:7400"}},
 	} {
-		if diff := cmp.Diff(c.want, addressesOf("b", "10.0.0.2:7400", raftPort, c.inForce, c.start)); diff != "" {
+		if diff := cmp.Diff(c.want, addressesOf("b", "10.0.0.2:7400", raftPort, c.applied, c.start)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.rule, diff)
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/raftstore"
 )
 
-// A leader whose membership has ended, and whose Raft still runs, would keep the others from electing another one.
-func TestAReceiverNeverKeepsRaftOpen(t *testing.T) {
+// If Raft kept running on a leader whose membership has ended, the other nodes would not elect a new leader.
+func TestPendingNotificationDoesNotKeepRaftOpen(t *testing.T) {
 	store, err := raftstore.Open(raftstore.Config{
 		Dir: t.TempDir(), Cluster: "orders", Name: "a", Bind: "127.0.0.1:0", Version: "test", Machine: statestore.NewFSM(),
 		Secret: func() []byte { return []byte("secret") }, Logger: zerolog.Nop(), Listen: transport.Listen,

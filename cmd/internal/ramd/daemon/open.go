@@ -40,7 +40,7 @@ import (
 const (
 	// reportInterval is how often an agent reports, and the leader reconciles, if nothing changes.
 	reportInterval = time.Second
-	// reportTimeout is how long a node can go without a report and still count as reachable.
+	// reportTimeout is how long after its last report a node still counts as reachable.
 	reportTimeout = 5 * time.Second
 )
 
@@ -78,7 +78,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	}
 	m.link = &leaderLink{start: d.start, store: m.store, raft: m.raft, leader: m.leader, client: m.client, identity: m.identity}
 	m.voter = &voter{
-		name: name, limits: m.limits, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: d.log,
+		name: name, timeouts: m.timeouts, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: d.log,
 		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(detector.PostgresResponds),
 	}
 	push := func(node string, a state.Assignment) {
@@ -147,7 +147,7 @@ func (m *membership) openRaft(fsm *statestore.FSM, dialer memberDialer, onCommit
 		Secret:      func() []byte { return []byte(m.identity.Token()) },
 		OtherSecret: func() []byte { return []byte(m.identity.Get().OtherToken) },
 		ChooseTimeouts: func() raftstore.Timeouts {
-			lost = m.restoreIdentity(fsm.Record()) // here, because no other member can reach this one yet
+			lost = m.restoreIdentity(fsm.Record()) // must precede the first connection from another member
 			m.raftTimeouts = raftTimeouts(m.start.Spec, fsm.Record())
 			return m.raftTimeouts
 		},
@@ -194,7 +194,7 @@ func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
-		Leader: m, Voters: m.voter, Ticker: &clock.Ticker{}, Timeouts: m.limits, Interval: reportInterval,
+		Leader: m, Voters: m.voter, Ticker: &clock.Ticker{}, Timeouts: m.timeouts, Interval: reportInterval,
 		AddToReport: func(r *state.Report) {
 			m.addToReport(r)
 			m.sensitive.of(m.store.Record()).RedactReport(r)

@@ -143,7 +143,7 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 		return n, o.checkMatches(n)
 	}
 	if o.NodeID != 0 || o.Address != "" || o.Port != 0 {
-		return o.nodeDescribed(c)
+		return o.matchingNode(c)
 	}
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -165,8 +165,8 @@ func (o Options) checkMatches(n spec.Node) error {
 	return nil
 }
 
-// nodeDescribed returns the only node that matches the flags.
-func (o Options) nodeDescribed(c *spec.Cluster) (spec.Node, error) {
+// matchingNode returns the only node that matches the flags.
+func (o Options) matchingNode(c *spec.Cluster) (spec.Node, error) {
 	var found []spec.Node
 	var problem error
 	for _, n := range c.Nodes {
@@ -240,6 +240,6 @@ func (o Options) ChooseDataDir(s Start) (string, error) {
 	if o.DataDir != "" {
 		return filepath.Abs(o.DataDir)
 	}
-	usual, err := statedir.Default()
-	return filepath.Join(usual, s.Spec.Name, s.Node.Name), err
+	parent, err := statedir.Default()
+	return filepath.Join(parent, s.Spec.Name, s.Node.Name), err
 }

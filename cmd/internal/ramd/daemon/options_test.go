@@ -15,7 +15,7 @@ func TestTheNodeOfThisHostIsFoundByItsAddress(t *testing.T) {
 		&net.IPNet{IP: net.IPv4(10, 0, 0, 12), Mask: net.CIDRMask(24, 32)},
 	}
 	for _, test := range []struct {
-		hosts []string // of the nodes a, b ...
+		hosts []string // of nodes a, b and so on
 		want  string   // the node, or a part of the error
 	}{
 		{[]string{"10.0.0.11", "10.0.0.12", "10.0.0.13"}, "b"},
@@ -36,7 +36,7 @@ func TestTheNodeOfThisHostIsFoundByItsAddress(t *testing.T) {
 	}
 }
 
-func TestWithoutASpecTheFirstNodeIsAClusterOfItsOwn(t *testing.T) {
+func TestFlagsWithoutASpecDescribeASingleNodeCluster(t *testing.T) {
 	for _, test := range []struct {
 		flags Options
 		want  string // the cluster, the node with its API, or a part of the error

@@ -16,8 +16,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// A machine that was replaced during a partition is unaware of it. If it is the only voter that the primary can reach,
-// it must not give the primary a majority while the new machine gives one to another primary.
+// A machine that was replaced during a partition is unaware of the replacement. Its vote must not give the old primary
+// a majority while the new machine's vote gives a majority to another primary.
 func TestReplacedMachineDoesNotRepresentItsNode(t *testing.T) {
 	a, b := formWithTwo(t)
 	lease := failover.LeaseRequest{Node: "a", Incarnation: a.raft.Incarnation(), Term: 3}

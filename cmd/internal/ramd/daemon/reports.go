@@ -318,7 +318,7 @@ func (m *membership) holdClients(ctx context.Context, hold bool) (holdResponse, 
 		return holdResponse{}, nil
 	case hold:
 		open, err := m.pooler.Hold(ctx)
-		if ctx.Err() != nil { // the leader was lost before it began the change
+		if ctx.Err() != nil { // the leader failed before it began the change
 			return holdResponse{}, m.pooler.Resume(context.WithoutCancel(ctx))
 		}
 		return holdResponse{open}, err

@@ -24,25 +24,25 @@ type noGroup struct{ leader.Group }
 
 func (noGroup) Members() []state.RaftMember { return nil }
 
-// noRaft rejects the proposals of a leader, which makes them as soon as it is ready to decide.
+// noRaft rejects all proposals. A leader begins to propose as soon as it is ready to decide.
 type noRaft struct{ statestore.Store }
 
 func (noRaft) Propose(context.Context, state.Command) error {
 	return errors.New("this test has no Raft group")
 }
 
-// recordOf returns the state of a cluster with node a, whose planned changes terminate no transactions.
+// recordOf returns the state of a cluster with node a and the given pooler.
 func recordOf(p *spec.Pooler) *state.Record {
 	c := spec.NewCluster("demo")
 	c.Nodes, c.Pooler = []spec.Node{{Name: "a"}}, p
 	return &state.Record{Spec: c, Primary: "a", Members: map[string]state.Member{"a": {Name: "a"}}}
 }
 
-func TestTransactionsThatPoolersNameLate(t *testing.T) {
-	patient := spec.NewPooler()
-	patient.HoldTimeout, patient.HoldTimeoutAction = spec.Duration(100*time.Millisecond), spec.HoldFail
+func TestHoldWaitsForALateListOfOpenTransactions(t *testing.T) {
+	failOnTimeout := spec.NewPooler()
+	failOnTimeout.HoldTimeout, failOnTimeout.HoldTimeoutAction = spec.Duration(100*time.Millisecond), spec.HoldFail
 	fsm := statestore.NewFSM()
-	fsm.Set(recordOf(&patient))
+	fsm.Set(recordOf(&failOnTimeout))
 
 	dir := t.TempDir()
 	if err := os.Mkdir(filepath.Join(dir, "run"), 0o700); err != nil {
@@ -60,7 +60,7 @@ func TestTransactionsThatPoolersNameLate(t *testing.T) {
 		}
 		defer conn.Close()
 		time.Sleep(1500 * time.Millisecond)
-		fsm.Set(recordOf(nil)) // an operator takes the pooler out of the spec meanwhile
+		fsm.Set(recordOf(nil)) // meanwhile, an operator removes the pooler from the spec
 		_, _ = io.WriteString(conn, `{"open": [{"pid": 7}]}`+"\n")
 	}()
 
@@ -110,8 +110,8 @@ func TestAdoptedPrimaryWaitsForReportsOfOtherNodes(t *testing.T) {
 		t.Error("a may start its primary before b has reported whether it was promoted")
 	}
 	m.leader.Report(state.Report{Node: "a", Server: pg.Server{State: pg.ServerRunning}})
-	if gap, begins := m.instructionsFor(rec, "a", true), m.instructionsFor(rec, "a", false); gap.Paused || !begins.Paused {
-		t.Errorf("while the primary runs and b has not reported, a running ramd is paused: %v, and a starting one: %v", gap.Paused, begins.Paused)
+	if running, starting := m.instructionsFor(rec, "a", true), m.instructionsFor(rec, "a", false); running.Paused || !starting.Paused {
+		t.Errorf("while the primary runs and b has not reported, a running ramd is paused: %v, and a starting one: %v", running.Paused, starting.Paused)
 	}
 	m.leader.Report(state.Report{Node: "b", Data: pg.DataDirectory{State: pg.DirCluster, SystemID: 7}})
 	if !m.instructionsFor(rec, "a", true).Paused {

@@ -72,7 +72,7 @@ func TestEventStreamContinuesUntilShutdown(t *testing.T) {
 			t.Errorf("the response lacks the final chunk: %q, %v", rest, err)
 		}
 		if err := <-served; err != nil || time.Since(begin) >= shutdownGrace {
-			t.Errorf("ramd ends after %v: %v", time.Since(begin), err)
+			t.Errorf("serve returned after %v: %v", time.Since(begin), err)
 		}
 	})
 }

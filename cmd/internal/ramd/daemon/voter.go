@@ -22,13 +22,13 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// voter is this node's part in renewing the primary's lease and detecting its failure. It responds to the primary's
-// heartbeats, probes a silent primary, and campaigns for Raft leadership if the leader is lost together with the
-// primary. It also makes the corresponding calls to other voters, for the agent (agent.Voters) and the leader's loop
-// (leader.Peers).
+// voter implements this node's role in renewing the primary's lease and detecting its failure. It responds to the
+// primary's heartbeats, probes a silent primary, and campaigns for Raft leadership if the leader is lost together with
+// the primary. It also makes the corresponding calls to other voters, for the agent (agent.Voters) and the leader's
+// loop (leader.Peers).
 type voter struct {
 	name   string
-	limits func() agent.Timeouts
+	timeouts func() agent.Timeouts
 	store  statestore.Store
 	raft   *raftstore.Store
 	leader *leading
@@ -60,7 +60,7 @@ func (v *voter) monitor(ctx context.Context) error {
 	defer v.heartbeats.Stop()
 	wasSilent := false
 	for {
-		detect := v.limits().Detect
+		detect := v.timeouts().Detect
 		interval := max(detect/ticksPerDetect, 20*time.Millisecond)
 		v.heartbeats.RecordRunning(time.Now(), 3*interval)
 		wait := v.untilSilent(detect, interval)
@@ -158,7 +158,7 @@ func (v *voter) grantLease(ctx context.Context, r failover.LeaseRequest) (failov
 	if r.Term < reply.Term || rec.Term == r.Term && rec.Primary != r.Node {
 		return reply, nil
 	}
-	reply.Voter = v.heartbeats.Age() > failover.LeaseExpiryWait(v.limits().Lease)
+	reply.Voter = v.heartbeats.Age() > failover.LeaseExpiryWait(v.timeouts().Lease)
 	if v.leader.Leads() && rec.Term == r.Term {
 		reply.Leader, reply.Age = v.verifyLeadership(ctx)
 	}
@@ -229,9 +229,9 @@ func (v *voter) ProbePrimary(ctx context.Context, node string, server state.Upst
 	if node == v.name {
 		return v.probe(ctx, probe)
 	}
-	var responses bool
-	err := v.call(ctx, node, peer.PathProbe, probe, &responses)
-	return responses, err
+	var responded bool
+	err := v.call(ctx, node, peer.PathProbe, probe, &responded)
+	return responded, err
 }
 
 // probe reports whether a PostgreSQL server responds to this node.
@@ -272,10 +272,10 @@ func (v *voter) call(ctx context.Context, node, path string, in, out any) error 
 	return err
 }
 
-// noteImpostor logs, once per occurrence, that the server on a node's port could not be authenticated.
+// noteImpostor logs that the server on a node's port could not be authenticated. Consecutive failures are logged once.
 func (v *voter) noteImpostor(node string, err error) {
-	var unproven *transport.AuthenticationError
-	if !errors.As(err, &unproven) {
+	var authErr *transport.AuthenticationError
+	if !errors.As(err, &authErr) {
 		v.impostors.Delete(node)
 	} else if _, known := v.impostors.Swap(node, true); !known {
 		v.log.Warn().Err(err).Str("of", node).Msg("could not authenticate the server on a member's port: " +
