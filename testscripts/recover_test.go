@@ -266,7 +266,7 @@ func checkLossIsAccepted(t *testing.T, c *cluster.Cluster, first string) {
 		runAndKillRecover(t, c, survivor, "--accept-data-loss")
 	}
 	if text := runRecover(t, c, survivor, "--accept-data-loss"); !strings.Contains(text, "there is nothing to recover") {
-		checkContains(t, text, "whatever it lacks (--accept-data-loss)")
+		checkContains(t, text, "even if it lacks writes (--accept-data-loss)")
 	}
 	found, err := filepath.Glob(filepath.Join(c.StateDir(survivor), "raft?*"))
 	if err != nil || len(found) != 1 || !strings.HasSuffix(found[0], "/raft.lost-1") {

@@ -30,7 +30,7 @@ const (
 	exitNotRunning = 3 // as in LSB init scripts
 )
 
-// errUsage is an error in the command line or the environment. Main refers to the help and returns exitUsage.
+// errUsage is an error in the command line or the environment. For it, Main suggests --help and returns exitUsage.
 type errUsage struct{ error }
 
 // Unwrap returns the wrapped error.

@@ -68,11 +68,11 @@ func specFile(t *testing.T, text string) string {
 func TestConfigValidateReportsTheStartupConfiguration(t *testing.T) {
 	spec := specFile(t, twoNodes)
 	for _, test := range []struct {
-		args []string
-		env  string // NAME=value
-		code int
-		node string
-		says string // a part of the error
+		args     []string
+		env      string // NAME=value
+		code     int
+		node     string
+		wantText string // a part of the error
 	}{
 		{[]string{"--node", "a"}, "", 0, "a", ""},
 		{[]string{"--node-id", "2"}, "", 0, "b", ""},
@@ -98,7 +98,7 @@ func TestConfigValidateReportsTheStartupConfiguration(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if code != test.code || got.Node != test.node || got.Valid != (code == 0) || !strings.Contains(stderr, test.says) {
+			if code != test.code || got.Node != test.node || got.Valid != (code == 0) || !strings.Contains(stderr, test.wantText) {
 				t.Errorf("exit code %d, %+v, %s", code, got, stderr)
 			}
 		})
@@ -130,9 +130,9 @@ func TestExitCodes(t *testing.T) {
 }
 
 func TestEveryFlagOfStartHasAVariable(t *testing.T) {
-	withoutOne := []string{"foreground", "output", "config"} // RAMD_SPEC is for config too
+	exempt := []string{"foreground", "output", "config"} // RAMD_SPEC also covers --config
 	startCommand().Flags().VisitAll(func(f *pflag.Flag) {
-		if variables[f.Name] == "" && !slices.Contains(withoutOne, f.Name) {
+		if variables[f.Name] == "" && !slices.Contains(exempt, f.Name) {
 			t.Errorf("--%s has no variable", f.Name)
 		}
 	})
@@ -147,8 +147,8 @@ func TestEveryFlagOfStartHasAVariable(t *testing.T) {
 
 func TestHealthNamesTheReasons(t *testing.T) {
 	healthy := status.Status{Cluster: "demo", Revision: 1, Converged: true, Raft: status.RaftStatus{HasQuorum: true}}
-	sick := healthy
-	sick.Nodes = []status.NodeStatus{{Name: "b", Role: state.RoleStandby, State: status.NodeStopped}}
+	unhealthy := healthy
+	unhealthy.Nodes = []status.NodeStatus{{Name: "b", Role: state.RoleStandby, State: status.NodeStopped}}
 	for _, test := range []struct {
 		now    status.Status
 		format string
@@ -157,8 +157,8 @@ func TestHealthNamesTheReasons(t *testing.T) {
 	}{
 		{healthy, outputText, "Cluster demo is healthy.\n", true},
 		{healthy, outputJSON, `{"cluster":"demo","healthy":true,"reasons":[]}` + "\n", true},
-		{sick, outputText, "Cluster demo is not healthy:\n  ! node b is stopped\n", false},
-		{sick, outputJSON, `{"cluster":"demo","healthy":false,"reasons":["node b is stopped"]}` + "\n", false},
+		{unhealthy, outputText, "Cluster demo is not healthy:\n  ! node b is stopped\n", false},
+		{unhealthy, outputJSON, `{"cluster":"demo","healthy":false,"reasons":["node b is stopped"]}` + "\n", false},
 	} {
 		var out strings.Builder
 		l := localRamd{output: test.format}
@@ -168,7 +168,7 @@ func TestHealthNamesTheReasons(t *testing.T) {
 	}
 }
 
-func TestOthersDoNotChooseTheLogFile(t *testing.T) {
+func TestLogFileIsIgnoredIfOthersCanEditTheLegacyFile(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)

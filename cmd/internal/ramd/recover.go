@@ -238,7 +238,7 @@ func (r *recovery) others() []state.Member {
 	return list
 }
 
-// confirm makes the operator type the name of the cluster, unless yes is set.
+// confirm requires the operator to type the name of the cluster, unless yes is set.
 func confirm(in io.Reader, out io.Writer, cluster string, yes bool) error {
 	if yes {
 		return nil

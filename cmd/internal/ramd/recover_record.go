@@ -25,7 +25,7 @@ const (
 // of this node. The other nodes remain members until they rejoin as new incarnations or are removed from the spec.
 func recoveredRecord(rec *state.Record, self state.Member, id peer.Identity, at time.Time, acceptLoss bool) (*state.Record, error) {
 	next := *rec
-	if s := switchover.Scheduled(rec); s != nil { // it was meant for the old cluster
+	if s := switchover.Scheduled(rec); s != nil { // scheduled for the old cluster
 		next.Operations = slices.DeleteFunc(slices.Clone(rec.Operations), func(op state.Operation) bool { return op.ID == s.ID })
 	}
 	next.ClusterID, next.Secrets.PeerToken = id.ClusterID, id.PeerToken

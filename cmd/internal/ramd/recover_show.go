@@ -149,7 +149,7 @@ func (r *recovery) dangers() []string {
 	lost := namesOf(r.oldGroup.Others())
 	return []string{
 		fmt.Sprintf("%s started again with the old raft directory. A majority of the old members would continue the old cluster with\n"+
-			"a primary of its own, and then two clusters accept writes. Nothing on this node can prevent that.", lost),
+			"its own primary, and then two clusters accept writes. Nothing on this node can prevent that.", lost),
 		"Before ramd is started again on such a node, move raft and identity.json out of its data directory. It then joins as a\n" +
 			"new member, and its PostgreSQL is rewound or re-cloned.",
 	}
@@ -192,10 +192,10 @@ func (r *recovery) effectOnPrimary() string {
 	case !beginsFailover(rec, r.oldGroup.Self.Name):
 		return "This node stays the primary."
 	case r.acceptLoss:
-		return "A failover begins. This node may become the primary, whatever it lacks (--accept-data-loss), after the\n" +
+		return "A failover begins. This node may become the primary, even if it lacks writes (--accept-data-loss), after the\n" +
 			"lease of the old primary has expired. If only ramd was stopped there, " +
-			"PostgreSQL runs on without a lease, and there would\n" +
-			"be two primaries: stop it, or switch that host off, before you continue."
+			"PostgreSQL keeps running without a lease, and there would\n" +
+			"be two primaries: stop it, or power off that host, before you continue."
 	case rec.Spec != nil && rec.Spec.Replication.Mode == spec.ModeQuorum:
 		return "A failover begins. This node becomes the primary when enough other nodes have confirmed that they stopped replicating\n" +
 			"from the old primary, so that no acknowledged write is lost. If they never will, " +

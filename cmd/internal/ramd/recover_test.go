@@ -26,7 +26,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// oldRecord is that of three nodes whose primary is a.
+// oldRecord returns the state of a cluster with three nodes whose primary is a.
 func oldRecord() *state.Record {
 	rec := &state.Record{
 		Format: state.RecordFormat, Cluster: "demo", ClusterID: "old", SystemID: 7, Primary: "a", Term: 3, Timeline: 2,
@@ -65,15 +65,15 @@ func TestClusterStateAfterARecovery(t *testing.T) {
 			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ramd recover", At: now, AcceptLoss: true},
 		},
 		{
-			name: "a switchover that was under way becomes a failover", self: "b", acceptLoss: true, term: 1003,
+			name: "a switchover that was in progress becomes a failover", self: "b", acceptLoss: true, term: 1003,
 			change: func(r *state.Record) {
-				r.Primary, r.Failover = "", &state.Failover{Kind: state.KindSwitchover, OldPrimary: "a", By: "somebody", At: now.Add(-1), StoppingOldPrimary: true}
+				r.Primary, r.Failover = "", &state.Failover{Kind: state.KindSwitchover, OldPrimary: "a", By: "ann", At: now.Add(-1), StoppingOldPrimary: true}
 			},
-			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "somebody", At: now.Add(-1), AcceptLoss: true},
+			failover: &state.Failover{Kind: state.KindFailover, OldPrimary: "a", By: "ann", At: now.Add(-1), AcceptLoss: true},
 		},
 		{
-			name: "a paused cluster decides nothing", self: "b", term: 3,
-			change: func(r *state.Record) { r.Pause = &state.Pause{By: "somebody"} },
+			name: "a paused cluster begins no failover", self: "b", term: 3,
+			change: func(r *state.Record) { r.Pause = &state.Pause{By: "ann"} },
 		},
 		{
 			name: "a release permits no failover", self: "b", term: 3,
@@ -107,7 +107,7 @@ func TestClusterStateAfterARecovery(t *testing.T) {
 				t.Errorf("failover (-want +got):\n%s", diff)
 			}
 			if got.Term != tt.term || got.ClusterID != "new" || got.Secrets.PeerToken != "new token" || got.Secrets.AdminToken != "admin" {
-				t.Errorf("term %d of cluster %s with other secrets than wanted: want term %d", got.Term, got.ClusterID, tt.term)
+				t.Errorf("wrong term, cluster ID or secrets: term %d of cluster %s, want term %d", got.Term, got.ClusterID, tt.term)
 			}
 			if before.SystemID != 0 && got.Timeline != before.Timeline+timelineGap {
 				t.Errorf("timeline %d, want one that no lost node can have used", got.Timeline)
@@ -115,7 +115,7 @@ func TestClusterStateAfterARecovery(t *testing.T) {
 			want := map[string]string{"a": "olda", "b": "oldb", "c": "oldc", tt.self: "new"}
 			for name, a := range got.Assignments {
 				if a.Serial <= serialGap+4 {
-					t.Errorf("assignment of %s has serial %d, which a lost leader may have given", name, a.Serial)
+					t.Errorf("assignment of %s has serial %d, which a lost leader may have used", name, a.Serial)
 				}
 				if got.Members[name].Incarnation != want[name] {
 					t.Errorf("%s is of incarnation %s, want %s", name, got.Members[name].Incarnation, want[name])
@@ -184,7 +184,7 @@ func dirWithoutQuorum(t *testing.T) string {
 			t.Fatal(err)
 		}
 	}
-	// The old group alone agrees to the new voter, which from then on is needed.
+	// The single voter commits the addition of b, after which a quorum requires b.
 	if err := store.AddVoter(t.Context(), raftstore.Member{Name: "b", Incarnation: "12345678", Address: "127.255.255.254:1", Voter: true}); err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +258,7 @@ func TestRecoveryThatIsKilledCanBeRunAgain(t *testing.T) {
 				t.Fatal(err)
 			}
 			if r.record.Pause == nil {
-				t.Error("the entry that may not have been agreed on was not kept")
+				t.Error("the possibly uncommitted entry was not kept")
 			}
 			if !r.oldGroup.OnlyVoter() || r.record.ClusterID != id.ClusterID || r.record.Secrets.PeerToken != id.PeerToken || id.ClusterID == "old" || id.SystemID != 7 {
 				t.Errorf("members %v, record of %s, identity %s of %s", r.oldGroup.Members, r.record.ClusterID, id.ClusterID, id.SystemID)
@@ -274,9 +274,9 @@ func TestRecoveryShowsThePossibleLoss(t *testing.T) {
 	dir := dirWithoutQuorum(t)
 	r := openTest(t, dir)
 	for _, tt := range []struct {
-		name   string
-		change func(*state.Record)
-		says   []string
+		name     string
+		change   func(*state.Record)
+		wantText []string
 	}{
 		{"of a primary", func(rec *state.Record) {}, []string{"this node, of term 3", "This node stays the primary"}},
 		{"of a standby", func(rec *state.Record) { rec.Primary = "b" }, []string{"Acknowledged writes that were on b", "A failover begins"}},
@@ -298,7 +298,7 @@ func TestRecoveryShowsThePossibleLoss(t *testing.T) {
 			r.record = rec
 			var out bytes.Buffer
 			r.show(&out)
-			for _, text := range append(tt.says, "raft members  a (this node), b\n", "may not have been committed, and are kept", "b started again with the old raft directory", "All changes that the lost nodes made") {
+			for _, text := range append(tt.wantText, "raft members  a (this node), b\n", "may not have been committed, and are kept", "b started again with the old raft directory", "All changes that the lost nodes made") {
 				if !strings.Contains(out.String(), text) {
 					t.Errorf("%q is missing from:\n%s", text, out.String())
 				}

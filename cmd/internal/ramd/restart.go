@@ -47,8 +47,8 @@ func untilRestart(ctx context.Context) (until context.Context, restarts func() b
 // reexec executes a new ramd in this process, with the same arguments and environment, so that it remains the child
 // of its supervisor, such as a container runtime. Under systemd it returns an error instead; systemd then starts a new
 // process and passes it the stored sockets.
-func reexec(program string, environ []string, ofSystemd bool) error {
-	if ofSystemd {
+func reexec(program string, environ []string, underSystemd bool) error {
+	if underSystemd {
 		return errors.New("exiting to be restarted by systemd")
 	}
 	return fmt.Errorf("start %s again: %w", program, syscall.Exec(program, os.Args, environ))

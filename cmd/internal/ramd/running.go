@@ -39,8 +39,8 @@ const (
 	outputJSON = "json"
 )
 
-func (l *localRamd) addOutput(cmd *cobra.Command, fallback string) {
-	cmd.Flags().StringVarP(&l.output, "output", "o", fallback, "text or json")
+func (l *localRamd) addOutput(cmd *cobra.Command, defaultFormat string) {
+	cmd.Flags().StringVarP(&l.output, "output", "o", defaultFormat, "text or json")
 }
 
 func checkOutput(format string) error {
@@ -97,13 +97,13 @@ func (l *localRamd) findDataDir() (string, error) {
 // directory.
 func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 	if l.DataDir == "" && l.SpecPath == "" {
-		fallback, err := statedir.Default()
+		parent, err := statedir.Default()
 		if err != nil {
 			return "", r, err
 		}
-		switch running := runningIn(fallback); len(running) {
+		switch running := runningIn(parent); len(running) {
 		case 0:
-			return "", r, errNotRunning{fmt.Errorf("no ramd runs in %s: if it uses another directory, give its --data-dir", fallback)}
+			return "", r, errNotRunning{fmt.Errorf("no ramd runs in %s: if it uses another directory, give its --data-dir", parent)}
 		case 1:
 			l.DataDir = running[0]
 		}

@@ -53,7 +53,7 @@ func TestStopDoesNotSignalAnotherProcessWithThePIDOfAKilledRamd(t *testing.T) {
 	_ = other.Process.Kill()
 	_ = other.Wait()
 	if got := other.ProcessState.String(); got != "signal: killed" {
-		t.Errorf("the other program ended by %s", got)
+		t.Errorf("the other process ended with %s", got)
 	}
 }
 
@@ -71,15 +71,15 @@ func TestRunningRamdIsFoundByItsLock(t *testing.T) {
 }
 
 func TestOnlyRamdInTheDefaultDirectoryNeedsNoFlags(t *testing.T) {
-	fallback := t.TempDir()
-	place := func(node string) string {
-		dir := filepath.Join(fallback, "demo", node)
+	parent := t.TempDir()
+	create := func(node string) string {
+		dir := filepath.Join(parent, "demo", node)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(dir), 0o755), os.Rename(dataDirOf(t, os.Getpid()), dir)); err != nil {
 			t.Fatal(err)
 		}
 		return dir
 	}
-	a, b := place("a"), place("b")
+	a, b := create("a"), create("b")
 	for _, test := range []struct {
 		run  []string
 		want string
@@ -91,7 +91,7 @@ func TestOnlyRamdInTheDefaultDirectoryNeedsNoFlags(t *testing.T) {
 			}
 			defer lock.Close()
 		}
-		if got := strings.Join(runningIn(fallback), " "); got != test.want {
+		if got := strings.Join(runningIn(parent), " "); got != test.want {
 			t.Errorf("of %q: %q, want %q", test.run, got, test.want)
 		}
 	}

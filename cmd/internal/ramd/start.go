@@ -198,7 +198,7 @@ func (f *startFlags) useLegacyFile(cmd *cobra.Command) (rejected string) {
 // reloadLog reopens the log file on each SIGHUP, and applies the level that ramd log-level has requested, if any.
 func reloadLog(ctx context.Context, hup <-chan os.Signal, log *logs.Log, opts daemon.Options) {
 	logger := log.Component(logs.Daemon)
-	// Remove a file left by an earlier version, or its level would be applied again at the next SIGHUP.
+	// Remove a stale file, whose level would otherwise be applied at the next SIGHUP.
 	if dir, err := opts.FindDataDir(ctx); err == nil {
 		_ = os.Remove(logLevelFile(dir))
 	}

@@ -18,15 +18,15 @@ import (
 )
 
 func infoCommand() *cobra.Command {
-	return infoLike(outputJSON, "info", "Show the complete state of the ramd on this host, as JSON")
+	return newInfoCommand(outputJSON, "info", "Show the complete state of the ramd on this host, as JSON")
 }
 
 func statusCommand() *cobra.Command {
-	return infoLike(outputText, "status", "Show the state of the ramd on this host and of its PostgreSQL")
+	return newInfoCommand(outputText, "status", "Show the state of the ramd on this host and of its PostgreSQL")
 }
 
-// infoLike returns a command that shows api.Info, with the given default format.
-func infoLike(fallback, name, short string) *cobra.Command {
+// newInfoCommand returns a command that shows api.Info in the given default format.
+func newInfoCommand(defaultFormat, name, short string) *cobra.Command {
 	var l localRamd
 	cmd := &cobra.Command{
 		Use: name, Short: short, Args: noArgs,
@@ -42,14 +42,14 @@ func infoLike(fallback, name, short string) *cobra.Command {
 				return printStatus(cmd.OutOrStdout(), info)
 			}
 			encoder := json.NewEncoder(cmd.OutOrStdout())
-			if fallback == outputJSON { // meant to be read by humans
+			if defaultFormat == outputJSON { // ramd info is read by humans
 				encoder.SetIndent("", "  ")
 			}
 			return encoder.Encode(info)
 		},
 	}
 	l.addFlags(cmd)
-	l.addOutput(cmd, fallback)
+	l.addOutput(cmd, defaultFormat)
 	return cmd
 }
 

@@ -80,7 +80,7 @@ type Original struct {
 	// line.
 	ConfigFile string   `json:"config_file,omitempty"`
 	Configured []string `json:"configured,omitempty"`
-	// StartedBy is set if the host started the server at boot. A rollback enables that again.
+	// StartedBy is the Debian cluster, if the host started the server at boot. A rollback re-enables that.
 	StartedBy outside.DebianCluster `json:"started_by,omitzero"`
 	// PIDFile is its external_pid_file, which Debian's tools use to detect the running server. ram keeps it.
 	PIDFile string `json:"pid_file,omitempty"`
@@ -89,8 +89,8 @@ type Original struct {
 	Slot     string `json:"slot,omitempty"`
 	// Adopted is set before the node reports the assignment as applied. From then on the adoption is never rolled back.
 	Adopted bool `json:"adopted,omitempty"`
-	// Failed is the reason why the server did not start with ramd's configuration in Run (see state.Adoption).
-	// RolledBack is set once the rollback is complete.
+	// Failed is the reason why the server did not start with ramd's configuration, and Run is the state.Adoption.Run of
+	// that attempt. RolledBack is set once the rollback is complete.
 	Failed     string `json:"failed,omitempty"`
 	RolledBack bool   `json:"rolled_back,omitempty"`
 	Run        uint64 `json:"run,omitempty"`
@@ -100,7 +100,7 @@ type Original struct {
 	ManagerStopped bool             `json:"manager_stopped,omitempty"`
 }
 
-// OriginalFile is the name of the state file that holds an [Original].
+// OriginalFile is the name of the state file that contains an [Original].
 const OriginalFile = "former-server.json"
 
 // ReadOriginal reads OriginalFile. known is false if ram has never tried to adopt the server. It returns an error if the
@@ -128,11 +128,11 @@ func Observe(inst *instance.Instance, a state.Assignment, observed *nodeplan.Hos
 
 // failureFor returns the reason why the server did not start, and whether the rollback is complete. It returns zero
 // values once the rollback is complete and the assignment belongs to a later run, which retries the adoption.
-func (f Original) failureFor(wanted state.Adoption) (reason string, givenBack bool) {
-	if f.RolledBack && wanted.Run > f.Run {
+func (o Original) failureFor(wanted state.Adoption) (reason string, rolledBack bool) {
+	if o.RolledBack && wanted.Run > o.Run {
 		return "", false
 	}
-	return f.Failed, f.RolledBack
+	return o.Failed, o.RolledBack
 }
 
 // adopt restarts an externally started server on its existing data, under a guard and with ramd's configuration. All
@@ -203,7 +203,7 @@ func (s Server) restart(ctx context.Context, a state.Assignment) error {
 	if err := s.Host.WriteConfig(a); err != nil {
 		return s.rollBackIfStopped(ctx, a, err)
 	}
-	return s.start(ctx, a, false) // connections have been refused since the stop, and clients retry at once
+	return s.start(ctx, a, false) // clients are not held: they have been refused since the stop, and retry immediately
 }
 
 // start starts the server. If that fails during the adoption, it rolls back to the previous configuration.
@@ -212,7 +212,7 @@ func (s Server) start(ctx context.Context, a state.Assignment, holdsClients bool
 		return s.rollBackIfStopped(ctx, a, s.Host.Start(ctx, a, holdsClients))
 	}
 	defer resumeManager(s.Instance)
-	err := suspendManager(s.Instance) // a ramd that was killed may not have suspended it
+	err := suspendManager(s.Instance) // the previous ramd may have been killed before suspending it
 	if err == nil {
 		err = s.Host.Start(ctx, a, holdsClients)
 	}
@@ -246,8 +246,8 @@ func (s Server) checkRole(ctx context.Context, a state.Assignment) (err error) {
 // inspectOutside collects the facts about a running server that are needed later. It returns an error if another tool
 // would start or stop the server.
 func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (original Original, found pg.ExistingServer, err error) {
-	server, is := s.Instance.Sessions.ExternalServer()
-	if !is {
+	server, runs := s.Instance.Sessions.ExternalServer()
+	if !runs {
 		return original, found, errors.New("PostgreSQL has exited: start it as you did before")
 	}
 	if found, err = ReadSettings(ctx, server, s.Instance.SystemUser(), a.Adoption.Superuser, a.Server.Version); err != nil {
@@ -256,8 +256,8 @@ func (s Server) inspectOutside(ctx context.Context, a state.Assignment) (origina
 	if err := server.ReadCommand(s.Instance.DataDir(), found.Setting("config_file")); err != nil {
 		return original, found, err
 	}
-	if owners := outside.Blockers(ctx, s.Instance.SystemUser(), server, s.Instance.DataDir(), found); len(owners) > 0 {
-		return original, found, errors.New(owners[0])
+	if blockers := outside.Blockers(ctx, s.Instance.SystemUser(), server, s.Instance.DataDir(), found); len(blockers) > 0 {
+		return original, found, errors.New(blockers[0])
 	}
 	original = Original{
 		Server: server, ConfigFile: found.Setting("config_file"),

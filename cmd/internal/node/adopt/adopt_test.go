@@ -10,7 +10,7 @@ func TestFailedAdoptionIsRetriedInALaterRun(t *testing.T) {
 	const reason = "no memory"
 	for _, c := range []struct {
 		name       string
-		former     Original
+		original   Original
 		assignedIn uint64
 		want       string
 	}{
@@ -19,7 +19,7 @@ func TestFailedAdoptionIsRetriedInALaterRun(t *testing.T) {
 		{"no retry before the rollback is complete", Original{Failed: reason, Run: 3}, 4, reason},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if got, _ := c.former.failureFor(state.Adoption{Run: c.assignedIn}); got != c.want {
+			if got, _ := c.original.failureFor(state.Adoption{Run: c.assignedIn}); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
 		})

@@ -32,7 +32,7 @@ type Request struct {
 	Name string
 	// Existing lists the backups in the repository, oldest first.
 	Existing []backup.Entry
-	// Full stores every block again.
+	// Full forces a full backup, which reuses no blocks.
 	Full bool
 	// Options are passed to take.Take, with the ID, the parent and the method filled in.
 	Options take.Options

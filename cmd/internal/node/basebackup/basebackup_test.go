@@ -152,7 +152,7 @@ func TestWALSummaries(t *testing.T) {
 			r := f.request(t, b)
 			r.Options.Logger = zerolog.New(zerolog.SyncWriter(&log))
 			if backUp(t, r, backup.MethodSummaries, ""); strings.Contains(log.String(), "without a checkpoint") {
-				t.Errorf("the backup waited for a checkpoint in vain:\n%s", &log)
+				t.Errorf("the backup timed out waiting for a checkpoint:\n%s", &log)
 			}
 		}
 	})
@@ -169,7 +169,7 @@ func TestWALSummaries(t *testing.T) {
 			t.Fatal(err)
 		}
 		r := f.request(t, a)
-		r.Existing = r.Existing[:len(r.Existing)-1] // without the full backup that has followed
+		r.Existing = r.Existing[:len(r.Existing)-1] // exclude the later full backup
 		backUp(t, r, backup.MethodFull, "")
 	})
 	t.Run("another cluster has claimed the repository", func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestWALSummaries(t *testing.T) {
 // replaceSummaries changes the table, and then overwrites all of the primary's summaries.
 func replaceSummaries(t *testing.T, f *fixture, content []byte) {
 	t.Helper()
-	f.exec(t, "UPDATE public.t SET v = v WHERE id % 10 = 3", "CHECKPOINT") // so many pages that every sample has one
+	f.exec(t, "UPDATE public.t SET v = v WHERE id % 10 = 3", "CHECKPOINT") // changes enough pages that every sample includes one
 	server := f.primary.Replication
 	source, err := server.BackupSource(t.Context())
 	if err = errors.Join(err, server.AwaitSummaries(t.Context(), source.Redo)); err != nil {

@@ -36,8 +36,8 @@ type hostPolicy struct {
 	allowed hostfile.Host
 }
 
-// usedFile is the file with the most recently allowed server, which stays allowed if the data disk is lost. Only ramd
-// can write it.
+// usedFile returns the path of the file that records the most recently allowed server. That server stays allowed even
+// if the data disk is lost. Only ramd can write the file.
 func (p *hostPolicy) usedFile() string { return filepath.Join(p.stateDir, "allowed.json") }
 
 // used returns the most recently allowed binaries, user and data directory.
@@ -111,7 +111,7 @@ func escapeGlob(path string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }
 
-// isOwn reports whether a directory holds this node's data.
+// isOwn reports whether a directory contains this node's data.
 func (p *hostPolicy) isOwn(as sysuser.User, path string) bool {
 	marker, marked, err := datadir.ReadMarker(as, path)
 	return err == nil && marked && marker.Cluster == p.cluster && marker.Node == p.node

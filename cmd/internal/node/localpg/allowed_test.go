@@ -24,11 +24,11 @@ func TestAttributesInUseStayAllowed(t *testing.T) {
 		allowed:     hostfile.New(filepath.Join(dir, "none.hcl"), filepath.Join(dir, "state")),
 	}
 	server := state.Server{DataDir: filepath.Join(dir, "data"), BinDir: filepath.Join(dir, "bin")}
-	check := func(claim string, programs, dataDir bool) {
+	check := func(name string, programs, dataDir bool) {
 		t.Helper()
 		r := m.check(server)
 		if (r.programs == nil) != programs || (r.dataDir == nil) != dataDir {
-			t.Errorf("%s: programs %v, data directory %v", claim, r.programs, r.dataDir)
+			t.Errorf("%s: programs %v, data directory %v", name, r.programs, r.dataDir)
 		}
 	}
 	must := func(errs ...error) {
@@ -45,10 +45,10 @@ func TestAttributesInUseStayAllowed(t *testing.T) {
 	must(os.Mkdir(m.stateDir, 0o755), os.Mkdir(server.BinDir, 0o755), os.WriteFile(started, nil, 0o755), os.Chown(started, 65534, 65534))
 	check("another user's binaries, and a directory owned by root", false, false)
 	must(os.Mkdir(server.DataDir, 0o700), os.Chown(server.DataDir, int(postgres.UID), int(postgres.GID)))
-	check("a directory that is PostgreSQL's already", false, true)
+	check("a directory that PostgreSQL's user already owns", false, true)
 	options := filepath.Join(server.DataDir, "postmaster.opts")
 	must(os.WriteFile(options, []byte(started+` "-D" "x"`+"\n"), 0o600), os.Chown(options, int(postgres.UID), int(postgres.GID)))
-	check("the programs that an earlier ramd has started", true, true)
+	check("the binaries that an earlier ramd started", true, true)
 	must(os.Rename(server.DataDir, server.DataDir+".ram-aside-1"))
 	check("while the directory is being replaced", false, true)
 

@@ -33,7 +33,7 @@ type appliedSerials struct {
 	environment
 
 	mu sync.Mutex // guards the fields below
-	// appliedSerial is the assignment for which the replication role and the slots are in place.
+	// appliedSerial is the serial of the assignment for which the replication role and the slots are in place.
 	// appliedSerialRead is set once the file of an earlier ramd has been read.
 	appliedSerial     uint64
 	appliedSerialRead bool
@@ -51,9 +51,8 @@ func (s *appliedSerials) setApplied(ctx context.Context, inst *instance.Instance
 	return nil
 }
 
-// setAppliedSerial records that the server matches the assignment. The file only saves work, so it is not synced to
-// disk. The serial of an assignment that detaches the server is not saved: each ramd must detach the server itself
-// before it makes a promise.
+// setAppliedSerial records that the server matches the assignment. The file is only an optimization. The serial of an
+// assignment that detaches the server is not saved: each ramd must detach the server itself before it makes a promise.
 func (s *appliedSerials) setAppliedSerial(a state.Assignment) {
 	s.mu.Lock()
 	s.appliedSerial = a.Serial

@@ -26,12 +26,13 @@ import (
 
 // Names in runDir.
 const (
-	walSocket       = "wal.sock"  // of the walService
+	walSocket       = "wal.sock"  // socket of the walService
 	restoreSwitch   = "wal.shut"  // exists while restore_command is disabled
 	archivedMarkers = "wal-ahead" // directory with a marker for each segment archived ahead of archive_command
 )
 
-// The names of recoverySources, which can run concurrently. Each has a socket in runDir, and a spool in ramd's directory.
+// Names of the recoverySources, which can run concurrently. Each has a socket in runDir, and a spool in ramd's
+// directory.
 const (
 	restoreService = "recover"
 	extractService = "extract"

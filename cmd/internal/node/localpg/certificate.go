@@ -22,7 +22,7 @@ import (
 
 // certificateFile caches the file with the server's certificate and key.
 type certificateFile struct {
-	// current is the certificate. At the last check it was valid for purpose.
+	// current is the certificate, and purpose identifies the inputs for which it was valid at checkedAt.
 	current transport.ServerCertificate
 	// names are the host names and addresses in current. They are set only if one of the cluster's CAs signed current,
 	// because they cannot be trusted otherwise.
@@ -33,7 +33,7 @@ type certificateFile struct {
 	problem string
 	// expiryWarning is a warning if the certificate expires soon.
 	expiryWarning string
-	own           string // path of an operator-provided certificate; empty for ramd's
+	operatorFile  string // path of an operator-provided certificate; empty if ramd issued it
 	logged        string // the most recently logged renewal error
 }
 
@@ -46,7 +46,7 @@ type certificate struct {
 	verifiedFor   presentedCertificate
 	verified      bool
 	problem       string
-	expiryWarning string // as in certificateFile
+	expiryWarning string // see certificateFile
 	inUse         []state.Certificate
 	checking      bool
 	failures      int // consecutive failed checks
@@ -62,8 +62,8 @@ type presentedCertificate struct {
 const (
 	certificateInterval = time.Minute // between checks of the certificate's age
 	certificateTimeout  = 2 * time.Second
-	// certificateFailures is the number of failed checks, about 5 s, after which a problem is reported. It gives a
-	// server time to start.
+	// certificateFailures is the number of failed checks after which a problem is reported. They take about 5 s, which
+	// gives a server time to start.
 	certificateFailures = 10
 )
 
@@ -112,26 +112,26 @@ func (k *certificateKeeper) update(inst *instance.Instance, rec *state.Record, a
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	c := &k.certificate
-	shown := presentedCertificate{observed.Server.PID, string(current.PEM)}
+	presented := presentedCertificate{observed.Server.PID, string(current.PEM)}
 	if a.TLSCAFile != "" { // the certificate does not depend on the cluster's secrets
 		c.version = rec.Rotation.Version
 	}
 	c.expiryWarning = k.certificateFile.expiryWarning
 	if ends := current.Expiry(); !ends.IsZero() {
-		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.own, ends, time.Now())}
+		c.inUse = []state.Certificate{state.NewCertificate(state.ForPostgres, k.certificateFile.operatorFile, ends, time.Now())}
 	}
 	if k.certificateFile.problem != "" { // it may have expired since it was verified
 		c.problem, c.verified, c.verifiedFor = k.certificateFile.problem, false, presentedCertificate{}
 		return
 	}
-	if c.verifiedFor == shown {
+	if c.verifiedFor == presented {
 		c.version, c.verified = rec.Rotation.Version, true
 		return
 	}
 	c.verified = false
 	if !c.checking && time.Now().After(c.checkAt) {
 		c.checking = true
-		go k.checkCertificate(inst, a, current, shown)
+		go k.checkCertificate(inst, a, current, presented)
 	}
 }
 
@@ -152,7 +152,7 @@ func (k *certificateKeeper) addToReport(r *state.Report) {
 
 // checkCertificate connects to the local server as another node would.
 func (k *certificateKeeper) checkCertificate(
-	inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, shown presentedCertificate,
+	inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, presented presentedCertificate,
 ) {
 	ctx, cancel := k.untilClosed(certificateTimeout)
 	defer cancel()
@@ -168,7 +168,7 @@ func (k *certificateKeeper) checkCertificate(
 	c := &k.certificate
 	c.checking = false
 	if err == nil {
-		c.verifiedFor, c.verified, c.problem, c.failures = shown, true, "", 0
+		c.verifiedFor, c.verified, c.problem, c.failures = presented, true, "", 0
 		return
 	}
 	c.failures++
@@ -184,7 +184,7 @@ func (k *certificateKeeper) ensureCertificate(
 	inst *instance.Instance, a state.Assignment, reread bool,
 ) (current transport.ServerCertificate, replaced bool, err error) {
 	if a.TLSCAFile != "" {
-		return k.ownCertificate(inst, a)
+		return k.operatorCertificate(inst, a)
 	}
 	now, rec, f := time.Now(), k.repositories.Record(), &k.certificateFile
 	purpose := func() string { return strings.Join(append(k.certificateNames(a), rec.Secrets.PeerToken), "\n") }
@@ -223,12 +223,12 @@ func (k *certificateKeeper) ensureCertificate(
 		}
 		f.current, f.names, replaced = next, names, true
 	}
-	f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.own = purpose(), now, "", "", ""
+	f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.operatorFile = purpose(), now, "", "", ""
 	return f.current, replaced, nil
 }
 
-// ownCertificate returns the operator-provided certificate and whether it has changed.
-func (k *certificateKeeper) ownCertificate(
+// operatorCertificate returns the operator-provided certificate and whether it has changed.
+func (k *certificateKeeper) operatorCertificate(
 	inst *instance.Instance, a state.Assignment,
 ) (current transport.ServerCertificate, replaced bool, err error) {
 	path := a.Settings["ssl_cert_file"]
@@ -239,7 +239,7 @@ func (k *certificateKeeper) ownCertificate(
 	if f.purpose == purpose && now.Sub(f.checkedAt) < certificateInterval {
 		return f.current, false, nil
 	}
-	current, err = readOwnCertificate(inst.SystemUser(), path, a.TLSCAFile, a.Server.Host)
+	current, err = readOperatorCertificate(inst.SystemUser(), path, a.TLSCAFile, a.Server.Host)
 	problem := ""
 	if err != nil {
 		problem = "other nodes cannot replicate from it with its certificate: " + err.Error()
@@ -248,16 +248,16 @@ func (k *certificateKeeper) ownCertificate(
 		k.log.Warn().Err(err).Msg("other nodes cannot replicate from PostgreSQL on this node with its certificate")
 	}
 	replaced = f.purpose == purpose && !bytes.Equal(current.PEM, f.current.PEM)
-	f.current, f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.own = current, purpose, now, problem, "", path
+	f.current, f.purpose, f.checkedAt, f.problem, f.expiryWarning, f.operatorFile = current, purpose, now, problem, "", path
 	if err := current.CheckExpiry(now); err != nil {
 		f.expiryWarning = fmt.Sprintf("%s: %v", path, err)
 	}
 	return current, replaced, nil
 }
 
-// readOwnCertificate reads an operator-provided certificate. It returns an error if other nodes could not verify it for
+// readOperatorCertificate reads an operator-provided certificate. It returns an error if other nodes could not verify it for
 // host.
-func readOwnCertificate(as sysuser.User, path, caPath, host string) (transport.ServerCertificate, error) {
+func readOperatorCertificate(as sysuser.User, path, caPath, host string) (transport.ServerCertificate, error) {
 	text, err := readLinked(as, path)
 	if err != nil {
 		return transport.ServerCertificate{}, err

@@ -23,7 +23,7 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 		}
 		return a
 	}
-	ours, before, theirs := ca("a"), ca("b"), ca("c")
+	ours, previous, foreign := ca("a"), ca("b"), ca("c")
 	for _, c := range []struct {
 		rule     string
 		listens  string
@@ -33,9 +33,9 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 	}{
 		{"the host and the node", "10.0.0.1", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
 		{"the previous address, while the node moves", "10.0.0.9", ours, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
-		{"while the CA is being replaced", "10.0.0.9", before, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
-		{"not another node's certificate", "10.0.0.2", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
-		{"not a forged certificate", "10.0.0.2", theirs, []string{"10.0.0.2", "a"}, []string{"10.0.0.1", "a"}},
+		{"while the CA is being replaced", "10.0.0.9", previous, []string{"10.0.0.9", "a"}, []string{"10.0.0.1", "a", "10.0.0.9"}},
+		{"never the address of another node", "10.0.0.2", ours, []string{"10.0.0.1", "a"}, []string{"10.0.0.1", "a"}},
+		{"never a name from a forged certificate", "10.0.0.2", foreign, []string{"10.0.0.2", "a"}, []string{"10.0.0.1", "a"}},
 	} {
 		current, err := c.signer.IssueServer(c.contains, time.Now(), transport.Replaced{})
 		if err != nil {
@@ -43,7 +43,7 @@ func TestSuperusersDoNotChooseTheNamesInACertificate(t *testing.T) {
 		}
 		observed := nodeplan.HostState{Server: pg.Server{Settings: map[string]string{pgconf.ListenSetting: c.listens}}}
 		m := &certificateKeeper{environment: environment{node: "a"}, latest: &latest{lastObserved: observed}}
-		m.certificateFile.names = current.NamesSignedBy(ours, before)
+		m.certificateFile.names = current.NamesSignedBy(ours, previous)
 		if diff := cmp.Diff(c.want, m.certificateNames(state.Assignment{Server: state.Server{Host: "10.0.0.1"}})); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", c.rule, diff)
 		}

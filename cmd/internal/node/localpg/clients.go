@@ -54,7 +54,7 @@ func (ch *clientHolder) hold(ctx context.Context) *guard.Hold {
 			h.Except = append(h.Except, address)
 			continue
 		}
-		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", n.Host) // an unresolved node waits like any client
+		found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", n.Host) // a node whose name does not resolve is held like any client
 		h.Except = append(h.Except, found...)
 	}
 	return h
@@ -81,7 +81,7 @@ type crashHold struct {
 }
 
 // prepareCrash configures the guard to hold new clients after a crash of the primary, if no other node has the data.
-// Otherwise a failover follows, and clients find the new primary sooner if their connections are refused at once.
+// Otherwise a failover follows, and clients find the new primary sooner if their connections are refused immediately.
 func (ch *clientHolder) prepareCrash(ctx context.Context, inst *instance.Instance, serverPID int) {
 	cluster := ch.repositories.Record().Spec
 	ch.mu.Lock()

@@ -70,9 +70,8 @@ func (c *controller) writeSecretFiles(inst *instance.Instance, a state.Assignmen
 	return err
 }
 
-// writeConfig writes the configuration files and makes a running server use them at once,
-// because a failover waits until the standbys follow the new primary. If the assignment
-// detaches the server, it is detached when writeConfig returns.
+// writeConfig writes the configuration files and reloads a running server immediately, because a failover waits until
+// the standbys follow the new primary. If the assignment detaches the server, it is detached when writeConfig returns.
 func (c *controller) writeConfig(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	observed := c.latest.observation()
 	if err := c.writeSecretFiles(inst, a); err != nil {
@@ -92,7 +91,7 @@ func (c *controller) writeConfig(ctx context.Context, inst *instance.Instance, a
 	case observed.Server.Recovery && !observed.Server.Receiver.Streaming():
 		if err := inst.Replication.ReconnectUpstream(ctx); err != nil {
 			c.log.Debug().Err(err).
-				Msg("could not connect PostgreSQL to its new upstream at once; it connects after it has reloaded its " +
+				Msg("could not connect PostgreSQL to its new upstream immediately; it connects after it has reloaded its " +
 					"configuration")
 		}
 	}
@@ -138,7 +137,7 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 		ReturnOnWALWait: a.Role == state.RoleStandby,
 	}
 	if cluster := c.repositories.Record().Spec; cluster != nil {
-		options.Timeout += cluster.Failover.RestartLimit() // the leader times a start only while this action lasts
+		options.Timeout += cluster.Failover.RestartLimit() // the leader applies its own limit only while this action runs
 	}
 	if previous, _, err := adopt.ReadOriginal(inst); err == nil && previous.PIDFile != "" {
 		options.Args["external_pid_file"] = previous.PIDFile
@@ -167,7 +166,7 @@ func (c *controller) start(ctx context.Context, inst *instance.Instance, a state
 			return err
 		}
 	}
-	err = c.startOrDiscardDrift(ctx, inst, a, func() error { return c.startAgain(ctx, inst, a, start(), start) })
+	err = c.startOrDiscardDrift(ctx, inst, a, func() error { return c.retryStart(ctx, inst, a, start(), start) })
 	if a.Role == state.RoleStandby && errors.Is(err, instance.ErrStillStarting) && ctx.Err() == nil {
 		err = nil
 	}

@@ -37,7 +37,8 @@ type diagnostics struct {
 	latest *pg.Diagnostics
 	// due is the time of the next check, and succeededAt that of the last successful one or of the server's start.
 	due, succeededAt time.Time
-	// loggedFault was found at loggedAt, in the data directory of this generation. It survives a server restart.
+	// loggedFault is the latest fault in the server's log, found at loggedAt while the data directory had the given
+	// generation. It survives a server restart.
 	loggedFault string
 	loggedAt    time.Time
 	generation  uint64

@@ -109,19 +109,19 @@ type diskDir struct {
 // diskDirs returns the directories that the node uses, in the order of state.DiskUse. They need not exist.
 func (d *Disks) diskDirs(as sysuser.User) []diskDir {
 	data := d.server.dataDir()
-	places := []diskDir{{state.UseData, data}, {state.UseWAL, d.server.walDir()}}
+	dirs := []diskDir{{state.UseData, data}, {state.UseWAL, d.server.walDir()}}
 	tablespaces, _ := datadir.TablespaceLinks(as, data)
 	for _, path := range slices.Sorted(maps.Values(tablespaces)) {
-		places = append(places, diskDir{state.UseTablespaces, path})
+		dirs = append(dirs, diskDir{state.UseTablespaces, path})
 	}
 	if c := d.repositories.Record().Spec; c != nil {
 		for _, r := range c.Repositories {
 			if u, err := url.Parse(r.URL); err == nil && u.Scheme == "file" {
-				places = append(places, diskDir{state.UseBackups, u.Path})
+				dirs = append(dirs, diskDir{state.UseBackups, u.Path})
 			}
 		}
 	}
-	return append(places, diskDir{state.UseRamd, d.stateDir})
+	return append(dirs, diskDir{state.UseRamd, d.stateDir})
 }
 
 // fileSystem is a file system and its reserve, whose path is empty if it has none.
@@ -136,31 +136,31 @@ func (d *Disks) fileSystems() []fileSystem {
 	index := map[uint64]int{} // by device
 	as, err := d.server.postgresUser()
 	if err != nil {
-		return nil // there is no PostgreSQL without its user
+		return nil // PostgreSQL cannot have files if its user does not exist
 	}
-	for _, place := range d.diskDirs(as) {
+	for _, dir := range d.diskDirs(as) {
 		var stat unix.Stat_t
-		if unix.Stat(place.path, &stat) != nil {
+		if unix.Stat(dir.path, &stat) != nil {
 			continue
 		}
 		i, known := index[stat.Dev]
 		if !known {
-			f, err := spaceAt(place.path)
+			f, err := spaceAt(dir.path)
 			if err != nil {
 				continue
 			}
 			i = len(list)
 			index[stat.Dev], list = i, append(list, fileSystem{FileSystem: f})
-			if place.use == state.UseData || place.use == state.UseWAL {
-				list[i].reserve, list[i].Reserve = datadir.ReserveOf(as, place.path)
+			if dir.use == state.UseData || dir.use == state.UseWAL {
+				list[i].reserve, list[i].Reserve = datadir.ReserveOf(as, dir.path)
 				list[i].Free += list[i].Reserve
 			}
 		}
-		if place.use != state.UseBackups && place.use != state.UseRamd && isReadOnly(place.path) {
+		if dir.use != state.UseBackups && dir.use != state.UseRamd && isReadOnly(dir.path) {
 			list[i].ReadOnly = true
 		}
-		if !slices.Contains(list[i].Contents, place.use) {
-			list[i].Contents = append(list[i].Contents, place.use)
+		if !slices.Contains(list[i].Contents, dir.use) {
+			list[i].Contents = append(list[i].Contents, dir.use)
 		}
 	}
 	var minFree pg.Bytes

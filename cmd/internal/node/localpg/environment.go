@@ -47,7 +47,7 @@ func (env *environment) executable() string {
 	}
 	path, err := os.Executable()
 	if err != nil {
-		return "ramd" // to be found in PATH
+		return "ramd" // resolved through PATH
 	}
 	return path
 }

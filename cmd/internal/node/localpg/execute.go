@@ -58,7 +58,7 @@ func (m *Manager) execute(
 	case nodeplan.ActClone:
 		return m.data.clone(ctx, inst, a, progress)
 	case nodeplan.ActUsePreseeded:
-		return m.data.useCopy(ctx, inst, a)
+		return m.data.usePreseeded(ctx, inst, a)
 	case nodeplan.ActRestore:
 		return m.data.restore(ctx, inst, a, progress)
 	case nodeplan.ActWrite:

@@ -34,7 +34,7 @@ type Checker struct {
 }
 
 // CheckHost tests the spec's requirements on this host: the system user, PostgreSQL's binaries, the location of the
-// data directory, the port, the files that the spec names, and access to the repositories. It leaves nothing behind.
+// data directory, the port, the files that the spec names, and access to the repositories. It makes no lasting changes.
 func (ck *Checker) CheckHost(ctx context.Context, c *spec.Cluster) state.HostCheck {
 	n, known := c.Node(ck.node)
 	if !known || n.Witness {
@@ -95,7 +95,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	}
 	h.add(checkFiles(c, n, programs.User), "postgres", fileAttributes()...)
 	if caCerts := c.Postgres.TLSCAFile; caCerts != "" && c.ManagesTLS() {
-		_, err := readOwnCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), caCerts, n.Host)
+		_, err := readOperatorCertificate(programs.User, c.Parameter(n, "ssl_cert_file"), caCerts, n.Host)
 		h.add(err, "postgres", "tls_ca_file", "parameters.ssl_cert_file")
 	}
 
@@ -120,7 +120,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	}
 	h.FreeSpace = freeSpace(path)
 	if rec := ck.repositories.Record(); rec.SystemID == 0 || rec.Assignments[n.Name].Role == "" {
-		// later the server is adopted, although the spec may still list it as existing
+		// Not checked after the adoption, although the spec may still list the server as existing.
 		h.checkAdoption(ctx, ck, c, programs.User, dir)
 	}
 	if h.Data.State == pg.DirAbsent {
@@ -131,7 +131,7 @@ func (h *hostCheck) checkServer(ctx context.Context, ck *Checker, c *spec.Cluste
 	}
 }
 
-// checkUpgrade adds the obstacles to the major upgrade that a spec would begin.
+// checkUpgrade adds the blockers of the major upgrade that a spec would begin.
 func (h *hostCheck) checkUpgrade(ctx context.Context, ck *Checker, c *spec.Cluster) {
 	rec := ck.repositories.Record()
 	if rec.SystemID == 0 || rec.Upgrade != nil || c.Postgres.Version <= rec.System().Version {
@@ -204,7 +204,7 @@ func (ck *Checker) checkRepository(ctx context.Context, c *spec.Cluster, r spec.
 	}
 	defer repository.Close()
 	keys = repository.KeyFingerprints()
-	if !c.WritesTo(r.Name) { // one that is only used for restores may be read-only
+	if !c.WritesTo(r.Name) { // a repository that is only used for restores may be read-only
 		return h.Findings, keys
 	}
 	switch owner, err := repository.Owner(ctx); {

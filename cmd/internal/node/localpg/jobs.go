@@ -49,7 +49,7 @@ func (p jobProgress) in(phase string) func(done, total pg.Bytes) {
 	return func(done, total pg.Bytes) { p(phase, done, total) }
 }
 
-// ofRecovery reports the progress of a temporary server. The fetch has a callback of its own.
+// ofRecovery reports the progress of a temporary server. The fetch phase has a separate callback.
 func (p jobProgress) ofRecovery(r recovery.RecoveryProgress) {
 	if r.Phase != recovery.PhaseFetch {
 		p(r.Phase, pg.Bytes(r.Done), pg.Bytes(r.Total))
@@ -120,9 +120,9 @@ func (r JobRunner) backUp(ctx context.Context, job state.Job, progress jobProgre
 	if err != nil {
 		return result, err
 	}
-	// Until now, the blocks of interrupted backups could be reused.
+	// Incomplete backups are deleted last, so that the new backup could reuse their blocks.
 	if err := r.deleteIncomplete(ctx, repository); err != nil {
-		r.log.Warn().Err(err).Str("repository", job.Repository).Msg("could not delete incomplete backups; the next job tries again")
+		r.log.Warn().Err(err).Str("repository", job.Repository).Msg("could not delete incomplete backups; the next job retries")
 	}
 	if err := wal.ReencryptHistories(ctx, repository); err != nil {
 		r.log.Warn().Err(err).Str("repository", job.Repository).
@@ -200,9 +200,8 @@ func (r JobRunner) backupSource() pg.Conninfo {
 	return pg.NodeConninfo(server.Host, server.Port, state.ReplicationRole)
 }
 
-// checkOwner makes sure that a new backup is in the repository of this cluster. If the file
-// system of the repository was unmounted meanwhile, the backup is below its mount point and
-// would disappear with the next mount.
+// checkOwner returns an error unless a new backup is in the repository of this cluster. If the file system of the
+// repository was unmounted meanwhile, the backup is below its mount point and would be hidden by the next mount.
 func (r JobRunner) checkOwner(ctx context.Context, repository *backup.Repository, id string) error {
 	owner, err := repository.Owner(ctx)
 	switch {
@@ -276,8 +275,8 @@ func (r JobRunner) prune(ctx context.Context, job state.Job, progress jobProgres
 	return result, err
 }
 
-// deleteUnneeded deletes the objects of one system that none of its backups needs. The WAL of a system that the cluster
-// has left is deleted with the last backup that needs it.
+// deleteUnneeded deletes the objects of one system that none of its backups needs. The WAL of a previous system is
+// deleted with the last backup that needs it.
 func (r JobRunner) deleteUnneeded(ctx context.Context, system *backup.Repository) (wal.Expired, error) {
 	if err := r.deleteIncomplete(ctx, system); err != nil {
 		return wal.Expired{}, err

@@ -11,10 +11,10 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestPruneContinuesAfterAKilledOne(t *testing.T) {
-	place := spec.NewRepository("main")
-	place.URL = "file://" + t.TempDir()
-	rec := &state.Record{Cluster: "test", ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{place}}}
+func TestPruneResumesAKilledPruneJob(t *testing.T) {
+	block := spec.NewRepository("main")
+	block.URL = "file://" + t.TempDir()
+	rec := &state.Record{Cluster: "test", ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{block}}}
 	r := NewJobRunner(&Manager{}, repositories.New(func() *state.Record { return rec }, t.TempDir()))
 	repository, err := r.repositories.OpenForWriting(t.Context(), "main")
 	if err != nil {
@@ -46,7 +46,7 @@ func TestBackupOfAKilledRamdIsUsed(t *testing.T) {
 		"a clock that is a little behind":        {func(e *backup.Entry) { e.Started = begun.Add(-time.Second) }, true},
 		"another job":                            {func(e *backup.Entry) { e.Job = 6 }, false},
 		"another name":                           {func(e *backup.Entry) { e.Name = "weekly" }, false},
-		"damaged":                                {func(e *backup.Entry) { e.Damaged = "cut off" }, false},
+		"damaged":                                {func(e *backup.Entry) { e.Damaged = "truncated" }, false},
 		"a job before the cluster was recovered": {func(e *backup.Entry) { e.Started = begun.AddDate(0, -1, 0) }, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -54,7 +54,7 @@ func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.K
 		at, seen := k.measured[file.Path]
 		switch {
 		case !seen && file.Temporary:
-			at = now // it is usually removed soon
+			at = now // a temporary file is usually removed soon, so postpone its measurement
 		case !k.measuring && found[i].Size == 0 && now.Sub(at) > remeasureAfter:
 			at, due = now, append(due, file.Path)
 		}

@@ -11,8 +11,8 @@ import (
 // goroutine calls the setters.
 type latest struct {
 	mu sync.Mutex // guards the fields below
-	// assignment is the one that the agent acted on last. lastObserved is the observation from which its next action
-	// was decided.
+	// assignment is the last assignment that the agent acted on, and lastObserved is the observation on which its next
+	// action is based.
 	assignment   state.Assignment
 	lastObserved nodeplan.HostState
 	stopping     bool // set while the agent stops the server

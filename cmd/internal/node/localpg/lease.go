@@ -41,7 +41,7 @@ func (m *Manager) RenewLease(ctx context.Context, term uint64, until time.Time) 
 // Lease holds the primary's lease and passes it to the guard. It is safe for concurrent use.
 type Lease struct {
 	log           zerolog.Logger
-	leaseDuration time.Duration // as in the spec that ramd was started with
+	leaseDuration time.Duration // from the spec that ramd was started with
 
 	mu sync.Mutex // guards the fields below
 	// confirmedLease is the newest lease that the voters granted. A server that starts as the

@@ -18,7 +18,7 @@ import (
 const (
 	probeTimeout = 2 * time.Second
 	stopTimeout  = time.Minute
-	// switchoverStopTimeout is short because no node accepts writes in the meantime.
+	// switchoverStopTimeout is short because no node accepts writes during the shutdown.
 	switchoverStopTimeout = 10 * time.Second
 	startTimeout          = 10 * time.Minute
 	reloadTimeout         = 3 * time.Second

@@ -63,7 +63,7 @@ func (pw *promotionWatcher) detect(
 	if w.dump.Timeline != history.Timeline || w.dump.From != history.Begin() {
 		*w = promotionWAL{dump: pg.WALDump{DivergedWAL: pg.DivergedWAL{Timeline: history.Timeline, From: history.Begin()}}}
 	}
-	// The first commit must be detected at once, because ramctrl resume depends on it.
+	// The first commit must be detected immediately, because ramctrl resume depends on it.
 	due := w.dump.Transactions == 0 || time.Since(w.at) > promotionWALInterval
 	if w.at.IsZero() || w.pid != server.PID || server.PID != 0 && due {
 		ctx, cancel := context.WithTimeout(ctx, promotionWALTimeout)

@@ -10,7 +10,7 @@ import (
 )
 
 // Node a, the primary of term 2, returns. It receives its assignment before the Raft log.
-func TestAReturningNodeKeepsWALByTheLatestFailover(t *testing.T) {
+func TestLatestFailoverDeterminesWhetherAReturningNodeKeepsWAL(t *testing.T) {
 	quorum := []state.SyncSet{{K: 1, Members: []string{"b", "c"}}}
 	chosen := func(old, next string, acceptLoss bool) state.DecisionRecord {
 		return state.DecisionRecord{
@@ -29,9 +29,9 @@ func TestAReturningNodeKeepsWALByTheLatestFailover(t *testing.T) {
 		first, then *state.Record
 		want        string
 	}{
-		{"nothing after a failover with a sync quorum", before, record(3, 9, chosen("a", "b", false)), ""},
-		{"writes whose loss an operator accepted", during, record(3, 9, chosen("a", "b", true)), kept},
-		{"all if the log does not arrive", during, during, kept},
+		{"not kept after a failover with a sync quorum", before, record(3, 9, chosen("a", "b", false)), ""},
+		{"kept if an operator accepted data loss", during, record(3, 9, chosen("a", "b", true)), kept},
+		{"kept if the Raft log does not arrive", during, during, kept},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -41,8 +41,8 @@ const (
 	reportedStatements, reportedChanges = 20, 20
 )
 
-// Objects keeps the roles, databases and logical slots of the local server as the spec declares them, while it is the
-// primary. It shares no session with the agent, and so never delays a failover. It is safe for concurrent use.
+// Objects reconciles the roles, databases and logical slots of the local server with the spec, while it is the primary.
+// It shares no session with the agent, and so never delays a failover. It is safe for concurrent use.
 type Objects struct {
 	environment
 	server *Server
@@ -51,7 +51,7 @@ type Objects struct {
 
 	comparisons session.VerifierCache
 	decrypted   sync.Map // passwords by their ciphertext
-	// restorePoint is the last one that was written. Only Run uses it.
+	// restorePoint is the latest restore point that was written. Only Run uses it.
 	restorePoint restorePoint
 
 	mu sync.Mutex // guards the fields below
@@ -60,7 +60,7 @@ type Objects struct {
 	report         *state.ObjectReport
 	kept           []state.Drift
 	reverted       []state.RevertedDrift
-	// unrecorded is the restore point that Run waits to see in the cluster state, or nil.
+	// unrecorded is the restore point that was written but is not yet in the cluster state, or nil.
 	unrecorded *state.RestorePoint
 }
 
@@ -87,8 +87,8 @@ func (o *Objects) SetLeaderRevision(revision uint64) {
 type objectTask struct {
 	revision uint64
 	paused   bool
-	pid      int // of the server
-	// run and missingSlots do not invalidate a comparison in progress.
+	pid      int // of the postmaster
+	// A change to run or missingSlots does not cancel a comparison in progress.
 	run          uint64
 	missingSlots int
 }
@@ -257,8 +257,8 @@ func (o *Objects) writeRestorePoint(ctx context.Context, task objectTask, rec *s
 	return point, err
 }
 
-// awaitRecorded reports a restore point until the cluster state has it. A restore finds it only there, so it must be
-// recorded before anything is dropped.
+// awaitRecorded includes a restore point in reports until it appears in the cluster state. A restore looks it up there,
+// so it must be recorded before anything is dropped.
 func (o *Objects) awaitRecorded(ctx context.Context, point state.RestorePoint) error {
 	report := func(p *state.RestorePoint) {
 		o.mu.Lock()
@@ -360,7 +360,7 @@ func (h *hostCheck) tryExtensions(ctx context.Context, c *spec.Cluster, n spec.N
 	}
 }
 
-// findExtension looks for the control file of an extension, and for a script that leads to its version.
+// findExtension returns an error unless dirs contain the control file of an extension and a script for its version.
 func findExtension(dirs []string, e spec.Extension) error {
 	for _, dir := range dirs {
 		if _, err := os.Stat(filepath.Join(dir, e.Name+".control")); err != nil || !filepath.IsAbs(dir) {

@@ -21,7 +21,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Observe implements agent.Host. It also does periodic work that needs no action of its own: it advances the slots of a
+// Observe implements agent.Host. It also does periodic work that needs no separate action: it advances the slots of a
 // standby, and passes the server's state to the archive.
 func (m *Manager) Observe(ctx context.Context, a state.Assignment) (nodeplan.HostState, error) {
 	observed, err := m.observe(ctx, a)
@@ -46,7 +46,8 @@ func (m *Manager) observe(ctx context.Context, a state.Assignment) (nodeplan.Hos
 		return observed, err
 	}
 	if observed.Upgrade.Progress == state.UpgradeIncomplete {
-		// The directory cannot be read, and only a server of pg_upgrade can run on it, which the reversal ends.
+		// The directory cannot be read. Only a server started by pg_upgrade can be running on it, and reverting the
+		// upgrade stops that server.
 		observed.Server.State, observed.Data.State = pg.ServerStopped, pg.DirAbsent
 		observed.UsedStartPermit, _, err = inst.History.LastStart()
 		return observed, err
@@ -182,7 +183,7 @@ func startedSerialOnDisk(inst *instance.Instance) uint64 {
 	return n
 }
 
-// serialIn returns the assignment number that a setting of the server holds, or zero.
+// serialIn returns the assignment serial in a setting of the server, or zero.
 func serialIn(s pg.Server, setting string) uint64 {
 	n, err := strconv.ParseUint(s.Settings[setting], 10, 64)
 	if err != nil {

@@ -111,7 +111,7 @@ func (f *accessFiles) readOriginal(
 	if err != nil {
 		return nil, err
 	}
-	if entries, err := pg.ParseConf(string(text)); err == nil { // otherwise the server did not have these settings either
+	if entries, err := pg.ParseConf(string(text)); err == nil { // a server cannot have run with an invalid file
 		found.Auto = pg.EffectiveConf(entries)
 	}
 	for _, file := range []struct {

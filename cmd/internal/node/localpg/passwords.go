@@ -31,7 +31,7 @@ type passwords struct {
 	checkedVersion uint64
 }
 
-// passwordKeeper takes the server through a rotation of the cluster's passwords. It is safe for concurrent use.
+// passwordKeeper applies a rotation of the cluster's passwords to the local server. It is safe for concurrent use.
 type passwordKeeper struct {
 	environment
 
@@ -175,8 +175,8 @@ func replaceRetiredPassword(ctx context.Context, inst *instance.Instance, rec *s
 		if err != nil || have != session.RoleChanged {
 			return err
 		}
-		var formerly session.RoleState
-		if formerly, err = inst.Roles.RoleState(ctx, rolesOf(previous)[0]); err == nil && formerly == session.RoleValid {
+		var retired session.RoleState
+		if retired, err = inst.Roles.RoleState(ctx, rolesOf(previous)[0]); err == nil && retired == session.RoleValid {
 			return inst.Roles.EnsureRole(ctx, latest)
 		}
 	}

@@ -94,8 +94,8 @@ func (pr *provisioner) rewind(ctx context.Context, inst *instance.Instance, a st
 	return err
 }
 
-// useCopy turns a pre-seeded data directory into this node's standby.
-func (pr *provisioner) useCopy(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
+// usePreseeded turns a pre-seeded data directory into this node's standby.
+func (pr *provisioner) usePreseeded(ctx context.Context, inst *instance.Instance, a state.Assignment) error {
 	secrets, ok := pr.passwords.secrets()
 	if !ok {
 		return errNoSecrets

@@ -35,14 +35,14 @@ type released struct {
 	Cluster string `json:"cluster"`
 	// Files are the configuration files of the server.
 	Files []outside.ConfigFile `json:"files"`
-	// Debian is the Debian cluster as which the host starts the server. If it is zero, Server is started directly.
+	// Debian is the Debian cluster (see pg_ctlcluster) that runs the server. If it is zero, Server is started directly.
 	Debian outside.DebianCluster `json:"debian,omitzero"`
 	Server outside.Server        `json:"server"`
 	// Patroni is the path of the Patroni configuration file. It is empty unless the server is released to Patroni.
 	Patroni string `json:"patroni,omitempty"`
 	// Done is set once the server is running and all of ram's objects are removed. ramd then no longer touches it.
 	Done bool `json:"done,omitempty"`
-	// Failed is the reason why the server did not start without ram in Run (see state.Release).
+	// Failed is the reason why the server did not start without ram, and Run is the state.Release.Run of that attempt.
 	Failed string `json:"failed,omitempty"`
 	Run    uint64 `json:"run,omitempty"`
 }
@@ -148,7 +148,7 @@ const releasedStartTimeout = time.Minute
 func (rl *releaser) startReleased(
 	ctx context.Context, inst *instance.Instance, a state.Assignment, r *released,
 ) (conn *pgx.Conn, err error) {
-	if _, is := inst.Sessions.ExternalServer(); !is {
+	if _, external := inst.Sessions.ExternalServer(); !external {
 		if a.Role == state.RolePrimary {
 			if _, err := rl.lease.remaining(a.Term); err != nil {
 				return nil, err
@@ -209,7 +209,7 @@ func (rl *releaser) rollBack(ctx context.Context, inst *instance.Instance, a sta
 			rl.log.Error().Err(err).Msg("the host may start PostgreSQL at the next boot, outside of ram: set start.conf to disabled")
 		}
 	}
-	for _, file := range r.Files { // those in the data directory are written again below
+	for _, file := range r.Files { // files in the data directory are rewritten below
 		if err := file.Restore(inst.SystemUser()); err != nil {
 			rl.log.Error().Err(err).Str("path", file.Path).Msg("could not restore the original configuration file")
 		}
@@ -327,8 +327,8 @@ func copyCertificate(as sysuser.User, from, to string) error {
 	if err != nil {
 		return err
 	}
-	there, exists, err := as.ReadFile(to)
-	if err != nil || exists && bytes.Equal(there, own) {
+	existing, exists, err := as.ReadFile(to)
+	if err != nil || exists && bytes.Equal(existing, own) {
 		return err
 	}
 	if err := keepBeside(as, to); err != nil {

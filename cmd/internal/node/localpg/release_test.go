@@ -15,17 +15,17 @@ import (
 	"github.com/ramhq/ram/pg/sysuser"
 )
 
-func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
+func TestReleasedServerNeverUsesTheManagedConfiguration(t *testing.T) {
 	for _, c := range []struct {
 		name, configFile, kept string
-		wantFormer             bool
+		wantOriginal           bool
 	}{
 		{"the original postgresql.conf was saved", "postgresql.conf", "postgresql.conf", true},
 		{"the saved file was deleted", "postgresql.conf", "", false},
 		{"the original file was not replaced", "custom.conf", "", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			dir, err := os.MkdirTemp("", "ram") // that of t.TempDir has a name that is too long for sockets
+			dir, err := os.MkdirTemp("", "ram") // the path of t.TempDir is too long for sockets
 			if err == nil {
 				defer os.RemoveAll(dir)
 				dir, err = filepath.EvalSymlinks(dir)
@@ -34,7 +34,7 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 				t.Fatal(err)
 			}
 			data, state := filepath.Join(dir, "data"), filepath.Join(dir, "state")
-			if err := errors.Join(os.Chmod(dir, 0o755), os.Mkdir(state, 0o755)); err != nil { // PostgreSQL's user looks there
+			if err := errors.Join(os.Chmod(dir, 0o755), os.Mkdir(state, 0o755)); err != nil { // PostgreSQL's user needs access
 				t.Fatal(err)
 			}
 			inst, err := instance.Open(instance.Config{
@@ -63,10 +63,10 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 			}
 			r := released{Server: outside.Server{Args: []string{"postgres"}}}
 			got, err := r.useOriginal(inst)
-			if err != nil || (got != nil) != c.wantFormer {
+			if err != nil || (got != nil) != c.wantOriginal {
 				t.Fatalf("original server: %+v, %v", got, err)
 			}
-			if gets := len(r.Files) == 1 && r.Files[0].Path == files[0]; gets != (c.kept != "") {
+			if restored := len(r.Files) == 1 && r.Files[0].Path == files[0]; restored != (c.kept != "") {
 				t.Errorf("files: %+v", r.Files)
 			}
 			if named := slices.Contains(r.Server.Args, "config_file="+files[1]); named != (c.configFile == "custom.conf") {
@@ -76,7 +76,7 @@ func TestReleasedServerNeverStartsWithConfigurationOfRam(t *testing.T) {
 	}
 }
 
-func TestCertificateOfTheOperatorOutlastsRepeatedReleases(t *testing.T) {
+func TestOperatorCertificateSurvivesRepeatedReleases(t *testing.T) {
 	dir := t.TempDir()
 	own, to := filepath.Join(dir, "own.pem"), filepath.Join(dir, "server.pem")
 	if err := os.WriteFile(to, []byte("the operator's"), 0o600); err != nil {

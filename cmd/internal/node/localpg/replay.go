@@ -15,7 +15,8 @@ const (
 	replaySlice = time.Second
 	// replayGrace is how long client sessions may block replay before they are terminated.
 	replayGrace = 100 * time.Millisecond
-	// The polling interval grows between these bounds: a short replay is noticed at once, and a long one is not slowed.
+	// The polling interval grows between these bounds: the end of a short replay is noticed immediately, and a long
+	// replay is not slowed.
 	minReplayPoll, maxReplayPoll = 2 * time.Millisecond, 20 * time.Millisecond
 )
 

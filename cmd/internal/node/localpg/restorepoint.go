@@ -16,7 +16,8 @@ import (
 const (
 	// pointArchiveTimeout is how long a restore point job waits for its WAL to be archived.
 	pointArchiveTimeout = 30 * time.Second
-	// pointCheckTimeout limits the check of the repository after that, and pointReadLimit the reading of WAL in it.
+	// pointCheckTimeout limits the subsequent check of the repository, and pointReadLimit the part of it that reads
+	// WAL.
 	pointCheckTimeout = time.Minute
 	pointReadLimit    = 5 * time.Second
 )
@@ -47,7 +48,7 @@ func (r JobRunner) createRestorePoint(ctx context.Context, job state.Job) (state
 func (r JobRunner) checkRecoveryTo(ctx context.Context, name string, lsn pg.LSN) error {
 	ctx, cancel := context.WithTimeout(ctx, pointCheckTimeout)
 	defer cancel()
-	r.repositories.Retry = backup.Retry{} // an outage is a reason to warn, not to wait
+	r.repositories.Retry = backup.Retry{} // report an outage as a warning instead of waiting
 	repository, err := r.repositories.Open(ctx, name)
 	if err != nil {
 		return err

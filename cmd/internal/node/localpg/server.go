@@ -29,7 +29,7 @@ type Server struct {
 	policy           *hostPolicy
 	passwords        *passwordKeeper
 	lease            *Lease
-	exited           chan struct{} // holds one signal at most; never closed
+	exited           chan struct{} // capacity 1; never closed
 	// task is the major upgrade in the latest assignment, which may be newer than the cluster state.
 	task atomic.Pointer[state.UpgradeTask]
 
@@ -70,7 +70,7 @@ func (s *Server) close() {
 	}
 }
 
-// watch makes sure that the exit of an observed server, and the crash of a primary, are signalled.
+// watch ensures that the exit of an observed server, and the crash of a primary, are signaled.
 func (s *Server) watch(observed pg.Server) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -171,8 +171,9 @@ func (s *Server) instanceOfVersion(ctx context.Context, major int) (inst *instan
 	return inst, func() { inst.Close() }, nil
 }
 
-// matchData returns server with the programs for the data directory that is in place. During a major upgrade that may be
-// of either version, regardless of the assignment. upgrading reports whether there is an upgrade.
+// matchData returns server with the binaries that match the current data directory. During a major upgrade the
+// directory may be of either version, regardless of the assignment. upgrading reports whether an upgrade is in
+// progress.
 func (s *Server) matchData(server state.Server) (matching state.Server, upgrading bool) {
 	var systems []state.System
 	if task := s.task.Load(); task != nil {
@@ -290,8 +291,8 @@ func (s *Server) installExtension(inst *instance.Instance) {
 // outsideRole returns the role with which ramd logs in to a server that it adopts or releases. Otherwise it returns an
 // empty string, and ramd connects only to servers that it started.
 func (s *Server) outsideRole() string {
-	if given := s.repositories.Record().Assignments[s.node].Release; given != nil {
-		return given.Superuser
+	if release := s.repositories.Record().Assignments[s.node].Release; release != nil {
+		return release.Superuser
 	}
 	if existing := s.existing(); existing != nil {
 		return existing.Superuser

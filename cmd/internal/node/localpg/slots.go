@@ -37,9 +37,9 @@ func changeSlots(ctx context.Context, inst *instance.Instance, action nodeplan.A
 	return nil
 }
 
-// dropSlot drops a slot that no member uses any more. A node that was removed while its ramd
-// was down may still stream through the slot, and it reconnects whenever it is disconnected. So
-// dropSlot disconnects it and tries to drop the slot, up to 20 times.
+// dropSlot drops a slot that no member uses any more. A node that was removed while its ramd was down may still stream
+// through the slot, and reconnects whenever it is disconnected. dropSlot therefore terminates the walsender and
+// retries, up to 20 times.
 func dropSlot(ctx context.Context, inst *instance.Instance, name string) error {
 	for range 20 {
 		if err := inst.Slots.DropSlot(ctx, name); !errors.Is(err, instance.ErrSlotActive) {

@@ -23,7 +23,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// startSettings are saved on disk, so that the fallback from settings that prevent a start also works after a reboot.
+// startSettings are saved on disk, so that invalid settings can be replaced by the last working ones even after a
+// reboot.
 type startSettings struct {
 	// LastStarted are the settings with which the server last started (pgconf.StartSettings).
 	// It is nil if that is not known.
@@ -105,7 +106,7 @@ func (st *startSettingsStore) recordStarted(a state.Assignment) {
 	if err := st.setStartSettings(s); err != nil {
 		st.log.Warn().Err(err).
 			Msg("could not record the settings with which PostgreSQL has started; if later ones keep it from " +
-				"starting, it cannot go back to these after a restart of ramd")
+				"starting, ramd cannot revert to these after its own restart")
 	}
 }
 
@@ -148,7 +149,7 @@ func (c *controller) stopToRestart(ctx context.Context, inst *instance.Instance,
 		return inst.Process.Stop(agent.Committed(ctx), guard.Fast, stopTimeout)
 	}
 	c.log.Error().Str("reason", reason).
-		Msg("did not restart PostgreSQL, because it would not start again; it keeps the settings that it has")
+		Msg("did not restart PostgreSQL, because it would not start again; it keeps its current settings")
 	if err := c.settings.rejectSettings(a, reason); err != nil {
 		return err
 	}
@@ -240,12 +241,12 @@ func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Ins
 	return errors.Join(failure, writeWithDriftOf(found))
 }
 
-// startAgain handles the result of a start. If the server exited and the assigned settings differ from those of its
+// retryStart handles the result of a start. If the server exited and the assigned settings differ from those of its
 // last successful start, it is started with the latter. If that fails too, the first error is returned.
 //
 // If the cause of the exit is unknown, the assigned settings are first retried once: the postmaster may have been
 // killed, for example by the OOM killer.
-func (c *controller) startAgain(ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error) error {
+func (c *controller) retryStart(ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error) error {
 	before := c.settings.startSettings()
 	rejected := pgconf.RejectSettings(a, before.LastStarted, "")
 	startErr := failedStart(failure)

@@ -13,15 +13,15 @@ import (
 func TestKilledStartIsRepeatedWithTheSameSettings(t *testing.T) {
 	a := state.Assignment{Server: state.Server{Version: 15}, Settings: map[string]string{"max_connections": "200"}}
 	killed := &instance.StartError{Exit: guard.Exit{PID: 7, Signal: "killed"}}
-	otherwise := errors.New("the lease has run out")
-	for name, second := range map[string]error{"the server starts": nil, "the server may no longer start": otherwise} {
+	errExpired := errors.New("the lease has expired")
+	for name, second := range map[string]error{"the server starts": nil, "the server may no longer start": errExpired} {
 		t.Run(name, func(t *testing.T) {
 			m := &controller{settings: &startSettingsStore{environment: environment{stateDir: t.TempDir()}}}
 			if err := m.settings.setStartSettings(startSettings{LastStarted: map[string]string{"max_connections": "100"}}); err != nil {
 				t.Fatal(err)
 			}
 			starts := 0
-			err := m.startAgain(t.Context(), nil, a, killed, func() error { starts++; return second })
+			err := m.retryStart(t.Context(), nil, a, killed, func() error { starts++; return second })
 			if !errors.Is(err, second) || starts != 1 {
 				t.Errorf("%d starts: %v", starts, err)
 			}

@@ -26,7 +26,7 @@ type Summarizer struct {
 
 // Watch checks the summarizer until ctx is done, and always returns nil.
 func (s *Summarizer) Watch(ctx context.Context) error {
-	// A repaired summarizer is reported as failed until its next attempt.
+	// Warn only after several failures, because a repaired summarizer is reported as failed until its next attempt.
 	const failuresBeforeWarning = 6
 	for failures := 0; clock.Sleep(ctx, summarizerInterval); {
 		inst := s.server.opened()

@@ -25,9 +25,9 @@ const (
 // upgradedRepository returns a runner for a cluster that was upgraded from system 15 to system 18. Each system has one
 // backup, one segment and one history file.
 func upgradedRepository(t *testing.T) JobRunner {
-	place := spec.NewRepository("main")
-	place.URL = "file://" + t.TempDir()
-	rec := &state.Record{Cluster: "test", ClusterID: "c1", Spec: &spec.Cluster{Repositories: []spec.Repository{place}}}
+	block := spec.NewRepository("main")
+	block.URL = "file://" + t.TempDir()
+	rec := &state.Record{Cluster: "test", ClusterID: "c1", Spec: &spec.Cluster{Repositories: []spec.Repository{block}}}
 	r := NewJobRunner(&Manager{}, repositories.New(func() *state.Record { return rec }, t.TempDir()))
 	for i, id := range []string{beforeUpgrade, afterUpgrade} {
 		major := 15 + 3*i
@@ -77,7 +77,7 @@ func TestTheWALOfAnEarlierSystemIsDeletedWithItsLastBackup(t *testing.T) {
 	}
 }
 
-func TestTheBackupOfARestoreIsOfTheRightSystem(t *testing.T) {
+func TestRestoreChoosesABackupOfTheRightSystem(t *testing.T) {
 	r := upgradedRepository(t)
 	between := state.RecoveryTarget{Time: time.Date(2026, 11, 21, 0, 0, 0, 0, time.UTC)}
 	for _, rule := range []struct {
@@ -89,7 +89,7 @@ func TestTheBackupOfARestoreIsOfTheRightSystem(t *testing.T) {
 	}{
 		{"a standby uses the current system", 18, 18, state.RestoreSource{Backup: "latest"}, afterUpgrade},
 		{"a standby never uses an earlier system", 18, 18, state.RestoreSource{Backup: beforeUpgrade}, "into a new cluster"},
-		{"not even if no other backup leads to the target", 18, 18, state.RestoreSource{Target: between}, "no backup leads to"},
+		{"a standby does not fall back to an earlier system for a target time", 18, 18, state.RestoreSource{Target: between}, "no backup leads to"},
 		{"after a rollback the earlier system is used again", 15, 15, state.RestoreSource{Backup: "nightly"}, beforeUpgrade},
 		{"a new cluster uses the newest backup", 0, 18, state.RestoreSource{Backup: "latest"}, afterUpgrade},
 		{"an old version in the spec does not select old data", 0, 15, state.RestoreSource{}, "set version = 18"},
@@ -111,7 +111,7 @@ func TestTheBackupOfARestoreIsOfTheRightSystem(t *testing.T) {
 	}
 }
 
-func TestNoWALIsMovedForADataDirectoryOfAnotherSystem(t *testing.T) {
+func TestNoWALIsArchivedOrFetchedForAnotherSystem(t *testing.T) {
 	for _, rule := range []struct {
 		name                        string
 		service, assigned, observed pg.SystemID

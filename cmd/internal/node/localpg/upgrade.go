@@ -124,13 +124,13 @@ func (u *Upgrades) stopServer(ctx context.Context, inst *instance.Instance, chec
 			return false
 		}
 	}
-	// PostgreSQL has switched to a new segment, and archives the last one of the old system.
+	// PostgreSQL has switched to a new WAL segment. Give it time to archive the last segment of the old system.
 	if guard.Postmaster(inst.DataDir()) != 0 && !exitsWithin(finalArchiveTimeout) {
 		u.log.Warn().Msg("PostgreSQL is slow to archive or to send its last WAL; the upgrade does not wait for the archive")
 		u.latest.setStopping(true)
 		exitsWithin(finalSendTimeout)
 	}
-	return inst.Process.Stop(ctx, guard.Immediate, stopTimeout) // the control file stays as it is
+	return inst.Process.Stop(ctx, guard.Immediate, stopTimeout) // does not modify the control file
 }
 
 // awaitReplay waits until a standby has replayed the record at lsn, or its replay has stopped or stalled.

@@ -33,8 +33,8 @@ type upgradeBackground struct {
 	finishing, finished uint64
 	// primarySince is when the upgraded primary was first observed running.
 	primarySince time.Time
-	// tidy is set if no check has started since the files of earlier checks were removed.
-	tidy bool
+	// cleaned is set if no check has started since the files of earlier checks were removed.
+	cleaned bool
 }
 
 // upgradeCheck is a check that has begun.
@@ -97,9 +97,9 @@ func (u *Upgrades) update(inst *instance.Instance, rec *state.Record, a state.As
 	switch up := rec.Upgrade; {
 	case up == nil || up.Halted != "":
 		b.required = nil
-		if !b.tidy && a.Upgrade == nil && !b.check.isRunning() && b.finishing == b.finished {
-			b.tidy = true
-			u.startLocked(func(ctx context.Context) { u.tidyUp(ctx, inst) })
+		if !b.cleaned && a.Upgrade == nil && !b.check.isRunning() && b.finishing == b.finished {
+			b.cleaned = true
+			u.startLocked(func(ctx context.Context) { u.cleanUp(ctx, inst) })
 		}
 	case rec.Upgraded():
 		if isPrimary && observed.Data.SystemID == up.To.ID && b.finishing != up.Attempt &&
@@ -112,7 +112,7 @@ func (u *Upgrades) update(inst *instance.Instance, rec *state.Record, a state.As
 	}
 }
 
-func (u *Upgrades) tidyUp(ctx context.Context, inst *instance.Instance) {
+func (u *Upgrades) cleanUp(ctx context.Context, inst *instance.Instance) {
 	if err := upgrade.New(inst.Data).DiscardPrepared(ctx); err != nil && ctx.Err() == nil {
 		u.log.Warn().Err(err).Msg("could not remove the files that a check for a major upgrade has left")
 	}
@@ -120,7 +120,7 @@ func (u *Upgrades) tidyUp(ctx context.Context, inst *instance.Instance) {
 
 // finish updates extensions and statistics on the upgraded primary. If it is interrupted, the next update repeats it.
 func (u *Upgrades) finish(ctx context.Context, inst *instance.Instance, c *spec.Cluster, attempt uint64) {
-	// The spec determines the version of such an extension.
+	// Extensions whose version is set in the spec are not updated.
 	isPinned := func(database, extension string) bool {
 		return slices.ContainsFunc(c.Databases, func(db spec.Database) bool {
 			return db.Name == database &&
@@ -180,7 +180,7 @@ func (u *Upgrades) startCheckLocked(id string, c *spec.Cluster, prepare bool) *u
 		b.mu.Unlock()
 		u.reportNow()
 	}
-	b.tidy = false
+	b.cleaned = false
 	u.startLocked(func(ctx context.Context) {
 		found, err := u.runCheck(ctx, c, prepare, func(activity string) { set(func() { check.Running = activity }) })
 		if ctx.Err() != nil {
@@ -225,7 +225,7 @@ func (u *Upgrades) runCheck(
 		}
 	}
 	if prepare && connect != nil {
-		_ = inst.Replication.PrepareShutdown(ctx) // it only shortens the shutdown
+		_ = inst.Replication.PrepareShutdown(ctx) // only an optimization
 	}
 	return found, nil
 }
@@ -254,7 +254,7 @@ func (u *Upgrades) target(ctx context.Context, c *spec.Cluster) (*instance.Insta
 	return inst, to, err
 }
 
-// connectorFor returns nil unless the server accepts connections.
+// connectorFor returns a connector for the server, or nil if the server does not accept connections.
 func connectorFor(ctx context.Context, inst *instance.Instance) upgrade.Connector {
 	if state := inst.Monitor.Ping(ctx); state == pg.ServerStopped || state == pg.ServerStarting {
 		return nil

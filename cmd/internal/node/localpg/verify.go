@@ -74,7 +74,7 @@ func (r JobRunner) compareWithServer(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
 ) (int, error) {
 	inst, err := r.server.instance(ctx, state.Server{})
-	// The LSNs in a backup of a previous owner may denote other records than this server's.
+	// In a backup of the repository's previous owner, an LSN may denote a different WAL record than on this server.
 	if err != nil || entry.Parent == "" || entry.ClusterID != r.repositories.Owner().ClusterID {
 		return 0, err
 	}
@@ -119,8 +119,8 @@ func (r JobRunner) testRestore(
 	})
 }
 
-// saveVerification stores the result of a verification with the backup. fault is nil if the
-// backup is good. In a read-only repository, only the job has the result.
+// saveVerification stores the result of a verification with the backup. fault is nil if the backup is valid. If the
+// repository is read-only, the result is only returned.
 func (r JobRunner) saveVerification(
 	ctx context.Context, repository *backup.Repository, result state.JobResult, v backup.Verification, fault error,
 ) (state.JobResult, error) {
@@ -132,7 +132,7 @@ func (r JobRunner) saveVerification(
 		if err := damage.Record(ctx, repository, backup.Verification{At: v.At, Node: v.Node}); err != nil {
 			return result, errors.Join(fault, err)
 		}
-		fault = fmt.Errorf("backup %s: %w", result.Backup, damage) // now with the affected backups
+		fault = fmt.Errorf("backup %s: %w", result.Backup, damage) // Record has added the affected backups to the message
 		v.Located = true
 	}
 	if fault != nil {
@@ -146,8 +146,7 @@ func (r JobRunner) saveVerification(
 	return result, errors.Join(fault, err)
 }
 
-// isBackupFault reports whether an error is caused by the backup, and not by the host that was
-// to restore it.
+// isBackupFault reports whether an error is caused by the backup rather than by the host that restores it.
 func isBackupFault(err error) bool {
 	return errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrNotFound) ||
 		errors.Is(err, recovery.ErrCorrupt) || errors.Is(err, recovery.ErrTarget) || errors.Is(err, take.ErrStale)
@@ -171,7 +170,7 @@ const (
 
 // backupCheck is the result of this node's attempt to read the newest backup in a repository.
 type backupCheck struct {
-	what    string // the backup, the repository and its key
+	subject string // identifies the backup, the repository and its key
 	problem state.UnusableBackup
 	next    time.Time // time of the next check
 }
@@ -222,8 +221,8 @@ func (b *Backups) unusable() map[string]state.UnusableBackup {
 
 // checkBackup checks a backup, unless the previous result is still valid.
 func (b *Backups) checkBackup(ctx context.Context, r spec.Repository, id string, before backupCheck) backupCheck {
-	now := backupCheck{what: fmt.Sprint(id, r.URL, r.Encryption != nil, keyFileVersion(r)), next: time.Now().Add(backupCheckInterval)}
-	if now.what == before.what && time.Now().Before(before.next) {
+	now := backupCheck{subject: fmt.Sprint(id, r.URL, r.Encryption != nil, keyFileVersion(r)), next: time.Now().Add(backupCheckInterval)}
+	if now.subject == before.subject && time.Now().Before(before.next) {
 		return before
 	}
 	ctx, cancel := context.WithTimeout(ctx, backupCheckTimeout)
@@ -237,7 +236,7 @@ func (b *Backups) checkBackup(ctx context.Context, r spec.Repository, id string,
 	default:
 		b.log.Debug().Err(err).Str("backup", id).Msg("could not check whether this node can read the newest backup; retrying")
 		now.next = time.Now().Add(retryBackupAfter)
-		if now.what == before.what {
+		if now.subject == before.subject {
 			now.problem = before.problem
 		}
 	}

@@ -35,7 +35,7 @@ type walService struct {
 	archiver     *wal.Archiver
 	fetcher      *wal.Fetcher
 	restore      wal.RestoreSwitch
-	// observed is signalled after each observation of the host; it holds one signal at most.
+	// observed is signaled after each observation of the host. Its capacity is 1.
 	observed chan struct{}
 	// lastFetch is when PostgreSQL last fetched a WAL segment from the repository, in Unix nanoseconds, or zero.
 	// Timeline history files do not count as progress.
@@ -76,8 +76,8 @@ func newWALService(ar *Archive, user sysuser.User) (*walService, error) {
 	return s, s.restore.Disable()
 }
 
-// servesData reports whether the service is for the system of the local data directory. The names of WAL files repeat
-// after a major upgrade, and a history file does not identify its system, so no file may be moved otherwise.
+// servesData reports whether the service is for the system of the local data directory. If it is not, no file may be
+// archived or fetched: WAL file names repeat after a major upgrade, and a history file does not identify its system.
 func (s *walService) servesData() bool {
 	observed := pg.SystemID(s.archive.observedSystem.Load())
 	return s.repositories.System == s.archive.assignedSystem() && (observed == 0 || observed == s.repositories.System)

@@ -22,7 +22,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// change changes the pooler block of the spec, and waits until PgBouncer has read a line of its configuration.
+// change changes the pooler block of the spec, and waits until PgBouncer has loaded a configuration that contains line.
 func (h *host) change(line string, change func(*spec.Pooler)) {
 	h.Helper()
 	rec := *h.rec.Load()
@@ -43,7 +43,7 @@ func (h *host) change(line string, change func(*spec.Pooler)) {
 func (h *host) restart(conn *pgx.Conn) {
 	h.Helper()
 	query := h.query(conn)
-	h.waits(query)
+	h.wantBlocked(query)
 	h.server.MustStop(h.T)
 	h.server.MustStart(h.T)
 	h.wantCompleted(query)
@@ -68,7 +68,7 @@ func TestTransactionMode(t *testing.T) {
 			_, err := h.node.Hold(t.Context())
 			held <- err
 		}()
-		h.waits(held)
+		h.wantBlocked(held)
 		fmt.Fprintln(rows, 2)
 		rows.Close()
 		h.wantCompleted(copied)
@@ -92,7 +92,7 @@ func TestTransactionMode(t *testing.T) {
 			t.Errorf("the statement has ended with %v", rejection)
 		}
 	})
-	t.Run("prepared statements outlast a restart just if the plan has no warning of them", func(t *testing.T) {
+	t.Run("prepared statements survive a restart unless the plan warns about them", func(t *testing.T) {
 		if _, err := conn.PgConn().Prepare(t.Context(), "one", "SELECT 1", nil); err != nil {
 			t.Fatal(err)
 		}
@@ -109,7 +109,7 @@ func TestTransactionMode(t *testing.T) {
 			t.Errorf("one client too many: %v", err)
 		}
 		if !h.hold(waitTimeout) {
-			t.Error("a transaction runs")
+			t.Error("the hold reports an open transaction")
 		}
 		h.restart(conn)
 		pgtest.WaitFor(t, "the report has the client", func() bool {
@@ -149,18 +149,18 @@ func TestSessionModeKeepsSessionStateAndHoldsOnlyNewClients(t *testing.T) {
 		t.Error("the hold has waited for the end of the sessions")
 	}
 	h.wantCompleted(h.query(listener))
-	newcomer := make(chan error, 1)
+	newClient := make(chan error, 1)
 	go func() {
 		conn, err := h.connect(h.pooler.Port, "app", "secret")
 		if err == nil {
 			err = errors.Join(<-h.query(conn), conn.Close(context.Background()))
 		}
-		newcomer <- err
+		newClient <- err
 	}()
-	h.waits(newcomer)
+	h.wantBlocked(newClient)
 	h.server.MustStop(t)
 	h.server.MustStart(t)
-	h.wantCompleted(newcomer)
+	h.wantCompleted(newClient)
 	if err := <-h.query(listener); err == nil {
 		t.Error("a session continues although it has lost its lock")
 	}
@@ -169,17 +169,17 @@ func TestSessionModeKeepsSessionStateAndHoldsOnlyNewClients(t *testing.T) {
 func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	h := newHost(t)
 	port := pgtest.FreePort(t)
-	untrusted, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
+	occupant, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer untrusted.Close()
+	defer occupant.Close()
 	h.change(fmt.Sprintf("listen_port = %d", port), func(p *spec.Pooler) { p.Port = port })
 	pgtest.WaitFor(t, "the port conflict is reported", func() bool {
 		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
 	})
 	free := pgtest.FreePort(t)
-	h.change("pool_mode = transaction", func(p *spec.Pooler) { p.Port = free }) // the file has the port only at the next start
+	h.change("pool_mode = transaction", func(p *spec.Pooler) { p.Port = free }) // the new port is written only at the next start
 	pgtest.WaitFor(t, "the pooler listens on a free port", func() bool {
 		r := h.node.writes.currentReport()
 		if r.Port == free && strings.Contains(r.Problem, fmt.Sprint(":", port)) {
@@ -191,8 +191,8 @@ func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	pgtest.WaitFor(t, "the port conflict is reported again", func() bool {
 		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
 	})
-	untrusted.Close()
-	pgtest.WaitFor(t, "clients get in", func() bool {
+	occupant.Close()
+	pgtest.WaitFor(t, "clients can connect", func() bool {
 		conn, err := h.connect(port, "app", "secret")
 		return err == nil && conn.Close(t.Context()) == nil
 	})
@@ -209,15 +209,15 @@ func TestClientsWaitWhilePostgreSQLIsDown(t *testing.T) {
 	queries := []<-chan error{h.query(first)}
 	time.Sleep(100 * time.Millisecond) // by now PgBouncer's connection would be refused, and it would reject the next client
 	queries = append(queries, h.query(second))
-	h.waits(queries[1])
+	h.wantBlocked(queries[1])
 	h.server.MustStart(t)
 	for _, query := range queries {
 		h.wantCompleted(query)
 	}
 }
 
-// The directory of ramd may be as long as PostgreSQL's socket in it allows. See instance.CheckStateDir.
-func TestSocketsOfPoolersHaveNoLongerNamesThanThatOfPostgreSQL(t *testing.T) {
+// The path of ramd's directory may be as long as PostgreSQL's socket path allows. See instance.CheckStateDir.
+func TestPoolerSocketPathsAreNoLongerThanPostgreSQLs(t *testing.T) {
 	n := NewNode(Config{DataDir: "/ram"})
 	for _, s := range []*service{n.writes, n.reads} {
 		for _, socket := range []string{pgbouncer.SocketPath(s.dir), filepath.Join(s.dir, ".s.PGSQL.6433")} {

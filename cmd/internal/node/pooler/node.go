@@ -53,7 +53,7 @@ type Node struct {
 
 // NewNode returns a Node that does nothing until Run is called.
 func NewNode(cfg Config) *Node {
-	// instance.CheckStateDir checks only the first of these directories. Socket paths in the second are not longer.
+	// instance.CheckStateDir checks the path length of "run" only, so "ro" must not be longer.
 	return &Node{
 		cfg:    cfg,
 		writes: &service{cfg: cfg, dir: filepath.Join(cfg.DataDir, "run"), logFile: filepath.Join(cfg.DataDir, "pgbouncer.log")},
@@ -75,7 +75,7 @@ const (
 func (n *Node) Run(ctx context.Context) error {
 	var loops sync.WaitGroup
 	for _, s := range []*service{n.writes, n.reads} {
-		loops.Go(func() { n.keep(ctx, s) }) // one that hangs does not delay the other
+		loops.Go(func() { n.keep(ctx, s) }) // separate loops, so that a hung PgBouncer does not delay the other
 	}
 	loops.Wait()
 	return nil

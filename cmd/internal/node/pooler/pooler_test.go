@@ -84,7 +84,7 @@ func newHost(t *testing.T) *host {
 	h := &host{T: t, server: pgtest.NewPrimary(t).MustStart(t), pooler: spec.NewPooler()}
 	h.server.SQL(t, "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	h.server.SQL(t, "CREATE DATABASE broken")
-	h.server.SQL(t, "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'broken'") // as an interrupted DROP DATABASE leaves it
+	h.server.SQL(t, "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'broken'") // the state after an interrupted DROP DATABASE
 	h.pooler.Port, h.pooler.ReadPort, h.pooler.HoldTimeout = pgtest.FreePort(t), pgtest.FreePort(t), spec.Duration(waitTimeout)
 	desired := spec.NewCluster("test")
 	desired.Nodes, desired.Pooler = []spec.Node{spec.NewNode("a", 1)}, &h.pooler
@@ -185,7 +185,7 @@ func (h *host) query(conn *pgx.Conn) <-chan error {
 	return done
 }
 
-func (h *host) waits(query <-chan error) {
+func (h *host) wantBlocked(query <-chan error) {
 	h.Helper()
 	select {
 	case err := <-query:
@@ -208,9 +208,9 @@ func TestClientAuthentication(t *testing.T) {
 		allowed              bool
 	}{
 		{"a role with its password", "app", "secret", true},
-		{"not with another password", "app", "Secret", false},
-		{"no superuser", "postgres", pgtest.Password, false},
-		{"not an unknown role", "nobody", "secret", false},
+		{"a wrong password", "app", "Secret", false},
+		{"a superuser", "postgres", pgtest.Password, false},
+		{"an unknown role", "nobody", "secret", false},
 	} {
 		conn, err := h.connect(h.pooler.Port, c.role, c.password)
 		if err == nil {
@@ -265,20 +265,20 @@ func TestAHoldEnds(t *testing.T) {
 	conn := h.mustConnect(h.pooler.Port)
 	t.Run("when the primary was restarted", func(t *testing.T) {
 		if !h.hold(waitTimeout) {
-			t.Error("a transaction runs")
+			t.Error("the hold reports an open transaction")
 		}
 		h.restart(conn)
 	})
 	t.Run("when the change does not happen", func(t *testing.T) {
 		h.hold(waitTimeout)
 		query := h.query(conn)
-		h.waits(query)
+		h.wantBlocked(query)
 		if err := h.node.Resume(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		h.wantCompleted(query)
 	})
-	t.Run("by itself after some time, and a transaction that runs on is not disturbed", func(t *testing.T) {
+	t.Run("after a timeout, without aborting an open transaction", func(t *testing.T) {
 		slow := h.mustConnect(h.pooler.Port)
 		tx, err := slow.Begin(t.Context())
 		if err != nil {
@@ -307,7 +307,7 @@ func TestAHoldEnds(t *testing.T) {
 		if a.Idle {
 			t.Error("the transaction was not waited for")
 		}
-		pid := int(slow.PgConn().PID()) // of PgBouncer's making
+		pid := int(slow.PgConn().PID()) // a fake PID, assigned by PgBouncer
 		if len(a.Open) != 1 || a.Open[0].User != "app" || a.Open[0].Database != "postgres" || a.Open[0].Client != "127.0.0.1" || a.Open[0].PID == pid {
 			t.Fatalf("the open transactions are %+v", a.Open)
 		}
@@ -334,7 +334,7 @@ func TestReadersWaitForARestartOfTheOnlyServer(t *testing.T) {
 	h.restart(conn)
 }
 
-// removePooler takes the pooler out of the spec.
+// removePooler removes the pooler from the spec.
 func (h *host) removePooler() {
 	rec := *h.rec.Load()
 	desired := *rec.Spec
@@ -342,7 +342,7 @@ func (h *host) removePooler() {
 	h.rec.Store(&rec)
 }
 
-func TestThePoolersRoleGoesWithTheirBlockInTheSpec(t *testing.T) {
+func TestPoolerRoleIsDroppedWithThePoolerBlock(t *testing.T) {
 	h := newHost(t)
 	h.server.SQL(t, "REVOKE CONNECT ON DATABASE postgres FROM PUBLIC")
 	const granted = "SELECT count(*) FROM pg_database WHERE datacl::text LIKE '%ram_pooler%'"
@@ -373,7 +373,7 @@ func TestAPoolerRoleThatOwnsObjectsIsKept(t *testing.T) {
 	login := loginWith(h.rec.Load().Secrets)
 	done, err := h.server.Roles.RemovePoolerLogin(t.Context(), login, nil)
 	if err == nil || !slices.Equal(done, []string{"template1"}) {
-		t.Errorf("done are %q, %v", done, err)
+		t.Errorf("the finished databases are %q, %v", done, err)
 	}
 	h.server.SQL(t, "DROP TABLE public.kept")
 	if _, err := h.server.Roles.RemovePoolerLogin(t.Context(), login, done); err != nil {
@@ -401,7 +401,7 @@ func TestNoProcessLeaksWhenRamdExitsDuringItsStart(t *testing.T) {
 	}
 	for range 30 {
 		if _, err := (pgbouncer.Client{Dir: dir}).Status(t.Context()); !isDialError(err) {
-			t.Fatalf("a process is left: %v", errors.Join(err, s.stop(t.Context())))
+			t.Fatalf("a process is still running: %v", errors.Join(err, s.stop(t.Context())))
 		}
 		time.Sleep(100 * time.Millisecond)
 	}

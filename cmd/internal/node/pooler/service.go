@@ -30,7 +30,7 @@ type service struct {
 	reads bool // whether it serves read_port
 	// dir is for the sockets and files of the process.
 	dir, logFile string
-	logged       string // the latest problem in the log; only Node.keep uses it
+	logged       string // the most recently logged problem; only Node.keep uses it
 
 	mu     sync.Mutex // guards the fields below
 	report *state.PoolerReport
@@ -75,25 +75,25 @@ func (s *service) recordStatus(p *spec.Pooler, status pgbouncer.Status, err erro
 
 // keepRunning starts the process if necessary, and sends it the settings.
 func (s *service) keepRunning(ctx context.Context, settings pgbouncer.Settings, as sysuser.User) (pgbouncer.Status, error) {
-	a, err := (pgbouncer.Client{Dir: s.dir}).Apply(ctx, settings)
+	resp, err := (pgbouncer.Client{Dir: s.dir}).Apply(ctx, settings)
 	switch hook := settings.Hook != nil; {
-	case err == nil && a.Status.Hook != hook:
+	case err == nil && resp.Status.Hook != hook:
 		return pgbouncer.Status{Problem: state.PoolerStarting}, s.stop(ctx) // the next call starts it
-	case err == nil && (hook || a.Status.Version != ""):
-		return a.Status, nil
+	case err == nil && (hook || resp.Status.Version != ""):
+		return resp.Status, nil
 	}
 	notRunning := isDialError(err)
 	if err != nil && !notRunning {
 		return pgbouncer.Status{}, err
 	}
 	port := settings.Config.Pooler.Port
-	if holder := instance.PortHolder(settings.Config.Host, port); holder != "" && !isOwn(holder, a.Status) && settings.Hook == nil {
+	if holder := instance.PortHolder(settings.Config.Host, port); holder != "" && !isOwn(holder, resp.Status) && settings.Hook == nil {
 		return pgbouncer.Status{}, fmt.Errorf("port %d is taken by %s: stop that, or choose another port in the "+
-			"pooler block (Debian's package starts a PgBouncer of its own; to stop it: "+
+			"pooler block (Debian's package starts its own PgBouncer; to stop it: "+
 			"systemctl disable --now pgbouncer)", port, holder)
 	}
 	if !notRunning {
-		return a.Status, nil
+		return resp.Status, nil
 	}
 	if err := s.spawn(ctx, settings, as); err != nil {
 		return pgbouncer.Status{}, err
@@ -125,11 +125,11 @@ func (s *service) spawn(ctx context.Context, settings pgbouncer.Settings, as sys
 		return err
 	}
 	defer out.Close()
-	what := "write"
+	role := "write"
 	if s.reads {
-		what = "read"
+		role = "read"
 	}
-	cmd := exec.Command(s.cfg.Command[0], append(slices.Clone(s.cfg.Command[1:]), what)...)
+	cmd := exec.Command(s.cfg.Command[0], append(slices.Clone(s.cfg.Command[1:]), role)...)
 	cmd.Dir, cmd.Env = "/", []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C"}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), outWriter, logs
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Credential: as.Credential()}
@@ -174,20 +174,20 @@ func (s *service) hold(ctx context.Context, p *spec.Pooler) ([]pooling.OpenTrans
 	limit := p.HoldTimeout.Std()
 	ctx, cancel := context.WithTimeout(ctx, limit+requestTimeout)
 	defer cancel()
-	a, err := (pgbouncer.Client{Dir: s.dir}).Hold(ctx, limit)
-	notRunning := a.Status.Problem != "" && !a.Status.Hook
-	if err != nil || a.Idle || notRunning || p.Mode != spec.PoolTransactions {
+	resp, err := (pgbouncer.Client{Dir: s.dir}).Hold(ctx, limit)
+	notRunning := resp.Status.Problem != "" && !resp.Status.Hook
+	if err != nil || resp.Idle || notRunning || p.Mode != spec.PoolTransactions {
 		return nil, err
 	}
 	if p.HoldTimeoutAction != spec.HoldFail {
 		s.cfg.Logger.Warn().Dur("waited", limit).
 			Msg("starting a planned change of the primary although transactions are open; they will be aborted")
 	}
-	if len(a.Open) == 0 {
-		a.Open = make([]pooling.OpenTransaction, 1) // a placeholder without details
+	if len(resp.Open) == 0 {
+		resp.Open = make([]pooling.OpenTransaction, 1) // a placeholder without details
 	}
-	for i := range a.Open {
-		a.Open[i].Pooler = s.cfg.Node
+	for i := range resp.Open {
+		resp.Open[i].Pooler = s.cfg.Node
 	}
-	return a.Open, nil
+	return resp.Open, nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestClientsWaitForTheWholePauseOfAnUpgrade(t *testing.T) {
+func TestClientsAreHeldForTheWholeWritePauseOfAnUpgrade(t *testing.T) {
 	synctest.Test(t, testPauseOfAnUpgrade)
 }
 

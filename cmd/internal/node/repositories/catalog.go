@@ -19,7 +19,7 @@ type Listed struct {
 
 // list returns the backups of all systems in a repository, oldest first.
 func list(ctx context.Context, r *backup.Repository) ([]Listed, error) {
-	if _, err := r.Owner(ctx); err != nil { // an unmounted repository is not an empty one
+	if _, err := r.Owner(ctx); err != nil { // distinguishes an unmounted repository from an empty one
 		return nil, err
 	}
 	systems, err := r.Systems(ctx)
@@ -95,8 +95,8 @@ func CatalogEntry(e backup.Entry, history wal.ClusterHistory) state.CatalogBacku
 	return c
 }
 
-// HistoryOf returns the timeline history of the cluster, as far as its repository has it. If the
-// history cannot be read, it is empty: the backups can be used without it.
+// HistoryOf returns the timeline history of the cluster that is stored in its repository. It returns an empty history
+// if that cannot be read, because the backups can be used without it.
 func HistoryOf(ctx context.Context, r *backup.Repository) wal.ClusterHistory {
 	history, err := wal.ReadClusterHistory(ctx, r, 0)
 	if err != nil {

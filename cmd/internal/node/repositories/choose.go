@@ -28,8 +28,9 @@ func FindBackup(entries []backup.Entry, idOrName string, history wal.ClusterHist
 	return found, ok
 }
 
-// LatestBackup returns the newest authentic backup that is not on an abandoned timeline. Unlike ChooseBackup, it does
-// not skip a damaged one, so that it can be examined. The entries are in order of time.
+// LatestBackup returns the newest authentic backup that is not on an abandoned timeline, or an error if there is none.
+// Unlike ChooseBackup, it does not skip a damaged one, so that it can be examined. The entries must be sorted oldest
+// first.
 func LatestBackup(entries []backup.Entry, history wal.ClusterHistory) (backup.Entry, error) {
 	for _, e := range slices.Backward(entries) {
 		if !e.Unauthenticated && !isAbandoned(e, history) {
@@ -38,7 +39,7 @@ func LatestBackup(entries []backup.Entry, history wal.ClusterHistory) (backup.En
 	}
 	switch {
 	case len(entries) == 0:
-		return backup.Entry{}, errors.New("there is no backup yet: ramctrl backup create makes one")
+		return backup.Entry{}, errors.New("there is no backup yet: take one with ramctrl backup create")
 	case slices.ContainsFunc(entries, func(e backup.Entry) bool { return !e.Unauthenticated }):
 		return backup.Entry{}, errors.New("every backup is on an abandoned timeline: " +
 			"take a new one with ramctrl backup create, or name one from ramctrl backup list")
@@ -66,7 +67,7 @@ func ChooseBackup(entries []backup.Entry, id string, target state.RecoveryTarget
 		}
 		return named, nil
 	}
-	explanation := "there is none; make one with ramctrl backup create"
+	explanation := "there is none; take one with ramctrl backup create"
 	for _, e := range slices.Backward(entries) {
 		reason := unsuitableReason(e, target)
 		if reason == "" && e.Unauthenticated {

@@ -91,7 +91,7 @@ func (r *fileReader) Read(p []byte) (int, error) {
 		c := chunk{offset: int64(r.next) * blocks.Size}
 		c.content = make([]byte, min(r.file.Size-c.offset, chunkBlocks*blocks.Size))
 		request, end := blocks.Request{File: r.file, To: c}, min(r.next+chunkBlocks, r.file.Blocks())
-		if r.file.Blocks() > chunkBlocks { // a whole file is read without the digests of its blocks
+		if r.file.Blocks() > chunkBlocks { // reading a whole file does not need the digests of its blocks
 			for block := r.next; block < end; block++ {
 				request.Blocks = append(request.Blocks, block)
 			}

@@ -24,7 +24,7 @@ func TestOpenFilesReadsLargeAndFragmentedFiles(t *testing.T) {
 	must(err)
 	defer r.Close()
 	must(r.Claim(t.Context(), backup.Owner{ClusterID: "1", SystemID: 1}))
-	// Blocks of zeros are not stored, so each other block is an extent of its own.
+	// Blocks of zeros are not stored, so each of the other blocks is a separate extent.
 	large, random := make([]byte, (chunkBlocks+10)*blocks.Size+100), rand.NewChaCha8([32]byte{})
 	for at := len(large) - 100; at > 0; at -= 9 * blocks.Size {
 		_, _ = random.Read(large[at:][:100])

@@ -31,8 +31,7 @@ type Set struct {
 	Retry backup.Retry
 	// System selects the database system whose backups and WAL the Set opens. Zero is the cluster's current one.
 	System pg.SystemID
-	// stateDir is a directory of this host. It has a small file for each repository that the
-	// cluster has written to.
+	// stateDir is a local directory with a marker file for each repository that the cluster has written to.
 	stateDir string
 }
 

@@ -24,7 +24,7 @@ func TestChoose(t *testing.T) {
 	later := append(entries[:2:2], backupOf("new", 13, 2, 0x400))
 	forged := append(later[:3:3], backupOf("forged", 14, 2, 0x410), backupOf("allowed", 15, 2, 0x420))
 	forged[3].Unauthenticated, forged[3].Rejected, forged[4].Unauthenticated = true, "not authenticated", true
-	named := append(forged[:5:5], backupOf("first", 16, 2, 0x430), backupOf("second", 17, 2, 0x440), backupOf("strange", 18, 2, 0x450))
+	named := append(forged[:5:5], backupOf("first", 16, 2, 0x430), backupOf("second", 17, 2, 0x440), backupOf("unauthenticated", 18, 2, 0x450))
 	named[5].Name, named[6].Name, named[7].Name, named[7].Unauthenticated = "before-migration", "before-migration", "before-migration", true
 	history, _, err := wal.ParseClusterHistory(2, "1\t0/300\tno recovery target specified\n")
 	if err != nil {
@@ -44,8 +44,8 @@ func TestChoose(t *testing.T) {
 		{"not one on an abandoned timeline, even if the target is later", entries, "", state.RecoveryTarget{LSN: 0x600}, history, "old"},
 		{"any backup if the cluster was never restored", entries, "", state.RecoveryTarget{}, wal.ClusterHistory{}, "abandoned"},
 		{"a backup on an abandoned timeline if it is named", entries, "abandoned", state.RecoveryTarget{}, history, "abandoned"},
-		{"no named one that ended after the target", entries, "abandoned", state.RecoveryTarget{Time: at(1)}, history, "after that"},
-		{"no named one that does not exist", entries, "other", state.RecoveryTarget{}, history, "no backup"},
+		{"an error if the named backup ended after the target", entries, "abandoned", state.RecoveryTarget{Time: at(1)}, history, "after that"},
+		{"an error if the named backup does not exist", entries, "other", state.RecoveryTarget{}, history, "no backup"},
 		{"the newest authentic one", forged, "latest", state.RecoveryTarget{}, history, "new"},
 		{"never a forged backup, even if it is named", forged, "forged", state.RecoveryTarget{}, history, "not authenticated"},
 		{"an unauthenticated backup if it is allowed and named", forged, "allowed", state.RecoveryTarget{}, history, "allowed"},
@@ -69,7 +69,7 @@ func TestLatestIsNotOnAnAbandonedTimeline(t *testing.T) {
 	entries := []backup.Entry{
 		{ID: "old", Name: "nightly", Timeline: 1, StopLSN: 0x100},
 		{ID: "abandoned", Name: "nightly", Timeline: 1, StopLSN: 0x500},
-		{ID: "only of its name", Name: "manual", Timeline: 1, StopLSN: 0x600},
+		{ID: "uniquely named", Name: "manual", Timeline: 1, StopLSN: 0x600},
 	}
 	if got, err := LatestBackup(entries, history); got.ID != "old" {
 		t.Errorf("latest is %q, %v", got.ID, err)
@@ -77,7 +77,7 @@ func TestLatestIsNotOnAnAbandonedTimeline(t *testing.T) {
 	if _, err := LatestBackup(entries[1:], history); err == nil || !strings.Contains(err.Error(), "abandoned timeline") {
 		t.Errorf("with only abandoned backups: %v", err)
 	}
-	for requested, want := range map[string]string{"nightly": "old", "abandoned": "abandoned", "manual": "only of its name"} {
+	for requested, want := range map[string]string{"nightly": "old", "abandoned": "abandoned", "manual": "uniquely named"} {
 		if got, _ := FindBackup(entries, requested, history); got.ID != want {
 			t.Errorf("%q is %q, want %q", requested, got.ID, want)
 		}
@@ -85,10 +85,10 @@ func TestLatestIsNotOnAnAbandonedTimeline(t *testing.T) {
 }
 
 func TestBackupsBeforeTheFirstWriteAndAfterAnUnmount(t *testing.T) {
-	place := spec.NewRepository("main")
+	block := spec.NewRepository("main")
 	dir := filepath.Join(t.TempDir(), "repository")
-	place.URL = "file://" + dir
-	rec := &state.Record{Cluster: "test", ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{place}}}
+	block.URL = "file://" + dir
+	rec := &state.Record{Cluster: "test", ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{block}}}
 	repositories := New(func() *state.Record { return rec }, t.TempDir())
 	repository, err := repositories.Open(t.Context(), "main")
 	if err != nil {

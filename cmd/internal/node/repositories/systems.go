@@ -10,9 +10,9 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Locate returns the repository of the system that holds the backup with the given ID. It returns r if r holds the
-// backup, if no system does, or if idOrName is not an ID: a name or "latest" never selects a backup from before a major
-// upgrade. The result shares its connections with r. Locate returns an error if the repository cannot be read.
+// Locate returns the repository of the system that contains the backup with the given ID. It returns r if r contains
+// the backup, if no system does, or if idOrName is not an ID: a name or "latest" never selects a backup from before a
+// major upgrade. The result shares its connections with r. Locate returns an error if the repository cannot be read.
 func Locate(ctx context.Context, r *backup.Repository, idOrName string) (*backup.Repository, error) {
 	if ident.ValidID(idOrName) != nil {
 		return r, nil

@@ -95,7 +95,7 @@ func TestConnectionThatReadsNoResponseIsClosed(t *testing.T) {
 func TestIdleConnectionIsClosed(t *testing.T) {
 	for name, text := range map[string]string{
 		"in the middle of a request": "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhalf",
-		"after a request":             "GET / HTTP/1.1\r\nHost: a\r\n\r\n",
+		"after a request":            "GET / HTTP/1.1\r\nHost: a\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -50,19 +50,19 @@ func TestRequestsAfterARestartWaitForTheAppliedRules(t *testing.T) {
 func TestRequestsWhileTheMembershipIsReplaced(t *testing.T) {
 	const check, status = "/primary", "/api/v1/status"
 	for name, test := range map[string]struct {
-		end        error
-		opened     time.Duration // the time until the next membership
-		path       string
-		want       int
-		text       string
-		after      time.Duration
+		end      error
+		opened   time.Duration // the time until the next membership
+		path     string
+		want     int
+		text     string
+		after    time.Duration
 		hasRules bool
 	}{
-		"a health check waits while Raft is reopened":            {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
+		"a health check waits while Raft is reopened":                {errOldTimeouts, time.Second, check, 200, "", time.Second, true},
 		"a request with a token waits too":                           {errOldTimeouts, time.Second, status, 200, "", time.Second, true},
 		"a health check times out":                                   {errOldTimeouts, time.Minute, check, 503, "", interruptionTimeout, true},
 		"a request that times out does not report a missing cluster": {errOldTimeouts, time.Minute, status, 503, "this ramd is starting", interruptionTimeout, true},
-		"a removed node responds to health checks immediately":           {errRemoved, time.Minute, check, 503, "", 0, false},
+		"a removed node responds to health checks immediately":       {errRemoved, time.Minute, check, 503, "", 0, false},
 		"a node that was removed has no cluster":                     {errRemoved, time.Minute, status, 503, "has not been formed", 0, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -15,11 +15,11 @@ func TestChangeOfTheHostAddressIsDetected(t *testing.T) {
 		return []net.Addr{loopback, &net.IPNet{IP: net.IPv4(172, 18, 0, last), Mask: net.CIDRMask(16, 32)}}
 	}
 	for _, c := range []struct {
-		rule              string
-		listening         string
-		own               []net.Addr
-		resolvesTo           string // the address of the node's host name
-		want              string
+		rule       string
+		listening  string
+		own        []net.Addr
+		resolvesTo string // the address of the node's host name
+		want       string
 		mayResolve bool
 	}{
 		{"the address is unchanged", "172.18.0.5", has(5), "172.18.0.7", "<nil>", false},

@@ -27,13 +27,13 @@ import (
 // the primary. It also makes the corresponding calls to other voters, for the agent (agent.Voters) and the leader's
 // loop (leader.Peers).
 type voter struct {
-	name   string
+	name     string
 	timeouts func() agent.Timeouts
-	store  statestore.Store
-	raft   *raftstore.Store
-	leader *leading
-	client peer.Client
-	log    zerolog.Logger
+	store    statestore.Store
+	raft     *raftstore.Store
+	leader   *leading
+	client   peer.Client
+	log      zerolog.Logger
 
 	heartbeats *detector.Heartbeats
 	prober     *detector.Prober

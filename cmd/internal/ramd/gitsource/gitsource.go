@@ -57,7 +57,7 @@ type Config struct {
 type Loop struct {
 	cfg     Config
 	running sync.Mutex    // held by Run, whose next call may begin before the last one has ended
-	wake    chan struct{} // holds at most one value
+	wake    chan struct{} // capacity 1
 
 	mu sync.Mutex // guards the fields below
 	// requested counts the requests for a fetch, and served those whose fetch has been processed.
@@ -71,7 +71,7 @@ type Loop struct {
 // New returns a Loop that does nothing until Run is called.
 func New(cfg Config) *Loop { return &Loop{cfg: cfg, wake: make(chan struct{}, 1)} }
 
-// Sync requests a fetch and returns at once. Requests that arrive during a fetch share the next one.
+// Sync requests a fetch and returns immediately. Requests that arrive during a fetch share the next one.
 func (l *Loop) Sync() {
 	l.mu.Lock()
 	l.requested++
@@ -106,7 +106,7 @@ func (l *Loop) Head() *spec.Cluster {
 type result struct {
 	serves    uint64       // Loop.requested when the fetch began
 	rules     *spec.Source // nil if the fetch was canceled
-	basis     basis        // of the cluster state when the fetch began
+	basis     basis        // the basis when the fetch began
 	candidate gitsync.Candidate
 	err       error
 }
@@ -301,7 +301,7 @@ func (l *Loop) propose(ctx context.Context, rec *state.Record, u *state.UpdateSo
 		return rec, nil
 	}
 	if err := ctx.Err(); err != nil {
-		return rec, err // the checks on the hosts were cut short
+		return rec, err // the checks on the hosts were interrupted
 	}
 	cmd := state.Command{At: time.Now().UTC(), By: l.cfg.Node, UpdateSource: u}
 	if u.Accept != nil {

@@ -30,7 +30,7 @@ func newFixture(t *testing.T) *fixture {
 	return f
 }
 
-// writeSpec writes a spec whose work_mem is the variable mem into dir, with further attributes of its source block.
+// writeSpec writes a spec into dir. Its work_mem is the variable mem, and source is added to its source block.
 func (f *fixture) writeSpec(dir, source string) {
 	f.Write(dir+"/cluster.hcl", fmt.Sprintf(`variable "mem" { default = "1MB" }
 variable "env" { default = "none" }
@@ -112,7 +112,7 @@ func TestACommitIsEvaluatedWithItsOwnPathAndVarFiles(t *testing.T) {
 	f.wantInvalid("the path moved does not exist")
 }
 
-func TestSignaturesAreJudgedByThePreviousCommit(t *testing.T) {
+func TestSignaturesAreCheckedAgainstThePreviousCommitsSigners(t *testing.T) {
 	if testing.Short() {
 		t.Skip("integration test")
 	}

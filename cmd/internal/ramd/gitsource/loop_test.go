@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/spec/gitrepo/gittest"
 )
 
-// memory is the Store and the Leader of a loop whose rounds the test runs.
+// memory is an in-memory Store and Leader.
 type memory struct{ rec *state.Record }
 
 func (m *memory) Record() *state.Record    { return m.rec }

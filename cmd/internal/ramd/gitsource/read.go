@@ -25,7 +25,7 @@ const (
 	inspectTimeout = 5 * time.Minute
 	// maxSignersBytes limits the allowed_signers file, which is stored in the cluster state.
 	maxSignersBytes = 256 << 10
-	// maxEvaluations limits how often a spec is evaluated again because it names another path or other var_files.
+	// maxEvaluations limits how often a spec is re-evaluated because it names a different path or var_files.
 	maxEvaluations = 3
 )
 
@@ -100,9 +100,9 @@ func (r Reader) fetch(ctx context.Context, s spec.Source) (*gitrepo.Mirror, stat
 	return mirror, state.Commit{ID: head.ID, Author: head.Author, Subject: head.Subject, Tag: tag}, err
 }
 
-// First returns the spec at the head of a source, with which a ramd finds its node and the other members. It uses a
-// temporary mirror instead of Dir, and verifies no signature: the leader does that before it applies a commit. It
-// returns an error if the fetch fails, or the spec is invalid or has no source block.
+// First returns the spec at the head of a source, from which a starting ramd determines its node and the other members.
+// It uses a temporary mirror instead of Dir, and verifies no signature: the leader does that before it applies a
+// commit. It returns an error if the fetch fails, or the spec is invalid or has no source block.
 func (r Reader) First(ctx context.Context, s spec.Source) (specfile.Loaded, error) {
 	tmp, err := os.MkdirTemp("", "ramd-git")
 	if err != nil {
@@ -274,7 +274,7 @@ func (r Reader) evaluate(ctx context.Context, mirror *gitrepo.Mirror, commit str
 		}
 		s = *next
 	}
-	return specfile.Loaded{}, invalidf("the path and var_files of the source block lead to a spec that names others again")
+	return specfile.Loaded{}, invalidf("the source block keeps redirecting to another path or other var_files; correct them")
 }
 
 // Ancestry locates a commit, given by its ID or a prefix, relative to the applied commit and the head. A commit that this

@@ -25,7 +25,7 @@ func (s Sender) setStatuses(ctx context.Context, n spec.Notify, m notify.Message
 		rejected, ok := errors.AsType[statusError](err)
 		switch {
 		case err == nil:
-		case ok && strings.Contains(response, "Cannot transition status"): // GitLab has this status already
+		case ok && strings.Contains(response, "Cannot transition status"): // GitLab already has this status
 		case ok && i < len(m.Statuses)-1 && (rejected.code == http.StatusNotFound || rejected.code == http.StatusUnprocessableEntity):
 			// A force-push removed the commit. A wrong URL causes the same error, but is detected at the last status.
 		default:

@@ -14,9 +14,9 @@ import (
 const (
 	// leaderlessInterval is the time between checks for a Raft leader.
 	leaderlessInterval = notify.LeaderlessLimit / 4
-	// leaderTime is how long the next leader has to notify receivers of the outage. After that, a node that was merely
-	// partitioned notifies them itself.
-	leaderTime = 15 * time.Second
+	// recoveryDelay is how long the next leader has to notify receivers of the outage. After that, a node that was
+	// merely partitioned notifies them itself.
+	recoveryDelay = 15 * time.Second
 )
 
 // WatchLeader notifies the receivers when this node has had no Raft leader for notify.LeaderlessLimit, and again when
@@ -84,7 +84,7 @@ func (n *Notifier) notifyLeaderless(ctx context.Context, before *state.Record, b
 // notifyRecovery notifies a receiver that this node has a Raft leader again, unless that leader does so.
 func (n *Notifier) notifyRecovery(ctx context.Context, before *state.Record, block spec.Notify) (delivered bool) {
 	since := time.Now()
-	if !clock.Sleep(ctx, leaderTime) {
+	if !clock.Sleep(ctx, recoveryDelay) {
 		return false
 	}
 	delivered = n.sendWithRetries(ctx, block, func() (notify.Message, bool) {
@@ -96,8 +96,8 @@ func (n *Notifier) notifyRecovery(ctx context.Context, before *state.Record, blo
 	return delivered
 }
 
-// sendWithRetries sends a message with retries, and reports whether it was delivered. It gives up when ctx is done or
-// message returns false.
+// sendWithRetries sends a message with retries, and reports whether it was delivered. It stops retrying when ctx is
+// done or message returns false.
 func (n *Notifier) sendWithRetries(ctx context.Context, block spec.Notify, message func() (notify.Message, bool)) bool {
 	for failures := 1; ; failures++ {
 		m, ok := message()

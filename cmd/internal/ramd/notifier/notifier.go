@@ -50,12 +50,12 @@ type Config struct {
 // Notifier delivers notifications. It is safe for concurrent use.
 type Notifier struct {
 	cfg     Config
-	running sync.Mutex // held by Run, of which the next call may begin before the last one has ended
+	running sync.Mutex // held by Run, whose next call may begin before the last one has ended
 
 	mu        sync.Mutex           // guards the fields below
 	receivers map[string]*receiver // by the name of the notify block
 	savedAt   time.Time
-	wake      chan struct{} // holds at most one value and is never closed
+	wake      chan struct{} // capacity 1; never closed
 }
 
 // receiver is this leader's delivery state for one notify block.
@@ -167,7 +167,7 @@ func (n *Notifier) sendDue(ctx context.Context, sending *sync.WaitGroup, rec *st
 func (n *Notifier) send(ctx context.Context, r *receiver, block spec.Notify, m notify.Message, after state.DeliveryPosition) {
 	_, err := n.cfg.Send(ctx, block, m)
 	if ctx.Err() != nil {
-		return // the next leader takes care of it
+		return // the next leader resends the message
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()

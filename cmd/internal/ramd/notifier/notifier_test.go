@@ -21,7 +21,7 @@ type store struct {
 	mu      sync.Mutex // guards the fields below
 	rec     *state.Record
 	changed chan struct{}
-	saves   int // of the delivery progress
+	saves   int // number of times that the delivery progress was saved
 }
 
 func newStore(t *testing.T, blocks ...spec.Notify) *store {
@@ -62,7 +62,7 @@ func (s *store) Propose(_ context.Context, cmd state.Command) error {
 	return nil
 }
 
-func (s *store) happen(t *testing.T, message string) {
+func (s *store) addEvent(t *testing.T, message string) {
 	t.Helper()
 	events := []state.Event{{Kind: state.EventDisk, Severity: state.Warning, Message: message}}
 	if err := s.Propose(t.Context(), state.Command{At: time.Now(), Progress: &state.Progress{Events: events}}); err != nil {
@@ -72,16 +72,16 @@ func (s *store) happen(t *testing.T, message string) {
 
 // inbox collects delivered messages. Delivery fails while down is set.
 type inbox struct {
-	mu    sync.Mutex // guards the fields below
-	down  bool
-	got   []string
-	tries int
+	mu       sync.Mutex // guards the fields below
+	down     bool
+	got      []string
+	attempts int
 }
 
 func (i *inbox) send(_ context.Context, n spec.Notify, m notify.Message) (string, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.tries++
+	i.attempts++
 	if i.down {
 		return "", errors.New("it is down")
 	}
@@ -97,10 +97,10 @@ func (i *inbox) setDown(down bool) {
 	i.down = down
 }
 
-func (i *inbox) counts() (tries, got int) {
+func (i *inbox) counts() (attempts, got int) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	return i.tries, len(i.got)
+	return i.attempts, len(i.got)
 }
 
 func (i *inbox) want(t *testing.T, want ...string) {
@@ -126,16 +126,16 @@ func TestNextLeaderResumesDelivery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat")), &inbox{}
 		_, end := lead(t, s, box)
-		s.happen(t, "one")
-		s.happen(t, "two")
+		s.addEvent(t, "one")
+		s.addEvent(t, "two")
 		time.Sleep(time.Minute)
 		box.want(t, "chat one", "chat two")
 		box.setDown(true)
-		s.happen(t, "three")
+		s.addEvent(t, "three")
 		time.Sleep(time.Minute)
 		end()
 		box.setDown(false)
-		s.happen(t, "four")
+		s.addEvent(t, "four")
 		_, end = lead(t, s, box)
 		defer end()
 		time.Sleep(time.Minute)
@@ -148,13 +148,13 @@ func TestFailingReceiverIsRetriedAndReported(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat")), &inbox{down: true}
 		n, end := lead(t, s, box)
 		defer end()
-		s.happen(t, "one")
+		s.addEvent(t, "one")
 		time.Sleep(time.Hour)
 		if now := n.Status(s.Record()); len(now) != 1 || now[0].Failure != "it is down" || now[0].Waiting != 1 || time.Since(now[0].FailingSince) < 59*time.Minute {
 			t.Errorf("the status is %+v", now)
 		}
-		if tries, _ := box.counts(); tries < 60 || tries > 70 {
-			t.Errorf("%d tries in an hour", tries)
+		if attempts, _ := box.counts(); attempts < 60 || attempts > 70 {
+			t.Errorf("%d attempts in an hour", attempts)
 		}
 		box.setDown(false)
 		time.Sleep(time.Minute)
@@ -165,13 +165,13 @@ func TestFailingReceiverIsRetriedAndReported(t *testing.T) {
 	})
 }
 
-func TestAReceiverThatWaitsForNothingDoesNotFail(t *testing.T) {
+func TestFailureIsClearedWhenNoEventIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		chat := spec.NewNotify("chat")
 		s, box := newStore(t, chat), &inbox{down: true}
 		n, end := lead(t, s, box)
 		defer end()
-		s.happen(t, "one")
+		s.addEvent(t, "one")
 		time.Sleep(time.Minute)
 		if now := n.Status(s.Record()); len(now) != 1 || now[0].Failure == "" {
 			t.Fatalf("the status is %+v", now)
@@ -196,7 +196,7 @@ func TestProgressIsSavedRarely(t *testing.T) {
 		_, end := lead(t, s, box)
 		defer end()
 		for range 60 {
-			s.happen(t, "x")
+			s.addEvent(t, "x")
 			time.Sleep(time.Second)
 		}
 		time.Sleep(time.Minute)
@@ -253,13 +253,13 @@ func TestLeaderlessNodeReportsOutageAndRecoveryOnce(t *testing.T) {
 		time.Sleep(5 * time.Second) // an election
 		setLeader(true)
 		time.Sleep(time.Minute)
-		if tries, _ := box.counts(); tries != 0 {
+		if attempts, _ := box.counts(); attempts != 0 {
 			t.Error("an election was reported as an outage")
 		}
 		setLeader(false)
 		time.Sleep(time.Minute)
-		if tries, _ := box.counts(); tries < 3 {
-			t.Errorf("%d tries in a minute", tries)
+		if attempts, _ := box.counts(); attempts < 3 {
+			t.Errorf("%d attempts in a minute", attempts)
 		}
 		setLeader(true)
 		time.Sleep(time.Minute)
@@ -316,7 +316,7 @@ func TestAlertIsRepeatedUntilThereIsALeader(t *testing.T) {
 	})
 }
 
-// Its host was switched off for a day.
+// The node's host was powered off for a day.
 func TestAStartingNodeWaitsForALeaderFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, box := newStore(t, spec.NewNotify("chat")), &inbox{}

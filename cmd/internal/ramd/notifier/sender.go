@@ -97,7 +97,7 @@ func (s Sender) request(ctx context.Context, n spec.Notify, method, subpath stri
 			text = strings.ReplaceAll(text, token, "...")
 		}
 		if n.URLFile != "" {
-			text = without(text, to)
+			text = redactURL(text, to)
 		}
 		return text
 	}
@@ -176,8 +176,8 @@ func (s Sender) address(n spec.Notify) (*url.URL, error) {
 // minSecret is the minimum length of a URL component that is treated as a secret.
 const minSecret = 6
 
-// without removes every part of a URL except the host from text. Some servers echo the URL in their responses.
-func without(text string, address *url.URL) string {
+// redactURL removes every part of a URL except the host from text. Some servers echo the URL in their responses.
+func redactURL(text string, address *url.URL) string {
 	secrets := []string{address.String(), address.RequestURI()}
 	words := func(s string) []string {
 		return strings.FieldsFunc(s, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })

@@ -55,7 +55,7 @@ func TestSecretURLIsRedacted(t *testing.T) {
 		case r.URL.RawQuery == "":
 			http.Error(w, "Cannot POST "+r.URL.Path+strings.Repeat(" ", 300)+"at all\nsecond line", http.StatusNotFound)
 		default:
-			fmt.Fprint(w, "what only this host can read")
+			fmt.Fprint(w, "internal data")
 		}
 	}))
 	defer server.Close()
@@ -63,7 +63,7 @@ func TestSecretURLIsRedacted(t *testing.T) {
 	closed.Close()
 	n := spec.NewNotify("chat")
 	n.URLFile = filepath.Join(dir, "chat.url")
-	for _, c := range []struct{ address, answer, err string }{
+	for _, c := range []struct{ address, reply, err string }{
 		{server.URL + secretPath + "?ok", "HTTP 200 OK", ""},
 		{server.URL + secretPath, "Cannot POST ...", "returned HTTP 404 Not Found"},
 		{server.URL + secretPath + "?moved=1", "", "ramd does not follow"},
@@ -76,7 +76,7 @@ func TestSecretURLIsRedacted(t *testing.T) {
 		}
 		reply, err := send(t, s, n)
 		output := fmt.Sprint(reply, " ", err)
-		if reply != c.answer || (err == nil) != (c.err == "") || !strings.Contains(output, c.err) || strings.Contains(output, "x1x2x3") || strings.Contains(output, "T0AAAAAAA") {
+		if reply != c.reply || (err == nil) != (c.err == "") || !strings.Contains(output, c.err) || strings.Contains(output, "x1x2x3") || strings.Contains(output, "T0AAAAAAA") {
 			t.Errorf("%s: %s", c.address, output)
 		}
 	}
@@ -87,7 +87,7 @@ func TestSecretURLIsRedacted(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.Check(n); err == nil || !strings.Contains(err.Error(), "chmod 0600") {
-		t.Errorf("a file that all can read: %v", err)
+		t.Errorf("a world-readable file: %v", err)
 	}
 }
 

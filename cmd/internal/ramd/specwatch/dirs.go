@@ -20,7 +20,7 @@ func dirsOf(path string, loaded specfile.Loaded) []string {
 	return slices.Compact(dirs)
 }
 
-// linkDirs returns the directories of a file and of each link on the way to it.
+// linkDirs returns the directories that contain a file and each symbolic link in its path.
 func linkDirs(path string) []string {
 	abs, err := filepath.Abs(path)
 	if err != nil {
@@ -48,7 +48,7 @@ func linkDirs(path string) []string {
 }
 
 // checkoutLock returns the path of index.lock if the Git work tree that contains path has one, or else "". Git holds
-// this lock while it writes the files of a checkout, and leaves it behind if it is killed meanwhile.
+// this lock while it writes the files of a checkout, and does not remove it if it is killed meanwhile.
 //
 // See https://git-scm.com/docs/gitrepository-layout.
 func checkoutLock(path string) string {

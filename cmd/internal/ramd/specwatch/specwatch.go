@@ -54,11 +54,11 @@ type Store interface {
 
 // Config describes the file and the cluster. All fields are required.
 type Config struct {
-	Path string // of the spec file
+	Path string // path of the spec file
 	Load func(context.Context) (specfile.Loaded, hclspec.Diagnostics, error)
 
 	Node    string // the local node
-	DataDir string // of ramd
+	DataDir string // ramd's own directory
 	Store   Store
 	// IsMember reports whether this node belongs to the Raft group.
 	IsMember func() bool
@@ -74,19 +74,19 @@ type Config struct {
 
 // Run watches the file until ctx is done. It returns an error only if the file system watcher closes unexpectedly.
 func Run(ctx context.Context, cfg Config) error {
-	signals, err := fsnotify.NewWatcher()
+	events, err := fsnotify.NewWatcher()
 	if err != nil {
 		// The host may have run out of inotify instances (fs.inotify.max_user_instances). Fall back to polling.
 		cfg.Logger.Warn().Err(err).Str("file", cfg.Path).Dur("interval", pollInterval).
 			Msg("file system notifications are unavailable; polling the spec file instead")
 		return run(ctx, cfg, &fsnotify.Watcher{})
 	}
-	defer signals.Close()
-	return run(ctx, cfg, signals)
+	defer events.Close()
+	return run(ctx, cfg, events)
 }
 
-// run reads the file whenever signals has an event. The zero Watcher has none.
-func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
+// run reads the file whenever events has an event, and periodically. The zero Watcher has no events.
+func run(ctx context.Context, cfg Config, events *fsnotify.Watcher) error {
 	w := watcher{Config: cfg, baseline: loadBaseline(cfg.DataDir)}
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
@@ -97,7 +97,7 @@ func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case _, ok := <-signals.Events:
+		case _, ok := <-events.Events:
 			if !ok {
 				return errors.New("the spec file watcher closed unexpectedly")
 			}
@@ -109,17 +109,17 @@ func run(ctx context.Context, cfg Config, signals *fsnotify.Watcher) error {
 				next.Reset(revisionDelay)
 			}
 			continue
-		case err := <-signals.Errors:
+		case err := <-events.Errors:
 			w.Logger.Warn().Err(err).Str("file", w.Path).Msg("could not watch the spec file; polling it instead")
 			continue
 		case <-ticker.C:
 		case <-next.C:
 		}
-		w.firstSignal = time.Time{}
+		w.firstEvent = time.Time{}
 		if retry := w.check(ctx); retry > 0 {
 			next.Reset(retry)
 		}
-		w.watchDirs(signals)
+		w.watchDirs(events)
 	}
 }
 
@@ -137,40 +137,39 @@ type watcher struct {
 	held          string // digest of the content that awaits approval
 	dirs          []string
 	revision      uint64 // the current revision when the cluster state was last read
-	// firstSignal is the time of the first signal since the file was read; zero if there was
-	// none.
-	firstSignal time.Time
+	// firstEvent is the time of the first file system event since the file was read; zero if there was none.
+	firstEvent time.Time
 }
 
-// delay returns how long to wait after a signal before the file is read.
+// delay returns how long to wait after an event before the file is read.
 func (w *watcher) delay(now time.Time) time.Duration {
-	if w.firstSignal.IsZero() {
-		w.firstSignal = now
+	if w.firstEvent.IsZero() {
+		w.firstEvent = now
 	}
-	return min(quietTime, max(0, w.firstSignal.Add(maxDelay).Sub(now)))
+	return min(quietTime, max(0, w.firstEvent.Add(maxDelay).Sub(now)))
 }
 
 // watchDirs watches the directories of all files that the spec was read from, and of the links to them. A watch on a
 // file itself would be lost when the file is replaced.
-func (w *watcher) watchDirs(signals *fsnotify.Watcher) {
-	if signals.Events == nil {
+func (w *watcher) watchDirs(events *fsnotify.Watcher) {
+	if events.Events == nil {
 		return
 	}
 	for _, dir := range w.dirs {
-		if !slices.Contains(signals.WatchList(), dir) {
-			// A directory that does not exist is tried again at the next interval.
-			_ = signals.Add(dir)
+		if !slices.Contains(events.WatchList(), dir) {
+			// A directory that does not exist is retried at the next poll.
+			_ = events.Add(dir)
 		}
 	}
-	for _, dir := range signals.WatchList() {
+	for _, dir := range events.WatchList() {
 		if !slices.Contains(w.dirs, dir) {
-			_ = signals.Remove(dir)
+			_ = events.Remove(dir)
 		}
 	}
 }
 
 // check reads the file and proposes an edit to the leader. It returns the delay before a retry, or zero to wait for the
-// next signal or poll.
+// next event or poll.
 func (w *watcher) check(ctx context.Context) time.Duration {
 	if !w.IsMember() || !w.Store.Record().Formed() {
 		return retryDelay
@@ -211,7 +210,7 @@ func (w *watcher) decide(ctx context.Context, loaded specfile.Loaded) time.Durat
 	if decision != filechange.Edited {
 		w.setEdit(nil)
 		if pending := rec.PendingSpec; decision == filechange.Current && pending != nil && pending.By == w.by() {
-			return w.propose(ctx, loaded, digest) // withdraws the edit that waits for approval
+			return w.propose(ctx, loaded, digest) // withdraws the edit that awaits approval
 		}
 	}
 	switch decision {
@@ -302,7 +301,7 @@ func (w *watcher) setBaseline(now filechange.Baseline) {
 	}
 	w.baseline = now
 	if err := saveBaseline(w.DataDir, now); err != nil {
-		w.Logger.Warn().Err(err).Msg("could not save which version the spec file holds; " +
+		w.Logger.Warn().Err(err).Msg("could not save the version of the spec file; " +
 			"after a restart of ramd its next edit may need ramctrl apply")
 	}
 }

@@ -26,7 +26,7 @@ type formed struct{}
 func (formed) Record() *state.Record    { return &state.Record{Format: state.RecordFormat} }
 func (formed) Changed() <-chan struct{} { return nil }
 
-func TestSpecFileIsReadWithoutSignals(t *testing.T) {
+func TestSpecFileIsPolledWithoutEvents(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -135,17 +135,17 @@ func (s *Service) Ready() { s.sendStatus("READY=1") }
 // Stopping notifies systemd that the service is shutting down.
 func (s *Service) Stopping() { s.sendStatus("STOPPING=1") }
 
-// KeepAlive feeds systemd's watchdog. It calls the works function several times per WatchdogSec; if a call blocks for
-// that long, systemd kills and restarts the process. KeepAlive returns when ctx is done, or immediately if the unit has
-// no watchdog.
-func (s *Service) KeepAlive(ctx context.Context, works func()) {
+// KeepAlive sends keep-alive notifications to systemd's watchdog. Before each one it calls check; if a call blocks for
+// WatchdogSec, systemd kills and restarts the process. KeepAlive returns when ctx is done, or immediately if the unit
+// has no watchdog.
+func (s *Service) KeepAlive(ctx context.Context, check func()) {
 	if s == nil || s.watchdog <= 0 {
 		return
 	}
 	tick := time.NewTicker(s.watchdog / 4)
 	defer tick.Stop()
 	for {
-		works()
+		check()
 		s.sendStatus("WATCHDOG=1")
 		select {
 		case <-tick.C:
