@@ -32,13 +32,11 @@ type JobRunner struct {
 	primary   primaryLogin
 }
 
-// NewJobRunner returns a JobRunner that uses the given PostgreSQL server and repositories.
-func NewJobRunner(m *Manager, r repositories.Set) JobRunner {
-	env := m.environment
-	env.repositories = r
+// NewJobRunner returns the JobRunner of the local server.
+func NewJobRunner(m *Manager) JobRunner {
 	return JobRunner{
-		environment: env, server: m.Server, latest: m.latest, passwords: m.passwords, archive: m.Archive,
-		primary: primaryLogin{env, m.latest, m.passwords},
+		environment: m.environment, server: m.Server, latest: m.latest, passwords: m.passwords, archive: m.Archive,
+		primary: primaryLogin{m.environment, m.latest, m.passwords},
 	}
 }
 

@@ -15,7 +15,7 @@ func TestPruneResumesAKilledPruneJob(t *testing.T) {
 	block := spec.NewRepository("main")
 	block.URL = "file://" + t.TempDir()
 	rec := &state.Record{Cluster: "test", ClusterID: "c1", SystemID: 7, Spec: &spec.Cluster{Repositories: []spec.Repository{block}}}
-	r := NewJobRunner(&Manager{}, repositories.New(func() *state.Record { return rec }, t.TempDir()))
+	r := JobRunner{environment: environment{repositories: repositories.New(func() *state.Record { return rec }, t.TempDir())}}
 	repository, err := r.repositories.OpenForWriting(t.Context(), "main")
 	if err != nil {
 		t.Fatal(err)

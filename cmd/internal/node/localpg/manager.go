@@ -95,6 +95,7 @@ func New(c Config) *Manager {
 		cluster: c.Spec.Name, node: c.Node.Name, stateDir: c.DataDir, guardCommand: c.GuardCommand, log: c.Logger,
 		repositories: repositories.New(c.Record, c.DataDir), closed: make(chan struct{}),
 	}
+	env.repositories.Allow = c.Host.CheckRepository
 	m := &Manager{
 		environment: env,
 		Lease:       &Lease{log: env.log, leaseDuration: c.Spec.Failover.Lease.Std()},

@@ -68,7 +68,7 @@ func (m *Manager) ServeClone(ctx context.Context, stream io.ReadWriteCloser, nod
 	defer debug.FreeOSMemory()
 	secrets, _ := m.passwords.secrets() // without them the login fails
 	err := take.Relay(ctx, stream, take.RelayOptions{
-		Request: request, Source: NewJobRunner(m, m.repositories).backupSource(), Password: secrets.Replication,
+		Request: request, Source: NewJobRunner(m).backupSource(), Password: secrets.Replication,
 		Logger: m.log,
 	})
 	if err != nil {

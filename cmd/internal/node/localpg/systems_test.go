@@ -28,7 +28,7 @@ func upgradedRepository(t *testing.T) JobRunner {
 	block := spec.NewRepository("main")
 	block.URL = "file://" + t.TempDir()
 	rec := &state.Record{Cluster: "test", ClusterID: "c1", Spec: &spec.Cluster{Repositories: []spec.Repository{block}}}
-	r := NewJobRunner(&Manager{}, repositories.New(func() *state.Record { return rec }, t.TempDir()))
+	r := JobRunner{environment: environment{repositories: repositories.New(func() *state.Record { return rec }, t.TempDir())}}
 	for i, id := range []string{beforeUpgrade, afterUpgrade} {
 		major := 15 + 3*i
 		rec.SystemID = pg.SystemID(major)

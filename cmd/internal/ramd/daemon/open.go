@@ -94,7 +94,7 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	host := hostfile.New(d.opts.HostFile, d.dataDir)
 	repos := repositories.New(m.store.Record, d.dataDir)
 	repos.Allow = host.CheckRepository
-	m.openAgent(repos, host)
+	m.openAgent(host)
 	m.sender = notifier.Sender{Transport: transport.NewExternal(), Host: host, Witness: m.host == nil, User: m.commandUser(host)}
 	m.notifier = notifier.New(notifier.Config{Node: name, Store: m.store, Send: m.sender.Send, Logger: m.logs.Component(logs.Leader)})
 	m.operator = &operator.Backend{
@@ -191,7 +191,7 @@ func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
 }
 
 // openAgent creates the agent and, unless this node is a witness, its PostgreSQL host.
-func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
+func (m *membership) openAgent(host hostfile.Host) {
 	cfg := agent.Config{
 		Name: m.start.Node.Name, Incarnation: m.raft.Incarnation(), Version: buildinfo.Short(),
 		Leader: m, Voters: m.voter, Ticker: &clock.Ticker{}, Timeouts: m.timeouts, Interval: reportInterval,
@@ -209,7 +209,7 @@ func (m *membership) openAgent(repos repositories.Set, host hostfile.Host) {
 			Record: m.store.Record, RequestClone: m.requestClone,
 			Logger: m.logs.Component(logs.Postgres), ArchiveLogger: m.logs.Component(logs.Archive),
 		})
-		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host, repos)
+		cfg.Host, cfg.JobRunner = m.host, localpg.NewJobRunner(m.host)
 		m.pooler = pooler.NewNode(pooler.Config{
 			Node: m.start.Node.Name, DataDir: m.dataDir, Command: m.opts.PoolerCommand,
 			Record: m.store.Record, Changed: m.store.Changed, Instance: m.host.Server.Instance,
