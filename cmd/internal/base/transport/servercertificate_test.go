@@ -198,9 +198,9 @@ func TestServerMustPresentItsCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {
-		rule  string
+		rule      string
 		presented *ServerCertificate
-		want  string
+		want      string
 	}{
 		{"the server's own certificate", &c, ""},
 		{"a different certificate of the same host", &newer, ErrOtherCertificate.Error()},

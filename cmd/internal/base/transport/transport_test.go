@@ -47,7 +47,7 @@ func TestListenErrors(t *testing.T) {
 	}
 	defer l.Close()
 	cases := map[string]struct {
-		is   error
+		is      error
 		message string
 	}{
 		l.Addr().String(): {syscall.EADDRINUSE, "choose another port"},
