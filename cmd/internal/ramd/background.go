@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -36,12 +37,9 @@ func daemonize(cmd *cobra.Command, program string, f startFlags) error {
 	}
 	defer out.Close()
 	logStart, _ := out.Seek(0, io.SeekEnd)
-	args := []string{}
-	for _, arg := range os.Args[1:] {
-		if arg != "--daemonize" && !strings.HasPrefix(arg, "--daemonize=") {
-			args = append(args, arg)
-		}
-	}
+	args := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(arg string) bool {
+		return arg == "--daemonize" || strings.HasPrefix(arg, "--daemonize=")
+	})
 	child := exec.Command(program, args...)
 	child.Env = append(os.Environ(), "RAMD_DAEMONIZE=false")
 	child.Stdout, child.Stderr = out, out

@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
+	"github.com/ramhq/ram/cmd/internal/ramd/daemon"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/pgbouncer"
 	"github.com/ramhq/ram/spec/specfile"
@@ -50,7 +51,7 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 	if len(args) > 0 && args[0] == walCommand {
 		return runWAL(args[1:], stderr)
 	}
-	root := newRoot()
+	root := Command()
 	root.SetArgs(args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
@@ -63,12 +64,11 @@ func Main(args []string, stdin io.Reader, stdout, stderr *os.File) int {
 		return exitError
 	}
 	fmt.Fprintf(stderr, "ramd: %s\n", err)
-	var usage errUsage
-	if errors.As(err, &usage) {
+	if _, ok := errors.AsType[errUsage](err); ok {
 		fmt.Fprintln(stderr, "Try ramd --help.")
 		return exitUsage
 	}
-	if _, ok := errors.AsType[errNotRunning](err); ok {
+	if errors.Is(err, daemon.ErrNotRunning) {
 		return exitNotRunning
 	}
 	return exitError
@@ -87,9 +87,7 @@ const guardCommand = "guard"
 const poolerCommand = "pooler"
 
 // Command returns ramd with all its commands, for manual pages and completions.
-func Command() *cobra.Command { return newRoot() }
-
-func newRoot() *cobra.Command {
+func Command() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "ramd",
 		Short: "The daemon that runs PostgreSQL on this host according to the cluster's spec",

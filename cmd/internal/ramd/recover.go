@@ -10,7 +10,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -210,12 +209,9 @@ func (r *recovery) identify(o daemon.Options) error {
 // checkOthersAreDown returns an error if another member responds. That member would stay in the old group, and a
 // majority of such members would have their own primary.
 func (r *recovery) checkOthersAreDown(ctx context.Context) error {
-	connections := transport.New()
-	defer connections.CloseIdleConnections()
-	p := peer.Client{HTTP: &http.Client{Transport: connections}}
 	for _, m := range r.others() {
 		addr := transport.Address(m.Host, m.APIPort)
-		h, err := p.NodeInfo(ctx, addr)
+		h, err := nodeInfo(ctx, addr)
 		if err == nil && h.HasState && h.Cluster == r.oldGroup.Cluster {
 			return fmt.Errorf("node %s at %s is not lost: its ramd responds as a member of the cluster. "+
 				"If a majority of the voters can run, do not recover anything: run ramd start here. "+

@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -25,24 +23,6 @@ import (
 
 // restartSignal makes ramd re-execute itself. "ramd restart" sends it.
 const restartSignal = syscall.SIGUSR2
-
-// untilRestart returns a context that is also canceled by restartSignal. The restarts function reports whether that
-// signal was the cause.
-func untilRestart(ctx context.Context) (until context.Context, restarts func() bool) {
-	until, cancel := context.WithCancel(ctx)
-	requested := make(chan os.Signal, 1)
-	signal.Notify(requested, restartSignal)
-	var restart atomic.Bool
-	go func() {
-		select {
-		case <-requested:
-			restart.Store(true)
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return until, func() bool { return restart.Load() && ctx.Err() == nil }
-}
 
 // reexec executes a new ramd in this process, with the same arguments and environment, so that it remains the child
 // of its supervisor, such as a container runtime. Under systemd it returns an error instead; systemd then starts a new
@@ -80,9 +60,6 @@ systemctl. To restart PostgreSQL, use ramctrl restart.`,
   ramd restart --data-dir /srv/ram`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := checkOutput(l.output); err != nil {
-				return err
-			}
 			dir, r, err := l.find()
 			if err != nil {
 				return err

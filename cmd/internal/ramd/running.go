@@ -39,8 +39,10 @@ const (
 	outputJSON = "json"
 )
 
+// addOutput adds the --output flag, which is validated before cmd runs.
 func (l *localRamd) addOutput(cmd *cobra.Command, defaultFormat string) {
 	cmd.Flags().StringVarP(&l.output, "output", "o", defaultFormat, "text or json")
+	cmd.PreRunE = func(*cobra.Command, []string) error { return checkOutput(l.output) }
 }
 
 func checkOutput(format string) error {
@@ -71,12 +73,6 @@ func (l *localRamd) print(out io.Writer, value any, format string, args ...any) 
 	return err
 }
 
-// errNotRunning indicates that no ramd is running. Main returns exitNotRunning for it.
-type errNotRunning struct{ error }
-
-// Unwrap returns the wrapped error.
-func (e errNotRunning) Unwrap() error { return e.error }
-
 // findDataDir returns ramd's own directory, which the flags give directly or through the spec.
 func (l *localRamd) findDataDir() (string, error) {
 	if l.DataDir != "" {
@@ -94,7 +90,7 @@ func (l *localRamd) findDataDir() (string, error) {
 }
 
 // find returns the ramd running on the data directory. Without flags, it looks for a single ramd below the default
-// directory.
+// directory. The error wraps daemon.ErrNotRunning if there is none.
 func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 	if l.DataDir == "" && l.SpecPath == "" {
 		parent, err := statedir.Default()
@@ -103,7 +99,7 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 		}
 		switch running := runningIn(parent); len(running) {
 		case 0:
-			return "", r, errNotRunning{fmt.Errorf("no ramd runs in %s: if it uses another directory, give its --data-dir", parent)}
+			return "", r, fmt.Errorf("%w in %s: if it uses another directory, give its --data-dir", daemon.ErrNotRunning, parent)
 		case 1:
 			l.DataDir = running[0]
 		}
@@ -112,17 +108,11 @@ func (l *localRamd) find() (dir string, r statedir.Running, err error) {
 		return "", r, err
 	}
 	r, err = daemon.FindRunning(dir)
-	if errors.Is(err, daemon.ErrNotRunning) {
-		return dir, r, errNotRunning{err}
+	if err == nil && !daemon.HoldsLock(r.PID, dir) {
+		err = fmt.Errorf("%w on %s: the last one (pid %d) was killed; start it again with ramd start",
+			daemon.ErrNotRunning, dir, r.PID)
 	}
-	if err != nil {
-		return dir, r, err
-	}
-	if !daemon.HoldsLock(r.PID, dir) {
-		return dir, r, errNotRunning{fmt.Errorf("no ramd runs on %s: the last one (pid %d) was killed; "+
-			"start it again with ramd start", dir, r.PID)}
-	}
-	return dir, r, nil
+	return dir, r, err
 }
 
 // runningIn returns the data directories of the ramds that run below a directory.
@@ -152,10 +142,7 @@ func clientOf(ctx context.Context, dir string, r statedir.Running) (*api.Client,
 	token, err := os.ReadFile(filepath.Join(dir, statedir.AdminToken))
 	if errors.Is(err, os.ErrNotExist) {
 		reason := "see its log"
-		connections := transport.New()
-		defer connections.CloseIdleConnections()
-		p := peer.Client{HTTP: &http.Client{Transport: connections}}
-		if h, err := p.NodeInfo(ctx, r.Address); err == nil && h.WaitsFor != "" {
+		if h, err := nodeInfo(ctx, r.Address); err == nil && h.WaitsFor != "" {
 			reason = h.WaitsFor
 		}
 		return nil, fmt.Errorf("ramd (pid %d) is not a member of a cluster yet: %s", r.PID, reason)
@@ -170,4 +157,11 @@ func clientOf(ctx context.Context, dir string, r statedir.Running) (*api.Client,
 		Addrs: []string{r.Address}, Token: strings.TrimSpace(string(token)),
 		AttemptTimeout: 10 * time.Second,
 	})
+}
+
+// nodeInfo returns the public description of the ramd at addr, without authenticating it.
+func nodeInfo(ctx context.Context, addr string) (peer.NodeInfo, error) {
+	connections := transport.New()
+	defer connections.CloseIdleConnections()
+	return peer.Client{HTTP: &http.Client{Transport: connections}}.NodeInfo(ctx, addr)
 }

@@ -151,10 +151,11 @@ func runStart(cmd *cobra.Command, f startFlags) error {
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
 	go reloadLog(ctx, hup, log, f.Options)
-	ctx, restarts := untilRestart(ctx)
+	running, stopRestart := signal.NotifyContext(ctx, restartSignal)
+	defer stopRestart()
 	reapInherited()
-	err = daemon.Run(ctx, f.Options, log)
-	if err == nil && restarts() {
+	err = daemon.Run(running, f.Options, log)
+	if restart := running.Err() != nil && ctx.Err() == nil; restart && err == nil {
 		return reexec(program, environ, f.Service != nil)
 	}
 	return err

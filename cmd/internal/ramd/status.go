@@ -31,9 +31,6 @@ func newInfoCommand(defaultFormat, name, short string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: name, Short: short, Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := checkOutput(l.output); err != nil {
-				return err
-			}
 			info, err := l.info(cmd.Context())
 			if err != nil {
 				return err
@@ -72,9 +69,6 @@ Exit code 0 means healthy, 1 not healthy or no response, and 3 that ramd is not 
   ramd health -o json`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := checkOutput(l.output); err != nil {
-				return err
-			}
 			client, err := l.client(cmd.Context())
 			if err != nil {
 				return err

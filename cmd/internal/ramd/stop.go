@@ -36,9 +36,6 @@ only ramd that runs in the default directory (/var/lib/ram/CLUSTER/NODE as root)
   ramd stop --data-dir /srv/ram --postgres`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := checkOutput(l.output); err != nil {
-				return err
-			}
 			_, r, err := l.find()
 			if err != nil {
 				return err

@@ -39,9 +39,6 @@ ramctrl validate lists each error in a spec, with file and line.`,
   RAMD_SPEC=cluster.hcl ramd config validate -o json`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := checkOutput(l.output); err != nil {
-				return err
-			}
 			useDefaultFile(&l.Options)
 			found, err := validate(cmd.Context(), l.Options)
 			if err != nil && l.output == outputText {

@@ -4,6 +4,7 @@
 package clusterkey
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
@@ -125,7 +126,7 @@ func decode(path, text string) (c contents, err error) {
 	return c, nil
 }
 
-// File is the key file of a running ramd. It is safe for concurrent use.
+// File is the key file of a running ramd. It is safe for concurrent use. A nil File has no keys and no problem.
 type File struct {
 	path string
 
@@ -139,44 +140,42 @@ type File struct {
 // picks up the keys once the file is repaired.
 func Open(path string) (*File, error) {
 	f := &File{path: path}
-	f.Keys()
-	return f, f.problem
+	return f, f.Problem()
 }
 
-// Keys returns the keys, newest first, rereading the file if it has changed. If the new content is unusable, the
-// previous keys remain. A nil File has no keys.
-func (f *File) Keys() []string {
+// refresh rereads the file if it has changed, and returns the latest usable contents together with any error.
+func (f *File) refresh() (contents, error) {
 	if f == nil {
-		return nil
+		return contents{}, nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	info, err := os.Stat(f.path)
 	if err == nil && f.keys != nil && info.ModTime().Equal(f.changed) {
-		return f.keys
+		return f.contents, f.problem
 	}
-	c, err := read(f.path)
-	f.problem = err
-	if err == nil {
+	c, readErr := read(f.path)
+	if f.problem = cmp.Or(readErr, err); f.problem == nil {
 		f.contents, f.changed = c, info.ModTime()
 	}
-	return f.keys
+	return f.contents, f.problem
 }
 
-// PasswordKey returns the age identity for the passwords in the spec, or "" if the file has none or f is nil.
+// Keys returns the keys, newest first, rereading the file if it has changed. If the new content is unusable, the
+// previous keys remain.
+func (f *File) Keys() []string {
+	c, _ := f.refresh()
+	return c.keys
+}
+
+// PasswordKey returns the age identity for the passwords in the spec, or "" if the file has none.
 func (f *File) PasswordKey() string {
-	if f.Keys() == nil {
-		return ""
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.passwordKey
+	c, _ := f.refresh()
+	return c.passwordKey
 }
 
 // Problem returns the reason why the current content of the file is unusable, or nil.
 func (f *File) Problem() error {
-	f.Keys()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.problem
+	_, err := f.refresh()
+	return err
 }

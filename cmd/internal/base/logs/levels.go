@@ -41,7 +41,7 @@ type Levels struct {
 
 func newLevels(name string) (*Levels, error) {
 	level, err := ParseLevel(name)
-	return &Levels{initial: level, common: level}, err
+	return &Levels{initial: level, common: level, own: map[Component]zerolog.Level{}}, err
 }
 
 // Check returns an error if the component or the level is unknown. An empty component means all components.
@@ -76,18 +76,15 @@ func (l *Levels) Set(component, name string) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if component == "" {
-		l.common, l.own = level, nil
-		return nil
-	}
-	if name == Default {
+	switch {
+	case component == "":
+		l.common = level
+		clear(l.own)
+	case name == Default:
 		delete(l.own, Component(component))
-		return nil
+	default:
+		l.own[Component(component)] = level
 	}
-	if l.own == nil {
-		l.own = map[Component]zerolog.Level{}
-	}
-	l.own[Component(component)] = level
 	return nil
 }
 

@@ -99,9 +99,6 @@ func textWriter(w io.Writer, color bool) io.Writer {
 
 // OfNode returns a copy of the log that adds the node name to each line.
 func (l *Log) OfNode(name string) *Log {
-	if l == nil {
-		return nil
-	}
 	of := *l
 	of.node = name
 	return &of

@@ -14,11 +14,7 @@ import (
 
 // Redact makes all loggers of the log, including existing ones, remove sensitive values from their fields. The argument
 // is called for each line, possibly concurrently, and must not log.
-func (l *Log) Redact(current func() *spec.Redactor) {
-	if l != nil {
-		l.redactor.Store(&current)
-	}
-}
+func (l *Log) Redact(current func() *spec.Redactor) { l.redactor.Store(&current) }
 
 // redactingWriter removes sensitive values from log lines. Each Write is one line of JSON.
 type redactingWriter struct {

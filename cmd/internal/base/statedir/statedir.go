@@ -1,5 +1,5 @@
-// Package statedir locates the state directories of the ramd processes on a host, and reads the file in which a running
-// ramd describes itself.
+// Package statedir locates the state directories of the ramd processes on a host, and reads and writes the small
+// files in them.
 package statedir
 
 import (
@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/google/renameio/v2"
 )
 
 // AdminToken is the name of the file in ramd's directory that contains the admin token.
@@ -47,7 +49,7 @@ func Default() (string, error) {
 // still returned.
 func AddressIn(dataDir string) string {
 	var r Running
-	if b, err := os.ReadFile(RunningPath(dataDir)); err != nil || json.Unmarshal(b, &r) != nil {
+	if ReadJSON(RunningPath(dataDir), &r) != nil {
 		return ""
 	}
 	return r.Address
@@ -68,4 +70,22 @@ func Only(parent string) string {
 		found = dir
 	}
 	return found
+}
+
+// ReadJSON decodes a file into v. The error wraps fs.ErrNotExist if the file is missing.
+func ReadJSON(path string, v any) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(text, v)
+}
+
+// WriteJSON atomically replaces a file with the JSON encoding of v. Only the owner can read the file.
+func WriteJSON(path string, v any) error {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return renameio.WriteFile(path, append(text, '\n'), 0o600)
 }

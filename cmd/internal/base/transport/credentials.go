@@ -162,13 +162,7 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
-	defer cancel()
-	raw, err := Dial(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	conn := tls.Client(raw, &tls.Config{
+	return dialTLS(ctx, addr, "the ramd of node "+node, DialTimeout, &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		// The name selects the CA that this ramd trusts, because hosts switch to a new secret one at a time.
 		ServerName: issuers[0].id + c.suffix,
@@ -190,9 +184,21 @@ func (c *Credentials) DialMember(ctx context.Context, addr, node string) (net.Co
 			return issuers[0].own, nil
 		},
 	})
+}
+
+// dialTLS connects to addr and performs the TLS handshake within timeout. If the handshake fails, it returns an
+// *AuthenticationError in which wanted describes the expected server.
+func dialTLS(ctx context.Context, addr, wanted string, timeout time.Duration, config *tls.Config) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	raw, err := Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	conn := tls.Client(raw, config)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		raw.Close()
-		return nil, &AuthenticationError{addr, "the ramd of node " + node, err}
+		return nil, &AuthenticationError{addr, wanted, err}
 	}
 	return conn, nil
 }

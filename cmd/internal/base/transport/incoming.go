@@ -38,15 +38,13 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &incoming{Conn: raw, credentials: l.credentials, joining: l.joining, plain: l.plain}, nil
+	return &incoming{Conn: raw, listener: l}, nil
 }
 
 // incoming is an accepted connection. Conn is the underlying TCP connection.
 type incoming struct {
 	net.Conn
-	credentials *Credentials
-	joining     *Credentials // see WithTLS
-	plain       bool         // also accept plain text
+	listener *listener
 	// stream is the TLS or plain-text stream; nil until the first Read.
 	stream atomic.Pointer[net.Conn]
 	// caller is the authenticated member; nil if the client is unauthenticated.
@@ -74,7 +72,7 @@ func (i *incoming) Read(p []byte) (int, error) {
 			return 0, io.EOF // an HTTP server would respond to other errors in plain text
 		}
 		stream = encrypted
-	} else if !i.plain {
+	} else if !i.listener.plain {
 		return 0, io.EOF
 	}
 	i.stream.Store(&stream)
@@ -83,10 +81,10 @@ func (i *incoming) Read(p []byte) (int, error) {
 
 // config returns the TLS configuration for a client. With the joining credentials, only the server is authenticated.
 func (i *incoming) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	if i.joining != nil && strings.HasSuffix(hello.ServerName, joinSuffix) {
-		return i.joining.serverConfig(func(Member, string) {})
+	if i.listener.joining != nil && strings.HasSuffix(hello.ServerName, joinSuffix) {
+		return i.listener.joining.serverConfig(func(Member, string) {})
 	}
-	return i.credentials.serverConfig(func(m Member, ca string) { i.caller.Store(&caller{m, ca}) })
+	return i.listener.credentials.serverConfig(func(m Member, ca string) { i.caller.Store(&caller{m, ca}) })
 }
 
 // Write implements net.Conn.
@@ -151,7 +149,7 @@ func MemberOf(conn net.Conn) (Member, bool) {
 		return Member{}, false
 	}
 	c := in.caller.Load()
-	if c == nil || !in.credentials.trusts(c.caID) {
+	if c == nil || !in.listener.credentials.trusts(c.caID) {
 		return Member{}, false
 	}
 	return c.Member, true

@@ -161,13 +161,7 @@ func ParseOperatorCertificate(text, cas []byte, host string) (ServerCertificate,
 
 // chainExpiry returns the earliest expiration time in a chain.
 func chainExpiry(chain []*x509.Certificate) time.Time {
-	expiry := chain[0].NotAfter
-	for _, c := range chain[1:] {
-		if c.NotAfter.Before(expiry) {
-			expiry = c.NotAfter
-		}
-	}
-	return expiry
+	return slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 }
 
 // Expiry returns when the certificate or its chain expires, or the zero time if there is no certificate.

@@ -33,28 +33,15 @@ func ForToken(token string) (scheme string, t *http.Transport) {
 	if ca == "" {
 		return Scheme, t
 	}
-	t.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return dialCluster(ctx, addr, ca) }
+	t.DialTLSContext = func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return dialTLS(ctx, addr, "a ramd of the cluster that the token is for", 2*DialTimeout, &tls.Config{
+			MinVersion: tls.VersionTLS13, ServerName: ca,
+			// Only the CA's fingerprint is known, so VerifyConnection replaces the standard verification.
+			InsecureSkipVerify: true,
+			VerifyConnection:   func(s tls.ConnectionState) error { return verifyByID(s.PeerCertificates, ca) },
+		})
+	}
 	return MemberScheme, t
-}
-
-func dialCluster(ctx context.Context, addr, ca string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*DialTimeout)
-	defer cancel()
-	raw, err := Dial(ctx, addr)
-	if err != nil {
-		return nil, err
-	}
-	conn := tls.Client(raw, &tls.Config{
-		MinVersion: tls.VersionTLS13, ServerName: ca,
-		// Only the CA's fingerprint is known, so VerifyConnection replaces the standard verification.
-		InsecureSkipVerify: true,
-		VerifyConnection:   func(s tls.ConnectionState) error { return verifyByID(s.PeerCertificates, ca) },
-	})
-	if err := conn.HandshakeContext(ctx); err != nil {
-		raw.Close()
-		return nil, &AuthenticationError{addr, "a ramd of the cluster that the token is for", err}
-	}
-	return conn, nil
 }
 
 // verifyByID verifies a chain against the CA certificate in it that has the given ID.

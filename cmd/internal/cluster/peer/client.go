@@ -44,7 +44,7 @@ type Client struct {
 // NewClient returns a client for calls between members, which connects with dial. The caller must close it.
 func NewClient(client *http.Client, identity *IdentityFile, dial transport.MemberDialer) Client {
 	m := &members{identity: identity, dial: dial, encrypted: map[string]encrypted{}}
-	m.conns.members = m
+	m.conns = pool{members: m, idle: map[Node][]*conn{}}
 	return Client{HTTP: client, members: m}
 }
 

@@ -2,10 +2,10 @@ package peer
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"sync"
@@ -53,13 +53,9 @@ func writeValues(w io.Writer, values ...any) error {
 type conn struct {
 	stream io.ReadWriteCloser
 	in     *json.Decoder
-	cancel context.CancelFunc // cancels the HTTP request that opened it
 }
 
-func (c *conn) close() {
-	c.stream.Close()
-	c.cancel()
-}
+func (c *conn) close() { c.stream.Close() }
 
 // call sends one call and reads the response. After any error other than a StatusError, the connection must not be
 // reused.
@@ -110,10 +106,11 @@ func (p *pool) call(ctx context.Context, to Node, path string, in, out any) erro
 			return err
 		}
 	}
-	c, err := p.connect(ctx, to)
+	stream, err := p.members.upgrade(ctx, to, http.MethodGet, pathConnect, protocol, nil)
 	if err != nil {
-		return err
+		return cmp.Or(ctx.Err(), err)
 	}
+	c := &conn{stream: stream, in: json.NewDecoder(stream)}
 	err = c.call(ctx, path, in, out)
 	p.release(to, c, err)
 	return err
@@ -134,9 +131,6 @@ func (p *pool) release(to Node, c *conn, err error) (responded bool) {
 		c.close()
 		return true
 	}
-	if p.idle == nil {
-		p.idle = map[Node][]*conn{}
-	}
 	p.idle[to] = append(p.idle[to], c)
 	return true
 }
@@ -152,43 +146,6 @@ func (p *pool) takeIdle(to Node) *conn {
 	c := idle[len(idle)-1]
 	p.idle[to] = idle[:len(idle)-1]
 	return c
-}
-
-func (p *pool) connect(ctx context.Context, to Node) (*conn, error) {
-	// The connection outlives the call that opens it.
-	lasting, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, cancel)
-	r, err := http.NewRequestWithContext(lasting, http.MethodGet, to.url(pathConnect), nil)
-	if err != nil {
-		cancel()
-		return nil, err
-	}
-	r.Header.Set("Connection", "Upgrade")
-	r.Header.Set("Upgrade", protocol)
-	resp, err := p.members.transport(to).RoundTrip(r)
-	if err != nil {
-		cancel()
-		if ctx.Err() != nil {
-			return nil, ctx.Err()
-		}
-		return nil, err
-	}
-	stream, ok := resp.Body.(io.ReadWriteCloser)
-	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
-		defer cancel()
-		defer resp.Body.Close()
-		_, err := readEnvelope(to.Addr, resp)
-		return nil, &StatusError{
-			resp.StatusCode,
-			fmt.Sprintf("ramd at %s rejected a persistent connection: %s: %v", to.Addr, resp.Status, err),
-		}
-	}
-	c := &conn{stream: stream, in: json.NewDecoder(stream), cancel: cancel}
-	if !stop() {
-		c.close()
-		return nil, ctx.Err()
-	}
-	return c, nil
 }
 
 // close closes idle connections immediately, and the others when their calls return.

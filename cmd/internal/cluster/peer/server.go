@@ -69,7 +69,7 @@ func (s *Server) Handle(path string, level Access, handler HandlerFunc) {
 	if level == Members {
 		s.calls[path] = memberCall{handler: handler}
 	}
-	s.http.Handle("POST "+path, s.admit(level, byHTTP(handler)))
+	s.http.Handle("POST "+path, admit(level, byHTTP(handler)))
 }
 
 // HandleAtLeader registers a call that is handled by the Raft leader. Other ramds forward it.
@@ -77,7 +77,7 @@ func (s *Server) HandleAtLeader(path string, level Access, handler HandlerFunc) 
 	if level == Members {
 		s.calls[path] = memberCall{handler: handler, atLeader: true}
 	}
-	s.http.Handle("POST "+path, s.admit(level, api.ForwardToLeader(s.leader, byHTTP(handler))))
+	s.http.Handle("POST "+path, admit(level, api.ForwardToLeader(s.leader, byHTTP(handler))))
 }
 
 // HandleNodeInfo registers the unauthenticated handler for PathNodeInfo.
@@ -92,7 +92,7 @@ const (
 )
 
 // admit enforces the access rule and the size limit of a call, before its body is read or forwarded.
-func (s *Server) admit(level Access, next http.Handler) http.Handler {
+func admit(level Access, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		limit := int64(maxOpenRequest)
 		if level == Members {

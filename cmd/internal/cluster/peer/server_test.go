@@ -51,9 +51,8 @@ func TestUnauthenticatedRequestSizeIsLimited(t *testing.T) {
 
 // The reverse proxy reads the body in one goroutine and writes the response in another.
 func TestReadingAnOversizedBodyDoesNotModifyTheResponse(t *testing.T) {
-	s := NewServer(&reader{})
 	modified := make(chan http.Header, 1)
-	server := httptest.NewServer(s.admit(Public, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := httptest.NewServer(admit(Public, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, err := io.Copy(io.Discard, r.Body); err == nil {
 			t.Error("the body is not limited")
 		}

@@ -24,7 +24,7 @@ type StreamFunc func(ctx context.Context, stream io.ReadWriteCloser)
 // HandleStream registers a handler that opens a stream at path. Only members may call it. If accept returns an error,
 // the call is rejected.
 func HandleStream[In any](s *Server, path string, accept func(context.Context, In) (StreamFunc, error)) {
-	s.http.Handle("POST "+path, s.admit(Members, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.http.Handle("POST "+path, admit(Members, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var in In
 		body, err := io.ReadAll(r.Body)
 		if err == nil {
@@ -73,15 +73,25 @@ func (c Client) OpenStream(ctx context.Context, to Node, path string, in any) (i
 	if err != nil {
 		return nil, err
 	}
-	opening, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel() // an upgraded connection no longer depends on the context of its request
-	r, err := http.NewRequestWithContext(opening, http.MethodPost, to.url(path), bytes.NewReader(body))
+	stream, err := c.members.upgrade(ctx, to, http.MethodPost, path, streamProtocol, body)
+	if err != nil {
+		return nil, err
+	}
+	return boundStream{stream, context.AfterFunc(ctx, func() { stream.Close() })}, nil
+}
+
+// upgrade sends a request that switches its connection to another protocol, and returns the connection. Once upgraded,
+// the connection no longer depends on ctx. A rejection is returned as a *StatusError.
+func (m *members) upgrade(ctx context.Context, to Node, method, path, protocol string, body []byte) (io.ReadWriteCloser, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, method, to.url(path), bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	r.Header.Set("Connection", "Upgrade")
-	r.Header.Set("Upgrade", streamProtocol)
-	resp, err := c.Transport(to).RoundTrip(r)
+	r.Header.Set("Upgrade", protocol)
+	resp, err := m.transport(to).RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +103,7 @@ func (c Client) OpenStream(ctx context.Context, to Node, path string, in any) (i
 		}
 		return nil, fmt.Errorf("%s returned %s instead of a stream", to.Addr, resp.Status)
 	}
-	return boundStream{stream, context.AfterFunc(ctx, func() { stream.Close() })}, nil
+	return stream, nil
 }
 
 // boundStream is a stream that is closed when its context is done.

@@ -52,8 +52,7 @@ func (g Group) Remove(ctx context.Context, node string) error {
 // leaderError translates a NotLeaderError to leader.ErrLeadershipTransferred. A leader that is to be demoted or removed
 // transfers its leadership first, and can then no longer make the change.
 func leaderError(err error) error {
-	var notLeader *raftstore.NotLeaderError
-	if errors.As(err, &notLeader) {
+	if _, ok := errors.AsType[*raftstore.NotLeaderError](err); ok {
 		return leader.ErrLeadershipTransferred
 	}
 	return err

@@ -1,7 +1,6 @@
 package localpg
 
 import (
-	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -9,8 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/google/renameio/v2"
-
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/pg/instance/datadir"
 	"github.com/ramhq/ram/pg/sysuser"
 	"github.com/ramhq/ram/reconcile/state"
@@ -42,9 +40,7 @@ func (p *hostPolicy) usedFile() string { return filepath.Join(p.stateDir, "allow
 
 // used returns the most recently allowed binaries, user and data directory.
 func (p *hostPolicy) used() (server state.Server) {
-	if text, err := os.ReadFile(p.usedFile()); err == nil {
-		_ = json.Unmarshal(text, &server)
-	}
+	_ = statedir.ReadJSON(p.usedFile(), &server)
 	return server
 }
 
@@ -53,11 +49,7 @@ func (p *hostPolicy) rememberUsed(server state.Server) {
 	if p.allowed.Unrestricted || p.used() == server {
 		return
 	}
-	text, err := json.Marshal(server)
-	if err == nil {
-		err = renameio.WriteFile(p.usedFile(), append(text, '\n'), 0o600)
-	}
-	if err != nil {
+	if err := statedir.WriteJSON(p.usedFile(), server); err != nil {
 		p.log.Warn().Err(err).
 			Msg("could not save the allowed user and paths of PostgreSQL; if its disk is lost, " +
 				"they may have to be allowed again")

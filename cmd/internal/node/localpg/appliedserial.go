@@ -2,13 +2,10 @@ package localpg
 
 import (
 	"context"
-	"encoding/json"
-	"os"
 	"path/filepath"
 	"sync"
 
-	"github.com/google/renameio/v2"
-
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/node/adopt"
 	"github.com/ramhq/ram/pg/instance"
 	"github.com/ramhq/ram/reconcile/nodeplan"
@@ -61,11 +58,7 @@ func (s *appliedSerials) setAppliedSerial(a state.Assignment) {
 	if a.Detached() {
 		saved = savedAppliedSerial{}
 	}
-	text, err := json.Marshal(saved)
-	if err == nil {
-		err = renameio.WriteFile(s.appliedSerialFile(), append(text, '\n'), 0o600)
-	}
-	if err != nil {
+	if err := statedir.WriteJSON(s.appliedSerialFile(), saved); err != nil {
 		s.log.Debug().Err(err).Msg("could not save which assignment is applied; the next ramd applies it again")
 	}
 }
@@ -81,8 +74,7 @@ func (s *appliedSerials) restoreAppliedSerial(observed nodeplan.HostState) {
 	}
 	s.appliedSerialRead = true
 	var saved savedAppliedSerial
-	text, err := os.ReadFile(s.appliedSerialFile())
-	if err != nil || json.Unmarshal(text, &saved) != nil || saved.Needs < needsVersion && !observed.Server.Recovery {
+	if statedir.ReadJSON(s.appliedSerialFile(), &saved) != nil || saved.Needs < needsVersion && !observed.Server.Recovery {
 		return
 	}
 	if s.appliedSerial == 0 && saved.PID == observed.Server.PID && saved.PID != 0 && saved.Serial == observed.LoadedSerial {

@@ -7,13 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/backup"
@@ -49,10 +47,10 @@ type Archive struct {
 	// observedSystem is the system identifier of the data directory at the last observation, or zero.
 	observedSystem atomic.Uint64
 
-	mu sync.Mutex // guards the fields below
-	// walService is nil until Serve has started one.
-	walService *walService
-	// lastStreaming is when the server was last observed to be streaming, or not to be a running standby.
+	// service is nil until Serve has started one.
+	service atomic.Pointer[walService]
+	// lastStreaming is when the server was last observed to be streaming, or not to be a running standby. Only update,
+	// which the agent's goroutine calls, uses it.
 	lastStreaming time.Time
 }
 
@@ -74,7 +72,7 @@ func (ar *Archive) Serve(ctx context.Context) error {
 }
 
 func (ar *Archive) runWALService(ctx context.Context) error {
-	inst, err := ar.server.instance(ctx, state.Server{})
+	inst, err := ar.server.Instance(ctx)
 	if err != nil {
 		return err
 	}
@@ -85,9 +83,7 @@ func (ar *Archive) runWALService(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ar.mu.Lock()
-	ar.walService = service
-	ar.mu.Unlock()
+	ar.service.Store(service)
 	return service.run(ctx)
 }
 
@@ -96,14 +92,11 @@ func (ar *Archive) update(a state.Assignment, observed nodeplan.HostState) {
 	now := time.Now()
 	ar.observedSystem.Store(uint64(observed.Data.SystemID))
 	ar.latest.setAssignment(a)
-	ar.mu.Lock()
 	if !nodeplan.LacksStream(a, observed.Server) {
 		ar.lastStreaming = now
 	}
-	notStreamingFor, service := now.Sub(ar.lastStreaming), ar.walService
-	ar.mu.Unlock()
-	if service != nil {
-		service.update(a, observed, notStreamingFor)
+	if service := ar.service.Load(); service != nil {
+		service.update(a, observed, now.Sub(ar.lastStreaming))
 	}
 }
 
@@ -134,28 +127,8 @@ func (ar *Archive) role() wal.Role {
 	return wal.NoRole
 }
 
-// freeSpace returns the free space on the file system of dir, or of its nearest existing parent.
-func freeSpace(dir string) pg.Bytes {
-	var s unix.Statfs_t
-	for ; ; dir = filepath.Dir(dir) {
-		if err := unix.Statfs(dir, &s); err == nil {
-			return pg.Bytes(s.Bavail) * pg.Bytes(s.Bsize)
-		}
-		if dir == filepath.Dir(dir) {
-			return 0
-		}
-	}
-}
-
-// service returns the WAL service, or nil if none has started.
-func (ar *Archive) service() *walService {
-	ar.mu.Lock()
-	defer ar.mu.Unlock()
-	return ar.walService
-}
-
 func (ar *Archive) addToReport(r *state.Report) {
-	if service := ar.service(); service != nil {
+	if service := ar.service.Load(); service != nil {
 		r.Archive, r.SinceArchiveFetch = service.report(r), service.sinceFetch()
 	}
 }
@@ -163,7 +136,7 @@ func (ar *Archive) addToReport(r *state.Report) {
 // enableRestoreCommand lets pg_rewind get WAL from the repository until disable is called. It
 // returns false if there is no archive.
 func (ar *Archive) enableRestoreCommand() (enabled bool, disable func()) {
-	service := ar.service()
+	service := ar.service.Load()
 	if service == nil || service.repository() == "" {
 		return false, func() {}
 	}
@@ -255,7 +228,7 @@ func (s *recoverySource) close() {
 
 // awaitBacklog waits until all currently completed WAL files have been archived.
 func (ar *Archive) awaitBacklog(ctx context.Context) error {
-	service := ar.service()
+	service := ar.service.Load()
 	if service == nil {
 		return errors.New("WAL archiving has not started")
 	}

@@ -3,6 +3,7 @@ package localpg
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -154,7 +155,7 @@ func (k *certificateKeeper) addToReport(r *state.Report) {
 func (k *certificateKeeper) checkCertificate(
 	inst *instance.Instance, a state.Assignment, want transport.ServerCertificate, presented presentedCertificate,
 ) {
-	ctx, cancel := k.untilClosed(certificateTimeout)
+	ctx, cancel := context.WithTimeout(k.lifetime, certificateTimeout)
 	defer cancel()
 	caCerts, err := readLinked(inst.SystemUser(), cmp.Or(a.TLSCAFile, k.caFile()))
 	if err == nil {

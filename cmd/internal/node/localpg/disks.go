@@ -190,6 +190,15 @@ func spaceAt(path string) (state.FileSystem, error) {
 	return state.FileSystem{Size: used + free, Free: free, NoInodes: s.Files > 0 && s.Ffree == 0}, nil
 }
 
+// freeSpace returns the free space on the file system of dir, or of its nearest existing parent.
+func freeSpace(dir string) pg.Bytes {
+	for ; ; dir = filepath.Dir(dir) {
+		if f, err := spaceAt(dir); err == nil || dir == filepath.Dir(dir) {
+			return f.Free
+		}
+	}
+}
+
 // isReadOnly reports whether path is on a read-only mount. This may differ between mounts of one file system.
 func isReadOnly(path string) bool {
 	var s unix.Statfs_t

@@ -1,10 +1,10 @@
 package localpg
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -25,15 +25,12 @@ type environment struct {
 	guardCommand  []string
 	log           zerolog.Logger
 	repositories  repositories.Set
-	closed        chan struct{} // closed by Manager.Close
+	lifetime      context.Context // for background work; canceled by Manager.Close
 }
 
 // dataDirOf returns the data directory of a server. By default it is inside ramd's own directory.
 func (env *environment) dataDirOf(server state.Server) string {
-	if server.DataDir != "" {
-		return server.DataDir
-	}
-	return filepath.Join(env.stateDir, "postgres")
+	return cmp.Or(server.DataDir, filepath.Join(env.stateDir, "postgres"))
 }
 
 // runDir is the directory for sockets. Only ramd and PostgreSQL's user may enter it.
@@ -81,17 +78,4 @@ func (env *environment) primaryConninfo(a state.Assignment) pg.Conninfo {
 	c := pgconf.UpstreamConninfo(a, pg.OwnSuperuser, env.caFile())
 	c["application_name"], c["connect_timeout"] = "ramd", "5"
 	return c
-}
-
-// untilClosed returns a context that is canceled after limit or when the manager is closed.
-func (env *environment) untilClosed(limit time.Duration) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	go func() {
-		select {
-		case <-env.closed:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, cancel
 }

@@ -179,7 +179,7 @@ func (m *Manager) finish(ctx context.Context, inst *instance.Instance, a state.A
 // StopServer stops PostgreSQL when the operator stops the whole node. A server that has not been adopted yet, or has
 // been released, keeps running. It returns an error if the server cannot be opened or stopped.
 func (m *Manager) StopServer(ctx context.Context) error {
-	inst, err := m.Server.instance(ctx, state.Server{})
+	inst, err := m.Server.Instance(ctx)
 	if errors.As(err, new(notAllowedError)) {
 		return nil
 	}

@@ -21,7 +21,7 @@ import (
 // extract recovers one table, schema or database in the scratch directory, and loads or dumps it.
 func (r JobRunner) extract(ctx context.Context, job state.Job, progress jobProgress) (state.JobResult, error) {
 	result := state.JobResult{Backup: job.Backup}
-	inst, err := r.server.instance(ctx, state.Server{})
+	inst, err := r.server.Instance(ctx)
 	if err != nil {
 		return result, err
 	}

@@ -165,7 +165,7 @@ func (r JobRunner) takeBackup(
 	ctx context.Context, repository *backup.Repository, existing []backup.Entry, secrets state.Secrets, job state.Job,
 	progress jobProgress,
 ) (basebackup.Result, error) {
-	inst, err := r.server.instance(ctx, state.Server{})
+	inst, err := r.server.Instance(ctx)
 	if err != nil {
 		return basebackup.Result{}, err
 	}

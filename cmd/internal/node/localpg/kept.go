@@ -32,7 +32,7 @@ type keptFiles struct {
 }
 
 // list returns the retained files. Sizes are zero until they have been measured in the background, which can be slow.
-func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.KeptFiles {
+func (k *keptFiles) list(ctx context.Context, inst *instance.Instance) []pg.KeptFiles {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := time.Now()
@@ -63,22 +63,13 @@ func (k *keptFiles) list(inst *instance.Instance, closed <-chan struct{}) []pg.K
 	k.files, k.scannedAt, k.measured = found, now, measured
 	if len(due) > 0 {
 		k.measuring = true
-		go k.measure(inst, due, closed)
+		go k.measure(ctx, inst, due)
 	}
 	return k.files
 }
 
 // measure updates the sizes of the files in paths.
-func (k *keptFiles) measure(inst *instance.Instance, paths []string, closed <-chan struct{}) {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	go func() {
-		select {
-		case <-closed:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
+func (k *keptFiles) measure(ctx context.Context, inst *instance.Instance, paths []string) {
 	sizes := map[string]pg.Bytes{}
 	for _, path := range paths {
 		if size, err := inst.Data.KeptSize(ctx, path); err == nil {
@@ -107,13 +98,13 @@ func (m *Manager) kept() []pg.KeptFiles {
 	if inst == nil {
 		return nil
 	}
-	return m.keptFiles.list(inst, m.closed)
+	return m.keptFiles.list(m.lifetime, inst)
 }
 
 // RemoveKept deletes the retained files that are among paths. It returns an error if the server cannot be opened or a
 // deletion fails.
 func (m *Manager) RemoveKept(ctx context.Context, paths []string) error {
-	inst, err := m.Server.instance(ctx, state.Server{})
+	inst, err := m.Server.Instance(ctx)
 	if err != nil {
 		return err
 	}

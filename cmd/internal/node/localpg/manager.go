@@ -1,6 +1,7 @@
 package localpg
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"time"
@@ -29,6 +30,7 @@ const (
 // the Manager.
 type Manager struct {
 	environment
+	cancel context.CancelFunc // ends lifetime
 
 	// The daemon uses these parts directly. They are never nil.
 	Server     *Server
@@ -91,13 +93,15 @@ type Config struct {
 
 // New returns the manager of the local server. It does not attach to a running server yet. The caller must close it.
 func New(c Config) *Manager {
+	lifetime, cancel := context.WithCancel(context.Background())
 	env := environment{
 		cluster: c.Spec.Name, node: c.Node.Name, stateDir: c.DataDir, guardCommand: c.GuardCommand, log: c.Logger,
-		repositories: repositories.New(c.Record, c.DataDir), closed: make(chan struct{}),
+		repositories: repositories.New(c.Record, c.DataDir), lifetime: lifetime,
 	}
 	env.repositories.Allow = c.Host.CheckRepository
 	m := &Manager{
 		environment: env,
+		cancel:      cancel,
 		Lease:       &Lease{log: env.log, leaseDuration: c.Spec.Failover.Lease.Std()},
 		Backups:     &Backups{environment: env},
 		PrimaryWAL:  &PrimaryWAL{log: env.log},
@@ -145,10 +149,7 @@ func New(c Config) *Manager {
 
 // existing returns the spec's description of a server that is to be adopted, or nil.
 func (c Config) existing() *state.Adoption {
-	if applied := c.Record().Spec; applied != nil {
-		return state.ExistingData(applied)
-	}
-	return state.ExistingData(c.Spec)
+	return state.ExistingData(cmp.Or(c.Record().Spec, c.Spec))
 }
 
 // server returns the local server as assigned or, before the first assignment, as in the spec.
@@ -171,7 +172,7 @@ func (c Config) server() state.Server {
 
 // Close releases the connections to the server, which keeps running.
 func (m *Manager) Close() {
-	close(m.closed)
+	m.cancel()
 	m.Server.close()
 }
 

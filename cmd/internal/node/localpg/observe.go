@@ -106,7 +106,7 @@ func (m *Manager) Ping(ctx context.Context) pg.ServerState {
 // PrimaryOnly returns the state that only the local primary has, and not its standbys. A failure is reported in the
 // Problem field. It may be called at any time.
 func (m *Manager) PrimaryOnly(ctx context.Context) pg.PrimaryOnly {
-	inst, err := m.Server.instance(ctx, state.Server{})
+	inst, err := m.Server.Instance(ctx)
 	if err != nil {
 		return pg.PrimaryOnly{Problem: err.Error()}
 	}

@@ -25,7 +25,7 @@ const (
 // createRestorePoint writes a named restore point to the primary's WAL. The result has a warning if the cluster cannot
 // be restored to it, because operators rely on the point for their next steps.
 func (r JobRunner) createRestorePoint(ctx context.Context, job state.Job) (state.JobResult, error) {
-	inst, err := r.server.instance(ctx, state.Server{})
+	inst, err := r.server.Instance(ctx)
 	if err != nil {
 		return state.JobResult{}, err
 	}

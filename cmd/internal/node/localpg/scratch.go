@@ -32,7 +32,7 @@ type Scratch struct {
 // ReadDump returns size bytes of a job's dump, starting at offset, or fewer at the end of the file. It returns an error
 // that matches fs.ErrNotExist if there is no such dump, and another error if the file cannot be read.
 func (s *Scratch) ReadDump(ctx context.Context, job uint64, offset, size int64) ([]byte, error) {
-	inst, err := s.server.instance(ctx, state.Server{})
+	inst, err := s.server.Instance(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (s *Scratch) ReadDump(ctx context.Context, job uint64, offset, size int64) 
 // DeleteDump deletes a job's dump, if it exists. It returns an error if the local instance cannot be opened or the file
 // cannot be removed.
 func (s *Scratch) DeleteDump(ctx context.Context, job uint64) error {
-	inst, err := s.server.instance(ctx, state.Server{})
+	inst, err := s.server.Instance(ctx)
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package localpg
 import (
 	"context"
 	"errors"
-	"math"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -86,8 +85,7 @@ func (s *Server) walDir() string { return filepath.Join(s.dataDir(), "pg_wal") }
 
 // postgresUser returns the system user that runs PostgreSQL.
 func (s *Server) postgresUser() (sysuser.User, error) {
-	inst := s.opened()
-	if inst != nil {
+	if inst := s.opened(); inst != nil {
 		return inst.SystemUser(), nil
 	}
 	return sysuser.LookUp(s.configuredServer().User)
@@ -106,11 +104,9 @@ func (s *Server) instance(ctx context.Context, want state.Server) (*instance.Ins
 	if s.inst != nil {
 		s.inst.Sessions.SetSuperuserPassword(secrets.Superuser)
 		s.inst.Sessions.SetExternalRole(s.outsideRole())
-	}
-	if s.inst != nil && s.instServer == want {
-		return s.inst, nil
-	}
-	if s.inst != nil {
+		if s.instServer == want {
+			return s.inst, nil
+		}
 		if server, err := s.inst.Monitor.Probe(ctx, nil); err == nil && server.State != pg.ServerStopped {
 			return s.inst, nil
 		}
@@ -155,7 +151,7 @@ func (s *Server) open(want state.Server) (*instance.Instance, error) {
 // instanceOfVersion returns an instance that can run a temporary server of a major version, which need not be that of
 // the local server. It uses the bin_dir of the latest revision with that version. The caller must call release.
 func (s *Server) instanceOfVersion(ctx context.Context, major int) (inst *instance.Instance, release func(), err error) {
-	if inst, err = s.instance(ctx, state.Server{}); err != nil || s.address().Version == major {
+	if inst, err = s.Instance(ctx); err != nil || s.address().Version == major {
 		return inst, func() {}, err
 	}
 	want := s.address()
@@ -212,8 +208,7 @@ func (s *Server) User() (sysuser.User, error) {
 
 // dataDir returns the data directory of the opened instance, or the configured one.
 func (s *Server) dataDir() string {
-	inst := s.opened()
-	if inst != nil {
+	if inst := s.opened(); inst != nil {
 		return inst.DataDir()
 	}
 	return s.dataDirOf(s.configuredServer())
@@ -242,7 +237,7 @@ func (s *Server) watchExit() {
 			select {
 			case <-event:
 				s.signalExited()
-			case <-s.closed:
+			case <-s.lifetime.Done():
 				return
 			}
 		}
@@ -258,9 +253,7 @@ func (s *Server) watchCrash() {
 	}
 	s.watchedSession = pid
 	go func() {
-		ctx, cancel := s.untilClosed(math.MaxInt64)
-		defer cancel()
-		if guard.AwaitExit(ctx, pid) == nil {
+		if guard.AwaitExit(s.lifetime, pid) == nil {
 			s.signalExited()
 		}
 	}()
@@ -279,7 +272,7 @@ const installTimeout = 2 * time.Second
 // installExtension installs the files for CREATE EXTENSION pgraft. Functions that already exist in the database do not
 // need them. It runs a subprocess, so callers must not wait for it: a primary's lease could expire meanwhile.
 func (s *Server) installExtension(inst *instance.Instance) {
-	ctx, cancel := s.untilClosed(installTimeout)
+	ctx, cancel := context.WithTimeout(s.lifetime, installTimeout)
 	defer cancel()
 	if err := pgraft.Install(ctx, inst.Runner()); err != nil {
 		s.log.Info().Err(err).

@@ -11,8 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/renameio/v2"
-
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/guard"
 	"github.com/ramhq/ram/pg/instance"
@@ -66,10 +65,7 @@ func (st *startSettingsStore) startSettings() startSettings {
 }
 
 func (st *startSettingsStore) setStartSettings(s startSettings) error {
-	text, err := json.Marshal(s)
-	if err == nil {
-		err = renameio.WriteFile(st.startSettingsFile(), append(text, '\n'), 0o600)
-	}
+	err := statedir.WriteJSON(st.startSettingsFile(), s)
 	st.mu.Lock()
 	st.lastStartSettings, st.startSettingsRead = s, true
 	st.mu.Unlock()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -51,7 +50,7 @@ func (u *Upgrades) startLocked(task func(context.Context)) {
 	if b.cancel != nil {
 		b.cancel()
 	}
-	ctx, cancel := u.untilClosed(math.MaxInt64)
+	ctx, cancel := context.WithCancel(u.lifetime)
 	previous, done := b.done, make(chan struct{})
 	b.cancel, b.done = cancel, done
 	go func() {

@@ -73,7 +73,7 @@ func (r JobRunner) verify(ctx context.Context, job state.Job, progress jobProgre
 func (r JobRunner) compareWithServer(
 	ctx context.Context, repository *backup.Repository, entry backup.Entry, progress jobProgress,
 ) (int, error) {
-	inst, err := r.server.instance(ctx, state.Server{})
+	inst, err := r.server.Instance(ctx)
 	// In a backup of the repository's previous owner, an LSN may denote a different WAL record than on this server.
 	if err != nil || entry.Parent == "" || entry.ClusterID != r.repositories.Owner().ClusterID {
 		return 0, err

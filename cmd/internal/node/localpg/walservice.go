@@ -105,7 +105,7 @@ func (s *walService) repository() string {
 func (s *walService) run(ctx context.Context) error {
 	service, err := wal.Listen(wal.ServiceConfig{
 		Socket: filepath.Join(s.archive.runDir(), walSocket), User: s.user,
-		Push: s.push, Fetch: s.fetch, Logger: s.archive.archiveLog,
+		Push: s.archiver.Push, Fetch: s.fetch, Logger: s.archive.archiveLog,
 	})
 	if err != nil {
 		return fmt.Errorf("listen for PostgreSQL's archive_command: %w", err)
@@ -164,10 +164,6 @@ func keyFileVersion(r spec.Repository) string {
 		return err.Error()
 	}
 	return fmt.Sprint(info.ModTime().UnixNano(), info.Size())
-}
-
-func (s *walService) push(ctx context.Context, name string) error {
-	return s.archiver.Push(ctx, name)
 }
 
 func (s *walService) fetch(ctx context.Context, name string) (*os.File, error) {

@@ -176,12 +176,12 @@ func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	defer occupant.Close()
 	h.change(fmt.Sprintf("listen_port = %d", port), func(p *spec.Pooler) { p.Port = port })
 	pgtest.WaitFor(t, "the port conflict is reported", func() bool {
-		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
+		return strings.Contains(h.node.writes.report.Load().Problem, fmt.Sprintf("port %d is taken", port))
 	})
 	free := pgtest.FreePort(t)
 	h.change("pool_mode = transaction", func(p *spec.Pooler) { p.Port = free }) // the new port is written only at the next start
 	pgtest.WaitFor(t, "the pooler listens on a free port", func() bool {
-		r := h.node.writes.currentReport()
+		r := h.node.writes.report.Load()
 		if r.Port == free && strings.Contains(r.Problem, fmt.Sprint(":", port)) {
 			t.Fatalf("the new port is reported with the problem of the previous one: %s", r.Problem)
 		}
@@ -189,7 +189,7 @@ func TestPortConflictIsReportedAndRetried(t *testing.T) {
 	})
 	h.change(fmt.Sprintf("listen_port = %d", port), func(p *spec.Pooler) { p.Port = port })
 	pgtest.WaitFor(t, "the port conflict is reported again", func() bool {
-		return strings.Contains(h.node.writes.currentReport().Problem, fmt.Sprintf("port %d is taken", port))
+		return strings.Contains(h.node.writes.report.Load().Problem, fmt.Sprintf("port %d is taken", port))
 	})
 	occupant.Close()
 	pgtest.WaitFor(t, "clients can connect", func() bool {

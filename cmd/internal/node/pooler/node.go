@@ -99,7 +99,7 @@ func (n *Node) keep(ctx context.Context, s *service) {
 
 // AddToReport adds the state of PgBouncer, or of the hook that replaces it, to r if the spec has a pooler.
 func (n *Node) AddToReport(r *state.Report) {
-	r.Pooler, r.ReadPooler = n.writes.currentReport(), n.reads.currentReport()
+	r.Pooler, r.ReadPooler = n.writes.report.Load(), n.reads.report.Load()
 	if rec := n.cfg.Record(); r.Pooler != nil && rec.Spec != nil && rec.Spec.Pooler != nil && rec.Spec.Pooler.Hook != nil {
 		r.Pooler, r.PoolerHook = nil, &state.HookReport{Problem: r.Pooler.Problem, Held: r.Pooler.Held}
 	}
@@ -114,7 +114,7 @@ func (n *Node) update(ctx context.Context, s *service) (again bool) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if _, ok := rec.Spec.Node(n.cfg.Node); !ok || !s.wanted(rec.Spec.Pooler) {
-		s.setReport(nil)
+		s.report.Store(nil)
 		if err := s.stop(ctx); err != nil {
 			n.cfg.Logger.Warn().Err(err).Msg("could not stop PgBouncer, which the spec no longer has; retrying")
 			return true

@@ -352,7 +352,7 @@ func TestPoolerRoleIsDroppedWithThePoolerBlock(t *testing.T) {
 		return h.server.SQL(t, "SELECT (SELECT count(*) FROM pg_roles WHERE rolname = 'ram_pooler') + (SELECT count(*) FROM pg_proc WHERE proname = 'ram_pooler_login')") == "0"
 	})
 	pgtest.WaitFor(t, "the pooler does not run any more", func() bool {
-		return h.node.writes.currentReport() == nil && h.node.reads.currentReport() == nil
+		return h.node.writes.report.Load() == nil && h.node.reads.report.Load() == nil
 	})
 }
 

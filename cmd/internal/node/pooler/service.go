@@ -12,7 +12,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -32,26 +32,13 @@ type service struct {
 	dir, logFile string
 	logged       string // the most recently logged problem; only Node.keep uses it
 
-	mu     sync.Mutex // guards the fields below
-	report *state.PoolerReport
+	// report is the state of PgBouncer, or nil if the spec does not enable it.
+	report atomic.Pointer[state.PoolerReport]
 }
 
 // wanted reports whether the spec enables this service.
 func (s *service) wanted(p *spec.Pooler) bool {
 	return p != nil && (!s.reads || p.ReadPort != 0 && p.Hook == nil)
-}
-
-// currentReport returns the state of PgBouncer, or nil if the spec does not enable it.
-func (s *service) currentReport() *state.PoolerReport {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.report
-}
-
-func (s *service) setReport(r *state.PoolerReport) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.report = r
 }
 
 // recordStatus stores the status for the next report, and logs a new problem.
@@ -70,7 +57,7 @@ func (s *service) recordStatus(p *spec.Pooler, status pgbouncer.Status, err erro
 		s.cfg.Logger.Warn().Str("reason", report.Problem).Bool("read_port", s.reads).Msg("the pooler of this node is unhealthy")
 	}
 	s.logged = report.Problem
-	s.setReport(&report)
+	s.report.Store(&report)
 }
 
 // keepRunning starts the process if necessary, and sends it the settings.

@@ -10,18 +10,14 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/reconcile/state"
 )
 
 const (
@@ -33,46 +29,38 @@ const (
 
 // auditLogs collects the audit logs of the members. It does not require a leader.
 func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.AuditResponse, error) {
-	members := m.store.Record().Members
-	if _, ok := members[r.Node]; !ok && r.Node != "" {
-		return api.AuditResponse{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
+	nodes, err := m.selectMembers(r.Node)
+	if err != nil {
+		return api.AuditResponse{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
-	var mu sync.Mutex // guards resp
+	began := time.Now().UTC()
 	resp := api.AuditResponse{Entries: []api.AuditEntry{}, Missing: map[string]string{}, Latest: map[string]time.Time{}}
-	var reading sync.WaitGroup
-	for name, member := range members {
-		if r.Node != "" && r.Node != name {
-			continue
+	logs := fanOut(nodes, func(node string) ([]api.AuditEntry, error) {
+		request := api.AuditRequest{Since: r.Since, Limit: r.Limit}
+		if after, known := r.After[node]; known {
+			request.Since = after.Add(1)
 		}
-		reading.Go(func() {
-			since := r.Since
-			after, known := r.After[name]
-			if known {
-				since = after.Add(1)
-			}
-			entries, err := m.auditLogOf(ctx, member, api.AuditRequest{Since: since, Limit: r.Limit})
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				resp.Missing[name] = err.Error()
-			}
-			switch {
-			case len(entries) > 0:
-				resp.Latest[name] = entries[len(entries)-1].At
-			case known:
-				resp.Latest[name] = after
-			case err != nil:
-				resp.Latest[name] = time.Now().UTC() // skip its earlier entries, in later requests too
-			}
-			for _, e := range entries {
-				e.Node = name
-				resp.Entries = append(resp.Entries, e)
-			}
-		})
+		return callNode(ctx, m, node, peer.PathAudit, m.readAudit, request)
+	})
+	for _, log := range logs {
+		if log.err != nil {
+			resp.Missing[log.node] = describeCallError(log.err)
+		}
+		switch after, known := r.After[log.node]; {
+		case len(log.value) > 0:
+			resp.Latest[log.node] = log.value[len(log.value)-1].At
+		case known:
+			resp.Latest[log.node] = after
+		case log.err != nil:
+			resp.Latest[log.node] = began // skip its earlier entries, in later requests too
+		}
+		for _, e := range log.value {
+			e.Node = log.node
+			resp.Entries = append(resp.Entries, e)
+		}
 	}
-	reading.Wait()
 	slices.SortStableFunc(resp.Entries, func(a, b api.AuditEntry) int {
 		return cmp.Or(a.At.Compare(b.At), strings.Compare(a.Node, b.Node))
 	})
@@ -82,29 +70,7 @@ func (m *membership) auditLogs(ctx context.Context, r api.AuditRequest) (api.Aud
 	return resp, nil
 }
 
-// auditLogOf returns up to r.Limit+1 entries, so that the caller can detect truncation.
-func (m *membership) auditLogOf(ctx context.Context, member state.Member, r api.AuditRequest) (entries []api.AuditEntry, err error) {
-	if member.Name == m.start.Node.Name {
-		return m.readAudit(ctx, r)
-	}
-	err = m.callMember(ctx, member, peer.PathAudit, r, &entries)
-	return entries, err
-}
-
-// callMember calls another member on an operator's behalf, and shortens errors for display.
-func (m *membership) callMember(ctx context.Context, member state.Member, path string, in, out any) error {
-	err := m.client.CallNode(ctx, ramdOf(member), path, in, out)
-	var request *url.Error
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		return errors.New("request timed out")
-	case errors.As(err, &request):
-		return request.Err
-	}
-	return err
-}
-
-// readAudit handles PathAudit.
+// readAudit handles PathAudit. It returns up to r.Limit+1 entries, so that the caller can detect truncation.
 func (m *membership) readAudit(_ context.Context, r api.AuditRequest) ([]api.AuditEntry, error) {
 	return readAuditFiles(filepath.Join(m.dataDir, auditFile), r.Since, r.Limit+1)
 }

@@ -3,7 +3,6 @@ package daemon
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -11,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/renameio/v2"
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/base/buildinfo"
@@ -141,7 +139,7 @@ func (o Options) existingDataDirIn(parent string) (string, error) {
 	found, _ := filepath.Glob(filepath.Join(parent, "*", cmp.Or(o.Node, "*"), "raft"))
 	found = slices.DeleteFunc(found, func(dir string) bool {
 		path, err := os.ReadFile(filepath.Join(filepath.Dir(dir), specPathFile))
-		return err == nil && string(path) != o.absoluteSpecPath() // earlier versions of ramd did not write the file
+		return err == nil && string(path) != o.absoluteSpecPath() // the file is missing if the disk was full
 	})
 	if len(found) != 1 {
 		return "", errNoAppliedSpec
@@ -165,10 +163,7 @@ func (o Options) absoluteSpecPath() string {
 
 // noteSpecPath writes specPathFile unless it is up to date.
 func (o Options) noteSpecPath(dataDir string) error {
-	if path, err := os.ReadFile(filepath.Join(dataDir, specPathFile)); err == nil && string(path) == o.absoluteSpecPath() {
-		return nil
-	}
-	return renameio.WriteFile(filepath.Join(dataDir, specPathFile), []byte(o.absoluteSpecPath()), 0o600)
+	return updateFile(filepath.Join(dataDir, specPathFile), o.absoluteSpecPath(), 0o600)
 }
 
 // FindDataDir returns ramd's directory, from the flags, the spec or an earlier start. It returns an error if none of
@@ -208,23 +203,14 @@ type removal struct {
 
 func removalPath(dataDir string) string { return filepath.Join(dataDir, "removed.json") }
 
-func (r removal) save(dataDir string) error {
-	text, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	return renameio.WriteFile(removalPath(dataDir), append(text, '\n'), 0o600)
-}
-
 // describeRemoval describes this node's removal and the files left on the host. It returns "" if the node was not
 // removed.
 func describeRemoval(dataDir, host string) string {
-	text, err := os.ReadFile(removalPath(dataDir))
-	if errors.Is(err, os.ErrNotExist) {
-		return ""
-	}
 	var r removal
-	if err != nil || json.Unmarshal(text, &r) != nil {
+	switch err := statedir.ReadJSON(removalPath(dataDir), &r); {
+	case errors.Is(err, os.ErrNotExist):
+		return ""
+	case err != nil:
 		return "this node was removed from its cluster"
 	}
 	return fmt.Sprintf("this node was removed from cluster %s at %s; %s", r.Cluster, r.At.UTC().Format(time.RFC3339),

@@ -2,8 +2,6 @@ package daemon
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
@@ -36,12 +34,5 @@ func (m *membership) removeKept(ctx context.Context, paths []string) (done bool,
 
 // removeKeptOn runs removeKept on the given node.
 func (m *membership) removeKeptOn(ctx context.Context, node string, paths []string) (done bool, err error) {
-	if node == m.start.Node.Name {
-		return m.removeKept(ctx, paths)
-	}
-	err = m.client.CallNode(ctx, ramdOf(m.store.Record().Members[node]), peer.PathRemoveKept, paths, &done)
-	if peer.HasStatus(err, http.StatusNotFound) {
-		err = errors.New("its ramd is too old for this request: upgrade it")
-	}
-	return done, err
+	return callNode(ctx, m, node, peer.PathRemoveKept, m.removeKept, paths)
 }

@@ -80,66 +80,72 @@ func Run(ctx context.Context, opts Options, output *logs.Log) (err error) {
 		}
 	}
 	output = output.OfNode(s.Node.Name)
-	log := output.Component(logs.Daemon)
 	release, err := LockDataDir(dataDir, s)
 	if err != nil {
 		return err
 	}
 	defer release()
-	if names := s.loaded.Legacy.LeftOut(); len(names) > 0 {
-		log.Warn().Strs("settings", names).
-			Msg("these settings in the legacy ramd.conf have no effect; run ramctrl config import for the reasons")
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	d := &Daemon{
+		opts: opts, start: s, dataDir: dataDir, logs: output, log: output.Component(logs.Daemon), transport: transport.New(),
+		started: time.Now(), cancel: cancel, failovers: metrics.NewFailovers(time.Now()),
 	}
-	if opts.SpecPath == "" && opts.Git.URL == "" {
-		log.Info().Str("cluster", s.Spec.Name).Msg("no spec file given, " +
-			"starting a single-node cluster for evaluation; run ramctrl apply to set up PostgreSQL")
-	}
+	defer d.transport.CloseIdleConnections()
+	output.Redact(func() *spec.Redactor { return d.sensitive.of(d.record()).Redactor() })
 	if err := opts.noteSpecPath(dataDir); err != nil {
-		log.Warn().Err(err).Msg("could not save the path of the spec file; it is needed only if that file becomes unusable")
+		d.log.Warn().Err(err).Msg("could not save the path of the spec file; it is needed only if that file becomes unusable")
 	}
-	audit, err := openAudit(filepath.Join(dataDir, auditFile))
-	if err != nil {
+	if d.audit, err = openAudit(filepath.Join(dataDir, auditFile)); err != nil {
 		return err
 	}
-	defer audit.Close()
-
+	defer d.audit.Close()
 	identity, err := peer.LoadIdentity(dataDir)
 	if err != nil {
 		return err
 	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	d := &Daemon{
-		opts: opts, start: s, dataDir: dataDir, logs: output, log: log, transport: transport.New(),
-		started: time.Now(), audit: audit, cancel: cancel,
-		failovers: metrics.NewFailovers(time.Now()),
-	}
-	output.Redact(func() *spec.Redactor { return d.sensitive.of(d.record()).Redactor() })
 	if identity.PeerToken != "" {
 		d.interrupted.Store(&interruption{began: d.started})
 	}
-	self := transport.Member{Cluster: s.Spec.Name, Node: s.Node.Name}
+	d.setUpCredentials()
+	d.limits = clients.NewLimits(d.requestRules)
+	d.logStart()
+	defer func() { d.log.Info().Err(err).Msg("ramd has stopped") }()
+	return d.run(ctx)
+}
+
+// setUpCredentials creates the credentials for members and clients and, if this host has a cluster key, for joining.
+func (d *Daemon) setUpCredentials() {
+	self := transport.Member{Cluster: d.start.Spec.Name, Node: d.start.Node.Name}
 	d.credentials = transport.NewCredentials(self, d.secrets)
-	d.credentials.ServeTokenCAs(d.tokenHash)
-	d.credentials.ServeClients(clientNames(s.Node), func() transport.CertificateFiles {
+	d.credentials.ServeTokenCAs(func(ca string) string { return d.record().Tokens.SecretOf(ca).Hash })
+	d.credentials.ServeClients(clientNames(d.start.Node), func() transport.CertificateFiles {
 		rules := d.clientRules()
 		return transport.CertificateFiles{Certificate: rules.TLSCertFile, Key: rules.TLSKeyFile}
 	})
-	if s.key != nil {
+	if d.start.key != nil {
 		d.joining = transport.NewJoining(self, d.keys)
-		if err := s.key.Problem(); err != nil {
-			log.Warn().Err(err).Msg("continuing without the cluster key; this node admits no other node until the file is restored")
-		}
 	}
-	d.limits = clients.NewLimits(d.requestRules)
-	defer d.transport.CloseIdleConnections()
+}
+
+// logStart logs the start of ramd, after any problems with its spec and cluster key.
+func (d *Daemon) logStart() {
+	s, log := d.start, d.log
+	if names := s.loaded.Legacy.LeftOut(); len(names) > 0 {
+		log.Warn().Strs("settings", names).
+			Msg("these settings in the legacy ramd.conf have no effect; run ramctrl config import for the reasons")
+	}
+	if d.opts.SpecPath == "" && d.opts.Git.URL == "" {
+		log.Info().Str("cluster", s.Spec.Name).Msg("no spec file given, " +
+			"starting a single-node cluster for evaluation; run ramctrl apply to set up PostgreSQL")
+	}
+	if err := s.key.Problem(); err != nil {
+		log.Warn().Err(err).Msg("continuing without the cluster key; this node admits no other node until the file is restored")
+	}
 	if s.problem != "" {
 		log.Warn().Msg(s.problem)
 	}
-	log.Info().Str("version", buildinfo.Short()).Str("cluster", s.Spec.Name).Str("data_dir", dataDir).Msg("ramd starts")
-	defer func() { log.Info().Err(err).Msg("ramd has stopped") }()
-	return d.run(ctx)
+	log.Info().Str("version", buildinfo.Short()).Str("cluster", s.Spec.Name).Str("data_dir", d.dataDir).Msg("ramd starts")
 }
 
 func (d *Daemon) run(ctx context.Context) error {
@@ -156,12 +162,9 @@ func (d *Daemon) run(ctx context.Context) error {
 	defer scrapes.Close()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		return serve(ctx, d.credentials.WithTLS(requests, d.joining), d.limits.Handler(d.requestHandler()),
-			clients.NewConnections(d.clientRules).Changed)
+		return d.serveClients(ctx, d.credentials.WithTLS(requests, d.joining), d.requestHandler())
 	})
-	group.Go(func() error {
-		return serve(ctx, scrapes, d.limits.Handler(d.metricsHandler()), clients.NewConnections(d.clientRules).Changed)
-	})
+	group.Go(func() error { return d.serveClients(ctx, scrapes, d.metricsHandler()) })
 	group.Go(func() error { return d.serveConsole(ctx) })
 	group.Go(func() error { return d.serveSQLPort(ctx) })
 	group.Go(func() error { return d.serveHealthPort(ctx) })
@@ -204,11 +207,6 @@ func (d *Daemon) secrets() []string {
 		return id.Accepted()
 	}
 	return nil
-}
-
-// tokenHash returns the hash of the operator token that belongs to a CA.
-func (d *Daemon) tokenHash(ca string) string {
-	return d.record().Tokens.SecretOf(ca).Hash
 }
 
 // cannotListen wraps a listen error, naming the port attribute or the host in the spec that is at fault.
@@ -258,7 +256,7 @@ func (d *Daemon) runMembership(ctx context.Context) error {
 			remains = m.host.Leftovers()
 		}
 		note := removal{Cluster: d.start.Spec.Name, At: time.Now().UTC(), Leftovers: remains}
-		if noteErr := note.save(d.dataDir); noteErr != nil {
+		if noteErr := statedir.WriteJSON(removalPath(d.dataDir), note); noteErr != nil {
 			d.log.Warn().Err(noteErr).Msg("could not record the removal of this node; ramd status will not list its remaining files")
 		}
 	case m.host == nil:

@@ -18,8 +18,7 @@ func (m *membership) proposeFileChange(ctx context.Context, change peer.SpecFile
 	defer cancel()
 	if m.leader.Leads() {
 		waitsFor, err = m.applyFileChange(ctx, change)
-		var rejection *api.Error
-		if errors.As(err, &rejection) {
+		if rejection, ok := errors.AsType[*api.Error](err); ok {
 			err = &peer.StatusError{Status: rejection.Status, Message: rejection.Message}
 		}
 		return waitsFor, err

@@ -162,28 +162,25 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 func (j *joiner) queryAll(ctx context.Context) (responses map[string]peer.NodeInfo, silent map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, discoveryTimeout)
 	defer cancel()
-	type resp struct {
-		name string
-		info peer.NodeInfo
-		err  error
+	var others []string
+	for _, n := range j.start.Spec.Nodes {
+		if n.Name != j.start.Node.Name {
+			others = append(others, n.Name)
+		}
 	}
-	others := slices.DeleteFunc(slices.Clone(j.start.Spec.Nodes), func(n spec.Node) bool { return n.Name == j.start.Node.Name })
-	results := make(chan resp, len(others))
-	for _, n := range others {
-		go func() {
-			info, err := j.queryNode(ctx, n)
-			if err == nil && info.Node != n.Name {
-				err = fmt.Errorf("it is node %s", info.Node)
-			}
-			results <- resp{n.Name, info, err}
-		}()
+	query := func(name string) (peer.NodeInfo, error) {
+		n, _ := j.start.Spec.Node(name)
+		return j.queryNode(ctx, n)
 	}
 	responses, silent = map[string]peer.NodeInfo{}, map[string]error{}
-	for range others {
-		if a := <-results; a.err == nil {
-			responses[a.name] = a.info
-		} else {
-			silent[a.name] = a.err
+	for _, r := range fanOut(others, query) {
+		switch {
+		case r.err != nil:
+			silent[r.node] = r.err
+		case r.value.Node != r.node:
+			silent[r.node] = fmt.Errorf("it is node %s", r.value.Node)
+		default:
+			responses[r.node] = r.value
 		}
 	}
 	return responses, silent
@@ -214,8 +211,7 @@ func (j *joiner) bootstrap(ctx context.Context, responses map[string]peer.NodeIn
 				return fmt.Sprintf("node %s presented an invalid key: %s", name, err), nil
 			}
 			request := peer.BootstrapRequest{Cluster: j.start.Spec.Name, Founder: j.start.Node.Name, Voters: voters, Sealed: given.Sealed}
-			if err := j.client.Call(ctx, transport.Address(n.Host, n.Ports.API), http.MethodPost, peer.PathBootstrap,
-				request, nil); err != nil {
+			if err := j.client.Call(ctx, ramdIn(n).Addr, http.MethodPost, peer.PathBootstrap, request, nil); err != nil {
 				return fmt.Sprintf("node %s does not take part in the new cluster yet: %s", name, err), nil
 			}
 		}
@@ -263,7 +259,7 @@ func (j *joiner) join(ctx context.Context, member spec.Node, responses map[strin
 	defer cancel()
 	var resp peer.JoinResponse
 	r := peer.JoinRequest{Cluster: j.start.Spec.Name, Node: j.start.Node.Name, Incarnation: j.raft.Incarnation(), Nonce: j.nonce}
-	err := j.client.Call(ctx, transport.Address(member.Host, member.Ports.API), http.MethodPost, peer.PathJoin, r, &resp)
+	err := j.client.Call(ctx, ramdIn(member).Addr, http.MethodPost, peer.PathJoin, r, &resp)
 	if peer.HasStatus(err, http.StatusServiceUnavailable) || peer.HasStatus(err, http.StatusMisdirectedRequest) {
 		return "the cluster has no leader yet"
 	}
@@ -305,7 +301,7 @@ func (j *joiner) addMember(ctx context.Context, r peer.JoinRequest) (resp peer.J
 	if err := j.checkKeyless(n); err != nil {
 		return resp, err
 	}
-	addr := transport.Address(n.Host, n.Ports.API)
+	addr := ramdIn(n).Addr
 	info, err := j.queryNode(ctx, n)
 	if isAuthenticationError(err) {
 		return resp, api.Errorf(http.StatusForbidden, "%s", keyRejectedMessage(j.start.Node.Name, r.Node, rec.Cluster))
@@ -366,9 +362,4 @@ func (j *joiner) createRecord(ctx context.Context) error {
 }
 
 // currentSpec returns the applied spec, or the startup spec until there is one.
-func (j *joiner) currentSpec() *spec.Cluster {
-	if c := j.store.Record().Spec; c != nil {
-		return c
-	}
-	return j.start.Spec
-}
+func (j *joiner) currentSpec() *spec.Cluster { return cmp.Or(j.store.Record().Spec, j.start.Spec) }

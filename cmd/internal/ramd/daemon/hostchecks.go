@@ -3,10 +3,8 @@ package daemon
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
@@ -21,51 +19,32 @@ import (
 // hostChecksTimeout is how long a plan waits for the hosts to check the spec.
 const hostChecksTimeout = 6 * time.Second
 
-// checkHosts checks a spec on the hosts of all reachable members concurrently. The result is never nil. It omits nodes
-// that are unreachable or whose ramd is too old for the check.
+// checkHosts checks a spec on the hosts of all reachable members concurrently. The result is never nil.
 func (m *membership) checkHosts(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck {
 	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
 	defer cancel()
-	var calls sync.WaitGroup
-	var mu sync.Mutex // guards checks
-	checks := map[string]state.HostCheck{}
-	for name, view := range m.leader.Observed().Nodes {
-		if _, wanted := c.Node(name); !wanted || !view.Reachable {
-			continue
+	var nodes []string
+	views := m.leader.Observed().Nodes
+	for name := range m.store.Record().Members {
+		if _, wanted := c.Node(name); wanted && views[name].Reachable {
+			nodes = append(nodes, name)
 		}
-		calls.Go(func() {
-			check, ok := m.checkHostOf(ctx, name, c)
-			if !ok {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			checks[name] = check
-		})
 	}
-	calls.Wait()
+	results := fanOut(nodes, func(node string) (state.HostCheck, error) {
+		check, err := callNode(ctx, m, node, peer.PathCheckHost, m.checkHost, c)
+		if err != nil && ctx.Err() != nil {
+			err = fmt.Errorf("no response within %s", hostChecksTimeout)
+		}
+		return check, err
+	})
+	checks := map[string]state.HostCheck{}
+	for _, result := range results {
+		if result.err != nil {
+			result.value.Unchecked = result.err.Error()
+		}
+		checks[result.node] = result.value
+	}
 	return checks
-}
-
-func (m *membership) checkHostOf(ctx context.Context, node string, c *spec.Cluster) (check state.HostCheck, ok bool) {
-	if node == m.start.Node.Name {
-		check, _ = m.checkHost(ctx, c)
-		return check, true
-	}
-	member, ok := m.store.Record().Members[node]
-	if !ok {
-		return check, false
-	}
-	err := m.client.CallNode(ctx, ramdOf(member), peer.PathCheckHost, c, &check)
-	switch {
-	case peer.HasStatus(err, http.StatusNotFound):
-		return check, false
-	case ctx.Err() != nil:
-		check.Unchecked = fmt.Sprintf("no response within %s", hostChecksTimeout)
-	case err != nil:
-		check.Unchecked = err.Error()
-	}
-	return check, true
 }
 
 // checkHost handles PathCheckHost.
@@ -124,10 +103,7 @@ func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error
 		return m.host.Server.User
 	}
 	return func() (sysuser.User, error) {
-		name := m.start.Spec.Postgres.User
-		if c := m.store.Record().Spec; c != nil {
-			name = c.Postgres.User
-		}
+		name := m.joiner.currentSpec().Postgres.User
 		if err := host.CheckUser(name, false); err != nil {
 			return sysuser.User{}, err
 		}
@@ -138,16 +114,11 @@ func (m *membership) commandUser(host hostfile.Host) func() (sysuser.User, error
 // checkRestoreTimeout limits a node's check of a backup. A repository may contain many backups.
 const checkRestoreTimeout = 8 * time.Second
 
-// checkRestoreOn runs checkRestore on the node of an assignment. It returns "" if the node does not respond or is
-// too old.
+// checkRestoreOn runs checkRestore on the node of an assignment. It returns "" if the node does not respond.
 func (m *membership) checkRestoreOn(ctx context.Context, a state.Assignment) (blocker string) {
 	ctx, cancel := context.WithTimeout(ctx, checkRestoreTimeout)
 	defer cancel()
-	if a.Node == m.start.Node.Name {
-		blocker, _ = m.checkRestore(ctx, a)
-		return blocker
-	}
-	err := m.client.CallNode(ctx, ramdOf(m.store.Record().Members[a.Node]), peer.PathCheckRestore, a, &blocker)
+	blocker, err := callNode(ctx, m, a.Node, peer.PathCheckRestore, m.checkRestore, a)
 	if err != nil {
 		m.log.Debug().Err(err).Str("of", a.Node).
 			Msg("could not check whether a node can restore a backup; any problem will be reported by the restore")
@@ -167,18 +138,11 @@ func (m *membership) checkRestore(ctx context.Context, a state.Assignment) (bloc
 const primaryOnlyTimeout = 3 * time.Second
 
 // fetchPrimaryOnly returns the state that only the primary has, such as unlogged tables.
-func (m *membership) fetchPrimaryOnly(ctx context.Context, primary string) (found pg.PrimaryOnly) {
-	if primary == m.start.Node.Name {
-		found, _ = m.primaryOnly(ctx)
-		return found
-	}
+func (m *membership) fetchPrimaryOnly(ctx context.Context, primary string) pg.PrimaryOnly {
 	ctx, cancel := context.WithTimeout(ctx, primaryOnlyTimeout)
 	defer cancel()
-	member := m.store.Record().Members[primary]
-	err := m.client.CallNode(ctx, ramdOf(member), peer.PathPrimaryOnly, struct{}{}, &found)
+	found, err := callNode(ctx, m, primary, peer.PathPrimaryOnly, m.primaryOnly, struct{}{})
 	switch {
-	case peer.HasStatus(err, http.StatusNotFound):
-		found.Problem = fmt.Sprintf("ramd on node %s is too old for this check", primary)
 	case ctx.Err() != nil:
 		found.Problem = fmt.Sprintf("ramd on node %s did not respond within %s", primary, primaryOnlyTimeout)
 	case err != nil:
@@ -188,9 +152,22 @@ func (m *membership) fetchPrimaryOnly(ctx context.Context, primary string) (foun
 }
 
 // primaryOnly handles PathPrimaryOnly.
-func (m *membership) primaryOnly(ctx context.Context) (pg.PrimaryOnly, error) {
+func (m *membership) primaryOnly(ctx context.Context, _ struct{}) (pg.PrimaryOnly, error) {
 	if m.host == nil {
 		return pg.PrimaryOnly{}, nil
 	}
 	return m.host.PrimaryOnly(ctx), nil
+}
+
+// tryStartOn runs tryStart on the node of an assignment.
+func (m *membership) tryStartOn(ctx context.Context, a state.Assignment) (blocker string, err error) {
+	return callNode(ctx, m, a.Node, peer.PathTryStart, m.tryStart, a)
+}
+
+// tryStart handles PathTryStart. It checks whether the local server would start with the settings of an assignment.
+func (m *membership) tryStart(ctx context.Context, a state.Assignment) (blocker string, err error) {
+	if m.host == nil {
+		return "", nil
+	}
+	return m.host.TryStart(ctx, a), nil
 }

@@ -81,24 +81,6 @@ func acceptedKeys(keys []string, everyMemberHas func(id string) bool) []string {
 	return keys
 }
 
-// keyIDs returns a function that returns the IDs of the newest and the previous key in this host's key file. The ID of
-// an absent key is empty.
-func (d *Daemon) keyIDs() func() [2]string {
-	var known []string
-	var ids [2]string
-	return func() [2]string {
-		keys := d.start.key.Keys()
-		if slices.Equal(keys, known) {
-			return ids
-		}
-		known, ids = keys, [2]string{}
-		for i, key := range keys[:min(len(keys), len(ids))] {
-			ids[i], _ = transport.CAIDOf(key)
-		}
-		return ids
-	}
-}
-
 // queryNode fetches the NodeInfo of a node. If this host has a cluster key, the node is authenticated with it.
 func (j *joiner) queryNode(ctx context.Context, n spec.Node) (peer.NodeInfo, error) {
 	if j.joining == nil {
@@ -172,6 +154,13 @@ func keyRejectedMessage(member, node, cluster string) string {
 		node, member, clusterkey.DefaultPath(cluster))
 }
 
+// fileState holds the fields of state.Report that watchFiles determines.
+type fileState struct {
+	keyID, previousKeyID, certificateProblem string
+	lacksPasswordKey                         bool
+	certificates                             []state.Certificate
+}
+
 // filesInterval is how often watchFiles checks the files.
 const filesInterval = time.Second
 
@@ -179,19 +168,24 @@ const filesInterval = time.Second
 // reports because a file system may hang: the agent builds reports with its lock held, and a primary needs that lock to
 // renew its lease.
 func (m *membership) watchFiles(ctx context.Context) error {
+	var keys []string
+	var ids [2]string
 	for {
-		ids := m.keyIDs()
-		m.reportedKeyIDs.Store(&ids)
+		if now := m.start.key.Keys(); !slices.Equal(now, keys) {
+			keys, ids = now, [2]string{}
+			for i, key := range keys[:min(len(keys), len(ids))] {
+				ids[i], _ = transport.CAIDOf(key)
+			}
+		}
 		inState := m.store.Record().Secrets.PasswordKey
-		m.lacksPasswordKey.Store(ids[0] != "" && inState != "" && m.start.key.PasswordKey() != inState)
-		problem := ""
+		files := fileState{
+			keyID: ids[0], previousKeyID: ids[1], certificates: certificatesInUse(m.credentials, time.Now()),
+			lacksPasswordKey: ids[0] != "" && inState != "" && m.start.key.PasswordKey() != inState,
+		}
 		if err := m.credentials.ClientCertificateProblem(); err != nil {
-			problem = err.Error()
+			files.certificateProblem = err.Error()
 		}
-		m.certificateProblem.Store(problem)
-		if inUse := certificatesInUse(m.credentials, time.Now()); inUse != nil {
-			m.certificates.Store(&inUse)
-		}
+		m.files.Store(&files)
 		if !clock.Sleep(ctx, filesInterval) {
 			return nil
 		}

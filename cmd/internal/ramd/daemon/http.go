@@ -57,12 +57,7 @@ func (d *Daemon) requestRules(ctx context.Context) spec.API {
 }
 
 // clientRules is like requestRules but does not wait.
-func (d *Daemon) clientRules() spec.API {
-	if applied := d.record().Spec; applied != nil {
-		return applied.ClientRules()
-	}
-	return d.start.Spec.ClientRules()
-}
+func (d *Daemon) clientRules() spec.API { return cmp.Or(d.record().Spec, d.start.Spec).ClientRules() }
 
 // healthPortInterval is how often ramd tries to listen on ports.health while Patroni holds it. It is short because load
 // balancers react to an outage of a few seconds.
@@ -95,8 +90,7 @@ func (d *Daemon) serveHealthPort(ctx context.Context) error {
 				now, _ = d.healthPort()
 			}
 		}()
-		err = serve(serving, d.credentials.WithTLS(listener, nil), d.limits.Handler(d.requestHandler()),
-			clients.NewConnections(d.clientRules).Changed)
+		err = d.serveClients(serving, d.credentials.WithTLS(listener, nil), d.requestHandler())
 		stop()
 		if err != nil {
 			d.log.Warn().Err(err).Msg("could not serve ports.health; reopening the listener")
@@ -126,6 +120,11 @@ const shutdownGrace = 500 * time.Millisecond
 
 // maxHeader limits the bytes of a request line and its headers, which are read before authentication.
 const maxHeader = 16 << 10
+
+// serveClients is serve with the address rules and limits of the api block.
+func (d *Daemon) serveClients(ctx context.Context, listener net.Listener, handler http.Handler) error {
+	return serve(ctx, listener, d.limits.Handler(handler), clients.NewConnections(d.clientRules).Changed)
+}
 
 // serve serves requests until ctx is done. connState is as in http.Server, and may be nil.
 func serve(ctx context.Context, listener net.Listener, handler http.Handler, connState func(net.Conn, http.ConnState)) error {

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
@@ -122,11 +121,7 @@ func (m *membership) saveCABundle(rec *state.Record) error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(m.dataDir, transport.CABundleFile)
-	if have, err := os.ReadFile(path); err == nil && bytes.Equal(have, text) {
-		return nil
-	}
-	return renameio.WriteFile(path, text, 0o644, renameio.IgnoreUmask())
+	return updateFile(filepath.Join(m.dataDir, transport.CABundleFile), string(text), 0o644)
 }
 
 // saveAdminToken writes the admin token, including the ID of the cluster's CA.
@@ -135,13 +130,13 @@ func (m *membership) saveAdminToken(rec *state.Record) error {
 	if ca, err := m.credentials.CAID(); err == nil {
 		token = transport.JoinToken(token, ca)
 	}
-	return writeSecret(filepath.Join(m.dataDir, statedir.AdminToken), token)
+	return updateFile(filepath.Join(m.dataDir, statedir.AdminToken), token+"\n", 0o600)
 }
 
-// writeSecret writes a file that only its owner can read, unless the file already has that content.
-func writeSecret(path, secret string) error {
-	if b, err := os.ReadFile(path); err == nil && string(b) == secret+"\n" {
+// updateFile atomically replaces a file, unless it already has that content.
+func updateFile(path, content string, perm os.FileMode) error {
+	if current, err := os.ReadFile(path); err == nil && string(current) == content {
 		return nil
 	}
-	return renameio.WriteFile(path, []byte(secret+"\n"), 0o600, renameio.IgnoreUmask())
+	return renameio.WriteFile(path, []byte(content), perm, renameio.IgnoreUmask())
 }

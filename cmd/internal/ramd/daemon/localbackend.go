@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ramhq/ram/cmd/internal/api"
@@ -240,41 +239,24 @@ func (m *membership) setLogLevel(ctx context.Context, r api.LogLevelRequest) (ap
 	if err := logs.Check(r.Component, r.Level); err != nil {
 		return api.LogLevelResponse{}, api.Errorf(http.StatusBadRequest, "%s", err)
 	}
-	members := m.store.Record().Members
-	if _, ok := members[r.Node]; !ok && r.Node != "" {
-		return api.LogLevelResponse{}, api.Errorf(http.StatusNotFound, "there is no node %q: see ramctrl nodes", r.Node)
+	nodes, err := m.selectMembers(r.Node)
+	if err != nil {
+		return api.LogLevelResponse{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, auditTimeout)
 	defer cancel()
-	var mu sync.Mutex // guards resp
+	set := func(node string) (struct{}, error) {
+		return callNode(ctx, m, node, peer.PathLogLevel, m.setOwnLogLevel, r)
+	}
 	resp := api.LogLevelResponse{Nodes: []string{}, Missing: map[string]string{}}
-	var setting sync.WaitGroup
-	for name, member := range members {
-		if r.Node != "" && r.Node != name {
-			continue
+	for _, result := range fanOut(nodes, set) {
+		if result.err != nil {
+			resp.Missing[result.node] = describeCallError(result.err)
+		} else {
+			resp.Nodes = append(resp.Nodes, result.node)
 		}
-		setting.Go(func() {
-			err := m.setLogLevelOf(ctx, member, r)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				resp.Missing[name] = err.Error()
-				return
-			}
-			resp.Nodes = append(resp.Nodes, name)
-		})
 	}
-	setting.Wait()
-	slices.Sort(resp.Nodes)
 	return resp, nil
-}
-
-func (m *membership) setLogLevelOf(ctx context.Context, member state.Member, r api.LogLevelRequest) error {
-	if member.Name == m.start.Node.Name {
-		_, err := m.setOwnLogLevel(ctx, r)
-		return err
-	}
-	return m.callMember(ctx, member, peer.PathLogLevel, r, nil)
 }
 
 // setOwnLogLevel sets the log level of this ramd.

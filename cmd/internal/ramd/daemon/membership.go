@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -43,17 +44,12 @@ type membership struct {
 	// auditedChange maps each node to the latest audit log entry about its watched spec file.
 	auditedChange sync.Map
 	// specFileEdit is the value of Report.SpecFileEdit.
-	specFileEdit atomic.Value
+	specFileEdit atomicString
 	sensitive    sensitiveCache
 
 	identity    *peer.IdentityFile
-	credentials *transport.Credentials // for the calls between members
-	keyIDs      func() [2]string       // see Daemon.keyIDs
-	// These are the latest results of watchFiles.
-	reportedKeyIDs     atomic.Pointer[[2]string]
-	lacksPasswordKey   atomic.Bool
-	certificateProblem atomicString
-	certificates       atomic.Pointer[[]state.Certificate]
+	credentials *transport.Credentials    // for the calls between members
+	files       atomic.Pointer[fileState] // the latest result of watchFiles, or nil
 
 	client peer.Client
 	raft   *raftstore.Store
@@ -263,14 +259,10 @@ const secretsInterval = 10 * time.Second
 
 // addToReport adds the state of this host and this ramd to the agent's report. It must not block on disk I/O.
 func (m *membership) addToReport(r *state.Report) {
-	r.SecretsVersion, r.CertificateProblem = m.identity.Get().SecretsVersion, m.certificateProblem.Load()
-	if ids := m.reportedKeyIDs.Load(); ids != nil {
-		r.KeyID, r.PreviousKeyID = ids[0], ids[1]
-	}
-	r.LacksPasswordKey = m.lacksPasswordKey.Load()
-	if inUse := m.certificates.Load(); inUse != nil {
-		r.Certificates = *inUse
-	}
+	r.SecretsVersion = m.identity.Get().SecretsVersion
+	files := cmp.Or(m.files.Load(), &fileState{})
+	r.KeyID, r.PreviousKeyID, r.LacksPasswordKey = files.keyID, files.previousKeyID, files.lacksPasswordKey
+	r.Certificates, r.CertificateProblem = files.certificates, files.certificateProblem
 	leader, _, _ := m.raft.Leader()
 	m.lastLeader.update(leader, time.Now())
 	r.SincePreviousLeader = m.lastLeader.sincePrevious(time.Now())
@@ -284,9 +276,6 @@ func (m *membership) addToReport(r *state.Report) {
 
 // timeouts returns the failover timeouts of the applied spec, or of the startup spec until there is one.
 func (m *membership) timeouts() agent.Timeouts {
-	f := m.start.Spec.Failover
-	if c := m.store.Record().Spec; c != nil {
-		f = c.Failover
-	}
+	f := cmp.Or(m.store.Record().Spec, m.start.Spec).Failover
 	return agent.Timeouts{Detect: f.Detect.Std(), Lease: f.Lease.Std()}
 }

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -25,7 +26,6 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/clients"
 	"github.com/ramhq/ram/cmd/internal/server/httpapi"
 	"github.com/ramhq/ram/cmd/internal/server/operator"
-	"github.com/ramhq/ram/pg"
 	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/raftstore"
 	"github.com/ramhq/ram/reconcile"
@@ -49,9 +49,12 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	m := &membership{
 		start: d.start, dataDir: d.dataDir, opts: d.opts, logs: d.logs, log: d.log, audit: d.audit,
 		credentials: d.credentials, leader: &leading{}, lastLeader: openLastLeader(d.dataDir), remove: remove,
-		ended: make(chan struct{}), keyIDs: d.keyIDs(),
+		ended: make(chan struct{}),
 	}
-	var err error
+	key, err := peer.NewJoinKey()
+	if err != nil {
+		return nil, err
+	}
 	if m.identity, err = peer.OpenIdentity(d.dataDir); err != nil {
 		return nil, err
 	}
@@ -60,11 +63,6 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 	dialer := memberDialer{start: d.start.Spec, record: fsm.Record}
 	m.client = peer.NewClient(&http.Client{Transport: d.transport}, m.identity, dialer.to(apiPort, d.credentials.DialMember))
 	if err := m.openRaft(fsm, dialer, d.instruments.ObserveCommit); err != nil {
-		return nil, err
-	}
-	name := d.start.Node.Name
-	key, err := peer.NewJoinKey()
-	if err != nil {
 		return nil, err
 	}
 	m.joiner = &joiner{
@@ -76,55 +74,67 @@ func (d *Daemon) openMembership(ctx context.Context, remove context.CancelCauseF
 				func(v state.NodeView) bool { return v.Report.KeyID != "" })
 		},
 	}
-	m.link = &leaderLink{start: d.start, store: m.store, raft: m.raft, leader: m.leader, client: m.client, identity: m.identity}
+	host := hostfile.New(d.opts.HostFile, d.dataDir)
+	m.openLeader(ctx)
+	m.openAgent(host)
+	m.openOperator(ctx, host)
+	m.apiHandler, m.peerServer = d.newAPIHandler(m), m.newPeerServer()
+	return m, nil
+}
+
+// openLeader creates the leader's loop, the voter, and the link to the current leader.
+func (m *membership) openLeader(ctx context.Context) {
+	name := m.start.Node.Name
+	m.link = &leaderLink{start: m.start, store: m.store, raft: m.raft, leader: m.leader, client: m.client, identity: m.identity}
 	m.voter = &voter{
-		name: name, timeouts: m.timeouts, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: d.log,
+		name: name, timeouts: m.timeouts, store: m.store, raft: m.raft, leader: m.leader, client: m.client, log: m.log,
 		heartbeats: detector.NewHeartbeats(), prober: detector.NewProber(detector.PostgresResponds),
 	}
-	push := func(node string, a state.Assignment) {
-		m.assignments.Go(func() {
-			m.sendAssignment(ctx, node, m.instructions(m.store.Record(), node, a, true))
-		})
-	}
 	m.leader.Leader = leader.New(leader.Config{
-		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft),
-		Logger: d.logs.Component(logs.Leader),
-		Push:   push, Peers: m.voter, Poolers: poolers{m}, UnreachableAfter: reportTimeout, Interval: reportInterval,
+		Name: name, Store: m.store, Group: statestore.NewGroup(m.raft), Logger: m.logs.Component(logs.Leader),
+		Push: m.pusher(ctx), Peers: m.voter, Poolers: poolers{m}, UnreachableAfter: reportTimeout, Interval: reportInterval,
 	})
-	host := hostfile.New(d.opts.HostFile, d.dataDir)
-	repos := repositories.New(m.store.Record, d.dataDir)
-	repos.Allow = host.CheckRepository
-	m.openAgent(host)
-	m.sender = notifier.Sender{Transport: transport.NewExternal(), Host: host, Witness: m.host == nil, User: m.commandUser(host)}
-	m.notifier = notifier.New(notifier.Config{Node: name, Store: m.store, Send: m.sender.Send, Logger: m.logs.Component(logs.Leader)})
-	m.operator = &operator.Backend{
-		Store: m.store, Leader: m.leader, Repositories: repos,
-		StartSpec: d.start.Spec, StartSource: d.start.loaded.Text(), Notifier: m.notifier,
-		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: push, PushPause: m.pushPause,
-		TryStart: m.tryStartOn, CheckHosts: m.checkHosts, CheckUpgrade: m.checkUpgradeOn, FetchPrimaryOnly: m.fetchPrimaryOnly,
-		RemoveKept: m.removeKeptOn, CheckRestore: m.checkRestoreOn, Dumps: dumps{m},
+}
+
+// pusher returns a function that sends an assignment to a node in the background.
+func (m *membership) pusher(ctx context.Context) func(node string, a state.Assignment) {
+	return func(node string, a state.Assignment) {
+		m.assignments.Go(func() { m.sendAssignment(ctx, node, m.instructions(m.store.Record(), node, a, true)) })
 	}
+}
+
+// openOperator creates the backend for operators' requests, the notifier and the Git source loop. The agent must exist.
+func (m *membership) openOperator(ctx context.Context, host hostfile.Host) {
+	name, log := m.start.Node.Name, m.logs.Component(logs.Leader)
+	repos := repositories.New(m.store.Record, m.dataDir)
+	repos.Allow = host.CheckRepository
+	m.sender = notifier.Sender{Transport: transport.NewExternal(), Host: host, Witness: m.host == nil, User: m.commandUser(host)}
+	m.notifier = notifier.New(notifier.Config{Node: name, Store: m.store, Send: m.sender.Send, Logger: log})
 	m.gitSource = gitsource.New(gitsource.Config{
-		Node: name, Reader: d.opts.gitReader(d.dataDir), Bootstrap: d.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
+		Node: name, Reader: m.opts.gitReader(m.dataDir), Bootstrap: m.opts.bootstrapSource(), Store: m.store, Leader: m.leader,
 		Plan: func(ctx context.Context, c *spec.Cluster) reconcile.Plan {
 			return m.operator.PlanOnHosts(ctx, c, false)
 		},
-		Audit: d.audit.Audit, Logger: m.logs.Component(logs.Leader),
+		Audit: m.audit.Audit, Logger: log,
 	})
-	m.operator.GitSource = m.gitSource
-	requests := localBackend{Backend: m.operator, membership: m, daemon: d}
-	m.apiHandler = (&httpapi.Server{
-		Backend: requests, Access: requests, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.serveMetrics,
-		Local:          requests.localState,
-		Nodes:          m.addresses,
-		Webhook:        m.gitSource.Webhook,
+	m.operator = &operator.Backend{
+		Store: m.store, Leader: m.leader, Repositories: repos, GitSource: m.gitSource,
+		StartSpec: m.start.Spec, StartSource: m.start.loaded.Text(), Notifier: m.notifier,
+		Raft: m.raftStatus, LastReport: m.agent.CurrentReport, Push: m.pusher(ctx), PushPause: m.pushPause,
+		TryStart: m.tryStartOn, CheckHosts: m.checkHosts, CheckUpgrade: m.checkUpgradeOn, FetchPrimaryOnly: m.fetchPrimaryOnly,
+		RemoveKept: m.removeKeptOn, CheckRestore: m.checkRestoreOn, Dumps: dumps{m},
+	}
+}
+
+// newAPIHandler returns the handler for the requests of operators and load balancers.
+func (d *Daemon) newAPIHandler(m *membership) http.Handler {
+	backend := localBackend{Backend: m.operator, membership: m, daemon: d}
+	return (&httpapi.Server{
+		Backend: backend, Access: backend, Forward: informedLink{m.link}, Audit: d.audit, Metrics: d.serveMetrics,
+		Local: backend.localState, Nodes: m.addresses, Webhook: m.gitSource.Webhook,
 		OnPrimaryCheck: func(r *http.Request) { m.balancers.Add(r.RemoteAddr, time.Now()) },
-		InClearText: func(r *http.Request) bool {
-			return transport.InClearText(r.Context()) && !clients.IsLocal(r)
-		},
+		InClearText:    func(r *http.Request) bool { return transport.InClearText(r.Context()) && !clients.IsLocal(r) },
 	}).Handler()
-	m.peerServer = m.newPeerServer()
-	return m, nil
 }
 
 // addresses returns the host:port of the ramds of all members.
@@ -183,10 +193,7 @@ func (m *membership) openRaft(fsm *statestore.FSM, dialer memberDialer, onCommit
 // voter.campaign) elect no leader, Raft's timers must do so soon. The startup spec applies until the cluster state has
 // one.
 func raftTimeouts(start *spec.Cluster, rec *state.Record) raftstore.Timeouts {
-	if rec.Spec != nil {
-		start = rec.Spec
-	}
-	heartbeat := start.Failover.RaftTimeout()
+	heartbeat := cmp.Or(rec.Spec, start).Failover.RaftTimeout()
 	return raftstore.Timeouts{Heartbeat: heartbeat, Election: heartbeat, Lease: heartbeat}
 }
 
@@ -233,12 +240,8 @@ func (m *membership) newPeerServer() *peer.Server {
 	s.Handle(peer.PathProbe, peer.Members, peer.Decoded(m.voter.probe))
 	s.Handle(peer.PathRevokeLeases, peer.Members, peer.Decoded(m.voter.revokeLeases))
 	s.Handle(peer.PathTryStart, peer.Members, peer.Decoded(m.tryStart))
-	s.Handle(peer.PathCheckHost, peer.Members, peer.Decoded(func(ctx context.Context, c spec.Cluster) (state.HostCheck, error) {
-		return m.checkHost(ctx, &c)
-	}))
-	s.Handle(peer.PathPrimaryOnly, peer.Members, peer.Decoded(func(ctx context.Context, _ struct{}) (pg.PrimaryOnly, error) {
-		return m.primaryOnly(ctx)
-	}))
+	s.Handle(peer.PathCheckHost, peer.Members, peer.Decoded(m.checkHost))
+	s.Handle(peer.PathPrimaryOnly, peer.Members, peer.Decoded(m.primaryOnly))
 	s.Handle(peer.PathCheckUpgrade, peer.Members, peer.Decoded(m.checkUpgrade))
 	s.Handle(peer.PathCheckRestore, peer.Members, peer.Decoded(m.checkRestore))
 	s.Handle(peer.PathHoldClients, peer.Members, peer.Decoded(m.holdClients))
@@ -253,21 +256,6 @@ func (m *membership) newPeerServer() *peer.Server {
 	peer.HandleStream(s, peer.PathUpgradeBundle, m.acceptBundle)
 	s.Handle(peer.PathSpecFile, peer.Members, peer.Decoded(m.applyFileChange))
 	return s
-}
-
-// tryStart checks whether the local server would start with the settings of an assignment.
-func (m *membership) tryStart(ctx context.Context, a state.Assignment) (blocker string, err error) {
-	if m.host == nil {
-		return "", nil
-	}
-	return m.host.TryStart(ctx, a), nil
-}
-
-// tryStartOn runs tryStart on the node of an assignment.
-func (m *membership) tryStartOn(ctx context.Context, a state.Assignment) (blocker string, err error) {
-	member := m.store.Record().Members[a.Node]
-	err = m.client.CallNode(ctx, ramdOf(member), peer.PathTryStart, a, &blocker)
-	return blocker, err
 }
 
 func (m *membership) specWatch() specwatch.Config {

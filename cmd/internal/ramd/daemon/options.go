@@ -190,12 +190,7 @@ func (o Options) matchingNode(c *spec.Cluster) (spec.Node, error) {
 
 // nodeWithAddress returns the only node whose host is an address of this machine.
 func nodeWithAddress(c *spec.Cluster, isOwn func(host string) bool) (spec.Node, error) {
-	var here []spec.Node
-	for _, n := range c.Nodes {
-		if isOwn(n.Host) {
-			here = append(here, n)
-		}
-	}
+	here := slices.DeleteFunc(slices.Clone(c.Nodes), func(n spec.Node) bool { return !isOwn(n.Host) })
 	switch len(here) {
 	case 1:
 		return here[0], nil

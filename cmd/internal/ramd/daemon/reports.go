@@ -10,12 +10,9 @@ import (
 
 	"github.com/ramhq/ram/cmd/internal/api"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
-	"github.com/ramhq/ram/pg/clock"
 	"github.com/ramhq/ram/reconcile/agent"
 	"github.com/ramhq/ram/reconcile/operation/adopt"
-	"github.com/ramhq/ram/reconcile/pooling"
 	"github.com/ramhq/ram/reconcile/state"
-	"github.com/ramhq/ram/spec"
 )
 
 var errNoLeader = errors.New("no leader is known")
@@ -24,7 +21,7 @@ var errNoLeader = errors.New("no leader is known")
 func (m *membership) Report(ctx context.Context, r state.Report) (agent.Instructions, error) {
 	n := m.start.Node
 	r.WatchesSpec = m.opts.Watch
-	r.SpecFileEdit, _ = m.specFileEdit.Load().(string)
+	r.SpecFileEdit = m.specFileEdit.Load()
 	r.ListenAddress = state.RamdAddress{Host: n.Host, APIPort: n.Ports.API, RaftPort: n.Ports.Raft}
 	resp, err := m.sendReport(ctx, r)
 	if err == nil && m.host != nil {
@@ -164,172 +161,6 @@ func (m *membership) pushJobs(ctx context.Context) {
 			return
 		case <-changed:
 		}
-	}
-}
-
-// poolers controls the poolers of all nodes, which hold their clients during a planned change of the primary.
-type poolers struct{ *membership }
-
-// checkpointTimeout is how long a planned change waits for the primary's checkpoint; a hung disk may be the very reason
-// for the change. Its sum with the longest hold_timeout must be less than both requestTimeout and api.Client's timeout
-// for a switchover.
-const checkpointTimeout = 45 * time.Second
-
-// CheckpointPrimary implements leader.Poolers.
-func (p poolers) CheckpointPrimary(ctx context.Context) {
-	limited, cancel := context.WithTimeout(ctx, checkpointTimeout)
-	defer cancel()
-	rec := p.store.Record()
-	var err error
-	if rec.Primary == p.start.Node.Name {
-		_, err = p.checkpoint(limited, struct{}{})
-	} else {
-		err = p.client.CallNode(limited, ramdOf(rec.Members[rec.Primary]), peer.PathCheckpoint, struct{}{}, nil)
-	}
-	if err != nil && ctx.Err() == nil {
-		p.log.Warn().Err(err).Str("primary", rec.Primary).Msg("could not checkpoint the primary before a planned " +
-			"change; the change may take long enough for pooler clients to notice")
-		// If the server has exited, give the leader time to notice, so that it does not hold clients for it.
-		clock.Sleep(limited, reportInterval)
-	}
-}
-
-// checkpoint handles PathCheckpoint.
-func (m *membership) checkpoint(ctx context.Context, _ struct{}) (struct{}, error) {
-	if m.host == nil {
-		return struct{}{}, nil
-	}
-	inst, err := m.host.Server.Instance(ctx)
-	if err != nil {
-		return struct{}{}, err
-	}
-	return struct{}{}, inst.Replication.PrepareShutdown(ctx)
-}
-
-// Hold implements leader.Poolers.
-func (p poolers) Hold(ctx context.Context) []pooling.OpenTransaction {
-	if ctx.Err() != nil {
-		return nil
-	}
-	rec := p.store.Record()
-	open := p.setHold(ctx, rec, true)
-	if len(open) > 0 && pooling.AbortReason(*rec.Spec.Pooler, rec.Primary, open) != "" {
-		p.addStarts(ctx, rec, open)
-	}
-	return open
-}
-
-// startsTimeout limits the query for transaction start times, during which clients are held.
-const startsTimeout = time.Second
-
-// addStarts fills in the start times of open transactions from the primary.
-func (p poolers) addStarts(ctx context.Context, rec *state.Record, open []pooling.OpenTransaction) {
-	ctx, cancel := context.WithTimeout(ctx, startsTimeout)
-	defer cancel()
-	pids := make([]int, len(open))
-	for i, t := range open {
-		pids[i] = t.PID
-	}
-	var starts map[int]time.Time
-	var err error
-	if rec.Primary == p.start.Node.Name {
-		starts, err = p.transactionStarts(ctx, pids)
-	} else {
-		err = p.client.CallNode(ctx, ramdOf(rec.Members[rec.Primary]), peer.PathTransactions, pids, &starts)
-	}
-	if err != nil {
-		p.log.Debug().Err(err).Msg("could not read transaction start times from the primary")
-	}
-	for i := range open {
-		open[i].Since = starts[open[i].PID]
-	}
-}
-
-// transactionStarts handles PathTransactions.
-func (m *membership) transactionStarts(ctx context.Context, pids []int) (map[int]time.Time, error) {
-	if m.host == nil {
-		return nil, nil
-	}
-	inst, err := m.host.Server.Instance(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return inst.Clients.TransactionStarts(ctx, pids)
-}
-
-// Resume implements leader.Poolers.
-func (p poolers) Resume(ctx context.Context) { p.setHold(ctx, p.store.Record(), false) }
-
-// holdResponse is the response to PathHoldClients.
-type holdResponse struct {
-	// Open lists the transactions that did not finish in time.
-	Open []pooling.OpenTransaction `json:"open,omitempty"`
-}
-
-// openTimeout is how long after hold_timeout a node may take to report its open transactions. It applies if open
-// transactions abort the change, because without the node's response they would be terminated instead.
-const openTimeout = 5 * time.Second
-
-// setHold makes every pooler hold or resume its clients, and returns the transactions that did not finish in time. A
-// node that does not respond is skipped, and its clients notice the change. No hold request is sent to an unreachable
-// node, because the clients of the others would have to wait for its response.
-func (p poolers) setHold(ctx context.Context, rec *state.Record, hold bool) (open []pooling.OpenTransaction) {
-	if rec.Spec == nil || rec.Spec.Pooler == nil {
-		return nil
-	}
-	responseTimeout := time.Second
-	if hold && rec.Spec.Pooler.HoldTimeoutAction == spec.HoldFail {
-		responseTimeout = openTimeout
-	}
-	ctx, cancel := context.WithTimeout(ctx, rec.Spec.Pooler.HoldTimeout.Std()+responseTimeout)
-	defer cancel()
-	var calls sync.WaitGroup
-	var mu sync.Mutex // guards open
-	views := p.leader.Observed().Nodes
-	for node, member := range rec.Members {
-		if n, ok := rec.Spec.Node(node); !ok || n.Witness || hold && !views[node].Reachable {
-			continue
-		}
-		calls.Go(func() {
-			var held holdResponse
-			var err error
-			if node == p.start.Node.Name {
-				held, err = p.holdClients(ctx, hold)
-			} else {
-				err = p.client.CallNode(ctx, ramdOf(member), peer.PathHoldClients, hold, &held)
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			open = append(open, held.Open...)
-			if err != nil {
-				p.log.Warn().Err(err).Str("pooler", node).Bool("hold", hold).
-					Msg("a pooler does not take part in a planned change of the primary, and its clients may notice it")
-			}
-		})
-	}
-	calls.Wait()
-	return open
-}
-
-// holdClients holds or resumes the clients of this node's pooler.
-func (m *membership) holdClients(ctx context.Context, hold bool) (holdResponse, error) {
-	switch {
-	case m.pooler == nil:
-		return holdResponse{}, nil
-	case hold:
-		open, err := m.pooler.Hold(ctx)
-		if ctx.Err() != nil { // the leader failed before it began the change
-			return holdResponse{}, m.pooler.Resume(context.WithoutCancel(ctx))
-		}
-		return holdResponse{open}, err
-	}
-	return holdResponse{}, m.pooler.Resume(ctx)
-}
-
-// stopPooler stops PgBouncer before PostgreSQL is stopped together with ramd.
-func (m *membership) stopPooler(ctx context.Context) {
-	if err := m.pooler.Stop(ctx); err != nil {
-		m.log.Warn().Err(err).Msg("could not stop PgBouncer")
 	}
 }
 

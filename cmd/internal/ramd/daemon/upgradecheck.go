@@ -19,12 +19,8 @@ type upgradeCheckRequest struct {
 func (m *membership) checkUpgradeOn(ctx context.Context, node, id string, c *spec.Cluster) error {
 	ctx, cancel := context.WithTimeout(ctx, hostChecksTimeout)
 	defer cancel()
-	request := upgradeCheckRequest{id, *c}
-	if node == m.start.Node.Name {
-		_, err := m.checkUpgrade(ctx, request)
-		return err
-	}
-	return m.client.CallNode(ctx, ramdOf(m.store.Record().Members[node]), peer.PathCheckUpgrade, request, &struct{}{})
+	_, err := callNode(ctx, m, node, peer.PathCheckUpgrade, m.checkUpgrade, upgradeCheckRequest{id, *c})
+	return err
 }
 
 // checkUpgrade handles PathCheckUpgrade.

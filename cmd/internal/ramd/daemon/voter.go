@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"slices"
 	"sync"
@@ -274,8 +273,7 @@ func (v *voter) call(ctx context.Context, node, path string, in, out any) error 
 
 // noteImpostor logs that the server on a node's port could not be authenticated. Consecutive failures are logged once.
 func (v *voter) noteImpostor(node string, err error) {
-	var authErr *transport.AuthenticationError
-	if !errors.As(err, &authErr) {
+	if !isAuthenticationError(err) {
 		v.impostors.Delete(node)
 	} else if _, known := v.impostors.Swap(node, true); !known {
 		v.log.Warn().Err(err).Str("of", node).Msg("could not authenticate the server on a member's port: " +

@@ -5,21 +5,19 @@ package specwatch
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/fsnotify/fsnotify"
-	"github.com/google/renameio/v2"
 	"github.com/rs/zerolog"
 
 	"github.com/ramhq/ram/cmd/internal/api"
+	"github.com/ramhq/ram/cmd/internal/base/statedir"
 	"github.com/ramhq/ram/cmd/internal/cluster/peer"
 	"github.com/ramhq/ram/reconcile/filechange"
 	"github.com/ramhq/ram/reconcile/state"
@@ -300,7 +298,7 @@ func (w *watcher) setBaseline(now filechange.Baseline) {
 		return
 	}
 	w.baseline = now
-	if err := saveBaseline(w.DataDir, now); err != nil {
+	if err := statedir.WriteJSON(baselinePath(w.DataDir), now); err != nil {
 		w.Logger.Warn().Err(err).Msg("could not save the version of the spec file; " +
 			"after a restart of ramd its next edit may need ramctrl apply")
 	}
@@ -322,17 +320,8 @@ func baselinePath(dataDir string) string { return filepath.Join(dataDir, "watche
 // loadBaseline returns the zero value if no valid baseline is stored.
 func loadBaseline(dataDir string) filechange.Baseline {
 	var last filechange.Baseline
-	b, err := os.ReadFile(baselinePath(dataDir))
-	if err != nil || json.Unmarshal(b, &last) != nil || !strings.HasPrefix(last.Digest, "sha256:") {
+	if statedir.ReadJSON(baselinePath(dataDir), &last) != nil || !strings.HasPrefix(last.Digest, "sha256:") {
 		return filechange.Baseline{}
 	}
 	return last
-}
-
-func saveBaseline(dataDir string, last filechange.Baseline) error {
-	b, err := json.Marshal(last)
-	if err != nil {
-		return err
-	}
-	return renameio.WriteFile(baselinePath(dataDir), b, 0o600)
 }

@@ -11,6 +11,8 @@ import (
 	"github.com/ramhq/ram/pg/delta"
 )
 
+var errWitness = api.Errorf(http.StatusConflict, "this node is a witness and has no data")
+
 // requestClone opens the stream on which another node serves a clone of its server.
 func (m *membership) requestClone(ctx context.Context, node string, r delta.Request) (io.ReadWriteCloser, error) {
 	stream, err := m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathClone, r)
@@ -23,8 +25,27 @@ func (m *membership) requestClone(ctx context.Context, node string, r delta.Requ
 // acceptClone handles PathClone.
 func (m *membership) acceptClone(ctx context.Context, r delta.Request) (peer.StreamFunc, error) {
 	if m.host == nil {
-		return nil, api.Errorf(http.StatusConflict, "this node is a witness and has no data")
+		return nil, errWitness
 	}
 	node := peer.CallerOf(ctx).Node
 	return func(ctx context.Context, stream io.ReadWriteCloser) { m.host.ServeClone(ctx, stream, node, r) }, nil
+}
+
+// fetchBundle opens the stream on which another node sends the bundle of a major upgrade.
+func (m *membership) fetchBundle(ctx context.Context, node string, attempt uint64) (io.ReadCloser, error) {
+	stream, err := m.client.OpenStream(ctx, ramdOf(m.store.Record().Members[node]), peer.PathUpgradeBundle, attempt)
+	if err != nil {
+		return nil, fmt.Errorf("ramd on node %s: %w", node, err)
+	}
+	return stream, nil
+}
+
+// acceptBundle handles PathUpgradeBundle.
+func (m *membership) acceptBundle(_ context.Context, attempt uint64) (peer.StreamFunc, error) {
+	if m.host == nil {
+		return nil, errWitness
+	}
+	return func(ctx context.Context, stream io.ReadWriteCloser) {
+		m.host.Upgrades.ServeBundle(ctx, stream, attempt)
+	}, nil
 }
