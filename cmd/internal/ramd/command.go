@@ -131,14 +131,14 @@ func runtimeEnvironment() []string {
 
 // variables maps flag names to the environment variables that set them, for all commands.
 var variables = map[string]string{
-	"spec": "RAMD_SPEC", "node": "RAMD_NODE", "node-id": "RAMD_NODE_ID", "address": "RAMD_ADDRESS", "port": "RAMD_API_PORT",
-	"cluster-name": "RAMD_CLUSTER_NAME", "var": "RAMD_VAR", "var-file": "RAMD_VAR_FILE", "data-dir": "RAMD_DATA_DIR", "watch": "RAMD_WATCH",
+	"spec": "RAMD_SPEC", "spec-root": "RAMD_SPEC_ROOT", "var": "RAMD_VAR", "var-file": "RAMD_VAR_FILE", "watch": "RAMD_WATCH",
+	"node": "RAMD_NODE", "node-id": "RAMD_NODE_ID", "address": "RAMD_ADDRESS", "port": "RAMD_API_PORT",
+	"cluster-name": "RAMD_CLUSTER_NAME", "data-dir": "RAMD_DATA_DIR", "daemonize": "RAMD_DAEMONIZE",
 	"watchdog": "RAMD_WATCHDOG", "host-file": "RAMD_HOST_FILE", "key-file": "RAMD_KEY_FILE",
-	"spec-root": "RAMD_SPEC_ROOT",
-	"git-url":   "RAMD_GIT_URL", "git-path": "RAMD_GIT_PATH", "git-branch": "RAMD_GIT_BRANCH", "git-tag": "RAMD_GIT_TAG",
+	"git-url": "RAMD_GIT_URL", "git-path": "RAMD_GIT_PATH", "git-branch": "RAMD_GIT_BRANCH", "git-tag": "RAMD_GIT_TAG",
 	"git-ssh-key-file": "RAMD_GIT_SSH_KEY_FILE", "git-known-hosts-file": "RAMD_GIT_KNOWN_HOSTS_FILE",
 	"git-token-file": "RAMD_GIT_TOKEN_FILE", "git-ca-file": "RAMD_GIT_CA_FILE",
-	"log-level": "RAMD_LOG_LEVEL", "log-format": "RAMD_LOG_FORMAT", "log-file": "RAMD_LOG_FILE", "daemonize": "RAMD_DAEMONIZE",
+	"log-level": "RAMD_LOG_LEVEL", "log-format": "RAMD_LOG_FORMAT", "log-file": "RAMD_LOG_FILE",
 }
 
 // setFromEnvironment sets the flags that are missing on the command line from RAMD_ variables.

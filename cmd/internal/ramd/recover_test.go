@@ -298,7 +298,8 @@ func TestRecoveryShowsThePossibleLoss(t *testing.T) {
 			r.record = rec
 			var out bytes.Buffer
 			r.show(&out)
-			for _, text := range append(tt.wantText, "raft members  a (this node), b\n", "may not have been committed, and are kept", "b started again with the old raft directory", "All changes that the lost nodes made") {
+			for _, text := range append(tt.wantText, "raft members  a (this node), b\n", "may not have been committed, and are kept",
+				"b started again with the old raft directory", "All changes that the lost nodes made") {
 				if !strings.Contains(out.String(), text) {
 					t.Errorf("%q is missing from:\n%s", text, out.String())
 				}

@@ -94,7 +94,8 @@ func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	fs.StringVar(&o.Git.Branch, "git-branch", "", "the branch to fetch (default: the repository's default branch)")
 	fs.StringVar(&o.Git.Tag, "git-tag", "", "a range of versions such as v1.*, whose highest tag is fetched instead of a branch")
 	fs.StringVar(&o.Git.SSHKeyFile, "git-ssh-key-file", "", "file with the private SSH key for the repository")
-	fs.StringVar(&o.Git.KnownHostsFile, "git-known-hosts-file", "", "file with the server's SSH host key, besides /etc/ssh/ssh_known_hosts")
+	fs.StringVar(&o.Git.KnownHostsFile, "git-known-hosts-file", "",
+		"file with the server's SSH host key, besides /etc/ssh/ssh_known_hosts")
 	fs.StringVar(&o.Git.TokenFile, "git-token-file", "", "file with the access token for HTTPS")
 	fs.StringVar(&o.Git.CAFile, "git-ca-file", "", "file with the CA certificates for HTTPS (default: those of the system)")
 	cmd.MarkFlagsMutuallyExclusive("git-url", "spec")
@@ -106,7 +107,8 @@ func addSpecFlags(cmd *cobra.Command, o *daemon.Options) {
 	fs.IntVar(&o.Port, "port", 0, "select this host's node in the spec by its API port (RAMD_API_PORT)")
 	fs.StringVar(&o.ClusterName, "cluster-name", "", "reject the spec unless the cluster has this name")
 	fs.StringArrayVar(&o.Vars, "var", nil, "value of a variable in the spec: name=value")
-	fs.StringVar(&o.SpecRoot, "spec-root", "", "directory inside which the spec may read modules and files (default the spec's directory)")
+	fs.StringVar(&o.SpecRoot, "spec-root", "",
+		"directory inside which the spec may read modules and files (default the spec's directory)")
 	fs.StringArrayVar(&o.VarFiles, "var-file", nil, "file with values of variables in the spec")
 }
 

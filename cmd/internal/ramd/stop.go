@@ -105,7 +105,8 @@ func describeAfterStop(info api.Info, known bool, f stopFlags) string {
 	case known && (info.Report == nil || info.Report.Server.PID == 0):
 		return "there was no PostgreSQL running on this node"
 	case info.Lease > 0:
-		return fmt.Sprintf("THE PRIMARY ON THIS NODE STOPS WITHIN %s (failover.lease) unless ramd is started again before that", info.Lease)
+		return fmt.Sprintf("THE PRIMARY ON THIS NODE STOPS WITHIN %s (failover.lease) "+
+			"unless ramd is started again before that", info.Lease)
 	}
 	return "PostgreSQL keeps running"
 }

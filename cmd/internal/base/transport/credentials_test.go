@@ -138,7 +138,10 @@ func TestNonMembersAreServedUnauthenticated(t *testing.T) {
 	}
 	for name, cert := range map[string]*tls.Certificate{"of another CA": foreign[0].own, "that has expired": expired(t, secretA)} {
 		untrusted := New()
-		untrusted.TLSClientConfig = &tls.Config{InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }}
+		untrusted.TLSClientConfig = &tls.Config{
+			InsecureSkipVerify:   true,
+			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil },
+		}
 		// The connection may be closed before the client has read the reason.
 		if got := get(t, untrusted, "https://"+addr); !strings.Contains(got, "bad certificate") && !strings.Contains(got, "connection reset") {
 			t.Errorf("with a certificate %s: %q", name, got)
@@ -173,7 +176,10 @@ func TestClocksMayDifferByDays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for shift, want := range map[time.Duration]string{0: "", 20 * 24 * time.Hour: "", -20 * 24 * time.Hour: "", 31 * 24 * time.Hour: "check the clocks", -31 * 24 * time.Hour: "check the clocks"} {
+	const day = 24 * time.Hour
+	for shift, want := range map[time.Duration]string{
+		0: "", 20 * day: "", -20 * day: "", 31 * day: "check the clocks", -31 * day: "check the clocks",
+	} {
 		_, err := ca.verify(leaf, now.Add(shift))
 		if got := errorText(err); want == "" && got != "" || !strings.Contains(got, want) {
 			t.Errorf("a clock that is %s ahead: %q", shift, got)

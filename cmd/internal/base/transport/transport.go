@@ -23,7 +23,8 @@ func Listen(addr string) (net.Listener, error) {
 	l, err := net.Listen("tcp", addr)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return nil, fmt.Errorf("%s is in use by another process (%w): stop that process, or choose another port", addr, syscall.EADDRINUSE)
+		return nil, fmt.Errorf("%s is in use by another process (%w): stop that process, or choose another port",
+			addr, syscall.EADDRINUSE)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return nil, fmt.Errorf("%s is not an address of this host (%w): check the node's host in the spec", addr, syscall.EADDRNOTAVAIL)
 	case err != nil:

@@ -67,7 +67,8 @@ func TestProbesAreNotLoggedByARealServerWithTLS(t *testing.T) {
 		t.Error("the server seems to be built without OpenSSL")
 	}
 	source := "host=127.0.0.1 user=nobody sslmode=verify-full sslrootcert=" + filepath.Join(n.DataDir(), "ca.crt")
-	err = n.Programs.Run(t.Context(), program.Command{Program: "pg_basebackup", Args: []string{"-w", "-D", "-", "-F", "tar", "-X", "none", "-p", strconv.Itoa(n.Config.Port), "-d", source}})
+	args := []string{"-w", "-D", "-", "-F", "tar", "-X", "none", "-p", strconv.Itoa(n.Config.Port), "-d", source}
+	err = n.Programs.Run(t.Context(), program.Command{Program: "pg_basebackup", Args: args})
 	if err == nil || !strings.Contains(err.Error(), "no password supplied") {
 		t.Errorf("libpq does not get as far as the password: %v", err)
 	}

@@ -120,8 +120,8 @@ func (p *pool) call(ctx context.Context, to Node, path string, in, out any) erro
 // response. If not, it closes the connection, which is either broken, no longer authenticated because the cluster
 // secret was rotated, or connected to another incarnation of the node (see CheckReceiver).
 func (p *pool) release(to Node, c *conn, err error) (responded bool) {
-	var rejection *StatusError
-	if err != nil && !errors.As(err, &rejection) || HasStatus(err, http.StatusUnauthorized) || HasStatus(err, http.StatusPreconditionFailed) {
+	_, rejected := errors.AsType[*StatusError](err)
+	if err != nil && !rejected || HasStatus(err, http.StatusUnauthorized) || HasStatus(err, http.StatusPreconditionFailed) {
 		c.close()
 		return false
 	}

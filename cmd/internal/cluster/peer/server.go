@@ -21,7 +21,8 @@ func CheckReceiver(intended, own string) error {
 	if intended == "" || intended == own {
 		return nil
 	}
-	return api.Errorf(http.StatusPreconditionFailed, "the call is for incarnation %s of this node, and this is incarnation %s", intended, own)
+	return api.Errorf(http.StatusPreconditionFailed,
+		"the call is for incarnation %s of this node, and this is incarnation %s", intended, own)
 }
 
 // HandlerFunc handles a call with a JSON body, and returns the response data.

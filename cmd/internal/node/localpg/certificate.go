@@ -68,7 +68,8 @@ const (
 	certificateFailures = 10
 )
 
-const withoutOpenSSL = `PostgreSQL is built without OpenSSL, so it cannot use TLS: install another build, or write tls = "off" in the postgres block`
+const withoutOpenSSL = `PostgreSQL is built without OpenSSL, so it cannot use TLS: ` +
+	`install another build, or write tls = "off" in the postgres block`
 
 // certificateKeeper issues, renews and verifies the server's certificate.
 type certificateKeeper struct {

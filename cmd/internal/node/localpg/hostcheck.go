@@ -187,7 +187,9 @@ func checkFiles(c *spec.Cluster, n spec.Node, as program.User) error {
 
 // checkRepository reads the key file of a repository, and tests writing to the repository unless it belongs to another
 // cluster. keys is the repository's entry in HostCheck.Keys.
-func (ck *Checker) checkRepository(ctx context.Context, c *spec.Cluster, r spec.Repository) (findings []state.HostFinding, keys []string) {
+func (ck *Checker) checkRepository(
+	ctx context.Context, c *spec.Cluster, r spec.Repository,
+) (findings []state.HostFinding, keys []string) {
 	ctx, cancel := context.WithTimeoutCause(ctx, repositoryCheckTimeout, fmt.Errorf("timed out after %s", repositoryCheckTimeout))
 	defer cancel()
 	var h hostCheck

@@ -61,7 +61,9 @@ const outageLimit = 15 * time.Minute
 const phaseWaiting = "waiting for the repository"
 
 // RunJob implements agent.JobRunner.
-func (r JobRunner) RunJob(ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes)) (state.JobResult, error) {
+func (r JobRunner) RunJob(
+	ctx context.Context, job state.Job, progress func(phase string, done, total pg.Bytes),
+) (state.JobResult, error) {
 	// A job needs much more memory than ramd needs otherwise.
 	defer debug.FreeOSMemory()
 	r.repositories.Retry = backup.Retry{For: outageLimit, Notify: func(err error) {

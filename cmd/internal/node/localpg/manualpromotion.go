@@ -104,7 +104,9 @@ func (pr *provisioner) retainReason(a state.Assignment) (reason string, diverged
 // cluster is not kept.
 func (pr *provisioner) walToKeep(ctx context.Context, a state.Assignment) datadir.KeepWAL {
 	server := pr.latest.observation().Server
-	keep := datadir.KeepWAL{Reason: pr.keepWALReason(ctx, a), Timeline: server.Timeline, MinGeneration: pr.repositories.Record().MinGeneration}
+	keep := datadir.KeepWAL{
+		Reason: pr.keepWALReason(ctx, a), Timeline: server.Timeline, MinGeneration: pr.repositories.Record().MinGeneration,
+	}
 	if server.Receiver != nil {
 		keep.Timeline = max(keep.Timeline, server.Receiver.Timeline)
 	}

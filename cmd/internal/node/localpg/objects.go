@@ -205,7 +205,9 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 		return 0
 	}
 	if err != nil {
-		plan = objects.Plan{Problems: []string{"compare roles and databases with the spec: " + err.Error()}, Unfinished: rec.PendingObjects}
+		plan = objects.Plan{
+			Problems: []string{"compare roles and databases with the spec: " + err.Error()}, Unfinished: rec.PendingObjects,
+		}
 	}
 	report := plan.ShortReport(reportedStatements)
 	report.Revision, report.Run, report.Drift = task.revision, task.run, objects.ManualChanges(plan.Statements)
@@ -220,7 +222,8 @@ func (o *Objects) converge(ctx context.Context, task objectTask, rec *state.Reco
 // recordStatements logs committed statements, and remembers the drift that they have reverted.
 func (o *Objects) recordStatements(done []objects.Statement) {
 	for _, s := range done {
-		o.log.Info().Str("object", s.Path).Str("database", s.Database).Str("sql", fmt.Sprintf("%.1000s", s.SQL)).Msg("executed SQL for the spec")
+		o.log.Info().Str("object", s.Path).Str("database", s.Database).Str("sql", fmt.Sprintf("%.1000s", s.SQL)).
+			Msg("executed SQL for the spec")
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -305,7 +308,8 @@ func (o *Objects) rolePassword(r spec.Role) (string, error) {
 func (o *Objects) plan(ctx context.Context, c *spec.Cluster) *state.ObjectReport {
 	rec := o.repositories.Record()
 	inst, server := o.server.opened(), o.latest.observation().Server
-	if inst == nil || rec.Primary != o.node || rec.SystemID == 0 || rec.Releasing() || server.State != pg.ServerRunning || server.Recovery {
+	if inst == nil || rec.Primary != o.node || rec.SystemID == 0 || rec.Releasing() ||
+		server.State != pg.ServerRunning || server.Recovery {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, objectPlanTimeout)

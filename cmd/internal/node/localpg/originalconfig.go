@@ -43,7 +43,9 @@ func (r *released) useOriginal(inst *instance.Instance) (*adopt.Original, error)
 }
 
 // addFiles adds the files that ramd writes.
-func (r *released) addFiles(inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, previous *pgconf.OriginalFiles) error {
+func (r *released) addFiles(
+	inst *instance.Instance, files pgconf.ReleasedFiles, access accessFiles, previous *pgconf.OriginalFiles,
+) error {
 	add := func(path, text string, replaced []byte) error {
 		had, _ := inst.Data.OriginalConfig(path)
 		file := outside.ConfigFile{Path: path, Text: []byte(text), Mode: 0o600, Replaced: replaced}

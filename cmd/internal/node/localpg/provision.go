@@ -31,7 +31,9 @@ type provisioner struct {
 	lastFailedRestore failedRestore
 }
 
-func (pr *provisioner) clone(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
+func (pr *provisioner) clone(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
 	secrets, ok := pr.passwords.secrets()
 	if !ok {
 		return errNoSecrets
@@ -78,7 +80,9 @@ func (m *Manager) ServeClone(ctx context.Context, stream io.ReadWriteCloser, nod
 	m.log.Info().Str("to", node).Msg("sent a clone")
 }
 
-func (pr *provisioner) rewind(ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes)) error {
+func (pr *provisioner) rewind(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, progress func(done, total pg.Bytes),
+) error {
 	secrets, ok := pr.passwords.secrets()
 	if !ok {
 		return errNoSecrets

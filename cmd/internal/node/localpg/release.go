@@ -283,7 +283,8 @@ func (rl *releaser) prepareRelease(ctx context.Context, inst *instance.Instance,
 	if err := r.Server.ReadCommand(inst.DataDir(), filepath.Join(inst.DataDir(), "postgresql.conf")); err != nil {
 		return r, err
 	}
-	r.Server.Args, r.Server.Log = []string{r.Server.Args[0], "-D", inst.DataDir()}, inst.LogFile() // for output before logging_collector starts
+	r.Server.Args = []string{r.Server.Args[0], "-D", inst.DataDir()}
+	r.Server.Log = inst.LogFile() // for output before logging_collector starts
 	var previous *adopt.Original
 	if c.ReleaseTo == spec.ReleaseToPatroni { // Patroni has all settings in its own configuration
 		host.Patroni, err = rl.patroniHost(ctx, inst, a, secrets.Replication)

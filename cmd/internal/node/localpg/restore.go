@@ -294,8 +294,8 @@ func (env *environment) fetchBackup(
 ) func(context.Context, string, int, int) error {
 	return func(ctx context.Context, dir string, _, _ int) error {
 		return restore.Fetch(ctx, restore.Options{
-			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir), MakeTablespace: inst.Data.MakeTablespace,
-			Basis: basis, Progress: progress, Logger: env.log,
+			Repository: r, Entry: e, Dir: dir, User: inst.SystemUser(), Tablespace: tablespaces(dir),
+			MakeTablespace: inst.Data.MakeTablespace, Basis: basis, Progress: progress, Logger: env.log,
 		})
 	}
 }

@@ -195,7 +195,8 @@ func (c *controller) restartBlocker(ctx context.Context, inst *instance.Instance
 		return err.Error()
 	}
 	if err != nil {
-		c.log.Warn().Err(err).Msg("could not test whether PostgreSQL starts with the new settings; they are untested until its next start")
+		c.log.Warn().Err(err).
+			Msg("could not test whether PostgreSQL starts with the new settings; they are untested until its next start")
 	}
 	return ""
 }
@@ -242,7 +243,9 @@ func (c *controller) startOrDiscardDrift(ctx context.Context, inst *instance.Ins
 //
 // If the cause of the exit is unknown, the assigned settings are first retried once: the postmaster may have been
 // killed, for example by the OOM killer.
-func (c *controller) retryStart(ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error) error {
+func (c *controller) retryStart(
+	ctx context.Context, inst *instance.Instance, a state.Assignment, failure error, start func() error,
+) error {
 	before := c.settings.startSettings()
 	rejected := pgconf.RejectSettings(a, before.LastStarted, "")
 	startErr := failedStart(failure)

@@ -147,8 +147,8 @@ func (j *joiner) joinOrBootstrap(ctx context.Context) (reason string, err error)
 	}
 	for name, info := range responses {
 		if slices.Contains(voters, name) && !slices.Equal(info.Voters, voters) {
-			return fmt.Sprintf("node %s was started with a spec whose voters are %s, here they are %s: start all nodes with the same spec",
-				name, strings.Join(info.Voters, ", "), strings.Join(voters, ", ")), nil
+			return fmt.Sprintf("node %s was started with a spec whose voters are %s, here they are %s: "+
+				"start all nodes with the same spec", name, strings.Join(info.Voters, ", "), strings.Join(voters, ", ")), nil
 		}
 	}
 	if founder := voters[0]; founder != j.start.Node.Name {

@@ -118,7 +118,11 @@ func form(t testing.TB, m *membership) {
 func TestOnlyTheJoiningNodeReceivesThePeerToken(t *testing.T) {
 	a, b := openTwo(t)
 	form(t, a)
-	for name, nonce := range map[string]string{"without a nonce": "", "with another nonce": peer.NewSecret(), "with the fingerprint that b publishes": peer.Fingerprint(b.joiner.nonce)} {
+	for name, nonce := range map[string]string{
+		"without a nonce":                       "",
+		"with another nonce":                    peer.NewSecret(),
+		"with the fingerprint that b publishes": peer.Fingerprint(b.joiner.nonce),
+	} {
 		t.Run(name, func(t *testing.T) {
 			shown, err := b.client.NodeInfo(t.Context(), apiAddress(b))
 			if err != nil {
@@ -126,7 +130,8 @@ func TestOnlyTheJoiningNodeReceivesThePeerToken(t *testing.T) {
 			}
 			var response peer.JoinResponse
 			r := peer.JoinRequest{Cluster: "demo", Node: "b", Incarnation: shown.Incarnation, Nonce: nonce}
-			if err := b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &response); !peer.HasStatus(err, http.StatusForbidden) || response.Sealed != nil {
+			err = b.client.Call(t.Context(), apiAddress(a), http.MethodPost, peer.PathJoin, r, &response)
+			if !peer.HasStatus(err, http.StatusForbidden) || response.Sealed != nil {
 				t.Errorf("an impostor of b got %v, %v", response.Sealed, err)
 			}
 		})
@@ -315,7 +320,11 @@ func TestANodeDetectsItsRemovalAlthoughItsTokenIsRejected(t *testing.T) {
 func TestNodeWithoutAMembershipServesHealthChecksOnly(t *testing.T) {
 	d := &Daemon{log: zerolog.Nop()}
 	d.start.Node.Name, d.start.Spec = "a", spec.NewCluster("shop")
-	for path, want := range map[string]int{"/liveness": http.StatusOK, "/api/v1/health": http.StatusOK, "/api/v1/node/health": http.StatusOK, "/health": http.StatusServiceUnavailable, "/api/v1/status": http.StatusServiceUnavailable, peer.PathNodeInfo: http.StatusServiceUnavailable} {
+	for path, want := range map[string]int{
+		"/liveness": http.StatusOK, "/api/v1/health": http.StatusOK, "/api/v1/node/health": http.StatusOK,
+		"/health": http.StatusServiceUnavailable, "/api/v1/status": http.StatusServiceUnavailable,
+		peer.PathNodeInfo: http.StatusServiceUnavailable,
+	} {
 		w := httptest.NewRecorder()
 		d.requestHandler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, path, nil))
 		if w.Code != want {

@@ -26,7 +26,9 @@ func (d *Daemon) requestHandler() http.Handler {
 		}
 		return nil
 	})
-	none := noMembership{cluster: d.start.Spec.Name, node: d.start.Node.Name, isMember: func() bool { return d.interrupted.Load() != nil }}
+	none := noMembership{
+		cluster: d.start.Spec.Name, node: d.start.Node.Name, isMember: func() bool { return d.interrupted.Load() != nil },
+	}
 	starting := (&httpapi.Server{
 		Backend: none, Access: none, Forward: none, Audit: d.audit, Local: none.localState, Metrics: d.serveMetrics,
 	}).Handler()

@@ -16,13 +16,14 @@ func TestAnIdentityFollowsTheClusterState(t *testing.T) {
 	}
 	whole := peer.Identity{ClusterID: "c1", PeerToken: "current", OtherToken: "next", SecretsVersion: 3, SystemID: 7}
 	recovered := peer.Identity{ClusterID: "c2", PeerToken: "new", SecretsVersion: 3, SystemID: 7}
+	newer := peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}
 	for _, rule := range []struct {
 		name       string
 		have, want peer.Identity
 	}{
 		{"a lost identity is restored completely", peer.Identity{}, whole},
 		{"newer tokens are adopted", peer.Identity{ClusterID: "c1", PeerToken: "old", SecretsVersion: 1, SystemID: 7}, whole},
-		{"older tokens are ignored", peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}, peer.Identity{ClusterID: "c1", PeerToken: "newer", SecretsVersion: 4, SystemID: 7}},
+		{"older tokens are ignored", newer, newer},
 		{"the identity of an interrupted recovery is kept", recovered, recovered},
 	} {
 		t.Run(rule.name, func(t *testing.T) {

@@ -147,7 +147,8 @@ func (o Options) chooseNode(c *spec.Cluster) (spec.Node, error) {
 	}
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
-		return spec.Node{}, fmt.Errorf("could not determine the local node: use --node with one of %s, or RAMD_NODE: %w", NodeNames(c), err)
+		return spec.Node{}, fmt.Errorf("could not determine the local node: use --node with one of %s, or RAMD_NODE: %w",
+			NodeNames(c), err)
 	}
 	return nodeWithAddress(c, func(host string) bool { return isOwnAddress(host, addresses) })
 }

@@ -67,7 +67,10 @@ func TestHoldWaitsForALateListOfOpenTransactions(t *testing.T) {
 	m := &membership{store: statestore.New(fsm, nil), log: zerolog.Nop(), leader: &leading{}}
 	m.start.Node.Name = "a"
 	m.pooler = pooler.NewNode(pooler.Config{Node: "a", DataDir: dir, Record: fsm.Record, Logger: zerolog.Nop()})
-	m.leader.Leader = leader.New(leader.Config{Name: "a", Store: noRaft{m.store}, Group: noGroup{}, Logger: zerolog.Nop(), UnreachableAfter: time.Minute, Interval: time.Minute})
+	m.leader.Leader = leader.New(leader.Config{
+		Name: "a", Store: noRaft{m.store}, Group: noGroup{}, Logger: zerolog.Nop(),
+		UnreachableAfter: time.Minute, Interval: time.Minute,
+	})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- m.leader.Run(ctx) }()

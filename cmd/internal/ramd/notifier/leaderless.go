@@ -25,10 +25,13 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 	began := time.Now() // time before this node started does not count
 	seen := func() time.Time { return latest(began, leaderSeen()) }
 	hasLeader := func() bool { return time.Since(seen()) < notify.LeaderlessLimit }
+	lacksLeader := func() bool { return !hasLeader() }
 	var delivered []spec.Notify // the receivers notified of the last outage
 	var before *state.Record
 	for {
-		n.notifyWhile(ctx, hasLeader, delivered, func(ctx context.Context, block spec.Notify) bool { return n.notifyRecovery(ctx, before, block) })
+		n.notifyWhile(ctx, hasLeader, delivered, func(ctx context.Context, block spec.Notify) bool {
+			return n.notifyRecovery(ctx, before, block)
+		})
 		if ctx.Err() != nil {
 			return
 		}
@@ -37,7 +40,7 @@ func (n *Notifier) WatchLeader(ctx context.Context, leaderSeen func() time.Time)
 			continue
 		}
 		since := seen()
-		delivered = n.notifyWhile(ctx, func() bool { return !hasLeader() }, before.Spec.Notify, func(ctx context.Context, block spec.Notify) bool {
+		delivered = n.notifyWhile(ctx, lacksLeader, before.Spec.Notify, func(ctx context.Context, block spec.Notify) bool {
 			return n.notifyLeaderless(ctx, before, block, since)
 		})
 	}

@@ -257,7 +257,9 @@ func (n *Notifier) Status(rec *state.Record) (list []status.ReceiverStatus) {
 			m = m.WithAlerts(rec.Cluster, block, status.OpenProblems(rec), r.fired, time.Now())
 			waiting = len(m.Firing) + len(m.Resolved)
 		}
-		list = append(list, status.ReceiverStatus{Name: block.Name, Waiting: waiting, Failure: r.failure, FailingSince: r.failingSince.UTC()})
+		list = append(list, status.ReceiverStatus{
+			Name: block.Name, Waiting: waiting, Failure: r.failure, FailingSince: r.failingSince.UTC(),
+		})
 	}
 	return list
 }

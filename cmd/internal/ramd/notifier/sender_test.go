@@ -76,7 +76,8 @@ func TestSecretURLIsRedacted(t *testing.T) {
 		}
 		reply, err := send(t, s, n)
 		output := fmt.Sprint(reply, " ", err)
-		if reply != c.reply || (err == nil) != (c.err == "") || !strings.Contains(output, c.err) || strings.Contains(output, "x1x2x3") || strings.Contains(output, "T0AAAAAAA") {
+		if reply != c.reply || (err == nil) != (c.err == "") || !strings.Contains(output, c.err) ||
+			strings.Contains(output, "x1x2x3") || strings.Contains(output, "T0AAAAAAA") {
 			t.Errorf("%s: %s", c.address, output)
 		}
 	}

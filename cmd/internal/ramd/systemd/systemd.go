@@ -6,6 +6,7 @@
 package systemd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +59,7 @@ func FromEnvironment() (*Service, error) {
 	}
 	s := &Service{notify: conn}
 	own := strconv.Itoa(os.Getpid())
-	if us, err := strconv.ParseInt(env["WATCHDOG_USEC"], 10, 64); err == nil && (env["WATCHDOG_PID"] == "" || env["WATCHDOG_PID"] == own) {
+	if us, err := strconv.ParseInt(env["WATCHDOG_USEC"], 10, 64); err == nil && cmp.Or(env["WATCHDOG_PID"], own) == own {
 		s.watchdog = time.Duration(us) * time.Microsecond
 	}
 	if n, err := strconv.Atoi(env["LISTEN_FDS"]); err == nil && env["LISTEN_PID"] == own {
