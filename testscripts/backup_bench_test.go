@@ -40,10 +40,10 @@ func loadAccounts() []string {
 	}
 }
 
-// BenchmarkBackupCommands measures whole commands on a single node: a full backup, and a backup after 1 % of the pages
-// have changed. On the default version of PostgreSQL, they alternate with pgBackRest's backups of the same server, and
-// with full backups of the build in RAM_BENCH_BASELINE, if that is set. On PostgreSQL 18, which has WAL summaries, it
-// also measures restores of the full backup and of the thirtieth incremental one.
+// BenchmarkBackupCommands measures whole commands on a single node: a full backup, a backup after 1 % of the pages have
+// changed, and a restore. On the default version of PostgreSQL, they alternate with pgBackRest's backups of the same
+// server, and with the full backups and restores of the build in RAM_BENCH_BASELINE, if that is set. On PostgreSQL 18,
+// which has WAL summaries, it compares the restore of the thirtieth incremental backup with that of the full backup.
 func BenchmarkBackupCommands(b *testing.B) {
 	b.Run("default", benchBackupsWithPeers)
 	b.Run("18", benchBackupsAndRestores)
@@ -53,8 +53,11 @@ func benchBackupsWithPeers(b *testing.B) {
 	ram := newBenchNode(b, cluster.Spec{}, "", loadAccounts())
 	fulls := []*series{{name: "full", measure: func() cost { return ram.backUp("--full") }}}
 	incrementals := []*series{{name: "incremental", measure: func() cost { return ram.backUpChanges(changePages) }}}
+	restores := []*series{{name: "restore", measure: func() cost { return ram.restore(ram.last) }}}
 	if dir := os.Getenv("RAM_BENCH_BASELINE"); dir != "" {
 		baseline := newBenchNode(b, cluster.Spec{}, dir, loadAccounts())
+		restores = append(restores,
+			&series{name: "restore-baseline", measure: func() cost { return baseline.restore(baseline.last) }})
 		fulls = append(fulls, &series{name: "full-baseline", measure: func() cost { return baseline.backUp() }})
 	}
 	if benchmark.FindPgBackRest(b) {
@@ -64,6 +67,8 @@ func benchBackupsWithPeers(b *testing.B) {
 	alternate(benchRounds, fulls...)
 	alternate(benchRounds, incrementals...)
 	reportSeries(b, slices.Concat(fulls, incrementals)...)
+	alternate(benchRounds, restores...)
+	reportSeries(b, restores...)
 }
 
 func benchBackupsAndRestores(b *testing.B) {

@@ -69,9 +69,23 @@ func New(t testing.TB, s cluster.Spec, timing Timing) *Cluster {
 	c.base, c.timing, c.names = s, timing, s.Nodes
 	t.Cleanup(c.endFaults) // runs before the nodes are stopped
 	c.UseSpec(s)
+	c.generateKey()
+	return c
+}
+
+// UsePrograms is like the method of cluster.Cluster, but also replaces the cluster key with one that those programs
+// generate, because an earlier build may not accept the current format.
+func (c *Cluster) UsePrograms(dir string) {
+	c.T().Helper()
+	c.Cluster.UsePrograms(dir)
+	c.must(os.Remove(c.clientFile(keyFile)))
+	c.generateKey()
+}
+
+func (c *Cluster) generateKey() {
+	c.T().Helper()
 	c.CtlOK("keygen", c.clientFile(keyFile))
 	c.InstallKey(c.names...)
-	return c
 }
 
 // UseSpec is like SetSpec, but adds automatic failover with the Timing passed to New, and the hba line that clients
