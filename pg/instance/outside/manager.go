@@ -141,9 +141,10 @@ func (m Manager) signal(signal syscall.Signal) error {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), exitTimeout)
 		err := guard.AwaitExit(ctx, m.PID)
+		timedOut := ctx.Err() != nil
 		cancel()
-		if err == nil {
-			return nil
+		if err == nil || !timedOut {
+			return err
 		}
 	}
 	return fmt.Errorf("%s did not exit", m)
