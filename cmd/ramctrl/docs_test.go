@@ -25,11 +25,11 @@ const top = "../.."
 
 // page is a Markdown file of the repository.
 type page struct {
-	path string // from the top
+	path string // relative to the repository root
 	// blocks are the fenced code blocks; prose is the rest, without inline code.
 	blocks []block
 	prose  string
-	code   []string // inline
+	code   []string // inline code spans
 }
 
 type block struct{ language, text string }
@@ -103,7 +103,7 @@ func (p page) anchors() []string {
 	return all
 }
 
-func TestLinksLeadSomewhere(t *testing.T) {
+func TestLinksResolve(t *testing.T) {
 	all := pages(t)
 	for _, p := range all {
 		for _, found := range link.FindAllStringSubmatch(p.prose, -1) {
@@ -116,7 +116,7 @@ func TestLinksLeadSomewhere(t *testing.T) {
 				path = filepath.Join(filepath.Dir(p.path), to)
 			}
 			if _, err := os.Stat(filepath.Join(top, path)); err != nil {
-				t.Errorf("%s: the link to %s leads nowhere", p.path, found[1])
+				t.Errorf("%s: the link to %s is broken", p.path, found[1])
 				continue
 			}
 			at := slices.IndexFunc(all, func(p page) bool { return p.path == path })
@@ -136,7 +136,7 @@ func TestSpecsInPagesAreValid(t *testing.T) {
 			}
 			text := b.text
 			if !strings.Contains(text, `cluster "`) {
-				outside := "" // of the cluster block
+				outside := "" // the text outside the cluster block
 				if strings.HasPrefix(text, "variable ") || strings.HasPrefix(text, "locals ") {
 					outside, text = text, ""
 				}
@@ -145,7 +145,7 @@ func TestSpecsInPagesAreValid(t *testing.T) {
 						text += "\nrole \"" + role + "\" {}\n"
 					}
 				}
-				if strings.Contains(text, `role "`) && !strings.Contains(text, "postgres {") { // some attributes need it
+				if strings.Contains(text, `role "`) && !strings.Contains(text, "postgres {") { // some role attributes need this version
 					text += "\npostgres {\n  version = 17\n}\n"
 				}
 				if !strings.Contains(text, "postgres {") {
@@ -173,7 +173,7 @@ node "c" { host = "10.0.0.13" }
 	}
 }
 
-// runCtl runs ramctrl as TestMain provides it.
+// runCtl runs the ramctrl that TestMain installs.
 func runCtl(t *testing.T, args ...string) (code int, output string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "ramctrl", args...)
@@ -185,11 +185,11 @@ func runCtl(t *testing.T, args ...string) (code int, output string) {
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// command is a call of one of the programs, wherever a shell would begin one.
+// command matches a call of ramctrl or ramd at any position where a shell command can start.
 var command = regexp.MustCompile(`(?m)(?:^|[|;&(] ?|until |then )(?:\$ )?(?:sudo )?(ramctrl|ramd) ([^|;&)>#\n]*)`)
 
-// commands are the command lines that a page shows, in inline code and in shell blocks. In a console block, only the
-// text after a prompt counts.
+// commands returns the command lines in a page's inline code and shell blocks. In a console block, only the text after
+// a prompt counts.
 func (p page) commands() [][]string {
 	texts := slices.Clone(p.code)
 	for _, b := range p.blocks {
@@ -218,7 +218,7 @@ func TestCommandsInPagesExist(t *testing.T) {
 	count := 0
 	for _, p := range pages(t) {
 		if filepath.Base(p.path) == "DESIGN.md" {
-			continue // speaks of commands that only ramd itself starts
+			continue // it describes internal commands that only ramd runs
 		}
 		for _, call := range p.commands() {
 			count++
@@ -235,7 +235,7 @@ func TestCommandsInPagesExist(t *testing.T) {
 // checkCall validates a command line against the binary's help, and returns the problem, if any.
 func checkCall(t *testing.T, call []string, helps map[string]string) string {
 	if end := slices.Index(call, "--"); end >= 0 {
-		call = call[:end] // the rest is another program's
+		call = call[:end] // the remaining arguments are passed to another program
 	}
 	var names, flags []string
 	for _, word := range call[1:] {
@@ -246,11 +246,11 @@ func checkCall(t *testing.T, call []string, helps map[string]string) string {
 		}
 	}
 	help, usage := "", ""
-	// The longest that has a help of its own is the command; the rest is arguments.
+	// The longest prefix of names that has its own help is the command. The remaining names are arguments.
 	for n := min(2, len(names)); n >= 0; n-- {
 		key := strings.Join(append([]string{call[0]}, names[:n]...), " ")
 		if _, known := helps[key]; !known {
-			helps[key] = askHelp(t, call[0], names[:n])
+			helps[key] = helpOf(t, call[0], names[:n])
 		}
 		if text, is := strings.CutPrefix(usageOf(helps[key]), key); is {
 			help, usage, names = helps[key], text, names[n:]
@@ -271,7 +271,7 @@ func checkCall(t *testing.T, call []string, helps map[string]string) string {
 	return ""
 }
 
-func askHelp(t *testing.T, program string, names []string) string {
+func helpOf(t *testing.T, program string, names []string) string {
 	args := append(slices.Clone(names), "--help")
 	if program == "ramctrl" {
 		_, out := runCtl(t, args...)
@@ -316,7 +316,7 @@ func TestCheckCallRejects(t *testing.T) {
 	}
 }
 
-// The headings of troubleshoot.md quote messages. Each is in a string of the code.
+// The headings of troubleshoot.md quote messages. Each must occur in a string literal of the code.
 func TestQuotedMessagesExist(t *testing.T) {
 	output := literals(t)
 	all := pages(t)
@@ -338,7 +338,7 @@ func TestQuotedMessagesExist(t *testing.T) {
 	}
 }
 
-// literals returns the strings of all Go files that ship, with a line for each.
+// literals returns the string literals of all non-test Go files, one per line.
 func literals(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder

@@ -12,8 +12,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// TestMain lets scripts run the programs of this repository as they are in the
-// test binary.
+// TestMain makes ramctrl, as linked into the test binary, available to scripts.
 func TestMain(m *testing.M) {
 	if flag.Lookup("update") == nil {
 		flag.Bool("update", false, "rewrite golden files")
@@ -26,7 +25,7 @@ func updating() bool {
 	return f != nil && f.Value.String() == "true"
 }
 
-// TestCtl runs ramctrl against golden files. None of the scripts needs a cluster: plans are made offline against a
+// TestCtl runs ramctrl against golden files. None of the scripts needs a cluster: plans are computed offline from a
 // model.
 func TestCtl(t *testing.T) {
 	testscript.Run(t, testscript.Params{
@@ -45,13 +44,13 @@ func TestCtl(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"observe": observeCommand,
-			// exit CODE COMMAND... runs a program that must end with the code.
+			// exit CODE COMMAND... runs a command and checks its exit code.
 			"exit": exitWith,
 		},
 	})
 }
 
-// observeCommand is `observe OUT SPEC [fresh] [CHANGE...]`, with paths as in the script.
+// observeCommand implements `observe OUT SPEC [fresh] [CHANGE...]`. Paths are relative to the script's directory.
 func observeCommand(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: observe OUT SPEC [fresh] [CHANGE...]")
@@ -65,7 +64,7 @@ func observeCommand(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Check(observe(args[0], args[1], args[2:]))
 }
 
-// exitWith is `exit CODE PROGRAM ARGS...`: the program must end with the code.
+// exitWith implements `exit CODE PROGRAM ARGS...`, which fails unless the program exits with CODE.
 func exitWith(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exit CODE PROGRAM ARGS...")

@@ -18,11 +18,11 @@ import (
 	"github.com/ramhq/ram/spec/specfile"
 )
 
-// world is a model of a cluster that scripts can damage. They make of it the files that ramctrl plan --observed reads.
+// world is a model of a cluster into which scripts inject faults. It is saved as input for ramctrl plan --observed.
 type world struct{ *preview.Model }
 
-// leaves has the primary lose a follower.
-func (w *world) leaves(node string) {
+// disconnect removes a standby from the primary's WAL senders.
+func (w *world) disconnect(node string) {
 	view := w.Observed.Nodes[w.Record.Primary]
 	view.Report.Server.Senders = slices.DeleteFunc(view.Report.Server.Senders, func(s pg.WALSender) bool {
 		return s.Application == pg.ApplicationName(node)
@@ -46,7 +46,7 @@ func (w *world) change(what string) error {
 	}
 	switch verb {
 	case "gone", "stopped", "adrift", "wiped", "foreign", "stranger", "lost":
-		w.leaves(parts[0])
+		w.disconnect(parts[0])
 	}
 	switch verb {
 	case "silent": // its ramd does not respond
@@ -55,17 +55,17 @@ func (w *world) change(what string) error {
 		view.Reachable, view.SinceReport = false, 2*reconcile.RemovalTimeout
 	case "unseen": // its ramd has never reported
 		view = state.NodeView{}
-	case "stopped": // its PostgreSQL does not run
+	case "stopped": // its PostgreSQL is not running
 		r.Server = pg.Server{State: pg.ServerStopped}
 	case "adrift": // it receives no WAL
 		r.Server.Receiver = nil
-	case "wiped": // its data directory is gone
+	case "wiped": // its data directory is missing
 		r.Data, r.Server = pg.DataDirectory{State: pg.DirAbsent}, pg.Server{State: pg.ServerStopped}
-	case "foreign": // its data directory holds something else
+	case "foreign": // its data directory contains unrelated files
 		r.Data, r.Server = pg.DataDirectory{State: pg.DirForeign}, pg.Server{State: pg.ServerStopped}
-	case "stranger": // its data directory is another cluster's
+	case "stranger": // its data directory belongs to another cluster
 		r.Data.State, r.Data.SystemID, r.Data.Version = pg.DirCluster, 7311111111111111111, 15
-	case "lost": // node, whose slot on the primary has lost its WAL
+	case "lost": // its slot on the primary has lost required WAL
 		return w.loseSlot(parts[0])
 	case "size": // node:size of its databases
 		size, err := pg.ParseBytes(parts[1])
@@ -80,7 +80,7 @@ func (w *world) change(what string) error {
 	case "problem": // node:text
 		r.Problem = &state.Problem{Step: state.StepStart, Text: strings.Join(parts[1:], ":"), Attempts: 4}
 	default:
-		return fmt.Errorf("%s: nothing that can happen", what)
+		return fmt.Errorf("%s: unknown change", what)
 	}
 	w.Observed.Nodes[parts[0]] = view
 	return nil

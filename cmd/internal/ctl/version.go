@@ -67,7 +67,7 @@ func showVersions(ctx context.Context, a *cli.App, clientOnly bool) error {
 	return nil
 }
 
-// versionTimeout is short, because version is often the first command that people try.
+// versionTimeout is short, because version is often the first command that a new user runs, possibly without a cluster.
 const versionTimeout = 3 * time.Second
 
 func ramdVersions(ctx context.Context, a *cli.App) ([]nodeVersion, error) {

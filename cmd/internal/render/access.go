@@ -13,13 +13,13 @@ import (
 )
 
 // CreatedToken describes the role and expiry of a new token.
-func CreatedToken(made api.TokenResponse, style Style) string {
-	text := fmt.Sprintf("Token %s has the role %s", made.Name, made.Role)
-	if !made.Expires.IsZero() {
-		text += " and expires at " + style.stamp(made.Expires)
+func CreatedToken(created api.TokenResponse, style Style) string {
+	text := fmt.Sprintf("Token %s has the role %s", created.Name, created.Role)
+	if !created.Expires.IsZero() {
+		text += " and expires at " + style.stamp(created.Expires)
 	}
-	if !made.OldUntil.IsZero() {
-		text += ". The old one is valid until " + style.stamp(made.OldUntil)
+	if !created.OldUntil.IsZero() {
+		text += ". The old one is valid until " + style.stamp(created.OldUntil)
 	}
 	return text + ". It is not shown again."
 }
@@ -106,7 +106,7 @@ func NotifyTested(w io.Writer, tested []api.NotifyTestResult, style Style) error
 			}
 			return plain("yes")
 		}},
-		{title: "ANSWER", cell: func(t test) cell { return plain(dash(oneLine(t.Response))) }},
+		{title: "RESPONSE", cell: func(t test) cell { return plain(dash(oneLine(t.Response))) }},
 	}}
 	return t.write(w, tested)
 }

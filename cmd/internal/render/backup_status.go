@@ -30,7 +30,7 @@ func statusBackupLines(s *status.BackupStatus, style Style) (lines []namedLine) 
 		line("archive", style.Notice(text))
 	}
 	if j := s.Job; j != nil {
-		line("now", style.Notice(jobUnderWay(*j, s.Progress)))
+		line("now", style.Notice(runningJob(*j, s.Progress)))
 	}
 	for i, next := range s.Next {
 		name := ""
@@ -76,7 +76,7 @@ func archiveBacklog(a *state.ArchiveReport) string {
 	return text
 }
 
-func jobUnderWay(j state.Job, r *state.JobReport) string {
+func runningJob(j state.Job, r *state.JobReport) string {
 	text := fmt.Sprintf("job %d, %s on %s: ", j.ID, JobTitle(j), dash(j.Node))
 	if j.Canceled != "" {
 		return text + "is being canceled by " + oneLine(j.Canceled)

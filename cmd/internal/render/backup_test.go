@@ -29,7 +29,7 @@ func rendered(t *testing.T, write func(io.Writer) error) string {
 	return out.String()
 }
 
-// daily is a backup that was taken at noon.
+// daily returns a backup that finished at noon, modified by change.
 func daily(change func(*api.BackupInfo)) api.BackupInfo {
 	b := api.BackupInfo{
 		CatalogBackup: state.CatalogBackup{
@@ -44,7 +44,7 @@ func daily(change func(*api.BackupInfo)) api.BackupInfo {
 	return b
 }
 
-func proved1h(b *api.BackupInfo) {
+func verifiedAtOne(b *api.BackupInfo) {
 	b.VerifiedAt = noon.Add(time.Hour)
 	b.Verification = &api.BackupVerification{At: b.VerifiedAt, Node: "c", OK: true, Took: 12 * time.Second, LSN: 0x5000100, Timeline: 2, Pages: 153_600, Indexes: 41}
 }
@@ -53,7 +53,7 @@ func TestBackupsMarksBrokenBackups(t *testing.T) {
 	list := []api.BackupInfo{
 		daily(func(*api.BackupInfo) {}),
 		daily(func(b *api.BackupInfo) { b.ID, b.Invalid = "20261122T115931Z-daily", "part-00002.tar.zst is damaged" }),
-		daily(func(b *api.BackupInfo) { b.ID = "20261122T115932Z-daily"; proved1h(b) }),
+		daily(func(b *api.BackupInfo) { b.ID = "20261122T115932Z-daily"; verifiedAtOne(b) }),
 		daily(func(b *api.BackupInfo) {
 			b.ID, b.Node, b.Unauthenticated = "20261122T115933Z-daily", "\x1b[2Jx", true
 			b.VerifiedAt = noon
@@ -81,7 +81,7 @@ func TestBackupsNamesRepositoriesWhenThereAreSeveral(t *testing.T) {
 
 func TestBackupShowsVerificationAndRestorableTimes(t *testing.T) {
 	detail := api.BackupDetail{
-		BackupInfo: daily(proved1h),
+		BackupInfo: daily(verifiedAtOne),
 		Objects:    []api.BackupObject{{Name: "backups/20261122T115930Z-daily/part-00001.tar.zst.age", Stored: 400 * pg.MB, Plain: 1200 * pg.MB, SHA256: "ab12"}},
 		Range:      &api.RecoveryRange{From: 0x5000100, To: 0x7000000, Timeline: 3, Since: noon, Until: noon.Add(100 * time.Minute), Gap: "000000030000000000000009"},
 	}
@@ -108,16 +108,16 @@ func TestBackupShowsVerificationAndRestorableTimes(t *testing.T) {
 
 func TestBackupReportsMissingData(t *testing.T) {
 	for rule, c := range map[string]struct {
-		change func(*api.BackupDetail)
-		says   string
+		change   func(*api.BackupDetail)
+		wantText string
 	}{
 		"not verified": {func(*api.BackupDetail) {}, "verified    never: ramctrl backup verify 20261122T115930Z-daily"},
 		"a failed verification": {func(b *api.BackupDetail) {
 			b.Verification = &api.BackupVerification{At: noon, Node: "c", Error: "page 7 is damaged"}
 		}, "FAILED 2026-11-22 12:00:00 (2h ago) on c: page 7 is damaged"},
-		"broken":          {func(b *api.BackupDetail) { b.Invalid = "part 1 is gone" }, "BROKEN      part 1 is gone"},
-		"left behind":     {func(b *api.BackupDetail) { b.OnAbandonedTimeline = true }, "ABANDONED   on a timeline that a later restore"},
-		"reach not known": {func(*api.BackupDetail) {}, "restorable  unknown"},
+		"broken":                   {func(b *api.BackupDetail) { b.Invalid = "part 1 is missing" }, "BROKEN      part 1 is missing"},
+		"on an abandoned timeline": {func(b *api.BackupDetail) { b.OnAbandonedTimeline = true }, "ABANDONED   on a timeline that a later restore"},
+		"unknown recovery range":   {func(*api.BackupDetail) {}, "restorable  unknown"},
 		"no later WAL": {
 			func(b *api.BackupDetail) { b.Range = &api.RecoveryRange{From: 0x5000100, To: 0x5000100, Since: noon} },
 			"only to 2026-11-22 12:00:00 (0/5000100), the end of the backup",
@@ -134,8 +134,8 @@ func TestBackupReportsMissingData(t *testing.T) {
 			detail := api.BackupDetail{BackupInfo: daily(func(*api.BackupInfo) {})}
 			c.change(&detail)
 			got := rendered(t, func(w io.Writer) error { return Backup(w, detail, false, atTwo) })
-			if !strings.Contains(got, c.says) || strings.Contains(got, "SHA-256") {
-				t.Errorf("no %q in\n%s", c.says, got)
+			if !strings.Contains(got, c.wantText) || strings.Contains(got, "SHA-256") {
+				t.Errorf("no %q in\n%s", c.wantText, got)
 			}
 		})
 	}
@@ -149,7 +149,7 @@ func TestJobs(t *testing.T) {
 	}
 	jobs := []api.JobResponse{
 		job(7, state.JobBackup, state.JobFailed, func(a *api.JobResponse) {
-			a.Job.Schedule, a.Job.Attempt, a.Job.Error = "daily", 2, "the repository does not answer"
+			a.Job.Schedule, a.Job.Attempt, a.Job.Error = "daily", 2, "the repository does not respond"
 		}),
 		job(8, state.JobBackup, state.JobDone, func(a *api.JobResponse) {
 			a.Job.Result = state.JobResult{Backup: "ID-8", Size: 1200 * pg.MB, Stored: 400 * pg.MB, Text: "in short"}
@@ -162,7 +162,7 @@ func TestJobs(t *testing.T) {
 		}),
 	}
 	want := `JOB  WHAT                 NODE  STATE     STARTED              TOOK  BY              NOTE
-  7  back up daily        b     failed    2026-11-22 12:00:00   42s  schedule daily  attempt 2; the repository does not answer
+  7  back up daily        b     failed    2026-11-22 12:00:00   42s  schedule daily  attempt 2; the repository does not respond
   8  back up daily        b     done      2026-11-22 12:00:00   42s  ann@desk        ID-8, 1.2 GB, stored as 400 MB (3.0 : 1); no standby is streaming, so the backup is taken from the primary
   9  verify ID-7 (quick)  b     canceled  2026-11-22 12:00:00   42s  ann@desk        by bob@desk
  10  delete 2 backups     b     running   2026-11-22 12:00:00   42s  ann@desk        not started yet
@@ -204,7 +204,7 @@ THIS DATA IS LOST:
 }
 
 func TestStatusOfBackups(t *testing.T) {
-	last := daily(proved1h).CatalogBackup
+	last := daily(verifiedAtOne).CatalogBackup
 	for rule, c := range map[string]struct {
 		backups *status.BackupStatus
 		want    string
@@ -215,14 +215,14 @@ func TestStatusOfBackups(t *testing.T) {
 			&status.BackupStatus{Last: &last},
 			"\nBackups\n  last        20261122T115930Z-daily, 2h ago, 1.2 GB, stored as 400 MB (3.0 : 1)\n  verified    never: ramctrl backup verify\n",
 		},
-		"all at once": {
+		"every line": {
 			&status.BackupStatus{
 				Last: &last, LastVerified: last.VerifiedAt,
 				Archive:  &state.ArchiveReport{Backlog: 3, Bytes: 48 * pg.MB, Oldest: 90 * time.Second, Failure: "connection refused", Failing: 80 * time.Second},
 				Job:      &state.Job{ID: 12, Kind: state.JobBackup, Name: "daily", Node: "b"},
 				Progress: &state.JobReport{Phase: "backing up", Done: 400 * pg.MB, Total: 1200 * pg.MB, For: 8 * time.Second},
 				Next:     []status.Upcoming{{What: "back up daily", At: noon.Add(15 * time.Hour)}, {What: "verify daily", At: noon.Add(100 * time.Hour)}},
-				Failed:   &state.Job{Kind: state.JobVerify, Backup: "ID-7", Node: "c", Finished: noon, Error: "no room"},
+				Failed:   &state.Job{Kind: state.JobVerify, Backup: "ID-7", Node: "c", Finished: noon, Error: "disk full"},
 			},
 			`
 Backups
@@ -232,7 +232,7 @@ Backups
   now         job 12, back up daily on b: backing up, 400 MB of 1.2 GB, 50 MB/s, 17s left
   next        back up daily in 13h (2026-11-23 03:00:00)
               verify daily in 4d (2026-11-26 16:00:00)
-  failed      verify ID-7 on c, 2h ago: no room
+  failed      verify ID-7 on c, 2h ago: disk full
 `,
 		},
 	} {
@@ -244,7 +244,7 @@ Backups
 			}
 			whole := rendered(t, func(w io.Writer) error { return Status(w, status.Status{Backups: c.backups}, atTwo) })
 			if !strings.Contains(whole, c.want) {
-				t.Errorf("the status lacks the backup line:\n%s", whole)
+				t.Errorf("the status does not contain the backup section:\n%s", whole)
 			}
 		})
 	}

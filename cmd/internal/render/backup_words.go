@@ -82,13 +82,13 @@ func Transfer(done, total pg.Bytes, rate float64) string {
 	}
 	text += ", " + pg.Bytes(rate).Human() + "/s"
 	if total > done {
-		text += ", " + Elapsed(left(total-done, rate)) + " left"
+		text += ", " + Elapsed(timeLeft(total-done, rate)) + " left"
 	}
 	return text
 }
 
-// left estimates how long the rest takes, in whole seconds.
-func left(rest pg.Bytes, rate float64) time.Duration {
+// timeLeft estimates the time to transfer rest at rate bytes per second, rounded up to whole seconds.
+func timeLeft(rest pg.Bytes, rate float64) time.Duration {
 	seconds := float64(rest)/rate + 1
 	return time.Duration(min(seconds, float64(1000*time.Hour/time.Second))) * time.Second
 }
@@ -140,7 +140,7 @@ func phase(name string) string {
 	return text
 }
 
-// stored is the size of a backup in its repository, with the compression ratio: 412 MB (2.9 : 1).
+// stored formats the size of a backup in its repository with the compression ratio, such as "412 MB (2.9 : 1)".
 func stored(size, kept pg.Bytes) string {
 	if kept <= 0 || size <= 0 {
 		return kept.Human()
@@ -148,7 +148,7 @@ func stored(size, kept pg.Bytes) string {
 	return fmt.Sprintf("%s (%.1f : 1)", kept.Human(), float64(size)/float64(kept))
 }
 
-// ResultVolume formats the size of the backup that a job has taken, such as "1.2 GB, 4 MB added" for an incremental one.
+// ResultVolume formats the size of a job's backup, such as "1.2 GB, 4 MB added" for an incremental one.
 func ResultVolume(r state.JobResult) string {
 	if r.Added == 0 || r.Added == r.Stored {
 		return Volume(r.Size, r.Stored)

@@ -94,8 +94,7 @@ func choiceRule(in state.FailoverInput, chosen string) string {
 	return "synchronous replication was not active: the old primary is dead or its lease has expired"
 }
 
-// disconnectedOf counts the members of a sync set that have promised to take no more WAL from the
-// old primary.
+// disconnectedOf counts the members of a sync set that have promised to accept no more WAL from the old primary.
 func disconnectedOf(s state.SyncSet, in state.FailoverInput) int {
 	have := 0
 	for _, n := range in.Nodes {
@@ -106,19 +105,19 @@ func disconnectedOf(s state.SyncSet, in state.FailoverInput) int {
 	return have
 }
 
-// judgedNode is a node with its input to the decision. candidate is nil for an ineligible node, such as the old
+// decisionNode is a node with its input to the decision. candidate is nil for an ineligible node, such as the old
 // primary.
-type judgedNode struct {
+type decisionNode struct {
 	state.NodeDecision
 	candidate *state.Candidate
 	lsn       pg.LSN
 	zone      string
 }
 
-func judgedNodes(c state.DecisionRecord) []judgedNode {
-	var list []judgedNode
+func decisionNodes(c state.DecisionRecord) []decisionNode {
+	var list []decisionNode
 	for _, v := range c.Decision.Nodes {
-		n := judgedNode{NodeDecision: v}
+		n := decisionNode{NodeDecision: v}
 		for i, candidate := range c.Input.Nodes {
 			if candidate.Node == v.Node {
 				n.candidate, n.lsn, n.zone = &c.Input.Nodes[i], candidate.LSN, candidate.Zone
@@ -134,24 +133,24 @@ func judgedNodes(c state.DecisionRecord) []judgedNode {
 
 func choiceNodes(out *strings.Builder, c state.DecisionRecord, style Style) error {
 	// known builds a cell for a value that only candidates have.
-	known := func(text func(state.Candidate) string) func(judgedNode) cell {
-		return func(n judgedNode) cell {
+	known := func(text func(state.Candidate) string) func(decisionNode) cell {
+		return func(n decisionNode) cell {
 			if n.candidate == nil {
 				return plain("-")
 			}
 			return plain(text(*n.candidate))
 		}
 	}
-	t := table[judgedNode]{style: style, indent: "  ", columns: []column[judgedNode]{
-		{title: "NODE", cell: func(n judgedNode) cell { return chosen(n.Node, n.Chosen) }},
+	t := table[decisionNode]{style: style, indent: "  ", columns: []column[decisionNode]{
+		{title: "NODE", cell: func(n decisionNode) cell { return chosen(n.Node, n.Chosen) }},
 		{title: "DISCONNECTED", cell: known(func(c state.Candidate) string { return yesNo(c.Promised) })},
 		{title: "TIMELINE", right: true, cell: known(func(c state.Candidate) string { return timelineText(c.Timeline) })},
-		{title: "LSN", cell: func(n judgedNode) cell { return plain(lsnText(n.lsn)) }},
+		{title: "LSN", cell: func(n decisionNode) cell { return plain(lsnText(n.lsn)) }},
 		{title: "PRIORITY", right: true, cell: known(func(c state.Candidate) string { return fmt.Sprint(c.Priority) })},
-		{title: "ZONE", cell: func(n judgedNode) cell { return plain(dash(n.zone)) }},
-		{title: "WHY", cell: func(n judgedNode) cell { return plain(oneLine(n.Reason)) }},
+		{title: "ZONE", cell: func(n decisionNode) cell { return plain(dash(n.zone)) }},
+		{title: "WHY", cell: func(n decisionNode) cell { return plain(oneLine(n.Reason)) }},
 	}}
-	return t.write(out, judgedNodes(c))
+	return t.write(out, decisionNodes(c))
 }
 
 func timelineText(t pg.Timeline) string {

@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// statusFailover writes about a failover or switchover that is in progress, or scheduled.
+// statusFailover describes the failover or switchover that is in progress or scheduled, if any.
 func statusFailover(out *strings.Builder, s status.Status, style Style) {
 	if p := s.Scheduled; p != nil {
 		fmt.Fprintf(out, "  scheduled: %s\n\n", Planned(*p, style))

@@ -21,7 +21,7 @@ func TestStatusDuringAFailover(t *testing.T) {
 		Cluster: "demo", Revision: 3, Term: 5,
 		Raft: status.RaftStatus{Leader: "b", Voters: []string{"a", "b", "c"}, HasQuorum: true},
 		Failover: &status.FailoverStatus{
-			Kind: state.KindFailover, OldPrimary: "a", Target: "c", Reason: "nothing was heard of a for 1s", By: "b",
+			Kind: state.KindFailover, OldPrimary: "a", Target: "c", Reason: "no heartbeat from a for 1s", By: "b",
 			ElapsedMS: 1700, AcceptLoss: true, Disconnected: []string{"b"}, Standbys: 2, WaitingFor: "2 of b, c must promise, 1 have",
 		},
 		Nodes:    []status.NodeStatus{{Name: "a", Role: state.RoleUnknown, State: status.NodeDemoted, Host: "10.0.0.11", Port: 5432, LastSeen: 40, Reason: "it waits"}},
@@ -30,7 +30,7 @@ func TestStatusDuringAFailover(t *testing.T) {
 	want := `Cluster demo  NO PRIMARY: no writes until the failover is complete
   primary NONE (failover in progress, term 5)   raft leader b, 3 voters, quorum   revision 3
 
-  FAILOVER IN PROGRESS for 1.7s: nothing was heard of a for 1s (by b)
+  FAILOVER IN PROGRESS for 1.7s: no heartbeat from a for 1s (by b)
     old primary   a
     disconnected  1 of 2 standbys: b
     requested     c
@@ -61,17 +61,17 @@ func TestRejectedPreflightNamesNoNewPrimary(t *testing.T) {
 	var out bytes.Buffer
 	err := Preflight(&out, failover.Preview{
 		Kind: state.KindFailover, Term: 5, InProgress: true, Primary: "a",
-		Nodes:      []failover.PreviewNode{{Node: "b", LSN: 0x5000060, Lag: 4096, Note: "it has\npromised"}, {Node: "c", Note: "its ramd does not answer"}},
-		Rejections: state.Reasons{{Message: "no node could be chosen now"}}, Warnings: []string{"run 7 is under way"},
+		Nodes:      []failover.PreviewNode{{Node: "b", LSN: 0x5000060, Lag: 4096, Note: "it has\npromised"}, {Node: "c", Note: "its ramd does not respond"}},
+		Rejections: state.Reasons{{Message: "no node could be chosen now"}}, Warnings: []string{"run 7 is in progress"},
 	}, Style{})
 	want := `Failover: no primary, and a failover from a is in progress (term 5)
 
   NODE  LSN           LAG  NOTE
   b     0/5000060  4.0 kB  it has promised
-  c     -               -  its ramd does not answer
+  c     -               -  its ramd does not respond
 
 Warnings:
-  ! run 7 is under way
+  ! run 7 is in progress
 
 Rejected:
   ! no node could be chosen now
@@ -130,18 +130,18 @@ func TestChoiceWhoseRuleWasNotMet(t *testing.T) {
 		Nodes: []state.Candidate{{Node: "b", Priority: 100, Promised: true, Timeline: 1, LSN: 0x60}},
 	}
 	resp := api.DecisionResponse{
-		DecisionRecord: state.DecisionRecord{Event: 41, Input: in, Decision: state.Decision{Term: 5, Chosen: "b", Reason: "it is there", PossibleLoss: "writes after 0/60", Nodes: []state.NodeDecision{{Node: "b", Chosen: true, Reason: "it is there"}}}},
-		Began:          &state.Event{Seq: 40, Reason: "nothing was heard of a"},
+		DecisionRecord: state.DecisionRecord{Event: 41, Input: in, Decision: state.Decision{Term: 5, Chosen: "b", Reason: "it is reachable", PossibleLoss: "writes after 0/60", Nodes: []state.NodeDecision{{Node: "b", Chosen: true, Reason: "it is reachable"}}}},
+		Began:          &state.Event{Seq: 40, Reason: "no heartbeat from a"},
 	}
 	want := `Term 5: node b was chosen
   event     41, -
-  because   it is there
+  because   it is reachable
   may lose  writes after 0/60
-  cause     failover from a, event 40: nothing was heard of a, data loss accepted by an operator; decided after 6.0s
+  cause     failover from a, event 40: no heartbeat from a, data loss accepted by an operator; decided after 6.0s
   rule      2 of b, c must disconnect from the old primary, so that one of them has every acknowledged write: not met
 
   NODE  DISCONNECTED  TIMELINE  LSN   PRIORITY  ZONE  WHY
-  b     yes                  1  0/60       100  -     it is there
+  b     yes                  1  0/60       100  -     it is reachable
 `
 	var out bytes.Buffer
 	if err := Choice(&out, resp, Style{}); err != nil {

@@ -34,7 +34,7 @@ func jobState(current state.JobState) cell {
 	return cell{text: string(current), ink: inks[current]}
 }
 
-// jobOrigin is the schedule or the operator that began a job.
+// jobOrigin returns the schedule or the operator that started a job.
 func jobOrigin(j state.Job) string {
 	if j.Schedule != "" {
 		return "schedule " + j.Schedule
@@ -88,7 +88,7 @@ func jobNote(a api.JobResponse) string {
 	return oneLine(strings.Join(notes, "; "))
 }
 
-// MeanRate is the mean rate of a job in bytes per second; zero in its first second.
+// MeanRate returns the mean rate of a job in bytes per second. It is zero during the first second, or if r is nil.
 func MeanRate(r *state.JobReport) float64 {
 	if r == nil || r.For < time.Second {
 		return 0

@@ -19,11 +19,11 @@ func Nodes(w io.Writer, nodes []api.NodeInfo, style Style) error {
 		{title: "ID", right: true, cell: func(n node) cell { return plain(number(n.ID)) }},
 		{title: "ROLE", cell: func(n node) cell { return plain(string(n.Role)) }},
 		{title: "HOST", cell: func(n node) cell { return plain(n.Host) }},
-		{title: "POSTGRES", right: true, cell: func(n node) cell { return ofData(n, number(n.Port)) }},
+		{title: "POSTGRES", right: true, cell: func(n node) cell { return unlessWitness(n, number(n.Port)) }},
 		{title: "API", right: true, cell: func(n node) cell { return plain(number(n.APIPort)) }},
 		{title: "RAFT", right: true, cell: func(n node) cell { return plain(number(n.RaftPort)) }},
 		{title: "VOTES", cell: func(n node) cell { return plain(yesNo(n.Voter)) }},
-		{title: "PRIORITY", right: true, cell: func(n node) cell { return ofData(n, strconv.Itoa(n.Priority)) }},
+		{title: "PRIORITY", right: true, cell: func(n node) cell { return unlessWitness(n, strconv.Itoa(n.Priority)) }},
 		{title: "ZONE", cell: func(n node) cell { return plain(dash(n.Zone)) }},
 		{title: "RAMD", cell: func(n node) cell { return plain(dash(n.Ramd)) }},
 		{title: "DATA", cell: func(n node) cell { return plain(dash(n.DataDir)) }},
@@ -31,8 +31,8 @@ func Nodes(w io.Writer, nodes []api.NodeInfo, style Style) error {
 	return t.write(w, nodes)
 }
 
-// ofData builds a cell for a value that witnesses do not have.
-func ofData(n api.NodeInfo, text string) cell {
+// unlessWitness builds a cell for a value that witnesses do not have.
+func unlessWitness(n api.NodeInfo, text string) cell {
 	if n.Role == state.RoleWitness {
 		return plain("-")
 	}

@@ -13,7 +13,7 @@ const (
 	// maxCommentBytes keeps a comment below GitHub's limit of 65,536 characters, the lowest among the supported forges,
 	// and leaves room for a few lines that a pipeline adds.
 	maxCommentBytes = 60_000
-	// maxTableBytes and maxDetailsBytes limit the table, and the plan of one of several clusters.
+	// maxTableBytes limits the table. maxDetailsBytes limits each plan if there are several.
 	maxTableBytes   = 20_000
 	maxDetailsBytes = 16_000
 	// noteBytes is reserved for the note about omitted plans.
@@ -46,7 +46,7 @@ func PlansMarkdown(w io.Writer, s PlanSet) error {
 	return err
 }
 
-// urgency is lower for the results that a reviewer must not miss.
+// urgency ranks a result for sorting. Results that a reviewer must not miss have the lowest values.
 func (c ClusterPlan) urgency() int {
 	rank := 3 * slices.Index(outcomes, c.Outcome)
 	switch {
@@ -113,7 +113,8 @@ func markdownDetails(c ClusterPlan, only bool) string {
 }
 
 var (
-	// fenceLike matches the start of a line that could close a code block, or that GitLab could take for a quick action.
+	// fenceLike matches the start of a line that could close a code block, or that GitLab could interpret as a quick
+	// action.
 	fenceLike = regexp.MustCompile("\n( *```|/)")
 	notInName = regexp.MustCompile(`[^a-z0-9_-]`)
 )
@@ -125,7 +126,7 @@ func codeSpan(text string) string {
 	return "`" + strings.ReplaceAll(shorten(printable(text)), "`", "'") + "`"
 }
 
-// tableCode is codeSpan for a table cell, in which a bar would end the cell even inside code.
+// tableCode is codeSpan for a table cell, where a vertical bar would end the cell even inside code.
 func tableCode(text string) string { return codeSpan(strings.ReplaceAll(text, "|", "¦")) }
 
 func shorten(text string) string {

@@ -45,11 +45,11 @@ func TestMarkdownFitsIntoACommentAndKeepsDestructiveSteps(t *testing.T) {
 	}
 }
 
-func TestMarkdownShowsForeignTextOnlyAsCode(t *testing.T) {
-	const foreign = "`|<b>@someone"
+func TestMarkdownShowsUntrustedTextOnlyAsCode(t *testing.T) {
+	const untrusted = "`|<b>@someone"
 	text := markdown(t,
-		render.ClusterPlan{Path: foreign, Outcome: render.OutcomeFailed, Error: "```\n   ````\n/label x\n" + foreign},
-		changedPlan(foreign, 1, foreign+"\n```"))
+		render.ClusterPlan{Path: untrusted, Outcome: render.OutcomeFailed, Error: "```\n   ````\n/label x\n" + untrusted},
+		changedPlan(untrusted, 1, untrusted+"\n```"))
 	inBlock := false
 	for line := range strings.Lines(text) {
 		if strings.HasPrefix(strings.TrimSpace(line), "```") {

@@ -27,7 +27,7 @@ func Operations(w io.Writer, operations []state.Operation, style Style) error {
 	return t.write(w, operations)
 }
 
-// operationState is the outcome, or the phase of an operation in progress.
+// operationState returns the outcome of a finished operation, or the phase of a running one.
 func operationState(o state.Operation) cell {
 	switch o.Outcome {
 	case "":
@@ -88,7 +88,7 @@ func permits(p state.Phase) string {
 func OperationWork(r api.OperationResponse) Work {
 	o, work := r.Operation, Run(r.Progress)
 	work.Title, work.Counted = o.Title(), false
-	// The order is that of a log: completed steps, phases, remaining steps.
+	// Order the tasks as in a log: completed steps, phases, remaining steps.
 	isDone := func(t Task) bool { return t.State == state.StepDone }
 	open := slices.DeleteFunc(slices.Clone(work.Tasks), isDone)
 	work.Tasks = slices.DeleteFunc(work.Tasks, func(t Task) bool { return !isDone(t) })

@@ -136,7 +136,7 @@ func wholeObjectLines(attributes []reconcile.Attribute) []attributeLine {
 	return lines
 }
 
-// changedText is old -> new. With drift, a setting may be missing on either side.
+// changedText formats a change as "old -> new". With drift, a setting may be missing on either side.
 func changedText(c reconcile.Change, a reconcile.Attribute) string {
 	side := func(v string) string {
 		if v == "" && c.Drift {

@@ -17,8 +17,8 @@ const (
 	OutcomeFailed    Outcome = "failed"    // the spec is invalid, or the cluster returned no plan
 	OutcomeRejected  Outcome = "rejected"  // the cluster does not accept the spec
 	OutcomeBlocked   Outcome = "blocked"   // the cluster differs from the spec, and no step is possible
-	OutcomeUnknown   Outcome = "unknown"   // the spec is valid, but the one in the base is unusable
-	OutcomeDeleted   Outcome = "deleted"   // only the base has the spec
+	OutcomeUnknown   Outcome = "unknown"   // the spec is valid, but the base commit's spec is unusable
+	OutcomeDeleted   Outcome = "deleted"   // only the base commit has the spec
 	OutcomeChanged   Outcome = "changed"   // the plan has changes or steps
 	OutcomeNew       Outcome = "new"       // there is no earlier spec
 	OutcomeUnchanged Outcome = "unchanged" // there is nothing to do
@@ -32,13 +32,14 @@ var outcomes = []Outcome{
 
 // ClusterPlan is the result of planning one of several clusters.
 type ClusterPlan struct {
-	// Path is that of the spec. MovedFrom is its path in the base, if that differs.
+	// Path is the path of the spec. MovedFrom is its path in the base commit, if that differs.
 	Path      string `json:"path"`
 	MovedFrom string `json:"moved_from,omitempty"`
 	// Cluster is empty if the spec is invalid.
 	Cluster string  `json:"cluster,omitempty"`
 	Outcome Outcome `json:"outcome"`
-	// Plan is nil if none was made. Error is the reason for OutcomeFailed and OutcomeUnknown, in one or more lines.
+	// Plan is nil if planning was not possible. Error is the reason for OutcomeFailed and OutcomeUnknown, in one or
+	// more lines.
 	Plan  *reconcile.Plan `json:"plan,omitempty"`
 	Error string          `json:"error,omitempty"`
 }
@@ -62,14 +63,14 @@ func NewClusterPlan(path string, p reconcile.Plan) ClusterPlan {
 // PlanSet is the output of ramctrl plan with --base or --recursive.
 type PlanSet struct {
 	Format int `json:"format"`
-	// Base describes the commit that the specs were compared with. It is empty if the clusters made the plans.
+	// Base describes the commit that the specs were compared with. It is empty if the plans come from running clusters.
 	Base string `json:"base,omitempty"`
-	// Outcomes counts the clusters by outcome, and has an entry for each.
+	// Outcomes counts the clusters by outcome. It has an entry for every outcome.
 	Outcomes map[Outcome]int `json:"outcomes"`
 	// Restarts is the number of restarts in all plans.
 	Restarts int `json:"restarts"`
-	// WritesInterrupted and Destructive count the plans that interrupt writes, and that destroy something, whether or
-	// not it is protected.
+	// WritesInterrupted counts the plans that interrupt writes. Destructive counts those that destroy an object, even
+	// if the object is protected.
 	WritesInterrupted int           `json:"writes_interrupted"`
 	Destructive       int           `json:"destructive"`
 	Clusters          []ClusterPlan `json:"clusters"`

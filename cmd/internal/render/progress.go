@@ -14,12 +14,11 @@ import (
 // ProgressConfig configures a Progress.
 type ProgressConfig struct {
 	Style Style
-	// Live redraws the lines about running tasks, for a terminal. Otherwise every line is written
-	// once, for a log.
+	// Live redraws the lines of running tasks, for a terminal. Otherwise every line is written once, for a log.
 	Live bool
 	// Size returns the terminal size in characters. It is nil, or returns zeros, if the size is unknown.
 	Size func() (width, height int)
-	// Every is the time between two lines about the same long step when Live is not set.
+	// Every is the interval between progress lines for a long-running task if Live is not set.
 	Every time.Duration
 }
 
@@ -34,7 +33,7 @@ type Progress struct {
 	written  map[string]string          // other written lines, by ID
 	reported map[string]time.Time       // when a line about a running task was last written
 	since    map[string]time.Time       // when each of the present problems was first seen
-	waiting  map[string]time.Time       // since when each waiting step has been waiting
+	waiting  map[string]time.Time       // when each waiting step began to wait
 	done     map[string]bool            // the tasks that have been done at least once
 	live     int                        // lines that the next draw replaces
 	lost     time.Time                  // when the cluster stopped responding, or zero
@@ -108,8 +107,8 @@ func (p *Progress) line(text string) { fmt.Fprintf(&p.screen, "  %s\n", text) }
 
 func took(d time.Duration) string { return " [" + Elapsed(d) + "]" }
 
-// changed writes the permanent line of a task that has ended since the last update. A log also gets a line when a
-// task other than a step begins.
+// changed writes the permanent line of a task that has ended since the last update. In a log, it also writes a line
+// when a task other than a step starts.
 func (p *Progress) changed(t Task) {
 	if p.states[t.ID] == t.State {
 		return
@@ -233,7 +232,7 @@ func (p *Progress) log(now time.Time, work Work) {
 	p.lasting(now, work.Problems)
 }
 
-// waitDelay is how long a step must wait before a log gets a line about it. Shorter waits occur in most runs.
+// waitDelay is how long a step must wait before the wait is logged. Shorter waits occur in most runs.
 const waitDelay = 5 * time.Second
 
 // problemDelay is how long a problem must last before it is logged. It hides the period in which a newly elected leader
@@ -264,8 +263,7 @@ func (p *Progress) once(id, text string) {
 	}
 }
 
-// clip cuts a line to a width, without counting escape sequences. It cuts nothing if the width is
-// 0 or less.
+// clip truncates a line to width characters, not counting escape sequences. A width of 0 or less means no limit.
 func clip(text string, width int) string {
 	if width <= 0 || visible(text) <= width {
 		return text
@@ -325,7 +323,7 @@ type Task struct {
 	State state.StepState
 	// Text describes the task.
 	Text string
-	// IsStep is set for a step of a plan. A log gets only its final line, unless it runs or waits for a long time.
+	// IsStep is set for a step of a plan. Only its final line is logged, unless it runs or waits for a long time.
 	IsStep bool
 	// Note is shown as a comment at the end of the line. It may be empty.
 	Note string

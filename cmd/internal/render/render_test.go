@@ -57,7 +57,7 @@ func TestStatusShowsAScheduledSwitchover(t *testing.T) {
 func TestStatusShowsPoolers(t *testing.T) {
 	s := status.Status{Cluster: "demo", Nodes: []status.NodeStatus{
 		{Name: "a", Pooler: &state.PoolerReport{Server: "a", Clients: 12, Connections: 3}, ReadPooler: &state.PoolerReport{Server: "b", Clients: 3}},
-		{Name: "b", Pooler: &state.PoolerReport{Server: "a", Clients: 21, Waiting: 1, LongestWait: 2345 * time.Millisecond, Connections: 20}, ReadPooler: &state.PoolerReport{Problem: "port 6433 is taken"}},
+		{Name: "b", Pooler: &state.PoolerReport{Server: "a", Clients: 21, Waiting: 1, LongestWait: 2345 * time.Millisecond, Connections: 20}, ReadPooler: &state.PoolerReport{Problem: "port 6433 is in use"}},
 		{Name: "w"},
 	}}
 	var out bytes.Buffer

@@ -8,14 +8,14 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestASilentNodeThatWasRemovedLeavesNothingUnfinished(t *testing.T) {
+func TestRemovedUnreachableNodeHasNoUnfinishedSteps(t *testing.T) {
 	begun := time.Unix(1, 0)
 	run := state.Run{Steps: []state.RunStep{
-		{ID: "retire/d", Kind: state.StepRetire, Node: "d", State: state.StepDropped, Started: begun, Summary: "stop d", Incomplete: "silent"},
+		{ID: "retire/d", Kind: state.StepRetire, Node: "d", State: state.StepDropped, Started: begun, Summary: "stop d", Incomplete: "unreachable"},
 		{ID: "leave/d", Kind: state.StepLeave, Node: "d", State: state.StepDone, Started: begun},
-		{ID: "retire/e", Kind: state.StepRetire, Node: "e", State: state.StepDropped, Started: begun, Summary: "stop e", Incomplete: "silent"},
+		{ID: "retire/e", Kind: state.StepRetire, Node: "e", State: state.StepDropped, Started: begun, Summary: "stop e", Incomplete: "unreachable"},
 	}}
-	if got := Unfinished(run); len(got) != 1 || got[0].Text != "not completed: stop e: silent" {
+	if got := Unfinished(run); len(got) != 1 || got[0].Text != "not completed: stop e: unreachable" {
 		t.Errorf("%+v", got)
 	}
 }

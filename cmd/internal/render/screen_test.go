@@ -27,7 +27,7 @@ func (t *terminal) write(text string) {
 			string(red): func() {}, reset: func() {},
 			"\r": func() { t.column = 0 },
 			"\n": func() {
-				if t.row++; t.row == 4 { // it scrolls
+				if t.row++; t.row == 4 { // scroll
 					copy(t.rows[:], t.rows[1:])
 					t.row = 3
 				}
@@ -56,14 +56,14 @@ func (t *terminal) erase(row, from int) {
 	}
 }
 
-func (t *terminal) shows() (lines []string) {
+func (t *terminal) lines() (lines []string) {
 	for _, row := range t.rows {
 		lines = append(lines, strings.TrimRight(string(row[:]), " "))
 	}
 	return lines
 }
 
-func TestAScreenShowsNothingButTheText(t *testing.T) {
+func TestScreenReplacesThePreviousContent(t *testing.T) {
 	for _, c := range []struct {
 		rule, text string
 		want       []string
@@ -80,7 +80,7 @@ func TestAScreenShowsNothingButTheText(t *testing.T) {
 			var screen terminal
 			screen.write("\x1b[H" + strings.Repeat("x", 40)) // the previous content
 			screen.write(strings.ReplaceAll(Screen(c.text, 10, 4), "…", "~"))
-			if diff := cmp.Diff(c.want, screen.shows()); diff != "" {
+			if diff := cmp.Diff(c.want, screen.lines()); diff != "" {
 				t.Error(diff)
 			}
 		})

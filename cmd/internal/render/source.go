@@ -37,7 +37,7 @@ func statusSource(out *strings.Builder, s *gitsync.Status, style Style) {
 		fmt.Fprintf(out, "  source %s   commit %s\n", sourceState(s.State, style), commitLine(s.CommitInfo))
 		return
 	}
-	// The state often concerns another commit than the current one.
+	// The state often refers to a commit other than the current one.
 	fmt.Fprintf(out, "  source %s   %s\n", sourceState(s.State, style), oneLine(s.Reason))
 	fmt.Fprintf(out, "    current commit %s\n", commitLine(s.CommitInfo))
 }
@@ -99,7 +99,8 @@ func RevisionDiff(w io.Writer, d api.RevisionDiff, style Style) error {
 	return err
 }
 
-// inputChange writes changed variables, whose values are HCL expressions already, or files, which have no values.
+// inputChange writes changed variables or files. The values of variables are already HCL expressions, and files have
+// none.
 func (r *planText) inputChange(c reconcile.Change) {
 	r.printf("  %s %s\n", r.symbol(c.Action), r.style.Bold(c.Object))
 	for _, a := range c.Attributes {

@@ -10,7 +10,7 @@ import (
 
 // ClusterStatus is the status of one of several clusters.
 type ClusterStatus struct {
-	// Path is that of the spec. Cluster is empty if the spec is invalid.
+	// Path is the path of the spec. Cluster is empty if the spec is invalid.
 	Path    string `json:"path"`
 	Cluster string `json:"cluster,omitempty"`
 	// Problem is why the cluster needs attention, in one line; empty if it does not.

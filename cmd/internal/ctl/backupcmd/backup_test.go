@@ -24,7 +24,7 @@ import (
 func twoBackups() []api.BackupInfo {
 	at := time.Date(2026, 11, 22, 3, 0, 0, 0, time.UTC)
 	daily := api.BackupInfo{Repository: "main", CatalogBackup: state.CatalogBackup{ID: dailyID, Name: "daily", Finished: at, Size: 1200 * pg.MB, Stored: 400 * pg.MB}}
-	manual := api.BackupInfo{Repository: "main", CatalogBackup: state.CatalogBackup{ID: manualID, Name: "before-migration", Finished: at.Add(7 * time.Hour), Size: 1200 * pg.MB, Stored: 400 * pg.MB, Invalid: "a part is gone"}}
+	manual := api.BackupInfo{Repository: "main", CatalogBackup: state.CatalogBackup{ID: manualID, Name: "before-migration", Finished: at.Add(7 * time.Hour), Size: 1200 * pg.MB, Stored: 400 * pg.MB, Invalid: "a part is missing"}}
 	return []api.BackupInfo{manual, daily}
 }
 
@@ -33,7 +33,7 @@ func TestBackupList(t *testing.T) {
 	f.Always("GET /backups", twoBackups())
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "backup", "list")
 	lines := strings.Split(got.Stdout, "\n")
-	if got.Code != 0 || len(lines) != 4 || !strings.HasPrefix(lines[1], dailyID) || !strings.HasSuffix(lines[2], "BROKEN: a part is gone") {
+	if got.Code != 0 || len(lines) != 4 || !strings.HasPrefix(lines[1], dailyID) || !strings.HasSuffix(lines[2], "BROKEN: a part is missing") {
 		t.Errorf("%+v", got)
 	}
 	var out backupsOutput
@@ -74,17 +74,17 @@ func TestBackupShow(t *testing.T) {
 
 func TestDeleteNeedsConfirmation(t *testing.T) {
 	for _, rule := range []struct {
-		name  string
-		typed *string
-		args  []string
-		made  int
-		says  string
+		name     string
+		typed    *string
+		args     []string
+		made     int
+		wantText string
 	}{
 		{"no terminal", nil, []string{dailyID}, 0, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
-		{"no", new("n\n"), []string{dailyID}, 0, "not confirmed: nothing was changed"},
-		{"one that is not there", new("yes\n"), []string{dailyID, "20261101T030000Z-daily"}, 0, "there is no backup 20261101T030000Z-daily, so nothing was deleted: see ramctrl backup list"},
+		{"declined", new("n\n"), []string{dailyID}, 0, "not confirmed: nothing was changed"},
+		{"an unknown backup", new("yes\n"), []string{dailyID, "20261101T030000Z-daily"}, 0, "there is no backup 20261101T030000Z-daily, so nothing was deleted: see ramctrl backup list"},
 		{"yes", new("yes\n"), []string{dailyID, manualID, dailyID}, 1, "Delete these 2 backups, with the blocks and the WAL"},
-		{"approved beforehand", nil, []string{dailyID, "--auto-approve"}, 1, "Done: deleted " + dailyID + ", and 7 WAL files"},
+		{"with --auto-approve", nil, []string{dailyID, "--auto-approve"}, 1, "Done: deleted " + dailyID + ", and 7 WAL files"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestDeleteNeedsConfirmation(t *testing.T) {
 				f.Always("GET /backups", twoBackups())
 				f.Always("POST /backup/delete", job12(state.JobPrune, state.JobRunning, 0, nil))
 				got := ctltest.Operator{Cluster: f, Input: rule.typed}.Run(context.Background(), append([]string{"backup", "delete"}, rule.args...)...)
-				if f.Made("POST /backup/delete") != rule.made || !strings.Contains(got.Stdout+got.Stderr, rule.says) || (got.Code == 0) != (rule.made == 1) {
+				if f.Made("POST /backup/delete") != rule.made || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) || (got.Code == 0) != (rule.made == 1) {
 					t.Errorf("%+v", got)
 				}
 				if rule.name == "yes" {
@@ -143,8 +143,8 @@ func TestJobsListsByKindAndFollows(t *testing.T) {
 
 func TestBackupUsage(t *testing.T) {
 	for _, c := range []struct {
-		args string
-		says string
+		args     string
+		wantText string
 	}{
 		{"backup bogus", `unknown command "bogus" for "ramctrl backup"`},
 		{"backup create --name Daily", `backup name "Daily" cannot be used`},
@@ -167,7 +167,7 @@ func TestBackupUsage(t *testing.T) {
 	} {
 		f := newCluster(t)
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), strings.Fields(c.args)...)
-		if got.Code != 2 || !strings.Contains(got.Stderr, c.says) || len(f.Calls()) > 0 {
+		if got.Code != 2 || !strings.Contains(got.Stderr, c.wantText) || len(f.Calls()) > 0 {
 			t.Errorf("%s: %+v, %q", c.args, got, f.Calls())
 		}
 	}
@@ -249,22 +249,22 @@ func TestCompletionOfBackupsJobsAndSpecNames(t *testing.T) {
 			t.Errorf("%q: %s", args, diff)
 		}
 	}
-	silent := ctltest.Operator{Cluster: newCluster(t)}.Run(t.Context(), "__complete", "backup", "show", "")
-	if silent.Code != 0 || strings.TrimSpace(silent.Stdout) != ":4" {
-		t.Errorf("without a cluster: %+v", silent)
+	offline := ctltest.Operator{Cluster: newCluster(t)}.Run(t.Context(), "__complete", "backup", "show", "")
+	if offline.Code != 0 || strings.TrimSpace(offline.Stdout) != ":4" {
+		t.Errorf("without a cluster: %+v", offline)
 	}
 }
 
 func TestClaimNeedsConfirmation(t *testing.T) {
 	for _, rule := range []struct {
-		name   string
-		found  api.ClaimRepositoryResponse
-		args   []string
-		code   int
-		asked  bool // whether the takeover was requested
-		output string
+		name    string
+		found   api.ClaimRepositoryResponse
+		args    []string
+		code    int
+		claimed bool // whether the claim was sent
+		output  string
 	}{
-		{"it is this cluster's", api.ClaimRepositoryResponse{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},
+		{"already owned by this cluster", api.ClaimRepositoryResponse{Repository: "main", Own: true}, nil, 0, false, "already belongs to this cluster"},
 		{"no prompt is possible", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, nil, 1, false, "--auto-approve"},
 		{"with --auto-approve", api.ClaimRepositoryResponse{Repository: "main", ClusterID: "x"}, []string{"--auto-approve"}, 0, true, "now belongs to this cluster"},
 	} {
@@ -277,7 +277,7 @@ func TestClaimNeedsConfirmation(t *testing.T) {
 			}
 			var sent api.ClaimRepositoryRequest
 			f.Sent("POST /backup/takeover", &sent)
-			if sent.DryRun == rule.asked {
+			if sent.DryRun == rule.claimed {
 				t.Errorf("sent %+v", sent)
 			}
 		})

@@ -23,8 +23,8 @@ func (a app) createCommand() *cobra.Command {
 never listed.
 
 Only the blocks that have changed since the previous backup are stored. Each
-backup is nevertheless complete, and any other can be deleted. With --full, all
-blocks are read and stored again.
+backup is still complete, and remains so if earlier backups are deleted. With
+--full, all blocks are read and stored again.
 
 The repository and the source server default to those in the spec's backup
 block. If no standby is suitable, the backup is taken from the primary. A backup

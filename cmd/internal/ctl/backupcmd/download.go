@@ -27,9 +27,9 @@ func (a app) downloadCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "download JOB FILE",
 		Short: "Download the dump of an extraction",
-		Long: `Download the dump that "ramctrl backup extract --file" has written, if that
-command was detached or interrupted. A running job is followed first. FILE must
-not exist, and appears only when it is complete.
+		Long: `Download the dump written by "ramctrl backup extract --file", if that command
+was detached or interrupted. If the job is still running, wait for it to finish.
+FILE must not exist, and is created only when the download is complete.
 
 The node deletes its copy after the download, or after 24 hours.`,
 		Example: `  ramctrl backup download 12 orders.dump`,
@@ -59,7 +59,7 @@ The node deletes its copy after the download, or after 24 hours.`,
 	return cmd
 }
 
-// checkNewFile returns an error if a file exists, or its directory does not.
+// checkNewFile returns an error if path exists, or if its directory does not.
 func checkNewFile(path string) error {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(fmt.Errorf("%s already exists or is inaccessible: choose another file", path), err)
@@ -117,7 +117,8 @@ func (a app) copyDump(ctx context.Context, client *api.Client, job state.Job, w 
 	return nil
 }
 
-// saveNew creates a durable file with mode 0600, which appears only if write succeeds and never replaces another.
+// saveNew creates the file path with mode 0600 and syncs it. The file appears only if write succeeds, and never
+// replaces an existing file.
 func saveNew(path string, write func(io.Writer) error) error {
 	file, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
 	if err != nil {

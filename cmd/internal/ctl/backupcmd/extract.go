@@ -24,11 +24,12 @@ type extractFlags struct {
 const extractHelp = `Recover one table, schema or database as it was at a point in time, while the
 cluster keeps running. A standby restores only the necessary files into a
 scratch directory, replays the WAL, and loads the result into the primary under
-a new name. Nothing is overwritten, and a failure leaves nothing half loaded.
+a new name. Nothing is overwritten, and a failure leaves no partial result.
 
 A table or schema is loaded as plain tables with their rows, without indexes,
-constraints, defaults or grants. A database is loaded with all definitions. That
-runs code of its objects' owners as a superuser, and requires --trust-owners.
+constraints, defaults or grants. A database is loaded with all definitions. This
+requires --trust-owners, because code written by the owners of its objects then
+runs as a superuser.
 With --file, nothing is loaded; ramctrl downloads a dump for pg_restore instead.
 
 Tables and schemas are named in SQL syntax. --database defaults to the only
@@ -56,7 +57,7 @@ func (a app) extractCommand() *cobra.Command {
 	flags, r := cmd.Flags(), &f.request
 	flags.StringVar(&r.Table, "table", "", "`TABLE` to extract with its partitions, such as public.orders")
 	flags.StringVar(&r.Schema, "schema", "", "`SCHEMA` to extract")
-	flags.StringVar(&r.Database, "database", "", "`DATABASE` to extract, or the one that has the table or schema")
+	flags.StringVar(&r.Database, "database", "", "`DATABASE` to extract, or the one that contains the table or schema")
 	flags.StringVar(&r.As, "as", "", "`NAME` of the new object (default: the original name followed by _restored)")
 	flags.StringVar(&f.file, "file", "", "write a dump to the new local file `DUMP` instead of loading the object")
 	flags.BoolVar(&r.TrustOwners, "trust-owners", false, "allow loading a whole database, which runs its code as a superuser")

@@ -45,16 +45,16 @@ func copying(done pg.Bytes) *state.JobReport {
 	return &state.JobReport{Phase: "backing up", Done: done, Total: 1200 * pg.MB}
 }
 
-// runningJob returns a cluster that reports backup job 12 with each scene in turn, and repeats the last.
-func runningJob(t *testing.T, scenes ...any) *ctltest.Cluster {
+// runningJob returns a cluster that reports backup job 12 with each response or error in turn, and repeats the last.
+func runningJob(t *testing.T, responses ...any) *ctltest.Cluster {
 	f := newCluster(t)
 	f.Always("POST /backup", job12(state.JobBackup, state.JobRunning, 0, nil))
 	f.On("GET /jobs/12", func(before int, _ *http.Request) (any, error) {
-		scene := scenes[min(before, len(scenes)-1)]
-		if err, failed := scene.(error); failed {
+		response := responses[min(before, len(responses)-1)]
+		if err, failed := response.(error); failed {
 			return nil, err
 		}
-		return scene, nil
+		return response, nil
 	})
 	return f
 }
@@ -123,12 +123,12 @@ func TestBackupCreateOutcomes(t *testing.T) {
 	running := job12(state.JobBackup, state.JobRunning, 1, copying(pg.MB))
 	unknown := ctltest.HTTPError{Status: http.StatusNotFound, Message: "there is no job 12"}
 	for _, rule := range []struct {
-		name    string
-		scenes  []any
-		args    []string
-		code    int
-		outcome string
-		says    string // on standard error
+		name      string
+		responses []any
+		args      []string
+		code      int
+		outcome   string
+		wantText  string // on standard error
 	}{
 		{"done", []any{running, backupDone()}, nil, 0, follow.Done, ""},
 		{
@@ -146,15 +146,15 @@ func TestBackupCreateOutcomes(t *testing.T) {
 		{"the job is not followed", []any{running}, []string{"--detach"}, 0, follow.Detached, "Follow it with: ramctrl backup jobs --follow 12. Cancel it with: ramctrl backup cancel 12"},
 		{"the timeout expires", []any{running}, []string{"--timeout", "5s"}, 1, follow.TimedOut, "did not finish before --timeout, and continues. Follow it with: ramctrl backup jobs --follow 12"},
 		{"a new leader has not loaded the job yet", []any{unknown, unknown, backupDone()}, nil, 0, follow.Done, ""},
-		{"it stays unknown", []any{unknown}, nil, 1, follow.Unknown, "there is no job 12: see ramctrl backup jobs"},
+		{"the job stays unknown", []any{unknown}, nil, 1, follow.Unknown, "there is no job 12: see ramctrl backup jobs"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := runningJob(t, rule.scenes...)
+				f := runningJob(t, rule.responses...)
 				got := ctltest.Operator{Cluster: f}.Run(context.Background(), append([]string{"backup", "create", "-o", "json"}, rule.args...)...)
 				var result jobResult
 				ctltest.DecodeOnly(t, got.Stdout, &result)
-				if got.Code != rule.code || result.Outcome != rule.outcome || result.Job.ID != 12 || !strings.Contains(got.Stderr, rule.says) {
+				if got.Code != rule.code || result.Outcome != rule.outcome || result.Job.ID != 12 || !strings.Contains(got.Stderr, rule.wantText) {
 					t.Errorf("exit code %d, outcome %s\n%s", got.Code, result.Outcome, got.Stderr)
 				}
 			})
@@ -201,19 +201,19 @@ func TestJobProgressIsRedrawnOnATerminal(t *testing.T) {
 
 func TestOutcomesOfOtherJobs(t *testing.T) {
 	for _, rule := range []struct {
-		name  string
-		args  []string
-		call  string
-		kind  state.JobKind
-		quick bool
-		text  string
-		code  int
-		says  string
-		fails string
+		name     string
+		args     []string
+		call     string
+		kind     state.JobKind
+		quick    bool
+		text     string
+		code     int
+		wantText string
+		fails    string
 	}{
-		{"a proof", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "checked 5 pages", 0, "Done: backup 20261122T030000Z-daily was restored without an error (checked 5 pages), took 24s.\n", ""},
+		{"a verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "checked 5 pages", 0, "Done: backup 20261122T030000Z-daily was restored without an error (checked 5 pages), took 24s.\n", ""},
 		{"a quick check", []string{"verify", "latest", "--quick"}, "POST /backup/verify", state.JobVerify, true, "3 parts", 0, "Done: the stored data of backup 20261122T030000Z-daily is undamaged (3 parts), took 24s.\n", ""},
-		{"a proof that fails", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "", 1, "See ramctrl backup show 20261122T030000Z-daily. Take a new backup with: ramctrl backup create", "page 7 is damaged"},
+		{"a failed verification", []string{"verify"}, "POST /backup/verify", state.JobVerify, false, "", 1, "See ramctrl backup show 20261122T030000Z-daily. Take a new backup with: ramctrl backup create", "page 7 is damaged"},
 		{"a restore point", []string{"point", "daily"}, "POST /backup/point", state.JobRestorePoint, false, "", 0, "Done: restore point daily is at LSN 0/5000060, took 24s.\nRestore the cluster to it with: ramctrl backup restore --to-point daily\n", ""},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -226,7 +226,7 @@ func TestOutcomesOfOtherJobs(t *testing.T) {
 				f := runningJob(t, end)
 				f.Always(rule.call, job12(rule.kind, state.JobRunning, 0, nil))
 				got := ctltest.Operator{Cluster: f}.Run(context.Background(), append([]string{"backup"}, rule.args...)...)
-				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.says) || !strings.Contains(got.Stderr, rule.fails) {
+				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) || !strings.Contains(got.Stderr, rule.fails) {
 					t.Errorf("exit code %d\n%s%s", got.Code, got.Stdout, got.Stderr)
 				}
 			})
@@ -257,26 +257,26 @@ func TestVerifyTakesTheLatestBackupByDefault(t *testing.T) {
 
 func TestCancelWaitsUntilTheJobHasEnded(t *testing.T) {
 	for _, rule := range []struct {
-		name  string
-		state state.JobState
-		code  int
-		says  string
+		name     string
+		state    state.JobState
+		code     int
+		wantText string
 	}{
 		{"canceled", state.JobCanceled, 0, "Job 12 (back up daily) was canceled: it does not appear in ramctrl backup list.\n"},
-		{"done before", state.JobDone, 1, "job 12 (back up daily) finished before it could be canceled; its state is done"},
+		{"already finished", state.JobDone, 1, "job 12 (back up daily) finished before it could be canceled; its state is done"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				going := job12(state.JobBackup, state.JobRunning, 2, copying(pg.MB))
-				going.Job.Canceled = "ann@desk"
-				end := going
+				canceling := job12(state.JobBackup, state.JobRunning, 2, copying(pg.MB))
+				canceling.Job.Canceled = "ann@desk"
+				end := canceling
 				end.Job.State = rule.state
-				f := runningJob(t, going, end)
-				f.Always("POST /backup/cancel", going)
+				f := runningJob(t, canceling, end)
+				f.Always("POST /backup/cancel", canceling)
 				got := ctltest.Operator{Cluster: f}.Run(context.Background(), "backup", "cancel", "12")
 				var sent api.CancelJobRequest
 				f.Sent("POST /backup/cancel", &sent)
-				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.says) || sent.Job != 12 || !strings.Contains(got.Stdout, "canceling") {
+				if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) || sent.Job != 12 || !strings.Contains(got.Stdout, "canceling") {
 					t.Errorf("%+v", got)
 				}
 			})

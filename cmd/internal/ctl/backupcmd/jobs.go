@@ -35,7 +35,8 @@ func (a app) jobsCommand() *cobra.Command {
 		Use:   "jobs",
 		Short: "List or follow backup jobs",
 		Long: `List recent scheduled and manual jobs with their outcomes, oldest first. Jobs
-are backups, verifications, deletions, restore points and extractions.
+are backups, verifications, deletions, restore points, extractions and changes
+made with "ramctrl backup keep".
 
 With --follow, show the progress of one job until it finishes.`,
 		Example: `  ramctrl backup jobs

@@ -31,7 +31,7 @@ The key is an age identity, so the backups can also be decrypted with age.`,
   ramctrl backup keygen | ssh root@db-2 'umask 077; cat > /etc/ram/backup.key'`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().StringVar(&out, "out", "", "could not write the key to a new `FILE` readable only by its owner")
+	cmd.Flags().StringVar(&out, "out", "", "write the key to a new `FILE` readable only by its owner")
 	cmd.RunE = a.Do(func(context.Context, *cobra.Command, []string) error {
 		if out != "" {
 			return a.writeKey(out)
@@ -59,8 +59,7 @@ type keyOutput struct {
 	File   string `json:"file,omitempty"`
 }
 
-// writeKey writes a new key to a new file. It never overwrites a file, which may be the only
-// copy of a key.
+// writeKey writes a new key to a new file. It never overwrites a file, which may be the only copy of a key.
 func (a app) writeKey(path string) error {
 	key, err := ident.GenerateKey()
 	if err != nil {

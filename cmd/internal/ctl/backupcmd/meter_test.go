@@ -19,17 +19,17 @@ func TestRateMeter(t *testing.T) {
 			t.Errorf("%s: rate %v, mean %v", rule, m.recent(), m.mean())
 		}
 	}
-	check("nothing seen", 0, 0)
+	check("no samples", 0, 0)
 	report(5, 1000)
 	check("one sample gives no rate", 0, 0)
 	report(7, 3000)
-	check("from where it was first seen", 1000, 1000)
+	check("the rate is measured from the first sample", 1000, 1000)
 	report(7, 3000)
-	check("the same again changes nothing", 1000, 1000)
+	check("a duplicate sample is ignored", 1000, 1000)
 	for s := 8; s <= 40; s++ {
 		report(float64(s), 3000+pg.Bytes(s-7)*100)
 	}
-	check("it has become slower", 100, 5300.0/35)
+	check("the recent rate follows a slowdown", 100, 5300.0/35)
 	report(41, 50)
-	check("something else is counted", 0, 0)
+	check("a counter reset starts a new measurement", 0, 0)
 }

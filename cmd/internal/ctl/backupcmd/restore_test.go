@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// restoring is a cluster whose restore succeeds at once.
+// restoring returns a cluster whose restore succeeds immediately.
 func restoring(t *testing.T) *ctltest.Cluster {
 	f := newCluster(t)
 	f.On("POST /backup/restore", func(int, *http.Request) (any, error) {
@@ -56,7 +56,7 @@ Done after 1.5s: the work has ended.
 		lines := strings.Split(got.Stdout, "\n")
 		for i, line := range lines {
 			if strings.HasPrefix(line, "  finished") {
-				lines[i] = "  finished    FINISHED" // depends on today
+				lines[i] = "  finished    FINISHED" // the age depends on the current date
 			}
 		}
 		if diff := cmp.Diff(want, strings.Join(lines, "\n")); diff != "" || got.Code != 0 || got.Stderr != "" {
@@ -73,21 +73,21 @@ Done after 1.5s: the work has ended.
 
 func TestRestoreNeedsTheNameOfTheCluster(t *testing.T) {
 	for _, rule := range []struct {
-		name  string
-		typed *string
-		args  []string
-		made  int
-		says  string
+		name     string
+		typed    *string
+		args     []string
+		made     int
+		wantText string
 	}{
 		{"no terminal", nil, nil, 1, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
 		{"yes is not enough", new("yes\n"), nil, 1, "not confirmed: nothing was changed"},
-		{"approved beforehand", nil, []string{"--auto-approve", "--detach"}, 2, "Follow it with: ramctrl operation follow 7"},
-		{"typed", new("demo\n"), []string{"--detach"}, 2, "Operation 7 is in progress."},
+		{"with --auto-approve", nil, []string{"--auto-approve", "--detach"}, 2, "Follow it with: ramctrl operation follow 7"},
+		{"the cluster name", new("demo\n"), []string{"--detach"}, 2, "Operation 7 is in progress."},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			f := restoring(t)
 			got := ctltest.Operator{Cluster: f, Input: rule.typed}.Run(t.Context(), append([]string{"backup", "restore"}, rule.args...)...)
-			if f.Made("POST /backup/restore") != rule.made || (got.Code == 0) != (rule.made == 2) || !strings.Contains(got.Stdout+got.Stderr, rule.says) {
+			if f.Made("POST /backup/restore") != rule.made || (got.Code == 0) != (rule.made == 2) || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) {
 				t.Errorf("%+v", got)
 			}
 		})

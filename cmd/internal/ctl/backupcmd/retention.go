@@ -24,9 +24,10 @@ func (a app) keepCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "keep ID",
 		Short: "Keep a backup until a date",
-		Long: `Keep a backup until a date, regardless of the keep block in the spec. Until then,
-neither retention nor "ramctrl backup delete" deletes it. The date is stored in
-the repository. Running the command again replaces it, and --clear removes it.
+		Long: `Keep a backup until a date, regardless of the keep block in the spec. Until
+then, neither retention nor "ramctrl backup delete" deletes the backup. The date
+is stored in the repository. Run the command again to change the date, or with
+--clear to remove it.
 
 This keeps the backup, but not the WAL after it. Once the backup is older than
 the point-in-time recovery window, it can be restored only to its end.`,
@@ -36,7 +37,7 @@ the point-in-time recovery window, it can be restored only to its end.`,
 		ValidArgsFunction: names.CompleteArgs(a.App, 1, names.BackupIDsOrLatest),
 	}
 	f.Add(cmd)
-	cmd.Flags().StringVar(&until, "until", "", "keep it until `DATE`, or a timestamp (local time unless it has a zone)")
+	cmd.Flags().StringVar(&until, "until", "", "keep the backup until `DATE` or a timestamp (local time unless it has a zone)")
 	cmd.Flags().BoolVar(&clear, "clear", false, "let retention apply to the backup again")
 	names.AddRepositoryFlag(a.App, cmd, &r.Repository)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) (err error) {
@@ -57,7 +58,7 @@ the point-in-time recovery window, it can be restored only to its end.`,
 	return cmd
 }
 
-// parseUntil parses a timestamp, or a date, which stands for the end of that day. A nil zone is UTC.
+// parseUntil parses a timestamp or a date. A date means the end of that day. A nil zone is UTC.
 func parseUntil(text string, zone *time.Location) (time.Time, error) {
 	if zone == nil {
 		zone = time.UTC
@@ -86,9 +87,9 @@ func (a app) retentionCommand() *cobra.Command {
 		Long: `Show which rules keep each backup, and whether it can be recovered to a point in
 time or only to its end.
 
-Each of the flags --last to --yearly replaces that attribute of the keep block
-for this preview, which then shows what the changed policy would delete. Nothing
-is changed: to adopt the policy, edit the spec and apply it.`,
+The flags --last, --days, --daily, --weekly, --monthly and --yearly override the
+corresponding attributes of the keep block, and show which backups that policy
+would delete. Nothing is changed; to use the policy, edit the spec and apply it.`,
 		Example: `  ramctrl backup retention
   ramctrl backup retention --last 3 --weekly 4 --monthly 12`,
 		Args: cobra.NoArgs,

@@ -39,7 +39,7 @@ type Timing struct {
 	FastPoll time.Duration // polling interval for work that takes less than a second
 	Redraw   time.Duration // refresh interval of status --watch
 	Report   time.Duration // interval between progress lines for one task in non-interactive output
-	// Stuck is how long a problem must persist before a command stops following.
+	// Stuck is how long a problem must persist before a command stops following a run or operation.
 	Stuck time.Duration
 	// Election is how long to tolerate the absence of a Raft leader.
 	Election time.Duration
@@ -61,7 +61,7 @@ func (a *App) AddFlags(root *cobra.Command) {
 	flags.StringVarP(&a.output, "output", "o", outputText, "output `FORMAT`: text or json")
 }
 
-// Execute runs the command selected by a.Sys.Args and returns the exit code.
+// Execute runs the command selected by a.Sys.Args, prints its error, if any, and returns the exit code.
 func (a *App) Execute(ctx context.Context, root *cobra.Command) int {
 	root.SilenceErrors, root.SilenceUsage = true, true // finish prints them
 	root.SetArgs(a.Sys.Args)

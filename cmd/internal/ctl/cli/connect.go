@@ -24,13 +24,13 @@ func (a *App) Client() (*api.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.warnOfClearText(token)
+	a.warnIfClearText(token)
 	return a.client(api.ClientConfig{Addrs: a.addrs(), Token: token, CurrentToken: a.token})
 }
 
-// ClientWithFallback is like [App.Client], but the client also tries the addresses in nodes, moving on when an attempt
-// times out. If the token does not identify the CA, only loopback addresses are added, because such a token is sent in
-// clear text.
+// ClientWithFallback is like [App.Client], but if a request has no response within timeout, the client tries the
+// addresses in nodes. If the token does not identify the CA, only loopback addresses are added, because such a token is
+// sent in clear text.
 func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Client, error) {
 	token, err := a.token()
 	if err != nil {
@@ -47,8 +47,8 @@ func (a *App) ClientWithFallback(nodes []string, timeout time.Duration) (*api.Cl
 	return a.client(api.ClientConfig{Addrs: addrs, Token: token, CurrentToken: a.token, AttemptTimeout: timeout})
 }
 
-// warnOfClearText warns if the token would cross the network unencrypted.
-func (a *App) warnOfClearText(token string) {
+// warnIfClearText warns if the token would cross the network unencrypted.
+func (a *App) warnIfClearText(token string) {
 	if _, ca := transport.SplitToken(token); ca != "" {
 		return
 	}

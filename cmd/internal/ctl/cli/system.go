@@ -19,7 +19,7 @@ type System struct {
 	Stdin  io.Reader
 	Stdout io.Writer
 	Stderr io.Writer
-	// Environ is the environment as name=value; LookupEnv reads it.
+	// Environ is the environment as name=value pairs. LookupEnv looks up one variable in it.
 	Environ   []string
 	LookupEnv func(name string) (string, bool)
 	// User identifies the operator in events and revisions.

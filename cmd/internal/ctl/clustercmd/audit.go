@@ -28,8 +28,8 @@ func (a app) auditCommand() *cobra.Command {
 		Long: `Show the merged audit logs of all nodes, oldest first. Each entry records a
 request for a change or a secret, including rejected requests, with its caller,
 source address and result. The caller is the token name (see "ramctrl token"),
-followed in brackets by the unverified user name sent by ramctrl. Requires the
-admin role.
+followed in parentheses by the unverified user name sent by ramctrl. Requires
+the admin role.
 
 Each node logs the requests that it handles to audit.log in its --data-dir.
 Files rotated by logrotate are included. Unreachable nodes produce a warning.

@@ -19,13 +19,13 @@ func Commands(of *cli.App) []*cobra.Command {
 	}
 }
 
-// SecretsCommands returns keygen, secrets, encrypt and token.
+// SecretsCommands returns the keygen, secrets, encrypt and token commands.
 func SecretsCommands(of *cli.App) []*cobra.Command {
 	a := app{of}
 	return []*cobra.Command{a.keygenCommand(), a.secretsCommand(), a.encryptCommand(), a.tokenCommand()}
 }
 
-// PauseCommands returns replication, pause and resume.
+// PauseCommands returns the replication, pause and resume commands.
 func PauseCommands(of *cli.App) []*cobra.Command {
 	a := app{of}
 	return []*cobra.Command{a.replicationCommand(), a.pauseCommand(), a.resumeCommand()}

@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-func TestDSNNamesEveryNodeWithData(t *testing.T) {
+func TestDSNListsAllDataNodes(t *testing.T) {
 	cases := map[string]struct {
 		args    []string
 		version int
@@ -51,7 +51,7 @@ func TestDSNNamesEveryNodeWithData(t *testing.T) {
 	}
 }
 
-func TestDSNThroughPoolersThatTheSpecDoesNotHave(t *testing.T) {
+func TestPooledDSNRequiresAPooler(t *testing.T) {
 	pooler := spec.NewPooler()
 	for _, c := range []struct {
 		pooler *spec.Pooler
@@ -121,14 +121,14 @@ func TestPsqlGetsThePasswordOnlyInItsEnvironment(t *testing.T) {
 			}
 			for _, pair := range environ {
 				if pair == "PGHOST=elsewhere" || strings.HasPrefix(pair, "PGSERVICE=") || strings.HasPrefix(pair, "RAM_TOKEN=") {
-					t.Errorf("%s is handed on", pair)
+					t.Errorf("%s is passed to psql", pair)
 				}
 			}
 		})
 	}
 }
 
-func TestPsqlRejectsANodeWithoutData(t *testing.T) {
+func TestPsqlRejectsWitnessesAndUnknownNodes(t *testing.T) {
 	f := newCluster(t)
 	f.Always("GET /spec", api.SpecResponse{Revision: 1, Spec: ctltest.Spec()})
 	for _, node := range []string{"w", "z"} {
@@ -154,23 +154,23 @@ func TestPsqlThatCannotRunIsAnError(t *testing.T) {
 	}
 }
 
-func TestClientsCheckServersThatHaveCertificates(t *testing.T) {
-	copied, alone := t.TempDir(), t.TempDir()
-	for _, path := range []string{filepath.Join(copied, "admin.token"), filepath.Join(copied, "ca.crt"), filepath.Join(alone, "admin.token")} {
+func TestClientsVerifyServerCertificates(t *testing.T) {
+	withCA, withoutCA := t.TempDir(), t.TempDir()
+	for _, path := range []string{filepath.Join(withCA, "admin.token"), filepath.Join(withCA, "ca.crt"), filepath.Join(withoutCA, "admin.token")} {
 		if err := os.WriteFile(path, []byte(ctltest.Token), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	caFile := filepath.Join(copied, "ca.crt")
+	caFile := filepath.Join(withCA, "ca.crt")
 	for _, c := range []struct {
 		rule, token string
 		tls         bool
 		uri         string
 		environ     []string
 	}{
-		{"verifies with the CA file beside the token", copied, true, "&sslmode=verify-full&sslrootcert=" + caFile + "&", []string{"PGSSLMODE=verify-full", "PGSSLROOTCERT=" + caFile}},
-		{"warns if there is no CA file", alone, true, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
-		{"does not verify if ramd does not manage TLS", copied, false, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
+		{"verifies with the CA file beside the token", withCA, true, "&sslmode=verify-full&sslrootcert=" + caFile + "&", []string{"PGSSLMODE=verify-full", "PGSSLROOTCERT=" + caFile}},
+		{"warns if there is no CA file", withoutCA, true, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
+		{"does not verify if ramd does not manage TLS", withCA, false, "", []string{"PGSSLMODE=disable", "PGSSLROOTCERT=mine"}},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			f := newCluster(t)

@@ -44,9 +44,9 @@ the primary and keeps client connections open during a switchover. With both
 to a standby if one is available.
 
 The URI remains valid after a failover. Clients detect a clean shutdown
-immediately, but can only detect an unresponsive host by a timeout. Set one in
-the client or, with libpq, set keepalives_idle, keepalives_interval,
-keepalives_count and tcp_user_timeout.`,
+immediately, but detect an unresponsive host only by a timeout. The URI sets
+tcp_user_timeout, which applies while a client sends. For clients that wait for
+a result, also set keepalives_idle, keepalives_interval and keepalives_count.`,
 		Example: `  psql "$(ramctrl dsn --user app --dbname orders)"
   ramctrl dsn --pooled --user app --dbname orders
   ramctrl dsn --pooled --read-only --user app --dbname orders
@@ -112,8 +112,8 @@ func (a app) dsn(ctx context.Context, client *api.Client, f dsnFlags) error {
 	return err
 }
 
-// enableVerifyFull enables sslmode=verify-full if the servers use TLS and the CA file exists locally. It reports whether it
-// did.
+// enableVerifyFull sets sslmode=verify-full if the servers use TLS and the CA file exists locally. It reports whether
+// it did.
 func (a app) enableVerifyFull(info pg.Conninfo, resp api.SpecResponse) bool {
 	caFile := cmp.Or(resp.Spec.Postgres.TLSCAFile, a.CAFile())
 	if _, err := os.Stat(caFile); err != nil || !resp.TLS {

@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/cmd/internal/ctl/cli"
 )
 
-// encryptOutput is encrypt -o json.
+// encryptOutput is the JSON output of encrypt.
 type encryptOutput struct {
 	Format    int    `json:"format"`
 	PublicKey string `json:"public_key"`
@@ -27,20 +27,22 @@ func (a app) encryptCommand() *cobra.Command {
 	var showKey bool
 	cmd := &cobra.Command{
 		Use:   "encrypt",
-		Short: "Encrypt the password of a role for the spec",
-		Long: `Read a password from standard input, or prompt for it on a terminal, and print the value
-for the attribute password of a role block. The value is encrypted with age for the
-cluster's public key, and can be committed: only the cluster's nodes can decrypt it.
+		Short: "Encrypt a role's password for use in the spec",
+		Long: `Read a password from standard input, or prompt for it on a terminal, and print
+it encrypted, for use as the password attribute of a role block. The value is
+encrypted with age and the cluster's public key. It is safe to commit, because
+only the cluster's nodes can decrypt it.
 
-ramctrl requests the public key from the cluster, which needs a viewer's token. With --key
-it contacts no cluster. ramctrl keygen prints that key, so a first spec can use it too.`,
+ramctrl requests the public key from the cluster, which requires the viewer
+role. With --key, no cluster is contacted. "ramctrl keygen" prints the public
+key, so you can encrypt passwords before the cluster exists.`,
 		Example: `  ramctrl encrypt
   ramctrl encrypt --show-key > orders.pub
   ramctrl encrypt --key "$(cat orders.pub)" < app.password`,
 		Args: cobra.NoArgs,
 	}
 	cmd.Flags().StringVar(&key, "key", "", "encrypt for this public `KEY` (default: request it from the cluster)")
-	cmd.Flags().BoolVar(&showKey, "show-key", false, "print the cluster's public key, and encrypt nothing")
+	cmd.Flags().BoolVar(&showKey, "show-key", false, "only print the cluster's public key")
 	cmd.MarkFlagsMutuallyExclusive("key", "show-key")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) (err error) {
 		if key == "" {

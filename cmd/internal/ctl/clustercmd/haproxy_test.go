@@ -24,9 +24,9 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-var update = flag.Bool("update", false, "rewrite the configuration of HAProxy in the guides")
+var update = flag.Bool("update", false, "rewrite the HAProxy configuration in the guides")
 
-// exampleHAProxy runs the command in a cluster with a spec.
+// exampleHAProxy returns the output of ramctrl example haproxy for a cluster with spec s.
 func exampleHAProxy(t *testing.T, s *spec.Cluster, args ...string) string {
 	t.Helper()
 	f := newCluster(t)
@@ -38,7 +38,7 @@ func exampleHAProxy(t *testing.T, s *spec.Cluster, args ...string) string {
 	return got.Stdout
 }
 
-func TestExampleHAProxyOfQuickstartIsInTheGuides(t *testing.T) {
+func TestHAProxyConfigInTheGuidesIsUpToDate(t *testing.T) {
 	const quickstart, guide = "../../../../examples/quickstart.hcl", "../../../../examples/guides/haproxy.cfg"
 	text, err := os.ReadFile(quickstart)
 	if err != nil {
@@ -62,7 +62,7 @@ func TestExampleHAProxyOfQuickstartIsInTheGuides(t *testing.T) {
 		t.Errorf("make golden updates %s: %s", guide, diff)
 	}
 	if _, err := exec.LookPath("haproxy"); err != nil {
-		return // the file has passed where there is one
+		return // the syntax is checked on hosts that have HAProxy
 	}
 	for _, file := range []string{guide, "../../../../examples/docker/haproxy.cfg"} {
 		if out, err := exec.Command("haproxy", "-c", "-f", file).CombinedOutput(); err != nil || strings.Contains(string(out), "WARNING") {
@@ -72,7 +72,7 @@ func TestExampleHAProxyOfQuickstartIsInTheGuides(t *testing.T) {
 }
 
 // The load balancer image has its own configuration, because it resolves nodes through Docker's DNS.
-func TestHAProxyInContainersChecksAsTheExampleDoes(t *testing.T) {
+func TestDockerHAProxyHasTheSameHealthChecks(t *testing.T) {
 	text, err := os.ReadFile("../../../../examples/docker/haproxy.cfg")
 	if err != nil {
 		t.Fatal(err)
@@ -125,7 +125,8 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	port := portOf(write)
 	config := filepath.Join(t.TempDir(), "haproxy.cfg")
 	text := exampleHAProxy(t, s, "--port", strconv.Itoa(port), "--read-port", strconv.Itoa(portOf(read)))
-	// A stall of this process is no failed check. Without the setting, the timeout would be the check interval.
+	// Raise the timeout, so that a stall of this process does not fail a check. If the setting were missing from the
+	// example, the timeout would be the check interval.
 	text = strings.Replace(text, "timeout check 3s\n", "timeout check 10m\n", 1)
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -150,7 +151,7 @@ func TestExampleHAProxyKeepsSessionsWhileRamdRestarts(t *testing.T) {
 	var session net.Conn
 	for session == nil || !echoes(session, deadline) {
 		if time.Now().After(deadline) {
-			t.Fatal("HAProxy leads to no PostgreSQL")
+			t.Fatal("HAProxy does not forward connections to PostgreSQL")
 		}
 		time.Sleep(10 * time.Millisecond)
 		session, _ = net.Dial("tcp", transport.Address("127.0.0.1", port))
@@ -178,7 +179,7 @@ func listen(t *testing.T) net.Listener {
 
 func portOf(l net.Listener) int { return l.Addr().(*net.TCPAddr).Port }
 
-// echoes reports whether a byte comes back through a connection.
+// echoes reports whether a byte written to conn is echoed back.
 func echoes(conn net.Conn, deadline time.Time) bool {
 	_ = conn.SetDeadline(deadline)
 	b := []byte{'x'}

@@ -33,8 +33,8 @@ it automatically. Once all nodes have the new key, the old key can no longer be
 used to join, and you can remove it with --drop-old on every host.
 "ramctrl status" lists the hosts that still need updating.
 
-The file also contains the key that decrypts the passwords in the spec, which a
-rotation keeps. keygen prints its public key, for "ramctrl encrypt --key".`,
+The file also contains the key that decrypts the passwords in the spec. --rotate
+does not change that key. Its public key is printed for "ramctrl encrypt --key".`,
 		Example: `  ramctrl keygen /etc/ram/orders.key
   ramctrl keygen --rotate /etc/ram/orders.key
   ramctrl keygen --drop-old /etc/ram/orders.key`,

@@ -112,11 +112,11 @@ var libpqVariables = map[string]string{
 // psqlEnviron returns the environment for psql, with the connection parameters set and conflicting variables removed.
 // Using the environment keeps the password off the command line and leaves the caller's arguments unaffected.
 func psqlEnviron(environ []string, info pg.Conninfo) []string {
-	misleading := []string{"PGHOSTADDR", "PGSERVICE", "PGSERVICEFILE", "PGPASSFILE", "PGLOADBALANCEHOSTS", "RAM_TOKEN"}
+	conflicting := []string{"PGHOSTADDR", "PGSERVICE", "PGSERVICEFILE", "PGPASSFILE", "PGLOADBALANCEHOSTS", "RAM_TOKEN"}
 	var out []string
 	for _, pair := range environ {
 		name, _, _ := strings.Cut(pair, "=")
-		if !slices.Contains(misleading, name) && !isSet(info, name) {
+		if !slices.Contains(conflicting, name) && !isOverridden(info, name) {
 			out = append(out, pair)
 		}
 	}
@@ -128,9 +128,9 @@ func psqlEnviron(environ []string, info pg.Conninfo) []string {
 	return append(out, own...)
 }
 
-// isSet reports whether psqlEnviron overrides the variable. The operator's TLS variables are kept unless info sets
+// isOverridden reports whether psqlEnviron overrides the variable. The operator's TLS variables are kept unless info sets
 // them.
-func isSet(info pg.Conninfo, name string) bool {
+func isOverridden(info pg.Conninfo, name string) bool {
 	for keyword, variable := range libpqVariables {
 		if variable == name {
 			_, set := info[keyword]

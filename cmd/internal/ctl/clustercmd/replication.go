@@ -28,7 +28,8 @@ func (a app) replicationCommand() *cobra.Command {
 PostgreSQL and ramd. The standby keeps serving reads, and commits do not wait
 for it. The request is rejected if it would block all commits.
 
-The primary retains all WAL that the standby lacks, which eventually fills its disk.`
+The primary retains all WAL that the standby lacks, which eventually fills its
+disk.`
 	start := a.setReplicationCommand(replicationChange{
 		request: (*api.Client).StartReplication,
 		done:    "Replication to standby %s is starting.",

@@ -27,7 +27,7 @@ func newCluster(t *testing.T) *ctltest.Cluster {
 }
 
 // The JSON of status is an interface for scripts, so every key is compared.
-func TestStatusJSONIsTheContract(t *testing.T) {
+func TestStatusJSONIsStable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newCluster(t)
 		status := ctltest.Status()
@@ -98,11 +98,11 @@ func TestStatusWaitsForAnElection(t *testing.T) {
 	})
 }
 
-func TestStatusWatchLeavesANodeThatIsCutOff(t *testing.T) {
+func TestStatusWatchLeavesAPartitionedNode(t *testing.T) {
 	for _, rule := range []struct {
 		name          string
-		majority      bool // whether the second node reports a majority
-		alone, shared int  // how many statuses are shown of nodes without and with a majority
+		majority      bool // whether the second node has a quorum
+		without, with int  // the number of statuses shown without and with a quorum
 	}{
 		{"switches to a node that has a quorum", true, 0, 3},
 		{"shows the local view if no node has a quorum", false, 3, 0},
@@ -120,12 +120,12 @@ func TestStatusWatchLeavesANodeThatIsCutOff(t *testing.T) {
 				time.AfterFunc(2500*time.Millisecond, cancel)
 				o := ctltest.Operator{Cluster: f, Env: map[string]string{"RAM_ADDR": "127.0.0.1:8080,127.0.0.2:8080"}}
 				got := o.Run(ctx, "status", "--watch", "-o", "json")
-				alone, shared := strings.Count(got.Stdout, `"has_quorum": false`), strings.Count(got.Stdout, `"has_quorum": true`)
-				if got.Code != 0 || alone != rule.alone || shared != rule.shared {
-					t.Errorf("%d and %d statuses: %+v", alone, shared, got)
+				without, with := strings.Count(got.Stdout, `"has_quorum": false`), strings.Count(got.Stdout, `"has_quorum": true`)
+				if got.Code != 0 || without != rule.without || with != rule.with {
+					t.Errorf("%d and %d statuses: %+v", without, with, got)
 				}
 				if !rule.majority && f.Made("GET /nodes") > 0 {
-					t.Error("the status waits for a response that only a leader can give")
+					t.Error("the node list was requested, which blocks without a leader")
 				}
 			})
 		})
@@ -161,9 +161,9 @@ func TestStatusWatchOnATerminalKeepsTheLastStatus(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
-	sick := ctltest.Status()
-	sick.Converged = false
-	sick.Nodes[1].Healthy, sick.Nodes[1].Reason = false, "its ramd does not respond"
+	unhealthy := ctltest.Status()
+	unhealthy.Converged = false
+	unhealthy.Nodes[1].Healthy, unhealthy.Nodes[1].Reason = false, "its ramd does not respond"
 	busy := ctltest.Status()
 	busy.Converged, busy.Run = false, 7
 	different := ctltest.Status()
@@ -182,19 +182,19 @@ func TestHealth(t *testing.T) {
 	failover.Nodes[0] = status.NodeStatus{Name: "a", State: status.NodeUnreachable, Reason: "its ramd does not respond"}
 	failover.Nodes[1].Healthy, failover.Nodes[1].Reason = false, "it waits for the new primary"
 	cases := map[string]struct {
-		status status.Status
-		code   int
-		says   string
+		status   status.Status
+		code     int
+		wantText string
 	}{
-		"converged is healthy":                    {ctltest.Status(), 0, "Cluster demo is healthy: primary a, 2 nodes, revision 3.\n"},
-		"a pause is reported, but healthy":        {paused, 0, "revision 3.\nThe cluster is paused: reconciliation and automatic failover are suspended until ramctrl resume.\n"},
-		"low disk space is reported, but healthy": {filling, 0, "revision 3.\nLow disk space:\n  ! node a: 9 GB free\n"},
-		"an unreachable node is unhealthy":        {sick, 1, "  ! node b: its ramd does not respond\n"},
-		"a run in progress is unhealthy":          {busy, 1, "  ! run 7 is in progress\n"},
-		"a rejected spec file is unhealthy":       {rejected, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
-		"a failing archive is unhealthy":          {unarchived, 1, "  ! WAL is not archived: the key file does not exist\n"},
-		"a failover blames no standby":            {failover, 1, "not healthy:\n  ! there is no primary: a failover from node a is in progress\n  ! node a: its ramd does not respond\n"},
-		"a pending plan is unhealthy":             {different, 1, "  ! the cluster does not match its spec: see ramctrl plan\n"},
+		"converged is healthy":                          {ctltest.Status(), 0, "Cluster demo is healthy: primary a, 2 nodes, revision 3.\n"},
+		"a pause is reported, but healthy":              {paused, 0, "revision 3.\nThe cluster is paused: reconciliation and automatic failover are suspended until ramctrl resume.\n"},
+		"low disk space is reported, but healthy":       {filling, 0, "revision 3.\nLow disk space:\n  ! node a: 9 GB free\n"},
+		"an unreachable node is unhealthy":              {unhealthy, 1, "  ! node b: its ramd does not respond\n"},
+		"a run in progress is unhealthy":                {busy, 1, "  ! run 7 is in progress\n"},
+		"a rejected spec file is unhealthy":             {rejected, 1, "  ! node b: spec file /etc/ram/cluster.hcl is not valid\n"},
+		"a failing archive is unhealthy":                {unarchived, 1, "  ! WAL is not archived: the key file does not exist\n"},
+		"waiting standbys are not listed in a failover": {failover, 1, "not healthy:\n  ! there is no primary: a failover from node a is in progress\n  ! node a: its ramd does not respond\n"},
+		"a pending plan is unhealthy":                   {different, 1, "  ! the cluster does not match its spec: see ramctrl plan\n"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -202,7 +202,7 @@ func TestHealth(t *testing.T) {
 				f := newCluster(t)
 				f.Always("GET /status", c.status)
 				got := ctltest.Operator{Cluster: f}.Run(t.Context(), "health")
-				if got.Code != c.code || !strings.Contains(got.Stdout, c.says) {
+				if got.Code != c.code || !strings.Contains(got.Stdout, c.wantText) {
 					t.Errorf("%+v", got)
 				}
 			})
@@ -288,7 +288,7 @@ func TestCleanDeletesWhatStatusShows(t *testing.T) {
 		t.Error(diff)
 	}
 	if got := (ctltest.Operator{Cluster: f}).Run(t.Context(), "nodes", "clean", "a"); got.Code != 0 || f.Made("POST /clean") != 1 {
-		t.Errorf("node a keeps nothing: %+v", got)
+		t.Errorf("node a has no unused data: %+v", got)
 	}
 }
 
@@ -346,7 +346,7 @@ func TestEventsJSONHasOneEventPerLine(t *testing.T) {
 	}
 }
 
-func TestErrorForAWrongTokenNamesTheRightFile(t *testing.T) {
+func TestRejectedTokenIsReported(t *testing.T) {
 	f := newCluster(t)
 	o := ctltest.Operator{Cluster: f, Env: map[string]string{"RAM_TOKEN": "wrong"}}
 	got := o.Run(t.Context(), "status")

@@ -95,14 +95,14 @@ user and application. These tokens are not affected by "ramctrl secrets rotate".
 		if err != nil {
 			return err
 		}
-		made, err := client.CreateToken(ctx, api.CreateTokenRequest{
+		created, err := client.CreateToken(ctx, api.CreateTokenRequest{
 			Name: args[0], Role: access.Role(role),
 			ValidFor: spec.Duration(expires), By: a.Sys.User,
 		})
 		if err != nil {
 			return err
 		}
-		return a.printToken(made)
+		return a.printToken(created)
 	})
 	return cmd
 }
@@ -114,12 +114,12 @@ type tokenOutput struct {
 }
 
 // printToken writes only the token to standard output, which may be a file.
-func (a app) printToken(made api.TokenResponse) error {
-	a.Warn("%s", render.CreatedToken(made, a.Style()))
+func (a app) printToken(created api.TokenResponse) error {
+	a.Warn("%s", render.CreatedToken(created, a.Style()))
 	if a.JSON() {
-		return a.PrintJSON(tokenOutput{cli.OutputFormat, made})
+		return a.PrintJSON(tokenOutput{cli.OutputFormat, created})
 	}
-	_, err := fmt.Fprintln(a.Sys.Stdout, made.Token)
+	_, err := fmt.Fprintln(a.Sys.Stdout, created.Token)
 	return err
 }
 
@@ -173,11 +173,11 @@ token has the same lifetime as the original.`,
 		if err != nil {
 			return err
 		}
-		made, err := client.RotateToken(ctx, api.RotateTokenRequest{Name: args[0], KeepOld: spec.Duration(keepOld), By: a.Sys.User})
+		created, err := client.RotateToken(ctx, api.RotateTokenRequest{Name: args[0], KeepOld: spec.Duration(keepOld), By: a.Sys.User})
 		if err != nil {
 			return err
 		}
-		return a.printToken(made)
+		return a.printToken(created)
 	})
 	return cmd
 }

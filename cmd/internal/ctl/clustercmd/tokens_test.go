@@ -26,8 +26,8 @@ func tokenCluster(t *testing.T) *ctltest.Cluster {
 // Standard output can be redirected to create a token file.
 func TestOnlyTheTokenIsOnStandardOutput(t *testing.T) {
 	f := tokenCluster(t)
-	made := api.TokenResponse{Token: "5ec4e7.a07", TokenInfo: api.TokenInfo{Name: "ci", Role: access.Viewer, Expires: time.Date(2027, 3, 24, 1, 2, 3, 0, time.UTC)}}
-	f.Always("POST /tokens/create", made)
+	created := api.TokenResponse{Token: "5ec4e7.a07", TokenInfo: api.TokenInfo{Name: "ci", Role: access.Viewer, Expires: time.Date(2027, 3, 24, 1, 2, 3, 0, time.UTC)}}
+	f.Always("POST /tokens/create", created)
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "token", "create", "ci", "--role", "viewer", "--expires", "90d")
 	if got.Code != 0 || got.Stdout != "5ec4e7.a07\n" || !strings.Contains(got.Stderr, "expires at 2027-03-24") || strings.Contains(got.Stderr, "5ec4e7") {
 		t.Errorf("%+v", got)
@@ -40,19 +40,19 @@ func TestOnlyTheTokenIsOnStandardOutput(t *testing.T) {
 	got = ctltest.Operator{Cluster: f}.Run(t.Context(), "token", "create", "ci", "--role", "viewer", "-o", "json")
 	var out tokenOutput
 	ctltest.DecodeOnly(t, got.Stdout, &out)
-	if out.Format != cli.OutputFormat || out.Token != made.Token || out.Name != "ci" {
+	if out.Format != cli.OutputFormat || out.Token != created.Token || out.Name != "ci" {
 		t.Errorf("%+v", out)
 	}
 }
 
 func TestInsufficientRoleIsReported(t *testing.T) {
 	f := tokenCluster(t)
-	const refusal = "this needs a token with the role admin, and token ann has the role viewer"
+	const message = "this needs a token with the role admin, and token ann has the role viewer"
 	f.On("GET /tokens", func(int, *http.Request) (any, error) {
-		return nil, ctltest.HTTPError{Status: http.StatusForbidden, Message: refusal}
+		return nil, ctltest.HTTPError{Status: http.StatusForbidden, Message: message}
 	})
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "token", "list")
-	if got.Code != 1 || got.Stderr != "ramctrl: "+refusal+"\n" {
+	if got.Code != 1 || got.Stderr != "ramctrl: "+message+"\n" {
 		t.Errorf("%+v", got)
 	}
 }
@@ -79,12 +79,12 @@ func TestAuditWarnsOfUnreachableNodes(t *testing.T) {
 			t.Errorf("since %s, %v", since, err)
 		}
 		return api.AuditResponse{
-			Entries: []api.AuditEntry{{At: time.Date(2026, 12, 24, 1, 2, 3, 0, time.UTC), Node: "a", Who: "ann", Remote: "10.0.0.12:8080", Client: "10.0.0.99:5123", Action: "Make a token with a role.", Status: 403, Result: "needs\x1b[2J more"}},
+			Entries: []api.AuditEntry{{At: time.Date(2026, 12, 24, 1, 2, 3, 0, time.UTC), Node: "a", Who: "ann", Remote: "10.0.0.12:8080", Client: "10.0.0.99:5123", Action: "Create a token with a role.", Status: 403, Result: "needs\x1b[2J more"}},
 			Missing: map[string]string{"c": "connection refused"},
 		}, nil
 	})
 	got := ctltest.Operator{Cluster: f}.Run(t.Context(), "audit", "--since", "1h")
-	const want = "2026-12-24 01:02:03  a     ann  10.0.0.99  403     Make a token with a role: needs[2J more\n"
+	const want = "2026-12-24 01:02:03  a     ann  10.0.0.99  403     Create a token with a role: needs[2J more\n"
 	if got.Code != 0 || !strings.HasSuffix(got.Stdout, want) || !strings.Contains(got.Stderr, "node c") || !strings.Contains(got.Stderr, "connection refused") {
 		t.Errorf("%+v", got)
 	}
@@ -104,11 +104,11 @@ func TestAuditFollowsTheLogOfEachNode(t *testing.T) {
 			requested = append(requested, after)
 			switch before {
 			case 0:
-				return api.AuditResponse{Entries: entry("a", "ann"), Latest: map[string]time.Time{"a": at}, Missing: map[string]string{"c": "no answer"}}, nil
+				return api.AuditResponse{Entries: entry("a", "ann"), Latest: map[string]time.Time{"a": at}, Missing: map[string]string{"c": "no response"}}, nil
 			case 1:
 				return nil, ctltest.ErrDown
 			case 2:
-				return api.AuditResponse{Entries: entry("b", "root"), Latest: map[string]time.Time{"a": at, "b": at.Add(time.Hour)}, Missing: map[string]string{"c": "no answer"}}, nil
+				return api.AuditResponse{Entries: entry("b", "root"), Latest: map[string]time.Time{"a": at, "b": at.Add(time.Hour)}, Missing: map[string]string{"c": "no response"}}, nil
 			}
 			return api.AuditResponse{Latest: map[string]time.Time{"a": at, "b": at.Add(time.Hour)}}, nil
 		})

@@ -19,7 +19,7 @@ import (
 type statusWatch struct {
 	app
 	client *api.Client
-	// nodes holds the addresses of all nodes, and learned is when they were last fetched.
+	// nodes holds the addresses of all nodes, and nodesFetched is when they were last fetched.
 	nodes        []string
 	nodesFetched time.Time
 
@@ -161,7 +161,7 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 		responses <- resp{s, err}
 	}
 	go request()
-	asking := true
+	pending := true
 	tick := time.NewTicker(w.Timing.Redraw)
 	defer tick.Stop()
 	for {
@@ -169,7 +169,7 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case got := <-responses:
-			asking = false
+			pending = false
 			if got.err != nil && ctx.Err() == nil && !isTransient(got.err) {
 				return got.err
 			}
@@ -177,8 +177,8 @@ func (w *statusWatch) onTerminal(ctx context.Context) error {
 				w.last, w.received = got.status, time.Now()
 			}
 		case <-tick.C:
-			if !asking {
-				asking = true
+			if !pending {
+				pending = true
 				go request()
 				continue // draw on the response or the next tick, whichever comes first
 			}

@@ -132,14 +132,14 @@ func (f *Cluster) Calls() []string {
 	return slices.Clone(f.calls)
 }
 
-// Made reports how often a request was made.
+// Made returns the number of requests for a call.
 func (f *Cluster) Made(call string) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.count(call)
 }
 
-// Sent decodes the last body of a request.
+// Sent decodes the body of the latest request for a call.
 func (f *Cluster) Sent(call string, into any) {
 	f.t.Helper()
 	f.mu.Lock()

@@ -28,10 +28,10 @@ type Operator struct {
 	Exec  func(path string, argv, environ []string) error
 }
 
-// Typing returns an Operator that enters answers at a terminal.
+// Typing returns an Operator at a terminal whose input is responses.
 func Typing(f *Cluster, responses string) Operator { return Operator{Cluster: f, Input: &responses} }
 
-// Run runs ramctrl with arguments.
+// Run runs ramctrl with args and captures its output.
 func (o Operator) Run(ctx context.Context, args ...string) Outcome {
 	var stdout, stderr bytes.Buffer
 	environ := map[string]string{"RAM_TOKEN": Token}

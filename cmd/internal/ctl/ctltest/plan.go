@@ -9,7 +9,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Spec is a cluster of two data nodes and a witness.
+// Spec returns the spec of a cluster with two data nodes and a witness.
 func Spec() *spec.Cluster {
 	c := spec.NewCluster("demo")
 	c.Postgres.Version = 15
@@ -34,7 +34,7 @@ func Run7(current state.RunState, step state.StepState) api.RunResponse {
 	}
 }
 
-// Status is a healthy cluster of two data nodes and a witness.
+// Status returns the status of a healthy cluster with two data nodes and a witness.
 func Status() status.Status {
 	return status.Status{
 		Cluster: "demo", Revision: 3, Converged: true,
@@ -53,7 +53,7 @@ func Status() status.Status {
 	}
 }
 
-// Operation7 is an operation with one phase and one step. An empty outcome means that it is in progress.
+// Operation7 returns operation 7, which has one phase and one step. An empty outcome means that it is in progress.
 func Operation7(outcome state.Outcome) api.OperationResponse {
 	phase := state.Phase{Name: "work", Summary: "working", Planning: true, Cancel: true}
 	r := api.OperationResponse{Elapsed: 1500 * time.Millisecond, Progress: Run7("", state.StepRunning), Operation: state.Operation{

@@ -9,7 +9,7 @@ import (
 
 type app struct{ *cli.App }
 
-// Commands returns switchover, failover and upgrade.
+// Commands returns the switchover, failover and upgrade commands.
 func Commands(of *cli.App) []*cobra.Command {
 	a := app{of}
 	return []*cobra.Command{a.switchoverCommand(), a.failoverCommand(), a.upgradeCommand()}

@@ -66,8 +66,8 @@ func (a app) explainEvent(ctx context.Context, event uint64) error {
 	return render.Choice(a.Sys.Stdout, choice, a.Style())
 }
 
-// repeatedChoice is the JSON output of explain FILE.
-type repeatedChoice struct {
+// replayOutput is the JSON output of explain FILE.
+type replayOutput struct {
 	Format int `json:"format"`
 	// Same reports whether the decision matches the saved one. It is nil if the file has no decision.
 	Same     *bool               `json:"same,omitempty"`
@@ -79,7 +79,7 @@ type repeatedChoice struct {
 
 // explainFile replays the decision saved in a file.
 func (a app) explainFile(path string) error {
-	choice, hasDecision, err := a.readChoice(path)
+	choice, hasDecision, err := a.readDecision(path)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (a app) explainFile(path string) error {
 	choice.Decision = failover.ChoosePrimary(choice.Input)
 	same := sameOutcome(saved, choice.Decision)
 	if a.JSON() {
-		r := repeatedChoice{Format: cli.OutputFormat, Input: choice.Input, Decision: choice.Decision}
+		r := replayOutput{Format: cli.OutputFormat, Input: choice.Input, Decision: choice.Decision}
 		if hasDecision {
 			r.Same = &same
 		}
@@ -103,7 +103,7 @@ func (a app) explainFile(path string) error {
 	switch {
 	case hasDecision && !same:
 		return fmt.Errorf("the result differs from the one in the file, which is: %s. The file was edited, "+
-			"or was written by another version of ram", verdictLine(saved))
+			"or was written by another version of ram", decisionLine(saved))
 	case hasDecision && !a.JSON():
 		a.Info("\nThe result is the same as in the file.")
 	}
@@ -116,16 +116,16 @@ func sameOutcome(a, b state.Decision) bool {
 		a.AwaitReplay == b.AwaitReplay && (a.PossibleLoss == "") == (b.PossibleLoss == "")
 }
 
-func verdictLine(v state.Decision) string {
+func decisionLine(v state.Decision) string {
 	if v.Chosen == "" {
 		return v.Reason
 	}
 	return fmt.Sprintf("node %s, %s", v.Chosen, v.Reason)
 }
 
-// readChoice reads the output of explain -o json, or only its input. hasDecision reports whether the file includes a
+// readDecision reads the output of explain -o json, or only its input. hasDecision reports whether the file includes a
 // decision.
-func (a app) readChoice(path string) (choice api.DecisionResponse, hasDecision bool, err error) {
+func (a app) readDecision(path string) (choice api.DecisionResponse, hasDecision bool, err error) {
 	var text []byte
 	if path == "-" {
 		text, err = io.ReadAll(a.Sys.Stdin)
@@ -138,7 +138,7 @@ func (a app) readChoice(path string) (choice api.DecisionResponse, hasDecision b
 	}
 	var keys map[string]json.RawMessage
 	if json.Unmarshal(text, &keys) != nil {
-		return choice, false, notAChoice(path)
+		return choice, false, errNotADecision(path)
 	}
 	into := any(&choice)
 	if _, whole := keys["input"]; !whole {
@@ -147,7 +147,7 @@ func (a app) readChoice(path string) (choice api.DecisionResponse, hasDecision b
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(into); err != nil {
-		return choice, false, fmt.Errorf("%w (%w)", notAChoice(path), err)
+		return choice, false, fmt.Errorf("%w (%w)", errNotADecision(path), err)
 	}
 	_, hasDecision = keys["decision"]
 	return choice, hasDecision, checkInput(path, choice.Input)
@@ -159,7 +159,7 @@ func checkInput(path string, in state.FailoverInput) error {
 	case in.Format > state.FailoverFormat:
 		return fmt.Errorf("%s was saved by a newer ramctrl: use that version", path)
 	case in.Format == 0 || in.Term == 0 || in.OldPrimary.Node == "":
-		return notAChoice(path)
+		return errNotADecision(path)
 	}
 	for _, s := range in.SyncSets {
 		if s.K < 0 {
@@ -169,6 +169,6 @@ func checkInput(path string, in state.FailoverInput) error {
 	return nil
 }
 
-func notAChoice(path string) error {
+func errNotADecision(path string) error {
 	return fmt.Errorf("%s is not the output of ramctrl explain -o json: specify such a file or an event number", path)
 }

@@ -17,7 +17,7 @@ import (
 
 func newCluster(t *testing.T) *ctltest.Cluster { return ctltest.NewCluster(t, Commands) }
 
-// failingOver is a cluster in term 4 whose primary a is replaced at once.
+// failingOver returns a cluster in term 4 whose primary a is replaced immediately.
 func failingOver(t *testing.T, cause state.FailoverKind, to string) *ctltest.Cluster {
 	f := newCluster(t)
 	p := failover.Preview{
@@ -68,15 +68,15 @@ func TestFailoverNeedsConfirmation(t *testing.T) {
 		f.Always("GET /preflight/switchover", failover.Preview{Kind: state.KindSwitchover, Primary: "a", Rejections: state.Reasons{{Message: "node b is 144 MB behind"}}})
 	}
 	for _, rule := range []struct {
-		name    string
-		prepare func(*ctltest.Cluster)
-		typed   *string
-		args    []string
-		says    string
+		name     string
+		prepare  func(*ctltest.Cluster)
+		typed    *string
+		args     []string
+		wantText string
 	}{
 		{"no terminal", nil, nil, nil, "cannot prompt for confirmation without a terminal, so nothing was changed: add --auto-approve"},
-		{"no", nil, new("no\n"), nil, "not confirmed: nothing was changed"},
-		{"nothing", nil, new(""), nil, "not confirmed: nothing was changed"},
+		{"declined", nil, new("no\n"), nil, "not confirmed: nothing was changed"},
+		{"empty input", nil, new(""), nil, "not confirmed: nothing was changed"},
 		{"a rejection despite approval", rejected, nil, []string{"--auto-approve"}, "the cluster rejected this switchover"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -85,7 +85,7 @@ func TestFailoverNeedsConfirmation(t *testing.T) {
 				rule.prepare(f)
 			}
 			got := ctltest.Operator{Cluster: f, Input: rule.typed}.Run(context.Background(), append([]string{"switchover"}, rule.args...)...)
-			if got.Code != 1 || !strings.Contains(got.Stderr, rule.says) || f.Made("POST /switchover") != 0 {
+			if got.Code != 1 || !strings.Contains(got.Stderr, rule.wantText) || f.Made("POST /switchover") != 0 {
 				t.Errorf("exit code %d, %s", got.Code, got.Stderr)
 			}
 		})

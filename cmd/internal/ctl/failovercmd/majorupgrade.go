@@ -22,9 +22,10 @@ func (a app) rehearseCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rehearse --to VERSION",
 		Short: "Check and rehearse a major upgrade, without changing anything",
-		Long: `Check every host for the new version, and upgrade a copy of the schema on the
-primary's host while the cluster runs. This finds the problems on which the
-upgrade would fail, and measures how long it would pause writes.
+		Long: `Check that the new version is installed on every host, and upgrade a copy of the
+schema on the primary's host while the cluster keeps running. This finds
+problems that would make the upgrade fail, and estimates how long the upgrade
+would pause writes.
 
 "ramctrl plan" and "ramctrl apply" do the same for a spec that raises
 postgres.version. The exit code is 1 if a problem prevents the upgrade.`,
@@ -32,8 +33,8 @@ postgres.version. The exit code is 1 if a problem prevents the upgrade.`,
   ramctrl upgrade rehearse --to 18 --bin-dir /usr/pgsql-18/bin`,
 		Args: cobra.NoArgs,
 	}
-	cmd.Flags().IntVar(&request.Version, "to", 0, "the major `VERSION` to upgrade to")
-	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "the `DIRECTORY` of its programs, if it is not the default one")
+	cmd.Flags().IntVar(&request.Version, "to", 0, "major `VERSION` to upgrade to")
+	cmd.Flags().StringVar(&request.BinDir, "bin-dir", "", "`DIRECTORY` of the new version's binaries, if it is not the standard one")
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, _ []string) error {
 		if request.Version <= 0 {
 			return cli.Usagef("name the new major version, as in: ramctrl upgrade rehearse --to 18")
@@ -71,8 +72,8 @@ func (a app) showRehearsal(r api.RehearseResponse, binDir string) error {
 	return a.PrintResult(r)
 }
 
-// upgradeAction completes and returns cmd. The command sends the request as a dry run, passes the response to confirm,
-// sends the real request, and follows the operation as specified by until.
+// upgradeAction sets the flags and the action of cmd, and returns cmd. The action sends a dry run, passes the response
+// to confirm, sends the real request, and follows the operation as specified by until.
 func (a app) upgradeAction(
 	cmd *cobra.Command, send func(*api.Client, context.Context, api.UpgradeRequest) (api.UpgradeResponse, error),
 	confirm func(ctx context.Context, preview api.UpgradeResponse, approved bool) error, until follow.Operation,
@@ -112,7 +113,7 @@ func (a app) finalizeCommand() *cobra.Command {
 directories on all nodes. This restores full redundancy, and does not interrupt
 writes. Afterwards "ramctrl upgrade rollback" is no longer possible.
 
-The cluster does this automatically when postgres.rollback_window has passed.`,
+The upgrade is finalized automatically when postgres.rollback_window has passed.`,
 		Example: "  ramctrl upgrade finalize",
 	}
 	confirm := func(ctx context.Context, _ api.UpgradeResponse, approved bool) error {
@@ -124,7 +125,7 @@ The cluster does this automatically when postgres.rollback_window has passed.`,
 func (a app) retryCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "retry",
-		Short: "Start a major upgrade again, after a failed check or a rollback",
+		Short: "Retry a major upgrade after a failed check or a rollback",
 		Long: `Repeat the checks and the rehearsal for the version in the spec and, if they
 pass, upgrade the cluster. An upgrade that was rolled back is never repeated
 without this command.`,
@@ -142,11 +143,12 @@ func (a app) rollbackCommand() *cobra.Command {
 		Short: "Return to the old major version, discarding the writes since the upgrade",
 		Long: `Promote the standby that was kept on the old version. It has every transaction
 from before the upgrade and none from after it, so ALL WRITES ON THE NEW VERSION
-ARE DISCARDED. ramctrl first shows since when, and how much WAL that is.
+ARE DISCARDED. ramctrl first shows when those writes began, and how much WAL
+they produced.
 
-The other nodes keep their upgraded data directories under another name, from
-which you can recover those writes, and are cloned from the new primary. Commits
-wait for no standby until the first clone is complete.
+The other nodes are cloned from the new primary. Their upgraded data directories
+are renamed and kept, so that you can recover the discarded writes from them.
+Replication is asynchronous until the first clone is complete.
 
 Afterwards, set postgres.version in the spec back to the old version.`,
 		Example: "  ramctrl upgrade rollback",

@@ -34,7 +34,7 @@ func (a app) parseTime(text string, now time.Time) (time.Time, error) {
 	return at, nil
 }
 
-// scheduled is the outcome of a command whose switchover begins later.
+// scheduled is the JSON outcome of a switchover that is scheduled for a later time.
 const scheduled = "planned"
 
 // printScheduled prints the confirmation of a scheduled switchover.

@@ -20,7 +20,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-func TestMoment(t *testing.T) {
+func TestParseTime(t *testing.T) {
 	vienna := time.FixedZone("CET", 3600)
 	now := time.Date(2026, 1, 31, 22, 30, 0, 0, time.UTC) // 23:30 in Vienna
 	for _, rule := range []struct {
@@ -29,11 +29,11 @@ func TestMoment(t *testing.T) {
 		want       time.Time
 	}{
 		{"later today", "23:45", nil, time.Date(2026, 1, 31, 23, 45, 0, 0, time.UTC)},
-		{"earlier than now is tomorrow", "22:00", nil, time.Date(2026, 2, 1, 22, 0, 0, 0, time.UTC)},
-		{"now is tomorrow", "22:30", nil, time.Date(2026, 2, 1, 22, 30, 0, 0, time.UTC)},
-		{"the operator's clock counts", "23:45", vienna, time.Date(2026, 1, 31, 22, 45, 0, 0, time.UTC)},
-		{"and the operator's day", "00:15", vienna, time.Date(2026, 1, 31, 23, 15, 0, 0, time.UTC)},
-		{"a date is not today's", "2026-03-01 03:00", vienna, time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)},
+		{"an earlier time means tomorrow", "22:00", nil, time.Date(2026, 2, 1, 22, 0, 0, 0, time.UTC)},
+		{"the current time means tomorrow", "22:30", nil, time.Date(2026, 2, 1, 22, 30, 0, 0, time.UTC)},
+		{"the time is in the operator's zone", "23:45", vienna, time.Date(2026, 1, 31, 22, 45, 0, 0, time.UTC)},
+		{"the date is in the operator's zone", "00:15", vienna, time.Date(2026, 1, 31, 23, 15, 0, 0, time.UTC)},
+		{"an explicit date", "2026-03-01 03:00", vienna, time.Date(2026, 3, 1, 2, 0, 0, 0, time.UTC)},
 		{"PostgreSQL's output format", "2026-03-01 03:00:00.5+02", vienna, time.Date(2026, 3, 1, 1, 0, 0, 5e8, time.UTC)},
 		{"a complete timestamp", "2026-03-01T03:00:00+02:00", vienna, time.Date(2026, 3, 1, 1, 0, 0, 0, time.UTC)},
 	} {
@@ -67,7 +67,7 @@ func scheduling(t *testing.T) *ctltest.Cluster {
 	return f
 }
 
-func TestSwitchoverAtATime(t *testing.T) {
+func TestScheduledSwitchover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := scheduling(t)
 		got := ctltest.Typing(f, "yes\n").Run(context.Background(), "switchover", "--to", "b", "--at", "03:00")
@@ -95,11 +95,11 @@ ramctrl status shows it. Cancel it with: ramctrl switchover --cancel
 	})
 }
 
-func TestSwitchoverAtATimeAsJSON(t *testing.T) {
+func TestScheduledSwitchoverAsJSON(t *testing.T) {
 	for _, rule := range []struct {
 		args          []string
 		outcome, call string
-		people        string
+		stderr        string
 		not           string
 	}{
 		{[]string{"--at", "2000-01-01T03:00:00Z", "--auto-approve"}, scheduled, "POST /switchover", "Scheduled: a switchover to b", "POST /switchover/cancel"},
@@ -112,7 +112,7 @@ func TestSwitchoverAtATimeAsJSON(t *testing.T) {
 			if err := json.Unmarshal([]byte(got.Stdout), &result); err != nil {
 				t.Fatalf("%v: %s, %s", err, got.Stdout, got.Stderr)
 			}
-			if got.Code != 0 || result.Outcome != rule.outcome || result.Plan == nil || !strings.Contains(got.Stderr, rule.people) {
+			if got.Code != 0 || result.Outcome != rule.outcome || result.Plan == nil || !strings.Contains(got.Stderr, rule.stderr) {
 				t.Errorf("exit code %d, %+v, %s", got.Code, result, got.Stderr)
 			}
 			if f.Made(rule.call) != 1 || f.Made(rule.not) != 0 {
@@ -122,7 +122,7 @@ func TestSwitchoverAtATimeAsJSON(t *testing.T) {
 	}
 }
 
-func TestSwitchoverAtATimeNeedsConfirmation(t *testing.T) {
+func TestScheduledSwitchoverNeedsConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := scheduling(t)
 		got := ctltest.Typing(f, "no\n").Run(context.Background(), "switchover", "--at", "03:00")

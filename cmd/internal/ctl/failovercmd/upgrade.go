@@ -23,11 +23,11 @@ func (a app) upgradeCommand() *cobra.Command {
 		Use:   "upgrade",
 		Short: "Upgrade to a minor release, or manage a major upgrade",
 		Long: `A major upgrade begins when a spec with a higher postgres.version is applied.
-The commands below rehearse it beforehand, and complete or undo it afterwards.
+The subcommands rehearse it beforehand, and finalize or roll it back afterwards.
 
 With --minor, restart every server whose running binaries or libraries differ
-from those installed on its host. Install the packages on all hosts first; this
-restarts nothing by itself. "ramctrl status" shows which servers need a restart.
+from those installed on its host. Install the packages on all hosts first, which
+does not restart anything. "ramctrl status" shows which servers need a restart.
 
 The standbys restart one at a time, and each must be healthy before the next
 restarts. The cluster then switches over, and the old primary rejoins as a
@@ -62,7 +62,7 @@ required.`,
 	return cmd
 }
 
-// upgradeMinor shows the plan of a minor upgrade, asks for confirmation, starts the upgrade and follows it.
+// upgradeMinor shows the plan of a minor upgrade, prompts for confirmation, and starts and follows the upgrade.
 func (a app) upgradeMinor(ctx context.Context, f follow.Flags, now bool) error {
 	client, err := a.Client()
 	if err != nil {

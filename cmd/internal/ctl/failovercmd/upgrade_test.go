@@ -25,8 +25,8 @@ var outdated = api.MinorUpgradeResponse{
 	Preflight: &failover.Preview{Kind: state.KindSwitchover, Primary: "a", To: "b", Clients: "clients of the poolers wait"},
 }
 
-// upgradable returns a cluster that responds to dry runs with one preview after the other, and repeats the last. An
-// upgrade succeeds at once. started is its request.
+// upgradable returns a cluster that responds to dry runs with each preview in turn, and then repeats the last. An
+// upgrade succeeds immediately, and its request is stored in started.
 func upgradable(t *testing.T, previews ...api.MinorUpgradeResponse) (f *ctltest.Cluster, started *api.MinorUpgradeRequest) {
 	f, started = newCluster(t), &api.MinorUpgradeRequest{}
 	s := status.Status{Cluster: "demo", Primary: "a"}
@@ -92,7 +92,7 @@ func TestUpgradeOutcomes(t *testing.T) {
 		outcome, stderr string
 	}{
 		{"every server is current", previews{{}}, false, 0, follow.Nothing, "Nothing to do"},
-		{"the plan is refused", previews{rejected}, false, 1, follow.Rejected, "b is too far behind"},
+		{"the plan is rejected", previews{rejected}, false, 1, follow.Rejected, "b is too far behind"},
 		{"packages were just installed", previews{{}, rejected, outdated}, true, 0, follow.Done, "Waiting up to"},
 		{"an upgrade is in progress", previews{{Operation: 7}}, false, 0, follow.Done, "Operation 7:"},
 	} {

@@ -13,10 +13,10 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// OperationResult is the -o json of every command that starts, follows or cancels an operation.
+// OperationResult is the JSON output of every command that starts, follows or cancels an operation.
 type OperationResult struct {
 	Format int `json:"format"`
-	// Outcome is that of the operation, or one of this package if the command ended before it.
+	// Outcome is the operation's outcome or, if the command returned first, one of the constants of this package.
 	Outcome string `json:"outcome"`
 	// Reason describes the outcome.
 	Reason    string           `json:"reason,omitempty"`
@@ -29,7 +29,7 @@ type OperationResult struct {
 	Plan any `json:"plan,omitempty"`
 }
 
-// Print writes the result if JSON was requested, and then returns outcome.
+// Print writes the result if JSON output was requested. It returns the write error, if any, and otherwise outcome.
 func (r OperationResult) Print(a *cli.App, outcome error) error {
 	r.Format = cli.OutputFormat
 	return cmp.Or(a.PrintResult(r), outcome)
@@ -48,7 +48,7 @@ type Operation struct {
 }
 
 // Run shows the progress of the operation until it ends or is stuck, and reports the outcome. It returns an error
-// unless the operation has the wanted outcome, waits for a maintenance window, or Detach is set.
+// unless the outcome is Want, the operation waits for a maintenance window, or Detach is set.
 func (o Operation) Run(ctx context.Context, a *cli.App, client *api.Client) error {
 	if o.Detach {
 		a.Info("Operation %d is in progress. Follow it with: ramctrl operation follow %[1]d", o.ID)
@@ -108,7 +108,7 @@ func (o Operation) Cancel(ctx context.Context, a *cli.App, client *api.Client) e
 	return o.Run(ctx, a, client)
 }
 
-// operationError returns the error for an operation that did not reach the wanted outcome. The message includes the
+// operationError returns the error for an operation whose outcome is not the expected one. The message includes the
 // next action.
 func operationError(op state.Operation, end Result) error {
 	next := fmt.Sprintf("Follow it with: ramctrl operation follow %d", op.ID)

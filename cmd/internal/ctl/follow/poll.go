@@ -36,7 +36,7 @@ const StatusCommand = "ramctrl status --watch"
 type Result struct {
 	Outcome string
 	Reason  string
-	// Err is the error of the cluster when the outcome is Unknown.
+	// Err is the error that the cluster returned, if the outcome is Unknown.
 	Err error
 }
 
@@ -45,8 +45,8 @@ type Poller[T any] struct {
 	View *render.Progress
 	// Every is the polling interval. Timeout limits the total time; zero means no limit.
 	Every, Timeout time.Duration
-	// Initially, if not zero, is a shorter interval for work that may end within a second. The interval then grows with
-	// the elapsed time up to Every, so that polling adds at most a twentieth to the duration of the command.
+	// Initially, if not zero, is a shorter interval for work that may finish within a second. The interval then grows
+	// with the elapsed time, up to Every, so that polling delays the command by at most 5%.
 	Initially time.Duration
 	Fetch     func(context.Context) (T, error)
 	// Read displays a response. It returns the zero Result to continue polling.

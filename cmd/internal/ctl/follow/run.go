@@ -32,7 +32,7 @@ type RunResult struct {
 	Failovers []string `json:"failovers,omitempty"`
 }
 
-// Print writes the result if JSON output was requested.
+// Print writes the result if JSON output was requested, and returns any write error.
 func (r RunResult) Print(a *cli.App) error {
 	r.Format = cli.OutputFormat
 	return a.PrintResult(r)

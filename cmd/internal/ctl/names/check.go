@@ -8,7 +8,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// AddRepositoryFlag adds --repository.
+// AddRepositoryFlag adds the --repository flag, with completion, to cmd.
 func AddRepositoryFlag(a *cli.App, cmd *cobra.Command, into *string) {
 	cmd.Flags().StringVar(into, "repository", "", "`NAME` of the repository, if the spec has several")
 	CompleteSpecFlag(a, cmd, "repository", Repositories)

@@ -122,7 +122,7 @@ func DataNodes(c *spec.Cluster) []string {
 	return names
 }
 
-// BackupIDs returns the IDs of all backups, the newest first.
+// BackupIDs is a [Source] of the IDs of all backups, newest first.
 func BackupIDs(ctx context.Context, client *api.Client) ([]string, error) {
 	list, err := client.Backups(ctx, "")
 	if err != nil {
@@ -152,7 +152,7 @@ func BackupIDsOrLatest(ctx context.Context, client *api.Client) ([]string, error
 	return append([]string{state.BackupLatest + "\tthe newest"}, ids...), nil
 }
 
-// Jobs returns the numbers of all jobs, the latest first.
+// Jobs is a [Source] of the numbers of all jobs, newest first.
 func Jobs(ctx context.Context, client *api.Client) ([]string, error) {
 	jobs, err := client.Jobs(ctx)
 	if err != nil {
@@ -165,7 +165,7 @@ func Jobs(ctx context.Context, client *api.Client) ([]string, error) {
 	return list, nil
 }
 
-// RunningJob returns the number of the running job, if there is one.
+// RunningJob is a [Source] of the number of the running job, if there is one.
 func RunningJob(ctx context.Context, client *api.Client) ([]string, error) {
 	jobs, err := client.Jobs(ctx)
 	if err != nil {

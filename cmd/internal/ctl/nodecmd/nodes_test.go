@@ -16,14 +16,14 @@ func newCluster(t *testing.T) *ctltest.Cluster { return ctltest.NewCluster(t, Co
 
 func TestRestartAndReinitNeedConfirmation(t *testing.T) {
 	cases := map[string]struct {
-		args    []string
-		typed   string
-		code    int
-		says    string
-		request string
-		nodes   []string
+		args     []string
+		typed    string
+		code     int
+		wantText string
+		request  string
+		nodes    []string
 	}{
-		"restart of all":                    {[]string{"restart"}, "yes\n", 0, "Clients of the primary a are disconnected", "POST /restart", nil},
+		"restart of all nodes":              {[]string{"restart"}, "yes\n", 0, "Clients of the primary a are disconnected", "POST /restart", nil},
 		"restart of a standby":              {[]string{"restart", "b"}, "yes\n", 0, "Restart PostgreSQL on b of cluster demo?", "POST /restart", []string{"b"}},
 		"restart declined":                  {[]string{"restart"}, "no\n", 1, "", "", nil},
 		"restart of an unknown node":        {[]string{"restart", "z"}, "yes\n", 2, "", "", nil},
@@ -31,8 +31,8 @@ func TestRestartAndReinitNeedConfirmation(t *testing.T) {
 		"reinit shows the data it replaces": {[]string{"reinit", "b"}, "yes\n", 0, "Replace the data of node b of cluster demo (running, at 0/5000000)", "POST /reinit", []string{"b"}},
 		"reinit of the primary":             {[]string{"reinit", "a"}, "yes\n", 1, "", "", nil},
 		"reinit declined":                   {[]string{"reinit", "b"}, "\n", 1, "", "", nil},
-		"approved beforehand":               {[]string{"reinit", "b", "--auto-approve"}, "", 0, "Done", "POST /reinit", []string{"b"}},
-		"detached from the run":             {[]string{"reload", "--detach"}, "", 0, "ramctrl apply --follow 7", "POST /reload", nil},
+		"reinit with --auto-approve":        {[]string{"reinit", "b", "--auto-approve"}, "", 0, "Done", "POST /reinit", []string{"b"}},
+		"reload with --detach":              {[]string{"reload", "--detach"}, "", 0, "ramctrl apply --follow 7", "POST /reload", nil},
 		"JSON output when done":             {[]string{"reload", "-o", "json"}, "", 0, `"outcome": "done"`, "POST /reload", nil},
 	}
 	for name, c := range cases {
@@ -46,12 +46,12 @@ func TestRestartAndReinitNeedConfirmation(t *testing.T) {
 					f.Always(call, api.RunStarted{Run: 7})
 				}
 				got := ctltest.Typing(f, c.typed).Run(t.Context(), c.args...)
-				if got.Code != c.code || !strings.Contains(got.Stdout, c.says) {
+				if got.Code != c.code || !strings.Contains(got.Stdout, c.wantText) {
 					t.Errorf("%+v", got)
 				}
 				for _, call := range requests {
 					if made := f.Made(call); (made == 1) != (call == c.request) {
-						t.Errorf("%s was made %d times", call, made)
+						t.Errorf("%s was requested %d times", call, made)
 					}
 				}
 				if c.request != "" {

@@ -49,7 +49,7 @@ are compared by content, so damaged blocks are replaced too.`,
 	names.AddRepositoryFlag(a.App, cmd, &repository)
 	names.CompleteFlag(a.App, cmd, "from", reinitSources)
 	cmd.RunE = a.Do(func(ctx context.Context, _ *cobra.Command, args []string) error {
-		order, err := reinitOrder(from, repository)
+		order, err := parseSource(from, repository)
 		if err != nil {
 			return err
 		}
@@ -73,8 +73,8 @@ are compared by content, so damaged blocks are replaced too.`,
 	return cmd
 }
 
-// reinitOrder parses --from. It returns nil if the source is the primary.
-func reinitOrder(from, repository string) (*state.RestoreSource, error) {
+// parseSource parses --from. It returns nil if the source is the primary.
+func parseSource(from, repository string) (*state.RestoreSource, error) {
 	source, id, named := strings.Cut(from, ":")
 	switch {
 	case from == sourcePrimary && repository != "":

@@ -23,15 +23,15 @@ func TestReinitFromABackup(t *testing.T) {
 		return &state.RestoreSource{Repository: repository, Backup: id}
 	}
 	for _, rule := range []struct {
-		name string
-		spec *spec.Cluster
-		args []string
-		code int
-		want *state.RestoreSource
-		says string
+		name     string
+		spec     *spec.Cluster
+		args     []string
+		code     int
+		want     *state.RestoreSource
+		wantText string
 	}{
 		{"the primary", c, nil, 0, nil, "with a new clone of primary a?"},
-		{"the latest", c, []string{"--from", "backup"}, 0, order("main", "latest"), "with the latest backup in repository main?"},
+		{"the latest backup", c, []string{"--from", "backup"}, 0, order("main", "latest"), "with the latest backup in repository main?"},
 		{"a backup by ID", two, []string{"--from", "backup:" + dailyID, "--repository", "offsite"}, 0, order("offsite", dailyID), "with backup " + dailyID + " in repository offsite?"},
 		{"several repositories", two, []string{"--from", "backup"}, 2, nil, "select one of main, offsite with --repository"},
 		{"an unknown repository", c, []string{"--from", "backup", "--repository", "x"}, 2, nil, `there is no repository "x": the spec has main`},
@@ -43,7 +43,7 @@ func TestReinitFromABackup(t *testing.T) {
 			f.Always("GET /spec", api.SpecResponse{Revision: 3, Spec: rule.spec})
 			f.Always("POST /reinit", api.RunStarted{Run: 7})
 			got := ctltest.Typing(f, "yes\n").Run(t.Context(), append([]string{"reinit", "b", "--detach"}, rule.args...)...)
-			if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.says) {
+			if got.Code != rule.code || !strings.Contains(got.Stdout+got.Stderr, rule.wantText) {
 				t.Fatalf("%+v", got)
 			}
 			if rule.code != 0 {
@@ -62,14 +62,14 @@ func TestReinitFromABackup(t *testing.T) {
 }
 
 func TestReinitUsage(t *testing.T) {
-	for args, says := range map[string]string{
+	for args, wantText := range map[string]string{
 		"reinit b --from disk":       `invalid --from "disk": must be primary, backup or backup:ID`,
 		"reinit b --from backup:x":   "is not the identifier of a backup",
 		"reinit b --repository main": "--repository needs --from backup",
 	} {
 		f := newCluster(t)
 		got := ctltest.Operator{Cluster: f}.Run(t.Context(), strings.Fields(args)...)
-		if got.Code != 2 || !strings.Contains(got.Stderr, says) || len(f.Calls()) > 0 {
+		if got.Code != 2 || !strings.Contains(got.Stderr, wantText) || len(f.Calls()) > 0 {
 			t.Errorf("%s: %+v, %q", args, got, f.Calls())
 		}
 	}

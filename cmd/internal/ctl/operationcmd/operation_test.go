@@ -19,18 +19,18 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// showing returns a cluster that responds with one scene after the other, and repeats the last.
-func showing(t *testing.T, scenes ...api.OperationResponse) ctltest.Operator {
+// replaying returns an Operator for a cluster that returns each of the responses in turn, and then repeats the last.
+func replaying(t *testing.T, responses ...api.OperationResponse) ctltest.Operator {
 	f := ctltest.NewCluster(t, func(a *cli.App) []*cobra.Command { return []*cobra.Command{Command(a)} })
-	f.Always("GET /operations", []state.Operation{scenes[0].Operation, {ID: 8, Kind: "tls", Outcome: state.OutcomeDone}})
-	f.On("GET /operations/7", func(before int, _ *http.Request) (any, error) { return scenes[min(before, len(scenes)-1)], nil })
-	f.Always("POST /operations/cancel", scenes[0].Operation)
+	f.Always("GET /operations", []state.Operation{responses[0].Operation, {ID: 8, Kind: "tls", Outcome: state.OutcomeDone}})
+	f.On("GET /operations/7", func(before int, _ *http.Request) (any, error) { return responses[min(before, len(responses)-1)], nil })
+	f.Always("POST /operations/cancel", responses[0].Operation)
 	return ctltest.Operator{Cluster: f}
 }
 
 func TestFollowShowsPhasesAndSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		got := showing(t, ctltest.Operation7(""), ctltest.Operation7(state.OutcomeDone)).Run(t.Context(), "operation", "follow")
+		got := replaying(t, ctltest.Operation7(""), ctltest.Operation7(state.OutcomeDone)).Run(t.Context(), "operation", "follow")
 		want := `Operation 7:
   start phase: working
   done  1. write and load the configuration of b [1.2s]
@@ -49,22 +49,22 @@ func TestFollowOutcomes(t *testing.T) {
 	effective := stuck
 	effective.Operation.Phase.Outcome = state.OutcomeDone
 	const next = "Follow it with: ramctrl operation follow 7. Cancel it with: ramctrl operation cancel 7"
-	type scenes = []api.OperationResponse
+	type responses = []api.OperationResponse
 	for _, c := range []struct {
 		rule            string
-		scenes          scenes
+		responses       responses
 		code            int
 		outcome, stderr string
 	}{
-		{"a lasting problem", scenes{stuck}, 1, follow.Blocked, "is stuck: node c is down\nThe cluster keeps retrying. " + next},
-		{"a transient problem", scenes{stuck, running, done}, 0, follow.Done, ""},
-		{"a lost standby in the final phase", scenes{effective}, 0, follow.Done, "Not all nodes are back yet: node c is down."},
-		{"a timeout", scenes{running}, 1, follow.TimedOut, "operation 7 did not finish before --timeout, and continues. " + next},
-		{"a failure", scenes{ctltest.Operation7(state.OutcomeFailed)}, 1, follow.Failed, "operation 7 (restore) failed: the work has ended"},
-		{"a cancellation", scenes{ctltest.Operation7(state.OutcomeCanceled)}, 1, follow.Canceled, "(restore) canceled"},
+		{"a persistent problem", responses{stuck}, 1, follow.Blocked, "is stuck: node c is down\nThe cluster keeps retrying. " + next},
+		{"a transient problem", responses{stuck, running, done}, 0, follow.Done, ""},
+		{"a lost standby in the final phase", responses{effective}, 0, follow.Done, "Not all nodes are back yet: node c is down."},
+		{"a timeout", responses{running}, 1, follow.TimedOut, "operation 7 did not finish before --timeout, and continues. " + next},
+		{"a failure", responses{ctltest.Operation7(state.OutcomeFailed)}, 1, follow.Failed, "operation 7 (restore) failed: the work has ended"},
+		{"a cancellation", responses{ctltest.Operation7(state.OutcomeCanceled)}, 1, follow.Canceled, "(restore) canceled"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			got := showing(t, c.scenes...).Run(t.Context(), "operation", "follow", "7", "--timeout", "1m", "-o", "json")
+			got := replaying(t, c.responses...).Run(t.Context(), "operation", "follow", "7", "--timeout", "1m", "-o", "json")
 			var result follow.OperationResult
 			ctltest.DecodeOnly(t, got.Stdout, &result)
 			if got.Code != c.code || result.Outcome != c.outcome || !strings.Contains(got.Stderr, c.stderr) {
@@ -78,7 +78,7 @@ func TestInterruptLeavesAnOperationRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		o := showing(t, ctltest.Operation7(""))
+		o := replaying(t, ctltest.Operation7(""))
 		got := o.Run(ctx, "operation", "follow")
 		if got.Code != 1 || !strings.Contains(got.Stderr, "operation 7 continues") || o.Cluster.Made("POST /operations/cancel") > 0 {
 			t.Errorf("%+v", got)
@@ -88,7 +88,7 @@ func TestInterruptLeavesAnOperationRunning(t *testing.T) {
 
 func TestCancelNeedsConfirmation(t *testing.T) {
 	for typed, code := range map[string]int{"yes\n": 0, "no\n": 1} {
-		f := showing(t, ctltest.Operation7(state.OutcomeCanceled)).Cluster
+		f := replaying(t, ctltest.Operation7(state.OutcomeCanceled)).Cluster
 		got := ctltest.Typing(f, typed).Run(t.Context(), "operation", "cancel", "7")
 		var sent api.CancelOperationRequest
 		f.Sent("POST /operations/cancel", &sent)
@@ -103,10 +103,10 @@ func TestListAndShow(t *testing.T) {
 		"list": {"7  restore  work", "8  tls      done"},
 		"show": {"Operation 7 (restore): do the work", "permits   ordinary planning, cancel", "running   phase: working"},
 	} {
-		got := showing(t, ctltest.Operation7("")).Run(t.Context(), "operation", command)
+		got := replaying(t, ctltest.Operation7("")).Run(t.Context(), "operation", command)
 		for _, part := range parts {
 			if !strings.Contains(got.Stdout, part) {
-				t.Errorf("%s lacks %q: %+v", command, part, got)
+				t.Errorf("%s does not contain %q: %+v", command, part, got)
 			}
 		}
 	}

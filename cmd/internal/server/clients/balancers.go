@@ -16,7 +16,7 @@ const maxBalancers = 32
 // it is safe for concurrent use.
 type Balancers struct {
 	mu     sync.Mutex                 // guards checks
-	checks map[netip.Addr][]time.Time // the latest ones, oldest first
+	checks map[netip.Addr][]time.Time // times of the latest checks, oldest first
 }
 
 // Add records a health check from a host:port.

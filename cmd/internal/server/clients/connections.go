@@ -28,8 +28,8 @@ type connection struct {
 	opened    time.Time
 }
 
-// firstRequestTimeout is how long a client may take to send its first request, including the TLS handshake, before its connection
-// counts as silent.
+// firstRequestTimeout is how long a client may take to send its first request, including the TLS handshake, before its
+// connection counts as silent.
 const firstRequestTimeout = time.Second
 
 func (c connection) isSilent(now time.Time) bool {

@@ -127,7 +127,7 @@ func (l *Limits) serveLimited(w http.ResponseWriter, r *http.Request, c *client,
 			"too many invalid tokens from your address: wait %d s, or connect from a node's host", seconds(wait)))
 		return
 	}
-	next.ServeHTTP(&watched{ResponseWriter: w, unauthorized: func() {
+	next.ServeHTTP(&unauthorizedHook{ResponseWriter: w, unauthorized: func() {
 		// Reserve also counts when the bucket is empty, so concurrent guesses lengthen the wait.
 		c.wrongTokens.Reserve()
 	}}, r)
@@ -189,7 +189,7 @@ func network(addr netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(addr, 64).Masked()
 }
 
-// addressOf returns the IP address of a host:port; the zero value if it has none.
+// addressOf returns the IP address of a host:port, or the zero value if it has none.
 func addressOf(hostPort string) netip.Addr {
 	addr, _ := netip.ParseAddrPort(hostPort)
 	return addr.Addr().Unmap().WithZone("")
@@ -215,14 +215,14 @@ func isHealthCheck(r *http.Request) bool {
 // MetricsPath is the path of the metrics.
 const MetricsPath = "/metrics"
 
-// watched calls unauthorized when the response has status 401.
-type watched struct {
+// unauthorizedHook is a ResponseWriter that calls unauthorized when the response has status 401.
+type unauthorizedHook struct {
 	http.ResponseWriter
 	unauthorized func()
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (w *watched) WriteHeader(status int) {
+func (w *unauthorizedHook) WriteHeader(status int) {
 	if status == http.StatusUnauthorized {
 		w.unauthorized()
 	}
@@ -230,7 +230,7 @@ func (w *watched) WriteHeader(status int) {
 }
 
 // Unwrap is for http.ResponseController.
-func (w *watched) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *unauthorizedHook) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 type addressKey struct{}
 

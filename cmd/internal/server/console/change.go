@@ -28,16 +28,16 @@ func parseChange(words []string) (statement, error) {
 	if n := len(words) - 2; n > 0 && strings.EqualFold(strings.Join(words[n:], " "), "AS JSON") {
 		s.json, words = true, words[:n]
 	}
-	wrong := &sqlError{syntaxError, "expected " + addSyntax + ", or " + removeSyntax, helpHint}
+	errSyntax := &sqlError{syntaxError, "expected " + addSyntax + ", or " + removeSyntax, helpHint}
 	if len(words) < 3 || !strings.EqualFold(words[1], "NODE") {
-		return s, wrong
+		return s, errSyntax
 	}
 	_, err := strconv.Atoi(words[2])
 	id, command := api.NodeRef(words[2]), strings.Join(words, " ")
 	var c change
 	switch {
 	case err != nil:
-		return s, wrong
+		return s, errSyntax
 	case s.tag == "REMOVE" && len(words) == 3:
 		c = func(ctx context.Context, c Cluster, by string) (api.NodesChanged, error) {
 			return nodechange.Remove(ctx, c, api.RemoveNodeRequest{Node: id, Message: command, By: by})
@@ -45,14 +45,14 @@ func parseChange(words []string) (statement, error) {
 	case s.tag == "ADD" && len(words) == 5 && len(words[3]) > 2 && words[3][0] == '\'':
 		port, err := strconv.Atoi(words[4])
 		if err != nil {
-			return s, wrong
+			return s, errSyntax
 		}
 		host := strings.ReplaceAll(words[3][1:len(words[3])-1], "''", "'")
 		c = func(ctx context.Context, c Cluster, by string) (api.NodesChanged, error) {
 			return nodechange.Add(ctx, c, api.AddNodeRequest{Node: id, Address: host, Port: port, Message: command, By: by})
 		}
 	default:
-		return s, wrong
+		return s, errSyntax
 	}
 	s.table = &table{name: s.tag, columns: []column{integer("revision"), integer("run"), text("note")}, rows: c.apply}
 	return s, nil
@@ -72,12 +72,12 @@ func (ch change) apply(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 			return nil, &sqlError{code: code, message: rejected.Message}
 		}
 	}
-	return [][]any{{int64(done.Revision), known(int64(done.Run)), done.Note}}, err
+	return [][]any{{int64(done.Revision), nullIfZero(int64(done.Run)), done.Note}}, err
 }
 
-// forPostgres restricts the cluster for PostgreSQL's system user, as whom every SQL superuser can act. A joining host
-// receives the cluster's secrets, so SQL may add nodes only if hosts must authenticate with the cluster's key.
-// Otherwise a superuser could add a host under their control, read the admin token there, and use it against all hosts.
+// forPostgres restricts the cluster for PostgreSQL's system user, which every SQL superuser can act as. A joining host
+// receives the cluster's secrets, so SQL may add nodes only if hosts must authenticate with the cluster key. Otherwise
+// a superuser could add a host under their control, read the admin token there, and use it against all hosts.
 type forPostgres struct{ Cluster }
 
 // Apply implements Cluster.

@@ -27,25 +27,25 @@ import (
 	"github.com/ramhq/ram/spec/hclspec"
 )
 
-// two is a cluster of two nodes, of which b is the primary.
-type two struct {
+// fakeCluster has two nodes, of which b is the primary.
+type fakeCluster struct {
 	err error
 	// withoutKey is set if the host of b has no cluster key.
 	withoutKey bool
-	applied    *api.ApplyRequest // receives what is applied
-	stale      *bool             // if not nil, the first plan is stale, and this is set
+	applied    *api.ApplyRequest // receives the apply request
+	stale      *bool             // if not nil, the first apply fails as stale and sets this
 	destroys   string            // the data that a plan destroys, besides the data directory of a removed node
 }
 
-func (c two) Plan(_ context.Context, r api.PlanRequest) (api.PlanResponse, error) {
+func (c fakeCluster) Plan(_ context.Context, r api.PlanRequest) (api.PlanResponse, error) {
 	steps := []reconcile.Step{{Node: "b", Destroys: c.destroys}}
 	if _, stays := r.Spec.Node("a"); !stays {
-		steps = append(steps, reconcile.Step{Node: "a", Destroys: "the copy of the data on a"})
+		steps = append(steps, reconcile.Step{Node: "a", Destroys: "the data directory of a"})
 	}
 	return api.PlanResponse{Plan: reconcile.Plan{Base: reconcile.Base{Revision: 4}, Steps: steps}}, nil
 }
 
-func (c two) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
+func (c fakeCluster) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, error) {
 	if *c.applied = r; c.stale != nil && !*c.stale {
 		*c.stale = true
 		return api.ApplyResponse{}, &api.Error{Status: http.StatusPreconditionFailed, Message: "the plan is stale"}
@@ -53,7 +53,7 @@ func (c two) Apply(_ context.Context, r api.ApplyRequest) (api.ApplyResponse, er
 	return api.ApplyResponse{Revision: 5, Run: 9}, nil
 }
 
-func (c two) Status(context.Context) (status.Status, error) {
+func (c fakeCluster) Status(context.Context) (status.Status, error) {
 	return status.Status{
 		Cluster: "shop", Revision: 4, Converged: true, Primary: "b", Term: 3, Raft: status.RaftStatus{Leader: "a", HasQuorum: true},
 		Nodes: []status.NodeStatus{
@@ -63,7 +63,7 @@ func (c two) Status(context.Context) (status.Status, error) {
 	}, c.err
 }
 
-func (c two) Spec(context.Context) (api.SpecResponse, error) {
+func (c fakeCluster) Spec(context.Context) (api.SpecResponse, error) {
 	current := spec.NewCluster("shop")
 	for i, host := range []string{"10.0.0.1", "10.0.0.2"} {
 		n := spec.NewNode(string(rune('a'+i)), i+1)
@@ -77,7 +77,7 @@ func (c two) Spec(context.Context) (api.SpecResponse, error) {
 	return api.SpecResponse{Revision: 4, Spec: current}, nil
 }
 
-func (c two) Nodes(ctx context.Context) (nodes []api.NodeInfo, err error) {
+func (c fakeCluster) Nodes(ctx context.Context) (nodes []api.NodeInfo, err error) {
 	s, err := c.Status(ctx)
 	for _, n := range s.Nodes {
 		report := state.Report{KeyID: "k", Server: pg.Server{ReplayLSN: 4, Receiver: &pg.WALReceiver{Status: "streaming", Host: "10.0.0.2", Port: 5432}}}
@@ -91,22 +91,22 @@ func (c two) Nodes(ctx context.Context) (nodes []api.NodeInfo, err error) {
 
 var noon = time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
 
-func (c two) LatestEvents(_ context.Context, limit int) (resp api.EventsResponse, err error) {
+func (c fakeCluster) LatestEvents(_ context.Context, limit int) (resp api.EventsResponse, err error) {
 	for i := range min(limit, 3) {
-		resp.Events = append(resp.Events, state.Event{Seq: uint64(i + 1), At: noon, Severity: state.Info, Message: "Zürich ist da"})
+		resp.Events = append(resp.Events, state.Event{Seq: uint64(i + 1), At: noon, Severity: state.Info, Message: "node in Zürich"})
 	}
 	return resp, nil
 }
 
-func (c two) Backups(context.Context, string) ([]api.BackupInfo, error) {
+func (c fakeCluster) Backups(context.Context, string) ([]api.BackupInfo, error) {
 	return []api.BackupInfo{{Repository: "disk", CatalogBackup: state.CatalogBackup{ID: "20261224", Size: 9, Started: noon}}}, nil
 }
 
-func (c two) Info(context.Context) (api.Info, error) {
+func (c fakeCluster) Info(context.Context) (api.Info, error) {
 	return api.Info{Node: "a", Version: "0.1", Started: noon}, nil
 }
 
-func (c two) Metrics(context.Context) (string, error) {
+func (c fakeCluster) Metrics(context.Context) (string, error) {
 	return "# TYPE ramd_term gauge\nramd_term{cluster=\"shop\",node=\"a b\"} 3\nprocess_cpu_seconds_total 0.5\nramd_odd NaN\n", nil
 }
 
@@ -153,13 +153,13 @@ func connect(t *testing.T, dir, options string) *pgx.Conn {
 func me() uint32 { return uint32(os.Geteuid()) }
 
 func TestEveryTableWorksInEveryProtocol(t *testing.T) {
-	dir := serve(t, two{})
+	dir := serve(t, fakeCluster{})
 	want := map[string]string{
 		"SHOW STATUS":         "shop a 1 standby b 2 3 0 4 2 true true false a true",
 		"show health;":        "true <nil>",
 		"SHOW NODES":          "1 a standby running true 10.0.0.1 5432 <nil> 0/5 7 8 quorum <nil> 0 false <nil>|2 b primary running true 10.0.0.2 5432 <nil> 0/C <nil> <nil> <nil> <nil> <nil> false <nil>",
 		"SHOW REPLICATION":    "a streaming 10.0.0.2 5432 0/5 0/4 7 8 quorum false",
-		"SHOW EVENTS LIMIT 1": "1 2026-12-24 12:00:00 +0000 UTC info  <nil> Zürich ist da <nil>",
+		"SHOW EVENTS LIMIT 1": "1 2026-12-24 12:00:00 +0000 UTC info  <nil> node in Zürich <nil>",
 		"SHOW BACKUPS":        "disk 20261224 <nil> <nil> 2026-12-24 12:00:00 +0000 UTC <nil> 9 0 0 true <nil> <nil>",
 		"SHOW METRICS":        `ramd_term cluster="shop",node="a b" 3|process_cpu_seconds_total <nil> 0.5`,
 		"SHOW VERSION":        "a 0.1 2026-12-24 12:00:00 +0000 UTC",
@@ -167,14 +167,14 @@ func TestEveryTableWorksInEveryProtocol(t *testing.T) {
 	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeCacheStatement, pgx.QueryExecModeDescribeExec, pgx.QueryExecModeExec} {
 		conn := connect(t, dir, "")
 		for query, rows := range want {
-			if got := ask(t, conn, query, mode); got != rows {
+			if got := queryRows(t, conn, query, mode); got != rows {
 				t.Errorf("%s with %s (-want +got):\n%s", query, mode, cmp.Diff(rows, got))
 			}
 		}
-		listed := ask(t, conn, "HELP", mode)
+		listed := queryRows(t, conn, "HELP", mode)
 		for query := range want {
 			if name := strings.ToUpper(strings.Trim(strings.Fields(query)[1], ";")); !strings.Contains(listed, "SHOW "+name) {
-				t.Errorf("HELP does not have %s:\n%s", name, listed)
+				t.Errorf("HELP does not list %s:\n%s", name, listed)
 			}
 		}
 		if n := strings.Count(listed, "SHOW "); n != len(want) {
@@ -184,7 +184,7 @@ func TestEveryTableWorksInEveryProtocol(t *testing.T) {
 }
 
 func TestTablesAsJSON(t *testing.T) {
-	conn := connect(t, serve(t, two{}), "")
+	conn := connect(t, serve(t, fakeCluster{}), "")
 	var events []struct {
 		Number int
 		At     time.Time
@@ -198,8 +198,8 @@ func TestTablesAsJSON(t *testing.T) {
 	}
 }
 
-// ask returns the rows of a query, with | between them.
-func ask(t *testing.T, conn *pgx.Conn, query string, mode pgx.QueryExecMode) string {
+// queryRows returns the rows of a query, separated by |.
+func queryRows(t *testing.T, conn *pgx.Conn, query string, mode pgx.QueryExecMode) string {
 	t.Helper()
 	rows, err := conn.Query(t.Context(), query, mode)
 	if err != nil {
@@ -223,7 +223,7 @@ func ask(t *testing.T, conn *pgx.Conn, query string, mode pgx.QueryExecMode) str
 }
 
 func TestErrorMessages(t *testing.T) {
-	conn := connect(t, serve(t, two{}), "")
+	conn := connect(t, serve(t, fakeCluster{}), "")
 	for query, want := range map[string]string{
 		"SELECT 1":                  "42601 ramd's console does not support SELECT",
 		"SHOW tables":               "42704 there is no SHOW TABLES",
@@ -243,11 +243,11 @@ func TestErrorMessages(t *testing.T) {
 				t.Errorf("%s with %s: %v, want %s", query, mode, err, want)
 			}
 		}
-		if got := ask(t, conn, "SHOW HEALTH", pgx.QueryExecModeExec); got != "true <nil>" {
+		if got := queryRows(t, conn, "SHOW HEALTH", pgx.QueryExecModeExec); got != "true <nil>" {
 			t.Fatalf("the session is unusable after %s: %s", query, got)
 		}
 	}
-	failing := connect(t, serve(t, two{err: &api.Error{Status: 503, Message: "the cluster has no leader"}}), "")
+	failing := connect(t, serve(t, fakeCluster{err: &api.Error{Status: 503, Message: "the cluster has no leader"}}), "")
 	var got *pgconn.PgError
 	if _, err := failing.Exec(t.Context(), "SHOW NODES"); !errors.As(err, &got) || got.Code != "57P03" || got.Message != "the cluster has no leader" {
 		t.Errorf("without a leader: %v", err)
@@ -256,40 +256,40 @@ func TestErrorMessages(t *testing.T) {
 
 func TestAddAndRemoveNode(t *testing.T) {
 	var applied api.ApplyRequest
-	conn := connect(t, serve(t, two{applied: &applied, withoutKey: true}), "")
-	if got := ask(t, conn, "ADD NODE 3 '10.0.0.3' 5433", pgx.QueryExecModeExec); !strings.HasPrefix(got, "5 9 ") {
+	conn := connect(t, serve(t, fakeCluster{applied: &applied, withoutKey: true}), "")
+	if got := queryRows(t, conn, "ADD NODE 3 '10.0.0.3' 5433", pgx.QueryExecModeExec); !strings.HasPrefix(got, "5 9 ") {
 		t.Errorf("ADD NODE returns %s", got)
 	}
 	if n, ok := applied.Spec.Node("node3"); !ok || n.Host != "10.0.0.3" || n.Ports.Postgres != 5433 || n.ID != 3 || applied.AllowDestroy || applied.Base.Revision != 4 {
-		t.Errorf("applied is %+v", applied)
+		t.Errorf("applied %+v", applied)
 	}
 	if read, findings := hclspec.Parse([]hclspec.Source{{Name: "x.hcl", Text: []byte(applied.Source)}}, hclspec.Options{}); findings.HasErrors() || read.Digest() != applied.Spec.Digest() {
 		t.Errorf("the text of the new revision differs from its spec:\n%s\n%v", applied.Source, findings)
 	}
 	stale := false
-	busy := connect(t, serve(t, two{applied: &applied, stale: &stale}), "")
-	ask(t, busy, "remove node 1", pgx.QueryExecModeSimpleProtocol)
+	busy := connect(t, serve(t, fakeCluster{applied: &applied, stale: &stale}), "")
+	queryRows(t, busy, "remove node 1", pgx.QueryExecModeSimpleProtocol)
 	if _, still := applied.Spec.Node("a"); !stale || still || len(applied.Spec.Nodes) != 1 || !applied.AllowDestroy {
-		t.Errorf("applied is %+v", applied)
+		t.Errorf("applied %+v", applied)
 	}
 	applied = api.ApplyRequest{}
-	if got := ask(t, conn, "ADD NODE 2 '10.0.0.2' 5432", pgx.QueryExecModeExec); got != "4 <nil> the node is already in the spec" || applied.Spec != nil {
+	if got := queryRows(t, conn, "ADD NODE 2 '10.0.0.2' 5432", pgx.QueryExecModeExec); got != "4 <nil> the node is already in the spec" || applied.Spec != nil {
 		t.Errorf("adding an existing node: %s, %+v", got, applied)
 	}
-	more := connect(t, serve(t, two{applied: &applied, destroys: "all backups"}), "")
+	more := connect(t, serve(t, fakeCluster{applied: &applied, destroys: "all backups"}), "")
 	if _, err := more.Exec(t.Context(), "REMOVE NODE 1"); err == nil || !strings.Contains(err.Error(), "this would also destroy all backups") || applied.Spec != nil {
-		t.Errorf("more is destroyed than the node that was named: %v, %+v", err, applied)
+		t.Errorf("the removal destroys more than the named node: %v, %+v", err, applied)
 	}
 }
 
 func TestSuperusersInSQLAddOnlyHostsWithTheKey(t *testing.T) {
 	for _, withoutKey := range []bool{false, true} {
 		var applied api.ApplyRequest
-		c := two{applied: &applied, withoutKey: withoutKey}
+		c := fakeCluster{applied: &applied, withoutKey: withoutKey}
 		conn := connect(t, serveTo(t, console.Server{Cluster: c, Admins: []uint32{me() + 1}, Postgres: me()}), "")
 		_, err := conn.Exec(t.Context(), "ADD NODE 3 '10.0.0.3' 5432")
 		var rejected *pgconn.PgError
-		if isRefused := errors.As(err, &rejected) && rejected.Code == "42501"; isRefused != withoutKey || withoutKey == (applied.Spec != nil) {
+		if denied := errors.As(err, &rejected) && rejected.Code == "42501"; denied != withoutKey || withoutKey == (applied.Spec != nil) {
 			t.Errorf("without a key on b %t: %v, applied %+v", withoutKey, err, applied)
 		}
 		if _, err := conn.Exec(t.Context(), "REMOVE NODE 1"); err != nil {
@@ -298,9 +298,9 @@ func TestSuperusersInSQLAddOnlyHostsWithTheKey(t *testing.T) {
 	}
 }
 
-// Drivers for Java prepare statements with a name, fetch a few rows at a time, in binary, and begin transactions.
+// Java drivers use named prepared statements, fetch a few rows at a time in binary format, and begin transactions.
 func TestDriverCompatibility(t *testing.T) {
-	conn := connect(t, serve(t, two{}), "client_encoding=LATIN1 application_name=test")
+	conn := connect(t, serve(t, fakeCluster{}), "client_encoding=LATIN1 application_name=test")
 	for _, query := range []string{"SET extra_float_digits = 3", "SET SESSION application_name TO 'x y'", "-- ping", "/* ; */ ;", "BEGIN", "DISCARD ALL"} {
 		if _, err := conn.Exec(t.Context(), query); err != nil {
 			t.Errorf("%s: %v", query, err)
@@ -317,19 +317,19 @@ func TestDriverCompatibility(t *testing.T) {
 		t.Fatal(err)
 	}
 	result := raw.ExecPrepared(t.Context(), "s1", nil, nil, []int16{1}).Read()
-	if result.Err != nil || len(result.Rows) != 3 || string(result.Rows[2][0]) != "\x00\x00\x00\x00\x00\x00\x00\x03" || string(result.Rows[2][5]) != "Z?rich ist da" {
+	if result.Err != nil || len(result.Rows) != 3 || string(result.Rows[2][0]) != "\x00\x00\x00\x00\x00\x00\x00\x03" || string(result.Rows[2][5]) != "node in Z?rich" {
 		t.Errorf("in binary: %q, %v", result.Rows, result.Err)
 	}
 	if result := raw.ExecPrepared(t.Context(), "s1", nil, nil, nil).Read(); result.Err != nil || string(result.Rows[0][1]) != "2026-12-24 12:00:00+00" {
 		t.Errorf("in PostgreSQL's text format: %q, %v", result.Rows, result.Err)
 	}
 	if result := raw.ExecPrepared(t.Context(), "s1", [][]byte{{'1'}}, nil, nil).Read(); result.Err == nil {
-		t.Error("a parameter is accepted, and has no effect")
+		t.Error("a parameter was accepted although it has no effect")
 	}
 }
 
 func TestOtherSystemUsersAreRejected(t *testing.T) {
-	dir := serveTo(t, console.Server{Cluster: two{}, Admins: []uint32{me() + 1}, Postgres: me() + 2})
+	dir := serveTo(t, console.Server{Cluster: fakeCluster{}, Admins: []uint32{me() + 1}, Postgres: me() + 2})
 	_, err := pgx.Connect(t.Context(), "host="+dir+" port="+console.Port+" user=me dbname=ram")
 	if err == nil || !strings.Contains(err.Error(), "this system user may not use ramd's console") {
 		t.Errorf("another user: %v", err)
@@ -341,7 +341,7 @@ func TestOtherSystemUsersAreRejected(t *testing.T) {
 }
 
 func TestSessionsAreLimited(t *testing.T) {
-	dir := serve(t, two{})
+	dir := serve(t, fakeCluster{})
 	open := func() (*pgx.Conn, error) {
 		return pgx.Connect(t.Context(), "host="+dir+" port="+console.Port+" user=me dbname=ram")
 	}

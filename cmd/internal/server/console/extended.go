@@ -137,8 +137,8 @@ var sizes = map[uint32]int16{
 	pgtype.Float8OID: 8, pgtype.BoolOID: 1, pgtype.TimestamptzOID: 8,
 }
 
-// execute sends the rows of a statement. If most is not zero, it limits the number of rows.
-func (c *session) execute(ctx context.Context, p *portal, most int) error {
+// execute sends the rows of a statement. A maxRows of zero means no limit.
+func (c *session) execute(ctx context.Context, p *portal, maxRows int) error {
 	if p.tag == "" {
 		c.client.Send(&pgproto3.EmptyQueryResponse{})
 		return nil
@@ -152,18 +152,18 @@ func (c *session) execute(ctx context.Context, p *portal, most int) error {
 		}
 		p.rows, p.ran = rows, true
 	}
-	now := p.rows
-	if most > 0 && most < len(now) {
-		now = now[:most]
+	batch := p.rows
+	if maxRows > 0 && maxRows < len(batch) {
+		batch = batch[:maxRows]
 	}
-	for _, row := range now {
+	for _, row := range batch {
 		values, err := c.encodeRow(p.columnsOf(), p.formats, row)
 		if err != nil {
 			return err
 		}
 		c.client.Send(&pgproto3.DataRow{Values: values})
 	}
-	if p.rows = p.rows[len(now):]; len(p.rows) > 0 {
+	if p.rows = p.rows[len(batch):]; len(p.rows) > 0 {
 		c.client.Send(&pgproto3.PortalSuspended{})
 		return c.flush()
 	}

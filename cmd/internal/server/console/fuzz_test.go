@@ -16,19 +16,19 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// clientOf is a connection whose client has already sent everything, and reads every response.
-type clientOf struct {
+// replayConn is a connection that replays a client's input and records the responses.
+type replayConn struct {
 	io.Reader
-	answers bytes.Buffer
+	responses bytes.Buffer
 }
 
-func (c *clientOf) Write(p []byte) (int, error)      { return c.answers.Write(p) }
-func (c *clientOf) Close() error                     { return nil }
-func (c *clientOf) LocalAddr() net.Addr              { return nil }
-func (c *clientOf) RemoteAddr() net.Addr             { return nil }
-func (c *clientOf) SetDeadline(time.Time) error      { return nil }
-func (c *clientOf) SetReadDeadline(time.Time) error  { return nil }
-func (c *clientOf) SetWriteDeadline(time.Time) error { return nil }
+func (c *replayConn) Write(p []byte) (int, error)      { return c.responses.Write(p) }
+func (c *replayConn) Close() error                     { return nil }
+func (c *replayConn) LocalAddr() net.Addr              { return nil }
+func (c *replayConn) RemoteAddr() net.Addr             { return nil }
+func (c *replayConn) SetDeadline(time.Time) error      { return nil }
+func (c *replayConn) SetReadDeadline(time.Time) error  { return nil }
+func (c *replayConn) SetWriteDeadline(time.Time) error { return nil }
 
 // FuzzSession sends arbitrary bytes to a session. ramd must survive, and its responses must be valid protocol messages
 // that are not much longer than the input.
@@ -54,12 +54,12 @@ func FuzzSession(f *testing.F) {
 	seed(&pgproto3.Query{String: "BEGIN; SET client_encoding TO 'LATIN1'"}, &pgproto3.CopyData{Data: []byte("x")}, &pgproto3.Sync{})
 	f.Add([]byte{0, 0, 0, 8, 4, 210, 22, 47, 0, 0, 0, 9, 0, 3, 39, 15, 0}) // SSL, then version 3.9999 without parameters
 	f.Fuzz(func(t *testing.T, sent []byte) {
-		conn := &clientOf{Reader: bytes.NewReader(sent)}
-		(&Server{}).serve(context.Background(), conn, nobody{})
-		if most := 4000 + 2000*len(sent); conn.answers.Len() > most {
-			t.Fatalf("%d bytes caused a response of %d", len(sent), conn.answers.Len())
+		conn := &replayConn{Reader: bytes.NewReader(sent)}
+		(&Server{}).serve(context.Background(), conn, downCluster{})
+		if most := 4000 + 2000*len(sent); conn.responses.Len() > most {
+			t.Fatalf("%d bytes caused a response of %d", len(sent), conn.responses.Len())
 		}
-		checkAnswers(t, conn.answers.Bytes())
+		checkResponses(t, conn.responses.Bytes())
 	})
 }
 
@@ -78,25 +78,25 @@ func FuzzLogIn(f *testing.F) {
 	}
 	f.Add([]byte{0, 0, 0, 8, 4, 210, 22, 47, 22, 3, 1})
 	n := Network{
-		Encrypt: func(net.Conn) (net.Conn, error) { return nil, errNobody },
-		Cluster: func(context.Context, net.Conn, string) (Cluster, error) { return nil, errNobody },
+		Encrypt: func(net.Conn) (net.Conn, error) { return nil, errDown },
+		Cluster: func(context.Context, net.Conn, string) (Cluster, error) { return nil, errDown },
 	}
 	f.Fuzz(func(t *testing.T, sent []byte) {
-		conn := &loopback{clientOf{Reader: bytes.NewReader(sent)}}
+		conn := &loopback{replayConn{Reader: bytes.NewReader(sent)}}
 		(&Server{}).logIn(context.Background(), conn, n.Encrypt, n.authenticate)
-		if responses := conn.answers.Bytes(); bytes.Contains(responses, []byte("server_version")) || len(responses) > 1000 {
+		if responses := conn.responses.Bytes(); bytes.Contains(responses, []byte("server_version")) || len(responses) > 1000 {
 			t.Fatalf("an unauthenticated client received %q", responses)
 		}
 	})
 }
 
 // loopback is a connection over the loopback interface.
-type loopback struct{ clientOf }
+type loopback struct{ replayConn }
 
 func (*loopback) LocalAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
 
-// checkAnswers reads the responses as a client does.
-func checkAnswers(t *testing.T, responses []byte) {
+// checkResponses parses the responses as a client would.
+func checkResponses(t *testing.T, responses []byte) {
 	responses = bytes.TrimLeft(responses, "N") // encryption was declined
 	if len(responses) > 0 && responses[0] != 'R' && responses[0] != 'v' && responses[0] != 'E' {
 		t.Fatalf("the response begins with %q", responses[:1])
@@ -112,31 +112,31 @@ func checkAnswers(t *testing.T, responses []byte) {
 	}
 }
 
-// nobody is a cluster that does not respond. Only events and HELP have rows.
-type nobody struct{}
+// downCluster is a cluster whose requests fail. Only SHOW EVENTS and HELP return rows.
+type downCluster struct{}
 
-var errNobody = errors.New("nobody is there")
+var errDown = errors.New("the cluster is down")
 
-func (nobody) Status(context.Context) (s status.Status, err error) { return s, errNobody }
+func (downCluster) Status(context.Context) (s status.Status, err error) { return s, errDown }
 
-func (nobody) Spec(context.Context) (s api.SpecResponse, err error) { return s, errNobody }
+func (downCluster) Spec(context.Context) (s api.SpecResponse, err error) { return s, errDown }
 
-func (nobody) Nodes(context.Context) ([]api.NodeInfo, error) { return nil, errNobody }
+func (downCluster) Nodes(context.Context) ([]api.NodeInfo, error) { return nil, errDown }
 
-func (nobody) Backups(context.Context, string) ([]api.BackupInfo, error) { return nil, errNobody }
+func (downCluster) Backups(context.Context, string) ([]api.BackupInfo, error) { return nil, errDown }
 
-func (nobody) Info(context.Context) (i api.Info, err error) { return i, errNobody }
+func (downCluster) Info(context.Context) (i api.Info, err error) { return i, errDown }
 
-func (nobody) Plan(context.Context, api.PlanRequest) (p api.PlanResponse, err error) {
-	return p, errNobody
+func (downCluster) Plan(context.Context, api.PlanRequest) (p api.PlanResponse, err error) {
+	return p, errDown
 }
 
-func (nobody) Apply(context.Context, api.ApplyRequest) (a api.ApplyResponse, err error) {
-	return a, errNobody
+func (downCluster) Apply(context.Context, api.ApplyRequest) (a api.ApplyResponse, err error) {
+	return a, errDown
 }
-func (nobody) Metrics(context.Context) (string, error) { return "", errNobody }
+func (downCluster) Metrics(context.Context) (string, error) { return "", errDown }
 
-func (nobody) LatestEvents(context.Context, int) (a api.EventsResponse, err error) {
+func (downCluster) LatestEvents(context.Context, int) (a api.EventsResponse, err error) {
 	return api.EventsResponse{Events: make([]state.Event, 3)}, nil
 }
 

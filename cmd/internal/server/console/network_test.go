@@ -44,7 +44,7 @@ func serveNetwork(t *testing.T, ip string) (host, port string) {
 				if token != "good" {
 					return nil, &api.Error{Status: http.StatusUnauthorized, Message: "missing or invalid token"}
 				}
-				return two{}, nil
+				return fakeCluster{}, nil
 			},
 			Changed: func(_ net.Conn, state http.ConnState) {
 				mu.Lock()
@@ -70,7 +70,7 @@ func TestNetworkClientsNeedAToken(t *testing.T) {
 	host, port := serveNetwork(t, "127.0.0.1")
 	for _, test := range []struct {
 		options string
-		code    string // of the error; empty if the client gets in
+		code    string // the SQLSTATE; empty if the login succeeds
 	}{
 		{"password=good sslmode=require", ""},
 		{"password=good sslmode=disable", ""}, // loopback traffic cannot be intercepted
@@ -89,7 +89,7 @@ func TestNetworkClientsNeedAToken(t *testing.T) {
 	}
 }
 
-func TestOtherHostsHaveToEncrypt(t *testing.T) {
+func TestRemoteClientsMustUseTLS(t *testing.T) {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
 		t.Fatal(err)
@@ -114,7 +114,7 @@ func TestOtherHostsHaveToEncrypt(t *testing.T) {
 	t.Skip("this machine has only loopback addresses")
 }
 
-// exhausted is a listener that accepts one client, and has too many open files as soon as fail is closed.
+// exhausted is a listener that accepts one client, and then returns EMFILE once fail is closed.
 type exhausted struct {
 	net.Listener
 	fail     chan struct{}
@@ -130,7 +130,7 @@ func (e *exhausted) Accept() (net.Conn, error) {
 	return e.Listener.Accept()
 }
 
-func TestSessionsDoNotKeepAFailedPortClosed(t *testing.T) {
+func TestListenerErrorClosesOpenSessions(t *testing.T) {
 	listener, err := transport.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -143,7 +143,7 @@ func TestSessionsDoNotKeepAFailedPortClosed(t *testing.T) {
 	server := console.Server{Version: "0.1", Logger: zerolog.Nop()}
 	go func() {
 		done <- server.ServeNetwork(t.Context(), failing, console.Network{
-			Cluster: func(context.Context, net.Conn, string) (console.Cluster, error) { return two{}, nil },
+			Cluster: func(context.Context, net.Conn, string) (console.Cluster, error) { return fakeCluster{}, nil },
 			Changed: func(net.Conn, http.ConnState) {},
 		})
 	}()

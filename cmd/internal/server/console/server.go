@@ -47,7 +47,7 @@ type Cluster interface {
 // Server is the console of one ramd.
 type Server struct {
 	Cluster Cluster
-	// Admins are the system users that can read the admin token anyway, and Postgres is the user that PostgreSQL runs
+	// Admins are the system users that can already read the admin token, and Postgres is the user that PostgreSQL runs
 	// as. No other user may connect.
 	Admins   []uint32
 	Postgres uint32
@@ -57,7 +57,8 @@ type Server struct {
 }
 
 const (
-	// Dir is the directory of the socket in ramd's own directory. Its path is no longer than that of PostgreSQL's socket.
+	// Dir is the socket's directory within ramd's state directory. Its path is no longer than that of PostgreSQL's
+	// socket.
 	Dir = "sql"
 	// Port is the port number in the socket's name, which is the clients' default.
 	Port = "5432"
@@ -80,14 +81,15 @@ const (
 )
 
 // Listen creates the socket below stateDir. It is owned by PostgreSQL's system user, and only that user and root can
-// open it. The caller closes the listener, which removes the socket.
+// open it. The caller closes the listener, which removes the socket. Listen returns an error if the socket cannot be
+// created or its permissions cannot be set.
 func Listen(stateDir string, user sysuser.User) (*net.UnixListener, error) {
 	dir := filepath.Join(stateDir, Dir)
 	if err := os.Mkdir(dir, 0o711); err != nil && !errors.Is(err, os.ErrExist) {
 		return nil, err
 	}
 	path := filepath.Join(dir, ".s.PGSQL."+Port)
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) { // left behind by a killed ramd
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) { // a killed ramd does not remove it
 		return nil, err
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
@@ -105,7 +107,7 @@ func Listen(stateDir string, user sysuser.User) (*net.UnixListener, error) {
 	return l, nil
 }
 
-// Serve serves clients until ctx is done. It closes the listener.
+// Serve serves clients until ctx is done, closes the listener, and returns nil. Accept errors are logged and retried.
 func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 	var sessions sync.WaitGroup
 	defer sessions.Wait()
@@ -126,16 +128,16 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 				continue
 			}
 		}
-		slots, resp := admitted, func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, s.Cluster) }
+		slots, handle := admitted, func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, s.Cluster) }
 		user, err := userOf(conn)
 		switch {
 		case err != nil || !slices.Contains(s.Admins, user) && user != s.Postgres:
-			slots, resp = rejected, rejectWith("28000", "this system user may not use ramd's console",
+			slots, handle = rejected, rejectWith("28000", "this system user may not use ramd's console",
 				"Use root, ramd's own user or that of PostgreSQL.")
 		case len(admitted) == maxSessions:
-			slots, resp = rejected, rejectWith("53300", "ramd's console has too many sessions", "Close some, or try again later.")
+			slots, handle = rejected, rejectWith("53300", "ramd's console has too many sessions", "Close some, or try again later.")
 		case !slices.Contains(s.Admins, user):
-			resp = func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, forPostgres{s.Cluster}) }
+			handle = func(ctx context.Context, conn net.Conn) { s.serve(ctx, conn, forPostgres{s.Cluster}) }
 		}
 		select {
 		case slots <- struct{}{}:
@@ -147,7 +149,7 @@ func (s *Server) Serve(ctx context.Context, l *net.UnixListener) error {
 			defer func() { <-slots }()
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { conn.Close() })()
-			resp(ctx, conn)
+			handle(ctx, conn)
 		})
 	}
 }

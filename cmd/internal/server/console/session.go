@@ -21,8 +21,8 @@ const (
 	maxPrepared = 64
 )
 
-// States of a session between statements, as in ReadyForQuery. A transaction has no meaning here, but some drivers begin one
-// for every statement.
+// States of a session between statements, as in ReadyForQuery. Transactions have no effect here, but some drivers begin
+// one for every statement.
 const (
 	idle          byte = 'I'
 	inTransaction byte = 'T'
@@ -49,8 +49,8 @@ type session struct {
 // portal is a statement that is ready to be executed.
 type portal struct {
 	statement
-	formats []int16 // of the columns
-	// rows are those that are yet to be sent, once the statement has run.
+	formats []int16 // one format code per column
+	// rows holds the unsent rows, once the statement has run.
 	rows [][]any
 	ran  bool
 }
@@ -103,7 +103,7 @@ func (c *session) serveMessages(ctx context.Context) {
 			}
 			return
 		}
-		if _, over := message.(*pgproto3.Terminate); over {
+		if _, terminates := message.(*pgproto3.Terminate); terminates {
 			return
 		}
 		c.handle(ctx, message)
@@ -115,7 +115,7 @@ func (c *session) flush() error {
 	return c.client.Flush()
 }
 
-// greet accepts a client that has logged in.
+// greet completes the startup of a client that has logged in.
 func (c *session) greet(begin startup, version string) {
 	if begin.newer || len(begin.unknown) > 0 {
 		c.client.Send(&pgproto3.NegotiateProtocolVersion{NewestMinorProtocol: pgproto3.ProtocolVersion30, UnrecognizedOptions: begin.unknown})

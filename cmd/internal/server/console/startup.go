@@ -91,7 +91,7 @@ func readFirst(conn io.Reader) (startup, uint32, error) {
 	case code == sslCode || code == gssCode:
 		return startup{}, code, nil
 	case code == cancelCode:
-		return startup{}, 0, errNoSession // no statement takes long
+		return startup{}, 0, errNoSession // statements are too short to need canceling
 	case code>>16 != protocolMajor:
 		return startup{}, 0, fmt.Errorf("unsupported frontend protocol %d.%d: server supports 3.0", code>>16, code&0xffff)
 	}

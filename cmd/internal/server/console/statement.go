@@ -136,7 +136,7 @@ func parseShow(name string, words []string) (statement, error) {
 
 var encodingName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,32}$`)
 
-// parseSet accepts the settings that drivers make when they connect. Only client_encoding has a meaning here.
+// parseSet accepts the SET commands that drivers send when they connect. Only client_encoding has an effect.
 func parseSet(words []string) (statement, error) {
 	s := statement{tag: "SET"}
 	if len(words) > 0 && slices.Contains([]string{"SESSION", "LOCAL"}, strings.ToUpper(words[0])) {

@@ -135,9 +135,9 @@ func clusterRow(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 		}
 	}
 	return [][]any{{
-		s.Cluster, info.Node, idOf(current.Spec, info.Node), string(role), known(s.Primary), idOf(current.Spec, s.Primary), int64(s.Term),
+		s.Cluster, info.Node, idOf(current.Spec, info.Node), string(role), nullIfZero(s.Primary), idOf(current.Spec, s.Primary), int64(s.Term),
 		int64(s.Timeline), int64(s.Revision), int64(len(s.Nodes)), len(s.Problems()) == 0, s.Converged, s.Paused,
-		known(s.Raft.Leader), s.Raft.HasQuorum,
+		nullIfZero(s.Raft.Leader), s.Raft.HasQuorum,
 	}}, nil
 }
 
@@ -166,9 +166,9 @@ func nodeRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error) {
 	}
 	for _, n := range s.Nodes {
 		rows = append(rows, []any{
-			idOf(current.Spec, n.Name), n.Name, string(n.Role), string(n.State), n.Healthy, n.Host, known(int64(n.Port)), known(int64(n.Timeline)),
-			known(n.LSN), lagOf(n, n.LagBytes), lagOf(n, n.ReplayLagBytes), known(n.Sync), known(n.Zone),
-			notNegative(n.LastSeen), n.PendingRestart, known(n.Reason),
+			idOf(current.Spec, n.Name), n.Name, string(n.Role), string(n.State), n.Healthy, n.Host, nullIfZero(int64(n.Port)), nullIfZero(int64(n.Timeline)),
+			nullIfZero(n.LSN), lagOf(n, n.LagBytes), lagOf(n, n.ReplayLagBytes), nullIfZero(n.Sync), nullIfZero(n.Zone),
+			notNegative(n.LastSeen), n.PendingRestart, nullIfZero(n.Reason),
 		})
 	}
 	return rows, nil
@@ -186,8 +186,8 @@ func replicationRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err e
 		server := n.Report.Server
 		receiver := cmp.Or(server.Receiver, &pg.WALReceiver{Status: "stopped"})
 		rows = append(rows, []any{
-			n.Name, receiver.Status, known(receiver.Host), known(int64(receiver.Port)), known(n.LSN), position(server.ReplayLSN),
-			lagOf(n.NodeStatus, n.LagBytes), lagOf(n.NodeStatus, n.ReplayLagBytes), known(n.Sync), server.ReplayPaused,
+			n.Name, receiver.Status, nullIfZero(receiver.Host), nullIfZero(int64(receiver.Port)), nullIfZero(n.LSN), position(server.ReplayLSN),
+			lagOf(n.NodeStatus, n.LagBytes), lagOf(n.NodeStatus, n.ReplayLagBytes), nullIfZero(n.Sync), server.ReplayPaused,
 		})
 	}
 	return rows, nil
@@ -199,7 +199,7 @@ func eventRows(ctx context.Context, c Cluster, limit int) (rows [][]any, err err
 		return nil, err
 	}
 	for _, e := range resp.Events {
-		rows = append(rows, []any{int64(e.Seq), e.At, string(e.Severity), string(e.Kind), known(e.Node), e.Message, known(e.Reason)})
+		rows = append(rows, []any{int64(e.Seq), e.At, string(e.Severity), string(e.Kind), nullIfZero(e.Node), e.Message, nullIfZero(e.Reason)})
 	}
 	return rows, nil
 }
@@ -211,8 +211,8 @@ func backupRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error)
 	}
 	for _, b := range backups {
 		rows = append(rows, []any{
-			b.Repository, b.ID, known(b.Name), known(b.Node), at(b.Started), at(b.Finished), int64(b.Size), int64(b.Stored),
-			int64(b.Timeline), b.Useful(), at(b.VerifiedAt), known(b.Invalid),
+			b.Repository, b.ID, nullIfZero(b.Name), nullIfZero(b.Node), at(b.Started), at(b.Finished), int64(b.Size), int64(b.Stored),
+			int64(b.Timeline), b.Useful(), at(b.VerifiedAt), nullIfZero(b.Invalid),
 		})
 	}
 	return rows, nil
@@ -225,16 +225,16 @@ func metricRows(ctx context.Context, c Cluster, _ int) (rows [][]any, err error)
 	}
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
-		space := strings.LastIndexByte(line, ' ') // a label may have spaces
+		space := strings.LastIndexByte(line, ' ') // label values may contain spaces
 		if strings.HasPrefix(line, "#") || space < 0 {
 			continue
 		}
 		value, err := strconv.ParseFloat(line[space+1:], 64)
 		if err != nil || math.IsNaN(value) || math.IsInf(value, 0) {
-			continue // JSON has no such number
+			continue // JSON cannot represent it
 		}
 		name, labels, _ := strings.Cut(line[:space], "{")
-		rows = append(rows, []any{name, known(strings.TrimSuffix(labels, "}")), value})
+		rows = append(rows, []any{name, nullIfZero(strings.TrimSuffix(labels, "}")), value})
 	}
 	return rows, nil
 }
@@ -244,8 +244,8 @@ func versionRow(ctx context.Context, c Cluster, _ int) ([][]any, error) {
 	return [][]any{{info.Node, info.Version, at(info.Started)}}, err
 }
 
-// known returns v, or NULL for the zero value, which means unknown or absent.
-func known[T comparable](v T) any {
+// nullIfZero returns v, or NULL for the zero value, which means unknown or absent.
+func nullIfZero[T comparable](v T) any {
 	var zero T
 	if v == zero {
 		return nil

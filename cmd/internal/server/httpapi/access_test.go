@@ -13,19 +13,19 @@ import (
 	"github.com/ramhq/ram/reconcile/access"
 )
 
-// ask sends a request with a token to a server whose backend accepts everything.
-func ask(t *testing.T, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
+// send sends a request with a token to a server whose backend accepts everything.
+func send(t *testing.T, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
 	t.Helper()
-	return askBy(t, "", r, token)
+	return sendTo(t, "", r, token)
 }
 
-// askBy is like ask, with the given URL prefix.
-func askBy(t *testing.T, server string, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
+// sendTo is like send, with the given URL prefix.
+func sendTo(t *testing.T, server string, r api.Route, token string) (called []string, audit []api.AuditEntry, status int, message string) {
 	t.Helper()
 	b, rest := &methods{}, &recorder{}
 	request := httptest.NewRequest(r.Method, server+api.Prefix+pathExample(r), nil)
 	if token != "" {
-		request.Header.Set("Authorization", "Bearer "+token+".authority")
+		request.Header.Set("Authorization", "Bearer "+token+".ca")
 	}
 	w := httptest.NewRecorder()
 	(&Server{Backend: b, Access: rest, Forward: rest, Audit: rest, InClearText: inClearText}).Handler().ServeHTTP(w, request)
@@ -45,7 +45,7 @@ func TestTokensInClearTextAreRejected(t *testing.T) {
 			continue
 		}
 		for token, want := range map[string]int{"": http.StatusUnauthorized, "wrong": http.StatusUnauthorized, string(access.Admin): http.StatusForbidden} {
-			called, audit, status, message := askBy(t, "http://10.0.0.11:8080", r, token)
+			called, audit, status, message := sendTo(t, "http://10.0.0.11:8080", r, token)
 			if status != want || len(called) > 0 || len(audit) != 1 {
 				t.Errorf("%s %s with the token %q: HTTP %d, calls %q, audit log %+v", r.Method, r.Path, token, status, called, audit)
 			}
@@ -59,14 +59,14 @@ func TestTokensInClearTextAreRejected(t *testing.T) {
 func TestEachRouteRequiresItsRole(t *testing.T) {
 	for _, r := range api.Routes {
 		if r.Role == api.Public {
-			if called, audit, status, _ := ask(t, r, ""); status != http.StatusOK || len(called) != 1 || len(audit) > 0 {
+			if called, audit, status, _ := send(t, r, ""); status != http.StatusOK || len(called) != 1 || len(audit) > 0 {
 				t.Errorf("%s %s without a token: HTTP %d, calls %q, audit log %+v", r.Method, r.Path, status, called, audit)
 			}
 			continue
 		}
 		for i, role := range access.Roles() {
 			enough := i >= slices.Index(access.Roles(), r.Role)
-			called, audit, status, message := ask(t, r, string(role))
+			called, audit, status, message := send(t, r, string(role))
 			switch {
 			case enough && (status != http.StatusOK || len(called) != 1):
 				t.Errorf("%s %s as %s: HTTP %d, %s", r.Method, r.Path, role, status, message)
@@ -80,7 +80,7 @@ func TestEachRouteRequiresItsRole(t *testing.T) {
 			}
 		}
 		for token, who := range map[string]string{"": unauthenticated, "wrong": unauthenticated, "expired": "ci"} {
-			called, audit, status, _ := ask(t, r, token)
+			called, audit, status, _ := send(t, r, token)
 			if status != http.StatusUnauthorized || len(called) > 0 || len(audit) != 1 || audit[0].Who != who {
 				t.Errorf("%s %s with the token %q: HTTP %d, calls %q, audit log %+v", r.Method, r.Path, token, status, called, audit)
 			}
@@ -99,7 +99,7 @@ func (b *remover) RemoveNode(_ context.Context, r api.RemoveNodeRequest) (api.No
 	return api.NodesChanged{}, nil
 }
 
-func TestARemovalBearsTheNameOfTheToken(t *testing.T) {
+func TestRemovalIsAttributedToTheToken(t *testing.T) {
 	b, rest := &remover{}, &recorder{}
 	request := httptest.NewRequest(http.MethodDelete, api.Prefix+"/cluster/remove-node?node_id=4", strings.NewReader(`{"by": "ann"}`))
 	request.Header.Set("Authorization", "Bearer "+string(access.Admin))

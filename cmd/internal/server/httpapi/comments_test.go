@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// readComments reads the comments of the types of the package in a directory, and of their fields. The keys are "Type" and
+// readComments returns the doc comments of the types and fields in a package directory. The keys are "Type" and
 // "Type.Field".
 func readComments(t *testing.T, dir string) map[string]string {
 	t.Helper()

@@ -21,35 +21,35 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// recorder is a backend that notes the requests about failover. It also replaces the other parts of a Server.
+// recorder is a backend that records failover requests. It also implements the other dependencies of a Server.
 type recorder struct {
 	api.Backend
-	asked []string
+	calls []string
 	audit []api.AuditEntry
-	// follows is true on a node that becomes the leader when a request should be forwarded.
+	// follows simulates a follower that becomes the leader just as it tries to forward a request.
 	follows bool
 }
 
 func (r *recorder) Preflight(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (failover.Preview, error) {
-	r.asked = append(r.asked, fmt.Sprintf("preflight %s %s %t", cause, f.To, f.AcceptLoss))
+	r.calls = append(r.calls, fmt.Sprintf("preflight %s %s %t", cause, f.To, f.AcceptLoss))
 	return failover.Preview{Kind: cause, Term: 4, To: "b", At: f.At}, nil
 }
 
 func (r *recorder) Failover(_ context.Context, cause state.FailoverKind, f api.FailoverRequest) (api.FailoverResponse, error) {
-	r.asked = append(r.asked, fmt.Sprintf("%s %s %t %s", cause, f.To, f.AcceptLoss, f.By))
+	r.calls = append(r.calls, fmt.Sprintf("%s %s %t %s", cause, f.To, f.AcceptLoss, f.By))
 	if f.Term != nil && *f.Term != 4 {
-		return api.FailoverResponse{}, api.Errorf(http.StatusConflict, "term %d is over", *f.Term)
+		return api.FailoverResponse{}, api.Errorf(http.StatusConflict, "term %d has ended", *f.Term)
 	}
 	return api.FailoverResponse{Term: 5, OldPrimary: "a", Target: "b", Event: 40}, nil
 }
 
 func (r *recorder) CancelSwitchover(_ context.Context, c api.CancelSwitchoverRequest) (api.CancelSwitchoverResponse, error) {
-	r.asked = append(r.asked, "cancel "+c.By)
+	r.calls = append(r.calls, "cancel "+c.By)
 	return api.CancelSwitchoverResponse{Scheduled: state.ScheduledSwitchover{By: "bob"}}, nil
 }
 
 func (r *recorder) Decision(_ context.Context, event uint64) (api.DecisionResponse, error) {
-	r.asked = append(r.asked, fmt.Sprintf("verdict %d", event))
+	r.calls = append(r.calls, fmt.Sprintf("decision %d", event))
 	return api.DecisionResponse{DecisionRecord: state.DecisionRecord{Event: 41, Decision: state.Decision{Chosen: "b"}}, Began: &state.Event{Seq: 40}}, nil
 }
 
@@ -111,8 +111,8 @@ func TestFailoverOverTheNetwork(t *testing.T) {
 	if _, err := client.Decision(ctx, 41); err != nil {
 		t.Error(err)
 	}
-	want := []string{"preflight failover b true", "switchover b false admin.token (ann)", "preflight switchover  false", "cancel admin.token (ann)", "verdict 0", "verdict 41"}
-	if diff := cmp.Diff(want, r.asked); diff != "" {
+	want := []string{"preflight failover b true", "switchover b false admin.token (ann)", "preflight switchover  false", "cancel admin.token (ann)", "decision 0", "decision 41"}
+	if diff := cmp.Diff(want, r.calls); diff != "" {
 		t.Error(diff)
 	}
 	if len(r.audit) != 2 || r.audit[1].Path != api.Prefix+"/switchover/cancel" || r.audit[0].Path != api.Prefix+"/switchover" || r.audit[0].Status != http.StatusOK || r.audit[0].Who != "admin.token" || r.audit[0].By != "ann" {
@@ -123,8 +123,8 @@ func TestFailoverOverTheNetwork(t *testing.T) {
 func TestNewLeaderServesTheRequestItself(t *testing.T) {
 	r, _, client := serve(t)
 	r.follows = true
-	if _, err := client.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); err != nil || len(r.asked) != 1 {
-		t.Errorf("requests %q, %v", r.asked, err)
+	if _, err := client.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); err != nil || len(r.calls) != 1 {
+		t.Errorf("requests %q, %v", r.calls, err)
 	}
 }
 
@@ -132,19 +132,19 @@ func TestInvalidFailoverRequestsAreRejected(t *testing.T) {
 	for _, rule := range []struct {
 		name, method, path, body string
 		status                   int
-		says                     string
-		asked                    int
+		wantText                 string
+		calls                    int
 	}{
 		{"a time that is not in RFC 3339", "POST", "/switchover", `{"at":"03:00"}`, http.StatusBadRequest, "parsing time", 0},
 		{"a time of a preflight that is not in RFC 3339", "GET", "/preflight/switchover?at=03:00", "", http.StatusBadRequest, "RFC 3339", 0},
-		{"a failover at a time", "POST", "/failover", `{"at":"2026-01-31T03:00:00Z"}`, http.StatusBadRequest, "only a switchover", 0},
-		{"a loss at a time", "POST", "/switchover", `{"at":"2026-01-31T03:00:00Z","accept_data_loss":true}`, http.StatusBadRequest, "loses no data", 0},
+		{"a scheduled failover", "POST", "/failover", `{"at":"2026-01-31T03:00:00Z"}`, http.StatusBadRequest, "only a switchover", 0},
+		{"a scheduled switchover with data loss", "POST", "/switchover", `{"at":"2026-01-31T03:00:00Z","accept_data_loss":true}`, http.StatusBadRequest, "loses no data", 0},
 		{"an unknown field", "POST", "/failover", `{"tp":"b"}`, http.StatusBadRequest, "unknown field", 0},
-		{"a term that is over", "POST", "/failover", `{"term":3}`, http.StatusConflict, "term 3 is over", 1},
+		{"an outdated term", "POST", "/failover", `{"term":3}`, http.StatusConflict, "term 3 has ended", 1},
 		{"a preflight of an unknown kind", "GET", "/preflight/restart", "", http.StatusNotFound, `unknown preflight "restart"`, 0},
 		{"an invalid Boolean", "GET", "/preflight/failover?accept_data_loss=maybe", "", http.StatusBadRequest, "true or false", 0},
-		{"an event that is no number", "GET", "/decisions/last", "", http.StatusBadRequest, "or latest", 0},
-		{"event zero, which never was", "GET", "/decisions/0", "", http.StatusBadRequest, "or latest", 0},
+		{"an event that is not a number", "GET", "/decisions/last", "", http.StatusBadRequest, "or latest", 0},
+		{"event zero", "GET", "/decisions/0", "", http.StatusBadRequest, "or latest", 0},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
 			r, s, _ := serve(t)
@@ -162,8 +162,8 @@ func TestInvalidFailoverRequestsAreRejected(t *testing.T) {
 			if err := json.NewDecoder(response.Body).Decode(&envelope); err != nil {
 				t.Fatal(err)
 			}
-			if response.StatusCode != rule.status || !strings.Contains(envelope.Message, rule.says) || len(r.asked) != rule.asked {
-				t.Errorf("HTTP %d: %s; requests %q", response.StatusCode, envelope.Message, r.asked)
+			if response.StatusCode != rule.status || !strings.Contains(envelope.Message, rule.wantText) || len(r.calls) != rule.calls {
+				t.Errorf("HTTP %d: %s; requests %q", response.StatusCode, envelope.Message, r.calls)
 			}
 		})
 	}
@@ -200,8 +200,8 @@ func TestFailoverNeedsAToken(t *testing.T) {
 			t.Fatal(err)
 		}
 		response.Body.Close()
-		if response.StatusCode != http.StatusUnauthorized || len(r.asked) != 0 {
-			t.Errorf("%s: HTTP %d, requests %q", call, response.StatusCode, r.asked)
+		if response.StatusCode != http.StatusUnauthorized || len(r.calls) != 0 {
+			t.Errorf("%s: HTTP %d, requests %q", call, response.StatusCode, r.calls)
 		}
 	}
 }

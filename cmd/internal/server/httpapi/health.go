@@ -42,8 +42,7 @@ type healthCheck struct {
 // primaryPaths are the paths by which load balancers find the primary.
 const primaryPaths = "/{$} /primary /leader /read-write /master"
 
-// healthChecks has the paths of Patroni's health checks, so that load balancers can keep their
-// configuration.
+// healthChecks has the same paths as Patroni's health checks, so that load balancers can keep their configuration.
 var healthChecks = []healthCheck{
 	{primaryPaths, LocalState.isPrimary, false, "The node is the primary."},
 	{"/replica /standby", LocalState.isStandby, true, "The node is a standby."},
@@ -64,8 +63,7 @@ var healthChecks = []healthCheck{
 	{"/liveness", func(LocalState) bool { return true }, false, "Always, while ramd is running."},
 }
 
-// addHealthChecks adds the health checks, which need no token. HAProxy sends OPTIONS unless it is
-// configured otherwise.
+// addHealthChecks adds the health checks, which need no token. HAProxy sends OPTIONS by default.
 func (s *Server) addHealthChecks(mux *http.ServeMux) {
 	for _, check := range healthChecks {
 		for path := range strings.FieldsSeq(check.paths) {

@@ -22,7 +22,7 @@ func TestHealthChecksMatchPatroni(t *testing.T) {
 	witness := LocalState{Health: api.Health{Role: state.RoleWitness}}
 	for _, test := range []struct {
 		paths string
-		want  string // of the primary, a standby in the sync set that streams, another one, one with the tag noloadbalance, a stopped node, a witness
+		want  string // statuses for the nodes above, in that order
 	}{
 		{"/ /primary /leader /read-write /master", "200 503 503 503 503 503"},
 		{"/replica /standby", "503 200 200 503 503 503"},
@@ -58,7 +58,7 @@ func TestHealthChecksMatchPatroni(t *testing.T) {
 }
 
 // A load balancer would close all sessions of a primary that it considers down.
-func TestAFullDiskIsUnhealthyAndLeavesAPrimaryItsSessions(t *testing.T) {
+func TestFullDiskFailsOnlyTheHealthEndpoint(t *testing.T) {
 	for path, want := range map[string]int{"/health": http.StatusServiceUnavailable, "/primary": http.StatusOK, "/read-only": http.StatusOK, "/readiness": http.StatusOK} {
 		w := httptest.NewRecorder()
 		full := LocalState{Health: api.Health{Role: state.RolePrimary, Running: true, Reason: "only 1 MB free"}}

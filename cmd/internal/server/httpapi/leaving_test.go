@@ -17,7 +17,7 @@ import (
 type leaving struct {
 	*recorder
 	leads     bool
-	hasLeader bool // afterwards
+	hasLeader bool // whether another node becomes the leader
 }
 
 func (l *leaving) Leads() bool { return l.leads }
@@ -33,7 +33,7 @@ func (l *leaving) Forward(w http.ResponseWriter, _ *http.Request) bool {
 
 func (l *leaving) Status(context.Context) (status.Status, error) {
 	l.leads = false
-	return status.Status{Cluster: "seen by a node that knows nothing"}, nil
+	return status.Status{Cluster: "the local view"}, nil
 }
 
 func (l *leaving) Nodes(context.Context) ([]api.NodeInfo, error) {
@@ -64,14 +64,14 @@ func TestAPreviousLeaderReturnsNoStaleResults(t *testing.T) {
 		name, method, path, body string
 		hasLeader                bool
 		status                   int
-		says                     string
+		wantText                 string
 	}{
 		{"the next leader reports the nodes", "GET", "/nodes", "", true, http.StatusOK, "from the next leader"},
 		{"there is no next leader", "GET", "/nodes", "", false, http.StatusMisdirectedRequest, "retry it"},
 		{"the next leader reports the status", "GET", "/status", "", true, http.StatusOK, "from the next leader"},
-		{"any node does without a leader", "GET", "/status", "", false, http.StatusOK, "seen by a node that knows nothing"},
+		{"the status is served locally without a leader", "GET", "/status", "", false, http.StatusOK, "the local view"},
 		{"every node has the events", "GET", "/events?wait=1s", "", false, http.StatusOK, ""},
-		{"a plan is made again", "POST", "/plan", "{}", true, http.StatusMisdirectedRequest, "retry it"},
+		{"a plan must be retried", "POST", "/plan", "{}", true, http.StatusMisdirectedRequest, "retry it"},
 		{"an accepted spec remains accepted", "POST", "/apply", "{}", true, http.StatusOK, ""},
 		{"a rejection is discarded", "POST", "/apply", `{"base":{}}`, true, http.StatusMisdirectedRequest, "retry it"},
 	} {
@@ -82,7 +82,7 @@ func TestAPreviousLeaderReturnsNoStaleResults(t *testing.T) {
 			request.Header.Set("Content-Type", "application/json")
 			resp := httptest.NewRecorder()
 			(&Server{Backend: l, Access: l, Forward: l, Audit: l}).Handler().ServeHTTP(resp, request)
-			if resp.Code != rule.status || !strings.Contains(resp.Body.String(), rule.says) {
+			if resp.Code != rule.status || !strings.Contains(resp.Body.String(), rule.wantText) {
 				t.Errorf("HTTP %d: %s", resp.Code, resp.Body)
 			}
 		})

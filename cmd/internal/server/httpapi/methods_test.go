@@ -11,261 +11,261 @@ import (
 	"github.com/ramhq/ram/reconcile/status"
 )
 
-// methods is a backend that notes which of its methods are called.
+// methods is a backend that records which of its methods are called.
 type methods struct{ called []string }
 
-func noted[T any](m *methods, name string) (out T, err error) {
+func record[T any](m *methods, name string) (out T, err error) {
 	m.called = append(m.called, name)
 	return out, nil
 }
 
 func (m *methods) Status(_ context.Context) (status.Status, error) {
-	return noted[status.Status](m, "Status")
+	return record[status.Status](m, "Status")
 }
 
 func (m *methods) Nodes(_ context.Context) ([]api.NodeInfo, error) {
-	return noted[[]api.NodeInfo](m, "Nodes")
+	return record[[]api.NodeInfo](m, "Nodes")
 }
 
 func (m *methods) Overview(_ context.Context, _ *time.Location) (api.Overview, error) {
-	return noted[api.Overview](m, "Overview")
+	return record[api.Overview](m, "Overview")
 }
 
 func (m *methods) Preview(_ context.Context, _ api.Action, _ string) (api.PreviewResponse, error) {
-	return noted[api.PreviewResponse](m, "Preview")
+	return record[api.PreviewResponse](m, "Preview")
 }
 
 func (m *methods) Replication(_ context.Context) (status.Replication, error) {
-	return noted[status.Replication](m, "Replication")
+	return record[status.Replication](m, "Replication")
 }
 
 func (m *methods) SetReplication(_ context.Context, _ bool, _ api.ReplicationRequest) error {
-	_, err := noted[struct{}](m, "SetReplication")
+	_, err := record[struct{}](m, "SetReplication")
 	return err
 }
 
 func (m *methods) AddNode(_ context.Context, _ api.AddNodeRequest) (api.NodesChanged, error) {
-	return noted[api.NodesChanged](m, "AddNode")
+	return record[api.NodesChanged](m, "AddNode")
 }
 
 func (m *methods) RemoveNode(_ context.Context, _ api.RemoveNodeRequest) (api.NodesChanged, error) {
-	return noted[api.NodesChanged](m, "RemoveNode")
+	return record[api.NodesChanged](m, "RemoveNode")
 }
 
 func (m *methods) Plan(_ context.Context, _ api.PlanRequest) (api.PlanResponse, error) {
-	return noted[api.PlanResponse](m, "Plan")
+	return record[api.PlanResponse](m, "Plan")
 }
 
 func (m *methods) Apply(_ context.Context, _ api.ApplyRequest) (api.ApplyResponse, error) {
-	return noted[api.ApplyResponse](m, "Apply")
+	return record[api.ApplyResponse](m, "Apply")
 }
 
 func (m *methods) Observed(_ context.Context) (api.ObservedFile, error) {
-	return noted[api.ObservedFile](m, "Observed")
+	return record[api.ObservedFile](m, "Observed")
 }
 
 func (m *methods) Spec(_ context.Context) (api.SpecResponse, error) {
-	return noted[api.SpecResponse](m, "Spec")
+	return record[api.SpecResponse](m, "Spec")
 }
 
 func (m *methods) History(_ context.Context) ([]state.Revision, error) {
-	return noted[[]state.Revision](m, "History")
+	return record[[]state.Revision](m, "History")
 }
 
 func (m *methods) Revision(_ context.Context, _ uint64) (state.Revision, error) {
-	return noted[state.Revision](m, "Revision")
+	return record[state.Revision](m, "Revision")
 }
 
 func (m *methods) Events(_ context.Context, _ uint64, _ int, _ time.Duration) (api.EventsResponse, error) {
-	return noted[api.EventsResponse](m, "Events")
+	return record[api.EventsResponse](m, "Events")
 }
 
 func (m *methods) Drift(_ context.Context) ([]status.NodeDrift, error) {
-	return noted[[]status.NodeDrift](m, "Drift")
+	return record[[]status.NodeDrift](m, "Drift")
 }
 
 func (m *methods) Operations(_ context.Context) ([]state.Operation, error) {
-	return noted[[]state.Operation](m, "Operations")
+	return record[[]state.Operation](m, "Operations")
 }
 
 func (m *methods) Operation(_ context.Context, _ uint64) (api.OperationResponse, error) {
-	return noted[api.OperationResponse](m, "Operation")
+	return record[api.OperationResponse](m, "Operation")
 }
 
 func (m *methods) CancelOperation(_ context.Context, _ api.CancelOperationRequest) (state.Operation, error) {
-	return noted[state.Operation](m, "CancelOperation")
+	return record[state.Operation](m, "CancelOperation")
 }
 
 func (m *methods) RehearseUpgrade(context.Context, api.RehearseRequest) (api.RehearseResponse, error) {
-	return noted[api.RehearseResponse](m, "RehearseUpgrade")
+	return record[api.RehearseResponse](m, "RehearseUpgrade")
 }
 
 func (m *methods) FinalizeUpgrade(context.Context, api.UpgradeRequest) (api.UpgradeResponse, error) {
-	return noted[api.UpgradeResponse](m, "FinalizeUpgrade")
+	return record[api.UpgradeResponse](m, "FinalizeUpgrade")
 }
 
 func (m *methods) RollBackUpgrade(context.Context, api.UpgradeRequest) (api.UpgradeResponse, error) {
-	return noted[api.UpgradeResponse](m, "RollBackUpgrade")
+	return record[api.UpgradeResponse](m, "RollBackUpgrade")
 }
 
 func (m *methods) RetryUpgrade(context.Context, api.UpgradeRequest) (api.UpgradeResponse, error) {
-	return noted[api.UpgradeResponse](m, "RetryUpgrade")
+	return record[api.UpgradeResponse](m, "RetryUpgrade")
 }
 
 func (m *methods) UpgradeMinor(_ context.Context, _ api.MinorUpgradeRequest) (api.MinorUpgradeResponse, error) {
-	return noted[api.MinorUpgradeResponse](m, "UpgradeMinor")
+	return record[api.MinorUpgradeResponse](m, "UpgradeMinor")
 }
 
 func (m *methods) Runs(_ context.Context) ([]state.Run, error) {
-	return noted[[]state.Run](m, "Runs")
+	return record[[]state.Run](m, "Runs")
 }
 
 func (m *methods) Run(_ context.Context, _ uint64) (api.RunResponse, error) {
-	return noted[api.RunResponse](m, "Run")
+	return record[api.RunResponse](m, "Run")
 }
 
 func (m *methods) StartNodeAction(_ context.Context, _ state.Trigger, _ api.NodesRequest) (api.RunStarted, error) {
-	return noted[api.RunStarted](m, "StartNodeAction")
+	return record[api.RunStarted](m, "StartNodeAction")
 }
 
 func (m *methods) Clean(_ context.Context, _ api.CleanRequest) (api.CleanResponse, error) {
-	return noted[api.CleanResponse](m, "Clean")
+	return record[api.CleanResponse](m, "Clean")
 }
 
 func (m *methods) RotateSecrets(_ context.Context, _ api.RotateSecretsRequest) (api.RotationStarted, error) {
-	return noted[api.RotationStarted](m, "RotateSecrets")
+	return record[api.RotationStarted](m, "RotateSecrets")
 }
 
 func (m *methods) Resume(_ context.Context, _ api.ResumeRequest) error {
-	_, err := noted[struct{}](m, "Resume")
+	_, err := record[struct{}](m, "Resume")
 	return err
 }
 
 func (m *methods) Pause(_ context.Context, _ api.PauseRequest) error {
-	_, err := noted[struct{}](m, "Pause")
+	_, err := record[struct{}](m, "Pause")
 	return err
 }
 
 func (m *methods) Credentials(_ context.Context) (api.Credentials, error) {
-	return noted[api.Credentials](m, "Credentials")
+	return record[api.Credentials](m, "Credentials")
 }
 
 func (m *methods) Preflight(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (failover.Preview, error) {
-	return noted[failover.Preview](m, "Preflight")
+	return record[failover.Preview](m, "Preflight")
 }
 
 func (m *methods) Failover(_ context.Context, _ state.FailoverKind, _ api.FailoverRequest) (api.FailoverResponse, error) {
-	return noted[api.FailoverResponse](m, "Failover")
+	return record[api.FailoverResponse](m, "Failover")
 }
 
 func (m *methods) CancelSwitchover(_ context.Context, _ api.CancelSwitchoverRequest) (api.CancelSwitchoverResponse, error) {
-	return noted[api.CancelSwitchoverResponse](m, "CancelSwitchover")
+	return record[api.CancelSwitchoverResponse](m, "CancelSwitchover")
 }
 
 func (m *methods) Decision(_ context.Context, _ uint64) (api.DecisionResponse, error) {
-	return noted[api.DecisionResponse](m, "Decision")
+	return record[api.DecisionResponse](m, "Decision")
 }
 
 func (m *methods) Backups(_ context.Context, _ string) ([]api.BackupInfo, error) {
-	return noted[[]api.BackupInfo](m, "Backups")
+	return record[[]api.BackupInfo](m, "Backups")
 }
 
 func (m *methods) Backup(_ context.Context, _, _ string) (api.BackupDetail, error) {
-	return noted[api.BackupDetail](m, "Backup")
+	return record[api.BackupDetail](m, "Backup")
 }
 
 func (m *methods) CreateBackup(_ context.Context, _ api.CreateBackupRequest) (api.JobResponse, error) {
-	return noted[api.JobResponse](m, "CreateBackup")
+	return record[api.JobResponse](m, "CreateBackup")
 }
 
 func (m *methods) VerifyBackup(_ context.Context, _ api.VerifyBackupRequest) (api.JobResponse, error) {
-	return noted[api.JobResponse](m, "VerifyBackup")
+	return record[api.JobResponse](m, "VerifyBackup")
 }
 
 func (m *methods) KeepBackup(_ context.Context, _ api.KeepBackupRequest) (api.JobResponse, error) {
-	return noted[api.JobResponse](m, "KeepBackup")
+	return record[api.JobResponse](m, "KeepBackup")
 }
 
 func (m *methods) Retention(_ context.Context, _ api.RetentionRequest) ([]api.RetainedBackup, error) {
-	return noted[[]api.RetainedBackup](m, "Retention")
+	return record[[]api.RetainedBackup](m, "Retention")
 }
 
 func (m *methods) Extract(_ context.Context, _ api.ExtractRequest) (api.ExtractResponse, error) {
-	return noted[api.ExtractResponse](m, "Extract")
+	return record[api.ExtractResponse](m, "Extract")
 }
 
 func (m *methods) ReadDump(_ context.Context, _ api.DumpRequest) (api.DumpChunk, error) {
-	return noted[api.DumpChunk](m, "ReadDump")
+	return record[api.DumpChunk](m, "ReadDump")
 }
 
 func (m *methods) DeleteDump(_ context.Context, _ api.DeleteDumpRequest) error {
-	_, err := noted[struct{}](m, "DeleteDump")
+	_, err := record[struct{}](m, "DeleteDump")
 	return err
 }
 
 func (m *methods) DeleteBackups(_ context.Context, _ api.DeleteBackupsRequest) (api.JobResponse, error) {
-	return noted[api.JobResponse](m, "DeleteBackups")
+	return record[api.JobResponse](m, "DeleteBackups")
 }
 
 func (m *methods) RestorePoint(_ context.Context, _ api.RestorePointRequest) (api.JobResponse, error) {
-	return noted[api.JobResponse](m, "RestorePoint")
+	return record[api.JobResponse](m, "RestorePoint")
 }
 
 func (m *methods) CancelJob(_ context.Context, _ api.CancelJobRequest) (api.JobResponse, error) {
-	return noted[api.JobResponse](m, "CancelJob")
+	return record[api.JobResponse](m, "CancelJob")
 }
 
 func (m *methods) Restore(_ context.Context, _ api.RestoreRequest) (api.RestoreResponse, error) {
-	return noted[api.RestoreResponse](m, "Restore")
+	return record[api.RestoreResponse](m, "Restore")
 }
 
 func (m *methods) ClaimRepository(_ context.Context, _ api.ClaimRepositoryRequest) (api.ClaimRepositoryResponse, error) {
-	return noted[api.ClaimRepositoryResponse](m, "ClaimRepository")
+	return record[api.ClaimRepositoryResponse](m, "ClaimRepository")
 }
 
 func (m *methods) Jobs(_ context.Context) ([]api.JobResponse, error) {
-	return noted[[]api.JobResponse](m, "Jobs")
+	return record[[]api.JobResponse](m, "Jobs")
 }
 
 func (m *methods) Job(_ context.Context, _ uint64) (api.JobResponse, error) {
-	return noted[api.JobResponse](m, "Job")
+	return record[api.JobResponse](m, "Job")
 }
 
 func (m *methods) Tokens(_ context.Context) ([]api.TokenInfo, error) {
-	return noted[[]api.TokenInfo](m, "Tokens")
+	return record[[]api.TokenInfo](m, "Tokens")
 }
 
 func (m *methods) CreateToken(_ context.Context, _ api.CreateTokenRequest) (api.TokenResponse, error) {
-	return noted[api.TokenResponse](m, "CreateToken")
+	return record[api.TokenResponse](m, "CreateToken")
 }
 
 func (m *methods) RotateToken(_ context.Context, _ api.RotateTokenRequest) (api.TokenResponse, error) {
-	return noted[api.TokenResponse](m, "RotateToken")
+	return record[api.TokenResponse](m, "RotateToken")
 }
 
 func (m *methods) RevokeToken(_ context.Context, _ api.RevokeTokenRequest) error {
-	_, err := noted[struct{}](m, "RevokeToken")
+	_, err := record[struct{}](m, "RevokeToken")
 	return err
 }
 
 func (m *methods) AuditLog(_ context.Context, _ api.AuditRequest) (api.AuditResponse, error) {
-	return noted[api.AuditResponse](m, "AuditLog")
+	return record[api.AuditResponse](m, "AuditLog")
 }
 
 func (m *methods) TestNotify(_ context.Context, _ api.TestNotifyRequest) ([]api.NotifyTestResult, error) {
-	return noted[[]api.NotifyTestResult](m, "TestNotify")
+	return record[[]api.NotifyTestResult](m, "TestNotify")
 }
 
 func (m *methods) SetLogLevel(_ context.Context, _ api.LogLevelRequest) (api.LogLevelResponse, error) {
-	return noted[api.LogLevelResponse](m, "SetLogLevel")
+	return record[api.LogLevelResponse](m, "SetLogLevel")
 }
 
 func (m *methods) Info(_ context.Context) (api.Info, error) {
-	return noted[api.Info](m, "Info")
+	return record[api.Info](m, "Info")
 }
 
 func (m *methods) Stop(_ context.Context, _ api.StopRequest) error {
-	_, err := noted[struct{}](m, "Stop")
+	_, err := record[struct{}](m, "Stop")
 	return err
 }
 
@@ -275,37 +275,37 @@ func (m *methods) Health(_ context.Context) api.Health {
 }
 
 func (m *methods) RamdHealth(_ context.Context) (api.RamdHealth, error) {
-	return noted[api.RamdHealth](m, "RamdHealth")
+	return record[api.RamdHealth](m, "RamdHealth")
 }
 
 func (m *methods) RevisionDiff(_ context.Context, _, _ uint64) (api.RevisionDiff, error) {
-	return noted[api.RevisionDiff](m, "RevisionDiff")
+	return record[api.RevisionDiff](m, "RevisionDiff")
 }
 
 func (m *methods) Source(_ context.Context) (api.SourceResponse, error) {
-	return noted[api.SourceResponse](m, "Source")
+	return record[api.SourceResponse](m, "Source")
 }
 
 func (m *methods) CommitStatus(_ context.Context, _ string) (gitsync.CommitStatus, error) {
-	return noted[gitsync.CommitStatus](m, "CommitStatus")
+	return record[gitsync.CommitStatus](m, "CommitStatus")
 }
 
 func (m *methods) SyncSource(_ context.Context, _ api.SyncSourceRequest) error {
-	_, err := noted[struct{}](m, "SyncSource")
+	_, err := record[struct{}](m, "SyncSource")
 	return err
 }
 
 func (m *methods) SuspendSource(_ context.Context, _ api.SuspendSourceRequest) error {
-	_, err := noted[struct{}](m, "SuspendSource")
+	_, err := record[struct{}](m, "SuspendSource")
 	return err
 }
 
 func (m *methods) ResumeSource(_ context.Context, _ api.ResumeSourceRequest) error {
-	_, err := noted[struct{}](m, "ResumeSource")
+	_, err := record[struct{}](m, "ResumeSource")
 	return err
 }
 
 func (m *methods) ApproveCommit(_ context.Context, _ api.ApproveCommitRequest) error {
-	_, err := noted[struct{}](m, "ApproveCommit")
+	_, err := record[struct{}](m, "ApproveCommit")
 	return err
 }

@@ -23,7 +23,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		t.Fatal(err)
 	}
 	tooLarge := strings.Repeat(" ", api.MaxBody+1)
-	functions := map[string]string{} // of generated clients, by their names without underscores
+	functions := map[string]string{} // paths by function name in generated clients, ignoring case and underscores
 	for _, described := range requests {
 		name := strings.ToLower(strings.ReplaceAll(described.OperationID, "_", ""))
 		if other := functions[name]; other != "" {
@@ -54,7 +54,7 @@ func TestResponsesMatchOpenAPI(t *testing.T) {
 		}
 		if described.RequestBody != nil {
 			want("JSON", query(described.Method, "{}", "application/json; charset=utf-8"), http.StatusOK)
-			want("no JSON", query(described.Method, "{", "application/json"), http.StatusBadRequest)
+			want("invalid JSON", query(described.Method, "{", "application/json"), http.StatusBadRequest)
 			want("an unknown field", query(described.Method, `{"no_such_field": 1}`, "application/json"), http.StatusBadRequest)
 			want("a form", query(described.Method, "a=1", "application/x-www-form-urlencoded"), http.StatusUnsupportedMediaType)
 			want("a body that is too large", query(described.Method, tooLarge, "application/json"), http.StatusRequestEntityTooLarge)

@@ -32,7 +32,7 @@ func TestOpenAPIIsUpToDate(t *testing.T) {
 	}
 }
 
-// topics are the groups of routes in the document, with the first parts of their paths.
+// topics are the groups of routes in the document, with the first segments of their paths.
 var topics = []struct{ name, about, paths string }{
 	{"cluster", "Status, events and maintenance of the cluster and its nodes.", "status nodes overview preview events runs observed restart reload reinit clean pause resume cluster replication notify"},
 	{"node", "The ramd that receives the request.", "info stop health node log-level"},
@@ -46,7 +46,7 @@ var topics = []struct{ name, about, paths string }{
 	{"patroni", "For clients written for Patroni. They need no token.", ""},
 }
 
-// parameters are those of URLs and paths.
+// parameters describes the query and path parameters.
 var parameters = map[string]object{
 	"number":              {{"description", "The number of the revision, run, operation or job."}, {"schema", object{{"type", "integer"}, {"minimum", 0}}}, {"example", 7}},
 	"event":               {{"description", "The number of an event, or latest."}, {"schema", object{{"type", "string"}}}, {"example", "latest"}},
@@ -108,7 +108,7 @@ func openAPIDocument(t *testing.T) object {
 	}
 	for _, s := range statuses {
 		if s.code == http.StatusMethodNotAllowed {
-			continue // each method that is described exists
+			continue // the document lists only supported methods
 		}
 		responses = append(responses, member{responseName(s.code), content(s.meaning, object{{"$ref", "#/components/schemas/Error"}})})
 	}
@@ -173,14 +173,14 @@ func content(description string, schema object) object {
 	return object{{"description", description}, {"content", object{{"application/json", object{{"schema", schema}}}}}}
 }
 
-// operationID makes a name for generated clients, such as getHistoryNumber for GET /history/{number}.
+// operationID returns a name for generated clients, such as getHistoryNumber for GET /history/{number}.
 func operationID(method, path string) string {
 	id := strings.ToLower(method)
 	for _, word := range strings.FieldsFunc(path, func(r rune) bool { return strings.ContainsRune("/{}-_.", r) }) {
 		id += strings.ToUpper(word[:1]) + word[1:]
 	}
 	if path == "/standby_leader" {
-		id += "2" // beside /standby-leader
+		id += "2" // to distinguish it from /standby-leader
 	}
 	return id
 }
@@ -294,7 +294,7 @@ func (w *schemaWriter) healthCheck(path string, check healthCheck) object {
 	return append(o, member{"responses", append(responses, errorResponses(statuses)...)})
 }
 
-// layOut returns JSON in lines of readable length.
+// layOut encodes v as JSON, wrapped into lines of readable length.
 func layOut(v any, indent string) string {
 	const width = 160
 	short, err := encode(v)
@@ -324,7 +324,7 @@ func layOut(v any, indent string) string {
 
 func encodeName(name string) string { return strconv.Quote(name) + ": " }
 
-// encode returns JSON on one line, with < and > as they are.
+// encode returns v as JSON on one line, without escaping < and >.
 func encode(v any) (string, error) {
 	var b strings.Builder
 	encoder := json.NewEncoder(&b)

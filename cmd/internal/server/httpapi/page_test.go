@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/cmd/internal/server/page"
 )
 
-// askPage sends a request without a token, as if in clear text from another host if clear is set.
-func askPage(clear bool, method, path string, header http.Header) *httptest.ResponseRecorder {
+// requestPage sends a request without a token. If clear is set, it counts as a clear-text request from another host.
+func requestPage(clear bool, method, path string, header http.Header) *httptest.ResponseRecorder {
 	server := &Server{
 		Backend: &methods{}, Access: &recorder{}, Forward: &recorder{}, Audit: &recorder{},
 		Nodes:       func() []string { return []string{"10.0.0.11:8080", "10.0.0.12:8080", "[fd00::3]:8080"} },
@@ -34,7 +34,7 @@ func askPage(clear bool, method, path string, header http.Header) *httptest.Resp
 var browser = http.Header{"Accept": {"text/html,application/xhtml+xml,*/*;q=0.8"}, "User-Agent": {"Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0"}}
 
 func TestBrowsersGetThePageAndLoadBalancersTheHealth(t *testing.T) {
-	w := askPage(false, http.MethodGet, "/", browser)
+	w := requestPage(false, http.MethodGet, "/", browser)
 	if w.Code != http.StatusOK || !strings.HasPrefix(w.Header().Get("Content-Type"), "text/html") {
 		t.Errorf("browser: HTTP %d, %v", w.Code, w.Header())
 	}
@@ -46,7 +46,7 @@ func TestBrowsersGetThePageAndLoadBalancersTheHealth(t *testing.T) {
 			"Uptime-Kuma/2.0.2": "text/html,application/xhtml+xml,application/xml;q=0.9,image/webp,image/apng,*/*;q=0.8,application/signed-exchange;v=b3;q=0.9",
 			"Java/21.0.8":       "text/html, image/gif, image/jpeg, */*; q=0.2",
 		} {
-			w := askPage(true, method, "/", http.Header{"Accept": {accept}, "User-Agent": {agent}})
+			w := requestPage(true, method, "/", http.Header{"Accept": {accept}, "User-Agent": {agent}})
 			if w.Code != http.StatusServiceUnavailable || w.Header().Get("Content-Type") != "application/json" {
 				t.Errorf("%s from %q with Accept %q: HTTP %d, %v", method, agent, accept, w.Code, w.Header())
 			}
@@ -55,14 +55,14 @@ func TestBrowsersGetThePageAndLoadBalancersTheHealth(t *testing.T) {
 }
 
 func TestThePageIsNotServedInClearText(t *testing.T) {
-	w := askPage(true, http.MethodGet, "/", browser)
+	w := requestPage(true, http.MethodGet, "/", browser)
 	if w.Code != http.StatusTemporaryRedirect || w.Header().Get("Location") != "https://10.0.0.11:8080/" {
 		t.Errorf("HTTP %d, %v", w.Code, w.Header())
 	}
 }
 
-func TestThePageMayLoadNothingFromElsewhere(t *testing.T) {
-	policy := askPage(false, http.MethodGet, "/", browser).Header().Get("Content-Security-Policy")
+func TestPagePolicyForbidsOtherOrigins(t *testing.T) {
+	policy := requestPage(false, http.MethodGet, "/", browser).Header().Get("Content-Security-Policy")
 	for _, part := range []string{"default-src 'none'", "script-src 'self';", "style-src 'self';", "connect-src 'self' 10.0.0.11:8080 10.0.0.12:8080;", "frame-ancestors 'none'", "base-uri 'none'", "form-action 'none'"} {
 		if !strings.Contains(policy, part) {
 			t.Errorf("the policy %q lacks %q", policy, part)
@@ -99,7 +99,7 @@ func TestFilesOfThePage(t *testing.T) {
 				path = page.Prefix + found[2]
 			}
 			loaded[strings.TrimPrefix(path, page.Prefix)] = true
-			if w := askPage(false, http.MethodGet, path, nil); w.Code != http.StatusOK || w.Header().Get("X-Content-Type-Options") != "nosniff" {
+			if w := requestPage(false, http.MethodGet, path, nil); w.Code != http.StatusOK || w.Header().Get("X-Content-Type-Options") != "nosniff" {
 				t.Errorf("%s loads %s: HTTP %d, %v", name, path, w.Code, w.Header())
 			}
 		}
@@ -115,18 +115,18 @@ func TestFilesOfThePage(t *testing.T) {
 	if size > 50_000 {
 		t.Errorf("the page has %d bytes", size)
 	}
-	if w := askPage(false, http.MethodGet, page.Prefix+"nothing.js", nil); w.Code != http.StatusNotFound {
+	if w := requestPage(false, http.MethodGet, page.Prefix+"nothing.js", nil); w.Code != http.StatusNotFound {
 		t.Errorf("a file that does not exist: HTTP %d", w.Code)
 	}
 }
 
 // The page of one node switches to another when its own fails. No other site can read a response.
 func TestCORSAllowsOnlyNodes(t *testing.T) {
-	for origin, may := range map[string]bool{"https://10.0.0.12:8080": true, "http://10.0.0.12:8080": true, "https://10.0.0.12": false, "https://example.com": false, "null": false} {
+	for origin, allowed := range map[string]bool{"https://10.0.0.12:8080": true, "http://10.0.0.12:8080": true, "https://10.0.0.12": false, "https://example.com": false, "null": false} {
 		requested := http.Header{"Origin": {origin}, "Access-Control-Request-Method": {"GET"}, "Authorization": {"Bearer viewer"}}
 		for _, method := range []string{http.MethodGet, http.MethodOptions} {
-			w := askPage(false, method, api.Prefix+"/status", requested)
-			if got := w.Header().Get("Access-Control-Allow-Origin"); (got == origin) != may || !may && got != "" {
+			w := requestPage(false, method, api.Prefix+"/status", requested)
+			if got := w.Header().Get("Access-Control-Allow-Origin"); (got == origin) != allowed || !allowed && got != "" {
 				t.Errorf("%s from %s: Access-Control-Allow-Origin is %q", method, origin, got)
 			}
 			if w.Header().Get("Access-Control-Allow-Credentials") != "" {
@@ -139,7 +139,7 @@ func TestCORSAllowsOnlyNodes(t *testing.T) {
 // The CORS preflight must fail: once the token has been sent, it is too late to reject it.
 func TestNoPageMaySendATokenInClearText(t *testing.T) {
 	requested := http.Header{"Origin": {"http://10.0.0.12:8080"}, "Access-Control-Request-Method": {"GET"}, "Access-Control-Request-Headers": {"authorization"}}
-	w := askPage(true, http.MethodOptions, api.Prefix+"/status", requested)
+	w := requestPage(true, http.MethodOptions, api.Prefix+"/status", requested)
 	for name := range w.Header() {
 		if strings.HasPrefix(name, "Access-Control-") {
 			t.Errorf("%s: %s", name, w.Header().Get(name))

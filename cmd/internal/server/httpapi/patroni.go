@@ -30,7 +30,7 @@ var patroniPaths = []patroniPath{
 	{"/config", api.ThisNode, describeConfig, patroni.Config{}, "The revision of the current spec, and its public settings."},
 }
 
-// IsPatroniPath reports whether a path is one of Patroni's that are not health checks.
+// IsPatroniPath reports whether path is a Patroni endpoint other than a health check.
 func IsPatroniPath(path string) bool {
 	for _, p := range patroniPaths {
 		if p.path == path {

@@ -52,7 +52,7 @@ the spec. An admin can also change the spec, restore, delete and manage tokens. 
 
 `
 
-// statuses are those of errors.
+// statuses describes the HTTP statuses of errors.
 var statuses = []struct {
 	code    int
 	meaning string
@@ -133,10 +133,10 @@ func reference(t *testing.T) string {
 	return b.String()
 }
 
-// typeWriter names types as they are in JSON, and describes those of this package.
+// typeWriter names Go types by their JSON representation, and describes the types of package api.
 type typeWriter struct {
 	comments map[string]string // by "Type" and "Type.Field"
-	types    []reflect.Type    // of this package, in order of their first use
+	types    []reflect.Type    // those of package api, in order of first use
 }
 
 func (w *typeWriter) name(t reflect.Type) string {

@@ -102,7 +102,7 @@ func TestTheErrorArrivesWhenABodyIsRejected(t *testing.T) {
 	}
 }
 
-// pathExample is a path that the pattern of a route matches.
+// pathExample returns a path that matches the pattern of a route.
 func pathExample(r api.Route) string {
 	return strings.NewReplacer("{number}", "7", "{event}", "7", "{id}", "latest", "{cause}", "failover", "{action}", "restart").Replace(r.Path)
 }

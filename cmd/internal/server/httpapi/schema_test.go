@@ -14,10 +14,11 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// schemaWriter writes Go types as JSON Schema, as OpenAPI has it. Structs with a name become components, which others refer to.
+// schemaWriter converts Go types to OpenAPI's JSON Schema. Named structs become components, which other schemas refer
+// to.
 type schemaWriter struct {
 	t          *testing.T
-	comments   map[string]map[string]string // by the path of the package
+	comments   map[string]map[string]string // by import path
 	components object
 	known      map[string]reflect.Type
 }
@@ -65,8 +66,8 @@ func (w *schemaWriter) of(t reflect.Type) object {
 	return nil
 }
 
-// component returns the name of a type's component, and adds it if it is new. Types of other packages have the name of their
-// package before their own.
+// component returns the name of a type's component, and adds the component if it is new. The names of types outside
+// package api are prefixed with their package name.
 func (w *schemaWriter) component(t reflect.Type) string {
 	name := t.Name()
 	if pkg := path.Base(t.PkgPath()); t.PkgPath() != ownPackage && !strings.EqualFold(pkg, name) {
@@ -94,7 +95,8 @@ func (w *schemaWriter) structure(t reflect.Type) object {
 	return append(schema, member{"properties", properties})
 }
 
-// fields returns the properties of a struct, with those of its embedded structs. Those of an embedded pointer can all be missing.
+// fields returns the properties of a struct, including those of embedded structs. Those of an embedded pointer are
+// optional.
 func (w *schemaWriter) fields(t reflect.Type) (properties object, required []string) {
 	for i := range t.NumField() {
 		f := t.Field(i)
@@ -130,7 +132,7 @@ func (w *schemaWriter) fields(t reflect.Type) (properties object, required []str
 	return properties, required
 }
 
-// orNull adds null to the schema of a field if Go writes its zero value so.
+// orNull adds null to the schema of a field whose zero value is encoded as null.
 func orNull(t reflect.Type, schema object) object {
 	switch {
 	case t.Kind() != reflect.Pointer && t.Kind() != reflect.Slice && t.Kind() != reflect.Map:
@@ -143,7 +145,7 @@ func orNull(t reflect.Type, schema object) object {
 	return schema
 }
 
-// ownPackage is the import path of package api, and module that of the module.
+// ownPackage is the import path of package api, and module is the module path.
 var (
 	ownPackage = reflect.TypeFor[api.Envelope]().PkgPath()
 	module     = strings.TrimSuffix(ownPackage, "/cmd/internal/api")

@@ -115,7 +115,7 @@ func (s *Server) execute(route api.Route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var data any
 		var err error
-		if route.Role != api.Public { // monitors add parameters of their own to health checks
+		if route.Role != api.Public { // monitoring systems add their own parameters to health checks
 			err = route.CheckQuery(r)
 		}
 		led := route.ServedBy == api.Leader && route.Path != api.EventsPath || route.ServedBy == api.PreferLeader && s.Forward.StillLeads()
@@ -137,9 +137,9 @@ func (s *Server) execute(route api.Route) http.Handler {
 	})
 }
 
-// resultAfterLeadershipLoss returns the result of a request during which this node lost leadership; err is nil if the request
-// succeeded. A previous leader has no observations, so its reads and rejections may be wrong. Only events are available
-// on every node.
+// resultAfterLeadershipLoss returns the result of a request during which this node lost leadership; err is nil if the
+// request succeeded. A previous leader has no observations, so its reads and rejections may be wrong. Only events are
+// available on every node.
 func resultAfterLeadershipLoss(r api.Route, err error) error {
 	status := api.HTTPStatus(err)
 	isReading := r.ServedBy == api.Leader && r.Role == api.Viewer
@@ -149,8 +149,8 @@ func resultAfterLeadershipLoss(r api.Route, err error) error {
 	return err
 }
 
-// preferLeader forwards requests to the leader, and passes them to next if this node is the leader
-// or if there is none.
+// preferLeader forwards requests to the leader. It passes them to next if this node is the leader or there is no
+// leader.
 func (s *Server) preferLeader(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.Forward.Leads() || !s.Forward.Forward(w, r) {

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// streamKeepAlive is the longest silence on a stream. Proxies close idle connections, often after a minute.
+	// streamKeepAlive is the longest idle time on a stream. Proxies close idle connections, often after a minute.
 	streamKeepAlive = 15 * time.Second
 	// streamWriteTimeout bounds a write to a client. A disconnected client resumes from its last event.
 	streamWriteTimeout = 30 * time.Second

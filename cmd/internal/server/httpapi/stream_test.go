@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// feed is a backend with one event at the beginning, and another one after each minute.
+// feed is a backend that has one event initially, and adds one every minute.
 type feed struct {
 	recorder
 	began time.Time
@@ -103,8 +103,8 @@ func TestStreamOfEvents(t *testing.T) {
 	}
 }
 
-// Another site could have a browser send the cookie with any request.
-func TestCookieOpensNothingButTheStream(t *testing.T) {
+// Another site could make a browser send the cookie with any request.
+func TestCookieAuthenticatesOnlyTheStream(t *testing.T) {
 	for _, request := range []string{"GET /api/v1/events", "GET /api/v1/status", "POST /api/v1/pause"} {
 		method, path, _ := strings.Cut(request, " ")
 		r := httptest.NewRequestWithContext(t.Context(), method, path, nil)

@@ -10,7 +10,7 @@ import (
 // Node is the local state of a ramd and its host. The zero Node describes a ramd that belongs to no cluster.
 type Node struct {
 	Now time.Time
-	// Member, Leads and HasQuorum describe this node's place in the Raft group. Applied is the index of the last entry
+	// Member, Leads and HasQuorum describe this node's state in the Raft group. Applied is the index of the last entry
 	// that this node has applied.
 	Member, Leads, HasQuorum bool
 	Applied                  uint64

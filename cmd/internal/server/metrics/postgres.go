@@ -11,10 +11,10 @@ import (
 )
 
 // AddStatistics adds PostgreSQL's statistics under ramd's names and under those of postgres_exporter
-// (https://github.com/prometheus-community/postgres_exporter), which existing dashboards and alerts use. own has the
-// labels cluster and node.
+// (https://github.com/prometheus-community/postgres_exporter), which existing dashboards and alerts use. The set own
+// has the labels cluster and node.
 //
-// Without statistics it adds only pg_up, which alerts compare with 0.
+// If statistics is empty, only pg_up is added, so that alerts can still detect a stopped server.
 func AddStatistics(page *Page, own Set, s pg.Server, statistics []instance.Statistic) {
 	if s.State == "" {
 		return // not observed yet

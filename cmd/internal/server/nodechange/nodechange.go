@@ -51,7 +51,7 @@ func Add(ctx context.Context, c Cluster, r api.AddNodeRequest) (api.NodesChanged
 	}}.apply(ctx, c)
 }
 
-// nameFrom returns the first part of a hostname if a node can have that name, and an empty string otherwise.
+// nameFrom returns the first label of a hostname if it is a valid node name, and an empty string otherwise.
 func nameFrom(hostname string) string {
 	first, _, _ := strings.Cut(hostname, ".")
 	if spec.IsName(first) {

@@ -27,8 +27,8 @@ func errPaused(rec *state.Record) error {
 	return api.Conflictf(state.CodePaused, "the cluster is paused by %s: run ramctrl resume first", rec.Pause.By)
 }
 
-// desired returns the spec of a request and its source text. It falls back to the current spec, and then to the one
-// that ramd was started with.
+// desired returns the spec of a request and its source text. If given is nil, it returns the current spec or, if there
+// is none, the one that ramd was started with.
 func (b *Backend) desired(given *spec.Cluster) (desired *spec.Cluster, source string) {
 	rec := b.Store.Record()
 	switch {
@@ -59,9 +59,9 @@ func (b *Backend) Plan(ctx context.Context, r api.PlanRequest) (api.PlanResponse
 	return resp, nil
 }
 
-// planResponse adds warnings to a plan. One is for a spec that equals an earlier revision, as when nodes were added
-// through REST or SQL and the spec file was not updated. Another names the servers that await ramctrl upgrade, which no
-// plan restarts.
+// planResponse adds two kinds of warnings to a plan. One is for a spec that equals an earlier revision, which happens
+// if nodes were added through REST or SQL and the spec file was not updated. The other lists the servers that need
+// ramctrl upgrade, because no plan restarts them.
 func (b *Backend) planResponse(plan reconcile.Plan, desired *spec.Cluster) api.PlanResponse {
 	rec := b.Store.Record()
 	if earlier := earlierRevision(rec.History, desired.Digest()); earlier != 0 {
@@ -87,8 +87,8 @@ func earlierRevision(history []state.Revision, digest string) uint64 {
 	return 0
 }
 
-// maxUncheckedBytes limits the JSON size of a spec for planUnchecked, in bytes. A plan's memory use is quadratic in the number
-// of nodes, and a read-only client must not be able to crash the leader.
+// maxUncheckedBytes limits the JSON size of a spec for planUnchecked, in bytes. A plan's memory use is quadratic in the
+// number of nodes, and a read-only client must not be able to crash the leader.
 const maxUncheckedBytes = 256 << 10
 
 // planUnchecked plans a spec for a client that may not apply it. Nothing is checked on the hosts, because starting

@@ -33,26 +33,26 @@ func (l fixedLeader) ReadyToDecide() bool                 { return true }
 func (l fixedLeader) Observed() state.Observed            { return l.obs }
 func (l fixedLeader) Plan(_ *spec.Cluster) reconcile.Plan { return reconcile.Plan{} }
 
-// everybody accepts any token whose secret is the name of its role.
-type everybody struct{ *Backend }
+// roleTokens is a server's backend and dependencies. It accepts any token whose secret is the name of a role.
+type roleTokens struct{ *Backend }
 
-func (everybody) HolderOf(secret string) (access.Holder, error) {
+func (roleTokens) HolderOf(secret string) (access.Holder, error) {
 	return access.Holder{Token: "x", Role: access.Role(secret)}, nil
 }
-func (everybody) Leads() bool                                        { return true }
-func (everybody) StillLeads() bool                                   { return true }
-func (everybody) Forward(http.ResponseWriter, *http.Request) bool    { return false }
-func (everybody) Audit(api.AuditEntry)                               {}
-func (everybody) Info(context.Context) (api.Info, error)             { return api.Info{}, nil }
-func (everybody) Stop(context.Context, api.StopRequest) error        { return nil }
-func (everybody) Health(context.Context) api.Health                  { return api.Health{} }
-func (everybody) RamdHealth(context.Context) (api.RamdHealth, error) { return api.RamdHealth{}, nil }
+func (roleTokens) Leads() bool                                        { return true }
+func (roleTokens) StillLeads() bool                                   { return true }
+func (roleTokens) Forward(http.ResponseWriter, *http.Request) bool    { return false }
+func (roleTokens) Audit(api.AuditEntry)                               {}
+func (roleTokens) Info(context.Context) (api.Info, error)             { return api.Info{}, nil }
+func (roleTokens) Stop(context.Context, api.StopRequest) error        { return nil }
+func (roleTokens) Health(context.Context) api.Health                  { return api.Health{} }
+func (roleTokens) RamdHealth(context.Context) (api.RamdHealth, error) { return api.RamdHealth{}, nil }
 
-func (everybody) SetLogLevel(context.Context, api.LogLevelRequest) (api.LogLevelResponse, error) {
+func (roleTokens) SetLogLevel(context.Context, api.LogLevelRequest) (api.LogLevelResponse, error) {
 	return api.LogLevelResponse{}, nil
 }
 
-func (everybody) AuditLog(context.Context, api.AuditRequest) (api.AuditResponse, error) {
+func (roleTokens) AuditLog(context.Context, api.AuditRequest) (api.AuditResponse, error) {
 	return api.AuditResponse{}, nil
 }
 
@@ -73,7 +73,7 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 		defer mu.Unlock()
 		tried = append(tried, what)
 	}
-	b := everybody{&Backend{
+	b := roleTokens{&Backend{
 		Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{obs},
 		CheckHosts: func(context.Context, *spec.Cluster) map[string]state.HostCheck {
 			try("hosts")
@@ -101,12 +101,12 @@ func TestOnlyAnAdminsPlanIsTriedOnTheHosts(t *testing.T) {
 		}
 		if role == access.Admin {
 			if !slices.Contains(tried, "hosts") || !slices.Contains(tried, "start") {
-				t.Errorf("of an admin's plan this was tried: %q", tried)
+				t.Errorf("an admin's plan ran only the checks %q", tried)
 			}
 			continue
 		}
-		output := strings.Contains(strings.Join(resp.Plan.Warnings, "\n"), "host checks were skipped: that needs a token with the role admin")
-		if len(tried) > 0 || !output || len(resp.Plan.Changes) == 0 {
+		warns := strings.Contains(strings.Join(resp.Plan.Warnings, "\n"), "host checks were skipped: that needs a token with the role admin")
+		if len(tried) > 0 || !warns || len(resp.Plan.Changes) == 0 {
 			t.Errorf("the plan of the role %s tried %q: %+v", role, tried, resp.Plan)
 		}
 	}

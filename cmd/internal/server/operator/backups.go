@@ -16,7 +16,7 @@ import (
 	"github.com/ramhq/ram/spec"
 )
 
-// Backups implements api.Backend. Without a name it reads every repository of the spec, which may have none.
+// Backups implements api.Backend. If name is empty, it lists the backups in all repositories of the spec.
 func (b *Backend) Backups(ctx context.Context, name string) ([]api.BackupInfo, error) {
 	names := []string{name}
 	if c := b.Store.Record().Spec; name == "" {

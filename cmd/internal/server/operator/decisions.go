@@ -13,7 +13,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Decision implements api.Backend. During a failover it shows the decision as it would be now.
+// Decision implements api.Backend. During a failover, it returns the decision that would be made now.
 func (b *Backend) Decision(_ context.Context, event uint64) (api.DecisionResponse, error) {
 	rec := b.Store.Record()
 	begun := failoverBefore(rec, rec.LastEvent)

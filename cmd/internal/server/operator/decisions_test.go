@@ -7,8 +7,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// twoFailovers returns a record of two failovers: they began with events 10 and 20, and a
-// primary was chosen with events 12 and 23.
+// twoFailovers returns a record with two failovers. They began with events 10 and 20, and a primary was chosen with
+// events 12 and 23.
 func twoFailovers() *state.Record {
 	rec := &state.Record{LastEvent: 30}
 	for seq := uint64(8); seq <= 30; seq++ {
@@ -28,7 +28,7 @@ func twoFailovers() *state.Record {
 func TestDecisionOfAnEvent(t *testing.T) {
 	for _, rule := range []struct {
 		name        string
-		event, want uint64 // want zero is none
+		event, want uint64 // a zero want means no decision
 		begun       uint64
 	}{
 		{"the latest", 0, 23, 20},
@@ -54,7 +54,7 @@ func TestDecisionOfAnEvent(t *testing.T) {
 	}
 }
 
-func TestWithoutADecisionTheErrorNamesTheEventsThatHaveOne(t *testing.T) {
+func TestMissingDecisionIsExplained(t *testing.T) {
 	if got := noDecision(twoFailovers(), 15); !strings.HasSuffix(got, "use one of 12, 23") {
 		t.Error(got)
 	}

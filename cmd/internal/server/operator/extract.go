@@ -111,8 +111,8 @@ func staleWarning(window *api.RecoveryRange) string {
 // estimateTimeout limits the reading of a backup's catalogs.
 const estimateTimeout = 30 * time.Second
 
-// estimateExtraction adds the estimates to a plan, and returns the size of the files, or zero if it is unknown. A failure
-// is only a warning, because the leader may lack the repository's key.
+// estimateExtraction adds the estimates to a plan, and returns the size of the files, or zero if it is unknown. A
+// failure is only a warning, because the leader may not have the repository's key.
 func estimateExtraction(
 	ctx context.Context, r *backup.Repository, entry backup.Entry, e state.Extraction, plan *api.ExtractResponse,
 ) pg.Bytes {
@@ -153,7 +153,7 @@ func (b *Backend) DeleteDump(ctx context.Context, r api.DeleteDumpRequest) error
 	return b.Dumps.Delete(ctx, node, r.Job)
 }
 
-// Dumps gives access to the dumps that extractions have left on nodes.
+// Dumps gives access to the dumps that extractions have written on nodes.
 type Dumps interface {
 	Read(ctx context.Context, node string, r api.DumpRequest) (api.DumpChunk, error)
 	// Delete returns nil if there is no such dump.

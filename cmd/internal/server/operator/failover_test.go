@@ -14,7 +14,7 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// preparingLeader is a leader on which something happens while the primary is prepared for a switchover.
+// preparingLeader calls meanwhile while it prepares the primary for a switchover.
 type preparingLeader struct {
 	fixedLeader
 	meanwhile func()
@@ -77,17 +77,17 @@ func (l *leavingLeader) PrepareChange(context.Context) func() {
 
 func (l *leavingLeader) ReadyToDecide() bool { return !l.left }
 
-func TestASwitchoverThatMeetsATransferIsForTheNextLeader(t *testing.T) {
+func TestSwitchoverIsRetriedAfterALeadershipTransfer(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	fsm := statestore.NewFSM()
 	fsm.Set(w.Record)
 	b := &Backend{Store: statestore.Store{FSM: fsm}, Leader: &leavingLeader{fixedLeader: fixedLeader{w.Observed()}}}
 	if _, err := b.Failover(t.Context(), state.KindSwitchover, api.FailoverRequest{}); api.HTTPStatus(err) != http.StatusMisdirectedRequest {
-		t.Errorf("HTTP %d, which ramctrl does not repeat: %v", api.HTTPStatus(err), err)
+		t.Errorf("HTTP %d, which ramctrl does not retry: %v", api.HTTPStatus(err), err)
 	}
 }
 
-// changingLeader returns each of its observations once, and the last one from then on.
+// changingLeader returns each of its observations in turn, and then repeats the last.
 type changingLeader struct {
 	fixedLeader
 	next []state.Observed

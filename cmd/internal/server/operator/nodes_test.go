@@ -44,7 +44,7 @@ func leading(t *testing.T, spec string) *Backend {
 	return &Backend{Store: statestore.New(fsm, raft), Leader: fixedLeader{reconciletest.Observe(t, w, "")}}
 }
 
-func TestTwoRequestsDoNotStopTheReplicationToAllStandbys(t *testing.T) {
+func TestConcurrentRequestsDoNotStopAllReplication(t *testing.T) {
 	b := leading(t, "a b c")
 	for range 20 {
 		var requests sync.WaitGroup
@@ -58,7 +58,7 @@ func TestTwoRequestsDoNotStopTheReplicationToAllStandbys(t *testing.T) {
 		requests.Wait()
 		stopped := b.Store.Record().StoppedReplication
 		if len(stopped) != 1 {
-			t.Fatalf("commits need a standby, and the replication is stopped to %v", stopped)
+			t.Fatalf("replication is stopped to %v, want exactly one standby", stopped)
 		}
 		for node := range stopped {
 			if err := b.SetReplication(t.Context(), false, api.ReplicationRequest{Node: api.NodeRef(node)}); err != nil {
@@ -68,8 +68,8 @@ func TestTwoRequestsDoNotStopTheReplicationToAllStandbys(t *testing.T) {
 	}
 }
 
-// A standby that does not replicate never gets the new passwords, so the old ones would stay valid.
-func TestSecretsAreNotReplacedWhileAReplicationIsStopped(t *testing.T) {
+// A standby that is not replicating never receives the new passwords, so the old ones would stay valid.
+func TestSecretsAreNotRotatedWhileReplicationIsStopped(t *testing.T) {
 	b := leading(t, "a b c")
 	if err := b.SetReplication(t.Context(), true, api.ReplicationRequest{Node: "c"}); err != nil {
 		t.Fatal(err)

@@ -31,7 +31,7 @@ func TestOnlyAnAdminCancelsARestore(t *testing.T) {
 	}
 }
 
-func TestAnOperationShowsTheStepsOfItsTime(t *testing.T) {
+func TestOperationShowsTheStepsThatRanDuringIt(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(second, 0) }
 	rec := &state.Record{
 		Runs: []state.Run{

@@ -64,10 +64,10 @@ type Backend struct {
 	Raft func() status.RaftStatus
 	// LastReport is the latest report of this node's agent.
 	LastReport func() state.Report
-	// Push sends a new assignment to a node at once. It does not block.
+	// Push sends a new assignment to a node immediately. It does not block.
 	Push func(node string, a state.Assignment)
-	// TryStart returns the reason why PostgreSQL on the node of an assignment would not start with
-	// its settings, or an empty string.
+	// TryStart returns the reason why PostgreSQL would not start with the settings of an assignment on its node, or an
+	// empty string.
 	TryStart func(ctx context.Context, a state.Assignment) (blocker string, err error)
 	// CheckRestore returns the reason why the node of an assignment could not restore the assigned backup. It returns
 	// "" if there is none or the node cannot check.
@@ -78,7 +78,7 @@ type Backend struct {
 	RemoveKept func(ctx context.Context, node string, paths []string) (done bool, err error)
 	// CheckHosts makes the nodes check a spec against their hosts. The result is never nil.
 	CheckHosts func(ctx context.Context, c *spec.Cluster) map[string]state.HostCheck
-	// CheckUpgrade starts the check for a major upgrade on a node, unless the node has one with this ID.
+	// CheckUpgrade starts the check for a major upgrade on a node, unless the node already has a check with this ID.
 	CheckUpgrade func(ctx context.Context, node, id string, c *spec.Cluster) error
 	// FetchPrimaryOnly fetches the state that only the primary has, such as unlogged tables.
 	FetchPrimaryOnly func(ctx context.Context, primary string) pg.PrimaryOnly

@@ -25,7 +25,7 @@ type noNotifier struct{ Notifier }
 
 func (noNotifier) Status(*state.Record) []status.ReceiverStatus { return nil }
 
-// settled is a healthy cluster of three nodes, and its API. change may change its record before.
+// settled returns the backend and the API server of a healthy three-node cluster, whose record change modifies first.
 func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Server) {
 	t.Helper()
 	w := reconciletest.ConvergedWorld(t, "a b c")
@@ -40,7 +40,7 @@ func settled(t *testing.T, change func(*state.Record)) (*Backend, *httptest.Serv
 		},
 		FetchPrimaryOnly: func(context.Context, string) pg.PrimaryOnly { return pg.PrimaryOnly{} },
 	}
-	e := everybody{b}
+	e := roleTokens{b}
 	server := httptest.NewServer((&httpapi.Server{Backend: e, Access: e, Forward: e, Audit: e}).Handler())
 	t.Cleanup(server.Close)
 	return b, server
@@ -83,7 +83,7 @@ func TestOnlyOperatorsAreOfferedActions(t *testing.T) {
 			t.Fatal(err)
 		}
 		if want := role != access.Viewer; o.CanOperate != want {
-			t.Errorf("%s: operates is %t", role, o.CanOperate)
+			t.Errorf("%s: CanOperate is %t", role, o.CanOperate)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func TestPreviews(t *testing.T) {
 			t.Errorf("%s %s: %+v, %v", test.action, test.node, p, err)
 		}
 	}
-	for action, node := range map[api.Action]string{api.ActionRestart: "nobody", "dance": "", api.ActionBackup: "nobody"} {
+	for action, node := range map[api.Action]string{api.ActionRestart: "missing", "dance": "", api.ActionBackup: "missing"} {
 		if p, err := client.Preview(t.Context(), action, node); err == nil || api.HTTPStatus(err) == http.StatusInternalServerError {
 			t.Errorf("%s %s: %+v, %v", action, node, p, err)
 		}

@@ -67,7 +67,7 @@ func (b *Backend) prepareRestore(
 	source := state.RestoreSource{Repository: found.Name, Backup: entry.ID, Target: r.Target, Timeline: rec.TimelineAt(r.Target.Time)}
 	source.FullCopy = r.FullCopy
 	obs := b.Leader.Observed()
-	_, restoring := restore.InProgress(rec) // the primary has no WAL of its own yet
+	_, restoring := restore.InProgress(rec) // if so, the primary has not written any WAL yet
 	if v, a := obs.Nodes[rec.Primary], rec.Spec.Archive; v.Running() && !restoring && source.Timeline == 0 &&
 		a != nil && a.Repository == found.Name {
 		source.ArchivedUpTo = v.Report.Server.LSN
@@ -201,7 +201,8 @@ func (c *chosenBackup) verifyWAL(ctx context.Context, repository *backup.Reposit
 	return nil
 }
 
-// explainNoBackup adds to the error of ChooseBackup that a backup of another system leads to the target, if one does.
+// explainNoBackup returns a more specific error if a backup with another system identifier could reach the target.
+// Otherwise it returns cause, the error of ChooseBackup.
 func explainNoBackup(ctx context.Context, own *backup.Repository, r api.RestoreRequest, cause error) error {
 	other, err := repositories.LocateForNewCluster(ctx, own, state.RestoreSource{Backup: r.Backup, Target: r.Target})
 	if err != nil || other.SystemID() == own.SystemID() || r.Target.RestorePoint != "" {

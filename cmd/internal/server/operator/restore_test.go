@@ -42,7 +42,7 @@ func TestARestoreAcceptsItsReportedRange(t *testing.T) {
 func TestRestoreIsRejectedUnlessTheWALLeadsToItsTarget(t *testing.T) {
 	noon := time.Date(2026, 11, 22, 12, 0, 0, 0, time.UTC)
 	byTime := state.RecoveryTarget{Time: noon}
-	damaged := wal.Chain{Damage: errors.New("cut off"), To: 0x300}
+	damaged := wal.Chain{Damage: errors.New("truncated"), To: 0x300}
 	intact := wal.Chain{To: 0x300, LastTransaction: wal.TransactionEnd{LSN: 0x280, Time: noon.Add(-time.Minute)}}
 	for _, c := range []struct {
 		rule     string
@@ -56,7 +56,7 @@ func TestRestoreIsRejectedUnlessTheWALLeadsToItsTarget(t *testing.T) {
 		{"a commit that the primary will add", byTime, intact, true, ""},
 		{"a commit that may be in unread segments", byTime, wal.Chain{Unread: 1}, false, ""},
 		{"the end of an intact archive", state.RecoveryTarget{}, intact, false, ""},
-		{"the end of a damaged archive", state.RecoveryTarget{}, damaged, true, "after LSN 0/300 is unusable (cut off)"},
+		{"the end of a damaged archive", state.RecoveryTarget{}, damaged, true, "after LSN 0/300 is unusable (truncated)"},
 		{"an LSN after damage", state.RecoveryTarget{LSN: 0x400}, damaged, true, "--to-backup-end"},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
@@ -75,10 +75,10 @@ func TestArchiveProblem(t *testing.T) {
 		report state.ArchiveReport
 		want   string
 	}{
-		{"a backlog is none", state.ArchiveReport{Backlog: 3, Last: "000000020000000000000004"}, ""},
+		{"a backlog is not a problem", state.ArchiveReport{Backlog: 3, Last: "000000020000000000000004"}, ""},
 		{"a failure", state.ArchiveReport{Backlog: 3, Failure: "disk full"}, "(3 files waiting): disk full"},
 		{"a segment that has disappeared", state.ArchiveReport{Last: "000000020000000000000005"}, "no longer has"},
-		{"a segment of another timeline is none", state.ArchiveReport{Last: "000000010000000000000009"}, ""},
+		{"a segment of another timeline is ignored", state.ArchiveReport{Last: "000000010000000000000009"}, ""},
 	} {
 		t.Run(c.rule, func(t *testing.T) {
 			got := archiveProblem(&c.report, window, 1<<24)

@@ -35,7 +35,7 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
 		if r.ID == id {
 			resp := api.RunResponse{
 				Run: r, Elapsed: r.Finished.Sub(r.Started), StepElapsed: stepTimes(r, r.Finished),
-				Leftovers: remainsOf(rec, id),
+				Leftovers: leftoversOf(rec, id),
 			}
 			resp.Failovers = failoversDuring(rec, r)
 			if id == rec.LastRun && rec.Spec != nil {
@@ -48,14 +48,14 @@ func (b *Backend) Run(_ context.Context, id uint64) (api.RunResponse, error) {
 	return api.RunResponse{}, api.Errorf(http.StatusNotFound, "there is no run %d, or it is no longer retained", id)
 }
 
-// remainsOf describes the files left on the hosts of the nodes that a run removed.
-func remainsOf(rec *state.Record, run uint64) (remains []string) {
+// leftoversOf describes the files left on the hosts of the nodes that a run removed.
+func leftoversOf(rec *state.Record, run uint64) (leftovers []string) {
 	for _, e := range rec.Events {
 		if e.Kind == state.EventMember && e.Run == run && e.Reason != "" {
-			remains = append(remains, e.Message+": "+e.Reason)
+			leftovers = append(leftovers, e.Message+": "+e.Reason)
 		}
 	}
-	return remains
+	return leftovers
 }
 
 // failoversDuring describes the failovers that were completed during a run.

@@ -29,15 +29,15 @@ func TestStepsOfARunWaitAgainWhenThePlanHasChanged(t *testing.T) {
 		{ID: "configure/a", Node: "a", After: []string{"restart/b", "restart/c"}},
 		{ID: "configure/e", Node: "e"},
 	}}
-	responses := state.NodeView{Reachable: true}
-	obs := state.Observed{Nodes: map[string]state.NodeView{"a": responses, "b": responses, "c": responses, "d": {}, "e": responses}}
+	reachable := state.NodeView{Reachable: true}
+	obs := state.Observed{Nodes: map[string]state.NodeView{"a": reachable, "b": reachable, "c": reachable, "d": {}, "e": reachable}}
 	want := map[string]string{"configure/a": "another step: restart PostgreSQL on b; restart PostgreSQL on c", "restart/b": "other settings", "configure/d": "ramd on node d to respond"}
 	if difference := cmp.Diff(want, waitsOf(run, plan, obs)); difference != "" {
 		t.Error(difference)
 	}
 }
 
-// The request would be reported as done, and be carried out only when the upgrade is finalized.
+// The request would be reported as done, but would be carried out only when the upgrade is finalized.
 func TestTheFallbackOfAnUpgradeIsNotReinitialized(t *testing.T) {
 	rec := *reconciletest.ConvergedWorld(t, "a b c").Record
 	rec.Upgrade = &state.Upgrade{To: state.System{ID: rec.SystemID}, Fallback: "c"}
@@ -50,7 +50,7 @@ func TestTheFallbackOfAnUpgradeIsNotReinitialized(t *testing.T) {
 }
 
 // A stored request could start the old primary when its host returns, after an operator has promoted another server.
-func TestNoRequestIsKeptDuringARelease(t *testing.T) {
+func TestNodeActionsAreNotStoredDuringARelease(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b c")
 	rec, releasing := *w.Record, *w.Record.Spec
 	releasing.ReleaseTo = spec.ReleaseToService

@@ -49,7 +49,7 @@ func TestASealedSpecOpensOnlyUnalteredAndInItsCluster(t *testing.T) {
 	}
 }
 
-// The first revision has the value without a mark, and in its source. The second one marks it.
+// The first revision has the value unmarked, and in its source text. The second revision marks it as sensitive.
 func TestASensitiveValueIsHiddenInTheWholeState(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, withMarkers)
 	w.Record.History[0].Source = `"my.key" = "MARKER-1"`
@@ -105,7 +105,7 @@ func TestTheDefaultOfASensitiveVariableIsNotStored(t *testing.T) {
 }
 
 // The first revision builds the value from a variable's default. The second one only makes the variable sensitive.
-func TestASourceFromBeforeAMarkIsNotShown(t *testing.T) {
+func TestSourceIsHiddenOnceItsValueIsMarkedSensitive(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, withMarkers)
 	w.Record.History[0].Source = `variable "key" { default = "MARKER" } # "my.key" = "${var.key}-1"`
 	accept := &state.AcceptSpec{Spec: markedSpec(t), Source: "# marked", Base: w.Record.Revision}

@@ -13,8 +13,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// RotateSecrets implements api.Backend. A node that is being removed would be given the new secrets, so it has
-// to leave first.
+// RotateSecrets implements api.Backend. It is rejected while a node is being removed, because that node would receive
+// the new secrets.
 func (b *Backend) RotateSecrets(ctx context.Context, r api.RotateSecretsRequest) (api.RotationStarted, error) {
 	rec := b.Store.Record()
 	if rec.Spec == nil {

@@ -23,7 +23,7 @@ type GitSource interface {
 	Status(rec *state.Record, plan reconcile.Plan) *gitsync.Status
 	// Head returns the spec of the head commit; nil if there is no valid one.
 	Head() *spec.Cluster
-	// Sync requests a fetch and returns at once.
+	// Sync requests a fetch and returns immediately.
 	Sync()
 	Ancestry(ctx context.Context, s state.Source, commit string) gitsync.Ancestry
 }
@@ -54,8 +54,8 @@ func (b *Backend) Source(ctx context.Context) (api.SourceResponse, error) {
 		return api.SourceResponse{}, errNoSource
 	}
 	head := b.GitSource.Head()
-	// An approver must see the SQL and what it affects, which only the hosts can determine. The leader has already
-	// checked a commit that awaits approval on them.
+	// An approver must see the SQL and the objects that it affects, which only the hosts can determine. Checking is
+	// safe, because the leader has already checked this commit on the hosts.
 	awaitsApproval := head != nil && len(s.Effects) > 0 && head.Digest() == rec.Source.HeadDigest
 	if awaitsApproval && api.HolderIn(ctx).Role.Includes(access.Admin) {
 		obs.HostChecks = b.CheckHosts(ctx, head)
@@ -87,8 +87,8 @@ func (b *Backend) CommitStatus(ctx context.Context, commit string) (gitsync.Comm
 	return gitsync.CommitStatusOf(rec, commit, b.GitSource.Ancestry(ctx, rec.Source, commit), plan, time.Now()), nil
 }
 
-// updateSource proposes the update that decide returns, if any, and then requests a fetch. It decides again if the state of
-// the source has changed in between.
+// updateSource proposes the update that decide returns, if any, and then requests a fetch. It calls decide again if the
+// state of the source has changed in between.
 func (b *Backend) updateSource(ctx context.Context, by string, decide func(*state.Record) (*state.UpdateSource, error)) error {
 	for {
 		rec := b.Store.Record()

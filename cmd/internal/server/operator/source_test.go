@@ -37,7 +37,7 @@ func TestOnlyAnApproverSeesTheSQLOfACommit(t *testing.T) {
 	fsm := statestore.NewFSM()
 	fsm.Set(&rec)
 	drop := state.ObjectChange{Path: "database.orders", SQL: `DROP DATABASE "orders"`, Details: []string{"size 7 MB"}}
-	b := everybody{&Backend{
+	b := roleTokens{&Backend{
 		Store: statestore.Store{FSM: fsm}, Leader: fixedLeader{w.Observed()}, GitSource: heldCommit{head: &head},
 		CheckHosts: func(context.Context, *spec.Cluster) map[string]state.HostCheck {
 			return map[string]state.HostCheck{rec.Primary: {Objects: &state.ObjectReport{Changes: []state.ObjectChange{drop}}}}

@@ -34,14 +34,14 @@ func infoOf(t access.Token, now time.Time) api.TokenInfo {
 
 // CreateToken implements api.Backend.
 func (b *Backend) CreateToken(ctx context.Context, r api.CreateTokenRequest) (api.TokenResponse, error) {
-	return b.makeToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
+	return b.issueToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
 		return access.Change{Create: &access.Create{Name: r.Name, Role: r.Role, Secret: s, ValidFor: r.ValidFor.Std()}}
 	})
 }
 
 // RotateToken implements api.Backend.
 func (b *Backend) RotateToken(ctx context.Context, r api.RotateTokenRequest) (api.TokenResponse, error) {
-	return b.makeToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
+	return b.issueToken(ctx, r.Name, r.By, func(s access.Secret) access.Change {
 		return access.Change{Rotate: &access.Rotate{Name: r.Name, Secret: s, KeepOld: r.KeepOld.Std()}}
 	})
 }
@@ -52,8 +52,8 @@ func (b *Backend) RevokeToken(ctx context.Context, r api.RevokeTokenRequest) err
 	return err
 }
 
-// makeToken generates a secret and commits the change that assigns it to a token.
-func (b *Backend) makeToken(ctx context.Context, name, by string, change func(access.Secret) access.Change) (api.TokenResponse, error) {
+// issueToken generates a secret and commits the change that assigns it to a token.
+func (b *Backend) issueToken(ctx context.Context, name, by string, change func(access.Secret) access.Change) (api.TokenResponse, error) {
 	secret := peer.NewSecret()
 	hash := access.HashOf(secret)
 	ca, err := transport.CAIDOf(hash)
@@ -64,11 +64,11 @@ func (b *Backend) makeToken(ctx context.Context, name, by string, change func(ac
 	if err != nil {
 		return api.TokenResponse{}, err
 	}
-	made := api.TokenResponse{Token: transport.JoinToken(secret, ca)}
+	resp := api.TokenResponse{Token: transport.JoinToken(secret, ca)}
 	if i := after.Find(name); i >= 0 {
-		made.TokenInfo = infoOf(after[i], time.Now())
+		resp.TokenInfo = infoOf(after[i], time.Now())
 	}
-	return made, nil
+	return resp, nil
 }
 
 // changeTokens commits a change and waits until the reachable nodes have it, because the next request may go to any of

@@ -89,7 +89,7 @@ func (f Facts) describeMember(n status.NodeStatus, member state.Member, r state.
 	return m
 }
 
-// unknown replaces an unknown position or lag.
+// unknown is Patroni's value for an unknown position or lag.
 const unknown = "unknown"
 
 // positions returns a standby's positions. All come from the primary's report, so they are consistent.

@@ -34,8 +34,8 @@ func (f Facts) record() *state.Record {
 
 // Patroni's names for the roles and states that ram's nodes can have.
 const (
-	rolePrimary = "primary" // of a node that describes itself
-	roleLeader  = "leader"  // of the same node in the description of the cluster
+	rolePrimary = "primary" // in a node's own description
+	roleLeader  = "leader"  // the primary, in the description of the cluster
 	roleReplica = "replica"
 	// roleQuorumStandby is a replica that commits may wait for: synchronous_standby_names is "ANY k (...)", as in
 	// Patroni's quorum mode.

@@ -8,8 +8,8 @@ import (
 	"github.com/ramhq/ram/reconcile/state"
 )
 
-// Switch is a change of the primary. In JSON it is a list with the timeline that ended, the position at which it ended, in
-// bytes, the reason, the time, and the name of the new primary.
+// Switch is a change of the primary. In JSON it is a list of the timeline that ended, the position in bytes at which it
+// ended, the reason, the time, and the name of the new primary.
 type Switch [5]any
 
 // History returns the response to GET /history: the latest changes of the primary, oldest first.

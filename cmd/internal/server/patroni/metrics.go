@@ -56,7 +56,7 @@ func (f Facts) AddMetrics(page *metrics.Page) {
 	}
 }
 
-// versionNumber is 40100 for version 4.1.0.
+// versionNumber returns Version as a number, such as 40100 for 4.1.0.
 func versionNumber() float64 {
 	var major, minor, patch int
 	_, _ = fmt.Sscanf(Version, "%d.%d.%d", &major, &minor, &patch)
