@@ -139,7 +139,7 @@ func (d *memberPlanner) clonesBeforeRetiring(name string) (ids []string) {
 		case d.conflictsWith(n, name):
 		case !hasCopy:
 			ids = append(ids, d.out.planned(state.StepClone.ID(n.Name), state.StepAdopt.ID(n.Name))...)
-		case isCloning(d.rec, n.Name): // a clone counts once its server has started
+		case stateInRun(d.rec, state.StepClone.ID(n.Name)) == state.StepRunning: // a clone counts once its server has started
 			ids = append(ids, d.out.planned(state.StepStart.ID(n.Name))...)
 		}
 	}

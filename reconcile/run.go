@@ -61,11 +61,14 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	default:
 		return progress
 	}
-	completing := map[string]bool{} // by ID, the clones whose standby is still starting
+	if rec.Run != nil && len(known) == 0 && slices.ContainsFunc(p.operationChanges, requestsRestart) {
+		return progress // the next plan has the restarts, so the run numbers all steps in their order
+	}
+	completing := map[string]bool{} // by ID, the clones and upgrades whose server is still starting
 	for _, s := range p.Steps {
 		i := slices.IndexFunc(known, func(k state.RunStep) bool { return k.ID == s.ID })
-		if i < 0 && s.Kind == state.StepStart && isCloning(rec, s.Node) {
-			completing[state.StepClone.ID(s.Node)] = true
+		if id := includingStep(rec, s); i < 0 && id != "" {
+			completing[id] = true
 			continue
 		}
 		if i < 0 {
@@ -106,12 +109,6 @@ func UpdateRun(rec *state.Record, obs state.Observed, p Plan) state.Progress {
 	return progress
 }
 
-// isCloning reports whether the clone of a node is a running step of the current run. That step includes the first
-// start of the standby, which the plan that the operator reviewed does not show separately.
-func isCloning(rec *state.Record, node string) bool {
-	return stateInRun(rec, state.StepClone.ID(node)) == state.StepRunning
-}
-
 // stateInRun returns the state of a step in the current run, or an empty value if the run has no such step.
 func stateInRun(rec *state.Record, id string) state.StepState {
 	if rec.Run == nil {
@@ -119,6 +116,19 @@ func stateInRun(rec *state.Record, id string) state.StepState {
 	}
 	if i := rec.Run.Step(id); i >= 0 {
 		return rec.Run.Steps[i].State
+	}
+	return ""
+}
+
+func requestsRestart(c state.StateChange) bool { return len(c.RequestRestart) > 0 }
+
+// includingStep returns the ID of the running step that s is a part of, or an empty string. The clone or the upgrade of
+// a node includes the first start of its server, which the plan that the operator reviewed does not show separately.
+func includingStep(rec *state.Record, s Step) string {
+	for _, id := range []string{state.StepClone.ID(s.Node), state.StepUpgrade.ID(s.Node)} {
+		if s.Kind == state.StepStart && stateInRun(rec, id) == state.StepRunning {
+			return id
+		}
 	}
 	return ""
 }

@@ -74,6 +74,7 @@ func TestUpdateRun(t *testing.T) {
 		{"a step that needs no command is done, not dropped", "join/d:pending start/d:pending configure/b:running", "configure/b", "done join/d start/d"},
 		{"a step that reappears begins again", "start/b:done", "start/b", "started start/b"},
 		{"a clone includes the start of its standby", "clone/c:running", "start/c", ""},
+		{"an upgrade includes the start of its standby", "upgrade/c:running", "start/c", ""},
 		{"a start after a finished clone is a new step", "clone/c:done", "start/c", "add start/c; started start/c"},
 		{"an unplanned step is added", "configure/b:running", "configure/b clone/c", "add clone/c; started clone/c"},
 		{"nothing is recorded without a change", "configure/b:running", "configure/b", ""},

@@ -221,3 +221,15 @@ func TestCancelKeepsTheRestartsOfAnOperator(t *testing.T) {
 		t.Error(diff)
 	}
 }
+
+// The preview of ramctrl upgrade --minor numbers the steps in this order.
+func TestRunListsTheRestartsBeforeTheSwitchover(t *testing.T) {
+	rec, obs := restartsRequested(t)
+	var got []string
+	for _, s := range advance(t, rec, obs).Run.Steps {
+		got = append(got, fmt.Sprintf("%s added=%t", s.ID, s.Added))
+	}
+	if diff := cmp.Diff([]string{"restart/b added=false", "restart/c added=false", "switchover added=false"}, got); diff != "" {
+		t.Error(diff)
+	}
+}
