@@ -3,6 +3,7 @@ package majorupgrade
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ramhq/ram/reconcile/operation"
@@ -20,7 +21,7 @@ var checkStep = state.StepUpgrade.ID("check")
 type Findings struct {
 	// Running describes the activity of the first node whose check is incomplete. It is empty if all have finished.
 	Running string `json:"running,omitempty"`
-	// Problems prevent the upgrade, and Warnings do not. Each begins with the name of its node.
+	// Problems prevent the upgrade, and Warnings do not. Each begins with the nodes that report it.
 	Problems []string `json:"problems,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 	// Pause is the write pause that the rehearsal predicts; zero unless it has succeeded.
@@ -36,12 +37,24 @@ func (f *Findings) Add(node string, check *state.UpgradeCheck) {
 		f.Running = fmt.Sprintf("node %s: %s", node, check.Running)
 	}
 	for _, text := range check.Problems {
-		f.Problems = append(f.Problems, fmt.Sprintf("node %s: %s", node, text))
+		f.Problems = addFinding(f.Problems, node, text)
 	}
 	for _, text := range check.Warnings {
-		f.Warnings = append(f.Warnings, fmt.Sprintf("node %s: %s", node, text))
+		f.Warnings = addFinding(f.Warnings, node, text)
 	}
 	f.Pause = max(f.Pause, check.Pause)
+}
+
+// addFinding adds "node a: text" to list. A text that several nodes report is listed once, as "nodes a, b: text".
+func addFinding(list []string, node, text string) []string {
+	for i, line := range list {
+		if subject, same, _ := strings.Cut(line, ": "); same == text {
+			_, nodes, _ := strings.Cut(subject, " ")
+			list[i] = fmt.Sprintf("nodes %s, %s: %s", nodes, node, text)
+			return list
+		}
+	}
+	return append(list, fmt.Sprintf("node %s: %s", node, text))
 }
 
 // findings returns the results of the requested check. A preview uses any check for the version, such as the one that
