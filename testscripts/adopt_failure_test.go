@@ -115,6 +115,17 @@ func isSuspended(process *exec.Cmd) bool {
 	return p.State == "T"
 }
 
+// wasResumed reports whether a child process was resumed from a suspension since the previous call. The kernel keeps
+// that status until it is read, so a brief suspension is not missed. See WCONTINUED in wait(2).
+func wasResumed(t *testing.T, process *exec.Cmd) bool {
+	t.Helper()
+	var change syscall.WaitStatus
+	if _, err := syscall.Wait4(process.Process.Pid, &change, syscall.WCONTINUED|syscall.WNOHANG, nil); err != nil {
+		t.Fatal(err)
+	}
+	return change.Continued()
+}
+
 // Another process binds the node's port just as PostgreSQL stops and archives its last WAL.
 func TestAdoptionRestartsServerIfPortIsInUse(t *testing.T) {
 	t.Parallel()
@@ -160,17 +171,18 @@ func TestAdoptionRestartsServerIfPortIsInUse(t *testing.T) {
 	if err := patroni.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
+	if !wasResumed(t, patroni) {
+		t.Error("Patroni was not suspended while PostgreSQL was stopping")
+	}
 	c.Start("a")
 	c.AwaitFormed()
 	if err := os.WriteFile(taken, nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	for begun := time.Now(); !isSuspended(patroni); time.Sleep(time.Millisecond) {
-		if time.Since(begun) > cluster.Timeout {
-			t.Fatal("Patroni was not suspended while PostgreSQL was starting")
-		}
-	}
 	c.Await("the reason is reported", cluster.Blocked("node a", "runs as it did before", port))
+	if !wasResumed(t, patroni) {
+		t.Error("Patroni was not suspended while PostgreSQL was starting, and then resumed")
+	}
 	if isSuspended(patroni) {
 		t.Error("Patroni is still suspended")
 	}

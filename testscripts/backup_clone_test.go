@@ -68,7 +68,7 @@ func TestStandbyFromABackupIsRestartedNoMoreThanNecessary(t *testing.T) {
 		move("", ".lost")
 		c.CtlOK("reinit", node, "--from", "backup", "--auto-approve", "--detach")
 		c.AwaitEvent(seq, "node "+node+" is stuck")
-		c.CtlOK("reinit", node, "--auto-approve", "--timeout", "1m")
+		c.CtlOK("reinit", node, "--auto-approve", "--timeout", cluster.Timeout.String())
 		move(".lost", "")
 		c.CheckHealthy()
 	})

@@ -90,9 +90,10 @@ func TestScheduledBackups(t *testing.T) {
 		logs := c.MarkLogs()
 		c.Apply(scheduled(url, schedule(eachMinute), verifySchedule(eachMinute), `from = "primary"`))
 		c.Until("the schedule starts a job", cluster.Timeout+time.Minute, func() bool { return len(c.Jobs()) > 0 })
-		leader, source := c.Leader(), primaryOf(c)
-		if node, _ := c.AwaitLogMatch(logs, jobStartPattern(state.JobBackup)); node != source || node == leader {
-			t.Errorf("the backup is taken from node %s, want the primary, %s; the Raft leader is %s", node, source, leader)
+		s := awaitLeaderOffPrimary(c)
+		leader := s.Raft.Leader
+		if node, _ := c.AwaitLogMatch(logs, jobStartPattern(state.JobBackup)); node != s.Primary {
+			t.Errorf("the backup is taken from node %s, want the primary, %s", node, s.Primary)
 		}
 		c.Kill9(leader)
 		c.Start(leader)

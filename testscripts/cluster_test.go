@@ -184,33 +184,37 @@ func nodeState(name string, want status.NodeState) cluster.Condition {
 	}
 }
 
+// checkServersOutlive ends every ramd with end and starts it again. No server may restart or close a session.
+func checkServersOutlive(t *testing.T, c *cluster.Cluster, end func(nodes ...string)) {
+	t.Helper()
+	const started = "SELECT pg_postmaster_start_time()::text"
+	before := map[string]string{}
+	var sessions []session
+	for _, name := range threeNodes.Nodes {
+		before[name] = c.Query(name, started)[0]
+		sessions = append(sessions, openSession(t, c, name))
+	}
+	end("a", "b", "c")
+	for _, s := range sessions {
+		s.checkOpen()
+	}
+	c.Start("c", "a", "b")
+	c.CheckHealthy()
+	for _, s := range sessions {
+		s.checkOpen()
+		if now := c.Query(s.node, started)[0]; now != before[s.node] {
+			t.Errorf("PostgreSQL on node %s was restarted: started at %s, now at %s", s.node, before[s.node], now)
+		}
+	}
+}
+
 func TestClusterOutlivesItsDaemons(t *testing.T) {
 	t.Parallel()
 	c := newHealthyCluster(t, withFailover(threeNodes))
-	const started = "SELECT pg_postmaster_start_time()::text"
 
-	for how, end := range map[string]func(...string){"is stopped": c.Stop, "is killed": c.Kill9} {
-		c.Part("PostgreSQL and its sessions continue when ramd "+how+", and the new ramd reattaches", func(t *testing.T) {
-			before := map[string]string{}
-			var sessions []session
-			for _, name := range threeNodes.Nodes {
-				before[name] = c.Query(name, started)[0]
-				sessions = append(sessions, openSession(t, c, name))
-			}
-			end("a", "b", "c")
-			for _, s := range sessions {
-				s.checkOpen()
-			}
-			c.Start("c", "a", "b")
-			c.CheckHealthy()
-			for _, s := range sessions {
-				s.checkOpen()
-				if now := c.Query(s.node, started)[0]; now != before[s.node] {
-					t.Errorf("PostgreSQL on node %s was restarted: started at %s, now at %s", s.node, before[s.node], now)
-				}
-			}
-		})
-	}
+	c.Part("PostgreSQL and its sessions continue when ramd is stopped, and the new ramd reattaches", func(t *testing.T) {
+		checkServersOutlive(t, c, c.Stop)
+	})
 	c.Part("a ramd without a quorum reports it, changes nothing, and stops its primary when the lease expires",
 		func(t *testing.T) {
 			s := openSession(t, c, "a")
@@ -299,6 +303,14 @@ func TestClusterOutlivesItsDaemons(t *testing.T) {
 			c.CheckHealthy()
 		})
 	}
+	// A killed ramd must return before the lease expires. This part is last, because failovers would wait for its lease.
+	c.Part("PostgreSQL and its sessions continue when ramd is killed, and the new ramd reattaches", func(t *testing.T) {
+		longLease := threeNodes
+		longLease.Lease = cluster.Timeout
+		c.Apply(longLease.String())
+		c.CheckHealthy()
+		checkServersOutlive(t, c, c.Kill9)
+	})
 }
 
 func TestClusterRejectsUnreadableState(t *testing.T) {

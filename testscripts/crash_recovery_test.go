@@ -1,7 +1,9 @@
 package testscripts
 
 import (
-	"strings"
+	"errors"
+	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -16,24 +18,32 @@ func TestCrashRecoveryMayOutlastTheLease(t *testing.T) {
 	c.Start("a")
 	c.Apply("")
 	c.CheckHealthy()
-	c.Exec("a", "CREATE TABLE bulk AS SELECT generate_series(1, 3000000) AS n")
+	c.Exec("a", "CHECKPOINT") // no other checkpoint is due, which would replace the named pipe
+	c.Write()
+
+	// The startup process reads this file before it replays WAL. A named pipe in its place blocks the recovery.
+	path := filepath.Join(c.DataDir("a"), "pg_logical", "replorigin_checkpoint")
+	content, err := os.ReadFile(path)
+	if err := errors.Join(err, os.Rename(path, path+".saved"), syscall.Mkfifo(path, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	c.ChownToOwner("a", path)
 	if err := syscall.Kill(c.Postmaster("a"), syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	replaying := 0
-	c.Until("the restarted server replays WAL", cluster.Timeout, func() bool {
-		for _, p := range c.Processes("a") {
-			if strings.Contains(p.Command, "startup") {
-				replaying = p.PID
-				return syscall.Kill(p.PID, syscall.SIGSTOP) == nil
-			}
-		}
-		return false
+	var pipe *os.File
+	c.Until("the restarted server begins its recovery", cluster.Timeout, func() bool {
+		pipe, err = os.OpenFile(path, os.O_WRONLY|syscall.O_NONBLOCK, 0) // fails until the pipe has a reader
+		return err == nil
 	})
 	started := c.Postmaster("a")
 	time.Sleep(12 * time.Second) // the lease is 9 s
-	if syscall.Kill(replaying, syscall.SIGCONT) != nil || c.Postmaster("a") != started {
-		t.Errorf("postmaster %d was killed before it had replayed all WAL", started)
+	if err := os.Rename(path+".saved", path); err != nil {
+		t.Fatal(err)
+	}
+	_, err = pipe.Write(content)
+	if err := errors.Join(err, pipe.Close()); err != nil || c.Postmaster("a") != started {
+		t.Errorf("postmaster %d was killed before it had replayed all WAL: %v", started, err)
 	}
 	c.CheckHealthy()
 }

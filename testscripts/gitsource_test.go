@@ -234,7 +234,14 @@ func (g gitScenario) webhook(t *testing.T) {
 	commit := g.commitWorkMem("6MB")
 	g.repo.Write("README.md", "not part of any spec")
 	head := g.repo.Commit("document")
-	g.CtlFails([]string{"has not been fetched"}, "wait", "--commit", commit, "--timeout", "1s")
+	var waited cluster.Result
+	g.Until("the cluster responds to ramctrl wait", cluster.Timeout, func() bool { // it does not during an election
+		waited = g.Ctl("wait", "--commit", commit, "--timeout", "1s")
+		return !strings.Contains(waited.Stderr, "the cluster has not responded")
+	})
+	if waited.Code != 1 || !strings.Contains(waited.Stderr, "has not been fetched") {
+		t.Errorf("ramctrl wait before the webhook: %s", waited)
+	}
 	for _, c := range []struct {
 		secret string
 		want   int

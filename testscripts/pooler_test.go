@@ -196,12 +196,7 @@ func checkPoolers(t *testing.T, c *cluster.Cluster) {
 	})
 	c.Part("clients see no errors if a ramd is killed during a hold", func(t *testing.T) {
 		c.AwaitConverged()
-		now := c.Await("Raft leadership leaves the primary's host", func(s status.Status) error {
-			if s.Raft.Leader == "" || s.Raft.Leader == s.Primary {
-				return fmt.Errorf("the Raft leader is %q", s.Raft.Leader)
-			}
-			return nil
-		})
+		now := awaitLeaderOffPrimary(c)
 		leader := now.Raft.Leader
 		other := others(others(abc, now.Primary), leader)[0]
 		for _, killed := range []string{other, leader} {
@@ -221,6 +216,16 @@ func checkPoolers(t *testing.T, c *cluster.Cluster) {
 	c.Part("a pooler that was killed starts again, and a port conflict is reported", poolerStartsAgain(c))
 	c.Part("poolers listen on a new port when apply ends, or apply reports why not", applyAwaitsPoolers(c))
 	c.Part("planned changes are postponed for transactions if the spec requests it", openTransactionAbortsChange(c))
+}
+
+// awaitLeaderOffPrimary waits until a node other than the primary is the Raft leader, and returns that status.
+func awaitLeaderOffPrimary(c *cluster.Cluster) status.Status {
+	return c.Await("Raft leadership leaves the primary's host", func(s status.Status) error {
+		if s.Raft.Leader == "" || s.Raft.Leader == s.Primary {
+			return fmt.Errorf("the Raft leader is %q", s.Raft.Leader)
+		}
+		return nil
+	})
 }
 
 // poolerStartsAgain kills a node's PgBouncer supervisor, and temporarily occupies its port.

@@ -279,9 +279,9 @@ func stopsReplication(t *testing.T, c *cluster.Cluster) {
 	}
 	receiver := func(node string) string {
 		var r status.Replication
-		if err := c.Get(c.Leader(), "/replication/status", &r); err != nil {
-			return err.Error()
-		}
+		c.Until("the Raft leader returns the replication status", cluster.Timeout, func() bool {
+			return c.Get(c.Leader(), "/replication/status", &r) == nil
+		})
 		for _, s := range r.Standbys {
 			if s.Node == node {
 				return fmt.Sprintf("%s %t", s.Receiver, s.Stopped)

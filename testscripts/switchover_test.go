@@ -42,13 +42,8 @@ func TestScheduledSwitchover(t *testing.T) {
 		before := c.AwaitConverged()
 		to, seq := others(threeNodes.Nodes, before.Primary)[1], c.LastEvent()
 		at := scheduleSwitchover(t, c, switchoverLead, "--to", to)
-		s, _ := c.Status()
-		if s.Scheduled == nil || s.Scheduled.To != to || !s.Scheduled.At.Equal(at) {
-			t.Errorf("status shows the scheduled switchover %+v", s.Scheduled)
-		}
-		checkContains(t, c.CtlOK("status"), "scheduled: a switchover to "+to+" at "+at.Format("2006-01-02 15:04:05"))
 		c.ReplaceLeader(c.Leader())
-		s = awaitSwitchover(c, to)
+		s := awaitSwitchover(c, to)
 		e := c.AwaitEvent(seq, "node "+before.Primary+" shuts down")
 		if s.Term != before.Term+1 || e.At.Before(at) ||
 			!strings.Contains(e.Reason, "it was scheduled for "+at.Format(time.RFC3339)) {
@@ -84,10 +79,15 @@ func TestScheduledSwitchover(t *testing.T) {
 				before.Term, s.Scheduled)
 		}
 	})
-	c.Part("a scheduled switchover can be replaced and canceled", func(t *testing.T) {
+	c.Part("a scheduled switchover is shown, and can be replaced and canceled", func(t *testing.T) {
 		before := c.AwaitConverged()
-		seq := c.LastEvent()
-		scheduleSwitchover(t, c, time.Hour)
+		to, seq := others(threeNodes.Nodes, before.Primary)[1], c.LastEvent()
+		at := scheduleSwitchover(t, c, time.Hour, "--to", to)
+		s, _ := c.Status()
+		if s.Scheduled == nil || s.Scheduled.To != to || !s.Scheduled.At.Equal(at) {
+			t.Errorf("status shows the scheduled switchover %+v", s.Scheduled)
+		}
+		checkContains(t, c.CtlOK("status"), "scheduled: a switchover to "+to+" at "+at.Format("2006-01-02 15:04:05"))
 		checkContains(t, c.CtlOK("switchover", "--at", time.Now().Add(2*time.Hour).Format(time.RFC3339),
 			"--auto-approve"), "is replaced")
 		checkContains(t, c.CtlOK("switchover", "--cancel"), "Canceled: a switchover at ")

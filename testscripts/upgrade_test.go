@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -130,13 +131,9 @@ func TestRollingUpgrade(t *testing.T) {
 		c.CheckHealthy()
 	})
 	c.Part("all nodes have the same cluster state", func(t *testing.T) {
+		revision := c.AwaitConverged().Revision
 		c.Stop(threeNodes.Nodes...)
-		want := recordOf(t, c, threeNodes.Nodes[0])
-		for _, node := range threeNodes.Nodes[1:] {
-			if diff := cmp.Diff(want, recordOf(t, c, node)); diff != "" {
-				t.Errorf("the cluster state of node %s differs from that of node %s:\n%s", node, threeNodes.Nodes[0], diff)
-			}
-		}
+		checkSameState(t, c, revision, threeNodes.Nodes)
 		c.Start(threeNodes.Nodes...)
 		c.AwaitConverged()
 	})
@@ -197,34 +194,61 @@ func writeContinuously(t *testing.T, c *cluster.Cluster, node string) (stop func
 	}
 }
 
-// recordOf returns the cluster state of a node whose ramd is stopped, one line per part.
-func recordOf(t *testing.T, c *cluster.Cluster, node string) []string {
+// checkSameState checks that the stopped nodes have the same cluster state, with the given revision. It compares them
+// at the last log entry that all know to be committed, because later entries may have been in transit.
+func checkSameState(t *testing.T, c *cluster.Cluster, revision uint64, nodes []string) {
 	t.Helper()
-	m := &replay{rec: &state.Record{}}
-	group, err := raftstore.OpenForRecovery(filepath.Join(c.StateDir(node), "raft"), "test", m, zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
+	replays, committed := map[string]*replay{}, uint64(math.MaxUint64)
+	for _, node := range nodes {
+		replays[node] = &replay{{rec: &state.Record{}}}
+		group, err := raftstore.OpenForRecovery(filepath.Join(c.StateDir(node), "raft"), "test", replays[node], zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		committed = min(committed, group.Committed)
+		group.Close()
 	}
-	defer group.Close()
-	text, err := m.Snapshot()
-	if err != nil {
-		t.Fatal(err)
+	lines := func(node string) []string {
+		rec := replays[node].at(committed)
+		text, err := json.Marshal(rec)
+		if err != nil || rec.Revision != revision {
+			t.Fatalf("node %s has revision %d at entry %d, want %d: %v", node, rec.Revision, committed, revision, err)
+		}
+		return strings.SplitAfter(string(text), "},")
 	}
-	return strings.SplitAfter(string(text), "},")
+	for _, node := range nodes[1:] {
+		if diff := cmp.Diff(lines(nodes[0]), lines(node)); diff != "" {
+			t.Errorf("the cluster state of node %s differs from that of node %s:\n%s", node, nodes[0], diff)
+		}
+	}
 }
 
-// replay rebuilds the cluster state from the Raft log.
-type replay struct{ rec *state.Record }
+// replay rebuilds the cluster state from the Raft log. It contains the initial state and the state after each entry.
+type replay []struct {
+	index uint64
+	rec   *state.Record
+}
 
-func (m *replay) Apply(_ uint64, entry []byte) (any, error) {
-	next, err := state.ApplyEntry(m.rec, entry)
-	m.rec = next
+// at returns the state after the entry with the given index.
+func (m replay) at(index uint64) (rec *state.Record) {
+	for _, after := range m {
+		if after.index <= index {
+			rec = after.rec
+		}
+	}
+	return rec
+}
+
+func (m *replay) Apply(index uint64, entry []byte) (any, error) {
+	next, err := state.ApplyEntry(m.at(index), entry)
+	*m = append(*m, replay{{index, next}}...)
 	return next, err
 }
 
-func (m *replay) Snapshot() ([]byte, error) { return json.Marshal(m.rec) }
+func (m *replay) Snapshot() ([]byte, error) { return json.Marshal(m.at(math.MaxUint64)) }
 
 func (m *replay) Restore(snapshot []byte) error {
-	m.rec = &state.Record{}
-	return json.Unmarshal(snapshot, m.rec)
+	rec := &state.Record{}
+	*m = replay{{rec: rec}}
+	return json.Unmarshal(snapshot, rec)
 }

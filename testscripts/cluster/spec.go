@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Spec builds a spec for tests. If the first spec of a cluster sets Initdb or AutoFailover, later specs inherit them.
@@ -27,6 +28,8 @@ type Spec struct {
 	// AutoFailover enables automatic failover. Only failover tests set it: on a busy machine, a CPU-starved primary is
 	// indistinguishable from a failed one.
 	AutoFailover bool
+	// Lease is failover.lease. Zero means 9 s.
+	Lease time.Duration
 	// UseDefaults omits the failover block, so that ram's defaults apply, and implies Initdb. It is for benchmarks, and
 	// for tests that write their own block.
 	UseDefaults bool
@@ -51,8 +54,9 @@ func inherit(first string) *strings.Replacer {
 }
 
 // failoverBlock returns a failover block with additional lines, and with timeouts long enough for a busy machine.
-func failoverBlock(more string) string {
-	return "  failover {\n" + more + "    detect = \"3s\"\n    lease  = \"9s\"\n  }\n"
+// A zero lease means 9 s.
+func failoverBlock(more string, lease time.Duration) string {
+	return fmt.Sprintf("  failover {\n%s    detect = \"3s\"\n    lease  = %q\n  }\n", more, cmp.Or(lease, 9*time.Second))
 }
 
 func binDirLine(dir string) string {
@@ -111,7 +115,7 @@ func (s Spec) String() string {
 		if s.AutoFailover {
 			automatic = "" // ram's default
 		}
-		b.WriteString(failoverBlock(automatic))
+		b.WriteString(failoverBlock(automatic, s.Lease))
 	}
 	b.WriteString(lines(s.Cluster) + "}\n")
 	return b.String()

@@ -40,7 +40,7 @@ func (c *Cluster) Import(conninfo string, nodes ...string) string {
 	for i, name := range nodes {
 		imported = strings.Replace(imported, fmt.Sprintf("node%d", i+1), name, 1)
 	}
-	return strings.Replace(imported, "  bootstrap {", failoverBlock("")+"  bootstrap {", 1)
+	return strings.Replace(imported, "  bootstrap {", failoverBlock("", 0)+"  bootstrap {", 1)
 }
 
 // InitUnmanaged creates a node's data directory with initdb and starts its server, without ram. Loopback connections use
