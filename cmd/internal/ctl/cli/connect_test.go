@@ -39,11 +39,11 @@ func TestLocalRamdIsDiscovered(t *testing.T) {
 	run("a", `{"pid":1,"address":"10.0.0.11:8080","node":"a","cluster":"orders"}`)
 	check("one ramd", "token-a", "10.0.0.11:8080")
 	other := run("b", " ")
-	check("another one has stopped", "token-a", "10.0.0.11:8080")
+	check("a second ramd that has stopped", "token-a", "10.0.0.11:8080")
 	run("b", `{"address":"10.0.0.12:8080"}`)
 	check("two ramds", "", defaultAddr)
 	env["RAM_TOKEN_FILE"] = other
-	check("the token of one of them", "token-b", "10.0.0.12:8080")
+	check("two ramds and a token file", "token-b", "10.0.0.12:8080")
 	env["RAM_ADDR"] = "db-3"
-	check("and an address", "token-b", "db-3")
+	check("two ramds, a token file and an address", "token-b", "db-3")
 }

@@ -50,7 +50,7 @@ func TestTrackedLoadBalancersAreLimited(t *testing.T) {
 		b.Add(fmt.Sprintf("[fd00::%x]:1", i), now)
 	}
 	if len(b.checks) > maxBalancers {
-		t.Errorf("%d addresses are remembered", len(b.checks))
+		t.Errorf("%d addresses are tracked", len(b.checks))
 	}
 	if b.Slow(now.Add(time.Minute)); len(b.checks) > 0 {
 		t.Errorf("%d inactive addresses are still tracked", len(b.checks))

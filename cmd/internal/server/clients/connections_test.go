@@ -18,7 +18,7 @@ import (
 
 func TestConnectionEviction(t *testing.T) {
 	for rule, c := range map[string]struct {
-		open string // the client of each connection; upper case has sent a request, and ! follows a new one
+		open string // one letter per connection names its client; upper case has sent a request; ! marks a new one
 		want int
 	}{
 		"the oldest connection":                                 {"abc", 0},
@@ -31,7 +31,7 @@ func TestConnectionEviction(t *testing.T) {
 		var open []connection
 		for i := range len(c.open) {
 			name := c.open[i : i+1]
-			if name == "!" { // the one before is new
+			if name == "!" { // the previous connection is new
 				open[len(open)-1].opened = time.Now()
 				continue
 			}
@@ -99,6 +99,6 @@ func TestIdleConnectionsDoNotLockOutClients(t *testing.T) {
 	connections.mu.Lock()
 	defer connections.mu.Unlock()
 	if len(connections.open) > rules.MaxConnections {
-		t.Errorf("%d connections are known", len(connections.open))
+		t.Errorf("%d connections are tracked", len(connections.open))
 	}
 }

@@ -36,8 +36,8 @@ func newSite(rules spec.API) *site {
 	return s
 }
 
-// ask returns the response to a request from an address.
-func (s *site) ask(from, path, token string) *http.Response {
+// get returns the response to a request from an address.
+func (s *site) get(from, path, token string) *http.Response {
 	here := context.WithValue(context.Background(), http.LocalAddrContextKey, net.Addr(&net.TCPAddr{IP: net.IPv4(10, 0, 0, 11), Port: 8080}))
 	r := httptest.NewRequestWithContext(here, http.MethodGet, path, nil)
 	r.RemoteAddr = net.JoinHostPort(from, "4711")
@@ -69,18 +69,18 @@ func TestOnlyAllowedAddressesAreServed(t *testing.T) {
 		{"the host itself", "10.0.0.11", anyRequest, 200},
 		{"the host itself by IPv6", "::ffff:10.0.0.11", anyRequest, 200},
 		{"the loopback interface", "127.0.0.1", anyRequest, 200},
-		{"a ramd that has no proof yet", "10.2.0.1", peer.PathNodeInfo, 200},
+		{"a ramd that has not authenticated yet", "10.2.0.1", peer.PathNodeInfo, 200},
 	} {
-		if got := s.ask(c.from, c.path, ""); got.StatusCode != c.want {
+		if got := s.get(c.from, c.path, ""); got.StatusCode != c.want {
 			t.Errorf("%s: %d", c.rule, got.StatusCode)
 		}
 	}
-	text, _ := io.ReadAll(s.ask("10.2.0.1", anyRequest, "").Body)
+	text, _ := io.ReadAll(s.get("10.2.0.1", anyRequest, "").Body)
 	if !strings.Contains(string(text), "10.2.0.1") || !strings.Contains(string(text), "api.allow") {
 		t.Errorf("the response does not name the setting to change: %s", text)
 	}
 	s.rules = spec.NewAPI()
-	if got := s.ask("10.2.0.1", anyRequest, ""); got.StatusCode != 200 {
+	if got := s.get("10.2.0.1", anyRequest, ""); got.StatusCode != 200 {
 		t.Errorf("the rules of the previous spec still apply: %d", got.StatusCode)
 	}
 	if got := s.limits.Rejected()[ByAddress]; got != 6 {
@@ -92,7 +92,7 @@ func TestOnlyAllowedAddressesAreServed(t *testing.T) {
 func (s *site) count(requests int, from, path, token string) map[int]int {
 	statuses := map[int]int{}
 	for range requests {
-		statuses[s.ask(from, path, token).StatusCode]++
+		statuses[s.get(from, path, token).StatusCode]++
 	}
 	return statuses
 }
@@ -108,9 +108,9 @@ func TestRequestsAreRateLimitedByAddress(t *testing.T) {
 				t.Errorf("%s: %v, want %d and %d", what, got, responded, rejected)
 			}
 		}
-		want("at once", s.count(60, "10.1.0.1", anyRequest, ""), 50, 10)
+		want("a burst", s.count(60, "10.1.0.1", anyRequest, ""), 50, 10)
 		want("another address", s.count(60, "10.1.0.2", anyRequest, ""), 50, 10)
-		if after := s.ask("10.1.0.1", anyRequest, "").Header.Get("Retry-After"); after != "1" {
+		if after := s.get("10.1.0.1", anyRequest, "").Header.Get("Retry-After"); after != "1" {
 			t.Errorf("Retry-After is %q", after)
 		}
 		want("health checks", s.count(500, "10.1.0.1", "/primary", ""), 500, 0)
@@ -123,7 +123,7 @@ func TestRequestsAreRateLimitedByAddress(t *testing.T) {
 		want("IPv6", s.count(40, "2001:db8::1", anyRequest, ""), 40, 0)
 		want("another address of the same IPv6 network", s.count(20, "2001:db8::2", anyRequest, ""), 10, 10)
 		s.rules.RateLimit = 100
-		s.ask("10.1.0.1", anyRequest, "")
+		s.get("10.1.0.1", anyRequest, "")
 		time.Sleep(time.Second)
 		want("with another spec", s.count(120, "10.1.0.1", anyRequest, ""), 100, 20)
 	})
@@ -131,7 +131,7 @@ func TestRequestsAreRateLimitedByAddress(t *testing.T) {
 
 // The peak load from ramctrl and monitoring: five operators follow a failover from one address, with two requests every
 // 50 ms, while others watch.
-func TestDefaultsDoNotLimitHonestClients(t *testing.T) {
+func TestDefaultsDoNotLimitNormalLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(spec.NewAPI())
 		for range 20 * 60 {
@@ -147,16 +147,16 @@ func TestTokensCannotBeGuessed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(spec.NewAPI())
 		if got := s.count(60, "10.1.0.1", anyRequest, "wrong"); got[401] != wrongTokens || got[429] != 60-wrongTokens {
-			t.Errorf("at once: %v", got)
+			t.Errorf("a burst: %v", got)
 		}
-		rejected := s.ask("10.1.0.1", anyRequest, "right")
+		rejected := s.get("10.1.0.1", anyRequest, "right")
 		if wait, _ := strconv.Atoi(rejected.Header.Get("Retry-After")); rejected.StatusCode != 429 || wait != 1 {
 			t.Errorf("further guesses reveal the right token: %d, after %d s", rejected.StatusCode, wait)
 		}
 		for what, got := range map[string]int{
-			"another address": s.ask("10.1.0.2", anyRequest, "right").StatusCode,
+			"another address": s.get("10.1.0.2", anyRequest, "right").StatusCode,
 			"the host itself": s.count(100, "10.0.0.11", anyRequest, "wrong")[401] + 100,
-			"a health check":  s.ask("10.1.0.1", "/primary", "").StatusCode,
+			"a health check":  s.get("10.1.0.1", "/primary", "").StatusCode,
 		} {
 			if got != 200 {
 				t.Errorf("%s: %d", what, got)
@@ -176,9 +176,9 @@ func TestTokensCannotBeGuessed(t *testing.T) {
 func TestTrackedAddressesAreLimited(t *testing.T) {
 	s := newSite(spec.NewAPI())
 	for i := range 3 * maxClients {
-		s.ask(fmt.Sprintf("10.%d.%d.1", i/256, i%256), anyRequest, "wrong")
+		s.get(fmt.Sprintf("10.%d.%d.1", i/256, i%256), anyRequest, "wrong")
 		if known := len(s.limits.clients); known > maxClients {
-			t.Fatalf("%d are remembered", known)
+			t.Fatalf("%d addresses are tracked", known)
 		}
 	}
 }

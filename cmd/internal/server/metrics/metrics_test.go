@@ -125,10 +125,10 @@ func TestReplicationLag(t *testing.T) {
 		want   time.Duration
 		known  bool
 	}{
-		{"a primary has none", pg.Server{LSN: 5}, 0, true},
+		{"a primary has no lag", pg.Server{LSN: 5}, 0, true},
 		{"a standby that has replayed everything has no lag, however old the last commit", pg.Server{Recovery: true, Receiver: streaming, LSN: 5, ReplayLSN: 5, ReplayedAt: now.Add(-time.Hour)}, 0, true},
-		{"one that has not lags", pg.Server{Recovery: true, Receiver: streaming, LSN: 6, ReplayLSN: 5, ReplayedAt: now.Add(-time.Minute)}, time.Minute, true},
-		{"one that is cut off lags more and more", pg.Server{Recovery: true, LSN: 5, ReplayLSN: 5, ReplayedAt: now.Add(-time.Minute)}, time.Minute, true},
+		{"a standby with unreplayed WAL lags", pg.Server{Recovery: true, Receiver: streaming, LSN: 6, ReplayLSN: 5, ReplayedAt: now.Add(-time.Minute)}, time.Minute, true},
+		{"a disconnected standby lags", pg.Server{Recovery: true, LSN: 5, ReplayLSN: 5, ReplayedAt: now.Add(-time.Minute)}, time.Minute, true},
 		{"the lag is unknown before any replay", pg.Server{Recovery: true, LSN: 5, ReplayLSN: 5}, 0, false},
 		{"the lag of a stopped standby is unknown", pg.Server{State: pg.ServerStopped}, 0, false},
 	} {
@@ -203,7 +203,7 @@ func TestStatisticsHaveTheNamesOfTheExporter(t *testing.T) {
 		}
 	}
 	if strings.Contains(got, "datid") {
-		t.Error("an identifier is no measurement")
+		t.Error("datid is exported, although it is an identifier")
 	}
 }
 
@@ -219,7 +219,7 @@ func TestPoolersHaveTheirOwnPorts(t *testing.T) {
 	page := NewPage()
 	Node{Record: &state.Record{}, Report: &state.Report{
 		Pooler:     &state.PoolerReport{Clients: 5, Waiting: 2, LongestWait: 1500 * time.Millisecond, Connections: 3},
-		ReadPooler: &state.PoolerReport{Problem: "port 6433 is taken"},
+		ReadPooler: &state.PoolerReport{Problem: "port 6433 is in use"},
 	}}.AddTo(page.With())
 	var got []string
 	for line := range strings.Lines(text(t, page)) {

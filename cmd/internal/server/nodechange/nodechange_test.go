@@ -63,15 +63,15 @@ func TestDefaultsOfANewNode(t *testing.T) {
 	}{
 		"a number and an address":             {api.AddNodeRequest{Node: "4", Address: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
 		"a number, a hostname and an address": {api.AddNodeRequest{Node: "4", Hostname: "db4.example.com", Address: "10.0.0.4", Port: 5433}, "4 db4 10.0.0.4 5433"},
-		"a hostname that is no name":          {api.AddNodeRequest{Node: "4", Hostname: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
+		"a hostname that is not a valid name": {api.AddNodeRequest{Node: "4", Hostname: "10.0.0.4"}, "4 node4 10.0.0.4 5432"},
 		"a name":                              {api.AddNodeRequest{Node: "c", Address: "10.0.0.3"}, "3 c 10.0.0.3 5432"},
-		"an existing node":                    {api.AddNodeRequest{Node: "2", Address: "10.0.0.2"}, "in force"},
+		"an existing node":                    {api.AddNodeRequest{Node: "2", Address: "10.0.0.2"}, "unchanged"},
 		"the number of another node":          {api.AddNodeRequest{Node: "2", Address: "10.0.0.3"}, "409 the spec has another node 2: b"},
 		"the name of another node":            {api.AddNodeRequest{Node: "b", Address: "10.0.0.3"}, "409 the spec has another node b"},
 		"a hostname with the name of a node":  {api.AddNodeRequest{Node: "3", Hostname: "b", Address: "10.0.0.3"}, "409 the spec has another node b"},
 		"no address":                          {api.AddNodeRequest{Node: "4"}, "400 a new node needs"},
-		"nothing":                             {api.AddNodeRequest{}, "400 a new node needs"},
-		"an ID from which no address follows": {api.AddNodeRequest{Node: "-1", Address: "10.0.0.4"}, "400 "},
+		"an empty request":                    {api.AddNodeRequest{}, "400 a new node needs"},
+		"a negative number":                   {api.AddNodeRequest{Node: "-1", Address: "10.0.0.4"}, "400 "},
 	} {
 		t.Run(name, func(t *testing.T) {
 			shop := &cluster{stale: 2}
@@ -79,7 +79,7 @@ func TestDefaultsOfANewNode(t *testing.T) {
 			output := describe(err)
 			switch {
 			case err == nil && shop.applied == nil:
-				output = "in force"
+				output = "unchanged"
 			case err == nil:
 				n := shop.applied.Spec.Nodes[2]
 				output = fmt.Sprintf("%d %s %s %d", n.ID, n.Name, n.Host, n.Ports.Postgres)
@@ -95,15 +95,15 @@ func TestDefaultsOfANewNode(t *testing.T) {
 }
 
 func TestARemovalDestroysOnlyTheNamedNode(t *testing.T) {
-	copyOfB := reconcile.Step{Node: "b", Destroys: "the copy of the data on b"}
+	dataOfB := reconcile.Step{Node: "b", Destroys: "the data directory of b"}
 	for name, c := range map[string]struct {
 		node  api.NodeRef
 		steps []reconcile.Step
 		want  string
 	}{
-		"by number":                  {"2", []reconcile.Step{copyOfB}, ""},
-		"by name":                    {"b", []reconcile.Step{copyOfB}, ""},
-		"another destructive change": {"b", []reconcile.Step{copyOfB, {Node: "a", Destroys: "all backups"}}, "409 this would also destroy all backups"},
+		"by number":                  {"2", []reconcile.Step{dataOfB}, ""},
+		"by name":                    {"b", []reconcile.Step{dataOfB}, ""},
+		"another destructive change": {"b", []reconcile.Step{dataOfB, {Node: "a", Destroys: "all backups"}}, "409 this would also destroy all backups"},
 		"a node that is unknown":     {"7", nil, "404 the spec has no node 7"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -113,7 +113,7 @@ func TestARemovalDestroysOnlyTheNamedNode(t *testing.T) {
 				t.Fatalf("%s, want %s", output, c.want)
 			}
 			if err == nil && (len(shop.applied.Spec.Nodes) != 1 || !shop.applied.AllowDestroy) {
-				t.Errorf("applied was %+v", shop.applied)
+				t.Errorf("applied %+v", shop.applied)
 			}
 		})
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/ramhq/ram/testscripts/browser"
 )
 
-// open returns a browser, which these tests need.
+// open starts a browser, or skips the test unless RAM_BROWSER is set.
 func open(t *testing.T) *browser.Page {
 	t.Helper()
 	if os.Getenv("RAM_BROWSER") == "" {
@@ -32,7 +32,7 @@ func open(t *testing.T) *browser.Page {
 	return browser.Open(t, program)
 }
 
-// ramd serves the page as the ramd of node a does. The verdict is the number of polls.
+// ramd serves the page like the ramd of node a. It returns the number of polls so far as the verdict.
 type ramd struct {
 	other  string // host:port of node b
 	events chan state.Event
@@ -43,21 +43,21 @@ func (d *ramd) start(t *testing.T) *httptest.Server {
 	mux := http.NewServeMux()
 	server := httptest.NewUnstartedServer(mux)
 	own := server.Listener.Addr().String()
-	looks := make(chan int, 1)
-	looks <- 0
+	polls := make(chan int, 1)
+	polls <- 0
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { page.Serve(w, r, []string{own, d.other}) })
 	mux.HandleFunc("GET "+page.Prefix, page.ServeFile)
 	mux.HandleFunc("GET /api/v1/health", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /api/v1/overview", func(w http.ResponseWriter, r *http.Request) {
-		observe := 1 + <-looks
-		looks <- observe
-		if observe == 2 && d.fail != nil {
+		poll := 1 + <-polls
+		polls <- poll
+		if poll == 2 && d.fail != nil {
 			d.fail(w, r)
 			return
 		}
 		api.WriteData(w, api.Overview{
 			Status:  status.Status{Cluster: "demo", Raft: status.RaftStatus{Voters: []string{"a", "b"}}, Nodes: []status.NodeStatus{}},
-			Verdict: fmt.Sprint(observe), Nodes: []api.OverviewNode{{Name: "a", API: own}, {Name: "b", API: d.other}}, Backups: []api.OverviewLine{},
+			Verdict: fmt.Sprint(poll), Nodes: []api.OverviewNode{{Name: "a", API: own}, {Name: "b", API: d.other}}, Backups: []api.OverviewLine{},
 		})
 	})
 	mux.HandleFunc("GET /api/v1/events", func(w http.ResponseWriter, r *http.Request) {
@@ -116,14 +116,14 @@ func TestATokenGoesToOtherHostsOverTLSOnly(t *testing.T) {
 	p.Goto((&ramd{}).start(t).URL)
 	p.Await("the page prompts for a token", "document.activeElement?.id == 'token'")
 	got := p.Eval(`import("/page/cluster.js").then(async (cluster) => {
-		const asked = [];
-		window.fetch = async (url) => { asked.push(url); throw new Error("no network"); };
+		const requested = [];
+		window.fetch = async (url) => { requested.push(url); throw new Error("no network"); };
 		cluster.setNodes(["10.0.0.12:8080", "127.0.0.2:8080", "127.0.0.3.example.com:8080", "[fd00::3]:8080"]);
 		for (let i = 0; i < 4; i++) {
 			cluster.switchToNext();
 			await cluster.get("").catch(() => {});
 		}
-		return asked.join(" ");
+		return requested.join(" ");
 	})`)
 	want := "https://10.0.0.12:8080/api/v1/ http://127.0.0.2:8080/api/v1/ https://127.0.0.3.example.com:8080/api/v1/ https://[fd00::3]:8080/api/v1/"
 	if got != want {

@@ -55,13 +55,13 @@ func TestDescribeCluster(t *testing.T) {
 		prepare          func(*state.Record)
 		want             string
 	}{
-		{"that commits wait for a quorum", "a b c w(witness)", "", nil, "a leader running; b quorum_standby streaming 0; c quorum_standby streaming 0"},
+		{"quorum standbys", "a b c w(witness)", "", nil, "a leader running; b quorum_standby streaming 0; c quorum_standby streaming 0"},
 		{"no synchronous standbys", "a b; async", "", nil, "a leader running; b replica streaming 0"},
-		{"that a node never becomes the primary", "a b c(priority=0)", "", nil, "a leader running; b quorum_standby streaming 0; c replica streaming 0 map[nofailover:true]"},
-		{"nothing of a node whose ramd is silent", "a b c", "b silent", nil, "a leader running; c quorum_standby streaming 0"},
-		{"that a standby is stopped", "a b", "b stopped", nil, "a leader running; b quorum_standby stopped unknown"},
-		{"that a standby does not replicate", "a b", "b idle", nil, "a leader running; b quorum_standby running 0"},
-		{"that a setting waits for a restart", "a b", "b pending shared_buffers", nil, "a leader running; b quorum_standby streaming 0 pending-restart"},
+		{"a node with priority 0", "a b c(priority=0)", "", nil, "a leader running; b quorum_standby streaming 0; c replica streaming 0 map[nofailover:true]"},
+		{"an unreachable node is omitted", "a b c", "b silent", nil, "a leader running; c quorum_standby streaming 0"},
+		{"a stopped standby", "a b", "b stopped", nil, "a leader running; b quorum_standby stopped unknown"},
+		{"a standby that is not replicating", "a b", "b idle", nil, "a leader running; b quorum_standby running 0"},
+		{"a pending restart", "a b", "b pending shared_buffers", nil, "a leader running; b quorum_standby streaming 0 pending-restart"},
 		{"no primary", "a b c", "a silent", reconciletest.BeginFailover, "b quorum_standby streaming unknown; c quorum_standby streaming unknown"},
 	} {
 		t.Run(rule.name, func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestDescribeCluster(t *testing.T) {
 	}
 }
 
-func TestClusterShowsPlannedWork(t *testing.T) {
+func TestClusterShowsPauseAndScheduledSwitchover(t *testing.T) {
 	at := time.Date(2026, 1, 31, 3, 0, 0, 0, time.UTC)
 	c := clusterOf(t, "a b", "", func(rec *state.Record) {
 		reconciletest.PauseRecord(rec)
@@ -88,7 +88,7 @@ func TestClusterShowsPlannedWork(t *testing.T) {
 	}
 }
 
-// The names and forms are those of Patroni's documentation.
+// The field names and formats are those in Patroni's documentation.
 func TestNodeHasPatronisFields(t *testing.T) {
 	w := reconciletest.ConvergedWorld(t, "a b")
 	at := time.Date(2026, 1, 31, 3, 0, 0, 352526000, time.UTC)
